@@ -56,3 +56,12 @@ uint16_t hash_crc16(const void *data, size_t len)
         crc = (uint16_t)(crc << 8) ^ crc16_byte[(crc >> 8) ^ p[i]];
     return crc;
 }
+
+void hash_crc16_invert(uint16_t crc, uint8_t bytes[2])
+{
+    /* The division, backwards: the lowest bit tells whether the polynomial was subtracted. */
+    for (int i = 0; i < 16; i++)
+        crc = (crc & 1) != 0 ? (uint16_t)((crc ^ 0x11021u) >> 1) : crc >> 1;
+    bytes[0] = (uint8_t)(crc >> 8);
+    bytes[1] = (uint8_t)crc;
+}

@@ -16,4 +16,7 @@ struct hash128 hash128(const void *data, size_t len);
 /* CRC16-CCITT (XMODEM), as the Redis Cluster specification demands for key slots. */
 uint16_t hash_crc16(const void *data, size_t len);
 
+/* The two bytes of which that is the sum. */
+void hash_crc16_invert(uint16_t crc, uint8_t bytes[2]);
+
 #endif

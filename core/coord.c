@@ -11,7 +11,7 @@
 
 /* Where the parts of a coordinator lie in its memory. */
 struct layout {
-    size_t slots, heap, acks, syncs, holds, log, total;
+    size_t slots, heap, acks, syncs, holds, total;
     uint32_t ack_count, hold_count;
 };
 
@@ -37,8 +37,7 @@ static struct layout layout_of(const struct coord_conf *conf)
     l.acks = l.heap + align(conf->requests * sizeof(uint32_t));
     l.syncs = l.acks + align(l.ack_count * sizeof(struct ack));
     l.holds = l.syncs + align(l.ack_count * sizeof(struct ack));
-    l.log = l.holds + align(l.hold_count * sizeof(struct hold_block));
-    l.total = l.log + align(sizeof(struct request_log));
+    l.total = l.holds + align(l.hold_count * sizeof(struct hold_block));
     return l;
 }
 
@@ -54,16 +53,6 @@ static void check_conf(const struct coord_conf *conf)
     ASSERT(conf->timeout_ms > 0 && conf->replica_ms > 0 && conf->hedge_min_ms > 0);
     for (uint32_t i = 0; i < conf->rule_count; i++)
         ASSERT(conf->rules[i].n >= 1 && conf->rules[i].n <= LIMIT_REPLICAS);
-}
-
-/* An object of a vnode here forgets a request. Those that are old enough to be forgotten would only take the place of
- * others. */
-static void inherit(void *arg, const struct request_id *x)
-{
-    struct coord *c = arg;
-
-    if (hlc_ms(x->time) + LIMIT_ID_MS > c->wall_ms)
-        request_log_add(c->log, x->id, x->dot);
 }
 
 struct coord *coord_init(void *memory, const struct coord_conf *conf, const struct coord_host *host,
@@ -91,9 +80,6 @@ struct coord *coord_init(void *memory, const struct coord_conf *conf, const stru
     c->acks = (struct acks){.ring = (struct ack *)(at + l.acks), .mask = l.ack_count - 1};
     c->syncs = (struct acks){.ring = (struct ack *)(at + l.syncs), .mask = l.ack_count - 1};
     hold_init(&c->holds, (struct hold_block *)(at + l.holds), l.hold_count);
-    c->log = (struct request_log *)(at + l.log);
-    request_log_init(c->log, rand_next(&rand));
-    c->heir = (struct request_heir){.take = inherit, .arg = c};
     return c;
 }
 

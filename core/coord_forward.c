@@ -251,6 +251,7 @@ static void get_message(struct coord *c, const struct request *r, struct msg_GET
                             .flags = r->u.forward.flags,
                             .r = r->u.forward.r,
                             .pr = r->u.forward.pr,
+                            .request_id = r->request_id,
                             .timeout_ms = patience_ms(c, r->deadline_us)};
 }
 
@@ -316,6 +317,7 @@ int coord_forward_get(struct coord *c, const struct asker *asker, const struct p
         return -ERR_BUSY;
     r->key = hold_keep(&c->holds, get->key);
     r->u.forward.need = coord_wanted(get->r, place->rule->r, place->n);
+    r->request_id = get->request_id;
     r->u.forward.r = get->r;
     r->u.forward.pr = get->pr;
     r->u.forward.flags = get->flags;

@@ -112,6 +112,7 @@ int coord_get_here(struct coord *c, const struct asker *asker, const struct plac
         coord_count(c, COORD_FALLBACK_COORDINATOR, 1);
     r = table_take(&c->table, REQUEST_GET);
     r->asker = *asker;
+    r->request_id = get->request_id;
     r->key = hold_keep(&c->holds, get->key);
     setup.r = setup.r > 0 ? setup.r : 1;
     setup.count = coord_targets(c, place, r, &setup.self);
@@ -142,7 +143,8 @@ static int ask(struct coord *c, struct request *r, const struct get_action *a)
                                .epoch = r->epoch,
                                .flags = (a->full ? 0 : READ_DIGEST) | (shows ? READ_DURABLE : 0),
                                .list = r->list,
-                               .first = r->first}};
+                               .first = r->first,
+                               .request_id = r->request_id}};
     uint64_t since = c->now_us - r->start_us;
 
     if (!c->host.reachable(c->host.arg, member, r->worker[a->target]))

@@ -7,6 +7,7 @@
  *   coord_park.c     writes of other coordinators that have to wait a moment, in their order
  *   coord_change.c   both of them while the ring changes, and what replicas let count
  *   coord_replica.c  this worker as a replica: MERGE and READ of others, merging into the own vnode
+ *   coord_receipt.c  retried writes whose objects have forgotten them
  *   coord_table.c    slots of requests in flight, and the heap of their deadlines
  *   coord_ack.c      what waits for the disk
  *   coord_hold.c     keys and texts kept for requests in flight
@@ -18,7 +19,6 @@
 #include "core/get.h"
 #include "core/planted.h"
 #include "core/put.h"
-#include "core/request_log.h"
 
 #define COORD_MAGIC   0x636f6f72u
 #define COORD_NOWHERE UINT32_MAX
@@ -192,8 +192,9 @@ struct request {
     uint64_t epoch;      /* of the ring that the members are from */
     uint32_t list, also; /* prints of the lists that answers are counted in; 0: sloppy, or none */
     uint32_t first,
-        also_first;     /* and of the first of them, if the key has fewer replicas; else 0 */
-    uint64_t local_lsn; /* a read: what the own replica holds is durable from there on */
+        also_first;      /* and of the first of them, if the key has fewer replicas; else 0 */
+    uint64_t request_id; /* a read: as in GET */
+    uint64_t local_lsn;  /* a read: what the own replica holds is durable from there on */
     uint16_t member[LIMIT_WALK];
     uint8_t worker[LIMIT_WALK];
     uint32_t sent_us[LIMIT_WALK]; /* a read: when target was asked, since start_us */
@@ -251,17 +252,18 @@ struct coord {
     struct parked_list parked[PARKED_LISTS];
     struct acks acks, syncs; /* what waits for the durable LSN, and for the synced one */
     struct holds holds;
-    struct request_log *log;
-    struct request_heir heir; /* adds to the log */
     struct latency latency;
     struct suspicion suspicions[LIMIT_MEMBERS];
     struct suspicion lacking[LIMIT_MEMBERS]; /* said that they did not have all yet */
     uint64_t object_of; /* request whose object is at hand in `object`; 0: none */
     bool object_loaded; /* it belongs to the host and goes with the next store */
     struct slice object;
-    struct object mine, theirs;
+    struct object mine, theirs, receipt;
     struct causal seen, reply;
     char text[LIMIT_CONTEXT_TEXT];
+    struct request_heir heir;
+    uint32_t forgotten_count;
+    struct request_id forgotten[2 * LIMIT_IDS]; /* what the heir has heard of */
 };
 
 /* First of all in each call from outside. */
@@ -398,9 +400,10 @@ struct merged {
     bool dead;           /* it was deleted and purged here; nothing is stored */
     uint64_t lsn;        /* it is durable from there on */
     uint64_t digest;     /* of what came */
+    uint64_t repeated;   /* id of a request whose sibling a receipt has made void; 0: none */
 };
 /* Merge an encoded object that came from elsewhere into the own vnode; c->theirs is its decoded view
- * and c->mine that of what was there before. With `repair` (whatever is no client's write) the horizon
+ * and c->mine is taken. With `repair` (whatever is no client's write) the horizon
  * judges it first, which takes scratch_b. expected: the key it must have, or NULL. -ERR_CORRUPT or
  * -ERR_INVAL: it is not usable; any other error: it could not be stored, and out->object is still
  * the merged object (empty only with -ERR_LIMIT or -ERR_NOMEM). */

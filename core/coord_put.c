@@ -5,6 +5,7 @@
 #include "base/check.h"
 #include "base/err.h"
 #include "core/coord_event.h"
+#include "core/coord_receipt.h"
 
 /* A write on its way from the message to the store. */
 struct job {
@@ -102,6 +103,27 @@ static int load_own(struct coord *c, struct job *job)
     return 0;
 }
 
+/* Likewise, and what a receipt says of the request. Nobody is to forge one. */
+static int load_all(struct coord *c, struct job *job)
+{
+    const struct place *p = job->place;
+    struct receipt receipt;
+    struct position pos;
+    uint64_t id;
+
+    if (receipt_parse_key(job->put->key, &pos, &id))
+        return -ERR_INVAL;
+    if (job->put->request_id == 0)
+        return load_own(c, job);
+    int rc = coord_receipt_find(c, p->partition, &p->pos, job->put->request_id, &receipt);
+
+    if (rc == 0)
+        rc = load_own(c, job);
+    if (rc == 0)
+        job->write.earlier = receipt_earlier(&receipt, &c->mine);
+    return rc;
+}
+
 /* Apply the write to c->mine: the result goes to scratch_a, the writer's context to c->reply. */
 static int apply(struct coord *c, struct job *job)
 {
@@ -118,6 +140,7 @@ static int apply(struct coord *c, struct job *job)
         if (rc != 0)
             return rc;
         buf_clear(c->scratch_a);
+        job->write.heir = coord_receipt_heir(c);
         rc = object_put(old, &job->write, c->scratch_a, &c->reply);
         /* The dot under which it was carried out, not a new one. */
         if (rc == 1 && !object_carried_out(old, job->write.request_id, &job->write.dot))
@@ -137,7 +160,7 @@ static int apply(struct coord *c, struct job *job)
 static int make(struct coord *c, struct job *job)
 {
     const struct msg_PUT *put = job->put;
-    int rc = load_own(c, job);
+    int rc = load_all(c, job);
 
     if (rc != 0)
         return rc;
@@ -160,9 +183,6 @@ static int make(struct coord *c, struct job *job)
     job->write.time = hlc_now(&c->hlc, c->wall_ms);
     job->write.now_ms = c->wall_ms;
     job->write.request_id = COORD_BUG(RETRY_TWICE) ? 0 : put->request_id;
-    if (job->write.request_id != 0)
-        request_log_find(c->log, job->write.request_id, &job->write.earlier);
-    job->write.heir = &c->heir;
     job->write.sibling_limit = c->conf.sibling_limit;
     job->write.sibling_bytes = LIMIT_SIBLING_BYTES;
     rc = apply(c, job);
@@ -346,6 +366,9 @@ int coord_put_here(struct coord *c, const struct asker *asker, const struct plac
         ack.context = hold_keep(&c->holds, job.context);
         if ((put->flags & PUT_RETURN_OLD) != 0)
             ack.old = hold_keep(&c->holds, job.old);
+        rc = coord_receipt_keep(c, place->partition, &place->pos);
+    }
+    if (rc == 0) {
         rc = c->host.store(c->host.arg, place->partition, &place->pos,
                            slice_of(buf_head(c->scratch_a), buf_len(c->scratch_a)),
                            job.write.tombstone, &ack.lsn);

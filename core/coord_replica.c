@@ -5,6 +5,7 @@
 #include "base/check.h"
 #include "base/err.h"
 #include "core/coord_event.h"
+#include "core/coord_receipt.h"
 
 /* Show the vnode every dot that others have seen: among them may be dots of its own that it does not
  * remember, and then it needs a new id before it writes again. */
@@ -81,7 +82,8 @@ static int bury(struct coord *c, uint32_t partition, struct merged *out)
 }
 
 /* c->theirs merged with `own`, which c->mine shows: the result is one of the two or in scratch_a. */
-static int merge_objects(struct coord *c, struct slice own, struct merged *out)
+static int merge_objects(struct coord *c, struct slice own, const struct request_heir *heir,
+                         struct merged *out)
 {
     int rc;
 
@@ -97,7 +99,7 @@ static int merge_objects(struct coord *c, struct slice own, struct merged *out)
             causal_see(&c->mine.causal, s.dot);
     }
     buf_clear(c->scratch_a);
-    rc = object_merge(&c->mine, &c->theirs, &c->heir, c->scratch_a);
+    rc = object_merge(&c->mine, &c->theirs, heir, c->scratch_a);
     if (rc != 0)
         return rc;
     out->object = slice_of(buf_head(c->scratch_a), buf_len(c->scratch_a));
@@ -123,8 +125,10 @@ static int merge_with_vnode(struct coord *c, uint32_t partition, const struct po
         if (buried != 0 || out->dead)
             return buried;
     }
-    if (rc == 0 && !COORD_BUG(MERGE_OVERWRITES))
-        return merge_objects(c, own, out);
+    if (rc == 0 && !COORD_BUG(MERGE_OVERWRITES)) {
+        rc = merge_objects(c, own, coord_receipt_heir(c), out);
+        return rc != 0 ? rc : coord_receipt_keep(c, partition, pos);
+    }
     out->object = c->theirs.encoded;
     out->news = true;
     return rc == -ERR_NOTFOUND || rc == -ERR_CORRUPT ? 0 : rc;
@@ -175,7 +179,11 @@ int coord_merge_in(struct coord *c, uint32_t partition, const struct position *p
         return rc;
     witness(c, partition, &c->theirs.causal);
     observe(c, &c->theirs);
-    rc = merge_with_vnode(c, partition, pos, repair, out);
+    rc = coord_receipt_arrives(c, partition);
+    if (rc == 0)
+        rc = merge_with_vnode(c, partition, pos, repair, out);
+    if (rc == 0 && out->news && c->mine.id_count + c->theirs.id_count > 0)
+        rc = coord_receipt_apply(c, partition, pos, out);
     out->lsn = c->last_lsn;
     if (rc != 0 || !out->news)
         return rc;
@@ -196,7 +204,7 @@ int coord_merge_with(struct coord *c, struct slice own, const struct slice *expe
 
     if (rc == 0)
         rc = object_open(&c->mine, own);
-    return rc == 0 ? merge_objects(c, own, out) : rc;
+    return rc == 0 ? merge_objects(c, own, NULL, out) : rc;
 }
 
 /* ---- MERGE */
@@ -264,6 +272,8 @@ static int merge(struct coord *c, const struct asker *asker, const struct msg_ME
         return rc;
     coord_count(c, COORD_MERGE, 1);
     coord_count(c, COORD_MERGE_NEWS, merged.news);
+    if (merged.repeated != 0)
+        coord_receipt_send(c, asker, &place, merged.repeated);
     if (asker->id == 0)
         return 0;
     rc = coord_fence_write(c, &place, m);
@@ -294,7 +304,8 @@ void coord_serve_merge(struct coord *c, const struct asker *asker, const struct 
 
 /* ---- READ */
 
-static int read_own(struct coord *c, const struct msg_READ *m, struct msg_READ_DONE *out)
+static int read_own(struct coord *c, const struct asker *asker, const struct msg_READ *m,
+                    struct msg_READ_DONE *out)
 {
     struct place place;
     struct slice object;
@@ -314,6 +325,8 @@ static int read_own(struct coord *c, const struct msg_READ *m, struct msg_READ_D
     standing = coord_standing(c, place.partition, &horizon_ms);
     if (standing == STANDING_AWAY)
         return -ERR_NOTWHOLE;
+    if (m->request_id != 0)
+        coord_receipt_send(c, asker, &place, m->request_id);
     rc = c->host.load(c->host.arg, place.partition, &place.pos, m->key, &object, &c->last_lsn);
     if (rc == -ERR_NOTFOUND && coord_is_outsider(c, &place, m->epoch))
         return -ERR_STALE;
@@ -357,7 +370,7 @@ void coord_serve_read(struct coord *c, const struct asker *asker, const struct m
     if (m->epoch != 0 && c->view != NULL && m->epoch != c->view->epoch)
         coord_count(c, COORD_STALE_EPOCH, 1);
     coord_count(c, COORD_READ, 1);
-    rc = read_own(c, m, &answer.u.READ_DONE);
+    rc = read_own(c, asker, m, &answer.u.READ_DONE);
     if (rc == 0 && (m->flags & READ_DURABLE) != 0) {
         rc = answer_durable(c, asker, &answer.u.READ_DONE);
         if (rc == 0)

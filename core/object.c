@@ -144,30 +144,21 @@ bool object_carried_out(const struct object *o, uint64_t request_id, struct dot 
     return known != NULL;
 }
 
-/* Insert into a list sorted by id that has room for one more. */
-static void insert_id(struct request_id *ids, uint32_t *count, struct request_id new)
+/* Add the write's request to a list sorted by id that has room for one more; returns how many are remembered then. It
+ * stays because it is the newest: see write_time(). */
+static uint32_t remember(const struct object *old, const struct object_write *w,
+                         struct request_id *ids)
 {
+    struct object_dots alive;
     uint32_t at = 0;
 
-    while (at < *count && ids[at].id < new.id)
+    while (at < old->id_count && ids[at].id < w->request_id)
         at++;
-    memmove(&ids[at + 1], &ids[at], (*count - at) * sizeof ids[0]);
-    ids[at] = new;
-    (*count)++;
-}
-
-/* Is the sibling of this dot there after the write? */
-struct written {
-    const struct object *old;
-    const struct object_write *w;
-};
-
-static bool is_left(const void *arg, struct dot dot)
-{
-    const struct written *x = arg;
-
-    return dot_equal(dot, x->w->dot) || (x->w->seen != NULL && !causal_covers(x->w->seen, dot) &&
-                                         object_has_sibling(x->old, dot));
+    memmove(&ids[at + 1], &ids[at], (old->id_count - at) * sizeof ids[0]);
+    ids[at] = (struct request_id){
+        .id = w->request_id, .dot = w->dot, .time = w->time, .informed = w->seen != NULL};
+    object_dots(old, w->seen != NULL ? w->seen : &old->causal, &alive);
+    return object_ids_forget(ids, old->id_count + 1, &alive, w->heir);
 }
 
 /* What a write has seen has been superseded, not only its place taken. */
@@ -395,13 +386,8 @@ int object_put(const struct object *old, const struct object_write *asked, struc
     timed.time = write_time(old, w);
     memcpy(ids, old->ids, old->id_count * sizeof ids[0]);
     note_superseded(w, ids, old->id_count);
-    if (w->request_id != 0) {
-        insert_id(
-            ids, &front.id_count,
-            (struct request_id){
-                .id = w->request_id, .dot = w->dot, .time = w->time, .informed = w->seen != NULL});
-        object_ids_forget(ids, &front.id_count, is_left, &(struct written){old, w}, w->heir);
-    }
+    if (w->request_id != 0)
+        front.id_count = remember(old, w, ids);
     int rc = check_write(old, w, kept);
 
     if (rc != 0)

@@ -44,9 +44,8 @@ struct sibling {
 };
 
 /* A request that was carried out. One that several coordinators took is there several times.
- * An object remembers the LIMIT_IDS_OLD newest by (time, dot), those no more than LIMIT_ID_MS older than the newest, and
- * those whose siblings are still there: but no more than LIMIT_IDS, where the others go before the latter. What goes for
- * lack of room coordinators remember (core/request_log.h). */
+ * An object remembers all executions of a request as long as one of them is a sibling or among the LIMIT_IDS_RECENT
+ * newest by (time, dot). So what it forgets has been superseded, and a receipt can say that (core/receipt.h). */
 struct request_id {
     uint64_t id; /* of the client's ID option, hashed with the key; never 0 */
     struct dot dot;
@@ -57,13 +56,13 @@ struct request_id {
     bool informed;
 };
 
-/* Hears of the requests that an object forgets. */
+/* Hears of each request that an object forgets, by its oldest execution. */
 struct request_heir {
     void (*take)(void *arg, const struct request_id *x);
     void *arg;
 };
 
-/* A decoded view of an encoded object. Borrows from the bytes it was opened on. Large (some KiB):
+/* A decoded view of an encoded object. Borrows from the bytes it was opened on. Large (43 KiB):
  * hosts keep a few, not one per request. */
 struct object {
     struct slice encoded;
@@ -94,6 +93,9 @@ int object_peek_key(struct slice encoded, struct slice *key);
 /* Walk siblings in dot_order(): start with *cursor = 0; returns false at the end. */
 bool object_next(const struct object *o, size_t *cursor, struct sibling *out);
 
+/* Is the write of this dot among the siblings? */
+bool object_has_sibling(const struct object *o, struct dot dot);
+
 /* The version digest: equal for two replicas that hold the same dots and have seen the same. */
 uint64_t object_digest(const struct object *o);
 
@@ -113,7 +115,7 @@ struct object_write {
     uint64_t expiry_ms;        /* 0: never */
     uint64_t now_ms;           /* what has expired by then is dead */
     uint64_t request_id;       /* 0: none */
-    struct dot earlier;        /* of this request, if others than old remember one; else vnode 0 */
+    struct dot earlier;        /* of this request, if a receipt tells of one; else vnode 0 */
     const struct request_heir *heir; /* of what old remembers and the result does not; or NULL */
     bool tombstone;
     struct slice value;     /* empty for a tombstone; may not lie in the buffer written to */
@@ -157,6 +159,13 @@ int object_put(const struct object *old, const struct object_write *asked, struc
 /* The dot of a request that o remembers to have been carried out; false: it does not. */
 bool object_carried_out(const struct object *o, uint64_t request_id, struct dot *dot);
 
+/* For each of o->ids: is its write among the siblings? */
+void object_ids_alive(const struct object *o, bool alive[LIMIT_IDS]);
+
+/* Take a sibling out, which then counts as superseded. `bytes` are those of o or a copy of them, and are changed in
+ * place; the result lies there. */
+struct slice object_remove(const struct object *o, struct dot dot, uint8_t *bytes);
+
 /* Merge two replicas' objects of one key: a sibling stays if both have it, or if the other's
  * context does not cover its dot. Appends the encoded result. Of a request that was carried
  * out several times the newest by (time, dot) stays, if its id is remembered; and none if one of them has been
@@ -169,8 +178,8 @@ bool object_carried_out(const struct object *o, uint64_t request_id, struct dot 
  *     superseded;
  *   - more than LIMIT_VECTOR vnodes, more than LIMIT_CLOUD single dots: see causal_join(); a superseded
  *     sibling may show again;
- *   - more than LIMIT_IDS request ids: the newest stay; a duplicate write whose id was forgotten
- *     before the two met stays a sibling.
+ *   - more than LIMIT_IDS_RECENT request ids: a duplicate write whose id was forgotten before the two met stays a
+ *     sibling until it meets the receipt; beyond LIMIT_IDS the oldest go without one.
  * The heir (or NULL) hears of requests that a or b remembers and the result does not, on error too.
  * -ERR_INVAL if the keys differ, -ERR_LIMIT (LIMIT_OBJECT, out's limit), -ERR_NOMEM;
  * nothing is appended on error. */

@@ -277,6 +277,27 @@ struct slice object_sibling_bytes(const struct object *o, size_t before, size_t 
     return slice_of(o->encoded.data + at, after - at);
 }
 
+struct slice object_remove(const struct object *o, struct dot dot, uint8_t *bytes)
+{
+    uint8_t count[10];
+    size_t from, to = o->siblings_at;
+    struct sibling s;
+
+    do {
+        from = to;
+        ASSERT(object_next(o, &to, &s));
+    } while (!dot_equal(s.dot, dot));
+    size_t count_at = o->siblings_at - (size_t)(varint_store(count, o->sibling_count) - count);
+    uint8_t *p = varint_store(bytes + count_at, o->sibling_count - 1);
+
+    memmove(p, bytes + o->siblings_at, from - o->siblings_at);
+    p += from - o->siblings_at;
+    memmove(p, bytes + to, o->encoded.len - to);
+    p += o->encoded.len - to;
+    object_encode_finish(bytes, p);
+    return slice_of(bytes, (size_t)(p - bytes));
+}
+
 uint64_t object_digest(const struct object *o)
 {
     if (o->encoded.len == 0)

@@ -44,18 +44,24 @@ void object_encode_finish(uint8_t *base, const uint8_t *end);
 /* The encoded bytes of the sibling that object_next() found between two values of its cursor. */
 struct slice object_sibling_bytes(const struct object *o, size_t before, size_t after);
 
-bool object_has_sibling(const struct object *o, struct dot dot);
-
 /* See to it that a context which has been joined from those of a and b covers their siblings: where the vector
  * was full it may have let go of them, and nobody could supersede a sibling that no context covers. What it
  * forgets for that is not `but`. a and b may be one. */
 void object_cover(struct causal *context, const struct object *a, const struct object *b,
                   struct dot but);
 
-/* Shorten a list sorted by id to what an object remembers (struct request_id); `alive` tells whether the sibling
- * of a dot is there, and the heir (or NULL) hears of those that go. */
-typedef bool object_alive_fn(const void *arg, struct dot dot);
-void object_ids_forget(struct request_id *ids, uint32_t *count, object_alive_fn *alive,
-                       const void *arg, const struct request_heir *heir);
+/* Dots of siblings, in dot_order(). */
+struct object_dots {
+    uint32_t count;
+    struct dot dot[LIMIT_SIBLINGS_MERGED];
+};
+
+/* Those of an object, but for what a context (or NULL) covers. */
+void object_dots(const struct object *o, const struct causal *but, struct object_dots *out);
+
+/* Shorten a list sorted by id to what an object with these siblings remembers (struct request_id); returns how many are
+ * left. The heir (or NULL) hears of those that go. */
+uint32_t object_ids_forget(struct request_id *ids, uint32_t count, const struct object_dots *alive,
+                           const struct request_heir *heir);
 
 #endif

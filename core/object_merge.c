@@ -3,7 +3,6 @@
 
 #include "base/check.h"
 #include "base/err.h"
-#include "core/hlc.h"
 #include "core/planted.h"
 
 /* Order by (time, dot): which write is newer. */
@@ -105,72 +104,6 @@ static bool walk_next(struct walk *w, struct sibling *s, struct slice *bytes)
     return false;
 }
 
-static bool is_newer(const struct request_id *x, const struct request_id *y)
-{
-    return order_newer(x->time, x->dot, y->time, y->dot) > 0;
-}
-
-static uint32_t count_newer(const struct request_id *ids, uint32_t count,
-                            const struct request_id *than)
-{
-    uint32_t newer = 0;
-
-    for (uint32_t i = 0; i < count; i++)
-        newer += is_newer(&ids[i], than);
-    return newer;
-}
-
-/* The oldest that is newer than `than` (NULL: of all). `count` if there is none. */
-static uint32_t find_oldest(const struct request_id *ids, uint32_t count,
-                            const struct request_id *than)
-{
-    uint32_t found = count;
-
-    for (uint32_t i = 0; i < count; i++)
-        if ((than == NULL || is_newer(&ids[i], than)) &&
-            (found == count || is_newer(&ids[found], &ids[i])))
-            found = i;
-    return found;
-}
-
-static void forget(struct request_id *ids, uint32_t *count, uint32_t at,
-                   const struct request_heir *heir)
-{
-    if (heir != NULL)
-        heir->take(heir->arg, &ids[at]);
-    memmove(&ids[at], &ids[at + 1], (*count - at - 1) * sizeof ids[0]);
-    (*count)--;
-}
-
-/* Which go depends on what is newer, and on what is alive, alone: so it does not matter where and when one is
- * forgotten. */
-void object_ids_forget(struct request_id *ids, uint32_t *count, object_alive_fn *alive,
-                       const void *arg, const struct request_heir *heir)
-{
-    struct request_id last = {0}; /* alive, as all older ones that are left */
-    uint64_t newest_ms = 0;
-
-    for (uint32_t i = 0; i < *count; i++)
-        if (hlc_ms(ids[i].time) > newest_ms)
-            newest_ms = hlc_ms(ids[i].time);
-    while (*count > LIMIT_IDS_OLD) {
-        uint32_t oldest = find_oldest(ids, *count, last.id != 0 ? &last : NULL);
-
-        if (oldest == *count)
-            break;
-        const struct request_id *x = &ids[oldest];
-        if (*count <= LIMIT_IDS && (newest_ms - hlc_ms(x->time) <= LIMIT_ID_MS ||
-                                    count_newer(ids, *count, x) < LIMIT_IDS_OLD))
-            return;
-        if (alive(arg, x->dot))
-            last = *x;
-        else
-            forget(ids, count, oldest, heir);
-    }
-    while (*count > LIMIT_IDS)
-        forget(ids, count, find_oldest(ids, *count, NULL), heir);
-}
-
 static int compare_ids(const struct request_id *x, const struct request_id *y)
 {
     return x->id != y->id ? (x->id < y->id ? -1 : 1) : dot_order(x->dot, y->dot);
@@ -184,8 +117,8 @@ static bool is_superseded(const struct object *o, const struct request_id *x)
     for (uint32_t i = 0; i < o->id_count; i++)
         if (compare_ids(&o->ids[i], x) == 0)
             return !o->ids[i].yielded;
-    /* Either somebody wrote here who had seen it, or it has been forgotten. */
-    return count_newer(o->ids, o->id_count, x) < LIMIT_IDS_OLD;
+    /* Either somebody wrote here who had seen it, or it has been forgotten, which only a full list does to others. */
+    return o->id_count < LIMIT_IDS;
 }
 
 /* All executions of one request that are remembered. The newest stays, unless another one has been superseded: then
@@ -211,21 +144,8 @@ static void settle(struct merge *m, struct request_id *x, uint32_t count)
     }
 }
 
-/* Does the sibling of this dot stay? */
-static bool is_left(const void *arg, struct dot dot)
-{
-    const struct merge *m = arg;
-    bool in_a = object_has_sibling(m->a, dot), in_b = object_has_sibling(m->b, dot);
-
-    for (uint32_t i = 0; i < m->dead_count; i++)
-        if (dot_equal(m->dead[i], dot))
-            return false;
-    return (in_a && (in_b || !causal_covers(&m->b->causal, dot))) ||
-           (in_b && !causal_covers(&m->a->causal, dot));
-}
-
 /* Join the remembered ids, and find the siblings that are to go for their sake. */
-static void merge_ids(struct merge *m, const struct request_heir *heir)
+static void merge_ids(struct merge *m)
 {
     const struct object *a = m->a, *b = m->b;
     uint32_t i = 0, j = 0;
@@ -246,7 +166,21 @@ static void merge_ids(struct merge *m, const struct request_heir *heir)
         if (j - i > 1 || m->ids[i].yielded)
             settle(m, &m->ids[i], j - i);
     }
-    object_ids_forget(m->ids, &m->id_count, is_left, m, heir);
+}
+
+/* To be called when it is known which siblings stay. */
+static void forget_ids(struct merge *m, const struct request_heir *heir)
+{
+    struct object_dots alive;
+    struct walk w;
+    struct sibling s;
+    struct slice encoded;
+
+    alive.count = 0;
+    walk_start(&w, m);
+    while (walk_next(&w, &s, &encoded))
+        alive.dot[alive.count++] = s.dot;
+    m->id_count = object_ids_forget(m->ids, m->id_count, &alive, heir);
 }
 
 /* How many siblings stay, and their encoded size. */
@@ -349,13 +283,15 @@ int object_merge(const struct object *a, const struct object *b, const struct re
     causal_copy(&both, &a->causal);
     causal_join(&both, &b->causal);
     object_cover(&both, a, b, (struct dot){0, 0});
-    merge_ids(&m, heir);
+    merge_ids(&m);
     uint32_t count = count_siblings(&m, &bytes);
 
     if (count > LIMIT_SIBLINGS_MERGED) {
         find_floor(&m);
         count = count_siblings(&m, &bytes);
     }
+    if (m.id_count > LIMIT_IDS_RECENT)
+        forget_ids(&m, heir);
     struct object_front front = {a->key, &both, m.ids, m.id_count, count};
     int rc = object_reserve(out, object_bound(&front, bytes), &base);
 

@@ -289,7 +289,9 @@ static int look(struct clients *c, struct key_use *use)
 {
     struct engine *e = c->engine;
     uint64_t token = use->first->token;
-    struct msg_GET get = {.key = use->first->put.key, .timeout_ms = e->conf.timeout_ms / 2};
+    struct msg_GET get = {.key = use->first->put.key,
+                          .timeout_ms = e->conf.timeout_ms / 2,
+                          .request_id = use->first->put.request_id};
 
     begin(&c->order, use, token, true);
     int rc = e->get(e->arg, token, &get);

@@ -145,6 +145,12 @@ static void arrived(struct sim *s, const struct event *e)
         failed(s, (unsigned)r->client, true, (unsigned)-r->status);
         return;
     }
+    /* The answer is lost, and its client asks again when much else has been written. */
+    if (r->is_write && s->write[r->write].request_id != 0 && !s->clients_stopped &&
+        sim_percent(s, 2)) {
+        sim_after(s, sim_range(s, MS(1), SEC(2)), step, NULL, (unsigned)r->client, 1);
+        return;
+    }
     if (r->is_write)
         learn_from_write(s, c, r);
     else
@@ -447,11 +453,24 @@ void client_check_write(struct sim *s, unsigned key, unsigned node, bool delete)
     struct write w = {
         .key = (uint16_t)key, .kind = delete ? WRITE_DELETE : WRITE_PUT, .length = 32};
     uint32_t number = oracle_write(s, &w);
-    struct request *r = new_request(s, -1, key);
 
     s->write[number].request_id = number + 1;
+    client_check_attempt(s, number, node);
+}
+
+void client_check_wait(struct sim *s)
+{
+    while (s->checks_waiting > 0)
+        sim_run_until(s, s->now + MS(5));
+}
+
+void client_check_attempt(struct sim *s, uint32_t write, unsigned node)
+{
+    unsigned key = s->write[write].key;
+    struct request *r = new_request(s, -1, key);
+
     r->is_write = true;
-    r->write = number;
+    r->write = write;
     r->timeout_us = SEC(2);
     r->node = (uint16_t)node;
     r->worker = worker_of_key(s, node, key);

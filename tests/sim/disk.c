@@ -35,6 +35,34 @@ static void blob_set(struct blob **to, struct blob *from)
     *to = from;
 }
 
+unsigned disk_add_row(struct sim *s, struct slice key)
+{
+    if (s->rows == SIM_ROWS)
+        sim_fail(s, "the simulator has too few rows");
+    struct key *row = &s->key[s->rows];
+
+    if (s->rows >= s->keys)
+        snprintf(row->name, sizeof row->name, "receipt%u", s->rows);
+    row->slice = slice_of(blob_make(key)->bytes, key.len);
+    row->position = position_of(key);
+    row->partition = position_partition(&row->position, s->q_bits);
+    unsigned *link = &s->first_row[row->partition];
+
+    while (*link != NO_ROW && position_compare(&s->key[*link].position, &row->position) < 0)
+        link = &s->key[*link].next_row;
+    row->next_row = *link;
+    *link = s->rows;
+    return s->rows++;
+}
+
+unsigned disk_row_at(const struct sim *s, const struct position *pos)
+{
+    FOR_ROWS (s, position_partition(pos, s->q_bits), k)
+        if (position_compare(&s->key[k].position, pos) == 0)
+            return k;
+    return NO_ROW;
+}
+
 static struct disk *disk_of(struct worker *w)
 {
     return &w->sim->node[w->node].disk;
@@ -190,10 +218,13 @@ int disk_store(struct worker *w, unsigned key, struct slice object, uint64_t *ls
         disk_blob_drop(b);
         return -ERR_DISKFULL;
     }
-    oracle_stored(w->sim, w->node, key,
-                  old != NULL && d->live.damaged[key] == SOUND ? slice_of(old->bytes, old->len)
-                                                               : slice_of(NULL, 0),
-                  slice_of(b->bytes, b->len));
+    if (key >= w->sim->keys)
+        check_receipt(w->sim, object);
+    else
+        oracle_stored(w->sim, w->node, key,
+                      old != NULL && d->live.damaged[key] == SOUND ? slice_of(old->bytes, old->len)
+                                                                   : slice_of(NULL, 0),
+                      slice_of(b->bytes, b->len));
     if (d->vnode[w->sim->key[key].partition].id == 0)
         disk_vnode_create(w->sim, w->node, w->sim->key[key].partition);
     if (op.given)
@@ -241,9 +272,7 @@ void disk_vnode_drop(struct sim *s, unsigned node, unsigned partition)
     struct worker *w = &s->node[node].worker[ring_worker_of(partition, (uint16_t)s->workers)];
 
     sim_trace(s, "drop vnode", node, partition, 0);
-    for (unsigned k = 0; k < s->keys; k++) {
-        if (s->key[k].partition != partition)
-            continue;
+    FOR_ROWS (s, partition, k) {
         for (uint32_t i = 0; i < w->journal.count; i++)
             ASSERT(w->journal.ops[i].key != k);
         blob_set(&d->live.object[k], NULL);
@@ -262,8 +291,8 @@ void disk_flush(struct sim *s, unsigned node, unsigned partition)
 {
     struct disk *d = &s->node[node].disk;
 
-    for (unsigned k = 0; k < s->keys; k++) {
-        if (s->key[k].partition != partition || d->live.damaged[k] == DAMAGED)
+    FOR_ROWS (s, partition, k) {
+        if (d->live.damaged[k] == DAMAGED)
             continue;
         if (d->unlogged[k] == UNLOGGED)
             blob_set(&d->durable.object[k], d->live.object[k]);
@@ -277,8 +306,8 @@ void disk_flush(struct sim *s, unsigned node, unsigned partition)
 
 bool disk_unlogged(const struct sim *s, unsigned node, unsigned partition)
 {
-    for (unsigned k = 0; k < s->keys; k++)
-        if (s->key[k].partition == partition && s->node[node].disk.unlogged[k] != LOGGED)
+    FOR_ROWS (s, partition, k)
+        if (s->node[node].disk.unlogged[k] != LOGGED)
             return true;
     return false;
 }
@@ -443,14 +472,14 @@ bool disk_crashed(struct worker *w, bool power)
     j->syncing = j->next_us = 0;
     w->shown = 0;
     poison(w);
-    for (unsigned k = 0; k < w->sim->keys; k++) {
+    for (unsigned k = 0; k < w->sim->rows; k++) {
         if (!owns(w, k))
             continue;
         blob_set(&d->live.object[k], d->durable.object[k]);
         d->unlogged[k] = LOGGED;
         d->live.damaged[k] = d->durable.damaged[k];
         blob_set(&d->live.given[k], d->durable.given[k]);
-        for (unsigned n = 0; n < SIM_NODES; n++)
+        for (unsigned n = 0; k < w->sim->keys && n < SIM_NODES; n++)
             d->live.hint[n][k] = d->durable.hint[n][k];
     }
     return forgets;
@@ -487,7 +516,7 @@ void disk_started(struct worker *w)
 
 static void image_copy(struct image *to, const struct image *from)
 {
-    for (unsigned k = 0; k < SIM_KEYS; k++) {
+    for (unsigned k = 0; k < SIM_ROWS; k++) {
         blob_set(&to->object[k], from->object[k]);
         blob_set(&to->given[k], from->given[k]);
         to->damaged[k] = from->damaged[k];
@@ -503,7 +532,7 @@ void disk_wipe(struct sim *s, unsigned node)
     ASSERT(!s->node[node].up);
     image_copy(&d->live, &empty);
     image_copy(&d->durable, &empty);
-    for (unsigned k = 0; k < SIM_KEYS; k++)
+    for (unsigned k = 0; k < SIM_ROWS; k++)
         blob_set(&d->flushed[k], NULL);
     memset(d->dirty_ms, 0, sizeof d->dirty_ms);
     if (!COORD_BUG(HORIZON_SURVIVES)) {
@@ -536,7 +565,7 @@ void disk_restore(struct sim *s, unsigned node)
     image_copy(&d->live, &d->backup);
     image_copy(&d->durable, &d->backup);
     memcpy(d->vnode, d->backup_vnode, sizeof d->vnode);
-    for (unsigned k = 0; k < SIM_KEYS; k++) {
+    for (unsigned k = 0; k < SIM_ROWS; k++) {
         blob_set(&d->flushed[k], d->backup.object[k]);
         blob_set(&d->live.given[k], NULL);
         blob_set(&d->durable.given[k], NULL);

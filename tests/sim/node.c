@@ -50,10 +50,10 @@ bool node_defer(struct sim *s, unsigned node, const struct event *e)
 
 static unsigned key_at(const struct sim *s, const struct position *pos)
 {
-    for (unsigned k = 0; k < s->keys; k++)
-        if (position_compare(&s->key[k].position, pos) == 0)
-            return k;
-    UNREACHABLE();
+    unsigned k = disk_row_at(s, pos);
+
+    ASSERT(k != NO_ROW);
+    return k;
 }
 
 static unsigned node_of_id(const struct sim *s, const struct node_id *id)
@@ -90,8 +90,10 @@ static int host_load(void *arg, uint32_t partition, const struct position *pos, 
                      struct slice *object, uint64_t *lsn)
 {
     struct worker *w = arg;
-    unsigned k = key_at(w->sim, pos);
+    unsigned k = disk_row_at(w->sim, pos);
 
+    if (k == NO_ROW)
+        k = disk_add_row(w->sim, key);
     ASSERT(partition == w->sim->key[k].partition && slice_equal(key, w->sim->key[k].slice));
     return load_shown(w, k, object, lsn);
 }
@@ -111,12 +113,10 @@ static int host_load_at(void *arg, uint32_t partition, const struct position *po
                         struct slice *object, uint64_t *lsn)
 {
     struct worker *w = arg;
+    unsigned k = disk_row_at(w->sim, pos);
 
     (void)partition;
-    for (unsigned k = 0; k < w->sim->keys; k++)
-        if (position_compare(&w->sim->key[k].position, pos) == 0)
-            return load_shown(w, k, object, lsn);
-    return -ERR_NOTFOUND;
+    return k != NO_ROW ? load_shown(w, k, object, lsn) : -ERR_NOTFOUND;
 }
 
 static int host_drop(void *arg, uint32_t partition, const struct position *pos, struct slice key,

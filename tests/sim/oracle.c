@@ -791,16 +791,6 @@ static void check_beside(struct sim *s, const struct key *key, struct slice obje
     }
 }
 
-/* Were requests with an ID so few that no replica has forgotten one? */
-static bool remembers_all(const struct sim *s, const struct key *key)
-{
-    uint32_t executions = 0;
-
-    for (unsigned e = 0; e < key->event_count; e++)
-        executions += s->write[key->event[e].write].request_id != 0;
-    return executions < (s->wrong_clocks ? LIMIT_IDS_OLD : LIMIT_IDS);
-}
-
 /* A fallback has given the write to a primary, from which a power cut took it before it was synced. The fallback's copy
  * stays, and comes back with anti-entropy, which does not run with --early. */
 static bool is_kept(struct sim *s, unsigned k, uint32_t write)
@@ -851,7 +841,7 @@ static void check_key(struct sim *s, unsigned k)
             sim_fail(s, "%s: acknowledged write %u is lost", key->name, key->acked[i]);
         for (unsigned e = 0; e < key->event_count; e++)
             alive += bits_has(&w->events, e) && bits_has(&siblings, e);
-        if (alive > 1 && w->request_id != 0 && remembers_all(s, key))
+        if (alive > 1 && w->request_id != 0)
             sim_fail(s, "%s: write %u is there twice although its request id is the same",
                      key->name, key->acked[i]);
         if (key->cart && (w->items & ~items) != 0)

@@ -475,16 +475,16 @@ static void purge(struct repairer *r, unsigned partition)
     struct worker *w = &s->node[r->node].worker[ring_worker_of(partition, (uint16_t)s->workers)];
     uint64_t lsn;
 
-    for (unsigned k = 0; k < s->keys; k++) {
+    FOR_ROWS (s, partition, k) {
         const struct blob *b = d->live.object[k];
 
-        if (s->key[k].partition != partition || b == NULL || b != d->flushed[k] ||
-            d->live.damaged[k] != SOUND)
+        if (b == NULL || b != d->flushed[k] || d->live.damaged[k] != SOUND)
             continue;
         ASSERT(object_open(&o, slice_of(b->bytes, b->len)) == 0);
         if (!horizon_purges(&o, node_wall_ms(s, r->node), d->vnode[partition].horizon_ms))
             continue;
-        check_purge(s, r->node, k);
+        if (k < s->keys)
+            check_purge(s, r->node, k);
         disk_drop(w, k, &lsn);
         worker_turn(w);
     }
@@ -530,8 +530,8 @@ static bool is_clean(const struct sim *s, unsigned node, unsigned partition)
     for (uint32_t i = 0; i < j->count; i++)
         if (s->key[j->ops[i].key].partition == partition)
             return false;
-    for (unsigned k = 0; k < s->keys; k++)
-        if (s->key[k].partition == partition && s->node[node].disk.dirty_ms[k] != 0)
+    FOR_ROWS (s, partition, k)
+        if (s->node[node].disk.dirty_ms[k] != 0)
             return false;
     return true;
 }

@@ -86,6 +86,16 @@ static uint64_t digest_of(const struct blob *b)
     return object_digest(&opened);
 }
 
+/* Are there so many rows around it, receipts among them, that they may be moved as a range, without a look? */
+static bool is_crowded(const struct sim *s, const struct disk *d, unsigned key)
+{
+    unsigned rows = 0;
+
+    FOR_ROWS (s, s->key[key].partition, k)
+        rows += d->flushed[k] != NULL;
+    return rows > EXCHANGE_LIST_ROWS;
+}
+
 void check_begin(struct run *r)
 {
     struct sim *s = r->owner->sim;
@@ -98,6 +108,7 @@ void check_begin(struct run *r)
                  peer->vnode[r->partition].standing == STANDING_WHOLE;
     for (unsigned k = 0; k < s->keys; k++)
         r->same[k] = whole && d->flushed[k] != NULL && peer->flushed[k] != NULL &&
+                     !is_crowded(s, d, k) && !is_crowded(s, peer, k) &&
                      digest_of(d->live.object[k]) == digest_of(peer->live.object[k]);
     for (unsigned k = 0; k < s->keys; k++)
         /* A damaged row may still be in the tree when the key has been written again. */
@@ -180,12 +191,12 @@ void check_merged(struct sim *s, unsigned node, const struct run *run, const str
         ASSERT(object_open(&opened, slice_of(b->bytes, len)) == 0);
         while (!slice_equal(opened.key, s->key[k].slice))
             k++;
-        if (took.data[i] <= REPAIR_TOOK_SAME && (m->flags & REPAIR_FILL) == 0 &&
+        if (k < s->keys && took.data[i] <= REPAIR_TOOK_SAME && (m->flags & REPAIR_FILL) == 0 &&
             s->node[node].disk.vnode[s->key[k].partition].id != 0 && !holds(s, node, k, b))
             sim_fail(s, "%s: node %u says that it has what anti-entropy brought, and has not",
                      s->key[k].name, node);
         free(b);
-        if (took.data[i] == REPAIR_TOOK_SAME && run != NULL)
+        if (k < s->keys && took.data[i] == REPAIR_TOOK_SAME && run != NULL)
             check_in_vain(s, node, run, k);
     }
 }
@@ -232,7 +243,7 @@ void check_drop(struct sim *s, unsigned node, unsigned k)
 {
     const struct blob *b = s->node[node].disk.live.object[k];
 
-    if (b != NULL && !check_buried(s, k, b))
+    if (k < s->keys && b != NULL && !check_buried(s, k, b))
         sim_fail(s, "%s: node %u drops as dead what nobody has deleted", s->key[k].name, node);
 }
 
@@ -307,7 +318,7 @@ static const char *leftover(struct sim *s)
                 return text;
             }
         }
-        for (unsigned k = 0; k < s->keys; k++) {
+        for (unsigned k = 0; k < s->rows; k++) {
             bool tombstone;
 
             if (d->live.object[k] == NULL)
@@ -356,12 +367,6 @@ void check_repaired_by_itself(struct sim *s)
 
 /* --- scenes --- */
 
-static void wait_for_checks(struct sim *s)
-{
-    while (s->checks_waiting > 0)
-        sim_run_until(s, s->now + MS(5));
-}
-
 /* A read by one replica as soon as it has links to the others, and before anti-entropy is there. */
 static struct request *read_before_repair(struct sim *s, unsigned k, unsigned node)
 {
@@ -370,7 +375,7 @@ static struct request *read_before_repair(struct sim *s, unsigned k, unsigned no
     s->repair_paused = true;
     sim_run_until(s, s->now + MS(500));
     r = client_check_one(s, k, node, 1);
-    wait_for_checks(s);
+    client_check_wait(s);
     s->repair_paused = false;
     return r;
 }
@@ -399,7 +404,7 @@ void check_wiped(struct sim *s)
     s->amnesiacs |= 1u << walk->member[1];
     s->calm = false;
     client_check_write(s, k, walk->member[0], false);
-    wait_for_checks(s);
+    client_check_wait(s);
     sim_run_until(s, s->now + SEC(2));
     node_crash(s, walk->member[1]);
     disk_wipe(s, walk->member[1]);
@@ -440,7 +445,7 @@ void check_late(struct sim *s)
     cut_off(s, node, true);
     sim_run_until(s, s->now + SEC(2));
     client_check_write(s, k, node, true);
-    wait_for_checks(s);
+    client_check_wait(s);
     sim_run_until(s, s->now + 2200 * s->hint_age_ms + s->repair_interval_us + SEC(1));
     cut_off(s, node, false);
     sim_run_until(s, s->now + 2 * s->repair_interval_us + SEC(5));
@@ -474,12 +479,12 @@ void check_apart(struct sim *s)
         return;
     s->calm = false;
     client_check_write(s, k, walk->member[0], false);
-    wait_for_checks(s);
+    client_check_wait(s);
     sim_run_until(s, s->now + SEC(2));
     cut_off(s, node, true);
     sim_run_until(s, s->now + SEC(2));
     client_check_write(s, k, node, false);
-    wait_for_checks(s);
+    client_check_wait(s);
     uint32_t write = s->write_count - 1;
     bool taken = shows(s, node, k, write);
 
@@ -504,7 +509,7 @@ void check_away(struct sim *s)
     node_crash(s, walk->member[1]);
     sim_run_until(s, s->now + SEC(2));
     client_check_write(s, k, walk->member[0], sim_percent(s, 50));
-    wait_for_checks(s);
+    client_check_wait(s);
     sim_run_until(s, s->now + 2500 * s->hint_age_ms + s->repair_interval_us + SEC(2));
     node_start(s, walk->member[1]);
     r = read_before_repair(s, k, walk->member[1]);

@@ -45,11 +45,10 @@ int repair_leaves(void *arg, uint32_t partition, const uint64_t **leaves, unsign
                          5;
     *leaves = table;
     memset(table, 0, sizeof table);
-    for (unsigned k = 0; k < s->keys; k++) {
+    FOR_ROWS (s, partition, k) {
         uint64_t high = 0;
 
-        if (s->key[k].partition != partition ||
-            !entry_of(s, r->owner->node, k, disk_of(r)->flushed[k], &e))
+        if (!entry_of(s, r->owner->node, k, disk_of(r)->flushed[k], &e))
             continue;
         for (int i = 0; i < 8; i++)
             high = high << 8 | e.pos.b[i];
@@ -63,18 +62,14 @@ static int next_key(const struct run *r, uint32_t partition, const struct positi
                     const struct position *last)
 {
     const struct sim *s = r->owner->sim;
-    int best = -1;
 
-    for (unsigned k = 0; k < s->keys; k++) {
+    FOR_ROWS (s, partition, k) {
         const struct position *pos = &s->key[k].position;
 
-        if (s->key[k].partition != partition || disk_of(r)->flushed[k] == NULL ||
-            position_compare(pos, at) < (past ? 1 : 0) || position_compare(pos, last) > 0)
-            continue;
-        if (best < 0 || position_compare(pos, &s->key[best].position) < 0)
-            best = (int)k;
+        if (disk_of(r)->flushed[k] != NULL && position_compare(pos, at) >= (past ? 1 : 0))
+            return position_compare(pos, last) <= 0 ? (int)k : -1;
     }
-    return best;
+    return -1;
 }
 
 int repair_rows(void *arg, uint32_t partition, const struct position *first,
@@ -139,9 +134,7 @@ struct exchange_side repair_side(struct sim *s, unsigned node, unsigned partitio
         side.horizon_ms = COORD_BUG(CLOCK_BELIEVED)
                               ? v->horizon_ms
                               : horizon_believed(v->horizon_ms, s->conf.late_after_ms, side.now_ms);
-    for (unsigned k = 0; k < s->keys; k++) {
-        if (s->key[k].partition != partition)
-            continue;
+    FOR_ROWS (s, partition, k) {
         if (d->dirty_ms[k] != 0 && d->dirty_ms[k] < side.as_of_ms)
             side.as_of_ms = d->dirty_ms[k];
         if (entry_of(s, node, k, d->flushed[k], &e))
@@ -159,9 +152,10 @@ void repair_look_at_tree(struct sim *s, unsigned node, const struct repair_LOOK 
         struct exchange_entry e = {.time_ms = 0};
 
         memcpy(e.pos.b, m->positions.data + at, POSITION_BYTES);
-        for (unsigned k = 0; k < s->keys; k++)
-            if (position_compare(&s->key[k].position, &e.pos) == 0)
-                entry_of(s, node, k, s->node[node].disk.flushed[k], &e);
+        unsigned k = disk_row_at(s, &e.pos);
+
+        if (k != NO_ROW)
+            entry_of(s, node, k, s->node[node].disk.flushed[k], &e);
         exchange_entry_encode(&e, bytes);
         ASSERT(buf_append(out, bytes, sizeof bytes) == 0);
     }

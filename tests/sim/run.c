@@ -86,6 +86,8 @@ static void make_keys(struct sim *s, unsigned n)
 {
     bool strict = !s->amnesia && sim_percent(s, 80) && !s->rivals;
 
+    for (unsigned p = 0; p < SIM_PARTITIONS; p++)
+        s->first_row[p] = NO_ROW;
     s->keys = (unsigned)sim_range(s, 4, SIM_KEYS);
     for (unsigned k = 0; k < s->keys; k++) {
         struct key *key = &s->key[k];
@@ -98,9 +100,8 @@ static void make_keys(struct sim *s, unsigned n)
                  : key->cart ? "cart"
                              : "key",
                  k);
-        key->slice = slice_str(key->name);
-        key->position = position_of(key->slice);
-        key->partition = position_partition(&key->position, s->q_bits);
+        key->event = calloc(SIM_EVENTS, sizeof key->event[0]);
+        ASSERT(key->event != NULL && disk_add_row(s, slice_str(key->name)) == k);
     }
 }
 
@@ -220,8 +221,7 @@ static void read_key(struct sim *s, unsigned k)
     for (int tries = 0;; tries++) {
         s->checks_failed = 0;
         client_check_read(s, k);
-        while (s->checks_waiting > 0)
-            sim_run_until(s, s->now + MS(5));
+        client_check_wait(s);
         if (s->checks_failed == 0)
             return;
         if (tries == 5)
@@ -249,8 +249,7 @@ static void check_late_repair(struct sim *s)
     /* Long enough to count as silent, too short for its links to be given up. */
     node_freeze(s, walk->member[1], MS(s->conf.replica_ms + 30));
     client_check_pair(s, k, walk->member[0]);
-    while (s->checks_waiting > 0)
-        sim_run_until(s, s->now + MS(5));
+    client_check_wait(s);
     sim_run_until(s, s->now + SEC(2));
     oracle_converged(s, false);
 }
@@ -288,8 +287,7 @@ static void check_newest_lost(struct sim *s)
     node_start(s, node);
     sim_run_until(s, s->now + MS(500));
     client_check_write(s, k, node, false);
-    while (s->checks_waiting > 0)
-        sim_run_until(s, s->now + MS(5));
+    client_check_wait(s);
     s->repair_paused = false;
     read_key(s, k);
     sim_run_until(s, s->now + SEC(2));
@@ -314,8 +312,7 @@ static void check_own_hint(struct sim *s)
             node_crash(s, n);
     sim_run_until(s, s->now + SEC(2));
     client_check_write(s, k, walk->member[0], false);
-    while (s->checks_waiting > 0)
-        sim_run_until(s, s->now + MS(5));
+    client_check_wait(s);
     sim_run_until(s, s->now + SEC(3));
     for (unsigned n = 0; n < s->nodes; n++)
         if ((down >> n & 1) != 0)
@@ -358,8 +355,7 @@ static void check_fallbacks(struct sim *s)
             return; /* with nobody left to agree with for so long it may answer nothing */
     s->checks_failed = 0;
     client_check_pair(s, k, walk->member[0]);
-    while (s->checks_waiting > 0)
-        sim_run_until(s, s->now + MS(5));
+    client_check_wait(s);
     if ((s->checks_failed != 0) != s->key[k].strict)
         sim_fail(s, "%s: a read of two with one primary and a fallback alive %s", s->key[k].name,
                  s->checks_failed != 0 ? "fails" : "succeeds");
@@ -406,6 +402,7 @@ uint64_t sim_run(const struct sim_options *options)
     check_late_repair(s);
     check_newest_lost(s);
     check_own_hint(s);
+    check_late_retry(s);
     check_fallbacks(s);
     sim_trace(s, "end", s->writes_ok, s->reads_ok, s->net.messages);
     if (options->log)

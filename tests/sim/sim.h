@@ -9,6 +9,7 @@
  *   repair.c  antientropyd of each node: the host of core/exchange.h and core/horizon.h
  *   repair_net.c, repair_disk.c, repair_check.c  its connections, what it sees of the disk, what must hold
  *   oracle.c  what causality permits, from explicit sets of writes; the checkers
+ *   receipt.c receipts as rows of the disks, and what must hold of retries that come late
  *   failed.c  whether a request had to fail
  *   fault.c   chaos
  *   ring.c    changes of the ring: gossip, copies of partitions, administrators
@@ -35,7 +36,8 @@ enum {
     SIM_NODES = 7,
     SIM_WORKERS = 3,
     SIM_PARTITIONS = 16,
-    SIM_KEYS = 24,
+    SIM_KEYS = 24,    /* of clients */
+    SIM_ROWS = 4096,  /* those, and the keys of receipts behind them */
     SIM_EVENTS = 512, /* dots issued for one key */
     SIM_WORDS = SIM_EVENTS / 64,
     SIM_CLIENTS = 16,
@@ -121,19 +123,19 @@ enum unlogged { LOGGED, UNLOGGED, LOGGED_SINCE };
 
 /* What is on disk, or as a worker sees it. */
 struct image {
-    struct blob *object[SIM_KEYS];
-    struct blob *given[SIM_KEYS]; /* by others than anti-entropy: the newest such state */
+    struct blob *object[SIM_ROWS];
+    struct blob *given[SIM_ROWS]; /* by others than anti-entropy: the newest such state */
     uint8_t hint[SIM_NODES][SIM_KEYS];
-    uint8_t damaged[SIM_KEYS]; /* enum damage */
+    uint8_t damaged[SIM_ROWS]; /* enum damage */
 };
 
 struct disk {
     struct image live, durable;
-    struct blob *flushed[SIM_KEYS]; /* what trees are made of */
-    uint8_t unlogged[SIM_KEYS];     /* enum unlogged */
-    uint64_t stored_us[SIM_KEYS];   /* when the record was last written */
-    uint64_t mended_us[SIM_KEYS];   /* when a damaged record last went, or was written anew */
-    uint64_t dirty_ms[SIM_KEYS];    /* wall time of the first write that is not flushed; 0: none */
+    struct blob *flushed[SIM_ROWS]; /* what trees are made of */
+    uint8_t unlogged[SIM_ROWS];     /* enum unlogged */
+    uint64_t stored_us[SIM_ROWS];   /* when the record was last written */
+    uint64_t mended_us[SIM_ROWS];   /* when a damaged record last went, or was written anew */
+    uint64_t dirty_ms[SIM_ROWS];    /* wall time of the first write that is not flushed; 0: none */
     uint64_t hint_ms[SIM_NODES][SIM_KEYS];
     bool used[SIM_PARTITIONS];        /* there has been a vnode before */
     uint64_t back_us[SIM_PARTITIONS]; /* when a surplus vnode was last away no more; outlives it */
@@ -163,6 +165,15 @@ struct journal {
 
 struct worker;
 
+/* All rows that any disk has had of a partition, in the order of their positions. */
+#define NO_ROW UINT32_MAX
+#define FOR_ROWS(s, partition, k)                                                                  \
+    for (unsigned k = (s)->first_row[partition]; k != NO_ROW; k = (s)->key[k].next_row)
+
+/* Give a key its row; the bytes are copied. */
+unsigned disk_add_row(struct sim *s, struct slice key);
+/* The row at a position, or NO_ROW. */
+unsigned disk_row_at(const struct sim *s, const struct position *pos);
 void disk_blob_drop(struct blob *b); /* one reference */
 int disk_load(struct worker *w, unsigned key, struct slice *object);
 int disk_store(struct worker *w, unsigned key, struct slice object, uint64_t *lsn);
@@ -352,12 +363,13 @@ struct key {
     struct slice slice;
     struct position position;
     unsigned partition;
+    unsigned next_row; /* see FOR_ROWS */
     bool cart, strict;
     unsigned n;
     uint32_t event_count;
-    struct write_event event[SIM_EVENTS];
-    struct bits past; /* of any event */
-    uint32_t *acked;  /* writes in the order of their acknowledgement */
+    struct write_event *event; /* room for SIM_EVENTS; a receipt has none */
+    struct bits past;          /* of any event */
+    uint32_t *acked;           /* writes in the order of their acknowledgement */
     uint32_t acked_count, acked_capacity;
     uint64_t items;                     /* of a cart: so far handed out */
     bool forgetful;                     /* a crash may have cost hints that were owed */
@@ -429,6 +441,13 @@ void oracle_read_sent(struct sim *s, const struct worker *from, uint64_t request
 void oracle_read_done(struct sim *s, struct worker *to, unsigned from,
                       const struct msg_READ_DONE *m);
 
+/* --- receipt.c --- */
+
+/* A receipt is stored at a node. */
+void check_receipt(struct sim *s, struct slice object);
+/* A write is retried long after it was superseded, at a replica that has missed all of that. */
+void check_late_retry(struct sim *s);
+
 /* --- failed.c --- */
 
 /* A request failed: was that necessary? */
@@ -467,6 +486,10 @@ void client_check_read(struct sim *s, unsigned key);
 struct request *client_check_one(struct sim *s, unsigned key, unsigned node, unsigned r);
 /* A plain write through a node. */
 void client_check_write(struct sim *s, unsigned key, unsigned node, bool delete);
+/* An attempt at a write of oracle_write() through a node, with an empty context if it has one. */
+void client_check_attempt(struct sim *s, uint32_t write, unsigned node);
+/* Run until all of these have been answered. */
+void client_check_wait(struct sim *s);
 /* A read of two replicas through the worker of a node that owns the key. */
 void client_check_pair(struct sim *s, unsigned key, unsigned node);
 /* A worker died: its clients notice. */
@@ -594,8 +617,9 @@ struct sim {
     uint32_t removed;      /* bit per node: taken out by force, never to come back */
     bool chaos, clients_stopped;
     /* the oracle */
-    unsigned keys;
-    struct key key[SIM_KEYS];
+    unsigned keys, rows;
+    unsigned first_row[SIM_PARTITIONS]; /* see FOR_ROWS */
+    struct key key[SIM_ROWS];
     struct write *write;
     uint32_t write_count, write_capacity;
     uint64_t current_write; /* that is being coordinated; UINT64_MAX: none */

@@ -16,6 +16,7 @@
 #define KIT_MEMBERS  6
 #define KIT_WORKERS  2
 #define KIT_KEYS     4
+#define KIT_ROWS     256 /* those keys, and receipts behind them */
 #define KIT_MESSAGES 4096
 #define KIT_HINTS    4096
 
@@ -39,7 +40,7 @@ struct kit_node {
     void *memory;
     struct coord *coord;
     struct buf a, b;
-    struct kit_record records[KIT_KEYS];
+    struct kit_record records[KIT_ROWS];
     uint8_t *lent; /* by load, until the next load or store */
     struct kit_hint hints[KIT_HINTS];
     uint32_t hint_count;
@@ -81,9 +82,11 @@ struct kit {
     uint64_t events[COORD_EVENTS];
     uint32_t piling, most_piled; /* times that versions were said to pile up, and to how many */
     char keys[KIT_KEYS][16];
+    struct position receipts[KIT_ROWS - KIT_KEYS];
+    uint32_t receipt_count;
 };
 
-static inline uint32_t kit_key_at(const struct kit *k, const struct position *pos)
+static inline uint32_t kit_key_at(struct kit *k, const struct position *pos)
 {
     for (uint32_t i = 0; i < KIT_KEYS; i++) {
         struct position p = position_of(slice_str(k->keys[i]));
@@ -91,7 +94,12 @@ static inline uint32_t kit_key_at(const struct kit *k, const struct position *po
         if (position_compare(&p, pos) == 0)
             return i;
     }
-    UNREACHABLE();
+    for (uint32_t i = 0; i < k->receipt_count; i++)
+        if (position_compare(&k->receipts[i], pos) == 0)
+            return KIT_KEYS + i;
+    ASSERT(KIT_KEYS + k->receipt_count < KIT_ROWS);
+    k->receipts[k->receipt_count] = *pos;
+    return KIT_KEYS + k->receipt_count++;
 }
 
 static inline struct slice kit_copy(struct slice from)
@@ -156,15 +164,14 @@ static inline bool kit_reachable(void *arg, uint16_t member, uint16_t worker)
            (member == n->member || !n->kit->believed_gone[member]);
 }
 
-static inline int kit_load(void *arg, uint32_t partition, const struct position *pos,
-                           struct slice key, struct slice *object, uint64_t *lsn)
+static inline int kit_load_at(void *arg, uint32_t partition, const struct position *pos,
+                              struct slice *object, uint64_t *lsn)
 {
     struct kit_node *n = arg;
     uint32_t at = kit_key_at(n->kit, pos);
     struct slice *bytes = &n->records[at].bytes;
 
     ASSERT(ring_worker_of(partition, n->kit->workers) == n->worker);
-    ASSERT(slice_equal(key, slice_str(n->kit->keys[at])));
     (void)lsn; /* all that is there has been told by store */
     free(n->lent);
     n->lent = NULL;
@@ -175,6 +182,15 @@ static inline int kit_load(void *arg, uint32_t partition, const struct position 
     *object = kit_copy(*bytes);
     n->lent = (uint8_t *)(uintptr_t)object->data;
     return 0;
+}
+
+static inline int kit_load(void *arg, uint32_t partition, const struct position *pos,
+                           struct slice key, struct slice *object, uint64_t *lsn)
+{
+    struct position of_key = position_of(key);
+
+    ASSERT(position_compare(&of_key, pos) == 0);
+    return kit_load_at(arg, partition, pos, object, lsn);
 }
 
 static inline int kit_store(void *arg, uint32_t partition, const struct position *pos,
@@ -317,6 +333,7 @@ static inline void kit_boot(struct kit_node *n)
                               .send = kit_send,
                               .reachable = kit_reachable,
                               .load = kit_load,
+                              .load_at = kit_load_at,
                               .store = kit_store,
                               .has_room = kit_has_room,
                               .next_dot = kit_next_dot,
@@ -406,7 +423,7 @@ static inline void kit_free(struct kit *k)
         for (uint16_t w = 0; w < k->workers; w++) {
             struct kit_node *n = &k->nodes[m][w];
 
-            for (uint32_t i = 0; i < KIT_KEYS; i++) {
+            for (uint32_t i = 0; i < KIT_KEYS + n->kit->receipt_count; i++) {
                 kit_replace(&n->records[i].bytes, slice_of(NULL, 0));
                 kit_replace(&n->records[i].disk, slice_of(NULL, 0));
             }
@@ -421,7 +438,7 @@ static inline void kit_free(struct kit *k)
 
 static inline void kit_sync(struct kit_node *n)
 {
-    for (uint32_t i = 0; i < KIT_KEYS; i++)
+    for (uint32_t i = 0; i < KIT_KEYS + n->kit->receipt_count; i++)
         if (n->records[i].lsn > n->durable)
             kit_replace(&n->records[i].disk, n->records[i].bytes);
     n->durable = n->lsn;
@@ -505,7 +522,7 @@ static inline void kit_down_member(struct kit *k, uint16_t member)
 static inline void kit_crash(struct kit *k, struct kit_node *n, struct ring_view *views)
 {
     kit_down(k, n);
-    for (uint32_t i = 0; i < KIT_KEYS; i++)
+    for (uint32_t i = 0; i < KIT_KEYS + n->kit->receipt_count; i++)
         kit_replace(&n->records[i].bytes, n->records[i].disk);
     for (uint32_t i = 0; i < n->hint_count;)
         if (n->hints[i].lsn > n->durable)

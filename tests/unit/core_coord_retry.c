@@ -5,6 +5,7 @@
 
 #include <cmocka.h>
 
+#include "core/receipt.h"
 #include "tests/unit/coord_kit.h"
 
 static const struct quorum_rule rule = {.n = 3, .r = 2, .w = 2, .sloppy = true};
@@ -72,7 +73,7 @@ static void a_lost_write_is_not_acknowledged_when_it_is_repeated(void **state)
 
 /* ---- A key that many write: its object forgets requests soon. */
 
-enum { FIRST, NEWER, AGAIN = NEWER + 3 * LIMIT_IDS, HOT_REPLIES = AGAIN + 3 };
+enum { FIRST, NEWER, AGAIN = NEWER + 3 * LIMIT_IDS_RECENT, HOT_REPLIES = AGAIN + 3 };
 
 static void put_beside(struct kit *k, uint16_t member, uint64_t token, const char *value)
 {
@@ -158,6 +159,58 @@ static void a_request_that_is_lost_with_its_object_is_carried_out_again(void **s
     kit_free(k);
 }
 
+/* As if it had been away, and had been brought the newest object alone. */
+static void lose_receipts(struct kit *k, uint16_t member)
+{
+    for (uint32_t i = KIT_KEYS; i < KIT_ROWS; i++)
+        kit_replace(&kit_owner(k, member, 0)->records[i].bytes, slice_of(NULL, 0));
+}
+
+static void what_a_coordinator_without_the_receipt_repeats_is_taken_back(void **state)
+{
+    struct dot first, found;
+    struct kit *k = write_much(&first);
+
+    (void)state;
+    lose_receipts(k, 1);
+    put_beside(k, 1, AGAIN, "first");
+    assert_int_equal(k->events[COORD_DUPLICATE_VOID], 3);
+    for (uint16_t m = 0; m < 3; m++)
+        assert_true(count_values(k, m, "newer", &found) == 1 && dot_valid(found));
+    kit_free(k);
+}
+
+static void the_read_before_a_delete_brings_its_receipt(void **state)
+{
+    struct dot first, found;
+    struct kit *k = write_much(&first);
+    struct msg_GET get = {.key = slice_str(k->keys[0]), .request_id = 1000 + FIRST};
+    struct msg_PUT del = {.key = get.key, .op = PUT_DELETE, .request_id = get.request_id};
+
+    (void)state;
+    lose_receipts(k, 1);
+    assert_int_equal(kit_get(k, kit_owner(k, 1, 0), AGAIN, get), 0);
+    kit_settle(k);
+    assert_int_equal(kit_put(k, kit_owner(k, 1, 0), AGAIN + 1, del), 0);
+    kit_settle(k);
+    assert_int_equal(k->replies[AGAIN + 1].status, 0);
+    assert_true(count_values(k, 1, "newer", &found) == 1 && dot_valid(found));
+    kit_free(k);
+}
+
+static void no_client_writes_a_receipt(void **state)
+{
+    struct kit *k = kit_new(3, 1, rule, views, 1);
+    struct position pos = position_of(slice_str(k->keys[0]));
+    uint8_t room[RECEIPT_KEY];
+    struct msg_PUT del = {.key = receipt_key(&pos, 7, room), .op = PUT_DELETE};
+
+    (void)state;
+    assert_int_equal(kit_put(k, kit_owner(k, 0, 0), 0, del), 0);
+    assert_int_equal(k->replies[0].status, -ERR_INVAL);
+    kit_free(k);
+}
+
 int main(void)
 {
     const struct CMUnitTest tests[] = {
@@ -165,6 +218,9 @@ int main(void)
         cmocka_unit_test(a_lost_write_is_not_acknowledged_when_it_is_repeated),
         cmocka_unit_test(a_request_that_its_object_has_forgotten_is_known_to_each_coordinator),
         cmocka_unit_test(a_request_that_is_lost_with_its_object_is_carried_out_again),
+        cmocka_unit_test(what_a_coordinator_without_the_receipt_repeats_is_taken_back),
+        cmocka_unit_test(the_read_before_a_delete_brings_its_receipt),
+        cmocka_unit_test(no_client_writes_a_receipt),
     };
 
     return cmocka_run_group_tests(tests, NULL, NULL);

@@ -383,33 +383,30 @@ static void a_retried_request_makes_no_second_sibling(void **state)
 static void the_oldest_request_is_forgotten_first(void **state)
 {
     struct replica r;
-    struct causal nothing; /* a write is newer than what it supersedes; these supersede nothing */
-    struct object_write w = {
-        .seen = &nothing, .value = slice_str("a"), .sibling_limit = 3 * LIMIT_IDS};
+    struct object_write w = {.value = slice_str("a")};
 
     (void)state;
-    causal_clear(&nothing);
     replica_init(&r, 5, "k");
     /* Ids descend and clocks are shuffled: neither decides. */
-    for (uint64_t i = 0; i < LIMIT_IDS; i++) {
+    for (uint64_t i = 0; i < LIMIT_IDS_RECENT; i++) {
         w.request_id = 1000 - i;
-        w.time = 100 + i * 7 % LIMIT_IDS;
+        w.time = 100 + i * 7 % LIMIT_IDS_RECENT;
         assert_int_equal(replica_write(&r, w, NULL), 0);
     }
-    assert_int_equal(r.o.id_count, LIMIT_IDS);
-    for (uint64_t i = 0; i < LIMIT_IDS; i++) {
+    assert_int_equal(r.o.id_count, LIMIT_IDS_RECENT);
+    for (uint64_t i = 0; i < LIMIT_IDS_RECENT; i++) {
         w.request_id = 2000 + i;
         w.time = 50 + i; /* by a clock that is behind: it is remembered all the same */
         assert_int_equal(replica_write(&r, w, NULL), 0);
-        assert_int_equal(r.o.id_count, LIMIT_IDS);
-        for (uint64_t j = 0; j < LIMIT_IDS; j++) {
+        assert_int_equal(r.o.id_count, LIMIT_IDS_RECENT);
+        for (uint64_t j = 0; j < LIMIT_IDS_RECENT; j++) {
             uint64_t found = 0;
 
             for (uint32_t k = 0; k < r.o.id_count; k++)
                 found += r.o.ids[k].id == 1000 - j;
             assert_int_equal(found, j > i);
         }
-        assert_int_equal(r.o.ids[LIMIT_IDS - 1].id, w.request_id);
+        assert_int_equal(r.o.ids[LIMIT_IDS_RECENT - 1].id, w.request_id);
     }
     replica_free(&r);
 }
@@ -433,30 +430,18 @@ static void old_contexts_are_taken_beyond_the_limit_of_siblings(void **state)
     replica_free(&r);
 }
 
-static void requests_are_remembered_for_a_while(void **state)
+static void the_requests_of_all_siblings_are_remembered(void **state)
 {
-    const uint64_t ms = 1ull << 16;
     struct replica r;
-    struct object_write w = {.time = ms, .value = slice_str("a")};
+    struct causal nothing;
+    struct object_write w = {.seen = &nothing, .sibling_limit = LIMIT_SIBLINGS_MERGED};
 
     (void)state;
+    causal_clear(&nothing);
     replica_init(&r, 5, "k");
-    for (uint32_t i = 0; i < 2 * LIMIT_IDS_OLD; i++) {
-        w.request_id = 1 + i;
-        assert_int_equal(replica_write(&r, w, NULL), 0);
-    }
-    w.request_id++;
-    w.time = LIMIT_ID_MS * ms;
-    assert_int_equal(replica_write(&r, w, NULL), 0);
-    assert_int_equal(r.o.id_count, 2 * LIMIT_IDS_OLD + 1);
-    w.request_id++;
-    w.time = (LIMIT_ID_MS + 2) * ms;
-    assert_int_equal(replica_write(&r, w, NULL), 0);
-    assert_int_equal(r.o.id_count, LIMIT_IDS_OLD);
-    w.request_id = 1; /* too late: it is another request */
-    assert_int_equal(replica_write(&r, w, NULL), 0);
-    w.request_id = 2 * LIMIT_IDS_OLD;
-    assert_int_equal(replica_write(&r, w, NULL), 1);
+    for (int again = 0; again <= 1; again++)
+        for (w.request_id = 1; w.request_id <= LIMIT_SIBLINGS_MERGED; w.request_id++)
+            assert_int_equal(replica_write(&r, w, NULL), again);
     replica_free(&r);
 }
 
@@ -470,25 +455,23 @@ static void a_request_is_remembered_while_its_value_is_there(void **state)
     causal_clear(&nothing);
     replica_init(&r, 5, "k");
     assert_int_equal(replica_write(&r, w, NULL), 0);
-    for (uint32_t i = 0; i < 3 * LIMIT_IDS; i++) {
+    for (uint32_t i = 0; i < 3 * LIMIT_IDS_RECENT; i++) {
         struct causal before = i == 0 ? nothing : seen;
-        struct object_write next = {.seen = &before,
-                                    .request_id = 100 + i,
-                                    .time = i * LIMIT_ID_MS,
-                                    .value = slice_str("b")};
+        struct object_write next = {
+            .seen = &before, .request_id = 100 + i, .time = i, .value = slice_str("b")};
 
         assert_int_equal(replica_write(&r, next, &seen), 0);
         assert_int_equal(r.o.sibling_count, 2);
     }
     assert_int_equal(replica_write(&r, w, NULL), 1);
     assert_int_equal(r.o.sibling_count, 2);
-    w.request_id = 100 + LIMIT_IDS; /* this one was superseded, and has been forgotten */
+    w.request_id = 100 + LIMIT_IDS_RECENT; /* this one was superseded, and has been forgotten */
     assert_int_equal(replica_write(&r, w, NULL), 0);
     replica_free(&r);
 }
 
 /* What an heir has heard of: requests 1 to REQUESTS. */
-enum { REQUESTS = 3 * LIMIT_IDS };
+enum { REQUESTS = 3 * LIMIT_IDS_RECENT };
 
 static void inherit(void *arg, const struct request_id *x)
 {
@@ -520,12 +503,12 @@ static void what_objects_forget_the_heir_hears(void **state)
     replica_init(&b, 6, "k");
     for (w.request_id = 1; w.request_id <= REQUESTS; w.request_id++)
         assert_int_equal(
-            replica_write(w.request_id <= 2 * LIMIT_IDS || w.request_id % 2 == 0 ? &a : &b, w,
-                          NULL),
+            replica_write(w.request_id <= 2 * LIMIT_IDS_RECENT || w.request_id % 2 == 0 ? &a : &b,
+                          w, NULL),
             0);
     assert_int_equal(object_merge(&a.o, &b.o, &heir, &merged), 0);
     replica_adopt(&a, &merged);
-    assert_int_equal(a.o.id_count, LIMIT_IDS);
+    assert_int_equal(a.o.id_count, LIMIT_IDS_RECENT + 1); /* b's value is older, and there */
     check_known(&a.o, heard);
     replica_free(&a);
     replica_free(&b);
@@ -705,7 +688,7 @@ int main(void)
         cmocka_unit_test(a_retried_request_makes_no_second_sibling),
         cmocka_unit_test(the_oldest_request_is_forgotten_first),
         cmocka_unit_test(old_contexts_are_taken_beyond_the_limit_of_siblings),
-        cmocka_unit_test(requests_are_remembered_for_a_while),
+        cmocka_unit_test(the_requests_of_all_siblings_are_remembered),
         cmocka_unit_test(a_request_is_remembered_while_its_value_is_there),
         cmocka_unit_test(what_objects_forget_the_heir_hears),
         cmocka_unit_test(an_earlier_execution_counts_if_the_object_covers_it),

@@ -555,7 +555,7 @@ static void remembered_requests_are_bounded_and_agree(void **state)
     (void)state;
     replica_init(&a, 11, "k");
     replica_init(&b, 22, "k");
-    for (uint64_t i = 0; i < LIMIT_IDS; i++) {
+    for (uint64_t i = 0; i < LIMIT_IDS_RECENT; i++) {
         struct object_write w = {.request_id = 1 + i * 3, .time = i * 2, .value = slice_str("v")};
 
         assert_int_equal(replica_write(&a, w, NULL), 0);
@@ -566,9 +566,9 @@ static void remembered_requests_are_bounded_and_agree(void **state)
     merge_two(&ab, &a.o, &b.o);
     merge_two(&ba, &b.o, &a.o);
     assert_true(replica_equal(&ab, &ba));
-    assert_int_equal(ab.o.id_count, LIMIT_IDS);
-    for (uint32_t i = 0; i < LIMIT_IDS; i++)
-        assert_true(ab.o.ids[i].time >= LIMIT_IDS);
+    assert_int_equal(ab.o.id_count, LIMIT_IDS_RECENT);
+    for (uint32_t i = 0; i < LIMIT_IDS_RECENT; i++)
+        assert_true(ab.o.ids[i].time >= LIMIT_IDS_RECENT);
     replica_free(&a);
     replica_free(&b);
     replica_free(&ab);
