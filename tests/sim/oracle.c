@@ -265,7 +265,12 @@ static void check_object(struct sim *s, unsigned k, const struct object *o,
     for (unsigned e = 0; e < key->event_count; e++) {
         uint32_t write = key->event[e].write;
         bool covered = causal_covers(&o->causal, key->event[e].dot);
+        uint64_t id = s->write[write].request_id;
+        struct dot dot;
 
+        if (bits_has(siblings, e) && id != 0 && !object_carried_out(o, id, &dot))
+            sim_fail(s, "%s: an object has write %u, and has forgotten its request", key->name,
+                     write);
         if (bits_has(siblings, e) && !covered)
             sim_fail(s, "%s: a sibling that its own context does not cover", key->name);
         if (bits_has(siblings, e) && bits_has(&superseded, e) && !full)
