@@ -71,7 +71,7 @@ static bool is_hasty(const struct journal *j, size_t need)
     if (j->next.fd >= 0)
         sure += (int64_t)j->next.size - JOURNAL_HEADER;
     else if (j->claimed || j->released.count > 0)
-        sure += (int64_t)j->conf.segment_bytes - JOURNAL_HEADER;
+        sure += (int64_t)j->next_bytes - JOURNAL_HEADER;
     /* The end of a segment stays empty before a record that it does not take. */
     sure -= (int64_t)(j->batch.longest > need ? j->batch.longest : need);
     return sure < (int64_t)need;
@@ -346,6 +346,7 @@ static int first_segment(struct journal *j)
     int err =
         journal_file_create(&j->current, j->dir, conf->worker, conf->next_sequence, size, NULL);
 
+    j->next_bytes = size;
     j->sequence = err == 0 ? conf->next_sequence : conf->next_sequence - 1;
     if (err != -ERR_DISKFULL)
         return err;

@@ -13,7 +13,7 @@
 enum {
     JOURNAL_RETRY_US = 1000000, /* between tries to make a segment on a full disk */
     /* Bytes of segments that somebody waits for: */
-    JOURNAL_FIRST = 16 << 20, /* the first of a run, to last until the next has been prepared; */
+    JOURNAL_FIRST = 16 << 20, /* the first two of a run, after which they double; */
     JOURNAL_HASTY = 4 << 20,  /* one made because none was prepared */
     /* Of the reserve: */
     JOURNAL_RESERVE_MIN = 64 << 10,
@@ -76,6 +76,7 @@ struct journal {
     bool marked;                       /* the newest record is a MARK */
     struct journal_file current, next; /* next.fd < 0: not prepared */
     uint64_t sequence;                 /* of the newest segment made */
+    uint64_t next_bytes;               /* of the one to be made after `current` */
     bool preparing;                    /* somebody makes the next segment */
     bool claimed;                      /* it has its blocks already */
     bool have_reserve, full;

@@ -128,7 +128,7 @@ int journal_prepare(struct journal *j, const struct journal_leisure *caller)
     struct journal_file made = {.fd = -1};
     struct retired old = {0};
     bool recycle = false, reserve, next;
-    uint64_t sequence;
+    uint64_t sequence, bytes;
     char path[FILE_PATH];
     int err = 0;
 
@@ -139,6 +139,7 @@ int journal_prepare(struct journal *j, const struct journal_leisure *caller)
     if (reserve) /* one that was made on a full disk may have been smaller */
         j->reserve_bytes = journal_reserve_size(j->conf.segment_bytes);
     sequence = j->sequence + 1;
+    bytes = j->next_bytes;
     if (next)
         j->preparing = true;
     if (next && j->released.count > 0 && j->released.items[0].bytes == j->conf.segment_bytes) {
@@ -152,8 +153,7 @@ int journal_prepare(struct journal *j, const struct journal_leisure *caller)
         err = journal_file_recycle(&made, j->dir, j->conf.worker, path, sequence,
                                    j->conf.segment_bytes);
     } else if (next) {
-        err = journal_file_create(&made, j->dir, j->conf.worker, sequence, j->conf.segment_bytes,
-                                  &leisure);
+        err = journal_file_create(&made, j->dir, j->conf.worker, sequence, bytes, &leisure);
     }
     if (err != 0 && err != -ERR_DISKFULL)
         check_panic("cannot make a journal segment: %s", err_text(err));

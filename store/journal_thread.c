@@ -144,7 +144,7 @@ static void claim_next(struct journal *j)
         return;
     j->preparing = true;
     pthread_mutex_unlock(&j->lock);
-    err = journal_file_claim(j->dir, j->conf.segment_bytes);
+    err = journal_file_claim(j->dir, j->next_bytes);
     pthread_mutex_lock(&j->lock);
     j->preparing = false;
     j->claimed = err == 0;
@@ -181,6 +181,8 @@ static bool switch_segment(struct journal *j)
     if (old.fd >= 0 && journal_retain(j, old.sequence, old.last_lsn, old.size) != 0)
         check_panic("no memory for the list of journal segments");
     j->current = j->next;
+    j->next_bytes =
+        2 * j->next_bytes < j->conf.segment_bytes ? 2 * j->next_bytes : j->conf.segment_bytes;
     j->next.fd = -1;
     pthread_mutex_unlock(&j->lock);
     journal_file_close(&old);
