@@ -15,6 +15,7 @@
 #define PERCENT       125u        /* as PACE_PERCENT */
 #define WORK          (32u << 10) /* bytes since the last look */
 #define HURRY_PERCENT 20u         /* of the time, workers wait: the idle class would not get on */
+#define FELT_PERCENT  5u          /* likewise: it shows in the 99th percentile of their answers */
 
 /* Replicas that are equal find that out all the time, with hardly a byte: that is rest. */
 static bool is_working(struct antientropyd *a)
@@ -27,13 +28,10 @@ static bool is_working(struct antientropyd *a)
     return moved >= WORK;
 }
 
-/* With CPU to spare, this process has only what nobody else wants, so that no worker that wakes up waits
- * for it. Where the workers wait for a CPU by themselves, it would have none: there it competes, at a third
- * of their share. Whether they wait for its sake, only trying tells. A change that can take its time competes later
- * than what is owed to a replica. */
-static void share_cpu(struct antientropyd *a, bool moving)
+/* Of its time, the worker that has waited most for a CPU. */
+static uint64_t waited_percent(const struct antientropyd *a)
 {
-    uint64_t most = 0, enough = moving ? WORKER_CPU_SHORT_PERCENT : HURRY_PERCENT;
+    uint64_t most = 0;
 
     for (uint32_t i = 0; i < a->conf.node.workers; i++)
         if (segment_mapped(&a->workers[i].segment)) {
@@ -41,7 +39,19 @@ static void share_cpu(struct antientropyd *a, bool moving)
 
             most = percent > most ? percent : most;
         }
-    a->cpu_short = most >= enough;
+    return most;
+}
+
+/* With CPU to spare, this process has only what nobody else wants, so that no worker that wakes up waits
+ * for it. Where the workers wait for a CPU by themselves, it would have none: there it competes, at a third
+ * of their share. Whether they wait for its sake, only trying tells. A change that can take its time competes later
+ * than what is owed to a replica. */
+static void share_cpu(struct antientropyd *a, bool moving)
+{
+    uint64_t waited = waited_percent(a);
+
+    cpu_set_polite(waited < WORKER_CPU_SHORT_PERCENT);
+    a->cpu_short = waited >= (moving ? WORKER_CPU_SHORT_PERCENT : HURRY_PERCENT);
     bool idle = a->may_idle && (a->idle ? !a->cpu_short : ++a->competed >= COMPETES);
 
     if (idle != a->idle)
@@ -102,7 +112,8 @@ static void yield_to_peers(struct antientropyd *a)
         a->peers_budget = LEAST;
         return;
     }
-    a->peers_budget = a->cpu_short ? a->peers_budget / 2 : a->peers_budget * (GROWTH + 1) / GROWTH;
+    a->peers_budget = waited_percent(a) >= FELT_PERCENT ? a->peers_budget / 2
+                                                        : a->peers_budget * (GROWTH + 1) / GROWTH;
     if (a->peers_budget < LEAST)
         a->peers_budget = LEAST;
     if (a->peers_budget > most)

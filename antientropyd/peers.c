@@ -29,7 +29,7 @@ enum {
     STRANGERS = 32,        /* connections that have not proved anything */
     STRANGER_FRAME = 4096, /* and their largest message */
     OUT_MAX = 80 << 20,    /* bytes that wait to be sent to one peer */
-    BURST_MS = 50,         /* of the budget that may be spent at once */
+    BURST_MS = 20,         /* of the budget that may be spent at once */
     HELLO_US = 5000000,    /* time to prove oneself */
     READS = 4,             /* per connection and turn */
     PACE_US = 5000         /* between looks at an overdrawn budget */

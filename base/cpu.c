@@ -11,6 +11,9 @@
 
 #define SLICE_NS 100000 /* the least that is taken */
 
+static _Thread_local bool in_background;
+static _Atomic bool is_polite;
+
 static bool set_policy(pid_t thread, int policy)
 {
     return sched_setscheduler(thread, policy, &(struct sched_param){0}) == 0;
@@ -37,6 +40,7 @@ bool cpu_can_idle(void)
 
 bool cpu_background(void)
 {
+    in_background = true;
     return setpriority(PRIO_PROCESS, (id_t)cpu_thread(), CPU_NICENESS) == 0 &&
            set_policy(0, SCHED_BATCH);
 }
@@ -69,8 +73,14 @@ pid_t cpu_thread(void)
     return (pid_t)syscall(SYS_gettid);
 }
 
+void cpu_set_polite(bool polite)
+{
+    if (is_polite != polite)
+        is_polite = polite;
+}
+
 void cpu_give_way(void)
 {
-    if (sched_getscheduler(0) == SCHED_IDLE)
+    if (in_background && is_polite)
         sched_yield();
 }

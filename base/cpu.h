@@ -25,9 +25,12 @@ void cpu_prompt(bool prompt);
  * be stopped for long, whatever it holds. */
 void cpu_set_idle(pid_t thread, bool idle);
 
-/* To be called every 0.1 ms or so by a thread that may be of the idle class: let others go on. Waking up such a
- * thread can cost the caller its CPU although that class interrupts nobody: when the caller's slice ends just
- * then. It would get the CPU back at the scheduler's next tick, after milliseconds. */
+/* Are the threads of this process that work in the background to give way? Not at first. Where others always want the CPU,
+ * it leaves them next to none. May be called by any thread. */
+void cpu_set_polite(bool polite);
+
+/* To be called every 0.1 ms or so by code that may run in the background: if it does, and is to be polite, whoever waits
+ * for this CPU goes on. A batch task that has woken up would get it only when the slice is over, after milliseconds. */
 void cpu_give_way(void);
 
 /* The calling thread's id, for the above. */

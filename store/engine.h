@@ -29,9 +29,10 @@ struct store {
     struct vnode **vnodes; /* by partition */
     uint32_t partitions, open_count;
     struct wbuf_pool pool;
-    uint64_t trim_us;             /* then it gives back what has not been wanted */
-    uint64_t replayed_bytes;      /* what the pool held when the journal had been replayed */
-    struct journal *journal;      /* NULL while recovering */
+    uint64_t flush_turn_us;  /* from then on the next buffer that has gathered may be flushed */
+    uint64_t trim_us;        /* then it gives back what has not been wanted */
+    uint64_t replayed_bytes; /* what the pool held when the journal had been replayed */
+    struct journal *journal; /* NULL while recovering */
     struct commits_journal known; /* of the journal to be recovered */
     struct flusher *flusher;
     int event_fd;

@@ -239,6 +239,7 @@ int flusher_open(struct flusher **out, const struct flusher_conf *conf)
 void flusher_stop(struct flusher *f)
 {
     lock(f);
+    cpu_set_polite(false);
     f->stopping = true;
     choose_policy(f);
     pthread_mutex_unlock(&f->lock);
@@ -301,9 +302,11 @@ static bool has_to_compete(struct flusher *f)
     return f->compete_us != 0;
 }
 
-void flusher_hurry(struct flusher *f, bool hurry)
+void flusher_hurry(struct flusher *f, bool pressed, bool awaited)
 {
-    hurry |= has_to_compete(f);
+    bool competes = has_to_compete(f) || pressed, hurry = competes || awaited;
+
+    cpu_set_polite(!competes);
     if (f->hurry == hurry) /* nobody else writes it */
         return;
     lock(f);

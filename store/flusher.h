@@ -33,9 +33,9 @@ void flusher_submit(struct flusher *f, struct vnode *v);
 /* A finished vnode, or NULL. */
 struct vnode *flusher_take(struct flusher *f);
 
-/* Should the thread compete for the CPU (buffers fill up, the CPU is short), or have only what nobody else
- * wants? The latter at first. From the loop; often called, cheap without a change. */
-void flusher_hurry(struct flusher *f, bool hurry);
+/* How much of the CPU the thread is to have. Pressed: its share, whoever waits. Awaited: more than what is left over, but
+ * it keeps nobody waiting for long. To be called in every turn of the loop. */
+void flusher_hurry(struct flusher *f, bool pressed, bool awaited);
 
 /* The journal needs a segment. From any thread. */
 void flusher_need_prepare(struct flusher *f);

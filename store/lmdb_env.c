@@ -3,6 +3,7 @@
 #include "store/lmdb_env.h"
 
 #include "base/check.h"
+#include "base/cpu.h"
 #include "base/err.h"
 #include "base/log.h"
 #include "store/file.h"
@@ -574,8 +575,10 @@ static void prepare_growth(struct lmdb_env *e)
         e->prepared = (uint64_t)st.st_size;
     if (e->prepared >= used + ahead || ftruncate(fd, (off_t)(used + ahead)) != 0)
         return;
-    for (uint64_t at = e->prepared; at < used + ahead; at += AHEAD_STEP)
+    for (uint64_t at = e->prepared; at < used + ahead; at += AHEAD_STEP) {
         readahead(fd, (off_t)at, AHEAD_STEP);
+        cpu_give_way();
+    }
     e->prepared = used + ahead;
 }
 

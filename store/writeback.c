@@ -14,11 +14,13 @@
 #include <unistd.h>
 
 enum {
-    AT_ONCE = 4,     /* vnodes whose buffers are frozen, as long as the disk takes them */
-    FLUSH_AT = 60,   /* percent of the bound at which buffers are flushed */
-    FEW_ROWS = 64,   /* rows that are not worth waiting with */
-    ROWS_A_PAGE = 4, /* so many for each page of the file are worth it */
-    GATHERS = 6,     /* times flush_age, until what is in between is flushed */
+    AT_ONCE = 4,      /* vnodes whose buffers are frozen, as long as the disk takes them */
+    FLUSH_AT = 60,    /* percent of the bound at which buffers are flushed */
+    FEW_ROWS = 64,    /* rows that are not worth waiting with */
+    ROWS_A_PAGE = 4,  /* so many for each page of the file are worth it */
+    GATHERS = 6,      /* times flush_age, until what is in between is flushed */
+    SPREAD = 3,       /* times flush_age, over which the flushes of those are spread */
+    TURN_US = 100000, /* between calls of store_turn(), at most */
     HURRY_AT =
         80, /* percent at which a flush is done in few transactions and competes for the CPU, */
     LEAVE_AT = 70,      /* ... and at which it leaves that to others again */
@@ -251,14 +253,39 @@ static void release_journal(struct store *s)
 
 /* Rows lie anywhere in their vnode, and a flush rewrites the page of each. So a few are written back at
  * the age that is configured, and many when each page is rewritten for many; what is in between may
- * gather for longer. */
+ * gather for longer, as long as more is coming. */
 static uint64_t age_of_flush_us(const struct store *s, const struct vnode *v)
 {
     uint64_t age_us = (uint64_t)s->conf.flush_age_ms * 1000;
     uint64_t rows = v->live.count + v->hints_live.count;
-    bool gathers = rows > FEW_ROWS && rows < v->file_bytes / FILE_PAGE * ROWS_A_PAGE;
+    bool gathers = rows > FEW_ROWS && rows < v->file_bytes / FILE_PAGE * ROWS_A_PAGE &&
+                   s->now_ms < v->last_write_ms + s->conf.flush_age_ms;
 
     return gathers ? age_us * GATHERS : age_us;
+}
+
+/* Vnodes that have gathered for long come of age together, and each rewrites most of its file. They take turns, or the
+ * disk would do nothing else for seconds. */
+static bool takes_turns(const struct store *s, const struct vnode *v)
+{
+    uint64_t age_us = s->now_us - v->live_since_us, unit_us = 1000ull * s->conf.flush_age_ms;
+
+    return v->live.count > FEW_ROWS && age_us > 2 * unit_us &&
+           age_us < (GATHERS + SPREAD) * unit_us;
+}
+
+static bool is_of_age(const struct store *s, const struct vnode *v)
+{
+    return s->now_us - v->live_since_us >= age_of_flush_us(s, v) &&
+           (s->now_us >= s->flush_turn_us || !takes_turns(s, v));
+}
+
+static void note_turn(struct store *s)
+{
+    if (s->flush_turn_us + TURN_US < s->now_us)
+        s->flush_turn_us = s->now_us - TURN_US;
+    if (s->flush_turn_us <= s->now_us)
+        s->flush_turn_us += 1000ull * s->conf.flush_age_ms * SPREAD / s->open_count;
 }
 
 /* Is the vnode that holds back the journal most to be flushed now? */
@@ -269,7 +296,7 @@ static bool flush_is_due(const struct store *s)
     return live > s->conf.write_buffer_bytes / 100 * FLUSH_AT ||
            s->oldest->live_lsn < s->in_the_way_lsn ||
            (s->short_of_room && s->now_us - s->oldest->live_since_us >= RETRY_US) ||
-           s->now_us - s->oldest->live_since_us >= age_of_flush_us(s, s->oldest) ||
+           is_of_age(s, s->oldest) ||
            journal_retained(s->journal) > s->conf.write_buffer_bytes * JOURNAL_SHARE ||
            journal_is_held(s->journal, s->oldest->live_lsn);
 }
@@ -282,6 +309,8 @@ static bool may_freeze(const struct store *s)
 
 static void flush_live(struct store *s, struct vnode *v)
 {
+    if (takes_turns(s, v))
+        note_turn(s);
     engine_freeze(s, v);
     engine_make_room(v);
     engine_submit(s, v, VNODE_FLUSH);
@@ -425,7 +454,7 @@ static void drive_flusher(struct store *s)
         s->filling = true;
     else if (s->pool.used < percent * LEAVE_AT)
         s->filling = false;
-    flusher_hurry(s->flusher, s->filling || s->cpu_short || is_awaited(s));
+    flusher_hurry(s->flusher, s->filling || s->cpu_short, is_awaited(s));
 }
 
 bool store_kick(struct store *s)

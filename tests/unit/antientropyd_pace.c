@@ -78,7 +78,7 @@ static void clients_of_other_nodes_count_where_the_cpu_is_short(void **state)
     assert_int_equal(budget, LEAST);
     pass_asked(30, 1000, 0);
     assert_int_equal(budget, 64 * MIB);
-    pass_asked(1, 1000, 90);
+    pass_asked(1, 1000, 10);
     assert_int_equal(budget, 32 * MIB);
 }
 

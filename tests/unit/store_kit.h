@@ -78,7 +78,7 @@ static inline void kit_flush(struct store *s)
     struct store_stats stats;
 
     kit_turn(s);
-    kit_ahead_us += 7 * 3600000000ull; /* six times flush_age, and more */
+    kit_ahead_us += 10 * 3600000000ull; /* nine times flush_age, and more */
     do {
         kit_turn(s);
         store_stats(s, &stats);
