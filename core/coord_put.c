@@ -423,6 +423,18 @@ static int have_object(struct coord *c, struct request *r)
     return 0;
 }
 
+static bool is_spare(const struct coord *c, const struct request *r, uint8_t target)
+{
+    const struct put_setup *s = &r->u.put.setup;
+    uint32_t unreachable = 0;
+
+    for (uint8_t i = 0; i < s->primaries; i++)
+        if (i != target && i != s->self &&
+            !c->host.reachable(c->host.arg, r->member[i], r->worker[i]))
+            unreachable |= 1u << i;
+    return put_can_spare(&r->u.put, target, unreachable);
+}
+
 static int send_object(struct coord *c, struct request *r, const struct put_action *a)
 {
     struct msg m = {.kind = MSG_MERGE,
@@ -435,6 +447,8 @@ static int send_object(struct coord *c, struct request *r, const struct put_acti
 
     if (r->synced && !COORD_BUG(SYNC_NOT_ASKED))
         m.u.MERGE.flags |= MERGE_SYNCED;
+    if (is_spare(c, r, a->target))
+        m.u.MERGE.flags |= MERGE_SPARE;
     if (!c->host.reachable(c->host.arg, r->member[a->target], r->worker[a->target]))
         return -ERR_UNAVAILABLE;
     if (have_object(c, r) != 0)

@@ -44,7 +44,8 @@ enum merge_flags {
     MERGE_HANDOFF = 2, /* delivery of a hint */
     /* Answered once it has been synced, whatever counts as durable there. Older nodes do not know it, and answer as
      * they always do. */
-    MERGE_SYNCED = 4
+    MERGE_SYNCED = 4,
+    MERGE_SPARE = 8 /* others can make the quorum: a replica that is being filled need not hurry */
 };
 
 enum read_flags {

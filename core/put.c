@@ -352,6 +352,20 @@ void put_step(struct put *p, struct put_event event, uint64_t now_us, struct put
     check(p, now_us, actions);
 }
 
+bool put_can_spare(const struct put *p, uint8_t target, uint32_t unreachable)
+{
+    const struct put_setup *s = &p->setup;
+    uint32_t sure = 0;
+
+    for (uint8_t i = 0; i < s->primaries; i++)
+        if (i != target && p->state[i] != PUT_TARGET_LATE && p->state[i] != PUT_TARGET_FAILED)
+            sure |= 1u << i;
+    sure &= ~(s->suspects | unreachable);
+    int count = __builtin_popcount(sure & first_list(p));
+
+    return s->also == 0 && count >= s->w && count >= s->pw;
+}
+
 uint64_t put_due(const struct put *p)
 {
     uint64_t due = p->slow_us;

@@ -117,6 +117,10 @@ void put_init(struct put *p, const struct put_setup *setup);
 /* Take one event; actions is overwritten. */
 void put_step(struct put *p, struct put_event event, uint64_t now_us, struct put_actions *actions);
 
+/* Can the quorum be made without this primary, by those that have given no reason to doubt it? unreachable: bits of
+ * indices. */
+bool put_can_spare(const struct put *p, uint8_t target, uint32_t unreachable);
+
 /* When PUT_ON_TIME is due, UINT64_MAX for never. */
 uint64_t put_due(const struct put *p);
 

@@ -385,6 +385,29 @@ static void test_fallback_coordinator(void **state)
     assert_int_equal(a.list[1].kind, PUT_DO_CLOSE);
 }
 
+static void a_primary_is_spare_only_while_others_can_make_the_quorum(void **state)
+{
+    const struct put_setup plain = {.count = 3, .primaries = 3, .w = 2, .deadline_us = DEADLINE};
+    struct put_setup needed[] = {plain, plain, plain, plain, plain};
+    struct put_actions actions;
+    struct put p;
+
+    (void)state;
+    needed[0].w = needed[1].pw = 3;
+    needed[2].suspects = 1u << 1;
+    needed[3].counted = needed[4].also = 1u << 1 | 1u << 2;
+    for (size_t i = 0; i < sizeof needed / sizeof needed[0]; i++) {
+        put_init(&p, &needed[i]);
+        assert_false(put_can_spare(&p, 2, 0));
+    }
+    put_init(&p, &plain);
+    put_step(&p, (struct put_event){.kind = PUT_ON_START}, 0, &actions);
+    assert_true(put_can_spare(&p, 2, 0));
+    assert_false(put_can_spare(&p, 2, 1u << 1));
+    put_step(&p, (struct put_event){.kind = PUT_ON_FAIL, .target = 1}, 0, &actions);
+    assert_false(put_can_spare(&p, 2, 0));
+}
+
 int main(void)
 {
     const struct CMUnitTest tests[] = {
@@ -395,6 +418,7 @@ int main(void)
         cmocka_unit_test(test_fallback_coordinator),
         cmocka_unit_test(test_unreachable_for_a_moment),
         cmocka_unit_test(test_patience_ends),
+        cmocka_unit_test(a_primary_is_spare_only_while_others_can_make_the_quorum),
         cmocka_unit_test(test_all_orders),
     };
 
