@@ -19,7 +19,7 @@ enum {
 };
 
 /* When a partition that has been compared is compared again. Each has its time within the interval, by the
- * wall clock, the same at all nodes: before a comparison the write buffers of both replicas are written back,
+ * wall clock, the same at all nodes: before a comparison large write buffers of both replicas are written back,
  * and this way once for all of its replicas. */
 static uint64_t next_turn_us(const struct antientropyd *a, uint32_t partition, uint64_t now)
 {
@@ -153,8 +153,8 @@ static bool has_begun(const struct antientropyd *a, uint32_t p)
     return false;
 }
 
-/* Who lacks everything is filled by one peer before it asks the others. They write back their buffers when they are
- * asked, and have the fewer differences to the copy the later that is. Is there one before `peer` to be filled by? */
+/* Who lacks everything is filled by one peer before it asks the others. They then have few differences to the
+ * copy. Is there one before `peer` to be filled by? */
 static bool waits_to_be_filled(const struct antientropyd *a, const struct vnode_info *v,
                                const struct vnode_peer *peer)
 {
@@ -170,7 +170,7 @@ static bool waits_to_be_filled(const struct antientropyd *a, const struct vnode_
     return false;
 }
 
-/* While replicas move at leisure, those that lack nothing leave the disk to them: what is buffered of both would be written
+/* While replicas move at leisure, those that lack nothing leave the disk to them: what is buffered of both may be written
  * back to be compared. Who takes a partition over begins by itself. But a large change takes days, and purging waits for
  * agreements. */
 static bool can_wait(const struct antientropyd *a, uint32_t p, const struct vnode_info *v,
@@ -371,7 +371,9 @@ void round_ended(struct antientropyd *a, uint32_t partition, const struct node_i
         uint64_t wait_us = (uint64_t)BUSY_US << (asked ? times : 0);
 
         p->due_us = now + wait_us + rand_below(&a->rand, wait_us);
-    } else if (error == -ERR_AGAIN) {
+    } else if (error == -ERR_NOTWHOLE && !is_in_need(a, partition, peer)) {
+        p->due_us = next_turn_us(a, partition, now); /* the peer begins */
+    } else if (error == -ERR_AGAIN || error == -ERR_NOTWHOLE) {
         p->due_us = now + AGAIN_US;
     } else {
         p->failures++;

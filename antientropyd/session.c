@@ -3,6 +3,7 @@
 
 #include "base/check.h"
 #include "base/clock.h"
+#include "base/cpu.h"
 #include "base/err.h"
 #include "base/log.h"
 
@@ -95,6 +96,12 @@ static int host_leaves(void *arg, uint32_t partition, const uint64_t **leaves, u
 {
     struct session *s = arg;
     struct snapshot *snapshot;
+
+    if (s->overlay.count > 0) {
+        *leaves = s->overlay.leaves;
+        *leaf_bits = s->overlay.leaf_bits;
+        return 0;
+    }
     int rc = with_snapshot(s, &snapshot);
 
     if (rc != 0)
@@ -114,7 +121,7 @@ static int host_rows(void *arg, uint32_t partition, const struct position *first
 
     if (rc != 0)
         return rc;
-    rc = snapshot_rows(snapshot, first, last, max, clock_wall_ms(), out);
+    rc = snapshot_rows(snapshot, &s->overlay, first, last, max, clock_wall_ms(), out);
     if (rc == -ERR_CORRUPT)
         verify_report(s->owner, partition, snapshot_bad(snapshot), REPAIR_BAD_ROW);
     return rc;
@@ -129,7 +136,7 @@ static int host_objects(void *arg, uint32_t partition, struct position *cursor,
 
     if (rc != 0)
         return rc;
-    rc = snapshot_objects(snapshot, cursor, last, max_bytes, out);
+    rc = snapshot_objects(snapshot, &s->overlay, cursor, last, max_bytes, out);
     if (rc == -ERR_CORRUPT)
         verify_report(s->owner, partition, snapshot_bad(snapshot), REPAIR_BAD_ROW);
     return rc;
@@ -154,7 +161,7 @@ static bool has_to_wait(struct antientropyd *a, uint32_t partition, const struct
 
 static struct session *take_slot(struct antientropyd *a, bool ours)
 {
-    /* Before each comparison buffers are written back. A ring change at leisure spares clients more than one. */
+    /* Before each comparison buffers are copied or written back. A ring change at leisure spares clients more than one. */
     uint32_t running = 0,
              most = a->moving && !a->pace.quiet ? 1 : a->conf.limits.repair_concurrency;
     struct session *s = NULL;
@@ -186,7 +193,7 @@ static struct session *take_slot(struct antientropyd *a, bool ours)
     s->peer = NULL;
     s->began_us = s->heard_us = clock_mono_us();
     s->turn = (struct turn){0};
-    s->settling = false;
+    s->settling = s->copies = false;
     return s;
 }
 
@@ -194,6 +201,7 @@ static void free_slot(struct session *s)
 {
     local_forget(s->owner->local, s);
     loop_disarm(s->owner->loop, &s->again);
+    overlay_clear(&s->overlay);
     s->state = SESSION_FREE;
     s->peer = NULL;
     round_soon(s->owner);
@@ -302,18 +310,19 @@ static void settle(struct session *s)
     int error = exchange_error(s->exchange);
 
     exchange_stats(s->exchange, &stats);
-    if (error != -ERR_BUSY) {
+    if (error != -ERR_BUSY && error != -ERR_NOTWHOLE) {
         count(s, &stats, agreed);
         publish(s, &stats, agreed);
     } else {
         publish_state(s, REPAIR_ROW_IDLE); /* another time */
     }
     tell(s, &stats, agreed);
-    change_received(a, s->partition, stats.news_here,
-                    s->peer == NULL ? 0 : peer_bytes(s->peer) - s->bytes_before);
-    /* Or the other replicas find it lacking once more. Where clients write so much that most differences are in flight,
-     * they will find some in any case. */
-    if (stats.news_here > stats.in_flight && !s->settling)
+    uint64_t bytes = s->peer == NULL ? 0 : peer_bytes(s->peer) - s->bytes_before;
+
+    change_received(a, s->partition, stats.news_here, bytes);
+    /* What may be too much for an overlay, the other replicas would find lacking once more. Where clients write so much
+     * that most differences are in flight, they will find some in any case. */
+    if (bytes > LIMIT_OVERLAY / 2 && stats.news_here > stats.in_flight && !s->settling)
         write_back(a, s->partition, true);
     if (error == -ERR_FORMAT && s->peer != NULL)
         peer_drop(s->peer);
@@ -430,11 +439,47 @@ static bool is_behind(const struct session *s)
 
 /* Of two replicas the one that lacks something begins, for only the initiator can tell until when it has what the other
  * had (core/exchange.h). */
-static bool is_to_begin(const struct session *s)
+static bool is_to_begin(const struct antientropyd *a, const struct repair_OPEN *open,
+                        const struct node_id *peer)
 {
-    return !s->ours && s->open.since == 0 && (s->open.flags & EXCHANGE_WHOLE) != 0 &&
-           standing_needs_ms(s->owner, s->partition) != 0 &&
-           round_reaches(s->owner, s->partition, &s->peer_id);
+    return open->since == 0 && (open->flags & EXCHANGE_WHOLE) != 0 &&
+           standing_needs_ms(a, open->partition) != 0 && round_reaches(a, open->partition, peer);
+}
+
+/* An empty tree is filled in one piece, which a few rows over it would break up. What is only kept for others has to
+ * be written back before it can go. */
+static bool wants_overlay(const struct session *s)
+{
+    const struct repair_STATE_DONE *v = &s->vnode;
+
+    return v->dirty_since != 0 && v->dirty_since != REPAIR_DIRTY_REPLAYED && v->flushing == 0 &&
+           (v->standing == STANDING_WHOLE || v->root != 0) && !only_gives(s->owner, s->partition);
+}
+
+/* With it the tree lacks nothing. Where it fails the buffer is written back, and damage is found by that. */
+static void lay_over(struct session *s, struct slice buffered)
+{
+    struct snapshot *snapshot;
+
+    overlay_clear(&s->overlay);
+    if (buffered.len == 0)
+        return;
+    cpu_give_way();
+    if (overlay_fill(&s->overlay, buffered) != 0 || with_snapshot(s, &snapshot) != 0 ||
+        snapshot_lay_over(snapshot, &s->overlay) != 0) {
+        overlay_clear(&s->overlay);
+        return;
+    }
+    s->vnode.root = s->overlay.root;
+    s->vnode.dirty_since = 0;
+    counter_add(s->owner->counters, CTR_repair_overlays, 1);
+}
+
+/* An agreement has to be of later than the time until which something is needed. */
+static bool is_too_early(const struct session *s)
+{
+    return s->ours && standing_needs_ms(s->owner, s->partition) >= s->asked_ms &&
+           clock_mono_us() < s->began_us + WAIT_US;
 }
 
 static int ask_state(struct session *s);
@@ -479,56 +524,10 @@ static uint32_t free_number(struct antientropyd *a)
     return a->next_number;
 }
 
-static void on_state(void *arg, const struct repair *answer)
+static void run(struct session *s)
 {
-    struct session *s = arg;
     struct antientropyd *a = s->owner;
-    struct vnode_info *v = &a->vnodes.info[s->partition];
 
-    s->heard_us = clock_mono_us();
-    if (answer == NULL || answer->kind != REPAIR_STATE_DONE) {
-        give_up(s, -ERR_UNAVAILABLE);
-        return;
-    }
-    s->vnode = answer->u.STATE_DONE;
-    if (s->vnode.status != 0) {
-        give_up(s, -(int)s->vnode.status);
-        return;
-    }
-    if (v->suspect && verify_suspects(a, s->partition, s->vnode.vnode)) {
-        give_up(s, -ERR_BUSY);
-        return;
-    }
-    if (v->agreed.vnode != s->vnode.vnode)
-        vnodes_heard(v, s->vnode.vnode);
-    v->standing = s->vnode.standing;
-    if (v->surplus && v->generation != s->vnode.generation) {
-        horizon_reset(&v->agreed, s->vnode.vnode);
-        v->generation = s->vnode.generation;
-    }
-    if (waits_for_hints(s) || is_to_begin(s)) {
-        give_up(s, s->ours ? -ERR_AGAIN : -ERR_BUSY);
-        return;
-    }
-    bool behind = s->vnode.flushing != 0;
-
-    if (!behind && is_behind(s)) {
-        write_back(a, s->partition, !both_whole(s));
-        behind = true;
-    }
-    if (behind && makes_wait(s)) {
-        loop_arm(a->loop, &s->again, loop_now_us(a->loop) + AGAIN_US, on_again, s);
-        return;
-    }
-    if (behind || !is_worth_it(s)) {
-        give_up(s, behind ? -ERR_BUSY : -ERR_AGAIN);
-        return;
-    }
-    if (s->ours && v->surplus && horizon_agreement(&v->agreed, &s->peer_id) > 0) {
-        standing_given(a, s->partition, &s->vnode); /* it has all that is here: once is enough */
-        give_up(s, -ERR_AGAIN);
-        return;
-    }
     fill_side(s);
     s->state = SESSION_RUNNING;
     if (s->ours) {
@@ -552,6 +551,70 @@ static void on_state(void *arg, const struct repair *answer)
     settle(s);
 }
 
+static void on_state(void *arg, const struct repair *answer)
+{
+    struct session *s = arg;
+    struct antientropyd *a = s->owner;
+    struct vnode_info *v = &a->vnodes.info[s->partition];
+
+    s->heard_us = clock_mono_us();
+    if (answer == NULL || answer->kind != REPAIR_STATE_DONE) {
+        give_up(s, -ERR_UNAVAILABLE);
+        return;
+    }
+    s->vnode = answer->u.STATE_DONE;
+    s->vnode.buffered = slice_of(NULL, 0);
+    if (s->vnode.status != 0) {
+        give_up(s, -(int)s->vnode.status);
+        return;
+    }
+    if (v->suspect && verify_suspects(a, s->partition, s->vnode.vnode)) {
+        give_up(s, -ERR_BUSY);
+        return;
+    }
+    if (v->agreed.vnode != s->vnode.vnode)
+        vnodes_heard(v, s->vnode.vnode);
+    v->standing = s->vnode.standing;
+    if (v->surplus && v->generation != s->vnode.generation) {
+        horizon_reset(&v->agreed, s->vnode.vnode);
+        v->generation = s->vnode.generation;
+    }
+    if (!s->ours && is_to_begin(a, &s->open, &s->peer_id)) {
+        give_up(s, -ERR_NOTWHOLE);
+        return;
+    }
+    if (waits_for_hints(s)) {
+        give_up(s, s->ours ? -ERR_AGAIN : -ERR_BUSY);
+        return;
+    }
+    if (!s->copies && wants_overlay(s)) {
+        s->copies = true;
+        on_again(s);
+        return;
+    }
+    lay_over(s, answer->u.STATE_DONE.buffered);
+    bool behind = s->vnode.flushing != 0;
+
+    if (!behind && is_behind(s)) {
+        write_back(a, s->partition, !both_whole(s));
+        behind = true;
+    }
+    if (behind ? makes_wait(s) : is_too_early(s)) {
+        loop_arm(a->loop, &s->again, loop_now_us(a->loop) + AGAIN_US, on_again, s);
+        return;
+    }
+    if (behind || !is_worth_it(s)) {
+        give_up(s, behind ? -ERR_BUSY : -ERR_AGAIN);
+        return;
+    }
+    if (s->ours && v->surplus && horizon_agreement(&v->agreed, &s->peer_id) > 0) {
+        standing_given(a, s->partition, &s->vnode); /* it has all that is here: once is enough */
+        give_up(s, -ERR_AGAIN);
+        return;
+    }
+    run(s);
+}
+
 /* Everybody waits for what a node that has left still has in write buffers. But clients write all the time, and each
  * time costs the disk a commit. */
 static bool wants_flush(const struct session *s)
@@ -564,8 +627,9 @@ static bool wants_flush(const struct session *s)
 
 static int ask_state(struct session *s)
 {
-    struct repair m = {.kind = REPAIR_STATE,
-                       .u.STATE = {.partition = s->partition, .flush = wants_flush(s)}};
+    struct repair m = {
+        .kind = REPAIR_STATE,
+        .u.STATE = {.partition = s->partition, .flush = wants_flush(s), .buffered = s->copies}};
 
     s->asked_ms = clock_wall_ms();
     if (m.u.STATE.flush)
@@ -614,6 +678,8 @@ static int serve(struct antientropyd *a, struct peer *p, const struct repair_OPE
         if (a->sessions[i].state != SESSION_FREE && a->sessions[i].peer == p &&
             !a->sessions[i].ours && a->sessions[i].open.exchange == m->exchange)
             return -ERR_FORMAT; /* its number is in use */
+    if (is_to_begin(a, m, peer_id(p)))
+        return refuse(p, m, -ERR_NOTWHOLE);
     bool later =
         has_to_wait(a, m->partition, peer_id(p)) || round_gives_way(a, m->partition, peer_id(p));
     struct session *s = later ? NULL : take_slot(a, false);
@@ -638,6 +704,7 @@ int session_message(void *arg, struct peer *p, const struct repair *m)
     struct antientropyd *a = arg;
     uint32_t number = exchange_of(m);
 
+    cpu_give_way();
     if (m->kind == REPAIR_OPEN)
         return peer_is_ours(p) ? -ERR_FORMAT : serve(a, p, &m->u.OPEN);
     for (int i = 0; i < SESSIONS; i++) {

@@ -25,6 +25,7 @@ struct session {
     enum session_state state;
     bool ours;     /* begun here */
     bool settling; /* what has filled the vnode is written back, and then it ends */
+    bool copies;   /* the worker is asked for its write buffer as well */
     uint32_t partition;
     uint16_t member; /* of the view when it began */
     struct node_id peer_id;
@@ -37,6 +38,7 @@ struct session {
     struct loop_timer again;        /* to ask for the state once more */
     uint64_t began_us, asked_ms, heard_us, bytes_before;
     struct turn turn;
+    struct overlay overlay;
 };
 
 /* Begin to compare a partition with a member. -ERR_AGAIN: it is being compared already; -ERR_BUSY: as many as may be are under way;

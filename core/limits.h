@@ -50,6 +50,9 @@
 #define LIMIT_DATAGRAM  1400                        /* bytes of one gossip datagram */
 #define LIMIT_MSG_DEPTH 8                           /* nesting of one message */
 
+/* Bytes of a write buffer that is copied for a comparison of replicas; a larger one is written back. */
+#define LIMIT_OVERLAY (1u << 20)
+
 /* Clients. */
 #define LIMIT_CLIENTS       10000                      /* default of max_clients */
 #define LIMIT_INLINE        (64u << 10)                /* bytes of an inline command, as in Redis */

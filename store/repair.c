@@ -48,6 +48,26 @@ int store_vnode_state(const struct store *s, uint32_t partition, struct store_vn
     return 0;
 }
 
+int store_buffered(const struct store *s, uint32_t partition, struct buf *out, uint64_t *lsn)
+{
+    const struct vnode *v = engine_vnode(s, partition);
+    const struct wbuf_entry *e;
+    uint32_t cursor = 0;
+    int err = 0;
+
+    if (v == NULL)
+        return -ERR_NOTFOUND;
+    if (v->live.data_bytes > LIMIT_OVERLAY || v->frozen.count > 0 || v->unlogged || v->renewing)
+        return -ERR_AGAIN;
+    while (err == 0 && (e = wbuf_next(&v->live, &cursor)) != NULL)
+        err = bucket_is_void(slice_of(e->data, e->len), slice_of(e->data + e->key_at, e->key_len))
+                  ? -ERR_AGAIN
+                  : buf_append(out, e->data, e->len);
+    if (err == 0)
+        *lsn = journal_next_lsn(s->journal) - 1;
+    return err;
+}
+
 uint8_t store_standing(const struct store *s, uint32_t partition, uint64_t *horizon_ms)
 {
     const struct vnode *v = engine_vnode(s, partition);

@@ -3,6 +3,7 @@
 #include "store/snapshot.h"
 
 #include "base/clock.h"
+#include "base/cpu.h"
 #include "base/err.h"
 #include "core/horizon.h"
 #include "store/bucket.h"
@@ -16,6 +17,8 @@
 #include <stdio.h>
 #include <stdlib.h>
 #include <sys/stat.h>
+
+enum { GIVE_WAY_ROWS = 128 };
 
 /* The inodes of an environment's files, 0 where there is none. */
 struct files {
@@ -249,8 +252,50 @@ static int next_row(struct snapshot *s, const struct position *from, bool first,
     return position_compare(pos, last) <= 0;
 }
 
-int snapshot_rows(struct snapshot *s, const struct position *first, const struct position *last,
-                  uint32_t max, uint64_t now_ms, struct exchange_entry *out)
+/* Through the rows of the file and of an overlay together. */
+struct walk {
+    struct snapshot *s;
+    const struct position *last;
+    const struct overlay *over; /* or NULL */
+    uint32_t at;                /* its next row */
+    int found;                  /* what next_row() has said of the file's, */
+    bool taken;                 /* ... which is behind us */
+    struct position pos;
+    struct slice bucket;
+};
+
+static struct walk walk_from(struct snapshot *s, const struct overlay *over,
+                             const struct position *first, const struct position *last)
+{
+    struct walk w = {
+        .s = s, .last = last, .over = over, .at = over != NULL ? overlay_seek(over, first) : 0};
+
+    w.found = next_row(s, first, true, last, &w.pos, &w.bucket);
+    return w;
+}
+
+/* As next_row(). */
+static int walk_next(struct walk *w, struct position *pos, struct slice *bucket)
+{
+    const struct overlay_row *row =
+        w->over != NULL && w->at < w->over->count ? &w->over->rows[w->at] : NULL;
+
+    if (w->taken)
+        w->found = next_row(w->s, NULL, false, w->last, &w->pos, &w->bucket);
+    if (w->found < 0)
+        return w->found;
+    int order = row != NULL ? position_compare(&row->pos, w->found == 1 ? &w->pos : w->last) : 1;
+
+    w->taken = w->found == 1 && order >= 0;
+    w->at += order <= 0;
+    *pos = order <= 0 ? row->pos : w->pos;
+    *bucket = order <= 0 ? row->object : w->bucket;
+    return order <= 0 ? 1 : w->found;
+}
+
+int snapshot_rows(struct snapshot *s, const struct overlay *over, const struct position *first,
+                  const struct position *last, uint32_t max, uint64_t now_ms,
+                  struct exchange_entry *out)
 {
     struct position pos;
     struct slice bucket;
@@ -258,7 +303,9 @@ int snapshot_rows(struct snapshot *s, const struct position *first, const struct
     int rc = 0;
 
     begin(s);
-    while (count < max && (rc = next_row(s, first, count == 0, last, &pos, &bucket)) == 1) {
+    struct walk w = walk_from(s, over, first, last);
+
+    while (count < max && (rc = walk_next(&w, &pos, &bucket)) == 1) {
         rc = weigh(s, &pos, bucket, now_ms, &out[count]);
         if (rc < 0)
             break;
@@ -299,18 +346,17 @@ static void step_position(struct position *pos)
     memset(pos->b, 0xff, sizeof pos->b);
 }
 
-int snapshot_objects(struct snapshot *s, struct position *cursor, const struct position *last,
-                     uint32_t max_bytes, struct buf *out)
+int snapshot_objects(struct snapshot *s, const struct overlay *over, struct position *cursor,
+                     const struct position *last, uint32_t max_bytes, struct buf *out)
 {
     struct position pos = *cursor;
     struct slice bucket;
-    bool first = true;
     int rc = 1;
 
     begin(s);
-    while (buf_len(out) < max_bytes &&
-           (rc = next_row(s, cursor, first, last, &pos, &bucket)) == 1) {
-        first = false;
+    struct walk w = walk_from(s, over, cursor, last);
+
+    while (buf_len(out) < max_bytes && (rc = walk_next(&w, &pos, &bucket)) == 1) {
         rc = copy_row(s, &pos, bucket, out);
         if (rc < 0)
             break;
@@ -324,6 +370,56 @@ int snapshot_objects(struct snapshot *s, struct position *cursor, const struct p
         step_position(cursor);
     }
     return rc == 0;
+}
+
+/* ---- the tree under an overlay ---- */
+
+/* What a bucket adds to its leaf, if it holds this key and no other. */
+static int sum_of_key(struct snapshot *s, const struct position *pos, struct slice bucket,
+                      struct slice key, uint64_t *sum)
+{
+    size_t at = 0;
+
+    if (bucket_next(bucket, &at, &s->row) != 1)
+        return -ERR_CORRUPT;
+    *sum = merkle_leaf_mix(pos, object_digest(&s->row.object));
+    return at == bucket.len && slice_equal(s->row.object.key, key) ? 0 : -ERR_AGAIN;
+}
+
+static int lay_row(struct snapshot *s, const struct overlay_row *row)
+{
+    struct slice key, hidden;
+    uint64_t before = 0, after = 0;
+    int err = object_peek_key(row->object, &key);
+
+    if (err == 0)
+        err = lmdb_reader_get(s->env, LMDB_DATA, slice_of(row->pos.b, POSITION_BYTES), &hidden);
+    if (err == 0)
+        err = sum_of_key(s, &row->pos, hidden, key, &before);
+    if (err == 0 || err == -ERR_NOTFOUND)
+        err = sum_of_key(s, &row->pos, row->object, key, &after);
+    s->leaves[merkle_leaf_index(&row->pos, s->q_bits, s->leaf_bits)] += after - before;
+    return err;
+}
+
+/* In one transaction, so that what is taken off the leaves has been in them. */
+int snapshot_lay_over(struct snapshot *s, struct overlay *o)
+{
+    begin(s);
+    int err = read_leaves(s);
+
+    for (uint32_t i = 0; err == 0 && i < o->count; i++) {
+        if (i % GIVE_WAY_ROWS == 0)
+            cpu_give_way();
+        err = lay_row(s, &o->rows[i]);
+    }
+    end(s);
+    o->leaves = s->leaves;
+    o->leaf_bits = s->leaf_bits;
+    s->leaves = NULL;
+    for (uint32_t i = 0; err == 0 && i < 1u << o->leaf_bits; i++)
+        o->root += o->leaves[i];
+    return err;
 }
 
 /* ---- verification ---- */

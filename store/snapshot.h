@@ -6,6 +6,7 @@
 #define CLOCKWISE_STORE_SNAPSHOT_H
 
 #include "core/exchange.h"
+#include "store/overlay.h"
 
 struct snapshot;
 
@@ -24,11 +25,17 @@ bool snapshot_is_current(const struct snapshot *s);
  * has been committed since, and only then. */
 int snapshot_leaves(struct snapshot *s, const uint64_t **leaves, unsigned *leaf_bits);
 
-/* As struct exchange_host's rows and objects. -ERR_CORRUPT: the row at snapshot_bad() is damaged. */
-int snapshot_rows(struct snapshot *s, const struct position *first, const struct position *last,
-                  uint32_t max, uint64_t now_ms, struct exchange_entry *out);
-int snapshot_objects(struct snapshot *s, struct position *cursor, const struct position *last,
-                     uint32_t max_bytes, struct buf *out);
+/* Give an overlay the leaves and the root that the file would have with its rows. -ERR_AGAIN: one of them shares its
+ * position with another key; -ERR_CORRUPT, -ERR_NOMEM. */
+int snapshot_lay_over(struct snapshot *s, struct overlay *o);
+
+/* As struct exchange_host's rows and objects; rows of the overlay (or NULL) hide those of the file.
+ * -ERR_CORRUPT: the row at snapshot_bad() is damaged. */
+int snapshot_rows(struct snapshot *s, const struct overlay *over, const struct position *first,
+                  const struct position *last, uint32_t max, uint64_t now_ms,
+                  struct exchange_entry *out);
+int snapshot_objects(struct snapshot *s, const struct overlay *over, struct position *cursor,
+                     const struct position *last, uint32_t max_bytes, struct buf *out);
 const struct position *snapshot_bad(const struct snapshot *s);
 
 /* What the check of one leaf has found. */

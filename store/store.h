@@ -23,7 +23,7 @@
 #ifndef CLOCKWISE_STORE_STORE_H
 #define CLOCKWISE_STORE_STORE_H
 
-#include "base/slice.h"
+#include "base/buf.h"
 #include "core/causal.h"
 #include "core/position.h"
 
@@ -193,6 +193,11 @@ struct store_vnode_state {
 };
 /* -ERR_NOTFOUND if the vnode is not open. */
 int store_vnode_state(const struct store *s, uint32_t partition, struct store_vnode_state *out);
+
+/* Append all objects of a vnode that are not in its file yet, in no order (store/overlay.h); they are durable from *lsn
+ * on. -ERR_AGAIN: they have to be written back to be seen, for they are more than LIMIT_OVERLAY, on their way there, not
+ * in the journal, or rows have been removed; -ERR_NOTFOUND, -ERR_NOMEM. What was appended has no meaning then. */
+int store_buffered(const struct store *s, uint32_t partition, struct buf *out, uint64_t *lsn);
 
 /* Standing and horizon alone; a vnode that is not open has nothing. */
 uint8_t store_standing(const struct store *s, uint32_t partition, uint64_t *horizon_ms);

@@ -131,6 +131,13 @@ static const struct child_ops child_ops = {
     .worker_down = on_worker_down,
 };
 
+/* A disk that is being filled has enough to do without a sync for each write that no client waits for. */
+static bool can_wait(const struct worker *w, const struct msg_MERGE *m)
+{
+    return (m->flags & MERGE_HANDOFF) != 0 ||
+           ((m->flags & MERGE_SPARE) != 0 && repair_host_is_filling(w->repair));
+}
+
 static void on_message(void *arg, uint16_t member, uint16_t worker, const struct msg *m)
 {
     struct worker *w = arg;
@@ -138,7 +145,7 @@ static void on_message(void *arg, uint16_t member, uint16_t worker, const struct
     if (m->kind == MSG_MERGED && handoff_owns(m->u.MERGED.request)) {
         handoff_host_receive(w, &m->u.MERGED);
     } else if (!ask_receive(w, member, worker, m)) {
-        store_set_patient(w->store, m->kind == MSG_MERGE && m->u.MERGE.flags & MERGE_HANDOFF);
+        store_set_patient(w->store, m->kind == MSG_MERGE && can_wait(w, &m->u.MERGE));
         coord_receive(w->coord, member, worker, m, w->engine.now_us, w->engine.wall_ms);
         store_set_patient(w->store, false);
     }

@@ -23,10 +23,11 @@
 #include <unistd.h>
 
 enum {
-    PORTION = 16 << 10,   /* bytes of objects that are merged in one go */
+    PORTION = 32 << 10,   /* bytes of objects that are merged in one go */
     CALLERS = 4,          /* connections; one is normal, an old one may linger */
     WAITING = 256,        /* answers of one connection that wait for the disk */
     OUT_MAX = 8 << 20,    /* bytes of answers beyond which nothing more is taken */
+    FILLING_US = 300000,  /* after the last objects for a vnode that is not whole */
     PRESSURE_US = 10000u, /* until looking again whether clients are slowed down */
 };
 
@@ -61,6 +62,7 @@ struct repair_host {
     struct loop_watch listener;
     struct msg_codec *codec;
     struct buf scratch;
+    uint64_t filling_until_us;
     struct caller *callers[CALLERS];
 };
 
@@ -142,6 +144,15 @@ static void tell_state(struct worker *w, const struct repair_STATE *m, struct re
         answer->u.STATE_DONE.hints = handoff_host_held(w, m->partition);
 }
 
+/* Where the disk is full, the answer might wait for long, and all others behind it. */
+static void add_buffered(struct repair_host *h, uint32_t partition,
+                         struct repair_STATE_DONE *answer, uint64_t *lsn)
+{
+    buf_clear(&h->scratch);
+    if (answer->full == 0 && store_buffered(h->w->store, partition, &h->scratch, lsn) == 0)
+        answer->buffered = slice_of(buf_head(&h->scratch), buf_len(&h->scratch));
+}
+
 /* A surplus vnode that nobody has written to since, and that owes nobody anything. */
 static int drop_vnode(struct worker *w, const struct repair_DROP_VNODE *m)
 {
@@ -192,9 +203,12 @@ static void carry_out(struct repair_host *h, const struct repair *m, struct repa
                       uint64_t *lsn)
 {
     struct worker *w = h->w;
+    bool fills = m->kind == REPAIR_MERGE && (m->u.MERGE.flags & REPAIR_FILL) != 0;
 
+    if (fills)
+        h->filling_until_us = w->engine.now_us + FILLING_US;
     store_set_patient(w->store, true);
-    store_set_refilling(w->store, m->kind == REPAIR_MERGE && (m->u.MERGE.flags & REPAIR_FILL) != 0);
+    store_set_refilling(w->store, fills);
     coord_repair(w->coord, m, &h->scratch, answer, lsn, w->engine.now_us, w->engine.wall_ms);
     store_set_refilling(w->store, false);
     store_set_patient(w->store, false);
@@ -203,6 +217,11 @@ static void carry_out(struct repair_host *h, const struct repair *m, struct repa
     /* An id that is about to change is no good any more. */
     if (store_vnode_state(w->store, partition_of(m), &s) == 0)
         *vnode_field(answer) = s.id;
+}
+
+bool repair_host_is_filling(const struct repair_host *h)
+{
+    return h != NULL && h->w->engine.now_us < h->filling_until_us;
 }
 
 /* To be sent when lsn is durable. */
@@ -277,6 +296,8 @@ static int answer_one(struct caller *c, struct slice payload)
         break;
     case REPAIR_STATE:
         tell_state(h->w, &m.u.STATE, &answer);
+        if (m.u.STATE.buffered != 0)
+            add_buffered(h, m.u.STATE.partition, &answer.u.STATE_DONE, &lsn);
         break;
     default:
         rc = change_vnode(h->w, &m, &request);

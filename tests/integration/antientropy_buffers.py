@@ -23,6 +23,8 @@ def a_wiped_node_that_calls_itself_whole_has_what_was_written_just_before():
     rounds = cluster.dump(2, "repair")["repair"]["counters"]["repair_rounds"]
     # Some may have to be cut off and begun again, and a few may have their turn just now.
     equal(rounds <= 2 * PARTITIONS + 4, True, f"{rounds} comparisons of {PARTITIONS} partitions with two peers, once each:")
+    flushes = [cluster.dump(k, "worker-0")["workers"][0]["counters"]["store_flushes"] for k in (1, 3)]
+    equal(flushes, [0, 0], "buffers that the others have written back for it:")
     cluster.run("kill", 1)
     cluster.run("kill", 3)
     with cluster.redis(2) as r:

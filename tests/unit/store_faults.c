@@ -305,7 +305,7 @@ static void look_from_outside(const char *dir)
     memset(last.b, 0xff, sizeof last.b);
     must(snapshot_open(&s, dir, P_UPKEEP, KIT_Q, 256 << 20));
     must(snapshot_leaves(s, &leaves, &bits));
-    if (snapshot_objects(s, &cursor, &last, 1 << 20, &out) < 0)
+    if (snapshot_objects(s, NULL, &cursor, &last, 1 << 20, &out) < 0)
         _exit(GAVE_ERROR);
     for (uint32_t i = 0;
          (rc = snapshot_verify(s, i, &rows, &bytes, &cursor)) != SNAPSHOT_END && rc >= 0; i++)

@@ -88,7 +88,7 @@ static void rows_add_up_to_the_leaves_and_to_the_root_of_the_store(void **state)
     uint64_t sum = 0;
     struct store_vnode_state now = look();
     struct snapshot *s = open_snapshot();
-    int count = snapshot_rows(s, &first, &last, KEYS + 1, 0, rows);
+    int count = snapshot_rows(s, NULL, &first, &last, KEYS + 1, 0, rows);
 
     (void)state;
     assert_true(count > 0 && count <= KEYS);
@@ -115,7 +115,7 @@ static void objects_come_in_batches_that_go_on_where_the_last_one_ended(void **s
     (void)state;
     while (rc == 0) {
         buf_clear(&out);
-        rc = snapshot_objects(s, &cursor, &last, 1000, &out);
+        rc = snapshot_objects(s, NULL, &cursor, &last, 1000, &out);
         assert_true(rc >= 0);
         while (buf_len(&out) > 0) {
             uint32_t len;
