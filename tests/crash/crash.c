@@ -108,7 +108,7 @@ static void flush(struct store *s)
     struct store_stats stats;
 
     turn(s);
-    ahead_us += 7 * 3600000000ull;
+    ahead_us += 10 * 3600000000ull;
     do {
         turn(s);
         store_stats(s, &stats);
@@ -220,7 +220,7 @@ static void run_workload(const char *dir, struct rand *r)
         if (rand_chance(r, 40000))
             flush(s);
         else if (rand_chance(r, 40000)) /* flushes that go on during the next writes */
-            ahead_us += 7 * 3600000000ull;
+            ahead_us += 10 * 3600000000ull;
         if (rand_chance(r, 8000)) {
             store_close(s);
             s = open_store(dir, "live");

@@ -257,7 +257,7 @@ static void flushes_that_find_no_room_are_tried_again(void **state)
     kit_wait(s, lsn);
     full = true;
     crumbs = 10000; /* the first flush is cut short in the middle of a write */
-    kit_ahead_us += 7 * 3600000000ull;
+    kit_ahead_us += 10 * 3600000000ull;
     for (int i = 0; i < 50; i++) {
         kit_turn(s);
         usleep(1000);

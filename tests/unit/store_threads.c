@@ -48,7 +48,7 @@ static bool is_idle_at_work(struct store *s, pid_t flush)
         assert_int_equal(kit_put_full(s, n, n, 100, 0, &lsn), 0);
     kit_wait(s, lsn);
     kit_turn(s);
-    kit_ahead_us += 7 * 3600000000ull; /* as kit_flush() */
+    kit_ahead_us += 10 * 3600000000ull; /* as kit_flush() */
     do {
         kit_turn(s);
         store_kick(s);
