@@ -74,6 +74,7 @@ int coord_get_here(struct coord *c, const struct asker *asker, const struct plac
                               .pr = coord_wanted(get->pr, place->rule->pr, place->n),
                               .sloppy = coord_is_sloppy(place),
                               .blocking = place->rule->blocking_repair,
+                              .thorough = get->request_id != 0,
                               .replica_us = 1000ull * c->conf.replica_ms,
                               .again_us = AGAIN_US,
                               .patience_us = 1000ull * c->conf.patience_ms,
@@ -84,7 +85,7 @@ int coord_get_here(struct coord *c, const struct asker *asker, const struct plac
     bool primary = place->self < place->n;
     int rc = load_own(c, place, get->key, &object);
 
-    if (rc == 0 || rc == -ERR_NOTFOUND) {
+    if ((rc == 0 || rc == -ERR_NOTFOUND) && !setup.thorough) {
         if (setup.r <= 1 && setup.pr <= primary && (primary || (setup.sloppy && rc == 0)) &&
             (!setup.blocking || c->last_lsn <= c->acks.done)) {
             coord_count(c, COORD_GET, 1);

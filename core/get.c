@@ -151,6 +151,26 @@ static uint8_t next_target(const struct get *g)
     return i;
 }
 
+static void ask(struct get *g, uint8_t i, bool hedge, uint64_t now_us, struct get_actions *actions)
+{
+    struct get_action *a = add(actions, GET_DO_ASK, i);
+
+    a->hedge = hedge;
+    a->full = g->whole == 0; /* nothing to compare with: a digest would only cost a round more */
+    g->state[i] = GET_TARGET_ASKED;
+    g->hedge_us = now_us + g->setup.hedge_us;
+    g->slow_us = now_us + g->setup.replica_us;
+}
+
+static void ask_all(struct get *g, uint64_t now_us, struct get_actions *actions)
+{
+    unsigned end = g->setup.primaries * (g->setup.sloppy ? 2u : 1u);
+
+    for (uint8_t i = 0; i < end && i < g->setup.count; i++)
+        if (i != g->setup.self)
+            ask(g, i, false, now_us, actions);
+}
+
 static bool ask_next(struct get *g, bool hedge, uint64_t now_us, struct get_actions *actions)
 {
     uint8_t i = next_target(g);
@@ -160,13 +180,7 @@ static bool ask_next(struct get *g, bool hedge, uint64_t now_us, struct get_acti
     /* A fallback is quick to say that it has nothing: while nothing is found, slow primaries are waited for. */
     if (hedge && i >= g->setup.primaries && g->whole == 0)
         return false;
-    struct get_action *a = add(actions, GET_DO_ASK, i);
-
-    a->hedge = hedge;
-    a->full = g->whole == 0; /* nothing to compare with: a digest would only cost a round more */
-    g->state[i] = GET_TARGET_ASKED;
-    g->hedge_us = now_us + g->setup.hedge_us;
-    g->slow_us = now_us + g->setup.replica_us;
+    ask(g, i, hedge, now_us, actions);
     return true;
 }
 
@@ -260,6 +274,16 @@ static void try_again(struct get *g, uint64_t now_us, struct get_actions *action
     top_up(g, now_us, actions);
 }
 
+/* Does a thorough read wait for more than R? When its time for that is over it is one like any other. */
+static bool hears_out(struct get *g, uint64_t now_us)
+{
+    g->setup.thorough &= now_us < g->linger_us;
+    for (uint8_t i = 0; g->setup.thorough && i < g->setup.count; i++)
+        if (is_waiting(g, i) && !is_suspect(g, i))
+            return true;
+    return false;
+}
+
 /* Answer if that can be done, repair what is stale, close if nothing is worth waiting for. */
 static void check(struct get *g, uint64_t now_us, struct get_actions *actions)
 {
@@ -274,6 +298,8 @@ static void check(struct get *g, uint64_t now_us, struct get_actions *actions)
     bool ok = t.got >= g->setup.r && t.got_primaries >= g->setup.pr;
     bool hopeless = t.got + t.may < g->setup.r || t.got_primaries + t.may_primaries < g->setup.pr;
 
+    if (!g->answered && !over && hears_out(g, now_us))
+        return;
     if (!g->answered && ok)
         answer(g, true, &t, actions);
     else if (!g->answered && (over || (hopeless && !try_later(g, now_us))))
@@ -348,6 +374,8 @@ void get_step(struct get *g, struct get_event event, uint64_t now_us, struct get
     case GET_ON_START:
         g->linger_us = now_us + g->setup.linger_us;
         g->patience_us = now_us + g->setup.patience_us;
+        if (g->setup.thorough)
+            ask_all(g, now_us, actions);
         top_up(g, now_us, actions);
         break;
     case GET_ON_DIGEST:
@@ -389,6 +417,8 @@ uint64_t get_due(const struct get *g)
         return UINT64_MAX;
     if (g->answered)
         return due != UINT64_MAX ? due : g->linger_us;
+    if (g->setup.thorough && g->linger_us < due)
+        due = g->linger_us;
     if (g->hedge_us < due)
         due = g->hedge_us;
     if (g->again_us < due)

@@ -15,6 +15,10 @@
  * know nothing and count as an answer. While nothing has been found, what fallbacks have to say counts only when no
  * primary is left that may answer soon: the coordinator may itself be a fallback that was never written to.
  *
+ * A thorough read looks for something that few may have, and that no hint brings: a receipt. It asks all primaries and, in a
+ * sloppy quorum, as many fallbacks, and waits up to linger_us for all that were not silent before. R still decides whether
+ * it has succeeded.
+ *
  * Events that do not fit the state (late, doubled, of an index never asked) change nothing. */
 #ifndef CLOCKWISE_CORE_GET_H
 #define CLOCKWISE_CORE_GET_H
@@ -41,6 +45,7 @@ struct get_setup {
     uint8_t r, pr;     /* replicas wanted (r at least 1), and how many of them primaries */
     bool sloppy;       /* fallbacks count, and are asked */
     bool blocking;     /* repair before the reply */
+    bool thorough;     /* hear all who can be reached */
     uint32_t suspects; /* bits of indices silent lately: asked when nobody else is left */
     uint32_t lacking;  /* likewise of those being filled: asked when no other primary is left */
     uint64_t hedge_us, replica_us;

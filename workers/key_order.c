@@ -105,7 +105,7 @@ static bool looks_first(const struct engine *e, const struct msg_PUT *put)
     bool expires = put->expiry != 0 && (put->flags & PUT_HAS_CONTEXT) == 0;
 
     return (depends(put) || (expires && e->now_us < e->lacks_until_us)) && e->replicas != NULL &&
-           e->replicas(e->arg, put->key) > 1;
+           (e->replicas(e->arg, put->key) > 1 || put->request_id != 0);
 }
 
 /* Is it done by what this node has, if others cannot be heard? */
@@ -289,9 +289,10 @@ static int look(struct clients *c, struct key_use *use)
 {
     struct engine *e = c->engine;
     uint64_t token = use->first->token;
-    struct msg_GET get = {.key = use->first->put.key,
-                          .timeout_ms = e->conf.timeout_ms / 2,
-                          .request_id = use->first->put.request_id};
+    const struct msg_PUT *put = &use->first->put;
+    uint32_t timeout_ms = put->timeout_ms != 0 ? put->timeout_ms : e->conf.timeout_ms;
+    struct msg_GET get = {
+        .key = put->key, .timeout_ms = (timeout_ms + 1) / 2, .request_id = put->request_id};
 
     begin(&c->order, use, token, true);
     int rc = e->get(e->arg, token, &get);

@@ -384,6 +384,9 @@ static int request_get(struct worker *w, const struct request *r, uint64_t token
                           .r = r->r,
                           .timeout_ms = (uint32_t)(r->timeout_us / 1000)};
 
+    /* Some are like the read before a delete that is retried. */
+    if (r->client >= 0 && token % 16 == 0 && r->acked_before > 0)
+        get.request_id = s->write[s->key[r->key].acked[token % r->acked_before]].request_id;
     return coord_get(w->coord, token, &get, s->now, node_wall_ms(s, w->node));
 }
 

@@ -184,17 +184,37 @@ static void the_read_before_a_delete_brings_its_receipt(void **state)
 {
     struct dot first, found;
     struct kit *k = write_much(&first);
-    struct msg_GET get = {.key = slice_str(k->keys[0]), .request_id = 1000 + FIRST};
+    struct msg_GET get = {.key = slice_str(k->keys[0]), .r = 1, .request_id = 1000 + FIRST};
     struct msg_PUT del = {.key = get.key, .op = PUT_DELETE, .request_id = get.request_id};
 
     (void)state;
     lose_receipts(k, 1);
+    lose_receipts(k, 0);
     assert_int_equal(kit_get(k, kit_owner(k, 1, 0), AGAIN, get), 0);
+    assert_int_equal(k->replies[AGAIN].count, 0);
     kit_settle(k);
     assert_int_equal(kit_put(k, kit_owner(k, 1, 0), AGAIN + 1, del), 0);
     kit_settle(k);
     assert_int_equal(k->replies[AGAIN + 1].status, 0);
     assert_true(count_values(k, 1, "newer", &found) == 1 && dot_valid(found));
+    kit_free(k);
+}
+
+static void that_read_waits_for_a_silent_replica_once_and_not_for_long(void **state)
+{
+    struct kit *k = kit_new(3, 1, rule, views, 2);
+    struct msg_GET get = {.key = slice_str(k->keys[0]), .request_id = 7};
+
+    (void)state;
+    k->cut[0][2] = true;
+    for (int again = 0; again <= 1; again++) {
+        assert_int_equal(kit_get(k, kit_owner(k, 0, 0), (uint64_t)again, get), 0);
+        kit_settle(k);
+        kit_pass(k, 100000);
+        assert_int_equal(k->replies[again].count, again);
+        kit_pass(k, 300000);
+        assert_true(k->replies[again].count == 1 && k->replies[again].status == 0);
+    }
     kit_free(k);
 }
 
@@ -220,6 +240,7 @@ int main(void)
         cmocka_unit_test(a_request_that_is_lost_with_its_object_is_carried_out_again),
         cmocka_unit_test(what_a_coordinator_without_the_receipt_repeats_is_taken_back),
         cmocka_unit_test(the_read_before_a_delete_brings_its_receipt),
+        cmocka_unit_test(that_read_waits_for_a_silent_replica_once_and_not_for_long),
         cmocka_unit_test(no_client_writes_a_receipt),
     };
 
