@@ -15,16 +15,20 @@ enum {
     AGAIN_US = 1000000, /* before looking again at what is not to be compared yet */
     RETRY_US = 500000,  /* after a failure; doubles */
     RETRY_DOUBLINGS = 6,
+    PAIRS = 16,        /* times within the turn of a partition, */
+    PAIR_MS = 100,     /* ... so far apart */
     FIRST_US = 500000, /* over which first looks are spread */
 };
 
 /* When a partition that has been compared is compared again. Each has its time within the interval, by the
  * wall clock, the same at all nodes: before a comparison large write buffers of both replicas are written back,
- * and this way once for all of its replicas. */
-static uint64_t next_turn_us(const struct antientropyd *a, uint32_t partition, uint64_t now)
+ * and this way once for all of its replicas. Pairs follow each other, or they would find each other busy. peer may be NULL. */
+static uint64_t next_turn_us(const struct antientropyd *a, uint32_t partition,
+                             const struct node_id *peer, uint64_t now)
 {
+    uint64_t pair = peer != NULL ? (a->view.self + ring_find(&a->view, peer)) % PAIRS : 0;
     uint64_t interval = a->conf.limits.repair_interval_ms;
-    uint64_t turn = interval * partition / a->vnodes.partitions;
+    uint64_t turn = (interval * partition / a->vnodes.partitions + pair * PAIR_MS) % interval;
     uint64_t left = interval - (clock_wall_ms() + interval - turn) % interval;
 
     /* One that ended just before its time has had its turn. */
@@ -206,7 +210,7 @@ static bool begin_due(struct antientropyd *a, uint32_t p, uint64_t now)
             continue;
         }
         if (can_wait(a, p, v, peer)) {
-            peer->due_us = next_turn_us(a, p, now);
+            peer->due_us = next_turn_us(a, p, &peer->id, now);
             continue;
         }
         int rc = session_begin(a, p, member);
@@ -244,8 +248,9 @@ static void look_alone(struct antientropyd *a, uint32_t p, struct vnode_info *v,
 
     if (v->alone_us > now)
         return;
-    v->alone_us = v->standing == STANDING_WHOLE && v->alone_request != 0 ? next_turn_us(a, p, now)
-                                                                         : now + AGAIN_US;
+    v->alone_us = v->standing == STANDING_WHOLE && v->alone_request != 0
+                      ? next_turn_us(a, p, NULL, now)
+                      : now + AGAIN_US;
     if (local_ask(a->local, p, &m, on_alone, a) == 0)
         v->alone_request = m.u.STATE.request;
 }
@@ -347,7 +352,7 @@ void round_agreed(struct antientropyd *a, uint32_t partition, const struct node_
     struct vnode_peer *p = find_peer(a, partition, peer);
 
     if (p != NULL && !is_in_need(a, partition, peer))
-        p->due_us = next_turn_us(a, partition, clock_mono_us());
+        p->due_us = next_turn_us(a, partition, peer, clock_mono_us());
 }
 
 void round_ended(struct antientropyd *a, uint32_t partition, const struct node_id *peer, bool asked,
@@ -364,7 +369,7 @@ void round_ended(struct antientropyd *a, uint32_t partition, const struct node_i
     if (agreed) {
         p->failures = p->refusals = 0;
         p->due_us =
-            is_in_need(a, partition, peer) ? now + AGAIN_US : next_turn_us(a, partition, now);
+            is_in_need(a, partition, peer) ? now + AGAIN_US : next_turn_us(a, partition, peer, now);
     } else if (error == -ERR_BUSY) {
         p->refusals += asked && p->refusals < REFUSALS;
         uint32_t times = p->refusals < BUSY_DOUBLINGS ? p->refusals : BUSY_DOUBLINGS;
@@ -372,7 +377,7 @@ void round_ended(struct antientropyd *a, uint32_t partition, const struct node_i
 
         p->due_us = now + wait_us + rand_below(&a->rand, wait_us);
     } else if (error == -ERR_NOTWHOLE && !is_in_need(a, partition, peer)) {
-        p->due_us = next_turn_us(a, partition, now); /* the peer begins */
+        p->due_us = next_turn_us(a, partition, peer, now); /* the peer begins */
     } else if (error == -ERR_AGAIN || error == -ERR_NOTWHOLE) {
         p->due_us = now + AGAIN_US;
     } else {
