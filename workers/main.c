@@ -132,10 +132,14 @@ static const struct child_ops child_ops = {
 };
 
 /* A disk that is being filled has enough to do without a sync for each write that no client waits for. */
-static bool can_wait(const struct worker *w, const struct msg_MERGE *m)
+static bool can_wait(struct worker *w, const struct msg_MERGE *m)
 {
-    return (m->flags & MERGE_HANDOFF) != 0 ||
-           ((m->flags & MERGE_SPARE) != 0 && repair_host_is_filling(w->repair));
+    enum { FILLING_US = 300000 };
+
+    if ((m->flags & MERGE_HANDOFF) != 0)
+        w->filled_us = w->engine.now_us;
+    return (m->flags & (MERGE_HANDOFF | MERGE_SPARE)) != 0 &&
+           w->engine.now_us < w->filled_us + FILLING_US;
 }
 
 static void on_message(void *arg, uint16_t member, uint16_t worker, const struct msg *m)

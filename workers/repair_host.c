@@ -27,7 +27,6 @@ enum {
     CALLERS = 4,          /* connections; one is normal, an old one may linger */
     WAITING = 256,        /* answers of one connection that wait for the disk */
     OUT_MAX = 8 << 20,    /* bytes of answers beyond which nothing more is taken */
-    FILLING_US = 300000,  /* after the last objects for a vnode that is not whole */
     PRESSURE_US = 10000u, /* until looking again whether clients are slowed down */
 };
 
@@ -62,7 +61,6 @@ struct repair_host {
     struct loop_watch listener;
     struct msg_codec *codec;
     struct buf scratch;
-    uint64_t filling_until_us;
     struct caller *callers[CALLERS];
 };
 
@@ -206,7 +204,7 @@ static void carry_out(struct repair_host *h, const struct repair *m, struct repa
     bool fills = m->kind == REPAIR_MERGE && (m->u.MERGE.flags & REPAIR_FILL) != 0;
 
     if (fills)
-        h->filling_until_us = w->engine.now_us + FILLING_US;
+        w->filled_us = w->engine.now_us;
     store_set_patient(w->store, true);
     store_set_refilling(w->store, fills);
     coord_repair(w->coord, m, &h->scratch, answer, lsn, w->engine.now_us, w->engine.wall_ms);
@@ -217,11 +215,6 @@ static void carry_out(struct repair_host *h, const struct repair *m, struct repa
     /* An id that is about to change is no good any more. */
     if (store_vnode_state(w->store, partition_of(m), &s) == 0)
         *vnode_field(answer) = s.id;
-}
-
-bool repair_host_is_filling(const struct repair_host *h)
-{
-    return h != NULL && h->w->engine.now_us < h->filling_until_us;
 }
 
 /* To be sent when lsn is durable. */

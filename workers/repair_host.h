@@ -17,7 +17,4 @@ void repair_host_close(struct repair_host *h);
 /* Everything stored up to lsn is durable: send the answers that waited for it. */
 void repair_host_durable(struct repair_host *h, uint64_t lsn);
 
-/* Has a vnode that is not whole been brought objects a moment ago? h may be NULL. */
-bool repair_host_is_filling(const struct repair_host *h);
-
 #endif

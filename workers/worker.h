@@ -69,6 +69,7 @@ struct worker {
     uint64_t coord_deadline_us;
     uint64_t durable; /* what the coordination has been told */
     uint64_t started_us;
+    uint64_t filled_us;      /* when hints last came, or objects for a vnode that is not whole */
     uint64_t piling_said_us; /* when the log last told of a key with many versions; 0: never */
     uint64_t turn_started_us;
     struct {
