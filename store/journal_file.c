@@ -10,11 +10,13 @@
 #include <inttypes.h>
 #include <stdio.h>
 #include <string.h>
+#include <sys/stat.h>
 #include <unistd.h>
 
 enum {
-    PART = 128 << 10, /* bytes given to the disk at a time: others' syncs queue behind that */
-    PAUSE_US = 1500,  /* after each, where nobody waits: 70 MB/s */
+    PART = 128 << 10,  /* bytes given to the disk at a time: others' syncs queue behind that */
+    PAUSE_US = 1500,   /* after each, where nobody waits: 70 MB/s */
+    FREED = 512 << 10, /* bytes given back at a time */
 };
 
 static const uint8_t zeros[64 << 10];
@@ -22,6 +24,12 @@ static const uint8_t zeros[64 << 10];
 void journal_file_path(char *out, const char *dir, uint64_t sequence)
 {
     file_path(out, "%s/%012" PRIu64 ".wal", dir, sequence);
+}
+
+static void pause_at(const struct journal_leisure *leisure)
+{
+    if (leisure != NULL && !leisure->is_over(leisure->arg))
+        usleep(PAUSE_US);
 }
 
 /* A file with all its blocks; what they hold is unknown. */
@@ -58,8 +66,7 @@ static int make_blocks(const char *path, uint64_t size, const struct journal_lei
         err = file_write_at(fd, zeros, size - at < sizeof zeros ? size - at : sizeof zeros, at);
         if (err == 0 && at % PART == PART - sizeof zeros) {
             file_write_out(fd, at + sizeof zeros - PART, PART);
-            if (leisure != NULL && !leisure->is_over(leisure->arg))
-                usleep(PAUSE_US);
+            pause_at(leisure);
         }
     }
     if (err == 0 && fsync(fd) != 0)
@@ -204,6 +211,24 @@ int journal_file_sync(const char *dir, uint64_t sequence)
     err = file_sync(fd);
     close(fd);
     return err;
+}
+
+/* The name goes first: under it, a file that is cut short would count as damaged. One that has another name, in a backup
+ * made of links, is left as it is. */
+void journal_file_remove(const char *dir, uint64_t sequence, const struct journal_leisure *leisure)
+{
+    char path[FILE_PATH];
+    struct stat st;
+
+    journal_file_path(path, dir, sequence);
+    int fd = open(path, O_RDWR | O_CLOEXEC);
+
+    unlink(path);
+    if (file_sync_dir(dir) == 0 && fd >= 0 && fstat(fd, &st) == 0 && st.st_nlink == 0)
+        for (off_t size = st.st_size - FREED; size > 0 && ftruncate(fd, size) == 0; size -= FREED)
+            pause_at(leisure);
+    if (fd >= 0)
+        close(fd);
 }
 
 void journal_file_close(struct journal_file *s)

@@ -50,4 +50,8 @@ int journal_file_sync(const char *dir, uint64_t sequence);
 
 void journal_file_close(struct journal_file *s);
 
+/* Remove a segment for good. Its blocks are given back a few at a time: where the file system tells the disk of each that
+ * is free (discard), a whole segment keeps everybody's syncs waiting for 40 ms. Blocks. */
+void journal_file_remove(const char *dir, uint64_t sequence, const struct journal_leisure *leisure);
+
 #endif

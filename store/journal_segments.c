@@ -53,19 +53,15 @@ static struct retired list_take(struct retired_list *list, uint32_t at)
 
 /* Remove what is too much to keep for recycling, oldest first and each durably: a missing segment
  * between older and newer ones would be taken for damage. */
-static void remove_released(struct journal *j)
+static void remove_released(struct journal *j, const struct journal_leisure *leisure)
 {
-    char path[FILE_PATH];
-
     pthread_mutex_lock(&j->lock);
     while (j->released.count > 0 && (j->released.count > SPARE_SEGMENTS || j->full || j->tight ||
                                      j->released.items[0].bytes != j->conf.segment_bytes)) {
         struct retired old = list_take(&j->released, 0);
 
         pthread_mutex_unlock(&j->lock);
-        journal_file_path(path, j->dir, old.sequence);
-        unlink(path);
-        file_sync_dir(j->dir);
+        journal_file_remove(j->dir, old.sequence, leisure);
         pthread_mutex_lock(&j->lock);
     }
     pthread_mutex_unlock(&j->lock);
@@ -172,7 +168,7 @@ int journal_prepare(struct journal *j, const struct journal_leisure *caller)
         pthread_cond_signal(&j->wake);
     }
     pthread_mutex_unlock(&j->lock);
-    remove_released(j);
+    remove_released(j, err == 0 ? &leisure : NULL);
     if (reserve) { /* also where a whole segment finds no room: deletes go on */
         int rc = journal_file_reserve(j->dir, j->reserve_path, j->reserve_bytes, &leisure);
 
