@@ -64,6 +64,7 @@ struct store {
     struct store_stats stats;
     struct bucket_reader reader; /* scratch */
     struct buf nothing;          /* scratch: a row to be removed */
+    bool patient;                /* store_set_patient() */
     /* store_set_refilling(): */
     bool refilling;
     struct position absent; /* store_get() has not found it, and nothing has been put since */
@@ -117,6 +118,8 @@ int recover_journal(struct store *s, const char *dir, uint32_t worker, struct jo
 void engine_reset_readers(struct store *s);
 /* Note that a snapshot of v is held. */
 void engine_note_reader(struct store *s, struct vnode *v);
+/* Work in the background reads a row from the file. */
+void engine_read_ahead(struct vnode *v);
 
 /* Reading v's file has failed with err, which is returned. If the file is damaged, v gets an empty one
  * and a new id, and is not read until then. What reading has shown is void after this. */

@@ -372,6 +372,14 @@ int lmdb_env_identity(const struct lmdb_env *e, uint64_t *inode, uint64_t *birth
     return mdb_env_get_fd(e->env, &fd) != 0 ? -ERR_IO : file_identity(fd, "", inode, birth_ns);
 }
 
+void lmdb_env_read_ahead(const struct lmdb_env *e, uint64_t at, size_t bytes)
+{
+    mdb_filehandle_t fd;
+
+    if (mdb_env_get_fd(e->env, &fd) == 0)
+        readahead(fd, (off_t)at, bytes);
+}
+
 void lmdb_env_leave(struct lmdb_env *e, struct lmdb_ruin *out)
 {
     mdb_filehandle_t fd;

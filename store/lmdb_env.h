@@ -118,4 +118,7 @@ int lmdb_write_commit_early(struct lmdb_env *e);
 int lmdb_write_sync(struct lmdb_env *e);
 void lmdb_write_abort(struct lmdb_env *e);
 
+/* Have a part of the file brought into the page cache. Does not wait for it. */
+void lmdb_env_read_ahead(const struct lmdb_env *e, uint64_t at, size_t bytes);
+
 #endif

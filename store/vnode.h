@@ -102,6 +102,7 @@ struct vnode {
     uint64_t again_lsn, again_end;        /* where the journal has the frozen ones again; 0: not */
     uint64_t live_since_us;               /* when the first live write came */
     uint64_t frozen_since_us;             /* and the first frozen one; 0: none */
+    uint64_t walked;                      /* rows, see engine_read_ahead() */
     uint64_t writes;                      /* in this run, buffered ones included */
     uint64_t last_write_ms;               /* wall time of the newest; at first, of the opening */
     struct vnode *older, *newer;          /* list of vnodes with live writes, by live_lsn */

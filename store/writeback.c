@@ -470,6 +470,7 @@ bool store_kick(struct store *s)
 
 void store_set_patient(struct store *s, bool patient)
 {
+    s->patient = patient;
     journal_set_patient(s->journal, patient);
 }
 
