@@ -66,13 +66,19 @@ static void add_peer(struct antientropyd *a, struct vnode_info *v, const struct 
     }
 }
 
-/* Does a worker have a vnode of it, whatever for? */
-static bool exists(const struct antientropyd *a, uint32_t p)
+static uint32_t state_of(const struct antientropyd *a, uint32_t p)
 {
     const struct worker_seg *w = &a->workers[ring_worker_of(p, (uint16_t)a->conf.node.workers)];
 
-    return segment_mapped(&w->segment) && p < w->body->partitions &&
-           atomic_load(&w->body->vnodes[p].state) == WORKER_VNODE_OPEN;
+    return segment_mapped(&w->segment) && p < w->body->partitions
+               ? atomic_load(&w->body->vnodes[p].state)
+               : WORKER_VNODE_NONE;
+}
+
+/* Does a worker have a vnode of it, whatever for? */
+static bool exists(const struct antientropyd *a, uint32_t p)
+{
+    return state_of(a, p) == WORKER_VNODE_OPEN;
 }
 
 static void find_peers(struct antientropyd *a, uint32_t p)
@@ -108,6 +114,14 @@ static void find_surplus(struct antientropyd *a)
         if (a->view.self != RING_NO_OWNER && !ring_keeps(&a->index, p, a->view.self) &&
             a->vnodes.info[p].surplus != exists(a, p))
             find_peers(a, p);
+}
+
+/* A replica whose vnode could not be opened lacks everything, and no worker answers for it. */
+static void find_failed(struct antientropyd *a)
+{
+    for (uint32_t p = 0; p < a->vnodes.partitions; p++)
+        if (state_of(a, p) == WORKER_VNODE_FAILED)
+            a->vnodes.info[p].standing = STANDING_MISSING;
 }
 
 /* ---- what is due ---- */
@@ -299,6 +313,7 @@ void round_soon(struct antientropyd *a)
 void round_start(struct antientropyd *a)
 {
     find_surplus(a);
+    find_failed(a);
     if (!a->round.armed)
         on_round(a);
 }

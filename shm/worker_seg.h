@@ -52,8 +52,7 @@ enum worker_state { WORKER_STARTING = 0, WORKER_SERVING = 1, WORKER_DRAINING = 2
 enum worker_vnode_state {
     WORKER_VNODE_NONE = 0,
     WORKER_VNODE_OPEN = 1,
-    WORKER_VNODE_QUARANTINED = 2,
-    WORKER_VNODE_RECOVERING = 3
+    WORKER_VNODE_FAILED = 2 /* the ring wants it, and it could not be made or opened */
 };
 
 /* What this worker has taken out of producer j's ring. One cache line. */

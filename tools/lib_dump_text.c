@@ -221,7 +221,7 @@ static void workers(const struct dump *d, FILE *out)
         if (b == NULL)
             continue;
         for (uint32_t p = 0; p < b->partitions; p++) {
-            if (atomic_load(&b->vnodes[p].state) == WORKER_VNODE_NONE)
+            if (atomic_load(&b->vnodes[p].state) != WORKER_VNODE_OPEN)
                 continue;
             vnodes++;
             keys += atomic_load(&b->vnodes[p].keys);

@@ -9,6 +9,11 @@
 
 #include <stdlib.h>
 
+enum {
+    RETRY_US = 1000000, /* after a vnode could not be opened; doubles */
+    RETRY_DOUBLINGS = 6,
+};
+
 static bool is_mine(const struct worker *w, const struct ring_view *v, uint32_t partition)
 {
     return ring_worker_of(partition, v->members[v->self].workers) == w->index;
@@ -110,6 +115,8 @@ static void open_one(struct worker *w, uint32_t partition)
         store_set_standing(w->store, partition, store_vnode_id(w->store, partition),
                            STANDING_MISSING);
 
+    if (rc != 0 && keeps && w->vnodes.retry_us == 0)
+        w->vnodes.retry_us = clock_mono_us() + RETRY_US;
     if (rc != 0 && (keeps || rc != -ERR_NOTFOUND))
         log_error("vnode %u cannot be opened: %s; %s", partition, err_text(rc),
                   !keeps || w->ring_index.walk[partition].primaries > 1
@@ -131,6 +138,33 @@ bool vnode_host_open_all(struct worker *w, uint64_t until_us)
             return false;
     }
     return true;
+}
+
+/* ---- what could not be opened ---- */
+
+bool vnode_host_failed(const struct worker *w, uint32_t partition)
+{
+    return w->vnodes.retry_us != 0 && is_mine(w, &w->view, partition) &&
+           ring_keeps(&w->ring_index, partition, w->view.self) &&
+           store_vnode_id(w->store, partition) == 0;
+}
+
+bool vnode_host_retries(struct worker *w)
+{
+    struct vnode_host *h = &w->vnodes;
+
+    if (h->retry_us == 0 || w->engine.now_us < h->retry_us || !store_has_room(w->store))
+        return false;
+    for (uint32_t p = 0; p < w->ring_index.partitions; p++) {
+        if (!vnode_host_failed(w, p))
+            continue;
+        h->retries += h->retries < RETRY_DOUBLINGS;
+        h->retry_us = w->engine.now_us + ((uint64_t)RETRY_US << h->retries);
+        return true;
+    }
+    log_notice("all vnodes are open now");
+    h->retry_us = h->retries = 0;
+    return false;
 }
 
 /* ---- the beginning and the end ---- */

@@ -19,6 +19,9 @@ struct vnode_host {
     bool made;  /* ... and has all vnodes now */
     uint16_t self;
     uint32_t open_at; /* the next partition whose vnode may have to be opened */
+    /* One that the ring wants could not be opened: */
+    uint64_t retry_us; /* when to try again; 0: there is none */
+    uint32_t retries;
 };
 
 /* Call before the worker looks for a ring. -ERR_NOMEM, -ERR_LIMIT. */
@@ -36,6 +39,11 @@ bool vnode_host_make(struct worker *w, const struct ring_view *v, bool first);
 /* Open the vnodes that this worker owns as a primary of either table, from open_at on, until the time is over (one at
  * least). true: all are open. Blocks for file system calls. */
 bool vnode_host_open_all(struct worker *w, uint64_t until_us);
+
+/* Does the ring want this vnode of this worker, which has failed to make or open it? */
+bool vnode_host_failed(const struct worker *w, uint32_t partition);
+/* Is it time to try those again? Ever more seldom, and not while the disk is full. */
+bool vnode_host_retries(struct worker *w);
 
 /* Open a vnode that is not open; with `create` on make it, which blocks for syncs. As store_vnode_open(); -ERR_BUSY
  * if it is being made. */

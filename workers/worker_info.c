@@ -319,7 +319,10 @@ static void publish_vnodes(struct worker *w)
         struct store_vnode_state s;
 
         if (store_vnode_state(w->store, p, &s) != 0) {
-            worker_seg_vnode(&w->seg, p, WORKER_VNODE_NONE, 0, 0, 0);
+            bool failed = vnode_host_failed(w, p);
+
+            worker_seg_vnode(&w->seg, p, failed ? WORKER_VNODE_FAILED : WORKER_VNODE_NONE, 0, 0, 0);
+            not_whole += failed;
             continue;
         }
         worker_seg_vnode(&w->seg, p, WORKER_VNODE_OPEN, s.id, s.keys, handoff_host_held(w, p));

@@ -297,6 +297,8 @@ static void on_slow_turn(void *arg)
     refresh_clock(w);
     watch_clock(w);
     collect_store(w);
+    if (vnode_host_retries(w) && !vnode_host_make(w, &w->view, false))
+        open_vnodes(w, false);
     handoff_host_sweep(w);
     tell_losses(w);
     watch_touch(w);

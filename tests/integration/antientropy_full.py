@@ -1,7 +1,9 @@
 #!/usr/bin/env python3
 """A replica whose disk is full: the others notice, and do not send it again and again what it cannot keep."""
+import contextlib
 import ctypes
 import os
+import signal
 import subprocess
 import sys
 
@@ -33,28 +35,57 @@ def repair(k, name):
     return cluster.dump(k, "repair")["repair"]["counters"][name]
 
 
+def signal_givers(number):
+    for k in (1, 2):
+        os.kill(cluster.children(k)["antientropyd"], number)
+
+
+@contextlib.contextmanager
+def small_disk(size):
+    """Node 3 begins anew on a disk of this size."""
+    cluster.run("wipe", 3)
+    os.makedirs(cluster.data_dir(3), mode=0o700, exist_ok=True)
+    equal(mount("-t", "tmpfs", "-o", f"size={size},mode=700", "small", cluster.data_dir(3)), True, "mounted:")
+    try:
+        cluster.run("start", 3)
+        yield
+    finally:
+        cluster.run("kill", 3)
+        subprocess.run(["umount", cluster.data_dir(3)], check=True)
+
+
+def is_filled_when_it_has_room():
+    equal(counters(3, "store_keys") < KEYS, True, "the disk is too small:")
+    equal(mount("-o", "remount,size=1g", cluster.data_dir(3)), True, "grown:")
+    eventually("it has everything", lambda: counters(3, "store_not_whole") == 0 and
+               counters(3, "store_keys") == KEYS, 120)
+
+
 @case
 def a_full_replica_is_left_alone_until_it_has_room():
     with cluster.redis(1) as r:
         got = r.pipeline([("SET", f"key:{i}", f"value:{i}".ljust(200)) for i in range(KEYS)])
     equal([x for x in got if isinstance(x, Error)][:3], [], "errors")
     cluster.run("kill", 3)
-    cluster.run("wipe", 3)
-    os.makedirs(cluster.data_dir(3), mode=0o700, exist_ok=True)
-    equal(mount("-t", "tmpfs", "-o", "size=40m,mode=700", "small", cluster.data_dir(3)), True, "mounted:")
-    try:
-        cluster.run("start", 3)
+    signal_givers(signal.SIGSTOP)  # so that the disk is full before anything comes
+    with small_disk("128m"):
+        eventually("its vnodes", lambda: counters(3, "store_vnodes") == 128)
+        subprocess.run(["cp", "/dev/zero", os.path.join(cluster.data_dir(3), "ballast")], capture_output=True)
+        signal_givers(signal.SIGCONT)
         # Each of its 128 partitions has been compared with each of the others some times.
         eventually("others to have tried", lambda: repair(3, "repair_failures") > 1000)
         refused = counters(3, "store_disk_full")
         equal(refused < KEYS, True, f"{refused} objects were refused:")
-        equal(counters(3, "store_keys") < KEYS, True, "the disk is too small:")
-        equal(mount("-o", "remount,size=1g", cluster.data_dir(3)), True, "grown:")
-        eventually("it has everything", lambda: counters(3, "store_not_whole") == 0 and
-                   counters(3, "store_keys") == KEYS, 120)
-    finally:
-        cluster.run("kill", 3)
-        subprocess.run(["umount", cluster.data_dir(3)], check=True)
+        is_filled_when_it_has_room()
+
+
+@case
+def vnodes_that_found_no_room_are_made_when_there_is_some():
+    with small_disk("10m"):
+        eventually("all replicas to count as not whole",
+                   lambda: counters(3, "store_not_whole") == repair(3, "repair_not_whole") == 128)
+        equal(counters(3, "store_vnodes") < 128, True, "the disk is too small for the vnodes:")
+        is_filled_when_it_has_room()
 
 
 finish()
