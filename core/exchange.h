@@ -16,7 +16,8 @@
  *     a few rows:       LIST -> LISTED (positions, digests); the responder leaves out what is the
  *                       same now. Both look at differences a second time through the worker that
  *                       owns the vnode and sees its write buffers: writes in flight are none. What
- *                       is left moves: PULL, PUSH, or a MERGE at home first; or dies: DEAD, DROP
+ *                       is left moves: PULL, PUSH, or a MERGE at home first; or dies: DEAD, DROP.
+ *                       Of two versions the later goes first, the other only if it had more
  *     nothing there:    PUSH of the whole range, without lists
  *     nothing here:     PULL of the whole range, without lists
  *   CLOSE               tells the responder how it ended

@@ -31,6 +31,7 @@ enum exchange_state {
     XSTATE_LOOKING,
     XSTATE_DROPPING,
     XSTATE_MERGING,       /* what was pulled */
+    XSTATE_LOOKING_AGAIN, /* at what has come of that */
     XSTATE_FETCHING,      /* what is to be pushed */
     XSTATE_TAKING_BACK,   /* what came back from a push */
     XSTATE_DROPPING_SENT, /* what the peer calls dead */
@@ -58,13 +59,15 @@ enum diff_kind {
     DIFF_DEAD_HERE,
     DIFF_PULL,
     DIFF_PUSH,
-    DIFF_BOTH /* push, and take back what comes of it */
+    DIFF_BOTH,  /* push, and take back what comes of it */
+    DIFF_PULLED /* look whether this side has more than what it has pulled */
 };
 
 struct diff {
     struct position pos;
-    uint64_t digest; /* of the version that is dead */
+    uint64_t digest; /* of the version that is dead; else of the other side's */
     uint8_t kind;    /* enum diff_kind */
+    bool mutual;     /* each side may lack something of the other's version */
 };
 
 /* A range that is moved without lists. */

@@ -247,6 +247,14 @@ static bool put_position(struct exchange *x, const struct position *pos)
     return exchange_put(x, pos->b, POSITION_BYTES);
 }
 
+static void ask_look(struct exchange *x, enum exchange_state state)
+{
+    exchange_ask(
+        x, state,
+        &(struct repair){.kind = REPAIR_LOOK,
+                         .u.LOOK = {.partition = x->mine.partition, .positions = wire_of(x)}});
+}
+
 static int take_listed(struct exchange *x, const struct repair_LISTED *m)
 {
     int count = exchange_entries(x, m->entries, x->theirs_list, EXCHANGE_LIST);
@@ -273,10 +281,7 @@ static int take_listed(struct exchange *x, const struct repair_LISTED *m)
     if (count == 0)
         go_on(x);
     else
-        exchange_ask(
-            x, XSTATE_LOOKING,
-            &(struct repair){.kind = REPAIR_LOOK,
-                             .u.LOOK = {.partition = x->mine.partition, .positions = wire_of(x)}});
+        ask_look(x, XSTATE_LOOKING);
     return 0;
 }
 
@@ -333,10 +338,27 @@ static void take_looked(struct exchange *x, const struct repair_LOOKED *m)
         x->stats.in_flight += mine->digest == theirs->digest;
         if (kind == DIFF_NONE)
             continue;
+        /* Mostly the later version has all of the earlier one, which need not travel then. */
+        bool pull_first = kind == DIFF_BOTH && theirs->time_ms > mine->time_ms;
+
         x->diff[x->diff_count++] =
             (struct diff){.pos = mine->pos,
                           .digest = kind == DIFF_DEAD_HERE ? mine->digest : theirs->digest,
-                          .kind = (uint8_t)kind};
+                          .kind = (uint8_t)(pull_first ? DIFF_PULL : kind),
+                          .mutual = kind == DIFF_BOTH};
+    }
+    go_on(x);
+}
+
+static void take_looked_again(struct exchange *x, const struct repair_LOOKED *m)
+{
+    int count = exchange_entries(x, m->entries, x->mine_list, EXCHANGE_LIST), at = 0;
+
+    for (struct diff *d = x->diff; d < x->diff + x->diff_count; d++) {
+        if (d->kind != DIFF_PULLED)
+            continue;
+        ASSERT(at < count);
+        d->kind = x->mine_list[at++].digest == d->digest ? DIFF_NONE : DIFF_BOTH;
     }
     go_on(x);
 }
@@ -430,6 +452,8 @@ static bool mend(struct exchange *x)
         ask_drop(x, XSTATE_DROPPING);
     } else if (gather(x, DIFF_PULL, false) > 0) {
         send_pull(x);
+    } else if (gather(x, DIFF_PULLED, false) > 0) {
+        ask_look(x, XSTATE_LOOKING_AGAIN);
     } else if (gather(x, DIFF_PUSH, false) > 0 || gather(x, DIFF_BOTH, false) > 0) {
         exchange_ask(x, XSTATE_FETCHING,
                      &(struct repair){.kind = REPAIR_FETCH,
@@ -463,7 +487,7 @@ static uint32_t forget(struct exchange *x, enum diff_kind kind, uint32_t count)
         if (x->diff[i].kind != kind)
             continue;
         if (count > 0) {
-            x->diff[i].kind = DIFF_NONE;
+            x->diff[i].kind = kind == DIFF_PULL && x->diff[i].mutual ? DIFF_PULLED : DIFF_NONE;
             count--;
         } else {
             left++;
@@ -589,10 +613,11 @@ static void spare(struct exchange *x, enum diff_kind its, enum diff_kind others)
     for (uint32_t i = 0; i < x->diff_count; i++) {
         struct diff *d = &x->diff[i];
 
-        if (d->kind == its)
-            d->kind = DIFF_NONE;
-        else if (d->kind == DIFF_BOTH)
+        if (d->kind != DIFF_NONE && d->mutual)
             d->kind = (uint8_t)others;
+        else if (d->kind == its)
+            d->kind = DIFF_NONE;
+        d->mutual = false;
     }
     go_on(x);
 }
@@ -792,6 +817,9 @@ void exchange_lead_answer(struct exchange *x, const struct repair *m)
     switch (x->state) {
     case XSTATE_LOOKING:
         take_looked(x, &m->u.LOOKED);
+        break;
+    case XSTATE_LOOKING_AGAIN:
+        take_looked_again(x, &m->u.LOOKED);
         break;
     case XSTATE_FETCHING:
         take_fetched(x, &m->u.FETCHED);

@@ -75,6 +75,9 @@ static void random_differences_are_mended_both_ways(void **state)
         for (uint64_t i = 0; i < differ; i++)
             kit_set(kit, (int)rand_below(&kit->rand, 2), (uint32_t)rand_below(&kit->rand, rows),
                     (uint32_t)rand_below(&kit->rand, 4));
+        /* Times are no more than a guess which version has more. */
+        for (uint32_t r = 0; r < rows; r++)
+            kit->side[rand_below(&kit->rand, 2)].rows[r].time_ms++;
         assert_int_equal(kit_run(kit), EXCHANGE_AGREEMENT);
         assert_int_equal(exchange_outcome(kit->side[1].x), EXCHANGE_AGREEMENT);
         assert_true(kit_equal(kit));
@@ -84,6 +87,26 @@ static void random_differences_are_mended_both_ways(void **state)
 
         assert_int_equal(kit_run(kit), EXCHANGE_AGREEMENT);
         assert_int_equal(kit->side[0].messages + kit->side[1].messages, messages + 2);
+        end(kit);
+    }
+}
+
+static void a_superseded_version_does_not_travel(void **state)
+{
+    (void)state;
+    for (int later = 0; later < 2; later++) {
+        struct kit *kit = new_kit(1, 2, 1, 2000);
+        struct exchange_stats stats;
+
+        for (uint32_t r = 0; r < 2000; r += 20) {
+            kit_set(kit, later, r, 2);
+            kit->side[later].rows[r].time_ms++;
+        }
+        assert_int_equal(kit_run(kit), EXCHANGE_AGREEMENT);
+        assert_true(kit_equal(kit));
+        exchange_stats(kit->side[later].x, &stats);
+        assert_int_equal(stats.pushed, 100);
+        assert_int_equal(stats.pulled, 0);
         end(kit);
     }
 }
@@ -742,6 +765,7 @@ int main(void)
         cmocka_unit_test(equal_replicas_agree_within_64_bytes),
         cmocka_unit_test(an_agreement_is_as_old_as_the_oldest_buffer_of_the_two),
         cmocka_unit_test(random_differences_are_mended_both_ways),
+        cmocka_unit_test(a_superseded_version_does_not_travel),
         cmocka_unit_test(an_empty_replica_is_filled_without_lists),
         cmocka_unit_test(a_replica_with_a_few_rows_everywhere_is_filled_without_lists),
         cmocka_unit_test(writes_in_flight_are_no_differences),
