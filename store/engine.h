@@ -1,5 +1,5 @@
-/* Inside of struct store, shared by store.c, records.c, writeback.c, stuck.c, repair.c, recover.c and scan.c
- * alone. */
+/* Inside of struct store, shared by store.c, records.c, writeback.c, stuck.c, repair.c, recover.c, preload.c and
+ * scan.c alone. */
 #ifndef CLOCKWISE_STORE_ENGINE_H
 #define CLOCKWISE_STORE_ENGINE_H
 
@@ -8,6 +8,7 @@
 #include "store/flusher.h"
 #include "store/journal.h"
 #include "store/journal_read.h"
+#include "store/preload.h"
 #include "store/store.h"
 #include "store/vnode.h"
 
@@ -48,7 +49,8 @@ struct store {
         uint32_t first, count;
     } asked;               /* to be flushed whatever their age: store_flush() */
     struct vnode *readers; /* vnodes whose reader holds a snapshot */
-    uint32_t expiry_at;    /* partition to look at next */
+    struct preload preload;
+    uint32_t expiry_at; /* partition to look at next */
     uint64_t now_us, now_ms;
     /* The disk was too full for new ids: the next start must see that they are due. */
     bool unrenewed;
@@ -64,7 +66,6 @@ struct store {
     struct store_stats stats;
     struct bucket_reader reader; /* scratch */
     struct buf nothing;          /* scratch: a row to be removed */
-    bool patient;                /* store_set_patient() */
     /* store_set_refilling(): */
     bool refilling;
     struct position absent; /* store_get() has not found it, and nothing has been put since */
@@ -118,8 +119,6 @@ int recover_journal(struct store *s, const char *dir, uint32_t worker, struct jo
 void engine_reset_readers(struct store *s);
 /* Note that a snapshot of v is held. */
 void engine_note_reader(struct store *s, struct vnode *v);
-/* Work in the background reads a row from the file. */
-void engine_read_ahead(struct vnode *v);
 
 /* Reading v's file has failed with err, which is returned. If the file is damaged, v gets an empty one
  * and a new id, and is not read until then. What reading has shown is void after this. */

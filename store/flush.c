@@ -414,6 +414,11 @@ static void replace(struct flush *f)
     suspect_working(SUSPECT_NONE);
 }
 
+static void preload(struct vnode *v)
+{
+    v->work.preloaded = v->work.file_bytes > v->work.preload_bytes || lmdb_env_preload(v->env);
+}
+
 void flush_work(struct vnode *v, const struct flush_conf *conf)
 {
     static _Thread_local struct flush f;
@@ -427,6 +432,11 @@ void flush_work(struct vnode *v, const struct flush_conf *conf)
     suspect_working(v->partition);
     if (v->work.todo & VNODE_REPLACE) {
         replace(&f);
+        return;
+    }
+    if (v->work.todo == VNODE_PRELOAD) {
+        preload(v);
+        suspect_working(SUSPECT_NONE);
         return;
     }
     lmdb_env_check_readers(
@@ -461,6 +471,7 @@ void flush_work(struct vnode *v, const struct flush_conf *conf)
     if (err != -ERR_CORRUPT) {
         v->work.free_bytes = lmdb_env_free_bytes(v->env);
         note_commits(v, conf);
+        preload(v);
     }
     buf_free(&f.bucket);
     free(f.changes);

@@ -15,6 +15,7 @@
 #include <fcntl.h>
 #include <lmdb.h>
 #include <stdlib.h>
+#include <sys/mman.h>
 #include <sys/resource.h>
 #include <sys/stat.h>
 #include <unistd.h>
@@ -24,6 +25,7 @@ enum {
     MAX_READERS = 126,
     MAP_FIRST = 8 << 20,
     MAP_TIMES = 4,         /* of the file that is there */
+    PRELOAD_MAX = 4 << 20, /* in one call */
     AHEAD_SHARE = 4,       /* of the file: so far ahead of it is prepared what it grows into, */
     AHEAD_MIN = 512 << 10, /* ... but at least so far, */
     AHEAD_MAX = 2 << 20,   /* ... and at most, */
@@ -46,7 +48,8 @@ struct lmdb_env {
     bool foreign; /* another process writes it */
     uint32_t partition;
     uint64_t map_bytes, map_max;
-    uint64_t prepared; /* bytes of the file up to which prepare_growth() has been */
+    uint64_t prepared;  /* bytes of the file up to which prepare_growth() has been */
+    uint64_t preloaded; /* ... and lmdb_env_preload() */
 };
 
 static const char *const db_names[LMDB_DBS] = {"data",   "expiry", "tombs",
@@ -358,6 +361,7 @@ void lmdb_env_make_room(struct lmdb_env *e, uint64_t bytes)
     if (rc != 0)
         check_panic("cannot map %llu bytes: %s", (unsigned long long)map, mdb_strerror(rc));
     e->map_bytes = map;
+    e->preloaded = 0;
 }
 
 uint64_t lmdb_env_room(const struct lmdb_env *e)
@@ -370,14 +374,6 @@ int lmdb_env_identity(const struct lmdb_env *e, uint64_t *inode, uint64_t *birth
     mdb_filehandle_t fd;
 
     return mdb_env_get_fd(e->env, &fd) != 0 ? -ERR_IO : file_identity(fd, "", inode, birth_ns);
-}
-
-void lmdb_env_read_ahead(const struct lmdb_env *e, uint64_t at, size_t bytes)
-{
-    mdb_filehandle_t fd;
-
-    if (mdb_env_get_fd(e->env, &fd) == 0)
-        readahead(fd, (off_t)at, bytes);
 }
 
 void lmdb_env_leave(struct lmdb_env *e, struct lmdb_ruin *out)
@@ -588,6 +584,57 @@ static void prepare_growth(struct lmdb_env *e)
         cpu_give_way();
     }
     e->prepared = used + ahead;
+}
+
+/* Where the file is mapped, or NULL. LMDB does not say, but each page begins with its number. */
+static uint8_t *find_map(struct lmdb_env *e)
+{
+    uint8_t *map = NULL;
+    MDB_cursor *cursor;
+    MDB_val key, value;
+    MDB_stat stat_;
+    MDB_txn *txn;
+
+    if (mdb_env_stat(e->env, &stat_) != 0 || stat_.ms_psize > sysconf(_SC_PAGESIZE) ||
+        mdb_txn_begin(e->env, NULL, MDB_RDONLY, &txn) != 0)
+        return NULL;
+    if (mdb_cursor_open(txn, e->dbi[LMDB_META], &cursor) == 0) {
+        if (mdb_cursor_get(cursor, &key, &value, MDB_FIRST) == 0) {
+            uint8_t *page = (uint8_t *)key.mv_data - (uintptr_t)key.mv_data % stat_.ms_psize;
+            uint64_t number;
+
+            memcpy(&number, page, sizeof number);
+            map = number < e->map_bytes / stat_.ms_psize ? page - number * stat_.ms_psize : NULL;
+        }
+        mdb_cursor_close(cursor);
+    }
+    mdb_txn_abort(txn);
+    return map;
+}
+
+bool lmdb_env_preload(struct lmdb_env *e)
+{
+    uint64_t end = lmdb_env_bytes(e), stop = e->preloaded + PRELOAD_MAX;
+    uint8_t *map = e->preloaded < end ? find_map(e) : NULL;
+    mdb_filehandle_t fd;
+
+    if (map == NULL || mdb_env_get_fd(e->env, &fd) != 0)
+        return true;
+    while (e->preloaded < end && e->preloaded < stop) {
+        size_t bytes = end - e->preloaded < AHEAD_STEP ? end - e->preloaded : AHEAD_STEP;
+
+        /* Faults would read page by page. What cannot be read is found by whoever needs it. */
+        readahead(fd, (off_t)e->preloaded, bytes);
+        madvise(map + e->preloaded, bytes, MADV_POPULATE_READ);
+        e->preloaded += bytes;
+        cpu_give_way();
+    }
+    return e->preloaded >= end;
+}
+
+void lmdb_env_preload_anew(struct lmdb_env *e)
+{
+    e->preloaded = 0;
 }
 
 int lmdb_write_begin(struct lmdb_env *e)

@@ -118,7 +118,11 @@ int lmdb_write_commit_early(struct lmdb_env *e);
 int lmdb_write_sync(struct lmdb_env *e);
 void lmdb_write_abort(struct lmdb_env *e);
 
-/* Have a part of the file brought into the page cache. Does not wait for it. */
-void lmdb_env_read_ahead(const struct lmdb_env *e, uint64_t at, size_t bytes);
+/* Bring the next few MiB of the file into the page cache and into the map, so that readers have no
+ * faults there. true: none are left, until the file grows or its map does. For the writer, between transactions. Blocks
+ * for reading. */
+bool lmdb_env_preload(struct lmdb_env *e);
+/* The next call of it begins at the beginning. */
+void lmdb_env_preload_anew(struct lmdb_env *e);
 
 #endif

@@ -4,7 +4,6 @@
 
 #include "base/err.h"
 #include "base/log.h"
-#include "store/file.h"
 #include "store/room.h"
 
 enum {
@@ -13,8 +12,6 @@ enum {
     DELETES = 20,
     /* Bytes of a write that finds room where there is room: a full disk may have a little left. */
     ORDINARY = 64 << 10,
-    AHEAD_PAGES = 16,      /* that are asked for at once */
-    AHEAD_FILE = 64 << 20, /* bytes of the largest file that is read ahead */
 };
 
 /* --- what a read may meet --- */
@@ -70,15 +67,6 @@ void engine_note_reader(struct store *s, struct vnode *v)
     }
 }
 
-/* Hints go through a whole vnode, and the loop would wait for each page that is not in the cache. So for each of their
- * rows one more page of the file is asked for: all are there when a small part of the rows has been read. */
-void engine_read_ahead(struct vnode *v)
-{
-    if (++v->walked % AHEAD_PAGES == 0 && v->keys > 0 && v->file_bytes > 0 &&
-        v->file_bytes <= AHEAD_FILE)
-        lmdb_env_read_ahead(v->env, v->walked * FILE_PAGE % v->file_bytes, AHEAD_PAGES * FILE_PAGE);
-}
-
 void engine_reset_readers(struct store *s)
 {
     while (s->readers != NULL) {
@@ -129,8 +117,6 @@ int store_get(struct store *s, uint32_t partition, const struct position *pos, s
         return engine_show(s, v, e, out);
     if (v->ruined)
         return -ERR_CORRUPT;
-    if (s->patient)
-        engine_read_ahead(v);
     engine_note_reader(s, v);
     err = lmdb_reader_get(v->env, LMDB_DATA, slice_of(pos->b, sizeof pos->b), &bucket);
     if (err == -ERR_NOTFOUND)

@@ -415,7 +415,6 @@ int store_get_at(struct store *s, uint32_t partition, const struct position *pos
         return engine_show(s, v, e, out);
     if (v->ruined)
         return -ERR_CORRUPT;
-    engine_read_ahead(v);
     engine_note_reader(s, v);
     rc = lmdb_reader_get(v->env, LMDB_DATA, slice_of(pos->b, sizeof pos->b), &bucket);
     if (rc != 0)

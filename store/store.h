@@ -37,6 +37,7 @@ struct store_conf {
     uint8_t q_bits;       /* partitions = 1 << q_bits */
     enum store_durability durability;
     uint64_t write_buffer_bytes; /* bound of all buffers of this worker */
+    uint64_t preload_bytes;      /* of its files, brought into memory before they are read */
     uint64_t map_bytes;          /* LMDB map size of one vnode (address space, not memory) */
     uint64_t segment_bytes;      /* journal segment size, preallocated */
     uint32_t flush_age_ms;       /* a buffer older than this is flushed */

@@ -65,8 +65,9 @@ enum {
     VNODE_REBUILD = 256, /* drop rows that are damaged, make all leaf hashes anew */
     VNODE_REPLACE =
         1024, /* its file is damaged: set it aside, bring what is sound into a new one; alone */
-    VNODE_NEW_ID = 512, /* take a new id, though nothing is lost that others were promised */
-    VNODE_INDEX = 2048, /* make the indexes by time anew, drop hints that are damaged */
+    VNODE_NEW_ID = 512,   /* take a new id, though nothing is lost that others were promised */
+    VNODE_INDEX = 2048,   /* make the indexes by time anew, drop hints that are damaged */
+    VNODE_PRELOAD = 4096, /* nothing but what follows all other work: lmdb_env_preload() */
 };
 
 /* What the flush thread works on and gives back. */
@@ -83,7 +84,9 @@ struct vnode_work {
     uint64_t next_tomb;   /* oldest tombstone in the environment, 0: none */
     uint64_t keys, tombs, timed, file_bytes, free_bytes; /* timed: keys that expire */
     uint64_t purged;
-    uint64_t mark_id; /* VNODE_MARK: for the vnode with this id alone */
+    uint64_t preload_bytes; /* a larger file is not preloaded */
+    bool preloaded;         /* nothing is left of that */
+    uint64_t mark_id;       /* VNODE_MARK: for the vnode with this id alone */
     uint64_t mark_horizon_ms;
     uint32_t mark_standing;
     struct lmdb_ruin ruin; /* VNODE_REPLACE: what was there before */
@@ -102,7 +105,6 @@ struct vnode {
     uint64_t again_lsn, again_end;        /* where the journal has the frozen ones again; 0: not */
     uint64_t live_since_us;               /* when the first live write came */
     uint64_t frozen_since_us;             /* and the first frozen one; 0: none */
-    uint64_t walked;                      /* rows, see engine_read_ahead() */
     uint64_t writes;                      /* in this run, buffered ones included */
     uint64_t last_write_ms;               /* wall time of the newest; at first, of the opening */
     struct vnode *older, *newer;          /* list of vnodes with live writes, by live_lsn */

@@ -103,6 +103,7 @@ void engine_submit(struct store *s, struct vnode *v, unsigned todo)
     }
     v->work.now_ms = s->now_ms;
     v->work.vnodes = s->open_count;
+    v->work.preload_bytes = preload_share(s);
     v->work.hurry = s->pool.used > s->conf.write_buffer_bytes / 100 * HURRY_AT;
     v->work.tight = v->retry_us != 0;
     v->work.renewed = false;
@@ -173,6 +174,8 @@ void engine_collect(struct store *s, struct vnode *v)
     struct vnode_work *w = &v->work;
 
     v->busy = false;
+    if (w->todo == VNODE_PRELOAD)
+        return;
     if (w->err == -ERR_CORRUPT) {
         v->want |= (w->todo & VNODE_FLUSH) | VNODE_REPLACE;
         v->ruined = v->renewing = true;
@@ -432,6 +435,7 @@ void store_turn(struct store *s, uint64_t now_mono_us, uint64_t now_ms)
         release_journal(s);
     start_flushes(s);
     look_for_expired(s);
+    preload_turn(s);
     if (s->now_us >= s->trim_us)
         s->trim_us = s->now_us + (wbuf_pool_trim(&s->pool) ? TRIM_ON_US : TRIM_US);
     s->pressed = store_pressure(s);
@@ -470,7 +474,6 @@ bool store_kick(struct store *s)
 
 void store_set_patient(struct store *s, bool patient)
 {
-    s->patient = patient;
     journal_set_patient(s->journal, patient);
 }
 

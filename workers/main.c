@@ -41,6 +41,13 @@ static void recovery_progress(void *arg, const char *what, uint64_t done, uint64
                  (unsigned long long)total);
 }
 
+static uint64_t preload_total(const struct conf *c)
+{
+    uint64_t most = (uint64_t)sysconf(_SC_PHYS_PAGES) * (uint64_t)sysconf(_SC_PAGESIZE) / 4;
+
+    return c->storage.preload_total_bytes < most ? c->storage.preload_total_bytes : most;
+}
+
 static void fill_store_conf(struct worker *w, struct store_conf *conf)
 {
     const struct conf *c = &w->conf;
@@ -51,6 +58,7 @@ static void fill_store_conf(struct worker *w, struct store_conf *conf)
         .q_bits = c->q_bits,
         .durability = (enum store_durability)c->storage.durability,
         .write_buffer_bytes = c->storage.write_buffer_total_bytes / w->workers,
+        .preload_bytes = preload_total(c) / w->workers,
         .map_bytes = c->storage.map_size_bytes,
         .segment_bytes = c->storage.segment_size_bytes,
         .flush_age_ms = c->storage.flush_age_ms,
