@@ -7,10 +7,21 @@
 #include <stdio.h>
 #include <string.h>
 
+/* With zeros before it. snprintf() took a third of this program's time, on CPUs that it shares with the servers. */
+static void put_digits(char *out, size_t count, uint64_t number, unsigned base)
+{
+    for (; count > 0; number /= base)
+        out[--count] = "0123456789abcdef"[number % base];
+}
+
 size_t lane_key(const struct load *l, uint64_t number, char out[40])
 {
     (void)l;
-    return (size_t)snprintf(out, 40, "key:%012llu", (unsigned long long)number);
+    if (number >= 1000000000000u)
+        return (size_t)snprintf(out, 40, "key:%llu", (unsigned long long)number);
+    memcpy(out, "key:000000000000", 17);
+    put_digits(out + 4, 12, number, 10);
+    return 16;
 }
 
 uint16_t lane_slot(uint64_t number)
@@ -23,17 +34,17 @@ uint16_t lane_slot(uint64_t number)
 /* A value begins with its number, so that a reader can tell that it is the right one. */
 void lane_fill_value(struct load *l, uint64_t number)
 {
-    char digits[17];
+    char digits[16];
 
-    snprintf(digits, sizeof digits, "%016llx", (unsigned long long)number);
+    put_digits(digits, sizeof digits, number, 16);
     memcpy(l->value, digits, l->value_bytes < 16 ? l->value_bytes : 16);
 }
 
 bool lane_value_good(const struct load *l, uint64_t number, const uint8_t *value, size_t len)
 {
-    char digits[17];
+    char digits[16];
 
-    snprintf(digits, sizeof digits, "%016llx", (unsigned long long)number);
+    put_digits(digits, sizeof digits, number, 16);
     return len == l->value_bytes && memcmp(value, digits, len < 16 ? len : 16) == 0;
 }
 
