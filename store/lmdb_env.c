@@ -11,6 +11,7 @@
 #include "store/lmdb_tree.h"
 #include "store/suspect.h"
 
+#include <endian.h>
 #include <errno.h>
 #include <fcntl.h>
 #include <lmdb.h>
@@ -136,6 +137,31 @@ static int commit_txn(MDB_txn *txn)
     return rc == EIO && errno != EIO ? ENOSPC : rc;
 }
 
+/* While lmdb_reader_get() searches: the key that it has met last. Else NULL. */
+static _Thread_local const void *searched;
+
+/* The order that LMDB has by itself, but sooner: a search in a large database mostly waits for memory. */
+static int compare_positions(const MDB_val *a, const MDB_val *b)
+{
+    size_t common = a->mv_size < b->mv_size ? a->mv_size : b->mv_size;
+    uint64_t first[2];
+
+    if (searched != NULL && ((uintptr_t)searched ^ (uintptr_t)b->mv_data) >= FILE_PAGE) {
+        searched = b->mv_data;
+        lmdb_tree_prefetch_keys(searched);
+    }
+    if (common >= sizeof *first) {
+        memcpy(&first[0], a->mv_data, sizeof *first);
+        memcpy(&first[1], b->mv_data, sizeof *first);
+        if (first[0] != first[1])
+            return be64toh(first[0]) < be64toh(first[1]) ? -1 : 1;
+        lmdb_tree_prefetch_value(b->mv_data);
+    }
+    int order = common > 0 ? memcmp(a->mv_data, b->mv_data, common) : 0;
+
+    return order != 0 ? order : (a->mv_size > common) - (b->mv_size > common);
+}
+
 static int open_databases(struct lmdb_env *e, bool create)
 {
     MDB_txn *txn;
@@ -145,6 +171,8 @@ static int open_databases(struct lmdb_env *e, bool create)
         return rc;
     for (int i = 0; i < LMDB_DBS && rc == 0; i++)
         rc = mdb_dbi_open(txn, db_names[i], create ? MDB_CREATE : 0, &e->dbi[i]);
+    if (rc == 0)
+        rc = mdb_set_compare(txn, e->dbi[LMDB_DATA], compare_positions);
     if (rc != 0) {
         mdb_txn_abort(txn);
         return rc == MDB_NOTFOUND ? MDB_CORRUPTED : rc;
@@ -512,7 +540,9 @@ int lmdb_reader_get(struct lmdb_env *e, enum lmdb_db db, struct slice key, struc
 
     if (err != 0)
         return err;
+    searched = &k;
     err = err_from_lmdb(mdb_get(e->reader.txn, e->dbi[db], &k, &v));
+    searched = NULL;
     if (err == 0)
         *value = slice_of_val(&v);
     return err;

@@ -416,3 +416,26 @@ int lmdb_tree_salvage(int fd, uint64_t txn, const char *name, lmdb_tree_row_fn *
     end(&c);
     return err;
 }
+
+void lmdb_tree_prefetch_keys(const void *key)
+{
+    enum { FEW = 32 };
+    const uint8_t *page = (const uint8_t *)key - (uintptr_t)key % FILE_PAGE;
+    uint16_t end, place;
+
+    memcpy(&end, page + 12, sizeof end);
+    if (end > HEADER + FEW * sizeof place)
+        return;
+    for (size_t at = HEADER; at < end; at += sizeof place) {
+        memcpy(&place, page + at, sizeof place);
+        __builtin_prefetch(page + place + ENTRY);
+    }
+}
+
+void lmdb_tree_prefetch_value(const void *key)
+{
+    enum { CACHE_LINE = 64, LINES = 3 };
+
+    for (size_t line = 1; line <= LINES; line++)
+        __builtin_prefetch((const uint8_t *)key + line * CACHE_LINE);
+}
