@@ -13,11 +13,18 @@ enum { P = 1, KEYS = 2000, MAP = 256 << 20 };
 static char dir[256];
 static struct store *store;
 
+/* It is told the time before anything is written, or that would seem old at the next turn. */
+static void open_store(void)
+{
+    store = kit_open(dir);
+    kit_turn(store);
+}
+
 static int setup(void **state)
 {
     (void)state;
     kit_dir(dir, sizeof dir);
-    store = kit_open(dir);
+    open_store();
     return 0;
 }
 
@@ -77,7 +84,7 @@ static void compare_with_flushed(void)
     assert_memory_not_equal(leaves, o.leaves, sizeof *leaves << bits);
     snapshot_close(s);
 
-    store = kit_open(dir);
+    open_store();
     kit_flush(store);
     assert_int_equal(store_vnode_state(store, P, &now), 0);
     store_close(store);
@@ -88,7 +95,7 @@ static void compare_with_flushed(void)
     assert_memory_equal(leaves, o.leaves, sizeof *leaves << bits);
     assert_memory_equal(buf_head(&before), buf_head(&after), buf_len(&after));
     snapshot_close(s);
-    store = kit_open(dir);
+    open_store();
     overlay_clear(&o);
     buf_free(&buffered);
     buf_free(&before);
