@@ -175,8 +175,8 @@ static int have_whole(struct coord *c, struct request *r)
         return c->object.len > 0 ? 0 : -ERR_NOMEM;
     }
     rc = c->host.load(c->host.arg, r->partition, &r->pos, key_of(c, r), &c->object, &c->last_lsn);
-    if (rc == -ERR_NOTFOUND || rc == -ERR_CORRUPT) {
-        /* Damaged, and nobody else had anything: that is nothing, as far as R replicas know. */
+    if (rc == -ERR_NOTFOUND || rc == -ERR_CORRUPT || (rc == -ERR_IO && r->u.get.whole == 0)) {
+        /* Unreadable, and nobody else had anything: that is nothing, as far as R replicas know. */
         c->object = slice_of(NULL, 0);
         rc = 0;
     }

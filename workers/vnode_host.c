@@ -11,7 +11,7 @@
 
 enum {
     RETRY_US = 1000000, /* after a vnode could not be opened; doubles */
-    RETRY_DOUBLINGS = 6,
+    RETRY_DOUBLINGS = 4,
 };
 
 static bool is_mine(const struct worker *w, const struct ring_view *v, uint32_t partition)
@@ -97,8 +97,12 @@ int vnode_host_open(struct worker *w, uint32_t partition, bool create)
 {
     uint64_t id;
 
+    if (partition >= w->conf.cluster.partitions)
+        return -ERR_INVAL;
     if (is_being_made(&w->vnodes, partition))
         return create ? -ERR_BUSY : -ERR_NOTFOUND;
+    if (w->vnodes.error[partition] != 0 && w->vnodes.error[partition] != -ERR_DISKFULL)
+        return w->vnodes.error[partition];
     return store_vnode_open(w->store, partition, create, &id);
 }
 
@@ -106,6 +110,8 @@ int vnode_host_open(struct worker *w, uint32_t partition, bool create)
 static void open_one(struct worker *w, uint32_t partition)
 {
     bool keeps = ring_keeps(&w->ring_index, partition, w->view.self);
+
+    w->vnodes.error[partition] = 0;
     /* A fallback's vnode may hold hints: if it is there, it is needed. */
     int rc = vnode_host_open(w, partition, keeps);
     uint64_t horizon_ms;
@@ -115,8 +121,11 @@ static void open_one(struct worker *w, uint32_t partition)
         store_set_standing(w->store, partition, store_vnode_id(w->store, partition),
                            STANDING_MISSING);
 
-    if (rc != 0 && keeps && w->vnodes.retry_us == 0)
-        w->vnodes.retry_us = clock_mono_us() + RETRY_US;
+    if (rc != 0 && rc != -ERR_BUSY && keeps) {
+        w->vnodes.error[partition] = rc;
+        if (w->vnodes.retry_us == 0)
+            w->vnodes.retry_us = clock_mono_us() + RETRY_US;
+    }
     if (rc != 0 && (keeps || rc != -ERR_NOTFOUND))
         log_error("vnode %u cannot be opened: %s; %s", partition, err_text(rc),
                   !keeps || w->ring_index.walk[partition].primaries > 1
@@ -144,8 +153,7 @@ bool vnode_host_open_all(struct worker *w, uint64_t until_us)
 
 bool vnode_host_failed(const struct worker *w, uint32_t partition)
 {
-    return w->vnodes.retry_us != 0 && is_mine(w, &w->view, partition) &&
-           ring_keeps(&w->ring_index, partition, w->view.self) &&
+    return w->vnodes.retry_us != 0 && w->vnodes.error[partition] != 0 &&
            store_vnode_id(w->store, partition) == 0;
 }
 
@@ -172,11 +180,15 @@ bool vnode_host_retries(struct worker *w)
 int vnode_host_init(struct worker *w)
 {
     w->vnodes.wanted = calloc(w->conf.cluster.partitions, sizeof *w->vnodes.wanted);
-    return w->vnodes.wanted == NULL ? -ERR_NOMEM : aside_open(&w->vnodes.maker, w->loop);
+    w->vnodes.error = calloc(w->conf.cluster.partitions, sizeof *w->vnodes.error);
+    return w->vnodes.wanted == NULL || w->vnodes.error == NULL
+               ? -ERR_NOMEM
+               : aside_open(&w->vnodes.maker, w->loop);
 }
 
 void vnode_host_fini(struct worker *w)
 {
     aside_close(&w->vnodes.maker);
     free(w->vnodes.wanted);
+    free(w->vnodes.error);
 }

@@ -20,6 +20,7 @@ struct vnode_host {
     uint16_t self;
     uint32_t open_at; /* the next partition whose vnode may have to be opened */
     /* One that the ring wants could not be opened: */
+    int *error;        /* by partition: why; else 0 */
     uint64_t retry_us; /* when to try again; 0: there is none */
     uint32_t retries;
 };
@@ -46,7 +47,7 @@ bool vnode_host_failed(const struct worker *w, uint32_t partition);
 bool vnode_host_retries(struct worker *w);
 
 /* Open a vnode that is not open; with `create` on make it, which blocks for syncs. As store_vnode_open(); -ERR_BUSY
- * if it is being made. */
+ * if it is being made. One that has failed is not tried before its time, unless it only lacked room. */
 int vnode_host_open(struct worker *w, uint32_t partition, bool create);
 
 #endif

@@ -1,5 +1,5 @@
 #!/usr/bin/env python3
-"""A replica whose disk is full: the others notice, and do not send it again and again what it cannot keep."""
+"""A replica whose disk is full or refuses it: the others stand in, and do not keep sending what it cannot keep."""
 import contextlib
 import ctypes
 import os
@@ -59,6 +59,23 @@ def is_filled_when_it_has_room():
     equal(mount("-o", "remount,size=1g", cluster.data_dir(3)), True, "grown:")
     eventually("it has everything", lambda: counters(3, "store_not_whole") == 0 and
                counters(3, "store_keys") == KEYS, 120)
+
+
+@case
+def others_stand_in_for_a_vnode_until_it_can_be_opened():
+    cluster.run("stop", 1)  # before anything is written: with writes for it in the journal, its worker would not start
+    vnode = os.path.join(cluster.data_dir(1), "vnodes", "3")
+    equal(mount("--bind", "-o", "ro", vnode, vnode), True, "mounted:")
+    try:
+        cluster.run("start", 1)
+        eventually("its other vnodes", lambda: counters(1, "store_whole") == 127)
+        with cluster.redis(1) as r:
+            got = r.pipeline([("GET", f"absent:{i}") for i in range(KEYS)])
+        equal([x for x in got if x is not None][:3], [], "answers for keys that are not there")
+        equal(cluster.log(1).count("cannot open") < 50, True, "the log is not told for each request:")
+    finally:
+        subprocess.run(["umount", "--lazy", vnode], check=True)
+    eventually("it to be opened", lambda: counters(1, "store_whole") == 128)
 
 
 @case
