@@ -167,6 +167,8 @@ def converse(port, protocol, data, cuts):
                 s.sendall(data[at:cut])
                 at = cut
             s.sendall(marker)
+        except ConnectionResetError:
+            return None  # as below: a reset is told once, and what it has cut short would seem whole
         except OSError:
             pass
         try:
