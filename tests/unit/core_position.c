@@ -25,6 +25,20 @@ static void slots_are_those_of_redis(void **state)
     assert_int_equal(slot(""), 0);
 }
 
+static void the_crc_of_any_length_is_that_of_long_division(void **state)
+{
+    uint8_t bytes[4096] = {0};
+    uint16_t crc = 0;
+
+    (void)state;
+    for (size_t len = 0; len < sizeof bytes; len++) {
+        assert_int_equal(hash_crc16(bytes, len), crc);
+        bytes[len] = (uint8_t)hash64(&len, sizeof len);
+        for (int bit = 7; bit >= 0; bit--)
+            crc = (uint16_t)(crc << 1 ^ ((crc >> 15 ^ bytes[len] >> bit) & 1) * 0x1021);
+    }
+}
+
 static void hash_tags_choose_the_slot(void **state)
 {
     (void)state;
@@ -72,6 +86,7 @@ int main(void)
 {
     const struct CMUnitTest tests[] = {
         cmocka_unit_test(slots_are_those_of_redis),
+        cmocka_unit_test(the_crc_of_any_length_is_that_of_long_division),
         cmocka_unit_test(hash_tags_choose_the_slot),
         cmocka_unit_test(a_position_begins_with_its_slot),
         cmocka_unit_test(memory_order_is_ring_order),
