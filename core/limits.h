@@ -61,6 +61,7 @@
 #define LIMIT_CLIENT_OUTPUT (256u << 20)               /* unsent bytes of one connection */
 #define LIMIT_PIPELINE      1024                       /* commands of one connection in flight */
 #define LIMIT_TURN_OUTPUT   (8u << 20) /* bytes of replies that end a worker's turn */
+#define LIMIT_PREFETCH      16         /* keys whose records are prefetched together */
 
 /* MONITOR, of one worker. */
 #define LIMIT_MONITORS     4    /* connections that watch */

@@ -42,10 +42,11 @@ struct side {
 
 struct lmdb_env {
     uint32_t magic;
+    bool reading;          /* the reader holds a snapshot */
+    struct lmdb_root root; /* of its data, once a lookup has shown it */
     MDB_env *env;
     MDB_dbi dbi[LMDB_DBS];
     struct side reader, writer;
-    bool reading; /* the reader holds a snapshot */
     bool foreign; /* another process writes it */
     uint32_t partition;
     uint64_t map_bytes, map_max;
@@ -137,8 +138,13 @@ static int commit_txn(MDB_txn *txn)
     return rc == EIO && errno != EIO ? ENOSPC : rc;
 }
 
-/* While lmdb_reader_get() searches: the key that it has met last. Else NULL. */
-static _Thread_local const void *searched;
+/* Keys that a search has met: its first, and one of the page that it is in. */
+struct trail {
+    const void *first, *last;
+};
+
+/* While lmdb_reader_get() searches; else NULL. */
+static _Thread_local struct trail *trail;
 
 /* The order that LMDB has by itself, but sooner: a search in a large database mostly waits for memory. */
 static int compare_positions(const MDB_val *a, const MDB_val *b)
@@ -146,16 +152,18 @@ static int compare_positions(const MDB_val *a, const MDB_val *b)
     size_t common = a->mv_size < b->mv_size ? a->mv_size : b->mv_size;
     uint64_t first[2];
 
-    if (searched != NULL && ((uintptr_t)searched ^ (uintptr_t)b->mv_data) >= FILE_PAGE) {
-        searched = b->mv_data;
-        lmdb_tree_prefetch_keys(searched);
+    if (trail != NULL && ((uintptr_t)trail->last ^ (uintptr_t)b->mv_data) >= FILE_PAGE) {
+        trail->last = b->mv_data;
+        if (trail->first == NULL)
+            trail->first = b->mv_data;
+        lmdb_descent_prefetch_keys(b->mv_data);
     }
     if (common >= sizeof *first) {
         memcpy(&first[0], a->mv_data, sizeof *first);
         memcpy(&first[1], b->mv_data, sizeof *first);
         if (first[0] != first[1])
             return be64toh(first[0]) < be64toh(first[1]) ? -1 : 1;
-        lmdb_tree_prefetch_value(b->mv_data);
+        lmdb_descent_prefetch_value(b->mv_data);
     }
     int order = common > 0 ? memcmp(a->mv_data, b->mv_data, common) : 0;
 
@@ -495,6 +503,7 @@ bool lmdb_reader_reset(struct lmdb_env *e)
     mdb_txn_reset(e->reader.txn);
     memset(e->reader.live, 0, sizeof e->reader.live);
     e->reading = false;
+    e->root.page = NULL;
     return true;
 }
 
@@ -533,19 +542,41 @@ static int side_fetch(struct lmdb_env *e, struct side *side, enum lmdb_db db, MD
     return 0;
 }
 
+static void note_root(struct lmdb_env *e, const struct trail *met)
+{
+    MDB_stat stat_;
+
+    if (met->first == met->last || mdb_env_stat(e->env, &stat_) != 0 ||
+        stat_.ms_psize != FILE_PAGE || !lmdb_descent_find_root(&e->root, met->first, met->last))
+        return;
+    uint64_t bytes = lmdb_env_bytes(e);
+
+    e->root.pages = (bytes < e->map_bytes ? bytes : e->map_bytes) / FILE_PAGE;
+    e->root.partition = e->partition;
+}
+
 int lmdb_reader_get(struct lmdb_env *e, enum lmdb_db db, struct slice key, struct slice *value)
 {
     MDB_val k = val_of(key), v;
+    struct trail met = {0};
     int err = reader_begin(e);
 
     if (err != 0)
         return err;
-    searched = &k;
+    trail = &met;
     err = err_from_lmdb(mdb_get(e->reader.txn, e->dbi[db], &k, &v));
-    searched = NULL;
+    trail = NULL;
+    if (e->root.page == NULL)
+        note_root(e, &met);
     if (err == 0)
         *value = slice_of_val(&v);
     return err;
+}
+
+bool lmdb_reader_root(const struct lmdb_env *e, struct lmdb_root *out)
+{
+    *out = e->root;
+    return out->page != NULL;
 }
 
 int lmdb_reader_seek(struct lmdb_env *e, enum lmdb_db db, struct slice from, struct slice *key,

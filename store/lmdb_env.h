@@ -21,6 +21,7 @@
 #define CLOCKWISE_STORE_LMDB_ENV_H
 
 #include "base/slice.h"
+#include "store/lmdb_descent.h"
 
 enum lmdb_db { LMDB_DATA, LMDB_EXPIRY, LMDB_TOMBS, LMDB_LEAVES, LMDB_HINTS, LMDB_META, LMDB_DBS };
 
@@ -77,6 +78,9 @@ void lmdb_env_check_readers(struct lmdb_env *e);
 
 /* Reading, loop thread. The first call after a reset takes the newest snapshot. */
 int lmdb_reader_get(struct lmdb_env *e, enum lmdb_db db, struct slice key, struct slice *value);
+/* Where the tree of the data is, until the next reset. false: no lmdb_reader_get() has shown it since the last, or it is
+ * a single page. */
+bool lmdb_reader_root(const struct lmdb_env *e, struct lmdb_root *out);
 /* The first row with a key >= `from`; *key and *value are then its own. */
 int lmdb_reader_seek(struct lmdb_env *e, enum lmdb_db db, struct slice from, struct slice *key,
                      struct slice *value);

@@ -1,15 +1,13 @@
-/* The trees of an LMDB data file, page by page. See lmdb_tree.h. The layout is LMDB 0.9's on a 64-bit machine;
+/* The trees of an LMDB data file, page by page. See lmdb_tree.h. Pages are as lmdb_page.h has them;
  * lmdb_file.c looks at the meta pages first.
  *
- *   page     0  8 its number   10  2 kind   12  2 end of the entries' places   14  2 where the entries begin
- *            16 places (2 each); entries lie at the end. Of a large value: 12  4 how many pages it has
- *   entry    0  4 size of the value (branch: 0  6 page below it)   4  2 flags   6  2 size of the key   8 key, value
  *   tree     4  2 flags   6  2 depth   8  8 branch pages   16  8 leaf pages   24  8 pages of large values
  *            32  8 entries   40  8 root (all ones: none) */
 #include "store/lmdb_tree.h"
 
 #include "base/err.h"
 #include "store/file.h"
+#include "store/lmdb_page.h"
 
 #include <stdbool.h>
 #include <stdlib.h>
@@ -17,11 +15,6 @@
 #include <sys/stat.h>
 
 enum {
-    BRANCH = 1,
-    LEAF = 2,
-    LARGE = 4,
-    HEADER = 16,
-    ENTRY = 8,
     BIG_VALUE = 1, /* flags of an entry: its value is the number of a page */
     SUB_TREE = 2,  /* its value is a tree */
     TREE = 48,
@@ -30,7 +23,6 @@ enum {
     METAS = 2, /* pages at the beginning of the file */
     PAGE_MOST = 1 << 16,
     TREES = 16,
-    DEPTH = 32,
 };
 
 struct tree {
@@ -75,30 +67,6 @@ struct wanted {
     struct slice name;
     struct tree tree;
 };
-
-static uint16_t load16(const uint8_t *p)
-{
-    uint16_t n;
-
-    memcpy(&n, p, sizeof n);
-    return n;
-}
-
-static uint32_t load32(const uint8_t *p)
-{
-    uint32_t n;
-
-    memcpy(&n, p, sizeof n);
-    return n;
-}
-
-static uint64_t load64(const uint8_t *p)
-{
-    uint64_t n;
-
-    memcpy(&n, p, sizeof n);
-    return n;
-}
 
 /* Nobody else may have any of these pages. */
 static int take(struct check *c, uint64_t number, uint64_t count)
@@ -415,27 +383,4 @@ int lmdb_tree_salvage(int fd, uint64_t txn, const char *name, lmdb_tree_row_fn *
         err = tell_tree(&c, &w.tree, each, arg);
     end(&c);
     return err;
-}
-
-void lmdb_tree_prefetch_keys(const void *key)
-{
-    enum { FEW = 32 };
-    const uint8_t *page = (const uint8_t *)key - (uintptr_t)key % FILE_PAGE;
-    uint16_t end, place;
-
-    memcpy(&end, page + 12, sizeof end);
-    if (end > HEADER + FEW * sizeof place)
-        return;
-    for (size_t at = HEADER; at < end; at += sizeof place) {
-        memcpy(&place, page + at, sizeof place);
-        __builtin_prefetch(page + place + ENTRY);
-    }
-}
-
-void lmdb_tree_prefetch_value(const void *key)
-{
-    enum { CACHE_LINE = 64, LINES = 3 };
-
-    for (size_t line = 1; line <= LINES; line++)
-        __builtin_prefetch((const uint8_t *)key + line * CACHE_LINE);
 }

@@ -23,9 +23,4 @@ int lmdb_tree_check(int fd, uint64_t txn);
 typedef int lmdb_tree_row_fn(void *arg, struct slice key, struct slice value);
 int lmdb_tree_salvage(int fd, uint64_t txn, const char *name, lmdb_tree_row_fn *each, void *arg);
 
-/* Of a key in a mapped page: have the CPU fetch the other keys of that page, if they are few; the beginning of its
- * value. Harmless whatever the page holds. */
-void lmdb_tree_prefetch_keys(const void *key);
-void lmdb_tree_prefetch_value(const void *key);
-
 #endif

@@ -108,6 +108,11 @@ int store_witness_dot(struct store *s, uint32_t partition, struct dot seen);
 int store_get(struct store *s, uint32_t partition, const struct position *pos, struct slice key,
               struct slice *out);
 
+/* These keys, at most LIMIT_PREFETCH, are about to be read or written: have the CPU fetch their records, all at once
+ * instead of one after the other. Any bytes will do for a key; those of other workers are skipped. Waits for pages
+ * that are not in memory, as store_get() would. */
+void store_prefetch(const struct store *s, const struct slice *keys, uint32_t count);
+
 /* Like store_get() by position alone, for those who walk positions. Should two keys share one, it
  * is the object of one of them. */
 int store_get_at(struct store *s, uint32_t partition, const struct position *pos,

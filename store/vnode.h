@@ -95,8 +95,15 @@ struct vnode_work {
 };
 
 struct vnode {
+    /* What every request looks at lies together. */
     uint32_t partition;
     uint8_t q_bits;
+    bool ruined;       /* its file is damaged and must not be read until it is replaced */
+    bool renewing;     /* asked for a new id that is not there yet */
+    bool reading;      /* a snapshot is held; while busy, it is in the store's list of readers */
+    uint32_t standing; /* enum standing */
+    uint64_t horizon_ms;
+    uint64_t id, next_n, reserved; /* next_n: the next dot number to give */
     struct lmdb_env *env;
 
     struct wbuf live, frozen;             /* objects */
@@ -110,8 +117,6 @@ struct vnode {
     struct vnode *older, *newer;          /* list of vnodes with live writes, by live_lsn */
     bool listed;
 
-    uint64_t id, next_n, reserved; /* next_n: the next dot number to give */
-
     unsigned want; /* asked for while busy */
     bool busy;
     _Atomic bool unlinked; /* dropped: its names belong to another vnode now */
@@ -121,8 +126,6 @@ struct vnode {
     bool recovered;        /* recovery has flushed something into it */
     bool fresh;            /* not whole, and the journal has no record of any key that it lacks */
     bool unlogged;         /* its buffers hold what the journal does not have */
-    bool ruined;           /* its file is damaged and must not be read until it is replaced */
-    bool renewing;         /* asked for a new id that is not there yet */
     uint64_t retry_us;     /* after a full disk: not before this */
     struct vnode_work work;
     struct vnode *queue_next;
@@ -135,11 +138,8 @@ struct vnode {
     uint64_t free_bytes; /* of file_bytes, in pages that hold nothing */
     uint64_t late_ms;    /* wall time when something last came late; at first, of the opening */
     bool purge;          /* the horizon has been confirmed since */
-    uint64_t horizon_ms;
-    uint32_t standing;                 /* enum standing */
     uint64_t mark_id, mark_horizon_ms; /* asked for by VNODE_MARK */
     uint32_t mark_standing;
-    bool reading; /* a snapshot is held; while busy, it is in the store's list of readers */
     struct vnode *reading_next;
 };
 

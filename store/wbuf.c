@@ -3,11 +3,12 @@
 
 #include "base/check.h"
 #include "base/err.h"
+#include "base/prefetch.h"
 
 #include <endian.h>
 #include <stdlib.h>
 
-enum { SLOTS_FIRST = 64, UNIT = 8, HEAP_BITS = 10 };
+enum { SLOTS_FIRST = 64, UNIT = 8, HEAP_BITS = 10, USUAL_ENTRY = 320 };
 
 /* The tag of a position; its low bits say where in the table to begin, so that a larger table can be
  * filled without looking at entries. */
@@ -101,6 +102,27 @@ struct wbuf_entry *wbuf_find_at(const struct wbuf *b, const struct position *pos
             return e;
     }
     return NULL;
+}
+
+void wbuf_prefetch_slot(const struct wbuf *b, const struct position *pos)
+{
+    if (b->count > 0)
+        __builtin_prefetch(&b->slots[tag_of(pos) & (b->slot_count - 1)]);
+}
+
+bool wbuf_prefetch_entry(const struct wbuf *b, const struct position *pos)
+{
+    uint32_t mask = b->slot_count - 1, tag = tag_of(pos);
+
+    if (b->count == 0)
+        return false;
+    for (uint32_t i = tag & mask; b->slots[i].ref != 0; i = (i + 1) & mask) {
+        if (b->slots[i].tag == tag) {
+            prefetch_bytes(entry_at(b, b->slots[i].ref), USUAL_ENTRY);
+            return true;
+        }
+    }
+    return false;
 }
 
 /* Make sure that one more entry fits at a load of at most three quarters. */

@@ -51,6 +51,11 @@ struct wbuf_entry *wbuf_find(const struct wbuf *b, const struct position *pos, s
  * chance. */
 struct wbuf_entry *wbuf_find_at(const struct wbuf *b, const struct position *pos);
 
+/* Have the CPU fetch what wbuf_find() will read, in two steps with other work between them. The second says whether
+ * there seems to be an entry: never false if there is. */
+void wbuf_prefetch_slot(const struct wbuf *b, const struct position *pos);
+bool wbuf_prefetch_entry(const struct wbuf *b, const struct position *pos);
+
 /* Insert or replace. `data` is copied; the key lies in it at key_at. Counts as logged. -ERR_NOMEM (unchanged). */
 int wbuf_put(struct wbuf *b, const struct position *pos, struct slice data, uint32_t key_at,
              uint32_t key_len);

@@ -73,6 +73,8 @@ static void read_all(struct store *s)
             _exit(2);
         if (got < 0 && !damaged)
             _exit(3);
+        if (n % (2 * LIMIT_PREFETCH) == 0) /* half of the keys */
+            kit_prefetch(s, n + 1);
         if (n % 200 == 0)
             kit_turn(s);
     }

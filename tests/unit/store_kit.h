@@ -231,6 +231,17 @@ static inline int kit_delete(struct store *s, unsigned n, uint64_t *lsn)
     return err;
 }
 
+/* Key n and those that follow it. */
+static inline void kit_prefetch(const struct store *s, unsigned n)
+{
+    char text[LIMIT_PREFETCH][KIT_KEY];
+    struct slice keys[LIMIT_PREFETCH];
+
+    for (unsigned i = 0; i < LIMIT_PREFETCH; i++)
+        keys[i] = kit_key(n + i, text[i]);
+    store_prefetch(s, keys, LIMIT_PREFETCH);
+}
+
 /* The number under key n, or a negative error. */
 static inline int64_t kit_get(struct store *s, unsigned n)
 {

@@ -1,0 +1,61 @@
+/* What store_get() is about to read, fetched into the CPU's cache for many keys at once: each stage asks for the memory
+ * that the next one looks at. Runs in the loop thread; changes nothing. */
+#include "store/engine.h"
+
+#include "base/check.h"
+#include "store/lmdb_descent.h"
+
+#include <endian.h>
+
+enum { WORTH_IT = 4 /* keys: fewer wait as long together as one after the other */ };
+
+struct wanted {
+    const struct vnode *vnode;
+    struct position pos;
+};
+
+/* Those of the keys that have a vnode here; how many. */
+static uint32_t find_vnodes(const struct store *s, const struct slice *keys, uint32_t count,
+                            struct wanted *out)
+{
+    uint32_t found = 0;
+
+    for (uint32_t i = 0; i < count; i++) {
+        if (keys[i].len > LIMIT_KEY)
+            continue;
+        struct position pos = position_of(keys[i]);
+        const struct vnode *v = engine_vnode(s, position_partition(&pos, s->conf.q_bits));
+
+        if (v == NULL || v->ruined)
+            continue;
+        wbuf_prefetch_slot(&v->live, &pos);
+        wbuf_prefetch_slot(&v->frozen, &pos);
+        __builtin_prefetch(v->env);
+        out[found++] = (struct wanted){v, pos};
+    }
+    return found;
+}
+
+void store_prefetch(const struct store *s, const struct slice *keys, uint32_t count)
+{
+    struct wanted wanted[LIMIT_PREFETCH];
+    struct lmdb_descent descents[LIMIT_PREFETCH];
+    uint32_t in_files = 0;
+
+    ASSERT(count <= LIMIT_PREFETCH);
+    if (count < WORTH_IT)
+        return;
+    count = find_vnodes(s, keys, count, wanted);
+    for (const struct wanted *w = wanted; w < wanted + count; w++) {
+        const struct vnode *v = w->vnode;
+        struct lmdb_descent *d = &descents[in_files];
+
+        if (wbuf_prefetch_entry(&v->live, &w->pos) || wbuf_prefetch_entry(&v->frozen, &w->pos) ||
+            !v->reading || !lmdb_reader_root(v->env, &d->root))
+            continue;
+        memcpy(&d->prefix, w->pos.b, sizeof d->prefix);
+        d->prefix = be64toh(d->prefix);
+        in_files++;
+    }
+    lmdb_descent_run(descents, in_files);
+}
