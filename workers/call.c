@@ -157,6 +157,21 @@ struct pending *call_many(struct call *call, uint32_t count, bool write, pending
     return p;
 }
 
+/* At the first key of each group. */
+static void prefetch_parts(const struct call *call, const struct pending *p)
+{
+    const struct command *c = call->command;
+
+    if (p->issued % LIMIT_PREFETCH != 0 || c->last >= 0)
+        return;
+    struct lookahead l = {0};
+
+    for (uint32_t i = c->first + p->issued * c->step; i < call->argc && l.count < LIMIT_PREFETCH;
+         i += c->step)
+        l.keys[l.count++] = call->argv[i];
+    lookahead_prefetch(&l, call->engine);
+}
+
 /* Room for one more request of this command? Stalls the connection if not. */
 static bool part_room(struct call *call, struct pending *p)
 {
@@ -181,6 +196,7 @@ enum call_result call_part_get(struct call *call, struct pending *p, const struc
     p->read = true;
     if (!part_room(call, p))
         return CALL_AGAIN;
+    prefetch_parts(call, p);
     uint64_t token = pending_request(&call->clients->pending, p, p->issued);
     int status = key_order_get(call->conn, p, token, get);
     if (status != 0 && refused(call, token, status) == CALL_AGAIN)
@@ -193,6 +209,7 @@ enum call_result call_part_put(struct call *call, struct pending *p, const struc
 {
     if (!part_room(call, p))
         return CALL_AGAIN;
+    prefetch_parts(call, p);
     uint64_t token = pending_request(&call->clients->pending, p, p->issued);
     int status = key_order_put(call->conn, p, token, put);
     if (status != 0 && refused(call, token, status) == CALL_AGAIN)

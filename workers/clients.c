@@ -263,7 +263,7 @@ void clients_reply(struct clients *c, uint64_t token, const struct coord_reply *
     struct conn *conn = p->conn;
     c->answered = true;
     if (somebody_waits(c))
-        loop_defer(c->loop, &c->flush, flush_turn, c);
+        clients_finish_turn(c);
     if (conn == NULL) {
         if (p->waiting == 0)
             pending_release(&c->pending, p);
@@ -293,6 +293,11 @@ void clients_reply(struct clients *c, uint64_t token, const struct coord_reply *
 
 /* --- the end of a turn --- */
 
+void clients_finish_turn(struct clients *c)
+{
+    loop_defer(c->loop, &c->flush, flush_turn, c);
+}
+
 void clients_dirty(struct clients *c, struct conn *conn)
 {
     if (conn->is_dirty)
@@ -300,7 +305,7 @@ void clients_dirty(struct clients *c, struct conn *conn)
     conn->is_dirty = true;
     conn->next_dirty = c->dirty;
     c->dirty = conn;
-    loop_defer(c->loop, &c->flush, flush_turn, c);
+    clients_finish_turn(c);
 }
 
 void clients_stall(struct clients *c, struct conn *conn, struct conn_list *list)
@@ -393,6 +398,7 @@ static void flush_turn(void *arg)
 {
     struct clients *c = arg;
 
+    conn_run_arrivals(c);
     if (c->answered && somebody_waits(c))
         resume_stalled(c);
     c->answered = false;
@@ -514,6 +520,7 @@ static void tick_due(void *arg)
 
 void clients_drain(struct clients *c)
 {
+    conn_run_arrivals(c);
     listen_all(c, false);
     c->draining = true;
     for (struct conn *conn = c->active.first; conn != NULL; conn = conn->next)

@@ -11,11 +11,13 @@
 #include "workers/activity.h"
 #include "workers/engine.h"
 #include "workers/key_order.h"
+#include "workers/lookahead.h"
 #include "workers/monitor.h"
 #include "workers/pending.h"
 #include "workers/resp_parse.h"
 
 #define CLIENTS_SCRATCH      (64u << 10) /* bytes of one read */
+#define CLIENTS_ARRIVED      (16u << 10) /* bytes of earlier reads that may wait for it */
 #define CLIENTS_BUCKETS      4096        /* of the index by id */
 #define CLIENTS_LISTENERS    4
 #define CLIENTS_HANDSHAKE_MS 10000u
@@ -44,6 +46,23 @@ struct clients_listener {
     struct loop_watch watch;
     int fd; /* not owned */
     enum clients_port port;
+};
+
+/* Bytes of one read whose commands have not been run yet. */
+struct arrival {
+    struct conn *conn;
+    size_t len;
+    size_t foreseen; /* so many of them lookahead_add() has taken */
+};
+
+/* A few connections are read before any of their commands is run, so that their keys can be prefetched together.
+ * Nothing stays here beyond the turn, and no connection is closed meanwhile. */
+struct arrivals {
+    uint32_t count;
+    struct arrival each[LIMIT_PREFETCH];
+    struct lookahead lookahead;
+    size_t len; /* of all: they lie one after the other */
+    uint8_t bytes[CLIENTS_ARRIVED + CLIENTS_SCRATCH];
 };
 
 struct clients {
@@ -96,7 +115,7 @@ struct clients {
 
     struct resp_out discard; /* where replies go that nobody wants */
     struct object object;    /* scratch for reading answers */
-    uint8_t scratch[CLIENTS_SCRATCH];
+    struct arrivals arrivals;
 };
 
 /* Takes nothing over; loop and engine must outlive the clients. -ERR_NOMEM. */
@@ -153,5 +172,8 @@ void clients_dirty(struct clients *c, struct conn *conn);  /* look at it at the 
 void clients_forget(struct clients *c, struct conn *conn); /* it is about to be freed */
 /* Try it again when there is room, after those that wait in this list already. */
 void clients_stall(struct clients *c, struct conn *conn, struct conn_list *list);
+
+/* There is something to do at the end of this turn: arrivals, replies, connections that may go on. */
+void clients_finish_turn(struct clients *c);
 
 #endif

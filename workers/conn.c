@@ -253,6 +253,7 @@ void conn_close(struct conn *conn)
     struct clients *c = conn->clients;
 
     CHECK_MAGIC(conn, CONN_MAGIC);
+    ASSERT(c->arrivals.count == 0);
     loop_remove(c->loop, &conn->watch);
     loop_disarm(c->loop, &conn->stuck);
     wire_close(&conn->wire);

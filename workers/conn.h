@@ -162,6 +162,9 @@ void conn_doom(struct conn *conn);
 /* Close and free now. Not from within a command of this connection. */
 void conn_close(struct conn *conn);
 
+/* Run the commands that wait in c->arrivals. Not from within a command. */
+void conn_run_arrivals(struct clients *c);
+
 /* Give memory back that a silent connection need not hold. */
 void conn_trim(struct conn *conn);
 

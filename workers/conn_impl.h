@@ -18,7 +18,7 @@ void conn_watch_output(struct conn *conn, bool on);
 
 /* conn_input.c. */
 
-/* Read what has arrived and run the commands in it. May doom the connection. */
+/* Read what has arrived; the commands in it are run in this turn. May doom the connection. */
 void conn_read(struct conn *conn);
 /* May the commands that wait be run now? Not for a stall that clients_stall() keeps. */
 bool conn_stall_is_over(const struct conn *conn);

@@ -140,8 +140,25 @@ static void run_one(struct conn *conn, size_t unread)
     conn_note_work(c, now > before ? now - before : 0);
 }
 
-/* Run the commands in data as far as they are complete and may run. Returns the bytes done with. */
-static size_t run_commands(struct conn *conn, uint8_t *data, size_t len)
+/* Strangers get nothing read from the disk. */
+static size_t foresee(const struct conn *conn, struct lookahead *l, const uint8_t *data, size_t len)
+{
+    return conn_is_stranger(conn) ? len : lookahead_add(l, slice_of(data, len));
+}
+
+/* Prefetch for the first commands in data. Returns their bytes. */
+static size_t look_ahead(const struct conn *conn, const uint8_t *data, size_t len)
+{
+    struct lookahead l = {0};
+    size_t foreseen = foresee(conn, &l, data, len);
+
+    lookahead_prefetch(&l, conn->clients->engine);
+    return foreseen;
+}
+
+/* Run the commands in data as far as they are complete and may run; those in its first `foreseen` bytes have been
+ * prefetched for. Returns the bytes done with. */
+static size_t run_commands(struct conn *conn, uint8_t *data, size_t len, size_t foreseen)
 {
     struct clients *c = conn->clients;
     struct resp_parser *parser = &conn->parser;
@@ -155,6 +172,8 @@ static size_t run_commands(struct conn *conn, uint8_t *data, size_t len)
             break;
         }
         if (!conn->redo) {
+            if (at >= foreseen)
+                foreseen = at + look_ahead(conn, data + at, len - at);
             c->limits.unauthenticated = conn_is_stranger(conn);
             enum resp_status status = resp_parse(parser, data + at, len - at, &c->limits);
             if (status == RESP_MORE) {
@@ -185,7 +204,7 @@ static size_t run_commands(struct conn *conn, uint8_t *data, size_t len)
     return at;
 }
 
-/* Keep what is left of bytes that lie in the shared scratch buffer. */
+/* Keep what is left of bytes that lie among the arrivals. */
 static void keep_rest(struct conn *conn, const uint8_t *rest, size_t len)
 {
     if (conn->closing || conn->doomed || len == 0)
@@ -203,7 +222,7 @@ static void keep_rest(struct conn *conn, const uint8_t *rest, size_t len)
 
 static void run_input(struct conn *conn)
 {
-    size_t done = run_commands(conn, buf_head(&conn->in), buf_len(&conn->in));
+    size_t done = run_commands(conn, buf_head(&conn->in), buf_len(&conn->in), 0);
 
     if (conn->closing || conn->doomed)
         buf_clear(&conn->in);
@@ -238,41 +257,74 @@ static ssize_t receive(struct conn *conn, void *to, size_t room)
     return 0;
 }
 
-void conn_read(struct conn *conn)
+void conn_run_arrivals(struct clients *c)
+{
+    struct arrivals *all = &c->arrivals;
+    uint8_t *data = all->bytes;
+
+    lookahead_prefetch(&all->lookahead, c->engine);
+    for (const struct arrival *a = all->each; a < all->each + all->count; a++) {
+        size_t done = run_commands(a->conn, data, a->len, a->foreseen);
+
+        keep_rest(a->conn, data + done, a->len - done);
+        conn_account(a->conn);
+        data += a->len;
+    }
+    all->len = all->count = 0;
+}
+
+/* Of a connection that has kept nothing: it needs no memory of its own. */
+static void read_arrival(struct conn *conn)
 {
     struct clients *c = conn->clients;
+    struct arrivals *all = &c->arrivals;
+    uint8_t *to = all->bytes + all->len;
+    size_t len = (size_t)receive(conn, to, CLIENTS_SCRATCH);
 
-    if (buf_len(&conn->in) == 0) {
-        ssize_t n = receive(conn, c->scratch, sizeof c->scratch);
-        if (n > 0) {
-            size_t done = run_commands(conn, c->scratch, (size_t)n);
-            keep_rest(conn, c->scratch + done, (size_t)n - done);
-        }
-    } else {
-        size_t arrived = buf_len(&conn->in), room = conn->parser.want;
+    if (len == 0)
+        return;
+    all->each[all->count++] = (struct arrival){conn, len, foresee(conn, &all->lookahead, to, len)};
+    all->len += len;
+    if (all->count == LIMIT_PREFETCH || all->len > CLIENTS_ARRIVED ||
+        lookahead_is_full(&all->lookahead))
+        conn_run_arrivals(c);
+    else
+        clients_finish_turn(c);
+}
 
-        if (memory_is_full(conn)) {
-            conn_stall(conn, CONN_MEMORY);
-            conn_watch_input(conn, false);
-            return;
-        }
+/* Of a connection that is in the middle of a command. */
+static void read_on(struct conn *conn)
+{
+    size_t arrived = buf_len(&conn->in), room = conn->parser.want;
 
-        if (room > arrived && room > READ_STEP)
-            room = arrived > READ_STEP ? arrived : READ_STEP;
-        if (room < READ_MIN)
-            room = READ_MIN;
-        uint8_t *to = buf_reserve(&conn->in, room);
-        if (to == NULL) {
-            conn_doom(conn);
-            return;
-        }
-        ssize_t n = receive(conn, to, room);
-        if (n > 0) {
-            buf_filled(&conn->in, (size_t)n);
-            run_input(conn);
-        }
+    if (memory_is_full(conn)) {
+        conn_stall(conn, CONN_MEMORY);
+        conn_watch_input(conn, false);
+        return;
+    }
+    if (room > arrived && room > READ_STEP)
+        room = arrived > READ_STEP ? arrived : READ_STEP;
+    if (room < READ_MIN)
+        room = READ_MIN;
+    uint8_t *to = buf_reserve(&conn->in, room);
+    if (to == NULL) {
+        conn_doom(conn);
+        return;
+    }
+    ssize_t n = receive(conn, to, room);
+    if (n > 0) {
+        buf_filled(&conn->in, (size_t)n);
+        run_input(conn);
     }
     conn_account(conn);
+}
+
+void conn_read(struct conn *conn)
+{
+    if (buf_len(&conn->in) == 0)
+        read_arrival(conn);
+    else
+        read_on(conn);
 }
 
 bool conn_stall_is_over(const struct conn *conn)

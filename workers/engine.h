@@ -86,6 +86,9 @@ struct engine {
     int (*put)(void *arg, uint64_t token, const struct msg_PUT *put);
     int (*get)(void *arg, uint64_t token, const struct msg_GET *get);
 
+    /* Requests for these keys, at most LIMIT_PREFETCH, are likely to come next. May be NULL. */
+    void (*prefetch)(void *arg, const struct slice *keys, uint32_t count);
+
     /* Does this worker of a member answer, as far as can be told here and now? The ring view says it later.
      * May be NULL: all do. */
     bool (*answers)(void *arg, uint16_t member, uint16_t worker);

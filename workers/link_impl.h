@@ -77,7 +77,7 @@ struct inlink {
 
 /* ---- a sibling of this node ---- */
 
-struct sibling {
+struct mail_link {
     struct buf out;
     struct frame_reader in;
     bool down; /* dead or not heard of yet, and no successor known: `out` is kept for that one */
@@ -104,7 +104,7 @@ struct link_set {
 
     struct mailbox_out *mail_out;
     struct mailbox_in *mail_in;
-    struct sibling sibling[LIMIT_WORKERS];
+    struct mail_link sibling[LIMIT_WORKERS];
     struct loop_watch wake_watch;
     uint64_t mail_refresh_us;
 
@@ -147,6 +147,17 @@ bool link_mail_before_sleep(struct link_set *s, bool may_leave);
 void link_mail_after_sleep(struct link_set *s);
 void link_mail_refresh(struct link_set *s, uint16_t worker);
 void link_mail_down(struct link_set *s, uint16_t worker);
+
+/* link_batch.c */
+struct link_batch {
+    uint32_t count;
+    struct msg messages[LIMIT_PREFETCH];
+};
+/* Decode the next frames, `most` of them; codec NULL: they are mail. Valid as long as the frames' payloads. 1: there
+ * may be more; 0: there are none; -ERR_FORMAT: what follows those in the batch is no message. */
+int link_batch_read(struct link_batch *b, struct frame_reader *in, struct msg_codec *codec,
+                    uint32_t most);
+void link_batch_prefetch(const struct link_batch *b, const struct link_set *s);
 
 /* link_hello.c: the handshake's messages and proofs. */
 enum link_role { LINK_CALLER = 'C', LINK_CALLED = 'D' };

@@ -124,18 +124,14 @@ static int admit(struct inlink *i, const struct msg_HELLO *h)
     return s->leaving ? tell_leaving(i) : 0;
 }
 
-static int take(struct inlink *i, struct slice payload)
+static int take(struct inlink *i, const struct msg *m)
 {
     struct link_set *s = i->set;
-    struct msg m;
-    int rc = msg_codec_decode(s->codec, payload, &m);
 
-    if (rc != 0)
-        return rc;
     if (!i->known) {
-        if (m.kind != MSG_HELLO)
+        if (m->kind != MSG_HELLO)
             return -ERR_FORMAT;
-        return i->greeted ? admit(i, &m.u.HELLO) : greet(i, &m.u.HELLO);
+        return i->greeted ? admit(i, &m->u.HELLO) : greet(i, &m->u.HELLO);
     }
     uint16_t member = link_set_member(s, &i->node);
     if (member == RING_NO_OWNER)
@@ -144,16 +140,37 @@ static int take(struct inlink *i, struct slice payload)
     if (l != NULL)
         link_out_heard(l);
     s->stats.received++;
-    if (m.kind == MSG_PING) {
-        struct msg pong = {.kind = MSG_PONG, .u.PONG = {.token = m.u.PING.token}};
+    if (m->kind == MSG_PING) {
+        struct msg pong = {.kind = MSG_PONG, .u.PONG = {.token = m->u.PING.token}};
 
-        i->heard |= m.u.PING.heard != 0;
+        i->heard |= m->u.PING.heard != 0;
         return frame_append_msg(&i->out, &pong);
     }
-    if (m.kind == MSG_HELLO || m.kind == MSG_PONG)
+    if (m->kind == MSG_HELLO || m->kind == MSG_PONG)
         return -ERR_FORMAT;
-    s->events.on_message(s->events.arg, member, i->worker, &m);
+    s->events.on_message(s->events.arg, member, i->worker, m);
     return 0;
+}
+
+/* All whole frames that have arrived. 0, or why the link is to end. */
+static int take_frames(struct inlink *i)
+{
+    struct link_batch batch;
+    int rc;
+
+    do {
+        /* Nothing is done ahead for a stranger, and its HELLO changes how long a frame may be. */
+        rc = link_batch_read(&batch, &i->in, i->set->codec, i->known ? LIMIT_PREFETCH : 1);
+        if (i->known)
+            link_batch_prefetch(&batch, i->set);
+        for (uint32_t k = 0; k < batch.count; k++) {
+            int err = take(i, &batch.messages[k]);
+
+            if (err != 0)
+                return err;
+        }
+    } while (rc == 1);
+    return rc;
 }
 
 static void count_drop(struct link_set *s, int rc)
@@ -185,7 +202,6 @@ static bool hear(struct inlink *i, bool all)
 {
     for (int reads = 0; reads < (all ? LAST_READS : READS_PER_TURN); reads++) {
         size_t room;
-        struct slice payload;
         uint8_t *at = frame_reader_space(&i->in, &room);
         ssize_t n = at == NULL ? 0 : wire_recv(&i->wire, at, room);
         int rc;
@@ -198,9 +214,7 @@ static bool hear(struct inlink *i, bool all)
         }
         i->set->stats.bytes_in += (uint64_t)n;
         frame_reader_filled(&i->in, (size_t)n);
-        while ((rc = frame_reader_next(&i->in, &payload)) == 1)
-            if ((rc = take(i, payload)) != 0)
-                break;
+        rc = take_frames(i);
         if (rc < 0) {
             count_drop(i->set, rc);
             lose(i);

@@ -3,7 +3,6 @@
 #include "base/check.h"
 #include "base/err.h"
 #include "base/log.h"
-#include "ipc/mail_codec.h"
 #include "workers/link_impl.h"
 
 #include <string.h>
@@ -114,18 +113,17 @@ int link_mail_send(struct link_set *s, uint16_t worker, const struct msg *m)
 static void take_frames(struct link_set *s, uint16_t worker)
 {
     struct frame_reader *in = &s->sibling[worker].in;
-    struct slice payload;
-    struct msg m;
+    struct link_batch batch;
     int rc;
 
-    while ((rc = frame_reader_next(in, &payload)) == 1) {
-        rc = mail_codec_decode(payload, &m);
-        if (rc != 0)
-            break;
-        s->stats.received++;
-        s->stats.mail_received++;
-        s->events.on_message(s->events.arg, s->self, worker, &m);
-    }
+    do {
+        rc = link_batch_read(&batch, in, NULL, LIMIT_PREFETCH);
+        link_batch_prefetch(&batch, s);
+        s->stats.received += batch.count;
+        s->stats.mail_received += batch.count;
+        for (uint32_t i = 0; i < batch.count; i++)
+            s->events.on_message(s->events.arg, s->self, worker, &batch.messages[i]);
+    } while (rc == 1);
     /* Nobody but a sibling writes there: this is a bug or bad memory, and the stream cannot be
      * entered again in its middle. A new incarnation begins a new one. */
     if (rc < 0)

@@ -29,6 +29,8 @@ struct link_set_events {
     /* A message from a worker. member is an index into the newest view; member == self: a sibling of
      * this node. The message's slices are valid during the call. */
     void (*on_message)(void *arg, uint16_t member, uint16_t worker, const struct msg *m);
+    /* Messages about these keys, at most LIMIT_PREFETCH, come next. May be NULL. */
+    void (*prefetch)(void *arg, const struct slice *keys, uint32_t count);
     /* What was sent to this worker and is not answered yet will not be answered. Called at most once
      * for each thing sent. The worker may be reachable (again) already. */
     void (*on_down)(void *arg, uint16_t member, uint16_t worker);

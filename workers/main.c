@@ -199,6 +199,13 @@ static int engine_get(void *arg, uint64_t token, const struct msg_GET *get)
     return coord_get(w->coord, token, get, w->engine.now_us, w->engine.wall_ms);
 }
 
+static void prefetch(void *arg, const struct slice *keys, uint32_t count)
+{
+    const struct worker *w = arg;
+
+    store_prefetch(w->store, keys, count);
+}
+
 static bool engine_answers(void *arg, uint16_t member, uint16_t worker)
 {
     const struct worker *w = arg;
@@ -329,6 +336,7 @@ static void open_links(struct worker *w)
     };
     struct link_set_events events = {.arg = w,
                                      .on_message = on_message,
+                                     .prefetch = prefetch,
                                      .on_down = on_link_down,
                                      .on_silent = on_link_silent,
                                      .may_leave = may_leave};
@@ -388,6 +396,7 @@ static void open_clients(struct worker *w)
     w->engine.scan = ask_scan;
     w->engine.run = ask_run;
     w->engine.workers = w->workers;
+    w->engine.prefetch = prefetch;
     w->engine.pressure = engine_pressure;
     w->engine.answered = engine_answered;
     w->engine.siblings_clients = worker_info_clients;

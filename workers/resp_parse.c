@@ -374,3 +374,39 @@ enum resp_status resp_parse(struct resp_parser *p, uint8_t *data, size_t len,
         return inline_command(p, data, len);
     return multibulk(p, data, len, limits);
 }
+
+/* The number on the line at *at, which moves past that line, perhaps beyond the input. SIZE_MAX: there is none. */
+static inline size_t peek_number(struct slice input, size_t *at, uint8_t type)
+{
+    enum { DIGITS = 7 };
+    size_t n = 0, end = *at + DIGITS + 2 < input.len ? *at + DIGITS + 2 : input.len;
+
+    if (*at >= input.len || input.data[*at] != type)
+        return SIZE_MAX;
+    for (size_t i = *at + 1; i < end; i++) {
+        if (input.data[i] == '\r') {
+            *at = i + 2;
+            return n;
+        }
+        n = n * 10 + (uint8_t)(input.data[i] - '0');
+    }
+    return SIZE_MAX;
+}
+
+size_t resp_parse_peek(struct slice input, struct slice words[2])
+{
+    size_t at = 0, count = peek_number(input, &at, '*');
+
+    if (count < 2 || count > RESP_INLINE_ARGS)
+        return 0;
+    for (size_t i = 0; i < count; i++) {
+        size_t len = peek_number(input, &at, '$');
+
+        if (len == SIZE_MAX || at + len + 2 > input.len)
+            return 0;
+        if (i < 2)
+            words[i] = slice_of(input.data + at, len);
+        at += len + 2;
+    }
+    return at;
+}

@@ -61,6 +61,10 @@ void resp_parse_free(struct resp_parser *p);
 enum resp_status resp_parse(struct resp_parser *p, uint8_t *data, size_t len,
                             const struct resp_limits *limits);
 
+/* The first two words of the command that `input` begins with, for those who look ahead. Returns its length, or 0 if it
+ * is not a whole multibulk of 2 to RESP_INLINE_ARGS words. It is lenient: resp_parse() may still refuse it. */
+size_t resp_parse_peek(struct slice input, struct slice words[2]);
+
 /* Bytes of memory that the parser holds. */
 size_t resp_parse_memory(const struct resp_parser *p);
 

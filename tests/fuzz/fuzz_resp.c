@@ -1,5 +1,5 @@
 /* Fuzz target: the command parser with random chunks. Checks that the chunks make no difference, that
- * arguments lie within the input, and that memory follows the bytes.
+ * arguments lie within the input, that a peek sees the same, and that memory follows the bytes.
  *
  * The first bytes of the input choose the sizes of the chunks. */
 #include "base/check.h"
@@ -42,9 +42,13 @@ static void feed(const uint8_t *data, size_t size, uint64_t seed, const struct r
     resp_parse_init(&parser);
     memset(out, 0, sizeof *out);
     while (out->count < COMMANDS) {
+        struct slice words[2];
+        size_t peeked = resp_parse_peek(slice_of(run, held), words);
         enum resp_status status = resp_parse(&parser, run, held, limits);
 
-        ASSERT(parser.consumed <= held);
+        ASSERT(parser.consumed <= held && peeked <= held);
+        if (peeked > 0 && status == RESP_COMMAND)
+            ASSERT(peeked == parser.consumed && slice_equal(words[1], parser.argv[1]));
         ASSERT(resp_parse_memory(&parser) <= 16 * (RESP_KEEP_ARGS + 2 * taken));
         for (uint32_t i = 0; status == RESP_COMMAND && i < parser.argc; i++)
             ASSERT(parser.argv[i].data >= run &&
