@@ -51,6 +51,8 @@ static struct load the_load;
 static struct happening happenings[EVENTS];
 static int happening_count;
 static bool json, fill, verify;
+static uint64_t
+    began_us; /* the load, by CLOCK_MONOTONIC: others can tell what else happened during its gap */
 
 static void on_terminate(int number)
 {
@@ -152,6 +154,7 @@ static void report(const struct load *l, double seconds, double cpu)
         printf("%llu connections broke\n", (unsigned long long)l->broken);
         return;
     }
+    printf(", \"began_us\": %llu", (unsigned long long)began_us);
     printf(", \"broken\": %llu, \"reasons\": {", (unsigned long long)l->broken);
     for (int i = 0, said = 0; i < LOAD_REASONS; i++)
         if (l->reasons[i].count > 0)
@@ -350,6 +353,7 @@ int main(int argc, char **argv)
     cpu = cpu_seconds();
     if (l->unique || !verify)
         run_phase(l);
+    began_us = l->start_us;
     seconds = (double)(l->end_us - l->start_us) / 1e6;
     cpu = cpu_seconds() - cpu;
     for (int i = 0; i < happening_count; i++)
