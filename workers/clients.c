@@ -416,6 +416,7 @@ static void retry_due(void *arg)
 {
     struct clients *c = arg;
 
+    conn_run_arrivals(c);
     /* Whatever the others have done in this turn, those who wait have one of their own. */
     begin_turn(c);
     resume_stalled(c);

@@ -321,10 +321,12 @@ static void read_on(struct conn *conn)
 
 void conn_read(struct conn *conn)
 {
-    if (buf_len(&conn->in) == 0)
+    if (buf_len(&conn->in) == 0) {
         read_arrival(conn);
-    else
-        read_on(conn);
+        return;
+    }
+    conn_run_arrivals(conn->clients); /* they were first */
+    read_on(conn);
 }
 
 bool conn_stall_is_over(const struct conn *conn)

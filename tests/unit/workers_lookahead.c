@@ -81,6 +81,37 @@ static void a_client_that_is_killed_between_reading_and_running_does_nothing(voi
     close(victim);
 }
 
+/* Those may use up the turn, and it would wait behind all of them. */
+static void what_has_been_read_goes_before_those_who_are_tried_again(void **state)
+{
+    struct loop_timer *retry = &fake->clients->retry;
+    int stalled = client();
+
+    (void)state;
+    fake->pressure = true;
+    put_text(stalled, "SET a 1\r\n");
+    assert_string_equal(got(stalled), "");
+    fake->pressure = false;
+    loop_arm(loop, retry, 0, retry->due, retry->arg);
+    EXPECT("GET a", NOTHING);
+    assert_string_equal(got(stalled), "+OK\r\n");
+    close(stalled);
+}
+
+static void and_before_those_who_are_read_later(void **state)
+{
+    int later = client();
+
+    (void)state;
+    put_text(later, "SET a");
+    turn();
+    put_text(fd, GET("a"));
+    put_text(later, " 1\r\n");
+    assert_string_equal(got(fd), NOTHING);
+    assert_string_equal(got(later), "+OK\r\n");
+    close(later);
+}
+
 static void drain(void *arg)
 {
     clients_drain(arg);
@@ -118,6 +149,8 @@ int main(void)
         TEST(connections_share_a_group_and_keep_their_own_bytes),
         TEST(what_is_no_key_is_left_out),
         TEST(a_client_that_is_killed_between_reading_and_running_does_nothing),
+        TEST(what_has_been_read_goes_before_those_who_are_tried_again),
+        TEST(and_before_those_who_are_read_later),
         TEST(what_has_been_read_is_answered_before_the_end),
         TEST(nothing_is_fetched_for_strangers),
     };
