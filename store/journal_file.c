@@ -8,15 +8,19 @@
 #include <errno.h>
 #include <fcntl.h>
 #include <inttypes.h>
+#include <linux/magic.h>
 #include <stdio.h>
 #include <string.h>
 #include <sys/stat.h>
+#include <sys/statfs.h>
+#include <sys/statvfs.h>
 #include <unistd.h>
 
 enum {
     PART = 128 << 10,  /* bytes given to the disk at a time: others' syncs queue behind that */
     PAUSE_US = 1500,   /* after each, where nobody waits: 70 MB/s */
     FREED = 512 << 10, /* bytes given back at a time */
+    AMPLE = 16,        /* segments that there is room for */
 };
 
 static const uint8_t zeros[64 << 10];
@@ -134,11 +138,23 @@ static void temporary_path(char *out, const char *dir)
     file_path(out, "%s/new.tmp", dir);
 }
 
+/* On a tmpfs taking room is taking pages, one by one: 40 ms for a segment, in which no write is acknowledged. */
+static bool is_ample_memory(const char *dir, uint64_t size)
+{
+    struct statfs kind;
+    struct statvfs room;
+
+    return statfs(dir, &kind) == 0 && kind.f_type == TMPFS_MAGIC && statvfs(dir, &room) == 0 &&
+           (uint64_t)room.f_bavail * room.f_frsize / AMPLE >= size;
+}
+
 int journal_file_claim(const char *dir, uint64_t size)
 {
     char temporary[FILE_PATH];
     int fd, err;
 
+    if (is_ample_memory(dir, size))
+        return -ERR_AGAIN;
     temporary_path(temporary, dir);
     err = allocate(temporary, size, &fd);
     if (err == 0)

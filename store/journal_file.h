@@ -29,7 +29,8 @@ void journal_file_path(char *out, const char *dir, uint64_t sequence);
 int journal_file_create(struct journal_file *out, const char *dir, uint32_t worker,
                         uint64_t sequence, uint64_t size, const struct journal_leisure *leisure);
 
-/* Take the room for the next segment that is made. -ERR_DISKFULL, or another error. */
+/* Take the room for the next segment that is made. -ERR_AGAIN: that would take long and there is plenty, so it is left
+ * to whoever makes the segment; -ERR_DISKFULL, or another error. */
 int journal_file_claim(const char *dir, uint64_t size);
 /* Give it back, if no segment was made. */
 void journal_file_unclaim(const char *dir);

@@ -8,6 +8,7 @@
 #include <fcntl.h>
 #include <setjmp.h>
 #include <stdarg.h>
+#include <sys/statvfs.h>
 
 #include <cmocka.h>
 
@@ -491,6 +492,24 @@ static void released_segments_are_recycled_and_stale_bytes_never_come_back(void 
     kit_remove(dir);
 }
 
+static void room_in_memory_is_not_claimed_while_there_is_plenty(void **state)
+{
+    char dir[] = "/dev/shm/store-test-XXXXXX";
+    struct statvfs room;
+
+    (void)state;
+    if (statvfs("/dev/shm", &room) != 0 || room.f_blocks == 0) {
+        print_message("there is no /dev/shm of a limited size\n");
+        skip();
+    }
+    assert_non_null(mkdtemp(dir));
+    int little = journal_file_claim(dir, 64 << 10), too_much = journal_file_claim(dir, 1ull << 50);
+
+    kit_remove(dir);
+    assert_int_equal(little, -ERR_AGAIN);
+    assert_int_equal(too_much, -ERR_DISKFULL);
+}
+
 int main(void)
 {
     const struct CMUnitTest tests[] = {
@@ -504,6 +523,7 @@ int main(void)
         cmocka_unit_test(values_of_zeros_come_back_from_the_end_of_a_segment),
         cmocka_unit_test(an_unsynced_tail_is_cut_whatever_of_it_arrived),
         cmocka_unit_test(every_flipped_bit_before_the_end_mark_is_reported),
+        cmocka_unit_test(room_in_memory_is_not_claimed_while_there_is_plenty),
         cmocka_unit_test(a_missing_or_empty_journal_is_empty),
         cmocka_unit_test(released_segments_are_recycled_and_stale_bytes_never_come_back),
     };
