@@ -494,7 +494,7 @@ static void released_segments_are_recycled_and_stale_bytes_never_come_back(void 
 
 static void room_in_memory_is_not_claimed_while_there_is_plenty(void **state)
 {
-    char dir[] = "/dev/shm/store-test-XXXXXX";
+    char dir[256];
     struct statvfs room;
 
     (void)state;
@@ -502,7 +502,8 @@ static void room_in_memory_is_not_claimed_while_there_is_plenty(void **state)
         print_message("there is no /dev/shm of a limited size\n");
         skip();
     }
-    assert_non_null(mkdtemp(dir));
+    setenv("TMPDIR", "/dev/shm", 1); /* so this test is the last */
+    kit_dir(dir, sizeof dir);
     int little = journal_file_claim(dir, 64 << 10), too_much = journal_file_claim(dir, 1ull << 50);
 
     kit_remove(dir);
@@ -523,9 +524,9 @@ int main(void)
         cmocka_unit_test(values_of_zeros_come_back_from_the_end_of_a_segment),
         cmocka_unit_test(an_unsynced_tail_is_cut_whatever_of_it_arrived),
         cmocka_unit_test(every_flipped_bit_before_the_end_mark_is_reported),
-        cmocka_unit_test(room_in_memory_is_not_claimed_while_there_is_plenty),
         cmocka_unit_test(a_missing_or_empty_journal_is_empty),
         cmocka_unit_test(released_segments_are_recycled_and_stale_bytes_never_come_back),
+        cmocka_unit_test(room_in_memory_is_not_claimed_while_there_is_plenty),
     };
 
     return cmocka_run_group_tests_name("the journal gives back what was durable, or says so", tests,
