@@ -185,17 +185,22 @@ static inline int kit_try_put(struct store *s, unsigned n, unsigned v, size_t si
     return err;
 }
 
-/* ... and do so. */
+/* What workers do after -ERR_BUSY, before they try again. */
+static inline void kit_back_off(struct store *s)
+{
+    store_kick(s);
+    usleep(100);
+    kit_turn(s);
+}
+
+/* kit_try_put(), tried again while the store is busy. */
 static inline int kit_put_full(struct store *s, unsigned n, unsigned v, size_t size,
                                uint64_t expiry_ms, uint64_t *lsn)
 {
     int err;
 
-    while ((err = kit_try_put(s, n, v, size, expiry_ms, lsn)) == -ERR_BUSY) {
-        store_kick(s);
-        usleep(100);
-        kit_turn(s);
-    }
+    while ((err = kit_try_put(s, n, v, size, expiry_ms, lsn)) == -ERR_BUSY)
+        kit_back_off(s);
     return err;
 }
 

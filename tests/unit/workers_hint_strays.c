@@ -54,8 +54,12 @@ static void owe(struct store *s, const struct node_id *target, unsigned count, u
 
     for (unsigned n = 0; n < count; n++) {
         struct position pos = {{0x20, (uint8_t)(n >> 8), (uint8_t)n}};
+        int err;
 
-        assert_int_equal(store_hint_add(s, PARTITION, target->b, &pos, time_ms, &lsn), 0);
+        /* They fill a segment of the journal, and the next one may not be there yet. */
+        while ((err = store_hint_add(s, PARTITION, target->b, &pos, time_ms, &lsn)) == -ERR_BUSY)
+            kit_back_off(s);
+        assert_int_equal(err, 0);
     }
 }
 
