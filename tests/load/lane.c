@@ -232,16 +232,24 @@ void lane_start(struct lane *lane)
     lane_resume(lane);
 }
 
+static void note_gap(struct load *l, struct gap gap)
+{
+    uint32_t at = LOAD_GAPS - 1;
+
+    if (gap.us <= l->gaps[at].us)
+        return;
+    for (; at > 0 && l->gaps[at - 1].us < gap.us; at--)
+        l->gaps[at] = l->gaps[at - 1];
+    l->gaps[at] = gap;
+}
+
 static void succeeded(struct op *op, uint64_t now)
 {
     struct load *l = op->lane->load;
 
     if (op->kind != OP_SET || l->filling || l->verifying)
         return;
-    if (now - l->last_success_us > l->longest_gap_us) {
-        l->longest_gap_us = now - l->last_success_us;
-        l->longest_gap_at_us = l->last_success_us - l->start_us;
-    }
+    note_gap(l, (struct gap){l->last_success_us - l->start_us, now - l->last_success_us});
     l->last_success_us = now;
     if (now - op->lane->last_success_us > op->lane->longest_gap_us)
         op->lane->longest_gap_us = now - op->lane->last_success_us;

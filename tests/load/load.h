@@ -67,6 +67,14 @@ struct lane {
     struct op ops[LOAD_DEPTH + 1];
 };
 
+enum { LOAD_GAPS = 128 };
+
+/* A time in which no write succeeded. */
+struct gap {
+    uint64_t at_us; /* from the start */
+    uint64_t us;
+};
+
 struct endpoint {
     char host[64];
     uint16_t port;
@@ -123,7 +131,8 @@ struct load {
     struct loop_timer tick;
     bool filling, verifying, stopping;
     volatile sig_atomic_t enough; /* the load is to end now; what is verified after it is not */
-    uint64_t last_success_us, longest_gap_us, longest_gap_at_us;
+    uint64_t last_success_us;
+    struct gap gaps[LOAD_GAPS]; /* the longest first */
     struct counts set, get;
     struct reason reasons[LOAD_REASONS];
     uint64_t broken;       /* connections closed by the other side or after a timeout */

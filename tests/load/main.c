@@ -144,9 +144,8 @@ static void report(const struct load *l, double seconds, double cpu)
                "\"lane_gap_us\": %llu, \"lost\": %lld"
              : "%.3f s, client CPU %.3f s; longest gap between successful writes %llu us (at %llu "
                "us), of one client %llu us; acknowledged writes lost: %lld\n",
-        seconds, cpu, (unsigned long long)l->longest_gap_us,
-        (unsigned long long)l->longest_gap_at_us, (unsigned long long)lane_gap,
-        verify ? (long long)l->lost : -1LL);
+        seconds, cpu, (unsigned long long)l->gaps[0].us, (unsigned long long)l->gaps[0].at_us,
+        (unsigned long long)lane_gap, verify ? (long long)l->lost : -1LL);
     for (const struct reason *r = l->reasons; !json && r < l->reasons + LOAD_REASONS; r++)
         if (r->count > 0)
             printf("%llu times %s; ", (unsigned long long)r->count, r->word);
@@ -155,6 +154,11 @@ static void report(const struct load *l, double seconds, double cpu)
         return;
     }
     printf(", \"began_us\": %llu", (unsigned long long)began_us);
+    printf(", \"gaps\": [");
+    for (uint32_t i = 0; i < LOAD_GAPS && l->gaps[i].us > 0; i++)
+        printf("%s[%llu, %llu]", i > 0 ? ", " : "", (unsigned long long)l->gaps[i].at_us,
+               (unsigned long long)l->gaps[i].us);
+    printf("]");
     printf(", \"broken\": %llu, \"reasons\": {", (unsigned long long)l->broken);
     for (int i = 0, said = 0; i < LOAD_REASONS; i++)
         if (l->reasons[i].count > 0)
