@@ -26,6 +26,14 @@ LDFLAGS  += -pthread
 ifneq ($(SAN),)
 CFLAGS   += -fsanitize=$(SAN) -fno-sanitize-recover=all
 LDFLAGS  += -fsanitize=$(SAN)
+else
+# The worker is optimised across files (docs/performance.md); LTO= turns that off. Objects keep their machine code as well,
+# so that all else links at once; a compiler that cannot do both goes without.
+LTO      := -flto -ffat-lto-objects -fno-strict-aliasing
+ifneq ($(and $(LTO),$(shell $(CC) -Werror $(LTO) -S -x c -o - /dev/null >/dev/null 2>&1 && echo yes)),)
+CFLAGS   += $(LTO)
+LDFLAGS  += $(if $(filter %/clockwise-worker,$@),-flto=auto,-fno-lto)
+endif
 endif
 
 SHARED   := base core ipc shm conf store
@@ -91,7 +99,7 @@ $(LIB): $(call objects,$(lib_src))
 define program_rule
 $(BUILD)/$(1): $(call objects,$(call folder,$($(1)_DIR))) $(LIB)
 	$(if $(V),,@echo "  LD    $$@")
-	$(Q)$(CC) $(LDFLAGS) -o $$@ $$^ $(LIBS)
+	$(Q)$(CC) $$(LDFLAGS) -o $$@ $$^ $(LIBS)
 endef
 $(foreach p,$(PROGRAMS),$(eval $(call program_rule,$(p))))
 
