@@ -2,6 +2,7 @@
 #include "base/cpus.h"
 
 #include <dirent.h>
+#include <errno.h>
 #include <limits.h>
 #include <sched.h>
 #include <stdbool.h>
@@ -42,13 +43,54 @@ int cpus_share(int first, unsigned index)
     return -1;
 }
 
-int cpus_stay(int cpu)
+static cpu_set_t set_of(int cpu)
 {
     cpu_set_t one;
 
     CPU_ZERO(&one);
     CPU_SET(cpu, &one);
+    return one;
+}
+
+int cpus_stay(int cpu)
+{
+    cpu_set_t one = set_of(cpu);
+
     return sched_setaffinity(0, sizeof one, &one);
+}
+
+int cpus_only(void)
+{
+    return cpus_usable() == 1 ? cpus_share(-1, 0) : -1;
+}
+
+static int set_all_threads(cpu_set_t set)
+{
+    DIR *threads = opendir("/proc/self/task");
+    int rc = 0;
+
+    if (threads == NULL)
+        return -1;
+    for (const struct dirent *entry; (entry = readdir(threads)) != NULL;) {
+        pid_t thread = atoi(entry->d_name);
+
+        if (thread > 0 && sched_setaffinity(thread, sizeof set, &set) != 0 && errno != ESRCH)
+            rc = -1;
+    }
+    closedir(threads);
+    return rc;
+}
+
+int cpus_all_stay(int cpu)
+{
+    return set_all_threads(set_of(cpu));
+}
+
+int cpus_all_like(pid_t other)
+{
+    cpu_set_t set;
+
+    return sched_getaffinity(other, sizeof set, &set) == 0 ? set_all_threads(set) : -1;
 }
 
 /* --- the disk's interrupts --- */

@@ -3,6 +3,8 @@
 #ifndef CLOCKWISE_BASE_CPUS_H
 #define CLOCKWISE_BASE_CPUS_H
 
+#include <sys/types.h>
+
 /* How many the calling process may use; at least 1. */
 unsigned cpus_usable(void);
 
@@ -16,5 +18,13 @@ int cpus_share(int first, unsigned index);
 
 /* The calling thread, and whatever it starts, stays on this CPU. Makes system calls only. Returns 0, or -1: errno. */
 int cpus_stay(int cpu);
+
+/* The one CPU that the calling thread may use. -1: it may use several. */
+int cpus_only(void);
+
+/* All threads of the calling process stay on this CPU, or may use those that another process may. Either waits until
+ * those that run where they no longer may have been moved. Returns 0, or -1: some may be as they were. */
+int cpus_all_stay(int cpu);
+int cpus_all_like(pid_t other);
 
 #endif

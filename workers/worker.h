@@ -17,6 +17,7 @@
 #include "workers/clients.h"
 #include "workers/engine.h"
 #include "workers/link_set.h"
+#include "workers/roam.h"
 #include "workers/vnode_host.h"
 
 struct worker {
@@ -75,6 +76,7 @@ struct worker {
     struct {
         int fd; /* what the kernel counts of this thread; -1: nothing */
         uint64_t seen_us, waited_ns;
+        struct roam roam;
     } cpu; /* see worker_cpu.c */
     uint64_t clock_seen;
     uint64_t connects_seen;     /* of its links */

@@ -1,7 +1,8 @@
 /* How a worker shares the CPU. It handles all that is ready in each turn, so being woken late costs it
  * little and being woken often costs everybody much: SCHED_BATCH (sched(7)) keeps it from interrupting
  * whoever runs. And when its loop waits for a CPU for a good part of its time, the flush thread is told to
- * compete for one: it could be stopped for long otherwise. */
+ * compete for one: it could be stopped for long otherwise. A worker that is pinned then looks for another CPU
+ * (workers/roam.h). */
 #include "base/clock.h"
 #include "base/log.h"
 #include "workers/worker.h"
@@ -55,6 +56,9 @@ void worker_cpu_turn(struct worker *w)
         counter_set(&w->seg.body->counters, CTR_cpu_wait_percent, percent);
         if (percent >= WORKER_CPU_SHORT_PERCENT || percent < AMPLE_PERCENT)
             store_set_cpu_short(w->store, percent >= WORKER_CPU_SHORT_PERCENT);
+        if (w->conf.node.cpu_pin)
+            roam_look(&w->cpu.roam, getppid(), percent, now_us);
+        counter_set(&w->seg.body->counters, CTR_cpu_roaming, roam_is_away(&w->cpu.roam));
     }
     w->cpu.seen_us = now_us;
     w->cpu.waited_ns = waited_ns;

@@ -189,7 +189,7 @@ check "the exposure of the unit is at most 2.0" low_exposure
 check "start returns when the node is ready" systemctl start $unit
 check "the unit is active" is ActiveState active
 check "the status text counts the processes" eventually status_text
-check "a worker is pinned to one CPU in spite of the filter" pinned
+check "a worker is pinned to one CPU in spite of the filter" eventually pinned
 check "the node runs as its own user" test "$(stat -c %U "/proc/$(show MainPID)")" = clockwise
 if [ ! -e /var/dummy ]; then
     check "a key is written" answers "SET under systemd" "+OK"
