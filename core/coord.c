@@ -332,6 +332,7 @@ int coord_put(struct coord *c, uint64_t token, const struct msg_PUT *put, uint64
     int rc;
 
     coord_enter(c, now_us, wall_ms);
+    c->last_coordinator = COORD_ITSELF;
     if (!coord_place(c, put->key, &place)) {
         coord_answer_put(c, &asker, &(struct coord_reply){.status = -ERR_UNAVAILABLE});
         return 0;
@@ -346,6 +347,20 @@ int coord_put(struct coord *c, uint64_t token, const struct msg_PUT *put, uint64
     if (rc != 0)
         coord_count(c, COORD_REFUSED, 1);
     return rc;
+}
+
+uint32_t coord_next_coordinator(const struct coord *c, struct slice key)
+{
+    struct place place;
+
+    if (!coord_place(c, key, &place) || (place.mine && place.self < place.n))
+        return COORD_ITSELF;
+    return coord_forward_target(c, &place);
+}
+
+uint32_t coord_last_coordinator(const struct coord *c)
+{
+    return c->last_coordinator;
 }
 
 int coord_get(struct coord *c, uint64_t token, const struct msg_GET *get, uint64_t now_us,

@@ -14,7 +14,8 @@
  *   full or damaged, its vnode was away for too long) has not happened, and is forwarded too; one that
  *   was refused so by the worker it was forwarded to goes on to the next.
  *
- * A worker that was silent once is not waited for again until something is heard of it.
+ * A worker that was silent once is not waited for again until something is heard of it. That holds for forwards as well,
+ * also those to a sibling: one that is not answered soon has the host ask for a sign of life, and who gives none comes last.
  *
  * A write: put.h. A read: get.h. Both are state machines step(state, event, now) -> actions; coord.c
  * routes events to them and their actions to the host. */
@@ -103,10 +104,11 @@ struct coord_host {
     void (*reply)(void *arg, uint64_t token, const struct coord_reply *reply);
     /* Count one of enum coord_event (see coord_event.def); optional, may be NULL. */
     void (*count)(void *arg, int event, uint64_t n);
-    /* A replica has not answered for replica_ms; optional, may be NULL. The host may want to see
-     * whether its link is still alive, and call it unreachable if not, so that no other request has
-     * to wait for it. */
+    /* A replica has not answered for replica_ms, or a coordinator for twice as long; optional, may be NULL. The host is to
+     * ask it for a sign of life, so that no other request has to wait for it. */
     void (*silent)(void *arg, uint16_t member, uint16_t worker);
+    /* false: it owes such a sign, which it would have given by now if it ran. May be NULL: all answer. */
+    bool (*answers)(void *arg, uint16_t member, uint16_t worker);
     /* A write has left so many versions of a key that they are more than half of sibling_limit; optional,
      * may be NULL. People should hear of it before writes are refused. The key is borrowed. */
     void (*piling)(void *arg, struct slice key, uint32_t siblings);
@@ -137,6 +139,11 @@ int coord_put(struct coord *c, uint64_t token, const struct msg_PUT *put, uint64
               uint64_t wall_ms);
 int coord_get(struct coord *c, uint64_t token, const struct msg_GET *get, uint64_t now_us,
               uint64_t wall_ms);
+
+/* Writes of one key take effect in their order as long as one worker coordinates them. Who would get one now, and who has
+ * got that of the last coord_put()? Numbers that are equal for the same worker. */
+uint32_t coord_next_coordinator(const struct coord *c, struct slice key);
+uint32_t coord_last_coordinator(const struct coord *c);
 
 /* A message from a worker of a member, whose link the host has checked: member and worker are what
  * they claim to be. Unknown or late answers are ignored. */

@@ -37,6 +37,56 @@ static bool is_here(const struct coord *c, const struct request *r, uint8_t i)
     return r->member[i] == c->view->self && r->worker[i] == c->worker;
 }
 
+static bool answers(const struct coord *c, const struct request *r, uint8_t i)
+{
+    return is_here(c, r, i) || c->host.answers == NULL || COORD_BUG(SILENT_COORDINATES) ||
+           c->host.answers(c->host.arg, r->member[i], r->worker[i]);
+}
+
+/* Of the first `count` candidates those that do not answer come last. They stay, for there may be nobody else. */
+static void put_off_silent(const struct coord *c, struct request *r, uint8_t count)
+{
+    for (uint8_t i = 0, front = 0; i < count; i++) {
+        uint16_t member = r->member[i];
+        uint8_t worker = r->worker[i];
+
+        if (!answers(c, r, i))
+            continue;
+        for (uint8_t at = i; at > front; at--) {
+            r->member[at] = r->member[at - 1];
+            r->worker[at] = r->worker[at - 1];
+        }
+        r->member[front] = member;
+        r->worker[front++] = worker;
+    }
+}
+
+/* A read tries silent primaries before fallbacks: these are quick to say that they have nothing. */
+static uint8_t line_up(const struct coord *c, const struct place *p, bool write, struct request *r)
+{
+    uint8_t count = candidates(c, p, r);
+
+    if (count > 1)
+        put_off_silent(c, r, write ? count : p->n);
+    return count;
+}
+
+static uint32_t coordinator_at(const struct request *r, uint8_t i)
+{
+    return (uint32_t)r->member[i] * LIMIT_WORKERS + r->worker[i];
+}
+
+uint32_t coord_forward_target(const struct coord *c, const struct place *place)
+{
+    struct request r;
+    uint8_t count = line_up(c, place, true, &r);
+
+    for (uint8_t i = 0; i < count && !is_here(c, &r, i); i++)
+        if (c->host.reachable(c->host.arg, r.member[i], r.worker[i]))
+            return coordinator_at(&r, i);
+    return COORD_ITSELF;
+}
+
 /* Let the coordinator give up a little before this worker does, so that its answer still counts. */
 static uint32_t patience_ms(const struct coord *c, uint64_t deadline_us)
 {
@@ -54,8 +104,7 @@ static uint64_t hop_time(const struct coord *c)
 
 uint64_t coord_forward_due(const struct request *r)
 {
-    return r->kind == REQUEST_GET_AWAY && r->u.forward.hop_us < r->deadline_us ? r->u.forward.hop_us
-                                                                               : r->deadline_us;
+    return r->u.forward.hop_us < r->deadline_us ? r->u.forward.hop_us : r->deadline_us;
 }
 
 static struct request *begin(struct coord *c, const struct asker *asker, const struct place *p,
@@ -70,7 +119,8 @@ static struct request *begin(struct coord *c, const struct asker *asker, const s
     r->partition = p->partition;
     r->start_us = c->now_us;
     r->deadline_us = coord_deadline(c, timeout_ms);
-    r->u.forward = (struct forward){.count = candidates(c, p, r), .hop_us = UINT64_MAX};
+    r->u.forward =
+        (struct forward){.count = line_up(c, p, kind == REQUEST_PUT_AWAY, r), .hop_us = UINT64_MAX};
     return r;
 }
 
@@ -121,6 +171,7 @@ static enum passed pass_put(struct coord *c, struct request *r, uint8_t from,
         if (here || coord_send(c, r->member[i], r->worker[i], &m) != 0)
             continue;
         r->u.forward.at = i;
+        r->u.forward.hop_us = hop_time(c);
         coord_count(c, from == 0 ? COORD_PUT_FORWARDED : COORD_PUT_REROUTED, 1);
         table_schedule(&c->table, r, coord_forward_due(r));
         return PASSED_ON;
@@ -167,6 +218,7 @@ int coord_forward_put(struct coord *c, const struct asker *asker, const struct p
         coord_release(c, r);
         return coord_put_here(c, asker, place, put);
     case PASSED_ON:
+        c->last_coordinator = coordinator_at(r, r->u.forward.at);
         /* It is kept in case it is refused, unless nobody is next or that would leave others without room. */
         r->u.forward.again =
             (r->u.forward.at + 1 < r->u.forward.count || may_be_blind(put, -ERR_DISKFULL)) &&
@@ -366,6 +418,13 @@ void coord_forward_lost(struct coord *c, struct request *r, bool timeout)
 
     if (timeout && over)
         coord_count(c, COORD_TIMEOUT, 1);
+    if (timeout && c->host.silent != NULL)
+        c->host.silent(c->host.arg, r->member[r->u.forward.at], r->worker[r->u.forward.at]);
+    if (r->kind == REQUEST_PUT_AWAY && timeout && !over) { /* nobody else may have it */
+        r->u.forward.hop_us = UINT64_MAX;
+        table_schedule(&c->table, r, coord_forward_due(r));
+        return;
+    }
     if (r->kind == REQUEST_PUT_AWAY) {
         if (COORD_BUG(FORWARD_LOST_IS_OK))
             end_put(c, r, &(struct coord_reply){.flags = PUT_APPLIED});

@@ -24,6 +24,7 @@
 #define COORD_NOWHERE UINT32_MAX
 #define AGAIN_US      10000u /* between tries of those who could not be reached */
 #define COORD_NO_SELF UINT8_MAX
+#define COORD_ITSELF  UINT32_MAX /* as a coordinator; others are member * LIMIT_WORKERS + worker */
 
 /* ---- coord_hold.c: bytes that outlive a call, in chains of fixed blocks. */
 
@@ -167,7 +168,7 @@ struct forward {
     bool again;        /* a write: `kept` holds it, so that it can be sent once more */
     bool not_here;     /* a write: this worker has tried, and cannot */
     uint32_t flags;    /* of a read */
-    uint64_t hop_us;   /* a read goes on to the next one then */
+    uint64_t hop_us;   /* then it is asked for a sign of life, and a read goes on to the next one */
     struct kept kept;
 };
 
@@ -244,10 +245,11 @@ struct coord {
     struct buf *scratch_a; /* objects made here */
     struct buf *scratch_b; /* held bytes in one piece */
     struct hlc hlc;
-    uint64_t now_us, wall_ms; /* of the call that is being served */
-    uint64_t last_lsn;        /* given out last */
-    uint32_t most_siblings;   /* that a write with a context has left */
-    uint32_t repairs;         /* numbers given to repairs of which the outcome is wanted */
+    uint64_t now_us, wall_ms;  /* of the call that is being served */
+    uint64_t last_lsn;         /* given out last */
+    uint32_t last_coordinator; /* see coord_last_coordinator() */
+    uint32_t most_siblings;    /* that a write with a context has left */
+    uint32_t repairs;          /* numbers given to repairs of which the outcome is wanted */
     struct table table;
     struct parked_list parked[PARKED_LISTS];
     struct acks acks, syncs; /* what waits for the durable LSN, and for the synced one */
@@ -363,6 +365,8 @@ int coord_forward_put(struct coord *c, const struct asker *asker, const struct p
                       const struct msg_PUT *put, int failed);
 int coord_forward_get(struct coord *c, const struct asker *asker, const struct place *place,
                       const struct msg_GET *get);
+/* Who would get a write that is forwarded now, as coord_next_coordinator() names it. */
+uint32_t coord_forward_target(const struct coord *c, const struct place *place);
 void coord_forward_done(struct coord *c, struct request *r, const struct msg *m);
 /* The one it was sent to will not answer (or has not for too long). */
 void coord_forward_lost(struct coord *c, struct request *r, bool timeout);

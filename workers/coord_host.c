@@ -149,6 +149,11 @@ static void host_silent(void *arg, uint16_t member, uint16_t worker)
     link_set_doubt(w->links, member, worker);
 }
 
+static bool host_answers(void *arg, uint16_t member, uint16_t worker)
+{
+    return link_set_answers(((struct worker *)arg)->links, member, worker);
+}
+
 static int host_load_at(void *arg, uint32_t partition, const struct position *pos,
                         struct slice *object, uint64_t *lsn)
 {
@@ -221,6 +226,7 @@ void coord_host_fill(struct worker *w, struct coord_host *out)
         .reply = host_reply,
         .count = host_count,
         .silent = host_silent,
+        .answers = host_answers,
         .piling = host_piling,
     };
 }

@@ -86,6 +86,10 @@ struct engine {
     int (*put)(void *arg, uint64_t token, const struct msg_PUT *put);
     int (*get)(void *arg, uint64_t token, const struct msg_GET *get);
 
+    /* As coord_next_coordinator() and coord_last_coordinator(). Both may be NULL: it is always the same. */
+    uint32_t (*next_coordinator)(void *arg, struct slice key);
+    uint32_t (*last_coordinator)(void *arg);
+
     /* Requests for these keys, at most LIMIT_PREFETCH, are likely to come next. May be NULL. */
     void (*prefetch)(void *arg, const struct slice *keys, uint32_t count);
 

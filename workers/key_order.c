@@ -74,10 +74,27 @@ static void begin(struct key_order *o, struct key_use *use, uint64_t token, bool
     o->of[(uint32_t)token] = (uint16_t)(use - o->use);
 }
 
-/* Does nothing that is under way stand in the way of a read, or a write? Who looks first must be alone. */
-static bool is_free_for(const struct key_use *use, bool write, bool look)
+/* Does nothing that is under way stand in the way of a read (put NULL), or a write? Who looks first must be alone. */
+static bool is_free_for(const struct engine *e, const struct key_use *use,
+                        const struct msg_PUT *put, bool look)
 {
-    return use->running == 0 || (use->writing == write && !look);
+    if (use->running == 0)
+        return true;
+    if (put == NULL)
+        return !use->writing;
+    return use->writing && !look &&
+           (e->next_coordinator == NULL ||
+            e->next_coordinator(e->arg, put->key) == use->coordinator);
+}
+
+static int give_put(struct engine *e, struct key_use *use, uint64_t token,
+                    const struct msg_PUT *put)
+{
+    int rc = e->put(e->arg, token, put);
+
+    if (rc == 0 && e->last_coordinator != NULL)
+        use->coordinator = e->last_coordinator(e->arg);
+    return rc;
 }
 
 static void add_turn(struct conn *conn, struct key_use *use)
@@ -231,7 +248,7 @@ int key_order_get(struct conn *conn, struct pending *p, uint64_t token, const st
     struct engine *e = conn->clients->engine;
     struct key_use *use = enter(&conn->clients->order, conn->id, get->key);
 
-    if (use->first == NULL && is_free_for(use, false, false)) {
+    if (use->first == NULL && is_free_for(e, use, NULL, false)) {
         begin(&conn->clients->order, use, token, false);
         return e->get(e->arg, token, get);
     }
@@ -250,7 +267,7 @@ int key_order_put(struct conn *conn, struct pending *p, uint64_t token, const st
     struct engine *e = conn->clients->engine;
     struct key_use *use = enter(&conn->clients->order, conn->id, put->key);
     bool look = looks_first(e, put);
-    bool now = use->first == NULL && is_free_for(use, true, look);
+    bool now = use->first == NULL && is_free_for(e, use, put, look);
     struct key_wait *w = NULL;
 
     if (!now || look)
@@ -259,7 +276,7 @@ int key_order_put(struct conn *conn, struct pending *p, uint64_t token, const st
         return -ERR_AGAIN;
     if (w == NULL) {
         begin(&conn->clients->order, use, token, true);
-        return e->put(e->arg, token, put);
+        return give_put(e, use, token, put);
     }
     if (now) {
         add_turn(conn, use);
@@ -277,11 +294,11 @@ int key_order_put(struct conn *conn, struct pending *p, uint64_t token, const st
 
 /* --- its turn has come --- */
 
-static int ask(struct clients *c, const struct key_wait *w)
+static int ask(struct clients *c, struct key_use *use, const struct key_wait *w)
 {
     struct engine *e = c->engine;
 
-    return w->write ? e->put(e->arg, w->token, &w->put) : e->get(e->arg, w->token, &w->get);
+    return w->write ? give_put(e, use, w->token, &w->put) : e->get(e->arg, w->token, &w->get);
 }
 
 /* Have the replicas that a read asks heard: what is news to the coordinator it takes in. */
@@ -314,7 +331,7 @@ static int ask_in_turn(struct conn *conn, struct key_use *use, const struct key_
     conn->reads += p->read;
     if (p->finish == NULL)
         p->started_us = c->engine->now_us;
-    int rc = ask(c, w);
+    int rc = ask(c, use, w);
     if (rc == -ERR_BUSY) {
         key_order_ended(c, w->token);
         conn->reads -= p->read;
@@ -334,7 +351,8 @@ static int advance(struct conn *conn, struct key_use *use)
     struct clients *c = conn->clients;
     struct key_wait *w;
 
-    while ((w = use->first) != NULL && is_free_for(use, w->write, w->look)) {
+    while ((w = use->first) != NULL &&
+           is_free_for(c->engine, use, w->write ? &w->put : NULL, w->look)) {
         if (c->pressure || c->turn_over)
             return -ERR_BUSY;
         if (w->pending->read && conn_output_full(conn, w->pending))
@@ -376,14 +394,14 @@ bool key_order_go_on(struct conn *conn)
 
 /* --- nobody waits for the answers --- */
 
-static void carry_out(struct clients *c, const struct key_wait *w)
+static void carry_out(struct clients *c, struct key_use *use, const struct key_wait *w)
 {
     uint32_t part;
     /* An old value would be the newest. */
     bool unheard =
         w->look && w->put.op == PUT_EXPIRE && c->engine->now_us < c->engine->lacks_until_us;
 
-    if (w->write && !unheard && !c->draining && ask(c, w) == 0)
+    if (w->write && !unheard && !c->draining && ask(c, use, w) == 0)
         return;
     struct pending *p = pending_answered(&c->pending, w->token, &part);
     ASSERT(p != NULL);
@@ -408,7 +426,7 @@ void key_order_leave(struct conn *conn)
         }
         while ((w = use->first) != NULL) {
             use->first = w->next;
-            carry_out(conn->clients, w);
+            carry_out(conn->clients, use, w);
             forget(conn, w);
         }
         use->in_turn = false;

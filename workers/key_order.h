@@ -2,7 +2,8 @@
  * side, and may be coordinated by different nodes; a client that sends SET and then GET of one key in
  * one go still wants its own value, and one that sends GET and then SET not yet the new one. So a read
  * waits for the writes of its key that the same connection has sent before, and a write for the reads.
- * Writes are stamped in the order in which they come, and reads of the same key disturb nobody.
+ * Writes are stamped in the order in which they come to their coordinator, so one waits for those before it only if it
+ * would go to another. Reads of the same key disturb nobody.
  *
  * A request that waits is copied, and what is behind it goes on, unless it is of the same key: so the
  * writes of a long pipeline are made durable together, however many reads are between them. Its turn
@@ -40,7 +41,8 @@ struct pending;
 struct key_use {
     uint64_t conn_id, hash;
     uint32_t running;
-    uint16_t next; /* in its bucket, or free */
+    uint32_t coordinator; /* of the writes among them */
+    uint16_t next;        /* in its bucket, or free */
     bool writing;
     bool in_turn;                  /* in the connection's list */
     struct key_wait *first, *last; /* what waits, oldest first */

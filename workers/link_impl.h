@@ -15,6 +15,7 @@
 #define LINK_GRACE      2000000u /* a new link may be turned away for so long */
 #define LINK_HELLO_TIME 2000000u /* a handshake that takes longer is given up */
 #define LINK_SILENT_MAX 1500000u /* so long a silent connection stays open */
+#define LINK_DOUBT      10000u   /* one that runs answers a PING in less */
 #define LINK_STRANGERS  128      /* accepted connections that have not proved anything yet */
 #define LINK_READ_BYTES (256u << 10)
 
@@ -80,6 +81,7 @@ struct inlink {
 struct mail_link {
     struct buf out;
     struct frame_reader in;
+    uint64_t doubted_us; /* as of a link */
     bool down; /* dead or not heard of yet, and no successor known: `out` is kept for that one */
 };
 
@@ -142,6 +144,7 @@ void link_in_last_words(struct link_set *s, const struct node_id *node, uint16_t
 int link_mail_open(struct link_set *s);
 void link_mail_close(struct link_set *s);
 int link_mail_send(struct link_set *s, uint16_t worker, const struct msg *m);
+void link_mail_doubt(struct link_set *s, uint16_t worker);
 void link_mail_take(struct link_set *s);
 bool link_mail_before_sleep(struct link_set *s, bool may_leave);
 void link_mail_after_sleep(struct link_set *s);

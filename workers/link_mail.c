@@ -66,6 +66,7 @@ void link_mail_close(struct link_set *s)
 static void lose_sent(struct link_set *s, uint16_t worker)
 {
     buf_clear(&s->sibling[worker].out);
+    s->sibling[worker].doubted_us = 0;
     if (s->self != RING_NO_OWNER)
         s->events.on_down(s->events.arg, s->self, worker);
 }
@@ -110,6 +111,24 @@ int link_mail_send(struct link_set *s, uint16_t worker, const struct msg *m)
     return rc;
 }
 
+void link_mail_doubt(struct link_set *s, uint16_t worker)
+{
+    if (worker < s->conf.workers && worker != s->conf.worker &&
+        s->sibling[worker].doubted_us == 0 &&
+        link_mail_send(s, worker, &(struct msg){.kind = MSG_PING}) == 0)
+        s->sibling[worker].doubted_us = loop_now_us(s->loop);
+}
+
+/* Any message is a sign of life: where there is no room for a PONG, others are on their way. */
+static void take_message(struct link_set *s, uint16_t worker, const struct msg *m)
+{
+    s->sibling[worker].doubted_us = 0;
+    if (m->kind == MSG_PING)
+        (void)link_mail_send(s, worker, &(struct msg){.kind = MSG_PONG});
+    else if (m->kind != MSG_PONG)
+        s->events.on_message(s->events.arg, s->self, worker, m);
+}
+
 static void take_frames(struct link_set *s, uint16_t worker)
 {
     struct frame_reader *in = &s->sibling[worker].in;
@@ -122,7 +141,7 @@ static void take_frames(struct link_set *s, uint16_t worker)
         s->stats.received += batch.count;
         s->stats.mail_received += batch.count;
         for (uint32_t i = 0; i < batch.count; i++)
-            s->events.on_message(s->events.arg, s->self, worker, &batch.messages[i]);
+            take_message(s, worker, &batch.messages[i]);
     } while (rc == 1);
     /* Nobody but a sibling writes there: this is a bug or bad memory, and the stream cannot be
      * entered again in its middle. A new incarnation begins a new one. */

@@ -413,8 +413,9 @@ static void ping(struct link *l, uint64_t now_us)
 void link_out_doubt(struct link *l)
 {
     uint64_t now_us = loop_now_us(l->set->loop);
+    bool just_heard = l->waiting_us == 0 && now_us < l->heard_us + LINK_DOUBT;
 
-    if (l->state != LINK_UP || l->waiting_us == 0 || l->doubted_us != 0)
+    if (l->state != LINK_UP || just_heard || l->doubted_us != 0)
         return;
     l->doubted_us = now_us;
     l->pinged_us = 0; /* the answer to an earlier PING may have come already */

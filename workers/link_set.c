@@ -18,7 +18,6 @@
 
 #define TICK_US         25000u
 #define MAIL_REFRESH_US 1000000u
-#define DOUBT_US        10000u /* one that runs answers a PING in less */
 
 /* ---- finding ---- */
 
@@ -61,14 +60,18 @@ bool link_set_reachable(const struct link_set *s, uint16_t member, uint16_t work
     return l != NULL && !l->failed;
 }
 
+static bool is_overdue(const struct link_set *s, uint64_t doubted_us)
+{
+    return doubted_us != 0 && loop_now_us(s->loop) >= doubted_us + LINK_DOUBT;
+}
+
 bool link_set_answers(const struct link_set *s, uint16_t member, uint16_t worker)
 {
     const struct link *l = member == s->self ? NULL : link_set_find(s, member, worker);
 
     if (member == s->self)
-        return !link_set_awaits(s, worker);
-    return l != NULL && !l->failed &&
-           (l->doubted_us == 0 || loop_now_us(s->loop) < l->doubted_us + DOUBT_US);
+        return !link_set_awaits(s, worker) && !is_overdue(s, s->sibling[worker].doubted_us);
+    return l != NULL && !l->failed && !is_overdue(s, l->doubted_us);
 }
 
 bool link_set_ended(const struct link_set *s, uint16_t member)
@@ -90,7 +93,9 @@ void link_set_doubt(struct link_set *s, uint16_t member, uint16_t worker)
 {
     struct link *l = member == s->self ? NULL : link_set_find(s, member, worker);
 
-    if (l != NULL)
+    if (member == s->self)
+        link_mail_doubt(s, worker);
+    else if (l != NULL)
         link_out_doubt(l);
 }
 

@@ -111,7 +111,7 @@ bool link_set_ended(const struct link_set *s, uint16_t member);
 bool link_set_awaits(const struct link_set *s, uint16_t worker);
 
 /* It has not answered a request in time: ask at once whether it is there, so that its link is given up
- * the sooner if it is not. */
+ * the sooner if it is not. A sibling is asked as well, but never given up: that is for the supervisor. */
 void link_set_doubt(struct link_set *s, uint16_t member, uint16_t worker);
 
 /* The supervisor says that a sibling runs (again): its mailboxes start anew; what was in flight to

@@ -190,6 +190,16 @@ static int engine_put(void *arg, uint64_t token, const struct msg_PUT *put)
     return coord_put(w->coord, token, put, w->engine.now_us, w->engine.wall_ms);
 }
 
+static uint32_t engine_next_coordinator(void *arg, struct slice key)
+{
+    return coord_next_coordinator(((struct worker *)arg)->coord, key);
+}
+
+static uint32_t engine_last_coordinator(void *arg)
+{
+    return coord_last_coordinator(((struct worker *)arg)->coord);
+}
+
 static int engine_get(void *arg, uint64_t token, const struct msg_GET *get)
 {
     struct worker *w = arg;
@@ -402,6 +412,8 @@ static void open_clients(struct worker *w)
     w->engine.siblings_clients = worker_info_clients;
     w->engine.show = ask_show;
     w->engine.replicas = engine_replicas;
+    w->engine.next_coordinator = engine_next_coordinator;
+    w->engine.last_coordinator = engine_last_coordinator;
     w->engine.writes_unread = engine_writes_unread;
     w->engine.info = worker_info_fill;
     w->engine.admin = engine_admin;

@@ -126,6 +126,7 @@ int net_send(struct worker *from, unsigned node, unsigned worker, const struct m
                      : 1;
 
     s->net.messages++;
+    s->net.forwarded[node] += m->kind == MSG_PUT;
     if (m->kind == MSG_MERGE && (m->u.MERGE.flags & MERGE_REPAIR) != 0)
         s->net.repairs++;
     if (!stream->live)
@@ -250,6 +251,35 @@ void net_worker_ends(struct sim *s, unsigned node, unsigned worker)
 static bool can_talk(struct sim *s, unsigned a, unsigned b)
 {
     return !s->net.blocked[a][b] && !s->net.blocked[b][a];
+}
+
+static void sign_of_life(struct sim *s, const struct event *e)
+{
+    unsigned from = e->a >> 24 & 255, to = e->a >> 8 & 255;
+    struct stream *stream = stream_at(s, e->a);
+
+    if (!stream->up || (stream->live && can_talk(s, from, to) && !node_frozen(s, to)))
+        stream->doubted_at = 0;
+    else
+        sim_after(s, MS(5), sign_of_life, NULL, e->a, 0);
+}
+
+void net_doubt(struct worker *from, unsigned node, unsigned worker)
+{
+    struct sim *s = from->sim;
+    uint64_t a = address(from->node, from->index, node, worker);
+
+    if (stream_at(s, a)->doubted_at != 0)
+        return;
+    stream_at(s, a)->doubted_at = s->now;
+    sim_after(s, 2 * s->net.latency_us + s->node[node].slow_us, sign_of_life, NULL, a, 0);
+}
+
+bool net_answers(const struct worker *from, unsigned node, unsigned worker)
+{
+    uint64_t since = from->sim->net.stream[from->node][from->index][node][worker].doubted_at;
+
+    return since == 0 || from->sim->now < since + MS(10);
 }
 
 /* Whoever calls has its answers: they wait for the other connection (link_out_expect()). */

@@ -77,6 +77,16 @@ static bool host_reachable(void *arg, uint16_t member, uint16_t worker)
            net_reachable(w, member, worker);
 }
 
+static void host_silent(void *arg, uint16_t member, uint16_t worker)
+{
+    net_doubt(arg, member, worker);
+}
+
+static bool host_answers(void *arg, uint16_t member, uint16_t worker)
+{
+    return net_answers(arg, member, worker);
+}
+
 static int load_shown(struct worker *w, unsigned key, struct slice *object, uint64_t *lsn)
 {
     int rc = disk_load(w, key, object);
@@ -438,6 +448,8 @@ void worker_start(struct sim *s, unsigned node, unsigned worker)
     struct coord_host host = {.arg = w,
                               .send = host_send,
                               .reachable = host_reachable,
+                              .silent = host_silent,
+                              .answers = host_answers,
                               .load = host_load,
                               .store = host_store,
                               .next_dot = host_next_dot,

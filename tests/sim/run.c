@@ -333,6 +333,32 @@ static void await_whole(struct sim *s, unsigned node, unsigned k)
     }
 }
 
+/* A primary stands still while a node that has no replica forwards a write to it: that one has to wait, the next goes
+ * to another. */
+static void check_silent_coordinator(struct sim *s)
+{
+    unsigned k = (unsigned)rand_below(&s->rand, s->keys);
+    const struct ring_walk *walk = &s->node[s->reference].index.walk[s->key[k].partition];
+    uint64_t noticed_us = MS(2 * s->conf.replica_ms + 40), forwarded;
+
+    if (s->key[k].n < 2 || walk->count <= s->key[k].n)
+        return;
+    unsigned silent = walk->member[0], outsider = walk->member[s->key[k].n];
+
+    await_whole(s, walk->member[1], k);
+    s->calm = false;
+    node_freeze(s, silent, noticed_us + MS(30));
+    client_check_write(s, k, outsider, false);
+    sim_run_until(s, s->now + noticed_us);
+    forwarded = s->net.forwarded[silent];
+    client_check_write(s, k, outsider, false);
+    sim_run_until(s, s->now + MS(20));
+    if (s->net.forwarded[silent] != forwarded)
+        sim_fail(s, "%s: a second write waits for node %u", s->key[k].name, silent);
+    client_check_wait(s);
+    sim_run_until(s, s->now + SEC(2));
+}
+
 /* The end of the world: all primaries of a key go down but one. Together with a fallback it still
  * makes a quorum of two, unless the quorum is a strict one. */
 static void check_fallbacks(struct sim *s)
@@ -403,6 +429,7 @@ uint64_t sim_run(const struct sim_options *options)
     check_newest_lost(s);
     check_own_hint(s);
     check_late_retry(s);
+    check_silent_coordinator(s);
     check_fallbacks(s);
     sim_trace(s, "end", s->writes_ok, s->reads_ok, s->net.messages);
     if (options->log)

@@ -292,6 +292,7 @@ struct stream { /* from one worker to another */
     uint64_t generation;
     uint64_t last_arrival; /* keeps order */
     uint64_t changed_at;   /* when it last broke, came back or was backed up */
+    uint64_t doubted_at;   /* since then the sender waits for a sign of life; 0: it does not */
     bool leaving;          /* the sender knows that the other end is about to end, ... */
     bool heard;            /* ... and that one knows that no more writes will come */
 };
@@ -303,10 +304,14 @@ struct net {
     uint64_t latency_us, jitter_us;
     unsigned loss, duplicate, reorder; /* per 1000 messages; only where links lose at all */
     uint64_t messages, repairs;
+    uint64_t forwarded[SIM_NODES]; /* writes, by whom they were sent to */
 };
 
 int net_send(struct worker *from, unsigned node, unsigned worker, const struct msg *m);
 bool net_reachable(const struct worker *from, unsigned node, unsigned worker);
+/* As link_set_doubt() and link_set_answers(). */
+void net_doubt(struct worker *from, unsigned node, unsigned worker);
+bool net_answers(const struct worker *from, unsigned node, unsigned worker);
 /* The worker is gone: its links break; others notice soon, or after a silence. */
 void net_worker_gone(struct sim *s, unsigned node, unsigned worker, bool silent);
 void net_worker_back(struct sim *s, unsigned node, unsigned worker);

@@ -45,6 +45,44 @@ static void nothing_overtakes_what_waits_for_the_same_key(void **state)
                         "$1\r\n0\r\n+OK\r\n$1\r\n1\r\n$1\r\n1\r\n+OK\r\n+OK\r\n$1\r\n3\r\n");
 }
 
+static uint32_t coordinator;
+
+static uint32_t last_coordinator(void *arg)
+{
+    (void)arg;
+    return coordinator;
+}
+
+static uint32_t next_coordinator(void *arg, struct slice key)
+{
+    (void)key;
+    return last_coordinator(arg);
+}
+
+static void a_write_waits_for_those_of_its_key_that_another_coordinator_has(void **state)
+{
+    (void)state;
+    fake->engine.next_coordinator = next_coordinator;
+    fake->engine.last_coordinator = last_coordinator;
+    fake->defer = true;
+    coordinator = 7;
+    put_text(fd, "SET a 1\r\nSET a 2\r\n");
+    turn();
+    assert_int_equal(fake->queued, 2);
+    coordinator = 8;
+    put_text(fd, "SET a 3\r\nSET b 1\r\nSET a 4\r\n");
+    turn();
+    assert_int_equal(fake->queued, 3); /* b is the third */
+    fake_deliver(fake, 0);
+    turn();
+    assert_int_equal(fake->queued, 2);
+    fake_deliver(fake, 0);
+    turn();
+    assert_int_equal(fake->queued, 3); /* those that have waited go together */
+    deliver_all();
+    assert_string_equal(got(fd), "+OK\r\n+OK\r\n+OK\r\n+OK\r\n+OK\r\n");
+}
+
 static void each_key_of_many_waits_for_itself(void **state)
 {
     (void)state;
@@ -504,6 +542,7 @@ int main(void)
     const struct CMUnitTest tests[] = {
         T(a_read_behind_a_write_of_its_key_keeps_nothing_else_waiting),
         T(nothing_overtakes_what_waits_for_the_same_key),
+        T(a_write_waits_for_those_of_its_key_that_another_coordinator_has),
         T(each_key_of_many_waits_for_itself),
         T(subcommands_with_a_key_wait_too),
         T(connections_do_not_wait_for_each_other),

@@ -143,6 +143,33 @@ static void test_siblings_of_the_last_run(void **state)
     end_family(&f);
 }
 
+static void test_sign_of_life(void **state)
+{
+    struct family f = {.w = calloc(1, sizeof *f.w)};
+    struct node *a = &f.w->node[0], *b = &f.w->node[1];
+
+    (void)state;
+    start_family(&f);
+    link_set_sibling_up(a->set, 1, b->conf.incarnation);
+    link_set_sibling_up(b->set, 0, a->conf.incarnation);
+    b->held = true;
+    link_set_doubt(a->set, 0, 1);
+    assert_true(link_set_answers(a->set, 0, 1));
+    UNTIL(f.w, !link_set_answers(a->set, 0, 1));
+    assert_true(link_set_reachable(a->set, 0, 1));
+    b->held = false;
+    UNTIL(f.w, link_set_answers(a->set, 0, 1));
+    assert_int_equal(a->messages + b->messages, 0);
+    /* Its successor does not owe what it was asked for. */
+    stop_sibling(&f, 1);
+    link_set_doubt(a->set, 0, 1);
+    UNTIL(f.w, !link_set_answers(a->set, 0, 1));
+    start_sibling(&f, 1);
+    link_set_sibling_up(a->set, 1, b->conf.incarnation);
+    assert_true(link_set_answers(a->set, 0, 1));
+    end_family(&f);
+}
+
 #define TEST(text, function)                                                                       \
     {                                                                                              \
         text, function, NULL, NULL, NULL                                                           \
@@ -154,6 +181,8 @@ int main(void)
         TEST("siblings speak through mailboxes, across a restart", test_siblings),
         TEST("what is sent to a sibling that has not started yet waits for it",
              test_siblings_of_the_last_run),
+        TEST("a sibling that is doubted does not answer until it gives a sign of life",
+             test_sign_of_life),
     };
 
     return cmocka_run_group_tests_name("mailboxes between siblings", tests, NULL, NULL);
