@@ -100,7 +100,7 @@ void cmd_client_describe(const struct conn *conn, struct resp_out *to)
                 : monitor_is_watcher(conn->clients, conn) ? "O"
                 : conn->no_evict                          ? "e"
                                                           : "N",
-                conn->unread > 0 ? conn->unread : buf_len(&conn->in),
+                conn->unread.len > 0 ? conn->unread.len : buf_len(&conn->in),
                 conn->in.capacity - buf_len(&conn->in), resp_parse_memory(&conn->parser),
                 conn->out.buf.capacity, conn->out.buf.capacity, buf_len(&conn->out.buf),
                 conn->owed - (conn->gather != NULL), /* this command itself does not wait */

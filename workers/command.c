@@ -121,7 +121,7 @@ static int printable(struct slice s, size_t max)
  * will not end what was never begun, and is served as before. Returns false if it is to be asked again. */
 static bool know_transaction(struct conn *conn)
 {
-    if (conn->unread > conn->parser.consumed)
+    if (conn->unread.len > conn->parser.consumed)
         conn_sent_on(conn);
     else if (!conn->redo)
         conn_stall(conn, CONN_MULTI);

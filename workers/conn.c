@@ -218,7 +218,7 @@ struct conn *conn_open(struct clients *c, int fd, enum clients_port port, uint64
     resp_parse_init(&conn->parser);
     resp_init(&conn->out);
     conn_logout(conn);
-    conn->moved_losses = c->engine->losses;
+    conn->told.losses = c->engine->losses;
     conn->created_us = conn->active_us = conn->sent_us = c->engine->now_us;
     const struct engine_conf *conf = &c->engine->conf;
     if ((conf->tls != NULL && wire_secure(&conn->wire, conf->tls, true) != 0) ||

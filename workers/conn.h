@@ -4,6 +4,7 @@
 #define CLOCKWISE_WORKERS_CONN_H
 
 #include "workers/clients.h"
+#include "workers/route.h"
 
 #define CONN_NAME 128
 
@@ -40,9 +41,9 @@ struct conn {
 
     /* Requests. */
     struct resp_parser parser;
-    struct buf in; /* bytes of commands not yet run; empty most of the time */
-    size_t unread; /* while a command runs: bytes of it and of those behind it */
-    bool redo;     /* the parser's command could not be run yet: run it again */
+    struct buf in;       /* bytes of commands not yet run; empty most of the time */
+    struct slice unread; /* while a command runs: it and those behind it */
+    bool redo;           /* the parser's command could not be run yet: run it again */
     enum conn_stall stall;
     struct key_waits waits; /* requests that wait for others of their key */
     struct pending *gather; /* the command of many keys that is being issued */
@@ -77,9 +78,7 @@ struct conn {
 
     bool in_transaction;     /* behind a refused MULTI: run nothing up to its EXEC or DISCARD */
     uint64_t transaction_us; /* since when */
-    uint32_t moved;          /* MOVED answers since the ring epoch and the loss below */
-    uint64_t moved_epoch;
-    uint64_t moved_losses; /* as many as the client has been told of */
+    struct route_told told;
     uint64_t created_us, active_us, sent_us;
     char name[CONN_NAME], lib_name[CONN_NAME], lib_version[CONN_NAME];
 

@@ -127,7 +127,7 @@ void conn_note_work(struct clients *c, size_t written)
 }
 
 /* Run the parser's command. */
-static void run_one(struct conn *conn, size_t unread)
+static void run_one(struct conn *conn, struct slice unread)
 {
     struct clients *c = conn->clients;
     struct resp_parser *parser = &conn->parser;
@@ -135,7 +135,7 @@ static void run_one(struct conn *conn, size_t unread)
 
     conn->unread = unread;
     conn->redo = command_run(conn, parser->argc, parser->argv) == CALL_AGAIN;
-    conn->unread = 0;
+    conn->unread = slice_of(NULL, 0);
     size_t now = conn->silent ? before + buf_len(&c->discard.buf) : conn_unsent(conn);
     conn_note_work(c, now > before ? now - before : 0);
 }
@@ -187,7 +187,7 @@ static size_t run_commands(struct conn *conn, uint8_t *data, size_t len, size_t 
             }
         }
         if (parser->argc > 0) {
-            run_one(conn, len - at);
+            run_one(conn, slice_of(data + at, len - at));
             if (conn->redo) {
                 ASSERT(conn->stall != CONN_RUNS);
                 break;

@@ -1,0 +1,100 @@
+/* MOVED in pipelines: nothing is served behind a command of its slot that the client has to send again. */
+#include "cmd_kit.h"
+
+/* Both are of the second node; of FOO this worker has a replica. */
+#define SET_FOO "*3\r\n$3\r\nSET\r\n$3\r\nfoo\r\n$1\r\n1\r\n"
+#define GET_FOO "*2\r\n$3\r\nGET\r\n$3\r\nfoo\r\n"
+#define SET_A   "*3\r\n$3\r\nSET\r\n$1\r\na\r\n$1\r\n1\r\n"
+
+static struct ring_view view;
+static struct ring_index ring_index;
+
+static int at_worker_port(void **state)
+{
+    int pair[2];
+
+    setup(state);
+    view = (struct ring_view){.epoch = 1, .q_bits = 7, .n = 2, .member_count = 2};
+    for (uint16_t i = 0; i < 2; i++)
+        view.members[i] = (struct member){.workers = 1, .id.b = {(uint8_t)(i + 1)}};
+    for (uint32_t p = 0; p < 128; p++)
+        view.owner[p] = p >= 64;
+    ring_index_build(&view, 2, &ring_index);
+    fake->engine.view = &view;
+    fake->engine.index = &ring_index;
+    close(fd);
+    assert_int_equal(socketpair(AF_UNIX, SOCK_STREAM | SOCK_NONBLOCK, 0, pair), 0);
+    assert_non_null(clients_adopt(fake->clients, pair[1], CLIENTS_WORKER));
+    fd = pair[0];
+    return 0;
+}
+
+static void send_times(const char *commands, int times)
+{
+    while (times-- > 0)
+        put_text(fd, commands);
+}
+
+/* The first character of each line: '-' is MOVED. */
+static const char *kinds(void)
+{
+    static char text[64];
+    size_t count = 0;
+
+    for (const char *line = got(fd); *line != '\0'; line = strchr(line, '\n') + 1)
+        text[count++] = *line;
+    text[count] = '\0';
+    return text;
+}
+
+static void the_limit_ends_between_slots_not_within_one(void **state)
+{
+    (void)state;
+    send_times(SET_FOO SET_A, 6);
+    assert_string_equal(kinds(), "-+-+-+-+-+-+");
+    send_times(SET_FOO, 1);
+    assert_string_equal(kinds(), "+");
+}
+
+static void as_many_as_the_limit_are_sent_on_and_more_are_all_served(void **state)
+{
+    (void)state;
+    send_times(SET_FOO, ROUTE_MOVED);
+    assert_string_equal(kinds(), "----------");
+    view.epoch++;
+    send_times(SET_FOO, ROUTE_MOVED + 1);
+    assert_string_equal(kinds(), "+++++++++++");
+}
+
+static void a_replica_serves_no_read_behind_a_write_that_it_has_sent_on(void **state)
+{
+    (void)state;
+    fake->engine.conf.advertise_replicas = true;
+    send_times(GET_FOO SET_FOO GET_FOO, 1);
+    assert_string_equal(kinds(), "$--");
+    send_times(GET_FOO, 1);
+    assert_string_equal(kinds(), "$");
+}
+
+static void nothing_is_sent_on_before_a_command_that_has_not_arrived_whole(void **state)
+{
+    (void)state;
+    send_times(SET_FOO SET_A "*3\r\n$3\r\nSET\r\n$3\r\nf", 1);
+    assert_string_equal(kinds(), "++");
+    send_times("oo\r\n$1\r\n2\r\n" SET_A, 1);
+    assert_string_equal(kinds(), "--");
+}
+
+#define T(function) cmocka_unit_test_setup_teardown(function, at_worker_port, teardown)
+
+int main(void)
+{
+    const struct CMUnitTest tests[] = {
+        T(the_limit_ends_between_slots_not_within_one),
+        T(as_many_as_the_limit_are_sent_on_and_more_are_all_served),
+        T(a_replica_serves_no_read_behind_a_write_that_it_has_sent_on),
+        T(nothing_is_sent_on_before_a_command_that_has_not_arrived_whole),
+    };
+
+    return cmocka_run_group_tests_name("redirections in pipelines", tests, NULL, NULL);
+}
