@@ -266,12 +266,8 @@ static uint64_t estimate(const struct call *call, const struct worker_info *info
     const struct engine *e = call->engine;
     uint32_t wanted = 0;
 
-    for (uint32_t p = 0; p < e->index->partitions; p++) {
-        uint16_t slot = (uint16_t)(p << (14 - e->view->q_bits)), member, worker;
-
-        wanted += !counts_own(call) || (route_slot(e, slot, &member, &worker) &&
-                                        member == e->view->self && worker == e->worker);
-    }
+    for (uint32_t p = 0; p < e->index->partitions; p++)
+        wanted += !counts_own(call) || route_is_here(e, p);
     return info->whole_keys * wanted / info->whole_vnodes;
 }
 

@@ -69,6 +69,9 @@ struct engine {
     /* How many times nodes have been lost, by now known to all others. */
     uint64_t losses;
 
+    /* When (now_us) the map of cluster clients was last seen to give each partition to this worker: route_note(). */
+    uint64_t routed_us[LIMIT_PARTITIONS];
+
     /* This node is about to end: cluster clients are sent to the others. */
     bool leaving;
 

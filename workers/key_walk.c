@@ -50,6 +50,7 @@ struct key_walk {
     struct position to;    /* last position wanted */
     uint32_t next, claims; /* the next partition to open, and how many may still be opened */
     uint32_t steps;
+    uint64_t since_us; /* what the map has given to this worker since then counts as its own */
     bool mine_only, stopped;
     bool driven, again; /* drive() runs; something has been answered meanwhile */
     bool nameless;      /* the pattern is empty: the empty key alone matches */
@@ -95,11 +96,8 @@ static uint64_t partition_cursor(const struct key_walk *walk, uint32_t partition
 
 static bool is_mine(const struct engine *e, const struct key_walk *walk, uint32_t partition)
 {
-    uint16_t member, worker;
-    uint16_t slot = (uint16_t)(partition << (14 - walk->q_bits));
-
-    return !walk->mine_only || (route_slot(e, slot, &member, &worker) && member == e->view->self &&
-                                worker == e->worker);
+    return !walk->mine_only || route_is_here(e, partition) ||
+           e->routed_us[partition] > walk->since_us;
 }
 
 /* The next partition that is wanted becomes the lane's; false if there is none. */
@@ -505,6 +503,7 @@ enum call_result key_walk_begin(struct call *call, const struct key_walk_setup *
     ASSERT(setup->lanes >= 1 && setup->lanes <= LANES && (!setup->resumable || setup->lanes == 1));
     walk->nameless = setup->pattern.data != NULL && setup->pattern.len == 0;
     walk->mine_only = setup->mine || call->conn->port == CLIENTS_WORKER;
+    walk->since_us = setup->resumable ? call->conn->created_us : UINT64_MAX;
     place(walk, e);
     drive(p);
     if (call->conn->in_flight > 0)

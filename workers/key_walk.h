@@ -10,7 +10,10 @@
  * key may be reported twice.
  *
  * On a worker port a walk is over the keys whose slots the cluster map gives to that worker, so that
- * cluster clients that ask every worker see each key once. Used by workers; nothing blocks. */
+ * cluster clients that ask every worker see each key once. A client may go by an older map, for only commands with keys
+ * tell it of a newer one, and would not ask the worker that has the slots now. So a resumable walk, which may report a key
+ * twice anyway, is also over the slots that were this worker's at some time in the life of the connection.
+ * Used by workers; nothing blocks. */
 #ifndef CLOCKWISE_WORKERS_KEY_WALK_H
 #define CLOCKWISE_WORKERS_KEY_WALK_H
 

@@ -42,6 +42,21 @@ bool route_slot(const struct engine *e, uint16_t slot, uint16_t *member, uint16_
     return true;
 }
 
+bool route_is_here(const struct engine *e, uint32_t partition)
+{
+    uint16_t member, worker;
+
+    return route_slot(e, (uint16_t)(partition << (14 - e->view->q_bits)), &member, &worker) &&
+           member == e->view->self && worker == e->worker;
+}
+
+void route_note(struct engine *e)
+{
+    for (uint32_t p = 0; e->index != NULL && p < e->index->partitions; p++)
+        if (route_is_here(e, p))
+            e->routed_us[p] = e->now_us;
+}
+
 /* Is this a read that this worker may serve as one of the replicas that clients are told of? */
 static bool serves_reads(const struct call *call, uint16_t slot)
 {

@@ -22,6 +22,12 @@ struct route_told {
  * up, and this node if none is. false before there is a ring. */
 bool route_slot(const struct engine *e, uint16_t slot, uint16_t *member, uint16_t *worker);
 
+/* Are they to send the slots of a partition to this worker? */
+bool route_is_here(const struct engine *e, uint32_t partition);
+
+/* Bring e->routed_us up to date; some times a second. */
+void route_note(struct engine *e);
+
 /* On a worker port: reply MOVED if the first key belongs to another worker that answers and this connection has
  * not been told too often since the ring changed or a node was lost; and once after such a loss whatever the key, so
  * that the client asks for a new map. Returns true if it replied.

@@ -6,6 +6,7 @@
 #include "workers/coord_host.h"
 #include "workers/handoff_host.h"
 #include "workers/repair_host.h"
+#include "workers/route.h"
 #include "workers/worker.h"
 
 #include <inttypes.h>
@@ -301,6 +302,7 @@ static void on_slow_turn(void *arg)
         open_vnodes(w, false);
     handoff_host_sweep(w);
     tell_losses(w);
+    route_note(&w->engine);
     watch_touch(w);
     worker_info_publish(w);
     worker_cpu_turn(w);
