@@ -109,8 +109,8 @@ struct coord_host {
     void (*silent)(void *arg, uint16_t member, uint16_t worker);
     /* false: it owes such a sign, which it would have given by now if it ran. May be NULL: all answer. */
     bool (*answers)(void *arg, uint16_t member, uint16_t worker);
-    /* A write has left so many versions of a key that they are more than half of sibling_limit; optional,
-     * may be NULL. People should hear of it before writes are refused. The key is borrowed. */
+    /* A write has left so many versions of a key that they are more than half of sibling_limit, or take more than half
+     * of LIMIT_SIBLING_BYTES; optional, may be NULL. People should hear of it before writes are refused. The key is borrowed. */
     void (*piling)(void *arg, struct slice key, uint32_t siblings);
 };
 

@@ -211,9 +211,10 @@ static void count_siblings(struct coord *c, const struct job *job)
 {
     uint32_t half = c->conf.sibling_limit / 2,
              worth = half < c->most_siblings ? half : c->most_siblings;
+    bool large = buf_len(c->scratch_a) > LIMIT_SIBLING_BYTES / 2;
 
     /* A write adds one at most, so that most writes need not be looked into. */
-    if (job->write.seen == NULL || c->mine.sibling_count < worth)
+    if (job->write.seen == NULL || (c->mine.sibling_count < worth && !large))
         return;
     ASSERT(object_open(&c->theirs, slice_of(buf_head(c->scratch_a), buf_len(c->scratch_a))) == 0);
     uint32_t left = c->theirs.sibling_count;
@@ -222,7 +223,7 @@ static void count_siblings(struct coord *c, const struct job *job)
         coord_count(c, COORD_SIBLINGS_MOST, left - c->most_siblings);
         c->most_siblings = left;
     }
-    if (left <= half)
+    if (left <= (large ? 1 : half))
         return;
     coord_count(c, COORD_SIBLINGS_NEAR, 1);
     if (c->host.piling != NULL)
