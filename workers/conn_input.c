@@ -201,6 +201,8 @@ static size_t run_commands(struct conn *conn, uint8_t *data, size_t len, size_t 
         else if (conn_output_high(conn))
             conn_stall(conn, CONN_OUTPUT);
     }
+    if (at == len)
+        route_pipeline_ends(&conn->told);
     return at;
 }
 

@@ -1,6 +1,8 @@
 /* Routing hints for cluster clients. Runs in workers; only reads the ring view. */
 #include "workers/route.h"
 
+#include "base/check.h"
+#include "base/hash.h"
 #include "workers/call.h"
 
 /* The ring view says it seconds later where a node has ended. */
@@ -106,85 +108,91 @@ static bool has_news(const struct call *call)
     return call->conn->told.losses != call->engine->losses && is_alone(call->conn);
 }
 
-/* What has arrived behind the command that runs. */
-struct behind {
-    uint32_t keyed, alike; /* commands with a key, and those of them that are of its slot */
-    bool unknown;          /* more follows, of which that cannot be said */
-};
-
-static struct behind look_behind(const struct conn *conn, uint16_t slot)
+/* How many commands of this slot are seen behind the one that runs? Inline ones cannot be looked at, and may all be. */
+static uint32_t count_behind(const struct conn *conn, uint16_t slot)
 {
-    struct behind b = {0};
+    uint32_t count = 0;
 
-    for (size_t at = conn->parser.consumed, len; at < conn->unread.len && !b.unknown; at += len) {
+    for (size_t at = conn->parser.consumed, len; at < conn->unread.len; at += len) {
         struct slice words[2];
 
         len = resp_parse_peek(slice_of(conn->unread.data + at, conn->unread.len - at), words);
-        const struct command *command = len > 0 ? command_find(words[0]) : NULL;
+        if (len == 0)
+            return conn->unread.data[at] == '*' ? count : ROUTE_MOVED;
+        const struct command *command = command_find(words[0]);
 
-        b.unknown = len == 0 || (command != NULL && command_is_container(command));
-        if (command == NULL || command->first != 1)
-            continue;
-        b.keyed++;
-        b.alike += position_slot_of_key(words[1]) == slot;
+        count += command != NULL && command->first == 1 && position_slot_of_key(words[1]) == slot;
     }
-    return b;
+    return count;
 }
 
-/* If so, those of its slot behind it are due. */
-static bool may_tell(struct conn *conn, const struct engine *e, uint16_t slot)
+/* May the first command of a slot in this pipeline be sent on? Then those behind it are due. */
+static bool may_begin(struct conn *conn, const struct engine *e, uint16_t slot)
 {
     struct route_told *t = &conn->told;
 
-    if (t->epoch != e->view->epoch || t->losses != e->losses)
-        t->moved = t->due;
-    t->epoch = e->view->epoch;
-    t->losses = e->losses;
-    if (t->moved == ROUTE_MOVED)
+    if (t->count == 0 && (t->epoch != e->view->epoch || t->losses != e->losses))
+        *t = (struct route_told){.epoch = e->view->epoch, .losses = e->losses};
+    if (t->served || t->moved == ROUTE_MOVED)
         return false;
-    struct behind b = look_behind(conn, slot);
+    uint32_t behind = count_behind(conn, slot);
 
-    if (t->moved + 1 + b.alike > ROUTE_MOVED) {
-        t->moved =
-            ROUTE_MOVED; /* or the last of them would be: some libraries repeat no part of a pipeline */
+    t->served = t->moved + 1 + behind > ROUTE_MOVED;
+    if (t->served)
         return false;
-    }
-    if (b.unknown) {
-        t->unjudged = b.keyed;
-        return false;
-    }
-    t->moved += 1 + b.alike;
-    for (uint32_t i = 0; i < b.alike; i++)
-        t->due_slots[t->due++] = slot;
+    t->moved += 1 + behind;
+    t->due += behind;
     return true;
 }
 
-static bool take_due(struct route_told *t, uint16_t slot)
+/* And a further one? */
+static bool may_follow(struct route_told *t)
 {
-    for (uint8_t i = 0; i < t->due; i++)
-        if (t->due_slots[i] == slot) {
-            t->due_slots[i] = t->due_slots[--t->due];
-            return true;
-        }
-    return false;
+    if (t->due > 0)
+        t->due--;
+    else if (t->moved < ROUTE_MOVED)
+        t->moved++;
+    else
+        return false;
+    return true;
 }
 
-/* Is the client to be sent on? Member and worker are those of the map, and may become others. */
-static bool is_to_tell(struct call *call, uint16_t slot, uint16_t *member, uint16_t *worker)
+/* Would the client do better at another worker? Member and worker are those of the map, and may become others. */
+static bool is_misled(const struct call *call, uint16_t slot, uint16_t *member, uint16_t *worker)
 {
     const struct engine *e = call->engine;
-    struct conn *conn = call->conn;
-    bool unjudged = conn->told.unjudged > 0;
-
-    conn->told.unjudged -= unjudged;
-    if (take_due(&conn->told, slot))
-        return true;
     bool is_here = (*member == e->view->self && *worker == e->worker) || serves_reads(call, slot);
 
-    if (is_here ? !has_news(call) || !find_other(e, slot, member, worker)
-                : !answers(e, *member, *worker))
+    if (e->leaving && !is_alone(call->conn))
         return false;
-    return !unjudged && (!e->leaving || is_alone(conn)) && may_tell(conn, e, slot);
+    return is_here ? has_news(call) && find_other(e, slot, member, worker)
+                   : answers(e, *member, *worker);
+}
+
+static uint32_t hash_of_key(const struct call *call)
+{
+    struct slice key = call->argv[call->command->first];
+
+    return (uint32_t)hash64(key.data, key.len);
+}
+
+static bool sends_on(struct call *call, uint16_t slot, uint16_t *member, uint16_t *worker)
+{
+    struct route_told *t = &call->conn->told;
+    bool of_slot = false, of_key = false;
+
+    for (uint8_t i = 0; i < t->count; i++) {
+        of_slot |= t->sent_on[i].slot == slot;
+        of_key |= t->sent_on[i].slot == slot && t->sent_on[i].hash == hash_of_key(call);
+    }
+    if (of_slot
+            ? !may_follow(t)
+            : !is_misled(call, slot, member, worker) || !may_begin(call->conn, call->engine, slot))
+        return of_key;
+    ASSERT(t->count < ROUTE_MOVED);
+    t->sent_on[t->count].slot = slot;
+    t->sent_on[t->count++].hash = hash_of_key(call);
+    return true;
 }
 
 bool route_moved(struct call *call)
@@ -193,7 +201,7 @@ bool route_moved(struct call *call)
     uint16_t member, worker;
     uint16_t slot = position_slot_of_key(call->argv[call->command->first]);
 
-    if (!route_slot(e, slot, &member, &worker) || !is_to_tell(call, slot, &member, &worker))
+    if (!route_slot(e, slot, &member, &worker) || !sends_on(call, slot, &member, &worker))
         return false;
     call->clients->stats.moved++;
     const struct member *m = &e->view->members[member];

@@ -12,11 +12,23 @@ struct call;
 /* What a connection has been told. All zero: nothing. */
 struct route_told {
     uint64_t epoch, losses; /* the last news */
-    uint32_t unjudged;      /* commands that have arrived, and are served whatever their keys */
-    uint8_t moved;          /* answers since that news, and those that are due */
-    uint8_t due; /* commands that have arrived behind one of their slot that was answered so, */
-    uint16_t due_slots[ROUTE_MOVED]; /* and their slots */
+    uint8_t moved;          /* answers since, and those that are due */
+    /* Of the pipeline that is being run: */
+    bool served;   /* a slot had too many commands: no further one is sent on */
+    uint8_t due;   /* commands that were seen behind one of their slot that was sent on */
+    uint8_t count; /* commands that were sent on */
+    struct {
+        uint16_t slot;
+        uint32_t hash; /* of the key */
+    } sent_on[ROUTE_MOVED];
 };
+
+/* All that has arrived has been run: what comes next is taken for another pipeline. */
+static inline void route_pipeline_ends(struct route_told *t)
+{
+    t->served = false;
+    t->due = t->count = 0;
+}
 
 /* The member and worker that cluster clients should send a slot to: the first owner believed to be
  * up, and this node if none is. false before there is a ring. */
@@ -32,8 +44,10 @@ void route_note(struct engine *e);
  * not been told too often since the ring changed or a node was lost; and once after such a loss whatever the key, so
  * that the client asks for a new map. Returns true if it replied.
  *
- * The client sends again later what is answered so. Of the commands of one slot that have arrived together, none is
- * served behind one that is not: it would take effect first. Where they are too many for that, all are served. */
+ * The client sends again later what is answered so, and some libraries repeat a pipeline only as a whole. So the commands
+ * of one slot in a pipeline are all sent on, or, where they are seen to be too many for that, all served. Where more of them
+ * arrive than were seen, the limit holds for other keys; a key that was sent on is not served, or the later command would
+ * take effect first. */
 bool route_moved(struct call *call);
 
 #endif

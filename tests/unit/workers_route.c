@@ -1,10 +1,11 @@
 /* MOVED in pipelines: nothing is served behind a command of its slot that the client has to send again. */
 #include "cmd_kit.h"
 
-/* Both are of the second node; of FOO this worker has a replica. */
-#define SET_FOO "*3\r\n$3\r\nSET\r\n$3\r\nfoo\r\n$1\r\n1\r\n"
-#define GET_FOO "*2\r\n$3\r\nGET\r\n$3\r\nfoo\r\n"
-#define SET_A   "*3\r\n$3\r\nSET\r\n$1\r\na\r\n$1\r\n1\r\n"
+/* All these keys are of the second node; this worker has replicas of them. */
+#define SET_FOO    "*3\r\n$3\r\nSET\r\n$3\r\nfoo\r\n$1\r\n1\r\n"
+#define GET_FOO    "*2\r\n$3\r\nGET\r\n$3\r\nfoo\r\n"
+#define SET_BY_FOO "*3\r\n$3\r\nSET\r\n$6\r\n{foo}2\r\n$1\r\n1\r\n"
+#define SET_A      "*3\r\n$3\r\nSET\r\n$1\r\na\r\n$1\r\n1\r\n"
 
 static struct ring_view view;
 static struct ring_index ring_index;
@@ -35,7 +36,7 @@ static void send_times(const char *commands, int times)
         put_text(fd, commands);
 }
 
-/* The first character of each line: '-' is MOVED. */
+/* The first character of each line: '-' is MOVED, or another error. */
 static const char *kinds(void)
 {
     static char text[64];
@@ -52,6 +53,8 @@ static void the_limit_ends_between_slots_not_within_one(void **state)
     (void)state;
     send_times(SET_FOO SET_A, 6);
     assert_string_equal(kinds(), "-+-+-+-+-+-+");
+    send_times(SET_FOO, 4);
+    assert_string_equal(kinds(), "----");
     send_times(SET_FOO, 1);
     assert_string_equal(kinds(), "+");
 }
@@ -76,13 +79,34 @@ static void a_replica_serves_no_read_behind_a_write_that_it_has_sent_on(void **s
     assert_string_equal(kinds(), "$");
 }
 
-static void nothing_is_sent_on_before_a_command_that_has_not_arrived_whole(void **state)
+static void a_key_that_was_sent_on_is_not_served_in_a_part_that_arrives_later(void **state)
 {
     (void)state;
-    send_times(SET_FOO SET_A "*3\r\n$3\r\nSET\r\n$3\r\nf", 1);
-    assert_string_equal(kinds(), "++");
-    send_times("oo\r\n$1\r\n2\r\n" SET_A, 1);
+    send_times(SET_FOO, ROUTE_MOVED - 1);
+    send_times("*3\r\n$3\r\nSET\r\n$3\r\nf", 1);
+    assert_string_equal(kinds(), "---------");
+    send_times("oo\r\n$1\r\n2\r\n" SET_FOO SET_BY_FOO SET_A, 1);
+    assert_string_equal(kinds(), "--++");
+    send_times(SET_FOO, 1);
+    assert_string_equal(kinds(), "+");
+}
+
+static void commands_without_a_key_or_with_an_error_change_nothing(void **state)
+{
+    (void)state;
+    send_times(SET_FOO "*1\r\n$4\r\nPING\r\n" SET_FOO, 1);
+    assert_string_equal(kinds(), "-+-");
+    send_times(SET_FOO "*3\r\n$3\r\nGET\r\n$3\r\nfoo\r\n$1\r\nx\r\n", 1);
     assert_string_equal(kinds(), "--");
+    send_times(SET_FOO, ROUTE_MOVED);
+    assert_string_equal(kinds(), "++++++++++");
+}
+
+static void pipelines_of_inline_commands_are_served(void **state)
+{
+    (void)state;
+    send_times("SET foo 1\r\n", ROUTE_MOVED + 1);
+    assert_string_equal(kinds(), "+++++++++++");
 }
 
 #define T(function) cmocka_unit_test_setup_teardown(function, at_worker_port, teardown)
@@ -93,7 +117,9 @@ int main(void)
         T(the_limit_ends_between_slots_not_within_one),
         T(as_many_as_the_limit_are_sent_on_and_more_are_all_served),
         T(a_replica_serves_no_read_behind_a_write_that_it_has_sent_on),
-        T(nothing_is_sent_on_before_a_command_that_has_not_arrived_whole),
+        T(a_key_that_was_sent_on_is_not_served_in_a_part_that_arrives_later),
+        T(commands_without_a_key_or_with_an_error_change_nothing),
+        T(pipelines_of_inline_commands_are_served),
     };
 
     return cmocka_run_group_tests_name("redirections in pipelines", tests, NULL, NULL);
