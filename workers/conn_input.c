@@ -297,7 +297,8 @@ static void read_arrival(struct conn *conn)
 /* Of a connection that is in the middle of a command. */
 static void read_on(struct conn *conn)
 {
-    size_t arrived = buf_len(&conn->in), room = conn->parser.want;
+    /* A byte more than it lacks shows whether a pipeline goes on. */
+    size_t arrived = buf_len(&conn->in), room = conn->parser.want + 1;
 
     if (memory_is_full(conn)) {
         conn_stall(conn, CONN_MEMORY);

@@ -91,6 +91,23 @@ static void a_key_that_was_sent_on_is_not_served_in_a_part_that_arrives_later(vo
     assert_string_equal(kinds(), "+");
 }
 
+static void a_pipeline_of_large_values_does_not_end_with_each(void **state)
+{
+    enum { SIZE = 30000, WRITES = ROUTE_MOVED + 3, AHEAD = 3 };
+    static char command[SIZE + 64];
+
+    (void)state;
+    snprintf(command, sizeof command, "*3\r\n$3\r\nSET\r\n$3\r\nfoo\r\n$%d\r\n%0*d\r\n", SIZE, SIZE,
+             0);
+    send_times(command, AHEAD);
+    for (int i = AHEAD; i < WRITES; i++) {
+        send_times(command, 1);
+        loop_turn(loop, 0);
+    }
+    turn();
+    assert_string_equal(kinds(), "-------------");
+}
+
 static void commands_without_a_key_or_with_an_error_change_nothing(void **state)
 {
     (void)state;
@@ -118,6 +135,7 @@ int main(void)
         T(as_many_as_the_limit_are_sent_on_and_more_are_all_served),
         T(a_replica_serves_no_read_behind_a_write_that_it_has_sent_on),
         T(a_key_that_was_sent_on_is_not_served_in_a_part_that_arrives_later),
+        T(a_pipeline_of_large_values_does_not_end_with_each),
         T(commands_without_a_key_or_with_an_error_change_nothing),
         T(pipelines_of_inline_commands_are_served),
     };
