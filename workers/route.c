@@ -185,10 +185,11 @@ static bool sends_on(struct call *call, uint16_t slot, uint16_t *member, uint16_
         of_slot |= t->sent_on[i].slot == slot;
         of_key |= t->sent_on[i].slot == slot && t->sent_on[i].hash == hash_of_key(call);
     }
-    if (of_slot
-            ? !may_follow(t)
-            : !is_misled(call, slot, member, worker) || !may_begin(call->conn, call->engine, slot))
+    if (of_slot && !may_follow(t))
         return of_key;
+    if (!of_slot &&
+        !(is_misled(call, slot, member, worker) && may_begin(call->conn, call->engine, slot)))
+        return false;
     ASSERT(t->count < ROUTE_MOVED);
     t->sent_on[t->count].slot = slot;
     t->sent_on[t->count++].hash = hash_of_key(call);
