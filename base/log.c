@@ -23,14 +23,12 @@ void log_setup(const char *process_name, enum log_level level)
     log_to_journal = getenv("JOURNAL_STREAM") != NULL;
 }
 
-void log_at(enum log_level level, const char *format, ...)
+__attribute__((format(printf, 3, 0))) static void
+write_line(enum log_level level, uint64_t suppressed, const char *format, va_list args)
 {
     char text[1024];
-    va_list args;
     int n;
 
-    if (level > log_max)
-        return;
     if (log_to_journal) {
         n = snprintf(text, sizeof text, "<%d>%s: ", (int)level, log_name);
     } else {
@@ -40,17 +38,52 @@ void log_at(enum log_level level, const char *format, ...)
         struct tm tm;
 
         gmtime_r(&seconds, &tm);
-        n = snprintf(text, sizeof text, "%02d:%02d:%02d.%03u %c %s: ", tm.tm_hour, tm.tm_min,
-                     tm.tm_sec, (unsigned)(ms % 1000), letters[level & 7], log_name);
+        n = (int)strftime(text, sizeof text, "%Y-%m-%dT%H:%M:%S", &tm);
+        n += snprintf(text + n, sizeof text - (size_t)n, ".%03uZ %c %s: ", (unsigned)(ms % 1000),
+                      letters[level & 7], log_name);
     }
-    va_start(args, format);
     n += vsnprintf(text + n, sizeof text - (size_t)n - 1, format, args);
-    va_end(args);
+    if (suppressed > 0 && n < (int)sizeof text - 2)
+        n += snprintf(text + n, sizeof text - (size_t)n - 1, " (%llu similar lines suppressed)",
+                      (unsigned long long)suppressed);
     if (n > (int)sizeof text - 2)
         n = (int)sizeof text - 2;
     text[n++] = '\n';
     ssize_t ignored = write(STDERR_FILENO, text, (size_t)n);
     (void)ignored;
+}
+
+void log_at(enum log_level level, const char *format, ...)
+{
+    va_list args;
+
+    if (level > log_max)
+        return;
+    va_start(args, format);
+    write_line(level, 0, format, args);
+    va_end(args);
+}
+
+void log_limited(struct log_limit *limit, enum log_level level, const char *format, ...)
+{
+    va_list args;
+
+    if (level > log_max)
+        return;
+
+    uint64_t now_ms = clock_mono_us() / 1000;
+
+    if (limit->refilled_at_ms < now_ms)
+        limit->refilled_at_ms = now_ms;
+    if (limit->refilled_at_ms - now_ms > (uint64_t)(LOG_LIMIT_BURST - 1) * LOG_LIMIT_INTERVAL_MS) {
+        limit->suppressed++;
+        return;
+    }
+    limit->refilled_at_ms += LOG_LIMIT_INTERVAL_MS;
+    va_start(args, format);
+    write_line(level, limit->suppressed, format, args);
+    va_end(args);
+    limit->suppressed = 0;
 }
 
 int log_level_parse(const char *name)

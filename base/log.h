@@ -1,8 +1,10 @@
 /* Log lines to standard error: one line each, "<priority>process: text" under systemd (the prefix
- * is sd-daemon's), with a time stamp otherwise. Never blocks for longer than a write to standard
- * error does; never called per request. */
+ * is sd-daemon's), with a UTC date and time otherwise. Never blocks for longer than a write to
+ * standard error does; never called per request. */
 #ifndef CLOCKWISE_BASE_LOG_H
 #define CLOCKWISE_BASE_LOG_H
+
+#include <stdint.h>
 
 enum log_level { LOG_ERROR = 3, LOG_WARN = 4, LOG_NOTICE = 5, LOG_INFO = 6, LOG_DEBUG = 7 };
 
@@ -17,6 +19,20 @@ void log_at(enum log_level level, const char *format, ...) __attribute__((format
 #define log_notice(...) log_at(LOG_NOTICE, __VA_ARGS__)
 #define log_info(...)   log_at(LOG_INFO, __VA_ARGS__)
 #define log_debug(...)  log_at(LOG_DEBUG, __VA_ARGS__)
+
+/* A rate limit for one kind of line: a burst of LOG_LIMIT_BURST lines, then one line every
+ * LOG_LIMIT_INTERVAL_MS. Starts zeroed. Only one thread may use each. */
+#define LOG_LIMIT_BURST       5
+#define LOG_LIMIT_INTERVAL_MS 10000
+
+struct log_limit {
+    uint64_t refilled_at_ms; /* when the whole burst is available again */
+    uint64_t suppressed;     /* lines dropped since the last one that was printed */
+};
+
+/* Like log_at, within the limit. The first line after a gap says how many were suppressed. */
+void log_limited(struct log_limit *limit, enum log_level level, const char *format, ...)
+    __attribute__((format(printf, 3, 4)));
 
 /* The level named "error", "warn", "notice", "info" or "debug", or -ERR_INVAL. */
 int log_level_parse(const char *name);
