@@ -8,10 +8,13 @@
 #include <stdint.h>
 
 #define PROTOCOL_OLDEST 1 /* that this build speaks */
-#define PROTOCOL_NEWEST 2
+#define PROTOCOL_NEWEST 3
 
 #define PROTOCOL_CHANGES 2 /* the first version that knows how a ring is changed: STEPS, STAGED */
 #define PROTOCOL_SHOW    2 /* the first version that knows SHOW and SHOWN */
+/* The first version with PUT_READ_FIRST and with object format 2 (core/object.h). */
+#define PROTOCOL_READ_FIRST 3
+#define PROTOCOL_FORMAT_2   3
 
 struct protocol_range {
     uint8_t oldest, newest;

@@ -242,3 +242,17 @@ int node_id_parse(struct node_id *id, const char *text)
     }
     return text[2 * NODE_ID_BYTES] == 0 ? 0 : -ERR_INVAL;
 }
+
+uint8_t ring_protocol(const struct ring_view *v)
+{
+    uint8_t lowest = v->member_count > 0 ? UINT8_MAX : 0;
+
+    for (uint16_t i = 0; i < v->member_count; i++) {
+        const struct member *m = &v->members[i];
+        bool gone = m->state == MEMBER_LEFT ? !m->lingers : m->going == MEMBER_GONE;
+
+        if (!gone && m->protocol < lowest)
+            lowest = m->protocol;
+    }
+    return lowest;
+}

@@ -155,6 +155,10 @@ static inline bool ring_keeps(const struct ring_index *index, uint32_t partition
             ring_walk_primary(&index->other[partition], member) >= 0);
 }
 
+/* The newest protocol version that every member speaks, including members that are down. 0 while the version of a
+ * member is unknown. */
+uint8_t ring_protocol(const struct ring_view *v);
+
 /* Does the view have a change under way? O(Q). */
 bool ring_is_changing(const struct ring_view *v);
 
