@@ -16,16 +16,24 @@
 #define CONF_PATH         256
 #define CONF_RUNTIME_PATH 88 /* leaves room for a socket's name within the 108 bytes of sun_path */
 #define CONF_SECRET       128
+#define CONF_SOCKET_PATH  108 /* sun_path */
+#define CONF_HOST         256 /* bytes of a host name or an address, with the final 0 */
+#define CONF_BINDS        8
 #define CONF_SEEDS        32
 #define CONF_PREFIXES     64
 #define CONF_ERROR        512  /* bytes of an error text, with the final 0 */
-#define CONF_VALUE        2304 /* bytes of any value as text, with the final 0 */
+#define CONF_VALUE        4000 /* bytes of any value as text, with the final 0 */
 
 /* Exit status for a configuration that cannot be used (EX_CONFIG). */
 #define CONF_EXIT 78
 
+struct conf_hosts {
+    uint32_t count;
+    char at[CONF_BINDS][CONF_HOST];
+};
+
 struct conf_endpoint {
-    char address[LIMIT_ADDR]; /* numeric */
+    char address[CONF_HOST]; /* numeric, or a host name */
     uint16_t port;
 };
 
@@ -44,17 +52,20 @@ enum conf_read_repair { CONF_REPAIR_ASYNC, CONF_REPAIR_BLOCKING };
 enum conf_auth_clients { CONF_AUTH_NO, CONF_AUTH_OPTIONAL, CONF_AUTH_YES };
 enum conf_durability { CONF_DURABILITY_ALWAYS, CONF_DURABILITY_EVERYSEC, CONF_DURABILITY_NEVER };
 
-#define CONF_FIELD_INT(key, max)       uint32_t key
-#define CONF_FIELD_AUTO(key, max)      uint32_t key
-#define CONF_FIELD_SIZE(key, max)      uint64_t key##_bytes
-#define CONF_FIELD_DURATION(key, max)  uint32_t key##_ms
-#define CONF_FIELD_BOOL(key, max)      bool key
-#define CONF_FIELD_ENUM(key, max)      uint8_t key
-#define CONF_FIELD_STRING(key, max)    char key[max]
-#define CONF_FIELD_NAME(key, max)      char key[max]
-#define CONF_FIELD_PATH(key, max)      char key[max]
-#define CONF_FIELD_ADDRESS(key, max)   char key[LIMIT_ADDR]
-#define CONF_FIELD_ENDPOINTS(key, max) struct conf_endpoints key
+#define CONF_FIELD_INT(key, max)         uint32_t key
+#define CONF_FIELD_AUTO(key, max)        uint32_t key
+#define CONF_FIELD_SIZE(key, max)        uint64_t key##_bytes
+#define CONF_FIELD_DURATION(key, max)    uint32_t key##_ms
+#define CONF_FIELD_BOOL(key, max)        bool key
+#define CONF_FIELD_ENUM(key, max)        uint8_t key
+#define CONF_FIELD_STRING(key, max)      char key[max]
+#define CONF_FIELD_NAME(key, max)        char key[max]
+#define CONF_FIELD_PATH(key, max)        char key[max]
+#define CONF_FIELD_SECRET_FILE(key, max) char key[max]
+#define CONF_FIELD_MODE(key, max)        uint32_t key
+#define CONF_FIELD_HOST(key, max)        char key[CONF_HOST]
+#define CONF_FIELD_HOSTS(key, max)       struct conf_hosts key
+#define CONF_FIELD_ENDPOINTS(key, max)   struct conf_endpoints key
 
 /* The index of each key: CONF_node_port and so on, in the order of conf.def. */
 enum conf_key_index {
@@ -78,6 +89,10 @@ struct conf {
 #undef SECTION
 #undef X
 #undef END
+    /* node.bind, with numeric addresses in place of names once the supervisor has resolved them. The
+     * effective file has this list as its bind, so in a child the two are equal. */
+    struct conf_hosts listen;
+    char cluster_address[CONF_HOST]; /* the one of listen that has the ports for other nodes */
     uint32_t prefix_count;
     struct conf_prefix prefix[CONF_PREFIXES]; /* longest prefix first */
     uint8_t q_bits;                           /* partitions == 1 << q_bits */
@@ -96,6 +111,26 @@ struct conf_key {
  * (directories, workers, ports, name). Returns 0, or -ERR_INVAL with a text in error: "file:line:
  * reason", or "file: reason" where no line is to blame. Reads the environment; blocks for the file. */
 int conf_load(struct conf *out, const char *path, char error[CONF_ERROR]);
+
+/* Load the file that the user wrote. Beyond conf_load(), read requirepass_file and secret_file, and
+ * pass "file:line: warning: text" to warn for each value that is legal but probably a mistake. */
+int conf_load_user(struct conf *out, const char *path, void (*warn)(const char *text),
+                   char error[CONF_ERROR]);
+
+/* Set the numeric addresses that bind resolved to, and check them. `announced` has those of announce,
+ * if they are known. 0, or -ERR_INVAL with "key: reason" in error. */
+int conf_listen_on(struct conf *c, const struct conf_hosts *listen,
+                   const struct conf_hosts *announced, char error[CONF_ERROR]);
+
+/* Is this a host name rather than a numeric address? */
+bool conf_host_is_name(const char *host);
+
+/* announce, or its default if it is not set. */
+const char *conf_announced(const struct conf *c);
+
+/* Append the configuration to out as canonical INI, with secrets masked. 0 or -ERR_NOMEM. */
+struct buf;
+int conf_print_masked(const struct conf *c, struct buf *out);
 
 /* Write a configuration as canonical INI, mode 0600, to a temporary name beside path, then rename it
  * into place. 0 or -ERR_IO or -ERR_DISKFULL. Blocks. */

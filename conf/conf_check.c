@@ -2,6 +2,7 @@
  * wherever a configuration is loaded. */
 #include "conf/value.h"
 
+#include "base/cgroup.h"
 #include "base/check.h"
 #include "base/cpus.h"
 #include "base/err.h"
@@ -14,6 +15,7 @@
 #include <string.h>
 #include <unistd.h>
 
+#define MIB      (UINT64_C(1) << 20)
 #define TOO_LONG "the path made from the environment is too long, set it here"
 
 static int blame_key(unsigned *blame, unsigned key, char reason[CONF_ERROR], const char *format,
@@ -31,10 +33,44 @@ static int blame_key(unsigned *blame, unsigned key, char reason[CONF_ERROR], con
     return -ERR_INVAL;
 }
 
-/* One for each CPU, at most LIMIT_WORKERS. */
-static uint32_t usual_workers(void)
+static uint64_t clamp(uint64_t value, uint64_t low, uint64_t high)
 {
-    return cpus_usable() > LIMIT_WORKERS ? LIMIT_WORKERS : cpus_usable();
+    value = value < low ? low : value;
+    return value > high ? high : value;
+}
+
+/* Under a CPU quota the node shares its CPUs with other containers. If each of them pinned its
+ * workers, all would crowd onto the first CPUs of the host. */
+static void resolve_cpus(struct conf *c)
+{
+    uint64_t quota = cgroup_cpu_limit(""), usable = cpus_usable();
+
+    if (c->node.workers == 0)
+        c->node.workers = (uint32_t)clamp(quota < usable ? quota : usable, 1, LIMIT_WORKERS);
+    if (quota < usable && c->line[CONF_node_cpu_pin] == 0)
+        c->node.cpu_pin = false;
+}
+
+/* Lower a size that the file does not set to `share`, but not below `least`. */
+static void lower_default(struct conf *c, unsigned key, uint64_t share, uint64_t least)
+{
+    uint64_t *bytes = conf_field(c, key, NULL);
+
+    if (c->line[key] == 0)
+        *bytes = clamp(share / MIB * MIB, least, *bytes);
+}
+
+/* The three buffer pools together default to at most half of a cgroup's memory limit. */
+static void resolve_memory(struct conf *c)
+{
+    uint64_t limit = cgroup_memory_limit(""), least_buffer = 16 * MIB;
+
+    if (c->line[CONF_storage_segment_size] != 0 && c->storage.segment_size_bytes > least_buffer)
+        least_buffer = c->storage.segment_size_bytes;
+    lower_default(c, CONF_limits_total_input, limit / 8, 32 * MIB);
+    lower_default(c, CONF_limits_total_output, limit / 4, 32 * MIB);
+    lower_default(c, CONF_storage_write_buffer_total, limit / 8, least_buffer);
+    lower_default(c, CONF_storage_segment_size, limit / 32, 4 * MIB);
 }
 
 /* The host name up to its first dot, what a name may not contain replaced, and the front port. */
@@ -55,8 +91,8 @@ static void resolve_name(struct conf *c)
 
 int conf_resolve(struct conf *c, unsigned *blame, char reason[CONF_ERROR])
 {
-    if (c->node.workers == 0)
-        c->node.workers = usual_workers();
+    resolve_cpus(c);
+    resolve_memory(c);
     if (c->node.worker_port == 0)
         c->node.worker_port = c->node.port + 1;
     if (c->node.peer_port == 0)
@@ -67,8 +103,9 @@ int conf_resolve(struct conf *c, unsigned *blame, char reason[CONF_ERROR])
         c->node.repair_port = c->node.port + 9999;
     if (c->cluster.protocol_max == 0)
         c->cluster.protocol_max = PROTOCOL_NEWEST;
-    if (c->node.announce[0] == 0)
-        memcpy(c->node.announce, c->node.bind, sizeof c->node.announce);
+    struct conf_hosts announced = {.count = 1};
+    memcpy(announced.at[0], c->node.announce, CONF_HOST);
+    conf_host_set_listen(c, &c->node.bind, &announced);
     resolve_name(c);
     if (c->node.data_dir[0] == 0 &&
         paths_state_default(c->node.data_dir, sizeof c->node.data_dir) != 0)
@@ -126,30 +163,35 @@ static int check_quorums(const struct conf *c, unsigned *blame, char reason[CONF
     return 0;
 }
 
-bool conf_is_local(const struct conf *c)
+static int check_addresses(const struct conf *c, unsigned *blame, char reason[CONF_ERROR])
 {
-    return conf_address_loopback(c->node.bind);
+    const struct conf_hosts *l = &c->listen;
+
+    for (uint32_t i = 0; i < l->count; i++)
+        for (uint32_t j = 0; j < l->count; j++)
+            if (i != j && conf_address_covers(l->at[i], l->at[j]))
+                return blame_key(blame, CONF_node_bind, reason,
+                                 "%s already includes %s; remove one", l->at[i], l->at[j]);
+    if (conf_address_wildcard(conf_announced(c)))
+        return blame_key(blame, c->node.announce[0] == 0 ? CONF_node_bind : CONF_node_announce,
+                         reason, "%s is a wildcard: set announce to an address of this node",
+                         conf_announced(c));
+    return 0;
 }
 
-/* On any address but the loopback, clients need a password and nodes a secret. */
+/* On any address but the loopback, clients need a password and nodes a secret. A name cannot be
+ * listened on: conf_listen_on() replaces it by its addresses, and checks again. */
 static int check_exposure(const struct conf *c, unsigned *blame, char reason[CONF_ERROR])
 {
-    if (conf_address_wildcard(c->node.announce)) {
-        /* Unless it was set, announce is what bind says, and bind has the line in the file. */
-        bool from_bind = strcmp(c->node.announce, c->node.bind) == 0;
+    const char *missing = c->security.requirepass[0] == 0 ? "[security] requirepass"
+                          : c->cluster.secret[0] == 0     ? "[cluster] secret"
+                                                          : NULL;
 
-        return blame_key(blame, from_bind ? CONF_node_bind : CONF_node_announce, reason,
-                         "%s is no address to reach this node at: set announce", c->node.announce);
-    }
-    if (conf_address_loopback(c->node.bind))
-        return 0;
-    if (c->security.requirepass[0] == 0)
-        return blame_key(blame, CONF_node_bind, reason,
-                         "%s is not a loopback address: set [security] requirepass first",
-                         c->node.bind);
-    if (c->cluster.secret[0] == 0)
-        return blame_key(blame, CONF_node_bind, reason,
-                         "%s is not a loopback address: set [cluster] secret first", c->node.bind);
+    for (uint32_t i = 0; missing != NULL && i < c->listen.count; i++)
+        if (!conf_host_is_name(c->listen.at[i]) && !conf_address_loopback(c->listen.at[i]))
+            return blame_key(blame, CONF_node_bind, reason,
+                             "%s is not a loopback address: set %s first", c->listen.at[i],
+                             missing);
     return 0;
 }
 
@@ -196,5 +238,21 @@ int conf_check(const struct conf *c, unsigned *blame, char reason[CONF_ERROR])
         return rc;
     if ((rc = check_tls(c, blame, reason)) != 0)
         return rc;
+    if ((rc = check_addresses(c, blame, reason)) != 0)
+        return rc;
     return check_exposure(c, blame, reason);
+}
+
+int conf_listen_on(struct conf *c, const struct conf_hosts *listen,
+                   const struct conf_hosts *announced, char error[CONF_ERROR])
+{
+    char reason[CONF_ERROR];
+    unsigned blame = 0;
+
+    for (uint32_t i = 0; i < listen->count; i++)
+        ASSERT(!conf_host_is_name(listen->at[i]));
+    conf_host_set_listen(c, listen, announced);
+    if (conf_check(c, &blame, reason) != 0)
+        return conf_refuse(error, "%s: %s", conf_key_at(blame)->key, reason);
+    return 0;
 }

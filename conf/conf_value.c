@@ -5,42 +5,62 @@
 #include "base/check.h"
 #include "base/err.h"
 
-#include <arpa/inet.h>
 #include <ctype.h>
 #include <errno.h>
 #include <inttypes.h>
-#include <netinet/in.h>
+#include <stdarg.h>
 #include <stdio.h>
 #include <stdlib.h>
 #include <string.h>
 #include <strings.h>
 
-enum type { INT, AUTO, SIZE, DURATION, BOOL, ENUM, STRING, NAME, PATH, ADDRESS, ENDPOINTS };
+enum type {
+    INT,
+    AUTO,
+    SIZE,
+    DURATION,
+    BOOL,
+    ENUM,
+    STRING,
+    NAME,
+    PATH,
+    SECRET_FILE,
+    MODE,
+    HOST,
+    HOSTS,
+    ENDPOINTS
+};
 
-#define MEMBER_INT(section, key)       section.key
-#define MEMBER_AUTO(section, key)      section.key
-#define MEMBER_SIZE(section, key)      section.key##_bytes
-#define MEMBER_DURATION(section, key)  section.key##_ms
-#define MEMBER_BOOL(section, key)      section.key
-#define MEMBER_ENUM(section, key)      section.key
-#define MEMBER_STRING(section, key)    section.key
-#define MEMBER_NAME(section, key)      section.key
-#define MEMBER_PATH(section, key)      section.key
-#define MEMBER_ADDRESS(section, key)   section.key
-#define MEMBER_ENDPOINTS(section, key) section.key
+#define MEMBER_INT(section, key)         section.key
+#define MEMBER_AUTO(section, key)        section.key
+#define MEMBER_SIZE(section, key)        section.key##_bytes
+#define MEMBER_DURATION(section, key)    section.key##_ms
+#define MEMBER_BOOL(section, key)        section.key
+#define MEMBER_ENUM(section, key)        section.key
+#define MEMBER_STRING(section, key)      section.key
+#define MEMBER_NAME(section, key)        section.key
+#define MEMBER_PATH(section, key)        section.key
+#define MEMBER_SECRET_FILE(section, key) section.key
+#define MEMBER_MODE(section, key)        section.key
+#define MEMBER_HOST(section, key)        section.key
+#define MEMBER_HOSTS(section, key)       section.key
+#define MEMBER_ENDPOINTS(section, key)   section.key
 
 /* Only an ENUM has choices where others have their minimum. */
-#define CHOICES_INT(min)       NULL, min
-#define CHOICES_AUTO(min)      NULL, min
-#define CHOICES_SIZE(min)      NULL, min
-#define CHOICES_DURATION(min)  NULL, min
-#define CHOICES_BOOL(min)      NULL, min
-#define CHOICES_ENUM(min)      min, 0
-#define CHOICES_STRING(min)    NULL, min
-#define CHOICES_NAME(min)      NULL, min
-#define CHOICES_PATH(min)      NULL, min
-#define CHOICES_ADDRESS(min)   NULL, min
-#define CHOICES_ENDPOINTS(min) NULL, min
+#define CHOICES_INT(min)         NULL, min
+#define CHOICES_AUTO(min)        NULL, min
+#define CHOICES_SIZE(min)        NULL, min
+#define CHOICES_DURATION(min)    NULL, min
+#define CHOICES_BOOL(min)        NULL, min
+#define CHOICES_ENUM(min)        min, 0
+#define CHOICES_STRING(min)      NULL, min
+#define CHOICES_NAME(min)        NULL, min
+#define CHOICES_PATH(min)        NULL, min
+#define CHOICES_SECRET_FILE(min) NULL, min
+#define CHOICES_MODE(min)        NULL, min
+#define CHOICES_HOST(min)        NULL, min
+#define CHOICES_HOSTS(min)       NULL, min
+#define CHOICES_ENDPOINTS(min)   NULL, min
 
 #define YES true
 #define NO  false
@@ -71,8 +91,6 @@ static const struct place {
 #undef END
 };
 
-#define ADDRESS_TEXT "not a numeric address that a host can have"
-
 struct unit {
     const char *name;
     int64_t factor;
@@ -81,6 +99,16 @@ static const struct unit size_units[] = {
     {"tb", 1ll << 40}, {"gb", 1 << 30}, {"mb", 1 << 20}, {"kb", 1 << 10}, {"b", 1}, {"", 1}, {0}};
 static const struct unit time_units[] = {{"d", 86400000}, {"h", 3600000}, {"m", 60000},
                                          {"s", 1000},     {"ms", 1},      {0}};
+
+int conf_refuse(char reason[CONF_ERROR], const char *format, ...)
+{
+    va_list args;
+
+    va_start(args, format);
+    vsnprintf(reason, CONF_ERROR, format, args);
+    va_end(args);
+    return -ERR_INVAL;
+}
 
 const struct conf_key *conf_key_at(unsigned index)
 {
@@ -146,101 +174,6 @@ static void format_number(int64_t value, const struct unit *units, char out[CONF
     snprintf(out, CONF_VALUE, "%" PRId64 "%s", value / units->factor, units->name);
 }
 
-/* An address that a socket can be bound to or a peer be reached at: no multicast, no broadcast. */
-static bool address_valid(const char *text)
-{
-    struct in_addr v4;
-    struct in6_addr v6;
-
-    if (inet_pton(AF_INET, text, &v4) == 1) {
-        uint32_t a = ntohl(v4.s_addr);
-
-        return a == 0 || (a >= 0x01000000u && a < 0xe0000000u);
-    }
-    return inet_pton(AF_INET6, text, &v6) == 1 && !IN6_IS_ADDR_MULTICAST(&v6);
-}
-
-bool conf_address_loopback(const char *address)
-{
-    struct in_addr v4;
-    struct in6_addr v6;
-
-    if (inet_pton(AF_INET, address, &v4) == 1)
-        return ntohl(v4.s_addr) >> 24 == 127;
-    if (inet_pton(AF_INET6, address, &v6) != 1)
-        return false;
-    return IN6_IS_ADDR_LOOPBACK(&v6) || (IN6_IS_ADDR_V4MAPPED(&v6) && v6.s6_addr[12] == 127);
-}
-
-bool conf_address_wildcard(const char *address)
-{
-    struct in_addr v4;
-    struct in6_addr v6;
-
-    if (inet_pton(AF_INET, address, &v4) == 1)
-        return v4.s_addr == 0;
-    return inet_pton(AF_INET6, address, &v6) == 1 && IN6_IS_ADDR_UNSPECIFIED(&v6);
-}
-
-/* "address:port" or "[address]:port". */
-static int parse_endpoint(const char *text, size_t len, struct conf_endpoint *out)
-{
-    char copy[LIMIT_ADDR + 8];
-    int64_t port;
-
-    if (len >= sizeof copy)
-        return -ERR_INVAL;
-    memcpy(copy, text, len);
-    copy[len] = 0;
-    char *colon = strrchr(copy, ':');
-    char *address = copy;
-
-    if (colon == NULL || conf_value_number(colon + 1, 1, 65535, &port) != 0)
-        return -ERR_INVAL;
-    *colon = 0;
-    if (address[0] == '[') {
-        size_t n = strlen(++address);
-
-        if (n == 0 || address[n - 1] != ']')
-            return -ERR_INVAL;
-        address[n - 1] = 0;
-    } else if (strchr(address, ':') != NULL) {
-        return -ERR_INVAL;
-    }
-    if (!address_valid(address) || conf_address_wildcard(address) ||
-        strlen(address) >= sizeof out->address)
-        return -ERR_INVAL;
-    memcpy(out->address, address, strlen(address) + 1);
-    out->port = (uint16_t)port;
-    return 0;
-}
-
-static int parse_endpoints(const char *text, int64_t max, struct conf_endpoints *out,
-                           char reason[CONF_ERROR])
-{
-    memset(out, 0, sizeof *out);
-    while (*text != 0) {
-        size_t skip = strspn(text, ", \t");
-
-        text += skip;
-        size_t len = strcspn(text, ", \t");
-        if (len == 0)
-            break;
-        if (out->count == (uint32_t)max) {
-            snprintf(reason, CONF_ERROR, "more than %" PRId64 " addresses", max);
-            return -ERR_INVAL;
-        }
-        if (parse_endpoint(text, len, &out->at[out->count]) != 0) {
-            snprintf(reason, CONF_ERROR, "not a numeric address:port: \"%.*s\"",
-                     (int)(len < 80 ? len : 80), text);
-            return -ERR_INVAL;
-        }
-        out->count++;
-        text += len;
-    }
-    return 0;
-}
-
 static int parse_choice(const char *text, const char *choices, uint8_t *out)
 {
     size_t len = strlen(text);
@@ -281,10 +214,6 @@ static int parse_text(enum type type, const struct conf_key *k, const char *text
         snprintf(reason, CONF_ERROR, "not an absolute path: \"%.200s\"", text);
         return -ERR_INVAL;
     }
-    if (type == ADDRESS && len > 0 && !address_valid(text)) {
-        snprintf(reason, CONF_ERROR, ADDRESS_TEXT ": \"%s\"", text);
-        return -ERR_INVAL;
-    }
     memset(out, 0, size);
     memcpy(out, text, len);
     return 0;
@@ -322,6 +251,17 @@ static int parse_amount(const struct place *p, const struct conf_key *k, const c
     return -ERR_INVAL;
 }
 
+static int parse_mode(const char *text, uint32_t *out, char reason[CONF_ERROR])
+{
+    char *end;
+    unsigned long mode = strtoul(text, &end, 8);
+
+    if (!isdigit((unsigned char)text[0]) || *end != 0 || end - text < 3 || mode > 0777)
+        return conf_refuse(reason, "\"%.80s\" is not three octal digits, such as 660", text);
+    *out = (uint32_t)mode;
+    return 0;
+}
+
 int conf_value_set(struct conf *c, unsigned index, const char *text, char reason[CONF_ERROR])
 {
     const struct conf_key *k = conf_key_at(index);
@@ -351,12 +291,29 @@ int conf_value_set(struct conf *c, unsigned index, const char *text, char reason
     case STRING:
     case NAME:
     case PATH:
-    case ADDRESS:
+    case SECRET_FILE:
         return parse_text(p->type, k, text, field, p->size, reason);
+    case MODE:
+        return parse_mode(text, field, reason);
+    case HOST:
+        if (text[0] == 0)
+            return parse_text(p->type, k, text, field, p->size, reason);
+        return conf_host_parse(text, strlen(text), field, reason);
+    case HOSTS:
+        return conf_hosts_parse(text, field, reason);
     case ENDPOINTS:
-        return parse_endpoints(text, k->max, field, reason);
+        return conf_endpoints_parse(text, field, reason);
     }
     UNREACHABLE();
+}
+
+static void format_hosts(const struct conf_hosts *h, char out[CONF_VALUE])
+{
+    size_t n = 0;
+
+    _Static_assert(CONF_BINDS * (CONF_HOST + 2) < CONF_VALUE, "every list fits");
+    for (uint32_t i = 0; i < h->count; i++)
+        n += (size_t)snprintf(out + n, CONF_VALUE - n, "%s%s", i > 0 ? ", " : "", h->at[i]);
 }
 
 static void format_endpoints(const struct conf_endpoints *e, char out[CONF_VALUE])
@@ -406,8 +363,15 @@ void conf_format(const struct conf *c, unsigned index, char out[CONF_VALUE])
     case STRING:
     case NAME:
     case PATH:
-    case ADDRESS:
+    case SECRET_FILE:
+    case HOST:
         snprintf(out, CONF_VALUE, "%s", (const char *)field);
+        break;
+    case MODE:
+        snprintf(out, CONF_VALUE, "%03" PRIo32, *(const uint32_t *)field);
+        break;
+    case HOSTS:
+        format_hosts(field, out);
         break;
     case ENDPOINTS:
         format_endpoints(field, out);

@@ -13,20 +13,27 @@
 #include <string.h>
 #include <unistd.h>
 
-static int print_all(const struct conf *c, struct buf *out)
+/* Children get the addresses that the supervisor listens on, so they never resolve bind. */
+static int print_all(const struct conf *loaded, bool masked, struct buf *out)
 {
+    struct conf resolved = *loaded;
+    const struct conf *c = &resolved;
     const char *section = "";
     char value[CONF_VALUE];
-    int rc = buf_printf(out, "# Written by clockwised; read by its processes. Do not edit.\n");
+    int rc = 0;
 
+    resolved.node.bind = loaded->listen;
+    memcpy(resolved.node.announce, conf_announced(loaded), CONF_HOST);
     for (unsigned i = 0; i < CONF_KEYS && rc == 0; i++) {
         const struct conf_key *k = conf_key_at(i);
 
         if (strcmp(section, k->section) != 0)
-            rc = buf_printf(out, "\n[%s]\n", section = k->section);
+            rc = buf_printf(out, "%s[%s]\n", i > 0 ? "\n" : "", section = k->section);
         conf_format(c, i, value);
+        if (masked && conf_key_is_secret(i) && value[0] != 0)
+            snprintf(value, sizeof value, CONF_MASK);
         if (rc == 0)
-            rc = buf_printf(out, "%s = %s\n", k->key, value);
+            rc = buf_printf(out, "%s =%s%s\n", k->key, value[0] != 0 ? " " : "", value);
     }
     for (uint32_t i = 0; i < c->prefix_count && rc == 0; i++) {
         const struct conf_prefix *p = &c->prefix[i];
@@ -36,6 +43,11 @@ static int print_all(const struct conf *c, struct buf *out)
                         p->prefix, p->n, p->r, p->w, p->pr, p->pw, p->dw);
     }
     return rc;
+}
+
+int conf_print_masked(const struct conf *c, struct buf *out)
+{
+    return print_all(c, true, out);
 }
 
 static int write_all(int fd, const struct buf *b)
@@ -57,9 +69,11 @@ int conf_write_effective(const struct conf *c, const char *path)
 {
     char temporary[CONF_PATH + 64];
     struct buf text = {0};
-    int rc = print_all(c, &text);
+    int rc = buf_printf(&text, "# Written by clockwised; read by its processes. Do not edit.\n\n");
     int fd = -1;
 
+    if (rc == 0)
+        rc = print_all(c, false, &text);
     if (rc != 0)
         goto out;
     if ((size_t)snprintf(temporary, sizeof temporary, "%s.%d.tmp", path, (int)getpid()) >=

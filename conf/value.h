@@ -5,6 +5,13 @@
 
 #include "conf/conf.h"
 
+#define CONF_MASK "********" /* what conf_print_masked() shows for a secret */
+
+static inline bool conf_key_is_secret(unsigned index)
+{
+    return index == CONF_cluster_secret || index == CONF_security_requirepass;
+}
+
 /* The index of a key, or -ERR_NOTFOUND; section NULL-terminated. */
 int conf_key_find(const char *section, const char *key);
 bool conf_section_exists(const char *section);
@@ -29,5 +36,21 @@ int conf_check(const struct conf *c, unsigned *blame, char reason[CONF_ERROR]);
 /* Is this numeric address one of the loopback, one that stands for all, one that no host has? */
 bool conf_address_loopback(const char *address);
 bool conf_address_wildcard(const char *address);
+
+/* Does a socket bound to `listener` accept connections to `address`? False if either is a name. */
+bool conf_address_covers(const char *listener, const char *address);
+
+/* Parse one host, a list of hosts, a list of host:port. 0, or -ERR_INVAL with a reason. */
+int conf_host_parse(const char *text, size_t len, char out[CONF_HOST], char reason[CONF_ERROR]);
+int conf_hosts_parse(const char *text, struct conf_hosts *out, char reason[CONF_ERROR]);
+int conf_endpoints_parse(const char *text, struct conf_endpoints *out, char reason[CONF_ERROR]);
+
+/* conf_listen_on() without the checks. */
+void conf_host_set_listen(struct conf *c, const struct conf_hosts *listen,
+                          const struct conf_hosts *announced);
+
+/* Format a reason and return -ERR_INVAL. */
+int conf_refuse(char reason[CONF_ERROR], const char *format, ...)
+    __attribute__((format(printf, 2, 3)));
 
 #endif

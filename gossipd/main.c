@@ -264,7 +264,7 @@ static void fill_self(struct gossipd *g, const struct node_view *node, struct me
     self->id = node->id;
     snprintf(self->name, sizeof self->name, "%s", c->node.name);
     snprintf(self->zone, sizeof self->zone, "%s", c->node.zone);
-    snprintf(self->address, sizeof self->address, "%s", c->node.announce);
+    snprintf(self->address, sizeof self->address, "%.63s", c->node.announce);
     self->port = (uint16_t)c->node.port;
     self->worker_port = (uint16_t)c->node.worker_port;
     self->peer_port = (uint16_t)c->node.peer_port;

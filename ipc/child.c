@@ -109,6 +109,14 @@ int child_fd(const struct child *c, const char *name)
     return -1;
 }
 
+int child_fd_at(const struct child *c, const char *name, unsigned index)
+{
+    char numbered[CHILD_FD_NAME + 16];
+
+    snprintf(numbered, sizeof numbered, "%s%u", name, index);
+    return child_fd(c, index == 0 ? name : numbered);
+}
+
 void child_start(struct child *c, const char *process_name, bool has_index, int argc, char **argv)
 {
     sigset_t blocked;

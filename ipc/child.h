@@ -70,6 +70,9 @@ void child_start(struct child *c, const char *process_name, bool has_index, int 
 /* The inherited descriptor of that name ("front", "wake3", ...), or -1. Owned by the caller. */
 int child_fd(const struct child *c, const char *name);
 
+/* One of a series of inherited descriptors: "front" for index 0, then "front1", ...; -1 after the last. */
+int child_fd_at(const struct child *c, const char *name, unsigned index);
+
 /* Put the channel and SIGTERM into the loop. From now on PING is answered and loss of the channel
  * ends the process with status 0 at the next turn. ops and arg are kept. */
 void child_attach(struct child *c, struct loop *loop, const struct child_ops *ops, void *arg);

@@ -1,10 +1,11 @@
-/* Numeric addresses and sockets. Blocks nowhere. */
+/* Numeric addresses and sockets. Only sockaddr_resolve() blocks. */
 #include "ipc/sockaddr.h"
 
 #include "base/err.h"
 
 #include <arpa/inet.h>
 #include <errno.h>
+#include <netdb.h>
 #include <netinet/in.h>
 #include <string.h>
 #include <unistd.h>
@@ -43,6 +44,41 @@ void sockaddr_read(const struct sockaddr_storage *a, char address[LIMIT_ADDR], u
         inet_ntop(AF_INET, &v4->sin_addr, address, LIMIT_ADDR);
         *port = ntohs(v4->sin_port);
     }
+}
+
+static unsigned add_family(const struct addrinfo *list, int family, char out[][LIMIT_ADDR],
+                           unsigned count, unsigned max)
+{
+    for (; list != NULL && count < max; list = list->ai_next) {
+        struct sockaddr_storage a = {0};
+        unsigned same = 0;
+        uint16_t port;
+
+        if (list->ai_family != family)
+            continue;
+        memcpy(&a, list->ai_addr, list->ai_addrlen);
+        sockaddr_read(&a, out[count], &port);
+        while (strcmp(out[same], out[count]) != 0)
+            same++;
+        count += same == count;
+    }
+    return count;
+}
+
+int sockaddr_resolve(const char *host, char out[][LIMIT_ADDR], unsigned max, const char **why)
+{
+    const struct addrinfo hints = {.ai_socktype = SOCK_STREAM};
+    struct addrinfo *list;
+    int rc = getaddrinfo(host, NULL, &hints, &list);
+
+    if (rc != 0) {
+        *why = gai_strerror(rc);
+        return rc == EAI_NONAME || rc == EAI_NODATA ? -ERR_NOTFOUND : -ERR_AGAIN;
+    }
+    unsigned count = add_family(list, AF_INET6, out, add_family(list, AF_INET, out, 0, max), max);
+    freeaddrinfo(list);
+    *why = "the name has no IP address";
+    return count > 0 ? (int)count : -ERR_NOTFOUND;
 }
 
 int sockaddr_connect(const char *address, uint16_t port)

@@ -14,6 +14,11 @@ socklen_t sockaddr_make(const char *address, uint16_t port, struct sockaddr_stor
 /* The address as text, and the port. What is neither family gives "" and 0. */
 void sockaddr_read(const struct sockaddr_storage *a, char address[LIMIT_ADDR], uint16_t *port);
 
+/* Resolve a host name or a numeric address into at most max distinct numeric addresses, IPv4 first.
+ * Returns their number (at least 1), -ERR_NOTFOUND if the name has none, or -ERR_AGAIN if the resolver
+ * failed; *why is then a static text. Thread-safe. BLOCKS for a name: never call it in an event loop. */
+int sockaddr_resolve(const char *host, char out[][LIMIT_ADDR], unsigned max, const char **why);
+
 /* Begin a TCP connection. Returns a non-blocking close-on-exec descriptor, the caller's, which becomes
  * writable when the connection stands or has failed (SO_ERROR says which); or -ERR_INVAL for text that
  * is no address, or what the system says. Never blocks. */

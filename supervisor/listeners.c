@@ -11,6 +11,7 @@
 #include <string.h>
 #include <sys/eventfd.h>
 #include <sys/socket.h>
+#include <sys/stat.h>
 #include <sys/un.h>
 #include <unistd.h>
 
@@ -19,14 +20,17 @@
 #define GOSSIP_QUEUE  (1 << 20) /* bytes of datagrams that may wait while gossipd is replaced */
 
 /* A bound socket, listening if it is a stream. */
-static int open_inet(const struct conf *c, int type, uint32_t port, int *out, char *error,
-                     size_t error_size)
+static int open_inet(const struct conf *c, const char *address, int type, uint32_t port, int *out,
+                     char *error, size_t error_size)
 {
     struct sockaddr_storage a;
-    socklen_t len = sockaddr_make(c->node.bind, (uint16_t)port, &a);
+    socklen_t len = sockaddr_make(address, (uint16_t)port, &a);
     const int on = 1, queue = GOSSIP_QUEUE;
     int fd = socket(a.ss_family, type | SOCK_NONBLOCK | SOCK_CLOEXEC, 0);
 
+    /* Alone, "::" also takes IPv4 where the system allows. In a list it would collide with IPv4 entries. */
+    if (fd >= 0 && c->listen.count > 1 && strcmp(address, "::") == 0)
+        setsockopt(fd, IPPROTO_IPV6, IPV6_V6ONLY, &on, sizeof on);
     if (fd >= 0 && type == SOCK_STREAM) {
         /* Accepted sockets inherit these. */
         setsockopt(fd, SOL_SOCKET, SO_REUSEADDR, &on, sizeof on);
@@ -38,11 +42,10 @@ static int open_inet(const struct conf *c, int type, uint32_t port, int *out, ch
     if (fd < 0 || bind(fd, (struct sockaddr *)&a, len) != 0 ||
         (type == SOCK_STREAM && listen(fd, BACKLOG) != 0)) {
         int saved = errno;
-        bool v6 = strchr(c->node.bind, ':') != NULL;
+        bool v6 = strchr(address, ':') != NULL;
 
-        snprintf(error, error_size, "cannot listen on %s%s%s:%u (%s): %s", v6 ? "[" : "",
-                 c->node.bind, v6 ? "]" : "", port, type == SOCK_STREAM ? "tcp" : "udp",
-                 strerror(saved));
+        snprintf(error, error_size, "cannot listen on %s%s%s:%u (%s): %s", v6 ? "[" : "", address,
+                 v6 ? "]" : "", port, type == SOCK_STREAM ? "tcp" : "udp", strerror(saved));
         if (fd >= 0)
             close(fd);
         return err_from_errno(saved);
@@ -78,20 +81,79 @@ static int open_unix(const struct conf *c, int type, const char *name, int *out,
     return err_from_errno(saved);
 }
 
+/* A socket file outlives a killed node. Remove it only if it is a socket and nothing listens on it.
+ * Returns NULL if the path is free now, else the reason. */
+static const char *remove_stale_socket(const struct sockaddr_un *a)
+{
+    struct stat st;
+
+    if (lstat(a->sun_path, &st) != 0)
+        return NULL;
+    if (!S_ISSOCK(st.st_mode))
+        return "the path exists and is not a socket";
+    int probe = socket(AF_UNIX, SOCK_STREAM | SOCK_NONBLOCK | SOCK_CLOEXEC, 0);
+    if (probe < 0)
+        return strerror(errno);
+    int result = connect(probe, (const struct sockaddr *)a, sizeof *a) == 0 ? 0 : errno;
+    close(probe);
+    if (result == 0 || result == EAGAIN || result == EPROTOTYPE)
+        return "another process is listening on it";
+    if (result != ECONNREFUSED)
+        return strerror(result);
+    return unlink(a->sun_path) == 0 ? NULL : strerror(errno);
+}
+
+/* The clients' Unix socket. The umask gives it its permissions from the first moment. */
+static int open_local(struct listeners *l, const struct conf *c, char *error, size_t error_size)
+{
+    struct sockaddr_un a = {.sun_family = AF_UNIX};
+
+    _Static_assert(sizeof a.sun_path == sizeof c->node.unixsocket, "the path fits");
+    memcpy(a.sun_path, c->node.unixsocket, sizeof a.sun_path);
+    const char *why = remove_stale_socket(&a);
+    if (why == NULL) {
+        mode_t before = umask(~c->node.unixsocketperm & 0777);
+
+        l->local = socket(AF_UNIX, SOCK_STREAM | SOCK_NONBLOCK | SOCK_CLOEXEC, 0);
+        if (l->local < 0 || bind(l->local, (struct sockaddr *)&a, sizeof a) != 0 ||
+            listen(l->local, BACKLOG) != 0)
+            why = strerror(errno);
+        umask(before);
+    }
+    if (why != NULL) {
+        snprintf(error, error_size, "cannot listen on unixsocket %s: %s", a.sun_path, why);
+        return -ERR_IO;
+    }
+    memcpy(l->local_path, a.sun_path, sizeof l->local_path);
+    return 0;
+}
+
+static int open_client_ports(struct listeners *l, const struct conf *c, uint32_t at, char *error,
+                             size_t error_size)
+{
+    const char *address = c->listen.at[at];
+    int rc = open_inet(c, address, SOCK_STREAM, c->node.port, &l->front[at], error, error_size);
+
+    for (uint32_t i = 0; rc == 0 && i < l->workers; i++)
+        rc = open_inet(c, address, SOCK_STREAM, c->node.worker_port + i, &l->client[i][at], error,
+                       error_size);
+    return rc;
+}
+
 int listeners_open(struct listeners *l, const struct conf *c, char *error, size_t error_size)
 {
     int rc;
 
     memset(l, 0xff, sizeof *l); /* every descriptor -1 */
     l->workers = c->node.workers;
-    if ((rc = open_inet(c, SOCK_STREAM, c->node.port, &l->front, error, error_size)) != 0)
-        goto out;
-    for (uint32_t i = 0; i < l->workers; i++) {
-        if ((rc = open_inet(c, SOCK_STREAM, c->node.worker_port + i, &l->client[i], error,
-                            error_size)) != 0)
+    l->addresses = c->listen.count;
+    l->local_path[0] = 0;
+    for (uint32_t at = 0; at < l->addresses; at++)
+        if ((rc = open_client_ports(l, c, at, error, error_size)) != 0)
             goto out;
-        if ((rc = open_inet(c, SOCK_STREAM, c->node.peer_port + i, &l->peer[i], error,
-                            error_size)) != 0)
+    for (uint32_t i = 0; i < l->workers; i++) {
+        if ((rc = open_inet(c, c->cluster_address, SOCK_STREAM, c->node.peer_port + i, &l->peer[i],
+                            error, error_size)) != 0)
             goto out;
         l->wake[i] = eventfd(0, EFD_NONBLOCK | EFD_CLOEXEC);
         if (l->wake[i] < 0) {
@@ -100,17 +162,20 @@ int listeners_open(struct listeners *l, const struct conf *c, char *error, size_
             goto out;
         }
     }
-    if ((rc = open_inet(c, SOCK_DGRAM, c->node.gossip_port, &l->gossip_udp, error, error_size)) !=
-        0)
+    if ((rc = open_inet(c, c->cluster_address, SOCK_DGRAM, c->node.gossip_port, &l->gossip_udp,
+                        error, error_size)) != 0)
         goto out;
-    if ((rc = open_inet(c, SOCK_STREAM, c->node.gossip_port, &l->gossip_tcp, error, error_size)) !=
-        0)
+    if ((rc = open_inet(c, c->cluster_address, SOCK_STREAM, c->node.gossip_port, &l->gossip_tcp,
+                        error, error_size)) != 0)
         goto out;
-    if ((rc = open_inet(c, SOCK_STREAM, c->node.repair_port, &l->repair, error, error_size)) != 0)
+    if ((rc = open_inet(c, c->cluster_address, SOCK_STREAM, c->node.repair_port, &l->repair, error,
+                        error_size)) != 0)
         goto out;
     if ((rc = open_unix(c, SOCK_DGRAM, "gossip.sock", &l->notify, error, error_size)) != 0)
         goto out;
     rc = open_unix(c, SOCK_STREAM, "admin.sock", &l->admin, error, error_size);
+    if (rc == 0 && c->node.unixsocket[0] != 0)
+        rc = open_local(l, c, error, error_size);
 out:
     if (rc != 0)
         listeners_close(l);
@@ -124,18 +189,30 @@ static void close_fd(int *fd)
     *fd = -1;
 }
 
-void listeners_refuse_clients(const struct listeners *l)
+void listeners_refuse_clients(struct listeners *l)
 {
-    shutdown(l->front, SHUT_RDWR);
-    for (uint32_t i = 0; i < l->workers; i++)
-        shutdown(l->client[i], SHUT_RDWR);
+    for (uint32_t at = 0; at < l->addresses; at++) {
+        shutdown(l->front[at], SHUT_RDWR);
+        for (uint32_t i = 0; i < l->workers; i++)
+            shutdown(l->client[i][at], SHUT_RDWR);
+    }
+    /* A Unix listener that is shut down stays readable, and accept() says EAGAIN: workers would spin. */
+    if (l->local_path[0] != 0)
+        unlink(l->local_path);
+    l->local_path[0] = 0;
 }
 
 void listeners_close(struct listeners *l)
 {
-    close_fd(&l->front);
+    if (l->local_path[0] != 0)
+        unlink(l->local_path);
+    close_fd(&l->local);
+    for (uint32_t at = 0; at < l->addresses; at++) {
+        close_fd(&l->front[at]);
+        for (uint32_t i = 0; i < l->workers; i++)
+            close_fd(&l->client[i][at]);
+    }
     for (uint32_t i = 0; i < l->workers; i++) {
-        close_fd(&l->client[i]);
         close_fd(&l->peer[i]);
         close_fd(&l->wake[i]);
     }

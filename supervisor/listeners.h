@@ -8,22 +8,24 @@
 #include <stddef.h>
 
 struct listeners {
-    int front;
-    int client[LIMIT_WORKERS];
+    int front[CONF_BINDS]; /* one for each listen address */
+    int client[LIMIT_WORKERS][CONF_BINDS];
+    int local; /* the clients' Unix socket, or -1 */
     int peer[LIMIT_WORKERS];
     int wake[LIMIT_WORKERS]; /* eventfds */
     int gossip_udp, gossip_tcp;
     int repair;
     int notify; /* Unix datagram socket gossip.sock in the runtime directory */
     int admin;  /* Unix stream socket admin.sock there, for workers with administrators' commands */
-    uint32_t workers;
+    uint32_t workers, addresses;
+    char local_path[CONF_SOCKET_PATH]; /* removed at the end; empty if we did not create it */
 };
 
 /* Bind everything. 0, or -ERR_* with "address:port: reason" in error; then everything is closed. */
 int listeners_open(struct listeners *l, const struct conf *c, char *error, size_t error_size);
 /* From now on clients are refused, in every process that has the sockets: of a node that stops they would be taken by
  * the kernel, and served by nobody. */
-void listeners_refuse_clients(const struct listeners *l);
+void listeners_refuse_clients(struct listeners *l);
 void listeners_close(struct listeners *l);
 
 #endif

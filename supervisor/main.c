@@ -7,6 +7,7 @@
 #include "base/err.h"
 #include "base/log.h"
 #include "ipc/tls.h"
+#include "supervisor/addresses.h"
 #include "supervisor/descriptors.h"
 #include "supervisor/node.h"
 #include "supervisor/node_id.h"
@@ -264,7 +265,7 @@ int main(int argc, char **argv)
         fprintf(stderr, "%s\n", error);
         return CONF_EXIT;
     }
-    if (!tls_usable(&node.conf, error)) {
+    if (addresses_resolve(&node.conf, error) != 0 || !tls_usable(&node.conf, error)) {
         fprintf(stderr, "%s\n", error);
         return CONF_EXIT;
     }

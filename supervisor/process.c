@@ -185,10 +185,12 @@ static void collect(struct process *p, int channel, int panic, struct heirloom *
 
     bequeath(h, "channel", 0, false, channel);
     bequeath(h, "panic", 0, false, panic);
-    if (fds & ROLE_FRONT)
-        bequeath(h, "front", 0, false, l->front);
-    if (fds & ROLE_CLIENT)
-        bequeath(h, "client", 0, false, l->client[p->index]);
+    for (uint32_t at = 0; (fds & ROLE_FRONT) && at < l->addresses; at++)
+        bequeath(h, "front", at, at > 0, l->front[at]);
+    if ((fds & ROLE_FRONT) && l->local >= 0)
+        bequeath(h, "unix", 0, false, l->local);
+    for (uint32_t at = 0; (fds & ROLE_CLIENT) && at < l->addresses; at++)
+        bequeath(h, "client", at, at > 0, l->client[p->index][at]);
     if (fds & ROLE_PEER)
         bequeath(h, "peer", 0, false, l->peer[p->index]);
     for (uint32_t i = 0; (fds & ROLE_WAKE) && i < l->workers; i++)

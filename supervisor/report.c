@@ -105,7 +105,7 @@ static void fill_conf(struct node *n)
     snprintf(v->name, sizeof v->name, "%s", c->node.name);
     snprintf(v->cluster, sizeof v->cluster, "%s", c->cluster.name);
     snprintf(v->zone, sizeof v->zone, "%s", c->node.zone);
-    snprintf(v->address, sizeof v->address, "%s", c->node.announce);
+    snprintf(v->address, sizeof v->address, "%.*s", LIMIT_ADDR - 1, conf_announced(c));
     v->port = (uint16_t)c->node.port;
     v->worker_port = (uint16_t)c->node.worker_port;
     v->peer_port = (uint16_t)c->node.peer_port;

@@ -73,7 +73,7 @@ static void node_up(struct node *n)
     n->phase = NODE_RUNNING;
     report_now(n);
     sd_notify_send("READY=1\nSTATUS=%s", n->status);
-    log_notice("node %s is up on %s:%u: %s", n->conf.node.name, n->conf.node.bind,
+    log_notice("node %s is up on %s:%u: %s", n->conf.node.name, n->conf.listen.at[0],
                n->conf.node.port, n->status);
 }
 

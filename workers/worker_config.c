@@ -107,6 +107,7 @@ static bool belongs_elsewhere(const char *name)
     static const char *const names[] = {
         "ready_timeout",     "watchdog_timeout", "seeds",  "probe_interval", "probe_timeout",
         "suspicion_timeout", "tls_cert",         "tls_ca", "tls_key",        "tls_auth_clients",
+        "requirepass_file",
     };
     const char *dot = strchr(name, '.');
     const char *key = dot != NULL ? dot + 1 : name;

@@ -72,9 +72,15 @@ static void print_range(struct buf *out, const struct conf_key *k)
     } else if (strcmp(k->type, "BOOL") == 0) {
         buf_printf(out, "yes, no");
     } else if (strcmp(k->type, "ENDPOINTS") == 0) {
-        buf_printf(out, "at most %" PRId64 " address:port", k->max);
-    } else if (strcmp(k->type, "ADDRESS") == 0) {
-        buf_printf(out, "numeric address");
+        buf_printf(out, "at most %" PRId64 " host:port", k->max);
+    } else if (strcmp(k->type, "HOST") == 0) {
+        buf_printf(out, "address or host name");
+    } else if (strcmp(k->type, "HOSTS") == 0) {
+        buf_printf(out, "at most %" PRId64 " addresses or host names", k->max);
+    } else if (strcmp(k->type, "MODE") == 0) {
+        buf_printf(out, "000 to 777");
+    } else if (strcmp(k->type, "SECRET_FILE") == 0) {
+        buf_printf(out, "absolute path or credential name");
     } else {
         buf_printf(out, "%s, at most %" PRId64 " bytes",
                    strcmp(k->type, "PATH") == 0   ? "absolute path"

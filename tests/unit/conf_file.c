@@ -71,8 +71,8 @@ static void defaults_are_a_working_configuration(void **state)
 {
     (void)state;
     assert_int_equal(conf_load(&conf, NULL, error), 0);
-    assert_string_equal(conf.node.bind, "127.0.0.1");
-    assert_string_equal(conf.node.announce, "127.0.0.1");
+    assert_string_equal(conf.node.bind.at[0], "127.0.0.1");
+    assert_string_equal(conf_announced(&conf), "127.0.0.1");
     assert_int_equal(conf.node.port, 7379);
     assert_int_equal(conf.node.worker_port, 7380);
     assert_int_equal(conf.node.gossip_port, 17379);
@@ -160,21 +160,31 @@ static void bad_numbers_are_refused(void **state)
 
 static void impossible_addresses_are_refused(void **state)
 {
-    static const char reason[] = "bind: not a numeric address that a host can have: ";
-    static const char *const bad[] = {"1.2.3",   "1.2.3.256",       "localhost", "224.0.0.1",
-                                      "ff02::1", "255.255.255.255", "::g",       "127.0.0.1:80"};
+    static const char *const bad[][2] = {
+        {"1.2.3", "is not an IP address or a host name"},
+        {"1.2.3.256", "is not an IP address or a host name"},
+        {"0", "is not an IP address or a host name"},
+        {"db..example", "is not an IP address or a host name"},
+        {"::g", "is not an IP address or a host name"},
+        {"224.0.0.1", "is not a unicast address"},
+        {"ff02::1", "is not a unicast address"},
+        {"255.255.255.255", "is not a unicast address"},
+        {"127.0.0.1:80", "must not include a port; set the port key instead"},
+        {"*", "is not an address; write 0.0.0.0 or :: for all interfaces"}};
     char text[128], expected[256];
 
     (void)state;
     for (size_t i = 0; i < sizeof bad / sizeof bad[0]; i++) {
-        snprintf(text, sizeof text, "[node]\nbind = %s\n", bad[i]);
-        snprintf(expected, sizeof expected, "%s\"%s\"", reason, bad[i]);
+        snprintf(text, sizeof text, "[node]\nbind = %s\n", bad[i][0]);
+        snprintf(expected, sizeof expected, "bind: \"%s\" %s", bad[i][0], bad[i][1]);
         refused(text, 2, expected);
     }
-    refused("[cluster]\nseeds = 10.0.0.1\n", 2, "seeds: not a numeric address:port: \"10.0.0.1\"");
-    refused("[cluster]\nseeds = ::1:7000\n", 2, "seeds: not a numeric address:port: \"::1:7000\"");
+    refused("[cluster]\nseeds = 10.0.0.1\n", 2,
+            "seeds: \"10.0.0.1\" has no port; write HOST:GOSSIP_PORT, as in db1:17379");
+    refused("[cluster]\nseeds = ::1:7000\n", 2,
+            "seeds: \"::1:7000\" is ambiguous; write an IPv6 address as [ADDRESS]:PORT");
     refused("[cluster]\nseeds = 10.0.0.1:0\n", 2,
-            "seeds: not a numeric address:port: \"10.0.0.1:0\"");
+            "seeds: \"10.0.0.1:0\" needs a port between 1 and 65535");
     refused("[node]\ndata_dir = here\n", 2, "data_dir: not an absolute path: \"here\"");
     refused("[node]\nname = a b\n", 2, "name: only letters, digits, '.', '_' and '-' are allowed");
 }
@@ -263,7 +273,7 @@ static void a_wildcard_needs_an_address_to_announce(void **state)
         load("[node]\nbind = 0.0.0.0\n[security]\nrequirepass=x\n[cluster]\nsecret=y\n"),
         -ERR_INVAL);
     snprintf(expected, sizeof expected,
-             "%s:2: bind: 0.0.0.0 is no address to reach this node at: set announce", path);
+             "%s:2: bind: 0.0.0.0 is a wildcard: set announce to an address of this node", path);
     assert_string_equal(error, expected);
     assert_int_equal(load("[node]\nbind = ::\nannounce=10.0.0.1\n[security]\nrequirepass=x\n"
                           "[cluster]\nsecret=y\n"),
@@ -365,6 +375,8 @@ static void the_effective_file_loads_to_the_same_values(void **state)
     assert_int_equal(rc, 0);
     for (unsigned i = 0; i < CONF_KEYS; i++) {
         conf_format(&conf, i, a);
+        if (i == CONF_node_announce)
+            snprintf(a, sizeof a, "%s", conf_announced(&conf));
         conf_format(&again, i, b);
         assert_string_equal(a, b);
     }

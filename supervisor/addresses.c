@@ -1,0 +1,82 @@
+/* Resolves the host names in `bind`. Runs in the supervisor before it opens any listener. */
+#include "supervisor/addresses.h"
+
+#include "base/err.h"
+#include "ipc/sockaddr.h"
+
+#include <stdio.h>
+#include <string.h>
+#include <unistd.h>
+
+static bool is_on_this_host(const char *address)
+{
+    struct sockaddr_storage a;
+    socklen_t len = sockaddr_make(address, 0, &a);
+    int fd = socket(a.ss_family, SOCK_DGRAM | SOCK_CLOEXEC, 0);
+
+    if (fd < 0)
+        return false;
+    bool bound = bind(fd, (struct sockaddr *)&a, len) == 0;
+    close(fd);
+    return bound;
+}
+
+/* Add an address unless the list has it. Returns false if the list is full. */
+static bool add(struct conf_hosts *list, const char *address)
+{
+    for (uint32_t i = 0; i < list->count; i++)
+        if (strcmp(list->at[i], address) == 0)
+            return true;
+    if (list->count == CONF_BINDS)
+        return false;
+    snprintf(list->at[list->count++], CONF_HOST, "%.*s", LIMIT_ADDR, address);
+    return true;
+}
+
+/* A name may have addresses that this host lacks, such as ::1 for localhost where IPv6 is off. Those
+ * are skipped. If the host has none of them, all are kept, so that the failure to listen names one. */
+static int add_bind(struct conf_hosts *listen, const char *host, char error[CONF_ERROR])
+{
+    char found[CONF_BINDS][LIMIT_ADDR];
+    bool here[CONF_BINDS], any_here = false;
+    const char *why;
+    int count = sockaddr_resolve(host, found, CONF_BINDS, &why);
+
+    if (count < 0) {
+        snprintf(error, CONF_ERROR, "bind: cannot resolve %s: %s", host, why);
+        return count == -ERR_AGAIN ? count : -ERR_INVAL;
+    }
+    for (int i = 0; i < count; i++) {
+        here[i] = count == 1 || is_on_this_host(found[i]);
+        any_here |= here[i];
+    }
+    for (int i = 0; i < count; i++)
+        if ((here[i] || !any_here) && !add(listen, found[i])) {
+            snprintf(error, CONF_ERROR, "bind: the names resolve to more than %d addresses",
+                     CONF_BINDS);
+            return -ERR_INVAL;
+        }
+    return 0;
+}
+
+int addresses_resolve(struct conf *c, char error[CONF_ERROR])
+{
+    struct conf_hosts listen = {0}, announced = {0};
+    char found[CONF_BINDS][LIMIT_ADDR];
+    const char *why;
+
+    for (uint32_t i = 0; i < c->node.bind.count; i++) {
+        int rc = add_bind(&listen, c->node.bind.at[i], error);
+
+        if (rc != 0)
+            return rc;
+    }
+    /* Here announce only chooses among several addresses. gossipd reports a name that does not resolve. */
+    if (listen.count > 1 && c->node.announce[0] != 0) {
+        int count = sockaddr_resolve(c->node.announce, found, CONF_BINDS, &why);
+
+        for (int i = 0; i < count; i++)
+            add(&announced, found[i]);
+    }
+    return conf_listen_on(c, &listen, &announced, error);
+}

@@ -1,0 +1,12 @@
+/* Resolves the host names in `bind`. */
+#ifndef CLOCKWISE_SUPERVISOR_ADDRESSES_H
+#define CLOCKWISE_SUPERVISOR_ADDRESSES_H
+
+#include "conf/conf.h"
+
+/* Make c->listen and c->cluster_address numeric, and check them as numeric `bind` values are checked.
+ * Returns 0, or with "key: reason" in error: -ERR_AGAIN if the resolver failed, else -ERR_INVAL.
+ * Blocks, so the supervisor calls it once, before its event loop starts. */
+int addresses_resolve(struct conf *c, char error[CONF_ERROR]);
+
+#endif
