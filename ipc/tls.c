@@ -4,17 +4,38 @@
 
 #include "base/check.h"
 #include "base/err.h"
+#include "base/mac.h"
 
 #include <errno.h>
 #include <openssl/err.h>
 #include <openssl/ssl.h>
+#include <openssl/x509v3.h>
 #include <stdio.h>
 #include <stdlib.h>
 #include <string.h>
 #include <sys/epoll.h>
 
+#define BINDING_LABEL "EXPORTER-clockwise-cluster-secret"
+
+/* In ALPN's wire format: a length, then the name. */
+static const unsigned char binding_alpn[] = "\x11"
+                                            "clockwise-bound/1";
+#define BINDING_ALPN_BYTES (sizeof binding_alpn - 1)
+
+struct binding {
+    bool offered, required;
+    uint8_t key[MAC_BYTES]; /* derived from the cluster secret */
+};
+
 struct tls_context {
     SSL_CTX *ssl;
+    struct binding binding;
+};
+
+struct tls {
+    SSL *ssl;
+    struct binding binding; /* a copy: a reload may free the context during the handshake */
+    bool proof_sent, bound;
 };
 
 /* ---- reasons ---- */
@@ -57,21 +78,95 @@ static int verify_mode(enum tls_verify verify)
     return SSL_VERIFY_PEER | (verify == TLS_VERIFY_REQUIRED ? SSL_VERIFY_FAIL_IF_NO_PEER_CERT : 0);
 }
 
+/* A peer applies the same test to every certificate of the chain, and would reject each connection. */
+static bool chain_allows(SSL_CTX *ssl, int purpose)
+{
+    STACK_OF(X509) *chain = NULL;
+    bool allows = X509_check_purpose(SSL_CTX_get0_certificate(ssl), purpose, 0) > 0;
+
+    SSL_CTX_get0_chain_certs(ssl, &chain);
+    for (int i = 0; i < sk_X509_num(chain) && allows; i++) {
+        X509 *issuer = sk_X509_value(chain, i);
+
+        allows = X509_check_ca(issuer) == 0 || X509_check_purpose(issuer, purpose, 1) > 0;
+    }
+    return allows;
+}
+
+static int check_node_usage(SSL_CTX *ssl, const char *cert, char why[TLS_WHY])
+{
+    bool server = chain_allows(ssl, X509_PURPOSE_SSL_SERVER);
+
+    if (server && chain_allows(ssl, X509_PURPOSE_SSL_CLIENT))
+        return 0;
+    snprintf(why, TLS_WHY,
+             "%s: the certificate does not allow TLS %s use; tls_cluster needs one with both "
+             "serverAuth and clientAuth",
+             cert, server ? "client" : "server");
+    return -ERR_INVAL;
+}
+
+static int load_identity(SSL_CTX *ssl, const struct tls_conf *conf, char why[TLS_WHY])
+{
+    if (SSL_CTX_use_certificate_chain_file(ssl, conf->cert) != 1)
+        return explain(why, conf->cert);
+    bool loaded = SSL_CTX_use_PrivateKey_file(ssl, conf->key, SSL_FILETYPE_PEM) == 1;
+    unsigned long code = ERR_peek_error();
+
+    if (!loaded &&
+        (ERR_GET_LIB(code) != ERR_LIB_X509 || ERR_GET_REASON(code) != X509_R_KEY_VALUES_MISMATCH))
+        return explain(why, conf->key);
+    /* OpenSSL has a slot for each algorithm, so an RSA key loads beside an EC certificate. */
+    if (!loaded || SSL_CTX_check_private_key(ssl) != 1) {
+        ERR_clear_error();
+        snprintf(why, TLS_WHY, "%s: the key does not match the certificate %s", conf->key,
+                 conf->cert);
+        return -ERR_INVAL;
+    }
+    return conf->role == TLS_ROLE_NODE ? check_node_usage(ssl, conf->cert, why) : 0;
+}
+
 static int load_files(SSL_CTX *ssl, const struct tls_conf *conf, char why[TLS_WHY])
 {
     ERR_clear_error();
     SSL_CTX_set_default_passwd_cb(ssl, no_passphrase);
-    bool shows = conf->cert[0] != 0;
-    if (shows && SSL_CTX_use_certificate_chain_file(ssl, conf->cert) != 1) {
-        return explain(why, conf->cert);
-    }
-    /* Checks that the key is the certificate's, too. */
-    if (shows && SSL_CTX_use_PrivateKey_file(ssl, conf->key, SSL_FILETYPE_PEM) != 1) {
-        return explain(why, conf->key);
-    }
-    if (conf->verify != TLS_VERIFY_NONE && SSL_CTX_load_verify_file(ssl, conf->ca) != 1) {
-        return explain(why, conf->ca);
-    }
+    int rc = conf->cert[0] != 0 ? load_identity(ssl, conf, why) : 0;
+
+    if (rc != 0 || conf->verify == TLS_VERIFY_NONE)
+        return rc;
+    if (conf->role == TLS_ROLE_CLIENT && conf->ca[0] == 0)
+        return SSL_CTX_set_default_verify_paths(ssl) == 1
+                   ? 0
+                   : explain(why, "the system's certificate authorities");
+    return SSL_CTX_load_verify_file(ssl, conf->ca) == 1 ? 0 : explain(why, conf->ca);
+}
+
+/* A peer that does not offer channel binding still completes OpenSSL's part of the handshake. */
+static int select_binding(SSL *ssl, const unsigned char **out, unsigned char *out_len,
+                          const unsigned char *offer, unsigned offer_len, void *arg)
+{
+    unsigned char *chosen = NULL;
+
+    (void)ssl;
+    (void)arg;
+    if (SSL_select_next_proto(&chosen, out_len, binding_alpn, BINDING_ALPN_BYTES, offer,
+                              offer_len) != OPENSSL_NPN_NEGOTIATED)
+        return SSL_TLSEXT_ERR_NOACK;
+    *out = chosen;
+    return SSL_TLSEXT_ERR_OK;
+}
+
+static int offer_binding(struct tls_context *c, const struct tls_conf *conf, char why[TLS_WHY])
+{
+    if (conf->secret == NULL || conf->secret[0] == 0 ||
+        conf->protocol.newest < PROTOCOL_TLS_BINDING)
+        return 0;
+    c->binding.offered = true;
+    c->binding.required = conf->protocol.oldest >= PROTOCOL_TLS_BINDING;
+    mac_compute(slice_str(conf->secret), slice_str(BINDING_LABEL), c->binding.key);
+    SSL_CTX_set_alpn_select_cb(c->ssl, select_binding, NULL);
+    if (SSL_CTX_set_alpn_protos(c->ssl, binding_alpn, BINDING_ALPN_BYTES) != 0)
+        return explain(why, "TLS channel binding");
     return 0;
 }
 
@@ -83,7 +178,7 @@ int tls_context_new(struct tls_context **out, const struct tls_conf *conf, char 
     if (c != NULL)
         c->ssl = SSL_CTX_new(TLS_method());
     if (c == NULL || c->ssl == NULL || SSL_CTX_set_min_proto_version(c->ssl, TLS1_3_VERSION) != 1) {
-        snprintf(why, TLS_WHY, "no memory for TLS");
+        snprintf(why, TLS_WHY, "out of memory while setting up TLS");
         tls_context_free(c);
         return -ERR_NOMEM;
     }
@@ -96,6 +191,8 @@ int tls_context_new(struct tls_context **out, const struct tls_conf *conf, char 
     SSL_CTX_set_num_tickets(c->ssl, 0);
     SSL_CTX_set_verify(c->ssl, verify_mode(conf->verify), NULL);
     int rc = load_files(c->ssl, conf, why);
+    if (rc == 0)
+        rc = offer_binding(c, conf, why);
     if (rc != 0) {
         tls_context_free(c);
         return rc;
@@ -112,49 +209,56 @@ void tls_context_free(struct tls_context *c)
     free(c);
 }
 
-/* ---- streams; struct tls is OpenSSL's SSL, under a name of ours ---- */
-
-static SSL *of(struct tls *t)
-{
-    return (SSL *)(void *)t;
-}
+/* ---- streams ---- */
 
 struct tls *tls_new(struct tls_context *c, int fd, bool called)
 {
+    struct tls *t = malloc(sizeof *t);
     SSL *s = SSL_new(c->ssl);
+    bool made = t != NULL && s != NULL && SSL_set_fd(s, fd) == 1;
 
-    if (s != NULL && SSL_set_fd(s, fd) != 1) {
-        SSL_free(s);
-        s = NULL;
-    }
     ERR_clear_error();
-    if (s == NULL)
+    if (!made) {
+        SSL_free(s);
+        free(t);
         return NULL;
+    }
     if (called)
         SSL_set_accept_state(s);
     else
         SSL_set_connect_state(s);
-    return (struct tls *)(void *)s;
+    *t = (struct tls){.ssl = s, .binding = c->binding};
+    return t;
+}
+
+int tls_expect_name(struct tls *t, const char *name)
+{
+    X509_VERIFY_PARAM *param = SSL_get0_param(t->ssl);
+
+    X509_VERIFY_PARAM_set_hostflags(param, X509_CHECK_FLAG_NO_PARTIAL_WILDCARDS);
+    /* An empty name would turn the check off. */
+    bool set = name[0] != 0 && (X509_VERIFY_PARAM_set1_ip_asc(param, name) == 1 ||
+                                (X509_VERIFY_PARAM_set1_host(param, name, 0) == 1 &&
+                                 SSL_set_tlsext_host_name(t->ssl, name) == 1));
+
+    ERR_clear_error();
+    return set ? 0 : -ERR_INVAL;
 }
 
 void tls_free(struct tls *t)
 {
     ERR_clear_error();
-    if (SSL_is_init_finished(of(t)))
-        SSL_shutdown(of(t));
-    SSL_free(of(t));
+    if (SSL_is_init_finished(t->ssl))
+        SSL_shutdown(t->ssl);
+    SSL_free(t->ssl);
     ERR_clear_error();
+    free(t);
 }
 
-int tls_handshake(struct tls *t, uint32_t *events, char why[TLS_WHY])
+/* Translates the result of a handshake step that did not complete. */
+static int handshake_stopped(struct tls *t, int rc, uint32_t *events, char why[TLS_WHY])
 {
-    ERR_clear_error();
-    errno = 0;
-    int rc = SSL_do_handshake(of(t));
-
-    if (rc == 1)
-        return 0;
-    switch (SSL_get_error(of(t), rc)) {
+    switch (SSL_get_error(t->ssl, rc)) {
     case SSL_ERROR_WANT_READ:
         *events = EPOLLIN;
         return -ERR_AGAIN;
@@ -167,11 +271,78 @@ int tls_handshake(struct tls *t, uint32_t *events, char why[TLS_WHY])
         ERR_clear_error();
         return -ERR_CLOSED;
     default: {
-        long verdict = SSL_get_verify_result(of(t));
+        long verdict = SSL_get_verify_result(t->ssl);
         explain(why, verdict == X509_V_OK ? "handshake" : X509_verify_cert_error_string(verdict));
         return -ERR_DENIED;
     }
     }
+}
+
+static int deny(char why[TLS_WHY], const char *reason)
+{
+    ERR_clear_error();
+    snprintf(why, TLS_WHY, "%s", reason);
+    return -ERR_DENIED;
+}
+
+/* The side is part of the proof, so that a peer cannot send ours back. */
+static bool binding_proof(struct tls *t, bool of_server, uint8_t out[MAC_BYTES])
+{
+    uint8_t text[1 + MAC_BYTES] = {of_server ? 'S' : 'C'};
+
+    if (SSL_export_keying_material(t->ssl, text + 1, MAC_BYTES, BINDING_LABEL,
+                                   sizeof BINDING_LABEL - 1, NULL, 0, 0) != 1)
+        return false;
+    mac_compute(slice_of(t->binding.key, MAC_BYTES), slice_of(text, sizeof text), out);
+    return true;
+}
+
+static int exchange_proofs(struct tls *t, uint32_t *events, char why[TLS_WHY])
+{
+    bool server = SSL_is_server(t->ssl) == 1;
+    uint8_t ours[MAC_BYTES], expected[MAC_BYTES];
+    uint8_t got[MAC_BYTES + 1]; /* the spare byte reveals a record that is too long */
+    size_t n = 0;
+
+    if (!binding_proof(t, server, ours) || !binding_proof(t, !server, expected))
+        return deny(why, "cannot derive the TLS exporter value");
+    if (!t->proof_sent && SSL_write_ex(t->ssl, ours, sizeof ours, &n) != 1)
+        return handshake_stopped(t, 0, events, why);
+    t->proof_sent = true;
+    if (SSL_read_ex(t->ssl, got, sizeof got, &n) != 1)
+        return handshake_stopped(t, 0, events, why);
+    if (n != MAC_BYTES || !mac_equal(got, expected, MAC_BYTES))
+        return deny(why, "the peer has a different cluster secret, or a proxy terminates TLS "
+                         "between the nodes");
+    t->bound = true;
+    return 0;
+}
+
+int tls_handshake(struct tls *t, uint32_t *events, char why[TLS_WHY])
+{
+    const unsigned char *agreed = NULL;
+    unsigned agreed_len = 0;
+
+    ERR_clear_error();
+    errno = 0;
+    int rc = SSL_do_handshake(t->ssl);
+
+    if (rc != 1)
+        return handshake_stopped(t, rc, events, why);
+    if (!t->binding.offered)
+        return 0;
+    SSL_get0_alpn_selected(t->ssl, &agreed, &agreed_len);
+    if (agreed_len > 0)
+        return exchange_proofs(t, events, why);
+    if (t->binding.required)
+        return deny(why, "protocol_min requires TLS channel binding, but the peer offers none: it "
+                         "speaks an older protocol, has no secret, or is behind a TLS proxy");
+    return 0;
+}
+
+bool tls_binding_declined(const struct tls *t)
+{
+    return t->binding.offered && !t->bound;
 }
 
 /* What recv() or send() would have said. After the handshake TLS 1.3 reads without having to write
@@ -199,9 +370,9 @@ ssize_t tls_recv(struct tls *t, void *to, size_t room)
     ASSERT(room >= TLS_RECORD);
     ERR_clear_error();
     errno = 0;
-    int rc = SSL_read_ex(of(t), to, room, &got);
+    int rc = SSL_read_ex(t->ssl, to, room, &got);
 
-    return rc == 1 ? (ssize_t)got : failed(of(t), rc, SSL_ERROR_WANT_READ);
+    return rc == 1 ? (ssize_t)got : failed(t->ssl, rc, SSL_ERROR_WANT_READ);
 }
 
 ssize_t tls_send(struct tls *t, const void *data, size_t len)
@@ -213,9 +384,9 @@ ssize_t tls_send(struct tls *t, const void *data, size_t len)
 
         ERR_clear_error();
         errno = 0;
-        int rc = SSL_write_ex(of(t), (const char *)data + sent, len - sent, &n);
+        int rc = SSL_write_ex(t->ssl, (const char *)data + sent, len - sent, &n);
         if (rc != 1) {
-            ssize_t verdict = failed(of(t), rc, SSL_ERROR_WANT_WRITE);
+            ssize_t verdict = failed(t->ssl, rc, SSL_ERROR_WANT_WRITE);
             if (verdict == 0)
                 errno = EPIPE;
             return sent > 0 && verdict < 0 && errno == EAGAIN ? (ssize_t)sent : -1;

@@ -3,9 +3,17 @@
  * every process that speaks TCP, and by the supervisor to check files before anything starts.
  *
  * Nothing older than TLS 1.3, no resumption, no early data (RFC 8446): nothing of one connection is
- * good for another. */
+ * good for another.
+ *
+ * Channel binding. Between nodes that speak protocol 3 and have a cluster secret, the handshake has one
+ * more step. The nodes agree on it by ALPN (RFC 7301). Each then sends one record: an HMAC, keyed by the
+ * secret, over its side and the connection's exporter value (RFC 8446, section 7.5). A relay that holds a
+ * valid certificate but not the secret has two connections with different exporter values, so it cannot
+ * pass the proofs on. */
 #ifndef CLOCKWISE_IPC_TLS_H
 #define CLOCKWISE_IPC_TLS_H
+
+#include "core/protocol.h"
 
 #include <stdbool.h>
 #include <stddef.h>
@@ -22,17 +30,33 @@ enum tls_verify {
     TLS_VERIFY_REQUIRED  /* a certificate signed by somebody in `ca` */
 };
 
+/* Where a context is used. */
+enum tls_role {
+    TLS_ROLE_NODE,   /* between nodes: the certificate must allow server use and client use */
+    TLS_ROLE_SERVER, /* on the client ports */
+    TLS_ROLE_CLIENT  /* in a tool */
+};
+
 /* Paths of PEM files. The certificate may be followed by intermediate ones; the key has no
- * passphrase. ca may be empty with TLS_VERIFY_NONE. cert may be empty, for a client that shows none. */
+ * passphrase. ca may be empty with TLS_VERIFY_NONE, and with TLS_ROLE_CLIENT, which then trusts the system's
+ * authorities. cert may be empty, for a client that shows none. */
 struct tls_conf {
     const char *cert, *key, *ca;
     enum tls_verify verify;
+    enum tls_role role;
+    /* Between nodes. With a secret, channel binding is offered if the range includes
+     * PROTOCOL_TLS_BINDING, and required if the range has no older version. */
+    const char *secret; /* may be NULL */
+    struct protocol_range protocol;
 };
+
+#define PROTOCOL_TLS_BINDING 3 /* the first node protocol with channel binding */
 
 struct tls_context;
 struct tls;
 
-/* Read the files. 0; -ERR_INVAL with a reason that names the file; -ERR_NOMEM, -ERR_NOFILES. Blocks for the files. */
+/* Read the files, and check that the key matches the certificate and that the certificate suits its role.
+ * 0; -ERR_INVAL with a reason that names the file; -ERR_NOMEM, -ERR_NOFILES. Blocks for the files. */
 int tls_context_new(struct tls_context **out, const struct tls_conf *conf, char why[TLS_WHY]);
 
 /* Streams made from it keep what they need. NULL is fine. */
@@ -42,12 +66,20 @@ void tls_context_free(struct tls_context *c);
  * connected to us. NULL without memory. */
 struct tls *tls_new(struct tls_context *c, int fd, bool called);
 
+/* Before a client's handshake: the server's certificate must be valid for this host name or IP address.
+ * A host name is also sent as SNI. -ERR_INVAL. */
+int tls_expect_name(struct tls *t, const char *name);
+
 /* Tells the other side that this is the end if that can be done at once, and frees the stream. */
 void tls_free(struct tls *t);
 
 /* One step of the handshake. 0: done. -ERR_AGAIN: when *events (EPOLLIN or EPOLLOUT) is due. Else it
  * has failed, with a reason. */
 int tls_handshake(struct tls *t, uint32_t *events, char why[TLS_WHY]);
+
+/* After the handshake: true if this side offered channel binding and the peer did not. If the peer then
+ * proves that it speaks PROTOCOL_TLS_BINDING, a relay has removed the offer. */
+bool tls_binding_declined(const struct tls *t);
 
 /* After the handshake: as recv() and send() with MSG_DONTWAIT, errno included. room must be at least
  * TLS_RECORD, so that nothing stays behind where epoll cannot see it. A send that was not taken

@@ -3,13 +3,17 @@
 #include "base/log.h"
 #include "workers/worker.h"
 
-static int read_files(const struct worker *w, enum tls_verify verify, struct tls_context **out,
-                      char why[TLS_WHY])
+static int read_files(const struct worker *w, enum tls_role role, enum tls_verify verify,
+                      struct tls_context **out, char why[TLS_WHY])
 {
     struct tls_conf conf = {.cert = w->conf.security.tls_cert,
                             .key = w->conf.security.tls_key,
                             .ca = w->conf.security.tls_ca,
-                            .verify = verify};
+                            .verify = verify,
+                            .role = role,
+                            .secret = role == TLS_ROLE_NODE ? w->conf.cluster.secret : NULL,
+                            .protocol = {.oldest = (uint8_t)w->conf.cluster.protocol_min,
+                                         .newest = (uint8_t)w->conf.cluster.protocol_max}};
 
     return tls_context_new(out, &conf, why);
 }
@@ -26,9 +30,10 @@ static int replace(struct worker *w, char why[TLS_WHY])
     int rc = 0;
 
     if (w->conf.security.tls)
-        rc = read_files(w, of_clients[w->conf.security.tls_auth_clients], &client, why);
+        rc = read_files(w, TLS_ROLE_SERVER, of_clients[w->conf.security.tls_auth_clients], &client,
+                        why);
     if (rc == 0 && w->conf.security.tls_cluster)
-        rc = read_files(w, TLS_VERIFY_REQUIRED, &peer, why);
+        rc = read_files(w, TLS_ROLE_NODE, TLS_VERIFY_REQUIRED, &peer, why);
     if (rc != 0) {
         tls_context_free(client);
         return rc;

@@ -289,6 +289,125 @@ static void garbage_ends_the_handshake_with_an_error_and_nothing_worse(void **st
     tls_context_free(c);
 }
 
+static void a_key_that_does_not_match_the_certificate_is_refused(void **state)
+{
+    static const char *const keys[] = {"client", "rsa"};
+    struct tls_context *c;
+
+    (void)state;
+    for (size_t i = 0; i < 2; i++) {
+        char why[TLS_WHY] = "";
+
+        assert_int_equal(context(&c, "node", keys[i], "ca", TLS_VERIFY_NONE, why), -ERR_INVAL);
+        assert_non_null(strstr(why, "the key does not match the certificate"));
+    }
+}
+
+static int context_as(struct tls_context **out, const char *name, struct tls_conf conf,
+                      char why[TLS_WHY])
+{
+    char paths[3][128];
+
+    snprintf(paths[0], sizeof paths[0], "%s/%s.crt", dir, name);
+    snprintf(paths[1], sizeof paths[1], "%s/%s.key", dir, name);
+    snprintf(paths[2], sizeof paths[2], "%s/ca.crt", dir);
+    conf.cert = paths[0];
+    conf.key = paths[1];
+    conf.ca = paths[2];
+    conf.verify = TLS_VERIFY_REQUIRED;
+    return tls_context_new(out, &conf, why);
+}
+
+static void a_certificate_without_client_use_serves_clients_but_not_the_cluster(void **state)
+{
+    struct tls_context *c;
+    char why[TLS_WHY] = "";
+
+    (void)state;
+    assert_int_equal(context_as(&c, "server-only", (struct tls_conf){.role = TLS_ROLE_NODE}, why),
+                     -ERR_INVAL);
+    assert_non_null(strstr(why, "does not allow TLS client use"));
+    assert_int_equal(context_as(&c, "server-only", (struct tls_conf){.role = TLS_ROLE_SERVER}, why),
+                     0);
+    tls_context_free(c);
+}
+
+static void a_client_accepts_only_a_certificate_for_the_name_it_expects(void **state)
+{
+    static const struct {
+        const char *certificate, *name;
+        int result;
+    } cases[] = {{"node", "127.0.0.1", 0},
+                 {"node", "::1", 0},
+                 {"node", "localhost", 0},
+                 {"node", "127.0.0.2", -ERR_DENIED},
+                 {"node", "db1.example", -ERR_DENIED},
+                 {"elsewhere", "db1.example", 0},
+                 {"elsewhere", "127.0.0.1", -ERR_DENIED}};
+
+    (void)state;
+    for (size_t i = 0; i < sizeof cases / sizeof cases[0]; i++) {
+        struct tls_context *c = good(cases[i].certificate, "ca", TLS_VERIFY_REQUIRED);
+        struct wire a, b;
+
+        connect_pair(&a, &b, c, c);
+        assert_int_equal(tls_expect_name(a.tls, ""), -ERR_INVAL);
+        assert_int_equal(tls_expect_name(a.tls, cases[i].name), 0);
+        assert_int_equal(shake(&a, &b), cases[i].result);
+        wire_close(&a);
+        wire_close(&b);
+        tls_context_free(c);
+    }
+}
+
+static struct tls_context *member(const char *secret, uint8_t oldest, uint8_t newest)
+{
+    struct tls_context *c;
+    char why[TLS_WHY] = "";
+
+    assert_int_equal(context_as(&c, "node",
+                                (struct tls_conf){.secret = secret, .protocol = {oldest, newest}},
+                                why),
+                     0);
+    return c;
+}
+
+static void channel_binding_follows_the_secrets_and_protocol_versions(void **state)
+{
+    static const struct {
+        uint8_t our_oldest;
+        const char *their_secret;
+        uint8_t their_newest;
+        int result;
+        bool declined;
+    } cases[] = {{1, "secret", 3, 0, false},           {3, "secret", 3, 0, false},
+                 {1, "other", 3, -ERR_DENIED, false},  {1, "secret", 2, 0, true},
+                 {3, "secret", 2, -ERR_DENIED, false}, {3, "", 3, -ERR_DENIED, false}};
+
+    (void)state;
+    for (size_t i = 0; i < 2 * sizeof cases / sizeof cases[0]; i++) {
+        struct tls_context *ours = member("secret", cases[i / 2].our_oldest, 3);
+        struct tls_context *theirs =
+            member(cases[i / 2].their_secret, 1, cases[i / 2].their_newest);
+        struct wire us, them;
+
+        if (i % 2 == 0)
+            connect_pair(&us, &them, ours, theirs);
+        else
+            connect_pair(&them, &us, theirs, ours);
+        tls_context_free(ours); /* as a reload does */
+        tls_context_free(theirs);
+        assert_int_equal(shake(&us, &them), cases[i / 2].result);
+        if (cases[i / 2].result == 0) {
+            assert_false(wire_downgraded(&us, 2));
+            assert_int_equal(wire_downgraded(&us, 3), cases[i / 2].declined);
+            assert_false(wire_downgraded(&them, 3));
+        }
+        wire_close(&us);
+        wire_close(&them);
+    }
+}
+
 int main(void)
 {
     const struct CMUnitTest tests[] = {
@@ -299,6 +418,10 @@ int main(void)
         cmocka_unit_test(files_that_cannot_be_used_are_refused_with_their_names),
         cmocka_unit_test(a_handshake_that_comes_byte_by_byte_gets_as_far_as_a_whole_one),
         cmocka_unit_test(garbage_ends_the_handshake_with_an_error_and_nothing_worse),
+        cmocka_unit_test(a_key_that_does_not_match_the_certificate_is_refused),
+        cmocka_unit_test(a_certificate_without_client_use_serves_clients_but_not_the_cluster),
+        cmocka_unit_test(a_client_accepts_only_a_certificate_for_the_name_it_expects),
+        cmocka_unit_test(channel_binding_follows_the_secrets_and_protocol_versions),
     };
 
     signal(SIGPIPE, SIG_IGN);
