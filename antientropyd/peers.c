@@ -20,6 +20,7 @@
 #include <errno.h>
 #include <netinet/in.h>
 #include <netinet/tcp.h>
+#include <stdio.h>
 #include <stdlib.h>
 #include <sys/socket.h>
 #include <unistd.h>
@@ -41,6 +42,7 @@ struct peer {
     struct peers *set;
     struct peer *next;
     struct wire wire;
+    char address[LIMIT_ADDR]; /* for the log */
     struct loop_watch watch;
     struct frame_reader in;
     struct buf hello, out; /* what is not sent: of the handshake, and after it */
@@ -66,6 +68,7 @@ struct peers {
     struct peer *first;
     uint32_t strangers;
     struct peers_stats stats;
+    struct log_limit refusal_log, format_log;
     uint64_t budget;    /* bytes a second */
     int64_t tokens;     /* bytes that may be sent now; negative: overdrawn */
     uint64_t tokens_us; /* when they were counted */
@@ -115,6 +118,18 @@ void peer_drop(struct peer *p)
 
 /* ---- the handshake ---- */
 
+static void log_refusal(const struct peer *p, const char *step, const char *why)
+{
+    log_limited(&p->set->refusal_log, LOG_WARN, "%s of a repair connection %s %s failed: %s", step,
+                p->ours ? "to" : "from", p->address, why);
+}
+
+static int refuse(const struct peer *p, int rc, const char *why)
+{
+    log_refusal(p, "authentication", why);
+    return rc;
+}
+
 static void make_proof(const struct peers *s, const struct repair_HELLO *h, char role,
                        const uint8_t *caller, const uint8_t *called, uint8_t out[MAC_BYTES])
 {
@@ -151,13 +166,17 @@ static int say_hello(struct peer *p, bool with_proof)
     return frame_append_repair(&p->hello, &m);
 }
 
-static int check_hello(const struct peers *s, const struct repair_HELLO *h)
+static int check_hello(const struct peer *p, const struct repair_HELLO *h)
 {
+    const struct peers *s = p->set;
+
     if (h->node.len != NODE_ID_BYTES || h->nonce.len != NONCE || h->cluster.len >= LIMIT_NAME)
-        return -ERR_FORMAT;
+        return refuse(p, -ERR_FORMAT, WIRE_WHY_MALFORMED);
     if (protocol_common(s->conf.protocol, protocol_unpack(h->protocol)) == 0)
-        return -ERR_VERSION;
-    return slice_equal(h->cluster, slice_str(s->conf.cluster)) ? 0 : -ERR_DENIED;
+        return refuse(p, -ERR_VERSION, WIRE_WHY_VERSION);
+    return slice_equal(h->cluster, slice_str(s->conf.cluster))
+               ? 0
+               : refuse(p, -ERR_DENIED, WIRE_WHY_CLUSTER);
 }
 
 static int verify(const struct peer *p, const struct repair_HELLO *h)
@@ -167,11 +186,14 @@ static int verify(const struct peer *p, const struct repair_HELLO *h)
 
     if (s->conf.secret[0] == 0)
         return 0;
-    if (h->proof.len != MAC_BYTES)
-        return -ERR_DENIED;
     make_proof(s, h, p->ours ? 'd' : 'c', p->ours ? p->nonce : p->their_nonce,
                p->ours ? p->their_nonce : p->nonce, proof);
-    return mac_equal(proof, h->proof.data, MAC_BYTES) ? 0 : -ERR_DENIED;
+    if (h->proof.len != MAC_BYTES || !mac_equal(proof, h->proof.data, MAC_BYTES))
+        return refuse(p, -ERR_DENIED, WIRE_WHY_SECRET);
+    /* The proof covers the peer's protocol range, so a relay cannot make the peer look older. */
+    if (wire_downgraded(&p->wire, protocol_common(s->conf.protocol, protocol_unpack(h->protocol))))
+        return refuse(p, -ERR_DENIED, WIRE_WHY_DOWNGRADE);
+    return 0;
 }
 
 /* One that has left still has things to give. */
@@ -252,7 +274,7 @@ static int take(struct peer *p, struct slice payload)
     }
     if (m.kind != REPAIR_HELLO)
         return -ERR_FORMAT;
-    rc = check_hello(s, &m.u.HELLO);
+    rc = check_hello(p, &m.u.HELLO);
     if (rc != 0)
         return rc;
     return p->ours ? hear(p, &m.u.HELLO) : p->greeted ? admit(p, &m.u.HELLO) : greet(p, &m.u.HELLO);
@@ -374,6 +396,8 @@ static bool connected(struct peer *p)
         return false;
     }
     if (rc != 0) {
+        if (rc == -ERR_DENIED)
+            log_refusal(p, "TLS handshake", why);
         s->stats.denied += rc == -ERR_DENIED;
         peer_drop(p);
     }
@@ -425,7 +449,9 @@ static void on_peer(void *arg, uint32_t events)
     if (p->state == PEER_DEAD)
         return;
     if (rc == -ERR_FORMAT)
-        log_warn("another antientropyd breaks the rules: connection dropped");
+        log_limited(&p->set->format_log, LOG_WARN,
+                    "closing the repair connection with %s: it sent an invalid message",
+                    p->address);
     if (rc != 0 || !flush(p)) {
         peer_drop(p);
         return;
@@ -464,11 +490,19 @@ static struct peer *make_peer(struct peers *s, int fd, bool ours)
 static void on_accept(void *arg, uint32_t events)
 {
     struct peers *s = arg;
-    int fd = accept4(s->conf.listen_fd, NULL, NULL, SOCK_NONBLOCK | SOCK_CLOEXEC);
+    struct sockaddr_storage from;
+    socklen_t from_len = sizeof from;
+    uint16_t port;
+    int fd = accept4(s->conf.listen_fd, (struct sockaddr *)&from, &from_len,
+                     SOCK_NONBLOCK | SOCK_CLOEXEC);
 
     (void)events;
-    if (fd < 0)
+    if (fd < 0) {
+        /* Without a free descriptor the listener stays readable. peers_tick() resumes accepting. */
+        if (errno != EAGAIN && errno != EINTR && errno != ECONNABORTED)
+            loop_remove(s->loop, &s->listener);
         return;
+    }
     if (s->strangers >= STRANGERS) {
         close(fd);
         return;
@@ -477,6 +511,7 @@ static void on_accept(void *arg, uint32_t events)
 
     if (p == NULL)
         return;
+    sockaddr_read(&from, p->address, &port);
     rand_bytes(p->nonce, sizeof p->nonce);
     s->strangers++;
 }
@@ -526,8 +561,10 @@ struct peer *peers_call(struct peers *s, const struct member *m)
         return NULL;
     struct peer *p = make_peer(s, fd, true);
 
-    if (p != NULL)
+    if (p != NULL) {
         p->id = m->id;
+        snprintf(p->address, sizeof p->address, "%s", m->address);
+    }
     return p;
 }
 
@@ -560,6 +597,8 @@ void peers_tick(struct peers *s)
 {
     uint64_t now = clock_mono_us();
 
+    if (s->conf.listen_fd >= 0 && s->listener.events == 0)
+        (void)loop_add(s->loop, &s->listener, s->conf.listen_fd, EPOLLIN, on_accept, s);
     for (struct peer *p = s->first; p != NULL; p = p->next) {
         if (p->state != PEER_DEAD && p->state != PEER_UP && now - p->begun_us > HELLO_US) {
             s->stats.denied += !p->ours;

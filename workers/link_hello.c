@@ -55,27 +55,37 @@ int link_hello_append(const struct link_set *s, struct buf *out, enum link_role 
     return frame_append_msg(out, &m);
 }
 
-int link_hello_check(const struct link_set *s, const struct msg_HELLO *h)
+static int refuse(int rc, const char *reason, const char **why)
+{
+    *why = reason;
+    return rc;
+}
+
+int link_hello_check(const struct link_set *s, const struct msg_HELLO *h, const char **why)
 {
     if (h->node.len != NODE_ID_BYTES || h->nonce.len != LINK_NONCE ||
         h->cluster.len >= LIMIT_NAME || h->worker >= LIMIT_WORKERS)
-        return -ERR_FORMAT;
+        return refuse(-ERR_FORMAT, WIRE_WHY_MALFORMED, why);
     if (protocol_common(s->conf.protocol, protocol_unpack(h->protocol)) == 0)
-        return -ERR_VERSION;
+        return refuse(-ERR_VERSION, WIRE_WHY_VERSION, why);
     if (!slice_equal(h->cluster, slice_str(s->conf.cluster)))
-        return -ERR_DENIED;
+        return refuse(-ERR_DENIED, WIRE_WHY_CLUSTER, why);
     return 0;
 }
 
-int link_hello_verify(const struct link_set *s, const struct msg_HELLO *h, enum link_role role,
-                      const uint8_t *caller_nonce, const uint8_t *called_nonce)
+int link_hello_verify(const struct link_set *s, const struct wire *w, const struct msg_HELLO *h,
+                      enum link_role role, const uint8_t *caller_nonce, const uint8_t *called_nonce,
+                      const char **why)
 {
     uint8_t proof[MAC_BYTES];
 
     if (s->conf.secret[0] == 0)
         return 0;
-    if (h->proof.len != MAC_BYTES)
-        return -ERR_DENIED;
     make_proof(s, h, role, caller_nonce, called_nonce, proof);
-    return mac_equal(proof, h->proof.data, MAC_BYTES) ? 0 : -ERR_DENIED;
+    if (h->proof.len != MAC_BYTES || !mac_equal(proof, h->proof.data, MAC_BYTES))
+        return refuse(-ERR_DENIED, WIRE_WHY_SECRET, why);
+    /* The proof covers the peer's protocol range, so a relay cannot make the peer look older. */
+    if (wire_downgraded(w, protocol_common(s->conf.protocol, protocol_unpack(h->protocol))))
+        return refuse(-ERR_DENIED, WIRE_WHY_DOWNGRADE, why);
+    return 0;
 }

@@ -3,6 +3,7 @@
 #define CLOCKWISE_WORKERS_LINK_IMPL_H
 
 #include "base/buf.h"
+#include "base/log.h"
 #include "ipc/frame.h"
 #include "ipc/msg_codec.h"
 #include "ipc/wire.h"
@@ -62,6 +63,7 @@ struct link {
 struct inlink {
     struct link_set *set;
     struct wire wire;
+    char address[LIMIT_ADDR]; /* of the caller, for the log */
     struct loop_watch watch;
     struct frame_reader in;
     struct buf out; /* HELLO and PONG */
@@ -92,6 +94,8 @@ struct link_set {
     struct msg_codec *codec;
     struct tls_context *tls; /* of new connections; NULL: plain */
     struct link_set_stats stats;
+    struct log_limit
+        refusal_log[2]; /* failed handshakes: [0] of links that we make, [1] of accepted ones */
 
     uint16_t self, members; /* of the newest view; self RING_NO_OWNER: none yet */
     struct node_id member_id[LIMIT_MEMBERS];
@@ -168,11 +172,13 @@ enum link_role { LINK_CALLER = 'C', LINK_CALLED = 'D' };
 int link_hello_append(const struct link_set *s, struct buf *out, enum link_role role,
                       const uint8_t *caller_nonce, const uint8_t *called_nonce, uint32_t to_worker,
                       bool with_proof);
-/* Is this HELLO of a worker that speaks to us rightly? -ERR_DENIED, -ERR_VERSION, -ERR_FORMAT. */
-int link_hello_check(const struct link_set *s, const struct msg_HELLO *h);
-/* Does it prove to know the secret? -ERR_DENIED. */
-int link_hello_verify(const struct link_set *s, const struct msg_HELLO *h, enum link_role role,
-                      const uint8_t *caller_nonce, const uint8_t *called_nonce);
+/* Is this HELLO of a worker that speaks to us rightly? -ERR_DENIED, -ERR_VERSION, -ERR_FORMAT, with a reason. */
+int link_hello_check(const struct link_set *s, const struct msg_HELLO *h, const char **why);
+/* Does it prove to know the secret, and is the wire bound to that proof where both nodes can do so?
+ * -ERR_DENIED, with a reason. */
+int link_hello_verify(const struct link_set *s, const struct wire *w, const struct msg_HELLO *h,
+                      enum link_role role, const uint8_t *caller_nonce, const uint8_t *called_nonce,
+                      const char **why);
 
 /* link_set.c */
 uint16_t link_set_member(const struct link_set *s, const struct node_id *id);

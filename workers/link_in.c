@@ -3,6 +3,7 @@
 #include "base/clock.h"
 #include "base/err.h"
 #include "base/rand.h"
+#include "ipc/sockaddr.h"
 #include "workers/link_impl.h"
 
 #include <errno.h>
@@ -72,10 +73,16 @@ static bool flush(struct inlink *i)
     return true;
 }
 
-static int greet(struct inlink *i, const struct msg_HELLO *h)
+static void log_refusal(struct inlink *i, const char *step, const char *why)
+{
+    log_limited(&i->set->refusal_log[1], LOG_WARN,
+                "%s of a connection from %s to the peer port failed: %s", step, i->address, why);
+}
+
+static int greet(struct inlink *i, const struct msg_HELLO *h, const char **why)
 {
     struct link_set *s = i->set;
-    int rc = link_hello_check(s, h);
+    int rc = link_hello_check(s, h, why);
 
     if (rc != 0)
         return rc;
@@ -99,10 +106,10 @@ static int tell_leaving(struct inlink *i)
     return frame_append_msg(&i->out, &m);
 }
 
-static int admit(struct inlink *i, const struct msg_HELLO *h)
+static int admit(struct inlink *i, const struct msg_HELLO *h, const char **why)
 {
     struct link_set *s = i->set;
-    int rc = link_hello_check(s, h);
+    int rc = link_hello_check(s, h, why);
 
     if (rc != 0)
         return rc;
@@ -110,7 +117,7 @@ static int admit(struct inlink *i, const struct msg_HELLO *h)
         h->incarnation != i->incarnation || h->to_worker != s->conf.worker ||
         memcmp(h->nonce.data, i->their_nonce, LINK_NONCE) != 0)
         return -ERR_DENIED;
-    rc = link_hello_verify(s, h, LINK_CALLER, i->their_nonce, i->nonce);
+    rc = link_hello_verify(s, &i->wire, h, LINK_CALLER, i->their_nonce, i->nonce, why);
     if (rc != 0)
         return rc;
     i->known = true;
@@ -129,9 +136,14 @@ static int take(struct inlink *i, const struct msg *m)
     struct link_set *s = i->set;
 
     if (!i->known) {
+        const char *why = NULL; /* stays so for refusals that a ring change makes normal */
+
         if (m->kind != MSG_HELLO)
             return -ERR_FORMAT;
-        return i->greeted ? admit(i, &m->u.HELLO) : greet(i, &m->u.HELLO);
+        int rc = i->greeted ? admit(i, &m->u.HELLO, &why) : greet(i, &m->u.HELLO, &why);
+        if (why != NULL)
+            log_refusal(i, "authentication", why);
+        return rc;
     }
     uint16_t member = link_set_member(s, &i->node);
     if (member == RING_NO_OWNER)
@@ -192,6 +204,8 @@ static bool shake(struct inlink *i)
         loop_modify(i->set->loop, &i->watch, rc == 0 ? (uint32_t)EPOLLIN : wanted);
         return rc == 0;
     }
+    if (rc == -ERR_DENIED)
+        log_refusal(i, "TLS handshake", why);
     i->set->stats.dropped_handshake++;
     drop(i);
     return false;
@@ -209,6 +223,9 @@ static bool hear(struct inlink *i, bool all)
         if (n < 0 && (errno == EAGAIN || errno == EINTR))
             break;
         if (n <= 0) {
+            /* The caller checks our proof first, and hangs up if it is wrong. */
+            if (i->greeted && !i->known && i->set->conf.secret[0] != 0)
+                log_refusal(i, "authentication", WIRE_WHY_HUNG_UP);
             lose(i);
             return false;
         }
@@ -260,7 +277,11 @@ static void on_accept(void *arg, uint32_t events)
 
     (void)events;
     for (int k = 0; k < ACCEPTS_PER_TURN; k++) {
-        int fd = accept4(s->conf.listen_fd, NULL, NULL, SOCK_NONBLOCK | SOCK_CLOEXEC);
+        struct sockaddr_storage from;
+        socklen_t from_len = sizeof from;
+        uint16_t port;
+        int fd = accept4(s->conf.listen_fd, (struct sockaddr *)&from, &from_len,
+                         SOCK_NONBLOCK | SOCK_CLOEXEC);
         struct inlink *i = fd < 0 || s->strangers >= LINK_STRANGERS ? NULL : calloc(1, sizeof *i);
 
         if (fd < 0) {
@@ -276,6 +297,7 @@ static void on_accept(void *arg, uint32_t events)
         }
         i->set = s;
         wire_init(&i->wire, fd);
+        sockaddr_read(&from, i->address, &port);
         i->begun_us = clock_mono_us();
         setsockopt(fd, IPPROTO_TCP, TCP_NODELAY, &one, sizeof one);
         frame_reader_init(&i->in, STRANGER_FRAME);

@@ -163,6 +163,12 @@ void link_out_expect(struct link *l)
         link_out_connect(l);
 }
 
+static void log_refusal(struct link *l, const char *step, const char *why)
+{
+    log_limited(&l->set->refusal_log[0], LOG_WARN, "%s with the worker at %s:%u failed: %s", step,
+                l->address, l->port, why);
+}
+
 /* Is the connection there, and its TLS handshake done if there is one? */
 static bool connected(struct link *l)
 {
@@ -185,11 +191,10 @@ static bool connected(struct link *l)
         loop_modify(l->set->loop, &l->watch, wanted);
         return false;
     }
-    if (rc == -ERR_DENIED) {
+    if (rc == -ERR_DENIED)
         l->set->stats.dropped_handshake++;
-        if (!l->failed)
-            log_warn("TLS handshake with the worker at %s:%u failed: %s", l->address, l->port, why);
-    }
+    if (rc != 0 && l->wire.tls != NULL)
+        log_refusal(l, "TLS handshake", why);
     if (rc != 0)
         link_out_fail(l);
     return rc == 0;
@@ -212,14 +217,17 @@ static int finish_greeting(struct link *l, const struct msg *m)
 {
     struct link_set *s = l->set;
     const struct msg_HELLO *h = &m->u.HELLO;
+    const char *why = NULL;
 
     if (m->kind != MSG_HELLO)
         return -ERR_FORMAT;
-    int rc = link_hello_check(s, h);
+    int rc = link_hello_check(s, h, &why);
     if (rc == 0 && (memcmp(h->node.data, l->node.b, NODE_ID_BYTES) != 0 || h->worker != l->worker))
         rc = -ERR_DENIED; /* somebody else lives there now */
     if (rc == 0)
-        rc = link_hello_verify(s, h, LINK_CALLED, l->nonce, h->nonce.data);
+        rc = link_hello_verify(s, &l->wire, h, LINK_CALLED, l->nonce, h->nonce.data, &why);
+    if (why != NULL)
+        log_refusal(l, "authentication", why);
     if (rc == 0)
         rc = link_hello_append(s, &l->hello, LINK_CALLER, l->nonce, h->nonce.data, l->worker, true);
     if (rc != 0)
