@@ -13,6 +13,7 @@
 #include <string.h>
 #include <sys/epoll.h>
 #include <sys/socket.h>
+#include <sys/un.h>
 #include <unistd.h>
 
 #define LARGEST_REPLY ((size_t)16 << 20)
@@ -32,7 +33,7 @@ static int wait_for(struct resp_client *c, short events)
     do
         n = poll(&p, 1, (int)c->timeout_ms);
     while (n < 0 && errno == EINTR);
-    return n > 0 ? 0 : fail(c, -ERR_TIMEOUT, "no answer in time");
+    return n > 0 ? 0 : fail(c, -ERR_TIMEOUT, "timed out waiting for the node");
 }
 
 static int connect_one(struct resp_client *c, const struct addrinfo *a)
@@ -64,11 +65,16 @@ static int shake(struct resp_client *c, const struct resp_client_conf *conf)
     struct tls_conf files = {.cert = conf->cert,
                              .key = conf->key,
                              .ca = conf->ca,
-                             .verify = conf->ca[0] != 0 ? TLS_VERIFY_REQUIRED : TLS_VERIFY_NONE};
+                             .verify = conf->insecure || conf->ca[0] == 0 ? TLS_VERIFY_NONE
+                                                                          : TLS_VERIFY_REQUIRED,
+                             .role = TLS_ROLE_CLIENT};
+    const char *name = conf->server_name != NULL ? conf->server_name : conf->host;
     int rc = tls_context_new(&c->tls, &files, c->why);
 
-    if (rc == 0)
-        rc = wire_secure(&c->wire, c->tls, false);
+    if (rc == 0 && wire_secure(&c->wire, c->tls, false) != 0)
+        rc = fail(c, -ERR_NOMEM, err_text(-ERR_NOMEM));
+    if (rc == 0 && tls_expect_name(c->wire.tls, name) != 0)
+        rc = fail(c, -ERR_INVAL, "the TLS server name is neither a host name nor an IP address");
     while (rc == 0 && !wire_ready(&c->wire)) {
         uint32_t events = EPOLLIN;
 
@@ -76,7 +82,29 @@ static int shake(struct resp_client *c, const struct resp_client_conf *conf)
         if (rc == -ERR_AGAIN)
             rc = wait_for(c, events == EPOLLOUT ? POLLOUT : POLLIN);
     }
+    if (rc == -ERR_DENIED && strstr(c->why, "certificate verify failed") != NULL) {
+        size_t len = strlen(c->why);
+
+        snprintf(c->why + len, sizeof c->why - len, "; %s",
+                 strstr(c->why, "mismatch") != NULL
+                     ? "pass the name in the node's certificate with --sni"
+                     : "check the node's certificate and --cacert");
+    }
     return rc;
+}
+
+static int connect_unix(struct resp_client *c, const char *path)
+{
+    struct sockaddr_un address = {.sun_family = AF_UNIX};
+    const struct addrinfo a = {.ai_family = AF_UNIX,
+                               .ai_socktype = SOCK_STREAM,
+                               .ai_addr = (struct sockaddr *)&address,
+                               .ai_addrlen = sizeof address};
+
+    if (path[0] == 0 || strlen(path) >= sizeof address.sun_path)
+        return fail(c, -ERR_INVAL, "a Unix socket's path must have 1 to 107 bytes");
+    memcpy(address.sun_path, path, strlen(path));
+    return connect_one(c, &a);
 }
 
 int resp_client_open(struct resp_client *c, const struct resp_client_conf *conf)
@@ -88,6 +116,8 @@ int resp_client_open(struct resp_client *c, const struct resp_client_conf *conf)
     c->wire.fd = -1;
     c->timeout_ms = conf->timeout_ms;
     signal(SIGPIPE, SIG_IGN);
+    if (conf->socket != NULL)
+        return connect_unix(c, conf->socket);
     int rc = getaddrinfo(conf->host, conf->port, &hints, &list);
     if (rc != 0)
         return fail(c, -ERR_NOTFOUND, gai_strerror(rc));
@@ -134,7 +164,7 @@ static int receive_more(struct resp_client *c)
             return 0;
         }
         if (n == 0)
-            return fail(c, -ERR_CLOSED, "the node has closed the connection");
+            return fail(c, -ERR_CLOSED, "the node closed the connection");
         if (errno == EAGAIN && wait_for(c, POLLIN) != 0)
             return -ERR_TIMEOUT;
         if (errno != EAGAIN && errno != EINTR)
@@ -193,6 +223,6 @@ int resp_client_call(struct resp_client *c, const char *const *words, unsigned c
     while (rc == 0 && (n = buf_len(&c->in) == 0 ? 0 : parse(&c->in, text, &error)) == 0)
         rc = receive_more(c);
     if (rc == 0 && n < 0)
-        rc = fail(c, -ERR_FORMAT, "that is no reply in the Redis protocol");
+        rc = fail(c, -ERR_FORMAT, "the reply is not in the Redis protocol; is this a client port?");
     return rc == 0 && error ? -ERR_DENIED : rc;
 }

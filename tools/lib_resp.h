@@ -21,7 +21,10 @@ struct resp_client_conf {
     const char *host, *port;
     uint32_t timeout_ms;
     bool tls;
-    const char *cert, *key, *ca; /* with tls; may be empty */
+    const char *cert, *key, *ca; /* with tls; may be empty. No ca: the system's authorities */
+    const char *server_name;     /* that the certificate must have; NULL: host */
+    bool insecure;               /* accept any certificate */
+    const char *socket;          /* a Unix socket, in place of host, port and TLS; NULL: none */
 };
 
 /* Connect. 0 or an error with a reason in c->why. Close it in either case. */
