@@ -16,6 +16,8 @@
  *                         shows less room than there is
  *          counters       the worker's loop; see counter.h
  *          hists[]        the worker's loop; see base/hist.h. name, then the histogram
+ *          hint_dropped_us, peers[]  the worker's loop, every 100 ms; gossipd reports them together with
+ *                         the age of the heartbeat
  *          vnodes[]       the worker's loop, row p is partition p. `state` is stored last with
  *                         release; a reader may see numbers of different moments in one row
  *
@@ -76,6 +78,12 @@ struct worker_vnode {
     _Atomic uint64_t buffered_bytes; /* of write buffers: what a flush has not seen yet */
 };
 
+/* How this worker stands with one member of the ring view. */
+struct worker_peer {
+    _Atomic uint32_t hints;       /* held for it */
+    _Atomic uint32_t unreachable; /* 1: the link to at least one of its workers is down */
+};
+
 struct worker_named_hist {
     char name[64];
     struct hist hist;
@@ -94,6 +102,8 @@ struct worker_body {
     struct worker_inbox inbox[LIMIT_WORKERS];
     struct counter_block counters __attribute__((aligned(64)));
     struct worker_named_hist hists[WORKER_HIST_COUNT];
+    _Atomic uint64_t hint_dropped_us; /* clock_mono_us() when a hint was last dropped; 0: never */
+    struct worker_peer peers[LIMIT_MEMBERS];
     struct worker_vnode vnodes[]; /* partitions of them */
 };
 

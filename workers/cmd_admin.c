@@ -11,7 +11,7 @@ static void answer_admin(struct pending *p, uint32_t part, const struct coord_re
 
     (void)part;
     if (answer->status != 0 || text.len == 0)
-        call_fail(p, out, "ERR gossipd has not answered: %s",
+        call_fail(p, out, "ERR gossipd did not answer: %s",
                   err_text(answer->status != 0 ? answer->status : -ERR_FORMAT));
     else if (text.data[0] == '-')
         call_fail(p, out, "ERR %.*s", (int)(text.len - 1), (const char *)text.data + 1);

@@ -85,13 +85,17 @@ enum call_result cmd_cluster_slots(struct call *call)
 }
 
 static void write_shard_node(struct resp_out *out, const struct member *m, uint16_t worker,
-                             const char *id, const char *role)
+                             const char *id, const char *role, bool tls)
 {
-    resp_map(out, 7);
+    resp_map(out, tls ? 8 : 7);
     resp_text(out, "id");
     resp_text(out, id);
     resp_text(out, "port");
     resp_integer(out, m->worker_port + worker);
+    if (tls) {
+        resp_text(out, "tls-port");
+        resp_integer(out, m->worker_port + worker);
+    }
     resp_text(out, "ip");
     resp_text(out, m->address);
     resp_text(out, "endpoint");
@@ -105,7 +109,7 @@ static void write_shard_node(struct resp_out *out, const struct member *m, uint1
 }
 
 static void write_shard(struct resp_out *out, const struct cluster_map *map, const struct member *m,
-                        uint16_t worker, uint32_t at)
+                        uint16_t worker, uint32_t at, bool tls)
 {
     uint16_t p = map->first[at];
     uint32_t start, end;
@@ -121,7 +125,7 @@ static void write_shard(struct resp_out *out, const struct cluster_map *map, con
     }
     resp_text(out, "nodes");
     resp_array(out, 1);
-    write_shard_node(out, m, worker, id, "master");
+    write_shard_node(out, m, worker, id, "master", tls);
 }
 
 /* A partition by itself, with its replicas. */
@@ -140,11 +144,11 @@ static void write_partition(struct resp_out *out, const struct engine *e,
     resp_text(out, "nodes");
     resp_array(out, 1 + count_replicas(e, map, p));
     cluster_map_worker_id(m, map->worker[p], id);
-    write_shard_node(out, m, map->worker[p], id, "master");
+    write_shard_node(out, m, map->worker[p], id, "master", e->conf.tls != NULL);
     for (unsigned i = 0; cluster_map_next_replica(e, map, p, &i, &member, &worker);) {
         m = &map->view->members[member];
         cluster_map_replica_id(map, p, m, worker, id);
-        write_shard_node(out, m, worker, id, "replica");
+        write_shard_node(out, m, worker, id, "replica", e->conf.tls != NULL);
     }
 }
 
@@ -165,7 +169,7 @@ enum call_result cmd_cluster_shards(struct call *call)
 
             if (e->conf.advertise_replicas && map->first[at] != CLUSTER_MAP_NONE)
                 continue;
-            write_shard(&list, map, m, w, at);
+            write_shard(&list, map, m, w, at, e->conf.tls != NULL);
             shards++;
         }
     }
@@ -247,7 +251,13 @@ enum call_result cmd_cluster_info(struct call *call)
     bool ready = map != NULL;
     unsigned workers = 0, replicas = 0;
     unsigned long long epoch = ready ? v->epoch : 0;
+    struct worker_info info;
     char text[512];
+
+    cmd_get_info(call, &info);
+
+    unsigned assigned = ready ? LIMIT_SLOTS : 0;
+    unsigned failing = ready ? info.partitions_unavailable * map->slots_each : 0;
 
     for (uint16_t i = 0; ready && i < v->member_count; i++) {
         const struct member *m = &v->members[i];
@@ -258,11 +268,11 @@ enum call_result cmd_cluster_info(struct call *call)
     }
     snprintf(text, sizeof text,
              "cluster_state:%s\r\ncluster_slots_assigned:%u\r\ncluster_slots_ok:%u\r\n"
-             "cluster_slots_pfail:0\r\ncluster_slots_fail:0\r\ncluster_known_nodes:%u\r\n"
+             "cluster_slots_pfail:0\r\ncluster_slots_fail:%u\r\ncluster_known_nodes:%u\r\n"
              "cluster_size:%u\r\ncluster_current_epoch:%llu\r\ncluster_my_epoch:%llu\r\n"
              "cluster_stats_messages_sent:0\r\ncluster_stats_messages_received:0\r\n"
              "total_cluster_links_buffer_limit_exceeded:0\r\n",
-             ready ? "ok" : "fail", ready ? LIMIT_SLOTS : 0, ready ? LIMIT_SLOTS : 0,
+             ready && failing == 0 ? "ok" : "fail", assigned, assigned - failing, failing,
              workers + replicas, workers, epoch, epoch);
     resp_verbatim(call_out(call), "txt", slice_str(text));
     return CALL_DONE;

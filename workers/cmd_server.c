@@ -221,10 +221,12 @@ static void info_keyspace(struct resp_out *b, const struct call *call, const str
 static void info_clockwise(struct resp_out *b, const struct call *call, const struct worker_info *i)
 {
     const struct ring_view *v = call->engine->view;
-    unsigned alive = 0;
+    unsigned members = 0, alive = 0;
 
-    for (unsigned m = 0; v != NULL && m < v->member_count; m++)
+    for (unsigned m = 0; v != NULL && m < v->member_count; m++) {
+        members += v->members[m].state != MEMBER_LEFT;
         alive += v->members[m].state == MEMBER_ALIVE;
+    }
     resp_printf(b,
                 "node_id:%s\r\nring_ready:%d\r\nring_epoch:%llu\r\nring_members:%u\r\nring_members_"
                 "alive:%u\r\n"
@@ -234,13 +236,13 @@ static void info_clockwise(struct resp_out *b, const struct call *call, const st
                 "hints_stored:%llu\r\nhints_delivered:%llu\r\nhints_pending:%llu\r\n"
                 "hints_bytes:%llu\r\nhints_oldest_seconds:%llu\r\nhints_overflowed:%llu\r\n"
                 "hints_expired:%llu\r\nread_repairs:%llu\r\n",
-                i->node_id, i->ring_ready, v != NULL ? (ull)v->epoch : 0,
-                v != NULL ? v->member_count : 0, alive, v != NULL ? 1u << v->q_bits : 0,
-                v != NULL ? v->n : 0, (ull)i->in_flight, (ull)i->coordinated_puts,
-                (ull)i->coordinated_gets, (ull)i->forwarded, (ull)i->no_quorum, (ull)i->unknown,
-                (ull)i->siblings_seen, (ull)i->hints_stored, (ull)i->hints_delivered,
-                (ull)i->hints_pending, (ull)i->hints_bytes, (ull)i->hints_oldest_s,
-                (ull)i->hints_overflowed, (ull)i->hints_expired, (ull)i->read_repairs);
+                i->node_id, i->ring_ready, v != NULL ? (ull)v->epoch : 0, members, alive,
+                v != NULL ? 1u << v->q_bits : 0, v != NULL ? v->n : 0, (ull)i->in_flight,
+                (ull)i->coordinated_puts, (ull)i->coordinated_gets, (ull)i->forwarded,
+                (ull)i->no_quorum, (ull)i->unknown, (ull)i->siblings_seen, (ull)i->hints_stored,
+                (ull)i->hints_delivered, (ull)i->hints_pending, (ull)i->hints_bytes,
+                (ull)i->hints_oldest_s, (ull)i->hints_overflowed, (ull)i->hints_expired,
+                (ull)i->read_repairs);
 }
 
 static double share(uint64_t part, uint64_t of)

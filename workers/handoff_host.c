@@ -37,6 +37,12 @@ struct place {
     struct position cursor;
 };
 
+/* The time from the first hint for a member until none is left, for the log. */
+struct backlog {
+    bool open;
+    uint64_t delivered, expired;
+};
+
 struct handoff_state {
     struct hint_table table;
     struct hint_strays strays;
@@ -58,6 +64,9 @@ struct handoff_state {
     uint64_t round_oldest_ms;  /* of all pairs met in this round of the sweep; 0: none */
     uint64_t oldest_ms;        /* of the last round */
     uint64_t overflowed_in_ms; /* when an overflow was last logged */
+    uint64_t dropped_seen;     /* hints overflowed or expired, when last published */
+    struct backlog backlog[LIMIT_MEMBERS];
+    struct log_limit begun_lines, ended_lines;
     /* A batch of hints. */
     uint32_t count;
     struct position pos[BATCH];
@@ -127,6 +136,7 @@ static void follow_ids(struct worker *w)
     if (same)
         return;
     hint_table_free(&st->table);
+    memset(st->backlog, 0, sizeof st->backlog);
     memset(&st->census, 0, sizeof st->census);
     memset(&st->sweep, 0, sizeof st->sweep);
     st->sweep_oldest_ms = UINT64_MAX;
@@ -160,7 +170,7 @@ static void count_batch(struct worker *w)
     uint64_t bytes = size_at(w, c->partition, &st->pos[0]) * st->count;
 
     if (hint_table_add(&st->table, c->member, c->partition, st->count, bytes, oldest) != 0)
-        log_error("no memory to count hints for %s", w->view.members[c->member].name);
+        log_error("out of memory while counting the hints for %s", w->view.members[c->member].name);
 }
 
 /* Count a bounded piece. */
@@ -173,7 +183,7 @@ static void census_turn(struct worker *w)
         int rc = mine && st->census.member != w->view.self ? read_batch(w, &st->census, BATCH) : 1;
 
         if (rc < 0) {
-            log_error("hints of partition %u cannot be read: %s", st->census.partition,
+            log_error("cannot read the hints of partition %u: %s", st->census.partition,
                       err_text(rc));
             st->count = 0;
         }
@@ -185,7 +195,8 @@ static void census_turn(struct worker *w)
             next_pair(w, &st->census);
     }
     if (census_done(w) && st->table.count > 0)
-        log_info("%llu hints to deliver", (unsigned long long)st->table.count);
+        log_info("hinted handoff: found %llu hints to deliver",
+                 (unsigned long long)st->table.count);
 }
 
 /* ---- what handoff asks for ---- */
@@ -287,7 +298,7 @@ static void host_remove(void *arg, uint32_t partition, const struct node_id *tar
     /* It may have grown too old while its object was on its way. */
     if (member != RING_NO_OWNER &&
         store_hint_get(w->store, partition, target->b, pos, &time_ms) == 0)
-        drop(w, member, partition, pos);
+        w->handoff->backlog[member].delivered += drop(w, member, partition, pos);
 }
 
 /* ---- new hints ---- */
@@ -299,8 +310,8 @@ static void tell_overflow(struct worker *w, uint16_t member)
     if (w->engine.wall_ms < st->overflowed_in_ms + 60000)
         return;
     st->overflowed_in_ms = w->engine.wall_ms;
-    log_warn("hints for %s have reached limits.hint_bytes: what it misses from now on is left to "
-             "anti-entropy",
+    log_warn("hints for %s have reached limits.hint_bytes: further hints are dropped, and "
+             "anti-entropy will repair those writes",
              w->view.members[member].name);
 }
 
@@ -332,7 +343,7 @@ int handoff_host_add(struct worker *w, uint32_t partition, const struct node_id 
         return rc;
     /* A hint that cannot be counted is there all the same and is found by the next start. */
     if (hint_table_add(&st->table, member, partition, 1, bytes, now_ms) != 0)
-        log_error("no memory to count hints for %s", w->view.members[member].name);
+        log_error("out of memory while counting the hints for %s", w->view.members[member].name);
     else if (host_reachable(w, member,
                             ring_worker_of(partition, w->view.members[member].workers))) {
         handoff_wake(st->handoff);
@@ -362,6 +373,7 @@ static bool sweep_batch(struct worker *w)
                 st->sweep_oldest_ms = st->time_ms[i];
         } else if (drop(w, s->member, s->partition, &st->pos[i])) {
             worker_seg_count(&w->seg, CTR_hints_expired, 1);
+            st->backlog[s->member].expired++;
         } else {
             st->sweep_oldest_ms = 0; /* come again */
         }
@@ -411,6 +423,32 @@ static void keep_pace(struct worker *w)
     handoff_set_rate(st->handoff, (uint32_t)st->pace.budget);
 }
 
+static void log_backlogs(struct worker *w)
+{
+    struct handoff_state *st = w->handoff;
+
+    for (uint16_t i = 0; i < w->view.member_count; i++) {
+        const struct member *m = &w->view.members[i];
+        struct backlog *b = &st->backlog[i];
+        bool pending = st->table.targets[i].count > 0;
+
+        if (pending && !b->open)
+            log_limited(&st->begun_lines, LOG_NOTICE,
+                        "hinted handoff: storing hints for %s, which has missed writes", m->name);
+        else if (!pending && b->open && m->state == MEMBER_LEFT)
+            log_limited(&st->ended_lines, LOG_NOTICE,
+                        "hinted handoff: no hints remain for %s, which has left the ring", m->name);
+        else if (!pending && b->open)
+            log_limited(&st->ended_lines, b->expired > 0 ? LOG_WARN : LOG_NOTICE,
+                        "hinted handoff: delivered %llu hints to %s, %llu expired, none pending",
+                        (unsigned long long)b->delivered, m->name, (unsigned long long)b->expired);
+        if (pending)
+            b->open = true;
+        else
+            *b = (struct backlog){0};
+    }
+}
+
 void handoff_host_sweep(struct worker *w)
 {
     struct handoff_state *st = w->handoff;
@@ -420,6 +458,7 @@ void handoff_host_sweep(struct worker *w)
 
     if (w->view.epoch == 0 || !census_done(w))
         return;
+    log_backlogs(w);
     st->strays_dropped +=
         hint_strays_turn(&st->strays, w->store, &w->view, w->engine.wall_ms, stray_age_ms(w));
     for (uint32_t i = 0; i < SWEEP_PAIRS && batches < SWEEP_BATCHES; i++) {
@@ -544,11 +583,24 @@ uint64_t handoff_host_held(const struct worker *w, uint32_t partition)
 void handoff_host_publish(struct worker *w)
 {
     struct counter_block *c = &w->seg.body->counters;
-    const struct handoff_state *st = w->handoff;
+    struct handoff_state *st = w->handoff;
+    uint64_t dropped = counter_get(c, CTR_hints_overflowed) + counter_get(c, CTR_hints_expired);
     uint64_t now_ms = w->engine.wall_ms, oldest_ms = st->table.count > 0 ? st->oldest_ms : 0;
     struct handoff_stats s;
 
     handoff_stats(st->handoff, &s);
+    for (uint16_t i = 0; i < w->view.member_count; i++) {
+        uint64_t count = st->table.targets[i].count;
+
+        atomic_store_explicit(&w->seg.body->peers[i].hints,
+                              count < UINT32_MAX ? (uint32_t)count : UINT32_MAX,
+                              memory_order_relaxed);
+    }
+    if (dropped != st->dropped_seen)
+        atomic_store_explicit(&w->seg.body->hint_dropped_us, w->engine.now_us,
+                              memory_order_relaxed);
+    st->dropped_seen = dropped;
+    counter_set(c, CTR_hints_counting, !census_done(w));
     counter_set(c, CTR_hints_pending, st->table.count);
     counter_set(c, CTR_hints_bytes, st->table.bytes);
     counter_set(c, CTR_hints_oldest,

@@ -56,6 +56,7 @@ struct worker_info {
     bool
         ring_ready; /* the ring is known, every worker of this node serves and reaches all workers of
                         the members believed up */
+    uint32_t partitions_unavailable; /* in which this worker cannot get the default quorums */
     uint64_t coordinated_puts, coordinated_gets, forwarded, no_quorum, unknown, siblings_seen;
     uint64_t hints_stored, read_repairs, in_flight;
     uint64_t hints_delivered, hints_pending, hints_bytes, hints_oldest_s;

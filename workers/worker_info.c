@@ -3,6 +3,7 @@
 #include "base/err.h"
 #include "workers/handoff_host.h"
 #include "workers/worker.h"
+#include "workers/worker_health.h"
 
 #include <stdio.h>
 #include <stdlib.h>
@@ -188,6 +189,8 @@ void worker_info_fill(void *arg, struct worker_info *info)
     fill_coordination(sums, info);
     fill_antientropy(w, sums, info);
     info->ring_ready = ring_ready(w, sums);
+    info->partitions_unavailable =
+        (uint32_t)counter_get(&w->seg.body->counters, CTR_partitions_unavailable);
     fill_identity(w, info);
     fill_node(w, info);
     info->max_clients = w->conf.node.max_clients;
@@ -345,8 +348,10 @@ static void publish_vnodes(struct worker *w)
 void worker_info_publish(struct worker *w)
 {
     publish_store(w);
-    if (w->links != NULL)
+    if (w->links != NULL) {
         publish_links(w);
+        worker_health_publish(w);
+    }
     if (w->clients != NULL)
         publish_clients(w);
     if (w->coord != NULL)

@@ -1,0 +1,101 @@
+/* Reachability and quorums as this worker sees them: see worker_health.h. */
+#include "workers/worker_health.h"
+
+#include "base/log.h"
+#include "core/availability.h"
+#include "workers/worker.h"
+
+#include <stdio.h>
+
+/* A change is logged once it has lasted SETTLE_US, and a loss at most once in LOSS_INTERVAL_US. A
+ * change that is held back is logged later, so the last line always gives the current state. */
+#define SETTLE_US        1000000u
+#define LOSS_INTERVAL_US 10000000u
+
+/* Requests for a local worker that is being restarted wait in its mailbox, so it counts. */
+static bool reaches(const struct worker *w, uint16_t member, uint16_t worker)
+{
+    return member == w->view.self || (w->view.members[member].state < MEMBER_FAULTY &&
+                                      link_set_reachable(w->links, member, worker));
+}
+
+static bool serves(void *arg, uint16_t member, uint32_t partition, bool write)
+{
+    const struct worker *w = arg;
+
+    (void)write;
+    return reaches(w, member, ring_worker_of(partition, w->view.members[member].workers));
+}
+
+static bool is_unreachable(const struct worker *w, uint16_t member)
+{
+    const struct member *m = &w->view.members[member];
+
+    if (m->state == MEMBER_LEFT)
+        return false;
+    for (uint16_t i = 0; i < m->workers; i++)
+        if (!reaches(w, member, i))
+            return true;
+    return m->state == MEMBER_FAULTY;
+}
+
+static void log_loss(const struct worker *w, const struct availability *a)
+{
+    char names[512] = "";
+    size_t len = 0;
+
+    for (uint16_t i = 0; i < w->view.member_count && len < sizeof names; i++)
+        if (is_unreachable(w, i))
+            len += (size_t)snprintf(names + len, sizeof names - len, "%s%s", len > 0 ? ", " : "",
+                                    w->view.members[i].name);
+    log_error("quorum lost: reads fail in %u and writes in %u of %u partitions; unreachable: %s",
+              a->unreadable, a->unwritable, w->ring_index.partitions, names);
+}
+
+static void log_quorum(const struct worker *w, const struct availability *a)
+{
+    static bool lost, logged_lost;
+    static uint64_t changed_us, lost_us, next_loss_line_us;
+    uint64_t now_us = w->engine.now_us;
+
+    if (lost != (a->unavailable > 0)) {
+        lost = !lost;
+        changed_us = now_us;
+    }
+    if (lost == logged_lost || now_us < changed_us + SETTLE_US ||
+        (lost && now_us < next_loss_line_us))
+        return;
+    logged_lost = lost;
+    if (lost) {
+        lost_us = changed_us;
+        next_loss_line_us = now_us + LOSS_INTERVAL_US;
+        log_loss(w, a);
+    } else {
+        log_notice("quorum regained after %.1f s: all partitions can be read and written",
+                   (double)(changed_us - lost_us) / 1e6);
+    }
+}
+
+void worker_health_publish(struct worker *w)
+{
+    struct worker_body *body = w->seg.body;
+    struct availability a = {0};
+    bool any_unreachable = false;
+
+    counter_set(&body->counters, CTR_store_full, !store_has_room(w->store));
+    if (w->view.epoch == 0)
+        return;
+    for (uint16_t i = 0; i < w->view.member_count; i++) {
+        bool unreachable = is_unreachable(w, i);
+
+        atomic_store_explicit(&body->peers[i].unreachable, unreachable, memory_order_relaxed);
+        any_unreachable |= unreachable;
+    }
+    if (any_unreachable)
+        a = availability_count(&w->view, &w->ring_index, &w->rules[0], serves, w);
+    counter_set(&body->counters, CTR_partitions_unreadable, a.unreadable);
+    counter_set(&body->counters, CTR_partitions_unwritable, a.unwritable);
+    counter_set(&body->counters, CTR_partitions_unavailable, a.unavailable);
+    if (w->index == 0 && !w->draining)
+        log_quorum(w, &a);
+}
