@@ -13,6 +13,7 @@
 
 #define CALLS   16
 #define CALL_US 5000000u
+#define POLL_US 2000u    /* between checks whether the members have reported */
 #define TELL_US 20000u   /* between looks whether others have been told, */
 #define TOLD_US 1000000u /* which is waited for no longer than this, once it is saved */
 
@@ -21,8 +22,10 @@ struct admin_call {
     bool used;
     int fd;
     struct loop_watch watch;
-    struct loop_timer timer, told;
-    uint64_t told_us; /* when it is answered at the latest */
+    struct loop_timer timer, told, poll_timer;
+    uint64_t told_us;         /* when it is answered at the latest */
+    struct admin_words words; /* point into `in`; count 0: the request is malformed */
+    struct report_poll poll;
     struct frame_reader in;
     struct buf out;
 };
@@ -37,6 +40,7 @@ static void end(struct admin_call *c)
     loop_remove(c->g->loop, &c->watch);
     loop_disarm(c->g->loop, &c->timer);
     loop_disarm(c->g->loop, &c->told);
+    loop_disarm(c->g->loop, &c->poll_timer);
     close(c->fd);
     frame_reader_free(&c->in);
     buf_free(&c->out);
@@ -64,8 +68,8 @@ static void flush(struct admin_call *c)
 /* An answer that waits for the disk must not say that all is well. */
 static void on_timeout(void *arg)
 {
-    static const char late[] = "-the disk of this node takes its time: whether it holds will show "
-                               "(clockwise cluster status)";
+    static const char late[] = "-timed out while saving the change to this node's disk: check "
+                               "clockwise cluster status to see whether it took effect";
     struct admin_call *c = arg;
 
     if (buf_len(&c->out) == 0 || !gossipd_is_unsaved(c->g)) {
@@ -123,9 +127,8 @@ static int read_words(struct slice request, struct admin_words *w)
 }
 
 /* The answer to a request: '+' or '-', and text. Owned by the caller; NULL without memory. */
-static char *answer(struct gossipd *g, struct slice request, size_t *len)
+static char *answer(struct admin_call *c, size_t *len)
 {
-    struct admin_words w;
     char *text = NULL;
     FILE *out = open_memstream(&text, len);
 
@@ -133,10 +136,10 @@ static char *answer(struct gossipd *g, struct slice request, size_t *len)
         return NULL;
     fputc('+', out);
     bool good = false;
-    if (read_words(request, &w) != 0)
-        fputs("wrong number of words", out);
+    if (c->words.count == 0)
+        fputs("wrong number of arguments", out);
     else
-        good = admin_run(g, &w, out);
+        good = admin_run(c->g, &c->words, &c->poll, out);
     if (fclose(out) != 0) {
         free(text);
         return NULL;
@@ -145,15 +148,44 @@ static char *answer(struct gossipd *g, struct slice request, size_t *len)
     return text;
 }
 
+static void respond(struct admin_call *c)
+{
+    uint64_t staged = c->g->change->staged.version, epoch = c->g->members.ring.epoch;
+    size_t len;
+    char *text = answer(c, &len);
+
+    if (text == NULL || len > ADMIN_ANSWER || frame_append(&c->out, slice_of(text, len)) != 0)
+        end(c);
+    else if (staged != c->g->change->staged.version || epoch != c->g->members.ring.epoch)
+        answer_when_told(c);
+    else
+        flush(c);
+    free(text);
+}
+
+static void on_poll(void *arg)
+{
+    struct admin_call *c = arg;
+
+    if (admin_report_continue(c->g, &c->poll))
+        loop_arm(c->g->loop, &c->poll_timer, loop_now_us(c->g->loop) + POLL_US, on_poll, c);
+    else
+        respond(c);
+}
+
 static void on_ready(void *arg, uint32_t events)
 {
     struct admin_call *c = arg;
     struct slice request;
-    size_t room, len;
+    size_t room;
     int rc = 0;
 
     if (events & EPOLLOUT) {
         flush(c);
+        return;
+    }
+    if (c->poll_timer.armed) { /* the worker has hung up */
+        end(c);
         return;
     }
     uint8_t *at = frame_reader_space(&c->in, &room);
@@ -166,15 +198,19 @@ static void on_ready(void *arg, uint32_t events)
         if (rc == 0)
             return;
     }
-    uint64_t staged = c->g->change->staged.version, epoch = c->g->members.ring.epoch;
-    char *text = rc == 1 ? answer(c->g, request, &len) : NULL;
-    if (text == NULL || len > ADMIN_ANSWER || frame_append(&c->out, slice_of(text, len)) != 0)
+    if (rc != 1) {
         end(c);
-    else if (staged != c->g->change->staged.version || epoch != c->g->members.ring.epoch)
-        answer_when_told(c);
-    else
-        flush(c);
-    free(text);
+        return;
+    }
+    if (read_words(request, &c->words) != 0)
+        c->words.count = 0;
+    if (c->words.count == 0 || !admin_needs_reports(&c->words)) {
+        respond(c);
+        return;
+    }
+    loop_modify(c->g->loop, &c->watch, EPOLLRDHUP);
+    admin_report_begin(c->g, &c->poll);
+    on_poll(c);
 }
 
 static void on_accept(void *arg, uint32_t events)

@@ -10,7 +10,7 @@
 #ifndef CLOCKWISE_GOSSIPD_ADMIN_H
 #define CLOCKWISE_GOSSIPD_ADMIN_H
 
-#include "gossipd/gossipd.h"
+#include "gossipd/admin_health.h"
 
 #include <stdio.h>
 
@@ -29,12 +29,14 @@ int admin_open(struct gossipd *g, int listen_fd);
 void admin_close(struct gossipd *g);
 
 /* admin_verb.c: carry a request out and print the answer, or the error without a final newline.
- * Returns false for an error. */
-bool admin_run(struct gossipd *g, const struct admin_words *w, FILE *out);
+ * Returns false for an error. If admin_needs_reports(), `poll` must have finished. */
+bool admin_needs_reports(const struct admin_words *w);
+bool admin_run(struct gossipd *g, const struct admin_words *w, const struct report_poll *poll,
+               FILE *out);
 
 /* admin_show.c: what a plan comes to, and how the cluster is. */
 void admin_show_plan(struct gossipd *g, const struct member_plan *plan, bool json, FILE *out);
-void admin_show_status(struct gossipd *g, bool json, FILE *out);
+void admin_show_status(struct gossipd *g, const struct health *h, bool json, FILE *out);
 /* Seconds that the rest of a change will take by the average rate so far, when so many replicas are filled after
  * elapsed_s, and nothing has come of it for idle_s. 0: that cannot be said, for that is much longer than usual. */
 uint64_t admin_time_to_go(uint32_t filled, uint32_t to_fill, uint64_t elapsed_s, uint64_t idle_s);

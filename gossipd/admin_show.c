@@ -433,16 +433,28 @@ static bool is_forgotten(struct gossipd *g, const struct member *m)
     return m->state == MEMBER_LEFT && member_find(&g->members, &m->id) == NULL;
 }
 
-static void print_members(struct gossipd *g, const struct ring_view *v, const struct transfers *f,
+static void add_health_columns(struct table *t, const struct health *h, uint16_t member)
+{
+    const struct report *r = h->report[member];
+    const char *unknown = h->view.members[member].state == MEMBER_LEFT ? "-" : "?";
+    char text[TABLE_NUMBER];
+
+    table_add(t, "%s", r != NULL ? number_count(text, r->out_of_sync) : unknown);
+    table_add(t, "%s", r != NULL ? number_count(text, r->hints) : unknown);
+    table_add(t, "%s", number_count(text, h->hints_for[member]));
+}
+
+static void print_members(struct gossipd *g, const struct health *h, const struct transfers *f,
                           FILE *out)
 {
+    const struct ring_view *v = &h->view;
     static struct ring_moves moves;
     char place[LIMIT_ADDR + 8];
     struct table t;
 
     ring_change_moves(v, &moves);
     table_begin(&t, "node|gossip address|zone|state|>weight|>partitions|>after|>replicas|>received|"
-                    "protocol");
+                    ">out of sync|>hints held|>hints for it|protocol");
     for (uint16_t i = 0; i < v->member_count; i++) {
         const struct member *m = &v->members[i];
 
@@ -462,6 +474,7 @@ static void print_members(struct gossipd *g, const struct ring_view *v, const st
             table_add(&t, "%u of %u", f->member_filled[i], f->member_to_fill[i]);
         else
             table_add(&t, "-");
+        add_health_columns(&t, h, i);
         table_add(&t, "%u", m->protocol);
     }
     for (uint16_t k = 0; k < g->members.count; k++) {
@@ -475,7 +488,7 @@ static void print_members(struct gossipd *g, const struct ring_view *v, const st
         table_add(&t, "%s", m->zone);
         table_add(&t, "%s, not in the ring", state_name(m->state));
         table_add(&t, "%u", m->weight);
-        for (int column = 0; column < 4; column++)
+        for (int column = 0; column < 7; column++)
             table_add(&t, "-");
         table_add(&t, "%u", m->protocol);
     }
@@ -526,14 +539,16 @@ static void print_change(struct gossipd *g, const struct ring_view *v, const str
                 number_bytes(text, g->watch.copied.bytes));
 }
 
-static void print_status(struct gossipd *g, const struct ring_view *v, const struct transfers *f,
+static void print_status(struct gossipd *g, const struct health *h, const struct transfers *f,
                          FILE *out)
 {
+    const struct ring_view *v = &h->view;
     const struct member_staged *s = &g->change->staged;
     /* Founding, and a wiped disk, make rings that nobody has committed. */
     const struct member_row *by = member_find(&g->members, &v->proposer);
     char name[LIMIT_NAME], when[TABLE_NUMBER];
 
+    admin_health_print(h, out);
     if (v->epoch == 0)
         fprintf(out, "cluster %s: no ring yet\n", g->members.conf.cluster);
     else
@@ -541,8 +556,8 @@ static void print_status(struct gossipd *g, const struct ring_view *v, const str
                 g->members.conf.cluster, (unsigned long long)v->epoch, by != NULL ? " by " : "",
                 by != NULL ? by->m.name : "", 1u << v->q_bits, v->n,
                 member_common_protocol(&g->members),
-                ring_change_is_open(v) ? "being changed" : "nothing moves");
-    print_members(g, v, f, out);
+                ring_change_is_open(v) ? "ring change in progress" : "no ring change");
+    print_members(g, h, f, out);
     if (v->epoch != 0 && ring_change_is_open(v))
         print_change(g, v, f, out);
     if (s->count > 0) {
@@ -562,9 +577,10 @@ static void print_status(struct gossipd *g, const struct ring_view *v, const str
     }
 }
 
-static void json_members(struct gossipd *g, struct json *j, const struct ring_view *v,
+static void json_members(struct gossipd *g, struct json *j, const struct health *h,
                          const struct transfers *f)
 {
+    const struct ring_view *v = &h->view;
     static struct ring_moves moves;
     char id[2 * NODE_ID_BYTES + 1], place[LIMIT_ADDR + 8];
 
@@ -595,6 +611,12 @@ static void json_members(struct gossipd *g, struct json *j, const struct ring_vi
         json_number(j, "replicas_excused", f->member_excused[i]);
         json_number(j, "replicas_awaited", f->member_awaited[i]);
         json_number(j, "replicas_missed", f->member_missed[i]);
+        json_number(j, "hints_pending", h->hints_for[i]);
+        json_bool(j, "reported", h->report[i] != NULL);
+        if (h->report[i] != NULL) {
+            json_number(j, "hints_held", h->report[i]->hints);
+            json_number(j, "replicas_out_of_sync", h->report[i]->out_of_sync);
+        }
         json_end(j);
     }
     for (uint16_t k = 0; k < g->members.count; k++) {
@@ -618,21 +640,23 @@ static void json_members(struct gossipd *g, struct json *j, const struct ring_vi
     json_end(j);
 }
 
-static void json_status(struct gossipd *g, const struct ring_view *v, const struct transfers *f,
+static void json_status(struct gossipd *g, const struct health *h, const struct transfers *f,
                         FILE *out)
 {
+    const struct ring_view *v = &h->view;
     const struct member_staged *s = &g->change->staged;
     struct json j;
 
     json_begin(&j, out);
     json_object(&j, NULL);
+    admin_health_json(h, &j);
     json_text(&j, "cluster", g->members.conf.cluster);
     json_number(&j, "epoch", v->epoch);
     json_number(&j, "partitions", v->epoch == 0 ? 0 : 1u << v->q_bits);
     json_number(&j, "n", v->n);
     json_number(&j, "protocol", member_common_protocol(&g->members));
     json_bool(&j, "changing", v->epoch != 0 && ring_change_is_open(v));
-    json_members(g, &j, v, f);
+    json_members(g, &j, h, f);
     json_object(&j, "phases");
     for (unsigned i = 0; i < PHASES; i++)
         json_number(&j, phase_names[i], f->phases[i]);
@@ -660,17 +684,15 @@ static void json_status(struct gossipd *g, const struct ring_view *v, const stru
     json_end(&j);
 }
 
-void admin_show_status(struct gossipd *g, bool json, FILE *out)
+void admin_show_status(struct gossipd *g, const struct health *h, bool json, FILE *out)
 {
-    static struct ring_view v;
     static struct transfers f;
 
-    member_view(&g->members, &v);
     memset(&f, 0, sizeof f);
-    if (v.epoch != 0)
-        follow(g, &v, &f);
+    if (h->view.epoch != 0)
+        follow(g, &h->view, &f);
     if (json)
-        json_status(g, &v, &f, out);
+        json_status(g, h, &f, out);
     else
-        print_status(g, &v, &f, out);
+        print_status(g, h, &f, out);
 }

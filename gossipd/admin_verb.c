@@ -13,6 +13,7 @@
 struct request {
     struct gossipd *g;
     const struct admin_words *words;
+    const struct report_poll *poll;
     FILE *out;
 };
 
@@ -397,32 +398,89 @@ static bool verb_clear(const struct request *r)
 
 static bool verb_status(const struct request *r)
 {
-    admin_show_status(r->g, r->words->json, r->out);
+    admin_show_status(r->g, admin_health_assess(r->g, r->poll), r->words->json, r->out);
     return true;
 }
 
-bool admin_run(struct gossipd *g, const struct admin_words *w, FILE *out)
+static void show_health(const struct request *r, const struct health *h)
 {
-    static const struct {
-        const char *name;
-        unsigned least, most; /* words */
-        bool (*run)(const struct request *r);
-    } verbs[] = {
-        {"join", 2, 2, verb_join},       {"leave", 1, 2, verb_leave},
-        {"replace", 3, 3, verb_replace}, {"force-remove", 2, 2, verb_remove},
-        {"weight", 3, 3, verb_weight},   {"plan", 1, 1, verb_plan},
-        {"commit", 2, 2, verb_commit},   {"clear", 1, 1, verb_clear},
-        {"status", 1, 1, verb_status},
-    };
-    const struct request r = {.g = g, .words = w, .out = out};
+    struct json j;
 
+    if (!r->words->json) {
+        admin_health_print(h, r->out);
+        return;
+    }
+    json_begin(&j, r->out);
+    json_object(&j, NULL);
+    admin_health_json(h, &j);
+    json_end(&j);
+}
+
+static bool verb_health(const struct request *r)
+{
+    show_health(r, admin_health_assess(r->g, r->poll));
+    return true;
+}
+
+static bool verb_safe_to_stop(const struct request *r)
+{
+    const struct health *h = admin_health_assess(r->g, r->poll);
+
+    if (h->safe_to_stop) {
+        show_health(r, h);
+        return true;
+    }
+    fputs("TRYAGAIN ", r->out);
+    admin_health_print_unsafe(h, r->out);
+    return false;
+}
+
+static const struct verb {
+    const char *name;
+    unsigned least, most; /* words */
+    bool (*run)(const struct request *r);
+    bool needs_reports;
+} verbs[] = {
+    {"join", 2, 2, verb_join, false},
+    {"leave", 1, 2, verb_leave, false},
+    {"replace", 3, 3, verb_replace, false},
+    {"force-remove", 2, 2, verb_remove, false},
+    {"weight", 3, 3, verb_weight, false},
+    {"plan", 1, 1, verb_plan, false},
+    {"commit", 2, 2, verb_commit, false},
+    {"clear", 1, 1, verb_clear, false},
+    {"status", 1, 1, verb_status, true},
+    {"health", 1, 1, verb_health, true},
+    {"safe-to-stop", 1, 1, verb_safe_to_stop, true},
+};
+
+static const struct verb *find_verb(const struct admin_words *w)
+{
     for (unsigned i = 0; i < sizeof verbs / sizeof verbs[0]; i++)
         if (strcasecmp(w->at[0], verbs[i].name) == 0)
-            return w->count >= verbs[i].least && w->count <= verbs[i].most
-                       ? verbs[i].run(&r)
-                       : fail(&r, "wrong number of words for %s", verbs[i].name);
-    return fail(&r,
-                "unknown verb '%s'; join, leave, replace, force-remove, weight, plan, commit, "
-                "clear and status are known",
-                w->at[0]);
+            return &verbs[i];
+    return NULL;
+}
+
+bool admin_needs_reports(const struct admin_words *w)
+{
+    const struct verb *verb = find_verb(w);
+
+    return verb != NULL && verb->needs_reports;
+}
+
+bool admin_run(struct gossipd *g, const struct admin_words *w, const struct report_poll *poll,
+               FILE *out)
+{
+    const struct request r = {.g = g, .words = w, .poll = poll, .out = out};
+    const struct verb *verb = find_verb(w);
+
+    if (verb == NULL)
+        return fail(&r,
+                    "unknown verb '%s': use join, leave, replace, force-remove, weight, plan, "
+                    "commit, clear, status, health or safe-to-stop",
+                    w->at[0]);
+    if (w->count < verb->least || w->count > verb->most)
+        return fail(&r, "wrong number of arguments for %s", verb->name);
+    return verb->run(&r);
 }

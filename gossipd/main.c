@@ -98,7 +98,7 @@ int gossipd_take(struct gossipd *g, const struct node_id *sender,
     while (messages.len > 0) {
         int rc = msg_codec_next_gossip(g->codec, &messages, &m);
 
-        if (rc == 0)
+        if (rc == 0 && !admin_report_receive(g, sender, from, &m))
             rc = member_receive(&g->members, sender, from, &m, clock_mono_us());
         if (rc != 0) {
             counter_add(g->counters, CTR_gossip_bad, 1);

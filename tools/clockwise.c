@@ -2,62 +2,93 @@
  * carried out by that node's gossipd; this tool only speaks and prints. */
 #include "tools/lib_resp.h"
 
+#include "base/clock.h"
 #include "base/err.h"
 
 #include <getopt.h>
 #include <stdio.h>
 #include <stdlib.h>
 #include <string.h>
+#include <strings.h>
 #include <time.h>
 
 enum { OK = 0, REFUSED = 1, UNREACHABLE = 2, USAGE = 64 };
+enum { DEGRADED = 1, UNAVAILABLE = 2 }; /* of health */
+enum { TIMED_OUT = 1 };                 /* of wait */
 
 #define WORDS      8
 #define TRIES      20
 #define TRY_NS     250000000
 #define TIMEOUT_MS 10000
 
+/* `wait` needs good answers for this long without a break. That is longer than it takes to notice a
+ * stalled worker, or for writes in flight to turn into hints. */
+#define STABLE_US    1500000u
+#define WAIT_STEP_MS 3000     /* timeout of each request of `wait` */
+#define PROGRESS_US  2000000u /* between its progress lines */
+#define REASON_BYTES 640
+
+static const char try_again[] = "ERR TRYAGAIN ";
+
 struct wish {
     struct resp_client_conf conn;
     const char *user, *password;
     bool json;
-    unsigned count; /* words behind "cluster" */
+    uint64_t timeout_us; /* of wait; UINT64_MAX: none */
+    unsigned count;      /* words behind "cluster" */
     char **words;
 };
 
 static void help(FILE *out)
 {
-    fputs("usage: clockwise [OPTION]... cluster VERB [ARGUMENT]...\n"
-          "\n"
-          "Administers a Clockwise cluster through any of its nodes. Changes of the ring are "
-          "staged,\n"
-          "looked at as a plan, and committed.\n"
-          "\n"
-          "  join NODE           a node is to join; it runs, but owns nothing yet. NODE is its "
-          "name, id\n"
-          "                      or ADDRESS:GOSSIP_PORT\n"
-          "  leave [NODE]        a node (the one asked) is to give everything away and to end\n"
-          "  replace OLD NEW     NEW is to take over what OLD has, which is not waited for\n"
-          "  force-remove NODE   a node that will not come back is to be replaced by the others\n"
-          "  weight NODE W       a node is to own a share in proportion to W\n"
-          "  plan                what would follow from what is staged; gives the plan's id\n"
-          "  commit PLAN         carry this plan out\n"
-          "  clear               forget what is staged\n"
-          "  status              members, what is under way and how far, what is staged, what was "
-          "lost\n"
-          "\n"
-          "  -h, --host HOST     node to ask (default: 127.0.0.1)\n"
-          "  -p, --port PORT     its client port (default: 7379)\n"
-          "  -a, --password PW   log in; better: in the environment as CLOCKWISE_PASSWORD\n"
-          "      --user NAME     as this user\n"
-          "      --tls           speak TLS; --cacert FILE: and trust only this authority;\n"
-          "                      --cert FILE --key FILE: show this certificate\n"
-          "      --json          answers as JSON\n"
-          "      --help, --version\n"
-          "\n"
-          "Exit status: 0; 1 if the request was refused, with the reason; 2 if the node cannot be\n"
-          "asked; 64 for wrong usage.\n",
-          out);
+    fputs(
+        "usage: clockwise [OPTION]... health\n"
+        "       clockwise [OPTION]... wait [--timeout T]\n"
+        "       clockwise [OPTION]... cluster VERB [ARGUMENT]...\n"
+        "\n"
+        "Administers a Clockwise cluster through any of its nodes.\n"
+        "\n"
+        "  health              print OK, DEGRADED or UNAVAILABLE, with the reasons\n"
+        "  wait                return when it is safe to stop the next node: all nodes are up\n"
+        "                      and in sync, no hints are pending, and the ring is not changing\n"
+        "\n"
+        "Verbs of cluster. To change the ring, stage changes, review the plan, then commit it.\n"
+        "NODE is a name, a node ID or ADDRESS:GOSSIP_PORT.\n"
+        "\n"
+        "  status              show health, members, and staged, running and lost changes\n"
+        "  join NODE           add a running node to the ring\n"
+        "  leave [NODE]        hand off NODE's partitions, then shut it down\n"
+        "                      (default: the node you are connected to)\n"
+        "  replace OLD NEW     give OLD's partitions to NEW, without waiting for OLD\n"
+        "  force-remove NODE   remove a node that will not return; the others rebuild its "
+        "replicas\n"
+        "  weight NODE W       give NODE a share of the partitions in proportion to W\n"
+        "  plan                show the effect of the staged changes, and the plan's ID\n"
+        "  commit PLAN         carry out the plan with this ID\n"
+        "  clear               discard the staged changes\n"
+        "\n"
+        "  -h, --host HOST     node to connect to (default: 127.0.0.1)\n"
+        "  -p, --port PORT     its client port (default: 7379)\n"
+        "  -s, --socket PATH   connect to this Unix socket instead\n"
+        "  -a, --password PW   password; CLOCKWISE_PASSWORD keeps it out of the process list\n"
+        "      --user NAME     ACL user (default: default)\n"
+        "      --tls           use TLS; the node's certificate must be trusted and valid for HOST\n"
+        "      --cacert FILE   trust this certificate authority instead of the system's\n"
+        "      --cert FILE     present this client certificate; needs --key\n"
+        "      --key FILE      private key of the client certificate\n"
+        "      --sni NAME      expect NAME in the node's certificate instead of HOST\n"
+        "      --insecure      accept any certificate; an impostor can then read the password\n"
+        "                      (the last five options imply --tls)\n"
+        "      --timeout T     give up waiting after T: 90, 90s, 1.5m, 2h (default: never)\n"
+        "      --json          print JSON\n"
+        "      --help, --version\n"
+        "\n"
+        "Exit status:\n"
+        "  health    0 OK, 1 DEGRADED, 2 UNAVAILABLE or no answer\n"
+        "  wait      0 safe, 1 timed out, 2 cannot connect or log in\n"
+        "  cluster   0 done, 1 request rejected, 2 cannot connect or log in\n"
+        "  64 for a usage error\n",
+        out);
 }
 
 static int wrong(const char *what)
@@ -66,11 +97,20 @@ static int wrong(const char *what)
     return USAGE;
 }
 
+static bool strip_prefix(struct slice *text, const char *prefix)
+{
+    size_t len = strlen(prefix);
+
+    if (text->len < len || memcmp(text->data, prefix, len) != 0)
+        return false;
+    *text = slice_of(text->data + len, text->len - len);
+    return true;
+}
+
 /* Like call(), again and again while the node waits for the one who is to join. */
 static int call_patiently(struct resp_client *c, const char *const *words, unsigned count,
                           struct slice *text)
 {
-    static const char again[] = "ERR TRYAGAIN ";
     const struct timespec pause = {.tv_nsec = TRY_NS};
     int rc = -ERR_AGAIN;
 
@@ -78,11 +118,8 @@ static int call_patiently(struct resp_client *c, const char *const *words, unsig
         if (i > 0)
             nanosleep(&pause, NULL);
         rc = resp_client_call(c, words, count, text);
-        if (rc == -ERR_DENIED && text->len > sizeof again - 1 &&
-            memcmp(text->data, again, sizeof again - 1) == 0) {
-            *text = slice_of(text->data + sizeof again - 1, text->len - (sizeof again - 1));
+        if (rc == -ERR_DENIED && strip_prefix(text, try_again))
             rc = -ERR_AGAIN;
-        }
     }
     return rc == -ERR_AGAIN ? -ERR_DENIED : rc;
 }
@@ -104,49 +141,191 @@ static int log_in(struct resp_client *c, const struct wish *w)
     return rc;
 }
 
-static int unreachable(const struct wish *w, const struct resp_client *c, bool connected)
-{
-    fprintf(stderr, "clockwise: %s:%s: %s%s\n", w->conn.host, w->conn.port, c->why,
-            connected && !w->conn.tls ? " (a port that speaks TLS needs --tls)" : "");
-    return UNREACHABLE;
-}
+/* What became of one request. */
+enum outcome {
+    ANSWERED,  /* the text is the answer */
+    REJECTED,  /* the text is the node's error */
+    NO_ANSWER, /* the connection failed; c->why has the cause */
+    NO_ACCESS  /* the same, and trying again will not help */
+};
 
-static int ask(const struct wish *w)
+/* Connects, logs in and sends CW.CLUSTER with the given words. Close `c` in every case. */
+static enum outcome request(const struct wish *w, struct resp_client *c, bool patient,
+                            struct slice *text)
 {
     const char *words[WORDS + 2] = {"CW.CLUSTER"};
     unsigned count = 1;
-    struct resp_client c;
-    struct slice text = slice_of(NULL, 0);
-    int status = OK;
 
     for (unsigned i = 0; i < w->count; i++)
         words[count++] = w->words[i];
     if (w->json)
         words[count++] = "JSON";
-    int rc = resp_client_open(&c, &w->conn);
-    bool connected = rc == 0;
+    int rc = resp_client_open(c, &w->conn);
+    if (rc != 0)
+        return rc == -ERR_DENIED || rc == -ERR_INVAL ? NO_ACCESS : NO_ANSWER;
+    rc = log_in(c, w);
+    if (rc == -ERR_DENIED)
+        return NO_ACCESS;
     if (rc == 0)
-        rc = log_in(&c, w);
-    if (rc != 0) {
-        status = unreachable(w, &c, connected && rc != -ERR_DENIED);
-        resp_client_close(&c);
-        return status;
+        rc = patient ? call_patiently(c, words, count, text)
+                     : resp_client_call(c, words, count, text);
+    if (rc == 0 || rc == -ERR_DENIED)
+        return rc == 0 ? ANSWERED : REJECTED;
+    if (!w->conn.tls && w->conn.socket == NULL) {
+        size_t len = strlen(c->why);
+
+        snprintf(c->why + len, sizeof c->why - len, " (a port that speaks TLS needs --tls)");
     }
-    rc = call_patiently(&c, words, count, &text);
-    if (rc == 0) {
-        fwrite(text.data, 1, text.len, stdout);
-    } else if (rc == -ERR_DENIED) {
-        if (text.len > 4 && memcmp(text.data, "ERR ", 4) == 0)
-            text = slice_of(text.data + 4, text.len - 4);
-        fprintf(stderr, "clockwise: %.*s\n", (int)text.len, (const char *)text.data);
-        status = REFUSED;
+    return NO_ANSWER;
+}
+
+static void describe_failure(const struct wish *w, const struct resp_client *c,
+                             enum outcome outcome, struct slice text, char out[REASON_BYTES])
+{
+    if (outcome != REJECTED && w->conn.socket != NULL) {
+        snprintf(out, REASON_BYTES, "%s: %s", w->conn.socket, c->why);
+    } else if (outcome != REJECTED) {
+        snprintf(out, REASON_BYTES, "%s:%s: %s", w->conn.host, w->conn.port, c->why);
+    } else if (strip_prefix(&text, "ERR unknown verb 'health'") ||
+               strip_prefix(&text, "ERR unknown verb 'safe-to-stop'")) {
+        snprintf(out, REASON_BYTES,
+                 "this node runs a version without health checks: connect to an upgraded node");
     } else {
-        status = unreachable(w, &c, true);
+        if (!strip_prefix(&text, try_again))
+            strip_prefix(&text, "ERR ");
+        snprintf(out, REASON_BYTES, "%.*s", (int)text.len, (const char *)text.data);
+    }
+}
+
+static bool print_answer(struct slice text)
+{
+    return fwrite(text.data, 1, text.len, stdout) == text.len && fflush(stdout) == 0;
+}
+
+/* The verdict is the first word of the text, or the first member of the JSON object. */
+static int health_status(struct slice text)
+{
+    strip_prefix(&text, "{\n  \"verdict\": \"");
+    if (strip_prefix(&text, "OK"))
+        return OK;
+    return strip_prefix(&text, "DEGRADED") ? DEGRADED : UNAVAILABLE;
+}
+
+static int run_once(const struct wish *w)
+{
+    bool health = strcasecmp(w->words[0], "health") == 0;
+    struct resp_client c;
+    struct slice text = slice_of(NULL, 0);
+    enum outcome outcome = request(w, &c, true, &text);
+    char reason[REASON_BYTES];
+    int status;
+
+    if (outcome == ANSWERED) {
+        status = !print_answer(text) ? UNREACHABLE : health ? health_status(text) : OK;
+    } else {
+        describe_failure(w, &c, outcome, text, reason);
+        fprintf(stderr, "clockwise: %s\n", reason);
+        status = outcome == REJECTED && !health ? REFUSED : UNREACHABLE;
     }
     resp_client_close(&c);
-    if (fflush(stdout) != 0)
-        status = UNREACHABLE;
     return status;
+}
+
+/* ---- wait ---- */
+
+struct waiting {
+    uint64_t started_us;
+    uint64_t safe_since_us; /* 0: the last answer was not good */
+    uint64_t next_line_us;
+    char printed[REASON_BYTES];
+};
+
+enum { KEEP_WAITING = -1 };
+
+/* The node may itself be restarting, so a failed connection or an absent gossipd is not final. */
+static bool may_pass(enum outcome outcome, struct slice text)
+{
+    return outcome == NO_ANSWER ||
+           (outcome == REJECTED &&
+            (strip_prefix(&text, try_again) || strip_prefix(&text, "ERR gossipd ") ||
+             strip_prefix(&text, "ERR max number of clients")));
+}
+
+/* Returns the exit status, or KEEP_WAITING. A run of good answers may finish after the timeout. */
+static int wait_step(const struct wish *w, struct resp_client *c, struct waiting *state)
+{
+    struct slice text = slice_of(NULL, 0);
+    uint64_t asked_us = clock_mono_us();
+    enum outcome outcome = request(w, c, false, &text);
+    uint64_t now_us = clock_mono_us();
+    char reason[REASON_BYTES];
+
+    if (outcome == ANSWERED) {
+        if (state->safe_since_us == 0)
+            state->safe_since_us = now_us;
+        if (asked_us < state->safe_since_us + STABLE_US)
+            return KEEP_WAITING;
+        return print_answer(text) ? OK : UNREACHABLE;
+    }
+    state->safe_since_us = 0;
+    describe_failure(w, c, outcome, text, reason);
+    if (!may_pass(outcome, text)) {
+        fprintf(stderr, "clockwise: %s\n", reason);
+        return UNREACHABLE;
+    }
+    if (now_us - state->started_us >= w->timeout_us) {
+        fprintf(stderr, "clockwise: timed out: %s\n", reason);
+        return outcome == NO_ANSWER ? UNREACHABLE : TIMED_OUT;
+    }
+    if (now_us >= state->next_line_us && strcmp(reason, state->printed) != 0) {
+        fprintf(stderr, "waiting: %s\n", reason);
+        memcpy(state->printed, reason, strlen(reason) + 1);
+        state->next_line_us = now_us + PROGRESS_US;
+    }
+    return KEEP_WAITING;
+}
+
+static int run_wait(struct wish *w)
+{
+    static char *words[] = {"safe-to-stop"};
+    const struct timespec pause = {.tv_nsec = TRY_NS};
+    struct waiting state = {.started_us = clock_mono_us()};
+
+    w->words = words;
+    w->conn.timeout_ms = WAIT_STEP_MS;
+    for (;;) {
+        struct resp_client c;
+        int status = wait_step(w, &c, &state);
+
+        resp_client_close(&c);
+        if (status != KEEP_WAITING)
+            return status;
+        nanosleep(&pause, NULL);
+    }
+}
+
+/* ---- the command line ---- */
+
+static bool parse_timeout(const char *text, uint64_t *out_us)
+{
+    static const struct {
+        const char *name;
+        double us;
+    } units[] = {{"", 1e6}, {"ms", 1e3}, {"s", 1e6}, {"m", 60e6}, {"min", 60e6}, {"h", 3600e6}};
+    size_t len = strspn(text, "0123456789.");
+    char *end;
+    double number = strtod(text, &end);
+
+    if (len == 0 || end != text + len || number > 1e9)
+        return false;
+    end += strspn(end, " ");
+    for (size_t i = 0; i < sizeof units / sizeof units[0]; i++) {
+        if (strcasecmp(end, units[i].name) == 0) {
+            *out_us = (uint64_t)(number * units[i].us);
+            return true;
+        }
+    }
+    return false;
 }
 
 /* getaddrinfo() takes what lies beyond for another port. */
@@ -158,9 +337,35 @@ static bool is_port(const char *text)
     return digits > 0 && text[digits] == 0 && port >= 1 && port <= UINT16_MAX;
 }
 
+static int run(struct wish *w, char **words, unsigned count)
+{
+    bool wait = count > 0 && strcmp(words[0], "wait") == 0;
+
+    if ((w->conn.cert[0] != 0) != (w->conn.key[0] != 0))
+        return wrong("--cert and --key must be given together");
+    if (w->conn.socket != NULL && w->conn.tls)
+        return wrong("a Unix socket does not use TLS");
+    if (w->timeout_us != UINT64_MAX && !wait)
+        return wrong("--timeout applies only to wait");
+    if (wait || (count > 0 && strcmp(words[0], "health") == 0)) {
+        if (count > 1)
+            return wrong("health and wait take no arguments");
+        w->words = words;
+        w->count = 1;
+        return wait ? run_wait(w) : run_once(w);
+    }
+    if (count == 0 || strcmp(words[0], "cluster") != 0)
+        return wrong("expected health, wait or cluster VERB");
+    w->words = words + 1;
+    w->count = count - 1;
+    if (w->count == 0 || w->count > WORDS)
+        return wrong(w->count == 0 ? "cluster needs a verb" : "too many arguments");
+    return run_once(w);
+}
+
 int main(int argc, char **argv)
 {
-    enum { JSON = 256, HELP, USER, TLS, CACERT, CERT, KEY };
+    enum { JSON = 256, HELP, USER, TLS, CACERT, CERT, KEY, SNI, INSECURE, TIMEOUT };
     static const struct option options[] = {{"host", required_argument, NULL, 'h'},
                                             {"port", required_argument, NULL, 'p'},
                                             {"password", required_argument, NULL, 'a'},
@@ -169,6 +374,10 @@ int main(int argc, char **argv)
                                             {"cacert", required_argument, NULL, CACERT},
                                             {"cert", required_argument, NULL, CERT},
                                             {"key", required_argument, NULL, KEY},
+                                            {"sni", required_argument, NULL, SNI},
+                                            {"insecure", no_argument, NULL, INSECURE},
+                                            {"socket", required_argument, NULL, 's'},
+                                            {"timeout", required_argument, NULL, TIMEOUT},
                                             {"json", no_argument, NULL, JSON},
                                             {"help", no_argument, NULL, HELP},
                                             {"version", no_argument, NULL, 'V'},
@@ -179,10 +388,11 @@ int main(int argc, char **argv)
                               .cert = "",
                               .key = "",
                               .ca = ""},
+                     .timeout_us = UINT64_MAX,
                      .password = getenv("CLOCKWISE_PASSWORD")};
     int option;
 
-    while ((option = getopt_long(argc, argv, "h:p:a:V", options, NULL)) != -1) {
+    while ((option = getopt_long(argc, argv, "h:p:s:a:V", options, NULL)) != -1) {
         switch (option) {
         case 'h':
             w.conn.host = optarg;
@@ -202,13 +412,30 @@ int main(int argc, char **argv)
             w.conn.tls = true;
             break;
         case CACERT:
+            w.conn.tls = true;
             w.conn.ca = optarg;
             break;
         case CERT:
+            w.conn.tls = true;
             w.conn.cert = optarg;
             break;
         case KEY:
+            w.conn.tls = true;
             w.conn.key = optarg;
+            break;
+        case SNI:
+            w.conn.tls = true;
+            w.conn.server_name = optarg;
+            break;
+        case INSECURE:
+            w.conn.tls = w.conn.insecure = true;
+            break;
+        case 's':
+            w.conn.socket = optarg;
+            break;
+        case TIMEOUT:
+            if (!parse_timeout(optarg, &w.timeout_us))
+                return wrong("--timeout needs a duration such as 90, 90s, 1.5m or 2h");
             break;
         case JSON:
             w.json = true;
@@ -223,11 +450,5 @@ int main(int argc, char **argv)
             return wrong("unknown option");
         }
     }
-    if (optind >= argc || strcmp(argv[optind], "cluster") != 0)
-        return wrong("what to do? (cluster VERB)");
-    w.words = argv + optind + 1;
-    w.count = (unsigned)(argc - optind - 1);
-    if (w.count == 0 || w.count > WORDS)
-        return wrong("cluster needs a verb");
-    return ask(&w);
+    return run(&w, argv + optind, (unsigned)(argc - optind));
 }

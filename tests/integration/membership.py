@@ -64,7 +64,7 @@ def the_status_shows_the_members_at_any_node():
         equal((s["changing"], s["protocol"], s["staged"], s["lost"]), (False, 3, [], []))
     code, text = cluster.clockwise(2, "status")
     equal(code, 0)
-    assert "node2 (this node)" in text and "nothing moves" in text, text
+    assert "node2 (this node)" in text and "no ring change" in text, text
 
 
 @case

@@ -43,11 +43,11 @@ def a_port_that_there_cannot_be_is_wrong_usage():
 
 @case
 def the_tool_speaks_tls_and_logs_in():
-    says(0, "nothing moves", *TLS, CLOCKWISE_PASSWORD="open sesame")
-    says(0, "nothing moves", *TLS, "-a", "open sesame")
+    says(0, "no ring change", *TLS, CLOCKWISE_PASSWORD="open sesame")
+    says(0, "no ring change", *TLS, "-a", "open sesame")
     says(0, '"changing"', *TLS, "-a", "open sesame", "--json")
-    says(0, "nothing moves", "--tls", "-a", "open sesame")  # whoever it is that it speaks to
-    says(0, "nothing moves", *TLS, "--cert", path("node.crt"), "--key", path("node.key"), "-a", "open sesame")
+    says(0, "no ring change", "--insecure", "-a", "open sesame")
+    says(0, "no ring change", *TLS, "--cert", path("node.crt"), "--key", path("node.key"), "-a", "open sesame")
 
 
 @case
@@ -64,7 +64,7 @@ def who_may_use_the_tool_is_a_matter_of_acl():
     for user, rules in (("clerk", ["+@all", "-@admin"]), ("keeper", ["-@all", "+cw.cluster"])):
         subprocess.run([*admin, user, "on", ">pw", "~*", *rules], check=True, capture_output=True, timeout=30)
     says(1, "NOPERM", *TLS, "--user", "clerk", "-a", "pw")
-    says(0, "nothing moves", *TLS, "--user", "keeper", "-a", "pw")
+    says(0, "no ring change", *TLS, "--user", "keeper", "-a", "pw")
 
 
 @case

@@ -1,0 +1,52 @@
+/* The verdict on the cluster, as seen from this node, with its reasons. Runs in gossipd.
+ *
+ *   OK           every member is up, connected and in sync
+ *   DEGRADED     requests with the default quorums succeed, but something needs attention or time
+ *   UNAVAILABLE  reads or writes with the default quorums fail in at least one partition */
+#ifndef CLOCKWISE_GOSSIPD_ADMIN_HEALTH_H
+#define CLOCKWISE_GOSSIPD_ADMIN_HEALTH_H
+
+#include "base/json.h"
+#include "core/availability.h"
+#include "gossipd/admin_report.h"
+
+#define HEALTH_FINDINGS 32
+#define HEALTH_TEXT     320
+
+enum health_verdict { HEALTH_OK, HEALTH_DEGRADED, HEALTH_UNAVAILABLE };
+
+struct health_finding {
+    enum health_verdict verdict; /* HEALTH_OK: a note */
+    bool unsafe;                 /* no other node should be stopped while this holds */
+    char text[HEALTH_TEXT];
+};
+
+struct health {
+    struct ring_view view;
+    struct ring_index index;
+    const struct report *report[LIMIT_MEMBERS]; /* by index in the view; NULL: none arrived */
+    struct report own;
+    uint64_t hints_for[LIMIT_MEMBERS]; /* summed over all reports */
+    uint16_t members, members_up;      /* without those that have left */
+    uint8_t copies;                    /* that a key without a prefix rule really has */
+    struct availability availability;
+    enum health_verdict verdict;
+    bool safe_to_stop;
+    unsigned count;
+    struct health_finding finding[HEALTH_FINDINGS];
+};
+
+/* Judges the cluster by the answers to a finished poll. The result is valid until gossipd's event
+ * loop runs again. */
+const struct health *admin_health_assess(struct gossipd *g, const struct report_poll *poll);
+
+/* The verdict and its reasons on one line, then a line for each note. */
+void admin_health_print(const struct health *h, FILE *out);
+
+/* The same as members of the JSON object that is open. "verdict" comes first. */
+void admin_health_json(const struct health *h, struct json *j);
+
+/* Why it is not safe to stop a node, without a final newline. */
+void admin_health_print_unsafe(const struct health *h, FILE *out);
+
+#endif

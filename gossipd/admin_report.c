@@ -1,0 +1,247 @@
+/* Makes this node's health report from shared memory, and collects those of the other members: see
+ * admin_report.h. Runs in gossipd. */
+#include "gossipd/admin_report.h"
+
+#include "base/clock.h"
+#include "base/rand.h"
+#include "base/varint.h"
+
+#include <string.h>
+
+#define ATTEMPT_US     200000u
+#define ATTEMPTS       5
+#define STREAM_ATTEMPT 2 /* this attempt goes over TCP, */
+#define STREAMS        8 /* to at most so many members: membership needs streams too */
+#define STALLED_US     1000000u
+#define REPAIR_SLACK_S 2 /* antientropyd publishes whole seconds, once a second */
+#define HINT_ENTRY     6
+#define HINT_ENTRIES   160 /* fit into one datagram */
+
+/* The newest report of each member, by its index in the ring. gossipd has one thread. */
+static struct received {
+    struct node_id sender;
+    uint64_t sequence;
+    struct report report;
+} received[LIMIT_MEMBERS];
+static uint64_t last_sequence;
+
+/* ---- this node's report ---- */
+
+static uint32_t saturate(uint64_t n)
+{
+    return n < UINT32_MAX ? (uint32_t)n : UINT32_MAX;
+}
+
+static void add_worker(const struct worker_body *w, uint16_t members, struct report *r)
+{
+    uint64_t heartbeat_us = atomic_load(&w->heartbeat_us);
+    uint64_t dropped_us = atomic_load(&w->hint_dropped_us);
+    uint64_t now_us = clock_mono_us();
+    uint32_t state = atomic_load(&w->state);
+
+    if (state == WORKER_DRAINING)
+        r->problems |= REPORT_STOPPING;
+    else if (state == WORKER_SERVING && heartbeat_us != 0 && now_us > heartbeat_us + STALLED_US)
+        r->problems |= REPORT_STALLED;
+    else if (state != WORKER_SERVING || atomic_load(&w->ring_version) == 0 ||
+             counter_get(&w->counters, CTR_hints_counting) != 0)
+        r->problems |= REPORT_STARTING;
+    if (dropped_us != 0 && (now_us - dropped_us) / 1000000 < r->dropped_age_s)
+        r->dropped_age_s = (uint32_t)((now_us - dropped_us) / 1000000);
+    for (uint16_t i = 0; i < members; i++) {
+        r->hints_for[i] = saturate((uint64_t)r->hints_for[i] + atomic_load(&w->peers[i].hints));
+        if (atomic_load(&w->peers[i].unreachable) != 0)
+            r->unreachable[i / 8] |= (uint8_t)(1u << i % 8);
+    }
+}
+
+/* A pair of replicas that was never repaired counts as stale since antientropyd started. */
+static uint32_t repair_age_s(struct gossipd *g)
+{
+    struct repair_seg *seg = &g->watch.repair;
+
+    if (segment_mapped(&seg->segment))
+        repair_seg_refresh(seg);
+    else
+        repair_seg_attach(seg, g->conf.node.runtime_dir);
+    if (!segment_mapped(&seg->segment))
+        return REPORT_NEVER;
+
+    uint64_t age_s = counter_get(&seg->body->counters, CTR_repair_staleness) + REPAIR_SLACK_S;
+
+    if (seg->segment.header->created_ms + (age_s + 1) * 1000 >= clock_wall_ms())
+        return REPORT_NEVER;
+    return saturate(age_s);
+}
+
+void admin_report_local(struct gossipd *g, const struct ring_view *view,
+                        const struct ring_index *index, struct report *out)
+{
+    uint64_t sums[COUNTER_COUNT] = {0}, links = 0, replicas = 0;
+
+    *out = (struct report){
+        .epoch = view->epoch, .repair_age_s = repair_age_s(g), .dropped_age_s = REPORT_NEVER};
+    gossipd_map_workers(g);
+    for (uint32_t i = 0; i < g->conf.node.workers; i++) {
+        const struct worker_seg *w = &g->watch.workers[i];
+
+        if (!segment_mapped(&w->segment)) {
+            out->problems |= REPORT_STARTING;
+            continue;
+        }
+        counter_sum(&w->body->counters, sums);
+        add_worker(w->body, view->member_count, out);
+    }
+    for (uint16_t i = 0; i < view->member_count; i++)
+        if (i != view->self && view->members[i].state < MEMBER_FAULTY)
+            links += (uint64_t)view->members[i].workers * g->conf.node.workers;
+    for (uint32_t p = 0; view->epoch != 0 && p < index->partitions; p++)
+        replicas += ring_keeps(index, p, view->self);
+    if (sums[CTR_peer_links_up] < links)
+        out->problems |= REPORT_CONNECTING;
+    if (sums[CTR_store_full] != 0)
+        out->problems |= REPORT_DISK_FULL;
+    /* By subtraction, so that a replica that no worker has opened yet counts as out of sync. */
+    if (replicas > sums[CTR_store_whole])
+        out->out_of_sync = (uint32_t)(replicas - sums[CTR_store_whole]);
+    out->hints = sums[CTR_hints_pending];
+}
+
+/* ---- messages ---- */
+
+static void send_to(struct gossipd *g, const struct member *to, const struct gossip *m, bool stream)
+{
+    const struct member_host *host = &g->members.host;
+
+    if (stream)
+        host->stream(host->arg, to->address, to->gossip_port, m, 1);
+    else
+        host->send(host->arg, to->address, to->gossip_port, m, 1, 1);
+}
+
+static void send_report(struct gossipd *g, const struct member *to, uint64_t sequence, bool stream)
+{
+    static struct ring_index index;
+    uint8_t entries[HINT_ENTRIES * HINT_ENTRY];
+    size_t len = 0;
+    struct report r;
+
+    if (g->view.epoch != 0)
+        ring_index_build(&g->view, g->view.n, &index);
+    admin_report_local(g, &g->view, &index, &r);
+    for (uint16_t i = 0; i < g->view.member_count && len < sizeof entries; i++) {
+        if (r.hints_for[i] == 0)
+            continue;
+        entries[len] = (uint8_t)i;
+        entries[len + 1] = (uint8_t)(i >> 8);
+        store_le32(entries + len + 2, r.hints_for[i]);
+        len += HINT_ENTRY;
+    }
+    const struct gossip m = {
+        .kind = GOSSIP_REPORT,
+        .u.REPORT = {.sequence = sequence,
+                     .epoch = r.epoch,
+                     .problems = r.problems,
+                     .out_of_sync = r.out_of_sync,
+                     .hints = r.hints,
+                     .repair_age = r.repair_age_s,
+                     .dropped_age = r.dropped_age_s,
+                     .unreachable = slice_of(r.unreachable, sizeof r.unreachable),
+                     .hints_for = slice_of(entries, len)}};
+
+    send_to(g, to, &m, stream);
+}
+
+static void store_report(struct gossipd *g, const struct node_id *sender,
+                         const struct gossip_REPORT *m)
+{
+    uint16_t member = ring_find(&g->view, sender);
+
+    if (member == RING_NO_OWNER || m->sequence > last_sequence ||
+        m->sequence < received[member].sequence)
+        return;
+
+    struct report *r = &received[member].report;
+
+    received[member].sender = *sender;
+    received[member].sequence = m->sequence;
+    *r = (struct report){.epoch = m->epoch,
+                         .problems = m->problems,
+                         .out_of_sync = m->out_of_sync,
+                         .hints = m->hints,
+                         .repair_age_s = m->repair_age,
+                         .dropped_age_s = m->dropped_age};
+    if (m->epoch != g->view.epoch)
+        return; /* its member indices may mean other nodes */
+    for (size_t i = 0; i < m->unreachable.len && i < sizeof r->unreachable; i++)
+        r->unreachable[i] = m->unreachable.data[i];
+    for (size_t at = 0; at + HINT_ENTRY <= m->hints_for.len; at += HINT_ENTRY) {
+        const uint8_t *entry = m->hints_for.data + at;
+        unsigned target = entry[0] | (unsigned)entry[1] << 8;
+
+        if (target < LIMIT_MEMBERS)
+            r->hints_for[target] = load_le32(entry + 2);
+    }
+}
+
+bool admin_report_receive(struct gossipd *g, const struct node_id *sender,
+                          const struct member_endpoint *from, const struct gossip *m)
+{
+    if (m->kind == GOSSIP_REPORT)
+        store_report(g, sender, &m->u.REPORT);
+    if (m->kind != GOSSIP_REPORT_REQUEST)
+        return m->kind == GOSSIP_REPORT;
+
+    const struct member_row *row = member_find(&g->members, sender);
+
+    if (row != NULL && row != &g->members.row[0])
+        send_report(g, &row->m, m->u.REPORT_REQUEST.sequence, from->port == 0);
+    return true;
+}
+
+/* ---- polls ---- */
+
+const struct report *admin_report_of(const struct report_poll *poll, const struct node_id *id)
+{
+    for (unsigned i = 0; i < LIMIT_MEMBERS; i++)
+        if (received[i].sequence >= poll->sequence && node_id_equal(&received[i].sender, id))
+            return &received[i].report;
+    return NULL;
+}
+
+static bool is_awaited(const struct gossipd *g, const struct report_poll *poll, uint16_t member)
+{
+    const struct member *m = &g->view.members[member];
+
+    return member != g->view.self && m->state < MEMBER_FAULTY && m->protocol >= REPORT_PROTOCOL &&
+           g->members.row[0].m.protocol >= REPORT_PROTOCOL && admin_report_of(poll, &m->id) == NULL;
+}
+
+void admin_report_begin(struct gossipd *g, struct report_poll *poll)
+{
+    /* A random start keeps answers to an earlier run of this process from counting. */
+    if (last_sequence == 0)
+        last_sequence = rand_id() >> 1;
+    *poll = (struct report_poll){.sequence = ++last_sequence, .started_us = loop_now_us(g->loop)};
+}
+
+bool admin_report_continue(struct gossipd *g, struct report_poll *poll)
+{
+    const struct gossip request = {.kind = GOSSIP_REPORT_REQUEST,
+                                   .u.REPORT_REQUEST = {.sequence = poll->sequence}};
+    bool due = loop_now_us(g->loop) >= poll->started_us + (uint64_t)poll->attempts * ATTEMPT_US;
+    unsigned awaited = 0;
+
+    if (due && poll->attempts == ATTEMPTS)
+        return false;
+    for (uint16_t i = 0; i < g->view.member_count; i++) {
+        if (!is_awaited(g, poll, i))
+            continue;
+        if (due)
+            send_to(g, &g->view.members[i], &request,
+                    poll->attempts == STREAM_ATTEMPT && awaited < STREAMS);
+        awaited++;
+    }
+    poll->attempts += due;
+    return awaited > 0;
+}

@@ -1,0 +1,66 @@
+/* Health reports of the members, for `clockwise cluster status`, `health` and `wait`.
+ *
+ * Reports are requested when an administrator asks and are never gossiped or cached. A report counts
+ * for a request only if it echoes a sequence number issued after that request arrived, so a verdict
+ * never rests on old figures. A poll uses datagrams, and TCP for members that do not answer those.
+ * Runs in gossipd. */
+#ifndef CLOCKWISE_GOSSIPD_ADMIN_REPORT_H
+#define CLOCKWISE_GOSSIPD_ADMIN_REPORT_H
+
+#include "gossipd/gossipd.h"
+
+#define REPORT_PROTOCOL 3 /* the first protocol version with REPORT_REQUEST and REPORT */
+#define REPORT_NEVER    UINT32_MAX
+
+/* Sent between nodes: never renumber. */
+enum report_problem {
+    REPORT_STARTING = 1 << 0,   /* a worker does not serve yet, or still counts its hints */
+    REPORT_STOPPING = 1 << 1,   /* the node is shutting down */
+    REPORT_STALLED = 1 << 2,    /* a worker's event loop does not run */
+    REPORT_CONNECTING = 1 << 3, /* a link to a live member is not up */
+    REPORT_DISK_FULL = 1 << 4
+};
+
+struct report {
+    uint64_t epoch;
+    uint32_t problems;    /* enum report_problem */
+    uint32_t out_of_sync; /* replicas that are incomplete, stale or not open */
+    uint64_t hints;       /* held by the member */
+    /* Seconds since every replica of the member was last repaired against every other replica.
+     * REPORT_NEVER: not since its start. */
+    uint32_t repair_age_s;
+    uint32_t dropped_age_s; /* since it last dropped a hint for its size or age, or REPORT_NEVER */
+    /* By index in the ring of `epoch`. */
+    uint8_t unreachable[LIMIT_MEMBERS / 8];
+    uint32_t hints_for[LIMIT_MEMBERS];
+};
+
+static inline bool report_cannot_reach(const struct report *r, uint16_t member)
+{
+    return (r->unreachable[member / 8] >> member % 8 & 1) != 0;
+}
+
+/* One round of requests. */
+struct report_poll {
+    uint64_t sequence;
+    uint64_t started_us;
+    unsigned attempts;
+};
+
+/* Starts a poll. Call admin_report_continue() every few milliseconds until it returns false: all
+ * live members have answered, or a second has passed. */
+void admin_report_begin(struct gossipd *g, struct report_poll *poll);
+bool admin_report_continue(struct gossipd *g, struct report_poll *poll);
+
+/* The answer of a member to this poll, or NULL. Valid until the next message is received. */
+const struct report *admin_report_of(const struct report_poll *poll, const struct node_id *id);
+
+/* This node's own report. `view` and `index` describe the current ring. */
+void admin_report_local(struct gossipd *g, const struct ring_view *view,
+                        const struct ring_index *index, struct report *out);
+
+/* Handles REPORT_REQUEST and REPORT from a verified sender. false: `m` is another message. */
+bool admin_report_receive(struct gossipd *g, const struct node_id *sender,
+                          const struct member_endpoint *from, const struct gossip *m);
+
+#endif

@@ -1,0 +1,186 @@
+#!/usr/bin/env python3
+"""CLUSTER INFO, clockwise health, wait and cluster status, and the log, while nodes fail and return."""
+import json
+import os
+import signal
+import subprocess
+
+from lib import BUILD, Cluster, Error, case, equal, eventually, finish, kill
+
+FAST = ["partitions=16", "suspicion_timeout=2s", "probe_interval=300ms"]
+KEYS = 300
+
+
+def tool(k, *words):
+    done = subprocess.run([os.path.join(BUILD, "clockwise"), "-p", str(cluster.port(k)), *words],
+                          capture_output=True, text=True, timeout=90)
+    return done.returncode, done.stdout + done.stderr
+
+
+def becomes(k, status, *texts):
+    seen = []
+
+    def matches():
+        seen[:] = tool(k, "health")
+        return seen[0] == status and all(text in seen[1] for text in texts)
+    try:
+        eventually("the verdict", matches)
+    except AssertionError:
+        raise AssertionError(f"wanted {status} {texts}, last got {seen}") from None
+
+
+def cluster_info(k):
+    with cluster.redis(k) as r:
+        return dict(line.split(":") for line in r("CLUSTER", "INFO").decode().split())
+
+
+def members(k):
+    return {m["name"]: m for m in cluster.admin(k, "status")["members"]}
+
+
+def hints_pending(k):
+    with cluster.redis(k) as r:
+        return int(r.info("clockwise")["hints_pending"])
+
+
+cluster = Cluster(nodes=3, workers=1, options=[*FAST, "limits.hint_rate=100"])
+
+
+@case
+def a_healthy_cluster_is_ok():
+    becomes(1, 0, "OK: 3 of 3 nodes are up\n")
+    equal(cluster_info(1)["cluster_state"], "ok")
+    health = eventually("OK", lambda: (h := json.loads(tool(2, "--json", "health")[1]))["verdict"] == "OK" and h)
+    equal((health["reasons"], health["notes"], health["copies"], health["safe_to_stop"]), ([], [], 3, True))
+    equal(tool(2, "--json", "wait")[0], 0)
+    eventually("exit status 0 with JSON", lambda: tool(2, "--json", "health")[0] == 0)
+
+
+@case
+def wrong_usage_is_not_mistaken_for_a_verdict():
+    for words in (["wait", "--timeout", "soon"], ["wait", "--timeout", "-1"], ["wait", "--timeout", "1e3"],
+                  ["health", "--timeout", "1"], ["health", "now"], ["--cert", "x", "health"],
+                  ["-s", "x", "--tls", "health"]):
+        equal(tool(1, *words)[0], 64, words)
+
+
+@case
+def wait_does_not_pass_while_a_worker_is_frozen():
+    worker = cluster.children(3)["worker-0"]
+    kill(worker, signal.SIGSTOP)
+    try:
+        equal(tool(1, "wait", "--timeout", "0")[0], 1)
+        becomes(1, 1, "node3 has a worker that does not respond")
+    finally:
+        kill(worker, signal.SIGCONT)
+    becomes(1, 0)
+
+
+@case
+def one_dead_node_degrades_the_cluster_at_once():
+    cluster.run("kill", 3)
+    status, text = tool(1, "health")
+    assert status == 1 and text.startswith("DEGRADED: node3 "), text
+    equal(tool(3, "health")[0], 2)
+    equal(tool(3, "wait", "--timeout", "100ms")[0], 2)
+    cluster.write(2, "missed", range(KEYS))
+    becomes(1, 1, "node3 is down", f"{KEYS} hints are pending for node3")
+    equal(cluster_info(1)["cluster_state"], "ok")
+    rows = eventually("node 2 reports", lambda: (m := members(1))["node2"]["reported"] and m)
+    equal((rows["node2"]["hints_held"], rows["node3"]["hints_pending"], rows["node3"]["reported"]), (KEYS, KEYS, False))
+    assert "storing hints for node3" in cluster.log(2)
+    assert "quorum lost" not in cluster.log(1)
+
+
+@case
+def two_dead_nodes_make_it_unavailable():
+    cluster.run("kill", 2)
+    becomes(1, 2, "UNAVAILABLE: node", " are down; reads and writes fail\n")
+    assert cluster.clockwise(1, "status")[1].startswith("UNAVAILABLE: ")
+    info = cluster_info(1)
+    equal((info["cluster_state"], info["cluster_slots_ok"], info["cluster_slots_fail"]), ("fail", "0", "16384"))
+    eventually("the log has it", lambda: "quorum lost: reads fail in 16 and writes in 16 of 16" in cluster.log(1))
+
+
+@case
+def cluster_state_follows_the_configured_quorums():
+    with cluster.redis(1) as r:
+        r("CONFIG", "SET", "w", 1)
+        equal((r("SET", "alone", 1), cluster_info(1)["cluster_state"]), ("OK", "fail"))
+        r("CONFIG", "SET", "r", 1)
+        equal((r("GET", "alone"), cluster_info(1)["cluster_state"]), (b"1", "ok"))
+        r("CONFIG", "SET", "r", 2, "w", 2)
+
+
+@case
+def wait_returns_only_after_the_hints_of_every_node_are_delivered():
+    cluster.run("start", 2, "--no-wait")
+    cluster.run("start", 3, "--no-wait")
+    status, text = tool(3, "wait", "--timeout", "1m")
+    equal(status, 0, text)
+    equal((hints_pending(1), hints_pending(2), cluster_info(1)["cluster_state"]), (0, 0, "ok"))
+    eventually("the log has it", lambda: "quorum regained" in cluster.log(1))
+    assert f"delivered {KEYS} hints to node3" in cluster.log(2)
+
+
+@case
+def wait_returns_only_after_a_wiped_node_is_rebuilt():
+    cluster.run("kill", 3)
+    cluster.run("wipe", 3)
+    cluster.run("start", 3, "--no-wait")
+    status, text = tool(1, "wait", "--timeout", "60")
+    equal(status, 0, text)
+    with cluster.redis(3) as r:
+        equal(r.info("antientropy")["vnodes_not_whole"], "0")
+
+
+cluster.destroy()
+cluster = Cluster(nodes=4, workers=1, options=[*FAST, "sloppy=no", "quorum_patience=100ms"])
+
+
+@case
+def the_failing_slots_are_those_whose_requests_fail():
+    cluster.run("kill", 3)
+    cluster.run("kill", 4)
+    becomes(1, 2, " are down", "of 16 partitions")
+    failing = set()
+    with cluster.redis(1) as r:
+        keys = {r("CLUSTER", "KEYSLOT", key) // 1024: key for key in map(str, range(200))}
+        equal(len(keys), 16)
+        for partition, reply in zip(keys, r.pipeline([("GET", key) for key in keys.values()])):
+            if isinstance(reply, Error):
+                failing.add(partition)
+    assert 0 < len(failing) < 16, failing
+    equal(cluster_info(1)["cluster_slots_fail"], str(1024 * len(failing)))
+
+
+@case
+def a_removed_member_is_not_counted():
+    cluster.run("start", 3)
+    cluster.admin(1, "force-remove", "node4")
+    cluster.admin(1, "commit", cluster.admin(1, "plan")["plan"])
+    becomes(1, 0, "OK: 3 of 3 nodes are up")
+    with cluster.redis(1) as r:
+        eventually("INFO counts three", lambda: r.info("clockwise")["ring_members"] == "3")
+
+
+cluster.destroy()
+cluster = Cluster(nodes=2, workers=1, options=[*FAST, "n=3", "protocol_max=2", "limits.repair_interval=1s"])
+
+
+@case
+def a_small_ring_says_how_many_copies_there_are():
+    becomes(1, 0, "each key has 2 copies, not N=3", "requests fail while a node is stopped")
+
+
+@case
+def wait_relies_on_anti_entropy_when_members_cannot_report():
+    cluster.run("stop", 1)
+    cluster.run("start", 1)
+    status, text = tool(1, "wait", "--timeout", "60")
+    assert status == 0 and "the hints and replicas of node2 are unknown" in text, text
+    with cluster.redis(1) as r:
+        assert int(r.info("antientropy")["repair_agreements"]) >= 16
+
+
+finish()
