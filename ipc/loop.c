@@ -8,9 +8,10 @@
 #include "base/err.h"
 
 #include <errno.h>
+#include <limits.h>
 #include <stdlib.h>
 #include <string.h>
-#include <time.h>
+#include <sys/syscall.h>
 #include <unistd.h>
 
 #define LOOP_BATCH 256 /* events taken from the kernel at once */
@@ -18,6 +19,9 @@
 struct loop {
     int epoll;
     bool stopped;
+    bool coarse; /* epoll_pwait2 is unavailable: timeouts are whole milliseconds */
+    struct loop_watch *paused;
+    struct loop_timer resume;
     uint64_t now_us;
     struct loop_timer *first; /* root of the heap */
     struct loop_task *tasks, **tasks_end;
@@ -76,8 +80,10 @@ void loop_modify(struct loop *l, struct loop_watch *w, uint32_t events)
     struct epoll_event event;
 
     ASSERT(w->events != 0 && events != 0);
-    if (w->events == events)
+    if (w->events == events || w->paused) {
+        w->events = events;
         return;
+    }
     memset(&event, 0, sizeof event);
     event.events = events;
     event.data.ptr = w;
@@ -86,10 +92,8 @@ void loop_modify(struct loop *l, struct loop_watch *w, uint32_t events)
     w->events = events;
 }
 
-void loop_remove(struct loop *l, struct loop_watch *w)
+static void unwatch(struct loop *l, struct loop_watch *w)
 {
-    if (w->events == 0)
-        return;
     int rc = epoll_ctl(l->epoll, EPOLL_CTL_DEL, w->fd, NULL);
     ASSERT(rc == 0);
     if (w->pending != 0) {
@@ -97,7 +101,51 @@ void loop_remove(struct loop *l, struct loop_watch *w)
         l->batch[w->pending - 1].data.ptr = NULL;
         w->pending = 0;
     }
+}
+
+void loop_remove(struct loop *l, struct loop_watch *w)
+{
+    if (w->paused) {
+        struct loop_watch **link = &l->paused;
+
+        while (*link != w)
+            link = &(*link)->next_paused;
+        *link = w->next_paused;
+        w->paused = false;
+    } else if (w->events != 0) {
+        unwatch(l, w);
+    }
     w->events = 0;
+}
+
+static void resume_paused(void *arg)
+{
+    struct loop *l = arg;
+
+    while (l->paused != NULL) {
+        struct loop_watch *w = l->paused;
+        struct epoll_event event = {.events = w->events, .data.ptr = w};
+
+        if (epoll_ctl(l->epoll, EPOLL_CTL_ADD, w->fd, &event) != 0) {
+            loop_arm(l, &l->resume, l->now_us + LOOP_PAUSE_US, resume_paused, l);
+            return;
+        }
+        l->paused = w->next_paused;
+        w->paused = false;
+    }
+}
+
+void loop_pause(struct loop *l, struct loop_watch *w)
+{
+    ASSERT(w->events != 0);
+    if (w->paused)
+        return;
+    unwatch(l, w);
+    w->paused = true;
+    w->next_paused = l->paused;
+    l->paused = w;
+    if (!l->resume.armed)
+        loop_arm(l, &l->resume, l->now_us + LOOP_PAUSE_US, resume_paused, l);
 }
 
 /* Join two heaps whose roots have no siblings; either may be NULL. */
@@ -210,14 +258,42 @@ void loop_hook(struct loop *l, struct loop_hook *h)
     l->hooks_end = &h->next;
 }
 
+/* epoll_pwait2, called by number because older C libraries have no wrapper for it. */
+static int wait_precisely(struct loop *l, uint64_t wait_us)
+{
+#ifdef SYS_epoll_pwait2
+    /* The kernel's timespec has two 64-bit fields on every architecture. */
+    int64_t limit[2] = {(int64_t)(wait_us / 1000000u), (int64_t)(wait_us % 1000000u) * 1000};
+
+    return (int)syscall(SYS_epoll_pwait2, (long)l->epoll, l->batch, (long)LOOP_BATCH,
+                        wait_us == LOOP_NEVER ? NULL : limit, NULL, 0L);
+#else
+    (void)l;
+    (void)wait_us;
+    errno = ENOSYS;
+    return -1;
+#endif
+}
+
+/* The timeout is rounded up: waking before the deadline would make the loop spin until then. */
+static int wait_coarsely(struct loop *l, uint64_t wait_us)
+{
+    uint64_t ms = wait_us / 1000u + (wait_us % 1000u != 0);
+    int limit = ms < INT_MAX ? (int)ms : INT_MAX;
+
+    return epoll_wait(l->epoll, l->batch, LOOP_BATCH, wait_us == LOOP_NEVER ? -1 : limit);
+}
+
 /* Fill the batch, sleeping at most wait_us. */
 static void wait_for_events(struct loop *l, uint64_t wait_us)
 {
-    struct timespec limit = {.tv_sec = (time_t)(wait_us / 1000000u),
-                             .tv_nsec = (long)(wait_us % 1000000u) * 1000};
-    int n =
-        epoll_pwait2(l->epoll, l->batch, LOOP_BATCH, wait_us == LOOP_NEVER ? NULL : &limit, NULL);
+    int n = l->coarse ? wait_coarsely(l, wait_us) : wait_precisely(l, wait_us);
 
+    /* Kernels before 5.11 answer ENOSYS; seccomp profiles that predate the call answer EPERM. */
+    if (n < 0 && errno != EINTR && !l->coarse) {
+        l->coarse = true;
+        n = wait_coarsely(l, wait_us);
+    }
     ASSERT(n >= 0 || errno == EINTR);
     l->batch_count = n > 0 ? n : 0;
     for (int i = 0; i < l->batch_count; i++)

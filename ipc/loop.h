@@ -13,7 +13,8 @@
 #include <stdint.h>
 #include <sys/epoll.h>
 
-#define LOOP_NEVER UINT64_MAX
+#define LOOP_NEVER    UINT64_MAX
+#define LOOP_PAUSE_US 100000u
 
 struct loop;
 
@@ -27,6 +28,8 @@ struct loop_watch {
     int fd;
     uint32_t events; /* 0: not registered */
     int32_t pending; /* place in the batch being dispatched plus 1, or 0 */
+    bool paused;
+    struct loop_watch *next_paused;
 };
 
 /* A one-shot timer. */
@@ -74,6 +77,10 @@ void loop_modify(struct loop *l, struct loop_watch *w, uint32_t events);
 /* Stop watching; an event of this turn not yet delivered is dropped. Call before closing the
  * descriptor. Does nothing if not registered. */
 void loop_remove(struct loop *l, struct loop_watch *w);
+
+/* Report nothing for a registered watch for up to LOOP_PAUSE_US. The watch stays registered: it may be
+ * modified or removed meanwhile. */
+void loop_pause(struct loop *l, struct loop_watch *w);
 
 /* Arm, or move, a timer; it fires once in the first turn at or after the deadline (loop_now_us()
  * plus something). due and arg are stored. */

@@ -4,11 +4,11 @@
 #include "base/check.h"
 #include "base/err.h"
 #include "base/log.h"
+#include "ipc/accept.h"
 #include "workers/command.h"
 #include "workers/conn.h"
 #include "workers/key_walk.h"
 
-#include <errno.h>
 #include <netinet/in.h>
 #include <netinet/tcp.h>
 #include <stdlib.h>
@@ -95,8 +95,6 @@ void clients_close(struct clients *c)
 }
 
 /* --- accepting --- */
-
-static void listen_all(struct clients *c, bool on);
 
 static void set_options(const struct clients *c, int fd)
 {
@@ -188,20 +186,11 @@ static void accept_ready(void *arg, uint32_t events)
     (void)events;
     /* On the shared port one at a time, so that the workers get equal shares of a crowd. */
     for (int i = l->port == CLIENTS_FRONT ? ACCEPT_BATCH - 1 : 0; i < ACCEPT_BATCH; i++) {
-        int fd = accept4(l->fd, NULL, NULL, SOCK_NONBLOCK | SOCK_CLOEXEC);
+        int fd = accept_next(c->loop, &l->watch, NULL);
 
-        if (fd >= 0) {
-            clients_adopt(c, fd, l->port);
-            continue;
-        }
-        if (errno == EMFILE || errno == ENFILE || errno == ENOBUFS || errno == ENOMEM) {
-            log_warn("cannot accept a client: no descriptors or memory; accepting pauses");
-            listen_all(c, false);
-        }
-        if (errno == EINVAL) /* the node stops, and its supervisor refuses clients */
-            listen_all(c, false);
-        if (errno != ECONNABORTED && errno != EINTR)
+        if (fd < 0)
             return;
+        clients_adopt(c, fd, l->port);
     }
 }
 
