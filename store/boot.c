@@ -15,7 +15,7 @@ struct noted {
     char id[BOOT_ID];
     uint64_t inode, birth_ns;
     bool folder; /* it says which folder it was */
-    bool early;
+    bool early, guarded;
 };
 
 enum { TEXT = 2 * BOOT_ID + 96 };
@@ -32,7 +32,8 @@ void boot_read_id(char out[BOOT_ID])
     out[got] = 0;
     out[strcspn(out, "\n")] = 0;
     if (out[0] == 0)
-        log_warn("%s cannot be read: vnodes take new ids after every unclean end", source);
+        log_warn("%s cannot be read: vnodes will take new IDs after every unclean shutdown",
+                 source);
 }
 
 /* What the file says; false if there is none that says anything. */
@@ -51,6 +52,7 @@ static bool load(const char *journal_dir, struct noted *out)
                out->id, &out->inode, &out->birth_ns, how);
     out->folder = n >= 3;
     out->early = strcmp(how, "early") == 0;
+    out->guarded = strstr(text, "\nguarded\n") != NULL;
     return n == 1 || n >= 3;
 }
 
@@ -78,7 +80,14 @@ bool boot_was_early(const char *journal_dir)
     return load(journal_dir, &noted) && noted.early;
 }
 
-int boot_note(const char *journal_dir, const char *id, bool early)
+bool boot_was_guarded(const char *journal_dir)
+{
+    struct noted noted;
+
+    return load(journal_dir, &noted) && noted.guarded;
+}
+
+int boot_note(const char *journal_dir, const char *id, bool early, bool guarded)
 {
     char text[TEXT];
     uint64_t inode, birth_ns;
@@ -90,11 +99,11 @@ int boot_note(const char *journal_dir, const char *id, bool early)
     if (load(journal_dir, &noted) && id[0] != 0 && strcmp(noted.id, id) == 0) {
         early |= noted.early; /* what was not synced then may still not be */
         if (noted.folder && noted.inode == inode && noted.birth_ns == birth_ns &&
-            early == noted.early)
+            early == noted.early && guarded == noted.guarded)
             return 0;
     }
     n = snprintf(text, sizeof text,
-                 "clockwise-boot %s\nfolder %" PRIu64 " %" PRIu64 "\nacknowledged %s\n", id, inode,
-                 birth_ns, early ? "early" : "synced");
+                 "clockwise-boot %s\nfolder %" PRIu64 " %" PRIu64 "\nacknowledged %s\n%s", id,
+                 inode, birth_ns, early ? "early" : "synced", guarded ? "guarded\n" : "");
     return file_replace(journal_dir, "boot", slice_of(text, (size_t)n));
 }

@@ -7,8 +7,9 @@
  * And whether writes were acknowledged before they were synced: how the node is configured when it starts again says
  * nothing of that.
  *
- * DATA_DIR/journal/<worker>/boot: lines of text, "clockwise-boot ID", "folder INODE BIRTH" (in nanoseconds) and
- * "acknowledged synced" or "acknowledged early"; older files lack the later ones. */
+ * DATA_DIR/journal/<worker>/boot: lines of text, "clockwise-boot ID", "folder INODE BIRTH" (in nanoseconds),
+ * "acknowledged synced" or "acknowledged early", and "guarded" if the worker keeps a token (journal_guard.h). Older files
+ * lack the later lines, and older builds ignore them. */
 #ifndef CLOCKWISE_STORE_BOOT_H
 #define CLOCKWISE_STORE_BOOT_H
 
@@ -31,8 +32,11 @@ bool boot_is_copy(const char *journal_dir);
  * last open? Blocks for a read. */
 bool boot_was_early(const char *journal_dir);
 
+/* Did the worker that last opened the journal keep a token (journal_guard.h)? Blocks for a read. */
+bool boot_was_guarded(const char *journal_dir);
+
 /* Note durably that the journal is open under this boot, in this folder, and whether writes will be acknowledged
  * early. Only after whatever a change of boot calls for is durable. Does nothing if that is what the file says. Blocks for syncs. -ERR_IO, -ERR_DISKFULL. */
-int boot_note(const char *journal_dir, const char *id, bool early);
+int boot_note(const char *journal_dir, const char *id, bool early, bool guarded);
 
 #endif

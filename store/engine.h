@@ -7,6 +7,7 @@
 #include "store/bucket.h"
 #include "store/flusher.h"
 #include "store/journal.h"
+#include "store/journal_guard.h"
 #include "store/journal_read.h"
 #include "store/preload.h"
 #include "store/store.h"

@@ -127,7 +127,7 @@ static void save_commits(struct flusher *f)
                            journal_durable(f->journal));
 
     if (err != 0 && err != -ERR_DISKFULL)
-        check_panic("cannot write %s/commits: %s", f->conf.journal_dir, err_text(err));
+        journal_fail(f->journal, "write of the commits file", err);
     f->unsaved = false;
 }
 

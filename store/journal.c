@@ -17,6 +17,12 @@ enum {
     BATCH_LIMIT = 32 << 20, /* a batch grows no further unless one record alone is larger */
 };
 
+_Noreturn void journal_fail(const struct journal *j, const char *what, int err)
+{
+    journal_guard_trip(&j->guard);
+    check_panic("journal %s failed: %s (%s); check the disk", what, err_text(err), j->dir);
+}
+
 int64_t journal_room(const struct journal *j)
 {
     return (int64_t)j->current.size - (int64_t)j->current.offset - (int64_t)j->batch.len;
@@ -214,7 +220,7 @@ bool journal_write_batch(struct journal *j)
     if (run > 0 && err == 0)
         err = file_write_at(j->current.fd, b->data, run + fill_page(j, run), j->current.offset);
     if (err != 0)
-        check_panic("journal write failed: %s", err_text(err));
+        journal_fail(j, "write", err);
     if (run > 0) {
         j->current.offset += run;
         j->current.last_lsn = last_lsn;
@@ -367,6 +373,7 @@ int journal_open(struct journal **out, const struct journal_conf *conf)
         return -ERR_NOMEM;
     j->conf = *conf;
     file_path(j->dir, "%s", conf->dir);
+    journal_guard_init(&j->guard, conf->dir, conf->runtime_dir, conf->worker);
     file_path(j->reserve_path, "%s/reserve.wal", conf->dir);
     j->reserve_bytes = journal_reserve_size(conf->segment_bytes);
     j->next_lsn = conf->next_lsn;

@@ -16,7 +16,8 @@
 struct journal;
 
 struct journal_conf {
-    const char *dir; /* journal/<worker>, exists */
+    const char *dir;         /* journal/<worker>, exists */
+    const char *runtime_dir; /* see journal_guard_init() */
     uint32_t worker;
     uint64_t segment_bytes;
     int durability;                  /* enum store_durability */
@@ -109,6 +110,10 @@ struct journal_leisure;
  * (store/journal_file.h; NULL: none) and the segment at work is not half full. Returns -ERR_DISKFULL when there was no
  * room; call again later. */
 int journal_prepare(struct journal *j, const struct journal_leisure *leisure);
+
+/* A write or sync in the journal directory has failed. Record that (journal_guard.h), so that the next start treats it
+ * as a power cut, and abort the process. `what` names the operation. Any thread may call this. */
+_Noreturn void journal_fail(const struct journal *j, const char *what, int err);
 
 void journal_stats(const struct journal *j, struct journal_stats *out);
 

@@ -229,6 +229,28 @@ int journal_file_sync(const char *dir, uint64_t sequence)
     return err;
 }
 
+int journal_file_rewrite(const char *dir, uint64_t sequence, uint64_t bytes)
+{
+    uint8_t part[sizeof zeros];
+    char path[FILE_PATH];
+    size_t got = 1;
+    int fd, err = 0;
+
+    journal_file_path(path, dir, sequence);
+    fd = open(path, O_RDWR | O_CLOEXEC);
+    if (fd < 0)
+        return err_from_errno(errno);
+    for (uint64_t at = 0; err == 0 && at < bytes && got > 0; at += got) {
+        err = file_read_at(fd, part, sizeof part, at, &got);
+        if (err == 0)
+            err = file_write_at(fd, part, got, at);
+    }
+    if (err == 0)
+        err = file_sync(fd);
+    close(fd);
+    return err;
+}
+
 /* The name goes first: under it, a file that is cut short would count as damaged. One that has another name, in a backup
  * made of links, is left as it is. */
 void journal_file_remove(const char *dir, uint64_t sequence, const struct journal_leisure *leisure)

@@ -49,6 +49,10 @@ int journal_file_reserve(const char *dir, const char *path, uint64_t size,
 /* Sync what the segment of this number holds, whoever wrote it. -ERR_NOTFOUND, -ERR_IO, or another error. */
 int journal_file_sync(const char *dir, uint64_t sequence);
 
+/* Write the first `bytes` of a segment again, then sync it. After a failed sync the page cache may hold records that the
+ * kernel will never write by itself. */
+int journal_file_rewrite(const char *dir, uint64_t sequence, uint64_t bytes);
+
 void journal_file_close(struct journal_file *s);
 
 /* Remove a segment for good. Its blocks are given back a few at a time: where the file system tells the disk of each that

@@ -6,6 +6,7 @@
 #include "store/file.h"
 #include "store/journal.h"
 #include "store/journal_file.h"
+#include "store/journal_guard.h"
 
 #include <pthread.h>
 #include <stdatomic.h>
@@ -41,6 +42,7 @@ struct batch {
 struct journal {
     struct journal_conf conf;
     char dir[FILE_PATH];
+    struct journal_guard guard;
     char reserve_path[FILE_PATH];
     uint64_t reserve_bytes; /* of the one that there is, or is to be made */
     pthread_t thread;

@@ -37,10 +37,12 @@ static int was_durable(const struct journal_walker *w, const struct journal_reco
 
 /* Make the records of one segment unreadable from the one just found on, and step to the next
  * segment that has any. As journal_walk(). */
-static int wipe_segment(struct journal_walker *w, struct journal_record *record, uint64_t *wiped)
+static int wipe_segment(struct journal_walker *w, struct journal_record *record,
+                        struct journal_replay *r)
 {
     static const uint8_t zeros[JOURNAL_RECORD];
     uint32_t index = w->index;
+    struct journal_segment *segment = &w->segments[index];
     char path[FILE_PATH];
     int fd, err, rc;
 
@@ -50,12 +52,17 @@ static int wipe_segment(struct journal_walker *w, struct journal_record *record,
         return err_from_errno(errno);
     do {
         err = file_write_at(fd, zeros, sizeof zeros, w->found);
-        (*wiped)++;
+        if (err == -ERR_DISKFULL) { /* a copy-on-write file system can still truncate */
+            segment->bytes = segment->end == 0 ? JOURNAL_HEADER : segment->end;
+            err = ftruncate(fd, (off_t)segment->bytes) == 0 ? 0 : err_from_errno(errno);
+        }
+        r->torn++;
         rc = err == 0 ? journal_walk(w, record) : err;
     } while (rc == 1 && w->index == index);
     if (err == 0)
         err = file_sync(fd);
     close(fd);
+    r->write_failed |= err != 0;
     return err == 0 ? rc : err;
 }
 
@@ -66,7 +73,7 @@ static int cut_tail(struct journal_walker *w, struct journal_record *record,
     int rc;
 
     do
-        rc = wipe_segment(w, record, &r->torn);
+        rc = wipe_segment(w, record, r);
     while (rc == 1);
     if (rc == 0)
         log_notice("journal %s: cut off a torn tail of %" PRIu64 " records", w->dir, r->torn);
@@ -229,14 +236,23 @@ static int look_for_cuts(const char *dir, const struct journal_replay *r)
 }
 
 /* Records that a killed process had not synced count as durable from now on. */
-static int sync_segments(const char *dir, const struct journal_replay *r)
+static int sync_segments(const char *dir, struct journal_replay *r)
 {
+    uint32_t newer = 0;
     int err = 0;
 
-    for (uint32_t i = 0; err == 0 && i < r->segment_count; i++)
-        if (r->segments[i].end != 0)
-            err = journal_file_sync(dir, r->segments[i].sequence);
-    return err;
+    for (uint32_t i = r->segment_count; err == 0 && i-- > 0;) {
+        const struct journal_segment *segment = &r->segments[i];
+
+        if (segment->end == 0)
+            continue;
+        /* The disk may be unable to read a damaged segment. Recovery flushes and removes those. */
+        err = newer++ < r->rewrite && !segment->damaged
+                  ? journal_file_rewrite(dir, segment->sequence, segment->end)
+                  : journal_file_sync(dir, segment->sequence);
+    }
+    r->write_failed |= err == -ERR_IO || err == -ERR_DISKFULL;
+    return err == -ERR_DISKFULL ? 0 : err;
 }
 
 /* Give back what a segment never used: the next replay reads only what is there. A crash in between
@@ -263,6 +279,7 @@ int journal_replay(const char *dir, struct journal_replay *r)
     int rc;
 
     r->records = r->next_lsn = r->damaged = r->torn = 0;
+    r->write_failed = false;
     r->next_sequence = 1;
     r->segments = NULL;
     r->segment_count = 0;
@@ -294,7 +311,7 @@ int journal_replay(const char *dir, struct journal_replay *r)
         rc = look_for_cuts(dir, r);
     for (uint32_t i = 0; i < r->segment_count; i++)
         r->damaged += r->segments[i].damaged;
-    if (rc == 0 && !r->clean)
+    if (rc == 0 && (!r->clean || r->failed))
         rc = sync_segments(dir, r);
     if (rc == 0 && r->damaged == 0)
         trim_segments(dir, r);

@@ -20,20 +20,25 @@ struct journal_replay {
     void (*progress)(void *arg, uint64_t done_bytes, uint64_t total_bytes);
     void *arg;
     uint32_t worker;
+    uint32_t
+        rewrite; /* so many of the newest segments with records are written again, not just synced */
+    bool failed; /* a write or sync is known to have failed, so a CLEAN record may not be on disk */
 
     /* Found. */
     uint64_t records;
-    uint64_t next_lsn;                /* after the newest good record; 1 for an empty journal */
-    uint64_t next_sequence;           /* free segment number */
-    uint64_t damaged;                 /* places where durable records cannot be read */
-    bool clean;                       /* it was closed in an orderly way, or there is none */
-    uint64_t torn;                    /* records of an unfinished batch that were cut off */
+    uint64_t next_lsn;      /* after the newest good record; 1 for an empty journal */
+    uint64_t next_sequence; /* free segment number */
+    uint64_t damaged;       /* places where durable records cannot be read */
+    bool clean;             /* it was closed in an orderly way, or there is none */
+    bool
+        write_failed; /* a write or sync failed during the replay; on a full disk that is no error */
+    uint64_t torn;    /* records of an unfinished batch that were cut off */
     struct journal_segment *segments; /* owned; oldest first */
     uint32_t segment_count;
 };
 
 /* Replay the journal in `dir` (missing: an empty one). A torn tail is cut on disk before this
- * returns, and what was replayed is durable. A segment that the disk does
+ * returns, and what was replayed is durable unless write_failed is set. A segment that the disk does
  * not give is damage; one that may not be read now, or for which there are no descriptors, is not. 0,
  * -ERR_NOMEM, -ERR_IO, -ERR_VERSION, -ERR_DENIED, -ERR_NOFILES, or what `each` returned. */
 int journal_replay(const char *dir, struct journal_replay *r);

@@ -6,6 +6,7 @@
 #include "base/err.h"
 #include "base/log.h"
 
+#include <errno.h>
 #include <stdio.h>
 #include <stdlib.h>
 #include <unistd.h>
@@ -92,9 +93,16 @@ static void renew_reserve(struct journal *j)
         return;
     journal_file_path(path, j->dir, old.sequence);
     /* Cut short under its old name it would count as damaged. */
-    if (rename(path, j->reserve_path) != 0 || file_sync_dir(j->dir) != 0 ||
-        truncate(j->reserve_path, (off_t)size) != 0)
-        check_panic("cannot make a reserve of %s", path);
+    int err = rename(path, j->reserve_path) == 0 ? file_sync_dir(j->dir) : err_from_errno(errno);
+
+    if (err == 0 && truncate(j->reserve_path, (off_t)size) != 0)
+        err = err_from_errno(errno);
+    if (err == -ERR_DISKFULL) {
+        journal_file_remove(j->dir, old.sequence, NULL);
+        return;
+    }
+    if (err != 0)
+        journal_fail(j, "reserve creation", err);
     pthread_mutex_lock(&j->lock);
     j->reserve_bytes = size;
     j->have_reserve = true;
@@ -148,11 +156,14 @@ int journal_prepare(struct journal *j, const struct journal_leisure *caller)
         journal_file_path(path, j->dir, old.sequence);
         err = journal_file_recycle(&made, j->dir, j->conf.worker, path, sequence,
                                    j->conf.segment_bytes);
+        /* If it stayed while newer segments go, a replay would put its records over newer data. */
+        if (err == -ERR_DISKFULL)
+            journal_file_remove(j->dir, old.sequence, NULL);
     } else if (next) {
         err = journal_file_create(&made, j->dir, j->conf.worker, sequence, bytes, &leisure);
     }
     if (err != 0 && err != -ERR_DISKFULL)
-        check_panic("cannot make a journal segment: %s", err_text(err));
+        journal_fail(j, "segment creation", err);
     pthread_mutex_lock(&j->lock);
     if (next) {
         j->preparing = j->claimed = false;

@@ -63,7 +63,7 @@ static void sync_left(struct journal *j)
     if (err == 0 && gone)
         err = file_sync_dir(j->dir);
     if (err != 0)
-        check_panic("journal sync failed: %s", err_text(err));
+        journal_fail(j, "sync", err);
 }
 
 /* Sync all that has been written. The lock is held; released meanwhile. Only this thread changes which
@@ -78,7 +78,7 @@ static void sync_current(struct journal *j)
         sync_left(j);
     err = file_sync(fd);
     if (err != 0)
-        check_panic("journal sync failed: %s", err_text(err));
+        journal_fail(j, "sync", err);
     j->last_sync_us = clock_mono_us();
     took = j->last_sync_us - begin;
     j->rest_us = records < REST_RECORDS            ? 0
@@ -119,7 +119,7 @@ static bool find_segment(struct journal *j, uint64_t need)
         use_reserve = false;
     }
     if (err != 0 && err != -ERR_DISKFULL)
-        check_panic("cannot make a journal segment: %s", err_text(err));
+        journal_fail(j, "segment creation", err);
     pthread_mutex_lock(&j->lock);
     j->preparing = j->claimed = false;
     if (err != 0 || use_reserve)

@@ -262,20 +262,48 @@ static int end_damaged_journal(struct store *s, const char *dir, uint32_t worker
     return err == -ERR_DISKFULL ? 0 : err;
 }
 
+/* May a failed write or sync have lost records, although the machine has not rebooted? */
+static bool may_have_failed(const struct store *s, const char *dir, enum journal_guard_state state)
+{
+    return state == JOURNAL_GUARD_FAILED ||
+           (state == JOURNAL_GUARD_UNKNOWN && boot_was_guarded(dir) &&
+            boot_is_same(dir, s->boot_id));
+}
+
+static const char *cut_reason(bool failed, bool same_boot)
+{
+    return failed      ? "a write or sync failed"
+           : same_boot ? "the shutdown was unclean and the runtime directory was cleared"
+                       : "the power was cut";
+}
+
 int recover_journal(struct store *s, const char *dir, uint32_t worker, struct journal_replay *r)
 {
     /* With always, a power cut takes only what nobody was told to be durable. */
     bool early = s->conf.durability != STORE_ALWAYS || boot_was_early(dir);
     uint64_t begin = clock_mono_us();
-    bool cut;
+    struct journal_guard guard;
+    bool cut, failed, suspect, same_boot = boot_is_same(dir, s->boot_id);
     int err, had = 0;
 
+    journal_guard_init(&guard, dir, s->conf.runtime_dir, worker);
+    enum journal_guard_state state = journal_guard_read(&guard);
+
+    suspect = may_have_failed(s, dir, state);
+    /* Unless writes are acknowledged early, a segment is synced before the next one is written. */
+    r->rewrite = !suspect ? 0 : early ? UINT32_MAX : 1;
+    r->failed = state == JOURNAL_GUARD_FAILED;
     r->each = apply;
     r->progress = report;
     r->arg = s;
     r->worker = worker;
     err = journal_replay(dir, r);
-    cut = err == 0 && !r->clean && !boot_is_same(dir, s->boot_id);
+    if (r->write_failed) { /* the kernel reports a failed sync only once */
+        journal_guard_trip(&guard);
+        s->unrenewed = true;
+    }
+    failed = r->failed || r->write_failed;
+    cut = err == 0 && (failed || (!r->clean && (suspect || !same_boot)));
     if (cut && early && r->records > 0 && r->next_lsn <= s->known.lsn)
         s->known.lsn = r->next_lsn - 1; /* it had reached more, but not on disk */
     if (err == 0 && r->records == 0 && r->next_lsn <= s->known.lsn)
@@ -301,10 +329,9 @@ int recover_journal(struct store *s, const char *dir, uint32_t worker, struct jo
         log_error("the journal of worker %u is a copy: it may be older than its vnodes", worker);
         err = renew_vnodes_of(s, worker, VNODE_RENEW, true);
     } else if (err == 0 && cut) {
-        log_notice(
-            "journal of worker %u: the power was cut, and its newest records may be lost: its "
-            "vnodes take new ids",
-            worker);
+        log_notice("journal of worker %u: %s, so the newest records may be lost; its vnodes take "
+                   "new IDs",
+                   worker, cut_reason(failed, same_boot));
         err = renew_vnodes_of(s, worker, early ? VNODE_RENEW : VNODE_NEW_ID, true);
     }
     if (err == 0 && r->records > 0)
@@ -317,6 +344,7 @@ int recover_journal(struct store *s, const char *dir, uint32_t worker, struct jo
 static int recover_and_remove(struct store *s, const char *name, uint64_t *records)
 {
     struct journal_replay r = {0};
+    struct journal_guard guard;
     uint32_t worker = (uint32_t)strtoul(name, NULL, 10);
     char dir[FILE_PATH];
     int err;
@@ -337,6 +365,9 @@ static int recover_and_remove(struct store *s, const char *name, uint64_t *recor
     if (err == 0)
         err = remove_segments(s, dir, worker, &r);
     journal_replay_free(&r);
+    journal_guard_init(&guard, dir, s->conf.runtime_dir, worker);
+    if (err == 0)
+        journal_guard_clear(&guard);
     return err == 0 ? file_remove_dir(dir) : err;
 }
 

@@ -104,6 +104,7 @@ static int start_threads(struct store *s, const struct journal_replay *r)
     struct flusher_conf flusher = {s->flush_conf, s->journal_dir, wake_loop, s};
     struct journal_conf journal = {
         .dir = s->journal_dir,
+        .runtime_dir = s->conf.runtime_dir,
         .worker = s->conf.worker,
         .segment_bytes = s->conf.segment_bytes,
         .durability = (int)s->conf.durability,
@@ -171,6 +172,28 @@ static void destroy(struct store *s)
     free(s);
 }
 
+/* Record what the next start needs to know about this recovery. */
+static int note_recovery(struct store *s)
+{
+    struct journal_guard guard;
+    int err;
+
+    journal_guard_init(&guard, s->journal_dir, s->conf.runtime_dir, s->conf.worker);
+    if (s->unrenewed) {
+        journal_guard_trip(&guard);
+        return 0;
+    }
+    journal_guard_arm(&guard);
+    /* Before anything is written that a copy of what was there until now would lack. */
+    commits_accept(s->vnode_conf.commits);
+    err = commits_save(s->vnode_conf.commits, s->journal_dir, s->known.lsn);
+    if (err == 0)
+        err = boot_note(s->journal_dir, s->boot_id, s->conf.durability != STORE_ALWAYS,
+                        s->conf.runtime_dir != NULL);
+    /* On a full disk, an unclean end of this run will cost ids that it need not. */
+    return err == -ERR_DISKFULL ? 0 : err;
+}
+
 int store_open(struct store **out, const struct store_conf *conf)
 {
     struct store *s = calloc(1, sizeof *s);
@@ -197,15 +220,8 @@ int store_open(struct store **out, const struct store_conf *conf)
     if (err == 0)
         err = recover_journal(s, s->journal_dir, conf->worker, &replay);
     s->replayed_bytes = s->pool.used;
-    if (err == 0 && !s->unrenewed) {
-        /* Before anything is written that a copy of what was there until now would lack. */
-        commits_accept(s->vnode_conf.commits);
-        err = commits_save(s->vnode_conf.commits, s->journal_dir, s->known.lsn);
-        if (err == 0)
-            err = boot_note(s->journal_dir, s->boot_id, s->conf.durability != STORE_ALWAYS);
-        if (err == -ERR_DISKFULL)
-            err = 0; /* an unclean end of this run will cost ids that it need not */
-    }
+    if (err == 0)
+        err = note_recovery(s);
     if (err == 0)
         err = start_threads(s, &replay);
     journal_replay_free(&replay);

@@ -12,7 +12,7 @@
  *   vnodes/<partition>/   LMDB environment: data, expiry index, Merkle leaves, hints, meta
  *   vnodes/<partition>.id which vnode is expected there (store/vnode.h)
  *   journal/<worker>/     segments NNNNNNNNNNNN.wal (store/journal_format.h), reserve.wal, boot
- *                         (store/boot.h), commits (store/commits.h)
+ *                         (store/boot.h), commits (store/commits.h), failed (store/journal_guard.h)
  *   quarantine/           vnodes that could not be read (store/suspect.h: or of which we died), and
  *                         damaged segments of journals
  * docs/storage.md explains how they work together.
@@ -32,9 +32,10 @@ struct store;
 enum store_durability { STORE_ALWAYS, STORE_EVERYSEC, STORE_NEVER };
 
 struct store_conf {
-    const char *data_dir; /* must exist */
-    uint32_t worker;      /* names the journal folder */
-    uint8_t q_bits;       /* partitions = 1 << q_bits */
+    const char *data_dir;    /* must exist */
+    const char *runtime_dir; /* records journal failures (store/journal_guard.h); may be NULL */
+    uint32_t worker;         /* names the journal folder */
+    uint8_t q_bits;          /* partitions = 1 << q_bits */
     enum store_durability durability;
     uint64_t write_buffer_bytes; /* bound of all buffers of this worker */
     uint64_t preload_bytes;      /* of its files, brought into memory before they are read */

@@ -24,7 +24,7 @@
  * here (a copy that came back from a backup), or it is, but has fewer commits than it once had
  * (commits.h; a copy that was written over it); the .id file is missing or names another id; a
  * record is damaged; the journal of its worker is damaged or gone, or has no end and the power was
- * cut (boot.h). Each start of a store has dot
+ * cut (boot.h); a write or sync of that journal has failed (journal_guard.h). Each start of a store has dot
  * numbers of its own (starts.h); more are reserved on disk in blocks before use, and a start never goes
  * on inside a block.
  *
