@@ -15,11 +15,19 @@
 #include <errno.h>
 #include <fcntl.h>
 #include <lmdb.h>
+#include <stdio.h>
 #include <stdlib.h>
 #include <sys/mman.h>
 #include <sys/resource.h>
 #include <sys/stat.h>
 #include <unistd.h>
+
+/* lmdb_page.h describes the pages of the 0.9 line. Development versions of 1.0 were numbered from 0.9.90. */
+#define IS_SUPPORTED(major, minor, patch) ((major) == 0 && (minor) == 9 && (patch) < 90)
+
+#if !IS_SUPPORTED(MDB_VERSION_MAJOR, MDB_VERSION_MINOR, MDB_VERSION_PATCH)
+#error "Clockwise needs LMDB 0.9: other versions use another file format"
+#endif
 
 enum {
     MAGIC = 0x4c454e56,
@@ -56,6 +64,35 @@ struct lmdb_env {
 
 static const char *const db_names[LMDB_DBS] = {"data",   "expiry", "tombs",
                                                "leaves", "hints",  "meta"};
+
+int lmdb_library_check(char *why, size_t size)
+{
+    int major = 0, minor = 0, patch = 0;
+
+    mdb_version(&major, &minor, &patch);
+    if (IS_SUPPORTED(major, minor, patch))
+        return 0;
+    snprintf(why, size,
+             "the loaded library is LMDB %d.%d.%d, which uses another file format: install LMDB "
+             "0.9; nothing was changed",
+             major, minor, patch);
+    return -ERR_VERSION;
+}
+
+bool lmdb_library_rejects(const char *folder)
+{
+    MDB_env *env;
+
+    if (mdb_env_create(&env) != 0)
+        return false;
+    int rc = mdb_env_set_mapsize(env, MAP_FIRST);
+
+    /* lmdb_file_check() keeps a damaged page size from LMDB, which would divide by it. */
+    if (rc == 0 && lmdb_file_check(folder, true) == 0)
+        rc = mdb_env_open(env, folder, MDB_RDONLY | MDB_NOLOCK, 0600);
+    mdb_env_close(env);
+    return rc == MDB_INVALID || rc == MDB_VERSION_MISMATCH;
+}
 
 /* A limit for the size of files is as good as a full disk. Without one, only a damaged page has numbers of pages
  * that are too large for a file. */
@@ -238,6 +275,19 @@ static uint64_t data_bytes(const char *folder)
     return file_size(path);
 }
 
+/* What an error of LMDB means while an environment is opened. LMDB uses the same codes for a damaged data file, a
+ * damaged lock file and a format that it does not know. */
+static int open_error(int rc, const char *path, bool create)
+{
+    if (rc == MDB_INVALID || rc == MDB_VERSION_MISMATCH)
+        return lmdb_file_format(path) != LMDB_FORMAT_OURS ? -ERR_CORRUPT
+               : lmdb_library_rejects(path)               ? -ERR_VERSION
+                                                          : -ERR_AGAIN;
+    if (rc == MDB_INCOMPATIBLE || (rc == EIO && !create))
+        return -ERR_CORRUPT; /* damaged flags of a database, or the disk cannot read the file */
+    return rc == EINVAL || rc == EAGAIN ? -ERR_IO : err_from_lmdb(rc);
+}
+
 /* -ERR_AGAIN: the lock file is void, and others who have it open keep LMDB from making it anew. */
 static int try_env(struct lmdb_env **out, const char *path, uint64_t map_bytes, bool create,
                    unsigned flags)
@@ -287,12 +337,8 @@ static int try_env(struct lmdb_env **out, const char *path, uint64_t map_bytes, 
     suspect_working(before);
     suspect_reading(e->partition);
     if (rc != 0) {
-        err = rc == EINVAL || rc == EAGAIN ? -ERR_IO : err_from_lmdb(rc);
-        if (rc == EIO && !create)
-            err = -ERR_CORRUPT; /* the disk does not give it */
         lmdb_env_close(e);
-        if (rc == MDB_INVALID && lmdb_file_lock_is_void(path))
-            err = -ERR_AGAIN;
+        err = open_error(rc, path, create);
         if (err != -ERR_AGAIN)
             log_warn("cannot open %s: %s", path, mdb_strerror(rc));
         return err;

@@ -27,11 +27,17 @@ enum lmdb_db { LMDB_DATA, LMDB_EXPIRY, LMDB_TOMBS, LMDB_LEAVES, LMDB_HINTS, LMDB
 
 struct lmdb_env;
 
+/* Is the loaded library of the 0.9 line? 0, or -ERR_VERSION with a message for the operator in `why`. */
+int lmdb_library_check(char *why, size_t size);
+/* Does the library reject the meta pages of the data.mdb in this folder? Writes nothing and ignores the lock file. */
+bool lmdb_library_rejects(const char *folder);
+
 /* The map of an environment is a few times as large as its file, and grows: `map_bytes` is only its bound. A map for
  * all that a file may ever be costs no memory, but with a hundred of them, far apart, reads took a third longer.
  *
  * Open the environment in an existing folder. Checks that the file is as long as its newest snapshot
- * says. Frees reader slots of dead processes. */
+ * says. Frees reader slots of dead processes. -ERR_VERSION: the file or the library has another format; the file is not
+ * damaged. */
 int lmdb_env_open(struct lmdb_env **out, const char *path, uint64_t map_bytes);
 /* Make one in an empty folder. No commit syncs, and a crash may leave anything, until lmdb_env_settle() has
  * made all of it durable at once. */

@@ -5,6 +5,7 @@
 
 #include "base/err.h"
 #include "store/file.h"
+#include "store/lmdb_page.h"
 #include "store/lmdb_tree.h"
 
 #include <errno.h>
@@ -18,6 +19,14 @@
 
 enum { PAGE_LEAST = 512, PAGE_MOST = 65536 };
 
+enum {
+    DATA_VERSION = 1,
+    META = 8,          /* the kind of a meta page */
+    KIND_AT = 10,      /* in a page header */
+    HEADER_LEAST = 12, /* 32-bit LMDB 0.9; LMDB 1.0 has 24 bytes */
+    HEADER_MOST = 32,
+};
+
 /* The beginning of a meta page, in the byte order of the machine: page header, magic, format, then the
  * two trees of the environment (the page size stands in the first), newest page, transaction. */
 struct meta_page {
@@ -30,6 +39,59 @@ struct meta_page {
 };
 _Static_assert(offsetof(struct meta_page, page_bytes) == 40, "LMDB's meta page");
 _Static_assert(offsetof(struct meta_page, last_page) == 136, "LMDB's meta page");
+
+/* What the start of a meta page says about the format of its file. */
+struct signature {
+    size_t header_bytes; /* where the magic number is; 0: nowhere */
+    uint32_t version;
+    uint16_t kind; /* meaningful in our format only */
+};
+
+static struct signature signature_at(int fd, uint64_t offset)
+{
+    uint8_t bytes[HEADER_MOST + 8];
+    size_t got;
+
+    if (file_read_at(fd, bytes, sizeof bytes, offset, &got) != 0 || got < sizeof bytes)
+        return (struct signature){0};
+    for (size_t at = HEADER_LEAST; at <= HEADER_MOST; at += 4)
+        if (load32(bytes + at) == MAGIC)
+            return (struct signature){at, load32(bytes + at + 4), load16(bytes + KIND_AT)};
+    return (struct signature){0};
+}
+
+static enum lmdb_format format_of(int fd)
+{
+    struct signature first = signature_at(fd, 0), second = {0};
+
+    /* Other formats keep the page size elsewhere, so try each size. Most files have 4 KiB pages. */
+    if (first.header_bytes != 0)
+        second = signature_at(fd, FILE_PAGE);
+    for (uint64_t size = PAGE_LEAST;
+         first.header_bytes != 0 && second.header_bytes == 0 && size <= PAGE_MOST; size *= 2)
+        second = signature_at(fd, size);
+    if (first.header_bytes == 0 || first.header_bytes != second.header_bytes ||
+        first.version != second.version)
+        return LMDB_FORMAT_UNKNOWN;
+    if (first.header_bytes != HEADER || first.version != DATA_VERSION)
+        return LMDB_FORMAT_OTHER;
+    return first.kind & second.kind & META ? LMDB_FORMAT_OURS : LMDB_FORMAT_UNKNOWN;
+}
+
+enum lmdb_format lmdb_file_format(const char *folder)
+{
+    char path[FILE_PATH];
+
+    file_path(path, "%s/data.mdb", folder);
+    int fd = open(path, O_RDONLY | O_CLOEXEC);
+
+    if (fd < 0)
+        return LMDB_FORMAT_UNKNOWN;
+    enum lmdb_format format = format_of(fd);
+
+    close(fd);
+    return format;
+}
 
 static int check_metas(int fd, bool live)
 {
@@ -74,7 +136,7 @@ int lmdb_file_check(const char *folder, bool live)
         err = errno == ENOENT ? 0 : err_from_errno(errno);
         return errno == ENOTDIR || errno == ELOOP || errno == EIO ? -ERR_CORRUPT : err;
     }
-    err = check_metas(fd, live);
+    err = format_of(fd) == LMDB_FORMAT_OTHER ? -ERR_VERSION : check_metas(fd, live);
     close(fd);
     return err == -ERR_IO ? -ERR_CORRUPT : err; /* a bad block, or no file at all */
 }
@@ -97,23 +159,6 @@ int lmdb_file_place_lock(const char *folder)
     while (rc != 0 && errno == EINTR);
     close(fd);
     return rc == -ERR_DISKFULL ? rc : 0; /* some file systems cannot */
-}
-
-bool lmdb_file_lock_is_void(const char *folder)
-{
-    char path[FILE_PATH];
-    uint32_t magic = 0;
-    size_t got = 0;
-
-    file_path(path, "%s/lock.mdb", folder);
-    int fd = open(path, O_RDONLY | O_CLOEXEC);
-
-    if (fd < 0)
-        return false;
-    int err = file_read_at(fd, &magic, sizeof magic, 0, &got);
-
-    close(fd);
-    return err == 0 && magic != MAGIC;
 }
 
 void lmdb_file_remove_lock(const char *folder)

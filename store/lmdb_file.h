@@ -4,11 +4,22 @@
 
 #include <stdbool.h>
 
+enum lmdb_format {
+    LMDB_FORMAT_UNKNOWN, /* missing, empty, unreadable or damaged */
+    LMDB_FORMAT_OURS,  /* data version 1 with 16-byte page headers: LMDB 0.9 on a 64-bit machine */
+    LMDB_FORMAT_OTHER, /* another data version or page header */
+};
+
+/* The format of the data.mdb in this folder. Both meta pages must agree on it, so that a flipped bit counts as damage.
+ * Blocks for a few reads. */
+enum lmdb_format lmdb_file_format(const char *folder);
+
 /* Before the environment in this folder is opened: do the meta pages of its data.mdb agree about the size
  * of a page, and is the file as long as they say? LMDB would divide by the one, map or read beyond the
  * end for the other. A file that is missing or empty, or that is not LMDB's, passes: LMDB says so itself.
  * LMDB does not write the pages that a transaction takes and frees again, so that a sound file may end before the
  * newest page: then its trees are followed, unless it is `live`, another process may be writing it.
+ * -ERR_VERSION for LMDB_FORMAT_OTHER.
  * -ERR_CORRUPT, also if they cannot be read at all; -ERR_DENIED and the like if this process cannot. Blocks for a
  * read, for such a file as lmdb_tree_check() does. */
 int lmdb_file_check(const char *folder, bool live);
@@ -16,9 +27,6 @@ int lmdb_file_check(const char *folder, bool live);
 /* Give the lock file, which is made if there is none, its place on the disk. LMDB maps it and writes there: without
  * room that is a SIGBUS. For who does not have the environment open. -ERR_DISKFULL; all else LMDB tells. */
 int lmdb_file_place_lock(const char *folder);
-/* Has something else been written over the lock file? For who does not have the environment open (or no longer):
- * a look at the file ends the locks that this process has on it. */
-bool lmdb_file_lock_is_void(const char *folder);
 /* Remove it, so that a new one is made. Who has the environment open does not notice. */
 void lmdb_file_remove_lock(const char *folder);
 

@@ -39,7 +39,7 @@ static void need_segment(void *arg)
 
 int engine_init(struct store *s, const struct store_conf *conf)
 {
-    char path[FILE_PATH];
+    char path[FILE_PATH], why[256];
     int err;
 
     s->magic = ENGINE_MAGIC;
@@ -48,6 +48,11 @@ int engine_init(struct store *s, const struct store_conf *conf)
     s->partitions = 1u << conf->q_bits;
     if (snprintf(s->data_dir, sizeof s->data_dir, "%s", conf->data_dir) >= (int)sizeof s->data_dir)
         return -ERR_INVAL;
+    if (lmdb_library_check(why, sizeof why) !=
+        0) { /* it may have been replaced while the node ran */
+        log_error("%s", why);
+        return -ERR_VERSION;
+    }
     if (conf->boot_id == NULL)
         boot_read_id(s->boot_id);
     else

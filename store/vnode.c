@@ -170,8 +170,8 @@ static int open_or_create(struct vnode *v, const struct vnode_conf *conf, bool c
         err = lmdb_env_open(&v->env, path, conf->map_bytes);
         if (err == 0)
             err = load_meta(v, conf);
-        else if (err == -ERR_VERSION || err == -ERR_NOTFOUND)
-            err = -ERR_CORRUPT; /* LMDB's own version field, or files missing from the folder */
+        else if (err == -ERR_NOTFOUND)
+            err = -ERR_CORRUPT; /* files are missing from the folder */
         if (err != -ERR_CORRUPT)
             return err;
         err = quarantine(v, conf);
