@@ -1,5 +1,6 @@
 /* A worker: one process per CPU, the only writer of the vnodes assigned to it. This file brings the
  * parts up in order, runs the loop, and takes them down. It holds no logic of its own. */
+#include "base/cgroup.h"
 #include "base/check.h"
 #include "base/clock.h"
 #include "base/err.h"
@@ -43,7 +44,7 @@ static void recovery_progress(void *arg, const char *what, uint64_t done, uint64
 
 static uint64_t preload_total(const struct conf *c)
 {
-    uint64_t most = (uint64_t)sysconf(_SC_PHYS_PAGES) * (uint64_t)sysconf(_SC_PAGESIZE) / 4;
+    uint64_t most = cgroup_memory_bytes("") / 4;
 
     return c->storage.preload_total_bytes < most ? c->storage.preload_total_bytes : most;
 }
@@ -54,6 +55,7 @@ static void fill_store_conf(struct worker *w, struct store_conf *conf)
 
     *conf = (struct store_conf){
         .data_dir = c->node.data_dir,
+        .runtime_dir = c->node.runtime_dir,
         .worker = w->index,
         .q_bits = c->q_bits,
         .durability = (enum store_durability)c->storage.durability,
@@ -78,7 +80,7 @@ static int recover_and_exit(struct worker *w)
     int rc = store_recover_all(&conf, &records);
     if (rc != 0) {
         log_error("recovery: %s", err_text(rc));
-        return EXIT_START;
+        return rc == -ERR_VERSION ? CONF_EXIT : EXIT_START;
     }
     log_info("recovered %llu records", (unsigned long long)records);
     return 0;
@@ -300,6 +302,9 @@ static void open_store(struct worker *w)
     fill_store_conf(w, &conf);
     child_status(&w->child, "opening the store");
     int rc = store_open(&w->store, &conf);
+    if (rc == -ERR_VERSION)
+        child_give_up(&w->child, CONF_EXIT, "this build cannot read the format of the data in %s",
+                      w->conf.node.data_dir);
     if (rc != 0)
         give_up("store", rc, w->conf.node.data_dir);
     w->dead_fd = -1;
