@@ -45,9 +45,14 @@ void worker_turn_missed(struct worker *w)
 
 static void tell_change(const struct ring_view *old, const struct ring_view *new)
 {
-    if (ring_compare(old, new) != 0)
-        log_info("ring epoch %llu: %u members, %u partitions, N=%u", (unsigned long long)new->epoch,
-                 new->member_count, 1u << new->q_bits, new->n);
+    unsigned members = 0;
+
+    if (ring_compare(old, new) == 0)
+        return;
+    for (uint16_t i = 0; i < new->member_count; i++)
+        members += new->members[i].state != MEMBER_LEFT;
+    log_info("ring epoch %llu: %u members, %u partitions, N=%u", (unsigned long long)new->epoch,
+             members, 1u << new->q_bits, new->n);
 }
 
 static void on_open(void *arg)
