@@ -1,20 +1,31 @@
 /* The configuration file: reading it with libinih, which only this file includes. Runs in the
- * supervisor for what the user wrote and in every child for the effective file. */
+ * supervisor for what the user wrote and in every child for the effective file.
+ *
+ * Builds of libinih differ in their line length, inline comments and continuation lines, and only
+ * Debian's can be configured at run time. So libinih gets each line without indentation and without its
+ * value, which is input that all builds read alike. */
 #include "conf/value.h"
 
 #include "base/buf.h"
 #include "base/check.h"
 #include "base/err.h"
+#include "conf/text.h"
 
+#include <ctype.h>
 #include <errno.h>
+#include <fcntl.h>
 #include <ini.h>
 #include <stdarg.h>
 #include <stdio.h>
 #include <stdlib.h>
 #include <string.h>
+#include <strings.h>
+#include <unistd.h>
 
-#define LINE_BYTES    4096 /* longest line, with its end and the final 0 */
-#define SECTION_BYTES 49   /* libinih cuts longer names in silence */
+#define FILE_BYTES   (16 << 20)
+#define LINE_BYTES   4094 /* longest line, without its end */
+#define KEY_BYTES    64   /* every build of libinih takes a line this long */
+#define PREFIX_BYTES 40
 
 /* The keys of a prefix section, in the order of the numbers in struct conf_prefix. */
 static const char *const prefix_keys[] = {"n", "r", "w", "pr", "pw", "dw"};
@@ -23,9 +34,14 @@ static const char *const prefix_keys[] = {"n", "r", "w", "pr", "pw", "dw"};
 struct loading {
     struct conf *conf;
     const char *path;
-    FILE *file;
+    void (*warn)(const char *text); /* NULL: this is not the user's file */
+    char *next, *end;               /* the text that is still to be read */
+    char line_end;
     unsigned line;
-    bool failed; /* error is filled; the first one stays */
+    char *value;       /* of this line */
+    int prefix;        /* the entry of this section, if it is a prefix section */
+    bool after_secret; /* the last key was a secret, which may have spilled into this line */
+    bool failed;       /* error is filled; the first one stays */
     char *error;
     unsigned prefix_line[CONF_PREFIXES][PREFIX_KEYS]; /* where the key was set, or 0 */
     unsigned prefix_section[CONF_PREFIXES];           /* line of the first section heading */
@@ -52,26 +68,22 @@ static int fail(struct loading *l, unsigned line, const char *format, ...)
     return -ERR_INVAL;
 }
 
+static void warn_at(const struct loading *l, unsigned line, const char *subject, const char *text)
+{
+    char message[CONF_ERROR];
+
+    if (l->warn == NULL || text == NULL)
+        return;
+    snprintf(message, sizeof message, "%.200s:%u: warning: %s: %s", l->path, line, subject, text);
+    l->warn(message);
+}
+
 /* The numbers of a prefix section as an array. */
 static uint32_t *prefix_number(struct conf_prefix *p, unsigned key)
 {
     uint32_t *const numbers[PREFIX_KEYS] = {&p->n, &p->r, &p->w, &p->pr, &p->pw, &p->dw};
 
     return numbers[key];
-}
-
-/* Is this `prefix "..."`? Then the text between the quotes is copied. */
-static bool prefix_of_section(const char *section, char prefix[LIMIT_NAME])
-{
-    static const char start[] = "prefix \"";
-    size_t len = strlen(section);
-
-    if (strncmp(section, start, sizeof start - 1) != 0 || len < sizeof start + 1 ||
-        section[len - 1] != '"' || len - sizeof start >= LIMIT_NAME)
-        return false;
-    memcpy(prefix, section + sizeof start - 1, len - sizeof start);
-    prefix[len - sizeof start] = 0;
-    return strchr(prefix, '"') == NULL;
 }
 
 /* The entry of a prefix, made if it is new. Negative beyond CONF_PREFIXES. */
@@ -89,152 +101,258 @@ static int prefix_entry(struct loading *l, const char *prefix)
     return (int)c->prefix_count++;
 }
 
-/* A section heading: libinih forgives what we do not (an unknown section without keys, text after
- * the bracket, a name that it would cut). */
-static void check_heading(struct loading *l, const char *text)
+/* Open the section [prefix "..."]; `quoted` is what follows the word. */
+static void open_prefix(struct loading *l, char *quoted)
 {
-    char name[SECTION_BYTES + 1], prefix[LIMIT_NAME];
-    size_t len = strcspn(text, "]");
+    size_t len = strlen(quoted);
 
-    if (text[len] == 0) {
-        fail(l, l->line, "']' is missing");
+    if (len < 3 || quoted[0] != '"' || strchr(quoted + 1, '"') != quoted + len - 1) {
+        fail(l, l->line,
+             "write a prefix section as [prefix \"TEXT\"], with straight double quotes");
         return;
     }
-    if (text[len + 1 + strspn(text + len + 1, " \t\r\n")] != 0) {
-        fail(l, l->line, "unexpected text after ']'");
+    if (len - 2 > PREFIX_BYTES) {
+        fail(l, l->line, "the prefix is longer than %d bytes", PREFIX_BYTES);
         return;
     }
-    if (len > SECTION_BYTES) {
-        fail(l, l->line, "section name is longer than %d bytes", SECTION_BYTES);
-        return;
-    }
-    memcpy(name, text, len);
-    name[len] = 0;
-    if (prefix_of_section(name, prefix)) {
-        if (prefix_entry(l, prefix) < 0)
-            fail(l, l->line, "more than %d prefix sections", CONF_PREFIXES);
-    } else if (!conf_section_exists(name)) {
-        fail(l, l->line, "unknown section [%s]", name);
-    }
+    quoted[len - 1] = 0;
+    warn_at(l, l->line, "prefix", conf_text_suspicion(quoted + 1, CONF_TEXT_PREFIX));
+    l->prefix = prefix_entry(l, quoted + 1);
+    if (l->prefix < 0)
+        fail(l, l->line, "more than %d prefix sections", CONF_PREFIXES);
 }
 
-/* Hands libinih one line at a time, so that we know the line, and refuses what it would cut. */
+/* Check a heading from after its '[', and return the section's name in lower case. libinih would
+ * overlook an unknown section without keys, and text after the bracket. */
+static const char *read_heading(struct loading *l, char *text)
+{
+    char *close = strchr(text, ']');
+
+    if (close == NULL) {
+        fail(l, l->line, "']' is missing");
+        return "";
+    }
+    *close = 0;
+    const char *rest = conf_text_skip_blanks(close + 1);
+    if (*rest != 0 && *rest != '#' && *rest != ';')
+        fail(l, l->line, "unexpected text after ']'");
+    text = conf_text_trim(conf_text_skip_blanks(text));
+    if (strncasecmp(text, "prefix", strlen("prefix")) == 0) {
+        open_prefix(l, conf_text_skip_blanks(text + strlen("prefix")));
+        return "prefix";
+    }
+    text = conf_text_plain(text);
+    for (char *at = text; *at != 0; at++)
+        *at = (char)tolower((unsigned char)*at);
+    if (!conf_section_exists(text))
+        fail(l, l->line,
+             "unknown section [%.40s]; the sections are node, cluster, storage, security, limits "
+             "and prefix",
+             l->after_secret ? "..." : text);
+    return text;
+}
+
+/* Take the next line off the text, trimmed. NULL at the end or after an error. */
+static char *take_line(struct loading *l)
+{
+    char *line = l->next;
+
+    if (l->failed || line >= l->end)
+        return NULL;
+    char *end = memchr(line, l->line_end, (size_t)(l->end - line));
+    end = end != NULL ? end : l->end;
+    l->next = end + 1;
+    l->line++;
+    for (const char *at = line; at < end; at++)
+        if ((unsigned char)*at < ' ' && *at != '\t' && *at != '\r' && *at != '\n')
+            fail(l, l->line, "control character (0x%02x); the file must be plain text", *at);
+    if (end - line > LINE_BYTES)
+        fail(l, l->line, "line is longer than %d bytes", LINE_BYTES);
+    *end = 0;
+    line = conf_text_trim(conf_text_skip_blanks(line));
+    if (strchr(line, '\r') != NULL)
+        warn_at(l, l->line, "mixed line ends",
+                "a carriage return (CR) does not end a line in a file that also has line feeds");
+    return l->failed ? NULL : line;
+}
+
+/* libinih's reader: a heading, "key=", or an empty line for a comment. */
 static char *next_line(char *out, int size, void *arg)
 {
     struct loading *l = arg;
-    int n = 0, c;
+    char *line = take_line(l), reason[CONF_ERROR];
 
-    if (l->failed)
+    if (line == NULL)
         return NULL;
-    while ((c = getc(l->file)) != EOF) {
-        if (n == 0)
-            l->line++;
-        if (c == 0 || (c < ' ' && strchr("\t\r\n", c) == NULL)) {
-            fail(l, l->line, "control character");
-            return NULL;
+    char *separator = strpbrk(line, "=:");
+    if (line[0] == 0 || line[0] == '#' || line[0] == ';') {
+        snprintf(out, (size_t)size, "\n");
+    } else if (line[0] == '[') {
+        snprintf(out, (size_t)size, "[%s]\n", read_heading(l, line + 1));
+    } else {
+        if (separator != NULL) {
+            *separator = 0;
+            l->value = conf_text_trim(separator + 1);
         }
-        if (n + 2 > size) {
-            fail(l, l->line, "line is longer than %d bytes", size - 2);
-            return NULL;
+        line = conf_text_plain(line);
+        if (separator == NULL || strlen(line) > KEY_BYTES || strchr(line, ';') != NULL) {
+            conf_key_explain_line(line, reason);
+            fail(l, l->line, "%s", reason);
         }
-        out[n++] = (char)c;
-        if (c == '\n')
-            break;
+        snprintf(out, (size_t)size, "%s=\n", line);
     }
-    out[n] = 0;
-    if (n == 0)
-        return NULL;
-    /* Some editors put a byte order mark before the first line. */
-    if (l->line == 1 && strncmp(out, "\xef\xbb\xbf", 3) == 0)
-        memmove(out, out + 3, (size_t)n - 2);
-    const char *text = out + strspn(out, " \t");
-    if (text[0] == '[') {
-        check_heading(l, text + 1);
-        if (l->failed)
-            return NULL;
-    }
-    return out;
+    return l->failed ? NULL : out;
 }
 
-static int set_prefix_key(struct loading *l, const char *prefix, const char *key, const char *value)
+static int unknown_key(struct loading *l, const char *section, const char *key)
 {
-    int entry = prefix_entry(l, prefix);
+    /* A base64 secret on a line of its own reads as a key, and its padding as the '='. */
+    bool may_be_secret = l->after_secret || l->value[0] == 0 || l->value[0] == '=';
+    char reason[CONF_ERROR];
+
+    conf_key_explain(section, key, may_be_secret, reason);
+    return fail(l, l->line, "%s", reason);
+}
+
+/* A reason may repeat the value. A value with '=' in it may be two joined lines, and so hold a secret. */
+static int bad_value(struct loading *l, const char *key, const char *reason, bool is_secret)
+{
+    if (!is_secret && strchr(l->value, '=') != NULL)
+        reason = "the value has another '='; write each \"key = value\" on its own line";
+    else if (!is_secret && strchr(l->value, '$') != NULL)
+        reason = "environment variables are not expanded; write the value itself";
+    return fail(l, l->line, "%s: %s", key, reason);
+}
+
+static int set_prefix_key(struct loading *l, const char *key)
+{
+    struct conf_prefix *p = &l->conf->prefix[l->prefix];
+    unsigned *lines = l->prefix_line[l->prefix];
+    char reason[CONF_ERROR];
     int64_t number;
 
-    ASSERT(entry >= 0);
     for (unsigned i = 0; i < PREFIX_KEYS; i++) {
-        if (strcmp(prefix_keys[i], key) != 0)
+        if (strcasecmp(prefix_keys[i], key) != 0)
             continue;
-        if (l->prefix_line[entry][i] != 0)
-            return fail(l, l->line, "%s was already set for \"%s\" in line %u", key, prefix,
-                        l->prefix_line[entry][i]);
-        int64_t least = i < 3 ? 1 : 0;
-        if (conf_value_number(value, least, LIMIT_REPLICAS, &number) != 0)
-            return fail(l, l->line, "%s: not a number between %d and %d: \"%.80s\"", key,
-                        (int)least, LIMIT_REPLICAS, value);
-        *prefix_number(&l->conf->prefix[entry], i) = (uint32_t)number;
-        l->prefix_line[entry][i] = l->line;
+        if (lines[i] != 0)
+            return fail(l, l->line, "%s was already set for \"%s\" in line %u", key, p->prefix,
+                        lines[i]);
+        if (conf_amount_parse(conf_text_bare(l->value, false), CONF_NUMBER, i < 3 ? 1 : 0,
+                              LIMIT_REPLICAS, false, &number, reason) != 0)
+            return bad_value(l, key, reason, false);
+        *prefix_number(p, i) = (uint32_t)number;
+        lines[i] = l->line;
         return 0;
     }
-    return fail(l, l->line, "unknown key %.80s in a prefix section", key);
+    return unknown_key(l, "prefix", key);
+}
+
+/* The value of this line for a key: free text as it stands, anything else without quotes and comment. */
+static const char *value_for(struct loading *l, unsigned index)
+{
+    const struct conf_key *k = conf_key_at(index);
+    bool list = strcmp(k->type, "HOSTS") == 0 || strcmp(k->type, "ENDPOINTS") == 0;
+
+    if (conf_key_is_secret(index)) {
+        if (!conf_text_is_hash(l->value))
+            warn_at(l, l->line, k->key, conf_text_suspicion(l->value, CONF_TEXT_SECRET));
+        return l->value;
+    }
+    if (strcmp(k->type, "PATH") == 0 || strcmp(k->type, "SECRET_FILE") == 0) {
+        if (l->value[0] == '/')
+            warn_at(l, l->line, k->key, conf_text_suspicion(l->value, CONF_TEXT_PATH));
+        return l->value;
+    }
+    const char *comment = list ? conf_text_comment(l->value) : NULL;
+    if (comment != NULL && comment[0] == ';' && strpbrk(comment, ".:") != NULL)
+        warn_at(l, l->line, k->key, "';' starts a comment; separate addresses with commas");
+    return conf_text_bare(l->value, list);
+}
+
+static int set_key(struct loading *l, const char *section, const char *key)
+{
+    int index = conf_key_find(section, key);
+    char reason[CONF_ERROR];
+
+    if (index < 0)
+        return unknown_key(l, section, key);
+    key = conf_key_at((unsigned)index)->key;
+    if (l->conf->line[index] != 0)
+        return fail(l, l->line, "%s was already set in line %u", key, l->conf->line[index]);
+    l->after_secret = conf_key_is_secret((unsigned)index);
+    if (conf_value_set(l->conf, (unsigned)index, value_for(l, (unsigned)index), reason) != 0)
+        return bad_value(l, key, reason, l->after_secret);
+    l->conf->line[index] = (uint16_t)(l->line < UINT16_MAX ? l->line : UINT16_MAX);
+    return 0;
 }
 
 /* libinih's handler: non-zero is success. */
-static int on_key(void *arg, const char *section, const char *key, const char *value)
+static int on_key(void *arg, const char *section, const char *key, const char *empty)
 {
     struct loading *l = arg;
-    char prefix[LIMIT_NAME], reason[CONF_ERROR];
 
-    if (l->failed)
-        return 0;
-    if (section[0] == 0) {
-        fail(l, l->line, "%.80s stands before the first section", key);
-        return 0;
-    }
-    if (prefix_of_section(section, prefix))
-        return set_prefix_key(l, prefix, key, value) == 0;
-    int index = conf_key_find(section, key);
-    if (index < 0) {
-        fail(l, l->line, "unknown key %.80s in section [%s]", key, section);
-        return 0;
-    }
-    if (l->conf->line[index] != 0) {
-        fail(l, l->line, "%s was already set in line %u", key, l->conf->line[index]);
-        return 0;
-    }
-    if (conf_value_set(l->conf, (unsigned)index, value, reason) != 0) {
-        fail(l, l->line, "%s: %s", key, reason);
-        return 0;
-    }
-    l->conf->line[index] = (uint16_t)(l->line < UINT16_MAX ? l->line : UINT16_MAX);
-    return 1;
+    (void)empty;
+    return (strcmp(section, "prefix") == 0 ? set_prefix_key(l, key) : set_key(l, section, key)) ==
+           0;
+}
+
+/* CR ends lines only in a file without LF (but for one at its end). Elsewhere it is part of the line,
+ * so a comment or a password that contains one keeps its meaning. */
+static char line_end_of(const char *text)
+{
+    const char *lf = strchr(text, '\n');
+
+    return strchr(text, '\r') != NULL && (lf == NULL || lf[strspn(lf, "\r\n")] == 0) ? '\r' : '\n';
 }
 
 static int read_file(struct loading *l)
 {
-    l->file = fopen(l->path, "re");
-    if (l->file == NULL)
+    int fd = open(l->path, O_RDONLY | O_CLOEXEC);
+    struct buf text = {0};
+
+    if (fd < 0)
         return fail(l, 0, "%s", strerror(errno));
-    ini_use_stack = false;
-    ini_allow_realloc = false;
-    ini_max_line = ini_initial_alloc = LINE_BYTES;
-    ini_allow_multiline = false;
-    ini_allow_inline_comments = false; /* a password may contain any character */
-    ini_allow_bom = false;
-    ini_stop_on_first_error = true;
-    ini_allow_no_value = false;
-    int rc = ini_parse_stream(next_line, l, on_key, l);
-    int broken = ferror(l->file);
-    fclose(l->file);
-    if (l->failed)
-        return -ERR_INVAL;
-    if (broken)
-        return fail(l, 0, "cannot be read");
-    if (rc > 0)
-        return fail(l, (unsigned)rc, "neither \"key = value\" nor a [section]");
-    if (rc < 0)
-        return fail(l, 0, "out of memory");
+    const char *fault = conf_text_read(fd, FILE_BYTES, &text);
+    close(fd);
+    if (fault != NULL) {
+        fail(l, 0, "%s", fault);
+    } else {
+        l->next = (char *)buf_head(&text);
+        l->end = l->next + buf_len(&text) - 1;
+        l->line_end = line_end_of(l->next);
+        int rc = ini_parse_stream(next_line, l, on_key, l);
+        if (rc != 0)
+            fail(l, rc > 0 ? (unsigned)rc : 0, "cannot be parsed");
+    }
+    buf_free(&text);
+    return l->failed ? -ERR_INVAL : 0;
+}
+
+static int load_secret(struct loading *l, unsigned key, unsigned file_key)
+{
+    const char *name = conf_key_at(file_key)->key, *warning;
+    unsigned line = l->conf->line[file_key];
+    char reason[CONF_ERROR];
+
+    if (conf_secret_load(l->conf, key, file_key, &warning, reason) != 0)
+        return fail(l, line, "%s: %s", name, reason);
+    warn_at(l, line, name, warning);
     return 0;
+}
+
+/* The steps that only the user's file needs. */
+static int finish_user_file(struct loading *l)
+{
+    const char *data_dir = l->conf->node.data_dir;
+
+    /* The node would create this directory and start empty, next to the real data. */
+    if (conf_text_comment(data_dir) != NULL && access(data_dir, F_OK) != 0 && errno == ENOENT)
+        return fail(l, l->conf->line[CONF_node_data_dir],
+                    "data_dir: the path ends in what looks like a comment, and no such directory "
+                    "exists; put the comment on its own line");
+    if (load_secret(l, CONF_cluster_secret, CONF_cluster_secret_file) != 0)
+        return -ERR_INVAL;
+    return load_secret(l, CONF_security_requirepass, CONF_security_requirepass_file);
 }
 
 /* What a prefix section leaves open is the cluster's; then the rules of quorums. */
@@ -273,7 +391,14 @@ static int longer_first(const void *a, const void *b)
 
 int conf_load(struct conf *out, const char *path, char error[CONF_ERROR])
 {
-    struct loading l = {.conf = out, .path = path != NULL ? path : "defaults", .error = error};
+    return conf_load_user(out, path, NULL, error);
+}
+
+int conf_load_user(struct conf *out, const char *path, void (*warn)(const char *text),
+                   char error[CONF_ERROR])
+{
+    struct loading l = {
+        .conf = out, .path = path != NULL ? path : "defaults", .warn = warn, .error = error};
     char reason[CONF_ERROR];
     unsigned blame = 0;
 
@@ -285,6 +410,8 @@ int conf_load(struct conf *out, const char *path, char error[CONF_ERROR])
         ASSERT(rc == 0);
     }
     if (path != NULL && read_file(&l) != 0)
+        return -ERR_INVAL;
+    if (warn != NULL && finish_user_file(&l) != 0)
         return -ERR_INVAL;
     if (conf_resolve(out, &blame, reason) != 0 || conf_check(out, &blame, reason) != 0)
         return fail(&l, out->line[blame], "%s: %.300s", conf_key_at(blame)->key, reason);

@@ -4,9 +4,9 @@
 
 #include "base/check.h"
 #include "base/err.h"
+#include "conf/text.h"
 
 #include <ctype.h>
-#include <errno.h>
 #include <inttypes.h>
 #include <stdarg.h>
 #include <stdio.h>
@@ -91,15 +91,6 @@ static const struct place {
 #undef END
 };
 
-struct unit {
-    const char *name;
-    int64_t factor;
-};
-static const struct unit size_units[] = {
-    {"tb", 1ll << 40}, {"gb", 1 << 30}, {"mb", 1 << 20}, {"kb", 1 << 10}, {"b", 1}, {"", 1}, {0}};
-static const struct unit time_units[] = {{"d", 86400000}, {"h", 3600000}, {"m", 60000},
-                                         {"s", 1000},     {"ms", 1},      {0}};
-
 int conf_refuse(char reason[CONF_ERROR], const char *format, ...)
 {
     va_list args;
@@ -119,7 +110,7 @@ const struct conf_key *conf_key_at(unsigned index)
 int conf_key_find(const char *section, const char *key)
 {
     for (int i = 0; i < CONF_KEYS; i++)
-        if (strcmp(keys[i].section, section) == 0 && strcmp(keys[i].key, key) == 0)
+        if (strcmp(keys[i].section, section) == 0 && conf_key_is(keys[i].key, key, strlen(key)))
             return i;
     return -ERR_NOTFOUND;
 }
@@ -140,56 +131,37 @@ void *conf_field(struct conf *c, unsigned index, size_t *size)
     return (char *)c + places[index].offset;
 }
 
-/* Digits, then one of the units; units NULL: digits alone. */
-static int parse_number(const char *text, const struct unit *units, int64_t *out)
+/* 0 for no, 1 for yes, or -ERR_NOTFOUND. */
+static int parse_bool(const char *text)
 {
-    char *end;
+    int found = conf_choice_find("no|yes|false|true|off|on|0|1", text, strlen(text));
 
-    if (!isdigit((unsigned char)text[0]))
-        return -ERR_INVAL;
-    errno = 0;
-    int64_t value = strtoll(text, &end, 10);
-    if (errno != 0)
-        return -ERR_INVAL;
-    if (units == NULL) {
-        *out = value;
-        return *end == 0 ? 0 : -ERR_INVAL;
-    }
-    for (; units->name != NULL; units++)
-        if (strcasecmp(end, units->name) == 0)
-            return __builtin_mul_overflow(value, units->factor, out) ? -ERR_INVAL : 0;
-    return -ERR_INVAL;
+    return found < 0 ? found : found % 2;
 }
 
-int conf_value_number(const char *text, int64_t min, int64_t max, int64_t *out)
+static int parse_choice(const char *text, const char *choices, uint8_t *out,
+                        char reason[CONF_ERROR])
 {
-    return parse_number(text, NULL, out) == 0 && *out >= min && *out <= max ? 0 : -ERR_INVAL;
+    int truth = parse_bool(text);
+    const char *word = truth >= 0                         ? (truth == 1 ? "yes" : "no")
+                       : strcasecmp(text, "warning") == 0 ? "warn"
+                                                          : text;
+    int found = conf_choice_find(choices, word, strlen(word));
+
+    if (found < 0)
+        return conf_refuse(reason, "not one of %s: \"%.80s\"", choices, text);
+    *out = (uint8_t)found;
+    return 0;
 }
 
-static void format_number(int64_t value, const struct unit *units, char out[CONF_VALUE])
+static int refuse_path(const char *text, char reason[CONF_ERROR])
 {
-    for (; units->factor != 1; units++)
-        if (value != 0 && value % units->factor == 0)
-            break;
-    snprintf(out, CONF_VALUE, "%" PRId64 "%s", value / units->factor, units->name);
-}
+    const char *cause =
+        text[0] == '~' ? "'~' is not expanded" : conf_text_suspicion(text, CONF_TEXT_PATH);
 
-static int parse_choice(const char *text, const char *choices, uint8_t *out)
-{
-    size_t len = strlen(text);
-
-    for (uint8_t i = 0; len > 0; i++) {
-        size_t n = strcspn(choices, "|");
-
-        if (n == len && strncmp(choices, text, n) == 0) {
-            *out = i;
-            return 0;
-        }
-        if (choices[n] == 0)
-            break;
-        choices += n + 1;
-    }
-    return -ERR_INVAL;
+    if (cause == NULL)
+        return conf_refuse(reason, "not an absolute path: \"%.200s\"", text);
+    return conf_refuse(reason, "not an absolute path: %s", cause);
 }
 
 static int parse_text(enum type type, const struct conf_key *k, const char *text, char *out,
@@ -210,10 +182,8 @@ static int parse_text(enum type type, const struct conf_key *k, const char *text
         snprintf(reason, CONF_ERROR, "only letters, digits, '.', '_' and '-' are allowed");
         return -ERR_INVAL;
     }
-    if (type == PATH && len > 0 && text[0] != '/') {
-        snprintf(reason, CONF_ERROR, "not an absolute path: \"%.200s\"", text);
-        return -ERR_INVAL;
-    }
+    if (type == PATH && len > 0 && text[0] != '/')
+        return refuse_path(text, reason);
     memset(out, 0, size);
     memcpy(out, text, len);
     return 0;
@@ -223,32 +193,31 @@ static int parse_text(enum type type, const struct conf_key *k, const char *text
 static int parse_amount(const struct place *p, const struct conf_key *k, const char *text,
                         void *field, char reason[CONF_ERROR])
 {
-    const struct unit *units = p->type == SIZE       ? size_units
-                               : p->type == DURATION ? time_units
-                                                     : NULL;
-    char low[CONF_VALUE], high[CONF_VALUE];
-    int64_t value;
+    enum conf_amount kind = p->type == SIZE       ? CONF_SIZE
+                            : p->type == DURATION ? CONF_DURATION
+                                                  : CONF_NUMBER;
+    int64_t value = 0;
 
-    if (p->type == AUTO && strcmp(text, "auto") == 0) {
-        *(uint32_t *)field = 0;
-        return 0;
-    }
-    if (parse_number(text, units, &value) == 0 && value >= k->min && value <= k->max) {
-        if (p->type == SIZE)
-            *(uint64_t *)field = (uint64_t)value;
-        else
-            *(uint32_t *)field = (uint32_t)value;
-        return 0;
-    }
-    static const struct unit plain[] = {{"", 1}};
-    format_number(k->min, units != NULL ? units : plain, low);
-    format_number(k->max, units != NULL ? units : plain, high);
-    snprintf(reason, CONF_ERROR, "not %s between %.40s and %.40s%s: \"%.80s\"",
-             p->type == SIZE       ? "a size"
-             : p->type == DURATION ? "a duration"
-                                   : "a number",
-             low, high, p->type == AUTO ? ", or auto" : "", text);
-    return -ERR_INVAL;
+    if ((p->type != AUTO || strcasecmp(text, "auto") != 0) &&
+        conf_amount_parse(text, kind, k->min, k->max, p->type == AUTO, &value, reason) != 0)
+        return -ERR_INVAL;
+    if (p->type == SIZE)
+        *(uint64_t *)field = (uint64_t)value;
+    else
+        *(uint32_t *)field = (uint32_t)value;
+    return 0;
+}
+
+/* The ACL code knows hashes in lower case only. */
+static int parse_password(const struct conf_key *k, const char *text, char out[CONF_SECRET],
+                          char reason[CONF_ERROR])
+{
+    int rc = parse_text(STRING, k, text, out, CONF_SECRET, reason);
+
+    if (rc == 0 && conf_text_is_hash(out))
+        for (; *out != 0; out++)
+            *out = (char)tolower((unsigned char)*out);
+    return rc;
 }
 
 static int parse_mode(const char *text, uint32_t *out, char reason[CONF_ERROR])
@@ -267,8 +236,9 @@ int conf_value_set(struct conf *c, unsigned index, const char *text, char reason
     const struct conf_key *k = conf_key_at(index);
     const struct place *p = &places[index];
     void *field = conf_field(c, index, NULL);
-    uint8_t choice;
 
+    if (index == CONF_security_requirepass)
+        return parse_password(k, text, field, reason);
     switch (p->type) {
     case INT:
     case AUTO:
@@ -276,18 +246,12 @@ int conf_value_set(struct conf *c, unsigned index, const char *text, char reason
     case DURATION:
         return parse_amount(p, k, text, field, reason);
     case BOOL:
-        if (parse_choice(text, "no|yes", &choice) != 0) {
-            snprintf(reason, CONF_ERROR, "neither yes nor no: \"%.80s\"", text);
-            return -ERR_INVAL;
-        }
-        *(bool *)field = choice == 1;
+        if (parse_bool(text) < 0)
+            return conf_refuse(reason, "neither yes nor no: \"%.80s\"", text);
+        *(bool *)field = parse_bool(text) == 1;
         return 0;
     case ENUM:
-        if (parse_choice(text, k->choices, field) != 0) {
-            snprintf(reason, CONF_ERROR, "not one of %s: \"%.80s\"", k->choices, text);
-            return -ERR_INVAL;
-        }
-        return 0;
+        return parse_choice(text, k->choices, field, reason);
     case STRING:
     case NAME:
     case PATH:
@@ -347,10 +311,10 @@ void conf_format(const struct conf *c, unsigned index, char out[CONF_VALUE])
             snprintf(out, CONF_VALUE, "%" PRIu32, *(const uint32_t *)field);
         break;
     case SIZE:
-        format_number((int64_t) * (const uint64_t *)field, size_units, out);
+        conf_amount_format((int64_t) * (const uint64_t *)field, CONF_SIZE, out);
         break;
     case DURATION:
-        format_number(*(const uint32_t *)field, time_units, out);
+        conf_amount_format(*(const uint32_t *)field, CONF_DURATION, out);
         break;
     case BOOL:
         snprintf(out, CONF_VALUE, "%s", *(const bool *)field ? "yes" : "no");

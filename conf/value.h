@@ -12,7 +12,27 @@ static inline bool conf_key_is_secret(unsigned index)
     return index == CONF_cluster_secret || index == CONF_security_requirepass;
 }
 
-/* The index of a key, or -ERR_NOTFOUND; section NULL-terminated. */
+/* Is text a spelling of the known key? Letter case does not matter, and '-' may stand for '_'. */
+bool conf_key_is(const char *known, const char *text, size_t len);
+
+/* Say what is wrong with a line without '=', or with a key that its section does not have (section "":
+ * before the first). Both return -ERR_INVAL. may_be_secret: do not repeat an unfamiliar key. */
+int conf_key_explain_line(const char *line, char reason[CONF_ERROR]);
+int conf_key_explain(const char *section, const char *key, bool may_be_secret,
+                     char reason[CONF_ERROR]);
+
+/* The position of text in "a|b|c", in any letter case, or -ERR_NOTFOUND. */
+int conf_choice_find(const char *choices, const char *text, size_t len);
+
+/* A whole number, a size in bytes or a duration in milliseconds, from and to text. Parsing returns 0,
+ * or -ERR_INVAL with a reason; or_auto: the reason mentions that "auto" is allowed too. */
+#define CONF_AMOUNT 32
+enum conf_amount { CONF_NUMBER, CONF_SIZE, CONF_DURATION };
+int conf_amount_parse(const char *text, enum conf_amount kind, int64_t min, int64_t max,
+                      bool or_auto, int64_t *out, char reason[CONF_ERROR]);
+void conf_amount_format(int64_t value, enum conf_amount kind, char out[CONF_AMOUNT]);
+
+/* The index of a key, or -ERR_NOTFOUND. */
 int conf_key_find(const char *section, const char *key);
 bool conf_section_exists(const char *section);
 
@@ -20,7 +40,7 @@ bool conf_section_exists(const char *section);
  * The text of a secret never appears in the reason. */
 int conf_value_set(struct conf *c, unsigned index, const char *text, char reason[CONF_ERROR]);
 
-/* Parse one number for a key that is not in the table (prefix sections). */
+/* Parse a number that consists of digits only. */
 int conf_value_number(const char *text, int64_t min, int64_t max, int64_t *out);
 
 /* Where a field lies: pointer and size in bytes. */

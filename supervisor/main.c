@@ -1,6 +1,7 @@
 /* clockwised, the supervisor of one node: binds the sockets, starts the processes, replaces those
  * that die, stops them in order. It owns node.seg, effective.conf and the child table; it reads no
  * payload from shared memory and serves no client, so that no child can take it down. */
+#include "base/buf.h"
 #include "base/check.h"
 #include "base/clock.h"
 #include "base/cpus.h"
@@ -34,35 +35,43 @@ static struct node node;
 
 static _Noreturn void usage(int status)
 {
-    fprintf(
-        status == 0 ? stdout : stderr,
-        "Usage: clockwised [-c FILE] [-t]\n"
-        "Run one node of a Clockwise cluster in the foreground.\n\n"
-        "  -c, --config FILE  configuration; without it: loopback, port 7379\n"
-        "  -t, --test         check the configuration and exit: 0, or 78 with file:line: reason\n"
-        "  -h, --help         this text\n"
-        "  -V, --version      print the version\n\n"
-        "SIGTERM and SIGINT drain and stop, SIGHUP reads the configuration again.\n");
+    fprintf(status == 0 ? stdout : stderr,
+            "Usage: clockwised [-c FILE] [-t | -T]\n"
+            "Run one node of a Clockwise cluster in the foreground.\n\n"
+            "  -c, --config FILE   read this configuration file\n"
+            "                      (default: a single node on 127.0.0.1, port 7379)\n"
+            "  -t, --test          check the configuration and exit\n"
+            "  -T, --print-config  check it, print every effective value and exit;\n"
+            "                      secrets are masked\n"
+            "  -h, --help          print this help\n"
+            "  -V, --version       print the version\n\n"
+            "SIGTERM or SIGINT finishes the requests in flight and stops the node.\n"
+            "SIGHUP reloads the configuration.\n\n"
+            "Exit status: 0 success, 1 failure, 2 wrong usage, 78 wrong configuration.\n");
     exit(status);
 }
 
-static bool parse_arguments(int argc, char **argv)
+enum mode { MODE_RUN, MODE_TEST, MODE_PRINT };
+
+static enum mode parse_arguments(int argc, char **argv)
 {
-    static const struct option options[] = {{"config", required_argument, NULL, 'c'},
-                                            {"test", no_argument, NULL, 't'},
-                                            {"help", no_argument, NULL, 'h'},
-                                            {"version", no_argument, NULL, 'V'},
-                                            {NULL, 0, NULL, 0}};
-    bool test = false;
+    static const struct option options[] = {
+        {"config", required_argument, NULL, 'c'}, {"test", no_argument, NULL, 't'},
+        {"print-config", no_argument, NULL, 'T'}, {"help", no_argument, NULL, 'h'},
+        {"version", no_argument, NULL, 'V'},      {NULL, 0, NULL, 0}};
+    enum mode mode = MODE_RUN;
     int option;
 
-    while ((option = getopt_long(argc, argv, "c:thV", options, NULL)) != -1) {
+    while ((option = getopt_long(argc, argv, "c:tThV", options, NULL)) != -1) {
         switch (option) {
         case 'c':
             node.config_file = optarg;
             break;
         case 't':
-            test = true;
+            mode = mode == MODE_RUN ? MODE_TEST : mode;
+            break;
+        case 'T':
+            mode = MODE_PRINT;
             break;
         case 'h':
             usage(0);
@@ -75,7 +84,7 @@ static bool parse_arguments(int argc, char **argv)
     }
     if (optind != argc)
         usage(2);
-    return test;
+    return mode;
 }
 
 /* Children are looked for beside this program, then in ../lib/clockwise as `make install` puts them.
@@ -123,6 +132,16 @@ static void name_ignored(void *arg, const struct conf_key *key)
     log_warn("[%s] %s has changed; that needs a restart", key->section, key->key);
 }
 
+static void log_warning(const char *text)
+{
+    log_warn("%s", text);
+}
+
+static void print_warning(const char *text)
+{
+    fprintf(stderr, "%s\n", text);
+}
+
 static void reload(void)
 {
     static struct conf fresh;
@@ -131,7 +150,7 @@ static void reload(void)
 
     if (node.phase == NODE_RUNNING)
         sd_notify_send("RELOADING=1\nMONOTONIC_USEC=%" PRIu64, clock_mono_us());
-    int taken = conf_load(&fresh, node.config_file, error);
+    int taken = conf_load_user(&fresh, node.config_file, log_warning, error);
     if (taken == 0)
         taken = conf_take_reloadable(&node.conf, &fresh, name_ignored, NULL, error);
     if (taken < 0) {
@@ -254,23 +273,56 @@ static bool tls_usable(const struct conf *c, char why[TLS_WHY])
     return rc == 0;
 }
 
+static const char *config_name(void)
+{
+    return node.config_file != NULL ? node.config_file : "defaults";
+}
+
+/* Load and check the configuration. Returns the exit status, after printing the reason if it is not 0. */
+static int configure(enum mode mode)
+{
+    char error[CONF_ERROR];
+
+    if (conf_load_user(&node.conf, node.config_file, mode == MODE_RUN ? log_warning : print_warning,
+                       error) != 0 ||
+        !tls_usable(&node.conf, error)) {
+        fprintf(stderr, "%s\n", error);
+        return CONF_EXIT;
+    }
+    int rc = addresses_resolve(&node.conf, error);
+    if (rc == 0)
+        return 0;
+    fprintf(stderr, "%s:%u: %s\n", config_name(), node.conf.line[CONF_node_bind], error);
+    /* systemd does not restart a node after CONF_EXIT, and a resolver may recover. */
+    return rc == -ERR_AGAIN && mode == MODE_RUN ? 1 : CONF_EXIT;
+}
+
+static int print_config(void)
+{
+    struct buf text = {0};
+    bool printed = conf_print_masked(&node.conf, &text) == 0 &&
+                   fwrite(buf_head(&text), buf_len(&text), 1, stdout) == 1 && fflush(stdout) == 0;
+
+    if (!printed)
+        fprintf(stderr, "cannot print the configuration: %s\n", strerror(errno));
+    buf_free(&text);
+    return printed ? 0 : 1;
+}
+
 int main(int argc, char **argv)
 {
     char error[CONF_ERROR];
     bool recover = false;
-    bool test = parse_arguments(argc, argv);
+    enum mode mode = parse_arguments(argc, argv);
 
     log_setup("clockwised", LOG_INFO);
-    if (conf_load(&node.conf, node.config_file, error) != 0) {
-        fprintf(stderr, "%s\n", error);
-        return CONF_EXIT;
-    }
-    if (addresses_resolve(&node.conf, error) != 0 || !tls_usable(&node.conf, error)) {
-        fprintf(stderr, "%s\n", error);
-        return CONF_EXIT;
-    }
-    if (test) {
-        printf("%s: ok\n", node.config_file != NULL ? node.config_file : "defaults");
+    int status = configure(mode);
+    if (status != 0)
+        return status;
+    if (mode == MODE_PRINT)
+        return print_config();
+    if (mode == MODE_TEST) {
+        printf("%s: ok\n", config_name());
         return 0;
     }
     log_setup("clockwised", conf_log_level(&node.conf));

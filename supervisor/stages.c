@@ -9,10 +9,12 @@
 #include "supervisor/report.h"
 #include "supervisor/sd_notify.h"
 
+#include <inttypes.h>
 #include <signal.h>
 
 #define LAST_STAGE 3
 #define INSIST_US  2000000u /* between DRAIN's end and SIGTERM, and from that to SIGKILL */
+#define EXIT_US    5000000u /* for killed processes to go, and the supervisor after them */
 
 void stages_start(struct node *n, bool recover)
 {
@@ -177,13 +179,14 @@ void stages_stop(struct node *n)
         return;
     }
     n->phase = NODE_STOPPING;
-    sd_notify_send("STOPPING=1\nSTATUS=stopping");
+    /* drain_timeout may be longer than the unit's TimeoutStopSec. systemd never shortens its timeout. */
+    uint64_t drain_us = (uint64_t)n->conf.node.drain_timeout_ms * 1000u;
+    sd_notify_send("STOPPING=1\nSTATUS=stopping\nEXTEND_TIMEOUT_USEC=%" PRIu64,
+                   drain_us + INSIST_US + INSIST_US + EXIT_US);
     log_notice("stopping");
     for (uint32_t i = 0; i < n->process_count; i++)
         process_drain(&n->processes[i]);
     listeners_refuse_clients(&n->listeners);
-    loop_arm(n->loop, &n->stop_timer,
-             loop_now_us(n->loop) + (uint64_t)n->conf.node.drain_timeout_ms * 1000u + INSIST_US,
-             insist, n);
+    loop_arm(n->loop, &n->stop_timer, loop_now_us(n->loop) + drain_us + INSIST_US, insist, n);
     stop_if_empty(n);
 }

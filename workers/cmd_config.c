@@ -143,7 +143,9 @@ static void rename_to(struct setting *s, const char *name, const char *suffix)
     size_t len = strlen(s->value);
 
     snprintf(s->name, sizeof s->name, "%s", name);
-    snprintf(s->value + len, sizeof s->value - len, "%s", suffix);
+    /* Redis's value is a bare number. Appending to a unit would turn "5m" into "5ms". */
+    if (len > 0 && isdigit((unsigned char)s->value[len - 1]))
+        snprintf(s->value + len, sizeof s->value - len, "%s", suffix);
 }
 
 /* A name of Redis's becomes ours, and its value too. */

@@ -16,6 +16,10 @@
 
 #include <cmocka.h>
 
+#define UNKNOWN_NODES                                                                              \
+    "unknown section [nodes]; the sections are node, cluster, storage, security, limits and "      \
+    "prefix"
+
 static char path[] = "/tmp/clockwise-conf-XXXXXX";
 static struct conf conf;
 static char error[CONF_ERROR];
@@ -126,15 +130,16 @@ static void values_of_every_type_are_read(void **state)
 static void unknown_names_are_refused_with_their_line(void **state)
 {
     (void)state;
-    refused("[node]\nprot = 1\n", 2, "unknown key prot in section [node]");
-    refused("\n[nodes]\n", 2, "unknown section [nodes]");
-    refused("[nodes]\nport = 1\n", 1, "unknown section [nodes]");
-    refused("port = 1\n", 1, "port stands before the first section");
+    refused("[node]\nprot = 1\n", 2,
+            "unknown key prot in section [node]; did you mean [node] port?");
+    refused("\n[nodes]\n", 2, UNKNOWN_NODES);
+    refused("[nodes]\nport = 1\n", 1, UNKNOWN_NODES);
+    refused("port = 1\n", 1, "port belongs in section [node], but is before the first section");
     refused("[node\n", 1, "']' is missing");
     refused("[node] x\n", 1, "unexpected text after ']'");
-    refused("[node]\nport\n", 2, "neither \"key = value\" nor a [section]");
+    refused("[node]\nport\n", 2, "'=' is missing after port; write \"port = VALUE\"");
     refused("[node]\nport = 1\n\n[node]\nport = 2\n", 5, "port was already set in line 2");
-    refused("[prefix \"a\"]\nx = 1\n", 2, "unknown key x in a prefix section");
+    refused("[prefix \"a\"]\nx = 1\n", 2, "unknown key x in section [prefix]");
 }
 
 static void bad_numbers_are_refused(void **state)
@@ -151,7 +156,7 @@ static void bad_numbers_are_refused(void **state)
     refused("[storage]\nmap_size = 9999999999gb\n", 2,
             "map_size: not a size between 16mb and 16tb: \"9999999999gb\"");
     refused("[storage]\nflush_age = 10\n", 2,
-            "flush_age: not a duration between 100ms and 1h: \"10\"");
+            "flush_age: \"10\" has no unit; add ms, s, m, h or d");
     refused("[node]\ncpu_pin = maybe\n", 2, "cpu_pin: neither yes nor no: \"maybe\"");
     refused("[storage]\ndurability = sometimes\n", 2,
             "durability: not one of always|everysec|never: \"sometimes\"");
@@ -291,7 +296,7 @@ static void lines_that_the_parser_would_cut_are_refused(void **state)
     strcpy(text + n + 5000, "\n");
     refused(text, 2, "line is longer than 4094 bytes");
     refused("[prefix \"aaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaa\"]\nn=1\n", 1,
-            "section name is longer than 49 bytes");
+            "the prefix is longer than 40 bytes");
     put_bytes("[node]\nname = a\0b\n", 18);
     assert_int_equal(conf_load(&conf, path, error), -ERR_INVAL);
     assert_non_null(strstr(error, ":2: control character"));
