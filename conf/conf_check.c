@@ -16,7 +16,7 @@
 #include <unistd.h>
 
 #define MIB      (UINT64_C(1) << 20)
-#define TOO_LONG "the path made from the environment is too long, set it here"
+#define TOO_LONG "the default path from the environment is too long; set this key"
 
 static int blame_key(unsigned *blame, unsigned key, char reason[CONF_ERROR], const char *format,
                      ...) __attribute__((format(printf, 4, 5)));
@@ -132,8 +132,8 @@ static int check_ports(const struct conf *c, unsigned *blame, char reason[CONF_E
 
         if (end > 65536)
             return blame_key(blame, ranges[i].key, reason,
-                             "ports %u to %u of %u workers go beyond 65535", ranges[i].first,
-                             end - 1, c->node.workers);
+                             "ports %u to %u for %u workers exceed 65535; choose a lower port",
+                             ranges[i].first, end - 1, c->node.workers);
         for (unsigned j = 0; j < i; j++)
             if (ranges[i].first < ranges[j].first + ranges[j].count && ranges[j].first < end)
                 return blame_key(blame, ranges[i].key, reason,
@@ -225,9 +225,9 @@ int conf_check(const struct conf *c, unsigned *blame, char reason[CONF_ERROR])
                          c->cluster.partitions);
     if (c->storage.segment_size_bytes > c->storage.write_buffer_total_bytes)
         return blame_key(blame, CONF_storage_segment_size, reason,
-                         "a segment is larger than write_buffer_total");
+                         "must not be larger than write_buffer_total");
     if (strcmp(c->node.data_dir, c->node.runtime_dir) == 0)
-        return blame_key(blame, CONF_node_runtime_dir, reason, "is the same as data_dir");
+        return blame_key(blame, CONF_node_runtime_dir, reason, "must differ from data_dir");
     if (c->cluster.protocol_min > c->cluster.protocol_max)
         return blame_key(blame, CONF_cluster_protocol_min, reason,
                          "%u is more than protocol_max (%u)", c->cluster.protocol_min,

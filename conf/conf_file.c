@@ -319,6 +319,8 @@ static int read_file(struct loading *l)
     } else {
         l->next = (char *)buf_head(&text);
         l->end = l->next + buf_len(&text) - 1;
+        if (l->next == l->end)
+            warn_at(l, 1, "empty file", "every key has its default value");
         l->line_end = line_end_of(l->next);
         int rc = ini_parse_stream(next_line, l, on_key, l);
         if (rc != 0)

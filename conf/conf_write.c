@@ -129,7 +129,8 @@ int conf_take_reloadable(struct conf *current, const struct conf *fresh,
     }
     /* Both were sound; a mixture of them need not be (r of one, n of the other). */
     if (conf_check(&merged, &blame, reason) != 0) {
-        snprintf(error, CONF_ERROR, "%s: %.300s, with what cannot change while running",
+        snprintf(error, CONF_ERROR,
+                 "%s: %.300s; the keys that need a restart still have their old values",
                  conf_key_at(blame)->key, reason);
         return -ERR_INVAL;
     }

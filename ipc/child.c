@@ -24,7 +24,7 @@ static _Noreturn void usage(int status)
 {
     fprintf(status == 0 ? stdout : stderr,
             "Usage: %s --config FILE [--index I] [--incarnation N] [--fds name=fd,...]\n"
-            "A process of a Clockwise node; clockwised starts it.\n",
+            "Internal process of a Clockwise node. Run clockwised instead, which starts it.\n",
             program);
     exit(status);
 }
@@ -197,7 +197,7 @@ static void on_channel(void *arg, uint32_t events)
             return;
         if (rc == -ERR_CLOSED) {
             /* Everything acknowledged is durable: there is nothing to save first. */
-            log_notice("the supervisor is gone, exiting");
+            log_notice("the supervisor has exited; exiting too");
             _exit(0);
         }
         ASSERT(rc == 1);

@@ -157,7 +157,7 @@ int listeners_open(struct listeners *l, const struct conf *c, char *error, size_
             goto out;
         l->wake[i] = eventfd(0, EFD_NONBLOCK | EFD_CLOEXEC);
         if (l->wake[i] < 0) {
-            snprintf(error, error_size, "cannot make an eventfd: %s", strerror(errno));
+            snprintf(error, error_size, "cannot create an eventfd: %s", strerror(errno));
             rc = -ERR_LIMIT;
             goto out;
         }

@@ -129,7 +129,7 @@ static void reap(void)
 static void name_ignored(void *arg, const struct conf_key *key)
 {
     (void)arg;
-    log_warn("[%s] %s has changed; that needs a restart", key->section, key->key);
+    log_warn("[%s] %s has changed; restart the node to apply it", key->section, key->key);
 }
 
 static void log_warning(const char *text)
@@ -142,22 +142,60 @@ static void print_warning(const char *text)
     fprintf(stderr, "%s\n", text);
 }
 
+/* Can the files be used that every process will read? */
+static bool tls_usable(const struct conf *c, char why[TLS_WHY])
+{
+    bool judges = c->security.tls_cluster || c->security.tls_auth_clients != CONF_AUTH_NO;
+    struct tls_conf files = {.cert = c->security.tls_cert,
+                             .key = c->security.tls_key,
+                             .ca = c->security.tls_ca,
+                             .role = c->security.tls_cluster ? TLS_ROLE_NODE : TLS_ROLE_SERVER,
+                             .verify = judges ? TLS_VERIFY_REQUIRED : TLS_VERIFY_NONE};
+    struct tls_context *context = NULL;
+
+    if (!c->security.tls && !c->security.tls_cluster)
+        return true;
+    int rc = tls_context_new(&context, &files, why);
+    tls_context_free(context);
+    return rc == 0;
+}
+
+/* Read the file again and adopt it, or change nothing. Returns the number of changes, or a negative
+ * error after logging it. */
+static int adopt_config(void)
+{
+    static struct conf fresh, merged;
+    char error[CONF_ERROR];
+    int taken = conf_load_user(&fresh, node.config_file, log_warning, error);
+
+    merged = node.conf;
+    if (taken == 0)
+        taken = conf_take_reloadable(&merged, &fresh, name_ignored, NULL, error);
+    if (taken < 0) {
+        log_error("not reloaded: %s", error);
+        return taken;
+    }
+    if (!tls_usable(&merged, error)) {
+        log_error("not reloaded; the certificates in use stay: %s", error);
+        return -ERR_INVAL;
+    }
+    int rc = taken > 0 ? conf_write_effective(&merged, node.effective) : 0;
+    if (rc != 0) {
+        log_error("not reloaded: cannot write %s: %s", node.effective, err_text(rc));
+        return rc;
+    }
+    node.conf = merged;
+    return taken;
+}
+
 static void reload(void)
 {
-    static struct conf fresh;
     struct channel_msg msg = {.kind = CONTROL_RELOAD};
-    char error[CONF_ERROR];
 
     if (node.phase == NODE_RUNNING)
         sd_notify_send("RELOADING=1\nMONOTONIC_USEC=%" PRIu64, clock_mono_us());
-    int taken = conf_load_user(&fresh, node.config_file, log_warning, error);
-    if (taken == 0)
-        taken = conf_take_reloadable(&node.conf, &fresh, name_ignored, NULL, error);
-    if (taken < 0) {
-        log_error("not reloaded: %s", error);
-    } else if (taken > 0 && conf_write_effective(&node.conf, node.effective) != 0) {
-        log_error("not reloaded: cannot write %s", node.effective);
-    } else {
+    int taken = adopt_config();
+    if (taken >= 0) {
         log_setup("clockwised", conf_log_level(&node.conf));
         log_notice("configuration reloaded, %d changes", taken);
         for (uint32_t i = 0; i < node.process_count; i++)
@@ -254,23 +292,6 @@ static int prepare(bool *recover, char *error, size_t size)
         return rc;
     }
     return report_open(&node, error, size);
-}
-
-/* Before anything starts: can the files be used that every process will read? */
-static bool tls_usable(const struct conf *c, char why[TLS_WHY])
-{
-    bool judges = c->security.tls_cluster || c->security.tls_auth_clients != CONF_AUTH_NO;
-    struct tls_conf files = {.cert = c->security.tls_cert,
-                             .key = c->security.tls_key,
-                             .ca = c->security.tls_ca,
-                             .verify = judges ? TLS_VERIFY_REQUIRED : TLS_VERIFY_NONE};
-    struct tls_context *context = NULL;
-
-    if (!c->security.tls && !c->security.tls_cluster)
-        return true;
-    int rc = tls_context_new(&context, &files, why);
-    tls_context_free(context);
-    return rc == 0;
 }
 
 static const char *config_name(void)

@@ -375,15 +375,16 @@ void process_died(struct process *p, int wait_status)
     /* Starting it again cannot help. But where it has run before, a file has gone bad since, and the others still have
      * what was in it: they serve on. */
     if ((exited == CONF_EXIT && !p->served) || exited == CHILD_EXIT_REFUSED) {
-        log_error("%s %s, stopping", p->name,
-                  exited == CONF_EXIT ? "cannot run as configured" : "is refused by the cluster");
+        log_error("%s %s; stopping the node", p->name,
+                  exited == CONF_EXIT ? "rejects the configuration or a file that it names"
+                                      : "was rejected by the cluster");
         n->exit_status = CONF_EXIT;
         set_state(p, NODE_CHILD_STOPPED);
         stages_stop(n);
         return;
     }
     if (exited == CONF_EXIT)
-        log_error("%s cannot run as configured any more, trying again", p->name);
+        log_error("%s rejects the configuration or a file that it names; retrying", p->name);
     if (exited == CHILD_EXIT_LEFT) {
         log_notice("the node has left the cluster");
         set_state(p, NODE_CHILD_STOPPED);

@@ -138,8 +138,9 @@ int report_open(struct node *n, char *error, size_t error_size)
     int rc = node_seg_create(&n->seg, n->conf.node.runtime_dir, n->next_incarnation, &n->view);
 
     if (rc != 0)
-        snprintf(error, error_size, "cannot make node.seg in %s: %s%s%s", n->conf.node.runtime_dir,
-                 err_text(rc), n->seg.segment.why[0] != 0 ? ": " : "", n->seg.segment.why);
+        snprintf(error, error_size, "cannot create node.seg in %s: %s%s%s",
+                 n->conf.node.runtime_dir, err_text(rc), n->seg.segment.why[0] != 0 ? ": " : "",
+                 n->seg.segment.why);
     return rc;
 }
 

@@ -29,7 +29,8 @@ void stages_start(struct node *n, bool recover)
     }
     if (recover) {
         n->stage = 0;
-        log_notice("there are not as many journals as workers: replaying all of them first");
+        log_notice(
+            "the number of workers has changed; replaying all journals before the workers start");
         process_start(&n->processes[0]);
     } else {
         n->stage = 1;

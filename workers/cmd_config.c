@@ -363,7 +363,6 @@ enum call_result cmd_config_set(struct call *call)
 
 enum call_result cmd_config_rewrite(struct call *call)
 {
-    return call_error(call,
-                      "ERR CONFIG REWRITE is not supported: the configuration file belongs to "
-                      "whoever wrote it; CONFIG SET holds until the next reload or restart");
+    return call_error(call, "ERR CONFIG REWRITE is not supported: edit the configuration file "
+                            "instead. CONFIG SET lasts until the next reload or restart");
 }

@@ -140,7 +140,7 @@ void worker_config_reloaded(struct worker *w, const struct conf *before)
     }
     log_info("configuration reloaded");
     if (len > 0)
-        log_warn("what CONFIG SET had changed is as in the configuration file again: %s", names);
+        log_warn("the reload replaced values from CONFIG SET with those in the file: %s", names);
 }
 
 int worker_config_set(void *arg, const struct engine_setting *pairs, uint32_t count, bool dry,

@@ -173,7 +173,7 @@ def a_configuration_gone_bad_keeps_a_successor_away_and_nobody_else():
         node.misbehave("worker-1", "exit 78")
         os.kill(node.pid("worker-1"), signal.SIGKILL)
         eventually("it is tried again", lambda: len(node.starts("worker-1")) > 4)
-        assert node.said("worker 1 cannot run as configured any more, trying again")
+        assert node.said("worker 1 rejects the configuration or a file that it names; retrying")
         node.misbehave("worker-1", None)
         eventually("it is back", lambda: len(re.findall(r"worker 1 \(pid \d+\) is ready", node.text())) == 2)
         equal(len(node.starts("worker-0")), 1)
@@ -324,7 +324,7 @@ def a_wrong_configuration_is_refused_with_78():
         for extra in ([], ["-t"]):
             done = subprocess.run([CLOCKWISED, "-c", node.conf] + extra, capture_output=True, text=True)
             equal(done.returncode, 78)
-            equal(done.stderr, f"{node.conf}:7: unknown key prot in section [node]\n")
+            equal(done.stderr, f"{node.conf}:7: unknown key prot in section [node]; did you mean [node] port?\n")
         node.configure("")
         done = subprocess.run([CLOCKWISED, "-t", "-c", node.conf], capture_output=True, text=True)
         equal((done.returncode, done.stdout), (0, f"{node.conf}: ok\n"))
@@ -337,10 +337,10 @@ def a_reload_takes_over_what_may_change():
         node.configure("zone = far\n[cluster]\nr = 1")
         node.process.send_signal(signal.SIGHUP)
         eventually("children reload", lambda: node.lines("worker-0")[-1] == "reload 1")
-        assert node.said(r"\[node\] zone has changed; that needs a restart")
+        assert node.said(r"\[node\] zone has changed; restart the node to apply it")
         node.configure("nonsense")
         node.process.send_signal(signal.SIGHUP)
-        eventually("it is refused", lambda: node.said(r"not reloaded: .*node.conf:7: neither"))
+        eventually("it is refused", lambda: node.said(r"not reloaded: .*node.conf:7: '=' is missing"))
         equal(node.process.poll(), None)
         node.stop()
 
@@ -400,6 +400,18 @@ def systemd_is_told_by_the_datagram_protocol():
                 equal(node.process.wait(20), 0)
                 with open(f"{node.dir}/log") as f:
                     equal("NOTIFY_SOCKET" in f.read(), False)
+
+
+@case
+def a_long_drain_extends_the_stop_timeout_of_systemd():
+    with tempfile.TemporaryDirectory() as folder, notify_socket(f"{folder}/notify") as s, Node(
+            "drain_timeout = 5 min", env={"NOTIFY_SOCKET": f"{folder}/notify"}) as node:
+        node.start(wait=False)
+        receive_until(s, "READY")
+        node.process.send_signal(signal.SIGTERM)
+        # The drain, then two seconds each until SIGTERM and SIGKILL.
+        equal(int(receive_until(s, "STOPPING")["EXTEND_TIMEOUT_USEC"]) > 304_000_000, True)
+        equal(node.process.wait(20), 0)
 
 
 finish()

@@ -101,7 +101,7 @@ static void print_table(struct buf *out)
         if (strcmp(section, k->section) != 0) {
             section = k->section;
             buf_printf(out,
-                       "\n## [%s]: %s\n\n| key | default | values | reload | meaning |\n"
+                       "\n## [%s]\n\n%s\n\n| key | default | values | reload | meaning |\n"
                        "| --- | --- | --- | --- | --- |\n",
                        section, section_text(section));
         }
@@ -113,22 +113,43 @@ static void print_table(struct buf *out)
     buf_printf(out, "\n%s", end_mark);
 }
 
+/* Print text as comment lines of at most 100 columns. */
+static void print_comment(struct buf *out, const char *text)
+{
+    enum { WIDTH = 98 };
+
+    while (strlen(text) > WIDTH) {
+        const char *space = memrchr(text, ' ', WIDTH + 1);
+
+        assert_non_null(space);
+        buf_printf(out, "# %.*s\n", (int)(space - text), text);
+        text = space + 1;
+    }
+    buf_printf(out, "# %s\n", text);
+}
+
 static void print_example(struct buf *out)
 {
     const char *section = "";
 
-    buf_printf(out, "# A Clockwise node: every key with its default. See docs/configuration.md.\n"
-                    "# Secrets are in here: keep the file readable for the node's user alone.\n");
+    buf_printf(
+        out,
+        "# A Clockwise node: every key with its default. See docs/configuration.md.\n"
+        "# Remove the ';' before a key to set it. Check the result with clockwised -T -c FILE.\n"
+        "# If you put a secret here, let only the node's user read this file.\n");
     for (unsigned i = 0; i < CONF_KEYS; i++) {
         const struct conf_key *k = conf_key_at(i);
 
         if (strcmp(section, k->section) != 0)
             buf_printf(out, "\n# %s\n[%s]\n", section_text(k->section), section = k->section);
-        buf_printf(out, "# %s\n;%s =%s%s\n", k->text, k->key, k->def[0] != 0 ? " " : "", k->def);
+        buf_printf(out, "\n");
+        print_comment(out, k->text);
+        buf_printf(out, ";%s =%s%s\n", k->key, k->def[0] != 0 ? " " : "", k->def);
     }
     buf_printf(
-        out, "\n# quorums of the keys that begin with cart:\n;[prefix \"cart:\"]\n;n = 3\n;r = 1\n"
-             ";w = 1\n");
+        out,
+        "\n# Quorums for the keys that begin with \"cart:\".\n;[prefix \"cart:\"]\n;n = 3\n;r = 1\n"
+        ";w = 1\n");
     buf_append(out, "", 1);
 }
 

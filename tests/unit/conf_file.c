@@ -203,8 +203,9 @@ static void keys_that_contradict_each_other_are_refused(void **state)
     refused("[node]\nport=7000\nworkers=4\nworker_port=7100\npeer_port=7103\n", 5,
             "peer_port: ports 7103 to 7106 overlap those of worker_port (7100 to 7103)");
     refused("[node]\nworkers=8\nport=7000\nworker_port = 65530\n", 4,
-            "worker_port: ports 65530 to 65537 of 8 workers go beyond 65535");
-    refused("[node]\ndata_dir = /a\nruntime_dir = /a\n", 3, "runtime_dir: is the same as data_dir");
+            "worker_port: ports 65530 to 65537 for 8 workers exceed 65535; choose a lower port");
+    refused("[node]\ndata_dir = /a\nruntime_dir = /a\n", 3,
+            "runtime_dir: must differ from data_dir");
     refused("[prefix \"a:\"]\nn = 1\n", 1, "prefix \"a:\": r (2) is more than n (1)");
     refused("[prefix \"a:\"]\nn = 2\n\nw = 3\n", 4, "prefix \"a:\": w (3) is more than n (2)");
     refused("[prefix \"a:\"]\nn = 2\nn = 3\n", 3, "n was already set for \"a:\" in line 2");
@@ -413,7 +414,8 @@ static void reloading_takes_over_what_may_change(void **state)
     assert_string_equal(running.node.zone, "");
     assert_int_equal(load("[node]\nname=a\n[cluster]\nn=3\nr=3\n"), 0);
     assert_int_equal(conf_take_reloadable(&running, &conf, NULL, NULL, error), -ERR_INVAL);
-    assert_string_equal(error, "r: 3 is more than n (2), with what cannot change while running");
+    assert_string_equal(
+        error, "r: 3 is more than n (2); the keys that need a restart still have their old values");
     assert_int_equal(running.cluster.r, 1);
 }
 

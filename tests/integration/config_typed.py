@@ -1,0 +1,166 @@
+#!/usr/bin/env python3
+"""Configuration files as people type and save them, read through clockwised -T."""
+import hashlib
+import os
+import re
+import subprocess
+import tempfile
+
+from lib import BUILD, ROOT, case, equal, finish
+
+SECRET = "topsecretword"
+folder = tempfile.TemporaryDirectory()
+
+
+def save(name, content, mode=0o600):
+    path = os.path.join(folder.name, name)
+    with open(path, "wb") as f:
+        f.write(content if isinstance(content, bytes) else content.encode())
+    os.chmod(path, mode)
+    return path
+
+
+def run(content, flag="-T", **env):
+    """The exit status, the output and the messages. Neither may ever contain the secret."""
+    clean = {k: v for k, v in os.environ.items() if k != "CREDENTIALS_DIRECTORY"}
+    done = subprocess.run([os.path.join(BUILD, "clockwised"), flag, "-c", save("node.conf", content)],
+                          capture_output=True, text=True, errors="replace", timeout=30, env={**clean, **env})
+    assert SECRET not in (done.stdout + done.stderr).lower(), f"{content!r} leaks: {done.stdout}{done.stderr}"
+    return done.returncode, done.stdout, done.stderr.replace(folder.name, "")
+
+
+def says(content, status, cause, **options):
+    got, _, messages = run(content, **options)
+    assert got == status and re.search(cause, messages), f"{content!r}: {got}, {messages!r} lacks {cause!r}"
+
+
+@case
+def typed_values_are_read_as_meant():
+    for section, typed, want in (
+            ("node", "CPU_PIN = Off", "cpu_pin = no"),
+            ("node", "cpu-pin: TRUE", "cpu_pin = yes"),
+            ("node", "workers = 3 ; three", "workers = 3"),
+            ("node", "port = '6379'  # as Redis", "port = 6379"),
+            ("node", "\u00a0port\u00a0=\u00a0\u201c6379\u201d\u200b", "port = 6379"),
+            ("node", "log_level = WARNING", "log_level = warn"),
+            ("node", 'zone = "Rack1" # top', "zone = Rack1"),
+            ("node", "zone = # none", "zone ="),
+            ("node", "unixsocketperm = 0660", "unixsocketperm = 660"),
+            ("cluster", 'seeds = "db1:1", "[::1]:2" # two', "seeds = db1:1, [::1]:2"),
+            ("cluster", "request_timeout = 1.5s", "request_timeout = 1500ms"),
+            ("cluster", "request_timeout = .25 Seconds", "request_timeout = 250ms"),
+            ("cluster", "auto_remove_after = 0", "auto_remove_after = 0ms"),
+            ("limits", "hint_age = 90 min", "hint_age = 90m"),
+            ("limits", "hint_age = 1h 30m", "hint_age = 90m"),
+            ("limits", "hint_bytes = 1 GB", "hint_bytes = 1gb"),
+            ("limits", "hint_bytes = 1.5GiB", "hint_bytes = 1536mb"),
+            ("limits", "hint_bytes = 512m", "hint_bytes = 512mb"),
+            ("security", "tls_auth_clients = On", "tls_auth_clients = yes"),
+            (' Prefix  "Cart ;x" ', 'N = "5" # more', "n = 5")):
+        status, out, messages = run(f"[{section}] # heading\n{typed}\n")
+        equal((status, want in out.splitlines()), (0, True), typed + messages)
+
+
+@case
+def the_example_means_the_same_however_it_is_saved():
+    with open(os.path.join(ROOT, "packaging", "clockwise.conf.example")) as f:
+        text = re.sub(r"^;", "", f.read(), flags=re.M)
+    want = run(text)
+    equal((want[0], want[2], '[prefix "cart:"]' in want[1]), (0, "", True))
+    for saved in (text.replace("\n", "\r\n"), text.replace("\n", "\r"), text.replace("\n", "\r") + "\n",
+                  "\ufeff" + text, text.rstrip(), text.replace("\n", " \t\n    "), text.replace(" = ", "="),
+                  text.upper().replace("CART:", "cart:").replace("= CLOCKWISE", "= clockwise"), want[1]):
+        equal(run(saved), want)
+    for encoding in ("utf-16", "utf-16-le", "utf-16-be"):
+        says(text.encode(encoding), 78, "UTF-16")
+
+
+@case
+def free_text_stays_literal_and_draws_a_warning():
+    for value, cause in (("/a # b", "comment"), ("/a ;b", "comment"), ('/a"', "quotes"), ("/${X}/a", "environment"),
+                         ("/a\u00a0", "no-break"), ("/a/*.acl", "glob"), ("/a\rb", "carriage return")):
+        says(f"[security]\naclfile = {value}\n", 0, f"node.conf:2: warning: .*{cause}")
+        assert f"aclfile = {value}\n".replace("\r", "\n") in run(f"[security]\naclfile = {value}\n")[1]
+    for value, cause in ((f'"{SECRET}"', "quotes"), (f"{SECRET} # mine", "comment"), ("${PASSWORD}", "environment"),
+                         ("$PASSWORD", "environment"), (f"\u00a0{SECRET}", "no-break"), ("********", "mask")):
+        for flag in ("-t", "-T"):
+            says(f"[cluster]\nsecret = {value}\n", 0, f"warning: secret: .*{cause}", flag=flag)
+    says('[prefix "cart:*"]\nw = 1\n', 0, "glob")
+    for value in (f"a#b;c$d*{SECRET}", "#" + hashlib.sha256(b"x").hexdigest().upper()):
+        status, out, messages = run(f"[security]\nrequirepass = {value}\n")
+        equal((status, "requirepass = ********\n" in out, messages), (0, True, ""))
+
+
+@case
+def a_data_dir_with_a_comment_must_exist():
+    path = f"{folder.name}/data  # the SSD"
+    says(f"[node]\ndata_dir = {path}\n", 78, "data_dir: .*comment")
+    os.mkdir(path)
+    says(f"[node]\ndata_dir = {path}\n", 0, "warning: data_dir: .*comment")
+
+
+@case
+def errors_name_the_cause_and_no_secret():
+    for text, cause in (
+            (f"[security]\nrequirepass {SECRET}", "'=' is missing after requirepass"),
+            (f"[security]\nrequirepass {SECRET}==", "'=' is missing after requirepass"),
+            (f"[security]\nrequirepass\u00a0{SECRET}:1", "'=' is missing after requirepass"),
+            (f"[security]\nmasterauth {SECRET}=1", "'=' is missing"),
+            (f"[security]\nrequirepass{SECRET}=1", "unknown key"),
+            (f"[security]\nrequirepass =\n  {SECRET}=1", "one line"),
+            (f"[security]\n{SECRET}==", "one line"),
+            (f"[security]\ntls = no requirepass = {SECRET}", "own line"),
+            (f"[security]\nrequirepass_file = {SECRET}", "not an absolute path"),
+            (f"[security]\npassword = {SECRET}", "unknown key password"),
+            (f"[node]\nrequirepass = {SECRET}", r"belongs in section \[security\]"),
+            (f'[prefix "a"]\nsecret = {SECRET}', r"belongs in section \[cluster\]"),
+            (f"[cluster]\nseeds = redis://:{SECRET}@db1:7379", "not a URL"),
+            ("[node]\nport = 1\nPORT = 2", "already set in line 2"),
+            ("[node]\nport = ${PORT}", "environment"),
+            ('[node]\ndata_dir = "/srv"', "quotes"),
+            ("[node]\ndata_dir = ~/data", "'~'"),
+            ("[node]\nmax_clients = 10,000", "separator"),
+            ("[node]\nmax_clients = 10.000", "ambiguous"),
+            ("[limits]\nhint_bytes = 1,5gb", "separator"),
+            ("[limits]\nhint_bytes = 1.024mb", "ambiguous"),
+            ("[limits]\nhint_bytes = 12 apples", "unknown unit"),
+            ("[limits]\nhint_age = 2 months", "unknown unit"),
+            ("[limits]\nhint_age = 3600", "no unit"),
+            ("[limits]\nhint_age = 1h30", "no unit"),
+            ("[cluster]\nhedge_min = 1.5ms", "whole number"),
+            ("[cluster]\nseeds = a:1;b:2", "seeds: "),
+            ("[prefix cart:]", "double quotes")):
+        says(text + "\n", 78, r"node.conf:\d: .*" + cause)
+
+
+@case
+def secrets_come_from_files_and_credentials():
+    exposed = "[node]\nbind = 192.0.2.1\n[cluster]\nsecret_file = {0}\n[security]\nrequirepass_file = {0}\n"
+    path = save("pass", SECRET + "\r\n")
+    for value in (path, "pass", "%d/pass", "${CREDENTIALS_DIRECTORY}/pass"):
+        status, out, messages = run(exposed.format(value), CREDENTIALS_DIRECTORY=folder.name)
+        equal((status, out.count("********"), messages), (0, 2, ""))
+    says(exposed.format("pass"), 78, "CREDENTIALS_DIRECTORY")
+    says(exposed.format(path + "x"), 78, "No such file")
+    says(exposed.format(path) + "requirepass = x\n", 78, "only one")
+    says(exposed.format(save("pass", SECRET, 0o644)), 0, "every user may read")
+    for content, cause in (("\n", "empty"), (f"{SECRET}\nmore\n", "more than one line"), (SECRET * 10, "longer"),
+                           (SECRET.encode("utf-16"), "UTF-16"), (f"{SECRET}\0x", "not text")):
+        says(exposed.format(save("pass", content)), 78, cause)
+
+
+@case
+def the_guard_covers_every_bind_address_and_name():
+    # The resolver reads the last one as 192.0.2.1 without asking a name server. Nothing is bound by -T.
+    for bind in ("127.0.0.1, 192.0.2.1", "192.0.2.1 ::1", "localhost, 192.0.2.1", "0xc0000201"):
+        says(f"[node]\nbind = {bind}\n", 78, "node.conf:2: bind: 192.0.2.1 .*requirepass")
+        says(f"[node]\nbind = {bind}\n[security]\nrequirepass = x\n", 78, "bind: 192.0.2.1 .*secret")
+        status, out, _ = run(f"[node]\nbind = {bind}\n[security]\nrequirepass = x\n[cluster]\nsecret = y\n")
+        equal((status, "announce = 192.0.2.1\n" in out), (0, True), bind)
+    says("[node]\nbind = 0x0\nannounce = localhost\n", 78, "0.0.0.0 is not a loopback address")
+    says("[node]\nbind = 0.0.0.0, 127.0.0.1\nannounce = localhost\n", 78, "already includes")
+    equal(run("[node]\nbind = localhost\n")[0], 0)
+
+
+folder.cleanup()
+finish()
