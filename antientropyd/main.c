@@ -113,7 +113,10 @@ static int read_tls(struct antientropyd *a, struct tls_context **out, char why[T
     struct tls_conf conf = {.cert = a->conf.security.tls_cert,
                             .key = a->conf.security.tls_key,
                             .ca = a->conf.security.tls_ca,
-                            .verify = TLS_VERIFY_REQUIRED};
+                            .verify = TLS_VERIFY_REQUIRED,
+                            .secret = a->conf.cluster.secret,
+                            .protocol = {.oldest = (uint8_t)a->conf.cluster.protocol_min,
+                                         .newest = (uint8_t)a->conf.cluster.protocol_max}};
 
     *out = NULL;
     return a->conf.security.tls_cluster ? tls_context_new(out, &conf, why) : 0;
@@ -220,8 +223,7 @@ int main(int argc, char **argv)
     a->started_us = clock_mono_us();
     rand_seed(&a->rand, rand_id());
     open_segments(a);
-    if (vnodes_init(&a->vnodes, a->conf.node.data_dir, a->conf.q_bits,
-                    a->conf.storage.map_size_bytes) != 0)
+    if (vnodes_init(&a->vnodes, a->conf.node.data_dir, a->conf.q_bits) != 0)
         give_up("start", -ERR_NOMEM, "no memory for a table of partitions");
     a->touch_known = store_touch_load(a->conf.node.data_dir, &a->seen_epoch, &a->seen_ms) == 0;
     open_connections(a);

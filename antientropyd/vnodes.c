@@ -12,10 +12,9 @@ enum {
     CHECK_US = 10000, /* between looks whether another vnode has taken the place of one */
 };
 
-int vnodes_init(struct vnodes *v, const char *data_dir, uint8_t q_bits, uint64_t map_bytes)
+int vnodes_init(struct vnodes *v, const char *data_dir, uint8_t q_bits)
 {
-    *v = (struct vnodes){
-        .data_dir = data_dir, .q_bits = q_bits, .map_bytes = map_bytes, .partitions = 1u << q_bits};
+    *v = (struct vnodes){.data_dir = data_dir, .q_bits = q_bits, .partitions = 1u << q_bits};
     v->info = calloc(v->partitions, sizeof *v->info);
     return v->info == NULL ? -ERR_NOMEM : 0;
 }
@@ -61,7 +60,7 @@ int vnodes_snapshot(struct vnodes *v, uint32_t partition, uint64_t now_us, struc
     if (i->snapshot == NULL) {
         if (v->open >= OPEN_MAX)
             close_oldest(v);
-        int rc = snapshot_open(&i->snapshot, v->data_dir, partition, v->q_bits, v->map_bytes);
+        int rc = snapshot_open(&i->snapshot, v->data_dir, partition, v->q_bits);
 
         if (rc != 0)
             return rc;

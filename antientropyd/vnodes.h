@@ -46,13 +46,12 @@ struct vnode_info {
 struct vnodes {
     const char *data_dir; /* borrowed */
     uint8_t q_bits;
-    uint64_t map_bytes;
     uint32_t partitions, open;
     struct vnode_info *info; /* by partition */
 };
 
 /* -ERR_NOMEM. */
-int vnodes_init(struct vnodes *v, const char *data_dir, uint8_t q_bits, uint64_t map_bytes);
+int vnodes_init(struct vnodes *v, const char *data_dir, uint8_t q_bits);
 
 /* The vnode has this id now, and has agreed with nobody. */
 void vnodes_heard(struct vnode_info *v, uint64_t id);

@@ -3,6 +3,7 @@
 #ifndef CLOCKWISE_STORE_ENGINE_H
 #define CLOCKWISE_STORE_ENGINE_H
 
+#include "base/log.h"
 #include "store/boot.h"
 #include "store/bucket.h"
 #include "store/flusher.h"
@@ -53,6 +54,7 @@ struct store {
     struct preload preload;
     uint32_t expiry_at; /* partition to look at next */
     uint64_t now_us, now_ms;
+    uint64_t first_generation; /* of each vnode in this run; differs from those of earlier runs */
     /* The disk was too full for new ids: the next start must see that they are due. */
     bool unrenewed;
     bool away;               /* vnodes that are opened have been out of touch */
@@ -64,6 +66,7 @@ struct store {
     bool short_of_room;
     uint64_t unasked_bytes, asked_us; /* taken since the disk was asked; when that was */
     uint64_t said_us;                 /* when the log was told, 0: never */
+    struct log_limit map_size_log;
     struct store_stats stats;
     struct bucket_reader reader; /* scratch */
     struct buf nothing;          /* scratch: a row to be removed */

@@ -120,6 +120,8 @@ static uint64_t first_of(struct vnode *v, enum lmdb_db db)
 
 void flush_note_next_times(struct vnode *v)
 {
+    if (lmdb_env_is_unlocked(v->env))
+        return; /* nothing has been written */
     v->work.next_expiry = v->work.next_tomb = 0;
     if (lmdb_write_begin(v->env) != 0)
         return;

@@ -360,6 +360,8 @@ static int first_segment(struct journal *j)
     j->full = true;
     j->current = (struct journal_file){.fd = -1};
     find_reserve(j);
+    if (j->have_reserve && !journal_file_is_writable(j->reserve_path))
+        j->have_reserve = false;
     return 0;
 }
 

@@ -215,6 +215,18 @@ int journal_file_reserve(const char *dir, const char *path, uint64_t size,
     return file_sync_dir(dir);
 }
 
+bool journal_file_is_writable(const char *path)
+{
+    int fd = open(path, O_RDWR | O_CLOEXEC);
+
+    if (fd < 0)
+        return false;
+    bool writable = file_write_at(fd, zeros, FILE_PAGE, 0) == 0 && file_sync(fd) == 0;
+
+    close(fd);
+    return writable;
+}
+
 int journal_file_sync(const char *dir, uint64_t sequence)
 {
     char path[FILE_PATH];

@@ -46,6 +46,9 @@ int journal_file_stamp(const struct journal_file *s, uint32_t worker, uint64_t f
 int journal_file_reserve(const char *dir, const char *path, uint64_t size,
                          const struct journal_leisure *leisure);
 
+/* Can this reserve be overwritten? Not on a full copy-on-write file system. */
+bool journal_file_is_writable(const char *path);
+
 /* Sync what the segment of this number holds, whoever wrote it. -ERR_NOTFOUND, -ERR_IO, or another error. */
 int journal_file_sync(const char *dir, uint64_t sequence);
 

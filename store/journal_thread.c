@@ -103,6 +103,7 @@ static bool find_segment(struct journal *j, uint64_t need)
     uint64_t size = j->conf.segment_bytes < JOURNAL_HASTY ? j->conf.segment_bytes : JOURNAL_HASTY;
     struct journal_file made = {.fd = -1};
     bool use_reserve = j->have_reserve && need + JOURNAL_HEADER <= j->reserve_bytes;
+    bool stopping = j->stopping;
     int err;
 
     if (size < need + JOURNAL_HEADER)
@@ -118,7 +119,9 @@ static bool find_segment(struct journal *j, uint64_t need)
     } else {
         use_reserve = false;
     }
-    if (err != 0 && err != -ERR_DISKFULL)
+    /* If even the reserve cannot be overwritten, the batch would hold back all messages until there is room. After a
+     * restart the worker refuses deletes as well, and serves reads. */
+    if (err != 0 && (err != -ERR_DISKFULL || (use_reserve && !stopping)))
         journal_fail(j, "segment creation", err);
     pthread_mutex_lock(&j->lock);
     j->preparing = j->claimed = false;

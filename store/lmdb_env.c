@@ -57,7 +57,8 @@ struct lmdb_env {
     struct side reader, writer;
     bool foreign; /* another process writes it */
     uint32_t partition;
-    uint64_t map_bytes, map_max;
+    char *unlocked; /* its folder if it is open without its lock file, else NULL; owned */
+    uint64_t map_bytes;
     uint64_t prepared;  /* bytes of the file up to which prepare_growth() has been */
     uint64_t preloaded; /* ... and lmdb_env_preload() */
 };
@@ -258,13 +259,13 @@ static int hear_of_dead_writer(struct lmdb_env *e)
 }
 
 /* The next size of a map that holds so many bytes. */
-static uint64_t map_for(uint64_t bytes, uint64_t max)
+static uint64_t map_for(uint64_t bytes)
 {
     uint64_t map = MAP_FIRST;
 
-    while (map < bytes && map < max)
+    while (map < bytes)
         map *= 2;
-    return map < max ? map : max;
+    return map;
 }
 
 static uint64_t data_bytes(const char *folder)
@@ -285,12 +286,13 @@ static int open_error(int rc, const char *path, bool create)
                                                           : -ERR_AGAIN;
     if (rc == MDB_INCOMPATIBLE || (rc == EIO && !create))
         return -ERR_CORRUPT; /* damaged flags of a database, or the disk cannot read the file */
+    if (rc == MDB_MAP_RESIZED)
+        return -ERR_AGAIN; /* the writer has just let the file grow */
     return rc == EINVAL || rc == EAGAIN ? -ERR_IO : err_from_lmdb(rc);
 }
 
 /* -ERR_AGAIN: the lock file is void, and others who have it open keep LMDB from making it anew. */
-static int try_env(struct lmdb_env **out, const char *path, uint64_t map_bytes, bool create,
-                   unsigned flags)
+static int try_env(struct lmdb_env **out, const char *path, bool create, unsigned flags)
 {
     struct lmdb_env *e = calloc(1, sizeof *e);
     int rc, err, dead;
@@ -300,15 +302,19 @@ static int try_env(struct lmdb_env **out, const char *path, uint64_t map_bytes, 
     e->magic = MAGIC;
     e->partition = partition_of(path);
     e->foreign = (flags & MDB_RDONLY) != 0;
-    e->map_max = map_bytes;
-    /* Who only reads follows a file that others let grow. */
-    e->map_bytes =
-        flags & MDB_RDONLY ? map_bytes : map_for(MAP_TIMES * data_bytes(path), map_bytes);
+    e->map_bytes = map_for(MAP_TIMES * data_bytes(path));
     err = lmdb_file_check(path, (flags & MDB_RDONLY) != 0);
     if (err == 0)
         err = lmdb_file_place_lock(path);
+    if (err == -ERR_DISKFULL && !create && !e->foreign) {
+        /* Nobody else writes the file, so reads need no lock as long as this process does not write it either. */
+        e->unlocked = strdup(path);
+        flags |= MDB_NOLOCK;
+        err = e->unlocked == NULL ? -ERR_NOMEM : 0;
+    }
     if (err != 0) {
-        log_warn("cannot open %s: %s", path, err_text(err));
+        if (err != -ERR_DISKFULL || !e->foreign) /* the worker reports a full disk */
+            log_warn("cannot open %s: %s", path, err_text(err));
         free(e);
         return err;
     }
@@ -347,25 +353,44 @@ static int try_env(struct lmdb_env **out, const char *path, uint64_t map_bytes, 
     return 0;
 }
 
-static int open_env(struct lmdb_env **out, const char *path, uint64_t map_bytes, bool create,
-                    unsigned flags)
+static int open_env(struct lmdb_env **out, const char *path, bool create, unsigned flags)
 {
-    int err = try_env(out, path, map_bytes, create, flags);
+    int err = try_env(out, path, create, flags);
 
     if (err != -ERR_AGAIN || flags & MDB_RDONLY)
         return err;
     lmdb_file_remove_lock(path);
-    return try_env(out, path, map_bytes, create, flags);
+    return try_env(out, path, create, flags);
 }
 
-int lmdb_env_open(struct lmdb_env **out, const char *path, uint64_t map_bytes)
+int lmdb_env_open(struct lmdb_env **out, const char *path)
 {
-    return open_env(out, path, map_bytes, false, 0);
+    return open_env(out, path, false, 0);
 }
 
-int lmdb_env_create(struct lmdb_env **out, const char *path, uint64_t map_bytes)
+bool lmdb_env_is_unlocked(const struct lmdb_env *e)
 {
-    return open_env(out, path, map_bytes, true, 0);
+    return e->unlocked != NULL;
+}
+
+int lmdb_env_relock(struct lmdb_env *e)
+{
+    struct lmdb_env *fresh = NULL, old = *e;
+    int err = lmdb_file_place_lock(e->unlocked);
+
+    if (err == 0)
+        err = lmdb_env_open(&fresh, e->unlocked);
+    if (err != 0)
+        return err;
+    *e = *fresh;
+    *fresh = old;
+    lmdb_env_close(fresh);
+    return 0;
+}
+
+int lmdb_env_create(struct lmdb_env **out, const char *path)
+{
+    return open_env(out, path, true, 0);
 }
 
 int lmdb_env_settle(struct lmdb_env *e)
@@ -375,9 +400,9 @@ int lmdb_env_settle(struct lmdb_env *e)
     return err_from_lmdb(rc == 0 ? mdb_env_sync(e->env, 1) : rc);
 }
 
-int lmdb_env_open_reader(struct lmdb_env **out, const char *path, uint64_t map_bytes)
+int lmdb_env_open_reader(struct lmdb_env **out, const char *path)
 {
-    return open_env(out, path, map_bytes, false, MDB_RDONLY);
+    return open_env(out, path, false, MDB_RDONLY);
 }
 
 uint64_t lmdb_env_commits(struct lmdb_env *e)
@@ -426,12 +451,13 @@ void lmdb_env_close(struct lmdb_env *e)
     if (e->env != NULL)
         mdb_env_close(e->env);
     e->magic = 0;
+    free(e->unlocked);
     free(e);
 }
 
 void lmdb_env_make_room(struct lmdb_env *e, uint64_t bytes)
 {
-    uint64_t map = map_for(bytes, e->map_max);
+    uint64_t map = map_for(bytes);
 
     CHECK_MAGIC(e, MAGIC);
     if (map <= e->map_bytes)
@@ -521,6 +547,27 @@ void lmdb_env_check_readers(struct lmdb_env *e)
         log_notice("freed %d reader slots of dead processes", dead);
 }
 
+static int take_snapshot(struct lmdb_env *e)
+{
+    return e->reader.txn == NULL ? mdb_txn_begin(e->env, NULL, MDB_RDONLY, &e->reader.txn)
+                                 : mdb_txn_renew(e->reader.txn);
+}
+
+/* Another process has let the file grow beyond the map of this one. */
+static int follow_growth(struct lmdb_env *e)
+{
+    uint64_t used = lmdb_env_bytes(e);
+    mdb_filehandle_t fd;
+    struct stat st;
+
+    if (mdb_env_get_fd(e->env, &fd) != 0 || fstat(fd, &st) != 0)
+        return EIO;
+    if (used > MAP_TIMES * (uint64_t)st.st_size)
+        return MDB_CORRUPTED; /* a damaged meta page */
+    lmdb_env_make_room(e, MAP_TIMES * used);
+    return take_snapshot(e);
+}
+
 /* The reader's transaction, renewed if it was reset. */
 static int reader_begin(struct lmdb_env *e)
 {
@@ -530,8 +577,9 @@ static int reader_begin(struct lmdb_env *e)
     suspect_reading(e->partition);
     if (e->reading)
         return 0;
-    rc = e->reader.txn == NULL ? mdb_txn_begin(e->env, NULL, MDB_RDONLY, &e->reader.txn)
-                               : mdb_txn_renew(e->reader.txn);
+    rc = take_snapshot(e);
+    if (rc == MDB_MAP_RESIZED && e->foreign)
+        rc = follow_growth(e);
     if (rc == 0 && mdb_txn_id(e->reader.txn) == 0) { /* there is none before the first commit */
         mdb_txn_reset(e->reader.txn);
         rc = MDB_BAD_RSLOT;
@@ -748,6 +796,8 @@ int lmdb_write_begin(struct lmdb_env *e)
 {
     CHECK_MAGIC(e, MAGIC);
     ASSERT(e->writer.txn == NULL);
+    if (e->unlocked != NULL)
+        return -ERR_DISKFULL;
     prepare_growth(e);
     int err = err_from_lmdb(mdb_txn_begin(e->env, NULL, 0, &e->writer.txn));
 

@@ -1,5 +1,5 @@
 /* One LMDB environment: the only file that knows lmdb.h is lmdb_env.c. Default sync mode, no
- * WRITEMAP, no DUPSORT, a map size set once, readers not bound to threads.
+ * WRITEMAP, no DUPSORT, a map that grows with the file, readers not bound to threads.
  *
  * Databases of an environment (keys are compared as bytes):
  *   data     position (16)                       -> encoded objects, back to back (store/bucket.h)
@@ -32,20 +32,25 @@ int lmdb_library_check(char *why, size_t size);
 /* Does the library reject the meta pages of the data.mdb in this folder? Writes nothing and ignores the lock file. */
 bool lmdb_library_rejects(const char *folder);
 
-/* The map of an environment is a few times as large as its file, and grows: `map_bytes` is only its bound. A map for
+/* The map of an environment is a few times as large as its file, and grows with it. A map for
  * all that a file may ever be costs no memory, but with a hundred of them, far apart, reads took a third longer.
  *
  * Open the environment in an existing folder. Checks that the file is as long as its newest snapshot
  * says. Frees reader slots of dead processes. -ERR_VERSION: the file or the library has another format; the file is not
  * damaged. */
-int lmdb_env_open(struct lmdb_env **out, const char *path, uint64_t map_bytes);
+int lmdb_env_open(struct lmdb_env **out, const char *path);
+/* On a full copy-on-write file system even the lock file cannot be written. lmdb_env_open() then goes without it, and
+ * lmdb_write_begin() returns -ERR_DISKFULL until lmdb_env_relock() has succeeded. */
+bool lmdb_env_is_unlocked(const struct lmdb_env *e);
+/* Open it again with its lock file. The map moves, as in lmdb_env_make_room(). After an error nothing has changed. */
+int lmdb_env_relock(struct lmdb_env *e);
 /* Make one in an empty folder. No commit syncs, and a crash may leave anything, until lmdb_env_settle() has
  * made all of it durable at once. */
-int lmdb_env_create(struct lmdb_env **out, const char *path, uint64_t map_bytes);
+int lmdb_env_create(struct lmdb_env **out, const char *path);
 int lmdb_env_settle(struct lmdb_env *e);
 /* For a process that only reads what another one writes; the lmdb_write_ functions must not be
  * called. */
-int lmdb_env_open_reader(struct lmdb_env **out, const char *path, uint64_t map_bytes);
+int lmdb_env_open_reader(struct lmdb_env **out, const char *path);
 void lmdb_env_close(struct lmdb_env *e);
 /* Look at the file in a folder that nobody has open, without LMDB. 0; -ERR_CORRUPT: it is damaged between its rows
  * (lmdb_tree.h); other errors: nobody can say. */
@@ -63,7 +68,7 @@ void lmdb_ruin_close(struct lmdb_ruin *r);
 int lmdb_ruin_rows(const struct lmdb_ruin *r,
                    int (*each)(void *arg, struct slice key, struct slice value), void *arg);
 
-/* Make sure that the file can grow to so many bytes, as far as its bound allows. Where all slices that reading
+/* Make sure that the file can grow to so many bytes. Where all slices that reading
  * has returned are forgotten, and nobody writes: the map moves. */
 void lmdb_env_make_room(struct lmdb_env *e, uint64_t bytes);
 /* How far it can grow now. */

@@ -141,6 +141,22 @@ int lmdb_file_check(const char *folder, bool live)
     return err == -ERR_IO ? -ERR_CORRUPT : err; /* a bad block, or no file at all */
 }
 
+/* On a copy-on-write file system, a block that exists needs room as well. Only the magic number is safe to write while
+ * other processes use the lock file. */
+static int try_overwrite(const char *path)
+{
+    uint32_t magic = 0;
+    size_t got;
+    int err = 0, fd = open(path, O_RDWR | O_CLOEXEC);
+
+    if (fd < 0)
+        return 0;
+    if (file_read_at(fd, &magic, sizeof magic, 0, &got) == 0 && magic == MAGIC)
+        err = file_write_at(fd, &magic, sizeof magic, 0);
+    close(fd);
+    return err == -ERR_DISKFULL ? err : 0;
+}
+
 int lmdb_file_place_lock(const char *folder)
 {
     char path[FILE_PATH];
@@ -149,7 +165,7 @@ int lmdb_file_place_lock(const char *folder)
 
     file_path(path, "%s/lock.mdb", folder);
     if (stat(path, &st) == 0 && st.st_blocks > 0)
-        return 0; /* fallocate() would wait for the file system's journal */
+        return try_overwrite(path); /* fallocate() would wait for the file system's journal */
     int fd = open(path, O_RDWR | O_CREAT | O_CLOEXEC, 0600);
 
     if (fd < 0)

@@ -163,12 +163,12 @@ static void note_refused(struct store *s, size_t bytes, uint64_t most)
 }
 
 /* May a write of so many bytes be taken? On a full disk, the last of the room is for deletes. */
-static int admit(struct store *s, const struct vnode *v, size_t bytes, bool shrinks)
+static int admit(struct store *s, struct vnode *v, size_t bytes, bool shrinks)
 {
     uint64_t percent = s->conf.write_buffer_bytes / 100;
-    int err = 0;
+    int err = shrinks ? 0 : room_in_partition(s, v, bytes);
 
-    if (s->pool.used + bytes > percent * ENGINE_PRESSURE_AT && s->pool.used > 0) {
+    if (err == 0 && s->pool.used + bytes > percent * ENGINE_PRESSURE_AT && s->pool.used > 0) {
         bool stuck = engine_flush_is_stuck(s);
         uint64_t most = percent * OVERDRAFT;
 
@@ -194,6 +194,13 @@ bool store_has_room(struct store *s)
 {
     return room_for_any(s, 0) && !engine_flush_is_stuck(s) &&
            journal_check(s->journal, ORDINARY, JOURNAL_WRITES) != -ERR_DISKFULL;
+}
+
+bool store_vnode_has_room(struct store *s, uint32_t partition)
+{
+    const struct vnode *v = engine_vnode(s, partition);
+
+    return store_has_room(s) && (v == NULL || !room_partition_is_full(s, v));
 }
 
 /* Into the live buffer. */

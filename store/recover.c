@@ -319,12 +319,12 @@ int recover_journal(struct store *s, const char *dir, uint32_t worker, struct jo
         err = had;
     if (err == 0 && r->damaged > 0) {
         s->stats.corrupt_records += r->damaged;
-        err = renew_vnodes_of(s, worker, VNODE_RENEW, false);
-        if (err == 0)
+        err = renew_vnodes_of(s, worker, VNODE_RENEW, true);
+        if (err == 0 && !s->unrenewed)
             err = end_damaged_journal(s, dir, worker, r);
     } else if (err == 0 && had > 0) {
         log_error("the journal of worker %u is gone", worker);
-        err = renew_vnodes_of(s, worker, VNODE_RENEW, false);
+        err = renew_vnodes_of(s, worker, VNODE_RENEW, true);
     } else if (err == 0 && (s->known.copy || boot_is_copy(dir))) {
         log_error("the journal of worker %u is a copy: it may be older than its vnodes", worker);
         err = renew_vnodes_of(s, worker, VNODE_RENEW, true);

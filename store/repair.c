@@ -8,9 +8,6 @@
 
 #define FOUNDED "founded" /* a file in the data directory */
 
-/* Numbers of this start are above those of all before. */
-enum { GENERATION_BITS = 32 };
-
 int store_vnode_state(const struct store *s, uint32_t partition, struct store_vnode_state *out)
 {
     const struct vnode *v = engine_vnode(s, partition);
@@ -24,7 +21,7 @@ int store_vnode_state(const struct store *s, uint32_t partition, struct store_vn
         since = v->frozen_since_us;
     *out = (struct store_vnode_state){
         .id = v->id,
-        .generation = (s->vnode_conf.start << GENERATION_BITS) + v->writes,
+        .generation = s->first_generation + v->writes,
         .flushing = v->asked || s->asked.has[partition],
         .unlogged = v->unlogged,
         .last_write_ms = v->last_write_ms,

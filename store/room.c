@@ -1,8 +1,10 @@
 /* Room on the disk for what is buffered. See room.h. */
 #include "store/room.h"
 
+#include "base/err.h"
 #include "base/log.h"
 
+#include <inttypes.h>
 #include <sys/statvfs.h>
 
 enum {
@@ -14,6 +16,8 @@ enum {
     ASK_BYTES = 1 << 20,     /* taken between two questions, */
     ASK_US = 100000,         /* ... and time */
     SAY_US = 60000000,       /* between two lines in the log */
+    HEADROOM_SHARE = 8, /* this part of storage.map_size is left for the pages that flushes copy, */
+    HEADROOM_MAX = 64 << 20, /* ... but no more than this */
 };
 
 static uint64_t rows_bytes(const struct wbuf *b)
@@ -21,12 +25,17 @@ static uint64_t rows_bytes(const struct wbuf *b)
     return b->data_bytes + (uint64_t)b->count * ENTRY;
 }
 
+static uint64_t buffered_bytes(const struct vnode *v)
+{
+    return rows_bytes(&v->live) + rows_bytes(&v->frozen) + rows_bytes(&v->hints_live) +
+           rows_bytes(&v->hints_frozen);
+}
+
 /* Bytes of pages that a vnode's file must have free, or grow by, when what is buffered and so much more is written
  * back. */
 static uint64_t needs(const struct vnode *v, size_t more)
 {
-    uint64_t rows = rows_bytes(&v->live) + rows_bytes(&v->frozen) + rows_bytes(&v->hints_live) +
-                    rows_bytes(&v->hints_frozen) + more;
+    uint64_t rows = buffered_bytes(v) + more;
     uint64_t copies = rows * COPIES < COPIES_MAX ? rows * COPIES : COPIES_MAX;
 
     return rows == 0 ? 0 : rows * GROWTH + copies + FEW;
@@ -77,8 +86,41 @@ bool room_for(struct store *s, const struct vnode *v, size_t bytes)
     if (room_for_any(s, bytes) || needs(v, bytes) <= v->free_bytes)
         return true;
     if (s->said_us == 0 || s->now_us - s->said_us > SAY_US) {
-        log_error("the disk is nearly full: writes are refused that could not be written back");
+        log_error("the disk is nearly full: refusing writes that could not be flushed; free some "
+                  "space or delete keys");
         s->said_us = s->now_us;
     }
     return false;
+}
+
+/* Would the vnode be too large with so many bytes more than its file holds now? */
+static bool exceeds_map_size(const struct store *s, const struct vnode *v, size_t bytes)
+{
+    uint64_t share = s->conf.map_bytes / HEADROOM_SHARE;
+    uint64_t headroom = share < HEADROOM_MAX ? share : HEADROOM_MAX;
+
+    return v->file_bytes - v->free_bytes + bytes + headroom > s->conf.map_bytes;
+}
+
+bool room_partition_is_full(const struct store *s, const struct vnode *v)
+{
+    return v->at_map_size || exceeds_map_size(s, v, 0);
+}
+
+int room_in_partition(struct store *s, struct vnode *v, size_t bytes)
+{
+    uint64_t used = v->file_bytes - v->free_bytes, buffered = buffered_bytes(v);
+
+    v->at_map_size = exceeds_map_size(s, v, bytes);
+    if (!v->at_map_size && (buffered == 0 || used + GROWTH * buffered + bytes <= s->conf.map_bytes))
+        return 0;
+    /* Only a flush shows how much room the buffered writes take, or how much the buffered deletes free. */
+    store_flush(s, v->partition, true);
+    if (!v->at_map_size)
+        return v->retry_us != 0 ? -ERR_DISKFULL : -ERR_BUSY;
+    log_limited(&s->map_size_log, LOG_ERROR,
+                "partition %" PRIu32 " has reached storage.map_size (%" PRIu64 " of %" PRIu64
+                " bytes in use): refusing writes to it; delete keys, or raise map_size and restart",
+                v->partition, used, s->conf.map_bytes);
+    return -ERR_DISKFULL;
 }

@@ -12,4 +12,14 @@ bool room_for_any(struct store *s, size_t bytes);
 /* May they be taken for this one, whose file may have free pages? */
 bool room_for(struct store *s, const struct vnode *v, size_t bytes);
 
+/* storage.map_size is enforced here, when a write arrives. LMDB's map has no such bound, so every accepted write can be
+ * flushed, and a full partition holds neither buffers nor journal segments that other partitions need.
+ *
+ * May this vnode grow by so many bytes? 0; -ERR_BUSY: that is known after its buffers are flushed, which has been
+ * requested; -ERR_DISKFULL. */
+int room_in_partition(struct store *s, struct vnode *v, size_t bytes);
+
+/* Does this vnode refuse writes because of storage.map_size? */
+bool room_partition_is_full(const struct store *s, const struct vnode *v);
+
 #endif

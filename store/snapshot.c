@@ -83,8 +83,7 @@ static int load_meta(struct snapshot *s, struct vnode_meta *meta)
     return meta->q_bits == s->q_bits ? 0 : -ERR_INVAL;
 }
 
-int snapshot_open(struct snapshot **out, const char *data_dir, uint32_t partition, uint8_t q_bits,
-                  uint64_t map_bytes)
+int snapshot_open(struct snapshot **out, const char *data_dir, uint32_t partition, uint8_t q_bits)
 {
     struct snapshot *s = calloc(1, sizeof *s);
     struct vnode_meta meta;
@@ -96,7 +95,7 @@ int snapshot_open(struct snapshot **out, const char *data_dir, uint32_t partitio
     s->q_bits = q_bits;
     file_path(s->path, "%s/vnodes/%" PRIu32, data_dir, partition);
     s->files = files_of(s); /* should others take their place now, it is not current */
-    err = file_exists(s->path) ? lmdb_env_open_reader(&s->env, s->path, map_bytes) : -ERR_NOTFOUND;
+    err = file_exists(s->path) ? lmdb_env_open_reader(&s->env, s->path) : -ERR_NOTFOUND;
     if (err == 0) {
         begin(s);
         err = load_meta(s, &meta);

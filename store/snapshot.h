@@ -12,9 +12,8 @@ struct snapshot;
 
 /* Open the vnode of a partition in a data directory. One process opens a vnode once at a time.
  * -ERR_NOTFOUND: there is none; -ERR_AGAIN: its lock file is void, until its worker makes another, also of the calls
- * below; -ERR_CORRUPT, -ERR_VERSION, -ERR_INVAL (another Q), -ERR_NOMEM. */
-int snapshot_open(struct snapshot **out, const char *data_dir, uint32_t partition, uint8_t q_bits,
-                  uint64_t map_bytes);
+ * below; -ERR_CORRUPT, -ERR_VERSION, -ERR_INVAL (another Q), -ERR_NOMEM; -ERR_DISKFULL: its lock file cannot be written. */
+int snapshot_open(struct snapshot **out, const char *data_dir, uint32_t partition, uint8_t q_bits);
 void snapshot_close(struct snapshot *s);
 
 /* Is it still the vnode that lies in its place? false: it was dropped, or put into quarantine, or its worker has

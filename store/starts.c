@@ -53,6 +53,11 @@ int starts_take(const char *data_dir, uint64_t *out)
     if (fd < 0) {
         err = err_from_errno(errno);
         log_error("cannot open %s: %s", path, err_text(err));
+        if (err ==
+            -ERR_DISKFULL) /* it did not exist, or the file system refuses to open it for writing */
+            *out = last_taken(data_dir, bytes,
+                              file_load(path, bytes, sizeof bytes, &got) == 0 ? got : 0) +
+                   1;
         return err;
     }
     while (flock(fd, LOCK_EX) != 0) {

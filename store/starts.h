@@ -12,7 +12,8 @@
 
 /* Take the next start number, durably. A file that is damaged, or missing beside vnodes, is replaced
  * by one that starts from the wall clock: later than anything a counter can have reached. Blocks for
- * a sync and for other workers that do the same. -ERR_IO, -ERR_DISKFULL. */
+ * a sync and for other workers that do the same. -ERR_IO. After -ERR_DISKFULL *out is valid, but a later
+ * start may take the same number. */
 int starts_take(const char *data_dir, uint64_t *out);
 
 #endif

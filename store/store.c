@@ -7,6 +7,7 @@
 #include "base/clock.h"
 #include "base/err.h"
 #include "base/log.h"
+#include "base/rand.h"
 #include "store/file.h"
 #include "store/journal_file.h"
 #include "store/starts.h"
@@ -37,6 +38,18 @@ static void need_segment(void *arg)
     flusher_need_prepare(s->flusher);
 }
 
+/* A store must open for reads even if nothing can be written. */
+static int take_start(struct store *s)
+{
+    enum { GENERATION_BITS = 32 };
+    int err = starts_take(s->data_dir, &s->vnode_conf.start);
+
+    s->vnode_conf.start_unsaved = err == -ERR_DISKFULL;
+    s->first_generation =
+        s->vnode_conf.start_unsaved ? rand_id() >> 1 : s->vnode_conf.start << GENERATION_BITS;
+    return s->vnode_conf.start_unsaved ? 0 : err;
+}
+
 int engine_init(struct store *s, const struct store_conf *conf)
 {
     char path[FILE_PATH], why[256];
@@ -61,7 +74,6 @@ int engine_init(struct store *s, const struct store_conf *conf)
         .data_dir = s->data_dir,
         .worker = conf->worker,
         .q_bits = conf->q_bits,
-        .map_bytes = conf->map_bytes,
         .pool = &s->pool,
         .fresh_standing = STANDING_MISSING,
     };
@@ -81,7 +93,7 @@ int engine_init(struct store *s, const struct store_conf *conf)
     file_path(path, "%s/journal", s->data_dir);
     if (err == 0)
         err = file_make_dir(path);
-    return err == 0 ? starts_take(s->data_dir, &s->vnode_conf.start) : err;
+    return err == 0 ? take_start(s) : err;
 }
 
 void engine_fini(struct store *s)
@@ -338,10 +350,10 @@ int store_next_dot(struct store *s, uint32_t partition, struct dot *out)
                                                    : VNODE_RENEW);
         return v->retry_us != 0 ? -ERR_DISKFULL : -ERR_BUSY;
     }
-    if (v->reserved - (v->next_n - 1) < VNODE_DOT_BLOCK / 2 && !v->busy)
+    if (v->reserved - (v->next_n - 1) < VNODE_DOT_BLOCK / 2 && !v->busy && s->now_us >= v->retry_us)
         engine_submit(s, v, VNODE_RESERVE);
     if (v->next_n > v->reserved)
-        return -ERR_BUSY;
+        return v->retry_us != 0 ? -ERR_DISKFULL : -ERR_BUSY;
     *out = (struct dot){v->id, v->next_n++};
     return 0;
 }

@@ -39,7 +39,7 @@ struct store_conf {
     enum store_durability durability;
     uint64_t write_buffer_bytes; /* bound of all buffers of this worker */
     uint64_t preload_bytes;      /* of its files, brought into memory before they are read */
-    uint64_t map_bytes;          /* LMDB map size of one vnode (address space, not memory) */
+    uint64_t map_bytes;          /* storage.map_size: bound of one vnode (store/room.h) */
     uint64_t segment_bytes;      /* journal segment size, preallocated */
     uint32_t flush_age_ms;       /* a buffer older than this is flushed */
     uint32_t workers;            /* that write to this disk; 0: one */
@@ -94,7 +94,7 @@ uint64_t store_vnode_id(const struct store *s, uint32_t partition);
 
 /* A fresh dot of the vnode. Never issued before, after any crash: numbers are reserved durably in
  * blocks ahead of use. -ERR_BUSY while a new block is being made durable (try after store_turn).
- * -ERR_DISKFULL: it needs a new id, for which there is no room now. */
+ * -ERR_DISKFULL: it needs a new id or a new block, for which there is no room now. */
 int store_next_dot(struct store *s, uint32_t partition, struct dot *out);
 
 /* A peer showed a dot that carries this vnode's id. If it was never issued here, the vnode has been
@@ -124,11 +124,14 @@ uint64_t store_shown(const struct store *s);
 
 /* Does store_put() take whatever comes? If not, the disk is full, and vnodes may lack what they were sent. */
 bool store_has_room(struct store *s);
+/* The same for one vnode, which may also have reached storage.map_size. */
+bool store_vnode_has_room(struct store *s, uint32_t partition);
 
 /* Replace the stored object of a key. `object` is encoded and carries the key; the bytes are copied.
  * It is visible to store_get() at once and durable when store_durable() >= *lsn. `object` must not
  * be what store_get() returned. -ERR_BUSY (the buffers are full beyond their bound: slow down
- * clients, try after store_turn()), -ERR_DISKFULL, -ERR_NOMEM, -ERR_NOTFOUND (not open); then nothing
+ * clients, try after store_turn()), -ERR_DISKFULL (the disk is full, or this
+ * vnode has reached map_bytes), -ERR_NOMEM, -ERR_NOTFOUND (not open); then nothing
  * was changed. `shrinks` marks deletes, which may use the reserve kept for them when the disk is
  * full. */
 int store_put(struct store *s, uint32_t partition, const struct position *pos, struct slice object,

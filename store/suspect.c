@@ -9,6 +9,8 @@
 
 /* In a note: the process may have died of something else. The file tells. */
 #define UNSURE (1u << 31)
+/* Instead of a partition: the address lies in a lock file. */
+#define LOCK_FILE (SUSPECT_NONE - 1)
 
 #include <errno.h>
 #include <fcntl.h>
@@ -46,13 +48,15 @@ struct line {
     uint32_t partition;
     size_t matched; /* characters of "/vnodes/" */
     bool digits;    /* of the partition are being read */
+    uint64_t tail;  /* the last eight characters, the last one in the highest byte */
 };
 
 /* The partition of the line that ends here, if the address lies in it. */
 static uint32_t partition_at(const struct line *l, uintptr_t address)
 {
-    return l->numbers == 2 && address >= l->number[0] && address < l->number[1] ? l->partition
-                                                                                : SUSPECT_NONE;
+    if (l->numbers != 2 || address < l->number[0] || address >= l->number[1])
+        return SUSPECT_NONE;
+    return memcmp(&l->tail, "lock.mdb", sizeof l->tail) == 0 ? LOCK_FILE : l->partition;
 }
 
 static void take_number(struct line *l, char c)
@@ -68,6 +72,7 @@ static void take_character(struct line *l, char c)
 {
     static const char folder[] = "/vnodes/";
 
+    l->tail = l->tail >> 8 | (uint64_t)(uint8_t)c << 56;
     if (l->numbers < 2) {
         take_number(l, c);
     } else if (l->digits && c >= '0' && c <= '9') {
@@ -110,13 +115,15 @@ static uint32_t find_partition(uintptr_t address)
 
 static void on_crash(const void *address)
 {
-    uint32_t found;
+    uint32_t found = address == NULL ? SUSPECT_NONE : find_partition((uintptr_t)address);
 
+    /* A full copy-on-write file system answers a store to the lock file with SIGBUS. No data is damaged. */
+    if (found == LOCK_FILE)
+        return;
     if (working != SUSPECT_NONE) {
         suspect_note(working);
         return;
     }
-    found = address == NULL ? SUSPECT_NONE : find_partition((uintptr_t)address);
     if (found != SUSPECT_NONE)
         suspect_note(read_last != SUSPECT_NONE ? read_last : found);
     else if (read_last != SUSPECT_NONE)
@@ -137,7 +144,7 @@ static int open_notes(const char *dir, uint32_t notes[SUSPECTS], size_t *count)
     if (notes_fd < 0) {
         err = err_from_errno(errno);
         log_error("cannot open %s: %s", path, err_text(err));
-        return err;
+        return err == -ERR_DISKFULL ? 0 : err; /* it did not exist, so there are no notes */
     }
     err = file_read_at(notes_fd, notes, SUSPECTS * sizeof notes[0], 0, &got);
     *count = got / sizeof notes[0];

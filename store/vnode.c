@@ -167,7 +167,7 @@ static int open_or_create(struct vnode *v, const struct vnode_conf *conf, bool c
     if (err != 0 && err != -ERR_NOTFOUND)
         return err;
     if (err == 0) {
-        err = lmdb_env_open(&v->env, path, conf->map_bytes);
+        err = lmdb_env_open(&v->env, path);
         if (err == 0)
             err = load_meta(v, conf);
         else if (err == -ERR_NOTFOUND)
@@ -221,7 +221,7 @@ static int recognise(struct vnode *v, const struct vnode_conf *conf,
 
 /* Where the dots of this run begin. Numbers from start * STARTS_DOTS on belong to this start, unless a
  * run before it gave so many that it had to reserve beyond its own share. A new id has to be
- * committed in any case. */
+ * committed in any case. So do the numbers of a start that is not recorded. */
 static int open_dots(struct vnode *v, const struct vnode_conf *conf, bool renewed)
 {
     struct vnode_meta *meta = &v->work.meta;
@@ -229,7 +229,7 @@ static int open_dots(struct vnode *v, const struct vnode_conf *conf, bool renewe
     uint64_t before = meta->reserved;
     int err;
 
-    if (before < first && !renewed) {
+    if (before < first && !renewed && !conf->start_unsaved) {
         v->next_n = first;
         meta->reserved = first + STARTS_DOTS - 1;
         return 0;

@@ -126,6 +126,7 @@ struct vnode {
     bool recovered;        /* recovery has flushed something into it */
     bool fresh;            /* not whole, and the journal has no record of any key that it lacks */
     bool unlogged;         /* its buffers hold what the journal does not have */
+    bool at_map_size;      /* its last write was refused because of storage.map_size */
     uint64_t retry_us;     /* after a full disk: not before this */
     struct vnode_work work;
     struct vnode *queue_next;
@@ -147,8 +148,8 @@ struct vnode_conf {
     const char *data_dir;
     uint32_t worker;
     uint8_t q_bits;
-    uint64_t map_bytes;
-    uint64_t start;          /* of this run, from starts_take() */
+    uint64_t start;     /* of this run, from starts_take() */
+    bool start_unsaved; /* the disk was too full to record it, so the next run may get it again */
     uint32_t fresh_standing; /* enum standing of vnodes made where nothing was before */
     struct wbuf_pool *pool;
     struct commits *commits;

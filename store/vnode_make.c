@@ -54,7 +54,7 @@ static int fill(struct vnode *v, const struct vnode_conf *conf, enum standing st
     if (err == 0 && mkdir(fresh, 0700) != 0)
         err = err_from_errno(errno);
     if (err == 0)
-        err = lmdb_env_create(&v->env, fresh, conf->map_bytes);
+        err = lmdb_env_create(&v->env, fresh);
     if (err != 0)
         return err;
     *meta = (struct vnode_meta){

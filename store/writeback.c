@@ -31,6 +31,7 @@ enum {
     TRIM_ON_US = 10000, /* ... while there is more of it */
     EXPIRY_LOOKS = 16,  /* vnodes looked at for expired values in one turn */
     ROOM_TIMES = 3,     /* a flush writes what is new, and anew what it touches */
+    RETRY_ROOM_TIMES = 8,
 };
 
 /* --- live writes --- */
@@ -184,14 +185,15 @@ void engine_collect(struct store *s, struct vnode *v)
     }
     if (w->err != 0) {
         if (v->retry_us == 0)
-            log_warn("vnode %" PRIu32 ": not written back: the disk is full, or its file has "
-                     "reached storage.map_size or the system's limit; tried again every second",
+            log_warn("vnode %" PRIu32 ": cannot flush: the disk is full, or the file has reached "
+                     "the system's size limit; retrying every second",
                      v->partition);
         v->want |= w->todo & (VNODE_FLUSH | VNODE_RENEW | VNODE_REBUILD | VNODE_REPLACE |
                               VNODE_NEW_ID | VNODE_INDEX);
         v->retry_us = s->now_us + RETRY_US;
         if (v->env != NULL) /* it may have been the map */
-            lmdb_env_make_room(v->env, 2 * lmdb_env_room(v->env));
+            lmdb_env_make_room(v->env, RETRY_ROOM_TIMES * (w->file_bytes + v->frozen.bytes +
+                                                           v->hints_frozen.bytes));
     } else if (w->todo & VNODE_FLUSH) {
         forget_flushing(s, v);
         wbuf_clear(&v->frozen);
@@ -202,6 +204,8 @@ void engine_collect(struct store *s, struct vnode *v)
         v->unlogged = false; /* none has come since they were frozen */
         v->retry_us = 0;
         s->stats.flushes++;
+    } else if (v->frozen_lsn == 0) {
+        v->retry_us = 0;
     }
     s->stats.flushed_records += w->flushed_records;
     s->stats.flushed_bytes += w->flushed_bytes;
@@ -357,6 +361,8 @@ static void start_flushes(struct store *s)
             continue;
         if (v->retry_us != 0)
             stuck_join(s, v);
+        if (v->env != NULL && lmdb_env_is_unlocked(v->env))
+            lmdb_env_relock(v->env); /* if that fails, so does the flush */
         engine_make_room(v);
         engine_submit(s, v, 0);
     }
@@ -379,6 +385,17 @@ void store_flush(struct store *s, uint32_t partition, bool awaited)
     v->awaited |= awaited && (v->listed || v->asked);
 }
 
+/* A full disk has left the vnode without its lock file, a new ID or dot numbers. Try again before a client needs them. */
+static void resume(struct store *s, struct vnode *v)
+{
+    if (lmdb_env_is_unlocked(v->env) && lmdb_env_relock(v->env) != 0)
+        v->retry_us = s->now_us + RETRY_US;
+    else if (v->renewing && v->want != 0)
+        engine_submit(s, v, 0);
+    else if (!v->renewing && v->next_n > v->reserved)
+        engine_submit(s, v, VNODE_RESERVE);
+}
+
 static void look_for_expired(struct store *s)
 {
     for (int i = 0; i < EXPIRY_LOOKS; i++) {
@@ -386,6 +403,10 @@ static void look_for_expired(struct store *s)
 
         s->expiry_at = (s->expiry_at + 1) & (s->partitions - 1);
         if (v == NULL || v->ruined)
+            continue;
+        if (!v->busy && v->frozen_lsn == 0 && s->now_us >= v->retry_us)
+            resume(s, v);
+        if (v->frozen_lsn == 0 && s->now_us < v->retry_us)
             continue;
         if (!v->busy && v->next_expiry != 0 && v->next_expiry <= s->now_ms)
             engine_submit(s, v, VNODE_EXPIRE);

@@ -132,7 +132,7 @@ static void measure(const char *dir, uint32_t mean, bool pieces)
     file_path(path, "%s/layout", dir);
     file_path(data, "%s/layout/data.mdb", dir);
     ASSERT(keys <= KEYS_MAX && file_make_dir(path) == 0);
-    ASSERT(lmdb_env_create(&e, path, 8ull << 30) == 0 && lmdb_env_settle(e) == 0);
+    ASSERT(lmdb_env_create(&e, path) == 0 && lmdb_env_settle(e) == 0);
     lmdb_env_make_room(e, 8ull << 30);
     for (uint32_t n = 0; n < keys; n++) {
         if (n % (TXN_BYTES / mean) == 0)

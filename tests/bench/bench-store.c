@@ -253,7 +253,7 @@ static void bench_plain(void)
     source_init(&s);
     file_path(path, "%s/plain", opt.dir);
     ASSERT(file_make_dir(path) == 0);
-    ASSERT(lmdb_env_create(&plain, path, 64ull << 30) == 0 && lmdb_env_settle(plain) == 0);
+    ASSERT(lmdb_env_create(&plain, path) == 0 && lmdb_env_settle(plain) == 0);
     lmdb_env_make_room(plain, 64ull << 30);
     plain_fill(plain, &s);
     begin = now = clock_mono_us();

@@ -118,7 +118,7 @@ static void a_worker_hears_of_damage_until_it_is_mended(void **state)
     a.view.epoch = 1;
     snprintf(a.conf.node.data_dir, sizeof a.conf.node.data_dir, "%s", dir);
     a.conf.limits.verify_interval_ms = 3600000;
-    assert_int_equal(vnodes_init(&a.vnodes, dir, KIT_Q, kit_conf(dir).map_bytes), 0);
+    assert_int_equal(vnodes_init(&a.vnodes, dir, KIT_Q), 0);
     a.local = local_new(&conf, a.loop);
     verify_start(&a);
     for (int i = 0; i < TURNS && !damage_was_found(); i++)

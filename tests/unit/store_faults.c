@@ -303,7 +303,7 @@ static void look_from_outside(const char *dir)
     int rc;
 
     memset(last.b, 0xff, sizeof last.b);
-    must(snapshot_open(&s, dir, P_UPKEEP, KIT_Q, 256 << 20));
+    must(snapshot_open(&s, dir, P_UPKEEP, KIT_Q));
     must(snapshot_leaves(s, &leaves, &bits));
     if (snapshot_objects(s, NULL, &cursor, &last, 1 << 20, &out) < 0)
         _exit(GAVE_ERROR);

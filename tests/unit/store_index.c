@@ -15,7 +15,7 @@
 
 #include <cmocka.h>
 
-enum { P = 1, KEYS = 900, HINTS = 40, MAP = 256 << 20, HOUR_MS = 3600000, BIT_STEP = 37 };
+enum { P = 1, KEYS = 900, HINTS = 40, HOUR_MS = 3600000, BIT_STEP = 37 };
 
 static const uint8_t target[16] = {7, 1, 2, 3};
 static char dir[256], folder[FILE_PATH];
@@ -80,7 +80,7 @@ static struct lmdb_env *open_env(void)
 {
     struct lmdb_env *e;
 
-    assert_int_equal(lmdb_env_open(&e, folder, MAP), 0);
+    assert_int_equal(lmdb_env_open(&e, folder), 0);
     return e;
 }
 
@@ -165,7 +165,7 @@ static unsigned findings(void)
 {
     struct snapshot *s;
 
-    assert_int_equal(snapshot_open(&s, dir, P, KIT_Q, MAP), 0);
+    assert_int_equal(snapshot_open(&s, dir, P, KIT_Q), 0);
     unsigned found = verify(s);
 
     snapshot_close(s);
@@ -248,7 +248,7 @@ static void flip_all(enum lmdb_db db)
     unsigned count = places_of(row, len, places, 16);
     struct snapshot *s;
 
-    assert_int_equal(snapshot_open(&s, dir, P, KIT_Q, MAP), 0);
+    assert_int_equal(snapshot_open(&s, dir, P, KIT_Q), 0);
     for (unsigned bit = 0; bit < 8 * len; bit++) {
         flip(places, count, bit);
         assert_true(verify(s) > 0);

@@ -13,8 +13,6 @@
 
 #include <cmocka.h>
 
-enum { MAP = 64 << 20 };
-
 static char dir[256], folder[FILE_PATH];
 static bool dies; /* as soon as a meta page has been written */
 static bool full; /* the disk */
@@ -45,7 +43,7 @@ static int setup(void **state)
     kit_dir(dir, sizeof dir);
     file_path(folder, "%s/1", dir);
     ASSERT(mkdir(folder, 0700) == 0);
-    ASSERT(lmdb_env_create(&e, folder, MAP) == 0 && lmdb_env_settle(e) == 0);
+    ASSERT(lmdb_env_create(&e, folder) == 0 && lmdb_env_settle(e) == 0);
     lmdb_env_close(e);
     return 0;
 }
@@ -66,7 +64,7 @@ static int in_worker(void (*work)(struct lmdb_env *e))
     if (child == 0) {
         struct lmdb_env *e;
 
-        if (lmdb_env_open(&e, folder, MAP) != 0)
+        if (lmdb_env_open(&e, folder) != 0)
             _exit(2);
         work(e);
         lmdb_env_close(e);
@@ -99,7 +97,7 @@ static void a_commit_is_seen_although_its_writer_was_killed_before_it_returned(v
     struct lmdb_env *reader;
 
     (void)state;
-    assert_int_equal(lmdb_env_open_reader(&reader, folder, MAP), 0);
+    assert_int_equal(lmdb_env_open_reader(&reader, folder), 0);
     int status = in_worker(write_and_die);
     assert_true(WIFSIGNALED(status) && WTERMSIG(status) == SIGKILL);
     assert_int_equal(in_worker(find), 0);
@@ -148,7 +146,7 @@ static void a_lock_file_that_is_overwritten_ends_the_writer_and_is_made_anew(voi
     (void)state;
     assert_int_equal(in_worker(write_row), 0);
     for (int i = 0; i < 2; i++) {
-        assert_int_equal(lmdb_env_open_reader(&reader, folder, MAP), 0);
+        assert_int_equal(lmdb_env_open_reader(&reader, folder), 0);
         assert_int_equal(lmdb_reader_get(reader, LMDB_DATA, row, &value), 0);
         lmdb_reader_reset(reader);
         int status = in_worker(over[i]);
@@ -158,7 +156,7 @@ static void a_lock_file_that_is_overwritten_ends_the_writer_and_is_made_anew(voi
         assert_int_equal(in_worker(write_row), 0);
         assert_int_equal(lmdb_reader_get(reader, LMDB_DATA, row, &value), -ERR_AGAIN);
         lmdb_env_close(reader);
-        assert_int_equal(lmdb_env_open_reader(&late, folder, MAP), 0);
+        assert_int_equal(lmdb_env_open_reader(&late, folder), 0);
         assert_int_equal(lmdb_reader_get(late, LMDB_DATA, row, &value), 0);
         lmdb_env_close(late);
     }
@@ -176,10 +174,10 @@ static void the_lock_file_has_its_place_on_the_disk_before_it_is_mapped(void **s
     file_path(path, "%s/lock.mdb", fresh);
     assert_int_equal(mkdir(fresh, 0700), 0);
     full = true;
-    int err = lmdb_env_create(&e, fresh, MAP);
+    int err = lmdb_env_create(&e, fresh);
     full = false;
     assert_int_equal(err, -ERR_DISKFULL);
-    assert_int_equal(lmdb_env_create(&e, fresh, MAP), 0);
+    assert_int_equal(lmdb_env_create(&e, fresh), 0);
     lmdb_env_close(e);
     assert_int_equal(stat(path, &st), 0);
     assert_true(st.st_blocks > 0);

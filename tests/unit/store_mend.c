@@ -136,8 +136,7 @@ static void look_for_damage(void)
     uint64_t rows, bytes;
     const uint64_t *leaves;
     unsigned bits;
-    int rc = suspect_hear(dir, suspects) > 0 ? -ERR_CORRUPT
-                                             : snapshot_open(&s, dir, P, KIT_Q, 256 << 20);
+    int rc = suspect_hear(dir, suspects) > 0 ? -ERR_CORRUPT : snapshot_open(&s, dir, P, KIT_Q);
 
     for (uint32_t leaf = 0; rc >= 0 && rc < SNAPSHOT_END; leaf++) {
         rc = snapshot_leaves(s, &leaves, &bits);

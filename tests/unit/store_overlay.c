@@ -8,7 +8,7 @@
 
 #include <cmocka.h>
 
-enum { P = 1, KEYS = 2000, MAP = 256 << 20 };
+enum { P = 1, KEYS = 2000 };
 
 static char dir[256];
 static struct store *store;
@@ -77,7 +77,7 @@ static void compare_with_flushed(void)
     assert_int_equal(overlay_fill(&o, slice_of(buf_head(&buffered), buf_len(&buffered))), 0);
     kit_wait(store, lsn);
     store_close(store);
-    assert_int_equal(snapshot_open(&s, dir, P, KIT_Q, MAP), 0);
+    assert_int_equal(snapshot_open(&s, dir, P, KIT_Q), 0);
     assert_int_equal(snapshot_lay_over(s, &o), 0);
     read_all(s, &o, &before);
     assert_int_equal(snapshot_leaves(s, &leaves, &bits), 0);
@@ -88,7 +88,7 @@ static void compare_with_flushed(void)
     kit_flush(store);
     assert_int_equal(store_vnode_state(store, P, &now), 0);
     store_close(store);
-    assert_int_equal(snapshot_open(&s, dir, P, KIT_Q, MAP), 0);
+    assert_int_equal(snapshot_open(&s, dir, P, KIT_Q), 0);
     read_all(s, NULL, &after);
     assert_int_equal(snapshot_leaves(s, &leaves, &bits), 0);
     assert_true(o.root == now.root && o.leaf_bits == bits && buf_len(&before) == buf_len(&after));

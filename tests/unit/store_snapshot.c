@@ -14,7 +14,7 @@
 
 #include <cmocka.h>
 
-enum { P = 1, KEYS = 400, MANY = 20 * KEYS, MAP = 256 << 20 };
+enum { P = 1, KEYS = 400, MANY = 20 * KEYS };
 
 static char dir[256];
 static struct store *store;
@@ -49,7 +49,7 @@ static struct snapshot *open_snapshot(void)
         store_close(store);
     store = NULL;
 
-    assert_int_equal(snapshot_open(&s, dir, P, KIT_Q, MAP), 0);
+    assert_int_equal(snapshot_open(&s, dir, P, KIT_Q), 0);
     return s;
 }
 

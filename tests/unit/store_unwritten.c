@@ -10,7 +10,7 @@
 
 #include <cmocka.h>
 
-enum { MAP = 64 << 20, KEPT = 200, ROW = 100, LARGE = 5 * FILE_PAGE };
+enum { KEPT = 200, ROW = 100, LARGE = 5 * FILE_PAGE };
 
 static char dir[256], folder[FILE_PATH], file[FILE_PATH];
 
@@ -38,7 +38,7 @@ static int setup(void **state)
     file_path(folder, "%s/1", dir);
     file_path(file, "%s/1/data.mdb", dir);
     ASSERT(mkdir(folder, 0700) == 0);
-    ASSERT(lmdb_env_create(&e, folder, MAP) == 0 && lmdb_env_settle(e) == 0);
+    ASSERT(lmdb_env_create(&e, folder) == 0 && lmdb_env_settle(e) == 0);
     ASSERT(lmdb_write_begin(e) == 0);
     put(e, 0, KEPT, ROW);
     ASSERT(lmdb_write_commit(e) == 0);
@@ -87,7 +87,7 @@ static void cut_off_hole(void)
 static int opens(bool to_read)
 {
     struct lmdb_env *e;
-    int err = to_read ? lmdb_env_open_reader(&e, folder, MAP) : lmdb_env_open(&e, folder, MAP);
+    int err = to_read ? lmdb_env_open_reader(&e, folder) : lmdb_env_open(&e, folder);
 
     if (err == 0) {
         assert_int_equal(lmdb_reader_count(e, LMDB_DATA), KEPT);
@@ -102,7 +102,7 @@ static void a_file_may_end_before_pages_that_were_free_at_once(void **state)
     char text[16];
 
     (void)state;
-    assert_int_equal(lmdb_env_open(&e, folder, MAP), 0);
+    assert_int_equal(lmdb_env_open(&e, folder), 0);
     for (int i = 0; i < 4; i++) { /* there are free pages already, but not so many side by side */
         assert_int_equal(lmdb_write_begin(e), 0);
         put(e, 0, 1, ROW);
@@ -128,7 +128,7 @@ static void a_large_value_without_its_end_is_noticed(void **state)
     struct lmdb_env *e;
 
     (void)state;
-    assert_int_equal(lmdb_env_open(&e, folder, MAP), 0);
+    assert_int_equal(lmdb_env_open(&e, folder), 0);
     assert_int_equal(lmdb_write_begin(e), 0);
     put(e, KEPT - 1, 1, LARGE);
     assert_int_equal(lmdb_write_commit(e), 0);
