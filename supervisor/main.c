@@ -8,6 +8,7 @@
 #include "base/err.h"
 #include "base/log.h"
 #include "ipc/tls.h"
+#include "store/format.h"
 #include "supervisor/addresses.h"
 #include "supervisor/descriptors.h"
 #include "supervisor/node.h"
@@ -306,7 +307,8 @@ static int configure(enum mode mode)
 
     if (conf_load_user(&node.conf, node.config_file, mode == MODE_RUN ? log_warning : print_warning,
                        error) != 0 ||
-        !tls_usable(&node.conf, error)) {
+        !tls_usable(&node.conf, error) ||
+        store_format_check(node.conf.node.data_dir, error, sizeof error) != 0) {
         fprintf(stderr, "%s\n", error);
         return CONF_EXIT;
     }
