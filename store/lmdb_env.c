@@ -63,8 +63,8 @@ struct lmdb_env {
     uint64_t preloaded; /* ... and lmdb_env_preload() */
 };
 
-static const char *const db_names[LMDB_DBS] = {"data",   "expiry", "tombs",
-                                               "leaves", "hints",  "meta"};
+static const char *const db_names[LMDB_DBS] = {LMDB_DATA_NAME, "expiry", "tombs",
+                                               "leaves",       "hints",  "meta"};
 
 int lmdb_library_check(char *why, size_t size)
 {
@@ -412,23 +412,6 @@ uint64_t lmdb_env_commits(struct lmdb_env *e)
     return mdb_env_info(e->env, &info) == 0 ? info.me_last_txnid : 0;
 }
 
-int lmdb_env_inspect(const char *path)
-{
-    char file[FILE_PATH];
-    int err = lmdb_file_check(path, true); /* its trees are followed below */
-
-    if (err != 0)
-        return err;
-    file_path(file, "%s/data.mdb", path);
-    int fd = open(file, O_RDONLY | O_CLOEXEC);
-
-    if (fd < 0)
-        return err_from_errno(errno);
-    err = lmdb_tree_check(fd, LMDB_TREE_NEWEST);
-    close(fd);
-    return err;
-}
-
 static void side_close_cursors(struct side *side)
 {
     for (int i = 0; i < LMDB_DBS; i++) {
@@ -494,19 +477,6 @@ void lmdb_env_leave(struct lmdb_env *e, struct lmdb_ruin *out)
         out->fd = fcntl(fd, F_DUPFD_CLOEXEC, 1);
     if (out->fd < 0)
         out->fd = 0;
-}
-
-void lmdb_ruin_close(struct lmdb_ruin *r)
-{
-    if (r->fd != 0)
-        close(r->fd);
-    r->fd = 0;
-}
-
-int lmdb_ruin_rows(const struct lmdb_ruin *r,
-                   int (*each)(void *arg, struct slice key, struct slice value), void *arg)
-{
-    return r->fd == 0 ? 0 : lmdb_tree_salvage(r->fd, r->commits, db_names[LMDB_DATA], each, arg);
 }
 
 uint64_t lmdb_env_bytes(struct lmdb_env *e)

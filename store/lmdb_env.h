@@ -24,6 +24,7 @@
 #include "store/lmdb_descent.h"
 
 enum lmdb_db { LMDB_DATA, LMDB_EXPIRY, LMDB_TOMBS, LMDB_LEAVES, LMDB_HINTS, LMDB_META, LMDB_DBS };
+#define LMDB_DATA_NAME "data"
 
 struct lmdb_env;
 

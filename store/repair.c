@@ -65,12 +65,20 @@ int store_buffered(const struct store *s, uint32_t partition, struct buf *out, u
     return err;
 }
 
+/* Is a new ID all that the vnode waits for? Then it has every write that it acknowledged. On a full disk the wait is long. */
+static bool lacks_nothing(const struct vnode *v)
+{
+    unsigned todo = v->want | (v->busy ? v->work.todo : 0);
+
+    return (todo & (VNODE_NEW_ID | VNODE_RENEW | VNODE_REPLACE)) == VNODE_NEW_ID;
+}
+
 uint8_t store_standing(const struct store *s, uint32_t partition, uint64_t *horizon_ms)
 {
     const struct vnode *v = engine_vnode(s, partition);
     uint32_t standing = v == NULL ? STANDING_MISSING : v->standing;
 
-    if (v != NULL && v->renewing && standing == STANDING_WHOLE)
+    if (v != NULL && v->renewing && standing == STANDING_WHOLE && !lacks_nothing(v))
         standing = STANDING_MISSING;
     *horizon_ms = standing == STANDING_MISSING || v->renewing ? 0 : v->horizon_ms;
     return (uint8_t)standing;
