@@ -1,0 +1,88 @@
+"""Three nodes, each of which runs either the released programs or the current ones."""
+import json
+import os
+import subprocess
+
+from lib import BUILD, ROOT, Cluster, Redis, equal, eventually
+
+NODES = (1, 2, 3)
+WORKERS = 2
+RELEASED_PROTOCOL = 2
+
+
+class MixedCluster(Cluster):
+    """The release's scripts/cluster starts all nodes, so the current programs get the release's configuration."""
+
+    def __init__(self, release, options):
+        self.release = release
+        self.released_build = os.path.join(release, "build")
+        self.build = dict.fromkeys(NODES, self.released_build)
+        self.running = set(NODES)
+        super().__init__(nodes=len(NODES), workers=WORKERS, options=options)
+
+    def up(self, nodes, workers, options=()):
+        certificates = os.path.join(self.dir, "certificates")
+        subprocess.run([os.path.join(ROOT, "tests", "certificates"), certificates], check=True)
+        super().up(nodes, workers, [
+            "secret=upgrade-test", "tls_cluster=yes", f"tls_cert={certificates}/node.crt",
+            f"tls_key={certificates}/node.key", f"tls_ca={certificates}/ca.crt", *options])
+
+    def run(self, verb, *words):
+        build = self.build[words[0]] if verb in ("start", "stop", "kill") else self.released_build
+        command = [os.path.join(self.release, "scripts", "cluster"), verb, "-d", self.dir, *map(str, words)]
+        done = subprocess.run(command, capture_output=True, text=True, timeout=180,
+                              env=dict(os.environ, CLOCKWISE_BUILD=build))
+        if done.returncode != 0:
+            raise AssertionError(f"cluster {verb}: {done.stdout}{done.stderr}".rstrip())
+        return done.stdout
+
+    def take_down(self, k, verb):
+        """verb: "stop" or "kill"."""
+        self.running = self.running - {k}
+        self.run(verb, k)
+
+    def bring_up(self, k, current, options=()):
+        """Start node k with the current programs or the released ones, and with options of its own."""
+        self.build[k] = BUILD if current else self.released_build
+        path = os.path.join(self.dir, "cluster.json")
+        with open(path) as f:
+            info = json.load(f)
+        info.setdefault("added", {})[str(k)] = list(options)
+        with open(path, "w") as f:
+            json.dump(info, f)
+        self.run("start", k)
+        self.running = self.running | {k}
+        program = os.readlink(f"/proc/{self.children(k)['worker-0']}/exe")
+        equal(program, os.path.realpath(os.path.join(self.build[k], "clockwise-worker")), f"node {k}'s worker:")
+
+    def client(self, k):
+        connection = Redis(self.port(k), timeout=30)
+        connection("HELLO", "3")
+        return connection
+
+    def dump(self, k, *words):
+        """Only the tool of a node's own build can read its shared memory."""
+        tool = os.path.join(self.build[k], "clockwise-shmdump")
+        return json.loads(subprocess.check_output([tool, self.run_dir(k), "--json", *words], timeout=30))
+
+    def counter(self, k, name):
+        return sum(worker["counters"][name] for worker in self.dump(k)["workers"])
+
+    def protocol(self, k):
+        """The protocol version that all members speak, as node k sees it."""
+        return self.admin(k, "status")["protocol"]
+
+    def settle(self):
+        """Wait until all links are up, all hints are delivered and all replicas are in sync."""
+        links = WORKERS * WORKERS * (len(NODES) - 1)
+        for k in NODES:
+            eventually(f"node {k}'s links are up", lambda: self.counter(k, "peer_links_up") == links)
+        for k in NODES:
+            eventually(f"node {k}'s hints are delivered", lambda: self.counter(k, "hints_pending") == 0)
+            eventually(f"node {k}'s replicas are in sync", lambda: self.counter(k, "store_not_whole") == 0)
+
+    def check_peers_understood(self):
+        """A node that cannot decode a message closes the link and reconnects, which clients may never notice."""
+        for k in NODES:
+            for name in ("peer_frames_bad", "peer_corrupt"):
+                equal(self.counter(k, name), 0, f"node {k}'s {name}:")
