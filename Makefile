@@ -1,8 +1,8 @@
 # Clockwise. GNU make, no configure step. `make help` lists the goals.
 #
-# Every folder's *.c is found by wildcard. A process folder becomes the program build/<name>; all
-# shared folders become build/libclockwise.a; a process folder's files other than main.c are linked
-# into its program and into the tests that name it (tests/unit/<folder>_*.c).
+# The *.c files of a folder and its sub-folders are found by wildcard. A process folder becomes the
+# program build/<name>; all shared folders become build/libclockwise.a; a process folder's files other
+# than main.c are linked into its program and into the unit tests that name it (<folder>_*.c).
 VERSION  := 0.1.0
 PREFIX   ?= /usr/local
 DESTDIR  ?=
@@ -18,33 +18,55 @@ CC       := gcc
 endif
 V        ?=
 Q        := $(if $(V),,@)
-WARN     := -Wall -Wextra -Werror -Wshadow -Wstrict-prototypes -Wmissing-prototypes -Wvla
+PKG_CONFIG ?= pkg-config
+
+# CFLAGS, CPPFLAGS, LDFLAGS and LDLIBS belong to the user. The rules use the ALL_ variables, which add what the code needs.
+# WERROR=1 turns warnings into errors. It is off by default, because a newer compiler finds new warnings.
 CFLAGS   ?= -O2 -g
-CPPFLAGS += -I. -D_GNU_SOURCE -DCLOCKWISE_VERSION='"$(VERSION)"'
-CFLAGS   += -std=gnu11 -fno-omit-frame-pointer -pthread $(WARN)
-LDFLAGS  += -pthread
+WERROR   ?=
+WARN     := -Wall -Wextra $(if $(filter-out 0,$(WERROR)),-Werror) -Wshadow -Wstrict-prototypes -Wmissing-prototypes -Wvla
 ifneq ($(SAN),)
-CFLAGS   += -fsanitize=$(SAN) -fno-sanitize-recover=all
-LDFLAGS  += -fsanitize=$(SAN)
+MODE_CFLAGS  := -fsanitize=$(SAN) -fno-sanitize-recover=all
+MODE_LDFLAGS := -fsanitize=$(SAN)
 else
 # The worker is optimised across files (docs/performance.md); LTO= turns that off. Objects keep their machine code as well,
 # so that all else links at once; a compiler that cannot do both goes without.
 LTO      := -flto -ffat-lto-objects -fno-strict-aliasing
 ifneq ($(and $(LTO),$(shell $(CC) -Werror $(LTO) -S -x c -o - /dev/null >/dev/null 2>&1 && echo yes)),)
-CFLAGS   += $(LTO)
-LDFLAGS  += $(if $(filter %/clockwise-worker,$@),-flto=auto,-fno-lto)
+MODE_CFLAGS  := $(LTO)
+MODE_LDFLAGS  = $(if $(filter %/clockwise-worker,$@),-flto=auto,-fno-lto)
 endif
 endif
+
+# $(call module,NAMES): the first of these modules that pkg-config knows.
+# $(call libraries,MODULE,FALLBACK): its linker flags, or FALLBACK for a library without a .pc file.
+module    = $(firstword $(shell for m in $(1); do $(PKG_CONFIG) --exists $$m 2>/dev/null && echo $$m; done))
+libraries = $(if $(1),$(shell $(PKG_CONFIG) --libs $(1)),$(2))
+
+PC_LMDB    := $(call module,lmdb)
+PC_MSGPACK := $(call module,msgpack-c msgpack)
+PC_INIH    := $(call module,inih)
+PC_OPENSSL := $(call module,openssl)
+PC_CMOCKA  := $(call module,cmocka)
+PC_NGHTTP2 := $(call module,libnghttp2)
+PC_ALL     := $(strip $(PC_LMDB) $(PC_MSGPACK) $(PC_INIH) $(PC_OPENSSL) $(PC_CMOCKA) $(PC_NGHTTP2) $(call module,libxxhash))
+PC_CFLAGS  := $(if $(PC_ALL),$(shell $(PKG_CONFIG) --cflags $(PC_ALL)))
+LIBS       := $(call libraries,$(PC_LMDB),-llmdb) $(call libraries,$(PC_MSGPACK),-lmsgpackc) \
+              $(call libraries,$(PC_INIH),-linih) $(call libraries,$(PC_OPENSSL),-lssl -lcrypto) -lm $(LDLIBS)
+TEST_LIBS  := $(call libraries,$(PC_CMOCKA),-lcmocka)
+
+ALL_CPPFLAGS = -I. -D_GNU_SOURCE -DCLOCKWISE_VERSION='"$(VERSION)"' $(CPPFLAGS) $(PC_CFLAGS)
+ALL_CFLAGS   = -std=gnu11 -fno-omit-frame-pointer -pthread $(WARN) $(MODE_CFLAGS) $(CFLAGS)
+ALL_LDFLAGS  = -pthread $(CFLAGS) $(MODE_LDFLAGS) $(LDFLAGS)
 
 SHARED   := base core ipc shm conf store
 LIB      := $(BUILD)/libclockwise.a
-LIBS     := -llmdb -lmsgpackc -linih -lssl -lcrypto -lm
-HEADERS  := ini.h:libinih-dev lmdb.h:liblmdb-dev msgpack.h:libmsgpack-dev cmocka.h:libcmocka-dev xxhash.h:libxxhash-dev openssl/evp.h:libssl-dev
+HEADERS  := ini.h:libinih-dev lmdb.h:liblmdb-dev msgpack.h:libmsgpack-dev xxhash.h:libxxhash-dev openssl/evp.h:libssl-dev
 
-lib_src  := $(foreach d,$(SHARED),$(sort $(wildcard $(d)/*.c)))
 objects   = $(patsubst %.c,$(BUILD)/obj/%.o,$(1))
-folder    = $(sort $(wildcard $(1)/*.c))
+folder    = $(sort $(foreach d,$(1),$(wildcard $(d)/*.c $(d)/*/*.c)))
 body      = $(filter-out %/main.c,$(call folder,$(1)))
+lib_src  := $(foreach d,$(SHARED),$(call folder,$(d)))
 
 PROGRAMS := clockwised clockwise-worker clockwise-gossipd clockwise-antientropyd
 clockwised_DIR              := supervisor
@@ -55,86 +77,108 @@ clockwise-antientropyd_DIR  := antientropyd
 # tools/lib_*.c are linked into those that use them.
 TOOLS    := clockwise $(patsubst tools/%.c,clockwise-%,$(filter-out tools/lib_% tools/clockwise.c,$(wildcard tools/*.c)))
 BENCHES  := $(patsubst tests/bench/%.c,%,$(wildcard tests/bench/bench-*.c))
-UNIT     := $(patsubst tests/unit/%.c,$(BUILD)/tests/%,$(sort $(wildcard tests/unit/*.c)))
+UNIT_SRC := $(call folder,tests/unit)
+UNIT     := $(patsubst %.c,$(BUILD)/tests/%,$(notdir $(UNIT_SRC)))
 
 .DELETE_ON_ERROR:
 .SECONDARY:
 .SUFFIXES:
-.PHONY: all help deps check-headers lint test test-asan test-tsan test-units asan sim crash bench fuzz demo install clean format
+.PHONY: all programs units help deps check-headers check-test-headers cppflags lint test test-asan test-asan-units test-tsan test-units asan sim crash bench fuzz demo install clean format
 
-all: check-headers $(addprefix $(BUILD)/,$(PROGRAMS) $(TOOLS) sim gossip-sim $(BENCHES)) $(UNIT) extra
+all: programs units $(addprefix $(BUILD)/,sim gossip-sim $(BENCHES)) extra
+
+programs: $(addprefix $(BUILD)/,$(PROGRAMS) $(TOOLS))
+
+# Some unit tests start the programs.
+units: programs $(UNIT)
 
 .PHONY: extra
 extra:
 
 help:
-	@echo 'make            build everything into build/'
-	@echo 'make demo       install what is missing, start three nodes, use them, break one, stop them'
-	@echo 'make test       install what is missing, build, run all tests'
-	@echo 'make lint       formatting, include rules, one owner per dangerous thing'
-	@echo 'make sim        the simulator over SEEDS=A-B (default $(SEEDS))'
-	@echo 'make crash      power cuts of the storage engine, STATES=N (default $(STATES))'
-	@echo 'make soak       random faults against real processes, SECONDS=N (default 60), SEED=N to repeat a run'
-	@echo 'make bench      benchmarks; make fuzz: fuzz targets, FUZZ_SECONDS=N each'
-	@echo 'make asan       build with address and undefined sanitizers; make test-asan: test with them'
-	@echo 'make test-tsan  the tests that have threads, with the thread sanitizer'
-	@echo 'make install    into DESTDIR and PREFIX (default $(PREFIX))'
+	@echo 'make               build the programs, tests and benchmarks into build/'
+	@echo 'make programs      build only the server and its tools'
+	@echo 'make demo          install missing packages, start three nodes, use them, kill one, stop them'
+	@echo 'make test          install missing packages, build, run the unit, simulator and integration tests'
+	@echo 'make test-upgrade  build the last release from git and upgrade a cluster from it under load'
+	@echo 'make lint          check formatting and include rules; run clang-tidy, flake8 and mypy'
+	@echo 'make sim           run the simulator over SEEDS=A-B (default $(SEEDS))'
+	@echo 'make crash         test the storage engine against STATES=N power cuts (default $(STATES))'
+	@echo 'make soak          inject random faults into real nodes for SECONDS=N (default 60); SEED=N repeats a run'
+	@echo 'make bench         run the benchmarks'
+	@echo 'make fuzz          run each fuzz target for FUZZ_SECONDS=N'
+	@echo 'make asan          build with ASan and UBSan; test-asan runs all tests so, test-asan-units the unit tests'
+	@echo 'make test-tsan     run the threaded unit tests with the thread sanitizer'
+	@echo 'make install       install into DESTDIR and PREFIX (default $(PREFIX))'
+	@echo 'Variables: CC, CFLAGS, CPPFLAGS, LDFLAGS, LDLIBS, PKG_CONFIG; WERROR=1 makes warnings errors; V=1 shows commands'
 
-# Names the Debian package of every header that the compiler cannot find.
+# $(call require,HEADER:PACKAGE...) names the Debian package of every header that the compiler cannot find.
+define require
+@missing=; for pair in $(1); do \
+  $(CC) $(ALL_CPPFLAGS) $(CFLAGS) -E -include $${pair%%:*} -x c /dev/null >/dev/null 2>&1 || missing="$$missing $${pair##*:}"; done; \
+if [ -n "$$missing" ]; then echo "missing Debian packages; run: apt-get install -y$$missing" >&2; exit 1; fi
+endef
+
 check-headers:
-	@missing=; for pair in $(HEADERS); do \
-	  printf '#include <stdarg.h>\n#include <stddef.h>\n#include <stdint.h>\n#include <setjmp.h>\n#include <%s>\n' $${pair%%:*} \
-	    | $(CC) -E -x c - >/dev/null 2>&1 || missing="$$missing $${pair##*:}"; done; \
-	if [ -n "$$missing" ]; then echo "missing Debian packages; run: apt-get install -y$$missing" >&2; exit 1; fi
+	$(call require,$(HEADERS))
+
+check-test-headers:
+	$(call require,cmocka.h:libcmocka-dev)
+
+$(call objects,$(UNIT_SRC)): | check-test-headers
+
+# For scripts/lint.
+cppflags:
+	@printf '%s\n' $(ALL_CPPFLAGS)
 
 $(BUILD)/obj/%.o: %.c | check-headers
 	@mkdir -p $(@D)
 	$(if $(V),,@echo "  CC    $<")
-	$(Q)$(CC) $(CPPFLAGS) $(CFLAGS) -MMD -MP -c -o $@ $<
+	$(Q)$(CC) $(ALL_CPPFLAGS) $(ALL_CFLAGS) -MMD -MP -c -o $@ $<
 
 $(LIB): $(call objects,$(lib_src))
 	@rm -f $@
-	$(Q)ar rcs $@ $^
+	$(Q)$(AR) rcs $@ $^
 
 define program_rule
 $(BUILD)/$(1): $(call objects,$(call folder,$($(1)_DIR))) $(LIB)
 	$(if $(V),,@echo "  LD    $$@")
-	$(Q)$(CC) $$(LDFLAGS) -o $$@ $$^ $(LIBS)
+	$(Q)$(CC) $$(ALL_LDFLAGS) -o $$@ $$^ $$(LIBS)
 endef
 $(foreach p,$(PROGRAMS),$(eval $(call program_rule,$(p))))
 
 # An archive, so that a tool that is run many times a minute does not start with libraries that only others need.
 $(BUILD)/libtools.a: $(call objects,$(wildcard tools/lib_*.c))
 	@rm -f $@
-	$(Q)ar rcs $@ $^
+	$(Q)$(AR) rcs $@ $^
 
 $(BUILD)/clockwise-%: $(BUILD)/obj/tools/%.o $(BUILD)/libtools.a $(LIB)
 	$(if $(V),,@echo "  LD    $@")
-	$(Q)$(CC) $(LDFLAGS) -o $@ $^ $(LIBS)
+	$(Q)$(CC) $(ALL_LDFLAGS) -o $@ $^ $(LIBS)
 
 $(BUILD)/clockwise: $(BUILD)/obj/tools/clockwise.o $(BUILD)/libtools.a $(LIB)
 	$(if $(V),,@echo "  LD    $@")
-	$(Q)$(CC) $(LDFLAGS) -o $@ $^ $(LIBS)
+	$(Q)$(CC) $(ALL_LDFLAGS) -o $@ $^ $(LIBS)
 
 $(BUILD)/bench-%: $(BUILD)/obj/tests/bench/bench-%.o $(LIB)
 	$(if $(V),,@echo "  LD    $@")
-	$(Q)$(CC) $(LDFLAGS) -o $@ $^ $(LIBS)
+	$(Q)$(CC) $(ALL_LDFLAGS) -o $@ $^ $(LIBS)
 
 # A unit test named FOLDER_subject.c is linked with that process folder's files (without main.c), and
 # of these with what it uses only: they come as an archive.
 define body_rule
 $(BUILD)/lib$(1).a: $(call objects,$(call body,$(1)))
 	@rm -f $$@
-	$(Q)ar rcs $$@ $$^
+	$(Q)$(AR) rcs $$@ $$^
 endef
 BODIES := supervisor workers gossipd antientropyd
 $(foreach d,$(BODIES),$(eval $(call body_rule,$(d))))
 
 define unit_rule
-$(BUILD)/tests/$(1): $(BUILD)/obj/tests/unit/$(1).o $(patsubst %,$(BUILD)/lib%.a,$(filter $(firstword $(subst _, ,$(1))),$(BODIES))) $(LIB)
+$(BUILD)/tests/$(1): $(call objects,$(filter %/$(1).c,$(UNIT_SRC))) $(patsubst %,$(BUILD)/lib%.a,$(filter $(firstword $(subst _, ,$(1))),$(BODIES))) $(LIB)
 	@mkdir -p $$(@D)
 	$(if $(V),,@echo "  LD    $$@")
-	$(Q)$(CC) $(LDFLAGS) -o $$@ $$^ -lcmocka $(LIBS)
+	$(Q)$(CC) $$(ALL_LDFLAGS) -o $$@ $$^ $$(TEST_LIBS) $$(LIBS)
 endef
 $(foreach t,$(notdir $(UNIT)),$(eval $(call unit_rule,$(t))))
 
@@ -145,7 +189,7 @@ test: deps
 	@$(MAKE) --no-print-directory -j2 all
 	@scripts/test $(BUILD)
 
-test-units: all
+test-units: units
 	@scripts/test $(BUILD) unit
 
 asan:
@@ -154,9 +198,12 @@ asan:
 test-asan: asan
 	@scripts/test build/address-undefined
 
+test-asan-units:
+	@$(MAKE) --no-print-directory -j2 SAN=address,undefined test-units
+
 # Those whose code runs in several threads, or in processes that share memory. store_faults has its own malloc,
 # shm_dump starts a program.
-TSAN_TESTS := $(filter-out store_faults shm_dump,$(patsubst tests/unit/%.c,%,$(sort $(wildcard tests/unit/store_*.c tests/unit/shm_*.c))))
+TSAN_TESTS := $(filter-out store_faults shm_dump,$(filter store_% shm_%,$(notdir $(UNIT))))
 
 test-tsan:
 	@$(MAKE) --no-print-directory -j2 SAN=thread $(addprefix build/thread/tests/,$(TSAN_TESTS))
@@ -165,12 +212,13 @@ test-tsan:
 sim: $(BUILD)/sim
 	$(BUILD)/sim --seeds $(SEEDS)
 
-demo: deps
-	@$(MAKE) --no-print-directory -j2 all
+demo:
+	@scripts/install-deps --demo
+	@$(MAKE) --no-print-directory -j2 $(addprefix $(BUILD)/,$(PROGRAMS) clockwise-shmdump)
 	@scripts/demo
 
 lint:
-	@scripts/lint
+	@scripts/lint --all
 
 format:
 	clang-format -i $$(git ls-files '*.c' '*.h')

@@ -2,7 +2,7 @@
 extra: $(BUILD)/crash
 
 $(BUILD)/crash: $(call objects,$(call folder,tests/crash)) $(LIB)
-	$(CC) $(LDFLAGS) -o $@ $^ $(LIBS)
+	$(CC) $(ALL_LDFLAGS) -o $@ $^ $(LIBS)
 
 crash: $(BUILD)/crash
 	$(BUILD)/crash --states $(STATES)

@@ -8,18 +8,18 @@ FUZZ_SECONDS ?= 10
 FUZZ_CC      ?= $(shell command -v clang >/dev/null && echo 'int LLVMFuzzerTestOneInput(const char *d, unsigned long n){return d == 0 && n;}' \
   | clang -x c -fsanitize=fuzzer,address,undefined -o /dev/null - 2>/dev/null && echo clang || echo gcc)
 FUZZ_TARGETS := $(patsubst tests/fuzz/%.c,%,$(wildcard tests/fuzz/fuzz_*.c))
-FUZZ_FLAGS    = -I. -D_GNU_SOURCE -DCLOCKWISE_VERSION='"$(VERSION)"' -std=gnu11 -O1 -g -pthread \
+FUZZ_FLAGS    = $(ALL_CPPFLAGS) -std=gnu11 -O1 -g -pthread \
   -w -fno-sanitize-recover=all
 
 fuzz_resp_SRC := workers/resp_parse.c
 fuzz_packet_SRC := gossipd/packet.c
-fuzz_acl_SRC  := $(filter-out workers/main.c,$(wildcard workers/*.c)) $(wildcard shm/*.c conf/*.c store/*.c)
+fuzz_acl_SRC  := $(call body,workers) $(call folder,shm conf store)
 
 define fuzz_rule
-build/fuzz/$(1): tests/fuzz/$(1).c tests/fuzz/driver.c $$(wildcard base/*.c core/*.c ipc/*.c) $$($(1)_SRC)
+build/fuzz/$(1): tests/fuzz/$(1).c tests/fuzz/driver.c $$(call folder,base core ipc) $$($(1)_SRC)
 	@mkdir -p build/fuzz
 	$$(FUZZ_CC) $$(FUZZ_FLAGS) $$(if $$(filter clang%,$$(FUZZ_CC)),-fsanitize=fuzzer$$(,)address$$(,)undefined,-fsanitize=address$$(,)undefined) \
-	  -o $$@ $$(filter-out $$(if $$(filter clang%,$$(FUZZ_CC)),tests/fuzz/driver.c),$$^) $$(LIBS)
+	  -o $$@ $$(filter-out $$(if $$(filter clang%,$$(FUZZ_CC)),tests/fuzz/driver.c),$$^) $$(LDFLAGS) $$(LIBS)
 endef
 $(foreach t,$(FUZZ_TARGETS),$(eval $(call fuzz_rule,$(t))))
 
@@ -31,4 +31,4 @@ fuzz: $(addprefix build/fuzz/,$(FUZZ_TARGETS))
 
 # The bench of the client side needs the workers' files.
 $(BUILD)/bench-resp: $(BUILD)/obj/tests/bench/bench-resp.o $(call objects,$(call body,workers)) $(LIB)
-	$(CC) $(LDFLAGS) -o $@ $^ $(LIBS)
+	$(CC) $(ALL_LDFLAGS) -o $@ $^ $(LIBS)

@@ -1,9 +1,18 @@
 # The load generator of scripts/bench. etcd's protocol needs nghttp2; without it the rest is built.
 LOAD_OBJ  := $(call objects,$(sort $(wildcard tests/load/*.c)))
-LOAD_LIBS := $(shell printf '\043include <nghttp2/nghttp2.h>\n' | $(CC) -E -x c - >/dev/null 2>&1 && echo -lnghttp2)
+LOAD_ETCD := $(shell $(CC) $(ALL_CPPFLAGS) $(CFLAGS) -E -include nghttp2/nghttp2.h -x c /dev/null >/dev/null 2>&1 && echo yes || echo no)
+LOAD_LIBS := $(if $(filter yes,$(LOAD_ETCD)),$(call libraries,$(PC_NGHTTP2),-lnghttp2))
+
+# Installing or removing nghttp2 changes no file that make knows. This file records it, so that etcd.c is rebuilt.
+.PHONY: load-probe
+$(BUILD)/load-etcd: load-probe
+	@mkdir -p $(@D)
+	@[ "$$(cat $@ 2>/dev/null)" = $(LOAD_ETCD) ] || echo $(LOAD_ETCD) >$@
+
+$(call objects,tests/load/etcd.c): $(BUILD)/load-etcd
 
 $(BUILD)/bench-load: $(LOAD_OBJ) $(LIB)
 	$(if $(V),,@echo "  LD    $@")
-	$(Q)$(CC) $(LDFLAGS) -o $@ $^ $(LIBS) $(LOAD_LIBS)
+	$(Q)$(CC) $(ALL_LDFLAGS) -o $@ $^ $(LIBS) $(LOAD_LIBS)
 
 extra: $(BUILD)/bench-load

@@ -258,6 +258,13 @@ static void parse(struct load *l, int argc, char **argv)
         switch (c) {
         case 'p':
             l->protocol = strcmp(optarg, "etcd") == 0 ? protocol_etcd() : &protocol_resp;
+            /* Here, so that scripts/bench can probe with --protocol etcd --help. */
+            if (l->protocol == NULL) {
+                fputs(
+                    "bench-load: built without etcd support; install libnghttp2-dev and run make\n",
+                    stderr);
+                exit(77);
+            }
             break;
         case 'c':
             l->cluster = true;
@@ -295,10 +302,6 @@ static void parse(struct load *l, int argc, char **argv)
     if (l->endpoint_count == 0 || l->lanes == 0 || l->depth == 0 || l->keys == 0) {
         fputs(usage, stderr);
         exit(2);
-    }
-    if (l->protocol == NULL) {
-        fputs("bench-load: built without nghttp2 (libnghttp2-dev): no etcd\n", stderr);
-        exit(77);
     }
     if (l->requests == 0 && l->seconds == 0 && !l->unique && !verify)
         l->seconds = 10;
