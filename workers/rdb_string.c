@@ -88,9 +88,9 @@ bool rdb_string_intact(struct slice p)
     if (p.len < FOOTER)
         return false;
     const uint8_t *footer = p.data + p.len - FOOTER;
-    uint64_t sum = little(footer + 2, 8);
+    uint64_t version = little(footer, 2), sum = little(footer + 2, 8);
 
-    return little(footer, 2) <= RDB_VERSION_NEWEST &&
+    return (version <= RDB_VERSION_NEWEST || version == RDB_VERSION_VALKEY) &&
            (sum == 0 || sum == rdb_crc64(slice_of(p.data, p.len - 8)));
 }
 

@@ -7,9 +7,11 @@
 
 #include "base/buf.h"
 
-/* The version that is written, which every Redis since 5.0 reads, and the newest that is read. */
-#define RDB_VERSION        9
-#define RDB_VERSION_NEWEST 12
+/* The version that is written, which every Redis since 5.0 reads. */
+#define RDB_VERSION 9
+/* Versions that are read; all encode strings alike. Valkey 9 began a numbering of its own at 80. */
+#define RDB_VERSION_NEWEST 14
+#define RDB_VERSION_VALKEY 80
 
 /* Append the payload of a string. -ERR_NOMEM, -ERR_LIMIT. */
 int rdb_string_write(struct buf *out, struct slice value);
