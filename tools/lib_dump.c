@@ -65,7 +65,7 @@ static int read_published(struct dump *d, struct dump_file *f)
         break;
     }
     if (err == -ERR_CORRUPT)
-        snprintf(f->why, sizeof f->why, "neither of its two slots holds a whole value");
+        snprintf(f->why, sizeof f->why, "both copies of its contents are damaged");
     return err == -ERR_NOTFOUND ? 0 : err;
 }
 
@@ -108,7 +108,7 @@ static void load_file(struct dump *d, struct dump_file *f)
 
     if (f->kind == 0) {
         f->err = -ERR_FORMAT;
-        snprintf(f->why, sizeof f->why, "no segment of Clockwise has this name");
+        snprintf(f->why, sizeof f->why, "not the name of a Clockwise segment");
         return;
     }
     f->err = attach_known(d, f, &seg);

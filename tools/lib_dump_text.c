@@ -135,7 +135,7 @@ static void owners(const struct ring_view *v, FILE *out)
     uint32_t per_line = few ? 64 : 16;
 
     fprintf(out, "  owner of each partition%s\n",
-            few ? " (0-9, a-z, A-Z: the # above; '.': nobody)" : " (the # above)");
+            few ? " (0-9, a-z, A-Z: the # above; '.': no owner)" : " (the # above)");
     for (uint32_t p = 0; p < q; p++) {
         uint16_t owner = v->owner[p];
 
@@ -301,7 +301,7 @@ static void mailboxes(const struct dump *d, FILE *out)
                       : r.begun                     ? "read"
                       : d->workers[to].body == NULL ? "-" /* it was not asked for, or refused */
                                                     : "not read yet",
-                      r.row.waiting ? ", writer waits for room" : "");
+                      r.row.waiting ? ", writer is waiting for space" : "");
         }
     }
     table_print(&t, out, "MAILBOXES");
@@ -375,7 +375,7 @@ static void worker_counters(const struct dump *d, FILE *out)
                 value_text(text, unit,
                            counter_get(&d->workers[shown[i]].body->counters, (enum counter)c)));
     }
-    table_print(&t, out, "COUNTERS of the workers (zeros left out)");
+    table_print(&t, out, "COUNTERS of the workers (zeros omitted)");
 }
 
 /* The counters of one file as it describes them itself: works for every build. */
@@ -397,7 +397,7 @@ static void file_counters(const struct dump_file *f, FILE *out)
         table_add(&t, "%s", desc->name);
         table_add(&t, "%s", value_text(text, desc->unit, n));
     }
-    snprintf(heading, sizeof heading, "COUNTERS of %s (zeros left out)", f->name);
+    snprintf(heading, sizeof heading, "COUNTERS of %s (zeros omitted)", f->name);
     table_print(&t, out, heading);
 }
 
@@ -408,7 +408,7 @@ static void gossip(const struct dump *d, FILE *out)
 
     if (d->gossip_err < 0)
         return;
-    table_begin(&t, "health|state|>for|>last answer|>round trip|>suspected|>workers say down|"
+    table_begin(&t, "health|state|>for|>last answer|>round trip|>suspected|>failure reports|"
                     ">incarnation|gossip address");
     for (uint32_t i = 0; i < v->member_count; i++) {
         const struct gossip_member *m = &v->members[i];
@@ -430,7 +430,9 @@ static void gossip(const struct dump *d, FILE *out)
     }
     table_print(&t, out, "GOSSIP");
     if (v->health > 0)
-        fprintf(out, "  this node's own health is %u (0 is good): it doubts its verdicts\n",
+        fprintf(out,
+                "  local health score %u (0 is healthy): this node waits longer before it suspects "
+                "others\n",
                 v->health);
 }
 
@@ -439,7 +441,7 @@ static void repair(const struct dump *d, FILE *out)
     const struct repair_body *b = d->repair.body;
     struct table t;
 
-    table_begin(&t, ">partition|peer|state|>rounds|>repaired|>newest round|>sent|last agreement");
+    table_begin(&t, ">partition|peer|state|>rounds|>repaired|>newest round|>sent|last sync");
     for (uint32_t i = 0; b != NULL && i < b->partitions * b->replicas; i++) {
         const struct repair_row *row = &b->rows[i];
         uint32_t state = atomic_load(&row->state);

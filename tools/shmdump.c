@@ -7,13 +7,19 @@
 #include "base/err.h"
 #include "base/paths.h"
 
+#include <errno.h>
 #include <getopt.h>
+#include <glob.h>
 #include <stdio.h>
 #include <stdlib.h>
 #include <string.h>
 #include <sys/stat.h>
+#include <unistd.h>
 
 enum { OK = 0, REFUSED = 1, USAGE = 64 };
+
+/* clockwised@NAME.service keeps its segments in a directory NAME below this one. */
+#define SYSTEMD_RUNTIME "/run/clockwise"
 
 static void help(FILE *out)
 {
@@ -25,19 +31,21 @@ static void help(FILE *out)
         out,
         "usage: clockwise-shmdump [DIR] [--json] [--key KEY] [SEGMENT...]\n"
         "\n"
-        "Prints what the processes of a Clockwise node have published in shared memory: ring,\n"
-        "processes, workers, mailboxes, counters, latencies. Works while the node runs, hangs, or\n"
-        "after it has crashed, and disturbs nobody.\n"
+        "Prints the state that a node's processes publish in shared memory: ring, processes,\n"
+        "workers, mailboxes, counters and latencies. It only reads, and also works when the\n"
+        "node hangs or has crashed.\n"
         "\n"
-        "  DIR         the node's runtime directory (default: %s)\n"
-        "  SEGMENT     node, ring, gossip, repair, worker-I or mail-I: these only; a named\n"
-        "              worker's vnodes are listed too\n"
-        "  --json      one JSON object\n"
-        "  --key KEY   slot, partition and preference list of a key\n"
+        "  DIR         the node's runtime directory. Default: %s, or else\n"
+        "              the directory of the one node that systemd runs (" SYSTEMD_RUNTIME "/NAME)\n"
+        "  SEGMENT     print only this segment: node, ring, gossip, repair, worker-I or mail-I.\n"
+        "              Naming a worker also lists its vnodes\n"
+        "  --json      print one JSON object\n"
+        "  --key KEY   print the slot, partition and preference list of a key\n"
+        "  --counters  describe every counter\n"
         "  --help, --version\n"
         "\n"
-        "Exit status: 0; 1 if a segment was refused (foreign, damaged, of another build: the\n"
-        "others are printed all the same) or there is none; 64 for wrong usage.\n",
+        "Exit status: 0 on success; 64 for wrong usage; 1 if there is no segment, or if one is\n"
+        "damaged or from another build. The other segments are still printed.\n",
         dir);
 }
 
@@ -67,6 +75,36 @@ static bool is_directory(const char *path)
     return strchr(path, '/') != NULL || (stat(path, &st) == 0 && S_ISDIR(st.st_mode));
 }
 
+/* Without DIR: if the default directory holds no node, look for instances of the systemd unit. A user's
+ * instances are below the default directory, the system's below SYSTEMD_RUNTIME. */
+static int find_node(char dir[SEGMENT_PATH_MAX])
+{
+    const char *const parents[] = {dir, SYSTEMD_RUNTIME};
+    char path[SEGMENT_PATH_MAX + 16];
+    glob_t found = {0};
+    int status = OK;
+
+    snprintf(path, sizeof path, "%s/node.seg", dir);
+    if (access(path, F_OK) == 0 || errno == EACCES)
+        return OK;
+    for (size_t i = 0; i < 2 && found.gl_pathc == 0; i++) {
+        globfree(&found);
+        snprintf(path, sizeof path, "%s/*/", parents[i]);
+        (void)glob(path, 0, NULL, &found);
+    }
+    if (found.gl_pathc == 1) {
+        snprintf(dir, SEGMENT_PATH_MAX, "%.*s", (int)strlen(found.gl_pathv[0]) - 1,
+                 found.gl_pathv[0]);
+    } else if (found.gl_pathc > 1) {
+        fputs("clockwise-shmdump: found several nodes; pass one of these directories:\n", stderr);
+        for (size_t i = 0; i < found.gl_pathc; i++)
+            fprintf(stderr, "  %s\n", found.gl_pathv[i]);
+        status = USAGE;
+    }
+    globfree(&found);
+    return status;
+}
+
 static int show(const char *dir, const struct dump_wish *wish, bool json)
 {
     struct dump *d = malloc(sizeof *d);
@@ -75,7 +113,11 @@ static int show(const char *dir, const struct dump_wish *wish, bool json)
         check_panic("out of memory");
     int err = dump_load(d, dir, wish);
     if (err < 0) {
-        fprintf(stderr, "clockwise-shmdump: %s: no such directory, or not readable\n", dir);
+        bool denied = access(dir, R_OK | X_OK) != 0 && errno == EACCES;
+
+        fprintf(stderr, "clockwise-shmdump: %s: %s\n", dir,
+                denied ? "permission denied; run this as root or as the node's user"
+                       : "no such directory; pass the node's runtime_dir");
         free(d);
         return REFUSED;
     }
@@ -132,6 +174,8 @@ int main(int argc, char **argv)
     if (optind < argc && is_directory(argv[optind])) {
         int n = snprintf(dir, sizeof dir, "%s", argv[optind++]);
         err = n < 0 || (size_t)n >= sizeof dir ? -ERR_LIMIT : 0;
+    } else if (err == 0 && find_node(dir) != OK) {
+        return USAGE;
     }
     if (err < 0) {
         fprintf(stderr, "clockwise-shmdump: the path of the directory is too long\n");

@@ -162,13 +162,11 @@ static int teardown(void **state)
     return kit_teardown(state);
 }
 
-/* Run the program on the directory, collect what it prints on both outputs, return its exit code. */
-static int dump(const char *arguments)
+/* Run a shell command, collect what it prints, return its exit code. */
+static int run(const char *command)
 {
-    char command[600];
     size_t len = 0, n;
 
-    snprintf(command, sizeof command, "%s %s %s 2>&1", program, kit_dir, arguments);
     FILE *p = popen(command, "r");
     assert_non_null(p);
     while ((n = fread(output + len, 1, sizeof output - 1 - len, p)) > 0)
@@ -177,6 +175,15 @@ static int dump(const char *arguments)
     int status = pclose(p);
     assert_true(WIFEXITED(status));
     return WEXITSTATUS(status);
+}
+
+/* Run the program on the directory, and collect both of its outputs. */
+static int dump(const char *arguments)
+{
+    char command[600];
+
+    snprintf(command, sizeof command, "%s %s %s 2>&1", program, kit_dir, arguments);
+    return run(command);
 }
 
 #define says(part)     assert_non_null(strstr(output, part))
@@ -267,7 +274,7 @@ static void damaged_segments_are_refused_and_the_others_shown(void **state)
     says("ring.seg: refused: not a Clockwise segment");
     says("worker-0.seg: refused: another layout");
     says("mail-2.seg: refused: says that it has");
-    says("stranger.seg: refused: no segment of Clockwise has this name");
+    says("stranger.seg: refused: not the name of a Clockwise segment");
     says("COUNTERS of worker-0.seg"); /* a segment of another build still describes its counters */
     says("worker-1.seg");
     says("GOSSIP");
@@ -281,7 +288,7 @@ static void damage_inside_a_published_value_is_noticed(void **state)
     poke("ring.seg", slots + 100, 1);
     poke("ring.seg", slots + (off_t)SLOT_ROUND(sizeof(struct ring_view)) + 100, 1);
     assert_int_equal(dump("ring"), 1);
-    says("neither of its two slots");
+    says("both copies of its contents are damaged");
     assert_int_equal(dump("worker-0"), 0);
 }
 
@@ -345,6 +352,33 @@ static void wrong_usage_and_empty_directories_say_so(void **state)
     says("no segments");
 }
 
+/* Adds an instance as `systemctl --user` would lay it out, and runs the program without arguments. */
+static int dump_with_instance(const char *name)
+{
+    char command[1200];
+
+    snprintf(command, sizeof command,
+             "cd %s && mkdir -p user/clockwise/%s && ln *.seg user/clockwise/%s && "
+             "RUNTIME_DIRECTORY= XDG_RUNTIME_DIR=$PWD/user %s 2>&1",
+             kit_dir, name, name, program);
+    return run(command);
+}
+
+static void without_arguments_it_finds_a_node_that_systemd_runs(void **state)
+{
+    char command[600];
+
+    (void)state;
+    assert_int_equal(dump_with_instance("first"), 0);
+    says("user/clockwise/first\n");
+    says("epoch 4");
+    assert_int_equal(dump_with_instance("second"), 64);
+    says("several nodes");
+    says("user/clockwise/second");
+    snprintf(command, sizeof command, "rm -r %s/user", kit_dir);
+    assert_int_equal(run(command), 0);
+}
+
 /* The program is in the build tree that this test is in. */
 static int find_program(void **state)
 {
@@ -370,6 +404,7 @@ int main(void)
         CASE(damage_inside_a_published_value_is_noticed),
         CASE(no_byte_of_damage_makes_it_crash),
         CASE(a_dead_writer_is_called_dead),
+        CASE(without_arguments_it_finds_a_node_that_systemd_runs),
         CASE(wrong_usage_and_empty_directories_say_so),
     };
     return cmocka_run_group_tests_name("clockwise-shmdump shows a node and survives its damage",
