@@ -65,8 +65,7 @@ static int shake(struct resp_client *c, const struct resp_client_conf *conf)
     struct tls_conf files = {.cert = conf->cert,
                              .key = conf->key,
                              .ca = conf->ca,
-                             .verify = conf->insecure || conf->ca[0] == 0 ? TLS_VERIFY_NONE
-                                                                          : TLS_VERIFY_REQUIRED,
+                             .verify = conf->insecure ? TLS_VERIFY_NONE : TLS_VERIFY_REQUIRED,
                              .role = TLS_ROLE_CLIENT};
     const char *name = conf->server_name != NULL ? conf->server_name : conf->host;
     int rc = tls_context_new(&c->tls, &files, c->why);
