@@ -12,6 +12,7 @@
 #include "base/rand.h"
 #include "base/varint.h"
 #include "core/exchange.h"
+#include "ipc/accept.h"
 #include "ipc/frame.h"
 #include "ipc/msg_codec.h"
 #include "ipc/sockaddr.h"
@@ -491,18 +492,12 @@ static void on_accept(void *arg, uint32_t events)
 {
     struct peers *s = arg;
     struct sockaddr_storage from;
-    socklen_t from_len = sizeof from;
     uint16_t port;
-    int fd = accept4(s->conf.listen_fd, (struct sockaddr *)&from, &from_len,
-                     SOCK_NONBLOCK | SOCK_CLOEXEC);
+    int fd = accept_next(s->loop, &s->listener, &from);
 
     (void)events;
-    if (fd < 0) {
-        /* Without a free descriptor the listener stays readable. peers_tick() resumes accepting. */
-        if (errno != EAGAIN && errno != EINTR && errno != ECONNABORTED)
-            loop_remove(s->loop, &s->listener);
+    if (fd < 0)
         return;
-    }
     if (s->strangers >= STRANGERS) {
         close(fd);
         return;
@@ -597,8 +592,6 @@ void peers_tick(struct peers *s)
 {
     uint64_t now = clock_mono_us();
 
-    if (s->conf.listen_fd >= 0 && s->listener.events == 0)
-        (void)loop_add(s->loop, &s->listener, s->conf.listen_fd, EPOLLIN, on_accept, s);
     for (struct peer *p = s->first; p != NULL; p = p->next) {
         if (p->state != PEER_DEAD && p->state != PEER_UP && now - p->begun_us > HELLO_US) {
             s->stats.denied += !p->ours;

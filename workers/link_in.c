@@ -3,6 +3,7 @@
 #include "base/clock.h"
 #include "base/err.h"
 #include "base/rand.h"
+#include "ipc/accept.h"
 #include "ipc/sockaddr.h"
 #include "workers/link_impl.h"
 
@@ -278,19 +279,12 @@ static void on_accept(void *arg, uint32_t events)
     (void)events;
     for (int k = 0; k < ACCEPTS_PER_TURN; k++) {
         struct sockaddr_storage from;
-        socklen_t from_len = sizeof from;
         uint16_t port;
-        int fd = accept4(s->conf.listen_fd, (struct sockaddr *)&from, &from_len,
-                         SOCK_NONBLOCK | SOCK_CLOEXEC);
+        int fd = accept_next(s->loop, &s->listener, &from);
         struct inlink *i = fd < 0 || s->strangers >= LINK_STRANGERS ? NULL : calloc(1, sizeof *i);
 
-        if (fd < 0) {
-            /* Without a descriptor for it the caller stays in the queue: look again at the next
-             * tick instead of turning round and round. */
-            if (errno != EAGAIN && errno != EINTR && errno != ECONNABORTED)
-                loop_remove(s->loop, &s->listener);
+        if (fd < 0)
             return;
-        }
         if (i == NULL) {
             close(fd);
             continue;
@@ -356,8 +350,6 @@ void link_in_tick(struct link_set *s, uint64_t now_us)
 {
     struct inlink *next;
 
-    if (s->listener.events == 0)
-        link_in_listen(s);
     if (s->strangers == 0)
         return;
     for (struct inlink *i = s->inlinks; i != NULL; i = next) {
