@@ -10,10 +10,11 @@
 enum { KIND_COUNTER, KIND_GAUGE };
 
 static const struct {
-    const char *name, *owner, *unit, *description;
+    const char *name, *owner, *unit, *description, *info;
     int kind;
 } table[COUNTER_COUNT] = {
-#define X(name, owner, kind, unit, description) {#name, #owner, unit, description, KIND_##kind},
+#define X(name, owner, kind, unit, description, ...)                                               \
+    {#name, #owner, unit, description, "" __VA_ARGS__, KIND_##kind},
 #include "shm/counter.def"
 #undef X
 };
@@ -69,6 +70,23 @@ bool counter_is_gauge(enum counter c)
 {
     ASSERT(c < COUNTER_COUNT);
     return table[c].kind == KIND_GAUGE;
+}
+
+void counter_each_info_field(const char *section,
+                             void (*each)(void *arg, enum counter c, const char *field, int len),
+                             void *arg)
+{
+    size_t prefix = strlen(section);
+
+    for (uint32_t i = 0; i < COUNTER_COUNT; i++) {
+        for (const char *at = table[i].info; *at != 0; at += strspn(at, " ")) {
+            size_t len = strcspn(at, " ");
+
+            if (strncmp(at, section, prefix) == 0 && at[prefix] == '.')
+                each(arg, (enum counter)i, at + prefix + 1, (int)(len - prefix - 1));
+            at += len;
+        }
+    }
 }
 
 void counter_sum(const struct counter_block *b, uint64_t *sums)

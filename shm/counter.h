@@ -22,7 +22,7 @@
 #include <stdint.h>
 
 enum counter {
-#define X(name, owner, kind, unit, description) CTR_##name,
+#define X(name, owner, kind, unit, description, ...) CTR_##name,
 #include "shm/counter.def"
 #undef X
     COUNTER_COUNT
@@ -82,6 +82,12 @@ const char *counter_unit(enum counter c);
 const char *counter_owner(enum counter c); /* "WORKER", ... */
 const char *counter_description(enum counter c);
 bool counter_is_gauge(enum counter c);
+
+/* Calls `each` for every field that counter.def gives to this section of INFO. The field's name is
+ * `len` bytes long and has no final 0. */
+void counter_each_info_field(const char *section,
+                             void (*each)(void *arg, enum counter c, const char *field, int len),
+                             void *arg);
 
 /* Add one process's values to sums (COUNTER_COUNT entries): counters and gauges are added, gauges
  * whose unit begins with "max" take the maximum. */

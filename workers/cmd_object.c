@@ -151,11 +151,12 @@ enum call_result cmd_memory_stats(struct call *call)
     pair(out, "startup.allocated", 0);
     pair(out, "replication.backlog", 0);
     pair(out, "clients.slaves", 0);
-    pair(out, "clients.normal", info.clients.buffer_bytes);
-    pair(out, "aof.buffer", info.store_buffer_bytes);
-    pair(out, "keys.count", info.keys);
-    pair(out, "keys.bytes-per-key", info.keys > 0 ? info.memory_bytes / info.keys : 0);
-    pair(out, "dataset.bytes", info.store_buffer_bytes);
+    pair(out, "clients.normal", info.counters[CTR_client_buffer_bytes]);
+    pair(out, "aof.buffer", info.counters[CTR_store_buffer_bytes]);
+    pair(out, "keys.count", info.counters[CTR_store_keys]);
+    pair(out, "keys.bytes-per-key",
+         info.counters[CTR_store_keys] > 0 ? info.memory_bytes / info.counters[CTR_store_keys] : 0);
+    pair(out, "dataset.bytes", info.counters[CTR_store_buffer_bytes]);
     return CALL_DONE;
 }
 
@@ -176,18 +177,19 @@ enum call_result cmd_memory_doctor(struct call *call)
 
     cmd_get_info(call, &info);
     resp_init(&text);
-    if (info.store_buffer_limit > 0 && info.store_buffer_bytes > info.store_buffer_limit / 4 * 3)
+    if (info.counters[CTR_store_buffer_limit] > 0 &&
+        info.counters[CTR_store_buffer_bytes] > info.counters[CTR_store_buffer_limit] / 4 * 3)
         resp_printf(&text,
                     "Write buffers are nearly full (%llu of %llu bytes): the disk takes "
                     "writes more slowly than clients send them, and clients are slowed "
                     "down.\n",
-                    (unsigned long long)info.store_buffer_bytes,
-                    (unsigned long long)info.store_buffer_limit);
-    if (info.clients.buffer_bytes > 256u << 20)
+                    (unsigned long long)info.counters[CTR_store_buffer_bytes],
+                    (unsigned long long)info.counters[CTR_store_buffer_limit]);
+    if (info.counters[CTR_client_buffer_bytes] > 256u << 20)
         resp_printf(&text,
                     "Clients hold %llu bytes of buffers: they send or read in large pieces, "
                     "or do not read their replies.\n",
-                    (unsigned long long)info.clients.buffer_bytes);
+                    (unsigned long long)info.counters[CTR_client_buffer_bytes]);
     if (buf_len(&text.buf) == 0)
         resp_printf(&text, "Nothing is wrong: values are on disk, memory is write buffers and "
                            "clients.\n");

@@ -268,7 +268,7 @@ static uint64_t estimate(const struct call *call, const struct worker_info *info
 
     for (uint32_t p = 0; p < e->index->partitions; p++)
         wanted += !counts_own(call) || route_is_here(e, p);
-    return info->whole_keys * wanted / info->whole_vnodes;
+    return info->counters[CTR_store_whole_keys] * wanted / info->counters[CTR_store_whole];
 }
 
 enum call_result cmd_dbsize(struct call *call)
@@ -281,7 +281,8 @@ enum call_result cmd_dbsize(struct call *call)
     struct worker_info info;
 
     cmd_get_info(call, &info);
-    if (info.keys <= DBSIZE_COUNTED || info.whole_vnodes == 0 || call->engine->index == NULL)
+    if (info.counters[CTR_store_keys] <= DBSIZE_COUNTED || info.counters[CTR_store_whole] == 0 ||
+        call->engine->index == NULL)
         return key_walk_begin(call, &setup);
     resp_integer(call_out(call), (int64_t)estimate(call, &info));
     return CALL_DONE;

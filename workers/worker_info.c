@@ -33,7 +33,7 @@ static void resident_bytes(uint64_t *all, uint64_t *own)
     *own = (resident - shared) * page;
 }
 
-/* Sum the counters of all workers of the node; this one's are as fresh as the last publication. */
+/* Sum the counters of antientropyd and of all workers; this one's are as fresh as the last publication. */
 static void sum_counters(const struct worker *w, uint64_t *sums)
 {
     memset(sums, 0, COUNTER_COUNT * sizeof sums[0]);
@@ -43,98 +43,18 @@ static void sum_counters(const struct worker *w, uint64_t *sums)
         if (segment_mapped(&seg->segment))
             counter_sum(&seg->body->counters, sums);
     }
+    if (segment_mapped(&w->repairs.segment))
+        counter_sum(&w->repairs.body->counters, sums);
 }
 
-static void fill_clients(const uint64_t *sums, struct client_stats *c)
-{
-    c->connected = sums[CTR_clients_current];
-    c->blocked = sums[CTR_clients_blocked];
-    c->accepted = sums[CTR_clients_accepted];
-    c->rejected = sums[CTR_clients_rejected];
-    c->commands = sums[CTR_commands];
-    c->command_errors = sums[CTR_commands_failed];
-    c->auth_failures = sums[CTR_auth_failures];
-    c->denied_commands = sums[CTR_acl_denied_commands];
-    c->denied_keys = sums[CTR_acl_denied_keys];
-    c->protocol_errors = sums[CTR_protocol_errors];
-    c->slow_readers = sums[CTR_clients_closed_by_limit];
-    c->input_bytes = sums[CTR_client_bytes_in];
-    c->output_bytes = sums[CTR_client_bytes_out];
-    c->pauses = sums[CTR_client_pauses];
-    c->hits = sums[CTR_keyspace_hits];
-    c->misses = sums[CTR_keyspace_misses];
-    c->moved = sums[CTR_moved_sent];
-    c->buffer_bytes = sums[CTR_client_buffer_bytes];
-}
-
-static void fill_store(const struct worker *w, const uint64_t *sums, struct worker_info *info)
+static void fill_store(const struct worker *w, struct worker_info *info)
 {
     static const char *const durability[] = {"always", "everysec", "never"};
     struct store_stats mine;
 
     store_stats(w->store, &mine);
-    info->keys = sums[CTR_store_keys];
-    info->expires = sums[CTR_store_timed];
-    info->whole_vnodes = sums[CTR_store_whole];
-    info->whole_keys = sums[CTR_store_whole_keys];
-    info->store_buffer_bytes = sums[CTR_store_buffer_bytes];
-    info->store_buffer_limit = sums[CTR_store_buffer_limit];
-    info->journal_bytes = sums[CTR_store_journal_bytes];
-    info->journal_syncs = sums[CTR_store_journal_syncs];
-    info->journal_records = sums[CTR_store_journal_records];
     info->last_sync_us = mine.last_sync_us;
-    info->max_sync_us = sums[CTR_store_sync_max];
-    info->flushes = sums[CTR_store_flushes];
-    info->flushed_records = sums[CTR_store_flushed_records];
-    info->corrupt_records = sums[CTR_store_corrupt_records];
-    info->quarantined_vnodes = sums[CTR_store_vnodes_quarantined];
-    info->disk_full = sums[CTR_store_disk_full];
-    info->pressure_us = sums[CTR_store_pressure];
-    info->expired = sums[CTR_store_expired];
-    info->vnodes_open = sums[CTR_store_vnodes];
     info->durability = durability[w->conf.storage.durability];
-}
-
-static void fill_coordination(const uint64_t *sums, struct worker_info *info)
-{
-    info->coordinated_puts = sums[CTR_puts_coordinated];
-    info->coordinated_gets = sums[CTR_gets_coordinated];
-    info->forwarded = sums[CTR_puts_forwarded] + sums[CTR_gets_forwarded];
-    info->no_quorum = sums[CTR_quorum_failures];
-    info->unknown = sums[CTR_outcomes_unknown];
-    info->siblings_seen = sums[CTR_siblings_max];
-    info->hints_stored = sums[CTR_hints_stored];
-    info->hints_delivered = sums[CTR_hints_delivered];
-    info->hints_pending = sums[CTR_hints_pending];
-    info->hints_bytes = sums[CTR_hints_bytes];
-    info->hints_oldest_s = sums[CTR_hints_oldest];
-    info->hints_overflowed = sums[CTR_hints_overflowed];
-    info->hints_expired = sums[CTR_hints_expired];
-    info->read_repairs = sums[CTR_read_repairs];
-    info->in_flight = sums[CTR_requests_in_flight];
-}
-
-static void fill_antientropy(const struct worker *w, const uint64_t *sums, struct worker_info *info)
-{
-    uint64_t theirs[COUNTER_COUNT] = {0};
-
-    if (segment_mapped(&w->repairs.segment))
-        counter_sum(&w->repairs.body->counters, theirs);
-    info->not_whole = sums[CTR_store_not_whole];
-    info->tombstones = sums[CTR_store_tombstones];
-    info->tombstones_purged = sums[CTR_store_tombstones_purged];
-    info->dead_dropped = sums[CTR_dead_dropped];
-    info->repair_differences = theirs[CTR_repair_differences];
-    info->repair_rounds = theirs[CTR_repair_rounds];
-    info->repair_agreements = theirs[CTR_repair_agreements];
-    info->repair_failures = theirs[CTR_repair_failures];
-    info->repair_keys_mended = theirs[CTR_repair_keys_mended];
-    info->repair_bytes = theirs[CTR_repair_bytes_out] + theirs[CTR_repair_bytes_in];
-    info->repair_staleness_s = theirs[CTR_repair_staleness];
-    info->repair_surplus = theirs[CTR_repair_surplus];
-    info->verify_rows = theirs[CTR_verify_rows];
-    info->verify_passes = theirs[CTR_verify_passes];
-    info->verify_damaged = theirs[CTR_verify_damaged];
 }
 
 /* Workers have ids of their own in the cluster map: the node's id and the worker's index. */
@@ -179,21 +99,16 @@ static bool ring_ready(const struct worker *w, const uint64_t *sums)
 void worker_info_fill(void *arg, struct worker_info *info)
 {
     struct worker *w = arg;
-    uint64_t sums[COUNTER_COUNT];
     struct rusage usage;
 
     worker_info_publish(w);
-    sum_counters(w, sums);
-    fill_clients(sums, &info->clients);
-    fill_store(w, sums, info);
-    fill_coordination(sums, info);
-    fill_antientropy(w, sums, info);
-    info->ring_ready = ring_ready(w, sums);
+    sum_counters(w, info->counters);
+    fill_store(w, info);
+    info->ring_ready = ring_ready(w, info->counters);
     info->partitions_unavailable =
         (uint32_t)counter_get(&w->seg.body->counters, CTR_partitions_unavailable);
     fill_identity(w, info);
     fill_node(w, info);
-    info->max_clients = w->conf.node.max_clients;
     info->workers = w->workers;
     info->worker = w->index;
     info->tcp_port = (uint16_t)w->conf.node.port;
@@ -295,6 +210,9 @@ static void publish_clients(struct worker *w)
     counter_set(c, CTR_clients_accepted, s->accepted);
     counter_set(c, CTR_clients_current, s->connected);
     counter_set(c, CTR_clients_blocked, s->blocked);
+    counter_set(c, CTR_clients_paused, s->paused);
+    counter_set(c, CTR_client_reads, s->reads);
+    counter_set(c, CTR_client_writes, s->writes);
     counter_set(c, CTR_clients_rejected, s->rejected);
     counter_set(c, CTR_clients_closed_by_limit, s->slow_readers);
     counter_set(c, CTR_client_bytes_in, s->input_bytes);

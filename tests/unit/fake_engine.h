@@ -183,9 +183,9 @@ static inline void fake_info(void *arg, struct worker_info *info)
 {
     const struct fake *f = arg;
 
-    info->keys = f->keys;
-    info->whole_vnodes = f->whole_vnodes;
-    info->whole_keys = f->whole_keys;
+    info->counters[CTR_store_keys] = f->keys;
+    info->counters[CTR_store_whole] = f->whole_vnodes;
+    info->counters[CTR_store_whole_keys] = f->whole_keys;
     info->durability = "always";
 }
 
