@@ -3,6 +3,7 @@
 
 #include "base/err.h"
 #include "base/log.h"
+#include "ipc/accept.h"
 #include "ipc/frame.h"
 
 #include <errno.h>
@@ -216,7 +217,7 @@ static void on_ready(void *arg, uint32_t events)
 static void on_accept(void *arg, uint32_t events)
 {
     struct gossipd *g = arg;
-    int fd = accept4(g->admin->listener.fd, NULL, NULL, SOCK_NONBLOCK | SOCK_CLOEXEC);
+    int fd = accept_next(g->loop, &g->admin->listener, NULL);
 
     (void)events;
     if (fd < 0)

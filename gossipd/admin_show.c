@@ -22,6 +22,12 @@ static const char *state_name(uint8_t state)
     return state < sizeof names / sizeof names[0] ? names[state] : "?";
 }
 
+/* In tables. JSON keeps SWIM's term. */
+static const char *state_label(uint8_t state)
+{
+    return state == MEMBER_FAULTY ? "down" : state_name(state);
+}
+
 static const char *going_name(uint8_t going)
 {
     return going == MEMBER_LEAVES ? "leaving" : going == MEMBER_GONE ? "removed" : "";
@@ -175,24 +181,27 @@ static void print_proof(const struct member_plan *p, FILE *out)
     uint32_t q = 1u << p->then->q_bits;
 
     if (f->short_lists == 0 && f->short_zones == 0)
-        fprintf(out, "proof: each of the %u preference lists has %u distinct nodes", q, f->least);
+        fprintf(out, "placement check: each of the %u preference lists has %u distinct nodes", q,
+                f->least);
     else
-        fprintf(out, "NOT SOUND: %u of %u preference lists lack distinct nodes", f->short_lists, q);
+        fprintf(out, "INVALID PLAN: %u of %u preference lists have too few distinct nodes",
+                f->short_lists, q);
     if (f->zones > 1)
         fprintf(out, " and %u distinct zones", f->least_zones);
     fputs("\n", out);
     if (f->short_zones > 0)
-        fprintf(out, "NOT SOUND: %u preference lists could have more distinct zones\n",
+        fprintf(out, "INVALID PLAN: %u preference lists span fewer zones than they could\n",
                 f->short_zones);
     if (f->fewer_than_before)
-        fprintf(out, "NOT SOUND: keys would have %u replicas, fewer than now\n", f->want);
+        fprintf(out, "INVALID PLAN: keys would have %u replicas, fewer than now\n", f->want);
     else if (f->fewer_than_n)
-        fprintf(out, "note: there are not enough nodes for N=%u replicas\n", p->then->n);
+        fprintf(out, "note: too few nodes for N=%u: each key will have %u %s\n", p->then->n,
+                f->want, f->want == 1 ? "copy" : "copies");
     if (f->lost == 0)
         return;
     fprintf(out,
-            "DATA LOSS: %u of %u partitions have all their replicas on nodes that are faulty and "
-            "removed, and will be empty: ",
+            "DATA LOSS: %u of %u partitions will be empty, because all their replicas are on "
+            "removed nodes that are down: ",
             f->lost, q);
     print_lost(p->then, out);
     fputs("\n", out);
@@ -207,8 +216,8 @@ static void print_plan(struct gossipd *g, const struct member_plan *p, FILE *out
     fprintf(out, "plan %016llx, from ring epoch %llu:\n", (unsigned long long)p->id,
             (unsigned long long)p->now->epoch);
     list_changes(g, g->change->staged.list, g->change->staged.count, out);
-    table_begin(&t, "node|zone|state|>weight|>partitions|>after|>receives|>gives away|>keys, about|"
-                    ">bytes, about");
+    table_begin(&t, "node|zone|state|>weight|>partitions|>after|>receives|>hands off|>keys "
+                    "(est.)|>bytes (est.)");
     for (uint16_t i = 0; i < p->then->member_count; i++) {
         const struct member *m = &p->then->members[i];
 
@@ -216,7 +225,8 @@ static void print_plan(struct gossipd *g, const struct member_plan *p, FILE *out
             continue;
         table_add(&t, "%s", m->name);
         table_add(&t, "%s", m->zone);
-        table_add(&t, "%s", m->going != MEMBER_STAYS ? going_name(m->going) : state_name(m->state));
+        table_add(&t, "%s",
+                  m->going != MEMBER_STAYS ? going_name(m->going) : state_label(m->state));
         table_add(&t, "%u", m->weight);
         table_add(&t, "%u", p->moves.before[i]);
         table_add(&t, "%u", p->moves.after[i]);
@@ -229,16 +239,17 @@ static void print_plan(struct gossipd *g, const struct member_plan *p, FILE *out
     for (uint16_t i = 0; i < p->then->member_count; i++)
         if (p->then->members[i].going == MEMBER_GONE && p->then->members[i].state < MEMBER_FAULTY)
             fprintf(out,
-                    "note: %s is alive, and will be removed without giving away what it has; "
-                    "leave would wait for that\n",
+                    "note: %s is up, but will be removed without handing off its data; use leave "
+                    "to hand it off first\n",
                     p->then->members[i].name);
-    fprintf(out, "receives, gives away: replicas of partitions; %u of %u partitions change hands\n",
+    fprintf(out, "%u of %u partitions move; 'receives' and 'hands off' count replicas\n",
             p->moves.moving, 1u << p->then->q_bits);
     print_proof(p, out);
     if (p->sound)
-        fprintf(out, "carry it out: clockwise cluster commit %016llx\n", (unsigned long long)p->id);
+        fprintf(out, "to apply this plan: clockwise cluster commit %016llx\n",
+                (unsigned long long)p->id);
     else
-        fputs("this plan will not be committed\n", out);
+        fputs("this plan cannot be committed\n", out);
 }
 
 /* Who has what to give to whom. */
@@ -464,7 +475,7 @@ static void print_members(struct gossipd *g, const struct health *h, const struc
         table_add(&t, "%s%s", m->name, i == v->self ? " (this node)" : "");
         table_add(&t, "%s", place);
         table_add(&t, "%s", m->zone);
-        table_add(&t, m->going == MEMBER_STAYS ? "%s" : "%s, %s", state_name(m->state),
+        table_add(&t, m->going == MEMBER_STAYS ? "%s" : "%s, %s", state_label(m->state),
                   going_name(m->going));
         table_add(&t, "%u", m->weight);
         table_add(&t, "%u", moves.before[i]);
@@ -486,7 +497,7 @@ static void print_members(struct gossipd *g, const struct health *h, const struc
         table_add(&t, "%s%s", m->name, k == 0 ? " (this node)" : "");
         table_add(&t, "%s", place);
         table_add(&t, "%s", m->zone);
-        table_add(&t, "%s, not in the ring", state_name(m->state));
+        table_add(&t, "%s, not in the ring", state_label(m->state));
         table_add(&t, "%u", m->weight);
         for (int column = 0; column < 7; column++)
             table_add(&t, "-");
@@ -499,38 +510,36 @@ static void print_change(struct gossipd *g, const struct ring_view *v, const str
                          FILE *out)
 {
     const struct member_ring *r = &g->members.ring;
+    uint32_t moving = (1u << v->q_bits) - f->phases[RING_SETTLED];
     char text[TABLE_NUMBER];
 
-    fprintf(out, "\nchange under way for %s:\n", number_duration(text, f->elapsed_s * 1000));
+    fprintf(out, "\nring change in progress for %s:\n", number_duration(text, f->elapsed_s * 1000));
     list_changes(g, r->change, r->change_count, out);
-    fprintf(out, "  replicas filled: %u of %u", f->filled, f->to_fill);
+    fprintf(out, "  replicas copied: %u of %u", f->filled, f->to_fill);
     if (f->filled > 0)
-        fprintf(out, ", %.1f a second", (double)f->filled / (double)(f->elapsed_s + 1));
+        fprintf(out, ", %.1f per second", (double)f->filled / (double)(f->elapsed_s + 1));
     if (f->eta_s > 0)
-        fprintf(out, ", about %s to go", number_duration(text, f->eta_s * 1000));
+        fprintf(out, ", about %s remaining", number_duration(text, f->eta_s * 1000));
     else if (f->filled < f->to_fill && f->idle_s >= IDLE_S)
         fprintf(out, ", no progress for %s", number_duration(text, f->idle_s * 1000));
-    fputs("\n  partitions:", out);
-    for (unsigned i = 0; i < PHASES; i++)
-        fprintf(out, "%s %u %s", i == 0 ? "" : ",", f->phases[i], phase_names[i]);
-    fputs("\n", out);
+    fprintf(out, "\n  %u of %u partitions copied, %u handed over\n",
+            moving - f->phases[RING_MOVING], moving,
+            f->phases[RING_SWITCHED] + f->phases[RING_CLOSED]);
     for (uint16_t i = 0; i < v->member_count; i++) {
         if (f->member_awaited[i] > 0)
-            fprintf(
-                out,
-                "  waits for %s, which is faulty, in %u partitions: the others are not whole yet, "
-                "or too few. Start it, or force-remove it\n",
-                v->members[i].name, f->member_awaited[i]);
+            fprintf(out,
+                    "  waiting for %s, which is down, in %u partitions: too few other replicas are "
+                    "in sync. Start it or force-remove it\n",
+                    v->members[i].name, f->member_awaited[i]);
         if (f->member_missed[i] > 0)
-            fprintf(
-                out,
-                "  waits for %s, which is faulty, in %u partitions: it may be the only one that "
-                "has some keys. Start it, or force-remove it\n",
-                v->members[i].name, f->member_missed[i]);
+            fprintf(out,
+                    "  waiting for %s, which is down, in %u partitions: it may hold the only copy "
+                    "of some keys. Start it or force-remove it\n",
+                    v->members[i].name, f->member_missed[i]);
         if (f->member_excused[i] > 0)
             fprintf(out,
-                    "  goes on without %s, which is faulty, in %u partitions: it is filled when it "
-                    "comes back\n",
+                    "  continuing without %s, which is down, in %u partitions: its replicas are "
+                    "rebuilt when it returns\n",
                     v->members[i].name, f->member_excused[i]);
     }
     if (v->self != RING_NO_OWNER && g->watch.copied.epoch == r->epoch && g->watch.copied.keys > 0)
@@ -569,8 +578,8 @@ static void print_status(struct gossipd *g, const struct health *h, const struct
         const struct member_lost *l = &g->change->last_lost[i % MEMBER_LOST];
 
         fprintf(out,
-                "\nlost %s: the change of epoch %llu, against that of epoch %llu; plan it again if "
-                "it is still wanted:\n",
+                "\ndiscarded at %s: the ring change of epoch %llu lost to a concurrent change of "
+                "epoch %llu; stage it again if you still want it:\n",
                 number_time(when, l->wall_ms), (unsigned long long)l->version.epoch,
                 (unsigned long long)l->winner.epoch);
         list_changes(g, l->list, l->count, out);

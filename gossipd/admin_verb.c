@@ -87,10 +87,13 @@ static bool find(const struct request *r, const char *text, struct node_id *id)
         *id = m->row[i].m.id;
     }
     if (found > 1)
-        return fail(r, "'%s' is the name of more than one member: give its id", text);
+        return fail(r, "'%s' matches more than one member: use the node ID", text);
     if (found == 1)
         return true;
-    return node_id_parse(id, text) == 0 ? true : fail(r, "there is no member '%s'", text);
+    return node_id_parse(id, text) == 0
+               ? true
+               : fail(r, "there is no member '%s': clockwise cluster status lists the members",
+                      text);
 }
 
 /* A numeric ADDRESS:PORT; IPv6 addresses in brackets. */
@@ -131,21 +134,22 @@ static bool is_refused(const struct gossipd *g, const struct member_endpoint *pl
         return false;
     switch ((enum gossip_refusal)r->reason) {
     case GOSSIP_REFUSED_CLUSTER:
-        snprintf(why, size, "it has another number of partitions than this cluster, which has %u",
+        snprintf(why, size, "it has a different number of partitions; this cluster has %u",
                  1u << g->members.conf.q_bits);
         break;
     case GOSSIP_REFUSED_VERSION:
         snprintf(why, size,
-                 "it has no protocol version in common with all members: see protocol_min, "
-                 "protocol_max, and the builds");
+                 "it has no protocol version in common with the members: check its version, "
+                 "protocol_min and protocol_max");
         break;
     case GOSSIP_REFUSED_NAME:
-        snprintf(why, size, "another member is called '%s': give it a name of its own", r->taken);
+        snprintf(why, size, "another member is called '%s': give the new node a unique name",
+                 r->taken);
         break;
     case GOSSIP_REFUSED_ID:
         snprintf(why, size,
-                 "it has the id of '%s', as if its data directory were a copy: start it with an "
-                 "empty one",
+                 "it has the node ID of '%s', probably from a copied data directory: start it with "
+                 "an empty one",
                  r->taken);
         break;
     }
@@ -160,7 +164,7 @@ static bool is_stranger(const struct gossipd *g, const struct member_endpoint *p
     enum packet_doubt doubt = packet_doubt(&g->box, place->address, place->port);
 
     if (doubt != PACKET_NO_DOUBT)
-        snprintf(why, size, "it has another %s than this cluster",
+        snprintf(why, size, "it has a different %s",
                  doubt == PACKET_OTHER_CLUSTER ? "cluster name" : "secret");
     return doubt != PACKET_NO_DOUBT;
 }
@@ -186,7 +190,7 @@ static bool find_joiner(const struct request *r, const char *text, struct node_i
         place.port = row->m.gossip_port;
     } else if (!read_place(text, &place)) {
         return fail(r,
-                    "there is no node '%s'; a node that is not known here is named by its "
+                    "there is no node '%s': for a node that is not listed in status, use its "
                     "ADDRESS:GOSSIP_PORT",
                     text);
     }
@@ -197,23 +201,24 @@ static bool find_joiner(const struct request *r, const char *text, struct node_i
     if (there && !unfit)
         return member_ring_known(&g->members, row)
                    ? true
-                   : fail(r,
-                          "TRYAGAIN %s is in a ring of its own: it was started without this "
-                          "cluster's seeds. Start it with them and an empty data directory",
-                          row->m.name);
+                   : fail(
+                         r,
+                         "TRYAGAIN %s is in a ring of its own, because it was started without this "
+                         "cluster's seeds. Restart it with those seeds and an empty data directory",
+                         row->m.name);
     g->members.host.sync(g, place.address, place.port);
     if (unfit) /* it may be starting again without the difference */
         return fail(r, "TRYAGAIN the node at %s:%u is refused: %s", place.address, place.port, why);
     if (row != NULL)
         return fail(r,
-                    "TRYAGAIN %s is %s: it must run to join. If it does, or ends by itself, its "
-                    "log says why",
-                    row->m.name, row->m.state == MEMBER_FAULTY ? "faulty" : "gone");
-    return fail(r,
-                "TRYAGAIN nobody is known at %s: it has been asked who it is, and has not "
-                "answered. Does it run, and is this its gossip port? Then it may have another "
-                "cluster name, secret or number of partitions: its log says what is wrong",
-                text);
+                    "TRYAGAIN %s %s: start it before it joins. If it is running or keeps exiting, "
+                    "check its log",
+                    row->m.name, row->m.state == MEMBER_FAULTY ? "is down" : "has left");
+    return fail(
+        r,
+        "TRYAGAIN no node answers at %s. Check that it is running and that this is its gossip "
+        "port. Its log shows whether its cluster name, secret or number of partitions differs",
+        text);
 }
 
 /* ---- errors of plans ---- */
@@ -232,21 +237,22 @@ static bool explain(const struct request *r, int rc, const struct ring_change *l
     case ERR_NOTFOUND:
         return fail(r, "%s%s%s", what, sep,
                     count == 0 ? "no changes are staged"
-                               : "it is not a member of the ring, or not known");
+                               : "the node is unknown or not a member of the ring");
     case ERR_EXISTS:
         return fail(r, "%s%s%s is a member of the ring already", what, sep, joiner);
     case ERR_DENIED:
-        return fail(r, "%s%s%s has left the ring under this id: it needs an empty data directory",
+        return fail(r,
+                    "%s%s%s has left the ring, and its node ID cannot be reused: start it with an "
+                    "empty data directory",
                     what, sep, joiner);
     case ERR_INVAL:
-        return fail(r, "%s%sthat cannot be: it is going already, or the number is out of range",
-                    what, sep);
+        return fail(r, "%s%sthe node is already leaving, or the weight is out of range", what, sep);
     case ERR_LIMIT:
-        return fail(r, "%s%stoo many members or changes", what, sep);
+        return fail(r, "%s%stoo many members or staged changes", what, sep);
     case ERR_UNAVAILABLE:
         return fail(r, "%s%s%s", what, sep,
                     r->g->members.ring.epoch == 0 ? "there is no ring yet"
-                                                  : "nobody would be left to own anything");
+                                                  : "no node would remain in the ring");
     default:
         return fail(r, "%s%s%s", what, sep, err_text(rc));
     }
@@ -255,16 +261,14 @@ static bool explain(const struct request *r, int rc, const struct ring_change *l
 static bool explain_unsound(const struct request *r, const struct ring_proof *f)
 {
     if (f->fewer_than_before)
-        return fail(
-            r,
-            "refused: keys would have %u replicas, fewer than now: let another node join in the "
-            "same plan, or replace the node that goes",
-            f->want);
-    return fail(
-        r,
-        "refused: %u preference lists could have more distinct nodes or zones, see clockwise "
-        "cluster plan",
-        f->short_lists + f->short_zones);
+        return fail(r,
+                    "refused: keys would have %u replicas, fewer than now: join another node in "
+                    "the same plan, or use replace",
+                    f->want);
+    return fail(r,
+                "refused: %u preference lists have too few distinct nodes or zones: see clockwise "
+                "cluster plan",
+                f->short_lists + f->short_zones);
 }
 
 /* ---- verbs ---- */
@@ -285,7 +289,7 @@ static bool stage(const struct request *r, const struct ring_change *c)
         return explain(r, rc, list.list, list.count, at);
     admin_describe(r->g, c, what, sizeof what);
     log_notice("staged: %s", what);
-    return say(r, "staged: %s; %u in all. See what follows: clockwise cluster plan", what,
+    return say(r, "staged: %s (%u in total). Review with: clockwise cluster plan", what,
                r->g->change->staged.count);
 }
 
@@ -365,17 +369,17 @@ static bool verb_commit(const struct request *r)
     uint64_t id = strtoull(r->words->at[1], &end, 16);
 
     if (*end != 0 || end == r->words->at[1])
-        return fail(r, "'%s' is not the id of a plan", r->words->at[1]);
+        return fail(r, "'%s' is not a plan ID: clockwise cluster plan prints it", r->words->at[1]);
     int rc = member_commit(&r->g->members, id, &plan);
     if (rc == -ERR_STALE)
         return fail(r,
-                    "the ring, or what is staged, is not what plan %s was made from (it would be "
-                    "%016llx now): plan again",
+                    "plan %s does not match the current ring and staged changes, whose plan is "
+                    "%016llx: review the plan again",
                     r->words->at[1], (unsigned long long)plan.id);
     if (rc == -ERR_VERSION)
         return fail(r,
-                    "a member speaks protocol version %u, which does not know how a ring is "
-                    "changed: upgrade it first",
+                    "a member speaks protocol version %u, which does not support ring changes: "
+                    "upgrade it first",
                     lowest_protocol(plan.then));
     if (rc == -ERR_DENIED && plan.then != NULL)
         return explain_unsound(r, &plan.proof);
@@ -383,17 +387,18 @@ static bool verb_commit(const struct request *r)
         return explain(r, rc, before.list, before.count, plan.at);
     log_notice("committed plan %s: ring epoch %llu", r->words->at[1],
                (unsigned long long)r->g->members.ring.epoch);
-    return say(r,
-               "committed: ring epoch %llu, %u of %u partitions move. Follow it: clockwise "
-               "cluster status",
-               (unsigned long long)r->g->members.ring.epoch, plan.moves.moving,
-               1u << r->g->members.ring.q_bits);
+    return say(
+        r,
+        "committed: ring epoch %llu, %u of %u partitions move. Follow the progress with: clockwise "
+        "cluster status",
+        (unsigned long long)r->g->members.ring.epoch, plan.moves.moving,
+        1u << r->g->members.ring.q_bits);
 }
 
 static bool verb_clear(const struct request *r)
 {
     member_unstage(&r->g->members);
-    return say(r, "nothing is staged any more");
+    return say(r, "cleared all staged changes");
 }
 
 static bool verb_status(const struct request *r)

@@ -284,7 +284,7 @@ enum call_result cmd_cluster_myid(struct call *call)
     char id[CLUSTER_MAP_ID];
 
     if (v == NULL || v->self >= v->member_count)
-        return call_error(call, "CLUSTERDOWN there is no ring yet");
+        return call_error(call, "CLUSTERDOWN this node has not joined a cluster yet");
     cluster_map_worker_id(&v->members[v->self], call->engine->worker, id);
     resp_text(call_out(call), id);
     return CALL_DONE;
@@ -305,8 +305,7 @@ enum call_result cmd_cluster_none(struct call *call)
 enum call_result cmd_cluster_managed(struct call *call)
 {
     return call_error(call,
-                      "ERR the ring is not managed by clients: use `clockwise cluster` on any "
-                      "node");
+                      "ERR CLUSTER cannot change the ring: use `clockwise cluster` on any node");
 }
 
 /* Is argument 2 the id of a worker that is up? Replies Redis's error and returns false if not. */

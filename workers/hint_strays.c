@@ -97,7 +97,7 @@ uint32_t hint_strays_turn(struct hint_strays *s, struct store *store, const stru
 
         if (rc != 0) {
             if (rc != -ERR_NOTFOUND)
-                log_error("hints of partition %u cannot be read: %s", s->partition, err_text(rc));
+                log_error("cannot read the hints of partition %u: %s", s->partition, err_text(rc));
             next_partition(s);
         } else if (ring_find(view, &s->target) != RING_NO_OWNER) {
             next_target(s);

@@ -72,11 +72,11 @@ def requests_that_make_no_sense_are_refused_with_the_reason():
     for words, reason in ((["join", "nobody"], "there is no node"), (["leave", "nobody"], "there is no member"),
                           (["weight", "node1", "0"], "1 to 10000"), (["weight", "node1", "10001"], "1 to 10000"),
                           (["weight", "node1", "1x"], "1 to 10000"),
-                          (["plan"], "no changes are staged"), (["commit", "zzz"], "not the id of a plan"),
+                          (["plan"], "no changes are staged"), (["commit", "zzz"], "not a plan ID"),
                           (["commit", "12"], "no changes are staged"), (["dance"], "unknown verb"),
-                          (["replace", "node1"], "wrong number of words"),
+                          (["replace", "node1"], "wrong number of arguments"),
                           (["join", "node2"], "is a member of the ring already"),
-                          (["join", "127.0.0.1:1"], "nobody is known at")):
+                          (["join", "127.0.0.1:1"], "no node answers at")):
         text = refused(1, *words)
         assert reason in text, (words, text)
     equal(status()["staged"], [])
@@ -226,7 +226,7 @@ def a_node_of_another_cluster_or_of_other_partitions_does_not_get_in():
     try:
         place = f"127.0.0.1:{cluster.base + 500 + 10000}"
         eventually("who was refused is gone", lambda: (member("node6") or {}).get("state") in (None, "faulty"))
-        eventually("it is said why", lambda: "another cluster name" in refused(1, "join", place))
+        eventually("it is said why", lambda: "a different cluster name" in refused(1, "join", place))
         equal(status()["staged"], [])
     finally:
         stranger.terminate()

@@ -49,7 +49,7 @@ def a_node_leaves_and_ends_although_one_that_should_take_over_is_dead():
     carry_out(3)
     seen = []
     eventually("node 2 ends", lambda: seen.append(cluster.clockwise(3, "status")[1]) or not alive(leaver), 60)
-    assert any("goes on without node1" in text for text in seen), seen[-1]
+    assert any("continuing without node1" in text for text in seen), seen[-1]
     eventually("the change is complete", lambda: not any(status(k)["changing"] for k in (3, 4)))
     assert "left the ring" in cluster.log(2), cluster.log(2)[-500:]
     node1 = member(4, "node1")
@@ -105,7 +105,7 @@ def who_removes_all_replicas_of_a_partition_is_told_and_the_change_completes():
     plan = cluster.admin(1, "plan")
     equal(plan["partitions_lost"], [])
     equal(cluster.clockwise(1, "commit", plan["plan"])[0], 0)
-    eventually("what only node 5 may have is waited for", lambda: "waits for node5" in cluster.clockwise(2, "status")[1])
+    eventually("what only node 5 may have is waited for", lambda: "waiting for node5" in cluster.clockwise(2, "status")[1])
     equal(cluster.clockwise(1, "force-remove", "node5")[0], 0)
     plan = cluster.admin(1, "plan")
     equal(plan["sound"], True)

@@ -60,7 +60,7 @@ def one_with_another_number_of_partitions():
     # It ends at once; before, it may have been seen as a member for a moment.
     child = start(good.replace("[cluster]", "[cluster]\npartitions = 64"))
     equal(child.wait(timeout=60), 78)
-    joining_says("another number of partitions than this cluster, which has 128", who=(1, 2, 3))
+    joining_says("a different number of partitions; this cluster has 128", who=(1, 2, 3))
     cluster.run("wipe", NEW)
 
 
@@ -78,17 +78,17 @@ def one_with_the_name_of_another():
 def one_with_a_copy_of_anothers_data():
     shutil.rmtree(cluster.data_dir(NEW), ignore_errors=True)
     shutil.copytree(cluster.data_dir(2), cluster.data_dir(NEW))
-    is_refused("it has the id of 'node2'", "[node]", "[node]")
+    is_refused("it has the node ID of 'node2'", "[node]", "[node]")
 
 
 @case
 def one_of_another_cluster():
-    is_refused("another cluster name", "name = local", "name = elsewhere", gives_up=False)
+    is_refused("a different cluster name", "name = local", "name = elsewhere", gives_up=False)
 
 
 @case
 def one_with_another_secret():
-    is_refused("another secret", "secret = shared", "secret = other", gives_up=False)
+    is_refused("a different secret", "secret = shared", "secret = other", gives_up=False)
 
 
 @case

@@ -658,7 +658,7 @@ static void the_ring_is_told_as_a_redis_cluster(void **state)
 
     (void)state;
     EXPECT("CLUSTER SLOTS", "*0\r\n");
-    EXPECT("CLUSTER MYID", "-CLUSTERDOWN there is no ring yet\r\n");
+    EXPECT("CLUSTER MYID", "-CLUSTERDOWN this node has not joined a cluster yet\r\n");
     give_a_ring(&view, &index);
     EXPECT("CLUSTER MYID", "$40\r\n0100000000000000000000000000000000000000\r\n");
     EXPECT("CLUSTER KEYSLOT foo", ":12182\r\n");
