@@ -51,6 +51,15 @@ def the_tool_speaks_tls_and_logs_in():
 
 
 @case
+def cluster_shards_names_the_tls_port():
+    words = subprocess.run(["redis-cli", *TLS, "-p", str(cluster.port(1)), "-a", "open sesame", "CLUSTER", "SHARDS"],
+                           check=True, capture_output=True, text=True, timeout=30).stdout.split()
+    for field in ("port", "tls-port"):
+        equal([int(words[i + 1]) for i, word in enumerate(words) if word == field],
+              [cluster.port(1) + 1, cluster.port(1) + 2], field)
+
+
+@case
 def whoever_has_the_wrong_password_or_none_hears_why():
     says(2, "WRONGPASS", *TLS, "-a", "guess")
     says(1, "NOAUTH", *TLS)

@@ -94,7 +94,7 @@ def one_with_another_secret():
 @case
 def one_that_does_not_run():
     code, text = cluster.clockwise(1, "join", "127.0.0.1:1")
-    assert code == 1 and "its log says" in text, text
+    assert code == 1 and "Its log shows" in text, text
 
 
 @case

@@ -74,7 +74,7 @@ static void print_type(FILE *out, enum counter c)
 static void print_counters_page(FILE *out)
 {
     fputs("# Counters\n\n" GENERATED "Every process of a node keeps its counters in shared memory. "
-                                     "`clockwise-shmdump` prints them, even while\n"
+          "`clockwise-shmdump` prints them, even while\n"
           "the node hangs. [INFO](info.md) shows those that have a `section.field` in the last "
           "column.\n\n"
           "A *counter* rises from zero when its process starts. A *gauge* is a current level. The "
@@ -139,7 +139,7 @@ static void print_section(FILE *out, size_t first)
 static void print_info_page(FILE *out)
 {
     fputs("# INFO fields\n\n" GENERATED "`INFO [SECTION ...]` describes the node that you are "
-                                        "connected to. Without arguments it returns every section\n"
+          "connected to. Without arguments it returns every section\n"
           "except `commandstats` and `latencystats`. `INFO all` includes those two.\n\n"
           "A field covers the whole node unless it says *this worker*, which is the worker that "
           "serves the connection.\n"
