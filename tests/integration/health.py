@@ -135,7 +135,8 @@ def wait_returns_only_after_a_wiped_node_is_rebuilt():
 
 
 cluster.destroy()
-cluster = Cluster(nodes=4, workers=1, options=[*FAST, "sloppy=no", "quorum_patience=100ms"])
+cluster = Cluster(nodes=4, workers=1, options=[
+    *FAST, "sloppy=no", "quorum_patience=100ms", "limits.hint_bytes=0", "limits.repair_interval=1s"])
 
 
 @case
@@ -155,8 +156,16 @@ def the_failing_slots_are_those_whose_requests_fail():
 
 
 @case
-def a_removed_member_is_not_counted():
+def dropped_hints_are_a_reason_until_anti_entropy_has_run():
+    with cluster.redis(1) as r:
+        assert "OK" in r.pipeline([("SET", key, "x") for key in range(50)])
+    becomes(1, 2, "hints were dropped")
     cluster.run("start", 3)
+    becomes(1, 1, "DEGRADED: node4 is down; hints were dropped")
+
+
+@case
+def a_removed_member_is_not_counted():
     cluster.admin(1, "force-remove", "node4")
     cluster.admin(1, "commit", cluster.admin(1, "plan")["plan"])
     becomes(1, 0, "OK: 3 of 3 nodes are up")
