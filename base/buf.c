@@ -47,6 +47,18 @@ uint8_t *buf_reserve(struct buf *b, size_t len)
     size_t want = b->capacity < 256 ? 256 : larger(b->capacity);
     while (want < used + len)
         want = larger(want);
+    /* The allocator grows a large block in place, or moves its pages, instead of copying it. */
+    if (b->start < used && used >= LARGE) {
+        while (want < b->end + len)
+            want = larger(want);
+        uint8_t *grown = realloc(b->data, want);
+
+        if (grown == NULL)
+            return NULL;
+        b->data = grown;
+        b->capacity = want;
+        return b->data + b->end;
+    }
     uint8_t *data = malloc(want);
     if (data == NULL)
         return NULL;

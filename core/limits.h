@@ -94,5 +94,8 @@
 #define LIMIT_WALKED         16
 #define LIMIT_CLIENT_WAITING (16u << 20) /* bytes of those that wait for others of their key */
 #define LIMIT_LINK_OUTPUT    (64u << 20) /* unsent bytes of one link to another worker */
+/* The same with answers. A dropped answer costs its request a timeout, so there is also room for all
+ * that one client may have asked for. */
+#define LIMIT_LINK_ANSWERS (LIMIT_LINK_OUTPUT + LIMIT_CLIENT_OUTPUT)
 
 #endif

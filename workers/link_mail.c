@@ -101,8 +101,9 @@ int link_mail_send(struct link_set *s, uint16_t worker, const struct msg *m)
 {
     if (s->mail_out == NULL || worker >= s->conf.workers)
         return -ERR_UNAVAILABLE;
-    int rc = frame_append_mail(&s->sibling[worker].out, m);
-    if (rc == -ERR_LIMIT && buf_len(&s->sibling[worker].out) > 0) {
+    struct buf *out = &s->sibling[worker].out;
+    int rc = link_queue_admits(out, m) ? frame_append_mail(out, m) : -ERR_LIMIT;
+    if (rc == -ERR_LIMIT && buf_len(out) > 0) {
         s->stats.backed_up++;
         return -ERR_BUSY;
     }
@@ -119,10 +120,9 @@ void link_mail_doubt(struct link_set *s, uint16_t worker)
         s->sibling[worker].doubted_us = loop_now_us(s->loop);
 }
 
-/* Any message is a sign of life: where there is no room for a PONG, others are on their way. */
+/* Any byte is a sign of life: where there is no room for a PONG, others are on their way. */
 static void take_message(struct link_set *s, uint16_t worker, const struct msg *m)
 {
-    s->sibling[worker].doubted_us = 0;
     if (m->kind == MSG_PING)
         (void)link_mail_send(s, worker, &(struct msg){.kind = MSG_PONG});
     else if (m->kind != MSG_PONG)
@@ -179,6 +179,7 @@ static void take_from(struct link_set *s, uint16_t worker)
     }
     if (n <= 0)
         return;
+    s->sibling[worker].doubted_us = 0; /* a large message may take many turns to arrive */
     for (int i = 0; i < 2; i++)
         copy_in(&s->sibling[worker].in, part[i].data, part[i].len);
     mailbox_consume(s->mail_in, worker, (size_t)n);

@@ -15,6 +15,8 @@
 #ifndef CLOCKWISE_WORKERS_LINK_SET_H
 #define CLOCKWISE_WORKERS_LINK_SET_H
 
+#include "base/buf.h"
+#include "core/limits.h"
 #include "core/msg.h"
 #include "core/protocol.h"
 #include "core/ring.h"
@@ -134,5 +136,16 @@ bool link_set_left(const struct link_set *s);
 bool link_set_flushed(const struct link_set *s);
 
 void link_set_stats(const struct link_set *s, struct link_set_stats *out);
+
+/* For the links themselves: set the limit of an outgoing queue to the one that applies to m. False if
+ * the queue is at or beyond that limit already. */
+static inline bool link_queue_admits(struct buf *queue, const struct msg *m)
+{
+    bool answer = m->kind == MSG_GET_DONE || m->kind == MSG_READ_DONE || m->kind == MSG_PUT_DONE ||
+                  m->kind == MSG_MERGED;
+
+    queue->limit = answer ? LIMIT_LINK_ANSWERS : LIMIT_LINK_OUTPUT;
+    return buf_len(queue) < queue->limit;
+}
 
 #endif

@@ -175,9 +175,31 @@ static void test_sign_of_life(void **state)
         text, function, NULL, NULL, NULL                                                           \
     }
 
+static void answers_are_queued_beyond_the_limit_for_requests(void **state)
+{
+    enum { ANSWERS = LIMIT_LINK_OUTPUT / LIMIT_VALUE + 2 };
+    struct family f = {.w = calloc(1, sizeof *f.w)};
+    struct node *a = &f.w->node[0], *b = &f.w->node[1];
+    uint8_t *value = calloc(1, LIMIT_VALUE);
+    struct msg answer = {.kind = MSG_READ_DONE, .u.READ_DONE.object = slice_of(value, LIMIT_VALUE)};
+
+    (void)state;
+    start_family(&f);
+    link_set_sibling_up(a->set, 1, b->conf.incarnation);
+    link_set_sibling_up(b->set, 0, a->conf.incarnation);
+    for (int i = 0; i < ANSWERS; i++)
+        assert_int_equal(link_set_send(a->set, 0, 1, &answer), 0);
+    assert_int_equal(link_set_send(a->set, 0, 1, &(struct msg){.kind = MSG_READ}), -ERR_BUSY);
+    UNTIL(f.w, b->messages == ANSWERS);
+    assert_int_equal(link_set_send(a->set, 0, 1, &(struct msg){.kind = MSG_READ}), 0);
+    free(value);
+    end_family(&f);
+}
+
 int main(void)
 {
     const struct CMUnitTest tests[] = {
+        cmocka_unit_test(answers_are_queued_beyond_the_limit_for_requests),
         TEST("siblings speak through mailboxes, across a restart", test_siblings),
         TEST("what is sent to a sibling that has not started yet waits for it",
              test_siblings_of_the_last_run),
