@@ -183,7 +183,7 @@ static bool part_room(struct call *call, struct pending *p)
         conn_stall(call->conn, CONN_PIPELINE);
         return false;
     }
-    if (!pending_room(&call->clients->pending)) {
+    if (call->clients->turn_over || !pending_room(&call->clients->pending)) {
         conn_stall(call->conn, CONN_BUSY);
         return false;
     }

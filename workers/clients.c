@@ -264,18 +264,21 @@ void clients_reply(struct clients *c, uint64_t token, const struct coord_reply *
         clients_dirty(c, conn);
     if (p->finish != NULL) {
         p->answer(p, part, answer, &p->parts);
-        conn_hold(conn, p);
+        conn_took_part(conn, p, answer);
         if (p->waiting > 0)
             return;
     }
     struct resp_out *out = conn_answer_out(conn, p);
-    size_t before = buf_len(&out->buf);
+    size_t before = resp_len(out);
     uint64_t errors = c->stats.command_errors;
     if (p->finish != NULL)
         p->finish(p, out);
     else
         p->answer(p, part, answer, out);
-    conn_learn_size(conn, buf_len(&out->buf) - before);
+    size_t len = resp_len(out) - before;
+    if (len > LIMIT_VALUE)
+        len = conn_check_reply(conn, out, before);
+    conn_learn_size(conn, len);
     command_ended(conn, p, c->stats.command_errors != errors);
     conn_ready(conn, p);
 }
@@ -360,13 +363,29 @@ static void resume_stalled(struct clients *c)
     }
 }
 
+/* The memory that replies may take in this worker: its share of total_output, or more while the other
+ * workers leave theirs unused. */
+static uint64_t output_allowance(const struct clients *c)
+{
+    const struct engine *e = c->engine;
+    uint64_t share = e->conf.output_total, total = share * e->workers;
+
+    if (c->other_workers_output == NULL)
+        return share;
+    uint64_t others = c->other_workers_output(e->arg);
+    return others + share < total ? total - others : share;
+}
+
 /* Close those that hold the most until the rest is within the limit. Rare, and each round frees at
  * least the average: so a walk over all is no matter. */
 static void enforce_output_total(struct clients *c)
 {
     uint64_t most = c->engine->conf.output_total;
 
-    while (most != 0 && c->output_bytes > most) {
+    if (most == 0 || c->output_bytes <= most)
+        return;
+    most = output_allowance(c);
+    while (c->output_bytes > most) {
         struct conn_list *lists[] = {&c->idle, &c->active};
         struct conn *largest = NULL;
 
@@ -376,9 +395,13 @@ static void enforce_output_total(struct clients *c)
                     largest = conn;
         if (largest == NULL || largest->counted_out == 0)
             return;
+        /* One value is delivered under any limit. */
+        if (conn_holds_one_value(largest) && c->output_bytes - largest->counted_out <= most)
+            return;
         c->stats.slow_readers++;
-        log_warn("clients hold too many unread replies: client %llu is disconnected",
-                 (unsigned long long)largest->id);
+        log_warn("unread replies exceed limits.total_output: disconnecting client %llu (%s), which "
+                 "holds the most (%zu bytes)",
+                 (unsigned long long)largest->id, largest->peer, largest->counted_out);
         conn_close(largest);
     }
 }
@@ -490,6 +513,8 @@ static void tick_due(void *arg)
 
     listen_all(c, true);
     monitor_tick(c);
+    if (c->output_bytes > c->engine->conf.output_total)
+        clients_finish_turn(c); /* other workers may need what this one has borrowed */
     while ((conn = c->active.first) != NULL && now > conn->active_us + TRIM_US && budget-- > 0) {
         conn_trim(conn);
         list_remove(conn);

@@ -100,8 +100,10 @@ struct clients {
     struct walkers walkers[2]; /* short walks, and long ones */
     struct conn *called;       /* the first of their line, whose turn it is now, or NULL */
 
-    size_t input_bytes;     /* memory that the connections hold for commands */
-    size_t output_bytes;    /* and for replies */
+    size_t input_bytes;  /* memory that the connections hold for commands */
+    size_t output_bytes; /* and for replies */
+    /* output_bytes of the node's other workers, called with engine->arg; may be NULL. */
+    uint64_t (*other_workers_output)(void *arg);
     struct conn *favoured;  /* may take memory beyond the limit of all, or NULL */
     uint64_t tls_logged_us; /* when a failed handshake was last named in the log */
     bool pressure;          /* as the engine said at the start of this turn */

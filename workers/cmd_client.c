@@ -102,7 +102,7 @@ void cmd_client_describe(const struct conn *conn, struct resp_out *to)
                                                           : "N",
                 conn->unread.len > 0 ? conn->unread.len : buf_len(&conn->in),
                 conn->in.capacity - buf_len(&conn->in), resp_parse_memory(&conn->parser),
-                conn->out.buf.capacity, conn->out.buf.capacity, buf_len(&conn->out.buf),
+                conn->out.buf.capacity, conn->out.buf.capacity, resp_len(&conn->out),
                 conn->owed - (conn->gather != NULL), /* this command itself does not wait */
                 conn->held, sizeof *conn + conn->counted_in + conn->counted_out,
                 conn->stall == CONN_RUNS ? "r" : "", conn->blocked ? "w" : "",

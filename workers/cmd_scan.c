@@ -18,8 +18,10 @@
 static bool keep_key(struct pending *p, struct key_walk *walk, struct slice key)
 {
     (void)walk;
+    resp_seal_if_large(&p->parts);
     resp_bulk(&p->parts, key);
-    p->sum++;
+    if (++p->sum > 1)
+        conn_check_parts(p);
     return true;
 }
 
@@ -37,7 +39,9 @@ static bool ended_badly(struct pending *p, struct resp_out *out)
         p->failed = true;
         p->error = (struct coord_reply){.status = -ERR_BUSY};
     }
-    if (p->failed)
+    if (p->too_large)
+        conn_refuse_reply(p->conn, out);
+    else if (p->failed)
         call_status(p, &p->error, out);
     return p->failed;
 }
@@ -45,8 +49,7 @@ static bool ended_badly(struct pending *p, struct resp_out *out)
 static void write_keys(struct pending *p, struct resp_out *out)
 {
     resp_array(out, (size_t)p->sum);
-    resp_raw(out, buf_head(&p->parts.buf), buf_len(&p->parts.buf));
-    out->failed |= p->parts.failed;
+    resp_move(out, &p->parts);
 }
 
 static void finish_keys(struct pending *p, struct resp_out *out)
@@ -164,7 +167,7 @@ static void finish_all_keys(struct pending *p, struct resp_out *out)
 
 static bool keep_key_if_room(struct pending *p, struct key_walk *walk, struct slice key)
 {
-    if (buf_len(&p->parts.buf) > LIMIT_CLIENT_OUTPUT / 4)
+    if (resp_len(&p->parts) > LIMIT_CLIENT_OUTPUT / 4)
         return false;
     return keep_up_to_most(p, walk, key);
 }

@@ -50,7 +50,7 @@ void conn_account(struct conn *conn)
 {
     struct clients *c = conn->clients;
     size_t in = conn->in.capacity + resp_parse_memory(&conn->parser) + conn->waits.bytes;
-    size_t out = conn->out.buf.capacity + conn->held;
+    size_t out = conn->out.buf.capacity + conn->out.sealed + conn->held;
 
     c->input_bytes += in - conn->counted_in;
     c->output_bytes += out - conn->counted_out;
@@ -163,10 +163,11 @@ bool conn_flush(struct conn *conn)
     }
     if (alive && conn_reads_too_slowly(conn)) {
         conn->clients->stats.slow_readers++;
-        log_info("client %llu reads too slowly; it is disconnected", (unsigned long long)conn->id);
+        log_info("disconnecting client %llu (%s): its unread replies exceed limits.client_output",
+                 (unsigned long long)conn->id, conn->peer);
         alive = false;
     }
-    if (alive && conn->closing && conn->head == NULL && buf_len(&conn->out.buf) == 0)
+    if (alive && conn->closing && conn->head == NULL && resp_len(&conn->out) == 0)
         alive = false;
     if (!alive) {
         conn_close(conn);

@@ -106,6 +106,26 @@ struct resp_out *conn_answer_out(struct conn *conn, struct pending *p);
 /* A reply had so many bytes: the next will be like it. Up at once, down by halves. */
 void conn_learn_size(struct conn *conn, size_t len);
 
+/* client_output, as it applies to this connection. */
+uint64_t conn_output_limit(const struct conn *conn);
+
+/* For commands that collect their reply in p->parts: if it has outgrown client_output, set p->failed
+ * and p->too_large. The command then ends with conn_refuse_reply(). */
+void conn_check_parts(struct pending *p);
+
+/* Write the error that replaces a reply beyond client_output. */
+void conn_refuse_reply(struct conn *conn, struct resp_out *out);
+
+/* p, a command of many keys, has taken an answer: account for its memory and work. */
+void conn_took_part(struct conn *conn, struct pending *p, const struct coord_reply *answer);
+
+/* A reply has been appended to out->buf when out had `before` bytes. Replaces it by an error if the
+ * connection could not keep it. Returns the bytes of the reply. */
+size_t conn_check_reply(struct conn *conn, struct resp_out *out, size_t before);
+
+/* Is its unsent output one finished reply, no larger than a value may be? */
+bool conn_holds_one_value(const struct conn *conn);
+
 /* Count the bytes that p holds until its turn comes. */
 void conn_hold(struct conn *conn, struct pending *p);
 
@@ -118,7 +138,8 @@ void conn_answered(struct conn *conn, const struct pending *p);
 
 /* Might the answers that are under way be more than the connection may leave unread, if each was as
  * large as a value may be? Then no further value may be asked for, unless it is for the command (p)
- * whose reply is the next to leave: nothing that the client could read first is in its way. */
+ * whose reply is the next to leave: nothing that the client could read first is in its way. A command
+ * of many keys also waits while its unanswered reads could flood the links. */
 bool conn_output_full(const struct conn *conn, const struct pending *p);
 
 /* How many of its commands may wait for their replies. */

@@ -28,6 +28,8 @@ void conn_note_work(struct clients *c, size_t written);
 
 /* conn_output.c. */
 
+/* A reply of len bytes is about to wait: up to one value of it does not count against client_output. */
+void conn_note_reply(struct conn *conn, size_t len);
 /* Bytes of replies that have not been sent. */
 size_t conn_unsent(const struct conn *conn);
 /* What is unsent and what is still to come together: a pipeline of large reads is slowed down before

@@ -136,8 +136,13 @@ static void run_one(struct conn *conn, struct slice unread)
     conn->unread = unread;
     conn->redo = command_run(conn, parser->argc, parser->argv) == CALL_AGAIN;
     conn->unread = slice_of(NULL, 0);
-    size_t now = conn->silent ? before + buf_len(&c->discard.buf) : conn_unsent(conn);
-    conn_note_work(c, now > before ? now - before : 0);
+    if (conn->tail != NULL && conn->tail->ready)
+        conn_hold(conn, conn->tail);
+    size_t now = conn->silent ? before + resp_len(&c->discard) : conn_unsent(conn);
+    size_t written = now > before ? now - before : 0;
+    if (written > CONN_BUFFER_KEEP / 2)
+        conn_note_reply(conn, written);
+    conn_note_work(c, written);
 }
 
 /* Strangers get nothing read from the disk. */
@@ -194,8 +199,6 @@ static size_t run_commands(struct conn *conn, uint8_t *data, size_t len, size_t 
             }
         }
         at += parser->consumed;
-        if (conn->tail != NULL && conn->tail->ready)
-            conn_hold(conn, conn->tail);
         if (conn->owed >= conn_queue_limit(conn))
             conn_stall(conn, CONN_PIPELINE);
         else if (conn_output_high(conn))

@@ -161,11 +161,12 @@ static void fail(struct pending *p, int status)
 static bool enough(struct pending *p, struct key_walk *walk)
 {
     const struct lane *lane = &walk->lane[0];
+    uint64_t half_limit = conn_output_limit(p->conn) / 2;
+    uint64_t most_bytes = half_limit < MOST_BYTES ? half_limit : MOST_BYTES;
 
     if (!walk->setup.resumable || (lane->open && cursor_at(&lane->at) <= walk->setup.cursor))
         return false;
-    return walk->setup.rows == 0 || walk->steps >= MOST_STEPS ||
-           buf_len(&p->parts.buf) > MOST_BYTES;
+    return walk->setup.rows == 0 || walk->steps >= MOST_STEPS || resp_len(&p->parts) > most_bytes;
 }
 
 /* Enter a request of this lane, for which there must be room; returns its token. */

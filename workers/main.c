@@ -398,6 +398,17 @@ static bool engine_writes_unread(void *arg, struct slice key)
     return coord_writes_unread(w->coord, key);
 }
 
+static uint64_t other_workers_output(void *arg)
+{
+    const struct worker *w = arg;
+    uint64_t bytes = 0;
+
+    for (uint16_t i = 0; i < w->workers; i++)
+        if (i != w->index && !w->sibling_restarts[i] && segment_mapped(&w->sibling[i].segment))
+            bytes += counter_get(&w->sibling[i].body->counters, CTR_clients_reply_memory);
+    return bytes;
+}
+
 static void open_clients(struct worker *w)
 {
     char why[ACL_WHY] = "";
@@ -433,6 +444,7 @@ static void open_clients(struct worker *w)
         child_give_up(&w->child, err_is_shortage(users) ? EXIT_START : CONF_EXIT, "%s", why);
     if (rc != 0)
         give_up("clients", rc, NULL);
+    w->clients->other_workers_output = other_workers_output;
 }
 
 static void listen_for_clients(struct worker *w)

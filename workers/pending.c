@@ -65,18 +65,19 @@ struct pending *pending_take(struct pending_table *t)
     p->waiting = 0;
     p->commands = 1;
     p->held = 0;
-    p->ready = p->silent = p->failed = p->write = p->read = false;
+    p->ready = p->silent = p->failed = p->too_large = p->write = p->read = false;
     p->out.failed = p->parts.failed = false;
     p->arg[0] = p->arg[1] = 0;
     p->count = p->issued = 0;
     p->sum = 0;
+    p->largest_answer = p->early_bytes = 0;
     return p;
 }
 
 void pending_release(struct pending_table *t, struct pending *p)
 {
     ASSERT(t->taken_slots > 0 && p->waiting == 0);
-    buf_clear(&p->out.buf);
+    resp_clear(&p->out);
     forget(p);
     if (p->out.buf.capacity > KEEP_ONE || t->kept_bytes + p->out.buf.capacity > KEEP_ALL)
         buf_free(&p->out.buf);

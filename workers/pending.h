@@ -33,10 +33,11 @@ struct pending {
     uint32_t commands;         /* of the pipeline that this stands for */
     size_t held;               /* bytes of `out` that the connection has counted */
     bool ready;
-    bool silent; /* CLIENT REPLY OFF or SKIP: run, but say nothing */
-    bool failed; /* a key of many failed; `error` says how */
-    bool write;  /* the request may change something: how errors are worded */
-    bool read;   /* each of its answers may be as large as a value */
+    bool silent;    /* CLIENT REPLY OFF or SKIP: run, but say nothing */
+    bool failed;    /* a key of many failed; `error` says how */
+    bool too_large; /* the reply has outgrown client_output: an error replaces it */
+    bool write;     /* the request may change something: how errors are worded */
+    bool read;      /* each of its answers may be as large as a value */
     /* For the log of slow commands. */
     uint16_t command; /* index into the command table */
     uint16_t text_size;
@@ -48,14 +49,12 @@ struct pending {
     /* Commands of many keys. */
     uint32_t count, issued;
     int64_t sum;
+    size_t largest_answer; /* bytes of the largest object so far */
+    size_t early_bytes;    /* of the reply, kept outside `parts` until their turn comes */
     struct coord_reply error;
     struct resp_out parts;           /* what the answers said, in the order in which they came */
-    struct buf index;                /* where in `parts` each key's part is: struct pending_part */
+    struct buf index;                /* the command's own state */
     void (*drop)(struct pending *p); /* frees what index refers to; may be NULL */
-};
-
-struct pending_part {
-    size_t offset, len;
 };
 
 struct pending_request {

@@ -4,20 +4,92 @@
 #include <math.h>
 #include <stdarg.h>
 #include <stdio.h>
+#include <stdlib.h>
 
 /* A type, up to 20 digits with a sign, the line end. */
 #define HEADER_SIZE 24
 
 void resp_init(struct resp_out *out)
 {
-    buf_init(&out->buf, 0);
-    out->protocol = 2;
-    out->failed = false;
+    *out = (struct resp_out){.protocol = 2};
+}
+
+static void drop_first_chunk(struct resp_out *out)
+{
+    struct resp_chunk *chunk = out->first;
+
+    out->first = chunk->next;
+    out->sealed -= buf_len(&chunk->buf);
+    buf_free(&chunk->buf);
+    free(chunk);
+}
+
+void resp_clear(struct resp_out *out)
+{
+    while (out->first != NULL)
+        drop_first_chunk(out);
+    buf_clear(&out->buf);
 }
 
 void resp_free(struct resp_out *out)
 {
+    while (out->first != NULL)
+        drop_first_chunk(out);
     buf_free(&out->buf);
+}
+
+static void link_chunks(struct resp_out *out, struct resp_chunk *first, struct resp_chunk *last,
+                        size_t len)
+{
+    *(out->first != NULL ? &out->last->next : &out->first) = first;
+    out->last = last;
+    out->sealed += len;
+}
+
+void resp_seal(struct resp_out *out)
+{
+    struct buf *b = &out->buf;
+    struct resp_chunk *chunk = buf_len(b) > 0 ? malloc(sizeof *chunk) : NULL;
+
+    if (chunk == NULL)
+        return;
+    /* The limits count the bytes of a chunk, so it must not keep much spare room. */
+    uint8_t *smaller = b->capacity - b->end > b->end / 4 ? realloc(b->data, b->end) : NULL;
+    if (smaller != NULL) {
+        b->data = smaller;
+        b->capacity = b->end;
+    }
+    *chunk = (struct resp_chunk){.buf = *b};
+    link_chunks(out, chunk, chunk, buf_len(b));
+    buf_init(b, 0);
+}
+
+void resp_move(struct resp_out *out, struct resp_out *from)
+{
+    resp_seal_if_large(from);
+    if (from->first != NULL) {
+        resp_seal(out);
+        out->failed |= buf_len(&out->buf) > 0;
+        link_chunks(out, from->first, from->last, from->sealed);
+        from->first = NULL;
+        from->sealed = 0;
+    }
+    resp_raw(out, buf_head(&from->buf), buf_len(&from->buf));
+    buf_clear(&from->buf);
+    out->failed |= from->failed;
+    resp_seal_if_large(out);
+}
+
+void resp_consume(struct resp_out *out, size_t len)
+{
+    if (out->first == NULL) {
+        buf_consume(&out->buf, len);
+        return;
+    }
+    buf_consume(&out->first->buf, len);
+    out->sealed -= len;
+    if (buf_len(&out->first->buf) == 0)
+        drop_first_chunk(out);
 }
 
 static uint8_t *reserve(struct resp_out *out, size_t len)

@@ -6,16 +6,58 @@
 
 #include "base/buf.h"
 
+/* A buffer of this many bytes is sealed and linked instead of grown or copied. */
+#define RESP_CHUNK ((size_t)256 << 10)
+
+/* A sealed buffer: nothing is appended to it any more. */
+struct resp_chunk {
+    struct resp_chunk *next;
+    struct buf buf;
+};
+
 /* Where replies go. failed: there was no memory and something is missing; the connection must be
  * closed. The buffer is owned. */
 struct resp_out {
-    struct buf buf;
-    uint8_t protocol; /* 2 or 3 */
+    struct buf buf;                  /* the newest bytes; writers append here */
+    struct resp_chunk *first, *last; /* older bytes, oldest first; only after a seal or a move */
+    size_t sealed;                   /* bytes in the chunks that have not been consumed */
+    uint8_t protocol;                /* 2 or 3 */
     bool failed;
 };
 
 void resp_init(struct resp_out *out);
 void resp_free(struct resp_out *out);
+
+static inline size_t resp_len(const struct resp_out *out)
+{
+    return out->sealed + buf_len(&out->buf);
+}
+
+/* Turn out->buf into a chunk, so that appending never copies these bytes again. Afterwards out->buf
+ * no longer holds the whole output. Without memory nothing changes. */
+void resp_seal(struct resp_out *out);
+
+static inline void resp_seal_if_large(struct resp_out *out)
+{
+    if (buf_len(&out->buf) >= RESP_CHUNK)
+        resp_seal(out);
+}
+
+/* Append everything in `from` and leave it empty. Copies less than RESP_CHUNK bytes. */
+void resp_move(struct resp_out *out, struct resp_out *from);
+
+/* The oldest bytes that are contiguous, and dropping up to that many of them. */
+static inline struct slice resp_head(const struct resp_out *out)
+{
+    const struct buf *b = out->first != NULL ? &out->first->buf : &out->buf;
+
+    return slice_of(buf_head(b), buf_len(b));
+}
+
+void resp_consume(struct resp_out *out, size_t len);
+
+/* Drop all bytes but keep the memory of out->buf. */
+void resp_clear(struct resp_out *out);
 
 /* Bytes as they are, already in the protocol. */
 void resp_raw(struct resp_out *out, const void *data, size_t len);

@@ -97,7 +97,7 @@ static bool find_other(const struct engine *e, uint16_t slot, uint16_t *member, 
 /* Libraries send a single command again that is answered MOVED, but some do not send one of a pipeline. */
 static bool is_alone(const struct conn *conn)
 {
-    return conn->owed == 0 && buf_len(&conn->out.buf) == 0 &&
+    return conn->owed == 0 && resp_len(&conn->out) == 0 &&
            conn->unread.len == conn->parser.consumed;
 }
 

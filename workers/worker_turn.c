@@ -206,8 +206,10 @@ static bool before_sleep(void *arg)
         worker_seg_count(&w->seg, CTR_loop_turns, 1);
         worker_seg_count(&w->seg, CTR_loop_busy, busy);
         worker_seg_latency(&w->seg, WORKER_HIST_LOOP_TURN, busy);
-        if (w->clients != NULL)
+        if (w->clients != NULL) {
             activity_spike(&w->clients->activity, ACTIVITY_EVENT_LOOP, w->engine.wall_ms, busy);
+            counter_set(&w->seg.body->counters, CTR_clients_reply_memory, w->clients->output_bytes);
+        }
         w->turn_started_us = 0;
     }
     return false;

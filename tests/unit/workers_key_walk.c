@@ -122,7 +122,7 @@ static void spread(void)
         for (uint32_t r = 0; r < REPLICAS; r++)
             k->at[r] = k->exists != (r == missed_by);
         if (k->exists) {
-            snprintf(text, sizeof text, "SET %s v\r\n", k->name);
+            snprintf(text, sizeof text, "SET %.20s v\r\n", k->name);
             put_text(fd, text);
             assert_string_equal(got(fd), "+OK\r\n");
         }

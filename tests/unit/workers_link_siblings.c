@@ -1,4 +1,5 @@
 /* Siblings speak through real mailboxes, across restarts. */
+#include "base/err.h"
 #include "tests/unit/link_kit.h"
 #include "tests/unit/shm_kit.h"
 

@@ -152,7 +152,7 @@ static void a_client_that_reads_is_not_dropped_however_sizes_vary(void **state)
                 fake_deliver(fake, 0);
             loop_turn(loop, 0);
             assert_int_equal(fake->clients->stats.slow_readers, 0);
-            assert_true(buf_len(&conn->out.buf) + conn->held <= (20u << 20) + LARGE + 12);
+            assert_true(resp_len(&conn->out) + conn->held <= (20u << 20) + LARGE + 12);
             ssize_t n = read(fd, sink, LARGE);
             received += n > 0 ? (size_t)n : 0;
         }
@@ -252,8 +252,173 @@ static void a_reply_that_is_too_large_is_given_up_before_it_is_whole(void **stat
     uint64_t before = fake->gets;
     put_text(fd,
              "MGET large large large large large large large large large large large large\r\n");
-    assert_string_equal(got(fd), "closed");
+    assert_non_null(strstr(got(fd), "(4194304 bytes, limits.client_output)"));
     assert_int_equal(fake->gets - before, 4);
+    EXPECT("PING", "+PONG\r\n");
+}
+
+/* Read `want` bytes of replies. */
+static void receive(char *to, size_t want)
+{
+    size_t received = 0;
+
+    for (int i = 0; i < 1000000 && received < want; i++) {
+        while (fake->queued > 0)
+            fake_deliver(fake, fake->queued - 1); /* the last key is answered first */
+        loop_turn(loop, 0);
+        ssize_t n = read(fd, to + received, want - received);
+        received += n > 0 ? (size_t)n : 0;
+    }
+    assert_int_equal(received, want);
+}
+
+static void put_mget(int keys, const char *key)
+{
+    struct buf text = {0};
+
+    buf_printf(&text, "MGET");
+    for (int i = 0; i < keys; i++)
+        buf_printf(&text, " %s", key);
+    buf_append(&text, "\r\n", 3);
+    put_text(fd, (const char *)buf_head(&text));
+    buf_free(&text);
+}
+
+static void a_large_mget_is_read_over_many_turns_and_never_copied_as_a_whole(void **state)
+{
+    enum { LARGE = 1 << 20, KEYS = 40 };
+    struct conn *conn = fake->clients->active.first;
+
+    (void)state;
+    set_large(LARGE);
+    put_mget(KEYS, "large");
+    for (int i = 0; i < 1000 && fake->gets < KEYS; i++) {
+        uint64_t before = fake->gets;
+
+        loop_turn(loop, 10000);
+        /* Clients that have waited get a time slice of their own in the same turn. */
+        assert_in_range(fake->gets - before, 0, 2 * LIMIT_TURN_OUTPUT / LARGE);
+    }
+    assert_int_equal(fake->gets, KEYS);
+    assert_true(resp_len(&conn->out) > (size_t)(KEYS - 4) * LARGE);
+    assert_true(conn->out.buf.capacity < (size_t)2 * LARGE);
+    for (const struct resp_chunk *c = conn->out.first; c != NULL; c = c->next)
+        assert_true(c->buf.capacity < (size_t)2 * LARGE);
+}
+
+static void values_that_arrive_in_reverse_order_are_replied_in_the_order_of_the_keys(void **state)
+{
+    enum { LARGE = 300000 };
+    struct resp_out want;
+    char *value = malloc(LARGE);
+
+    (void)state;
+    memset(value, 'x', LARGE);
+    set_large(LARGE);
+    EXPECT("MSET a 1 b 22", "+OK\r\n");
+    fake->defer = true;
+    resp_init(&want);
+    for (int round = 0; round < 3; round++) {
+        put_text(fd, "MGET a large none b large large a\r\nPING\r\n");
+        resp_array(&want, 7);
+        for (const char *key = "aL-bLLa"; *key != 0; key++) {
+            if (*key == '-')
+                resp_null(&want);
+            else
+                resp_bulk(&want, *key == 'L' ? slice_of(value, LARGE)
+                                             : slice_str(*key == 'a' ? "1" : "22"));
+        }
+        resp_simple(&want, "PONG");
+    }
+    char *replies = malloc(resp_len(&want));
+    receive(replies, resp_len(&want));
+    assert_memory_equal(replies, buf_head(&want.buf), resp_len(&want));
+    assert_int_equal(fake->clients->active.first->held, 0);
+    resp_free(&want);
+    free(replies);
+    free(value);
+}
+
+static void an_mget_of_large_values_keeps_few_reads_in_flight(void **state)
+{
+    enum { LARGE = 4 << 20 };
+
+    (void)state;
+    set_large(LARGE);
+    fake->defer = true;
+    put_mget(30, "large");
+    turn();
+    assert_int_equal(fake->queued, 16);
+    while (fake->queued > 0)
+        fake_deliver(fake, fake->queued - 1);
+    turn();
+    assert_in_range(fake->queued, 1, LIMIT_LINK_OUTPUT / 4 / LARGE);
+    fake_deliver(fake,
+                 fake->queued - 1); /* the client leaves while this value waits for its turn */
+}
+
+static void too_many_siblings_for_client_output_are_refused_by_that_name(void **state)
+{
+    enum { LARGE = 5 << 20 };
+    char *request = malloc(LARGE + 100);
+    int len = sprintf(request, "*3\r\n$6\r\nCW.PUT\r\n$1\r\nk\r\n$%d\r\n", LARGE);
+
+    (void)state;
+    memset(request + len, 'x', LARGE);
+    memcpy(request + len + LARGE, "\r\n", 3);
+    for (int sibling = 0; sibling < 2; sibling++) {
+        for (size_t at = 0, all = (size_t)len + LARGE + 2; at < all; turn()) {
+            ssize_t n = write(fd, request + at, all - at);
+            at += n > 0 ? (size_t)n : 0;
+        }
+        assert_non_null(strstr(got(fd), "context"));
+    }
+    fake->engine.conf.output_limit = 1 << 20;
+    put_text(fd, "PING\r\nCW.GET k\r\nPING\r\n");
+    assert_string_equal(
+        got(fd), "+PONG\r\n-ERR reply exceeds maximum allowed size (1048576 bytes, "
+                 "limits.client_output): ask for less at a time, or raise the limit\r\n+PONG\r\n");
+    free(request);
+}
+
+static void the_largest_value_passes_both_ways_with_the_shares_of_64_workers(void **state)
+{
+    char *reply = malloc(LIMIT_VALUE + 12);
+
+    (void)state;
+    fake->engine.conf.input_total = (256 << 20) / 64;
+    fake->engine.conf.output_total = (512 << 20) / 64;
+    set_large(LIMIT_VALUE);
+    put_text(fd, "GET large\r\n");
+    receive(reply, LIMIT_VALUE + 12);
+    EXPECT("PING", "+PONG\r\n");
+    free(reply);
+}
+
+static uint64_t used_by_others;
+
+static uint64_t other_workers_output(void *arg)
+{
+    (void)arg;
+    return used_by_others;
+}
+
+static void a_worker_borrows_the_output_budget_that_others_leave_unused(void **state)
+{
+    (void)state;
+    set_large(1 << 20);
+    fake->engine.workers = 8;
+    fake->engine.conf.output_total = 2 << 20;
+    fake->clients->other_workers_output = other_workers_output;
+    used_by_others = 1 << 20;
+    put_mget(12, "large");
+    for (int i = 0; i < 1000 && fake->gets < 12; i++)
+        loop_turn(loop, 10000);
+    assert_int_equal(fake->clients->stats.connected, 1);
+    used_by_others = 8 << 20;
+    clients_finish_turn(fake->clients);
+    turn();
+    assert_int_equal(fake->clients->stats.connected, 0);
 }
 
 #define T(name) cmocka_unit_test_setup_teardown(name, setup, teardown)
@@ -269,6 +434,12 @@ int main(void)
         T(reads_under_way_could_fill_the_limit_and_not_more),
         T(one_turn_reads_so_many_bytes_for_all_clients_together_and_the_next_goes_on),
         T(a_reply_that_is_too_large_is_given_up_before_it_is_whole),
+        T(a_large_mget_is_read_over_many_turns_and_never_copied_as_a_whole),
+        T(values_that_arrive_in_reverse_order_are_replied_in_the_order_of_the_keys),
+        T(an_mget_of_large_values_keeps_few_reads_in_flight),
+        T(too_many_siblings_for_client_output_are_refused_by_that_name),
+        T(the_largest_value_passes_both_ways_with_the_shares_of_64_workers),
+        T(a_worker_borrows_the_output_budget_that_others_leave_unused),
     };
 
     return cmocka_run_group_tests_name("a client that reads slowly", tests, NULL, NULL);
