@@ -120,11 +120,13 @@ void change_agreed(struct antientropyd *a, uint32_t partition)
     a->copied.step[partition] = step;
     repair_seg_publish_copied(&a->repair, &a->copied);
     if (ring_change_is_lost(&a->view, old_list(a, partition)))
-        log_info("partition %u: all its replicas were removed, there is nothing to wait for",
-                 partition);
+        log_info(
+            "partition %u: all its previous replicas were removed, so there is no data to stream",
+            partition);
     else
         log_info("partition %u: %s", partition,
-                 step == STEP_WHOLE ? "filled" : "nothing was missed on the way");
+                 step == STEP_WHOLE ? "streaming is complete"
+                                    : "caught up on the writes made during streaming");
 }
 
 void change_received(struct antientropyd *a, uint32_t partition, uint64_t keys, uint64_t bytes)

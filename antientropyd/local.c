@@ -153,7 +153,7 @@ static void on_voice(void *arg, uint32_t events)
     if (v->wire.fd < 0)
         return;
     if (rc < 0) {
-        log_error("worker %u sends what cannot be understood", v->worker);
+        log_error("worker %u sent a malformed message", v->worker);
         hang_up(v);
         return;
     }

@@ -70,7 +70,7 @@ static void say_status(struct antientropyd *a)
     if (a->view.epoch == 0)
         child_status(&a->child, "waiting for the ring");
     else if (not_whole > 0)
-        child_status(&a->child, "filling: %" PRIu64 " replicas are not whole", not_whole);
+        child_status(&a->child, "rebuilding: %" PRIu64 " replicas are out of sync", not_whole);
     else if (working > 0)
         child_status(&a->child, "comparing");
     else
@@ -136,7 +136,7 @@ static void on_reload(void *arg)
     }
     log_setup(a->child.process_name, (enum log_level)conf_log_level(&a->conf));
     if (read_tls(a, &tls, why) != 0) {
-        log_error("reload: the certificates in use stay: %s", why);
+        log_error("reload: keeping the current TLS certificates: %s", why);
         return;
     }
     peers_set_tls(a->peers, tls);
@@ -202,7 +202,7 @@ static void give_way(struct antientropyd *a)
 {
     a->may_idle = cpu_can_idle();
     if (!cpu_background())
-        log_warn("cannot give way to others: %s", strerror(errno));
+        log_warn("cannot lower the scheduling priority: %s", strerror(errno));
 }
 
 int main(int argc, char **argv)
@@ -217,14 +217,14 @@ int main(int argc, char **argv)
     give_way(a);
     a->loop = loop_new();
     if (a->loop == NULL)
-        give_up("start", -ERR_NOMEM, "no event loop");
+        give_up("start", -ERR_NOMEM, "cannot create the event loop");
     if (aside_open(&a->toucher, a->loop) != 0)
-        give_up("start", -ERR_LIMIT, "no descriptor");
+        give_up("start", -ERR_LIMIT, "cannot create an eventfd");
     a->started_us = clock_mono_us();
     rand_seed(&a->rand, rand_id());
     open_segments(a);
     if (vnodes_init(&a->vnodes, a->conf.node.data_dir, a->conf.q_bits) != 0)
-        give_up("start", -ERR_NOMEM, "no memory for a table of partitions");
+        give_up("start", -ERR_NOMEM, "cannot allocate the partition table");
     a->touch_known = store_touch_load(a->conf.node.data_dir, &a->seen_epoch, &a->seen_ms) == 0;
     open_connections(a);
     child_attach(&a->child, a->loop, &child_ops, a);

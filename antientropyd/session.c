@@ -266,11 +266,11 @@ static void tell(struct session *s, const struct exchange_stats *stats, bool agr
     a->told.there += stats->news_there;
     a->told.dead += stats->dead;
     if (agreed && mended > 0)
-        log_debug("partition %" PRIu32 ": %" PRIu64 " keys taken over, %" PRIu64 " given, %" PRIu64
-                  " dropped; the same as %s now",
+        log_debug("partition %" PRIu32 ": %" PRIu64 " keys received, %" PRIu64 " sent, %" PRIu64
+                  " dropped; now in sync with %s",
                   s->partition, stats->news_here, stats->news_there, stats->dead, name);
     else if (!agreed && exchange_error(s->exchange) == -ERR_FORMAT)
-        log_error("partition %" PRIu32 ": %s breaks the rules of the exchange", s->partition, name);
+        log_error("partition %" PRIu32 ": %s violated the repair protocol", s->partition, name);
     else if (!agreed)
         log_debug("partition %" PRIu32 " with %s: %s", s->partition, name,
                   err_text(exchange_error(s->exchange)));
@@ -753,8 +753,8 @@ static void give_way(struct session *s, uint64_t us)
     uint32_t partition = s->partition;
     struct node_id peer = s->peer_id;
 
-    log_notice("partition %" PRIu32 ": an exchange moves hardly anything while another replica "
-               "waits; that one goes first",
+    log_notice("partition %" PRIu32 ": aborting a slow repair session because another replica "
+               "is waiting",
                partition);
     exchange_abort(s->exchange, -ERR_TIMEOUT);
     settle(s);
@@ -778,8 +778,8 @@ void session_tick(struct antientropyd *a)
         }
         if (s->state == SESSION_FREE || now - s->heard_us < SILENT_US)
             continue;
-        log_warn("partition %" PRIu32 ": nothing heard for %u s, exchange given up", s->partition,
-                 SILENT_US / 1000000);
+        log_warn("partition %" PRIu32 ": no reply for %u s; aborting the repair session",
+                 s->partition, SILENT_US / 1000000);
         if (s->state == SESSION_ASKING) {
             give_up(s, -ERR_TIMEOUT);
         } else {

@@ -72,9 +72,10 @@ void standing_clocks(struct antientropyd *a, uint32_t partition, uint64_t vnode,
     if (clocks != EXCHANGE_CLOCKS_DIFFER)
         return;
     if (a->clocks_us == 0 || now - a->clocks_us > TOLD_US)
-        log_error("the clocks of this node and %s differ by more than %u s: deletes are kept until "
-                  "they do not",
-                  i == RING_NO_OWNER ? "?" : a->view.members[i].name, HORIZON_SLACK_MS / 1000);
+        log_error(
+            "the clocks of this node and %s differ by more than %u s: tombstones are kept until "
+            "they agree; check NTP",
+            i == RING_NO_OWNER ? "?" : a->view.members[i].name, HORIZON_SLACK_MS / 1000);
     doubt_clocks(a);
 }
 
@@ -192,7 +193,8 @@ void standing_heard(struct antientropyd *a, uint32_t partition,
         review(a, partition, vnode);
     } else if (vnode->standing == STANDING_AWAY && a->touch_known &&
                a->seen_epoch == a->view.epoch && clock_mono_us() - a->started_us > ALONE_US) {
-        log_notice("partition %u: no other replica can be reached; this one serves as it is",
+        log_notice("partition %u: no other replica is reachable; serving from this one, which may "
+                   "be stale",
                    partition);
         ask_whole(a, partition, vnode->vnode);
     }
@@ -247,15 +249,15 @@ static void tell(struct antientropyd *a, uint64_t not_whole)
     uint64_t now = clock_mono_us();
 
     if (now - a->told.since_us >= TELL_US && a->told.here + a->told.there + a->told.dead > 0) {
-        log_info("mended: %" PRIu64 " keys taken over, %" PRIu64 " given, %" PRIu64 " dropped",
+        log_info("repaired: %" PRIu64 " keys received, %" PRIu64 " sent, %" PRIu64 " dropped",
                  a->told.here, a->told.there, a->told.dead);
         a->told.here = a->told.there = a->told.dead = 0;
         a->told.since_us = now;
     }
     if (not_whole == 0 && (a->told.not_whole > 0 || a->told.made_whole))
-        log_notice("all replicas of this node are whole");
+        log_notice("all replicas on this node are in sync");
     else if (not_whole > a->told.not_whole)
-        log_notice("%" PRIu64 " replicas of this node lack something: being filled", not_whole);
+        log_notice("%" PRIu64 " replicas on this node are incomplete; rebuilding them", not_whole);
     a->told.not_whole = not_whole;
     a->told.made_whole = false;
 }

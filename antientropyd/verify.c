@@ -52,9 +52,9 @@ static bool tell_worker(struct antientropyd *a, uint32_t partition, const struct
 void verify_report(struct antientropyd *a, uint32_t partition, const struct position *pos,
                    enum repair_damage what)
 {
-    static const char *const texts[] = {"a record is damaged",
-                                        "a leaf of its tree does not fit its rows",
-                                        "an index by time or a hint is damaged"};
+    static const char *const texts[] = {
+        "a record is damaged", "a Merkle leaf does not match its rows",
+        "the expiry index, the tombstone index or a hint is damaged"};
 
     if (!tell_worker(a, partition, pos, what))
         return;
@@ -73,7 +73,7 @@ static void hear_suspects(struct antientropyd *a)
         if (partitions[i] < a->vnodes.partitions) {
             a->vnodes.info[partitions[i]].suspect = true;
             counter_add(a->counters, CTR_verify_damaged, 1);
-            log_error("vnode %" PRIu32 ": the process before this one has died of reading it",
+            log_error("vnode %" PRIu32 ": the previous antientropyd crashed while reading it",
                       partitions[i]);
         }
 }
@@ -102,8 +102,7 @@ static void next_partition(struct antientropyd *a)
     a->verify_partition = 0;
     counter_add(a->counters, CTR_verify_passes, 1);
     if (!a->verified_once)
-        log_info("every record has been read and checked once: %" PRIu64 " records, %" PRIu64
-                 " damaged",
+        log_info("verified every record: %" PRIu64 " records, %" PRIu64 " damaged",
                  counter_get(a->counters, CTR_verify_rows),
                  counter_get(a->counters, CTR_verify_damaged));
     a->verified_once = true;

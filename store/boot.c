@@ -32,7 +32,7 @@ void boot_read_id(char out[BOOT_ID])
     out[got] = 0;
     out[strcspn(out, "\n")] = 0;
     if (out[0] == 0)
-        log_warn("%s cannot be read: vnodes will take new IDs after every unclean shutdown",
+        log_warn("%s cannot be read: vnodes will take new ids after every unclean shutdown",
                  source);
 }
 

@@ -158,7 +158,9 @@ int commits_load(struct commits *c, const char *journal_dir, struct commits_jour
         err = take_entries(c, path, bytes, got, out);
     free(bytes);
     if (err == -ERR_CORRUPT || err == -ERR_LIMIT || err == -ERR_IO) {
-        log_error("%s is damaged: older copies of vnodes may go unnoticed this time", path);
+        log_error(
+            "%s is damaged: this start cannot detect a vnode that was restored from an old copy",
+            path);
         err = 0;
     }
     if (err != 0 && err != -ERR_NOTFOUND)

@@ -398,7 +398,7 @@ static void replace(struct flush *f)
     int err = vnode_replace(v, f->conf->vnode);
 
     if (err != 0 && err != -ERR_DISKFULL)
-        check_panic("vnode %" PRIu32 ": it is damaged and cannot be replaced: %s", v->partition,
+        check_panic("vnode %" PRIu32 " is damaged and cannot be replaced: %s", v->partition,
                     err_text(err));
     if (err == 0 && v->env != NULL) {
         lmdb_env_make_room(v->env, SALVAGE_ROOM * bytes); /* nobody reads it yet */
@@ -461,7 +461,8 @@ void flush_work(struct vnode *v, const struct flush_conf *conf)
     if (err == -ERR_VERSION || err == -ERR_INVAL)
         err = -ERR_CORRUPT; /* LMDB met what it never wrote */
     if (err != 0 && err != -ERR_DISKFULL && err != -ERR_CORRUPT)
-        check_panic("vnode %" PRIu32 ": write-back failed: %s", v->partition, err_text(err));
+        check_panic("vnode %" PRIu32 ": flush failed: %s; check the disk", v->partition,
+                    err_text(err));
     if (err != -ERR_CORRUPT)
         flush_note_next_times(v);
     v->work.err = err;

@@ -119,7 +119,7 @@ int flush_replace_bucket(struct flush *f, const struct position *pos, struct sli
     }
     err = weigh_bucket(f, pos, after, &new);
     if (err != 0)
-        check_panic("an object in the write buffer is damaged: memory fault");
+        check_panic("an object in the write buffer is damaged; check the machine's memory");
     if (after.len > 0)
         err = lmdb_write_put(f->v->env, LMDB_DATA, flush_position(pos),
                              bucket_pack(after, &f->reader));

@@ -37,7 +37,8 @@ static int commit(struct salvage *s)
 
     s->rows = s->bytes = 0;
     if (err != 0 && err != -ERR_DISKFULL) /* the new file must not be used any more */
-        check_panic("vnode %" PRIu32 ": write-back failed: %s", s->f->v->partition, err_text(err));
+        check_panic("vnode %" PRIu32 ": flush failed: %s; check the disk", s->f->v->partition,
+                    err_text(err));
     s->saved += err == 0 ? rows : 0;
     return err;
 }
@@ -80,6 +81,7 @@ void flush_salvage(struct flush *f)
     else if (s.rows > 0)
         lmdb_write_abort(v->env);
     lmdb_ruin_close(&v->work.ruin);
-    log_notice("vnode %" PRIu32 ": %" PRIu64 " sound records were saved from the damaged file%s%s",
+    log_notice("vnode %" PRIu32 ": %" PRIu64
+               " intact records were salvaged from the damaged file%s%s",
                v->partition, s.saved, err != 0 ? ", then: " : "", err != 0 ? err_text(err) : "");
 }

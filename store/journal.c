@@ -356,7 +356,7 @@ static int first_segment(struct journal *j)
     j->sequence = err == 0 ? conf->next_sequence : conf->next_sequence - 1;
     if (err != -ERR_DISKFULL)
         return err;
-    log_error("disk full: writes are refused until there is room");
+    log_error("disk full: refusing writes until space is free");
     j->full = true;
     j->current = (struct journal_file){.fd = -1};
     find_reserve(j);

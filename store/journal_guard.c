@@ -102,6 +102,6 @@ void journal_guard_arm(const struct journal_guard *g)
     if (fd >= 0)
         close(fd);
     if (!written || rename(fresh, g->token) != 0)
-        log_warn("cannot write %s: if this worker is killed, its vnodes will take new IDs",
+        log_warn("cannot write %s: if this worker is killed, its vnodes will take new ids",
                  g->token);
 }

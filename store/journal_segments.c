@@ -31,7 +31,7 @@ static int list_push(struct retired_list *list, struct retired item)
 void journal_note_full(struct journal *j)
 {
     if (!j->full)
-        log_error("disk full: writes are refused until there is room");
+        log_error("disk full: refusing writes until space is free");
     j->full = true;
 }
 
@@ -169,7 +169,7 @@ int journal_prepare(struct journal *j, const struct journal_leisure *caller)
         j->preparing = j->claimed = false;
         if (err == 0) {
             if (j->full)
-                log_notice("there is room again: journal goes on");
+                log_notice("disk space is available again: accepting writes");
             j->next = made;
             j->sequence = sequence;
             j->full = false;

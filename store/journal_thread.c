@@ -115,7 +115,7 @@ static bool find_segment(struct journal *j, uint64_t need)
         err = journal_file_recycle(&made, j->dir, j->conf.worker, j->reserve_path, sequence,
                                    j->reserve_bytes);
         if (err == 0)
-            log_warn("disk full: journal goes on in its reserve");
+            log_warn("disk full: the journal now uses its reserve segment, for deletes only");
     } else {
         use_reserve = false;
     }

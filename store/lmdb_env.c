@@ -237,8 +237,8 @@ static bool follows_newest(struct lmdb_env *e, MDB_txn *txn)
 static int lose_lock(const struct lmdb_env *e)
 {
     if (!e->foreign)
-        check_panic("vnode %u: its lock.mdb does not fit its data.mdb, something has been written "
-                    "over it: a new start makes it anew",
+        check_panic("vnode %u: lock.mdb was overwritten and no longer matches data.mdb; the worker "
+                    "recreates it when it restarts",
                     e->partition);
     return -ERR_AGAIN;
 }

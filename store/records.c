@@ -47,7 +47,7 @@ void engine_mend_indexes(struct store *s, struct vnode *v)
 {
     if (is_asked(v, VNODE_INDEX))
         return;
-    log_error("vnode %u: its indexes by time are made anew, hints that are damaged dropped",
+    log_error("vnode %u: rebuilding the expiry and tombstone indexes, and dropping damaged hints",
               v->partition);
     engine_submit(s, v, VNODE_INDEX);
 }

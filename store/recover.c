@@ -330,7 +330,7 @@ int recover_journal(struct store *s, const char *dir, uint32_t worker, struct jo
         err = renew_vnodes_of(s, worker, VNODE_RENEW, true);
     } else if (err == 0 && cut) {
         log_notice("journal of worker %u: %s, so the newest records may be lost; its vnodes take "
-                   "new IDs",
+                   "new ids",
                    worker, cut_reason(failed, same_boot));
         err = renew_vnodes_of(s, worker, early ? VNODE_RENEW : VNODE_NEW_ID, true);
     }

@@ -245,8 +245,8 @@ int store_verify(struct store *s, uint32_t partition, const struct position *pos
     if (rc == -ERR_CORRUPT)
         engine_damaged(s, v, ENGINE_BAD_RECORD);
     else if (what == REPAIR_BAD_LEAF)
-        engine_damaged(s, v, "rows are missing from a leaf of its tree");
+        engine_damaged(s, v, "rows are missing from a Merkle leaf");
     else if (rc == -ERR_NOTFOUND)
-        engine_damaged(s, v, "a row is there that is not found by its position");
+        engine_damaged(s, v, "a lookup does not find a row that a scan finds");
     return 0;
 }

@@ -37,7 +37,8 @@ static uint64_t last_taken(const char *data_dir, const uint8_t *bytes, size_t le
         return load_le64(bytes);
     if (!any_vnodes(data_dir))
         return 0;
-    log_error("%s/starts is missing or damaged: start numbers go on from the clock", data_dir);
+    log_error("%s/starts is missing or damaged: deriving the start number from the clock",
+              data_dir);
     return clock_wall_ms() / 1000;
 }
 

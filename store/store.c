@@ -28,7 +28,7 @@ static void wake_loop(void *arg)
     if (!atomic_exchange(&s->armed, false))
         return;
     if (write(s->event_fd, &one, sizeof one) != sizeof one && errno != EAGAIN)
-        check_panic("cannot write an event descriptor");
+        check_panic("cannot write to an eventfd");
 }
 
 static void need_segment(void *arg)
@@ -364,7 +364,7 @@ int store_witness_dot(struct store *s, uint32_t partition, struct dot seen)
 
     if (v == NULL || v->renewing || seen.vnode != v->id || seen.n < v->next_n)
         return 0;
-    log_error("vnode %u: a peer knows a dot that was never issued here: restored from an old copy?",
+    log_error("vnode %u: rollback detected: a peer has a dot that this vnode never issued",
               partition);
     v->renewing = true;
     engine_submit(s, v, VNODE_RENEW);

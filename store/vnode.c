@@ -179,7 +179,8 @@ static int open_or_create(struct vnode *v, const struct vnode_conf *conf, bool c
             return err;
         found->quarantined = true;
     } else if (expected) {
-        log_error("vnode %" PRIu32 " is missing: its folder is gone", v->partition);
+        log_error("vnode %" PRIu32 " is missing: its directory is gone; creating an empty one",
+                  v->partition);
         found->lost = true;
     } else if (!create) {
         return -ERR_NOTFOUND;
@@ -202,12 +203,12 @@ static int recognise(struct vnode *v, const struct vnode_conf *conf,
     if (err != 0)
         return err;
     if (expected->id != meta->id)
-        what = "other id expected";
+        what = "its .id file names another id";
     else if (inode != meta->inode || birth_ns != meta->birth_ns)
         what = "its file is a copy";
     else if (commits < expected->commits ||
              commits < commits_least(conf->commits, v->partition, meta->id))
-        what = "its file is older than it was";
+        what = "its file was rolled back";
     if (what == NULL)
         return 0;
     log_error("vnode %" PRIu32 " is not the one that was last open here (%s): it takes a new id",
@@ -261,7 +262,7 @@ static int open_steps(struct vnode *v, const struct vnode_conf *conf, bool creat
         return err;
     err = load_leaves(v);
     if (err == -ERR_CORRUPT) {
-        log_error("vnode %" PRIu32 " has damaged leaf hashes: it takes a new id", v->partition);
+        log_error("vnode %" PRIu32 " has damaged Merkle leaves: it takes a new id", v->partition);
         vnode_take_new_id(&v->work.meta, STANDING_MISSING);
         found->renewed = true;
         v->want |= VNODE_RENEW | VNODE_REBUILD;

@@ -197,7 +197,7 @@ def an_older_copy_of_a_vnode_takes_a_new_id_and_no_acknowledged_write_vanishes()
             with open(copy, "rb") as f, open(data_file(p), "r+b") as g:
                 g.truncate()
                 g.write(f.read())
-    equal(restart_and_look(three, "its file is older than it was"), set(partitions), "vnodes with new ids")
+    equal(restart_and_look(three, "its file was rolled back"), set(partitions), "vnodes with new ids")
     after = {key: b"after" for key in list(NEW)[:100]}
     put(three, 1, after)
     for k in (1, 2, 3):
@@ -241,7 +241,7 @@ def a_damaged_row_in_an_index_by_time_is_found_and_made_anew_without_another_id(
         flip(data_file(p), m.start() + 20)
     three.run("start", 1)
     eventually("the worker to make the index anew", lambda: re.search(
-        f"vnode {p}: its indexes by time are made anew", three.log(1)[mark:]))
+        f"vnode {p}: rebuilding the expiry and tombstone indexes", three.log(1)[mark:]))
     equal(ids(three, 1), before, "vnode ids")
     equal(get(three, 1, [f"expiring:{i}" for i in range(KEYS)]).count(b"value"), KEYS, "values")
 
@@ -298,7 +298,7 @@ def lock_files_that_are_overwritten_cost_each_worker_a_new_start_and_no_vnode_it
             return False
 
     def deaths():
-        return re.findall(r"^worker-\d+: PANIC: vnode \d+: its lock.mdb does not fit", three.log(2)[mark:], re.M)
+        return re.findall(r"^worker-\d+: PANIC: vnode \d+: lock.mdb was overwritten", three.log(2)[mark:], re.M)
 
     eventually("the workers to start again", lambda: serves() and len(deaths()) == three.workers)
     eventually("the node to serve", lambda: three.ready(2) and serves())

@@ -61,7 +61,7 @@ def receipts_are_no_keys():
 def a_node_that_has_been_filled_knows_old_requests_by_itself():
     for verb in ("kill", "wipe", "start"):
         cluster.run(verb, 3)
-    said = "all replicas of this node are whole"
+    said = "all replicas on this node are in sync"
     eventually("node 3 is whole", lambda: said in cluster.log(3))
     for k in (1, 2):
         cluster.run("kill", k)
