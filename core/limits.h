@@ -50,6 +50,10 @@
 #define LIMIT_DATAGRAM  1400                        /* bytes of one gossip datagram */
 #define LIMIT_MSG_DEPTH 8                           /* nesting of one message */
 
+/* Shared memory for the mailboxes of a node: this much for each worker, and at least the second. */
+#define LIMIT_MAIL_PER_WORKER (2u << 20)
+#define LIMIT_MAIL_SMALL_NODE (16u << 20)
+
 /* Bytes of a write buffer that is copied for a comparison of replicas; a larger one is written back. */
 #define LIMIT_OVERLAY (1u << 20)
 

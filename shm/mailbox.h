@@ -75,6 +75,13 @@
 struct mailbox_out; /* worker P's outgoing rings */
 struct mailbox_in;  /* worker C's incoming ends */
 
+/* The size of each ring in a node of so many workers: the largest, up to the default, that keeps all
+ * rings within the budget of core/limits.h. The total grows linearly with the workers. */
+size_t mailbox_ring_size(uint32_t workers);
+
+/* The size of one mail-P.seg with such rings; 0 for a single worker, which has none. */
+size_t mailbox_segment_bytes(uint32_t workers);
+
 /* Make and publish mail-SELF.seg with `workers` rings of ring_bytes (a power of two between the two
  * bounds above) and try to attach the siblings' worker segments; those that are not there yet are
  * found by mailbox_out_refresh(). `mine` is this worker's own segment, open for writing: it names

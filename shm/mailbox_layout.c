@@ -46,6 +46,26 @@ struct segment_spec mailbox_spec(uint32_t index, uint32_t workers, uint32_t ring
     };
 }
 
+size_t mailbox_ring_size(uint32_t workers)
+{
+    size_t rings = (size_t)workers * (workers - 1), size = MAILBOX_RING_DEFAULT;
+    size_t budget = (size_t)workers * LIMIT_MAIL_PER_WORKER;
+
+    if (budget < LIMIT_MAIL_SMALL_NODE)
+        budget = LIMIT_MAIL_SMALL_NODE;
+    while (rings * size > budget)
+        size /= 2;
+    ASSERT(size >= MAILBOX_RING_MIN);
+    return size;
+}
+
+size_t mailbox_segment_bytes(uint32_t workers)
+{
+    uint32_t ring_bits = (uint32_t)__builtin_ctzll(mailbox_ring_size(workers));
+
+    return workers < 2 ? 0 : mailbox_spec(0, workers, ring_bits).length;
+}
+
 int mailbox_check(struct segment *s)
 {
     const struct mailbox_body *body = segment_body(s);

@@ -153,8 +153,8 @@ static int make_file(struct segment *s, const char *path)
         return refuse_errno(s, "cannot make it");
     int failed = posix_fallocate(fd, 0, (off_t)s->length);
     if (failed != 0) {
-        errno = failed;
-        err = refuse_errno(s, "cannot allocate its space");
+        err = refuse(s, err_from_errno(failed), "cannot allocate %zu bytes for %s: %s", s->length,
+                     s->path, strerror(failed));
         goto out;
     }
     if (fstat(fd, &st) != 0) {

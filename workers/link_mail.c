@@ -8,8 +8,6 @@
 #include <string.h>
 #include <unistd.h>
 
-#define RING_BYTES (1u << 20)
-
 static void on_wake(void *arg, uint32_t events)
 {
     struct link_set *s = arg;
@@ -28,9 +26,9 @@ int link_mail_open(struct link_set *s)
     if (s->conf.runtime_dir == NULL || s->conf.seg == NULL || s->conf.workers < 2)
         return 0;
     int rc = mailbox_out_open(&s->mail_out, s->conf.runtime_dir, s->conf.worker, s->conf.workers,
-                              RING_BYTES, s->conf.seg, why);
+                              mailbox_ring_size(s->conf.workers), s->conf.seg, why);
     if (rc != 0) {
-        log_error("mailboxes: %s", why);
+        log_error("cannot create the mailboxes in %s: %s", s->conf.runtime_dir, why);
         return rc;
     }
     rc = mailbox_in_open(&s->mail_in, s->conf.runtime_dir, s->conf.worker, s->conf.workers,
@@ -94,7 +92,7 @@ static void push(struct link_set *s, uint16_t worker)
         buf_consume(out, (size_t)n);
     }
     if (buf_len(out) == 0)
-        buf_shrink(out, RING_BYTES);
+        buf_shrink(out, MAILBOX_RING_DEFAULT);
 }
 
 int link_mail_send(struct link_set *s, uint16_t worker, const struct msg *m)

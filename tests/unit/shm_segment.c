@@ -137,7 +137,7 @@ static void a_file_that_cannot_grow_is_an_error_and_not_a_signal(void **state)
     int err = segment_create(&w, kit_dir, "ring.seg", &spec, 7);
     assert_int_equal(setrlimit(RLIMIT_FSIZE, &before), 0);
     assert_true(err == -ERR_DISKFULL || err == -ERR_IO);
-    assert_non_null(strstr(w.why, "cannot allocate its space"));
+    assert_non_null(strstr(w.why, "cannot allocate"));
     assert_false(segment_mapped(&w));
     refused(-ERR_NOTFOUND, "");
 }

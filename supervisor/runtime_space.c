@@ -1,0 +1,80 @@
+/* The size of the runtime directory. Runs in the supervisor before the first child. */
+#include "supervisor/runtime_space.h"
+
+#include "base/err.h"
+#include "shm/mailbox.h"
+#include "shm/repair_seg.h"
+
+#include <inttypes.h>
+#include <stdio.h>
+#include <sys/stat.h>
+#include <sys/statvfs.h>
+#include <unistd.h>
+
+#define MIB ((uint64_t)1 << 20)
+
+/* node.seg, ring.seg, gossip.seg, the fixed part of repair.seg, and small files. */
+#define FIXED_BYTES MIB
+
+/* For each worker: rounding to pages, and its small files. */
+#define WORKER_SLACK_BYTES ((uint64_t)16 << 10)
+
+uint64_t runtime_space_needed(const struct conf *c)
+{
+    uint64_t partitions = c->cluster.partitions;
+    uint64_t worker = mailbox_segment_bytes(c->node.workers) + sizeof(struct worker_body) +
+                      partitions * sizeof(struct worker_vnode) + WORKER_SLACK_BYTES;
+    uint64_t repair = partitions * LIMIT_REPLICAS * sizeof(struct repair_row);
+
+    /* A restarted process creates its segments before its predecessor's are released. */
+    return (c->node.workers + 1) * worker + 2 * repair + FIXED_BYTES;
+}
+
+static uint64_t bytes_of(const char *path)
+{
+    struct stat st;
+
+    return stat(path, &st) == 0 ? (uint64_t)st.st_blocks * 512 : 0;
+}
+
+/* Returns the bytes of the segments that stay until their writers replace them. */
+static uint64_t remove_stale(const struct conf *c)
+{
+    static const char *const others[] = {"node", "ring", "gossip", "repair"};
+    const char *dir = c->node.runtime_dir;
+    char path[SEGMENT_PATH_MAX];
+    uint64_t kept = 0;
+
+    for (uint32_t i = 0; i < LIMIT_WORKERS; i++) {
+        snprintf(path, sizeof path, "%s/mail-%" PRIu32 ".seg", dir, i);
+        unlink(path);
+        snprintf(path, sizeof path, "%s/worker-%" PRIu32 ".seg", dir, i);
+        if (i >= c->node.workers)
+            unlink(path);
+        kept += bytes_of(path);
+    }
+    for (size_t i = 0; i < sizeof others / sizeof *others; i++) {
+        snprintf(path, sizeof path, "%s/%s.seg", dir, others[i]);
+        kept += bytes_of(path);
+    }
+    return kept;
+}
+
+int runtime_space_prepare(const struct conf *c, char *error, size_t error_size)
+{
+    uint64_t reused = remove_stale(c), needed = runtime_space_needed(c);
+    struct statvfs fs;
+
+    /* Some file systems, such as ramfs, have no size. */
+    if (statvfs(c->node.runtime_dir, &fs) != 0 || fs.f_blocks == 0)
+        return 0;
+    uint64_t available = (uint64_t)fs.f_bavail * fs.f_frsize + reused;
+    if (available >= needed)
+        return 0;
+    snprintf(error, error_size,
+             "runtime_dir %s has %" PRIu64 " MiB free, but the node needs %" PRIu64
+             " MiB there with workers = %" PRIu32
+             ": enlarge that file system, choose another runtime_dir, or use fewer workers",
+             c->node.runtime_dir, available / MIB, (needed + MIB - 1) / MIB, c->node.workers);
+    return -ERR_DISKFULL;
+}

@@ -1,0 +1,17 @@
+/* Does the runtime directory have room for the node's shared memory? */
+#ifndef CLOCKWISE_SUPERVISOR_RUNTIME_SPACE_H
+#define CLOCKWISE_SUPERVISOR_RUNTIME_SPACE_H
+
+#include "conf/conf.h"
+
+#include <stddef.h>
+
+/* Bytes that the node takes there at most, also while a worker is being replaced. */
+uint64_t runtime_space_needed(const struct conf *c);
+
+/* Remove the segments of an earlier run that no process will read, and check the free space. Call it
+ * with the directory locked, before any child starts. 0, or -ERR_DISKFULL with the directory, the sizes
+ * and what to do in error. Blocks. */
+int runtime_space_prepare(const struct conf *c, char *error, size_t error_size);
+
+#endif
