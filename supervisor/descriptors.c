@@ -4,16 +4,14 @@
 #include "base/err.h"
 #include "base/log.h"
 #include "core/ring.h"
+#include "ipc/fd_budget.h"
+#include "ipc/sockaddr.h"
 
 #include <inttypes.h>
 #include <stdio.h>
+#include <string.h>
 #include <sys/resource.h>
 #include <unistd.h>
-
-enum {
-    OF_A_VNODE = 3,  /* LMDB: the file, the file again for synchronous writes, the lock file */
-    OF_A_WORKER = 24 /* journal, segments, sockets, a few clients; and one for each worker */
-};
 
 static bool exists(const struct conf *c, const char *what)
 {
@@ -23,21 +21,85 @@ static bool exists(const struct conf *c, const char *what)
     return access(path, F_OK) == 0;
 }
 
-/* The most vnodes that any worker is sure to open. */
-static uint32_t most_vnodes(const struct conf *c)
+static bool is_own_address(const char *address)
 {
-    uint32_t count[LIMIT_WORKERS] = {0}, most = 0;
-    bool all = c->cluster.seeds.count == 0 && !exists(c, "ring");
+    struct sockaddr_storage a;
+    socklen_t len = sockaddr_make(address, 0, &a);
+    int fd = socket(a.ss_family, SOCK_DGRAM | SOCK_CLOEXEC, 0);
+    bool bound = fd >= 0 && bind(fd, (struct sockaddr *)&a, len) == 0;
+
+    if (fd >= 0)
+        close(fd);
+    return bound;
+}
+
+/* Does the node receive what is sent to this numeric address? */
+static bool listens_on(const struct conf *c, const char *address)
+{
+    bool everywhere =
+        strcmp(c->cluster_address, "0.0.0.0") == 0 || strcmp(c->cluster_address, "::") == 0;
+
+    return everywhere ? is_own_address(address) : strcmp(c->cluster_address, address) == 0;
+}
+
+/* Is this node one of its own seeds? Blocks while names are resolved. */
+static bool is_seed(const struct conf *c)
+{
+    for (uint32_t i = 0; i < c->cluster.seeds.count; i++) {
+        const struct conf_endpoint *seed = &c->cluster.seeds.at[i];
+        char found[CONF_BINDS][LIMIT_ADDR];
+        const char *why;
+
+        if (seed->port != c->node.gossip_port)
+            continue;
+        if (strcmp(seed->address, conf_announced(c)) == 0)
+            return true;
+        for (int k = sockaddr_resolve(seed->address, found, CONF_BINDS, &why); k > 0; k--)
+            if (listens_on(c, found[k - 1]))
+                return true;
+    }
+    return false;
+}
+
+/* The budget of the worker that needs the most. `founders` nodes, this one among them, are about to
+ * bootstrap a ring; 0: the vnodes on disk are all that is known. Others are assumed to be like this node. */
+static struct fd_budget budget_of(const struct conf *c, uint32_t founders)
+{
+    uint32_t mapped[LIMIT_WORKERS] = {0}, on_disk[LIMIT_WORKERS] = {0};
+    uint32_t nodes = c->cluster.seeds.count > 0 ? c->cluster.seeds.count : 1;
+    struct fd_budget b = {.workers = c->node.workers,
+                          .addresses = c->listen.count,
+                          .peer_workers = (nodes - 1) * c->node.workers};
 
     for (uint32_t p = 0; p < c->cluster.partitions; p++) {
+        uint16_t worker = ring_worker_of(p, (uint16_t)c->node.workers);
         char name[32];
-        uint32_t *mine = &count[ring_worker_of(p, (uint16_t)c->node.workers)];
 
         snprintf(name, sizeof name, "vnodes/%" PRIu32, p);
-        if ((all || exists(c, name)) && ++*mine > most)
-            most = *mine;
+        if (++mapped[worker] > b.partitions)
+            b.partitions = mapped[worker];
+        if (exists(c, name) && ++on_disk[worker] > b.vnodes)
+            b.vnodes = on_disk[worker];
     }
-    return most;
+    if (founders > 0) {
+        uint32_t copies = conf_replicas(c) < founders ? conf_replicas(c) : founders;
+        uint32_t share = (b.partitions * copies + founders - 1) / founders;
+
+        b.vnodes = share > b.vnodes ? share : b.vnodes;
+    }
+    return b;
+}
+
+static struct fd_budget expected_budget(const struct conf *c, uint64_t limit)
+{
+    if (exists(c, "ring"))
+        return budget_of(c, 0);
+    if (c->cluster.seeds.count == 0)
+        return budget_of(c, 1);
+    struct fd_budget founder = budget_of(c, c->cluster.seeds.count);
+
+    /* Resolving the seeds may take long, so it is done only if the start depends on it. */
+    return fd_budget_minimum(&founder) <= limit || is_seed(c) ? founder : budget_of(c, 0);
 }
 
 int descriptors_raise(const struct conf *c, char *error, size_t error_size)
@@ -49,22 +111,26 @@ int descriptors_raise(const struct conf *c, char *error, size_t error_size)
     limit.rlim_cur = limit.rlim_max;
     if (setrlimit(RLIMIT_NOFILE, &limit) != 0 && getrlimit(RLIMIT_NOFILE, &limit) != 0)
         return 0;
-    uint32_t vnodes = most_vnodes(c);
-    uint64_t needed = (uint64_t)vnodes * OF_A_VNODE + OF_A_WORKER + c->node.workers;
     uint64_t have = limit.rlim_cur;
+    struct fd_budget budget = expected_budget(c, have);
+    uint64_t needed = fd_budget_minimum(&budget);
 
     if (have < needed) {
         snprintf(error, error_size,
                  "the limit of open files (ulimit -n) is %" PRIu64 ", but a worker needs %" PRIu64
-                 " for its %" PRIu32 " of %" PRIu32 " partitions, and one for each client "
-                 "(max_clients is %" PRIu32 "): raise it with ulimit -Hn, or LimitNOFILE= of the "
-                 "systemd unit, or set more workers",
-                 have, needed, vnodes, c->cluster.partitions, c->node.max_clients);
+                 " for its %" PRIu32 " of %" PRIu32
+                 " partitions and its links, plus one for each client "
+                 "(max_clients is %" PRIu32
+                 "): raise the limit with ulimit -Hn or with LimitNOFILE= in the "
+                 "systemd unit, or use more workers",
+                 have, needed, budget.vnodes, c->cluster.partitions, c->node.max_clients);
         return -ERR_NOFILES;
     }
-    if ((have - needed) * c->node.workers < c->node.max_clients)
-        log_warn("the limit of open files (ulimit -n) is %" PRIu64 ": enough for %" PRIu64
-                 " clients, not for max_clients, which is %" PRIu32,
-                 have, (have - needed) * c->node.workers, c->node.max_clients);
+    uint64_t clients = fd_budget_clients(&budget, have);
+    if (clients < c->node.max_clients && clients * c->node.workers < c->node.max_clients)
+        log_warn("the limit of open files (ulimit -n) is %" PRIu64
+                 ": the node will accept about %" PRIu64
+                 " clients, although max_clients is %" PRIu32,
+                 have, clients * c->node.workers, c->node.max_clients);
     return 0;
 }

@@ -7,8 +7,9 @@
 #include <stddef.h>
 
 /* Raise the limit as far as it goes. 0, or -ERR_NOFILES with what to do in error if a worker could not open the
- * vnodes that it is sure to have: those on disk, or all in a node that founds a ring of its own. Others it gets
- * from the ring later. Too few for max_clients is a warning in the log. Blocks for the data directory. */
+ * vnodes that it is sure to have: those on disk, or its share of a ring that this node bootstraps. Others it gets
+ * from the ring later. Too few for max_clients is a warning in the log. Blocks for the data directory,
+ * and may resolve the seeds. */
 int descriptors_raise(const struct conf *c, char *error, size_t error_size);
 
 #endif

@@ -36,7 +36,7 @@ struct activity_slow {
     uint32_t argc;
     uint32_t cut; /* bytes of the first argument that are not in text */
     char text[ACTIVITY_TEXT];
-    char address[72], name[64];
+    char address[112], name[64];
 };
 
 enum activity_event { ACTIVITY_EVENT_COMMAND, ACTIVITY_EVENT_LOOP, ACTIVITY_EVENTS };

@@ -66,7 +66,7 @@ int clients_open(struct clients **out, struct loop *loop, struct engine *engine)
     resp_init(&c->discard);
     activity_init(&c->activity);
     monitor_open(&c->monitor);
-    c->listening = true;
+    c->capacity = UINT64_MAX;
     c->hook.before_sleep = before_sleep;
     c->hook.arg = c;
     loop_hook(loop, &c->hook);
@@ -95,6 +95,8 @@ void clients_close(struct clients *c)
 }
 
 /* --- accepting --- */
+
+static void update_listeners(struct clients *c);
 
 static void set_options(const struct clients *c, int fd)
 {
@@ -147,17 +149,30 @@ static uint64_t siblings_clients(struct clients *c)
     return e->siblings_clients == NULL ? 0 : e->siblings_clients(e->arg, c->stats.connected);
 }
 
-struct conn *clients_adopt(struct clients *c, int fd, enum clients_port port)
+static void turn_away(struct clients *c, int fd)
 {
     static const char full[] = "-ERR max number of clients reached\r\n";
 
+    c->stats.rejected++;
+    /* The socket is new and empty: this cannot block. Under TLS it would only confuse. */
+    if ((c->engine->conf.tls == NULL || conn_is_unix_socket(fd)) &&
+        send(fd, full, sizeof full - 1, MSG_NOSIGNAL | MSG_DONTWAIT) < 0)
+        log_debug("a rejected client had already disconnected");
+    close(fd);
+}
+
+struct conn *clients_adopt(struct clients *c, int fd, enum clients_port port)
+{
     if (c->stats.connected + siblings_clients(c) >= c->engine->conf.max_clients) {
-        c->stats.rejected++;
-        /* The socket is new and empty: this cannot block. Under TLS it would only confuse. */
-        if (c->engine->conf.tls == NULL &&
-            send(fd, full, sizeof full - 1, MSG_NOSIGNAL | MSG_DONTWAIT) < 0)
-            log_debug("a client over the limit was already gone");
-        close(fd);
+        turn_away(c, fd);
+        return NULL;
+    }
+    if (c->stats.connected >= c->capacity) {
+        log_limited(&c->capacity_log, LOG_WARN,
+                    "rejecting a client: the limit of open files (ulimit -n) leaves this worker "
+                    "room for %llu clients",
+                    (unsigned long long)c->capacity);
+        turn_away(c, fd);
         return NULL;
     }
     set_options(c, fd);
@@ -175,6 +190,8 @@ struct conn *clients_adopt(struct clients *c, int fd, enum clients_port port)
     c->stats.connected++;
     c->cluster_clients += port == CLIENTS_WORKER;
     siblings_clients(c);
+    if (c->stats.connected >= c->capacity)
+        update_listeners(c);
     return conn;
 }
 
@@ -194,21 +211,44 @@ static void accept_ready(void *arg, uint32_t events)
     }
 }
 
-static void listen_all(struct clients *c, bool on)
+/* The kernel may give most connections of a shared listener to one worker. So a full worker leaves those
+ * listeners to the others, and turns clients away there only when all workers are full. */
+static void update_listeners(struct clients *c)
 {
-    if (c->draining)
-        on = false;
-    if (c->listening == on)
-        return;
-    c->listening = on;
+    c->yielding = c->stats.connected >= c->capacity && c->room_elsewhere != NULL &&
+                  c->room_elsewhere(c->engine->arg);
     for (uint32_t i = 0; i < c->listener_count; i++) {
         struct clients_listener *l = &c->listeners[i];
 
-        if (!on)
+        if (c->draining || (c->yielding && l->port == CLIENTS_FRONT))
             loop_remove(c->loop, &l->watch);
-        else if (loop_add(c->loop, &l->watch, l->fd, EPOLLIN | EPOLLEXCLUSIVE, accept_ready, l))
-            c->listening = false; /* tried again by the next tick */
+        else if (l->watch.events == 0) /* after a failure the next tick tries again */
+            (void)loop_add(c->loop, &l->watch, l->fd, EPOLLIN | EPOLLEXCLUSIVE, accept_ready, l);
     }
+}
+
+void clients_set_capacity(struct clients *c, uint64_t capacity)
+{
+    struct conn_list *lists[] = {&c->idle, &c->active};
+    uint64_t surplus = c->stats.connected > capacity ? c->stats.connected - capacity : 0;
+    uint64_t closed = 0;
+
+    c->capacity = capacity;
+    for (int l = 0; l < 2; l++)
+        for (struct conn *conn = lists[l]->first; conn != NULL && closed < surplus;
+             conn = conn->next) {
+            if (conn->owed > 0 || conn->stall != CONN_RUNS || resp_len(&conn->out) > 0 ||
+                buf_len(&conn->in) > 0)
+                continue;
+            conn_doom(conn);
+            closed++;
+        }
+    if (closed > 0)
+        log_limited(
+            &c->capacity_log, LOG_WARN,
+            "disconnecting %llu idle clients: the store and the links need their descriptors; "
+            "raise the limit of open files (ulimit -n)",
+            (unsigned long long)closed);
 }
 
 int clients_listen(struct clients *c, int fd, enum clients_port port)
@@ -462,6 +502,8 @@ void clients_forget(struct clients *c, struct conn *conn)
     c->stats.connected--;
     c->cluster_clients -= conn->port == CLIENTS_WORKER;
     siblings_clients(c);
+    if (c->yielding)
+        update_listeners(c);
 }
 
 struct conn *clients_find(const struct clients *c, uint64_t id)
@@ -511,7 +553,7 @@ static void tick_due(void *arg)
     struct conn *conn, *next;
     int budget = TICK_BATCH;
 
-    listen_all(c, true);
+    update_listeners(c);
     monitor_tick(c);
     if (c->output_bytes > c->engine->conf.output_total)
         clients_finish_turn(c); /* other workers may need what this one has borrowed */
@@ -536,8 +578,8 @@ static void tick_due(void *arg)
 void clients_drain(struct clients *c)
 {
     conn_run_arrivals(c);
-    listen_all(c, false);
     c->draining = true;
+    update_listeners(c);
     for (struct conn *conn = c->active.first; conn != NULL; conn = conn->next)
         conn_finish(conn);
     for (struct conn *conn = c->idle.first; conn != NULL; conn = conn->next)

@@ -3,6 +3,7 @@
 #ifndef CLOCKWISE_WORKERS_CLIENTS_H
 #define CLOCKWISE_WORKERS_CLIENTS_H
 
+#include "base/log.h"
 #include "core/object.h"
 #include "ipc/loop.h"
 #include "ipc/wire.h"
@@ -19,7 +20,7 @@
 #define CLIENTS_SCRATCH      (64u << 10) /* bytes of one read */
 #define CLIENTS_ARRIVED      (16u << 10) /* bytes of earlier reads that may wait for it */
 #define CLIENTS_BUCKETS      4096        /* of the index by id */
-#define CLIENTS_LISTENERS    4
+#define CLIENTS_LISTENERS    17
 #define CLIENTS_HANDSHAKE_MS 10000u
 
 /* Which listening socket a connection came through. */
@@ -86,7 +87,11 @@ struct clients {
 
     struct clients_listener listeners[CLIENTS_LISTENERS];
     uint32_t listener_count;
-    bool listening;
+    uint64_t capacity; /* connections for which this worker has descriptors */
+    /* Is another worker of the node below its capacity? Called with engine->arg; may be NULL. */
+    bool (*room_elsewhere)(void *arg);
+    bool yielding; /* full: other workers accept on the shared listeners */
+    struct log_limit capacity_log;
     bool draining;
     uint32_t cluster_clients; /* connections to worker ports */
 
@@ -129,6 +134,10 @@ void clients_close(struct clients *c);
 /* Accept connections from a listening socket (not blocking, shared with other workers; not owned).
  * -ERR_LIMIT, -ERR_NOMEM. */
 int clients_listen(struct clients *c, int fd, enum clients_port port);
+
+/* Hold at most so many connections; further ones are turned away. If there are more already, those
+ * that have been idle longest are closed. */
+void clients_set_capacity(struct clients *c, uint64_t capacity);
 
 /* Serve a connected socket; takes the descriptor over, also on error. Returns the connection or
  * NULL. */

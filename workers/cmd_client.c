@@ -82,6 +82,19 @@ enum call_result cmd_client_no_touch(struct call *call)
 
 /* --- lists --- */
 
+static const char *flags_of(const struct conn *conn)
+{
+    bool local = conn->unix_socket;
+
+    if (conn->closing)
+        return local ? "cU" : "c";
+    if (monitor_is_watcher(conn->clients, conn))
+        return local ? "OU" : "O";
+    if (conn->no_evict)
+        return local ? "Ue" : "e";
+    return local ? "U" : "N";
+}
+
 void cmd_client_describe(const struct conn *conn, struct resp_out *to)
 {
     char local[CONN_ADDRESS];
@@ -95,11 +108,7 @@ void cmd_client_describe(const struct conn *conn, struct resp_out *to)
                 "redir=-1 resp=%u lib-name=%s lib-ver=%s\n",
                 (unsigned long long)conn->id, conn->peer, local, conn->wire.fd, conn->name,
                 (unsigned long long)((now - conn->created_us) / 1000000u),
-                (unsigned long long)((now - conn->active_us) / 1000000u),
-                conn->closing                             ? "c"
-                : monitor_is_watcher(conn->clients, conn) ? "O"
-                : conn->no_evict                          ? "e"
-                                                          : "N",
+                (unsigned long long)((now - conn->active_us) / 1000000u), flags_of(conn),
                 conn->unread.len > 0 ? conn->unread.len : buf_len(&conn->in),
                 conn->in.capacity - buf_len(&conn->in), resp_parse_memory(&conn->parser),
                 conn->out.buf.capacity, conn->out.buf.capacity, resp_len(&conn->out),

@@ -10,6 +10,7 @@
 #include <stdio.h>
 #include <stdlib.h>
 #include <sys/socket.h>
+#include <sys/un.h>
 #include <unistd.h>
 
 #define CONN_MAGIC 0xc0221ec7u
@@ -179,6 +180,26 @@ bool conn_flush(struct conn *conn)
 
 /* --- addresses --- */
 
+/* The path that the listener of a Unix socket is bound to. False for any other socket. */
+static bool unix_address(int fd, char out[CONN_ADDRESS])
+{
+    struct sockaddr_un address = {0};
+    socklen_t len = sizeof address;
+
+    if (getsockname(fd, (struct sockaddr *)&address, &len) != 0 || address.sun_family != AF_UNIX ||
+        address.sun_path[0] == 0)
+        return false;
+    snprintf(out, CONN_ADDRESS, "%.*s:0", (int)sizeof address.sun_path, address.sun_path);
+    return true;
+}
+
+bool conn_is_unix_socket(int fd)
+{
+    char address[CONN_ADDRESS];
+
+    return unix_address(fd, address);
+}
+
 typedef int name_fn(int fd, struct sockaddr *address, socklen_t *len);
 
 static void address_of(int fd, name_fn *name, char out[CONN_ADDRESS])
@@ -197,7 +218,8 @@ static void address_of(int fd, name_fn *name, char out[CONN_ADDRESS])
 
 void conn_local_address(const struct conn *conn, char out[CONN_ADDRESS])
 {
-    address_of(conn->wire.fd, getsockname, out);
+    if (!unix_address(conn->wire.fd, out))
+        address_of(conn->wire.fd, getsockname, out);
 }
 
 /* --- beginning and end --- */
@@ -212,7 +234,9 @@ struct conn *conn_open(struct clients *c, int fd, enum clients_port port, uint64
     }
     conn->magic = CONN_MAGIC;
     wire_init(&conn->wire, fd);
-    address_of(fd, getpeername, conn->peer);
+    conn->unix_socket = unix_address(fd, conn->peer);
+    if (!conn->unix_socket)
+        address_of(fd, getpeername, conn->peer);
     conn->clients = c;
     conn->port = port;
     conn->id = id;
@@ -222,7 +246,8 @@ struct conn *conn_open(struct clients *c, int fd, enum clients_port port, uint64
     conn->told.losses = c->engine->losses;
     conn->created_us = conn->active_us = conn->sent_us = c->engine->now_us;
     const struct engine_conf *conf = &c->engine->conf;
-    if ((conf->tls != NULL && wire_secure(&conn->wire, conf->tls, true) != 0) ||
+    if ((conf->tls != NULL && !conn->unix_socket &&
+         wire_secure(&conn->wire, conf->tls, true) != 0) ||
         loop_add(c->loop, &conn->watch, fd, EPOLLIN, conn_event, conn) != 0) {
         wire_close(&conn->wire);
         acl_user_unref(conn->user);

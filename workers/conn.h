@@ -8,8 +8,8 @@
 
 #define CONN_NAME 128
 
-/* "[address]:port" and the final 0. */
-#define CONN_ADDRESS (LIMIT_ADDR + 8)
+/* "[address]:port", or "path:0" of a Unix socket, and the final 0. */
+#define CONN_ADDRESS 112
 
 /* Why no further command of this connection is run just now. */
 enum conn_stall {
@@ -37,6 +37,7 @@ struct conn {
                                 others must go, first */
     uint64_t id;
     enum clients_port port;
+    bool unix_socket;        /* never under TLS, as in Redis */
     char peer[CONN_ADDRESS]; /* "address:port" of the client */
 
     /* Requests. */
@@ -90,6 +91,8 @@ struct conn {
 
 /* Take a connected, non-blocking socket over. NULL without memory (the descriptor is closed). */
 struct conn *conn_open(struct clients *c, int fd, enum clients_port port, uint64_t id);
+
+bool conn_is_unix_socket(int fd);
 
 /* Where the next immediate reply of this connection goes, after those that it owes. */
 struct resp_out *conn_out(struct conn *conn);

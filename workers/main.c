@@ -445,14 +445,23 @@ static void open_clients(struct worker *w)
     if (rc != 0)
         give_up("clients", rc, NULL);
     w->clients->other_workers_output = other_workers_output;
+    w->clients->room_elsewhere = worker_files_room_elsewhere;
+    worker_files_update(w);
 }
 
 static void listen_for_clients(struct worker *w)
 {
-    int rc = clients_listen(w->clients, child_fd(&w->child, "front"), CLIENTS_FRONT);
+    int rc = 0, local = child_fd(&w->child, "unix");
 
-    if (rc == 0)
-        rc = clients_listen(w->clients, child_fd(&w->child, "client"), CLIENTS_WORKER);
+    _Static_assert(CLIENTS_LISTENERS >= 2 * CONF_BINDS + 1,
+                   "two for each address, and the Unix socket");
+    for (unsigned i = 0; rc == 0 && child_fd_at(&w->child, "front", i) >= 0; i++) {
+        rc = clients_listen(w->clients, child_fd_at(&w->child, "front", i), CLIENTS_FRONT);
+        if (rc == 0)
+            rc = clients_listen(w->clients, child_fd_at(&w->child, "client", i), CLIENTS_WORKER);
+    }
+    if (rc == 0 && local >= 0)
+        rc = clients_listen(w->clients, local, CLIENTS_FRONT);
     if (rc != 0)
         give_up("clients", rc, NULL);
     w->listens = true;

@@ -102,6 +102,11 @@ void worker_turn_drain(struct worker *w);
 void worker_cpu_open(struct worker *w);
 void worker_cpu_turn(struct worker *w);
 
+/* worker_files.c: divide the limit of open files anew; call it whenever the ring or the vnodes may have
+ * changed. The second function is the clients' room_elsewhere. */
+void worker_files_update(struct worker *w);
+bool worker_files_room_elsewhere(void *arg);
+
 /* worker_tls.c: certificates and keys. The first time everything must be there: -ERR_INVAL or
  * -ERR_NOMEM with a reason. Later, what cannot be used is logged and the old stays in force;
  * connections keep what they began with. */

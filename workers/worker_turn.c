@@ -128,6 +128,8 @@ bool worker_turn_ring(struct worker *w)
         ring_index_build(&w->view, w->view.n, &w->ring_index);
     w->engine.view = &w->view;
     w->engine.index = &w->ring_index;
+    if (other)
+        worker_files_update(w);
     coord_set_view(w->coord, &w->view, &w->ring_index);
     link_set_set_view(w->links, &w->view);
     if (other && (first || !vnode_host_make(w, &w->view, false)))
@@ -317,6 +319,7 @@ static void on_slow_turn(void *arg)
         refreshed_us = w->engine.now_us;
         if (ring_seg_refresh(&w->ring) == 1)
             worker_turn_ring(w);
+        worker_files_update(w);
         node_seg_refresh(&w->node);
         repair_seg_refresh(&w->repairs);
         for (uint16_t i = 0; i < w->workers; i++)
