@@ -308,7 +308,7 @@ int link_out_send(struct link *l, const struct msg *m)
     if ((l->failed && !(is_silent(l) && is_answer(m))) || l->protocol < known_since(m) ||
         (l->leaving && m->kind == MSG_PUT))
         return -ERR_UNAVAILABLE;
-    int rc = frame_append_msg(&l->out, m);
+    int rc = link_queue_admits(&l->out, m) ? frame_append_msg(&l->out, m) : -ERR_LIMIT;
     if (rc == -ERR_LIMIT && buf_len(&l->out) > 0) {
         s->stats.backed_up++;
         return -ERR_BUSY;

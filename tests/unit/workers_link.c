@@ -273,10 +273,15 @@ static void test_large(void **state)
     value[len - 1] = 'w';
     connect_all(w);
     m.u.READ_DONE.object = slice_of(value, len);
+    /* Requests are refused first. Answers may use more, because a lost one costs a timeout. */
+    const struct msg request = {.kind = MSG_MERGE, .u.MERGE.object = slice_of(value, len)};
     for (int i = 0; i < 10 && err == 0; i++)
-        err = link_set_send(w->node[0].set, 1, 0, &m);
+        err = link_set_send(w->node[0].set, 1, 0, &request);
     assert_int_equal(err, -ERR_BUSY);
-    UNTIL(w, w->node[1].messages == 3);
+    assert_int_equal(link_set_send(w->node[0].set, 1, 0, &m), 0);
+    assert_int_equal(link_set_send(w->node[0].set, 1, 0, &(struct msg){.kind = MSG_READ}),
+                     -ERR_BUSY);
+    UNTIL(w, w->node[1].messages == 4);
     assert_int_equal(buf_len(&w->node[1].last_object), len);
     assert_memory_equal(buf_head(&w->node[1].last_object), value, len);
     assert_int_equal(w->node[0].downs, 0);
@@ -484,11 +489,11 @@ static void test_versions(void **state)
     assert_int_equal(link_set_send(a->set, 1, 0, &show), -ERR_UNAVAILABLE);
     assert_int_equal(say(a, 1, 0), 0);
     UNTIL(w, b->next_token == 1);
-    speak_anew(w, 1, 2, 3); /* of the future */
+    speak_anew(w, 1, 2, PROTOCOL_NEWEST + 1); /* of the future */
     UNTIL(w, stats_of(a).connects == 3);
     assert_int_equal(stats_of(a).links_older, 0);
     assert_int_equal(link_set_send(a->set, 1, 0, &show), 0);
-    speak_anew(w, 1, 3, 3);
+    speak_anew(w, 1, PROTOCOL_NEWEST + 1, PROTOCOL_NEWEST + 1);
     UNTIL(w, stats_of(b).dropped_handshake > 0 && !link_set_reachable(a->set, 1, 0));
     assert_int_equal(stats_of(a).connects, 3);
     free_world(w);
