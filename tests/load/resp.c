@@ -249,7 +249,7 @@ void resp_load_slots(struct load *l)
     }
     buf_free(&text);
     if (l->endpoint_count == 0) {
-        fprintf(stderr, "bench-load: no endpoint told its slot map\n");
+        fprintf(stderr, "bench-load: no endpoint returned a slot map\n");
         exit(1);
     }
 }
