@@ -14,6 +14,9 @@ enum {
     RETRY_DOUBLINGS = 4,
 };
 
+/* Values of vnode_host.requested. */
+enum { REQUEST_NONE, REQUEST_WAITS, REQUEST_TAKEN };
+
 static bool is_mine(const struct worker *w, const struct ring_view *v, uint32_t partition)
 {
     return ring_worker_of(partition, v->members[v->self].workers) == w->index;
@@ -62,10 +65,15 @@ bool vnode_host_make(struct worker *w, const struct ring_view *v, bool first)
     h->count = 0;
     h->first = first;
     h->self = v->self;
-    for (uint32_t p = 0; p < w->ring_index.partitions; p++)
-        if (is_mine(w, v, p) && ring_keeps(&w->ring_index, p, v->self) &&
-            store_vnode_id(w->store, p) == 0 && !store_has_vnode(w->store, p))
+    for (uint32_t p = 0; p < w->ring_index.partitions; p++) {
+        bool needed = h->requested[p] == REQUEST_WAITS || ring_keeps(&w->ring_index, p, v->self);
+
+        if (is_mine(w, v, p) && needed && store_vnode_id(w->store, p) == 0 &&
+            !store_has_vnode(w->store, p))
             h->wanted[h->count++] = p;
+        if (h->requested[p] == REQUEST_WAITS)
+            h->requested[p] = REQUEST_TAKEN;
+    }
     if (h->count == 0 && founded)
         return false;
     store_set_founding(w->store, !founded && v->epoch == 1);
@@ -93,17 +101,39 @@ static bool is_being_made(const struct vnode_host *h, uint32_t partition)
 
 /* ---- opening ---- */
 
-int vnode_host_open(struct worker *w, uint32_t partition, bool create)
+/* With `create` on, this blocks for syncs if the thread has not made the vnode. */
+static int open_now(struct worker *w, uint32_t partition, bool create)
 {
     uint64_t id;
 
-    if (partition >= w->conf.cluster.partitions)
-        return -ERR_INVAL;
     if (is_being_made(&w->vnodes, partition))
         return create ? -ERR_BUSY : -ERR_NOTFOUND;
     if (w->vnodes.error[partition] != 0 && w->vnodes.error[partition] != -ERR_DISKFULL)
         return w->vnodes.error[partition];
     return store_vnode_open(w->store, partition, create, &id);
+}
+
+int vnode_host_open(struct worker *w, uint32_t partition, bool create)
+{
+    struct vnode_host *h = &w->vnodes;
+
+    if (partition >= w->conf.cluster.partitions)
+        return -ERR_INVAL;
+    if (create && h->requested[partition] != REQUEST_TAKEN && w->view.epoch != 0) {
+        if (h->requested[partition] == REQUEST_WAITS && h->maker.busy)
+            return -ERR_BUSY;
+        if (!is_being_made(h, partition) && !store_has_vnode(w->store, partition)) {
+            h->requested[partition] = REQUEST_WAITS;
+            if (vnode_host_make(w, &w->view, false))
+                return -ERR_BUSY;
+        }
+    }
+    /* If the thread has failed, the loop tries itself and so learns the reason. */
+    int rc = open_now(w, partition, create);
+
+    if (rc == 0)
+        h->requested[partition] = REQUEST_NONE;
+    return rc;
 }
 
 /* Open the vnode of a partition if there is reason to. */
@@ -113,8 +143,11 @@ static void open_one(struct worker *w, uint32_t partition)
 
     w->vnodes.error[partition] = 0;
     /* A fallback's vnode may hold hints: if it is there, it is needed. */
-    int rc = vnode_host_open(w, partition, keeps);
+    int rc = open_now(w, partition, keeps);
     uint64_t horizon_ms;
+
+    if (rc == 0)
+        w->vnodes.requested[partition] = REQUEST_NONE;
 
     /* One that this node is no replica for any more, or not yet, is not written to with the others. */
     if (rc == 0 && !keeps && store_standing(w->store, partition, &horizon_ms) == STANDING_WHOLE)
@@ -181,7 +214,8 @@ int vnode_host_init(struct worker *w)
 {
     w->vnodes.wanted = calloc(w->conf.cluster.partitions, sizeof *w->vnodes.wanted);
     w->vnodes.error = calloc(w->conf.cluster.partitions, sizeof *w->vnodes.error);
-    return w->vnodes.wanted == NULL || w->vnodes.error == NULL
+    w->vnodes.requested = calloc(w->conf.cluster.partitions, sizeof *w->vnodes.requested);
+    return w->vnodes.wanted == NULL || w->vnodes.requested == NULL || w->vnodes.error == NULL
                ? -ERR_NOMEM
                : aside_open(&w->vnodes.maker, w->loop);
 }
@@ -191,4 +225,5 @@ void vnode_host_fini(struct worker *w)
     aside_close(&w->vnodes.maker);
     free(w->vnodes.wanted);
     free(w->vnodes.error);
+    free(w->vnodes.requested);
 }

@@ -1,6 +1,6 @@
 /* The vnodes that a worker has: made and opened as the ring wants them. Making one takes syncs, so a thread does
- * it (ipc/aside.h) and the worker goes on; but one that is needed for hints, because its owner is away, is made
- * when the first one comes. Runs in a worker. */
+ * it (ipc/aside.h) and the worker goes on. The vnode of a fallback is made in the same way when the first
+ * write for it arrives. Runs in a worker. */
 #ifndef CLOCKWISE_WORKERS_VNODE_HOST_H
 #define CLOCKWISE_WORKERS_VNODE_HOST_H
 
@@ -18,7 +18,8 @@ struct vnode_host {
     bool first; /* the ring is the first that this worker sees */
     bool made;  /* ... and has all vnodes now */
     uint16_t self;
-    uint32_t open_at; /* the next partition whose vnode may have to be opened */
+    uint8_t *requested; /* by partition: a write waits for this vnode, which does not exist */
+    uint32_t open_at;   /* the next partition whose vnode may have to be opened */
     /* One that the ring wants could not be opened: */
     int *error;        /* by partition: why; else 0 */
     uint64_t retry_us; /* when to try again; 0: there is none */
@@ -46,8 +47,8 @@ bool vnode_host_failed(const struct worker *w, uint32_t partition);
 /* Is it time to try those again? Ever more seldom, and not while the disk is full. */
 bool vnode_host_retries(struct worker *w);
 
-/* Open a vnode that is not open; with `create` on make it, which blocks for syncs. As store_vnode_open(); -ERR_BUSY
- * if it is being made. One that has failed is not tried before its time, unless it only lacked room. */
+/* Open a vnode that is not open; with `create` on, have the thread make it. As store_vnode_open(); -ERR_BUSY
+ * while it is being made. One that has failed is not tried before its time, unless it only lacked room. */
 int vnode_host_open(struct worker *w, uint32_t partition, bool create);
 
 #endif
