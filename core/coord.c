@@ -8,6 +8,7 @@
 #include "base/rand.h"
 #include "core/coord_change.h"
 #include "core/coord_event.h"
+#include "core/coord_rmw.h"
 
 /* Where the parts of a coordinator lie in its memory. */
 struct layout {
@@ -15,7 +16,9 @@ struct layout {
     uint32_t ack_count, hold_count;
 };
 
-#define HOLD_POOL (8u << 20) /* bytes for long keys and old values, besides two blocks a request */
+/* Bytes for long keys, old values and writes that wait, besides two blocks a request. Half of it must hold an object
+ * with the largest value, which GETSET and GETDEL return. */
+#define HOLD_POOL (3 * LIMIT_VALUE)
 
 #define LINGER_US 400000u /* how long late answers are waited for while slots are plenty */
 
@@ -31,7 +34,8 @@ static struct layout layout_of(const struct coord_conf *conf)
     ASSERT(conf->requests > 0 && conf->requests <= LIMIT_REQUESTS);
     for (l.ack_count = 64; l.ack_count < 4 * conf->requests;)
         l.ack_count *= 2;
-    l.hold_count = 2 * conf->requests + HOLD_POOL / HOLD_BLOCK;
+    l.hold_count =
+        2 * conf->requests + (conf->hold_bytes != 0 ? conf->hold_bytes : HOLD_POOL) / HOLD_BLOCK;
     l.slots = align(sizeof(struct coord));
     l.heap = l.slots + align(conf->requests * sizeof(struct request));
     l.acks = l.heap + align(conf->requests * sizeof(uint32_t));
@@ -96,6 +100,13 @@ void coord_set_view(struct coord *c, const struct ring_view *view, const struct 
     CHECK_MAGIC(c, COORD_MAGIC);
     c->view = view;
     c->index = index;
+    c->protocol = view != NULL ? ring_protocol(view) : 0;
+}
+
+void coord_set_stale_until(struct coord *c, uint64_t until_us)
+{
+    CHECK_MAGIC(c, COORD_MAGIC);
+    c->stale_until_us = until_us;
 }
 
 uint32_t coord_in_flight(const struct coord *c)
@@ -131,13 +142,6 @@ static const struct quorum_rule *rule_for(const struct coord *c, struct slice ke
 uint8_t coord_replicas(const struct coord *c, struct slice key)
 {
     return rule_for(c, key)->n;
-}
-
-bool coord_writes_unread(const struct coord *c, struct slice key)
-{
-    const struct quorum_rule *rule = rule_for(c, key);
-
-    return rule->sloppy && rule->w < rule->r;
 }
 
 uint16_t coord_worker_at(const struct coord *c, uint16_t member, uint32_t partition)
@@ -293,6 +297,10 @@ void coord_answer_put(struct coord *c, const struct asker *asker, const struct c
 
 void coord_answer_get(struct coord *c, const struct asker *asker, const struct coord_reply *reply)
 {
+    if (asker->before_write) {
+        coord_rmw_read_done(c, asker->id, reply);
+        return;
+    }
     if (!asker->remote) {
         c->host.reply(c->host.arg, asker->id, reply);
         return;
@@ -324,6 +332,16 @@ void coord_answer_held(struct coord *c, const struct asker *asker, struct coord_
 
 /* ---- Requests of clients. */
 
+int coord_route_put(struct coord *c, const struct asker *asker, const struct place *place,
+                    const struct msg_PUT *put)
+{
+    int rc = place->mine && place->self < place->n ? coord_put_here(c, asker, place, put)
+                                                   : coord_forward_put(c, asker, place, put, 0);
+
+    /* Nothing has happened yet, and others may have a disk that works. */
+    return rc == 0 || rc == -ERR_BUSY ? rc : coord_forward_put(c, asker, place, put, rc);
+}
+
 int coord_put(struct coord *c, uint64_t token, const struct msg_PUT *put, uint64_t now_us,
               uint64_t wall_ms)
 {
@@ -337,25 +355,26 @@ int coord_put(struct coord *c, uint64_t token, const struct msg_PUT *put, uint64
         coord_answer_put(c, &asker, &(struct coord_reply){.status = -ERR_UNAVAILABLE});
         return 0;
     }
-    if (place.mine && place.self < place.n)
-        rc = coord_put_here(c, &asker, &place, put);
-    else
-        rc = coord_forward_put(c, &asker, &place, put, 0);
-    /* Nothing has happened yet, and others may have a disk that works. */
-    if (rc != 0 && rc != -ERR_BUSY)
-        rc = coord_forward_put(c, &asker, &place, put, rc);
+    if (coord_rmw_applies(c, &place, put)) {
+        rc = coord_rmw_submit(c, &asker, &place, put);
+        c->last_coordinator = COORD_UNORDERED;
+    } else {
+        rc = coord_route_put(c, &asker, &place, put);
+    }
     if (rc != 0)
         coord_count(c, COORD_REFUSED, 1);
     return rc;
 }
 
-uint32_t coord_next_coordinator(const struct coord *c, struct slice key)
+uint32_t coord_next_coordinator(const struct coord *c, const struct msg_PUT *put)
 {
     struct place place;
 
-    if (!coord_place(c, key, &place) || (place.mine && place.self < place.n))
+    if (!coord_place(c, put->key, &place))
         return COORD_ITSELF;
-    return coord_forward_target(c, &place);
+    if (coord_rmw_applies(c, &place, put))
+        return COORD_UNORDERED;
+    return place.mine && place.self < place.n ? COORD_ITSELF : coord_forward_target(c, &place);
 }
 
 uint32_t coord_last_coordinator(const struct coord *c)
@@ -487,7 +506,7 @@ static void take_outcome(struct coord *c, const struct asker *from, uint64_t id,
 
     /* Of a write only the one who has it now can tell: a refusal that comes twice is none of the next. */
     if (r == NULL || r->kind != (write ? REQUEST_PUT_AWAY : REQUEST_GET_AWAY) ||
-        (write && (r->member[r->u.forward.at] != from->member ||
+        (write && (r->u.forward.held || r->member[r->u.forward.at] != from->member ||
                    r->worker[r->u.forward.at] != from->worker)))
         coord_count(c, COORD_LATE_ANSWER, 1);
     else
@@ -584,6 +603,10 @@ void coord_link_down(struct coord *c, uint16_t member, uint16_t worker, uint64_t
             if (r->member[i] == member && r->worker[i] == worker)
                 coord_forward_lost(c, r, false);
             break;
+        case REQUEST_RMW:
+            if (r->asker.remote && r->asker.member == member && r->asker.worker == worker)
+                coord_release(c, r);
+            break;
         case REQUEST_PARKED:
             /* Nothing has happened, and nobody is left to tell. */
             if (r->asker.member == member && r->asker.worker == worker)
@@ -608,6 +631,8 @@ uint64_t coord_tick(struct coord *c, uint64_t now_us, uint64_t wall_ms)
             coord_get_event(c, r, (struct get_event){.kind = GET_ON_TIME});
         else if (r->kind == REQUEST_PARKED)
             coord_park_retry(c, r);
+        else if (r->kind == REQUEST_RMW)
+            coord_rmw_continue(c, r);
         else
             coord_forward_lost(c, r, true);
         c->object_of = 0;

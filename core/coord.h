@@ -8,6 +8,7 @@
  *   - another worker of this node owns it: one forward (PUT/GET message) to that worker;
  *   - this node is not in the preference list: one forward to the first primary believed up; if none
  *     is reachable, this node coordinates as a fallback, with its own vnode of that partition.
+ *   A write that depends on the old value goes to the first reachable primary instead (coord_rmw.h).
  *   A request that came by a forward is never forwarded again: whoever gets it coordinates.
  *   A forwarded write whose answer is lost ends as -ERR_UNKNOWN and is never sent elsewhere; a
  *   forwarded read is retried at another replica. A write that this worker cannot take (its disk is
@@ -42,6 +43,7 @@ struct quorum_rule {
 
 struct coord_conf {
     uint32_t requests;     /* coordinated requests in flight, at most LIMIT_REQUESTS */
+    uint32_t hold_bytes;   /* memory for keys and values of requests in flight; 0: the default */
     uint32_t timeout_ms;   /* a request without a TIMEOUT of its own */
     uint32_t replica_ms;   /* a replica silent for so long is replaced by a fallback */
     uint32_t patience_ms;  /* too few reachable: those who failed are tried again for so long */
@@ -78,8 +80,8 @@ struct coord_host {
                 struct slice *object, uint64_t *lsn);
     int (*store)(void *arg, uint32_t partition, const struct position *pos, struct slice object,
                  bool shrinks, uint64_t *lsn);
-    /* Is there room for writes? If not, vnodes lack what they were sent. May be NULL: yes. */
-    bool (*has_room)(void *arg);
+    /* Is there room for writes? If not, the vnode lacks what it was sent. May be NULL: yes. */
+    bool (*has_room)(void *arg, uint32_t partition);
     int (*next_dot)(void *arg, uint32_t partition, struct dot *out);
     int (*witness_dot)(void *arg, uint32_t partition, struct dot seen);
     /* -ERR_LIMIT: too many hints for this target; the write counts all the same. */
@@ -141,8 +143,10 @@ int coord_get(struct coord *c, uint64_t token, const struct msg_GET *get, uint64
               uint64_t wall_ms);
 
 /* Writes of one key take effect in their order as long as one worker coordinates them. Who would get one now, and who has
- * got that of the last coord_put()? Numbers that are equal for the same worker. */
-uint32_t coord_next_coordinator(const struct coord *c, struct slice key);
+ * got that of the last coord_put()? Numbers that are equal for the same worker. COORD_UNORDERED: the write waits for a
+ * read, so others can overtake it. */
+#define COORD_UNORDERED (UINT32_MAX - 1)
+uint32_t coord_next_coordinator(const struct coord *c, const struct msg_PUT *put);
 uint32_t coord_last_coordinator(const struct coord *c);
 
 /* A message from a worker of a member, whose link the host has checked: member and worker are what
@@ -172,8 +176,8 @@ uint64_t coord_tick(struct coord *c, uint64_t now_us, uint64_t wall_ms);
 /* How many replicas a key is to have, by its rule; a ring of fewer nodes has fewer. */
 uint8_t coord_replicas(const struct coord *c, struct slice key);
 
-/* May this key be written where it could not be read? In a sloppy quorum, if writes need fewer replicas than reads. */
-bool coord_writes_unread(const struct coord *c, struct slice key);
+/* Until this time, the worker's replicas may lack writes that other nodes have taken. */
+void coord_set_stale_until(struct coord *c, uint64_t until_us);
 
 /* Requests in flight. */
 uint32_t coord_in_flight(const struct coord *c);

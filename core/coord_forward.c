@@ -8,18 +8,23 @@
 #include "base/err.h"
 #include "core/coord_event.h"
 
-/* Who may coordinate, in order: this node if it is a primary, the other primaries, then (in a sloppy
+/* A write with PUT_READ_FIRST waits at most so long for a coordinator that owes a sign of life. A silent link is given
+ * up sooner. */
+#define HOLD_US 750000u
+
+/* Who may coordinate, in order: with `nearest`, this node if it is a primary; the other primaries, then (in a sloppy
  * quorum) the fallbacks as they come in the walk, so that all nodes turn to the same one. */
-static uint8_t candidates(const struct coord *c, const struct place *p, struct request *r)
+static uint8_t candidates(const struct coord *c, const struct place *p, bool nearest,
+                          struct request *r)
 {
     uint8_t count = 0;
     uint16_t self = c->view->self;
     bool here = p->self < p->n;
 
-    if (here)
+    if (here && nearest)
         r->member[count++] = self;
     for (uint8_t i = 0; i < p->n; i++)
-        if (p->walk->member[i] != self)
+        if (p->walk->member[i] != self || !nearest)
             r->member[count++] = p->walk->member[i];
     for (uint8_t i = p->n; coord_is_sloppy(p) && i < p->walk->count && count < LIMIT_WALK; i++) {
         r->member[count++] = p->walk->member[i];
@@ -64,7 +69,7 @@ static void put_off_silent(const struct coord *c, struct request *r, uint8_t cou
 /* A read tries silent primaries before fallbacks: these are quick to say that they have nothing. */
 static uint8_t line_up(const struct coord *c, const struct place *p, bool write, struct request *r)
 {
-    uint8_t count = candidates(c, p, r);
+    uint8_t count = candidates(c, p, true, r);
 
     if (count > 1)
         put_off_silent(c, r, write ? count : p->n);
@@ -119,9 +124,22 @@ static struct request *begin(struct coord *c, const struct asker *asker, const s
     r->partition = p->partition;
     r->start_us = c->now_us;
     r->deadline_us = coord_deadline(c, timeout_ms);
-    r->u.forward =
-        (struct forward){.count = line_up(c, p, kind == REQUEST_PUT_AWAY, r), .hop_us = UINT64_MAX};
+    r->u.forward = (struct forward){.hop_us = UINT64_MAX};
     return r;
+}
+
+/* All nodes must send a write with PUT_READ_FIRST to the same coordinator, even to one that is slow for a moment. */
+static void line_up_put(const struct coord *c, const struct place *p, const struct msg_PUT *put,
+                        struct request *r)
+{
+    uint64_t half_us = (r->deadline_us - c->now_us) / 2;
+
+    if ((put->flags & PUT_READ_FIRST) == 0 || COORD_BUG(ANY_PRIMARY_COORDINATES)) {
+        r->u.forward.count = line_up(c, p, true, r);
+        return;
+    }
+    r->u.forward.count = candidates(c, p, false, r);
+    r->u.forward.hold_us = c->now_us + (half_us < HOLD_US ? half_us : HOLD_US);
 }
 
 /* ---- Writes. */
@@ -136,7 +154,7 @@ static void end_put(struct coord *c, struct request *r, const struct coord_reply
     coord_answer_put(c, &asker, reply);
 }
 
-enum passed { PASSED_ON, PASSED_HERE, PASSED_NOWHERE };
+enum passed { PASSED_ON, PASSED_LATER, PASSED_HERE, PASSED_NOWHERE };
 
 /* A sibling that is being replaced cannot be reached, but is back in a moment: what nobody else can take waits
  * for it. */
@@ -154,7 +172,7 @@ static bool pass_to_sibling(struct coord *c, struct request *r, const struct msg
 }
 
 /* Send a write to the first candidate from index `from` on that can be sent to; PASSED_HERE: it is this
- * worker's turn. */
+ * worker's turn; PASSED_LATER: the request is held, and must keep the write. */
 static enum passed pass_put(struct coord *c, struct request *r, uint8_t from,
                             const struct msg_PUT *put)
 {
@@ -168,6 +186,14 @@ static enum passed pass_put(struct coord *c, struct request *r, uint8_t from,
 
         if (here && !r->u.forward.not_here)
             return PASSED_HERE;
+        if (c->now_us < r->u.forward.hold_us && !answers(c, r, i) &&
+            c->host.reachable(c->host.arg, r->member[i], r->worker[i])) {
+            r->u.forward.at = i;
+            r->u.forward.held = true;
+            r->u.forward.hop_us = c->now_us + AGAIN_US;
+            table_schedule(&c->table, r, coord_forward_due(r));
+            return PASSED_LATER;
+        }
         if (here || coord_send(c, r->member[i], r->worker[i], &m) != 0)
             continue;
         r->u.forward.at = i;
@@ -213,7 +239,16 @@ int coord_forward_put(struct coord *c, const struct asker *asker, const struct p
     if (r == NULL)
         return -ERR_BUSY;
     r->u.forward.not_here = failed != 0;
+    line_up_put(c, place, put, r);
     switch (pass_put(c, r, 0, put)) {
+    case PASSED_LATER:
+        if (coord_kept_blocks(put) > c->holds.free / 2) {
+            coord_release(c, r);
+            return -ERR_BUSY;
+        }
+        r->u.forward.again = true;
+        coord_keep_put(c, r, &r->u.forward.kept, put);
+        return 0;
     case PASSED_HERE:
         coord_release(c, r);
         return coord_put_here(c, asker, place, put);
@@ -249,11 +284,11 @@ static bool is_refused(uint32_t status)
            status == ERR_DISKFULL || status == ERR_CORRUPT || status == ERR_IO;
 }
 
-/* A write that was refused goes to the next candidate; if there is none, the refusal is its answer. */
-static void put_again(struct coord *c, struct request *r, int status)
+/* A write that nobody has carried out goes to the candidates from index `from` on; if there is none, `status` is its
+ * answer. */
+static void put_again(struct coord *c, struct request *r, uint8_t from, int status)
 {
     struct asker asker = r->asker;
-    uint8_t from = r->u.forward.at + 1;
     struct place place;
     struct msg_PUT put;
 
@@ -261,7 +296,7 @@ static void put_again(struct coord *c, struct request *r, int status)
            coord_kept_put(c, r, &r->u.forward.kept, &put)) {
         enum passed passed = pass_put(c, r, from, &put);
 
-        if (passed == PASSED_ON)
+        if (passed == PASSED_ON || passed == PASSED_LATER)
             return;
         if (passed == PASSED_NOWHERE) {
             if (!may_be_blind(&put, status))
@@ -282,6 +317,20 @@ static void put_again(struct coord *c, struct request *r, int status)
         r->u.forward.not_here = true;
     }
     end_put(c, r, &(struct coord_reply){.status = status});
+}
+
+/* Try a held write again. When its wait is over, silent candidates come last, as for other writes. */
+static void put_held(struct coord *c, struct request *r)
+{
+    uint8_t from = r->u.forward.at;
+
+    ASSERT(r->u.forward.again);
+    r->u.forward.held = false;
+    if (c->now_us >= r->u.forward.hold_us) {
+        put_off_silent(c, r, r->u.forward.count);
+        from = 0;
+    }
+    put_again(c, r, from, -ERR_UNAVAILABLE);
 }
 
 /* ---- Reads. */
@@ -367,6 +416,7 @@ int coord_forward_get(struct coord *c, const struct asker *asker, const struct p
     r = begin(c, asker, place, REQUEST_GET_AWAY, get->timeout_ms);
     if (r == NULL)
         return -ERR_BUSY;
+    r->u.forward.count = line_up(c, place, false, r);
     r->key = hold_keep(&c->holds, get->key);
     r->u.forward.need = coord_wanted(get->r, place->rule->r, place->n);
     r->request_id = get->request_id;
@@ -385,7 +435,7 @@ void coord_forward_done(struct coord *c, struct request *r, const struct msg *m)
         const struct msg_PUT_DONE *done = &m->u.PUT_DONE;
 
         if (is_refused(done->status) && !COORD_BUG(REFUSAL_IS_FINAL)) {
-            put_again(c, r, -(int)done->status);
+            put_again(c, r, r->u.forward.at + 1, -(int)done->status);
             return;
         }
         end_put(c, r,
@@ -416,6 +466,10 @@ void coord_forward_lost(struct coord *c, struct request *r, bool timeout)
 {
     bool over = c->now_us >= r->deadline_us;
 
+    if (r->u.forward.held) {
+        put_held(c, r);
+        return;
+    }
     if (timeout && over)
         coord_count(c, COORD_TIMEOUT, 1);
     if (timeout && c->host.silent != NULL)
@@ -429,7 +483,7 @@ void coord_forward_lost(struct coord *c, struct request *r, bool timeout)
         if (COORD_BUG(FORWARD_LOST_IS_OK))
             end_put(c, r, &(struct coord_reply){.flags = PUT_APPLIED});
         else if (COORD_BUG(LOST_IS_RESENT))
-            put_again(c, r, -ERR_UNKNOWN);
+            put_again(c, r, r->u.forward.at + 1, -ERR_UNKNOWN);
         else
             end_put(c, r, &(struct coord_reply){.status = -ERR_UNKNOWN});
         return;

@@ -6,6 +6,7 @@
 #include "base/check.h"
 #include "base/err.h"
 #include "core/coord_event.h"
+#include "core/coord_rmw.h"
 
 static void answer(struct coord *c, const struct asker *asker, int status, struct slice object)
 {
@@ -30,6 +31,8 @@ static void start(struct coord *c, struct request *r, const struct get_setup *se
 
     if (local == 0)
         digest = object_digest(&c->mine);
+    r->confirmed = digest;
+    r->merge_error = 0;
     r->pos = p->pos;
     r->partition = p->partition;
     r->epoch = c->view->epoch;
@@ -75,6 +78,7 @@ int coord_get_here(struct coord *c, const struct asker *asker, const struct plac
                               .sloppy = coord_is_sloppy(place),
                               .blocking = place->rule->blocking_repair,
                               .thorough = get->request_id != 0,
+                              .before_write = asker->before_write,
                               .replica_us = 1000ull * c->conf.replica_ms,
                               .again_us = AGAIN_US,
                               .patience_us = 1000ull * c->conf.patience_ms,
@@ -85,7 +89,11 @@ int coord_get_here(struct coord *c, const struct asker *asker, const struct plac
     bool primary = place->self < place->n;
     int rc = load_own(c, place, get->key, &object);
 
-    if ((rc == 0 || rc == -ERR_NOTFOUND) && !setup.thorough) {
+    /* Where R + W <= N, a write's read waits for every replica that answers: R of them could all be stale. */
+    if (setup.before_write && place->n > 1 &&
+        setup.r + coord_wanted(0, place->rule->w, place->n) <= place->n)
+        setup.thorough = true;
+    if ((rc == 0 || rc == -ERR_NOTFOUND) && !setup.thorough && (primary || !setup.before_write)) {
         if (setup.r <= 1 && setup.pr <= primary && (primary || (setup.sloppy && rc == 0)) &&
             (!setup.blocking || c->last_lsn <= c->acks.done)) {
             coord_count(c, COORD_GET, 1);
@@ -223,6 +231,8 @@ static void tell(struct coord *c, struct request *r, const struct get_action *a)
         if (c->now_us >= r->deadline_us)
             coord_count(c, COORD_TIMEOUT, 1);
     }
+    if (r->asker.before_write)
+        coord_rmw_note_read(c, r);
     coord_answer_get(c, &r->asker, &reply);
 }
 
@@ -289,6 +299,7 @@ static int take_aside(struct coord *c, struct request *r, struct slice key, stru
     if (rc != 0 || !slice_equal(c->theirs.key, key))
         return rc != 0 ? rc : -ERR_INVAL;
     out->digest = object_digest(&c->theirs);
+    r->merge_error = -ERR_NOTWHOLE;
     return keep_whole(c, r, object);
 }
 
@@ -312,7 +323,10 @@ static int take_in(struct coord *c, struct request *r, struct slice object, stru
     if (coord_standing(c, r->partition, &horizon_ms) == STANDING_AWAY)
         return take_aside(c, r, key, object, out);
     rc = coord_merge_in(c, r->partition, &r->pos, &key, object, true, out);
-    return rc == 0 || out->object.len == 0 ? rc : keep_whole(c, r, out->object);
+    if (rc == 0 || out->object.len == 0)
+        return rc;
+    r->merge_error = rc;
+    return keep_whole(c, r, out->object);
 }
 
 void coord_get_object(struct coord *c, struct request *r, uint8_t target, struct slice object)
@@ -328,6 +342,8 @@ void coord_get_object(struct coord *c, struct request *r, uint8_t target, struct
         return;
     }
     event.digest = merged.digest;
+    if (merged.digest != r->confirmed)
+        r->confirmed = 0;
     if (merged.object.len == 0) {
         event.whole = 0; /* what came is dead, and nothing else is known */
     } else if (slice_equal(merged.object, c->theirs.encoded)) {

@@ -4,6 +4,7 @@
  *   coord_put.c      writes coordinated here: actions of put.h carried out
  *   coord_get.c      reads coordinated here: actions of get.h carried out
  *   coord_forward.c  requests sent on to another coordinator
+ *   coord_rmw.c      writes that depend on the old value, and the read before them
  *   coord_park.c     writes of other coordinators that have to wait a moment, in their order
  *   coord_change.c   both of them while the ring changes, and what replicas let count
  *   coord_replica.c  this worker as a replica: MERGE and READ of others, merging into the own vnode
@@ -69,7 +70,8 @@ static inline struct hold hold_nothing(void)
 struct asker {
     uint64_t id; /* a client's token, or the number of a message */
     uint16_t member, worker;
-    bool remote; /* a message from (member, worker), not a client of this worker */
+    bool remote;       /* a message from (member, worker), not a client of this worker */
+    bool before_write; /* a read for the REQUEST_RMW whose id is `id` */
 };
 
 /* ---- coord_ack.c: queues in the order of the journal. One for what is to be durable as the host understands it, and
@@ -136,6 +138,7 @@ enum request_kind {
     REQUEST_GET,
     REQUEST_PUT_AWAY, /* sent on to another coordinator */
     REQUEST_GET_AWAY,
+    REQUEST_RMW,   /* a write that waits for its read */
     REQUEST_PARKED /* a write that came from another and cannot be taken just now */
 };
 
@@ -150,6 +153,18 @@ struct kept {
 struct parked {
     struct kept kept;
     uint32_t next; /* its slot; COORD_NOWHERE: nobody */
+};
+
+/* A write that waits for its read, and what the read has found. */
+struct rmw {
+    struct kept kept;
+    uint64_t confirmed; /* as in the read's request */
+    int merge_error;    /* likewise */
+    int status;
+    uint8_t need, got;
+    bool heard_primary;
+    bool found;  /* some replica has an object */
+    bool exists; /* and a plain read would return a value */
 };
 
 /* Parked writes whose positions share this list, oldest first. */
@@ -167,7 +182,9 @@ struct forward {
     uint8_t need;      /* of a read: what r means here */
     bool again;        /* a write: `kept` holds it, so that it can be sent once more */
     bool not_here;     /* a write: this worker has tried, and cannot */
+    bool held;         /* a write: not sent yet, because candidate `at` owes a sign of life */
     uint32_t flags;    /* of a read */
+    uint64_t hold_us;  /* a write may be held until then */
     uint64_t hop_us;   /* then it is asked for a sign of life, and a read goes on to the next one */
     struct kept kept;
 };
@@ -196,6 +213,8 @@ struct request {
         also_first;      /* and of the first of them, if the key has fewer replicas; else 0 */
     uint64_t request_id; /* a read: as in GET */
     uint64_t local_lsn;  /* a read: what the own replica holds is durable from there on */
+    uint64_t confirmed;  /* a read: the own replica's first digest; 0 once a replica has differed */
+    int merge_error;     /* a read: why the own replica could not store what was found, or 0 */
     uint16_t member[LIMIT_WALK];
     uint8_t worker[LIMIT_WALK];
     uint32_t sent_us[LIMIT_WALK]; /* a read: when target was asked, since start_us */
@@ -205,6 +224,7 @@ struct request {
         struct get get;
         struct forward forward;
         struct parked parked;
+        struct rmw rmw;
     } u;
 };
 
@@ -242,8 +262,10 @@ struct coord {
     struct coord_host host;
     const struct ring_view *view;
     const struct ring_index *index;
-    struct buf *scratch_a; /* objects made here */
-    struct buf *scratch_b; /* held bytes in one piece */
+    uint8_t protocol;        /* ring_protocol() of the view */
+    uint64_t stale_until_us; /* see coord_set_stale_until() */
+    struct buf *scratch_a;   /* objects made here */
+    struct buf *scratch_b;   /* held bytes in one piece */
     struct hlc hlc;
     uint64_t now_us, wall_ms;  /* of the call that is being served */
     uint64_t last_lsn;         /* given out last */
@@ -260,7 +282,7 @@ struct coord {
     uint64_t object_of; /* request whose object is at hand in `object`; 0: none */
     bool object_loaded; /* it belongs to the host and goes with the next store */
     struct slice object;
-    struct object mine, theirs, receipt;
+    struct object mine, theirs, receipt, found;
     struct causal seen, reply;
     char text[LIMIT_CONTEXT_TEXT];
     struct request_heir heir;
@@ -347,10 +369,17 @@ void coord_answer_get(struct coord *c, const struct asker *asker, const struct c
 void coord_answer_held(struct coord *c, const struct asker *asker, struct coord_reply *reply,
                        struct hold *context, struct hold *old);
 
+/* Coordinate a client's write here or forward it, as for a plain SET. 0 or -ERR_BUSY. */
+int coord_route_put(struct coord *c, const struct asker *asker, const struct place *place,
+                    const struct msg_PUT *put);
+
 /* coord_put.c. An error means that this worker could not do it (it is busy, its disk is full or
  * damaged): nothing has happened and nobody was answered. */
 int coord_put_here(struct coord *c, const struct asker *asker, const struct place *place,
                    const struct msg_PUT *put);
+/* Likewise for a write with PUT_READ_FIRST whose read is done. `confirmed`: a digest that enough replicas hold, or 0. */
+int coord_put_after_read(struct coord *c, const struct asker *asker, const struct place *place,
+                         const struct msg_PUT *put, uint64_t confirmed);
 void coord_put_event(struct coord *c, struct request *r, struct put_event event);
 
 /* coord_get.c. -ERR_BUSY likewise. */

@@ -6,6 +6,8 @@
 #include "base/err.h"
 #include "core/coord_event.h"
 #include "core/coord_receipt.h"
+#include "core/coord_rmw.h"
+#include "core/protocol.h"
 
 /* A write on its way from the message to the store. */
 struct job {
@@ -18,6 +20,7 @@ struct job {
     bool duplicate;    /* of a request that was carried out before */
     struct slice old;  /* the encoded object before, in the host's memory until the store */
     struct slice context;
+    uint64_t confirmed; /* see coord_put_after_read() */
 };
 
 static void answer(struct coord *c, const struct job *job, int status)
@@ -71,6 +74,7 @@ static bool plan(struct coord *c, struct job *job)
             (put->expiry == 0 && winner.expiry_ms == 0))
             return false;
         job->write.value = winner.value;
+        job->write.dot = winner.dot;
         job->write.tombstone = put->expiry != 0 && put->expiry <= c->wall_ms;
         break;
     }
@@ -156,6 +160,27 @@ static int apply(struct coord *c, struct job *job)
     }
 }
 
+/* The conditions of the write do not hold. That reply may rest on another request's write that is still in flight, and a
+ * read that follows it must not miss that write. Returns as make(). */
+static int make_nothing(struct coord *c, struct job *job)
+{
+    if ((job->put->flags & PUT_READ_FIRST) == 0 || job->old.len == 0 ||
+        object_digest(&c->mine) == job->confirmed || COORD_BUG(NO_WRITE_BACK)) {
+        answer(c, job, 0);
+        return 1;
+    }
+    job->write = (struct object_write){.tombstone = true}; /* it takes no more room than before */
+    buf_clear(c->scratch_a);
+    return buf_append(c->scratch_a, job->old.data, job->old.len);
+}
+
+/* Before format 2, a change of expiry writes the value again as a new version. */
+static bool changes_expiry_in_place(const struct coord *c, const struct job *job)
+{
+    return job->put->op == PUT_EXPIRE && !job->write.tombstone && !COORD_BUG(EXPIRE_REWRITES) &&
+           (c->protocol >= PROTOCOL_FORMAT_2 || (job->put->flags & PUT_READ_FIRST) != 0);
+}
+
 /* From the message to the encoded object. 0, 1 (nothing to do, already answered) or an error. */
 static int make(struct coord *c, struct job *job)
 {
@@ -170,17 +195,21 @@ static int make(struct coord *c, struct job *job)
     if (put->op > PUT_EXPIRE)
         return -ERR_INVAL;
     job->write.seen = NULL;
+    c->forgotten_count = 0; /* only apply() makes receipts */
     if ((put->flags & PUT_HAS_CONTEXT) != 0) {
         rc = causal_from_text(&c->seen, put->key, put->context);
         if (rc != 0)
             return rc;
         job->write.seen = &c->seen;
     }
-    if (!plan(c, job)) {
-        answer(c, job, 0);
-        return 1;
-    }
+    if (!plan(c, job))
+        return make_nothing(c, job);
     job->write.time = hlc_now(&c->hlc, c->wall_ms);
+    if (changes_expiry_in_place(c, job)) {
+        job->flags |= PUT_APPLIED;
+        buf_clear(c->scratch_a);
+        return object_set_expiry(&c->mine, put->expiry, job->write.time, c->wall_ms, c->scratch_a);
+    }
     job->write.now_ms = c->wall_ms;
     job->write.request_id = COORD_BUG(RETRY_TWICE) ? 0 : put->request_id;
     job->write.sibling_limit = c->conf.sibling_limit;
@@ -331,30 +360,49 @@ static bool is_blind(const struct coord *c, const struct place *place, const str
 {
     return (put->op != PUT_SET || (put->flags & (PUT_KEEP_TTL | PUT_RETURN_OLD)) != 0) &&
            (put->flags & PUT_FULL_ANYHOW) == 0 && place->n > 1 && c->host.has_room != NULL &&
-           !c->host.has_room(c->host.arg);
+           !c->host.has_room(c->host.arg, place->partition);
+}
+
+/* Why this vnode cannot coordinate the write, or 0. */
+static int check_vnode(struct coord *c, const struct place *place, const struct msg_PUT *put)
+{
+    uint64_t horizon_ms;
+
+    if (coord_standing(c, place->partition, &horizon_ms) == STANDING_AWAY) {
+        coord_count(c, COORD_NOTWHOLE, 1);
+        return -ERR_NOTWHOLE;
+    }
+    return is_blind(c, place, put) ? -ERR_DISKFULL : 0;
 }
 
 int coord_put_here(struct coord *c, const struct asker *asker, const struct place *place,
                    const struct msg_PUT *put)
 {
+    if ((put->flags & PUT_READ_FIRST) == 0)
+        return coord_put_after_read(c, asker, place, put, 0);
+    int rc = check_vnode(c, place, put);
+
+    return rc != 0 ? rc : coord_rmw_begin(c, asker, place, put);
+}
+
+int coord_put_after_read(struct coord *c, const struct asker *asker, const struct place *place,
+                         const struct msg_PUT *put, uint64_t confirmed)
+{
     struct job job = {.asker = asker,
                       .place = place,
                       .put = put,
-                      .acks = is_synced(place, put) ? &c->syncs : &c->acks};
+                      .acks = is_synced(place, put) ? &c->syncs : &c->acks,
+                      .confirmed = confirmed};
     bool alone = is_alone(&job);
     struct request *r = NULL;
     struct ack ack = {.context = hold_nothing(), .old = hold_nothing()};
-    uint64_t horizon_ms;
     int rc;
 
     if (acks_full(job.acks) || (!alone && c->table.first_free == COORD_NOWHERE))
         return -ERR_BUSY;
-    if (coord_standing(c, place->partition, &horizon_ms) == STANDING_AWAY) {
-        coord_count(c, COORD_NOTWHOLE, 1);
-        return -ERR_NOTWHOLE;
-    }
-    if (is_blind(c, place, put))
-        return -ERR_DISKFULL;
+    rc = check_vnode(c, place, put);
+    if (rc != 0)
+        return rc;
     rc = make(c, &job);
     if (rc == 0 && !has_room(c, &job, alone))
         rc = hold_blocks(job.old.len) > c->holds.count / 2 ? -ERR_LIMIT : -ERR_BUSY;

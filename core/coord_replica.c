@@ -29,7 +29,7 @@ static void observe(struct coord *c, const struct object *o)
     struct sibling s;
 
     for (size_t cursor = 0; object_next(o, &cursor, &s);)
-        hlc_observe(&c->hlc, s.time, c->wall_ms);
+        hlc_observe(&c->hlc, s.time > s.expiry_time ? s.time : s.expiry_time, c->wall_ms);
 }
 
 enum standing coord_standing(const struct coord *c, uint32_t partition, uint64_t *horizon_ms)

@@ -50,14 +50,17 @@ static bool is_suspect(const struct get *g, uint8_t i)
     return (g->setup.suspects >> i & 1) != 0;
 }
 
-/* Nobody has found anything yet, and a primary may: a fallback that has nothing counts only when none is left to wait
- * for. Most were never written to. */
+/* Is it too early to count fallbacks? Most were never written to, and a primary may still answer. */
 static bool is_premature(const struct get *g)
 {
-    for (uint8_t i = 0; i < g->setup.primaries && g->whole == 0; i++)
-        if (i != g->setup.self && !is_late(g, i) &&
-            (is_waiting(g, i) || (g->state[i] == GET_TARGET_IDLE && !is_suspect(g, i))))
+    if (g->whole != 0 && !g->setup.before_write)
+        return false;
+    for (uint8_t i = 0; i < g->setup.primaries; i++) {
+        bool given_up = COORD_BUG(SLOW_PRIMARY_IS_GONE) && (is_late(g, i) || is_suspect(g, i));
+
+        if (i != g->setup.self && !given_up && (is_waiting(g, i) || g->state[i] == GET_TARGET_IDLE))
             return true;
+    }
     return false;
 }
 
@@ -406,7 +409,19 @@ void get_step(struct get *g, struct get_event event, uint64_t now_us, struct get
             try_again(g, now_us, actions);
         break;
     }
+    /* A fallback's answer may not count yet: the primaries under suspicion are asked then. */
+    if ((event.kind == GET_ON_DIGEST || event.kind == GET_ON_OBJECT) && !g->answered &&
+        event.target >= g->setup.primaries)
+        top_up(g, now_us, actions);
     check(g, now_us, actions);
+}
+
+bool get_heard_primary(const struct get *g)
+{
+    for (uint8_t i = 0; i < g->setup.primaries; i++)
+        if (i == g->setup.self ? g->local : g->state[i] == GET_TARGET_HAVE)
+            return true;
+    return false;
 }
 
 uint64_t get_due(const struct get *g)

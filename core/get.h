@@ -12,8 +12,9 @@
  * Those that have been silent lately come last, after fallbacks. A slow primary is hedged with the next one after
  * hedge_us. A fallback is asked only in place of a primary that failed or has been silent for replica_us, not as a
  * hedge while nothing has been found, and not at all in a strict quorum: a fallback asked for mere slowness would
- * know nothing and count as an answer. While nothing has been found, what fallbacks have to say counts only when no
- * primary is left that may answer soon: the coordinator may itself be a fallback that was never written to.
+ * know nothing and count as an answer. While nothing has been found, and in a read before a write, the answers of
+ * fallbacks count only when every primary has answered or failed, or at the deadline. A primary that is merely slow may hold
+ * the key, and the coordinator may itself be a fallback that was never written to.
  *
  * A thorough read looks for something that few may have, and that no hint brings: a receipt. It asks all primaries and, in a
  * sloppy quorum, as many fallbacks, and waits up to linger_us for all that were not silent before. R still decides whether
@@ -46,6 +47,7 @@ struct get_setup {
     bool sloppy;       /* fallbacks count, and are asked */
     bool blocking;     /* repair before the reply */
     bool thorough;     /* hear all who can be reached */
+    bool before_write; /* a write depends on the result */
     uint32_t suspects; /* bits of indices silent lately: asked when nobody else is left */
     uint32_t lacking;  /* likewise of those being filled: asked when no other primary is left */
     uint64_t hedge_us, replica_us;
@@ -128,6 +130,9 @@ static inline bool get_expects(const struct get *g, uint8_t target)
     return !g->closed &&
            (g->state[target] == GET_TARGET_ASKED || g->state[target] == GET_TARGET_FETCHING);
 }
+
+/* Has a primary, the coordinator included, said what it holds? */
+bool get_heard_primary(const struct get *g);
 
 /* When GET_ON_TIME is due, UINT64_MAX for never. */
 uint64_t get_due(const struct get *g);

@@ -155,14 +155,12 @@ uint64_t horizon_time(const struct object *o, uint64_t now_ms, bool *tombstone)
 
     *tombstone = true;
     for (size_t cursor = 0; object_next(o, &cursor, &s);) {
-        uint64_t ms = hlc_ms(s.time);
+        uint64_t ms = hlc_ms(s.time > s.expiry_time ? s.time : s.expiry_time);
 
-        if ((s.flags & SIBLING_TOMBSTONE) == 0) {
-            if (s.expiry_ms == 0 || s.expiry_ms > now_ms)
-                *tombstone = false;
-            else if (s.expiry_ms > ms)
-                ms = s.expiry_ms;
-        }
+        if (sibling_is_live(&s, now_ms))
+            *tombstone = false;
+        else if (s.expiry_ms > ms)
+            ms = s.expiry_ms;
         if (ms > newest)
             newest = ms;
     }
@@ -215,11 +213,12 @@ static int without_dead(const struct object *mine, const struct object *theirs, 
     memcpy(ids, theirs->ids, theirs->id_count * sizeof ids[0]);
     for (uint32_t i = 0; i < theirs->id_count; i++) /* another execution may be alive */
         ids[i].yielded |= object_has_sibling(theirs, ids[i].dot);
-    uint8_t *p = object_encode_front(base, &front);
+    uint8_t *siblings = object_encode_front(base, &front), *p = siblings;
 
     for (size_t cursor = 0; object_next(theirs, &cursor, &s);)
         if (!is_dead(mine, &s, horizon_ms))
             p = object_encode_sibling(p, &s);
+    object_encode_format(base, siblings, p);
     object_encode_finish(base, p);
     buf_filled(out, (size_t)(p - base));
     return 1;

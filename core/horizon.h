@@ -98,7 +98,8 @@ bool horizon_filled(const struct horizon *h, const struct ring_view *view,
                     const struct ring_quorum *quorum, uint64_t since_ms);
 
 /* How old an object is in the eyes of a horizon: the newest of its siblings, in ms; of an expired value
- * its expiry. *tombstone: nothing in it is alive at now_ms. Without siblings: 0 and a tombstone. */
+ * its expiry, so that the tombstone stays until any change of that expiry has arrived; of a changed expiry the time of the
+ * change. *tombstone: nothing in it is alive at now_ms. Without siblings: 0 and a tombstone. */
 uint64_t horizon_time(const struct object *o, uint64_t now_ms, bool *tombstone);
 
 /* May a whole vnode with this horizon purge the object? */

@@ -12,7 +12,7 @@
 enum put_op {
     PUT_SET = 0,    /* store the value */
     PUT_DELETE = 1, /* store a tombstone */
-    PUT_EXPIRE = 2  /* keep the winner's value, set its expiry (0: PERSIST) */
+    PUT_EXPIRE = 2  /* set the expiry of the live siblings (0: PERSIST) */
 };
 
 enum put_flags {
@@ -25,7 +25,8 @@ enum put_flags {
     PUT_IF_LATER = 64,    /* EXPIRE GT */
     PUT_IF_EARLIER = 128, /* EXPIRE LT */
     PUT_WANT_CONTEXT = 256, /* answer a context (costs time; CW.* commands) */
-    PUT_FULL_ANYHOW = 512   /* the disks of all others are full as well: go by what is there */
+    PUT_FULL_ANYHOW = 512,  /* the disks of all others are full as well: go by what is there */
+    PUT_READ_FIRST = 1024   /* the coordinator reads R replicas first (core/coord_rmw.h) */
 };
 
 enum put_result_flags {

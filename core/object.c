@@ -1,4 +1,4 @@
-/* What happens to siblings: a write at a vnode, the choice of a winner, expiry. Merging is
+/* What happens to siblings: a write at a vnode, the choice of a winner. Expiry is object_expiry.c, merging
  * object_merge.c, the encoded form object_codec.c. Runs in workers and in the simulator. */
 #include "core/object_codec.h"
 
@@ -18,37 +18,26 @@ static bool newer(const struct sibling *x, const struct sibling *y)
     return x->time != y->time ? x->time > y->time : dot_compare(x->dot, y->dot) > 0;
 }
 
-static bool is_live(const struct sibling *s, uint64_t now_ms)
-{
-    return (s->flags & SIBLING_TOMBSTONE) == 0 && (s->expiry_ms == 0 || s->expiry_ms > now_ms);
-}
-
 bool object_winner(const struct object *o, uint64_t now_ms, struct sibling *out, uint32_t *live)
 {
     struct sibling s;
     uint32_t count = 0;
+    bool found = false;
 
     for (size_t cursor = 0; object_next(o, &cursor, &s);) {
-        if (!is_live(&s, now_ms))
+        bool is_live = sibling_is_live(&s, now_ms);
+
+        count += is_live;
+        /* A delete removes only what it has seen, so it hides nothing. */
+        if (!is_live && (s.expiry_ms == 0 || COORD_BUG(EXPIRED_HIDES_NOTHING)))
             continue;
-        if (count++ == 0 || newer(&s, out))
+        if (!found || newer(&s, out))
             *out = s;
+        found = true;
     }
     if (live != NULL)
         *live = count;
-    return count > 0;
-}
-
-uint64_t object_next_expiry(const struct object *o)
-{
-    struct sibling s;
-    uint64_t earliest = 0;
-
-    for (size_t cursor = 0; object_next(o, &cursor, &s);)
-        if ((s.flags & SIBLING_TOMBSTONE) == 0 && s.expiry_ms != 0 &&
-            (earliest == 0 || s.expiry_ms < earliest))
-            earliest = s.expiry_ms;
-    return earliest;
+    return found && sibling_is_live(out, now_ms);
 }
 
 /* Up to which n may a writer that has seen `seen` and d be told that it has seen every dot of the
@@ -282,7 +271,7 @@ static struct kept make_room(const struct object *old, struct object_write *w, s
     if (w->seen != seen)
         causal_copy(seen, w->seen);
     for (size_t cursor = 0; object_next(old, &cursor, &s);) {
-        if (is_live(&s, w->now_ms))
+        if (sibling_is_live(&s, w->now_ms))
             continue;
         causal_see(seen, s.dot);
         if (seen->time < s.time)
@@ -397,8 +386,11 @@ int object_put(const struct object *old, const struct object_write *asked, struc
     if (rc != 0)
         return rc;
     front.sibling_count = kept.count + 1;
-    uint8_t *end = encode_siblings(old, w, kept.count, object_encode_front(base, &front));
+    uint8_t *siblings = object_encode_front(base, &front);
+    uint8_t *end = encode_siblings(old, w, kept.count, siblings);
 
+    if (kept.count > 0)
+        object_encode_format(base, siblings, end);
     object_encode_finish(base, end);
     buf_filled(out, (size_t)(end - base));
     if (result.time < w->time)
@@ -411,36 +403,4 @@ int object_put(const struct object *old, const struct object_write *asked, struc
         reply->time = result.time; /* what was folded into it may be as new */
     }
     return 0;
-}
-
-int object_drop_expired(const struct object *o, uint64_t now_ms, struct buf *out)
-{
-    struct object_front front = {.key = o->key,
-                                 .causal = &o->causal,
-                                 .ids = o->ids,
-                                 .id_count = o->id_count,
-                                 .sibling_count = o->sibling_count};
-    uint64_t next = object_next_expiry(o);
-    struct sibling s;
-    uint8_t *base;
-
-    if (next == 0 || next > now_ms)
-        return 0;
-    int rc = object_reserve(out, o->encoded.len, &base);
-
-    if (rc != 0)
-        return rc;
-    uint8_t *p = object_encode_front(base, &front);
-
-    for (size_t cursor = 0; object_next(o, &cursor, &s);) {
-        if ((s.flags & SIBLING_TOMBSTONE) == 0 && !is_live(&s, now_ms)) {
-            s.flags |= SIBLING_TOMBSTONE;
-            s.expiry_ms = 0;
-            s.value = slice_of(NULL, 0);
-        }
-        p = object_encode_sibling(p, &s);
-    }
-    object_encode_finish(base, p);
-    buf_filled(out, (size_t)(p - base));
-    return 1;
 }

@@ -4,7 +4,7 @@
  * LEB128, unsigned, minimal length, at most 10 bytes.
  *
  *   offset  size  field
- *   0       1     format version: 1
+ *   0       1     format version: 2 if a sibling has flag 2, else 1
  *   1       1     type: 1 = siblings (others will come: mergeable types, registers)
  *   2       2     flags: 0
  *   4       4     total length in bytes of the encoded object
@@ -15,9 +15,10 @@
  *           ...   varint id_count, (u64 request id, u64 vnode id, varint n, u64 time)*  sorted by
  *                 (request id, vnode id, n); the two highest bits of the time are flags
  *           ...   varint sibling_count, siblings sorted by (vnode id, n), each:
- *                   u8 flags (1 = tombstone), u64 vnode id, varint n,
+ *                   u8 flags (1 = tombstone, 2 = expiry changed), u64 vnode id, varint n,
  *                   u64 time (hybrid logical clock: milliseconds << 16 | logical),
  *                   varint expiry (milliseconds since 1970; 0 = never),
+ *                   with flag 2: u64 time of the last change of the expiry (hybrid logical clock),
  *                   varint value length, value bytes (length 0 for a tombstone)
  *
  * Offsets 0 to 15 will mean the same in every later format, so that damage can be told from a
@@ -25,20 +26,27 @@
  * network. One content has exactly one encoding: equal replicas have equal bytes.
  *
  * Tombstones: a delete is a sibling with the tombstone flag. An expired sibling counts as a
- * tombstone from its expiry on. The version digest (object_digest) covers dots and context alone:
- * a dot names its content, so dropping an expired value's bytes changes no digest. */
+ * tombstone from its expiry on. When its value is dropped it becomes a tombstone that keeps the expiry.
+ *
+ * Expiry: EXPIRE and PERSIST make no new version. They change the expiry of existing siblings, and of two changes the
+ * later one wins. A write that supersedes a sibling therefore supersedes every change of its expiry. Format 2 is
+ * written only when all members speak PROTOCOL_FORMAT_2.
+ *
+ * The version digest (object_digest) covers the context, the dots and changed expiries. A dot names its value, so
+ * dropping an expired value's bytes changes no digest. */
 #ifndef CLOCKWISE_CORE_OBJECT_H
 #define CLOCKWISE_CORE_OBJECT_H
 
 #include "base/buf.h"
 #include "core/causal.h"
 
-enum { SIBLING_TOMBSTONE = 1 };
+enum { SIBLING_TOMBSTONE = 1, SIBLING_EXPIRY_CHANGED = 2 };
 
 struct sibling {
     struct dot dot;
-    uint64_t time;      /* hybrid logical clock */
-    uint64_t expiry_ms; /* 0: never */
+    uint64_t time;        /* hybrid logical clock */
+    uint64_t expiry_ms;   /* 0: never */
+    uint64_t expiry_time; /* when the expiry was last changed; 0 without SIBLING_EXPIRY_CHANGED */
     uint8_t flags;
     struct slice value; /* borrowed from the encoded object */
 };
@@ -99,9 +107,15 @@ bool object_has_sibling(const struct object *o, struct dot dot);
 /* The version digest: equal for two replicas that hold the same dots and have seen the same. */
 uint64_t object_digest(const struct object *o);
 
-/* The deterministic winner of a plain GET among siblings that are neither tombstones nor expired at
- * now_ms: newest time, then highest dot. false: the key does not exist (now). live counts the
- * siblings that are neither; may be NULL. */
+/* Is the sibling neither a tombstone nor expired at now_ms? */
+static inline bool sibling_is_live(const struct sibling *s, uint64_t now_ms)
+{
+    return (s->flags & SIBLING_TOMBSTONE) == 0 && (s->expiry_ms == 0 || s->expiry_ms > now_ms);
+}
+
+/* The deterministic winner of a plain GET: the newest sibling that is not a delete, by time and then by dot. false: the
+ * key does not exist, because there is no such sibling or it has expired at now_ms. An expired winner hides older
+ * siblings. `live` counts all live siblings, hidden ones included; it may be NULL. */
 bool object_winner(const struct object *o, uint64_t now_ms, struct sibling *out, uint32_t *live);
 
 /* Earliest expiry among siblings that have one and are no tombstones yet, or 0. */
@@ -169,8 +183,8 @@ struct slice object_remove(const struct object *o, struct dot dot, uint8_t *byte
 /* Merge two replicas' objects of one key: a sibling stays if both have it, or if the other's
  * context does not cover its dot. Appends the encoded result. Of a request that was carried
  * out several times the newest by (time, dot) stays, if its id is remembered; and none if one of them has been
- * superseded, unless the newest had no context. If the two hold different contents for one dot, a
- * tombstone (an expired value that one side has dropped) wins.
+ * superseded, unless the newest had no context. If the two hold different contents for one dot, the later
+ * change of expiry wins, and then a tombstone (an expired value that one side has dropped).
  *
  * Commutative and idempotent always; associative, to the byte, as long as no bound is reached.
  * At the bounds a pair of replicas still agrees, but the order may show:
@@ -188,7 +202,12 @@ int object_merge(const struct object *a, const struct object *b, const struct re
 
 /* Re-encode with the values of siblings that expired at or before now_ms turned into tombstones.
  * Returns 1 and appends if anything changed, 0 if not, or -ERR_LIMIT or -ERR_NOMEM. The digest
- * stays the same. */
-int object_drop_expired(const struct object *o, uint64_t now_ms, struct buf *out);
+ * stays the same. `protocol` is what all members speak: before PROTOCOL_FORMAT_2 the tombstone keeps no expiry. */
+int object_drop_expired(const struct object *o, uint64_t now_ms, uint8_t protocol, struct buf *out);
+
+/* Append o with the expiry of every sibling that is live at now_ms set to expiry_ms (0: never). The change is stamped
+ * with `time`, or later than the sibling's last change if that is newer. 0, -ERR_LIMIT or -ERR_NOMEM. */
+int object_set_expiry(const struct object *o, uint64_t expiry_ms, uint64_t time, uint64_t now_ms,
+                      struct buf *out);
 
 #endif

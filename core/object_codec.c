@@ -63,6 +63,8 @@ uint8_t *object_encode_sibling(uint8_t *p, const struct sibling *s)
     p = varint_store(p, s->dot.n);
     p = store_le64(p, s->time);
     p = varint_store(p, s->expiry_ms);
+    if ((s->flags & SIBLING_EXPIRY_CHANGED) != 0)
+        p = store_le64(p, s->expiry_time);
     p = varint_store(p, s->value.len);
     if (s->value.len > 0)
         memcpy(p, s->value.data, s->value.len);
@@ -99,11 +101,31 @@ static const uint8_t *decode_sibling(struct sibling *s, const uint8_t *p, const 
     p = varint_load(p + 8, end, &s->expiry_ms);
     if (p == NULL)
         return NULL;
+    s->expiry_time = 0;
+    if ((s->flags & SIBLING_EXPIRY_CHANGED) != 0) {
+        if (end - p < 8)
+            return NULL;
+        s->expiry_time = load_le64(p);
+        p += 8;
+    }
     p = varint_load(p, end, &len);
     if (p == NULL || len > LIMIT_VALUE || len > (size_t)(end - p))
         return NULL;
     s->value = slice_of(p, len);
     return p + len;
+}
+
+void object_encode_format(uint8_t *base, const uint8_t *siblings, const uint8_t *end)
+{
+    struct sibling s;
+
+    base[0] = OBJECT_FORMAT;
+    while (siblings != end) {
+        siblings = decode_sibling(&s, siblings, end);
+        ASSERT(siblings != NULL);
+        if ((s.flags & SIBLING_EXPIRY_CHANGED) != 0)
+            base[0] = OBJECT_FORMAT_EXPIRY_CHANGED;
+    }
 }
 
 bool object_has_sibling(const struct object *o, struct dot dot)
@@ -118,7 +140,7 @@ bool object_has_sibling(const struct object *o, struct dot dot)
 
 static bool sibling_valid(const struct sibling *s)
 {
-    return dot_valid(s->dot) && (s->flags & ~SIBLING_TOMBSTONE) == 0 &&
+    return dot_valid(s->dot) && (s->flags & ~(SIBLING_TOMBSTONE | SIBLING_EXPIRY_CHANGED)) == 0 &&
            ((s->flags & SIBLING_TOMBSTONE) == 0 || s->value.len == 0);
 }
 
@@ -171,6 +193,7 @@ static const uint8_t *decode_ids(struct object *o, const uint8_t *p, const uint8
 static bool check_siblings(struct object *o, const uint8_t *p, const uint8_t *end)
 {
     struct dot last = {0, 0};
+    uint8_t flags = 0;
 
     for (uint32_t i = 0; i < o->sibling_count; i++) {
         struct sibling s;
@@ -179,10 +202,11 @@ static bool check_siblings(struct object *o, const uint8_t *p, const uint8_t *en
         if (p == NULL || !sibling_valid(&s) || dot_order(last, s.dot) >= 0)
             return false;
         last = s.dot;
+        flags |= s.flags;
         if (s.time > o->causal.time)
             o->causal.time = s.time;
     }
-    return p == end;
+    return p == end && ((flags & SIBLING_EXPIRY_CHANGED) != 0) == object_has_changed_expiry(o);
 }
 
 static bool decode(struct object *o)
@@ -218,7 +242,8 @@ int object_open(struct object *o, struct slice encoded)
         load_le32(base + 4) != encoded.len ||
         load_le64(base + OBJECT_CHECKSUM_AT) != checksum(base, encoded.len))
         return -ERR_CORRUPT;
-    if (base[0] != OBJECT_FORMAT || base[1] != OBJECT_TYPE_SIBLINGS || base[2] != 0 || base[3] != 0)
+    if ((base[0] != OBJECT_FORMAT && base[0] != OBJECT_FORMAT_EXPIRY_CHANGED) ||
+        base[1] != OBJECT_TYPE_SIBLINGS || base[2] != 0 || base[3] != 0)
         return -ERR_VERSION;
     o->encoded = encoded;
     return decode(o) ? 0 : -ERR_CORRUPT;
@@ -289,11 +314,13 @@ struct slice object_remove(const struct object *o, struct dot dot, uint8_t *byte
     } while (!dot_equal(s.dot, dot));
     size_t count_at = o->siblings_at - (size_t)(varint_store(count, o->sibling_count) - count);
     uint8_t *p = varint_store(bytes + count_at, o->sibling_count - 1);
+    const uint8_t *siblings = p;
 
     memmove(p, bytes + o->siblings_at, from - o->siblings_at);
     p += from - o->siblings_at;
     memmove(p, bytes + to, o->encoded.len - to);
     p += o->encoded.len - to;
+    object_encode_format(bytes, siblings, p);
     object_encode_finish(bytes, p);
     return slice_of(bytes, (size_t)(p - bytes));
 }
@@ -310,6 +337,12 @@ uint64_t object_digest(const struct object *o)
 
         store_le64(store_le64(dot, s.dot.vnode), s.dot.n);
         digest = hash64_seed(dot, sizeof dot, digest);
+        if ((s.flags & SIBLING_EXPIRY_CHANGED) != 0) {
+            uint8_t change[16];
+
+            store_le64(store_le64(change, s.expiry_time), s.expiry_ms);
+            digest = hash64_seed(change, sizeof change, digest);
+        }
     }
     return digest;
 }

@@ -6,12 +6,13 @@
 
 enum {
     OBJECT_FORMAT = 1,
+    OBJECT_FORMAT_EXPIRY_CHANGED = 2,
     OBJECT_TYPE_SIBLINGS = 1,
     OBJECT_HEAD = 16, /* bytes before the checksummed part */
     OBJECT_CHECKSUM_AT = 8,
-    OBJECT_COUNT_MAX = 4,                         /* bytes of a count or of a key's length */
-    OBJECT_ID_MAX = 8 + 8 + 10 + 8,               /* bytes of one remembered request */
-    OBJECT_SIBLING_MAX = 1 + 8 + 10 + 8 + 10 + 10 /* bytes of one sibling before its value */
+    OBJECT_COUNT_MAX = 4,                             /* bytes of a count or of a key's length */
+    OBJECT_ID_MAX = 8 + 8 + 10 + 8,                   /* bytes of one remembered request */
+    OBJECT_SIBLING_MAX = 1 + 8 + 10 + 8 + 10 + 8 + 10 /* bytes of one sibling before its value */
 };
 
 /* All that precedes the siblings. */
@@ -35,6 +36,15 @@ int object_reserve(struct buf *out, size_t bound, uint8_t **base);
 uint8_t *object_encode_front(uint8_t *base, const struct object_front *front);
 
 uint8_t *object_encode_sibling(uint8_t *p, const struct sibling *s);
+
+/* Set the format version at `base` to what the encoded siblings in [siblings, end) need. Call it before
+ * object_encode_finish() whenever a sibling may have SIBLING_EXPIRY_CHANGED. */
+void object_encode_format(uint8_t *base, const uint8_t *siblings, const uint8_t *end);
+
+static inline bool object_has_changed_expiry(const struct object *o)
+{
+    return o->encoded.len > 0 && o->encoded.data[0] == OBJECT_FORMAT_EXPIRY_CHANGED;
+}
 
 /* Note the length of an object that lies in [base, end). */
 void object_encode_length(uint8_t *base, const uint8_t *end);

@@ -70,10 +70,14 @@ static bool is_dead(const struct merge *m, const struct sibling *s)
     return m->floor.dot.vnode != 0 && order_newer(s->time, s->dot, m->floor.time, m->floor.dot) < 0;
 }
 
-/* Of two contents for one dot (one side has dropped an expired value), the same for both orders:
- * tombstones first, then whichever bytes are greater. */
+/* Of two contents for one dot (one side has changed the expiry or dropped an expired value), the same for both
+ * orders: the later change of expiry first, then tombstones, then whichever bytes are greater. */
 static bool prefer_first(const struct side *x, const struct side *y)
 {
+    if (x->s.expiry_time != y->s.expiry_time)
+        return (x->s.expiry_time > y->s.expiry_time) != COORD_BUG(OLDER_EXPIRY_WINS);
+    if (x->s.expiry_time != 0 && x->s.expiry_ms != y->s.expiry_ms)
+        return x->s.expiry_ms > y->s.expiry_ms;
     if (x->s.flags != y->s.flags)
         return x->s.flags > y->s.flags;
     struct slice p = current_bytes(x), q = current_bytes(y);
@@ -252,7 +256,7 @@ static __attribute__((noinline)) void find_floor(struct merge *m)
 static void encode_merged(const struct merge *m, const struct object_front *front, uint8_t *base,
                           struct buf *out)
 {
-    uint8_t *p = object_encode_front(base, front);
+    uint8_t *siblings = object_encode_front(base, front), *p = siblings;
     struct walk w;
     struct sibling s;
     struct slice encoded;
@@ -262,6 +266,8 @@ static void encode_merged(const struct merge *m, const struct object_front *fron
         memcpy(p, encoded.data, encoded.len);
         p += encoded.len;
     }
+    if (object_has_changed_expiry(m->a) || object_has_changed_expiry(m->b))
+        object_encode_format(base, siblings, p);
     object_encode_finish(base, p);
     buf_filled(out, (size_t)(p - base));
 }

@@ -14,8 +14,9 @@ static bool plain(const struct object *o, struct sibling *s)
     size_t cursor = 0;
 
     return o->encoded.len > 0 && o->encoded.len <= OBJECT_PACK_MAX && o->id_count == 0 &&
-           o->sibling_count == 1 && o->causal.vector_count == 1 && o->causal.cloud_count == 0 &&
-           object_next(o, &cursor, s) && dot_equal(s->dot, o->causal.vector[0]);
+           !object_has_changed_expiry(o) && o->sibling_count == 1 && o->causal.vector_count == 1 &&
+           o->causal.cloud_count == 0 && object_next(o, &cursor, s) &&
+           dot_equal(s->dot, o->causal.vector[0]);
 }
 
 size_t object_pack(const struct object *o, uint8_t *out)
@@ -64,7 +65,7 @@ static bool split(struct slice packed, struct slice *key, struct sibling *s)
         return false;
     s->time = load_le64(p);
     p += 8;
-    s->expiry_ms = 0;
+    s->expiry_ms = s->expiry_time = 0;
     if (mark & EXPIRY)
         p = varint_load(p, end, &s->expiry_ms);
     if (p == NULL)

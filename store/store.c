@@ -296,6 +296,11 @@ int store_vnode_open(struct store *s, uint32_t partition, bool create, uint64_t 
     return 0;
 }
 
+void store_set_protocol(struct store *s, uint8_t protocol)
+{
+    s->protocol = protocol;
+}
+
 int store_make_vnodes(struct store *s, const uint32_t *partitions, uint32_t count, bool at_once)
 {
     CHECK_MAGIC(s, ENGINE_MAGIC);

@@ -231,6 +231,9 @@ int store_make_vnodes(struct store *s, const uint32_t *partitions, uint32_t coun
  * there is nothing that they could lack. Otherwise they are STANDING_MISSING. */
 void store_set_founding(struct store *s, bool founding);
 
+/* The protocol version that all members speak. It decides what an expired value leaves behind (core/object.h). */
+void store_set_protocol(struct store *s, uint8_t protocol);
+
 /* This node has been out of touch for too long: vnodes that were whole are STANDING_AWAY, those that are open and
  * those that will be. */
 void store_set_away(struct store *s);

@@ -76,9 +76,10 @@ struct vnode_work {
     int err;      /* of the flush: 0 or -ERR_DISKFULL */
     bool renewed; /* the id changed */
     uint64_t now_ms;
-    uint32_t vnodes; /* open in this store */
-    bool hurry;      /* the buffers of the store are filling up */
-    bool tight;      /* the last flush found no room */
+    uint8_t protocol; /* see store_set_protocol() */
+    uint32_t vnodes;  /* open in this store */
+    bool hurry;       /* the buffers of the store are filling up */
+    bool tight;       /* the last flush found no room */
     uint64_t flushed_records, flushed_bytes, dropped, corrupt;
     uint64_t next_expiry; /* earliest in the environment, 0: none */
     uint64_t next_tomb;   /* oldest tombstone in the environment, 0: none */

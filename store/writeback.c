@@ -103,6 +103,7 @@ void engine_submit(struct store *s, struct vnode *v, unsigned todo)
         v->work.todo = VNODE_REPLACE;
     }
     v->work.now_ms = s->now_ms;
+    v->work.protocol = s->protocol;
     v->work.vnodes = s->open_count;
     v->work.preload_bytes = preload_share(s);
     v->work.hurry = s->pool.used > s->conf.write_buffer_bytes / 100 * HURRY_AT;

@@ -271,7 +271,8 @@ void call_fail(struct pending *p, struct resp_out *out, const char *format, ...)
 void call_status(struct pending *p, const struct coord_reply *answer, struct resp_out *out)
 {
     bool unheard = (answer->flags & PUT_UNHEARD) != 0, write = p->write && !unheard;
-    const char *nothing = unheard ? ": what is there is not known, and nothing was written" : "";
+    const char *nothing =
+        unheard ? ": the key could not be read first, and nothing was written" : "";
 
     switch (-answer->status) {
     case ERR_NOQUORUM:
@@ -289,8 +290,8 @@ void call_status(struct pending *p, const struct coord_reply *answer, struct res
         return;
     case ERR_DISKFULL:
         call_fail(p, out,
-                  "DISKFULL no space left on the disk: reads and deletes go on, this write "
-                  "was refused");
+                  "DISKFULL write refused: the disk is full, or the key's partition has reached "
+                  "storage.map_size (see the node's log); reads and deletes still work");
         return;
     case ERR_BADCTX:
         call_fail(p, out, "BADCTX the context is damaged, or is of another key");

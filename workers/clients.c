@@ -82,6 +82,7 @@ void clients_close(struct clients *c)
         conn_close(c->active.first);
     while (c->idle.first != NULL)
         conn_close(c->idle.first);
+    key_order_close(c);
     loop_cancel(c->loop, &c->flush);
     loop_disarm(c->loop, &c->retry);
     loop_disarm(c->loop, &c->tick);
@@ -276,13 +277,6 @@ static bool somebody_waits(const struct clients *c)
 void clients_reply(struct clients *c, uint64_t token, const struct coord_reply *answer)
 {
     uint32_t part;
-    struct coord_reply instead;
-    enum key_look look = key_order_looked(c, token, answer, &instead);
-
-    if (look == KEY_HEARD)
-        return;
-    if (look == KEY_SETTLED)
-        answer = &instead;
     struct pending *p = pending_answered(&c->pending, token, &part);
     if (p == NULL)
         return;
@@ -588,7 +582,7 @@ void clients_drain(struct clients *c)
 
 bool clients_drained(const struct clients *c)
 {
-    return c->draining && c->stats.connected == 0;
+    return c->draining && c->stats.connected == 0 && c->order.bytes == 0;
 }
 
 void clients_count_error(struct clients *c, const char *text)

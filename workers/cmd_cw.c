@@ -47,8 +47,7 @@ static void write_object(struct pending *p, const struct coord_reply *answer, st
     resp_text(out, "values");
     resp_array(out, live);
     while (live > 0 && object_next(&c->object, &cursor, &s))
-        if (!(s.flags & SIBLING_TOMBSTONE) &&
-            (s.expiry_ms == 0 || s.expiry_ms > c->engine->wall_ms))
+        if (sibling_is_live(&s, c->engine->wall_ms))
             resp_bulk(out, s.value);
 }
 

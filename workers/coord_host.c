@@ -71,9 +71,9 @@ static int host_store(void *arg, uint32_t partition, const struct position *pos,
     return rc != 0 ? rc : store_put(w->store, partition, pos, object, shrinks, lsn);
 }
 
-static bool host_has_room(void *arg)
+static bool host_has_room(void *arg, uint32_t partition)
 {
-    return store_has_room(((struct worker *)arg)->store);
+    return store_vnode_has_room(((struct worker *)arg)->store, partition);
 }
 
 static int host_next_dot(void *arg, uint32_t partition, struct dot *out)

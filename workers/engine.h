@@ -63,9 +63,6 @@ struct engine {
     uint64_t now_us; /* monotonic */
     uint64_t wall_ms;
 
-    /* Until then (now_us) this node may lack writes that others have taken: it was out of touch with one. */
-    uint64_t lacks_until_us;
-
     /* How many times nodes have been lost, by now known to all others. */
     uint64_t losses;
 
@@ -90,7 +87,7 @@ struct engine {
     int (*get)(void *arg, uint64_t token, const struct msg_GET *get);
 
     /* As coord_next_coordinator() and coord_last_coordinator(). Both may be NULL: it is always the same. */
-    uint32_t (*next_coordinator)(void *arg, struct slice key);
+    uint32_t (*next_coordinator)(void *arg, const struct msg_PUT *put);
     uint32_t (*last_coordinator)(void *arg);
 
     /* Requests for these keys, at most LIMIT_PREFETCH, are likely to come next. May be NULL. */
@@ -128,8 +125,6 @@ struct engine {
 
     /* How many replicas a key is to have, by its rule. May be NULL: as many as its partition. */
     uint8_t (*replicas)(void *arg, struct slice key);
-    /* May it be written where others cannot be heard (coord_writes_unread())? NULL: no. */
-    bool (*writes_unread)(void *arg, struct slice key);
     /* Ask the worker of a member that owns the key's partition there what it holds of it; this worker
      * may be the one. The answer may come before the call returns, and comes soon in any case: object:
      * a struct engine_shown, unaligned; context: its context as text. -ERR_UNAVAILABLE: it cannot be

@@ -11,6 +11,8 @@
 
 _Static_assert(LIMIT_CLIENT_REQUESTS < UINT16_MAX, "places are numbers of 16 bits");
 
+#define ORPHAN_RETRY_US 1000 /* while the engine is busy */
+
 /* A request that waits. The bytes that it names are behind it. */
 struct key_wait {
     struct key_wait *next;
@@ -18,7 +20,6 @@ struct key_wait {
     uint64_t token;
     size_t size;
     bool write;
-    bool look; /* others are to be heard first, or are being heard */
     union {
         struct msg_GET get;
         struct msg_PUT put;
@@ -74,17 +75,16 @@ static void begin(struct key_order *o, struct key_use *use, uint64_t token, bool
     o->of[(uint32_t)token] = (uint16_t)(use - o->use);
 }
 
-/* Does nothing that is under way stand in the way of a read (put NULL), or a write? Who looks first must be alone. */
+/* Does nothing that is under way stand in the way of a read (put NULL), or a write? */
 static bool is_free_for(const struct engine *e, const struct key_use *use,
-                        const struct msg_PUT *put, bool look)
+                        const struct msg_PUT *put)
 {
     if (use->running == 0)
         return true;
     if (put == NULL)
         return !use->writing;
-    return use->writing && !look &&
-           (e->next_coordinator == NULL ||
-            e->next_coordinator(e->arg, put->key) == use->coordinator);
+    return use->writing && use->coordinator != COORD_UNORDERED &&
+           (e->next_coordinator == NULL || e->next_coordinator(e->arg, put) == use->coordinator);
 }
 
 static int give_put(struct engine *e, struct key_use *use, uint64_t token,
@@ -97,10 +97,8 @@ static int give_put(struct engine *e, struct key_use *use, uint64_t token,
     return rc;
 }
 
-static void add_turn(struct conn *conn, struct key_use *use)
+static void add_turn(struct key_waits *w, struct key_use *use)
 {
-    struct key_waits *w = &conn->waits;
-
     use->in_turn = true;
     use->next_turn = NULL;
     if (w->last != NULL)
@@ -110,26 +108,12 @@ static void add_turn(struct conn *conn, struct key_use *use)
     w->last = use;
 }
 
-/* Does it depend on what is there what the write makes of the key? */
-static bool depends(const struct msg_PUT *put)
-{
-    return put->op == PUT_EXPIRE || (put->flags & PUT_KEEP_TTL) != 0 ||
-           (put->op == PUT_DELETE && (put->flags & PUT_HAS_CONTEXT) == 0);
-}
+static void run_orphans(void *arg);
 
-static bool looks_first(const struct engine *e, const struct msg_PUT *put)
+static void add_orphan_turn(struct clients *c, struct key_use *use, uint64_t after_us)
 {
-    bool expires = put->expiry != 0 && (put->flags & PUT_HAS_CONTEXT) == 0;
-
-    return (depends(put) || (expires && e->now_us < e->lacks_until_us)) && e->replicas != NULL &&
-           (e->replicas(e->arg, put->key) > 1 || put->request_id != 0);
-}
-
-/* Is it done by what this node has, if others cannot be heard? */
-static bool goes_unheard(const struct engine *e, const struct msg_PUT *put)
-{
-    return !depends(put) || (put->op != PUT_EXPIRE && e->writes_unread != NULL &&
-                             e->writes_unread(e->arg, put->key));
+    add_turn(&c->order.orphans, use);
+    loop_arm(c->loop, &c->order.orphan_timer, loop_now_us(c->loop) + after_us, run_orphans, c);
 }
 
 void key_order_ended(struct clients *c, uint64_t token)
@@ -148,61 +132,20 @@ void key_order_ended(struct clients *c, uint64_t token)
         return;
     }
     struct conn *conn = use->first->pending->conn;
-    add_turn(conn, use);
+    if (conn == NULL) {
+        add_orphan_turn(c, use, 0);
+        return;
+    }
+    add_turn(&conn->waits, use);
     clients_dirty(c, conn);
 }
 
-static void forget(struct conn *conn, struct key_wait *w)
+static void forget(struct clients *c, struct key_waits *waits, struct key_wait *w)
 {
-    conn->waits.count--;
-    conn->waits.bytes -= w->size;
-    conn->clients->order.bytes -= w->size;
+    waits->count--;
+    waits->bytes -= w->size;
+    c->order.bytes -= w->size;
     free(w);
-}
-
-/* Make of a write what follows from the read before it. False: nothing is left to be written, and *instead is the
- * answer. */
-static bool learn(struct clients *c, struct msg_PUT *put, const struct coord_reply *answer,
-                  struct coord_reply *instead)
-{
-    struct sibling winner;
-
-    if (answer->status != 0) {
-        *instead = *answer;
-        instead->flags = PUT_UNHEARD;
-        return goes_unheard(c->engine, put);
-    }
-    if (answer->object.len > 0 && object_open(&c->object, answer->object) == 0 &&
-        object_winner(&c->object, c->engine->wall_ms, &winner, NULL)) {
-        put->known = c->object.causal.time; /* another worker or node may coordinate the write */
-        return true;
-    }
-    /* Who coordinates may still have something that has been deleted. */
-    put->flags &= ~(uint32_t)PUT_KEEP_TTL;
-    *instead = (struct coord_reply){0};
-    return (put->flags & PUT_IF_EXISTS) == 0;
-}
-
-enum key_look key_order_looked(struct clients *c, uint64_t token, const struct coord_reply *answer,
-                               struct coord_reply *instead)
-{
-    struct key_order *o = &c->order;
-    uint16_t at = (uint32_t)token < LIMIT_CLIENT_REQUESTS ? o->of[(uint32_t)token] : 0;
-    struct key_wait *w = at != 0 ? o->use[at].first : NULL;
-
-    if (w == NULL || w->token != token)
-        return KEY_NO_LOOK;
-    if (learn(c, &w->put, answer, instead)) {
-        w->look = false;
-        key_order_ended(c, token);
-        return KEY_HEARD;
-    }
-    struct conn *conn = w->pending->conn;
-
-    conn->reads += w->pending->read; /* it is answered now */
-    o->use[at].first = w->next;
-    forget(conn, w);
-    return KEY_SETTLED;
 }
 
 /* --- waiting --- */
@@ -248,7 +191,7 @@ int key_order_get(struct conn *conn, struct pending *p, uint64_t token, const st
     struct engine *e = conn->clients->engine;
     struct key_use *use = enter(&conn->clients->order, conn->id, get->key);
 
-    if (use->first == NULL && is_free_for(e, use, NULL, false)) {
+    if (use->first == NULL && is_free_for(e, use, NULL)) {
         begin(&conn->clients->order, use, token, false);
         return e->get(e->arg, token, get);
     }
@@ -256,7 +199,7 @@ int key_order_get(struct conn *conn, struct pending *p, uint64_t token, const st
     if (w == NULL)
         return -ERR_AGAIN;
     uint8_t *to = w->bytes;
-    w->write = w->look = false;
+    w->write = false;
     w->get = *get;
     w->get.key = copy(&to, get->key);
     return 0;
@@ -266,25 +209,17 @@ int key_order_put(struct conn *conn, struct pending *p, uint64_t token, const st
 {
     struct engine *e = conn->clients->engine;
     struct key_use *use = enter(&conn->clients->order, conn->id, put->key);
-    bool look = looks_first(e, put);
-    bool now = use->first == NULL && is_free_for(e, use, put, look);
-    struct key_wait *w = NULL;
 
-    if (!now || look)
-        w = wait_behind(conn, use, p, token, put->key.len + put->value.len + put->context.len);
-    if (w == NULL && !now)
-        return -ERR_AGAIN;
-    if (w == NULL) {
+    if (use->first == NULL && is_free_for(e, use, put)) {
         begin(&conn->clients->order, use, token, true);
         return give_put(e, use, token, put);
     }
-    if (now) {
-        add_turn(conn, use);
-        clients_dirty(conn->clients, conn);
-    }
+    struct key_wait *w =
+        wait_behind(conn, use, p, token, put->key.len + put->value.len + put->context.len);
+    if (w == NULL)
+        return -ERR_AGAIN;
     uint8_t *to = w->bytes;
     w->write = true;
-    w->look = look;
     w->put = *put;
     w->put.key = copy(&to, put->key);
     w->put.value = copy(&to, put->value);
@@ -299,25 +234,6 @@ static int ask(struct clients *c, struct key_use *use, const struct key_wait *w)
     struct engine *e = c->engine;
 
     return w->write ? give_put(e, use, w->token, &w->put) : e->get(e->arg, w->token, &w->get);
-}
-
-/* Have the replicas that a read asks heard: what is news to the coordinator it takes in. */
-static int look(struct clients *c, struct key_use *use)
-{
-    struct engine *e = c->engine;
-    uint64_t token = use->first->token;
-    const struct msg_PUT *put = &use->first->put;
-    uint32_t timeout_ms = put->timeout_ms != 0 ? put->timeout_ms : e->conf.timeout_ms;
-    struct msg_GET get = {
-        .key = put->key, .timeout_ms = (timeout_ms + 1) / 2, .request_id = put->request_id};
-
-    begin(&c->order, use, token, true);
-    int rc = e->get(e->arg, token, &get);
-    if (rc == -ERR_BUSY)
-        key_order_ended(c, token);
-    else if (rc != 0)
-        clients_reply(c, token, &(struct coord_reply){.status = rc});
-    return rc == -ERR_BUSY ? rc : 0;
 }
 
 /* Its answer may come at once, and p is gone then. */
@@ -351,23 +267,17 @@ static int advance(struct conn *conn, struct key_use *use)
     struct clients *c = conn->clients;
     struct key_wait *w;
 
-    while ((w = use->first) != NULL &&
-           is_free_for(c->engine, use, w->write ? &w->put : NULL, w->look)) {
+    while ((w = use->first) != NULL && is_free_for(c->engine, use, w->write ? &w->put : NULL)) {
         if (c->pressure || c->turn_over)
             return -ERR_BUSY;
         if (w->pending->read && conn_output_full(conn, w->pending))
             return -ERR_AGAIN;
-        if (w->look) {
-            if (look(c, use) != 0)
-                return -ERR_BUSY;
-            continue;
-        }
         use->first = w->next;
         if (ask_in_turn(conn, use, w) != 0) {
             use->first = w;
             return -ERR_BUSY;
         }
-        forget(conn, w);
+        forget(c, &conn->waits, w);
     }
     return 0;
 }
@@ -385,7 +295,7 @@ bool key_order_go_on(struct conn *conn)
         busy = rc == -ERR_BUSY;
         use->in_turn = false;
         if (rc != 0)
-            add_turn(conn, use);
+            add_turn(&conn->waits, use);
         else if (use->running == 0)
             leave(&conn->clients->order, use);
     }
@@ -394,19 +304,77 @@ bool key_order_go_on(struct conn *conn)
 
 /* --- nobody waits for the answers --- */
 
-static void carry_out(struct clients *c, struct key_use *use, const struct key_wait *w)
+/* The request will never be given to the engine. */
+static void discard(struct clients *c, struct key_waits *waits, struct key_wait *w)
 {
     uint32_t part;
-    /* An old value would be the newest. */
-    bool unheard =
-        w->look && w->put.op == PUT_EXPIRE && c->engine->now_us < c->engine->lacks_until_us;
-
-    if (w->write && !unheard && !c->draining && ask(c, use, w) == 0)
-        return;
     struct pending *p = pending_answered(&c->pending, w->token, &part);
-    ASSERT(p != NULL);
+
+    ASSERT(p != NULL && p->conn == NULL);
     if (p->waiting == 0)
         pending_release(&c->pending, p);
+    forget(c, waits, w);
+}
+
+/* Returns false if the engine is busy. */
+static bool advance_orphans(struct clients *c, struct key_use *use)
+{
+    struct key_wait *w;
+
+    while ((w = use->first) != NULL && is_free_for(c->engine, use, &w->put)) {
+        ASSERT(w->write && use->in_turn);
+        begin(&c->order, use, w->token, true);
+        int rc = ask(c, use, w);
+
+        if (rc == -ERR_BUSY) {
+            key_order_ended(c, w->token);
+            return false;
+        }
+        if (rc != 0)
+            clients_reply(c, w->token, &(struct coord_reply){.status = rc});
+        use->first = w->next;
+        forget(c, &c->order.orphans, w);
+    }
+    return true;
+}
+
+static void run_orphans(void *arg)
+{
+    struct clients *c = arg;
+    struct key_use *use = c->order.orphans.first, *next;
+
+    c->order.orphans.first = c->order.orphans.last = NULL;
+    for (; use != NULL; use = next) {
+        bool taken = advance_orphans(c, use);
+
+        next = use->next_turn;
+        use->in_turn = false;
+        if (!taken)
+            add_orphan_turn(c, use, ORPHAN_RETRY_US);
+        else if (use->running == 0)
+            leave(&c->order, use);
+    }
+}
+
+/* Drop the reads that wait for a key, and hand its writes from the connection to the orphans. */
+static void keep_writes(struct conn *conn, struct key_use *use)
+{
+    struct key_waits *orphans = &conn->clients->order.orphans;
+    struct key_wait **link = &use->first, *w;
+
+    while ((w = *link) != NULL) {
+        if (!w->write) {
+            *link = w->next;
+            discard(conn->clients, &conn->waits, w);
+            continue;
+        }
+        conn->waits.count--;
+        conn->waits.bytes -= w->size;
+        orphans->count++;
+        orphans->bytes += w->size;
+        use->last = w;
+        link = &w->next;
+    }
 }
 
 void key_order_leave(struct conn *conn)
@@ -415,22 +383,27 @@ void key_order_leave(struct conn *conn)
 
     for (uint16_t at = 1; at <= o->taken && conn->waits.count > 0; at++) {
         struct key_use *use = &o->use[at];
-        struct key_wait *w;
 
         if (use->conn_id != conn->id || use->first == NULL)
             continue;
-        /* While others are being heard for the first one: that is not waited for. */
-        if (o->of[(uint32_t)use->first->token] == at) {
-            o->of[(uint32_t)use->first->token] = 0;
-            use->running--;
-        }
-        while ((w = use->first) != NULL) {
-            use->first = w->next;
-            carry_out(conn->clients, use, w);
-            forget(conn, w);
-        }
+        keep_writes(conn, use);
         use->in_turn = false;
-        if (use->running == 0)
+        if (use->first != NULL)
+            add_orphan_turn(conn->clients, use, 0);
+        else if (use->running == 0)
             leave(o, use);
+    }
+}
+
+void key_order_close(struct clients *c)
+{
+    struct key_order *o = &c->order;
+
+    loop_disarm(c->loop, &o->orphan_timer);
+    for (uint16_t at = 1; at <= o->taken && o->orphans.count > 0; at++) {
+        for (struct key_wait *w; (w = o->use[at].first) != NULL;) {
+            o->use[at].first = w->next;
+            discard(c, &o->orphans, w);
+        }
     }
 }

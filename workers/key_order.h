@@ -9,13 +9,8 @@
  * writes of a long pipeline are made durable together, however many reads are between them. Its turn
  * comes at the end of the turn of the loop in which the last request before it has been answered.
  *
- * DEL, EXPIRE and KEEPTTL go by what is there, and the replica that coordinates may lack what was written
- * while it was away: a delete would find nothing, and an expiry would bring an old value back as the newest.
- * So they are preceded by a read, whose answer nobody sees: with it the coordinator learns what R replicas
- * know. Where they cannot be heard in half of a request's time, that is the answer, and nothing is written; but deletes
- * go by what is there where writes need fewer replicas than reads. A value that expires is preceded by a read as long as
- * this node may lack something (engine.h): what it has overwritten unseen would be back after it. It is written in any
- * case.
+ * A write that depends on the old value waits for a read at its coordinator (core/coord_rmw.h), where others could
+ * overtake it. So it runs alone.
  *
  * Bounds: whatever waits has its place among the requests of the worker's clients, and all copies
  * together take LIMIT_CLIENT_WAITING. Where there is no room, the connection stops until it has its
@@ -25,13 +20,13 @@
 
 #include "core/limits.h"
 #include "core/msg.h"
+#include "ipc/loop.h"
 
 #include <stdbool.h>
 
 #define KEY_ORDER_BUCKETS (2 * LIMIT_CLIENT_REQUESTS)
 
 struct clients;
-struct coord_reply;
 struct conn;
 struct key_wait;
 struct pending;
@@ -49,6 +44,13 @@ struct key_use {
     struct key_use *next_turn;
 };
 
+/* What waits of one connection. All zero: nothing. */
+struct key_waits {
+    struct key_use *first, *last; /* keys of which the turn of a request has come */
+    uint32_t count;
+    size_t bytes;
+};
+
 /* Of all connections of a worker. All zero: nothing is under way. Keys are named by their place in `use`;
  * 0 is none. */
 struct key_order {
@@ -56,15 +58,10 @@ struct key_order {
     uint16_t
         of[LIMIT_CLIENT_REQUESTS]; /* the key of a request, by its place in the pending table */
     uint16_t free, taken;
-    size_t bytes; /* that copies take */
+    size_t bytes;                   /* that copies take */
+    struct key_waits orphans;       /* writes of closed connections */
+    struct loop_timer orphan_timer; /* armed while one of them may start */
     struct key_use use[LIMIT_CLIENT_REQUESTS + 1];
-};
-
-/* What waits of one connection. All zero: nothing. */
-struct key_waits {
-    struct key_use *first, *last; /* keys of which the turn of a request has come */
-    uint32_t count;
-    size_t bytes;
 };
 
 /* Give a request of p's to the engine, or keep it until its turn comes; its answer comes through
@@ -73,13 +70,6 @@ struct key_waits {
 int key_order_get(struct conn *conn, struct pending *p, uint64_t token, const struct msg_GET *get);
 int key_order_put(struct conn *conn, struct pending *p, uint64_t token, const struct msg_PUT *put);
 
-/* Was this the answer to the read that precedes a write? KEY_HEARD: the write's turn comes, and the answer to
- * the token is still to come. KEY_SETTLED: there will be no write, and *instead is the answer: that others could not be
- * heard, or that nothing is there. Any token may be asked about, PENDING_NOBODY too. */
-enum key_look { KEY_NO_LOOK, KEY_HEARD, KEY_SETTLED };
-enum key_look key_order_looked(struct clients *c, uint64_t token, const struct coord_reply *answer,
-                               struct coord_reply *instead);
-
 /* The request of this token is not under way any more: answered, or not taken. */
 void key_order_ended(struct clients *c, uint64_t token);
 
@@ -87,8 +77,11 @@ void key_order_ended(struct clients *c, uint64_t token);
  * What could be answered with more than the client may leave unread stays for the next call. */
 bool key_order_go_on(struct conn *conn);
 
-/* The connection has gone, and its replies are nobody's. Writes that wait are still carried out, as those
- * before and behind them are; reads are forgotten. */
+/* The connection has gone, and its replies are nobody's. Writes that wait are still carried out, in their
+ * order; reads are forgotten. */
 void key_order_leave(struct conn *conn);
+
+/* The worker exits: drop the writes of closed connections that still wait. */
+void key_order_close(struct clients *c);
 
 #endif

@@ -192,9 +192,9 @@ static int engine_put(void *arg, uint64_t token, const struct msg_PUT *put)
     return coord_put(w->coord, token, put, w->engine.now_us, w->engine.wall_ms);
 }
 
-static uint32_t engine_next_coordinator(void *arg, struct slice key)
+static uint32_t engine_next_coordinator(void *arg, const struct msg_PUT *put)
 {
-    return coord_next_coordinator(((struct worker *)arg)->coord, key);
+    return coord_next_coordinator(((struct worker *)arg)->coord, put);
 }
 
 static uint32_t engine_last_coordinator(void *arg)
@@ -391,13 +391,6 @@ static uint8_t engine_replicas(void *arg, struct slice key)
     return coord_replicas(w->coord, key);
 }
 
-static bool engine_writes_unread(void *arg, struct slice key)
-{
-    const struct worker *w = arg;
-
-    return coord_writes_unread(w->coord, key);
-}
-
 static uint64_t other_workers_output(void *arg)
 {
     const struct worker *w = arg;
@@ -430,7 +423,6 @@ static void open_clients(struct worker *w)
     w->engine.replicas = engine_replicas;
     w->engine.next_coordinator = engine_next_coordinator;
     w->engine.last_coordinator = engine_last_coordinator;
-    w->engine.writes_unread = engine_writes_unread;
     w->engine.info = worker_info_fill;
     w->engine.admin = engine_admin;
     w->engine.config = worker_info_config;

@@ -92,7 +92,7 @@ int worker_turn_start(struct worker *w);
 bool worker_turn_ring(struct worker *w);
 /* The vnodes that a ring wanted have been made, or (not `all`) what could be. */
 void worker_turn_made(struct worker *w, bool all);
-/* Others may have written without this worker (engine.h: lacks_until_us). */
+/* Others may have written without this worker (coord_set_stale_until()). */
 void worker_turn_missed(struct worker *w);
 /* Stop accepting, finish what is in flight, then stop the loop. */
 void worker_turn_drain(struct worker *w);

@@ -32,7 +32,9 @@ static void refresh_clock(struct worker *w)
  * interval. */
 static void note_lacking(struct worker *w)
 {
-    w->engine.lacks_until_us = w->engine.now_us + 2000ull * w->conf.limits.repair_interval_ms;
+    if (w->coord != NULL)
+        coord_set_stale_until(w->coord,
+                              w->engine.now_us + 2000ull * w->conf.limits.repair_interval_ms);
 }
 
 void worker_turn_missed(struct worker *w)
@@ -130,6 +132,7 @@ bool worker_turn_ring(struct worker *w)
     w->engine.index = &w->ring_index;
     if (other)
         worker_files_update(w);
+    store_set_protocol(w->store, ring_protocol(&w->view));
     coord_set_view(w->coord, &w->view, &w->ring_index);
     link_set_set_view(w->links, &w->view);
     if (other && (first || !vnode_host_make(w, &w->view, false)))

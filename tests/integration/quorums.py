@@ -118,7 +118,7 @@ def what_depends_on_what_is_there_is_refused_where_nobody_can_tell():
     for k in (2, 3, 4):
         cluster.run("kill", k)
     for words in (("DEL", KEY), ("EXPIRE", KEY, 1000), ("GETDEL", KEY), ("DEL", "unknown")):
-        refused("NOQUORUM need R=2 got 1: what is there is not known", *words)
+        refused("NOQUORUM need R=2 got 1: the key could not be read first", *words)
     for k in (2, 3, 4):
         cluster.run("start", k)
     eventually("all are there", lambda: not isinstance(one.pipeline([("CW.GET", KEY, "PR", 3)])[0], Error))

@@ -6,6 +6,7 @@
 
 #include "base/check.h"
 #include "base/err.h"
+#include "core/protocol.h"
 
 #include <stdlib.h>
 
@@ -196,9 +197,8 @@ static void check_shown(struct sim *s, const struct request *r, const struct coo
     }
 }
 
-void client_reply(struct sim *s, struct request *r, const struct coord_reply *reply)
+static void check_reply(struct sim *s, struct request *r, const struct coord_reply *reply)
 {
-    check_punctual(s, r);
     if (r->is_write)
         oracle_write_replied(s, r, reply);
     else
@@ -215,6 +215,14 @@ void client_reply(struct sim *s, struct request *r, const struct coord_reply *re
         (!s->rolling || reply->status == -ERR_UNKNOWN))
         sim_fail(s, "request %u failed with %s (need %u got %u) although nothing is broken",
                  r->token, err_name(reply->status), reply->need, reply->got);
+}
+
+void client_reply(struct sim *s, struct request *r, const struct coord_reply *reply)
+{
+    check_punctual(s, r);
+    if (!s->commands)
+        check_reply(s, r, reply);
+    r->replied_at = s->now;
     r->status = reply->status;
     r->flags = reply->flags;
     r->reply_context = keep(reply->context);
@@ -289,6 +297,7 @@ static void attempt(struct sim *s, unsigned client)
     r->is_write = c->write != NO_WRITE;
     r->write = c->write;
     r->want_all = c->kind != CLIENT_PLAIN || sim_percent(s, 20);
+    r->want_all &= !r->is_write || s->write[c->write].kind != WRITE_EXPIRE;
     r->timeout_us = MS(sim_range(s, 3, 12) * 100);
     pick_worker(s, r, c->attempts == 1 ? c->home : (unsigned)rand_below(&s->rand, s->nodes));
     if (!key->strict && sim_percent(s, 20)) {
@@ -326,9 +335,23 @@ static void begin_write(struct sim *s, unsigned client, bool with_context, bool 
     if (with_context && c->session[c->key].known)
         w.seen = c->session[c->key].seen;
     w.conditional = delete &&!with_context && sim_percent(s, 50);
+    if (!with_context && sim_percent(s, 20))
+        w.flags = delete || sim_percent(s, 50) ? PUT_RETURN_OLD : PUT_KEEP_TTL;
     c->write = oracle_write(s, &w);
     if (delete || sim_percent(s, 40))
         s->write[c->write].request_id = c->write + 1; /* also how the oracle knows a tombstone */
+    attempt(s, client);
+}
+
+/* EXPIRE or PERSIST. No value expires during the run. */
+static void begin_expire(struct sim *s, unsigned client)
+{
+    struct client *c = &s->client[client];
+    struct write w = {.key = c->key, .kind = WRITE_EXPIRE, .conditional = true, .length = 16};
+
+    if (sim_percent(s, 70))
+        w.expiry_ms = node_wall_ms(s, 0) + sim_range(s, 1000000000, 2000000000);
+    c->write = oracle_write(s, &w);
     attempt(s, client);
 }
 
@@ -374,6 +397,8 @@ static void act(struct sim *s, unsigned client)
     case CLIENT_PLAIN:
         if (sim_percent(s, 45))
             begin_read(s, client);
+        else if (s->protocol >= PROTOCOL_FORMAT_2 && sim_percent(s, 25))
+            begin_expire(s, client);
         else
             begin_write(s, client, false, delete, 0);
         break;
@@ -456,6 +481,21 @@ void client_check_write(struct sim *s, unsigned key, unsigned node, bool delete)
 
     s->write[number].request_id = number + 1;
     client_check_attempt(s, number, node);
+}
+
+struct request *client_check_command(struct sim *s, unsigned key, unsigned node,
+                                     const struct msg_PUT *put)
+{
+    struct request *r = new_request(s, -1, key);
+
+    r->is_write = put != NULL;
+    r->put = put;
+    r->timeout_us = MS(s->conf.timeout_ms);
+    r->node = (uint16_t)node;
+    r->worker = (uint16_t)rand_below(&s->rand, s->workers);
+    s->checks_waiting++;
+    send_request(s, r);
+    return r;
 }
 
 void client_check_wait(struct sim *s)

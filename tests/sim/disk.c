@@ -220,7 +220,7 @@ int disk_store(struct worker *w, unsigned key, struct slice object, uint64_t *ls
     }
     if (key >= w->sim->keys)
         check_receipt(w->sim, object);
-    else
+    else if (!w->sim->commands)
         oracle_stored(w->sim, w->node, key,
                       old != NULL && d->live.damaged[key] == SOUND ? slice_of(old->bytes, old->len)
                                                                    : slice_of(NULL, 0),

@@ -29,6 +29,14 @@ static uint32_t well_connected(const struct sim *s, unsigned node, uint64_t sinc
     return well;
 }
 
+/* Does a read precede this write? */
+static bool reads_first(const struct sim *s, const struct request *r)
+{
+    const struct write *w = r->is_write ? &s->write[r->write] : NULL;
+
+    return w != NULL && !w->has_context && (w->kind != WRITE_PUT || w->flags != 0);
+}
+
 /* Has the node been able to answer for the key since then? A damaged record is no answer, and what a read
  * puts in its place while it runs is the answer of another replica once more, not a second one. */
 static bool answers(const struct sim *s, unsigned node, const struct request *r)
@@ -36,7 +44,7 @@ static bool answers(const struct sim *s, unsigned node, const struct request *r)
     const struct disk *d = &s->node[node].disk;
 
     return d->live.damaged[r->key] == SOUND && d->mended_us[r->key] < r->accepted_at &&
-           repair_serves(s, node, r->key, r->is_write, r->accepted_at);
+           repair_serves(s, node, r->key, r->is_write && !reads_first(s, r), r->accepted_at);
 }
 
 /* Does a coordinator send to the node? Others do not, if they believe that it is gone; itself it counts. */
@@ -59,6 +67,8 @@ void oracle_failed(struct sim *s, const struct request *r, const struct coord_re
 
     if (r->is_write && r->dw > need)
         need = r->dw;
+    if (reads_first(s, r) && rule->r > need)
+        need = rule->r;
     if (s->ring != NULL || reply->status == -ERR_BUSY || reply->status == -ERR_SIBLINGS ||
         (reply->status == -ERR_NOTWHOLE && !r->is_write) || s->net.loss > 0 ||
         r->accepted_at < MS(600))
@@ -72,7 +82,8 @@ void oracle_failed(struct sim *s, const struct request *r, const struct coord_re
         all += in;
         primaries += in && i < key->n;
     }
-    if (primaries >= r->pw && (key->strict ? primaries : all) >= need && well != 0)
+    if (primaries >= r->pw && (primaries > 0 || !reads_first(s, r)) &&
+        (key->strict ? primaries : all) >= need && well != 0)
         sim_fail(s,
                  "%s: request %u failed with %s (need %u got %u) although %u nodes, %u of them "
                  "primaries, were there for it",

@@ -67,6 +67,8 @@ static void start_job(struct job *job, const struct batch *b, uint64_t seed)
         options.seed = seed;
         uint64_t trace = sim_run(&options);
 
+        trace ^= sim_run_commands(&options);
+
         fflush(stdout);
         _exit(write(fds[1], &trace, sizeof trace) == sizeof trace ? 0 : 2);
     }

@@ -334,7 +334,7 @@ void worker_message(struct worker *w, unsigned from_node, unsigned from_worker, 
     s->coordinating = m->kind == MSG_PUT;
     if (m->kind == MSG_PUT && m->u.PUT.request_id != 0)
         s->current_write = m->u.PUT.request_id - 1;
-    if (m->kind == MSG_READ_DONE)
+    if (m->kind == MSG_READ_DONE && !s->commands)
         oracle_read_done(s, w, from_node, &m->u.READ_DONE);
     if (m->kind == MSG_MERGED && handoff_owns(m->u.MERGED.request))
         handoff_receive(w->handoff, &m->u.MERGED, s->now);
@@ -358,18 +358,25 @@ void worker_link_down(struct worker *w, unsigned node, unsigned worker)
 static int request_put(struct worker *w, const struct request *r, uint64_t token)
 {
     struct sim *s = w->sim;
+
+    if (r->put != NULL)
+        return coord_put(w->coord, token, r->put, s->now, node_wall_ms(s, w->node));
     const struct write *write = &s->write[r->write];
     struct msg_PUT put = {.key = s->key[r->key].slice,
                           .value = oracle_value(s, r->write),
                           .context = r->context,
                           .request_id = write->request_id,
-                          .op = write->kind == WRITE_DELETE ? PUT_DELETE : PUT_SET,
+                          .op = write->kind == WRITE_DELETE   ? PUT_DELETE
+                                : write->kind == WRITE_EXPIRE ? PUT_EXPIRE
+                                                              : PUT_SET,
+                          .flags = write->flags,
+                          .expiry = write->expiry_ms,
                           .w = r->w,
                           .pw = r->pw,
                           .dw = r->dw,
                           .timeout_ms = (uint32_t)(r->timeout_us / 1000)};
 
-    if (write->kind == WRITE_DELETE)
+    if (write->kind != WRITE_PUT)
         put.value = slice_of(NULL, 0);
     if (write->has_context)
         put.flags |= PUT_HAS_CONTEXT;
@@ -406,8 +413,11 @@ static void log_write(struct sim *s, uint32_t number)
 
     if (s->options.log)
         printf("           write %u of %s:%s%s%s%s\n", number, s->key[w->key].name,
-               w->kind == WRITE_DELETE ? " delete" : "", w->has_context ? " context" : "",
-               w->conditional ? " conditional" : "", w->request_id != 0 ? " id" : "");
+               w->kind == WRITE_DELETE   ? " delete"
+               : w->kind == WRITE_EXPIRE ? " expire"
+                                         : "",
+               w->has_context ? " context" : "", w->conditional ? " conditional" : "",
+               w->request_id != 0 ? " id" : "");
 }
 
 bool worker_request(struct worker *w, struct request *r)
@@ -419,7 +429,7 @@ bool worker_request(struct worker *w, struct request *r)
     r->accepted = true;
     r->accepted_at = s->now;
     sim_trace(s, r->is_write ? "put" : "get", token, w->node * 10u + w->index, r->key);
-    if (r->is_write)
+    if (r->is_write && r->put == NULL)
         log_write(s, r->write);
     int rc = r->is_write ? request_put(w, r, token) : request_get(w, r, token);
 

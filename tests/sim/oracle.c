@@ -170,7 +170,7 @@ struct had {
 /* Where siblings pile up, a write supersedes the deletes among them, though its client has not seen them. How many there
  * were for the coordinator depends on its client's context, which may cover more than the client has seen
  * (causal_shed()): so those that are still there afterwards are not among them. */
-static void add_dead(const struct sim *s, const struct key *key, const struct bits *siblings,
+static void add_dead(const struct sim *s, struct key *key, const struct bits *siblings,
                      const struct object *after, struct bits *direct)
 {
     unsigned count = 0;
@@ -179,8 +179,10 @@ static void add_dead(const struct sim *s, const struct key *key, const struct bi
         count += bits_has(siblings, e) && !bits_has(direct, e);
     for (unsigned e = 0; e < key->event_count && count >= s->conf.sibling_limit / 2; e++)
         if (bits_has(siblings, e) && s->write[key->event[e].write].kind == WRITE_DELETE &&
-            !object_has_sibling(after, key->event[e].dot))
+            !object_has_sibling(after, key->event[e].dot)) {
             bits_add(direct, e);
+            bits_add(&key->collected, e);
+        }
 }
 
 /* The siblings of an object as events; those just issued become events here, with what they
@@ -357,6 +359,22 @@ static void note_primary(struct sim *s, unsigned node, unsigned k, const struct 
     }
 }
 
+/* A replica never goes back to an earlier change of a sibling's expiry. */
+static void check_expiry_changes(struct sim *s, unsigned k, struct slice before,
+                                 const struct object *after)
+{
+    static struct object old;
+    struct sibling x, y;
+
+    if (before.len == 0)
+        return;
+    open_checked(s, k, before, &old);
+    for (size_t at = 0; object_next(&old, &at, &x);)
+        for (size_t cursor = 0; x.expiry_time != 0 && object_next(after, &cursor, &y);)
+            if (dot_equal(x.dot, y.dot) && y.expiry_time < x.expiry_time)
+                sim_fail(s, "%s: a replica has undone a change of expiry", s->key[k].name);
+}
+
 void oracle_stored(struct sim *s, unsigned node, unsigned k, struct slice before,
                    struct slice bytes)
 {
@@ -366,6 +384,7 @@ void oracle_stored(struct sim *s, unsigned node, unsigned k, struct slice before
 
     oracle_seen(s, k, before, &old, &had.siblings, &had.covered);
     open_checked(s, k, bytes, &o);
+    check_expiry_changes(s, k, before, &o);
     s->storing = node;
     if (s->coordinating)
         s->key[k].coordinated_at[node] = s->now;
@@ -532,7 +551,7 @@ void oracle_write_replied(struct sim *s, struct request *r, const struct coord_r
         sim_fail(s, "%s: a context of ours was refused", key->name);
     if (reply->status != 0)
         return;
-    if (w->conditional && (reply->flags & PUT_APPLIED) == 0)
+    if (w->kind == WRITE_EXPIRE || (w->conditional && (reply->flags & PUT_APPLIED) == 0))
         return;
     if (events_of(w) == 0)
         sim_fail(s, "%s: write %u was acknowledged and never stored", key->name, r->write);
@@ -701,11 +720,15 @@ void oracle_hint_gone(struct sim *s, unsigned node, unsigned target, unsigned ke
 
 /* --- the end --- */
 
+static unsigned replica_node(const struct sim *s, unsigned k, unsigned i)
+{
+    return s->node[s->reference].index.walk[s->key[k].partition].member[i];
+}
+
 /* What a replica holds: a damaged record is nothing. */
 static const struct blob *replica(const struct sim *s, unsigned k, unsigned i)
 {
-    unsigned node = s->node[s->reference].index.walk[s->key[k].partition].member[i];
-    const struct image *image = &s->node[node].disk.durable;
+    const struct image *image = &s->node[replica_node(s, k, i)].disk.durable;
 
     return image->damaged[k] == SOUND ? image->object[k] : NULL;
 }
@@ -826,6 +849,11 @@ static void check_key(struct sim *s, unsigned k)
             items |= s->write[key->event[e].write].items;
     bits_join(&seen, &key->buried);
     bits_join(&seen, &key->stranded);
+    /* The write that collected a delete may have been discarded as a duplicate. The delete's effect remains. */
+    for (unsigned e = 0; e < key->event_count; e++)
+        if (bits_has(&key->collected, e) &&
+            oracle_node_covers(s, replica_node(s, k, 0), k, key->event[e].dot))
+            bits_add(&seen, e);
     account_for(s, key, &seen);
     /* A delete may: beside a value that is alive it is kept by whoever had not purged it, and taken in again by
      * one who has since forgotten its horizon. It hides nothing but what it has superseded. */

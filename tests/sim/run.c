@@ -4,6 +4,7 @@
 #include "base/check.h"
 #include "base/hash.h"
 #include "core/claim.h"
+#include "core/protocol.h"
 
 #include <stdlib.h>
 
@@ -22,10 +23,11 @@ static void make_members(struct sim *s, struct ring_view *v)
         m->workers = (uint16_t)s->workers;
         m->weight = n < s->nodes - s->spares ? 100 : 0;
         m->state = MEMBER_ALIVE;
+        m->protocol = s->protocol;
     }
 }
 
-static void make_ring(struct sim *s, unsigned n)
+void sim_make_ring(struct sim *s, unsigned n)
 {
     struct ring_view *v = &s->node[0].view;
 
@@ -146,13 +148,14 @@ static void set_up(struct sim *s)
     /* Few: so that a vnode restored from a backup soon has dots to issue twice. */
     s->block = (unsigned)(s->amnesia ? sim_range(s, 2, 4) : sim_range(s, 4, 32));
     s->handoff_always = sim_percent(s, 70);
+    s->protocol = sim_percent(s, 80) ? PROTOCOL_NEWEST : PROTOCOL_READ_FIRST - 1;
     set_up_repair(s);
     s->wrong_clocks &= n > 1; /* a single replica has nobody to compare its clock with */
     make_quorums(s, n);
     ring_set_up(s, n);
     unsigned wide = widen(s, n);
 
-    make_ring(s, COORD_BUG(PREFIX_N_IGNORED) ? n : wide);
+    sim_make_ring(s, COORD_BUG(PREFIX_N_IGNORED) ? n : wide);
     make_keys(s, n);
     pick_amnesiacs(s);
     s->conf.late_after_ms = s->repair ? horizon_late_after(s->hint_age_ms) : 0;

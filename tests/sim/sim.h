@@ -16,6 +16,7 @@
  *   ring_fault.c  what breaks just where they depend on it
  *   ring_check.c  what strict readers meet meanwhile
  *   run.c     the phases of a run: set-up, chaos, healing, final checks
+ *   commands*.c  a second run of each seed: Redis commands against a model (commands.h)
  *   main.c    command line, one child process for each seed
  *
  * Times are microseconds of virtual time. A failed check prints the reason and ends the process. */
@@ -331,13 +332,15 @@ bool net_down_since(const struct sim *s, unsigned from, unsigned to, uint64_t si
 
 /* --- oracle.c --- */
 
-enum write_kind { WRITE_PUT, WRITE_DELETE };
+enum write_kind { WRITE_PUT, WRITE_DELETE, WRITE_EXPIRE };
 
 /* What one client once wanted to write: all attempts together. */
 struct write {
     uint16_t key;
     uint8_t kind; /* enum write_kind */
     bool has_context, conditional;
+    uint32_t flags;     /* PUT_RETURN_OLD, PUT_KEEP_TTL */
+    uint64_t expiry_ms; /* later than the end of the run, or 0 */
     bool acked;
     uint64_t request_id;
     uint64_t items; /* of a shopping cart */
@@ -380,6 +383,7 @@ struct key {
     bool forgetful;                     /* a crash may have cost hints that were owed */
     uint64_t coordinated_at[SIM_NODES]; /* last write */
     struct bits buried;                 /* deletes that were purged, and all that they supersede */
+    struct bits collected;              /* deletes superseded unseen, where siblings piled up */
     struct bits stranded;               /* see oracle_stranded() */
 };
 
@@ -389,6 +393,7 @@ struct request {
     uint32_t token; /* its index */
     bool is_write, want_all;
     uint32_t write;
+    const struct msg_PUT *put; /* in place of `write`, see client_check_command() */
     uint16_t key;
     uint16_t node, worker;
     uint64_t incarnation;
@@ -398,6 +403,7 @@ struct request {
     bool accepted, replied, abandoned;
     struct slice context; /* owned */
     /* The reply, as it travels to the client. */
+    uint64_t replied_at;
     int status;
     uint32_t flags;
     uint8_t got;
@@ -493,6 +499,9 @@ struct request *client_check_one(struct sim *s, unsigned key, unsigned node, uns
 void client_check_write(struct sim *s, unsigned key, unsigned node, bool delete);
 /* An attempt at a write of oracle_write() through a node, with an empty context if it has one. */
 void client_check_attempt(struct sim *s, uint32_t write, unsigned node);
+/* A write that the oracle does not know, or with NULL a read, through any worker of a node. */
+struct request *client_check_command(struct sim *s, unsigned key, unsigned node,
+                                     const struct msg_PUT *put);
 /* Run until all of these have been answered. */
 void client_check_wait(struct sim *s);
 /* A read of two replicas through the worker of a node that owns the key. */
@@ -621,6 +630,8 @@ struct sim {
     unsigned reference;    /* a node whose ring is everybody's in the end */
     uint32_t removed;      /* bit per node: taken out by force, never to come back */
     bool chaos, clients_stopped;
+    uint8_t protocol; /* that all nodes speak */
+    bool commands;    /* the run of commands.h */
     /* the oracle */
     unsigned keys, rows;
     unsigned first_row[SIM_PARTITIONS]; /* see FOR_ROWS */
@@ -650,5 +661,8 @@ struct sim {
 
 /* Run one seed; returns the trace hash, or ends the process. */
 uint64_t sim_run(const struct sim_options *options);
+uint64_t sim_run_commands(const struct sim_options *options);
+/* Give all nodes the first ring, with n replicas. */
+void sim_make_ring(struct sim *s, unsigned n);
 
 #endif

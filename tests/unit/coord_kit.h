@@ -20,6 +20,10 @@
 #define KIT_MESSAGES 4096
 #define KIT_HINTS    4096
 
+#ifndef KIT_HOLD_BYTES
+#define KIT_HOLD_BYTES (8u << 20)
+#endif
+
 struct kit;
 
 struct kit_record {
@@ -209,8 +213,9 @@ static inline int kit_store(void *arg, uint32_t partition, const struct position
     return 0;
 }
 
-static inline bool kit_has_room(void *arg)
+static inline bool kit_has_room(void *arg, uint32_t partition)
 {
+    (void)partition;
     return ((struct kit_node *)arg)->store_error != -ERR_DISKFULL;
 }
 
@@ -373,6 +378,7 @@ static inline struct kit *kit_new(uint16_t members, uint16_t workers, struct quo
     k->wall_ms = 1700000000000;
     k->rule = rule;
     k->conf = (struct coord_conf){.requests = 64,
+                                  .hold_bytes = KIT_HOLD_BYTES,
                                   .timeout_ms = 1000,
                                   .replica_ms = 15,
                                   .hedge_min_ms = 5,
@@ -473,12 +479,21 @@ static inline void kit_deliver(struct kit *k, uint32_t i, bool keep)
     free(copy.bytes);
 }
 
+static inline void kit_tick(struct kit *k)
+{
+    for (uint16_t m = 0; m < k->members; m++)
+        for (uint16_t w = 0; w < k->workers; w++)
+            if (k->nodes[m][w].up)
+                ASSERT(coord_tick(k->nodes[m][w].coord, k->now_us, k->wall_ms) > k->now_us);
+}
+
 /* Deliver everything, sync everything, until nothing moves. */
 static inline void kit_settle(struct kit *k)
 {
     do {
         while (k->message_count > 0)
             kit_deliver(k, 0, false);
+        kit_tick(k);
         kit_sync_all(k);
     } while (k->message_count > 0);
 }
@@ -487,10 +502,7 @@ static inline void kit_pass(struct kit *k, uint64_t us)
 {
     k->now_us += us;
     k->wall_ms += us / 1000;
-    for (uint16_t m = 0; m < k->members; m++)
-        for (uint16_t w = 0; w < k->workers; w++)
-            if (k->nodes[m][w].up)
-                ASSERT(coord_tick(k->nodes[m][w].coord, k->now_us, k->wall_ms) > k->now_us);
+    kit_tick(k);
 }
 
 /* Take a node off the net: what was on its way to it or from it is lost, and everybody knows. */

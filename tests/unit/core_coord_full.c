@@ -68,7 +68,8 @@ static void deletes_go_on_where_nobody_has_room(void **state)
         assert_int_equal(put(k, kit_owner(k, i, 0), PUT_SET, "no")->status, -ERR_DISKFULL);
     assert_int_equal(put(k, kit_owner(k, 0, 0), PUT_DELETE, "")->flags, PUT_EXISTED | PUT_APPLIED);
     assert_false(is_there(k, kit_owner(k, 1, 0)));
-    /* And where the others are down besides. */
+    /* And where the others are down besides, if writes need fewer replicas than reads. */
+    k->rule.w = 1;
     for (uint16_t i = 0; i < 3; i++)
         kit_owner(k, i, 0)->store_error = 0;
     assert_int_equal(put(k, kit_owner(k, 0, 0), PUT_SET, "value")->status, 0);

@@ -227,6 +227,7 @@ static void no_client_writes_a_receipt(void **state)
 
     (void)state;
     assert_int_equal(kit_put(k, kit_owner(k, 0, 0), 0, del), 0);
+    kit_settle(k);
     assert_int_equal(k->replies[0].status, -ERR_INVAL);
     kit_free(k);
 }

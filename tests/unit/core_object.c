@@ -4,6 +4,7 @@
 
 #include "base/err.h"
 #include "base/hash.h"
+#include "core/protocol.h"
 
 #include <setjmp.h>
 #include <stdarg.h>
@@ -573,6 +574,7 @@ static void the_winner_is_the_newest_that_is_alive(void **state)
     assert_int_equal(replica_write(&r, w, NULL), 0);
     w.value = slice_str("high dot");
     assert_int_equal(replica_write(&r, w, NULL), 0);
+    assert_true(object_winner(&r.o, 0, &s, NULL) && slice_equal(s.value, slice_str("high dot")));
     w = (struct object_write){
         .seen = &nothing, .time = 30, .expiry_ms = 1000, .value = slice_str("brief")};
     assert_int_equal(replica_write(&r, w, NULL), 0);
@@ -580,9 +582,9 @@ static void the_winner_is_the_newest_that_is_alive(void **state)
     assert_int_equal(replica_write(&r, w, NULL), 0);
     assert_true(object_winner(&r.o, 999, &s, &live));
     assert_true(slice_equal(s.value, slice_str("brief")) && live == 4);
-    assert_true(object_winner(&r.o, 1000, &s, &live));
-    assert_true(slice_equal(s.value, slice_str("high dot")) && live == 3);
-    assert_true(object_winner(&r.o, 1000, &s, NULL));
+    assert_false(object_winner(&r.o, 1000, &s, &live)); /* expired, it hides the older ones */
+    assert_int_equal(live, 3);
+    assert_false(object_winner(&r.o, 1000, &s, NULL));
     replica_free(&r);
 }
 
@@ -618,19 +620,19 @@ static void expired_values_are_dropped_without_a_trace_in_the_digest(void **stat
 
     assert_int_equal(replica_write(&r, w, NULL), 0);
     assert_int_equal(object_next_expiry(&r.o), 0);
-    assert_int_equal(object_drop_expired(&r.o, UINT64_MAX, &out), 0);
+    assert_int_equal(object_drop_expired(&r.o, UINT64_MAX, PROTOCOL_NEWEST, &out), 0);
     w = (struct object_write){.seen = &nothing, .expiry_ms = 500, .value = slice_str("late")};
     assert_int_equal(replica_write(&r, w, NULL), 0);
     w = (struct object_write){.seen = &nothing, .expiry_ms = 100, .value = slice_str("soon")};
     assert_int_equal(replica_write(&r, w, NULL), 0);
     assert_int_equal(replica_merge(&lazy, &r.o), 0);
     assert_int_equal(object_next_expiry(&r.o), 100);
-    assert_int_equal(object_drop_expired(&r.o, 99, &out), 0);
+    assert_int_equal(object_drop_expired(&r.o, 99, PROTOCOL_NEWEST, &out), 0);
     assert_int_equal(buf_len(&out), 0);
 
     uint64_t digest = object_digest(&r.o);
 
-    assert_int_equal(object_drop_expired(&r.o, 100, &out), 1);
+    assert_int_equal(object_drop_expired(&r.o, 100, PROTOCOL_NEWEST, &out), 1);
     replica_adopt(&r, &out);
     assert_int_equal(object_digest(&r.o), digest);
     assert_int_equal(object_next_expiry(&r.o), 500);

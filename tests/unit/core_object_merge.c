@@ -240,8 +240,13 @@ static void step(struct history *h)
         h->past[at] |= h->past[other];
         break;
     case 6:
-        if (object_drop_expired(&h->r[at].o, pick(h, 6), &out) == 1)
+        if (h->expiry && h->r[at].o.sibling_count > 0 && pick(h, 2) == 0) {
+            assert_int_equal(
+                object_set_expiry(&h->r[at].o, pick(h, 6), 1 + pick(h, 4), pick(h, 6), &out), 0);
             replica_adopt(&h->r[at], &out);
+        } else if (object_drop_expired(&h->r[at].o, pick(h, 6), 2 + pick(h, 2), &out) == 1) {
+            replica_adopt(&h->r[at], &out);
+        }
         break;
     default:
         step_write(h, at, c);

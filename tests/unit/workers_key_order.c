@@ -1,5 +1,6 @@
 /* Pipelines in which commands of one key meet: each waits for those that it depends on, nothing else does. */
 #include "cmd_kit.h"
+#include "workers/call.h"
 
 static void deliver_all(void)
 {
@@ -53,9 +54,9 @@ static uint32_t last_coordinator(void *arg)
     return coordinator;
 }
 
-static uint32_t next_coordinator(void *arg, struct slice key)
+static uint32_t next_coordinator(void *arg, const struct msg_PUT *put)
 {
-    (void)key;
+    (void)put;
     return last_coordinator(arg);
 }
 
@@ -235,9 +236,10 @@ static void writes_that_wait_are_carried_out_after_the_client_has_gone(void **st
     turn();
     put_text(fd, "PING\r\n");
     got(fd);
-    while (fake->queued > 0)
+    while (fake->queued > 0) {
         fake_deliver(fake, fake->queued - 1);
-    turn();
+        turn();
+    }
     assert_int_equal(fake->gets, 1);
     assert_int_equal(fake->clients->stats.connected, 1);
     assert_int_equal(fake->clients->pending.taken_requests, 0);
@@ -247,158 +249,61 @@ static void writes_that_wait_are_carried_out_after_the_client_has_gone(void **st
     EXPECT("MGET a b c", "*3\r\n$1\r\n4\r\n$1\r\n3\r\n$1\r\n4\r\n");
 }
 
-static uint8_t three(void *arg, struct slice key)
+/* As the core answers: a DEL waits for a read, a SET does not. */
+static uint32_t next_unless_it_reads(void *arg, const struct msg_PUT *put)
 {
     (void)arg;
-    (void)key;
-    return 3;
+    return put->op == PUT_SET ? 1 : COORD_UNORDERED;
 }
 
-static void others_are_heard_before_a_write_that_goes_by_what_is_there(void **state)
+static uint32_t last_unless_it_reads(void *arg)
 {
-    static const char *const writes[] = {"DEL a\r\n",           "EXPIRE a 100\r\n",
-                                         "PERSIST a\r\n",       "GETEX a EX 100\r\n",
-                                         "SET a 2 KEEPTTL\r\n", "GETDEL a\r\n"};
-
-    (void)state;
-    fake->engine.replicas = three;
-    EXPECT("SET a 1", "+OK\r\n");
-    assert_int_equal(fake->gets, 0);
-    fake->defer = true;
-    for (size_t i = 0; i < sizeof writes / sizeof *writes; i++) {
-        uint64_t puts = fake->puts;
-
-        put_text(fd, writes[i]);
-        put_text(fd, "SET a 3\r\n");
-        turn();
-        assert_int_equal(fake->gets, i + 1);
-        assert_int_equal(fake->puts, puts);
-        fake_deliver(fake, 0);
-        turn();
-        assert_int_equal(fake->puts, puts + 2);
-        assert_int_equal(fake->last_put.op, PUT_SET);
-        deliver_all();
-        assert_non_null(strstr(got(fd), "+OK\r\n"));
-    }
-    assert_int_equal(fake->clients->pending.taken_requests, 0);
-    assert_int_equal(fake->clients->order.bytes, 0);
+    return next_unless_it_reads(arg, &fake->last_put);
 }
 
-static bool always(void *arg, struct slice key)
-{
-    (void)arg;
-    (void)key;
-    return true;
-}
-
-/* What nobody could tell of is not changed, and not said to be absent. */
-static void nothing_is_written_that_depends_on_what_cannot_be_heard(void **state)
-{
-    static const char *const writes[] = {"DEL a\r\n", "EXPIRE a 100\r\n", "GETDEL a\r\n",
-                                         "SET a 2 KEEPTTL\r\n"};
-
-    (void)state;
-    fake->engine.replicas = three;
-    EXPECT("SET a 1", "+OK\r\n");
-    for (size_t i = 0; i < 2 * sizeof writes / sizeof *writes; i++) {
-        uint64_t puts = fake->puts;
-
-        fake->defer = true;
-        fake->status = i % 2 == 0 ? -ERR_NOQUORUM : -ERR_TIMEOUT;
-        put_text(fd, writes[i / 2]);
-        put_text(fd, "GET a\r\n");
-        turn();
-        fake->status = 0;
-        deliver_all();
-        fake->defer = false;
-        const char *said = got(fd);
-        assert_memory_equal(said, i % 2 == 0 ? "-NOQUORUM need R=" : "-TIMEOUT ", 9);
-        assert_non_null(strstr(said, "nothing was written\r\n$1\r\n1\r\n"));
-        assert_int_equal(fake->puts, puts);
-    }
-    fake->engine.writes_unread = always;
-    fake->defer = true;
-    fake->status = -ERR_NOQUORUM;
-    put_text(fd, "EXPIRE a 100\r\nDEL a\r\n");
-    turn();
-    fake_deliver(fake, 0);
-    turn();
-    fake->status = 0;
-    deliver_all();
-    fake->defer = false;
-    const char *said = got(fd);
-    assert_memory_equal(said, "-NOQUORUM ", 10);
-    assert_non_null(strstr(said, ":1\r\n"));
-    assert_int_equal(fake->clients->pending.taken_requests, 0);
-    assert_int_equal(fake->clients->order.bytes, 0);
-}
-
-/* A worker that has not heard of the delete may coordinate the write, and would find the old value. */
-static void where_others_say_that_nothing_is_there_nobody_else_is_asked(void **state)
+static void a_write_that_reads_first_runs_alone_even_after_its_client_has_gone(void **state)
 {
     (void)state;
-    fake->engine.replicas = three;
-    EXPECT("SET a 1", "+OK\r\n");
-    EXPECT("EXPIRE a 100", ":1\r\n");
-    assert_int_not_equal(fake->last_put.known, 0);
-    EXPECT("DEL a", ":1\r\n");
-    uint64_t puts = fake->puts;
-    EXPECT("DEL a none", ":0\r\n");
-    EXPECT("EXPIRE a 100", ":0\r\n");
-    EXPECT("GETDEL a", "$-1\r\n");
-    EXPECT("PERSIST none", ":0\r\n");
-    assert_int_equal(fake->puts, puts);
-    EXPECT("SET a 2 KEEPTTL", "+OK\r\n");
-    assert_int_equal(fake->last_put.flags & PUT_KEEP_TTL, 0);
-    assert_int_equal(fake->clients->pending.taken_requests, 0);
-    assert_int_equal(fake->clients->order.bytes, 0);
-}
-
-/* Else what it overwrites unseen would be back when it has expired. */
-static void
-others_are_heard_before_a_value_that_expires_while_something_may_be_lacking(void **state)
-{
-    (void)state;
-    fake->engine.replicas = three;
-    EXPECT("SET a 1 EX 100", "+OK\r\n");
-    assert_int_equal(fake->gets, 0);
-    fake->engine.lacks_until_us = UINT64_MAX;
-    EXPECT("SET a 1", "+OK\r\n");
-    assert_int_equal(fake->gets, 0);
-    EXPECT("SET a 1 EX 100", "+OK\r\n");
-    assert_int_equal(fake->gets, 1);
-    fake->defer = true;
-    fake->status = -ERR_NOQUORUM;
-    put_text(fd, "SETEX a 100 2\r\n");
-    turn();
-    fake->status = 0;
-    deliver_all();
-    fake->defer = false;
-    assert_string_equal(got(fd), "+OK\r\n");
-}
-
-static void a_write_is_carried_out_if_the_client_goes_while_others_are_heard(void **state)
-{
-    (void)state;
-    fake->engine.replicas = three;
-    for (int i = 1; i < 4; i++) {
+    fake->engine.next_coordinator = next_unless_it_reads;
+    fake->engine.last_coordinator = last_unless_it_reads;
+    for (int leaves = 0; leaves < 2; leaves++) {
         int other = client();
 
-        EXPECT("SET a 1", "+OK\r\n");
         fake->defer = true;
-        put_text(other, "DEL a\r\n");
+        put_text(other, "SET a 1\r\nDEL a\r\nDEL a\r\nSET a 2\r\n");
         turn();
-        assert_int_equal(fake->queued, 1);
-        close(other);
-        turn();
-        while (fake->queued > 0)
-            fake_deliver(fake, i == 1 ? fake->queued - 1 : 0);
+        if (leaves)
+            close(other);
+        for (int i = 0; i < 4; i++) {
+            turn();
+            assert_int_equal(fake->queued, 1);
+            assert_int_equal(fake->last_put.op, i == 1 || i == 2 ? PUT_DELETE : PUT_SET);
+            fake_deliver(fake, 0);
+        }
         turn();
         fake->defer = false;
-        EXPECT("GET a", "$-1\r\n");
+        EXPECT("GET a", "$1\r\n2\r\n");
         assert_int_equal(fake->clients->pending.taken_requests, 0);
         assert_int_equal(fake->clients->order.bytes, 0);
     }
+}
+
+static void a_write_that_was_not_read_for_says_that_nothing_was_written(void **state)
+{
+    (void)state;
+    struct pending p = {.write = true};
+    struct coord_reply answer = {
+        .status = -ERR_NOQUORUM, .need = 2, .got = 1, .flags = PUT_UNHEARD};
+
+    EXPECT("PING", "+PONG\r\n");
+    p.conn = fake->clients->active.first;
+    resp_init(&p.out);
+    call_status(&p, &answer, &p.out);
+    assert_int_equal(buf_append(&p.out.buf, "", 1), 0);
+    assert_string_equal(
+        (char *)buf_head(&p.out.buf),
+        "-NOQUORUM need R=2 got 1: the key could not be read first, and nothing was written\r\n");
+    resp_free(&p.out);
 }
 
 static void a_worker_that_ends_forgets_what_waits(void **state)
@@ -507,7 +412,8 @@ static void random_pipelines_are_answered_as_if_each_command_came_alone(void **s
         setup(state);
         fake->engine.put = watched_put;
         fake->engine.get = watched_get;
-        fake->engine.replicas = seed % 2 == 0 ? three : NULL;
+        fake->engine.next_coordinator = seed % 2 == 0 ? next_unless_it_reads : NULL;
+        fake->engine.last_coordinator = seed % 2 == 0 ? last_unless_it_reads : NULL;
         fake->defer = true;
         under_way_count = 0;
         for (size_t sent = 0; sent < len || fake->queued > 0 || got_len < wanted;) {
@@ -551,11 +457,8 @@ int main(void)
         T(what_waits_takes_bounded_memory),
         T(reads_whose_turn_has_come_respect_what_the_client_may_leave_unread),
         T(writes_that_wait_are_carried_out_after_the_client_has_gone),
-        T(others_are_heard_before_a_write_that_goes_by_what_is_there),
-        T(nothing_is_written_that_depends_on_what_cannot_be_heard),
-        T(where_others_say_that_nothing_is_there_nobody_else_is_asked),
-        T(others_are_heard_before_a_value_that_expires_while_something_may_be_lacking),
-        T(a_write_is_carried_out_if_the_client_goes_while_others_are_heard),
+        T(a_write_that_reads_first_runs_alone_even_after_its_client_has_gone),
+        T(a_write_that_was_not_read_for_says_that_nothing_was_written),
         T(a_worker_that_ends_forgets_what_waits),
         T(random_pipelines_are_answered_as_if_each_command_came_alone),
     };

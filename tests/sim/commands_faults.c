@@ -1,0 +1,204 @@
+/* Deletes, expiry and old values across partitions, restarts and slow primaries. Each check has a key of its own and
+ * leaves the cluster healthy. See commands.h. */
+#include "tests/sim/commands.h"
+
+#include "base/check.h"
+#include "base/err.h"
+
+#define SPLIT_US   SEC(8)
+#define NOTICED_US MS(1500) /* by then every silent link has been given up */
+
+enum { OLD = 1, NEW = 2 };
+
+static void must_run(struct sim *s, struct command *c, unsigned key, unsigned node)
+{
+    int rc = command_run(s, c, key, node);
+
+    if (rc != 0)
+        sim_fail(s, "%s: %s at node %u failed with %s", s->key[key].name, command_name(c->kind),
+                 node, err_name(rc));
+}
+
+/* Read the key through every node. Returns the number of its live siblings. */
+static uint32_t expect_everywhere(struct sim *s, unsigned key, struct key_state want,
+                                  const char *otherwise)
+{
+    uint32_t live = 0;
+
+    for (unsigned node = 0; node < s->nodes; node++) {
+        struct command get = {.kind = COMMAND_GET};
+
+        must_run(s, &get, key, node);
+        struct key_state seen = command_seen(s, &get, &live);
+
+        if (seen.value != want.value || seen.expiry_ms != want.expiry_ms)
+            sim_fail(s, "%s: %s", s->key[key].name, otherwise);
+    }
+    return live;
+}
+
+/* Cut the nodes of `side` (bits) off from the others. Returns when all will have met again and delivered their hints. */
+static uint64_t split(struct sim *s, uint32_t side)
+{
+    uint64_t healed_us = s->now + SPLIT_US + SEC(3);
+
+    for (unsigned a = 0; a < s->nodes; a++)
+        for (unsigned b = 0; b < s->nodes; b++)
+            if ((side >> a & 1) != 0 && (side >> b & 1) == 0)
+                fault_cut(s, a, b, SPLIT_US);
+    sim_run_until(s, s->now + NOTICED_US);
+    return healed_us;
+}
+
+/* Split so that both sides have a quorum: one primary and one fallback against the rest. Gives a node of each side. */
+static uint64_t split_replicas(struct sim *s, unsigned key, unsigned node[2])
+{
+    unsigned lone = (unsigned)rand_below(&s->rand, 3), first = (unsigned)rand_below(&s->rand, 2);
+
+    node[first] = command_replica(s, key, lone);
+    node[1 - first] = command_replica(s, key, (lone + 1) % 3);
+    return split(s, 1u << node[first] | 1u << command_replica(s, key, 3));
+}
+
+static void check_expiry_dies_with_its_version(struct sim *s, unsigned key)
+{
+    struct command write = {.kind = sim_percent(s, 50) ? COMMAND_DEL : COMMAND_SET};
+    struct command touch = {.kind = COMMAND_EXPIRE};
+    unsigned node[2];
+
+    write.to.value = write.kind == COMMAND_SET ? NEW : 0;
+    touch.to.expiry_ms = sim_percent(s, 50) ? command_far_expiry(s) : 0;
+    command_reset_key(s, key, (struct key_state){OLD, command_far_expiry(s)});
+    uint64_t healed_us = split_replicas(s, key, node);
+
+    must_run(s, &write, key, node[0]);
+    sim_run_until(s, s->now + SEC(1));
+    must_run(s, &touch, key, node[1]);
+    sim_run_until(s, healed_us);
+    expect_everywhere(s, key, write.to, "a change of expiry has undone a DEL or a SET");
+}
+
+/* What the flush thread does when a value has expired. */
+static void drop_expired(struct sim *s, unsigned key)
+{
+    static struct object o;
+    struct buf out = {0};
+
+    for (unsigned n = 0; n < s->nodes; n++) {
+        const struct blob *b = s->node[n].disk.live.object[key];
+        struct worker *w = &s->node[n].worker[worker_of_key(s, n, key)];
+        uint64_t lsn;
+
+        if (b == NULL || sim_percent(s, 30))
+            continue;
+        ASSERT(object_open(&o, slice_of(b->bytes, b->len)) == 0);
+        buf_clear(&out);
+        if (object_drop_expired(&o, node_wall_ms(s, n), s->protocol, &out) != 1)
+            continue;
+        ASSERT(disk_store(w, key, slice_of(buf_head(&out), buf_len(&out)), &lsn) == 0);
+        worker_turn(w);
+    }
+    buf_free(&out);
+}
+
+static void check_extension_outlives_the_old_expiry(struct sim *s, unsigned key)
+{
+    struct command touch = {.kind = COMMAND_EXPIRE, .to = {OLD, command_far_expiry(s)}};
+    unsigned node[2];
+
+    command_reset_key(s, key, (struct key_state){OLD, node_wall_ms(s, 0) + 4000});
+    uint64_t healed_us = split_replicas(s, key, node);
+
+    must_run(s, &touch, key, node[0]);
+    sim_run_until(s, s->now + SEC(4));
+    drop_expired(s, key);
+    sim_run_until(s, healed_us);
+    expect_everywhere(s, key, touch.to, "an acknowledged change of expiry is lost");
+}
+
+static void check_expired_value_hides_older(struct sim *s, unsigned key)
+{
+    struct command old = {.kind = COMMAND_SET, .to.value = OLD};
+    struct command new = {.kind = COMMAND_SET, .to.value = NEW};
+    unsigned node[2];
+    uint64_t healed_us = split_replicas(s, key, node);
+
+    must_run(s, &old, key, node[0]);
+    sim_run_until(s, s->now + SEC(1)); /* more than the clocks differ */
+    new.to.expiry_ms = node_wall_ms(s, 0) + (sim_percent(s, 50) ? 1000 : 8000);
+    must_run(s, &new, key, node[1]);
+    sim_run_until(s, s->now + SEC(2));
+    drop_expired(s, key);
+    sim_run_until(s, healed_us + SEC(1));
+    drop_expired(s, key);
+    if (expect_everywhere(s, key, (struct key_state){0, 0},
+                          "an overwritten value is back after its successor has expired") != 1)
+        sim_fail(s, "%s: CW.GET no longer shows the hidden sibling", s->key[key].name);
+}
+
+static void check_restarted_coordinator(struct sim *s, unsigned key)
+{
+    static const enum command_kind asks[] = {COMMAND_GETSET, COMMAND_KEEPTTL, COMMAND_GETDEL,
+                                             COMMAND_EXPIRE};
+    struct command del = {.kind = COMMAND_DEL};
+    struct command ask = {.kind = asks[rand_below(&s->rand, 4)], .to.value = NEW};
+    unsigned first = command_replica(s, key, 0);
+
+    command_reset_key(s, key, (struct key_state){OLD, 0});
+    s->chaos = true; /* no hint is delivered */
+    node_crash(s, first);
+    sim_run_until(s, s->now + NOTICED_US);
+    must_run(s, &del, key, command_replica(s, key, 1));
+    node_start(s, first);
+    sim_run_until(s, s->now + MS(200));
+    must_run(s, &ask, key, (unsigned)rand_below(&s->rand, s->nodes));
+    if (command_seen(s, &ask, NULL).value != 0)
+        sim_fail(s, "%s: %s returns a deleted value after a restart", s->key[key].name,
+                 command_name(ask.kind));
+    s->chaos = false;
+    sim_run_until(s, s->now + SEC(2));
+}
+
+static void check_slow_primaries(struct sim *s, unsigned key)
+{
+    struct command ask = {.kind = sim_percent(s, 50) ? COMMAND_GET : COMMAND_GETDEL};
+    unsigned dead = command_replica(s, key, 0);
+
+    command_reset_key(s, key, (struct key_state){OLD, 0});
+    node_crash(s, dead);
+    sim_run_until(s, s->now + NOTICED_US);
+    for (unsigned i = 1; i < 3; i++)
+        node_freeze(s, command_replica(s, key, i), MS(245)); /* their links stay up */
+    must_run(s, &ask, key, command_replica(s, key, 3));
+    if (command_seen(s, &ask, NULL).value != OLD)
+        sim_fail(s, "%s: %s misses a key that two slow primaries hold", s->key[key].name,
+                 command_name(ask.kind));
+    node_start(s, dead);
+    sim_run_until(s, s->now + SEC(3));
+}
+
+static void check_delete_without_primaries(struct sim *s, unsigned key)
+{
+    struct command del = {.kind = COMMAND_DEL};
+    unsigned outsider = command_replica(s, key, 3);
+
+    command_reset_key(s, key, (struct key_state){OLD, 0});
+    uint64_t healed_us = split(s, 1u << outsider | 1u << command_replica(s, key, 4));
+
+    if (command_run(s, &del, key, outsider) == 0)
+        sim_fail(s, "%s: DEL succeeds although only fallbacks without the key were reached",
+                 s->key[key].name);
+    sim_run_until(s, healed_us);
+}
+
+void check_faults(struct sim *s, unsigned key)
+{
+    check_restarted_coordinator(s, key++);
+    if (s->nodes < 5)
+        return;
+    check_expiry_dies_with_its_version(s, key++);
+    check_extension_outlives_the_old_expiry(s, key++);
+    check_expired_value_hides_older(s, key++);
+    check_slow_primaries(s, key++);
+    check_delete_without_primaries(s, key);
+}
