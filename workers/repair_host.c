@@ -8,6 +8,7 @@
 #include "base/log.h"
 #include "core/coord_repair.h"
 #include "core/exchange.h"
+#include "ipc/accept.h"
 #include "ipc/frame.h"
 #include "ipc/msg_codec.h"
 #include "ipc/wire.h"
@@ -436,7 +437,7 @@ void repair_host_durable(struct repair_host *h, uint64_t lsn)
 static void on_accept(void *arg, uint32_t events)
 {
     struct repair_host *h = arg;
-    int fd = accept4(h->listen_fd, NULL, NULL, SOCK_NONBLOCK | SOCK_CLOEXEC);
+    int fd = accept_next(h->w->loop, &h->listener, NULL);
     int place = 0;
 
     (void)events;
