@@ -159,6 +159,27 @@ static void check_restarted_coordinator(struct sim *s, unsigned key)
     sim_run_until(s, s->now + SEC(2));
 }
 
+/* Whichever of two deletes replies first, the key is gone from then on, even if the coordinator dies at once. */
+static void check_first_reply_is_final(struct sim *s, unsigned key)
+{
+    struct command del[2] = {{.kind = COMMAND_DEL}, {.kind = COMMAND_DEL}};
+    struct command get = {.kind = COMMAND_GET};
+    unsigned first = command_replica(s, key, 0);
+
+    command_reset_key(s, key, (struct key_state){OLD, 0});
+    command_send(s, &del[0], key, first);
+    command_send(s, &del[1], key, first);
+    while (!del[0].request->replied && !del[1].request->replied && s->checks_waiting > 0)
+        sim_run_until(s, s->now + 10);
+    node_crash(s, first);
+    sim_run_until(s, s->now + NOTICED_US);
+    must_run(s, &get, key, command_replica(s, key, 1));
+    if (command_seen(s, &get, NULL).value != 0)
+        sim_fail(s, "%s: the key exists after a DEL has replied", s->key[key].name);
+    node_start(s, first);
+    sim_run_until(s, s->now + SEC(2));
+}
+
 static void check_slow_primaries(struct sim *s, unsigned key)
 {
     struct command ask = {.kind = sim_percent(s, 50) ? COMMAND_GET : COMMAND_GETDEL};
@@ -194,6 +215,7 @@ static void check_delete_without_primaries(struct sim *s, unsigned key)
 void check_faults(struct sim *s, unsigned key)
 {
     check_restarted_coordinator(s, key++);
+    check_first_reply_is_final(s, key++);
     if (s->nodes < 5)
         return;
     check_expiry_dies_with_its_version(s, key++);
