@@ -15,6 +15,7 @@
 #include "supervisor/node_id.h"
 #include "supervisor/process.h"
 #include "supervisor/report.h"
+#include "supervisor/runtime_space.h"
 #include "supervisor/sd_notify.h"
 #include "supervisor/stages.h"
 
@@ -276,6 +277,7 @@ static int prepare(bool *recover, char *error, size_t size)
                            size)) != 0 ||
         (rc = node_id_lock(c->node.runtime_dir, "runtime", &node.runtime_lock, &node.started_ms,
                            error, size)) != 0 ||
+        (rc = runtime_space_prepare(c, error, size)) != 0 ||
         (rc = node_id_load(c->node.data_dir, &node.id, error, size)) != 0 ||
         (rc = node_id_read_workers(c->node.data_dir, &workers, error, size)) != 0)
         return rc;
