@@ -16,7 +16,7 @@ static void *work(void *arg)
 
     a->rc = a->work(a->arg);
     if (write(a->event_fd, &one, sizeof one) != sizeof one)
-        check_panic("cannot tell that a call has ended");
+        check_panic("cannot wake the event loop after a background call");
     return NULL;
 }
 

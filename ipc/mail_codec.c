@@ -22,7 +22,7 @@ size_t mail_codec_size(const struct msg *m)
     }
 #include "core/msg.def"
     }
-    check_panic("there is no message %d", (int)m->kind);
+    check_panic("unknown message kind %d", (int)m->kind);
 }
 
 static uint8_t *put(uint8_t *to, const void *from, size_t len)

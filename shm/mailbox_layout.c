@@ -75,7 +75,7 @@ int mailbox_check(struct segment *s)
         1u << body->ring_bits >= MAILBOX_RING_MIN && 1u << body->ring_bits <= MAILBOX_RING_MAX &&
         s->length == mailbox_spec(s->spec.index, body->workers, body->ring_bits).length)
         return 0;
-    snprintf(s->why, sizeof s->why, "%u rings of 2^%u bytes do not fit", body->workers,
+    snprintf(s->why, sizeof s->why, "invalid mailbox layout: %u rings of 2^%u bytes", body->workers,
              body->ring_bits);
     return -ERR_CORRUPT;
 }

@@ -144,7 +144,7 @@ static int accept(struct repair_seg *r)
 
     if (body->partitions > LIMIT_PARTITIONS || body->replicas != LIMIT_REPLICAS ||
         r->segment.length < spec_of(body->partitions).length) {
-        snprintf(r->segment.why, sizeof r->segment.why, "a table of %u x %u rows does not fit",
+        snprintf(r->segment.why, sizeof r->segment.why, "invalid repair table: %u x %u rows",
                  body->partitions, body->replicas);
         repair_seg_close(r);
         return -ERR_CORRUPT;

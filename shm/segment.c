@@ -150,7 +150,7 @@ static int make_file(struct segment *s, const char *path)
     unlink(path); /* of a run that was killed before it could publish */
     int fd = open(path, O_RDWR | O_CREAT | O_EXCL | O_CLOEXEC | O_NOFOLLOW, 0640);
     if (fd < 0)
-        return refuse_errno(s, "cannot make it");
+        return refuse_errno(s, "cannot create the file");
     int failed = posix_fallocate(fd, 0, (off_t)s->length);
     if (failed != 0) {
         err = refuse(s, err_from_errno(failed), "cannot allocate %zu bytes for %s: %s", s->length,
@@ -158,12 +158,12 @@ static int make_file(struct segment *s, const char *path)
         goto out;
     }
     if (fstat(fd, &st) != 0) {
-        err = refuse_errno(s, "cannot stat it");
+        err = refuse_errno(s, "cannot stat the file");
         goto out;
     }
     void *map = mmap(NULL, s->length, PROT_READ | PROT_WRITE, MAP_SHARED, fd, 0);
     if (map == MAP_FAILED) {
-        err = refuse_errno(s, "cannot map it");
+        err = refuse_errno(s, "cannot map the file");
         goto out;
     }
     s->header = map;
@@ -207,7 +207,7 @@ int segment_publish(struct segment *s)
     tmp_path(s, path);
     atomic_store_explicit(&s->header->magic, SEGMENT_MAGIC, memory_order_release);
     if (rename(path, s->path) != 0)
-        return refuse_errno(s, "cannot rename it into place");
+        return refuse_errno(s, "cannot rename the file into place");
     return 0;
 }
 
@@ -219,27 +219,26 @@ static int verify(struct segment *s, const struct segment_header *h, uint64_t fi
     if (atomic_load_explicit(&h->magic, memory_order_acquire) != SEGMENT_MAGIC)
         return refuse(s, -ERR_FORMAT, "not a Clockwise segment (no magic number)");
     if (h->header_bytes != sizeof *h)
-        return refuse(s, -ERR_VERSION, "header of %u bytes, this build knows one of %zu",
+        return refuse(s, -ERR_VERSION, "the header has %u bytes, but this build expects %zu",
                       h->header_bytes, sizeof *h);
     if (h->length != file_bytes)
-        return refuse(s, -ERR_CORRUPT, "says that it has %llu bytes but has %llu",
+        return refuse(s, -ERR_CORRUPT, "the header declares %llu bytes, but the file has %llu",
                       (unsigned long long)h->length, (unsigned long long)file_bytes);
     if (h->kind != (uint32_t)want->kind)
-        return refuse(s, -ERR_INVAL, "a %s segment where a %s segment should be",
+        return refuse(s, -ERR_INVAL, "found a %s segment, expected a %s segment",
                       segment_kind_name(h->kind), segment_kind_name(want->kind));
     if (h->index != want->index)
-        return refuse(s, -ERR_INVAL, "segment number %u where number %u should be", h->index,
-                      want->index);
+        return refuse(s, -ERR_INVAL, "found segment number %u, expected %u", h->index, want->index);
     if (want->fingerprint != 0 && h->fingerprint != want->fingerprint)
         return refuse(s, -ERR_VERSION,
-                      "another layout (of build %.*s): %016llx, this build: %016llx",
+                      "incompatible layout: build %.*s wrote %016llx, this build expects %016llx",
                       (int)sizeof h->build, h->build, (unsigned long long)h->fingerprint,
                       (unsigned long long)want->fingerprint);
     if (h->length < want->length)
-        return refuse(s, -ERR_CORRUPT, "too short for its kind: %llu bytes, at least %zu",
+        return refuse(s, -ERR_CORRUPT, "too short: %llu bytes, expected at least %zu",
                       (unsigned long long)h->length, want->length);
     if (h->incarnation == 0 || h->pid == 0)
-        return refuse(s, -ERR_CORRUPT, "a header without its writer");
+        return refuse(s, -ERR_CORRUPT, "the header does not name a writer process");
     return 0;
 }
 
@@ -248,14 +247,14 @@ static int map_file(struct segment *s, int fd)
     struct stat st;
 
     if (fstat(fd, &st) != 0)
-        return refuse_errno(s, "cannot stat it");
+        return refuse_errno(s, "cannot stat the file");
     if (!S_ISREG(st.st_mode))
         return refuse(s, -ERR_FORMAT, "not a regular file");
     if ((uint64_t)st.st_size < sizeof(struct segment_header))
         return refuse(s, -ERR_CORRUPT, "too short for a header: %lld bytes", (long long)st.st_size);
     void *map = mmap(NULL, (size_t)st.st_size, PROT_READ, MAP_SHARED, fd, 0);
     if (map == MAP_FAILED)
-        return refuse_errno(s, "cannot map it");
+        return refuse_errno(s, "cannot map the file");
     int err = verify(s, map, (uint64_t)st.st_size);
     if (err < 0) {
         munmap(map, (size_t)st.st_size);
@@ -273,7 +272,7 @@ static int attach_path(struct segment *s)
     int fd = open(s->path, O_RDONLY | O_CLOEXEC | O_NONBLOCK);
 
     if (fd < 0)
-        return refuse_errno(s, "cannot open it");
+        return refuse_errno(s, "cannot open the file");
     int err = map_file(s, fd);
     close(fd);
     return err;
@@ -295,7 +294,7 @@ int segment_reattach_if_replaced(struct segment *s)
 
     ASSERT(!s->writer && s->path[0] != 0);
     if (stat(s->path, &st) != 0)
-        return refuse_errno(s, "cannot stat it");
+        return refuse_errno(s, "cannot stat the file");
     if (s->header != NULL && st.st_ino == s->inode && st.st_dev == s->device)
         return 0;
     struct segment_header *old = s->header;

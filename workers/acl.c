@@ -248,7 +248,7 @@ static const char *parse_line(struct acl *fresh, struct slice line, bool births,
         return NULL;
     if (births) {
         if (!parse_birth(word, &birth))
-            return "a number should come first";
+            return "line should begin with a number";
         word = next_word(&line);
     }
     if (!slice_equal(word, slice_str("user")))

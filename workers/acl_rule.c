@@ -17,7 +17,7 @@
 #define AFTER_ALL_CHANNELS                                                                         \
     "Adding a pattern after the * pattern (or the 'allchannels' flag) is not valid and does not "  \
     "have any effect. Try 'resetchannels' to start with an empty list of channels"
-#define NO_SELECTORS "Clockwise has no selectors: make another user"
+#define NO_SELECTORS "Clockwise has no selectors: create a separate user instead"
 
 /* ---- passwords and patterns ---- */
 

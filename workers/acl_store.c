@@ -104,12 +104,14 @@ static int publish(struct acl_store *s, char why[ACL_WHY])
     int rc;
 
     if (s->conf.exposed && !acl_closed(s->acl)) {
-        snprintf(why, ACL_WHY,
-                 "the node listens beyond the loopback address: the default user needs a password");
+        snprintf(
+            why, ACL_WHY,
+            "the default user needs a password because the node listens on a non-loopback address");
         return -ERR_DENIED;
     }
     if ((rc = write_shared(s, s->generation + 1)) != 0) {
-        snprintf(why, ACL_WHY, "cannot share the users with the other workers: %s", err_text(rc));
+        snprintf(why, ACL_WHY, "cannot write the ACL users to the runtime directory: %s",
+                 err_text(rc));
         return rc;
     }
     s->generation++;

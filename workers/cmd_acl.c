@@ -74,7 +74,7 @@ enum call_result cmd_acl_setuser(struct call *call)
     int rc;
 
     if (call->argv[2].len == 0 || call->argv[2].len > LIMIT_ACL_NAME)
-        return call_errorf(call, "ERR Usernames have 1 to %d bytes here", LIMIT_ACL_NAME);
+        return call_errorf(call, "ERR Usernames must be 1 to %d bytes long", LIMIT_ACL_NAME);
     if (!acl_user_name_ok(call->argv[2]))
         return call_error(call, "ERR Usernames can't contain spaces or null characters");
     if (begin(call, &rc) == CALL_AGAIN)
@@ -89,7 +89,7 @@ enum call_result cmd_acl_setuser(struct call *call)
     rc = acl_put(&call->clients->acl, u);
     if (rc != 0) {
         end(call, false);
-        return call_errorf(call, "ERR the user cannot be added: %s", err_text(rc));
+        return call_errorf(call, "ERR cannot add the user: %s", err_text(rc));
     }
     return end(call, true) ? cmd_ok(call) : CALL_DONE;
 }

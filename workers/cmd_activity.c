@@ -346,16 +346,16 @@ static void finish_doctor(struct pending *p, struct resp_out *out)
         resp_printf(&text, "Latency monitoring is off. CONFIG SET latency-monitor-threshold "
                            "<milliseconds> turns it on at this node.\n");
     else if (count == 0)
-        resp_printf(&text, "No command and no turn of a worker's loop has taken %u ms or more.\n",
+        resp_printf(&text, "No command or event-loop iteration has taken %u ms or more.\n",
                     p->conn->clients->activity.spike_ms);
     for (int e = 0; e < ACTIVITY_EVENTS; e++)
         if (latest[e].wall_s != 0)
             resp_printf(&text, "%s: latest spike %u ms, worst %u ms.%s\n",
                         activity_event_name((enum activity_event)e), latest[e].ms, latest[e].max_ms,
                         e == ACTIVITY_EVENT_LOOP
-                            ? " A worker was kept from its clients: look at the load of its CPU."
-                            : " SLOWLOG GET names slow commands; a slow disk or node shows in INFO "
-                              "persistence and CLUSTER INFO.");
+                            ? " A worker's event loop stalled: check the load on its CPU."
+                            : " SLOWLOG GET lists slow commands. Check INFO persistence for a slow "
+                              "disk and CLUSTER INFO for a slow node.");
     resp_take_text(out, &text);
 }
 

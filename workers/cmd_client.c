@@ -172,9 +172,8 @@ enum call_result cmd_client_tracking(struct call *call)
         return call_syntax_error(call);
     if (call_is(call, 2, "off"))
         return cmd_ok(call);
-    return call_error(call,
-                      "ERR CLIENT TRACKING is not supported: a key may be written through any "
-                      "node, so no node could promise to tell of every change");
+    return call_error(call, "ERR CLIENT TRACKING is not supported: a key can be written through "
+                            "any node, so no node sees every change");
 }
 
 enum call_result cmd_client_caching(struct call *call)

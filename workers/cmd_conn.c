@@ -15,8 +15,8 @@ static enum call_result flush_nothing(struct call *call, const char *name)
     if (call_is(call, 1, "flush"))
         return cmd_ok(call);
     return call_errorf(call,
-                       "ERR %s is not supported: scripts assume one copy of the data and one order "
-                       "of commands",
+                       "ERR %s is not supported: scripts need a single copy of the data and a "
+                       "total order of commands",
                        name);
 }
 

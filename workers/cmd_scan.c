@@ -11,9 +11,10 @@
 #include <stdio.h>
 #include <stdlib.h>
 
-#define SCAN_MOST_ROWS 10000
-#define KEYS_MOST      1000000u
-#define DBSIZE_COUNTED 100000u /* with more records on this node they are not counted one by one */
+#define SCAN_MOST_ROWS  10000
+#define KEYS_MOST       1000000u
+#define KEYS_MOST_BYTES (LIMIT_CLIENT_OUTPUT / 4)
+#define DBSIZE_COUNTED  100000u /* with more records on this node they are not counted one by one */
 
 static bool keep_key(struct pending *p, struct key_walk *walk, struct slice key)
 {
@@ -158,8 +159,8 @@ enum call_result cmd_scan(struct call *call)
 static void finish_all_keys(struct pending *p, struct resp_out *out)
 {
     if (!p->failed && key_walk_stopped(p)) {
-        call_fail(p, out, "ERR KEYS has found more than %u keys or too many bytes: use SCAN",
-                  KEYS_MOST);
+        call_fail(p, out, "ERR KEYS matched more than %u keys or %u MiB of key names: use SCAN",
+                  KEYS_MOST, KEYS_MOST_BYTES >> 20);
         return;
     }
     finish_keys(p, out);
@@ -167,7 +168,7 @@ static void finish_all_keys(struct pending *p, struct resp_out *out)
 
 static bool keep_key_if_room(struct pending *p, struct key_walk *walk, struct slice key)
 {
-    if (resp_len(&p->parts) > LIMIT_CLIENT_OUTPUT / 4)
+    if (resp_len(&p->parts) > KEYS_MOST_BYTES)
         return false;
     return keep_up_to_most(p, walk, key);
 }
@@ -309,8 +310,7 @@ enum call_result cmd_flush(struct call *call)
         return call_syntax_error(call);
     if (!call->engine->conf.allow_flush)
         return call_error(call,
-                          "ERR FLUSHALL and FLUSHDB delete every key of the cluster, on all "
-                          "nodes: they are refused unless the configuration has allow_flush = "
-                          "yes in section security");
+                          "ERR FLUSHALL and FLUSHDB are disabled because they delete every key in "
+                          "the cluster: set allow_flush = yes in [security] to enable them");
     return key_walk_begin(call, &setup);
 }

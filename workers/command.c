@@ -142,12 +142,12 @@ static bool in_refused_transaction(struct call *call)
         conn->in_transaction = false;
         cmd_ok(call);
     } else if (call->engine->now_us > conn->transaction_us + TRANSACTION_US) {
-        call_error(call, "ERR MULTI is not supported, and neither EXEC nor DISCARD has come for "
-                         "long: the connection is closed");
+        call_error(call, "ERR MULTI is not supported, and no EXEC or DISCARD followed in time: "
+                         "closing the connection");
         conn_finish(conn);
     } else {
-        call_error(call, "ERR not carried out: it is behind a MULTI, which is not supported, and "
-                         "before its EXEC or DISCARD");
+        call_error(call, "ERR command not executed: MULTI is not supported, and commands are "
+                         "rejected until EXEC or DISCARD");
     }
     return true;
 }
@@ -172,7 +172,7 @@ static enum call_result unknown_command(struct call *call)
                            call->argv[0].data, why);
     /* Browsers that are tricked into sending requests here must not get far. */
     if (call_is(call, 0, "post") || call_is(call, 0, "host:")) {
-        log_warn("a client sent an HTTP request; it is disconnected");
+        log_warn("disconnecting a client that sent an HTTP request");
         conn_doom(call->conn);
         return CALL_DONE;
     }

@@ -106,7 +106,7 @@ static void refuse(struct conn *conn, enum resp_status status)
         snprintf(text, sizeof text, "ERR Protocol error: %s", conn->parser.error);
         break;
     default:
-        log_warn("no memory for the arguments of a client; it is disconnected");
+        log_warn("disconnecting a client: out of memory for the arguments of its command");
         conn_doom(conn);
         return;
     }

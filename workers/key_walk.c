@@ -471,7 +471,7 @@ enum call_result key_walk_begin(struct call *call, const struct key_walk_setup *
     struct walkers *w = &c->walkers[setup->lanes > 1];
 
     if (e->view == NULL || e->view->epoch == 0)
-        return call_error(call, "CLUSTERDOWN there is no ring yet");
+        return call_error(call, "CLUSTERDOWN this node has not joined a cluster yet");
     if (setup->pattern.len > MOST_PATTERN)
         return call_errorf(call, "ERR pattern exceeds maximum allowed size (%u bytes)",
                            MOST_PATTERN);

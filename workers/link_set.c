@@ -208,7 +208,7 @@ static void open_member(struct link_set *s, uint16_t i, const struct member *m)
     struct link *links = calloc(m->workers, sizeof *links);
 
     if (links == NULL) {
-        log_error("no memory for links to %s", m->name);
+        log_error("cannot connect to %s: out of memory", m->name);
         return;
     }
     s->links[i] = links;

@@ -79,10 +79,10 @@ static int recover_and_exit(struct worker *w)
     fill_store_conf(w, &conf);
     int rc = store_recover_all(&conf, &records);
     if (rc != 0) {
-        log_error("recovery: %s", err_text(rc));
+        log_error("cannot replay the journals: %s", err_text(rc));
         return rc == -ERR_VERSION ? CONF_EXIT : EXIT_START;
     }
-    log_info("recovered %llu records", (unsigned long long)records);
+    log_info("replayed %llu journal records", (unsigned long long)records);
     return 0;
 }
 
@@ -97,7 +97,7 @@ static void on_reload(void *arg)
     before = w->conf;
     if (conf_load(&fresh, w->child.config, error) != 0 ||
         conf_take_reloadable(&w->conf, &fresh, NULL, NULL, error) < 0) {
-        log_error("reload: %s", error);
+        log_error("cannot reload the configuration: %s", error);
         return;
     }
     if (strcmp(before.security.requirepass, w->conf.security.requirepass) != 0)
@@ -255,16 +255,16 @@ static void open_segments(struct worker *w)
     int cpu = sched_getcpu();
 
     if (view == NULL)
-        give_up("start", -ERR_NOMEM, NULL);
+        give_up("cannot start", -ERR_NOMEM, NULL);
     int rc = worker_seg_create(&w->seg, dir, w->index, w->workers, w->conf.cluster.partitions,
                                cpu < 0 ? 0 : (uint32_t)cpu, w->child.incarnation);
     if (rc != 0)
-        give_up("shared memory", rc, w->seg.segment.why);
+        give_up("cannot create shared memory", rc, w->seg.segment.why);
     rc = node_seg_attach(&w->node, dir);
     if (rc == 0)
         rc = node_seg_read(&w->node, view);
     if (rc != 0)
-        give_up("node.seg", rc, w->node.segment.why);
+        give_up("cannot read node.seg", rc, w->node.segment.why);
     w->node_id = view->id;
     w->node_started_ms = view->started_ms;
     free(view);
@@ -289,10 +289,9 @@ static void look_for_absence(struct worker *w)
         since_ms - ms <= w->conf.limits.hint_age_ms)
         return;
     store_set_away(w->store);
-    log_notice(
-        "out of touch for %llu s, longer than hints are kept: replicas are brought up to date "
-        "before they serve",
-        (unsigned long long)((since_ms - ms) / 1000));
+    log_notice("this node was offline for %llu s, longer than hint_age: its replicas are stale and "
+               "serve no requests until anti-entropy has repaired them",
+               (unsigned long long)((since_ms - ms) / 1000));
 }
 
 static void open_store(struct worker *w)
@@ -306,7 +305,7 @@ static void open_store(struct worker *w)
         child_give_up(&w->child, CONF_EXIT, "this build cannot read the format of the data in %s",
                       w->conf.node.data_dir);
     if (rc != 0)
-        give_up("store", rc, w->conf.node.data_dir);
+        give_up("cannot open the store", rc, w->conf.node.data_dir);
     w->dead_fd = -1;
     look_for_absence(w);
 }
@@ -320,7 +319,7 @@ static void open_coord(struct worker *w)
     coord_host_fill(w, &host);
     w->coord_memory = aligned_alloc(64, (coord_size(&conf) + 63) & ~(size_t)63);
     if (w->coord_memory == NULL)
-        give_up("start", -ERR_NOMEM, NULL);
+        give_up("cannot start", -ERR_NOMEM, NULL);
     w->coord = coord_init(w->coord_memory, &conf, &host, &w->scratch_a, &w->scratch_b, w->index,
                           rand_id());
 }
@@ -366,7 +365,7 @@ static void open_links(struct worker *w)
     }
     int rc = link_set_open(&w->links, &conf, &events, w->loop);
     if (rc != 0)
-        give_up("links", rc, NULL);
+        give_up("cannot set up the links to other workers", rc, NULL);
 }
 
 static int engine_admin(void *arg, uint64_t token, struct slice request)
@@ -435,7 +434,7 @@ static void open_clients(struct worker *w)
     if (users != 0)
         child_give_up(&w->child, err_is_shortage(users) ? EXIT_START : CONF_EXIT, "%s", why);
     if (rc != 0)
-        give_up("clients", rc, NULL);
+        give_up("cannot serve clients", rc, NULL);
     w->clients->other_workers_output = other_workers_output;
     w->clients->room_elsewhere = worker_files_room_elsewhere;
     worker_files_update(w);
@@ -455,7 +454,7 @@ static void listen_for_clients(struct worker *w)
     if (rc == 0 && local >= 0)
         rc = clients_listen(w->clients, local, CLIENTS_FRONT);
     if (rc != 0)
-        give_up("clients", rc, NULL);
+        give_up("cannot serve clients", rc, NULL);
     w->listens = true;
 }
 
@@ -487,7 +486,7 @@ int main(int argc, char **argv)
 
     child_start(&w->child, "worker", true, argc, argv);
     if (conf_load(&w->conf, w->child.config, error) != 0)
-        give_up("configuration", -ERR_INVAL, error);
+        give_up("cannot load the configuration", -ERR_INVAL, error);
     log_setup(w->child.process_name, (enum log_level)conf_log_level(&w->conf));
     w->index = (uint16_t)w->child.index;
     w->workers = (uint16_t)w->conf.node.workers;
@@ -495,14 +494,14 @@ int main(int argc, char **argv)
     if (w->child.recover)
         return recover_and_exit(w);
     if (w->index >= w->workers)
-        give_up("start", -ERR_INVAL, "the index is beyond the number of workers");
+        give_up("cannot start", -ERR_INVAL, "--index must be less than the number of workers");
 
     int tls = worker_tls_open(w, error);
     if (tls != 0)
         child_give_up(&w->child, err_is_shortage(tls) ? EXIT_START : CONF_EXIT, "%s", error);
     w->loop = loop_new();
     if (w->loop == NULL)
-        give_up("start", -ERR_NOMEM, NULL);
+        give_up("cannot start", -ERR_NOMEM, NULL);
     worker_cpu_open(w);
     open_segments(w);
     open_store(w);
@@ -511,17 +510,17 @@ int main(int argc, char **argv)
     if (rc == 0)
         rc = ask_open(w);
     if (rc != 0)
-        give_up("start", rc, NULL);
+        give_up("cannot start", rc, NULL);
     rc = worker_turn_start(w); /* before the links: its hook fills what theirs sends */
     if (rc != 0)
-        give_up("start", rc, NULL);
+        give_up("cannot start", rc, NULL);
     rc = vnode_host_init(w);
     if (rc != 0)
-        give_up("start", rc, NULL);
+        give_up("cannot start", rc, NULL);
     open_links(w);
     rc = repair_host_open(&w->repair, w);
     if (rc != 0)
-        give_up("the socket for antientropyd", rc, w->conf.node.runtime_dir);
+        give_up("cannot create the socket for antientropyd", rc, w->conf.node.runtime_dir);
     open_clients(w);
     child_attach(&w->child, w->loop, &child_ops, w);
     child_status(&w->child, "waiting for the ring");

@@ -285,7 +285,8 @@ static void finish_monitor(struct pending *p, struct resp_out *out)
     if (p->failed) {
         call_status(p, &p->error, out);
     } else if (m->count == LIMIT_MONITORS) {
-        call_fail(p, out, "ERR %d connections of this worker monitor it already", LIMIT_MONITORS);
+        call_fail(p, out, "ERR too many MONITOR clients: the limit is %d per worker",
+                  LIMIT_MONITORS);
     } else {
         if (!monitor_is_watcher(p->conn->clients, p->conn))
             m->watchers[m->count++] = (struct monitor_watcher){.conn = p->conn};

@@ -89,7 +89,8 @@ void worker_acl_require(struct worker *w)
         clients_users_changed(w->clients, NULL);
     }
     if (rc != 0)
-        log_error("reload: the password has not changed: %s: %s", err_text(rc), why);
+        log_error("cannot apply the new requirepass, the old password stays in force: %s: %s",
+                  err_text(rc), why);
 }
 
 void worker_acl_close(struct worker *w)

@@ -22,7 +22,7 @@ void worker_cpu_open(struct worker *w)
     struct sched_param none = {0};
 
     if (sched_setscheduler(0, SCHED_BATCH, &none) != 0)
-        log_warn("cannot become a batch task: %s", strerror(errno));
+        log_warn("cannot set the scheduling policy SCHED_BATCH: %s", strerror(errno));
     w->cpu.fd = open("/proc/thread-self/schedstat", O_RDONLY | O_CLOEXEC);
 }
 

@@ -106,14 +106,15 @@ bool worker_turn_ring(struct worker *w)
     int rc = ring_seg_read(&w->ring, &fresh);
     if (rc != 0 || fresh.epoch == 0) {
         if (rc != 0 && rc != -ERR_NOTFOUND)
-            log_warn("ring view: %s", err_text(rc));
+            log_warn("cannot read the ring from ring.seg: %s", err_text(rc));
         return false;
     }
     if (fresh.self == RING_NO_OWNER)
         return false; /* it has not been joined yet */
     if ((1u << fresh.q_bits) != w->conf.cluster.partitions) {
-        log_error("the ring has %u partitions; the configuration says %u", 1u << fresh.q_bits,
-                  w->conf.cluster.partitions);
+        log_error("the ring has %u partitions, but the configuration sets partitions = %u: correct "
+                  "the configuration and restart the node",
+                  1u << fresh.q_bits, w->conf.cluster.partitions);
         return false;
     }
     if (first) {
@@ -275,8 +276,8 @@ static void watch_clock(struct worker *w)
 
     if (llabs(by_ms) <= HORIZON_SLACK_MS)
         return;
-    log_error("the clock has been set by %" PRId64
-              " s: until all replicas have been compared again, deletes are kept",
+    log_error("the system clock jumped by %" PRId64
+              " s: tombstones are kept until anti-entropy has compared all replicas again",
               by_ms / 1000);
     store_forget_horizons(w->store);
 }

@@ -98,7 +98,7 @@ def wrong_rules_are_refused_whole_in_redis_words():
         equal(r("ACL", "USERS"), [b"default", b"reader"])
         equal(error(r, "ACL", "SETUSER", "with space", "on"), "ERR Usernames can't contain spaces or null characters")
         for name in ("", "x" * 129):
-            equal(error(r, "ACL", "SETUSER", name, "on"), "ERR Usernames have 1 to 128 bytes here")
+            equal(error(r, "ACL", "SETUSER", name, "on"), "ERR Usernames must be 1 to 128 bytes long")
         equal(error(r, "ACL", "DELUSER", "default"), "ERR The 'default' user cannot be removed")
 
 

@@ -76,11 +76,11 @@ def a_clock_that_most_others_contradict_is_not_used():
 def what_a_node_misses_after_its_clock_was_ahead_is_not_dropped():
     cluster = Clocks(nodes=2, options=("cluster.w=1", "cluster.r=1"))  # nobody can say which of the two is right
     cluster.set_clock(WRONG_S)
-    cluster.says(2, "the clock has been set by 14")  # 14400 s, or one less
+    cluster.says(2, "the system clock jumped by 14")  # 14400 s, or one less
     cluster.says(1, "the clocks of this node and node2 differ")
     cluster.rounds(4)
     cluster.set_clock(0)
-    cluster.says(2, "the clock has been set by -14")
+    cluster.says(2, "the system clock jumped by -14")
     cluster.run("kill", 2)
     cluster.write(1, "value", range(KEYS))
     cluster.run("start", 2)

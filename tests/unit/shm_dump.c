@@ -272,8 +272,8 @@ static void damaged_segments_are_refused_and_the_others_shown(void **state)
     close(open(path, O_CREAT | O_WRONLY, 0600));
     assert_int_equal(dump(""), 1);
     says("ring.seg: refused: not a Clockwise segment");
-    says("worker-0.seg: refused: another layout");
-    says("mail-2.seg: refused: says that it has");
+    says("worker-0.seg: refused: incompatible layout");
+    says("mail-2.seg: refused: the header declares");
     says("stranger.seg: refused: not the name of a Clockwise segment");
     says("COUNTERS of worker-0.seg"); /* a segment of another build still describes its counters */
     says("worker-1.seg");

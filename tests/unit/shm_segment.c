@@ -121,7 +121,7 @@ static void a_missing_directory_is_an_error_with_a_reason(void **state)
 
     (void)state;
     assert_int_equal(segment_create(&w, "/nowhere/at/all", "ring.seg", &spec, 7), -ERR_NOTFOUND);
-    assert_non_null(strstr(w.why, "cannot make it"));
+    assert_non_null(strstr(w.why, "cannot create the file"));
 }
 
 static void a_file_that_cannot_grow_is_an_error_and_not_a_signal(void **state)
@@ -192,21 +192,21 @@ static void foreign_and_damaged_files_are_refused_with_a_reason(void **state)
     refused(-ERR_FORMAT, "no magic number");
     poke(0, (uint8_t)(SEGMENT_MAGIC & 0xff));
     poke(8, SEGMENT_MAIL);
-    refused(-ERR_INVAL, "a mail segment where a ring segment");
+    refused(-ERR_INVAL, "found a mail segment, expected a ring segment");
     poke(8, SEGMENT_RING);
     poke(12, 3);
     refused(-ERR_INVAL, "segment number 3");
     poke(12, 0);
     poke(16, 43);
-    refused(-ERR_VERSION, "another layout");
+    refused(-ERR_VERSION, "incompatible layout");
     poke(16, 42);
     poke(25, 1);
-    refused(-ERR_CORRUPT, "says that it has");
+    refused(-ERR_CORRUPT, "the header declares");
     segment_close(&w);
 
     make(&w, 7);
     assert_int_equal(truncate(path, 4000), 0);
-    refused(-ERR_CORRUPT, "says that it has");
+    refused(-ERR_CORRUPT, "the header declares");
     assert_int_equal(truncate(path, 100), 0);
     refused(-ERR_CORRUPT, "too short for a header");
     assert_int_equal(truncate(path, 0), 0);

@@ -118,7 +118,7 @@ static void unknown_and_malformed_commands_get_the_errors_of_redis(void **state)
     "-ERR multi is not supported: keys live on several nodes and their writes have no common "     \
     "order\r\n"
 #define BEHIND_MULTI                                                                               \
-    "-ERR not carried out: it is behind a MULTI, which is not supported, and before its EXEC or "  \
+    "-ERR command not executed: MULTI is not supported, and commands are rejected until EXEC or "  \
     "DISCARD\r\n"
 
 static void nothing_of_a_transaction_sent_in_one_go_is_carried_out(void **state)
@@ -150,9 +150,8 @@ static void a_refused_transaction_without_an_end_ends_the_connection(void **stat
     fake->engine.now_us += 10000000;
     EXPECT("SET k 1", BEHIND_MULTI);
     fake->engine.now_us++;
-    EXPECT("SET k 1",
-           "-ERR MULTI is not supported, and neither EXEC nor DISCARD has come for long: the "
-           "connection is closed\r\nclosed");
+    EXPECT("SET k 1", "-ERR MULTI is not supported, and no EXEC or DISCARD followed in time: "
+                      "closing the connection\r\nclosed");
     assert_int_equal(fake->puts, 0);
 }
 

@@ -160,7 +160,7 @@ static void so_many_may_watch_and_no_more(void **state)
     (void)state;
     for (int i = 0; i < LIMIT_MONITORS; i++)
         watchers[i] = watch();
-    EXPECT("MONITOR", "-ERR 4 connections of this worker monitor it already\r\n");
+    EXPECT("MONITOR", "-ERR too many MONITOR clients: the limit is 4 per worker\r\n");
     put_text(watchers[0], "RESET\r\n");
     got(watchers[0]);
     EXPECT("MONITOR", "+OK\r\n");
