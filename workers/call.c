@@ -294,7 +294,7 @@ void call_status(struct pending *p, const struct coord_reply *answer, struct res
                   "storage.map_size (see the node's log); reads and deletes still work");
         return;
     case ERR_BADCTX:
-        call_fail(p, out, "BADCTX the context is damaged, or is of another key");
+        call_fail(p, out, "BADCTX the context is damaged or belongs to another key");
         return;
     case ERR_SIBLINGS:
         call_fail(p, out,
@@ -304,7 +304,8 @@ void call_status(struct pending *p, const struct coord_reply *answer, struct res
     case ERR_UNAVAILABLE:
         call_fail(p, out, "CLUSTERDOWN %s",
                   p->write ? "no replica of the key can be reached, nothing was written"
-                           : "nobody who could answer this can be reached");
+                           : "no replica can be reached, or this node has not joined a cluster: "
+                             "run clockwise cluster status");
         return;
     case ERR_LIMIT:
         call_fail(p, out, "ERR string exceeds maximum allowed size (all versions of the key)");

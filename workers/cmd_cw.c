@@ -133,7 +133,7 @@ static bool write_option(struct call *call, uint32_t *i, struct msg_PUT *put)
     }
     if (call_is(call, at, "id")) {
         if (call->argv[at + 1].len == 0) {
-            call_error(call, "ERR an ID must not be empty: writes with one ID are one write");
+            call_error(call, "ERR an ID must not be empty: it identifies the retries of one write");
             return false;
         }
         put->request_id = request_id(put->key, call->argv[at + 1]);

@@ -230,7 +230,8 @@ enum call_result cmd_cw_explain(struct call *call)
     struct slice key = call->argv[1];
 
     if (v == NULL || e->index == NULL || v->epoch == 0)
-        return call_error(call, "CLUSTERDOWN there is no ring yet");
+        return call_error(
+            call, "CLUSTERDOWN this node has not joined a cluster: run clockwise cluster status");
     if (!call_key_ok(call, key))
         return CALL_DONE;
     struct position pos = position_of(key);

@@ -137,9 +137,9 @@ static void host_piling(void *arg, struct slice key, uint32_t siblings)
     w->piling_said_us = now;
     for (size_t i = 0; i < len; i++)
         text[i] = key.data[i] > ' ' && key.data[i] < 127 ? (char)key.data[i] : '?';
-    log_warn("%u concurrent versions of '%.*s', and no more than %u, or %u MiB, are permitted: "
-             "writers should read the key and write with its context",
-             siblings, (int)len, text, w->conf.limits.siblings, LIMIT_SIBLING_BYTES >> 20);
+    log_warn("key '%.*s' has %u siblings; writes are refused at %u siblings or %u MiB. "
+             "Clients should read it with CW.GET and write it with that context",
+             (int)len, text, siblings, w->conf.limits.siblings, LIMIT_SIBLING_BYTES >> 20);
 }
 
 static void host_silent(void *arg, uint16_t member, uint16_t worker)

@@ -166,7 +166,8 @@ static int drop_vnode(struct worker *w, const struct repair_DROP_VNODE *m)
         return -ERR_STALE;
     rc = store_vnode_drop(w->store, m->partition);
     if (rc == 0)
-        log_info("vnode %u: all of it is at the nodes that it belongs to; dropped", m->partition);
+        log_info("vnode %u: deleted, because the owners of its partition have all its data",
+                 m->partition);
     return rc;
 }
 
@@ -376,7 +377,7 @@ static bool take(struct caller *c)
 
     loop_arm(w->loop, &c->again, ended + (ended - began), on_again, c);
     if (rc < 0)
-        log_error("antientropyd sends what cannot be understood: %s", err_text(rc));
+        log_error("invalid message from antientropyd: %s", err_text(rc));
     return rc >= 0;
 }
 

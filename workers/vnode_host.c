@@ -50,7 +50,7 @@ static void on_made(void *arg, int rc)
     struct worker *w = arg;
 
     if (rc != 0)
-        log_error("%u vnodes cannot be made at once: %s", w->vnodes.count, err_text(rc));
+        log_error("cannot create %u vnodes: %s", w->vnodes.count, err_text(rc));
     store_set_founding(w->store, false);
     worker_turn_made(w, rc == 0);
 }
@@ -162,7 +162,7 @@ static void open_one(struct worker *w, uint32_t partition)
     if (rc != 0 && (keeps || rc != -ERR_NOTFOUND))
         log_error("vnode %u cannot be opened: %s; %s", partition, err_text(rc),
                   !keeps || w->ring_index.walk[partition].primaries > 1
-                      ? "it is served by other nodes"
+                      ? "other replicas serve its partition"
                       : "no other node has its keys");
 }
 

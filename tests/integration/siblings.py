@@ -178,7 +178,7 @@ def versions_that_pile_up_are_seen_before_writes_are_refused():
         one("CW.PUT", "pile-up", n)
     # Whoever coordinates has counted them and said so; CW.PUT is not refused yet.
     eventually("the log warns of the key", lambda: any(
-        "concurrent versions of 'pile-up'" in cluster.log(k) for k in (1, 2, 3)))
+        "key 'pile-up' has " in cluster.log(k) for k in (1, 2, 3)))
     most = [line for k in (1, 2, 3) for line in client(k)("INFO", "clockwise").decode().splitlines() if line.startswith("siblings_seen:")]
     equal(max(int(line.split(":")[1]) for line in most), 40)
 

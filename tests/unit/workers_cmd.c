@@ -348,7 +348,8 @@ static void errors_of_the_engine_have_words(void **state)
     EXPECT("GET k", "-TIMEOUT not enough replicas answered in time\r\n");
     EXPECT("EXISTS k l", "-TIMEOUT not enough replicas answered in time\r\n");
     fake->status = -ERR_UNAVAILABLE;
-    EXPECT("GET k", "-CLUSTERDOWN nobody who could answer this can be reached\r\n");
+    EXPECT("GET k", "-CLUSTERDOWN no replica can be reached, or this node has not joined a "
+                    "cluster: run clockwise cluster status\r\n");
     EXPECT("SET k v", "-CLUSTERDOWN no replica of the key can be reached, nothing was written\r\n");
 }
 
@@ -791,7 +792,7 @@ static void versions_are_shown_and_merged(void **state)
     assert_non_null(strstr(got(fd), "values\r\n*1\r\n$4\r\nboth\r\n"));
     assert_int_equal(fake->last_get.r, 1);
     assert_int_equal(fake->last_get.timeout_ms, 100);
-    EXPECT("CW.PUT other v CTX !!", "-BADCTX the context is damaged, or is of another key\r\n");
+    EXPECT("CW.PUT other v CTX !!", "-BADCTX the context is damaged or belongs to another key\r\n");
     EXPECT("CW.PUT cart v W 9", "-ERR W must be a number from 1 to 8\r\n");
     EXPECT("CW.PUT cart v FOO 9", "-ERR syntax error\r\n");
     EXPECT("CW.GET cart R", "-ERR R must be a number from 1 to 8\r\n");
