@@ -4,6 +4,7 @@
 #include "base/check.h"
 #include "base/err.h"
 #include "core/member_impl.h"
+#include "core/planted.h"
 
 #include <string.h>
 
@@ -52,11 +53,8 @@ int member_receive(struct membership *m, const struct node_id *sender,
     struct member_row *row = member_find(m, sender);
     int rc = 0;
 
-    if (row == &m->row[0]) { /* somebody with our id: nothing that it says counts, but it must go */
-        if (g->kind == GOSSIP_NEWS)
-            rc = member_take_news(m, sender, from, &g->u.NEWS, now_us);
-        return rc;
-    }
+    if (row == &m->row[0])
+        return member_split_take_clone(m, from, g, now_us);
     if (row != NULL)
         row->heard_us = now_us;
     switch (g->kind) {
@@ -79,7 +77,7 @@ int member_receive(struct membership *m, const struct node_id *sender,
         rc = member_take_news(m, sender, from, &g->u.NEWS, now_us);
         break;
     case GOSSIP_RING:
-        rc = member_take_ring(m, &g->u.RING);
+        rc = member_take_ring(m, sender, &g->u.RING, now_us);
         break;
     case GOSSIP_STEPS:
         rc = member_take_steps(m, &g->u.STEPS);
@@ -98,6 +96,8 @@ int member_receive(struct membership *m, const struct node_id *sender,
     }
     if (rc != 0)
         m->counts[MEMBER_COUNT_bad]++;
-    member_try_founding(m);
+    /* The saved ring comes after the saved members, and must not find a new one in its place. */
+    if (!node_id_is_zero(sender) || COORD_BUG(FOUNDS_WHILE_LOADING))
+        member_try_founding(m);
     return rc;
 }

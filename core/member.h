@@ -17,7 +17,7 @@
  * ring is a document (epoch, proposer, members in order, owner table); the greatest by (epoch,
  * proposer) wins, and no two have the same: who commits signs with its id, what everybody derives by
  * himself bears a hash of what it is derived from. A ring that neither names this node nor has any
- * version in common with its own is that of another cluster, and not heard. How it is changed is in core/member_change.h. A cluster is founded when every founder
+ * version in common with its own is that of another cluster: core/member_split.h. How it is changed is in core/member_change.h. A cluster is founded when every founder
  * of the seed list has been met and none knows a ring: all compute the same document. A member that comes back with a new id, under the
  * name and address of an old one and with a newer incarnation, has lost its disk: it takes the old
  * one's place in the ring.
@@ -41,6 +41,7 @@
 #define MEMBER_CHECKS     8
 #define MEMBER_RELAYS     16
 #define MEMBER_REFUSALS   16
+#define MEMBER_CONFLICTS  8
 #define MEMBER_NO_ROW     UINT16_MAX
 #define MEMBER_MOST       65000 /* rows at most */
 #define MEMBER_GROUPS     64    /* members are hashed in so many groups */
@@ -63,7 +64,10 @@ struct member_conf {
     uint64_t suspicion_us; /* a suspicion that nobody confirms; the shortest is a third of it */
     struct ring_quorum quorum;
     uint32_t seed_count;
-    struct member_endpoint seeds[MEMBER_SEEDS]; /* founders, gossip addresses, in order */
+    /* Founders, gossip addresses, in order. An empty address is a host name that has not been resolved. */
+    struct member_endpoint seeds[MEMBER_SEEDS];
+    bool join_only;      /* never found a ring: the seeds may not be all the founders */
+    bool was_standalone; /* the node gave up an empty ring of its own in order to join its seeds */
 };
 
 /* One member as this node knows it. */
@@ -71,6 +75,7 @@ struct member_row {
     struct member m;       /* state and incarnation included */
     uint64_t since_us;     /* last change of state */
     uint64_t heard_us;     /* last packet that came from it, 0: none yet */
+    uint64_t checked_us;   /* last answer to a check at its known address, 0: none yet */
     uint64_t faulty_at_us; /* suspect: when it becomes faulty */
     uint64_t suspected_us; /* suspect: since when */
     uint64_t forgiven_us;  /* suspect: time added for pauses of our own */
@@ -118,6 +123,24 @@ struct member_ring {
     struct member_version changed;                 /* with which version */
 };
 
+/* A node that serves as a separate store under this cluster's name: core/member_split.h. */
+struct member_conflict {
+    struct member node;
+    uint16_t ring_size; /* members of its ring; 0: it has this node's ID */
+    uint64_t seen_us;   /* 0: the slot is free */
+};
+
+struct member_split {
+    struct member_conflict conflict[MEMBER_CONFLICTS];
+    struct member sender;               /* the last node that described itself, admitted or not */
+    struct member_endpoint saved_place; /* of this node in its last run; port 0: it has not moved */
+    bool checking, stopped_before;      /* the start check */
+    uint64_t check_until_us;
+    uint64_t joinable_us; /* since when all founders have known one standalone ring */
+    bool stop;            /* this node must stop, */
+    const struct member_conflict *cause; /* because of this one; NULL: a seed did not answer */
+};
+
 /* What is counted, for gossipd's counters: X(name). */
 #define MEMBER_COUNTS(X)                                                                           \
     X(probes)                                                                                      \
@@ -146,7 +169,7 @@ enum member_count {
 enum member_changed {
     MEMBER_CHANGED_STEPS, /* what others have done of a change of the ring: member_change_step() tells what follows */
     MEMBER_CHANGED_ROWS, /* members, or their states: publish */
-    MEMBER_CHANGED_RING  /* the ring, or a member's address: save, then publish */
+    MEMBER_CHANGED_RING  /* the ring, or a member's address or protocol: save, then publish */
 };
 
 struct member_host {
@@ -214,6 +237,7 @@ struct membership {
         char taken[LIMIT_NAME]; /* the member whose name or id it has; or "" */
     } refusal[MEMBER_REFUSALS];
     uint32_t refusal_next;
+    struct member_split split;
 
     /* member_index.c: rows by id, name and place; by state; by what is still to be passed on. */
     uint16_t *bucket[3], *suspect, *faulty;
@@ -227,7 +251,7 @@ struct membership {
     /* member_sync.c: the exchange whose packet was received last. */
     uint64_t sync_groups;                    /* that differ, by bit */
     uint64_t sync_steps[LIMIT_MEMBERS / 64]; /* members of the ring whose steps differ, by bit */
-    bool sync_ring;                          /* our ring is newer than theirs */
+    bool sync_ring;                          /* our ring differs from theirs */
     bool sync_older;                         /* it is older */
     bool sync_staged;                        /* our staged changes are newer */
     struct node_id sync_sender;              /* whose packet it was */
@@ -279,6 +303,10 @@ void member_tell(struct membership *m, enum member_turn turn,
 void member_tell_all(const struct membership *m, void (*emit)(void *arg, const struct gossip *g),
                      void *arg);
 
+/* The row of the member, not left, whose gossipd is at this address; or NULL. */
+struct member_row *member_find_place(const struct membership *m, const char *address,
+                                     uint16_t port);
+
 /* The row of a member, or NULL. */
 struct member_row *member_find(const struct membership *m, const struct node_id *id);
 
@@ -289,6 +317,9 @@ const struct member_refusal *member_refusal_at(const struct membership *m, const
 
 /* A worker of this node says that a member does not answer: it is checked at once. */
 void member_hint_down(struct membership *m, const struct node_id *id, uint64_t now_us);
+
+/* Is it in the ring, and has not left it? */
+bool member_in_ring(const struct membership *m, const struct node_id *id);
 
 /* Is a member's ring, as far as it has said, one that this node knows or has known? If not, it is newer, or
  * that of a cluster that was founded apart. */

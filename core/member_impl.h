@@ -13,10 +13,8 @@ void member_index_add(struct membership *m, struct member_row *row);
 void member_index_remove(struct membership *m, struct member_row *row);
 /* State or incarnation have changed. */
 void member_index_update(struct membership *m, struct member_row *row);
-/* Some row of this name, or at this place (of those that have not left); NULL. */
+/* Some row of this name (of those that have not left); NULL. */
 struct member_row *member_find_name(const struct membership *m, const char *name);
-struct member_row *member_find_place(const struct membership *m, const char *address,
-                                     uint16_t port);
 static inline uint16_t member_number(const struct membership *m, const struct member_row *row)
 {
     return row == NULL ? MEMBER_NO_ROW : (uint16_t)(row - m->row);
@@ -31,7 +29,8 @@ void member_spread_no_more(struct membership *m, struct member_row *row);
 unsigned member_news_list(struct membership *m, struct member_row **out, unsigned size);
 
 /* member_refuse.c */
-/* Tell somebody that it cannot be a member, and remember it. `taken`: whose name or id it has; or "". */
+/* Tell somebody that it cannot be a member, and remember it. `taken`: whose name or id it has; or "".
+ * `to` NULL: only remember it. */
 void member_refuse(struct membership *m, const struct member_endpoint *to, const struct member *who,
                    enum gossip_refusal reason, const char *taken);
 /* Whoever lives there now is welcome. */
@@ -68,7 +67,7 @@ void member_suspect(struct membership *m, struct member_row *row, uint16_t by, b
                     uint64_t now_us);
 /* Probe a member that others suspect, or that a worker misses, beside the round. */
 void member_check(struct membership *m, struct member_row *row, uint64_t now_us);
-void member_check_ack(struct membership *m, uint64_t sequence);
+void member_check_ack(struct membership *m, uint64_t sequence, uint64_t now_us);
 /* What is due of checks and suspicions; returns when to come again. */
 uint64_t member_suspect_step(struct membership *m, uint64_t now_us);
 /* Speak up against what is said of this node: its incarnation becomes higher than `above`. */
@@ -103,7 +102,8 @@ struct gossip member_ring_message(const struct membership *m, struct member_ring
 /* The ring is about to become the version (epoch, proposer): remember the one before, and begin the
  * steps anew. */
 void member_ring_advance(struct membership *m, uint64_t epoch, const struct node_id *proposer);
-int member_take_ring(struct membership *m, const struct gossip_RING *g);
+int member_take_ring(struct membership *m, const struct node_id *sender,
+                     const struct gossip_RING *g, uint64_t now_us);
 /* <0, 0, >0: that version against the ring that is known here. */
 int member_ring_compare(const struct membership *m, uint64_t epoch, const uint8_t *proposer);
 /* Whose name a document bears that everybody derives by himself: a hash of what it is derived from. So
@@ -120,8 +120,20 @@ unsigned member_find_version(const struct member_version *list, unsigned count, 
 void member_keep_completion(struct membership *m, const struct member_ring *old);
 /* Put members that took the place of others into the ring, where it still names those. */
 void member_mend_ring(struct membership *m);
-/* Is it in the ring, and has not left it? */
-bool member_in_ring(const struct membership *m, const struct node_id *id);
+
+/* member_split.c */
+enum member_ring_verdict {
+    MEMBER_RING_COMPARE, /* the greater version wins */
+    MEMBER_RING_ADOPT,   /* whatever its version */
+    MEMBER_RING_IGNORE
+};
+/* How to treat a well-formed ring. Records a conflict, and may stop this node. */
+enum member_ring_verdict member_split_judge_ring(struct membership *m, const struct node_id *sender,
+                                                 const struct gossip_RING *g, uint64_t now_us);
+/* A message from another node with this node's ID. */
+int member_split_take_clone(struct membership *m, const struct member_endpoint *from,
+                            const struct gossip *g, uint64_t now_us);
+void member_split_tick(struct membership *m, uint64_t now_us);
 
 /* member_change.c. All do nothing while m->change is NULL. */
 size_t member_write_changes(const struct ring_change *list, uint32_t count, uint8_t *out);

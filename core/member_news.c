@@ -267,6 +267,11 @@ static void take_own_news(struct membership *m, const struct node_id *sender,
     const struct member *self = &m->row[0].m;
 
     if (!member_same_place(self, news)) {
+        if (node_id_is_zero(sender))
+            m->split.saved_place = member_endpoint_of(news);
+        /* Others know this ID from a clone that has stopped: take the ID back. */
+        if (news->state == MEMBER_FAULTY && news->incarnation >= self->incarnation)
+            member_refute(m, news->incarnation);
         /* A copied data directory: whoever started later has to go. */
         if (node_id_equal(sender, &news->id) && news->incarnation > self->incarnation)
             member_refuse(m, from, news, GOSSIP_REFUSED_ID, self->name);
@@ -282,6 +287,8 @@ static void take_newer_news(struct membership *m, struct member_row *row, const 
 {
     bool moved = !member_same_place(&row->m, news) || strcmp(row->m.name, news->name) != 0 ||
                  row->m.workers != news->workers || row->m.peer_port != news->peer_port;
+    bool upgraded =
+        row->m.protocol != news->protocol || row->m.protocol_oldest != news->protocol_oldest;
     bool newer = news->incarnation > row->m.incarnation;
     uint8_t was = row->m.state;
 
@@ -302,7 +309,7 @@ static void take_newer_news(struct membership *m, struct member_row *row, const 
         member_forgive(m, news);
     member_index_update(m, row);
     member_spread(m, row);
-    if (moved)
+    if (moved || upgraded)
         m->host.changed(m->host.arg, MEMBER_CHANGED_RING);
 }
 
@@ -314,8 +321,10 @@ static void take_news_of_known(struct membership *m, struct member_row *row,
     if (!member_same_place(&row->m, news) && row->m.state < MEMBER_FAULTY &&
         news->incarnation > row->m.incarnation) {
         /* It has moved, or there are two of it: the address that answers is the one that counts. */
+        bool answers = row->checked_us != 0 && now_us < row->checked_us + m->conf.suspicion_us;
+
         if (node_id_equal(sender, &news->id))
-            member_refuse(m, from, news, GOSSIP_REFUSED_ID, row->m.name);
+            member_refuse(m, answers ? from : NULL, news, GOSSIP_REFUSED_ID, row->m.name);
         member_check(m, row, now_us);
         return;
     }
@@ -343,6 +352,8 @@ int member_take_news(struct membership *m, const struct node_id *sender,
         m->counts[MEMBER_COUNT_ahead]++;
         return 0;
     }
+    if (node_id_equal(sender, &news.id))
+        m->split.sender = news;
     if (g->by.len == NODE_ID_BYTES)
         memcpy(accuser.b, g->by.data, NODE_ID_BYTES);
     uint16_t by = member_number(m, member_find(m, &accuser));

@@ -131,7 +131,7 @@ void member_take_ack(struct membership *m, const struct node_id *sender, const s
         member_send(m, &relay->asker, &ack, NULL);
         return;
     }
-    member_check_ack(m, g->sequence);
+    member_check_ack(m, g->sequence, now_us);
     if (!m->probing || g->sequence != m->probe_sequence)
         return;
     struct member_row *row = member_find(m, &m->probe_id);
@@ -313,7 +313,8 @@ static void poke(struct membership *m)
         const struct member_endpoint *seed = &m->conf.seeds[i];
         const struct member_row *row = member_find_place(m, seed->address, seed->port);
 
-        if (row != NULL && (m->ring.epoch != 0 || row == &m->row[0] || row->ring_heard))
+        if (seed->address[0] == 0 ||
+            (row != NULL && (m->ring.epoch != 0 || row == &m->row[0] || row->ring_heard)))
             continue;
         probe = member_probe_message(++m->sequence, NULL);
         member_send(m, seed, &probe, NULL);
@@ -344,10 +345,11 @@ uint64_t member_step(struct membership *m, uint64_t now_us)
         fail_probe(m, now_us);
     uint64_t next = earliest(member_suspect_step(m, now_us), send_nacks(m, now_us));
     if (now_us >= m->tick_us) {
-        bool founding = m->ring.epoch == 0;
+        bool founding = m->ring.epoch == 0 || m->split.checking;
 
         m->tick_us =
             now_us + (founding ? m->conf.probe_interval_us / 10 : m->conf.probe_interval_us);
+        member_split_tick(m, now_us);
         poke(m);
         sync_sometimes(m);
         if (!m->probing) {

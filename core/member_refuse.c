@@ -45,7 +45,8 @@ void member_refuse(struct membership *m, const struct member_endpoint *to, const
                        .u.REFUSED = {.reason = reason, .text = slice_str(m->row[0].m.name)}};
 
     remember(m, who, reason, taken);
-    m->host.send(m->host.arg, to->address, to->port, &g, 1, 1);
+    if (to != NULL)
+        m->host.send(m->host.arg, to->address, to->port, &g, 1, 1);
 }
 
 const struct member_refusal *member_refusal_at(const struct membership *m, const char *address,
@@ -60,10 +61,13 @@ const struct member_refusal *member_refusal_at(const struct membership *m, const
 
 void member_note_refusal(struct membership *m, uint32_t reason, uint64_t now_us)
 {
-    const char *text = reason == GOSSIP_REFUSED_NAME ? "another member has this node's name"
+    const char *text = reason == GOSSIP_REFUSED_NAME
+                           ? "another member has this node's name: set a unique [node] name"
                        : reason == GOSSIP_REFUSED_VERSION
-                           ? "this node and the cluster have no protocol version in common"
-                           : "another living member has this node's id";
+                           ? "this node and the cluster have no protocol version in common: check "
+                             "protocol_min and protocol_max"
+                           : "another living member has this node's id: if data_dir is a copy, "
+                             "start with an empty one";
 
     if (now_us > m->refused_us + m->conf.suspicion_us)
         m->refused_since_us = now_us;
@@ -83,7 +87,8 @@ void member_refuse_cluster(struct membership *m)
     for (uint16_t i = 1; i < m->count; i++)
         if (m->row[i].m.state < MEMBER_FAULTY)
             m->host.send(m->host.arg, m->row[i].m.address, m->row[i].m.gossip_port, list, 2, 2);
-    m->host.refused(m->host.arg, "the cluster was founded with another number of partitions");
+    m->host.refused(m->host.arg, "the ring has another number of partitions than the "
+                                 "configuration: correct [cluster] partitions");
 }
 
 void member_take_refusal(struct membership *m, const struct node_id *sender,

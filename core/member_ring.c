@@ -5,6 +5,7 @@
 #include "base/varint.h"
 #include "core/claim.h"
 #include "core/member_impl.h"
+#include "core/member_split.h"
 
 #include <string.h>
 
@@ -209,6 +210,14 @@ static bool is_foreign(const struct membership *m, const struct gossip_RING *g)
     return true;
 }
 
+static void forget_ring(struct membership *m)
+{
+    memset(&m->ring, 0, sizeof m->ring);
+    m->ring.q_bits = m->conf.q_bits;
+    m->ring.n = m->conf.n;
+    member_forget_steps(m);
+}
+
 static void take_document(struct member_ring *r, const struct gossip_RING *g)
 {
     size_t count = g->states.len, q = (size_t)1 << g->q_bits;
@@ -237,18 +246,25 @@ static void take_document(struct member_ring *r, const struct gossip_RING *g)
         memcpy(r->changed.proposer.b, g->changed_by.data, NODE_ID_BYTES);
 }
 
-int member_take_ring(struct membership *m, const struct gossip_RING *g)
+int member_take_ring(struct membership *m, const struct node_id *sender,
+                     const struct gossip_RING *g, uint64_t now_us)
 {
+    if (g->q_bits > 16 || !sound(g, (size_t)1 << g->q_bits))
+        return -ERR_FORMAT;
+    enum member_ring_verdict verdict = member_split_judge_ring(m, sender, g, now_us);
+
+    if (verdict == MEMBER_RING_IGNORE)
+        return 0;
     if (g->q_bits != m->conf.q_bits) {
         if (m->ring.epoch == 0)
             member_refuse_cluster(m);
         return -ERR_FORMAT;
     }
-    if (!sound(g, (size_t)1 << g->q_bits))
-        return -ERR_FORMAT;
-    if (member_ring_compare(m, g->epoch, g->proposer.data) <= 0)
+    if (verdict == MEMBER_RING_ADOPT) {
+        forget_ring(m);
+    } else if (member_ring_compare(m, g->epoch, g->proposer.data) <= 0) {
         return 0;
-    if (is_foreign(m, g)) {
+    } else if (is_foreign(m, g)) {
         m->counts[MEMBER_COUNT_foreign]++;
         return 0;
     }
@@ -307,7 +323,7 @@ void member_try_founding(struct membership *m)
     uint32_t count = m->conf.seed_count > 0 ? m->conf.seed_count : 1;
     bool mine = m->conf.seed_count == 0;
 
-    if (m->ring.epoch != 0)
+    if (m->ring.epoch != 0 || m->conf.join_only)
         return;
     for (uint32_t i = 0; i < count; i++) {
         const struct member_endpoint *e = m->conf.seed_count > 0 ? &m->conf.seeds[i] : &none;
@@ -319,6 +335,9 @@ void member_try_founding(struct membership *m)
             return;
         mine |= row == &m->row[0];
         founder[i] = (uint16_t)(row - m->row);
+        for (uint32_t k = 0; k < i; k++)
+            if (founder[k] == founder[i])
+                return; /* two host names resolve to one node, so a founder is missing */
     }
     if (!mine)
         return; /* not a founder: it waits to be joined */
@@ -361,7 +380,7 @@ void member_mend_ring(struct membership *m)
     if (r->epoch == 0)
         return;
     for (uint16_t k = 1; k < m->count; k++) {
-        const struct member_row *row = &m->row[k];
+        struct member_row *row = &m->row[k];
 
         if (node_id_is_zero(&row->before) || member_in_ring(m, &row->m.id))
             continue;
@@ -369,6 +388,12 @@ void member_mend_ring(struct membership *m)
             /* The place of one that is being removed is not to be had: this is a new node, that may be joined. */
             if (!node_id_equal(&r->id[i], &row->before) || r->left[i] || r->going[i] == MEMBER_GONE)
                 continue;
+            if (member_ring_is_standalone(r)) { /* no replica is left to rebuild the node from */
+                memset(&row->before, 0, sizeof row->before);
+                forget_ring(m);
+                m->host.changed(m->host.arg, MEMBER_CHANGED_RING);
+                return;
+            }
             const struct node_id proposer = mending_proposer(r, &row->m.id);
             member_ring_advance(m, r->epoch + 1, &proposer);
             r->id[i] = row->m.id;

@@ -95,10 +95,14 @@ void member_check(struct membership *m, struct member_row *row, uint64_t now_us)
     send_check(m, vacant, row, now_us);
 }
 
-void member_check_ack(struct membership *m, uint64_t sequence)
+void member_check_ack(struct membership *m, uint64_t sequence, uint64_t now_us)
 {
     for (unsigned i = 0; i < MEMBER_CHECKS; i++)
         if (m->check[i].sequence == sequence && sequence != 0) {
+            struct member_row *row = member_find(m, &m->check[i].id);
+
+            if (row != NULL)
+                row->checked_us = now_us;
             m->counts[MEMBER_COUNT_acks]++;
             m->check[i].sequence = 0;
         }

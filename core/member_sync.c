@@ -33,7 +33,8 @@ int member_take_digest(struct membership *m, struct member_row *row,
         member_take_clock(m, row, g->wall);
     }
     int ring = member_ring_compare(m, g->epoch, g->proposer.data);
-    m->sync_ring = ring < 0;
+    /* A greater version may be that of an unrelated ring. Its owner must see ours to find out. */
+    m->sync_ring = ring != 0;
     m->sync_older = ring > 0;
     uint64_t change = member_change_hash(m);
     bool same_change = change == 0 || g->change_hash == 0 || change == g->change_hash;
@@ -111,7 +112,7 @@ static void tell_difference(struct membership *m, const struct telling *t)
     for (uint16_t i = 0; i < m->count && m->sync_groups != 0; i++)
         if ((m->sync_groups >> member_group(&m->row[i]) & 1) && m->row[i].told_in != m->sync_round)
             tell(t, member_news_of(m, &m->row[i]));
-    if (m->sync_ring)
+    if (m->sync_ring && !m->split.stopped_before)
         tell_ring(m, t);
     if (!m->sync_older && knows_changes(m))
         member_tell_changes(m, m->sync_steps, false, t->emit, t->arg);

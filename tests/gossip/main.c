@@ -2,6 +2,7 @@
 #include "tests/gossip/measure.h"
 
 #include "core/planted.h"
+#include "tests/gossip/split.h"
 
 #include <getopt.h>
 #include <math.h>
@@ -23,27 +24,28 @@ static const struct {
 
 static const char usage[] =
     "usage: gossip-sim [OPTION]...\n"
-    "Runs the membership of clusters in virtual time and prints how soon a killed node is known "
-    "to\n"
-    "be faulty, what gossip costs, how soon all know of a change, and how often it is wrong.\n"
-    "  --nodes N       members, 2 to 5000 (default 5)\n"
+    "Simulate cluster membership in virtual time. Prints the time to detect a failure,\n"
+    "gossip traffic, the time for an update to spread, and false failure reports.\n"
+    "  --nodes N       cluster size, 2 to 5000 (default 5)\n"
     "  --hours H       node-hours of the long run (default 10; 0: none)\n"
-    "  --loss P        percent of datagrams that are lost (default 0)\n"
-    "  --pause MS      in the long run every node is frozen for so long now and then (default 0)\n"
-    "  --every S       so many seconds apart in the mean, each by itself (default 60)\n"
-    "  --deaf          what is sent to a frozen node is lost, not read later; at least 5 s apart\n"
-    "  --kills K       nodes killed, one after the other (default by size)\n"
-    "  --changes C     changes whose spread is timed (default by size)\n"
-    "  --no-fit        no smaller clusters for the fit of the spread to log2(n)\n"
-    "  --seed S        (default 1) the same seed gives the same output\n"
-    "  --check         fail (exit 1), and say why, if that is worse than it should be\n"
-    "  --bug NAME      with a fault planted, see core/planted_gossip.def\n"
-    "  --json          one JSON object instead of text\n"
+    "  --loss P        percentage of datagrams lost (default 0)\n"
+    "  --pause MS      freeze each node this long, repeatedly, in the long run (default 0)\n"
+    "  --every S       mean seconds between two freezes of a node (default 60)\n"
+    "  --deaf          drop datagrams to a frozen node; freezes are at least 5 s apart\n"
+    "  --kills K       nodes to kill, one at a time (default depends on size)\n"
+    "  --changes C     updates whose spread is timed (default depends on size)\n"
+    "  --no-fit        skip the smaller clusters that fit spread time to log2(n)\n"
+    "  --split R       run only the split-brain scenarios, R times each\n"
+    "  --seed S        random seed (default 1); the same seed gives the same output\n"
+    "  --check         exit with 1 if a result is out of bounds\n"
+    "  --bug NAME      inject a bug from core/planted_gossip.def\n"
+    "  --json          print one JSON object instead of text\n"
     "  --help\n";
 
 struct options {
     struct measure_options m;
     bool fit, check, json;
+    unsigned split_runs;
 };
 
 /* Of the spread over sizes: seconds = a + b log2(n). */
@@ -178,17 +180,17 @@ static int bug_named(const char *name)
     for (size_t i = 0; i < sizeof bugs / sizeof bugs[0]; i++)
         if (strcmp(bugs[i].name, name) == 0)
             return bugs[i].bug;
-    fprintf(stderr, "gossip-sim: no planted fault is named '%s'\n", name);
+    fprintf(stderr, "gossip-sim: there is no injected bug named '%s'\n", name);
     exit(2);
 }
 
 static void parse(int argc, char **argv, struct options *o)
 {
     static const struct option options[] = {
-        {"nodes", 1, 0, 'n'},  {"hours", 1, 0, 'h'}, {"loss", 1, 0, 'l'}, {"pause", 1, 0, 'p'},
-        {"every", 1, 0, 'e'},  {"kills", 1, 0, 'k'}, {"seed", 1, 0, 's'}, {"changes", 1, 0, 'c'},
-        {"no-fit", 0, 0, 'f'}, {"check", 0, 0, 'C'}, {"json", 0, 0, 'j'}, {"deaf", 0, 0, 'd'},
-        {"bug", 1, 0, 'b'},    {"help", 0, 0, '?'},  {NULL, 0, NULL, 0},
+        {"nodes", 1, 0, 'n'},  {"hours", 1, 0, 'h'}, {"loss", 1, 0, 'l'},  {"pause", 1, 0, 'p'},
+        {"every", 1, 0, 'e'},  {"kills", 1, 0, 'k'}, {"seed", 1, 0, 's'},  {"changes", 1, 0, 'c'},
+        {"no-fit", 0, 0, 'f'}, {"check", 0, 0, 'C'}, {"json", 0, 0, 'j'},  {"deaf", 0, 0, 'd'},
+        {"bug", 1, 0, 'b'},    {"help", 0, 0, '?'},  {"split", 1, 0, 'S'}, {NULL, 0, NULL, 0},
     };
     int kills = -1, changes = -1, opt, index = 0;
 
@@ -220,6 +222,9 @@ static void parse(int argc, char **argv, struct options *o)
             break;
         case 's':
             o->m.seed = (uint64_t)number(name, optarg, 0, 1e15);
+            break;
+        case 'S':
+            o->split_runs = (unsigned)number(name, optarg, 1, 1e6);
             break;
         case 'f':
             o->fit = false;
@@ -295,6 +300,8 @@ int main(int argc, char **argv)
     static struct fit f;
 
     parse(argc, argv, &o);
+    if (o.split_runs > 0)
+        return !split_check(o.m.seed, o.split_runs);
     struct cluster *c = measure_begin(&o.m, &m);
     measure_rest(c);
     measure_kills(c);

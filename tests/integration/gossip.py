@@ -61,6 +61,17 @@ def planted_faults_are_found():
 
 
 @case
+def no_start_order_ends_in_a_split_brain():
+    good("--split", "100")
+
+
+@case
+def injected_split_brain_bugs_are_found():
+    for bug in ("FOUNDS_WHILE_LOADING", "SPLIT_TOLERATED", "CLONES_IGNORED", "STOPS_FOR_ANY_RING", "STOP_FORGOTTEN"):
+        found(bug, "--split", "10")
+
+
+@case
 def what_it_does_not_understand_is_refused():
     for args in (["--nodes", "0"], ["--nodes", "x"], ["--loss", "101"], ["--bug", "NONE_SUCH"], ["--what"], ["more"]):
         status, text = run(*args)

@@ -8,6 +8,7 @@ import os
 from lib import Cluster, Error, alive, case, equal, eventually, finish
 
 KEYS = 300
+NEWEST = 3
 OLD, NODES = 2, (1, 2, 3)
 cluster = Cluster(nodes=3, workers=1, spare=1, options=[
     "suspicion_timeout=1s", "probe_interval=200ms", "storage.flush_age=200ms", "limits.repair_interval=1s"])
@@ -77,7 +78,7 @@ def mixed_nodes_speak_the_lowest_common_version():
     restart(OLD, "protocol_max=1")
     for k in NODES:
         eventually(f"node {k} knows what all speak",
-                   lambda: announced(k) == (1, {"node1": 2, "node2": 1, "node3": 2}))
+                   lambda: announced(k) == (1, {"node1": NEWEST, "node2": 1, "node3": NEWEST}))
         eventually(f"links of node {k}", lambda: counter(k, "peer_links_up") == 2)
         # The older one finds nobody older than itself.
         equal(counter(k, "peer_links_older"), 0 if k == OLD else 1, f"links of node {k}")
@@ -135,7 +136,8 @@ def a_newcomer_that_does_not_speak_the_common_version_is_refused():
 def the_cluster_moves_up_when_the_older_node_is_upgraded():
     restart(OLD)
     for k in NODES:
-        eventually(f"node {k} knows what all speak", lambda: announced(k) == (2, dict.fromkeys(("node1", "node2", "node3"), 2)))
+        eventually(f"node {k} knows what all speak",
+                   lambda: announced(k) == (NEWEST, dict.fromkeys(("node1", "node2", "node3"), NEWEST)))
         eventually(f"links of node {k}", lambda: counter(k, "peer_links_up") == 2 and counter(k, "peer_links_older") == 0)
         eventually(f"repair of node {k}", lambda: older_peers(k) == 0)
     eventually("what was staged is known to it", lambda: cluster.admin(OLD, "status")["staged"])
