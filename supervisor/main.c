@@ -18,6 +18,7 @@
 #include "supervisor/runtime_space.h"
 #include "supervisor/sd_notify.h"
 #include "supervisor/stages.h"
+#include "supervisor/standalone.h"
 
 #include <errno.h>
 #include <getopt.h>
@@ -278,6 +279,7 @@ static int prepare(bool *recover, char *error, size_t size)
         (rc = node_id_lock(c->node.runtime_dir, "runtime", &node.runtime_lock, &node.started_ms,
                            error, size)) != 0 ||
         (rc = runtime_space_prepare(c, error, size)) != 0 ||
+        (rc = standalone_reset(c, error, size)) != 0 ||
         (rc = node_id_load(c->node.data_dir, &node.id, error, size)) != 0 ||
         (rc = node_id_read_workers(c->node.data_dir, &workers, error, size)) != 0)
         return rc;

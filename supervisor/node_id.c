@@ -9,6 +9,7 @@
 #include <errno.h>
 #include <fcntl.h>
 #include <inttypes.h>
+#include <pwd.h>
 #include <stdio.h>
 #include <stdlib.h>
 #include <string.h>
@@ -24,13 +25,23 @@ static int fail(char *error, size_t size, const char *what, const char *path, in
     return err_from_errno(errno_value);
 }
 
+static void user_name(uid_t uid, char out[LIMIT_NAME])
+{
+    const struct passwd *user = getpwuid(uid);
+
+    if (user != NULL)
+        snprintf(out, LIMIT_NAME, "%s", user->pw_name);
+    else
+        snprintf(out, LIMIT_NAME, "user %u", (unsigned)uid);
+}
+
 int node_id_make_dir(const char *path, char *error, size_t error_size)
 {
     char part[PATH_BYTES];
     struct stat st;
 
     if ((size_t)snprintf(part, sizeof part, "%s", path) >= sizeof part)
-        return fail(error, error_size, "make", path, ENAMETOOLONG);
+        return fail(error, error_size, "create", path, ENAMETOOLONG);
     for (char *p = part + 1;; p++) {
         if (*p != '/' && *p != 0)
             continue;
@@ -38,17 +49,27 @@ int node_id_make_dir(const char *path, char *error, size_t error_size)
 
         *p = 0;
         if (mkdir(part, 0700) != 0 && errno != EEXIST)
-            return fail(error, error_size, "make", part, errno);
+            return fail(error, error_size, "create", part, errno);
         if (end == 0)
             break;
         *p = end;
     }
     if (stat(path, &st) != 0)
-        return fail(error, error_size, "look at", path, errno);
+        return fail(error, error_size, "stat", path, errno);
     if (!S_ISDIR(st.st_mode))
         return fail(error, error_size, "use", path, ENOTDIR);
-    if ((st.st_uid != geteuid() && geteuid() != 0) || (st.st_mode & (S_IWGRP | S_IWOTH)) != 0) {
-        snprintf(error, error_size, "%s belongs to or may be written by others", path);
+    if (st.st_uid != geteuid() && geteuid() != 0) {
+        char owner[LIMIT_NAME], self[LIMIT_NAME];
+
+        user_name(st.st_uid, owner);
+        user_name(geteuid(), self);
+        snprintf(error, error_size,
+                 "%s is owned by %s, but clockwised runs as %s: change its owner", path, owner,
+                 self);
+        return -ERR_DENIED;
+    }
+    if ((st.st_mode & (S_IWGRP | S_IWOTH)) != 0) {
+        snprintf(error, error_size, "%s is writable by other users: run chmod go-w on it", path);
         return -ERR_DENIED;
     }
     return 0;
@@ -80,7 +101,9 @@ int node_id_lock(const char *dir, const char *what, int *fd, uint64_t *started_m
     if (before_ms < UINT64_MAX >> 22 && *started_ms <= before_ms)
         *started_ms = before_ms + 1;
     int len = snprintf(text, sizeof text, "%d %" PRIu64 "\n", (int)getpid(), *started_ms);
-    if (ftruncate(*fd, 0) != 0 || pwrite(*fd, text, (size_t)len, 0) != len)
+    /* The text only serves the next start and error messages. On a full disk the lock works without it. */
+    if ((pwrite(*fd, text, (size_t)len, 0) != len || ftruncate(*fd, len) != 0) && errno != ENOSPC &&
+        errno != EDQUOT)
         return fail(error, error_size, "write", path, errno);
     return 0;
 }
@@ -113,7 +136,7 @@ static int write_small(const char *dir, const char *name, const char *text, char
     snprintf(temporary, sizeof temporary, "%s.tmp", path);
     int fd = open(temporary, O_WRONLY | O_CREAT | O_TRUNC | O_CLOEXEC, 0600);
     if (fd < 0)
-        return fail(error, error_size, "make", temporary, errno);
+        return fail(error, error_size, "create", temporary, errno);
     errno = EIO;
     if (write(fd, text, len) != (ssize_t)len || fsync(fd) != 0)
         rc = fail(error, error_size, "write", temporary, errno);

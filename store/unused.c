@@ -1,0 +1,105 @@
+/* Checks that a data directory holds no data. See unused.h. */
+#include "store/unused.h"
+
+#include "base/err.h"
+#include "store/file.h"
+#include "store/journal_read.h"
+#include "store/lmdb_env.h"
+
+#include <dirent.h>
+#include <errno.h>
+#include <stdlib.h>
+#include <string.h>
+
+typedef bool entry_test(const char *path, const char *name);
+
+/* Does every entry of DATA_DIR/folder pass the test? A missing folder has no entries. */
+static bool all_entries(const char *data_dir, const char *folder, entry_test *test)
+{
+    char path[FILE_PATH];
+    bool passed = true;
+
+    file_path(path, "%s/%s", data_dir, folder);
+    DIR *dir = opendir(path);
+    if (dir == NULL)
+        return errno == ENOENT;
+    while (passed) {
+        errno = 0;
+        const struct dirent *entry = readdir(dir);
+
+        if (entry == NULL) {
+            passed = errno == 0;
+            break;
+        }
+        if (entry->d_name[0] == '.')
+            continue;
+        file_path(path, "%s/%s/%s", data_dir, folder, entry->d_name);
+        passed = test(path, entry->d_name);
+    }
+    closedir(dir);
+    return passed;
+}
+
+static bool is_number(const char *name)
+{
+    return name[strspn(name, "0123456789")] == 0;
+}
+
+static bool has_no_rows(struct lmdb_env *env, enum lmdb_db db)
+{
+    static const uint8_t lowest[1] = {0};
+    struct slice key, value;
+
+    return lmdb_reader_seek(env, db, slice_of(lowest, sizeof lowest), &key, &value) ==
+           -ERR_NOTFOUND;
+}
+
+static bool vnode_is_empty(const char *path, const char *name)
+{
+    struct lmdb_env *env = NULL;
+
+    if (!is_number(name))
+        return true;
+    if (lmdb_env_open_reader(&env, path) != 0)
+        return false;
+    bool empty = has_no_rows(env, LMDB_DATA) && has_no_rows(env, LMDB_HINTS);
+
+    lmdb_reader_reset(env);
+    lmdb_env_close(env);
+    return empty;
+}
+
+/* The error ends the replay before it changes the journal. */
+static int reject_data(void *arg, const struct journal_record *record, struct slice payload)
+{
+    (void)arg;
+    (void)payload;
+    return record->type == JOURNAL_MARK || record->type == JOURNAL_CLEAN ? 0 : -ERR_EXISTS;
+}
+
+static bool journal_is_empty(const char *path, const char *name)
+{
+    struct journal_replay replay = {.each = reject_data,
+                                    .worker = (uint32_t)strtoul(name, NULL, 10)};
+
+    if (!is_number(name))
+        return true;
+    bool empty = journal_replay(path, &replay) == 0 && replay.damaged == 0;
+
+    journal_replay_free(&replay);
+    return empty;
+}
+
+static bool never(const char *path, const char *name)
+{
+    (void)path;
+    (void)name;
+    return false;
+}
+
+bool unused_data_dir(const char *data_dir)
+{
+    return all_entries(data_dir, "quarantine", never) &&
+           all_entries(data_dir, "vnodes", vnode_is_empty) &&
+           all_entries(data_dir, "journal", journal_is_empty);
+}

@@ -1,0 +1,12 @@
+/* Tells whether a data directory holds any data, without opening the store. For the supervisor, which
+ * holds the directory's lock and has not started the workers yet. */
+#ifndef CLOCKWISE_STORE_UNUSED_H
+#define CLOCKWISE_STORE_UNUSED_H
+
+#include <stdbool.h>
+
+/* True only if no vnode and no journal holds a key, a tombstone or a hint. Anything that is quarantined
+ * or unreadable counts as data. Blocks. */
+bool unused_data_dir(const char *data_dir);
+
+#endif

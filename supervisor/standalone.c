@@ -1,0 +1,149 @@
+/* Resets a node that ran alone and holds no data. See standalone.h. */
+#include "supervisor/standalone.h"
+
+#include "base/clock.h"
+#include "base/err.h"
+#include "base/log.h"
+#include "core/ring.h"
+#include "ipc/msg_codec.h"
+#include "ipc/sockaddr.h"
+#include "store/file.h"
+#include "store/ring_file.h"
+#include "store/unused.h"
+
+#include <errno.h>
+#include <inttypes.h>
+#include <stdio.h>
+#include <string.h>
+
+enum past {
+    PAST_KEEP,       /* a member of a larger ring, a new node, or unknown */
+    PAST_STANDALONE, /* the only member that its ring has ever had */
+    PAST_RENAMED     /* in no ring, and saved under another name */
+};
+
+static enum past judge_messages(const struct conf *c, struct msg_codec *codec, struct slice in)
+{
+    struct node_id self;
+    struct gossip m;
+
+    if (msg_codec_next_gossip(codec, &in, &m) != 0 || m.kind != GOSSIP_NEWS ||
+        m.u.NEWS.id.len != NODE_ID_BYTES)
+        return PAST_KEEP;
+    memcpy(self.b, m.u.NEWS.id.data, NODE_ID_BYTES);
+    bool renamed = !slice_equal(m.u.NEWS.name, slice_str(c->node.name));
+
+    while (in.len > 0) {
+        if (msg_codec_next_gossip(codec, &in, &m) != 0)
+            return PAST_KEEP;
+        if (m.kind != GOSSIP_RING)
+            continue;
+        struct slice ids = m.u.RING.members;
+
+        for (size_t at = 0; at + NODE_ID_BYTES <= ids.len; at += NODE_ID_BYTES)
+            if (memcmp(ids.data + at, self.b, NODE_ID_BYTES) == 0)
+                return ids.len == NODE_ID_BYTES ? PAST_STANDALONE : PAST_KEEP;
+    }
+    return renamed ? PAST_RENAMED : PAST_KEEP;
+}
+
+static enum past read_past(const struct conf *c)
+{
+    struct msg_codec *codec = msg_codec_new();
+    struct buf content = {0};
+    struct slice messages = {0};
+    enum past past = PAST_KEEP;
+
+    if (codec != NULL && ring_file_load(c->node.data_dir, &content, &messages) == 0)
+        past = judge_messages(c, codec, messages);
+    buf_free(&content);
+    msg_codec_free(codec);
+    return past;
+}
+
+/* A single seed that cannot be resolved may be this node. */
+static bool seeds_name_another_node(const struct conf *c)
+{
+    const struct conf_endpoint *seed = &c->cluster.seeds.at[0];
+    char theirs[CONF_BINDS][LIMIT_ADDR], ours[CONF_BINDS][LIMIT_ADDR];
+    const char *why;
+
+    if (c->cluster.seeds.count != 1)
+        return c->cluster.seeds.count > 1;
+    if (seed->port != c->node.gossip_port)
+        return true;
+    int their_count = sockaddr_resolve(seed->address, theirs, CONF_BINDS, &why);
+    int our_count = sockaddr_resolve(conf_announced(c), ours, CONF_BINDS, &why);
+
+    for (int i = 0; i < their_count; i++)
+        for (int k = 0; k < our_count; k++)
+            if (strcmp(theirs[i], ours[k]) == 0)
+                return false;
+    return their_count > 0 && our_count > 0;
+}
+
+static int move_entry(const char *from_dir, const char *to_dir, const char *name)
+{
+    char from[FILE_PATH], to[FILE_PATH];
+
+    file_path(from, "%s/%s", from_dir, name);
+    file_path(to, "%s/%s", to_dir, name);
+    return rename(from, to) == 0 || errno == ENOENT ? 0 : err_from_errno(errno);
+}
+
+/* The ring goes last: after a crash, the next start finds it and finishes the job. */
+static int set_aside(const char *data_dir, char *target)
+{
+    static const char *const names[] = {
+        "node-id", "vnodes", "journal", "founded", "in-touch", "workers", RING_FILE_SPLIT_BRAIN};
+
+    file_path(target, "%s/" RING_FILE_STANDALONE, data_dir);
+    int rc = file_make_dir(target);
+
+    file_path(target, "%s/" RING_FILE_STANDALONE "/%" PRIu64, data_dir, clock_wall_ms());
+    if (rc == 0)
+        rc = file_make_dir(target);
+    for (size_t i = 0; rc == 0 && i < sizeof names / sizeof names[0]; i++)
+        rc = move_entry(data_dir, target, names[i]);
+    if (rc == 0)
+        rc = file_sync_dir(data_dir);
+    if (rc == 0)
+        rc = move_entry(data_dir, target, RING_FILE);
+    return rc == 0 ? file_sync_dir(data_dir) : rc;
+}
+
+static int drop_id(const char *data_dir)
+{
+    static const char *const names[] = {"node-id", RING_FILE};
+    char path[FILE_PATH];
+
+    for (size_t i = 0; i < sizeof names / sizeof names[0]; i++) {
+        file_path(path, "%s/%s", data_dir, names[i]);
+        if (remove(path) != 0 && errno != ENOENT)
+            return err_from_errno(errno);
+    }
+    return file_sync_dir(data_dir);
+}
+
+int standalone_reset(const struct conf *c, char *error, size_t error_size)
+{
+    const char *dir = c->node.data_dir;
+    enum past past = c->cluster.seeds.count == 0 ? PAST_KEEP : read_past(c);
+    char target[FILE_PATH];
+
+    if (past == PAST_KEEP || !seeds_name_another_node(c) || !unused_data_dir(dir))
+        return 0;
+    int rc = past == PAST_STANDALONE ? set_aside(dir, target) : drop_id(dir);
+
+    if (rc != 0)
+        snprintf(error, error_size, "cannot reset the empty data directory %s: %s", dir,
+                 err_text(rc));
+    else if (past == PAST_STANDALONE)
+        log_notice("this node ran alone, holds no data and now has seeds: it starts as a new node. "
+                   "Its old files are in %s, which you can delete once it has joined",
+                   target);
+    else
+        log_notice(
+            "%s was used under another node name and holds no data: this node takes a new ID", dir);
+    return rc;
+}

@@ -1,0 +1,14 @@
+/* Lets a node that has nothing to lose start as a new node. Runs in the supervisor before the node ID is
+ * read; blocks. Nodes that hold data are left to gossipd (core/member_split.h). */
+#ifndef CLOCKWISE_SUPERVISOR_STANDALONE_H
+#define CLOCKWISE_SUPERVISOR_STANDALONE_H
+
+#include "conf/conf.h"
+
+/* If the seeds name another node and the data directory holds no data:
+ *   - a node that has only ever run alone moves its ID, ring and empty store to DATA_DIR/standalone;
+ *   - a node outside any ring whose name has changed drops its ID, because it may be a clone.
+ * Returns 0, also if there is nothing to do, or a file system error with a reason in `error`. */
+int standalone_reset(const struct conf *c, char *error, size_t error_size);
+
+#endif
