@@ -4,7 +4,10 @@
 
 #include "conf/conf.h"
 #include "core/member_change.h"
+#include "gossipd/member_log.h"
 #include "gossipd/packet.h"
+#include "gossipd/seeds.h"
+#include "gossipd/settings.h"
 #include "gossipd/stream.h"
 #include "gossipd/verdict.h"
 #include "ipc/aside.h"
@@ -71,10 +74,19 @@ struct gossipd {
         uint64_t said, said_us;
     } ahead, incompatible, foreign;
 
+    struct seeds *seeds;
+    struct settings *settings;
+    struct warnings warnings;
+    struct member_log member_log;
+    struct log_limit denied_limit;
+    bool ready; /* the start check has passed */
+    /* What the data directory says about earlier runs: split.c. */
+    bool was_standalone, lost_ring, stopped_before;
+
     int udp_fd, notify_fd;
     struct loop_watch udp_watch, notify_watch;
-    struct loop_timer step_timer, publish_timer;
-    struct loop_task publish_task;
+    struct loop_timer step_timer, publish_timer, tick_timer;
+    struct loop_task publish_task, log_task;
 };
 
 /* Hand the messages of a verified packet to the membership. -ERR_FORMAT if one is malformed. */

@@ -6,6 +6,7 @@
 #include "base/log.h"
 #include "base/rand.h"
 #include "gossipd/admin.h"
+#include "gossipd/split.h"
 #include "ipc/sockaddr.h"
 
 #include <stdio.h>
@@ -14,6 +15,7 @@
 #include <sys/socket.h>
 
 #define DATAGRAMS_PER_TURN 64
+#define TICK_US            1000000u
 
 static struct gossipd the_gossipd;
 
@@ -71,16 +73,29 @@ static void host_stream(void *arg, const char *address, uint16_t port, const str
     stream_send(g->streams, address, port, slice_of(buf_head(&g->out), buf_len(&g->out)));
 }
 
+static void log_members(void *arg)
+{
+    struct gossipd *g = arg;
+
+    member_log_update(&g->member_log, &g->members, clock_mono_us());
+}
+
 static void host_changed(void *arg, enum member_changed what)
 {
-    if (what != MEMBER_CHANGED_STEPS) /* these are looked at all together, now and then: change.c */
-        gossipd_changed(arg, what == MEMBER_CHANGED_RING);
+    struct gossipd *g = arg;
+
+    if (what == MEMBER_CHANGED_STEPS) /* these are looked at all together, now and then: change.c */
+        return;
+    loop_defer(g->loop, &g->log_task, log_members, g);
+    gossipd_changed(g, what == MEMBER_CHANGED_RING);
 }
 
 static void host_refused(void *arg, const char *text)
 {
     struct gossipd *g = arg;
 
+    if (g->members.split.stop)
+        split_stop(g);
     child_status(&g->child, "refused by the cluster: %s", text);
     child_give_up(&g->child, CHILD_EXIT_REFUSED, "the cluster refuses this node: %s", text);
 }
@@ -98,7 +113,9 @@ int gossipd_take(struct gossipd *g, const struct node_id *sender,
     while (messages.len > 0) {
         int rc = msg_codec_next_gossip(g->codec, &messages, &m);
 
-        if (rc == 0 && !admin_report_receive(g, sender, from, &m))
+        if (rc == 0 && m.kind == GOSSIP_SETTINGS)
+            rc = settings_receive(g, sender, &m.u.SETTINGS);
+        else if (rc == 0 && !admin_report_receive(g, sender, from, &m))
             rc = member_receive(&g->members, sender, from, &m, clock_mono_us());
         if (rc != 0) {
             counter_add(g->counters, CTR_gossip_bad, 1);
@@ -108,11 +125,19 @@ int gossipd_take(struct gossipd *g, const struct node_id *sender,
     return 0;
 }
 
-static int open_packet(struct gossipd *g, enum packet_way way, struct slice packet,
-                       struct node_id *sender, struct slice *messages)
+static int open_packet(struct gossipd *g, enum packet_way way, const struct member_endpoint *from,
+                       struct slice packet, struct node_id *sender, struct slice *messages)
 {
     int rc = packet_open(&g->box, way, packet, sender, messages);
+    char place[WARNING_PLACE];
 
+    if (g->box.last_doubt != PACKET_NO_DOUBT) {
+        warnings_place(from->address, from->port, place);
+        log_limited(&g->denied_limit, LOG_WARN,
+                    "ignoring gossip from %s: it has a different cluster %s",
+                    from->port != 0 ? place : from->address,
+                    g->box.last_doubt == PACKET_OTHER_SECRET ? "secret" : "name");
+    }
     if (rc == -ERR_DENIED)
         counter_add(g->counters, CTR_gossip_denied, 1);
     else if (rc != 0)
@@ -142,8 +167,11 @@ static void read_datagrams(struct gossipd *g)
             continue;
         }
         sockaddr_read(&a, from.address, &from.port);
-        if (open_packet(g, PACKET_DATAGRAM, slice_of(bytes, (size_t)n), &sender, &messages) == 0)
-            gossipd_take(g, &sender, &from, messages);
+        if (open_packet(g, PACKET_DATAGRAM, &from, slice_of(bytes, (size_t)n), &sender,
+                        &messages) != 0)
+            continue;
+        seeds_heard(g, &from, &sender);
+        gossipd_take(g, &sender, &from, messages);
     }
 }
 
@@ -152,7 +180,19 @@ static void step(void *arg)
     struct gossipd *g = arg;
     uint64_t next = member_step(&g->members, clock_mono_us());
 
+    split_continue(g);
     loop_arm(g->loop, &g->step_timer, next, on_step, g);
+}
+
+static void tick(void *arg)
+{
+    struct gossipd *g = arg;
+
+    seeds_tick(g);
+    settings_tick(g);
+    log_members(g);
+    warnings_log(g);
+    loop_arm(g->loop, &g->tick_timer, clock_mono_us() + TICK_US, tick, g);
 }
 
 /* After a pause both the timer is due and answers wait: these are read before anybody is judged. */
@@ -242,7 +282,7 @@ static int stream_take(void *arg, const struct member_endpoint *from, struct sli
     struct gossipd *g = arg;
     struct node_id sender;
     struct slice messages;
-    int rc = open_packet(g, PACKET_STREAM, packet, &sender, &messages);
+    int rc = open_packet(g, PACKET_STREAM, from, packet, &sender, &messages);
 
     return rc != 0 ? rc : gossipd_take(g, &sender, from, messages);
 }
@@ -256,7 +296,8 @@ static void stream_done(void *arg, bool ok)
 
 /* ---- coming up ---- */
 
-static void fill_self(struct gossipd *g, const struct node_view *node, struct member *self)
+static void fill_self(struct gossipd *g, const struct node_view *node, const char *address,
+                      struct member *self)
 {
     const struct conf *c = &g->conf;
 
@@ -264,7 +305,7 @@ static void fill_self(struct gossipd *g, const struct node_view *node, struct me
     self->id = node->id;
     snprintf(self->name, sizeof self->name, "%s", c->node.name);
     snprintf(self->zone, sizeof self->zone, "%s", c->node.zone);
-    snprintf(self->address, sizeof self->address, "%.63s", c->node.announce);
+    snprintf(self->address, sizeof self->address, "%.63s", address);
     self->port = (uint16_t)c->node.port;
     self->worker_port = (uint16_t)c->node.worker_port;
     self->peer_port = (uint16_t)c->node.peer_port;
@@ -286,15 +327,18 @@ static void fill_conf(const struct conf *c, struct member_conf *out)
     out->probe_timeout_us = c->cluster.probe_timeout_ms * 1000ull;
     out->suspicion_us = c->cluster.suspicion_timeout_ms * 1000ull;
     conf_ring_quorum(c, &out->quorum);
-    for (uint32_t i = 0; i < c->cluster.seeds.count && i < MEMBER_SEEDS; i++) {
-        snprintf(out->seeds[i].address, sizeof out->seeds[i].address, "%s",
-                 c->cluster.seeds.at[i].address);
-        out->seeds[i].port = c->cluster.seeds.at[i].port;
-        out->seed_count++;
-    }
 }
 
-static void open_members(struct gossipd *g)
+/* False if gossipd is being replaced while the node runs. */
+static bool is_first_start(const struct node_view *node)
+{
+    for (uint32_t i = 0; i < node->child_count; i++)
+        if (strcmp(node->children[i].role, "worker") == 0 && node->children[i].pid != 0)
+            return false;
+    return true;
+}
+
+static void open_members(struct gossipd *g, const char *address)
 {
     static const char *const dir_name = "node.seg";
     struct node_seg seg;
@@ -318,16 +362,19 @@ static void open_members(struct gossipd *g)
         rc = node_seg_read(&seg, node);
     if (rc != 0)
         give_up(dir_name, rc, seg.segment.why);
-    fill_self(g, node, &self);
+    fill_self(g, node, address, &self);
     fill_conf(&g->conf, &conf);
     member_init(&g->members, g->member_memory, LIMIT_MEMBERS, &conf, &host, &self,
                 clock_machine_ms(), rand_id());
     member_change_init(&g->members, g->change);
     packet_init(&g->box, g->conf.cluster.name, &self, g->child.incarnation,
                 slice_str(g->conf.cluster.secret));
+    gossipd_load(g);
+    member_log_init(&g->member_log, &g->members, clock_mono_us());
+    seeds_configure(g);
+    split_begin(g, is_first_start(node));
     node_seg_close(&seg);
     free(node);
-    gossipd_load(g);
 }
 
 static void open_sockets(struct gossipd *g)
@@ -354,7 +401,10 @@ static int load_tls(struct gossipd *g, char why[TLS_WHY])
     struct tls_conf conf = {.cert = g->conf.security.tls_cert,
                             .key = g->conf.security.tls_key,
                             .ca = g->conf.security.tls_ca,
-                            .verify = TLS_VERIFY_REQUIRED};
+                            .verify = TLS_VERIFY_REQUIRED,
+                            .secret = g->conf.cluster.secret,
+                            .protocol = {.oldest = (uint8_t)g->conf.cluster.protocol_min,
+                                         .newest = (uint8_t)g->conf.cluster.protocol_max}};
     struct tls_context *fresh = NULL;
     int rc = g->conf.security.tls_cluster ? tls_context_new(&fresh, &conf, why) : 0;
 
@@ -378,9 +428,13 @@ static void on_reload(void *arg)
         return;
     }
     log_setup(g->child.process_name, (enum log_level)conf_log_level(&g->conf));
+    settings_configure(g);
+    if (g->streams == NULL)
+        return; /* still waiting for announce to resolve */
     fill_conf(&g->conf, &g->members.conf);
+    seeds_configure(g);
     if (load_tls(g, error) != 0)
-        log_error("reload: the certificate in use stays: %s", error);
+        log_error("reload: keeping the current certificate: %s", error);
 }
 
 static void on_worker_up(void *arg, uint32_t index, uint64_t incarnation)
@@ -404,29 +458,33 @@ int main(int argc, char **argv)
     log_setup(g->child.process_name, (enum log_level)conf_log_level(&g->conf));
     g->loop = loop_new();
     if (g->loop == NULL)
-        give_up("start", -ERR_NOMEM, "no event loop");
+        give_up("start", -ERR_NOMEM, "cannot create the event loop");
     g->codec = msg_codec_new();
-    if (aside_open(&g->saver, g->loop) != 0)
-        give_up("start", -ERR_LIMIT, "no descriptor");
+    if (aside_open(&g->saver, g->loop) != 0 || seeds_open(g) != 0 || settings_configure(g) != 0)
+        give_up("start", -ERR_LIMIT, "out of file descriptors or memory");
+    child_attach(&g->child, g->loop, &child_ops, g);
+    const char *address = seeds_wait_for_own_address(g);
+    if (address == NULL)
+        return 0;
     g->udp_fd = -1; /* nothing is sent while members and ring of earlier runs are read */
-    open_members(g);
+    open_members(g, address);
     gossipd_open_segments(g);
     open_sockets(g);
     int tls = load_tls(g, error);
     if (tls != 0)
         child_give_up(&g->child, err_is_shortage(tls) ? 1 : CONF_EXIT, "%s", error);
-    child_attach(&g->child, g->loop, &child_ops, g);
     gossipd_refuse_spent_id(g);
     gossipd_changed(g, true);
     gossipd_change_step(g);
     step(g);
-    child_ready(&g->child);
+    tick(g);
     loop_run(g->loop);
     gossipd_save_last(g);
     admin_close(g);
     stream_close(g->streams);
     ring_seg_close(&g->ring_seg);
     gossip_seg_close(&g->gossip_seg);
+    settings_close(g);
     free(g->member_memory);
     free(g->change);
     return 0;

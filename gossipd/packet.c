@@ -141,6 +141,7 @@ static int doubt(struct packet_box *b, uint64_t place, enum packet_doubt why)
     if (i == PACKET_STRANGERS)
         i = b->stranger_next++ % PACKET_STRANGERS;
     b->stranger[i] = (struct packet_stranger){.place = place, .doubt = why};
+    b->last_doubt = why;
     return -ERR_DENIED;
 }
 
@@ -165,6 +166,7 @@ int packet_open(struct packet_box *b, enum packet_way way, struct slice bytes,
 {
     uint8_t code[MAC_BYTES];
 
+    b->last_doubt = PACKET_NO_DOUBT;
     if (bytes.len < PACKET_HEADER || memcmp(bytes.data, magic, sizeof magic) != 0)
         return -ERR_FORMAT;
     uint64_t place = load_le64(bytes.data + AT_PLACE), run = load_le64(bytes.data + AT_RUN);

@@ -48,7 +48,8 @@ struct packet_box {
         uint64_t place;
         enum packet_doubt doubt;
     } stranger[PACKET_STRANGERS];
-    unsigned stranger_next; /* the one that was noted longest ago */
+    unsigned stranger_next;       /* the one that was noted longest ago */
+    enum packet_doubt last_doubt; /* about the packet that packet_open() judged last */
 };
 
 /* self: id, gossip address and port. run: see above. */

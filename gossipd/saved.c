@@ -1,26 +1,10 @@
-/* What gossipd remembers across restarts: members and ring, in DATA_DIR/ring, so that a node that
- * starts while others are down knows its ring. The file is a list of gossip messages:
- *
- *   offset size field
- *   0      8    "CWRING1\n"
- *   8      8    hash64 of everything behind, little-endian
- *   16          NEWS of each member, then RING, as in core/gossip.def
- *
- * A damaged file is reported and counts as none: the others will tell. Runs in gossipd. */
+/* Saves the members and the ring in DATA_DIR/ring (store/ring_file.h), so that a node that starts while
+ * the others are down knows its ring. A damaged file is reported and ignored. Runs in gossipd. */
 #include "base/err.h"
-#include "base/hash.h"
 #include "base/log.h"
-#include "base/varint.h"
 #include "gossipd/gossipd.h"
 #include "store/file.h"
-
-#include <stdlib.h>
-
-#define SAVED_NAME   "ring"
-#define SAVED_HEADER 16
-#define SAVED_MAX    (1u << 20)
-
-static const char magic[8] = {'C', 'W', 'R', 'I', 'N', 'G', '1', '\n'};
+#include "store/ring_file.h"
 
 static void emit(void *arg, const struct gossip *g)
 {
@@ -33,13 +17,10 @@ static int write_down(struct gossipd *g)
     struct buf *b = &g->saving;
 
     buf_clear(b);
-    uint8_t *head = buf_reserve(b, SAVED_HEADER);
-    if (head == NULL)
+    if (ring_file_begin(b) != 0)
         return -ERR_NOMEM;
-    memcpy(head, magic, sizeof magic);
-    buf_filled(b, SAVED_HEADER);
     member_tell_all(&g->members, emit, b);
-    store_le64(buf_head(b) + 8, hash64(buf_head(b) + SAVED_HEADER, buf_len(b) - SAVED_HEADER));
+    ring_file_seal(b);
     return 0;
 }
 
@@ -48,7 +29,7 @@ static int save(void *arg)
 {
     const struct gossipd *g = arg;
 
-    return file_replace(g->conf.node.data_dir, SAVED_NAME,
+    return file_replace(g->conf.node.data_dir, RING_FILE,
                         slice_of(buf_head(&g->saving), buf_len(&g->saving)));
 }
 
@@ -63,6 +44,11 @@ static void on_saved(void *arg, int rc)
 
 void gossipd_save(struct gossipd *g)
 {
+    /* A clone that fails its start check must find its old address in the file at the next start. */
+    if (g->members.split.checking) {
+        gossipd_saved(g, false);
+        return;
+    }
     int rc = write_down(g);
 
     if (rc == 0 && aside_run(&g->saver, save, on_saved, g) != 0)
@@ -75,7 +61,7 @@ void gossipd_save(struct gossipd *g)
 void gossipd_save_last(struct gossipd *g)
 {
     aside_close(&g->saver);
-    if (g->ring_changed && write_down(g) == 0)
+    if (g->ring_changed && !g->members.split.checking && write_down(g) == 0)
         save(g);
     buf_free(&g->saving);
 }
@@ -92,23 +78,16 @@ static void restore(struct gossipd *g, const struct gossip *m)
 void gossipd_load(struct gossipd *g)
 {
     const char *dir = g->conf.node.data_dir;
-    char path[FILE_PATH];
-    uint8_t *bytes = malloc(SAVED_MAX);
-    size_t len = 0;
+    struct buf content = {0};
+    struct slice in = {0};
+    struct gossip m;
+    int rc = ring_file_load(dir, &content, &in);
 
-    file_path(path, "%s/" SAVED_NAME, dir);
-    int rc = bytes == NULL ? -ERR_NOMEM : file_load(path, bytes, SAVED_MAX, &len);
-    if (rc == 0 && (len < SAVED_HEADER || memcmp(bytes, magic, sizeof magic) != 0 ||
-                    load_le64(bytes + 8) != hash64(bytes + SAVED_HEADER, len - SAVED_HEADER)))
-        rc = -ERR_CORRUPT;
-    if (rc == 0) {
-        struct slice in = slice_of(bytes + SAVED_HEADER, len - SAVED_HEADER);
-        struct gossip m;
-
-        while (in.len > 0 && msg_codec_next_gossip(g->codec, &in, &m) == 0)
-            restore(g, &m);
-    } else if (rc != -ERR_NOTFOUND) {
-        log_error("%s: %s; the others will tell", path, err_text(rc));
-    }
-    free(bytes);
+    while (rc == 0 && in.len > 0 && msg_codec_next_gossip(g->codec, &in, &m) == 0)
+        restore(g, &m);
+    if (rc != 0 && rc != -ERR_NOTFOUND)
+        log_error("cannot read %s/" RING_FILE
+                  ": %s. This node will fetch the ring from the other members",
+                  dir, err_text(rc));
+    buf_free(&content);
 }

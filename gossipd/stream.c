@@ -4,6 +4,7 @@
 #include "base/check.h"
 #include "base/err.h"
 #include "base/log.h"
+#include "ipc/accept.h"
 #include "ipc/frame.h"
 #include "ipc/sockaddr.h"
 #include "ipc/wire.h"
@@ -37,6 +38,7 @@ struct stream_set {
     const struct stream_ops *ops;
     struct tls_context *tls; /* of new streams; NULL: plain */
     struct loop_watch listener;
+    struct log_limit tls_log;
     struct stream stream[STREAM_MAX];
 };
 
@@ -123,9 +125,10 @@ static bool shake(struct stream *s)
     }
     if (rc == 0)
         return flush(s);
-    if (s->ours && rc == -ERR_DENIED)
-        log_warn("TLS handshake with gossipd at %s:%u failed: %s", s->peer.address, s->peer.port,
-                 why);
+    if (rc == -ERR_DENIED)
+        log_limited(&s->set->tls_log, LOG_WARN,
+                    "TLS handshake of a gossip connection %s %s failed: %s",
+                    s->ours ? "to" : "from", s->peer.address, why);
     end(s, false);
     return false;
 }
@@ -189,8 +192,7 @@ static void on_accept(void *arg, uint32_t events)
 {
     struct stream_set *set = arg;
     struct sockaddr_storage a;
-    socklen_t len = sizeof a;
-    int fd = accept4(set->listener.fd, (struct sockaddr *)&a, &len, SOCK_NONBLOCK | SOCK_CLOEXEC);
+    int fd = accept_next(set->loop, &set->listener, &a);
 
     (void)events;
     if (fd < 0)

@@ -1,0 +1,113 @@
+"""Single nodes whose configuration a test writes itself, for cases that scripts/cluster cannot set up."""
+import atexit
+import os
+import shutil
+import signal
+import subprocess
+import sys
+import tempfile
+
+from lib import BUILD, Error, Redis, eventually, free_base
+
+FAST = "partitions = 8\nsuspicion_timeout = 1s\nprobe_interval = 200ms\nprobe_timeout = 100ms\nrequest_timeout = 10s\n"
+
+
+class Node:
+    def __init__(self, home, name, port):
+        self.home, self.name, self.port = home, name, port
+        self.gossip_port = port + 10000
+        self.seed = f"127.0.0.1:{self.gossip_port}"
+        self.data = os.path.join(home, "data")
+        self.process = None
+        os.makedirs(home)
+
+    def configure(self, seeds=(), node="", cluster=""):
+        with open(os.path.join(self.home, "conf"), "w") as f:
+            f.write(f"[node]\nname = {self.name}\nport = {self.port}\nworkers = 1\ncpu_pin = no\n"
+                    f"data_dir = {self.data}\nruntime_dir = {self.home}/run\n{node}\n"
+                    f"[cluster]\n{FAST}seeds = {', '.join(seeds)}\n{cluster}\n")
+
+    def start(self, seeds=(), node="", cluster="", env=None):
+        """Start with an empty log."""
+        self.configure(seeds, node, cluster)
+        with open(os.path.join(self.home, "log"), "w") as log:
+            self.process = subprocess.Popen(
+                [os.path.join(BUILD, "clockwised"), "-c", os.path.join(self.home, "conf")],
+                stdin=subprocess.DEVNULL, stdout=log, stderr=log, env={**os.environ, **(env or {})})
+        return self
+
+    def reload(self, seeds=(), node="", cluster=""):
+        self.configure(seeds, node, cluster)
+        self.process.send_signal(signal.SIGHUP)
+
+    def stop(self):
+        if self.process is not None and self.process.poll() is None:
+            self.process.terminate()
+            self.process.wait(timeout=60)
+
+    def exit_status(self):
+        return self.process.wait(timeout=60)
+
+    def wipe(self):
+        self.stop()
+        shutil.rmtree(self.data, ignore_errors=True)
+
+    def log(self):
+        with open(os.path.join(self.home, "log"), errors="replace") as f:
+            return f.read()
+
+    def logs(self, text):
+        try:
+            eventually(text, lambda: text in self.log())
+        except AssertionError:
+            raise AssertionError(f"{self.name} never logged {text!r}: {self.log()[-1500:]!r}") from None
+
+    def __call__(self, *words, host="127.0.0.1"):
+        with Redis(self.port, host=host) as r:
+            return r(*words)
+
+    def info(self, host="127.0.0.1"):
+        try:
+            with Redis(self.port, timeout=2, host=host) as r:
+                return r.info("clockwise")
+        except (OSError, Error):
+            return {}
+
+    def serves(self, members, host="127.0.0.1"):
+        """Wait until the node serves a ring of this size."""
+        def ready():
+            assert self.process.poll() is None, f"{self.name} has exited: {self.log()[-1500:]!r}"
+            info = self.info(host)
+            return info.get("ring_ready") == "1" and info.get("ring_members") == str(members)
+        eventually(f"{self.name} serves a ring of {members}", ready)
+        return self
+
+    def cluster(self, *words):
+        """What `clockwise cluster WORDS` prints."""
+        done = subprocess.run([os.path.join(BUILD, "clockwise"), "-p", str(self.port), "cluster", *words],
+                              capture_output=True, text=True, timeout=60)
+        return done.stdout + done.stderr
+
+
+def make_nodes(count):
+    """Nodes db1, db2, ... on free ports, not started. They are stopped and removed at exit."""
+    base, root = free_base(count), tempfile.mkdtemp(prefix="cw-")
+    nodes = [Node(os.path.join(root, str(k)), f"db{k}", base + 100 * k) for k in range(1, count + 1)]
+    atexit.register(shutil.rmtree, root, ignore_errors=True)
+    atexit.register(stop_all, nodes)
+    signal.signal(signal.SIGTERM, lambda *_: sys.exit(1))
+    return nodes
+
+
+def stop_all(nodes):
+    running = [node.process for node in nodes if node.process is not None and node.process.poll() is None]
+    for process in running:
+        process.terminate()
+    for process in running:
+        process.wait(timeout=60)
+
+
+def wipe_all(nodes):
+    stop_all(nodes)
+    for node in nodes:
+        node.wipe()

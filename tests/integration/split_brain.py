@@ -1,0 +1,120 @@
+#!/usr/bin/env python3
+"""Nodes that could serve as separate stores either form one cluster or stop. build/gossip-sim --split
+covers the start orders; these cases cover the files, the exit statuses and the messages."""
+import os
+import shutil
+
+from lib import case, equal, eventually, finish
+from lib_node import make_nodes, stop_all, wipe_all
+
+db1, db2, db3, db4 = nodes = make_nodes(4)
+founders = nodes[:3]
+SEEDS = [node.seed for node in founders]
+
+
+def start_cluster():
+    for node in founders:
+        node.start(SEEDS)
+    for node in founders:
+        node.serves(3)
+
+
+def share_writes(key):
+    for writer, reader in zip(founders, founders[1:] + founders[:1]):
+        equal(writer("SET", key, writer.name), "OK")
+        equal(reader("GET", key), writer.name.encode())
+
+
+def stops_without_serving(node, reason):
+    equal(node.exit_status(), 78, node.log())
+    node.logs(reason)
+    assert " is up on " not in node.log(), node.log()
+
+
+@case
+def empty_nodes_that_ran_alone_and_their_clones_form_one_cluster():
+    for node in (db1, db2):
+        node.start().serves(1)
+    db1.stop()
+    db2.process.kill()
+    db2.exit_status()
+    shutil.copytree(db1.data, db3.data)
+    start_cluster()
+    equal(len({node.info()["node_id"] for node in founders}), 3)
+    share_writes("formed")
+
+
+@case
+def a_member_restarted_without_seeds_keeps_its_ring():
+    for node, seeds in zip(founders, ([], [db2.seed], [])):
+        node.stop()
+        node.start(seeds).serves(3)
+    share_writes("kept")
+
+
+@case
+def a_clone_of_a_member_stops_before_it_serves_at_every_start():
+    db2.stop()
+    shutil.copytree(db2.data, db4.data)
+    db2.start(SEEDS).serves(3)
+    for _ in range(2):
+        stops_without_serving(db4.start(SEEDS), f"split brain: db2 ({db2.seed}) has this node's ID")
+    share_writes("cloned")
+
+
+@case
+def a_stray_node_is_reported_and_stops_only_itself():
+    db4.wipe()
+    equal(db4.start().serves(1)("SET", "stray", "1"), "OK")
+    db1.reload(SEEDS + [db4.seed])
+    db1.logs(f"split brain: db4 ({db4.seed}) runs a different ring")
+    db4.logs("split brain: db")
+    db4.reload(SEEDS)
+    equal(db4.exit_status(), 78)
+    share_writes("strayed")
+    equal(db4.start().serves(1)("GET", "stray"), b"1")
+    db4.stop()
+
+
+@case
+def a_member_that_lost_its_ring_file_does_not_start_alone():
+    eventually("db3 has noted its peers", lambda: os.path.exists(os.path.join(db3.data, "in-touch")))
+    stop_all(nodes)
+    os.remove(os.path.join(db3.data, "ring"))
+    db3.start().logs("has lost its saved ring")
+    db1.start().serves(3)
+    equal(db3.serves(3)("GET", "kept"), b"db3")
+
+
+@case
+def empty_founders_join_the_one_that_has_data():
+    wipe_all(nodes)
+    db2.start().serves(1).stop()
+    for node in (db1, db3):
+        shutil.copytree(db2.data, node.data)
+    equal(db2.start().serves(1)("SET", "old", "value"), "OK")
+    db2.process.kill()  # so that only the journal has the key
+    db2.exit_status()
+    start_cluster()
+    equal([node("GET", "old") for node in founders], [b"value"] * 3)
+    share_writes("joined")
+
+
+@case
+def of_nodes_with_data_one_serves_and_the_others_stay_stopped():
+    wipe_all(nodes)
+    for node in (db1, db2):
+        equal(node.start().serves(1)("SET", "mine", node.name), "OK")
+    stop_all(nodes)
+    shutil.copytree(db2.data, db3.data)
+    db2.start(SEEDS).serves(1)
+    stops_without_serving(db1.start(SEEDS), f"split brain: db2 ({db2.seed}) runs a different ring")
+    stops_without_serving(db3.start(SEEDS), f"split brain: db2 ({db2.seed}) has this node's ID")
+    db1.logs("restart this node with an empty data directory")
+    equal(db2("GET", "mine"), b"db2")
+    db2.stop()
+    stops_without_serving(db1.start(SEEDS), "was stopped for one before")
+    equal(db1.start().serves(1)("GET", "mine"), b"db1")
+
+
+finish()
