@@ -93,9 +93,8 @@ static void unknown_and_malformed_commands_get_the_errors_of_redis(void **state)
 {
     (void)state;
     EXPECT("incr",
-           "-ERR incr is not supported: it writes what depends on what it has read, and two "
-           "sides of a broken network would both do it; CW.GET and CW.PUT with a context do "
-           "it safely\r\n");
+           "-ERR incr is not supported: read-modify-write commands are unsafe during a network "
+           "partition; use CW.GET, then CW.PUT with its context\r\n");
     EXPECT("Swapdb 5", "-ERR Swapdb is not supported: there is only database 0\r\n");
     EXPECT("foo x", "-ERR unknown command 'foo', with args beginning with: 'x' \r\n");
     EXPECT("foo", "-ERR unknown command 'foo', with args beginning with: \r\n");
@@ -115,8 +114,8 @@ static void unknown_and_malformed_commands_get_the_errors_of_redis(void **state)
 }
 
 #define NO_MULTI                                                                                   \
-    "-ERR multi is not supported: keys live on several nodes and their writes have no common "     \
-    "order\r\n"
+    "-ERR multi is not supported: keys are on different nodes, and their writes have no "          \
+    "global order\r\n"
 #define BEHIND_MULTI                                                                               \
     "-ERR command not executed: MULTI is not supported, and commands are rejected until EXEC or "  \
     "DISCARD\r\n"
@@ -163,8 +162,8 @@ static void whoever_waits_for_the_refusal_of_multi_is_served_on(void **state)
     assert_string_equal(got(fd), NO_MULTI);
     EXPECT("SET k 1", "+OK\r\n");
     EXPECT("exec",
-           "-ERR exec is not supported: keys live on several nodes and their writes have no "
-           "common order\r\n");
+           "-ERR exec is not supported: keys are on different nodes, and their writes have no "
+           "global order\r\n");
     EXPECT("GET k", "$1\r\n1\r\n");
 }
 
