@@ -96,6 +96,7 @@ static void compare_with_flushed(void)
     assert_memory_equal(buf_head(&before), buf_head(&after), buf_len(&after));
     snapshot_close(s);
     open_store();
+    kit_flush(store); /* replayed records may be frozen now, and frozen buffers cannot be copied */
     overlay_clear(&o);
     buf_free(&buffered);
     buf_free(&before);
