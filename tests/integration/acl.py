@@ -374,7 +374,7 @@ def a_reload_names_what_it_takes_back_from_config_set():
     with on(W0) as r:
         equal(r("CONFIG", "SET", "acllog-max-len", "77", "maxclients", "5000"), "OK")
     kill(cluster.supervisor(1), signal.SIGHUP)
-    eventually("both are named", lambda: "as in the configuration file again: max_clients, acllog_max_len" in cluster.log(1))
+    eventually("both are named", lambda: "with those in the file: max_clients, acllog_max_len" in cluster.log(1))
     with on(W0) as r:
         equal(r("CONFIG", "GET", "maxclients"), [b"maxclients", b"10000"])
     kill(cluster.supervisor(1), signal.SIGHUP)
