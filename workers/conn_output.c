@@ -57,12 +57,11 @@ static uint64_t most_unsent(const struct conn *conn)
 
 bool conn_output_high(const struct conn *conn)
 {
-    uint64_t most = conn_output_limit(conn) / 4;
-
     /* Strangers are not worth waiting for: what they do not read soon passes their limit. */
     if (conn_is_stranger(conn))
         return false;
 
+    uint64_t most = conn_output_limit(conn) / 4;
     uint64_t expected = conn->expected != 0 ? conn->expected : most / CONN_FIRST_REQUESTS;
 
     return conn_unsent(conn) + conn->in_flight * expected > most ||
@@ -267,7 +266,8 @@ void conn_ready(struct conn *conn, struct pending *p)
 {
     ASSERT(p->conn == conn && p->waiting == 0 && !p->ready);
     p->ready = true;
-    resp_free(&p->parts);
+    if (resp_has_memory(&p->parts))
+        resp_free(&p->parts);
     if (p == conn->head) {
         /* Its bytes, if any, are in conn->out already, unless it became the head only after they
          * were written. */

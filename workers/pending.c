@@ -78,7 +78,8 @@ void pending_release(struct pending_table *t, struct pending *p)
 {
     ASSERT(t->taken_slots > 0 && p->waiting == 0);
     resp_clear(&p->out);
-    forget(p);
+    if (p->drop != NULL || p->index.data != NULL || resp_has_memory(&p->parts))
+        forget(p);
     if (p->out.buf.capacity > KEEP_ONE || t->kept_bytes + p->out.buf.capacity > KEEP_ALL)
         buf_free(&p->out.buf);
     t->kept_bytes += p->out.buf.capacity;

@@ -33,6 +33,11 @@ static inline size_t resp_len(const struct resp_out *out)
     return out->sealed + buf_len(&out->buf);
 }
 
+static inline bool resp_has_memory(const struct resp_out *out)
+{
+    return out->buf.data != NULL || out->first != NULL;
+}
+
 /* Turn out->buf into a chunk, so that appending never copies these bytes again. Afterwards out->buf
  * no longer holds the whole output. Without memory nothing changes. */
 void resp_seal(struct resp_out *out);
