@@ -1,6 +1,7 @@
 #!/usr/bin/env python3
 """TLS at the client ports and between nodes: ordinary clients, wrong certificates, the wrong protocol on
 either side, handshakes that are slow, half or garbage, certificates replaced while running."""
+import json
 import os
 import random
 import re
@@ -318,9 +319,58 @@ def a_node_is_let_in_only_with_a_certificate_of_the_right_authority():
 
 
 @case
+def a_proof_of_the_secret_is_good_for_one_connection_only():
+    made = context(certificate="node")
+    made.set_alpn_protocols(["clockwise-bound/1"])
+    for port, process in ((PEER_PORT, "worker"), (PORT + 10000, "gossipd"), (PORT + 9999, "antientropyd")):
+        with secure(port, made) as first, secure(port, made) as second:
+            equal(first.selected_alpn_protocol(), "clockwise-bound/1", process)
+            proof, other = first.recv(100), second.recv(100)
+            equal((len(proof), proof == other), (32, False), process)
+            second.sendall(proof)
+            equal(read_to_end(second), b"", process)
+
+
+def tool(*words, **environment):
+    done = subprocess.run([os.path.join(BUILD, "clockwise"), "-p", str(PORT), *words, "cluster", "status"],
+                          capture_output=True, text=True, timeout=60, env=dict(os.environ, **environment))
+    return done.returncode, done.stderr
+
+
+@case
+def the_admin_tool_verifies_the_chain_and_the_name():
+    trusted = ("--cacert", path("ca.crt"))
+    equal(tool(*trusted), (0, ""))
+    equal(tool("--tls", SSL_CERT_FILE=path("ca.crt")), (0, ""))
+    equal(tool(*trusted, "--sni", "localhost"), (0, ""))
+    equal(tool("--insecure"), (0, ""))
+    for words, reason in ((("--tls",), "certificate verify failed"), ((*trusted, "--sni", "db1.example"), "mismatch")):
+        status, text = tool(*words)
+        equal((status, reason in text), (2, True), text)
+
+
+@case
+def a_node_certificate_without_client_use_is_refused_for_the_cluster_only():
+    conf = os.path.join(CERTS, "usage.conf")
+    for key, status in (("tls", 0), ("tls_cluster", 78)):
+        with open(conf, "w") as f:
+            f.write(f"[security]\n{key} = yes\ntls_cert = {path('server-only.crt')}\n"
+                    f"tls_key = {path('server-only.key')}\ntls_ca = {path('ca.crt')}\n")
+        done = subprocess.run([os.path.join(BUILD, "clockwised"), "-t", "-c", conf], capture_output=True,
+                              text=True, timeout=20)
+        equal((done.returncode, "does not allow TLS client use" in done.stderr), (status, status != 0), done.stderr)
+    first = certificate_now()
+    replace("server-only.crt", "server-only.key")
+    eventually("the reload is refused", lambda: "does not allow TLS client use" in cluster.log(1))
+    equal(certificate_now() == first, True)
+    replace("node.crt", "node.key")
+
+
+@case
 def a_bad_certificate_stops_the_start_with_its_name():
     conf = os.path.join(CERTS, "bad.conf")
-    for key, text in (("locked.key", "locked.key"), ("client.key", "client.key"), ("absent.key", "absent.key")):
+    for key, text in (("locked.key", "locked.key"), ("client.key", "client.key"), ("absent.key", "absent.key"),
+                      ("rsa.key", "rsa.key: the key does not match")):
         with open(conf, "w") as f:
             f.write(f"[security]\ntls = yes\ntls_cert = {path('node.crt')}\ntls_key = {path(key)}\n")
         done = subprocess.run([os.path.join(BUILD, "clockwised"), "-t", "-c", conf], capture_output=True,
@@ -374,6 +424,22 @@ def a_wiped_node_is_filled_again_through_tls():
             return False
 
     eventually("node 2 has every key", filled)
+
+
+@case
+def both_nodes_log_a_wrong_secret_with_the_address():
+    for options in (["secret=another"], ["secret=another", "protocol_max=2"]):  # with and without channel binding
+        cluster.run("stop", 2)
+        with open(os.path.join(cluster.dir, "cluster.json")) as f:
+            settings = json.load(f)
+        settings["added"] = {"2": options}
+        with open(os.path.join(cluster.dir, "cluster.json"), "w") as f:
+            json.dump(settings, f)
+        known = {k: len(cluster.log(k)) for k in (1, 2)}
+        cluster.run("start", 2, "--no-wait")
+        for k in (1, 2):
+            eventually(f"node {k} logs the reason", lambda: re.search(
+                r"worker.*127\.0\.0\.1.* failed: .*(different cluster|same) secret", cluster.log(k)[known[k]:]))
 
 
 shutil.rmtree(CERTS, ignore_errors=True)
