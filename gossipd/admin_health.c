@@ -262,7 +262,7 @@ static void check_quorums(const struct gossipd *g, struct health *h)
                                          .pr = c->cluster.pr,
                                          .pw = c->cluster.pw,
                                          .dw = c->cluster.dw};
-    char keys[HEALTH_TEXT / 2];
+    char keys[160];
 
     h->availability = predict(g, h, &defaults);
     add_worker_view(g, &h->availability);
@@ -358,6 +358,20 @@ static void check_copies(const struct gossipd *g, struct health *h)
 
 /* ---- the verdict ---- */
 
+/* Settings have to differ during a rolling configuration change, so they do not hold it up. A silent
+ * seed matters only until there is a ring. */
+static void add_warning(void *arg, enum warning_kind kind, const char *text)
+{
+    struct health *h = arg;
+
+    if (kind != WARNING_SEED)
+        add_finding(h, HEALTH_DEGRADED, kind == WARNING_SPLIT_BRAIN, "%s", text);
+    else if (h->view.epoch == 0)
+        add_finding(h, HEALTH_UNAVAILABLE, UNSAFE, "%s", text);
+    else
+        add_finding(h, HEALTH_OK, SAFE, "%s", text);
+}
+
 static void check_ring(struct gossipd *g, const struct report_poll *poll, struct health *h)
 {
     ring_index_build(&h->view, h->view.n, &h->index);
@@ -392,6 +406,7 @@ const struct health *admin_health_assess(struct gossipd *g, const struct report_
                     "there is no ring yet: this node is waiting for its seeds");
     else
         check_ring(g, poll, &h);
+    warnings_each(g, add_warning, &h);
     return &h;
 }
 

@@ -9,16 +9,16 @@
 #include "base/json.h"
 #include "core/availability.h"
 #include "gossipd/admin_report.h"
+#include "gossipd/warnings.h"
 
 #define HEALTH_FINDINGS 32
-#define HEALTH_TEXT     320
 
 enum health_verdict { HEALTH_OK, HEALTH_DEGRADED, HEALTH_UNAVAILABLE };
 
 struct health_finding {
     enum health_verdict verdict; /* HEALTH_OK: a note */
     bool unsafe;                 /* no other node should be stopped while this holds */
-    char text[HEALTH_TEXT];
+    char text[WARNING_TEXT];
 };
 
 struct health {

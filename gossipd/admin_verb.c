@@ -4,6 +4,7 @@
 #include "base/json.h"
 #include "base/log.h"
 #include "gossipd/admin.h"
+#include "ipc/sockaddr.h"
 
 #include <ctype.h>
 #include <stdarg.h>
@@ -101,6 +102,7 @@ static bool read_place(const char *text, struct member_endpoint *out)
 {
     const char *colon = strrchr(text, ':');
     size_t len = colon == NULL ? 0 : (size_t)(colon - text);
+    struct sockaddr_storage numeric;
     char *end = NULL;
 
     if (len > 2 && text[0] == '[' && text[len - 1] == ']') {
@@ -113,7 +115,8 @@ static bool read_place(const char *text, struct member_endpoint *out)
     out->address[len] = 0;
     unsigned long port = strtoul(colon + 1, &end, 10);
     out->port = (uint16_t)port;
-    return isdigit((unsigned char)colon[1]) && *end == 0 && port > 0 && port < 65536;
+    return isdigit((unsigned char)colon[1]) && *end == 0 && port > 0 && port < 65536 &&
+           sockaddr_make(out->address, out->port, &numeric) != 0;
 }
 
 static bool was_in_ring(const struct gossipd *g, const struct node_id *id)
@@ -190,8 +193,8 @@ static bool find_joiner(const struct request *r, const char *text, struct node_i
         place.port = row->m.gossip_port;
     } else if (!read_place(text, &place)) {
         return fail(r,
-                    "there is no node '%s': for a node that is not listed in status, use its "
-                    "ADDRESS:GOSSIP_PORT",
+                    "there is no node '%s': use a name that clockwise cluster status lists, or a "
+                    "numeric ADDRESS:GOSSIP_PORT",
                     text);
     }
     bool there = row != NULL && row->m.state < MEMBER_FAULTY;

@@ -68,11 +68,10 @@ struct gossipd {
     int64_t clock_ms;      /* what is followed instead, 0: nothing (clock_follow()) */
     bool clock_doubted;    /* when it was last looked at */
     uint8_t replicas_said; /* the configured n, as last compared with the ring's */
-    uint32_t alone_s;      /* in no ring, and so long without an answer from all seeds */
     /* News ignored, as last logged, and when. */
     struct ignored {
         uint64_t said, said_us;
-    } ahead, incompatible, foreign;
+    } ahead, incompatible;
 
     struct seeds *seeds;
     struct settings *settings;

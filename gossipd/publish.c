@@ -8,8 +8,6 @@
 #include <stdlib.h>
 #include <string.h>
 
-enum { ALONE_S = 10 /* before it is said that seeds do not answer */ };
-
 static void count(struct gossipd *g)
 {
     static const enum counter which[MEMBER_COUNT_MAX] = {
@@ -29,13 +27,15 @@ static void count(struct gossipd *g)
         [MEMBER_COUNT_own_pauses] = CTR_gossip_own_pauses,
         [MEMBER_COUNT_bad] = CTR_gossip_bad_messages,
     };
-    uint64_t alive = 0;
+    uint64_t known = 0, alive = 0;
 
     for (unsigned i = 0; i < MEMBER_COUNT_MAX; i++)
         counter_set(g->counters, which[i], g->members.counts[i]);
-    for (uint16_t i = 0; i < g->members.count; i++)
+    for (uint16_t i = 0; i < g->members.count; i++) {
+        known += g->members.row[i].m.state != MEMBER_LEFT;
         alive += g->members.row[i].m.state < MEMBER_FAULTY;
-    counter_set(g->counters, CTR_gossip_members, g->members.count);
+    }
+    counter_set(g->counters, CTR_gossip_members, known);
     counter_set(g->counters, CTR_gossip_members_alive, alive);
 }
 
@@ -77,12 +77,12 @@ static void say_status(struct gossipd *g)
     uint64_t alive = counter_get(g->counters, CTR_gossip_members_alive);
 
     if (g->members.ring.epoch == 0)
-        child_status(&g->child, "waiting for founders: %u of %u met", g->members.count,
+        child_status(&g->child, "waiting for seeds: %u of %u have answered", g->members.count,
                      g->conf.cluster.seeds.count);
     else
-        child_status(&g->child, "ring epoch %llu: %llu of %u members alive",
+        child_status(&g->child, "ring epoch %llu: %llu of %llu members alive",
                      (unsigned long long)g->members.ring.epoch, (unsigned long long)alive,
-                     g->members.count);
+                     (unsigned long long)counter_get(g->counters, CTR_gossip_members));
 }
 
 /* The ring has the n that it was founded with; of that and the configured one the larger holds, at each node for itself.
@@ -95,14 +95,22 @@ static void say_replicas(struct gossipd *g)
         return;
     g->replicas_said = here;
     if (here < founded)
-        log_warn("the configuration says n=%u, but the ring was founded with n=%u, which cannot be "
-                 "lowered: %u nodes go on keeping each partition. Set n=%u again, at every node",
+        log_warn("the configuration says n=%u, but the cluster was created with n=%u, which cannot "
+                 "be lowered: each partition still has %u replicas. Set n=%u again on every node",
                  here, founded, founded, founded);
     else if (here > founded)
-        log_warn(
-            "the configuration says n=%u, and the ring was founded with n=%u: this node counts "
-            "on %u replicas of each partition. Every other node must be told the same n",
-            here, founded, here);
+        log_warn("the configuration says n=%u, but the cluster was created with n=%u: this node "
+                 "now expects %u replicas of each partition. Set the same n on every other node",
+                 here, founded, here);
+}
+
+static unsigned count_members(const struct ring_view *v)
+{
+    unsigned members = 0;
+
+    for (uint16_t i = 0; i < v->member_count; i++)
+        members += v->members[i].state != MEMBER_LEFT;
+    return members;
 }
 
 void gossipd_publish_ring(struct gossipd *g)
@@ -117,8 +125,8 @@ void gossipd_publish_ring(struct gossipd *g)
     say_replicas(g);
     if (g->view.epoch != epoch)
         log_notice("ring epoch %llu: %u members, %u partitions%s",
-                   (unsigned long long)g->view.epoch, g->view.member_count, 1u << g->view.q_bits,
-                   ring_change_is_open(&g->view) ? ", being changed" : "");
+                   (unsigned long long)g->view.epoch, count_members(&g->view), 1u << g->view.q_bits,
+                   ring_change_is_open(&g->view) ? ", ring change in progress" : "");
 }
 
 /* What workers act by, and what other nodes are told, must be known here after a crash. So a changed ring is
@@ -184,7 +192,7 @@ static void say_ignored(struct gossipd *g, enum member_count which, struct ignor
 
     if (count == i->said || (i->said_us != 0 && now < i->said_us + SAY_AGAIN_US))
         return;
-    log_warn("%llu times news of a member was ignored because %s",
+    log_warn("ignored %llu gossip updates about a member because %s",
              (unsigned long long)(count - i->said), why);
     *i = (struct ignored){.said = count, .said_us = now};
 }
@@ -209,26 +217,14 @@ static void judge_clock(struct gossipd *g)
     if (agrees || (behind != 0 && !was_doubted))
         return; /* after a pause of this process it may have read old packets only */
     if (behind == 0)
-        log_notice("this machine's clock is right again");
+        log_notice("this machine's clock is correct again");
     else
-        log_error("this machine's clock is %lld s %s those of most members: theirs is used until "
-                  "it is set right",
+        log_error("this machine's clock is %lld s %s most members: this node uses their time until "
+                  "the clock is corrected",
                   (long long)llabs(behind) / 1000, behind > 0 ? "behind" : "ahead of");
     g->clock_ms = clock;
     clock_follow(clock);
     gossipd_changed(g, false);
-}
-
-/* Once a second. Who has another name of the cluster, or secret, drops what comes from here unread, and cannot tell. */
-static void say_alone(struct gossipd *g)
-{
-    uint32_t seeds = g->conf.cluster.seeds.count, met = g->members.count;
-
-    if (g->members.ring.epoch != 0 || met >= seeds || ++g->alone_s != ALONE_S)
-        return;
-    log_warn("%u of %u seeds do not answer: they are down, or out of reach, or have another "
-             "cluster name or secret",
-             seeds - met, seeds);
 }
 
 static void on_publish_timer(void *arg)
@@ -240,12 +236,7 @@ static void on_publish_timer(void *arg)
                 "its incarnation is more than a day ahead of this node's clock: one of the clocks "
                 "is wrong");
     say_ignored(g, MEMBER_COUNT_incompatible, &g->incompatible,
-                "it and the cluster have no protocol version in common");
-    say_ignored(
-        g, MEMBER_COUNT_foreign, &g->foreign,
-        "it was the ring of another cluster of this name, founded apart: give each cluster a "
-        "name and a secret of its own");
-    say_alone(g);
+                "it has no protocol version in common with the cluster");
     if (g->save_again && !gossipd_is_unsaved(g))
         gossipd_changed(g, true);
     count(g);
@@ -264,7 +255,7 @@ void gossipd_open_segments(struct gossipd *g)
     if (rc == 0)
         rc = gossip_seg_create(&g->gossip_seg, dir, g->child.incarnation);
     if (rc != 0) {
-        log_error("shared memory in %s: %s", dir, err_text(rc));
+        log_error("cannot create shared memory in %s: %s", dir, err_text(rc));
         exit(1);
     }
     g->counters = gossip_seg_counters(&g->gossip_seg);

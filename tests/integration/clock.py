@@ -60,7 +60,7 @@ def a_clock_that_most_others_contradict_is_not_used():
     cluster = Clocks(nodes=3)
     for number, (wrong_s, word) in enumerate(((-WRONG_S, "behind"), (WRONG_S, "ahead of")), 1):
         cluster.set_clock(wrong_s)
-        cluster.says(2, f"s {word} those of most members")
+        cluster.says(2, f"s {word} most members")
         with cluster.redis(2) as r:
             eventually("the right time", lambda: abs(int(r("TIME")[0]) - time.time()) < 10)
             cluster.run("kill", 3)
@@ -69,7 +69,7 @@ def a_clock_that_most_others_contradict_is_not_used():
         cluster.rounds(2)
         cluster.all_there(word)
         cluster.set_clock(0)
-        cluster.says(2, "clock is right again", number)
+        cluster.says(2, "clock is correct again", number)
 
 
 @case

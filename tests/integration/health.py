@@ -6,13 +6,16 @@ import signal
 import subprocess
 
 from lib import BUILD, Cluster, Error, case, equal, eventually, finish, kill
+from lib_node import make_nodes
 
 FAST = ["partitions=16", "suspicion_timeout=2s", "probe_interval=300ms"]
 KEYS = 300
 
 
 def tool(k, *words):
-    done = subprocess.run([os.path.join(BUILD, "clockwise"), "-p", str(cluster.port(k)), *words],
+    """k is a node's number in the cluster, or a node of lib_node."""
+    port = cluster.port(k) if isinstance(k, int) else k.port
+    done = subprocess.run([os.path.join(BUILD, "clockwise"), "-p", str(port), *words],
                           capture_output=True, text=True, timeout=90)
     return done.returncode, done.stdout + done.stderr
 
@@ -190,6 +193,32 @@ def wait_relies_on_anti_entropy_when_members_cannot_report():
     assert status == 0 and "the hints and replicas of node2 are unknown" in text, text
     with cluster.redis(1) as r:
         assert int(r.info("antientropy")["repair_agreements"]) >= 16
+
+
+cluster.destroy()
+db1, db2, stray = make_nodes(3)
+SEEDS = [db1.seed, db2.seed]
+
+
+@case
+def a_node_without_a_ring_names_the_silent_seed():
+    db1.start(SEEDS, cluster="w = 1")
+    becomes(db1, 2, "UNAVAILABLE: there is no ring yet", f"; seed {db2.seed} does not answer")
+
+
+@case
+def differing_settings_degrade_but_do_not_hold_up_a_rolling_change():
+    db2.start(SEEDS)
+    becomes(db1, 1, "DEGRADED: the settings of db2 differ: w is 1 here and 2 there")
+    equal(tool(db1, "wait", "--timeout", "60")[0], 0)
+
+
+@case
+def a_split_brain_is_named():
+    equal(stray.start().serves(1)("SET", "stray", "1"), "OK")
+    db1.reload(SEEDS + [stray.seed])
+    becomes(db1, 1, f"split brain: db3 ({stray.seed}) runs a different ring")
+    equal(tool(db1, "wait", "--timeout", "0")[0], 1)
 
 
 finish()

@@ -202,7 +202,7 @@ def a_node_that_starts_alone_knows_its_ring_and_says_what_it_lacks():
 
 @case
 def a_node_says_that_its_n_is_not_that_of_the_ring():
-    for n, words in ((2, "cannot be lowered"), (4, "Every other node must be told the same n")):
+    for n, words in ((2, "cannot be lowered"), (4, "Set the same n on every other node")):
         cluster.run("kill", 3)
         set_option("n", n)
         cluster.run("start", 3)
