@@ -202,8 +202,11 @@ SEEDS = [db1.seed, db2.seed]
 
 @case
 def a_node_without_a_ring_names_the_silent_seed():
-    db1.start(SEEDS, cluster="w = 1")
+    path = os.path.join(db1.home, "client.sock")
+    db1.start(SEEDS, node=f"unixsocket = {path}", cluster="w = 1")
     becomes(db1, 2, "UNAVAILABLE: there is no ring yet", f"; seed {db2.seed} does not answer")
+    status, text = tool(stray, "-s", path, "health")  # the socket overrides the port, on which nothing listens
+    assert status == 2 and text.startswith("UNAVAILABLE: there is no ring yet"), text
 
 
 @case
