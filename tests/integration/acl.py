@@ -379,7 +379,7 @@ def a_reload_names_what_it_takes_back_from_config_set():
         equal(r("CONFIG", "GET", "maxclients"), [b"maxclients", b"10000"])
     kill(cluster.supervisor(1), signal.SIGHUP)
     eventually("it is reloaded", lambda: cluster.log(1).count("worker-0: configuration reloaded") > 3)
-    equal(cluster.log(1).count("worker-0: what CONFIG SET"), 1, "once:")
+    equal(cluster.log(1).count("worker-0: the reload replaced"), 1, "once:")
 
 
 @case
