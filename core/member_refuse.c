@@ -66,7 +66,7 @@ void member_note_refusal(struct membership *m, uint32_t reason, uint64_t now_us)
                        : reason == GOSSIP_REFUSED_VERSION
                            ? "this node and the cluster have no protocol version in common: check "
                              "protocol_min and protocol_max"
-                           : "another living member has this node's id: if data_dir is a copy, "
+                           : "another live member has this node's ID: if data_dir is a copy, "
                              "start with an empty one";
 
     if (now_us > m->refused_us + m->conf.suspicion_us)

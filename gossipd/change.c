@@ -97,10 +97,10 @@ static bool still_held(struct gossipd *g, struct burden *out)
 
 static _Noreturn void refuse_spent_id(struct gossipd *g, const char *how)
 {
-    child_status(&g->child, "its id has been %s", how);
+    child_status(&g->child, "this node %s", how);
     child_give_up(&g->child, CHILD_EXIT_REFUSED,
-                  "this node's id has been %s: it cannot come back under it. To use the machine "
-                  "again, start with an empty data directory (now: %s)",
+                  "this node %s, and its node ID cannot be reused. To join again, start with an "
+                  "empty data directory in place of %s",
                   how, g->conf.node.data_dir);
 }
 
@@ -110,7 +110,7 @@ void gossipd_refuse_spent_id(struct gossipd *g)
 
     file_path(path, "%s/" LEFT_NAME, g->conf.node.data_dir);
     if (file_exists(path))
-        refuse_spent_id(g, "given up when it left the ring");
+        refuse_spent_id(g, "has left the ring");
 }
 
 static _Noreturn void leave(struct gossipd *g)
@@ -119,7 +119,7 @@ static _Noreturn void leave(struct gossipd *g)
 
     if (rc != 0)
         log_warn("cannot write %s/" LEFT_NAME ": %s", g->conf.node.data_dir, err_text(rc));
-    log_notice("this node has left the ring and given away what it had: stopping");
+    log_notice("this node has left the ring and handed off all its data: shutting down");
     child_status(&g->child, "left the ring");
     exit(CHILD_EXIT_LEFT);
 }
@@ -138,14 +138,14 @@ static void look_at_self(struct gossipd *g)
         return;
     }
     if (r->going[self] == MEMBER_GONE)
-        refuse_spent_id(g, "removed from the ring by an administrator");
+        refuse_spent_id(g, "was removed from the ring by an administrator");
     if (!workers_follow(g) || !still_held(g, &held) || held.hints + held.vnodes > 0)
         c->drained_us = 0;
     else if (c->drained_us == 0)
         c->drained_us = now;
     else if (now > c->drained_us + DRAINED_US)
         leave(g);
-    child_status(&g->child, "has left the ring; %llu hints and %u vnodes to give away",
+    child_status(&g->child, "has left the ring; %llu hints and %u vnodes to hand off",
                  (unsigned long long)held.hints, held.vnodes);
 }
 
@@ -158,11 +158,11 @@ static void say_lost(struct gossipd *g)
     for (; c->lost_said < g->change->lost; c->lost_said++) {
         const struct member_lost *l = &g->change->last_lost[c->lost_said % MEMBER_LOST];
 
-        log_warn(
-            "the change of the ring committed as epoch %llu (%u changes) has lost against that "
-            "of epoch %llu, committed by somebody who could not be reached: plan it again if "
-            "it is still wanted",
-            (unsigned long long)l->version.epoch, l->count, (unsigned long long)l->winner.epoch);
+        log_warn("the ring change committed as epoch %llu (%u changes) was overridden by epoch "
+                 "%llu, which an unreachable node had committed. Stage and commit the change again "
+                 "if you still want it",
+                 (unsigned long long)l->version.epoch, l->count,
+                 (unsigned long long)l->winner.epoch);
     }
 }
 
@@ -189,10 +189,10 @@ static void measure(struct gossipd *g)
 
 static const char *why_not_removed(int rc)
 {
-    return rc == -ERR_DENIED ? "the others are too few for all replicas"
+    return rc == -ERR_DENIED ? "too few nodes would remain to hold n replicas"
            : rc == -ERR_NOTWHOLE
-               ? "all replicas of some keys are on faulty nodes. Bring one of these back, or plan "
-                 "their removal: the plan says what would be lost"
+               ? "all replicas of some keys are on nodes that are down. Bring one of them back, or "
+                 "force-remove them: the plan shows what would be lost"
                : err_text(rc);
 }
 
@@ -210,8 +210,9 @@ static void say_removed(struct gossipd *g, const struct ring_change *list, uint3
     for (uint32_t i = 0; i < count; i++) {
         admin_name(g, &list[i].node, name, sizeof name);
         if (rc == 0)
-            log_notice("%s has been faulty for more than auto_remove_after: removed from the ring",
-                       name);
+            log_notice(
+                "%s has been down for longer than auto_remove_after: removing it from the ring",
+                name);
         else
             log_warn("auto_remove_after cannot remove %s: %s", name, why_not_removed(rc));
     }

@@ -392,7 +392,7 @@ static void open_sockets(struct gossipd *g)
     if (rc == 0)
         rc = admin_open(g, child_fd(&g->child, "admin"));
     if (rc != 0)
-        give_up("sockets", rc, "gossip port");
+        give_up("start", rc, "cannot use the gossip sockets");
 }
 
 /* The node's certificate, if nodes speak TLS. What cannot be used leaves the old one in force. */

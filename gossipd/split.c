@@ -92,7 +92,7 @@ _Noreturn void split_stop(struct gossipd *g)
                   "If it holds no data, restart it as it is");
         log_error("to copy its keys out first, or to keep it separate, start it without seeds");
     } else if (c != NULL && c->ring_size == 0) {
-        log_error("another living member has this node's id: %s is a copy of its data directory. "
+        log_error("another live member has this node's ID: %s is a copy of its data directory. "
                   "Restart this node with an empty one",
                   dir);
     } else {

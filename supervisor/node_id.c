@@ -163,7 +163,8 @@ int node_id_load(const char *dir, struct node_id *out, char *error, size_t error
         text[strcspn(text, "\n")] = 0;
         if (node_id_parse(out, text) == 0 && !node_id_is_zero(out))
             return 0;
-        snprintf(error, error_size, "%s is damaged: not 32 hexadecimal digits", path);
+        snprintf(error, error_size,
+                 "%s is damaged: it must hold the node ID as 32 hexadecimal digits", path);
         return -ERR_CORRUPT;
     }
     if (errno != ENOENT)

@@ -127,14 +127,14 @@ static void print_text(const struct options *o, struct measure *m, const struct 
                f->p99[i - 1]);
     if (f->count > 1)
         printf("  p50 = %.2f s + %.2f s * log2(n), R2 %.3f\n", f->a, f->b, f->r2);
-    printf(
-        "false verdicts: %llu in %.0f node-hours with %llu pauses of %.1f s; %llu suspicions, %llu "
-        "refuted\n",
-        (unsigned long long)m->false_verdicts, m->node_hours, (unsigned long long)m->pauses,
-        (double)o->m.pause_us / 1e6, (unsigned long long)m->suspicions,
-        (unsigned long long)m->refutations);
+    printf("false failure reports: %llu in %.0f node-hours with %llu pauses of %.1f s; %llu "
+           "suspicions, %llu "
+           "refuted\n",
+           (unsigned long long)m->false_verdicts, m->node_hours, (unsigned long long)m->pauses,
+           (double)o->m.pause_us / 1e6, (unsigned long long)m->suspicions,
+           (unsigned long long)m->refutations);
     if (m->unhealed > 0)
-        printf("NOT KNOWN EVERYWHERE within minutes: %llu times\n",
+        printf("updates that did not reach every node within minutes: %llu\n",
                (unsigned long long)m->unhealed);
 }
 
@@ -267,7 +267,7 @@ static bool good(const struct options *o, struct measure *m)
         double is, most;
         bool counts;
     } bound[] = {
-        {"false verdicts", (double)m->false_verdicts, 0, true},
+        {"false failure reports", (double)m->false_verdicts, 0, true},
         {"changes not known everywhere", (double)m->unhealed, 0, true},
         {"seconds until a killed node is faulty everywhere, p50", seconds(&m->all, 50), 3,
          o->m.nodes <= 5 && m->all.count >= 100},

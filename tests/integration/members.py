@@ -110,7 +110,7 @@ def a_copied_data_directory_does_not_harm_the_original():
         return text.replace("name = node3", "name = copy")
     status, text = impostor("copied", copy)
     equal(status, 78, text[-500:])
-    if "another living member has this node's id" not in text:
+    if "another live member has this node's ID" not in text:
         raise AssertionError(text[-500:])
     eventually("all members alive", lambda: all(set(states(k).values()) == {"alive"} for k in (1, 2, 3)))
     equal(ring(1)["members"][1]["gossip_port"], cluster.port(2) + 10000)

@@ -120,7 +120,7 @@ def a_member_that_stays_away_is_removed_and_its_share_filled_elsewhere():
         equal([m["replicas"] for m in members(k).values() if m["in_ring"]], [128, 128, 128])
     for k in (1, 2, 3):
         all_read(k)
-    said = [k for k in (1, 2, 3) if "node4 has been faulty for more than auto_remove_after" in cluster.log(k)]
+    said = [k for k in (1, 2, 3) if "node4 has been down for longer than auto_remove_after" in cluster.log(k)]
     equal(len(said), 1)  # one does it
 
 
