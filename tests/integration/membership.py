@@ -187,7 +187,7 @@ def a_node_that_leaves_ends_by_itself_and_its_id_is_spent():
     again = supervise(4)
     text = again.communicate(timeout=60)[0]
     equal(again.returncode, 78)
-    assert "cannot come back" in text and "empty data directory" in text, text[-2000:]
+    assert "cannot be reused" in text and "empty data directory" in text, text[-2000:]
     equal(status()["changing"], False)
 
 

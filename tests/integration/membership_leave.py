@@ -62,7 +62,7 @@ def the_one_that_was_replaced_cannot_come_back():
     back = subprocess.run([os.path.join(BUILD, "clockwised"), "-c", os.path.join(cluster.dir, "1", "node.conf")],
                           capture_output=True, text=True, timeout=60)
     equal(back.returncode, 78, back.stdout[-500:])
-    assert "cannot come back" in back.stdout + back.stderr, (back.stdout + back.stderr)[-500:]
+    assert "cannot be reused" in back.stdout + back.stderr, (back.stdout + back.stderr)[-500:]
     equal(status(3)["changing"], False)
 
 

@@ -87,6 +87,18 @@ def a_member_that_lost_its_ring_file_does_not_start_alone():
 
 
 @case
+def clones_of_a_node_that_was_never_in_a_ring_form_one_cluster():
+    wipe_all(nodes)
+    db1.start(SEEDS)
+    eventually("db1 has saved its state", lambda: os.path.exists(os.path.join(db1.data, "ring")))
+    db1.stop()
+    for node in (db2, db3):
+        shutil.copytree(db1.data, node.data)
+    start_cluster()
+    share_writes("formed")
+
+
+@case
 def empty_founders_join_the_one_that_has_data():
     wipe_all(nodes)
     db2.start().serves(1).stop()
