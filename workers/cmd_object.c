@@ -75,7 +75,7 @@ static void answer_known(struct pending *p, uint32_t part, const struct coord_re
                   ? "ERR An LFU maxmemory policy is not selected, access frequency not "
                     "tracked. Please note that when switching between policies at runtime LRU "
                     "and LFU data will take some time to adjust."
-                  : "ERR idle times are not tracked: reads change nothing");
+                  : "ERR idle times are not tracked");
 }
 
 static enum call_result ask_key(struct call *call, uint32_t i, pending_answer_fn *answer,
@@ -187,12 +187,12 @@ enum call_result cmd_memory_doctor(struct call *call)
                     (unsigned long long)info.counters[CTR_store_buffer_limit]);
     if (info.counters[CTR_client_buffer_bytes] > 256u << 20)
         resp_printf(&text,
-                    "Clients hold %llu bytes of buffers: they send or read in large pieces, "
-                    "or do not read their replies.\n",
+                    "Clients hold %llu bytes of buffers: they use large requests or "
+                    "replies, or do not read their replies.\n",
                     (unsigned long long)info.counters[CTR_client_buffer_bytes]);
     if (buf_len(&text.buf) == 0)
-        resp_printf(&text, "Nothing is wrong: values are on disk, memory is write buffers and "
-                           "clients.\n");
+        resp_printf(&text, "No memory problems: values are on disk, and memory holds write buffers "
+                           "and client buffers.\n");
     resp_take_text(call_out(call), &text);
     return CALL_DONE;
 }
@@ -284,8 +284,8 @@ enum call_result cmd_restore(struct call *call)
         return CALL_DONE;
     if (!replace)
         return call_error(call,
-                          "ERR RESTORE without REPLACE is not supported: replicas that cannot "
-                          "reach each other could both find that there is no such key");
+                          "ERR RESTORE without REPLACE is not supported: it could succeed on both "
+                          "sides of a network partition");
     if (!call_int64(call, 2, &ttl))
         return call_not_integer(call);
     if (ttl < 0)

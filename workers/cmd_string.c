@@ -60,8 +60,8 @@ static bool set_options(struct call *call, struct msg_PUT *put)
                 return false;
             }
         } else if (call_is(call, i, "nx") || call_is(call, i, "xx")) {
-            call_error(call, "ERR SET with NX or XX is not supported: replicas that cannot reach "
-                             "each other could both obey it");
+            call_error(call, "ERR SET with NX or XX is not supported: it could succeed on both "
+                             "sides of a network partition");
             return false;
         } else {
             call_syntax_error(call);

@@ -106,8 +106,8 @@ static void unknown_and_malformed_commands_get_the_errors_of_redis(void **state)
     EXPECT("client id x", "-ERR wrong number of arguments for 'client|id' command\r\n");
     EXPECT("select 1", "-ERR DB index is out of range\r\n");
     EXPECT("select x", "-ERR value is not an integer or out of range\r\n");
-    EXPECT("set k v nx", "-ERR SET with NX or XX is not supported: replicas that cannot reach "
-                         "each other could both obey it\r\n");
+    EXPECT("set k v nx", "-ERR SET with NX or XX is not supported: it could succeed on both "
+                         "sides of a network partition\r\n");
     EXPECT("hello 4", "-NOPROTO unsupported protocol version\r\n");
     EXPECT("*-10", "");
     EXPECT("*3000000000", "-ERR Protocol error: invalid multibulk length\r\nclosed");

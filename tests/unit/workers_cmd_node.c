@@ -25,7 +25,7 @@ static void values_are_described_as_redis_would_keep_them(void **state)
     EXPECT("OBJECT ENCODING l", "$3\r\nraw\r\n");
     EXPECT("OBJECT ENCODING none", "$-1\r\n");
     EXPECT("OBJECT REFCOUNT n", ":1\r\n");
-    EXPECT("OBJECT IDLETIME n", "-ERR idle times are not tracked: reads change nothing\r\n");
+    EXPECT("OBJECT IDLETIME n", "-ERR idle times are not tracked\r\n");
     EXPECT("MEMORY USAGE none", "$-1\r\n");
     EXPECT("MEMORY USAGE none SAMPLES 5 samples 0", "$-1\r\n");
     EXPECT("MEMORY MALLOC-STATS", "$45\r\nStats not supported for the current allocator\r\n");
