@@ -322,15 +322,11 @@ static void put_again(struct coord *c, struct request *r, uint8_t from, int stat
 /* Try a held write again. When its wait is over, silent candidates come last, as for other writes. */
 static void put_held(struct coord *c, struct request *r)
 {
-    uint8_t from = r->u.forward.at;
-
     ASSERT(r->u.forward.again);
     r->u.forward.held = false;
-    if (c->now_us >= r->u.forward.hold_us) {
+    if (c->now_us >= r->u.forward.hold_us)
         put_off_silent(c, r, r->u.forward.count);
-        from = 0;
-    }
-    put_again(c, r, from, -ERR_UNAVAILABLE);
+    put_again(c, r, 0, -ERR_UNAVAILABLE);
 }
 
 /* ---- Reads. */

@@ -48,6 +48,18 @@ static bool expiry_allowed(uint32_t flags, uint64_t now, uint64_t wanted_ms)
     return true;
 }
 
+static bool may_use_format_2(const struct coord *c, const struct msg_PUT *put)
+{
+    return c->protocol >= PROTOCOL_FORMAT_2 || (put->flags & PUT_READ_FIRST) != 0;
+}
+
+/* A delete replies 0 for an expired value but still supersedes it: an unseen change of its expiry could revive it. */
+static bool deletes_expired(const struct coord *c, const struct msg_PUT *put)
+{
+    return put->op == PUT_DELETE && may_use_format_2(c, put) && object_has_value(&c->mine) &&
+           !COORD_BUG(EXPIRED_NOT_DELETED);
+}
+
 /* Fill job->write from the message and from what this vnode sees (c->mine). false: the conditions do
  * not hold, nothing is to be written. */
 static bool plan(struct coord *c, struct job *job)
@@ -59,7 +71,8 @@ static bool plan(struct coord *c, struct job *job)
     job->flags = existed ? PUT_EXISTED : 0;
     job->write.expiry_ms = put->expiry;
     job->write.value = put->value;
-    if (!existed && (put->op == PUT_EXPIRE || (put->flags & PUT_IF_EXISTS) != 0))
+    if (!existed && (put->op == PUT_EXPIRE || (put->flags & PUT_IF_EXISTS) != 0) &&
+        !deletes_expired(c, put))
         return false;
     switch ((enum put_op)put->op) {
     case PUT_SET:
@@ -81,6 +94,8 @@ static bool plan(struct coord *c, struct job *job)
     if (job->write.tombstone) {
         job->write.value = slice_of(NULL, 0);
         job->write.expiry_ms = 0;
+        job->write.plain_delete = (put->flags & PUT_IF_EXISTS) != 0 && job->write.seen == NULL &&
+                                  may_use_format_2(c, put) && !COORD_BUG(DELETE_HIDES_NOTHING);
     }
     return true;
 }
@@ -178,7 +193,7 @@ static int make_nothing(struct coord *c, struct job *job)
 static bool changes_expiry_in_place(const struct coord *c, const struct job *job)
 {
     return job->put->op == PUT_EXPIRE && !job->write.tombstone && !COORD_BUG(EXPIRE_REWRITES) &&
-           (c->protocol >= PROTOCOL_FORMAT_2 || (job->put->flags & PUT_READ_FIRST) != 0);
+           may_use_format_2(c, job->put);
 }
 
 /* From the message to the encoded object. 0, 1 (nothing to do, already answered) or an error. */

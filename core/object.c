@@ -12,10 +12,20 @@
  * the chain along. */
 enum { REPLY_CLOUD = 8 };
 
-/* Is x the newer of two siblings: newest time, then highest dot? */
+static bool is_plain_delete(const struct sibling *s)
+{
+    return (s->flags & SIBLING_TOMBSTONE) != 0 && s->expiry_ms == 0 && s->expiry_time != 0;
+}
+
+/* Is x the newer of two siblings: newest time, then highest dot? A plain delete loses ties, because a SET over the same
+ * version may have got the same time. */
 static bool newer(const struct sibling *x, const struct sibling *y)
 {
-    return x->time != y->time ? x->time > y->time : dot_compare(x->dot, y->dot) > 0;
+    if (x->time != y->time)
+        return x->time > y->time;
+    if (is_plain_delete(x) != is_plain_delete(y))
+        return is_plain_delete(y);
+    return dot_compare(x->dot, y->dot) > 0;
 }
 
 bool object_winner(const struct object *o, uint64_t now_ms, struct sibling *out, uint32_t *live)
@@ -28,8 +38,7 @@ bool object_winner(const struct object *o, uint64_t now_ms, struct sibling *out,
         bool is_live = sibling_is_live(&s, now_ms);
 
         count += is_live;
-        /* A delete removes only what it has seen, so it hides nothing. */
-        if (!is_live && (s.expiry_ms == 0 || COORD_BUG(EXPIRED_HIDES_NOTHING)))
+        if (!is_live && ((s.expiry_ms | s.expiry_time) == 0 || COORD_BUG(EXPIRED_HIDES_NOTHING)))
             continue;
         if (!found || newer(&s, out))
             *out = s;
@@ -190,6 +199,11 @@ static uint8_t *encode_siblings(const struct object *old, const struct object_wr
                              .value = w->value};
     bool written = false;
 
+    if (w->plain_delete) {
+        new.flags |= SIBLING_EXPIRY_CHANGED;
+        new.expiry_time = w->time;
+        new.time = old->causal.time < UINT64_MAX ? old->causal.time + 1 : UINT64_MAX;
+    }
     for (size_t before = 0, after = 0; kept > 0 && object_next(old, &after, &s); before = after) {
         if (causal_covers(w->seen, s.dot))
             continue;
@@ -360,6 +374,7 @@ int object_put(const struct object *old, const struct object_write *asked, struc
 
     ASSERT(dot_valid(w->dot) && old->key.len <= LIMIT_KEY && (reply == NULL || reply != w->seen));
     ASSERT(!w->tombstone || w->value.len == 0);
+    ASSERT(!w->plain_delete || (w->tombstone && w->seen == NULL && w->expiry_ms == 0));
     if (w->value.len > LIMIT_VALUE)
         return -ERR_LIMIT;
     if (w->seen != NULL && causal_highest(w->seen, w->dot.vnode) >= w->dot.n)
@@ -389,7 +404,7 @@ int object_put(const struct object *old, const struct object_write *asked, struc
     uint8_t *siblings = object_encode_front(base, &front);
     uint8_t *end = encode_siblings(old, w, kept.count, siblings);
 
-    if (kept.count > 0)
+    if (kept.count > 0 || w->plain_delete)
         object_encode_format(base, siblings, end);
     object_encode_finish(base, end);
     buf_filled(out, (size_t)(end - base));

@@ -32,6 +32,10 @@
  * later one wins. A write that supersedes a sibling therefore supersedes every change of its expiry. Format 2 is
  * written only when all members speak PROTOCOL_FORMAT_2.
  *
+ * A plain delete (DEL, GETDEL, an expiry in the past) takes the place of what it deletes: its `time` directly follows
+ * theirs, so it hides the same older siblings and no newer one. It has both flags and no expiry; the time of the change
+ * says when it happened.
+ *
  * The version digest (object_digest) covers the context, the dots and changed expiries. A dot names its value, so
  * dropping an expired value's bytes changes no digest. */
 #ifndef CLOCKWISE_CORE_OBJECT_H
@@ -113,10 +117,13 @@ static inline bool sibling_is_live(const struct sibling *s, uint64_t now_ms)
     return (s->flags & SIBLING_TOMBSTONE) == 0 && (s->expiry_ms == 0 || s->expiry_ms > now_ms);
 }
 
-/* The deterministic winner of a plain GET: the newest sibling that is not a delete, by time and then by dot. false: the
- * key does not exist, because there is no such sibling or it has expired at now_ms. An expired winner hides older
- * siblings. `live` counts all live siblings, hidden ones included; it may be NULL. */
+/* The deterministic winner of a plain GET: the newest sibling, by time and then by dot. Deletes other than plain ones
+ * are passed over. false: the key does not exist, because there is no such sibling or it is not live at now_ms. It then hides
+ * older siblings. `live` counts all live siblings, hidden ones included; it may be NULL. */
 bool object_winner(const struct object *o, uint64_t now_ms, struct sibling *out, uint32_t *live);
+
+/* Does o hold a value, be it hidden or expired? Another replica may have changed the expiry of an expired one. */
+bool object_has_value(const struct object *o);
 
 /* Earliest expiry among siblings that have one and are no tombstones yet, or 0. */
 uint64_t object_next_expiry(const struct object *o);
@@ -132,6 +139,7 @@ struct object_write {
     struct dot earlier;        /* of this request, if a receipt tells of one; else vnode 0 */
     const struct request_heir *heir; /* of what old remembers and the result does not; or NULL */
     bool tombstone;
+    bool plain_delete;      /* a tombstone without a context, in format 2; see above */
     struct slice value;     /* empty for a tombstone; may not lie in the buffer written to */
     uint32_t sibling_limit; /* LIMIT_SIBLINGS */
     size_t sibling_bytes;   /* LIMIT_SIBLING_BYTES; 0: as many as an object has room for */

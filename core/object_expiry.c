@@ -29,6 +29,16 @@ static void rewrite_finish(const struct rewrite *r, struct buf *out)
     buf_filled(out, (size_t)(r->end - r->base));
 }
 
+bool object_has_value(const struct object *o)
+{
+    struct sibling s;
+
+    for (size_t cursor = 0; object_next(o, &cursor, &s);)
+        if ((s.flags & SIBLING_TOMBSTONE) == 0 || s.expiry_ms != 0)
+            return true;
+    return false;
+}
+
 uint64_t object_next_expiry(const struct object *o)
 {
     struct sibling s;

@@ -104,6 +104,8 @@ static void drop_expired(struct sim *s, unsigned key)
 static void check_extension_outlives_the_old_expiry(struct sim *s, unsigned key)
 {
     struct command touch = {.kind = COMMAND_EXPIRE, .to = {OLD, command_far_expiry(s)}};
+    struct command del = {.kind = COMMAND_DEL};
+    bool deleted = sim_percent(s, 50); /* where it seems to have expired */
     unsigned node[2];
 
     command_reset_key(s, key, (struct key_state){OLD, node_wall_ms(s, 0) + 4000});
@@ -112,8 +114,13 @@ static void check_extension_outlives_the_old_expiry(struct sim *s, unsigned key)
     must_run(s, &touch, key, node[0]);
     sim_run_until(s, s->now + SEC(4));
     drop_expired(s, key);
+    if (deleted)
+        must_run(s, &del, key, node[1]);
     sim_run_until(s, healed_us);
-    expect_everywhere(s, key, touch.to, "an acknowledged change of expiry is lost");
+    if (deleted)
+        expect_everywhere(s, key, del.to, "an extended value has survived its DEL");
+    else
+        expect_everywhere(s, key, touch.to, "an acknowledged change of expiry is lost");
 }
 
 static void check_expired_value_hides_older(struct sim *s, unsigned key)
@@ -134,6 +141,31 @@ static void check_expired_value_hides_older(struct sim *s, unsigned key)
     if (expect_everywhere(s, key, (struct key_state){0, 0},
                           "an overwritten value is back after its successor has expired") != 1)
         sim_fail(s, "%s: CW.GET no longer shows the hidden sibling", s->key[key].name);
+}
+
+/* A DEL, or an expiry in the past, removes the version that it saw. Of the values on the other side of a partition, it
+ * hides an older one and leaves a newer one. */
+static void check_delete_takes_the_place_of_its_version(struct sim *s, unsigned key)
+{
+    struct command seen = {.kind = COMMAND_SET, .to.value = OLD};
+    struct command unseen = {.kind = COMMAND_SET, .to.value = NEW};
+    struct command del = {.kind = sim_percent(s, 50) ? COMMAND_DEL : COMMAND_EXPIRE,
+                          .to.expiry_ms = 1};
+    bool unseen_is_newer = sim_percent(s, 50);
+    unsigned node[2];
+    uint64_t healed_us = split_replicas(s, key, node);
+
+    must_run(s, unseen_is_newer ? &seen : &unseen, key, node[!unseen_is_newer]);
+    sim_run_until(s, s->now + SEC(1));
+    must_run(s, unseen_is_newer ? &unseen : &seen, key, node[unseen_is_newer]);
+    sim_run_until(s, s->now + SEC(1));
+    must_run(s, &del, key, node[0]);
+    sim_run_until(s, healed_us);
+    if (unseen_is_newer)
+        expect_everywhere(s, key, unseen.to, "a delete hides a newer value that it has not seen");
+    else
+        expect_everywhere(s, key, (struct key_state){0, 0},
+                          "an overwritten value is back after its successor was deleted");
 }
 
 static void check_restarted_coordinator(struct sim *s, unsigned key)
@@ -221,6 +253,7 @@ void check_faults(struct sim *s, unsigned key)
     check_expiry_dies_with_its_version(s, key++);
     check_extension_outlives_the_old_expiry(s, key++);
     check_expired_value_hides_older(s, key++);
+    check_delete_takes_the_place_of_its_version(s, key++);
     check_slow_primaries(s, key++);
     check_delete_without_primaries(s, key);
 }

@@ -54,7 +54,7 @@ static bool is_asked(const struct sim *s, unsigned node, const struct request *r
 
     for (unsigned n = 0; n < s->nodes; n++)
         asked &= n == node || s->node[n].view.members[node].state < MEMBER_FAULTY;
-    return asked || (primary && node == r->node);
+    return asked || (primary && node == r->node && !reads_first(s, r));
 }
 
 void oracle_failed(struct sim *s, const struct request *r, const struct coord_reply *reply)

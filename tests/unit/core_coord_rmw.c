@@ -202,6 +202,20 @@ static void getset_exchanges_the_largest_values(void **state)
     kit_free(k);
 }
 
+static void an_expiry_that_no_replica_has_room_for_is_refused_as_diskfull(void **state)
+{
+    struct kit *k = cluster(3, majority, PROTOCOL_READ_FIRST);
+
+    (void)state;
+    replica(k, 2)->store_error = -ERR_DISKFULL;
+    set(k, replica(k, 0), slice_str("v"), 0);
+    replica(k, 0)->store_error = replica(k, 1)->store_error = -ERR_DISKFULL;
+    for (uint32_t i = 0; i < 3; i++)
+        assert_int_equal(put(k, replica(k, i), expire)->status, -ERR_DISKFULL);
+    assert_int_equal(put(k, replica(k, 2), del)->flags, PUT_EXISTED | PUT_APPLIED);
+    kit_free(k);
+}
+
 static void a_coordinator_without_dots_waits_for_them(void **state)
 {
     struct kit *k = cluster(3, majority, PROTOCOL_READ_FIRST);
@@ -230,6 +244,7 @@ int main(void)
         cmocka_unit_test(protocol_2_gets_neither_the_new_flag_nor_the_new_format),
         cmocka_unit_test(in_protocol_2_a_stale_worker_reads_before_it_sets_a_ttl),
         cmocka_unit_test(getset_exchanges_the_largest_values),
+        cmocka_unit_test(an_expiry_that_no_replica_has_room_for_is_refused_as_diskfull),
         cmocka_unit_test(a_coordinator_without_dots_waits_for_them),
     };
 
