@@ -1,0 +1,75 @@
+#!/usr/bin/env python3
+"""Runs the `console` blocks of docs/tutorial.md and README.md and compares their output with the page.
+
+Each page runs in one shell, in a temporary folder, on free ports. A `python` block is saved as cart.py."""
+import os
+import re
+import subprocess
+import tempfile
+
+from lib import BUILD, PATIENT, ROOT, case, equal, finish, free_base
+
+END = "--- end of command"
+# redis-cli formats its output as on a terminal, unless the page passes --raw.
+PRELUDE = 'exec 2>&1\nredis-cli() { command redis-cli --no-raw "$@"; }\n'
+
+
+def blocks(page, language):
+    return re.findall(rf"^```{language}\n(.*?)^```$", page, re.M | re.S)
+
+
+def steps(page):
+    """(command, expected output) for each line that starts with a prompt."""
+    return [step for block in blocks(page, "console")
+            for step in re.findall(r"^\$ (.*)\n((?:(?!\$ ).*\n)*)", block, re.M)]
+
+
+def normalized(output):
+    """Remove what differs between runs: contexts, the folder, progress, the order of siblings, health's reasons."""
+    output = re.sub(r'"[\w-]{40,}"', "CONTEXT", output)
+    output = re.sub(r"(data and log in ).*", r"\1DIR", output)
+    output = re.sub(r"^waiting: .*\n", "", output, flags=re.M)
+    output = re.sub(r"^(DEGRADED): .*", r"\1", output, flags=re.M)
+    head, _, values = output.partition('3) "values"\n')
+    return head, sorted(re.sub(r"^[\d) ]*", "", line) for line in values.splitlines())
+
+
+def run_page(path, least_steps):
+    base = free_base(3)
+    with open(os.path.join(ROOT, path)) as f:
+        page = re.sub(r"\b7([123])00\b", lambda port: str(base + 100 * int(port[1])), f.read())
+    page = page.replace("$ scripts/cluster up", f"$ scripts/cluster up -b {base} -o {PATIENT}")
+    expected = steps(page)
+    assert len(expected) >= least_steps, f"{path} has only {len(expected)} commands"
+    script = PRELUDE + "".join(f"{command}\necho '{END}'\n" for command, _ in expected)
+
+    with tempfile.TemporaryDirectory(prefix="cw-") as folder:
+        env = dict(os.environ, CLOCKWISE_BUILD=BUILD, CLOCKWISE_CLUSTER=os.path.join(folder, "cluster"))
+        os.symlink(os.path.join(ROOT, "scripts"), os.path.join(folder, "scripts"))
+        os.symlink(BUILD, os.path.join(folder, "build"))
+        for program in blocks(page, "python"):
+            with open(os.path.join(folder, "cart.py"), "w") as f:
+                f.write(program)
+        try:
+            done = subprocess.run(["bash", "-c", script], cwd=folder, env=env, stdin=subprocess.DEVNULL,
+                                  stdout=subprocess.PIPE, text=True, timeout=200)
+        finally:
+            subprocess.run([os.path.join(ROOT, "scripts", "cluster"), "down"], env=env, capture_output=True)
+
+    outputs = done.stdout.split(END + "\n")[:-1]
+    equal(len(outputs), len(expected), "commands that ran:")
+    for (command, want), got in zip(expected, outputs):
+        equal(normalized(got), normalized(want), f"{command}:")
+
+
+@case
+def the_tutorial_works_as_typed():
+    run_page("docs/tutorial.md", least_steps=20)
+
+
+@case
+def the_example_in_the_readme_works_as_typed():
+    run_page("README.md", least_steps=5)
+
+
+finish()
