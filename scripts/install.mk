@@ -10,7 +10,7 @@ SYSUSERDIR ?= $(if $(filter /usr,$(PREFIX)),/usr,$(PREFIX))/lib/sysusers.d
 
 install: check-headers $(addprefix $(BUILD)/,$(PROGRAMS) $(TOOLS))
 	install -d $(DESTDIR)$(SBINDIR) $(DESTDIR)$(BINDIR) $(DESTDIR)$(LIBEXECDIR) \
-	  $(DESTDIR)$(UNITDIR) $(DESTDIR)$(SYSUSERDIR) $(DESTDIR)$(DOCDIR) \
+	  $(DESTDIR)$(UNITDIR) $(DESTDIR)$(SYSUSERDIR) $(DESTDIR)$(DOCDIR)/internals \
 	  $(DESTDIR)$(MANDIR)/man8 $(DESTDIR)$(MANDIR)/man1
 	install -m 755 $(BUILD)/clockwised $(DESTDIR)$(SBINDIR)/
 	install -m 755 $(addprefix $(BUILD)/,$(filter-out clockwised,$(PROGRAMS))) $(DESTDIR)$(LIBEXECDIR)/
@@ -21,4 +21,5 @@ install: check-headers $(addprefix $(BUILD)/,$(PROGRAMS) $(TOOLS))
 	install -m 644 packaging/sysusers.d/clockwise.conf $(DESTDIR)$(SYSUSERDIR)/
 	install -m 644 docs/man/*.8 $(DESTDIR)$(MANDIR)/man8/
 	install -m 644 docs/man/*.1 $(DESTDIR)$(MANDIR)/man1/
-	install -m 644 docs/configuration.md docs/security.md packaging/clockwise.conf.example LICENSE $(DESTDIR)$(DOCDIR)/
+	install -m 644 docs/*.md packaging/clockwise.conf.example LICENSE $(DESTDIR)$(DOCDIR)/
+	install -m 644 docs/internals/*.md $(DESTDIR)$(DOCDIR)/internals/

@@ -15,7 +15,7 @@
  *                         (store/boot.h), commits (store/commits.h), failed (store/journal_guard.h)
  *   quarantine/           vnodes that could not be read (store/suspect.h: or of which we died), and
  *                         damaged segments of journals
- * docs/storage.md explains how they work together.
+ * docs/internals/storage.md explains how they work together.
  *
  * A vnode exists from store_vnode_open() with create on; it keeps its id and its dot counter in its
  * environment. It is opened by the worker that the assignment names and by no other process for
