@@ -135,7 +135,7 @@ struct member_split {
     struct member sender;               /* the last node that described itself, admitted or not */
     struct member_endpoint saved_place; /* of this node in its last run; port 0: it has not moved */
     bool checking, stopped_before;      /* the start check */
-    uint64_t check_until_us;
+    uint64_t check_began_us;
     uint64_t joinable_us; /* since when all founders have known one standalone ring */
     bool stop;            /* this node must stop, */
     const struct member_conflict *cause; /* because of this one; NULL: a seed did not answer */

@@ -248,9 +248,7 @@ void member_split_begin_check(struct membership *m, bool stopped_before, uint64_
         return;
     m->split.checking = true;
     m->split.stopped_before = stopped_before && !COORD_BUG(STOP_FORGOTTEN);
-    m->split.check_until_us =
-        now_us + (m->split.stopped_before ? 2 * m->conf.suspicion_us
-                                          : CHECK_PROBE_TIMEOUTS * m->conf.probe_timeout_us);
+    m->split.check_began_us = now_us;
 }
 
 static bool is_verified(const struct membership *m, const struct member_endpoint *seed)
@@ -271,19 +269,27 @@ static void probe(struct membership *m, const struct member_endpoint *to)
 
 static void continue_check(struct membership *m, uint64_t now_us)
 {
-    bool waiting = m->split.saved_place.port != 0 && !member_ring_is_standalone(&m->ring);
+    bool standalone = member_ring_is_standalone(&m->ring);
+    bool waiting = m->split.saved_place.port != 0 && !standalone, any_verified = false;
 
     if (waiting)
         probe(m, &m->split.saved_place);
     for (uint32_t i = 0; i < m->conf.seed_count; i++) {
-        if (is_verified(m, &m->conf.seeds[i]))
-            continue;
-        probe(m, &m->conf.seeds[i]);
-        waiting = true;
+        if (is_verified(m, &m->conf.seeds[i])) {
+            any_verified = true;
+        } else {
+            probe(m, &m->conf.seeds[i]);
+            waiting = true;
+        }
     }
-    if (waiting && now_us < m->split.check_until_us)
+    bool needs_answer =
+        m->split.stopped_before || (standalone && !any_verified && !is_seed(m, &m->row[0].m));
+    uint64_t timeout_us =
+        needs_answer ? 2 * m->conf.suspicion_us : CHECK_PROBE_TIMEOUTS * m->conf.probe_timeout_us;
+
+    if (waiting && now_us < m->split.check_began_us + timeout_us)
         return;
-    if (waiting && m->split.stopped_before)
+    if (waiting && needs_answer)
         stop(m, NULL);
     else
         m->split.checking = m->split.stopped_before = false;

@@ -15,8 +15,11 @@
  *
  * The start check runs before the node serves clients. It asks every seed outside the ring, and the
  * saved address if the node has moved, which ring it runs. It ends when all have answered, or after a
- * timeout: a saved ring wins over seeds that are down. The exception is a node that was stopped before.
- * Its data has fallen behind that of the survivor, so it starts only if every seed answers. */
+ * timeout: a saved ring wins over seeds that are down. There are two exceptions, which stop instead:
+ *   - A node that was stopped before needs an answer from every seed, because its data has fallen behind
+ *     that of the survivor.
+ *   - A standalone node that is not in its own seeds needs an answer from one seed. It would give way to
+ *     any ring there, and the writes that it had acknowledged would be lost to the cluster. */
 #ifndef CLOCKWISE_CORE_MEMBER_SPLIT_H
 #define CLOCKWISE_CORE_MEMBER_SPLIT_H
 

@@ -81,6 +81,12 @@ _Noreturn void split_stop(struct gossipd *g)
 
     if (c != NULL)
         describe(c, cause, sizeof cause);
+    else if (!g->stopped_before)
+        snprintf(cause, sizeof cause,
+                 "possible split brain: this node ran alone, is not in its own seeds, and no seed "
+                 "has answered");
+    if (c == NULL)
+        log_error("start the seeds before this node, or correct [cluster] seeds");
     if (member_ring_is_standalone(&g->members.ring)) {
         if (c != NULL)
             remember_stop(g, cause);

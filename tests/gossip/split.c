@@ -246,6 +246,27 @@ static const char *standalone_nodes_with_data(struct world *w)
     return NULL;
 }
 
+/* Nodes 1 and 2 would give way to node 0, so whatever they acknowledged now would be lost. */
+static const char *only_seed_is_down(struct world *w)
+{
+    run_alone(w, draw(w, 2));
+    for (unsigned i = 1; i < 3; i++)
+        start(w, i, 1);
+    for (unsigned t = 0; t < 100; t++) {
+        run(w, SETTLE_US / 100);
+        REQUIRE(!serves(w, 1) && !serves(w, 2), "a node serves before its seed has answered");
+    }
+    REQUIRE(w->kit.node[1].refused && w->kit.node[2].refused, "a node waits without end");
+
+    /* A seed that is a new node is no reason to stop. */
+    wipe(w, 0);
+    start(w, 0, 2);
+    restart(w, 1, 1);
+    run(w, SETTLE_US);
+    REQUIRE(serves(w, 1), "a node does not start although its seed has no other ring");
+    return NULL;
+}
+
 /* The supervisor resets the empty ones. The others may still run alone while one is reconfigured. */
 static const char *standalone_nodes_without_data(struct world *w)
 {
@@ -398,6 +419,7 @@ bool split_check(uint64_t seed, unsigned runs)
         {"member that started alone", member_that_started_alone},
         {"standalone nodes with data", standalone_nodes_with_data},
         {"standalone nodes without data", standalone_nodes_without_data},
+        {"only seed is down", only_seed_is_down},
         {"stray node", stray_node},
         {"clone of a member", clone_of_a_member},
         {"two clusters", two_clusters},

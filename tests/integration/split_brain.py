@@ -119,6 +119,7 @@ def of_nodes_with_data_one_serves_and_the_others_stay_stopped():
         equal(node.start().serves(1)("SET", "mine", node.name), "OK")
     stop_all(nodes)
     shutil.copytree(db2.data, db3.data)
+    stops_without_serving(db2.start([db4.seed]), "is not in its own seeds, and no seed has answered")
     db2.start(SEEDS).serves(1)
     stops_without_serving(db1.start(SEEDS), f"split brain: db2 ({db2.seed}) runs a different ring")
     stops_without_serving(db3.start(SEEDS), f"split brain: db2 ({db2.seed}) has this node's ID")
