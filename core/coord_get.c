@@ -89,10 +89,11 @@ int coord_get_here(struct coord *c, const struct asker *asker, const struct plac
     bool primary = place->self < place->n;
     int rc = load_own(c, place, get->key, &object);
 
-    /* Where R + W <= N, a write's read waits for every replica that answers: R of them could all be stale. */
-    if (setup.before_write && place->n > 1 &&
-        setup.r + coord_wanted(0, place->rule->w, place->n) <= place->n)
-        setup.thorough = true;
+    /* After failures, R primaries can all have missed a write that a sloppy quorum acknowledged. */
+    bool stale = setup.before_write && c->now_us < c->stale_until_us;
+
+    setup.thorough |= setup.before_write && place->n > 1 && !COORD_BUG(FIRST_QUORUM_SUFFICES);
+    setup.primaries_only = get->request_id == 0 && !stale;
     if ((rc == 0 || rc == -ERR_NOTFOUND) && !setup.thorough && (primary || !setup.before_write)) {
         if (setup.r <= 1 && setup.pr <= primary && (primary || (setup.sloppy && rc == 0)) &&
             (!setup.blocking || c->last_lsn <= c->acks.done)) {
@@ -125,7 +126,7 @@ int coord_get_here(struct coord *c, const struct asker *asker, const struct plac
     r->key = hold_keep(&c->holds, get->key);
     setup.r = setup.r > 0 ? setup.r : 1;
     setup.count = coord_targets(c, place, r, &setup.self);
-    setup.suspects = coord_suspects(c, r, setup.count);
+    setup.suspects = stale ? 0 : coord_suspects(c, r, setup.count);
     setup.lacking = coord_lacking(c, r, setup.count);
     setup.hedge_us = 1000ull * c->conf.hedge_min_ms;
     if (c->latency.p99_us > setup.hedge_us)

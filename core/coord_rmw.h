@@ -2,10 +2,11 @@
  * or KEEPTTL, the EXPIRE family). Internal to core/coord*.c.
  *
  * Every node forwards such a request, flagged PUT_READ_FIRST, to the key's first reachable primary. That coordinator
- * runs a quorum read, which merges what the replicas hold into its own vnode. It then applies the write to that vnode in
- * one step. So while all nodes choose the same coordinator, these requests take effect one after the other.
+ * reads every primary that answers, at least R replicas, and merges what they hold into its own vnode. It then applies
+ * the write to that vnode in one step. So while all nodes choose the same coordinator, these requests take effect one
+ * after the other.
  *
- *   forward -> read R replicas -> apply to the own vnode -> replicate to W -> reply
+ *   forward -> read replicas   -> apply to the own vnode -> replicate to W -> reply
  *                    |                     |
  *                    |                     +-> nothing to write, and the read confirmed the own state -> reply
  *                    +-> no read quorum -> error with PUT_UNHEARD; nothing is written

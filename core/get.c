@@ -167,7 +167,7 @@ static void ask(struct get *g, uint8_t i, bool hedge, uint64_t now_us, struct ge
 
 static void ask_all(struct get *g, uint64_t now_us, struct get_actions *actions)
 {
-    unsigned end = g->setup.primaries * (g->setup.sloppy ? 2u : 1u);
+    unsigned end = g->setup.primaries * (g->setup.sloppy && !g->setup.primaries_only ? 2u : 1u);
 
     for (uint8_t i = 0; i < end && i < g->setup.count; i++)
         if (i != g->setup.self)

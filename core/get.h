@@ -18,7 +18,7 @@
  *
  * A thorough read looks for something that few may have, and that no hint brings: a receipt. It asks all primaries and, in a
  * sloppy quorum, as many fallbacks, and waits up to linger_us for all that were not silent before. R still decides whether
- * it has succeeded.
+ * it has succeeded. The read before a write is thorough too.
  *
  * Events that do not fit the state (late, doubled, of an index never asked) change nothing. */
 #ifndef CLOCKWISE_CORE_GET_H
@@ -40,16 +40,17 @@ enum get_target_state {
 };
 
 struct get_setup {
-    uint8_t count;     /* indices of the walk in use, at most LIMIT_WALK */
-    uint8_t primaries; /* the first so many are the preference list; 1 to count */
-    uint8_t self;      /* index of the coordinator */
-    uint8_t r, pr;     /* replicas wanted (r at least 1), and how many of them primaries */
-    bool sloppy;       /* fallbacks count, and are asked */
-    bool blocking;     /* repair before the reply */
-    bool thorough;     /* hear all who can be reached */
-    bool before_write; /* a write depends on the result */
-    uint32_t suspects; /* bits of indices silent lately: asked when nobody else is left */
-    uint32_t lacking;  /* likewise of those being filled: asked when no other primary is left */
+    uint8_t count;       /* indices of the walk in use, at most LIMIT_WALK */
+    uint8_t primaries;   /* the first so many are the preference list; 1 to count */
+    uint8_t self;        /* index of the coordinator */
+    uint8_t r, pr;       /* replicas wanted (r at least 1), and how many of them primaries */
+    bool sloppy;         /* fallbacks count, and are asked */
+    bool blocking;       /* repair before the reply */
+    bool thorough;       /* hear all who can be reached */
+    bool primaries_only; /* a thorough read asks no fallback unless a primary fails */
+    bool before_write;   /* a write depends on the result */
+    uint32_t suspects;   /* bits of indices silent lately: asked when nobody else is left */
+    uint32_t lacking;    /* likewise of those being filled: asked when no other primary is left */
     uint64_t hedge_us, replica_us;
     uint64_t again_us, patience_us; /* as in put.h: those who failed are asked again for a while */
     uint64_t linger_us; /* from the start: how long late answers are waited for, to repair */

@@ -6,7 +6,9 @@ import time
 from lib import Cluster, case, equal, eventually, finish
 
 KEYS = 300
-cluster = Cluster(nodes=5, workers=2, options=("partitions=16", "flush_age=100ms", "limits.repair_interval=1h"))
+# Hints are slow, so that restarted nodes stay behind.
+cluster = Cluster(nodes=5, workers=2, options=(
+    "partitions=16", "flush_age=100ms", "limits.repair_interval=1h", "limits.hint_rate=10"))
 
 
 def each(node, kind, verb, *words):
@@ -15,11 +17,15 @@ def each(node, kind, verb, *words):
         return r.pipeline([(verb, f"{kind}:{i}", *words) for i in range(KEYS)])
 
 
+def await_primaries(kind):
+    eventually("all primaries have the keys", lambda: all(
+        isinstance(reply, list) for reply in each(2, kind, "CW.GET", "PR", 3)))
+
+
 def race(kind, *commands):
     """Each key gets all commands at once, through different nodes. Returns the replies by key."""
     equal(set(each(1, kind, "SET", "old", "EX", 1000, "W", 3)), {"OK"})
-    eventually("all primaries have the keys", lambda: all(
-        isinstance(reply, list) for reply in each(2, kind, "CW.GET", "PR", 3)))
+    await_primaries(kind)
     links = [cluster.redis(node) for node in range(1, 6)]
     replies = []
     for i in range(KEYS):
@@ -65,15 +71,18 @@ def a_pipeline_keeps_its_order_after_its_client_has_gone():
 
 
 @case
-def with_a_node_killed_deletes_find_their_keys_and_stay_true_after_its_restart():
+def with_two_nodes_killed_deletes_find_their_keys_and_stay_true_after_the_restart():
     kinds = ("getdel", "getset", "getex")
     for kind in kinds:
         equal(set(each(1, kind, "SET", "v", "W", 3)), {"OK"})
+        await_primaries(kind)
     cluster.run("kill", 3)
+    cluster.run("kill", 4)
     for kind in kinds:
         equal(set(each(1, kind, "GET")), {b"v"})
         equal(set(each(1, kind, "DEL")), {1})
     cluster.run("start", 3)
+    cluster.run("start", 4)
     equal(set(each(3, "getdel", "GETDEL")), {None})
     equal(set(each(3, "getset", "GETSET", "new")), {None})
     equal(set(each(3, "getex", "GETEX", "EX", 100)), {None})

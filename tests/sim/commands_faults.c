@@ -174,14 +174,16 @@ static void check_restarted_coordinator(struct sim *s, unsigned key)
                                              COMMAND_EXPIRE};
     struct command del = {.kind = COMMAND_DEL};
     struct command ask = {.kind = asks[rand_below(&s->rand, 4)], .to.value = NEW};
-    unsigned first = command_replica(s, key, 0);
+    unsigned down = s->nodes >= 5 && sim_percent(s, 50) ? 2 : 1; /* the first so many primaries */
 
     command_reset_key(s, key, (struct key_state){OLD, 0});
     s->chaos = true; /* no hint is delivered */
-    node_crash(s, first);
+    for (unsigned i = 0; i < down; i++)
+        node_crash(s, command_replica(s, key, i));
     sim_run_until(s, s->now + NOTICED_US);
-    must_run(s, &del, key, command_replica(s, key, 1));
-    node_start(s, first);
+    must_run(s, &del, key, command_replica(s, key, 2));
+    for (unsigned i = 0; i < down; i++)
+        node_start(s, command_replica(s, key, i));
     sim_run_until(s, s->now + MS(200));
     must_run(s, &ask, key, (unsigned)rand_below(&s->rand, s->nodes));
     if (command_seen(s, &ask, NULL).value != 0)

@@ -505,6 +505,7 @@ void worker_start(struct sim *s, unsigned node, unsigned worker)
     w->handoff =
         handoff_init(memory_for(&w->handoff_memory, handoff_bytes), &handoff_conf, &handoff_host);
     coord_set_view(w->coord, &s->node[node].view, &s->node[node].index);
+    coord_set_stale_until(w->coord, s->now + SEC(3));
     handoff_set_view(w->handoff, &s->node[node].view, &s->node[node].index);
     net_worker_back(s, node, worker);
     worker_turn(w);
