@@ -19,6 +19,10 @@ enum {
 
 _Noreturn void journal_fail(const struct journal *j, const char *what, int err)
 {
+    /* Only an open() fails so. The kernel has dropped nothing, so this exit is as harmless as kill -9. */
+    if (err == -ERR_NOFILES)
+        check_panic("journal %s failed: %s (%s); raise the open file limit", what, err_text(err),
+                    j->dir);
     journal_guard_trip(&j->guard);
     check_panic("journal %s failed: %s (%s); check the disk", what, err_text(err), j->dir);
 }

@@ -112,7 +112,8 @@ struct journal_leisure;
 int journal_prepare(struct journal *j, const struct journal_leisure *leisure);
 
 /* A write or sync in the journal directory has failed. Record that (journal_guard.h), so that the next start treats it
- * as a power cut, and abort the process. `what` names the operation. Any thread may call this. */
+ * as a power cut, and abort the process. A lack of descriptors only aborts. `what` names the operation. Any thread may
+ * call this. */
 _Noreturn void journal_fail(const struct journal *j, const char *what, int err);
 
 void journal_stats(const struct journal *j, struct journal_stats *out);
