@@ -7,7 +7,7 @@ import subprocess
 import sys
 import tempfile
 
-from lib import BUILD, Error, Redis, eventually, free_base
+from lib import BUILD, Error, Redis, eventually, free_base, ports_free
 
 FAST = "partitions = 8\nsuspicion_timeout = 1s\nprobe_interval = 200ms\nprobe_timeout = 100ms\nrequest_timeout = 10s\n"
 
@@ -44,6 +44,12 @@ class Node:
         if self.process is not None and self.process.poll() is None:
             self.process.terminate()
             self.process.wait(timeout=60)
+
+    def crash(self):
+        """Kill the supervisor. Its children hold the ports until they notice and exit."""
+        self.process.kill()
+        self.exit_status()
+        eventually(f"the ports of {self.name} are free", lambda: ports_free(self.port - 100, 1))
 
     def exit_status(self):
         return self.process.wait(timeout=60)

@@ -36,8 +36,7 @@ def empty_nodes_that_ran_alone_and_their_clones_form_one_cluster():
     for node in (db1, db2):
         node.start().serves(1)
     db1.stop()
-    db2.process.kill()
-    db2.exit_status()
+    db2.crash()
     shutil.copytree(db1.data, db3.data)
     start_cluster()
     equal(len({node.info()["node_id"] for node in founders}), 3)
@@ -105,8 +104,7 @@ def empty_founders_join_the_one_that_has_data():
     for node in (db1, db3):
         shutil.copytree(db2.data, node.data)
     equal(db2.start().serves(1)("SET", "old", "value"), "OK")
-    db2.process.kill()  # so that only the journal has the key
-    db2.exit_status()
+    db2.crash()  # so that only the journal has the key
     start_cluster()
     equal([node("GET", "old") for node in founders], [b"value"] * 3)
     share_writes("joined")
