@@ -10,6 +10,7 @@ $(BUILD)/load-etcd: load-probe
 	@[ "$$(cat $@ 2>/dev/null)" = $(LOAD_ETCD) ] || echo $(LOAD_ETCD) >$@
 
 $(call objects,tests/load/etcd.c): $(BUILD)/load-etcd
+$(call objects,tests/load/etcd.c): ALL_CPPFLAGS += $(if $(filter yes,$(LOAD_ETCD)),-DLOAD_HAS_NGHTTP2)
 
 $(BUILD)/bench-load: $(LOAD_OBJ) $(LIB)
 	$(if $(V),,@echo "  LD    $@")

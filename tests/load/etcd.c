@@ -1,7 +1,7 @@
 /* etcd's gRPC for the load generator: KV/Put and KV/Range over HTTP/2 without TLS, by nghttp2. */
 #include "load.h"
 
-#if __has_include(<nghttp2/nghttp2.h>)
+#ifdef LOAD_HAS_NGHTTP2 /* scripts/load.mk */
 #include "base/check.h"
 #include "base/varint.h"
 
