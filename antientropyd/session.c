@@ -45,45 +45,11 @@ static void on_worker(void *arg, const struct repair *answer)
     settle(s);
 }
 
-static int ask_settled(struct session *s, enum repair_flush flush);
-
-static void on_settle_again(void *arg)
-{
-    if (ask_settled(arg, 0) != 0)
-        on_worker(arg, NULL);
-}
-
-/* Where the disk is full it may take for ever: that counts as silence. */
-static void on_settled(void *arg, const struct repair *answer)
-{
-    struct session *s = arg;
-
-    if (answer != NULL && answer->u.STATE_DONE.unlogged != 0)
-        loop_arm(s->owner->loop, &s->again, loop_now_us(s->owner->loop) + AGAIN_US, on_settle_again,
-                 s);
-    else
-        on_worker(arg, answer);
-}
-
-/* Is all that has filled the vnode durable? */
-static int ask_settled(struct session *s, enum repair_flush flush)
-{
-    struct repair m = {.kind = REPAIR_STATE,
-                       .u.STATE = {.partition = s->partition, .flush = (uint8_t)flush}};
-
-    return local_ask(s->owner->local, s->partition, &m, on_settled, s);
-}
-
 static int host_ask(void *arg, const struct repair *m)
 {
     struct session *s = arg;
     struct repair copy = *m;
 
-    if (m->kind == REPAIR_STATE) {
-        s->settling = true;
-        round_soon(s->owner);
-        return ask_settled(s, (enum repair_flush)m->u.STATE.flush);
-    }
     return local_ask(s->owner->local, s->partition, &copy, on_worker, s);
 }
 
@@ -167,8 +133,7 @@ static struct session *take_slot(struct antientropyd *a, bool ours)
     struct session *s = NULL;
 
     for (int i = 0; i < SESSIONS; i++) {
-        running += a->sessions[i].state != SESSION_FREE && a->sessions[i].ours == ours &&
-                   !a->sessions[i].settling; /* that is the disk's work alone */
+        running += a->sessions[i].state != SESSION_FREE && a->sessions[i].ours == ours;
         if (a->sessions[i].state == SESSION_FREE && (s == NULL || s->memory == NULL))
             s = &a->sessions[i];
     }
@@ -193,7 +158,7 @@ static struct session *take_slot(struct antientropyd *a, bool ours)
     s->peer = NULL;
     s->began_us = s->heard_us = clock_mono_us();
     s->turn = (struct turn){0};
-    s->settling = s->copies = false;
+    s->copies = false;
     return s;
 }
 
@@ -322,7 +287,7 @@ static void settle(struct session *s)
     change_received(a, s->partition, stats.news_here, bytes);
     /* What may be too much for an overlay, the other replicas would find lacking once more. Where clients write so much
      * that most differences are in flight, they will find some in any case. */
-    if (bytes > LIMIT_OVERLAY / 2 && stats.news_here > stats.in_flight && !s->settling)
+    if (bytes > LIMIT_OVERLAY / 2 && stats.news_here > stats.in_flight)
         write_back(a, s->partition, true);
     if (error == -ERR_FORMAT && s->peer != NULL)
         peer_drop(s->peer);
@@ -427,9 +392,6 @@ static bool is_behind(const struct session *s)
 {
     uint64_t since = s->vnode.dirty_since;
 
-    /* A tree that is being written may have rows that a power cut takes back, and that the journal does not bring. */
-    if (s->vnode.unlogged != 0)
-        return true;
     if (since == 0 || since == REPAIR_DIRTY_REPLAYED)
         return since != 0;
     if (!s->ours && s->open.since != 0 && since + s->open.since <= s->asked_ms)

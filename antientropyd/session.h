@@ -23,9 +23,8 @@ enum session_state {
 struct session {
     struct antientropyd *owner;
     enum session_state state;
-    bool ours;     /* begun here */
-    bool settling; /* what has filled the vnode is written back, and then it ends */
-    bool copies;   /* the worker is asked for its write buffer as well */
+    bool ours;   /* begun here */
+    bool copies; /* the worker is asked for its write buffer as well */
     uint32_t partition;
     uint16_t member; /* of the view when it began */
     struct node_id peer_id;

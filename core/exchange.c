@@ -422,9 +422,6 @@ static uint64_t vnode_of(const struct repair *m, uint32_t *status)
     case REPAIR_DROPPED:
         *status = m->u.DROPPED.status;
         return m->u.DROPPED.vnode;
-    case REPAIR_STATE_DONE:
-        *status = m->u.STATE_DONE.status;
-        return m->u.STATE_DONE.vnode;
     default:
         UNREACHABLE();
     }
@@ -482,7 +479,7 @@ void exchange_stats(const struct exchange *x, struct exchange_stats *out)
 
 bool exchange_waits_for_worker(const struct exchange *x)
 {
-    return (x->state >= XSTATE_LOOKING && x->state <= XSTATE_SETTLING) ||
+    return (x->state >= XSTATE_LOOKING && x->state <= XSTATE_DROPPING_SENT) ||
            (x->state >= XSTATE_SERVE_LOOK && x->state <= XSTATE_SERVE_DROP);
 }
 

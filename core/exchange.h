@@ -23,8 +23,7 @@
  *   CLOSE               tells the responder how it ended
  * Objects move as merges; a request is answered when its objects are durable. Messages of one
  * exchange hold at most EXCHANGE_BATCH bytes of objects (and one object more). An exchange that is cut
- * off leaves nothing behind: the next one finds equal what is equal. What fills the initiator's vnode
- * (REPAIR_FILL) is durable only when that has been written back: it waits for this before CLOSE.
+ * off leaves nothing behind: the next one finds equal what is equal.
  *
  * A row may be older than the tree it was found by (both grow while an exchange runs). That is
  * harmless: everything the side had at `as_of_ms` was compared, in that version or a newer one.
@@ -117,7 +116,7 @@ struct exchange_host {
     int (*send)(void *arg, const struct repair *m);
     /* LOOK, FETCH, MERGE or DROP to the own worker that has the vnode. Encoded before it returns; the
      * answer comes through exchange_answer(), later. An error ends the exchange. `request` is left for
-     * the host to set. Or STATE: the host asks until the vnode is not `unlogged` any more, and that is the answer. */
+     * the host to set. */
     int (*ask)(void *arg, const struct repair *m);
     /* The newest tree. *leaves: 1 << *leaf_bits sums, valid until the next call of the host. 0 or an
      * error, which ends the exchange. */

@@ -35,7 +35,6 @@ enum exchange_state {
     XSTATE_FETCHING,      /* what is to be pushed */
     XSTATE_TAKING_BACK,   /* what came back from a push */
     XSTATE_DROPPING_SENT, /* what the peer calls dead */
-    XSTATE_SETTLING,      /* what has been merged is written back */
     /* Responder, for the peer. */
     XSTATE_SERVING,
     /* Responder, for its worker. */
@@ -88,7 +87,6 @@ struct exchange {
     int error;
     bool led;     /* begun here */
     bool partial; /* something could not be mended */
-    bool filled;  /* the own vnode, with what may not be durable yet */
     enum exchange_clocks clocks;
     struct exchange_stats stats;
 

@@ -407,7 +407,6 @@ static void ask_merge(struct exchange *x, enum exchange_state state)
 {
     bool fills = is_being_filled(x->mine.flags);
 
-    x->filled |= fills;
     exchange_ask(x, state,
                  &(struct repair){.kind = REPAIR_MERGE,
                                   .u.MERGE = {.partition = x->mine.partition,
@@ -724,22 +723,8 @@ static int take_buried(struct exchange *x, const struct repair_BURIED *m)
 
 /* --- the whole --- */
 
-/* The other side may forget what it has given, and this one be believed: now it must not lose anything. */
-static void ask_settled(struct exchange *x)
-{
-    x->filled = false;
-    exchange_ask(x, XSTATE_SETTLING,
-                 &(struct repair){
-                     .kind = REPAIR_STATE,
-                     .u.STATE = {.partition = x->mine.partition, .flush = REPAIR_FLUSH_AWAITED}});
-}
-
 static void finish(struct exchange *x)
 {
-    if (x->filled && !x->partial && !COORD_BUG(AGREED_BEFORE_FLUSHED)) {
-        ask_settled(x);
-        return;
-    }
     exchange_send(
         x, &(struct repair){.kind = REPAIR_CLOSE,
                             .u.CLOSE = {.exchange = x->number, .agreed = x->partial ? 0 : 1}});
@@ -838,9 +823,6 @@ void exchange_lead_answer(struct exchange *x, const struct repair *m)
             ask_merge(x, XSTATE_TAKING_BACK);
         else
             go_on(x);
-        break;
-    case XSTATE_SETTLING:
-        finish(x);
         break;
     default:
         UNREACHABLE();

@@ -14,8 +14,7 @@
 
 enum repair_flags {
     REPAIR_WANT_WHOLE = 1, /* send back what holds more than was sent */
-    /* Of a MERGE: the vnode is being filled. MERGED does not mean that they are durable: that they are when STATE_DONE
-     * says that it is not `unlogged`. */
+    /* Of a MERGE: the vnode is being filled, so its worker defers syncs that no client waits for. */
     REPAIR_FILL = 2
 };
 

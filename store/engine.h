@@ -71,11 +71,6 @@ struct store {
     struct store_stats stats;
     struct bucket_reader reader; /* scratch */
     struct buf nothing;          /* scratch: a row to be removed */
-    /* store_set_refilling(): */
-    bool refilling;
-    struct position absent; /* store_get() has not found it, and nothing has been put since */
-    uint64_t shown_lsn;
-    bool *logged; /* by partition: may the journal have records from before its vnode was opened? */
 };
 
 /* The open vnode of a partition, or NULL. */
@@ -92,8 +87,8 @@ void engine_fini(struct store *s);
 /* Put a vnode into the table, opening it. As store_vnode_open(). */
 int engine_open_vnode(struct store *s, uint32_t partition, bool create);
 
-/* What a buffer has of a key; it gets into the journal first, should it not be there. As store_get(). */
-int engine_show(struct store *s, struct vnode *v, const struct wbuf_entry *e, struct slice *out);
+/* What a buffer has of a key. As store_get(). */
+int engine_show(const struct wbuf_entry *e, struct slice *out);
 
 /* Insert into the live buffer of a vnode and note that it stands for this LSN. */
 int engine_buffer_object(struct vnode *v, const struct position *pos, struct slice object);

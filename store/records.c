@@ -79,25 +79,10 @@ void engine_reset_readers(struct store *s)
     }
 }
 
-static int put_logged(struct store *s, struct vnode *v, const struct position *pos,
-                      struct slice object, bool shrinks, uint64_t *lsn);
-
-int engine_show(struct store *s, struct vnode *v, const struct wbuf_entry *e, struct slice *out)
+int engine_show(const struct wbuf_entry *e, struct slice *out)
 {
-    int err = 0;
-
-    /* It goes to the live buffer, over itself if it is there: its bytes stay where they are. */
     *out = slice_of(e->data, e->len);
-    if (e->unlogged)
-        err = put_logged(s, v, &e->pos, *out, false, &s->shown_lsn);
-    if (err != 0)
-        return err;
     return bucket_is_void(*out, slice_of(e->data + e->key_at, e->key_len)) ? -ERR_NOTFOUND : 0;
-}
-
-uint64_t store_shown(const struct store *s)
-{
-    return s->shown_lsn;
 }
 
 int store_get(struct store *s, uint32_t partition, const struct position *pos, struct slice key,
@@ -114,13 +99,11 @@ int store_get(struct store *s, uint32_t partition, const struct position *pos, s
     if (e == NULL)
         e = wbuf_find(&v->frozen, pos, key);
     if (e != NULL)
-        return engine_show(s, v, e, out);
+        return engine_show(e, out);
     if (v->ruined)
         return -ERR_CORRUPT;
     engine_note_reader(s, v);
     err = lmdb_reader_get(v->env, LMDB_DATA, slice_of(pos->b, sizeof pos->b), &bucket);
-    if (err == -ERR_NOTFOUND)
-        s->absent = *pos;
     if (err != 0)
         return engine_read_failed(s, v, err);
     err = bucket_find(bucket, key, &s->reader);
@@ -203,72 +186,23 @@ bool store_vnode_has_room(struct store *s, uint32_t partition)
     return store_has_room(s) && (v == NULL || !room_partition_is_full(s, v));
 }
 
-/* Into the live buffer. */
-static int take(struct store *s, struct vnode *v, const struct position *pos, struct slice object,
-                bool shrinks)
-{
-    int err = admit(s, v, object.len + sizeof *pos, shrinks);
-
-    if (err == 0)
-        err = engine_buffer_object(v, pos, object);
-    if (err == 0)
-        s->absent = (struct position){{0}};
-    return err;
-}
-
-static int put_logged(struct store *s, struct vnode *v, const struct position *pos,
-                      struct slice object, bool shrinks, uint64_t *lsn)
-{
-    int err = take(s, v, pos, object, shrinks);
-
-    if (err != 0)
-        return err;
-    *lsn = journal_append(s->journal, JOURNAL_PUT, v->partition, slice_of(pos->b, sizeof pos->b),
-                          object, (struct slice){0});
-    engine_note_write(s, v, *lsn);
-    return 0;
-}
-
-/* A replay must not put an older record over what has come without one, so there may be none of its key. And what has
- * come so is all frozen at once, so that one flush tells that it is safe. */
-static bool needs_no_record(const struct store *s, const struct vnode *v,
-                            const struct position *pos)
-{
-    return s->refilling && v->fresh && !v->busy && v->frozen_lsn == 0 &&
-           position_compare(&s->absent, pos) == 0;
-}
-
-static int put_unlogged(struct store *s, struct vnode *v, const struct position *pos,
-                        struct slice object, bool shrinks)
-{
-    struct slice key;
-    int err = take(s, v, pos, object, shrinks);
-
-    if (err != 0)
-        return err;
-    object_peek_key(object, &key);
-    wbuf_find(&v->live, pos, key)->unlogged = 1;
-    v->unlogged = true;
-    engine_note_write(s, v, v->listed ? 0 : journal_next_lsn(s->journal));
-    return 0;
-}
-
 int store_put(struct store *s, uint32_t partition, const struct position *pos, struct slice object,
               bool shrinks, uint64_t *lsn)
 {
     struct vnode *v = engine_vnode(s, partition);
+    int err;
 
     if (v == NULL)
         return -ERR_NOTFOUND;
-    if (!needs_no_record(s, v, pos))
-        return put_logged(s, v, pos, object, shrinks, lsn);
-    *lsn = 0;
-    return put_unlogged(s, v, pos, object, shrinks);
-}
-
-void store_set_refilling(struct store *s, bool refilling)
-{
-    s->refilling = refilling;
+    err = admit(s, v, object.len + sizeof *pos, shrinks);
+    if (err == 0)
+        err = engine_buffer_object(v, pos, object);
+    if (err != 0)
+        return err;
+    *lsn = journal_append(s->journal, JOURNAL_PUT, partition, slice_of(pos->b, sizeof pos->b),
+                          object, (struct slice){0});
+    engine_note_write(s, v, *lsn);
+    return 0;
 }
 
 static int put_hint(struct store *s, uint32_t partition, const uint8_t target[16],

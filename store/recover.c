@@ -101,7 +101,6 @@ static int apply(void *arg, const struct journal_record *record, struct slice pa
         return 0;
     if (record->partition >= s->partitions)
         return -ERR_INVAL;
-    s->logged[record->partition] = true;
     if (s->vnodes[record->partition] == NULL) {
         err = vnode_find(s->data_dir, record->partition);
         if (err == 0)

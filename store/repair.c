@@ -23,7 +23,6 @@ int store_vnode_state(const struct store *s, uint32_t partition, struct store_vn
         .id = v->id,
         .generation = s->first_generation + v->writes,
         .flushing = v->asked || s->asked.has[partition],
-        .unlogged = v->unlogged,
         .last_write_ms = v->last_write_ms,
         .late_ms = v->late_ms,
         .root = v->root,
@@ -54,7 +53,7 @@ int store_buffered(const struct store *s, uint32_t partition, struct buf *out, u
 
     if (v == NULL)
         return -ERR_NOTFOUND;
-    if (v->live.data_bytes > LIMIT_OVERLAY || v->frozen.count > 0 || v->unlogged || v->renewing)
+    if (v->live.data_bytes > LIMIT_OVERLAY || v->frozen.count > 0 || v->renewing)
         return -ERR_AGAIN;
     while (err == 0 && (e = wbuf_next(&v->live, &cursor)) != NULL)
         err = bucket_is_void(slice_of(e->data, e->len), slice_of(e->data + e->key_at, e->key_len))
@@ -129,10 +128,6 @@ int store_set_standing(struct store *s, uint32_t partition, uint64_t id, uint8_t
         return -ERR_STALE;
     if (v->standing == standing && !v->busy)
         return 0;
-    if (standing == STANDING_WHOLE && v->unlogged)
-        return -ERR_AGAIN;
-    if (standing == STANDING_WHOLE)
-        v->fresh = false; /* nothing comes without the journal from now on */
     begin_mark(v);
     v->mark_standing = standing;
     if (standing != STANDING_WHOLE) /* at once: it is not to be believed */
@@ -207,11 +202,8 @@ int store_set_horizon(struct store *s, uint32_t partition, uint64_t id, uint64_t
 int store_remove(struct store *s, uint32_t partition, const struct position *pos, struct slice key,
                  uint64_t *lsn)
 {
-    struct vnode *v = engine_vnode(s, partition);
     int err;
 
-    if (v != NULL)
-        v->fresh = false; /* the journal may have records of the key */
     /* The key may lie in what the next write changes. */
     buf_clear(&s->nothing);
     err = bucket_void(key, &s->nothing);

@@ -412,7 +412,7 @@ int store_get_at(struct store *s, uint32_t partition, const struct position *pos
     if (e == NULL)
         e = wbuf_find_at(&v->frozen, pos);
     if (e != NULL)
-        return engine_show(s, v, e, out);
+        return engine_show(e, out);
     if (v->ruined)
         return -ERR_CORRUPT;
     engine_note_reader(s, v);

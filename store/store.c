@@ -82,9 +82,8 @@ int engine_init(struct store *s, const struct store_conf *conf)
     s->vnodes = calloc(s->partitions, sizeof *s->vnodes);
     s->asked.partition = calloc(s->partitions, sizeof *s->asked.partition);
     s->asked.has = calloc(s->partitions, sizeof *s->asked.has);
-    s->logged = calloc(s->partitions, sizeof *s->logged);
     if (s->vnodes == NULL || s->asked.partition == NULL || s->asked.has == NULL ||
-        s->logged == NULL || commits_open(&s->vnode_conf.commits, s->partitions) != 0)
+        commits_open(&s->vnode_conf.commits, s->partitions) != 0)
         return -ERR_NOMEM;
     file_path(path, "%s/vnodes", s->data_dir);
     err = file_make_dir(path);
@@ -108,7 +107,6 @@ void engine_fini(struct store *s)
     free(s->vnodes);
     free(s->asked.partition);
     free(s->asked.has);
-    free(s->logged);
     commits_close(s->vnode_conf.commits);
     buf_free(&s->nothing);
     wbuf_pool_clear(&s->pool);
@@ -269,7 +267,6 @@ int engine_open_vnode(struct store *s, uint32_t partition, bool create)
         return err;
     s->stats.quarantined_vnodes += found.quarantined;
     s->stats.new_vnode_ids += found.lost || found.quarantined || found.renewed;
-    v->fresh = v->standing != STANDING_WHOLE && !s->logged[partition];
     s->vnodes[partition] = v;
     s->open_count++;
     return 0;
@@ -323,7 +320,6 @@ int store_vnode_drop(struct store *s, uint32_t partition)
         return err;
     commits_forget(s->vnode_conf.commits, partition, v->id);
     journal_append(s->journal, JOURNAL_DROP, partition, none, none, none);
-    s->logged[partition] = true;
     engine_reset_readers(s);
     engine_drop_live(s, v);
     s->vnodes[partition] = NULL;

@@ -104,8 +104,7 @@ int store_witness_dot(struct store *s, uint32_t partition, struct dot seen);
 /* The stored object of a key (encoded, see core/object.h). *out stays valid until the next call on
  * this store. -ERR_NOTFOUND; -ERR_CORRUPT if the record failed its checksum (the vnode has then
  * reported itself and is taking a new id: until store_next_dot() stops saying -ERR_BUSY). The
- * record is removed, so that a later get says -ERR_NOTFOUND. The record's key is compared in full. -ERR_BUSY and
- * -ERR_DISKFULL: it has to be written to the journal first, which cannot be done (store_set_refilling()). */
+ * record is removed, so that a later get says -ERR_NOTFOUND. The record's key is compared in full. */
 int store_get(struct store *s, uint32_t partition, const struct position *pos, struct slice key,
               struct slice *out);
 
@@ -118,9 +117,6 @@ void store_prefetch(const struct store *s, const struct slice *keys, uint32_t co
  * is the object of one of them. */
 int store_get_at(struct store *s, uint32_t partition, const struct position *pos,
                  struct slice *out);
-
-/* All that store_get() and store_get_at() have shown, and that came with *lsn 0, is durable from this LSN on. */
-uint64_t store_shown(const struct store *s);
 
 /* Does store_put() take whatever comes? If not, the disk is full, and vnodes may lack what they were sent. */
 bool store_has_room(struct store *s);
@@ -198,15 +194,13 @@ struct store_vnode_state {
     uint64_t buffered_keys, buffered_bytes; /* and what is not in it yet, hints included */
     uint8_t standing;                       /* enum standing */
     bool flushing; /* what was buffered when store_flush() was called is not all in the tree */
-    /* Of what came while store_set_refilling() was on, not all has been written back. */
-    bool unlogged;
 };
 /* -ERR_NOTFOUND if the vnode is not open. */
 int store_vnode_state(const struct store *s, uint32_t partition, struct store_vnode_state *out);
 
 /* Append all objects of a vnode that are not in its file yet, in no order (store/overlay.h); they are durable from *lsn
- * on. -ERR_AGAIN: they have to be written back to be seen, for they are more than LIMIT_OVERLAY, on their way there, not
- * in the journal, or rows have been removed; -ERR_NOTFOUND, -ERR_NOMEM. What was appended has no meaning then. */
+ * on. -ERR_AGAIN: they have to be written back to be seen, for they are more than LIMIT_OVERLAY, on their way there,
+ * or rows have been removed; -ERR_NOTFOUND, -ERR_NOMEM. What was appended has no meaning then. */
 int store_buffered(const struct store *s, uint32_t partition, struct buf *out, uint64_t *lsn);
 
 /* Standing and horizon alone; a vnode that is not open has nothing. */
@@ -243,7 +237,7 @@ void store_forget_horizons(struct store *s);
 
 /* Set the standing, or raise the horizon, of the vnode with this id. More belief holds when it is
  * durable, soon (should the vnode take a new id before, it does not); less holds at once. -ERR_NOTFOUND; -ERR_STALE: it
- * has another id; -ERR_AGAIN: it cannot be whole while it is `unlogged`. */
+ * has another id. */
 int store_set_standing(struct store *s, uint32_t partition, uint64_t id, uint8_t standing);
 /* Horizon 0: it is forgotten, at once. Likewise -ERR_STALE if something has come late since late_ms was told: until the
  * next time nothing is purged then. late_ms 0: the horizon was learned from another replica; that says what is dead,
@@ -256,17 +250,6 @@ void store_note_late(struct store *s, uint32_t partition);
 /* Write the buffers of a vnode back without waiting for their age, after those that were asked for before. If that is
  * awaited, the flush thread competes for the CPU meanwhile. */
 void store_flush(struct store *s, uint32_t partition, bool awaited);
-
-/* Is what is put from now on brought by other replicas, who would bring it again? A vnode that is not whole is filled so,
- * and what is new to it needs no journal: *lsn is 0. Should this process die, the vnode is not whole at the next start
- * either, has what was written back, and is compared again. Three rules make that safe:
- * - The vnode is `unlogged` until all of it has been written back. It cannot be called whole before, and its
- *   antientropyd agrees with nobody, who might then forget what this vnode has (core/exchange.h).
- * - What anybody looks at meanwhile gets into the journal first, for it may be acknowledged as known (store_shown()).
- * - It is done for keys only that the journal has no record of, or a replay would put older objects over them. The store
- *   sees to that: a vnode in which something may have been removed, or replayed, gets all by way of the journal.
- * Off at first. */
-void store_set_refilling(struct store *s, bool refilling);
 
 /* Remove the row of a key for good. As store_put(). */
 int store_remove(struct store *s, uint32_t partition, const struct position *pos, struct slice key,

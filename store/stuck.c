@@ -44,8 +44,7 @@ void stuck_join(struct store *s, struct vnode *v)
     if (join_buffer(&v->frozen, &v->live) == 0 &&
         join_buffer(&v->hints_frozen, &v->hints_live) == 0)
         engine_drop_live(s, v);
-    if (!v->unlogged) /* an entry would forget that it is */
-        shrink(&v->frozen);
+    shrink(&v->frozen);
     s->flushing_bytes += v->frozen.bytes + v->hints_frozen.bytes;
 }
 

@@ -125,8 +125,6 @@ struct vnode {
     bool awaited;          /* ... and somebody for that */
     bool replayed;         /* its buffers hold what was written in an earlier run */
     bool recovered;        /* recovery has flushed something into it */
-    bool fresh;            /* not whole, and the journal has no record of any key that it lacks */
-    bool unlogged;         /* its buffers hold what the journal does not have */
     bool at_map_size;      /* its last write was refused because of storage.map_size */
     uint64_t retry_us;     /* after a full disk: not before this */
     struct vnode_work work;

@@ -248,7 +248,6 @@ int wbuf_put(struct wbuf *b, const struct position *pos, struct slice data, uint
     e->len = (uint32_t)data.len;
     e->key_at = key_at;
     e->key_len = key_len & INT32_MAX;
-    e->unlogged = 0;
     return 0;
 }
 

@@ -17,8 +17,7 @@ struct wbuf_entry {
     uint32_t len;      /* bytes of data */
     uint32_t capacity; /* bytes that data has room for; above WBUF_BIG it is an own allocation */
     uint32_t key_at;   /* where in data the key is */
-    uint32_t key_len : 31; /* ... and how long */
-    uint32_t unlogged : 1; /* the journal has no record of it: store_set_refilling() */
+    uint32_t key_len;  /* ... and how long */
     uint8_t *data;
 };
 
@@ -56,7 +55,7 @@ struct wbuf_entry *wbuf_find_at(const struct wbuf *b, const struct position *pos
 void wbuf_prefetch_slot(const struct wbuf *b, const struct position *pos);
 bool wbuf_prefetch_entry(const struct wbuf *b, const struct position *pos);
 
-/* Insert or replace. `data` is copied; the key lies in it at key_at. Counts as logged. -ERR_NOMEM (unchanged). */
+/* Insert or replace. `data` is copied; the key lies in it at key_at. -ERR_NOMEM (unchanged). */
 int wbuf_put(struct wbuf *b, const struct position *pos, struct slice data, uint32_t key_at,
              uint32_t key_len);
 

@@ -202,7 +202,6 @@ void engine_collect(struct store *s, struct vnode *v)
         wbuf_clear(&v->hints_frozen);
         v->frozen_since_us = 0;
         v->asked = v->awaited = false;
-        v->unlogged = false; /* none has come since they were frozen */
         v->retry_us = 0;
         s->stats.flushes++;
     } else if (v->frozen_lsn == 0) {
@@ -219,7 +218,6 @@ void engine_collect(struct store *s, struct vnode *v)
     if (w->renewed) {
         v->id = w->meta.id;
         v->next_n = 1;
-        v->fresh = false; /* rows may have been removed */
         v->renewing = (v->want & VNODE_RENEW) != 0;
         s->stats.new_vnode_ids++;
     }

@@ -42,14 +42,6 @@ static int open_vnode(struct worker *w, uint32_t partition, bool create)
     return store_vnode_id(w->store, partition) != 0 ? 0 : vnode_host_open(w, partition, create);
 }
 
-static void raise_to_shown(const struct worker *w, uint64_t *lsn)
-{
-    uint64_t shown = store_shown(w->store);
-
-    if (shown > *lsn)
-        *lsn = shown;
-}
-
 static int host_load(void *arg, uint32_t partition, const struct position *pos, struct slice key,
                      struct slice *object, uint64_t *lsn)
 {
@@ -58,7 +50,7 @@ static int host_load(void *arg, uint32_t partition, const struct position *pos, 
 
     if (rc == 0)
         rc = store_get(w->store, partition, pos, key, object);
-    raise_to_shown(w, lsn);
+    (void)lsn;
     return rc;
 }
 
@@ -162,7 +154,7 @@ static int host_load_at(void *arg, uint32_t partition, const struct position *po
 
     if (rc == 0)
         rc = store_get_at(w->store, partition, pos, object);
-    raise_to_shown(w, lsn);
+    (void)lsn;
     return rc;
 }
 

@@ -135,8 +135,7 @@ static void tell_state(struct worker *w, const struct repair_STATE *m, struct re
                                                .root = s.root,
                                                .keys = s.keys,
                                                .tombstones = s.tombstones,
-                                               .full = !store_has_room(w->store),
-                                               .unlogged = s.unlogged}};
+                                               .full = !store_has_room(w->store)}};
     if (rc == 0 && m->flush != 0)
         store_flush(w->store, m->partition, m->flush == REPAIR_FLUSH_AWAITED);
     if (rc == 0)
@@ -208,9 +207,7 @@ static void carry_out(struct repair_host *h, const struct repair *m, struct repa
     if (fills)
         w->filled_us = w->engine.now_us;
     store_set_patient(w->store, true);
-    store_set_refilling(w->store, fills);
     coord_repair(w->coord, m, &h->scratch, answer, lsn, w->engine.now_us, w->engine.wall_ms);
-    store_set_refilling(w->store, false);
     store_set_patient(w->store, false);
     struct store_vnode_state s;
 

@@ -81,7 +81,7 @@ static void new_identity(struct sim *s, struct vnode *v)
     while (v->id == 0);
     v->next = 1;
     v->reserved = s->block;
-    v->reserving = v->fresh = false;
+    v->reserving = false;
     if (COORD_BUG(HORIZON_SURVIVES) && v->horizon_ms != 0)
         return;
     v->standing = STANDING_MISSING;
@@ -110,7 +110,6 @@ void disk_vnode_create(struct sim *s, unsigned node, unsigned partition)
     new_identity(s, v);
     if (disk_is_fresh(s, node, partition))
         v->standing = STANDING_WHOLE;
-    v->fresh = v->standing != STANDING_WHOLE;
     v->whole_us = s->now;
     d->used[partition] = true;
     v->stamp_ms = node_wall_ms(s, node);
@@ -138,19 +137,6 @@ static uint64_t append(struct worker *w, struct op op)
     }
     j->ops[j->count++] = op;
     return j->first_lsn + j->count - 1;
-}
-
-/* What somebody is told of must not be lost. */
-static void log_shown(struct worker *w, unsigned key)
-{
-    struct disk *d = disk_of(w);
-    struct blob *b = d->live.object[key];
-
-    if (d->unlogged[key] != UNLOGGED || COORD_BUG(SHOWN_WITHOUT_JOURNAL))
-        return;
-    d->unlogged[key] = LOGGED_SINCE;
-    b->refs++;
-    w->shown = append(w, (struct op){.kind = OP_PUT, .key = (uint16_t)key, .object = b});
 }
 
 int disk_load(struct worker *w, unsigned key, struct slice *object)
@@ -187,7 +173,6 @@ int disk_load(struct worker *w, unsigned key, struct slice *object)
         }
         return -ERR_CORRUPT;
     }
-    log_shown(w, key);
     w->lent = blob_make(slice_of(live->object[key]->bytes, live->object[key]->len));
     *object = slice_of(w->lent->bytes, w->lent->len);
     return 0;
@@ -234,18 +219,8 @@ int disk_store(struct worker *w, unsigned key, struct slice object, uint64_t *ls
     d->stored_us[key] = w->sim->now;
     if (d->live.damaged[key] != SOUND)
         d->mended_us[key] = w->sim->now;
-    const struct vnode *v = &d->vnode[w->sim->key[key].partition];
-
-    if (w->sim->refilling && v->fresh && v->standing != STANDING_WHOLE && old == NULL)
-        d->unlogged[key] = UNLOGGED;
-    else if (d->unlogged[key] == UNLOGGED)
-        d->unlogged[key] = LOGGED_SINCE;
     apply(&d->live, &op);
-    *lsn = 0;
-    if (d->unlogged[key] == UNLOGGED)
-        disk_blob_drop(b);
-    else
-        *lsn = append(w, op);
+    *lsn = append(w, op);
     return 0;
 }
 
@@ -260,8 +235,6 @@ int disk_drop(struct worker *w, unsigned key, uint64_t *lsn)
     if (d->dirty_ms[key] == 0)
         d->dirty_ms[key] = node_wall_ms(w->sim, w->node);
     apply(&d->live, &op);
-    d->unlogged[key] = LOGGED;
-    d->vnode[w->sim->key[key].partition].fresh = false;
     *lsn = append(w, op);
     return 0;
 }
@@ -281,7 +254,6 @@ void disk_vnode_drop(struct sim *s, unsigned node, unsigned partition)
         blob_set(&d->live.given[k], NULL);
         blob_set(&d->durable.given[k], NULL);
         d->dirty_ms[k] = 0;
-        d->unlogged[k] = LOGGED;
         d->live.damaged[k] = d->durable.damaged[k] = SOUND;
     }
     memset(&d->vnode[partition], 0, sizeof d->vnode[partition]);
@@ -294,22 +266,10 @@ void disk_flush(struct sim *s, unsigned node, unsigned partition)
     FOR_ROWS (s, partition, k) {
         if (d->live.damaged[k] == DAMAGED)
             continue;
-        if (d->unlogged[k] == UNLOGGED)
-            blob_set(&d->durable.object[k], d->live.object[k]);
-        if (d->live.object[k] == d->durable.object[k])
-            d->unlogged[k] = LOGGED;
         blob_set(&d->flushed[k], d->live.damaged[k] == SOUND ? d->durable.object[k] : NULL);
         if (d->live.object[k] == d->durable.object[k])
             d->dirty_ms[k] = 0;
     }
-}
-
-bool disk_unlogged(const struct sim *s, unsigned node, unsigned partition)
-{
-    FOR_ROWS (s, partition, k)
-        if (s->node[node].disk.unlogged[k] != LOGGED)
-            return true;
-    return false;
 }
 
 int disk_hint(struct worker *w, enum op_kind kind, unsigned key, unsigned target, uint64_t *lsn)
@@ -470,13 +430,11 @@ bool disk_crashed(struct worker *w, bool power)
     j->first_lsn += j->count;
     j->count = 0;
     j->syncing = j->next_us = 0;
-    w->shown = 0;
     poison(w);
     for (unsigned k = 0; k < w->sim->rows; k++) {
         if (!owns(w, k))
             continue;
         blob_set(&d->live.object[k], d->durable.object[k]);
-        d->unlogged[k] = LOGGED;
         d->live.damaged[k] = d->durable.damaged[k];
         blob_set(&d->live.given[k], d->durable.given[k]);
         for (unsigned n = 0; k < w->sim->keys && n < SIM_NODES; n++)
@@ -497,7 +455,7 @@ void disk_started(struct worker *w)
         if (COORD_BUG(DOT_REUSED))
             v->reserved -= s->block;
         v->late_ms = node_wall_ms(s, w->node);
-        v->purges = v->fresh = false;
+        v->purges = false;
         v->next = v->reserved + 1;
         v->reserved += s->block;
         v->reserving = false;
@@ -604,7 +562,6 @@ void disk_forget(struct sim *s, unsigned node, unsigned key)
     blob_set(&d->live.object[key], NULL);
     blob_set(&d->durable.object[key], NULL);
     blob_set(&d->flushed[key], NULL);
-    d->unlogged[key] = LOGGED;
     new_identity(s, &d->vnode[s->key[key].partition]);
 }
 

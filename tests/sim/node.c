@@ -87,15 +87,6 @@ static bool host_answers(void *arg, uint16_t member, uint16_t worker)
     return net_answers(arg, member, worker);
 }
 
-static int load_shown(struct worker *w, unsigned key, struct slice *object, uint64_t *lsn)
-{
-    int rc = disk_load(w, key, object);
-
-    if (w->shown > *lsn)
-        *lsn = w->shown;
-    return rc;
-}
-
 static int host_load(void *arg, uint32_t partition, const struct position *pos, struct slice key,
                      struct slice *object, uint64_t *lsn)
 {
@@ -105,7 +96,8 @@ static int host_load(void *arg, uint32_t partition, const struct position *pos, 
     if (k == NO_ROW)
         k = disk_add_row(w->sim, key);
     ASSERT(partition == w->sim->key[k].partition && slice_equal(key, w->sim->key[k].slice));
-    return load_shown(w, k, object, lsn);
+    (void)lsn;
+    return disk_load(w, k, object);
 }
 
 static int host_store(void *arg, uint32_t partition, const struct position *pos,
@@ -126,7 +118,8 @@ static int host_load_at(void *arg, uint32_t partition, const struct position *po
     unsigned k = disk_row_at(w->sim, pos);
 
     (void)partition;
-    return k != NO_ROW ? load_shown(w, k, object, lsn) : -ERR_NOTFOUND;
+    (void)lsn;
+    return k != NO_ROW ? disk_load(w, k, object) : -ERR_NOTFOUND;
 }
 
 static int host_drop(void *arg, uint32_t partition, const struct position *pos, struct slice key,

@@ -188,26 +188,6 @@ static void hold(struct worker *w, uint64_t serial, uint64_t lsn, const struct r
     sim_fail(w->sim, "more answers to anti-entropy are waited for than there can be");
 }
 
-static void ask_arrives(struct sim *s, const struct event *e);
-
-/* The answer comes when the vnode has been written back, which takes its time. */
-static void settle_vnode(struct worker *w, const struct run *run, struct asking *a)
-{
-    struct sim *s = w->sim;
-    struct repair answer = {.kind = REPAIR_STATE_DONE};
-
-    if (disk_unlogged(s, w->node, run->partition)) {
-        if (sim_percent(s, 50))
-            disk_flush(s, w->node, run->partition);
-        sim_after(s, sim_range(s, 50, s->sync_us), ask_arrives, a, 0, 0);
-        return;
-    }
-    answer.u.STATE_DONE.vnode = s->node[w->node].disk.vnode[run->partition].id;
-    answer_later(a->owner, a->serial, letter_make(&answer));
-    free(a->letter);
-    free(a);
-}
-
 /* A request reaches the worker. */
 static void ask_arrives(struct sim *s, const struct event *e)
 {
@@ -232,14 +212,9 @@ static void ask_arrives(struct sim *s, const struct event *e)
         free(a);
         return;
     }
-    if (a->letter->m.kind == REPAIR_STATE) {
-        settle_vnode(w, run, a);
-        return;
-    }
     s->merging = a->letter->m.kind == REPAIR_MERGE;
-    s->refilling = s->merging && (a->letter->m.u.MERGE.flags & REPAIR_FILL) != 0;
     coord_repair(w->coord, &a->letter->m, &out, &answer, &lsn, s->now, node_wall_ms(s, r->node));
-    s->merging = s->refilling = false;
+    s->merging = false;
     if (COORD_BUG(NO_SECOND_LOOK) && answer.kind == REPAIR_LOOKED)
         repair_look_at_tree(s, r->node, &a->letter->m.u.LOOK, &answer.u.LOOKED, &out);
     set_vnode(&answer, s->node[r->node].disk.vnode[run->partition].id);
@@ -498,7 +473,7 @@ static void care_for_primary(struct repairer *r, unsigned partition)
     const struct ring_walk *walk = &node->index.walk[partition];
     struct horizon *h = agreements(r, partition);
     v->stamp_ms = node_wall_ms(s, r->node);
-    if (v->standing != STANDING_WHOLE && !disk_unlogged(s, r->node, partition) &&
+    if (v->standing != STANDING_WHOLE &&
         horizon_complete(&r->taken[partition], &node->view, walk, r->heard_ms[partition], false)) {
         v->standing = STANDING_WHOLE;
         v->whole_us = s->now;

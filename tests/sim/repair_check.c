@@ -191,7 +191,7 @@ void check_merged(struct sim *s, unsigned node, const struct run *run, const str
         ASSERT(object_open(&opened, slice_of(b->bytes, len)) == 0);
         while (!slice_equal(opened.key, s->key[k].slice))
             k++;
-        if (k < s->keys && took.data[i] <= REPAIR_TOOK_SAME && (m->flags & REPAIR_FILL) == 0 &&
+        if (k < s->keys && took.data[i] <= REPAIR_TOOK_SAME &&
             s->node[node].disk.vnode[s->key[k].partition].id != 0 && !holds(s, node, k, b))
             sim_fail(s, "%s: node %u says that it has what anti-entropy brought, and has not",
                      s->key[k].name, node);

@@ -108,7 +108,6 @@ struct vnode {
     bool reserving;
     uint8_t standing; /* enum standing; with the next ones durable */
     uint64_t horizon_ms;
-    bool fresh;          /* made in this run and not whole: what fills it needs no journal */
     uint64_t late_ms;    /* not durable: when something last came late */
     bool purges;         /* nothing has since the horizon last moved */
     uint64_t stamp_ms;   /* wall time when it was last in touch */
@@ -118,9 +117,6 @@ struct vnode {
 };
 
 enum damage { SOUND, DAMAGED, DAMAGE_TOLD };
-
-/* Did the live object come without the journal? A crash takes it until it is flushed, or has got there all the same. */
-enum unlogged { LOGGED, UNLOGGED, LOGGED_SINCE };
 
 /* What is on disk, or as a worker sees it. */
 struct image {
@@ -133,7 +129,6 @@ struct image {
 struct disk {
     struct image live, durable;
     struct blob *flushed[SIM_ROWS]; /* what trees are made of */
-    uint8_t unlogged[SIM_ROWS];     /* enum unlogged */
     uint64_t stored_us[SIM_ROWS];   /* when the record was last written */
     uint64_t mended_us[SIM_ROWS];   /* when a damaged record last went, or was written anew */
     uint64_t dirty_ms[SIM_ROWS];    /* wall time of the first write that is not flushed; 0: none */
@@ -187,10 +182,8 @@ void disk_vnode_create(struct sim *s, unsigned node, unsigned partition);
 bool disk_is_fresh(const struct sim *s, unsigned node, unsigned partition);
 /* The vnode goes with all that it has; nothing of it may be on its way to the disk. */
 void disk_vnode_drop(struct sim *s, unsigned node, unsigned partition);
-/* What is durable is written back, and what came without the journal. */
+/* What is durable is written back. */
 void disk_flush(struct sim *s, unsigned node, unsigned partition);
-/* Is there anything of the latter? */
-bool disk_unlogged(const struct sim *s, unsigned node, unsigned partition);
 int disk_hint(struct worker *w, enum op_kind kind, unsigned key, unsigned target, uint64_t *lsn);
 int disk_next_dot(struct worker *w, unsigned partition, struct dot *out);
 int disk_witness(struct worker *w, unsigned partition, struct dot seen);
@@ -229,7 +222,6 @@ struct worker {
     bool tail_lost;     /* by a power cut; its vnodes need new ids */
     struct blob *lent;  /* what the last load lent out */
     uint64_t durable;   /* LSN */
-    uint64_t shown;     /* what loads have shown is durable from this LSN on */
     uint64_t tick_at;   /* a tick is queued for then; UINT64_MAX: none */
     uint64_t leaves_at; /* since when it finishes what it has, to end in good order; 0: it stays */
     struct held *held;  /* answers to anti-entropy that wait for the disk */
@@ -615,7 +607,6 @@ struct sim {
     uint64_t moved; /* objects, by anti-entropy */
     uint64_t exchanges, agreements;
     bool merging;   /* a worker merges for anti-entropy: its disk may be full */
-    bool refilling; /* ... with REPAIR_FILL */
     bool calm;      /* nothing breaks in this run */
     bool rolling;   /* and in good order one node after the other is stopped and started */
     bool amnesia;   /* disks may be lost, damaged or restored in this run */

@@ -35,7 +35,6 @@ struct kit_side {
     uint32_t flags;
     uint32_t full_at; /* a key that cannot be stored; UINT32_MAX: none */
     bool no_room;     /* but for deletes */
-    bool unlogged;    /* has been filled with what is not durable yet */
     bool ask_waits, broken;
     struct exchange *x;
     struct kit_side *other;
@@ -200,7 +199,6 @@ static int kit_send(void *arg, const struct repair *m)
         return -ERR_CLOSED;
     s->bytes += kit_size(m);
     s->messages++;
-    ASSERT(m->kind != REPAIR_CLOSE || m->u.CLOSE.agreed == 0 || !s->unlogged);
     if (m->kind == REPAIR_LIST)
         s->listed += m->u.LIST.entries.len / REPAIR_ENTRY_BYTES;
     if (m->kind == REPAIR_LISTED)
@@ -391,12 +389,6 @@ static int kit_ask(void *arg, const struct repair *m)
         break;
     case REPAIR_MERGE:
         kit_merge(s, &m->u.MERGE, &answer, &out);
-        s->unlogged |= (m->u.MERGE.flags & REPAIR_FILL) != 0;
-        break;
-    case REPAIR_STATE:
-        s->unlogged = false;
-        answer.kind = REPAIR_STATE_DONE;
-        answer.u.STATE_DONE.vnode = s->vnode;
         break;
     default:
         ASSERT(m->kind == REPAIR_DROP);
