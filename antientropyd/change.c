@@ -1,11 +1,11 @@
 /* How far the replicas that this node takes over or keeps in a ring change have come: whole, and sure. Said in
- * repair.seg, announced by gossipd. The steps are explained in core/ring_change.h. Runs in
+ * repair.seg, announced by gossipd. The steps are explained in core/ring/ring_change.h. Runs in
  * antientropyd. */
 #include "antientropyd/antientropyd.h"
 
 #include "base/clock.h"
 #include "base/log.h"
-#include "core/ring_change.h"
+#include "core/ring/ring_change.h"
 
 /* The list that is being left, and the one that takes its place, whoever of the two reads go to by now. */
 static const struct ring_walk *old_list(const struct antientropyd *a, uint32_t p)

@@ -3,8 +3,8 @@
 
 #include "base/err.h"
 #include "base/log.h"
-#include "core/exchange.h"
-#include "core/ring.h"
+#include "core/antientropy/exchange.h"
+#include "core/ring/ring.h"
 #include "ipc/frame.h"
 #include "ipc/msg_codec.h"
 #include "ipc/wire.h"

@@ -1,10 +1,10 @@
-/* What antientropyd asks of the workers of its node, over their Unix sockets (core/repair.def, 50 to
+/* What antientropyd asks of the workers of its node, over their Unix sockets (core/proto/repair.def, 50 to
  * 99). One connection for each worker, made again when it breaks; a worker that is away answers
  * nothing and everybody is told so. Nothing here blocks. */
 #ifndef CLOCKWISE_ANTIENTROPYD_LOCAL_H
 #define CLOCKWISE_ANTIENTROPYD_LOCAL_H
 
-#include "core/repair.h"
+#include "core/proto/repair.h"
 #include "ipc/loop.h"
 
 struct local;

@@ -11,7 +11,7 @@
 #include "base/mac.h"
 #include "base/rand.h"
 #include "base/varint.h"
-#include "core/exchange.h"
+#include "core/antientropy/exchange.h"
 #include "ipc/accept.h"
 #include "ipc/frame.h"
 #include "ipc/msg_codec.h"

@@ -5,9 +5,9 @@
 #ifndef CLOCKWISE_ANTIENTROPYD_PEERS_H
 #define CLOCKWISE_ANTIENTROPYD_PEERS_H
 
+#include "core/proto/repair.h"
 #include "core/protocol.h"
-#include "core/repair.h"
-#include "core/ring.h"
+#include "core/ring/ring.h"
 #include "ipc/loop.h"
 #include "ipc/tls.h"
 

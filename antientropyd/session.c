@@ -1,4 +1,4 @@
-/* Exchanges under way. See session.h. Runs in antientropyd; the rules are in core/exchange.h. */
+/* Exchanges under way. See session.h. Runs in antientropyd; the rules are in core/antientropy/exchange.h. */
 #include "antientropyd/antientropyd.h"
 
 #include "base/check.h"
@@ -400,7 +400,7 @@ static bool is_behind(const struct session *s)
 }
 
 /* Of two replicas the one that lacks something begins, for only the initiator can tell until when it has what the other
- * had (core/exchange.h). */
+ * had (core/antientropy/exchange.h). */
 static bool is_to_begin(const struct antientropyd *a, const struct repair_OPEN *open,
                         const struct node_id *peer)
 {

@@ -1,5 +1,5 @@
 /* What follows from agreements: that a vnode is whole, that its horizon may rise, that a surplus one may
- * go. And the note of when this node was in touch with others. The rules are in core/horizon.h. Runs in
+ * go. And the note of when this node was in touch with others. The rules are in core/object/horizon.h. Runs in
  * antientropyd. */
 #include "antientropyd/antientropyd.h"
 
@@ -36,7 +36,7 @@ static void ask_whole(struct antientropyd *a, uint32_t p, uint64_t vnode)
     counter_add(a->counters, CTR_repair_made_whole, 1);
 }
 
-/* late: as the worker told it, or 0 (core/repair.def). */
+/* late: as the worker told it, or 0 (core/proto/repair.def). */
 static void ask_horizon(struct antientropyd *a, uint32_t p, uint64_t vnode, uint64_t horizon,
                         uint64_t late)
 {

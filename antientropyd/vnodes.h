@@ -4,8 +4,8 @@
 #ifndef CLOCKWISE_ANTIENTROPYD_VNODES_H
 #define CLOCKWISE_ANTIENTROPYD_VNODES_H
 
-#include "core/horizon.h"
-#include "core/repair.h"
+#include "core/object/horizon.h"
+#include "core/proto/repair.h"
 #include "store/snapshot.h"
 
 /* A peer of a partition: when it is compared with next, and what came of it. */

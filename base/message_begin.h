@@ -1,4 +1,4 @@
-/* Stands first in every list of messages (see core/msg.def): what the includer has not defined becomes
+/* Stands first in every list of messages (see core/proto/msg.def): what the includer has not defined becomes
  * nothing. message_end.h, which stands last, undefines all, so that each use begins anew. No guard. */
 #ifndef MESSAGE
 #define MESSAGE(name, number, text)

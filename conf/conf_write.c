@@ -5,7 +5,7 @@
 #include "base/check.h"
 #include "base/err.h"
 #include "base/log.h"
-#include "core/ring_change.h"
+#include "core/ring/ring_change.h"
 
 #include <errno.h>
 #include <fcntl.h>

@@ -7,7 +7,7 @@
 #define CLOCKWISE_GOSSIPD_ADMIN_HEALTH_H
 
 #include "base/json.h"
-#include "core/availability.h"
+#include "core/coord/availability.h"
 #include "gossipd/admin_report.h"
 #include "gossipd/warnings.h"
 

@@ -1,4 +1,4 @@
-/* What administrators may ask for. The rules are in core/member_change.c; here are the words. Runs in
+/* What administrators may ask for. The rules are in core/member/member_change.c; here are the words. Runs in
  * gossipd. */
 #include "base/err.h"
 #include "base/json.h"

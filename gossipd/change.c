@@ -1,6 +1,6 @@
 /* Changing the ring, seen from this node: what its workers act by and what its replicas have copied is
  * announced; what has been lost is reported; a node that has left goes. The rules are in
- * core/ring_change.h and core/member_change.c. Runs in gossipd. */
+ * core/ring/ring_change.h and core/member/member_change.c. Runs in gossipd. */
 #include "base/clock.h"
 #include "base/err.h"
 #include "base/hash.h"

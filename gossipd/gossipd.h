@@ -3,7 +3,7 @@
 #define CLOCKWISE_GOSSIPD_GOSSIPD_H
 
 #include "conf/conf.h"
-#include "core/member_change.h"
+#include "core/member/member_change.h"
 #include "gossipd/member_log.h"
 #include "gossipd/packet.h"
 #include "gossipd/seeds.h"

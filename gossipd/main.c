@@ -1,5 +1,5 @@
 /* gossipd: membership and the ring view of one node. This file brings the process up and carries
- * datagrams between the network and core/member.h, where all the rules are. */
+ * datagrams between the network and core/member/member.h, where all the rules are. */
 #include "base/check.h"
 #include "base/clock.h"
 #include "base/err.h"

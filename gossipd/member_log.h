@@ -3,7 +3,7 @@
 #define CLOCKWISE_GOSSIPD_MEMBER_LOG_H
 
 #include "base/log.h"
-#include "core/member.h"
+#include "core/member/member.h"
 
 /* The state last logged for each row of the membership. Starts zeroed. */
 struct member_log {

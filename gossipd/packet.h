@@ -9,7 +9,7 @@
  *   36     8    run: incarnation of the sending process; rises with every start
  *   44     8    sequence: rises with every packet of the run
  *   52     16   first half of HMAC-SHA-256 under the cluster secret over everything else
- *   68          messages of core/gossip.def, one after the other
+ *   68          messages of core/proto/gossip.def, one after the other
  *
  * A packet is judged by these bytes alone, before anything in it is parsed: another cluster, a wrong
  * code, an older run, a sequence seen before or too long ago (a replay) end there. An empty secret
@@ -18,8 +18,8 @@
 #define CLOCKWISE_GOSSIPD_PACKET_H
 
 #include "base/buf.h"
-#include "core/gossip.h"
-#include "core/ring.h"
+#include "core/proto/gossip.h"
+#include "core/ring/ring.h"
 
 #define PACKET_HEADER    68
 #define PACKET_SENDERS   1024 /* senders whose sequences are remembered; a power of two */

@@ -2,7 +2,7 @@
 #include "base/clock.h"
 #include "base/err.h"
 #include "base/log.h"
-#include "core/horizon.h"
+#include "core/object/horizon.h"
 #include "gossipd/gossipd.h"
 
 #include <stdlib.h>

@@ -5,7 +5,7 @@
 #ifndef CLOCKWISE_GOSSIPD_SEEDS_H
 #define CLOCKWISE_GOSSIPD_SEEDS_H
 
-#include "core/member.h"
+#include "core/member/member.h"
 #include "gossipd/warnings.h"
 
 struct seeds;

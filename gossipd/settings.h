@@ -6,7 +6,7 @@
 #ifndef CLOCKWISE_GOSSIPD_SETTINGS_H
 #define CLOCKWISE_GOSSIPD_SETTINGS_H
 
-#include "core/member.h"
+#include "core/member/member.h"
 #include "gossipd/warnings.h"
 
 #define PROTOCOL_SETTINGS 3

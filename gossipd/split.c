@@ -4,7 +4,7 @@
 #include "base/clock.h"
 #include "base/err.h"
 #include "base/log.h"
-#include "core/member_split.h"
+#include "core/member/member_split.h"
 #include "gossipd/gossipd.h"
 #include "store/file.h"
 #include "store/ring_file.h"

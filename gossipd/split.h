@@ -1,4 +1,4 @@
-/* gossipd's part in split-brain detection (core/member_split.h): it holds the workers back during the
+/* gossipd's part in split-brain detection (core/member/member_split.h): it holds the workers back during the
  * start check, remembers a stop across restarts, and words the messages. */
 #ifndef CLOCKWISE_GOSSIPD_SPLIT_H
 #define CLOCKWISE_GOSSIPD_SPLIT_H

@@ -5,7 +5,7 @@
 #define CLOCKWISE_GOSSIPD_STREAM_H
 
 #include "base/buf.h"
-#include "core/member.h"
+#include "core/member/member.h"
 #include "ipc/loop.h"
 #include "ipc/tls.h"
 

@@ -2,7 +2,7 @@
 #ifndef CLOCKWISE_GOSSIPD_VERDICT_H
 #define CLOCKWISE_GOSSIPD_VERDICT_H
 
-#include "core/ring.h"
+#include "core/ring/ring.h"
 
 struct verdict_table {
     uint32_t count;

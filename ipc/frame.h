@@ -9,8 +9,8 @@
 #define CLOCKWISE_IPC_FRAME_H
 
 #include "base/buf.h"
-#include "core/msg.h"
-#include "core/repair.h"
+#include "core/proto/msg.h"
+#include "core/proto/repair.h"
 
 #define FRAME_HEADER 8
 

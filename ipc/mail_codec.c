@@ -20,7 +20,7 @@ size_t mail_codec_size(const struct msg *m)
 #define END(name)                                                                                  \
     return size;                                                                                   \
     }
-#include "core/msg.def"
+#include "core/proto/msg.def"
     }
     check_panic("unknown message kind %d", (int)m->kind);
 }
@@ -50,7 +50,7 @@ void mail_codec_encode(const struct msg *m, uint8_t *to)
     memcpy(to, &body, sizeof body);                                                                \
     return;                                                                                        \
     }
-#include "core/msg.def"
+#include "core/proto/msg.def"
     }
 }
 
@@ -86,7 +86,7 @@ int mail_codec_decode(struct slice in, struct msg *out)
 #define END(name)                                                                                  \
     return good && in.len == 0 ? 0 : -ERR_FORMAT;                                                  \
     }
-#include "core/msg.def"
+#include "core/proto/msg.def"
     default:
         return -ERR_FORMAT;
     }

@@ -1,4 +1,4 @@
-/* Messages between workers of one node: each structure of core/msg.def as it is in memory, behind its number,
+/* Messages between workers of one node: each structure of core/proto/msg.def as it is in memory, behind its number,
  * and the bytes of its BYTES fields behind that. Both ends are of one build: the fingerprint of the mailboxes
  * covers all structures (shm/mailbox_layout.c). No pointer is passed on, no length believed.
  *
@@ -6,7 +6,7 @@
 #ifndef CLOCKWISE_IPC_MAIL_CODEC_H
 #define CLOCKWISE_IPC_MAIL_CODEC_H
 
-#include "core/msg.h"
+#include "core/proto/msg.h"
 
 /* So many bytes does it take. */
 size_t mail_codec_size(const struct msg *m);

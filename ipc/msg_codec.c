@@ -21,7 +21,7 @@ struct shape {
 };
 
 static const struct shape msg_shapes[] = {
-#define SHAPES         "core/msg.def"
+#define SHAPES         "core/proto/msg.def"
 #define SHAPE_OF(name) msg_##name
 #include "ipc/msg_shape.def"
 };
@@ -33,13 +33,13 @@ static const struct shape control_shapes[] = {
 };
 
 static const struct shape gossip_shapes[] = {
-#define SHAPES         "core/gossip.def"
+#define SHAPES         "core/proto/gossip.def"
 #define SHAPE_OF(name) gossip_##name
 #include "ipc/msg_shape.def"
 };
 
 static const struct shape repair_shapes[] = {
-#define SHAPES         "core/repair.def"
+#define SHAPES         "core/proto/repair.def"
 #define SHAPE_OF(name) repair_##name
 #include "ipc/msg_shape.def"
 };

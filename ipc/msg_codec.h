@@ -1,5 +1,5 @@
-/* msgpack encoding of every message table: core/msg.def (between workers), core/gossip.def (between
- * gossipds), core/repair.def (antientropyd), ipc/control.def (inside one node). The only module that knows msgpack-c.
+/* msgpack encoding of every message table: core/proto/msg.def (between workers), core/proto/gossip.def (between
+ * gossipds), core/proto/repair.def (antientropyd), ipc/control.def (inside one node). The only module that knows msgpack-c.
  *
  * A message is a msgpack array [number, field, ...]. Decoders ignore fields past the ones they know
  * and set missing ones to zero or empty, so that a newer side may add fields at the end. Unknown
@@ -12,9 +12,9 @@
 #define CLOCKWISE_IPC_MSG_CODEC_H
 
 #include "base/buf.h"
-#include "core/gossip.h"
-#include "core/msg.h"
-#include "core/repair.h"
+#include "core/proto/gossip.h"
+#include "core/proto/msg.h"
+#include "core/proto/repair.h"
 #include "ipc/control.h"
 
 /* Decoder memory, reused from message to message. One per thread that decodes. */

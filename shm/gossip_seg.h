@@ -10,7 +10,7 @@
 #define CLOCKWISE_SHM_GOSSIP_SEG_H
 
 #include "core/limits.h"
-#include "core/ring.h"
+#include "core/ring/ring.h"
 #include "shm/counter.h"
 #include "shm/segment.h"
 #include "shm/slot.h"

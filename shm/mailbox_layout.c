@@ -3,7 +3,7 @@
 
 #include "base/check.h"
 #include "base/err.h"
-#include "core/msg.h"
+#include "core/proto/msg.h"
 
 #include <stdio.h>
 
@@ -22,7 +22,7 @@ static const struct segment_field messages[] = {
 #define U32(field)                  {#field, 0, sizeof(uint32_t)},
 #define U8(field)                   {#field, 0, sizeof(uint8_t)},
 #define BYTES(field)                {#field, 0, sizeof(struct slice)},
-#include "core/msg.def"
+#include "core/proto/msg.def"
 };
 
 _Static_assert(sizeof(struct mailbox_ring) == 128, "as documented");

@@ -16,7 +16,7 @@
 #define CLOCKWISE_SHM_REPAIR_SEG_H
 
 #include "core/limits.h"
-#include "core/ring.h"
+#include "core/ring/ring.h"
 #include "shm/counter.h"
 #include "shm/segment.h"
 #include "shm/slot.h"
@@ -44,8 +44,9 @@ struct repair_row {
 struct repair_copied {
     uint64_t epoch; /* of the document; 0: nothing copied yet */
     struct node_id proposer;
-    uint64_t keys, bytes;           /* received for the sake of this document so far */
-    uint8_t step[LIMIT_PARTITIONS]; /* STEP_NONE, STEP_WHOLE or STEP_SURE of core/ring_change.h */
+    uint64_t keys, bytes; /* received for the sake of this document so far */
+    uint8_t
+        step[LIMIT_PARTITIONS]; /* STEP_NONE, STEP_WHOLE or STEP_SURE of core/ring/ring_change.h */
 };
 
 struct repair_body {

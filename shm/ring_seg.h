@@ -2,14 +2,14 @@
  * antientropyd, tools.
  *
  *   offset field   who changes it; why a stale read is harmless
- *   0      slots   gossipd, through slot_publish(): one struct ring_view of core/ring.h. A reader
+ *   0      slots   gossipd, through slot_publish(): one struct ring_view of core/ring/ring.h. A reader
  *                  with an old view sends to an old owner, who answers with its newer epoch
  *
  * Offset from the start of the body. */
 #ifndef CLOCKWISE_SHM_RING_SEG_H
 #define CLOCKWISE_SHM_RING_SEG_H
 
-#include "core/ring.h"
+#include "core/ring/ring.h"
 #include "shm/segment.h"
 #include "shm/slot.h"
 

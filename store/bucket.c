@@ -2,7 +2,7 @@
 #include "store/bucket.h"
 
 #include "base/err.h"
-#include "core/object_codec.h"
+#include "core/object/object_codec.h"
 
 enum { LENGTH_AT = 4, FIXED = 16 }; /* where an encoded object says how long it is */
 

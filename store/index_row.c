@@ -3,7 +3,7 @@
 
 #include "base/err.h"
 #include "base/hash.h"
-#include "core/horizon.h"
+#include "core/object/horizon.h"
 
 void index_times_add(struct index_times *t, const struct object *o)
 {

@@ -5,8 +5,8 @@
 #define CLOCKWISE_STORE_INDEX_ROW_H
 
 #include "base/slice.h"
-#include "core/object.h"
-#include "core/position.h"
+#include "core/object/object.h"
+#include "core/ring/position.h"
 
 enum {
     INDEX_TIME_KEY = 8 + POSITION_BYTES,

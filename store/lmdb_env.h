@@ -4,7 +4,7 @@
  * Databases of an environment (keys are compared as bytes):
  *   data     position (16)                       -> encoded objects, back to back (store/bucket.h)
  *   expiry   milliseconds (8, big-end), position -> nothing
- *   tombs    as expiry, of rows in which nothing is alive: their time (core/horizon.h)
+ *   tombs    as expiry, of rows in which nothing is alive: their time (core/object/horizon.h)
  *   leaves   leaf number (4, big-end)            -> leaf hash (8), check (8)
  *   hints    target (16), position (16)          -> time (8), check (8; store/index_row.h)
  *   meta     name                                -> see store/vnode.h

@@ -3,7 +3,7 @@
 
 #include "base/check.h"
 #include "base/hash.h"
-#include "core/exchange.h"
+#include "core/antientropy/exchange.h"
 
 static uint64_t high_bits(const struct position *pos)
 {

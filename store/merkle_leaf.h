@@ -4,7 +4,7 @@
 #ifndef CLOCKWISE_STORE_MERKLE_LEAF_H
 #define CLOCKWISE_STORE_MERKLE_LEAF_H
 
-#include "core/position.h"
+#include "core/ring/position.h"
 
 #define MERKLE_LEAF_BITS_MIN   6 /* of vnodes that older builds have made */
 #define MERKLE_LEAF_BITS_FIRST 8
@@ -19,7 +19,7 @@ uint64_t merkle_leaf_mix(const struct position *pos, uint64_t digest);
 uint32_t merkle_leaf_index(const struct position *pos, unsigned q_bits, unsigned leaf_bits);
 
 /* Leaf bits for so many keys, given what they are now: only ever more. Exchanges ask for the nodes of each fourth depth
- * (core/exchange.h). Leaves that lie between two of them would be of no use below the upper one: all of its rows would
+ * (core/antientropy/exchange.h). Leaves that lie between two of them would be of no use below the upper one: all of its rows would
  * be read instead. */
 unsigned merkle_leaf_bits(uint64_t keys, unsigned now);
 

@@ -2,7 +2,7 @@
 #include "store/overlay.h"
 
 #include "base/err.h"
-#include "core/object.h"
+#include "core/object/object.h"
 
 #include <stdlib.h>
 

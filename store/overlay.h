@@ -5,7 +5,7 @@
 #define CLOCKWISE_STORE_OVERLAY_H
 
 #include "base/buf.h"
-#include "core/position.h"
+#include "core/ring/position.h"
 
 struct overlay_row {
     struct position pos;

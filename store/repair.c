@@ -3,7 +3,7 @@
 
 #include "base/err.h"
 #include "base/log.h"
-#include "core/repair.h"
+#include "core/proto/repair.h"
 #include "store/file.h"
 
 #define FOUNDED "founded" /* a file in the data directory */

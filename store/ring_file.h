@@ -4,7 +4,7 @@
  *   offset size field
  *   0      8    "CWRING1\n"
  *   8      8    hash64 of everything behind, little-endian
- *   16          messages of core/gossip.def: NEWS of each member, this node first, then RING, STEPS
+ *   16          messages of core/proto/gossip.def: NEWS of each member, this node first, then RING, STEPS
  *               and STAGED */
 #ifndef CLOCKWISE_STORE_RING_FILE_H
 #define CLOCKWISE_STORE_RING_FILE_H

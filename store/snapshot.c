@@ -5,7 +5,7 @@
 #include "base/clock.h"
 #include "base/cpu.h"
 #include "base/err.h"
-#include "core/horizon.h"
+#include "core/object/horizon.h"
 #include "store/bucket.h"
 #include "store/file.h"
 #include "store/index_row.h"

@@ -5,7 +5,7 @@
 #ifndef CLOCKWISE_STORE_SNAPSHOT_H
 #define CLOCKWISE_STORE_SNAPSHOT_H
 
-#include "core/exchange.h"
+#include "core/antientropy/exchange.h"
 #include "store/overlay.h"
 
 struct snapshot;

@@ -24,8 +24,8 @@
 #define CLOCKWISE_STORE_STORE_H
 
 #include "base/buf.h"
-#include "core/causal.h"
-#include "core/position.h"
+#include "core/object/causal.h"
+#include "core/ring/position.h"
 
 struct store;
 
@@ -101,7 +101,7 @@ int store_next_dot(struct store *s, uint32_t partition, struct dot *out);
  * restored from an old copy: it takes a new id. Returns 1 if the id changed, else 0. */
 int store_witness_dot(struct store *s, uint32_t partition, struct dot seen);
 
-/* The stored object of a key (encoded, see core/object.h). *out stays valid until the next call on
+/* The stored object of a key (encoded, see core/object/object.h). *out stays valid until the next call on
  * this store. -ERR_NOTFOUND; -ERR_CORRUPT if the record failed its checksum (the vnode has then
  * reported itself and is taking a new id: until store_next_dot() stops saying -ERR_BUSY). The
  * record is removed, so that a later get says -ERR_NOTFOUND. The record's key is compared in full. */
@@ -179,7 +179,7 @@ uint64_t store_vnode_keys(const struct store *s, uint32_t partition);
 int store_scan(struct store *s, uint32_t partition, struct position *cursor, uint32_t max,
                void (*each)(void *arg, const struct position *pos, struct slice object), void *arg);
 
-/* ---- What anti-entropy needs. See core/horizon.h. */
+/* ---- What anti-entropy needs. See core/object/horizon.h. */
 
 struct store_vnode_state {
     uint64_t id;
@@ -225,7 +225,7 @@ int store_make_vnodes(struct store *s, const uint32_t *partitions, uint32_t coun
  * there is nothing that they could lack. Otherwise they are STANDING_MISSING. */
 void store_set_founding(struct store *s, bool founding);
 
-/* The protocol version that all members speak. It decides what an expired value leaves behind (core/object.h). */
+/* The protocol version that all members speak. It decides what an expired value leaves behind (core/object/object.h). */
 void store_set_protocol(struct store *s, uint8_t protocol);
 
 /* This node has been out of touch for too long: vnodes that were whole are STANDING_AWAY, those that are open and
@@ -244,7 +244,7 @@ int store_set_standing(struct store *s, uint32_t partition, uint64_t id, uint8_t
  * but not that what is here may be purged. */
 int store_set_horizon(struct store *s, uint32_t partition, uint64_t id, uint64_t horizon_ms,
                       uint64_t late_ms);
-/* What was just stored came late (core/horizon.h). */
+/* What was just stored came late (core/object/horizon.h). */
 void store_note_late(struct store *s, uint32_t partition);
 
 /* Write the buffers of a vnode back without waiting for their age, after those that were asked for before. If that is

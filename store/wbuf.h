@@ -7,7 +7,7 @@
 #define CLOCKWISE_STORE_WBUF_H
 
 #include "base/slice.h"
-#include "core/position.h"
+#include "core/ring/position.h"
 #include "store/wbuf_pool.h"
 
 #define WBUF_BIG 4096u /* data longer than this is allocated by itself */

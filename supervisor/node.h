@@ -3,7 +3,7 @@
 #define CLOCKWISE_SUPERVISOR_NODE_H
 
 #include "conf/conf.h"
-#include "core/ring.h"
+#include "core/ring/ring.h"
 #include "ipc/channel.h"
 #include "ipc/loop.h"
 #include "shm/node_seg.h"

@@ -2,7 +2,7 @@
 #ifndef CLOCKWISE_SUPERVISOR_NODE_ID_H
 #define CLOCKWISE_SUPERVISOR_NODE_ID_H
 
-#include "core/ring.h"
+#include "core/ring/ring.h"
 
 #include <stddef.h>
 

@@ -4,7 +4,7 @@
 #include "base/clock.h"
 #include "base/err.h"
 #include "base/log.h"
-#include "core/ring.h"
+#include "core/ring/ring.h"
 #include "ipc/msg_codec.h"
 #include "ipc/sockaddr.h"
 #include "store/file.h"

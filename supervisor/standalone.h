@@ -1,5 +1,5 @@
 /* Lets a node that has nothing to lose start as a new node. Runs in the supervisor before the node ID is
- * read; blocks. Nodes that hold data are left to gossipd (core/member_split.h). */
+ * read; blocks. Nodes that hold data are left to gossipd (core/member/member_split.h). */
 #ifndef CLOCKWISE_SUPERVISOR_STANDALONE_H
 #define CLOCKWISE_SUPERVISOR_STANDALONE_H
 

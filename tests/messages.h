@@ -2,8 +2,8 @@
 #ifndef CLOCKWISE_TESTS_MESSAGES_H
 #define CLOCKWISE_TESTS_MESSAGES_H
 
-#include "core/msg.h"
-#include "core/repair.h"
+#include "core/proto/msg.h"
+#include "core/proto/repair.h"
 
 #include <string.h>
 
@@ -23,7 +23,7 @@ static inline unsigned msg_slices(struct msg *m, struct slice *out[MESSAGE_SLICE
     unsigned count = 0;
 
     switch (m->kind) {
-#include "core/msg.def"
+#include "core/proto/msg.def"
     }
     return count;
 }
@@ -41,7 +41,7 @@ static inline unsigned repair_slices(struct repair *m, struct slice *out[MESSAGE
     unsigned count = 0;
 
     switch (m->kind) {
-#include "core/repair.def"
+#include "core/proto/repair.def"
     }
     return count;
 }

@@ -4,8 +4,8 @@
 #ifndef CLOCKWISE_TOOLS_LIB_DUMP_H
 #define CLOCKWISE_TOOLS_LIB_DUMP_H
 
-#include "core/position.h"
-#include "core/ring.h"
+#include "core/ring/position.h"
+#include "core/ring/ring.h"
 #include "shm/gossip_seg.h"
 #include "shm/mailbox.h"
 #include "shm/node_seg.h"

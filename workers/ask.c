@@ -4,7 +4,7 @@
 #include "base/buf.h"
 #include "base/check.h"
 #include "base/err.h"
-#include "core/object.h"
+#include "core/object/object.h"
 #include "workers/coord_host.h"
 #include "workers/glob.h"
 #include "workers/packed.h"

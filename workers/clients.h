@@ -4,7 +4,7 @@
 #define CLOCKWISE_WORKERS_CLIENTS_H
 
 #include "base/log.h"
-#include "core/object.h"
+#include "core/object/object.h"
 #include "ipc/loop.h"
 #include "ipc/wire.h"
 #include "workers/acl.h"

@@ -5,7 +5,7 @@
 
 #include "base/check.h"
 #include "base/err.h"
-#include "core/horizon.h"
+#include "core/object/horizon.h"
 
 #include <stdio.h>
 

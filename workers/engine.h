@@ -4,9 +4,9 @@
 #ifndef CLOCKWISE_WORKERS_ENGINE_H
 #define CLOCKWISE_WORKERS_ENGINE_H
 
-#include "core/coord.h"
-#include "core/msg.h"
-#include "core/ring.h"
+#include "core/coord/coord.h"
+#include "core/proto/msg.h"
+#include "core/ring/ring.h"
 #include "ipc/tls.h"
 #include "workers/info.h"
 

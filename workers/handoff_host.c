@@ -1,4 +1,4 @@
-/* Hinted handoff in a worker: what core/handoff.c asks for, done with the store and the links; the
+/* Hinted handoff in a worker: what core/coord/handoff.c asks for, done with the store and the links; the
  * count of hints, their caps and their age. Runs in a worker; adds no rule of delivery of its own. */
 #include "workers/handoff_host.h"
 
@@ -6,8 +6,8 @@
 #include "base/err.h"
 #include "base/log.h"
 #include "base/rand.h"
-#include "core/handoff.h"
-#include "core/object.h"
+#include "core/coord/handoff.h"
+#include "core/object/object.h"
 #include "shm/pace.h"
 #include "workers/coord_host.h"
 #include "workers/hint_strays.h"

@@ -1,4 +1,4 @@
-/* Binds the hinted handoff of core/handoff.h to this worker's store and links, and keeps hints
+/* Binds the hinted handoff of core/coord/handoff.h to this worker's store and links, and keeps hints
  * within their caps. Everything is called from the worker's one thread and nothing blocks.
  *
  * After a start the hints on disk are counted first, a bounded piece in each turn; deliveries begin
@@ -6,9 +6,9 @@
 #ifndef CLOCKWISE_WORKERS_HANDOFF_HOST_H
 #define CLOCKWISE_WORKERS_HANDOFF_HOST_H
 
-#include "core/msg.h"
-#include "core/position.h"
-#include "core/ring.h"
+#include "core/proto/msg.h"
+#include "core/ring/position.h"
+#include "core/ring/ring.h"
 
 struct worker;
 struct handoff_state;
@@ -22,7 +22,7 @@ void handoff_host_view(struct worker *w);
 /* The configuration has been reloaded. */
 void handoff_host_reload(struct worker *w);
 
-/* Keep a hint; as in core/coord.h. -ERR_LIMIT: the target's cap is reached, nothing is kept. */
+/* Keep a hint; as in core/coord/coord.h. -ERR_LIMIT: the target's cap is reached, nothing is kept. */
 int handoff_host_add(struct worker *w, uint32_t partition, const struct node_id *target,
                      const struct position *pos, uint64_t *lsn);
 

@@ -3,7 +3,7 @@
 #ifndef CLOCKWISE_WORKERS_HINT_STRAYS_H
 #define CLOCKWISE_WORKERS_HINT_STRAYS_H
 
-#include "core/ring.h"
+#include "core/ring/ring.h"
 #include "store/store.h"
 
 /* So old is a stray when it goes, if hints are kept for longer: somebody may owe something to a node that this

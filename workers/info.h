@@ -2,7 +2,7 @@
 #ifndef CLOCKWISE_WORKERS_INFO_H
 #define CLOCKWISE_WORKERS_INFO_H
 
-#include "core/ring.h"
+#include "core/ring/ring.h"
 #include "shm/counter.h"
 
 #include <stdbool.h>

@@ -6,7 +6,7 @@
 
 #include "base/buf.h"
 #include "core/limits.h"
-#include "core/position.h"
+#include "core/ring/position.h"
 
 /* Zeroed, it is ready for key_merge_begin(). */
 struct key_merge {

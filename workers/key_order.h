@@ -9,7 +9,7 @@
  * writes of a long pipeline are made durable together, however many reads are between them. Its turn
  * comes at the end of the turn of the loop in which the last request before it has been answered.
  *
- * A write that depends on the old value waits for a read at its coordinator (core/coord_rmw.h), where others could
+ * A write that depends on the old value waits for a read at its coordinator (core/coord/coord_rmw.h), where others could
  * overtake it. So it runs alone.
  *
  * Bounds: whatever waits has its place among the requests of the worker's clients, and all copies
@@ -19,7 +19,7 @@
 #define CLOCKWISE_WORKERS_KEY_ORDER_H
 
 #include "core/limits.h"
-#include "core/msg.h"
+#include "core/proto/msg.h"
 #include "ipc/loop.h"
 
 #include <stdbool.h>

@@ -1,5 +1,5 @@
 /* Messages that have arrived together, decoded together: so the keys of all are known before the first is dealt with. */
-#include "core/object.h"
+#include "core/object/object.h"
 #include "ipc/mail_codec.h"
 #include "workers/link_impl.h"
 

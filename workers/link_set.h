@@ -17,9 +17,9 @@
 
 #include "base/buf.h"
 #include "core/limits.h"
-#include "core/msg.h"
+#include "core/proto/msg.h"
 #include "core/protocol.h"
-#include "core/ring.h"
+#include "core/ring/ring.h"
 #include "ipc/loop.h"
 #include "ipc/tls.h"
 #include "shm/worker_seg.h"

@@ -6,7 +6,7 @@
 #include "base/err.h"
 #include "base/log.h"
 #include "base/rand.h"
-#include "core/handoff.h"
+#include "core/coord/handoff.h"
 #include "store/touch.h"
 #include "workers/ask.h"
 #include "workers/coord_host.h"

@@ -7,7 +7,7 @@
 #ifndef CLOCKWISE_WORKERS_PENDING_H
 #define CLOCKWISE_WORKERS_PENDING_H
 
-#include "core/coord.h"
+#include "core/coord/coord.h"
 #include "workers/resp_reply.h"
 
 #define PENDING_TEXT   64

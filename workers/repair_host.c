@@ -1,4 +1,4 @@
-/* Serves antientropyd. See repair_host.h. Runs in a worker; the rules are in core/coord_repair.h and
+/* Serves antientropyd. See repair_host.h. Runs in a worker; the rules are in core/antientropy/coord_repair.h and
  * in the store. */
 #include "workers/repair_host.h"
 
@@ -6,8 +6,8 @@
 #include "base/clock.h"
 #include "base/err.h"
 #include "base/log.h"
-#include "core/coord_repair.h"
-#include "core/exchange.h"
+#include "core/antientropy/coord_repair.h"
+#include "core/antientropy/exchange.h"
 #include "ipc/accept.h"
 #include "ipc/frame.h"
 #include "ipc/msg_codec.h"

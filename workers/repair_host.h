@@ -1,5 +1,5 @@
 /* The worker's ear for its antientropyd: a Unix socket in the runtime directory on which LOOK, FETCH,
- * MERGE, DROP and their like of core/repair.def are asked. Every answer waits until what it tells is
+ * MERGE, DROP and their like of core/proto/repair.def are asked. Every answer waits until what it tells is
  * durable. Nothing here blocks; what is asked is taken one message a turn, and not at all while
  * clients are being slowed down. */
 #ifndef CLOCKWISE_WORKERS_REPAIR_HOST_H

@@ -2,7 +2,7 @@
 #include "workers/show.h"
 
 #include "base/err.h"
-#include "core/object.h"
+#include "core/object/object.h"
 #include "workers/handoff_host.h"
 
 #include <string.h>

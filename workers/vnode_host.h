@@ -4,7 +4,7 @@
 #ifndef CLOCKWISE_WORKERS_VNODE_HOST_H
 #define CLOCKWISE_WORKERS_VNODE_HOST_H
 
-#include "core/ring.h"
+#include "core/ring/ring.h"
 #include "ipc/aside.h"
 
 #include <stdint.h>

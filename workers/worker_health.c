@@ -2,7 +2,7 @@
 #include "workers/worker_health.h"
 
 #include "base/log.h"
-#include "core/availability.h"
+#include "core/coord/availability.h"
 #include "workers/worker.h"
 
 #include <stdio.h>

@@ -269,7 +269,7 @@ static void tell_losses(struct worker *w)
     }
 }
 
-/* Horizons are wall times (core/horizon.h): by a clock that was wrong for a while, what is new would count as deleted. */
+/* Horizons are wall times (core/object/horizon.h): by a clock that was wrong for a while, what is new would count as deleted. */
 static void watch_clock(struct worker *w)
 {
     int64_t by_ms = clock_set_by_ms(&w->clock_seen);

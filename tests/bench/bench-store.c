@@ -8,7 +8,7 @@
 #include "base/hist.h"
 #include "base/log.h"
 #include "base/rand.h"
-#include "core/object.h"
+#include "core/object/object.h"
 #include "store/file.h"
 #include "store/lmdb_env.h"
 #include "store/store.h"

@@ -1,5 +1,5 @@
 /* How evenly tables of owners are spread, and how little moves when a member joins or leaves: for rings
- * of all sizes, founded and then grown and shrunk by one member, each judged by what core/claim.h
+ * of all sizes, founded and then grown and shrunk by one member, each judged by what core/ring/claim.h
  * promises.
  *
  *   balance    each member's partitions are within one of its share by weight
@@ -15,8 +15,8 @@
  * usage: claim-sim [--nodes A-B] [--q A-B] [--n N] [--zones Z] [--weights] [--changes K] [--json] */
 #include "base/check.h"
 #include "base/rand.h"
-#include "core/claim.h"
-#include "core/ring_change.h"
+#include "core/ring/claim.h"
+#include "core/ring/ring_change.h"
 #include "tests/bench/claim-least.h"
 
 #include <getopt.h>
@@ -421,7 +421,7 @@ static void usage(FILE *out)
         "with\n"
         "a member twice, lists with fewer zones than possible, and how many\n"
         "partitions moved at worst, as a multiple of the least. Exits with 1 if any is not as\n"
-        "core/claim.h promises: balance within 1, no repeats, movement at "
+        "core/ring/claim.h promises: balance within 1, no repeats, movement at "
         "most %.2f.\n"
         "  --nodes A-B  sizes (1-200)        --q A-B    powers of two (64-4096)\n"
         "  --n N        replicas (3)         --zones Z  nodes spread over Z zones (0: none)\n"

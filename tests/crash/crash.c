@@ -19,7 +19,7 @@
 #include "base/clock.h"
 #include "base/err.h"
 #include "base/log.h"
-#include "core/object.h"
+#include "core/object/object.h"
 #include "store/file.h"
 #include "store/merkle_leaf.h"
 #include "store/store.h"

@@ -1,7 +1,7 @@
 /* Fuzz target: what other gossipds say, behind the envelope. The input is a sequence of gossip messages,
  * said by one of a few members, with time passing in between. Whatever it is, the view made of it
  * is valid and nothing grows beyond its bounds. */
-#include "core/member.h"
+#include "core/member/member.h"
 #include "ipc/msg_codec.h"
 
 #include <stdio.h>

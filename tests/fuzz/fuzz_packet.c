@@ -2,7 +2,7 @@
  * as it comes from the network; or the messages of a packet with a right code; or what to change in a
  * right packet. Nothing but a right packet is believed, once, and none keeps the next from being
  * believed. */
-#include "core/member.h"
+#include "core/member/member.h"
 #include "gossipd/packet.h"
 #include "ipc/msg_codec.h"
 

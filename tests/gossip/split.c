@@ -1,7 +1,7 @@
 /* Split-brain scenarios. The seed decides start order, delays, clocks and packet loss. */
 #include "tests/gossip/split.h"
 
-#include "core/member_split.h"
+#include "core/member/member_split.h"
 #include "tests/unit/member_kit.h"
 
 #define NODES     6

@@ -1,4 +1,4 @@
-/* Scenarios in which nodes could end up as separate stores (core/member_split.h), in virtual time. */
+/* Scenarios in which nodes could end up as separate stores (core/member/member_split.h), in virtual time. */
 #ifndef CLOCKWISE_TESTS_GOSSIP_SPLIT_H
 #define CLOCKWISE_TESTS_GOSSIP_SPLIT_H
 

@@ -36,7 +36,7 @@ static uint64_t msg_sum(struct msg *m)
     (void)x;                                                                                       \
     break;                                                                                         \
     }
-#include "core/msg.def"
+#include "core/proto/msg.def"
     }
     return sum;
 }

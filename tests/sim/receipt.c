@@ -1,5 +1,5 @@
-/* What must hold of receipts (core/receipt.h). On the disks they are rows like those of keys. */
-#include "core/receipt.h"
+/* What must hold of receipts (core/object/receipt.h). On the disks they are rows like those of keys. */
+#include "core/object/receipt.h"
 #include "tests/sim/sim.h"
 
 #include "base/check.h"

@@ -1,6 +1,6 @@
 /* antientropyd of each node: it has partitions compared, keeps agreements, moves horizons on, purges,
- * refills, and lets surplus vnodes go. The protocol is the real one (core/exchange.h, core/horizon.h,
- * core/coord_repair.h). */
+ * refills, and lets surplus vnodes go. The protocol is the real one (core/antientropy/exchange.h, core/object/horizon.h,
+ * core/antientropy/coord_repair.h). */
 #include "tests/sim/repair.h"
 
 #include "base/check.h"

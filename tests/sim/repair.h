@@ -2,9 +2,9 @@
 #ifndef CLOCKWISE_TESTS_SIM_REPAIR_H
 #define CLOCKWISE_TESTS_SIM_REPAIR_H
 
-#include "core/coord_repair.h"
-#include "core/exchange.h"
-#include "core/horizon.h"
+#include "core/antientropy/coord_repair.h"
+#include "core/antientropy/exchange.h"
+#include "core/object/horizon.h"
 #include "tests/sim/sim.h"
 
 enum { REPAIR_RUNS = 8, REPAIR_LED = 3 }; /* exchanges of a node at a time; of them begun by it */

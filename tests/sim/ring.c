@@ -1,4 +1,4 @@
-/* Changes of the ring: every node runs the real core/ring_change.c on what simulated gossip tells it. New
+/* Changes of the ring: every node runs the real core/ring/ring_change.c on what simulated gossip tells it. New
  * members are filled by copies of partitions that take their time and can fail; in every other run the
  * real exchange of repair.c runs besides, gives away what is surplus, and refills who was excused.
  * Administrators come and go. What must hold: writes acknowledged stay, strict reads see them, a list is read

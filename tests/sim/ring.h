@@ -2,8 +2,8 @@
 #ifndef CLOCKWISE_TESTS_SIM_RING_H
 #define CLOCKWISE_TESTS_SIM_RING_H
 
-#include "core/horizon.h"
-#include "core/ring_change.h"
+#include "core/object/horizon.h"
+#include "core/ring/ring_change.h"
 #include "tests/sim/sim.h"
 
 #define RINGS 256 /* documents that are remembered */

@@ -3,8 +3,8 @@
 
 #include "base/check.h"
 #include "base/hash.h"
-#include "core/claim.h"
 #include "core/protocol.h"
+#include "core/ring/claim.h"
 
 #include <stdlib.h>
 

@@ -4,9 +4,9 @@
  *   event.c   the event queue, the trace
  *   net.c     links between workers: delay, loss, duplication, partitions, resets
  *   disk.c    what store.h promises, and what a crash, a lost disk or a backup leaves of it
- *   node.c    nodes and workers: the host of core/coord.h and core/handoff.h
+ *   node.c    nodes and workers: the host of core/coord/coord.h and core/coord/handoff.h
  *   client.c  clients: plain, with contexts, sessions, shopping carts
- *   repair.c  antientropyd of each node: the host of core/exchange.h and core/horizon.h
+ *   repair.c  antientropyd of each node: the host of core/antientropy/exchange.h and core/object/horizon.h
  *   repair_net.c, repair_disk.c, repair_check.c  its connections, what it sees of the disk, what must hold
  *   oracle.c  what causality permits, from explicit sets of writes; the checkers
  *   receipt.c receipts as rows of the disks, and what must hold of retries that come late
@@ -25,11 +25,11 @@
 
 #include "base/buf.h"
 #include "base/rand.h"
-#include "core/coord.h"
-#include "core/handoff.h"
-#include "core/msg.h"
-#include "core/object.h"
+#include "core/coord/coord.h"
+#include "core/coord/handoff.h"
+#include "core/object/object.h"
 #include "core/planted.h"
+#include "core/proto/msg.h"
 
 #include <stdio.h>
 

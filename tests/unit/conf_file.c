@@ -3,7 +3,7 @@
 
 #include "base/err.h"
 #include "base/log.h"
-#include "core/ring_change.h"
+#include "core/ring/ring_change.h"
 
 #include <setjmp.h>
 #include <stdarg.h>

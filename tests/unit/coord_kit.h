@@ -9,8 +9,8 @@
 #include "base/check.h"
 #include "base/err.h"
 #include "base/rand.h"
-#include "core/coord.h"
-#include "core/coord_event.h"
+#include "core/coord/coord.h"
+#include "core/coord/coord_event.h"
 #include "tests/messages.h"
 
 #define KIT_MEMBERS  6

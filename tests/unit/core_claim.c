@@ -1,5 +1,5 @@
 /* The owner table: balance, distance, zones and little movement, over all sizes that matter. */
-#include "core/claim.h"
+#include "core/ring/claim.h"
 
 #include "base/err.h"
 #include "base/rand.h"

@@ -5,7 +5,7 @@
 
 #include <cmocka.h>
 
-#include "core/receipt.h"
+#include "core/object/receipt.h"
 #include "tests/unit/coord_kit.h"
 
 static const struct quorum_rule rule = {.n = 3, .r = 2, .w = 2, .sloppy = true};

@@ -645,7 +645,7 @@ static void spoil(struct kit *kit, struct repair *m)
 #define END(name)                                                                                  \
     break;                                                                                         \
     }
-#include "core/repair.def"
+#include "core/proto/repair.def"
     }
     struct slice *s = slice_count > 0 ? slices[rand_below(&kit->rand, slice_count)] : NULL;
 

@@ -1,5 +1,5 @@
 /* The hybrid logical clock under clocks that jump. */
-#include "core/hlc.h"
+#include "core/object/hlc.h"
 
 #include "base/rand.h"
 

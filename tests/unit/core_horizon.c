@@ -1,8 +1,8 @@
 /* Agreements, horizons, and what is dead by them. */
-#include "core/horizon.h"
+#include "core/object/horizon.h"
 
 #include "base/err.h"
-#include "core/position.h"
+#include "core/ring/position.h"
 
 #include <setjmp.h>
 #include <stdarg.h>

@@ -1,5 +1,5 @@
 /* Membership: which node's wall clock is wrong. */
-#include "core/horizon.h"
+#include "core/object/horizon.h"
 #include "tests/unit/member_kit.h"
 
 #include <setjmp.h>

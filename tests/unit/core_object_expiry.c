@@ -5,8 +5,8 @@
 
 #include <cmocka.h>
 
-#include "core/horizon.h"
-#include "core/object_pack.h"
+#include "core/object/horizon.h"
+#include "core/object/object_pack.h"
 #include "core/protocol.h"
 #include "tests/unit/object_kit.h"
 

@@ -1,5 +1,5 @@
 /* Slots as Redis Cluster computes them, and where keys lie on the ring. */
-#include "core/position.h"
+#include "core/ring/position.h"
 
 #include "base/hash.h"
 #include "core/limits.h"

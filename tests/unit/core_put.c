@@ -9,7 +9,7 @@
 #include <string.h>
 
 #include "base/hash.h"
-#include "core/put.h"
+#include "core/coord/put.h"
 
 #define REPLICA_US 10
 #define DEADLINE   35

@@ -1,9 +1,9 @@
 /* Changes of the ring: plans and their proof, phases from what members announce, completion. */
-#include "core/ring_change.h"
+#include "core/ring/ring_change.h"
 
 #include "base/err.h"
 #include "base/rand.h"
-#include "core/claim.h"
+#include "core/ring/claim.h"
 
 #include <setjmp.h>
 #include <stdarg.h>

@@ -5,7 +5,7 @@
 
 #include "base/err.h"
 #include "base/hash.h"
-#include "core/object.h"
+#include "core/object/object.h"
 #include "workers/clients.h"
 #include "workers/engine.h"
 

@@ -1,6 +1,6 @@
 /* What gossipd remembers across restarts: it comes back whole or not at all. */
 #include "base/err.h"
-#include "core/claim.h"
+#include "core/ring/claim.h"
 #include "gossipd/gossipd.h"
 
 #include <setjmp.h>

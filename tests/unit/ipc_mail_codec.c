@@ -13,7 +13,7 @@
 
 static const uint32_t kinds[] = {
 #define MESSAGE(name, number, text) number,
-#include "core/msg.def"
+#include "core/proto/msg.def"
 };
 
 /* Numbers of all sizes, and bytes of 0 to 15 in each field. */

@@ -48,7 +48,7 @@ static bool same(struct slice a, struct slice b)
     whole.u.name = m;                                                                              \
     return whole;                                                                                  \
     }
-#include "core/msg.def"
+#include "core/proto/msg.def"
 
 #define U64(field)   assert_true(a.field == b.field);
 #define U32(field)   assert_true(a.field == b.field);
@@ -60,14 +60,14 @@ static bool same(struct slice a, struct slice b)
         struct msg_##name a = x->u.name, b = y->u.name;                                            \
         assert_int_equal(x->kind, y->kind);
 #define END(name) }
-#include "core/msg.def"
+#include "core/proto/msg.def"
 
 #define MESSAGE(name, number, text) {make_##name, compare_##name},
 static const struct {
     struct msg (*make)(void);
     void (*compare)(const struct msg *, const struct msg *);
 } kinds[] = {
-#include "core/msg.def"
+#include "core/proto/msg.def"
 };
 #define KINDS (sizeof kinds / sizeof kinds[0])
 

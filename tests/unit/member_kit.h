@@ -1,12 +1,12 @@
 /* A simulated network of memberships: virtual time, datagrams that are delayed and lost, streams,
- * pauses, crashes, partitions. For tests of core/member.h only. */
+ * pauses, crashes, partitions. For tests of core/member/member.h only. */
 #ifndef CLOCKWISE_TESTS_UNIT_MEMBER_KIT_H
 #define CLOCKWISE_TESTS_UNIT_MEMBER_KIT_H
 
 #include "base/buf.h"
 #include "base/hash.h"
 #include "base/rand.h"
-#include "core/member_change.h"
+#include "core/member/member_change.h"
 #include "ipc/msg_codec.h"
 
 #include <stdio.h>

@@ -4,7 +4,7 @@
 #include "tests/unit/store_kit.h"
 
 #include "base/hash.h"
-#include "core/repair.h"
+#include "core/proto/repair.h"
 #include "store/index_row.h"
 #include "store/snapshot.h"
 #include "store/vnode.h"

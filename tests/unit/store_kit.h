@@ -6,7 +6,7 @@
 #include "base/clock.h"
 #include "base/err.h"
 #include "base/log.h"
-#include "core/object.h"
+#include "core/object/object.h"
 #include "store/file.h"
 #include "store/store.h"
 

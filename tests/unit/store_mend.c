@@ -5,8 +5,8 @@
 #include "tests/unit/store_kit.h"
 
 #include "base/rand.h"
-#include "core/horizon.h"
-#include "core/repair.h"
+#include "core/object/horizon.h"
+#include "core/proto/repair.h"
 #include "store/snapshot.h"
 #include "store/suspect.h"
 

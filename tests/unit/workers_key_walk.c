@@ -2,7 +2,7 @@
  * missed and in whatever order answers come. */
 #include "cmd_kit.h"
 
-#include "core/ring.h"
+#include "core/ring/ring.h"
 #include "workers/packed.h"
 
 #include <ctype.h>

@@ -1,0 +1,594 @@
+/* Writes coordinated here: a new dot, the own replica, and the actions of put.h carried out. Runs in
+ * workers and in the simulator. */
+#include "core/coord/coord_change.h"
+
+#include "base/check.h"
+#include "base/err.h"
+#include "core/coord/coord_event.h"
+#include "core/coord/coord_receipt.h"
+#include "core/coord/coord_rmw.h"
+#include "core/protocol.h"
+
+/* A write on its way from the message to the store. */
+struct job {
+    const struct asker *asker;
+    const struct place *place;
+    const struct msg_PUT *put;
+    struct object_write write;
+    struct acks *acks; /* where the own copy waits for the disk */
+    uint32_t flags;    /* enum put_result_flags */
+    bool duplicate;    /* of a request that was carried out before */
+    struct slice old;  /* the encoded object before, in the host's memory until the store */
+    struct slice context;
+    uint64_t confirmed; /* see coord_put_after_read() */
+};
+
+static void answer(struct coord *c, const struct job *job, int status)
+{
+    struct coord_reply reply = {.status = status, .flags = job->flags};
+
+    if (status == 0 && (job->put->flags & PUT_RETURN_OLD) != 0)
+        reply.object = job->old;
+    coord_answer_put(c, job->asker, &reply);
+}
+
+/* ---- What to write. */
+
+static bool expiry_allowed(uint32_t flags, uint64_t now, uint64_t wanted_ms)
+{
+    /* A key without expiry lives for ever: nothing is later, everything is earlier. */
+    if ((flags & PUT_IF_NO_TTL) != 0 && now != 0)
+        return false;
+    if ((flags & PUT_IF_TTL) != 0 && now == 0)
+        return false;
+    if ((flags & PUT_IF_LATER) != 0 && (now == 0 || (wanted_ms != 0 && wanted_ms <= now)))
+        return false;
+    if ((flags & PUT_IF_EARLIER) != 0 && (wanted_ms == 0 || (now != 0 && wanted_ms >= now)))
+        return false;
+    return true;
+}
+
+static bool may_use_format_2(const struct coord *c, const struct msg_PUT *put)
+{
+    return c->protocol >= PROTOCOL_FORMAT_2 || (put->flags & PUT_READ_FIRST) != 0;
+}
+
+/* A delete replies 0 for an expired value but still supersedes it: an unseen change of its expiry could revive it. */
+static bool deletes_expired(const struct coord *c, const struct msg_PUT *put)
+{
+    return put->op == PUT_DELETE && may_use_format_2(c, put) && object_has_value(&c->mine) &&
+           !COORD_BUG(EXPIRED_NOT_DELETED);
+}
+
+/* Fill job->write from the message and from what this vnode sees (c->mine). false: the conditions do
+ * not hold, nothing is to be written. */
+static bool plan(struct coord *c, struct job *job)
+{
+    const struct msg_PUT *put = job->put;
+    struct sibling winner;
+    bool existed = object_winner(&c->mine, c->wall_ms, &winner, NULL);
+
+    job->flags = existed ? PUT_EXISTED : 0;
+    job->write.expiry_ms = put->expiry;
+    job->write.value = put->value;
+    if (!existed && (put->op == PUT_EXPIRE || (put->flags & PUT_IF_EXISTS) != 0) &&
+        !deletes_expired(c, put))
+        return false;
+    switch ((enum put_op)put->op) {
+    case PUT_SET:
+        if ((put->flags & PUT_KEEP_TTL) != 0)
+            job->write.expiry_ms = existed ? winner.expiry_ms : 0;
+        break;
+    case PUT_DELETE:
+        job->write.tombstone = true;
+        break;
+    case PUT_EXPIRE:
+        if (!expiry_allowed(put->flags, winner.expiry_ms, put->expiry) ||
+            (put->expiry == 0 && winner.expiry_ms == 0))
+            return false;
+        job->write.value = winner.value;
+        job->write.dot = winner.dot;
+        job->write.tombstone = put->expiry != 0 && put->expiry <= c->wall_ms;
+        break;
+    }
+    if (job->write.tombstone) {
+        job->write.value = slice_of(NULL, 0);
+        job->write.expiry_ms = 0;
+        job->write.plain_delete = (put->flags & PUT_IF_EXISTS) != 0 && job->write.seen == NULL &&
+                                  may_use_format_2(c, put) && !COORD_BUG(DELETE_HIDES_NOTHING);
+    }
+    return true;
+}
+
+/* The object as this vnode has it, into c->mine. */
+static int load_own(struct coord *c, struct job *job)
+{
+    const struct place *p = job->place;
+    int rc =
+        c->host.load(c->host.arg, p->partition, &p->pos, job->put->key, &job->old, &c->last_lsn);
+
+    if (rc == 0)
+        rc = object_open(&c->mine, job->old);
+    if (rc == 0)
+        return 0;
+    /* A damaged object has cost the vnode its id, so that a new dot is safe: the write goes on from
+     * nothing, and what the others have stays beside it. */
+    if (rc == -ERR_CORRUPT)
+        coord_count(c, COORD_LOCAL_CORRUPT, 1);
+    else if (rc != -ERR_NOTFOUND)
+        return rc;
+    job->old = slice_of(NULL, 0);
+    object_empty(&c->mine, job->put->key);
+    return 0;
+}
+
+/* Likewise, and what a receipt says of the request. Nobody is to forge one. */
+static int load_all(struct coord *c, struct job *job)
+{
+    const struct place *p = job->place;
+    struct receipt receipt;
+    struct position pos;
+    uint64_t id;
+
+    if (receipt_parse_key(job->put->key, &pos, &id))
+        return -ERR_INVAL;
+    if (job->put->request_id == 0)
+        return load_own(c, job);
+    int rc = coord_receipt_find(c, p->partition, &p->pos, job->put->request_id, &receipt);
+
+    if (rc == 0)
+        rc = load_own(c, job);
+    if (rc == 0)
+        job->write.earlier = receipt_earlier(&receipt, &c->mine);
+    return rc;
+}
+
+/* Apply the write to c->mine: the result goes to scratch_a, the writer's context to c->reply. */
+static int apply(struct coord *c, struct job *job)
+{
+    const struct place *p = job->place;
+    const struct object *old = &c->mine;
+
+    if (COORD_BUG(DELETE_FORGETS) && job->write.tombstone) {
+        object_empty(&c->theirs, job->put->key);
+        old = &c->theirs;
+    }
+    for (int tries = 0;; tries++) {
+        int rc = c->host.next_dot(c->host.arg, p->partition, &job->write.dot);
+
+        if (rc != 0)
+            return rc;
+        buf_clear(c->scratch_a);
+        job->write.heir = coord_receipt_heir(c);
+        rc = object_put(old, &job->write, c->scratch_a, &c->reply);
+        /* The dot under which it was carried out, not a new one. */
+        if (rc == 1 && !object_carried_out(old, job->write.request_id, &job->write.dot))
+            job->write.dot = job->write.earlier;
+        if (rc != -ERR_STALE || tries == 1)
+            return rc;
+        /* The object knows dots that this vnode does not remember to have issued. It may have issued
+         * the highest of them again just now, so it is shown one that it cannot have. */
+        struct dot seen = {job->write.dot.vnode, UINT64_MAX - 1};
+
+        coord_count(c, COORD_NEW_VNODE_ID, 1);
+        c->host.witness_dot(c->host.arg, p->partition, seen);
+    }
+}
+
+/* The conditions of the write do not hold. That reply may rest on another request's write that is still in flight, and a
+ * read that follows it must not miss that write. Returns as make(). */
+static int make_nothing(struct coord *c, struct job *job)
+{
+    if ((job->put->flags & PUT_READ_FIRST) == 0 || job->old.len == 0 ||
+        object_digest(&c->mine) == job->confirmed || COORD_BUG(NO_WRITE_BACK)) {
+        answer(c, job, 0);
+        return 1;
+    }
+    job->write = (struct object_write){.tombstone = true}; /* it takes no more room than before */
+    buf_clear(c->scratch_a);
+    return buf_append(c->scratch_a, job->old.data, job->old.len);
+}
+
+/* Before format 2, a change of expiry writes the value again as a new version. */
+static bool changes_expiry_in_place(const struct coord *c, const struct job *job)
+{
+    return job->put->op == PUT_EXPIRE && !job->write.tombstone && !COORD_BUG(EXPIRE_REWRITES) &&
+           may_use_format_2(c, job->put);
+}
+
+/* From the message to the encoded object. 0, 1 (nothing to do, already answered) or an error. */
+static int make(struct coord *c, struct job *job)
+{
+    const struct msg_PUT *put = job->put;
+    int rc = load_all(c, job);
+
+    if (rc != 0)
+        return rc;
+    if (c->mine.causal.time <
+        put->known) /* others have been heard for this write, but not by this vnode */
+        return -ERR_STALE;
+    if (put->op > PUT_EXPIRE)
+        return -ERR_INVAL;
+    job->write.seen = NULL;
+    c->forgotten_count = 0; /* only apply() makes receipts */
+    if ((put->flags & PUT_HAS_CONTEXT) != 0) {
+        rc = causal_from_text(&c->seen, put->key, put->context);
+        if (rc != 0)
+            return rc;
+        job->write.seen = &c->seen;
+    }
+    if (!plan(c, job))
+        return make_nothing(c, job);
+    job->write.time = hlc_now(&c->hlc, c->wall_ms);
+    if (changes_expiry_in_place(c, job)) {
+        job->flags |= PUT_APPLIED;
+        buf_clear(c->scratch_a);
+        return object_set_expiry(&c->mine, put->expiry, job->write.time, c->wall_ms, c->scratch_a);
+    }
+    job->write.now_ms = c->wall_ms;
+    job->write.request_id = COORD_BUG(RETRY_TWICE) ? 0 : put->request_id;
+    job->write.sibling_limit = c->conf.sibling_limit;
+    job->write.sibling_bytes = LIMIT_SIBLING_BYTES;
+    rc = apply(c, job);
+    if (rc < 0)
+        return rc;
+    job->flags |= PUT_APPLIED;
+    job->duplicate = rc == 1;
+    if ((put->flags & PUT_WANT_CONTEXT) == 0)
+        return 0;
+    const struct causal *context = &c->reply;
+
+    if (COORD_BUG(JOINED_CONTEXT)) {
+        ASSERT(object_open(&c->theirs, slice_of(buf_head(c->scratch_a), buf_len(c->scratch_a))) ==
+               0);
+        context = &c->theirs.causal;
+    }
+    rc = causal_to_text(context, put->key, c->text, sizeof c->text);
+    if (rc < 0)
+        return rc;
+    job->context = slice_of(c->text, (size_t)rc);
+    return 0;
+}
+
+/* Siblings pile up unseen unless somebody says so before the cap is reached. */
+static void count_siblings(struct coord *c, const struct job *job)
+{
+    uint32_t half = c->conf.sibling_limit / 2,
+             worth = half < c->most_siblings ? half : c->most_siblings;
+    bool large = buf_len(c->scratch_a) > LIMIT_SIBLING_BYTES / 2;
+
+    /* A write adds one at most, so that most writes need not be looked into. */
+    if (job->write.seen == NULL || (c->mine.sibling_count < worth && !large))
+        return;
+    ASSERT(object_open(&c->theirs, slice_of(buf_head(c->scratch_a), buf_len(c->scratch_a))) == 0);
+    uint32_t left = c->theirs.sibling_count;
+
+    if (left > c->most_siblings) {
+        coord_count(c, COORD_SIBLINGS_MOST, left - c->most_siblings);
+        c->most_siblings = left;
+    }
+    if (left <= (large ? 1 : half))
+        return;
+    coord_count(c, COORD_SIBLINGS_NEAR, 1);
+    if (c->host.piling != NULL)
+        c->host.piling(c->host.arg, job->put->key, left);
+}
+
+/* Is it the request that is wrong, so that no other coordinator would do better? */
+static bool is_clients_fault(struct coord *c, int rc)
+{
+    if (rc == -ERR_BADCTX)
+        coord_count(c, COORD_BADCTX, 1);
+    else if (rc == -ERR_SIBLINGS)
+        coord_count(c, COORD_SIBLINGS_OVER, 1);
+    return rc == -ERR_BADCTX || rc == -ERR_SIBLINGS || rc == -ERR_LIMIT || rc == -ERR_INVAL;
+}
+
+/* ---- Into the store, and out to the others. */
+
+/* Queue the answer of a write that is complete with the own copy. */
+static void finish_alone(struct coord *c, const struct job *job, struct ack *ack)
+{
+    ack->kind = ACK_WRITE;
+    ack->asker = *job->asker;
+    ack->deadline_us = coord_deadline(c, job->put->timeout_ms);
+    if (COORD_BUG(ACK_BEFORE_DURABLE))
+        ack->lsn = 0;
+    ack_push(c, job->acks, ack);
+}
+
+static void replicate(struct coord *c, const struct job *job, struct request *r, struct ack *ack)
+{
+    const struct place *p = job->place;
+    const struct msg_PUT *put = job->put;
+    uint8_t w = coord_wanted(put->w, p->rule->w, p->n),
+            dw = coord_wanted(put->dw, p->rule->dw, p->n);
+    struct put_setup setup = {.w = w > dw ? w : dw,
+                              .pw = coord_wanted(put->pw, p->rule->pw, p->n),
+                              .sloppy = coord_is_sloppy(p),
+                              .replica_us = 1000ull * c->conf.replica_ms,
+                              .again_us = AGAIN_US,
+                              .patience_us = 1000ull * c->conf.patience_ms,
+                              .linger_us = coord_linger(c),
+                              .deadline_us = coord_deadline(c, put->timeout_ms)};
+
+    setup.w = setup.w > 0 ? setup.w : 1;
+    coord_put_targets(c, p, put, r, &setup);
+    setup.suspects = coord_suspects(c, r, setup.count);
+    r->asker = *job->asker;
+    r->dot = job->write.dot;
+    r->pos = p->pos;
+    r->partition = p->partition;
+    r->epoch = c->view->epoch;
+    r->flags = job->flags;
+    r->synced = job->acks == &c->syncs;
+    r->start_us = c->now_us;
+    r->deadline_us = setup.deadline_us;
+    r->key = hold_keep(&c->holds, put->key);
+    r->context = ack->context;
+    r->old = ack->old;
+    ack->context = ack->old = hold_nothing();
+    if (setup.self >= setup.primaries)
+        coord_count(c, COORD_FALLBACK_COORDINATOR, 1);
+    put_init(&r->u.put, &setup);
+    c->object_of = ack->request = r->id;
+    c->object_loaded = false;
+    c->object = slice_of(buf_head(c->scratch_a), buf_len(c->scratch_a));
+    coord_put_event(c, r, (struct put_event){.kind = PUT_ON_START});
+    c->object_of = 0;
+    /* A fallback's own copy counts only together with its hint. */
+    ack->kind = ACK_REQUEST;
+    ack->lsn = c->last_lsn;
+    ack_push(c, job->acks, ack);
+}
+
+/* Is the own copy all that the write needs? */
+static bool is_alone(const struct job *job)
+{
+    const struct place *p = job->place;
+
+    return p->n == 1 && p->self == 0 && p->other == NULL && job->put->w <= 1 && job->put->pw <= 1 &&
+           job->put->dw <= 1;
+}
+
+/* Does the write count copies that have been synced? Then all of its acknowledgements are of that kind. */
+static bool is_synced(const struct place *p, const struct msg_PUT *put)
+{
+    return put->dw != 0 || p->rule->dw != 0;
+}
+
+/* Is there room for everything that this write will need until it is answered? */
+static bool has_room(const struct coord *c, const struct job *job, bool alone)
+{
+    uint32_t blocks = hold_blocks(job->context.len);
+
+    if ((job->put->flags & PUT_RETURN_OLD) != 0)
+        blocks += hold_blocks(job->old.len);
+    if (!alone)
+        blocks += hold_blocks(job->put->key.len);
+    return blocks <= c->holds.free;
+}
+
+/* Does what is written follow from what this vnode has, which may be old? Its disk is full, so that it has refused
+ * what it was sent, and could not take in what a read has found. */
+static bool is_blind(const struct coord *c, const struct place *place, const struct msg_PUT *put)
+{
+    return (put->op != PUT_SET || (put->flags & (PUT_KEEP_TTL | PUT_RETURN_OLD)) != 0) &&
+           (put->flags & PUT_FULL_ANYHOW) == 0 && place->n > 1 && c->host.has_room != NULL &&
+           !c->host.has_room(c->host.arg, place->partition);
+}
+
+/* Why this vnode cannot coordinate the write, or 0. */
+static int check_vnode(struct coord *c, const struct place *place, const struct msg_PUT *put)
+{
+    uint64_t horizon_ms;
+
+    if (coord_standing(c, place->partition, &horizon_ms) == STANDING_AWAY) {
+        coord_count(c, COORD_NOTWHOLE, 1);
+        return -ERR_NOTWHOLE;
+    }
+    return is_blind(c, place, put) ? -ERR_DISKFULL : 0;
+}
+
+int coord_put_here(struct coord *c, const struct asker *asker, const struct place *place,
+                   const struct msg_PUT *put)
+{
+    if ((put->flags & PUT_READ_FIRST) == 0)
+        return coord_put_after_read(c, asker, place, put, 0);
+    int rc = check_vnode(c, place, put);
+
+    return rc != 0 ? rc : coord_rmw_begin(c, asker, place, put);
+}
+
+int coord_put_after_read(struct coord *c, const struct asker *asker, const struct place *place,
+                         const struct msg_PUT *put, uint64_t confirmed)
+{
+    struct job job = {.asker = asker,
+                      .place = place,
+                      .put = put,
+                      .acks = is_synced(place, put) ? &c->syncs : &c->acks,
+                      .confirmed = confirmed};
+    bool alone = is_alone(&job);
+    struct request *r = NULL;
+    struct ack ack = {.context = hold_nothing(), .old = hold_nothing()};
+    int rc;
+
+    if (acks_full(job.acks) || (!alone && c->table.first_free == COORD_NOWHERE))
+        return -ERR_BUSY;
+    rc = check_vnode(c, place, put);
+    if (rc != 0)
+        return rc;
+    rc = make(c, &job);
+    if (rc == 0 && !has_room(c, &job, alone))
+        rc = hold_blocks(job.old.len) > c->holds.count / 2 ? -ERR_LIMIT : -ERR_BUSY;
+    if (rc == -ERR_BUSY)
+        return rc;
+    if (rc == 1)
+        return 0;
+    if (rc == 0) {
+        /* The store takes the old object out of the host's hands. */
+        ack.context = hold_keep(&c->holds, job.context);
+        if ((put->flags & PUT_RETURN_OLD) != 0)
+            ack.old = hold_keep(&c->holds, job.old);
+        rc = coord_receipt_keep(c, place->partition, &place->pos);
+    }
+    if (rc == 0) {
+        rc = c->host.store(c->host.arg, place->partition, &place->pos,
+                           slice_of(buf_head(c->scratch_a), buf_len(c->scratch_a)),
+                           job.write.tombstone, &ack.lsn);
+    }
+    if (rc != 0) {
+        hold_drop(&c->holds, &ack.context);
+        hold_drop(&c->holds, &ack.old);
+        if (!is_clients_fault(c, rc))
+            return rc;
+        job.flags = 0;
+        answer(c, &job, rc);
+        return 0;
+    }
+    coord_count(c, COORD_PUT, 1);
+    count_siblings(c, &job);
+    if (job.duplicate)
+        coord_count(c, COORD_DUPLICATE, 1);
+    c->last_lsn = ack.lsn;
+    ack.flags = job.flags;
+    if (alone) {
+        finish_alone(c, &job, &ack);
+        return 0;
+    }
+    r = table_take(&c->table, REQUEST_PUT);
+    replicate(c, &job, r, &ack);
+    return 0;
+}
+
+/* ---- Actions. */
+
+/* Have the request's object at hand: what the own vnode holds now, which may be more than what was
+ * written then. */
+static int have_object(struct coord *c, struct request *r)
+{
+    struct slice key;
+    int rc;
+
+    if (c->object_of == r->id)
+        return 0;
+    buf_clear(c->scratch_b);
+    key = hold_bytes(&c->holds, &r->key, c->scratch_b);
+    rc = c->host.load(c->host.arg, r->partition, &r->pos, key, &c->object, &c->last_lsn);
+    if (rc == 0)
+        rc = object_open(&c->mine, c->object);
+    /* A record that was damaged meanwhile may be there again, by way of others, without the write. */
+    if (rc == 0 && !causal_covers(&c->mine.causal, r->dot))
+        rc = -ERR_CORRUPT;
+    if (rc != 0)
+        return rc;
+    c->object_of = r->id;
+    c->object_loaded = true;
+    return 0;
+}
+
+static bool is_spare(const struct coord *c, const struct request *r, uint8_t target)
+{
+    const struct put_setup *s = &r->u.put.setup;
+    uint32_t unreachable = 0;
+
+    for (uint8_t i = 0; i < s->primaries; i++)
+        if (i != target && i != s->self &&
+            !c->host.reachable(c->host.arg, r->member[i], r->worker[i]))
+            unreachable |= 1u << i;
+    return put_can_spare(&r->u.put, target, unreachable);
+}
+
+static int send_object(struct coord *c, struct request *r, const struct put_action *a)
+{
+    struct msg m = {.kind = MSG_MERGE,
+                    .u.MERGE = {.request = r->id,
+                                .epoch = r->epoch,
+                                .list = r->list,
+                                .also = r->also,
+                                .first = r->first,
+                                .also_first = r->also_first}};
+
+    if (r->synced && !COORD_BUG(SYNC_NOT_ASKED))
+        m.u.MERGE.flags |= MERGE_SYNCED;
+    if (is_spare(c, r, a->target))
+        m.u.MERGE.flags |= MERGE_SPARE;
+    if (!c->host.reachable(c->host.arg, r->member[a->target], r->worker[a->target]))
+        return -ERR_UNAVAILABLE;
+    if (have_object(c, r) != 0)
+        return -ERR_CORRUPT;
+    m.u.MERGE.object = c->object;
+    if (a->primary != PUT_NOBODY) {
+        m.u.MERGE.hint = slice_of(c->view->members[r->member[a->primary]].id.b, NODE_ID_BYTES);
+        coord_count(c, COORD_FALLBACK_WRITE, 1);
+    }
+    return c->host.send(c->host.arg, r->member[a->target], r->worker[a->target], &m);
+}
+
+static void keep_hint(struct coord *c, struct request *r, uint8_t primary)
+{
+    uint64_t lsn;
+    int rc = c->host.hint_add(c->host.arg, r->partition, &c->view->members[r->member[primary]].id,
+                              &r->pos, &lsn);
+
+    if (rc == 0 && lsn > c->last_lsn)
+        c->last_lsn = lsn;
+    coord_count(c, rc == 0 ? COORD_HINT : COORD_HINT_FAILED, 1);
+    if (c->object_loaded)
+        c->object_of = 0;
+}
+
+static void tell(struct coord *c, struct request *r, const struct put_action *a)
+{
+    struct coord_reply reply = {.status = a->ok          ? 0
+                                          : a->primaries ? -ERR_NOPRIMARIES
+                                                         : -ERR_NOQUORUM,
+                                .need = a->need,
+                                .got = a->got,
+                                .flags = r->flags};
+
+    if (!a->ok) {
+        coord_count(c, COORD_NOQUORUM, 1);
+        if (c->now_us >= r->deadline_us)
+            coord_count(c, COORD_TIMEOUT, 1);
+    }
+    coord_answer_held(c, &r->asker, &reply, &r->context, &r->old);
+}
+
+void coord_put_event(struct coord *c, struct request *r, struct put_event event)
+{
+    /* A send that fails is an event too; each target can fail once. */
+    struct put_event queue[1 + LIMIT_WALK] = {event};
+    struct put_actions actions;
+
+    for (uint32_t at = 0, end = 1; at < end; at++) {
+        put_step(&r->u.put, queue[at], c->now_us, &actions);
+        for (uint32_t i = 0; i < actions.count; i++) {
+            const struct put_action *a = &actions.list[i];
+
+            switch ((enum put_action_kind)a->kind) {
+            case PUT_DO_SEND:
+                if (send_object(c, r, a) != 0) {
+                    ASSERT(end <= LIMIT_WALK);
+                    queue[end++] = (struct put_event){.kind = PUT_ON_FAIL, .target = a->target};
+                }
+                break;
+            case PUT_DO_HINT:
+                keep_hint(c, r, a->primary);
+                break;
+            case PUT_DO_BLAME:
+                coord_blame(c, r, a->target);
+                break;
+            case PUT_DO_REPLY:
+                tell(c, r, a);
+                break;
+            case PUT_DO_CLOSE:
+                coord_release(c, r);
+                return;
+            }
+        }
+    }
+    uint64_t due = put_due(&r->u.put);
+
+    table_schedule(&c->table, r, due > c->now_us ? due : c->now_us + 1);
+}
