@@ -8,7 +8,7 @@
 #include "base/cpu.h"
 #include "base/err.h"
 #include "base/log.h"
-#include "store/touch.h"
+#include "store/fs/touch.h"
 
 #include <errno.h>
 #include <inttypes.h>

@@ -6,7 +6,7 @@
 #include "base/clock.h"
 #include "base/err.h"
 #include "base/log.h"
-#include "store/touch.h"
+#include "store/fs/touch.h"
 
 #include <inttypes.h>
 #include <stdlib.h>

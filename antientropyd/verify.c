@@ -8,8 +8,8 @@
 #include "base/clock.h"
 #include "base/err.h"
 #include "base/log.h"
-#include "store/merkle_leaf.h"
-#include "store/suspect.h"
+#include "store/fs/suspect.h"
+#include "store/row/merkle_leaf.h"
 
 #include <inttypes.h>
 

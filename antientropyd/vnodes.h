@@ -6,7 +6,7 @@
 
 #include "core/object/horizon.h"
 #include "core/proto/repair.h"
-#include "store/snapshot.h"
+#include "store/snapshot/snapshot.h"
 
 /* A peer of a partition: when it is compared with next, and what came of it. */
 struct vnode_peer {

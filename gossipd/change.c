@@ -6,7 +6,7 @@
 #include "base/hash.h"
 #include "base/log.h"
 #include "gossipd/admin.h"
-#include "store/file.h"
+#include "store/fs/file.h"
 
 #include <stdio.h>
 #include <stdlib.h>

@@ -1,10 +1,10 @@
-/* Saves the members and the ring in DATA_DIR/ring (store/ring_file.h), so that a node that starts while
+/* Saves the members and the ring in DATA_DIR/ring (store/fs/ring_file.h), so that a node that starts while
  * the others are down knows its ring. A damaged file is reported and ignored. Runs in gossipd. */
 #include "base/err.h"
 #include "base/log.h"
 #include "gossipd/gossipd.h"
-#include "store/file.h"
-#include "store/ring_file.h"
+#include "store/fs/file.h"
+#include "store/fs/ring_file.h"
 
 static void emit(void *arg, const struct gossip *g)
 {

@@ -6,8 +6,8 @@
 #include "base/log.h"
 #include "core/member/member_split.h"
 #include "gossipd/gossipd.h"
-#include "store/file.h"
-#include "store/ring_file.h"
+#include "store/fs/file.h"
+#include "store/fs/ring_file.h"
 
 #include <stdio.h>
 

@@ -4,15 +4,15 @@
 #define CLOCKWISE_STORE_ENGINE_H
 
 #include "base/log.h"
-#include "store/boot.h"
-#include "store/bucket.h"
-#include "store/flusher.h"
-#include "store/journal.h"
-#include "store/journal_guard.h"
-#include "store/journal_read.h"
+#include "store/flush/flusher.h"
+#include "store/fs/boot.h"
+#include "store/journal/journal.h"
+#include "store/journal/journal_guard.h"
+#include "store/journal/journal_read.h"
 #include "store/preload.h"
+#include "store/row/bucket.h"
 #include "store/store.h"
-#include "store/vnode.h"
+#include "store/vnode/vnode.h"
 
 #include <stdatomic.h>
 

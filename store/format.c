@@ -2,9 +2,9 @@
 #include "store/format.h"
 
 #include "base/err.h"
-#include "store/file.h"
-#include "store/lmdb_env.h"
-#include "store/lmdb_file.h"
+#include "store/fs/file.h"
+#include "store/lmdb/lmdb_env.h"
+#include "store/lmdb/lmdb_file.h"
 
 #include <dirent.h>
 #include <stdio.h>

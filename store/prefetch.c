@@ -3,7 +3,7 @@
 #include "store/engine.h"
 
 #include "base/check.h"
-#include "store/lmdb_descent.h"
+#include "store/lmdb/lmdb_descent.h"
 
 #include <endian.h>
 

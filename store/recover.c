@@ -6,9 +6,9 @@
 #include "base/clock.h"
 #include "base/err.h"
 #include "base/log.h"
-#include "store/file.h"
-#include "store/journal_file.h"
-#include "store/suspect.h"
+#include "store/fs/file.h"
+#include "store/fs/suspect.h"
+#include "store/journal/journal_file.h"
 
 #include <dirent.h>
 #include <errno.h>

@@ -4,7 +4,7 @@
 #include "base/err.h"
 #include "base/log.h"
 #include "core/proto/repair.h"
-#include "store/file.h"
+#include "store/fs/file.h"
 
 #define FOUNDED "founded" /* a file in the data directory */
 

@@ -5,7 +5,7 @@
 
 #include "base/check.h"
 #include "base/err.h"
-#include "store/index_row.h"
+#include "store/row/index_row.h"
 
 #include <stdlib.h>
 

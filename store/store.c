@@ -8,10 +8,10 @@
 #include "base/err.h"
 #include "base/log.h"
 #include "base/rand.h"
-#include "store/file.h"
-#include "store/journal_file.h"
-#include "store/starts.h"
-#include "store/suspect.h"
+#include "store/fs/file.h"
+#include "store/fs/starts.h"
+#include "store/fs/suspect.h"
+#include "store/journal/journal_file.h"
 
 #include <errno.h>
 #include <stdio.h>

@@ -10,10 +10,10 @@
  *
  * Files below the data directory:
  *   vnodes/<partition>/   LMDB environment: data, expiry index, Merkle leaves, hints, meta
- *   vnodes/<partition>.id which vnode is expected there (store/vnode.h)
- *   journal/<worker>/     segments NNNNNNNNNNNN.wal (store/journal_format.h), reserve.wal, boot
- *                         (store/boot.h), commits (store/commits.h), failed (store/journal_guard.h)
- *   quarantine/           vnodes that could not be read (store/suspect.h: or of which we died), and
+ *   vnodes/<partition>.id which vnode is expected there (store/vnode/vnode.h)
+ *   journal/<worker>/     segments NNNNNNNNNNNN.wal (store/journal/journal_format.h), reserve.wal, boot
+ *                         (store/fs/boot.h), commits (store/fs/commits.h), failed (store/journal/journal_guard.h)
+ *   quarantine/           vnodes that could not be read (store/fs/suspect.h: or of which we died), and
  *                         damaged segments of journals
  * docs/internals/storage.md explains how they work together.
  *
@@ -32,10 +32,11 @@ struct store;
 enum store_durability { STORE_ALWAYS, STORE_EVERYSEC, STORE_NEVER };
 
 struct store_conf {
-    const char *data_dir;    /* must exist */
-    const char *runtime_dir; /* records journal failures (store/journal_guard.h); may be NULL */
-    uint32_t worker;         /* names the journal folder */
-    uint8_t q_bits;          /* partitions = 1 << q_bits */
+    const char *data_dir; /* must exist */
+    const char
+        *runtime_dir; /* records journal failures (store/journal/journal_guard.h); may be NULL */
+    uint32_t worker;  /* names the journal folder */
+    uint8_t q_bits;   /* partitions = 1 << q_bits */
     enum store_durability durability;
     uint64_t write_buffer_bytes; /* bound of all buffers of this worker */
     uint64_t preload_bytes;      /* of its files, brought into memory before they are read */
@@ -198,7 +199,7 @@ struct store_vnode_state {
 /* -ERR_NOTFOUND if the vnode is not open. */
 int store_vnode_state(const struct store *s, uint32_t partition, struct store_vnode_state *out);
 
-/* Append all objects of a vnode that are not in its file yet, in no order (store/overlay.h); they are durable from *lsn
+/* Append all objects of a vnode that are not in its file yet, in no order (store/snapshot/overlay.h); they are durable from *lsn
  * on. -ERR_AGAIN: they have to be written back to be seen, for they are more than LIMIT_OVERLAY, on their way there,
  * or rows have been removed; -ERR_NOTFOUND, -ERR_NOMEM. What was appended has no meaning then. */
 int store_buffered(const struct store *s, uint32_t partition, struct buf *out, uint64_t *lsn);

@@ -2,9 +2,9 @@
 #include "store/unused.h"
 
 #include "base/err.h"
-#include "store/file.h"
-#include "store/journal_read.h"
-#include "store/lmdb_env.h"
+#include "store/fs/file.h"
+#include "store/journal/journal_read.h"
+#include "store/lmdb/lmdb_env.h"
 
 #include <dirent.h>
 #include <errno.h>

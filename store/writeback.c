@@ -6,7 +6,7 @@
 #include "base/check.h"
 #include "base/err.h"
 #include "base/log.h"
-#include "store/file.h"
+#include "store/fs/file.h"
 #include "store/stuck.h"
 
 #include <inttypes.h>

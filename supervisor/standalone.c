@@ -7,8 +7,8 @@
 #include "core/ring/ring.h"
 #include "ipc/msg_codec.h"
 #include "ipc/sockaddr.h"
-#include "store/file.h"
-#include "store/ring_file.h"
+#include "store/fs/file.h"
+#include "store/fs/ring_file.h"
 #include "store/unused.h"
 
 #include <errno.h>

@@ -3,7 +3,7 @@
 
 #include "base/err.h"
 #include "base/log.h"
-#include "store/file.h"
+#include "store/fs/file.h"
 
 #include <errno.h>
 #include <fcntl.h>

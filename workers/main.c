@@ -7,7 +7,7 @@
 #include "base/log.h"
 #include "base/rand.h"
 #include "core/coord/handoff.h"
-#include "store/touch.h"
+#include "store/fs/touch.h"
 #include "workers/ask.h"
 #include "workers/coord_host.h"
 #include "workers/handoff_host.h"

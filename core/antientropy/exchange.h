@@ -4,7 +4,7 @@
  * The tree. Node (bits, index) stands for the positions whose `bits` bits below the partition's are
  * `index`; its sum is the sum modulo 2^64 of exchange_entry.sum over the rows in it, tombstones
  * included. So a node is the sum of its 16 children (EXCHANGE_FAN bits more), the root is the sum of
- * everything, and kept leaves (store/merkle_leaf.h) are the nodes of depth leaf_bits: both ends may
+ * everything, and kept leaves (store/row/merkle_leaf.h) are the nodes of depth leaf_bits: both ends may
  * keep leaves of different depths, shallower nodes are sums of leaves, deeper ones sums of rows.
  * Below the root EXCHANGE_SUM_BYTES of a sum travel.
  *

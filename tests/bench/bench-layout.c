@@ -7,8 +7,8 @@
 #include "base/check.h"
 #include "base/clock.h"
 #include "base/rand.h"
-#include "store/file.h"
-#include "store/lmdb_env.h"
+#include "store/fs/file.h"
+#include "store/lmdb/lmdb_env.h"
 
 #include <inttypes.h>
 #include <stdio.h>

@@ -9,8 +9,8 @@
 #include "base/log.h"
 #include "base/rand.h"
 #include "core/object/object.h"
-#include "store/file.h"
-#include "store/lmdb_env.h"
+#include "store/fs/file.h"
+#include "store/lmdb/lmdb_env.h"
 #include "store/store.h"
 
 #include <dirent.h>

@@ -20,8 +20,8 @@
 #include "base/err.h"
 #include "base/log.h"
 #include "core/object/object.h"
-#include "store/file.h"
-#include "store/merkle_leaf.h"
+#include "store/fs/file.h"
+#include "store/row/merkle_leaf.h"
 #include "store/store.h"
 #include "tests/crash/recorder.h"
 

@@ -3,7 +3,7 @@
 #include "tests/unit/store_kit.h"
 
 #include "core/object/horizon.h"
-#include "store/journal_format.h"
+#include "store/journal/journal_format.h"
 
 #include <fcntl.h>
 #include <setjmp.h>

@@ -1,8 +1,8 @@
 /* Buckets and Merkle leaves: the pure parts of the engine. */
 #include "tests/unit/store_kit.h"
 
-#include "store/bucket.h"
-#include "store/merkle_leaf.h"
+#include "store/row/bucket.h"
+#include "store/row/merkle_leaf.h"
 
 #include <setjmp.h>
 #include <stdarg.h>

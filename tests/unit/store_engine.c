@@ -2,8 +2,8 @@
 #include "tests/unit/store_kit.h"
 
 #include "base/rand.h"
-#include "store/bucket.h"
-#include "store/merkle_leaf.h"
+#include "store/row/bucket.h"
+#include "store/row/merkle_leaf.h"
 
 #include <setjmp.h>
 #include <stdarg.h>

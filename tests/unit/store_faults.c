@@ -3,7 +3,7 @@
  * afterwards and nothing may be wrong. The functions are defined here, so that LMDB's calls fail as
  * well. Late calls are sampled; with FAULTS_ALL in the environment they are not. */
 #include "core/object/horizon.h"
-#include "store/snapshot.h"
+#include "store/snapshot/snapshot.h"
 #include "tests/unit/store_kit.h"
 
 #include <errno.h>

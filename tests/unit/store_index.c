@@ -5,9 +5,9 @@
 
 #include "base/hash.h"
 #include "core/proto/repair.h"
-#include "store/index_row.h"
-#include "store/snapshot.h"
-#include "store/vnode.h"
+#include "store/row/index_row.h"
+#include "store/snapshot/snapshot.h"
+#include "store/vnode/vnode.h"
 
 #include <fcntl.h>
 #include <setjmp.h>

@@ -1,9 +1,9 @@
 /* The journal: what was appended comes back, a torn tail is cut, damage is recognised. */
 #include "tests/unit/store_kit.h"
 
-#include "store/journal.h"
-#include "store/journal_file.h"
-#include "store/journal_read.h"
+#include "store/journal/journal.h"
+#include "store/journal/journal_file.h"
+#include "store/journal/journal_read.h"
 
 #include <fcntl.h>
 #include <setjmp.h>

@@ -7,7 +7,7 @@
 #include "base/err.h"
 #include "base/log.h"
 #include "core/object/object.h"
-#include "store/file.h"
+#include "store/fs/file.h"
 #include "store/store.h"
 
 #include <dirent.h>

@@ -1,7 +1,7 @@
 /* LMDB's lock file, which outlives a worker as long as antientropyd reads. */
 #include "tests/unit/store_kit.h"
 
-#include "store/lmdb_env.h"
+#include "store/lmdb/lmdb_env.h"
 
 #include <errno.h>
 #include <fcntl.h>

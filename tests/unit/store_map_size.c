@@ -1,5 +1,5 @@
 /* A partition that reaches storage.map_size refuses its own writes and harms no other partition. */
-#include "store/snapshot.h"
+#include "store/snapshot/snapshot.h"
 #include "tests/unit/store_kit.h"
 
 #include <setjmp.h>

@@ -7,8 +7,8 @@
 #include "base/rand.h"
 #include "core/object/horizon.h"
 #include "core/proto/repair.h"
-#include "store/snapshot.h"
-#include "store/suspect.h"
+#include "store/fs/suspect.h"
+#include "store/snapshot/snapshot.h"
 
 #include <fcntl.h>
 #include <setjmp.h>

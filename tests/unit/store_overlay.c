@@ -1,6 +1,6 @@
 /* Writes that are still buffered: a file with its overlay reads as it will when they have been written back; and when
  * that is. */
-#include "store/snapshot.h"
+#include "store/snapshot/snapshot.h"
 #include "tests/unit/store_kit.h"
 
 #include <setjmp.h>

@@ -1,8 +1,8 @@
 /* Prefetching goes where lookups go, and nowhere outside of the file. */
 #include "base/rand.h"
 #include "store/engine.h"
-#include "store/file.h"
-#include "store/lmdb_page.h"
+#include "store/fs/file.h"
+#include "store/lmdb/lmdb_page.h"
 #include "tests/unit/store_kit.h"
 
 #include <endian.h>

@@ -1,8 +1,8 @@
 /* A vnode read from outside: what the files say, leaf by leaf, and what happens when they change
  * underneath. And what anti-entropy asks of the engine itself. */
 #include "core/object/horizon.h"
-#include "store/snapshot.h"
-#include "store/suspect.h"
+#include "store/fs/suspect.h"
+#include "store/snapshot/snapshot.h"
 #include "tests/unit/store_kit.h"
 
 #include <fcntl.h>

@@ -2,7 +2,7 @@
  * ends before them. One that has been cut off must not pass for such a file. */
 #include "tests/unit/store_kit.h"
 
-#include "store/lmdb_env.h"
+#include "store/lmdb/lmdb_env.h"
 
 #include <fcntl.h>
 #include <setjmp.h>

@@ -1,7 +1,7 @@
 /* Who a vnode is: every way of forgetting must lead to a new id, and nothing else may. */
 #include "tests/unit/store_kit.h"
 
-#include "store/bucket.h"
+#include "store/row/bucket.h"
 
 #include <fcntl.h>
 #include <setjmp.h>

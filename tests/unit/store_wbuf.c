@@ -1,7 +1,7 @@
 /* Write buffers. */
 #include "base/err.h"
 #include "base/rand.h"
-#include "store/wbuf.h"
+#include "store/buffer/wbuf.h"
 
 #include <setjmp.h>
 #include <stdarg.h>

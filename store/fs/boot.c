@@ -1,0 +1,109 @@
+/* Which boot of the machine a journal belongs to. Runs in a worker when it opens its store. */
+#include "store/fs/boot.h"
+
+#include "base/log.h"
+#include "store/fs/file.h"
+
+#include <fcntl.h>
+#include <inttypes.h>
+#include <stdio.h>
+#include <string.h>
+
+static const char source[] = "/proc/sys/kernel/random/boot_id";
+
+struct noted {
+    char id[BOOT_ID];
+    uint64_t inode, birth_ns;
+    bool folder; /* it says which folder it was */
+    bool early, guarded;
+};
+
+enum { TEXT = 2 * BOOT_ID + 96 };
+
+void boot_read_id(char out[BOOT_ID])
+{
+    size_t got = 0;
+    FILE *f = fopen(source, "re"); /* its size is said to be 0: read to the end */
+
+    if (f != NULL) {
+        got = fread(out, 1, BOOT_ID - 1, f);
+        fclose(f);
+    }
+    out[got] = 0;
+    out[strcspn(out, "\n")] = 0;
+    if (out[0] == 0)
+        log_warn("%s cannot be read: vnodes will take new ids after every unclean shutdown",
+                 source);
+}
+
+/* What the file says; false if there is none that says anything. */
+static bool load(const char *journal_dir, struct noted *out)
+{
+    char path[FILE_PATH], text[TEXT], how[8] = "";
+    size_t got;
+    int n;
+
+    *out = (struct noted){0};
+    file_path(path, "%s/boot", journal_dir);
+    if (file_load(path, text, sizeof text - 1, &got) != 0)
+        return false;
+    text[got] = 0;
+    n = sscanf(text, "clockwise-boot %63[^\n] folder %" SCNu64 " %" SCNu64 " acknowledged %7s",
+               out->id, &out->inode, &out->birth_ns, how);
+    out->folder = n >= 3;
+    out->early = strcmp(how, "early") == 0;
+    out->guarded = strstr(text, "\nguarded\n") != NULL;
+    return n == 1 || n >= 3;
+}
+
+bool boot_is_same(const char *journal_dir, const char *id)
+{
+    struct noted noted;
+
+    return id[0] != 0 && load(journal_dir, &noted) && strcmp(noted.id, id) == 0;
+}
+
+bool boot_is_copy(const char *journal_dir)
+{
+    uint64_t inode, birth_ns;
+    struct noted noted;
+
+    return load(journal_dir, &noted) && noted.folder &&
+           file_identity(AT_FDCWD, journal_dir, &inode, &birth_ns) == 0 &&
+           (inode != noted.inode || birth_ns != noted.birth_ns);
+}
+
+bool boot_was_early(const char *journal_dir)
+{
+    struct noted noted;
+
+    return load(journal_dir, &noted) && noted.early;
+}
+
+bool boot_was_guarded(const char *journal_dir)
+{
+    struct noted noted;
+
+    return load(journal_dir, &noted) && noted.guarded;
+}
+
+int boot_note(const char *journal_dir, const char *id, bool early, bool guarded)
+{
+    char text[TEXT];
+    uint64_t inode, birth_ns;
+    struct noted noted;
+    int n, err = file_identity(AT_FDCWD, journal_dir, &inode, &birth_ns);
+
+    if (err != 0)
+        return err;
+    if (load(journal_dir, &noted) && id[0] != 0 && strcmp(noted.id, id) == 0) {
+        early |= noted.early; /* what was not synced then may still not be */
+        if (noted.folder && noted.inode == inode && noted.birth_ns == birth_ns &&
+            early == noted.early && guarded == noted.guarded)
+            return 0;
+    }
+    n = snprintf(text, sizeof text,
+                 "clockwise-boot %s\nfolder %" PRIu64 " %" PRIu64 "\nacknowledged %s\n%s", id,
+                 inode, birth_ns, early ? "early" : "synced", guarded ? "guarded\n" : "");
+    return file_replace(journal_dir, "boot", slice_of(text, (size_t)n));
+}

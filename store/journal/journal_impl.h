@@ -1,0 +1,120 @@
+/* Inside of struct journal, shared by journal.c (the loop's side), journal_thread.c (the journal thread)
+ * and journal_segments.c (whoever makes and removes segments) alone. */
+#ifndef CLOCKWISE_STORE_JOURNAL_IMPL_H
+#define CLOCKWISE_STORE_JOURNAL_IMPL_H
+
+#include "store/fs/file.h"
+#include "store/journal/journal.h"
+#include "store/journal/journal_file.h"
+#include "store/journal/journal_guard.h"
+
+#include <pthread.h>
+#include <stdatomic.h>
+
+enum {
+    JOURNAL_RETRY_US = 1000000, /* between tries to make a segment on a full disk */
+    /* Bytes of segments that somebody waits for: */
+    JOURNAL_FIRST = 16 << 20, /* the first two of a run, after which they double; */
+    JOURNAL_HASTY = 4 << 20,  /* one made because none was prepared */
+    /* Of the reserve: */
+    JOURNAL_RESERVE_MIN = 64 << 10,
+    JOURNAL_RESERVE_MAX = 8 << 20,
+    JOURNAL_RESERVE_LEAST = 8 << 10, /* what is made of the rest of another's */
+};
+
+/* A segment that is no longer written. */
+struct retired {
+    uint64_t sequence, last_lsn, bytes;
+};
+
+struct retired_list {
+    struct retired *items;
+    uint32_t count, capacity;
+};
+
+/* Records that the kernel does not have yet. */
+struct batch {
+    uint8_t *data;
+    size_t len, capacity;
+    size_t longest; /* record since it was empty */
+};
+
+struct journal {
+    struct journal_conf conf;
+    char dir[FILE_PATH];
+    struct journal_guard guard;
+    char reserve_path[FILE_PATH];
+    uint64_t reserve_bytes; /* of the one that there is, or is to be made */
+    pthread_t thread;
+    _Atomic uint64_t durable;
+    _Atomic uint64_t backlog;        /* bytes of the batch */
+    _Atomic uint64_t retained_bytes; /* of the segments in `retained` */
+
+    uint64_t last_sync_us; /* the journal thread alone */
+    uint64_t rest_us;      /* likewise: before the next sync */
+    uint64_t gathered;     /* likewise: the average of records in a sync, times AVERAGED */
+    uint64_t left_from; /* likewise: with never, the oldest segment that may not have been synced */
+    bool gathers;       /* likewise: they are many */
+    bool patient;       /* the loop alone */
+
+    /* Everything below is guarded by the lock. Records are written with the lock held, so that they
+     * reach the file in order; syncs, and making files, are done without it. */
+    pthread_mutex_t lock;
+    pthread_cond_t wake; /* the journal thread waits for work or for a segment */
+    struct batch batch;
+    uint64_t next_lsn;
+    uint64_t written_lsn;  /* the kernel has it: it survives this process */
+    uint64_t synced_lsn;   /* surely on disk */
+    size_t promised;       /* bytes that journal_check() has promised to the next append */
+    uint64_t awaited_lsn;  /* the newest record that is not patient */
+    uint64_t asked_lsn;    /* the newest that journal_sync() was called for */
+    uint64_t expected_lsn; /* no more than up to this is worth a rest */
+    bool idle;    /* the journal thread waits to be told that something has been written, */
+    bool dozing;  /* ... or until patient records are due: only others are to wake it */
+    bool resting; /* ... or until there is as much as is expected */
+    bool told;    /* what has been synced last, somebody has asked for */
+    bool stuck;   /* the batch needs the next segment, which the journal thread goes to */
+    bool stopping;
+    bool marked;                       /* the newest record is a MARK */
+    struct journal_file current, next; /* next.fd < 0: not prepared */
+    uint64_t sequence;                 /* of the newest segment made */
+    uint64_t next_bytes;               /* of the one to be made after `current` */
+    bool preparing;                    /* somebody makes the next segment */
+    bool claimed;                      /* it has its blocks already */
+    bool have_reserve, full;
+    bool tight; /* others find no room on the disk */
+    struct retired_list retained, released;
+    struct journal_stats stats;
+};
+
+/* journal.c. All with the lock held. */
+
+/* Make room for so many more bytes in the batch. -ERR_NOMEM. */
+int journal_batch_room(struct journal *j, size_t need);
+/* Append to the batch, which has room. */
+uint64_t journal_append_locked(struct journal *j, enum journal_type type, uint32_t partition,
+                               const struct slice *parts, int count);
+/* Write as much of the batch as the current segment takes, in one call. True if that is all of it. */
+bool journal_write_batch(struct journal *j);
+/* Move the durable LSN on as the configuration understands it. True if it has moved. */
+bool journal_advance(struct journal *j);
+/* Bytes that the first record of the batch takes in a segment. */
+size_t journal_first_record(const struct journal *j);
+/* Bytes that the current segment takes beyond the batch. May be negative. */
+int64_t journal_room(const struct journal *j);
+
+/* journal_segments.c. */
+
+/* Note a segment that is no longer written but still needed. With the lock held. */
+int journal_retain(struct journal *j, uint64_t sequence, uint64_t last_lsn, uint64_t bytes);
+/* There is no room for another segment. With the lock held. */
+void journal_note_full(struct journal *j);
+/* How large the reserve is to be, beside segments of this size. */
+uint64_t journal_reserve_size(uint64_t segment_bytes);
+
+/* journal_thread.c. */
+void *journal_main(void *journal);
+/* Wait on `wake` for at most so long. With the lock held. */
+void journal_wait_us(struct journal *j, uint64_t us);
+
+#endif

@@ -1,0 +1,256 @@
+/* Segments of the journal: the next one, old ones, the reserve. Runs in the flush thread (preparing) and
+ * in the loop (releasing). */
+#include "store/journal/journal_impl.h"
+
+#include "base/check.h"
+#include "base/err.h"
+#include "base/log.h"
+
+#include <errno.h>
+#include <stdio.h>
+#include <stdlib.h>
+#include <unistd.h>
+
+enum { SPARE_SEGMENTS = 2 /* released segments kept to be recycled */ };
+
+static int list_push(struct retired_list *list, struct retired item)
+{
+    if (list->count == list->capacity) {
+        uint32_t wanted = list->capacity == 0 ? 16 : list->capacity * 2;
+        struct retired *items = realloc(list->items, wanted * sizeof *items);
+
+        if (items == NULL)
+            return -ERR_NOMEM;
+        list->items = items;
+        list->capacity = wanted;
+    }
+    list->items[list->count++] = item;
+    return 0;
+}
+
+void journal_note_full(struct journal *j)
+{
+    if (!j->full)
+        log_error("disk full: refusing writes until space is free");
+    j->full = true;
+}
+
+int journal_retain(struct journal *j, uint64_t sequence, uint64_t last_lsn, uint64_t bytes)
+{
+    int err = list_push(&j->retained, (struct retired){sequence, last_lsn, bytes});
+
+    if (err == 0)
+        atomic_fetch_add(&j->retained_bytes, bytes);
+    return err;
+}
+
+static struct retired list_take(struct retired_list *list, uint32_t at)
+{
+    struct retired item = list->items[at];
+
+    memmove(list->items + at, list->items + at + 1, (--list->count - at) * sizeof item);
+    return item;
+}
+
+/* Remove what is too much to keep for recycling, oldest first and each durably: a missing segment
+ * between older and newer ones would be taken for damage. */
+static void remove_released(struct journal *j, const struct journal_leisure *leisure)
+{
+    pthread_mutex_lock(&j->lock);
+    while (j->released.count > 0 && (j->released.count > SPARE_SEGMENTS || j->full || j->tight ||
+                                     j->released.items[0].bytes != j->conf.segment_bytes)) {
+        struct retired old = list_take(&j->released, 0);
+
+        pthread_mutex_unlock(&j->lock);
+        journal_file_remove(j->dir, old.sequence, leisure);
+        pthread_mutex_lock(&j->lock);
+    }
+    pthread_mutex_unlock(&j->lock);
+}
+
+uint64_t journal_reserve_size(uint64_t segment_bytes)
+{
+    uint64_t size = segment_bytes / 4;
+
+    return size < JOURNAL_RESERVE_MIN   ? JOURNAL_RESERVE_MIN
+           : size > JOURNAL_RESERVE_MAX ? JOURNAL_RESERVE_MAX
+                                        : size;
+}
+
+/* On a full disk the first segment that becomes free is the reserve, if that has been used: deletes come
+ * before other writes. */
+static void renew_reserve(struct journal *j)
+{
+    uint64_t size = journal_reserve_size(j->conf.segment_bytes);
+    struct retired old = {0};
+    char path[FILE_PATH];
+
+    pthread_mutex_lock(&j->lock);
+    if (j->full && !j->have_reserve && j->released.count > 0 && j->released.items[0].bytes >= size)
+        old = list_take(&j->released, 0);
+    pthread_mutex_unlock(&j->lock);
+    if (old.bytes == 0)
+        return;
+    journal_file_path(path, j->dir, old.sequence);
+    /* Cut short under its old name it would count as damaged. */
+    int err = rename(path, j->reserve_path) == 0 ? file_sync_dir(j->dir) : err_from_errno(errno);
+
+    if (err == 0 && truncate(j->reserve_path, (off_t)size) != 0)
+        err = err_from_errno(errno);
+    if (err == -ERR_DISKFULL) {
+        journal_file_remove(j->dir, old.sequence, NULL);
+        return;
+    }
+    if (err != 0)
+        journal_fail(j, "reserve creation", err);
+    pthread_mutex_lock(&j->lock);
+    j->reserve_bytes = size;
+    j->have_reserve = true;
+    pthread_mutex_unlock(&j->lock);
+}
+
+struct preparing {
+    struct journal *journal;
+    const struct journal_leisure *caller;
+};
+
+static bool is_hurried(void *arg)
+{
+    const struct preparing *p = arg;
+    struct journal *j = p->journal;
+
+    pthread_mutex_lock(&j->lock);
+    bool soon = j->current.offset >= j->current.size / 2;
+    pthread_mutex_unlock(&j->lock);
+    return soon || p->caller == NULL || p->caller->is_over(p->caller->arg);
+}
+
+int journal_prepare(struct journal *j, const struct journal_leisure *caller)
+{
+    struct preparing preparing = {.journal = j, .caller = caller};
+    struct journal_leisure leisure = {.is_over = is_hurried, .arg = &preparing};
+    struct journal_file made = {.fd = -1};
+    struct retired old = {0};
+    bool recycle = false, reserve, next;
+    uint64_t sequence, bytes;
+    char path[FILE_PATH];
+    int err = 0;
+
+    renew_reserve(j);
+    pthread_mutex_lock(&j->lock);
+    next = j->next.fd < 0 && !j->preparing;
+    reserve = !j->have_reserve;
+    if (reserve) /* one that was made on a full disk may have been smaller */
+        j->reserve_bytes = journal_reserve_size(j->conf.segment_bytes);
+    sequence = j->sequence + 1;
+    bytes = j->next_bytes;
+    if (next)
+        j->preparing = true;
+    if (next && j->released.count > 0 && j->released.items[0].bytes == j->conf.segment_bytes) {
+        old = list_take(&j->released, 0);
+        recycle = true;
+    }
+    pthread_mutex_unlock(&j->lock);
+
+    if (recycle) {
+        journal_file_path(path, j->dir, old.sequence);
+        err = journal_file_recycle(&made, j->dir, j->conf.worker, path, sequence,
+                                   j->conf.segment_bytes);
+        /* If it stayed while newer segments go, a replay would put its records over newer data. */
+        if (err == -ERR_DISKFULL)
+            journal_file_remove(j->dir, old.sequence, NULL);
+    } else if (next) {
+        err = journal_file_create(&made, j->dir, j->conf.worker, sequence, bytes, &leisure);
+    }
+    if (err != 0 && err != -ERR_DISKFULL)
+        journal_fail(j, "segment creation", err);
+    pthread_mutex_lock(&j->lock);
+    if (next) {
+        j->preparing = j->claimed = false;
+        if (err == 0) {
+            if (j->full)
+                log_notice("disk space is available again: accepting writes");
+            j->next = made;
+            j->sequence = sequence;
+            j->full = false;
+        } else {
+            journal_note_full(j);
+        }
+        pthread_cond_signal(&j->wake);
+    }
+    pthread_mutex_unlock(&j->lock);
+    remove_released(j, err == 0 ? &leisure : NULL);
+    if (reserve) { /* also where a whole segment finds no room: deletes go on */
+        int rc = journal_file_reserve(j->dir, j->reserve_path, j->reserve_bytes, &leisure);
+
+        pthread_mutex_lock(&j->lock);
+        j->have_reserve = rc == 0;
+        pthread_mutex_unlock(&j->lock);
+        err = err == 0 ? rc : err;
+    }
+    return err;
+}
+
+void journal_release(struct journal *j, uint64_t needed, bool tight)
+{
+    bool any;
+
+    pthread_mutex_lock(&j->lock);
+    any = tight && !j->tight && j->released.count > 0;
+    j->tight = tight;
+    while (j->retained.count > 0 && j->retained.items[0].last_lsn < needed) {
+        if (list_push(&j->released, j->retained.items[0]) != 0)
+            break;
+        atomic_fetch_sub(&j->retained_bytes, j->retained.items[0].bytes);
+        list_take(&j->retained, 0);
+        any = true;
+    }
+    pthread_mutex_unlock(&j->lock);
+    if (any)
+        j->conf.need_prepare(j->conf.arg);
+}
+
+bool journal_is_held(const struct journal *j, uint64_t lsn)
+{
+    struct journal *mutable = (struct journal *)(uintptr_t)j;
+    bool held;
+
+    pthread_mutex_lock(&mutable->lock);
+    held =
+        j->full && j->next.fd < 0 && j->retained.count > 0 && lsn <= j->retained.items[0].last_lsn;
+    pthread_mutex_unlock(&mutable->lock);
+    return held;
+}
+
+int journal_adopt(struct journal *j, uint64_t sequence, uint64_t last_lsn, uint64_t bytes)
+{
+    int err;
+
+    pthread_mutex_lock(&j->lock);
+    err = journal_retain(j, sequence, last_lsn, bytes);
+    pthread_mutex_unlock(&j->lock);
+    return err;
+}
+
+uint64_t journal_wants(const struct journal *j)
+{
+    struct journal *mutable = (struct journal *)(uintptr_t)j;
+    uint64_t bytes = 0, left;
+    bool soon;
+
+    pthread_mutex_lock(&mutable->lock);
+    left = j->current.fd < 0 ? 0 : j->current.size - j->current.offset;
+    /* When the one at work is full, the next one begins, and the blocks of one more are taken. */
+    soon = j->next.fd < 0 ? !j->claimed : left < j->conf.segment_bytes / 4;
+    if (soon && j->released.count == 0)
+        bytes += j->conf.segment_bytes;
+    if (!j->have_reserve)
+        bytes += j->reserve_bytes;
+    pthread_mutex_unlock(&mutable->lock);
+    return bytes;
+}
+
+uint64_t journal_retained(const struct journal *j)
+{
+    return atomic_load_explicit(&j->retained_bytes, memory_order_relaxed);
+}

@@ -1,0 +1,299 @@
+/* The journal thread: syncs what has been written, and goes to the next segment when one is full. A write
+ * or sync that fails ends the process: what the kernel holds after a failed sync is unknown, only
+ * reading the journal anew tells. */
+#include "store/journal/journal_impl.h"
+
+#include "base/check.h"
+#include "base/clock.h"
+#include "base/cpu.h"
+#include "base/err.h"
+#include "base/log.h"
+#include "store/store.h"
+
+#include <stdio.h>
+
+enum {
+    IDLE_MARK_US = 100000, /* quiet time after which a MARK is written */
+    EVERYSEC_US = 1000000,
+    PATIENT_US = 5000,  /* from the last sync to one for patient records alone */
+    REST_RECORDS = 4,   /* fewer in one sync: their writers may be few, and wait for it */
+    REST_SYNCS = 3,     /* the rest lasts as long as so many syncs at most, */
+    REST_MAX_US = 1000, /* and no longer */
+    GATHERS_AT = 3,     /* records in a sync, on average, from which on work gathers by itself */
+    GATHERS_NOT = 2,    /* ... below which it no longer does */
+    AVERAGED = 64       /* syncs, about */
+};
+
+void journal_wait_us(struct journal *j, uint64_t us)
+{
+    uint64_t until = clock_mono_us() + us;
+    struct timespec ts = {
+        .tv_sec = (time_t)(until / 1000000),
+        .tv_nsec = (long)(until % 1000000) * 1000,
+    };
+
+    pthread_cond_timedwait(&j->wake, &j->lock, &ts);
+}
+
+/* Where syncs are for few records, all that counts is how soon this thread runs. Where they are for more, each time
+ * it interrupts somebody costs more than it brings: what comes meanwhile goes with the next sync. */
+static void choose_class(struct journal *j, uint64_t records)
+{
+    uint64_t sum = j->gathered - j->gathered / AVERAGED + records;
+    bool gathers = sum >= (uint64_t)AVERAGED * (j->gathers ? GATHERS_NOT : GATHERS_AT);
+
+    j->gathered = sum;
+    if (gathers != j->gathers)
+        cpu_prompt(!gathers);
+    j->gathers = gathers;
+}
+
+/* With never, segments are left as they are. Before anything later counts as synced, so must they: what is read after a
+ * power cut ends where something is missing. Those that nobody needs any more may be gone, and must not come back. */
+static void sync_left(struct journal *j)
+{
+    bool gone = false;
+    int err = 0;
+
+    for (; err == 0 && j->left_from < j->current.sequence; j->left_from++) {
+        err = journal_file_sync(j->dir, j->left_from);
+        gone |= err == -ERR_NOTFOUND;
+        err = err == -ERR_NOTFOUND ? 0 : err;
+    }
+    if (err == 0 && gone)
+        err = file_sync_dir(j->dir);
+    if (err != 0)
+        journal_fail(j, "sync", err);
+}
+
+/* Sync all that has been written. The lock is held; released meanwhile. Only this thread changes which
+ * segment is the current one. */
+static void sync_current(struct journal *j)
+{
+    uint64_t begin = clock_mono_us(), upto = j->written_lsn, records = upto - j->synced_lsn, took;
+    int err, fd = j->current.fd;
+
+    pthread_mutex_unlock(&j->lock);
+    if (j->conf.durability == STORE_NEVER)
+        sync_left(j);
+    err = file_sync(fd);
+    if (err != 0)
+        journal_fail(j, "sync", err);
+    j->last_sync_us = clock_mono_us();
+    took = j->last_sync_us - begin;
+    j->rest_us = records < REST_RECORDS            ? 0
+                 : REST_SYNCS * took < REST_MAX_US ? REST_SYNCS * took
+                                                   : REST_MAX_US;
+    choose_class(j, records);
+    pthread_mutex_lock(&j->lock);
+    j->expected_lsn = j->written_lsn + records;
+    j->told |= j->asked_lsn > j->synced_lsn;
+    j->synced_lsn = upto;
+    j->stats.syncs++;
+    j->stats.last_sync_us = (uint32_t)took;
+    if (took > j->stats.max_sync_us)
+        j->stats.max_sync_us = (uint32_t)took;
+}
+
+/* A segment for records of up to `need` bytes when none is prepared: made here and now, or from the
+ * reserve, or waited for. The lock is held; released while files are touched. */
+static bool find_segment(struct journal *j, uint64_t need)
+{
+    uint64_t sequence = j->sequence + 1;
+    uint64_t size = j->conf.segment_bytes < JOURNAL_HASTY ? j->conf.segment_bytes : JOURNAL_HASTY;
+    struct journal_file made = {.fd = -1};
+    bool use_reserve = j->have_reserve && need + JOURNAL_HEADER <= j->reserve_bytes;
+    bool stopping = j->stopping;
+    int err;
+
+    if (size < need + JOURNAL_HEADER)
+        size = need + JOURNAL_HEADER;
+    j->preparing = true;
+    pthread_mutex_unlock(&j->lock);
+    err = journal_file_create(&made, j->dir, j->conf.worker, sequence, size, NULL);
+    if (err == -ERR_DISKFULL && use_reserve) {
+        err = journal_file_recycle(&made, j->dir, j->conf.worker, j->reserve_path, sequence,
+                                   j->reserve_bytes);
+        if (err == 0)
+            log_warn("disk full: the journal now uses its reserve segment, for deletes only");
+    } else {
+        use_reserve = false;
+    }
+    /* If even the reserve cannot be overwritten, the batch would hold back all messages until there is room. After a
+     * restart the worker refuses deletes as well, and serves reads. */
+    if (err != 0 && (err != -ERR_DISKFULL || (use_reserve && !stopping)))
+        journal_fail(j, "segment creation", err);
+    pthread_mutex_lock(&j->lock);
+    j->preparing = j->claimed = false;
+    if (err != 0 || use_reserve)
+        j->full = true;
+    if (use_reserve)
+        j->have_reserve = false;
+    if (err == 0) {
+        j->next = made;
+        j->sequence = sequence;
+        j->next.reserve = use_reserve;
+    }
+    return err == 0;
+}
+
+/* Is there room for the segment after the one that has just been begun? Whoever makes it may be late, and on a
+ * full disk what is taken until then would fill the reserve. The lock is held; released while files are touched. */
+static void claim_next(struct journal *j)
+{
+    int err;
+
+    if (j->preparing || j->stopping || j->released.count > 0)
+        return;
+    j->preparing = true;
+    pthread_mutex_unlock(&j->lock);
+    err = journal_file_claim(j->dir, j->next_bytes);
+    pthread_mutex_lock(&j->lock);
+    j->preparing = false;
+    j->claimed = err == 0;
+    if (err == -ERR_DISKFULL)
+        journal_note_full(j);
+}
+
+/* Go on in the next segment, with everything in the old one on disk. The lock is held; released while
+ * files are touched. False if the journal is to end instead. */
+static bool switch_segment(struct journal *j)
+{
+    uint64_t need = journal_first_record(j);
+    struct journal_file old;
+
+    if (j->conf.durability != STORE_NEVER && j->current.fd >= 0)
+        sync_current(j);
+    while (j->next.fd < 0 || j->next.size < need + JOURNAL_HEADER) {
+        if (j->preparing) {
+            journal_wait_us(j, JOURNAL_RETRY_US);
+            continue;
+        }
+        if (j->next.fd >= 0) { /* too small for one very large record: step over it */
+            if (journal_retain(j, j->next.sequence, 0, j->next.size) != 0)
+                check_panic("no memory for the list of journal segments");
+            journal_file_close(&j->next);
+        }
+        if (find_segment(j, need))
+            break;
+        if (j->stopping)
+            return false;
+        journal_wait_us(j, JOURNAL_RETRY_US);
+    }
+    old = j->current;
+    if (old.fd >= 0 && journal_retain(j, old.sequence, old.last_lsn, old.size) != 0)
+        check_panic("no memory for the list of journal segments");
+    j->current = j->next;
+    j->next_bytes =
+        2 * j->next_bytes < j->conf.segment_bytes ? 2 * j->next_bytes : j->conf.segment_bytes;
+    j->next.fd = -1;
+    pthread_mutex_unlock(&j->lock);
+    journal_file_close(&old);
+    pthread_mutex_lock(&j->lock);
+    claim_next(j);
+    pthread_mutex_unlock(&j->lock);
+    j->conf.need_prepare(j->conf.arg);
+    pthread_mutex_lock(&j->lock);
+    return true;
+}
+
+/* When the journal falls idle, a record that says that all before it is on disk. It is not worth a
+ * segment of its own. */
+static void mark(struct journal *j)
+{
+    j->marked = true;
+    if (journal_room(j) < JOURNAL_RECORD ||
+        journal_batch_room(j, JOURNAL_RECORD + j->promised) != 0)
+        return;
+    journal_append_locked(j, JOURNAL_MARK, 0, NULL, 0);
+    journal_write_batch(j);
+}
+
+/* So long after the last sync there is to be another; 0: at once; UINT64_MAX: there is to be none. */
+static uint64_t sync_after_us(const struct journal *j)
+{
+    /* After an orderly end the next run takes all that is there for synced. */
+    if (j->stopping || j->asked_lsn > j->synced_lsn)
+        return 0;
+    if (j->conf.durability == STORE_NEVER)
+        return UINT64_MAX;
+    if (j->conf.durability == STORE_EVERYSEC)
+        return EVERYSEC_US;
+    return j->awaited_lsn > j->synced_lsn ? 0 : PATIENT_US;
+}
+
+static bool sync_is_due(const struct journal *j)
+{
+    return j->synced_lsn < j->written_lsn && clock_mono_us() - j->last_sync_us >= sync_after_us(j);
+}
+
+/* Wait until there is a segment to go to, a sync due, or the end. The lock is held. */
+static void wait_for_work(struct journal *j)
+{
+    while (!j->stuck && !j->stopping && !sync_is_due(j)) {
+        if (j->conf.durability != STORE_NEVER && j->synced_lsn < j->written_lsn) {
+            uint64_t since_us = clock_mono_us() - j->last_sync_us, after_us = sync_after_us(j);
+
+            j->dozing = j->conf.durability == STORE_ALWAYS;
+            journal_wait_us(j, since_us < after_us ? after_us - since_us : 1);
+        } else if (j->conf.durability == STORE_ALWAYS && !j->marked) {
+            j->idle = true;
+            journal_wait_us(j, IDLE_MARK_US);
+            if (!j->stuck && !j->stopping && !sync_is_due(j) && j->batch.len == 0)
+                mark(j);
+        } else {
+            j->idle = j->conf.durability != STORE_NEVER;
+            pthread_cond_wait(&j->wake, &j->lock);
+        }
+        j->idle = j->dozing = false;
+    }
+}
+
+/* Let records gather: a sync costs as much CPU for one as for a hundred. Those who have just been answered may write
+ * again, as many as they were, while others wait already: there is no more to wait for than that. The lock is held. */
+static void rest(struct journal *j)
+{
+    while (j->rest_us != 0 && j->written_lsn < j->expected_lsn && !j->stuck && !j->stopping) {
+        uint64_t since_us = clock_mono_us() - j->last_sync_us;
+
+        if (since_us >= j->rest_us)
+            break;
+        j->resting = true;
+        journal_wait_us(j, j->rest_us - since_us);
+    }
+    j->resting = false;
+}
+
+void *journal_main(void *arg)
+{
+    struct journal *j = arg;
+    bool go_on = true;
+
+    pthread_setname_np(pthread_self(), "journal");
+    cpu_prompt(true);
+    pthread_mutex_lock(&j->lock);
+    while (go_on) {
+        bool unstuck = false;
+
+        wait_for_work(j);
+        rest(j);
+        if (j->stopping)
+            go_on = false;
+        while ((j->stuck || !go_on) && !journal_write_batch(j)) {
+            if (!switch_segment(j))
+                goto out;
+            unstuck = true;
+        }
+        if (sync_is_due(j))
+            sync_current(j);
+        if (journal_advance(j) || unstuck || j->told) {
+            j->told = false;
+            pthread_mutex_unlock(&j->lock);
+            j->conf.progress(j->conf.arg);
+            pthread_mutex_lock(&j->lock);
+        }
+    }
+out:
+    pthread_mutex_unlock(&j->lock);
+    return NULL;
+}

@@ -1,0 +1,894 @@
+/* One LMDB environment. The only file that includes lmdb.h. Runs in the worker's loop thread
+ * (reading) and flush thread (writing); it starts no thread and takes no lock of its own. */
+#include "store/lmdb/lmdb_env.h"
+
+#include "base/check.h"
+#include "base/cpu.h"
+#include "base/err.h"
+#include "base/log.h"
+#include "store/fs/file.h"
+#include "store/fs/suspect.h"
+#include "store/lmdb/lmdb_file.h"
+#include "store/lmdb/lmdb_tree.h"
+
+#include <endian.h>
+#include <errno.h>
+#include <fcntl.h>
+#include <lmdb.h>
+#include <stdio.h>
+#include <stdlib.h>
+#include <sys/mman.h>
+#include <sys/resource.h>
+#include <sys/stat.h>
+#include <unistd.h>
+
+/* lmdb_page.h describes the pages of the 0.9 line. Development versions of 1.0 were numbered from 0.9.90. */
+#define IS_SUPPORTED(major, minor, patch) ((major) == 0 && (minor) == 9 && (patch) < 90)
+
+#if !IS_SUPPORTED(MDB_VERSION_MAJOR, MDB_VERSION_MINOR, MDB_VERSION_PATCH)
+#error "Clockwise needs LMDB 0.9: other versions use another file format"
+#endif
+
+enum {
+    MAGIC = 0x4c454e56,
+    MAX_READERS = 126,
+    MAP_FIRST = 8 << 20,
+    MAP_TIMES = 4,         /* of the file that is there */
+    PRELOAD_MAX = 4 << 20, /* in one call */
+    AHEAD_SHARE = 4,       /* of the file: so far ahead of it is prepared what it grows into, */
+    AHEAD_MIN = 512 << 10, /* ... but at least so far, */
+    AHEAD_MAX = 2 << 20,   /* ... and at most, */
+    AHEAD_STEP = 128 << 10 /* ... in steps of which the kernel leaves nothing out */
+};
+
+/* A transaction and its cursors, opened when first needed. */
+struct side {
+    MDB_txn *txn;
+    MDB_cursor *cursors[LMDB_DBS];
+    bool live[LMDB_DBS]; /* the cursor belongs to the present snapshot */
+};
+
+struct lmdb_env {
+    uint32_t magic;
+    bool reading;          /* the reader holds a snapshot */
+    struct lmdb_root root; /* of its data, once a lookup has shown it */
+    MDB_env *env;
+    MDB_dbi dbi[LMDB_DBS];
+    struct side reader, writer;
+    bool foreign; /* another process writes it */
+    uint32_t partition;
+    char *unlocked; /* its folder if it is open without its lock file, else NULL; owned */
+    uint64_t map_bytes;
+    uint64_t prepared;  /* bytes of the file up to which prepare_growth() has been */
+    uint64_t preloaded; /* ... and lmdb_env_preload() */
+};
+
+static const char *const db_names[LMDB_DBS] = {LMDB_DATA_NAME, "expiry", "tombs",
+                                               "leaves",       "hints",  "meta"};
+
+int lmdb_library_check(char *why, size_t size)
+{
+    int major = 0, minor = 0, patch = 0;
+
+    mdb_version(&major, &minor, &patch);
+    if (IS_SUPPORTED(major, minor, patch))
+        return 0;
+    snprintf(why, size,
+             "the loaded library is LMDB %d.%d.%d, which uses another file format: install LMDB "
+             "0.9; nothing was changed",
+             major, minor, patch);
+    return -ERR_VERSION;
+}
+
+bool lmdb_library_rejects(const char *folder)
+{
+    MDB_env *env;
+
+    if (mdb_env_create(&env) != 0)
+        return false;
+    int rc = mdb_env_set_mapsize(env, MAP_FIRST);
+
+    /* lmdb_file_check() keeps a damaged page size from LMDB, which would divide by it. */
+    if (rc == 0 && lmdb_file_check(folder, true) == 0)
+        rc = mdb_env_open(env, folder, MDB_RDONLY | MDB_NOLOCK, 0600);
+    mdb_env_close(env);
+    return rc == MDB_INVALID || rc == MDB_VERSION_MISMATCH;
+}
+
+/* A limit for the size of files is as good as a full disk. Without one, only a damaged page has numbers of pages
+ * that are too large for a file. */
+static bool has_file_limit(void)
+{
+    struct rlimit limit;
+
+    return getrlimit(RLIMIT_FSIZE, &limit) == 0 && limit.rlim_cur != RLIM_INFINITY;
+}
+
+static int err_from_lmdb(int rc)
+{
+    switch (rc) {
+    case MDB_SUCCESS:
+        return 0;
+    case MDB_NOTFOUND:
+        return -ERR_NOTFOUND;
+    case MDB_MAP_FULL:
+    case ENOSPC:
+    case EDQUOT:
+        return -ERR_DISKFULL; /* said once, by whoever tries again */
+    case MDB_PAGE_NOTFOUND:
+    case MDB_CORRUPTED:
+    case MDB_INVALID:
+    case MDB_BAD_TXN:
+    case MDB_CURSOR_FULL:
+    case MDB_PAGE_FULL:
+    case MDB_BAD_VALSIZE:
+    case MDB_BAD_DBI:
+        return -ERR_CORRUPT;
+    case MDB_BAD_RSLOT: /* its lock file is void */
+        return -ERR_AGAIN;
+    case MDB_PANIC: /* writing a meta page has failed: the file is sound as it was before */
+        return -ERR_IO;
+    case MDB_VERSION_MISMATCH:
+    case MDB_INCOMPATIBLE:
+        return -ERR_VERSION;
+    case EFBIG:
+        return has_file_limit() ? -ERR_DISKFULL : -ERR_CORRUPT;
+    case EINVAL:
+        return -ERR_CORRUPT;
+    default:
+        log_error("LMDB: %s (%d)", mdb_strerror(rc), rc);
+        return rc > 0 ? err_from_errno(rc) : -ERR_IO;
+    }
+}
+
+static MDB_val val_of(struct slice s)
+{
+    return (MDB_val){s.len, (void *)(uintptr_t)s.data};
+}
+
+static struct slice slice_of_val(const MDB_val *v)
+{
+    return slice_of(v->mv_data, v->mv_size);
+}
+
+/* The folder of an environment is named by its partition, with ".new" behind it while it is made. */
+static uint32_t partition_of(const char *path)
+{
+    const char *name = strrchr(path, '/');
+
+    return name == NULL ? SUSPECT_NONE : (uint32_t)strtoul(name + 1, NULL, 10);
+}
+
+/* LMDB holds what it reads for impossible. */
+static void on_assert(MDB_env *env, const char *what)
+{
+    suspect_note((uint32_t)(uintptr_t)mdb_env_get_userctx(env));
+    check_panic("LMDB: %s", what);
+}
+
+/* LMDB answers EIO to a write that the disk took only the beginning of, too: then no call has failed, and the
+ * disk is full. Nothing of the transaction counts, as with any other error. */
+static int commit_txn(MDB_txn *txn)
+{
+    errno = 0;
+    int rc = mdb_txn_commit(txn);
+
+    return rc == EIO && errno != EIO ? ENOSPC : rc;
+}
+
+/* Keys that a search has met: its first, and one of the page that it is in. */
+struct trail {
+    const void *first, *last;
+};
+
+/* While lmdb_reader_get() searches; else NULL. */
+static _Thread_local struct trail *trail;
+
+/* The order that LMDB has by itself, but sooner: a search in a large database mostly waits for memory. */
+static int compare_positions(const MDB_val *a, const MDB_val *b)
+{
+    size_t common = a->mv_size < b->mv_size ? a->mv_size : b->mv_size;
+    uint64_t first[2];
+
+    if (trail != NULL && ((uintptr_t)trail->last ^ (uintptr_t)b->mv_data) >= FILE_PAGE) {
+        trail->last = b->mv_data;
+        if (trail->first == NULL)
+            trail->first = b->mv_data;
+        lmdb_descent_prefetch_keys(b->mv_data);
+    }
+    if (common >= sizeof *first) {
+        memcpy(&first[0], a->mv_data, sizeof *first);
+        memcpy(&first[1], b->mv_data, sizeof *first);
+        if (first[0] != first[1])
+            return be64toh(first[0]) < be64toh(first[1]) ? -1 : 1;
+        lmdb_descent_prefetch_value(b->mv_data);
+    }
+    int order = common > 0 ? memcmp(a->mv_data, b->mv_data, common) : 0;
+
+    return order != 0 ? order : (a->mv_size > common) - (b->mv_size > common);
+}
+
+static int open_databases(struct lmdb_env *e, bool create)
+{
+    MDB_txn *txn;
+    int rc = mdb_txn_begin(e->env, NULL, create ? 0 : MDB_RDONLY, &txn);
+
+    if (rc != 0)
+        return rc;
+    for (int i = 0; i < LMDB_DBS && rc == 0; i++)
+        rc = mdb_dbi_open(txn, db_names[i], create ? MDB_CREATE : 0, &e->dbi[i]);
+    if (rc == 0)
+        rc = mdb_set_compare(txn, e->dbi[LMDB_DATA], compare_positions);
+    if (rc != 0) {
+        mdb_txn_abort(txn);
+        return rc == MDB_NOTFOUND ? MDB_CORRUPTED : rc;
+    }
+    return commit_txn(txn);
+}
+
+/* Does a writer build on the newest snapshot? It learns from the lock file which one that is, and would destroy the
+ * newest if something else has been written there. */
+static bool follows_newest(struct lmdb_env *e, MDB_txn *txn)
+{
+    return mdb_txn_id(txn) == lmdb_env_commits(e) + 1;
+}
+
+/* Something has been written over the lock file. The next start makes another, which antientropyd then goes to. */
+static int lose_lock(const struct lmdb_env *e)
+{
+    if (!e->foreign)
+        check_panic("vnode %u: lock.mdb was overwritten and no longer matches data.mdb; the worker "
+                    "recreates it when it restarts",
+                    e->partition);
+    return -ERR_AGAIN;
+}
+
+/* A writer that was killed after its last write and before its commit returned has left a newer snapshot than the
+ * lock file tells of, which lives on with a process that reads. Readers would be given the older one, and the next
+ * writer build on the newer: it is a writer's mutex that tells LMDB of the death. Writes nothing. */
+static int hear_of_dead_writer(struct lmdb_env *e)
+{
+    MDB_txn *txn;
+    int rc = mdb_txn_begin(e->env, NULL, 0, &txn);
+
+    if (rc != 0)
+        return rc;
+    rc = follows_newest(e, txn) ? 0 : MDB_BAD_RSLOT;
+    mdb_txn_abort(txn);
+    return rc;
+}
+
+/* The next size of a map that holds so many bytes. */
+static uint64_t map_for(uint64_t bytes)
+{
+    uint64_t map = MAP_FIRST;
+
+    while (map < bytes)
+        map *= 2;
+    return map;
+}
+
+static uint64_t data_bytes(const char *folder)
+{
+    char path[FILE_PATH];
+
+    file_path(path, "%s/data.mdb", folder);
+    return file_size(path);
+}
+
+/* What an error of LMDB means while an environment is opened. LMDB uses the same codes for a damaged data file, a
+ * damaged lock file and a format that it does not know. */
+static int open_error(int rc, const char *path, bool create)
+{
+    if (rc == MDB_INVALID || rc == MDB_VERSION_MISMATCH)
+        return lmdb_file_format(path) != LMDB_FORMAT_OURS ? -ERR_CORRUPT
+               : lmdb_library_rejects(path)               ? -ERR_VERSION
+                                                          : -ERR_AGAIN;
+    if (rc == MDB_INCOMPATIBLE || (rc == EIO && !create))
+        return -ERR_CORRUPT; /* damaged flags of a database, or the disk cannot read the file */
+    if (rc == MDB_MAP_RESIZED)
+        return -ERR_AGAIN; /* the writer has just let the file grow */
+    return rc == EINVAL || rc == EAGAIN ? -ERR_IO : err_from_lmdb(rc);
+}
+
+/* -ERR_AGAIN: the lock file is void, and others who have it open keep LMDB from making it anew. */
+static int try_env(struct lmdb_env **out, const char *path, bool create, unsigned flags)
+{
+    struct lmdb_env *e = calloc(1, sizeof *e);
+    int rc, err, dead;
+
+    if (e == NULL)
+        return -ERR_NOMEM;
+    e->magic = MAGIC;
+    e->partition = partition_of(path);
+    e->foreign = (flags & MDB_RDONLY) != 0;
+    e->map_bytes = map_for(MAP_TIMES * data_bytes(path));
+    err = lmdb_file_check(path, (flags & MDB_RDONLY) != 0);
+    if (err == 0)
+        err = lmdb_file_place_lock(path);
+    if (err == -ERR_DISKFULL && !create && !e->foreign) {
+        /* Nobody else writes the file, so reads need no lock as long as this process does not write it either. */
+        e->unlocked = strdup(path);
+        flags |= MDB_NOLOCK;
+        err = e->unlocked == NULL ? -ERR_NOMEM : 0;
+    }
+    if (err != 0) {
+        if (err != -ERR_DISKFULL || !e->foreign) /* the worker reports a full disk */
+            log_warn("cannot open %s: %s", path, err_text(err));
+        free(e);
+        return err;
+    }
+    uint32_t before = suspect_working(e->partition);
+    rc = mdb_env_create(&e->env);
+    if (rc == 0)
+        rc = mdb_env_set_assert(e->env, on_assert);
+    if (rc == 0)
+        rc = mdb_env_set_userctx(e->env, (void *)(uintptr_t)e->partition);
+    if (rc == 0)
+        rc = mdb_env_set_maxdbs(e->env, LMDB_DBS);
+    if (rc == 0)
+        rc = mdb_env_set_maxreaders(e->env, MAX_READERS);
+    if (rc == 0)
+        rc = mdb_env_set_mapsize(e->env, e->map_bytes);
+    if (rc == 0)
+        rc = mdb_env_open(e->env, path, MDB_NOTLS | MDB_NORDAHEAD | flags, 0600);
+    if (rc == 0 && create)
+        rc = mdb_env_set_flags(e->env, MDB_NOSYNC, 1);
+    if (rc == 0) {
+        mdb_reader_check(e->env, &dead);
+        rc = flags & MDB_RDONLY ? 0 : hear_of_dead_writer(e);
+    }
+    if (rc == 0)
+        rc = open_databases(e, create);
+    suspect_working(before);
+    suspect_reading(e->partition);
+    if (rc != 0) {
+        lmdb_env_close(e);
+        err = open_error(rc, path, create);
+        if (err != -ERR_AGAIN)
+            log_warn("cannot open %s: %s", path, mdb_strerror(rc));
+        return err;
+    }
+    *out = e;
+    return 0;
+}
+
+static int open_env(struct lmdb_env **out, const char *path, bool create, unsigned flags)
+{
+    int err = try_env(out, path, create, flags);
+
+    if (err != -ERR_AGAIN || flags & MDB_RDONLY)
+        return err;
+    lmdb_file_remove_lock(path);
+    return try_env(out, path, create, flags);
+}
+
+int lmdb_env_open(struct lmdb_env **out, const char *path)
+{
+    return open_env(out, path, false, 0);
+}
+
+bool lmdb_env_is_unlocked(const struct lmdb_env *e)
+{
+    return e->unlocked != NULL;
+}
+
+int lmdb_env_relock(struct lmdb_env *e)
+{
+    struct lmdb_env *fresh = NULL, old = *e;
+    int err = lmdb_file_place_lock(e->unlocked);
+
+    if (err == 0)
+        err = lmdb_env_open(&fresh, e->unlocked);
+    if (err != 0)
+        return err;
+    *e = *fresh;
+    *fresh = old;
+    lmdb_env_close(fresh);
+    return 0;
+}
+
+int lmdb_env_create(struct lmdb_env **out, const char *path)
+{
+    return open_env(out, path, true, 0);
+}
+
+int lmdb_env_settle(struct lmdb_env *e)
+{
+    int rc = mdb_env_set_flags(e->env, MDB_NOSYNC, 0);
+
+    return err_from_lmdb(rc == 0 ? mdb_env_sync(e->env, 1) : rc);
+}
+
+int lmdb_env_open_reader(struct lmdb_env **out, const char *path)
+{
+    return open_env(out, path, false, MDB_RDONLY);
+}
+
+uint64_t lmdb_env_commits(struct lmdb_env *e)
+{
+    MDB_envinfo info;
+
+    return mdb_env_info(e->env, &info) == 0 ? info.me_last_txnid : 0;
+}
+
+static void side_close_cursors(struct side *side)
+{
+    for (int i = 0; i < LMDB_DBS; i++) {
+        if (side->cursors[i] != NULL)
+            mdb_cursor_close(side->cursors[i]);
+        side->cursors[i] = NULL;
+        side->live[i] = false;
+    }
+}
+
+void lmdb_env_close(struct lmdb_env *e)
+{
+    if (e == NULL)
+        return;
+    CHECK_MAGIC(e, MAGIC);
+    ASSERT(e->writer.txn == NULL);
+    side_close_cursors(&e->reader);
+    if (e->reader.txn != NULL)
+        mdb_txn_abort(e->reader.txn);
+    if (e->env != NULL)
+        mdb_env_close(e->env);
+    e->magic = 0;
+    free(e->unlocked);
+    free(e);
+}
+
+void lmdb_env_make_room(struct lmdb_env *e, uint64_t bytes)
+{
+    uint64_t map = map_for(bytes);
+
+    CHECK_MAGIC(e, MAGIC);
+    if (map <= e->map_bytes)
+        return;
+    ASSERT(e->writer.txn == NULL);
+    lmdb_reader_reset(e);
+    int rc = mdb_env_set_mapsize(e->env, map);
+
+    if (rc != 0)
+        check_panic("cannot map %llu bytes: %s", (unsigned long long)map, mdb_strerror(rc));
+    e->map_bytes = map;
+    e->preloaded = 0;
+}
+
+uint64_t lmdb_env_room(const struct lmdb_env *e)
+{
+    return e->map_bytes;
+}
+
+int lmdb_env_identity(const struct lmdb_env *e, uint64_t *inode, uint64_t *birth_ns)
+{
+    mdb_filehandle_t fd;
+
+    return mdb_env_get_fd(e->env, &fd) != 0 ? -ERR_IO : file_identity(fd, "", inode, birth_ns);
+}
+
+void lmdb_env_leave(struct lmdb_env *e, struct lmdb_ruin *out)
+{
+    mdb_filehandle_t fd;
+
+    lmdb_ruin_close(out);
+    out->commits = lmdb_env_commits(e);
+    if (mdb_env_get_fd(e->env, &fd) == 0)
+        out->fd = fcntl(fd, F_DUPFD_CLOEXEC, 1);
+    if (out->fd < 0)
+        out->fd = 0;
+}
+
+uint64_t lmdb_env_bytes(struct lmdb_env *e)
+{
+    MDB_envinfo info;
+    MDB_stat stat_;
+
+    if (mdb_env_info(e->env, &info) != 0 || mdb_env_stat(e->env, &stat_) != 0)
+        return 0;
+    return (uint64_t)(info.me_last_pgno + 1) * stat_.ms_psize;
+}
+
+uint64_t lmdb_env_free_bytes(struct lmdb_env *e)
+{
+    enum { FREE_PAGES, MAIN, FIXED, METAS = 2 }; /* LMDB's own databases */
+    uint64_t all = lmdb_env_bytes(e), used = 0;
+    MDB_stat stat_ = {0};
+    MDB_txn *txn;
+    int rc = mdb_txn_begin(e->env, NULL, MDB_RDONLY, &txn);
+
+    if (rc != 0)
+        return 0;
+    for (int i = 0; i < FIXED + LMDB_DBS && rc == 0; i++) {
+        rc = mdb_stat(txn, i < FIXED ? (MDB_dbi)i : e->dbi[i - FIXED], &stat_);
+        used += stat_.ms_branch_pages + stat_.ms_leaf_pages + stat_.ms_overflow_pages;
+    }
+    mdb_txn_abort(txn);
+    used = (used + METAS) * stat_.ms_psize;
+    return rc == 0 && used < all ? all - used : 0;
+}
+
+void lmdb_env_check_readers(struct lmdb_env *e)
+{
+    int dead = 0;
+
+    mdb_reader_check(e->env, &dead);
+    if (dead > 0)
+        log_notice("freed %d reader slots of dead processes", dead);
+}
+
+static int take_snapshot(struct lmdb_env *e)
+{
+    return e->reader.txn == NULL ? mdb_txn_begin(e->env, NULL, MDB_RDONLY, &e->reader.txn)
+                                 : mdb_txn_renew(e->reader.txn);
+}
+
+/* Another process has let the file grow beyond the map of this one. */
+static int follow_growth(struct lmdb_env *e)
+{
+    uint64_t used = lmdb_env_bytes(e);
+    mdb_filehandle_t fd;
+    struct stat st;
+
+    if (mdb_env_get_fd(e->env, &fd) != 0 || fstat(fd, &st) != 0)
+        return EIO;
+    if (used > MAP_TIMES * (uint64_t)st.st_size)
+        return MDB_CORRUPTED; /* a damaged meta page */
+    lmdb_env_make_room(e, MAP_TIMES * used);
+    return take_snapshot(e);
+}
+
+/* The reader's transaction, renewed if it was reset. */
+static int reader_begin(struct lmdb_env *e)
+{
+    int rc;
+
+    CHECK_MAGIC(e, MAGIC);
+    suspect_reading(e->partition);
+    if (e->reading)
+        return 0;
+    rc = take_snapshot(e);
+    if (rc == MDB_MAP_RESIZED && e->foreign)
+        rc = follow_growth(e);
+    if (rc == 0 && mdb_txn_id(e->reader.txn) == 0) { /* there is none before the first commit */
+        mdb_txn_reset(e->reader.txn);
+        rc = MDB_BAD_RSLOT;
+    }
+    if (rc != 0)
+        return rc == MDB_BAD_RSLOT ? lose_lock(e) : err_from_lmdb(rc);
+    e->reading = true;
+    return 0;
+}
+
+bool lmdb_reader_reset(struct lmdb_env *e)
+{
+    if (!e->reading)
+        return false;
+    mdb_txn_reset(e->reader.txn);
+    memset(e->reader.live, 0, sizeof e->reader.live);
+    e->reading = false;
+    e->root.page = NULL;
+    return true;
+}
+
+static int side_cursor(struct lmdb_env *e, struct side *side, enum lmdb_db db, MDB_cursor **out)
+{
+    int rc = 0;
+
+    if (side->cursors[db] == NULL)
+        rc = mdb_cursor_open(side->txn, e->dbi[db], &side->cursors[db]);
+    else if (!side->live[db])
+        rc = mdb_cursor_renew(side->txn, side->cursors[db]);
+    if (rc != 0)
+        return err_from_lmdb(rc);
+    side->live[db] = true;
+    *out = side->cursors[db];
+    return 0;
+}
+
+static int side_fetch(struct lmdb_env *e, struct side *side, enum lmdb_db db, MDB_cursor_op op,
+                      struct slice from, struct slice *key, struct slice *value)
+{
+    MDB_val k = val_of(from), v;
+    MDB_cursor *cursor = NULL;
+    int rc = side_cursor(e, side, db, &cursor);
+
+    if (rc != 0)
+        return rc;
+    if (op == MDB_SET_RANGE && from.len == 0)
+        op = MDB_FIRST;
+    rc = mdb_cursor_get(cursor, &k, &v, op);
+    if (rc != 0)
+        return err_from_lmdb(rc);
+    if (key != NULL)
+        *key = slice_of_val(&k);
+    *value = slice_of_val(&v);
+    return 0;
+}
+
+static void note_root(struct lmdb_env *e, const struct trail *met)
+{
+    MDB_stat stat_;
+
+    if (met->first == met->last || mdb_env_stat(e->env, &stat_) != 0 ||
+        stat_.ms_psize != FILE_PAGE || !lmdb_descent_find_root(&e->root, met->first, met->last))
+        return;
+    uint64_t bytes = lmdb_env_bytes(e);
+
+    e->root.pages = (bytes < e->map_bytes ? bytes : e->map_bytes) / FILE_PAGE;
+    e->root.partition = e->partition;
+}
+
+int lmdb_reader_get(struct lmdb_env *e, enum lmdb_db db, struct slice key, struct slice *value)
+{
+    MDB_val k = val_of(key), v;
+    struct trail met = {0};
+    int err = reader_begin(e);
+
+    if (err != 0)
+        return err;
+    trail = &met;
+    err = err_from_lmdb(mdb_get(e->reader.txn, e->dbi[db], &k, &v));
+    trail = NULL;
+    if (e->root.page == NULL)
+        note_root(e, &met);
+    if (err == 0)
+        *value = slice_of_val(&v);
+    return err;
+}
+
+bool lmdb_reader_root(const struct lmdb_env *e, struct lmdb_root *out)
+{
+    *out = e->root;
+    return out->page != NULL;
+}
+
+int lmdb_reader_seek(struct lmdb_env *e, enum lmdb_db db, struct slice from, struct slice *key,
+                     struct slice *value)
+{
+    int err = reader_begin(e);
+
+    return err != 0 ? err : side_fetch(e, &e->reader, db, MDB_SET_RANGE, from, key, value);
+}
+
+int lmdb_reader_step(struct lmdb_env *e, enum lmdb_db db, struct slice *key, struct slice *value)
+{
+    ASSERT(e->reading);
+    suspect_reading(e->partition);
+    return side_fetch(e, &e->reader, db, MDB_NEXT, (struct slice){0}, key, value);
+}
+
+uint64_t lmdb_reader_count(struct lmdb_env *e, enum lmdb_db db)
+{
+    MDB_stat stat_;
+
+    if (reader_begin(e) != 0 || mdb_stat(e->reader.txn, e->dbi[db], &stat_) != 0)
+        return 0;
+    return stat_.ms_entries;
+}
+
+static int check_trees(const struct lmdb_env *e, uint64_t txn)
+{
+    mdb_filehandle_t fd;
+
+    return mdb_env_get_fd(e->env, &fd) != 0 ? -ERR_IO : lmdb_tree_check(fd, txn);
+}
+
+int lmdb_reader_check(struct lmdb_env *e)
+{
+    int err = reader_begin(e);
+
+    return err != 0 ? err : check_trees(e, mdb_txn_id(e->reader.txn));
+}
+
+int lmdb_write_check(struct lmdb_env *e)
+{
+    CHECK_MAGIC(e, MAGIC);
+    ASSERT(e->writer.txn == NULL);
+    return check_trees(e, lmdb_env_commits(e));
+}
+
+/* The kernel keeps what is written in one piece in one piece of its page cache, and a later change of a single page
+ * there costs more the larger that is. So the pages that the file will grow into are in the cache before, one by one:
+ * a hole at its end that takes no room on the disk is read. */
+static void prepare_growth(struct lmdb_env *e)
+{
+    uint64_t used = lmdb_env_bytes(e), ahead = used / AHEAD_SHARE;
+    mdb_filehandle_t fd;
+    struct stat st;
+
+    ahead = ahead < AHEAD_MIN ? AHEAD_MIN : ahead > AHEAD_MAX ? AHEAD_MAX : ahead;
+    if (e->prepared >= used + ahead / 2 || mdb_env_get_fd(e->env, &fd) != 0 || fstat(fd, &st) != 0)
+        return;
+    if (e->prepared < (uint64_t)st.st_size)
+        e->prepared = (uint64_t)st.st_size;
+    if (e->prepared >= used + ahead || ftruncate(fd, (off_t)(used + ahead)) != 0)
+        return;
+    for (uint64_t at = e->prepared; at < used + ahead; at += AHEAD_STEP) {
+        readahead(fd, (off_t)at, AHEAD_STEP);
+        cpu_give_way();
+    }
+    e->prepared = used + ahead;
+}
+
+/* Where the file is mapped, or NULL. LMDB does not say, but each page begins with its number. */
+static uint8_t *find_map(struct lmdb_env *e)
+{
+    uint8_t *map = NULL;
+    MDB_cursor *cursor;
+    MDB_val key, value;
+    MDB_stat stat_;
+    MDB_txn *txn;
+
+    if (mdb_env_stat(e->env, &stat_) != 0 || stat_.ms_psize > sysconf(_SC_PAGESIZE) ||
+        mdb_txn_begin(e->env, NULL, MDB_RDONLY, &txn) != 0)
+        return NULL;
+    if (mdb_cursor_open(txn, e->dbi[LMDB_META], &cursor) == 0) {
+        if (mdb_cursor_get(cursor, &key, &value, MDB_FIRST) == 0) {
+            uint8_t *page = (uint8_t *)key.mv_data - (uintptr_t)key.mv_data % stat_.ms_psize;
+            uint64_t number;
+
+            memcpy(&number, page, sizeof number);
+            map = number < e->map_bytes / stat_.ms_psize ? page - number * stat_.ms_psize : NULL;
+        }
+        mdb_cursor_close(cursor);
+    }
+    mdb_txn_abort(txn);
+    return map;
+}
+
+bool lmdb_env_preload(struct lmdb_env *e)
+{
+    uint64_t end = lmdb_env_bytes(e), stop = e->preloaded + PRELOAD_MAX;
+    uint8_t *map = e->preloaded < end ? find_map(e) : NULL;
+    mdb_filehandle_t fd;
+
+    if (map == NULL || mdb_env_get_fd(e->env, &fd) != 0)
+        return true;
+    while (e->preloaded < end && e->preloaded < stop) {
+        size_t bytes = end - e->preloaded < AHEAD_STEP ? end - e->preloaded : AHEAD_STEP;
+
+        /* Faults would read page by page. What cannot be read is found by whoever needs it. */
+        readahead(fd, (off_t)e->preloaded, bytes);
+        madvise(map + e->preloaded, bytes, MADV_POPULATE_READ);
+        e->preloaded += bytes;
+        cpu_give_way();
+    }
+    return e->preloaded >= end;
+}
+
+void lmdb_env_preload_anew(struct lmdb_env *e)
+{
+    e->preloaded = 0;
+}
+
+int lmdb_write_begin(struct lmdb_env *e)
+{
+    CHECK_MAGIC(e, MAGIC);
+    ASSERT(e->writer.txn == NULL);
+    if (e->unlocked != NULL)
+        return -ERR_DISKFULL;
+    prepare_growth(e);
+    int err = err_from_lmdb(mdb_txn_begin(e->env, NULL, 0, &e->writer.txn));
+
+    return err == 0 && !follows_newest(e, e->writer.txn) ? lose_lock(e) : err;
+}
+
+int lmdb_write_get(struct lmdb_env *e, enum lmdb_db db, struct slice key, struct slice *value)
+{
+    ASSERT(e->writer.txn != NULL);
+    return side_fetch(e, &e->writer, db, MDB_SET, key, NULL, value);
+}
+
+int lmdb_write_find(struct lmdb_env *e, enum lmdb_db db, struct slice key, struct slice *value)
+{
+    MDB_val k = val_of(key), v;
+    int err;
+
+    ASSERT(e->writer.txn != NULL);
+    err = err_from_lmdb(mdb_get(e->writer.txn, e->dbi[db], &k, &v));
+    if (err == 0)
+        *value = slice_of_val(&v);
+    return err;
+}
+
+int lmdb_write_seek(struct lmdb_env *e, enum lmdb_db db, struct slice from, struct slice *key,
+                    struct slice *value)
+{
+    ASSERT(e->writer.txn != NULL);
+    return side_fetch(e, &e->writer, db, MDB_SET_RANGE, from, key, value);
+}
+
+int lmdb_write_step(struct lmdb_env *e, enum lmdb_db db, struct slice *key, struct slice *value)
+{
+    ASSERT(e->writer.txn != NULL);
+    return side_fetch(e, &e->writer, db, MDB_NEXT, (struct slice){0}, key, value);
+}
+
+int lmdb_write_reserve(struct lmdb_env *e, enum lmdb_db db, struct slice key, size_t len,
+                       uint8_t **room)
+{
+    MDB_val k = val_of(key), v = {len, NULL};
+    MDB_cursor *cursor = NULL;
+    int err;
+
+    ASSERT(e->writer.txn != NULL);
+    err = side_cursor(e, &e->writer, db, &cursor);
+    if (err == 0)
+        err = err_from_lmdb(mdb_cursor_put(cursor, &k, &v, MDB_RESERVE));
+    if (err == 0)
+        *room = v.mv_data;
+    return err;
+}
+
+int lmdb_write_put(struct lmdb_env *e, enum lmdb_db db, struct slice key, struct slice value)
+{
+    uint8_t *room;
+    int err = lmdb_write_reserve(e, db, key, value.len, &room);
+
+    if (err == 0 && value.len > 0)
+        memcpy(room, value.data, value.len);
+    return err;
+}
+
+int lmdb_write_del(struct lmdb_env *e, enum lmdb_db db, struct slice key)
+{
+    MDB_val k = val_of(key);
+
+    ASSERT(e->writer.txn != NULL);
+    return err_from_lmdb(mdb_del(e->writer.txn, e->dbi[db], &k, NULL));
+}
+
+int lmdb_write_del_here(struct lmdb_env *e, enum lmdb_db db)
+{
+    ASSERT(e->writer.txn != NULL && e->writer.live[db]);
+    return err_from_lmdb(mdb_cursor_del(e->writer.cursors[db], 0));
+}
+
+uint64_t lmdb_write_count(struct lmdb_env *e, enum lmdb_db db)
+{
+    MDB_stat stat_;
+
+    ASSERT(e->writer.txn != NULL);
+    return mdb_stat(e->writer.txn, e->dbi[db], &stat_) == 0 ? stat_.ms_entries : 0;
+}
+
+int lmdb_write_clear(struct lmdb_env *e, enum lmdb_db db)
+{
+    ASSERT(e->writer.txn != NULL);
+    return err_from_lmdb(mdb_drop(e->writer.txn, e->dbi[db], 0));
+}
+
+int lmdb_write_commit_early(struct lmdb_env *e)
+{
+    int err, rc = mdb_env_set_flags(e->env, MDB_NOMETASYNC, 1);
+
+    ASSERT(rc == 0);
+    err = lmdb_write_commit(e);
+    rc = mdb_env_set_flags(e->env, MDB_NOMETASYNC, 0);
+    ASSERT(rc == 0);
+    return err;
+}
+
+int lmdb_write_sync(struct lmdb_env *e)
+{
+    return err_from_lmdb(mdb_env_sync(e->env, 1));
+}
+
+int lmdb_write_commit(struct lmdb_env *e)
+{
+    MDB_txn *txn = e->writer.txn;
+
+    ASSERT(txn != NULL);
+    side_close_cursors(&e->writer);
+    e->writer.txn = NULL;
+    return err_from_lmdb(commit_txn(txn));
+}
+
+void lmdb_write_abort(struct lmdb_env *e)
+{
+    ASSERT(e->writer.txn != NULL);
+    side_close_cursors(&e->writer);
+    mdb_txn_abort(e->writer.txn);
+    e->writer.txn = NULL;
+}

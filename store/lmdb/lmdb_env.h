@@ -1,0 +1,144 @@
+/* One LMDB environment: the only file that knows lmdb.h is lmdb_env.c. Default sync mode, no
+ * WRITEMAP, no DUPSORT, a map that grows with the file, readers not bound to threads.
+ *
+ * Databases of an environment (keys are compared as bytes):
+ *   data     position (16)                       -> encoded objects, back to back (store/row/bucket.h)
+ *   expiry   milliseconds (8, big-end), position -> nothing
+ *   tombs    as expiry, of rows in which nothing is alive: their time (core/object/horizon.h)
+ *   leaves   leaf number (4, big-end)            -> leaf hash (8), check (8)
+ *   hints    target (16), position (16)          -> time (8), check (8; store/row/index_row.h)
+ *   meta     name                                -> see store/vnode/vnode.h
+ *
+ * One thread writes (flush thread) and one reads (loop thread) at any time; each may do so without
+ * the other's knowledge. Slices that reading returns point into the map: until lmdb_reader_reset()
+ * for the reader, until the next write for the writer. Errors: -ERR_NOTFOUND, -ERR_DISKFULL (also
+ * a full map), -ERR_CORRUPT, -ERR_NOMEM, -ERR_IO.
+ *
+ * LMDB's lock file says which snapshot is the newest. If something has been written over it, the process that writes
+ * ends with an obituary: its next start makes another. Who only reads gets -ERR_AGAIN until it has opened the
+ * environment again after that. */
+#ifndef CLOCKWISE_STORE_LMDB_ENV_H
+#define CLOCKWISE_STORE_LMDB_ENV_H
+
+#include "base/slice.h"
+#include "store/lmdb/lmdb_descent.h"
+
+enum lmdb_db { LMDB_DATA, LMDB_EXPIRY, LMDB_TOMBS, LMDB_LEAVES, LMDB_HINTS, LMDB_META, LMDB_DBS };
+#define LMDB_DATA_NAME "data"
+
+struct lmdb_env;
+
+/* Is the loaded library of the 0.9 line? 0, or -ERR_VERSION with a message for the operator in `why`. */
+int lmdb_library_check(char *why, size_t size);
+/* Does the library reject the meta pages of the data.mdb in this folder? Writes nothing and ignores the lock file. */
+bool lmdb_library_rejects(const char *folder);
+
+/* The map of an environment is a few times as large as its file, and grows with it. A map for
+ * all that a file may ever be costs no memory, but with a hundred of them, far apart, reads took a third longer.
+ *
+ * Open the environment in an existing folder. Checks that the file is as long as its newest snapshot
+ * says. Frees reader slots of dead processes. -ERR_VERSION: the file or the library has another format; the file is not
+ * damaged. */
+int lmdb_env_open(struct lmdb_env **out, const char *path);
+/* On a full copy-on-write file system even the lock file cannot be written. lmdb_env_open() then goes without it, and
+ * lmdb_write_begin() returns -ERR_DISKFULL until lmdb_env_relock() has succeeded. */
+bool lmdb_env_is_unlocked(const struct lmdb_env *e);
+/* Open it again with its lock file. The map moves, as in lmdb_env_make_room(). After an error nothing has changed. */
+int lmdb_env_relock(struct lmdb_env *e);
+/* Make one in an empty folder. No commit syncs, and a crash may leave anything, until lmdb_env_settle() has
+ * made all of it durable at once. */
+int lmdb_env_create(struct lmdb_env **out, const char *path);
+int lmdb_env_settle(struct lmdb_env *e);
+/* For a process that only reads what another one writes; the lmdb_write_ functions must not be
+ * called. */
+int lmdb_env_open_reader(struct lmdb_env **out, const char *path);
+void lmdb_env_close(struct lmdb_env *e);
+/* Look at the file in a folder that nobody has open, without LMDB. 0; -ERR_CORRUPT: it is damaged between its rows
+ * (lmdb_tree.h); other errors: nobody can say. */
+int lmdb_env_inspect(const char *path);
+
+/* What is left of a damaged file when its environment has been closed, and the file perhaps renamed. */
+struct lmdb_ruin {
+    int fd; /* 0: nothing */
+    uint64_t commits;
+};
+void lmdb_env_leave(struct lmdb_env *e, struct lmdb_ruin *out);
+void lmdb_ruin_close(struct lmdb_ruin *r);
+/* The rows of `data` that can still be read there, mostly in order; any may be damaged. Ends when `each` returns
+ * anything but 0, and returns that; else -ERR_CORRUPT (nothing can be read), -ERR_NOMEM, -ERR_IO. */
+int lmdb_ruin_rows(const struct lmdb_ruin *r,
+                   int (*each)(void *arg, struct slice key, struct slice value), void *arg);
+
+/* Make sure that the file can grow to so many bytes. Where all slices that reading
+ * has returned are forgotten, and nobody writes: the map moves. */
+void lmdb_env_make_room(struct lmdb_env *e, uint64_t bytes);
+/* How far it can grow now. */
+uint64_t lmdb_env_room(const struct lmdb_env *e);
+
+/* A number that rises with every commit, of whatever process. Cheap: no snapshot is taken. */
+uint64_t lmdb_env_commits(struct lmdb_env *e);
+
+/* Which file this is: inode and birth time in nanoseconds. They change when it is copied. */
+int lmdb_env_identity(const struct lmdb_env *e, uint64_t *inode, uint64_t *birth_ns);
+
+/* Bytes of the data file in use, rows in `data` as of the newest snapshot. */
+uint64_t lmdb_env_bytes(struct lmdb_env *e);
+/* Bytes of pages in the data file that hold nothing, and will be used again. Takes a snapshot for a moment. */
+uint64_t lmdb_env_free_bytes(struct lmdb_env *e);
+/* Free reader slots that dead processes left. */
+void lmdb_env_check_readers(struct lmdb_env *e);
+
+/* Reading, loop thread. The first call after a reset takes the newest snapshot. */
+int lmdb_reader_get(struct lmdb_env *e, enum lmdb_db db, struct slice key, struct slice *value);
+/* Where the tree of the data is, until the next reset. false: no lmdb_reader_get() has shown it since the last, or it is
+ * a single page. */
+bool lmdb_reader_root(const struct lmdb_env *e, struct lmdb_root *out);
+/* The first row with a key >= `from`; *key and *value are then its own. */
+int lmdb_reader_seek(struct lmdb_env *e, enum lmdb_db db, struct slice from, struct slice *key,
+                     struct slice *value);
+/* The row after the one that seek or step found. */
+int lmdb_reader_step(struct lmdb_env *e, enum lmdb_db db, struct slice *key, struct slice *value);
+uint64_t lmdb_reader_count(struct lmdb_env *e, enum lmdb_db db);
+/* Is the file sound between the rows of the snapshot (lmdb_tree.h)? -ERR_CORRUPT: it must not be written to;
+ * -ERR_AGAIN: somebody is writing. Reads all pages but those of large values. */
+int lmdb_reader_check(struct lmdb_env *e);
+/* Let go of the snapshot. Must happen at least once per turn of the loop. True if there was one. */
+bool lmdb_reader_reset(struct lmdb_env *e);
+
+/* Writing. A transaction is begun, filled, and committed (blocks for syncs) or aborted. After an
+ * error from commit other than -ERR_DISKFULL the environment must not be used again. */
+int lmdb_write_begin(struct lmdb_env *e);
+int lmdb_write_get(struct lmdb_env *e, enum lmdb_db db, struct slice key, struct slice *value);
+/* The same, from the root of the tree on: where a walk has got to says nothing of where the tree leads. */
+int lmdb_write_find(struct lmdb_env *e, enum lmdb_db db, struct slice key, struct slice *value);
+/* First row with a key >= from, as seen inside the transaction; step as for the reader. */
+int lmdb_write_seek(struct lmdb_env *e, enum lmdb_db db, struct slice from, struct slice *key,
+                    struct slice *value);
+int lmdb_write_step(struct lmdb_env *e, enum lmdb_db db, struct slice *key, struct slice *value);
+int lmdb_write_put(struct lmdb_env *e, enum lmdb_db db, struct slice key, struct slice value);
+/* As put, and leaves the bytes to the caller, who must fill *room before the next call. */
+int lmdb_write_reserve(struct lmdb_env *e, enum lmdb_db db, struct slice key, size_t len,
+                       uint8_t **room);
+int lmdb_write_del(struct lmdb_env *e, enum lmdb_db db, struct slice key);
+/* The row that seek or step has found, wherever it lies; step then finds the one after it. */
+int lmdb_write_del_here(struct lmdb_env *e, enum lmdb_db db);
+uint64_t lmdb_write_count(struct lmdb_env *e, enum lmdb_db db);
+/* As lmdb_reader_check(), of what was committed last. Outside of a transaction. */
+int lmdb_write_check(struct lmdb_env *e);
+/* Remove all rows of a database. */
+int lmdb_write_clear(struct lmdb_env *e, enum lmdb_db db);
+int lmdb_write_commit(struct lmdb_env *e);
+/* With one sync instead of two: a power cut may take this commit back, whole, until the next one of either
+ * kind or lmdb_write_sync(). For all but the last of a row of commits. */
+int lmdb_write_commit_early(struct lmdb_env *e);
+int lmdb_write_sync(struct lmdb_env *e);
+void lmdb_write_abort(struct lmdb_env *e);
+
+/* Bring the next few MiB of the file into the page cache and into the map, so that readers have no
+ * faults there. true: none are left, until the file grows or its map does. For the writer, between transactions. Blocks
+ * for reading. */
+bool lmdb_env_preload(struct lmdb_env *e);
+/* The next call of it begins at the beginning. */
+void lmdb_env_preload_anew(struct lmdb_env *e);
+
+#endif

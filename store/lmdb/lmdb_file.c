@@ -1,0 +1,186 @@
+/* A look at the meta pages of LMDB's data file, which have no checksum: a bit that flips there makes LMDB
+ * divide by zero or read beyond the end of the file. And at its lock file, which may have no place on the disk, or
+ * something else in it. Runs where an environment is opened. */
+#include "store/lmdb/lmdb_file.h"
+
+#include "base/err.h"
+#include "store/fs/file.h"
+#include "store/lmdb/lmdb_page.h"
+#include "store/lmdb/lmdb_tree.h"
+
+#include <errno.h>
+#include <fcntl.h>
+#include <stddef.h>
+#include <sys/stat.h>
+#include <unistd.h>
+
+/* Of a meta page, and at the beginning of a lock file. */
+#define MAGIC 0xBEEFC0DEu
+
+enum { PAGE_LEAST = 512, PAGE_MOST = 65536 };
+
+enum {
+    DATA_VERSION = 1,
+    META = 8,          /* the kind of a meta page */
+    KIND_AT = 10,      /* in a page header */
+    HEADER_LEAST = 12, /* 32-bit LMDB 0.9; LMDB 1.0 has 24 bytes */
+    HEADER_MOST = 32,
+};
+
+/* The beginning of a meta page, in the byte order of the machine: page header, magic, format, then the
+ * two trees of the environment (the page size stands in the first), newest page, transaction. */
+struct meta_page {
+    uint8_t header[16];
+    uint32_t magic, version;
+    uint64_t address, map_bytes;
+    uint32_t page_bytes;
+    uint8_t trees[92];
+    uint64_t last_page, txn;
+};
+_Static_assert(offsetof(struct meta_page, page_bytes) == 40, "LMDB's meta page");
+_Static_assert(offsetof(struct meta_page, last_page) == 136, "LMDB's meta page");
+
+/* What the start of a meta page says about the format of its file. */
+struct signature {
+    size_t header_bytes; /* where the magic number is; 0: nowhere */
+    uint32_t version;
+    uint16_t kind; /* meaningful in our format only */
+};
+
+static struct signature signature_at(int fd, uint64_t offset)
+{
+    uint8_t bytes[HEADER_MOST + 8];
+    size_t got;
+
+    if (file_read_at(fd, bytes, sizeof bytes, offset, &got) != 0 || got < sizeof bytes)
+        return (struct signature){0};
+    for (size_t at = HEADER_LEAST; at <= HEADER_MOST; at += 4)
+        if (load32(bytes + at) == MAGIC)
+            return (struct signature){at, load32(bytes + at + 4), load16(bytes + KIND_AT)};
+    return (struct signature){0};
+}
+
+static enum lmdb_format format_of(int fd)
+{
+    struct signature first = signature_at(fd, 0), second = {0};
+
+    /* Other formats keep the page size elsewhere, so try each size. Most files have 4 KiB pages. */
+    if (first.header_bytes != 0)
+        second = signature_at(fd, FILE_PAGE);
+    for (uint64_t size = PAGE_LEAST;
+         first.header_bytes != 0 && second.header_bytes == 0 && size <= PAGE_MOST; size *= 2)
+        second = signature_at(fd, size);
+    if (first.header_bytes == 0 || first.header_bytes != second.header_bytes ||
+        first.version != second.version)
+        return LMDB_FORMAT_UNKNOWN;
+    if (first.header_bytes != HEADER || first.version != DATA_VERSION)
+        return LMDB_FORMAT_OTHER;
+    return first.kind & second.kind & META ? LMDB_FORMAT_OURS : LMDB_FORMAT_UNKNOWN;
+}
+
+enum lmdb_format lmdb_file_format(const char *folder)
+{
+    char path[FILE_PATH];
+
+    file_path(path, "%s/data.mdb", folder);
+    int fd = open(path, O_RDONLY | O_CLOEXEC);
+
+    if (fd < 0)
+        return LMDB_FORMAT_UNKNOWN;
+    enum lmdb_format format = format_of(fd);
+
+    close(fd);
+    return format;
+}
+
+static int check_metas(int fd, bool live)
+{
+    struct meta_page meta[2];
+    struct stat st;
+    size_t got;
+    int err = file_read_at(fd, &meta[0], sizeof meta[0], 0, &got);
+
+    if (err != 0)
+        return err;
+    if (got < sizeof meta[0])
+        return got == 0 ? 0 : -ERR_CORRUPT;
+    if (meta[0].magic != MAGIC)
+        return 0;
+    if (meta[0].page_bytes < PAGE_LEAST || meta[0].page_bytes > PAGE_MOST)
+        return -ERR_CORRUPT;
+    err = file_read_at(fd, &meta[1], sizeof meta[1], meta[0].page_bytes, &got);
+    if (err != 0)
+        return err;
+    if (got < sizeof meta[1] || meta[1].page_bytes != meta[0].page_bytes)
+        return -ERR_CORRUPT;
+    const struct meta_page *newest = &meta[meta[1].txn > meta[0].txn];
+    if (fstat(fd, &st) != 0)
+        return err_from_errno(errno);
+    uint64_t pages = (uint64_t)st.st_size / newest->page_bytes;
+
+    if (newest->last_page < pages)
+        return 0;
+    if (newest->last_page >= pages + LMDB_TREE_UNWRITTEN)
+        return -ERR_CORRUPT;
+    return live ? 0 : lmdb_tree_check(fd, newest->txn);
+}
+
+int lmdb_file_check(const char *folder, bool live)
+{
+    char path[FILE_PATH];
+    int fd, err;
+
+    file_path(path, "%s/data.mdb", folder);
+    fd = open(path, O_RDONLY | O_CLOEXEC);
+    if (fd < 0) {
+        err = errno == ENOENT ? 0 : err_from_errno(errno);
+        return errno == ENOTDIR || errno == ELOOP || errno == EIO ? -ERR_CORRUPT : err;
+    }
+    err = format_of(fd) == LMDB_FORMAT_OTHER ? -ERR_VERSION : check_metas(fd, live);
+    close(fd);
+    return err == -ERR_IO ? -ERR_CORRUPT : err; /* a bad block, or no file at all */
+}
+
+/* On a copy-on-write file system, a block that exists needs room as well. Only the magic number is safe to write while
+ * other processes use the lock file. */
+static int try_overwrite(const char *path)
+{
+    uint32_t magic = 0;
+    size_t got;
+    int err = 0, fd = open(path, O_RDWR | O_CLOEXEC);
+
+    if (fd < 0)
+        return 0;
+    if (file_read_at(fd, &magic, sizeof magic, 0, &got) == 0 && magic == MAGIC)
+        err = file_write_at(fd, &magic, sizeof magic, 0);
+    close(fd);
+    return err == -ERR_DISKFULL ? err : 0;
+}
+
+int lmdb_file_place_lock(const char *folder)
+{
+    char path[FILE_PATH];
+    struct stat st;
+    int rc;
+
+    file_path(path, "%s/lock.mdb", folder);
+    if (stat(path, &st) == 0 && st.st_blocks > 0)
+        return try_overwrite(path); /* fallocate() would wait for the file system's journal */
+    int fd = open(path, O_RDWR | O_CREAT | O_CLOEXEC, 0600);
+
+    if (fd < 0)
+        return err_from_errno(errno) == -ERR_DISKFULL ? -ERR_DISKFULL : 0;
+    do /* the first page has room for more readers than there are; LMDB chooses the size */
+        rc = fallocate(fd, FALLOC_FL_KEEP_SIZE, 0, FILE_PAGE) == 0 ? 0 : err_from_errno(errno);
+    while (rc != 0 && errno == EINTR);
+    close(fd);
+    return rc == -ERR_DISKFULL ? rc : 0; /* some file systems cannot */
+}
+
+void lmdb_file_remove_lock(const char *folder)
+{
+    char path[FILE_PATH];
+
+    file_path(path, "%s/lock.mdb", folder);
+    unlink(path); /* if it cannot be removed, LMDB says what is wrong with it */
+}

@@ -1,0 +1,41 @@
+/* The part of lmdb_env.h that reads files without LMDB, because they may be damaged. */
+#include "store/lmdb/lmdb_env.h"
+
+#include "base/err.h"
+#include "store/fs/file.h"
+#include "store/lmdb/lmdb_file.h"
+#include "store/lmdb/lmdb_tree.h"
+
+#include <errno.h>
+#include <fcntl.h>
+#include <unistd.h>
+
+int lmdb_env_inspect(const char *path)
+{
+    char file[FILE_PATH];
+    int err = lmdb_file_check(path, true); /* its trees are followed below */
+
+    if (err != 0)
+        return err;
+    file_path(file, "%s/data.mdb", path);
+    int fd = open(file, O_RDONLY | O_CLOEXEC);
+
+    if (fd < 0)
+        return err_from_errno(errno);
+    err = lmdb_tree_check(fd, LMDB_TREE_NEWEST);
+    close(fd);
+    return err;
+}
+
+void lmdb_ruin_close(struct lmdb_ruin *r)
+{
+    if (r->fd != 0)
+        close(r->fd);
+    r->fd = 0;
+}
+
+int lmdb_ruin_rows(const struct lmdb_ruin *r,
+                   int (*each)(void *arg, struct slice key, struct slice value), void *arg)
+{
+    return r->fd == 0 ? 0 : lmdb_tree_salvage(r->fd, r->commits, LMDB_DATA_NAME, each, arg);
+}

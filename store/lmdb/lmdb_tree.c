@@ -1,0 +1,386 @@
+/* The trees of an LMDB data file, page by page. See lmdb_tree.h. Pages are as lmdb_page.h has them;
+ * lmdb_file.c looks at the meta pages first.
+ *
+ *   tree     4  2 flags   6  2 depth   8  8 branch pages   16  8 leaf pages   24  8 pages of large values
+ *            32  8 entries   40  8 root (all ones: none) */
+#include "store/lmdb/lmdb_tree.h"
+
+#include "base/err.h"
+#include "store/fs/file.h"
+#include "store/lmdb/lmdb_page.h"
+
+#include <stdbool.h>
+#include <stdlib.h>
+#include <string.h>
+#include <sys/stat.h>
+
+enum {
+    BIG_VALUE = 1, /* flags of an entry: its value is the number of a page */
+    SUB_TREE = 2,  /* its value is a tree */
+    TREE = 48,
+    META_TREES = HEADER + 24, /* the free pages' and the main one, in a meta page */
+    META_END = META_TREES + 2 * TREE + 16,
+    METAS = 2, /* pages at the beginning of the file */
+    PAGE_MOST = 1 << 16,
+    TREES = 16,
+};
+
+struct tree {
+    uint32_t pad;
+    uint16_t flags, depth;
+    uint64_t branches, leaves, large, entries, root;
+};
+_Static_assert(sizeof(struct tree) == TREE, "LMDB's tree");
+
+/* A page that is still to be looked at. */
+struct todo {
+    uint64_t number;
+    uint32_t depth; /* 1: a leaf */
+};
+
+struct entry {
+    uint16_t flags;
+    uint64_t below; /* branch: the page */
+    struct slice key;
+    const uint8_t *value;
+    uint32_t bytes; /* of the value, wherever it lies */
+    uint32_t room;  /* taken of the page */
+};
+
+struct check {
+    int fd;
+    uint32_t page_bytes;
+    uint64_t pages;   /* of the snapshot */
+    uint64_t written; /* of the file */
+    uint8_t *page;    /* the present one */
+    uint8_t *used;    /* a bit for each page */
+    struct todo *todo;
+    size_t count, capacity;
+    struct tree trees[TREES];
+    uint32_t tree_count;
+    struct tree found; /* what has been counted of the present one */
+    bool free_list;    /* the present one is that of the free pages */
+};
+
+/* A tree that is looked for by its name. */
+struct wanted {
+    struct slice name;
+    struct tree tree;
+};
+
+/* Nobody else may have any of these pages. */
+static int take(struct check *c, uint64_t number, uint64_t count)
+{
+    if (number < METAS || number >= c->pages || count > c->pages - number)
+        return -ERR_CORRUPT;
+    for (uint64_t i = number; i < number + count; i++) {
+        uint8_t bit = (uint8_t)(1 << i % 8);
+
+        if (c->used[i / 8] & bit)
+            return -ERR_CORRUPT;
+        c->used[i / 8] |= bit;
+    }
+    return 0;
+}
+
+static int read_at(const struct check *c, void *out, size_t len, uint64_t page)
+{
+    size_t got = 0;
+    int err = file_read_at(c->fd, out, len, page * c->page_bytes, &got);
+
+    return err == 0 && got == len ? 0 : -ERR_CORRUPT; /* the disk may not give it */
+}
+
+static int add(struct check *c, uint64_t number, uint32_t depth)
+{
+    int err = take(c, number, 1);
+
+    if (err == 0 && c->count == c->capacity) {
+        size_t wanted = c->capacity == 0 ? 1024 : 2 * c->capacity;
+        struct todo *todo = realloc(c->todo, wanted * sizeof *todo);
+
+        if (todo == NULL)
+            return -ERR_NOMEM;
+        c->todo = todo;
+        c->capacity = wanted;
+    }
+    if (err == 0)
+        c->todo[c->count++] = (struct todo){number, depth};
+    return err;
+}
+
+/* The entry at this place of the page. -ERR_CORRUPT: it would not fit. */
+static int entry_at(const struct check *c, uint32_t at, bool leaf, struct entry *out)
+{
+    const uint8_t *e = c->page + at;
+
+    if (at < HEADER || at % 2 != 0 || at + ENTRY > c->page_bytes)
+        return -ERR_CORRUPT;
+    uint32_t low = load32(e), key_bytes = load16(e + 6);
+    uint16_t flags = load16(e + 4);
+    uint64_t inside = !leaf ? 0 : flags & BIG_VALUE ? 8 : low;
+
+    if (at + ENTRY + key_bytes + inside > c->page_bytes)
+        return -ERR_CORRUPT;
+    *out = (struct entry){.flags = flags,
+                          .below = low | (uint64_t)flags << 32,
+                          .key = slice_of(e + ENTRY, key_bytes),
+                          .value = e + ENTRY + key_bytes,
+                          .bytes = low,
+                          .room = (uint32_t)(ENTRY + key_bytes + inside + 1) & ~1u};
+    return 0;
+}
+
+/* ---- is it sound? ---- */
+
+static int check_large(struct check *c, uint64_t number, uint64_t bytes)
+{
+    uint8_t header[HEADER];
+    int err = number < c->pages ? read_at(c, header, sizeof header, number) : -ERR_CORRUPT;
+
+    if (err != 0)
+        return err;
+    uint32_t pages = load32(header + 12);
+
+    if (load64(header) != number || load16(header + 10) != LARGE ||
+        pages < (HEADER - 1 + bytes) / c->page_bytes + 1 || number + pages > c->written)
+        return -ERR_CORRUPT;
+    c->found.large += pages;
+    return take(c, number, pages);
+}
+
+/* A row of the tree of free pages: how many, and which. */
+static int check_free(struct check *c, const uint8_t *value, uint64_t bytes)
+{
+    uint64_t count = bytes < 8 ? 0 : load64(value);
+    int err = bytes >= 8 && bytes % 8 == 0 && count < bytes / 8 ? 0 : -ERR_CORRUPT;
+
+    for (uint64_t i = 1; err == 0 && i <= count; i++)
+        err = take(c, load64(value + 8 * i), 1);
+    return err;
+}
+
+/* The same of a row that is so long that it has pages of its own. */
+static int check_free_large(struct check *c, uint64_t number, uint64_t bytes)
+{
+    uint8_t *value = bytes < c->pages * c->page_bytes ? malloc(bytes) : NULL;
+    size_t got = 0;
+    int err = value == NULL
+                  ? -ERR_CORRUPT
+                  : file_read_at(c->fd, value, bytes, number * c->page_bytes + HEADER, &got);
+
+    if (err == 0)
+        err = got == bytes ? check_free(c, value, bytes) : -ERR_CORRUPT;
+    free(value);
+    return err;
+}
+
+static int check_value(struct check *c, const struct entry *e)
+{
+    if (e->flags == BIG_VALUE) {
+        uint64_t number = load64(e->value);
+        int err = check_large(c, number, e->bytes);
+
+        return err == 0 && c->free_list ? check_free_large(c, number, e->bytes) : err;
+    }
+    if (e->flags == SUB_TREE && e->bytes == TREE && c->tree_count < TREES) {
+        memcpy(&c->trees[c->tree_count++], e->value, TREE);
+        return 0;
+    }
+    if (e->flags != 0)
+        return -ERR_CORRUPT;
+    return c->free_list ? check_free(c, e->value, e->bytes) : 0;
+}
+
+static int check_page(struct check *c, struct todo t)
+{
+    int err = read_at(c, c->page, c->page_bytes, t.number);
+
+    if (err != 0)
+        return err;
+    uint32_t end = load16(c->page + 12), begin = load16(c->page + 14), room = 0;
+    bool leaf = t.depth == 1;
+
+    if (load64(c->page) != t.number || load16(c->page + 10) != (leaf ? LEAF : BRANCH) ||
+        end <= HEADER || end % 2 != 0 || end > begin || begin > c->page_bytes)
+        return -ERR_CORRUPT;
+    for (uint32_t place = HEADER; err == 0 && place < end; place += 2) {
+        uint32_t at = load16(c->page + place);
+        struct entry e = {0};
+
+        err = at < begin ? -ERR_CORRUPT : entry_at(c, at, leaf, &e);
+        if (err == 0)
+            err = leaf ? check_value(c, &e) : add(c, e.below, t.depth - 1);
+        c->found.entries += leaf;
+        room += e.room;
+    }
+    *(leaf ? &c->found.leaves : &c->found.branches) += 1;
+    return err != 0 ? err : room == c->page_bytes - begin ? 0 : -ERR_CORRUPT;
+}
+
+static int check_tree(struct check *c, const struct tree *t)
+{
+    int err = 0;
+
+    c->found = (struct tree){.pad = t->pad, .flags = t->flags, .depth = t->depth, .root = t->root};
+    c->count = 0;
+    if (t->depth > DEPTH || (t->depth == 0) != (t->root == UINT64_MAX))
+        return -ERR_CORRUPT;
+    if (t->depth > 0)
+        err = add(c, t->root, t->depth);
+    while (err == 0 && c->count > 0)
+        err = check_page(c, c->todo[--c->count]);
+    return err != 0 ? err : memcmp(&c->found, t, sizeof *t) == 0 ? 0 : -ERR_CORRUPT;
+}
+
+static uint64_t newest_txn(const struct check *c)
+{
+    uint8_t txn[METAS][8] = {{0}};
+
+    for (uint32_t i = 0; i < METAS; i++) {
+        size_t got = 0;
+
+        file_read_at(c->fd, txn[i], sizeof txn[i], i * (uint64_t)c->page_bytes + META_END - 8,
+                     &got);
+    }
+    return load64(txn[0]) > load64(txn[1]) ? load64(txn[0]) : load64(txn[1]);
+}
+
+/* Find the meta page of the snapshot, and its two trees. The page may be damaged like any other. */
+static int begin(struct check *c, uint64_t txn)
+{
+    uint8_t meta[META_END];
+    struct stat st;
+    size_t got = 0;
+    int err = fstat(c->fd, &st) != 0 ? -ERR_IO : file_read_at(c->fd, meta, sizeof meta, 0, &got);
+
+    if (err != 0 || got < sizeof meta)
+        return err != 0 ? err : -ERR_CORRUPT;
+    c->page_bytes = load32(meta + META_TREES);
+    if (c->page_bytes < sizeof meta || c->page_bytes > PAGE_MOST)
+        return -ERR_CORRUPT;
+    if (txn == LMDB_TREE_NEWEST)
+        txn = newest_txn(c);
+    err = read_at(c, meta, sizeof meta, txn % METAS);
+    if (err != 0)
+        return err;
+    if (load64(meta + META_END - 8) != txn)
+        return -ERR_AGAIN;
+    c->pages = load64(meta + META_END - 16) + 1;
+    c->written = (uint64_t)st.st_size / c->page_bytes;
+    if (c->pages < METAS || c->pages > c->written + LMDB_TREE_UNWRITTEN)
+        return -ERR_CORRUPT;
+    memcpy(c->trees, meta + META_TREES, 2 * TREE);
+    c->tree_count = 2;
+    c->page = malloc(c->page_bytes);
+    c->used = calloc(1, c->pages / 8 + 1);
+    return c->page == NULL || c->used == NULL ? -ERR_NOMEM : 0;
+}
+
+static void end(struct check *c)
+{
+    free(c->page);
+    free(c->used);
+    free(c->todo);
+}
+
+int lmdb_tree_check(int fd, uint64_t txn)
+{
+    struct check c = {.fd = fd};
+    int err = begin(&c, txn);
+
+    for (uint32_t i = 0; err == 0 && i < c.tree_count; i++) {
+        c.free_list = i == 0;
+        err = check_tree(&c, &c.trees[i]);
+    }
+    end(&c);
+    return err;
+}
+
+/* ---- what can still be read? ---- */
+
+/* Hand on a row. What is damaged of it, its owner will see. */
+static int tell_row(const struct check *c, const struct entry *e, lmdb_tree_row_fn *each, void *arg)
+{
+    uint8_t *value;
+    size_t got = 0;
+    int err;
+
+    if ((e->flags & BIG_VALUE) == 0)
+        return each(arg, e->key, slice_of(e->value, e->bytes));
+    uint64_t number = load64(e->value);
+
+    if (number >= c->pages || e->bytes > (c->pages - number) * c->page_bytes)
+        return 0;
+    value = malloc(e->bytes);
+    if (value == NULL)
+        return -ERR_NOMEM;
+    err = file_read_at(c->fd, value, e->bytes, number * c->page_bytes + HEADER, &got);
+    err = err == 0 && got == e->bytes ? each(arg, e->key, slice_of(value, got)) : 0;
+    free(value);
+    return err;
+}
+
+/* The pages below a branch are put on the stack backwards, so that rows come in order. */
+static int tell_page(struct check *c, struct todo t, lmdb_tree_row_fn *each, void *arg)
+{
+    bool leaf = t.depth == 1;
+    struct entry e;
+    int err = 0;
+
+    if (read_at(c, c->page, c->page_bytes, t.number) != 0 ||
+        load16(c->page + 10) != (leaf ? LEAF : BRANCH))
+        return 0;
+    uint32_t count = load16(c->page + 12) < HEADER ? 0 : (load16(c->page + 12) - HEADER) / 2u;
+
+    if (HEADER + 2 * count > c->page_bytes)
+        return 0;
+    for (uint32_t i = 0; i < count && err == 0; i++) {
+        uint32_t place = HEADER + 2 * (leaf ? i : count - 1 - i);
+
+        if (entry_at(c, load16(c->page + place), leaf, &e) != 0)
+            continue;
+        err = leaf ? tell_row(c, &e, each, arg) : add(c, e.below, t.depth - 1);
+        if (!leaf && err == -ERR_CORRUPT)
+            err = 0; /* it leads nowhere */
+    }
+    return err;
+}
+
+/* The root of the tree with this name. */
+static int find_tree(void *arg, struct slice key, struct slice value)
+{
+    struct wanted *w = arg;
+
+    if (value.len == TREE && slice_equal(key, w->name))
+        memcpy(&w->tree, value.data, TREE);
+    return 0;
+}
+
+static int tell_tree(struct check *c, const struct tree *t, lmdb_tree_row_fn *each, void *arg)
+{
+    int err = 0;
+
+    c->count = 0;
+    if (t->depth > 0 && t->depth <= DEPTH)
+        err = add(c, t->root, t->depth);
+    if (err == -ERR_CORRUPT)
+        return 0;
+    while (err == 0 && c->count > 0)
+        err = tell_page(c, c->todo[--c->count], each, arg);
+    return err;
+}
+
+int lmdb_tree_salvage(int fd, uint64_t txn, const char *name, lmdb_tree_row_fn *each, void *arg)
+{
+    struct check c = {.fd = fd};
+    struct wanted w = {.name = slice_str(name)};
+    int err = begin(&c, txn);
+
+    if (err == 0)
+        err = tell_tree(&c, &c.trees[1], find_tree, &w);
+    if (err == 0)
+        err = tell_tree(&c, &w.tree, each, arg);
+    end(&c);
+    return err;
+}

@@ -1,0 +1,537 @@
+/* A worker's vnode as another process reads it. See snapshot.h. Runs in antientropyd; writes nothing
+ * but LMDB's table of readers. */
+#include "store/snapshot/snapshot.h"
+
+#include "base/clock.h"
+#include "base/cpu.h"
+#include "base/err.h"
+#include "core/object/horizon.h"
+#include "store/fs/file.h"
+#include "store/fs/suspect.h"
+#include "store/row/bucket.h"
+#include "store/row/index_row.h"
+#include "store/row/merkle_leaf.h"
+#include "store/vnode/vnode.h"
+
+#include <inttypes.h>
+#include <stdio.h>
+#include <stdlib.h>
+#include <sys/stat.h>
+
+enum { GIVE_WAY_ROWS = 128 };
+
+/* The inodes of an environment's files, 0 where there is none. */
+struct files {
+    ino_t data, lock;
+};
+
+struct snapshot {
+    struct lmdb_env *env;
+    char path[FILE_PATH];
+    uint32_t partition;
+    uint8_t q_bits;
+    struct files files;
+    uint64_t *leaves;
+    unsigned leaf_bits;
+    uint64_t commits; /* when the leaves were read */
+    struct position bad;
+    struct bucket_reader row; /* scratch */
+    struct index_times times; /* of the bucket that was weighed last */
+};
+
+/* Between these a process that dies has died of this vnode. */
+static void begin(const struct snapshot *s)
+{
+    suspect_working(s->partition);
+}
+
+static void end(struct snapshot *s)
+{
+    lmdb_reader_reset(s->env);
+    suspect_working(SUSPECT_NONE);
+}
+
+static ino_t inode_of(const struct snapshot *s, const char *name)
+{
+    char path[FILE_PATH + 16];
+    struct stat st;
+
+    snprintf(path, sizeof path, "%s/%s", s->path, name);
+    return stat(path, &st) == 0 ? st.st_ino : 0;
+}
+
+static struct files files_of(const struct snapshot *s)
+{
+    return (struct files){.data = inode_of(s, "data.mdb"), .lock = inode_of(s, "lock.mdb")};
+}
+
+static const struct slice meta_key = {(const uint8_t *)"vnode", 5};
+
+static int load_meta(struct snapshot *s, struct vnode_meta *meta)
+{
+    struct slice row;
+    int err = lmdb_reader_get(s->env, LMDB_META, meta_key, &row);
+
+    if (err != 0)
+        return err == -ERR_NOTFOUND ? -ERR_CORRUPT : err;
+    if (row.len != sizeof *meta)
+        return -ERR_CORRUPT;
+    memcpy(meta, row.data, sizeof *meta);
+    if (meta->leaf_bits < MERKLE_LEAF_BITS_MIN || meta->leaf_bits > MERKLE_LEAF_BITS_MAX ||
+        meta->partition != s->partition)
+        return -ERR_CORRUPT;
+    return meta->q_bits == s->q_bits ? 0 : -ERR_INVAL;
+}
+
+int snapshot_open(struct snapshot **out, const char *data_dir, uint32_t partition, uint8_t q_bits)
+{
+    struct snapshot *s = calloc(1, sizeof *s);
+    struct vnode_meta meta;
+    int err;
+
+    if (s == NULL)
+        return -ERR_NOMEM;
+    s->partition = partition;
+    s->q_bits = q_bits;
+    file_path(s->path, "%s/vnodes/%" PRIu32, data_dir, partition);
+    s->files = files_of(s); /* should others take their place now, it is not current */
+    err = file_exists(s->path) ? lmdb_env_open_reader(&s->env, s->path) : -ERR_NOTFOUND;
+    if (err == 0) {
+        begin(s);
+        err = load_meta(s, &meta);
+        end(s);
+    }
+    if (err != 0) {
+        snapshot_close(s);
+        return err;
+    }
+    *out = s;
+    return 0;
+}
+
+void snapshot_close(struct snapshot *s)
+{
+    if (s == NULL)
+        return;
+    lmdb_env_close(s->env);
+    free(s->leaves);
+    free(s);
+}
+
+bool snapshot_is_current(const struct snapshot *s)
+{
+    struct files now = files_of(s);
+
+    return now.data != 0 && now.data == s->files.data && now.lock == s->files.lock;
+}
+
+const struct position *snapshot_bad(const struct snapshot *s)
+{
+    return &s->bad;
+}
+
+/* ---- leaves ---- */
+
+static uint32_t load_be32(const uint8_t *p)
+{
+    return (uint32_t)p[0] << 24 | (uint32_t)p[1] << 16 | (uint32_t)p[2] << 8 | p[3];
+}
+
+static int take_leaf(struct snapshot *s, struct slice key, struct slice row)
+{
+    uint64_t pair[2];
+
+    if (key.len != 4 || row.len != sizeof pair)
+        return -ERR_CORRUPT;
+    memcpy(pair, row.data, sizeof pair);
+    uint32_t index = load_be32(key.data);
+    if (index >> s->leaf_bits != 0 || pair[1] != merkle_leaf_check(index, pair[0])) {
+        s->bad = merkle_leaf_start(s->partition, s->q_bits, index & ((1u << s->leaf_bits) - 1),
+                                   s->leaf_bits);
+        return -ERR_CORRUPT;
+    }
+    s->leaves[index] = pair[0];
+    return 0;
+}
+
+static int read_leaves(struct snapshot *s)
+{
+    struct slice key = {0}, row;
+    struct vnode_meta meta;
+    int err = load_meta(s, &meta);
+
+    if (err != 0)
+        return err;
+    if (s->leaves == NULL || meta.leaf_bits != s->leaf_bits) {
+        free(s->leaves);
+        s->leaves = malloc(sizeof *s->leaves << meta.leaf_bits);
+        if (s->leaves == NULL)
+            return -ERR_NOMEM;
+        s->leaf_bits = meta.leaf_bits;
+    }
+    memset(s->leaves, 0, sizeof *s->leaves << s->leaf_bits);
+    for (err = lmdb_reader_seek(s->env, LMDB_LEAVES, key, &key, &row); err == 0;
+         err = lmdb_reader_step(s->env, LMDB_LEAVES, &key, &row)) {
+        err = take_leaf(s, key, row);
+        if (err != 0)
+            return err;
+    }
+    return err == -ERR_NOTFOUND ? 0 : err;
+}
+
+int snapshot_leaves(struct snapshot *s, const uint64_t **leaves, unsigned *leaf_bits)
+{
+    uint64_t commits = lmdb_env_commits(s->env);
+
+    if (s->leaves == NULL || commits == 0 || commits != s->commits) {
+        begin(s);
+        int err = read_leaves(s);
+
+        end(s);
+        if (err != 0) {
+            s->commits = 0;
+            return err;
+        }
+        s->commits = commits;
+    }
+    *leaves = s->leaves;
+    *leaf_bits = s->leaf_bits;
+    return 0;
+}
+
+/* ---- rows ---- */
+
+/* What a row is worth. -ERR_CORRUPT. */
+static int weigh(struct snapshot *s, const struct position *pos, struct slice bucket,
+                 uint64_t now_ms, struct exchange_entry *e)
+{
+    size_t at = 0;
+    bool dead = true;
+    int rc;
+
+    *e = (struct exchange_entry){.pos = *pos};
+    s->times = (struct index_times){0};
+    while ((rc = bucket_next(bucket, &at, &s->row)) == 1) {
+        uint64_t digest = object_digest(&s->row.object);
+        bool tombstone;
+        uint64_t time_ms = horizon_time(&s->row.object, now_ms, &tombstone);
+
+        if (!bucket_fits(&s->row, pos)) {
+            rc = -ERR_CORRUPT;
+            break;
+        }
+        index_times_add(&s->times, &s->row.object);
+        e->digest += digest;
+        e->sum += merkle_leaf_mix(pos, digest);
+        if (time_ms > e->time_ms)
+            e->time_ms = time_ms;
+        dead = dead && tombstone;
+    }
+    index_times_end(&s->times);
+    e->flags = dead ? ENTRY_TOMBSTONE : 0;
+    if (rc < 0)
+        s->bad = *pos;
+    return rc == -ERR_VERSION ? -ERR_CORRUPT : rc;
+}
+
+/* The row at or after a position, or the one behind the last: 1 and its place, 0 beyond `last`. */
+static int next_row(struct snapshot *s, const struct position *from, bool first,
+                    const struct position *last, struct position *pos, struct slice *bucket)
+{
+    struct slice key;
+    int err =
+        first ? lmdb_reader_seek(s->env, LMDB_DATA, slice_of(from->b, sizeof from->b), &key, bucket)
+              : lmdb_reader_step(s->env, LMDB_DATA, &key, bucket);
+
+    if (err != 0)
+        return err == -ERR_NOTFOUND ? 0 : err;
+    if (key.len != POSITION_BYTES)
+        return -ERR_CORRUPT;
+    memcpy(pos->b, key.data, POSITION_BYTES);
+    return position_compare(pos, last) <= 0;
+}
+
+/* Through the rows of the file and of an overlay together. */
+struct walk {
+    struct snapshot *s;
+    const struct position *last;
+    const struct overlay *over; /* or NULL */
+    uint32_t at;                /* its next row */
+    int found;                  /* what next_row() has said of the file's, */
+    bool taken;                 /* ... which is behind us */
+    struct position pos;
+    struct slice bucket;
+};
+
+static struct walk walk_from(struct snapshot *s, const struct overlay *over,
+                             const struct position *first, const struct position *last)
+{
+    struct walk w = {
+        .s = s, .last = last, .over = over, .at = over != NULL ? overlay_seek(over, first) : 0};
+
+    w.found = next_row(s, first, true, last, &w.pos, &w.bucket);
+    return w;
+}
+
+/* As next_row(). */
+static int walk_next(struct walk *w, struct position *pos, struct slice *bucket)
+{
+    const struct overlay_row *row =
+        w->over != NULL && w->at < w->over->count ? &w->over->rows[w->at] : NULL;
+
+    if (w->taken)
+        w->found = next_row(w->s, NULL, false, w->last, &w->pos, &w->bucket);
+    if (w->found < 0)
+        return w->found;
+    int order = row != NULL ? position_compare(&row->pos, w->found == 1 ? &w->pos : w->last) : 1;
+
+    w->taken = w->found == 1 && order >= 0;
+    w->at += order <= 0;
+    *pos = order <= 0 ? row->pos : w->pos;
+    *bucket = order <= 0 ? row->object : w->bucket;
+    return order <= 0 ? 1 : w->found;
+}
+
+int snapshot_rows(struct snapshot *s, const struct overlay *over, const struct position *first,
+                  const struct position *last, uint32_t max, uint64_t now_ms,
+                  struct exchange_entry *out)
+{
+    struct position pos;
+    struct slice bucket;
+    uint32_t count = 0;
+    int rc = 0;
+
+    begin(s);
+    struct walk w = walk_from(s, over, first, last);
+
+    while (count < max && (rc = walk_next(&w, &pos, &bucket)) == 1) {
+        rc = weigh(s, &pos, bucket, now_ms, &out[count]);
+        if (rc < 0)
+            break;
+        count++;
+    }
+    end(s);
+    return rc < 0 ? rc : (int)count;
+}
+
+/* Append the objects of a row. -ERR_CORRUPT, -ERR_NOMEM. */
+static int copy_row(struct snapshot *s, const struct position *pos, struct slice bucket,
+                    struct buf *out)
+{
+    size_t at = 0;
+    int rc;
+
+    while ((rc = bucket_next(bucket, &at, &s->row)) == 1) {
+        struct slice object = s->row.object.encoded;
+
+        if (!bucket_fits(&s->row, pos)) {
+            rc = -ERR_CORRUPT;
+            break;
+        }
+        if (buf_append(out, object.data, object.len) != 0)
+            return -ERR_NOMEM;
+    }
+    if (rc < 0)
+        s->bad = *pos;
+    return rc == -ERR_VERSION ? -ERR_CORRUPT : rc;
+}
+
+/* The position after this one; the last of all stays. */
+static void step_position(struct position *pos)
+{
+    for (int i = POSITION_BYTES - 1; i >= 0; i--)
+        if (++pos->b[i] != 0)
+            return;
+    memset(pos->b, 0xff, sizeof pos->b);
+}
+
+int snapshot_objects(struct snapshot *s, const struct overlay *over, struct position *cursor,
+                     const struct position *last, uint32_t max_bytes, struct buf *out)
+{
+    struct position pos = *cursor;
+    struct slice bucket;
+    int rc = 1;
+
+    begin(s);
+    struct walk w = walk_from(s, over, cursor, last);
+
+    while (buf_len(out) < max_bytes && (rc = walk_next(&w, &pos, &bucket)) == 1) {
+        rc = copy_row(s, &pos, bucket, out);
+        if (rc < 0)
+            break;
+        rc = 1;
+    }
+    end(s);
+    if (rc < 0)
+        return rc;
+    if (rc == 1) {
+        *cursor = pos;
+        step_position(cursor);
+    }
+    return rc == 0;
+}
+
+/* ---- the tree under an overlay ---- */
+
+/* What a bucket adds to its leaf, if it holds this key and no other. */
+static int sum_of_key(struct snapshot *s, const struct position *pos, struct slice bucket,
+                      struct slice key, uint64_t *sum)
+{
+    size_t at = 0;
+
+    if (bucket_next(bucket, &at, &s->row) != 1)
+        return -ERR_CORRUPT;
+    *sum = merkle_leaf_mix(pos, object_digest(&s->row.object));
+    return at == bucket.len && slice_equal(s->row.object.key, key) ? 0 : -ERR_AGAIN;
+}
+
+static int lay_row(struct snapshot *s, const struct overlay_row *row)
+{
+    struct slice key, hidden;
+    uint64_t before = 0, after = 0;
+    int err = object_peek_key(row->object, &key);
+
+    if (err == 0)
+        err = lmdb_reader_get(s->env, LMDB_DATA, slice_of(row->pos.b, POSITION_BYTES), &hidden);
+    if (err == 0)
+        err = sum_of_key(s, &row->pos, hidden, key, &before);
+    if (err == 0 || err == -ERR_NOTFOUND)
+        err = sum_of_key(s, &row->pos, row->object, key, &after);
+    s->leaves[merkle_leaf_index(&row->pos, s->q_bits, s->leaf_bits)] += after - before;
+    return err;
+}
+
+/* In one transaction, so that what is taken off the leaves has been in them. */
+int snapshot_lay_over(struct snapshot *s, struct overlay *o)
+{
+    begin(s);
+    int err = read_leaves(s);
+
+    for (uint32_t i = 0; err == 0 && i < o->count; i++) {
+        if (i % GIVE_WAY_ROWS == 0)
+            cpu_give_way();
+        err = lay_row(s, &o->rows[i]);
+    }
+    end(s);
+    o->leaves = s->leaves;
+    o->leaf_bits = s->leaf_bits;
+    s->leaves = NULL;
+    for (uint32_t i = 0; err == 0 && i < 1u << o->leaf_bits; i++)
+        o->root += o->leaves[i];
+    return err;
+}
+
+/* ---- verification ---- */
+
+static bool has_time(struct snapshot *s, enum lmdb_db db, uint64_t ms, const struct position *pos)
+{
+    uint8_t key[INDEX_TIME_KEY];
+    struct slice row;
+
+    index_time_key(ms, pos, key);
+    return ms == 0 || lmdb_reader_get(s->env, db, slice_of(key, sizeof key), &row) == 0;
+}
+
+/* What lies beside the records, as far as they do not tell. */
+static int verify_end(struct snapshot *s, const struct vnode_meta *meta)
+{
+    uint64_t timed = lmdb_reader_count(s->env, LMDB_EXPIRY) + lmdb_reader_count(s->env, LMDB_TOMBS);
+    struct slice key, value;
+    uint64_t time_ms;
+    int rc;
+
+    if (lmdb_reader_check(s->env) == -ERR_CORRUPT)
+        return -ERR_CORRUPT;
+    if (meta->timed != 0 && meta->timed != VNODE_TIMED_NONE + (uint32_t)timed)
+        return SNAPSHOT_BAD_END;
+    for (rc = lmdb_reader_seek(s->env, LMDB_HINTS, (struct slice){0}, &key, &value); rc == 0;
+         rc = lmdb_reader_step(s->env, LMDB_HINTS, &key, &value))
+        if (index_hint_time(key, value, &time_ms) != 0)
+            return SNAPSHOT_BAD_END;
+    return rc == -ERR_NOTFOUND ? SNAPSHOT_END : rc;
+}
+
+/* 0, SNAPSHOT_BAD_ROW; SNAPSHOT_BAD_TIME: the sum is right all the same. */
+static int sum_leaf(struct snapshot *s, uint32_t index, uint64_t *sum, uint64_t *rows,
+                    uint64_t *bytes, struct position *bad)
+{
+    struct position from = merkle_leaf_start(s->partition, s->q_bits, index, s->leaf_bits), last,
+                    pos;
+    struct exchange_entry e;
+    struct slice bucket, found;
+    bool first = true, timed = true;
+    int rc;
+
+    if (index + 1 < 1u << s->leaf_bits) {
+        last = merkle_leaf_start(s->partition, s->q_bits, index + 1, s->leaf_bits);
+        for (int i = POSITION_BYTES - 1; i >= 0 && last.b[i]-- == 0; i--)
+            ;
+    } else {
+        memset(last.b, 0xff, sizeof last.b);
+    }
+    while ((rc = next_row(s, &from, first, &last, &pos, &bucket)) == 1) {
+        first = false;
+        /* What a walk comes to may not be found where the tree leads. */
+        if (weigh(s, &pos, bucket, 0, &e) != 0 ||
+            lmdb_reader_get(s->env, LMDB_DATA, slice_of(pos.b, sizeof pos.b), &found) != 0 ||
+            found.data != bucket.data) {
+            *bad = pos;
+            return SNAPSHOT_BAD_ROW;
+        }
+        if (timed && !(has_time(s, LMDB_EXPIRY, s->times.expiry, &pos) &&
+                       has_time(s, LMDB_TOMBS, s->times.tomb, &pos))) {
+            *bad = pos;
+            timed = false;
+        }
+        *sum += e.sum;
+        ++*rows;
+        *bytes += bucket.len;
+    }
+    if (timed)
+        *bad = from;
+    return rc == 0 && !timed ? SNAPSHOT_BAD_TIME : rc;
+}
+
+static int verify(struct snapshot *s, uint32_t index, uint64_t *rows, uint64_t *bytes,
+                  struct position *bad)
+{
+    uint64_t sum = 0, pair[2] = {0, 0};
+    struct vnode_meta meta;
+    struct slice row;
+    uint8_t key[4] = {(uint8_t)(index >> 24), (uint8_t)(index >> 16), (uint8_t)(index >> 8),
+                      (uint8_t)index};
+    int found, rc = load_meta(s, &meta);
+
+    if (rc != 0)
+        return rc;
+    if (meta.leaf_bits != s->leaf_bits)
+        s->commits = 0; /* what was read of the leaves before is of another shape */
+    if (index >> meta.leaf_bits != 0)
+        return verify_end(s, &meta);
+    unsigned leaf_bits = s->leaf_bits;
+
+    s->leaf_bits = meta.leaf_bits;
+    found = sum_leaf(s, index, &sum, rows, bytes, bad);
+    s->leaf_bits = leaf_bits;
+    if (found != 0 && found != SNAPSHOT_BAD_TIME)
+        return found;
+    rc = lmdb_reader_get(s->env, LMDB_LEAVES, slice_of(key, sizeof key), &row);
+    if (rc == 0 && row.len == sizeof pair)
+        memcpy(pair, row.data, sizeof pair);
+    else if (rc != -ERR_NOTFOUND)
+        return rc == 0 ? SNAPSHOT_BAD_LEAF : rc;
+    if (rc == 0 && pair[1] != merkle_leaf_check(index, pair[0]))
+        return SNAPSHOT_BAD_LEAF;
+    return pair[0] == sum ? found : SNAPSHOT_BAD_LEAF;
+}
+
+int snapshot_verify(struct snapshot *s, uint32_t index, uint64_t *rows, uint64_t *bytes,
+                    struct position *bad)
+{
+    *rows = *bytes = 0;
+    begin(s);
+    int rc = verify(s, index, rows, bytes, bad);
+
+    end(s);
+    return rc;
+}
