@@ -11,7 +11,7 @@ FUZZ_TARGETS := $(patsubst tests/fuzz/%.c,%,$(wildcard tests/fuzz/fuzz_*.c))
 FUZZ_FLAGS    = $(ALL_CPPFLAGS) -std=gnu11 -O1 -g -pthread \
   -w -fno-sanitize-recover=all
 
-fuzz_resp_SRC := workers/resp_parse.c
+fuzz_resp_SRC := workers/resp/resp_parse.c
 fuzz_packet_SRC := gossipd/packet.c
 fuzz_acl_SRC  := $(call body,workers) $(call folder,shm conf store)
 

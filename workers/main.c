@@ -8,10 +8,10 @@
 #include "base/rand.h"
 #include "core/coord/handoff.h"
 #include "store/fs/touch.h"
-#include "workers/ask.h"
-#include "workers/coord_host.h"
-#include "workers/handoff_host.h"
-#include "workers/repair_host.h"
+#include "workers/replica/ask.h"
+#include "workers/replica/coord_host.h"
+#include "workers/replica/handoff_host.h"
+#include "workers/replica/repair_host.h"
 #include "workers/worker.h"
 
 #include <sched.h>

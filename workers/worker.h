@@ -14,11 +14,11 @@
 #include "shm/worker_seg.h"
 #include "store/store.h"
 #include "workers/admin.h"
-#include "workers/clients.h"
-#include "workers/engine.h"
-#include "workers/link_set.h"
+#include "workers/client/clients.h"
+#include "workers/client/engine.h"
+#include "workers/link/link_set.h"
+#include "workers/replica/vnode_host.h"
 #include "workers/roam.h"
-#include "workers/vnode_host.h"
 
 struct worker {
     struct child child;

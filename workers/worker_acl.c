@@ -2,7 +2,7 @@
  * segment. Runs in a worker. */
 #include "base/err.h"
 #include "base/log.h"
-#include "workers/acl_store.h"
+#include "workers/acl/acl_store.h"
 #include "workers/worker.h"
 
 #include <stdio.h>

@@ -2,7 +2,7 @@
  * file, so the configuration file is in force again after a restart or a reload. */
 #include "base/err.h"
 #include "base/log.h"
-#include "workers/handoff_host.h"
+#include "workers/replica/handoff_host.h"
 #include "workers/worker.h"
 
 #include <stdio.h>

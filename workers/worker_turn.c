@@ -3,10 +3,10 @@
 #include "base/clock.h"
 #include "base/err.h"
 #include "base/log.h"
-#include "workers/coord_host.h"
-#include "workers/handoff_host.h"
-#include "workers/repair_host.h"
-#include "workers/route.h"
+#include "workers/client/route.h"
+#include "workers/replica/coord_host.h"
+#include "workers/replica/handoff_host.h"
+#include "workers/replica/repair_host.h"
 #include "workers/worker.h"
 
 #include <inttypes.h>

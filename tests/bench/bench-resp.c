@@ -3,7 +3,7 @@
 #include "tests/unit/fake_engine.h"
 
 #include "ipc/loop.h"
-#include "workers/conn.h"
+#include "workers/client/conn.h"
 
 #include <sys/resource.h>
 #include <sys/socket.h>

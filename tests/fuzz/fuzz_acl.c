@@ -2,8 +2,8 @@
  * printed so that it is read again as the same, and judging a command by it must not fail. */
 #include "base/check.h"
 #include "base/err.h"
-#include "workers/acl.h"
-#include "workers/command.h"
+#include "workers/acl/acl.h"
+#include "workers/client/command.h"
 
 #include <stdlib.h>
 

@@ -4,7 +4,7 @@
  * The first bytes of the input choose the sizes of the chunks. */
 #include "base/check.h"
 #include "core/limits.h"
-#include "workers/resp_parse.h"
+#include "workers/resp/resp_parse.h"
 
 #include <stdlib.h>
 

@@ -1,4 +1,4 @@
-/* Links between workers, as workers/link_set.h promises them: one stream for each ordered pair. A
+/* Links between workers, as workers/link/link_set.h promises them: one stream for each ordered pair. A
  * stream keeps order and loses nothing while it lives; when it breaks, what was on its way is lost
  * and the sender is told, sooner or later. Some seeds are rougher: messages are lost without a word,
  * doubled (answers and merges, never what must not be carried out twice) and overtake each other. */

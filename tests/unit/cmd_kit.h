@@ -6,7 +6,7 @@
 #include "fake_engine.h"
 
 #include "ipc/loop.h"
-#include "workers/conn.h"
+#include "workers/client/conn.h"
 
 #include <setjmp.h>
 #include <stdarg.h>

@@ -6,8 +6,8 @@
 #include "base/err.h"
 #include "base/hash.h"
 #include "core/object/object.h"
-#include "workers/clients.h"
-#include "workers/engine.h"
+#include "workers/client/clients.h"
+#include "workers/client/engine.h"
 
 #include <assert.h>
 #include <stdio.h>

@@ -5,7 +5,7 @@
 
 #include "base/buf.h"
 #include "base/clock.h"
-#include "workers/link_set.h"
+#include "workers/link/link_set.h"
 
 #include <setjmp.h>
 #include <stdarg.h>

@@ -1,8 +1,8 @@
 /* Users and their rules: what is allowed, how it is shown, copied, written and read again. */
 #include "base/err.h"
-#include "workers/acl.h"
-#include "workers/acl_log.h"
-#include "workers/command.h"
+#include "workers/acl/acl.h"
+#include "workers/acl/acl_log.h"
+#include "workers/client/command.h"
 
 #include <setjmp.h>
 #include <stdarg.h>

@@ -1,7 +1,7 @@
 /* Tests of workers/hint_strays, with a store. */
 #include "tests/unit/store_kit.h"
 
-#include "workers/hint_strays.h"
+#include "workers/replica/hint_strays.h"
 
 #include <setjmp.h>
 #include <stdarg.h>

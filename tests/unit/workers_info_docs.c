@@ -1,4 +1,4 @@
-/* Checks that docs/counters.md and docs/info.md match shm/counter.def and workers/info.def. Run it
+/* Checks that docs/counters.md and docs/info.md match shm/counter.def and workers/client/info.def. Run it
  * with CLOCKWISE_WRITE_DOCS=1 in the root of the repository to regenerate both pages. */
 #include <stdarg.h>
 #include <stddef.h>
@@ -39,7 +39,7 @@ static const struct info_row {
 #define BYTES(field, value, text)            {ROW_FIELD, #field, text},
 #define KEYSPACE(field, keys, expires, text) {ROW_FIELD, #field, text},
 #define FIXED(field, value)                  {ROW_FIXED, #field, value},
-#include "workers/info.def"
+#include "workers/client/info.def"
 };
 
 #define COUNTER_ROWS (sizeof counter_rows / sizeof counter_rows[0])

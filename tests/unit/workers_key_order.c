@@ -1,6 +1,6 @@
 /* Pipelines in which commands of one key meet: each waits for those that it depends on, nothing else does. */
 #include "cmd_kit.h"
-#include "workers/call.h"
+#include "workers/client/call.h"
 
 static void deliver_all(void)
 {

@@ -3,7 +3,7 @@
 #include "cmd_kit.h"
 
 #include "core/ring/ring.h"
-#include "workers/packed.h"
+#include "workers/resp/packed.h"
 
 #include <ctype.h>
 

@@ -1,5 +1,5 @@
 /* The picture of LATENCY GRAPH: as redis-server 7.0 draws the same spikes. */
-#include "workers/latency_graph.h"
+#include "workers/commands/latency_graph.h"
 
 #include <setjmp.h>
 #include <stdarg.h>

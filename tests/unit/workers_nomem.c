@@ -3,7 +3,7 @@
 #include "fake_engine.h"
 
 #include "ipc/loop.h"
-#include "workers/conn.h"
+#include "workers/client/conn.h"
 
 #include <limits.h>
 #include <setjmp.h>

@@ -1,0 +1,190 @@
+/* All client connections of one worker: accepting, finding, counting, slowing down, ending them.
+ * Used by workers; one thread; nothing here blocks. */
+#ifndef CLOCKWISE_WORKERS_CLIENTS_H
+#define CLOCKWISE_WORKERS_CLIENTS_H
+
+#include "base/log.h"
+#include "core/object/object.h"
+#include "ipc/loop.h"
+#include "ipc/wire.h"
+#include "workers/acl/acl.h"
+#include "workers/acl/acl_log.h"
+#include "workers/client/activity.h"
+#include "workers/client/engine.h"
+#include "workers/client/key_order.h"
+#include "workers/client/lookahead.h"
+#include "workers/client/monitor.h"
+#include "workers/client/pending.h"
+#include "workers/resp/resp_parse.h"
+
+#define CLIENTS_SCRATCH      (64u << 10) /* bytes of one read */
+#define CLIENTS_ARRIVED      (16u << 10) /* bytes of earlier reads that may wait for it */
+#define CLIENTS_BUCKETS      4096        /* of the index by id */
+#define CLIENTS_LISTENERS    17
+#define CLIENTS_HANDSHAKE_MS 10000u
+
+/* Which listening socket a connection came through. */
+enum clients_port {
+    CLIENTS_FRONT, /* any key is served */
+    CLIENTS_WORKER /* keys of other workers are answered with MOVED, a few times */
+};
+
+struct acl_store;
+struct conn;
+
+struct conn_list {
+    struct conn *first, *last;
+};
+
+/* Walks over keys, of one kind: those that are soon done do not wait for others (workers/client/key_walk.h). */
+struct walkers {
+    struct conn_list line; /* connections that wait for their turn */
+    uint32_t lanes;        /* partitions that are looked through just now */
+};
+
+struct clients_listener {
+    struct clients *clients;
+    struct loop_watch watch;
+    int fd; /* not owned */
+    enum clients_port port;
+};
+
+/* Bytes of one read whose commands have not been run yet. */
+struct arrival {
+    struct conn *conn;
+    size_t len;
+    size_t foreseen; /* so many of them lookahead_add() has taken */
+};
+
+/* A few connections are read before any of their commands is run, so that their keys can be prefetched together.
+ * Nothing stays here beyond the turn, and no connection is closed meanwhile. */
+struct arrivals {
+    uint32_t count;
+    struct arrival each[LIMIT_PREFETCH];
+    struct lookahead lookahead;
+    size_t len; /* of all: they lie one after the other */
+    uint8_t bytes[CLIENTS_ARRIVED + CLIENTS_SCRATCH];
+};
+
+struct clients {
+    struct loop *loop;
+    struct engine *engine;
+    struct client_stats stats;
+    struct resp_limits limits;
+    struct pending_table pending;
+    struct key_order order;
+
+    struct acl acl;              /* the users as this worker knows them */
+    struct acl_store *acl_store; /* how all workers agree on them; NULL: this one is alone */
+    struct acl_log acl_log;
+    struct activity activity;
+    struct monitor monitor;
+    uint64_t begun; /* commands that had to wait for their replies */
+
+    bool pausing, pause_all; /* CLIENT PAUSE: writes, or all commands, wait */
+    uint64_t pause_until_us;
+    struct loop_timer pause_timer;
+
+    struct clients_listener listeners[CLIENTS_LISTENERS];
+    uint32_t listener_count;
+    uint64_t capacity; /* connections for which this worker has descriptors */
+    /* Is another worker of the node below its capacity? Called with engine->arg; may be NULL. */
+    bool (*room_elsewhere)(void *arg);
+    bool yielding; /* full: other workers accept on the shared listeners */
+    struct log_limit capacity_log;
+    bool draining;
+    uint32_t cluster_clients; /* connections to worker ports */
+
+    uint64_t next_id;
+    struct conn *buckets[CLIENTS_BUCKETS];
+    struct conn_list active;  /* by last activity, newest last */
+    struct conn_list idle;    /* silent for long: they hold no memory; also by last activity */
+    struct conn_list stalled; /* waiting for the engine to take requests, or for memory */
+    struct conn *dirty;       /* have something to do at the end of this turn */
+
+    struct walkers walkers[2]; /* short walks, and long ones */
+    struct conn *called;       /* the first of their line, whose turn it is now, or NULL */
+
+    size_t input_bytes;  /* memory that the connections hold for commands */
+    size_t output_bytes; /* and for replies */
+    /* output_bytes of the node's other workers, called with engine->arg; may be NULL. */
+    uint64_t (*other_workers_output)(void *arg);
+    struct conn *favoured;  /* may take memory beyond the limit of all, or NULL */
+    uint64_t tls_logged_us; /* when a failed handshake was last named in the log */
+    bool pressure;          /* as the engine said at the start of this turn */
+    bool answered;          /* an answer came in this turn: stalled connections may try again */
+    size_t turn_output;     /* bytes of replies to the commands of this turn */
+    uint32_t turn_commands;
+    bool turn_over; /* enough has been done in this turn: commands wait for the next */
+    struct loop_task flush;
+    struct loop_timer retry, tick;
+    struct loop_hook hook;
+
+    struct resp_out discard; /* where replies go that nobody wants */
+    struct object object;    /* scratch for reading answers */
+    struct arrivals arrivals;
+};
+
+/* Takes nothing over; loop and engine must outlive the clients. -ERR_NOMEM. */
+int clients_open(struct clients **out, struct loop *loop, struct engine *engine);
+
+/* Close all connections. Answers still to come must not be passed on any more. */
+void clients_close(struct clients *c);
+
+/* Accept connections from a listening socket (not blocking, shared with other workers; not owned).
+ * -ERR_LIMIT, -ERR_NOMEM. */
+int clients_listen(struct clients *c, int fd, enum clients_port port);
+
+/* Hold at most so many connections; further ones are turned away. If there are more already, those
+ * that have been idle longest are closed. */
+void clients_set_capacity(struct clients *c, uint64_t capacity);
+
+/* Serve a connected socket; takes the descriptor over, also on error. Returns the connection or
+ * NULL. */
+struct conn *clients_adopt(struct clients *c, int fd, enum clients_port port);
+
+/* The engine's answer to a token. Unknown tokens are ignored. May be called from within
+ * engine->put() and get(). */
+void clients_reply(struct clients *c, uint64_t token, const struct coord_reply *answer);
+
+/* Stop accepting and reading; connections end when their replies are sent. */
+void clients_drain(struct clients *c);
+
+/* True when a drain has finished. */
+bool clients_drained(const struct clients *c);
+
+/* An error reply begins with these words. */
+void clients_count_error(struct clients *c, const char *text);
+
+/* Counters, up to date at the end of each turn. */
+const struct client_stats *clients_stats(const struct clients *c);
+
+/* The connection with this id, or NULL. */
+struct conn *clients_find(const struct clients *c, uint64_t id);
+
+/* The commands of clients wait for so long, or those that write; and no longer. clients_pause.c. */
+void clients_pause(struct clients *c, uint64_t ms, bool writes_only);
+void clients_unpause(struct clients *c);
+/* Has this command to wait? */
+struct call;
+bool clients_paused(const struct clients *c, const struct call *call);
+
+/* Do something among this worker's connections for a client of a sibling: the words (packed.h) name it.
+ * Text for the asker is appended. -ERR_INVAL: there is no such thing; -ERR_NOMEM. */
+int clients_run(struct clients *c, struct slice words, struct buf *text);
+
+/* The users have changed: every connection follows its user; those whose user is gone, or is another
+ * one now, end: `running` after its reply, the others at once. */
+void clients_users_changed(struct clients *c, struct conn *running);
+
+/* Lists, for conn.c. */
+void clients_touch(struct clients *c, struct conn *conn);  /* it has just been active */
+void clients_dirty(struct clients *c, struct conn *conn);  /* look at it at the end of the turn */
+void clients_forget(struct clients *c, struct conn *conn); /* it is about to be freed */
+/* Try it again when there is room, after those that wait in this list already. */
+void clients_stall(struct clients *c, struct conn *conn, struct conn_list *list);
+
+/* There is something to do at the end of this turn: arrivals, replies, connections that may go on. */
+void clients_finish_turn(struct clients *c);
+
+#endif

@@ -1,0 +1,197 @@
+/* One client connection: reads, parses, runs commands in order, writes replies in order, and stops
+ * reading while something is full. Used by workers; one thread; nothing here blocks. */
+#ifndef CLOCKWISE_WORKERS_CONN_H
+#define CLOCKWISE_WORKERS_CONN_H
+
+#include "workers/client/clients.h"
+#include "workers/client/route.h"
+
+#define CONN_NAME 128
+
+/* "[address]:port", or "path:0" of a Unix socket, and the final 0. */
+#define CONN_ADDRESS 112
+
+/* Why no further command of this connection is run just now. */
+enum conn_stall {
+    CONN_RUNS,
+    CONN_PIPELINE, /* too many replies are owed */
+    CONN_OUTPUT,   /* too many bytes wait to be sent */
+    CONN_BUSY,     /* the engine takes no more requests */
+    CONN_ORDER, /* a command over all keys: what is before it ends first, what is behind it waits */
+                /* (or one that should wait by itself, for which there is no room) */
+    CONN_WALK,  /* a command over all keys: enough of them are at work */
+    CONN_PAUSED, /* CLIENT PAUSE */
+    CONN_MULTI,  /* does the client wait for the answer to MULTI, or is a transaction coming? */
+    CONN_MEMORY  /* all connections together hold too many bytes of unfinished commands */
+};
+
+struct command;
+
+struct conn {
+    uint32_t magic;
+    struct wire wire;
+    struct clients *clients;
+    struct loop_watch watch;
+    struct loop_timer
+        stuck; /* runs during the handshake, and while the client must read, or bytes of
+                                others must go, first */
+    uint64_t id;
+    enum clients_port port;
+    bool unix_socket;        /* never under TLS, as in Redis */
+    char peer[CONN_ADDRESS]; /* "address:port" of the client */
+
+    /* Requests. */
+    struct resp_parser parser;
+    struct buf in;       /* bytes of commands not yet run; empty most of the time */
+    struct slice unread; /* while a command runs: it and those behind it */
+    bool redo;           /* the parser's command could not be run yet: run it again */
+    enum conn_stall stall;
+    struct key_waits waits; /* requests that wait for others of their key */
+    struct pending *gather; /* the command of many keys that is being issued */
+    const struct command *last_command;
+
+    /* Replies. */
+    struct resp_out out;         /* bytes to send now */
+    struct pending *head, *tail; /* replies owed, oldest first */
+    uint32_t owed;               /* commands in that list */
+    uint32_t in_flight;          /* requests at the engine */
+    uint32_t reads;              /* of these, such as may be answered with a whole value */
+    size_t held;                 /* bytes of ready replies that wait for earlier ones */
+    size_t expected; /* bytes that a reply of this client is likely to have; 0: none yet */
+    size_t
+        largest; /* bytes of the largest reply since none was unsent; at most those of one value */
+    size_t counted_in, counted_out; /* bytes that the totals know of */
+    bool reply_off;                 /* CLIENT REPLY OFF */
+    bool skip_next;                 /* CLIENT REPLY SKIP: the next command is silent */
+    bool silent;                    /* the command that runs now is */
+    bool blocked;                   /* the socket takes no more; wait for EPOLLOUT */
+
+    struct acl_user *user; /* a reference; the default user until another logs in */
+    bool authenticated;    /* it has logged in, or did not have to */
+    bool ended;            /* the client will send nothing more */
+    bool closing;          /* run nothing more; close when all is sent */
+    bool doomed;           /* close at the end of this turn, whatever is unsent */
+    bool is_dirty;
+    bool no_evict, no_touch;
+    bool knows_nodes; /* has asked for CLUSTER NODES: one that adds up what each node says */
+    struct conn_list *listed;  /* active or idle */
+    struct conn_list *stalled; /* where it waits for others, or NULL */
+
+    bool in_transaction;     /* behind a refused MULTI: run nothing up to its EXEC or DISCARD */
+    uint64_t transaction_us; /* since when */
+    struct route_told told;
+    uint64_t created_us, active_us, sent_us;
+    char name[CONN_NAME], lib_name[CONN_NAME], lib_version[CONN_NAME];
+
+    struct conn *next, *previous; /* in `listed` */
+    struct conn *next_stalled, *previous_stalled;
+    struct conn *next_dirty;
+    struct conn *next_bucket;
+};
+
+/* Take a connected, non-blocking socket over. NULL without memory (the descriptor is closed). */
+struct conn *conn_open(struct clients *c, int fd, enum clients_port port, uint64_t id);
+
+bool conn_is_unix_socket(int fd);
+
+/* Where the next immediate reply of this connection goes, after those that it owes. */
+struct resp_out *conn_out(struct conn *conn);
+
+/* Put a reply that must be waited for into the list. */
+void conn_owe(struct conn *conn, struct pending *p);
+
+/* Take the newest reply out of the list again, because its request was refused, and release it. */
+void conn_disown(struct conn *conn, struct pending *p);
+
+/* Where p's answer may be written now. */
+struct resp_out *conn_answer_out(struct conn *conn, struct pending *p);
+
+/* A reply had so many bytes: the next will be like it. Up at once, down by halves. */
+void conn_learn_size(struct conn *conn, size_t len);
+
+/* client_output, as it applies to this connection. */
+uint64_t conn_output_limit(const struct conn *conn);
+
+/* For commands that collect their reply in p->parts: if it has outgrown client_output, set p->failed
+ * and p->too_large. The command then ends with conn_refuse_reply(). */
+void conn_check_parts(struct pending *p);
+
+/* Write the error that replaces a reply beyond client_output. */
+void conn_refuse_reply(struct conn *conn, struct resp_out *out);
+
+/* p, a command of many keys, has taken an answer: account for its memory and work. */
+void conn_took_part(struct conn *conn, struct pending *p, const struct coord_reply *answer);
+
+/* A reply has been appended to out->buf when out had `before` bytes. Replaces it by an error if the
+ * connection could not keep it. Returns the bytes of the reply. */
+size_t conn_check_reply(struct conn *conn, struct resp_out *out, size_t before);
+
+/* Is its unsent output one finished reply, no larger than a value may be? */
+bool conn_holds_one_value(const struct conn *conn);
+
+/* Count the bytes that p holds until its turn comes. */
+void conn_hold(struct conn *conn, struct pending *p);
+
+/* p's reply is complete: send it and those behind it that are ready. */
+void conn_ready(struct conn *conn, struct pending *p);
+
+/* Note a request of p's at the engine; and that it has been answered, or was not taken. */
+void conn_ask(struct conn *conn, const struct pending *p);
+void conn_answered(struct conn *conn, const struct pending *p);
+
+/* Might the answers that are under way be more than the connection may leave unread, if each was as
+ * large as a value may be? Then no further value may be asked for, unless it is for the command (p)
+ * whose reply is the next to leave: nothing that the client could read first is in its way. A command
+ * of many keys also waits while its unanswered reads could flood the links. */
+bool conn_output_full(const struct conn *conn, const struct pending *p);
+
+/* How many of its commands may wait for their replies. */
+uint32_t conn_queue_limit(const struct conn *conn);
+
+/* Must it log in before anything else? */
+bool conn_is_stranger(const struct conn *conn);
+
+/* Log in as this user; or start anew as the default user. */
+void conn_login(struct conn *conn, struct acl_user *user);
+void conn_logout(struct conn *conn);
+
+/* The client has sent more before it had the answer to MULTI: that is a transaction. */
+void conn_sent_on(struct conn *conn);
+
+/* Stop running commands until the reason has gone. */
+void conn_stall(struct conn *conn, enum conn_stall why);
+
+/* Go on after a stall, if its reason has gone. Returns false if it still waits for what others hold
+ * too: the engine or memory. */
+bool conn_resume(struct conn *conn);
+
+/* Ask the engine for what waited for other requests of its key, as far as its turn has come. Returns false
+ * if the engine takes no more now; it is tried again. */
+bool conn_go_on(struct conn *conn);
+
+/* Whoever waits in the list of clients_stall() gets another chance: as conn_go_on(), then as
+ * conn_resume(). */
+bool conn_try_again(struct conn *conn);
+
+/* End of turn: send what there is. Frees the connection if it ends; returns false then. */
+bool conn_flush(struct conn *conn);
+
+/* Close when everything owed has been sent. */
+void conn_finish(struct conn *conn);
+
+/* Close at the end of this turn. */
+void conn_doom(struct conn *conn);
+
+/* Close and free now. Not from within a command of this connection. */
+void conn_close(struct conn *conn);
+
+/* Run the commands that wait in c->arrivals. Not from within a command. */
+void conn_run_arrivals(struct clients *c);
+
+/* Give memory back that a silent connection need not hold. */
+void conn_trim(struct conn *conn);
+
+/* "address:port" of our end. (The client's is in `peer`.) */
+void conn_local_address(const struct conn *conn, char out[CONN_ADDRESS]);
+
+#endif

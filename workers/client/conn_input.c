@@ -1,0 +1,393 @@
+/* What a connection is asked: bytes become commands, which are run in order, or wait. */
+#include "workers/client/conn_impl.h"
+
+#include "base/check.h"
+#include "base/clock.h"
+#include "base/log.h"
+#include "workers/client/command.h"
+
+#include <errno.h>
+#include <stdio.h>
+
+/* Bytes of one read into a buffer that already holds part of a command: at least READ_MIN; as much
+ * as the argument lacks, but no more than has arrived (or READ_STEP), so that memory follows bytes. */
+#define READ_MIN  ((size_t)16 << 10)
+#define READ_STEP ((size_t)64 << 10)
+
+/* A client that must read before it is served on, and reads nothing for so long, is disconnected. */
+#define STUCK_US 30000000u
+
+/* How long the answer to MULTI waits for more to come. Of a client that lets the system gather what it writes,
+ * the next command comes when the first has been acknowledged, which may take 40 ms by itself. */
+#define MULTI_US 100000u
+
+/* A turn ends after so long, which is looked at after so many commands. */
+#define TURN_US     50000u
+#define CLOCK_EVERY 16
+
+/* A connection that alone may grow beyond the limit of all loses this right when silent for so long. */
+#define FAVOUR_US 1000000u
+
+/* May this connection, in the middle of a command, not take more memory now? Beyond the limit one at
+ * a time may, until its command is complete or it falls silent: otherwise all could wait for ever. */
+static bool memory_is_full(struct conn *conn)
+{
+    struct clients *c = conn->clients;
+    uint64_t most = c->engine->conf.input_total;
+
+    if (most == 0 || c->input_bytes <= most || c->favoured == conn)
+        return false;
+    if (c->favoured != NULL && c->engine->now_us < c->favoured->active_us + FAVOUR_US)
+        return true;
+    c->favoured = conn;
+    return false;
+}
+
+static void stuck_due(void *arg)
+{
+    struct conn *conn = arg;
+    struct clients *c = conn->clients;
+
+    if (conn->stall == CONN_MULTI) {
+        conn_resume(conn);
+        return;
+    }
+    if (conn->stall == CONN_OUTPUT && c->engine->now_us < conn->sent_us + STUCK_US) {
+        loop_arm(c->loop, &conn->stuck, loop_now_us(c->loop) + STUCK_US, stuck_due, conn);
+        return;
+    }
+    c->stats.slow_readers++;
+    conn_doom(conn);
+}
+
+void conn_stall(struct conn *conn, enum conn_stall why)
+{
+    struct loop *loop = conn->clients->loop;
+
+    if (conn->stall == CONN_RUNS && why != CONN_RUNS)
+        conn->clients->stats.paused++, conn->clients->stats.pauses++;
+    conn->clients->stats.blocked += (why == CONN_PAUSED) - (uint64_t)(conn->stall == CONN_PAUSED);
+    conn->stall = why;
+    if (why == CONN_BUSY || why == CONN_MEMORY)
+        clients_stall(conn->clients, conn, &conn->clients->stalled);
+    if (why == CONN_OUTPUT || why == CONN_MEMORY)
+        loop_arm(loop, &conn->stuck, loop_now_us(loop) + STUCK_US, stuck_due, conn);
+    if (why == CONN_MULTI) {
+        conn_watch_input(conn, true); /* an earlier stall may have ended that */
+        loop_arm(loop, &conn->stuck, loop_now_us(loop) + MULTI_US, stuck_due, conn);
+    }
+}
+
+void conn_sent_on(struct conn *conn)
+{
+    conn->in_transaction = true;
+    conn->transaction_us = conn->clients->engine->now_us;
+}
+
+static void refuse(struct conn *conn, enum resp_status status)
+{
+    struct clients *c = conn->clients;
+    char text[256];
+
+    switch (status) {
+    case RESP_TOO_BIG:
+        if (conn->parser.too_long)
+            snprintf(text, sizeof text,
+                     "ERR command exceeds maximum allowed size (%u bytes, limits.client_input): "
+                     "send its keys in several commands",
+                     c->limits.max_command);
+        else
+            snprintf(text, sizeof text, "ERR string exceeds maximum allowed size (%u bytes)",
+                     LIMIT_VALUE);
+        break;
+    case RESP_INVALID:
+        c->stats.protocol_errors++;
+        conn->silent = false;
+        snprintf(text, sizeof text, "ERR Protocol error: %s", conn->parser.error);
+        break;
+    default:
+        log_warn("disconnecting a client: out of memory for the arguments of its command");
+        conn_doom(conn);
+        return;
+    }
+    clients_count_error(c, text);
+    resp_error(conn_out(conn), text);
+    if (status == RESP_INVALID)
+        conn_finish(conn);
+}
+
+/* One turn of the loop does so much, and commands wait for the next: in between replies are sent, whoever
+ * does not read them is found, and the supervisor sees that the worker lives. */
+void conn_note_work(struct clients *c, size_t written)
+{
+    c->turn_output += written;
+    if (c->turn_output >= LIMIT_TURN_OUTPUT ||
+        (++c->turn_commands % CLOCK_EVERY == 0 && clock_mono_us() > loop_now_us(c->loop) + TURN_US))
+        c->turn_over = true;
+}
+
+/* Run the parser's command. */
+static void run_one(struct conn *conn, struct slice unread)
+{
+    struct clients *c = conn->clients;
+    struct resp_parser *parser = &conn->parser;
+    size_t before = conn_unsent(conn);
+
+    conn->unread = unread;
+    conn->redo = command_run(conn, parser->argc, parser->argv) == CALL_AGAIN;
+    conn->unread = slice_of(NULL, 0);
+    if (conn->tail != NULL && conn->tail->ready)
+        conn_hold(conn, conn->tail);
+    size_t now = conn->silent ? before + resp_len(&c->discard) : conn_unsent(conn);
+    size_t written = now > before ? now - before : 0;
+    if (written > CONN_BUFFER_KEEP / 2)
+        conn_note_reply(conn, written);
+    conn_note_work(c, written);
+}
+
+/* Strangers get nothing read from the disk. */
+static size_t foresee(const struct conn *conn, struct lookahead *l, const uint8_t *data, size_t len)
+{
+    return conn_is_stranger(conn) ? len : lookahead_add(l, slice_of(data, len));
+}
+
+/* Prefetch for the first commands in data. Returns their bytes. */
+static size_t look_ahead(const struct conn *conn, const uint8_t *data, size_t len)
+{
+    struct lookahead l = {0};
+    size_t foreseen = foresee(conn, &l, data, len);
+
+    lookahead_prefetch(&l, conn->clients->engine);
+    return foreseen;
+}
+
+/* Run the commands in data as far as they are complete and may run; those in its first `foreseen` bytes have been
+ * prefetched for. Returns the bytes done with. */
+static size_t run_commands(struct conn *conn, uint8_t *data, size_t len, size_t foreseen)
+{
+    struct clients *c = conn->clients;
+    struct resp_parser *parser = &conn->parser;
+    size_t at = 0;
+
+    while (conn->stall == CONN_RUNS && !conn->closing && !conn->doomed) {
+        if (!conn->redo && at == len)
+            break;
+        if (c->pressure || c->turn_over || !pending_room(&c->pending)) {
+            conn_stall(conn, CONN_BUSY);
+            break;
+        }
+        if (!conn->redo) {
+            if (at >= foreseen)
+                foreseen = at + look_ahead(conn, data + at, len - at);
+            c->limits.unauthenticated = conn_is_stranger(conn);
+            enum resp_status status = resp_parse(parser, data + at, len - at, &c->limits);
+            if (status == RESP_MORE) {
+                at += parser->consumed;
+                break;
+            }
+            if (status != RESP_COMMAND) {
+                refuse(conn, status);
+                at += parser->consumed;
+                continue;
+            }
+        }
+        if (parser->argc > 0) {
+            run_one(conn, slice_of(data + at, len - at));
+            if (conn->redo) {
+                ASSERT(conn->stall != CONN_RUNS);
+                break;
+            }
+        }
+        at += parser->consumed;
+        if (conn->owed >= conn_queue_limit(conn))
+            conn_stall(conn, CONN_PIPELINE);
+        else if (conn_output_high(conn))
+            conn_stall(conn, CONN_OUTPUT);
+    }
+    if (at == len)
+        route_pipeline_ends(&conn->told);
+    return at;
+}
+
+/* Keep what is left of bytes that lie among the arrivals. */
+static void keep_rest(struct conn *conn, const uint8_t *rest, size_t len)
+{
+    if (conn->closing || conn->doomed || len == 0)
+        return;
+    if (buf_append(&conn->in, rest, len) != 0) {
+        conn_doom(conn);
+        return;
+    }
+    if (conn->redo) {
+        const uint8_t *moved = buf_head(&conn->in);
+        for (uint32_t i = 0; i < conn->parser.argc; i++)
+            conn->parser.argv[i].data = moved + (conn->parser.argv[i].data - rest);
+    }
+}
+
+static void run_input(struct conn *conn)
+{
+    size_t done = run_commands(conn, buf_head(&conn->in), buf_len(&conn->in), 0);
+
+    if (conn->closing || conn->doomed)
+        buf_clear(&conn->in);
+    else
+        buf_consume(&conn->in, done);
+    buf_shrink(&conn->in, CONN_BUFFER_KEEP);
+}
+
+static ssize_t receive(struct conn *conn, void *to, size_t room)
+{
+    struct clients *c = conn->clients;
+    ssize_t n = wire_recv(&conn->wire, to, room);
+
+    c->stats.reads++;
+    if (n > 0) {
+        c->stats.input_bytes += (uint64_t)n;
+        conn->active_us = c->engine->now_us;
+        clients_touch(c, conn);
+        return n;
+    }
+    if (n < 0 && (errno == EAGAIN || errno == EINTR))
+        return 0;
+    if (n < 0) {
+        conn_doom(conn);
+        return 0;
+    }
+    /* The client has closed its side; it may still want its replies. */
+    conn->ended = true;
+    conn_watch_input(conn, false);
+    if (conn->stall == CONN_RUNS)
+        conn_finish(conn);
+    return 0;
+}
+
+void conn_run_arrivals(struct clients *c)
+{
+    struct arrivals *all = &c->arrivals;
+    uint8_t *data = all->bytes;
+
+    lookahead_prefetch(&all->lookahead, c->engine);
+    for (const struct arrival *a = all->each; a < all->each + all->count; a++) {
+        size_t done = run_commands(a->conn, data, a->len, a->foreseen);
+
+        keep_rest(a->conn, data + done, a->len - done);
+        conn_account(a->conn);
+        data += a->len;
+    }
+    all->len = all->count = 0;
+}
+
+/* Of a connection that has kept nothing: it needs no memory of its own. */
+static void read_arrival(struct conn *conn)
+{
+    struct clients *c = conn->clients;
+    struct arrivals *all = &c->arrivals;
+    uint8_t *to = all->bytes + all->len;
+    size_t len = (size_t)receive(conn, to, CLIENTS_SCRATCH);
+
+    if (len == 0)
+        return;
+    all->each[all->count++] = (struct arrival){conn, len, foresee(conn, &all->lookahead, to, len)};
+    all->len += len;
+    if (all->count == LIMIT_PREFETCH || all->len > CLIENTS_ARRIVED ||
+        lookahead_is_full(&all->lookahead))
+        conn_run_arrivals(c);
+    else
+        clients_finish_turn(c);
+}
+
+/* Of a connection that is in the middle of a command. */
+static void read_on(struct conn *conn)
+{
+    /* A byte more than it lacks shows whether a pipeline goes on. */
+    size_t arrived = buf_len(&conn->in), room = conn->parser.want + 1;
+
+    if (memory_is_full(conn)) {
+        conn_stall(conn, CONN_MEMORY);
+        conn_watch_input(conn, false);
+        return;
+    }
+    if (room > arrived && room > READ_STEP)
+        room = arrived > READ_STEP ? arrived : READ_STEP;
+    if (room < READ_MIN)
+        room = READ_MIN;
+    uint8_t *to = buf_reserve(&conn->in, room);
+    if (to == NULL) {
+        conn_doom(conn);
+        return;
+    }
+    ssize_t n = receive(conn, to, room);
+    if (n > 0) {
+        buf_filled(&conn->in, (size_t)n);
+        run_input(conn);
+    }
+    conn_account(conn);
+}
+
+void conn_read(struct conn *conn)
+{
+    if (buf_len(&conn->in) == 0) {
+        read_arrival(conn);
+        return;
+    }
+    conn_run_arrivals(conn->clients); /* they were first */
+    read_on(conn);
+}
+
+bool conn_stall_is_over(const struct conn *conn)
+{
+    /* A command of many keys that is being issued is owed itself: it would wait for its own end. */
+    if (conn->stall == CONN_PIPELINE)
+        return conn->owed - (conn->gather != NULL) <= conn_queue_limit(conn) / 2 &&
+               conn->in_flight <= conn_queue_limit(conn) / 2;
+    if (conn->stall == CONN_ORDER)
+        return conn->in_flight == 0;
+    if (conn->stall == CONN_PAUSED)
+        return !conn->clients->pausing;
+    return conn->stall == CONN_OUTPUT &&
+           (!conn_output_high(conn) ||
+            (conn->gather != NULL && !conn_output_full(conn, conn->gather)));
+}
+
+bool conn_resume(struct conn *conn)
+{
+    if (conn->stall == CONN_MEMORY && memory_is_full(conn)) {
+        clients_stall(conn->clients, conn, &conn->clients->stalled);
+        return false;
+    }
+    /* One command fewer waits for its reply, but the replies wait to be read. */
+    if (conn->stall == CONN_PIPELINE && !conn->redo && conn_output_high(conn)) {
+        conn_stall(conn, CONN_OUTPUT);
+        return true;
+    }
+    conn->clients->stats.paused--;
+    conn->clients->stats.blocked -= conn->stall == CONN_PAUSED;
+    conn->stall = CONN_RUNS;
+    loop_disarm(conn->clients->loop, &conn->stuck);
+    run_input(conn);
+    if (conn->stall == CONN_RUNS) {
+        if (conn->ended)
+            conn_finish(conn);
+        else if (!conn->closing)
+            conn_watch_input(conn, true);
+    }
+    conn_account(conn);
+    return conn->stall != CONN_BUSY;
+}
+
+bool conn_go_on(struct conn *conn)
+{
+    bool taken = conn->waits.first == NULL || key_order_go_on(conn);
+
+    if (!taken)
+        clients_stall(conn->clients, conn, &conn->clients->stalled);
+    return taken;
+}
+
+bool conn_try_again(struct conn *conn)
+{
+    if (!conn_go_on(conn))
+        return false;
+    return (conn->stall != CONN_BUSY && conn->stall != CONN_MEMORY) || conn_resume(conn);
+}

@@ -1,0 +1,316 @@
+/* What a connection is told: replies in the order of the commands, sent once a turn, and held back from
+ * whoever does not read them. */
+#include "workers/client/conn_impl.h"
+
+#include "base/check.h"
+#include "base/err.h"
+
+#include <errno.h>
+#include <stdio.h>
+
+/* Requests in flight of a connection whose replies have no known size yet. */
+#define CONN_FIRST_REQUESTS 16
+
+/* Bytes around a value in a reply, at most. */
+#define RESP_AROUND 32
+
+/* A command of many keys starts with FIRST_READS reads in flight, and each answer allows
+ * READS_PER_ANSWER more, as long as answers of the largest size seen add up to at most WINDOW_BYTES. */
+#define FIRST_READS      16
+#define READS_PER_ANSWER 8
+#define WINDOW_BYTES     (LIMIT_LINK_OUTPUT / 4)
+
+uint64_t conn_output_limit(const struct conn *conn)
+{
+    if (conn_is_stranger(conn))
+        return LIMIT_STRANGER_OUTPUT;
+    uint64_t limit = conn->clients->engine->conf.output_limit;
+
+    return limit != 0 ? limit : LIMIT_CLIENT_OUTPUT;
+}
+
+/* What a client that reads is kept below: its own limit, or three quarters of what all connections of
+ * the worker may hold, since buffers take up to a quarter more than is in them. */
+static uint64_t output_bound(const struct conn *conn)
+{
+    uint64_t limit = conn_output_limit(conn), total = conn->clients->engine->conf.output_total;
+
+    return total == 0 || limit < total / 4 * 3 ? limit : total / 4 * 3;
+}
+
+size_t conn_unsent(const struct conn *conn)
+{
+    return resp_len(&conn->out) + conn->held;
+}
+
+/* Who leaves more unread is disconnected at the end of the turn. */
+static uint64_t most_kept(const struct conn *conn)
+{
+    return conn_output_limit(conn) + (conn_is_stranger(conn) ? 0 : conn->largest);
+}
+
+/* With the answers that are under way, as large as they can be. */
+static uint64_t most_unsent(const struct conn *conn)
+{
+    return conn_unsent(conn) + conn->reads * (uint64_t)(LIMIT_VALUE + RESP_AROUND);
+}
+
+bool conn_output_high(const struct conn *conn)
+{
+    /* Strangers are not worth waiting for: what they do not read soon passes their limit. */
+    if (conn_is_stranger(conn))
+        return false;
+
+    uint64_t most = conn_output_limit(conn) / 4;
+    uint64_t expected = conn->expected != 0 ? conn->expected : most / CONN_FIRST_REQUESTS;
+
+    return conn_unsent(conn) + conn->in_flight * expected > most ||
+           most_unsent(conn) > output_bound(conn);
+}
+
+/* The sizes of values are unknown until they arrive, and a link drops answers when its queue is full. */
+static bool window_full(const struct conn *conn, const struct pending *p)
+{
+    uint64_t answered = p->issued + 1 - p->waiting;
+
+    return conn->reads >= FIRST_READS + answered * READS_PER_ANSWER ||
+           conn->reads * (uint64_t)p->largest_answer >= WINDOW_BYTES;
+}
+
+bool conn_output_full(const struct conn *conn, const struct pending *p)
+{
+    bool next = p == conn->head && resp_len(&conn->out) == 0;
+
+    if (p == conn->gather && window_full(conn, p))
+        return true;
+    return conn->held > most_kept(conn) || (!next && most_unsent(conn) > output_bound(conn));
+}
+
+void conn_ask(struct conn *conn, const struct pending *p)
+{
+    conn->in_flight++;
+    conn->reads += p->read;
+}
+
+void conn_answered(struct conn *conn, const struct pending *p)
+{
+    ASSERT(conn->reads >= p->read);
+    conn->in_flight--;
+    conn->reads -= p->read;
+}
+
+void conn_note_reply(struct conn *conn, size_t len)
+{
+    if (len > conn->largest)
+        conn->largest = len < LIMIT_VALUE ? len : LIMIT_VALUE;
+}
+
+void conn_learn_size(struct conn *conn, size_t len)
+{
+    conn->expected = len > conn->expected ? len : (conn->expected + len + 1) / 2;
+    conn_note_reply(conn, len);
+}
+
+bool conn_holds_one_value(const struct conn *conn)
+{
+    return conn->held == 0 && conn->largest > 0 &&
+           resp_len(&conn->out) <= conn->largest + RESP_AROUND;
+}
+
+void conn_refuse_reply(struct conn *conn, struct resp_out *out)
+{
+    char text[160];
+
+    snprintf(text, sizeof text,
+             "ERR reply exceeds maximum allowed size (%llu bytes, limits.client_output): ask for "
+             "less at a time, or raise the limit",
+             (unsigned long long)conn_output_limit(conn));
+    clients_count_error(conn->clients, text);
+    resp_error(out, text);
+}
+
+void conn_check_parts(struct pending *p)
+{
+    if (resp_len(&p->parts) + p->early_bytes > conn_output_limit(p->conn))
+        p->failed = p->too_large = true;
+}
+
+void conn_took_part(struct conn *conn, struct pending *p, const struct coord_reply *answer)
+{
+    if (answer->object.len > p->largest_answer)
+        p->largest_answer = answer->object.len;
+    /* An answer that came at once was read by the running command, on this turn's time. */
+    if (conn->unread.len > 0)
+        conn_note_work(conn->clients, answer->object.len);
+    conn_hold(conn, p);
+    conn_note_reply(conn, p->held);
+}
+
+size_t conn_check_reply(struct conn *conn, struct resp_out *out, size_t before)
+{
+    if (resp_len(out) - before > conn_output_limit(conn) + LIMIT_VALUE) {
+        ASSERT(before >= out->sealed);
+        out->buf.end = out->buf.start + (before - out->sealed);
+        conn_refuse_reply(conn, out);
+        resp_seal(out); /* gives the memory back */
+    }
+    return resp_len(out) - before;
+}
+
+static void append_owed(struct conn *conn, struct pending *p)
+{
+    p->conn = conn;
+    p->next = NULL;
+    if (conn->tail != NULL)
+        conn->tail->next = p;
+    else
+        conn->head = p;
+    conn->tail = p;
+    conn->owed += p->commands;
+}
+
+struct resp_out *conn_out(struct conn *conn)
+{
+    struct clients *c = conn->clients;
+    struct pending *p = conn->tail;
+
+    if (conn->silent) {
+        resp_clear(&c->discard);
+        c->discard.protocol = conn->out.protocol;
+        return &c->discard;
+    }
+    clients_dirty(c, conn);
+    if (p == NULL) {
+        resp_seal_if_large(&conn->out);
+        return &conn->out;
+    }
+    if (p->ready) {
+        resp_seal_if_large(&p->out);
+        p->commands++;
+        conn->owed++;
+        p->out.protocol = conn->out.protocol;
+        return &p->out;
+    }
+    p = pending_take(&c->pending);
+    p->ready = true;
+    p->out.protocol = conn->out.protocol;
+    append_owed(conn, p);
+    return &p->out;
+}
+
+void conn_owe(struct conn *conn, struct pending *p)
+{
+    p->silent = conn->silent;
+    p->out.protocol = conn->out.protocol;
+    append_owed(conn, p);
+}
+
+void conn_disown(struct conn *conn, struct pending *p)
+{
+    struct pending *before = conn->head;
+
+    ASSERT(p == conn->tail && p->waiting == 0);
+    if (before == p) {
+        conn->head = conn->tail = NULL;
+    } else {
+        while (before->next != p)
+            before = before->next;
+        before->next = NULL;
+        conn->tail = before;
+    }
+    conn->owed -= p->commands;
+    pending_release(&conn->clients->pending, p);
+}
+
+struct resp_out *conn_answer_out(struct conn *conn, struct pending *p)
+{
+    /* RESET or HELLO may have come since, and hold for what is behind them alone. */
+    bool direct = p == conn->head && p->out.protocol == conn->out.protocol;
+    struct resp_out *out = direct ? &conn->out : &p->out;
+
+    if (p->silent) {
+        out = &conn->clients->discard;
+        resp_clear(out);
+    }
+    resp_seal_if_large(out);
+    return out;
+}
+
+void conn_hold(struct conn *conn, struct pending *p)
+{
+    size_t len = resp_len(&p->out) + resp_len(&p->parts) + p->early_bytes;
+
+    conn->held += len - p->held;
+    p->held = len;
+    if (conn->held > conn_output_limit(conn))
+        clients_dirty(conn->clients, conn);
+}
+
+static void send_ready(struct conn *conn)
+{
+    struct pending *p;
+
+    while ((p = conn->head) != NULL && p->ready) {
+        conn->head = p->next;
+        if (conn->head == NULL)
+            conn->tail = NULL;
+        conn->owed -= p->commands;
+        conn->held -= p->held;
+        if (resp_len(&p->out) > 0 || p->out.failed)
+            resp_move(&conn->out, &p->out);
+        pending_release(&conn->clients->pending, p);
+    }
+}
+
+void conn_ready(struct conn *conn, struct pending *p)
+{
+    ASSERT(p->conn == conn && p->waiting == 0 && !p->ready);
+    p->ready = true;
+    if (resp_has_memory(&p->parts))
+        resp_free(&p->parts);
+    if (p == conn->head) {
+        /* Its bytes, if any, are in conn->out already, unless it became the head only after they
+         * were written. */
+        send_ready(conn);
+    } else {
+        conn_hold(conn, p);
+    }
+    clients_dirty(conn->clients, conn);
+}
+
+bool conn_reads_too_slowly(struct conn *conn)
+{
+    if (conn_unsent(conn) == 0)
+        conn->largest = 0;
+    return conn_unsent(conn) > most_kept(conn);
+}
+
+bool conn_send(struct conn *conn)
+{
+    struct clients *c = conn->clients;
+    struct resp_out *out = &conn->out;
+    size_t sent = 0;
+
+    if (!wire_ready(&conn->wire))
+        return true; /* nothing can have been said yet */
+    /* A client that reads as fast as the worker writes gets the rest in the next turns. */
+    while (resp_len(out) > 0 && !conn->blocked && sent < LIMIT_TURN_OUTPUT) {
+        struct slice next = resp_head(out);
+        ssize_t n = wire_send(&conn->wire, next.data, next.len);
+
+        c->stats.writes++;
+        if (n < 0 && errno != EAGAIN && errno != EINTR)
+            return false;
+        if (n > 0) {
+            resp_consume(out, (size_t)n);
+            sent += (size_t)n;
+            c->stats.output_bytes += (uint64_t)n;
+            conn->sent_us = c->engine->now_us;
+        }
+        conn->blocked = n != (ssize_t)next.len;
+    }
+    conn->blocked = resp_len(out) > 0;
+    conn_watch_output(conn, conn->blocked);
+    buf_shrink(&out->buf, CONN_BUFFER_KEEP);
+    return true;
+}

@@ -1,0 +1,409 @@
+/* The order of requests of one key in one pipeline. See key_order.h. Runs in workers; makes no system
+ * call. */
+#include "workers/client/key_order.h"
+
+#include "base/check.h"
+#include "base/err.h"
+#include "base/hash.h"
+#include "workers/client/conn_impl.h"
+
+#include <stdlib.h>
+
+_Static_assert(LIMIT_CLIENT_REQUESTS < UINT16_MAX, "places are numbers of 16 bits");
+
+#define ORPHAN_RETRY_US 1000 /* while the engine is busy */
+
+/* A request that waits. The bytes that it names are behind it. */
+struct key_wait {
+    struct key_wait *next;
+    struct pending *pending;
+    uint64_t token;
+    size_t size;
+    bool write;
+    union {
+        struct msg_GET get;
+        struct msg_PUT put;
+    };
+    uint8_t bytes[];
+};
+
+/* --- keys --- */
+
+static uint16_t *bucket_of(struct key_order *o, uint64_t conn_id, uint64_t hash)
+{
+    return &o->bucket[(hash + conn_id / LIMIT_WORKERS) % KEY_ORDER_BUCKETS];
+}
+
+/* The entry of a connection's key, a new one if nothing of it is under way. There is room: each request
+ * has one at most. */
+static struct key_use *enter(struct key_order *o, uint64_t conn_id, struct slice key)
+{
+    uint64_t hash = hash64(key.data, key.len);
+    uint16_t *bucket = bucket_of(o, conn_id, hash), at;
+
+    for (at = *bucket; at != 0; at = o->use[at].next)
+        if (o->use[at].hash == hash && o->use[at].conn_id == conn_id)
+            return &o->use[at];
+    if (o->free != 0) {
+        at = o->free;
+        o->free = o->use[at].next;
+    } else {
+        ASSERT(o->taken < LIMIT_CLIENT_REQUESTS);
+        at = ++o->taken;
+    }
+    o->use[at] = (struct key_use){.conn_id = conn_id, .hash = hash, .next = *bucket};
+    *bucket = at;
+    return &o->use[at];
+}
+
+static void leave(struct key_order *o, struct key_use *use)
+{
+    uint16_t *link = bucket_of(o, use->conn_id, use->hash), at = (uint16_t)(use - o->use);
+
+    ASSERT(use->running == 0 && use->first == NULL);
+    while (*link != at)
+        link = &o->use[*link].next;
+    *link = use->next;
+    use->next = o->free;
+    o->free = at;
+}
+
+static void begin(struct key_order *o, struct key_use *use, uint64_t token, bool write)
+{
+    use->running++;
+    use->writing = write;
+    o->of[(uint32_t)token] = (uint16_t)(use - o->use);
+}
+
+/* Does nothing that is under way stand in the way of a read (put NULL), or a write? */
+static bool is_free_for(const struct engine *e, const struct key_use *use,
+                        const struct msg_PUT *put)
+{
+    if (use->running == 0)
+        return true;
+    if (put == NULL)
+        return !use->writing;
+    return use->writing && use->coordinator != COORD_UNORDERED &&
+           (e->next_coordinator == NULL || e->next_coordinator(e->arg, put) == use->coordinator);
+}
+
+static int give_put(struct engine *e, struct key_use *use, uint64_t token,
+                    const struct msg_PUT *put)
+{
+    int rc = e->put(e->arg, token, put);
+
+    if (rc == 0 && e->last_coordinator != NULL)
+        use->coordinator = e->last_coordinator(e->arg);
+    return rc;
+}
+
+static void add_turn(struct key_waits *w, struct key_use *use)
+{
+    use->in_turn = true;
+    use->next_turn = NULL;
+    if (w->last != NULL)
+        w->last->next_turn = use;
+    else
+        w->first = use;
+    w->last = use;
+}
+
+static void run_orphans(void *arg);
+
+static void add_orphan_turn(struct clients *c, struct key_use *use, uint64_t after_us)
+{
+    add_turn(&c->order.orphans, use);
+    loop_arm(c->loop, &c->order.orphan_timer, loop_now_us(c->loop) + after_us, run_orphans, c);
+}
+
+void key_order_ended(struct clients *c, uint64_t token)
+{
+    struct key_order *o = &c->order;
+    uint16_t at = o->of[(uint32_t)token];
+    struct key_use *use = &o->use[at];
+
+    if (at == 0)
+        return;
+    o->of[(uint32_t)token] = 0;
+    if (--use->running > 0 || use->in_turn)
+        return;
+    if (use->first == NULL) {
+        leave(o, use);
+        return;
+    }
+    struct conn *conn = use->first->pending->conn;
+    if (conn == NULL) {
+        add_orphan_turn(c, use, 0);
+        return;
+    }
+    add_turn(&conn->waits, use);
+    clients_dirty(c, conn);
+}
+
+static void forget(struct clients *c, struct key_waits *waits, struct key_wait *w)
+{
+    waits->count--;
+    waits->bytes -= w->size;
+    c->order.bytes -= w->size;
+    free(w);
+}
+
+/* --- waiting --- */
+
+static struct slice copy(uint8_t **to, struct slice s)
+{
+    struct slice copied = slice_of(*to, s.len);
+
+    if (s.len > 0)
+        memcpy(*to, s.data, s.len);
+    *to += s.len;
+    return copied;
+}
+
+/* Have a request wait behind those of its key. `bytes` are to be copied. NULL: there is no room. */
+static struct key_wait *wait_behind(struct conn *conn, struct key_use *use, struct pending *p,
+                                    uint64_t token, size_t bytes)
+{
+    struct key_order *o = &conn->clients->order;
+    size_t size = sizeof(struct key_wait) + bytes;
+    struct key_wait *w = o->bytes + size <= LIMIT_CLIENT_WAITING ? malloc(size) : NULL;
+
+    if (w == NULL)
+        return NULL;
+    w->next = NULL;
+    w->pending = p;
+    w->token = token;
+    w->size = size;
+    if (use->first != NULL)
+        use->last->next = w;
+    else
+        use->first = w;
+    use->last = w;
+    o->bytes += size;
+    conn->waits.bytes += size;
+    conn->waits.count++;
+    conn->reads -= p->read; /* nothing can come of it yet */
+    return w;
+}
+
+int key_order_get(struct conn *conn, struct pending *p, uint64_t token, const struct msg_GET *get)
+{
+    struct engine *e = conn->clients->engine;
+    struct key_use *use = enter(&conn->clients->order, conn->id, get->key);
+
+    if (use->first == NULL && is_free_for(e, use, NULL)) {
+        begin(&conn->clients->order, use, token, false);
+        return e->get(e->arg, token, get);
+    }
+    struct key_wait *w = wait_behind(conn, use, p, token, get->key.len);
+    if (w == NULL)
+        return -ERR_AGAIN;
+    uint8_t *to = w->bytes;
+    w->write = false;
+    w->get = *get;
+    w->get.key = copy(&to, get->key);
+    return 0;
+}
+
+int key_order_put(struct conn *conn, struct pending *p, uint64_t token, const struct msg_PUT *put)
+{
+    struct engine *e = conn->clients->engine;
+    struct key_use *use = enter(&conn->clients->order, conn->id, put->key);
+
+    if (use->first == NULL && is_free_for(e, use, put)) {
+        begin(&conn->clients->order, use, token, true);
+        return give_put(e, use, token, put);
+    }
+    struct key_wait *w =
+        wait_behind(conn, use, p, token, put->key.len + put->value.len + put->context.len);
+    if (w == NULL)
+        return -ERR_AGAIN;
+    uint8_t *to = w->bytes;
+    w->write = true;
+    w->put = *put;
+    w->put.key = copy(&to, put->key);
+    w->put.value = copy(&to, put->value);
+    w->put.context = copy(&to, put->context);
+    return 0;
+}
+
+/* --- its turn has come --- */
+
+static int ask(struct clients *c, struct key_use *use, const struct key_wait *w)
+{
+    struct engine *e = c->engine;
+
+    return w->write ? give_put(e, use, w->token, &w->put) : e->get(e->arg, w->token, &w->get);
+}
+
+/* Its answer may come at once, and p is gone then. */
+static int ask_in_turn(struct conn *conn, struct key_use *use, const struct key_wait *w)
+{
+    struct clients *c = conn->clients;
+    struct pending *p = w->pending;
+    size_t before = conn_unsent(conn);
+
+    begin(&c->order, use, w->token, w->write);
+    conn->reads += p->read;
+    if (p->finish == NULL)
+        p->started_us = c->engine->now_us;
+    int rc = ask(c, use, w);
+    if (rc == -ERR_BUSY) {
+        key_order_ended(c, w->token);
+        conn->reads -= p->read;
+        return rc;
+    }
+    if (rc != 0)
+        clients_reply(c, w->token, &(struct coord_reply){.status = rc});
+    size_t now = conn_unsent(conn);
+    conn_note_work(c, now > before ? now - before : 0);
+    return 0;
+}
+
+/* Returns 0 when nothing waits any more but for what is under way; -ERR_BUSY, or -ERR_AGAIN if the client
+ * must read first. */
+static int advance(struct conn *conn, struct key_use *use)
+{
+    struct clients *c = conn->clients;
+    struct key_wait *w;
+
+    while ((w = use->first) != NULL && is_free_for(c->engine, use, w->write ? &w->put : NULL)) {
+        if (c->pressure || c->turn_over)
+            return -ERR_BUSY;
+        if (w->pending->read && conn_output_full(conn, w->pending))
+            return -ERR_AGAIN;
+        use->first = w->next;
+        if (ask_in_turn(conn, use, w) != 0) {
+            use->first = w;
+            return -ERR_BUSY;
+        }
+        forget(c, &conn->waits, w);
+    }
+    return 0;
+}
+
+bool key_order_go_on(struct conn *conn)
+{
+    struct key_use *use = conn->waits.first, *next;
+    bool busy = false;
+
+    conn->waits.first = conn->waits.last = NULL;
+    for (; use != NULL; use = next) {
+        int rc = busy ? -ERR_BUSY : advance(conn, use);
+
+        next = use->next_turn;
+        busy = rc == -ERR_BUSY;
+        use->in_turn = false;
+        if (rc != 0)
+            add_turn(&conn->waits, use);
+        else if (use->running == 0)
+            leave(&conn->clients->order, use);
+    }
+    return !busy;
+}
+
+/* --- nobody waits for the answers --- */
+
+/* The request will never be given to the engine. */
+static void discard(struct clients *c, struct key_waits *waits, struct key_wait *w)
+{
+    uint32_t part;
+    struct pending *p = pending_answered(&c->pending, w->token, &part);
+
+    ASSERT(p != NULL && p->conn == NULL);
+    if (p->waiting == 0)
+        pending_release(&c->pending, p);
+    forget(c, waits, w);
+}
+
+/* Returns false if the engine is busy. */
+static bool advance_orphans(struct clients *c, struct key_use *use)
+{
+    struct key_wait *w;
+
+    while ((w = use->first) != NULL && is_free_for(c->engine, use, &w->put)) {
+        ASSERT(w->write && use->in_turn);
+        begin(&c->order, use, w->token, true);
+        int rc = ask(c, use, w);
+
+        if (rc == -ERR_BUSY) {
+            key_order_ended(c, w->token);
+            return false;
+        }
+        if (rc != 0)
+            clients_reply(c, w->token, &(struct coord_reply){.status = rc});
+        use->first = w->next;
+        forget(c, &c->order.orphans, w);
+    }
+    return true;
+}
+
+static void run_orphans(void *arg)
+{
+    struct clients *c = arg;
+    struct key_use *use = c->order.orphans.first, *next;
+
+    c->order.orphans.first = c->order.orphans.last = NULL;
+    for (; use != NULL; use = next) {
+        bool taken = advance_orphans(c, use);
+
+        next = use->next_turn;
+        use->in_turn = false;
+        if (!taken)
+            add_orphan_turn(c, use, ORPHAN_RETRY_US);
+        else if (use->running == 0)
+            leave(&c->order, use);
+    }
+}
+
+/* Drop the reads that wait for a key, and hand its writes from the connection to the orphans. */
+static void keep_writes(struct conn *conn, struct key_use *use)
+{
+    struct key_waits *orphans = &conn->clients->order.orphans;
+    struct key_wait **link = &use->first, *w;
+
+    while ((w = *link) != NULL) {
+        if (!w->write) {
+            *link = w->next;
+            discard(conn->clients, &conn->waits, w);
+            continue;
+        }
+        conn->waits.count--;
+        conn->waits.bytes -= w->size;
+        orphans->count++;
+        orphans->bytes += w->size;
+        use->last = w;
+        link = &w->next;
+    }
+}
+
+void key_order_leave(struct conn *conn)
+{
+    struct key_order *o = &conn->clients->order;
+
+    for (uint16_t at = 1; at <= o->taken && conn->waits.count > 0; at++) {
+        struct key_use *use = &o->use[at];
+
+        if (use->conn_id != conn->id || use->first == NULL)
+            continue;
+        keep_writes(conn, use);
+        use->in_turn = false;
+        if (use->first != NULL)
+            add_orphan_turn(conn->clients, use, 0);
+        else if (use->running == 0)
+            leave(o, use);
+    }
+}
+
+void key_order_close(struct clients *c)
+{
+    struct key_order *o = &c->order;
+
+    loop_disarm(c->loop, &o->orphan_timer);
+    for (uint16_t at = 1; at <= o->taken && o->orphans.count > 0; at++) {
+        for (struct key_wait *w; (w = o->use[at].first) != NULL;) {
+            o->use[at].first = w->next;
+            discard(c, &o->orphans, w);
+        }
+    }
+}

@@ -1,0 +1,211 @@
+/* Routing hints for cluster clients. Runs in workers; only reads the ring view. */
+#include "workers/client/route.h"
+
+#include "base/check.h"
+#include "base/hash.h"
+#include "workers/client/call.h"
+
+/* The ring view says it seconds later where a node has ended. */
+static bool is_up(const struct engine *e, uint16_t member)
+{
+    if (member == e->view->self)
+        return !e->leaving;
+    return e->view->members[member].state <= MEMBER_SUSPECT &&
+           (e->ended == NULL || !e->ended(e->arg, member));
+}
+
+static uint32_t partition_of(const struct engine *e, uint16_t slot)
+{
+    return (uint32_t)slot >> (14 - e->view->q_bits);
+}
+
+/* The worker of a member that has the slot there. */
+static uint16_t worker_at(const struct engine *e, uint16_t slot, uint16_t member)
+{
+    return ring_worker_of(partition_of(e, slot), e->view->members[member].workers);
+}
+
+bool route_slot(const struct engine *e, uint16_t slot, uint16_t *member, uint16_t *worker)
+{
+    if (e->view == NULL || e->index == NULL || e->view->epoch == 0)
+        return false;
+    const struct ring_walk *walk = &e->index->walk[partition_of(e, slot)];
+
+    *member = e->view->self;
+    for (unsigned i = 0; i < walk->count; i++) {
+        if (is_up(e, walk->member[i])) {
+            *member = walk->member[i];
+            break;
+        }
+    }
+    if (*member >= e->view->member_count)
+        return false;
+    *worker = worker_at(e, slot, *member);
+    return true;
+}
+
+bool route_is_here(const struct engine *e, uint32_t partition)
+{
+    uint16_t member, worker;
+
+    return route_slot(e, (uint16_t)(partition << (14 - e->view->q_bits)), &member, &worker) &&
+           member == e->view->self && worker == e->worker;
+}
+
+void route_note(struct engine *e)
+{
+    for (uint32_t p = 0; e->index != NULL && p < e->index->partitions; p++)
+        if (route_is_here(e, p))
+            e->routed_us[p] = e->now_us;
+}
+
+/* Is this a read that this worker may serve as one of the replicas that clients are told of? */
+static bool serves_reads(const struct call *call, uint16_t slot)
+{
+    const struct engine *e = call->engine;
+    const struct ring_walk *walk = &e->index->walk[partition_of(e, slot)];
+
+    if (!e->conf.advertise_replicas || call->command->flags & CMD_WRITE ||
+        worker_at(e, slot, e->view->self) != e->worker)
+        return false;
+    for (unsigned i = 0; i < walk->primaries; i++)
+        if (walk->member[i] == e->view->self)
+            return true;
+    return false;
+}
+
+/* A client that comes here because another worker has died is not sent back to it. */
+static bool answers(const struct engine *e, uint16_t member, uint16_t worker)
+{
+    return e->answers == NULL || e->answers(e->arg, member, worker);
+}
+
+/* Another replica of the slot that answers. */
+static bool find_other(const struct engine *e, uint16_t slot, uint16_t *member, uint16_t *worker)
+{
+    const struct ring_walk *walk = &e->index->walk[partition_of(e, slot)];
+
+    for (unsigned i = 0; i < walk->primaries; i++) {
+        *member = walk->member[i];
+        *worker = worker_at(e, slot, *member);
+        if (*member != e->view->self && is_up(e, *member) && answers(e, *member, *worker))
+            return true;
+    }
+    return false;
+}
+
+/* Libraries send a single command again that is answered MOVED, but some do not send one of a pipeline. */
+static bool is_alone(const struct conn *conn)
+{
+    return conn->owed == 0 && resp_len(&conn->out) == 0 &&
+           conn->unread.len == conn->parser.consumed;
+}
+
+/* Many libraries ask for a new map when they are answered MOVED, and at no other time. What they have for a node that
+ * is lost comes to nobody who could say so: something else has to be answered MOVED. */
+static bool has_news(const struct call *call)
+{
+    return call->conn->told.losses != call->engine->losses && is_alone(call->conn);
+}
+
+/* How many commands of this slot are seen behind the one that runs? Inline ones cannot be looked at, and may all be. */
+static uint32_t count_behind(const struct conn *conn, uint16_t slot)
+{
+    uint32_t count = 0;
+
+    for (size_t at = conn->parser.consumed, len; at < conn->unread.len; at += len) {
+        struct slice words[2];
+
+        len = resp_parse_peek(slice_of(conn->unread.data + at, conn->unread.len - at), words);
+        if (len == 0)
+            return conn->unread.data[at] == '*' ? count : ROUTE_MOVED;
+        const struct command *command = command_find(words[0]);
+
+        count += command != NULL && command->first == 1 && position_slot_of_key(words[1]) == slot;
+    }
+    return count;
+}
+
+/* May the first command of a slot in this pipeline be sent on? Then those behind it are due. */
+static bool may_begin(struct conn *conn, const struct engine *e, uint16_t slot)
+{
+    struct route_told *t = &conn->told;
+
+    if (t->count == 0 && (t->epoch != e->view->epoch || t->losses != e->losses))
+        *t = (struct route_told){.epoch = e->view->epoch, .losses = e->losses};
+    if (t->served || t->moved == ROUTE_MOVED)
+        return false;
+    uint32_t behind = count_behind(conn, slot);
+
+    t->served = t->moved + 1 + behind > ROUTE_MOVED;
+    if (t->served)
+        return false;
+    t->moved += 1 + behind;
+    t->due += behind;
+    return true;
+}
+
+/* And a further one? */
+static bool may_follow(struct route_told *t)
+{
+    if (t->due > 0)
+        t->due--;
+    else if (t->moved < ROUTE_MOVED)
+        t->moved++;
+    else
+        return false;
+    return true;
+}
+
+/* Would the client do better at another worker? Member and worker are those of the map, and may become others. */
+static bool is_misled(const struct call *call, uint16_t slot, uint16_t *member, uint16_t *worker)
+{
+    const struct engine *e = call->engine;
+    bool is_here = (*member == e->view->self && *worker == e->worker) || serves_reads(call, slot);
+
+    if (e->leaving && !is_alone(call->conn))
+        return false;
+    return is_here ? has_news(call) && find_other(e, slot, member, worker)
+                   : answers(e, *member, *worker);
+}
+
+static uint32_t hash_of_key(const struct call *call)
+{
+    struct slice key = call->argv[call->command->first];
+
+    return (uint32_t)hash64(key.data, key.len);
+}
+
+static bool sends_on(struct call *call, uint16_t slot, uint16_t *member, uint16_t *worker)
+{
+    struct route_told *t = &call->conn->told;
+    bool of_slot = false, of_key = false;
+
+    for (uint8_t i = 0; i < t->count; i++) {
+        of_slot |= t->sent_on[i].slot == slot;
+        of_key |= t->sent_on[i].slot == slot && t->sent_on[i].hash == hash_of_key(call);
+    }
+    if (of_slot && !may_follow(t))
+        return of_key;
+    if (!of_slot &&
+        !(is_misled(call, slot, member, worker) && may_begin(call->conn, call->engine, slot)))
+        return false;
+    ASSERT(t->count < ROUTE_MOVED);
+    t->sent_on[t->count].slot = slot;
+    t->sent_on[t->count++].hash = hash_of_key(call);
+    return true;
+}
+
+bool route_moved(struct call *call)
+{
+    const struct engine *e = call->engine;
+    uint16_t member, worker;
+    uint16_t slot = position_slot_of_key(call->argv[call->command->first]);
+
+    if (!route_slot(e, slot, &member, &worker) || !sends_on(call, slot, &member, &worker))
+        return false;
+    call->clients->stats.moved++;
+    const struct member *m = &e->view->members[member];
+    call_errorf(call, "MOVED %u %s:%u", slot, m->address, m->worker_port + worker);
+    return true;
+}

@@ -1,0 +1,198 @@
+/* INFO. Its counter fields come from shm/counter.def, and all others from workers/client/info.def. Runs in
+ * workers. */
+#include "workers/client/cmd.h"
+#include "workers/client/spread.h"
+
+#include <stdio.h>
+#include <unistd.h>
+
+typedef unsigned long long ull;
+
+#define HUMAN_BYTES 16
+
+/* ---- what the expressions in info.def use ---- */
+
+static const char *human(uint64_t bytes, char out[HUMAN_BYTES])
+{
+    static const char units[] = "BKMGT";
+    double n = (double)bytes;
+    int unit = 0;
+
+    while (n >= 1024 && unit < 4) {
+        n /= 1024;
+        unit++;
+    }
+    snprintf(out, HUMAN_BYTES, unit == 0 ? "%.0f%c" : "%.2f%c", n, units[unit]);
+    return out;
+}
+
+/* The node's rate since an earlier INFO that is at least a second old. */
+static uint64_t operations_per_second(uint64_t now_us, uint64_t commands)
+{
+    static uint64_t since_us, before, rate;
+
+    if (now_us < since_us + 1000000)
+        return rate;
+    if (since_us != 0 && commands >= before)
+        rate = (uint64_t)((double)(commands - before) * 1e6 / (double)(now_us - since_us));
+    since_us = now_us;
+    before = commands;
+    return rate;
+}
+
+static double share(uint64_t part, uint64_t of)
+{
+    return of == 0 ? 0 : (double)part / (double)of;
+}
+
+/* Members of the ring whose state is `worst` or better. */
+static unsigned count_members(const struct ring_view *v, enum member_state worst)
+{
+    unsigned count = 0;
+
+    for (unsigned m = 0; v != NULL && m < v->member_count; m++)
+        count += v->members[m].state <= worst;
+    return count;
+}
+
+/* ---- sections ---- */
+
+#define SECTION(name, title, text)                                                                 \
+    static void write_##name(struct resp_out *out, const struct engine *e,                         \
+                             const struct worker_info *i)                                          \
+    {                                                                                              \
+        (void)out;                                                                                 \
+        (void)e;                                                                                   \
+        (void)i;
+#define NUMBER(field, value, text)       resp_printf(out, #field ":%llu\r\n", (ull)(value));
+#define REAL(field, digits, value, text) resp_printf(out, #field ":%.*f\r\n", digits, value);
+#define TEXT(field, value, text)         resp_printf(out, #field ":%s\r\n", value);
+#define BYTES(field, value, text)                                                                  \
+    resp_printf(out, #field ":%s\r\n", human(value, (char[HUMAN_BYTES]){0}));
+#define FIXED(field, value) resp_printf(out, #field ":" value "\r\n");
+#define KEYSPACE(field, keys, expires, text)                                                       \
+    if ((keys) > 0)                                                                                \
+        resp_printf(out, #field ":keys=%llu,expires=%llu,avg_ttl=0\r\n", (ull)(keys),              \
+                    (ull)(expires));
+#define END(name) }
+#include "workers/client/info.def"
+
+static const struct info_section {
+    const char *name, *title;
+    void (*write)(struct resp_out *out, const struct engine *e, const struct worker_info *i);
+} info_sections[] = {
+#define SECTION(name, title, text) {#name, title, write_##name},
+#include "workers/client/info.def"
+};
+
+struct counter_writer {
+    struct resp_out *out;
+    const uint64_t *values;
+};
+
+static void write_counter(void *arg, enum counter c, const char *field, int len)
+{
+    const struct counter_writer *w = arg;
+
+    resp_printf(w->out, "%.*s:%llu\r\n", len, field, (ull)w->values[c]);
+}
+
+static void write_section(struct resp_out *out, size_t section, const struct engine *e,
+                          const struct worker_info *info)
+{
+    struct counter_writer writer = {.out = out, .values = info->counters};
+
+    info_sections[section].write(out, e, info);
+    counter_each_info_field(info_sections[section].name, write_counter, &writer);
+}
+
+/* Sections that need a request to every worker. Their bits follow those of the table. errorstats is a
+ * default section, as in Redis. */
+static const struct {
+    const char *name, *title;
+    void (*write)(const struct pending *p, struct resp_out *text);
+    bool usual;
+} node_sections[] = {
+    {"commandstats", "Commandstats", cmd_write_commandstats, false},
+    {"errorstats", "Errorstats", cmd_write_errorstats, true},
+    {"latencystats", "Latencystats", cmd_write_latencystats, false},
+};
+
+#define NODE_SECTIONS (sizeof node_sections / sizeof *node_sections)
+#define NODE_SECTION  32 /* the bit of the first */
+
+/* Which sections are wanted, a bit each. */
+static uint64_t sections_wanted(const struct call *call)
+{
+    size_t count = sizeof info_sections / sizeof *info_sections;
+    uint64_t usual = (1ull << count) - 1, all = usual | ((1ull << NODE_SECTIONS) - 1)
+                                                            << NODE_SECTION;
+
+    for (size_t s = 0; s < NODE_SECTIONS; s++)
+        usual |= (uint64_t)node_sections[s].usual << (NODE_SECTION + s);
+    uint64_t wanted = call->argc == 1 ? usual : 0;
+    for (uint32_t i = 1; i < call->argc; i++) {
+        if (call_is(call, i, "default"))
+            wanted |= usual;
+        else if (call_is(call, i, "all") || call_is(call, i, "everything"))
+            wanted |= all;
+        for (size_t s = 0; s < count; s++)
+            if (call_is(call, i, info_sections[s].name))
+                wanted |= 1ull << s;
+        for (size_t s = 0; s < NODE_SECTIONS; s++)
+            if (call_is(call, i, node_sections[s].name))
+                wanted |= 1ull << (NODE_SECTION + s);
+    }
+    return wanted;
+}
+
+static void write_title(struct resp_out *text, const char *title)
+{
+    resp_printf(text, "%s# %s\r\n", buf_len(&text->buf) > 0 ? "\r\n" : "", title);
+}
+
+static void write_sections(struct call *call, uint64_t wanted, struct resp_out *text)
+{
+    struct worker_info info;
+
+    cmd_get_info(call, &info);
+    for (size_t i = 0; i < sizeof info_sections / sizeof *info_sections; i++) {
+        if (!(wanted & 1ull << i))
+            continue;
+        write_title(text, info_sections[i].title);
+        write_section(text, i, call->engine, &info);
+    }
+}
+
+/* p->arg[0]: the sections. */
+static void finish_info(struct pending *p, struct resp_out *out)
+{
+    uint64_t wanted = (uint64_t)p->arg[0];
+    struct clients *c = p->conn->clients;
+    struct call call = {.conn = p->conn, .clients = c, .engine = c->engine};
+    struct resp_out text;
+
+    /* A worker that has not answered is left out: the rest is worth knowing all the more. */
+    resp_init(&text);
+    write_sections(&call, wanted, &text);
+    for (size_t i = 0; i < NODE_SECTIONS; i++) {
+        if (!(wanted & 1ull << (NODE_SECTION + i)))
+            continue;
+        write_title(&text, node_sections[i].title);
+        node_sections[i].write(p, &text);
+    }
+    resp_take_text(out, &text);
+}
+
+enum call_result cmd_info(struct call *call)
+{
+    uint64_t wanted = sections_wanted(call);
+    struct resp_out text;
+
+    if (wanted >> NODE_SECTION)
+        return spread_begin(call, SPREAD_commandstats, NULL, 0, (int64_t)wanted, 0, finish_info);
+    resp_init(&text);
+    write_sections(call, wanted, &text);
+    resp_take_text(call_out(call), &text);
+    return CALL_DONE;
+}

@@ -1,0 +1,59 @@
+/* Commands about the node: ROLE, TIME, LOLWUT. Runs in workers. */
+#include "base/clock.h"
+#include "workers/client/cmd.h"
+
+#include <stdio.h>
+
+typedef unsigned long long ull;
+
+enum call_result cmd_time(struct call *call)
+{
+    struct resp_out *out = call_out(call);
+    uint64_t now_us = clock_wall_us();
+    char text[24];
+
+    resp_array(out, 2);
+    snprintf(text, sizeof text, "%llu", (ull)(now_us / 1000000));
+    resp_text(out, text);
+    snprintf(text, sizeof text, "%llu", (ull)(now_us % 1000000));
+    resp_text(out, text);
+    return CALL_DONE;
+}
+
+enum call_result cmd_lolwut(struct call *call)
+{
+    struct resp_out text;
+    int64_t version = 0, size;
+
+    if (call->argc >= 3 && call_is(call, 1, "version") && !call_int64(call, 2, &version))
+        return call_not_integer(call);
+    /* The pictures of Redis 5 and 6 have sizes: three numbers and two. */
+    uint32_t end = version == 5 ? 6 : version == 6 ? 5 : 0;
+    for (uint32_t i = 3; i < end && i < call->argc; i++)
+        if (!call_int64(call, i, &size))
+            return call_not_integer(call);
+    resp_init(&text);
+    resp_printf(&text,
+                "     12\n  o  o  o\n o       o\n9o   ~>  o3\n o       o\n  o  o  o\n     6\n\n"
+                "Clockwise ver. %s\n",
+                CLOCKWISE_VERSION);
+    resp_take_text(call_out(call), &text);
+    return CALL_DONE;
+}
+
+enum call_result cmd_role(struct call *call)
+{
+    struct resp_out *out = call_out(call);
+
+    resp_array(out, 3);
+    resp_text(out, "master");
+    resp_integer(out, 0);
+    resp_array(out, 0);
+    return CALL_DONE;
+}
+
+void cmd_get_info(struct call *call, struct worker_info *info)
+{
+    memset(info, 0, sizeof *info);
+    call->engine->info(call->engine->arg, info);
+}

@@ -1,0 +1,362 @@
+/* Accepted links: what workers of other nodes say to this one. Runs in a worker; blocks nowhere. */
+#include "base/check.h"
+#include "base/clock.h"
+#include "base/err.h"
+#include "base/rand.h"
+#include "ipc/accept.h"
+#include "ipc/sockaddr.h"
+#include "workers/link/link_impl.h"
+
+#include <errno.h>
+#include <netinet/in.h>
+#include <netinet/tcp.h>
+#include <stdlib.h>
+#include <string.h>
+#include <sys/socket.h>
+#include <unistd.h>
+
+#define ACCEPTS_PER_TURN 32
+#define READS_PER_TURN   8
+#define LAST_READS       64
+#define STRANGER_FRAME   4096 /* largest frame of somebody who has not proved anything */
+
+static void drop(struct inlink *i)
+{
+    struct link_set *s = i->set;
+
+    loop_remove(s->loop, &i->watch);
+    wire_close(&i->wire);
+    frame_reader_free(&i->in);
+    buf_free(&i->out);
+    if (!i->known)
+        s->strangers--;
+    if (i->previous != NULL)
+        i->previous->next = i->next;
+    else
+        s->inlinks = i->next;
+    if (i->next != NULL)
+        i->next->previous = i->previous;
+    free(i);
+}
+
+/* The other worker's voice broke off: answers that were on their way are lost. */
+static void lose(struct inlink *i)
+{
+    struct link_set *s = i->set;
+    bool known = i->known;
+    uint16_t member = link_set_member(s, &i->node), worker = i->worker;
+
+    drop(i);
+    if (known && member != RING_NO_OWNER)
+        s->events.on_down(s->events.arg, member, worker);
+}
+
+/* A worker has one voice: an older connection of it is a leftover. */
+static void drop_older(struct inlink *newest)
+{
+    struct inlink *next;
+
+    for (struct inlink *i = newest->set->inlinks; i != NULL; i = next) {
+        next = i->next;
+        if (i != newest && i->known && i->worker == newest->worker &&
+            node_id_equal(&i->node, &newest->node))
+            lose(i);
+    }
+}
+
+static bool flush(struct inlink *i)
+{
+    int rc = wire_flush(&i->wire, &i->out, NULL);
+
+    if (rc < 0)
+        return false;
+    loop_modify(i->set->loop, &i->watch, rc == 1 ? EPOLLIN : EPOLLIN | EPOLLOUT);
+    return true;
+}
+
+static void log_refusal(struct inlink *i, const char *step, const char *why)
+{
+    log_limited(&i->set->refusal_log[1], LOG_WARN,
+                "%s of a connection from %s to the peer port failed: %s", step, i->address, why);
+}
+
+static int greet(struct inlink *i, const struct msg_HELLO *h, const char **why)
+{
+    struct link_set *s = i->set;
+    int rc = link_hello_check(s, h, why);
+
+    if (rc != 0)
+        return rc;
+    if (h->to_worker != s->conf.worker)
+        return -ERR_DENIED;
+    memcpy(i->node.b, h->node.data, NODE_ID_BYTES);
+    if (link_set_member(s, &i->node) == RING_NO_OWNER)
+        return -ERR_DENIED; /* not in the ring as we know it (yet): it will call again */
+    i->worker = (uint16_t)h->worker;
+    i->incarnation = h->incarnation;
+    memcpy(i->their_nonce, h->nonce.data, LINK_NONCE);
+    rand_bytes(i->nonce, sizeof i->nonce);
+    i->greeted = true;
+    return link_hello_append(s, &i->out, LINK_CALLED, i->their_nonce, i->nonce, i->worker, true);
+}
+
+static int tell_leaving(struct inlink *i)
+{
+    const struct msg m = {.kind = MSG_PONG, .u.PONG = {.leaving = 1}};
+
+    return frame_append_msg(&i->out, &m);
+}
+
+static int admit(struct inlink *i, const struct msg_HELLO *h, const char **why)
+{
+    struct link_set *s = i->set;
+    int rc = link_hello_check(s, h, why);
+
+    if (rc != 0)
+        return rc;
+    if (memcmp(h->node.data, i->node.b, NODE_ID_BYTES) != 0 || h->worker != i->worker ||
+        h->incarnation != i->incarnation || h->to_worker != s->conf.worker ||
+        memcmp(h->nonce.data, i->their_nonce, LINK_NONCE) != 0)
+        return -ERR_DENIED;
+    rc = link_hello_verify(s, &i->wire, h, LINK_CALLER, i->their_nonce, i->nonce, why);
+    if (rc != 0)
+        return rc;
+    i->known = true;
+    s->strangers--;
+    s->stats.accepts++;
+    i->in.max = LIMIT_FRAME;
+    drop_older(i);
+    struct link *l = link_set_find(s, link_set_member(s, &i->node), i->worker);
+    if (l != NULL)
+        link_out_expect(l);
+    return s->leaving ? tell_leaving(i) : 0;
+}
+
+static int take(struct inlink *i, const struct msg *m)
+{
+    struct link_set *s = i->set;
+
+    if (!i->known) {
+        const char *why = NULL; /* stays so for refusals that a ring change makes normal */
+
+        if (m->kind != MSG_HELLO)
+            return -ERR_FORMAT;
+        int rc = i->greeted ? admit(i, &m->u.HELLO, &why) : greet(i, &m->u.HELLO, &why);
+        if (why != NULL)
+            log_refusal(i, "authentication", why);
+        return rc;
+    }
+    uint16_t member = link_set_member(s, &i->node);
+    if (member == RING_NO_OWNER)
+        return -ERR_DENIED;
+    struct link *l = link_set_find(s, member, i->worker);
+    if (l != NULL)
+        link_out_heard(l);
+    s->stats.received++;
+    if (m->kind == MSG_PING) {
+        struct msg pong = {.kind = MSG_PONG, .u.PONG = {.token = m->u.PING.token}};
+
+        i->heard |= m->u.PING.heard != 0;
+        return frame_append_msg(&i->out, &pong);
+    }
+    if (m->kind == MSG_HELLO || m->kind == MSG_PONG)
+        return -ERR_FORMAT;
+    s->events.on_message(s->events.arg, member, i->worker, m);
+    return 0;
+}
+
+/* All whole frames that have arrived. 0, or why the link is to end. */
+static int take_frames(struct inlink *i)
+{
+    struct link_batch batch;
+    int rc;
+
+    do {
+        /* Nothing is done ahead for a stranger, and its HELLO changes how long a frame may be. */
+        rc = link_batch_read(&batch, &i->in, i->set->codec, i->known ? LIMIT_PREFETCH : 1);
+        if (i->known)
+            link_batch_prefetch(&batch, i->set);
+        for (uint32_t k = 0; k < batch.count; k++) {
+            int err = take(i, &batch.messages[k]);
+
+            if (err != 0)
+                return err;
+        }
+    } while (rc == 1);
+    return rc;
+}
+
+static void count_drop(struct link_set *s, int rc)
+{
+    if (rc == -ERR_FORMAT)
+        s->stats.dropped_format++;
+    else
+        s->stats.dropped_handshake++;
+}
+
+/* Returns true when the TLS handshake is done. It may end the link. */
+static bool shake(struct inlink *i)
+{
+    uint32_t wanted = EPOLLIN;
+    char why[TLS_WHY];
+    int rc = wire_handshake(&i->wire, &wanted, why);
+
+    if (rc == 0 || rc == -ERR_AGAIN) {
+        loop_modify(i->set->loop, &i->watch, rc == 0 ? (uint32_t)EPOLLIN : wanted);
+        return rc == 0;
+    }
+    if (rc == -ERR_DENIED)
+        log_refusal(i, "TLS handshake", why);
+    i->set->stats.dropped_handshake++;
+    drop(i);
+    return false;
+}
+
+/* Take in what has come; `all` of it if nothing will follow. Returns false if that has ended the link. */
+static bool hear(struct inlink *i, bool all)
+{
+    for (int reads = 0; reads < (all ? LAST_READS : READS_PER_TURN); reads++) {
+        size_t room;
+        uint8_t *at = frame_reader_space(&i->in, &room);
+        ssize_t n = at == NULL ? 0 : wire_recv(&i->wire, at, room);
+        int rc;
+
+        if (n < 0 && (errno == EAGAIN || errno == EINTR))
+            break;
+        if (n <= 0) {
+            /* The caller checks our proof first, and hangs up if it is wrong. */
+            if (i->greeted && !i->known && i->set->conf.secret[0] != 0)
+                log_refusal(i, "authentication", WIRE_WHY_HUNG_UP);
+            lose(i);
+            return false;
+        }
+        i->set->stats.bytes_in += (uint64_t)n;
+        frame_reader_filled(&i->in, (size_t)n);
+        rc = take_frames(i);
+        if (rc < 0) {
+            count_drop(i->set, rc);
+            lose(i);
+            return false;
+        }
+        if ((size_t)n < room && !all)
+            break;
+    }
+    return true;
+}
+
+void link_in_last_words(struct link_set *s, const struct node_id *node, uint16_t worker)
+{
+    struct inlink *i = s->inlinks;
+
+    while (i != NULL && !(i->known && i->worker == worker && node_id_equal(&i->node, node)))
+        i = i->next;
+    if (i != NULL)
+        hear(i, true);
+}
+
+static void on_ready(void *arg, uint32_t events)
+{
+    struct inlink *i = arg;
+
+    if (!wire_ready(&i->wire) && !shake(i))
+        return;
+    if ((events & EPOLLOUT) && !flush(i)) {
+        lose(i);
+        return;
+    }
+    if ((events & (EPOLLIN | EPOLLHUP | EPOLLERR)) && !hear(i, false))
+        return;
+    frame_reader_shrink(&i->in, FRAME_KEEP);
+    if (buf_len(&i->out) > 0 && !flush(i))
+        lose(i);
+}
+
+static void on_accept(void *arg, uint32_t events)
+{
+    struct link_set *s = arg;
+    int one = 1;
+
+    (void)events;
+    for (int k = 0; k < ACCEPTS_PER_TURN; k++) {
+        struct sockaddr_storage from;
+        uint16_t port;
+        int fd = accept_next(s->loop, &s->listener, &from);
+        struct inlink *i = fd < 0 || s->strangers >= LINK_STRANGERS ? NULL : calloc(1, sizeof *i);
+
+        if (fd < 0)
+            return;
+        if (i == NULL) {
+            close(fd);
+            continue;
+        }
+        i->set = s;
+        wire_init(&i->wire, fd);
+        sockaddr_read(&from, i->address, &port);
+        i->begun_us = clock_mono_us();
+        setsockopt(fd, IPPROTO_TCP, TCP_NODELAY, &one, sizeof one);
+        frame_reader_init(&i->in, STRANGER_FRAME);
+        buf_init(&i->out, 1u << 20);
+        if ((s->tls != NULL && wire_secure(&i->wire, s->tls, true) != 0) ||
+            loop_add(s->loop, &i->watch, fd, EPOLLIN, on_ready, i) != 0) {
+            wire_close(&i->wire);
+            free(i);
+            continue;
+        }
+        i->next = s->inlinks;
+        if (i->next != NULL)
+            i->next->previous = i;
+        s->inlinks = i;
+        s->strangers++;
+    }
+}
+
+int link_in_listen(struct link_set *s)
+{
+    if (s->conf.listen_fd < 0)
+        return 0;
+    return loop_add(s->loop, &s->listener, s->conf.listen_fd, EPOLLIN, on_accept, s);
+}
+
+void link_set_leave(struct link_set *s)
+{
+    struct inlink *next;
+
+    s->leaving = true;
+    for (struct inlink *i = s->inlinks; i != NULL; i = next) {
+        next = i->next;
+        if (i->known && (tell_leaving(i) != 0 || !flush(i)))
+            lose(i);
+    }
+}
+
+bool link_set_left(const struct link_set *s)
+{
+    bool all = true;
+
+    for (const struct inlink *i = s->inlinks; i != NULL; i = i->next)
+        all &= !i->known || i->heard;
+    return all;
+}
+
+void link_in_close_all(struct link_set *s)
+{
+    loop_remove(s->loop, &s->listener);
+    while (s->inlinks != NULL)
+        drop(s->inlinks);
+}
+
+/* Strangers have to prove themselves in time. */
+void link_in_tick(struct link_set *s, uint64_t now_us)
+{
+    struct inlink *next;
+
+    if (s->strangers == 0)
+        return;
+    for (struct inlink *i = s->inlinks; i != NULL; i = next) {
+        next = i->next;
+        if (!i->known && now_us - i->begun_us > LINK_HELLO_TIME) {
+            s->stats.dropped_handshake++;
+            drop(i);
+        }
+    }
+}

@@ -1,0 +1,232 @@
+/* What the coordination asks of its host, done with the worker's store and links. Runs in a worker;
+ * adds no rule of its own. */
+#include "workers/replica/coord_host.h"
+
+#include "base/clock.h"
+#include "base/err.h"
+#include "base/log.h"
+#include "core/coord/coord_event.h"
+#include "store/store.h"
+#include "workers/link/link_set.h"
+#include "workers/replica/handoff_host.h"
+#include "workers/replica/vnode_host.h"
+#include "workers/worker.h"
+
+#include <fcntl.h>
+#include <stdio.h>
+#include <sys/stat.h>
+#include <unistd.h>
+
+#define PILING_US  60000000u
+#define DEAD_BYTES (64u << 20) /* of values dropped as dead that are kept in one run */
+
+static int host_send(void *arg, uint16_t member, uint16_t worker, const struct msg *m)
+{
+    struct worker *w = arg;
+
+    return link_set_send(w->links, member, worker, m);
+}
+
+static bool host_reachable(void *arg, uint16_t member, uint16_t worker)
+{
+    struct worker *w = arg;
+    const struct member *m = &w->view.members[member];
+
+    if (member == w->view.self && link_set_awaits(w->links, worker))
+        return false;
+    return m->state < MEMBER_FAULTY && link_set_reachable(w->links, member, worker);
+}
+
+static int open_vnode(struct worker *w, uint32_t partition, bool create)
+{
+    return store_vnode_id(w->store, partition) != 0 ? 0 : vnode_host_open(w, partition, create);
+}
+
+static int host_load(void *arg, uint32_t partition, const struct position *pos, struct slice key,
+                     struct slice *object, uint64_t *lsn)
+{
+    struct worker *w = arg;
+    int rc = open_vnode(w, partition, false);
+
+    if (rc == 0)
+        rc = store_get(w->store, partition, pos, key, object);
+    (void)lsn;
+    return rc;
+}
+
+static int host_store(void *arg, uint32_t partition, const struct position *pos,
+                      struct slice object, bool shrinks, uint64_t *lsn)
+{
+    struct worker *w = arg;
+    int rc = open_vnode(w, partition, true);
+
+    return rc != 0 ? rc : store_put(w->store, partition, pos, object, shrinks, lsn);
+}
+
+static bool host_has_room(void *arg, uint32_t partition)
+{
+    return store_vnode_has_room(((struct worker *)arg)->store, partition);
+}
+
+static int host_next_dot(void *arg, uint32_t partition, struct dot *out)
+{
+    struct worker *w = arg;
+    int rc = open_vnode(w, partition, true);
+
+    return rc != 0 ? rc : store_next_dot(w->store, partition, out);
+}
+
+static int host_witness_dot(void *arg, uint32_t partition, struct dot seen)
+{
+    struct worker *w = arg;
+
+    if (store_vnode_id(w->store, partition) != seen.vnode)
+        return 0;
+    return store_witness_dot(w->store, partition, seen);
+}
+
+static int host_hint_add(void *arg, uint32_t partition, const struct node_id *target,
+                         const struct position *pos, uint64_t *lsn)
+{
+    struct worker *w = arg;
+
+    int rc = open_vnode(w, partition, true);
+
+    return rc != 0 ? rc : handoff_host_add(w, partition, target, pos, lsn);
+}
+
+static void host_reply(void *arg, uint64_t token, const struct coord_reply *reply)
+{
+    struct worker *w = arg;
+
+    clients_reply(w->clients, token, reply);
+}
+
+/* An event of the core and the counter of the same meaning have one name. */
+static const enum counter event_counter[] = {
+#define X(name, counter, text) [COORD_##name] = CTR_##counter,
+#include "core/coord/coord_event.def"
+#undef X
+};
+
+static void host_count(void *arg, int event, uint64_t n)
+{
+    struct worker *w = arg;
+
+    worker_seg_count(&w->seg, event_counter[event], n);
+}
+
+/* At most one line a minute: it is one client's habit that makes many of them. */
+static void host_piling(void *arg, struct slice key, uint32_t siblings)
+{
+    struct worker *w = arg;
+    char text[64];
+    size_t len = key.len < sizeof text ? key.len : sizeof text - 1;
+    uint64_t now = loop_now_us(w->loop);
+
+    if (w->piling_said_us != 0 && now < w->piling_said_us + PILING_US)
+        return;
+    w->piling_said_us = now;
+    for (size_t i = 0; i < len; i++)
+        text[i] = key.data[i] > ' ' && key.data[i] < 127 ? (char)key.data[i] : '?';
+    log_warn("key '%.*s' has %u siblings; writes are refused at %u siblings or %u MiB. "
+             "Clients should read it with CW.GET and write it with that context",
+             (int)len, text, siblings, w->conf.limits.siblings, LIMIT_SIBLING_BYTES >> 20);
+}
+
+static void host_silent(void *arg, uint16_t member, uint16_t worker)
+{
+    struct worker *w = arg;
+
+    link_set_doubt(w->links, member, worker);
+}
+
+static bool host_answers(void *arg, uint16_t member, uint16_t worker)
+{
+    return link_set_answers(((struct worker *)arg)->links, member, worker);
+}
+
+static int host_load_at(void *arg, uint32_t partition, const struct position *pos,
+                        struct slice *object, uint64_t *lsn)
+{
+    struct worker *w = arg;
+    int rc = open_vnode(w, partition, false);
+
+    if (rc == 0)
+        rc = store_get_at(w->store, partition, pos, object);
+    (void)lsn;
+    return rc;
+}
+
+static int host_standing(void *arg, uint32_t partition, uint64_t *horizon_ms)
+{
+    struct worker *w = arg;
+
+    return store_standing(w->store, partition, horizon_ms);
+}
+
+static void host_late(void *arg, uint32_t partition)
+{
+    struct worker *w = arg;
+
+    store_note_late(w->store, partition);
+}
+
+/* A value that is dropped because it was deleted long ago elsewhere: people may want to look at it. */
+static void host_set_aside(void *arg, struct slice object)
+{
+    struct worker *w = arg;
+    char path[CONF_PATH + 64];
+
+    if (w->dead_fd < 0) {
+        snprintf(path, sizeof path, "%s/quarantine", w->conf.node.data_dir);
+        mkdir(path, 0700);
+        snprintf(path, sizeof path, "%s/quarantine/dead-%u", w->conf.node.data_dir, w->index);
+        w->dead_fd = open(path, O_WRONLY | O_CREAT | O_APPEND | O_CLOEXEC, 0600);
+    }
+    if (w->dead_fd < 0 || w->dead_bytes + object.len > DEAD_BYTES)
+        return;
+    if (write(w->dead_fd, object.data, object.len) == (ssize_t)object.len)
+        w->dead_bytes += object.len;
+}
+
+static int host_drop(void *arg, uint32_t partition, const struct position *pos, struct slice key,
+                     uint64_t *lsn)
+{
+    struct worker *w = arg;
+
+    return store_remove(w->store, partition, pos, key, lsn);
+}
+
+void coord_host_fill(struct worker *w, struct coord_host *out)
+{
+    *out = (struct coord_host){
+        .arg = w,
+        .send = host_send,
+        .reachable = host_reachable,
+        .load = host_load,
+        .store = host_store,
+        .has_room = host_has_room,
+        .next_dot = host_next_dot,
+        .witness_dot = host_witness_dot,
+        .hint_add = host_hint_add,
+        .load_at = host_load_at,
+        .standing = host_standing,
+        .late = host_late,
+        .drop = host_drop,
+        .set_aside = host_set_aside,
+        .reply = host_reply,
+        .count = host_count,
+        .silent = host_silent,
+        .answers = host_answers,
+        .piling = host_piling,
+    };
+}
+
+bool coord_host_whole(const struct worker *w, uint32_t partition)
+{
+    uint64_t horizon_ms;
+
+    return store_vnode_id(w->store, partition) != 0 &&
+           store_standing(w->store, partition, &horizon_ms) == STANDING_WHOLE;
+}
