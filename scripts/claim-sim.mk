@@ -1,5 +1,5 @@
 # Balance and movement of owner tables: a program of its own, because it is neither a test nor a bench.
-$(BUILD)/claim-sim: $(BUILD)/obj/tests/bench/claim-sim.o $(BUILD)/obj/tests/bench/claim-least.o $(BUILD)/obj/tests/bench/claim-search.o $(LIB)
+$(BUILD)/claim-sim: $(BUILD)/obj/tests/claim/claim-sim.o $(BUILD)/obj/tests/claim/claim-least.o $(BUILD)/obj/tests/claim/claim-search.o $(LIB)
 	$(if $(V),,@echo "  LD    $@")
 	$(Q)$(CC) $(ALL_LDFLAGS) -o $@ $^ $(LIBS)
 

@@ -1,6 +1,6 @@
 /* What a command costs on the client side of a worker, with an engine that is a map: a pipeline of 16
  * over a socket pair, and the parser alone. Prints nanoseconds of CPU per operation. */
-#include "tests/unit/fake_engine.h"
+#include "tests/unit/kit/fake_engine.h"
 
 #include "ipc/loop.h"
 #include "workers/client/conn.h"

@@ -2,7 +2,7 @@
 #ifndef CLOCKWISE_TESTS_GOSSIP_MEASURE_H
 #define CLOCKWISE_TESTS_GOSSIP_MEASURE_H
 
-#include "tests/unit/member_kit.h"
+#include "tests/unit/kit/member_kit.h"
 
 #define DEAF_APART_US (5 * SECOND)
 #define MEASURE_MOST  5000 /* samples of one kind */

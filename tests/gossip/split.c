@@ -2,7 +2,7 @@
 #include "tests/gossip/split.h"
 
 #include "core/member/member_split.h"
-#include "tests/unit/member_kit.h"
+#include "tests/unit/kit/member_kit.h"
 
 #define NODES     6
 #define SETTLE_US (30 * SECOND)

@@ -1,0 +1,798 @@
+/* A full disk: no file can grow. Writes are refused with a clear error, reads and deletes go on, a
+ * restart works, and everything resumes by itself when there is room. */
+#include "core/object/horizon.h"
+#include "tests/unit/kit/store_kit.h"
+
+#include <errno.h>
+#include <fcntl.h>
+#include <glob.h>
+#include <setjmp.h>
+#include <stdarg.h>
+#include <stdatomic.h>
+#include <sys/statvfs.h>
+#include <sys/syscall.h>
+#include <sys/uio.h>
+#include <sys/vfs.h>
+#include <sys/wait.h>
+
+#include <cmocka.h>
+
+static _Atomic bool full;
+static _Atomic bool no_commits; /* nothing can be written to the files of vnodes */
+static _Atomic long crumbs;     /* bytes that a full disk still takes */
+static _Atomic bool no_syncs;   /* they wait */
+static _Atomic bool gives_back; /* what is cut off a file is room for others */
+static _Atomic bool tells;      /* the disk says how much it still takes; of a quota it would not */
+
+static bool is_data_file(int fd)
+{
+    char name[64], path[FILE_PATH];
+    ssize_t n;
+
+    snprintf(name, sizeof name, "/proc/self/fd/%d", fd);
+    n = readlink(name, path, sizeof path);
+    return n > 9 && memcmp(path + n - 9, "/data.mdb", 9) == 0;
+}
+
+/* Bytes of a range of a file that have no place on the disk yet. What a data file is to grow into is a hole at its
+ * end. */
+static long growth_of(int fd, off_t offset, off_t end)
+{
+    off_t was = lseek(fd, 0, SEEK_CUR), hole, data;
+    long growth = 0;
+    struct stat st;
+
+    if (fstat(fd, &st) != 0)
+        return 0;
+    if (!is_data_file(fd))
+        return end > st.st_size ? (long)(end - st.st_size) : 0;
+    for (; offset < end; offset = data) {
+        hole = offset < st.st_size ? lseek(fd, offset, SEEK_HOLE) : offset;
+        data = hole < st.st_size ? lseek(fd, hole, SEEK_DATA) : end;
+        if (data < 0 || data > end)
+            data = end;
+        growth += hole < data ? (long)(data - hole) : 0;
+    }
+    lseek(fd, was, SEEK_SET);
+    return growth;
+}
+
+/* How many bytes of a write find room. Like a real disk, it takes the beginning of what does not fit
+ * as a whole. */
+static ssize_t room_for(int fd, off_t offset, size_t len)
+{
+    long growth;
+
+    if (no_commits && is_data_file(fd)) {
+        errno = ENOSPC;
+        return -1;
+    }
+    growth = full ? growth_of(fd, offset, offset + (off_t)len) : 0;
+    if (growth <= crumbs) {
+        crumbs -= growth;
+        return (ssize_t)len;
+    }
+    len -= (size_t)(growth - crumbs);
+    crumbs = 0;
+    if ((ssize_t)len > 0)
+        return (ssize_t)len;
+    errno = ENOSPC;
+    return -1;
+}
+
+int fdatasync(int fd)
+{
+    while (no_syncs)
+        usleep(1000);
+    return (int)syscall(SYS_fdatasync, fd);
+}
+
+ssize_t pwrite(int fd, const void *data, size_t len, off_t offset)
+{
+    ssize_t room = room_for(fd, offset, len);
+
+    return room < 0 ? -1 : syscall(SYS_pwrite64, fd, data, (size_t)room, offset);
+}
+
+ssize_t writev(int fd, const struct iovec *parts, int count)
+{
+    off_t offset = lseek(fd, 0, SEEK_CUR);
+    size_t len = 0;
+    ssize_t room, done = 0;
+
+    for (int i = 0; i < count; i++)
+        len += parts[i].iov_len;
+    room = room_for(fd, offset, len);
+    if (room == (ssize_t)len)
+        return syscall(SYS_writev, fd, parts, count);
+    for (int i = 0; i < count && done < room; i++) {
+        size_t left = (size_t)(room - done);
+        size_t n = parts[i].iov_len < left ? parts[i].iov_len : left;
+
+        done += syscall(SYS_write, fd, parts[i].iov_base, n);
+    }
+    return room < 0 ? -1 : done;
+}
+
+int fallocate(int fd, int mode, off_t offset, off_t len)
+{
+    struct stat st;
+    off_t growth = full && fstat(fd, &st) == 0 ? offset + len - st.st_size : 0;
+
+    if (growth > crumbs) {
+        errno = ENOSPC;
+        return -1;
+    }
+    if (growth > 0 && mode == 0)
+        crumbs -= growth;
+    return (int)syscall(SYS_fallocate, fd, mode, offset, len);
+}
+
+int truncate(const char *path, off_t size)
+{
+    struct stat st;
+
+    if (gives_back && stat(path, &st) == 0 && st.st_size > size)
+        crumbs += st.st_size - size;
+    return (int)syscall(SYS_truncate, path, size);
+}
+
+int unlink(const char *path)
+{
+    struct stat st;
+
+    if (gives_back && stat(path, &st) == 0)
+        crumbs += st.st_blocks * 512 < st.st_size ? st.st_blocks * 512 : st.st_size;
+    return (int)syscall(SYS_unlink, path);
+}
+
+int statvfs(const char *path, struct statvfs *out)
+{
+    struct statfs real;
+    int rc = (int)syscall(SYS_statfs, path, &real);
+
+    memset(out, 0, sizeof *out);
+    out->f_frsize = 512;
+    out->f_blocks = real.f_blocks;
+    out->f_bavail =
+        tells ? (fsblkcnt_t)crumbs / 512 : real.f_bavail * (fsblkcnt_t)real.f_frsize / 512;
+    return rc;
+}
+
+static int put(struct store *s, unsigned n, unsigned v, uint64_t *lsn)
+{
+    int err = kit_try_put(s, n, v, 500, 0, lsn);
+
+    if (err == 0)
+        kit_wait(s, *lsn);
+    kit_turn(s);
+    return err;
+}
+
+/* A delete: small, and allowed to use the reserve. Tried again, as clients' are, while what is being written
+ * leaves no room for it. */
+static int delete (struct store *s, unsigned n)
+{
+    uint64_t lsn;
+    int err;
+
+    while ((err = kit_delete(s, n, &lsn)) == -ERR_BUSY)
+        usleep(1000), kit_turn(s);
+    if (err == 0)
+        kit_wait(s, lsn);
+    return err;
+}
+
+static void service_goes_on_without_writes_and_resumes_by_itself(void **state)
+{
+    struct store_conf conf;
+    struct store_stats stats;
+    uint64_t lsn = 0;
+    unsigned last = 0;
+    char dir[256], reserve[FILE_PATH];
+    int err = 0;
+
+    (void)state;
+    kit_dir(dir, sizeof dir);
+    conf = kit_conf(dir);
+    conf.write_buffer_bytes = 4 << 20;
+    struct store *s = kit_open_conf(&conf);
+    for (unsigned n = 0; n < 100; n++)
+        assert_int_equal(put(s, n, 1000 + n, &lsn), 0);
+    file_path(reserve, "%s/journal/0/reserve.wal", dir);
+    while (file_size(reserve) < 64 << 10) /* it is made in the background */
+        usleep(1000);
+    usleep(500000); /* ... and synced there */
+    full = true;
+    for (last = 100; last < 20000 && err == 0; last++)
+        err = put(s, last, 1000 + last, &lsn);
+    last--;
+    assert_int_equal(err, -ERR_DISKFULL);
+    store_stats(s, &stats);
+    assert_true(stats.disk_full > 0);
+    assert_false(store_has_room(s));
+    for (unsigned n = 0; n < last; n++)
+        assert_int_equal(kit_get(s, n), 1000 + n);
+    for (unsigned n = 0; n < 20;
+         n++) { /* the reserve is for them alone, also while it is written */
+        assert_int_equal(delete (s, n), 0);
+        assert_int_equal(put(s, last, 7, &lsn), -ERR_DISKFULL);
+    }
+
+    store_close(s); /* a restart on the full disk, and one of the machine */
+    s = kit_open_conf(&conf);
+    store_close(s);
+    conf.boot_id = "another boot";
+    s = kit_open_conf(&conf);
+    store_stats(s, &stats);
+    assert_int_equal(stats.new_vnode_ids, 0); /* the end was an orderly one */
+    for (unsigned n = 20; n < last; n++)
+        assert_int_equal(kit_get(s, n), 1000 + n);
+    assert_int_equal(kit_get(s, 3), -ERR_INTERNAL); /* deleted */
+
+    full = false;
+    for (int i = 0; i < 6000 && (err = put(s, last, 7, &lsn)) != 0; i++)
+        usleep(10000);
+    assert_int_equal(err, 0);
+    assert_true(store_has_room(s));
+    kit_flush(s);
+    for (unsigned n = 20; n < last; n++)
+        assert_int_equal(kit_get(s, n), 1000 + n);
+    assert_int_equal(kit_get(s, last), 7);
+    store_close(s);
+    kit_remove(dir);
+}
+
+static void flushes_that_find_no_room_are_tried_again(void **state)
+{
+    struct store_stats stats;
+    char dir[256];
+    uint64_t lsn;
+
+    (void)state;
+    kit_dir(dir, sizeof dir);
+    struct store *s = kit_open(dir);
+    for (unsigned n = 0; n < 2000; n++)
+        assert_int_equal(kit_put_full(s, n, n, 100, 0, &lsn), 0);
+    kit_wait(s, lsn);
+    full = true;
+    crumbs = 10000; /* the first flush is cut short in the middle of a write */
+    kit_ahead_us += 10 * 3600000000ull;
+    for (int i = 0; i < 50; i++) {
+        kit_turn(s);
+        usleep(1000);
+    }
+    store_stats(s, &stats);
+    assert_true(stats.buffer_bytes > 0);
+    for (unsigned n = 0; n < 2000; n++)
+        assert_int_equal(kit_get(s, n), n);
+    full = false;
+    kit_flush(s);
+    for (unsigned n = 0; n < 2000; n++)
+        assert_int_equal(kit_get(s, n), n);
+    store_close(s);
+    kit_remove(dir);
+}
+
+/* The segment at work, the next one, and the reserve: deletes live on the last when there is no room. */
+static void wait_for_segments(const char *dir)
+{
+    char pattern[320];
+    size_t found = 0;
+
+    snprintf(pattern, sizeof pattern, "%s/journal/0/*.wal", dir);
+    for (int i = 0; i < 10000 && found < 3; i++) {
+        glob_t names;
+
+        usleep(1000);
+        found = glob(pattern, 0, NULL, &names) == 0 ? names.gl_pathc : 0;
+        globfree(&names);
+    }
+    assert_int_equal(found, 3);
+}
+
+static bool has_reserve(const char *dir)
+{
+    char path[320];
+
+    snprintf(path, sizeof path, "%s/journal/0/reserve.wal", dir);
+    return access(path, F_OK) == 0;
+}
+
+static void buffers_that_cannot_be_flushed_hold_up_no_client(void **state)
+{
+    struct store_conf conf;
+    uint64_t lsn;
+    unsigned last;
+    char dir[256];
+    int err = 0;
+
+    (void)state;
+    kit_dir(dir, sizeof dir);
+    conf = kit_conf(dir);
+    conf.write_buffer_bytes = 1 << 20;
+    conf.segment_bytes = 8 << 20; /* the journal has room for longer than the buffers */
+    struct store *s = kit_open_conf(&conf);
+    assert_int_equal(put(s, 0, 1000, &lsn), 0);
+    wait_for_segments(dir);
+    full = true;
+    for (last = 1; last < 20000; last++) /* as far as they go before a flush has failed */
+        if ((err = kit_try_put(s, last, 1000 + last, 500, 0, &lsn)) != 0)
+            break;
+    assert_int_equal(err, -ERR_BUSY);
+    /* A vnode or two may still find pages that are free in their files. */
+    while (last < 40000 && ((err = put(s, last, 1000 + last, &lsn)) == 0 || err == -ERR_BUSY)) {
+        last += err == 0;
+        usleep(err == 0 ? 0 : 1000);
+    }
+    assert_int_equal(err, -ERR_DISKFULL);
+    assert_false(store_pressure(s));
+    for (unsigned n = 0; n < 20; n++)
+        assert_int_equal(delete (s, n), 0);
+    for (unsigned n = 20; n < last; n++)
+        assert_int_equal(kit_get(s, n), 1000 + n);
+
+    store_close(s);
+    /* A replay brings back more than buffers are to hold: deletes go on for all that, unless the journal
+     * had to take its reserve before it was closed. */
+    conf.write_buffer_bytes /= 2;
+    bool reserve = has_reserve(dir);
+    s = kit_open_conf(&conf);
+    for (unsigned n = 20; n < 40; n++) {
+        assert_int_equal(delete (s, n), reserve ? 0 : -ERR_DISKFULL);
+        assert_int_equal(put(s, last, 7, &lsn), -ERR_DISKFULL);
+    }
+    for (unsigned n = 40; n < last; n++)
+        assert_int_equal(kit_get(s, n), 1000 + n);
+
+    full = false;
+    for (int i = 0; i < 6000 && (err = put(s, last, 7, &lsn)) != 0; i++)
+        usleep(10000);
+    assert_int_equal(err, 0);
+    kit_flush(s);
+    for (unsigned n = 40; n < last; n++)
+        assert_int_equal(kit_get(s, n), 1000 + n);
+    store_close(s);
+    kit_remove(dir);
+}
+
+/* Write until the disk is full, and end without a word. */
+static void fill_and_die(const struct store_conf *conf)
+{
+    uint64_t lsn;
+    int err = 0;
+    pid_t child = fork();
+
+    assert_true(child >= 0);
+    if (child == 0) {
+        struct store *s = kit_open_conf(conf);
+
+        for (unsigned n = 0; n < 100 && err == 0; n++)
+            err = put(s, n, 1000 + n, &lsn);
+        kit_flush(s);
+        full = true;
+        for (unsigned n = 100; n < 20000 && err == 0; n++)
+            err = put(s, n, 1000 + n, &lsn);
+        _exit(err == -ERR_DISKFULL ? 0 : 1);
+    }
+    int status;
+    assert_int_equal(waitpid(child, &status, 0), child);
+    assert_int_equal(status, 0);
+}
+
+static void a_power_cut_with_a_full_disk_leaves_what_can_be_read(void **state)
+{
+    struct store_conf conf;
+    struct store_stats stats;
+    uint64_t before[1 << KIT_Q], id, lsn;
+    char dir[256];
+    int err = 0;
+
+    (void)state;
+    kit_dir(dir, sizeof dir);
+    conf = kit_conf(dir);
+    fill_and_die(&conf);
+    conf.boot_id = "another boot";
+    full = true;
+    no_commits = true; /* not even pages that are free in the files */
+    for (int again = 0; again < 2; again++) {
+        struct store *s = kit_open_conf(&conf);
+
+        for (unsigned n = 0; n < 100; n++)
+            assert_int_equal(kit_get(s, n), 1000 + n);
+        assert_int_equal(put(s, 0, 7, &lsn), -ERR_DISKFULL);
+        for (uint32_t p = 0; p < 1u << KIT_Q; p++)
+            before[p] = store_vnode_id(s, p);
+        store_close(s);
+    }
+    full = no_commits = false;
+    struct store *s = kit_open_conf(&conf);
+    for (unsigned n = 0; n < 100; n++)
+        assert_int_equal(kit_get(s, n), 1000 + n);
+    store_stats(s, &stats);
+    assert_int_equal(stats.new_vnode_ids, 1 << KIT_Q); /* it was not forgotten that they are due */
+    for (uint32_t p = 0; p < 1u << KIT_Q; p++) {
+        assert_int_equal(store_vnode_open(s, p, false, &id), 0);
+        assert_true(id != before[p]);
+    }
+    assert_int_equal(put(s, 0, 7, &lsn), 0);
+    store_close(s);
+    s = kit_open_conf(&conf);
+    store_stats(s, &stats);
+    assert_int_equal(stats.new_vnode_ids, 0);
+    store_close(s);
+
+    fill_and_die(&conf); /* there is room again while it runs */
+    conf.boot_id = "a third boot";
+    full = no_commits = true;
+    s = kit_open_conf(&conf);
+    full = no_commits = false;
+    for (int i = 0; i < 6000 && (err = put(s, 0, 8, &lsn)) != 0; i++)
+        usleep(10000);
+    assert_int_equal(err, 0);
+    assert_int_equal(kit_get(s, 0), 8);
+    store_close(s);
+    kit_remove(dir);
+}
+
+/* As a child does that is killed while the journal is in its reserve. */
+static void delete_and_die(const struct store_conf *conf)
+{
+    struct store *s = kit_open_conf(conf);
+    uint64_t lsn;
+    int err = 0;
+
+    for (unsigned n = 0; n < 100 && err == 0; n++)
+        err = put(s, n, 1000 + n, &lsn);
+    wait_for_segments(conf->data_dir);
+    full = true;
+    for (unsigned n = 100; n < 20000 && err == 0; n++)
+        err = put(s, n, 1000 + n, &lsn);
+    for (unsigned n = 0; n < 20 && err == -ERR_DISKFULL; n++)
+        err = delete (s, n) == 0 ? -ERR_DISKFULL : -ERR_INTERNAL;
+    _exit(err != -ERR_DISKFULL ? 1 : has_reserve(conf->data_dir) ? 2 : 0);
+}
+
+/* In a folder of its own. Where a segment has become free already, there is a reserve again: once more. */
+static void die_with_the_reserve_in_use(char *dir, size_t size, struct store_conf *conf)
+{
+    int status = 2 << 8;
+
+    for (int i = 0; i < 50 && status == 2 << 8; i++) {
+        if (i > 0)
+            kit_remove(dir);
+        kit_dir(dir, size);
+        *conf = kit_conf(dir);
+        conf->segment_bytes = 1 << 20;
+        pid_t child = fork();
+        assert_true(child >= 0);
+        if (child == 0)
+            delete_and_die(conf);
+        assert_int_equal(waitpid(child, &status, 0), child);
+    }
+    assert_int_equal(status, 0);
+}
+
+static void deletes_go_on_after_a_death_with_the_reserve_in_use(void **state)
+{
+    struct store_conf conf;
+    char dir[256];
+    uint64_t lsn;
+    int err = -1;
+
+    (void)state;
+    die_with_the_reserve_in_use(dir, sizeof dir, &conf);
+    full = gives_back = true;
+    crumbs = 0;
+    for (unsigned n = 20; n < 60; n += 20) { /* it may happen again */
+        struct store *s = kit_open_conf(&conf);
+
+        assert_int_equal(put(s, 0, 7, &lsn), -ERR_DISKFULL);
+        for (unsigned i = 0; i < 20; i++)
+            assert_int_equal(delete (s, n + i), 0);
+        assert_int_equal(put(s, 0, 7, &lsn), -ERR_DISKFULL);
+        store_close(s);
+    }
+    full = gives_back = false;
+    struct store *s = kit_open_conf(&conf);
+    for (unsigned n = 0; n < 100; n++)
+        assert_int_equal(kit_get(s, n), n < 60 ? -ERR_INTERNAL : 1000 + (int)n);
+    for (int i = 0; i < 6000 && (err = put(s, 0, 7, &lsn)) != 0; i++)
+        usleep(10000);
+    assert_int_equal(err, 0);
+    store_close(s);
+    kit_remove(dir);
+}
+
+/* Write one key after the other until the disk is full; what the next one would be. */
+static unsigned fill_up(struct store *s, unsigned next)
+{
+    uint64_t lsn;
+    int err = 0;
+
+    for (unsigned end = next + 20000; next < end && err != -ERR_DISKFULL; next += err == 0) {
+        err = kit_try_put(s, next, 1000 + next, 3000, 0, &lsn);
+        store_kick(s);
+        kit_turn(s);
+    }
+    assert_int_equal(err, -ERR_DISKFULL);
+    return next;
+}
+
+/* Write when there is room. */
+static void put_patiently(struct store *s, unsigned n)
+{
+    uint64_t lsn;
+    int err = -1;
+
+    for (int i = 0; i < 30000 && (err = put(s, n, 1000 + n, &lsn)) != 0; i++)
+        usleep(1000);
+    assert_int_equal(err, 0);
+}
+
+static void delete_all(struct store *s, unsigned from, unsigned end)
+{
+    for (unsigned n = from, tries = 0; n < end;) {
+        int err = delete (s, n);
+
+        n += err == 0;
+        assert_true(err == 0 || tries++ < 30000);
+        if (err != 0)
+            usleep(1000), kit_turn(s);
+    }
+}
+
+/* The journal notices that there is no room when it begins the next segment. What was taken until then is no more than
+ * there was room for. */
+static void the_reserve_is_for_deletes_however_slow_the_disk_is(void **state)
+{
+    struct store_conf conf;
+    uint64_t lsn = 0;
+    unsigned last = 0;
+    char dir[256];
+    int err = -1;
+
+    (void)state;
+    kit_dir(dir, sizeof dir);
+    conf = kit_conf(dir);
+    conf.segment_bytes = 1 << 20;
+    struct store *s = kit_open_conf(&conf);
+    assert_int_equal(put(s, last++, 1000, &lsn), 0);
+    wait_for_segments(dir);
+    usleep(100000); /* it has its blocks */
+    full = no_syncs = true;
+    crumbs = 0;
+    for (unsigned tries = 0; tries < 2000; tries++) {
+        last += kit_try_put(s, last, 1000 + last, 3000, 0, &lsn) == 0;
+        store_kick(s);
+    }
+    no_syncs = false;
+    kit_wait(s, lsn);
+    assert_true(last > 600);
+    assert_true(has_reserve(dir));
+    for (int i = 0; i < 10000 && (err = delete (s, 0)) != 0; i++)
+        usleep(1000); /* it may not have been quite ready */
+    assert_int_equal(err, 0);
+    full = false;
+    store_close(s);
+    kit_remove(dir);
+}
+
+/* Nobody frees more than a little on this disk. */
+static void deletes_make_room_for_other_writes(void **state)
+{
+    struct store_conf conf;
+    uint64_t lsn;
+    unsigned last = 0;
+    char dir[256];
+    int err = 0;
+
+    (void)state;
+    kit_dir(dir, sizeof dir);
+    conf = kit_conf(dir);
+    conf.write_buffer_bytes = 2 << 20;
+    conf.segment_bytes = 1 << 20;
+    struct store *s = kit_open_conf(&conf);
+    assert_int_equal(put(s, last++, 1000, &lsn), 0);
+    wait_for_segments(dir);
+    full = gives_back = true;
+    crumbs = 3 << 20;
+    last = fill_up(s, last);
+    crumbs += 256 << 10;
+    delete_all(s, 0, last - 10);
+    for (int i = 0; i < 30000 && (err = put(s, last, 7, &lsn)) != 0; i++)
+        usleep(1000);
+    assert_int_equal(err, 0);
+    for (unsigned n = last - 10; n < last; n++)
+        assert_int_equal(kit_get(s, n), 1000 + n);
+    assert_int_equal(kit_get(s, 0), -ERR_INTERNAL);
+    full = gives_back = false;
+    store_close(s);
+    kit_remove(dir);
+}
+
+/* No vnode can be written back at all: what is left of its buffers is small, and the journal goes on with that. */
+static void buffers_that_find_no_room_do_not_hold_up_the_journal(void **state)
+{
+    struct store_conf conf;
+    unsigned from = 1, last;
+    char dir[256];
+    uint64_t lsn;
+
+    (void)state;
+    kit_dir(dir, sizeof dir);
+    conf = kit_conf(dir);
+    conf.write_buffer_bytes = 2 << 20;
+    conf.segment_bytes = 1 << 20;
+    struct store *s = kit_open_conf(&conf);
+    assert_int_equal(put(s, 0, 1000, &lsn), 0);
+    wait_for_segments(dir);
+    kit_flush(s); /* nothing is being written when the disk becomes full */
+    full = gives_back = no_commits = true;
+    crumbs = 64 << 10; /* for small files: what they replace is no room for others here */
+    last = fill_up(s, from);
+    for (int round = 0; round < 2; round++) {
+        delete_all(s, from, last - 1);
+        from = last;
+        put_patiently(s, last);
+        last = fill_up(s, last + 1);
+    }
+    store_close(s);
+    s = kit_open_conf(&conf);
+    assert_int_equal(kit_get(s, 0), 1000);
+    assert_int_equal(kit_get(s, 1), -ERR_INTERNAL); /* deleted */
+    assert_int_equal(kit_get(s, from), 1000 + from);
+    full = gives_back = no_commits = false;
+    store_close(s);
+    kit_remove(dir);
+}
+
+/* The journal lets go of a segment when all that is in it has been written to the files of vnodes. What finds no
+ * room there would keep its room for ever, however much is deleted. */
+static void what_is_taken_can_be_written_back(void **state)
+{
+    struct store_conf conf;
+    struct store_stats stats;
+    unsigned last = 0;
+    char dir[256];
+
+    (void)state;
+    kit_dir(dir, sizeof dir);
+    conf = kit_conf(dir);
+    conf.write_buffer_bytes = 16 << 20;
+    conf.segment_bytes = 1 << 20;
+    struct store *s = kit_open_conf(&conf);
+    put_patiently(s, last++);
+    wait_for_segments(dir);
+    full = gives_back = tells = true;
+    crumbs = 24 << 20;
+    while (
+        last <=
+        1500) { /* of 3 KB each; what is refused now may have room when others are written back */
+        last = fill_up(s, last);
+        kit_flush(s);
+    }
+    delete_all(s, 0, last / 4 * 3);
+    for (unsigned n = 0; n < last / 4; n++)
+        put_patiently(s, n);
+    kit_flush(s);
+    for (unsigned n = 0; n < last; n++)
+        assert_int_equal(kit_get(s, n),
+                         n < last / 4 || n >= last / 4 * 3 ? 1000 + (int)n : -ERR_INTERNAL);
+    store_stats(s, &stats);
+    assert_int_equal(stats.buffer_bytes, 0);
+    full = gives_back = tells = false;
+    store_close(s);
+    kit_remove(dir);
+}
+
+/* Not even in the reserve: it waits until there is room, and who deletes meanwhile is told so. */
+static void a_record_that_fits_nowhere_keeps_nobody_waiting(void **state)
+{
+    char dir[256];
+    uint64_t lsn, deleted;
+    int err = -ERR_BUSY;
+
+    (void)state;
+    kit_dir(dir, sizeof dir);
+    struct store *s = kit_open(dir);
+    assert_int_equal(put(s, 0, 1000, &lsn), 0);
+    wait_for_segments(dir);
+    full = true;
+    crumbs = 0;
+    assert_int_equal(kit_try_put(s, 1, 1001, 1 << 20, 0, &lsn), 0);
+    store_kick(s);
+    for (int i = 0; i < 5000 && kit_try_put(s, 2, 1002, 100, 0, &lsn) != -ERR_DISKFULL; i++)
+        usleep(1000); /* until the journal has noticed */
+    for (int i = 0; i < 5000 && (err = kit_delete(s, 0, &deleted)) == -ERR_BUSY; i++) {
+        usleep(1000);
+        kit_turn(s);
+    }
+    assert_int_equal(err, -ERR_DISKFULL);
+    assert_int_equal(kit_get(s, 0), 1000);
+    full = false;
+    kit_wait(s, lsn);
+    assert_int_equal(delete (s, 0), 0);
+    assert_int_equal(kit_get(s, 1), 1001);
+    store_close(s);
+    kit_remove(dir);
+}
+
+/* Something else of it has just found no room. */
+static void a_vnode_that_is_dropped_makes_room_at_once(void **state)
+{
+    char dir[256], pattern[FILE_PATH];
+    glob_t left = {0};
+
+    (void)state;
+    kit_dir(dir, sizeof dir);
+    struct store *s = kit_open(dir);
+    no_commits = true;
+    assert_int_equal(store_set_standing(s, 1, store_vnode_id(s, 1), STANDING_AWAY), 0);
+    assert_int_equal(store_vnode_drop(s, 1), 0);
+    file_path(pattern, "%s/vnodes/1*", dir);
+    for (int i = 0; i < 5000 && glob(pattern, 0, NULL, &left) == 0; i++) {
+        globfree(&left);
+        usleep(1000);
+        kit_turn(s);
+    }
+    assert_int_equal(glob(pattern, 0, NULL, &left), GLOB_NOMATCH);
+    no_commits = false;
+    store_close(s);
+    kit_remove(dir);
+}
+
+/* With nearly all writes in one vnode, that is the next one to be written back, too. */
+static void all_journals_are_replayed_when_there_is_room_again(void **state)
+{
+    struct store_conf conf;
+    uint64_t records, lsn;
+    char dir[256];
+    int status;
+
+    (void)state;
+    kit_dir(dir, sizeof dir);
+    conf = kit_conf(dir);
+    pid_t child = fork();
+    assert_true(child >= 0);
+    if (child == 0) {
+        struct store *s = kit_open_conf(&conf);
+        int err = 0;
+
+        for (unsigned v = 1; v <= 500 && err == 0; v++)
+            err = put(s, 0, v, &lsn);
+        _exit(err != 0);
+    }
+    assert_int_equal(waitpid(child, &status, 0), child);
+    assert_int_equal(status, 0);
+    conf.write_buffer_bytes = 16 << 10; /* it has to be written back on the way */
+    no_commits = true;
+    assert_int_equal(store_recover_all(&conf, &records), -ERR_DISKFULL);
+    no_commits = false;
+    assert_int_equal(store_recover_all(&conf, &records), 0);
+    struct store *s = kit_open_conf(&conf);
+    assert_int_equal(kit_get(s, 0), 500);
+    store_close(s);
+    kit_remove(dir);
+}
+
+int main(void)
+{
+    const struct CMUnitTest tests[] = {
+        cmocka_unit_test(service_goes_on_without_writes_and_resumes_by_itself),
+        cmocka_unit_test(flushes_that_find_no_room_are_tried_again),
+        cmocka_unit_test(buffers_that_cannot_be_flushed_hold_up_no_client),
+        cmocka_unit_test(a_power_cut_with_a_full_disk_leaves_what_can_be_read),
+        cmocka_unit_test(deletes_go_on_after_a_death_with_the_reserve_in_use),
+        cmocka_unit_test(the_reserve_is_for_deletes_however_slow_the_disk_is),
+        cmocka_unit_test(deletes_make_room_for_other_writes),
+        cmocka_unit_test(buffers_that_find_no_room_do_not_hold_up_the_journal),
+        cmocka_unit_test(what_is_taken_can_be_written_back),
+        cmocka_unit_test(a_record_that_fits_nowhere_keeps_nobody_waiting),
+        cmocka_unit_test(a_vnode_that_is_dropped_makes_room_at_once),
+        cmocka_unit_test(all_journals_are_replayed_when_there_is_room_again),
+    };
+
+    return cmocka_run_group_tests_name("a full disk refuses writes and loses nothing", tests, NULL,
+                                       NULL);
+}
