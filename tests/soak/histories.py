@@ -2,7 +2,7 @@
 
 A write takes effect at some moment between its beginning and its answer; one that was refused, or not answered at all,
 at any moment after its beginning, or never: it stays in doubt. All rules here follow from that and from
-docs/commands.md. Nothing here knows a cluster; tests/integration/soak_histories.py is the test of it.
+docs/commands.md. Nothing here knows a cluster; tests/integration/replication/soak_histories.py is the test of it.
 """
 import zlib
 

@@ -1,4 +1,4 @@
-"""The nodes of a run: a cluster of tests/integration/lib.py whose nodes are started without waiting for them, and are
+"""The nodes of a run: a cluster of tests/integration/lib/lib.py whose nodes are started without waiting for them, and are
 in network namespaces of their own where they are to be cut off from each other."""
 import contextlib
 import json

@@ -9,7 +9,7 @@ CLOCKWISE_RELEASE names the release's source tree, with its programs in build/.
 import os
 import sys
 
-sys.path.append(os.path.join(os.path.dirname(os.path.abspath(__file__)), "..", "integration"))
+sys.path.append(os.path.join(os.path.dirname(os.path.abspath(__file__)), "..", "integration/lib"))
 
 from dataset import Dataset
 from lib import case, equal, eventually, finish

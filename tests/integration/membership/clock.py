@@ -25,7 +25,7 @@ class Clocks(Cluster):
             f"cluster.partitions={PARTITIONS}", "limits.repair_interval=1s", "storage.flush_age=500ms",
             *how.pop("options", ())), **how)
         library, self.wrong_by = os.path.join(self.dir, "wrong_clock.so"), os.path.join(self.dir, "wrong_by")
-        subprocess.run(["cc", "-shared", "-fPIC", "-o", library, os.path.join(HERE, "dummy", "wrong_clock.c")], check=True)
+        subprocess.run(["cc", "-shared", "-fPIC", "-o", library, os.path.join(HERE, "..", "dummy", "wrong_clock.c")], check=True)
         self.set_clock(0)
         self.run("stop", 2)
         os.environ.update(LD_PRELOAD=library, WRONG_CLOCK=self.wrong_by)

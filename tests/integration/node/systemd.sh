@@ -3,7 +3,7 @@
 # so that nothing is fetched and nothing of this machine is changed. Exits 77 with a reason where that is
 # impossible. CLOCKWISE_PROGRAMS names a folder of stand-ins for the children (to test this script).
 set -u
-cd "$(dirname "$0")/../.." || exit 1
+cd "$(dirname "$0")/../../.." || exit 1
 build=${CLOCKWISE_BUILD:-build}
 
 give_up() {

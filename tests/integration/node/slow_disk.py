@@ -20,7 +20,7 @@ if shutil.which("cc") is None or "address" in BUILD:
 notes_dir = tempfile.mkdtemp(prefix="cw-")
 atexit.register(shutil.rmtree, notes_dir, ignore_errors=True)
 NOTES, LIBRARY = os.path.join(notes_dir, "notes"), os.path.join(notes_dir, "slow_disk.so")
-subprocess.run(["cc", "-shared", "-fPIC", "-o", LIBRARY, os.path.join(HERE, "dummy", "slow_disk.c")], check=True)
+subprocess.run(["cc", "-shared", "-fPIC", "-o", LIBRARY, os.path.join(HERE, "..", "dummy", "slow_disk.c")], check=True)
 DELAY = os.path.join(notes_dir, "delay")
 os.environ.update(LD_PRELOAD=LIBRARY, SYNC_NOTES=NOTES, SYNC_DELAY=DELAY)
 cluster = Cluster(nodes=3, workers=1, spare=1, options=[

@@ -15,7 +15,7 @@ import tempfile
 import time
 import traceback
 
-ROOT = os.path.dirname(os.path.dirname(os.path.dirname(os.path.abspath(__file__))))
+ROOT = os.path.normpath(os.path.join(os.path.dirname(os.path.realpath(__file__)), "..", "..", ".."))
 BUILD = os.environ.get("CLOCKWISE_BUILD", os.path.join(ROOT, "build"))
 PATIENCE_S = 60
 PATIENT = "cluster.request_timeout=10s"  # a machine that is busy with other tests may stand still for seconds

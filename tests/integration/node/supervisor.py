@@ -28,7 +28,7 @@ class Node:
         for program in ("worker", "gossipd", "antientropyd"):
             link = os.path.join(self.programs, f"clockwise-{program}")
             if not os.path.islink(link):
-                os.symlink(os.path.join(HERE, "dummy", "child"), link)
+                os.symlink(os.path.join(HERE, "..", "dummy", "child"), link)
         self.port = port or free_base(1) + 100
         self.workers = workers
         self.env = dict(os.environ, CLOCKWISE_PROGRAMS=self.programs, CLOCKWISE_DUMMY=self.dummy, **(env or {}))

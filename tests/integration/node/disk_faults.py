@@ -22,7 +22,8 @@ if shutil.which("cc") is None or "address" in BUILD:
 faults = tempfile.mkdtemp(prefix="cw-")
 atexit.register(shutil.rmtree, faults, ignore_errors=True)
 LIBRARY = os.path.join(faults, "failing_disk.so")
-subprocess.run(["cc", "-shared", "-fPIC", "-o", LIBRARY, os.path.join(HERE, "dummy", "failing_disk.c")], check=True)
+subprocess.run(["cc", "-shared", "-fPIC", "-o", LIBRARY, os.path.join(HERE, "..", "dummy", "failing_disk.c")],
+               check=True)
 FULL, SYNC = os.path.join(faults, "full"), os.path.join(faults, "sync")
 
 
