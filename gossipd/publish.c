@@ -77,8 +77,8 @@ static void say_status(struct gossipd *g)
     uint64_t alive = counter_get(g->counters, CTR_gossip_members_alive);
 
     if (g->members.ring.epoch == 0)
-        child_status(&g->child, "waiting for seeds: %u of %u have answered", g->members.count,
-                     g->conf.cluster.seeds.count);
+        child_status(&g->child, "waiting for seeds: %u configured, %u other nodes found",
+                     g->conf.cluster.seeds.count, g->members.count - 1u);
     else
         child_status(&g->child, "ring epoch %llu: %llu of %llu members alive",
                      (unsigned long long)g->members.ring.epoch, (unsigned long long)alive,

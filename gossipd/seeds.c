@@ -452,7 +452,7 @@ void seeds_warnings(struct gossipd *g, warning_fn *each, void *arg)
         if (obstacle != NULL)
             snprintf(text, sizeof text,
                      "seed %s %s. This node can join a cluster but cannot bootstrap one: "
-                     "list each founding node once, under its own name",
+                     "list each seed once, under its own name",
                      place, obstacle);
         else if (is_overdue(s, seed, clock_mono_us()) && explain(s, i, cause, sizeof cause))
             snprintf(text, sizeof text, "seed %s does not answer: %s", place, cause);
