@@ -197,7 +197,8 @@ static void check_restarted_coordinator(struct sim *s, unsigned key)
 static void check_first_reply_is_final(struct sim *s, unsigned key)
 {
     struct command del[2] = {{.kind = COMMAND_DEL}, {.kind = COMMAND_DEL}};
-    struct command get = {.kind = COMMAND_GET};
+    /* With a primary down, a plain GET may be answered by a stale primary and a fallback. */
+    struct command get = {.kind = COMMAND_GETDEL};
     unsigned first = command_replica(s, key, 0);
 
     command_reset_key(s, key, (struct key_state){OLD, 0});
