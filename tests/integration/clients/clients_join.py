@@ -6,6 +6,7 @@ import logging
 import subprocess
 import sys
 import threading
+import time
 
 from lib_npm import LIBRARIES, install, start, usable
 from lib import Cluster, case, equal, eventually, finish, skip
@@ -20,11 +21,16 @@ logging.disable(logging.CRITICAL)  # the library writes a trace for each MOVED
 KEYS = 3000
 WANTED = {b"key:%d" % i for i in range(KEYS)}
 cluster = Cluster(nodes=3, workers=2, spare=2, options=[
-    "storage.flush_age=200ms", "limits.repair_interval=2s", "limits.surplus_after=1s"])
+    "partitions=64", "storage.flush_age=200ms", "limits.repair_interval=2s", "limits.surplus_after=1s"])
 
 
 def changing():
     return any(cluster.admin(k, "status")["changing"] for k in (1, 2, 3))
+
+
+def is_complete():
+    time.sleep(0.2)  # status asks every member, and streaming gets only the CPU that is left over
+    return not changing()
 
 
 def join():
@@ -108,7 +114,7 @@ def scans_tell_of_every_key_while_partitions_move():
         while changing() and cursor != b"0":
             cursor, keys = r("SCAN", cursor, "COUNT", "30")
             found.update(keys)
-        eventually("the change is complete", lambda: not changing(), 120)
+        eventually("the change is complete", is_complete, 120)
         while cursor != b"0":
             cursor, keys = r("SCAN", cursor, "COUNT", "30")
             found.update(keys)
@@ -134,7 +140,7 @@ def cluster_clients_do_not_notice_that_a_node_joins():
         for name, child in children.items():
             equal(child.stdout.readline().strip(), "going", name)
         commit()
-        eventually("the change is complete", lambda: not changing(), 300)
+        eventually("the change is complete", is_complete, 300)
         for name, child in children.items():
             out, err = child.communicate("", timeout=60)
             equal(child.returncode, 0, err[-500:])
