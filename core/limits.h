@@ -87,6 +87,11 @@
 #define LIMIT_ACL_TEXT      (4u << 20) /* bytes of all users as text */
 #define LIMIT_ACL_LOG       1000       /* refusals remembered by one worker */
 
+/* Raft, per group. */
+#define LIMIT_RAFT_MEMBERS   (2 * LIMIT_REPLICAS) /* voters and learners, while a group moves */
+#define LIMIT_RAFT_ENTRY     LIMIT_OBJECT         /* bytes of data in one log entry */
+#define LIMIT_RAFT_IN_FLIGHT 64 /* unacknowledged messages with entries, per follower */
+
 /* Work in flight, per worker. */
 #define LIMIT_REQUESTS 16384 /* coordinated requests */
 /* Requests of a worker's own clients. Much less than what it coordinates, because siblings and other

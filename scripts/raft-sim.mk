@@ -1,0 +1,16 @@
+# build/raft-sim: core/raft alone, in virtual time, with injected bugs compiled in.
+RAFT_SRC := $(call folder,core/raft tests/raft)
+RAFT_OBJ := $(patsubst %.c,$(BUILD)/obj-raft/%.o,$(RAFT_SRC)) $(call objects,$(call folder,base))
+
+$(BUILD)/obj-raft/%.o: %.c | check-headers
+	@mkdir -p $(@D)
+	$(if $(V),,@echo "  CC    $< (raft-sim)")
+	$(Q)$(CC) $(ALL_CPPFLAGS) $(ALL_CFLAGS) -DCLOCKWISE_PLANTED_BUGS -MMD -MP -c -o $@ $<
+
+$(BUILD)/raft-sim: $(RAFT_OBJ)
+	$(if $(V),,@echo "  LD    $@")
+	$(Q)$(CC) $(ALL_LDFLAGS) -o $@ $^ $(LIBS)
+
+extra: $(BUILD)/raft-sim
+
+-include $(RAFT_OBJ:.o=.d)

@@ -1,0 +1,186 @@
+/* The callbacks of core/raft/raft_host.h on a simulated node. A snapshot has one row in each piece,
+ * read when the piece is first asked for, so its pieces show different moments. */
+#include "tests/raft/sim.h"
+
+#include "base/varint.h"
+
+static void host_send(void *context, const struct node_id *to, const struct raft_msg *m)
+{
+    struct node *n = context;
+
+    world.messages++;
+    check_send(n, m);
+    net_send(EVENT_MESSAGE, n->number, node_of(to)->number, m);
+    if (m->kind == RAFT_MSG_VOTE_DONE && !m->u.VOTE_DONE.pre && chance(30))
+        fault_aim(n);
+}
+
+static void host_save_vote(void *context, const struct raft_vote *vote)
+{
+    struct node *n = context;
+
+    disk_write(&n->disk, &(struct write){WRITE_VOTE, .vote = *vote});
+}
+
+static int host_append(void *context, const struct raft_entry *entry)
+{
+    struct node *n = context;
+    struct record record = {.term = entry->term, .time_ms = entry->time_ms, .kind = entry->kind};
+
+    if (world.now_ms < n->disk.full_until_ms)
+        return -ERR_DISKFULL;
+    if (entry->kind == RAFT_ENTRY_DATA) {
+        record.row = entry->data.data[0];
+        record.value = load_le64(entry->data.data + 1);
+        record.len = (uint8_t)entry->data.len;
+    } else if (entry->kind == RAFT_ENTRY_CONFIG) {
+        ASSERT(world.config_count < CONFIGS_MAX);
+        record.value = world.config_count++;
+        ASSERT(raft_config_decode(entry->data, &world.configs[record.value]) == 0);
+    }
+    disk_write(&n->disk, &(struct write){WRITE_APPEND, .index = entry->index, .record = record});
+    if (!n->recovering)
+        check_append(n, entry->index);
+    return 0;
+}
+
+static void host_truncate(void *context, uint64_t from)
+{
+    struct node *n = context;
+
+    trace("node %d truncates from %lu", n->number, from);
+    world.totals.truncations++;
+    disk_write(&n->disk, &(struct write){WRITE_TRUNCATE, .index = from});
+}
+
+static void host_compact(void *context, const struct raft_base *base)
+{
+    struct node *n = context;
+
+    disk_write(&n->disk, &(struct write){WRITE_COMPACT, .base = *base});
+}
+
+static uint64_t host_term_at(void *context, uint64_t index)
+{
+    struct node *n = context;
+
+    ASSERT(index > n->disk.cached.base.point.index);
+    return image_term(&n->disk.cached, index);
+}
+
+struct raft_entry host_entry(struct node *n, uint64_t index)
+{
+    const struct record *record = &n->disk.cached.log[index];
+    size_t len = record->len;
+
+    ASSERT(index > n->disk.cached.base.point.index && index <= n->disk.cached.last);
+    if (record->kind == RAFT_ENTRY_CONFIG) {
+        len = raft_config_encode(&world.configs[record->value], n->entry_bytes);
+    } else {
+        memset(n->entry_bytes, 0, DATA_MAX);
+        n->entry_bytes[0] = record->row;
+        store_le64(n->entry_bytes + 1, record->value);
+    }
+    return (struct raft_entry){index, record->term, record->time_ms, record->kind,
+                               slice_of(n->entry_bytes, len)};
+}
+
+static bool must_wait(void)
+{
+    return world.chaos && chance(world.profile.cold_reads);
+}
+
+static int host_entry_at(void *context, uint64_t index, struct raft_entry *out)
+{
+    if (must_wait())
+        return -ERR_AGAIN;
+    *out = host_entry(context, index);
+    return 0;
+}
+
+static int host_snapshot_open(void *context, const struct node_id *to, uint64_t least,
+                              struct raft_point *start)
+{
+    struct node *n = context;
+    struct outgoing_snapshot *s = &n->snapshots[node_of(to)->number];
+    const struct raft_point *flushed = &n->disk.cached.state.applied;
+
+    ASSERT(!s->open && !n->state.damaged);
+    if (must_wait())
+        return -ERR_AGAIN;
+    *s = (struct outgoing_snapshot){.open = true};
+    *start = flushed->index >= least ? *flushed : n->state.applied;
+    return 0;
+}
+
+static int host_snapshot_read(void *context, const struct node_id *to, uint64_t piece,
+                              struct slice *data, bool *last)
+{
+    struct node *n = context;
+    struct outgoing_snapshot *s = &n->snapshots[node_of(to)->number];
+
+    ASSERT(s->open && piece < ROWS && (piece == s->pieces || piece + 1 == s->pieces));
+    if (must_wait())
+        return chance(5) ? -ERR_IO : -ERR_AGAIN;
+    if (piece == s->pieces)
+        s->value = n->state.rows[s->pieces++];
+    *data = slice_of(&s->value, sizeof s->value);
+    *last = piece == ROWS - 1;
+    return 0;
+}
+
+static void host_snapshot_close(void *context, const struct node_id *to)
+{
+    struct outgoing_snapshot *s = &((struct node *)context)->snapshots[node_of(to)->number];
+
+    ASSERT(s->open);
+    s->open = false;
+}
+
+static int host_snapshot_write(void *context, uint64_t piece, struct slice data)
+{
+    struct node *n = context;
+
+    ASSERT(piece < ROWS && data.len == sizeof *n->staged);
+    if (world.now_ms < n->disk.full_until_ms)
+        return -ERR_DISKFULL;
+    if (piece == 0) {
+        memset(n->staged, 0xee, sizeof n->staged);
+        fault_aim(n);
+    }
+    memcpy(&n->staged[piece], data.data, data.len);
+    return 0;
+}
+
+static void host_install(void *context, const struct raft_base *base, uint64_t complete,
+                         bool keep_log)
+{
+    struct node *n = context;
+
+    trace("node %d installs a snapshot of %lu to %lu, keep_log %d", n->number, base->point.index,
+          complete, keep_log);
+    world.totals.snapshots++;
+    n->state = (struct state){.applied = base->point, .complete = complete};
+    memcpy(n->state.rows, n->staged, sizeof n->staged);
+    disk_write(&n->disk, &(struct write){WRITE_INSTALL, .keep_log = keep_log, .state = n->state,
+                                         .base = *base});
+}
+
+struct raft_host host_of(struct node *n)
+{
+    return (struct raft_host){
+        .context = n,
+        .send = host_send,
+        .save_vote = host_save_vote,
+        .append = host_append,
+        .truncate = host_truncate,
+        .compact = host_compact,
+        .term_at = host_term_at,
+        .entry_at = host_entry_at,
+        .snapshot_open = host_snapshot_open,
+        .snapshot_read = host_snapshot_read,
+        .snapshot_close = host_snapshot_close,
+        .snapshot_write = host_snapshot_write,
+        .install = host_install,
+    };
+}

@@ -1,0 +1,117 @@
+/* build/raft-sim: the command line. */
+#include "tests/raft/sim.h"
+
+#include <getopt.h>
+#include <stdio.h>
+#include <stdlib.h>
+
+int sim_bug;
+
+static const char usage[] =
+    "usage: raft-sim [OPTION]...\n"
+    "Run one Raft group under random faults in virtual time, and check safety and progress.\n"
+    "\n"
+    "  --seeds A-B   the seeds to run, or a single one (default 1-200)\n"
+    "  --trace       print the events of each run\n"
+    "  --bug NAME    inject a bug from core/planted_raft.def, and stop at the first failure\n"
+    "  --list-bugs   print the bugs' names and descriptions\n"
+    "\n"
+    "Exit status: 0 if all runs pass, 1 if one fails, 2 for a wrong command line.\n";
+
+#define PREFIX_LEN (sizeof "RAFT_" - 1)
+
+static const struct {
+    const char *name, *text;
+    int bug;
+} bugs[] = {
+#define X(name, text) {&#name[PREFIX_LEN], text, BUG_##name},
+#include "core/planted_raft.def"
+#undef X
+};
+
+#define BUGS (sizeof bugs / sizeof *bugs)
+
+static bool parse_seeds(const char *text, uint64_t *first, uint64_t *last)
+{
+    char *end;
+
+    *first = *last = strtoull(text, &end, 10);
+    if (end != text && *end == '-')
+        *last = strtoull(end + 1, &end, 10);
+    return *text >= '0' && *text <= '9' && *end == 0 && *first <= *last && *last < UINT64_MAX;
+}
+
+static bool choose_bug(const char *name)
+{
+    for (size_t i = 0; i < BUGS; i++)
+        if (strcmp(bugs[i].name, name) == 0)
+            sim_bug = bugs[i].bug;
+    return sim_bug != BUG_NONE;
+}
+
+static int run_seeds(uint64_t first, uint64_t last, const char *bug, bool tracing)
+{
+    static char command[128];
+    uint64_t passed = 0, failed = 0, hash = 0;
+
+    check_set_panic(-1, command);
+    for (uint64_t seed = first; seed <= last && !(failed > 0 && bug != NULL); seed++) {
+        snprintf(command, sizeof command, "raft-sim --seeds %lu%s%s --trace", seed,
+                 bug ? " --bug " : "", bug ? bug : "");
+        if (run_seed(seed, tracing)) {
+            passed++;
+        } else {
+            failed++;
+            printf("FAILED seed %lu: %s\n  replay: %s\n", seed, world.failure, command);
+        }
+        hash = hash * 31 + world.hash;
+    }
+#define X(name) printf("%s %lu, ", #name, world.totals.name);
+    TOTALS(X)
+#undef X
+    printf("trace hash %016lx\n%lu passed, %lu failed\n", hash, passed, failed);
+    return failed > 0;
+}
+
+int main(int argc, char **argv)
+{
+    static const struct option options[] = {
+        {"seeds", required_argument, NULL, 's'}, {"trace", no_argument, NULL, 't'},
+        {"bug", required_argument, NULL, 'b'},   {"list-bugs", no_argument, NULL, 'l'},
+        {"help", no_argument, NULL, 'h'},        {0},
+    };
+    uint64_t first = 1, last = 200;
+    const char *bug = NULL;
+    bool tracing = false;
+
+    setvbuf(stdout, NULL, _IOLBF, 0);
+    for (int option; (option = getopt_long(argc, argv, "", options, NULL)) != -1;) {
+        switch (option) {
+        case 's':
+            if (parse_seeds(optarg, &first, &last))
+                break;
+            fprintf(stderr, "raft-sim: --seeds takes A-B or one number, not '%s'\n", optarg);
+            return 2;
+        case 't':
+            tracing = true;
+            break;
+        case 'b':
+            if (choose_bug(bug = optarg))
+                break;
+            fprintf(stderr, "raft-sim: there is no injected bug named '%s'\n", optarg);
+            return 2;
+        case 'l':
+            for (size_t i = 0; i < BUGS; i++)
+                printf("%-26s %s\n", bugs[i].name, bugs[i].text);
+            return 0;
+        default:
+            fputs(usage, option == 'h' ? stdout : stderr);
+            return option == 'h' ? 0 : 2;
+        }
+    }
+    if (optind < argc) {
+        fputs(usage, stderr);
+        return 2;
+    }
+    return run_seeds(first, last, bug, tracing);
+}

@@ -1,0 +1,381 @@
+/* One run: faults under load, healing, and then drills on the healthy group. This file holds the
+ * checkers of liveness. */
+#include "tests/raft/sim.h"
+
+#include <stdarg.h>
+#include <stdio.h>
+#include <stdlib.h>
+
+#include "base/hash.h"
+
+#define CHAOS_MS   10000
+#define HEALING_MS 20000
+
+struct world world;
+
+void trace(const char *format, ...)
+{
+    va_list args;
+
+    if (!world.tracing)
+        return;
+    printf("%7lu  ", world.now_ms);
+    va_start(args, format);
+    vprintf(format, args);
+    va_end(args);
+    putchar('\n');
+}
+
+void fail(const char *format, ...)
+{
+    va_list args;
+
+    if (world.failure[0] != 0)
+        return;
+    va_start(args, format);
+    vsnprintf(world.failure, sizeof world.failure, format, args);
+    va_end(args);
+    trace("FAILED %s", world.failure);
+}
+
+static bool failed(void)
+{
+    return world.failure[0] != 0;
+}
+
+/* Returns false if the event was postponed. */
+static bool handle(struct event *e)
+{
+    struct node *n = &world.nodes[e->node];
+
+    switch (e->kind) {
+    case EVENT_CLIENT:
+        event_add(EVENT_CLIENT, 0, 1 + below(world.chaos ? 2 * world.profile.client_ms : 100));
+        if (world.clients)
+            client_arrive();
+        return true;
+    case EVENT_FAULT:
+        if (world.chaos) {
+            event_add(EVENT_FAULT, 0, below(2 * (uint64_t)world.profile.fault_ms));
+            fault_inject();
+        }
+        return true;
+    case EVENT_AIMED_FAULT:
+        if (world.chaos)
+            fault_hit(n);
+        return true;
+    case EVENT_MEND_LINKS:
+        if (world.chaos)
+            memset(world.cut, 0, sizeof world.cut);
+        return true;
+    case EVENT_START:
+        if (world.chaos)
+            node_start(n);
+        return true;
+    case EVENT_WANT:
+        node_take_wanted(n);
+        return true;
+    default:
+        return node_handle(n, e);
+    }
+}
+
+static void run_for(uint64_t ms)
+{
+    uint64_t deadline_ms = world.now_ms + ms;
+    struct event *e;
+
+    while (!failed() && (e = event_next(deadline_ms)) != NULL) {
+        uint64_t fields[] = {world.now_ms, e->kind, (uint64_t)e->node, e->msg.kind};
+
+        world.hash = hash64_seed(fields, sizeof fields, world.hash);
+        if (handle(e))
+            free(e);
+    }
+}
+
+static bool run_until(bool (*reached)(void), uint64_t limit_ms)
+{
+    for (uint64_t ms = 0; ms < limit_ms && !failed() && !reached(); ms += 10)
+        run_for(10);
+    return reached();
+}
+
+static struct node *preferred(void)
+{
+    return node_of(&world.wanted[0]);
+}
+
+/* The preferred node leads exactly the wanted voters, all have applied its whole log, and all other
+ * replicas are deleted. */
+static bool converged(void)
+{
+    const struct node *leader = preferred();
+
+    if (leader->raft == NULL || raft_ready(leader->raft) != 0)
+        return false;
+    const struct raft_config *config = raft_members(leader->raft);
+
+    if (raft_config_voters(config) != world.wanted_count || config->count != world.wanted_count)
+        return false;
+    FOR_NODES (n) {
+        const struct raft_member *m = raft_config_find(config, &n->id);
+
+        if (!node_is_wanted(n) ? n->raft != NULL
+                               : m == NULL || !member_intact(m, leader->disk.cached.era) ||
+                                     !raft_state_usable(n->raft) ||
+                                     n->state.applied.index != leader->disk.cached.last)
+            return false;
+    }
+    return true;
+}
+
+static bool lacks_majority(const struct image *image)
+{
+    const struct raft_config *config = image_config(image);
+    uint32_t intact = 0;
+
+    for (uint32_t i = 0; i < config->count; i++)
+        intact += !config->members[i].learner && member_intact(&config->members[i], image->era);
+    return intact <= raft_config_voters(config) / 2;
+}
+
+/* A leader with a damaged state needs a member with a good one that its log can reach. */
+static bool state_is_lost(const struct node *leader)
+{
+    const struct image *own = &leader->disk.cached;
+    const struct raft_config *config = image_config(own);
+
+    for (uint32_t i = 0; i < config->count; i++) {
+        const struct node *n = node_of(&config->members[i].node);
+
+        if (member_intact(&config->members[i], own->era) && !n->state.damaged &&
+            raft_member_synced(leader->raft, &n->id) >= own->base.point.index)
+            return false;
+    }
+    return true;
+}
+
+/* Have destroyed disks or states left the newest era unable to continue? */
+static bool needs_administrator(void)
+{
+    uint64_t era = 0;
+    bool majority_lost = false, electable = false;
+
+    FOR_NODES (n)
+        if (n->disk.durable.era > era)
+            era = n->disk.durable.era;
+    FOR_NODES (n) {
+        if (n->raft == NULL || n->disk.durable.era != era)
+            continue;
+        if (raft_leading_term(n->raft) != 0 && n->state.damaged && state_is_lost(n))
+            return true;
+        majority_lost |= lacks_majority(&n->disk.durable);
+        electable |= could_win(n) && !lacks_majority(&n->disk.durable);
+    }
+    return world.losses > 0 && !electable && (majority_lost || era == 0);
+}
+
+static void trace_nodes(void)
+{
+    struct raft_status s;
+
+    FOR_NODES (n) {
+        if (n->raft == NULL)
+            continue;
+        raft_status(n->raft, &s);
+        trace(
+            "node %d: voter %lx, wanted %d, role %d, era %u, term %lu, log %lu to %lu of term %lu, "
+            "commit %lu, condition %u",
+            n->number, s.vote.voter, node_is_wanted(n), s.role, raft_era_number(s.vote.era),
+            s.vote.term, s.base_index, s.last_index, s.last_term, s.commit, s.condition);
+        for (uint32_t i = 0; i < raft_members(n->raft)->count; i++) {
+            const struct raft_member *m = &raft_members(n->raft)->members[i];
+
+            trace("    %s %lx on node %d", m->learner ? "learner" : "voter", m->voter,
+                  node_of(&m->node)->number);
+        }
+    }
+}
+
+/* Returns false if the group does not serve again: a failure, unless no copy of the state is left. */
+static bool heal(void)
+{
+    trace("healing");
+    fault_heal();
+    for (int attempt = 0; attempt < 2 && !failed(); attempt++) {
+        if (run_until(converged, HEALING_MS))
+            return true;
+        trace_nodes();
+        if (!needs_administrator())
+            break;
+        if (!fault_force_recover()) {
+            trace("no replica is recoverable");
+            world.totals.unrecoverable++;
+            return false;
+        }
+    }
+    fail("progress: the group has not reached the wanted members after healing");
+    return false;
+}
+
+static void drill_serving(void)
+{
+    struct totals before = world.totals;
+
+    for (int i = 0; i < 100 && !failed(); i++) {
+        if (world.totals.writes > before.writes && world.totals.reads > before.reads)
+            return;
+        run_for(100);
+    }
+    fail("progress: the healed group does not answer both reads and writes");
+}
+
+static void drill_idle(void)
+{
+    world.clients = false;
+    run_for(2000);
+    uint64_t messages = world.messages;
+
+    run_for(4 * (uint64_t)ELECTION_MS);
+    if (world.messages != messages || !converged())
+        fail("silence: an idle group sent %lu messages", world.messages - messages);
+}
+
+static void drill_returning_follower(void)
+{
+    uint64_t term = raft_leading_term(preferred()->raft);
+
+    fault_isolate(node_of(&world.wanted[1]), true, true);
+    run_for(3 * (uint64_t)ELECTION_MS);
+    memset(world.cut, 0, sizeof world.cut);
+    run_for(ELECTION_MS);
+    if (raft_leading_term(preferred()->raft) != term)
+        fail("stability: a returning follower deposed the leader");
+}
+
+static bool another_serves(void)
+{
+    FOR_NODES (n)
+        if (n != preferred() && n->raft != NULL && raft_ready(n->raft) == 0)
+            return true;
+    return false;
+}
+
+static void drill_deaf_leader(void)
+{
+    fault_isolate(preferred(), true, false);
+    if (!run_until(another_serves, 10 * (uint64_t)ELECTION_MS))
+        fail("progress: a leader that hears nothing is not replaced");
+    heal();
+}
+
+/* The limit is below the shortest election timeout, so only the notice can have caused the election. */
+static void drill_killed_leader(void)
+{
+    fault_kill(preferred(), true);
+    if (!run_until(another_serves, ELECTION_MS - 2 * PING_MS))
+        fail("failover: a killed leader is not replaced before the election timeout");
+}
+
+static uint32_t one_of(uint32_t a, uint32_t b, uint32_t c)
+{
+    return (uint32_t[]){a, b, c}[below(3)];
+}
+
+static void choose_profile(struct profile *p)
+{
+    p->loss = one_of(0, 2, 15);
+    p->duplicates = one_of(0, 2, 15);
+    p->delays = one_of(0, 2, 15);
+    p->aimed = one_of(0, 25, 60);
+    p->cold_reads = one_of(0, 5, 30);
+    p->writes = one_of(10, 50, 90);
+    p->jitter_ms = one_of(2, 2, 25);
+    p->sync_ms = one_of(2, 10, 50);
+    p->fault_ms = one_of(100, 300, 800);
+    p->client_ms = one_of(5, 20, 100);
+    p->flush_entries = one_of(4, 30, 300);
+    p->faults = (uint32_t)rand_next(&world.rand) | 1u << below(8);
+    p->reckless = chance(15);
+    p->batch_bytes = one_of(1, 150, 2048);
+    p->window_bytes = one_of(100, 1000, 100000);
+    p->backlog_bytes = one_of(300, 3000, 100000);
+    /* A storm of elections, with logs that diverge and catch up one entry at a time. */
+    if (chance(25)) {
+        p->faults = ELECTION_FAULTS;
+        p->fault_ms = 100;
+        p->aimed = 60;
+        p->batch_bytes = 1;
+        p->flush_entries = 300;
+    }
+}
+
+/* Only the parts before the logs are cleared: the logs are large, and are written before use. */
+static void reset(uint64_t seed, bool tracing)
+{
+    event_clear();
+    rand_seed(&world.rand, seed);
+    world.now_ms = world.hash = world.messages = world.next_value = 0;
+    world.losses = 0;
+    world.config_count = 0;
+    world.era_number = 1;
+    world.failure[0] = 0;
+    world.tracing = tracing;
+    world.chaos = world.clients = true;
+    memset(world.cut, 0, sizeof world.cut);
+    choose_profile(&world.profile);
+    FOR_NODES (n) {
+        node_stop(n);
+        n->number = (int)(n - world.nodes);
+        n->id = (struct node_id){{(uint8_t)(n->number + 1)}};
+        n->unfit = false;
+        n->skew_ms = 0;
+        memset(n->pong_ms, 0, sizeof n->pong_ms);
+        n->disk.stalled_until_ms = n->disk.full_until_ms = 0;
+        n->disk.backup.exists = false;
+        disk_format(&n->disk, NULL);
+    }
+}
+
+static void found_group(void)
+{
+    struct raft_stored stored;
+
+    fault_choose_wanted();
+    world.founder_count = world.wanted_count;
+    for (uint32_t i = 0; i < world.founder_count; i++)
+        world.founders[i] =
+            (struct raft_member){.node = world.wanted[i], .voter = rand_next(&world.rand) | 1};
+    for (uint32_t i = 0; i < world.founder_count; i++) {
+        const struct raft_member *m = &world.founders[i];
+
+        ASSERT(raft_found(world.founders, world.founder_count, m->voter, &stored) == 0);
+        disk_format(&node_of(&m->node)->disk, &stored);
+    }
+    check_reset();
+    FOR_NODES (n) {
+        node_take_wanted(n);
+        node_start(n);
+    }
+}
+
+bool run_seed(uint64_t seed, bool tracing)
+{
+    static void (*const drills[])(void) = {drill_returning_follower, drill_deaf_leader,
+                                           drill_killed_leader};
+
+    reset(seed, tracing);
+    found_group();
+    event_add(EVENT_CLIENT, 0, 0);
+    event_add(EVENT_FAULT, 0, below(1000));
+    run_for(CHAOS_MS);
+    if (!heal())
+        return !failed();
+    drill_serving();
+    drill_idle();
+    for (size_t i = 0; i < sizeof drills / sizeof *drills; i++)
+        if (!failed() && world.wanted_count >= 3)
+            drills[i]();
+    return !failed();
+}

@@ -1,0 +1,197 @@
+/* The promises of core/raft/raft.h that build/raft-sim does not check: bounds, batching and errors. */
+#include "tests/unit/kit/raft_kit.h"
+
+#define A (&kit.nodes[0])
+#define B (&kit.nodes[1])
+#define C (&kit.nodes[2])
+
+static const uint8_t zeros[KIT_ENTRY + 1];
+
+static struct raft_ticket propose(struct kit_node *n, size_t bytes)
+{
+    struct raft_ticket ticket;
+
+    assert_int_equal(raft_propose(n->raft, slice_of(zeros, bytes), &ticket), 0);
+    return ticket;
+}
+
+static void proposals_of_one_iteration_share_a_message(void **state)
+{
+    (void)state;
+    for (int i = 0; i < 10; i++)
+        propose(A, 10);
+    raft_flush(A->raft);
+    assert_int_equal(kit.letters, 2);
+    kit_exchange(1);
+    assert_int_equal(kit_status(B).last_index, 12);
+}
+
+static void reads_of_one_iteration_share_a_round(void **state)
+{
+    struct raft_ticket first, second, later;
+
+    (void)state;
+    assert_int_equal(raft_read(A->raft, &first), 0);
+    assert_int_equal(raft_read(A->raft, &second), 0);
+    raft_flush(A->raft);
+    assert_int_equal(kit.letters, 2);
+    kit_exchange(1);
+    assert_int_equal(raft_ticket_state(A->raft, &first), -ERR_AGAIN);
+    assert_int_equal(raft_read(A->raft, &later), 0);
+    kit_exchange(1);
+    assert_int_equal(raft_ticket_state(A->raft, &first), 0);
+    assert_int_equal(raft_ticket_state(A->raft, &second), 0);
+    assert_int_equal(raft_ticket_state(A->raft, &later), -ERR_AGAIN);
+    assert_int_equal(kit_status(A).last_index, 2);
+}
+
+static void two_followers_commit_without_the_disk_of_the_leader(void **state)
+{
+    (void)state;
+    A->disk_stalled = C->disk_stalled = true;
+    struct raft_ticket ticket = propose(A, 10);
+
+    kit_exchange(5);
+    assert_int_equal(raft_ticket_state(A->raft, &ticket), -ERR_AGAIN);
+    C->disk_stalled = false;
+    kit_exchange(1);
+    assert_int_equal(raft_ticket_state(A->raft, &ticket), 0);
+    assert_int_equal(kit_status(A).synced, 2);
+}
+
+static void a_slow_follower_gets_one_window_and_holds_up_nobody(void **state)
+{
+    (void)state;
+    C->disk_stalled = true;
+    for (int i = 0; i < 100; i++) {
+        propose(A, 100);
+        kit_exchange(2);
+    }
+    assert_int_equal(raft_committed(A->raft), 102);
+    assert_in_range(kit_status(C).last_index - 2, 5, KIT_WINDOW / 100 + 1);
+    assert_int_equal(raft_log_needed(A->raft), 2);
+    C->disk_stalled = false;
+    kit_exchange(30);
+    assert_int_equal(raft_member_synced(A->raft, &C->id), 102);
+}
+
+static void a_full_backlog_refuses_writes_but_not_reads(void **state)
+{
+    struct raft_ticket ticket;
+    int accepted = 0;
+
+    (void)state;
+    assert_int_equal(raft_propose(A->raft, slice_of(zeros, sizeof zeros), &ticket), -ERR_LIMIT);
+    assert_int_equal(raft_propose(B->raft, slice_of(zeros, 1), &ticket), -ERR_UNAVAILABLE);
+    while (accepted < 100 && raft_propose(A->raft, slice_of(zeros, 100), &ticket) == 0)
+        accepted++;
+    assert_in_range(accepted, KIT_BACKLOG / 200, KIT_BACKLOG / 100);
+    assert_int_equal(raft_ready(A->raft), -ERR_BUSY);
+    assert_int_equal(raft_read(A->raft, &ticket), 0);
+    kit_exchange(20);
+    assert_int_equal(raft_ready(A->raft), 0);
+}
+
+static void a_member_with_a_longer_log_stands_when_it_refuses(void **state)
+{
+    (void)state;
+    B->cut_off = true;
+    propose(A, 10);
+    kit_exchange(3);
+    B->cut_off = false;
+    A->cut_off = true;
+    /* Being unfit delays the timer of C by a whole election timeout. */
+    raft_set_unfit(C->raft, true);
+    raft_link_down(B->raft, &A->id);
+    raft_link_down(C->raft, &A->id);
+    kit.now_ms += KIT_RETRY_MS;
+    kit_exchange(6);
+    assert_int_not_equal(raft_leading_term(C->raft), 0);
+}
+
+static void a_transfer_settles_held_replies_first(void **state)
+{
+    struct raft_ticket ticket = propose(A, 10);
+
+    (void)state;
+    assert_int_equal(raft_transfer(B->raft, &C->id), -ERR_UNAVAILABLE);
+    assert_int_equal(raft_transfer(A->raft, &A->id), -ERR_NOTFOUND);
+    assert_int_equal(raft_transfer(A->raft, &C->id), 0);
+    assert_int_equal(raft_transfer(A->raft, &B->id), -ERR_BUSY);
+    assert_int_equal(raft_ready(A->raft), -ERR_AGAIN);
+    kit_exchange(2);
+    assert_int_equal(raft_ticket_state(A->raft, &ticket), 0);
+    kit_exchange(8);
+    assert_int_equal(raft_ready(C->raft), 0);
+    assert_int_equal(raft_ticket_state(A->raft, &ticket), -ERR_UNKNOWN);
+}
+
+static void a_damaged_leader_hands_over_and_is_reloaded(void **state)
+{
+    (void)state;
+    raft_state_damaged(A->raft);
+    assert_int_equal(raft_ready(A->raft), -ERR_AGAIN);
+    assert_int_equal(raft_force_recover(A->raft, 2), -ERR_CORRUPT);
+    kit_exchange(20);
+    assert_int_equal(raft_ready(B->raft), 0);
+    assert_true(raft_state_usable(A->raft));
+    assert_int_equal(kit_status(A).vote.voter, 101);
+}
+
+static void a_new_era_is_announced_only_after_its_sync(void **state)
+{
+    (void)state;
+    assert_int_equal(raft_force_recover(B->raft, 1), -ERR_INVAL);
+    B->disk_stalled = true;
+    assert_int_equal(raft_force_recover(B->raft, 2), 0);
+    propose(A, 10);
+    kit_exchange(3);
+    assert_int_equal(raft_ended(A->raft), RAFT_RUNNING);
+    B->disk_stalled = false;
+    kit.now_ms += KIT_ELECTION_MS;
+    kit_exchange(5);
+    assert_int_equal(raft_ended(A->raft), RAFT_SUPERSEDED);
+    assert_int_equal(raft_ready(B->raft), 0);
+    assert_int_equal(raft_members(B->raft)->count, 1);
+}
+
+static void contradictory_files_and_bad_options_are_refused(void **state)
+{
+    struct raft_options options = kit_options(A);
+    struct raft_host host = kit_host(A);
+    struct raft_stored stored = kit_founded(0);
+    struct raft_entry entry = {.index = 3, .term = 1, .kind = RAFT_ENTRY_DATA};
+
+    (void)state;
+    assert_int_equal(raft_want(A->raft, (struct node_id[]){A->id, A->id}, 2), -ERR_INVAL);
+    options.retry_ms = 0;
+    assert_int_equal(raft_open(A->raft, &options, &host, &stored, 0), -ERR_INVAL);
+    options = kit_options(A);
+    stored.vote.term = 0;
+    assert_int_equal(raft_open(A->raft, &options, &host, &stored, 0), -ERR_CORRUPT);
+    stored.vote.term = 1;
+    stored.applied = 2;
+    assert_int_equal(raft_open(A->raft, &options, &host, &stored, 0), 0);
+    assert_int_equal(raft_replay(A->raft, &entry), -ERR_CORRUPT);
+    assert_int_equal(raft_replay_end(A->raft), -ERR_CORRUPT);
+}
+
+#define TEST(name) cmocka_unit_test_setup_teardown(name, kit_start, kit_stop)
+
+int main(void)
+{
+    const struct CMUnitTest tests[] = {
+        TEST(proposals_of_one_iteration_share_a_message),
+        TEST(reads_of_one_iteration_share_a_round),
+        TEST(two_followers_commit_without_the_disk_of_the_leader),
+        TEST(a_slow_follower_gets_one_window_and_holds_up_nobody),
+        TEST(a_full_backlog_refuses_writes_but_not_reads),
+        TEST(a_member_with_a_longer_log_stands_when_it_refuses),
+        TEST(a_transfer_settles_held_replies_first),
+        TEST(a_damaged_leader_hands_over_and_is_reloaded),
+        TEST(a_new_era_is_announced_only_after_its_sync),
+        TEST(contradictory_files_and_bad_options_are_refused),
+    };
+
+    return cmocka_run_group_tests_name("a Raft replica", tests, NULL, NULL);
+}
