@@ -1,9 +1,9 @@
 /* May a user run a command on these keys? Asked before every command of a user with limits. Runs in
  * workers; makes no system call. */
 #include "base/check.h"
+#include "base/glob.h"
 #include "workers/acl/acl.h"
 #include "workers/client/command.h"
-#include "workers/resp/glob.h"
 
 #include <strings.h>
 

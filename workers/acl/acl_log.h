@@ -4,8 +4,8 @@
 #define CLOCKWISE_WORKERS_ACL_LOG_H
 
 #include "base/buf.h"
+#include "base/resp_reply.h"
 #include "core/limits.h"
-#include "workers/resp/resp_reply.h"
 
 #define ACL_LOG_TEXT 128 /* bytes kept of a name, with the final 0 */
 

@@ -7,8 +7,8 @@
 #ifndef CLOCKWISE_WORKERS_PENDING_H
 #define CLOCKWISE_WORKERS_PENDING_H
 
+#include "base/resp_reply.h"
 #include "core/coord/coord.h"
-#include "workers/resp/resp_reply.h"
 
 #define PENDING_TEXT   64
 #define PENDING_NOBODY UINT64_MAX /* the token of a request whose answer nobody waits for */

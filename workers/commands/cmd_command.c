@@ -1,7 +1,7 @@
 /* COMMAND: what the command table says about itself; and HELP of every container. Runs in workers. */
+#include "base/glob.h"
 #include "workers/client/cmd.h"
 #include "workers/commands/command_args.h"
-#include "workers/resp/glob.h"
 
 #include <stdio.h>
 #include <strings.h>

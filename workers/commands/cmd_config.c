@@ -2,9 +2,9 @@
 #include "workers/client/cmd.h"
 
 #include "base/err.h"
+#include "base/glob.h"
 #include "base/mac.h"
 #include "workers/client/spread.h"
-#include "workers/resp/glob.h"
 #include "workers/resp/packed.h"
 
 #include <ctype.h>

@@ -12,7 +12,7 @@
 #ifndef CLOCKWISE_WORKERS_COMMAND_ARGS_H
 #define CLOCKWISE_WORKERS_COMMAND_ARGS_H
 
-#include "workers/resp/resp_reply.h"
+#include "base/resp_reply.h"
 
 /* Write the array of arguments. The notation is our own: a mistake in it asserts. */
 void command_args_write(struct resp_out *out, const char *notation);

@@ -3,7 +3,7 @@
 #ifndef CLOCKWISE_WORKERS_LATENCY_GRAPH_H
 #define CLOCKWISE_WORKERS_LATENCY_GRAPH_H
 
-#include "workers/resp/resp_reply.h"
+#include "base/resp_reply.h"
 
 struct latency_sample {
     int event; /* enum activity_event */

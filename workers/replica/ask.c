@@ -4,10 +4,10 @@
 #include "base/buf.h"
 #include "base/check.h"
 #include "base/err.h"
+#include "base/glob.h"
 #include "core/object/object.h"
 #include "workers/replica/coord_host.h"
 #include "workers/replica/show.h"
-#include "workers/resp/glob.h"
 #include "workers/resp/packed.h"
 
 #include <stdlib.h>

@@ -1,5 +1,5 @@
 /* Patterns of keys: what Redis's documentation of KEYS says, and the bounds. */
-#include "workers/resp/glob.h"
+#include "base/glob.h"
 
 #include <setjmp.h>
 #include <stdarg.h>

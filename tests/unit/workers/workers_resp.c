@@ -1,7 +1,7 @@
 /* The protocol: commands in any pieces, garbage, replies of both versions. */
+#include "base/resp_reply.h"
 #include "core/limits.h"
 #include "workers/resp/resp_parse.h"
-#include "workers/resp/resp_reply.h"
 
 #include <math.h>
 #include <setjmp.h>

@@ -1,5 +1,5 @@
 /* Glob patterns as Redis has them. Runs in workers; pure. */
-#include "workers/resp/glob.h"
+#include "base/glob.h"
 
 static uint8_t fold(uint8_t c, bool any_case)
 {

@@ -1,6 +1,6 @@
 /* Glob patterns as Redis has them: '*', '?', "[a-z]", "[^x]" and '\\'. Used by workers. */
-#ifndef CLOCKWISE_WORKERS_GLOB_H
-#define CLOCKWISE_WORKERS_GLOB_H
+#ifndef CLOCKWISE_BASE_GLOB_H
+#define CLOCKWISE_BASE_GLOB_H
 
 #include "base/slice.h"
 

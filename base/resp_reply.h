@@ -1,8 +1,8 @@
 /* The reply side of the Redis protocol, version 2 and 3: writers that append to a buffer. In RESP2 a
  * map is a flat array, a set an array, a double, a big number and a verbatim string are bulk
  * strings, a boolean is 1 or 0. Source: redis.io, "Redis serialization protocol specification". */
-#ifndef CLOCKWISE_WORKERS_RESP_REPLY_H
-#define CLOCKWISE_WORKERS_RESP_REPLY_H
+#ifndef CLOCKWISE_BASE_RESP_REPLY_H
+#define CLOCKWISE_BASE_RESP_REPLY_H
 
 #include "base/buf.h"
 

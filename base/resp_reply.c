@@ -1,5 +1,5 @@
 /* Writers of replies. Runs in workers; touches nothing but the buffer that it is given. */
-#include "workers/resp/resp_reply.h"
+#include "base/resp_reply.h"
 
 #include <math.h>
 #include <stdarg.h>
