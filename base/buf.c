@@ -121,6 +121,12 @@ void buf_clear(struct buf *b)
     b->start = b->end = 0;
 }
 
+void buf_truncate(struct buf *b, size_t len)
+{
+    ASSERT(len <= buf_len(b));
+    b->end = b->start + len;
+}
+
 void buf_shrink(struct buf *b, size_t keep)
 {
     if (buf_len(b) == 0 && b->capacity > keep)

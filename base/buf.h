@@ -39,6 +39,9 @@ int buf_printf(struct buf *b, const char *format, ...) __attribute__((format(pri
 void buf_consume(struct buf *b, size_t len);
 void buf_clear(struct buf *b);
 
+/* Drop all but the first len bytes. */
+void buf_truncate(struct buf *b, size_t len);
+
 /* Give memory back when an empty buffer holds more than keep bytes of it. */
 void buf_shrink(struct buf *b, size_t keep);
 

@@ -1,4 +1,4 @@
-/* Glob patterns as Redis has them. Runs in workers; pure. */
+/* Glob patterns as Redis has them. Pure. */
 #include "base/glob.h"
 
 static uint8_t fold(uint8_t c, bool any_case)
@@ -51,17 +51,18 @@ static bool match_one(struct slice *p, uint8_t byte, bool any_case)
     return match;
 }
 
-bool glob_match(struct slice p, struct slice t, bool any_case)
+bool glob_match_counted(struct slice p, struct slice t, bool any_case, size_t *steps)
 {
     struct slice star_p = {NULL, 0}, star_t = {NULL, 0};
-    size_t stars = 0, steps = 0; /* bytes of the pattern that were looked at, again and again */
+    size_t stars = 0;
 
-    while (steps < GLOB_STEPS) {
+    *steps = 0; /* bytes of the pattern that were looked at, again and again */
+    while (*steps < GLOB_STEPS) {
         struct slice rest = p;
         bool match = false;
 
         if (p.len > 0 && p.data[0] == '*') {
-            while (p.len > 0 && p.data[0] == '*')
+            for (; p.len > 0 && p.data[0] == '*'; ++*steps)
                 p = slice_of(p.data + 1, p.len - 1);
             if (p.len == 0)
                 return true;
@@ -75,7 +76,7 @@ bool glob_match(struct slice p, struct slice t, bool any_case)
             return true;
         if (t.len > 0 && p.len > 0)
             match = match_one(&rest, t.data[0], any_case);
-        steps += p.len - rest.len + 1;
+        *steps += p.len - rest.len + 1;
         if (match) {
             p = rest;
             t = slice_of(t.data + 1, t.len - 1);
@@ -89,4 +90,11 @@ bool glob_match(struct slice p, struct slice t, bool any_case)
         }
     }
     return false;
+}
+
+bool glob_match(struct slice pattern, struct slice text, bool any_case)
+{
+    size_t steps;
+
+    return glob_match_counted(pattern, text, any_case, &steps);
 }

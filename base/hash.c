@@ -21,6 +21,13 @@ struct hash128 hash128(const void *data, size_t len)
     return (struct hash128){.high = h.high64, .low = h.low64};
 }
 
+struct hash128 hash128_seed(const void *data, size_t len, uint64_t seed)
+{
+    XXH128_hash_t h = XXH3_128bits_withSeed(data, len, seed);
+
+    return (struct hash128){.high = h.high64, .low = h.low64};
+}
+
 /* [k][b]: the remainder, by polynomial 0x1021, of byte b with k zeros behind it. So eight bytes are looked up side by
  * side, where each would wait for the one before it (slicing-by-8: Kounavis and Berry, 2005). */
 static uint16_t crc16_of[8][256];

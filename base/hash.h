@@ -12,6 +12,7 @@ struct hash128 {
 uint64_t hash64(const void *data, size_t len);
 uint64_t hash64_seed(const void *data, size_t len, uint64_t seed);
 struct hash128 hash128(const void *data, size_t len);
+struct hash128 hash128_seed(const void *data, size_t len, uint64_t seed);
 
 /* CRC16-CCITT (XMODEM), as the Redis Cluster specification demands for key slots. */
 uint16_t hash_crc16(const void *data, size_t len);

@@ -44,6 +44,16 @@
  * each so much and one value more, fits into one object: else they could never be merged. */
 #define LIMIT_SIBLING_BYTES (12u << 20)
 
+/* One transaction of the data commands (core/data/data.h). Beyond these it fails without effect. */
+#define LIMIT_DATA_ROWS    (1u << 18)  /* row lookups, seeks, puts and deletes */
+#define LIMIT_DATA_READ    (64u << 20) /* bytes read, plus steps of pattern matching */
+#define LIMIT_DATA_EFFECTS (32u << 20) /* bytes of effects */
+
+/* Data commands and background steps that stop early and continue in the next call. */
+#define LIMIT_DATA_SCAN       10000      /* keys that one SCAN examines */
+#define LIMIT_DATA_SCAN_BYTES (4u << 20) /* its share of LIMIT_DATA_READ */
+#define LIMIT_DATA_STEP       256        /* keys expired, or rows reclaimed, in one step or scan */
+
 /* Messages. */
 #define LIMIT_FRAME     (LIMIT_OBJECT + (1u << 20)) /* bytes of one frame between workers */
 #define LIMIT_CONTROL   (64u << 10)                 /* bytes of one message on a Unix socket */
