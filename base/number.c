@@ -1,0 +1,68 @@
+/* Parses and formats numbers as Redis does. Pure. */
+#include "base/number.h"
+
+#include "base/check.h"
+
+#include <ctype.h>
+#include <errno.h>
+#include <math.h>
+#include <stdio.h>
+#include <stdlib.h>
+
+bool number_parse_int64(struct slice text, int64_t *value)
+{
+    bool negative = text.len > 0 && text.data[0] == '-';
+    int64_t sum = 0;
+
+    if (text.len == negative || (text.data[negative] == '0' && text.len > 1))
+        return false;
+    for (size_t i = negative; i < text.len; i++) {
+        int digit = text.data[i] - '0';
+
+        if (digit < 0 || digit > 9 || __builtin_mul_overflow(sum, 10, &sum) ||
+            __builtin_add_overflow(sum, negative ? -digit : digit, &sum))
+            return false;
+    }
+    *value = sum;
+    return true;
+}
+
+struct slice number_format_int64(int64_t value, char buffer[NUMBER_INT64_SIZE])
+{
+    uint64_t left = value < 0 ? -(uint64_t)value : (uint64_t)value;
+    size_t start = NUMBER_INT64_SIZE;
+
+    do {
+        buffer[--start] = (char)('0' + left % 10);
+        left /= 10;
+    } while (left > 0);
+    if (value < 0)
+        buffer[--start] = '-';
+    return slice_of(buffer + start, NUMBER_INT64_SIZE - start);
+}
+
+bool number_parse_float(struct slice text, long double *value)
+{
+    char copy[NUMBER_FLOAT_SIZE], *end;
+
+    if (text.len == 0 || text.len >= sizeof copy || isspace(text.data[0]))
+        return false;
+    memcpy(copy, text.data, text.len);
+    copy[text.len] = '\0';
+    errno = 0;
+    *value = strtold(copy, &end);
+    bool out_of_range = errno == ERANGE && (isinf(*value) || *value == 0);
+    return end == copy + text.len && !out_of_range && !isnan(*value);
+}
+
+struct slice number_format_float(long double value, char buffer[NUMBER_FLOAT_SIZE])
+{
+    int len = snprintf(buffer, NUMBER_FLOAT_SIZE, "%.17Lf", value);
+
+    ASSERT(isfinite(value) && len > 0 && len < NUMBER_FLOAT_SIZE);
+    while (buffer[len - 1] == '0')
+        len--;
+    len -= buffer[len - 1] == '.';
+    struct slice text = slice_of(buffer, (size_t)len);
+    return slice_equal(text, slice_str("-0")) ? slice_str("0") : text;
+}

@@ -1,0 +1,25 @@
+/* Numbers as text, in the forms that Redis accepts and produces. Pure. Assumes the C locale. */
+#ifndef CLOCKWISE_BASE_NUMBER_H
+#define CLOCKWISE_BASE_NUMBER_H
+
+#include "base/slice.h"
+
+/* Buffer sizes. A float of NUMBER_FLOAT_SIZE bytes or more is invalid, as in Redis. */
+#define NUMBER_INT64_SIZE 20
+#define NUMBER_FLOAT_SIZE 5120
+
+/* Accepts only what number_format_int64() produces: no spaces, "+", "-0" or leading zeros. */
+bool number_parse_int64(struct slice text, int64_t *value);
+
+/* The result points into `buffer` and has no final 0. */
+struct slice number_format_int64(int64_t value, char buffer[NUMBER_INT64_SIZE]);
+
+/* Accepts what strtold() accepts, except leading spaces, trailing bytes, NaN, and a number that
+ * overflows or underflows to 0. */
+bool number_parse_float(struct slice text, long double *value);
+
+/* Format a finite number with up to 17 decimals, no exponent and no trailing zeros. The result has
+ * no final 0 and is valid as long as `buffer` is. */
+struct slice number_format_float(long double value, char buffer[NUMBER_FLOAT_SIZE]);
+
+#endif

@@ -1,0 +1,57 @@
+/* One running command: its arguments, its reply, and the helpers that handlers share. Private to
+ * core/data. A helper that returns false has written Redis's error reply, unless it says otherwise.
+ *
+ * A handler validates everything before its first write, because a command error undoes nothing.
+ * The order of its checks follows Redis 7.0, which decides the error when several apply. */
+#ifndef CLOCKWISE_CORE_DATA_DATA_CALL_H
+#define CLOCKWISE_CORE_DATA_DATA_CALL_H
+
+#include "core/data/data_key.h"
+
+#define DATA_SYNTAX_ERROR "ERR syntax error"
+#define DATA_NOT_INTEGER  "ERR value is not an integer or out of range"
+
+struct data_call {
+    struct data_txn *txn;
+    const struct data_command *command;
+    uint32_t argc;
+    const struct slice *argv;
+    struct resp_out *reply;
+};
+
+#define X(name, handler, ...) void handler(struct data_call *call);
+#include "core/data/data_command.def"
+#undef X
+
+/* Does the argument equal `word`, which is in lower case? Ignores case and writes no reply. */
+bool data_call_is(struct slice argument, const char *word);
+
+/* Write an error reply. Returns false. */
+bool data_call_error(struct data_call *call, const char *text);
+bool data_call_wrong_arity(struct data_call *call);
+
+/* Parse argument i as a signed 64-bit integer. */
+bool data_call_integer(struct data_call *call, uint32_t i, int64_t *value);
+
+/* Look up the key in argument i. It may be absent (key->stored is false) or have `type`. */
+bool data_call_lookup(struct data_call *call, uint32_t i, enum data_type type,
+                      struct data_key *key);
+
+/* Does the key have `type`, or is it absent? */
+bool data_call_check_type(struct data_call *call, const struct data_key *key, enum data_type type);
+
+/* Resolve an inclusive range over `len` items, as GETRANGE does: a negative index counts from the
+ * end, and both indexes are clamped. Returns false, without a reply, if the range is empty. */
+bool data_call_clamp_range(int64_t len, int64_t *start, int64_t *end);
+
+enum data_time_unit { DATA_EX, DATA_PX, DATA_EXAT, DATA_PXAT };
+
+/* Parse argument i as a time and convert it to milliseconds since 1970. With `positive`, the
+ * argument must be above 0. Otherwise the result may be negative. */
+bool data_call_expiry(struct data_call *call, uint32_t i, enum data_time_unit unit, bool positive,
+                      int64_t *expiry_ms);
+
+/* Set the expiry of a key that exists and save it. If the time is not in the future, delete it. */
+void data_call_set_expiry(struct data_call *call, struct data_key *key, int64_t expiry_ms);
+
+#endif

@@ -1,0 +1,206 @@
+/* Looks up, saves and deletes user keys, and checks WATCH. Pure. */
+#include "core/data/data_key.h"
+
+#include "base/check.h"
+#include "base/err.h"
+
+static struct hash128 id_of(const struct data_txn *txn, struct slice name)
+{
+    return hash128_seed(name.data, name.len, txn->state.seed);
+}
+
+/* A valid head can still contradict the state row. */
+static bool decode(struct data_txn *txn, struct slice value, struct data_head *head,
+                   struct slice *name, struct slice *inline_value)
+{
+    const struct data_state *state = &txn->state;
+
+    if (data_row_decode_head(value, head, name, inline_value) == 0 &&
+        head->revision <= state->revision && head->generation <= state->generation &&
+        state->keys > 0 && (head->expiry_ms == 0 || state->expiring > 0))
+        return true;
+    data_txn_fail(txn, -ERR_CORRUPT);
+    return false;
+}
+
+static bool name_has_id(const struct data_txn *txn, struct slice name, struct hash128 id)
+{
+    struct hash128 actual = id_of(txn, name);
+
+    return actual.high == id.high && actual.low == id.low;
+}
+
+bool data_key_decode(struct data_txn *txn, struct hash128 id, struct slice value,
+                     struct data_head *head, struct slice *name)
+{
+    struct slice inline_value;
+
+    if (decode(txn, value, head, name, &inline_value) && name_has_id(txn, *name, id))
+        return true;
+    data_txn_fail(txn, -ERR_CORRUPT);
+    return false;
+}
+
+static void set_absent(struct data_key *key)
+{
+    key->head = (struct data_head){.type = DATA_NONE};
+    key->stored = false;
+    key->indexed_ms = 0;
+    key->inline_len = 0;
+}
+
+bool data_key_lookup(struct data_txn *txn, struct slice name, struct data_key *key)
+{
+    struct slice value, stored_name, inline_value;
+    struct data_row_key row_key;
+    struct data_head head;
+
+    key->name = name;
+    key->id = id_of(txn, name);
+    set_absent(key);
+    if (!data_txn_get(txn, data_row_head(&row_key, txn->state.epoch, key->id), &value) ||
+        !decode(txn, value, &head, &stored_name, &inline_value))
+        return false;
+    if (!slice_equal(stored_name, name)) {
+        data_txn_fail(txn, name_has_id(txn, stored_name, key->id) ? -ERR_EXISTS : -ERR_CORRUPT);
+        return false;
+    }
+    if (data_key_is_expired(txn, head.expiry_ms)) {
+        data_key_delete_head(txn, key->id, &head);
+        return false;
+    }
+    key->head = head;
+    key->stored = true;
+    key->indexed_ms = head.expiry_ms;
+    key->inline_len = inline_value.len;
+    memcpy(key->inline_value, inline_value.data, inline_value.len);
+    return true;
+}
+
+static void move_expiry(struct data_txn *txn, struct hash128 id, uint64_t old_ms, uint64_t new_ms)
+{
+    struct data_row_key row_key;
+
+    if (old_ms == new_ms)
+        return;
+    if (old_ms != 0) {
+        data_txn_delete(txn, data_row_expiry(&row_key, txn->state.epoch, old_ms, id));
+        txn->state.expiring--;
+    }
+    if (new_ms != 0) {
+        data_txn_put(txn, data_row_expiry(&row_key, txn->state.epoch, new_ms, id), NULL, 0);
+        txn->state.expiring++;
+    }
+}
+
+void data_key_save(struct data_txn *txn, struct data_key *key)
+{
+    uint8_t fields[DATA_HEAD_MAX];
+    struct data_row_key row_key;
+
+    if (txn->error != 0)
+        return;
+    ASSERT(key->inline_len <= DATA_CHUNK);
+    key->head.revision = data_txn_revision(txn);
+    struct slice parts[] = {
+        slice_of(fields, data_row_encode_head(&key->head, key->name.len, fields)), key->name,
+        slice_of(key->inline_value, key->inline_len)};
+    data_txn_put(txn, data_row_head(&row_key, txn->state.epoch, key->id), parts, 3);
+    move_expiry(txn, key->id, key->indexed_ms, key->head.expiry_ms);
+    txn->state.keys += !key->stored;
+    key->stored = true;
+    key->indexed_ms = key->head.expiry_ms;
+}
+
+static void discard_generation(struct data_txn *txn, uint64_t generation)
+{
+    struct data_row_key row_key;
+
+    if (generation != 0)
+        data_txn_put(txn, data_row_garbage(&row_key, txn->state.epoch, generation), NULL, 0);
+}
+
+void data_key_delete_head(struct data_txn *txn, struct hash128 id, const struct data_head *head)
+{
+    uint8_t bytes[VARINT_MAX];
+    struct data_row_key row_key;
+
+    if (txn->error != 0)
+        return;
+    struct slice revision =
+        slice_of(bytes, (size_t)(varint_store(bytes, data_txn_revision(txn)) - bytes));
+    data_txn_delete(txn, data_row_head(&row_key, txn->state.epoch, id));
+    data_txn_put(txn, data_row_deletion(&row_key, id), &revision, 1);
+    move_expiry(txn, id, head->expiry_ms, 0);
+    discard_generation(txn, head->generation);
+    txn->state.keys--;
+}
+
+void data_key_delete(struct data_txn *txn, struct data_key *key)
+{
+    ASSERT(key->stored);
+    key->head.expiry_ms = key->indexed_ms;
+    data_key_delete_head(txn, key->id, &key->head);
+    set_absent(key);
+}
+
+void data_key_reset(struct data_txn *txn, struct data_key *key, enum data_type type)
+{
+    discard_generation(txn, key->head.generation);
+    key->head = (struct data_head){.type = type, .expiry_ms = key->head.expiry_ms};
+    key->inline_len = 0;
+}
+
+void data_key_new_generation(struct data_txn *txn, struct data_key *key)
+{
+    ASSERT(key->head.generation == 0);
+    key->head.generation = ++txn->state.generation;
+}
+
+const char *data_key_type_name(enum data_type type)
+{
+    static const char *const names[] = {"none", "string", "list", "set", "zset", "hash", "stream"};
+
+    ASSERT(type <= DATA_STREAM);
+    return names[type];
+}
+
+struct data_watch data_watch_start(struct data_txn *txn, struct slice name)
+{
+    struct data_key key;
+
+    data_txn_start_command(txn);
+    /* The lookup comes first: deleting a key that had already expired must not break the watch. */
+    bool existed = data_key_lookup(txn, name, &key);
+    return (struct data_watch){.revision = txn->state.revision, .existed = existed};
+}
+
+/* The last revision that deleted a key of this id's slot. */
+static uint64_t deletion_revision(struct data_txn *txn, struct hash128 id)
+{
+    struct data_row_key row_key;
+    struct slice value;
+    uint64_t revision = 0;
+
+    if (data_txn_get(txn, data_row_deletion(&row_key, id), &value) &&
+        (value.len == 0 ||
+         varint_load(value.data, value.data + value.len, &revision) != value.data + value.len))
+        data_txn_fail(txn, -ERR_CORRUPT);
+    return revision;
+}
+
+bool data_watch_holds(struct data_txn *txn, struct slice name, struct data_watch watch)
+{
+    const struct data_state *state = &txn->state;
+    struct data_key key;
+
+    if (watch.revision > state->revision ||
+        watch.revision >> DATA_COUNTER_BITS != state->revision >> DATA_COUNTER_BITS)
+        return false;
+    data_txn_start_command(txn);
+    if (data_key_lookup(txn, name, &key))
+        return key.head.revision <= watch.revision;
+    /* The key is absent. It may have been created after WATCH and then deleted or flushed. */
+    return !watch.existed && state->flushed_revision <= watch.revision &&
+           deletion_revision(txn, key.id) <= watch.revision && txn->error == 0;
+}

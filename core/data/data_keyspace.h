@@ -1,0 +1,64 @@
+/* The interface between the data commands and their host: ordered rows, a clock and a random
+ * source. The host is a worker, the simulator or a test. It treats rows as opaque bytes.
+ *
+ * Rows are ordered by memcmp() of their keys, and a prefix sorts before its extensions. A row key
+ * has 1 to DATA_ROW_KEY_MAX bytes. A row value may be empty.
+ *
+ * The host must keep these rules:
+ *
+ *   - A read sees every earlier put and delete, committed or not.
+ *   - A row that fails its checksum is -ERR_CORRUPT. It is never -ERR_NOTFOUND and never skipped.
+ *   - The host can undo all puts and deletes since data_begin(). See data.h.
+ *   - No callback calls a data_*() function.
+ *
+ * A slice that the host returns stays valid until the next callback. A slice that the host receives
+ * is valid only during the call. */
+#ifndef CLOCKWISE_CORE_DATA_DATA_KEYSPACE_H
+#define CLOCKWISE_CORE_DATA_DATA_KEYSPACE_H
+
+#include "base/slice.h"
+
+/* LMDB's limit. */
+#define DATA_ROW_KEY_MAX 511
+
+/* Row keys whose first byte is this or higher belong to the host, for its own replicated state. The
+ * data commands never change them, not even in FLUSHDB. */
+#define DATA_ROW_HOST 0x80
+
+struct data_row {
+    struct slice key, value;
+};
+
+/* Each callback that returns int returns 0 or a negated enum err. An error other than the
+ * -ERR_NOTFOUND named below fails the transaction. */
+struct data_keyspace {
+    void *context;      /* the first argument of every callback */
+    uint32_t database;  /* the number that SELECT takes; only COPY ... DB reads it */
+    uint32_t databases; /* how many databases the cluster has; likewise */
+
+    /* Look up one row. -ERR_NOTFOUND if it does not exist. */
+    int (*get)(void *context, struct slice key, struct slice *value);
+
+    /* Create or replace a row. Must not depend on the old row, which may be damaged. */
+    int (*put)(void *context, struct slice key, struct slice value);
+
+    /* Delete a row. Deleting a row that does not exist succeeds. */
+    int (*del)(void *context, struct slice key);
+
+    /* Move the keyspace's only cursor to the first row at or after key. -ERR_NOTFOUND if there is
+     * none. The background steps seek to the start of a range that they delete from the front, so
+     * the host should skip a run of deleted rows cheaply. */
+    int (*seek)(void *context, struct slice key, struct data_row *row);
+
+    /* Move the cursor to the following row. -ERR_NOTFOUND at the end. Called only directly after a
+     * seek or next that succeeded, so a cursor need not survive a get, put or delete. */
+    int (*next)(void *context, struct data_row *row);
+
+    /* Milliseconds since 1970, below 2^63. Called once per transaction. */
+    uint64_t (*now_ms)(void *context);
+
+    /* 64 random bits. They seed the key hash, so clients should not be able to predict them. */
+    uint64_t (*random_bits)(void *context);
+};
+
+#endif

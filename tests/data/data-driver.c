@@ -1,0 +1,137 @@
+/* Runs core/data over an in-memory keyspace, for comparison with redis-server.
+ *
+ * usage: data-driver NOW_MS PROTOCOL < commands > replies
+ *
+ * The input is a sequence of RESP arrays. The clock stands still at NOW_MS. Besides the data commands,
+ * the driver knows "WATCH key" and "CHECK", which stands for an empty MULTI and EXEC. Background
+ * steps run between commands. The exit status is 1 if a replay of the effects gives other rows. */
+#include "tests/unit/kit/data_kit.h"
+
+#include <stdio.h>
+
+#define MAX_ARGS       256
+#define MAX_WATCHES    64
+#define SWEEP_EVERY    7
+#define COMPARE_EVERY  64
+#define ROWS_PER_SWEEP 100
+
+struct driver {
+    struct database db;
+    struct resp_out reply;
+    size_t watch_count;
+    struct buf watch_keys[MAX_WATCHES];
+    struct data_watch watches[MAX_WATCHES];
+};
+
+static bool read_length(char type, size_t *len)
+{
+    char line[32];
+
+    if (fgets(line, sizeof line, stdin) == NULL)
+        return false;
+    ASSERT(line[0] == type);
+    *len = strtoul(line + 1, NULL, 10);
+    return true;
+}
+
+/* Each argument gets an allocation of its exact size, so that the sanitizer sees overreads. */
+static struct slice read_argument(void)
+{
+    char line_end[2];
+    size_t len = 0;
+
+    ASSERT(read_length('$', &len));
+    uint8_t *bytes = malloc(len > 0 ? len : 1);
+    ASSERT(bytes != NULL && fread(bytes, 1, len, stdin) == len);
+    ASSERT(fread(line_end, 1, sizeof line_end, stdin) == sizeof line_end);
+    return slice_of(bytes, len);
+}
+
+static void watch(struct driver *d, struct slice key)
+{
+    size_t i = d->watch_count++;
+
+    ASSERT(i < MAX_WATCHES && buf_append(&d->watch_keys[i], key.data, key.len) == 0);
+    d->watches[i] = data_watch_start(&d->db.txn, key);
+    resp_ok(&d->reply);
+}
+
+static void check_watches(struct driver *d)
+{
+    bool holds = true;
+
+    for (size_t i = 0; i < d->watch_count; i++) {
+        struct buf *key = &d->watch_keys[i];
+
+        holds &= data_watch_holds(&d->db.txn, slice_of(key->data, buf_len(key)), d->watches[i]);
+        buf_free(key);
+    }
+    d->watch_count = 0;
+    if (holds)
+        resp_array(&d->reply, 0);
+    else
+        resp_null_array(&d->reply);
+}
+
+static void run(struct driver *d, uint32_t argc, const struct slice *argv)
+{
+    const struct data_command *command = data_command_find(argv[0]);
+    struct data_txn *txn = database_begin(&d->db);
+
+    if (command != NULL)
+        data_execute(txn, command, argc, argv, &d->reply);
+    else if (slice_equal(argv[0], slice_str("WATCH")) && argc == 2)
+        watch(d, argv[1]);
+    else if (slice_equal(argv[0], slice_str("CHECK")))
+        check_watches(d);
+    else
+        resp_error(&d->reply, "ERR unknown command");
+    if (database_end(&d->db) != 0) {
+        resp_clear(&d->reply);
+        resp_error(&d->reply, txn->failure);
+    }
+    fwrite(buf_head(&d->reply.buf), 1, buf_len(&d->reply.buf), stdout);
+    resp_clear(&d->reply);
+}
+
+static void sweep(struct database *db)
+{
+    data_expire_step(database_begin(db), 1);
+    ASSERT(database_end(db) == 0);
+    data_reclaim_step(database_begin(db), ROWS_PER_SWEEP);
+    ASSERT(database_end(db) == 0);
+}
+
+int main(int argc, char **argv)
+{
+    static struct driver d;
+    struct slice words[MAX_ARGS];
+    size_t count;
+    bool same = true;
+
+    if (argc != 3) {
+        fprintf(stderr, "usage: data-driver NOW_MS PROTOCOL < commands > replies\n");
+        return 2;
+    }
+    database_init(&d.db, strtoull(argv[1], NULL, 10));
+    resp_init(&d.reply);
+    d.reply.protocol = argv[2][0] == '3' ? 3 : 2;
+    for (size_t done = 1; same && read_length('*', &count); done++) {
+        ASSERT(count > 0 && count <= MAX_ARGS);
+        for (size_t i = 0; i < count; i++)
+            words[i] = read_argument();
+        run(&d, (uint32_t)count, words);
+        for (size_t i = 0; i < count; i++)
+            free((void *)words[i].data);
+        if (done % SWEEP_EVERY == 0)
+            sweep(&d.db);
+        if (done % COMPARE_EVERY == 0)
+            same = memory_equal(&d.db.leader, &d.db.follower);
+    }
+    same = same && memory_equal(&d.db.leader, &d.db.follower);
+    if (!same)
+        fprintf(stderr, "data-driver: replaying the effects gave different rows\n");
+    database_free(&d.db);
+    resp_free(&d.reply);
+    return !same;
+}

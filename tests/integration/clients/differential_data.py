@@ -1,0 +1,301 @@
+#!/usr/bin/env python3
+"""Send the same random commands to redis-server 7.0 and to core/data (build/data-driver), and compare
+the replies byte for byte. SEED chooses another run. COMMANDS sets the length of each case."""
+import io
+import os
+import random
+import re
+import subprocess
+import time
+
+import lib_redis_server
+from lib import BUILD, ROOT, Redis, case, equal, finish, skip
+
+SEED = int(os.environ.get("SEED", 1))
+COMMANDS = int(os.environ.get("COMMANDS", 20000))
+dice = random.Random(SEED)
+pick = dice.choice
+
+CHUNK = 4032
+MAX_VALUE = 8 << 20
+INT_MAX, INT_MIN = (1 << 63) - 1, -(1 << 63)
+FUTURE_S = int(time.time()) + 2_000_000_000
+# The driver's clock stands still, so remaining times only have to agree this closely.
+TTL_SLACK_S = 3600
+KEYS = [b"a", b"b", b"c", b"n", b"", b"k\r\n\0", b"x" * 511, b"x" * 600 + b"1", b"x" * 600 + b"2"]
+NOT_INTEGERS = ["", "x", "01", "-0", "+1", " 1", "1 ", "1.5", "-", "1e2", b"1\0", INT_MAX + 1, INT_MIN - 1]
+FLOATS = ["0.1", "-0.1", "1e3", "3.0e-5", "1e-20", "-1e-20", ".5", "5.", "0x1p4", "1e400", "inf", "-inf", "nan",
+          "1e5000", "1e-5000", "1.1e4932", "-1.1e4932", "1e", "1,5", "0" * 5118 + "1", "0" * 5119 + "1"]
+
+
+def rarely(chance=0.08):
+    return dice.random() < chance
+
+
+def key():
+    return pick(KEYS)
+
+
+def several(make, most=4):
+    return [make() for _ in range(dice.randint(1, most))]
+
+
+def integer():
+    if rarely():
+        return pick(NOT_INTEGERS)
+    return pick([0, 1, -1, dice.randint(-300, 300), dice.randint(-300, 300), INT_MAX, INT_MIN, INT_MAX - 1,
+                 dice.randint(INT_MIN, INT_MAX)])
+
+
+def length():
+    """Mostly small, or close to the end of a chunk."""
+    return pick([dice.randrange(4), dice.randrange(20), dice.randrange(20), dice.randrange(3 * CHUNK),
+                 CHUNK * dice.randint(1, 3) + dice.randint(-9, 2)])
+
+
+def value():
+    return pick([integer, integer, lambda: pick(FLOATS), lambda: dice.randbytes(length()),
+                 lambda: dice.randbytes(length()), lambda: pick([b"\0", b"\xff"]) * length()])()
+
+
+def index(scale=1):
+    return integer() if rarely(0.2) else pick([1, -1]) * (length() * scale + dice.randrange(scale))
+
+
+def bit_offset():
+    if rarely():
+        return pick(NOT_INTEGERS + [-1, MAX_VALUE * 8, INT_MAX, "#", "#-1", "#x", f"#{MAX_VALUE * 8}"])
+    return length() * 8 + dice.randrange(8)
+
+
+def bit():
+    return integer() if rarely() else pick([0, 1])
+
+
+def bit_range():
+    unit = pick(["BIT", "bit", "BYTE", "x"])
+    scale = 8 if unit.upper() == "BIT" else 1
+    return [index(scale), index(scale), unit, "x"][:pick([0, 1, 2, 2, 3, 3, 3, 4])]
+
+
+def field():
+    width = pick([1, 2, 7, 8, 9, 32, 62, 63, 64, dice.randint(1, 64)])
+    kind = pick(["", "i", "u0", "i65", "I8", "U8", "x8", "i08", "i-1"]) if rarely(0.03) else pick("iu") + str(width)
+    offset = pick([bit_offset(), dice.randrange(20), f"#{dice.randrange(4)}"])
+    edge = pick([1, -1]) * (1 << (width - pick([0, 1]))) + dice.randint(-1, 1)
+    operand = pick([integer(), edge])
+    if kind[:1] == "i" and isinstance(operand, int) and operand < INT_MIN + (1 << width) and width < 64:
+        # Redis's own arithmetic overflows here: under SAT, a SET far below the minimum gives the maximum.
+        operand = -(1 << (width - 1))
+    return pick([["GET", kind, offset], ["SET", kind, offset, operand], ["incrby", kind, offset, operand],
+                 ["OVERFLOW", pick(["WRAP", "SAT", "sat", "FAIL", "fail", "x"]), pick(["SET", "INCRBY"]), kind, offset,
+                  operand]])
+
+
+def time_argument(unit):
+    """A time that is invalid, long past or far ahead, so that the two clocks do not matter."""
+    if rarely(0.15):
+        return pick(NOT_INTEGERS + [0, -1, INT_MIN] + ([] if unit == "PXAT" else [INT_MAX, INT_MAX - 1000]))
+    if unit == "EXAT":
+        return pick([1, FUTURE_S, FUTURE_S + dice.randrange(3)])
+    if unit == "PXAT":
+        return pick([1, FUTURE_S * 1000, FUTURE_S * 1000 + pick([1, 499, 500, 999])])
+    return dice.randint(1, 1000) * 100_000 * (1000 if unit == "PX" else 1)
+
+
+def options(words):
+    result = []
+    for _ in range(pick([0, 1, 1, 1, 2, 2, 3])):
+        word = pick(words + ["EX", "PX", "EXAT", "PXAT"])
+        result += [word.lower() if rarely(0.3) else word] + ([] if word in words else [time_argument(word)])
+    return result
+
+
+def expire(name, unit):
+    conditions = ["NX", "XX", "gt", "LT", "NX", "xx", "GT", "lt", "", "a\r\nb\n"]
+    return [name, key(), time_argument(unit)] + [pick(conditions) for _ in range(pick([0, 1, 2]))]
+
+
+def pattern():
+    return "".join(several(lambda: pick(["*", "*", "?", "a", "x", "1", "[a-c]", "[^b]", "[", "\\", "k"]), 3))
+
+
+def scan():
+    words = ["SCAN", pick([0, 0, 0, "", "00", "+0", "-0", "x", " 0", "0 ", "-", 1 << 64]), "COUNT", 1000]
+    for _ in range(dice.randrange(3)):
+        words += pick([["MATCH", pattern()], ["match", pattern()], ["TYPE", pick(["string", "STRING", "hash", "x"])],
+                       ["COUNT", pick([0, -1, "x", 2000, INT_MAX])], ["x", "y"], ["MATCH"]])
+    return words
+
+
+def pairs():
+    return [word for _ in range(dice.randint(1, 3)) for word in (key(), value())]
+
+
+MAKERS = [
+    lambda: ["SET", key(), value()],
+    lambda: ["SET", key(), value()] + options(["NX", "XX", "GET", "KEEPTTL", "PERSIST"]),
+    lambda: ["SET", key(), value()] + options(["NX", "XX", "GET", "KEEPTTL"]),
+    lambda: ["GETEX", key()] + options(["PERSIST", "PERSIST", "KEEPTTL", "NX"]),
+    lambda: ["SETEX", key(), time_argument("EX"), value()],
+    lambda: ["PSETEX", key(), time_argument("PX"), value()],
+    lambda: [pick(["SETNX", "GETSET", "APPEND", "APPEND"]), key(), value()],
+    lambda: [pick(["MSET", "MSETNX"])] + pairs(),
+    lambda: [pick(["GET", "get", "GETDEL", "STRLEN", "TYPE", "INCR", "DECR", "PERSIST"]), key()],
+    lambda: [pick(["TTL", "PTTL", "EXPIRETIME", "PEXPIRETIME"]), key()],
+    lambda: [pick(["MGET", "MGET", "DEL", "UNLINK", "EXISTS", "TOUCH"])] + several(key),
+    lambda: [pick(["INCRBY", "DECRBY"]), key(), integer()],
+    lambda: ["INCRBYFLOAT", key(), pick([integer(), pick(FLOATS), dice.uniform(-1e6, 1e6)])],
+    lambda: [pick(["GETRANGE", "SUBSTR"]), key(), index(), index()],
+    lambda: ["SETRANGE", key(), pick([length(), length(), index(), MAX_VALUE]), value()],
+    lambda: ["SETBIT", key(), bit_offset(), bit()],
+    lambda: ["GETBIT", key(), bit_offset()],
+    lambda: ["BITCOUNT", key()] + bit_range(),
+    lambda: ["BITPOS", key(), bit()] + bit_range(),
+    lambda: ["BITOP", pick(["AND", "or", "XOR", "NOT", "x"]), key()] + several(key, 3),
+    lambda: ["BITFIELD", key()] + sum(several(field), []),
+    lambda: ["BITFIELD", key()] + field(),
+    lambda: ["BITFIELD_RO", key()] + sum(several(field, 2), []),
+    lambda: expire(*pick([("EXPIRE", "EX"), ("PEXPIRE", "PX"), ("EXPIREAT", "EXAT"), ("PEXPIREAT", "PXAT")])),
+    lambda: [pick(["RENAME", "RENAMENX"]), key(), key()],
+    lambda: ["COPY", key(), key()] + pick([[], ["REPLACE"], ["db", 0, "replace"], ["DB", integer()], ["x"]]),
+    lambda: pick([["KEYS", pattern()], scan(), ["DBSIZE"], ["RANDOMKEY"]]),
+    lambda: ["FLUSHDB"] + pick([[], ["ASYNC"], ["sync"], ["x"]]) if rarely(0.2) else ["GET", key()],
+]
+
+
+def command():
+    words = pick(MAKERS)()
+    if rarely(0.04):
+        words = pick([words[:dice.randint(1, len(words))], words + [pick(["x", "", "-1"])]])
+    return words
+
+
+def with_fixed_times(words):
+    """A command, and those around it that hide the clocks and the timing of active expiry."""
+    if words[0] in ("DBSIZE", "RANDOMKEY"):
+        return [["EXISTS"] + KEYS, words]
+    if len(words) > 1 and (words[0] in ("SETEX", "PSETEX", "EXPIRE", "PEXPIRE") or
+                           any(word in ("EX", "PX", "ex", "px") for word in words)):
+        return [words, ["PTTL", words[1]], ["PEXPIREAT", words[1], FUTURE_S * 1000, "XX"]]
+    return [words]
+
+
+def read_reply(stream):
+    """The bytes of one reply. An array is a list that starts with its header."""
+    line = stream.readline()
+    if not line:
+        raise AssertionError("the replies end early")
+    if line[:1] == b"*":
+        return [line] + [read_reply(stream) for _ in range(int(line[1:]))]
+    if line[:1] == b"$" and int(line[1:]) >= 0:
+        return line + stream.read(int(line[1:]) + 2)
+    return line
+
+
+def ask_driver(commands, protocol):
+    done = subprocess.run([os.path.join(BUILD, "data-driver"), str(int(time.time() * 1000)), str(protocol)],
+                          input=b"".join(map(Redis.encode, commands)), capture_output=True)
+    equal(done.returncode, 0, f"SEED={SEED}: {done.stderr.decode(errors='replace')[:2000]} exit status")
+    stream = io.BytesIO(done.stdout)
+    return [read_reply(stream) for _ in commands]
+
+
+def ask_redis(commands, protocol):
+    replies = []
+    with Redis(PORT) as r:
+        r("HELLO", protocol)
+        r("FLUSHALL")
+        for at in range(0, len(commands), 200):
+            part = commands[at:at + 200]
+            r.sock.sendall(b"".join(b"MULTI\r\nEXEC\r\n" if c == ["CHECK"] else Redis.encode(c) for c in part))
+            for words in part:
+                if words == ["CHECK"]:
+                    read_reply(r.file)
+                replies.append(read_reply(r.file))
+    return replies
+
+
+def agree(name, ours, theirs):
+    if ours == theirs:
+        return True
+    if type(ours) is not type(theirs):
+        return False
+    if name == "KEYS" and isinstance(ours, list):
+        return sorted(ours) == sorted(theirs)
+    if name == "SCAN" and isinstance(ours, list):
+        return ours[:2] == theirs[:2] and sorted(ours[2]) == sorted(theirs[2])
+    if name == "RANDOMKEY":
+        return {ours, theirs} <= {Redis.encode([k])[4:] for k in KEYS}
+    if name in ("TTL", "PTTL") and re.fullmatch(rb"(:\d+\r\n){2}", ours + theirs):
+        return abs(int(ours[1:]) - int(theirs[1:])) < TTL_SLACK_S * (1000 if name == "PTTL" else 1)
+    return False
+
+
+def short(words):
+    return [w if len(str(w)) < 40 else f"{str(w)[:20]}...({len(str(w))})" for w in words]
+
+
+def compare(commands, protocol):
+    replies = ask_driver(commands, protocol)
+    for at, (words, ours, theirs) in enumerate(zip(commands, replies, ask_redis(commands, protocol))):
+        if not agree(words[0], ours, theirs):
+            for earlier in commands[max(0, at - 8):at]:
+                print("# before:", short(earlier))
+            raise AssertionError(f"SEED={SEED}: command {at}, {short(words)}: ours {str(ours)[:200]}, "
+                                 f"Redis {str(theirs)[:200]}")
+    return replies
+
+
+def random_commands():
+    commands = [words for _ in range(COMMANDS) for words in with_fixed_times(command())]
+    return commands + [["MGET"] + KEYS]
+
+
+def replies_equal_redis_in_resp2():
+    commands = random_commands()
+    with open(os.path.join(ROOT, "core", "data", "data_command.def")) as f:
+        table = set(re.findall(r'^X\("(\w+)"', f.read(), re.M))
+    equal({words[0].lower() for words in commands}, table, "commands sent")
+    compare(commands, 2)
+
+
+def replies_equal_redis_in_resp3():
+    compare(random_commands(), 3)
+
+
+def the_same_commands_break_a_watch():
+    commands = []
+    for _ in range(COMMANDS // 5):
+        # Two cases may break a watch here but not in Redis: FLUSHDB with an absent key, and a BITFIELD
+        # that lengthens the string and then fails with an overflow.
+        between = [words for words in several(command, 3) if not {"FLUSHDB", "FAIL", "fail"} & set(words)]
+        commands += [["WATCH", k] for k in several(key, 3)] + sum(map(with_fixed_times, between), [])
+        commands += [["CHECK"], ["EXISTS"] + KEYS]
+    outcomes = {reply[0] for words, reply in zip(commands, compare(commands, 2)) if words == ["CHECK"]}
+    equal(outcomes, {b"*0\r\n", b"*-1\r\n"}, "outcomes of EXEC")
+
+
+def the_longest_string_behaves_as_in_redis():
+    last_bit = MAX_VALUE * 8 - 1
+    compare([["SETBIT", "a", last_bit, 1], ["SETBIT", "a", last_bit + 1, 1], ["STRLEN", "a"], ["BITPOS", "a", 1],
+             ["APPEND", "a", "x"], ["APPEND", "a", ""], ["SETRANGE", "a", MAX_VALUE - 2, "yz"],
+             ["SETRANGE", "a", MAX_VALUE - 1, "yz"], ["BITOP", "NOT", "b", "a"], ["BITCOUNT", "b"], ["COPY", "b", "c"],
+             ["BITFIELD", "c", "GET", "i64", last_bit, "INCRBY", "u8", last_bit - 7, 3],
+             ["INCR", "c"], ["GET", "c"]], 2)
+
+
+if not lib_redis_server.installed():
+    skip("data commands against Redis", "redis-server is not installed")
+    raise SystemExit(77)
+with lib_redis_server.running("--proto-max-bulk-len", str(MAX_VALUE)) as PORT:
+    with Redis(PORT) as server:
+        version = server.info("server")["redis_version"]
+    if not version.startswith("7.0."):
+        skip("data commands against Redis", f"the replies are those of Redis 7.0, and {version} is installed")
+        raise SystemExit(77)
+    case(replies_equal_redis_in_resp2)
+    case(replies_equal_redis_in_resp3)
+    case(the_same_commands_break_a_watch)
+    case(the_longest_string_behaves_as_in_redis)
+finish()

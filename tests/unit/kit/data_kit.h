@@ -1,0 +1,270 @@
+/* An in-memory host for core/data: sorted rows, an undo log, a manual clock and injected faults. It
+ * enforces the contract of data_keyspace.h. Each result is a copy that the next callback frees, so
+ * the address sanitizer catches a slice that is kept too long. */
+#ifndef CLOCKWISE_TESTS_DATA_KIT_H
+#define CLOCKWISE_TESTS_DATA_KIT_H
+
+#include "base/check.h"
+#include "base/err.h"
+#include "base/rand.h"
+#include "core/data/data.h"
+#include "core/data/data_effects.h"
+
+#include <stdlib.h>
+
+struct memory {
+    struct data_keyspace keyspace;
+    struct data_row
+        *rows; /* sorted; each key is the start of an allocation that holds the value too */
+    size_t count, capacity;
+    struct buf
+        undo; /* struct data_row of the old state; value.data is NULL if the row was absent */
+    bool undoable;
+    struct data_row lent;
+    size_t cursor;
+    bool cursor_valid;
+    uint64_t now_ms;
+    struct rand rand;
+    uint64_t calls;   /* of row callbacks */
+    uint64_t fail_at; /* this call returns `fault`; 0: none */
+    int fault;
+};
+
+/* A leader, and a follower that only replays effects. */
+struct database {
+    struct memory leader, follower;
+    struct buf effects; /* of the last transaction */
+    struct data_txn txn;
+};
+
+static inline struct data_row memory_copy(struct slice key, struct slice value)
+{
+    uint8_t *bytes = malloc(key.len + value.len);
+
+    ASSERT(bytes != NULL);
+    memcpy(bytes, key.data, key.len);
+    if (value.len > 0)
+        memcpy(bytes + key.len, value.data, value.len);
+    return (struct data_row){slice_of(bytes, key.len), slice_of(bytes + key.len, value.len)};
+}
+
+/* The index of the first row at or after the key. */
+static inline size_t memory_find(const struct memory *m, struct slice key, bool *exact)
+{
+    size_t low = 0, high = m->count;
+
+    ASSERT(key.len > 0 && key.len <= DATA_ROW_KEY_MAX);
+    while (low < high) {
+        size_t middle = (low + high) / 2;
+        struct slice other = m->rows[middle].key;
+        int order = memcmp(other.data, key.data, other.len < key.len ? other.len : key.len);
+
+        if (order < 0 || (order == 0 && other.len < key.len))
+            low = middle + 1;
+        else
+            high = middle;
+    }
+    *exact = low < m->count && slice_equal(m->rows[low].key, key);
+    return low;
+}
+
+/* Put a row, or delete it if value is NULL. Tests also call this to damage rows. */
+static inline void memory_set(struct memory *m, struct slice key, const struct slice *value)
+{
+    bool exists;
+    size_t at = memory_find(m, key, &exists);
+    struct data_row old = exists ? m->rows[at] : memory_copy(key, slice_of(NULL, 0));
+
+    if (!exists)
+        old.value.data = NULL;
+    if (m->count == m->capacity) {
+        m->capacity = m->capacity * 2 + 64;
+        m->rows = realloc(m->rows, m->capacity * sizeof *m->rows);
+        ASSERT(m->rows != NULL);
+    }
+    size_t from = at + exists, to = at + (value != NULL);
+    if (from != to)
+        memmove(m->rows + to, m->rows + from, (m->count - from) * sizeof *m->rows);
+    m->count = m->count + to - from;
+    if (value != NULL)
+        m->rows[at] = memory_copy(key, *value);
+    if (m->undoable)
+        ASSERT(buf_append(&m->undo, &old, sizeof old) == 0);
+    else
+        free((void *)old.key.data);
+}
+
+/* End a transaction: keep its writes, or undo them. */
+static inline void memory_settle(struct memory *m, bool keep)
+{
+    m->undoable = false;
+    while (buf_len(&m->undo) > 0) {
+        struct data_row old;
+
+        buf_truncate(&m->undo, buf_len(&m->undo) - sizeof old);
+        memcpy(&old, buf_head(&m->undo) + buf_len(&m->undo), sizeof old);
+        if (!keep)
+            memory_set(m, old.key, old.value.data != NULL ? &old.value : NULL);
+        free((void *)old.key.data);
+    }
+}
+
+static inline int memory_enter(struct memory *m)
+{
+    free((void *)m->lent.key.data);
+    m->lent.key.data = NULL;
+    m->cursor_valid = false;
+    return ++m->calls == m->fail_at ? m->fault : 0;
+}
+
+static inline int memory_lend(struct memory *m, size_t at, struct data_row *row)
+{
+    if (at >= m->count)
+        return -ERR_NOTFOUND;
+    *row = m->lent = memory_copy(m->rows[at].key, m->rows[at].value);
+    return 0;
+}
+
+static inline int memory_get(void *context, struct slice key, struct slice *value)
+{
+    struct memory *m = context;
+    struct data_row row = {0};
+    int rc = memory_enter(m);
+    bool exists;
+    size_t at = memory_find(m, key, &exists);
+
+    if (rc == 0)
+        rc = exists ? memory_lend(m, at, &row) : -ERR_NOTFOUND;
+    *value = row.value;
+    return rc;
+}
+
+static inline int memory_put(void *context, struct slice key, struct slice value)
+{
+    int rc = memory_enter(context);
+
+    if (rc == 0)
+        memory_set(context, key, &value);
+    return rc;
+}
+
+static inline int memory_del(void *context, struct slice key)
+{
+    int rc = memory_enter(context);
+
+    if (rc == 0)
+        memory_set(context, key, NULL);
+    return rc;
+}
+
+static inline int memory_move(struct memory *m, size_t at, struct data_row *row)
+{
+    int rc = memory_enter(m);
+
+    if (rc == 0)
+        rc = memory_lend(m, at, row);
+    m->cursor = at;
+    m->cursor_valid = rc == 0;
+    return rc;
+}
+
+static inline int memory_seek(void *context, struct slice key, struct data_row *row)
+{
+    bool exists;
+
+    return memory_move(context, memory_find(context, key, &exists), row);
+}
+
+static inline int memory_next(void *context, struct data_row *row)
+{
+    struct memory *m = context;
+
+    ASSERT(m->cursor_valid);
+    return memory_move(m, m->cursor + 1, row);
+}
+
+static inline uint64_t memory_now_ms(void *context)
+{
+    return ((struct memory *)context)->now_ms;
+}
+
+static inline uint64_t memory_random(void *context)
+{
+    return rand_next(&((struct memory *)context)->rand);
+}
+
+static inline void memory_init(struct memory *m, uint64_t now_ms)
+{
+    *m = (struct memory){.keyspace = {.context = m,
+                                      .databases = 1,
+                                      .get = memory_get,
+                                      .put = memory_put,
+                                      .del = memory_del,
+                                      .seek = memory_seek,
+                                      .next = memory_next,
+                                      .now_ms = memory_now_ms,
+                                      .random_bits = memory_random},
+                         .now_ms = now_ms};
+    rand_seed(&m->rand, 1);
+}
+
+static inline void memory_free(struct memory *m)
+{
+    for (size_t i = 0; i < m->count; i++)
+        free((void *)m->rows[i].key.data);
+    free(m->rows);
+    free((void *)m->lent.key.data);
+    buf_free(&m->undo);
+}
+
+static inline bool memory_equal(const struct memory *a, const struct memory *b)
+{
+    for (size_t i = 0; i < a->count && i < b->count; i++) {
+        if (!slice_equal(a->rows[i].key, b->rows[i].key) ||
+            !slice_equal(a->rows[i].value, b->rows[i].value))
+            return false;
+    }
+    return a->count == b->count;
+}
+
+static inline void database_init(struct database *db, uint64_t now_ms)
+{
+    memory_init(&db->leader, now_ms);
+    memory_init(&db->follower, 0);
+    /* Replay must need nothing but put and del. */
+    db->follower.keyspace =
+        (struct data_keyspace){.context = &db->follower, .put = memory_put, .del = memory_del};
+    buf_init(&db->effects, 0);
+}
+
+static inline void database_free(struct database *db)
+{
+    memory_free(&db->leader);
+    memory_free(&db->follower);
+    buf_free(&db->effects);
+}
+
+static inline struct data_txn *database_begin(struct database *db)
+{
+    buf_clear(&db->effects);
+    db->leader.undoable = true;
+    data_begin(&db->txn, &db->leader.keyspace, &db->effects);
+    return &db->txn;
+}
+
+static inline struct slice database_effects(const struct database *db)
+{
+    return slice_of(db->effects.data, buf_len(&db->effects));
+}
+
+/* End the transaction as a host does, and replay its effects on the follower. */
+static inline int database_end(struct database *db)
+{
+    int rc = data_end(&db->txn);
+
+    memory_settle(&db->leader, rc == 0);
+    ASSERT(data_effects_apply(&db->follower.keyspace, database_effects(db)) == 0);
+    return rc;
+}
+
+#endif
