@@ -102,6 +102,17 @@
 #define LIMIT_RAFT_ENTRY     LIMIT_OBJECT         /* bytes of data in one log entry */
 #define LIMIT_RAFT_IN_FLIGHT 64 /* unacknowledged messages with entries, per follower */
 
+/* Linearizable databases (core/group/group_set.h). */
+#define LIMIT_DATABASES     16
+#define LIMIT_GROUP_REQUEST (16u << 20) /* bytes of one command, or of all that MULTI queues */
+#define LIMIT_GROUP_REPLY   (48u << 20) /* bytes of one reply */
+#define LIMIT_GROUP_LOGGED                                                                         \
+    (LIMIT_VALUE + (1u << 20)) /* bytes of a reply that survives a failover */
+#define LIMIT_GROUP_MESSAGE (LIMIT_GROUP_REPLY + (8u << 20))
+#define LIMIT_GROUP_PENDING 4096       /* unanswered requests of one worker for one database */
+#define LIMIT_GROUP_WINDOW  (4u << 20) /* their bytes, and those of unacknowledged replies */
+#define LIMIT_GROUP_STREAMS 2048       /* workers whose last writes a group remembers */
+
 /* Work in flight, per worker. */
 #define LIMIT_REQUESTS 16384 /* coordinated requests */
 /* Requests of a worker's own clients. Much less than what it coordinates, because siblings and other

@@ -8,6 +8,7 @@ enum planted_bug {
 #define X(name, text) BUG_##name,
 #include "core/planted.def"
 #include "core/planted_gossip.def"
+#include "core/planted_group.def"
 #include "core/planted_raft.def"
 #undef X
 };

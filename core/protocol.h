@@ -15,6 +15,7 @@
 /* The first version with PUT_READ_FIRST and with object format 2 (core/object/object.h). */
 #define PROTOCOL_READ_FIRST 3
 #define PROTOCOL_FORMAT_2   3
+#define PROTOCOL_GROUPS     3 /* the first version with linearizable databases */
 
 struct protocol_range {
     uint8_t oldest, newest;

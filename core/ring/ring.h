@@ -71,6 +71,14 @@ struct member {
     uint8_t spare[4];
 };
 
+/* The linearizable databases of a cluster. */
+struct ring_groups {
+    uint64_t founding; /* the id of the founding record; 0 until every member has synced it */
+    uint8_t databases; /* SELECT takes the numbers below this; at most LIMIT_DATABASES */
+    uint8_t db0_linearizable; /* db0_mode */
+    uint8_t spare[6];
+};
+
 struct ring_view {
     uint64_t epoch; /* 0: no ring has been founded yet */
     struct node_id proposer;
@@ -82,6 +90,7 @@ struct ring_view {
     uint16_t self; /* index of this node, or RING_NO_OWNER */
     uint16_t spare;
     int64_t clock_ms; /* for clock_follow(): this node's wall clock is wrong; 0: it is not */
+    struct ring_groups groups;
     struct member members[LIMIT_MEMBERS];
     uint16_t owner[LIMIT_PARTITIONS]; /* the table in force: member index, or RING_NO_OWNER */
     uint16_t next[LIMIT_PARTITIONS];  /* the table that is moved to; the same if nothing moves */

@@ -1,0 +1,216 @@
+/* Requests to a linearizable database: their encoding and their execution. */
+#include "core/data/data_request.h"
+
+#include "base/check.h"
+#include "base/err.h"
+#include "core/data/data_txn.h"
+#include "core/limits.h"
+
+#include <stdlib.h>
+
+#define FEW_ARGUMENTS 16
+
+static int add_number(struct buf *out, uint64_t number)
+{
+    uint8_t bytes[VARINT_MAX];
+
+    return buf_append(out, bytes, (size_t)(varint_store(bytes, number) - bytes));
+}
+
+int data_request_begin(struct buf *out, enum data_request_kind kind, uint8_t protocol,
+                       uint32_t watches)
+{
+    int rc = buf_append(out, (uint8_t[]){(uint8_t)kind, protocol}, 2);
+
+    return rc == 0 && kind == DATA_REQUEST_EXEC ? add_number(out, watches) : rc;
+}
+
+int data_request_add_watch(struct buf *out, struct slice key, const uint8_t watch[DATA_WATCH_BYTES])
+{
+    int rc = add_number(out, key.len);
+
+    rc = rc != 0 ? rc : buf_append(out, key.data, key.len);
+    return rc != 0 ? rc : buf_append(out, watch, DATA_WATCH_BYTES);
+}
+
+int data_request_add_command(struct buf *out, uint32_t argc, const struct slice *argv)
+{
+    size_t size = varint_size(argc);
+
+    for (uint32_t i = 0; i < argc; i++)
+        size += varint_size(argv[i].len) + argv[i].len;
+    if (out->limit != 0 && buf_len(out) + size > out->limit)
+        return -ERR_LIMIT;
+    uint8_t *p = buf_reserve(out, size);
+    if (p == NULL)
+        return -ERR_NOMEM;
+    p = varint_store(p, argc);
+    for (uint32_t i = 0; i < argc; i++) {
+        p = varint_store(p, argv[i].len);
+        if (argv[i].len > 0)
+            memcpy(p, argv[i].data, argv[i].len);
+        p += argv[i].len;
+    }
+    buf_filled(out, size);
+    return 0;
+}
+
+static bool take_number(struct slice *rest, uint64_t *number)
+{
+    const uint8_t *after = varint_load(rest->data, rest->data + rest->len, number);
+
+    if (after != NULL)
+        *rest = slice_of(after, rest->len - (size_t)(after - rest->data));
+    return after != NULL;
+}
+
+static bool take_bytes(struct slice *rest, uint64_t len, struct slice *bytes)
+{
+    if (len > rest->len)
+        return false;
+    *bytes = slice_of(rest->data, len);
+    *rest = slice_of(rest->data + len, rest->len - len);
+    return true;
+}
+
+static bool take_string(struct slice *rest, struct slice *string)
+{
+    uint64_t len;
+
+    return take_number(rest, &len) && take_bytes(rest, len, string);
+}
+
+static bool take_count(struct slice *rest, uint64_t *argc)
+{
+    return take_number(rest, argc) && *argc > 0 && *argc <= LIMIT_ARGS && *argc <= rest->len;
+}
+
+static void run_command(struct data_txn *txn, struct slice *rest, bool may_write,
+                        struct resp_out *reply)
+{
+    struct slice few[FEW_ARGUMENTS];
+    uint64_t argc, taken = 0;
+
+    if (!take_count(rest, &argc)) {
+        data_txn_fail(txn, -ERR_FORMAT);
+        return;
+    }
+    struct slice *argv = argc <= FEW_ARGUMENTS ? few : malloc(argc * sizeof *argv);
+    if (argv == NULL) {
+        data_txn_fail(txn, -ERR_NOMEM);
+        return;
+    }
+    while (taken < argc && take_string(rest, &argv[taken]))
+        taken++;
+    const struct data_command *command = taken == argc ? data_command_find(argv[0]) : NULL;
+    if (command == NULL || (command->writes && !may_write))
+        data_txn_fail(txn, -ERR_FORMAT);
+    else
+        (void)data_execute(txn, command, (uint32_t)argc, argv, reply); /* txn keeps a failure */
+    if (argv != few)
+        free(argv);
+}
+
+static void run_watch(struct data_txn *txn, struct slice *rest, struct resp_out *reply)
+{
+    uint64_t count = 0;
+
+    if (!take_count(rest, &count))
+        data_txn_fail(txn, -ERR_FORMAT);
+    resp_raw(reply, "+", 1);
+    for (uint64_t i = 0; i < count && txn->error == 0; i++) {
+        uint8_t bytes[DATA_WATCH_BYTES];
+        struct slice key;
+
+        if (!take_string(rest, &key)) {
+            data_txn_fail(txn, -ERR_FORMAT);
+            return;
+        }
+        struct data_watch watch = data_watch_start(txn, key);
+        *store_le64(bytes, watch.revision) = watch.existed;
+        resp_raw(reply, bytes, sizeof bytes);
+    }
+}
+
+static bool watches_hold(struct data_txn *txn, struct slice *rest)
+{
+    uint64_t count;
+    bool valid = take_number(rest, &count), hold = true;
+
+    for (uint64_t i = 0; valid && i < count; i++) {
+        struct slice key, bytes;
+
+        valid = take_string(rest, &key) && take_bytes(rest, DATA_WATCH_BYTES, &bytes);
+        if (valid && hold) {
+            struct data_watch watch = {load_le64(bytes.data), bytes.data[8] != 0};
+
+            hold = data_watch_holds(txn, key, watch);
+        }
+    }
+    if (!valid)
+        data_txn_fail(txn, -ERR_FORMAT);
+    return valid && hold;
+}
+
+/* The number of whole commands in `rest`. */
+static size_t count_commands(struct slice rest)
+{
+    struct slice argument;
+    size_t count = 0;
+
+    for (uint64_t argc; take_count(&rest, &argc); count++)
+        for (; argc > 0; argc--)
+            if (!take_string(&rest, &argument))
+                return count;
+    return count;
+}
+
+static void run_exec(struct data_txn *txn, struct slice *rest, bool may_write,
+                     struct resp_out *reply)
+{
+    if (!watches_hold(txn, rest)) {
+        resp_null_array(reply);
+        rest->len = 0;
+        return;
+    }
+    resp_array(reply, count_commands(*rest));
+    while (rest->len > 0 && txn->error == 0) {
+        run_command(txn, rest, may_write, reply);
+        if (resp_len(reply) > LIMIT_GROUP_REPLY)
+            break;
+    }
+}
+
+int data_request_execute(const struct data_keyspace *keyspace, struct buf *effects,
+                         struct slice request, bool may_write, struct resp_out *reply)
+{
+    struct data_txn txn;
+    struct slice head;
+
+    ASSERT(resp_len(reply) == 0);
+    data_begin(&txn, keyspace, effects);
+    bool valid = take_bytes(&request, 2, &head) && (head.data[1] == 2 || head.data[1] == 3);
+    reply->protocol = valid ? head.data[1] : 2;
+    if (valid && head.data[0] == DATA_REQUEST_COMMAND)
+        run_command(&txn, &request, may_write, reply);
+    else if (valid && head.data[0] == DATA_REQUEST_WATCH)
+        run_watch(&txn, &request, reply);
+    else if (valid && head.data[0] == DATA_REQUEST_EXEC)
+        run_exec(&txn, &request, may_write, reply);
+    else
+        data_txn_fail(&txn, -ERR_FORMAT);
+
+    if (reply->failed)
+        data_txn_fail(&txn, -ERR_NOMEM);
+    if (resp_len(reply) > LIMIT_GROUP_REPLY)
+        data_txn_fail(&txn, -ERR_LIMIT);
+    if (request.len > 0)
+        data_txn_fail(&txn, -ERR_FORMAT);
+    int rc = data_end(&txn);
+    if (rc != 0) {
+        resp_clear(reply);
+        reply->failed = false;
+        resp_error(reply, txn.failure);
+    }
+    return rc;
+}

@@ -1,0 +1,36 @@
+/* Where the ring wants each group. Group g holds database g. Pure. */
+#ifndef CLOCKWISE_CORE_GROUP_GROUP_PLACE_H
+#define CLOCKWISE_CORE_GROUP_GROUP_PLACE_H
+
+#include "core/ring/ring.h"
+
+/* Is this database linearizable? The answer does not depend on whether the groups are founded. */
+static inline bool group_exists(const struct ring_groups *groups, uint32_t database)
+{
+    return database < groups->databases && (database > 0 || groups->db0_linearizable);
+}
+
+/* The worker that owns a node's replica of a group. The second term spreads the groups that one node
+ * leads, which are often `workers` apart. */
+static inline uint16_t group_worker_of(uint32_t group, uint16_t workers)
+{
+    return (uint16_t)((group + group / workers) % workers);
+}
+
+/* The members that should hold a group, the preferred leader first: the primaries of a fixed partition,
+ * in the table that the ring moves to. Returns their number. */
+static inline uint32_t group_place(const struct ring_view *view, const struct ring_index *index,
+                                   uint32_t group, uint16_t members[LIMIT_REPLICAS])
+{
+    uint32_t partition = group % index->partitions;
+    bool next_is_other =
+        index->other[partition].count > 0 && view->phase[partition] < RING_SWITCHED;
+    const struct ring_walk *walk =
+        next_is_other ? &index->other[partition] : &index->walk[partition];
+
+    for (uint32_t i = 0; i < walk->primaries; i++)
+        members[i] = walk->member[i];
+    return walk->primaries;
+}
+
+#endif

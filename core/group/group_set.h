@@ -1,0 +1,151 @@
+/* The linearizable databases as one worker sees them: the replicas that it owns, and the streams by which
+ * it sends its clients' requests to each group's leader. Workers and the simulator run the same code.
+ * It allocates memory, but has no clock, socket or file. One thread uses a set.
+ *
+ *   client ─► group_set_submit() ─► stream ══ FORWARD ══► session ─► execute ─► Raft log
+ *          ◄─ host.reply()       ◄─        ◄══ ANSWER ═══         ◄─ after the commit
+ *
+ * In each iteration of its event loop the host calls group_set_clock(), reports what happened, and then
+ * calls group_set_turn(). docs/internals/groups.md gives the reasons. */
+#ifndef CLOCKWISE_CORE_GROUP_GROUP_SET_H
+#define CLOCKWISE_CORE_GROUP_GROUP_SET_H
+
+#include "core/group/group_disk.h"
+#include "core/group/group_status.h"
+
+struct group_set;
+
+enum group_event {
+    GROUP_EVENT_LEADS,      /* this replica has begun to serve as the leader */
+    GROUP_EVENT_STEPS_DOWN, /* it no longer leads */
+    GROUP_EVENT_MEMBERS,    /* as the leader, it has changed the configuration */
+    GROUP_EVENT_DAMAGED,    /* its rows are damaged, and it waits for a snapshot */
+    GROUP_EVENT_RELOADED,   /* it has installed a snapshot */
+    GROUP_EVENT_RELEASED,   /* it is deleted, because no configuration needs it */
+    GROUP_EVENT_SUPERSEDED, /* it is deleted, because a forced recovery began a later era */
+    GROUP_EVENT_RESENT      /* this worker sends unanswered requests again */
+};
+
+/* Arguments are borrowed until a callback returns. Only `reply` may call a function of the set, and only
+ * group_set_submit(). */
+struct group_set_host {
+    void *context; /* the first argument of every callback */
+
+    /* Send at most LIMIT_GROUP_MESSAGE bytes to group_set_receive() of another worker, on any member of the
+     * newest view. They may be lost, duplicated or reordered, which costs time. */
+    void (*send)(void *context, uint16_t member, uint16_t worker, struct slice message);
+
+    /* The outcome of a request. Each accepted request gets exactly one, from group_set_turn() or
+     * group_set_receive(), and those of one database come in the order of submission.
+     *   0                 `reply` is what data_request_execute() produced
+     *   -ERR_UNKNOWN      a write without an answer in time: it may have taken effect, or still do so
+     *   -ERR_UNAVAILABLE  it had no effect: no leader with a majority answered in time
+     *   -ERR_DISKFULL     it had no effect: the leader's disk is full
+     *   -ERR_NOMEM        it had no effect: the leader has no memory for it */
+    void (*reply)(void *context, uint64_t token, int status, struct slice reply);
+
+    /* Open a replica's disk, and call group_set_opened() later. If there is none, `create` asks for an empty
+     * one with a new voter id. The set never founds a group: the first members' disks exist before the
+     * view has a founding id. */
+    void (*open)(void *context, uint32_t group, uint64_t founding, bool create);
+
+    /* Close a disk that was opened, and call group_set_closed() later. `remove` deletes it. */
+    void (*close)(void *context, uint32_t group, bool remove);
+
+    uint64_t (*random_bits)(void *context); /* unpredictable, and different in every process */
+    void (*event)(void *context, uint32_t group, enum group_event event);
+};
+
+struct group_set_options {
+    uint16_t worker;      /* this worker's index */
+    uint32_t election_ms; /* see struct raft_options; a leader pings four times as often */
+    uint32_t timeout_ms;  /* of a request */
+
+    /* 0 selects the default. Small values let a test reach the bounds. */
+    uint32_t streams;     /* rows of the tag table: LIMIT_GROUP_STREAMS. Equal on all nodes */
+    uint32_t batch_bytes; /* of one message or entry, unless a single request needs more */
+};
+
+/* The arguments are copied. now_ms is monotonic. 0 or -ERR_NOMEM. */
+int group_set_open(struct group_set **out, const struct group_set_options *options,
+                   const struct group_set_host *host, uint64_t now_ms);
+
+/* Free the set without calling any callback. The host closes the disks itself. */
+void group_set_close(struct group_set *s);
+
+void group_set_clock(struct group_set *s, uint64_t now_ms, uint64_t wall_ms);
+void group_set_timeout(struct group_set *s, uint32_t timeout_ms);
+
+/* Both are borrowed until the next call. view->self is a member. Nothing is opened or sent while
+ * view->groups.founding is 0; requests wait until their timeout. */
+void group_set_view(struct group_set *s, const struct ring_view *view,
+                    const struct ring_index *index);
+
+/* Do what is due. Returns the monotonic time at which to call it again at the latest, which is not
+ * after now_ms if work is left. With nothing to do it costs a few instructions. */
+uint64_t group_set_turn(struct group_set *s);
+
+/* Requests. */
+
+enum group_request_flags {
+    GROUP_WRITE = 1, /* it may change keys, so it must be executed at most once */
+    GROUP_FREES = 2  /* with GROUP_WRITE: it only deletes, so a nearly full disk admits it */
+};
+
+/* What the set remembers of one connection. All zero at first. The set keeps no pointer to it. */
+struct group_order {
+    uint64_t first_read, last_read;
+    uint32_t database;
+};
+
+/* Send a request (core/data/data_request.h) of at most LIMIT_GROUP_REQUEST bytes, which are copied. Requests
+ * for one database take effect in the order of submission. Before a connection changes its database, the
+ * host waits for its replies. After an error no reply will come:
+ *   -ERR_AGAIN  submit it again after this connection's earlier requests have their replies
+ *   -ERR_BUSY   too many requests wait: submit it again after any reply
+ *   -ERR_NOMEM */
+int group_set_submit(struct group_set *s, uint32_t database, struct group_order *order,
+                     uint64_t token, uint32_t flags, struct slice request);
+
+/* The number of requests without a reply. */
+uint32_t group_set_pending(const struct group_set *s);
+
+/* The leader that this worker last heard of, or RING_NO_OWNER. If it knows none, it asks. */
+uint16_t group_set_leader(struct group_set *s, uint32_t group);
+
+/* The network. */
+
+/* Handle what another worker's `send` was given. -ERR_FORMAT: it is garbage; drop the link. */
+int group_set_receive(struct group_set *s, uint16_t member, uint16_t worker, struct slice message);
+
+/* The link to a worker has failed, or the worker has ended. A false notice is harmless. */
+void group_set_link_down(struct group_set *s, uint16_t member, uint16_t worker);
+
+/* The disks. */
+
+/* The result of host.open: 0 and a disk that is valid until host.close; -ERR_NOTFOUND if there is none and
+ * `create` was not set; or another error, after which the set tries again every second. */
+void group_set_opened(struct group_set *s, uint32_t group, int status,
+                      const struct group_disk *disk);
+void group_set_closed(struct group_set *s, uint32_t group);
+
+/* A disk has news, or has finished what a callback waited for. */
+void group_set_wake(struct group_set *s, uint32_t group);
+
+/* Operation. */
+
+/* Set before a planned stop: this worker hands over the groups that it leads. The set also does that
+ * while view->clock_ms says that this node's clock is wrong. */
+void group_set_stopping(struct group_set *s, bool stopping);
+
+/* Does it lead a group that has another voter? A stopping worker waits a moment for false. */
+bool group_set_leads_others(const struct group_set *s);
+
+/* raft_force_recover() on this worker's replica. -ERR_NOTFOUND if it has none that is open.
+ * -ERR_INVAL also if the number is above DATA_ERAS. */
+int group_set_force_recover(struct group_set *s, uint32_t group, uint32_t era_number);
+
+/* Any group below LIMIT_DATABASES; one that another worker owns is GROUP_ABSENT. */
+void group_set_status(struct group_set *s, uint32_t group, struct group_status *out);
+
+#endif

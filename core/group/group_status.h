@@ -1,0 +1,40 @@
+/* What an operator sees of one replica of a group. A plain value, so that a worker can publish it in
+ * shared memory. */
+#ifndef CLOCKWISE_CORE_GROUP_GROUP_STATUS_H
+#define CLOCKWISE_CORE_GROUP_GROUP_STATUS_H
+
+#include "core/ring/ring.h"
+
+enum group_state {
+    GROUP_ABSENT = 0, /* this worker has no replica, in memory or on disk */
+    GROUP_OPENING,    /* it is being opened or closed, or the worker has not looked for it yet */
+    GROUP_BROKEN,     /* it cannot be opened; the worker tries again */
+    GROUP_FOLLOWER,
+    GROUP_CANDIDATE,
+    GROUP_LEADER
+};
+
+struct group_member_status {
+    struct node_id node;
+    uint64_t voter;
+    uint64_t synced; /* known to the leader only: the member has the log on disk up to this index */
+    uint8_t learner;
+    uint8_t spare[7];
+};
+
+struct group_status {
+    uint8_t state;       /* enum group_state; the rest is zero below GROUP_FOLLOWER */
+    uint8_t condition;   /* enum raft_condition */
+    uint8_t serving;     /* it leads, and executes commands */
+    uint8_t recoverable; /* a forced recovery could start from it */
+    uint32_t era;        /* the era's number: 1 after founding; 0 in an empty replica */
+    uint64_t voter, term;
+    struct node_id leader; /* zero if none is known */
+    uint64_t last_index, last_term, synced, commit, applied;
+    uint64_t keys, expiring; /* as of `applied`; 0 while the rows are unusable */
+    uint32_t member_count;   /* 0 in an empty replica */
+    uint32_t spare;
+    struct group_member_status members[LIMIT_RAFT_MEMBERS];
+};
+
+#endif
