@@ -1,0 +1,105 @@
+/* The disks of linearizable databases: core/group/group_disk.h on files and LMDB.
+ * docs/internals/group-store.md gives the formats and the reasons.
+ *
+ * A replica lives in DATA_DIR/groups/<group>/, whichever worker owns it. A file lock keeps two processes
+ * from having it open at once. */
+#ifndef CLOCKWISE_STORE_GROUP_GROUP_STORE_H
+#define CLOCKWISE_STORE_GROUP_GROUP_STORE_H
+
+#include "core/group/group_disk.h"
+
+/* For a worker. One thread calls these functions and the disks' callbacks. */
+
+struct group_store;
+
+struct group_store_conf {
+    const char *data_dir;    /* must exist */
+    const char *runtime_dir; /* records failed syncs (store/journal/journal_guard.h); may be NULL */
+    uint64_t memory_bytes;   /* for the memory tables and log caches of all its replicas */
+
+    /* 0 or NULL selects the default. Other values let a test reach the bounds. */
+    uint32_t flush_age_ms;   /* rows that were applied this long ago are flushed */
+    uint64_t segment_bytes;  /* the size to which log segments grow */
+    uint64_t keep_log_bytes; /* the most flushed log that is kept for a follower that lags */
+    uint64_t snapshot_rate;  /* bytes per second, for all snapshots that it sends */
+    uint64_t scrub_rate;     /* bytes per second */
+    const char *boot_id;     /* of the running kernel */
+};
+
+/* The arguments are copied. It touches no file and starts no thread. -ERR_NOMEM, -ERR_NOFILES. */
+int group_store_open(struct group_store **out, const struct group_store_conf *conf);
+
+/* Sync and close all replicas, stop the threads and free the store. It blocks. NULL is fine. */
+void group_store_close(struct group_store *s);
+
+/* When this descriptor is readable, call group_store_next() until it returns false. The store needs no
+ * timer, and no call in other iterations of the event loop. */
+int group_store_event_fd(const struct group_store *s);
+
+/* The `open` and `close` of struct group_set_host. They do not block. Each leads to one event, and the
+ * group takes no other of these calls before that event. Only an open replica can be closed. */
+void group_store_open_replica(struct group_store *s, uint32_t group, uint64_t founding,
+                              bool create);
+void group_store_close_replica(struct group_store *s, uint32_t group, bool remove);
+
+enum group_store_event_kind {
+    GROUP_STORE_OPENED, /* call group_set_opened() */
+    GROUP_STORE_CLOSED, /* call group_set_closed() */
+    GROUP_STORE_NEWS    /* call group_set_wake() */
+};
+
+struct group_store_event {
+    enum group_store_event_kind kind;
+    uint32_t group;
+
+    /* Of GROUP_STORE_OPENED. The store has logged any error but -ERR_NOTFOUND. -ERR_BUSY: another process
+     * has the replica open. -ERR_VERSION: a later release wrote it. */
+    int status;
+    const struct group_disk *disk; /* if status is 0; valid until group_store_close_replica() */
+};
+
+bool group_store_next(struct group_store *s, struct group_store_event *out);
+
+struct group_store_stats {
+    /* Now, over the open replicas. */
+    uint64_t replicas;
+    uint64_t memory_bytes, memory_limit;
+    uint64_t log_bytes, rows_bytes; /* of files */
+
+    /* Since the store was opened. */
+    uint64_t syncs, entries, written_bytes; /* of the logs */
+    uint64_t flushes, flushed_rows;
+    uint64_t snapshot_bytes_sent, snapshot_bytes_received;
+    uint64_t scrubbed_rows;
+    uint64_t damaged;       /* times that a replica's rows were found damaged */
+    uint64_t new_voter_ids; /* replicas that may have lost a synced write */
+    uint64_t disk_full;     /* entries that admits() refused */
+    uint64_t last_sync_us, max_sync_us;
+};
+
+void group_store_stats(const struct group_store *s, struct group_store_stats *out);
+
+/* For any process. These functions block. */
+
+struct group_store_founder {
+    uint32_t group;
+    struct raft_stored stored; /* from raft_found() */
+};
+
+/* Create the replicas of a founding member. After a crash each exists whole or not at all, and after 0
+ * all are on disk. A replica with this founding id stays as it is, so the call can be repeated. Never
+ * repeat it once a worker may have used the replicas: a lost one would return with its old voter id.
+ *
+ * A replica with another founding id moves to DATA_DIR/quarantine/, or is deleted if it has no keys.
+ * Opening a replica does the same. -ERR_BUSY: a worker still has such a replica open. */
+int group_store_found(const char *data_dir, uint64_t founding,
+                      const struct group_store_founder *founders, uint32_t count);
+
+/* May any replica on this node hold a key? Workers may have them open. The answer is true from before
+ * the first key is acknowledged until shortly after the last one is deleted, and if it is unknown. */
+bool group_store_has_keys(const char *data_dir);
+
+/* Make every replica take a new voter id when it is next opened. It is on disk after 0. */
+int group_store_renew_voters(const char *data_dir);
+
+#endif
