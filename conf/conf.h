@@ -48,6 +48,7 @@ struct conf_prefix {
     uint32_t n, r, w, pr, pw, dw;
 };
 
+enum conf_db0_mode { CONF_DB0_AVAILABLE, CONF_DB0_LINEARIZABLE };
 enum conf_read_repair { CONF_REPAIR_ASYNC, CONF_REPAIR_BLOCKING };
 enum conf_auth_clients { CONF_AUTH_NO, CONF_AUTH_OPTIONAL, CONF_AUTH_YES };
 enum conf_durability { CONF_DURABILITY_ALWAYS, CONF_DURABILITY_EVERYSEC, CONF_DURABILITY_NEVER };

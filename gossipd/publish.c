@@ -113,11 +113,18 @@ static unsigned count_members(const struct ring_view *v)
     return members;
 }
 
+static void fill_ring_view(struct gossipd *g)
+{
+    member_view(&g->members, &g->view);
+    g->view.groups.databases = (uint8_t)g->conf.cluster.databases;
+    g->view.groups.db0_linearizable = g->conf.cluster.db0_mode == CONF_DB0_LINEARIZABLE;
+}
+
 void gossipd_publish_ring(struct gossipd *g)
 {
     uint64_t epoch = g->view.epoch;
 
-    member_view(&g->members, &g->view);
+    fill_ring_view(g);
     g->view.clock_ms = g->clock_ms;
     g->view.version++;
     ring_seg_publish(&g->ring_seg, &g->view);
@@ -249,7 +256,7 @@ void gossipd_open_segments(struct gossipd *g)
 {
     const char *dir = g->conf.node.runtime_dir;
 
-    member_view(&g->members, &g->view);
+    fill_ring_view(g);
     g->view.version = clock_wall_ms() << 12; /* above those of the run before */
     int rc = ring_seg_create(&g->ring_seg, dir, g->child.incarnation, &g->view);
     if (rc == 0)
