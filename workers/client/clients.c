@@ -317,6 +317,11 @@ void clients_reply(struct clients *c, uint64_t token, const struct coord_reply *
     conn_ready(conn, p);
 }
 
+void clients_group_reply(struct clients *c, uint64_t token, int status, struct slice reply)
+{
+    clients_reply(c, token, &(struct coord_reply){.status = status, .object = reply});
+}
+
 /* --- the end of a turn --- */
 
 void clients_finish_turn(struct clients *c)

@@ -147,6 +147,10 @@ struct conn *clients_adopt(struct clients *c, int fd, enum clients_port port);
  * engine->put() and get(). */
 void clients_reply(struct clients *c, uint64_t token, const struct coord_reply *answer);
 
+/* The outcome of engine->submit(), as group_set_host.reply reports it. It runs no command and submits
+ * nothing: commands that waited for it run in a deferred task of the loop. */
+void clients_group_reply(struct clients *c, uint64_t token, int status, struct slice reply);
+
 /* Stop accepting and reading; connections end when their replies are sent. */
 void clients_drain(struct clients *c);
 

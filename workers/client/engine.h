@@ -5,6 +5,7 @@
 #define CLOCKWISE_WORKERS_ENGINE_H
 
 #include "core/coord/coord.h"
+#include "core/group/group_set.h"
 #include "core/proto/msg.h"
 #include "core/ring/ring.h"
 #include "ipc/tls.h"
@@ -28,6 +29,9 @@ struct engine_conf {
     uint8_t read_quorum;     /* replicas that a read waits for, at most; 0 means 1 */
     bool advertise_replicas; /* CLUSTER tells replicas, and they serve reads */
     bool allow_flush;        /* may clients delete everything? */
+
+    bool announce_standalone;  /* front ports report that cluster mode is off */
+    struct ring_groups groups; /* as configured; they apply until the ring view has its own */
 };
 
 /* A configuration key and its new value. */
@@ -85,6 +89,15 @@ struct engine {
      * will come, try again in a later turn; -ERR_UNAVAILABLE: no ring yet. */
     int (*put)(void *arg, uint64_t token, const struct msg_PUT *put);
     int (*get)(void *arg, uint64_t token, const struct msg_GET *get);
+
+    /* group_set_submit(), with the same arguments and errors. Called only while view->groups.founding is
+     * set. The outcome comes through clients_group_reply(), never before this call returns. -ERR_UNAVAILABLE:
+     * this node is not a member of the ring, and no reply will come. */
+    int (*submit)(void *arg, uint32_t database, struct group_order *order, uint64_t token,
+                  uint32_t flags, struct slice request);
+
+    /* group_set_leader(): the member that leads a group, or RING_NO_OWNER. May be NULL: unknown. */
+    uint16_t (*leader)(void *arg, uint32_t group);
 
     /* As coord_next_coordinator() and coord_last_coordinator(). Both may be NULL: it is always the same. */
     uint32_t (*next_coordinator)(void *arg, const struct msg_PUT *put);
@@ -144,5 +157,15 @@ struct engine {
     /* The i-th configuration key with its value as text, for CONFIG GET; false past the end. */
     bool (*config)(void *arg, unsigned i, const char **name, char *value, size_t size);
 };
+
+/* The cluster's databases. There is always at least database 0. */
+static inline struct ring_groups engine_groups(const struct engine *e)
+{
+    if (e->view != NULL && e->view->groups.databases > 0)
+        return e->view->groups;
+    return (struct ring_groups){.databases =
+                                    e->conf.groups.databases > 0 ? e->conf.groups.databases : 1,
+                                .db0_linearizable = e->conf.groups.db0_linearizable};
+}
 
 #endif
