@@ -18,6 +18,8 @@
  *          hists[]        the worker's loop; see base/hist.h. name, then the histogram
  *          hint_dropped_us, peers[]  the worker's loop, every 100 ms; gossipd reports them together with
  *                         the age of the heartbeat
+ *          groups[]       the worker's loop, row g is group g. Its status is published through
+ *                         slot_publish(), at once when the state changes and otherwise every 100 ms
  *          vnodes[]       the worker's loop, row p is partition p. `state` is stored last with
  *                         release; a reader may see numbers of different moments in one row
  *
@@ -31,9 +33,11 @@
 #define WORKER_CPU_SHORT_PERCENT 50u
 
 #include "base/hist.h"
+#include "core/group/group_status.h"
 #include "core/limits.h"
 #include "shm/counter.h"
 #include "shm/segment.h"
+#include "shm/slot.h"
 
 /* The latencies that a worker keeps: X(NAME, "name"). get, put: of a client's request for one key, from when its
  * command was taken up until its answer was there, in turns of the loop. */
@@ -84,6 +88,13 @@ struct worker_peer {
     _Atomic uint32_t unreachable; /* 1: the link to at least one of its workers is down */
 };
 
+/* This worker's replica of one linearizable database. */
+struct worker_group {
+    uint64_t status[SLOT_BYTES(sizeof(struct group_status)) / 8]; /* a struct slot_pair */
+    _Atomic uint64_t recovery; /* the last forced recovery: its id << 32 | its enum err */
+    uint64_t zero[7];
+};
+
 struct worker_named_hist {
     char name[64];
     struct hist hist;
@@ -104,6 +115,7 @@ struct worker_body {
     struct worker_named_hist hists[WORKER_HIST_COUNT];
     _Atomic uint64_t hint_dropped_us; /* clock_mono_us() when a hint was last dropped; 0: never */
     struct worker_peer peers[LIMIT_MEMBERS];
+    struct worker_group groups[LIMIT_DATABASES] __attribute__((aligned(64)));
     struct worker_vnode vnodes[]; /* partitions of them */
 };
 
@@ -151,6 +163,21 @@ void worker_seg_buffered(struct worker_seg *w, uint32_t partition, uint64_t keys
 
 /* Writer: what the newest flush left, for people. */
 void worker_seg_tree(struct worker_seg *w, uint32_t partition, uint64_t generation, uint64_t root);
+
+/* Writer: publish the status of a group below LIMIT_DATABASES. */
+void worker_seg_group_publish(struct worker_seg *w, uint32_t group,
+                              const struct group_status *status);
+
+/* Reader: the status of the worker's replica. Only worker group_worker_of(group, workers) can have one.
+ * It is GROUP_OPENING, never GROUP_ABSENT, until that worker has looked on its disk, and also if the
+ * segment is not mapped or the slots are damaged. A dead worker's segment keeps its last status. */
+void worker_seg_group(const struct worker_seg *w, uint32_t group, struct group_status *out);
+
+/* Writer: the order with this id (ipc/recover_order.h) had this result, 0 or a negated enum err. */
+void worker_seg_recovery_publish(struct worker_seg *w, uint32_t group, uint32_t id, int result);
+
+/* Reader: has the worker carried out that order? If so, *result is its result. */
+bool worker_seg_recovery(const struct worker_seg *w, uint32_t group, uint32_t id, int *result);
 
 /* Static texts; never NULL. */
 const char *worker_seg_hist_name(enum worker_hist h);

@@ -1,0 +1,80 @@
+/* Orders for a forced recovery. Runs in gossipd and in workers. */
+#include "ipc/recover_order.h"
+
+#include "base/err.h"
+#include "core/limits.h"
+#include "ipc/msg_codec.h"
+
+#include <errno.h>
+#include <stdio.h>
+#include <sys/socket.h>
+#include <sys/un.h>
+#include <unistd.h>
+
+#define ORDER_BYTES 128
+
+static int open_socket(const char *runtime_dir, uint16_t worker, struct sockaddr_un *address)
+{
+    *address = (struct sockaddr_un){.sun_family = AF_UNIX};
+    int len = snprintf(address->sun_path, sizeof address->sun_path, "%s/groups-%u.sock",
+                       runtime_dir, worker);
+
+    if (len < 0 || (size_t)len >= sizeof address->sun_path)
+        return -ERR_LIMIT;
+    int fd = socket(AF_UNIX, SOCK_DGRAM | SOCK_NONBLOCK | SOCK_CLOEXEC, 0);
+
+    return fd < 0 ? err_from_errno(errno) : fd;
+}
+
+int recover_order_send(const char *runtime_dir, uint16_t worker,
+                       const struct control_FORCE_RECOVER *order)
+{
+    const struct control message = {.kind = CONTROL_FORCE_RECOVER, .u.FORCE_RECOVER = *order};
+    uint8_t room[ORDER_BYTES];
+    struct buf bytes = {.data = room, .capacity = sizeof room, .limit = sizeof room};
+    struct sockaddr_un address;
+    int fd = open_socket(runtime_dir, worker, &address);
+
+    if (fd < 0)
+        return -ERR_UNAVAILABLE;
+    bool sent = msg_codec_encode_control(&message, &bytes) == 0 &&
+                sendto(fd, buf_head(&bytes), buf_len(&bytes), MSG_NOSIGNAL,
+                       (struct sockaddr *)&address, sizeof address) >= 0;
+
+    close(fd);
+    return sent ? 0 : -ERR_UNAVAILABLE;
+}
+
+int recover_order_listen(const char *runtime_dir, uint16_t worker)
+{
+    struct sockaddr_un address;
+    int fd = open_socket(runtime_dir, worker, &address);
+
+    if (fd < 0)
+        return fd;
+    unlink(address.sun_path);
+    if (bind(fd, (struct sockaddr *)&address, sizeof address) == 0)
+        return fd;
+    int rc = err_from_errno(errno);
+
+    close(fd);
+    return rc;
+}
+
+bool recover_order_receive(int fd, struct control_FORCE_RECOVER *order)
+{
+    uint8_t room[ORDER_BYTES];
+    struct control message;
+    ssize_t len = recv(fd, room, sizeof room, 0);
+
+    if (len <= 0)
+        return false;
+    struct msg_codec *codec = msg_codec_new();
+    int rc = msg_codec_decode_control(codec, slice_of(room, (size_t)len), &message);
+
+    msg_codec_free(codec);
+    if (rc != 0 || message.kind != CONTROL_FORCE_RECOVER)
+        return false;
+    *order = message.u.FORCE_RECOVER;
+    return order->id != 0 && order->group < LIMIT_DATABASES;
+}
