@@ -148,6 +148,9 @@ MAKERS = [
     lambda: ["INCRBYFLOAT", key(), pick([integer(), pick(FLOATS), dice.uniform(-1e6, 1e6)])],
     lambda: [pick(["GETRANGE", "SUBSTR"]), key(), index(), index()],
     lambda: ["SETRANGE", key(), pick([length(), length(), index(), MAX_VALUE]), value()],
+    lambda: ["SET", key(), "".join(dice.choices("abc", k=dice.randrange(30)))],
+    lambda: ["LCS", key(), key()] + sum(several(lambda: pick([[], [], ["IDX"], ["idx", "WITHMATCHLEN"], ["LEN"],
+                                                              ["MINMATCHLEN", pick([2, 3, integer()])]]), 2), []),
     lambda: ["SETBIT", key(), bit_offset(), bit()],
     lambda: ["GETBIT", key(), bit_offset()],
     lambda: ["BITCOUNT", key()] + bit_range(),
@@ -182,12 +185,12 @@ def with_fixed_times(words):
 
 
 def read_reply(stream):
-    """The bytes of one reply. An array is a list that starts with its header."""
+    """The bytes of one reply. An array, set or map is a list that starts with its header."""
     line = stream.readline()
     if not line:
         raise AssertionError("the replies end early")
-    if line[:1] == b"*":
-        return [line] + [read_reply(stream) for _ in range(int(line[1:]))]
+    if line[:1] in b"*~%":
+        return [line] + [read_reply(stream) for _ in range(int(line[1:]) * (2 if line[:1] == b"%" else 1))]
     if line[:1] == b"$" and int(line[1:]) >= 0:
         return line + stream.read(int(line[1:]) + 2)
     return line
