@@ -2,7 +2,8 @@
  * source. The host is a worker, the simulator or a test. It treats rows as opaque bytes.
  *
  * Rows are ordered by memcmp() of their keys, and a prefix sorts before its extensions. A row key
- * has 1 to DATA_ROW_KEY_MAX bytes. A row value may be empty.
+ * has 1 to DATA_ROW_KEY_MAX bytes. A row value may be empty, or almost as large as
+ * LIMIT_DATA_EFFECTS.
  *
  * The host must keep these rules:
  *

@@ -78,7 +78,8 @@ enum data_table {
     DATA_TABLE_GARBAGE = 4
 };
 
-/* No command creates a type other than a string yet. The commands on keys handle all of them. */
+/* Only strings have commands. The commands on keys handle every type: they treat its inline value and
+ * its element suffixes as opaque bytes. */
 enum data_type {
     DATA_NONE = 0, /* the key does not exist; never stored */
     DATA_STRING = 1,
