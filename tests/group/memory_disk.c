@@ -1,0 +1,757 @@
+/* The disk has two images. `live` is what the replica sees. `synced` is what survives a power cut.
+ * The writes that separate them wait in a queue. A flush is two such writes, so it follows the appends
+ * of its entries to the disk. */
+#include "tests/group/memory_disk.h"
+
+#include "base/err.h"
+#include "base/hash.h"
+#include "base/rand.h"
+#include "core/data/data_effects.h"
+#include "tests/group/memory_items.h"
+
+#include <stdlib.h>
+
+#define JOBS      8
+#define SNAPSHOTS LIMIT_RAFT_MEMBERS
+/* The log is discarded although a follower needs it once it is this many flushes long. */
+#define FLUSHES_KEPT 4
+
+struct image {
+    struct raft_vote vote;
+    struct raft_base base;
+    struct raft_point applied;
+    uint64_t complete;
+    bool damaged;
+    struct items log, rows;
+};
+
+enum write_kind { VOTE, APPEND, TRUNCATE, COMPACT, HALF_FLUSH, FLUSH, DAMAGE, INSTALL };
+
+struct write {
+    enum write_kind kind;
+    struct raft_vote vote;
+    struct raft_base base;
+    struct raft_point applied;
+    uint64_t index, complete, salt;
+    bool keep_log;
+    struct items items;
+};
+
+/* A sync or a flush in the background. */
+struct job {
+    uint64_t position; /* it covers the writes before this one */
+    struct raft_mark mark;
+    struct raft_point flushed;
+};
+
+struct snapshot {
+    struct node_id to; /* zero: not open */
+    uint64_t pieces;
+    bool last;
+    struct buf piece, next_key;
+};
+
+struct memory_disk {
+    struct group_disk interface;
+    struct memory_disk_options options;
+    struct memory_disk_faults faults;
+    struct rand rand;
+    struct image live, synced;
+    struct write *queue;
+    size_t queued, capacity;
+    uint64_t position; /* writes that have left the queue */
+
+    /* The rest is lost with the process. */
+    struct job jobs[JOBS];
+    size_t job_count;
+    bool flushing, loading, describable;
+    struct raft_mark mark;
+    struct raft_point flushed;
+    size_t admitted; /* 1 + the bytes that admits() has promised to the next write */
+    size_t cursor;   /* 1 + the row that seek() or next() has just returned */
+    uint8_t *lent;
+    size_t lent_len;
+    struct snapshot snapshots[SNAPSHOTS];
+    struct items staged;
+    uint64_t staged_pieces;
+};
+
+/* Images and writes. */
+
+static uint64_t last_index(const struct image *image)
+{
+    return image->base.point.index + image->log.count;
+}
+
+static const struct raft_entry *entry_of(const struct image *image, uint64_t index)
+{
+    ASSERT(index > image->base.point.index && index <= last_index(image));
+    return &image->log.at[index - image->base.point.index - 1]->entry;
+}
+
+static struct raft_point point_of(const struct raft_entry *entry)
+{
+    return (struct raft_point){entry->index, entry->term, entry->time_ms};
+}
+
+static void image_free(struct image *image)
+{
+    memory_items_free(&image->log);
+    memory_items_free(&image->rows);
+}
+
+static struct image image_copy(const struct image *from, bool shared)
+{
+    struct image copy = *from;
+
+    copy.log = memory_items_copy(&from->log, shared);
+    copy.rows = memory_items_copy(&from->rows, shared);
+    return copy;
+}
+
+static void set_base(struct image *image, const struct raft_base *base, bool keep_log)
+{
+    memory_items_remove(&image->log, 0,
+                        keep_log ? base->point.index - image->base.point.index : image->log.count);
+    image->base = *base;
+}
+
+static void set_rows(struct image *image, const struct write *w)
+{
+    memory_items_free(&image->rows);
+    image->rows = memory_items_copy(&w->items, true);
+    image->applied = w->applied;
+    image->complete = w->complete;
+}
+
+static void image_write(struct image *image, const struct write *w)
+{
+    switch (w->kind) {
+    case VOTE:
+        image->vote = w->vote;
+        break;
+    case APPEND:
+        ASSERT(w->items.at[0]->entry.index == last_index(image) + 1);
+        memory_items_insert(&image->log, image->log.count, w->items.at[0]);
+        break;
+    case TRUNCATE:
+        ASSERT(w->index > image->base.point.index && w->index > image->applied.index);
+        memory_items_remove(&image->log, w->index - image->base.point.index - 1, image->log.count);
+        break;
+    case COMPACT:
+        ASSERT(w->base.point.index <= image->applied.index);
+        set_base(image, &w->base, true);
+        break;
+    case HALF_FLUSH:
+        image->complete = w->complete;
+        memory_rows_mix(&image->rows, &w->items, w->salt);
+        break;
+    case FLUSH:
+        set_rows(image, w);
+        break;
+    case DAMAGE:
+        image->damaged = true;
+        image->applied = image->base.point;
+        break;
+    case INSTALL:
+        set_base(image, &w->base, w->keep_log);
+        set_rows(image, w);
+        image->damaged = false;
+        break;
+    }
+}
+
+/* Takes over the write's items. */
+static void enqueue(struct memory_disk *d, const struct write *w)
+{
+    if (d->queued == d->capacity) {
+        d->capacity = d->capacity ? 2 * d->capacity : 8;
+        d->queue = allocated(realloc(d->queue, d->capacity * sizeof *d->queue));
+    }
+    d->queue[d->queued++] = *w;
+}
+
+static void persist(struct memory_disk *d, size_t count)
+{
+    ASSERT(count <= d->queued);
+    if (count == 0)
+        return;
+    for (size_t i = 0; i < count; i++) {
+        image_write(&d->synced, &d->queue[i]);
+        memory_items_free(&d->queue[i].items);
+    }
+    d->queued -= count;
+    d->position += count;
+    memmove(d->queue, d->queue + count, d->queued * sizeof *d->queue);
+}
+
+static void drop_writes(struct memory_disk *d, size_t kept)
+{
+    while (d->queued > kept)
+        memory_items_free(&d->queue[--d->queued].items);
+}
+
+/* Ends the life of all that the previous callback returned. */
+static struct memory_disk *expire(struct memory_disk *d)
+{
+    if (d->lent != NULL)
+        explicit_bzero(d->lent, d->lent_len);
+    free(d->lent);
+    d->lent = NULL;
+    d->cursor = 0;
+    return d;
+}
+
+static struct data_row lend(struct memory_disk *d, struct slice key, struct slice value)
+{
+    expire(d);
+    d->lent_len = key.len + value.len;
+    d->lent = allocated(malloc(d->lent_len + 1));
+    return (struct data_row){copy_to(d->lent, key), copy_to(d->lent + key.len, value)};
+}
+
+static void perform(struct memory_disk *d, const struct write *w)
+{
+    image_write(&d->live, w);
+    enqueue(d, w);
+    d->admitted = 0;
+    d->describable = false;
+    expire(d);
+}
+
+static void notice_damage(struct memory_disk *d)
+{
+    if (d->live.damaged)
+        return;
+    d->live.damaged = d->loading = true;
+    enqueue(d, &(struct write){.kind = DAMAGE});
+}
+
+static bool must_wait(struct memory_disk *d)
+{
+    bool wait = d->faults.again > 0 && rand_below(&d->rand, 100) < d->faults.again;
+
+    d->loading |= wait;
+    return wait;
+}
+
+/* The callbacks of Raft. */
+
+static void disk_save_vote(void *context, const struct raft_vote *vote)
+{
+    perform(context, &(struct write){VOTE, .vote = *vote});
+}
+
+static int disk_append(void *context, const struct raft_entry *entry)
+{
+    struct memory_disk *d = context;
+    struct write w = {.kind = APPEND};
+
+    if (d->faults.full && entry->data.len >= d->admitted) {
+        expire(d);
+        return -ERR_DISKFULL;
+    }
+    memory_items_insert(&w.items, 0, memory_item_new(*entry, (struct data_row){0}));
+    perform(d, &w);
+    return 0;
+}
+
+static void disk_truncate(void *context, uint64_t from)
+{
+    perform(context, &(struct write){TRUNCATE, .index = from});
+}
+
+static void disk_compact(void *context, const struct raft_base *base)
+{
+    struct memory_disk *d = context;
+
+    ASSERT(base->point.index <= d->flushed.index);
+    perform(d, &(struct write){COMPACT, .base = *base});
+}
+
+static uint64_t disk_term_at(void *context, uint64_t index)
+{
+    return entry_of(&expire(context)->live, index)->term;
+}
+
+static int disk_entry_at(void *context, uint64_t index, struct raft_entry *out)
+{
+    struct memory_disk *d = expire(context);
+    const struct raft_entry *entry = entry_of(&d->live, index);
+
+    if (must_wait(d))
+        return -ERR_AGAIN;
+    *out = *entry;
+    out->data = lend(d, entry->data, slice_of(NULL, 0)).key;
+    return 0;
+}
+
+static struct snapshot *snapshot_of(struct memory_disk *d, const struct node_id *to)
+{
+    for (size_t i = 0; i < SNAPSHOTS; i++)
+        if (node_id_equal(&d->snapshots[i].to, to))
+            return &d->snapshots[i];
+    return NULL;
+}
+
+static void snapshot_free(struct snapshot *s)
+{
+    buf_free(&s->piece);
+    buf_free(&s->next_key);
+    *s = (struct snapshot){0};
+}
+
+static int disk_snapshot_open(void *context, const struct node_id *to, uint64_t least,
+                              struct raft_point *start)
+{
+    struct memory_disk *d = expire(context);
+    struct snapshot *s = snapshot_of(d, &(struct node_id){0});
+
+    ASSERT(s != NULL && snapshot_of(d, to) == NULL && least <= d->live.applied.index);
+    if (must_wait(d))
+        return -ERR_AGAIN;
+    s->to = *to;
+    *start = d->flushed.index >= least ? d->flushed : d->live.applied;
+    return 0;
+}
+
+/* A piece is read when it is first asked for, so the pieces show different moments. */
+static void read_piece(struct memory_disk *d, struct snapshot *s)
+{
+    const struct items *rows = &d->live.rows;
+    bool equal;
+    size_t at = memory_rows_seek(rows, slice_of(s->next_key.data, buf_len(&s->next_key)), &equal);
+
+    buf_clear(&s->piece);
+    for (uint32_t n = 0; n < d->options.piece_rows && at < rows->count; n++, at++) {
+        const struct data_row *row = &rows->at[at]->row;
+        struct data_effect added;
+
+        if (rows->at[at]->damaged)
+            notice_damage(d);
+        ASSERT(data_effects_add(&s->piece, DATA_EFFECT_PUT, row->key, &row->value, 1, &added) == 0);
+        buf_clear(&s->next_key);
+        ASSERT(buf_append(&s->next_key, row->key.data, row->key.len) == 0);
+        ASSERT(buf_append(&s->next_key, "", 1) == 0);
+    }
+    s->last = at == rows->count;
+    s->pieces++;
+}
+
+static int disk_snapshot_read(void *context, const struct node_id *to, uint64_t piece,
+                              struct slice *data, bool *last)
+{
+    struct memory_disk *d = expire(context);
+    struct snapshot *s = snapshot_of(d, to);
+
+    ASSERT(s != NULL && (piece == s->pieces || piece + 1 == s->pieces));
+    if (must_wait(d))
+        return -ERR_AGAIN;
+    if (piece == s->pieces)
+        read_piece(d, s);
+    if (d->live.damaged)
+        return -ERR_CORRUPT;
+    *data = lend(d, slice_of(s->piece.data, buf_len(&s->piece)), slice_of(NULL, 0)).key;
+    *last = s->last;
+    return 0;
+}
+
+static void disk_snapshot_close(void *context, const struct node_id *to)
+{
+    struct snapshot *s = snapshot_of(expire(context), to);
+
+    ASSERT(s != NULL);
+    snapshot_free(s);
+}
+
+static void drop_staged(struct memory_disk *d)
+{
+    memory_items_free(&d->staged);
+    d->staged_pieces = 0;
+}
+
+static int disk_snapshot_write(void *context, uint64_t piece, struct slice data)
+{
+    struct memory_disk *d = expire(context);
+
+    if (d->faults.full)
+        return -ERR_DISKFULL;
+    if (must_wait(d))
+        return -ERR_AGAIN;
+    if (piece == 0)
+        drop_staged(d);
+    ASSERT(piece == d->staged_pieces);
+    int err = memory_rows_apply(&d->staged, data);
+
+    d->staged_pieces += err == 0;
+    return err;
+}
+
+static void disk_install(void *context, const struct raft_base *base, uint64_t complete,
+                         bool keep_log)
+{
+    struct memory_disk *d = context;
+
+    ASSERT(d->staged_pieces > 0);
+    perform(d, &(struct write){INSTALL, .base = *base, .applied = base->point, .complete = complete,
+                               .keep_log = keep_log, .items = memory_items_copy(&d->staged, true)});
+    drop_staged(d);
+    d->flushed = base->point;
+    d->flushing = false;
+    for (size_t i = 0; i < d->job_count; i++)
+        d->jobs[i].flushed.index = 0;
+}
+
+/* The other callbacks. */
+
+static void disk_describe(void *context, uint64_t index, struct raft_entry *out)
+{
+    struct memory_disk *d = context;
+
+    ASSERT(d->describable);
+    *out = *entry_of(&d->live, index);
+    if (out->kind != RAFT_ENTRY_CONFIG)
+        out->data = slice_of(NULL, 0);
+}
+
+static int disk_admits(void *context, size_t bytes, bool frees)
+{
+    struct memory_disk *d = expire(context);
+
+    if (d->faults.full || (d->faults.nearly_full && !frees))
+        return -ERR_DISKFULL;
+    if (bytes >= d->admitted)
+        d->admitted = bytes + 1;
+    return 0;
+}
+
+/* With too many jobs, the newest one takes over the work of another. */
+static struct job *add_job(struct memory_disk *d)
+{
+    if (d->job_count < JOBS)
+        d->jobs[d->job_count++] = (struct job){0};
+    d->jobs[d->job_count - 1].position = d->position + d->queued;
+    return &d->jobs[d->job_count - 1];
+}
+
+static void disk_sync(void *context, struct raft_mark mark)
+{
+    add_job(expire(context))->mark = mark;
+}
+
+static void flush_if_due(struct memory_disk *d)
+{
+    struct image *live = &d->live;
+
+    if (d->flushing || live->damaged ||
+        live->applied.index < d->flushed.index + d->options.flush_entries)
+        return;
+    if (live->applied.index > live->complete)
+        live->complete = live->applied.index;
+    for (enum write_kind kind = HALF_FLUSH; kind <= FLUSH; kind++)
+        enqueue(d, &(struct write){kind, .applied = live->applied, .complete = live->complete,
+                                   .salt = rand_next(&d->rand),
+                                   .items = memory_items_copy(&live->rows, true)});
+    add_job(d)->flushed = live->applied;
+    d->flushing = true;
+}
+
+static int disk_apply(void *context, const struct raft_entry *entry)
+{
+    struct memory_disk *d = context;
+    int err = 0;
+
+    ASSERT(entry->index == d->live.applied.index + 1);
+    ASSERT(entry->term == entry_of(&d->live, entry->index)->term);
+    flush_if_due(d);
+    if (entry->index > d->flushed.index + 2 * (uint64_t)d->options.flush_entries)
+        err = -ERR_AGAIN;
+    else if (entry->kind == RAFT_ENTRY_DATA)
+        err = memory_rows_apply(&d->live.rows, entry->data);
+    if (err == 0)
+        d->live.applied = point_of(entry);
+    expire(d);
+    return err;
+}
+
+static int read_row(struct memory_disk *d, size_t at, struct data_row *row)
+{
+    expire(d);
+    if (at == d->live.rows.count)
+        return -ERR_NOTFOUND;
+    const struct item *item = d->live.rows.at[at];
+
+    if (item->damaged) {
+        notice_damage(d);
+        return -ERR_CORRUPT;
+    }
+    *row = lend(d, item->row.key, item->row.value);
+    d->cursor = at + 1;
+    return 0;
+}
+
+static int disk_get(void *context, struct slice key, struct slice *value)
+{
+    struct memory_disk *d = context;
+    struct data_row row = {0};
+    bool equal;
+    size_t at = memory_rows_seek(&d->live.rows, key, &equal);
+    int err = read_row(d, equal ? at : d->live.rows.count, &row);
+
+    *value = row.value;
+    d->cursor = 0;
+    return err;
+}
+
+static int disk_seek(void *context, struct slice key, struct data_row *row)
+{
+    struct memory_disk *d = context;
+    bool equal;
+
+    return read_row(d, memory_rows_seek(&d->live.rows, key, &equal), row);
+}
+
+static int disk_next(void *context, struct data_row *row)
+{
+    struct memory_disk *d = context;
+
+    ASSERT(d->cursor > 0);
+    return read_row(d, d->cursor, row);
+}
+
+static void disk_mark_damaged(void *context)
+{
+    notice_damage(expire(context));
+}
+
+static struct raft_point discardable(const struct memory_disk *d, uint64_t log_needed)
+{
+    const struct memory_disk_options *o = &d->options;
+    uint64_t index = d->flushed.index > o->kept_entries ? d->flushed.index - o->kept_entries : 0;
+
+    if (log_needed < index && index - log_needed < FLUSHES_KEPT * (uint64_t)o->flush_entries)
+        index = log_needed;
+    if (d->live.damaged || index <= d->live.base.point.index)
+        return (struct raft_point){0};
+    return point_of(entry_of(&d->live, index));
+}
+
+static void disk_turn(void *context, uint64_t log_needed, bool receiving,
+                      struct group_disk_news *news)
+{
+    struct memory_disk *d = expire(context);
+    const struct memory_disk_faults *f = &d->faults;
+
+    d->describable = false;
+    if (!receiving)
+        drop_staged(d);
+    flush_if_due(d);
+    *news = (struct group_disk_news){.synced = d->mark,
+                                     .discard = discardable(d, log_needed),
+                                     .damaged = d->live.damaged,
+                                     .unfit = f->nearly_full || f->full || f->stalled,
+                                     .failed = f->failed};
+}
+
+static const struct group_disk callbacks = {
+    .log = {.save_vote = disk_save_vote,
+            .append = disk_append,
+            .truncate = disk_truncate,
+            .compact = disk_compact,
+            .term_at = disk_term_at,
+            .entry_at = disk_entry_at,
+            .snapshot_open = disk_snapshot_open,
+            .snapshot_read = disk_snapshot_read,
+            .snapshot_close = disk_snapshot_close,
+            .snapshot_write = disk_snapshot_write,
+            .install = disk_install},
+    .describe = disk_describe,
+    .admits = disk_admits,
+    .sync = disk_sync,
+    .apply = disk_apply,
+    .get = disk_get,
+    .seek = disk_seek,
+    .next = disk_next,
+    .mark_damaged = disk_mark_damaged,
+    .turn = disk_turn,
+};
+
+/* The owner's functions. */
+
+/* Forget all that is only in the memory of the process. */
+static void reload(struct memory_disk *d)
+{
+    expire(d);
+    drop_staged(d);
+    for (size_t i = 0; i < SNAPSHOTS; i++)
+        snapshot_free(&d->snapshots[i]);
+    image_free(&d->live);
+    d->live = image_copy(&d->synced, true);
+    for (size_t i = 0; i < d->queued; i++)
+        image_write(&d->live, &d->queue[i]);
+    if (d->live.damaged)
+        d->live.applied = d->live.base.point;
+    d->flushed = d->live.applied;
+    d->mark = (struct raft_mark){0};
+    d->job_count = d->admitted = 0;
+    d->flushing = d->loading = false;
+}
+
+struct memory_disk *memory_disk_new(const struct raft_stored *stored,
+                                    const struct memory_disk_options *options)
+{
+    struct memory_disk *d = allocated(calloc(1, sizeof *d));
+
+    d->options = *options;
+    if (options->flush_entries == 0)
+        d->options.flush_entries = 1024;
+    if (options->piece_rows == 0)
+        d->options.piece_rows = 64;
+    rand_seed(&d->rand, options->seed);
+    d->synced = (struct image){stored->vote, stored->base, stored->base.point,
+                               .complete = stored->complete};
+    reload(d);
+    return d;
+}
+
+void memory_disk_free(struct memory_disk *d)
+{
+    if (d == NULL)
+        return;
+    drop_writes(d, 0);
+    reload(d);
+    image_free(&d->live);
+    image_free(&d->synced);
+    free(d->queue);
+    free(d);
+}
+
+const struct group_disk *memory_disk_open(struct memory_disk *d)
+{
+    const struct image *live = &d->live;
+
+    if (d->faults.failed) {
+        memory_disk_crash(d, true);
+        memory_disk_renew_voter(d);
+        d->faults.failed = false;
+    }
+    reload(d);
+    d->describable = true;
+    d->interface = callbacks;
+    d->interface.log.context = d;
+    d->interface.stored = (struct raft_stored){live->vote, live->base, live->applied.index,
+                                               live->complete, live->damaged};
+    d->interface.last_index = last_index(live);
+    return &d->interface;
+}
+
+bool memory_disk_busy(const struct memory_disk *d)
+{
+    return (d->job_count > 0 || d->loading) && !d->faults.stalled && !d->faults.failed;
+}
+
+bool memory_disk_work(struct memory_disk *d)
+{
+    if (!memory_disk_busy(d))
+        return false;
+    d->loading = false;
+    if (d->job_count == 0)
+        return true;
+    struct job job = d->jobs[0];
+
+    memmove(d->jobs, d->jobs + 1, --d->job_count * sizeof job);
+    persist(d, job.position - d->position);
+    if (job.mark.writes != 0)
+        d->mark = job.mark;
+    if (job.flushed.index != 0) {
+        d->flushed = job.flushed;
+        d->flushing = false;
+    }
+    return true;
+}
+
+struct memory_disk_faults *memory_disk_faults(struct memory_disk *d)
+{
+    return &d->faults;
+}
+
+void memory_disk_crash(struct memory_disk *d, bool power_cut)
+{
+    size_t kept = rand_below(&d->rand, d->queued + 1);
+
+    if (rand_below(&d->rand, 2) == 0)
+        kept = power_cut ? 0 : d->queued;
+    drop_writes(d, kept);
+    if (power_cut)
+        persist(d, kept);
+    reload(d);
+}
+
+struct memory_disk *memory_disk_backup(const struct memory_disk *d)
+{
+    struct memory_disk *copy = memory_disk_new(&(struct raft_stored){0}, &d->options);
+    struct rand rand = d->rand;
+
+    rand_seed(&copy->rand, rand_next(&rand) + d->position);
+    copy->synced = image_copy(&d->synced, false);
+    reload(copy);
+    return copy;
+}
+
+void memory_disk_renew_voter(struct memory_disk *d)
+{
+    ASSERT(d->queued == 0);
+    d->synced.vote.voter = rand_next(&d->rand) | 1;
+    d->synced.vote.voted_for = 0;
+    d->live.vote = d->synced.vote;
+}
+
+bool memory_disk_damage(struct memory_disk *d)
+{
+    if (d->live.rows.count == 0)
+        return false;
+    d->live.rows.at[rand_below(&d->rand, d->live.rows.count)]->damaged = true;
+    return true;
+}
+
+void memory_disk_scrub(struct memory_disk *d)
+{
+    if (memory_rows_damaged(&d->live.rows))
+        notice_damage(d);
+}
+
+void memory_disk_inspect(const struct memory_disk *d, bool synced, struct memory_disk_facts *out)
+{
+    const struct image *image = synced ? &d->synced : &d->live;
+    uint64_t base = image->base.point.index, last = last_index(image);
+
+    *out = (struct memory_disk_facts){
+        .vote = image->vote,
+        .config = image->base.config,
+        .base_index = base,
+        .last_index = last,
+        .last_term = last > base ? entry_of(image, last)->term : image->base.point.term,
+        .applied = image->applied.index,
+        .complete = image->complete,
+        .damaged = image->damaged || memory_rows_damaged(&image->rows),
+    };
+    for (uint64_t i = last; i > base && i > out->config.index; i--)
+        if (entry_of(image, i)->kind == RAFT_ENTRY_CONFIG)
+            ASSERT(raft_config_decode(entry_of(image, i)->data, &out->config) == 0);
+    if (out->config.era > out->vote.era)
+        out->vote.era = out->config.era;
+}
+
+uint64_t memory_disk_digest(const struct memory_disk *d, uint64_t *applied)
+{
+    uint64_t digest = 0;
+
+    for (size_t i = 0; i < d->live.rows.count; i++) {
+        const struct item *item = d->live.rows.at[i];
+
+        digest = hash64_seed(item->bytes, item->row.key.len + item->row.value.len,
+                             digest + item->row.key.len);
+    }
+    *applied = d->live.applied.index;
+    return digest;
+}
