@@ -129,7 +129,8 @@ void raft_send(struct raft *r, const struct raft_member *to, struct raft_msg *m)
     if (r->synced_writes < r->era_write)
         return;
     raft_address(r, to->voter, m);
-    r->host.send(r->host.context, &to->node, m);
+    r->host.send(r->options.send_context != NULL ? r->options.send_context : r->host.context,
+                 &to->node, m);
 }
 
 void raft_end(struct raft *r, enum raft_end end)

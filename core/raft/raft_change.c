@@ -212,7 +212,7 @@ void raft_change_on_release(struct raft *r, const struct raft_msg_RELEASE *m)
 /* A state that mixes moments is repaired only by the committed entries that it was made from. */
 bool raft_change_recoverable(const struct raft *r)
 {
-    return r->end == RAFT_RUNNING && !r->damaged && r->base.index > 0 && r->commit >= r->complete &&
+    return r->end == RAFT_RUNNING && !r->damaged && r->commit >= r->complete &&
            r->vote.term + 2 < RAFT_NUMBER_LIMIT;
 }
 
@@ -228,10 +228,16 @@ int raft_force_recover(struct raft *r, uint32_t era_number)
                                .count = 1,
                                .members = {{.node = r->options.node, .voter = r->vote.voter}}};
 
+    if (r->base.index == 0) {
+        r->vote.era = next.era;
+        next.index = 1;
+    }
     raft_elect_enter_term(r, r->vote.term + 1);
-    int err = append_config(r, &next);
+    int err = 0;
 
-    if (err != 0)
+    if (r->base.index == 0)
+        raft_log_install(r, &(struct raft_base){{.index = 1, .term = 1}, next}, 1);
+    else if ((err = append_config(r, &next)) != 0)
         return err;
     r->vote.era = next.era;
     r->era_write = r->writes;

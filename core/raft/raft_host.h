@@ -84,7 +84,8 @@ struct raft_host {
 
     /* One write: the staged pieces become the state, with base->point as its applied entry and
      * `complete` as its complete index (struct raft_stored), and `base` is stored. The entries up to
-     * the base are discarded, and unless keep_log is set, all others too. */
+     * the base are discarded, and unless keep_log is set, all others too.
+     * The state of index 1 is empty: if `complete` is 1, no piece need be staged, and any is ignored. */
     void (*install)(void *context, const struct raft_base *base, uint64_t complete, bool keep_log);
 };
 
@@ -112,6 +113,8 @@ struct raft_options {
     /* Room for one message's entries: batch_bytes + entry_bytes + RAFT_ENTRY_OVERHEAD bytes. It is
      * used only during raft_flush(), so the replicas of one thread may share it. */
     uint8_t *scratch;
+
+    void *send_context; /* if not NULL, the host's `send` gets it instead of `context` */
 };
 
 /* What the host found on disk, apart from the log's entries. */

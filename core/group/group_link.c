@@ -1,0 +1,105 @@
+/* How a group set reaches other workers and itself, and the pings that carry its leaders' claims. */
+#include "core/group/group_impl.h"
+
+/* Nodes outside a group get its claim with every so many pings. It lets a removed replica leave. */
+#define OUTSIDER_PINGS 10
+
+bool group_link_present(const struct group_set *s, uint16_t member)
+{
+    const struct member *m = &s->view->members[member];
+
+    return m->workers > 0 && (m->state != MEMBER_LEFT || m->lingers || member == s->view->self);
+}
+
+struct group_peer group_link_owner(const struct group_set *s, uint16_t member, uint32_t group)
+{
+    uint16_t workers = s->view->members[member].workers;
+
+    return (struct group_peer){member, workers > 0 ? group_worker_of(group, workers) : 0};
+}
+
+static void send_payload(struct group_set *s, struct group_peer to)
+{
+    ASSERT(buf_len(&s->out) <= LIMIT_GROUP_MESSAGE);
+    if (buf_len(&s->out) > 0 && to.member < s->view->member_count)
+        s->host.send(s->host.context, to.member, to.worker, group_bytes(&s->out));
+    group_buffer_reset(&s->out);
+}
+
+/* Without memory a message is lost, which every protocol here survives. */
+void group_link_send(struct group_set *s, struct group_peer to, uint32_t group, struct group_msg *m)
+{
+    m->u.FIND.founding = s->founding;
+    m->u.FIND.group = group;
+    if (group_peer_equal(to, (struct group_peer){s->view->self, s->options.worker})) {
+        (void)group_msg_encode(&s->to_self, m);
+        return;
+    }
+    (void)group_msg_encode(&s->out, m);
+    send_payload(s, to);
+}
+
+void group_link_send_raft(void *replica, const struct node_id *to, const struct raft_msg *m)
+{
+    struct group_replica *r = replica;
+    struct group_set *s = r->set;
+    uint16_t member = ring_find(s->view, to);
+
+    if (member == RING_NO_OWNER || member == s->view->self)
+        return;
+    (void)group_msg_encode_raft(&s->out, m);
+    send_payload(s, group_link_owner(s, member, r->group));
+}
+
+static bool concerns(const struct group_replica *r, const struct node_id *node)
+{
+    for (uint32_t i = 0; i < r->wanted_count; i++)
+        if (node_id_equal(&r->wanted[i], node))
+            return true;
+    return raft_config_find(raft_members(r->raft), node) != NULL;
+}
+
+/* One payload for each of the member's workers: the claims of all groups in `groups`, and a ping. */
+static void ping_member(struct group_set *s, uint16_t member, uint32_t groups)
+{
+    struct raft_msg claim;
+
+    while (groups != 0) {
+        struct group_peer to = group_link_owner(s, member, (uint32_t)__builtin_ctz(groups));
+
+        for (uint32_t g = 0; g < LIMIT_DATABASES; g++) {
+            if (!(groups >> g & 1) || group_link_owner(s, member, g).worker != to.worker)
+                continue;
+            groups &= ~(1u << g);
+            if (raft_claim(s->replicas[g].raft, &s->view->members[member].id, &claim))
+                (void)group_msg_encode_raft(&s->out, &claim);
+        }
+        group_link_send(s, to, 0, &(struct group_msg){.kind = GROUP_MSG_PING});
+    }
+}
+
+uint64_t group_link_ping(struct group_set *s)
+{
+    uint32_t led = 0;
+
+    for (uint32_t g = 0; g < LIMIT_DATABASES; g++)
+        led |= (uint32_t)(s->replicas[g].lead != NULL) << g;
+    if (led == 0 || s->view->member_count == 1)
+        return GROUP_NEVER;
+    if (s->now_ms < s->ping_due_ms)
+        return s->ping_due_ms;
+    bool outsiders = s->pings++ % OUTSIDER_PINGS == 0;
+
+    for (uint16_t member = 0; member < s->view->member_count; member++) {
+        uint32_t groups = 0;
+
+        if (member == s->view->self || !group_link_present(s, member))
+            continue;
+        for (uint32_t g = 0; g < LIMIT_DATABASES; g++)
+            if (led >> g & 1 &&
+                (outsiders || concerns(&s->replicas[g], &s->view->members[member].id)))
+                groups |= 1u << g;
+        ping_member(s, member, groups);
+    }
+    return s->ping_due_ms = s->now_ms + group_retry_ms(s);
+}
