@@ -8,6 +8,7 @@
 #include "ipc/msg_codec.h"
 #include "ipc/wire.h"
 #include "shm/mailbox.h"
+#include "workers/link/link_queue.h"
 #include "workers/link/link_set.h"
 
 #define LINK_NONCE      16
@@ -44,7 +45,7 @@ struct link {
     bool queued;  /* in set->dirty */
     struct wire wire;
     struct loop_watch watch;
-    struct buf out;   /* frames */
+    struct link_queue out;
     struct buf hello; /* handshake bytes, before everything in out */
     struct frame_reader in;
     uint8_t nonce[LINK_NONCE];
@@ -81,7 +82,7 @@ struct inlink {
 /* ---- a sibling of this node ---- */
 
 struct mail_link {
-    struct buf out;
+    struct link_queue out;
     struct frame_reader in;
     uint64_t doubted_us; /* as of a link */
     bool down; /* dead or not heard of yet, and no successor known: `out` is kept for that one */
@@ -102,6 +103,7 @@ struct link_set {
     struct link *links[LIMIT_MEMBERS]; /* [worker], NULL for self and for members that left */
     uint16_t link_count[LIMIT_MEMBERS];
     struct link *dirty;
+    bool held; /* the last answer of events.may_leave was false */
 
     struct loop_watch listener;
     struct inlink *inlinks; /* list */
@@ -121,7 +123,8 @@ struct link_set {
 };
 
 /* link_set.c */
-bool link_set_may_leave(const struct link_set *s);
+bool link_set_may_leave(struct link_set *s);
+int link_set_deliver(struct link_set *s, uint16_t member, uint16_t worker, const struct msg *m);
 
 /* link_out.c */
 void link_out_init(struct link *l, struct link_set *s, uint16_t member, uint16_t worker,

@@ -150,7 +150,7 @@ static int take(struct inlink *i, const struct msg *m)
     if (member == RING_NO_OWNER)
         return -ERR_DENIED;
     struct link *l = link_set_find(s, member, i->worker);
-    if (l != NULL)
+    if (l != NULL && m->kind != MSG_GROUP)
         link_out_heard(l);
     s->stats.received++;
     if (m->kind == MSG_PING) {
@@ -161,8 +161,7 @@ static int take(struct inlink *i, const struct msg *m)
     }
     if (m->kind == MSG_HELLO || m->kind == MSG_PONG)
         return -ERR_FORMAT;
-    s->events.on_message(s->events.arg, member, i->worker, m);
-    return 0;
+    return link_set_deliver(s, member, i->worker, m);
 }
 
 /* All whole frames that have arrived. 0, or why the link is to end. */

@@ -36,7 +36,6 @@ int link_mail_open(struct link_set *s)
     if (rc != 0)
         return rc;
     for (uint16_t i = 0; i < s->conf.workers; i++) {
-        buf_init(&s->sibling[i].out, LIMIT_LINK_OUTPUT);
         frame_reader_init(&s->sibling[i].in, LIMIT_FRAME);
         /* The segment that is there may be that of the node's last run: what is sent waits until the
          * supervisor says that the sibling is up, which it says soon of one that is. */
@@ -54,7 +53,7 @@ void link_mail_close(struct link_set *s)
     if (s->mail_in != NULL)
         mailbox_in_close(s->mail_in);
     for (uint16_t i = 0; i < s->conf.workers; i++) {
-        buf_free(&s->sibling[i].out);
+        link_queue_clear(&s->sibling[i].out);
         frame_reader_free(&s->sibling[i].in);
     }
 }
@@ -63,7 +62,7 @@ void link_mail_close(struct link_set *s)
  * frame that its successor has half written is not touched. */
 static void lose_sent(struct link_set *s, uint16_t worker)
 {
-    buf_clear(&s->sibling[worker].out);
+    link_queue_clear(&s->sibling[worker].out);
     s->sibling[worker].doubted_us = 0;
     if (s->self != RING_NO_OWNER)
         s->events.on_down(s->events.arg, s->self, worker);
@@ -78,33 +77,32 @@ static void meet_successor(struct link_set *s, uint16_t worker)
     s->sibling[worker].down = false;
 }
 
-static void push(struct link_set *s, uint16_t worker)
+static void push(struct link_set *s, uint16_t worker, bool may_leave)
 {
-    struct buf *out = &s->sibling[worker].out;
+    struct link_queue *out = &s->sibling[worker].out;
 
-    for (int tries = 0; buf_len(out) > 0 && !s->sibling[worker].down && tries < 3; tries++) {
-        int64_t n = mailbox_write(s->mail_out, worker, buf_head(out), buf_len(out));
+    for (int tries = 0; link_queue_bytes(out) > 0 && !s->sibling[worker].down && tries < 3;) {
+        struct slice run = link_queue_next(out, may_leave);
+        int64_t n = run.len == 0 ? 0 : mailbox_write(s->mail_out, worker, run.data, run.len);
 
         if (n == -ERR_CLOSED)
             meet_successor(s, worker);
         if (n <= 0)
             return;
-        buf_consume(out, (size_t)n);
+        link_queue_consume(out, (size_t)n);
+        tries += (size_t)n < run.len;
     }
-    if (buf_len(out) == 0)
-        buf_shrink(out, MAILBOX_RING_DEFAULT);
+    link_queue_shrink(out, MAILBOX_RING_DEFAULT);
 }
 
 int link_mail_send(struct link_set *s, uint16_t worker, const struct msg *m)
 {
     if (s->mail_out == NULL || worker >= s->conf.workers)
         return -ERR_UNAVAILABLE;
-    struct buf *out = &s->sibling[worker].out;
-    int rc = link_queue_admits(out, m) ? frame_append_mail(out, m) : -ERR_LIMIT;
-    if (rc == -ERR_LIMIT && buf_len(out) > 0) {
-        s->stats.backed_up++;
-        return -ERR_BUSY;
-    }
+    enum link_lane lane = m->kind == MSG_GROUP ? LINK_LANE_GROUP : LINK_LANE_MAIN;
+    int rc = link_queue_append(&s->sibling[worker].out, lane, m, frame_append_mail);
+
+    s->stats.backed_up += rc == -ERR_BUSY;
     s->stats.sent += rc == 0;
     s->stats.mail_sent += rc == 0;
     return rc;
@@ -123,8 +121,8 @@ static void take_message(struct link_set *s, uint16_t worker, const struct msg *
 {
     if (m->kind == MSG_PING)
         (void)link_mail_send(s, worker, &(struct msg){.kind = MSG_PONG});
-    else if (m->kind != MSG_PONG)
-        s->events.on_message(s->events.arg, s->self, worker, m);
+    else if (m->kind != MSG_PONG && link_set_deliver(s, s->self, worker, m) != 0)
+        s->stats.dropped_format++;
 }
 
 static void take_frames(struct link_set *s, uint16_t worker)
@@ -209,8 +207,7 @@ bool link_mail_before_sleep(struct link_set *s, bool may_leave)
     for (uint16_t i = 0; i < s->conf.workers; i++) {
         if (i == s->conf.worker)
             continue;
-        if (may_leave)
-            push(s, i);
+        push(s, i, may_leave);
         bool due = mailbox_should_wake(s->mail_out, i);
         if (mailbox_in_should_wake(s->mail_in, i) || due)
             wake(s, i);

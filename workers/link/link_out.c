@@ -31,7 +31,6 @@ void link_out_init(struct link *l, struct link_set *s, uint16_t member, uint16_t
     wire_init(&l->wire, -1);
     l->retry_us = LINK_RETRY_MIN;
     l->made_us = clock_mono_us();
-    buf_init(&l->out, LIMIT_LINK_OUTPUT);
     buf_init(&l->hello, 4096);
     frame_reader_init(&l->in, 4096);
     s->stats.links_known++;
@@ -64,14 +63,12 @@ static void disconnect(struct link *l)
 {
     hang_up(l);
     l->waiting_us = l->doubted_us = 0;
-    buf_clear(&l->out);
-    buf_shrink(&l->out, 0);
+    link_queue_clear(&l->out);
 }
 
 void link_out_close(struct link *l)
 {
     disconnect(l);
-    buf_free(&l->out);
     buf_free(&l->hello);
     frame_reader_free(&l->in);
     l->set->stats.links_known--;
@@ -241,7 +238,9 @@ static int finish_greeting(struct link *l, const struct msg *m)
     s->stats.connects++;
     l->retry_us = LINK_RETRY_MIN;
     l->heard_us = clock_mono_us();
-    l->waiting_us = buf_len(&l->out) > 0 ? l->heard_us : 0;
+    l->waiting_us = buf_len(&l->out.lane[LINK_LANE_MAIN]) > 0 ? l->heard_us : 0;
+    if (l->protocol < PROTOCOL_GROUPS)
+        buf_clear(&l->out.lane[LINK_LANE_GROUP]);
     if (l->failed)
         be_back(l);
     link_out_flush(l);
@@ -255,12 +254,34 @@ static void want_write(struct link *l, bool yes)
     loop_modify(l->set->loop, &l->watch, yes ? EPOLLIN | EPOLLOUT : EPOLLIN);
 }
 
-static int write_out(struct link *l, struct buf *b)
+static int write_hello(struct link *l)
 {
-    if (buf_len(b) == 0)
+    if (buf_len(&l->hello) == 0)
         return 1;
     l->set->stats.writes++;
-    return wire_flush(&l->wire, b, &l->set->stats.bytes_out);
+    return wire_flush(&l->wire, &l->hello, &l->set->stats.bytes_out);
+}
+
+/* Like wire_flush(), for the frames that may leave. */
+static int write_frames(struct link *l)
+{
+    bool may_leave = buf_len(&l->out.lane[LINK_LANE_MAIN]) == 0 || link_set_may_leave(l->set);
+    struct slice run;
+
+    if (!may_leave)
+        link_out_queue(l);
+    while ((run = link_queue_next(&l->out, may_leave)).len > 0) {
+        ssize_t n = wire_send(&l->wire, run.data, run.len);
+
+        if (n < 0 && errno == EINTR)
+            continue;
+        if (n <= 0)
+            return n < 0 && errno == EAGAIN ? 0 : -1;
+        link_queue_consume(&l->out, (size_t)n);
+        l->set->stats.writes++;
+        l->set->stats.bytes_out += (uint64_t)n;
+    }
+    return 1;
 }
 
 void link_out_queue(struct link *l)
@@ -274,17 +295,15 @@ void link_out_queue(struct link *l)
 
 void link_out_flush(struct link *l)
 {
-    int rc = write_out(l, &l->hello);
+    int rc = write_hello(l);
 
-    if (rc == 1 && l->state == LINK_UP && !link_set_may_leave(l->set))
-        link_out_queue(l);
-    else if (rc == 1 && l->state == LINK_UP)
-        rc = write_out(l, &l->out);
+    if (rc == 1 && l->state == LINK_UP)
+        rc = write_frames(l);
     if (rc < 0) {
         link_out_fail(l);
         return;
     }
-    buf_shrink(&l->out, LINK_READ_BYTES);
+    link_queue_shrink(&l->out, LINK_READ_BYTES);
     want_write(l, rc == 0);
 }
 
@@ -301,25 +320,42 @@ static bool is_answer(const struct msg *m)
            m->kind == MSG_READ_DONE;
 }
 
+static int append(struct link *l, enum link_lane lane, const struct msg *m)
+{
+    int rc = link_queue_append(&l->out, lane, m, frame_append_msg);
+
+    l->set->stats.backed_up += rc == -ERR_BUSY;
+    if (rc != 0)
+        return rc;
+    l->set->stats.sent++;
+    link_out_queue(l);
+    return 0;
+}
+
+/* Before the handshake the peer's version is unknown: finish_greeting() drops what it cannot read. */
+static int send_group(struct link *l, const struct msg *m)
+{
+    if (l->state == LINK_UP ? l->protocol < PROTOCOL_GROUPS : l->failed)
+        return -ERR_UNAVAILABLE;
+    return append(l, LINK_LANE_GROUP, m);
+}
+
 int link_out_send(struct link *l, const struct msg *m)
 {
     struct link_set *s = l->set;
 
+    if (m->kind == MSG_GROUP)
+        return send_group(l, m);
     if ((l->failed && !(is_silent(l) && is_answer(m))) || l->protocol < known_since(m) ||
         (l->leaving && m->kind == MSG_PUT))
         return -ERR_UNAVAILABLE;
-    int rc = link_queue_admits(&l->out, m) ? frame_append_msg(&l->out, m) : -ERR_LIMIT;
-    if (rc == -ERR_LIMIT && buf_len(&l->out) > 0) {
-        s->stats.backed_up++;
-        return -ERR_BUSY;
-    }
-    if (rc != 0)
-        return rc;
-    s->stats.sent++;
-    if (l->waiting_us == 0)
+    /* A PING that the journal holds back would end the connection, which the groups need. */
+    bool overtakes = s->held && m->kind == MSG_PING && m->u.PING.heard == 0;
+    int rc = append(l, overtakes ? LINK_LANE_GROUP : LINK_LANE_MAIN, m);
+
+    if (rc == 0 && l->waiting_us == 0)
         l->waiting_us = loop_now_us(s->loop);
-    link_out_queue(l);
-    return 0;
+    return rc;
 }
 
 /* ---- input: the answer to HELLO, then PONGs ---- */

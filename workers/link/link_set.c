@@ -123,9 +123,9 @@ bool link_set_flushed(const struct link_set *s)
 
     for (uint16_t i = 0; i < s->members; i++)
         for (uint16_t w = 0; w < s->link_count[i]; w++)
-            all &= buf_len(&s->links[i][w].out) == 0;
+            all &= link_queue_bytes(&s->links[i][w].out) == 0;
     for (uint16_t w = 0; w < s->conf.workers; w++)
-        all &= buf_len(&s->sibling[w].out) == 0 || s->sibling[w].down;
+        all &= link_queue_bytes(&s->sibling[w].out) == 0 || s->sibling[w].down;
     return all;
 }
 
@@ -219,28 +219,45 @@ static void open_member(struct link_set *s, uint16_t i, const struct member *m)
     }
 }
 
-bool link_set_may_leave(const struct link_set *s)
+bool link_set_may_leave(struct link_set *s)
 {
-    return s->events.may_leave == NULL || s->events.may_leave(s->events.arg);
+    s->held = s->events.may_leave != NULL && !s->events.may_leave(s->events.arg);
+    return !s->held;
 }
 
+int link_set_deliver(struct link_set *s, uint16_t member, uint16_t worker, const struct msg *m)
+{
+    if (m->kind != MSG_GROUP)
+        s->events.on_message(s->events.arg, member, worker, m);
+    else if (s->events.on_group != NULL &&
+             s->events.on_group(s->events.arg, member, worker, m->u.GROUP.message) == -ERR_FORMAT)
+        return -ERR_FORMAT;
+    return 0;
+}
+
+/* A flush queues its link again if frames are held back. One that fails may queue other links. */
 static void flush_dirty(struct link_set *s)
 {
-    while (s->dirty != NULL && link_set_may_leave(s)) {
-        struct link *l = s->dirty;
+    do {
+        struct link *next = s->dirty;
 
-        s->dirty = l->next_dirty;
-        l->queued = false;
-        if (l->state == LINK_UP)
-            link_out_flush(l);
-    }
+        s->dirty = NULL;
+        while (next != NULL) {
+            struct link *l = next;
+
+            next = l->next_dirty;
+            l->queued = false;
+            if (l->state == LINK_UP)
+                link_out_flush(l);
+        }
+    } while (s->dirty != NULL && link_set_may_leave(s));
 }
 
 static void queue_unsent(struct link_set *s)
 {
     for (uint16_t i = 0; i < s->members; i++)
         for (uint16_t w = 0; w < s->link_count[i]; w++)
-            if (buf_len(&s->links[i][w].out) > 0)
+            if (link_queue_bytes(&s->links[i][w].out) > 0)
                 link_out_queue(&s->links[i][w]);
 }
 
@@ -273,9 +290,13 @@ void link_set_set_view(struct link_set *s, const struct ring_view *v)
 static bool before_sleep(void *arg)
 {
     struct link_set *s = arg;
+    uint64_t downs = s->stats.downs;
 
     flush_dirty(s);
-    return link_mail_before_sleep(s, link_set_may_leave(s));
+    bool has_mail = link_mail_before_sleep(s, link_set_may_leave(s));
+
+    /* The hooks before this one have yet to act on a link that has just failed. */
+    return has_mail || s->stats.downs != downs;
 }
 
 static void after_sleep(void *arg)

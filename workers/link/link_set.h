@@ -10,12 +10,14 @@
  * pinged every second, a waiting one after half the timeout). It is tried again by itself, and
  * reachable again as soon as it answers. gossipd is told of both.
  *
+ * GROUP messages have a queue of their own (link_queue.h), and take no part in that judgement. A leader
+ * sends them all the time, so they would hide a link that has failed in one direction.
+ *
  * One thread; nothing blocks. Callbacks come from the loop and from link_set_set_view() and
  * link_set_sibling_up(), never from link_set_send(), and may call link_set_send(). */
 #ifndef CLOCKWISE_WORKERS_LINK_SET_H
 #define CLOCKWISE_WORKERS_LINK_SET_H
 
-#include "base/buf.h"
 #include "core/limits.h"
 #include "core/proto/msg.h"
 #include "core/protocol.h"
@@ -31,6 +33,8 @@ struct link_set_events {
     /* A message from a worker. member is an index into the newest view; member == self: a sibling of
      * this node. The message's slices are valid during the call. */
     void (*on_message)(void *arg, uint16_t member, uint16_t worker, const struct msg *m);
+    /* Likewise for the content of a GROUP message. -ERR_FORMAT drops the connection. NULL: it is ignored. */
+    int (*on_group)(void *arg, uint16_t member, uint16_t worker, struct slice message);
     /* Messages about these keys, at most LIMIT_PREFETCH, come next. May be NULL. */
     void (*prefetch)(void *arg, const struct slice *keys, uint32_t count);
     /* What was sent to this worker and is not answered yet will not be answered. Called at most once
@@ -40,7 +44,7 @@ struct link_set_events {
      * connection ends first, on_down follows. */
     void (*on_silent)(void *arg, uint16_t member, uint16_t worker);
     /* Asked before anything queued leaves, wherever in a turn that is: does what it tells of survive
-     * this process? false: everything stays queued until the next turn. NULL: always. */
+     * this process? false: all but GROUP messages stay queued until the next turn. NULL: always. */
     bool (*may_leave)(void *arg);
 };
 
@@ -136,16 +140,5 @@ bool link_set_left(const struct link_set *s);
 bool link_set_flushed(const struct link_set *s);
 
 void link_set_stats(const struct link_set *s, struct link_set_stats *out);
-
-/* For the links themselves: set the limit of an outgoing queue to the one that applies to m. False if
- * the queue is at or beyond that limit already. */
-static inline bool link_queue_admits(struct buf *queue, const struct msg *m)
-{
-    bool answer = m->kind == MSG_GET_DONE || m->kind == MSG_READ_DONE || m->kind == MSG_PUT_DONE ||
-                  m->kind == MSG_MERGED;
-
-    queue->limit = answer ? LIMIT_LINK_ANSWERS : LIMIT_LINK_OUTPUT;
-    return buf_len(queue) < queue->limit;
-}
 
 #endif

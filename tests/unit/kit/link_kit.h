@@ -5,17 +5,19 @@
 
 #include "base/buf.h"
 #include "base/clock.h"
+#include "base/err.h"
 #include "workers/link/link_set.h"
 
 #include <setjmp.h>
 #include <stdarg.h>
 #include <stddef.h>
 
+#include <stdlib.h>
 #include <unistd.h>
 
 #include <cmocka.h>
 
-#define PATIENCE_US 5000000u /* a step that takes longer has failed; nothing is measured */
+#define PATIENCE_US 30000000u /* a step that takes longer has failed; nothing is measured */
 
 struct node {
     struct link_set *set;
@@ -29,6 +31,7 @@ struct node {
     /* what came */
     uint64_t messages, next_token, downs;
     uint64_t heard; /* messages before the last down */
+    uint64_t group_messages, group_bytes;
     uint16_t last_member, last_worker;
     struct buf last_object;
 };
@@ -55,6 +58,28 @@ static inline void on_message(void *arg, uint16_t member, uint16_t worker, const
         assert_int_equal(
             buf_append(&n->last_object, m->u.READ_DONE.object.data, m->u.READ_DONE.object.len), 0);
     }
+}
+
+/* An empty message is garbage. */
+static inline int on_group(void *arg, uint16_t member, uint16_t worker, struct slice message)
+{
+    struct node *n = arg;
+
+    n->group_messages++;
+    n->group_bytes += message.len;
+    n->last_member = member;
+    n->last_worker = worker;
+    return message.len > 0 ? 0 : -ERR_FORMAT;
+}
+
+static inline int send_group(struct node *n, uint16_t member, uint16_t worker, size_t len)
+{
+    uint8_t *bytes = calloc(1, len + 1);
+    struct msg m = {.kind = MSG_GROUP, .u.GROUP.message = slice_of(bytes, len)};
+    int rc = link_set_send(n->set, member, worker, &m);
+
+    free(bytes);
+    return rc;
 }
 
 static inline void on_down(void *arg, uint16_t member, uint16_t worker)
@@ -108,6 +133,41 @@ static inline void run_for(struct world *w, uint64_t us)
 
     while (clock_mono_us() < end)
         turn(w);
+}
+
+/* What links and mailboxes both promise. Node 0 sends to node 1, which is this member and worker. */
+static inline void check_group_lane(struct world *w, uint16_t member, uint16_t worker)
+{
+    struct node *a = &w->node[0], *b = &w->node[1];
+    struct msg numbered = {.kind = MSG_MERGED};
+    uint64_t sent = 0;
+
+    a->held = true;
+    assert_int_equal(link_set_send(a->set, member, worker, &numbered), 0);
+    assert_int_equal(send_group(a, member, worker, 10), 0);
+    UNTIL(w, b->group_messages == 1);
+    assert_int_equal(b->messages, 0);
+    a->held = false;
+    UNTIL(w, b->messages == 1);
+
+    /* A full group lane neither refuses nor delays the other lane's messages. */
+    while (send_group(a, member, worker, 1u << 20) == 0)
+        sent++;
+    assert_in_range(sent, LIMIT_LINK_OUTPUT >> 20, (LIMIT_LINK_OUTPUT >> 20) + 1);
+    turn(w);
+    while (++numbered.u.MERGED.request < 50000)
+        assert_int_equal(link_set_send(a->set, member, worker, &numbered), 0);
+    UNTIL(w, b->messages == 50000);
+    assert_true(b->group_messages < sent);
+
+    assert_int_equal(send_group(a, member, worker, LIMIT_GROUP_MESSAGE), 0);
+    for (uint64_t want = 10 + (sent << 20) + LIMIT_GROUP_MESSAGE; b->group_bytes < want;) {
+        uint64_t before = b->group_bytes;
+
+        UNTIL(w, b->group_bytes > before);
+    }
+    assert_int_equal(b->group_messages, sent + 2);
+    assert_int_equal(a->downs + b->downs, 0);
 }
 
 #endif

@@ -34,6 +34,7 @@ static void start(struct world *w, unsigned i)
     struct node *n = &w->node[i];
     struct link_set_events events = {.arg = n,
                                      .on_message = on_message,
+                                     .on_group = on_group,
                                      .on_down = on_down,
                                      .on_silent = on_down,
                                      .may_leave = may_leave};
@@ -499,6 +500,59 @@ static void test_versions(void **state)
     free_world(w);
 }
 
+static struct world *make_patient_pair(void)
+{
+    struct world *w = make_world(2, "");
+
+    for (unsigned i = 0; i < w->count; i++) {
+        stop(&w->node[i]);
+        w->node[i].patient = true;
+        start(w, i);
+    }
+    return w;
+}
+
+static void test_group_lane(void **state)
+{
+    struct world *w = make_patient_pair();
+
+    (void)state;
+    connect_all(w);
+    check_group_lane(w, 1, 0);
+    free_world(w);
+}
+
+static void test_group_garbage(void **state)
+{
+    struct world *w = make_patient_pair();
+    struct node *a = &w->node[0], *b = &w->node[1];
+
+    (void)state;
+    show_view(w);
+    assert_int_equal(send_group(a, 1, 0, 5), 0); /* it waits for the handshake */
+    UNTIL(w, b->group_messages == 1);
+    assert_int_equal(send_group(a, 1, 0, 0), 0);
+    UNTIL(w, a->downs > 0 && b->downs > 0);
+    assert_int_equal(stats_of(b).dropped_format, 1);
+    free_world(w);
+}
+
+static void test_group_versions(void **state)
+{
+    struct world *w = make_patient_pair();
+    struct node *a = &w->node[0], *b = &w->node[1];
+
+    (void)state;
+    speak_anew(w, 1, 1, PROTOCOL_GROUPS - 1);
+    assert_int_equal(send_group(a, 1, 0, 5), 0);
+    UNTIL(w, stats_of(a).links_up == 1);
+    assert_int_equal(send_group(a, 1, 0, 5), -ERR_UNAVAILABLE);
+    assert_int_equal(say(a, 1, 0), 0);
+    UNTIL(w, b->messages == 1 && link_set_flushed(a->set));
+    assert_int_equal(b->group_messages, 0);
+    free_world(w);
+}
+
 static void test_idle(void **state)
 {
     struct world *w = make_world(2, "");
@@ -678,6 +732,9 @@ int main(void)
         TEST("a doubted worker that is silent is left out until it is heard", test_doubted),
         TEST("a node has ended when nobody listens for it", test_ended),
         TEST("workers of mixed versions speak the lowest common one", test_versions),
+        TEST("group messages have a lane of their own", test_group_lane),
+        TEST("a malformed group message drops the connection", test_group_garbage),
+        TEST("an older worker gets no group message", test_group_versions),
         TEST("idle links stay", test_idle),
         TEST("links follow the view", test_view_changes),
         TEST("garbage from strangers is dropped and counted, nothing else is harmed", test_garbage),

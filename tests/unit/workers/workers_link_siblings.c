@@ -18,6 +18,7 @@ static void start_sibling(struct family *f, unsigned i)
     struct node *n = &f->w->node[i];
     struct link_set_events events = {.arg = n,
                                      .on_message = on_message,
+                                     .on_group = on_group,
                                      .on_down = on_down,
                                      .on_silent = on_down,
                                      .may_leave = may_leave};
@@ -197,9 +198,22 @@ static void answers_are_queued_beyond_the_limit_for_requests(void **state)
     end_family(&f);
 }
 
+static void group_messages_have_a_lane_of_their_own(void **state)
+{
+    struct family f = {.w = calloc(1, sizeof *f.w)};
+
+    (void)state;
+    start_family(&f);
+    link_set_sibling_up(f.w->node[0].set, 1, f.w->node[1].conf.incarnation);
+    link_set_sibling_up(f.w->node[1].set, 0, f.w->node[0].conf.incarnation);
+    check_group_lane(f.w, 0, 1);
+    end_family(&f);
+}
+
 int main(void)
 {
     const struct CMUnitTest tests[] = {
+        cmocka_unit_test(group_messages_have_a_lane_of_their_own),
         cmocka_unit_test(answers_are_queued_beyond_the_limit_for_requests),
         TEST("siblings speak through mailboxes, across a restart", test_siblings),
         TEST("what is sent to a sibling that has not started yet waits for it",
