@@ -4,6 +4,7 @@
 
 #include "base/clock.h"
 #include "base/err.h"
+#include "core/group/group_place.h"
 
 #include <dirent.h>
 #include <stdlib.h>
@@ -224,6 +225,32 @@ void dump_close(struct dump *d)
     }
     for (uint32_t i = 0; i < d->file_count; i++)
         segment_close(&d->files[i].other);
+}
+
+bool dump_group(const struct dump *d, uint32_t group, uint32_t *worker, struct group_status *out)
+{
+    for (uint32_t i = 0; i < LIMIT_WORKERS; i++) {
+        const struct worker_body *b = d->workers[i].body;
+
+        if (b == NULL || b->workers == 0 || b->workers > LIMIT_WORKERS ||
+            group_worker_of(group, (uint16_t)b->workers) != i)
+            continue;
+        *worker = i;
+        worker_seg_group(&d->workers[i], group, out);
+        return out->state > GROUP_OPENING;
+    }
+    return false;
+}
+
+const char *dump_node_name(const struct dump *d, const struct node_id *id, char out[LIMIT_NAME])
+{
+    uint16_t member = d->ring_err == 0 ? ring_find(&d->ring_view, id) : RING_NO_OWNER;
+
+    if (member == RING_NO_OWNER)
+        node_id_format(id, out);
+    else
+        snprintf(out, LIMIT_NAME, "%s", d->ring_view.members[member].name);
+    return out;
 }
 
 void dump_latency(const struct dump *d, enum worker_hist h, struct hist *out)

@@ -228,6 +228,57 @@ static void vnodes(struct json *j, const struct worker_body *b)
     json_end(j);
 }
 
+static void group_members(struct json *j, const struct dump *d, const struct group_status *s)
+{
+    char name[LIMIT_NAME];
+
+    json_array(j, "members");
+    for (const struct group_member_status *m = s->members; m < s->members + s->member_count; m++) {
+        json_object(j, NULL);
+        json_text(j, "name", dump_node_name(d, &m->node, name));
+        json_text(j, "role", m->learner ? "learner" : "voter");
+        json_hex(j, "voter_id", m->voter);
+        if (s->state == GROUP_LEADER)
+            json_number(j, "lag", group_member_lag(s, m));
+        json_end(j);
+    }
+    json_end(j);
+}
+
+static void groups(struct json *j, const struct dump *d)
+{
+    json_array(j, "groups");
+    for (uint32_t group = 0; group < LIMIT_DATABASES; group++) {
+        char name[LIMIT_NAME];
+        struct group_status s;
+        uint32_t worker;
+
+        if (!dump_group(d, group, &worker, &s))
+            continue;
+        json_object(j, NULL);
+        json_number(j, "group", group);
+        json_number(j, "database", group);
+        json_number(j, "worker", worker);
+        json_text(j, "role", group_role_text(&s));
+        json_text(j, "condition", group_condition_text(&s));
+        json_text(j, "leader",
+                  node_id_is_zero(&s.leader) ? "" : dump_node_name(d, &s.leader, name));
+        json_hex(j, "voter_id", s.voter);
+        json_number(j, "era", s.era);
+        json_number(j, "term", s.term);
+        json_number(j, "last_index", s.last_index);
+        json_number(j, "synced", s.synced);
+        json_number(j, "commit", s.commit);
+        json_number(j, "applied", s.applied);
+        json_number(j, "lag", group_lag(&s));
+        json_number(j, "keys", s.keys);
+        json_number(j, "expires", s.expiring);
+        group_members(j, d, &s);
+        json_end(j);
+    }
+    json_end(j);
+}
+
 static void workers(struct json *j, const struct dump *d)
 {
     json_array(j, "workers");
@@ -398,6 +449,7 @@ void dump_json(const struct dump *d, const struct dump_wish *wish, FILE *out)
     if (wish->key != NULL)
         key(&j, d, wish->key);
     workers(&j, d);
+    groups(&j, d);
     totals(&j, d);
     mailboxes(&j, d);
     b = block_of(d, SEGMENT_GOSSIP);

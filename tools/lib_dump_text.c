@@ -85,8 +85,9 @@ static void node(const struct dump *d, FILE *out)
             1u << (v->q_bits & 31), v->n, v->r, v->w);
     fprintf(out, "  address     %s: front %u, workers %u.., peers %u.., gossip %u\n", v->address,
             v->port, v->worker_port, v->peer_port, v->gossip_port);
-    fprintf(out, "  supervisor  pid %d for %s, %u workers, durability %s\n", v->supervisor_pid,
-            number_duration(age, since(d, v->started_ms)), v->workers, v->durability);
+    fprintf(out, "  supervisor  pid %d for %s, %u worker%s, durability %s\n", v->supervisor_pid,
+            number_duration(age, since(d, v->started_ms)), v->workers, v->workers == 1 ? "" : "s",
+            v->durability);
     fprintf(out, "  data        %s\n", v->data_dir);
     fprintf(out, "  config      %s\n", v->config_file[0] ? v->config_file : "(defaults)");
     fprintf(out, "  status      %s\n", v->status[0] ? v->status : "-");
@@ -277,6 +278,40 @@ static void vnodes(const struct dump *d, const struct dump_wish *wish, FILE *out
         }
     }
     table_print(&t, out, "VNODES");
+}
+
+static void groups(const struct dump *d, FILE *out)
+{
+    struct table t;
+
+    table_begin(&t, ">database|>worker|role|condition|leader|>era|>term|>voters|>learners|>last "
+                    "entry|>commit|>applied|>lag|>keys");
+    for (uint32_t group = 0; group < LIMIT_DATABASES; group++) {
+        char text[TABLE_NUMBER], name[LIMIT_NAME];
+        struct group_status s;
+        uint32_t worker;
+
+        if (!dump_group(d, group, &worker, &s))
+            continue;
+        const uint64_t numbers[] = {s.era,
+                                    s.term,
+                                    group_voter_count(&s),
+                                    s.member_count - group_voter_count(&s),
+                                    s.last_index,
+                                    s.commit,
+                                    s.applied,
+                                    group_lag(&s),
+                                    s.keys};
+
+        table_add(&t, "%u", group);
+        table_add(&t, "%u", worker);
+        table_add(&t, "%s", group_role_text(&s));
+        table_add(&t, "%s", group_condition_text(&s));
+        table_add(&t, "%s", node_id_is_zero(&s.leader) ? "-" : dump_node_name(d, &s.leader, name));
+        for (size_t i = 0; i < sizeof numbers / sizeof numbers[0]; i++)
+            table_add(&t, "%s", number_count(text, numbers[i]));
+    }
+    table_print(&t, out, "GROUPS");
 }
 
 static void mailboxes(const struct dump *d, FILE *out)
@@ -470,6 +505,7 @@ void dump_text(const struct dump *d, const struct dump_wish *wish, FILE *out)
         key(d, wish->key, out);
     gossip(d, out);
     workers(d, out);
+    groups(d, out);
     vnodes(d, wish, out);
     mailboxes(d, out);
     latency(d, out);

@@ -1,6 +1,7 @@
 /* What INFO, DBSIZE and CONFIG GET say, and the copy of the worker's numbers into shared memory.
  * Runs in a worker; reads the segments of its siblings. */
 #include "base/err.h"
+#include "core/group/group_place.h"
 #include "workers/replica/handoff_host.h"
 #include "workers/worker.h"
 #include "workers/worker_health.h"
@@ -96,6 +97,17 @@ static bool ring_ready(const struct worker *w, const uint64_t *sums)
     return sums[CTR_peer_links_up] >= wanted;
 }
 
+static void fill_replicas(const struct worker *w, struct worker_info *info)
+{
+    for (uint32_t group = 0; w->view.groups.founding != 0 && group < LIMIT_DATABASES; group++) {
+        uint16_t owner = group_worker_of(group, w->workers);
+
+        if (group_exists(&w->view.groups, group))
+            worker_seg_group(owner == w->index ? &w->seg : &w->sibling[owner], group,
+                             &info->replicas[group]);
+    }
+}
+
 void worker_info_fill(void *arg, struct worker_info *info)
 {
     struct worker *w = arg;
@@ -109,6 +121,7 @@ void worker_info_fill(void *arg, struct worker_info *info)
         (uint32_t)counter_get(&w->seg.body->counters, CTR_partitions_unavailable);
     fill_identity(w, info);
     fill_node(w, info);
+    fill_replicas(w, info);
     info->workers = w->workers;
     info->worker = w->index;
     info->tcp_port = (uint16_t)w->conf.node.port;

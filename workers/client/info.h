@@ -2,7 +2,7 @@
 #ifndef CLOCKWISE_WORKERS_INFO_H
 #define CLOCKWISE_WORKERS_INFO_H
 
-#include "core/ring/ring.h"
+#include "core/group/group_status.h"
 #include "shm/counter.h"
 
 #include <stdbool.h>
@@ -32,6 +32,7 @@ struct client_stats {
 };
 
 struct worker_info {
+    bool standalone; /* set by INFO: the client is to see a server without cluster mode */
     uint64_t counters[COUNTER_COUNT]; /* of all workers and of antientropyd: see counter_sum() */
     uint32_t workers;                 /* of this node */
     uint32_t node_pid;                /* of the supervisor */
@@ -42,6 +43,7 @@ struct worker_info {
     const char *durability; /* "always", "everysec" or "never" */
     /* The ring is known, and every worker serves and reaches all workers of the live members. */
     bool ring_ready;
+    struct group_status replicas[LIMIT_DATABASES]; /* of this node, by group */
 
     /* Of this worker alone. */
     uint32_t worker;

@@ -1,5 +1,6 @@
 /* INFO. Its counter fields come from shm/counter.def, and all others from workers/client/info.def. Runs in
  * workers. */
+#include "shm/group_text.h"
 #include "workers/client/cmd.h"
 #include "workers/client/spread.h"
 
@@ -55,6 +56,58 @@ static unsigned count_members(const struct ring_view *v, enum member_state worst
     return count;
 }
 
+static unsigned count_replicas(const struct worker_info *info, enum group_state least)
+{
+    unsigned count = 0;
+
+    for (unsigned group = 0; group < LIMIT_DATABASES; group++)
+        count += info->replicas[group].state >= least;
+    return count;
+}
+
+static unsigned count_leaderless(const struct worker_info *info)
+{
+    unsigned count = 0;
+
+    for (unsigned group = 0; group < LIMIT_DATABASES; group++)
+        count += info->replicas[group].state != GROUP_ABSENT &&
+                 node_id_is_zero(&info->replicas[group].leader);
+    return count;
+}
+
+static void write_group_keys(struct resp_out *out, const struct engine *e,
+                             const struct worker_info *info)
+{
+    (void)e;
+    for (unsigned group = 0; group < LIMIT_DATABASES; group++) {
+        const struct group_status *s = &info->replicas[group];
+
+        if (s->keys > 0)
+            resp_printf(out, "db%u:keys=%llu,expires=%llu,avg_ttl=0\r\n", group, (ull)s->keys,
+                        (ull)s->expiring);
+    }
+}
+
+static void write_group_replicas(struct resp_out *out, const struct engine *e,
+                                 const struct worker_info *info)
+{
+    for (unsigned group = 0; e->view != NULL && group < LIMIT_DATABASES; group++) {
+        const struct group_status *s = &info->replicas[group];
+        uint16_t leader = ring_find(e->view, &s->leader);
+        uint32_t voters = group_voter_count(s);
+
+        if (s->state == GROUP_ABSENT)
+            continue;
+        resp_printf(out, "group%u:db=%u,role=%s,condition=%s,leader=%s,", group, group,
+                    group_role_text(s), group_condition_text(s),
+                    leader != RING_NO_OWNER ? e->view->members[leader].name : "");
+        resp_printf(out, "era=%u,term=%llu,voters=%u,learners=%u,", s->era, (ull)s->term, voters,
+                    s->member_count - voters);
+        resp_printf(out, "commit=%llu,applied=%llu,lag=%llu\r\n", (ull)s->commit, (ull)s->applied,
+                    (ull)group_lag(s));
+    }
+}
+
 /* ---- sections ---- */
 
 #define SECTION(name, title, text)                                                                 \
@@ -74,7 +127,8 @@ static unsigned count_members(const struct ring_view *v, enum member_state worst
     if ((keys) > 0)                                                                                \
         resp_printf(out, #field ":keys=%llu,expires=%llu,avg_ttl=0\r\n", (ull)(keys),              \
                     (ull)(expires));
-#define END(name) }
+#define LINES(field, write, text) write(out, e, i);
+#define END(name)                 }
 #include "workers/client/info.def"
 
 static const struct info_section {
@@ -156,6 +210,7 @@ static void write_sections(struct call *call, uint64_t wanted, struct resp_out *
     struct worker_info info;
 
     cmd_get_info(call, &info);
+    info.standalone = call->conn->port == CLIENTS_FRONT && call->engine->conf.announce_standalone;
     for (size_t i = 0; i < sizeof info_sections / sizeof *info_sections; i++) {
         if (!(wanted & 1ull << i))
             continue;

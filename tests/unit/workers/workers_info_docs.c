@@ -38,6 +38,7 @@ static const struct info_row {
 #define TEXT(field, value, text)             {ROW_FIELD, #field, text},
 #define BYTES(field, value, text)            {ROW_FIELD, #field, text},
 #define KEYSPACE(field, keys, expires, text) {ROW_FIELD, #field, text},
+#define LINES(field, write, text)            {ROW_FIELD, #field, text},
 #define FIXED(field, value)                  {ROW_FIXED, #field, value},
 #include "workers/client/info.def"
 };
