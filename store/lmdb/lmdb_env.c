@@ -816,6 +816,9 @@ int lmdb_write_reserve(struct lmdb_env *e, enum lmdb_db db, struct slice key, si
     err = side_cursor(e, &e->writer, db, &cursor);
     if (err == 0)
         err = err_from_lmdb(mdb_cursor_put(cursor, &k, &v, MDB_RESERVE));
+    /* A damaged page can pass for one that holds only keys. LMDB then succeeds and reserves nothing. */
+    if (err == 0 && v.mv_data == NULL)
+        err = -ERR_CORRUPT;
     if (err == 0)
         *room = v.mv_data;
     return err;

@@ -4,6 +4,7 @@
 #include "tests/unit/kit/store_kit.h"
 
 #include "base/rand.h"
+#include "store/lmdb/lmdb_env.h"
 
 #include <fcntl.h>
 #include <setjmp.h>
@@ -19,6 +20,14 @@ enum { P = 1, KEYS = 3000, DEATHS = 2 };
 enum kind { FLIPS, PAGES, TRUNCATED, ZEROED, KINDS };
 
 static char dir[256];
+
+/* LMDB trusts the sizes in a damaged page, and passes them to memcpy(). The store must survive the resulting crash.
+ * AddressSanitizer would exit before that crash, so it ignores the calls that LMDB makes. */
+const char *__asan_default_suppressions(void);
+const char *__asan_default_suppressions(void)
+{
+    return "interceptor_via_lib:liblmdb.so\n";
+}
 
 static void data_path(char *out)
 {
@@ -135,7 +144,6 @@ static int live(enum kind kind, bool running, uint64_t seed)
         for (int sig = SIGILL; sig <= SIGSEGV; sig++)
             signal(sig, SIG_DFL);
         check_install_handlers();
-        ASSERT(getenv("TEST_LOG") != NULL || freopen("/dev/null", "w", stderr) != NULL);
         alarm(60); /* a walk in circles */
         rand_seed(&r, seed);
         struct store *s = kit_open(dir);
@@ -182,6 +190,41 @@ static void run_round(enum kind kind, bool running, uint64_t seed)
     kit_remove(dir);
 }
 
+static void a_page_that_claims_to_hold_only_keys_fails_the_write(void **state)
+{
+    enum { FLAGS_AT = 10, LEAF_OF_KEYS = 0x22 };
+    static const char mark[] = "the only value";
+    static uint8_t file[1 << 20];
+    size_t page = (size_t)sysconf(_SC_PAGESIZE), size;
+    char path[FILE_PATH];
+    struct lmdb_env *env;
+
+    (void)state;
+    kit_dir(dir, sizeof dir);
+    assert_int_equal(lmdb_env_create(&env, dir), 0);
+    assert_int_equal(lmdb_write_begin(env), 0);
+    assert_int_equal(lmdb_write_put(env, LMDB_HINTS, slice_of("a", 1), slice_of(mark, sizeof mark)),
+                     0);
+    assert_int_equal(lmdb_write_commit(env), 0);
+
+    file_path(path, "%s/data.mdb", dir);
+    int fd = open(path, O_RDWR);
+    assert_int_equal(file_read_at(fd, file, sizeof file, 0, &size), 0);
+    const uint8_t *found = memmem(file, size, mark, sizeof mark);
+    assert_non_null(found);
+    assert_int_equal(file_write_at(fd, &(uint16_t){LEAF_OF_KEYS}, sizeof(uint16_t),
+                                   (size_t)(found - file) / page * page + FLAGS_AT),
+                     0);
+    close(fd);
+
+    assert_int_equal(lmdb_write_begin(env), 0);
+    assert_int_equal(lmdb_write_put(env, LMDB_HINTS, slice_of("b", 1), slice_of("v", 1)),
+                     -ERR_CORRUPT);
+    lmdb_write_abort(env);
+    lmdb_env_close(env);
+    kit_remove(dir);
+}
+
 static void rounds(bool running)
 {
     const char *text = getenv("ROUNDS");
@@ -209,6 +252,7 @@ int main(void)
     const struct CMUnitTest tests[] = {
         cmocka_unit_test(a_file_damaged_while_nobody_had_it_open_harms_no_other),
         cmocka_unit_test(a_file_damaged_while_in_use_harms_no_other),
+        cmocka_unit_test(a_page_that_claims_to_hold_only_keys_fails_the_write),
     };
 
     return cmocka_run_group_tests(tests, NULL, NULL);
