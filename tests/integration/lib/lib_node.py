@@ -9,7 +9,9 @@ import tempfile
 
 from lib import BUILD, Error, Redis, eventually, free_base, ports_free
 
-FAST = "partitions = 8\nsuspicion_timeout = 1s\nprobe_interval = 200ms\nprobe_timeout = 100ms\nrequest_timeout = 10s\n"
+# A node serves before its links are up, so a request right after a start may have to wait for its quorum.
+FAST = ("partitions = 8\nsuspicion_timeout = 1s\nprobe_interval = 200ms\nprobe_timeout = 100ms\n"
+        "request_timeout = 10s\nquorum_patience = 10s\n")
 
 
 class Node:

@@ -91,7 +91,7 @@ def one_dead_node_degrades_the_cluster_at_once():
     equal(cluster_info(1)["cluster_state"], "ok")
     rows = eventually("node 2 reports", lambda: (m := members(1))["node2"]["reported"] and m)
     equal((rows["node2"]["hints_held"], rows["node3"]["hints_pending"], rows["node3"]["reported"]), (KEYS, KEYS, False))
-    assert "storing hints for node3" in cluster.log(2)
+    eventually("the log has it", lambda: "storing hints for node3" in cluster.log(2))
     assert "quorum lost" not in cluster.log(1)
 
 
@@ -100,7 +100,7 @@ def two_dead_nodes_make_it_unavailable():
     cluster.run("kill", 2)
     becomes(1, 2, "UNAVAILABLE: node", " are down; reads and writes fail\n")
     assert cluster.clockwise(1, "status")[1].startswith("UNAVAILABLE: ")
-    info = cluster_info(1)
+    info = eventually("the worker knows", lambda: (i := cluster_info(1))["cluster_state"] == "fail" and i)
     equal((info["cluster_state"], info["cluster_slots_ok"], info["cluster_slots_fail"]), ("fail", "0", "16384"))
     eventually("the log has it", lambda: "quorum lost: reads fail in 16 and writes in 16 of 16" in cluster.log(1))
 
@@ -123,7 +123,7 @@ def wait_returns_only_after_the_hints_of_every_node_are_delivered():
     equal(status, 0, text)
     equal((hints_pending(1), hints_pending(2), cluster_info(1)["cluster_state"]), (0, 0, "ok"))
     eventually("the log has it", lambda: "quorum regained" in cluster.log(1))
-    assert f"delivered {KEYS} hints to node3" in cluster.log(2)
+    eventually("the log has it", lambda: f"delivered {KEYS} hints to node3" in cluster.log(2))
 
 
 @case
@@ -155,7 +155,8 @@ def the_failing_slots_are_those_whose_requests_fail():
             if isinstance(reply, Error):
                 failing.add(partition)
     assert 0 < len(failing) < 16, failing
-    equal(cluster_info(1)["cluster_slots_fail"], str(1024 * len(failing)))
+    eventually(f"the slots of {len(failing)} partitions fail",
+               lambda: cluster_info(1)["cluster_slots_fail"] == str(1024 * len(failing)))
 
 
 @case

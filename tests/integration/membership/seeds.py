@@ -42,8 +42,9 @@ def founders_wait_for_names_that_do_not_resolve_yet():
     start_named(db2, "127.0.0.1")
     db1.logs(f"seed {NAMES[1]} does not answer: cannot resolve the name")
     set_hosts(db1="::1 127.0.0.1", db2="127.0.0.1")
+    db2.serves(2)
     equal(db1.serves(2)("SET", "key", "value"), "OK")
-    equal(db2.serves(2)("GET", "key"), b"value")
+    equal(db2("GET", "key"), b"value")
 
 
 @case

@@ -172,8 +172,8 @@ def antientropyd_maps_files_by_their_size():
                 ranges = [line.split()[0].split("-") for line in f if line.rstrip().endswith("data.mdb")]
             return [int(end, 16) - int(start, 16) for start, end in ranges]
 
-        eventually("antientropyd has opened every vnode", lambda: len(mapped()) == 8)
-        assert max(mapped()) <= 64 << 20, mapped()
+        sizes = eventually("antientropyd has opened every vnode", lambda: len(now := mapped()) == 8 and now)
+        assert max(sizes) <= 64 << 20, sizes
 
 
 finish()

@@ -62,12 +62,16 @@ def concurrent_getsets_form_a_chain():
 
 @case
 def a_pipeline_keeps_its_order_after_its_client_has_gone():
-    with cluster.redis(1) as r:
-        for i in range(50):
-            r.sock.sendall(b"".join(r.encode(c) for c in (
-                ("SET", f"gone:{i}", "first"), ("DEL", f"gone:{i}"), ("SET", f"gone:{i}", "last"))))
+    """Closing a socket with unread replies resets the connection, and a reset discards the input that the node has
+    not read. So the client leaves only when its last command has run. Each DEL waits for the write before it."""
+    keys = [f"gone:{i}" for i in range(20)]
+    commands = [command for key in keys for command in [("SET", key, "first"), ("DEL", key)] * 10]
+    commands += [*(("SET", key, "last") for key in keys), ("CLIENT", "SETNAME", "leaving")]
+    with cluster.redis(1) as observer, cluster.redis(1) as r:
+        r.sock.sendall(b"".join(map(r.encode, commands)))
+        eventually("the node has read the pipeline", lambda: b"name=leaving" in observer("CLIENT", "LIST"))
     with cluster.redis(2) as r:
-        eventually("the last values", lambda: set(r("MGET", *[f"gone:{i}" for i in range(50)])) == {b"last"})
+        eventually("the last values", lambda: set(r("MGET", *keys)) == {b"last"})
 
 
 @case
