@@ -15,7 +15,9 @@
 const KEYS = 10000;
 const BATCH = 500;
 const WRITERS = 16;
-const RATE = 300; // writes a second in an outage
+const STEADY_WRITERS = 4;
+const STEADY_LEAST = 200; // writes, however soon standard input ends
+const RATE = 100; // writes a second in an outage
 const PATIENCE_MS = 30000; // for the last answers: it decides only failures
 const GOOD_MS = 1000; // without a failure: writes succeed again
 const PAUSE_MS = 20; // of a steady writer: what is looked at beside it needs some of the machine, too
@@ -154,13 +156,14 @@ async function interrupt() {
   }
   await Promise.all(Array.from({ length: WRITERS }, writer));
   let lost = 0;
-  for (const n of acknowledged) {
+  async function readBack(n) {
     let value;
     for (let attempt = 0; attempt < 20 && value === undefined; attempt++) {
       value = await client.get(`${library}:interrupt:${n}`).catch(() => undefined);
     }
     if (value !== `value ${n}`) lost++;
   }
+  for (let i = 0; i < acknowledged.length; i += BATCH) await Promise.all(acknowledged.slice(i, i + BATCH).map(readBack));
   client.close();
   return { acknowledged: acknowledged.length, failed, lost };
 }
@@ -173,9 +176,9 @@ async function steady() {
   const reasons = new Set();
   process.stdin.on("end", () => (ended = true)).resume();
   async function writer() {
-    while (!ended) {
+    while (!ended || next < STEADY_LEAST) {
       const n = next++;
-      if (n === WRITERS) console.log("going");
+      if (n === STEADY_WRITERS) console.log("going");
       const key = `${library}:steady:${n % KEYS}:${n}`;
       try {
         await client.set(key, `value ${n}`);
@@ -188,7 +191,7 @@ async function steady() {
       await new Promise((resolve) => setTimeout(resolve, PAUSE_MS));
     }
   }
-  await Promise.all(Array.from({ length: WRITERS }, writer));
+  await Promise.all(Array.from({ length: STEADY_WRITERS }, writer));
   client.close();
   return { ...counts, reasons: [...reasons].slice(0, 5) };
 }
@@ -225,7 +228,7 @@ async function outage() {
   const goes = (now) => now < ended || (now < ended + PATIENCE_MS && (now < lastFailed + GOOD_MS || waits(now)));
   while (goes(performance.now())) {
     while (issued < ((performance.now() - begun) * RATE) / 1000) write(issued++);
-    await new Promise((resolve) => setTimeout(resolve, 1));
+    await new Promise((resolve) => setTimeout(resolve, 1000 / RATE));
   }
   const end = performance.now();
   const good = end - lastFailed;

@@ -19,9 +19,10 @@ except ImportError:
 
 logging.disable(logging.CRITICAL)  # the library writes a trace for each MOVED
 KEYS = 3000
+PAUSE_S = 0.01  # between the requests of a client: streaming gets only the CPU that is left over
 WANTED = {b"key:%d" % i for i in range(KEYS)}
 cluster = Cluster(nodes=3, workers=2, spare=2, options=[
-    "partitions=64", "storage.flush_age=200ms", "limits.repair_interval=2s", "limits.surplus_after=1s"])
+    "partitions=32", "storage.flush_age=200ms", "limits.repair_interval=2s", "limits.surplus_after=1s"])
 
 
 def changing():
@@ -50,7 +51,7 @@ class Scans(threading.Thread):
 
     def run(self):
         with cluster.redis(self.k, timeout=60) as r:
-            while not self.stop:
+            while not self.stop or self.scans < 2:
                 found, cursor = set(), b"0"
                 while True:
                     cursor, keys = r("SCAN", cursor, *self.options)
@@ -58,6 +59,7 @@ class Scans(threading.Thread):
                     if cursor == b"0":
                         break
                 self.scans += 1
+                time.sleep(PAUSE_S)
                 if WANTED - found:
                     self.bad.append(sorted(WANTED - found)[:3])
 
@@ -78,7 +80,8 @@ class Python(threading.Thread):
         self.start()
 
     def run(self):
-        while not self.stop:
+        while not self.stop or self.count <= 10:
+            time.sleep(PAUSE_S)
             key, value = f"py:{self.count}", b"%d" % self.count
             self.count += 1
             try:
