@@ -85,6 +85,41 @@ static bool take_count(struct slice *rest, uint64_t *argc)
     return take_number(rest, argc) && *argc > 0 && *argc <= LIMIT_ARGS && *argc <= rest->len;
 }
 
+int data_request_take_command(struct slice *rest, struct buf *argv, uint32_t *argc)
+{
+    uint64_t count;
+
+    buf_clear(argv);
+    if (!take_count(rest, &count))
+        return -ERR_FORMAT;
+    for (*argc = 0; *argc < count; ++*argc) {
+        struct slice argument;
+
+        if (!take_string(rest, &argument))
+            return -ERR_FORMAT;
+        if (buf_append(argv, &argument, sizeof argument) != 0)
+            return -ERR_NOMEM;
+    }
+    return 0;
+}
+
+bool data_request_fill_watches(struct buf *watches, size_t offset, uint32_t count,
+                               struct slice reply)
+{
+    ASSERT(offset < buf_len(watches));
+    struct slice rest = slice_of(buf_head(watches) + offset, buf_len(watches) - offset), key, old;
+
+    if (reply.len != 1 + (size_t)count * DATA_WATCH_BYTES || reply.data[0] != '+')
+        return false;
+    for (size_t i = 0; i < count; i++) {
+        if (!take_string(&rest, &key) || !take_bytes(&rest, DATA_WATCH_BYTES, &old))
+            return false;
+        memcpy(buf_head(watches) + (old.data - buf_head(watches)),
+               reply.data + 1 + i * DATA_WATCH_BYTES, DATA_WATCH_BYTES);
+    }
+    return true;
+}
+
 static void run_command(struct data_txn *txn, struct slice *rest, bool may_write,
                         struct resp_out *reply)
 {

@@ -28,6 +28,15 @@ int data_request_add_watch(struct buf *out, struct slice key,
                            const uint8_t watch[DATA_WATCH_BYTES]);
 int data_request_add_command(struct buf *out, uint32_t argc, const struct slice *argv);
 
+/* Remove what data_request_add_command() appended from *rest. `argv` is cleared, and receives *argc of
+ * struct slice that point into the old *rest. 0, -ERR_FORMAT or -ERR_NOMEM. */
+int data_request_take_command(struct slice *rest, struct buf *argv, uint32_t *argc);
+
+/* Copy the reply to a WATCH into the `count` watches at `offset`, which were added before that reply was
+ * known. False if the reply does not fit them. */
+bool data_request_fill_watches(struct buf *watches, size_t offset, uint32_t count,
+                               struct slice reply);
+
 /* Execute a request, which may be garbage, and write one reply in the request's protocol.
  * `reply` must be empty. Without `may_write`, a command that writes fails the request with -ERR_FORMAT.
  * Returns 0, or a failure as data_end() does, and the caller then undoes the puts and deletes. */

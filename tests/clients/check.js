@@ -52,7 +52,7 @@ async function openIoredis(module, cluster) {
     mget: (keys) => client.mget(...keys),
     batch: (commands) => Promise.all(commands.map(([name, ...words]) => client[name](...words))),
     refused: () => client.incr("counter"),
-    transaction: () => client.multi().set("in a transaction", "1").exec(),
+    transaction: () => client.multi().set("in a transaction", "1").set("also in it", "1").exec(),
     close: () => client.disconnect(),
   };
 }
@@ -81,7 +81,7 @@ async function openNodeRedis(module, cluster) {
     mget: (keys) => client.mGet(keys),
     batch: (commands) => Promise.all(commands.map(([name, ...words]) => client[name](...words))),
     refused: () => client.incr("counter"),
-    transaction: () => client.multi().set("in a transaction", "1").exec(),
+    transaction: () => client.multi().set("in a transaction", "1").set("also in it", "1").exec(),
     close: () => (client.destroy ? client.destroy() : client.disconnect()),
   };
 }

@@ -17,7 +17,7 @@ static const struct {
     {"list", 0},
     {"hash", 0},
     {"string", ACL_STRING},
-    {"bitmap", 0},
+    {"bitmap", ACL_BITMAP},
     {"hyperloglog", 0},
     {"geo", 0},
     {"stream", 0},
@@ -28,7 +28,7 @@ static const struct {
     {"blocking", 0},
     {"dangerous", ACL_DANGEROUS},
     {"connection", ACL_CONNECTION},
-    {"transaction", 0},
+    {"transaction", ACL_TRANSACTION},
     {"scripting", 0},
 };
 

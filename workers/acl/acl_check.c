@@ -7,34 +7,13 @@
 
 #include <strings.h>
 
-static bool begins(const struct command *c, const char *prefix)
-{
-    return strncmp(c->name, prefix, strlen(prefix)) == 0;
-}
-
-static bool has_option(uint32_t argc, const struct slice *argv, const char *option)
-{
-    for (uint32_t i = 3; i < argc; i++)
-        if (argv[i].len == strlen(option) &&
-            strncasecmp((const char *)argv[i].data, option, argv[i].len) == 0)
-            return true;
-    return false;
-}
-
-/* What a command does with the values of its keys (Redis's key specifications: ACCESS is reading;
- * INSERT, UPDATE and DELETE are writing). 0: it only looks whether and how they exist, which any
+/* What a command does with the value of a key (Redis's key specifications: ACCESS is reading;
+ * INSERT, UPDATE and DELETE are writing). 0: it only looks whether and how it exists, which any
  * pattern that matches allows. */
-static uint8_t access_of(const struct command *c, uint32_t argc, const struct slice *argv)
+static uint8_t access_of(uint64_t key_flags)
 {
-    if (!(c->flags & CMD_WRITE))
-        return c->run == cmd_exists || c->run == cmd_type || c->run == cmd_strlen ||
-                       c->run == cmd_cw_explain || begins(c, "object|") || begins(c, "memory|")
-                   ? 0
-                   : ACL_ACCESS_READ;
-    if (c->run == cmd_getdel || c->run == cmd_getex || c->run == cmd_getset ||
-        (c->run == cmd_set && has_option(argc, argv, "get")))
-        return ACL_ACCESS_READ | ACL_ACCESS_WRITE;
-    return ACL_ACCESS_WRITE;
+    return (key_flags & KEY_ACCESS ? ACL_ACCESS_READ : 0) |
+           (key_flags & KEY_CHANGES ? ACL_ACCESS_WRITE : 0);
 }
 
 static bool may_touch(const struct acl_user *u, struct slice key, uint8_t access)
@@ -70,18 +49,16 @@ enum acl_verdict acl_check(const struct acl_user *u, const struct command *c, ui
                            const struct slice *argv, uint32_t *bad)
 {
     /* CW.EXPLAIN names a key without being routed by it. */
-    int first = c->run == cmd_cw_explain ? 1 : c->first;
-    int last = c->run == cmd_cw_explain ? 1 : c->last < 0 ? (int)argc + c->last : c->last;
+    uint32_t first = c->run == cmd_cw_explain ? 1 : (uint32_t)c->first;
 
     *bad = 0;
     if (!may_run(u, c, argc, argv))
         return ACL_NO_COMMAND;
-    if (first == 0 || u->all_keys)
+    if (u->all_keys)
         return ACL_ALLOWED;
-    uint8_t access = access_of(c, argc, argv);
-    for (int i = first; i <= last && i<(int)argc; i += c->step> 0 ? c->step : 1) {
-        if (!may_touch(u, argv[i], access)) {
-            *bad = (uint32_t)i;
+    for (uint32_t i = first; i != 0 && i < argc; i = command_next_key(c, argc, i)) {
+        if (!may_touch(u, argv[i], access_of(command_key_flags(c, argc, argv, i)))) {
+            *bad = i;
             return ACL_NO_KEY;
         }
     }

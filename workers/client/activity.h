@@ -10,7 +10,7 @@
 
 #include <stdint.h>
 
-#define ACTIVITY_COMMANDS 256
+#define ACTIVITY_COMMANDS 512
 #define ACTIVITY_BUCKETS  32  /* powers of two of microseconds */
 #define ACTIVITY_SLOW     128 /* entries kept at most; slowlog-max-len */
 #define ACTIVITY_TEXT     64  /* bytes kept of a slow command's first argument */

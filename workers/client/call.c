@@ -3,6 +3,7 @@
 
 #include "base/check.h"
 #include "base/err.h"
+#include "base/number.h"
 
 #include <stdarg.h>
 #include <stdio.h>
@@ -24,7 +25,7 @@ enum call_result call_error(struct call *call, const char *text)
 
 enum call_result call_errorf(struct call *call, const char *format, ...)
 {
-    char text[512];
+    char text[CALL_ERROR_SIZE];
     va_list args;
 
     va_start(args, format);
@@ -258,7 +259,7 @@ bool call_part_failed(struct pending *p, const struct coord_reply *answer)
 
 void call_fail(struct pending *p, struct resp_out *out, const char *format, ...)
 {
-    char text[512];
+    char text[CALL_ERROR_SIZE];
     va_list args;
 
     va_start(args, format);
@@ -364,28 +365,9 @@ bool call_is(const struct call *call, uint32_t i, const char *option)
            strncasecmp((const char *)call->argv[i].data, option, len) == 0;
 }
 
-bool call_number(struct slice s, int64_t *out)
-{
-    bool negative = s.len > 0 && s.data[0] == '-';
-    size_t at = negative ? 1 : 0;
-    uint64_t n = 0, most = negative ? (uint64_t)1 << 63 : INT64_MAX;
-
-    if (s.len - at == 0 || s.len - at > 19 || (s.data[at] == '0' && s.len > 1))
-        return false;
-    for (; at < s.len; at++) {
-        if (s.data[at] < '0' || s.data[at] > '9')
-            return false;
-        n = n * 10 + (s.data[at] - '0');
-    }
-    if (n > most)
-        return false;
-    *out = negative ? (int64_t)-n : (int64_t)n;
-    return true;
-}
-
 bool call_int64(const struct call *call, uint32_t i, int64_t *out)
 {
-    return call_number(call->argv[i], out);
+    return number_parse_int64(call->argv[i], out);
 }
 
 bool call_key_ok(struct call *call, struct slice key)

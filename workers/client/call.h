@@ -4,6 +4,13 @@
 
 #include "workers/client/command.h"
 
+/* Bytes of an error text, with its final 0. */
+#define CALL_ERROR_SIZE 512
+
+#define CALL_FLUSH_DISABLED                                                                        \
+    "ERR FLUSHALL and FLUSHDB are disabled because they delete every key in the cluster: set "     \
+    "allow_flush = yes in [security] to enable them"
+
 /* Where an immediate reply goes. */
 struct resp_out *call_out(struct call *call);
 
@@ -67,8 +74,7 @@ void call_value(struct pending *p, uint32_t part, const struct coord_reply *answ
 /* Is argument i this option, in any case? */
 bool call_is(const struct call *call, uint32_t i, const char *option);
 
-/* A 64-bit number, the way Redis reads one; and argument i as such. */
-bool call_number(struct slice s, int64_t *out);
+/* Argument i as a 64-bit number, the way Redis reads one. */
 bool call_int64(const struct call *call, uint32_t i, int64_t *out);
 
 /* Keys and values within their limits? Replies the error and returns false if not. */

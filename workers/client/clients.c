@@ -64,6 +64,7 @@ int clients_open(struct clients **out, struct loop *loop, struct engine *engine)
     c->limits = (struct resp_limits){
         .max_args = LIMIT_ARGS, .max_bulk = LIMIT_VALUE, .max_command = LIMIT_CLIENT_INPUT};
     resp_init(&c->discard);
+    buf_init(&c->request, LIMIT_GROUP_REQUEST);
     activity_init(&c->activity);
     monitor_open(&c->monitor);
     c->capacity = UINT64_MAX;
@@ -89,6 +90,7 @@ void clients_close(struct clients *c)
     loop_disarm(c->loop, &c->pause_timer);
     pending_close(&c->pending);
     resp_free(&c->discard);
+    buf_free(&c->request);
     monitor_close(c);
     acl_log_clear(&c->acl_log);
     acl_close(&c->acl);
@@ -271,7 +273,7 @@ int clients_listen(struct clients *c, int fd, enum clients_port port)
 static bool somebody_waits(const struct clients *c)
 {
     return c->stalled.first != NULL || c->walkers[0].line.first != NULL ||
-           c->walkers[1].line.first != NULL;
+           c->walkers[1].line.first != NULL || c->groups_waiting != 0;
 }
 
 void clients_reply(struct clients *c, uint64_t token, const struct coord_reply *answer)
@@ -315,11 +317,6 @@ void clients_reply(struct clients *c, uint64_t token, const struct coord_reply *
     conn_learn_size(conn, len);
     command_ended(conn, p, c->stats.command_errors != errors);
     conn_ready(conn, p);
-}
-
-void clients_group_reply(struct clients *c, uint64_t token, int status, struct slice reply)
-{
-    clients_reply(c, token, &(struct coord_reply){.status = status, .object = reply});
 }
 
 /* --- the end of a turn --- */
@@ -385,6 +382,23 @@ static void resume_walkers(struct clients *c, struct walkers *w)
     }
 }
 
+/* Resume the connections that wait for one linearizable database, until one of them has to wait again. */
+static void resume_group(struct clients *c, uint32_t database)
+{
+    struct clients_group *g = &c->groups[database];
+    struct conn *conn;
+
+    while (!c->pressure && !c->turn_over && g->requests < PENDING_PER_DATABASE &&
+           (conn = g->line.first) != NULL) {
+        unstall(conn);
+        conn_resume(conn);
+        if (conn->stall == CONN_GROUP)
+            break;
+    }
+    if (g->line.first == NULL)
+        c->groups_waiting &= ~(1u << database);
+}
+
 /* Give stalled connections another chance, the one that waits longest first, until the engine has
  * enough again. */
 static void resume_stalled(struct clients *c)
@@ -395,6 +409,8 @@ static void resume_stalled(struct clients *c)
     /* Walks come first, for they are few: the others could leave them no room for ever. */
     resume_walkers(c, &c->walkers[0]);
     resume_walkers(c, &c->walkers[1]);
+    for (uint32_t left = c->groups_waiting; left != 0; left &= left - 1)
+        resume_group(c, (uint32_t)__builtin_ctz(left));
     while (!c->pressure && !c->turn_over && (conn = c->stalled.first) != NULL) {
         unstall(conn);
         if (!conn_try_again(conn))
@@ -566,7 +582,8 @@ static void tick_due(void *arg)
         /* Those behind it have been silent for less. */
         if (timeout_us == 0 || now <= conn->active_us + timeout_us)
             break;
-        if (conn->owed == 0 && conn->stall != CONN_WALK && !monitor_is_watcher(c, conn))
+        if (conn->owed == 0 && conn->stall != CONN_WALK && conn->stall != CONN_GROUP &&
+            !monitor_is_watcher(c, conn))
             conn_doom(conn);
     }
     loop_arm(c->loop, &c->tick, loop_now_us(c->loop) + TICK_US, tick_due, c);

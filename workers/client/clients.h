@@ -42,6 +42,12 @@ struct walkers {
     uint32_t lanes;        /* partitions that are looked through just now */
 };
 
+/* This worker's requests for one linearizable database. */
+struct clients_group {
+    uint32_t requests;     /* without a reply */
+    struct conn_list line; /* connections that wait for room */
+};
+
 struct clients_listener {
     struct clients *clients;
     struct loop_watch watch;
@@ -79,7 +85,6 @@ struct clients {
     struct acl_log acl_log;
     struct activity activity;
     struct monitor monitor;
-    uint64_t begun; /* commands that had to wait for their replies */
 
     bool pausing, pause_all; /* CLIENT PAUSE: writes, or all commands, wait */
     uint64_t pause_until_us;
@@ -104,6 +109,10 @@ struct clients {
 
     struct walkers walkers[2]; /* short walks, and long ones */
     struct conn *called;       /* the first of their line, whose turn it is now, or NULL */
+
+    struct clients_group groups[LIMIT_DATABASES];
+    uint32_t groups_waiting; /* a bit for each database whose line may not be empty */
+    struct buf request;      /* scratch for encoding a request to a group */
 
     size_t input_bytes;  /* memory that the connections hold for commands */
     size_t output_bytes; /* and for replies */

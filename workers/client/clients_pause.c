@@ -39,9 +39,14 @@ void clients_unpause(struct clients *c)
 
 bool clients_paused(const struct clients *c, const struct call *call)
 {
-    if (!c->pausing || !c->pause_all)
-        return c->pausing && (call->command->flags & CMD_WRITE) != 0;
+    const struct command *command = call->command;
+
+    if (!c->pausing)
+        return false;
+    if (!c->pause_all)
+        return command->flags & CMD_WRITE ||
+               (command->run == cmd_exec && call->conn->transaction.writes);
     /* CLIENT goes on, so that a pause can be ended; but the next pause comes after it, as in Redis, or it
      * would be made one of all commands by the end of this one. */
-    return strcmp(call->command->name, "client") != 0 || call_is(call, 1, "pause");
+    return strncmp(command->name, "client|", 7) != 0 || command->run == cmd_client_pause;
 }

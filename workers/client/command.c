@@ -3,19 +3,16 @@
 
 #include "base/check.h"
 #include "base/log.h"
-#include "workers/client/call.h"
+#include "core/data/data.h"
 #include "workers/client/command_refused.h"
+#include "workers/client/database.h"
 #include "workers/client/route.h"
 
 #include <stdio.h>
 #include <strings.h>
 
-#define INDEX_SIZE   512 /* a power of two, more than twice the commands */
-#define NAME_MAX_LEN 32
-
-/* A client whose refused transaction has no end for so long has forgotten it, or shares the connection with
- * others that know nothing of it: it had better connect anew. */
-#define TRANSACTION_US 10000000u
+#define INDEX_SIZE   1024 /* a power of two, more than twice the commands */
+#define NAME_MAX_LEN (COMMAND_NAME_SIZE - 1)
 
 static const struct command commands[] = {
 #define COMMAND(...) {__VA_ARGS__},
@@ -25,6 +22,8 @@ static const struct command commands[] = {
 
 /* Open addressing; 0: free, else position plus 1. Built once, before the first command. */
 static uint16_t name_index[INDEX_SIZE];
+
+static const struct data_command *data_commands[sizeof commands / sizeof *commands];
 
 _Static_assert(sizeof commands / sizeof *commands * 2 < INDEX_SIZE, "the index is too small");
 _Static_assert(sizeof commands / sizeof *commands <= 64 * ACL_COMMAND_WORDS,
@@ -54,6 +53,18 @@ static bool same_name(const char *name, struct slice given)
     return name[given.len] == '\0';
 }
 
+/* core/data knows a subcommand by its container's name, and has only those that take a key. */
+static const struct data_command *find_data(const struct command *c)
+{
+    if (!command_uses_keys(c))
+        return NULL;
+    const struct data_command *data = data_command_find(slice_of(c->name, strcspn(c->name, "|")));
+
+    ASSERT(data != NULL ? data->writes == ((c->flags & CMD_WRITE) != 0)
+                        : c->run != cmd_linearizable_only);
+    return data;
+}
+
 void command_setup(void)
 {
     command_refused_setup();
@@ -64,6 +75,7 @@ void command_setup(void)
         while (name_index[at] != 0)
             at = (at + 1) % INDEX_SIZE;
         name_index[at] = (uint16_t)(i + 1);
+        data_commands[i] = find_data(&commands[i]);
     }
 }
 
@@ -91,6 +103,26 @@ size_t command_count(void)
     return sizeof commands / sizeof *commands;
 }
 
+const struct data_command *command_data(const struct command *c)
+{
+    return data_commands[c - commands];
+}
+
+const char *command_title(const struct command *c, char title[COMMAND_NAME_SIZE])
+{
+    size_t i = 0;
+
+    for (; c->name[i] != '\0' && i < NAME_MAX_LEN; i++) {
+        char letter = c->name[i];
+
+        title[i] = (char)(letter == '|'                    ? ' '
+                          : letter >= 'a' && letter <= 'z' ? letter & ~0x20
+                                                           : letter);
+    }
+    title[i] = '\0';
+    return title;
+}
+
 bool command_is_sub(const struct command *c)
 {
     return strchr(c->name, '|') != NULL;
@@ -115,47 +147,7 @@ static int printable(struct slice s, size_t max)
     return (int)(nul != NULL ? (size_t)(nul - s.data) : len);
 }
 
-/* MULTI is refused. Whoever sends on without waiting for that takes the rest for a transaction, which is
- * carried out as a whole or not at all: so none of it is, up to EXEC or DISCARD. Some libraries write each
- * command by itself: the answer waits for a moment, to see whether more comes. Whoever waits for it knows,
- * will not end what was never begun, and is served as before. Returns false if it is to be asked again. */
-static bool know_transaction(struct conn *conn)
-{
-    if (conn->unread.len > conn->parser.consumed)
-        conn_sent_on(conn);
-    else if (!conn->redo)
-        conn_stall(conn, CONN_MULTI);
-    return conn->stall != CONN_MULTI;
-}
-
-/* Is the command behind such a MULTI? Replies as Redis does in a transaction that is aborted. */
-static bool in_refused_transaction(struct call *call)
-{
-    struct conn *conn = call->conn;
-
-    if (!conn->in_transaction || call_is(call, 0, "quit") || call_is(call, 0, "reset"))
-        return false;
-    if (call_is(call, 0, "exec")) {
-        conn->in_transaction = false;
-        call_error(call, "EXECABORT Transaction discarded because of previous errors.");
-    } else if (call_is(call, 0, "discard")) {
-        conn->in_transaction = false;
-        cmd_ok(call);
-    } else if (call->engine->now_us > conn->transaction_us + TRANSACTION_US) {
-        call_error(call, "ERR MULTI is not supported, and no EXEC or DISCARD followed in time: "
-                         "closing the connection");
-        conn_finish(conn);
-    } else {
-        call_error(call, "ERR command not executed: MULTI is not supported, and commands are "
-                         "rejected until EXEC or DISCARD");
-    }
-    return true;
-}
-
-static enum call_result not_logged_in(struct call *call)
-{
-    return call_error(call, "NOAUTH Authentication required.");
-}
+#define NOT_LOGGED_IN "NOAUTH Authentication required."
 
 static enum call_result unknown_command(struct call *call)
 {
@@ -164,9 +156,7 @@ static enum call_result unknown_command(struct call *call)
 
     const char *why = command_refused_why(call->argv[0]);
     if (why != NULL && conn_is_stranger(call->conn))
-        return not_logged_in(call);
-    if (call_is(call, 0, "multi") && !know_transaction(call->conn))
-        return CALL_AGAIN;
+        return call_error(call, NOT_LOGGED_IN);
     if (why != NULL)
         return call_errorf(call, "ERR %.*s is not supported: %s", printable(call->argv[0], 32),
                            call->argv[0].data, why);
@@ -183,9 +173,11 @@ static enum call_result unknown_command(struct call *call)
                        printable(call->argv[0], 128), call->argv[0].data, args);
 }
 
-static enum call_result wrong_arity(struct call *call)
+enum call_result cmd_linearizable_only(struct call *call)
 {
-    return call_errorf(call, "ERR wrong number of arguments for '%s' command", call->command->name);
+    return call_errorf(call, "ERR %.*s is not supported: database 0 is not linearizable; %s",
+                       printable(call->argv[0], 32), call->argv[0].data,
+                       database_advice(call->engine));
 }
 
 /* By the first word of a command line: "CONFIG", and no "CONFIG|GET". */
@@ -208,31 +200,23 @@ const struct command *command_lookup(uint32_t argc, const struct slice *argv)
     return len < (int)sizeof name ? command_find(slice_of(name, (size_t)len)) : NULL;
 }
 
-/* May the connection's user run this? Replies the error if not. */
-static bool permitted(struct call *call)
+enum acl_verdict command_check_acl(struct call *call)
 {
     const struct acl_user *u = call->conn->user;
     uint32_t bad;
 
     if (acl_user_unlimited(u))
-        return true;
-    switch (acl_check(u, call->command, call->argc, call->argv, &bad)) {
-    case ACL_ALLOWED:
-        return true;
-    case ACL_NO_COMMAND:
+        return ACL_ALLOWED;
+    enum acl_verdict verdict = acl_check(u, call->command, call->argc, call->argv, &bad);
+    if (verdict == ACL_NO_COMMAND) {
         call->clients->stats.denied_commands++;
         call_note_refusal(call, ACL_REFUSED_COMMAND, slice_str(call->command->name),
                           slice_str(u->name));
-        call_errorf(call, "NOPERM User %s has no permissions to run the '%s' command", u->name,
-                    call->command->name);
-        break;
-    case ACL_NO_KEY:
+    } else if (verdict == ACL_NO_KEY) {
         call->clients->stats.denied_keys++;
         call_note_refusal(call, ACL_REFUSED_KEY, call->argv[bad], slice_str(u->name));
-        call_error(call, "NOPERM No permissions to access a key");
-        break;
     }
-    return false;
+    return verdict;
 }
 
 /* `name` is the container's or its subcommand's: "acl", "acl|log". */
@@ -255,26 +239,7 @@ enum call_result command_too_many_arguments(struct call *call)
 
 enum call_result command_container(struct call *call)
 {
-    char name[NAME_MAX_LEN + 1];
-    const struct command *parent = call->command;
-    struct slice sub = call->argv[1];
-    int len =
-        snprintf(name, sizeof name, "%s|%.*s", parent->name, printable(sub, sizeof name), sub.data);
-
-    call->command = len < (int)sizeof name ? command_find(slice_of(name, (size_t)len)) : NULL;
-    if (call->command == NULL)
-        return try_help(call, parent->name, "");
-    call->conn->last_command = call->command;
-    call->refused = true;
-    if (!command_arity_ok(call->command, call->argc))
-        return wrong_arity(call);
-    if (!call->conn->redo && !permitted(call))
-        return CALL_DONE;
-    if (!call->conn->redo && call->conn->port == CLIENTS_WORKER && call->command->first > 0 &&
-        route_moved(call))
-        return CALL_DONE;
-    call->refused = false;
-    return call->command->run(call);
+    return try_help(call, call->command->name, "");
 }
 
 /* --- what is remembered of commands --- */
@@ -327,78 +292,136 @@ static void note_end(struct conn *conn, const struct pending *p, bool failed)
 
 void command_begun(struct call *call, struct pending *p)
 {
-    call->clients->begun++;
+    call->begun = true;
     remember(call, p);
 }
 
 void command_ended(struct conn *conn, const struct pending *p, bool failed)
 {
-    note_end(conn, p, failed);
+    if (!p->step)
+        note_end(conn, p, failed);
 }
 
+/* The command has got an error instead of being run or queued. */
 static enum call_result rejected(struct call *call)
 {
     call->clients->activity.commands[call->command - commands].rejected++;
+    transaction_abort(&call->conn->transaction);
     return CALL_DONE;
 }
 
-/* Run it. What has replied at once has ended. */
-static enum call_result run_noted(struct call *call)
+/* As in Redis, a rejected EXEC ends the transaction. */
+static enum call_result reject(struct call *call, const char *error)
+{
+    if (call->command->run == cmd_exec) {
+        transaction_discard(&call->conn->transaction);
+        call_errorf(call, "EXECABORT Transaction discarded because of: %s",
+                    strncmp(error, "ERR ", 4) == 0 ? error + 4 : error);
+    } else {
+        call_error(call, error);
+    }
+    return rejected(call);
+}
+
+static enum call_result reject_arity(struct call *call)
+{
+    char text[CALL_ERROR_SIZE];
+
+    snprintf(text, sizeof text, "ERR wrong number of arguments for '%s' command",
+             call->command->name);
+    return reject(call, text);
+}
+
+static enum call_result reject_denied(struct call *call, enum acl_verdict verdict)
+{
+    char text[CALL_ERROR_SIZE];
+
+    if (verdict == ACL_NO_KEY)
+        return reject(call, "NOPERM No permissions to access a key");
+    snprintf(text, sizeof text, "NOPERM User %s has no permissions to run the '%s' command",
+             call->conn->user->name, call->command->name);
+    return reject(call, text);
+}
+
+/* A command that has replied at once has ended. */
+enum call_result command_execute(struct call *call)
 {
     struct clients *c = call->clients;
-    uint64_t errors = c->stats.command_errors, begun = c->begun;
-    enum call_result result = call->command->run(call);
+    uint64_t errors = c->stats.command_errors;
 
-    if (result == CALL_DONE && !call->refused && monitor_wanted(&c->monitor, c->engine->now_us))
+    call->begun = call->conn->gather != NULL;
+    enum call_result result =
+        database_is_linearizable(call->conn) ? database_run(call) : call->command->run(call);
+    if (result == CALL_DONE && monitor_wanted(&c->monitor, c->engine->now_us))
         monitor_note(call);
-    if (result == CALL_DONE && c->begun == begun && call->command != NULL) {
+    if (result == CALL_DONE && !call->begun) {
         struct pending now;
 
-        if (call->refused)
-            return rejected(call);
         remember(call, &now);
         note_end(call->conn, &now, c->stats.command_errors != errors);
     }
     return result;
 }
 
+static enum call_result execute_or_queue(struct call *call)
+{
+    if (call->conn->transaction.state == TRANSACTION_NONE || call->command->flags & CMD_AT_ONCE)
+        return command_execute(call);
+    return transaction_queue(call) ? CALL_DONE : rejected(call);
+}
+
+/* A redirection would reorder the commands of a linearizable database, or split a transaction. */
+static bool may_redirect(const struct call *call)
+{
+    return call->command->first > 0 && call->conn->transaction.state == TRANSACTION_NONE &&
+           call->command->run != cmd_watch && !database_is_linearizable(call->conn);
+}
+
 enum call_result command_run(struct conn *conn, uint32_t argc, const struct slice *argv)
 {
     struct clients *c = conn->clients;
-    struct call call = {.conn = conn,
-                        .clients = c,
-                        .engine = c->engine,
-                        .argc = argc,
-                        .argv = argv,
-                        .command = find_first(argv[0])};
+    struct call call = {
+        .conn = conn, .clients = c, .engine = c->engine, .argc = argc, .argv = argv};
 
     /* A command that could not be taken before has passed the checks. */
-    if (conn->redo)
-        return call.command != NULL ? run_noted(&call) : unknown_command(&call);
+    if (conn->redo) {
+        call.command = conn->last_command;
+        return execute_or_queue(&call);
+    }
     conn->silent = conn->reply_off || conn->skip_next;
     conn->skip_next = false;
     c->stats.commands++;
-    if (in_refused_transaction(&call))
-        return CALL_DONE;
-    if (call.command == NULL)
+    call.command = find_first(argv[0]);
+    if (call.command == NULL) {
+        transaction_abort(&conn->transaction);
         return unknown_command(&call);
+    }
     conn->last_command = call.command;
-    if (!command_arity_ok(call.command, argc)) {
-        wrong_arity(&call);
-        return rejected(&call);
+    if (!command_arity_ok(call.command, argc))
+        return reject_arity(&call);
+    if (!(call.command->flags & CMD_NO_AUTH) && conn_is_stranger(conn))
+        return reject(&call, NOT_LOGGED_IN);
+    if (command_is_container(call.command) && argc > 1) {
+        const struct command *sub = command_lookup(argc, argv);
+
+        if (sub == NULL) {
+            transaction_abort(&conn->transaction);
+            return command_container(&call);
+        }
+        conn->last_command = call.command = sub;
+        if (!command_arity_ok(sub, argc))
+            return reject_arity(&call);
+        if (conn_announces_standalone(conn) && strncmp(sub->name, "cluster|", 8) == 0)
+            return reject(&call, "ERR This instance has cluster support disabled");
     }
-    if (!(call.command->flags & CMD_NO_AUTH) && conn_is_stranger(conn)) {
-        not_logged_in(&call);
-        return rejected(&call);
-    }
-    bool has_sub = command_is_container(call.command) && argc > 1; /* whose handler looks at that */
-    if (!has_sub && !permitted(&call))
-        return rejected(&call);
-    if (conn->port == CLIENTS_WORKER && call.command->first > 0 && route_moved(&call))
+    enum acl_verdict verdict = command_check_acl(&call);
+    if (verdict != ACL_ALLOWED)
+        return reject_denied(&call, verdict);
+    if (conn->port == CLIENTS_WORKER && may_redirect(&call) && route_moved(&call))
         return rejected(&call);
     if (clients_paused(c, &call)) {
         conn_stall(conn, CONN_PAUSED);
         return CALL_AGAIN;
     }
-    return run_noted(&call);
+    return execute_or_queue(&call);
 }

@@ -13,7 +13,7 @@ struct call {
     const struct command *command;
     uint32_t argc;
     const struct slice *argv;
-    bool refused; /* a subcommand was found, and may not run */
+    bool begun; /* a pending reply will count the command when it ends */
 };
 
 enum call_result {
@@ -36,22 +36,52 @@ enum command_flags {
     CMD_NO_AUTH = 256,
     CMD_ALLOW_BUSY = 512,
     CMD_MOVABLE = 1024,
-    CMD_NO_ASYNC = 2048
+    CMD_NO_ASYNC = 2048,
+    CMD_SHOWN = 4095,
+
+    /* COMMAND does not show these. */
+    CMD_AT_ONCE = 1 << 12,      /* inside MULTI it runs instead of being queued */
+    CMD_NOT_QUEUED = 1 << 13,   /* inside MULTI it is refused */
+    CMD_KEYSPACE = 1 << 14,     /* it uses the keys of the database without naming one as a key */
+    CMD_ANY_MODE = 1 << 15,     /* its handler serves linearizable databases too */
+    CMD_FETCH = 1 << 16,        /* it replies a value, or null for a missing key */
+    CMD_VARIABLE_KEYS = 1 << 17 /* its key flags depend on its options */
 };
+
+/* What a command does with a key, as in Redis's key specifications. These are part of a command's flags.
+ * Without any, a write has RW and UPDATE, and a read has RO and ACCESS. */
+#define KEY_RO      (1ull << 32)
+#define KEY_RW      (1ull << 33)
+#define KEY_OW      (1ull << 34)
+#define KEY_RM      (1ull << 35)
+#define KEY_ACCESS  (1ull << 36)
+#define KEY_UPDATE  (1ull << 37)
+#define KEY_INSERT  (1ull << 38)
+#define KEY_DELETE  (1ull << 39)
+#define KEY_CHANGES (KEY_UPDATE | KEY_INSERT | KEY_DELETE)
+#define KEY_ALL     (0xffull << 32)
+
+/* The flags of the keys after the first, if they differ. */
+#define KEY_REST_SHIFT  8
+#define KEY_REST(flags) ((flags) << KEY_REST_SHIFT)
+
+#define COMMAND_NAME_SIZE 33 /* with the final 0 */
 
 enum command_acl {
     ACL_KEYSPACE = 1,
     ACL_STRING = 2,
     ACL_CONNECTION = 4,
     ACL_ADMIN = 8,
-    ACL_DANGEROUS = 16
+    ACL_DANGEROUS = 16,
+    ACL_BITMAP = 32,
+    ACL_TRANSACTION = 64
 };
 
 struct command {
     const char *name; /* small letters; "client|id" for a subcommand */
     command_fn *run;
     int arity;             /* with the name; negative: at least so many */
-    uint32_t flags;        /* enum command_flags */
+    uint64_t flags;        /* enum command_flags and KEY_* */
     int first, last, step; /* keys, as in COMMAND */
     uint32_t acl;          /* enum command_acl, beyond what the flags imply */
     const char *group, *since, *summary;
@@ -72,6 +102,37 @@ size_t command_count(void); /* with subcommands */
 bool command_is_sub(const struct command *c);
 bool command_is_container(const struct command *c);
 
+/* The command of core/data that runs it in a linearizable database, or NULL. */
+struct data_command;
+const struct data_command *command_data(const struct command *c);
+
+/* Its name as a user writes it: "CLUSTER SLOTS". */
+const char *command_title(const struct command *c, char title[COMMAND_NAME_SIZE]);
+
+/* Does it read or write the keys of a database? */
+static inline bool command_uses_keys(const struct command *c)
+{
+    return c->first != 0 || c->flags & CMD_KEYSPACE;
+}
+
+/* command_keys.c. A key is the index of an argument, and the first one is c->first. */
+
+/* The key after `key`, or 0. */
+uint32_t command_next_key(const struct command *c, uint32_t argc, uint32_t key);
+
+/* The KEY_* flags of one key of a command line. */
+uint64_t command_key_flags(const struct command *c, uint32_t argc, const struct slice *argv,
+                           uint32_t key);
+
+/* The KEY_* flags that COMMAND shows for the first key, or for the rest. 0: the rest are like the first. */
+uint64_t command_spec_flags(const struct command *c, bool rest);
+
+/* May the connection's user run this? A refusal is counted and logged, but not replied. */
+enum acl_verdict command_check_acl(struct call *call);
+
+/* Run a command that has passed its checks, and count it. */
+enum call_result command_execute(struct call *call);
+
 /* Find, check and run the command of a connection. */
 enum call_result command_run(struct conn *conn, uint32_t argc, const struct slice *argv);
 
@@ -80,7 +141,7 @@ enum call_result command_run(struct conn *conn, uint32_t argc, const struct slic
 void command_begun(struct call *call, struct pending *p);
 void command_ended(struct conn *conn, const struct pending *p, bool failed);
 
-/* Handler of every container: finds the subcommand. */
+/* Handler of every container: replies that the subcommand is unknown. */
 enum call_result command_container(struct call *call);
 
 /* The error of a subcommand that has been given too many arguments. */

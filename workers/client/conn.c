@@ -50,8 +50,10 @@ void conn_logout(struct conn *conn)
 void conn_account(struct conn *conn)
 {
     struct clients *c = conn->clients;
-    size_t in = conn->in.capacity + resp_parse_memory(&conn->parser) + conn->waits.bytes;
-    size_t out = conn->out.buf.capacity + conn->out.sealed + conn->held;
+    size_t in = conn->in.capacity + resp_parse_memory(&conn->parser) + conn->waits.bytes +
+                transaction_memory(&conn->transaction);
+    size_t out =
+        conn->out.buf.capacity + conn->out.sealed + conn->held + conn->transaction.replies.capacity;
 
     c->input_bytes += in - conn->counted_in;
     c->output_bytes += out - conn->counted_out;
@@ -133,10 +135,6 @@ static void conn_event(void *arg, uint32_t events)
     if (events & EPOLLOUT) {
         conn->blocked = false;
         clients_dirty(conn->clients, conn);
-    }
-    if (events & EPOLLIN && conn->stall == CONN_MULTI) {
-        conn_sent_on(conn);
-        conn_resume(conn);
     }
     if (events & EPOLLIN && !conn->closing && conn->stall == CONN_RUNS)
         conn_read(conn);
@@ -297,6 +295,7 @@ void conn_close(struct conn *conn)
     key_order_leave(conn);
     clients_forget(c, conn);
     acl_user_unref(conn->user);
+    transaction_discard(&conn->transaction);
     buf_free(&conn->in);
     resp_free(&conn->out);
     resp_parse_free(&conn->parser);

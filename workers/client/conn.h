@@ -5,6 +5,7 @@
 
 #include "workers/client/clients.h"
 #include "workers/client/route.h"
+#include "workers/client/transaction.h"
 
 #define CONN_NAME 128
 
@@ -21,11 +22,19 @@ enum conn_stall {
                 /* (or one that should wait by itself, for which there is no room) */
     CONN_WALK,  /* a command over all keys: enough of them are at work */
     CONN_PAUSED, /* CLIENT PAUSE */
-    CONN_MULTI,  /* does the client wait for the answer to MULTI, or is a transaction coming? */
+    CONN_GROUP,  /* a linearizable database takes no more requests */
     CONN_MEMORY  /* all connections together hold too many bytes of unfinished commands */
 };
 
 struct command;
+
+/* The progress of FLUSHALL through the linearizable databases. */
+struct conn_flush_all {
+    bool running;
+    uint8_t next;   /* the next database to flush */
+    uint8_t failed; /* the database that `status` belongs to */
+    int status;     /* the first failure, or 0 */
+};
 
 struct conn {
     uint32_t magic;
@@ -77,8 +86,11 @@ struct conn {
     struct conn_list *listed;  /* active or idle */
     struct conn_list *stalled; /* where it waits for others, or NULL */
 
-    bool in_transaction;     /* behind a refused MULTI: run nothing up to its EXEC or DISCARD */
-    uint64_t transaction_us; /* since when */
+    uint8_t database; /* as selected; it changes only while no request is in flight */
+    struct group_order order;
+    struct transaction transaction;
+    struct conn_flush_all flush;
+
     struct route_told told;
     uint64_t created_us, active_us, sent_us;
     char name[CONN_NAME], lib_name[CONN_NAME], lib_version[CONN_NAME];
@@ -155,8 +167,11 @@ bool conn_is_stranger(const struct conn *conn);
 void conn_login(struct conn *conn, struct acl_user *user);
 void conn_logout(struct conn *conn);
 
-/* The client has sent more before it had the answer to MULTI: that is a transaction. */
-void conn_sent_on(struct conn *conn);
+/* Does the node tell this client that cluster mode is off? */
+static inline bool conn_announces_standalone(const struct conn *conn)
+{
+    return conn->port == CLIENTS_FRONT && conn->clients->engine->conf.announce_standalone;
+}
 
 /* Stop running commands until the reason has gone. */
 void conn_stall(struct conn *conn, enum conn_stall why);

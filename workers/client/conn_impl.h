@@ -23,6 +23,11 @@ void conn_read(struct conn *conn);
 /* May the commands that wait be run now? Not for a stall that clients_stall() keeps. */
 bool conn_stall_is_over(const struct conn *conn);
 
+/* For EXEC, which runs many commands. Before each: is there room for it? If not, the connection is stalled.
+ * After each: account for its work; `before` is what conn_unsent() returned before it. */
+bool conn_may_continue(struct conn *conn);
+void conn_command_ran(struct conn *conn, size_t before);
+
 /* This turn has done so much more: written, bytes of replies. */
 void conn_note_work(struct clients *c, size_t written);
 

@@ -4,7 +4,7 @@
 #include "base/check.h"
 #include "base/clock.h"
 #include "base/log.h"
-#include "workers/client/command.h"
+#include "workers/client/database.h"
 
 #include <errno.h>
 #include <stdio.h>
@@ -16,10 +16,6 @@
 
 /* A client that must read before it is served on, and reads nothing for so long, is disconnected. */
 #define STUCK_US 30000000u
-
-/* How long the answer to MULTI waits for more to come. Of a client that lets the system gather what it writes,
- * the next command comes when the first has been acknowledged, which may take 40 ms by itself. */
-#define MULTI_US 100000u
 
 /* A turn ends after so long, which is looked at after so many commands. */
 #define TURN_US     50000u
@@ -48,10 +44,6 @@ static void stuck_due(void *arg)
     struct conn *conn = arg;
     struct clients *c = conn->clients;
 
-    if (conn->stall == CONN_MULTI) {
-        conn_resume(conn);
-        return;
-    }
     if (conn->stall == CONN_OUTPUT && c->engine->now_us < conn->sent_us + STUCK_US) {
         loop_arm(c->loop, &conn->stuck, loop_now_us(c->loop) + STUCK_US, stuck_due, conn);
         return;
@@ -72,16 +64,6 @@ void conn_stall(struct conn *conn, enum conn_stall why)
         clients_stall(conn->clients, conn, &conn->clients->stalled);
     if (why == CONN_OUTPUT || why == CONN_MEMORY)
         loop_arm(loop, &conn->stuck, loop_now_us(loop) + STUCK_US, stuck_due, conn);
-    if (why == CONN_MULTI) {
-        conn_watch_input(conn, true); /* an earlier stall may have ended that */
-        loop_arm(loop, &conn->stuck, loop_now_us(loop) + MULTI_US, stuck_due, conn);
-    }
-}
-
-void conn_sent_on(struct conn *conn)
-{
-    conn->in_transaction = true;
-    conn->transaction_us = conn->clients->engine->now_us;
 }
 
 static void refuse(struct conn *conn, enum resp_status status)
@@ -110,6 +92,7 @@ static void refuse(struct conn *conn, enum resp_status status)
         conn_doom(conn);
         return;
     }
+    transaction_abort(&conn->transaction);
     clients_count_error(c, text);
     resp_error(conn_out(conn), text);
     if (status == RESP_INVALID)
@@ -126,16 +109,10 @@ void conn_note_work(struct clients *c, size_t written)
         c->turn_over = true;
 }
 
-/* Run the parser's command. */
-static void run_one(struct conn *conn, struct slice unread)
+void conn_command_ran(struct conn *conn, size_t before)
 {
     struct clients *c = conn->clients;
-    struct resp_parser *parser = &conn->parser;
-    size_t before = conn_unsent(conn);
 
-    conn->unread = unread;
-    conn->redo = command_run(conn, parser->argc, parser->argv) == CALL_AGAIN;
-    conn->unread = slice_of(NULL, 0);
     if (conn->tail != NULL && conn->tail->ready)
         conn_hold(conn, conn->tail);
     size_t now = conn->silent ? before + resp_len(&c->discard) : conn_unsent(conn);
@@ -145,10 +122,37 @@ static void run_one(struct conn *conn, struct slice unread)
     conn_note_work(c, written);
 }
 
-/* Strangers get nothing read from the disk. */
+bool conn_may_continue(struct conn *conn)
+{
+    struct clients *c = conn->clients;
+
+    if (c->turn_over || !pending_room(&c->pending))
+        conn_stall(conn, CONN_BUSY);
+    else if (conn->gather == NULL && conn->owed >= conn_queue_limit(conn))
+        conn_stall(conn, CONN_PIPELINE);
+    else if (conn->gather == NULL && conn_output_high(conn))
+        conn_stall(conn, CONN_OUTPUT);
+    return conn->stall == CONN_RUNS;
+}
+
+/* Run the parser's command. */
+static void run_one(struct conn *conn, struct slice unread)
+{
+    struct resp_parser *parser = &conn->parser;
+    size_t before = conn_unsent(conn);
+
+    conn->unread = unread;
+    conn->redo = command_run(conn, parser->argc, parser->argv) == CALL_AGAIN;
+    conn->unread = slice_of(NULL, 0);
+    conn_command_ran(conn, before);
+}
+
+/* Strangers get nothing read from the disk. Only the available database 0 is prefetched. */
 static size_t foresee(const struct conn *conn, struct lookahead *l, const uint8_t *data, size_t len)
 {
-    return conn_is_stranger(conn) ? len : lookahead_add(l, slice_of(data, len));
+    return conn_is_stranger(conn) || database_is_linearizable(conn)
+               ? len
+               : lookahead_add(l, slice_of(data, len));
 }
 
 /* Prefetch for the first commands in data. Returns their bytes. */

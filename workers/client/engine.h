@@ -90,9 +90,9 @@ struct engine {
     int (*put)(void *arg, uint64_t token, const struct msg_PUT *put);
     int (*get)(void *arg, uint64_t token, const struct msg_GET *get);
 
-    /* group_set_submit(), with the same arguments and errors. Called only while view->groups.founding is
-     * set. The outcome comes through clients_group_reply(), never before this call returns. -ERR_UNAVAILABLE:
-     * this node is not a member of the ring, and no reply will come. */
+    /* group_set_submit(), with the same arguments and errors. Called only while this node is a member of a
+     * ring. The outcome comes through clients_group_reply(), never before this call returns. -ERR_UNAVAILABLE:
+     * the worker cannot reach any group yet, and no reply will come. */
     int (*submit)(void *arg, uint32_t database, struct group_order *order, uint64_t token,
                   uint32_t flags, struct slice request);
 

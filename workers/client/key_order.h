@@ -21,6 +21,7 @@
 #include "core/limits.h"
 #include "core/proto/msg.h"
 #include "ipc/loop.h"
+#include "workers/client/pending.h"
 
 #include <stdbool.h>
 
@@ -55,8 +56,8 @@ struct key_waits {
  * 0 is none. */
 struct key_order {
     uint16_t bucket[KEY_ORDER_BUCKETS];
-    uint16_t
-        of[LIMIT_CLIENT_REQUESTS]; /* the key of a request, by its place in the pending table */
+    /* the key of a request, by its place in the pending table */
+    uint16_t of[LIMIT_CLIENT_REQUESTS + PENDING_FOR_GROUPS];
     uint16_t free, taken;
     size_t bytes;                   /* that copies take */
     struct key_waits orphans;       /* writes of closed connections */

@@ -503,7 +503,8 @@ enum call_result key_walk_begin(struct call *call, const struct key_walk_setup *
         memcpy(walk + 1, setup->pattern.data, setup->pattern.len);
     ASSERT(setup->lanes >= 1 && setup->lanes <= LANES && (!setup->resumable || setup->lanes == 1));
     walk->nameless = setup->pattern.data != NULL && setup->pattern.len == 0;
-    walk->mine_only = setup->mine || call->conn->port == CLIENTS_WORKER;
+    walk->mine_only =
+        setup->mine || (call->conn->port == CLIENTS_WORKER && call->conn->database == 0);
     walk->since_us = setup->resumable ? call->conn->created_us : UINT64_MAX;
     place(walk, e);
     drive(p);

@@ -130,7 +130,7 @@ void monitor_note(const struct call *call)
         shown = 2; /* a password may follow */
     l.len = 0;
     put_time(&l, call->engine->wall_ms);
-    put(&l, " [0 %s]", call->conn->peer);
+    put(&l, " [%u %s]", call->conn->database, call->conn->peer);
     for (uint32_t i = 0; i < shown; i++)
         put_argument(&l, call->argv[i]);
     if (call->argc > shown)

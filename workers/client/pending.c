@@ -14,8 +14,9 @@ int pending_open(struct pending_table *t, uint32_t requests)
 {
     memset(t, 0, sizeof *t);
     /* Behind each reply that waits there may be one that is ready. */
-    t->max_slots = 2 * requests;
-    t->max_requests = requests;
+    t->shared_requests = requests;
+    t->max_requests = requests + PENDING_FOR_GROUPS;
+    t->max_slots = 2 * t->max_requests;
     t->slots = calloc(t->max_slots, sizeof *t->slots);
     t->requests = calloc(t->max_requests, sizeof *t->requests);
     if (t->slots == NULL || t->requests == NULL) {
@@ -65,7 +66,7 @@ struct pending *pending_take(struct pending_table *t)
     p->waiting = 0;
     p->commands = 1;
     p->held = 0;
-    p->ready = p->silent = p->failed = p->too_large = p->write = p->read = false;
+    p->ready = p->silent = p->failed = p->too_large = p->write = p->read = p->step = false;
     p->out.failed = p->parts.failed = false;
     p->arg[0] = p->arg[1] = 0;
     p->count = p->issued = 0;
@@ -108,17 +109,25 @@ uint64_t pending_request(struct pending_table *t, struct pending *p, uint32_t pa
     return (uint64_t)r->generation << 32 | index;
 }
 
+bool pending_part(const struct pending_table *t, uint64_t token, uint32_t *part)
+{
+    if ((uint32_t)token >= t->used_requests)
+        return false;
+    const struct pending_request *r = &t->requests[(uint32_t)token];
+    if (r->pending == NULL || r->generation != (uint32_t)(token >> 32))
+        return false;
+    *part = r->part;
+    return true;
+}
+
 struct pending *pending_answered(struct pending_table *t, uint64_t token, uint32_t *part)
 {
     uint32_t index = (uint32_t)token;
 
-    if (index >= t->used_requests)
+    if (!pending_part(t, token, part))
         return NULL;
     struct pending_request *r = &t->requests[index];
     struct pending *p = r->pending;
-    if (p == NULL || r->generation != (uint32_t)(token >> 32))
-        return NULL;
-    *part = r->part;
     r->pending = NULL;
     r->generation++;
     r->next_free = t->free_request;

@@ -13,6 +13,10 @@
 #define PENDING_TEXT   64
 #define PENDING_NOBODY UINT64_MAX /* the token of a request whose answer nobody waits for */
 
+/* Each linearizable database has entries of its own, so one without a majority starves no other. */
+#define PENDING_PER_DATABASE 1024
+#define PENDING_FOR_GROUPS   (LIMIT_DATABASES * PENDING_PER_DATABASE)
+
 struct conn;
 struct pending;
 
@@ -38,6 +42,7 @@ struct pending {
     bool too_large; /* the reply has outgrown client_output: an error replaces it */
     bool write;     /* the request may change something: how errors are worded */
     bool read;      /* each of its answers may be as large as a value */
+    bool step;      /* one request of a longer command: it is not counted as a command */
     /* For the log of slow commands. */
     uint16_t command; /* index into the command table */
     uint16_t text_size;
@@ -71,17 +76,21 @@ struct pending_table {
     struct pending_request *requests;
     uint32_t free_request; /* index plus 1, or 0 */
     uint32_t used_requests, max_requests, taken_requests;
-    size_t kept_bytes; /* of memory that free slots hold for the next reply */
+    uint32_t shared_requests; /* the limit for all but group requests */
+    uint32_t group_requests;  /* of taken_requests, those for linearizable databases */
+    size_t kept_bytes;        /* of memory that free slots hold for the next reply */
 };
 
-/* requests: how many may be in flight. -ERR_NOMEM. */
+/* requests: how many may be in flight, besides PENDING_FOR_GROUPS. -ERR_NOMEM. */
 int pending_open(struct pending_table *t, uint32_t requests);
 void pending_close(struct pending_table *t);
 
 /* Is there room for another reply and another request? Ask before running a command. */
 static inline bool pending_room(const struct pending_table *t)
 {
-    return t->taken_slots < t->max_slots && t->taken_requests < t->max_requests;
+    uint32_t requests = t->shared_requests + t->group_requests;
+
+    return t->taken_slots < 2 * requests && t->taken_requests < requests;
 }
 
 /* A cleared reply; there must be room. */
@@ -90,6 +99,9 @@ void pending_release(struct pending_table *t, struct pending *p);
 
 /* Enter a request for a part of p; returns its token. There must be room. */
 uint64_t pending_request(struct pending_table *t, struct pending *p, uint32_t part);
+
+/* What was given to pending_request() for a token. False if the token is not in the table. */
+bool pending_part(const struct pending_table *t, uint64_t token, uint32_t *part);
 
 /* The request of a token has been answered or refused: free its entry. NULL for a token that is not
  * (any more) in the table. */

@@ -6,7 +6,7 @@
 #include "workers/client/call.h"
 
 /* The ring view says it seconds later where a node has ended. */
-static bool is_up(const struct engine *e, uint16_t member)
+bool route_is_up(const struct engine *e, uint16_t member)
 {
     if (member == e->view->self)
         return !e->leaving;
@@ -33,7 +33,7 @@ bool route_slot(const struct engine *e, uint16_t slot, uint16_t *member, uint16_
 
     *member = e->view->self;
     for (unsigned i = 0; i < walk->count; i++) {
-        if (is_up(e, walk->member[i])) {
+        if (route_is_up(e, walk->member[i])) {
             *member = walk->member[i];
             break;
         }
@@ -88,7 +88,7 @@ static bool find_other(const struct engine *e, uint16_t slot, uint16_t *member, 
     for (unsigned i = 0; i < walk->primaries; i++) {
         *member = walk->member[i];
         *worker = worker_at(e, slot, *member);
-        if (*member != e->view->self && is_up(e, *member) && answers(e, *member, *worker))
+        if (*member != e->view->self && route_is_up(e, *member) && answers(e, *member, *worker))
             return true;
     }
     return false;

@@ -30,6 +30,9 @@ static inline void route_pipeline_ends(struct route_told *t)
     t->due = t->count = 0;
 }
 
+/* May clients be sent to this member? */
+bool route_is_up(const struct engine *e, uint16_t member);
+
 /* The member and worker that cluster clients should send a slot to: the first owner believed to be
  * up, and this node if none is. false before there is a ring. */
 bool route_slot(const struct engine *e, uint16_t slot, uint16_t *member, uint16_t *worker);

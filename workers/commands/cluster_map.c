@@ -2,6 +2,7 @@
 #include "workers/commands/cluster_map.h"
 
 #include "base/hash.h"
+#include "core/group/group_place.h"
 #include "workers/client/route.h"
 
 #include <stdio.h>
@@ -36,6 +37,41 @@ const struct cluster_map *cluster_map_now(const struct engine *e)
     static struct cluster_map map;
 
     return build_map(e, &map) ? &map : NULL;
+}
+
+static void add_node(struct cluster_shard *shard, uint16_t member, uint16_t worker)
+{
+    for (uint32_t i = 0; i < shard->count; i++)
+        if (shard->node[i].member == member && shard->node[i].worker == worker)
+            return;
+    shard->node[shard->count].member = member;
+    shard->node[shard->count++].worker = worker;
+}
+
+static void add_if_up(const struct engine *e, struct cluster_shard *shard, uint16_t member)
+{
+    if (member < e->view->member_count && e->view->members[member].workers > 0 &&
+        route_is_up(e, member))
+        add_node(shard, member, group_worker_of(0, e->view->members[member].workers));
+}
+
+/* Every worker forwards to the leader, so during an election any of them can stand in as the master. */
+bool cluster_map_shard(const struct engine *e, bool with_self, struct cluster_shard *shard)
+{
+    uint16_t members[LIMIT_REPLICAS];
+
+    if (!engine_groups(e).db0_linearizable || e->view == NULL || e->index == NULL ||
+        e->view->epoch == 0 || e->view->self >= e->view->member_count)
+        return false;
+    shard->count = 0;
+    if (e->leader != NULL)
+        add_if_up(e, shard, e->leader(e->arg, 0));
+    uint32_t count = group_place(e->view, e->index, 0, members);
+    for (uint32_t i = 0; i < count; i++)
+        add_if_up(e, shard, members[i]);
+    if (with_self || shard->count == 0)
+        add_node(shard, e->view->self, e->worker);
+    return true;
 }
 
 void cluster_map_worker_id(const struct member *m, uint16_t worker, char out[CLUSTER_MAP_ID])

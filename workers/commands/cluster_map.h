@@ -22,6 +22,18 @@ struct cluster_map {
 /* The map of this moment, valid until the next call; NULL if there is no ring yet. */
 const struct cluster_map *cluster_map_now(const struct engine *e);
 
+/* With db0_mode = linearizable the cluster is one shard. Its master is the worker that leads database 0. The
+ * group's other workers are listed as replicas, so that a client knows where to ask after a failover. */
+struct cluster_shard {
+    uint32_t count; /* the master comes first */
+    struct {
+        uint16_t member, worker;
+    } node[LIMIT_REPLICAS + 2];
+};
+
+/* False if database 0 is available, or if there is no ring yet. `with_self` adds this worker as a replica. */
+bool cluster_map_shard(const struct engine *e, bool with_self, struct cluster_shard *shard);
+
 /* Those who are not are left out of the map. */
 static inline bool cluster_map_is_up(const struct member *m)
 {

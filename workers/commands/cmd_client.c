@@ -90,6 +90,8 @@ static const char *flags_of(const struct conn *conn)
         return local ? "cU" : "c";
     if (monitor_is_watcher(conn->clients, conn))
         return local ? "OU" : "O";
+    if (conn->transaction.state != TRANSACTION_NONE)
+        return local ? "xU" : "x";
     if (conn->no_evict)
         return local ? "Ue" : "e";
     return local ? "U" : "N";
@@ -97,26 +99,29 @@ static const char *flags_of(const struct conn *conn)
 
 void cmd_client_describe(const struct conn *conn, struct resp_out *to)
 {
+    const struct transaction *t = &conn->transaction;
     char local[CONN_ADDRESS];
     uint64_t now = conn->clients->engine->now_us;
 
     conn_local_address(conn, local);
-    resp_printf(to,
-                "id=%llu addr=%s laddr=%s fd=%d name=%s age=%llu idle=%llu flags=%s db=0 sub=0 "
-                "psub=0 ssub=0 multi=-1 qbuf=%zu qbuf-free=%zu argv-mem=%zu multi-mem=0 rbs=%zu "
-                "rbp=%zu obl=%zu oll=%u omem=%zu tot-mem=%zu events=%s%s cmd=%s user=%s "
-                "redir=-1 resp=%u lib-name=%s lib-ver=%s\n",
-                (unsigned long long)conn->id, conn->peer, local, conn->wire.fd, conn->name,
-                (unsigned long long)((now - conn->created_us) / 1000000u),
-                (unsigned long long)((now - conn->active_us) / 1000000u), flags_of(conn),
-                conn->unread.len > 0 ? conn->unread.len : buf_len(&conn->in),
-                conn->in.capacity - buf_len(&conn->in), resp_parse_memory(&conn->parser),
-                conn->out.buf.capacity, conn->out.buf.capacity, resp_len(&conn->out),
-                conn->owed - (conn->gather != NULL), /* this command itself does not wait */
-                conn->held, sizeof *conn + conn->counted_in + conn->counted_out,
-                conn->stall == CONN_RUNS ? "r" : "", conn->blocked ? "w" : "",
-                conn->last_command != NULL ? conn->last_command->name : "NULL", conn->user->name,
-                conn->out.protocol, conn->lib_name, conn->lib_version);
+    resp_printf(
+        to,
+        "id=%llu addr=%s laddr=%s fd=%d name=%s age=%llu idle=%llu flags=%s db=%u sub=0 "
+        "psub=0 ssub=0 multi=%lld qbuf=%zu qbuf-free=%zu argv-mem=%zu multi-mem=%zu rbs=%zu "
+        "rbp=%zu obl=%zu oll=%u omem=%zu tot-mem=%zu events=%s%s cmd=%s user=%s "
+        "redir=-1 resp=%u lib-name=%s lib-ver=%s\n",
+        (unsigned long long)conn->id, conn->peer, local, conn->wire.fd, conn->name,
+        (unsigned long long)((now - conn->created_us) / 1000000u),
+        (unsigned long long)((now - conn->active_us) / 1000000u), flags_of(conn), conn->database,
+        t->state != TRANSACTION_NONE ? (long long)t->count : -1,
+        conn->unread.len > 0 ? conn->unread.len : buf_len(&conn->in),
+        conn->in.capacity - buf_len(&conn->in), resp_parse_memory(&conn->parser),
+        transaction_memory(t), conn->out.buf.capacity, conn->out.buf.capacity, resp_len(&conn->out),
+        conn->owed - (conn->gather != NULL), /* this command itself does not wait */
+        conn->held, sizeof *conn + conn->counted_in + conn->counted_out,
+        conn->stall == CONN_RUNS ? "r" : "", conn->blocked ? "w" : "",
+        conn->last_command != NULL ? conn->last_command->name : "NULL", conn->user->name,
+        conn->out.protocol, conn->lib_name, conn->lib_version);
 }
 
 enum call_result cmd_client_info(struct call *call)

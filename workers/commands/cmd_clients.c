@@ -3,6 +3,7 @@
 #include "workers/client/cmd.h"
 
 #include "base/err.h"
+#include "base/number.h"
 #include "workers/client/spread.h"
 #include "workers/resp/packed.h"
 
@@ -34,7 +35,7 @@ static bool read_id(struct slice s, uint64_t *out)
 {
     int64_t id;
 
-    if (!call_number(s, &id) || id < 1)
+    if (!number_parse_int64(s, &id) || id < 1)
         return false;
     *out = (uint64_t)id;
     return true;
@@ -223,7 +224,8 @@ void spread_client_pause(struct clients *c, uint64_t asker, struct slice words,
 
     (void)asker;
     (void)text;
-    if (packed_take(&words, &ms) && call_number(ms, &n) && n >= 0 && packed_take(&words, &mode))
+    if (packed_take(&words, &ms) && number_parse_int64(ms, &n) && n >= 0 &&
+        packed_take(&words, &mode))
         clients_pause(c, (uint64_t)n, is_word(mode, "write"));
 }
 

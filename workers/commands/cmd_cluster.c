@@ -50,9 +50,31 @@ static uint32_t run_end(const struct engine *e, const struct cluster_map *map, u
     return end;
 }
 
+static enum call_result reply_slots_of_shard(struct call *call, const struct cluster_shard *shard)
+{
+    struct resp_out *out = call_out(call);
+    char id[CLUSTER_MAP_ID];
+
+    resp_array(out, 1);
+    resp_array(out, 2 + (size_t)shard->count);
+    resp_integer(out, 0);
+    resp_integer(out, LIMIT_SLOTS - 1);
+    for (uint32_t i = 0; i < shard->count; i++) {
+        const struct member *m = &call->engine->view->members[shard->node[i].member];
+
+        cluster_map_worker_id(m, shard->node[i].worker, id);
+        write_worker(out, m, shard->node[i].worker, id);
+    }
+    return CALL_DONE;
+}
+
 enum call_result cmd_cluster_slots(struct call *call)
 {
     const struct engine *e = call->engine;
+    struct cluster_shard shard;
+
+    if (cluster_map_shard(e, false, &shard))
+        return reply_slots_of_shard(call, &shard);
     const struct cluster_map *map = cluster_map_now(e);
     struct resp_out *out = call_out(call);
     struct resp_out list;
@@ -152,9 +174,36 @@ static void write_partition(struct resp_out *out, const struct engine *e,
     }
 }
 
+static enum call_result reply_shard(struct call *call, const struct cluster_shard *shard)
+{
+    struct resp_out *out = call_out(call);
+    char id[CLUSTER_MAP_ID];
+
+    resp_array(out, 1);
+    resp_map(out, 2);
+    resp_text(out, "slots");
+    resp_array(out, 2);
+    resp_integer(out, 0);
+    resp_integer(out, LIMIT_SLOTS - 1);
+    resp_text(out, "nodes");
+    resp_array(out, shard->count);
+    for (uint32_t i = 0; i < shard->count; i++) {
+        const struct member *m = &call->engine->view->members[shard->node[i].member];
+
+        cluster_map_worker_id(m, shard->node[i].worker, id);
+        write_shard_node(out, m, shard->node[i].worker, id, i == 0 ? "master" : "replica",
+                         call->engine->conf.tls != NULL);
+    }
+    return CALL_DONE;
+}
+
 enum call_result cmd_cluster_shards(struct call *call)
 {
     const struct engine *e = call->engine;
+    struct cluster_shard shard;
+
+    if (cluster_map_shard(e, false, &shard))
+        return reply_shard(call, &shard);
     const struct cluster_map *map = cluster_map_now(e);
     struct resp_out list;
     size_t shards = 0;
@@ -203,13 +252,38 @@ static void write_replica_line(void *arg, const struct cluster_map *map, uint32_
     resp_raw(arg, "\n", 1);
 }
 
+/* A line of CLUSTER NODES, without its end. */
+static void describe_shard_node(struct resp_out *text, const struct engine *e,
+                                const struct cluster_shard *shard, uint32_t i)
+{
+    const struct member *m = &e->view->members[shard->node[i].member];
+    uint16_t worker = shard->node[i].worker;
+    bool myself = shard->node[i].member == e->view->self && worker == e->worker;
+    char id[CLUSTER_MAP_ID], master[CLUSTER_MAP_ID];
+
+    cluster_map_worker_id(m, worker, id);
+    cluster_map_worker_id(&e->view->members[shard->node[0].member], shard->node[0].worker, master);
+    resp_printf(text, "%s %s:%u@%u %s%s %s 0 0 %llu connected", id, m->address,
+                m->worker_port + worker, m->peer_port + worker, myself ? "myself," : "",
+                i == 0 ? "master" : "slave", i == 0 ? "-" : master,
+                (unsigned long long)e->view->epoch);
+    if (i == 0)
+        resp_printf(text, " 0-%d", LIMIT_SLOTS - 1);
+}
+
 enum call_result cmd_cluster_nodes(struct call *call)
 {
-    const struct cluster_map *map = cluster_map_now(call->engine);
+    struct cluster_shard shard = {0};
+    const struct cluster_map *map =
+        cluster_map_shard(call->engine, true, &shard) ? NULL : cluster_map_now(call->engine);
     struct resp_out text;
 
     call->conn->knows_nodes = true;
     resp_init(&text);
+    for (uint32_t i = 0; i < shard.count; i++) {
+        describe_shard_node(&text, call->engine, &shard, i);
+        resp_raw(&text, "\n", 1);
+    }
     for (uint16_t i = 0; map != NULL && i < map->view->member_count; i++) {
         const struct member *m = &map->view->members[i];
 
@@ -265,6 +339,11 @@ enum call_result cmd_cluster_info(struct call *call)
         for (uint16_t w = 0; cluster_map_is_up(m) && w < m->workers; w++, workers++)
             cluster_map_each_replica(call->engine, map, i * LIMIT_WORKERS + w, count_one,
                                      &replicas);
+    }
+    struct cluster_shard shard;
+    if (cluster_map_shard(call->engine, true, &shard)) {
+        workers = 1;
+        replicas = shard.count - 1;
     }
     snprintf(text, sizeof text,
              "cluster_state:%s\r\ncluster_slots_assigned:%u\r\ncluster_slots_ok:%u\r\n"
@@ -347,14 +426,36 @@ static void list_replica(void *arg, const struct cluster_map *map, uint32_t p, u
     list->count++;
 }
 
+static enum call_result reply_replicas_of_shard(struct call *call,
+                                                const struct cluster_shard *shard, uint32_t at)
+{
+    struct resp_out text;
+
+    if (at != (uint32_t)shard->node[0].member * LIMIT_WORKERS + shard->node[0].worker)
+        return call_error(call, "ERR The specified node is not a master");
+    struct resp_out *out = call_out(call);
+    resp_array(out, shard->count - 1);
+    for (uint32_t i = 1; i < shard->count; i++) {
+        resp_init(&text);
+        describe_shard_node(&text, call->engine, shard, i);
+        resp_bulk(out, slice_of(buf_head(&text.buf), buf_len(&text.buf)));
+        out->failed |= text.failed;
+        resp_free(&text);
+    }
+    return CALL_DONE;
+}
+
 enum call_result cmd_cluster_replicas(struct call *call)
 {
     const struct cluster_map *map = cluster_map_now(call->engine);
     struct replica_list list = {.count = 0};
+    struct cluster_shard shard;
     uint32_t at;
 
     if (!known_worker(call, &at))
         return CALL_DONE;
+    if (cluster_map_shard(call->engine, true, &shard))
+        return reply_replicas_of_shard(call, &shard, at);
     resp_init(&list.out);
     if (map != NULL)
         cluster_map_each_replica(call->engine, map, at, list_replica, &list);

@@ -45,8 +45,8 @@ static void write_flags(struct resp_out *out, uint32_t flags)
 
 static void write_acl(struct resp_out *out, const struct command *c)
 {
-    static const char *const names[] = {"@keyspace", "@string", "@connection", "@admin",
-                                        "@dangerous"};
+    static const char *const names[] = {"@keyspace",  "@string", "@connection", "@admin",
+                                        "@dangerous", "@bitmap", "@transaction"};
     bool write = c->flags & CMD_WRITE, read = c->flags & CMD_READONLY;
 
     resp_set(out, (size_t)__builtin_popcount(c->acl) + write + read + 1);
@@ -154,71 +154,25 @@ static void write_tips(struct resp_out *out, const struct command *c)
         resp_text(out, tips[i]);
 }
 
-/* What a command does with its keys, in the words of Redis's key specifications: RO, RW, OW (overwrites),
- * RM (removes); access, update, delete. What is not named follows from read or write. */
-enum key_line {
-    KEYS_OF_ANY,   /* of the command in general */
-    KEYS_OF_THIS,  /* of one command line */
-    KEYS_OF_BLIND, /* that is a SET without GET */
-};
-
-static void write_key_flags(struct resp_out *out, const struct command *c, enum key_line line)
+static void write_key_flags(struct resp_out *out, uint64_t flags, bool variable)
 {
-    static const struct {
-        const char *name;
-        const char *flags[3];
-    } table[] = {
-        {"cw.del", {"RM", "delete"}},
-        {"cw.explain", {"RO"}},
-        {"cw.put", {"OW", "update"}},
-        {"del", {"RM", "delete"}},
-        {"exists", {"RO"}},
-        {"getdel", {"RW", "access", "delete"}},
-        {"getex", {"RW", "access", "update"}},
-        {"getset", {"RW", "access", "update"}},
-        {"memory|usage", {"RO"}},
-        {"mset", {"OW", "update"}},
-        {"object|encoding", {"RO"}},
-        {"object|freq", {"RO"}},
-        {"object|idletime", {"RO"}},
-        {"object|refcount", {"RO"}},
-        {"psetex", {"OW", "update"}},
-        {"restore", {"OW", "update"}},
-        {"set", {"RW", "access", "update"}},
-        {"setex", {"OW", "update"}},
-        {"strlen", {"RO"}},
-        {"touch", {"RO"}},
-        {"type", {"RO"}},
-        {"unlink", {"RM", "delete"}},
-    };
-    static const char *const reads[3] = {"RO", "access"}, *const writes[3] = {"RW", "update"},
-                             *const overwrites[3] = {"OW", "update"};
-    const char *const *flags = c->flags & CMD_WRITE ? writes : reads;
-    size_t count = 0;
+    static const char *const names[] = {"RO",     "RW",     "OW",     "RM",
+                                        "access", "update", "insert", "delete"};
 
-    for (size_t i = 0; i < sizeof table / sizeof *table; i++)
-        if (strcmp(table[i].name, c->name) == 0)
-            flags = table[i].flags;
-    if (line == KEYS_OF_BLIND)
-        flags = overwrites;
-    while (count < 3 && flags[count] != NULL)
-        count++;
-    bool varies = line == KEYS_OF_ANY && strcmp(c->name, "set") == 0;
-    resp_set(out, count + varies);
-    for (size_t i = 0; i < count; i++)
-        resp_simple(out, flags[i]);
-    if (varies)
+    resp_set(out, (size_t)__builtin_popcountll(flags) + variable);
+    for (unsigned i = 0; i < sizeof names / sizeof *names; i++)
+        if (flags & KEY_RO << i)
+            resp_simple(out, names[i]);
+    if (variable)
         resp_simple(out, "variable_flags");
 }
 
-static void write_key_spec(struct resp_out *out, const struct command *c)
+static void write_key_spec(struct resp_out *out, const struct command *c, bool rest, int first,
+                           int last)
 {
-    resp_set(out, c->first != 0);
-    if (c->first == 0)
-        return;
     resp_map(out, 3);
     resp_text(out, "flags");
-    write_key_flags(out, c, KEYS_OF_ANY);
+    write_key_flags(out, command_spec_flags(c, rest), c->flags & CMD_VARIABLE_KEYS);
     resp_text(out, "begin_search");
     resp_map(out, 2);
     resp_text(out, "type");
@@ -226,7 +180,7 @@ static void write_key_spec(struct resp_out *out, const struct command *c)
     resp_text(out, "spec");
     resp_map(out, 1);
     resp_text(out, "index");
-    resp_integer(out, c->first);
+    resp_integer(out, first);
     resp_text(out, "find_keys");
     resp_map(out, 2);
     resp_text(out, "type");
@@ -234,11 +188,22 @@ static void write_key_spec(struct resp_out *out, const struct command *c)
     resp_text(out, "spec");
     resp_map(out, 3);
     resp_text(out, "lastkey");
-    resp_integer(out, c->last < 0 ? c->last : c->last - c->first);
+    resp_integer(out, last < 0 ? last : last - first);
     resp_text(out, "keystep");
     resp_integer(out, c->step);
     resp_text(out, "limit");
     resp_integer(out, 0);
+}
+
+static void write_key_specs(struct resp_out *out, const struct command *c)
+{
+    bool two = command_spec_flags(c, true) != 0;
+
+    resp_set(out, (size_t)(c->first != 0) + two);
+    if (c->first != 0)
+        write_key_spec(out, c, false, c->first, two ? c->first : c->last);
+    if (two)
+        write_key_spec(out, c, true, c->first + c->step, c->last);
 }
 
 static void write_info(struct resp_out *out, const struct command *c)
@@ -248,13 +213,13 @@ static void write_info(struct resp_out *out, const struct command *c)
     resp_array(out, 10);
     resp_text(out, c->name);
     resp_integer(out, c->arity);
-    write_flags(out, c->flags);
+    write_flags(out, c->flags & CMD_SHOWN);
     resp_integer(out, c->first);
     resp_integer(out, c->last);
     resp_integer(out, c->step);
     write_acl(out, c);
     write_tips(out, c);
-    write_key_spec(out, c);
+    write_key_specs(out, c);
     if (subs > 0)
         resp_array(out, subs);
     else
@@ -291,9 +256,8 @@ static void write_docs(struct resp_out *out, const struct command *c)
 
 enum call_result cmd_command(struct call *call)
 {
-    if (call->argc > 1)
-        return command_container(call);
     struct resp_out *out = call_out(call);
+
     resp_array(out, count_top());
     for (size_t i = 0; i < command_count(); i++)
         if (!command_is_sub(command_at(i)))
@@ -399,19 +363,17 @@ static enum call_result reply_keys(struct call *call, bool with_flags)
         return call_error(call, "ERR The command has no key arguments");
     if (!command_arity_ok(c, argc))
         return call_error(call, "ERR Invalid number of arguments specified for command");
-    uint32_t last = c->last < 0 ? argc - 1 : (uint32_t)c->last;
-    uint32_t count = (last - (uint32_t)c->first) / (uint32_t)c->step + 1;
-    bool blind = c->run == cmd_set;
-    for (uint32_t i = 5; blind && i < call->argc; i++)
-        blind = !call_is(call, i, "get");
+    uint32_t count = 0;
+    for (uint32_t i = (uint32_t)c->first; i != 0; i = command_next_key(c, argc, i))
+        count++;
     struct resp_out *out = call_out(call);
     resp_array(out, count);
-    for (uint32_t i = 0; i < count; i++) {
+    for (uint32_t i = (uint32_t)c->first; i != 0; i = command_next_key(c, argc, i)) {
         if (with_flags)
             resp_array(out, 2);
-        resp_bulk(out, argv[(uint32_t)c->first + i * (uint32_t)c->step]);
+        resp_bulk(out, argv[i]);
         if (with_flags)
-            write_key_flags(out, c, blind ? KEYS_OF_BLIND : KEYS_OF_THIS);
+            write_key_flags(out, command_key_flags(c, argc, argv, i), false);
     }
     return CALL_DONE;
 }

@@ -26,7 +26,6 @@ static const struct fixed {
     {"cluster-enabled", "yes"},
     {"cluster-require-full-coverage", "yes"},
     {"daemonize", "no"},
-    {"databases", "1"},
     {"hz", "10"},
     {"latency-tracking", "yes"},
     {"latency-tracking-info-percentiles", "50 99 99.9"},
@@ -105,10 +104,15 @@ enum call_result cmd_config_get(struct call *call)
     char value[4096];
 
     resp_init(&r.list);
-    for (size_t i = 0; i < sizeof fixed_keys / sizeof *fixed_keys; i++)
-        offer(&r, fixed_keys[i].name, fixed_keys[i].value);
+    for (size_t i = 0; i < sizeof fixed_keys / sizeof *fixed_keys; i++) {
+        bool off = strcmp(fixed_keys[i].name, "cluster-enabled") == 0 &&
+                   conn_announces_standalone(call->conn);
+
+        offer(&r, fixed_keys[i].name, off ? "no" : fixed_keys[i].value);
+    }
     for (size_t i = 0; i < sizeof idle_keys / sizeof *idle_keys; i++)
         offer(&r, idle_keys[i].name, idle_keys[i].value);
+    offer_number(&r, "databases", engine_groups(e).databases);
     offer_number(&r, "timeout", e->conf.timeout_s);
     offer_number(&r, "tcp-keepalive", e->conf.keepalive_s);
     offer_number(&r, "slowlog-log-slower-than", a->slow_us);
@@ -116,7 +120,7 @@ enum call_result cmd_config_get(struct call *call)
     offer_number(&r, "latency-monitor-threshold", a->spike_ms);
     for (unsigned i = 0; e->config != NULL && e->config(e->arg, i, &name, value, sizeof value);
          i++) {
-        if (strcmp(name, "secret") != 0)
+        if (strcmp(name, "secret") != 0 && strcmp(name, "databases") != 0)
             offer(&r, name, value);
         offer_alias(&r, name, value);
     }

@@ -14,10 +14,7 @@ static enum call_result flush_nothing(struct call *call, const char *name)
 {
     if (call_is(call, 1, "flush"))
         return cmd_ok(call);
-    return call_errorf(call,
-                       "ERR %s is not supported: scripts need a single copy of the data and a "
-                       "total order of commands",
-                       name);
+    return call_errorf(call, "ERR %s is not supported: scripts are not implemented", name);
 }
 
 enum call_result cmd_function(struct call *call)
@@ -54,6 +51,17 @@ enum call_result cmd_quit(struct call *call)
     return CALL_DONE;
 }
 
+/* Commands in different databases take effect in order because the change waits for the earlier ones. */
+static bool change_database(struct conn *conn, uint8_t database)
+{
+    if (database != conn->database && conn->in_flight > 0) {
+        conn_stall(conn, CONN_ORDER);
+        return false;
+    }
+    conn->database = database;
+    return true;
+}
+
 enum call_result cmd_select(struct call *call)
 {
     int64_t n;
@@ -63,9 +71,9 @@ enum call_result cmd_select(struct call *call)
     if (n < INT32_MIN || n > INT32_MAX)
         return call_errorf(call, "ERR value is out of range, value must between %d and %d",
                            INT32_MIN, INT32_MAX);
-    if (n != 0)
+    if (n < 0 || n >= engine_groups(call->engine).databases)
         return call_error(call, "ERR DB index is out of range");
-    return cmd_ok(call);
+    return change_database(call->conn, (uint8_t)n) ? cmd_ok(call) : CALL_AGAIN;
 }
 
 /* Check a user name and password; replies the error and returns false if they are wrong. */
@@ -136,7 +144,7 @@ static void introduce(struct call *call)
     resp_text(out, "id");
     resp_integer(out, (int64_t)call->conn->id);
     resp_text(out, "mode");
-    resp_text(out, "cluster");
+    resp_text(out, conn_announces_standalone(call->conn) ? "standalone" : "cluster");
     resp_text(out, "role");
     resp_text(out, "master");
     resp_text(out, "modules");
@@ -186,10 +194,13 @@ enum call_result cmd_reset(struct call *call)
 {
     struct conn *conn = call->conn;
 
+    if (!change_database(conn, 0))
+        return CALL_AGAIN;
+    transaction_discard(&conn->transaction);
     conn->reply_off = conn->skip_next = conn->silent = false;
     conn->out.protocol = 2;
     conn->name[0] = '\0';
-    conn->no_evict = conn->no_touch = conn->knows_nodes = conn->in_transaction = false;
+    conn->no_evict = conn->no_touch = conn->knows_nodes = false;
     monitor_leave(call->clients, conn);
     conn_logout(conn);
     resp_simple(call_out(call), "RESET");

@@ -3,6 +3,7 @@
 #include "workers/client/cmd.h"
 
 #include "base/err.h"
+#include "workers/client/database.h"
 #include "workers/commands/expiry.h"
 #include "workers/commands/rdb_string.h"
 
@@ -283,9 +284,10 @@ enum call_result cmd_restore(struct call *call)
     if (!restore_options(call, &replace, &absolute))
         return CALL_DONE;
     if (!replace)
-        return call_error(call,
-                          "ERR RESTORE without REPLACE is not supported: it could succeed on both "
-                          "sides of a network partition");
+        return call_errorf(call,
+                           "ERR RESTORE without REPLACE is not supported: in database 0 it could "
+                           "succeed on both sides of a network partition; %s",
+                           database_advice(call->engine));
     if (!call_int64(call, 2, &ttl))
         return call_not_integer(call);
     if (ttl < 0)

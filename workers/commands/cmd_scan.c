@@ -3,6 +3,7 @@
 #include "workers/client/cmd.h"
 
 #include "base/err.h"
+#include "workers/client/database.h"
 #include "workers/client/key_walk.h"
 #include "workers/client/route.h"
 
@@ -300,17 +301,73 @@ static void finish_flush(struct pending *p, struct resp_out *out)
         resp_ok(out);
 }
 
-enum call_result cmd_flush(struct call *call)
+/* Replies the error and returns false. */
+static bool may_flush(struct call *call)
+{
+    if (call->argc > 2 ||
+        (call->argc == 2 && !call_is(call, 1, "async") && !call_is(call, 1, "sync"))) {
+        call_syntax_error(call);
+        return false;
+    }
+    if (!call->engine->conf.allow_flush)
+        call_error(call, CALL_FLUSH_DISABLED);
+    return call->engine->conf.allow_flush;
+}
+
+static enum call_result flush_database_0(struct call *call, pending_finish_fn *finish)
 {
     struct key_walk_setup setup = {
-        .each = key_walk_delete, .finish = finish_flush, .write = true, .lanes = 4, .slot = -1};
+        .each = key_walk_delete, .finish = finish, .write = true, .lanes = 4, .slot = -1};
 
-    if (call->argc > 2 ||
-        (call->argc == 2 && !call_is(call, 1, "async") && !call_is(call, 1, "sync")))
-        return call_syntax_error(call);
-    if (!call->engine->conf.allow_flush)
-        return call_error(call,
-                          "ERR FLUSHALL and FLUSHDB are disabled because they delete every key in "
-                          "the cluster: set allow_flush = yes in [security] to enable them");
     return key_walk_begin(call, &setup);
+}
+
+enum call_result cmd_flushdb(struct call *call)
+{
+    return may_flush(call) ? flush_database_0(call, finish_flush) : CALL_DONE;
+}
+
+/* The outcome in the linearizable databases. */
+static void reply_flush_all(struct conn *conn, struct resp_out *out)
+{
+    char text[CALL_ERROR_SIZE];
+
+    if (conn->flush.status == 0) {
+        resp_ok(out);
+        return;
+    }
+    database_error(conn->clients->engine, conn->flush.failed, conn->flush.status == -ERR_UNKNOWN,
+                   conn->flush.status, text);
+    clients_count_error(conn->clients, text);
+    resp_errorf(out, "%s; other databases may have been flushed", text);
+}
+
+static void finish_flush_all(struct pending *p, struct resp_out *out)
+{
+    if (!ended_badly(p, out))
+        reply_flush_all(p->conn, out);
+}
+
+enum call_result cmd_flushall(struct call *call)
+{
+    struct conn *conn = call->conn;
+    enum call_result result = CALL_DONE;
+
+    if (!conn->flush.running) {
+        if (!may_flush(call))
+            return CALL_DONE;
+        if (conn->in_flight > 0) {
+            conn_stall(conn, CONN_ORDER);
+            return CALL_AGAIN;
+        }
+        conn->flush = (struct conn_flush_all){.running = true};
+    }
+    if (database_flush_all(call) == CALL_AGAIN)
+        return CALL_AGAIN;
+    if (engine_groups(call->engine).db0_linearizable)
+        reply_flush_all(conn, call_out(call));
+    else
+        result = flush_database_0(call, finish_flush_all);
+    conn->flush.running = result == CALL_AGAIN;
+    return result;
 }

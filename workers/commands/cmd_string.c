@@ -1,6 +1,6 @@
 /* Commands on values: GET, SET and their relatives. Runs in workers. */
 #include "base/err.h"
-#include "workers/client/call.h"
+#include "workers/client/database.h"
 #include "workers/commands/expiry.h"
 
 #include <stdio.h>
@@ -60,8 +60,10 @@ static bool set_options(struct call *call, struct msg_PUT *put)
                 return false;
             }
         } else if (call_is(call, i, "nx") || call_is(call, i, "xx")) {
-            call_error(call, "ERR SET with NX or XX is not supported: it could succeed on both "
-                             "sides of a network partition");
+            call_errorf(call,
+                        "ERR SET with NX or XX is not supported: in database 0 it could succeed on "
+                        "both sides of a network partition; %s",
+                        database_advice(call->engine));
             return false;
         } else {
             call_syntax_error(call);

@@ -40,8 +40,10 @@ static const char *type_of(const char *at, const char *end)
         return "unix-time";
     case 'p':
         return "pattern";
+    case 'd':
+        return "double";
     default:
-        ASSERT(at[1] == 'k');
+        ASSERT(at[1] == 'k' || at[1] == 'K');
         return "key";
     }
 }
@@ -97,9 +99,9 @@ static void write_item(struct resp_out *out, const char *at, const char *end)
     write_name(out, name, name_len);
     resp_text(out, "type");
     resp_text(out, type);
-    if (key) { /* no command here has keys at two places */
+    if (key) {
         resp_text(out, "key_spec_index");
-        resp_integer(out, 0);
+        resp_integer(out, end[-1] == 'K');
     }
     if (token_len > 0) {
         resp_text(out, "token");

@@ -5,7 +5,7 @@
  *   item = arg | "[" arg "]"                          optional
  *   arg  = TOKEN                                      the word itself, in capitals
  *        | [TOKEN "="] name [type] ["+" ["*"]]        "+" once or more; "*" each with the token before it
- *   type = "#i" integer | "#t" Unix time | "#p" pattern | "#k" key
+ *   type = "#i" integer | "#d" double | "#t" Unix time | "#p" pattern | "#k" key | "#K" key with KEY_REST flags
  *        | "(" list ")" one of them | "{" list "}" all of them, in this order;   otherwise a string
  *
  * Example: SET is key#k value [GET] [expiration(EX=seconds#i|KEEPTTL)]. */

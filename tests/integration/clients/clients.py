@@ -116,7 +116,7 @@ def a_pipeline_of_redis_py_that_is_a_transaction_is_refused_as_a_whole():
             r.pipeline().set("tx", "x" * size).get("tx").execute()
             raise AssertionError("it was carried out")
         except redis.exceptions.ResponseError as error:
-            equal("MULTI is not supported" in str(error), True, error)
+            equal("use database 1" in str(error), True, error)
         equal(r.get("tx"), None)
 
 

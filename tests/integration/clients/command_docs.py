@@ -4,8 +4,7 @@ here or is here alone. Client tools make their hints of the one, cluster clients
 import lib_redis_server
 from lib import Cluster, Redis, case, equal, finish, skip
 
-# What the two sides may differ in: arguments of Redis that are refused here, and ours that it has not.
-REFUSED = {"set": ["condition"]}
+# What the two sides may differ in: arguments of ours that Redis has not.
 OURS = {"set": ["context", "replicas"], "command|getkeys": ["command", "arg"],  # told by Redis 7.2
         "command|getkeysandflags": ["command", "arg"]}
 FIELDS = ("name", "type", "token", "flags", "key_spec_index")
@@ -52,9 +51,7 @@ def without(described, names):
 def compare(ours, theirs):
     different = {}
     for name in ours.keys() & theirs.keys():
-        mine, redis = without(ours[name], OURS.get(name, [])), without(theirs[name], REFUSED.get(name, []))
-        if name == "restore":  # only with REPLACE
-            del [one for one in redis if one["name"] == "replace"][0]["flags"]
+        mine, redis = without(ours[name], OURS.get(name, [])), theirs[name]
         if name in ("function", "script"):  # only FLUSH, which is no subcommand here
             mine = []
         if mine != redis:
@@ -67,6 +64,7 @@ def compare(ours, theirs):
 INFO = {"arity": 1, "flags": 2, "first key": 3, "last key": 4, "step": 5, "categories": 6, "keys": 8}
 SINCE_7_2 = {("command|getkeys", "arity"), ("command|getkeysandflags", "arity"), ("cluster|shards", "flags"),
              ("cluster|slots", "flags")}
+OUR_WAY = {("exec", "flags")}  # no skip_slowlog: the slow log shows EXEC instead of its commands
 
 
 def in_any_order(value):
@@ -106,7 +104,8 @@ if lib_redis_server.installed():
             names, different = list(documented(ours)), []
             for name, mine, redis in zip(names, ours("COMMAND", "INFO", *names), theirs("COMMAND", "INFO", *names)):
                 different += [(name, field, mine[at], redis[at]) for field, at in INFO.items() if redis is not None and
-                              (name, field) not in SINCE_7_2 and in_any_order(mine[at]) != in_any_order(redis[at])]
+                              (name, field) not in SINCE_7_2 | OUR_WAY and
+                              in_any_order(mine[at]) != in_any_order(redis[at])]
         equal(different, [])
 else:
     skip("arguments and descriptions are those of redis", "redis-server is not installed")

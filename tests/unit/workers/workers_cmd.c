@@ -89,13 +89,14 @@ static void expiry_commands_answer_as_redis_does(void **state)
     EXPECT("EXPIRE k 1 foo", "-ERR Unsupported option foo\r\n");
 }
 
+#define NO_DATABASE_1                                                                              \
+    "database 1 would offer it, but this cluster was bootstrapped with databases = 1\r\n"
+
 static void unknown_and_malformed_commands_get_the_errors_of_redis(void **state)
 {
     (void)state;
-    EXPECT("incr",
-           "-ERR incr is not supported: read-modify-write commands are unsafe during a network "
-           "partition; use CW.GET, then CW.PUT with its context\r\n");
-    EXPECT("Swapdb 5", "-ERR Swapdb is not supported: there is only database 0\r\n");
+    EXPECT("incr k", "-ERR incr is not supported: database 0 is not linearizable; " NO_DATABASE_1);
+    EXPECT("Swapdb 5", "-ERR Swapdb is not supported: each database is replicated separately\r\n");
     EXPECT("foo x", "-ERR unknown command 'foo', with args beginning with: 'x' \r\n");
     EXPECT("foo", "-ERR unknown command 'foo', with args beginning with: \r\n");
     EXPECT("get", "-ERR wrong number of arguments for 'get' command\r\n");
@@ -106,65 +107,11 @@ static void unknown_and_malformed_commands_get_the_errors_of_redis(void **state)
     EXPECT("client id x", "-ERR wrong number of arguments for 'client|id' command\r\n");
     EXPECT("select 1", "-ERR DB index is out of range\r\n");
     EXPECT("select x", "-ERR value is not an integer or out of range\r\n");
-    EXPECT("set k v nx", "-ERR SET with NX or XX is not supported: it could succeed on both "
-                         "sides of a network partition\r\n");
+    EXPECT("set k v nx", "-ERR SET with NX or XX is not supported: in database 0 it could succeed "
+                         "on both sides of a network partition; " NO_DATABASE_1);
     EXPECT("hello 4", "-NOPROTO unsupported protocol version\r\n");
     EXPECT("*-10", "");
     EXPECT("*3000000000", "-ERR Protocol error: invalid multibulk length\r\nclosed");
-}
-
-#define NO_MULTI                                                                                   \
-    "-ERR multi is not supported: keys are on different nodes, and their writes have no "          \
-    "global order\r\n"
-#define BEHIND_MULTI                                                                               \
-    "-ERR command not executed: MULTI is not supported, and commands are rejected until EXEC or "  \
-    "DISCARD\r\n"
-
-static void nothing_of_a_transaction_sent_in_one_go_is_carried_out(void **state)
-{
-    (void)state;
-    EXPECT("multi\r\nSET k 1\r\nfoo\r\nEXEC\r\nGET k", NO_MULTI BEHIND_MULTI BEHIND_MULTI
-           "-EXECABORT Transaction discarded because of previous errors.\r\n$-1\r\n");
-    EXPECT("multi\r\nSET k 1\r\nDISCARD\r\nGET k", NO_MULTI BEHIND_MULTI "+OK\r\n$-1\r\n");
-    EXPECT("multi\r\nSET k 1", NO_MULTI BEHIND_MULTI); /* however late the end of it comes */
-    EXPECT("SET k 1", BEHIND_MULTI);
-    EXPECT("RESET", "+RESET\r\n");
-    EXPECT("GET k", "$-1\r\n");
-}
-
-static void a_transaction_may_come_in_pieces(void **state)
-{
-    (void)state;
-    put_text(fd, "multi\r\n");
-    loop_turn(loop, 0);
-    EXPECT("SET k 1", NO_MULTI BEHIND_MULTI);
-    EXPECT("EXEC", "-EXECABORT Transaction discarded because of previous errors.\r\n");
-    EXPECT("GET k", "$-1\r\n");
-}
-
-static void a_refused_transaction_without_an_end_ends_the_connection(void **state)
-{
-    (void)state;
-    EXPECT("multi\r\nSET k 1", NO_MULTI BEHIND_MULTI);
-    fake->engine.now_us += 10000000;
-    EXPECT("SET k 1", BEHIND_MULTI);
-    fake->engine.now_us++;
-    EXPECT("SET k 1", "-ERR MULTI is not supported, and no EXEC or DISCARD followed in time: "
-                      "closing the connection\r\nclosed");
-    assert_int_equal(fake->puts, 0);
-}
-
-static void whoever_waits_for_the_refusal_of_multi_is_served_on(void **state)
-{
-    (void)state;
-    EXPECT("multi", "");
-    usleep(110000);
-    assert_string_equal(got(fd), NO_MULTI);
-    EXPECT("SET k 1", "+OK\r\n");
-    EXPECT("exec",
-           "-ERR exec is not supported: keys are on different nodes, and their writes have no "
-           "global order\r\n");
-    EXPECT("GET k", "$1\r\n1\r\n");
 }
 
 static void a_protocol_error_is_answered_after_earlier_commands(void **state)
@@ -829,10 +776,6 @@ int main(void)
         T(ranges_are_cut_as_redis_cuts_them),
         T(expiry_commands_answer_as_redis_does),
         T(unknown_and_malformed_commands_get_the_errors_of_redis),
-        T(nothing_of_a_transaction_sent_in_one_go_is_carried_out),
-        T(a_transaction_may_come_in_pieces),
-        T(a_refused_transaction_without_an_end_ends_the_connection),
-        T(whoever_waits_for_the_refusal_of_multi_is_served_on),
         T(a_protocol_error_is_answered_after_earlier_commands),
         T(replies_leave_in_the_order_of_the_commands),
         T(reads_and_writes_of_one_key_in_one_pipeline_wait_for_each_other),

@@ -1,0 +1,574 @@
+/* MULTI, EXEC, DISCARD, WATCH and UNWATCH. Runs in workers. */
+#include "workers/client/transaction.h"
+
+#include "base/check.h"
+#include "base/err.h"
+#include "core/data/data_request.h"
+#include "workers/client/conn_impl.h"
+#include "workers/client/database.h"
+#include "workers/resp/resp_split.h"
+
+#include <stdio.h>
+
+#define DISCARDED "EXECABORT Transaction discarded because "
+
+/* The bytes of an EXEC request before its watches, at most. */
+#define REQUEST_HEADER 16
+
+/* A connection may hold this much even if the others have used up total_input. */
+#define ALWAYS_ALLOWED ((size_t)16 << 10)
+
+/* The first byte of a queued command. EXEC sets it. */
+enum place { PLACE_LOCAL, PLACE_LEADER, PLACE_COMMAND_DENIED, PLACE_KEY_DENIED };
+
+/* Reads the queue. */
+struct cursor {
+    struct slice rest;
+    uint8_t *place;
+    struct slice encoded; /* the current command, without its first byte */
+    struct call call;
+    struct buf argv;
+    bool failed; /* no memory */
+};
+
+/* A command that went to the leader, for the statistics. */
+struct sent {
+    uint32_t command, argc;
+};
+
+static struct cursor cursor_open(const struct call *exec)
+{
+    const struct buf *queue = &exec->conn->transaction.queue;
+
+    return (struct cursor){.rest = slice_of(buf_head(queue), buf_len(queue)), .call = *exec};
+}
+
+static bool cursor_next(struct cursor *at)
+{
+    const struct buf *queue = &at->call.conn->transaction.queue;
+
+    if (at->rest.len == 0)
+        return false;
+    at->place = buf_head(queue) + buf_len(queue) - at->rest.len;
+    at->encoded = at->rest = slice_of(at->rest.data + 1, at->rest.len - 1);
+    at->failed = data_request_take_command(&at->rest, &at->argv, &at->call.argc) != 0;
+    if (at->failed)
+        return false;
+    at->encoded.len -= at->rest.len;
+    at->call.argv = (const struct slice *)(const void *)buf_head(&at->argv);
+    at->call.command = command_lookup(at->call.argc, at->call.argv);
+    ASSERT(at->call.command != NULL);
+    return true;
+}
+
+/* Returns false if the cursor stopped for lack of memory. */
+static bool cursor_close(struct cursor *at)
+{
+    buf_free(&at->argv);
+    return !at->failed;
+}
+
+static void drop_watches(struct transaction *t)
+{
+    buf_free(&t->watches);
+    t->watch_count = t->watches_pending = 0;
+    t->watch_generation++;
+    t->watch = WATCH_INTACT;
+}
+
+void transaction_discard(struct transaction *t)
+{
+    buf_free(&t->queue);
+    buf_free(&t->replies);
+    t->state = TRANSACTION_NONE;
+    t->aborted = t->writes = t->submitted = false;
+    t->count = t->local = 0;
+    drop_watches(t);
+}
+
+void transaction_abort(struct transaction *t)
+{
+    if (t->state != TRANSACTION_QUEUEING)
+        return;
+    t->aborted = true;
+    buf_free(&t->queue);
+}
+
+/* Queueing. */
+
+/* Why the connection may not keep what it has just added, or NULL. `rc` is the result of adding it. */
+static const char *size_refusal(const struct call *call, int rc, char text[CALL_ERROR_SIZE])
+{
+    const struct clients *c = call->clients;
+    const struct transaction *t = &call->conn->transaction;
+    size_t size = buf_len(&t->queue) + buf_len(&t->watches);
+    uint64_t total = call->engine->conf.input_total;
+    uint32_t most =
+        c->limits.max_command < LIMIT_GROUP_REQUEST ? c->limits.max_command : LIMIT_GROUP_REQUEST;
+
+    if (rc != 0)
+        return "ERR out of memory";
+    if (size + REQUEST_HEADER > most) {
+        snprintf(text, CALL_ERROR_SIZE,
+                 "ERR transaction exceeds maximum allowed size (%u bytes of commands and watched "
+                 "keys%s): split it up",
+                 most, most < LIMIT_GROUP_REQUEST ? ", limits.client_input" : "");
+        return text;
+    }
+    if (total != 0 && size > ALWAYS_ALLOWED && c->input_bytes - call->conn->counted_in > total)
+        return "BUSY the transactions and commands of other clients fill limits.total_input, try "
+               "again";
+    return NULL;
+}
+
+static bool selects_other_database(const struct call *call)
+{
+    int64_t n;
+
+    return call->command->run == cmd_select && call_int64(call, 1, &n) && n >= 0 &&
+           n < engine_groups(call->engine).databases && n != call->conn->database;
+}
+
+static const char *queue_refusal(const struct call *call, char text[CALL_ERROR_SIZE])
+{
+    const struct command *c = call->command;
+
+    if (c->run == cmd_flushall)
+        return "ERR FLUSHALL inside MULTI is not allowed: a transaction covers one database; use "
+               "FLUSHDB";
+    if (selects_other_database(call))
+        return "ERR SELECT of another database inside MULTI is not allowed: a transaction covers "
+               "one "
+               "database";
+    if (c->flags & CMD_NOT_QUEUED)
+        return "ERR Command not allowed inside a transaction";
+    return database_is_linearizable(call->conn) ? database_refusal(call, text) : NULL;
+}
+
+static bool keys_fit(struct call *call)
+{
+    const struct command *c = call->command;
+
+    for (uint32_t i = (uint32_t)c->first; i != 0; i = command_next_key(c, call->argc, i))
+        if (!call_key_ok(call, call->argv[i]))
+            return false;
+    return true;
+}
+
+bool transaction_queue(struct call *call)
+{
+    struct transaction *t = &call->conn->transaction;
+    char text[CALL_ERROR_SIZE];
+
+    if (call->command->run == cmd_linearizable_only && !database_is_linearizable(call->conn)) {
+        cmd_linearizable_only(call);
+        return false;
+    }
+    if (!keys_fit(call))
+        return false;
+    const char *refusal = queue_refusal(call, text);
+    if (refusal == NULL && !t->aborted) {
+        int rc = buf_append(&t->queue, &(uint8_t){PLACE_LOCAL}, 1);
+
+        rc = rc != 0 ? rc : data_request_add_command(&t->queue, call->argc, call->argv);
+        refusal = size_refusal(call, rc, text);
+    }
+    if (refusal != NULL) {
+        call_error(call, refusal);
+        return false;
+    }
+    t->count++;
+    t->writes |= (call->command->flags & CMD_WRITE) != 0;
+    resp_simple(call_out(call), "QUEUED");
+    return true;
+}
+
+enum call_result cmd_multi(struct call *call)
+{
+    struct transaction *t = &call->conn->transaction;
+
+    if (t->state != TRANSACTION_NONE)
+        return call_error(call, "ERR MULTI calls can not be nested");
+    t->state = TRANSACTION_QUEUEING;
+    return cmd_ok(call);
+}
+
+enum call_result cmd_discard(struct call *call)
+{
+    if (call->conn->transaction.state == TRANSACTION_NONE)
+        return call_error(call, "ERR DISCARD without MULTI");
+    transaction_discard(&call->conn->transaction);
+    return cmd_ok(call);
+}
+
+/* WATCH. */
+
+/* Some clients ignore an error from WATCH. Their next EXEC must not run unguarded. */
+static void spoil_watch(struct transaction *t, enum transaction_watch how)
+{
+    if (how > t->watch)
+        t->watch = (uint8_t)how;
+}
+
+/* p->arg: the generation of the watches, and the offset of this command's keys in them. */
+static void answer_watch(struct pending *p, uint32_t database, const struct coord_reply *answer,
+                         struct resp_out *out)
+{
+    struct clients *c = p->conn->clients;
+    struct transaction *t = &p->conn->transaction;
+    struct slice reply = answer->object;
+    bool wanted = p->arg[0] == t->watch_generation;
+    char text[CALL_ERROR_SIZE];
+    bool ok = false;
+
+    if (answer->status != 0) {
+        database_error(c->engine, database, false, answer->status, text);
+        call_fail(p, out, "%s", text);
+    } else if (database_count_reply(c, command_at(p->command), p->argc, reply)) {
+        resp_raw(out, reply.data, reply.len);
+    } else {
+        ok = !wanted ||
+             data_request_fill_watches(&t->watches, (size_t)p->arg[1], p->argc - 1, reply);
+        resp_ok(out);
+    }
+    t->watches_pending -= wanted;
+    if (wanted && !ok)
+        spoil_watch(t, WATCH_FAILED);
+}
+
+static enum call_result send_watch(struct call *call, size_t offset)
+{
+    struct transaction *t = &call->conn->transaction;
+    struct buf *request = &call->clients->request;
+    struct pending *p = database_request(call, call->conn->database, answer_watch);
+
+    if (p == NULL)
+        return CALL_AGAIN;
+    p->arg[0] = t->watch_generation;
+    p->arg[1] = (int64_t)offset;
+    int rc = data_request_begin(request, DATA_REQUEST_WATCH, call->conn->out.protocol, 0);
+    rc = rc != 0 ? rc : data_request_add_command(request, call->argc - 1, call->argv + 1);
+    t->watches_pending++;
+    if (database_send(call, p, call->conn->database, 0, rc) == CALL_DONE)
+        return CALL_DONE;
+    t->watches_pending--;
+    return CALL_AGAIN;
+}
+
+enum call_result cmd_watch(struct call *call)
+{
+    static const uint8_t unknown[DATA_WATCH_BYTES];
+    struct transaction *t = &call->conn->transaction;
+    size_t offset = buf_len(&t->watches);
+    char text[CALL_ERROR_SIZE];
+    int rc = 0;
+
+    if (t->state != TRANSACTION_NONE)
+        return call_error(call, "ERR WATCH inside MULTI is not allowed");
+    if (!database_is_linearizable(call->conn)) {
+        spoil_watch(t, WATCH_REFUSED);
+        return cmd_linearizable_only(call);
+    }
+    if (!keys_fit(call)) {
+        spoil_watch(t, WATCH_FAILED);
+        return CALL_DONE;
+    }
+    for (uint32_t i = 1; i < call->argc && rc == 0; i++)
+        rc = data_request_add_watch(&t->watches, call->argv[i], unknown);
+    const char *refusal = size_refusal(call, rc, text);
+    if (refusal != NULL) {
+        drop_watches(t);
+        spoil_watch(t, WATCH_FAILED);
+        return call_error(call, refusal);
+    }
+    if (send_watch(call, offset) == CALL_AGAIN) {
+        buf_truncate(&t->watches, offset);
+        return CALL_AGAIN;
+    }
+    if (t->watch_count > 0 && t->watch_database != call->conn->database)
+        spoil_watch(t, WATCH_MIXED);
+    t->watch_database = call->conn->database;
+    t->watch_count += call->argc - 1;
+    return CALL_DONE;
+}
+
+enum call_result cmd_unwatch(struct call *call)
+{
+    drop_watches(&call->conn->transaction);
+    return cmd_ok(call);
+}
+
+/* EXEC: the checks. */
+
+static enum call_result discard_with(struct call *call, const char *error)
+{
+    transaction_discard(&call->conn->transaction);
+    return call_error(call, error);
+}
+
+/* How many keys a command uses. Any number above 1 stands for several, or for all. */
+static uint32_t keys_used(const struct call *call)
+{
+    const struct command *c = call->command;
+
+    if (!command_uses_keys(c))
+        return 0;
+    return c->first != 0 && command_next_key(c, call->argc, (uint32_t)c->first) == 0 ? 1 : 2;
+}
+
+/* The user's rules may have changed since the command was queued. */
+static enum place place_of(struct call *call, bool linearizable)
+{
+    switch (command_check_acl(call)) {
+    case ACL_NO_COMMAND:
+        return PLACE_COMMAND_DENIED;
+    case ACL_NO_KEY:
+        return PLACE_KEY_DENIED;
+    default:
+        return linearizable && command_data(call->command) != NULL ? PLACE_LEADER : PLACE_LOCAL;
+    }
+}
+
+/* Decide where each command runs. Returns the error that refuses the whole transaction, or NULL. */
+static const char *check(struct call *call, char text[CALL_ERROR_SIZE])
+{
+    struct transaction *t = &call->conn->transaction;
+    bool linearizable = database_is_linearizable(call->conn), refused = false;
+    uint32_t keys = 0;
+
+    if (t->aborted)
+        return DISCARDED "of previous errors.";
+    if (t->watch == WATCH_REFUSED) {
+        snprintf(text, CALL_ERROR_SIZE, DISCARDED "database 0 refused the WATCH before it; %s",
+                 database_advice(call->engine));
+        return text;
+    }
+    if (t->watch == WATCH_MIXED ||
+        (t->watch_count > 0 && t->watch_database != call->conn->database))
+        return DISCARDED "a key is watched in another database: a transaction covers one database";
+    struct cursor at = cursor_open(call);
+    while (cursor_next(&at)) {
+        *at.place = (uint8_t)place_of(&at.call, linearizable);
+        t->local += *at.place != PLACE_LEADER;
+        keys += keys_used(&at.call);
+        refused |= queue_refusal(&at.call, text) != NULL;
+    }
+    if (!cursor_close(&at))
+        return DISCARDED "the server is out of memory";
+    if (refused)
+        return DISCARDED "the configuration has changed, and a command is no longer allowed";
+    if (linearizable || keys <= 1)
+        return NULL;
+    snprintf(text, CALL_ERROR_SIZE,
+             DISCARDED "database 0 can run only one command on one key atomically; %s",
+             database_advice(call->engine));
+    return text;
+}
+
+/* EXEC: the leader's part. */
+
+/* Check that the elements of EXEC's reply belong to the commands in p->index, and count them. */
+static bool count_replies(const struct pending *p, struct slice elements)
+{
+    struct clients *c = p->conn->clients;
+    struct slice reply;
+
+    for (size_t i = 0; i < buf_len(&p->index); i += sizeof(struct sent)) {
+        struct sent sent;
+
+        memcpy(&sent, buf_head(&p->index) + i, sizeof sent);
+        if (!resp_split_reply(&elements, &reply))
+            return false;
+        activity_note(&c->activity, sent.command, c->engine->now_us - p->started_us);
+        c->activity.commands[sent.command].failed +=
+            database_count_reply(c, command_at(sent.command), sent.argc, reply);
+    }
+    return elements.len == 0;
+}
+
+/* p->arg[0]: EXEC waits for this answer, and continues if the transaction has run. */
+static void answer_exec(struct pending *p, uint32_t database, const struct coord_reply *answer,
+                        struct resp_out *out)
+{
+    struct conn *conn = p->conn;
+    struct transaction *t = &conn->transaction;
+    struct slice elements = answer->object;
+    char text[CALL_ERROR_SIZE];
+    uint64_t count;
+
+    if (answer->status != 0) {
+        database_error(conn->clients->engine, database, p->write, answer->status, text);
+        call_fail(p, out, "%s", text);
+    } else if (!resp_split_array(&elements, &count)) {
+        database_count_reply(conn->clients, command_at(p->command), p->argc, answer->object);
+        resp_raw(out, answer->object.data, answer->object.len);
+    } else if (!count_replies(p, elements)) {
+        call_fail(p, out, "UNKNOWN outcome unknown: the leader's reply to EXEC is malformed");
+    } else if (p->arg[0] == 0) {
+        resp_raw(out, answer->object.data, answer->object.len);
+    } else {
+        if (buf_append(&t->replies, elements.data, elements.len) != 0)
+            conn_doom(conn);
+        resp_array(out, t->count);
+        t->state = TRANSACTION_REPLYING;
+    }
+}
+
+/* Encode the request, and note its commands in p->index. Returns 0 or a negated enum err. */
+static int encode_exec(struct call *call, struct pending *p, uint32_t *flags)
+{
+    const struct transaction *t = &call->conn->transaction;
+    struct buf *request = &call->clients->request;
+    struct cursor at = cursor_open(call);
+    bool only_frees = true;
+    int rc =
+        data_request_begin(request, DATA_REQUEST_EXEC, call->conn->out.protocol, t->watch_count);
+
+    if (rc == 0 && t->watch_count > 0)
+        rc = buf_append(request, buf_head(&t->watches), buf_len(&t->watches));
+    while (rc == 0 && cursor_next(&at)) {
+        struct sent sent = {(uint32_t)(at.call.command - command_at(0)), at.call.argc};
+        uint32_t own = database_flags(at.call.command);
+
+        if (*at.place != PLACE_LEADER)
+            continue;
+        *flags |= own & GROUP_WRITE;
+        only_frees &= own != GROUP_WRITE;
+        p->read |= database_reply_is_large(&at.call);
+        rc = buf_append(request, at.encoded.data, at.encoded.len);
+        rc = rc != 0 ? rc : buf_append(&p->index, &sent, sizeof sent);
+    }
+    if (*flags != 0 && only_frees)
+        *flags |= GROUP_FREES;
+    return cursor_close(&at) ? rc : -ERR_NOMEM;
+}
+
+static void show_to_monitors(struct call *call)
+{
+    if (!monitor_wanted(&call->clients->monitor, call->engine->now_us))
+        return;
+    struct cursor at = cursor_open(call);
+    while (cursor_next(&at))
+        monitor_note(&at.call);
+    cursor_close(&at);
+}
+
+static enum call_result submit(struct call *call)
+{
+    struct transaction *t = &call->conn->transaction;
+    struct pending *p = database_request(call, call->conn->database, answer_exec);
+    uint32_t flags = 0;
+
+    if (p == NULL)
+        return CALL_AGAIN;
+    p->arg[0] = t->local > 0;
+    int rc = encode_exec(call, p, &flags);
+    if (database_send(call, p, call->conn->database, flags, rc) == CALL_AGAIN)
+        return CALL_AGAIN;
+    if (t->local == 0)
+        show_to_monitors(call);
+    t->state = TRANSACTION_SUBMITTED;
+    t->submitted = true;
+    return CALL_DONE;
+}
+
+/* EXEC: the local part. */
+
+static enum call_result reply_one(struct cursor *at)
+{
+    struct call *call = &at->call;
+    struct buf *replies = &call->conn->transaction.replies;
+
+    if (*at->place == PLACE_LOCAL)
+        return command_execute(call);
+    if (*at->place != PLACE_LEADER)
+        return call_errorf(
+            call,
+            "NOPERM ACLs rules changed between the moment the transaction was "
+            "accumulated and the EXEC call. This command is no longer allowed for the "
+            "following reason: no permission to %s",
+            *at->place == PLACE_KEY_DENIED ? "touch the specified keys"
+                                           : "execute the command or subcommand");
+    struct slice rest = slice_of(buf_head(replies), buf_len(replies)), reply;
+    bool complete = resp_split_reply(&rest, &reply);
+
+    ASSERT(complete);
+    resp_raw(call_out(call), reply.data, reply.len);
+    buf_consume(replies, reply.len);
+    if (monitor_wanted(&call->clients->monitor, call->engine->now_us))
+        monitor_note(call);
+    return CALL_DONE;
+}
+
+/* Each command writes its own reply, so the replies follow EXEC's header in order, even if a command has
+ * to wait for other workers or nodes. */
+static enum call_result reply_all(struct call *call)
+{
+    struct conn *conn = call->conn;
+    struct buf *queue = &conn->transaction.queue;
+    struct cursor at = cursor_open(call);
+    size_t done = 0;
+
+    while (cursor_next(&at) && conn_may_continue(conn)) {
+        size_t before = conn_unsent(conn);
+        enum call_result result = reply_one(&at);
+
+        conn_command_ran(conn, before);
+        if (result == CALL_AGAIN)
+            break;
+        done += 1 + at.encoded.len;
+    }
+    buf_consume(queue, done);
+    if (!cursor_close(&at))
+        conn_doom(conn);
+    else if (buf_len(queue) > 0)
+        return CALL_AGAIN;
+    transaction_discard(&conn->transaction);
+    return CALL_DONE;
+}
+
+static enum call_result wait_for_replies(struct conn *conn)
+{
+    conn_stall(conn, CONN_ORDER);
+    return CALL_AGAIN;
+}
+
+/* Returns true if the leader has a part in this transaction. */
+static bool needs_leader(const struct transaction *t)
+{
+    return t->local < t->count || t->watch_count > 0;
+}
+
+enum call_result cmd_exec(struct call *call)
+{
+    struct conn *conn = call->conn;
+    struct transaction *t = &conn->transaction;
+    char text[CALL_ERROR_SIZE];
+
+    if (t->state == TRANSACTION_NONE)
+        return call_error(call, "ERR EXEC without MULTI");
+    if (t->state == TRANSACTION_QUEUEING) {
+        if (t->watches_pending > 0)
+            return wait_for_replies(conn);
+        const char *refusal = check(call, text);
+        if (refusal != NULL)
+            return discard_with(call, refusal);
+        if (t->watch == WATCH_FAILED) {
+            transaction_discard(t);
+            resp_null_array(call_out(call));
+            return CALL_DONE;
+        }
+        t->state = needs_leader(t) ? TRANSACTION_CHECKED : TRANSACTION_REPLYING;
+        if (t->state == TRANSACTION_REPLYING)
+            resp_array(call_out(call), t->count);
+    }
+    if (t->state == TRANSACTION_CHECKED && submit(call) == CALL_AGAIN)
+        return CALL_AGAIN;
+    call->begun = t->submitted;
+    if (t->state == TRANSACTION_REPLYING)
+        return reply_all(call);
+    if (t->local > 0 && conn->in_flight > 0)
+        return wait_for_replies(conn);
+    transaction_discard(t);
+    return CALL_DONE;
+}
