@@ -1,9 +1,10 @@
 """What goes wrong in a run, and when: processes are killed or stopped, disks are lost, nodes are cut off.
 
 The seed decides what is tried in which order; what it meets depends on the machine. At most two nodes are away at a
-time. A disk is lost only when everybody has everything: no more than one copy is ever taken from the cluster.
+time, unless all are killed at once. A disk is lost only when everybody has everything: no more than one copy is ever taken from the cluster.
 """
 import contextlib
+import functools
 import random
 import signal
 import time
@@ -28,7 +29,8 @@ class Faults:
         self.next_wipe = time.monotonic() + FIRST_WIPE_S
         # What may happen, and how often.
         self.kinds = {self.kill_worker: 4, self.kill_daemon: 2, self.kill_node: 3, self.pause_node: 3,
-                      self.pause_worker: 2, self.cut_off: 5 if nodes.net else 0, self.change_ring: 3 if changes else 0}
+                      self.pause_worker: 2, self.cut_off: 5 if nodes.net else 0, self.change_ring: 3 if changes else 0,
+                      self.kill_supervisor: 1, self.kill_all: 1}
 
     def run(self, seconds):
         end = time.monotonic() + seconds
@@ -53,7 +55,7 @@ class Faults:
         stays = kind in (self.kill_worker, self.kill_daemon, self.change_ring)
         if k in self.away or (len(self.away) >= most and not stays):
             return
-        if not self.filling or kind not in (self.kill_node, self.cut_off):
+        if not self.filling or kind not in (self.kill_node, self.kill_supervisor, self.kill_all, self.cut_off):
             kind(k)
 
     def send_away(self, k, seconds, what, how):
@@ -90,6 +92,26 @@ class Faults:
     def kill_node(self, k):
         self.nodes.run("kill", k)
         self.send_away(k, self.random.choice((0, 2, 8)), f"kill node {k}", lambda: self.nodes.start(k))
+
+    def kill_supervisor(self, k):
+        """Its children must exit by themselves. Any that are left are killed before the node starts again."""
+        def restart():
+            self.nodes.run("kill", k)
+            self.nodes.start(k)
+
+        signal_if_there(self.nodes.supervisor(k), signal.SIGKILL)
+        self.send_away(k, self.random.choice((1, 4)), f"kill the supervisor of node {k}", restart)
+
+    def kill_all(self, _):
+        """All processes get the signal before any node can react. The nodes return at different times."""
+        self.bring_back()
+        numbers = self.nodes.numbers()
+        for pid in [pid for k in numbers for pid in (self.nodes.supervisor(k), *self.nodes.children(k).values())]:
+            signal_if_there(pid, signal.SIGKILL)
+        for k in numbers:
+            self.nodes.run("kill", k)
+            self.send_away(k, self.random.choice((0, 0, 1, 4)), f"kill node {k} with all others",
+                           functools.partial(self.nodes.start, k))
 
     def pause_node(self, k):
         self.nodes.run("pause", k)

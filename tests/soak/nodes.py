@@ -2,10 +2,12 @@
 in network namespaces of their own where they are to be cut off from each other."""
 import contextlib
 import json
+import os
 import re
+import subprocess
 
 import lib_net
-from lib import CRASH, Cluster, Error, Redis
+from lib import BUILD, CRASH, Cluster, Error, Redis
 
 PASSWORD = "soak-password"
 SECRET = "soak-between-nodes"
@@ -98,7 +100,14 @@ class Nodes(Cluster):
         """Do all know that all are there, and does nobody owe anybody anything?"""
         wanted = {"ring_ready": "1", "ring_members_alive": str(self.count), "hints_pending": "0"}
         return all(wanted.items() <= self.info(k).items() for k in self.numbers()) and all(
-            self.is_whole(k) and self.is_settled(k) for k in self.numbers())
+            self.is_whole(k) and self.is_settled(k) for k in self.numbers()) and self.passes_wait()
+
+    def passes_wait(self):
+        """Does `clockwise wait` allow the loss of a node? It also waits for the members of the Raft groups."""
+        command = [os.path.join(BUILD, "clockwise"), "-p", str(self.port(1)), "wait", "--timeout", str(INFO_S)]
+        with self.place(1):
+            return subprocess.run(command, capture_output=True, env={**os.environ, "CLOCKWISE_PASSWORD": PASSWORD},
+                                  timeout=60).returncode == 0
 
     def crashes(self, k):
         """Lines of a node's log that tell of a process that ended by a mistake of its own."""

@@ -10,6 +10,7 @@ LINE_CHARS = 400
 class Report:
     def __init__(self):
         self.start = time.time()
+        self.monotonic_start = time.monotonic()
         self.done = collections.Counter()  # what clients did, and how it was refused
         self.violations = collections.Counter()
         self.lock = threading.Lock()

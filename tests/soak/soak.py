@@ -1,6 +1,7 @@
 #!/usr/bin/env python3
 """Random faults against real processes while clients write and read, and a check of what these were promised: no
-acknowledged write is lost, no deleted or overwritten value is back, replicas become equal.
+acknowledged write is lost, no deleted or overwritten value is back, replicas become equal. Other clients use the
+linearizable databases. Their histories must be linearizable, and every node must serve them after the last fault.
 
 `make soak` builds and runs it. The seed decides what is tried; since processes and clients run as they like, the same
 seed finds the same mistake often, not always. Exit code 1: something was violated. To see that happen, give the nodes
@@ -21,6 +22,7 @@ import lib_net
 from checks import check, wait
 from clients import Load
 from faults import Faults
+from linear_clients import LinearLoad
 from nodes import Nodes
 from report import Report
 
@@ -38,6 +40,8 @@ def arguments():
                         "during faults is checked")
     parser.add_argument("--cut", action="store_true", help="cut nodes off from the others, too; needs root")
     parser.add_argument("--changes", action="store_true", help="change the ring, too: partitions move meanwhile")
+    parser.add_argument("--databases", type=int, default=2, choices=range(16), metavar="0-15",
+                        help="how many linearizable databases get clients, 2 by default")
     parser.add_argument("--logs", metavar="DIR", help="copy the nodes' logs there in the end")
     parser.add_argument("-o", "--option", action="append", default=[], metavar="key=value",
                         help="a configuration key of the nodes, as for scripts/cluster")
@@ -47,7 +51,7 @@ def arguments():
 def command(args):
     """What does the same again."""
     words = ["tests/soak/soak.py", "--seed", args.seed, "--seconds", f"{args.seconds:g}", "--nodes", args.nodes,
-             "--workers", args.workers]
+             "--workers", args.workers, "--databases", args.databases]
     words += [f"--{name}" for name in ("strict", "cut", "changes") if getattr(args, name)]
     for option in args.option:
         words += ["-o", option]
@@ -58,11 +62,16 @@ def soak(nodes, args, report):
     if wait(lambda: not nodes.is_calm()):
         raise AssertionError("the cluster does not come up")
     load = Load(nodes, report, args.seed, exact=args.strict or args.nodes == REPLICAS)
-    load.start()
+    loads = [load, *(LinearLoad(nodes, report, args.seed, database) for database in range(1, args.databases + 1))]
+    for each in loads:
+        each.start()
     time.sleep(QUIET_S)
     Faults(nodes, report, args.seed, args.changes).run(args.seconds)
     time.sleep(QUIET_S)
-    load.stop()
+    for each in loads:
+        each.stop()
+    for linear in loads[1:]:
+        linear.check()
     check(nodes, load, report)
 
 

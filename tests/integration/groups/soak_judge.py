@@ -1,0 +1,156 @@
+#!/usr/bin/env python3
+"""The judge of linearizable databases in `make soak`. Each rule gets a history that it accepts and one that it
+rejects. No cluster is needed."""
+import itertools
+import os
+import sys
+
+from lib import ROOT, case, equal, finish
+
+sys.path.append(os.path.join(ROOT, "tests", "soak"))
+
+from linear_history import Judge, Operation, Outcome, Step  # noqa: E402
+
+DONE, REFUSED, UNKNOWN = Outcome.DONE, Outcome.REFUSED, Outcome.UNKNOWN
+connections = itertools.count()
+
+
+def op(began, ended, *steps, outcome=DONE, connection=None):
+    return Operation(list(steps), connection or str(next(connections)), began, ended, outcome)
+
+
+def append(token, length=None, key="log"):
+    return Step("APPEND", key, token, length)
+
+
+def get(value, key="log"):
+    return Step("GET", key, reply=value)
+
+
+def lock(token, reply):
+    return Step("SETNX", "lock", token, reply)
+
+
+def incr(reply=None):
+    return Step("INCR", "counter:", reply=reply)
+
+
+def count(value):
+    return get(b"%d" % value, "counter:")
+
+
+def last(*steps):
+    return op(100, 101, *steps)
+
+
+def breaks(rule, *history):
+    equal({violation.rule for violation in Judge(list(history)).run()}, {rule})
+
+
+def passes(*history):
+    equal(Judge(list(history)).run(), [])
+
+
+@case
+def an_acknowledged_write_stays():
+    write = op(1, 2, append(b"a;", 2))
+    passes(write, last(get(b"a;")))
+    breaks("lost write", write, last(get(None)))
+    passes(op(1, 4, incr(2)), op(2, 3, incr(1)), last(count(2)))
+    breaks("lost write", op(1, 4, incr(1)), op(2, 3, incr(1)), last(count(1)))
+    breaks("not linearizable", op(1, 2, incr(1)), op(3, 4, incr(2)), last(count(1)))
+
+
+@case
+def a_write_takes_effect_at_most_once():
+    write = op(1, 2, append(b"a;"), outcome=UNKNOWN)
+    passes(write, last(get(None)))
+    passes(write, last(get(b"a;")))
+    breaks("done twice", write, last(get(b"a;a;")))
+    doubt = op(1, 2, incr(), outcome=UNKNOWN)
+    passes(doubt, op(3, 4, incr(1)), last(count(1)))
+    passes(doubt, op(3, 4, incr(2)), last(count(2)))
+    breaks("counted too often", doubt, op(3, 4, incr(3)), last(count(3)))
+
+
+@case
+def a_refused_write_has_no_effect():
+    write = op(1, 2, append(b"a;"), outcome=REFUSED)
+    passes(write, last(get(None)))
+    breaks("refused but done", write, last(get(b"a;")))
+    passes(op(1, 2, incr(), outcome=REFUSED), last(get(None, "counter:")))
+    breaks("counted too often", op(1, 2, incr(), outcome=REFUSED), last(count(1)))
+
+
+@case
+def values_and_replies_follow_from_the_writes():
+    writes = op(1, 9, append(b"a;"), outcome=UNKNOWN), op(1, 9, append(b"b;"), outcome=UNKNOWN)
+    passes(*writes, op(2, 3, get(b"b;")), last(get(b"b;a;")))
+    breaks("diverged", *writes, op(2, 3, get(b"a;")), last(get(b"b;a;")))
+    breaks("diverged", *writes, op(2, 3, get(b"b")), last(get(b"b;a;")))
+    breaks("invented value", *writes, last(get(b"b;c;")))
+    passes(writes[0], op(1, 2, append(b"b;", 4)), last(get(b"a;b;")))
+    breaks("wrong reply", writes[0], op(1, 2, append(b"b;", 2)), last(get(b"a;b;")))
+
+
+@case
+def a_read_sees_every_write_that_ended_before_it_began():
+    write, end = op(1, 3, append(b"a;", 2)), last(get(b"a;"))
+    passes(write, op(2, 5, get(None)), end)
+    breaks("not linearizable", write, op(4, 5, get(None)), end)
+
+
+@case
+def a_write_with_an_unknown_outcome_may_come_late_but_not_early_and_is_not_undone():
+    write, end = op(3, 4, append(b"a;"), outcome=UNKNOWN), last(get(b"a;"))
+    passes(write, op(5, 6, get(None)), op(7, 8, get(b"a;")), end)
+    breaks("not linearizable", write, op(5, 6, get(b"a;")), op(7, 8, get(None)), end)
+    breaks("not linearizable", write, op(1, 2, get(b"a;")), end)
+    breaks("not linearizable", op(1, 2, count(1)), op(3, 4, incr(), outcome=UNKNOWN), last(count(1)))
+
+
+@case
+def one_client_gets_a_lock_and_the_others_see_it_held():
+    winner, end = op(3, 6, lock(b"a;", "OK")), last(get(b"a;", "lock"))
+    passes(winner, op(4, 5, lock(b"b;", None)), end)
+    breaks("lost write", winner, op(4, 5, lock(b"b;", "OK")), end)
+    breaks("not linearizable", winner, op(1, 2, lock(b"b;", None)), end)
+    breaks("wrong reply", op(1, 2, lock(b"a;", None)), end)
+    breaks("lost write", op(1, 2, lock(b"a;", None)), last(get(None, "lock")))
+
+
+@case
+def a_pipeline_takes_effect_in_order():
+    def pipeline(*steps):
+        return [op(1, 2, step, connection="one") for step in steps]
+
+    passes(*pipeline(append(b"a;", 2), append(b"b;", 4)), last(get(b"a;b;")))
+    breaks("out of order", *pipeline(append(b"a;", 4), append(b"b;", 2)), last(get(b"b;a;")))
+    passes(*pipeline(get(None), append(b"a;", 2)), last(get(b"a;")))
+    breaks("out of order", *pipeline(get(b"a;"), append(b"a;", 2)), last(get(b"a;")))
+    doubt = op(1, 2, append(b"a;"), outcome=UNKNOWN, connection="one")
+    passes(doubt, *pipeline(append(b"b;", 2)), last(get(b"b;")))
+    breaks("out of order", doubt, *pipeline(append(b"b;", 2)), last(get(b"b;a;")))
+
+
+@case
+def a_transaction_takes_effect_whole_and_at_one_moment():
+    both = op(1, 9, append(b"a;"), append(b"b;", key="other"), outcome=UNKNOWN)
+    end = last(get(b"a;"), get(b"b;", "other"))
+    passes(both, op(2, 3, get(None), get(None, "other")), end)
+    breaks("not atomic", both, last(get(b"a;"), get(None, "other")))
+    breaks("not atomic", both, op(2, 3, get(b"a;"), get(None, "other")), end)
+    passes(op(1, 9, incr(1), count(1), incr(2)), op(1, 9, incr(3)), last(count(3)))
+    breaks("not atomic", op(1, 9, incr(1), incr(3)), op(1, 9, incr(2)), last(count(3)))
+    breaks("not atomic", op(1, 9, incr(1), incr(2)), op(1, 9, count(1)), last(count(2)))
+
+
+@case
+def exec_succeeds_only_if_the_watched_key_is_unchanged():
+    guarded, end = op(5, 6, get(None), append(b"b;", 2, "other")), last(get(b"a;"), get(b"b;", "other"))
+    passes(op(3, 7, append(b"a;", 2)), guarded, end)
+    breaks("not linearizable", op(3, 4, append(b"a;", 2)), guarded, end)
+    breaks("not atomic", op(3, 7, append(b"a;", 2)), op(5, 6, get(None), append(b"b;", 4)), last(get(b"a;b;")))
+
+
+finish()
