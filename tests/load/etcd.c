@@ -48,7 +48,7 @@ static void encode(struct load *l, const struct op *op, struct call *call)
         p = field(p, 2, l->value, l->value_bytes);
     } else {
         *p++ = 7 << 3;
-        *p++ = !l->verifying;
+        *p++ = !l->verifying && !l->linearizable;
     }
     len = (uint32_t)(p - base - 5);
     base[0] = 0;

@@ -49,6 +49,7 @@ struct conn {
     struct lane *lane;
     uint16_t endpoint;
     bool open, connecting;
+    bool selecting; /* the reply to SELECT is still to come */
     int fd;
     struct loop_watch watch;
     struct loop_task flushing;
@@ -105,8 +106,8 @@ struct protocol {
 struct load {
     /* options */
     const struct protocol *protocol;
-    bool cluster, unique, retry;
-    uint32_t lanes, depth, wait_replicas;
+    bool cluster, unique, retry, incr, linearizable;
+    uint32_t lanes, depth, wait_replicas, database;
     uint32_t set_share; /* percent of operations that are SET */
     uint64_t keys, requests, rate, timeout_us, patience_us;
     double seconds;

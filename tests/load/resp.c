@@ -1,4 +1,4 @@
-/* Redis's protocol for the load generator: SET, GET, WAIT and the slot map; redirections. */
+/* Redis's protocol for the load generator: SET, INCR, GET, WAIT, the slot map and redirections. */
 #include "base/check.h"
 #include "ipc/sockaddr.h"
 #include "load.h"
@@ -19,6 +19,10 @@ static void send_op(struct conn *c, struct op *op)
 
     switch (op->kind) {
     case OP_SET:
+        if (l->incr) {
+            buf_printf(&c->out, "*2\r\n$4\r\nINCR\r\n$%zu\r\nn%s\r\n", len + 1, key);
+            break;
+        }
         lane_fill_value(l, op->number);
         buf_printf(&c->out, "*3\r\n$3\r\nSET\r\n$%zu\r\n%s\r\n$%u\r\n", len, key, l->value_bytes);
         buf_append(&c->out, l->value, l->value_bytes);
@@ -133,6 +137,14 @@ static const uint8_t *take(struct conn *c, const uint8_t *p, const uint8_t *end)
 
     if (eol == NULL)
         return NULL;
+    if (c->selecting) {
+        if (*p != '+') {
+            fprintf(stderr, "bench-load: SELECT failed: %.*s\n", (int)(eol - p), (const char *)p);
+            exit(1);
+        }
+        c->selecting = false;
+        return eol + 1;
+    }
     if (op == NULL)
         return (const uint8_t *)-1;
     len = (size_t)(eol - p) - 1 < sizeof line - 1 ? (size_t)(eol - p) - 1 : sizeof line - 1;
@@ -194,7 +206,12 @@ static bool receive(struct conn *c)
 
 static bool opened(struct conn *c)
 {
-    (void)c;
+    char number[16];
+    int len = snprintf(number, sizeof number, "%u", c->load->database);
+
+    c->selecting = c->load->database != 0;
+    if (c->selecting)
+        buf_printf(&c->out, "*2\r\n$6\r\nSELECT\r\n$%d\r\n%s\r\n", len, number);
     return true;
 }
 

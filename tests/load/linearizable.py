@@ -1,0 +1,246 @@
+"""scripts/bench linearizable: database 1 beside etcd and Redis. docs/performance.md describes the method."""
+import concurrent.futures
+import contextlib
+import os
+import random
+import signal
+import statistics
+import time
+from argparse import Namespace
+from collections.abc import Iterator
+from typing import Any
+
+from lib import Error, Redis
+from systems import Clockwise, Etcd, RedisServer, System, can_speak_etcd, wait_for
+
+Report = list[dict[str, Any]]
+
+MIB = 1 << 20
+AOF_ALWAYS = ("--appendonly", "yes", "--appendfsync", "always")
+SETTLE_S = 2
+FAILOVERS = 5
+FAULT_AT_S = 0.5
+LOAD_AFTER_FAULT_S = 0.5  # requests that are in flight then are still awaited
+PAUSE_LIMITS_MS = {"killed": (300, 50), "frozen": (700, 250)}  # floor and aim
+ETCD_ATTEMPT_MS = 100
+UNUSED_LIMIT_MIB = 16
+MANY_KEYS = 5_000_000
+MANY_KEYS_ALLOWANCE_MIB = 200
+NOT_PAGE_CACHE = ("Pss_Anon:", "Pss_Shmem:")
+
+
+class Database1(Clockwise):
+    """Nodes of one worker, whose clients select database 1."""
+
+    def __init__(self, nodes: int) -> None:
+        super().__init__("clockwise", nodes, 1)
+        self.flags += ["--database", 1]
+
+    def connect(self, i: int) -> Redis:
+        return Redis(int(self.targets[i].split(":")[1]))
+
+    def status(self, i: int) -> dict[str, str]:
+        """What node i reports about its replica of database 1, after a write through that node."""
+        with contextlib.suppress(OSError, Error), self.connect(i) as node:
+            node("SELECT", 1)
+            node("SET", "ready", 1)
+            for value in node.info("groups").values():
+                if value.startswith("db=1,"):
+                    return dict(field.split("=") for field in value.split(","))
+        return {}
+
+    def settled_leader(self) -> int | None:
+        """The leader's index, if all nodes serve and all of them vote."""
+        states = [self.status(i) for i in range(self.nodes)]
+        if all(state.get("voters") == str(self.nodes) and state["lag"] == "0" for state in states):
+            return next((i for i, state in enumerate(states) if state["role"] == "leader"), None)
+        return None
+
+    def processes(self, i: int) -> list[int]:
+        return sorted(self.pids([i + 1]), reverse=True)  # the supervisor last, so that no worker exits in order
+
+    def restart(self, i: int) -> None:
+        self.script("kill", i + 1)
+        self.script("start", i + 1)
+
+
+class LinearEtcd(Etcd):
+    def __init__(self) -> None:
+        super().__init__("etcd")
+        self.flags.append("--linearizable")
+
+    def settled_leader(self) -> int | None:
+        pid = self.leader()
+        return next((i for i, child in enumerate(self.children) if child.pid == pid), None)
+
+    def processes(self, i: int) -> list[int]:
+        return [self.children[i].pid]
+
+    def restart(self, i: int) -> None:
+        self.children[i].wait()
+        self.spawn(*self.children[i].args)
+        self.children[i] = self.children.pop()
+
+
+def await_leader(system: Database1 | LinearEtcd) -> int:
+    """A leader that has stayed for a while: leadership may move when a member returns."""
+    seen = []
+
+    def stays() -> bool:
+        seen.append(system.settled_leader())
+        return seen[-1] is not None and seen[-5:] == seen[-1:] * 5
+    wait_for(f"a settled leader of {system.name}", stays)
+    return seen[-1]
+
+
+@contextlib.contextmanager
+def running(system: Any) -> Iterator[Any]:
+    try:
+        if isinstance(system, Database1):
+            await_leader(system)
+        yield system
+    finally:
+        system.stop()
+
+
+def show(report: Report, row: str, value: float, unit: str, floor: float, aim: float | None, detail: str,
+         errors: int = 0) -> None:
+    """A ratio must reach its floor. Any other figure must stay within it. A failed request misses the floor."""
+    def meets(limit: float | None) -> bool:
+        return errors == 0 and limit is not None and (value >= limit if unit == "x" else value <= limit)
+
+    verdict = "meets aim" if meets(aim) else "meets floor" if meets(floor) else "MISSES FLOOR"
+    print(f"{row:42} {value:8.2f} {unit:3}  floor {floor:<4g} aim {aim or '-':<4} {verdict:12}  {detail}", flush=True)
+    report.append({"case": "linearizable", "row": row, "value": value, "unit": unit, "floor": floor, "aim": aim,
+                   "errors": errors, "verdict": verdict, "detail": detail})
+
+
+def compare(args: Namespace, report: Report, row: str, limits: tuple[float, float], ours: System, theirs: System,
+            test: str, *flags: object) -> None:
+    results: dict[System, list[dict[str, int]]] = {ours: [], theirs: []}
+    for _ in range(args.rounds):
+        for system in random.sample([ours, theirs], 2):
+            result = system.load(args, "--seconds", args.seconds, "--set", 100 if test == "set" else 0, *flags)
+            results[system].append(result[test])
+    ratio = statistics.median(a["ops"] / max(b["ops"], 1) for a, b in zip(results[ours], results[theirs]))
+    errors = sum(result["failed"] + result["missing"] for rounds in results.values() for result in rounds)
+    rates = [f"{system.name} {statistics.median(r['ops'] for r in rounds):,.0f}/s "
+             f"(p99 {statistics.median(r['p99_us'] for r in rounds) / 1000:.1f} ms)"
+             for system, rounds in results.items()]
+    show(report, row, ratio, "x", *limits, f"{', '.join(rates)}, {errors} errors", errors)
+
+
+def fill(args: Namespace, *systems: System) -> None:
+    for system in systems:
+        system.load(args, "--unique", "--depth", 16)
+    time.sleep(SETTLE_S)
+
+
+def against_etcd(args: Namespace, report: Report) -> None:
+    if not can_speak_etcd():
+        return
+    with running(Database1(3)) as ours, running(LinearEtcd()) as etcd:
+        fill(args, ours, etcd)
+        compare(args, report, "SET, times etcd", (3, 6), ours, etcd, "set")
+        compare(args, report, "GET, times etcd's linearizable reads", (5, 12), ours, etcd, "get")
+
+
+def incr(args: Namespace, report: Report) -> None:
+    with running(Database1(3)) as ours, \
+            running(RedisServer("redis", *AOF_ALWAYS, replicas=2, flags=["--wait", "1"])) as redis:
+        compare(args, report, "INCR x16 of one key, times Redis, WAIT 1", (0.5, 1.2), ours, redis, "set",
+                "--incr", "--keys", 1, "--depth", 16)
+
+
+def single(args: Namespace, report: Report) -> None:
+    with running(Database1(1)) as ours, running(RedisServer("redis", *AOF_ALWAYS)) as redis:
+        fill(args, ours, redis)
+        for test in ("set", "get"):
+            compare(args, report, f"one node: {test.upper()}, times Redis, AOF always", (0.6, 1.0), ours, redis, test)
+
+
+def fail_leader(args: Namespace, system: Database1 | LinearEtcd, fault: str, *flags: object) -> dict[str, Any]:
+    """Write through the other members while the leader fails. Then bring it back."""
+    leader = await_leader(system)
+    pids, targets = system.processes(leader), system.targets
+    system.targets = targets[:leader] + targets[leader + 1:]
+    strike = f"kill -{'KILL' if fault == 'killed' else 'STOP'} {' '.join(map(str, pids))}"
+    try:
+        result = system.load(args, "--seconds", FAULT_AT_S + LOAD_AFTER_FAULT_S, "--at", f"{FAULT_AT_S}:{strike}",
+                             *flags)
+    finally:
+        system.targets = targets
+        for pid in pids if fault == "frozen" else ():
+            os.kill(pid, signal.SIGCONT)
+    if fault == "killed":
+        system.restart(leader)
+    return result
+
+
+def median_ms(results: list[dict[str, Any]], field: str) -> float:
+    return statistics.median(result[field] for result in results) / 1000
+
+
+def failover(args: Namespace, report: Report) -> None:
+    beside = dict.fromkeys(PAUSE_LIMITS_MS, "")
+    if can_speak_etcd():
+        with running(LinearEtcd()) as etcd:
+            for fault in PAUSE_LIMITS_MS:
+                # etcd drops a write that it forwarded to a lost leader, so its clients must retry.
+                results = [fail_leader(args, etcd, fault, "--retry", "--timeout", ETCD_ATTEMPT_MS)
+                           for _ in range(FAILOVERS)]
+                beside[fault] = f"; etcd, with retries: no write for {median_ms(results, 'gap_us'):.0f} ms"
+    with running(Database1(3)) as ours:
+        for fault, limits in PAUSE_LIMITS_MS.items():
+            results = [fail_leader(args, ours, fault) for _ in range(FAILOVERS)]
+            errors = sum(result["set"]["failed"] for result in results)
+            each = " ".join(f"{result['lane_gap_us'] / 1000:.0f}" for result in results)
+            show(report, f"pause, leader {fault}", median_ms(results, "lane_gap_us"), "ms", *limits,
+                 f"each: {each}; {errors} errors; no write for {median_ms(results, 'gap_us'):.0f} ms{beside[fault]}",
+                 errors)
+
+
+def disk_bytes(folder: str) -> int:
+    return sum(os.lstat(os.path.join(parent, name)).st_blocks * 512
+               for parent, folders, files in os.walk(folder) for name in folders + files)
+
+
+def footprints(databases: int) -> list[tuple[int, int]]:
+    """Memory and disk of each node of an idle cluster."""
+    with running(Clockwise("clockwise", 3, 1, f"databases={databases}")) as system:
+        time.sleep(2 * SETTLE_S)
+        return [(system.memory(pids=system.pids([k])), disk_bytes(os.path.join(system.dir, str(k), "data")))
+                for k in (1, 2, 3)]
+
+
+def unused(args: Namespace, report: Report) -> None:
+    without, default = footprints(1), footprints(16)
+    for i, what in enumerate(("memory", "disk")):
+        after, before = max(((a[i] / MIB, b[i] / MIB) for a, b in zip(default, without)), key=lambda x: x[0] - x[1])
+        show(report, f"15 unused databases: {what} of a node", after - before, "MiB", UNUSED_LIMIT_MIB, None,
+             f"{after:.1f} MiB with them, {before:.1f} MiB without")
+
+
+def memory(args: Namespace, report: Report) -> None:
+    with running(Database1(3)) as ours, concurrent.futures.ThreadPoolExecutor(1) as pool:
+        with ours.connect(0) as node:
+            buffers = int(node("CONFIG", "GET", "write_buffer_total")[1]) / MIB
+        nodes = [ours.pids([k]) for k in (1, 2, 3)]
+        peak = 0
+        for flags in (("--unique",), ("--set", 0, "--requests", MANY_KEYS // 5)):
+            load = pool.submit(ours.load, args, "--keys", MANY_KEYS, "--depth", 16, *flags)
+            while concurrent.futures.wait([load], timeout=0.5).not_done:
+                peak = max(peak, *(ours.memory(NOT_PAGE_CACHE, pids) for pids in nodes))
+            errors = sum(load.result()[test][count] for test in ("set", "get") for count in ("failed", "missing"))
+            if errors:
+                break
+        show(report, f"{MANY_KEYS:,} keys: memory of a node", peak / MIB, "MiB", buffers + MANY_KEYS_ALLOWANCE_MIB,
+             None, f"peak beyond the page cache; write_buffer_total is {buffers:.0f} MiB; {errors} errors", errors)
+
+
+ROWS = {"etcd": against_etcd, "incr": incr, "single": single, "failover": failover, "unused": unused, "memory": memory}
+
+
+def linearizable(args: Namespace, report: Report) -> None:
+    for name in args.row or [name for name in ROWS if name != "memory"]:
+        ROWS[name](args, report)
