@@ -82,7 +82,7 @@ def check_histories(nodes, histories, report, k):
     for history, answer, single in zip(histories, answers, singles):
         versions = [] if isinstance(single, Error) else single[b"values"] or [None]
         if (not isinstance(answer, Error) and history.allows(answer, since, until) and
-                any(history.allows(value, since, until) for value in versions)):
+                versions and history.allows_siblings(versions, since, until)):
             right.append(history)
             continue
         shown = answer[:40] if isinstance(answer, bytes) else answer

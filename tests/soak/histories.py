@@ -121,6 +121,14 @@ class History:
         below = self.writes[self.floor:newest]
         return any(w.may_show(None, since, until) for w in top) and any(w.may_show(value, since, until) for w in below)
 
+    def allows_siblings(self, values, since, until):
+        """May CW.GET list these values? It omits an expired value, but lists the older siblings that this one hides."""
+        if any(self.allows(value, since, until) for value in values):
+            return True
+        return any(w.lives is not None and w.may_show(None, since, until) and
+                   set(map(fingerprint, values)) <= {older.value for older in self.writes[:w.number]}
+                   for w in self.writes[self.newest:] + self.doubts)
+
     def is_settled(self):
         """Is it known what any command finds now, and from now on?"""
         return self.exact and not self.doubts and self.writes[-1].lives is None

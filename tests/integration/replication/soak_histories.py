@@ -30,6 +30,14 @@ def allowed(made, *values, at=LATER):
 
 
 @case
+def an_older_sibling_is_listed_alone_only_below_a_value_that_has_expired():
+    expiring = history((b"a", None, None), (b"b", 5, None))
+    equal([expiring.allows_siblings([value], LATER, LATER) for value in (b"a", b"b", b"c")], [True, False, False])
+    equal([expiring.allows_siblings(values, 22, 22) for values in ([b"a"], [b"a", b"b"])], [False, True])
+    equal(history((b"a", None, None), (b"b", None, None)).allows_siblings([b"a"], LATER, LATER), False)
+
+
+@case
 def only_the_last_acknowledged_value_is_allowed():
     equal(allowed(history(), None, b"a"), [None])
     equal(allowed(history((b"a", None, None)), None, b"a"), [b"a"])
