@@ -3,12 +3,11 @@
 #include "workers/client/cmd.h"
 
 #include "base/err.h"
+#include "core/data/rdb_string.h"
 #include "workers/client/database.h"
 #include "workers/commands/expiry.h"
-#include "workers/commands/rdb_string.h"
 
 #include <malloc.h>
-#include <stdio.h>
 
 /* Of one key, beside its encoded object: rows, index of expiry, leaves. */
 #define ROW_BYTES 96
@@ -29,25 +28,6 @@ static bool found(struct pending *p, const struct coord_reply *answer, struct re
 
 /* --- OBJECT --- */
 
-/* As Redis would keep it: as a number, in one piece with its header, or by itself. */
-static const char *encoding_of(struct slice value)
-{
-    char text[24];
-    long long n;
-    int end = 0;
-
-    if (value.len > 0 && value.len <= 20) {
-        snprintf(text, sizeof text, "%.*s", (int)value.len, value.data);
-        if (sscanf(text, "%lld%n", &n, &end) == 1 && (size_t)end == value.len) {
-            char again[24];
-            snprintf(again, sizeof again, "%lld", n);
-            if (strcmp(text, again) == 0)
-                return "int";
-        }
-    }
-    return value.len <= 44 ? "embstr" : "raw";
-}
-
 static void answer_encoding(struct pending *p, uint32_t part, const struct coord_reply *answer,
                             struct resp_out *out)
 {
@@ -55,7 +35,7 @@ static void answer_encoding(struct pending *p, uint32_t part, const struct coord
 
     (void)part;
     if (found(p, answer, out, &winner))
-        resp_text(out, encoding_of(winner.value));
+        resp_text(out, rdb_string_encoding(winner.value.len, winner.value));
 }
 
 /* p->arg[0]: what to reply if the key is there; negative: the text of an error. */
@@ -71,12 +51,7 @@ static void answer_known(struct pending *p, uint32_t part, const struct coord_re
         resp_integer(out, p->arg[0]);
         return;
     }
-    call_fail(p, out, "%s",
-              p->arg[0] == -1
-                  ? "ERR An LFU maxmemory policy is not selected, access frequency not "
-                    "tracked. Please note that when switching between policies at runtime LRU "
-                    "and LFU data will take some time to adjust."
-                  : "ERR idle times are not tracked");
+    call_fail(p, out, "%s", p->arg[0] == -1 ? RDB_NO_FREQUENCY : RDB_NO_IDLE_TIME);
 }
 
 static enum call_result ask_key(struct call *call, uint32_t i, pending_answer_fn *answer,

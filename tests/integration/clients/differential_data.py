@@ -23,6 +23,10 @@ FUTURE_S = int(time.time()) + 2_000_000_000
 # The driver's clock stands still, so remaining times only have to agree this closely.
 TTL_SLACK_S = 3600
 KEYS = [b"a", b"b", b"c", b"n", b"", b"k\r\n\0", b"x" * 511, b"x" * 600 + b"1", b"x" * 600 + b"2"]
+# From Redis's DUMP: a plain, an integer and a compressed string. The last one has a wrong checksum.
+PAYLOADS = [bytes.fromhex(text) for text in (
+    "000268690a00af6b9fe88e311b14", "00c1d4fe0a00c6c48623febede2e", "00c30a2802616261e01a010161620a00f727ec340732c3b6",
+    "000268690a00af6b9fe88e311b01")]
 NOT_INTEGERS = ["", "x", "01", "-0", "+1", " 1", "1 ", "1.5", "-", "1e2", b"1\0", INT_MAX + 1, INT_MIN - 1]
 FLOATS = ["0.1", "-0.1", "1e3", "3.0e-5", "1e-20", "-1e-20", ".5", "5.", "0x1p4", "1e400", "inf", "-inf", "nan",
           "1e5000", "1e-5000", "1.1e4932", "-1.1e4932", "1e", "1,5", "0" * 5118 + "1", "0" * 5119 + "1"]
@@ -162,6 +166,10 @@ MAKERS = [
     lambda: expire(*pick([("EXPIRE", "EX"), ("PEXPIRE", "PX"), ("EXPIREAT", "EXAT"), ("PEXPIREAT", "PXAT")])),
     lambda: [pick(["RENAME", "RENAMENX"]), key(), key()],
     lambda: ["COPY", key(), key()] + pick([[], ["REPLACE"], ["db", 0, "replace"], ["DB", integer()], ["x"]]),
+    lambda: ["RESTORE", key(), pick([0, 0, -1, "x", 1, FUTURE_S * 1000]), pick(PAYLOADS), "ABSTTL"] + pick(
+        [[], ["REPLACE"], ["replace", "IDLETIME", integer()], ["FREQ", integer()], ["FREQ", 1, "IDLETIME", 1]]),
+    lambda: pick([["DUMP", key()], ["OBJECT", pick(["ENCODING", "REFCOUNT", "FREQ"]), key()],
+                  ["MEMORY", "USAGE", key()] + pick([[], ["SAMPLES", integer()]])]),
     lambda: pick([["KEYS", pattern()], scan(), ["DBSIZE"], ["RANDOMKEY"]]),
     lambda: ["FLUSHDB"] + pick([[], ["ASYNC"], ["sync"], ["x"]]) if rarely(0.2) else ["GET", key()],
 ]
@@ -169,14 +177,14 @@ MAKERS = [
 
 def command():
     words = pick(MAKERS)()
-    if rarely(0.04):
+    if rarely(0.04) and words[0] not in ("OBJECT", "MEMORY"):  # the client's worker checks their subcommands
         words = pick([words[:dice.randint(1, len(words))], words + [pick(["x", "", "-1"])]])
     return words
 
 
 def with_fixed_times(words):
     """A command, and those around it that hide the clocks and the timing of active expiry."""
-    if words[0] in ("DBSIZE", "RANDOMKEY"):
+    if words[0] in ("DBSIZE", "RANDOMKEY", "MEMORY"):
         return [["EXISTS"] + KEYS, words]
     if len(words) > 1 and (words[0] in ("SETEX", "PSETEX", "EXPIRE", "PEXPIRE") or
                            any(word in ("EX", "PX", "ex", "px") for word in words)):
@@ -220,6 +228,8 @@ def ask_redis(commands, protocol):
 
 
 def agree(name, ours, theirs):
+    if name in ("DUMP", "OBJECT", "MEMORY") and all(re.match(rb"[$:]\d", reply) for reply in (ours, theirs)):
+        return True  # they describe how each server stores the value
     if ours == theirs:
         return True
     if type(ours) is not type(theirs):

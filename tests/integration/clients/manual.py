@@ -8,7 +8,8 @@ import subprocess
 from lib import BUILD, ROOT, case, equal, finish
 
 # A string literal that starts with a word in capitals, where the code replies with an error.
-ERROR_CALL = re.compile(r"\b(?:call_errorf?|call_fail|resp_errorf?)\((?:[^;\"]|\"(?:\\.|[^\"\\])*\")*;")
+ERROR_CALL = re.compile(r"\b(?:(?:data_)?call_errorf?|call_fail|resp_errorf?|reject)\("
+                        r"(?:[^;\"]|\"(?:\\.|[^\"\\])*\")*;")
 PREFIX = re.compile(r'[(,?:]\s*"([A-Z]{3,}) ')
 
 
@@ -32,7 +33,8 @@ PAGES = files("*.md", "docs/**/*.md")
 
 @case
 def the_errors_page_lists_exactly_the_prefixes_in_the_code():
-    calls = [call for path in files("workers/**/*.c") for call in ERROR_CALL.findall(read(path))]
+    calls = [call for path in files("workers/**/*.c", "core/data/*.c") for call in ERROR_CALL.findall(read(path))]
+    calls += [", " + text for text in re.findall(r'return ("[A-Z]+ )', read("core/data/data_txn.c"))]
     used = {prefix for call in calls for prefix in PREFIX.findall(call)}
     table = read("docs/errors.md").split("## Prefixes")[1].split("\n## ")[0]
     equal(sorted(re.findall(r"^\| `([A-Z]+)` \|", table, re.M)), sorted(used))

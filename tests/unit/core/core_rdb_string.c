@@ -1,5 +1,5 @@
 /* Which RDB versions RESTORE accepts. */
-#include "workers/commands/rdb_string.h"
+#include "core/data/rdb_string.h"
 
 #include "base/varint.h"
 

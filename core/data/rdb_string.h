@@ -13,6 +13,16 @@
 #define RDB_VERSION_NEWEST 14
 #define RDB_VERSION_VALKEY 80
 
+/* The errors of OBJECT FREQ and OBJECT IDLETIME. */
+#define RDB_NO_FREQUENCY                                                                           \
+    "ERR An LFU maxmemory policy is not selected, access frequency not tracked. Please note that " \
+    "when switching between policies at runtime LRU and LFU data will take some time to adjust."
+#define RDB_NO_IDLE_TIME "ERR idle times are not tracked"
+
+/* What OBJECT ENCODING replies for a string of `size` bytes. `value` may be empty if the string is too long
+ * for an integer. */
+const char *rdb_string_encoding(size_t size, struct slice value);
+
 /* Append the payload of a string. -ERR_NOMEM, -ERR_LIMIT. */
 int rdb_string_write(struct buf *out, struct slice value);
 

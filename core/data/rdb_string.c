@@ -1,14 +1,25 @@
 /* Strings in the format of Redis's DUMP. Runs in workers; pure. */
-#include "workers/commands/rdb_string.h"
+#include "core/data/rdb_string.h"
 
 #include "base/err.h"
+#include "base/number.h"
 #include "core/limits.h"
-
-#include <stdio.h>
 
 #define FOOTER     10 /* version and checksum */
 #define TYPE_BYTES 1
 #define TYPE       0 /* RDB's number for strings */
+
+#define EMBEDDED_BYTES                                                                             \
+    44 /* Redis keeps a string up to this size in one allocation with its header */
+
+const char *rdb_string_encoding(size_t size, struct slice value)
+{
+    int64_t n;
+
+    if (number_parse_int64(value, &n))
+        return "int";
+    return size <= EMBEDDED_BYTES ? "embstr" : "raw";
+}
 
 /* --- checksum --- */
 
