@@ -697,6 +697,8 @@ static void prepare_growth(struct lmdb_env *e)
     mdb_filehandle_t fd;
     struct stat st;
 
+    if (used > e->map_bytes) /* a damaged meta page */
+        return;
     ahead = ahead < AHEAD_MIN ? AHEAD_MIN : ahead > AHEAD_MAX ? AHEAD_MAX : ahead;
     if (e->prepared >= used + ahead / 2 || mdb_env_get_fd(e->env, &fd) != 0 || fstat(fd, &st) != 0)
         return;

@@ -225,6 +225,29 @@ static void a_page_that_claims_to_hold_only_keys_fails_the_write(void **state)
     kit_remove(dir);
 }
 
+static void a_damaged_page_count_does_not_grow_the_file(void **state)
+{
+    enum { LAST_PAGE_AT = 136 };
+    size_t page = (size_t)sysconf(_SC_PAGESIZE);
+    char path[FILE_PATH];
+    struct lmdb_env *env;
+
+    (void)state;
+    kit_dir(dir, sizeof dir);
+    assert_int_equal(lmdb_env_create(&env, dir), 0);
+    file_path(path, "%s/data.mdb", dir);
+    uint64_t size = file_size(path), pages = 2 * lmdb_env_room(env) / page;
+    int fd = open(path, O_RDWR);
+    for (size_t meta = 0; meta < 2; meta++)
+        assert_int_equal(file_write_at(fd, &pages, sizeof pages, meta * page + LAST_PAGE_AT), 0);
+    close(fd);
+
+    assert_int_not_equal(lmdb_write_begin(env), 0);
+    assert_int_equal(file_size(path), size);
+    lmdb_env_close(env);
+    kit_remove(dir);
+}
+
 static void rounds(bool running)
 {
     const char *text = getenv("ROUNDS");
@@ -253,6 +276,7 @@ int main(void)
         cmocka_unit_test(a_file_damaged_while_nobody_had_it_open_harms_no_other),
         cmocka_unit_test(a_file_damaged_while_in_use_harms_no_other),
         cmocka_unit_test(a_page_that_claims_to_hold_only_keys_fails_the_write),
+        cmocka_unit_test(a_damaged_page_count_does_not_grow_the_file),
     };
 
     return cmocka_run_group_tests(tests, NULL, NULL);
