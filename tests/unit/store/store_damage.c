@@ -29,6 +29,13 @@ const char *__asan_default_suppressions(void)
     return "interceptor_via_lib:liblmdb.so\n";
 }
 
+/* LMDB passes such sizes to malloc() too, which must then fail as it does without the sanitizer. */
+const char *__asan_default_options(void);
+const char *__asan_default_options(void)
+{
+    return "allocator_may_return_null=1";
+}
+
 static void data_path(char *out)
 {
     file_path(out, "%s/vnodes/%d/data.mdb", dir, P);
