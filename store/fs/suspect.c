@@ -162,6 +162,13 @@ static int take_note(const char *data_dir, uint32_t note, uint64_t *count)
     char path[FILE_PATH];
     uint32_t partition = note & ~UNSURE;
 
+    if (partition >= SUSPECT_GROUP) {
+        file_path(path, "%s/groups/%" PRIu32 "/suspect", data_dir, partition - SUSPECT_GROUP);
+        int fd = open(path, O_WRONLY | O_CREAT | O_CLOEXEC, 0600);
+
+        if (fd >= 0)
+            close(fd);
+    }
     if (partition > UINT16_MAX)
         return 0;
     file_path(path, "%s/vnodes/%" PRIu32, data_dir, partition);

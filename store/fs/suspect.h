@@ -16,6 +16,10 @@
 
 #define SUSPECT_NONE UINT32_MAX
 
+/* SUSPECT_GROUP + g stands for the rows of group g (store/group/). Such a note becomes the empty file
+ * DATA_DIR/groups/<g>/suspect, and the rows are verified before they are used again. */
+#define SUSPECT_GROUP (1u << 20)
+
 /* Move the vnodes noted in this journal folder to quarantine, adding their number to *count, forget the
  * notes, and take notes there from now on (the process must have called check_install_handlers()).
  * Before any vnode is opened. Blocks. -ERR_IO, -ERR_DISKFULL. */

@@ -17,13 +17,13 @@ struct group_store_conf {
     const char *runtime_dir; /* records failed syncs (store/journal/journal_guard.h); may be NULL */
     uint64_t memory_bytes;   /* for the memory tables and log caches of all its replicas */
 
-    /* 0 or NULL selects the default. Other values let a test reach the bounds. */
+    /* 0 selects the default. Other values let a test reach the bounds. */
     uint32_t flush_age_ms;   /* rows that were applied this long ago are flushed */
     uint64_t segment_bytes;  /* the size to which log segments grow */
     uint64_t keep_log_bytes; /* the most flushed log that is kept for a follower that lags */
     uint64_t snapshot_rate;  /* bytes per second, for all snapshots that it sends */
     uint64_t scrub_rate;     /* bytes per second */
-    const char *boot_id;     /* of the running kernel */
+    uint32_t scrub_pause_ms; /* between two passes over a replica's rows */
 };
 
 /* The arguments are copied. It touches no file and starts no thread. -ERR_NOMEM, -ERR_NOFILES. */
@@ -58,6 +58,7 @@ struct group_store_event {
     const struct group_disk *disk; /* if status is 0; valid until group_store_close_replica() */
 };
 
+/* Like a callback of each disk, this ends the validity of the slices that the disks have returned. */
 bool group_store_next(struct group_store *s, struct group_store_event *out);
 
 struct group_store_stats {
@@ -98,6 +99,9 @@ int group_store_found(const char *data_dir, uint64_t founding,
 /* May any replica on this node hold a key? Workers may have them open. The answer is true from before
  * the first key is acknowledged until shortly after the last one is deleted, and if it is unknown. */
 bool group_store_has_keys(const char *data_dir);
+
+/* The founding id of a replica that may hold keys. -ERR_NOTFOUND if there is none. */
+int group_store_founding(const char *data_dir, uint64_t *founding);
 
 /* Make every replica take a new voter id when it is next opened. It is on disk after 0. */
 int group_store_renew_voters(const char *data_dir);

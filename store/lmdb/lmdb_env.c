@@ -151,11 +151,17 @@ static struct slice slice_of_val(const MDB_val *v)
     return slice_of(v->mv_data, v->mv_size);
 }
 
-/* The folder of an environment is named by its partition, with ".new" behind it while it is made. */
+/* The folder of an environment is named by its partition, with ".new" behind it while it is made. The rows of
+ * a group are in <group>/rows-<id>. */
 static uint32_t partition_of(const char *path)
 {
     const char *name = strrchr(path, '/');
 
+    if (name != NULL && strncmp(name, "/rows-", 6) == 0) {
+        const char *group = memrchr(path, '/', (size_t)(name - path));
+
+        return SUSPECT_GROUP + (uint32_t)strtoul(group == NULL ? path : group + 1, NULL, 10);
+    }
     return name == NULL ? SUSPECT_NONE : (uint32_t)strtoul(name + 1, NULL, 10);
 }
 
@@ -658,6 +664,12 @@ int lmdb_reader_step(struct lmdb_env *e, enum lmdb_db db, struct slice *key, str
     return side_fetch(e, &e->reader, db, MDB_NEXT, (struct slice){0}, key, value);
 }
 
+int lmdb_reader_back(struct lmdb_env *e, enum lmdb_db db, struct slice *key, struct slice *value)
+{
+    ASSERT(e->reading);
+    return side_fetch(e, &e->reader, db, MDB_PREV, (struct slice){0}, key, value);
+}
+
 uint64_t lmdb_reader_count(struct lmdb_env *e, enum lmdb_db db)
 {
     MDB_stat stat_;
@@ -805,6 +817,12 @@ int lmdb_write_step(struct lmdb_env *e, enum lmdb_db db, struct slice *key, stru
 {
     ASSERT(e->writer.txn != NULL);
     return side_fetch(e, &e->writer, db, MDB_NEXT, (struct slice){0}, key, value);
+}
+
+int lmdb_write_back(struct lmdb_env *e, enum lmdb_db db, struct slice *key, struct slice *value)
+{
+    ASSERT(e->writer.txn != NULL);
+    return side_fetch(e, &e->writer, db, MDB_PREV, (struct slice){0}, key, value);
 }
 
 int lmdb_write_reserve(struct lmdb_env *e, enum lmdb_db db, struct slice key, size_t len,

@@ -98,6 +98,8 @@ int lmdb_reader_seek(struct lmdb_env *e, enum lmdb_db db, struct slice from, str
                      struct slice *value);
 /* The row after the one that seek or step found. */
 int lmdb_reader_step(struct lmdb_env *e, enum lmdb_db db, struct slice *key, struct slice *value);
+/* The row before it. After -ERR_NOTFOUND, seek again. */
+int lmdb_reader_back(struct lmdb_env *e, enum lmdb_db db, struct slice *key, struct slice *value);
 uint64_t lmdb_reader_count(struct lmdb_env *e, enum lmdb_db db);
 /* Is the file sound between the rows of the snapshot (lmdb_tree.h)? -ERR_CORRUPT: it must not be written to;
  * -ERR_AGAIN: somebody is writing. Reads all pages but those of large values. */
@@ -115,6 +117,7 @@ int lmdb_write_find(struct lmdb_env *e, enum lmdb_db db, struct slice key, struc
 int lmdb_write_seek(struct lmdb_env *e, enum lmdb_db db, struct slice from, struct slice *key,
                     struct slice *value);
 int lmdb_write_step(struct lmdb_env *e, enum lmdb_db db, struct slice *key, struct slice *value);
+int lmdb_write_back(struct lmdb_env *e, enum lmdb_db db, struct slice *key, struct slice *value);
 int lmdb_write_put(struct lmdb_env *e, enum lmdb_db db, struct slice key, struct slice value);
 /* As put, and leaves the bytes to the caller, who must fill *room before the next call. */
 int lmdb_write_reserve(struct lmdb_env *e, enum lmdb_db db, struct slice key, size_t len,

@@ -1,0 +1,68 @@
+/* The directory of a replica, DATA_DIR/groups/<group>/: locking, creating and removing it, and its
+ * control file. All functions block.
+ *
+ *   control          checksum(8) "CWGROUP\n" version(8) founding(8) inode(8) birth_ns(8)
+ *                    segment(8) offset(8) has_keys(8); little-endian, rewritten in place
+ *   <number>.log     segments of the log (disk_record.h)
+ *   spare-<slot>     segments that wait for use
+ *   rows-<id>/       the rows (disk_tree.h)
+ *   renew, failed    empty; either gives the replica a new voter id
+ *   suspect          empty; the process crashed while it used the rows (store/fs/suspect.h) */
+#ifndef CLOCKWISE_STORE_GROUP_DISK_DIR_H
+#define CLOCKWISE_STORE_GROUP_DISK_DIR_H
+
+#include "store/fs/file.h"
+#include "store/group/disk_record.h"
+
+/* The size of a new replica's only segment. */
+#define DISK_FIRST_SEGMENT (64u << 10)
+
+struct disk_control {
+    uint64_t founding;
+    uint64_t inode, birth_ns; /* of the control file; a copy has others */
+    uint64_t segment, offset; /* the log was synced at least up to here */
+    bool has_keys;            /* see group_store_has_keys() */
+};
+
+void disk_dir_path(char *out, const char *data_dir, uint32_t group);
+void disk_dir_segment_path(char *out, const char *dir, uint64_t number);
+void disk_dir_spare_path(char *out, const char *dir, uint32_t slot);
+
+/* Lock the directory until *fd is closed. -ERR_NOTFOUND; -ERR_BUSY if it is locked. */
+int disk_dir_lock(const char *dir, int *fd);
+
+/* -ERR_CORRUPT if the control file is missing or damaged; -ERR_VERSION. */
+int disk_dir_read_control(const char *dir, struct disk_control *out);
+
+/* Does not sync. */
+int disk_dir_write_control(int fd, const struct disk_control *control);
+
+/* Write zeros from this offset to `end`. They reach the disk in small steps, so that a sync of a log never
+ * queues behind many. */
+int disk_dir_fill(int fd, uint64_t offset, uint64_t end);
+
+/* Create replicas that do not exist, as group_store_found() describes. */
+struct group_store_founder;
+int disk_dir_create(const char *data_dir, uint64_t founding,
+                    const struct group_store_founder *founders, uint32_t count);
+
+/* The caller holds the lock for the remaining functions. */
+
+int disk_dir_remove(const char *data_dir, uint32_t group);
+
+/* Delete what a crash has left of a removed replica. This needs no lock. */
+void disk_dir_remove_leftovers(const char *data_dir, uint32_t group);
+
+/* Move the replica to DATA_DIR/quarantine/, and log why. */
+int disk_dir_set_aside(const char *data_dir, uint32_t group, const char *why);
+
+/* Get rid of a replica that has another founding id: set it aside, or remove it if it has no keys. */
+int disk_dir_displace(const char *data_dir, uint32_t group, const struct disk_control *control);
+
+/* Copy the segments to DATA_DIR/quarantine/ if there is room. */
+void disk_dir_copy_log(const char *data_dir, uint32_t group);
+
+/* Delete the directories of all rows but these. */
+void disk_dir_remove_other_rows(const char *dir, uint64_t id);
+
+#endif

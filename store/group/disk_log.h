@@ -1,0 +1,217 @@
+/* The log of a replica: a chain of records (disk_record.h) in segment files.
+ *
+ * The event loop lays records out in blocks, exactly as they will be on disk. A sync job writes and
+ * syncs them. The blocks are also the cache of recent entries, and their descriptors are the index: an
+ * evicted block keeps its descriptor, and a load job reads it back.
+ *
+ * A position counts the bytes of all records since the log was opened, including those found then. */
+#ifndef CLOCKWISE_STORE_GROUP_DISK_LOG_H
+#define CLOCKWISE_STORE_GROUP_DISK_LOG_H
+
+#include "base/buf.h"
+#include "base/rand.h"
+#include "store/group/disk_dir.h"
+#include "store/group/disk_jobs.h"
+#include "store/group/group_store.h"
+#include "store/journal/journal_guard.h"
+
+#include <sys/queue.h>
+
+enum {
+    DISK_BLOCK_BYTES = 256 << 10, /* unless one record is longer */
+    DISK_SPARES = 4,
+    DISK_SYNC_PARTS = 64,
+    DISK_NO_SLOT = -1
+};
+
+struct disk_block {
+    uint64_t first; /* the index of its first entry */
+    uint32_t count; /* of its entries that have not been truncated */
+    uint32_t bytes;
+    uint64_t position, segment, offset;
+    uint64_t seed; /* of its first record */
+
+    /* The records, or NULL. The offsets of the entries are at the end, the first entry's last. */
+    uint8_t *data;
+    uint32_t capacity;
+    bool sealed; /* it takes no more records */
+    bool unread; /* it was loaded, and has not been used yet */
+    TAILQ_ENTRY(disk_block) cached;
+};
+
+struct disk_segment {
+    uint64_t number, position;
+    uint64_t used, capacity; /* records may grow the file beyond its capacity */
+    struct raft_point first; /* its first entry that has not been truncated, or all zero */
+    int slot;                /* the spare that it is made from, until its first sync */
+};
+
+struct disk_term {
+    uint64_t first, term;
+};
+
+/* A configuration entry that was found on disk. */
+struct disk_config {
+    uint64_t index;
+    size_t len;
+    uint8_t bytes[RAFT_CONFIG_BYTES];
+};
+
+struct disk_log {
+    struct disk_jobs *jobs;
+    struct group_store_stats *stats;
+    const char *dir;
+    uint64_t segment_bytes;
+    struct journal_guard guard;
+    struct rand salts;
+
+    struct disk_state state; /* after all writes so far */
+    uint64_t last_time_ms;   /* of the last entry, or later */
+    uint64_t founding, chain;
+    bool has_keys;
+
+    /* Arrays, oldest first. */
+    struct buf blocks;   /* of struct disk_block * */
+    struct buf segments; /* of struct disk_segment */
+    struct buf terms;    /* of struct disk_term */
+    struct buf configs;  /* of struct disk_config; freed after the start */
+
+    TAILQ_HEAD(disk_cache, disk_block) cache; /* least recently used first */
+    size_t cached_bytes;
+
+    uint64_t end, synced; /* positions */
+    uint64_t state_end;   /* the position after the last state record */
+    uint64_t sync_wanted;
+    int error;          /* the log cannot be used any more */
+    bool no_room;       /* the last write found the disk full */
+    uint64_t retry_us;  /* of that write */
+    uint64_t upkeep_us; /* no upkeep job starts before this, after an error */
+
+    struct disk_spare {
+        uint64_t bytes; /* 0: there is no file, or a job is making it */
+        bool taken;
+    } spares[DISK_SPARES];
+
+    /* The jobs, each with its input and output. */
+    struct {
+        struct disk_job job;
+        int fd, control_fd;
+        struct disk_control control; /* as last written */
+        uint64_t segment, offset, end;
+        int slot;
+        bool has_keys;
+        struct slice parts[DISK_SYNC_PARTS];
+        uint32_t part_count;
+        uint64_t started_us, took_us;
+        int status;
+        bool failed; /* the state of the file is unknown */
+    } sync;
+    bool synced_has_keys;
+    struct {
+        struct disk_job job;
+        struct disk_block *block;
+        struct disk_block copy;
+        int status;
+    } load;
+    struct {
+        struct disk_job job;
+        uint64_t segment; /* to recycle or delete; 0: make a new spare */
+        uint64_t bytes;
+        int slot;
+        int status;
+    } upkeep;
+};
+
+#define DISK_ARRAY(b, type)       ((type *)(void *)buf_head(b))
+#define DISK_ARRAY_COUNT(b, type) (buf_len(b) / sizeof(type))
+
+static inline size_t disk_log_block_count(const struct disk_log *l)
+{
+    return DISK_ARRAY_COUNT(&l->blocks, void *);
+}
+
+static inline struct disk_block *disk_log_block(const struct disk_log *l, size_t i)
+{
+    return DISK_ARRAY(&l->blocks, struct disk_block *)[i];
+}
+
+static inline size_t disk_log_segment_count(const struct disk_log *l)
+{
+    return DISK_ARRAY_COUNT(&l->segments, struct disk_segment);
+}
+
+static inline struct disk_segment *disk_log_segment(const struct disk_log *l, size_t i)
+{
+    return &DISK_ARRAY(&l->segments, struct disk_segment)[i];
+}
+
+static inline struct disk_segment *disk_log_tail(const struct disk_log *l)
+{
+    return disk_log_segment(l, disk_log_segment_count(l) - 1);
+}
+
+/* In memory (disk_log.c). */
+
+void disk_log_init(struct disk_log *l, struct disk_jobs *jobs, struct group_store_stats *stats,
+                   const char *dir, uint32_t group, uint64_t segment_bytes);
+void disk_log_free(struct disk_log *l);
+
+/* 0, or -ERR_NOMEM with the log unchanged. It allocates nothing after disk_log_reserve() for its size. */
+int disk_log_append(struct disk_log *l, const struct raft_entry *entry);
+int disk_log_reserve(struct disk_log *l, size_t data_bytes);
+
+/* Without memory it sets l->error. */
+void disk_log_save(struct disk_log *l, const struct disk_state *state);
+
+/* The callbacks of these names in raft_host.h and group_disk.h. */
+uint64_t disk_log_term_at(const struct disk_log *l, uint64_t index);
+int disk_log_entry_at(struct disk_log *l, uint64_t index, struct raft_entry *out);
+void disk_log_describe(const struct disk_log *l, uint64_t index, struct raft_entry *out);
+
+/* Evict the synced blocks that end at or before entry `unneeded`, and others beyond `limit` bytes. */
+void disk_log_evict(struct disk_log *l, uint64_t unneeded, size_t limit);
+
+/* Forget the blocks before the base. Their segments can then go. */
+void disk_log_prune(struct disk_log *l);
+
+/* For replay: index a record at the end of the log without keeping its bytes. One of `entry` and
+ * `state` is NULL. A state with `restart` set drops all entries before it. 0 or -ERR_NOMEM. */
+int disk_log_index(struct disk_log *l, const struct raft_entry *entry,
+                   const struct disk_state *state, bool restart, size_t len, uint64_t seed);
+
+/* On disk (disk_log_files.c). */
+
+/* Start a sync of all writes so far, or let it follow the one in flight. */
+void disk_log_sync(struct disk_log *l);
+
+/* Start the jobs that are due. Returns when to call it again. */
+uint64_t disk_log_advance(struct disk_log *l, uint64_t now_us, uint64_t free_bytes);
+
+void disk_log_load(struct disk_log *l, struct disk_block *block);
+
+/* Write and sync all records, and then the control file. It blocks, and no job may be busy. */
+int disk_log_sync_now(struct disk_log *l);
+
+bool disk_log_busy(const struct disk_log *l);
+
+/* The bytes that can be written without taking more space from the file system. */
+uint64_t disk_log_room(const struct disk_log *l, size_t *largest_record);
+uint64_t disk_log_file_bytes(const struct disk_log *l);
+
+/* At the start (disk_log_replay.c). These block. */
+
+struct disk_replay {
+    uint64_t missing;    /* entries up to this index could not be read */
+    uint64_t newest;     /* the number of the newest segment file, readable or not */
+    struct buf unusable; /* uint64_t numbers of the segments whose first record is unreadable */
+};
+
+/* Read all segments. -ERR_CORRUPT: none is readable. -ERR_VERSION, and errors of the system. The caller
+ * frees out->unusable in any case. */
+int disk_log_replay(struct disk_log *l, struct disk_replay *out);
+
+/* Open the last segment for writing. Records that `control` does not show as synced are written again,
+ * because a failed sync may have left them in the page cache only. */
+int disk_log_resume(struct disk_log *l, const struct disk_control *control);
+
+#endif

@@ -1,0 +1,434 @@
+/* The background jobs of the log: syncing, loading a block, and preparing and deleting segments. */
+#include "store/group/disk_log.h"
+
+#include "base/check.h"
+#include "base/clock.h"
+#include "base/err.h"
+#include "base/log.h"
+#include "base/varint.h"
+
+#include <errno.h>
+#include <fcntl.h>
+#include <inttypes.h>
+#include <stdio.h>
+#include <stdlib.h>
+#include <unistd.h>
+
+enum {
+    GROWTH = 8,     /* from one segment to the next */
+    FREE_SHARE = 8, /* a new segment takes at most this fraction of the free space */
+    RETRY_US = 250000
+};
+
+bool disk_log_busy(const struct disk_log *l)
+{
+    return l->sync.job.busy || l->load.job.busy || l->upkeep.job.busy;
+}
+
+/* Syncing. One job writes to one segment, so a segment is on disk before the next one exists. */
+
+static bool sync_needed(const struct disk_log *l)
+{
+    return l->synced < l->sync_wanted || l->has_keys != l->synced_has_keys;
+}
+
+static void prepare_sync(struct disk_log *l)
+{
+    size_t i = disk_log_block_count(l) - 1, s = disk_log_segment_count(l) - 1;
+
+    while (disk_log_segment(l, s)->position > l->synced)
+        s--;
+    while (i > 0 && disk_log_block(l, i)->position > l->synced)
+        i--;
+    const struct disk_segment *segment = disk_log_segment(l, s);
+
+    l->sync.segment = segment->number;
+    l->sync.slot = segment->slot;
+    l->sync.offset = l->synced - segment->position;
+    l->sync.has_keys = l->has_keys;
+    l->sync.end = l->synced;
+    l->sync.part_count = 0;
+    for (; i < disk_log_block_count(l) && l->sync.part_count < DISK_SYNC_PARTS; i++) {
+        const struct disk_block *b = disk_log_block(l, i);
+        size_t done = l->sync.end - b->position;
+
+        if (b->segment > segment->number)
+            break;
+        if (done == b->bytes)
+            continue;
+        l->sync.parts[l->sync.part_count++] = slice_of(b->data + done, b->bytes - done);
+        l->sync.end = b->position + b->bytes;
+    }
+    l->sync.started_us = clock_mono_us();
+}
+
+/* A failed sync is never tried again: the kernel may have dropped the pages. */
+static int must_succeed(struct disk_log *l, int err)
+{
+    l->sync.failed |= err != 0;
+    return err;
+}
+
+static int write_parts(struct disk_log *l, int fd, uint64_t *offset)
+{
+    for (uint32_t i = 0; i < l->sync.part_count; i++) {
+        int err = file_write_at(fd, l->sync.parts[i].data, l->sync.parts[i].len, *offset);
+
+        if (err != 0)
+            return err == -ERR_DISKFULL ? err : must_succeed(l, err);
+        *offset += l->sync.parts[i].len;
+    }
+    return l->sync.part_count == 0 ? 0 : must_succeed(l, file_sync(fd));
+}
+
+/* A segment gets its name after its first sync, so a named segment always has a first record. */
+static int write_new_segment(struct disk_log *l, uint64_t *offset)
+{
+    char spare[FILE_PATH], path[FILE_PATH];
+
+    disk_dir_spare_path(spare, l->dir, (uint32_t)l->sync.slot);
+    disk_dir_segment_path(path, l->dir, l->sync.segment);
+    /* Closing first guarantees a free descriptor. */
+    if (l->sync.fd >= 0)
+        close(l->sync.fd);
+    l->sync.fd = open(spare, O_WRONLY | O_CREAT | O_CLOEXEC, 0600);
+    int err = l->sync.fd < 0 ? err_from_errno(errno) : write_parts(l, l->sync.fd, offset);
+
+    if (err == 0 && rename(spare, path) != 0)
+        err = err_from_errno(errno);
+    if (err != 0)
+        return err;
+    err = file_sync_dir(l->dir);
+    /* Opening the replica again syncs the directory. */
+    return err_is_shortage(err) ? -ERR_IO : must_succeed(l, err);
+}
+
+static int write_and_sync(struct disk_log *l)
+{
+    struct disk_control *control = &l->sync.control;
+    uint64_t offset = l->sync.offset;
+    int err = 0;
+
+    if (l->sync.has_keys && !control->has_keys) {
+        control->has_keys = true;
+        err = disk_dir_write_control(l->sync.control_fd, control);
+        if (err == 0)
+            err = file_sync(l->sync.control_fd);
+        control->has_keys = err == 0;
+    }
+    if (err == 0)
+        err = l->sync.slot == DISK_NO_SLOT ? write_parts(l, l->sync.fd, &offset)
+                                           : write_new_segment(l, &offset);
+    if (err != 0)
+        return err;
+    control->segment = l->sync.segment;
+    control->offset = offset;
+    control->has_keys = l->sync.has_keys;
+    /* The position is a lower bound, so it needs no sync, and a failure loses nothing. */
+    disk_dir_write_control(l->sync.control_fd, control);
+    return 0;
+}
+
+static void run_sync(struct disk_job *job)
+{
+    struct disk_log *l = DISK_OWNER(job, struct disk_log, sync.job);
+    uint64_t started_us = clock_mono_us();
+
+    l->sync.status = write_and_sync(l);
+    l->sync.took_us = clock_mono_us() - started_us;
+    if (l->sync.failed)
+        journal_guard_trip(&l->guard);
+}
+
+static void finish_sync(struct disk_log *l)
+{
+    int err = l->sync.status;
+
+    if (l->sync.failed || (err != 0 && !err_is_shortage(err))) {
+        log_error("database %" PRIu32 ": cannot write the log in %s: %s", l->sync.job.group, l->dir,
+                  err_text(err));
+        l->error = err;
+        return;
+    }
+    if (err != 0 && !l->no_room)
+        log_warn("database %" PRIu32 ": cannot write the log in %s: %s; trying again",
+                 l->sync.job.group, l->dir, err_text(err));
+    l->no_room = err != 0;
+    if (err != 0) {
+        l->retry_us = clock_mono_us() + RETRY_US;
+        return;
+    }
+    l->synced = l->sync.end;
+    l->synced_has_keys = l->sync.has_keys;
+    if (l->sync.slot == DISK_NO_SLOT)
+        return;
+    l->spares[l->sync.slot] = (struct disk_spare){0};
+    for (size_t i = 0; i < disk_log_segment_count(l); i++)
+        if (disk_log_segment(l, i)->number == l->sync.segment)
+            disk_log_segment(l, i)->slot = DISK_NO_SLOT;
+}
+
+static void end_sync(struct disk_job *job)
+{
+    struct disk_log *l = DISK_OWNER(job, struct disk_log, sync.job);
+    uint64_t before = l->synced;
+
+    finish_sync(l);
+    l->stats->syncs++;
+    l->stats->written_bytes += l->synced - before;
+    l->stats->last_sync_us = l->sync.took_us;
+    if (l->sync.took_us > l->stats->max_sync_us)
+        l->stats->max_sync_us = l->sync.took_us;
+}
+
+static void start_sync(struct disk_log *l)
+{
+    if (l->sync.job.busy || l->error != 0 || !sync_needed(l))
+        return;
+    prepare_sync(l);
+    l->sync.job.run = run_sync;
+    l->sync.job.done = end_sync;
+    disk_jobs_start(l->jobs, DISK_LANE_SYNC, &l->sync.job);
+}
+
+void disk_log_sync(struct disk_log *l)
+{
+    l->sync_wanted = l->end;
+    if (!l->no_room)
+        start_sync(l);
+}
+
+int disk_log_sync_now(struct disk_log *l)
+{
+    ASSERT(!disk_log_busy(l));
+    l->sync_wanted = l->end;
+    while (l->error == 0 && sync_needed(l)) {
+        prepare_sync(l);
+        run_sync(&l->sync.job);
+        finish_sync(l);
+        if (l->sync.status != 0)
+            return l->sync.status;
+    }
+    return l->error != 0 ? l->error : file_sync(l->sync.control_fd);
+}
+
+/* Loading. */
+
+static int read_block(const struct disk_log *l, struct disk_block *b)
+{
+    char path[FILE_PATH];
+    size_t got = 0;
+
+    disk_dir_segment_path(path, l->dir, b->segment);
+    int fd = open(path, O_RDONLY | O_CLOEXEC);
+
+    if (fd < 0)
+        return err_from_errno(errno);
+    int err = file_read_at(fd, b->data, b->bytes, b->offset, &got);
+
+    close(fd);
+    uint64_t chain = b->seed;
+    uint32_t count = 0;
+
+    for (size_t at = 0; err == 0 && count < b->count; at += disk_record_length(b->data + at)) {
+        struct raft_entry entry;
+
+        if (!disk_record_verify(slice_of(b->data + at, got - at), &chain))
+            return -ERR_CORRUPT;
+        if (!disk_record_decode_entry(b->data + at, &entry))
+            continue;
+        if (entry.index != b->first + count)
+            return -ERR_CORRUPT;
+        count++;
+        store_le32(b->data + b->capacity - count * sizeof(uint32_t), (uint32_t)at);
+    }
+    return err;
+}
+
+static void run_load(struct disk_job *job)
+{
+    struct disk_log *l = DISK_OWNER(job, struct disk_log, load.job);
+    struct disk_block *b = &l->load.copy;
+
+    b->capacity = b->bytes + b->count * (uint32_t)sizeof(uint32_t);
+    b->data = malloc(b->capacity);
+    l->load.status = b->data == NULL ? -ERR_NOMEM : read_block(l, b);
+    /* The loop asks again as soon as the job has ended. */
+    if (err_is_shortage(l->load.status))
+        usleep(RETRY_US);
+}
+
+static void end_load(struct disk_job *job)
+{
+    struct disk_log *l = DISK_OWNER(job, struct disk_log, load.job);
+    struct disk_block *b = l->load.block;
+    int err = l->load.status;
+
+    if (err != 0) {
+        log_error("database %" PRIu32 ": cannot read segment %" PRIu64 " of the log in %s: %s",
+                  job->group, b->segment, l->dir, err_text(err));
+        free(l->load.copy.data);
+        if (!err_is_shortage(err))
+            l->error = err;
+        return;
+    }
+    b->data = l->load.copy.data;
+    b->capacity = l->load.copy.capacity;
+    b->sealed = b->unread = true;
+    TAILQ_INSERT_TAIL(&l->cache, b, cached);
+    l->cached_bytes += b->capacity;
+}
+
+void disk_log_load(struct disk_log *l, struct disk_block *block)
+{
+    l->load.block = block;
+    l->load.copy = *block;
+    l->load.job.run = run_load;
+    l->load.job.done = end_load;
+    disk_jobs_start(l->jobs, DISK_LANE_LOAD, &l->load.job);
+}
+
+/* Upkeep. A sync of blocks that were written before changes no metadata, so a spare is either filled with
+ * zeros or recycled. */
+
+static int make_spare(const char *path, uint64_t bytes)
+{
+    int fd = open(path, O_WRONLY | O_CREAT | O_TRUNC | O_CLOEXEC, 0600);
+
+    if (fd < 0)
+        return err_from_errno(errno);
+    int err = disk_dir_fill(fd, 0, bytes);
+
+    if (err == 0)
+        err = file_sync(fd);
+    close(fd);
+    if (err != 0)
+        unlink(path);
+    return err;
+}
+
+static void run_upkeep(struct disk_job *job)
+{
+    struct disk_log *l = DISK_OWNER(job, struct disk_log, upkeep.job);
+    char spare[FILE_PATH], path[FILE_PATH];
+    int *status = &l->upkeep.status;
+
+    disk_dir_segment_path(path, l->dir, l->upkeep.segment);
+    if (l->upkeep.slot == DISK_NO_SLOT) {
+        *status = unlink(path) == 0 ? 0 : err_from_errno(errno);
+        return;
+    }
+    disk_dir_spare_path(spare, l->dir, (uint32_t)l->upkeep.slot);
+    if (l->upkeep.segment == 0)
+        *status = make_spare(spare, l->upkeep.bytes);
+    else /* the old name must be gone for good before the content changes */
+        *status = rename(path, spare) == 0 ? file_sync_dir(l->dir) : err_from_errno(errno);
+}
+
+static void end_upkeep(struct disk_job *job)
+{
+    struct disk_log *l = DISK_OWNER(job, struct disk_log, upkeep.job);
+    int err = l->upkeep.status;
+
+    if (err != 0 && err != -ERR_NOTFOUND) {
+        if (l->upkeep_us == 0)
+            log_warn("database %" PRIu32 ": cannot %s a log segment in %s: %s", job->group,
+                     l->upkeep.segment == 0 ? "prepare" : "remove", l->dir, err_text(err));
+        l->upkeep_us = clock_mono_us() + 4 * (uint64_t)RETRY_US;
+        return;
+    }
+    l->upkeep_us = 0;
+    if (l->upkeep.segment != 0)
+        buf_consume(&l->segments, sizeof(struct disk_segment));
+    if (err == 0 && l->upkeep.slot != DISK_NO_SLOT)
+        l->spares[l->upkeep.slot].bytes = l->upkeep.bytes;
+}
+
+static uint64_t segment_file_bytes(const struct disk_segment *segment)
+{
+    return segment->used > segment->capacity ? segment->used : segment->capacity;
+}
+
+/* Choose the next piece of upkeep, if any. */
+static bool plan_upkeep(struct disk_log *l, uint64_t free_bytes)
+{
+    const struct disk_segment *oldest = disk_log_segment(l, 0), *tail = disk_log_tail(l);
+    uint64_t bytes = GROWTH * tail->capacity;
+    bool ready = false;
+
+    l->upkeep.slot = DISK_NO_SLOT;
+    for (int slot = 0; slot < DISK_SPARES; slot++) {
+        ready |= l->spares[slot].bytes > 0 && !l->spares[slot].taken;
+        if (l->spares[slot].bytes == 0)
+            l->upkeep.slot = slot;
+    }
+    if (bytes > l->segment_bytes)
+        bytes = l->segment_bytes;
+    if (bytes > free_bytes / FREE_SHARE)
+        bytes = free_bytes / FREE_SHARE;
+    bool scarce = bytes < tail->capacity && bytes < l->segment_bytes;
+
+    if (oldest->number < disk_log_block(l, 0)->segment) {
+        l->upkeep.segment = oldest->number;
+        l->upkeep.bytes = segment_file_bytes(oldest);
+        if (scarce ? ready : l->upkeep.bytes < bytes || l->upkeep.bytes > 2 * l->segment_bytes)
+            l->upkeep.slot = DISK_NO_SLOT;
+        return true;
+    }
+    l->upkeep.segment = 0;
+    l->upkeep.bytes = bytes / FILE_PAGE * FILE_PAGE;
+    return !ready && l->upkeep.slot != DISK_NO_SLOT && tail->used >= tail->capacity / 2 &&
+           bytes >= 4 * (uint64_t)FILE_PAGE;
+}
+
+uint64_t disk_log_advance(struct disk_log *l, uint64_t now_us, uint64_t free_bytes)
+{
+    uint64_t due_us = DISK_NEVER;
+
+    if (l->error != 0)
+        return due_us;
+    if (l->no_room && now_us < l->retry_us)
+        due_us = l->retry_us;
+    else
+        start_sync(l);
+    disk_log_prune(l);
+    if (l->upkeep.job.busy || !plan_upkeep(l, free_bytes))
+        return due_us;
+    if (now_us < l->upkeep_us)
+        return l->upkeep_us < due_us ? l->upkeep_us : due_us;
+    l->upkeep.job.run = run_upkeep;
+    l->upkeep.job.done = end_upkeep;
+    disk_jobs_start(l->jobs, DISK_LANE_BULK, &l->upkeep.job);
+    return due_us;
+}
+
+uint64_t disk_log_room(const struct disk_log *l, size_t *largest_record)
+{
+    const struct disk_segment *tail = disk_log_tail(l);
+    uint64_t room = segment_file_bytes(tail) - tail->used;
+    bool first = true;
+
+    *largest_record = room;
+    for (int slot = 0; slot < DISK_SPARES; slot++) {
+        if (l->spares[slot].bytes == 0 || l->spares[slot].taken)
+            continue;
+        uint64_t usable = l->spares[slot].bytes - DISK_STATE_MAX;
+
+        if (first && usable > *largest_record)
+            *largest_record = usable;
+        first = false;
+        room += usable;
+    }
+    return room;
+}
+
+uint64_t disk_log_file_bytes(const struct disk_log *l)
+{
+    uint64_t bytes = 0;
+
+    for (size_t i = 0; i < disk_log_segment_count(l); i++)
+        bytes += segment_file_bytes(disk_log_segment(l, i));
+    for (int slot = 0; slot < DISK_SPARES; slot++)
+        bytes += l->spares[slot].taken ? 0 : l->spares[slot].bytes;
+    return bytes;
+}

@@ -1,0 +1,193 @@
+/* Reads the segments of a log when a replica is opened, and builds the index. Runs in a background
+ * thread. disk_recover.c decides what an early end of the records means. */
+#include "store/group/disk_log.h"
+
+#include "base/err.h"
+
+#include <dirent.h>
+#include <errno.h>
+#include <fcntl.h>
+#include <stdlib.h>
+#include <unistd.h>
+
+enum { READ_BYTES = 64 << 10 };
+
+struct reader {
+    int fd;
+    uint64_t offset, size; /* in the file: the end of `bytes`, and of the file */
+    struct buf bytes;
+};
+
+/* Read until `len` bytes are there. -ERR_NOTFOUND if the file ends before, or has a bad block. */
+static int fill(struct reader *r, size_t len)
+{
+    size_t have = buf_len(&r->bytes), got = 0;
+
+    if (have >= len)
+        return 0;
+    if (len > DISK_RECORD_MAX || len - have > r->size - r->offset)
+        return -ERR_NOTFOUND;
+    size_t more = len - have > READ_BYTES ? len - have : READ_BYTES;
+    uint8_t *room = buf_reserve(&r->bytes, more);
+
+    if (room == NULL)
+        return -ERR_NOMEM;
+    int err = file_read_at(r->fd, room, more, r->offset, &got);
+
+    buf_filled(&r->bytes, got);
+    r->offset += got;
+    if (err != 0 && err != -ERR_IO)
+        return err;
+    return have + got >= len ? 0 : -ERR_NOTFOUND;
+}
+
+/* Bring the next record to the front of r->bytes. -ERR_NOTFOUND at the end of the chain. */
+static int next_record(struct reader *r, uint64_t *chain)
+{
+    int err = fill(r, DISK_RECORD_HEAD);
+
+    if (err == 0)
+        err = fill(r, disk_record_length(buf_head(&r->bytes)));
+    if (err == 0 && !disk_record_verify(slice_of(buf_head(&r->bytes), buf_len(&r->bytes)), chain))
+        return -ERR_NOTFOUND;
+    return err;
+}
+
+static int replay_state(struct disk_log *l, const struct reader *r, uint64_t number, bool first,
+                        struct disk_replay *out)
+{
+    const uint8_t *record = buf_head(&r->bytes);
+    struct disk_state state;
+    struct disk_place place;
+    int err = disk_record_decode_state(record, &state, &place);
+
+    if (err != 0 || place.segment != number)
+        return err == -ERR_VERSION ? err : -ERR_NOTFOUND;
+    /* The segment before this one is gone, or has lost its end. */
+    bool restart = first && (buf_len(&l->segments) == 0 || place.previous != l->chain);
+    const struct disk_segment segment = {
+        .number = number, .position = l->end, .capacity = r->size, .slot = DISK_NO_SLOT};
+
+    if (first && buf_append(&l->segments, &segment, sizeof segment) != 0)
+        return -ERR_NOMEM;
+    if (restart || state.last_index < out->missing)
+        out->missing = state.last_index;
+    l->founding = place.founding;
+    return disk_log_index(l, NULL, &state, restart, disk_record_length(record),
+                          first ? 0 : l->chain);
+}
+
+static int replay_records(struct disk_log *l, struct reader *r, uint64_t number,
+                          struct disk_replay *out)
+{
+    uint64_t chain = 0;
+
+    for (bool first = true;; first = false) {
+        struct raft_entry entry;
+        int err = next_record(r, &chain);
+
+        if (err == 0 && (first || !disk_record_decode_entry(buf_head(&r->bytes), &entry)))
+            err = replay_state(l, r, number, first, out);
+        else if (err == 0 && entry.index != l->state.last_index + 1)
+            err = -ERR_NOTFOUND;
+        else if (err == 0)
+            err =
+                disk_log_index(l, &entry, NULL, false, DISK_ENTRY_HEAD + entry.data.len, l->chain);
+        if (err == -ERR_NOTFOUND)
+            return first ? buf_append(&out->unusable, &number, sizeof number) : 0;
+        if (err != 0)
+            return err;
+        l->chain = chain;
+        buf_consume(&r->bytes, disk_record_length(buf_head(&r->bytes)));
+    }
+}
+
+static int replay_segment(struct disk_log *l, uint64_t number, struct disk_replay *out)
+{
+    char path[FILE_PATH];
+
+    disk_dir_segment_path(path, l->dir, number);
+    struct reader r = {.fd = open(path, O_RDONLY | O_CLOEXEC)};
+
+    if (r.fd < 0)
+        return errno == ENOENT ? -ERR_IO : err_from_errno(errno);
+    r.size = file_size(path);
+    int err = replay_records(l, &r, number, out);
+
+    buf_free(&r.bytes);
+    close(r.fd);
+    out->newest = number;
+    return err;
+}
+
+static int is_segment(const struct dirent *e)
+{
+    return strspn(e->d_name, "0123456789") == 12 && strcmp(e->d_name + 12, ".log") == 0;
+}
+
+int disk_log_replay(struct disk_log *l, struct disk_replay *out)
+{
+    struct dirent **names;
+    int count = scandir(l->dir, &names, is_segment, alphasort), err = 0;
+
+    *out = (struct disk_replay){0};
+    if (count < 0)
+        return err_from_errno(errno);
+    for (int i = 0; i < count; i++) {
+        if (err == 0)
+            err = replay_segment(l, strtoull(names[i]->d_name, NULL, 10), out);
+        free(names[i]);
+    }
+    free((void *)names);
+    l->synced = l->end;
+    return err == 0 && buf_len(&l->segments) == 0 ? -ERR_CORRUPT : err;
+}
+
+static int rewrite(int fd, uint64_t offset, uint64_t end)
+{
+    uint8_t bytes[16 << 10];
+    int err = 0;
+
+    while (err == 0 && offset < end) {
+        size_t len = end - offset < sizeof bytes ? end - offset : sizeof bytes, got = 0;
+
+        err = file_read_at(fd, bytes, len, offset, &got);
+        if (err == 0)
+            err = got == len ? file_write_at(fd, bytes, len, offset) : -ERR_IO;
+        offset += len;
+    }
+    return err;
+}
+
+int disk_log_resume(struct disk_log *l, const struct disk_control *control)
+{
+    const struct disk_segment *tail = disk_log_tail(l);
+    struct disk_control *written = &l->sync.control;
+    char path[FILE_PATH];
+
+    for (uint32_t slot = 0; slot < DISK_SPARES; slot++) {
+        disk_dir_spare_path(path, l->dir, slot);
+        uint64_t bytes = file_size(path);
+
+        l->spares[slot].bytes = bytes < FILE_PAGE ? 0 : bytes;
+    }
+    disk_dir_segment_path(path, l->dir, tail->number);
+    l->sync.fd = open(path, O_RDWR | O_CLOEXEC);
+    if (l->sync.fd < 0)
+        return err_from_errno(errno);
+    file_path(path, "%s/control", l->dir);
+    l->sync.control_fd = open(path, O_WRONLY | O_CREAT | O_CLOEXEC, 0600);
+    if (l->sync.control_fd < 0)
+        return err_from_errno(errno);
+    *written = *control;
+    l->has_keys = l->synced_has_keys = control->has_keys;
+    int err = file_identity(l->sync.control_fd, "", &written->inode, &written->birth_ns);
+
+    if (err == 0 && control->founding == 0 && ftruncate(l->sync.control_fd, 0) != 0)
+        err = err_from_errno(errno);
+    written->founding = l->founding;
+    if (err == 0)
+        err =
+            rewrite(l->sync.fd, control->segment == tail->number ? control->offset : 0, tail->used);
+    return err != 0 ? err : file_sync_dir(l->dir);
+}

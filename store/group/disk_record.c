@@ -1,0 +1,157 @@
+/* The records of a replica's log. See disk_record.h. */
+#include "store/group/disk_record.h"
+
+#include "base/err.h"
+#include "base/hash.h"
+#include "base/varint.h"
+
+enum { TYPE_STATE = 1, TYPE_ENTRY = 2 };
+enum { FLAG_ROWS_EXIST = 1, FLAG_ROWS_DAMAGED = 2 };
+enum { POINT_BYTES = 24, STATE_FIXED = DISK_STATE_MAX - DISK_BASE_MAX };
+
+static size_t finish(uint8_t *record, const uint8_t *end, uint32_t type)
+{
+    size_t len = (size_t)(end - record);
+
+    store_le32(store_le32(record + 8, (uint32_t)(len - DISK_RECORD_HEAD)), type);
+    return len;
+}
+
+static uint64_t take(const uint8_t **p)
+{
+    *p += 8;
+    return load_le64(*p - 8);
+}
+
+size_t disk_record_length(const uint8_t *record)
+{
+    return DISK_RECORD_HEAD + (size_t)load_le32(record + 8);
+}
+
+uint64_t disk_record_seal(uint8_t *record, uint64_t seed)
+{
+    uint64_t checksum = hash64_seed(record + 8, disk_record_length(record) - 8, seed);
+
+    store_le64(record, checksum);
+    return checksum;
+}
+
+bool disk_record_verify(struct slice bytes, uint64_t *chain)
+{
+    if (bytes.len < DISK_RECORD_HEAD || disk_record_length(bytes.data) > bytes.len)
+        return false;
+    uint64_t checksum = hash64_seed(bytes.data + 8, disk_record_length(bytes.data) - 8, *chain);
+
+    if (checksum != load_le64(bytes.data))
+        return false;
+    *chain = checksum;
+    return true;
+}
+
+size_t disk_record_encode_entry(const struct raft_entry *entry, uint8_t *out)
+{
+    uint8_t *p = store_le64(out + DISK_RECORD_HEAD, entry->index);
+
+    p = store_le64(store_le64(p, entry->term), entry->time_ms);
+    *p++ = (uint8_t)entry->kind;
+    if (entry->data.len > 0)
+        memcpy(p, entry->data.data, entry->data.len);
+    return finish(out, p + entry->data.len, TYPE_ENTRY);
+}
+
+bool disk_record_decode_entry(const uint8_t *record, struct raft_entry *out)
+{
+    const uint8_t *p = record + DISK_RECORD_HEAD;
+    size_t len = disk_record_length(record);
+
+    if (load_le32(record + 12) != TYPE_ENTRY || len < DISK_ENTRY_HEAD)
+        return false;
+    out->index = take(&p);
+    out->term = take(&p);
+    out->time_ms = take(&p);
+    out->kind = (enum raft_entry_kind)p[0];
+    out->data = slice_of(p + 1, len - DISK_ENTRY_HEAD);
+    return true;
+}
+
+size_t disk_record_encode_base(const struct raft_base *base, uint8_t out[DISK_BASE_MAX])
+{
+    uint8_t *p = store_le64(out, base->point.index);
+
+    p = store_le64(store_le64(p, base->point.term), base->point.time_ms);
+    return POINT_BYTES + (base->config.count == 0 ? 0 : raft_config_encode(&base->config, p));
+}
+
+int disk_record_decode_base(struct slice bytes, struct raft_base *out)
+{
+    const uint8_t *p = bytes.data;
+
+    *out = (struct raft_base){0};
+    if (bytes.len < POINT_BYTES)
+        return -ERR_CORRUPT;
+    out->point.index = take(&p);
+    out->point.term = take(&p);
+    out->point.time_ms = take(&p);
+    if (bytes.len > POINT_BYTES &&
+        raft_config_decode(slice_of(p, bytes.len - POINT_BYTES), &out->config) != 0)
+        return -ERR_CORRUPT;
+    return 0;
+}
+
+size_t disk_record_encode_state(const struct disk_state *state, const struct disk_place *place,
+                                uint8_t out[DISK_STATE_MAX])
+{
+    const uint64_t numbers[] = {
+        DISK_VERSION,
+        place->founding,
+        place->segment,
+        place->previous,
+        place->salt,
+        state->last_index,
+        state->vote.voter,
+        state->vote.era,
+        state->vote.term,
+        state->vote.voted_for,
+        state->rows,
+        state->origin,
+        state->complete,
+        (state->rows_exist ? FLAG_ROWS_EXIST : 0) | (state->rows_damaged ? FLAG_ROWS_DAMAGED : 0),
+    };
+    uint8_t *p = out + DISK_RECORD_HEAD;
+
+    _Static_assert(DISK_RECORD_HEAD + sizeof numbers == STATE_FIXED, "see DISK_STATE_MAX");
+    for (size_t i = 0; i < sizeof numbers / sizeof numbers[0]; i++)
+        p = store_le64(p, numbers[i]);
+    return finish(out, p + disk_record_encode_base(&state->base, p), TYPE_STATE);
+}
+
+int disk_record_decode_state(const uint8_t *record, struct disk_state *state,
+                             struct disk_place *place)
+{
+    const uint8_t *p = record + DISK_RECORD_HEAD;
+    size_t len = disk_record_length(record);
+
+    if (load_le32(record + 12) != TYPE_STATE || len < DISK_RECORD_HEAD + 8)
+        return -ERR_CORRUPT;
+    if (take(&p) != DISK_VERSION)
+        return -ERR_VERSION;
+    if (len < STATE_FIXED)
+        return -ERR_CORRUPT;
+    place->founding = take(&p);
+    place->segment = take(&p);
+    place->previous = take(&p);
+    place->salt = take(&p);
+    state->last_index = take(&p);
+    state->vote.voter = take(&p);
+    state->vote.era = take(&p);
+    state->vote.term = take(&p);
+    state->vote.voted_for = take(&p);
+    state->rows = take(&p);
+    state->origin = take(&p);
+    state->complete = take(&p);
+    uint64_t flags = take(&p);
+
+    state->rows_exist = flags & FLAG_ROWS_EXIST;
+    state->rows_damaged = flags & FLAG_ROWS_DAMAGED;
+    return disk_record_decode_base(slice_of(p, len - STATE_FIXED), &state->base);
+}

@@ -1,0 +1,104 @@
+/* The rows of a replica: two memory tables over a tree.
+ *
+ *   apply ──► live table ──freeze──► frozen table ──flush, in several transactions──► LMDB
+ *
+ * At most one background job uses the tree at a time. The replica decides when to start one. */
+#ifndef CLOCKWISE_STORE_GROUP_DISK_ROWS_H
+#define CLOCKWISE_STORE_GROUP_DISK_ROWS_H
+
+#include "store/group/disk_jobs.h"
+#include "store/group/disk_tree.h"
+#include "store/group/group_store.h"
+
+#define DISK_ROWS_GAPS 8
+
+/* A range of keys, without its end, that is known to hold no row. */
+struct disk_gap {
+    struct disk_key from, to;
+    uint64_t used; /* for replacing the least recently used */
+};
+
+/* A step of a scan for a background job. `pending` is true until the result is there. */
+struct disk_read {
+    struct disk_scan scan;
+    struct buf *out;
+    bool pending;
+    int status;
+};
+
+struct disk_rows {
+    struct disk_jobs *jobs;
+    struct group_store_stats *stats;
+    const char *dir;
+    struct disk_tree tree;
+    struct disk_table live, frozen;
+
+    struct raft_base applied;     /* the caller keeps it up to date */
+    struct disk_progress flushed; /* what the file says */
+    bool flushing;                /* `frozen` waits for its flush, even if it is empty */
+    uint64_t file_bytes, reusable_bytes;
+
+    /* The first error of a read or a job. A shortage is cleared by the next job that succeeds. */
+    int error;
+    uint64_t retry_us; /* after a shortage */
+
+    /* For the replica. */
+    uint64_t after_position; /* the log must be synced this far before the next flush or deletion */
+    struct disk_rows *next_retired;
+
+    /* The cursor: the next candidates in each layer. */
+    const struct disk_node *in_live, *in_frozen;
+    struct data_row in_tree;
+    struct disk_gap *gaps; /* allocated with the first */
+    uint32_t gap_count;
+    uint64_t gap_clock;
+
+    /* The job, with its input and output. */
+    struct disk_job job;
+    struct {
+        struct disk_tree tree;
+        const struct disk_node *next;
+        struct disk_progress during, after;
+        size_t largest; /* the longest value of `frozen` */
+        struct disk_read *read;
+        uint64_t written, reusable_bytes;
+        int status;
+    } work;
+    size_t largest; /* the longest value of `live` */
+};
+
+/* Empty rows without a file. `dir` and the others are borrowed. NULL without memory. */
+struct disk_rows *disk_rows_new(struct disk_jobs *jobs, struct group_store_stats *stats,
+                                const char *dir, uint32_t group, uint64_t id);
+
+/* Open the file, as disk_tree_open() does. It blocks. */
+int disk_rows_open(struct disk_rows *r, bool verify);
+
+/* No job may be busy. It blocks if a file is open. NULL is fine. */
+void disk_rows_free(struct disk_rows *r);
+
+static inline size_t disk_rows_memory(const struct disk_rows *r)
+{
+    return r == NULL ? 0 : r->live.bytes + r->frozen.bytes;
+}
+
+/* All effects or none. -ERR_FORMAT, -ERR_NOMEM. */
+int disk_rows_apply(struct disk_rows *r, struct slice effects);
+
+/* As in struct group_disk. */
+int disk_rows_get(struct disk_rows *r, struct slice key, struct slice *value);
+int disk_rows_seek(struct disk_rows *r, struct slice key, struct data_row *row);
+int disk_rows_next(struct disk_rows *r, struct data_row *row);
+
+/* Begin a flush of all that is applied. disk_rows_flush() then starts its jobs, one per call, until
+ * `flushing` is false. */
+void disk_rows_freeze(struct disk_rows *r);
+void disk_rows_flush(struct disk_rows *r);
+
+/* Start a job for one step of a scan. The file must exist. */
+void disk_rows_read(struct disk_rows *r, struct disk_read *read);
+
+/* Start a job that deletes the file. When it is no longer busy, the caller frees the rows. */
+void disk_rows_delete(struct disk_rows *r);
+
+#endif

@@ -1,0 +1,170 @@
+/* The memory table. See disk_table.h. */
+#include "store/group/disk_table.h"
+
+#include "base/check.h"
+#include "base/err.h"
+
+#include <stdlib.h>
+
+enum {
+    ARENA_MIN = 2048,
+    ARENA_MAX = 1 << 20, /* unless one reservation needs more */
+    SLOTS_MIN = 32,
+    VALUE_STEP = 16, /* so that a counter that gains a digit mostly stays in place */
+    NODE_MAX = sizeof(struct disk_node) + (DISK_TABLE_LEVELS + 1) * sizeof(void *) + VALUE_STEP
+};
+
+struct disk_slot {
+    uint64_t hash;
+    struct disk_node *node;
+};
+
+struct disk_arena {
+    struct disk_arena *older;
+    size_t used, capacity;
+    uint8_t bytes[];
+};
+
+void disk_table_free(struct disk_table *t)
+{
+    while (t->arena != NULL) {
+        struct disk_arena *arena = t->arena;
+
+        t->arena = arena->older;
+        free(arena);
+    }
+    free(t->slots);
+    *t = (struct disk_table){0};
+}
+
+static int grow_slots(struct disk_table *t, size_t rows)
+{
+    size_t count = SLOTS_MIN;
+
+    while (count * 3 < rows * 4)
+        count *= 2;
+    struct disk_slot *slots = calloc(count, sizeof *slots);
+
+    if (slots == NULL)
+        return -ERR_NOMEM;
+    for (size_t i = 0; i < t->slot_count; i++) {
+        size_t at = t->slots[i].hash & (count - 1);
+
+        if (t->slots[i].node == NULL)
+            continue;
+        while (slots[at].node != NULL)
+            at = (at + 1) & (count - 1);
+        slots[at] = t->slots[i];
+    }
+    free(t->slots);
+    t->bytes += (count - t->slot_count) * sizeof *slots;
+    t->slots = slots;
+    t->slot_count = count;
+    return 0;
+}
+
+int disk_table_reserve(struct disk_table *t, size_t count, size_t bytes)
+{
+    size_t needed = bytes + count * NODE_MAX;
+
+    if (count == 0)
+        return 0;
+    if ((t->count + count) * 4 > t->slot_count * 3 && grow_slots(t, t->count + count) != 0)
+        return -ERR_NOMEM;
+    if (t->arena != NULL && t->arena->capacity - t->arena->used >= needed)
+        return 0;
+    size_t extra = t->bytes / 4 < ARENA_MAX ? t->bytes / 4 : ARENA_MAX;
+    size_t capacity = needed + (extra > ARENA_MIN ? extra : ARENA_MIN);
+    struct disk_arena *arena = malloc(sizeof *arena + capacity);
+
+    if (arena == NULL)
+        return -ERR_NOMEM;
+    *arena = (struct disk_arena){.older = t->arena, .capacity = capacity};
+    t->arena = arena;
+    t->bytes += capacity;
+    return 0;
+}
+
+static void *take(struct disk_table *t, size_t bytes)
+{
+    struct disk_arena *arena = t->arena;
+    void *start = arena->bytes + arena->used;
+
+    arena->used += (bytes + sizeof(void *) - 1) / sizeof(void *) * sizeof(void *);
+    ASSERT(arena->used <= arena->capacity);
+    return start;
+}
+
+/* The key's slot, or the free one that it would take. */
+static struct disk_slot *slot_of(const struct disk_table *t, struct slice key, uint64_t hash)
+{
+    for (size_t at = hash;; at++) {
+        struct disk_slot *slot = &t->slots[at & (t->slot_count - 1)];
+
+        if (slot->node == NULL ||
+            (slot->hash == hash && slice_equal(disk_node_key(slot->node), key)))
+            return slot;
+    }
+}
+
+static struct disk_node *insert(struct disk_table *t, struct slice key, uint64_t hash)
+{
+    /* Each level has a quarter of the nodes of the level below. */
+    int levels = 1 + __builtin_clzll(hash | UINT64_C(1) << (65 - 2 * DISK_TABLE_LEVELS)) / 2;
+    struct disk_node *n = take(t, sizeof *n + (size_t)levels * sizeof(void *) + key.len);
+    struct disk_node **links = t->first;
+    const struct disk_node *greater = NULL;
+
+    ASSERT(levels <= DISK_TABLE_LEVELS);
+    *n = (struct disk_node){
+        .key_len = (uint16_t)key.len, .levels = (uint8_t)levels, .deleted = true};
+    memcpy((void *)(n->next + levels), key.data, key.len);
+    for (int level = DISK_TABLE_LEVELS - 1; level >= 0; level--) {
+        while (links[level] != NULL && links[level] != greater &&
+               disk_key_compare(disk_node_key(links[level]), key) < 0)
+            links = links[level]->next;
+        greater = links[level];
+        if (level < levels) {
+            n->next[level] = links[level];
+            links[level] = n;
+        }
+    }
+    t->count++;
+    return n;
+}
+
+bool disk_table_store(struct disk_table *t, const struct data_effect *effect, uint64_t hash)
+{
+    struct disk_slot *slot = slot_of(t, effect->row.key, hash);
+    struct slice value = effect->row.value;
+
+    if (slot->node == NULL)
+        *slot = (struct disk_slot){hash, insert(t, effect->row.key, hash)};
+    struct disk_node *n = slot->node;
+    bool was_absent = n->deleted;
+
+    if (value.len > n->value_capacity) {
+        n->value_capacity = (uint32_t)((value.len + VALUE_STEP - 1) / VALUE_STEP * VALUE_STEP);
+        n->value = take(t, n->value_capacity);
+    }
+    if (value.len > 0)
+        memcpy(n->value, value.data, value.len);
+    n->value_len = (uint32_t)value.len;
+    n->deleted = effect->kind == DATA_EFFECT_DELETE;
+    return was_absent;
+}
+
+const struct disk_node *disk_table_find(const struct disk_table *t, struct slice key, uint64_t hash)
+{
+    return t->count == 0 ? NULL : slot_of(t, key, hash)->node;
+}
+
+const struct disk_node *disk_table_seek(const struct disk_table *t, struct slice key)
+{
+    struct disk_node *const *links = t->first;
+
+    for (int level = DISK_TABLE_LEVELS - 1; level >= 0; level--)
+        while (links[level] != NULL && disk_key_compare(disk_node_key(links[level]), key) < 0)
+            links = links[level]->next;
+    return links[0];
+}
