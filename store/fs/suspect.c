@@ -15,6 +15,7 @@
 #include <errno.h>
 #include <fcntl.h>
 #include <inttypes.h>
+#include <stdlib.h>
 #include <unistd.h>
 
 static int notes_fd = -1; /* of the process: it has one store */
@@ -26,6 +27,20 @@ uint32_t suspect_working(uint32_t partition)
 
     working = partition;
     return before;
+}
+
+/* The folder of an environment is named by its partition, with ".new" behind it while it is made. The rows of
+ * a group are in <group>/rows-<id>. */
+uint32_t suspect_of_folder(const char *path)
+{
+    const char *name = strrchr(path, '/');
+
+    if (name != NULL && strncmp(name, "/rows-", 6) == 0) {
+        const char *group = memrchr(path, '/', (size_t)(name - path));
+
+        return SUSPECT_GROUP + (uint32_t)strtoul(group == NULL ? path : group + 1, NULL, 10);
+    }
+    return name == NULL ? SUSPECT_NONE : (uint32_t)strtoul(name + 1, NULL, 10);
 }
 
 void suspect_reading(uint32_t partition)

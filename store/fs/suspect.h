@@ -37,6 +37,9 @@ uint32_t suspect_working(uint32_t partition);
 /* This thread reads the vnode of this partition, and what it was given may lie there until it reads another. */
 void suspect_reading(uint32_t partition);
 
+/* What the functions above take for the LMDB environment in this folder. */
+uint32_t suspect_of_folder(const char *path);
+
 /* Note a partition. Async-signal-safe. */
 void suspect_note(uint32_t partition);
 

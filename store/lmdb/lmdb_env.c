@@ -151,20 +151,6 @@ static struct slice slice_of_val(const MDB_val *v)
     return slice_of(v->mv_data, v->mv_size);
 }
 
-/* The folder of an environment is named by its partition, with ".new" behind it while it is made. The rows of
- * a group are in <group>/rows-<id>. */
-static uint32_t partition_of(const char *path)
-{
-    const char *name = strrchr(path, '/');
-
-    if (name != NULL && strncmp(name, "/rows-", 6) == 0) {
-        const char *group = memrchr(path, '/', (size_t)(name - path));
-
-        return SUSPECT_GROUP + (uint32_t)strtoul(group == NULL ? path : group + 1, NULL, 10);
-    }
-    return name == NULL ? SUSPECT_NONE : (uint32_t)strtoul(name + 1, NULL, 10);
-}
-
 /* LMDB holds what it reads for impossible. */
 static void on_assert(MDB_env *env, const char *what)
 {
@@ -274,14 +260,6 @@ static uint64_t map_for(uint64_t bytes)
     return map;
 }
 
-static uint64_t data_bytes(const char *folder)
-{
-    char path[FILE_PATH];
-
-    file_path(path, "%s/data.mdb", folder);
-    return file_size(path);
-}
-
 /* What an error of LMDB means while an environment is opened. LMDB uses the same codes for a damaged data file, a
  * damaged lock file and a format that it does not know. */
 static int open_error(int rc, const char *path, bool create)
@@ -306,9 +284,9 @@ static int try_env(struct lmdb_env **out, const char *path, bool create, unsigne
     if (e == NULL)
         return -ERR_NOMEM;
     e->magic = MAGIC;
-    e->partition = partition_of(path);
+    e->partition = suspect_of_folder(path);
     e->foreign = (flags & MDB_RDONLY) != 0;
-    e->map_bytes = map_for(MAP_TIMES * data_bytes(path));
+    e->map_bytes = map_for(MAP_TIMES * lmdb_file_bytes(path));
     err = lmdb_file_check(path, (flags & MDB_RDONLY) != 0);
     if (err == 0)
         err = lmdb_file_place_lock(path);

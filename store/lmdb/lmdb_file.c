@@ -177,6 +177,14 @@ int lmdb_file_place_lock(const char *folder)
     return rc == -ERR_DISKFULL ? rc : 0; /* some file systems cannot */
 }
 
+uint64_t lmdb_file_bytes(const char *folder)
+{
+    char path[FILE_PATH];
+
+    file_path(path, "%s/data.mdb", folder);
+    return file_size(path);
+}
+
 void lmdb_file_remove_lock(const char *folder)
 {
     char path[FILE_PATH];

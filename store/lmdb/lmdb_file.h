@@ -3,6 +3,7 @@
 #define CLOCKWISE_STORE_LMDB_FILE_H
 
 #include <stdbool.h>
+#include <stdint.h>
 
 enum lmdb_format {
     LMDB_FORMAT_UNKNOWN, /* missing, empty, unreadable or damaged */
@@ -23,6 +24,9 @@ enum lmdb_format lmdb_file_format(const char *folder);
  * -ERR_CORRUPT, also if they cannot be read at all; -ERR_DENIED and the like if this process cannot. Blocks for a
  * read, for such a file as lmdb_tree_check() does. */
 int lmdb_file_check(const char *folder, bool live);
+
+/* The size of the data.mdb in this folder, or 0. */
+uint64_t lmdb_file_bytes(const char *folder);
 
 /* Give the lock file, which is made if there is none, its place on the disk. LMDB maps it and writes there: without
  * room that is a SIGBUS. For who does not have the environment open. -ERR_DISKFULL; all else LMDB tells. */
