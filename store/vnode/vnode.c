@@ -273,6 +273,9 @@ static int open_steps(struct vnode *v, const struct vnode_conf *conf, bool creat
         return err;
     lmdb_reader_reset(v->env);
     err = open_dots(v, conf, found->renewed);
+    /* LMDB allocates as much as its list of free pages says. If that is damaged, every start would fail here. */
+    if (err == -ERR_NOMEM && lmdb_write_check(v->env) == -ERR_CORRUPT)
+        err = -ERR_CORRUPT;
     /* A recovery for another number of workers leaves a vnode its worker until the journal is done with. */
     bool as_expected = v->work.meta.id == expected.id &&
                        (expected.worker == conf->worker || conf->worker == VNODE_NO_WORKER);

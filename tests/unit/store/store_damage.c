@@ -269,6 +269,7 @@ static void a_file_damaged_while_nobody_had_it_open_harms_no_other(void **state)
 {
     (void)state;
     rounds(false);
+    run_round(FLIPS, false, 5); /* hits the length of the list of free pages */
 }
 
 static void a_file_damaged_while_in_use_harms_no_other(void **state)
