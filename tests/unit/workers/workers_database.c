@@ -1,0 +1,328 @@
+/* Commands in linearizable databases: routing, order, errors and statistics. */
+#include "tests/unit/kit/database_kit.h"
+
+#include "workers/resp/resp_split.h"
+
+#define OK "+OK\r\n"
+
+static int worker_port_client(void)
+{
+    int pair[2];
+
+    assert_int_equal(socketpair(AF_UNIX, SOCK_STREAM | SOCK_NONBLOCK, 0, pair), 0);
+    assert_non_null(clients_adopt(fake->clients, pair[1], CLIENTS_WORKER));
+    return pair[0];
+}
+
+static void every_data_command_has_a_line_in_the_command_table(void **state)
+{
+    const struct data_command *data;
+
+    (void)state;
+    for (size_t i = 0; (data = data_command_at(i)) != NULL; i++) {
+        size_t lines = 0;
+
+        for (size_t j = 0; j < command_count(); j++) {
+            const struct command *c = command_at(j);
+
+            if (command_data(c) != data)
+                continue;
+            lines++;
+            assert_int_equal(c->arity, data->arity);
+            assert_int_equal(c->first, data->first_key);
+            assert_int_equal(c->last, data->last_key);
+            assert_int_equal(c->step, data->key_step);
+        }
+        if (lines == 0)
+            fail_msg("%s is not in command.def", data->name);
+    }
+}
+
+static void each_database_has_its_own_keys(void **state)
+{
+    (void)state;
+    ASK("SET k one\r\nSELECT 2\r\nGET k\r\nINCR k\r\nSELECT 0\r\nGET k\r\nSELECT 1\r\nGET k",
+        OK OK "$-1\r\n:1\r\n" OK "$-1\r\n" OK "$3\r\none\r\n");
+    ASK("SELECT 4\r\nGET k", "-ERR DB index is out of range\r\n$3\r\none\r\n");
+    assert_has(ask(fd, "CLIENT INFO"), " db=1 ");
+    assert_has(ask(fd, "HELLO 3\r\nGET missing"), "*0\r\n_\r\n");
+    ASK("RESET\r\nGET k", "+RESET\r\n$-1\r\n");
+}
+
+static void no_command_reaches_database_0_from_another_database(void **state)
+{
+    char line[128], name[COMMAND_NAME_SIZE];
+
+    (void)state;
+    fake->engine.conf.allow_flush = true;
+    for (size_t i = 0; i < command_count(); i++) {
+        const struct command *c = command_at(i);
+        uint32_t before = groups.requests;
+
+        if (!command_uses_keys(c) || c->run == cmd_flushall)
+            continue;
+        int len = snprintf(line, sizeof line, "%s", command_title(c, name));
+        for (int argc = 1 + command_is_sub(c); argc < abs(c->arity); argc++)
+            len += snprintf(line + len, sizeof line - (size_t)len, " 1");
+        const char *reply = ask(fd, line);
+        if (groups.requests == before)
+            assert_has(reply, "database 1 is linearizable");
+    }
+    assert_has(ask(fd, "SET k v W 3"), "-ERR SET with W is not supported");
+    assert_has(ask(fd, "SET k v CTX x"), "-ERR SET with CTX is not supported");
+    assert_int_equal(fake->puts + fake->gets, 0);
+}
+
+static void database_0_names_database_1_when_it_refuses(void **state)
+{
+    static const char *const refused[] = {"INCR k",    "SETBIT k 1 1", "RENAME a b",   "SET k v NX",
+                                          "SETNX k v", "WATCH k",      "RESTORE k 0 x"};
+
+    (void)state;
+    ASK("SELECT 0", OK);
+    for (size_t i = 0; i < sizeof refused / sizeof *refused; i++) {
+        const char *reply = ask(fd, refused[i]);
+
+        assert_memory_equal(reply, "-ERR ", 5);
+        assert_has(reply, " is not supported: ");
+        assert_has(reply, "use database 1");
+    }
+    assert_int_equal(fake->puts + groups.requests, 0);
+}
+
+static void a_pipeline_waits_only_where_the_database_changes(void **state)
+{
+    (void)state;
+    groups.hold = true;
+    ASK("INCR k\r\nPING\r\nSELECT 1\r\nINCR k\r\nSELECT 0\r\nSET k v", "");
+    assert_int_equal(groups.requests, 2);
+    assert_int_equal(fake->puts, 0);
+    release_replies();
+    assert_string_equal(got(fd), ":1\r\n+PONG\r\n" OK ":2\r\n" OK OK);
+}
+
+static void a_request_that_the_group_cannot_take_is_sent_once_later(void **state)
+{
+    (void)state;
+    for (int refusal = 0; refusal < 2; refusal++) {
+        groups.hold = true;
+        ASK("SET k 0", "");
+        groups.refusal = refusal == 0 ? -ERR_BUSY : -ERR_AGAIN;
+        ASK("INCR k\r\nINCR k", "");
+        groups.refusal = 0;
+        release_replies();
+        ASK("GET k", OK ":1\r\n:2\r\n$1\r\n2\r\n");
+    }
+    assert_int_equal(counts_of("incr")->calls, 4);
+}
+
+static void a_database_that_does_not_answer_starves_no_other(void **state)
+{
+    int stuck[3], other = client();
+
+    (void)state;
+    groups.hold = true;
+    for (int i = 0; i < 3; i++) {
+        stuck[i] = client();
+        assert_string_equal(ask(stuck[i], "SELECT 1\r\nSET k 0"), OK);
+        release_replies();
+        groups.hold = true;
+    }
+    for (int i = 0; i < 3 * PENDING_PER_DATABASE / 2; i++) {
+        put_text(stuck[i % 3], "INCR k\r\n");
+        turn();
+    }
+    assert_int_equal(fake->clients->groups[1].requests, PENDING_PER_DATABASE);
+    assert_string_equal(ask(other, "SET a b\r\nSELECT 2\r\nSET a b"), OK OK);
+    assert_int_equal(fake->clients->groups[2].requests, 1);
+    release_replies();
+    ASK("PING", "+PONG\r\n");
+    ASK("GET k", "$4\r\n1536\r\n");
+    for (int i = 0; i < 3; i++)
+        close(stuck[i]);
+    close(other);
+}
+
+static void an_error_says_whether_the_write_may_have_taken_effect(void **state)
+{
+    (void)state;
+    groups.status[1] = -ERR_UNKNOWN;
+    assert_has(ask(fd, "INCR k"), "-UNKNOWN outcome unknown: the write may have taken effect");
+    groups.status[1] = -ERR_UNAVAILABLE;
+    ASK("INCR k", "-CLUSTERDOWN database 1 has no leader that reaches a majority of its replicas: "
+                  "run clockwise cluster status; nothing was written\r\n");
+    groups.status[1] = -ERR_DISKFULL;
+    assert_has(ask(fd, "INCR k"), "-DISKFULL ");
+    groups.refusal = -ERR_NOMEM;
+    ASK("INCR k", "-ERR out of memory; nothing was written\r\n");
+    assert_int_equal(counts_of("incr")->failed, 4);
+}
+
+static void select_succeeds_before_the_groups_exist(void **state)
+{
+    (void)state;
+    view.groups.founding = 0;
+    view.members[1].protocol = 2;
+    ASK("SELECT 2\r\nGET k", OK "-CLUSTERDOWN database 2 is not available until every member "
+                                "speaks protocol 3: upgrade two or remove its protocol_max\r\n");
+    fake->engine.view = NULL;
+    fake->engine.conf.groups.databases = 16;
+    ASK("SELECT 15\r\nGET k", OK "-CLUSTERDOWN this node has not joined a cluster yet\r\n");
+    fake->engine.view = &view;
+    view.groups.founding = 1;
+    ASK("GET k", "-ERR DB index is out of range\r\n");
+    assert_int_equal(groups.requests + fake->gets, 0);
+}
+
+static void only_deletes_pass_a_full_disk(void **state)
+{
+    (void)state;
+    ask(fd, "DEL a b");
+    assert_int_equal(groups.last_flags, GROUP_WRITE | GROUP_FREES);
+    ask(fd, "RENAME a b");
+    assert_int_equal(groups.last_flags, GROUP_WRITE);
+    ask(fd, "GET a");
+    assert_int_equal(groups.last_flags, 0);
+    ask(fd, "MULTI\r\nGET a\r\nUNLINK a\r\nEXEC");
+    assert_int_equal(groups.last_flags, GROUP_WRITE | GROUP_FREES);
+    ask(fd, "MULTI\r\nSET a b\r\nUNLINK a\r\nEXEC");
+    assert_int_equal(groups.last_flags, GROUP_WRITE);
+}
+
+static void hits_misses_and_errors_are_counted(void **state)
+{
+    (void)state;
+    ask(fd, "SET a x\r\nGET a\r\nGET b\r\nMGET a b c\r\nEXISTS a a b\r\nINCR a");
+    assert_int_equal(fake->clients->stats.hits, 4);
+    assert_int_equal(fake->clients->stats.misses, 4);
+    assert_has(ask(fd, "INFO errorstats"), "errorstat_ERR:count=1\r\n");
+    assert_int_equal(counts_of("get")->calls, 2);
+    assert_int_equal(counts_of("incr")->failed, 1);
+}
+
+static void each_key_is_checked_for_what_the_command_does_with_it(void **state)
+{
+    (void)state;
+    ASK("ACL SETUSER u on nopass +@all %R~r* %W~w* ~both\r\nAUTH u x", OK OK);
+    ASK("COPY r w\r\nBITOP OR w r both\r\nBITFIELD r GET u8 0\r\nAPPEND w x",
+        ":0\r\n:0\r\n*1\r\n:0\r\n:1\r\n");
+    uint32_t requests = groups.requests;
+    ask(fd,
+        "COPY w r\r\nBITOP OR w r w\r\nBITFIELD r SET u8 0 1\r\nRENAME r w\r\nINCR w\r\nWATCH x");
+    assert_int_equal(fake->clients->stats.denied_keys, 6);
+    assert_int_equal(groups.requests, requests);
+}
+
+static void a_subcommand_is_checked_although_it_had_to_wait(void **state)
+{
+    (void)state;
+    ASK("ACL SETUSER u on nopass +ping\r\nAUTH u x", OK OK);
+    clients_pause(fake->clients, UINT64_MAX, false);
+    ASK("ACL USERS", "");
+    clients_unpause(fake->clients);
+    assert_has(got(fd), "-NOPERM ");
+}
+
+static void flushall_empties_every_database(void **state)
+{
+    (void)state;
+    view.groups.db0_linearizable = true;
+    ASK("SET k v\r\nSELECT 0\r\nSET k v\r\nSELECT 3\r\nSET k v", OK OK OK OK OK);
+    assert_has(ask(fd, "FLUSHDB"), "allow_flush");
+    assert_has(ask(fd, "FLUSHALL"), "allow_flush");
+    fake->engine.conf.allow_flush = true;
+    ASK("FLUSHDB\r\nDBSIZE\r\nSELECT 1\r\nDBSIZE", OK ":0\r\n" OK ":1\r\n");
+    ASK("FLUSHALL\r\nDBSIZE\r\nSELECT 0\r\nDBSIZE", OK ":0\r\n" OK ":0\r\n");
+    assert_int_equal(counts_of("flushall")->calls, 2);
+    groups.status[2] = -ERR_UNAVAILABLE;
+    ASK("FLUSHALL",
+        "-CLUSTERDOWN database 2 has no leader that reaches a majority of its replicas: "
+        "run clockwise cluster status; other databases may have been flushed\r\n");
+    groups.status[2] = 0;
+    ASK("FLUSHALL", OK);
+}
+
+static void a_worker_port_redirects_only_in_an_available_database(void **state)
+{
+    int port = worker_port_client();
+
+    (void)state;
+    assert_has(ask(port, "GET foo"), "-MOVED ");
+    assert_string_equal(ask(port, "SELECT 1\r\nMSET foo 1 bar 2"), OK OK);
+    view.groups.db0_linearizable = true;
+    assert_string_equal(ask(port, "SELECT 0\r\nINCR foo"), OK ":1\r\n");
+    close(port);
+}
+
+static void the_slot_map_of_a_linearizable_database_0_follows_the_leader(void **state)
+{
+    (void)state;
+    view.groups.db0_linearizable = true;
+    groups.leader = 1;
+    assert_has(ask(fd, "CLUSTER SLOTS"), "*1\r\n*4\r\n:0\r\n:16383\r\n*3\r\n$8\r\n10.0.0.2\r\n");
+    assert_has(ask(fd, "CLUSTER NODES"), "10.0.0.2:7380@0 master - 0 0 1 connected 0-16383\n");
+    assert_has(ask(fd, "CLUSTER NODES"), "10.0.0.1:7380@0 myself,slave 02");
+    groups.leader = 0;
+    assert_has(ask(fd, "CLUSTER SHARDS"), "10.0.0.1\r\n$4\r\nrole\r\n$6\r\nmaster\r\n");
+    groups.leader = 1;
+    view.members[1].state = MEMBER_FAULTY;
+    assert_has(ask(fd, "CLUSTER SLOTS"), "*1\r\n*3\r\n:0\r\n:16383\r\n*3\r\n$8\r\n10.0.0.1\r\n");
+}
+
+static void only_front_ports_announce_a_standalone_server(void **state)
+{
+    int port = worker_port_client();
+
+    (void)state;
+    fake->engine.conf.announce_standalone = true;
+    assert_has(ask(fd, "HELLO"), "standalone");
+    ASK("CLUSTER NODES", "-ERR This instance has cluster support disabled\r\n");
+    ASK("CONFIG GET cluster-enabled databases",
+        "*4\r\n$15\r\ncluster-enabled\r\n$2\r\nno\r\n$9\r\ndatabases\r\n$1\r\n4\r\n");
+    assert_has(ask(port, "HELLO"), "$7\r\ncluster\r\n");
+    assert_has(ask(port, "CLUSTER NODES"), "myself,master");
+    close(port);
+}
+
+static void replies_are_split_only_if_they_are_complete(void **state)
+{
+    struct slice whole = slice_str("*5\r\n$2\r\n\r\n\r\n%1\r\n+a\r\n_\r\n$-1\r\n$0\r\n\r\n*0\r\n");
+    struct slice rest, reply;
+
+    (void)state;
+    for (size_t len = 0; len <= whole.len; len++) {
+        rest = slice_of(whole.data, len);
+        assert_int_equal(resp_split_reply(&rest, &reply), len == whole.len);
+    }
+    assert_int_equal(rest.len, 0);
+    rest = slice_str("%9223372036854775807\r\n+a\r\n");
+    assert_false(resp_split_reply(&rest, &reply));
+}
+
+#define T(name) cmocka_unit_test_setup_teardown(name, setup_database_1, teardown_databases)
+
+int main(void)
+{
+    const struct CMUnitTest tests[] = {
+        T(every_data_command_has_a_line_in_the_command_table),
+        T(each_database_has_its_own_keys),
+        T(no_command_reaches_database_0_from_another_database),
+        T(database_0_names_database_1_when_it_refuses),
+        T(a_pipeline_waits_only_where_the_database_changes),
+        T(a_request_that_the_group_cannot_take_is_sent_once_later),
+        T(a_database_that_does_not_answer_starves_no_other),
+        T(an_error_says_whether_the_write_may_have_taken_effect),
+        T(select_succeeds_before_the_groups_exist),
+        T(only_deletes_pass_a_full_disk),
+        T(hits_misses_and_errors_are_counted),
+        T(each_key_is_checked_for_what_the_command_does_with_it),
+        T(a_subcommand_is_checked_although_it_had_to_wait),
+        T(flushall_empties_every_database),
+        T(a_worker_port_redirects_only_in_an_available_database),
+        T(the_slot_map_of_a_linearizable_database_0_follows_the_leader),
+        T(only_front_ports_announce_a_standalone_server),
+        T(replies_are_split_only_if_they_are_complete),
+    };
+
+    return cmocka_run_group_tests(tests, NULL, NULL);
+}
