@@ -21,9 +21,10 @@ static inline size_t buf_len(const struct buf *b)
     return b->end - b->start;
 }
 
+/* NULL for a buffer without memory. Adding 0 to a null pointer is undefined, so this adds integers. */
 static inline uint8_t *buf_head(const struct buf *b)
 {
-    return b->data + b->start;
+    return (uint8_t *)((uintptr_t)b->data + b->start);
 }
 
 /* Make room for len more bytes and return where they go, or NULL beyond the limit or without
