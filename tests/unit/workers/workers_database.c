@@ -213,12 +213,13 @@ static void each_key_is_checked_for_what_the_command_does_with_it(void **state)
     assert_int_equal(groups.requests, requests);
 }
 
-static void a_subcommand_is_checked_although_it_had_to_wait(void **state)
+static void a_pause_does_not_let_a_subcommand_bypass_the_acl(void **state)
 {
     (void)state;
     ASK("ACL SETUSER u on nopass +ping\r\nAUTH u x", OK OK);
     clients_pause(fake->clients, UINT64_MAX, false);
-    ASK("ACL USERS", "");
+    put_text(fd, "ACL USERS\r\n");
+    turn();
     clients_unpause(fake->clients);
     assert_has(got(fd), "-NOPERM ");
 }
@@ -316,7 +317,7 @@ int main(void)
         T(only_deletes_pass_a_full_disk),
         T(hits_misses_and_errors_are_counted),
         T(each_key_is_checked_for_what_the_command_does_with_it),
-        T(a_subcommand_is_checked_although_it_had_to_wait),
+        T(a_pause_does_not_let_a_subcommand_bypass_the_acl),
         T(flushall_empties_every_database),
         T(a_worker_port_redirects_only_in_an_available_database),
         T(the_slot_map_of_a_linearizable_database_0_follows_the_leader),
