@@ -103,6 +103,9 @@ int conf_resolve(struct conf *c, unsigned *blame, char reason[CONF_ERROR])
         c->node.repair_port = c->node.port + 9999;
     if (c->cluster.protocol_max == 0)
         c->cluster.protocol_max = PROTOCOL_NEWEST;
+    /* An older node would serve database 0 as an available one. */
+    if (c->cluster.db0_mode == CONF_DB0_LINEARIZABLE && c->cluster.protocol_min < PROTOCOL_GROUPS)
+        c->cluster.protocol_min = PROTOCOL_GROUPS;
     struct conf_hosts announced = {.count = 1};
     memcpy(announced.at[0], c->node.announce, CONF_HOST);
     conf_host_set_listen(c, &c->node.bind, &announced);
@@ -228,6 +231,10 @@ int conf_check(const struct conf *c, unsigned *blame, char reason[CONF_ERROR])
                          "must not be larger than write_buffer_total");
     if (strcmp(c->node.data_dir, c->node.runtime_dir) == 0)
         return blame_key(blame, CONF_node_runtime_dir, reason, "must differ from data_dir");
+    if (c->cluster.db0_mode == CONF_DB0_LINEARIZABLE && c->cluster.protocol_max < PROTOCOL_GROUPS)
+        return blame_key(blame, CONF_cluster_db0_mode, reason,
+                         "linearizable needs protocol %u, but protocol_max is %u", PROTOCOL_GROUPS,
+                         c->cluster.protocol_max);
     if (c->cluster.protocol_min > c->cluster.protocol_max)
         return blame_key(blame, CONF_cluster_protocol_min, reason,
                          "%u is more than protocol_max (%u)", c->cluster.protocol_min,

@@ -4,6 +4,7 @@
 
 #include "conf/conf.h"
 #include "core/member/member_change.h"
+#include "gossipd/groups.h"
 #include "gossipd/member_log.h"
 #include "gossipd/packet.h"
 #include "gossipd/seeds.h"
@@ -34,6 +35,7 @@ struct change_watch {
     bool was_in;                   /* this node was in the ring when it was looked at last */
     uint64_t not_removed;          /* whom auto_remove_after cannot remove, hashed; 0: nobody */
     uint64_t drained_us;           /* since when it has nothing left to give; 0: it has */
+    uint64_t held_said_us;         /* when to log next that it waits for its groups; 0: not set */
     uint64_t look_us;              /* when to look next at what others have done */
     bool waits;                    /* until the workers act by that */
     struct loop_timer timer;
@@ -73,6 +75,7 @@ struct gossipd {
         uint64_t said, said_us;
     } ahead, incompatible;
 
+    struct groups *groups;
     struct seeds *seeds;
     struct settings *settings;
     struct warnings warnings;

@@ -115,6 +115,8 @@ int gossipd_take(struct gossipd *g, const struct node_id *sender,
 
         if (rc == 0 && m.kind == GOSSIP_SETTINGS)
             rc = settings_receive(g, sender, &m.u.SETTINGS);
+        else if (rc == 0 && m.kind == GOSSIP_FOUNDING)
+            rc = groups_receive(g, sender, &m.u.FOUNDING);
         else if (rc == 0 && !admin_report_receive(g, sender, from, &m))
             rc = member_receive(&g->members, sender, from, &m, clock_mono_us());
         if (rc != 0) {
@@ -322,6 +324,7 @@ static void fill_conf(const struct conf *c, struct member_conf *out)
     memset(out, 0, sizeof *out);
     snprintf(out->cluster, sizeof out->cluster, "%s", c->cluster.name);
     out->q_bits = c->q_bits;
+    out->db0_linearizable = c->cluster.db0_mode == CONF_DB0_LINEARIZABLE;
     out->n = (uint8_t)conf_replicas(c);
     out->probe_interval_us = c->cluster.probe_interval_ms * 1000ull;
     out->probe_timeout_us = c->cluster.probe_timeout_ms * 1000ull;
@@ -370,6 +373,7 @@ static void open_members(struct gossipd *g, const char *address)
     packet_init(&g->box, g->conf.cluster.name, &self, g->child.incarnation,
                 slice_str(g->conf.cluster.secret));
     gossipd_load(g);
+    groups_open(g);
     member_log_init(&g->member_log, &g->members, clock_mono_us());
     seeds_configure(g);
     split_begin(g, is_first_start(node));
@@ -485,6 +489,7 @@ int main(int argc, char **argv)
     ring_seg_close(&g->ring_seg);
     gossip_seg_close(&g->gossip_seg);
     settings_close(g);
+    groups_close(g);
     free(g->member_memory);
     free(g->change);
     return 0;

@@ -116,8 +116,7 @@ static unsigned count_members(const struct ring_view *v)
 static void fill_ring_view(struct gossipd *g)
 {
     member_view(&g->members, &g->view);
-    g->view.groups.databases = (uint8_t)g->conf.cluster.databases;
-    g->view.groups.db0_linearizable = g->conf.cluster.db0_mode == CONF_DB0_LINEARIZABLE;
+    groups_fill_view(g, &g->view.groups);
 }
 
 void gossipd_publish_ring(struct gossipd *g)
@@ -140,7 +139,7 @@ void gossipd_publish_ring(struct gossipd *g)
  * saved, then published, then told; and while one is being saved nothing newer is published. */
 bool gossipd_is_unsaved(const struct gossipd *g)
 {
-    return g->ring_changed || g->saver.busy;
+    return g->ring_changed || g->saver.busy || groups_hold_ring(g);
 }
 
 static void show(struct gossipd *g)
@@ -161,6 +160,8 @@ static void save(struct gossipd *g)
 void gossipd_saved(struct gossipd *g, bool well)
 {
     g->save_again = !well;
+    if (groups_hold_ring(g))
+        return;
     if (g->ring_changed) {
         save(g);
         return;
@@ -175,6 +176,9 @@ static void publish(void *arg)
 {
     struct gossipd *g = arg;
 
+    groups_wake(g);
+    if (groups_hold_ring(g))
+        return;
     if (!gossipd_is_unsaved(g))
         gossipd_publish_ring(g);
     else if (!g->saver.busy)

@@ -61,7 +61,7 @@ void gossipd_save(struct gossipd *g)
 void gossipd_save_last(struct gossipd *g)
 {
     aside_close(&g->saver);
-    if (g->ring_changed && !g->members.split.checking && write_down(g) == 0)
+    if (g->ring_changed && !g->members.split.checking && !groups_hold_ring(g) && write_down(g) == 0)
         save(g);
     buf_free(&g->saving);
 }

@@ -9,6 +9,7 @@
 #include "ipc/sockaddr.h"
 #include "store/fs/file.h"
 #include "store/fs/ring_file.h"
+#include "store/group/group_store.h"
 #include "store/unused.h"
 
 #include <errno.h>
@@ -94,8 +95,9 @@ static int move_entry(const char *from_dir, const char *to_dir, const char *name
 /* The ring goes last: after a crash, the next start finds it and finishes the job. */
 static int set_aside(const char *data_dir, char *target)
 {
-    static const char *const names[] = {
-        "node-id", "vnodes", "journal", "founded", "in-touch", "workers", RING_FILE_SPLIT_BRAIN};
+    static const char *const names[] = {"node-id",  "vnodes",   "journal",
+                                        "founded",  "in-touch", "workers",
+                                        "founding", "groups",   RING_FILE_SPLIT_BRAIN};
 
     file_path(target, "%s/" RING_FILE_STANDALONE, data_dir);
     int rc = file_make_dir(target);
@@ -131,7 +133,8 @@ int standalone_reset(const struct conf *c, char *error, size_t error_size)
     enum past past = c->cluster.seeds.count == 0 ? PAST_KEEP : read_past(c);
     char target[FILE_PATH];
 
-    if (past == PAST_KEEP || !seeds_name_another_node(c) || !unused_data_dir(dir))
+    if (past == PAST_KEEP || !seeds_name_another_node(c) || !unused_data_dir(dir) ||
+        group_store_has_keys(dir))
         return 0;
     int rc = past == PAST_STANDALONE ? set_aside(dir, target) : drop_id(dir);
 

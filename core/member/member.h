@@ -60,6 +60,8 @@ struct member_endpoint {
 struct member_conf {
     char cluster[LIMIT_NAME];
     uint8_t q_bits, n;
+    bool
+        db0_linearizable; /* like q_bits, it is part of the ring: a node takes no ring that differs */
     uint64_t probe_interval_us, probe_timeout_us;
     uint64_t suspicion_us; /* a suspicion that nobody confirms; the shortest is a third of it */
     struct ring_quorum quorum;
@@ -85,6 +87,7 @@ struct member_row {
     uint32_t rtt_us;       /* of the last direct answer */
     uint32_t suspicions;   /* so far */
     bool ring_heard;       /* ring_epoch is known */
+    bool db0_linearizable; /* of its last DIGEST */
     bool clock_known;
     int64_t clock_ms;      /* its wall clock less ours, within some seconds */
     uint8_t confirmers;    /* who suspects it by probes of their own, the first accuser included */

@@ -39,7 +39,7 @@ void member_forgive(struct membership *m, const struct member *who);
  * about an address that we have just left. */
 void member_note_refusal(struct membership *m, uint32_t reason, uint64_t now_us);
 /* This node cannot do with the cluster's ring: it says so to all, and goes. */
-void member_refuse_cluster(struct membership *m);
+void member_refuse_cluster(struct membership *m, const char *why);
 void member_take_refusal(struct membership *m, const struct node_id *sender,
                          const struct gossip_REFUSED *g, uint64_t now_us);
 

@@ -77,7 +77,7 @@ void member_note_refusal(struct membership *m, uint32_t reason, uint64_t now_us)
     m->host.refused(m->host.arg, text);
 }
 
-void member_refuse_cluster(struct membership *m)
+void member_refuse_cluster(struct membership *m, const char *why)
 {
     struct gossip list[2] = {
         member_news_of(m, &m->row[0]),
@@ -87,8 +87,7 @@ void member_refuse_cluster(struct membership *m)
     for (uint16_t i = 1; i < m->count; i++)
         if (m->row[i].m.state < MEMBER_FAULTY)
             m->host.send(m->host.arg, m->row[i].m.address, m->row[i].m.gossip_port, list, 2, 2);
-    m->host.refused(m->host.arg, "the ring has another number of partitions than the "
-                                 "configuration: correct [cluster] partitions");
+    m->host.refused(m->host.arg, why);
 }
 
 void member_take_refusal(struct membership *m, const struct node_id *sender,

@@ -98,7 +98,8 @@ struct gossip member_ring_message(const struct membership *m, struct member_ring
                    .changes = slice_of(bytes->changes, changes),
                    .changed = r->changed.epoch,
                    .changed_by = slice_of(r->changed.proposer.b, NODE_ID_BYTES),
-                   .written_off = slice_of(r->written_off, r->count)},
+                   .written_off = slice_of(r->written_off, r->count),
+                   .db0_linearizable = m->conf.db0_linearizable},
     };
 }
 
@@ -246,6 +247,21 @@ static void take_document(struct member_ring *r, const struct gossip_RING *g)
         memcpy(r->changed.proposer.b, g->changed_by.data, NODE_ID_BYTES);
 }
 
+/* The setting in which a ring contradicts this node's configuration, as a sentence; or NULL. */
+static const char *contradiction(const struct membership *m, const struct gossip_RING *g)
+{
+    if (g->q_bits != m->conf.q_bits)
+        return "the ring has another number of partitions than the configuration: correct "
+               "[cluster] partitions";
+    if (g->db0_linearizable != 0 && !m->conf.db0_linearizable)
+        return "the cluster was bootstrapped with db0_mode = linearizable, which cannot change: "
+               "correct [cluster] db0_mode";
+    if (g->db0_linearizable == 0 && m->conf.db0_linearizable)
+        return "the cluster was bootstrapped with db0_mode = available, which cannot change: "
+               "correct [cluster] db0_mode";
+    return NULL;
+}
+
 int member_take_ring(struct membership *m, const struct node_id *sender,
                      const struct gossip_RING *g, uint64_t now_us)
 {
@@ -255,9 +271,9 @@ int member_take_ring(struct membership *m, const struct node_id *sender,
 
     if (verdict == MEMBER_RING_IGNORE)
         return 0;
-    if (g->q_bits != m->conf.q_bits) {
+    if (contradiction(m, g) != NULL) {
         if (m->ring.epoch == 0)
-            member_refuse_cluster(m);
+            member_refuse_cluster(m, contradiction(m, g));
         return -ERR_FORMAT;
     }
     if (verdict == MEMBER_RING_ADOPT) {
@@ -333,6 +349,8 @@ void member_try_founding(struct membership *m)
         /* Whoever knows a ring will tell it; founding another would only lose against it. */
         if (row == NULL || (row != &m->row[0] && (!row->ring_heard || row->ring_epoch != 0)))
             return;
+        if (row != &m->row[0] && row->db0_linearizable != m->conf.db0_linearizable)
+            return; /* the seed nodes report that their settings differ */
         mine |= row == &m->row[0];
         founder[i] = (uint16_t)(row - m->row);
         for (uint32_t k = 0; k < i; k++)

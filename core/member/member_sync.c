@@ -16,7 +16,8 @@ struct gossip member_digest(const struct membership *m)
                      .proposer = slice_of(m->ring.proposer.b, NODE_ID_BYTES),
                      .members_hash = m->who_hash,
                      .change_hash = member_change_hash(m),
-                     .wall = m->wall_ms},
+                     .wall = m->wall_ms,
+                     .db0_linearizable = m->conf.db0_linearizable},
     };
 }
 
@@ -29,6 +30,7 @@ int member_take_digest(struct membership *m, struct member_row *row,
     if (row != NULL) {
         row->ring_heard = true;
         row->ring_epoch = g->epoch;
+        row->db0_linearizable = g->db0_linearizable != 0;
         memcpy(row->ring_proposer.b, g->proposer.data, NODE_ID_BYTES);
         member_take_clock(m, row, g->wall);
     }

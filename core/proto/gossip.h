@@ -12,7 +12,7 @@
 enum gossip_refusal {
     GOSSIP_REFUSED_NAME = 1,    /* a member at another address has this name */
     GOSSIP_REFUSED_ID = 2,      /* a living member at another address has this id */
-    GOSSIP_REFUSED_CLUSTER = 3, /* another Q or another cluster name */
+    GOSSIP_REFUSED_CLUSTER = 3, /* another Q, db0_mode or cluster name */
     GOSSIP_REFUSED_VERSION = 4  /* no common protocol version */
 };
 

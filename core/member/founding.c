@@ -1,0 +1,538 @@
+/* Founds the Raft groups. The rules are in founding.h. */
+#include "core/member/founding.h"
+
+#include "base/check.h"
+#include "base/err.h"
+#include "base/hash.h"
+#include "core/member/member_impl.h"
+#include "core/member/member_split.h"
+#include "core/planted.h"
+
+#include <string.h>
+
+#define VOTERS_BYTES   (LIMIT_DATABASES * (1 + 2 * LIMIT_REPLICAS))
+#define COMPARE_PROBES 10 /* probe intervals between two messages of a node that has its record */
+#define JOB_RETRY_US   1000000u
+
+static uint64_t random_id(struct founding *f)
+{
+    return rand_next(&f->rand) | 1;
+}
+
+uint64_t founding_voter(uint64_t id, const struct node_id *node, uint32_t group)
+{
+    return hash64_seed(node->b, NODE_ID_BYTES, id + group) | 1;
+}
+
+void founding_init(struct founding *f, struct membership *members, const struct founding_host *host,
+                   uint8_t databases, const struct founding_saved *saved, uint64_t seed)
+{
+    ASSERT(databases >= 1 && databases <= LIMIT_DATABASES);
+    ASSERT(saved->stage == FOUNDING_NONE || saved->stage >= FOUNDING_ACCEPTED);
+    *f = (struct founding){
+        .members = members, .host = *host, .databases = databases, .saved = *saved};
+    rand_seed(&f->rand, seed);
+    f->nonce = random_id(f);
+}
+
+/* ---- the members ---- */
+
+static bool is_enabled(const struct founding *f)
+{
+    return f->members->row[0].m.protocol >= PROTOCOL_GROUPS;
+}
+
+static const struct member_row *row_of(const struct founding *f, uint16_t member)
+{
+    return member_find(f->members, &f->members->ring.id[member]);
+}
+
+static bool takes_part(const struct founding *f, uint16_t member)
+{
+    const struct member_ring *r = &f->members->ring;
+
+    return member < r->count && !r->left[member] && r->going[member] != MEMBER_GONE;
+}
+
+static uint16_t index_of(const struct founding *f, const struct node_id *id)
+{
+    const struct member_ring *r = &f->members->ring;
+
+    for (uint16_t i = 0; i < r->count; i++)
+        if (takes_part(f, i) && node_id_equal(&r->id[i], id))
+            return i;
+    return RING_NO_OWNER;
+}
+
+static uint16_t own_index(const struct founding *f)
+{
+    return index_of(f, &f->members->row[0].m.id);
+}
+
+static uint16_t coordinator(const struct founding *f)
+{
+    for (uint16_t i = 0; i < f->members->ring.count; i++)
+        if (takes_part(f, i))
+            return i;
+    return RING_NO_OWNER;
+}
+
+static bool coordinates(const struct founding *f)
+{
+    return own_index(f) != RING_NO_OWNER && own_index(f) == coordinator(f);
+}
+
+static bool is_current(const struct founding *f, const struct member_version *v)
+{
+    return member_ring_compare(f->members, v->epoch, v->proposer.b) == 0;
+}
+
+static struct member_version current_version(const struct founding *f)
+{
+    return (struct member_version){f->members->ring.epoch, f->members->ring.proposer};
+}
+
+static void follow_ring(struct founding *f)
+{
+    if (is_current(f, &f->ring))
+        return;
+    f->ring = current_version(f);
+    memset(f->peer, 0, sizeof f->peer);
+    f->attempt_stage = FOUNDING_NONE;
+    f->attempt = (struct founding_record){0};
+    f->has_voters = false;
+    f->rival = (struct node_id){{0}};
+    f->learned = (struct founding_saved){0};
+    f->send_at_us = 0;
+}
+
+/* ---- this node's state ---- */
+
+static uint8_t own_stage(const struct founding *f)
+{
+    return f->saved.stage != FOUNDING_NONE ? f->saved.stage : f->attempt_stage;
+}
+
+static const struct founding_record *own_record(const struct founding *f)
+{
+    return f->saved.stage != FOUNDING_NONE ? &f->saved.record : &f->attempt;
+}
+
+bool founding_is_foreign(const struct founding *f)
+{
+    const struct member_ring *r = &f->members->ring;
+    const struct member_version *alone = &f->saved.alone;
+    struct member_version versions[MEMBER_HISTORY + 1];
+
+    if (alone->epoch == 0 || r->epoch == 0 || COORD_BUG(FOUNDING_KEEPS_OWN) ||
+        (member_ring_is_standalone(r) && own_index(f) != RING_NO_OWNER))
+        return false;
+    unsigned count = member_versions(r, versions);
+
+    return member_find_version(versions, count, alone->epoch, alone->proposer.b) == count;
+}
+
+uint64_t founding_id(const struct founding *f)
+{
+    bool usable = f->saved.stage == FOUNDING_PUBLISHED && is_enabled(f) && !founding_is_foreign(f);
+
+    return usable ? f->saved.record.id : 0;
+}
+
+/* Should a node with state b move to state a? Two records are accepted only if two sides of a network
+ * partition force-remove each other's members. Then the later one wins, unless the other is published. */
+static bool supersedes(const struct founding_saved *a, const struct founding_saved *b)
+{
+    if (a->stage != b->stage || a->stage != FOUNDING_ACCEPTED)
+        return a->stage > b->stage;
+    return a->record.epoch != b->record.epoch ? a->record.epoch > b->record.epoch
+                                              : a->record.id > b->record.id;
+}
+
+/* A write that has failed may be on disk nevertheless, so it is repeated before anything else. */
+static bool is_saving(const struct founding *f)
+{
+    return f->job.kind == FOUNDING_SAVE && (f->busy || f->job_error != 0);
+}
+
+/* May this node still take part in an attempt? */
+static bool is_undecided(const struct founding *f)
+{
+    return f->saved.stage == FOUNDING_NONE && f->learned.stage == FOUNDING_NONE && !is_saving(f);
+}
+
+static void promise(struct founding *f, const struct founding_record *attempt)
+{
+    f->attempt = *attempt;
+    f->attempt_stage = FOUNDING_PROMISED;
+    f->has_voters = false;
+    f->nonce = random_id(f);
+}
+
+/* ---- whom it waits for ---- */
+
+static bool has_reached(const struct founding *f, uint16_t member, uint8_t stage)
+{
+    const struct founding_peer *p = &f->peer[member];
+
+    if (member == own_index(f))
+        return own_stage(f) >= stage;
+    return p->id == own_record(f)->id && p->stage >= stage;
+}
+
+static enum founding_wait obstacle(const struct founding *f, uint16_t member)
+{
+    const struct member_row *row = row_of(f, member);
+    const struct founding_peer *p = &f->peer[member];
+
+    if (row != NULL && row->m.protocol < PROTOCOL_GROUPS)
+        return FOUNDING_WAITS_PROTOCOL;
+    if (row == NULL || row->m.state >= MEMBER_FAULTY)
+        return FOUNDING_WAITS_DOWN;
+    if (p->nonce != 0 && p->databases != f->databases)
+        return FOUNDING_WAITS_DATABASES;
+    return FOUNDING_WAITS_NOT;
+}
+
+static bool is_required(const struct founding *f, uint16_t member)
+{
+    return takes_part(f, member) &&
+           !(COORD_BUG(FOUNDING_SKIPS_OLD) && obstacle(f, member) == FOUNDING_WAITS_PROTOCOL);
+}
+
+static bool all_ready(const struct founding *f)
+{
+    for (uint16_t i = 0; i < f->members->ring.count; i++)
+        if (is_required(f, i) && obstacle(f, i) != FOUNDING_WAITS_NOT)
+            return false;
+    return true;
+}
+
+static bool all_reached(const struct founding *f, uint8_t stage)
+{
+    for (uint16_t i = 0; i < f->members->ring.count; i++)
+        if (is_required(f, i) && !has_reached(f, i, stage))
+            return false;
+    return true;
+}
+
+enum founding_wait founding_waits_for(const struct founding *f, uint16_t member)
+{
+    if (founding_id(f) != 0 || !takes_part(f, member))
+        return FOUNDING_WAITS_NOT;
+    if (obstacle(f, member) != FOUNDING_WAITS_NOT || !all_ready(f))
+        return obstacle(f, member);
+    uint8_t stage = f->saved.stage != FOUNDING_NONE ? FOUNDING_ACCEPTED
+                    : f->has_voters                 ? FOUNDING_CREATED
+                                                    : FOUNDING_PROMISED;
+    bool waits = coordinates(f) ? !has_reached(f, member, stage) : member == coordinator(f);
+
+    return waits ? FOUNDING_WAITS_ANSWER : FOUNDING_WAITS_NOT;
+}
+
+/* ---- sending ---- */
+
+static size_t encode_voters(const struct founding_voters *v, uint8_t out[VOTERS_BYTES])
+{
+    size_t len = 0;
+
+    for (uint32_t group = 0; group < LIMIT_DATABASES; group++) {
+        out[len++] = v->count[group];
+        for (uint32_t i = 0; i < v->count[group]; i++) {
+            out[len++] = (uint8_t)v->member[group][i];
+            out[len++] = (uint8_t)(v->member[group][i] >> 8);
+        }
+    }
+    return len;
+}
+
+static void send_state(struct founding *f, const struct member_row *to, uint64_t echo, bool answer)
+{
+    const struct member_host *host = &f->members->host;
+    const struct founding_record *record = own_record(f);
+    bool orders = coordinates(f) && f->has_voters && is_undecided(f);
+    uint8_t voters[VOTERS_BYTES];
+    const struct gossip m = {
+        .kind = GOSSIP_FOUNDING,
+        .u.FOUNDING = {.answer = answer,
+                       .nonce = f->nonce,
+                       .echo = echo,
+                       .epoch = f->ring.epoch,
+                       .proposer = slice_of(f->ring.proposer.b, NODE_ID_BYTES),
+                       .stage = own_stage(f),
+                       .databases = f->databases,
+                       .id = record->id,
+                       .id_epoch = record->epoch,
+                       .voters = slice_of(voters, orders ? encode_voters(&f->voters, voters) : 0)}};
+
+    host->send(host->arg, to->m.address, to->m.gossip_port, &m, 1, 1);
+}
+
+static bool ask(struct founding *f, uint16_t member)
+{
+    const struct member_row *row = takes_part(f, member) ? row_of(f, member) : NULL;
+
+    if (row == NULL || row == &f->members->row[0] || row->m.state >= MEMBER_FAULTY ||
+        row->m.protocol < PROTOCOL_GROUPS)
+        return false;
+    send_state(f, row, f->peer[member].nonce, false);
+    return true;
+}
+
+/* The coordinator asks all members until it knows that they have the id. The others ask the coordinator,
+ * and one more member in case the coordinator is down or lacks the record. */
+static void send_round(struct founding *f, uint64_t now_us)
+{
+    const struct member_conf *conf = &f->members->conf;
+    uint16_t count = f->members->ring.count;
+    bool published = f->saved.stage == FOUNDING_PUBLISHED;
+
+    if (coordinates(f)) {
+        for (uint16_t i = 0; i < count; i++)
+            if (!has_reached(f, i, FOUNDING_PUBLISHED))
+                ask(f, i);
+    } else if (!published) {
+        ask(f, coordinator(f));
+    }
+    for (uint16_t tries = 0; tries < count && (published || !coordinates(f)); tries++) {
+        f->next_peer = (uint16_t)((f->next_peer + 1) % count);
+        if ((published || f->next_peer != coordinator(f)) && ask(f, f->next_peer))
+            break;
+    }
+    if (published || f->learned.stage == FOUNDING_PUBLISHED)
+        f->send_at_us = now_us + COMPARE_PROBES * conf->probe_interval_us;
+    else
+        f->send_at_us = now_us + (all_ready(f) ? conf->probe_timeout_us : conf->probe_interval_us);
+}
+
+/* ---- receiving ---- */
+
+static bool decode_voters(const struct founding *f, struct slice in, struct founding_voters *out)
+{
+    size_t at = 0;
+
+    memset(out, 0, sizeof *out);
+    for (uint32_t group = 0; group < LIMIT_DATABASES; group++) {
+        if (at == in.len || in.data[at] > LIMIT_REPLICAS || 2u * in.data[at] >= in.len - at)
+            return false;
+        out->count[group] = in.data[at++];
+        for (uint32_t i = 0; i < out->count[group]; i++, at += 2) {
+            uint16_t member = (uint16_t)(in.data[at] | in.data[at + 1] << 8);
+
+            for (uint32_t k = 0; k < i; k++)
+                if (out->member[group][k] == member)
+                    return false;
+            if (!takes_part(f, member))
+                return false;
+            out->member[group][i] = member;
+        }
+    }
+    return at == in.len;
+}
+
+static void learn(struct founding *f, const struct node_id *sender,
+                  const struct founding_saved *theirs)
+{
+    if (f->saved.stage == FOUNDING_PUBLISHED) {
+        if (theirs->stage == FOUNDING_PUBLISHED && theirs->record.id != f->saved.record.id)
+            f->rival = *sender;
+    } else if (theirs->record.databases != f->databases) {
+        f->host.refuse(f->host.arg, FOUNDING_OTHER_DATABASES, &theirs->record);
+    } else if (supersedes(theirs, &f->learned)) {
+        f->learned = *theirs;
+    }
+}
+
+/* The coordinator of this node's ring asks for a promise, or orders the creation of the replicas. */
+static int join_attempt(struct founding *f, const struct founding_record *attempt,
+                        struct slice voters)
+{
+    if (COORD_BUG(FOUNDING_SECOND_RECORD) && f->saved.stage == FOUNDING_ACCEPTED && !f->busy &&
+        attempt->id != f->saved.record.id)
+        f->saved = f->learned = (struct founding_saved){0};
+    if (!is_undecided(f) || attempt->databases != f->databases)
+        return 0;
+    if (attempt->id != f->attempt.id)
+        promise(f, attempt);
+    if (voters.len == 0 || f->has_voters)
+        return 0;
+    f->has_voters = decode_voters(f, voters, &f->voters);
+    return f->has_voters ? 0 : -ERR_FORMAT;
+}
+
+static bool is_silent(const struct founding *f)
+{
+    return !is_enabled(f) || f->members->ring.epoch == 0 || f->members->split.checking ||
+           founding_is_foreign(f);
+}
+
+/* Take note of what a member says. */
+static int take_state(struct founding *f, uint16_t member, const struct gossip_FOUNDING *g)
+{
+    const struct founding_saved theirs = {
+        .stage = g->stage,
+        .record = {.id = g->id, .epoch = g->id_epoch, .databases = g->databases}};
+    struct founding_peer *p = &f->peer[member];
+    bool same_ring = member_ring_compare(f->members, g->epoch, g->proposer.data) == 0;
+
+    p->nonce = g->nonce;
+    p->databases = g->databases;
+    if (g->echo != f->nonce && !COORD_BUG(FOUNDING_STALE_ECHO))
+        return 0;
+    if (g->stage < FOUNDING_ACCEPTED && !same_ring)
+        return 0;
+    if (g->id != p->id || g->stage > p->stage)
+        p->stage = g->stage;
+    p->id = g->id;
+    if (g->stage >= FOUNDING_ACCEPTED)
+        learn(f, &f->members->ring.id[member], &theirs);
+    else if (g->stage != FOUNDING_NONE && member == coordinator(f) && own_index(f) != RING_NO_OWNER)
+        return join_attempt(f, &theirs.record, g->voters);
+    return 0;
+}
+
+int founding_receive(struct founding *f, const struct node_id *sender,
+                     const struct gossip_FOUNDING *g)
+{
+    const struct member_row *row = member_find(f->members, sender);
+
+    if (g->nonce == 0 || g->proposer.len != NODE_ID_BYTES || g->stage > FOUNDING_PUBLISHED ||
+        (g->stage == FOUNDING_NONE) != (g->id == 0) || g->databases < 1 ||
+        g->databases > LIMIT_DATABASES)
+        return -ERR_FORMAT;
+    if (row == NULL || row == &f->members->row[0] || is_silent(f))
+        return 0;
+    follow_ring(f);
+    uint16_t member = index_of(f, sender);
+    uint64_t nonce = f->nonce;
+    bool new_nonce = member != RING_NO_OWNER && f->peer[member].nonce != g->nonce;
+    int rc = member == RING_NO_OWNER ? 0 : take_state(f, member, g);
+
+    /* An answer is followed up only if its sender has yet to see a nonce or its echo. */
+    if (!g->answer || new_nonce || nonce != f->nonce)
+        send_state(f, row, g->nonce, g->answer == 0);
+    return rc;
+}
+
+/* ---- the disk ---- */
+
+static void start_job(struct founding *f, enum founding_job_kind kind,
+                      const struct founding_saved *saved)
+{
+    ASSERT(!f->busy);
+    f->job = (struct founding_job){.kind = kind, .saved = *saved, .self = f->members->row[0].m.id};
+    for (uint32_t group = 0; kind == FOUNDING_CREATE && group < LIMIT_DATABASES; group++) {
+        f->job.voter_count[group] = f->voters.count[group];
+        for (uint32_t i = 0; i < f->voters.count[group]; i++)
+            f->job.voters[group][i] = f->members->ring.id[f->voters.member[group][i]];
+    }
+    f->busy = true;
+    f->host.start_job(f->host.arg, &f->job);
+}
+
+void founding_job_done(struct founding *f, int status, uint64_t now_us)
+{
+    ASSERT(f->busy);
+    f->busy = false;
+    if (f->job.kind == FOUNDING_DROP && status == -ERR_EXISTS) {
+        if (!COORD_BUG(FOUNDING_DROPS_KEYS)) {
+            f->host.refuse(f->host.arg, FOUNDING_OWN_KEYS, &f->saved.record);
+            return;
+        }
+        status = 0;
+    }
+    f->job_error = status;
+    if (status != 0) {
+        f->job_at_us = now_us + JOB_RETRY_US;
+        return;
+    }
+    if (f->job.kind != FOUNDING_CREATE)
+        f->saved = f->job.saved;
+    else if (f->job.saved.record.id == f->attempt.id)
+        f->attempt_stage = FOUNDING_CREATED;
+    f->send_at_us = 0;
+}
+
+/* The state that this node should have on disk now. */
+static struct founding_saved next_saved(const struct founding *f)
+{
+    struct founding_saved next = supersedes(&f->learned, &f->saved) ? f->learned : f->saved;
+    bool standalone = member_ring_is_standalone(&f->members->ring);
+
+    if (coordinates(f) && next.stage == FOUNDING_NONE && f->attempt_stage == FOUNDING_CREATED &&
+        (all_reached(f, FOUNDING_CREATED) || COORD_BUG(FOUNDING_NO_REPLICAS))) {
+        next.record = f->attempt;
+        next.stage = standalone ? FOUNDING_PUBLISHED : FOUNDING_ACCEPTED;
+        next.alone = current_version(f);
+    } else if (coordinates(f) && f->saved.stage == FOUNDING_ACCEPTED &&
+               next.record.id == f->saved.record.id &&
+               (all_reached(f, FOUNDING_ACCEPTED) || COORD_BUG(FOUNDING_PUBLISHED_EARLY))) {
+        next.stage = FOUNDING_PUBLISHED;
+    }
+    if (next.alone.epoch != 0)
+        next.alone = standalone ? current_version(f) : (struct member_version){0};
+    return next;
+}
+
+static bool same_saved(const struct founding_saved *a, const struct founding_saved *b)
+{
+    return a->stage == b->stage && a->record.id == b->record.id &&
+           a->alone.epoch == b->alone.epoch &&
+           node_id_equal(&a->alone.proposer, &b->alone.proposer);
+}
+
+static void start_due_job(struct founding *f)
+{
+    if (is_saving(f)) {
+        const struct founding_saved again = f->job.saved;
+
+        start_job(f, FOUNDING_SAVE, &again);
+        return;
+    }
+    if (founding_is_foreign(f)) {
+        start_job(f, FOUNDING_DROP, &(struct founding_saved){0});
+        return;
+    }
+    if (is_silent(f) || own_index(f) == RING_NO_OWNER)
+        return;
+    const struct founding_saved next = next_saved(f);
+
+    if (!same_saved(&next, &f->saved))
+        start_job(f, FOUNDING_SAVE, &next);
+    else if (is_undecided(f) && f->has_voters && f->attempt_stage == FOUNDING_PROMISED)
+        start_job(f, FOUNDING_CREATE, &(struct founding_saved){.record = f->attempt});
+}
+
+/* ---- the coordinator ---- */
+
+static void coordinate(struct founding *f)
+{
+    if (f->attempt_stage == FOUNDING_NONE && all_ready(f)) {
+        promise(f, &(struct founding_record){
+                       .id = random_id(f), .epoch = f->ring.epoch, .databases = f->databases});
+        f->send_at_us = 0;
+    }
+    if (f->attempt_stage == FOUNDING_PROMISED && !f->has_voters &&
+        (all_reached(f, FOUNDING_PROMISED) || COORD_BUG(FOUNDING_NO_PROMISES))) {
+        memset(&f->voters, 0, sizeof f->voters);
+        f->host.place(f->host.arg, &f->voters);
+        f->has_voters = true;
+        f->send_at_us = 0;
+    }
+}
+
+uint64_t founding_step(struct founding *f, uint64_t now_us)
+{
+    uint64_t next_us = now_us + f->members->conf.probe_interval_us;
+
+    follow_ring(f);
+    if (!is_silent(f) && coordinates(f) && is_undecided(f))
+        coordinate(f);
+    if (!f->busy && now_us >= f->job_at_us)
+        start_due_job(f);
+    if (is_silent(f))
+        return next_us;
+    if (now_us >= f->send_at_us)
+        send_round(f, now_us);
+    return f->send_at_us < next_us ? f->send_at_us : next_us;
+}

@@ -1,0 +1,292 @@
+/* The founding of the linearizable databases. See groups.h. */
+#include "gossipd/groups.h"
+
+#include "base/check.h"
+#include "base/clock.h"
+#include "base/err.h"
+#include "base/log.h"
+#include "core/group/group_place.h"
+#include "gossipd/founding_file.h"
+#include "gossipd/gossipd.h"
+#include "store/group/group_store.h"
+
+#include <inttypes.h>
+#include <stdio.h>
+#include <stdlib.h>
+#include <string.h>
+
+#define NAMED_MAX 4 /* members that one sentence names */
+
+void groups_fill_view(const struct gossipd *g, struct ring_groups *out)
+{
+    /* Both settings are the cluster's: a node whose configuration contradicts them exits. */
+    *out = (struct ring_groups){.founding = founding_id(&g->groups->founding),
+                                .databases = (uint8_t)g->conf.cluster.databases,
+                                .db0_linearizable = g->members.conf.db0_linearizable};
+}
+
+bool groups_hold_ring(const struct gossipd *g)
+{
+    return g->groups != NULL && founding_is_foreign(&g->groups->founding);
+}
+
+uint32_t groups_replicas_held(struct gossipd *g)
+{
+    struct group_status status;
+    uint32_t held = 0;
+
+    /* No leader will release replicas that were founded apart from the cluster's. */
+    if (g->view.groups.founding == 0 || !node_id_is_zero(&g->groups->founding.rival))
+        return 0;
+    gossipd_map_workers(g);
+    for (uint32_t group = 0; group < LIMIT_DATABASES; group++) {
+        uint16_t worker = group_worker_of(group, (uint16_t)g->conf.node.workers);
+
+        worker_seg_group(&g->watch.workers[worker], group, &status);
+        held += group_exists(&g->view.groups, group) && status.state != GROUP_ABSENT;
+    }
+    return held;
+}
+
+/* ---- jobs, on the background thread ---- */
+
+static int create_replicas(const char *data_dir, const struct founding_job *job)
+{
+    struct group_store_founder founders[LIMIT_DATABASES];
+    uint64_t id = job->saved.record.id;
+    uint32_t count = 0;
+
+    /* Keys prove an earlier founding, whose record is lost. */
+    if (group_store_has_keys(data_dir))
+        return -ERR_EXISTS;
+    for (uint32_t group = 0; group < LIMIT_DATABASES; group++) {
+        struct raft_member members[LIMIT_REPLICAS];
+        bool votes = false;
+
+        for (uint32_t i = 0; i < job->voter_count[group]; i++) {
+            const struct node_id *node = &job->voters[group][i];
+
+            members[i] =
+                (struct raft_member){.node = *node, .voter = founding_voter(id, node, group)};
+            votes |= node_id_equal(node, &job->self);
+        }
+        if (!votes)
+            continue;
+        founders[count].group = group;
+        int rc = raft_found(members, job->voter_count[group], founding_voter(id, &job->self, group),
+                            &founders[count++].stored);
+        if (rc != 0)
+            return rc;
+    }
+    return group_store_found(data_dir, id, founders, count);
+}
+
+static int run_job(void *arg)
+{
+    const struct gossipd *g = arg;
+    const struct founding_job *job = &g->groups->founding.job;
+    const char *dir = g->conf.node.data_dir;
+
+    if (job->kind == FOUNDING_CREATE)
+        return create_replicas(dir, job);
+    if (job->kind == FOUNDING_SAVE)
+        return founding_file_save(dir, &job->saved);
+    return group_store_has_keys(dir) ? -ERR_EXISTS : founding_file_remove(dir);
+}
+
+/* ---- the event loop ---- */
+
+static void step(void *arg)
+{
+    struct gossipd *g = arg;
+    struct groups *s = g->groups;
+    uint64_t next_us = founding_step(&s->founding, clock_mono_us());
+
+    loop_arm(g->loop, &s->timer, next_us, step, g);
+}
+
+void groups_wake(struct gossipd *g)
+{
+    if (g->groups != NULL)
+        loop_defer(g->loop, &g->groups->task, step, g);
+}
+
+int groups_receive(struct gossipd *g, const struct node_id *sender, const struct gossip_FOUNDING *m)
+{
+    groups_wake(g);
+    return founding_receive(&g->groups->founding, sender, m);
+}
+
+static void on_job_done(void *arg, int rc)
+{
+    struct gossipd *g = arg;
+    struct founding *f = &g->groups->founding;
+    uint64_t before = founding_id(f);
+
+    founding_job_done(f, rc, clock_mono_us());
+    if (rc == 0 && f->job.kind == FOUNDING_DROP)
+        log_notice("this node has entered another ring: it drops the empty linearizable databases "
+                   "that it had created alone");
+    if (founding_id(f) != before && founding_id(f) != 0)
+        log_notice("the linearizable databases are bootstrapped (ID %016" PRIx64 ")",
+                   founding_id(f));
+    if (founding_id(f) != before || f->job.kind == FOUNDING_DROP)
+        gossipd_changed(g, false);
+    groups_wake(g);
+}
+
+static void on_no_thread(void *arg)
+{
+    on_job_done(arg, -ERR_NOMEM);
+}
+
+static void host_start_job(void *arg, const struct founding_job *job)
+{
+    struct gossipd *g = arg;
+
+    ASSERT(job == &g->groups->founding.job);
+    if (aside_run(&g->groups->disk, run_job, on_job_done, g) != 0)
+        loop_defer(g->loop, &g->groups->failed_task, on_no_thread, g);
+}
+
+static void host_place(void *arg, struct founding_voters *out)
+{
+    struct gossipd *g = arg;
+    struct groups *s = g->groups;
+
+    member_view(&g->members, &s->view);
+    groups_fill_view(g, &s->view.groups);
+    ring_index_build(&s->view, s->view.n, &s->index);
+    for (uint32_t group = 0; group < LIMIT_DATABASES; group++)
+        if (group_exists(&s->view.groups, group))
+            out->count[group] =
+                (uint8_t)group_place(&s->view, &s->index, group, out->member[group]);
+}
+
+static void host_refuse(void *arg, enum founding_refusal why, const struct founding_record *record)
+{
+    struct gossipd *g = arg;
+    const char *dir = g->conf.node.data_dir;
+    char text[WARNING_TEXT];
+
+    if (why == FOUNDING_OTHER_DATABASES) {
+        snprintf(text, sizeof text,
+                 "the cluster was bootstrapped with databases = %u, but the configuration says %u: "
+                 "correct [cluster] databases",
+                 record->databases, g->conf.cluster.databases);
+        g->members.host.refused(g, text);
+        return;
+    }
+    log_error("the keys are intact in %s/groups. To copy them out, start this node where the other "
+              "cluster cannot reach it, for example on other ports",
+              dir);
+    log_error("to join the cluster without them, move %s/groups away and restart this node", dir);
+    child_status(&g->child, "cannot join: its linearizable databases hold keys");
+    child_give_up(&g->child, CHILD_EXIT_REFUSED,
+                  "this node cannot join the cluster: it ran alone, and the keys in its "
+                  "linearizable databases cannot be merged with the cluster's");
+}
+
+void groups_open(struct gossipd *g)
+{
+    const struct founding_host host = {
+        .arg = g, .place = host_place, .start_job = host_start_job, .refuse = host_refuse};
+    const char *dir = g->conf.node.data_dir;
+    struct groups *s = calloc(1, sizeof *s);
+    struct founding_saved saved;
+    int rc = founding_file_load(dir, &saved);
+
+    if (s == NULL || aside_open(&s->disk, g->loop) != 0)
+        child_give_up(&g->child, 1, "start: out of file descriptors or memory");
+    if (rc == -ERR_CORRUPT)
+        log_error("%s/" FOUNDING_FILE " is damaged. This node will fetch it from the other members",
+                  dir);
+    else if (rc != 0 && rc != -ERR_NOTFOUND)
+        child_give_up(&g->child, 1, "cannot read %s/" FOUNDING_FILE ": %s", dir, err_text(rc));
+    if (saved.stage != FOUNDING_NONE && saved.record.databases != g->conf.cluster.databases)
+        host_refuse(g, FOUNDING_OTHER_DATABASES, &saved.record);
+    founding_init(&s->founding, &g->members, &host, (uint8_t)g->conf.cluster.databases, &saved,
+                  rand_id());
+    g->groups = s;
+}
+
+void groups_close(struct gossipd *g)
+{
+    aside_close(&g->groups->disk);
+    free(g->groups);
+    g->groups = NULL;
+}
+
+/* ---- for operators ---- */
+
+/* Write the names of the members that the founding waits for, for this reason. Returns their number. */
+static unsigned name_members(const struct gossipd *g, enum founding_wait why, char *out,
+                             size_t size)
+{
+    const struct member_ring *r = &g->members.ring;
+    unsigned count = 0;
+    size_t len = 0;
+
+    for (uint16_t i = 0; i < r->count; i++) {
+        const struct member_row *row = member_find(&g->members, &r->id[i]);
+
+        if (founding_waits_for(&g->groups->founding, i) == why && ++count <= NAMED_MAX)
+            len += (size_t)snprintf(out + len, size - len, "%s%s", count > 1 ? ", " : "",
+                                    row != NULL ? row->m.name : "an unknown member");
+    }
+    if (count > NAMED_MAX)
+        snprintf(out + len, size - len, " and %u more", count - NAMED_MAX);
+    return count;
+}
+
+bool groups_describe(const struct gossipd *g, char *text, size_t size)
+{
+    static const char *const awaited[] = {[FOUNDING_WAITS_PROTOCOL] = "to speak protocol 3",
+                                          [FOUNDING_WAITS_DOWN] = "to come back or be removed",
+                                          [FOUNDING_WAITS_DATABASES] =
+                                              "to use the same [cluster] databases as this node",
+                                          [FOUNDING_WAITS_ANSWER] = "to finish the next step"};
+    char names[NAMED_MAX * (LIMIT_NAME + 24) + 32];
+
+    if (founding_id(&g->groups->founding) != 0) {
+        snprintf(text, size, "bootstrapped");
+        return true;
+    }
+    for (unsigned why = FOUNDING_WAITS_PROTOCOL; why <= FOUNDING_WAITS_ANSWER; why++) {
+        if (name_members(g, (enum founding_wait)why, names, sizeof names) > 0) {
+            snprintf(text, size, "waiting for %s %s", names, awaited[why]);
+            return false;
+        }
+    }
+    snprintf(text, size, "waiting for %s",
+             g->members.ring.epoch == 0 ? "a ring" : "this node to save the founding record");
+    return false;
+}
+
+void groups_warnings(struct gossipd *g, warning_fn *each, void *arg)
+{
+    const struct founding *f = &g->groups->founding;
+    const struct member_row *rival = member_find(&g->members, &f->rival);
+    const char *dir = g->conf.node.data_dir;
+    char text[WARNING_TEXT];
+
+    if (rival != NULL) {
+        snprintf(text, sizeof text,
+                 "split brain: %s has bootstrapped other linearizable databases than this node. "
+                 "Stop the nodes of one side, and move groups and " FOUNDING_FILE
+                 " out of their data directories",
+                 rival->m.name);
+        each(arg, WARNING_SPLIT_BRAIN, text);
+    }
+    if (f->job_error == 0 || founding_id(f) != 0)
+        return;
+    if (f->job_error == -ERR_EXISTS)
+        snprintf(text, sizeof text,
+                 "cannot bootstrap the linearizable databases: %s/groups holds keys, but no member "
+                 "has their record. Restore the file " FOUNDING_FILE ", or move groups away",
+                 dir);
+    else
+        snprintf(text, sizeof text, "cannot bootstrap the linearizable databases in %s: %s", dir,
+                 err_text(f->job_error));
+    each(arg, WARNING_SETTINGS, text);
+}

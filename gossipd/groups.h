@@ -1,0 +1,46 @@
+/* The founding of the linearizable databases, in gossipd. The rules are in core/member/founding.h. This module
+ * supplies the disk, on a background thread, and the messages for operators. */
+#ifndef CLOCKWISE_GOSSIPD_GROUPS_H
+#define CLOCKWISE_GOSSIPD_GROUPS_H
+
+#include "core/member/founding.h"
+#include "gossipd/warnings.h"
+#include "ipc/aside.h"
+
+struct gossipd;
+
+struct groups {
+    struct founding founding;
+    struct aside disk;
+    struct loop_timer timer;
+    struct loop_task task, failed_task;
+    struct ring_view view; /* for placing the groups */
+    struct ring_index index;
+};
+
+/* Load the founding record, after the saved ring. Exits if the record contradicts the configuration. Blocks. */
+void groups_open(struct gossipd *g);
+void groups_close(struct gossipd *g);
+
+/* Advance the founding at the end of this iteration of the event loop. */
+void groups_wake(struct gossipd *g);
+
+/* -ERR_FORMAT for values that no member sends. */
+int groups_receive(struct gossipd *g, const struct node_id *sender,
+                   const struct gossip_FOUNDING *m);
+
+void groups_fill_view(const struct gossipd *g, struct ring_groups *out);
+
+/* While this is true, the ring is neither saved nor published: see founding_is_foreign(). */
+bool groups_hold_ring(const struct gossipd *g);
+
+/* The number of replicas that this node's workers still have, or may have. */
+uint32_t groups_replicas_held(struct gossipd *g);
+
+/* Are the groups founded? If not, `text` says what the founding waits for, and names the members:
+ * "waiting for db3 to speak protocol 3". founding_waits_for() gives the reason for each member. */
+bool groups_describe(const struct gossipd *g, char *text, size_t size);
+
+void groups_warnings(struct gossipd *g, warning_fn *each, void *arg);
+
+#endif
