@@ -2,6 +2,7 @@
 #include "tests/gossip/measure.h"
 
 #include "core/planted.h"
+#include "tests/gossip/founding.h"
 #include "tests/gossip/split.h"
 
 #include <getopt.h>
@@ -36,6 +37,7 @@ static const char usage[] =
     "  --changes C     updates whose spread is timed (default depends on size)\n"
     "  --no-fit        skip the smaller clusters that fit spread time to log2(n)\n"
     "  --split R       run only the split-brain scenarios, R times each\n"
+    "  --founding R    run only the scenarios that found the Raft groups, R times each\n"
     "  --seed S        random seed (default 1); the same seed gives the same output\n"
     "  --check         exit with 1 if a result is out of bounds\n"
     "  --bug NAME      inject a bug from core/planted_gossip.def\n"
@@ -45,7 +47,7 @@ static const char usage[] =
 struct options {
     struct measure_options m;
     bool fit, check, json;
-    unsigned split_runs;
+    unsigned split_runs, founding_runs;
 };
 
 /* Of the spread over sizes: seconds = a + b log2(n). */
@@ -190,7 +192,8 @@ static void parse(int argc, char **argv, struct options *o)
         {"nodes", 1, 0, 'n'},  {"hours", 1, 0, 'h'}, {"loss", 1, 0, 'l'},  {"pause", 1, 0, 'p'},
         {"every", 1, 0, 'e'},  {"kills", 1, 0, 'k'}, {"seed", 1, 0, 's'},  {"changes", 1, 0, 'c'},
         {"no-fit", 0, 0, 'f'}, {"check", 0, 0, 'C'}, {"json", 0, 0, 'j'},  {"deaf", 0, 0, 'd'},
-        {"bug", 1, 0, 'b'},    {"help", 0, 0, '?'},  {"split", 1, 0, 'S'}, {NULL, 0, NULL, 0},
+        {"bug", 1, 0, 'b'},    {"help", 0, 0, '?'},  {"split", 1, 0, 'S'}, {"founding", 1, 0, 'F'},
+        {NULL, 0, NULL, 0},
     };
     int kills = -1, changes = -1, opt, index = 0;
 
@@ -225,6 +228,9 @@ static void parse(int argc, char **argv, struct options *o)
             break;
         case 'S':
             o->split_runs = (unsigned)number(name, optarg, 1, 1e6);
+            break;
+        case 'F':
+            o->founding_runs = (unsigned)number(name, optarg, 1, 1e6);
             break;
         case 'f':
             o->fit = false;
@@ -302,6 +308,8 @@ int main(int argc, char **argv)
     parse(argc, argv, &o);
     if (o.split_runs > 0)
         return !split_check(o.m.seed, o.split_runs);
+    if (o.founding_runs > 0)
+        return !founding_check(o.m.seed, o.founding_runs);
     struct cluster *c = measure_begin(&o.m, &m);
     measure_rest(c);
     measure_kills(c);

@@ -72,6 +72,19 @@ def injected_split_brain_bugs_are_found():
 
 
 @case
+def no_fault_founds_the_groups_twice_or_stalls_the_founding():
+    good("--founding", "20")
+
+
+@case
+def injected_founding_bugs_are_found():
+    for bug in ("STALE_ECHO", "NO_PROMISES", "NO_REPLICAS", "PUBLISHED_EARLY", "SECOND_RECORD"):
+        found("FOUNDING_" + bug, "--founding", "50")
+    for bug in ("SKIPS_OLD", "KEEPS_OWN", "DROPS_KEYS"):
+        found("FOUNDING_" + bug, "--founding", "10")
+
+
+@case
 def what_it_does_not_understand_is_refused():
     for args in (["--nodes", "0"], ["--nodes", "x"], ["--loss", "101"], ["--bug", "NONE_SUCH"], ["--what"], ["more"]):
         status, text = run(*args)
