@@ -15,6 +15,7 @@
 #include "supervisor/node_id.h"
 #include "supervisor/process.h"
 #include "supervisor/report.h"
+#include "supervisor/rolled_back.h"
 #include "supervisor/runtime_space.h"
 #include "supervisor/sd_notify.h"
 #include "supervisor/stages.h"
@@ -39,13 +40,15 @@ static struct node node;
 static _Noreturn void usage(int status)
 {
     fprintf(status == 0 ? stdout : stderr,
-            "Usage: clockwised [-c FILE] [-t | -T]\n"
+            "Usage: clockwised [-c FILE] [-t | -T | --rolled-back]\n"
             "Run one node of a Clockwise cluster in the foreground.\n\n"
             "  -c, --config FILE   read this configuration file\n"
             "                      (default: a single node on 127.0.0.1, port 7379)\n"
             "  -t, --test          check the configuration and exit\n"
             "  -T, --print-config  check it, print every effective value and exit;\n"
             "                      secrets are masked\n"
+            "      --rolled-back   record that the disk was restored from a block-level\n"
+            "                      snapshot, and exit; run it before the node starts\n"
             "  -h, --help          print this help\n"
             "  -V, --version       print the version\n\n"
             "SIGTERM or SIGINT finishes the requests in flight and stops the node.\n"
@@ -54,15 +57,19 @@ static _Noreturn void usage(int status)
     exit(status);
 }
 
-enum mode { MODE_RUN, MODE_TEST, MODE_PRINT };
+enum mode { MODE_RUN, MODE_TEST, MODE_PRINT, MODE_ROLLED_BACK };
 
 static enum mode parse_arguments(int argc, char **argv)
 {
-    static const struct option options[] = {
-        {"config", required_argument, NULL, 'c'}, {"test", no_argument, NULL, 't'},
-        {"print-config", no_argument, NULL, 'T'}, {"help", no_argument, NULL, 'h'},
-        {"version", no_argument, NULL, 'V'},      {NULL, 0, NULL, 0}};
+    static const struct option options[] = {{"config", required_argument, NULL, 'c'},
+                                            {"test", no_argument, NULL, 't'},
+                                            {"print-config", no_argument, NULL, 'T'},
+                                            {"help", no_argument, NULL, 'h'},
+                                            {"version", no_argument, NULL, 'V'},
+                                            {"rolled-back", no_argument, NULL, 'R'},
+                                            {NULL, 0, NULL, 0}};
     enum mode mode = MODE_RUN;
+    bool rolled_back = false;
     int option;
 
     while ((option = getopt_long(argc, argv, "c:tThV", options, NULL)) != -1) {
@@ -76,6 +83,9 @@ static enum mode parse_arguments(int argc, char **argv)
         case 'T':
             mode = MODE_PRINT;
             break;
+        case 'R':
+            rolled_back = true;
+            break;
         case 'h':
             usage(0);
         case 'V':
@@ -85,9 +95,9 @@ static enum mode parse_arguments(int argc, char **argv)
             usage(2);
         }
     }
-    if (optind != argc)
+    if (optind != argc || (rolled_back && mode != MODE_RUN))
         usage(2);
-    return mode;
+    return rolled_back ? MODE_ROLLED_BACK : mode;
 }
 
 /* Children are looked for beside this program, then in ../lib/clockwise as `make install` puts them.
@@ -336,6 +346,20 @@ static int print_config(void)
     return printed ? 0 : 1;
 }
 
+static int mark_rolled_back(void)
+{
+    char error[CONF_ERROR];
+
+    umask(077);
+    if (rolled_back_mark(node.conf.node.data_dir, error, sizeof error) != 0) {
+        fprintf(stderr, "%s\n", error);
+        return 1;
+    }
+    printf("%s is marked as rolled back: its replicas take new IDs when the node starts\n",
+           node.conf.node.data_dir);
+    return 0;
+}
+
 int main(int argc, char **argv)
 {
     char error[CONF_ERROR];
@@ -348,6 +372,8 @@ int main(int argc, char **argv)
         return status;
     if (mode == MODE_PRINT)
         return print_config();
+    if (mode == MODE_ROLLED_BACK)
+        return mark_rolled_back();
     if (mode == MODE_TEST) {
         printf("%s: ok\n", config_name());
         return 0;

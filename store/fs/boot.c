@@ -73,6 +73,13 @@ bool boot_is_copy(const char *journal_dir)
            (inode != noted.inode || birth_ns != noted.birth_ns);
 }
 
+int boot_mark_copy(const char *journal_dir)
+{
+    /* No folder has inode 0. */
+    return file_replace(journal_dir, "boot",
+                        slice_str("clockwise-boot rolled-back\nfolder 0 0\nacknowledged early\n"));
+}
+
 bool boot_was_early(const char *journal_dir)
 {
     struct noted noted;

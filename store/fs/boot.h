@@ -28,6 +28,9 @@ bool boot_is_same(const char *journal_dir, const char *id);
  * read. */
 bool boot_is_copy(const char *journal_dir);
 
+/* Make boot_is_copy() true until the next boot_note(). Blocks for syncs. -ERR_IO, -ERR_DISKFULL. */
+int boot_mark_copy(const char *journal_dir);
+
 /* Have writes been acknowledged before they were synced, as far as is known, since the boot under which the journal was
  * last open? Blocks for a read. */
 bool boot_was_early(const char *journal_dir);

@@ -1,0 +1,12 @@
+/* clockwised --rolled-back. A snapshot that is restored below the file system keeps inodes and birth times, so the
+ * store cannot notice it. The operator says so instead. */
+#ifndef CLOCKWISE_SUPERVISOR_ROLLED_BACK_H
+#define CLOCKWISE_SUPERVISOR_ROLLED_BACK_H
+
+#include <stddef.h>
+
+/* Make every vnode and every Raft replica in the data directory take a new id at the next start. The node must be
+ * stopped. The marks are on disk after 0, and the call can be repeated. After an error, `error` has the reason. */
+int rolled_back_mark(const char *data_dir, char *error, size_t error_size);
+
+#endif
