@@ -6,6 +6,7 @@
 #include "base/err.h"
 #include "base/log.h"
 #include "core/group/group_place.h"
+#include "core/member/member_split.h"
 #include "gossipd/founding_file.h"
 #include "gossipd/gossipd.h"
 #include "store/group/group_store.h"
@@ -187,6 +188,25 @@ static void host_refuse(void *arg, enum founding_refusal why, const struct found
                   "linearizable databases cannot be merged with the cluster's");
 }
 
+/* A node that has always been alone has no member to learn its record from. Replicas with keys have the id. */
+static void recover_record(const struct gossipd *g, struct founding_saved *out)
+{
+    const struct member_ring *r = &g->members.ring;
+    uint64_t id;
+
+    if (!member_ring_is_standalone(r) || !member_in_ring(&g->members, &g->members.row[0].m.id) ||
+        group_store_founding(g->conf.node.data_dir, &id) != 0)
+        return;
+    *out = (struct founding_saved){
+        .stage = FOUNDING_PUBLISHED,
+        .record = {.id = id, .epoch = r->epoch, .databases = (uint8_t)g->conf.cluster.databases},
+        .alone = {r->epoch, r->proposer}};
+    int rc = founding_file_save(g->conf.node.data_dir, out);
+
+    log_warn("recovered the founding record from the replicas in %s/groups%s",
+             g->conf.node.data_dir, rc == 0 ? "" : ", but cannot save it");
+}
+
 void groups_open(struct gossipd *g)
 {
     const struct founding_host host = {
@@ -199,10 +219,11 @@ void groups_open(struct gossipd *g)
     if (s == NULL || aside_open(&s->disk, g->loop) != 0)
         child_give_up(&g->child, 1, "start: out of file descriptors or memory");
     if (rc == -ERR_CORRUPT)
-        log_error("%s/" FOUNDING_FILE " is damaged. This node will fetch it from the other members",
-                  dir);
+        log_error("%s/" FOUNDING_FILE " is damaged: this node will restore it", dir);
     else if (rc != 0 && rc != -ERR_NOTFOUND)
         child_give_up(&g->child, 1, "cannot read %s/" FOUNDING_FILE ": %s", dir, err_text(rc));
+    if (rc != 0)
+        recover_record(g, &saved);
     if (saved.stage != FOUNDING_NONE && saved.record.databases != g->conf.cluster.databases)
         host_refuse(g, FOUNDING_OTHER_DATABASES, &saved.record);
     founding_init(&s->founding, &g->members, &host, (uint8_t)g->conf.cluster.databases, &saved,
