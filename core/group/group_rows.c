@@ -283,7 +283,10 @@ int group_rows_effects(const struct group_rows *rows, const struct group_change 
 
 void group_rows_retire(struct group_rows *rows, uint64_t index)
 {
-    while (rows->oldest != NULL && rows->oldest->index <= index)
-        drop_change(rows, rows->oldest);
+    for (struct group_change *change = rows->oldest, *newer;
+         change != NULL && change->index <= index; change = newer) {
+        newer = change->newer;
+        drop_change(rows, change);
+    }
     rows->hole_end.len = 0;
 }

@@ -18,7 +18,8 @@ int raft_found(const struct raft_member *members, uint32_t count, uint64_t voter
         return -ERR_INVAL;
     *out = (struct raft_stored){
         .vote = {.voter = voter, .era = era, .term = 1},
-        .base = {.point = {.index = 1, .term = 1}, .config = {era, 1, count}},
+        .base = {.point = {.index = 1, .term = 1},
+                 .config = {.era = era, .index = 1, .count = count}},
         .applied = 1,
         .complete = 1,
     };

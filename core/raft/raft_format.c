@@ -14,6 +14,7 @@
 #define MEMBER_BYTES      (NODE_ID_BYTES + 9)
 
 _Static_assert(RAFT_ENTRY_OVERHEAD >= 1 + 3 * VARINT_MAX, "an entry's head fits");
+/* NOLINTNEXTLINE(misc-redundant-expression) */
 _Static_assert(RAFT_CONFIG_BYTES == CONFIG_HEAD_BYTES + LIMIT_RAFT_MEMBERS * MEMBER_BYTES,
                "the largest configuration fits");
 
