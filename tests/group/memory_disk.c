@@ -392,7 +392,11 @@ static void disk_install(void *context, const struct raft_base *base, uint64_t c
 {
     struct memory_disk *d = context;
 
-    ASSERT(d->staged_pieces > 0);
+    /* A forced recovery of an empty replica installs no rows. */
+    if (complete == 1 && d->staged_pieces == 0)
+        ASSERT(d->live.base.point.index == 0);
+    else
+        ASSERT(d->staged_pieces > 0);
     perform(d, &(struct write){INSTALL, .base = *base, .applied = base->point, .complete = complete,
                                .keep_log = keep_log, .items = memory_items_copy(&d->staged, true)});
     drop_staged(d);

@@ -223,7 +223,7 @@ bool fault_force_recover(void)
         if (n->raft == NULL || n->frozen_until_ms > world.now_ms)
             continue;
         raft_status(n->raft, &s);
-        if (s.recoverable && more_advanced(&s, &best)) {
+        if (s.recoverable && s.last_index > 0 && more_advanced(&s, &best)) {
             survivor = n;
             best = s;
         }

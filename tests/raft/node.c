@@ -249,7 +249,7 @@ bool node_handle(struct node *n, struct event *e)
     if (e->kind == EVENT_SYNCED && n->disk.stalled_until_ms > until_ms)
         until_ms = n->disk.stalled_until_ms;
     if (until_ms > world.now_ms) {
-        event_postpone(e, until_ms);
+        timeline_add(e, until_ms);
         return false;
     }
     if (e->kind == EVENT_PING)

@@ -85,7 +85,7 @@ static void run_for(uint64_t ms)
     uint64_t deadline_ms = world.now_ms + ms;
     struct event *e;
 
-    while (!failed() && (e = event_next(deadline_ms)) != NULL) {
+    while (!failed() && (e = timeline_next(deadline_ms, &world.now_ms)) != NULL) {
         uint64_t fields[] = {world.now_ms, e->kind, (uint64_t)e->node, e->msg.kind};
 
         world.hash = hash64_seed(fields, sizeof fields, world.hash);
@@ -314,7 +314,7 @@ static void choose_profile(struct profile *p)
 /* Only the parts before the logs are cleared: the logs are large, and are written before use. */
 static void reset(uint64_t seed, bool tracing)
 {
-    event_clear();
+    timeline_clear();
     rand_seed(&world.rand, seed);
     world.now_ms = world.hash = world.messages = world.next_value = 0;
     world.losses = 0;

@@ -8,6 +8,7 @@
 #include "base/rand.h"
 #include "core/planted.h"
 #include "core/raft/raft.h"
+#include "tests/raft/timeline.h"
 
 #define NODES       6
 #define ROWS        4
@@ -207,12 +208,8 @@ bool run_seed(uint64_t seed, bool tracing);
 void trace(const char *format, ...) __attribute__((format(printf, 1, 2)));
 void fail(const char *format, ...) __attribute__((format(printf, 1, 2)));
 
-/* event.c: the queue and the network. */
+/* event.c: events and the network. */
 struct event *event_add(enum event_kind kind, int node, uint64_t delay_ms);
-void event_postpone(struct event *e, uint64_t until_ms);
-/* The next event before the deadline, or NULL. Advances the clock. The caller frees the event. */
-struct event *event_next(uint64_t deadline_ms);
-void event_clear(void);
 void net_send(enum event_kind kind, int from, int to, const struct raft_msg *m);
 
 /* disk.c */

@@ -3,6 +3,7 @@
 #include "tests/sim/sim.h"
 
 #include "base/check.h"
+#include "tests/group/group_sim.h"
 
 #include <getopt.h>
 #include <poll.h>
@@ -15,10 +16,12 @@ int sim_bug = BUG_NONE;
 
 static const struct {
     const char *name, *text;
+    int bug;
 } bugs[] = {
-    {"NONE", ""},
-#define X(name, text) {#name, text},
+    {"NONE", "", BUG_NONE},
+#define X(name, text) {#name, text, BUG_##name},
 #include "core/planted.def"
+#include "core/planted_group.def"
 #undef X
 };
 enum { BUGS = sizeof bugs / sizeof bugs[0] };
@@ -42,6 +45,8 @@ struct batch {
     uint64_t first, last;
     unsigned jobs;
     bool stop_at_failure, silent;
+    bool database_0, groups; /* the runs of each seed */
+    const char *bug;
     const char *program;
     struct result *results; /* [last - first + 1] */
     uint64_t failed, ran, first_failed;
@@ -65,10 +70,14 @@ static void start_job(struct job *job, const struct batch *b, uint64_t seed)
             _exit(2);
         setrlimit(RLIMIT_CPU, &(struct rlimit){120, 120}); /* a run that never ends has failed */
         options.seed = seed;
-        uint64_t trace = sim_run(&options);
+        uint64_t trace = 0;
 
-        trace ^= sim_run_commands(&options);
-
+        if (b->database_0) {
+            trace = sim_run(&options);
+            trace ^= sim_run_commands(&options);
+        }
+        if (b->groups)
+            trace ^= group_sim_run(seed, options.log);
         fflush(stdout);
         _exit(write(fds[1], &trace, sizeof trace) == sizeof trace ? 0 : 2);
     }
@@ -86,8 +95,10 @@ static void say_failed(const struct batch *b, uint64_t seed, int status)
                 WTERMSIG(status));
     printf("FAILED seed %llu; again: %s --seeds %llu-%llu --log", (unsigned long long)seed,
            b->program, (unsigned long long)seed, (unsigned long long)seed);
-    if (sim_bug != BUG_NONE)
-        printf(" --bug %s", bugs[sim_bug].name);
+    if (b->bug != NULL)
+        printf(" --bug %s", b->bug);
+    if (!b->database_0)
+        printf(" --groups");
     if (b->options.ring)
         printf(" --ring");
     if (b->options.repair)
@@ -161,14 +172,24 @@ static int summary(uint64_t passed, uint64_t failed)
     return failed > 0 || passed == 0;
 }
 
+/* An injected bug concerns either database 0 or the groups. */
+static void inject_bug(struct batch *b, const char *name, int bug)
+{
+    sim_bug = bug;
+    b->bug = name;
+    b->groups = strncmp(name, "GROUP_", 6) == 0 || strncmp(name, "RAFT_", 5) == 0;
+    b->database_0 = !b->groups;
+}
+
 /* Each planted bug must be found, and the same seeds must pass without it. */
 static int check_bugs(const struct batch *like)
 {
     uint64_t found = 0;
 
-    for (sim_bug = 1; sim_bug < BUGS; sim_bug++) {
+    for (int i = 1; i < BUGS; i++) {
         struct batch b = *like;
 
+        inject_bug(&b, bugs[i].name, bugs[i].bug);
         b.first = 1;
         b.last = BUG_SEEDS;
         b.stop_at_failure = b.silent = true;
@@ -180,10 +201,9 @@ static int check_bugs(const struct batch *like)
             free(b.results);
         }
         if (b.failed > 0)
-            printf("found %s at seed %llu\n", bugs[sim_bug].name,
-                   (unsigned long long)b.first_failed);
+            printf("found %s at seed %llu\n", b.bug, (unsigned long long)b.first_failed);
         else
-            printf("MISSED %s in %llu seeds\n", bugs[sim_bug].name, (unsigned long long)b.ran);
+            printf("MISSED %s in %llu seeds\n", b.bug, (unsigned long long)b.ran);
         fflush(stdout);
         found += b.failed > 0;
     }
@@ -209,17 +229,20 @@ static int check_replay(const struct batch *like)
 
 static void usage(FILE *out)
 {
-    fprintf(out,
-            "usage: sim --seeds A-B [--bug NAME] [--jobs J] [--nodes N] [--ops N] [--trace] "
-            "[--log] [--ring] [--repair] [--early] [--until-failure]\n"
-            "       sim --list-bugs | --check-bugs | --check-replay\n"
-            "--ring changes the ring in every run, not in some of them; --repair likewise runs\n"
-            "anti-entropy; --early as well, and has writes acknowledged before they are synced, "
-            "but for\n"
-            "those with DW, which have to survive every power cut;\n"
-            "--trace prints the trace hash of each seed, --log every event;\n"
-            "--check-bugs plants one bug after the other and looks for a seed that finds it;\n"
-            "--check-replay runs the seeds twice and compares the traces.\n");
+    fprintf(
+        out,
+        "usage: sim --seeds A-B [--bug NAME] [--jobs J] [--nodes N] [--ops N] [--trace] "
+        "[--log] [--ring] [--repair] [--early] [--groups] [--until-failure]\n"
+        "       sim --list-bugs | --check-bugs | --check-replay\n"
+        "Each seed simulates database 0, and then the linearizable databases;\n"
+        "--groups simulates only the latter, and --ring, --repair and --early only the former;\n"
+        "--ring changes the ring in every run, not in some of them; --repair likewise runs\n"
+        "anti-entropy; --early as well, and has writes acknowledged before they are synced, "
+        "but for\n"
+        "those with DW, which have to survive every power cut;\n"
+        "--trace prints the trace hash of each seed, --log every event;\n"
+        "--check-bugs plants one bug after the other and looks for a seed that finds it;\n"
+        "--check-replay runs the seeds twice and compares the traces.\n");
 }
 
 static bool parse_seeds(const char *text, struct batch *b)
@@ -232,11 +255,17 @@ static bool parse_seeds(const char *text, struct batch *b)
     return *end == 0 && end != text && b->first <= b->last && b->last - b->first < 10000000;
 }
 
+/* raft-sim lists the bugs of Raft. They can be injected here too, to see what clients notice. */
 static int find_bug(const char *name)
 {
+#define X(bug, text)                                                                               \
+    if (strcmp(#bug, name) == 0)                                                                   \
+        return BUG_##bug;
+#include "core/planted_raft.def"
+#undef X
     for (int i = 1; i < BUGS; i++)
         if (strcmp(bugs[i].name, name) == 0)
-            return i;
+            return bugs[i].bug;
     fprintf(stderr, "sim: no bug is called %s; see --list-bugs\n", name);
     exit(2);
 }
@@ -259,16 +288,25 @@ static int report(const struct batch *b, bool trace)
 
 int main(int argc, char **argv)
 {
-    static const struct option options[] = {
-        {"seeds", required_argument, NULL, 's'}, {"bug", required_argument, NULL, 'b'},
-        {"jobs", required_argument, NULL, 'j'},  {"nodes", required_argument, NULL, 'n'},
-        {"ops", required_argument, NULL, 'o'},   {"until-failure", no_argument, NULL, 'u'},
-        {"trace", no_argument, NULL, 't'},       {"ring", no_argument, NULL, 'r'},
-        {"repair", no_argument, NULL, 'e'},      {"early", no_argument, NULL, 'E'},
-        {"log", no_argument, NULL, 'l'},         {"list-bugs", no_argument, NULL, 'L'},
-        {"check-bugs", no_argument, NULL, 'C'},  {"check-replay", no_argument, NULL, 'R'},
-        {"help", no_argument, NULL, 'h'},        {NULL, 0, NULL, 0}};
-    struct batch b = {.first = 1, .last = 20, .jobs = 1, .program = argv[0]};
+    static const struct option options[] = {{"seeds", required_argument, NULL, 's'},
+                                            {"bug", required_argument, NULL, 'b'},
+                                            {"jobs", required_argument, NULL, 'j'},
+                                            {"nodes", required_argument, NULL, 'n'},
+                                            {"ops", required_argument, NULL, 'o'},
+                                            {"until-failure", no_argument, NULL, 'u'},
+                                            {"trace", no_argument, NULL, 't'},
+                                            {"ring", no_argument, NULL, 'r'},
+                                            {"repair", no_argument, NULL, 'e'},
+                                            {"early", no_argument, NULL, 'E'},
+                                            {"log", no_argument, NULL, 'l'},
+                                            {"list-bugs", no_argument, NULL, 'L'},
+                                            {"check-bugs", no_argument, NULL, 'C'},
+                                            {"check-replay", no_argument, NULL, 'R'},
+                                            {"groups", no_argument, NULL, 'g'},
+                                            {"help", no_argument, NULL, 'h'},
+                                            {NULL, 0, NULL, 0}};
+    struct batch b = {
+        .first = 1, .last = 20, .jobs = 1, .database_0 = true, .groups = true, .program = argv[0]};
     bool trace = false;
     int mode = 0, c;
 
@@ -276,7 +314,9 @@ int main(int argc, char **argv)
         if (c == 's' && parse_seeds(optarg, &b))
             continue;
         else if (c == 'b')
-            sim_bug = find_bug(optarg);
+            inject_bug(&b, optarg, find_bug(optarg));
+        else if (c == 'g')
+            b.database_0 = false;
         else if (c == 'j')
             b.jobs = (unsigned)atoi(optarg);
         else if (c == 'n')
@@ -302,8 +342,11 @@ int main(int argc, char **argv)
             return c == 'h' ? 0 : 2;
         }
     }
-    if (b.jobs < 1 || b.jobs > MAX_JOBS || b.options.nodes > SIM_NODES || b.options.nodes == 1 ||
-        b.options.nodes == 2 || optind != argc) {
+    if (b.options.ring || b.options.repair || b.options.early)
+        b.groups = false;
+    if ((!b.database_0 && !b.groups) || b.jobs < 1 || b.jobs > MAX_JOBS ||
+        b.options.nodes > SIM_NODES || b.options.nodes == 1 || b.options.nodes == 2 ||
+        optind != argc) {
         usage(stderr);
         return 2;
     }

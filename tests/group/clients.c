@@ -1,0 +1,255 @@
+/* Clients with pipelined connections through any worker, and the checks of single replies. */
+#include "tests/group/world.h"
+
+#include <stdio.h>
+
+/* A reply may come this long after the timeout. */
+#define LATE_MS     20
+#define LARGE_BYTES (DATA_CHUNK + 100)
+
+struct client {
+    struct worker *worker; /* NULL: not connected */
+    uint32_t connection, database, pending;
+    struct group_order order;
+    bool blocked; /* until it has all its replies */
+    const struct op *watch;
+};
+
+/* The last client only reads all keys at the end. */
+static struct client clients[CLIENTS + 1];
+static uint32_t connections;
+
+static struct slice make_value(const struct op *op, enum command_kind kind)
+{
+    static const uint8_t padding[LARGE_BYTES];
+    char text[16];
+
+    snprintf(text, sizeof text,
+             kind == COMMAND_APPEND ? ",%u"
+             : chance(60)           ? "%u000"
+                                    : "v%u",
+             op->number);
+    return history_save(slice_str(text), slice_of(padding, below(200) == 0 ? LARGE_BYTES : 0));
+}
+
+static void add_command(struct op *op, bool writes)
+{
+    static const enum command_kind writers[] = {
+        COMMAND_SET,  COMMAND_SET,    COMMAND_SETNX,  COMMAND_SETNX,  COMMAND_MSET, COMMAND_INCR,
+        COMMAND_INCR, COMMAND_APPEND, COMMAND_APPEND, COMMAND_GETDEL, COMMAND_DEL};
+    const struct profile *p = &world.profile;
+    struct command *c = &op->commands[op->count++];
+
+    c->key = (uint8_t)below(p->keys);
+    c->other_key = (uint8_t)below(p->keys);
+    if (!writes)
+        c->kind = chance(60) ? COMMAND_GET : COMMAND_MGET;
+    else if (chance(p->expiries))
+        c->kind = chance(60) ? COMMAND_LOCK : COMMAND_SET_PX;
+    else
+        c->kind = chance(2) ? COMMAND_FLUSHDB : writers[below(sizeof writers / sizeof *writers)];
+    c->ttl_ms = 1 + below(chance(50) ? 20 : 300);
+    if (writes)
+        c->value = make_value(op, c->kind);
+    op->writes |= writes;
+}
+
+static void choose_request(struct client *c, struct op *op)
+{
+    uint32_t writes = world.profile.writes;
+
+    op->watch = c->watch != NULL && c->watch->outcome == OUTCOME_ANSWERED ? c->watch : NULL;
+    if (op->watch != NULL || chance(15)) {
+        op->kind = DATA_REQUEST_EXEC;
+        op->watched_key = op->watch != NULL ? c->watch->watched_key : 0;
+        for (uint32_t left = 1 + below(OP_COMMANDS - 1); left > 0; left--)
+            add_command(op, chance(writes));
+        if (chance(20))
+            op->commands[op->count++].kind = COMMAND_BROKEN;
+    } else if ((c->watch == NULL || c->watch->outcome != OUTCOME_PENDING) && chance(8)) {
+        op->kind = DATA_REQUEST_WATCH;
+        op->watched_key = (uint8_t)below(world.profile.keys);
+    } else {
+        op->kind = DATA_REQUEST_COMMAND;
+        add_command(op, chance(writes));
+    }
+}
+
+static void encode(const struct op *op, struct buf *out)
+{
+    struct slice argv[6], watched = model_key_name(op->watched_key);
+    uint8_t tag[OP_TAG_BYTES];
+    int err = data_request_begin(out, op->kind, 2, op->watch != NULL);
+
+    if (op->watch != NULL)
+        err |= data_request_add_watch(out, watched, op->watch->reply.data + 1);
+    if (op->kind == DATA_REQUEST_WATCH)
+        err |= data_request_add_command(out, 1, &watched);
+    for (uint32_t i = 0; i < op->count; i++)
+        err |= data_request_add_command(out, model_arguments(&op->commands[i], argv), argv);
+    store_le32(tag, op->number);
+    err |= buf_append(out, tag, sizeof tag);
+    ASSERT(err == 0);
+}
+
+static void submit(struct client *c, struct op *op)
+{
+    enum command_kind first = op->commands[0].kind;
+    bool frees = op->count == 1 && (first == COMMAND_DEL || first == COMMAND_FLUSHDB);
+    struct buf request = {0};
+
+    op->connection = c->connection;
+    op->database = c->database;
+    encode(op, &request);
+    int err = group_set_submit(c->worker->set, c->database, &c->order, op->number,
+                               (op->writes ? GROUP_WRITE : 0) | (frees ? GROUP_FREES : 0),
+                               slice_of(buf_head(&request), buf_len(&request)));
+
+    buf_free(&request);
+    c->blocked = err != 0;
+    if (err != 0 && (err != -ERR_AGAIN || c->pending == 0))
+        world_fail("progress: %s is not accepted: %s", history_describe(op), err_text(err));
+    if (err != 0)
+        return;
+    history_keep(op);
+    LOG("%d.%u submits %s", c->worker->node->number, c->worker->index, history_describe(op));
+    c->pending++;
+    if (op->watch != NULL || op->kind == DATA_REQUEST_WATCH)
+        c->watch = op->watch != NULL ? NULL : op;
+}
+
+static void send_requests(struct client *c, uint32_t count)
+{
+    for (; count > 0 && world.clients_run && !c->blocked && c->pending < world.profile.depth;
+         count--) {
+        struct op *op = history_draft();
+
+        choose_request(c, op);
+        submit(c, op);
+    }
+}
+
+/* For the checker, a connection that selects another database is a new one. */
+static void select_database(struct client *c)
+{
+    uint32_t first = !world.groups.db0_linearizable;
+
+    c->connection = ++connections;
+    c->database = first + below(world.groups.databases - first);
+    c->watch = NULL;
+}
+
+static void reconnect(struct client *c)
+{
+    struct node *n = &world.nodes[below(NODES)];
+
+    for (int tries = 0; tries < 2 * NODES && !rings_has(n); tries++)
+        n = &world.nodes[below(NODES)];
+    struct worker *w = &n->workers[below(n->worker_count)];
+
+    *c = (struct client){.worker = w->set != NULL ? w : NULL};
+    if (c->worker != NULL)
+        select_database(c);
+}
+
+void clients_step(uint32_t client)
+{
+    struct client *c = &clients[client];
+    uint32_t pause_ms = world.chaos ? world.profile.client_ms : 50;
+
+    world_schedule(EVENT_CLIENT, NULL, 1 + below(2 * (uint64_t)pause_ms), 0)->number = client;
+    if (!world.clients_run)
+        return;
+    if (c->worker == NULL || (c->pending == 0 && chance(2)))
+        reconnect(c);
+    else if (c->pending == 0 && chance(world.chaos ? 2 : 20))
+        select_database(c);
+    if (c->worker == NULL || c->worker->frozen_until_ms > world.now_ms)
+        return;
+    worker_enter(c->worker);
+    send_requests(c, 1 + below(chance(30) ? world.profile.depth : 1));
+    worker_leave(c->worker);
+}
+
+void clients_start(void)
+{
+    world.clients_run = true;
+    for (uint32_t i = 0; i < world.profile.clients; i++)
+        world_schedule(EVENT_CLIENT, NULL, below(50), 0)->number = i;
+}
+
+void clients_read_all(struct worker *w, uint32_t group)
+{
+    struct client *c = &clients[CLIENTS];
+    struct op *op = history_draft();
+
+    *c = (struct client){.worker = w, .connection = ++connections, .database = group};
+    op->kind = DATA_REQUEST_EXEC;
+    for (op->count = 0; op->count < KEYS; op->count++)
+        op->commands[op->count] = (struct command){COMMAND_GET, .key = (uint8_t)op->count};
+    worker_enter(w);
+    submit(c, op);
+    worker_leave(w);
+}
+
+static enum outcome outcome_of(const struct op *op, int status, struct slice reply)
+{
+    static const char damaged[] = "-ERR this replica's data is damaged";
+
+    if (status == 0 && world.profile.destructive && reply.len >= strlen(damaged) &&
+        memcmp(reply.data, damaged, strlen(damaged)) == 0)
+        return OUTCOME_REFUSED;
+    if (status == 0)
+        return OUTCOME_ANSWERED;
+    if (status == -ERR_UNKNOWN && op->writes)
+        return OUTCOME_UNKNOWN;
+    if (status != -ERR_UNAVAILABLE && status != -ERR_DISKFULL)
+        world_fail("replies: %s ends with the error %s", history_describe(op), err_name(status));
+    return OUTCOME_REFUSED;
+}
+
+void clients_reply(struct worker *w, uint64_t token, int status, struct slice reply)
+{
+    struct op *op = history_op(token);
+    struct client *c = clients;
+
+    if (op == NULL || op->outcome != OUTCOME_PENDING)
+        world_fail("replies: #%lu gets a reply that it does not wait for", token);
+    while (c < clients + CLIENTS && c->connection != op->connection)
+        c++;
+    if (c->connection != op->connection || c->worker != w ||
+        op->number < w->last_answered[op->database])
+        world_fail("replies: %s is answered out of order", history_describe(op));
+    w->last_answered[op->database] = op->number;
+    history_end(op, outcome_of(op, status, reply), status == 0 ? reply : slice_of(NULL, 0));
+    LOG("%d.%u answers #%u: %s", w->node->number, w->index, op->number,
+        status == 0 ? history_printable(reply) : err_name(status));
+    if (world.now_ms > op->submitted_ms + world.timeout_ms + LATE_MS &&
+        world.now_ms > w->frozen_until_ms + LATE_MS)
+        world_fail("timeout: %s waited %lu ms", history_describe(op),
+                   world.now_ms - op->submitted_ms);
+    if (op->outcome == OUTCOME_ANSWERED)
+        (op->writes ? world.writes : world.reads)[op->database]++;
+    else if (world.errors_forbidden)
+        world_fail("failover: %s fails with %s, although a majority is healthy",
+                   history_describe(op), err_name(status));
+    if (--c->pending == 0)
+        c->blocked = false;
+    if (chance(20))
+        send_requests(c, 1);
+}
+
+void clients_disconnect(const struct worker *w)
+{
+    for (struct client *c = clients; c <= clients + CLIENTS; c++)
+        if (c->worker == w)
+            *c = (struct client){0};
+}
+
+bool clients_idle(void)
+{
+    for (const struct client *c = clients; c <= clients + CLIENTS; c++)
+        if (c->pending > 0)
+            return false;
+    return true;
+}

@@ -1,0 +1,381 @@
+/* One run: faults under load, healing, perhaps a lost majority, a plain failover, and the final checks.
+ * This file holds the checkers of progress. */
+#include "tests/group/group_sim.h"
+
+#include "tests/group/world.h"
+#include "tests/raft/timeline.h"
+
+#define CHAOS_MS        5000
+#define HEALING_MS      20000
+#define LONG_TIMEOUT_MS 2000
+#define DELAY_MAX_MS    1600 /* no message is on its way for longer, and no worker is frozen */
+
+/* Where the ring wants each group, since the last healing. */
+static struct {
+    uint32_t count;
+    struct node *nodes[LIMIT_REPLICAS];
+} wishes[GROUPS];
+
+static void take_wishes(void)
+{
+    FOR_GROUPS (g)
+        wishes[g].count = rings_wish(g, wishes[g].nodes);
+}
+
+static bool is_wanted(uint32_t group, const struct node *n)
+{
+    for (uint32_t i = 0; i < wishes[group].count; i++)
+        if (wishes[group].nodes[i] == n)
+            return true;
+    return false;
+}
+
+static void log_replicas(void)
+{
+    struct group_status s;
+
+    FOR_GROUPS (g) {
+        FOR_NODES (n) {
+            worker_status(n, g, &s);
+            if (s.state != GROUP_ABSENT || is_wanted(g, n))
+                LOG("group %u on node %d: %s, state %u, condition %u, voter %lx, era %u, term %lu, "
+                    "last %lu, commit %lu, applied %lu, expiring %lu",
+                    g, n->number,
+                    n == wishes[g].nodes[0] ? "preferred"
+                    : is_wanted(g, n)       ? "wanted"
+                                            : "unwanted",
+                    s.state, s.condition, s.voter, s.era, s.term, s.last_index, s.commit, s.applied,
+                    s.expiring);
+            for (uint32_t i = 0; i < s.member_count; i++)
+                LOG("    %s %lx on node %d", s.members[i].learner ? "learner" : "voter",
+                    s.members[i].voter, node_of(&s.members[i].node)->number);
+        }
+    }
+}
+
+static void await(bool (*reached)(void), const char *failure)
+{
+    if (world_run_until(reached, HEALING_MS))
+        return;
+    log_replicas();
+    world_fail("progress: %s", failure);
+}
+
+/* The preferred node leads exactly the wanted voters, and all other replicas are deleted. */
+static bool group_converged(uint32_t group)
+{
+    struct group_status leader, s;
+
+    worker_status(wishes[group].nodes[0], group, &leader);
+    if (!leader.serving || leader.member_count != wishes[group].count)
+        return false;
+    for (uint32_t i = 0; i < leader.member_count; i++) {
+        struct node *n = node_of(&leader.members[i].node);
+
+        worker_status(n, group, &s);
+        if (!is_wanted(group, n) || leader.members[i].learner || s.state < GROUP_FOLLOWER ||
+            s.voter != leader.members[i].voter || s.term != leader.term || s.condition != 0)
+            return false;
+    }
+    FOR_NODES (n)
+        if (!is_wanted(group, n) && n->replicas[group].disk != NULL)
+            return false;
+    return true;
+}
+
+static bool converged(void)
+{
+    FOR_GROUPS (g)
+        if (!group_converged(g))
+            return false;
+    return true;
+}
+
+static bool all_serve(void)
+{
+    FOR_GROUPS (g)
+        if (world.writes[g] == 0 || world.reads[g] == 0)
+            return false;
+    return true;
+}
+
+static void await_service(void)
+{
+    memset(world.writes, 0, sizeof world.writes);
+    memset(world.reads, 0, sizeof world.reads);
+    await(all_serve, "a database does not answer both reads and writes");
+}
+
+static void pause_clients(void)
+{
+    world.clients_run = false;
+    await(clients_idle, "a request gets no reply");
+}
+
+/* Afterwards nothing of the chaos is left: no message, no frozen worker and no request. */
+static void heal(void)
+{
+    faults_heal();
+    take_wishes();
+    world_run(300);
+    await(converged, "the groups have not reached the wanted members after healing");
+    pause_clients();
+    world_run(DELAY_MAX_MS);
+    await(converged, "the groups have left the wanted members again");
+    world.clients_run = true;
+}
+
+static uint32_t any_group(void)
+{
+    uint32_t first = !world.groups.db0_linearizable;
+
+    return first + below(world.groups.databases - first);
+}
+
+static void force_recover(uint32_t group, struct node *survivor)
+{
+    struct worker *w = worker_owning(survivor, group);
+    struct group_status s;
+
+    worker_enter(w);
+    worker_status(survivor, group, &s);
+    LOG("group %u is recovered by force on node %d, which has applied %lu of %lu", group,
+        survivor->number, s.applied, s.last_index);
+    history_recovered(group, s.applied);
+    int err = group_set_force_recover(w->set, group, world.era[group]);
+
+    if (err != 0)
+        world_fail("progress: the forced recovery of group %u fails: %s", group, err_text(err));
+    worker_leave(w);
+}
+
+/* Two of a group's three nodes stop. One loses its disk. The other may return with the old era. */
+static void lose_majority(void)
+{
+    struct node **members = wishes[any_group()].nodes;
+    uint32_t first = below(3);
+    struct node *wiped = members[first], *other = members[(first + 1) % 3];
+
+    world_run(100);
+    if (chance(50))
+        faults_isolate(members[(first + 2) % 3], true, true);
+    world_run(below(300));
+    faults_kill_node(wiped, chance(50));
+    faults_kill_node(other, chance(50));
+    faults_wipe(wiped);
+    if (chance(50))
+        faults_wipe(other);
+    world_run(5);
+    memset(world.cut, 0, sizeof world.cut);
+    world_run(10 + below(600));
+    FOR_GROUPS (g)
+        FOR_NODES (n)
+            if (is_wanted(g, wiped) && is_wanted(g, other) && is_wanted(g, n) && n != wiped &&
+                n != other)
+                force_recover(g, n);
+    await_service();
+    faults_start_node(wiped);
+    faults_start_node(other);
+}
+
+static struct node *leaving;
+
+static bool has_handed_over(void)
+{
+    return !faults_leads_others(leaving);
+}
+
+/* A leader is killed, frozen or stopped. The clients of the other nodes see no error. */
+static void fail_over(void)
+{
+    uint32_t kind = below(3);
+
+    leaving = wishes[any_group()].nodes[0];
+    world.timeout_ms = LONG_TIMEOUT_MS;
+    FOR_NODES (n)
+        FOR_WORKERS (w, n)
+            if (w->set != NULL)
+                group_set_timeout(w->set, world.timeout_ms);
+    /* With a tiny tag table, a leader forgets streams and reports unknown outcomes. */
+    world.errors_forbidden = world.profile.streams == 0;
+    world_run(100);
+    LOG("failover of kind %u from node %d", kind, leaving->number);
+    if (kind == 0) {
+        faults_set_stopping(leaving);
+        await(has_handed_over, "a stopping node does not hand over its groups");
+    }
+    faults_kill_node(leaving, kind != 1);
+    await_service();
+    faults_start_node(leaving);
+    await(converged, "the groups have not reached the wanted members after a failover");
+    pause_clients();
+}
+
+/* All keys with a TTL have expired, and all replicas have applied the whole log. */
+static bool at_rest(void)
+{
+    struct group_status leader, s;
+
+    FOR_GROUPS (g) {
+        worker_status(wishes[g].nodes[0], g, &leader);
+        for (uint32_t i = 0; i < wishes[g].count; i++) {
+            worker_status(wishes[g].nodes[i], g, &s);
+            if (s.applied != leader.last_index || s.expiring > 0)
+                return false;
+        }
+    }
+    return converged();
+}
+
+static void check_replicas(void)
+{
+    await(at_rest, "keys do not expire, or a replica does not catch up");
+    FOR_GROUPS (g) {
+        uint64_t applied,
+            digest = memory_disk_digest(wishes[g].nodes[0]->replicas[g].disk, &applied);
+
+        for (uint32_t i = 1; i < wishes[g].count; i++)
+            if (memory_disk_digest(wishes[g].nodes[i]->replicas[g].disk, &applied) != digest)
+                world_fail("equal replicas: node %d has other rows of group %u than its leader",
+                           wishes[g].nodes[i]->number, g);
+    }
+    world.errors_forbidden = true;
+    FOR_GROUPS (g) {
+        clients_read_all(wishes[any_group()].nodes[0]->workers, g);
+        pause_clients();
+    }
+}
+
+static uint32_t one_of(uint32_t a, uint32_t b, uint32_t c)
+{
+    return (uint32_t[]){a, b, c}[below(3)];
+}
+
+static void choose_profile(struct profile *p, uint32_t nodes)
+{
+    p->loss = one_of(0, 2, 10);
+    p->duplicates = one_of(0, 2, 15);
+    p->delays = one_of(0, 2, 10);
+    p->aimed = one_of(0, 20, 50);
+    p->again = one_of(0, 5, 30);
+    p->writes = one_of(30, 50, 85);
+    p->expiries = one_of(2, 15, 50);
+    p->jitter_ms = one_of(1, 3, 20);
+    p->sync_ms = one_of(2, 8, 40);
+    p->fault_ms = one_of(120, 300, 700);
+    p->client_ms = one_of(12, 30, 90);
+    p->timeout_ms = one_of(150, 500, 1500);
+    p->clients = 2 + below(CLIENTS - 1);
+    p->depth = one_of(2, 4, 10);
+    p->keys = one_of(1, 2, KEYS);
+    p->streams = chance(25) ? 1 + below(4) : 0;
+    p->batch_bytes = one_of(0, 1, 200);
+    p->faults = faults_choose();
+    p->replicas = (uint8_t)(chance(80) ? 3 : one_of(1, 2, 5));
+    p->destructive = nodes >= 3 && p->replicas >= 3 && chance(60);
+    p->disaster = nodes >= 3 && p->replicas == 3 && chance(20);
+    p->disk.flush_entries = one_of(3, 20, 200);
+    p->disk.kept_entries = one_of(0, 5, 50);
+    p->disk.piece_rows = one_of(2, 5, 100);
+    /* The history knows an entry as committed once it is applied. So a leader that is about to be lost for
+     * good must not wait for a flush. */
+    if (p->disaster)
+        p->disk.flush_entries = 200;
+}
+
+static void announce_founding(struct worker *unused)
+{
+    (void)unused;
+    world.founded = true;
+    rings_gossip();
+}
+
+static void found_groups(void)
+{
+    struct raft_member members[LIMIT_REPLICAS];
+    struct raft_stored stored;
+
+    take_wishes();
+    FOR_GROUPS (g) {
+        world.era[g] = 1;
+        for (uint32_t i = 0; i < wishes[g].count; i++)
+            members[i] = (struct raft_member){.node = wishes[g].nodes[i]->id,
+                                              .voter = rand_next(&world.rand) | 1};
+        for (uint32_t i = 0; i < wishes[g].count; i++) {
+            ASSERT(raft_found(members, wishes[g].count, members[i].voter, &stored) == 0);
+            wishes[g].nodes[i]->replicas[g].disk = worker_new_disk(&stored);
+        }
+    }
+    world.founded = chance(80);
+    world_later(announce_founding, NULL, below(200));
+}
+
+static void create(uint64_t seed, bool log)
+{
+    world.seed = seed;
+    world.logging = log;
+    world.now_ms = 1000;
+    rand_seed(&world.rand, seed);
+    uint32_t nodes = chance(50) ? 3 : 1 + below(5);
+    const struct profile *p = &world.profile;
+
+    choose_profile(&world.profile, nodes);
+    world.timeout_ms = p->timeout_ms;
+    world.groups.founding = rand_next(&world.rand) | 1;
+    world.groups.databases = (uint8_t)one_of(2, 2, GROUPS);
+    world.groups.db0_linearizable = chance(25);
+    LOG("groups: %u nodes, N %u, %u databases, timeout %u ms, streams %u, batch %u bytes", nodes,
+        p->replicas, world.groups.databases, p->timeout_ms, p->streams, p->batch_bytes);
+    FOR_NODES (n) {
+        n->number = (int)(n - world.nodes);
+        n->id.b[0] = (uint8_t)(n->number + 1);
+        n->worker_count = (uint16_t)(1 + below(WORKERS));
+        for (uint16_t i = 0; i < WORKERS; i++)
+            n->workers[i] = (struct worker){.node = n, .index = i};
+    }
+    rings_found(nodes);
+    found_groups();
+    FOR_NODES (n)
+        faults_start_node(n);
+    clients_start();
+}
+
+static void destroy(void)
+{
+    FOR_NODES (n) {
+        faults_kill_node(n, false);
+        FOR_GROUPS (g) {
+            memory_disk_free(n->replicas[g].disk);
+            memory_disk_free(n->replicas[g].backup);
+        }
+    }
+    timeline_clear();
+}
+
+uint64_t group_sim_run(uint64_t seed, bool log)
+{
+    int64_t allocations = world_allocations();
+
+    create(seed, log);
+    faults_start();
+    world_run(CHAOS_MS);
+    heal();
+    if (world.profile.disaster) {
+        lose_majority();
+        faults_start();
+        world_run(CHAOS_MS / 3);
+        heal();
+    }
+    if (wishes[any_group()].count >= 3)
+        fail_over();
+    else
+        await_service();
+    pause_clients();
+    check_replicas();
+    FOR_GROUPS (g)
+        history_check(g);
+    destroy();
+    if (world_allocations() != allocations)
+        world_fail("memory: %ld blocks are not freed", world_allocations() - allocations);
+    return world.hash;
+}

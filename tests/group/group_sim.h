@@ -1,0 +1,12 @@
+/* The run of the linearizable databases in build/sim. */
+#ifndef CLOCKWISE_TESTS_GROUP_GROUP_SIM_H
+#define CLOCKWISE_TESTS_GROUP_GROUP_SIM_H
+
+#include <stdbool.h>
+#include <stdint.h>
+
+/* Run one seed, at most once in a process, and return the hash of its trace. `log` prints the events.
+ * If a checker fails, it prints the reason and exits with status 1. */
+uint64_t group_sim_run(uint64_t seed, bool log);
+
+#endif

@@ -1,0 +1,253 @@
+/* The rings of the simulated cluster. Gossip is not simulated: each worker gets its node's ring after a
+ * random delay. During a split, each side changes a ring of its own. */
+#include "tests/group/world.h"
+
+#include "core/group/group_place.h"
+
+#include <stdlib.h>
+
+#define OWNERS_MAX 5
+
+static int place_of(const struct ring *r, const struct node *n)
+{
+    for (int i = 0; i < r->count; i++)
+        if (r->members[i] == n->number)
+            return i;
+    return -1;
+}
+
+bool rings_has(const struct node *n)
+{
+    return !n->retired && place_of(&world.rings[n->side], n) >= 0;
+}
+
+static uint32_t list_owners(const struct ring *r, uint16_t owners[NODES])
+{
+    uint32_t count = 0;
+
+    for (uint16_t i = 0; i < r->count; i++)
+        if (r->going[i] == MEMBER_STAYS)
+            owners[count++] = i;
+    return count;
+}
+
+uint32_t rings_owners(int side)
+{
+    uint16_t owners[NODES];
+
+    return list_owners(&world.rings[side], owners);
+}
+
+/* Give the partitions of the next table to the members that stay, in a random order. */
+static void deal(struct ring *r)
+{
+    uint16_t owners[NODES];
+    uint32_t count = list_owners(r, owners);
+
+    ASSERT(count > 0);
+    for (uint32_t p = 0; p < PARTITIONS; p++) {
+        uint32_t pick = p < count ? p + below(count - p) : 0;
+
+        r->next[p] = p < count ? owners[pick] : r->next[p - count];
+        if (p < count)
+            owners[pick] = owners[p];
+    }
+    r->epoch++;
+    LOG("ring %d: groups 0 to 3 should begin at nodes %u %u %u %u; %u owners",
+        (int)(r - world.rings), r->members[r->next[0]], r->members[r->next[1]],
+        r->members[r->next[2]], r->members[r->next[3]], count);
+}
+
+static void add_member(struct ring *r, struct node *n)
+{
+    n->used = true;
+    n->side = (int)(r - world.rings);
+    r->members[r->count++] = (uint8_t)n->number;
+}
+
+static struct node *join(struct ring *r)
+{
+    FOR_NODES (n) {
+        if (n->used)
+            continue;
+        LOG("node %d joins", n->number);
+        add_member(r, n);
+        return n;
+    }
+    return NULL;
+}
+
+static void fill_member(struct member *m, const struct ring *r, int at, const struct node *self)
+{
+    const struct node *n = &world.nodes[r->members[at]];
+    bool reachable =
+        n == self || (n->workers[0].set != NULL && !world.cut[n->number][self->number]);
+
+    *m = (struct member){
+        .id = n->id, .workers = n->worker_count, .weight = 1, .going = r->going[at]};
+    m->state = r->left[at] ? MEMBER_LEFT : reachable || !world.chaos ? MEMBER_ALIVE : MEMBER_FAULTY;
+    m->lingers = r->left[at] && !n->retired;
+}
+
+/* The structures are large, so only the parts in use are written. */
+struct publication *rings_publish(const struct node *n)
+{
+    const struct ring *r = &world.rings[n->side];
+    struct publication *out = malloc(sizeof *out);
+
+    ASSERT(out != NULL && place_of(r, n) >= 0);
+    struct ring_view *v = &out->view;
+    bool changing = memcmp(r->owner, r->next, sizeof r->next) != 0;
+
+    memset(v, 0, offsetof(struct ring_view, members));
+    v->epoch = r->epoch;
+    v->version = world.now_ms + 1;
+    v->q_bits = 3;
+    v->n = world.profile.replicas;
+    v->member_count = r->count;
+    v->self = (uint16_t)place_of(r, n);
+    v->clock_ms = n->skew_ms % 2 != 0 ? -n->skew_ms : 0; /* half of the wrong clocks are noticed */
+    v->groups = world.groups;
+    v->groups.founding = world.founded ? world.groups.founding : 0;
+    for (int i = 0; i < r->count; i++)
+        fill_member(&v->members[i], r, i, n);
+    for (int p = 0; p < PARTITIONS; p++) {
+        v->owner[p] = r->owner[p];
+        v->next[p] = r->next[p];
+        v->phase[p] =
+            changing ? (uint8_t)(RING_MOVING + (r->epoch + (uint64_t)p) % RING_CLOSED) : 0;
+    }
+    ASSERT(ring_view_valid(v));
+    ring_index_build(v, v->n, &out->index);
+    return out;
+}
+
+void rings_gossip(void)
+{
+    uint32_t longest_ms = world.chaos && chance(30) ? 1000 : 50;
+
+    FOR_NODES (n)
+        FOR_WORKERS (w, n)
+            if (w->set != NULL)
+                world_schedule(EVENT_VIEW, w, below(longest_ms), 0);
+}
+
+uint32_t rings_wish(uint32_t group, struct node *nodes[LIMIT_REPLICAS])
+{
+    struct publication *p = rings_publish(&world.nodes[world.rings[0].members[0]]);
+    uint16_t members[LIMIT_REPLICAS];
+    uint32_t count = group_place(&p->view, &p->index, group, members);
+
+    ASSERT(!world.split);
+    for (uint32_t i = 0; i < count; i++)
+        nodes[i] = node_of(&p->view.members[members[i]].id);
+    free(p);
+    return count;
+}
+
+static void complete(struct ring *r)
+{
+    memcpy(r->owner, r->next, sizeof r->owner);
+    for (int i = 0; i < r->count; i++)
+        r->left[i] = r->going[i] != MEMBER_STAYS;
+    r->epoch++;
+}
+
+void rings_found(uint32_t nodes)
+{
+    for (uint32_t i = 0; i < nodes; i++)
+        join(&world.rings[0]);
+    deal(&world.rings[0]);
+    complete(&world.rings[0]);
+}
+
+static void start_later(struct node *n)
+{
+    if (n != NULL)
+        FOR_WORKERS (w, n)
+            world_later(worker_launch, w, below(200));
+}
+
+/* A run that destroys replicas keeps three owners. */
+void rings_change(int side)
+{
+    struct ring *r = &world.rings[side];
+    uint16_t owners[NODES];
+    uint32_t count = list_owners(r, owners), choice = below(4);
+    uint32_t least = world.profile.destructive || world.profile.disaster ? 3 : 1;
+
+    if (memcmp(r->owner, r->next, sizeof r->next) != 0 && chance(50)) {
+        LOG("ring %d completes its change", side);
+        complete(r);
+        rings_gossip();
+        return;
+    }
+    if (count == 1 && chance(50))
+        start_later(join(r));
+    if (count < OWNERS_MAX && (choice == 0 || count < 3)) {
+        start_later(join(r));
+    } else if (count > least && choice <= 2) {
+        uint16_t leaver = owners[below(count)];
+
+        LOG("node %u leaves", r->members[leaver]);
+        r->going[leaver] = MEMBER_LEAVES;
+    }
+    deal(r);
+    rings_gossip();
+}
+
+bool rings_replace(struct node *n)
+{
+    struct ring *r = &world.rings[0];
+    struct node *successor = world.split || !rings_has(n) ? NULL : join(r);
+
+    if (successor == NULL)
+        return false;
+    r->going[place_of(r, n)] = MEMBER_GONE;
+    n->retired = true;
+    start_later(successor);
+    deal(r);
+    rings_gossip();
+    return true;
+}
+
+/* `sides` has a bit for each node. */
+void rings_split(uint32_t sides)
+{
+    world.split = true;
+    world.rings[1] = world.rings[0];
+    FOR_NODES (n)
+        n->side = (int)(sides >> n->number & 1);
+    rings_change(0);
+    rings_change(1);
+}
+
+/* One ring wins. The nodes that joined only the other one join again, perhaps at other indexes. */
+void rings_merge(void)
+{
+    if (!world.split)
+        return;
+    uint32_t winner = below(2);
+    struct ring loser = world.rings[!winner], *r = &world.rings[0];
+
+    LOG("ring %u wins", winner);
+    world.split = false;
+    *r = world.rings[winner];
+    r->epoch += loser.epoch;
+    FOR_NODES (n) {
+        n->side = 0;
+        if (place_of(&loser, n) < 0 || place_of(r, n) >= 0)
+            continue;
+        r->going[r->count] = rings_owners(0) < OWNERS_MAX ? MEMBER_STAYS : MEMBER_LEAVES;
+        add_member(r, n);
+    }
+    deal(r);
+    rings_gossip();
+}
+
+void rings_settle(void)
+{
+    rings_merge();
+    complete(&world.rings[0]);
+    rings_gossip();
+}

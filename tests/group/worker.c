@@ -1,0 +1,381 @@
+/* A simulated worker: the host of a group_set, its event loop, and a network that loses, duplicates,
+ * delays and so reorders. The log names a worker as NODE.INDEX. */
+#include "tests/group/world.h"
+
+#include "core/group/group_place.h"
+#include "tests/raft/timeline.h"
+
+#include <stdlib.h>
+
+#define WALL_START_MS 1000000
+#define SPINS_MAX     1000
+
+struct worker *worker_owning(struct node *n, uint32_t group)
+{
+    return &n->workers[group_worker_of(group, n->worker_count)];
+}
+
+void worker_report_down(struct worker *about, struct worker *at)
+{
+    if (about != at && at->set != NULL)
+        world_schedule(EVENT_LINK_DOWN, at, 1 + below(3), 0)->from = about;
+}
+
+static void host_send(void *context, uint16_t member, uint16_t worker, struct slice message)
+{
+    struct worker *w = context;
+    const struct ring_view *view = &w->ring->view;
+    const struct profile *p = &world.profile;
+
+    if (member >= view->member_count || worker >= WORKERS)
+        world_fail("contract: %d.%u sends to a worker that is not in its view", w->node->number,
+                   w->index);
+    struct worker *to = &node_of(&view->members[member].id)->workers[worker];
+
+    /* The view may not show yet that a node has more workers. There is no link to them. */
+    if (worker >= view->members[member].workers)
+        return;
+    if (world.cut[w->node->number][to->node->number] || (world.chaos && chance(p->loss)))
+        return;
+    if (to->set == NULL && chance(10))
+        worker_report_down(to, w);
+    for (int copies = 1 + (world.chaos && chance(p->duplicates)); copies > 0; copies--) {
+        uint64_t delay_ms = 1;
+
+        if (world.chaos)
+            delay_ms += below(chance(p->delays) ? (chance(20) ? 1500 : 60) : p->jitter_ms);
+        struct event *e = world_schedule(EVENT_MESSAGE, to, delay_ms, message.len);
+
+        e->from = w;
+        memcpy(e->bytes, message.data, message.len);
+    }
+}
+
+static void host_reply(void *context, uint64_t token, int status, struct slice reply)
+{
+    clients_reply(context, token, status, reply);
+}
+
+static void use_disk(struct worker *w, uint32_t group, enum event_kind kind, bool flag)
+{
+    struct replica *r = &w->node->replicas[group];
+
+    if (group >= GROUPS || w != worker_owning(w->node, group) ||
+        r->use != (kind == EVENT_OPENED ? REPLICA_CLOSED : REPLICA_OPEN))
+        world_fail("contract: %d.%u may not open or close group %u now", w->node->number, w->index,
+                   group);
+    struct event *e = world_schedule(kind, w, 1 + below(world.chaos ? 30 : 3), 0);
+
+    e->number = group;
+    e->flag = flag;
+    r->use = kind == EVENT_OPENED ? REPLICA_OPENING : REPLICA_CLOSING;
+}
+
+static void host_open(void *context, uint32_t group, uint64_t founding, bool create)
+{
+    ASSERT(founding == world.groups.founding);
+    use_disk(context, group, EVENT_OPENED, create);
+}
+
+static void host_close(void *context, uint32_t group, bool remove)
+{
+    use_disk(context, group, EVENT_CLOSED, remove);
+}
+
+static uint64_t host_random_bits(void *context)
+{
+    (void)context;
+    return rand_next(&world.rand);
+}
+
+static void host_event(void *context, uint32_t group, enum group_event event)
+{
+    static const char *const names[] = {
+        "leads",       "steps down",  "changes the members", "is damaged",
+        "is reloaded", "is released", "is superseded",       "sends requests again"};
+    struct worker *w = context;
+
+    LOG("%d.%u, group %u: %s", w->node->number, w->index, group,
+        event < sizeof names / sizeof *names ? names[event] : "reports an event");
+    if (event == GROUP_EVENT_LEADS || event == GROUP_EVENT_MEMBERS || event == GROUP_EVENT_RELOADED)
+        faults_aim(w);
+}
+
+static int (*disk_apply)(void *context, const struct raft_entry *entry);
+
+/* The disk frees the entry's data, so the history gets a copy. */
+static int apply_and_note(void *context, const struct raft_entry *entry)
+{
+    struct memory_disk_facts facts;
+    struct raft_entry copy = *entry;
+    uint8_t *data = malloc(entry->data.len + 1);
+    uint32_t era = 1;
+
+    ASSERT(data != NULL);
+    if (entry->data.len > 0)
+        copy.data.data = memcpy(data, entry->data.data, entry->data.len);
+    if (world.profile.disaster) {
+        memory_disk_inspect(context, false, &facts);
+        era = raft_era_number(facts.vote.era);
+    }
+    int err = disk_apply(context, entry);
+
+    if (err == -ERR_FORMAT)
+        world_fail("protocol: entry %lu has malformed effects", entry->index);
+    if (err == 0 && entry->kind == RAFT_ENTRY_DATA)
+        history_applied(&copy, era);
+    free(data);
+    return err;
+}
+
+struct memory_disk *worker_new_disk(const struct raft_stored *stored)
+{
+    struct memory_disk_options options = world.profile.disk;
+
+    options.seed = rand_next(&world.rand);
+    return memory_disk_new(stored, &options);
+}
+
+static void set_disk_faults(const struct node *n, struct memory_disk *disk)
+{
+    struct memory_disk_faults *faults = memory_disk_faults(disk);
+    bool failed = faults->failed;
+
+    *faults = n->disk_faults;
+    faults->again = world.chaos ? world.profile.again : 0;
+    faults->failed = failed;
+}
+
+static void finish_open(struct worker *w, uint32_t group, bool create)
+{
+    struct replica *r = &w->node->replicas[group];
+    int err = world.chaos && chance(2) ? -ERR_IO : r->disk == NULL && !create ? -ERR_NOTFOUND : 0;
+
+    r->use = err == 0 ? REPLICA_OPEN : REPLICA_CLOSED;
+    if (err != 0) {
+        group_set_opened(w->set, group, err, NULL);
+        return;
+    }
+    if (r->disk == NULL)
+        r->disk = worker_new_disk(&(struct raft_stored){.vote.voter = rand_next(&world.rand) | 1});
+    r->interface = *memory_disk_open(r->disk);
+    disk_apply = r->interface.apply;
+    r->interface.apply = apply_and_note;
+    set_disk_faults(w->node, r->disk);
+    LOG("%d.%u, group %u: opens voter %lx, log %lu to %lu", w->node->number, w->index, group,
+        r->interface.stored.vote.voter, r->interface.stored.base.point.index,
+        r->interface.last_index);
+    group_set_opened(w->set, group, 0, &r->interface);
+}
+
+static void finish_close(struct worker *w, uint32_t group, bool remove)
+{
+    struct replica *r = &w->node->replicas[group];
+
+    r->use = REPLICA_CLOSED;
+    r->interface = (struct group_disk){0};
+    if (remove) {
+        memory_disk_free(r->disk);
+        r->disk = NULL;
+    }
+    group_set_closed(w->set, group);
+}
+
+static void finish_disk_work(struct worker *w, uint32_t group)
+{
+    struct replica *r = &w->node->replicas[group];
+
+    r->working = false;
+    if (r->use == REPLICA_OPEN) {
+        memory_disk_work(r->disk);
+        group_set_wake(w->set, group);
+    }
+}
+
+static void schedule_disk_work(struct worker *w, uint32_t group)
+{
+    struct replica *r = &w->node->replicas[group];
+
+    if (r->working)
+        return;
+    r->working = true;
+    world_schedule(EVENT_DISK, w, 1 + below(world.chaos ? world.profile.sync_ms : 2), 0)->number =
+        group;
+}
+
+void worker_disks_changed(struct node *n)
+{
+    FOR_GROUPS (g) {
+        if (n->replicas[g].use != REPLICA_OPEN)
+            continue;
+        set_disk_faults(n, n->replicas[g].disk);
+        schedule_disk_work(worker_owning(n, g), g);
+    }
+}
+
+static void take_view(struct worker *w)
+{
+    struct publication *old = w->ring;
+
+    w->ring = rings_publish(w->node);
+    group_set_view(w->set, &w->ring->view, &w->ring->index);
+    free(old);
+}
+
+static void wake_at(struct worker *w, uint64_t due_ms)
+{
+    if (due_ms >= w->wake_ms)
+        return;
+    w->wake_ms = due_ms > world.now_ms ? due_ms : world.now_ms;
+    world_schedule(EVENT_WAKE, w, w->wake_ms - world.now_ms, 0);
+}
+
+void worker_enter(struct worker *w)
+{
+    world.running = w;
+    w->wall_ms = world.now_ms + (uint64_t)(WALL_START_MS + w->node->skew_ms);
+    if (w->wall_ms > world.latest_wall_ms)
+        world.latest_wall_ms = w->wall_ms;
+    group_set_clock(w->set, world.now_ms, w->wall_ms);
+}
+
+static void turn(struct worker *w)
+{
+    uint64_t due_ms = group_set_turn(w->set);
+
+    w->spins = due_ms <= world.now_ms ? w->spins + 1 : 0;
+    if (w->spins > SPINS_MAX)
+        world_fail("progress: %d.%u is in a busy loop", w->node->number, w->index);
+    wake_at(w, due_ms);
+    FOR_GROUPS (g) {
+        struct replica *r = &w->node->replicas[g];
+
+        if (r->use == REPLICA_OPEN && w == worker_owning(w->node, g) && memory_disk_busy(r->disk))
+            schedule_disk_work(w, g);
+    }
+}
+
+/* Sometimes further events join this iteration. */
+void worker_leave(struct worker *w)
+{
+    if (chance(30))
+        wake_at(w, world.now_ms + below(2));
+    else
+        turn(w);
+}
+
+void worker_launch(struct worker *w)
+{
+    const struct profile *p = &world.profile;
+    struct group_set_options options = {.worker = w->index,
+                                        .election_ms = ELECTION_MS,
+                                        .timeout_ms = world.timeout_ms,
+                                        .streams = p->streams,
+                                        .batch_bytes = p->batch_bytes};
+    struct group_set_host host = {.context = w,
+                                  .send = host_send,
+                                  .reply = host_reply,
+                                  .open = host_open,
+                                  .close = host_close,
+                                  .random_bits = host_random_bits,
+                                  .event = host_event};
+
+    if (w->set != NULL || w->index >= w->node->worker_count || !rings_has(w->node))
+        return;
+    LOG("%d.%u starts", w->node->number, w->index);
+    ASSERT(group_set_open(&w->set, &options, &host, world.now_ms) == 0);
+    w->wake_ms = UINT64_MAX;
+    worker_enter(w);
+    take_view(w);
+    worker_leave(w);
+}
+
+void worker_kill(struct worker *w, bool noticed)
+{
+    if (w->set == NULL)
+        return;
+    LOG("%d.%u ends", w->node->number, w->index);
+    clients_disconnect(w);
+    group_set_close(w->set);
+    free(w->ring);
+    *w = (struct worker){.node = w->node, .index = w->index, .life = w->life + 1};
+    FOR_GROUPS (g) {
+        struct replica *r = &w->node->replicas[g];
+
+        if (w != worker_owning(w->node, g))
+            continue;
+        r->use = REPLICA_CLOSED;
+        r->working = false;
+        if (r->disk != NULL)
+            memory_disk_crash(r->disk, false);
+    }
+    FOR_NODES (n)
+        FOR_WORKERS (other, n)
+            if (noticed)
+                worker_report_down(w, other);
+}
+
+/* A worker has no link to a node that is not in its view. */
+static void receive(struct worker *w, const struct event *e)
+{
+    uint16_t member = ring_find(&w->ring->view, &e->from->node->id);
+
+    if (member == RING_NO_OWNER)
+        return;
+    if (e->kind == EVENT_LINK_DOWN) {
+        group_set_link_down(w->set, member, e->from->index);
+        return;
+    }
+    int err = group_set_receive(w->set, member, e->from->index, slice_of(e->bytes, e->len));
+
+    if (err != 0)
+        world_fail("protocol: %d.%u refuses a message from %d.%u: %s: %s", w->node->number,
+                   w->index, e->from->node->number, e->from->index, err_text(err),
+                   history_printable(slice_of(e->bytes, e->len)));
+}
+
+bool worker_handle(struct event *e)
+{
+    struct worker *w = e->worker;
+
+    if (w->set == NULL || (e->kind != EVENT_MESSAGE && e->life != w->life) ||
+        (e->kind == EVENT_WAKE && w->wake_ms > world.now_ms))
+        return true;
+    if (w->frozen_until_ms > world.now_ms) {
+        timeline_add(e, w->frozen_until_ms);
+        return false;
+    }
+    worker_enter(w);
+    switch (e->kind) {
+    case EVENT_WAKE:
+        w->wake_ms = UINT64_MAX;
+        turn(w);
+        return true;
+    case EVENT_OPENED:
+        finish_open(w, e->number, e->flag);
+        break;
+    case EVENT_CLOSED:
+        finish_close(w, e->number, e->flag);
+        break;
+    case EVENT_DISK:
+        finish_disk_work(w, e->number);
+        break;
+    case EVENT_VIEW:
+        take_view(w);
+        break;
+    default:
+        receive(w, e);
+    }
+    worker_leave(w);
+    return true;
+}
+
+void worker_status(struct node *n, uint32_t group, struct group_status *out)
+{
+    struct worker *w = worker_owning(n, group);
+
+    if (w->set != NULL)
+        group_set_status(w->set, group, out);
+    else
+        *out = (struct group_status){.state = GROUP_ABSENT};
+}

@@ -1,0 +1,210 @@
+/* The simulated cluster of the linearizable databases, in virtual milliseconds. Each worker runs the real
+ * group_set over memory disks. One seed gives one run. */
+#ifndef CLOCKWISE_TESTS_GROUP_WORLD_H
+#define CLOCKWISE_TESTS_GROUP_WORLD_H
+
+#include "base/check.h"
+#include "base/err.h"
+#include "base/rand.h"
+#include "core/group/group_set.h"
+#include "core/planted.h"
+#include "tests/group/history.h"
+#include "tests/group/memory_disk.h"
+
+#define NODES       8 /* that ever exist; a ring has at most five owners */
+#define WORKERS     3
+#define GROUPS      4
+#define CLIENTS     6
+#define PARTITIONS  8
+#define ELECTION_MS 200
+
+/* A ring document. Members are numbers of nodes; owners are places in `members`. */
+struct ring {
+    uint64_t epoch;
+    uint16_t count;
+    uint8_t members[NODES], going[NODES];
+    bool left[NODES];
+    uint16_t owner[PARTITIONS], next[PARTITIONS];
+};
+
+struct publication {
+    struct ring_view view;
+    struct ring_index index;
+};
+
+struct worker {
+    struct node *node;
+    uint16_t index;
+    struct group_set *set; /* NULL: the process does not run */
+    struct publication *ring;
+    uint64_t life; /* rises when the process ends; its local events are then dropped */
+    uint64_t frozen_until_ms, wake_ms, wall_ms;
+    uint32_t spins; /* turns in a row that left work */
+    uint32_t last_answered[GROUPS];
+};
+
+enum replica_use { REPLICA_CLOSED, REPLICA_OPENING, REPLICA_OPEN, REPLICA_CLOSING };
+
+struct replica {
+    struct memory_disk *disk, *backup;
+    struct group_disk interface;
+    enum replica_use use;
+    bool working; /* an EVENT_DISK is due */
+};
+
+struct node {
+    int number;
+    struct node_id id;
+    int side;           /* the ring that it follows */
+    bool used, retired; /* it has been in a ring; it never starts again */
+    bool stopping;
+    uint16_t worker_count;
+    int64_t skew_ms;
+    struct memory_disk_faults disk_faults;
+    struct worker workers[WORKERS];
+    struct replica replicas[GROUPS];
+};
+
+enum event_kind {
+    /* For one life of a worker. */
+    EVENT_WAKE,
+    EVENT_OPENED,
+    EVENT_CLOSED,
+    EVENT_DISK,
+    EVENT_VIEW,
+    EVENT_LINK_DOWN,
+    /* For a worker. */
+    EVENT_MESSAGE,
+    /* For the world. */
+    EVENT_CLIENT,
+    EVENT_CALL
+};
+
+struct event {
+    enum event_kind kind;
+    struct worker *worker, *from;
+    uint64_t life;
+    uint32_t number; /* of a group or a client */
+    bool flag;       /* create or remove the disk */
+    void (*call)(struct worker *w);
+    size_t len;
+    uint8_t bytes[];
+};
+
+/* What a seed decides about its run. Chances are per cent. */
+struct profile {
+    uint32_t loss, duplicates, delays, aimed, again, writes, expiries;
+    uint32_t jitter_ms, sync_ms, fault_ms, client_ms, timeout_ms;
+    uint32_t clients, depth, keys, streams, batch_bytes;
+    uint32_t faults;  /* a bit for each kind in use */
+    bool destructive; /* faults may destroy one replica of a group at a time */
+    bool disaster;    /* the run includes a lost majority */
+    uint8_t replicas;
+    struct memory_disk_options disk;
+};
+
+struct world {
+    struct rand rand;
+    struct profile profile;
+    uint64_t seed, now_ms, hash;
+    uint64_t latest_wall_ms; /* that any worker has seen */
+    bool logging, chaos, founded, split;
+    bool clients_run, errors_forbidden;
+    uint32_t timeout_ms;
+    struct ring_groups groups;
+    struct ring rings[2];
+    struct node nodes[NODES];
+    bool cut[NODES][NODES]; /* from, to */
+    struct worker *running;
+    uint32_t era[GROUPS], writes[GROUPS], reads[GROUPS];
+};
+
+extern struct world world;
+
+#define FOR_NODES(n) for (struct node *n = world.nodes; n < world.nodes + NODES; n++)
+#define FOR_WORKERS(w, n)                                                                          \
+    for (struct worker *w = (n)->workers; w < (n)->workers + (n)->worker_count; w++)
+#define FOR_GROUPS(g)                                                                              \
+    for (uint32_t g = !world.groups.db0_linearizable; g < world.groups.databases; g++)
+
+#define LOG(...) (world.logging ? world_log(__VA_ARGS__) : (void)0)
+
+static inline uint32_t below(uint64_t bound)
+{
+    return (uint32_t)rand_below(&world.rand, bound);
+}
+
+static inline bool chance(uint32_t per_cent)
+{
+    return per_cent > 0 && below(100) < per_cent;
+}
+
+static inline struct node *node_of(const struct node_id *id)
+{
+    ASSERT(id->b[0] >= 1 && id->b[0] <= NODES);
+    return &world.nodes[id->b[0] - 1];
+}
+
+/* world.c. A failure's text begins with the name of the violated property. It ends the process. */
+void world_log(const char *format, ...) __attribute__((format(printf, 1, 2)));
+_Noreturn void world_fail(const char *format, ...) __attribute__((format(printf, 1, 2)));
+struct event *world_schedule(enum event_kind kind, struct worker *w, uint64_t delay_ms, size_t len);
+/* Call the function later, unless the chaos has ended by then. */
+void world_later(void (*call)(struct worker *w), struct worker *w, uint64_t delay_ms);
+void world_run(uint64_t ms);
+bool world_run_until(bool (*reached)(void), uint64_t limit_ms);
+/* Blocks from malloc() and its relatives that are not freed. */
+int64_t world_allocations(void);
+
+/* worker.c */
+struct worker *worker_owning(struct node *n, uint32_t group);
+void worker_launch(struct worker *w);
+void worker_kill(struct worker *w, bool noticed);
+void worker_report_down(struct worker *about, struct worker *at);
+/* Begin and end an iteration of the worker's event loop. */
+void worker_enter(struct worker *w);
+void worker_leave(struct worker *w);
+/* Returns false if the event was postponed. */
+bool worker_handle(struct event *e);
+struct memory_disk *worker_new_disk(const struct raft_stored *stored);
+/* Pass on a change of the node's disks or of their faults. */
+void worker_disks_changed(struct node *n);
+void worker_status(struct node *n, uint32_t group, struct group_status *out);
+
+/* rings.c */
+void rings_found(uint32_t nodes);
+bool rings_has(const struct node *n);
+uint32_t rings_owners(int side);
+struct publication *rings_publish(const struct node *n);
+/* Each worker gets its node's ring after a delay of its own. */
+void rings_gossip(void);
+/* The nodes that should hold the group, the preferred leader first. */
+uint32_t rings_wish(uint32_t group, struct node *nodes[LIMIT_REPLICAS]);
+void rings_change(int side);
+bool rings_replace(struct node *n);
+void rings_split(uint32_t sides);
+void rings_merge(void);
+void rings_settle(void);
+
+/* clients.c */
+void clients_start(void);
+void clients_step(uint32_t client);
+void clients_reply(struct worker *w, uint64_t token, int status, struct slice reply);
+void clients_disconnect(const struct worker *w);
+void clients_read_all(struct worker *w, uint32_t group);
+bool clients_idle(void);
+
+/* faults.c */
+uint32_t faults_choose(void);
+void faults_start(void);
+/* Perhaps hit this worker in a moment. */
+void faults_aim(struct worker *w);
+void faults_kill_node(struct node *n, bool noticed);
+void faults_start_node(struct node *n);
+void faults_wipe(struct node *n);
+void faults_isolate(const struct node *n, bool inbound, bool outbound);
+void faults_set_stopping(struct node *n);
+bool faults_leads_others(const struct node *n);
+void faults_heal(void);
+
+#endif
