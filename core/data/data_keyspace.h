@@ -30,6 +30,8 @@ struct data_row {
     struct slice key, value;
 };
 
+enum data_message_kind { DATA_PUBLISH = 1, DATA_SPUBLISH = 2 };
+
 /* Each callback that returns int returns 0 or a negated enum err. An error other than the
  * -ERR_NOTFOUND named below fails the transaction. */
 struct data_keyspace {
@@ -60,6 +62,11 @@ struct data_keyspace {
 
     /* 64 random bits. They seed the key hash, so clients should not be able to predict them. */
     uint64_t (*random_bits)(void *context);
+
+    /* Send a message to subscribers once the transaction is committed, at most once. `kind` is an enum
+     * data_message_kind, or the letter of a class of keyspace events, whose `subject` is the event's name
+     * and whose `body` is the key. May be NULL. */
+    void (*emit)(void *context, uint8_t kind, struct slice subject, struct slice body);
 };
 
 #endif

@@ -15,23 +15,12 @@
 #define SWEEP_AT_LEAST_MS    1000 /* while keys can expire, because the wall clock may jump */
 #define SWEEP_STEPS          4
 
-struct batch {
-    struct group_replica *replica;
-    struct group_set *set;
-    struct group_rows *rows;
-    struct data_keyspace keyspace;
-    const struct group_change *start;
-    uint64_t time_ms;
-    uint64_t accesses;
-    size_t
-        logged; /* an upper bound on the bytes of the entry, but for the small rows of the tag table */
-    struct group_held *first_held, *last_held;
-    int error;
-};
+/* A batch drops its messages for subscribers beyond this many bytes. */
+#define MESSAGE_BYTES LIMIT_DATA_EFFECTS
 
 static struct group_rows *rows_of(void *batch)
 {
-    struct batch *b = batch;
+    struct group_batch *b = batch;
 
     b->accesses++;
     return b->rows;
@@ -64,29 +53,67 @@ static int next_row(void *batch, struct data_row *row)
 
 static uint64_t now_ms(void *batch)
 {
-    return ((struct batch *)batch)->time_ms;
+    return ((struct group_batch *)batch)->time_ms;
 }
 
 static uint64_t random_bits(void *batch)
 {
-    const struct group_set_host *host = &((struct batch *)batch)->set->host;
+    const struct group_set_host *host = &((struct group_batch *)batch)->set->host;
 
     return host->random_bits(host->context);
 }
 
-static void note_error(struct batch *b, int rc)
+static void note_error(struct group_batch *b, int rc)
 {
     if (b->error == 0)
         b->error = rc;
 }
 
-static bool has_room(const struct batch *b)
+static void add_item(struct group_batch *b, struct buf *out, struct group_item item)
 {
-    return b->error == 0 && b->accesses < BATCH_ROWS && b->logged < b->set->options.batch_bytes;
+    uint8_t *to = group_msg_add_item(out, item.tag, item.bytes.len);
+
+    if (to == NULL)
+        note_error(b, -ERR_NOMEM);
+    else if (item.bytes.len > 0)
+        memcpy(to, item.bytes.data, item.bytes.len);
+}
+
+static void emit(void *batch, uint8_t kind, struct slice subject, struct slice body)
+{
+    struct group_batch *b = batch;
+    const struct group_set_host *host = &b->set->host;
+    struct buf *messages = &b->lead->messages;
+    size_t size = subject.len + body.len + (size_t)2 * (1 + VARINT_MAX);
+
+    if (host->wants == NULL || !host->wants(host->context, kind) ||
+        buf_len(messages) + size > MESSAGE_BYTES || buf_reserve(messages, size) == NULL)
+        return;
+    add_item(b, messages, (struct group_item){kind, subject});
+    add_item(b, messages, (struct group_item){0, body});
+}
+
+static void begin_transaction(struct group_batch *b)
+{
+    b->savepoint = group_rows_savepoint(b->rows);
+    b->messages_before = buf_len(&b->lead->messages);
+    buf_clear(&b->lead->effects);
+}
+
+static void undo_transaction(struct group_batch *b)
+{
+    group_rows_undo(b->rows, b->savepoint);
+    buf_truncate(&b->lead->messages, b->messages_before);
+}
+
+static bool has_room(const struct group_batch *b)
+{
+    return b->error == 0 && b->accesses < BATCH_ROWS &&
+           b->logged + buf_len(&b->lead->messages) < b->set->options.batch_bytes;
 }
 
 /* Count more bytes toward the entry, if the disk has room for them. */
-static int reserve(struct batch *b, size_t bytes, bool frees)
+static int reserve(struct group_batch *b, size_t bytes, bool frees)
 {
     const struct group_disk *disk = b->replica->disk;
     int rc = bytes == 0 ? 0 : disk->admits(disk->log.context, b->logged + bytes, frees);
@@ -98,20 +125,10 @@ static int reserve(struct batch *b, size_t bytes, bool frees)
 
 /* Requests. */
 
-static void add_outcome(struct batch *b, struct buf *replies, struct group_item outcome)
+/* Move lead->reply to the end of `replies`, and return it there. */
+static struct slice add_reply(struct group_batch *b, struct buf *replies)
 {
-    uint8_t *to = group_msg_add_item(replies, outcome.tag, outcome.bytes.len);
-
-    if (to == NULL)
-        note_error(b, -ERR_NOMEM);
-    else if (outcome.bytes.len > 0)
-        memcpy(to, outcome.bytes.data, outcome.bytes.len);
-}
-
-/* Move set->reply to the end of `replies`, and return it there. */
-static struct slice add_reply(struct batch *b, struct buf *replies)
-{
-    struct resp_out *reply = &b->set->reply;
+    struct resp_out *reply = &b->lead->reply;
     size_t len = resp_len(reply);
     uint8_t *to = group_msg_add_item(replies, 0, len);
 
@@ -129,46 +146,66 @@ static struct slice add_reply(struct batch *b, struct buf *replies)
     return slice_of(to, len);
 }
 
-static void execute_request(struct batch *b, struct group_tags *tags, uint64_t number,
-                            struct group_item request, struct buf *replies)
+/* `rc` is the result of its execution. */
+static void end_request(struct group_batch *b, int rc)
 {
-    struct group_set *s = b->set;
-    const struct group_change *savepoint = group_rows_savepoint(b->rows);
-    bool writes = request.tag & GROUP_WRITE, tagged = writes || request.tag & GROUP_KEEP;
+    struct group_lead *l = b->lead;
+    struct buf *replies = &b->last_held->replies;
+    bool writes = b->flags & GROUP_WRITE, tagged = writes || b->flags & GROUP_KEEP;
 
-    buf_clear(&s->effects);
-    resp_clear(&s->reply);
-    int rc = data_request_execute(&b->keyspace, &s->effects, request.bytes, writes, &s->reply);
-
-    if (rc == -ERR_CORRUPT || s->reply.failed) {
+    b->suspended = rc == GROUP_SUSPENDED;
+    if (b->suspended)
+        return;
+    if (rc == -ERR_CORRUPT || l->reply.failed) {
         note_error(b, rc == -ERR_CORRUPT ? rc : -ERR_NOMEM);
-        s->reply.failed = false;
+        l->reply.failed = false;
         return;
     }
     if ((rc != 0 && !GROUP_BUG(NO_UNDO)) || (!writes && GROUP_BUG(EXPIRY_NOT_LOGGED)))
-        group_rows_undo(b->rows, savepoint);
-    if (writes && buf_len(&s->effects) == 0 && GROUP_BUG(NOOP_NOT_LOGGED))
+        undo_transaction(b);
+    if (writes && buf_len(&l->effects) == 0 && GROUP_BUG(NOOP_NOT_LOGGED))
         tagged = false;
-    bool whole = resp_len(&s->reply) <= LIMIT_GROUP_LOGGED;
-    size_t tag_bytes = tagged ? 1 + 2 * VARINT_MAX + (whole ? resp_len(&s->reply) : 0) : 0;
+    bool whole = resp_len(&l->reply) <= LIMIT_GROUP_LOGGED;
+    size_t tag_bytes = tagged ? 1 + 2 * VARINT_MAX + (whole ? resp_len(&l->reply) : 0) : 0;
 
-    rc = reserve(b, buf_len(&s->effects) + tag_bytes, !writes || request.tag & GROUP_FREES);
+    rc = reserve(b, buf_len(&l->effects) + tag_bytes, !writes || b->flags & GROUP_FREES);
     if (rc != 0) {
-        group_rows_undo(b->rows, savepoint);
-        add_outcome(b, replies, (struct group_item){.tag = (uint8_t)-rc});
+        undo_transaction(b);
+        add_item(b, replies, (struct group_item){.tag = (uint8_t)-rc});
         return;
     }
     struct group_item outcome = {0, add_reply(b, replies)};
 
-    if (tagged && b->error == 0 && number > tags->done)
-        note_error(b, group_tags_add(tags, &s->run, number,
+    if (tagged && b->error == 0 && b->number > b->tags.done)
+        note_error(b, group_tags_add(&b->tags, &l->run, b->number,
                                      whole ? outcome : (struct group_item){.tag = ERR_UNKNOWN}));
 }
 
-/* Answer a request that an earlier attempt has executed, or may have. False if none has. */
-static bool answer_again(struct batch *b, struct group_session *session,
-                         const struct group_tags *tags, uint64_t number, struct buf *replies)
+static void execute_request(struct group_batch *b, struct slice request)
 {
+    const struct group_set_host *host = &b->set->host;
+    struct group_lead *l = b->lead;
+    bool writes = b->flags & GROUP_WRITE;
+
+    begin_transaction(b);
+    resp_clear(&l->reply);
+    if (!(b->flags & GROUP_SCRIPT) || host->script == NULL) {
+        end_request(b, data_request_execute(&b->keyspace, &l->effects, request, writes, &l->reply));
+        return;
+    }
+    /* The session's buffer can change while the script is suspended. */
+    buf_clear(&l->script);
+    note_error(b, buf_append(&l->script, request.data, request.len));
+    if (b->error == 0)
+        end_request(b, host->script(host->context, b->replica->group, &b->keyspace, &l->effects,
+                                    group_bytes(&l->script), writes, &l->reply));
+}
+
+/* Answer a request that an earlier attempt has executed, or may have. False if none has. */
+static bool answer_again(struct group_batch *b, struct group_session *session)
+{
+    const struct group_tags *tags = &b->tags;
+    uint64_t number = b->number;
     struct group_item outcome = {.tag = ERR_UNKNOWN}, logged;
     uint64_t horizon;
 
@@ -187,11 +224,11 @@ static bool answer_again(struct batch *b, struct group_session *session,
         return false;
     }
     b->accesses++;
-    add_outcome(b, replies, outcome);
+    add_item(b, &b->last_held->replies, outcome);
     return true;
 }
 
-static struct group_held *hold(struct batch *b, struct group_session *session)
+static struct group_held *hold(struct group_batch *b, struct group_session *session)
 {
     struct group_held *held = malloc(sizeof *held);
 
@@ -199,96 +236,108 @@ static struct group_held *hold(struct batch *b, struct group_session *session)
         note_error(b, -ERR_NOMEM);
         return NULL;
     }
-    *held = (struct group_held){
-        .session = session, .attempt = session->attempt, .first = session->first};
-    session->held++;
+    *held = (struct group_held){.session = session};
+    if (session != NULL) {
+        held->attempt = session->attempt;
+        held->first = session->first;
+        session->held++;
+    }
     *(b->first_held != NULL ? &b->last_held->next : &b->first_held) = held;
     return b->last_held = held;
 }
 
-/* Execute a session's next requests, at least one. */
-static void execute_session(struct batch *b, struct group_session *session)
+/* During a suspended script, the session may have begun another attempt. */
+static void end_session(struct group_batch *b)
 {
-    struct group_set *s = b->set;
+    struct group_held *held = b->last_held;
+    struct group_session *session = held->session;
+
+    held->end = b->number + 1;
+    if (held->attempt == session->attempt)
+        session->produced += buf_len(&held->replies);
+    buf_shrink(&session->items, GROUP_BUFFER_KEEP / 16);
+    group_lead_wait(b->lead, session);
+    if (b->error != 0 || buf_len(&b->lead->run) == 0)
+        return;
+    b->tags.term = b->lead->term;
+    b->tags.time_ms = b->time_ms;
+    note_error(b, group_tags_store(b->rows, &b->tags, &b->lead->run, session->floor,
+                                   b->set->options.streams));
+}
+
+/* Execute a session's next requests, at least one. */
+static void execute_session(struct group_batch *b, struct group_session *session)
+{
     struct group_held *held = hold(b, session);
     struct slice rest = group_bytes(&session->items);
-    struct group_tags tags = {0};
     struct group_item request;
     bool loaded = false;
 
-    buf_clear(&s->run);
-    while (has_room(b) && buf_len(&held->replies) < s->options.batch_bytes &&
+    if (held == NULL)
+        return;
+    buf_clear(&b->lead->run);
+    while (!b->suspended && has_room(b) && buf_len(&held->replies) < b->set->options.batch_bytes &&
            group_msg_take_item(&rest, &request)) {
-        uint64_t number = session->first++;
         bool tagged = request.tag & (GROUP_WRITE | GROUP_KEEP);
 
+        b->number = session->first++;
+        b->flags = request.tag;
         if (tagged && !loaded)
-            note_error(b, group_tags_load(b->rows, session->stream, &tags));
+            note_error(b, group_tags_load(b->rows, session->stream, &b->tags));
         loaded |= tagged;
-        if (b->error == 0 && (!tagged || GROUP_BUG(EXECUTES_TWICE) ||
-                              !answer_again(b, session, &tags, number, &held->replies)))
-            execute_request(b, &tags, number, request, &held->replies);
+        if (b->error == 0 && (!tagged || GROUP_BUG(EXECUTES_TWICE) || !answer_again(b, session)))
+            execute_request(b, request.bytes);
     }
-    if (b->error != 0)
-        return;
     buf_consume(&session->items, buf_len(&session->items) - rest.len);
-    buf_shrink(&session->items, GROUP_BUFFER_KEEP / 16);
-    held->end = session->first;
-    session->produced += buf_len(&held->replies);
-    if (buf_len(&s->run) == 0)
-        return;
-    tags.term = b->replica->lead->term;
-    tags.time_ms = b->time_ms;
-    note_error(b, group_tags_store(b->rows, &tags, &s->run, session->floor, s->options.streams));
+    if (!b->suspended)
+        end_session(b);
 }
 
 /* Background steps. */
 
-static void begin_step(struct batch *b, struct data_txn *txn)
+static void begin_step(struct group_batch *b, struct data_txn *txn)
 {
-    buf_clear(&b->set->effects);
-    data_begin(txn, &b->keyspace, &b->set->effects);
+    begin_transaction(b);
+    data_begin(txn, &b->keyspace, &b->lead->effects);
 }
 
 /* Returns false, with the step undone, if it failed or the disk has no room for it. */
-static bool end_step(struct batch *b, struct data_txn *txn, const struct group_change *savepoint)
+static bool end_step(struct group_batch *b, struct data_txn *txn)
 {
     int rc = data_end(txn);
 
     if (rc == -ERR_CORRUPT)
         note_error(b, rc);
-    if (rc == 0 && reserve(b, buf_len(&b->set->effects), true) == 0)
+    if (rc == 0 && reserve(b, buf_len(&b->lead->effects), true) == 0)
         return true;
-    group_rows_undo(b->rows, savepoint);
+    undo_transaction(b);
     return false;
 }
 
 /* After a forced recovery, revisions must exceed all that the lost members may have issued. */
-static void check_era(struct batch *b)
+static void check_era(struct group_batch *b)
 {
-    const struct group_change *savepoint = group_rows_savepoint(b->rows);
-    uint32_t era = raft_era_number(b->replica->lead->era) - 1;
+    uint32_t era = raft_era_number(b->lead->era) - 1;
     struct data_txn txn;
 
     begin_step(b, &txn);
     if (era > txn.state.revision >> DATA_COUNTER_BITS)
         data_start_era(&txn, era);
-    if (!end_step(b, &txn, savepoint))
+    if (!end_step(b, &txn))
         note_error(b, -ERR_AGAIN);
 }
 
 /* Delete expired keys and the rows of deleted values. Returns the delay until the next sweep. */
-static uint64_t sweep(struct batch *b)
+static uint64_t sweep(struct group_batch *b)
 {
     for (unsigned step = 0; step < SWEEP_STEPS && b->logged < b->set->options.batch_bytes; step++) {
-        const struct group_change *savepoint = group_rows_savepoint(b->rows);
         struct data_txn txn;
 
         begin_step(b, &txn);
         uint64_t expiry_ms = data_expire_step(&txn, LIMIT_DATA_STEP);
         bool garbage = data_reclaim_step(&txn, LIMIT_DATA_STEP);
 
-        if (!end_step(b, &txn, savepoint))
+        if (!end_step(b, &txn))
             return SWEEP_AT_LEAST_MS;
         if (garbage || (expiry_ms != 0 && expiry_ms <= txn.state.time_ms))
             continue;
@@ -303,9 +352,8 @@ static uint64_t sweep(struct batch *b)
 
 /* The batch. */
 
-static int propose(struct batch *b, struct raft_ticket *ticket)
+static int propose(struct group_batch *b, struct raft_ticket *ticket)
 {
-    struct group_set *s = b->set;
     struct raft *raft = b->replica->raft;
 
     if (group_rows_savepoint(b->rows) == b->start) {
@@ -315,48 +363,63 @@ static int propose(struct batch *b, struct raft_ticket *ticket)
             ticket->round = 0;
         return rc;
     }
-    buf_clear(&s->effects);
-    int rc = group_rows_effects(b->rows, b->start, &s->effects);
+    buf_clear(&b->lead->effects);
+    int rc = group_rows_effects(b->rows, b->start, &b->lead->effects);
 
     /* The commit of this entry also confirms the term for the reads of the batch. */
-    rc = rc != 0 ? rc : raft_propose(raft, group_bytes(&s->effects), ticket);
-    ASSERT(rc != 0 || ticket->index == b->rows->index);
+    rc = rc != 0 ? rc : raft_propose(raft, group_bytes(&b->lead->effects), ticket);
+    /* Raft may have appended a configuration while a script was suspended. */
+    if (rc == 0)
+        group_rows_assign(b->rows, b->start, ticket->index);
     if (GROUP_BUG(REPLY_EARLY))
         ticket->index = 0;
     return rc;
 }
 
-static void abandon(struct batch *b)
+static void drop(struct group_batch *b)
 {
-    struct group_replica *r = b->replica;
-
     group_rows_undo(b->rows, b->start);
     for (struct group_held *held = b->first_held, *next; held != NULL; held = next) {
         next = held->next;
         group_lead_drop_held(held);
     }
-    group_lead_refuse(r, NULL);
-    r->lead->retry_ms = b->set->now_ms + group_retry_ms(b->set);
-    if (b->error == -ERR_CORRUPT)
-        group_replica_damaged(r);
 }
 
-static void finish(struct batch *b)
+static void abandon(struct group_batch *b)
 {
-    struct group_lead *l = b->replica->lead;
+    drop(b);
+    group_lead_refuse(b->replica, NULL);
+    b->lead->retry_ms = b->set->now_ms + group_retry_ms(b->set);
+    if (b->error == -ERR_CORRUPT)
+        group_replica_damaged(b->replica);
+}
+
+static void finish(struct group_batch *b)
+{
+    struct group_lead *l = b->lead;
     struct raft_ticket ticket = {0};
 
+    if (b->error == 0 && buf_len(&l->messages) > 0 && hold(b, NULL) != NULL) {
+        b->last_held->replies = l->messages;
+        l->messages = (struct buf){0};
+    }
     if (b->error == 0)
         b->error = propose(b, &ticket);
-    group_buffer_reset(&b->set->effects);
-    group_buffer_reset(&b->set->run);
-    resp_clear(&b->set->reply);
-    buf_shrink(&b->set->reply.buf, GROUP_BUFFER_KEEP);
+    if (b->error != 0 || group_rows_savepoint(b->rows) != b->after_sweep)
+        l->sweep_due_ms = group_min(l->sweep_due_ms, b->set->now_ms + SWEEP_AFTER_WRITE_MS);
+    group_buffer_reset(&l->effects);
+    group_buffer_reset(&l->run);
+    group_buffer_reset(&l->messages);
+    group_buffer_reset(&l->script);
+    resp_clear(&l->reply);
+    buf_shrink(&l->reply.buf, GROUP_BUFFER_KEEP);
     if (b->error != 0) {
         abandon(b);
         return;
     }
     l->era_checked = true;
+    if (b->after_sweep != b->start)
+        l->sweep_index = b->rows->index;
     for (struct group_held *held = b->first_held; held != NULL; held = held->next)
         held->ticket = ticket;
     if (b->first_held != NULL) {
@@ -370,48 +433,68 @@ static bool sweep_ready(const struct group_replica *r)
     return r->applied >= r->lead->sweep_index;
 }
 
-static void run_batch(struct group_replica *r)
+static void start_batch(struct group_replica *r)
 {
     struct group_set *s = r->set;
     struct group_lead *l = r->lead;
+    struct group_batch *b = &l->batch;
     struct raft_status status;
-    struct batch b = {
+
+    *b = (struct group_batch){
         .replica = r,
         .set = s,
+        .lead = l,
         .rows = &r->rows,
-        .keyspace = {&b, r->group, s->view->groups.databases, get_row, put_row, delete_row,
-                     seek_row, next_row, now_ms, random_bits},
+        .keyspace = {b, r->group, s->view->groups.databases, get_row, put_row, delete_row, seek_row,
+                     next_row, now_ms, random_bits, emit},
         .start = group_rows_savepoint(&r->rows),
         .time_ms = group_min(raft_entry_time(r->raft), INT64_MAX),
     };
-    bool swept = false;
-
     raft_status(r->raft, &status);
     r->rows.index = status.last_index + 1;
     if (!l->era_checked)
-        check_era(&b);
-    if (b.error == 0 && s->now_ms >= l->sweep_due_ms && sweep_ready(r)) {
-        uint64_t delay_ms = sweep(&b);
+        check_era(b);
+    if (b->error == 0 && s->now_ms >= l->sweep_due_ms && sweep_ready(r)) {
+        uint64_t delay_ms = sweep(b);
 
         l->sweep_due_ms = delay_ms == GROUP_NEVER ? GROUP_NEVER : s->now_ms + delay_ms;
-        swept = group_rows_savepoint(b.rows) != b.start;
     }
-    const struct group_change *before_requests = group_rows_savepoint(b.rows);
-
-    while (has_room(&b) && l->first_waiting != NULL) {
+    b->after_sweep = group_rows_savepoint(b->rows);
+    while (!b->suspended && has_room(b) && l->first_waiting != NULL) {
         struct group_session *session = l->first_waiting;
 
         l->first_waiting = session->next_waiting;
         session->waiting = false;
         if (session->first < session->end)
-            execute_session(&b, session);
-        group_lead_wait(l, session);
+            execute_session(b, session);
     }
-    if (b.error != 0 || group_rows_savepoint(b.rows) != before_requests)
-        l->sweep_due_ms = group_min(l->sweep_due_ms, s->now_ms + SWEEP_AFTER_WRITE_MS);
-    finish(&b);
-    if (swept && b.error == 0)
-        l->sweep_index = r->rows.index;
+}
+
+/* A script that has been suspended is the last request of its batch. */
+static void resume_batch(struct group_batch *b)
+{
+    const struct group_set_host *host = &b->set->host;
+
+    end_request(b, host->resume(host->context, b->replica->group, false));
+    if (!b->suspended)
+        end_session(b);
+}
+
+void group_execute_end(struct group_replica *r)
+{
+    struct group_lead *l = r->lead;
+
+    if (l->batch.suspended) {
+        int rc = r->set->host.resume(r->set->host.context, r->group, true);
+
+        ASSERT(rc != GROUP_SUSPENDED);
+        drop(&l->batch);
+    }
+    buf_free(&l->effects);
+    buf_free(&l->run);
+    buf_free(&l->messages);
+    buf_free(&l->script);
+    resp_free(&l->reply);
 }
 
 /* When Raft or the memory stops the leader, a commit or the disk gives the replica its next turn. */
@@ -419,6 +502,8 @@ uint64_t group_execute_due_ms(const struct group_replica *r)
 {
     const struct group_lead *l = r->lead;
 
+    if (l->batch.suspended)
+        return 0;
     if (raft_ready(r->raft) != 0 || r->rows.bytes >= SPECULATION_BYTES)
         return GROUP_NEVER;
     if (l->first_waiting != NULL)
@@ -430,6 +515,12 @@ void group_execute(struct group_replica *r)
 {
     if (!r->lead->serving && raft_ready(r->raft) == 0)
         group_lead_announce(r);
-    if (group_execute_due_ms(r) <= r->set->now_ms)
-        run_batch(r);
+    if (group_execute_due_ms(r) > r->set->now_ms)
+        return;
+    if (r->lead->batch.suspended)
+        resume_batch(&r->lead->batch);
+    else
+        start_batch(r);
+    if (!r->lead->batch.suspended)
+        finish(&r->lead->batch);
 }

@@ -70,13 +70,39 @@ struct group_session {
     struct group_tags_cursor cursor;
 };
 
-/* Replies that wait for their ticket. */
+/* Replies that wait for their ticket. Without a session they are messages for subscribers: for each, one
+ * item with its kind and subject and one with its body. */
 struct group_held {
     struct group_held *next;
     struct group_session *session;
     uint64_t attempt, first, end;
     struct raft_ticket ticket;
     struct buf replies;
+};
+
+/* The requests and background steps that become one entry. */
+struct group_batch {
+    struct group_replica *replica;
+    struct group_set *set;
+    struct group_lead *lead;
+    struct group_rows *rows;
+    struct data_keyspace keyspace;
+    const struct group_change *start, *after_sweep;
+    uint64_t time_ms;
+    uint64_t accesses;
+    size_t
+        logged; /* an upper bound on the entry's bytes, but for the small rows of the tag table */
+    struct group_held *first_held,
+        *last_held; /* the last is of the session that is being executed */
+    int error;
+
+    /* The session and the request that are being executed. */
+    struct group_tags tags;
+    uint64_t number;
+    uint8_t flags;
+    const struct group_change *savepoint;
+    size_t messages_before;
+    bool suspended; /* the request is a script that waits for the next turn */
 };
 
 /* A replica's state as the leader of one term. */
@@ -91,6 +117,9 @@ struct group_lead {
     uint64_t retry_ms;                  /* no batch starts before this time */
     uint64_t sweep_due_ms, sweep_index; /* the next sweep also waits for this entry to be applied */
     uint64_t config_index;
+    struct group_batch batch;
+    struct buf effects, run, messages, script; /* the batch's scratch, as is the next */
+    struct resp_out reply;
 };
 
 enum group_life {
@@ -134,11 +163,9 @@ struct group_set {
     struct group_stream streams[LIMIT_DATABASES];
     struct group_replica replicas[LIMIT_DATABASES];
 
-    struct buf out;          /* the payload that is being built */
-    struct buf to_self;      /* messages for this worker */
-    struct buf from_self;    /* empty; takes the place of to_self while that is handled */
-    struct buf effects, run; /* scratch of group_execute.c, as is the next */
-    struct resp_out reply;
+    struct buf out;       /* the payload that is being built */
+    struct buf to_self;   /* messages for this worker */
+    struct buf from_self; /* empty; takes the place of to_self while that is handled */
 };
 
 static inline uint64_t group_min(uint64_t a, uint64_t b)
@@ -226,5 +253,7 @@ void group_lead_release(struct group_replica *r);
 /* group_execute.c: a leader executes one batch, if one is due. */
 void group_execute(struct group_replica *r);
 uint64_t group_execute_due_ms(const struct group_replica *r);
+/* Cancel a suspended batch, and free the scratch. */
+void group_execute_end(struct group_replica *r);
 
 #endif

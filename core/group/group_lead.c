@@ -38,7 +38,8 @@ void group_lead_refuse(struct group_replica *r, const struct group_peer *peer)
 
 void group_lead_drop_held(struct group_held *held)
 {
-    held->session->held--;
+    if (held->session != NULL)
+        held->session->held--;
     buf_free(&held->replies);
     free(held);
 }
@@ -58,6 +59,7 @@ void group_lead_end(struct group_replica *r, bool tell)
 {
     struct group_lead *l = r->lead;
 
+    group_execute_end(r);
     if (tell)
         group_lead_refuse(r, NULL);
     for (struct group_held *held = l->first_held, *next; held != NULL; held = next) {
@@ -89,6 +91,7 @@ void group_lead_follow_role(struct group_replica *r)
     raft_status(r->raft, &status);
     r->lead->era = status.vote.era;
     r->lead->term = term;
+    resp_init(&r->lead->reply);
     r->lead->config_index = raft_members(r->raft)->index;
     group_replica_touch(r);
 }
@@ -261,6 +264,14 @@ int group_lead_on_forward(struct group_replica *r, struct group_peer from,
     return 0;
 }
 
+static void emit_messages(struct group_replica *r, struct slice rest)
+{
+    struct group_item subject, body;
+
+    while (group_msg_take_item(&rest, &subject) && group_msg_take_item(&rest, &body))
+        r->set->host.emit(r->set->host.context, r->group, subject.tag, subject.bytes, body.bytes);
+}
+
 void group_lead_release(struct group_replica *r)
 {
     struct group_lead *l = r->lead;
@@ -271,7 +282,9 @@ void group_lead_release(struct group_replica *r)
         if (raft_ticket_state(r->raft, &held->ticket) != 0)
             return;
         l->first_held = held->next;
-        if (held->attempt == session->attempt && !session->broken) {
+        if (session == NULL) {
+            emit_messages(r, group_bytes(&held->replies));
+        } else if (held->attempt == session->attempt && !session->broken) {
             session->released = held->end;
             send_answer(r, session, held->first, group_bytes(&held->replies));
         }

@@ -205,7 +205,8 @@ static bool apply_committed(struct group_replica *r)
             break;
     }
     raft_applied(r->raft, r->applied);
-    if (r->lead != NULL)
+    /* A suspended batch holds savepoints. */
+    if (r->lead != NULL && !r->lead->batch.suspended)
         group_rows_retire(&r->rows,
                           GROUP_BUG(SPECULATION_KEPT) && !r->lead->serving ? 0 : r->applied);
     if (rc == -ERR_FORMAT)

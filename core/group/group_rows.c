@@ -281,6 +281,15 @@ int group_rows_effects(const struct group_rows *rows, const struct group_change 
     return rc;
 }
 
+void group_rows_assign(struct group_rows *rows, const struct group_change *savepoint,
+                       uint64_t index)
+{
+    ASSERT(index >= rows->index);
+    for (struct group_change *c = rows->newest; index > rows->index && c != savepoint; c = c->older)
+        c->index = index;
+    rows->index = index;
+}
+
 void group_rows_retire(struct group_rows *rows, uint64_t index)
 {
     for (struct group_change *change = rows->oldest, *newer;

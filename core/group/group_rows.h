@@ -54,6 +54,10 @@ void group_rows_undo(struct group_rows *rows, const struct group_change *savepoi
 int group_rows_effects(const struct group_rows *rows, const struct group_change *savepoint,
                        struct buf *effects);
 
+/* The changes after a savepoint belong to the entry with this index instead, which is no earlier. */
+void group_rows_assign(struct group_rows *rows, const struct group_change *savepoint,
+                       uint64_t index);
+
 /* Forget the changes of entries up to this index, which the disk has applied. UINT64_MAX frees all. */
 void group_rows_retire(struct group_rows *rows, uint64_t index);
 

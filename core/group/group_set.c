@@ -22,7 +22,6 @@ int group_set_open(struct group_set **out, const struct group_set_options *optio
         s->options.batch_bytes = BATCH_BYTES;
     s->host = *host;
     s->now_ms = now_ms;
-    resp_init(&s->reply);
     for (uint32_t g = 0; g < LIMIT_DATABASES; g++) {
         group_stream_init(s, &s->streams[g]);
         s->replicas[g].set = s;
@@ -41,9 +40,6 @@ void group_set_close(struct group_set *s)
     buf_free(&s->out);
     buf_free(&s->to_self);
     buf_free(&s->from_self);
-    buf_free(&s->effects);
-    buf_free(&s->run);
-    resp_free(&s->reply);
     free(s);
 }
 

@@ -10,6 +10,7 @@
 #ifndef CLOCKWISE_CORE_GROUP_GROUP_SET_H
 #define CLOCKWISE_CORE_GROUP_GROUP_SET_H
 
+#include "base/resp_reply.h"
 #include "core/group/group_disk.h"
 #include "core/group/group_status.h"
 
@@ -54,7 +55,25 @@ struct group_set_host {
 
     uint64_t (*random_bits)(void *context); /* unpredictable, and different in every process */
     void (*event)(void *context, uint32_t group, enum group_event event);
+
+    /* The rest may be NULL. */
+
+    /* Execute a request with GROUP_SCRIPT as data_request_execute() does, or return GROUP_SUSPENDED. Its
+     * database then waits, and each turn calls `resume`, which returns the same values. The arguments stay
+     * valid until then. With `cancel` the script must end at once, without using the keyspace again. */
+    int (*script)(void *context, uint32_t group, const struct data_keyspace *keyspace,
+                  struct buf *effects, struct slice request, bool may_write,
+                  struct resp_out *reply);
+    int (*resume)(void *context, uint32_t group, bool cancel);
+
+    /* Does anybody want messages of this kind (`emit` in struct data_keyspace)? If so, `emit` gets those
+     * of committed transactions, on the leader and in their order. */
+    bool (*wants)(void *context, uint8_t kind);
+    void (*emit)(void *context, uint32_t group, uint8_t kind, struct slice subject,
+                 struct slice body);
 };
+
+#define GROUP_SUSPENDED 1
 
 struct group_set_options {
     uint16_t worker;      /* this worker's index */
@@ -70,7 +89,7 @@ struct group_set_options {
 int group_set_open(struct group_set **out, const struct group_set_options *options,
                    const struct group_set_host *host, uint64_t now_ms);
 
-/* Free the set without calling any callback. The host closes the disks itself. */
+/* Free the set. It calls no callback, except to cancel scripts. The host closes the disks itself. */
 void group_set_close(struct group_set *s);
 
 void group_set_clock(struct group_set *s, uint64_t now_ms, uint64_t wall_ms);
@@ -89,7 +108,8 @@ uint64_t group_set_turn(struct group_set *s);
 
 enum group_request_flags {
     GROUP_WRITE = 1, /* it may change keys, so it must be executed at most once */
-    GROUP_FREES = 2  /* with GROUP_WRITE: it only deletes, so a nearly full disk admits it */
+    GROUP_FREES = 2, /* with GROUP_WRITE: it only deletes, so a nearly full disk admits it */
+    GROUP_SCRIPT = 8 /* the host executes it */
 };
 
 /* What the set remembers of one connection. All zero at first. The set keeps no pointer to it. */

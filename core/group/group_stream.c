@@ -84,7 +84,8 @@ static bool keep_reads(struct group_stream *st, const struct group_order *order)
 int group_set_submit(struct group_set *s, uint32_t database, struct group_order *order,
                      uint64_t token, uint32_t flags, struct slice request)
 {
-    ASSERT(database < LIMIT_DATABASES && flags <= (GROUP_WRITE | GROUP_FREES));
+    ASSERT(database < LIMIT_DATABASES &&
+           (flags & ~(GROUP_WRITE | GROUP_FREES | GROUP_SCRIPT)) == 0);
     ASSERT(request.len > 0 && request.len <= LIMIT_GROUP_REQUEST);
     struct group_stream *st = &s->streams[database];
     uint64_t offset = st->items_offset + buf_len(&st->items);
