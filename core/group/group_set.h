@@ -32,7 +32,8 @@ struct group_set_host {
     void *context; /* the first argument of every callback */
 
     /* Send at most LIMIT_GROUP_MESSAGE bytes to group_set_receive() of another worker, on any member of the
-     * newest view. They may be lost, duplicated or reordered, which costs time. */
+     * newest view. They may be lost, duplicated or reordered, which costs time.
+     * The host drops those for a worker that the view does not show yet. */
     void (*send)(void *context, uint16_t member, uint16_t worker, struct slice message);
 
     /* The outcome of a request. Each accepted request gets exactly one, from group_set_turn() or
