@@ -238,7 +238,7 @@ def differences(ours, theirs, where):
 
 
 def with_redis_server():
-    cluster = Cluster(nodes=1, workers=2, options=["n=1", "r=1", "w=1", "allow_flush=yes"])
+    cluster = Cluster(nodes=1, workers=2, options=["n=1", "r=1", "w=1", "allow_flush=yes", "databases=1"])
     with lib_redis_server.running() as port:
         @case
         def a_node_answers_random_commands_as_redis_does():
