@@ -114,7 +114,7 @@ if [ -z "$quick" ]; then
 fi
 
 known=$(bugs | cut -d' ' -f1 | sort)
-planted=$("$sim" --list-bugs | cut -d' ' -f1 | sort)
+planted=$("$sim" --list-bugs | cut -d' ' -f1 | grep -v '^GROUP_' | sort)
 [ "$known" = "$planted" ]
 note $? "the list names all planted bugs, and no others"
 
