@@ -10,18 +10,20 @@
 struct client {
     struct worker *worker; /* NULL: not connected */
     uint32_t connection, database, pending;
+    uint32_t writes; /* per cent of its commands */
     struct group_order order;
     bool blocked; /* until it has all its replies */
     const struct op *watch;
 };
 
-/* The last client only reads all keys at the end. */
+/* The last client sends only what group_sim.c asks for. */
 static struct client clients[CLIENTS + 1];
 static uint32_t connections;
 
+static const uint8_t padding[LARGE_BYTES];
+
 static struct slice make_value(const struct op *op, enum command_kind kind)
 {
-    static const uint8_t padding[LARGE_BYTES];
     char text[16];
 
     snprintf(text, sizeof text,
@@ -56,7 +58,7 @@ static void add_command(struct op *op, bool writes)
 
 static void choose_request(struct client *c, struct op *op)
 {
-    uint32_t writes = world.profile.writes;
+    uint32_t writes = c->writes;
 
     op->watch = c->watch != NULL && c->watch->outcome == OUTCOME_ANSWERED ? c->watch : NULL;
     if (op->watch != NULL || chance(15)) {
@@ -100,14 +102,20 @@ static void submit(struct client *c, struct op *op)
 
     op->connection = c->connection;
     op->database = c->database;
+    world.starving = false;
     encode(op, &request);
+    world.starving = c->worker->node->starving;
     int err = group_set_submit(c->worker->set, c->database, &c->order, op->number,
                                (op->writes ? GROUP_WRITE : 0) | (frees ? GROUP_FREES : 0),
                                slice_of(buf_head(&request), buf_len(&request)));
 
     buf_free(&request);
-    c->blocked = err != 0;
-    if (err != 0 && (err != -ERR_AGAIN || c->pending == 0))
+    c->blocked = err == -ERR_AGAIN;
+    bool justified = err == -ERR_AGAIN  ? c->pending > 0
+                     : err == -ERR_BUSY ? group_set_pending(c->worker->set) >= LIMIT_GROUP_PENDING
+                                        : world.starving;
+
+    if (err != 0 && !justified)
         world_fail("progress: %s is not accepted: %s", history_describe(op), err_text(err));
     if (err != 0)
         return;
@@ -137,6 +145,7 @@ static void select_database(struct client *c)
     c->connection = ++connections;
     c->database = first + below(world.groups.databases - first);
     c->watch = NULL;
+    c->writes = chance(world.profile.readers) ? 2 : world.profile.writes;
 }
 
 static void reconnect(struct client *c)
@@ -192,20 +201,50 @@ void clients_read_all(struct worker *w, uint32_t group)
     worker_leave(w);
 }
 
+void clients_flood(struct worker *w, uint32_t group)
+{
+    struct client *c = &clients[CLIENTS];
+
+    *c = (struct client){.worker = w, .connection = ++connections, .database = group};
+    worker_enter(w);
+    for (uint32_t i = 0; i < LIMIT_GROUP_PENDING + 10; i++) {
+        struct op *op = history_draft();
+
+        op->kind = DATA_REQUEST_COMMAND;
+        op->writes = i % 512 == 0;
+        op->commands[op->count++] =
+            (struct command){op->writes ? COMMAND_SET : COMMAND_GET, .key = KEYS - 1,
+                             .value = slice_of(padding, 1500 + i / 512)};
+        submit(c, op);
+    }
+    worker_leave(w);
+}
+
 static enum outcome outcome_of(const struct op *op, int status, struct slice reply)
 {
-    static const char damaged[] = "-ERR this replica's data is damaged";
-
-    if (status == 0 && world.profile.destructive && reply.len >= strlen(damaged) &&
-        memcmp(reply.data, damaged, strlen(damaged)) == 0)
+    if (world.ran_short && (status == -ERR_NOMEM || status == -ERR_DISKFULL ||
+                            (status == 0 && reply.len > 4 && memcmp(reply.data, "-OOM", 4) == 0)))
         return OUTCOME_REFUSED;
     if (status == 0)
         return OUTCOME_ANSWERED;
     if (status == -ERR_UNKNOWN && op->writes)
         return OUTCOME_UNKNOWN;
-    if (status != -ERR_UNAVAILABLE && status != -ERR_DISKFULL)
+    if (status != -ERR_UNAVAILABLE)
         world_fail("replies: %s ends with the error %s", history_describe(op), err_name(status));
     return OUTCOME_REFUSED;
+}
+
+/* A leader that has forgotten a stream, or had no room or memory to log a reply, reports an unknown outcome at
+ * once. Nothing else may end a request before its timeout. */
+static void check_timing(const struct worker *w, const struct op *op, int status)
+{
+    uint64_t waited_ms = world.now_ms - op->submitted_ms;
+
+    if (waited_ms > op->timeout_ms + LATE_MS && world.now_ms > w->frozen_until_ms + LATE_MS)
+        world_fail("timeout: %s waited %lu ms", history_describe(op), waited_ms);
+    if (status != 0 && waited_ms < op->timeout_ms && world.profile.streams == 0 && !world.ran_short)
+        world_fail("timeout: %s fails with %s after only %lu ms", history_describe(op),
+                   err_name(status), waited_ms);
 }
 
 void clients_reply(struct worker *w, uint64_t token, int status, struct slice reply)
@@ -224,18 +263,15 @@ void clients_reply(struct worker *w, uint64_t token, int status, struct slice re
     history_end(op, outcome_of(op, status, reply), status == 0 ? reply : slice_of(NULL, 0));
     LOG("%d.%u answers #%u: %s", w->node->number, w->index, op->number,
         status == 0 ? history_printable(reply) : err_name(status));
-    if (world.now_ms > op->submitted_ms + world.timeout_ms + LATE_MS &&
-        world.now_ms > w->frozen_until_ms + LATE_MS)
-        world_fail("timeout: %s waited %lu ms", history_describe(op),
-                   world.now_ms - op->submitted_ms);
+    check_timing(w, op, status);
     if (op->outcome == OUTCOME_ANSWERED)
         (op->writes ? world.writes : world.reads)[op->database]++;
-    else if (world.errors_forbidden)
+    else if (world.errors_forbidden && w->node != world.excused)
         world_fail("failover: %s fails with %s, although a majority is healthy",
                    history_describe(op), err_name(status));
     if (--c->pending == 0)
         c->blocked = false;
-    if (chance(20))
+    if (c < clients + CLIENTS && chance(20))
         send_requests(c, 1);
 }
 

@@ -138,6 +138,7 @@ static void fill_disks(struct worker *w)
 {
     bool all = chance(30), full = chance(50);
 
+    world.ran_short = true;
     FOR_NODES (n) {
         if (n != w->node && !all)
             continue;
@@ -146,6 +147,17 @@ static void fill_disks(struct worker *w)
         worker_disks_changed(n);
         world_later(mend_disk, n->workers, duration_ms());
     }
+}
+
+static void feed(struct worker *w)
+{
+    w->node->starving = false;
+}
+
+static void starve(struct worker *w)
+{
+    world.ran_short = w->node->starving = true;
+    world_later(feed, w, duration_ms());
 }
 
 static void step_clock(struct worker *w)
@@ -357,6 +369,7 @@ static const struct {
     {"partition", partition},
     {"power cut of all nodes", cut_all_power},
     {"full disk", fill_disks},
+    {"failing allocations", starve},
     {"clock step", step_clock},
     {"planned stop", plan_stop},
     {"another number of workers", change_workers},
@@ -446,6 +459,8 @@ void faults_heal(void)
     FOR_NODES (n) {
         if (n->stopping)
             faults_kill_node(n, true);
+        worker_revive_lost(n, false);
+        n->starving = false;
         n->skew_ms = 0;
         n->disk_faults = (struct memory_disk_faults){0};
         FOR_GROUPS (g)

@@ -149,33 +149,51 @@ static void force_recover(uint32_t group, struct node *survivor)
     worker_leave(w);
 }
 
-/* Two of a group's three nodes stop. One loses its disk. The other may return with the old era. */
+/* If the group has lost its majority, recover it on its last good member, or else on an empty replica. */
+static void recover_if_lost(uint32_t group, const bool lost[NODES], struct node *empty)
+{
+    struct node *survivor = empty;
+    uint32_t good = 0;
+
+    FOR_NODES (n) {
+        if (is_wanted(group, n) && !lost[n->number]) {
+            survivor = n;
+            good++;
+        }
+    }
+    if (good < 2)
+        force_recover(group, survivor);
+}
+
+/* Two or all of a group's three nodes lose their disks, except that one may return with the old era. */
 static void lose_majority(void)
 {
     struct node **members = wishes[any_group()].nodes;
-    uint32_t first = below(3);
-    struct node *wiped = members[first], *other = members[(first + 1) % 3];
+    uint32_t first = below(3), victims = chance(20) ? 3 : 2;
+    struct node *third = members[(first + 2) % 3];
+    bool lost[NODES] = {0};
 
     world_run(100);
     if (chance(50))
-        faults_isolate(members[(first + 2) % 3], true, true);
+        faults_isolate(third, true, true);
     world_run(below(300));
-    faults_kill_node(wiped, chance(50));
-    faults_kill_node(other, chance(50));
-    faults_wipe(wiped);
-    if (chance(50))
-        faults_wipe(other);
+    for (uint32_t i = 0; i < victims; i++) {
+        struct node *n = members[(first + i) % 3];
+
+        lost[n->number] = true;
+        faults_kill_node(n, chance(50));
+        if (i > 0 || chance(50))
+            faults_wipe(n);
+    }
     world_run(5);
     memset(world.cut, 0, sizeof world.cut);
+    faults_start_node(third);
     world_run(10 + below(600));
     FOR_GROUPS (g)
-        FOR_NODES (n)
-            if (is_wanted(g, wiped) && is_wanted(g, other) && is_wanted(g, n) && n != wiped &&
-                n != other)
-                force_recover(g, n);
+        recover_if_lost(g, lost, third);
     await_service();
-    faults_start_node(wiped);
-    faults_start_node(other);
+    FOR_NODES (n)
+        faults_start_node(n);
 }
 
 static struct node *leaving;
@@ -185,12 +203,28 @@ static bool has_handed_over(void)
     return !faults_leads_others(leaving);
 }
 
-/* A leader is killed, frozen or stopped. The clients of the other nodes see no error. */
+/* The others elect a leader at once, while the old one still gets reads. */
+static void cut_off(uint32_t group)
+{
+    struct worker *old = worker_owning(leaving, group);
+
+    faults_isolate(leaving, true, true);
+    FOR_NODES (n)
+        FOR_WORKERS (w, n)
+            worker_report_down(old, w);
+    world_run(ELECTION_MS);
+    clients_read_all(old, group);
+}
+
+/* A leader is stopped, killed with or without notice, or cut off. The clients of the other nodes see no
+ * error. */
 static void fail_over(void)
 {
-    uint32_t kind = below(3);
+    enum { STOP, KILL, SILENT_KILL, CUT_OFF } kind = below(4);
+    uint32_t group = any_group();
 
-    leaving = wishes[any_group()].nodes[0];
+    leaving = wishes[group].nodes[0];
+    world.excused = kind == CUT_OFF ? leaving : NULL;
     world.timeout_ms = LONG_TIMEOUT_MS;
     FOR_NODES (n)
         FOR_WORKERS (w, n)
@@ -199,13 +233,23 @@ static void fail_over(void)
     /* With a tiny tag table, a leader forgets streams and reports unknown outcomes. */
     world.errors_forbidden = world.profile.streams == 0;
     world_run(100);
+    /* Tiny batches would need longer than the timeout for a flood. */
+    if (kind != CUT_OFF && world.profile.batch_bytes == 0 && chance(10)) {
+
+        clients_flood(wishes[group].nodes[1]->workers, group);
+        world_run(below(30));
+    }
     LOG("failover of kind %u from node %d", kind, leaving->number);
-    if (kind == 0) {
+    if (kind == STOP) {
         faults_set_stopping(leaving);
         await(has_handed_over, "a stopping node does not hand over its groups");
     }
-    faults_kill_node(leaving, kind != 1);
+    if (kind == CUT_OFF)
+        cut_off(group);
+    else
+        faults_kill_node(leaving, kind != SILENT_KILL);
     await_service();
+    memset(world.cut, 0, sizeof world.cut);
     faults_start_node(leaving);
     await(converged, "the groups have not reached the wanted members after a failover");
     pause_clients();
@@ -240,6 +284,7 @@ static void check_replicas(void)
                            wishes[g].nodes[i]->number, g);
     }
     world.errors_forbidden = true;
+    world.excused = NULL;
     FOR_GROUPS (g) {
         clients_read_all(wishes[any_group()].nodes[0]->workers, g);
         pause_clients();
@@ -254,11 +299,13 @@ static uint32_t one_of(uint32_t a, uint32_t b, uint32_t c)
 static void choose_profile(struct profile *p, uint32_t nodes)
 {
     p->loss = one_of(0, 2, 10);
+    p->revivals = one_of(0, 30, 80);
     p->duplicates = one_of(0, 2, 15);
-    p->delays = one_of(0, 2, 10);
+    p->delays = one_of(0, 3, 20);
     p->aimed = one_of(0, 20, 50);
     p->again = one_of(0, 5, 30);
-    p->writes = one_of(30, 50, 85);
+    p->writes = one_of(10, 50, 85);
+    p->readers = 25;
     p->expiries = one_of(2, 15, 50);
     p->jitter_ms = one_of(1, 3, 20);
     p->sync_ms = one_of(2, 8, 40);
@@ -277,6 +324,18 @@ static void choose_profile(struct profile *p, uint32_t nodes)
     p->disk.flush_entries = one_of(3, 20, 200);
     p->disk.kept_entries = one_of(0, 5, 50);
     p->disk.piece_rows = one_of(2, 5, 100);
+    /* Deep pipelines on one hot key, whose messages are small, lost and reordered. */
+    if (chance(15)) {
+        p->loss = 10;
+        p->duplicates = 70;
+        p->writes = 85;
+        p->readers = 60;
+        p->jitter_ms = p->depth = 10;
+        p->client_ms = 30;
+        p->clients = CLIENTS;
+        p->keys = p->batch_bytes = 1;
+        p->fault_ms = 700;
+    }
     /* The history knows an entry as committed once it is applied. So a leader that is about to be lost for
      * good must not wait for a flush. */
     if (p->disaster)

@@ -10,7 +10,7 @@
 #define OPS         (1u << 16)
 #define EXECUTIONS  (1u << 18)
 #define CONNECTIONS 4096
-#define SAVED_BYTES (64u << 20)
+#define SAVED_BYTES (256u << 20)
 #define MODELS      1024
 #define MARK_SPACE  0x7f /* reserved in core/data/data_row.h */
 #define MARK_BYTES  5
@@ -46,6 +46,7 @@ void history_keep(struct op *op)
     ASSERT(op->number == op_count + 1 && op->connection < CONNECTIONS);
     op_count++;
     op->submitted_ms = world.now_ms;
+    op->timeout_ms = world.timeout_ms;
     op->era = world.era[op->database];
 }
 
@@ -121,8 +122,10 @@ int __wrap_data_request_execute(const struct data_keyspace *keyspace, struct buf
                             .has_effects = buf_len(effects) > before};
     ASSERT(e->reply.len == resp_len(reply));
     store_le32(mark + 1, execution_count++);
+    world.starving = false;
     if (e->has_effects)
         ASSERT(keyspace->del(keyspace->context, slice_of(mark, sizeof mark)) == 0);
+    world.starving = w->node->starving;
     LOG("%d.%u executes #%u%s: %s", w->node->number, w->index, op->number,
         e->has_effects ? " with effects" : "", history_printable(e->reply));
     if (chance(1))

@@ -49,7 +49,7 @@ struct op {
     uint8_t watched_key;
     uint32_t count;
     struct command commands[OP_COMMANDS];
-    uint64_t submitted_ms;
+    uint64_t submitted_ms, timeout_ms;
     enum outcome outcome;
     struct slice reply;
     uint32_t executed_before; /* the number of executions in the world when the reply came */

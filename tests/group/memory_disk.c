@@ -316,11 +316,12 @@ static int disk_snapshot_open(void *context, const struct node_id *to, uint64_t 
 }
 
 /* A piece is read when it is first asked for, so the pieces show different moments. */
-static void read_piece(struct memory_disk *d, struct snapshot *s)
+static int read_piece(struct memory_disk *d, struct snapshot *s)
 {
     const struct items *rows = &d->live.rows;
     bool equal;
     size_t at = memory_rows_seek(rows, slice_of(s->next_key.data, buf_len(&s->next_key)), &equal);
+    int err = 0;
 
     buf_clear(&s->piece);
     for (uint32_t n = 0; n < d->options.piece_rows && at < rows->count; n++, at++) {
@@ -329,13 +330,14 @@ static void read_piece(struct memory_disk *d, struct snapshot *s)
 
         if (rows->at[at]->damaged)
             notice_damage(d);
-        ASSERT(data_effects_add(&s->piece, DATA_EFFECT_PUT, row->key, &row->value, 1, &added) == 0);
+        err |= data_effects_add(&s->piece, DATA_EFFECT_PUT, row->key, &row->value, 1, &added);
         buf_clear(&s->next_key);
-        ASSERT(buf_append(&s->next_key, row->key.data, row->key.len) == 0);
-        ASSERT(buf_append(&s->next_key, "", 1) == 0);
+        err |= buf_append(&s->next_key, row->key.data, row->key.len);
+        err |= buf_append(&s->next_key, "", 1);
     }
     s->last = at == rows->count;
     s->pieces++;
+    return err;
 }
 
 static int disk_snapshot_read(void *context, const struct node_id *to, uint64_t piece,
@@ -347,8 +349,8 @@ static int disk_snapshot_read(void *context, const struct node_id *to, uint64_t 
     ASSERT(s != NULL && (piece == s->pieces || piece + 1 == s->pieces));
     if (must_wait(d))
         return -ERR_AGAIN;
-    if (piece == s->pieces)
-        read_piece(d, s);
+    if (piece == s->pieces && read_piece(d, s) != 0)
+        return -ERR_NOMEM;
     if (d->live.damaged)
         return -ERR_CORRUPT;
     *data = lend(d, slice_of(s->piece.data, buf_len(&s->piece)), slice_of(NULL, 0)).key;

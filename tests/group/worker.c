@@ -21,6 +21,29 @@ void worker_report_down(struct worker *about, struct worker *at)
         world_schedule(EVENT_LINK_DOWN, at, 1 + below(3), 0)->from = about;
 }
 
+static void lose(struct worker *from, struct worker *to, struct slice message)
+{
+    if (!world.chaos || world.profile.revivals == 0)
+        return;
+    struct event *e = malloc(sizeof *e + message.len);
+
+    ASSERT(e != NULL);
+    *e = (struct event){EVENT_MESSAGE, to, from, to->node->lost, .len = message.len};
+    memcpy(e->bytes, message.data, message.len);
+    to->node->lost = e;
+}
+
+void worker_revive_lost(struct node *n, bool deliver)
+{
+    for (struct event *e; (e = n->lost) != NULL;) {
+        n->lost = e->older;
+        if (deliver)
+            timeline_add(e, world.now_ms + below(5));
+        else
+            free(e);
+    }
+}
+
 static void host_send(void *context, uint16_t member, uint16_t worker, struct slice message)
 {
     struct worker *w = context;
@@ -35,8 +58,10 @@ static void host_send(void *context, uint16_t member, uint16_t worker, struct sl
     /* The view may not show yet that a node has more workers. There is no link to them. */
     if (worker >= view->members[member].workers)
         return;
-    if (world.cut[w->node->number][to->node->number] || (world.chaos && chance(p->loss)))
+    if (world.cut[w->node->number][to->node->number] || (world.chaos && chance(p->loss))) {
+        lose(w, to, message);
         return;
+    }
     if (to->set == NULL && chance(10))
         worker_report_down(to, w);
     for (int copies = 1 + (world.chaos && chance(p->duplicates)); copies > 0; copies--) {
@@ -44,6 +69,8 @@ static void host_send(void *context, uint16_t member, uint16_t worker, struct sl
 
         if (world.chaos)
             delay_ms += below(chance(p->delays) ? (chance(20) ? 1500 : 60) : p->jitter_ms);
+        if (copies > 1)
+            delay_ms += below(8 * (uint64_t)p->jitter_ms);
         struct event *e = world_schedule(EVENT_MESSAGE, to, delay_ms, message.len);
 
         e->from = w;
@@ -97,6 +124,8 @@ static void host_event(void *context, uint32_t group, enum group_event event)
 
     LOG("%d.%u, group %u: %s", w->node->number, w->index, group,
         event < sizeof names / sizeof *names ? names[event] : "reports an event");
+    if (event == GROUP_EVENT_LEADS && chance(world.profile.revivals))
+        worker_revive_lost(w->node, true);
     if (event == GROUP_EVENT_LEADS || event == GROUP_EVENT_MEMBERS || event == GROUP_EVENT_RELOADED)
         faults_aim(w);
 }
@@ -233,6 +262,7 @@ static void wake_at(struct worker *w, uint64_t due_ms)
 void worker_enter(struct worker *w)
 {
     world.running = w;
+    world.starving = w->node->starving;
     w->wall_ms = world.now_ms + (uint64_t)(WALL_START_MS + w->node->skew_ms);
     if (w->wall_ms > world.latest_wall_ms)
         world.latest_wall_ms = w->wall_ms;
@@ -283,6 +313,7 @@ void worker_launch(struct worker *w)
     if (w->set != NULL || w->index >= w->node->worker_count || !rings_has(w->node))
         return;
     LOG("%d.%u starts", w->node->number, w->index);
+    world.starving = false;
     ASSERT(group_set_open(&w->set, &options, &host, world.now_ms) == 0);
     w->wake_ms = UINT64_MAX;
     worker_enter(w);

@@ -116,3 +116,23 @@ int64_t world_allocations(void)
 {
     return allocations;
 }
+
+static bool starves(void)
+{
+    return world.starving && chance(5);
+}
+
+void *world_malloc(size_t size)
+{
+    return starves() ? NULL : malloc(size);
+}
+
+void *world_calloc(size_t count, size_t size)
+{
+    return starves() ? NULL : calloc(count, size);
+}
+
+void *world_realloc(void *old, size_t size)
+{
+    return starves() ? NULL : realloc(old, size);
+}

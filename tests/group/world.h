@@ -57,12 +57,13 @@ struct node {
     struct node_id id;
     int side;           /* the ring that it follows */
     bool used, retired; /* it has been in a ring; it never starts again */
-    bool stopping;
+    bool stopping, starving;
     uint16_t worker_count;
     int64_t skew_ms;
     struct memory_disk_faults disk_faults;
     struct worker workers[WORKERS];
     struct replica replicas[GROUPS];
+    struct event *lost; /* messages to it that may still arrive, newest first */
 };
 
 enum event_kind {
@@ -83,6 +84,7 @@ enum event_kind {
 struct event {
     enum event_kind kind;
     struct worker *worker, *from;
+    struct event *older; /* among the lost messages */
     uint64_t life;
     uint32_t number; /* of a group or a client */
     bool flag;       /* create or remove the disk */
@@ -93,6 +95,8 @@ struct event {
 
 /* What a seed decides about its run. Chances are per cent. */
 struct profile {
+    uint32_t revivals; /* a new leader gets the messages that were taken for lost */
+    uint32_t readers;  /* connections that hardly write */
     uint32_t loss, duplicates, delays, aimed, again, writes, expiries;
     uint32_t jitter_ms, sync_ms, fault_ms, client_ms, timeout_ms;
     uint32_t clients, depth, keys, streams, batch_bytes;
@@ -110,12 +114,15 @@ struct world {
     uint64_t latest_wall_ms; /* that any worker has seen */
     bool logging, chaos, founded, split;
     bool clients_run, errors_forbidden;
+    bool ran_short; /* of disk space or memory, at some time */
+    bool starving;  /* allocations of the running worker may fail */
     uint32_t timeout_ms;
     struct ring_groups groups;
     struct ring rings[2];
     struct node nodes[NODES];
     bool cut[NODES][NODES]; /* from, to */
     struct worker *running;
+    struct node *excused; /* from errors_forbidden */
     uint32_t era[GROUPS], writes[GROUPS], reads[GROUPS];
 };
 
@@ -156,11 +163,18 @@ bool world_run_until(bool (*reached)(void), uint64_t limit_ms);
 /* Blocks from malloc() and its relatives that are not freed. */
 int64_t world_allocations(void);
 
+/* What the code under test calls instead of malloc() and its relatives (scripts/sim.mk). */
+void *world_malloc(size_t size);
+void *world_calloc(size_t count, size_t size);
+void *world_realloc(void *old, size_t size);
+
 /* worker.c */
 struct worker *worker_owning(struct node *n, uint32_t group);
 void worker_launch(struct worker *w);
 void worker_kill(struct worker *w, bool noticed);
 void worker_report_down(struct worker *about, struct worker *at);
+/* Deliver the messages to a node that were taken for lost, or forget them. */
+void worker_revive_lost(struct node *n, bool deliver);
 /* Begin and end an iteration of the worker's event loop. */
 void worker_enter(struct worker *w);
 void worker_leave(struct worker *w);
@@ -192,6 +206,8 @@ void clients_step(uint32_t client);
 void clients_reply(struct worker *w, uint64_t token, int status, struct slice reply);
 void clients_disconnect(const struct worker *w);
 void clients_read_all(struct worker *w, uint32_t group);
+/* More requests, and more bytes of replies, than a stream may have in flight. */
+void clients_flood(struct worker *w, uint32_t group);
 bool clients_idle(void);
 
 /* faults.c */
