@@ -184,6 +184,20 @@ int disk_log_index(struct disk_log *l, const struct raft_entry *entry,
     return buf_append(&l->configs, &config, sizeof config);
 }
 
+/* An empty block was reserved for an entry that has grown since. */
+static struct disk_block *enlarge(struct disk_log *l, struct disk_block *b, size_t capacity)
+{
+    uint8_t *data = malloc(capacity);
+
+    if (data == NULL)
+        return NULL;
+    free(b->data);
+    l->cached_bytes += capacity - b->capacity;
+    b->data = data;
+    b->capacity = (uint32_t)capacity;
+    return b;
+}
+
 /* A block that has room for `len` more bytes and one more offset. Blocks start small and double. */
 static struct disk_block *open_block(struct disk_log *l, size_t len, bool fresh)
 {
@@ -193,6 +207,8 @@ static struct disk_block *open_block(struct disk_log *l, size_t len, bool fresh)
     if (!fresh && b->data != NULL && !b->sealed &&
         b->bytes + len + ((size_t)b->count + 1) * OFFSET_BYTES <= b->capacity)
         return b;
+    if (!fresh && b->data != NULL && !b->sealed && b->bytes == 0)
+        return enlarge(l, b, capacity > len + OFFSET_BYTES ? capacity : len + OFFSET_BYTES);
     if (b->sealed)
         capacity = BLOCK_MIN;
     if (capacity > DISK_BLOCK_BYTES)

@@ -26,7 +26,8 @@ struct group_store_conf {
     uint32_t scrub_pause_ms; /* between two passes over a replica's rows */
 };
 
-/* The arguments are copied. It touches no file and starts no thread. -ERR_NOMEM, -ERR_NOFILES. */
+/* The arguments are copied. It touches no file and starts no thread. -ERR_NOMEM, -ERR_NOFILES;
+ * -ERR_INVAL if a path is too long. */
 int group_store_open(struct group_store **out, const struct group_store_conf *conf);
 
 /* Sync and close all replicas, stop the threads and free the store. It blocks. NULL is fine. */

@@ -1,0 +1,316 @@
+/* Opens and closes a replica, in a background thread. It decides whether the replica keeps its voter id,
+ * and makes the log and the rows agree. */
+#include "store/group/disk_replica.h"
+
+#include "base/err.h"
+#include "base/log.h"
+
+#include <inttypes.h>
+#include <sys/statvfs.h>
+#include <unistd.h>
+
+/* What opening has found out. */
+struct findings {
+    struct disk_control control; /* its founding id is 0 if it is damaged */
+    struct disk_replay replay;
+    struct disk_state state; /* to be stored */
+    const char *renew;       /* why the replica needs a new voter id, or NULL */
+    bool log_damaged;
+};
+
+static bool has_marker(const struct disk_replica *r, const char *name)
+{
+    char path[FILE_PATH];
+
+    file_path(path, "%s/%s", r->dir, name);
+    return file_exists(path);
+}
+
+static bool remove_marker(const struct disk_replica *r, const char *name)
+{
+    char path[FILE_PATH];
+
+    file_path(path, "%s/%s", r->dir, name);
+    return unlink(path) == 0;
+}
+
+/* The token carries the voter id, so it says nothing about another replica or a later id. */
+static void set_guard(struct disk_replica *r, uint64_t voter)
+{
+    struct journal_guard *guard = &r->log.guard;
+
+    journal_guard_init(guard, r->dir, NULL, 0);
+    if (r->store->conf.runtime_dir != NULL)
+        file_path(guard->token, "%s/group-%" PRIu32 "-%016" PRIx64 ".failed",
+                  r->store->conf.runtime_dir, r->group, voter);
+}
+
+static void init_log(struct disk_replica *r)
+{
+    struct group_store *s = r->store;
+
+    disk_log_init(&r->log, s->jobs, &s->stats, r->dir, r->group, s->conf.segment_bytes);
+}
+
+static void release(struct disk_replica *r)
+{
+    disk_snapshot_free(r);
+    disk_rows_free(r->rows);
+    r->rows = NULL;
+    while (r->retired != NULL) {
+        struct disk_rows *rows = r->retired;
+
+        r->retired = rows->next_retired;
+        disk_rows_free(rows);
+    }
+    disk_log_free(&r->log);
+    init_log(r);
+}
+
+static void unlock(struct disk_replica *r)
+{
+    if (r->lock_fd >= 0)
+        close(r->lock_fd);
+    r->lock_fd = -1;
+}
+
+/* Lock the directory and read the log. -ERR_NOTFOUND also if what was there has been moved away. */
+static int read_log(struct disk_replica *r, struct findings *f)
+{
+    const char *data_dir = r->store->data_dir;
+    int err = disk_dir_lock(r->dir, &r->lock_fd);
+
+    if (err == 0)
+        err = disk_dir_read_control(r->dir, &f->control);
+    if (err == -ERR_CORRUPT)
+        f->control = (struct disk_control){.has_keys = true};
+    else if (err != 0)
+        return err;
+    bool foreign = f->control.founding != 0 && f->control.founding != r->founding;
+
+    if (!foreign) {
+        err = disk_log_replay(&r->log, &f->replay);
+        if (err == 0 && r->log.founding == r->founding)
+            return 0;
+    }
+    if (foreign)
+        err = disk_dir_displace(data_dir, r->group, &f->control);
+    else if (err == 0)
+        err = disk_dir_set_aside(data_dir, r->group, "has the log of another cluster");
+    else if (err == -ERR_CORRUPT)
+        err = disk_dir_set_aside(data_dir, r->group, "has no readable log");
+    return err != 0 ? err : -ERR_NOTFOUND;
+}
+
+static int read_or_create_log(struct disk_replica *r, struct findings *f)
+{
+    int err = read_log(r, f);
+
+    if (err != -ERR_NOTFOUND || !r->create)
+        return err;
+    const struct group_store_founder empty = {r->group, {.vote.voter = rand_id()}};
+
+    release(r);
+    unlock(r);
+    buf_free(&f->replay.unusable);
+    err = disk_dir_create(r->store->data_dir, r->founding, &empty, 1);
+    return err != 0 ? err : read_log(r, f);
+}
+
+static void judge_log(struct disk_replica *r, struct findings *f)
+{
+    const struct disk_segment *tail = disk_log_tail(&r->log);
+    const struct disk_control *found = &f->control, *now = &r->log.sync.control;
+
+    f->log_damaged = f->replay.missing > f->state.base.point.index ||
+                     f->replay.newest > tail->number || found->segment > tail->number ||
+                     (found->segment == tail->number && found->offset > tail->used);
+    if (f->log_damaged)
+        f->renew = "its log is damaged";
+    else if (found->founding == 0)
+        f->renew = "its control file is damaged";
+    else if (found->inode != now->inode || found->birth_ns != now->birth_ns)
+        f->renew = "its directory is a copy";
+    else if (journal_guard_read(&r->log.guard) == JOURNAL_GUARD_FAILED)
+        f->renew = "a write or sync of its log has failed";
+    else if (has_marker(r, "renew"))
+        f->renew = "an operator has reported a rollback of the disk";
+}
+
+static int new_rows(struct disk_replica *r, uint64_t id)
+{
+    disk_rows_free(r->rows);
+    r->rows = disk_rows_new(r->store->jobs, &r->store->stats, r->dir, r->group, id);
+    return r->rows == NULL ? -ERR_NOMEM : 0;
+}
+
+static int open_rows(struct disk_replica *r, struct disk_state *state)
+{
+    bool at_origin = state->base.point.index == state->origin;
+    int err = new_rows(r, state->rows);
+
+    if (err == 0)
+        err =
+            state->rows_damaged ? -ERR_CORRUPT : disk_rows_open(r->rows, has_marker(r, "suspect"));
+    if (err != 0 && err != -ERR_NOTFOUND && err != -ERR_CORRUPT)
+        return err;
+    if (err != 0 && at_origin && !state->rows_exist) {
+        if (err == -ERR_CORRUPT) {
+            log_warn("database %" PRIu32
+                     ": the rows in %s are damaged; they are rebuilt from the log",
+                     r->group, r->dir);
+            state->rows = rand_id();
+            state->rows_damaged = false;
+        }
+        err = new_rows(r, state->rows);
+        if (err != 0)
+            return err;
+    }
+    struct disk_progress *flushed = &r->rows->flushed;
+
+    if (err == 0 && at_origin && flushed->applied.point.index <= state->origin)
+        flushed->applied = state->base;
+    flushed->complete = disk_max(flushed->complete, state->complete);
+    r->damaged = err != 0 || flushed->applied.point.index < state->base.point.index;
+    if (r->damaged) {
+        log_error("database %" PRIu32 ": the rows in %s are %s; this replica needs a snapshot from "
+                  "another node",
+                  r->group, r->dir,
+                  err == -ERR_NOTFOUND ? "missing"
+                  : err != 0           ? "damaged"
+                                       : "older than the log");
+        r->rows->error = -ERR_CORRUPT;
+    }
+    r->rows->applied = flushed->applied;
+    return 0;
+}
+
+/* If entries are lost, the log starts again at the entry that the rows have reached. */
+static void join_log_and_rows(struct disk_replica *r, struct findings *f)
+{
+    struct disk_state *state = &f->state;
+    const struct raft_base *at = r->damaged ? &state->base : &r->rows->applied;
+    uint64_t index = at->point.index, missing = f->replay.missing;
+    bool continues = index >= missing && index <= state->last_index &&
+                     (index == disk_max(missing, state->base.point.index) ||
+                      disk_log_term_at(&r->log, index) == at->point.term);
+
+    if (continues && missing <= state->base.point.index)
+        return;
+    if (f->renew == NULL)
+        f->renew = "its log is older than its rows";
+    if (!continues)
+        state->last_index = index;
+    if (disk_config_newer(&at->config, &state->base.config))
+        state->base.config = at->config;
+    state->base.point = at->point;
+    state->vote.term = disk_max(state->vote.term, at->point.term);
+    state->vote.era = disk_max(state->vote.era, state->base.config.era);
+}
+
+static int remove_unusable_segments(const struct disk_replica *r, const struct findings *f)
+{
+    const struct buf *numbers = &f->replay.unusable;
+    char path[FILE_PATH];
+
+    for (size_t i = 0; i < DISK_ARRAY_COUNT(numbers, uint64_t); i++) {
+        disk_dir_segment_path(path, r->dir, DISK_ARRAY(numbers, uint64_t)[i]);
+        if (unlink(path) != 0)
+            return -ERR_IO;
+    }
+    return buf_len(numbers) > 0 ? file_sync_dir(r->dir) : 0;
+}
+
+/* Store the state. Its salt also cuts off whatever a torn write has left behind it. The evidence for a
+ * new voter id goes only after that id is on disk. */
+static int store_state(struct disk_replica *r, struct findings *f)
+{
+    if (f->log_damaged)
+        disk_dir_copy_log(r->store->data_dir, r->group);
+    if (f->renew != NULL) {
+        f->state.vote.voter = rand_id();
+        f->state.vote.voted_for = 0;
+    }
+    disk_log_save(&r->log, &f->state);
+    int err = disk_log_sync_now(&r->log);
+
+    if (err == 0)
+        err = remove_unusable_segments(r, f);
+    if (err != 0 || f->renew == NULL)
+        return err;
+    log_warn("database %" PRIu32 ": the replica in %s takes a new voter id, because %s; it votes "
+             "again once a leader has added it, or after clockwise cluster force-recover",
+             r->group, r->dir, f->renew);
+    r->renewed = true;
+    journal_guard_clear(&r->log.guard);
+    remove_marker(r, "renew");
+    set_guard(r, f->state.vote.voter);
+    return file_sync_dir(r->dir);
+}
+
+void disk_recover_measure(const struct disk_replica *r, struct disk_space *space)
+{
+    struct statvfs fs;
+    bool known = fstatvfs(r->lock_fd, &fs) == 0 && fs.f_blocks > 0;
+
+    space->free_bytes = known ? (uint64_t)fs.f_bavail * fs.f_frsize : UINT64_MAX / 2;
+    space->total_bytes = known ? (uint64_t)fs.f_blocks * fs.f_frsize : UINT64_MAX / 2;
+}
+
+static int recover(struct disk_replica *r, struct findings *f)
+{
+    int err = read_or_create_log(r, f);
+
+    if (err == 0)
+        err = disk_log_resume(&r->log, &f->control);
+    if (err != 0)
+        return err;
+    f->state = r->log.state;
+    set_guard(r, f->state.vote.voter);
+    judge_log(r, f);
+    err = open_rows(r, &f->state);
+    if (err != 0)
+        return err;
+    /* After a crash, the tree may be sound where it is read next and damaged elsewhere. */
+    f->state.rows_damaged |= r->damaged && has_marker(r, "suspect");
+    join_log_and_rows(r, f);
+    err = store_state(r, f);
+    if (err != 0)
+        return err;
+    remove_marker(r, "suspect");
+    disk_dir_remove_other_rows(r->dir, f->state.rows);
+    r->space = (struct disk_space){.position = r->log.end, .file_bytes = r->rows->file_bytes};
+    disk_recover_measure(r, &r->space);
+    return 0;
+}
+
+int disk_recover_open(struct disk_replica *r)
+{
+    struct findings f = {0};
+
+    r->lock_fd = -1;
+    disk_dir_path(r->dir, r->store->data_dir, r->group);
+    disk_dir_remove_leftovers(r->store->data_dir, r->group);
+    init_log(r);
+    int err = recover(r, &f);
+
+    buf_free(&f.replay.unusable);
+    if (err != 0) {
+        release(r);
+        unlock(r);
+    }
+    return err;
+}
+
+void disk_recover_close(struct disk_replica *r)
+{
+    int err = r->remove || r->log.error != 0 ? 0 : disk_log_sync_now(&r->log);
+
+    release(r);
+    if (r->remove)
+        err = disk_dir_remove(r->store->data_dir, r->group);
+    if (err != 0)
+        log_error("database %" PRIu32 ": cannot %s %s: %s", r->group,
+                  r->remove ? "remove" : "sync the log in", r->dir, err_text(err));
+    unlock(r);
+}

@@ -1,0 +1,608 @@
+/* The callbacks of one replica's disk, and the choice of its background work. Runs in the event loop. */
+#include "store/group/disk_replica.h"
+
+#include "base/check.h"
+#include "base/clock.h"
+#include "base/err.h"
+#include "base/log.h"
+#include "core/data/data_row.h"
+
+#include <inttypes.h>
+
+enum {
+    CACHE_SHARE = 4,        /* of the memory is for the log caches; the rest is for the tables */
+    FLOOR_SHARE = 32,       /* of a budget is open to each replica, whatever the others use */
+    KEEP_SHARE = 32,        /* of keep_log_bytes is kept even if no reachable follower needs it */
+    SMALL_BYTES = 64 << 10, /* less log than this is not worth creating an LMDB file for */
+    VOTE_RESERVE = 8 << 10,
+    DELETE_RESERVE_MAX = 4 << 20,
+    MARGIN_MAX = 64 << 20, /* of free space, for log segments and for LMDB's copies of pages */
+    FLUSH_GROWTH = 3,      /* bytes of file that one byte of a table may become */
+    STALL_US = 2000000,
+    PROBE_US = 1000000,
+    IDLE_US = 1000000,
+    FIRST_SCRUB_US = 60000000
+};
+
+static bool is_open(const struct disk_replica *r)
+{
+    return r != NULL && r->life == DISK_OPEN;
+}
+
+/* Memory. */
+
+static uint64_t table_bytes(const struct disk_replica *r)
+{
+    return disk_rows_memory(r->rows) + disk_rows_memory(r->stage.rows);
+}
+
+uint64_t disk_replica_memory(const struct disk_replica *r)
+{
+    return table_bytes(r) + r->log.cached_bytes;
+}
+
+struct usage {
+    uint64_t tables, caches;
+    uint64_t largest_live;
+};
+
+static struct usage usage_of(const struct group_store *s)
+{
+    struct usage u = {0};
+
+    for (uint32_t group = 0; group < LIMIT_DATABASES; group++) {
+        const struct disk_replica *r = s->replicas[group];
+
+        if (!is_open(r))
+            continue;
+        u.tables += table_bytes(r);
+        u.caches += r->log.cached_bytes;
+        u.largest_live = disk_max(u.largest_live, r->rows->live.bytes);
+    }
+    return u;
+}
+
+static uint64_t cache_budget(const struct group_store *s)
+{
+    return s->conf.memory_bytes / CACHE_SHARE;
+}
+
+static uint64_t table_budget(const struct group_store *s)
+{
+    return s->conf.memory_bytes - cache_budget(s);
+}
+
+bool disk_replica_tables_full(const struct disk_replica *r, const struct disk_rows *rows)
+{
+    uint64_t budget = table_budget(r->store);
+
+    return disk_rows_memory(rows) > budget / FLOOR_SHARE && usage_of(r->store).tables >= budget;
+}
+
+/* Disk space. */
+
+static uint64_t free_bytes(const struct disk_replica *r)
+{
+    const struct disk_space *space = &r->space;
+    uint64_t since = r->log.end - space->position +
+                     (r->rows->file_bytes - disk_min(r->rows->file_bytes, space->file_bytes));
+
+    return space->free_bytes - disk_min(space->free_bytes, since);
+}
+
+static uint64_t margin_bytes(const struct disk_replica *r)
+{
+    return disk_min(MARGIN_MAX, r->space.total_bytes / 16);
+}
+
+/* Free pages in the file count, so that deleting keys lets writes through again. */
+static bool lacks_space(const struct disk_replica *r, uint64_t margin)
+{
+    return r->log.no_room || r->rows->error == -ERR_DISKFULL ||
+           free_bytes(r) + r->rows->reusable_bytes <
+               margin + FLUSH_GROWTH * usage_of(r->store).tables;
+}
+
+/* Can the log take an entry, and still have `reserve` bytes? */
+static bool log_has_room(const struct disk_replica *r, size_t data_bytes, uint64_t reserve)
+{
+    uint64_t len = DISK_ENTRY_HEAD + data_bytes;
+    size_t largest;
+
+    if (r->log.no_room)
+        return false;
+    if (r->log.upkeep_us == 0 && free_bytes(r) >= len + reserve + margin_bytes(r) / 4)
+        return true;
+    return disk_log_room(&r->log, &largest) >= len + reserve && largest >= len;
+}
+
+/* What a client's entry must leave: room for votes, for Raft's own entries and perhaps for deletes. */
+static uint64_t reserve_bytes(const struct disk_replica *r, bool frees)
+{
+    uint64_t for_deletes = disk_min(disk_log_tail(&r->log)->capacity / 4, DELETE_RESERVE_MAX);
+
+    return 2 * (uint64_t)VOTE_RESERVE + (frees ? 0 : for_deletes);
+}
+
+static int admits(void *context, size_t bytes, bool frees)
+{
+    struct disk_replica *r = context;
+
+    if (log_has_room(r, bytes, reserve_bytes(r, frees)) &&
+        (frees || !lacks_space(r, margin_bytes(r) + FLUSH_GROWTH * bytes)))
+        return disk_log_reserve(&r->log, bytes);
+    r->store->stats.disk_full++;
+    r->low_on_space = true;
+    return -ERR_DISKFULL;
+}
+
+static void run_probe(struct disk_job *job)
+{
+    struct disk_replica *r = DISK_OWNER(job, struct disk_replica, probe.job);
+
+    file_sync(r->log.sync.control_fd); /* a failure only leaves an older lower bound on disk */
+    disk_recover_measure(r, &r->probe.space);
+}
+
+static void end_probe(struct disk_job *job)
+{
+    struct disk_replica *r = DISK_OWNER(job, struct disk_replica, probe.job);
+
+    r->space = r->probe.space;
+}
+
+static uint64_t advance_probe(struct disk_replica *r, uint64_t now_us)
+{
+    uint64_t used = r->space.free_bytes - free_bytes(r);
+
+    if (r->probe.job.busy || (!r->low_on_space && r->space.position == r->log.synced &&
+                              r->space.file_bytes == r->rows->file_bytes))
+        return DISK_NEVER;
+    if (now_us < r->probe.at_us &&
+        (used <= r->space.free_bytes / 8 || r->space.position == r->log.synced))
+        return r->probe.at_us;
+    r->probe.at_us = now_us + PROBE_US;
+    r->probe.space.position = r->log.synced;
+    r->probe.space.file_bytes = r->rows->file_bytes;
+    r->probe.job.run = run_probe;
+    r->probe.job.done = end_probe;
+    disk_jobs_start(r->store->jobs, DISK_LANE_BULK, &r->probe.job);
+    return DISK_NEVER;
+}
+
+/* The log. */
+
+static void save_vote(void *context, const struct raft_vote *vote)
+{
+    struct disk_replica *r = context;
+    struct disk_state state = r->log.state;
+
+    state.vote = *vote;
+    disk_log_save(&r->log, &state);
+}
+
+static bool puts_key(struct slice effects)
+{
+    struct data_effect effect;
+
+    while (data_effects_next(&effects, &effect) == 0)
+        if (effect.kind == DATA_EFFECT_PUT && effect.row.key.data[0] == DATA_SPACE_EPOCH)
+            return true;
+    return false;
+}
+
+static int append(void *context, const struct raft_entry *entry)
+{
+    struct disk_replica *r = context;
+
+    if (!log_has_room(r, entry->data.len, VOTE_RESERVE)) {
+        r->low_on_space = true;
+        return -ERR_DISKFULL;
+    }
+    if (!r->log.has_keys && entry->kind == RAFT_ENTRY_DATA)
+        r->log.has_keys = puts_key(entry->data);
+    return disk_log_append(&r->log, entry);
+}
+
+static void truncate_log(void *context, uint64_t from)
+{
+    struct disk_replica *r = context;
+    struct disk_state state = r->log.state;
+
+    ASSERT(from > state.base.point.index && from <= state.last_index);
+    state.last_index = from - 1;
+    disk_log_save(&r->log, &state);
+}
+
+static void compact(void *context, const struct raft_base *base)
+{
+    struct disk_replica *r = context;
+    struct disk_state state = r->log.state;
+
+    ASSERT(base->point.index <= r->rows->flushed.applied.point.index);
+    state.base = *base;
+    disk_log_save(&r->log, &state);
+}
+
+static uint64_t term_at(void *context, uint64_t index)
+{
+    return disk_log_term_at(&((struct disk_replica *)context)->log, index);
+}
+
+static int entry_at(void *context, uint64_t index, struct raft_entry *out)
+{
+    return disk_log_entry_at(&((struct disk_replica *)context)->log, index, out);
+}
+
+static void describe(void *context, uint64_t index, struct raft_entry *out)
+{
+    disk_log_describe(&((struct disk_replica *)context)->log, index, out);
+}
+
+/* `in_flight` stays until it is synced, so that marks are reported even if the log never catches up. */
+static void settle_marks(struct disk_replica *r)
+{
+    if (r->in_flight.position > r->log.synced)
+        return;
+    r->synced = r->newest.position <= r->log.synced ? r->newest.mark : r->in_flight.mark;
+    r->in_flight = r->newest;
+}
+
+static void set_timer(struct disk_replica *r, uint64_t at_us)
+{
+    r->due_us = disk_min(r->due_us, at_us);
+    disk_jobs_timer(r->store->jobs, at_us);
+}
+
+static void sync_log(void *context, struct raft_mark mark)
+{
+    struct disk_replica *r = context;
+
+    r->newest = (struct disk_mark){mark, r->log.end};
+    settle_marks(r);
+    disk_log_sync(&r->log);
+    if (r->log.sync.job.busy && !r->stalled)
+        set_timer(r, r->log.sync.started_us + STALL_US);
+    if (r->log.synced == r->log.end || r->log.error != 0) {
+        r->store->news |= 1u << r->group;
+        disk_jobs_wake(r->store->jobs);
+    }
+}
+
+/* The newest flushed entry that begins a segment, and after which enough log remains. */
+static struct raft_point discard_point(const struct disk_replica *r)
+{
+    /* A snapshot takes longer the more rows there are, and needs the log that is written meanwhile. */
+    uint64_t most = disk_max(r->store->conf.keep_log_bytes, r->rows->file_bytes);
+    uint64_t least = r->store->conf.keep_log_bytes / KEEP_SHARE;
+
+    most = r->low_on_space ? 0 : disk_min(most, free_bytes(r));
+    for (size_t i = disk_log_segment_count(&r->log) - 1; i > 0 && !r->damaged; i--) {
+        const struct disk_segment *segment = disk_log_segment(&r->log, i);
+        uint64_t index = segment->first.index, kept = r->log.end - segment->position;
+
+        if (index > r->log.state.base.point.index &&
+            index <= r->rows->flushed.applied.point.index &&
+            (kept >= most || (kept >= least && index <= r->log_needed)))
+            return segment->first;
+    }
+    return (struct raft_point){0};
+}
+
+/* The rows. */
+
+void disk_replica_fail(struct disk_replica *r, const char *what, int err)
+{
+    if (r->log.error != 0)
+        return;
+    log_error("database %" PRIu32 ": cannot %s in %s: %s", r->group, what, r->dir, err_text(err));
+    r->log.error = err;
+}
+
+static void mark_damaged(void *context)
+{
+    struct disk_replica *r = context;
+    struct disk_state state = r->log.state;
+
+    if (r->damaged)
+        return;
+    log_error("database %" PRIu32 ": the rows in %s are damaged; this replica needs a snapshot "
+              "from another node",
+              r->group, r->dir);
+    r->damaged = true;
+    r->rows->error = -ERR_CORRUPT;
+    r->store->stats.damaged++;
+    state.rows_damaged = true;
+    disk_log_save(&r->log, &state);
+    disk_log_sync(&r->log);
+}
+
+uint64_t disk_replica_flush(const struct disk_replica *r, struct disk_rows *rows, uint64_t now_us)
+{
+    if (!rows->flushing || rows->job.busy || rows->after_position > r->log.synced ||
+        (rows->error != 0 && !err_is_shortage(rows->error)))
+        return DISK_NEVER;
+    if (rows->error != 0 && now_us < rows->retry_us)
+        return rows->retry_us;
+    disk_rows_flush(rows);
+    return DISK_NEVER;
+}
+
+static uint64_t flush_due_us(const struct disk_replica *r)
+{
+    const struct group_store *s = r->store;
+    uint64_t live = r->rows->live.bytes, budget = table_budget(s);
+
+    if (r->unflushed_bytes == 0)
+        return DISK_NEVER;
+    /* The log since the last flush is replayed after a restart. Hot keys fill it, but not the table. */
+    if (r->flush_wanted || r->unflushed_bytes >= disk_max(budget, 4 * s->conf.segment_bytes))
+        return 0;
+    if (live > budget / FLOOR_SHARE) {
+        struct usage u = usage_of(s);
+
+        if (u.tables >= budget / 2 && live >= u.largest_live / 2)
+            return 0;
+    }
+    if (r->rows->tree.env == NULL && r->unflushed_bytes < SMALL_BYTES)
+        return DISK_NEVER;
+    return r->first_applied_us + (r->low_on_space ? 0 : s->conf.flush_age_ms * UINT64_C(1000));
+}
+
+static uint64_t advance_flush(struct disk_replica *r, uint64_t now_us)
+{
+    struct disk_rows *rows = r->rows;
+
+    if (r->damaged || r->log.error != 0)
+        return DISK_NEVER;
+    if (!rows->flushing) {
+        uint64_t due_us = flush_due_us(r);
+
+        if (due_us > now_us)
+            return due_us;
+        disk_rows_freeze(rows);
+        r->unflushed_bytes = 0;
+        r->flush_wanted = false;
+        /* No effect may reach the disk before its entry. */
+        rows->after_position = r->log.end;
+        disk_log_sync(&r->log);
+    }
+    return disk_replica_flush(r, rows, now_us);
+}
+
+static int apply(void *context, const struct raft_entry *entry)
+{
+    struct disk_replica *r = context;
+    struct raft_base *applied = &r->rows->applied;
+    uint64_t now_us = clock_mono_us();
+    struct raft_config config;
+    int err = 0;
+
+    ASSERT(!r->damaged && entry->index == applied->point.index + 1);
+    if (entry->kind == RAFT_ENTRY_DATA)
+        err = disk_replica_tables_full(r, r->rows) ? -ERR_AGAIN
+                                                   : disk_rows_apply(r->rows, entry->data);
+    if (err == -ERR_FORMAT)
+        return err;
+    if (err == 0) {
+        if (entry->kind == RAFT_ENTRY_CONFIG && raft_config_decode(entry->data, &config) == 0 &&
+            disk_config_newer(&config, &applied->config))
+            applied->config = config;
+        applied->point = (struct raft_point){entry->index, entry->term, entry->time_ms};
+        if (r->unflushed_bytes == 0)
+            r->first_applied_us = now_us;
+        r->unflushed_bytes += DISK_ENTRY_HEAD + entry->data.len;
+        r->last_applied_us = now_us;
+        r->keys_counted = false;
+    } else if (!r->rows->flushing) {
+        r->flush_wanted = r->unflushed_bytes > 0;
+    }
+    set_timer(r, disk_min(advance_flush(r, now_us), now_us + IDLE_US));
+    return err == 0 ? 0 : -ERR_AGAIN;
+}
+
+static int get(void *context, struct slice key, struct slice *value)
+{
+    return disk_rows_get(((struct disk_replica *)context)->rows, key, value);
+}
+
+static int seek(void *context, struct slice key, struct data_row *row)
+{
+    return disk_rows_seek(((struct disk_replica *)context)->rows, key, row);
+}
+
+static int next(void *context, struct data_row *row)
+{
+    return disk_rows_next(((struct disk_replica *)context)->rows, row);
+}
+
+void disk_replica_retire(struct disk_replica *r, struct disk_rows *rows)
+{
+    if (rows == NULL)
+        return;
+    rows->after_position = r->log.end;
+    rows->next_retired = r->retired;
+    r->retired = rows;
+    disk_log_sync(&r->log);
+}
+
+static void advance_retired(struct disk_replica *r)
+{
+    for (struct disk_rows **link = &r->retired, *rows; (rows = *link) != NULL;) {
+        bool ready = !rows->job.busy && rows->after_position <= r->log.synced;
+
+        if (ready && rows->tree.id == 0) {
+            *link = rows->next_retired;
+            disk_rows_free(rows);
+            continue;
+        }
+        if (ready)
+            disk_rows_delete(rows);
+        link = &rows->next_retired;
+    }
+}
+
+static uint64_t advance_scrub(struct disk_replica *r, uint64_t now_us)
+{
+    const struct group_store_conf *conf = &r->store->conf;
+    struct disk_read *read = &r->scrub.read;
+
+    if (r->scrub.started && !read->pending) {
+        r->scrub.started = false;
+        r->store->stats.scrubbed_rows += read->scan.rows;
+        r->scrub.at_us = now_us + read->scan.bytes * 1000000 / conf->scrub_rate;
+        if (read->scan.ended || read->status != 0) {
+            r->scrub.at_us += conf->scrub_pause_ms * UINT64_C(1000);
+            read->scan = (struct disk_scan){0};
+        }
+    }
+    if (r->scrub.started || r->damaged || r->rows->tree.env == NULL || r->rows->job.busy)
+        return DISK_NEVER;
+    if (now_us < r->scrub.at_us)
+        return r->scrub.at_us;
+    r->scrub.started = true;
+    disk_rows_read(r->rows, read);
+    return DISK_NEVER;
+}
+
+/* An idle replica gives its cache back, and notes whether its last key is gone. */
+static uint64_t advance_idle(struct disk_replica *r, uint64_t now_us)
+{
+    const uint8_t state_key = DATA_SPACE_STATE;
+    uint64_t applied = r->rows->applied.point.index;
+    struct data_state state;
+    struct slice value;
+
+    if (r->keys_counted || r->damaged || applied != r->log.state.last_index ||
+        r->log.synced != r->log.end)
+        return DISK_NEVER;
+    if (now_us < r->last_applied_us + IDLE_US)
+        return r->last_applied_us + IDLE_US;
+    r->keys_counted = true;
+    disk_log_evict(&r->log, applied, 0);
+    if (r->log.has_keys && applied >= r->rows->flushed.complete &&
+        disk_rows_get(r->rows, slice_of(&state_key, 1), &value) == 0 &&
+        data_row_decode_state(value, &state) == 0 && state.keys == 0)
+        r->log.has_keys = false;
+    return DISK_NEVER;
+}
+
+static void trim_cache(struct disk_replica *r)
+{
+    uint64_t budget = cache_budget(r->store);
+
+    if (r->log.cached_bytes <= DISK_BLOCK_BYTES)
+        return;
+    uint64_t others = usage_of(r->store).caches - r->log.cached_bytes;
+
+    disk_log_evict(&r->log, disk_min(r->log_needed, r->rows->applied.point.index),
+                   disk_max(budget - disk_min(budget, others), budget / FLOOR_SHARE + 1));
+}
+
+static void note_space(struct disk_replica *r)
+{
+    /* The wider margin keeps leadership from moving back and forth. */
+    uint64_t margin = r->low_on_space ? margin_bytes(r) * 3 / 2 : margin_bytes(r);
+    bool low = lacks_space(r, margin) || !log_has_room(r, 0, reserve_bytes(r, false));
+
+    if (low && !r->warned)
+        log_warn("database %" PRIu32 ": the disk of %s is nearly full; free some space, or delete "
+                 "keys",
+                 r->group, r->dir);
+    if (!low && r->warned)
+        log_notice("database %" PRIu32 ": the disk of %s has room again", r->group, r->dir);
+    r->low_on_space = r->warned = low;
+}
+
+void disk_replica_advance(struct disk_replica *r)
+{
+    uint64_t now_us = clock_mono_us();
+
+    r->due_us = DISK_NEVER;
+    if (r->rows->error == -ERR_CORRUPT)
+        mark_damaged(r);
+    else if (r->rows->error != 0 && !err_is_shortage(r->rows->error))
+        disk_replica_fail(r, "write the rows", r->rows->error);
+    if (r->log.error != 0)
+        return;
+    settle_marks(r);
+    /* A refusal may rest on an old measurement, so this comes before note_space() forgets it. */
+    uint64_t due_us = advance_probe(r, now_us);
+
+    note_space(r);
+    due_us = disk_min(due_us, advance_idle(r, now_us));
+    due_us = disk_min(due_us, disk_log_advance(&r->log, now_us, free_bytes(r)));
+    /* Snapshots and the scrub are throttled, so they go first and leave the rest to a flush. */
+    due_us = disk_min(due_us, disk_snapshot_advance(r, now_us));
+    due_us = disk_min(due_us, advance_scrub(r, now_us));
+    due_us = disk_min(due_us, advance_flush(r, now_us));
+    advance_retired(r);
+    trim_cache(r);
+    r->stalled = r->log.sync.job.busy && now_us >= r->log.sync.started_us + STALL_US;
+    if (r->log.sync.job.busy && !r->stalled)
+        due_us = disk_min(due_us, r->log.sync.started_us + STALL_US);
+    set_timer(r, due_us);
+}
+
+static void turn(void *context, uint64_t log_needed, bool receiving, struct group_disk_news *news)
+{
+    struct disk_replica *r = context;
+
+    buf_free(&r->log.configs);
+    r->log_needed = log_needed;
+    if (!receiving)
+        disk_snapshot_unstage(r);
+    disk_replica_advance(r);
+    *news = (struct group_disk_news){.synced = r->synced,
+                                     .discard = discard_point(r),
+                                     .damaged = r->damaged,
+                                     .unfit = r->low_on_space || r->stalled,
+                                     .failed = r->log.error != 0};
+}
+
+bool disk_replica_busy(const struct disk_replica *r)
+{
+    for (const struct disk_rows *rows = r->retired; rows != NULL; rows = rows->next_retired)
+        if (rows->job.busy)
+            return true;
+    return disk_log_busy(&r->log) || r->rows->job.busy || r->probe.job.busy ||
+           (r->stage.rows != NULL && r->stage.rows->job.busy);
+}
+
+void disk_replica_start(struct disk_replica *r)
+{
+    const struct disk_state *state = &r->log.state;
+    uint64_t now_us = clock_mono_us();
+
+    r->disk = (struct group_disk){
+        .log = {.context = r,
+                .save_vote = save_vote,
+                .append = append,
+                .truncate = truncate_log,
+                .compact = compact,
+                .term_at = term_at,
+                .entry_at = entry_at},
+        .stored = {.vote = state->vote,
+                   .base = state->base,
+                   .applied = r->rows->applied.point.index,
+                   .complete = r->rows->flushed.complete,
+                   .damaged = r->damaged},
+        .last_index = state->last_index,
+        .describe = describe,
+        .admits = admits,
+        .sync = sync_log,
+        .apply = apply,
+        .get = get,
+        .seek = seek,
+        .next = next,
+        .mark_damaged = mark_damaged,
+        .turn = turn,
+    };
+    disk_snapshot_callbacks(&r->disk.log);
+    r->probe.job.group = r->group;
+    r->due_us = DISK_NEVER;
+    r->scrub.at_us =
+        now_us + disk_min(FIRST_SCRUB_US, r->store->conf.scrub_pause_ms * UINT64_C(1000));
+    r->store->stats.damaged += r->damaged;
+    r->store->stats.new_voter_ids += r->renewed;
+}

@@ -1,0 +1,293 @@
+/* Sends and receives snapshots. Runs in the event loop; background jobs read and write the rows.
+ *
+ *   piece   checksum(8) version(1) last(1) stream(8), then puts as in core/data/data_effects.h
+ *
+ * The checksum covers the rest, and is seeded with the number of the piece. The stream is random. Pieces
+ * are read from the file alone, so a snapshot starts at the last flushed entry. */
+#include "store/group/disk_replica.h"
+
+#include "base/check.h"
+#include "base/clock.h"
+#include "base/err.h"
+#include "base/hash.h"
+#include "base/varint.h"
+
+#include <stdlib.h>
+
+enum { PIECE_HEAD = 18, BURST_US = 50000 };
+
+struct disk_sender {
+    struct node_id to;
+    uint64_t stream, piece;
+    enum { SENDER_IDLE, SENDER_WANTED, SENDER_READING, SENDER_READY } step;
+    bool closed;
+    struct disk_read read;
+    struct buf bytes; /* of the piece */
+};
+
+/* Sending. */
+
+static struct disk_sender *find_sender(const struct disk_replica *r, const struct node_id *to)
+{
+    for (size_t i = 0; i < LIMIT_RAFT_MEMBERS; i++) {
+        struct disk_sender *s = r->senders[i];
+
+        if (s != NULL && !s->closed && node_id_equal(&s->to, to))
+            return s;
+    }
+    return NULL;
+}
+
+static void free_sender(struct disk_sender **s)
+{
+    if (*s != NULL)
+        buf_free(&(*s)->bytes);
+    free(*s);
+    *s = NULL;
+}
+
+static int snapshot_open(void *context, const struct node_id *to, uint64_t least,
+                         struct raft_point *start)
+{
+    struct disk_replica *r = context;
+    size_t i = 0;
+
+    ASSERT(find_sender(r, to) == NULL);
+    if (r->rows->flushed.applied.point.index < least) {
+        r->flush_wanted |= !r->rows->flushing && r->unflushed_bytes > 0;
+        disk_replica_advance(r);
+        return -ERR_AGAIN;
+    }
+    while (i < LIMIT_RAFT_MEMBERS && r->senders[i] != NULL)
+        i++;
+    if (i == LIMIT_RAFT_MEMBERS || (r->senders[i] = calloc(1, sizeof *r->senders[i])) == NULL)
+        return -ERR_AGAIN;
+    r->senders[i]->to = *to;
+    r->senders[i]->stream = rand_next(&r->log.salts) | 1;
+    *start = r->rows->flushed.applied.point;
+    return 0;
+}
+
+static void seal_piece(struct disk_replica *r, struct disk_sender *s, uint64_t now_us)
+{
+    struct group_store *store = r->store;
+    uint8_t *p = buf_head(&s->bytes);
+    size_t len = buf_len(&s->bytes);
+
+    p[8] = DISK_VERSION;
+    p[9] = s->read.scan.ended;
+    store_le64(p + 10, s->stream);
+    store_le64(p, hash64_seed(p + 8, len - 8, s->piece));
+    s->step = SENDER_READY;
+    store->stats.snapshot_bytes_sent += len;
+    store->snapshot_us = disk_max(store->snapshot_us, now_us - disk_min(now_us, BURST_US)) +
+                         len * 1000000 / store->conf.snapshot_rate;
+}
+
+static uint64_t advance_sender(struct disk_replica *r, struct disk_sender *s, uint64_t now_us)
+{
+    if (s->step == SENDER_READING && !s->read.pending)
+        seal_piece(r, s, now_us);
+    if (s->step != SENDER_WANTED || r->rows->job.busy)
+        return DISK_NEVER;
+    if (r->rows->tree.env == NULL) {
+        s->read.scan.ended = true;
+        seal_piece(r, s, now_us);
+    } else if (now_us >= r->store->snapshot_us) {
+        s->step = SENDER_READING;
+        s->read.out = &s->bytes;
+        disk_rows_read(r->rows, &s->read);
+    } else {
+        return r->store->snapshot_us;
+    }
+    return DISK_NEVER;
+}
+
+static int snapshot_read(void *context, const struct node_id *to, uint64_t piece,
+                         struct slice *data, bool *last)
+{
+    static const uint8_t head[PIECE_HEAD];
+    struct disk_replica *r = context;
+    struct disk_sender *s = find_sender(r, to);
+
+    ASSERT(s != NULL);
+    if (r->rows->error == -ERR_CORRUPT)
+        return -ERR_CORRUPT;
+    if (s->step == SENDER_IDLE || piece != s->piece) {
+        ASSERT(s->step == SENDER_IDLE ? piece == 0
+                                      : s->step == SENDER_READY && piece == s->piece + 1);
+        /* A peer has asked for a piece after the last one. */
+        if (s->read.scan.ended)
+            return -ERR_INVAL;
+        buf_clear(&s->bytes);
+        if (buf_append(&s->bytes, head, sizeof head) != 0)
+            return -ERR_NOMEM;
+        s->piece = piece;
+        s->step = SENDER_WANTED;
+        disk_replica_advance(r);
+    }
+    if (s->step != SENDER_READY)
+        return -ERR_AGAIN;
+    *data = slice_of(buf_head(&s->bytes), buf_len(&s->bytes));
+    *last = s->read.scan.ended;
+    return s->read.status;
+}
+
+static void snapshot_close(void *context, const struct node_id *to)
+{
+    struct disk_sender *s = find_sender(context, to);
+
+    ASSERT(s != NULL);
+    s->closed = true;
+}
+
+/* Receiving. The pieces go through the tables of new rows, which a state record then names. */
+
+static struct disk_rows *new_rows(struct disk_replica *r)
+{
+    return disk_rows_new(r->store->jobs, &r->store->stats, r->dir, r->group, rand_id());
+}
+
+void disk_snapshot_unstage(struct disk_replica *r)
+{
+    disk_replica_retire(r, r->stage.rows);
+    r->stage = (struct disk_stage){0};
+}
+
+static bool stage_is_on_disk(const struct disk_stage *stage)
+{
+    return stage->ended &&
+           (stage->rows == NULL || (!stage->rows->flushing && stage->rows->live.count == 0));
+}
+
+static uint64_t advance_stage(struct disk_replica *r, uint64_t now_us)
+{
+    struct disk_rows *rows = r->stage.rows;
+
+    if (rows == NULL)
+        return DISK_NEVER;
+    if (rows->error != 0 && !err_is_shortage(rows->error))
+        disk_replica_fail(r, "store a snapshot", rows->error);
+    if (!rows->flushing && rows->live.count > 0)
+        disk_rows_freeze(rows);
+    return disk_replica_flush(r, rows, now_us);
+}
+
+static int stage_rows(struct disk_replica *r, struct slice effects)
+{
+    struct disk_stage *stage = &r->stage;
+
+    if (effects.len == 0)
+        return 0;
+    if (stage->rows == NULL) {
+        /* Their deletion frees space, and keeps the list of retired rows short. */
+        if (r->retired != NULL && r->retired->next_retired != NULL)
+            return -ERR_AGAIN;
+        if ((stage->rows = new_rows(r)) == NULL)
+            return -ERR_NOMEM;
+    }
+    if (stage->rows->error != 0)
+        return err_is_shortage(stage->rows->error) ? stage->rows->error : -ERR_IO;
+    return disk_replica_tables_full(r, stage->rows) ? -ERR_AGAIN
+                                                    : disk_rows_apply(stage->rows, effects);
+}
+
+/* install() cannot wait. So the last piece is refused until all rows are on disk, and is sent again. */
+static int snapshot_write(void *context, uint64_t piece, struct slice data)
+{
+    struct disk_replica *r = context;
+    struct disk_stage *stage = &r->stage;
+    const uint8_t *p = data.data;
+
+    if (data.len < PIECE_HEAD || data.len > LIMIT_GROUP_MESSAGE ||
+        load_le64(p) != hash64_seed(p + 8, data.len - 8, piece) || p[8] != DISK_VERSION || p[9] > 1)
+        return -ERR_FORMAT;
+    uint64_t stream = load_le64(p + 10);
+
+    if (stage->ended && stream == stage->stream && piece + 1 == stage->pieces)
+        return stage_is_on_disk(stage) ? 0 : -ERR_AGAIN;
+    if (piece == 0) {
+        disk_snapshot_unstage(r);
+        stage->stream = stream;
+    }
+    if (stream != stage->stream || piece != stage->pieces || stage->ended)
+        return -ERR_FORMAT;
+    int err = stage_rows(r, slice_of(p + PIECE_HEAD, data.len - PIECE_HEAD));
+
+    if (err == 0) {
+        stage->pieces++;
+        stage->ended = p[9];
+        r->store->stats.snapshot_bytes_received += data.len;
+    }
+    disk_replica_advance(r);
+    return err == 0 && stage->ended && !stage_is_on_disk(stage) ? -ERR_AGAIN : err;
+}
+
+static void install(void *context, const struct raft_base *base, uint64_t complete, bool keep_log)
+{
+    struct disk_replica *r = context;
+    struct disk_state state = r->log.state;
+    /* Only a faulty peer ends a snapshot with a piece that does not say it is the last. */
+    bool whole = complete == 1 || stage_is_on_disk(&r->stage);
+
+    if (complete == 1 || !whole)
+        disk_snapshot_unstage(r);
+    struct disk_rows *rows = r->stage.rows != NULL ? r->stage.rows : new_rows(r);
+
+    r->stage = (struct disk_stage){0};
+    if (rows == NULL) {
+        disk_replica_fail(r, "install a snapshot", -ERR_NOMEM);
+        rows = r->rows;
+        whole = false;
+    }
+    state.base = *base;
+    if (!keep_log)
+        state.last_index = base->point.index;
+    state.rows = rows->tree.id;
+    state.origin = base->point.index;
+    state.complete = complete;
+    state.rows_exist = rows->tree.env != NULL || !whole;
+    state.rows_damaged = false;
+    r->log.has_keys |= state.rows_exist;
+    disk_log_save(&r->log, &state);
+    if (rows != r->rows)
+        disk_replica_retire(r, r->rows);
+    rows->applied = *base;
+    rows->flushed = (struct disk_progress){*base, complete};
+    rows->error = whole ? 0 : -ERR_CORRUPT;
+    r->rows = rows;
+    r->damaged = r->flush_wanted = r->keys_counted = false;
+    r->unflushed_bytes = 0;
+}
+
+uint64_t disk_snapshot_advance(struct disk_replica *r, uint64_t now_us)
+{
+    uint64_t due_us = advance_stage(r, now_us);
+
+    for (size_t i = 0; i < LIMIT_RAFT_MEMBERS; i++) {
+        struct disk_sender *s = r->senders[i];
+
+        if (s != NULL && !s->closed)
+            due_us = disk_min(due_us, advance_sender(r, s, now_us));
+        else if (s != NULL && !s->read.pending)
+            free_sender(&r->senders[i]);
+    }
+    return due_us;
+}
+
+void disk_snapshot_free(struct disk_replica *r)
+{
+    for (size_t i = 0; i < LIMIT_RAFT_MEMBERS; i++)
+        free_sender(&r->senders[i]);
+    disk_rows_free(r->stage.rows);
+    r->stage = (struct disk_stage){0};
+}
+
+void disk_snapshot_callbacks(struct raft_host *host)
+{
+    host->snapshot_open = snapshot_open;
+    host->snapshot_read = snapshot_read;
+    host->snapshot_close = snapshot_close;
+    host->snapshot_write = snapshot_write;
+    host->install = install;
+}

@@ -1,0 +1,369 @@
+/* The store of linearizable databases against a model: its log, rows, snapshots and directories. */
+#include "tests/unit/store/store_group_fixture.h"
+
+static void random_writes_match_the_model_across_restarts(void **state)
+{
+    struct fixture *f = *state;
+    struct rig *a = &f->a;
+    struct rand rand;
+
+    rand_seed(&rand, 1);
+    start(a);
+    start(&f->b);
+    for (int round = 0; round < 6; round++) {
+        for (int i = 0; i < 200; i++)
+            rig_step(a, &f->b, &rand);
+        reopen_unchanged(a);
+        rig_check_rows(a, a->disk->stored.complete);
+        rig_check_log(a);
+        rig_catch_up(a);
+    }
+    assert_true(a->image.base > 1);
+}
+
+static void memory_and_log_stay_within_their_bounds(void **state)
+{
+    struct rig *a = &((struct fixture *)*state)->a;
+
+    a->conf.keep_log_bytes = 64 << 10;
+    start(a);
+    for (int i = 0; i < 100; i++) {
+        rig_write(a, 30);
+        /* Two blocks of the log may exceed the cache's share. */
+        assert_in_range(stats_of(a).memory_bytes, 1, 2 * a->conf.memory_bytes + (512 << 10));
+    }
+    rig_flush(a);
+    rig_sync(a);
+    assert_true(stats_of(a).written_bytes > 3 << 20);
+    while (stats_of(a).log_bytes > 1 << 20)
+        rig_sync(a), rig_wait(a);
+    rig_check_rows(a, a->applied);
+}
+
+static void the_log_is_kept_for_a_follower_that_needs_it(void **state)
+{
+    struct rig *a = &((struct fixture *)*state)->a;
+
+    a->conf.keep_log_bytes = 8 << 20;
+    a->log_needed = 1;
+    start(a);
+    rig_write(a, 1000);
+    rig_flush(a);
+    assert_int_equal(a->image.base, 1);
+    rig_check_log(a);
+    a->log_needed = a->image.last;
+    rig_turn(a);
+    assert_true(a->image.base > 1);
+}
+
+static void configuration_entries_are_described_after_a_restart(void **state)
+{
+    struct rig *a = &((struct fixture *)*state)->a;
+    struct raft_config config = rig_founder(RIG_GROUP).stored.base.config;
+    uint8_t bytes[RAFT_CONFIG_BYTES];
+    struct raft_entry entry;
+
+    start(a);
+    for (config.index = 2; config.index <= 3; config.index++) {
+        entry = (struct raft_entry){config.index, 1, 5, RAFT_ENTRY_CONFIG,
+                                    slice_of(bytes, raft_config_encode(&config, bytes))};
+        assert_int_equal(a->disk->log.append(a->context, &entry), 0);
+    }
+    a->disk->log.truncate(a->context, 3);
+    entry = rig_entry(a, 3, 1);
+    assert_int_equal(a->disk->log.append(a->context, &entry), 0);
+    reopen(a);
+    a->disk->describe(a->context, 2, &entry);
+    assert_int_equal(entry.kind, RAFT_ENTRY_CONFIG);
+    assert_int_equal(raft_config_decode(entry.data, &config), 0);
+    assert_int_equal(config.index, 2);
+    a->disk->describe(a->context, 3, &entry);
+    assert_int_equal(entry.kind, RAFT_ENTRY_DATA);
+    assert_int_equal(entry.time_ms, 1003);
+}
+
+static void a_row_larger_than_all_bounds_survives(void **state)
+{
+    enum { BYTES = 10 << 20 };
+    struct fixture *f = *state;
+    uint8_t *bytes = malloc(BYTES);
+    struct slice value = slice_of(bytes, BYTES), found;
+    struct raft_entry entry;
+
+    memset(bytes, 'v', BYTES);
+    start(&f->a);
+    add_effect(&f->a, "\x01large", &value);
+    commit_effects(&f->a);
+    reopen(&f->a);
+    while (f->a.disk->log.entry_at(f->a.context, 2, &entry) != 0)
+        rig_wait(&f->a);
+    assert_true(entry.data.len > BYTES);
+    if (f->a.applied < 2)
+        assert_int_equal(f->a.disk->apply(f->a.context, &entry), 0);
+    f->a.applied = 2;
+    rig_flush(&f->a);
+    add_effect(&f->a,
+               "\x01"
+               "before",
+               &(struct slice){0});
+    commit_effects(&f->a);
+    rig_flush(&f->a);
+    reopen(&f->a);
+    assert_int_equal(f->a.disk->get(f->a.context, slice_str("\x01large"), &found), 0);
+    assert_true(slice_equal(found, value));
+    assert_int_equal(f->a.disk->get(f->a.context,
+                                    slice_str("\x01"
+                                              "before"),
+                                    &found),
+                     0);
+    assert_int_equal(found.len, 0);
+    free(bytes);
+}
+
+static void malformed_effects_change_nothing(void **state)
+{
+    struct rig *a = &((struct fixture *)*state)->a;
+
+    start(a);
+    struct raft_entry entry = rig_entry(a, 2, 1);
+
+    entry.data.len--;
+    assert_int_equal(a->disk->apply(a->context, &entry), -ERR_FORMAT);
+    rig_check_rows(a, 1);
+}
+
+/* Long runs of deleted rows, with rows that return into their middle. */
+static void seeks_are_right_after_runs_of_deletes(void **state)
+{
+    enum { KEYS = 1500 };
+    struct rig *a = &((struct fixture *)*state)->a;
+    bool exists[KEYS] = {0};
+    char key[RIG_KEY_BYTES];
+    struct data_row row;
+    struct rand rand;
+
+    rand_seed(&rand, 2);
+    a->conf.memory_bytes = 16 << 20;
+    start(a);
+    for (int round = 0; round < 400; round++) {
+        bool put = round == 0 || rand_below(&rand, 3) > 0;
+        uint64_t k = round == 0 ? 0 : rand_below(&rand, KEYS);
+        uint64_t count = round == 0 ? KEYS : 1 + rand_below(&rand, put ? 2 : 120);
+
+        for (; count > 0 && k < KEYS; count--, k++) {
+            rig_key((uint32_t)k, key);
+            add_effect(a, key, put ? &(struct slice){0} : NULL);
+            exists[k] = put;
+        }
+        commit_effects(a);
+        if (round % 150 == 0)
+            rig_flush(a);
+        for (int i = 0; i < 20; i++) {
+            k = rand_below(&rand, KEYS);
+            int err = a->disk->seek(a->context, rig_key((uint32_t)k, key), &row);
+
+            for (int step = 0; step < 3 && k <= KEYS; step++, k++) {
+                while (k < KEYS && !exists[k])
+                    k++;
+                assert_int_equal(err, k < KEYS ? 0 : -ERR_NOTFOUND);
+                assert_true(k == KEYS || slice_equal(row.key, rig_key((uint32_t)k, key)));
+                err = k < KEYS ? a->disk->next(a->context, &row) : err;
+            }
+        }
+    }
+}
+
+static void a_snapshot_in_pieces_fills_an_empty_replica(void **state)
+{
+    static const uint8_t bytes[4000];
+    struct fixture *f = *state;
+    const struct slice value = slice_of(bytes, sizeof bytes);
+    struct slice found;
+    char key[16];
+
+    start(&f->a);
+    /* These rows sort before the model's, and make the snapshot long. */
+    for (int i = 0; i < 300; i++) {
+        snprintf(key, sizeof key, "\x01%d", i);
+        add_effect(&f->a, key, &value);
+    }
+    add_model_effects(&f->a);
+    commit_effects(&f->a);
+    rig_write(&f->a, 100);
+    assert_int_equal(rig_open_as(&f->b, RIG_FOUNDING, false), -ERR_NOTFOUND);
+    assert_int_equal(rig_open_as(&f->b, RIG_FOUNDING, true), 0);
+    assert_int_equal(f->b.image.last, 0);
+    assert_true(rig_snapshot(&f->a, &f->b, 60) >= 4);
+    reopen_unchanged(&f->b);
+    assert_int_equal(f->b.disk->stored.complete, f->a.applied);
+    rig_catch_up(&f->b);
+    assert_int_equal(f->b.disk->get(f->b.context, slice_str(key), &found), 0);
+    assert_true(slice_equal(found, value));
+    assert_true(group_store_has_keys(f->dir_b));
+}
+
+static void an_empty_snapshot_creates_no_file(void **state)
+{
+    struct fixture *f = *state;
+
+    start(&f->a);
+    assert_int_equal(rig_open_as(&f->b, RIG_FOUNDING, true), 0);
+    assert_int_equal(rig_snapshot(&f->a, &f->b, 0), 1);
+    reopen_unchanged(&f->b);
+    assert_false(f->b.disk->stored.damaged);
+    assert_int_equal(count_files(f->dir_b, "groups/1/rows-*"), 0);
+}
+
+static void a_damaged_or_abandoned_snapshot_leaves_the_rows_alone(void **state)
+{
+    struct fixture *f = *state;
+    const struct raft_host *out, *in;
+    const struct node_id node = {{2}};
+    struct raft_point point;
+    struct slice data;
+    bool last;
+
+    start(&f->a);
+    start(&f->b);
+    out = &f->a.disk->log;
+    in = &f->b.disk->log;
+    rig_write(&f->a, 50);
+    rig_flush(&f->a);
+    assert_int_equal(out->snapshot_open(out->context, &node, 1, &point), 0);
+    while (out->snapshot_read(out->context, &node, 0, &data, &last) != 0)
+        rig_wait(&f->a);
+    assert_true(last);
+    assert_int_equal(in->snapshot_write(in->context, 1, data), -ERR_FORMAT);
+    for (size_t len = 0; len < data.len; len += 1 + len / 4)
+        assert_int_equal(in->snapshot_write(in->context, 0, slice_of(data.data, len)), -ERR_FORMAT);
+    f->b.receiving = true;
+    while (in->snapshot_write(in->context, 0, data) != 0)
+        rig_wait(&f->b);
+    assert_int_equal(count_files(f->dir_b, "groups/1/rows-*"), 1);
+    f->b.receiving = false;
+    for (rig_turn(&f->b); count_files(f->dir_b, "groups/1/rows-*") > 0;)
+        rig_wait(&f->b);
+    rig_check_rows(&f->b, 1);
+}
+
+static void unused_databases_are_small(void **state)
+{
+    struct fixture *f = *state;
+    struct group_store_founder founders[LIMIT_DATABASES - 1];
+    struct group_store_stats stats;
+
+    for (uint32_t i = 0; i < LIMIT_DATABASES - 1; i++)
+        founders[i] = rig_founder(i + 1);
+    assert_int_equal(group_store_found(f->dir_a, RIG_FOUNDING, founders, LIMIT_DATABASES - 1), 0);
+    assert_int_equal(group_store_open(&f->a.store, &f->a.conf), 0);
+    for (uint32_t group = 1; group < LIMIT_DATABASES; group++) {
+        group_store_open_replica(f->a.store, group, RIG_FOUNDING, false);
+        struct group_store_event event = rig_await(f->a.store, GROUP_STORE_OPENED);
+
+        assert_int_equal(event.status, 0);
+        assert_int_equal(event.disk->stored.vote.voter, founders[group - 1].stored.vote.voter);
+    }
+    group_store_stats(f->a.store, &stats);
+    assert_int_equal(stats.replicas, LIMIT_DATABASES - 1);
+    assert_in_range(stats.memory_bytes, 0, 256 << 10);
+    assert_in_range(stats.log_bytes, 0, 1 << 20);
+    assert_int_equal(count_files(f->dir_a, "groups/*/*"), 2 * (LIMIT_DATABASES - 1));
+    assert_false(group_store_has_keys(f->dir_a));
+}
+
+static void founding_again_changes_nothing(void **state)
+{
+    struct rig *a = &((struct fixture *)*state)->a;
+
+    start(a);
+    rig_write(a, 5);
+    rig_found(a);
+    reopen_unchanged(a);
+}
+
+static void a_replica_is_open_only_once(void **state)
+{
+    struct fixture *f = *state;
+    const struct group_store_founder founder = rig_founder(RIG_GROUP);
+
+    start(&f->a);
+    f->b.conf.data_dir = f->dir_a;
+    assert_int_equal(rig_open_as(&f->b, RIG_FOUNDING, true), -ERR_BUSY);
+    assert_int_equal(group_store_found(f->dir_a, RIG_FOUNDING + 1, &founder, 1), -ERR_BUSY);
+    group_store_close_replica(f->a.store, RIG_GROUP, false);
+    rig_await(f->a.store, GROUP_STORE_CLOSED);
+    rig_open(&f->b);
+}
+
+static void a_removed_replica_is_gone(void **state)
+{
+    struct fixture *f = *state;
+
+    start(&f->a);
+    rig_write(&f->a, 200);
+    group_store_close_replica(f->a.store, RIG_GROUP, true);
+    rig_await(f->a.store, GROUP_STORE_CLOSED);
+    assert_int_equal(count_files(f->dir_a, "groups/*"), 0);
+}
+
+static void a_replica_of_another_cluster_is_set_aside_if_it_has_keys(void **state)
+{
+    struct fixture *f = *state;
+    uint64_t founding = 0;
+
+    start(&f->a);
+    start(&f->b);
+    rig_write(&f->a, 1);
+    assert_int_equal(group_store_founding(f->dir_a, &founding), 0);
+    assert_int_equal(founding, RIG_FOUNDING);
+    assert_int_equal(group_store_founding(f->dir_b, &founding), -ERR_NOTFOUND);
+    rig_close(&f->a);
+    rig_close(&f->b);
+    assert_int_equal(rig_open_as(&f->a, RIG_FOUNDING + 1, true), 0);
+    assert_int_equal(f->a.image.last, 0);
+    assert_int_equal(count_files(f->dir_a, "quarantine/group-1-replica-*/*.log"), 1);
+    assert_int_equal(rig_open_as(&f->b, RIG_FOUNDING + 1, false), -ERR_NOTFOUND);
+    assert_int_equal(count_files(f->dir_b, "*/*"), 0);
+}
+
+static void a_node_has_keys_until_the_last_is_deleted(void **state)
+{
+    struct fixture *f = *state;
+    uint8_t bytes[DATA_STATE_MAX];
+
+    start(&f->a);
+    add_effect(&f->a, "\x03key", &(struct slice){0});
+    commit_effects(&f->a);
+    assert_true(group_store_has_keys(f->dir_a));
+    struct slice value = slice_of(bytes, data_row_encode_state(&(struct data_state){0}, bytes));
+
+    add_effect(&f->a, "\x03key", NULL);
+    add_effect(&f->a, "\x01", &value);
+    commit_effects(&f->a);
+    while (group_store_has_keys(f->dir_a))
+        rig_wait(&f->a);
+}
+
+int main(void)
+{
+    const struct CMUnitTest tests[] = {
+        TEST(random_writes_match_the_model_across_restarts),
+        TEST(memory_and_log_stay_within_their_bounds),
+        TEST(the_log_is_kept_for_a_follower_that_needs_it),
+        TEST(configuration_entries_are_described_after_a_restart),
+        TEST(a_row_larger_than_all_bounds_survives),
+        TEST(malformed_effects_change_nothing),
+        TEST(seeks_are_right_after_runs_of_deletes),
+        TEST(a_snapshot_in_pieces_fills_an_empty_replica),
+        TEST(an_empty_snapshot_creates_no_file),
+        TEST(a_damaged_or_abandoned_snapshot_leaves_the_rows_alone),
+        TEST(unused_databases_are_small),
+        TEST(founding_again_changes_nothing),
+        TEST(a_replica_is_open_only_once),
+        TEST(a_removed_replica_is_gone),
+        TEST(a_replica_of_another_cluster_is_set_aside_if_it_has_keys),
+        TEST(a_node_has_keys_until_the_last_is_deleted),
+    };
+
+    return cmocka_run_group_tests(tests, NULL, NULL);
+}

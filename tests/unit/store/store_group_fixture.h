@@ -1,0 +1,150 @@
+/* Two nodes' data directories with one replica each, for the tests of store/group/. */
+#ifndef CLOCKWISE_TESTS_UNIT_STORE_STORE_GROUP_FIXTURE_H
+#define CLOCKWISE_TESTS_UNIT_STORE_STORE_GROUP_FIXTURE_H
+
+#include "base/log.h"
+#include "store/fs/file.h"
+#include "tests/crash/group_rig.h"
+
+#include <ftw.h>
+#include <glob.h>
+#include <setjmp.h>
+#include <stdarg.h>
+#include <stdlib.h>
+#include <sys/stat.h>
+
+#include <cmocka.h>
+
+#define TEST(name) cmocka_unit_test_setup_teardown(name, set_up, tear_down)
+
+struct fixture {
+    char root[FILE_PATH], dir_a[FILE_PATH], dir_b[FILE_PATH];
+    struct rig_history history;
+    struct rig a, b;
+};
+
+static inline int set_up(void **state)
+{
+    struct fixture *f = calloc(1, sizeof *f);
+    const char *tmp = getenv("TMPDIR");
+
+    ASSERT(f != NULL);
+    log_setup("test", LOG_ERROR);
+    file_path(f->root, "%s/store-group-XXXXXX", tmp != NULL ? tmp : "/tmp");
+    ASSERT(mkdtemp(f->root) != NULL);
+    file_path(f->dir_a, "%s/a", f->root);
+    file_path(f->dir_b, "%s/b", f->root);
+    ASSERT(mkdir(f->dir_a, 0700) == 0 && mkdir(f->dir_b, 0700) == 0);
+    rig_init(&f->a, &f->history, f->dir_a);
+    rig_init(&f->b, &f->history, f->dir_b);
+    *state = f;
+    return 0;
+}
+
+static inline int remove_entry(const char *path, const struct stat *st, int kind, struct FTW *at)
+{
+    (void)st, (void)kind, (void)at;
+    return remove(path);
+}
+
+static inline int tear_down(void **state)
+{
+    struct fixture *f = *state;
+
+    rig_close(&f->a);
+    rig_close(&f->b);
+    int rc = nftw(f->root, remove_entry, 8, FTW_DEPTH | FTW_PHYS);
+
+    free(f);
+    return rc;
+}
+
+static inline void start(struct rig *r)
+{
+    rig_found(r);
+    rig_open(r);
+}
+
+static inline void reopen(struct rig *r)
+{
+    rig_close(r);
+    rig_open(r);
+}
+
+static inline void reopen_unchanged(struct rig *r)
+{
+    const struct rig_image before = r->image;
+
+    reopen(r);
+    assert_true(rig_images_equal(&r->image, &before));
+}
+
+static inline struct group_store_stats stats_of(const struct rig *r)
+{
+    struct group_store_stats stats;
+
+    group_store_stats(r->store, &stats);
+    return stats;
+}
+
+/* The number of matching files. `path`, unless NULL, receives the one at `from_end` before the last. */
+static inline size_t find_files(const char *dir, const char *pattern, size_t from_end, char *path)
+{
+    char full[FILE_PATH];
+    glob_t found;
+
+    file_path(full, "%s/%s", dir, pattern);
+    size_t count = glob(full, 0, NULL, &found) == 0 ? found.gl_pathc : 0;
+
+    if (path != NULL) {
+        ASSERT(from_end < count);
+        file_path(path, "%s", found.gl_pathv[count - 1 - from_end]);
+    }
+    globfree(&found);
+    return count;
+}
+
+static inline size_t count_files(const char *dir, const char *pattern)
+{
+    return find_files(dir, pattern, 0, NULL);
+}
+
+/* Entries that the model does not know: add effects, then commit them. A NULL value deletes. */
+
+static inline void add_effect(struct rig *r, const char *key, const struct slice *value)
+{
+    struct data_effect added;
+
+    ASSERT(data_effects_add(&r->effects, value != NULL ? DATA_EFFECT_PUT : DATA_EFFECT_DELETE,
+                            slice_str(key), value, value != NULL, &added) == 0);
+}
+
+/* Add the effects that the model expects of the next entry. */
+static inline void add_model_effects(struct rig *r)
+{
+    struct buf own = r->effects;
+
+    r->effects = (struct buf){0};
+    rig_entry(r, r->image.last + 1, r->image.vote.term);
+    ASSERT(buf_append(&r->effects, buf_head(&own), buf_len(&own)) == 0);
+    buf_free(&own);
+}
+
+static inline void commit_effects(struct rig *r)
+{
+    uint64_t index = ++r->image.last, term = r->image.vote.term;
+    const struct raft_entry entry = {index, term, 1000 + index, RAFT_ENTRY_DATA,
+                                     slice_of(buf_head(&r->effects), buf_len(&r->effects))};
+
+    r->history->last = index;
+    r->history->terms[index] = r->image.terms[index] = (uint32_t)term;
+    ASSERT(r->disk->log.append(r->context, &entry) == 0);
+    rig_wrote(r);
+    rig_sync(r);
+    while (r->disk->apply(r->context, &entry) != 0)
+        rig_wait(r);
+    r->applied = index;
+    buf_clear(&r->effects);
+}
+
+#endif
