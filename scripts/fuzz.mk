@@ -13,6 +13,7 @@ FUZZ_FLAGS    = $(ALL_CPPFLAGS) -std=gnu11 -O1 -g -pthread \
 
 fuzz_resp_SRC := workers/resp/resp_parse.c
 fuzz_packet_SRC := gossipd/packet.c
+fuzz_group_SRC := tests/group/memory_disk.c tests/group/memory_items.c
 fuzz_acl_SRC  := $(call body,workers) $(call folder,shm conf store)
 
 define fuzz_rule
