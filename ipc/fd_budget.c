@@ -3,9 +3,10 @@
 
 enum {
     PER_VNODE = 3,   /* LMDB: the file, the file again for synchronous writes, the lock file */
+    PER_GROUP = 7,   /* LMDB's three, the lock, the log, its guard and the control file */
     PER_ADDRESS = 2, /* the front port and the worker's own port */
     PER_PEER = 2,    /* a connection in each direction */
-    PERMANENT = 20,  /* standard streams, event loop, journal, control channel, other listeners */
+    PERMANENT = 22,  /* standard streams, event loop, journal, control channel, other listeners */
     TEMPORARY = 12,  /* the next journal segment, directories being synced, files being replaced */
     /* Connections that may be refused without harm: peers in their handshake, administrative calls. */
     OPTIONAL = 144,
@@ -21,7 +22,7 @@ static uint64_t besides_vnodes(const struct fd_budget *b)
 {
     /* Each worker of the node has an eventfd. */
     return (uint64_t)PERMANENT + TEMPORARY + b->workers + (uint64_t)b->addresses * PER_ADDRESS +
-           (uint64_t)b->peer_workers * PER_PEER;
+           (uint64_t)b->peer_workers * PER_PEER + (uint64_t)b->groups * PER_GROUP;
 }
 
 uint64_t fd_budget_minimum(const struct fd_budget *b)

@@ -15,6 +15,7 @@ struct fd_budget {
     uint32_t peer_workers; /* of all other nodes */
     uint32_t partitions;   /* that map to this worker: it may get a vnode for each */
     uint32_t vnodes;       /* that it has, or that the ring assigns to it */
+    uint32_t groups;       /* that map to this worker: it may get a replica of each */
 };
 
 /* The lowest limit under which the worker can run. */

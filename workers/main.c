@@ -8,6 +8,7 @@
 #include "base/rand.h"
 #include "core/coord/handoff.h"
 #include "store/fs/touch.h"
+#include "workers/group/group_host.h"
 #include "workers/replica/ask.h"
 #include "workers/replica/coord_host.h"
 #include "workers/replica/handoff_host.h"
@@ -165,6 +166,11 @@ static void on_message(void *arg, uint16_t member, uint16_t worker, const struct
     }
 }
 
+static int on_group(void *arg, uint16_t member, uint16_t worker, struct slice message)
+{
+    return group_host_receive(arg, member, worker, message);
+}
+
 static void on_link_down(void *arg, uint16_t member, uint16_t worker)
 {
     struct worker *w = arg;
@@ -172,6 +178,7 @@ static void on_link_down(void *arg, uint16_t member, uint16_t worker)
     coord_link_down(w->coord, member, worker, w->engine.now_us, w->engine.wall_ms);
     handoff_host_link_down(w, member, worker);
     ask_link_down(w, member, worker);
+    group_host_link_down(w, member, worker);
 }
 
 /* Requests have turned to others already, and take its answers if they come. */
@@ -350,6 +357,7 @@ static void open_links(struct worker *w)
     };
     struct link_set_events events = {.arg = w,
                                      .on_message = on_message,
+                                     .on_group = on_group,
                                      .prefetch = prefetch,
                                      .on_down = on_link_down,
                                      .on_silent = on_link_silent,
@@ -517,6 +525,9 @@ int main(int argc, char **argv)
     rc = vnode_host_init(w);
     if (rc != 0)
         give_up("cannot start", rc, NULL);
+    rc = group_host_open(w);
+    if (rc != 0)
+        give_up("cannot set up the linearizable databases", rc, NULL);
     open_links(w);
     rc = repair_host_open(&w->repair, w);
     if (rc != 0)
@@ -535,6 +546,7 @@ int main(int argc, char **argv)
     admin_close(w->admin);
     clients_close(w->clients);
     link_set_close(w->links);
+    group_host_close(w);
     vnode_host_fini(w);
     store_close(w->store);
     worker_seg_close(&w->seg);

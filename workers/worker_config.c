@@ -2,6 +2,7 @@
  * file, so the configuration file is in force again after a restart or a reload. */
 #include "base/err.h"
 #include "base/log.h"
+#include "workers/group/group_host.h"
 #include "workers/replica/handoff_host.h"
 #include "workers/worker.h"
 
@@ -102,6 +103,7 @@ void worker_apply_conf(struct worker *w)
     worker_fill_coord_conf(w, &coord_conf);
     coord_set_conf(w->coord, &coord_conf);
     handoff_host_reload(w);
+    group_host_reload(w);
 }
 
 /* Keys that may change while running, but that other processes, or files, would have to hear of. */

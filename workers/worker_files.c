@@ -1,5 +1,6 @@
 /* How many clients a worker can hold beside the descriptors that its store and links need. Runs in a
  * worker; reads the limit anew each time, so a limit raised with prlimit takes effect. */
+#include "core/group/group_place.h"
 #include "ipc/fd_budget.h"
 #include "workers/worker.h"
 
@@ -16,6 +17,7 @@ static bool is_primary(const struct ring_walk *walk, uint16_t member)
 static void fill_budget(const struct worker *w, struct fd_budget *b)
 {
     const struct ring_view *v = &w->view;
+    const struct ring_groups groups = engine_groups(&w->engine);
     uint32_t assigned = 0, open = (uint32_t)counter_get(&w->seg.body->counters, CTR_store_vnodes);
 
     *b = (struct fd_budget){.workers = w->workers, .addresses = w->conf.listen.count};
@@ -27,6 +29,8 @@ static void fill_budget(const struct worker *w, struct fd_budget *b)
                                       is_primary(&w->ring_index.other[p], v->self));
     }
     b->vnodes = assigned > open ? assigned : open;
+    for (uint32_t g = 0; g < LIMIT_DATABASES; g++)
+        b->groups += group_exists(&groups, g) && group_worker_of(g, w->workers) == w->index;
     for (uint16_t i = 0; i < v->member_count; i++)
         if (i != v->self && (v->members[i].state != MEMBER_LEFT || v->members[i].lingers))
             b->peer_workers += v->members[i].workers;

@@ -4,6 +4,7 @@
 #include "base/err.h"
 #include "base/log.h"
 #include "workers/client/route.h"
+#include "workers/group/group_host.h"
 #include "workers/replica/coord_host.h"
 #include "workers/replica/handoff_host.h"
 #include "workers/replica/repair_host.h"
@@ -135,6 +136,7 @@ bool worker_turn_ring(struct worker *w)
         worker_files_update(w);
     store_set_protocol(w->store, ring_protocol(&w->view));
     coord_set_view(w->coord, &w->view, &w->ring_index);
+    group_host_view(w);
     link_set_set_view(w->links, &w->view);
     if (other && (first || !vnode_host_make(w, &w->view, false)))
         open_vnodes(w, first);
@@ -356,13 +358,14 @@ int worker_turn_start(struct worker *w)
 #define SIBLINGS_US   100000u  /* siblings, who are leaving as well, may still need this worker */
 #define LEAVE_US      2000000u /* so long it waits for others to hear of it; they may be late */
 
-/* Does one of the others still take requests? It may be late to hear that the node stops. */
+/* Does one of the others still take requests, or wait for a group? It may be late to hear that the node stops. */
 static bool siblings_serve(const struct worker *w)
 {
     for (uint16_t i = 0; i < w->workers; i++)
         if (i != w->index && !w->sibling_restarts[i] && segment_mapped(&w->sibling[i].segment) &&
-            atomic_load_explicit(&w->sibling[i].body->state, memory_order_relaxed) ==
-                WORKER_SERVING)
+            (atomic_load_explicit(&w->sibling[i].body->state, memory_order_relaxed) ==
+                 WORKER_SERVING ||
+             counter_get(&w->sibling[i].body->counters, CTR_group_pending) > 0))
             return true;
     return false;
 }
@@ -377,7 +380,7 @@ static void on_drain_look(void *arg)
         (now < w->drained_from_us + LEAVE_US && (!link_set_left(w->links) || siblings_serve(w)));
 
     bool busy = coord_in_flight(w->coord) > 0 || !clients_drained(w->clients) ||
-                !link_set_flushed(w->links);
+                !link_set_flushed(w->links) || !group_host_drained(w);
 
     if (patience && (wanted || busy)) {
         loop_arm(w->loop, &w->drain_timer, now + DRAIN_LOOK_US, on_drain_look, w);
@@ -410,6 +413,7 @@ void worker_turn_drain(struct worker *w)
     w->draining = w->engine.leaving = true;
     worker_seg_set_state(&w->seg, WORKER_DRAINING);
     link_set_leave(w->links);
+    group_host_stop(w);
     w->drain_deadline_us = now + patience_us;
     w->part_until_us = now + (patience_us / 2 < PARTING_US ? patience_us / 2 : PARTING_US);
     on_parting(w);

@@ -1,0 +1,351 @@
+/* The host of a worker's group set. Runs in a worker, and blocks only when it closes.
+ *
+ * The set runs once in each iteration of the event loop: after all sockets, timers and client commands,
+ * and before the links write. So everything that has arrived shares one log entry and one round of
+ * messages, and those messages leave before the worker sleeps. */
+#include "workers/group/group_host.h"
+
+#include "base/check.h"
+#include "base/err.h"
+#include "base/rand.h"
+#include "ipc/recover_order.h"
+#include "store/group/group_store.h"
+#include "workers/group/group_report.h"
+
+#include <stdlib.h>
+#include <unistd.h>
+
+#define PUBLISH_US   75000u   /* the links wake the loop every 25 ms */
+#define HAND_OVER_US 1000000u /* the other voters may be down, or stopping too */
+#define RANDOM_WORDS 32
+
+struct group_host {
+    struct worker *w;
+    struct group_set *set;
+    struct group_store *store;
+    bool has_view;
+
+    struct loop_hook hook;
+    struct loop_timer timer;
+    struct loop_watch store_watch, order_watch;
+    int order_fd;
+    uint64_t due_ms; /* what the timer is armed for */
+    uint64_t publish_us, hand_over_until_us;
+
+    uint64_t random[RANDOM_WORDS];
+    uint32_t random_left;
+    struct log_limit garbage_log;
+    struct group_report report;
+};
+
+/* The set's callbacks. */
+
+static void send_message(void *context, uint16_t member, uint16_t worker, struct slice message)
+{
+    struct worker *w = ((struct group_host *)context)->w;
+    const struct msg m = {.kind = MSG_GROUP, .u.GROUP = {.message = message}};
+
+    ASSERT(message.len <= LIMIT_GROUP_MESSAGE);
+    if (link_set_send(w->links, member, worker, &m) == 0)
+        worker_seg_count(&w->seg, CTR_group_messages_sent, 1);
+    else
+        worker_seg_count(&w->seg, CTR_group_messages_dropped, 1);
+}
+
+static void reply_to_client(void *context, uint64_t token, int status, struct slice reply)
+{
+    struct worker *w = ((struct group_host *)context)->w;
+
+    if (status == -ERR_UNKNOWN)
+        worker_seg_count(&w->seg, CTR_group_unknown, 1);
+    else if (status == -ERR_UNAVAILABLE)
+        worker_seg_count(&w->seg, CTR_group_unavailable, 1);
+    else if (status != 0)
+        worker_seg_count(&w->seg, CTR_group_refused, 1);
+    clients_group_reply(w->clients, token, status, reply);
+}
+
+static void open_replica(void *context, uint32_t group, uint64_t founding, bool create)
+{
+    struct group_host *h = context;
+
+    group_report_changed(&h->report, group);
+    group_store_open_replica(h->store, group, founding, create);
+}
+
+static void close_replica(void *context, uint32_t group, bool remove)
+{
+    struct group_host *h = context;
+
+    group_report_changed(&h->report, group);
+    group_store_close_replica(h->store, group, remove);
+}
+
+static uint64_t random_bits(void *context)
+{
+    struct group_host *h = context;
+
+    if (h->random_left == 0) {
+        rand_bytes(h->random, sizeof h->random);
+        h->random_left = RANDOM_WORDS;
+    }
+    return h->random[--h->random_left];
+}
+
+static void note_event(void *context, uint32_t group, enum group_event event)
+{
+    group_report_event(&((struct group_host *)context)->report, group, event);
+}
+
+/* The engine's callbacks. */
+
+static int engine_submit(void *arg, uint32_t database, struct group_order *order, uint64_t token,
+                         uint32_t flags, struct slice request)
+{
+    struct worker *w = arg;
+
+    if (!w->groups->has_view)
+        return -ERR_UNAVAILABLE;
+    int rc = group_set_submit(w->groups->set, database, order, token, flags, request);
+
+    if (rc == 0)
+        worker_seg_count(&w->seg, CTR_group_requests, 1);
+    return rc;
+}
+
+static uint16_t engine_leader(void *arg, uint32_t group)
+{
+    struct group_host *h = ((struct worker *)arg)->groups;
+
+    return h->has_view ? group_set_leader(h->set, group) : RING_NO_OWNER;
+}
+
+/* The event loop. */
+
+static void on_store(void *arg, uint32_t events)
+{
+    struct group_host *h = arg;
+    struct group_store_event e;
+
+    (void)events;
+    while (group_store_next(h->store, &e)) {
+        if (e.kind == GROUP_STORE_NEWS) {
+            group_set_wake(h->set, e.group);
+            continue;
+        }
+        group_report_changed(&h->report, e.group);
+        if (e.kind == GROUP_STORE_CLOSED) {
+            group_set_closed(h->set, e.group);
+            continue;
+        }
+        if (e.status != 0 && e.status != -ERR_NOTFOUND)
+            worker_seg_count(&h->w->seg, CTR_group_open_failures, 1);
+        group_set_opened(h->set, e.group, e.status, e.disk);
+    }
+}
+
+static void on_order(void *arg, uint32_t events)
+{
+    struct group_host *h = arg;
+    struct control_FORCE_RECOVER order;
+
+    (void)events;
+    if (!recover_order_receive(h->order_fd, &order))
+        return;
+    int rc = group_set_force_recover(h->set, order.group, order.era);
+
+    if (rc == 0)
+        log_warn("database %u: force-recover starts era %u from this node's replica; writes that "
+                 "only other members had are lost",
+                 order.group, order.era);
+    else
+        log_error("database %u: force-recover cannot start era %u from this node's replica: %s",
+                  order.group, order.era, err_text(rc));
+    group_report_changed(&h->report, order.group);
+    worker_seg_recovery_publish(&h->w->seg, order.group, order.id, rc);
+}
+
+/* The timer only ends the sleep. */
+static void on_timer(void *arg)
+{
+    ((struct group_host *)arg)->due_ms = UINT64_MAX;
+}
+
+static void wake_at(struct group_host *h, uint64_t due_ms)
+{
+    if (due_ms >= h->due_ms) /* waking early is cheaper than moving the timer for every request */
+        return;
+    h->due_ms = due_ms;
+    loop_arm(h->w->loop, &h->timer, due_ms * 1000, on_timer, h);
+}
+
+static bool before_sleep(void *arg)
+{
+    struct group_host *h = arg;
+    uint64_t now_us = h->w->engine.now_us;
+
+    if (!h->has_view)
+        return false;
+    /* Read before the replies are out: a client may have more commands that wait for them. */
+    counter_set(&h->w->seg.body->counters, CTR_group_pending, group_set_pending(h->set));
+
+    uint64_t due_ms = group_set_turn(h->set);
+    bool publish_all = now_us >= h->publish_us;
+
+    if (publish_all)
+        h->publish_us = now_us + PUBLISH_US;
+    if (publish_all || h->report.due != 0)
+        group_report_flush(&h->report, publish_all);
+    if (due_ms <= now_us / 1000)
+        return true;
+    wake_at(h, due_ms);
+    return false;
+}
+
+static void after_sleep(void *arg)
+{
+    struct group_host *h = arg;
+
+    group_set_clock(h->set, h->w->engine.now_us / 1000, h->w->engine.wall_ms);
+}
+
+/* The limits follow those of database 0, so they shrink with them on a small machine. */
+static int open_store(struct group_host *h)
+{
+    const struct conf *c = &h->w->conf;
+    const struct group_store_conf conf = {
+        .data_dir = c->node.data_dir,
+        .runtime_dir = c->node.runtime_dir,
+        .memory_bytes = c->storage.write_buffer_total_bytes / 2 / h->w->workers,
+        .flush_age_ms = c->storage.flush_age_ms * 6,
+        .segment_bytes = c->storage.segment_size_bytes / 4,
+        .keep_log_bytes = c->storage.segment_size_bytes * 16,
+    };
+    int rc = group_store_open(&h->store, &conf);
+
+    if (rc != 0)
+        return rc;
+    return loop_add(h->w->loop, &h->store_watch, group_store_event_fd(h->store), EPOLLIN, on_store,
+                    h);
+}
+
+static int open_set(struct group_host *h)
+{
+    const struct worker *w = h->w;
+    const struct group_set_options options = {
+        .worker = w->index,
+        .election_ms = w->conf.cluster.election_timeout_ms,
+        .timeout_ms = w->conf.cluster.request_timeout_ms,
+    };
+    const struct group_set_host host = {
+        .context = h,
+        .send = send_message,
+        .reply = reply_to_client,
+        .open = open_replica,
+        .close = close_replica,
+        .random_bits = random_bits,
+        .event = note_event,
+    };
+
+    return group_set_open(&h->set, &options, &host, w->engine.now_us / 1000);
+}
+
+static int listen_for_orders(struct group_host *h)
+{
+    h->order_fd = recover_order_listen(h->w->conf.node.runtime_dir, h->w->index);
+    if (h->order_fd < 0)
+        return h->order_fd;
+    return loop_add(h->w->loop, &h->order_watch, h->order_fd, EPOLLIN, on_order, h);
+}
+
+int group_host_open(struct worker *w)
+{
+    struct group_host *h = calloc(1, sizeof *h);
+
+    if (h == NULL)
+        return -ERR_NOMEM;
+    w->groups = h;
+    h->w = w;
+    h->order_fd = -1;
+    h->due_ms = UINT64_MAX;
+    int rc = open_store(h);
+
+    if (rc == 0)
+        rc = open_set(h);
+    if (rc == 0)
+        rc = listen_for_orders(h);
+    if (rc != 0) {
+        group_host_close(w);
+        return rc;
+    }
+    h->report.set = h->set;
+    h->report.seg = &w->seg;
+    h->report.view = &w->view;
+    h->hook = (struct loop_hook){.before_sleep = before_sleep, .awake = after_sleep, .arg = h};
+    loop_hook(w->loop, &h->hook);
+    after_sleep(h);
+    w->engine.submit = engine_submit;
+    w->engine.leader = engine_leader;
+    return 0;
+}
+
+void group_host_close(struct worker *w)
+{
+    struct group_host *h = w->groups;
+
+    loop_disarm(w->loop, &h->timer);
+    loop_remove(w->loop, &h->store_watch);
+    loop_remove(w->loop, &h->order_watch);
+    if (h->order_fd >= 0)
+        close(h->order_fd);
+    if (h->set != NULL)
+        group_set_close(h->set);
+    group_store_close(h->store);
+    free(h);
+    w->groups = NULL;
+}
+
+void group_host_view(struct worker *w)
+{
+    struct group_host *h = w->groups;
+
+    h->has_view = true;
+    h->publish_us = 0;
+    group_set_view(h->set, &w->view, &w->ring_index);
+}
+
+void group_host_reload(struct worker *w)
+{
+    group_set_timeout(w->groups->set, w->conf.cluster.request_timeout_ms);
+}
+
+int group_host_receive(struct worker *w, uint16_t member, uint16_t worker, struct slice message)
+{
+    int rc = group_set_receive(w->groups->set, member, worker, message);
+
+    if (rc == -ERR_FORMAT)
+        log_limited(&w->groups->garbage_log, LOG_WARN,
+                    "worker %u of %s sent a malformed message for a linearizable database", worker,
+                    w->view.members[member].name);
+    return rc;
+}
+
+void group_host_link_down(struct worker *w, uint16_t member, uint16_t worker)
+{
+    if (member < w->view.member_count)
+        group_set_link_down(w->groups->set, member, worker);
+}
+
+void group_host_stop(struct worker *w)
+{
+    w->groups->hand_over_until_us = loop_now_us(w->loop) + HAND_OVER_US;
+    group_set_stopping(w->groups->set, true);
+}
+
+bool group_host_drained(const struct worker *w)
+{
+    const struct group_host *h = w->groups;
+
+    return group_set_pending(h->set) == 0 &&
+           (loop_now_us(w->loop) >= h->hand_over_until_us || !group_set_leads_others(h->set));
+}

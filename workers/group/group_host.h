@@ -1,0 +1,34 @@
+/* A worker as the host of its linearizable databases. It connects core/group/group_set.h to the event
+ * loop, the links, the disks, the clients and shared memory. */
+#ifndef CLOCKWISE_WORKERS_GROUP_GROUP_HOST_H
+#define CLOCKWISE_WORKERS_GROUP_GROUP_HOST_H
+
+#include "workers/worker.h"
+
+/* Set w->groups, and the engine's `submit` and `leader`. Call it before the links are opened: its loop
+ * hook fills what theirs sends. It reads no file. */
+int group_host_open(struct worker *w);
+
+/* Sync and close the replicas. It blocks. The loop must not run again. */
+void group_host_close(struct worker *w);
+
+/* w->view or w->ring_index has changed. */
+void group_host_view(struct worker *w);
+
+/* w->conf has changed. */
+void group_host_reload(struct worker *w);
+
+/* A GROUP message has arrived. -ERR_FORMAT: it is garbage. */
+int group_host_receive(struct worker *w, uint16_t member, uint16_t worker, struct slice message);
+
+/* A link has failed, or the worker at its other end has ended. */
+void group_host_link_down(struct worker *w, uint16_t member, uint16_t worker);
+
+/* A planned stop begins: hand over the groups that this worker leads. */
+void group_host_stop(struct worker *w);
+
+/* After group_host_stop(): may the worker exit? Not while requests lack a reply, and for a moment not while
+ * it still leads other voters. */
+bool group_host_drained(const struct worker *w);
+
+#endif
