@@ -3,7 +3,7 @@
 
 enum {
     PER_VNODE = 3,   /* LMDB: the file, the file again for synchronous writes, the lock file */
-    PER_GROUP = 7,   /* LMDB's three, the lock, the log, its guard and the control file */
+    PER_GROUP = 7,   /* LMDB's three, the lock, the log, the control file and one to spare */
     PER_ADDRESS = 2, /* the front port and the worker's own port */
     PER_PEER = 2,    /* a connection in each direction */
     PERMANENT = 22,  /* standard streams, event loop, journal, control channel, other listeners */

@@ -63,13 +63,19 @@ static bool happened(const struct group_report_row *row, enum group_event event)
     return (row->events >> event & 1) != 0;
 }
 
+/* Most clusters use few of their databases. The elections of the others would only fill the log. */
+static enum log_level routine_level(const struct group_report_row *row)
+{
+    return row->written ? LOG_INFO : LOG_DEBUG;
+}
+
 static void log_leadership(struct group_report_row *row, uint32_t group)
 {
     if (happened(row, GROUP_EVENT_STEPS_DOWN))
-        log_limited(&row->leader_log, LOG_INFO, "database %u: this node is no longer the leader",
-                    group);
+        log_limited(&row->leader_log, routine_level(row),
+                    "database %u: this node is no longer the leader", group);
     if (happened(row, GROUP_EVENT_LEADS) && row->status.state == GROUP_LEADER)
-        log_limited(&row->leader_log, LOG_INFO,
+        log_limited(&row->leader_log, routine_level(row),
                     "database %u: this node is the leader in term %" PRIu64, group,
                     row->status.term);
 }
@@ -82,7 +88,8 @@ static void log_replica(const struct ring_view *view, struct group_report_row *r
         char members[MEMBERS_TEXT];
 
         format_members(view, &row->status, members);
-        log_limited(limit, LOG_INFO, "database %u: the members are now %s", group, members);
+        log_limited(limit, routine_level(row), "database %u: the members are now %s", group,
+                    members);
     }
     if (happened(row, GROUP_EVENT_DAMAGED))
         log_limited(limit, LOG_ERROR,
@@ -90,9 +97,10 @@ static void log_replica(const struct ring_view *view, struct group_report_row *r
                     "another member has sent a snapshot: check the disk",
                     group);
     if (happened(row, GROUP_EVENT_RELOADED))
-        log_limited(limit, LOG_INFO, "database %u: installed a snapshot from the leader", group);
+        log_limited(limit, routine_level(row), "database %u: installed a snapshot from the leader",
+                    group);
     if (happened(row, GROUP_EVENT_RELEASED))
-        log_limited(limit, LOG_INFO,
+        log_limited(limit, routine_level(row),
                     "database %u: deleting this node's replica, which is no longer needed", group);
     if (happened(row, GROUP_EVENT_SUPERSEDED))
         log_limited(limit, LOG_WARN,
@@ -110,6 +118,7 @@ static void flush_row(struct group_report *r, uint32_t group)
     if (!row->published || memcmp(&status, &row->status, sizeof status) != 0) {
         row->status = status;
         row->published = true;
+        row->written |= status.written != 0;
         worker_seg_group_publish(r->seg, group, &status);
     }
     if (row->events == 0)

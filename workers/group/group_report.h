@@ -16,6 +16,7 @@ struct group_report {
     struct group_report_row {
         uint32_t events; /* a bit for each enum group_event that is to be logged */
         bool published;
+        bool written;               /* a client has written to the database */
         struct group_status status; /* as last published */
         struct log_limit leader_log, replica_log;
     } rows[LIMIT_DATABASES];
