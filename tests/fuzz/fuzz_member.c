@@ -1,7 +1,7 @@
 /* Fuzz target: what other gossipds say, behind the envelope. The input is a sequence of gossip messages,
  * said by one of a few members, with time passing in between. Whatever it is, the view made of it
  * is valid and nothing grows beyond its bounds. */
-#include "core/member/member.h"
+#include "core/member/founding.h"
 #include "ipc/msg_codec.h"
 
 #include <stdio.h>
@@ -13,6 +13,7 @@ int LLVMFuzzerTestOneInput(const uint8_t *data, size_t size);
 
 static struct msg_codec *codec;
 static struct membership members;
+static struct founding founding;
 static void *memory;
 static struct ring_view view;
 
@@ -62,8 +63,40 @@ static void no_refusal(void *arg, const char *text)
     (void)arg, (void)text;
 }
 
+static void place(void *arg, struct founding_voters *out)
+{
+    (void)arg;
+    out->count[1] = 1;
+}
+
+static void start_job(void *arg, const struct founding_job *job)
+{
+    (void)arg;
+    for (uint32_t group = 0; group < LIMIT_DATABASES; group++)
+        require(job->voter_count[group] <= LIMIT_REPLICAS);
+}
+
+static void ignore_refusal(void *arg, enum founding_refusal why,
+                           const struct founding_record *record)
+{
+    (void)arg, (void)why, (void)record;
+}
+
+/* No input could guess the nonce, so an odd echo stands for it. */
+static void take_founding(const struct node_id *sender, struct gossip_FOUNDING *m, uint64_t now_us)
+{
+    if (m->echo & 1)
+        m->echo = founding.nonce;
+    (void)founding_receive(&founding, sender, m);
+    require(founding_step(&founding, now_us) > now_us);
+    if (founding.busy)
+        founding_job_done(&founding, 0, now_us);
+}
+
 static void begin(void)
 {
+    const struct founding_host founding_host = {
+        .place = place, .start_job = start_job, .refuse = ignore_refusal};
     const struct member_host host = {.send = hear,
                                      .sync = no_sync,
                                      .stream = stream,
@@ -86,6 +119,7 @@ static void begin(void)
     free(memory);
     memory = malloc(member_memory(FEW));
     member_init(&members, memory, FEW, &conf, &host, &self, 1000, 1);
+    founding_init(&founding, &members, &founding_host, 2, &(struct founding_saved){0}, 1);
 }
 
 int LLVMFuzzerTestOneInput(const uint8_t *data, size_t size)
@@ -113,7 +147,10 @@ int LLVMFuzzerTestOneInput(const uint8_t *data, size_t size)
             member_hint_down(&members, &sender, now_us);
         if (msg_codec_next_gossip(codec, &in, &g) != 0)
             break;
-        (void)member_receive(&members, &sender, &from, &g, now_us);
+        if (g.kind == GOSSIP_FOUNDING)
+            take_founding(&sender, &g.u.FOUNDING, now_us);
+        else
+            (void)member_receive(&members, &sender, &from, &g, now_us);
         require(members.count >= 1 && members.count <= FEW);
         require(members.row[0].m.state == MEMBER_ALIVE);
     }
