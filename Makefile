@@ -47,12 +47,14 @@ PC_LMDB    := $(call module,lmdb)
 PC_MSGPACK := $(call module,msgpack-c msgpack)
 PC_INIH    := $(call module,inih)
 PC_OPENSSL := $(call module,openssl)
+PC_LUA     := $(strip $(call module,lua5.1-cjson) $(call module,lua5.1-bitop) $(call module,lua5.1))
 PC_CMOCKA  := $(call module,cmocka)
 PC_NGHTTP2 := $(call module,libnghttp2)
-PC_ALL     := $(strip $(PC_LMDB) $(PC_MSGPACK) $(PC_INIH) $(PC_OPENSSL) $(PC_CMOCKA) $(PC_NGHTTP2) $(call module,libxxhash))
+PC_ALL     := $(strip $(PC_LMDB) $(PC_MSGPACK) $(PC_INIH) $(PC_OPENSSL) $(PC_LUA) $(PC_CMOCKA) $(PC_NGHTTP2) $(call module,libxxhash))
 PC_CFLAGS  := $(if $(PC_ALL),$(shell $(PKG_CONFIG) --cflags $(PC_ALL)))
 LIBS       := $(call libraries,$(PC_LMDB),-llmdb) $(call libraries,$(PC_MSGPACK),-lmsgpackc) \
-              $(call libraries,$(PC_INIH),-linih) $(call libraries,$(PC_OPENSSL),-lssl -lcrypto) -lm $(LDLIBS)
+              $(call libraries,$(PC_INIH),-linih) $(call libraries,$(PC_OPENSSL),-lssl -lcrypto) \
+              $(call libraries,$(PC_LUA),-llua5.1-cjson -llua5.1-bitop -llua5.1) -lm $(LDLIBS)
 TEST_LIBS  := $(call libraries,$(PC_CMOCKA),-lcmocka)
 
 ALL_CPPFLAGS = -I. -D_GNU_SOURCE -DCLOCKWISE_VERSION='"$(VERSION)"' $(CPPFLAGS) $(PC_CFLAGS)
@@ -61,7 +63,8 @@ ALL_LDFLAGS  = -pthread $(CFLAGS) $(MODE_LDFLAGS) $(LDFLAGS)
 
 SHARED   := base core ipc shm conf store
 LIB      := $(BUILD)/libclockwise.a
-HEADERS  := ini.h:libinih-dev lmdb.h:liblmdb-dev msgpack.h:libmsgpack-dev xxhash.h:libxxhash-dev openssl/evp.h:libssl-dev
+HEADERS  := ini.h:libinih-dev lmdb.h:liblmdb-dev msgpack.h:libmsgpack-dev xxhash.h:libxxhash-dev openssl/evp.h:libssl-dev \
+            lua.h:liblua5.1-0-dev lua-cjson.h:lua-cjson-dev lua-bitop.h:lua-bitop-dev
 
 objects   = $(patsubst %.c,$(BUILD)/obj/%.o,$(1))
 folder    = $(sort $(foreach d,$(1),$(wildcard $(d)/*.c $(d)/*/*.c)))

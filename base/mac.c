@@ -27,6 +27,12 @@ void mac_sha256(struct slice data, uint8_t out[MAC_BYTES])
     ASSERT(len == MAC_BYTES);
 }
 
+void mac_sha1(struct slice data, uint8_t out[MAC_SHA1_BYTES])
+{
+    if (EVP_Digest(data.data, data.len, out, NULL, EVP_sha1(), NULL) != 1)
+        check_panic("SHA-1 failed");
+}
+
 bool mac_equal(const uint8_t *a, const uint8_t *b, size_t len)
 {
     return CRYPTO_memcmp(a, b, len) == 0;

@@ -88,6 +88,8 @@ void worker_fill_engine_conf(struct worker *w)
         .read_quorum = read_quorum(c),
         .advertise_replicas = c->cluster.advertise_replicas,
         .allow_flush = c->security.allow_flush,
+        .script_timeout_ms = c->limits.script_timeout_ms,
+        .script_memory = c->limits.script_memory_bytes,
         .announce_standalone = c->cluster.announce_standalone,
         .groups = {.databases = (uint8_t)c->cluster.databases,
                    .db0_linearizable = c->cluster.db0_mode == CONF_DB0_LINEARIZABLE},

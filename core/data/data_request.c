@@ -121,7 +121,7 @@ bool data_request_fill_watches(struct buf *watches, size_t offset, uint32_t coun
 }
 
 static void run_command(struct data_txn *txn, struct slice *rest, bool may_write,
-                        struct resp_out *reply)
+                        struct resp_out *reply, const struct data_request_extension *extension)
 {
     struct slice few[FEW_ARGUMENTS];
     uint64_t argc, taken = 0;
@@ -138,10 +138,11 @@ static void run_command(struct data_txn *txn, struct slice *rest, bool may_write
     while (taken < argc && take_string(rest, &argv[taken]))
         taken++;
     const struct data_command *command = taken == argc ? data_command_find(argv[0]) : NULL;
-    if (command == NULL || (command->writes && !may_write))
-        data_txn_fail(txn, -ERR_FORMAT);
-    else
+    if (command != NULL && (may_write || !command->writes))
         (void)data_execute(txn, command, (uint32_t)argc, argv, reply); /* txn keeps a failure */
+    else if (taken < argc || extension == NULL ||
+             !extension->run(extension->arg, txn, (uint32_t)argc, argv, reply))
+        data_txn_fail(txn, -ERR_FORMAT);
     if (argv != few)
         free(argv);
 }
@@ -201,7 +202,7 @@ static size_t count_commands(struct slice rest)
 }
 
 static void run_exec(struct data_txn *txn, struct slice *rest, bool may_write,
-                     struct resp_out *reply)
+                     struct resp_out *reply, const struct data_request_extension *extension)
 {
     if (!watches_hold(txn, rest)) {
         resp_null_array(reply);
@@ -210,7 +211,7 @@ static void run_exec(struct data_txn *txn, struct slice *rest, bool may_write,
     }
     resp_array(reply, count_commands(*rest));
     while (rest->len > 0 && txn->error == 0) {
-        run_command(txn, rest, may_write, reply);
+        run_command(txn, rest, may_write, reply, extension);
         if (resp_len(reply) > LIMIT_GROUP_REPLY)
             break;
     }
@@ -218,6 +219,13 @@ static void run_exec(struct data_txn *txn, struct slice *rest, bool may_write,
 
 int data_request_execute(const struct data_keyspace *keyspace, struct buf *effects,
                          struct slice request, bool may_write, struct resp_out *reply)
+{
+    return data_request_execute_with(keyspace, effects, request, may_write, reply, NULL);
+}
+
+int data_request_execute_with(const struct data_keyspace *keyspace, struct buf *effects,
+                              struct slice request, bool may_write, struct resp_out *reply,
+                              const struct data_request_extension *extension)
 {
     struct data_txn txn;
     struct slice head;
@@ -227,11 +235,11 @@ int data_request_execute(const struct data_keyspace *keyspace, struct buf *effec
     bool valid = take_bytes(&request, 2, &head) && (head.data[1] == 2 || head.data[1] == 3);
     reply->protocol = valid ? head.data[1] : 2;
     if (valid && head.data[0] == DATA_REQUEST_COMMAND)
-        run_command(&txn, &request, may_write, reply);
+        run_command(&txn, &request, may_write, reply, extension);
     else if (valid && head.data[0] == DATA_REQUEST_WATCH)
         run_watch(&txn, &request, reply);
     else if (valid && head.data[0] == DATA_REQUEST_EXEC)
-        run_exec(&txn, &request, may_write, reply);
+        run_exec(&txn, &request, may_write, reply, extension);
     else
         data_txn_fail(&txn, -ERR_FORMAT);
 

@@ -43,4 +43,16 @@ bool data_request_fill_watches(struct buf *watches, size_t offset, uint32_t coun
 int data_request_execute(const struct data_keyspace *keyspace, struct buf *effects,
                          struct slice request, bool may_write, struct resp_out *reply);
 
+/* Commands that the host implements. `run` writes one reply, or fails the transaction. It returns false
+ * for a command that it does not know either. */
+struct data_request_extension {
+    void *arg;
+    bool (*run)(void *arg, struct data_txn *txn, uint32_t argc, const struct slice *argv,
+                struct resp_out *reply);
+};
+
+int data_request_execute_with(const struct data_keyspace *keyspace, struct buf *effects,
+                              struct slice request, bool may_write, struct resp_out *reply,
+                              const struct data_request_extension *extension);
+
 #endif

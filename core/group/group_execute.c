@@ -3,6 +3,7 @@
 #include "core/group/group_impl.h"
 
 #include "core/data/data_request.h"
+#include "core/data/data_script.h"
 
 #include <stdlib.h>
 
@@ -335,7 +336,8 @@ static uint64_t sweep(struct group_batch *b)
 
         begin_step(b, &txn);
         uint64_t expiry_ms = data_expire_step(&txn, LIMIT_DATA_STEP);
-        bool garbage = data_reclaim_step(&txn, LIMIT_DATA_STEP);
+        bool garbage =
+            data_reclaim_step(&txn, LIMIT_DATA_STEP) || data_script_reclaim(&txn, LIMIT_DATA_STEP);
 
         if (!end_step(b, &txn))
             return SWEEP_AT_LEAST_MS;

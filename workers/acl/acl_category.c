@@ -29,7 +29,7 @@ static const struct {
     {"dangerous", ACL_DANGEROUS},
     {"connection", ACL_CONNECTION},
     {"transaction", ACL_TRANSACTION},
-    {"scripting", 0},
+    {"scripting", ACL_SCRIPTING},
 };
 
 #define COUNT (sizeof categories / sizeof *categories)

@@ -56,7 +56,7 @@ static bool same_name(const char *name, struct slice given)
 /* core/data knows a subcommand by its container's name, and has only those that take a key. */
 static const struct data_command *find_data(const struct command *c)
 {
-    if (!command_uses_keys(c))
+    if (!command_uses_keys(c) || c->flags & CMD_SCRIPT)
         return NULL;
     const struct data_command *data = data_command_find(slice_of(c->name, strcspn(c->name, "|")));
 

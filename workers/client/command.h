@@ -40,6 +40,8 @@ enum command_flags {
     CMD_SHOWN = 4095,
 
     /* COMMAND does not show these. */
+    CMD_SCRIPT = 1 << 20, /* the leader's script runner executes it */
+
     CMD_AT_ONCE = 1 << 12,      /* inside MULTI it runs instead of being queued */
     CMD_NOT_QUEUED = 1 << 13,   /* inside MULTI it is refused */
     CMD_KEYSPACE = 1 << 14,     /* it uses the keys of the database without naming one as a key */
@@ -68,6 +70,7 @@ enum command_flags {
 #define COMMAND_NAME_SIZE 33 /* with the final 0 */
 
 enum command_acl {
+    ACL_SCRIPTING = 1 << 16,
     ACL_KEYSPACE = 1,
     ACL_STRING = 2,
     ACL_CONNECTION = 4,
@@ -105,6 +108,18 @@ bool command_is_container(const struct command *c);
 /* The command of core/data that runs it in a linearizable database, or NULL. */
 struct data_command;
 const struct data_command *command_data(const struct command *c);
+
+/* Does the leader execute it in a linearizable database? */
+static inline bool command_runs_at_leader(const struct command *c)
+{
+    return c->flags & CMD_SCRIPT || command_data(c) != NULL;
+}
+
+/* Can it change keys or stored scripts? */
+static inline bool command_may_write(const struct command *c)
+{
+    return c->flags & CMD_WRITE || (c->flags & (CMD_SCRIPT | CMD_READONLY)) == CMD_SCRIPT;
+}
 
 /* Its name as a user writes it: "CLUSTER SLOTS". */
 const char *command_title(const struct command *c, char title[COMMAND_NAME_SIZE]);

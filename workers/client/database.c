@@ -127,7 +127,7 @@ const char *database_refusal(const struct call *call, char text[CALL_ERROR_SIZE]
     }
     if (c->run == cmd_flushdb && !call->engine->conf.allow_flush)
         return CALL_FLUSH_DISABLED;
-    if (command_uses_keys(c) && command_data(c) == NULL && !(c->flags & CMD_ANY_MODE)) {
+    if (command_uses_keys(c) && !command_runs_at_leader(c) && !(c->flags & CMD_ANY_MODE)) {
         char name[COMMAND_NAME_SIZE];
 
         snprintf(text, CALL_ERROR_SIZE,
@@ -224,10 +224,32 @@ void clients_group_reply(struct clients *c, uint64_t token, int status, struct s
     clients_reply(c, token, &(struct coord_reply){.status = status, .object = reply});
 }
 
+int database_add_rules(const struct call *call)
+{
+    const struct acl_user *user = call->conn->user;
+    struct buf *request = &call->clients->request, rules = {0};
+    uint8_t len[VARINT_MAX];
+    int rc = 0;
+
+    if (!acl_user_unlimited(user) || !user->all_channels) {
+        rc = acl_user_describe_commands(user, &rules);
+        for (int channels = 0; channels <= 1 && rc == 0; channels++)
+            if ((rc = buf_append(&rules, " ", 1)) == 0)
+                rc = acl_user_describe_patterns(user, channels, &rules);
+    }
+    rc =
+        rc != 0 ? rc : buf_append(request, len, (size_t)(varint_store(len, buf_len(&rules)) - len));
+    rc = rc != 0 ? rc : buf_append(request, rules.data, buf_len(&rules));
+    buf_free(&rules);
+    return rc;
+}
+
 uint32_t database_flags(const struct command *c)
 {
     uint64_t changes = (c->flags | c->flags >> KEY_REST_SHIFT) & KEY_CHANGES;
 
+    if (c->flags & CMD_SCRIPT)
+        return command_may_write(c) ? GROUP_SCRIPT | GROUP_WRITE : GROUP_SCRIPT;
     if (!(c->flags & CMD_WRITE))
         return 0;
     return changes == KEY_DELETE || c->run == cmd_flushdb ? GROUP_WRITE | GROUP_FREES : GROUP_WRITE;
@@ -239,7 +261,7 @@ bool database_reply_is_large(const struct call *call)
 
     if (c->run == cmd_set)
         return command_key_flags(c, call->argc, call->argv, 1) & KEY_ACCESS;
-    return c->flags & (CMD_READONLY | CMD_FETCH);
+    return c->flags & (CMD_SCRIPT | CMD_READONLY | CMD_FETCH);
 }
 
 /* Replies. */
@@ -294,8 +316,10 @@ static void answer_command(struct pending *p, uint32_t database, const struct co
 static int encode_command(struct call *call, uint32_t argc, const struct slice *argv)
 {
     struct buf *request = &call->clients->request;
-    int rc = data_request_begin(request, DATA_REQUEST_COMMAND, call->conn->out.protocol, 0);
+    int rc = call->command->flags & CMD_SCRIPT ? database_add_rules(call) : 0;
 
+    rc = rc != 0 ? rc
+                 : data_request_begin(request, DATA_REQUEST_COMMAND, call->conn->out.protocol, 0);
     return rc != 0 ? rc : data_request_add_command(request, argc, argv);
 }
 
@@ -307,7 +331,7 @@ enum call_result database_run(struct call *call)
 
     if (refusal != NULL)
         return call_error(call, refusal);
-    if (command_data(call->command) == NULL)
+    if (!command_runs_at_leader(call->command))
         return call->command->run(call);
     struct pending *p = database_request(call, database, answer_command);
     if (p == NULL)

@@ -38,6 +38,9 @@ struct pending *database_request(struct call *call, uint32_t database, pending_a
 enum call_result database_send(struct call *call, struct pending *p, uint32_t database,
                                uint32_t flags, int encoded);
 
+/* Begin a request that has a script with the rules of the connection's user (workers/script/script_runner.h). */
+int database_add_rules(const struct call *call);
+
 /* The enum group_request_flags of a command that goes to the leader. */
 uint32_t database_flags(const struct command *c);
 

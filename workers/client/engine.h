@@ -29,6 +29,8 @@ struct engine_conf {
     uint8_t read_quorum;     /* replicas that a read waits for, at most; 0 means 1 */
     bool advertise_replicas; /* CLUSTER tells replicas, and they serve reads */
     bool allow_flush;        /* may clients delete everything? */
+    uint32_t script_timeout_ms;
+    uint64_t script_memory;
 
     bool announce_standalone;  /* front ports report that cluster mode is off */
     struct ring_groups groups; /* as configured; they apply until the ring view has its own */

@@ -81,7 +81,7 @@ void transaction_discard(struct transaction *t)
     buf_free(&t->queue);
     buf_free(&t->replies);
     t->state = TRANSACTION_NONE;
-    t->aborted = t->writes = t->submitted = false;
+    t->aborted = t->scripts = t->writes = t->submitted = false;
     t->count = t->local = 0;
     drop_watches(t);
 }
@@ -178,7 +178,8 @@ bool transaction_queue(struct call *call)
         return false;
     }
     t->count++;
-    t->writes |= (call->command->flags & CMD_WRITE) != 0;
+    t->writes |= command_may_write(call->command);
+    t->scripts |= (call->command->flags & CMD_SCRIPT) != 0;
     resp_simple(call_out(call), "QUEUED");
     return true;
 }
@@ -325,7 +326,7 @@ static enum place place_of(struct call *call, bool linearizable)
     case ACL_NO_KEY:
         return PLACE_KEY_DENIED;
     default:
-        return linearizable && command_data(call->command) != NULL ? PLACE_LEADER : PLACE_LOCAL;
+        return linearizable && command_runs_at_leader(call->command) ? PLACE_LEADER : PLACE_LOCAL;
     }
 }
 
@@ -421,9 +422,11 @@ static int encode_exec(struct call *call, struct pending *p, uint32_t *flags)
     struct buf *request = &call->clients->request;
     struct cursor at = cursor_open(call);
     bool only_frees = true;
-    int rc =
-        data_request_begin(request, DATA_REQUEST_EXEC, call->conn->out.protocol, t->watch_count);
+    int rc = t->scripts ? database_add_rules(call) : 0;
 
+    if (rc == 0)
+        rc = data_request_begin(request, DATA_REQUEST_EXEC, call->conn->out.protocol,
+                                t->watch_count);
     if (rc == 0 && t->watch_count > 0)
         rc = buf_append(request, buf_head(&t->watches), buf_len(&t->watches));
     while (rc == 0 && cursor_next(&at)) {
@@ -433,13 +436,15 @@ static int encode_exec(struct call *call, struct pending *p, uint32_t *flags)
         if (*at.place != PLACE_LEADER)
             continue;
         *flags |= own & GROUP_WRITE;
-        only_frees &= own != GROUP_WRITE;
+        only_frees &= !(own & GROUP_WRITE) || own & GROUP_FREES;
         p->read |= database_reply_is_large(&at.call);
         rc = buf_append(request, at.encoded.data, at.encoded.len);
         rc = rc != 0 ? rc : buf_append(&p->index, &sent, sizeof sent);
     }
     if (*flags != 0 && only_frees)
         *flags |= GROUP_FREES;
+    if (t->scripts)
+        *flags |= GROUP_SCRIPT;
     return cursor_close(&at) ? rc : -ERR_NOMEM;
 }
 

@@ -38,6 +38,7 @@ struct transaction {
     uint8_t state;      /* enum transaction_state */
     bool aborted;       /* a command could not be queued */
     bool writes;        /* a queued command writes */
+    bool scripts;       /* a queued command has CMD_SCRIPT */
     bool submitted;     /* the leader got a request, whose reply ends EXEC in the statistics */
     uint32_t count;     /* commands in the queue */
     uint32_t local;     /* from CHECKED on: those that the leader does not get */

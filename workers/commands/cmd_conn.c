@@ -10,21 +10,24 @@ enum call_result cmd_ok(struct call *call)
 }
 
 /* Whoever wants to begin with an empty server says FUNCTION FLUSH and SCRIPT FLUSH beside FLUSHALL. */
-static enum call_result flush_nothing(struct call *call, const char *name)
+enum call_result cmd_function(struct call *call)
 {
     if (call_is(call, 1, "flush"))
         return cmd_ok(call);
-    return call_errorf(call, "ERR %s is not supported: scripts are not implemented", name);
+    return call_error(call,
+                      "ERR FUNCTION is not supported: functions are not implemented; use EVAL");
 }
 
-enum call_result cmd_function(struct call *call)
+enum call_result cmd_script_debug(struct call *call)
 {
-    return flush_nothing(call, "FUNCTION");
+    return call_is(call, 2, "no")
+               ? cmd_ok(call)
+               : call_error(call, "ERR SCRIPT DEBUG is not supported: there is no debugger");
 }
 
-enum call_result cmd_script(struct call *call)
+enum call_result cmd_script_kill(struct call *call)
 {
-    return flush_nothing(call, "SCRIPT");
+    return call_error(call, "NOTBUSY No scripts in execution right now.");
 }
 
 enum call_result cmd_ping(struct call *call)

@@ -11,6 +11,7 @@
 #include "ipc/recover_order.h"
 #include "store/group/group_store.h"
 #include "workers/group/group_report.h"
+#include "workers/script/script_runner.h"
 
 #include <stdlib.h>
 #include <unistd.h>
@@ -36,6 +37,7 @@ struct group_host {
     uint32_t random_left;
     struct log_limit garbage_log;
     struct group_report report;
+    struct script_runner *scripts[LIMIT_DATABASES]; /* each is made by its first script */
 };
 
 /* The set's callbacks. */
@@ -95,6 +97,25 @@ static uint64_t random_bits(void *context)
 static void note_event(void *context, uint32_t group, enum group_event event)
 {
     group_report_event(&((struct group_host *)context)->report, group, event);
+}
+
+static int start_script(void *context, uint32_t group, const struct data_keyspace *keyspace,
+                        struct buf *effects, struct slice request, bool may_write,
+                        struct resp_out *reply)
+{
+    struct group_host *h = context;
+
+    if (h->scripts[group] == NULL &&
+        (h->scripts[group] = script_runner_new(&h->w->engine)) == NULL) {
+        resp_error(reply, "OOM the server is out of memory; nothing was changed");
+        return -ERR_NOMEM;
+    }
+    return script_runner_start(h->scripts[group], keyspace, effects, request, may_write, reply);
+}
+
+static int resume_script(void *context, uint32_t group, bool cancel)
+{
+    return script_runner_resume(((struct group_host *)context)->scripts[group], cancel);
 }
 
 /* The engine's callbacks. */
@@ -245,6 +266,8 @@ static int open_set(struct group_host *h)
         .close = close_replica,
         .random_bits = random_bits,
         .event = note_event,
+        .script = start_script,
+        .resume = resume_script,
     };
 
     return group_set_open(&h->set, &options, &host, w->engine.now_us / 1000);
@@ -300,6 +323,9 @@ void group_host_close(struct worker *w)
         close(h->order_fd);
     if (h->set != NULL)
         group_set_close(h->set);
+    for (uint32_t group = 0; group < LIMIT_DATABASES; group++)
+        if (h->scripts[group] != NULL)
+            script_runner_free(h->scripts[group]);
     group_store_close(h->store);
     free(h);
     w->groups = NULL;

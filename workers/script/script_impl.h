@@ -1,0 +1,102 @@
+/* The inside of the interpreter, shared by the files of this folder that include Lua. A Lua error is a
+ * longjmp, so these files keep their memory in Lua values or in the buffers of struct script_vm. */
+#ifndef CLOCKWISE_WORKERS_SCRIPT_SCRIPT_IMPL_H
+#define CLOCKWISE_WORKERS_SCRIPT_SCRIPT_IMPL_H
+
+#include "base/rand.h"
+#include "workers/script/script_vm.h"
+
+#include <lauxlib.h>
+#include <lua.h>
+
+/* The most bytes that cjson, cmsgpack or struct encode or decode at once. */
+#define SCRIPT_CODEC_BYTES ((size_t)16 << 20)
+
+struct script_vm {
+    lua_State *lua; /* NULL until the next script needs it */
+    const struct script_env *env;
+    enum script_end end;
+    size_t used, collected; /* bytes now, and after the last full collection */
+    bool must_allocate;     /* a library would leak memory of its own on an error */
+    bool spoiled;           /* the interpreter must not run another script */
+    uint32_t steps;
+    uint32_t cached;               /* compiled scripts */
+    int globals, sandbox, scripts; /* references in the registry */
+    int error_line;
+
+    uint8_t protocol; /* redis.setresp() */
+    struct rand rand;
+    struct buf bytes;      /* scratch of one library call */
+    struct resp_out reply; /* of one command */
+};
+
+static inline struct script_vm *script_vm_of(lua_State *lua)
+{
+    void *vm;
+
+    lua_getallocf(lua, &vm);
+    return vm;
+}
+
+/* Raise an error if the script must end. */
+void script_vm_check(lua_State *lua);
+
+/* Call this in every iteration of a loop that a script can make long. */
+static inline void script_vm_step(lua_State *lua, struct script_vm *vm)
+{
+    if (++vm->steps % 256 == 0)
+        script_vm_check(lua);
+}
+
+/* End the script because of its memory. */
+int script_vm_no_memory(lua_State *lua);
+
+static inline struct slice script_to_slice(lua_State *lua, int at)
+{
+    size_t len = 0;
+    const char *text = lua_tolstring(lua, at, &len);
+
+    return slice_of(text, len);
+}
+
+static inline struct slice script_check_slice(lua_State *lua, int at)
+{
+    size_t len;
+    const char *text = luaL_checklstring(lua, at, &len);
+
+    return slice_of(text, len);
+}
+
+static inline void script_push_slice(lua_State *lua, struct slice s)
+{
+    lua_pushlstring(lua, s.len > 0 ? (const char *)s.data : "", s.len);
+}
+
+/* Truncate toward zero, as Redis does on x86-64. */
+static inline int64_t script_to_int64(lua_Number n)
+{
+    return n >= -0x1p63 && n < 0x1p63 ? (int64_t)n : INT64_MIN;
+}
+
+/* Open the libraries, and set vm->globals and vm->sandbox. */
+void script_sandbox_open(lua_State *lua);
+
+/* Each of these adds its functions to the table on top of the stack. */
+void script_pattern_open(lua_State *lua);
+void script_redis_open(lua_State *lua);
+void script_msgpack_open(lua_State *lua);
+void script_struct_open(lua_State *lua);
+
+/* Push the cjson library. */
+void script_json_open(lua_State *lua);
+
+/* script_value.c: push the first reply of *rest, which is valid RESP, and advance *rest. */
+void script_value_push(lua_State *lua, struct slice *rest);
+/* Pop a value and write it as one reply. */
+void script_value_reply(lua_State *lua, struct resp_out *reply);
+/* Push a table with one string field. */
+void script_value_push_field(lua_State *lua, const char *field, struct slice text);
+/* If the value at this index is a table whose raw field has this type, push the field. */
+bool script_value_field(lua_State *lua, int at, const char *field, int type);
+
+#endif

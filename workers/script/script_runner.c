@@ -1,0 +1,443 @@
+/* EVAL, EVALSHA and SCRIPT at the leader, and the commands that their scripts call. */
+#include "workers/script/script_runner.h"
+
+#include "base/check.h"
+#include "base/clock.h"
+#include "base/err.h"
+#include "base/number.h"
+#include "core/data/data_call.h"
+#include "core/data/data_script.h"
+#include "core/group/group_set.h"
+#include "workers/acl/acl.h"
+#include "workers/client/call.h"
+#include "workers/script/script_stack.h"
+#include "workers/script/script_vm.h"
+
+#include <ctype.h>
+#include <stdlib.h>
+
+#define SLICE_US 1000
+/* A longer slice is a stall of the machine rather than the script's doing. */
+#define SLICE_CHARGED_US 100000
+
+#define TOO_LONG "ERR the script ran longer than limits.script_timeout; nothing was changed"
+#define TOO_BIG                                                                                    \
+    "ERR the script needs more memory than limits.script_memory, or its reply is too large; "      \
+    "nothing was changed"
+
+struct script_runner {
+    const struct engine *engine;
+    struct script_stack *stack;
+    struct script_vm *vm;
+    struct buf rules;      /* of `user` */
+    struct acl_user *user; /* NULL: it may do everything */
+    struct buf text;       /* of a stored script that must be compiled */
+
+    /* The current request. */
+    const struct data_keyspace *keyspace;
+    struct buf *effects;
+    struct slice request;
+    bool may_write;
+    struct resp_out *reply;
+    int result;
+    uint64_t slice_started_us, used_us;
+
+    /* The current script. */
+    struct data_txn *txn;
+    bool read_only;
+};
+
+/* Time. */
+
+/* A request pauses only here, inside a script, so r->txn is valid whenever it is paused. */
+static bool go_on(void *arg)
+{
+    struct script_runner *r = arg;
+    uint64_t slice_us = clock_mono_us() - r->slice_started_us;
+
+    if (slice_us >= SLICE_US && r->txn->error != -ERR_CLOSED) {
+        r->used_us += slice_us < SLICE_CHARGED_US ? slice_us : SLICE_CHARGED_US;
+        if (r->used_us > r->engine->conf.script_timeout_ms * UINT64_C(1000))
+            data_script_fail(r->txn, -ERR_TIMEOUT, TOO_LONG);
+        script_stack_pause(r->stack);
+    }
+    return r->txn->error == 0;
+}
+
+/* The commands of a script. */
+
+static const char *acl_refusal(const struct script_runner *r, const struct command *c,
+                               uint32_t argc, const struct slice *argv)
+{
+    uint32_t bad;
+
+    switch (r->user != NULL ? acl_check(r->user, c, argc, argv, &bad) : ACL_ALLOWED) {
+    case ACL_ALLOWED:
+        return NULL;
+    case ACL_NO_COMMAND:
+        return "ERR The user executing the script can't run this command or subcommand";
+    case ACL_NO_KEY:
+        return "ERR The user executing the script can't access at least one of the keys mentioned "
+               "in the command arguments";
+    default:
+        return "ERR The user executing the script can't publish to the channel mentioned in the "
+               "command";
+    }
+}
+
+static const char *refusal(const struct script_runner *r, const struct command *c, uint32_t argc,
+                           const struct slice *argv)
+{
+    if (c == NULL)
+        return "ERR Unknown Redis command called from script";
+    if (!command_arity_ok(c, argc))
+        return "ERR Wrong number of args calling Redis command from script";
+    if (c->flags & CMD_NOSCRIPT)
+        return "ERR This Redis command is not allowed from script";
+    const char *denied = acl_refusal(r, c, argc, argv);
+
+    if (denied != NULL)
+        return denied;
+    if (c->flags & CMD_WRITE && r->read_only)
+        return "ERR Write commands are not allowed from read-only scripts.";
+    return c->run == cmd_flushdb && !r->engine->conf.allow_flush ? CALL_FLUSH_DISABLED : NULL;
+}
+
+static void reply_time(uint64_t ms, struct resp_out *reply)
+{
+    char text[NUMBER_INT64_SIZE];
+
+    resp_array(reply, 2);
+    resp_bulk(reply, number_format_int64((int64_t)(ms / 1000), text));
+    resp_bulk(reply, number_format_int64((int64_t)(ms % 1000 * 1000), text));
+}
+
+static void reply_select(const struct data_keyspace *keyspace, struct slice index,
+                         struct resp_out *reply)
+{
+    int64_t n;
+
+    if (!number_parse_int64(index, &n))
+        resp_error(reply, DATA_NOT_INTEGER);
+    else if (n < 0 || n >= keyspace->databases)
+        resp_error(reply, "ERR DB index is out of range");
+    else if (n != keyspace->database)
+        resp_error(reply,
+                   "ERR SELECT of another database is not allowed: a script covers one database");
+    else
+        resp_ok(reply);
+}
+
+static void call_command(void *arg, uint32_t argc, const struct slice *argv, struct resp_out *reply)
+{
+    struct script_runner *r = arg;
+    const struct command *c = command_lookup(argc, argv);
+    const char *error = refusal(r, c, argc, argv);
+
+    /* The time limit bounds the script's work, and these bound each command's. */
+    r->txn->rows_left = LIMIT_DATA_ROWS;
+    r->txn->bytes_left = LIMIT_DATA_READ;
+    if (error != NULL)
+        resp_error(reply, error);
+    else if (command_data(c) != NULL)
+        (void)data_execute(r->txn, command_data(c), argc, argv, reply); /* go_on() sees a failure */
+    else if (c->run == cmd_ping && argc == 1)
+        resp_simple(reply, "PONG");
+    else if ((c->run == cmd_ping || c->run == cmd_echo) && argc == 2)
+        resp_bulk(reply, argv[1]);
+    else if (c->run == cmd_time)
+        reply_time(r->txn->state.time_ms, reply);
+    else if (c->run == cmd_select)
+        reply_select(r->keyspace, argv[1], reply);
+    else
+        resp_error(reply, "ERR This Redis command is not allowed from script");
+}
+
+static int allows(void *arg, uint32_t argc, const struct slice *argv)
+{
+    const struct command *c = command_lookup(argc, argv);
+
+    return c == NULL || !command_arity_ok(c, argc) ? -1 : acl_refusal(arg, c, argc, argv) == NULL;
+}
+
+/* The shebang line: "#!lua flags=no-writes,allow-oom". */
+
+static struct slice take_word(struct slice *rest, char separator)
+{
+    const uint8_t *end = memchr(rest->data, separator, rest->len);
+    struct slice word = slice_of(rest->data, end != NULL ? (size_t)(end - rest->data) : rest->len);
+    size_t taken = word.len + (end != NULL);
+
+    *rest = slice_of(rest->data + taken, rest->len - taken);
+    return word;
+}
+
+static bool bad_shebang(struct resp_out *reply, const char *what, struct slice word)
+{
+    resp_errorf(reply, "ERR %s: %.*s", what, call_shown(word), (const char *)word.data);
+    return false;
+}
+
+static bool read_flags(struct script_runner *r, struct slice flags, struct resp_out *reply)
+{
+    while (flags.len > 0) {
+        struct slice flag = take_word(&flags, ',');
+
+        if (data_call_is(flag, "no-writes"))
+            r->read_only = true;
+        else if (!data_call_is(flag, "allow-oom") && !data_call_is(flag, "allow-stale") &&
+                 !data_call_is(flag, "no-cluster") && !data_call_is(flag, "allow-cross-slot-keys"))
+            return bad_shebang(reply, "Unexpected flag in script shebang", flag);
+    }
+    return true;
+}
+
+/* Leaves the end of the line in *text, so that line numbers stay right. False after an error reply. */
+static bool take_shebang(struct script_runner *r, struct slice *text, struct resp_out *reply)
+{
+    if (text->len < 2 || memcmp(text->data, "#!", 2) != 0)
+        return true;
+    const uint8_t *end = memchr(text->data, '\n', text->len);
+
+    if (end == NULL) {
+        resp_error(reply, "ERR Invalid script shebang");
+        return false;
+    }
+    struct slice line = slice_of(text->data, (size_t)(end - text->data));
+
+    *text = slice_of(end, text->len - line.len);
+    line.len -= line.data[line.len - 1] == '\r';
+    struct slice engine = take_word(&line, ' ');
+
+    if (!slice_equal(engine, slice_str("#!lua")))
+        return bad_shebang(reply, "Unexpected engine in script shebang", engine);
+    while (line.len > 0) {
+        struct slice option = take_word(&line, ' '), flags = option;
+
+        if (option.len > 0 && !slice_equal(take_word(&flags, '='), slice_str("flags")))
+            return bad_shebang(reply, "Unknown lua shebang option", option);
+        if (!read_flags(r, flags, reply))
+            return false;
+    }
+    return true;
+}
+
+/* EVAL, EVALSHA and SCRIPT. */
+
+static void run_in_vm(struct script_runner *r, const struct script_run *run, struct resp_out *reply)
+{
+    const struct script_env env = {r,
+                                   call_command,
+                                   allows,
+                                   go_on,
+                                   r->keyspace->random_bits(r->keyspace->context),
+                                   r->engine->conf.script_memory};
+
+    if (r->txn->error == 0 && script_vm_run(r->vm, &env, run, reply) == SCRIPT_NO_MEMORY)
+        data_script_fail(r->txn, -ERR_LIMIT, TOO_BIG);
+}
+
+/* Compile and store a script, and set run->body. False after an error reply or a failure. */
+static bool load(struct script_runner *r, struct slice text, struct script_run *run,
+                 struct resp_out *reply)
+{
+    struct slice stored;
+
+    run->body = text;
+    if (!take_shebang(r, &run->body, reply))
+        return false;
+    if (data_script_get(r->txn, slice_str(run->sha), &stored))
+        return true;
+    size_t before = resp_len(reply);
+
+    run_in_vm(r, &(struct script_run){.sha = run->sha, .body = run->body, .compile_only = true},
+              reply);
+    if (resp_len(reply) > before)
+        return false;
+    data_script_put(r->txn, slice_str(run->sha), text);
+    return r->txn->error == 0;
+}
+
+static bool find(struct script_runner *r, struct slice name, char sha[SCRIPT_SHA_TEXT + 1],
+                 struct slice *text)
+{
+    if (name.len != SCRIPT_SHA_TEXT)
+        return false;
+    for (size_t i = 0; i < SCRIPT_SHA_TEXT; i++)
+        sha[i] = (char)tolower(name.data[i]);
+    sha[SCRIPT_SHA_TEXT] = '\0';
+    return data_script_get(r->txn, slice_of(sha, SCRIPT_SHA_TEXT), text);
+}
+
+static bool load_by_name(struct script_runner *r, struct slice name, char sha[SCRIPT_SHA_TEXT + 1],
+                         struct script_run *run, struct resp_out *reply)
+{
+    if (!find(r, name, sha, &run->body)) {
+        resp_error(reply, "NOSCRIPT No matching script. Please use EVAL.");
+        return false;
+    }
+    if (!take_shebang(r, &run->body, reply))
+        return false;
+    if (script_vm_has(r->vm, sha))
+        return true;
+    /* The row can move while the compiler pauses. */
+    if (buf_append(&r->text, run->body.data, run->body.len) != 0)
+        data_script_fail(r->txn, -ERR_NOMEM, TOO_BIG);
+    run->body = slice_of(buf_head(&r->text), buf_len(&r->text));
+    return true;
+}
+
+static void eval(struct script_runner *r, bool by_name, uint32_t argc, const struct slice *argv,
+                 struct resp_out *reply)
+{
+    char sha[SCRIPT_SHA_TEXT + 1];
+    struct script_run run = {.sha = sha, .argc = argc - 3, .argv = argv + 3};
+    int64_t keys = 0;
+    const char *error = !number_parse_int64(argv[2], &keys) ? DATA_NOT_INTEGER
+                        : keys > run.argc
+                            ? "ERR Number of keys can't be greater than number of args"
+                        : keys < 0 ? "ERR Number of keys can't be negative"
+                                   : NULL;
+
+    if (error != NULL) {
+        resp_error(reply, error);
+        return;
+    }
+    run.keys = (uint32_t)keys;
+    if (!by_name)
+        script_vm_sha(argv[1], sha);
+    if (by_name ? load_by_name(r, argv[1], sha, &run, reply) : load(r, argv[1], &run, reply))
+        run_in_vm(r, &run, reply);
+    buf_free(&r->text);
+}
+
+static void script(struct script_runner *r, uint32_t argc, const struct slice *argv,
+                   struct resp_out *reply)
+{
+    char sha[SCRIPT_SHA_TEXT + 1];
+    struct slice text;
+
+    if (data_call_is(argv[1], "load")) {
+        script_vm_sha(argv[2], sha);
+        if (load(r, argv[2], &(struct script_run){.sha = sha}, reply))
+            resp_text(reply, sha);
+    } else if (data_call_is(argv[1], "exists")) {
+        resp_array(reply, argc - 2);
+        for (uint32_t i = 2; i < argc; i++)
+            resp_integer(reply, find(r, argv[i], sha, &text));
+    } else if (argc == 2 ||
+               (argc == 3 && (data_call_is(argv[2], "sync") || data_call_is(argv[2], "async")))) {
+        data_script_flush(r->txn);
+        resp_ok(reply);
+    } else {
+        resp_error(reply, "ERR SCRIPT FLUSH only support SYNC|ASYNC option");
+    }
+}
+
+static bool run_command(void *arg, struct data_txn *txn, uint32_t argc, const struct slice *argv,
+                        struct resp_out *reply)
+{
+    struct script_runner *r = arg;
+    const struct command *c = command_lookup(argc, argv);
+
+    if (c == NULL || !(c->flags & CMD_SCRIPT) || !command_arity_ok(c, argc))
+        return false;
+    r->txn = txn;
+    r->read_only = !r->may_write || c->flags & CMD_READONLY;
+    if (command_is_sub(c))
+        script(r, argc, argv, reply);
+    else
+        eval(r, strncmp(c->name, "evalsha", 7) == 0, argc, argv, reply);
+    return true;
+}
+
+/* Requests. */
+
+static bool take_user(struct script_runner *r, struct slice rules)
+{
+    if (slice_equal(rules, slice_of(buf_head(&r->rules), buf_len(&r->rules))))
+        return true;
+    acl_user_unref(r->user);
+    buf_clear(&r->rules);
+    r->user = rules.len > 0 ? acl_user_new(slice_str("script"), 0) : NULL;
+    bool valid =
+        (rules.len == 0 || r->user != NULL) && buf_append(&r->rules, rules.data, rules.len) == 0;
+
+    while (valid && rules.len > 0) {
+        struct slice rule = take_word(&rules, ' ');
+
+        valid = rule.len == 0 || acl_user_apply(r->user, rule) == NULL;
+    }
+    if (!valid) {
+        acl_user_unref(r->user);
+        r->user = NULL;
+        buf_clear(&r->rules);
+    }
+    return valid;
+}
+
+static void run_request(void *arg)
+{
+    struct script_runner *r = arg;
+
+    r->result =
+        data_request_execute_with(r->keyspace, r->effects, r->request, r->may_write, r->reply,
+                                  &(struct data_request_extension){r, run_command});
+}
+
+struct script_runner *script_runner_new(const struct engine *engine)
+{
+    struct script_runner *r = calloc(1, sizeof *r);
+
+    if (r == NULL)
+        return NULL;
+    r->engine = engine;
+    r->vm = script_vm_new();
+    r->stack = script_stack_new(run_request, r);
+    if (r->vm != NULL && r->stack != NULL)
+        return r;
+    script_runner_free(r);
+    return NULL;
+}
+
+void script_runner_free(struct script_runner *r)
+{
+    if (r->vm != NULL)
+        script_vm_free(r->vm);
+    if (r->stack != NULL)
+        script_stack_free(r->stack);
+    acl_user_unref(r->user);
+    buf_free(&r->rules);
+    free(r);
+}
+
+int script_runner_start(struct script_runner *r, const struct data_keyspace *keyspace,
+                        struct buf *effects, struct slice request, bool may_write,
+                        struct resp_out *reply)
+{
+    const uint8_t *end = request.data + request.len;
+    uint64_t len;
+    const uint8_t *rules = varint_load(request.data, end, &len);
+
+    if (rules == NULL || len > (size_t)(end - rules) || !take_user(r, slice_of(rules, len))) {
+        resp_error(reply, "ERR the leader cannot apply this user's ACL rules; nothing was changed");
+        return -ERR_FORMAT;
+    }
+    r->keyspace = keyspace;
+    r->effects = effects;
+    r->request = slice_of(rules + len, (size_t)(end - rules) - len);
+    r->may_write = may_write;
+    r->reply = reply;
+    r->used_us = 0;
+    return script_runner_resume(r, false);
+}
+
+int script_runner_resume(struct script_runner *r, bool cancel)
+{
+    if (cancel) {
+        data_script_fail(r->txn, -ERR_CLOSED, TOO_LONG);
+        r->txn->error = -ERR_CLOSED; /* also after an earlier failure: it must not pause again */
+    }
+    r->slice_started_us = clock_mono_us();
+    return script_stack_enter(r->stack) ? r->result : GROUP_SUSPENDED;
+}

@@ -1,0 +1,115 @@
+/* A second stack, on ucontext. */
+#include "workers/script/script_stack.h"
+
+#include "base/check.h"
+
+#include <stdlib.h>
+#include <sys/mman.h>
+#include <ucontext.h>
+
+/* Lua nests at most 200 C calls, each with a buffer of 8 KiB. Only the pages that are used take memory. */
+#define STACK_BYTES ((size_t)8 << 20)
+#define GUARD_BYTES ((size_t)64 << 10)
+
+/* Defined only under AddressSanitizer, which must know of every switch. */
+/* NOLINTBEGIN(bugprone-reserved-identifier) */
+__attribute__((weak)) void __sanitizer_start_switch_fiber(void **fake, const void *bottom,
+                                                          size_t size);
+__attribute__((weak)) void __sanitizer_finish_switch_fiber(void *fake, const void **bottom,
+                                                           size_t *size);
+/* NOLINTEND(bugprone-reserved-identifier) */
+
+struct side {
+    ucontext_t context;
+    const void *bottom;
+    size_t size;
+};
+
+struct script_stack {
+    void (*run)(void *arg);
+    void *arg;
+    void *memory;
+    bool finished;
+    struct side outside, inside;
+};
+
+/* makecontext() cannot pass a pointer. */
+static struct script_stack *entered;
+
+static void arrive(void *fake, struct side *from)
+{
+    if (__sanitizer_finish_switch_fiber != NULL)
+        __sanitizer_finish_switch_fiber(fake, &from->bottom, &from->size);
+}
+
+static void switch_to(struct side *here, struct side *there)
+{
+    void *fake = NULL;
+
+    if (__sanitizer_start_switch_fiber != NULL)
+        __sanitizer_start_switch_fiber(&fake, there->bottom, there->size);
+    int rc = swapcontext(&here->context, &there->context);
+
+    ASSERT(rc == 0);
+    arrive(fake, there);
+}
+
+static void serve(void)
+{
+    struct script_stack *s = entered;
+
+    arrive(NULL, &s->outside);
+    for (;;) {
+        s->run(s->arg);
+        s->finished = true;
+        script_stack_pause(s);
+    }
+}
+
+/* The compiler takes getcontext() to return twice, and would distrust the caller's variables. */
+__attribute__((noinline)) static int initialize(ucontext_t *context)
+{
+    return getcontext(context);
+}
+
+struct script_stack *script_stack_new(void (*run)(void *arg), void *arg)
+{
+    struct script_stack *s = calloc(1, sizeof *s);
+
+    if (s == NULL || (s->memory = aligned_alloc(GUARD_BYTES, GUARD_BYTES + STACK_BYTES)) == NULL ||
+        initialize(&s->inside.context) != 0 || mprotect(s->memory, GUARD_BYTES, PROT_NONE) != 0) {
+        free(s != NULL ? s->memory : NULL);
+        free(s);
+        return NULL;
+    }
+    s->run = run;
+    s->arg = arg;
+    s->finished = true;
+    s->inside.bottom = s->inside.context.uc_stack.ss_sp = (char *)s->memory + GUARD_BYTES;
+    s->inside.size = s->inside.context.uc_stack.ss_size = STACK_BYTES;
+    makecontext(&s->inside.context, serve, 0);
+    /* Otherwise AddressSanitizer clears the stack's shadow at every switch. */
+    s->inside.context.uc_stack = (stack_t){0};
+    return s;
+}
+
+void script_stack_free(struct script_stack *s)
+{
+    ASSERT(s->finished);
+    if (mprotect(s->memory, GUARD_BYTES, PROT_READ | PROT_WRITE) == 0)
+        free(s->memory);
+    free(s);
+}
+
+bool script_stack_enter(struct script_stack *s)
+{
+    entered = s;
+    s->finished = false;
+    switch_to(&s->outside, &s->inside);
+    return s->finished;
+}
+
+void script_stack_pause(struct script_stack *s)
+{
+    switch_to(&s->inside, &s->outside);
+}
