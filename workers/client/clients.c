@@ -388,7 +388,7 @@ static void resume_group(struct clients *c, uint32_t database)
     struct clients_group *g = &c->groups[database];
     struct conn *conn;
 
-    while (!c->pressure && !c->turn_over && g->requests < PENDING_PER_DATABASE &&
+    while (!c->pressure && !c->turn_over && !clients_group_is_full(g) &&
            (conn = g->line.first) != NULL) {
         unstall(conn);
         conn_resume(conn);

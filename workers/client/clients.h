@@ -45,8 +45,14 @@ struct walkers {
 /* This worker's requests for one linearizable database. */
 struct clients_group {
     uint32_t requests;     /* without a reply */
+    bool busy;             /* the group takes no request until it has answered one */
     struct conn_list line; /* connections that wait for room */
 };
+
+static inline bool clients_group_is_full(const struct clients_group *g)
+{
+    return g->busy || g->requests >= PENDING_PER_DATABASE;
+}
 
 struct clients_listener {
     struct clients *clients;

@@ -154,7 +154,7 @@ struct pending *database_request(struct call *call, uint32_t database, pending_a
 {
     struct clients *c = call->clients;
 
-    if (c->groups[database].requests >= PENDING_PER_DATABASE) {
+    if (clients_group_is_full(&c->groups[database])) {
         wait_for_room(call->conn, database);
         return NULL;
     }
@@ -195,6 +195,7 @@ enum call_result database_send(struct call *call, struct pending *p, uint32_t da
     if (rc == -ERR_AGAIN || rc == -ERR_BUSY) {
         pending_answered(&c->pending, token, &database);
         pending_release(&c->pending, p);
+        c->groups[database].busy = rc == -ERR_BUSY && c->groups[database].requests > 0;
         if (rc == -ERR_AGAIN && conn->in_flight > 0)
             conn_stall(conn, CONN_ORDER);
         else
@@ -220,6 +221,7 @@ void clients_group_reply(struct clients *c, uint64_t token, int status, struct s
         return;
     ASSERT(database < LIMIT_DATABASES && c->groups[database].requests > 0);
     c->groups[database].requests--;
+    c->groups[database].busy = false;
     c->pending.group_requests--;
     clients_reply(c, token, &(struct coord_reply){.status = status, .object = reply});
 }

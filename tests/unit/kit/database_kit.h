@@ -24,7 +24,7 @@ static struct fake_groups {
     bool hold;
     int refusal;           /* submit returns it */
     int status[DATABASES]; /* the requests of a database fail with it */
-    uint32_t requests, last_flags;
+    uint32_t requests, refused, last_flags;
     uint16_t leader;
     struct loop_task task;
 } groups;
@@ -60,6 +60,7 @@ static inline int fake_submit(void *arg, uint32_t database, struct group_order *
 
     (void)arg;
     (void)order;
+    groups.refused += groups.refusal != 0;
     if (groups.refusal != 0)
         return groups.refusal;
     groups.requests++;
