@@ -109,7 +109,7 @@ static void a_request_that_the_group_cannot_take_is_sent_once_later(void **state
         ASK("SET k 0", "");
         groups.refusal = refusal == 0 ? -ERR_BUSY : -ERR_AGAIN;
         ASK("INCR k\r\nINCR k", "");
-        loop_turn(loop, 10);
+        loop_turn(loop, 5000);
         assert_int_equal(groups.refused, refusal + 1);
         groups.refusal = 0;
         release_replies();

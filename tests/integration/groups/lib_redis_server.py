@@ -1,0 +1,1 @@
+../lib/lib_redis_server.py
