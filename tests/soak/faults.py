@@ -13,7 +13,7 @@ from lib import Error, kill
 
 MOST_AWAY = 2
 FIRST_WIPE_S = 8
-NEXT_WIPE_S = 25
+NEXT_WIPE_S = 20  # after the rebuild, during which no whole node is killed
 FILLING_PAUSE_S = 2.5  # the longest pause while a lost disk is filled again, so that the next one can be lost soon
 BETWEEN_S = (0.1, 0.5, 1, 3)
 WEIGHTS = (50, 80, 100, 150, 300)
@@ -30,7 +30,7 @@ class Faults:
         # What may happen, and how often.
         self.kinds = {self.kill_worker: 4, self.kill_daemon: 2, self.kill_node: 3, self.pause_node: 3,
                       self.pause_worker: 2, self.cut_off: 5 if nodes.net else 0, self.change_ring: 3 if changes else 0,
-                      self.kill_supervisor: 1, self.kill_all: 1}
+                      self.kill_supervisor: 1, self.kill_all: 2}
 
     def run(self, seconds):
         end = time.monotonic() + seconds
@@ -39,6 +39,7 @@ class Faults:
             if self.filling and self.filling not in self.away and self.nodes.is_calm():
                 self.report.say(f"node {self.filling} has everything again")
                 self.filling = None
+                self.next_wipe = time.monotonic() + NEXT_WIPE_S
             self.strike()
             time.sleep(self.random.choice(BETWEEN_S))
         self.bring_back()
@@ -96,7 +97,7 @@ class Faults:
     def kill_supervisor(self, k):
         """Its children must exit by themselves. Any that are left are killed before the node starts again."""
         def restart():
-            self.nodes.run("kill", k)
+            self.nodes.kill_rest(k)
             self.nodes.start(k)
 
         signal_if_there(self.nodes.supervisor(k), signal.SIGKILL)
@@ -109,7 +110,7 @@ class Faults:
         for pid in [pid for k in numbers for pid in (self.nodes.supervisor(k), *self.nodes.children(k).values())]:
             signal_if_there(pid, signal.SIGKILL)
         for k in numbers:
-            self.nodes.run("kill", k)
+            self.nodes.kill_rest(k)
             self.send_away(k, self.random.choice((0, 0, 1, 4)), f"kill node {k} with all others",
                            functools.partial(self.nodes.start, k))
 
@@ -135,7 +136,6 @@ class Faults:
         self.nodes.run("wipe", k)
         self.send_away(k, self.random.choice((0, 3, 8)), f"lose the disk of node {k}", lambda: self.nodes.start(k))
         self.filling = k
-        self.next_wipe = time.monotonic() + NEXT_WIPE_S
 
     def change_ring(self, k):
         """Somebody gives a node another weight, whatever else is under way: partitions move."""

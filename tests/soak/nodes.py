@@ -35,9 +35,13 @@ class Nodes(Cluster):
     def destroy(self):
         """At once: nodes whose processes are stopped would not end in an orderly way."""
         for k in self.numbers():
-            with contextlib.suppress(Exception):
-                self.run("kill", k)
+            self.kill_rest(k)
         super().destroy()
+
+    def kill_rest(self, k):
+        """Kill the processes that are left of a node. scripts/cluster fails if there are none."""
+        with contextlib.suppress(Exception):
+            self.run("kill", k)
 
     def addresses(self, nodes):
         """Options of nodes that are not on one host; a client is on that of its node, and uses the loopback."""
