@@ -1,8 +1,12 @@
-# The crash-state tester of the storage engine.
-extra: $(BUILD)/crash
+# The crash-state testers: of the storage engine, and of the store of linearizable databases.
+extra: $(BUILD)/crash $(BUILD)/group-crash
 
-$(BUILD)/crash: $(call objects,$(call folder,tests/crash)) $(LIB)
+$(BUILD)/crash: $(call objects,tests/crash/crash.c tests/crash/recorder.c) $(LIB)
 	$(CC) $(ALL_LDFLAGS) -o $@ $^ $(LIBS)
 
-crash: $(BUILD)/crash
+$(BUILD)/group-crash: $(call objects,tests/crash/group_crash.c tests/crash/recorder.c) $(LIB)
+	$(CC) $(ALL_LDFLAGS) -o $@ $^ $(LIBS)
+
+crash: $(BUILD)/crash $(BUILD)/group-crash
 	$(BUILD)/crash --states $(STATES)
+	$(BUILD)/group-crash --states $(STATES)

@@ -214,8 +214,11 @@ static int remove_unusable_segments(const struct disk_replica *r, const struct f
     char path[FILE_PATH];
 
     for (size_t i = 0; i < DISK_ARRAY_COUNT(numbers, uint64_t); i++) {
-        disk_dir_segment_path(path, r->dir, DISK_ARRAY(numbers, uint64_t)[i]);
-        if (unlink(path) != 0)
+        uint64_t number = DISK_ARRAY(numbers, uint64_t)[i];
+
+        disk_dir_segment_path(path, r->dir, number);
+        /* The new state record may have begun a segment that replaced this one. */
+        if (number != disk_log_tail(&r->log)->number && unlink(path) != 0)
             return -ERR_IO;
     }
     return buf_len(numbers) > 0 ? file_sync_dir(r->dir) : 0;

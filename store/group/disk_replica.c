@@ -12,6 +12,7 @@
 enum {
     CACHE_SHARE = 4,        /* of the memory is for the log caches; the rest is for the tables */
     FLOOR_SHARE = 32,       /* of a budget is open to each replica, whatever the others use */
+    TXN_SHARE = 8,          /* of the memory bounds a transaction of a flush */
     KEEP_SHARE = 32,        /* of keep_log_bytes is kept even if no reachable follower needs it */
     SMALL_BYTES = 64 << 10, /* less log than this is not worth creating an LMDB file for */
     VOTE_RESERVE = 8 << 10,
@@ -324,7 +325,7 @@ uint64_t disk_replica_flush(const struct disk_replica *r, struct disk_rows *rows
         return DISK_NEVER;
     if (rows->error != 0 && now_us < rows->retry_us)
         return rows->retry_us;
-    disk_rows_flush(rows);
+    disk_rows_flush(rows, r->store->conf.memory_bytes / TXN_SHARE + 1);
     return DISK_NEVER;
 }
 

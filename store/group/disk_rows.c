@@ -289,9 +289,14 @@ static void run_flush(struct disk_job *job)
 
     suspect_working(SUSPECT_GROUP + job->group);
     r->work.written = 0;
-    r->work.status = tree->env == NULL ? disk_tree_create(tree, r->dir)
-                                       : disk_tree_write(tree, &r->work.next, &r->work.written,
-                                                         &r->work.during, &r->work.after);
+    r->work.status = tree->env == NULL
+                         ? disk_tree_create(tree, r->dir)
+                         : disk_tree_write(tree, r->work.limit, &r->work.next, &r->work.written,
+                                           &r->work.during, &r->work.after);
+    /* A damaged list of free pages makes LMDB ask for too much memory. */
+    if (r->work.status == -ERR_NOMEM && tree->env != NULL &&
+        lmdb_write_check(tree->env) == -ERR_CORRUPT)
+        r->work.status = -ERR_CORRUPT;
     if (r->work.status == 0)
         r->work.reusable_bytes = lmdb_env_free_bytes(tree->env);
     suspect_working(SUSPECT_NONE);
@@ -319,9 +324,10 @@ static void end_flush(struct disk_job *job)
     r->stats->flushes++;
 }
 
-void disk_rows_flush(struct disk_rows *r)
+void disk_rows_flush(struct disk_rows *r, size_t limit)
 {
     ASSERT(r->flushing);
+    r->work.limit = limit < DISK_TREE_TXN ? limit : DISK_TREE_TXN;
     /* The map can move only now, while neither thread uses it. A relinked row may be of any size. */
     if (r->tree.env != NULL)
         lmdb_env_make_room(r->tree.env,

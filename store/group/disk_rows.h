@@ -60,6 +60,7 @@ struct disk_rows {
         const struct disk_node *next;
         struct disk_progress during, after;
         size_t largest; /* the longest value of `frozen` */
+        size_t limit;
         struct disk_read *read;
         uint64_t written, reusable_bytes;
         int status;
@@ -91,9 +92,9 @@ int disk_rows_seek(struct disk_rows *r, struct slice key, struct data_row *row);
 int disk_rows_next(struct disk_rows *r, struct data_row *row);
 
 /* Begin a flush of all that is applied. disk_rows_flush() then starts its jobs, one per call, until
- * `flushing` is false. */
+ * `flushing` is false. `limit` bounds the pages that a job changes, which LMDB keeps in memory. */
 void disk_rows_freeze(struct disk_rows *r);
-void disk_rows_flush(struct disk_rows *r);
+void disk_rows_flush(struct disk_rows *r, size_t limit);
 
 /* Start a job for one step of a scan. The file must exist. */
 void disk_rows_read(struct disk_rows *r, struct disk_read *read);

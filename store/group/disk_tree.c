@@ -11,12 +11,7 @@
 #include <inttypes.h>
 #include <stdio.h>
 
-enum {
-    ROW_HEAD = 16,
-    PROGRESS_HEAD = 24,
-    TXN_BYTES = 4 << 20, /* of pages that a transaction changes; LMDB keeps them in memory */
-    VERIFY_BYTES = 16 << 20
-};
+enum { ROW_HEAD = 16, PROGRESS_HEAD = 24, VERIFY_BYTES = 16 << 20 };
 
 static const char progress_key[] = "progress";
 
@@ -296,8 +291,9 @@ static int merge_node(struct merge *m, const struct disk_node *n)
     return err == -ERR_NOTFOUND ? -ERR_CORRUPT : err;
 }
 
-int disk_tree_write(const struct disk_tree *t, const struct disk_node **next, uint64_t *count,
-                    const struct disk_progress *during, const struct disk_progress *after)
+int disk_tree_write(const struct disk_tree *t, size_t limit, const struct disk_node **next,
+                    uint64_t *count, const struct disk_progress *during,
+                    const struct disk_progress *after)
 {
     struct merge m = {.tree = t};
     const struct disk_node *n = *next;
@@ -306,7 +302,7 @@ int disk_tree_write(const struct disk_tree *t, const struct disk_node **next, ui
 
     if (err != 0)
         return err;
-    for (; err == 0 && n != NULL && m.bytes < TXN_BYTES; n = n->next[0], merged++)
+    for (; err == 0 && n != NULL && m.bytes < limit; n = n->next[0], merged++)
         err = merge_node(&m, n);
     if (err == 0)
         err = end_run(&m);

@@ -67,13 +67,16 @@ int disk_tree_create(struct disk_tree *t, const char *dir);
 /* `verify` reads all pages and rows first. -ERR_NOTFOUND, -ERR_CORRUPT, -ERR_VERSION and others. */
 int disk_tree_open(struct disk_tree *t, const char *dir, bool verify, struct disk_progress *out);
 
-/* The most by which one call of disk_tree_write() grows the file, besides its largest row. */
+/* The greatest limit of a transaction, and the most that it then grows the file besides large rows. */
+#define DISK_TREE_TXN    (4u << 20)
 #define DISK_TREE_GROWTH (32u << 20)
 
-/* Write nodes from *next on in one transaction of bounded size, and advance *next and *count. The
- * transaction that writes the last node stores `after` and is synced. Others store `during`. */
-int disk_tree_write(const struct disk_tree *t, const struct disk_node **next, uint64_t *count,
-                    const struct disk_progress *during, const struct disk_progress *after);
+/* Write nodes from *next on in one transaction that changes about `limit` bytes of pages, and advance
+ * *next and *count. The transaction that writes the last node stores `after` and is synced. Others store
+ * `during`. */
+int disk_tree_write(const struct disk_tree *t, size_t limit, const struct disk_node **next,
+                    uint64_t *count, const struct disk_progress *during,
+                    const struct disk_progress *after);
 
 /* A pass over all rows, in steps that hold no transaction between them. All zero at the start. */
 struct disk_scan {

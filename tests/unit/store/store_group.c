@@ -36,7 +36,7 @@ static void memory_and_log_stay_within_their_bounds(void **state)
     rig_sync(a);
     assert_true(stats_of(a).written_bytes > 3 << 20);
     while (stats_of(a).log_bytes > 1 << 20)
-        rig_sync(a), rig_wait(a);
+        rig_sync(a);
     rig_check_rows(a, a->applied);
 }
 

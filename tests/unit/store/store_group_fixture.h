@@ -6,16 +6,39 @@
 #include "store/fs/file.h"
 #include "tests/crash/group_rig.h"
 
+#include <fcntl.h>
 #include <ftw.h>
 #include <glob.h>
 #include <setjmp.h>
 #include <stdarg.h>
 #include <stdlib.h>
 #include <sys/stat.h>
+#include <unistd.h>
 
 #include <cmocka.h>
 
 #define TEST(name) cmocka_unit_test_setup_teardown(name, set_up, tear_down)
+
+/* The program defines these calls itself. No test here cuts the power, so syncs need not reach the disk. */
+static int (*_Atomic on_sync)(int fd);
+
+int fdatasync(int fd)
+{
+    int (*hook)(int) = on_sync;
+
+    return hook != NULL ? hook(fd) : 0;
+}
+
+int fsync(int fd)
+{
+    return fdatasync(fd);
+}
+
+int sync_file_range(int fd, off64_t offset, off64_t count, unsigned flags)
+{
+    (void)fd, (void)offset, (void)count, (void)flags;
+    return 0;
+}
 
 struct fixture {
     char root[FILE_PATH], dir_a[FILE_PATH], dir_b[FILE_PATH];
@@ -51,6 +74,7 @@ static inline int tear_down(void **state)
 {
     struct fixture *f = *state;
 
+    on_sync = NULL;
     rig_close(&f->a);
     rig_close(&f->b);
     int rc = nftw(f->root, remove_entry, 8, FTW_DEPTH | FTW_PHYS);
