@@ -12,11 +12,12 @@
 #include <sys/socket.h>
 #include <unistd.h>
 
-#define CALLS   16
-#define CALL_US 5000000u
-#define POLL_US 2000u    /* between checks whether the members have reported */
-#define TELL_US 20000u   /* between looks whether others have been told, */
-#define TOLD_US 1000000u /* which is waited for no longer than this, once it is saved */
+#define CALLS    16
+#define CALL_US  5000000u
+#define POLL_US  2000u    /* between checks whether the members have reported */
+#define AGAIN_US 50000u   /* between two polls for one request */
+#define TELL_US  20000u   /* between looks whether others have been told, */
+#define TOLD_US  1000000u /* which is waited for no longer than this, once it is saved */
 
 struct admin_call {
     struct gossipd *g;
@@ -24,9 +25,8 @@ struct admin_call {
     int fd;
     struct loop_watch watch;
     struct loop_timer timer, told, poll_timer;
-    uint64_t told_us;         /* when it is answered at the latest */
-    struct admin_words words; /* point into `in`; count 0: the request is malformed */
-    struct report_poll poll;
+    uint64_t told_us;             /* when it is answered at the latest */
+    struct admin_request request; /* its words point into `in` */
     struct frame_reader in;
     struct buf out;
 };
@@ -137,10 +137,10 @@ static char *answer(struct admin_call *c, size_t *len)
         return NULL;
     fputc('+', out);
     bool good = false;
-    if (c->words.count == 0)
+    if (c->request.words.count == 0)
         fputs("wrong number of arguments", out);
     else
-        good = admin_run(c->g, &c->words, &c->poll, out);
+        good = admin_run(c->g, &c->request, out);
     if (fclose(out) != 0) {
         free(text);
         return NULL;
@@ -149,13 +149,17 @@ static char *answer(struct admin_call *c, size_t *len)
     return text;
 }
 
+static void start_poll(void *arg);
+
 static void respond(struct admin_call *c)
 {
     uint64_t staged = c->g->change->staged.version, epoch = c->g->members.ring.epoch;
     size_t len;
     char *text = answer(c, &len);
 
-    if (text == NULL || len > ADMIN_ANSWER || frame_append(&c->out, slice_of(text, len)) != 0)
+    if (c->request.again)
+        loop_arm(c->g->loop, &c->poll_timer, loop_now_us(c->g->loop) + AGAIN_US, start_poll, c);
+    else if (text == NULL || len > ADMIN_ANSWER || frame_append(&c->out, slice_of(text, len)) != 0)
         end(c);
     else if (staged != c->g->change->staged.version || epoch != c->g->members.ring.epoch)
         answer_when_told(c);
@@ -168,10 +172,19 @@ static void on_poll(void *arg)
 {
     struct admin_call *c = arg;
 
-    if (admin_report_continue(c->g, &c->poll))
+    if (admin_report_continue(c->g, &c->request.poll))
         loop_arm(c->g->loop, &c->poll_timer, loop_now_us(c->g->loop) + POLL_US, on_poll, c);
     else
         respond(c);
+}
+
+static void start_poll(void *arg)
+{
+    struct admin_call *c = arg;
+
+    c->request.again = false;
+    admin_report_begin(c->g, &c->request.poll);
+    on_poll(c);
 }
 
 static void on_ready(void *arg, uint32_t events)
@@ -203,15 +216,15 @@ static void on_ready(void *arg, uint32_t events)
         end(c);
         return;
     }
-    if (read_words(request, &c->words) != 0)
-        c->words.count = 0;
-    if (c->words.count == 0 || !admin_needs_reports(&c->words)) {
+    if (read_words(request, &c->request.words) != 0)
+        c->request.words.count = 0;
+    if (c->request.words.count == 0 || !admin_needs_reports(&c->request.words)) {
         respond(c);
         return;
     }
     loop_modify(c->g->loop, &c->watch, EPOLLRDHUP);
-    admin_report_begin(c->g, &c->poll);
-    on_poll(c);
+    c->request.arrived_us = loop_now_us(c->g->loop);
+    start_poll(c);
 }
 
 static void on_accept(void *arg, uint32_t events)

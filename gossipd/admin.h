@@ -11,6 +11,7 @@
 #define CLOCKWISE_GOSSIPD_ADMIN_H
 
 #include "gossipd/admin_health.h"
+#include "gossipd/admin_recover.h"
 
 #include <stdio.h>
 
@@ -24,15 +25,22 @@ struct admin_words {
     bool json;
 };
 
+struct admin_request {
+    struct admin_words words; /* count 0: the request is malformed */
+    uint64_t arrived_us;
+    struct report_poll poll;
+    bool again; /* set by a verb: discard its answer, poll again, and run it again */
+    struct recover_orders orders;
+};
+
 /* Listen on this descriptor (-1: nobody will ask). -ERR_NOMEM. */
 int admin_open(struct gossipd *g, int listen_fd);
 void admin_close(struct gossipd *g);
 
 /* admin_verb.c: carry a request out and print the answer, or the error without a final newline.
- * Returns false for an error. If admin_needs_reports(), `poll` must have finished. */
+ * Returns false for an error. If admin_needs_reports(), the poll must have finished. */
 bool admin_needs_reports(const struct admin_words *w);
-bool admin_run(struct gossipd *g, const struct admin_words *w, const struct report_poll *poll,
-               FILE *out);
+bool admin_run(struct gossipd *g, struct admin_request *request, FILE *out);
 
 /* admin_show.c: what a plan comes to, and how the cluster is. */
 void admin_show_plan(struct gossipd *g, const struct member_plan *plan, bool json, FILE *out);

@@ -1,6 +1,9 @@
 /* Turns membership and the members' reports into a verdict: see admin_health.h. Runs in gossipd. */
 #include "gossipd/admin_health.h"
 
+#include "core/protocol.h"
+#include "gossipd/groups.h"
+
 #include <stdarg.h>
 #include <stdio.h>
 #include <string.h>
@@ -266,6 +269,8 @@ static void check_quorums(const struct gossipd *g, struct health *h)
 
     h->availability = predict(g, h, &defaults);
     add_worker_view(g, &h->availability);
+    if (h->view.groups.db0_linearizable)
+        return; /* no request uses these quorums */
     add_failures(h, HEALTH_UNAVAILABLE, &h->availability, "");
     for (uint32_t i = 0; i < c->prefix_count && h->availability.unavailable == 0; i++) {
         struct availability a = predict(g, h, &c->prefix[i]);
@@ -351,9 +356,174 @@ static void check_copies(const struct gossipd *g, struct health *h)
         add_finding(h, HEALTH_OK, SAFE, "each key has %u %s, not N=%u: the ring has only %u %s",
                     h->copies, h->copies == 1 ? "copy" : "copies", c->cluster.n, h->copies,
                     h->copies == 1 ? "node" : "nodes");
-    if (quorum >= h->copies && (h->members <= h->copies || !c->cluster.sloppy))
+    if (quorum >= h->copies && (h->members <= h->copies || !c->cluster.sloppy) &&
+        !h->view.groups.db0_linearizable)
         add_finding(h, HEALTH_OK, SAFE,
                     "the quorums need every replica: requests fail while a node is stopped");
+}
+
+/* ---- linearizable databases ---- */
+
+static bool is_several(uint32_t groups)
+{
+    return (groups & (groups - 1)) != 0;
+}
+
+static void check_founding(const struct gossipd *g, struct health *h, uint32_t all)
+{
+    enum health_verdict verdict =
+        h->view.groups.db0_linearizable ? HEALTH_UNAVAILABLE : HEALTH_DEGRADED;
+    struct names old = {0};
+    char list[GROUP_LIST_TEXT], awaited[WARNING_TEXT];
+
+    for (uint16_t i = 0; i < h->view.member_count; i++) {
+        const struct member *m = &h->view.members[i];
+
+        if (m->state != MEMBER_LEFT && m->protocol != 0 && m->protocol < PROTOCOL_GROUPS)
+            names_add(&old, m->name);
+    }
+    h->groups_failing = all;
+    admin_group_list(all, list);
+    if (old.count > 0) {
+        add_finding(
+            h, verdict == HEALTH_DEGRADED ? HEALTH_OK : verdict, SAFE,
+            "%s will be bootstrapped when %s %s protocol %u: upgrade, or raise protocol_max", list,
+            names_text(&old), old.count == 1 ? "speaks" : "speak", PROTOCOL_GROUPS);
+        return;
+    }
+    h->settling = h->members_up == h->members;
+    groups_describe(g, awaited, sizeof awaited);
+    add_finding(h, verdict, UNSAFE, "%s %s not bootstrapped yet: %s", list,
+                is_several(all) ? "are" : "is", awaited);
+}
+
+/* A database of which no replica reports counts as in use if any other is. */
+static uint32_t groups_in_use(const struct health *h)
+{
+    uint32_t written = h->view.groups.db0_linearizable, unknown = 0;
+
+    for (uint32_t group = 0; group < LIMIT_DATABASES; group++) {
+        const struct group_health *gh = &h->groups[group];
+
+        written |= (uint32_t)gh->written << group;
+        unknown |= (uint32_t)(gh->service != SERVICE_NONE && gh->best == NULL) << group;
+    }
+    return written != 0 ? written | unknown : 0;
+}
+
+static void check_service(struct health *h, enum group_service service, const char *why)
+{
+    uint32_t groups = 0, used = groups_in_use(h);
+    bool passes = service == SERVICE_ELECTING;
+    char list[GROUP_LIST_TEXT];
+
+    for (uint32_t group = 0; group < LIMIT_DATABASES; group++)
+        groups |= (uint32_t)(h->groups[group].service == service) << group;
+    h->groups_failing |= groups;
+    h->settling = h->settling || (passes && groups != 0);
+    if (groups & used)
+        add_finding(h, passes ? HEALTH_DEGRADED : HEALTH_UNAVAILABLE, UNSAFE, "%s %s %s",
+                    admin_group_list(groups & used, list),
+                    is_several(groups & used) ? "have" : "has", why);
+    if (groups & ~used) /* no reason worth naming while real requests fail */
+        add_finding(h, h->verdict == HEALTH_UNAVAILABLE ? HEALTH_OK : HEALTH_DEGRADED, UNSAFE,
+                    "%s (unused) %s %s", admin_group_list(groups & ~used, list),
+                    is_several(groups & ~used) ? "have" : "has", why);
+}
+
+static void check_stuck(struct health *h)
+{
+    uint32_t stuck = 0;
+    char list[GROUP_LIST_TEXT];
+
+    for (uint32_t group = 0; group < LIMIT_DATABASES; group++)
+        stuck |= (uint32_t)h->groups[group].stuck << group;
+    if (stuck != 0)
+        add_finding(h, HEALTH_DEGRADED, UNSAFE,
+                    "too few intact voters remain for %s: see clockwise cluster force-recover",
+                    admin_group_list(stuck, list));
+}
+
+/* Nodes that are down or silent have a finding of their own, so `what` is NULL for them. */
+static void check_seats(struct health *h, enum seat_state state, const char *what, bool passes)
+{
+    const struct group_seat *seen[LIMIT_MEMBERS + 1] = {NULL};
+    struct names names = {0};
+    char list[GROUP_LIST_TEXT];
+    uint32_t groups = 0;
+
+    for (uint32_t group = 0; group < LIMIT_DATABASES; group++) {
+        const struct group_health *gh = &h->groups[group];
+
+        for (const struct group_seat *s = gh->seats; s < gh->seats + gh->seat_count; s++) {
+            if (s->state != state || (state == SEAT_JOINING && gh->best == NULL))
+                continue;
+            groups |= 1u << group;
+            seen[s->member == RING_NO_OWNER ? LIMIT_MEMBERS : s->member] = s;
+        }
+    }
+    for (uint16_t i = 0; i <= LIMIT_MEMBERS; i++)
+        if (seen[i] != NULL)
+            names_add(&names, i < LIMIT_MEMBERS && h->view.members[i].name[0] != 0
+                                  ? h->view.members[i].name
+                                  : "a former member");
+    h->groups_degraded |= groups & ~h->groups_failing;
+    if (groups == 0)
+        return;
+    h->safe_to_stop = false;
+    h->settling = h->settling || passes;
+    if (what != NULL)
+        add_finding(h, HEALTH_DEGRADED, UNSAFE, "%s %s %s on %s", admin_group_list(groups, list),
+                    is_several(groups) ? "are" : "is", what, names_text(&names));
+}
+
+static void check_voters(struct health *h)
+{
+    uint32_t fragile = 0;
+    char list[GROUP_LIST_TEXT];
+
+    for (uint32_t group = 0; group < LIMIT_DATABASES; group++)
+        fragile |= (uint32_t)(h->groups[group].service == SERVICE_OK && h->groups[group].voters < 3)
+                   << group;
+    fragile &= groups_in_use(h);
+    if (fragile != 0)
+        add_finding(h, HEALTH_OK, SAFE,
+                    "%s %s fewer than 3 voters: requests fail while one of them is stopped",
+                    admin_group_list(fragile, list), is_several(fragile) ? "have" : "has");
+}
+
+static void check_groups(const struct gossipd *g, struct report_poll *poll, struct health *h)
+{
+    const struct group_reports reports = {
+        .view = &h->view, .index = &h->index, .report = h->report};
+    uint32_t all = admin_group_all(&h->view);
+
+    if (all != 0 && h->view.groups.founding == 0) {
+        check_founding(g, h, all);
+        return;
+    }
+    for (uint32_t group = 0; group < LIMIT_DATABASES; group++)
+        if (all >> group & 1)
+            admin_group_assess(&reports, group, &poll->targets[group], &h->groups[group]);
+    check_service(h, SERVICE_NO_MAJORITY, "no majority");
+    check_service(h, SERVICE_DAMAGED, "only damaged replicas");
+    check_service(h, SERVICE_CUT, "no leader, because the voters cannot reach each other");
+    check_service(h, SERVICE_ELECTING, "no leader yet");
+    check_stuck(h);
+    check_seats(h, SEAT_DOWN, NULL, false);
+    check_seats(h, SEAT_SILENT, NULL, false);
+    check_seats(h, SEAT_BROKEN, "failing to open", false);
+    check_seats(h, SEAT_DAMAGED, "damaged", false);
+    check_seats(h, SEAT_LOST, "missing", false);
+    check_seats(h, SEAT_RESTORED, "without a vote after a restore, a copy or a damaged log", false);
+    check_seats(h, SEAT_OPENING, "not open yet", true);
+    check_seats(h, SEAT_LAGGING, "lagging", true);
+    check_seats(h, SEAT_UNFIT, "unfit to lead (full or slow disk, wrong clock, or shutdown)",
+                false);
+    check_seats(h, SEAT_JOINING, "still moving: waiting for a new voter", false);
+    check_seats(h, SEAT_LEAVING, "still moving: waiting to drop the replica", false);
+    check_seats(h, SEAT_REMOVED, "still moving: waiting to drop the removed voter", false);
+    check_voters(h);
 }
 
 /* ---- the verdict ---- */
@@ -372,7 +542,7 @@ static void add_warning(void *arg, enum warning_kind kind, const char *text)
         add_finding(h, HEALTH_OK, SAFE, "%s", text);
 }
 
-static void check_ring(struct gossipd *g, const struct report_poll *poll, struct health *h)
+static void check_ring(struct gossipd *g, struct report_poll *poll, struct health *h)
 {
     ring_index_build(&h->view, h->view.n, &h->index);
     collect_reports(g, poll, h);
@@ -392,15 +562,18 @@ static void check_ring(struct gossipd *g, const struct report_poll *poll, struct
     check_replicas(h);
     check_repair(g, h);
     check_copies(g, h);
+    if (h->view.self != RING_NO_OWNER)
+        check_groups(g, poll, h);
 }
 
-const struct health *admin_health_assess(struct gossipd *g, const struct report_poll *poll)
+const struct health *admin_health_assess(struct gossipd *g, struct report_poll *poll)
 {
     static struct health h; /* too large for the stack */
 
     memset(&h, 0, sizeof h);
     h.safe_to_stop = true;
     member_view(&g->members, &h.view);
+    groups_fill_view(g, &h.view.groups);
     if (h.view.epoch == 0)
         add_finding(&h, HEALTH_UNAVAILABLE, UNSAFE,
                     "there is no ring yet: this node is waiting for its seeds");
@@ -448,6 +621,15 @@ static void json_findings(const struct health *h, struct json *j, const char *na
     json_end(j);
 }
 
+void admin_health_json_databases(struct json *j, const char *name, uint32_t groups)
+{
+    json_array(j, name);
+    for (uint32_t group = 0; group < LIMIT_DATABASES; group++)
+        if (groups >> group & 1)
+            json_number(j, NULL, group);
+    json_end(j);
+}
+
 void admin_health_json(const struct health *h, struct json *j)
 {
     json_text(j, "verdict", verdict_name(h->verdict));
@@ -459,6 +641,9 @@ void admin_health_json(const struct health *h, struct json *j)
     json_number(j, "copies", h->copies);
     json_number(j, "partitions_unreadable", h->availability.unreadable);
     json_number(j, "partitions_unwritable", h->availability.unwritable);
+    json_bool(j, "groups_founded", h->view.groups.founding != 0);
+    admin_health_json_databases(j, "databases_unavailable", h->groups_failing);
+    admin_health_json_databases(j, "databases_degraded", h->groups_degraded);
 }
 
 void admin_health_print_unsafe(const struct health *h, FILE *out)

@@ -2,16 +2,20 @@
  *
  *   OK           every member is up, connected and in sync
  *   DEGRADED     requests with the default quorums succeed, but something needs attention or time
- *   UNAVAILABLE  reads or writes with the default quorums fail in at least one partition */
+ *   UNAVAILABLE  reads or writes with the default quorums fail in at least one partition, or a
+ *                linearizable database that is in use cannot serve
+ *
+ * A linearizable database that no client has ever written makes the cluster DEGRADED at worst. So the
+ * verdict keeps its meaning for a cluster that uses only an available database 0. */
 #ifndef CLOCKWISE_GOSSIPD_ADMIN_HEALTH_H
 #define CLOCKWISE_GOSSIPD_ADMIN_HEALTH_H
 
 #include "base/json.h"
 #include "core/coord/availability.h"
-#include "gossipd/admin_report.h"
+#include "gossipd/admin_group.h"
 #include "gossipd/warnings.h"
 
-#define HEALTH_FINDINGS 32
+#define HEALTH_FINDINGS 48
 
 enum health_verdict { HEALTH_OK, HEALTH_DEGRADED, HEALTH_UNAVAILABLE };
 
@@ -30,21 +34,27 @@ struct health {
     uint16_t members, members_up;      /* without those that have left */
     uint8_t copies;                    /* that a key without a prefix rule really has */
     struct availability availability;
+    struct group_health groups[LIMIT_DATABASES];
+    uint32_t groups_failing, groups_degraded; /* a bit for each that does not serve, or only just */
     enum health_verdict verdict;
     bool safe_to_stop;
+    bool settling; /* a finding about the groups may be gone in a moment */
     unsigned count;
     struct health_finding finding[HEALTH_FINDINGS];
 };
 
 /* Judges the cluster by the answers to a finished poll. The result is valid until gossipd's event
  * loop runs again. */
-const struct health *admin_health_assess(struct gossipd *g, const struct report_poll *poll);
+const struct health *admin_health_assess(struct gossipd *g, struct report_poll *poll);
 
 /* The verdict and its reasons on one line, then a line for each note. */
 void admin_health_print(const struct health *h, FILE *out);
 
 /* The same as members of the JSON object that is open. "verdict" comes first. */
 void admin_health_json(const struct health *h, struct json *j);
+
+/* An array with the numbers of the bits that are set. */
+void admin_health_json_databases(struct json *j, const char *name, uint32_t groups);
 
 /* Why it is not safe to stop a node, without a final newline. */
 void admin_health_print_unsafe(const struct health *h, FILE *out);

@@ -5,6 +5,8 @@
 #include "base/clock.h"
 #include "base/rand.h"
 #include "base/varint.h"
+#include "core/group/group_place.h"
+#include "gossipd/admin_recover.h"
 
 #include <string.h>
 
@@ -16,11 +18,16 @@
 #define REPAIR_SLACK_S 2 /* antientropyd publishes whole seconds, once a second */
 #define HINT_ENTRY     6
 #define HINT_ENTRIES   160 /* fit into one datagram */
+#define MEMBER_ENTRY   (NODE_ID_BYTES + 17)
+
+enum { REPLICA_SERVING = 1, REPLICA_RECOVERABLE = 2, REPLICA_WRITTEN = 4 };
 
 /* The newest report of each member, by its index in the ring. gossipd has one thread. */
 static struct received {
     struct node_id sender;
     uint64_t sequence;
+    uint32_t
+        missing; /* a bit for each REPLICA that the REPORT announces and that has not arrived */
     struct report report;
 } received[LIMIT_MEMBERS];
 static uint64_t last_sequence;
@@ -74,6 +81,24 @@ static uint32_t repair_age_s(struct gossipd *g)
     return saturate(age_s);
 }
 
+/* The last status of a worker that has died or hangs says nothing about its replica. Nor does that of a
+ * worker that does not yet know of the groups. */
+static void add_replicas(struct gossipd *g, const struct ring_view *view, struct report *r)
+{
+    for (uint32_t group = 0; group < LIMIT_DATABASES; group++) {
+        const struct worker_seg *w =
+            &g->watch.workers[group_worker_of(group, (uint16_t)g->conf.node.workers)];
+
+        if (!group_exists(&view->groups, group))
+            continue;
+        if (view->groups.founding != 0 && segment_mapped(&w->segment) &&
+            atomic_load(&w->body->heartbeat_us) + STALLED_US >= clock_mono_us())
+            worker_seg_group(w, group, &r->replicas[group]);
+        else
+            r->replicas[group].state = GROUP_OPENING;
+    }
+}
+
 void admin_report_local(struct gossipd *g, const struct ring_view *view,
                         const struct ring_index *index, struct report *out)
 {
@@ -105,23 +130,100 @@ void admin_report_local(struct gossipd *g, const struct ring_view *view,
     if (replicas > sums[CTR_store_whole])
         out->out_of_sync = (uint32_t)(replicas - sums[CTR_store_whole]);
     out->hints = sums[CTR_hints_pending];
+    add_replicas(g, view, out);
 }
 
 /* ---- messages ---- */
 
-static void send_to(struct gossipd *g, const struct member *to, const struct gossip *m, bool stream)
+static void send_to(struct gossipd *g, const struct member *to, const struct gossip *list,
+                    unsigned count, bool stream)
 {
     const struct member_host *host = &g->members.host;
+    unsigned sent = 1;
 
     if (stream)
-        host->stream(host->arg, to->address, to->gossip_port, m, 1);
-    else
-        host->send(host->arg, to->address, to->gossip_port, m, 1, 1);
+        host->stream(host->arg, to->address, to->gossip_port, list, count);
+    for (unsigned at = 0; !stream && at < count && sent > 0; at += sent)
+        sent = host->send(host->arg, to->address, to->gossip_port, list + at, 1, count - at);
+}
+
+static struct gossip encode_replica(const struct group_status *s, uint32_t group, uint64_t sequence,
+                                    uint8_t members[LIMIT_RAFT_MEMBERS * MEMBER_ENTRY])
+{
+    uint8_t *at = members;
+
+    for (const struct group_member_status *m = s->members; m < s->members + s->member_count; m++) {
+        memcpy(at, m->node.b, NODE_ID_BYTES);
+        at = store_le64(store_le64(at + NODE_ID_BYTES, m->voter), m->synced);
+        *at++ = m->learner;
+    }
+    return (struct gossip){.kind = GOSSIP_REPLICA,
+                           .u.REPLICA = {.sequence = sequence,
+                                         .group = (uint8_t)group,
+                                         .state = s->state,
+                                         .condition = s->condition,
+                                         .flags = (s->serving ? REPLICA_SERVING : 0) |
+                                                  (s->recoverable ? REPLICA_RECOVERABLE : 0) |
+                                                  (s->written ? REPLICA_WRITTEN : 0),
+                                         .era = s->era,
+                                         .voter = s->voter,
+                                         .term = s->term,
+                                         .leader = slice_of(s->leader.b, NODE_ID_BYTES),
+                                         .last_index = s->last_index,
+                                         .last_term = s->last_term,
+                                         .synced = s->synced,
+                                         .commit = s->commit,
+                                         .applied = s->applied,
+                                         .keys = s->keys,
+                                         .members = slice_of(members, (size_t)(at - members))}};
+}
+
+/* A REPLICA that overtakes its REPORT is dropped. The poll then asks again. */
+static void store_replica(struct gossipd *g, const struct node_id *sender,
+                          const struct gossip_REPLICA *m)
+{
+    uint16_t member = ring_find(&g->view, sender);
+
+    if (member == RING_NO_OWNER || m->sequence != received[member].sequence ||
+        m->group >= LIMIT_DATABASES || m->state > GROUP_LEADER || m->leader.len != NODE_ID_BYTES ||
+        m->members.len % MEMBER_ENTRY != 0 || m->members.len / MEMBER_ENTRY > LIMIT_RAFT_MEMBERS)
+        return;
+
+    struct group_status *s = &received[member].report.replicas[m->group];
+
+    *s = (struct group_status){.state = m->state,
+                               .condition = m->condition,
+                               .serving = (m->flags & REPLICA_SERVING) != 0,
+                               .recoverable = (m->flags & REPLICA_RECOVERABLE) != 0,
+                               .written = (m->flags & REPLICA_WRITTEN) != 0,
+                               .era = m->era,
+                               .voter = m->voter,
+                               .term = m->term,
+                               .last_index = m->last_index,
+                               .last_term = m->last_term,
+                               .synced = m->synced,
+                               .commit = m->commit,
+                               .applied = m->applied,
+                               .keys = m->keys,
+                               .member_count = (uint32_t)(m->members.len / MEMBER_ENTRY)};
+    memcpy(s->leader.b, m->leader.data, NODE_ID_BYTES);
+    for (size_t i = 0; i < s->member_count; i++) {
+        const uint8_t *entry = m->members.data + i * MEMBER_ENTRY;
+
+        memcpy(s->members[i].node.b, entry, NODE_ID_BYTES);
+        s->members[i].voter = load_le64(entry + NODE_ID_BYTES);
+        s->members[i].synced = load_le64(entry + NODE_ID_BYTES + 8);
+        s->members[i].learner = entry[NODE_ID_BYTES + 16] != 0;
+    }
+    received[member].missing &= ~(1u << m->group);
 }
 
 static void send_report(struct gossipd *g, const struct member *to, uint64_t sequence, bool stream)
 {
     static struct ring_index index;
+    static uint8_t members[LIMIT_DATABASES][LIMIT_RAFT_MEMBERS * MEMBER_ENTRY];
+    struct gossip list[1 + LIMIT_DATABASES];
+    uint32_t groups = 0, count = 1;
     uint8_t entries[HINT_ENTRIES * HINT_ENTRY];
     size_t len = 0;
     struct report r;
@@ -137,19 +239,25 @@ static void send_report(struct gossipd *g, const struct member *to, uint64_t seq
         store_le32(entries + len + 2, r.hints_for[i]);
         len += HINT_ENTRY;
     }
-    const struct gossip m = {
-        .kind = GOSSIP_REPORT,
-        .u.REPORT = {.sequence = sequence,
-                     .epoch = r.epoch,
-                     .problems = r.problems,
-                     .out_of_sync = r.out_of_sync,
-                     .hints = r.hints,
-                     .repair_age = r.repair_age_s,
-                     .dropped_age = r.dropped_age_s,
-                     .unreachable = slice_of(r.unreachable, sizeof r.unreachable),
-                     .hints_for = slice_of(entries, len)}};
-
-    send_to(g, to, &m, stream);
+    for (uint32_t group = 0; group < LIMIT_DATABASES; group++) {
+        if (r.replicas[group].state == GROUP_ABSENT)
+            continue;
+        groups |= 1u << group;
+        list[count++] = encode_replica(&r.replicas[group], group, sequence, members[group]);
+    }
+    list[0] =
+        (struct gossip){.kind = GOSSIP_REPORT,
+                        .u.REPORT = {.sequence = sequence,
+                                     .epoch = r.epoch,
+                                     .problems = r.problems,
+                                     .out_of_sync = r.out_of_sync,
+                                     .hints = r.hints,
+                                     .repair_age = r.repair_age_s,
+                                     .dropped_age = r.dropped_age_s,
+                                     .unreachable = slice_of(r.unreachable, sizeof r.unreachable),
+                                     .hints_for = slice_of(entries, len),
+                                     .groups = groups}};
+    send_to(g, to, list, count, stream);
 }
 
 static void store_report(struct gossipd *g, const struct node_id *sender,
@@ -165,6 +273,7 @@ static void store_report(struct gossipd *g, const struct node_id *sender,
 
     received[member].sender = *sender;
     received[member].sequence = m->sequence;
+    received[member].missing = m->groups & ((1u << LIMIT_DATABASES) - 1);
     *r = (struct report){.epoch = m->epoch,
                          .problems = m->problems,
                          .out_of_sync = m->out_of_sync,
@@ -189,8 +298,12 @@ bool admin_report_receive(struct gossipd *g, const struct node_id *sender,
 {
     if (m->kind == GOSSIP_REPORT)
         store_report(g, sender, &m->u.REPORT);
+    else if (m->kind == GOSSIP_REPLICA)
+        store_replica(g, sender, &m->u.REPLICA);
+    else if (m->kind == GOSSIP_RECOVER && ring_find(&g->view, sender) != RING_NO_OWNER)
+        admin_recover_receive(g, &m->u.RECOVER);
     if (m->kind != GOSSIP_REPORT_REQUEST)
-        return m->kind == GOSSIP_REPORT;
+        return m->kind == GOSSIP_REPORT || m->kind == GOSSIP_REPLICA || m->kind == GOSSIP_RECOVER;
 
     const struct member_row *row = member_find(&g->members, sender);
 
@@ -204,7 +317,8 @@ bool admin_report_receive(struct gossipd *g, const struct node_id *sender,
 const struct report *admin_report_of(const struct report_poll *poll, const struct node_id *id)
 {
     for (unsigned i = 0; i < LIMIT_MEMBERS; i++)
-        if (received[i].sequence >= poll->sequence && node_id_equal(&received[i].sender, id))
+        if (received[i].sequence >= poll->sequence && received[i].missing == 0 &&
+            node_id_equal(&received[i].sender, id))
             return &received[i].report;
     return NULL;
 }
@@ -222,7 +336,9 @@ void admin_report_begin(struct gossipd *g, struct report_poll *poll)
     /* A random start keeps answers to an earlier run of this process from counting. */
     if (last_sequence == 0)
         last_sequence = rand_id() >> 1;
-    *poll = (struct report_poll){.sequence = ++last_sequence, .started_us = loop_now_us(g->loop)};
+    poll->sequence = ++last_sequence;
+    poll->started_us = loop_now_us(g->loop);
+    poll->attempts = 0;
 }
 
 bool admin_report_continue(struct gossipd *g, struct report_poll *poll)
@@ -238,7 +354,7 @@ bool admin_report_continue(struct gossipd *g, struct report_poll *poll)
         if (!is_awaited(g, poll, i))
             continue;
         if (due)
-            send_to(g, &g->view.members[i], &request,
+            send_to(g, &g->view.members[i], &request, 1,
                     poll->attempts == STREAM_ATTEMPT && awaited < STREAMS);
         awaited++;
     }

@@ -33,6 +33,7 @@ struct report {
     /* By index in the ring of `epoch`. */
     uint8_t unreachable[LIMIT_MEMBERS / 8];
     uint32_t hints_for[LIMIT_MEMBERS];
+    struct group_status replicas[LIMIT_DATABASES]; /* by group */
 };
 
 static inline bool report_cannot_reach(const struct report *r, uint16_t member)
@@ -45,10 +46,11 @@ struct report_poll {
     uint64_t sequence;
     uint64_t started_us;
     unsigned attempts;
+    uint64_t targets[LIMIT_DATABASES]; /* of admin_group_assess(); they outlast the round */
 };
 
-/* Starts a poll. Call admin_report_continue() every few milliseconds until it returns false: all
- * live members have answered, or a second has passed. */
+/* Starts a round; `poll` is all zero before the first. Call admin_report_continue() every few
+ * milliseconds until it returns false: all live members have answered, or a second has passed. */
 void admin_report_begin(struct gossipd *g, struct report_poll *poll);
 bool admin_report_continue(struct gossipd *g, struct report_poll *poll);
 
@@ -59,7 +61,8 @@ const struct report *admin_report_of(const struct report_poll *poll, const struc
 void admin_report_local(struct gossipd *g, const struct ring_view *view,
                         const struct ring_index *index, struct report *out);
 
-/* Handles REPORT_REQUEST and REPORT from a verified sender. false: `m` is another message. */
+/* Handles REPORT_REQUEST, REPORT, REPLICA and RECOVER from a verified sender. false: `m` is another
+ * message. */
 bool admin_report_receive(struct gossipd *g, const struct node_id *sender,
                           const struct member_endpoint *from, const struct gossip *m);
 

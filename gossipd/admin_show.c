@@ -567,6 +567,7 @@ static void print_status(struct gossipd *g, const struct health *h, const struct
                 member_common_protocol(&g->members),
                 ring_change_is_open(v) ? "ring change in progress" : "no ring change");
     print_members(g, h, f, out);
+    admin_group_print(g, v, h->groups, out);
     if (v->epoch != 0 && ring_change_is_open(v))
         print_change(g, v, f, out);
     if (s->count > 0) {
@@ -666,6 +667,7 @@ static void json_status(struct gossipd *g, const struct health *h, const struct 
     json_number(&j, "protocol", member_common_protocol(&g->members));
     json_bool(&j, "changing", v->epoch != 0 && ring_change_is_open(v));
     json_members(g, &j, h, f);
+    admin_group_json(g, v, h->groups, &j);
     json_object(&j, "phases");
     for (unsigned i = 0; i < PHASES; i++)
         json_number(&j, phase_names[i], f->phases[i]);

@@ -11,10 +11,13 @@
 #include <stdlib.h>
 #include <string.h>
 
+/* Elections and lag that end within this time are not reported. */
+#define SETTLE_US 1000000u
+
 struct request {
     struct gossipd *g;
     const struct admin_words *words;
-    const struct report_poll *poll;
+    struct admin_request *call;
     FILE *out;
 };
 
@@ -137,7 +140,9 @@ static bool is_refused(const struct gossipd *g, const struct member_endpoint *pl
         return false;
     switch ((enum gossip_refusal)r->reason) {
     case GOSSIP_REFUSED_CLUSTER:
-        snprintf(why, size, "it has a different number of partitions; this cluster has %u",
+        snprintf(why, size,
+                 "it has a different number of partitions; this cluster has %u. Or it has a "
+                 "different db0_mode",
                  1u << g->members.conf.q_bits);
         break;
     case GOSSIP_REFUSED_VERSION:
@@ -404,9 +409,22 @@ static bool verb_clear(const struct request *r)
     return say(r, "cleared all staged changes");
 }
 
+static bool verb_recover(const struct request *r)
+{
+    return admin_recover_run(r->g, r->call, r->out);
+}
+
+static const struct health *assess(const struct request *r)
+{
+    const struct health *h = admin_health_assess(r->g, &r->call->poll);
+
+    r->call->again = h->settling && loop_now_us(r->g->loop) < r->call->arrived_us + SETTLE_US;
+    return h;
+}
+
 static bool verb_status(const struct request *r)
 {
-    admin_show_status(r->g, admin_health_assess(r->g, r->poll), r->words->json, r->out);
+    admin_show_status(r->g, assess(r), r->words->json, r->out);
     return true;
 }
 
@@ -426,13 +444,13 @@ static void show_health(const struct request *r, const struct health *h)
 
 static bool verb_health(const struct request *r)
 {
-    show_health(r, admin_health_assess(r->g, r->poll));
+    show_health(r, assess(r));
     return true;
 }
 
 static bool verb_safe_to_stop(const struct request *r)
 {
-    const struct health *h = admin_health_assess(r->g, r->poll);
+    const struct health *h = assess(r);
 
     if (h->safe_to_stop) {
         show_health(r, h);
@@ -457,6 +475,7 @@ static const struct verb {
     {"plan", 1, 1, verb_plan, false},
     {"commit", 2, 2, verb_commit, false},
     {"clear", 1, 1, verb_clear, false},
+    {"force-recover", 1, 6, verb_recover, true},
     {"status", 1, 1, verb_status, true},
     {"health", 1, 1, verb_health, true},
     {"safe-to-stop", 1, 1, verb_safe_to_stop, true},
@@ -477,16 +496,16 @@ bool admin_needs_reports(const struct admin_words *w)
     return verb != NULL && verb->needs_reports;
 }
 
-bool admin_run(struct gossipd *g, const struct admin_words *w, const struct report_poll *poll,
-               FILE *out)
+bool admin_run(struct gossipd *g, struct admin_request *request, FILE *out)
 {
-    const struct request r = {.g = g, .words = w, .poll = poll, .out = out};
+    const struct admin_words *w = &request->words;
+    const struct request r = {.g = g, .words = w, .call = request, .out = out};
     const struct verb *verb = find_verb(w);
 
     if (verb == NULL)
         return fail(&r,
                     "unknown verb '%s': use join, leave, replace, force-remove, weight, plan, "
-                    "commit, clear, status, health or safe-to-stop",
+                    "commit, clear, force-recover, status, health or safe-to-stop",
                     w->at[0]);
     if (w->count < verb->least || w->count > verb->most)
         return fail(&r, "wrong number of arguments for %s", verb->name);

@@ -50,12 +50,13 @@ static void help(FILE *out)
         "\n"
         "  health              print OK, DEGRADED or UNAVAILABLE, with the reasons\n"
         "  wait                return when it is safe to stop the next node: all nodes are up\n"
-        "                      and in sync, no hints are pending, and the ring is not changing\n"
+        "                      and in sync, no hints are pending, the ring is not changing, and\n"
+        "                      every linearizable database has all its voters\n"
         "\n"
         "Verbs of cluster. To change the ring, stage changes, review the plan, then commit it.\n"
         "NODE is a name, a node ID or ADDRESS:GOSSIP_PORT.\n"
         "\n"
-        "  status              show health, members, and staged, running and lost changes\n"
+        "  status              show health, members, databases and ring changes\n"
         "  join NODE           add a running node to the ring\n"
         "  leave [NODE]        hand off NODE's partitions, then shut it down\n"
         "                      (default: the node you are connected to)\n"
@@ -66,6 +67,9 @@ static void help(FILE *out)
         "  plan                show the effect of the staged changes, and the plan's ID\n"
         "  commit PLAN         carry out the plan with this ID\n"
         "  clear               discard the staged changes\n"
+        "  force-recover [DATABASES] [era NUMBER] [commit PLAN]\n"
+        "                      restart linearizable databases that have lost their majority from\n"
+        "                      one survivor: DATA LOSS. Without commit, only show the plan\n"
         "\n"
         "  -h, --host HOST     node to connect to (default: 127.0.0.1)\n"
         "  -p, --port PORT     its client port (default: 7379)\n"
@@ -190,6 +194,9 @@ static void describe_failure(const struct wish *w, const struct resp_client *c,
                strip_prefix(&text, "ERR unknown verb 'safe-to-stop'")) {
         snprintf(out, REASON_BYTES,
                  "this node runs a version without health checks: connect to an upgraded node");
+    } else if (strip_prefix(&text, "NOAUTH")) {
+        snprintf(out, REASON_BYTES,
+                 "NOAUTH this node requires a password: set CLOCKWISE_PASSWORD or give --password");
     } else {
         if (!strip_prefix(&text, try_again))
             strip_prefix(&text, "ERR ");

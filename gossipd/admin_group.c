@@ -1,0 +1,408 @@
+/* Judges and shows the linearizable databases: see admin_group.h. Runs in gossipd. */
+#include "gossipd/admin_group.h"
+
+#include "base/table.h"
+#include "core/group/group_place.h"
+#include "gossipd/admin.h"
+#include "shm/group_text.h"
+
+#include <string.h>
+
+#define MEMBERS_TEXT ((LIMIT_RAFT_MEMBERS + LIMIT_REPLICAS) * (LIMIT_NAME + 32))
+
+/* ---- judging ---- */
+
+const struct group_status *admin_group_replica(const struct group_reports *r, uint16_t member,
+                                               uint32_t group)
+{
+    const struct report *report = member != RING_NO_OWNER ? r->report[member] : NULL;
+
+    return report != NULL && report->replicas[group].state >= GROUP_FOLLOWER
+               ? &report->replicas[group]
+               : NULL;
+}
+
+bool admin_group_is_ahead(const struct group_status *a, const struct group_status *b)
+{
+    if (a->era != b->era)
+        return a->era > b->era;
+    return a->last_term != b->last_term ? a->last_term > b->last_term
+                                        : a->last_index > b->last_index;
+}
+
+/* A leader's log may end before that of a follower which reported later. */
+static bool is_better(const struct group_status *a, const struct group_status *b)
+{
+    bool a_leads = a->state == GROUP_LEADER, b_leads = b->state == GROUP_LEADER;
+
+    if (a->era == b->era && a->last_term == b->last_term && a_leads != b_leads)
+        return a_leads;
+    return admin_group_is_ahead(a, b);
+}
+
+static void find_best(const struct group_reports *r, uint32_t group, struct group_health *h)
+{
+    for (uint16_t i = 0; i < r->view->member_count; i++) {
+        const struct group_status *s = admin_group_replica(r, i, group);
+
+        if (s == NULL || s->member_count == 0)
+            continue;
+        h->written = h->written || s->written;
+        if (h->best == NULL || is_better(s, h->best))
+            h->best = s;
+    }
+}
+
+static struct group_seat *seat_of(struct group_health *h, const struct ring_view *v,
+                                  const struct node_id *node)
+{
+    for (uint32_t i = 0; i < h->seat_count; i++)
+        if (node_id_equal(&h->seats[i].node, node))
+            return &h->seats[i];
+    h->seats[h->seat_count] = (struct group_seat){.node = *node, .member = ring_find(v, node)};
+    return &h->seats[h->seat_count++];
+}
+
+static enum seat_state judge_replica(const struct group_health *h, const struct group_seat *seat,
+                                     const struct group_status *s, uint64_t target)
+{
+    bool follows = h->best->state == GROUP_LEADER && s != h->best;
+
+    if (s->condition & RAFT_DAMAGED)
+        return SEAT_DAMAGED;
+    if (!seat->wanted)
+        return SEAT_LEAVING;
+    if (seat->listed->learner)
+        return SEAT_JOINING;
+    if ((s->condition & RAFT_REPLAYING) || (follows && seat->listed->synced < target))
+        return SEAT_LAGGING;
+    return s->condition & RAFT_UNFIT ? SEAT_UNFIT : SEAT_OK;
+}
+
+static enum seat_state judge_seat(const struct group_reports *r, uint32_t group,
+                                  const struct group_health *h, const struct group_seat *seat,
+                                  uint64_t target)
+{
+    if (seat->member == RING_NO_OWNER || r->view->members[seat->member].state == MEMBER_LEFT)
+        return SEAT_REMOVED;
+    if (r->view->members[seat->member].state == MEMBER_FAULTY)
+        return SEAT_DOWN;
+    if (r->report[seat->member] == NULL)
+        return SEAT_SILENT;
+
+    const struct group_status *s = &r->report[seat->member]->replicas[group];
+
+    if (s->state == GROUP_OPENING || s->state == GROUP_BROKEN)
+        return s->state == GROUP_OPENING ? SEAT_OPENING : SEAT_BROKEN;
+    if (seat->listed == NULL)
+        return SEAT_JOINING;
+    if (seat->present)
+        return judge_replica(h, seat, s, target);
+    return s->member_count > 0 ? SEAT_RESTORED : SEAT_LOST;
+}
+
+static bool is_voter(const struct group_seat *seat)
+{
+    return seat->listed != NULL && !seat->listed->learner;
+}
+
+static void fill_seats(const struct group_reports *r, uint32_t group, uint64_t target,
+                       struct group_health *h)
+{
+    uint16_t wanted[LIMIT_REPLICAS];
+    uint32_t count = group_place(r->view, r->index, group, wanted);
+
+    for (uint32_t i = 0; i < count; i++)
+        seat_of(h, r->view, &r->view->members[wanted[i]].id)->wanted = true;
+    for (uint32_t i = 0; h->best != NULL && i < h->best->member_count; i++)
+        seat_of(h, r->view, &h->best->members[i].node)->listed = &h->best->members[i];
+    for (uint32_t i = 0; i < h->seat_count; i++) {
+        struct group_seat *seat = &h->seats[i];
+        const struct group_status *s = admin_group_replica(r, seat->member, group);
+
+        seat->present = s != NULL && seat->listed != NULL && s->voter == seat->listed->voter;
+        seat->state = judge_seat(r, group, h, seat, target);
+        h->voters += is_voter(seat);
+        h->present += is_voter(seat) && seat->present;
+    }
+}
+
+/* Is there a running voter with usable rows that reaches a majority? */
+static enum group_service judge_election(const struct group_reports *r,
+                                         const struct group_health *h)
+{
+    enum group_service service = SERVICE_DAMAGED;
+
+    for (const struct group_seat *a = h->seats; a < h->seats + h->seat_count; a++) {
+        uint32_t reached = 0;
+
+        if (!is_voter(a) || !a->present || a->state == SEAT_DAMAGED)
+            continue;
+        for (const struct group_seat *b = h->seats; b < h->seats + h->seat_count; b++)
+            reached +=
+                is_voter(b) && b->present && !report_cannot_reach(r->report[a->member], b->member);
+        if (2 * reached > h->voters)
+            return SERVICE_ELECTING;
+        service = SERVICE_CUT;
+    }
+    return service;
+}
+
+static enum group_service judge_service(const struct group_reports *r, struct group_health *h)
+{
+    uint32_t unreported = 0;
+
+    if (h->best == NULL)
+        return SERVICE_NO_MAJORITY;
+    for (const struct group_seat *s = h->seats; s < h->seats + h->seat_count; s++)
+        unreported += is_voter(s) && (s->state == SEAT_SILENT || s->state == SEAT_REMOVED);
+
+    /* A leader or its followers may be ones that send no report. */
+    uint16_t leader = ring_find(r->view, &h->best->leader);
+    bool serves = h->best->serving || (leader != RING_NO_OWNER && r->report[leader] == NULL &&
+                                       r->view->members[leader].state != MEMBER_FAULTY);
+
+    if (serves && 2 * (h->present + unreported) > h->voters) {
+        h->leader = leader;
+        return SERVICE_OK;
+    }
+    return 2 * h->present > h->voters ? judge_election(r, h) : SERVICE_NO_MAJORITY;
+}
+
+static bool may_regain_majority(const struct group_health *h)
+{
+    uint32_t lost = 0, empty = 0;
+
+    for (const struct group_seat *s = h->seats; s < h->seats + h->seat_count; s++) {
+        lost += is_voter(s) && (s->state == SEAT_LOST || s->state == SEAT_RESTORED);
+        empty += s->state == SEAT_JOINING;
+    }
+    return h->best != NULL ? 2 * (h->voters - lost) > h->voters : empty < h->seat_count;
+}
+
+void admin_group_assess(const struct group_reports *r, uint32_t group, uint64_t *target,
+                        struct group_health *out)
+{
+    *out = (struct group_health){.leader = RING_NO_OWNER};
+    find_best(r, group, out);
+    if (out->best != NULL && out->best->serving && (*target == 0 || *target > out->best->commit))
+        *target = out->best->commit;
+    fill_seats(r, group, *target, out);
+    out->service = judge_service(r, out);
+    out->stuck = out->service == SERVICE_DAMAGED ||
+                 (out->service == SERVICE_NO_MAJORITY && !may_regain_majority(out));
+}
+
+/* ---- words ---- */
+
+uint32_t admin_group_all(const struct ring_view *v)
+{
+    uint32_t all = 0;
+
+    for (uint32_t group = 0; group < LIMIT_DATABASES; group++)
+        all |= (uint32_t)group_exists(&v->groups, group) << group;
+    return all;
+}
+
+const char *admin_group_numbers(uint32_t groups, char out[GROUP_LIST_TEXT])
+{
+    size_t len = 0;
+
+    out[0] = 0;
+    for (uint32_t last = 0; last < LIMIT_DATABASES; last++) {
+        uint32_t first = last;
+
+        if (!(groups >> first & 1))
+            continue;
+        while (groups >> (last + 1) & 1)
+            last++;
+        len +=
+            (size_t)snprintf(out + len, GROUP_LIST_TEXT - len, "%s%u", len > 0 ? "," : "", first);
+        if (last > first)
+            len += (size_t)snprintf(out + len, GROUP_LIST_TEXT - len, "-%u", last);
+    }
+    return out;
+}
+
+const char *admin_group_list(uint32_t groups, char out[GROUP_LIST_TEXT])
+{
+    char numbers[GROUP_LIST_TEXT];
+
+    snprintf(out, GROUP_LIST_TEXT, "database%s %.48s", groups & (groups - 1) ? "s" : "",
+             admin_group_numbers(groups, numbers));
+    return out;
+}
+
+const char *admin_group_seat_text(enum seat_state state)
+{
+    static const char *const names[SEAT_COUNT] = {
+        [SEAT_OK] = "ok",           [SEAT_DOWN] = "down",         [SEAT_REMOVED] = "removed",
+        [SEAT_SILENT] = "silent",   [SEAT_OPENING] = "opening",   [SEAT_BROKEN] = "broken",
+        [SEAT_LOST] = "lost",       [SEAT_RESTORED] = "restored", [SEAT_JOINING] = "joining",
+        [SEAT_DAMAGED] = "damaged", [SEAT_LAGGING] = "lagging",   [SEAT_UNFIT] = "unfit",
+        [SEAT_LEAVING] = "leaving"};
+
+    return names[state];
+}
+
+static const char *state_text(const struct group_health *h)
+{
+    static const char *const names[SERVICE_COUNT] = {
+        [SERVICE_NONE] = "none",         [SERVICE_OK] = "ok",
+        [SERVICE_ELECTING] = "electing", [SERVICE_CUT] = "disconnected",
+        [SERVICE_DAMAGED] = "damaged",   [SERVICE_NO_MAJORITY] = "no majority"};
+
+    for (uint32_t i = 0; h->service == SERVICE_OK && i < h->seat_count; i++)
+        if (h->seats[i].state != SEAT_OK)
+            return "degraded";
+    return names[h->service];
+}
+
+/* ---- showing ---- */
+
+static bool knows_lag(const struct group_health *h)
+{
+    return h->best != NULL && h->best->state == GROUP_LEADER;
+}
+
+struct row {
+    uint32_t groups;
+    const struct group_health *first;
+    char members[MEMBERS_TEXT];
+};
+
+/* The preferred leader comes first. */
+static void members_text(struct gossipd *g, const struct group_health *h, char out[MEMBERS_TEXT])
+{
+    char name[LIMIT_NAME];
+    size_t len = 0;
+
+    out[0] = 0;
+    for (const struct group_seat *s = h->seats; s < h->seats + h->seat_count; s++) {
+        len += (size_t)snprintf(out + len, MEMBERS_TEXT - len, "%s%s", len > 0 ? ", " : "",
+                                admin_name(g, &s->node, name, sizeof name));
+        if (s->state != SEAT_OK)
+            len += (size_t)snprintf(out + len, MEMBERS_TEXT - len, " (%s)",
+                                    admin_group_seat_text(s->state));
+    }
+}
+
+/* Unused databases share a row if only their terms and lags differ. */
+static bool shares_row(const struct row *a, const struct row *b)
+{
+    const struct group_health *x = a->first, *y = b->first;
+
+    return !x->written && !y->written && x->service == y->service && x->leader == y->leader &&
+           (x->best != NULL ? x->best->era : 0) == (y->best != NULL ? y->best->era : 0) &&
+           strcmp(a->members, b->members) == 0;
+}
+
+static void add_row(struct table *t, const struct ring_view *v, const struct group_health *groups,
+                    const struct row *row)
+{
+    const struct group_health *h = row->first;
+    uint64_t least_term = UINT64_MAX, most_term = 0, lag = 0;
+    char numbers[GROUP_LIST_TEXT], text[TABLE_NUMBER];
+
+    for (uint32_t group = 0; h->best != NULL && group < LIMIT_DATABASES; group++) {
+        const struct group_status *s = groups[group].best;
+
+        if (!(row->groups >> group & 1))
+            continue;
+        least_term = s->term < least_term ? s->term : least_term;
+        most_term = s->term > most_term ? s->term : most_term;
+        lag = group_lag(s) > lag ? group_lag(s) : lag;
+    }
+    table_add(t, "%s", admin_group_numbers(row->groups, numbers));
+    table_add(t, "%s", state_text(h));
+    table_add(t, "%s", h->leader != RING_NO_OWNER ? v->members[h->leader].name : "-");
+    if (h->best == NULL) {
+        for (int column = 0; column < 3; column++)
+            table_add(t, "?");
+    } else {
+        table_add(t, "%u", h->best->era);
+        if (least_term == most_term)
+            table_add(t, "%llu", (unsigned long long)most_term);
+        else
+            table_add(t, "%llu-%llu", (unsigned long long)least_term,
+                      (unsigned long long)most_term);
+        table_add(t, "%s", h->written ? number_count(text, h->best->keys) : "unused");
+    }
+    table_add(t, "%s", knows_lag(h) ? number_count(text, lag) : "?");
+    table_add(t, "%s", row->members);
+}
+
+void admin_group_print(struct gossipd *g, const struct ring_view *v,
+                       const struct group_health *groups, FILE *out)
+{
+    static struct row rows[LIMIT_DATABASES];
+    uint32_t count = 0;
+    struct table t;
+
+    for (uint32_t group = 0; group < LIMIT_DATABASES; group++) {
+        uint32_t at = 0;
+
+        if (groups[group].service == SERVICE_NONE)
+            continue;
+        rows[count].groups = 0;
+        rows[count].first = &groups[group];
+        members_text(g, &groups[group], rows[count].members);
+        while (at < count && !shares_row(&rows[at], &rows[count]))
+            at++;
+        rows[at].groups |= 1u << group;
+        count += at == count;
+    }
+    table_begin(&t, "database|state|leader|>era|>term|>keys|>lag|members");
+    for (uint32_t i = 0; i < count; i++)
+        add_row(&t, v, groups, &rows[i]);
+    table_print(&t, out, "linearizable databases:");
+}
+
+static void json_seat(struct gossipd *g, const struct group_health *h, const struct group_seat *s,
+                      struct json *j)
+{
+    char name[LIMIT_NAME];
+
+    json_object(j, NULL);
+    json_text(j, "name", admin_name(g, &s->node, name, sizeof name));
+    json_text(j, "state", admin_group_seat_text(s->state));
+    json_text(j, "role", s->listed == NULL ? "none" : s->listed->learner ? "learner" : "voter");
+    json_bool(j, "wanted", s->wanted);
+    if (s->listed != NULL)
+        json_hex(j, "voter_id", s->listed->voter);
+    if (s->listed != NULL && knows_lag(h))
+        json_number(j, "lag", group_member_lag(h->best, s->listed));
+    json_end(j);
+}
+
+void admin_group_json(struct gossipd *g, const struct ring_view *v,
+                      const struct group_health *groups, struct json *j)
+{
+    json_array(j, "groups");
+    for (uint32_t group = 0; group < LIMIT_DATABASES; group++) {
+        const struct group_health *h = &groups[group];
+
+        if (h->service == SERVICE_NONE)
+            continue;
+        json_object(j, NULL);
+        json_number(j, "group", group);
+        json_number(j, "database", group);
+        json_text(j, "state", state_text(h));
+        json_text(j, "leader", h->leader != RING_NO_OWNER ? v->members[h->leader].name : "");
+        json_bool(j, "written", h->written);
+        if (h->best != NULL) {
+            json_number(j, "era", h->best->era);
+            json_number(j, "term", h->best->term);
+            json_number(j, "commit", h->best->commit);
+            json_number(j, "keys", h->best->keys);
+        }
+        if (knows_lag(h))
+            json_number(j, "lag", group_lag(h->best));
+        json_array(j, "members");
+        for (uint32_t i = 0; i < h->seat_count; i++)
+            json_seat(g, h, &h->seats[i], j);
+        json_end(j);
+        json_end(j);
+    }
+    json_end(j);
+}

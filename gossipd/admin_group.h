@@ -1,0 +1,96 @@
+/* The linearizable databases, as the members' reports show them. Group g holds database g. Runs in
+ * gossipd. */
+#ifndef CLOCKWISE_GOSSIPD_ADMIN_GROUP_H
+#define CLOCKWISE_GOSSIPD_ADMIN_GROUP_H
+
+#include "base/json.h"
+#include "gossipd/admin_report.h"
+
+#define GROUP_LIST_TEXT 64
+
+enum group_service {
+    SERVICE_NONE,        /* the database is not linearizable, or the groups are not founded */
+    SERVICE_OK,          /* a leader serves */
+    SERVICE_ELECTING,    /* none does, but a majority can elect one */
+    SERVICE_CUT,         /* a majority of the voters runs, but they cannot reach each other */
+    SERVICE_DAMAGED,     /* a majority runs, but none of them has usable rows */
+    SERVICE_NO_MAJORITY, /* too many voters are down, or have lost their replica */
+    SERVICE_COUNT
+};
+
+/* How one node stands in a group. */
+enum seat_state {
+    SEAT_OK,
+    SEAT_DOWN,
+    SEAT_REMOVED, /* it has left the ring, so it sends no reports */
+    SEAT_SILENT,  /* it is not known to be down, but has sent no report */
+    SEAT_OPENING,
+    SEAT_BROKEN,
+    SEAT_LOST,     /* it no longer has the replica that the configuration names */
+    SEAT_RESTORED, /* it has the data, but under a new voter id */
+    SEAT_JOINING,  /* the ring wants it, and it is no voter yet */
+    SEAT_DAMAGED,
+    SEAT_LAGGING,
+    SEAT_UNFIT,
+    SEAT_LEAVING, /* the ring no longer wants it */
+    SEAT_COUNT
+};
+
+struct group_seat {
+    struct node_id node;
+    uint16_t member;                          /* in the view, or RING_NO_OWNER */
+    const struct group_member_status *listed; /* in the configuration; NULL: only wanted */
+    bool wanted;
+    bool present; /* it runs the replica that the configuration names */
+    enum seat_state state;
+};
+
+struct group_health {
+    enum group_service service;
+    bool written;    /* a client has changed the database at some time */
+    bool stuck;      /* starting the nodes that are down will not make it serve */
+    uint16_t leader; /* in the view, or RING_NO_OWNER */
+    /* The leader's report, else that of the most advanced replica, else NULL. */
+    const struct group_status *best;
+    uint32_t voters, present; /* of its configuration */
+    uint32_t seat_count;
+    struct group_seat seats[LIMIT_RAFT_MEMBERS + LIMIT_REPLICAS];
+};
+
+/* The reports of one poll, by index in the view. NULL: none arrived. */
+struct group_reports {
+    const struct ring_view *view;
+    const struct ring_index *index;
+    const struct report *const *report;
+};
+
+/* Judge a founded group. A member lags unless it has synced the entries that were committed when a poll
+ * of this request first reached the leader. *target keeps that index, and is 0 at first. `out` points into
+ * the reports. */
+void admin_group_assess(const struct group_reports *r, uint32_t group, uint64_t *target,
+                        struct group_health *out);
+
+/* The replica that a member reports, if it is open. Otherwise NULL. */
+const struct group_status *admin_group_replica(const struct group_reports *r, uint16_t member,
+                                               uint32_t group);
+
+/* Compare by (era, last_term, last_index). */
+bool admin_group_is_ahead(const struct group_status *a, const struct group_status *b);
+
+/* A bit for each linearizable database. */
+uint32_t admin_group_all(const struct ring_view *v);
+
+/* "1-3,7" for a set of bits. Both return `out`. */
+const char *admin_group_numbers(uint32_t groups, char out[GROUP_LIST_TEXT]);
+/* "database 1" or "databases 1-3,7". */
+const char *admin_group_list(uint32_t groups, char out[GROUP_LIST_TEXT]);
+
+const char *admin_group_seat_text(enum seat_state state);
+
+/* For `clockwise cluster status`. `groups` has LIMIT_DATABASES elements. */
+void admin_group_print(struct gossipd *g, const struct ring_view *v,
+                       const struct group_health *groups, FILE *out);
+void admin_group_json(struct gossipd *g, const struct ring_view *v,
+                      const struct group_health *groups, struct json *j);
+
+#endif

@@ -1,0 +1,463 @@
+/* Plans and orders forced recoveries: see admin_recover.h. Runs in gossipd. */
+#include "gossipd/admin_recover.h"
+
+#include "base/hash.h"
+#include "base/log.h"
+#include "base/rand.h"
+#include "base/table.h"
+#include "core/data/data_row.h"
+#include "core/group/group_place.h"
+#include "gossipd/admin.h"
+#include "ipc/recover_order.h"
+
+#include <ctype.h>
+#include <stdarg.h>
+#include <stdlib.h>
+#include <string.h>
+
+/* A commit waits this long for the groups to serve. One more poll still fits the request's timeout. */
+#define CONFIRM_US 3500000u
+
+static const char usage[] = "usage: force-recover [DATABASES] [era NUMBER] [commit PLAN], where "
+                            "DATABASES is a list such as 1,4-6";
+
+struct arguments {
+    uint32_t groups; /* 0: all that have lost their majority */
+    uint32_t era;    /* 0: the next one */
+    bool commit;
+    uint64_t id;
+};
+
+struct plan {
+    const struct health *health;
+    uint64_t id;
+    uint32_t era;
+    uint32_t hopeless; /* groups without a majority and without a recoverable replica */
+    struct recover_orders orders;
+    const struct group_status *from[LIMIT_DATABASES];
+    uint32_t stopped_count; /* the nodes that the administrator vouches for */
+    struct node_id stopped[LIMIT_DATABASES * LIMIT_RAFT_MEMBERS];
+};
+
+__attribute__((format(printf, 2, 3))) static bool fail(FILE *out, const char *format, ...)
+{
+    va_list args;
+
+    va_start(args, format);
+    vfprintf(out, format, args);
+    va_end(args);
+    return false;
+}
+
+/* ---- arguments ---- */
+
+static bool parse_number(const char **text, uint32_t limit, uint32_t *out)
+{
+    char *end = NULL;
+    unsigned long n = strtoul(*text, &end, 10);
+
+    if (!isdigit((unsigned char)**text) || n >= limit)
+        return false;
+    *text = end;
+    *out = (uint32_t)n;
+    return true;
+}
+
+static bool parse_groups(const char *text, uint32_t *groups)
+{
+    for (;; text++) {
+        uint32_t first, last;
+
+        if (!parse_number(&text, LIMIT_DATABASES, &first))
+            return false;
+        last = first;
+        if (*text == '-') {
+            text++;
+            if (!parse_number(&text, LIMIT_DATABASES, &last) || last < first)
+                return false;
+        }
+        while (first <= last)
+            *groups |= 1u << first++;
+        if (*text != ',')
+            return *text == 0;
+    }
+}
+
+static bool parse_arguments(const struct admin_words *w, struct arguments *a, FILE *out)
+{
+    unsigned at = 1;
+
+    *a = (struct arguments){0};
+    if (at < w->count && isdigit((unsigned char)w->at[at][0]) &&
+        !parse_groups(w->at[at++], &a->groups))
+        return fail(out, "%s", usage);
+    if (at + 1 < w->count && strcasecmp(w->at[at], "era") == 0) {
+        const char *text = w->at[at + 1];
+
+        if (!parse_number(&text, DATA_ERAS, &a->era) || *text != 0 || a->era < 2)
+            return fail(out, "an era is a number from 2 to %u", DATA_ERAS - 1);
+        at += 2;
+    }
+    if (at + 1 < w->count && strcasecmp(w->at[at], "commit") == 0) {
+        char *end = NULL;
+
+        a->commit = true;
+        a->id = strtoull(w->at[at + 1], &end, 16);
+        if (*end != 0 || end == w->at[at + 1])
+            return fail(out, "'%s' is not a plan ID: clockwise cluster force-recover prints it",
+                        w->at[at + 1]);
+        at += 2;
+    }
+    return at == w->count || fail(out, "%s", usage);
+}
+
+/* ---- the plan ---- */
+
+static struct group_reports reports_of(const struct health *h)
+{
+    return (struct group_reports){.view = &h->view, .index = &h->index, .report = h->report};
+}
+
+/* Any node may hold a replica, and the plan must see them all. */
+static bool check_reports(const struct health *h, uint32_t groups, FILE *out)
+{
+    for (uint16_t i = 0; i < h->view.member_count; i++) {
+        const struct member *m = &h->view.members[i];
+
+        if (m->state < MEMBER_FAULTY && h->report[i] == NULL)
+            return fail(out,
+                        "TRYAGAIN %s does not answer, but is not yet known to be down: wait until "
+                        "clockwise cluster status shows it as down",
+                        m->name);
+        for (uint32_t group = 0; h->report[i] != NULL && group < LIMIT_DATABASES; group++)
+            if ((groups >> group & 1) && h->report[i]->replicas[group].state == GROUP_OPENING)
+                return fail(out, "TRYAGAIN %s is still opening its replica of database %u", m->name,
+                            group);
+    }
+    return true;
+}
+
+static uint16_t find_survivor(const struct health *h, uint32_t group)
+{
+    const struct group_reports r = reports_of(h);
+    const struct group_status *best = NULL;
+    uint16_t survivor = RING_NO_OWNER;
+
+    for (uint16_t i = 0; i < h->view.member_count; i++) {
+        const struct group_status *s = admin_group_replica(&r, i, group);
+
+        if (s != NULL && s->recoverable && (best == NULL || admin_group_is_ahead(s, best))) {
+            best = s;
+            survivor = i;
+        }
+    }
+    return survivor;
+}
+
+/* Of all groups: a group whose latest era no survivor knows was probably recovered with the others. */
+static uint32_t highest_era(const struct health *h)
+{
+    uint32_t era = 1;
+
+    for (uint16_t i = 0; i < h->view.member_count; i++)
+        for (uint32_t group = 0; h->report[i] != NULL && group < LIMIT_DATABASES; group++)
+            if (h->report[i]->replicas[group].era > era)
+                era = h->report[i]->replicas[group].era;
+    return era;
+}
+
+static void add_stopped(struct plan *p, const struct node_id *node)
+{
+    for (uint32_t i = 0; i < p->stopped_count; i++)
+        if (node_id_equal(&p->stopped[i], node))
+            return;
+    if (p->stopped_count < sizeof p->stopped / sizeof p->stopped[0])
+        p->stopped[p->stopped_count++] = *node;
+}
+
+static void add_group(struct plan *p, uint32_t group)
+{
+    const struct health *h = p->health;
+    const struct group_health *gh = &h->groups[group];
+    uint16_t survivor = find_survivor(h, group);
+
+    if (survivor == RING_NO_OWNER) {
+        p->hopeless |= 1u << group;
+        return;
+    }
+
+    const struct group_status *s = &h->report[survivor]->replicas[group];
+    const uint64_t facts[] = {group, s->voter, s->era, s->term, s->last_term, s->last_index};
+
+    p->from[group] = s;
+    p->orders.groups |= 1u << group;
+    p->orders.survivor[group] = h->view.members[survivor].id;
+    p->orders.order[group] = (struct gossip_RECOVER){.group = (uint8_t)group,
+                                                     .era = p->era,
+                                                     .voter = s->voter,
+                                                     .term = s->term,
+                                                     .last_index = s->last_index};
+    p->id = hash64_seed(facts, sizeof facts, p->id);
+    for (const struct group_seat *seat = gh->seats; seat < gh->seats + gh->seat_count; seat++)
+        if (seat->state == SEAT_DOWN || seat->state == SEAT_REMOVED)
+            add_stopped(p, &seat->node);
+}
+
+static uint32_t lost_groups(const struct health *h)
+{
+    uint32_t lost = 0;
+
+    for (uint32_t group = 0; group < LIMIT_DATABASES; group++) {
+        enum group_service service = h->groups[group].service;
+
+        lost |= (uint32_t)(service == SERVICE_NO_MAJORITY || service == SERVICE_DAMAGED) << group;
+    }
+    return lost;
+}
+
+static bool make_plan(const struct health *h, const struct arguments *a, struct plan *p, FILE *out)
+{
+    uint32_t all = admin_group_all(&h->view), lost = lost_groups(h);
+    uint32_t chosen = a->groups != 0 ? a->groups : lost, highest = highest_era(h);
+    char list[GROUP_LIST_TEXT];
+
+    *p = (struct plan){.health = h, .era = a->era != 0 ? a->era : highest + 1};
+    if (h->view.epoch == 0 || h->view.self == RING_NO_OWNER || h->view.groups.founding == 0)
+        return fail(out, "this node knows no linearizable databases: see clockwise health");
+    if (chosen & ~all)
+        return fail(out, "not linearizable: %s", admin_group_list(chosen & ~all, list));
+    if (!check_reports(h, a->groups != 0 ? a->groups : all, out))
+        return false;
+    if (chosen & ~lost)
+        return fail(out, "refused: a majority of the voters is running for %s",
+                    admin_group_list(chosen & ~lost, list));
+    if (chosen == 0)
+        return fail(out, "refused: no database has lost its majority");
+    if (highest + 1 >= DATA_ERAS)
+        return fail(out, "refused: this cluster has used all %u eras", DATA_ERAS - 1);
+    if (p->era <= highest)
+        return fail(out, "refused: the new era must be above %u", highest);
+    p->id = hash64_seed(&p->era, sizeof p->era, h->view.groups.founding);
+    for (uint32_t group = 0; group < LIMIT_DATABASES; group++)
+        if (chosen >> group & 1)
+            add_group(p, group);
+    p->id = hash64_seed(p->stopped, p->stopped_count * sizeof p->stopped[0], p->id);
+    if (p->orders.groups == 0 || (a->groups & p->hopeless) != 0)
+        return fail(out, "refused: no running node has a usable replica of %s: start one that has",
+                    admin_group_list(p->hopeless, list));
+    return true;
+}
+
+/* ---- showing it ---- */
+
+static void print_survivors(struct gossipd *g, const struct plan *p, FILE *out)
+{
+    char name[LIMIT_NAME], text[TABLE_NUMBER];
+    struct table t;
+
+    table_begin(&t, ">database|voters running|survivor|>its era|>last term|>last entry|>keys");
+    for (uint32_t group = 0; group < LIMIT_DATABASES; group++) {
+        const struct group_health *h = &p->health->groups[group];
+        const struct group_status *s = p->from[group];
+
+        if (s == NULL)
+            continue;
+        table_add(&t, "%u", group);
+        table_add(&t, "%u of %u", h->present, h->voters);
+        table_add(&t, "%s", admin_name(g, &p->orders.survivor[group], name, sizeof name));
+        table_add(&t, "%u", s->era);
+        table_add(&t, "%llu", (unsigned long long)s->last_term);
+        table_add(&t, "%llu", (unsigned long long)s->last_index);
+        table_add(&t, "%s", number_count(text, s->keys));
+    }
+    table_print(&t, out, NULL);
+}
+
+static uint32_t empty_groups(const struct plan *p)
+{
+    uint32_t empty = 0;
+
+    for (uint32_t group = 0; group < LIMIT_DATABASES; group++)
+        empty |= (uint32_t)(p->from[group] != NULL && p->from[group]->era == 0) << group;
+    return empty;
+}
+
+static void print_plan(struct gossipd *g, const struct plan *p, const struct arguments *a,
+                       FILE *out)
+{
+    char list[GROUP_LIST_TEXT], name[LIMIT_NAME];
+
+    fprintf(out, "plan %016llx: start era %u of %s\n", (unsigned long long)p->id, p->era,
+            admin_group_list(p->orders.groups, list));
+    print_survivors(g, p, out);
+    fputs("DATA LOSS: acknowledged writes that the survivor lacks are lost, and a lock may be "
+          "granted twice. All other replicas are deleted and reloaded from the survivor.\n",
+          out);
+    if (empty_groups(p) != 0)
+        fprintf(out, "DATA LOSS: %s will be EMPTY, because no running node has a usable replica.\n",
+                admin_group_list(empty_groups(p), list));
+    for (uint32_t i = 0; i < p->stopped_count; i++)
+        fprintf(out, "%s%s",
+                i == 0 ? "By committing, you vouch that these nodes are stopped: " : ", ",
+                admin_name(g, &p->stopped[i], name, sizeof name));
+    if (p->stopped_count > 0)
+        fputs(". If they can return with their data, start them instead.\n", out);
+    if (p->hopeless != 0)
+        fprintf(out,
+                "note: no running node has a usable replica of %s, which this plan leaves out\n",
+                admin_group_list(p->hopeless, list));
+    fprintf(out,
+            "note: if a stopped node was ever recovered to era %u or later, add a higher number: "
+            "force-recover era NUMBER\n",
+            p->era);
+    fputs("to apply this plan: clockwise cluster force-recover", out);
+    if (a->groups != 0)
+        fprintf(out, " %s", admin_group_numbers(a->groups, list));
+    if (a->era != 0)
+        fprintf(out, " era %u", a->era);
+    fprintf(out, " commit %016llx\n", (unsigned long long)p->id);
+}
+
+static void json_plan(struct gossipd *g, const struct plan *p, FILE *out)
+{
+    char name[LIMIT_NAME];
+    struct json j;
+
+    json_begin(&j, out);
+    json_object(&j, NULL);
+    json_hex(&j, "plan", p->id);
+    json_text(&j, "warning", "DATA LOSS");
+    json_number(&j, "era", p->era);
+    json_array(&j, "groups");
+    for (uint32_t group = 0; group < LIMIT_DATABASES; group++) {
+        const struct group_status *s = p->from[group];
+
+        if (s == NULL)
+            continue;
+        json_object(&j, NULL);
+        json_number(&j, "database", group);
+        json_text(&j, "survivor", admin_name(g, &p->orders.survivor[group], name, sizeof name));
+        json_bool(&j, "empty", s->era == 0);
+        json_number(&j, "era", s->era);
+        json_number(&j, "last_term", s->last_term);
+        json_number(&j, "last_index", s->last_index);
+        json_number(&j, "keys", s->keys);
+        json_end(&j);
+    }
+    json_end(&j);
+    json_array(&j, "must_be_stopped");
+    for (uint32_t i = 0; i < p->stopped_count; i++)
+        json_text(&j, NULL, admin_name(g, &p->stopped[i], name, sizeof name));
+    json_end(&j);
+    admin_health_json_databases(&j, "unrecoverable", p->hopeless);
+    json_end(&j);
+}
+
+/* ---- carrying it out ---- */
+
+void admin_recover_receive(struct gossipd *g, const struct gossip_RECOVER *order)
+{
+    uint16_t worker = group_worker_of(order->group, (uint16_t)g->conf.node.workers);
+    struct group_status s;
+
+    if (!group_exists(&g->view.groups, order->group) || order->era >= DATA_ERAS)
+        return;
+    gossipd_map_workers(g);
+    worker_seg_group(&g->watch.workers[worker], order->group, &s);
+    if (s.state < GROUP_FOLLOWER || s.serving || s.voter != order->voter || s.term != order->term ||
+        s.last_index != order->last_index || s.era >= order->era)
+        return;
+    recover_order_send(g->conf.node.runtime_dir, worker,
+                       &(struct control_FORCE_RECOVER){.id = (uint32_t)rand_id() | 1,
+                                                       .group = order->group,
+                                                       .era = order->era});
+}
+
+static void send_order(struct gossipd *g, const struct recover_orders *o, uint32_t group)
+{
+    const struct member_row *row = member_find(&g->members, &o->survivor[group]);
+    const struct gossip m = {.kind = GOSSIP_RECOVER, .u.RECOVER = o->order[group]};
+
+    if (row == &g->members.row[0])
+        admin_recover_receive(g, &o->order[group]);
+    else if (row != NULL)
+        g->members.host.send(g->members.host.arg, row->m.address, row->m.gossip_port, &m, 1, 1);
+}
+
+static void print_done(const struct admin_request *r, uint32_t era, FILE *out)
+{
+    char list[GROUP_LIST_TEXT], text[256];
+    struct json j;
+
+    snprintf(text, sizeof text,
+             "recovered %s in era %u. Start or replace the missing nodes to restore redundancy",
+             admin_group_list(r->orders.groups, list), era);
+    if (!r->words.json) {
+        fprintf(out, "%s\n", text);
+        return;
+    }
+    json_begin(&j, out);
+    json_object(&j, NULL);
+    json_text(&j, "done", text);
+    json_number(&j, "era", era);
+    admin_health_json_databases(&j, "databases", r->orders.groups);
+    json_end(&j);
+}
+
+static bool follow_orders(struct gossipd *g, struct admin_request *r, const struct health *h,
+                          FILE *out)
+{
+    uint32_t waiting = 0, era = 0;
+    char list[GROUP_LIST_TEXT];
+
+    for (uint32_t group = 0; group < LIMIT_DATABASES; group++) {
+        const struct group_status *best = h->groups[group].best;
+
+        if (!(r->orders.groups >> group & 1))
+            continue;
+        era = r->orders.order[group].era;
+        if (best != NULL && best->era >= era && best->serving)
+            continue;
+        waiting |= 1u << group;
+        send_order(g, &r->orders, group);
+    }
+    if (waiting == 0) {
+        print_done(r, era, out);
+        return true;
+    }
+    r->again = loop_now_us(g->loop) < r->arrived_us + CONFIRM_US;
+    return fail(out,
+                "the recovery of %s is ordered, but not yet confirmed: check whether clockwise "
+                "cluster status shows era %u, and plan again if it does not",
+                admin_group_list(waiting, list), era);
+}
+
+bool admin_recover_run(struct gossipd *g, struct admin_request *r, FILE *out)
+{
+    static struct plan plan; /* too large for the stack */
+    const struct health *h = admin_health_assess(g, &r->poll);
+    char list[GROUP_LIST_TEXT];
+    struct arguments a;
+
+    if (r->orders.groups != 0)
+        return follow_orders(g, r, h, out);
+    if (!parse_arguments(&r->words, &a, out) || !make_plan(h, &a, &plan, out))
+        return false;
+    if (!a.commit) {
+        if (r->words.json)
+            json_plan(g, &plan, out);
+        else
+            print_plan(g, &plan, &a, out);
+        return true;
+    }
+    if (a.id != plan.id)
+        return fail(out,
+                    "plan %016llx is out of date, or was made with other arguments: review the "
+                    "plan again",
+                    (unsigned long long)a.id);
+    log_warn("committed plan %016llx: forced recovery of %s in era %u; acknowledged writes may be "
+             "lost",
+             (unsigned long long)plan.id, admin_group_list(plan.orders.groups, list), plan.era);
+    r->orders = plan.orders;
+    return follow_orders(g, r, h, out);
+}

@@ -1,0 +1,29 @@
+/* `clockwise cluster force-recover`: start a new era in groups that have lost their majority.
+ *
+ * The plan is computed from fresh reports, and its id is a hash of all that it says. A commit computes it
+ * again and compares the ids. It then sends each survivor's gossipd a RECOVER, which that passes to the
+ * worker if the replica is still as the plan saw it. So a repeated or late order does nothing. Runs in
+ * gossipd. */
+#ifndef CLOCKWISE_GOSSIPD_ADMIN_RECOVER_H
+#define CLOCKWISE_GOSSIPD_ADMIN_RECOVER_H
+
+#include "gossipd/gossipd.h"
+
+#include <stdio.h>
+
+struct admin_request;
+
+/* The orders of a committed plan, which its request repeats until the groups serve. */
+struct recover_orders {
+    uint32_t groups; /* a bit for each */
+    struct node_id survivor[LIMIT_DATABASES];
+    struct gossip_RECOVER order[LIMIT_DATABASES];
+};
+
+/* The verb, with the meaning of admin_run(). */
+bool admin_recover_run(struct gossipd *g, struct admin_request *r, FILE *out);
+
+/* Handle an order from a member, or from this node. */
+void admin_recover_receive(struct gossipd *g, const struct gossip_RECOVER *order);
+
+#endif

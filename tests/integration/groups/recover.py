@@ -1,0 +1,178 @@
+#!/usr/bin/env python3
+"""clockwise cluster force-recover: its plan, its refusals, and the return of members of the old era."""
+import json
+import shutil
+
+from lib import Cluster, Error, case, equal, eventually, finish
+
+FAST = ["partitions=8", "databases=3", "suspicion_timeout=1s", "probe_interval=200ms"]
+cluster = Cluster(nodes=3, workers=2, options=FAST)
+
+
+def call(k, *command):
+    """Run an idempotent command in database 1, until it gets an answer."""
+    def attempt():
+        try:
+            with cluster.redis(k) as r:
+                r("SELECT", 1)
+                return [r(*command)]
+        except Error as error:
+            if not str(error).startswith(("CLUSTERDOWN", "UNKNOWN")):
+                raise
+        return None
+    return eventually(f"an answer to {command}", attempt)[0]
+
+
+def status_when(k, what, wanted):
+    return eventually(what, lambda: wanted(status := cluster.admin(k, "status")) and status)
+
+
+def healthy(k):
+    return status_when(k, "a healthy cluster", lambda s: s["verdict"] == "OK" and s["safe_to_stop"])
+
+
+def refused(k, reason, *words):
+    seen = []
+
+    def matches():
+        seen[:] = cluster.clockwise(k, "force-recover", *words)
+        return seen[0] == 0 or reason in seen[1]
+    try:
+        eventually(reason, matches)
+    finally:
+        assert seen[0] == 1 and reason in seen[1], (words, seen)
+
+
+def plan(k, *words):
+    def attempt():
+        status, text = cluster.clockwise(k, "--json", "force-recover", *words)
+        return status == 0 and json.loads(text)
+    return eventually("a plan", attempt)
+
+
+def recover(k, era, *words):
+    """Plan and commit. On a busy machine a plan may lapse, or the commit may return before the groups serve."""
+    databases = [g["database"] for g in plan(k, *words)["groups"]]
+
+    def attempt():
+        status, text = cluster.clockwise(k, "--json", "force-recover", *words)
+        if status == 0 and cluster.clockwise(k, "force-recover", *words, "commit", json.loads(text)["plan"])[0] == 0:
+            return True
+        return all(g.get("era", 0) >= era for g in cluster.admin(k, "status")["groups"] if g["database"] in databases)
+    eventually(f"era {era}", attempt)
+
+
+def replica(k):
+    return next((g for g in cluster.dump(k)["groups"] if g["database"] == 1), {})
+
+
+@case
+def a_group_with_a_majority_is_refused():
+    call(1, "SET", "kept", "old")
+    healthy(1)
+    refused(1, "no database has lost its majority")
+    refused(1, "a majority of the voters is running for database 1", 1)
+
+
+@case
+def wrong_arguments_are_refused():
+    for words in (["1,"], ["2-1"], ["16"], ["all"], ["commit"], ["1", "2"]):
+        refused(1, "usage: force-recover", *words)
+    refused(1, "not linearizable: databases 0,3", "0-3")
+    refused(1, "an era is a number from 2 to 127", "era", 128)
+    refused(1, "is not a plan ID", "commit", "xyz")
+
+
+@case
+def the_plan_names_the_survivor_and_the_stopped_nodes():
+    eventually("node 1 has the key", lambda: replica(1)["keys"] == 1)
+    cluster.run("kill", 1)
+    call(2, "MSET", "kept", "newer", "lost", 1, "also lost", 2)
+    cluster.run("kill", 2)
+    cluster.run("kill", 3)
+    cluster.run("start", 1, "--no-wait")
+    made = plan(1)
+    equal((made["era"], sorted(made["must_be_stopped"])), (2, ["node2", "node3"]))
+    equal([(g["database"], g["survivor"], g["empty"]) for g in made["groups"]],
+          [(1, "node1", False), (2, "node1", False)])
+    text = eventually("the plan as text", lambda: (got := cluster.clockwise(1, "force-recover", 1))[0] == 0 and got[1])
+    assert "DATA LOSS" in text and f"clockwise cluster force-recover 1 commit {plan(1, 1)['plan']}\n" in text, text
+    equal(replica(1)["era"], 1)
+
+
+@case
+def a_plan_holds_only_for_its_own_arguments():
+    refused(1, "is out of date", "commit", plan(1, 1)["plan"])
+    refused(1, "is out of date", "era", 7, "commit", plan(1)["plan"])
+
+
+@case
+def the_survivor_serves_what_it_had():
+    recover(1, 2, 1)
+    equal(call(1, "MGET", "kept", "lost"), [b"old", None])
+    call(1, "SET", "new", "era 2")
+
+
+@case
+def a_lost_majority_of_an_unused_database_only_degrades_the_cluster():
+    with cluster.redis(1) as r:
+        r("CONFIG", "SET", "r", 1, "w", 1)
+        status = status_when(1, "database 2 alone fails", lambda s: s["databases_unavailable"] == [2]
+                             and s["verdict"] == "DEGRADED")
+        r("CONFIG", "SET", "r", 2, "w", 2)
+    assert "database 2 (unused) has no majority" in status["reasons"], status["reasons"]
+
+
+@case
+def members_of_the_old_era_are_refused_and_reloaded():
+    for k in (2, 3):
+        old = replica(k)
+        equal(old["era"], 1)
+        cluster.run("start", k)
+        eventually("it is reloaded", lambda: (now := replica(k)).get("era") == 2 and now["keys"] == 2)
+        assert replica(k)["voter_id"] != old["voter_id"]
+    equal([g["era"] for g in healthy(2)["groups"]], [2, 1])
+    cluster.run("kill", 1)
+    equal(call(3, "MGET", "kept", "lost", "new"), [b"old", None, b"era 2"])
+
+
+@case
+def a_plan_lapses_when_a_node_returns():
+    cluster.run("kill", 3)
+    made = plan(2)
+    cluster.run("wipe", 3)
+    cluster.run("start", 3, "--no-wait")
+    eventually("node 3 is back", lambda: plan(2)["must_be_stopped"] == ["node1"])
+    refused(2, "is out of date", "commit", made["plan"])
+
+
+@case
+def any_node_recovers_from_the_most_advanced_survivor_in_a_later_era():
+    made = eventually("node 3 sees node 2", lambda: (p := plan(3))["must_be_stopped"] == ["node1"] and p)
+    equal((made["era"], [g["survivor"] for g in made["groups"]]), (3, ["node2", "node2"]))
+    refused(3, "the new era must be above 2", "era", 2)
+    recover(3, 3)
+    equal(call(3, "MGET", "kept", "new"), [b"old", b"era 2"])
+
+
+cluster.destroy()
+cluster = Cluster(nodes=1, workers=1, options=FAST)
+
+
+@case
+def a_single_node_that_runs_on_a_copy_says_that_it_needs_recovery():
+    call(1, "SET", "kept", "copied")
+    cluster.run("stop", 1)
+    data = cluster.data_dir(1)
+    shutil.move(data, data + ".old")
+    shutil.copytree(data + ".old", data)
+    cluster.run("start", 1, "--no-wait")
+    equal(plan(1)["must_be_stopped"], [])
+    reasons = "; ".join(status_when(1, "UNAVAILABLE", lambda s: s["verdict"] == "UNAVAILABLE" and all(
+        g["members"][0]["state"] == "restored" for g in s["groups"]))["reasons"])
+    assert "force-recover" in reasons and "after a restore" in reasons, reasons
+    recover(1, 2)
+    equal(call(1, "GET", "kept"), b"copied")
+
+
+finish()
