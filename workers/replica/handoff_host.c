@@ -195,8 +195,8 @@ static void census_turn(struct worker *w)
             next_pair(w, &st->census);
     }
     if (census_done(w) && st->table.count > 0)
-        log_info("hinted handoff: found %llu hints to deliver",
-                 (unsigned long long)st->table.count);
+        log_info("hinted handoff: found %llu hint%s to deliver",
+                 (unsigned long long)st->table.count, st->table.count == 1 ? "" : "s");
 }
 
 /* ---- what handoff asks for ---- */
@@ -440,8 +440,9 @@ static void log_backlogs(struct worker *w)
                         "hinted handoff: no hints remain for %s, which has left the ring", m->name);
         else if (!pending && b->open)
             log_limited(&st->ended_lines, b->expired > 0 ? LOG_WARN : LOG_NOTICE,
-                        "hinted handoff: delivered %llu hints to %s, %llu expired, none pending",
-                        (unsigned long long)b->delivered, m->name, (unsigned long long)b->expired);
+                        "hinted handoff: delivered %llu hint%s to %s, %llu expired, none pending",
+                        (unsigned long long)b->delivered, b->delivered == 1 ? "" : "s", m->name,
+                        (unsigned long long)b->expired);
         if (pending)
             b->open = true;
         else
