@@ -3,6 +3,7 @@
 
 #include "base/log.h"
 #include "core/coord/availability.h"
+#include "core/group/group_place.h"
 #include "workers/worker.h"
 
 #include <stdio.h>
@@ -37,6 +38,27 @@ static bool is_unreachable(const struct worker *w, uint16_t member)
         if (!reaches(w, member, i))
             return true;
     return m->state == MEMBER_FAULTY;
+}
+
+/* A linearizable database 0 serves all its slots or none. */
+static struct availability group_availability(const struct worker *w)
+{
+    uint16_t members[LIMIT_REPLICAS];
+    uint32_t count = group_place(&w->view, &w->ring_index, 0, members), reached = 0;
+
+    for (uint32_t i = 0; i < count; i++)
+        reached += reaches(w, members[i], group_worker_of(0, w->view.members[members[i]].workers));
+
+    /* A forced recovery, or a ring change in progress, gives the group other voters. */
+    struct group_status local;
+
+    worker_seg_group(w->index == 0 ? &w->seg : &w->sibling[0], 0, &local);
+
+    uint32_t failing =
+        2 * reached > count || !node_id_is_zero(&local.leader) ? 0 : w->ring_index.partitions;
+
+    return (struct availability){
+        .unreadable = failing, .unwritable = failing, .unavailable = failing};
 }
 
 static void log_loss(const struct worker *w, const struct availability *a)
@@ -91,7 +113,9 @@ void worker_health_publish(struct worker *w)
         atomic_store_explicit(&body->peers[i].unreachable, unreachable, memory_order_relaxed);
         any_unreachable |= unreachable;
     }
-    if (any_unreachable)
+    if (any_unreachable && w->view.groups.db0_linearizable)
+        a = group_availability(w);
+    else if (any_unreachable)
         a = availability_count(&w->view, &w->ring_index, &w->rules[0], serves, w);
     counter_set(&body->counters, CTR_partitions_unreadable, a.unreadable);
     counter_set(&body->counters, CTR_partitions_unwritable, a.unwritable);

@@ -137,6 +137,19 @@ def a_database_in_use_without_a_majority_is_unavailable_while_database_0_serves(
 
 
 cluster.destroy()
+cluster = Cluster(nodes=2, workers=1, options=[*FAST, "db0_mode=linearizable", "databases=1", "r=1", "w=1"])
+
+
+@case
+def a_linearizable_database_0_is_judged_by_its_majority_not_by_r_and_w():
+    status_when(1, "OK", lambda s: any("database 0 has fewer than 3 voters" in note for note in s["notes"]))
+    cluster.run("kill", 2)
+    status_when(1, "UNAVAILABLE", lambda s: "database 0 has no majority" in s["reasons"])
+    with cluster.redis(1) as r:
+        until("cluster_state fails", lambda: r("CLUSTER", "INFO"), lambda text: b"cluster_state:fail" in text)
+
+
+cluster.destroy()
 cluster = Cluster(nodes=1, workers=1, options=[*FAST, "protocol_max=2"])
 
 
