@@ -5,7 +5,7 @@ import shutil
 
 from lib import Cluster, Error, case, equal, eventually, finish
 
-FAST = ["partitions=8", "databases=3", "suspicion_timeout=1s", "probe_interval=200ms"]
+FAST = ["partitions=8", "databases=3", "r=1", "w=1", "suspicion_timeout=1s", "probe_interval=200ms"]
 cluster = Cluster(nodes=3, workers=2, options=FAST)
 
 
@@ -115,11 +115,8 @@ def the_survivor_serves_what_it_had():
 
 @case
 def a_lost_majority_of_an_unused_database_only_degrades_the_cluster():
-    with cluster.redis(1) as r:
-        r("CONFIG", "SET", "r", 1, "w", 1)
-        status = status_when(1, "database 2 alone fails", lambda s: s["databases_unavailable"] == [2]
-                             and s["verdict"] == "DEGRADED")
-        r("CONFIG", "SET", "r", 2, "w", 2)
+    status = status_when(1, "database 2 alone fails",
+                         lambda s: s["databases_unavailable"] == [2] and s["verdict"] == "DEGRADED")
     assert "database 2 (unused) has no majority" in status["reasons"], status["reasons"]
 
 

@@ -7,7 +7,7 @@ import subprocess
 
 from lib import BUILD, Cluster, case, equal, eventually, finish
 
-FAST = ["partitions=16", "suspicion_timeout=1s", "probe_interval=200ms"]
+FAST = ["partitions=16", "r=1", "w=1", "suspicion_timeout=1s", "probe_interval=200ms"]
 NODES = ["node1", "node2", "node3"]
 cluster = Cluster(nodes=3, workers=2, options=FAST)
 
@@ -127,7 +127,6 @@ def a_database_in_use_without_a_majority_is_unavailable_while_database_0_serves(
     cluster.run("kill", 2)
     cluster.run("kill", 3)
     with cluster.redis(1) as r:
-        r("CONFIG", "SET", "r", 1, "w", 1)
         status = status_when(1, "UNAVAILABLE", lambda s: "database 1 has no majority" in s["reasons"]
                              and s["nodes_up"] == 1 and s["partitions_unwritable"] == 0)
         equal((status["databases_unavailable"], group(status, 1)["leader"]), (list(range(1, 16)), ""))
@@ -137,7 +136,7 @@ def a_database_in_use_without_a_majority_is_unavailable_while_database_0_serves(
 
 
 cluster.destroy()
-cluster = Cluster(nodes=2, workers=1, options=[*FAST, "db0_mode=linearizable", "databases=1", "r=1", "w=1"])
+cluster = Cluster(nodes=2, workers=1, options=[*FAST, "db0_mode=linearizable", "databases=1"])
 
 
 @case
