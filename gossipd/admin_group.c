@@ -169,12 +169,15 @@ static enum group_service judge_service(const struct group_reports *r, struct gr
     return 2 * h->present > h->voters ? judge_election(r, h) : SERVICE_NO_MAJORITY;
 }
 
-static bool may_regain_majority(const struct group_health *h)
+static bool may_regain_majority(const struct ring_view *v, const struct group_health *h)
 {
     uint32_t lost = 0, empty = 0;
 
     for (const struct group_seat *s = h->seats; s < h->seats + h->seat_count; s++) {
-        lost += is_voter(s) && (s->state == SEAT_LOST || s->state == SEAT_RESTORED);
+        bool gone = s->state == SEAT_REMOVED &&
+                    (s->member == RING_NO_OWNER || !v->members[s->member].lingers);
+
+        lost += is_voter(s) && (s->state == SEAT_LOST || s->state == SEAT_RESTORED || gone);
         empty += s->state == SEAT_JOINING;
     }
     return h->best != NULL ? 2 * (h->voters - lost) > h->voters : empty < h->seat_count;
@@ -190,7 +193,7 @@ void admin_group_assess(const struct group_reports *r, uint32_t group, uint64_t 
     fill_seats(r, group, *target, out);
     out->service = judge_service(r, out);
     out->stuck = out->service == SERVICE_DAMAGED ||
-                 (out->service == SERVICE_NO_MAJORITY && !may_regain_majority(out));
+                 (out->service == SERVICE_NO_MAJORITY && !may_regain_majority(r->view, out));
 }
 
 /* ---- words ---- */

@@ -447,6 +447,7 @@ static void check_stuck(struct health *h)
 /* Nodes that are down or silent have a finding of their own, so `what` is NULL for them. */
 static void check_seats(struct health *h, enum seat_state state, const char *what, bool passes)
 {
+    bool moves = state == SEAT_JOINING || state == SEAT_LEAVING || state == SEAT_REMOVED;
     const struct group_seat *seen[LIMIT_MEMBERS + 1] = {NULL};
     struct names names = {0};
     char list[GROUP_LIST_TEXT];
@@ -456,7 +457,7 @@ static void check_seats(struct health *h, enum seat_state state, const char *wha
         const struct group_health *gh = &h->groups[group];
 
         for (const struct group_seat *s = gh->seats; s < gh->seats + gh->seat_count; s++) {
-            if (s->state != state || (state == SEAT_JOINING && gh->best == NULL))
+            if (s->state != state || (moves && gh->service != SERVICE_OK))
                 continue;
             groups |= 1u << group;
             seen[s->member == RING_NO_OWNER ? LIMIT_MEMBERS : s->member] = s;
@@ -520,9 +521,9 @@ static void check_groups(const struct gossipd *g, struct report_poll *poll, stru
     check_seats(h, SEAT_LAGGING, "lagging", true);
     check_seats(h, SEAT_UNFIT, "unfit to lead (full or slow disk, wrong clock, or shutdown)",
                 false);
-    check_seats(h, SEAT_JOINING, "still moving: waiting for a new voter", false);
-    check_seats(h, SEAT_LEAVING, "still moving: waiting to drop the replica", false);
-    check_seats(h, SEAT_REMOVED, "still moving: waiting to drop the removed voter", false);
+    check_seats(h, SEAT_JOINING, "still adding a voter", false);
+    check_seats(h, SEAT_LEAVING, "still dropping a replica", false);
+    check_seats(h, SEAT_REMOVED, "still dropping a voter", false);
     check_voters(h);
 }
 

@@ -255,7 +255,8 @@ static void print_survivors(struct gossipd *g, const struct plan *p, FILE *out)
     char name[LIMIT_NAME], text[TABLE_NUMBER];
     struct table t;
 
-    table_begin(&t, ">database|voters running|survivor|>its era|>last term|>last entry|>keys");
+    table_begin(
+        &t, ">database|voters running|survivor|>its era|>last term|>last entry|>keys (applied)");
     for (uint32_t group = 0; group < LIMIT_DATABASES; group++) {
         const struct group_health *h = &p->health->groups[group];
         const struct group_status *s = p->from[group];
@@ -291,17 +292,20 @@ static void print_plan(struct gossipd *g, const struct plan *p, const struct arg
             admin_group_list(p->orders.groups, list));
     print_survivors(g, p, out);
     fputs("DATA LOSS: acknowledged writes that the survivor lacks are lost, and a lock may be "
-          "granted twice. All other replicas are deleted and reloaded from the survivor.\n",
+          "granted twice.\nAll other replicas are deleted and reloaded from the survivor.\n",
           out);
     if (empty_groups(p) != 0)
         fprintf(out, "DATA LOSS: %s will be EMPTY, because no running node has a usable replica.\n",
                 admin_group_list(empty_groups(p), list));
-    for (uint32_t i = 0; i < p->stopped_count; i++)
-        fprintf(out, "%s%s",
-                i == 0 ? "By committing, you vouch that these nodes are stopped: " : ", ",
-                admin_name(g, &p->stopped[i], name, sizeof name));
     if (p->stopped_count > 0)
-        fputs(". If they can return with their data, start them instead.\n", out);
+        fputs("By committing, you vouch that these nodes are stopped. If they can return with "
+              "their data, start them instead:\n",
+              out);
+    for (uint32_t i = 0; i < p->stopped_count; i++)
+        fprintf(out, "  %s%s\n", admin_name(g, &p->stopped[i], name, sizeof name),
+                member_find(&g->members, &p->stopped[i]) == NULL
+                    ? " (the ID of a removed node, or of one before it lost its disk)"
+                    : "");
     if (p->hopeless != 0)
         fprintf(out,
                 "note: no running node has a usable replica of %s, which this plan leaves out\n",

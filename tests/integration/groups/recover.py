@@ -139,13 +139,13 @@ def a_plan_lapses_when_a_node_returns():
     made = plan(2)
     cluster.run("wipe", 3)
     cluster.run("start", 3, "--no-wait")
-    eventually("node 3 is back", lambda: plan(2)["must_be_stopped"] == ["node1"])
+    eventually("node 3 is back", lambda: "node3" not in plan(2)["must_be_stopped"])
     refused(2, "is out of date", "commit", made["plan"])
 
 
 @case
 def any_node_recovers_from_the_most_advanced_survivor_in_a_later_era():
-    made = eventually("node 3 sees node 2", lambda: (p := plan(3))["must_be_stopped"] == ["node1"] and p)
+    made = eventually("node 3 sees node 2", lambda: "node2" not in (p := plan(3))["must_be_stopped"] and p)
     equal((made["era"], [g["survivor"] for g in made["groups"]]), (3, ["node2", "node2"]))
     refused(3, "the new era must be above 2", "era", 2)
     recover(3, 3)
@@ -165,8 +165,9 @@ def a_single_node_that_runs_on_a_copy_says_that_it_needs_recovery():
     shutil.copytree(data + ".old", data)
     cluster.run("start", 1, "--no-wait")
     equal(plan(1)["must_be_stopped"], [])
-    reasons = "; ".join(status_when(1, "UNAVAILABLE", lambda s: s["verdict"] == "UNAVAILABLE" and all(
-        g["members"][0]["state"] == "restored" for g in s["groups"]))["reasons"])
+    status = status_when(1, "all are restored",
+                         lambda s: [g["members"][0]["state"] for g in s["groups"]] == ["restored"] * 2)
+    reasons = "; ".join(status["reasons"])
     assert "force-recover" in reasons and "after a restore" in reasons, reasons
     recover(1, 2)
     equal(call(1, "GET", "kept"), b"copied")
