@@ -66,3 +66,39 @@ struct slice number_format_float(long double value, char buffer[NUMBER_FLOAT_SIZ
     struct slice text = slice_of(buffer, (size_t)len);
     return slice_equal(text, slice_str("-0")) ? slice_str("0") : text;
 }
+
+bool number_parse_double_loosely(struct slice text, double *value, bool *out_of_range)
+{
+    char copy[NUMBER_FLOAT_SIZE], *end;
+
+    if (text.len >= sizeof copy)
+        return false;
+    if (text.len > 0)
+        memcpy(copy, text.data, text.len);
+    copy[text.len] = '\0';
+    errno = 0;
+    *value = strtod(copy, &end);
+    *out_of_range = errno == ERANGE;
+    return end == copy + text.len && !isnan(*value);
+}
+
+bool number_parse_double(struct slice text, double *value)
+{
+    bool out_of_range;
+
+    return text.len > 0 && !isspace(text.data[0]) &&
+           number_parse_double_loosely(text, value, &out_of_range) &&
+           !(out_of_range && (isinf(*value) || *value == 0));
+}
+
+struct slice number_format_double(double value, char buffer[NUMBER_DOUBLE_SIZE])
+{
+    if (isnan(value))
+        return slice_str("nan");
+    if (isinf(value))
+        return slice_str(value > 0 ? "inf" : "-inf");
+    /* Most scores are integers, for which snprintf() is slow. Zero is left to it because of its sign. */
+    if (value != 0 && fabs(value) < 1e17 && value == (double)(int64_t)value)
+        return number_format_int64((int64_t)value, buffer);
+    return slice_of(buffer, (size_t)snprintf(buffer, NUMBER_DOUBLE_SIZE, "%.17g", value));
+}

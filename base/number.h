@@ -5,8 +5,9 @@
 #include "base/slice.h"
 
 /* Buffer sizes. A float of NUMBER_FLOAT_SIZE bytes or more is invalid, as in Redis. */
-#define NUMBER_INT64_SIZE 20
-#define NUMBER_FLOAT_SIZE 5120
+#define NUMBER_INT64_SIZE  20
+#define NUMBER_FLOAT_SIZE  5120
+#define NUMBER_DOUBLE_SIZE 32
 
 /* Accepts only what number_format_int64() produces: no spaces, "+", "-0" or leading zeros. */
 bool number_parse_int64(struct slice text, int64_t *value);
@@ -21,5 +22,16 @@ bool number_parse_float(struct slice text, long double *value);
 /* Format a finite number with up to 17 decimals, no exponent and no trailing zeros. The result has
  * no final 0 and is valid as long as `buffer` is. */
 struct slice number_format_float(long double value, char buffer[NUMBER_FLOAT_SIZE]);
+
+/* The same rules as number_parse_float(). */
+bool number_parse_double(struct slice text, double *value);
+
+/* As Redis reads the end of a score range: also accepts leading spaces, the empty string as 0, and a
+ * number that overflows or underflows. *out_of_range says whether it did. */
+bool number_parse_double_loosely(struct slice text, double *value, bool *out_of_range);
+
+/* Format with 17 significant digits, as Redis 7.0 does. The result has no final 0 and is valid as long
+ * as `buffer` is. */
+struct slice number_format_double(double value, char buffer[NUMBER_DOUBLE_SIZE]);
 
 #endif

@@ -1,7 +1,8 @@
 /* Writers of replies. Runs in workers; touches nothing but the buffer that it is given. */
 #include "base/resp_reply.h"
 
-#include <math.h>
+#include "base/number.h"
+
 #include <stdarg.h>
 #include <stdio.h>
 #include <stdlib.h>
@@ -232,20 +233,15 @@ void resp_bool(struct resp_out *out, bool value)
 
 void resp_double(struct resp_out *out, double value)
 {
-    char text[48];
+    char buffer[NUMBER_DOUBLE_SIZE];
+    struct slice text = number_format_double(value, buffer);
 
-    if (isinf(value))
-        snprintf(text, sizeof text, "%s", value > 0 ? "inf" : "-inf");
-    else if (isnan(value))
-        snprintf(text, sizeof text, "nan");
-    else
-        snprintf(text, sizeof text, "%.17g", value);
     if (out->protocol != 3) {
-        resp_text(out, text);
+        resp_bulk(out, text);
         return;
     }
     resp_raw(out, ",", 1);
-    resp_raw(out, text, strlen(text));
+    resp_raw(out, text.data, text.len);
     resp_raw(out, "\r\n", 2);
 }
 

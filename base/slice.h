@@ -27,4 +27,13 @@ static inline bool slice_equal(struct slice a, struct slice b)
     return a.len == b.len && (a.len == 0 || memcmp(a.data, b.data, a.len) == 0);
 }
 
+/* The order of memcmp(), in which a prefix comes first. Returns -1, 0 or 1. */
+static inline int slice_compare(struct slice a, struct slice b)
+{
+    size_t len = a.len < b.len ? a.len : b.len;
+    int order = len > 0 ? memcmp(a.data, b.data, len) : 0;
+
+    return order != 0 ? (order > 0) - (order < 0) : (a.len > b.len) - (a.len < b.len);
+}
+
 #endif
