@@ -42,7 +42,7 @@ struct data_txn {
     const char *failure;     /* the error reply for that failure; static */
 
     /* The remaining work. A host that yields between commands, as for a script, may raise these. */
-    uint64_t rows_left;  /* calls of get, put, del and seek; starts at LIMIT_DATA_ROWS */
+    uint64_t rows_left;  /* row accesses but those of data_txn_read(); starts at LIMIT_DATA_ROWS */
     uint64_t bytes_left; /* bytes read and pattern steps; starts at LIMIT_DATA_READ */
 
     /* Private. */

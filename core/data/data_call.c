@@ -64,15 +64,13 @@ static bool is_key(const struct data_command *command, uint32_t i)
 bool data_command_check(const struct data_command *command, uint32_t argc, const struct slice *argv,
                         struct resp_out *reply)
 {
-    struct data_call call = {.command = command, .reply = reply};
+    struct data_call call = {NULL, command, argc, argv, reply};
 
     if (command->arity > 0 ? argc != (uint32_t)command->arity : argc < (uint32_t)-command->arity)
         return data_call_wrong_arity(&call);
     for (uint32_t i = 1; i < argc; i++) {
-        if (argv[i].len > LIMIT_KEY && is_key(command, i)) {
-            resp_errorf(reply, "ERR key exceeds maximum allowed size (%u bytes)", LIMIT_KEY);
-            return false;
-        }
+        if (argv[i].len > LIMIT_KEY && is_key(command, i))
+            return data_call_check_key(&call, i);
         if (argv[i].len > LIMIT_VALUE) {
             resp_errorf(reply, "ERR string exceeds maximum allowed size (%u bytes)", LIMIT_VALUE);
             return false;
@@ -124,11 +122,48 @@ bool data_call_integer(struct data_call *call, uint32_t i, int64_t *value)
     return number_parse_int64(call->argv[i], value) || data_call_error(call, DATA_NOT_INTEGER);
 }
 
+bool data_call_integer_in(struct data_call *call, uint32_t i, int64_t min, int64_t max,
+                          const char *error, int64_t *value)
+{
+    ASSERT(i < call->argc);
+    if (!number_parse_int64(call->argv[i], value))
+        return data_call_error(call, error != NULL ? error : DATA_NOT_INTEGER);
+    if (*value >= min && *value <= max)
+        return true;
+    if (error != NULL)
+        return data_call_error(call, error);
+    resp_errorf(call->reply, "ERR value is out of range, value must between %lld and %lld",
+                (long long)min, (long long)max);
+    return false;
+}
+
+bool data_call_timeout(struct data_call *call, uint32_t i, int64_t *timeout_ms)
+{
+    long double seconds;
+
+    if (!number_parse_float(call->argv[i], &seconds))
+        return data_call_error(call, "ERR timeout is not a float or out of range");
+    long double ms = seconds * 1000;
+    if (ms <= -1)
+        return data_call_error(call, "ERR timeout is negative");
+    if (ms >= (long double)(INT64_MAX - (int64_t)call->txn->state.time_ms))
+        return data_call_error(call, "ERR timeout is out of range");
+    *timeout_ms = (int64_t)ms;
+    *timeout_ms += ms > (long double)*timeout_ms;
+    return true;
+}
+
+bool data_call_check_key(struct data_call *call, uint32_t i)
+{
+    if (call->argv[i].len <= LIMIT_KEY)
+        return true;
+    resp_errorf(call->reply, "ERR key exceeds maximum allowed size (%u bytes)", LIMIT_KEY);
+    return false;
+}
+
 bool data_call_check_type(struct data_call *call, const struct data_key *key, enum data_type type)
 {
-    return !key->stored || key->head.type == type ||
-           data_call_error(call,
-                           "WRONGTYPE Operation against a key holding the wrong kind of value");
+    return !key->stored || key->head.type == type || data_call_error(call, DATA_WRONG_TYPE);
 }
 
 bool data_call_lookup(struct data_call *call, uint32_t i, enum data_type type, struct data_key *key)

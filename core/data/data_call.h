@@ -1,5 +1,5 @@
 /* One running command: its arguments, its reply, and the helpers that handlers share. Private to
- * core/data. A helper that returns false has written Redis's error reply, unless it says otherwise.
+ * the commands. A helper that returns false has written Redis's error reply, unless it says otherwise.
  *
  * A handler validates everything before its first write, because a command error undoes nothing.
  * The order of its checks follows Redis 7.0, which decides the error when several apply. */
@@ -10,6 +10,9 @@
 
 #define DATA_SYNTAX_ERROR "ERR syntax error"
 #define DATA_NOT_INTEGER  "ERR value is not an integer or out of range"
+#define DATA_NOT_POSITIVE "ERR value is out of range, must be positive"
+#define DATA_NOT_FLOAT    "ERR value is not a valid float"
+#define DATA_WRONG_TYPE   "WRONGTYPE Operation against a key holding the wrong kind of value"
 
 struct data_call {
     struct data_txn *txn;
@@ -32,6 +35,16 @@ bool data_call_wrong_arity(struct data_call *call);
 
 /* Parse argument i as a signed 64-bit integer. */
 bool data_call_integer(struct data_call *call, uint32_t i, int64_t *value);
+
+/* The same within a range. `error` replaces both of Redis's usual errors, unless it is NULL. */
+bool data_call_integer_in(struct data_call *call, uint32_t i, int64_t min, int64_t max,
+                          const char *error, int64_t *value);
+
+/* Parse the timeout of a blocking command, in seconds. 0 means none. */
+bool data_call_timeout(struct data_call *call, uint32_t i, int64_t *timeout_ms);
+
+/* Is argument i short enough to be a key? The command table checks the keys at fixed positions. */
+bool data_call_check_key(struct data_call *call, uint32_t i);
 
 /* Look up the key in argument i. It may be absent (key->stored is false) or have `type`. */
 bool data_call_lookup(struct data_call *call, uint32_t i, enum data_type type,

@@ -76,7 +76,7 @@ void data_cmd_incrbyfloat(struct data_call *call)
         return;
     if (!number_parse_float(counter_text(call, &key), &value) ||
         !number_parse_float(call->argv[2], &increment)) {
-        data_call_error(call, "ERR value is not a valid float");
+        data_call_error(call, DATA_NOT_FLOAT);
         return;
     }
     value += increment;

@@ -1,6 +1,9 @@
 /* Commands on keys of any type, and DBSIZE and FLUSHDB. Pure. */
 #include "base/err.h"
 #include "core/data/data_call.h"
+#include "core/data/data_effects.h"
+
+#define COPY_BATCH_BYTES (16u << 10)
 
 void data_cmd_del(struct data_call *call)
 {
@@ -75,24 +78,36 @@ void data_cmd_renamenx(struct data_call *call)
     rename_key(call, false);
 }
 
-/* Copy every element row of one generation to another. Returns their number. */
+/* Copy every element row of one generation to another. Returns their number. A put invalidates the
+ * cursor, so the rows are read in batches. */
 static uint64_t copy_elements(struct data_txn *txn, uint64_t from, uint64_t to)
 {
     struct data_row_key source, position, target;
     struct slice prefix = data_row_elements(&source, txn->state.epoch, from);
+    struct data_effect effect;
+    struct buf batch = {0};
     struct data_row row;
     uint64_t count = 0;
 
-    for (bool more = data_txn_seek(txn, prefix, prefix, &row); more; count++) {
+    for (bool more = data_txn_seek(txn, prefix, prefix, &row); more;) {
+        for (buf_clear(&batch); more && buf_len(&batch) < COPY_BATCH_BYTES; count++) {
+            data_row_elements(&target, txn->state.epoch, to);
+            data_row_add_bytes(&target,
+                               slice_of(row.key.data + prefix.len, row.key.len - prefix.len));
+            if (data_effects_add(&batch, DATA_EFFECT_PUT, data_row_slice(&target), &row.value, 1,
+                                 &effect) != 0)
+                data_txn_fail(txn, -ERR_NOMEM);
+            more = data_txn_next(txn, prefix, &row);
+        }
         position.len = 0;
-        data_row_add_bytes(&position, row.key);
-        data_row_elements(&target, txn->state.epoch, to);
-        data_row_add_bytes(&target, slice_of(row.key.data + prefix.len, row.key.len - prefix.len));
-        data_txn_put(txn, data_row_slice(&target), &row.value, 1);
-        /* The put has invalidated the cursor. */
-        more = data_txn_seek(txn, prefix, data_row_slice(&position), &row) &&
-               data_txn_next(txn, prefix, &row);
+        if (more)
+            data_row_add_bytes(&position, row.key);
+        struct slice rest = slice_of(buf_head(&batch), buf_len(&batch));
+        while (data_effects_next(&rest, &effect) == 0)
+            data_txn_put(txn, effect.row.key, &effect.row.value, 1);
+        more = more && data_txn_seek(txn, prefix, data_row_slice(&position), &row);
     }
+    buf_free(&batch);
     return count;
 }
 
@@ -122,11 +137,8 @@ static bool parse_copy(struct data_call *call, bool *replace)
         }
         if (!data_call_is(call->argv[i], "db") || i + 1 == call->argc)
             return data_call_error(call, DATA_SYNTAX_ERROR);
-        if (!data_call_integer(call, ++i, &database))
+        if (!data_call_integer_in(call, ++i, INT32_MIN, INT32_MAX, NULL, &database))
             return false;
-        if (database < INT32_MIN || database > INT32_MAX)
-            return data_call_error(
-                call, "ERR value is out of range, value must between -2147483648 and 2147483647");
         if (database < 0 || database >= keyspace->databases)
             return data_call_error(call, "ERR DB index is out of range");
     }

@@ -6,13 +6,10 @@
 #include "base/err.h"
 #include "base/glob.h"
 #include "base/number.h"
-#include "core/data/data_call.h"
+#include "core/data/data_scan.h"
 #include "core/limits.h"
 
-/* Some clients keep the cursor in a double, so it has only the top 53 bits of the id. */
-#define CURSOR_SHIFT 11
-#define CURSOR_END   ((uint64_t)1 << (64 - CURSOR_SHIFT))
-#define SCAN_COUNT   10
+#define SCAN_COUNT 10
 
 /* RANDOMKEY picks among this many keys after a random position. Taking the first one would favor
  * keys that follow a large gap between hashes. */
@@ -29,8 +26,8 @@ struct iterator {
 };
 
 struct filter {
-    const struct slice *pattern, *type; /* NULL: any */
-    struct resp_out names;              /* of the keys that passed */
+    struct data_scan_options options;
+    struct resp_out names; /* of the keys that passed */
     size_t count;
 };
 
@@ -87,7 +84,7 @@ static void advance(struct iterator *it)
     seek(it, it->id);
 }
 
-static bool matches(struct data_txn *txn, struct slice pattern, struct slice name)
+bool data_scan_matches(struct data_txn *txn, struct slice pattern, struct slice name)
 {
     size_t steps;
 
@@ -102,9 +99,10 @@ static bool matches(struct data_txn *txn, struct slice pattern, struct slice nam
 
 static void collect(struct filter *filter, const struct iterator *it)
 {
-    if (!is_live(it) ||
-        (filter->type != NULL && !data_call_is(*filter->type, data_key_type_name(it->head.type))) ||
-        (filter->pattern != NULL && !matches(it->txn, *filter->pattern, it->name)))
+    const struct slice *type = filter->options.type, *pattern = filter->options.pattern;
+
+    if (!is_live(it) || (type != NULL && !data_call_is(*type, data_key_type_name(it->head.type))) ||
+        (pattern != NULL && !data_scan_matches(it->txn, *pattern, it->name)))
         return;
     resp_bulk(&filter->names, it->name);
     filter->count++;
@@ -118,7 +116,7 @@ static void reply_names(struct data_call *call, struct filter *filter)
 
 void data_cmd_keys(struct data_call *call)
 {
-    struct filter filter = {.pattern = &call->argv[1]};
+    struct filter filter = {.options.pattern = &call->argv[1]};
     struct iterator it;
 
     resp_init(&filter.names);
@@ -145,46 +143,61 @@ static bool parse_cursor(struct slice text, uint64_t *cursor)
     return true;
 }
 
-static bool parse_scan(struct data_call *call, uint64_t *cursor, int64_t *count,
-                       struct filter *filter)
+bool data_scan_parse_cursor(struct data_call *call, uint32_t i, uint64_t *cursor)
 {
-    if (!parse_cursor(call->argv[1], cursor))
-        return data_call_error(call, "ERR invalid cursor");
-    for (uint32_t i = 2; i < call->argc; i += 2) {
+    return parse_cursor(call->argv[i], cursor) || data_call_error(call, "ERR invalid cursor");
+}
+
+bool data_scan_parse_options(struct data_call *call, uint32_t i, bool allow_type,
+                             struct data_scan_options *options)
+{
+    *options = (struct data_scan_options){.count = SCAN_COUNT};
+    for (; i < call->argc; i += 2) {
         struct slice word = call->argv[i];
 
         if (i + 1 == call->argc)
             return data_call_error(call, DATA_SYNTAX_ERROR);
         if (data_call_is(word, "match")) {
-            filter->pattern = &call->argv[i + 1];
-        } else if (data_call_is(word, "type")) {
-            filter->type = &call->argv[i + 1];
+            options->pattern = &call->argv[i + 1];
+        } else if (allow_type && data_call_is(word, "type")) {
+            options->type = &call->argv[i + 1];
         } else if (!data_call_is(word, "count")) {
             return data_call_error(call, DATA_SYNTAX_ERROR);
-        } else if (!data_call_integer(call, i + 1, count)) {
+        } else if (!data_call_integer(call, i + 1, &options->count)) {
             return false;
-        } else if (*count < 1) {
+        } else if (options->count < 1) {
             return data_call_error(call, DATA_SYNTAX_ERROR);
         }
     }
     return true;
 }
 
-/* Collect one page. Returns the next cursor. */
-static uint64_t scan_page(struct data_txn *txn, uint64_t cursor, int64_t count,
-                          struct filter *filter)
+bool data_scan_is_full(const struct data_txn *txn, uint64_t seen, uint64_t count,
+                       uint64_t bytes_before)
 {
-    uint64_t bytes_before = txn->bytes_left;
-    struct iterator it;
-    int64_t seen = 0;
+    return seen >= count || seen >= LIMIT_DATA_SCAN ||
+           bytes_before - txn->bytes_left >= LIMIT_DATA_SCAN_BYTES;
+}
 
-    for (start(&it, txn, cursor << CURSOR_SHIFT); it.valid; advance(&it), seen++) {
-        uint64_t position = it.id.high >> CURSOR_SHIFT;
-        bool full = seen >= count || seen >= LIMIT_DATA_SCAN ||
-                    bytes_before - txn->bytes_left >= LIMIT_DATA_SCAN_BYTES;
+void data_scan_reply_cursor(struct resp_out *reply, uint64_t cursor)
+{
+    char text[NUMBER_INT64_SIZE];
+
+    resp_array(reply, 2);
+    resp_bulk(reply, number_format_int64((int64_t)cursor, text));
+}
+
+/* Collect one page. Returns the next cursor. */
+static uint64_t scan_page(struct data_txn *txn, uint64_t cursor, struct filter *filter)
+{
+    uint64_t bytes_before = txn->bytes_left, count = (uint64_t)filter->options.count, seen = 0;
+    struct iterator it;
+
+    for (start(&it, txn, cursor << DATA_SCAN_SHIFT); it.valid; advance(&it), seen++) {
+        uint64_t position = it.id.high >> DATA_SCAN_SHIFT;
 
         /* A cursor cannot point between two keys with the same position. */
-        if (full && position > cursor)
+        if (data_scan_is_full(txn, seen, count, bytes_before) && position > cursor)
             return position;
         cursor = position;
         collect(filter, &it);
@@ -195,16 +208,14 @@ static uint64_t scan_page(struct data_txn *txn, uint64_t cursor, int64_t count,
 void data_cmd_scan(struct data_call *call)
 {
     struct filter filter = {0};
-    char text[NUMBER_INT64_SIZE];
-    int64_t count = SCAN_COUNT;
     uint64_t cursor;
 
-    if (!parse_scan(call, &cursor, &count, &filter))
+    if (!data_scan_parse_cursor(call, 1, &cursor) ||
+        !data_scan_parse_options(call, 2, true, &filter.options))
         return;
     resp_init(&filter.names);
-    cursor = cursor < CURSOR_END ? scan_page(call->txn, cursor, count, &filter) : 0;
-    resp_array(call->reply, 2);
-    resp_bulk(call->reply, number_format_int64((int64_t)cursor, text));
+    cursor = cursor < DATA_SCAN_END ? scan_page(call->txn, cursor, &filter) : 0;
+    data_scan_reply_cursor(call->reply, cursor);
     reply_names(call, &filter);
 }
 

@@ -27,7 +27,7 @@ static const char *failure_text(int error)
         return "ERR this database was written by a newer version; nothing was changed";
     case ERR_LIMIT:
         return "ERR the command or transaction reads or writes too much; nothing was changed. "
-               "Split it up, or use SCAN instead of KEYS";
+               "Split it up, or read in pages with SCAN, HSCAN, SSCAN, ZSCAN or a range";
     case ERR_EXISTS:
         return "ERR another key has the same hash; nothing was changed. Use a different key name";
     case ERR_NOMEM:
@@ -63,13 +63,18 @@ static bool found(struct data_txn *txn, int rc)
     return rc == 0;
 }
 
-bool data_txn_get(struct data_txn *txn, struct slice key, struct slice *value)
+bool data_txn_read(struct data_txn *txn, struct slice key, struct slice *value)
 {
     const struct data_keyspace *keyspace = txn->keyspace;
 
-    return spend(txn, &txn->rows_left, 1) &&
+    return data_txn_charge(txn, key.len) &&
            found(txn, keyspace->get(keyspace->context, key, value)) &&
-           data_txn_charge(txn, key.len + value->len);
+           data_txn_charge(txn, value->len);
+}
+
+bool data_txn_get(struct data_txn *txn, struct slice key, struct slice *value)
+{
+    return spend(txn, &txn->rows_left, 1) && data_txn_read(txn, key, value);
 }
 
 static bool accept_row(struct data_txn *txn, struct slice prefix, const struct data_row *row)

@@ -20,6 +20,10 @@ bool data_txn_seek(struct data_txn *txn, struct slice prefix, struct slice from,
                    struct data_row *row);
 bool data_txn_next(struct data_txn *txn, struct slice prefix, struct data_row *row);
 
+/* Like data_txn_get(), but it counts only against LIMIT_DATA_READ, as data_txn_next() does. For the small
+ * rows of a collection, of which one command reads many. */
+bool data_txn_read(struct data_txn *txn, struct slice key, struct slice *value);
+
 /* Write a row whose value is the concatenation of `count` parts, or delete a row. The arguments may
  * point into the row that was read last. */
 void data_txn_put(struct data_txn *txn, struct slice key, const struct slice *parts, size_t count);

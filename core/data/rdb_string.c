@@ -5,7 +5,6 @@
 #include "base/number.h"
 #include "core/limits.h"
 
-#define FOOTER     10 /* version and checksum */
 #define TYPE_BYTES 1
 #define TYPE       0 /* RDB's number for strings */
 
@@ -55,7 +54,7 @@ static uint64_t little(const uint8_t *at, int bytes)
 
 /* --- writing --- */
 
-static int write_length(struct buf *out, size_t len)
+int rdb_write_length(struct buf *out, size_t len)
 {
     uint8_t head[5];
     size_t size = 1;
@@ -75,15 +74,18 @@ static int write_length(struct buf *out, size_t len)
     return buf_append(out, head, size);
 }
 
-int rdb_string_write(struct buf *out, struct slice value)
+int rdb_write_string(struct buf *out, struct slice value)
 {
-    size_t start = buf_len(out);
-    uint8_t type = TYPE, version[2] = {RDB_VERSION, 0}, sum[8];
-    int rc = buf_append(out, &type, TYPE_BYTES);
+    int rc = rdb_write_length(out, value.len);
 
-    rc = rc != 0 ? rc : write_length(out, value.len);
-    rc = rc != 0 ? rc : buf_append(out, value.data, value.len);
-    rc = rc != 0 ? rc : buf_append(out, version, sizeof version);
+    return rc != 0 ? rc : buf_append(out, value.data, value.len);
+}
+
+int rdb_write_footer(struct buf *out, size_t start)
+{
+    uint8_t version[2] = {RDB_VERSION, 0}, sum[8];
+    int rc = buf_append(out, version, sizeof version);
+
     if (rc != 0)
         return rc;
     uint64_t crc = rdb_crc64(slice_of(buf_head(out) + start, buf_len(out) - start));
@@ -92,13 +94,23 @@ int rdb_string_write(struct buf *out, struct slice value)
     return buf_append(out, sum, sizeof sum);
 }
 
+int rdb_string_write(struct buf *out, struct slice value)
+{
+    size_t start = buf_len(out);
+    uint8_t type = TYPE;
+    int rc = buf_append(out, &type, TYPE_BYTES);
+
+    rc = rc != 0 ? rc : rdb_write_string(out, value);
+    return rc != 0 ? rc : rdb_write_footer(out, start);
+}
+
 /* --- reading --- */
 
 bool rdb_string_intact(struct slice p)
 {
-    if (p.len < FOOTER)
+    if (p.len < RDB_FOOTER)
         return false;
-    const uint8_t *footer = p.data + p.len - FOOTER;
+    const uint8_t *footer = p.data + p.len - RDB_FOOTER;
     uint64_t version = little(footer, 2), sum = little(footer + 2, 8);
 
     return (version <= RDB_VERSION_NEWEST || version == RDB_VERSION_VALKEY) &&
@@ -193,32 +205,44 @@ static int read_packed(struct slice *p, struct buf *out)
     return rc;
 }
 
-int rdb_string_read(struct slice payload, struct buf *out)
+int rdb_read_length(struct slice *p, uint64_t *len)
 {
-    struct slice p = slice_of(payload.data, payload.len - FOOTER);
+    bool special;
+    int rc = read_length(p, len, &special);
+
+    return rc == 0 && special ? -ERR_FORMAT : rc;
+}
+
+int rdb_read_string(struct slice *p, struct buf *out)
+{
     uint64_t len;
     bool special;
-    int rc;
+    int rc = read_length(p, &len, &special);
+
+    if (rc != 0)
+        return rc;
+    if (special && len <= 2)
+        return read_integer(p, 1 << len, out);
+    if (special && len == 3)
+        return read_packed(p, out);
+    if (special || len > p->len)
+        return -ERR_FORMAT;
+    if (len > LIMIT_VALUE)
+        return -ERR_LIMIT;
+    rc = buf_append(out, p->data, len);
+    *p = slice_of(p->data + len, p->len - len);
+    return rc;
+}
+
+int rdb_string_read(struct slice payload, struct buf *out)
+{
+    struct slice p = slice_of(payload.data, payload.len - RDB_FOOTER);
 
     if (p.len == 0)
         return -ERR_FORMAT;
     if (p.data[0] != TYPE)
         return -ERR_VERSION;
     p = slice_of(p.data + 1, p.len - 1);
-    rc = read_length(&p, &len, &special);
-    if (rc != 0)
-        return rc;
-    if (special && len <= 2) {
-        rc = read_integer(&p, 1 << len, out);
-    } else if (special && len == 3) {
-        rc = read_packed(&p, out);
-    } else if (special || len > p.len) {
-        rc = -ERR_FORMAT;
-    } else if (len > LIMIT_VALUE) {
-        rc = -ERR_LIMIT;
-    } else {
-        rc = buf_append(out, p.data, len);
-        p = slice_of(p.data + len, p.len - len);
-    }
+    int rc = rdb_read_string(&p, out);
     return rc != 0 ? rc : p.len == 0 ? 0 : -ERR_FORMAT;
 }

@@ -13,6 +13,9 @@
 #define RDB_VERSION_NEWEST 14
 #define RDB_VERSION_VALKEY 80
 
+/* Bytes of the version and the checksum. */
+#define RDB_FOOTER 10
+
 /* The errors of OBJECT FREQ and OBJECT IDLETIME. */
 #define RDB_NO_FREQUENCY                                                                           \
     "ERR An LFU maxmemory policy is not selected, access frequency not tracked. Please note that " \
@@ -32,6 +35,14 @@ bool rdb_string_intact(struct slice payload);
 /* Append the string of an intact payload. -ERR_FORMAT: it is malformed; -ERR_VERSION: it is of another
  * type; -ERR_LIMIT: longer than a value may be; -ERR_NOMEM. */
 int rdb_string_read(struct slice payload, struct buf *out);
+
+/* The parts of a payload, for other types. The footer covers the bytes of `out` from `start` on. A reader
+ * advances *p, and rdb_read_string() appends to `out`. The errors are those above. */
+int rdb_write_length(struct buf *out, size_t len);
+int rdb_write_string(struct buf *out, struct slice value);
+int rdb_write_footer(struct buf *out, size_t start);
+int rdb_read_length(struct slice *p, uint64_t *len);
+int rdb_read_string(struct slice *p, struct buf *out);
 
 /* CRC-64/Jones of bytes. */
 uint64_t rdb_crc64(struct slice bytes);
