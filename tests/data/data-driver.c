@@ -9,7 +9,7 @@
 
 #include <stdio.h>
 
-#define MAX_ARGS       256
+#define MAX_ARGS       2048
 #define MAX_WATCHES    64
 #define SWEEP_EVERY    7
 #define COMPARE_EVERY  64

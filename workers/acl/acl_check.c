@@ -28,6 +28,15 @@ static bool may_touch(const struct acl_user *u, struct slice key, uint8_t access
     return false;
 }
 
+static bool reads_all_keys(const struct acl_user *u)
+{
+    for (uint32_t i = 0; i < u->pattern_count; i++) {
+        if (u->patterns[i].access & ACL_ACCESS_READ && strcmp(u->patterns[i].text, "*") == 0)
+            return true;
+    }
+    return false;
+}
+
 static bool may_run(const struct acl_user *u, const struct command *c, uint32_t argc,
                     const struct slice *argv)
 {
@@ -48,19 +57,19 @@ static bool may_run(const struct acl_user *u, const struct command *c, uint32_t 
 enum acl_verdict acl_check(const struct acl_user *u, const struct command *c, uint32_t argc,
                            const struct slice *argv, uint32_t *bad)
 {
-    /* CW.EXPLAIN names a key without being routed by it. */
-    uint32_t first = c->run == cmd_cw_explain ? 1 : (uint32_t)c->first;
-
     *bad = 0;
     if (!may_run(u, c, argc, argv))
         return ACL_NO_COMMAND;
     if (u->all_keys)
         return ACL_ALLOWED;
-    for (uint32_t i = first; i != 0 && i < argc; i = command_next_key(c, argc, i)) {
+    /* CW.EXPLAIN names a key without being routed by it. */
+    uint32_t first = c->run == cmd_cw_explain ? 1 : command_next_key(c, argc, argv, 0);
+    for (uint32_t i = first; i != 0 && i < argc; i = command_next_key(c, argc, argv, i)) {
         if (!may_touch(u, argv[i], access_of(command_key_flags(c, argc, argv, i)))) {
             *bad = i;
             return ACL_NO_KEY;
         }
     }
-    return ACL_ALLOWED;
+    *bad = reads_all_keys(u) ? 0 : command_key_pattern(c, argc, argv);
+    return *bad == 0 ? ACL_ALLOWED : ACL_NO_KEY;
 }

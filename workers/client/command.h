@@ -40,12 +40,17 @@ enum command_flags {
     CMD_SHOWN = 4095,
 
     /* COMMAND does not show these. */
-    CMD_AT_ONCE = 1 << 12,      /* inside MULTI it runs instead of being queued */
-    CMD_NOT_QUEUED = 1 << 13,   /* inside MULTI it is refused */
-    CMD_KEYSPACE = 1 << 14,     /* it uses the keys of the database without naming one as a key */
-    CMD_ANY_MODE = 1 << 15,     /* its handler serves linearizable databases too */
-    CMD_FETCH = 1 << 16,        /* it replies a value, or null for a missing key */
-    CMD_VARIABLE_KEYS = 1 << 17 /* its key flags depend on its options */
+    CMD_AT_ONCE = 1 << 12,       /* inside MULTI it runs instead of being queued */
+    CMD_NOT_QUEUED = 1 << 13,    /* inside MULTI it is refused */
+    CMD_KEYSPACE = 1 << 14,      /* it uses the keys of the database without naming one as a key */
+    CMD_ANY_MODE = 1 << 15,      /* its handler serves linearizable databases too */
+    CMD_FETCH = 1 << 16,         /* it replies a value, or null for a missing key */
+    CMD_VARIABLE_KEYS = 1 << 17, /* its key flags depend on its options */
+
+    CMD_NUMKEYS_AT_1 = 1 << 24, /* argument 1 counts the keys that follow it */
+    CMD_NUMKEYS_AT_2 = 1 << 25, /* argument 2 does */
+    CMD_SORTS = 1 << 26,        /* it has the options STORE, BY and GET of SORT */
+    CMD_TAKES = 1 << 27         /* it is a write that replies elements */
 };
 
 /* What a command does with a key, as in Redis's key specifications. These are part of a command's flags.
@@ -74,7 +79,12 @@ enum command_acl {
     ACL_ADMIN = 8,
     ACL_DANGEROUS = 16,
     ACL_BITMAP = 32,
-    ACL_TRANSACTION = 64
+    ACL_TRANSACTION = 64,
+    ACL_SET = 128,
+    ACL_SORTEDSET = 256,
+    ACL_LIST = 512,
+    ACL_HASH = 1024,
+    ACL_BLOCKING = 2048
 };
 
 struct command {
@@ -109,16 +119,31 @@ const struct data_command *command_data(const struct command *c);
 /* Its name as a user writes it: "CLUSTER SLOTS". */
 const char *command_title(const struct command *c, char title[COMMAND_NAME_SIZE]);
 
+/* The argument that counts the keys after it, or 0. */
+static inline uint32_t command_numkeys_at(const struct command *c)
+{
+    return c->flags & CMD_NUMKEYS_AT_1 ? 1 : c->flags & CMD_NUMKEYS_AT_2 ? 2 : 0;
+}
+
+static inline bool command_names_keys(const struct command *c)
+{
+    return c->first != 0 || command_numkeys_at(c) != 0;
+}
+
 /* Does it read or write the keys of a database? */
 static inline bool command_uses_keys(const struct command *c)
 {
-    return c->first != 0 || c->flags & CMD_KEYSPACE;
+    return command_names_keys(c) || c->flags & CMD_KEYSPACE;
 }
 
-/* command_keys.c. A key is the index of an argument, and the first one is c->first. */
+/* command_keys.c. A key is the index of an argument. */
 
-/* The key after `key`, or 0. */
-uint32_t command_next_key(const struct command *c, uint32_t argc, uint32_t key);
+/* The key after `key`, or 0 if there is none. The first key comes after 0. */
+uint32_t command_next_key(const struct command *c, uint32_t argc, const struct slice *argv,
+                          uint32_t key);
+
+/* The first pattern of SORT's BY or GET that can name any key, or 0. */
+uint32_t command_key_pattern(const struct command *c, uint32_t argc, const struct slice *argv);
 
 /* The KEY_* flags of one key of a command line. */
 uint64_t command_key_flags(const struct command *c, uint32_t argc, const struct slice *argv,

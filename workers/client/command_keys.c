@@ -1,6 +1,8 @@
 /* Which arguments of a command are keys, and what the command does with each. Pure. */
 #include "workers/client/command.h"
 
+#include "base/number.h"
+
 #include <strings.h>
 
 static bool is_word(struct slice argument, const char *word)
@@ -9,12 +11,59 @@ static bool is_word(struct slice argument, const char *word)
            strncasecmp((const char *)argument.data, word, argument.len) == 0;
 }
 
-uint32_t command_next_key(const struct command *c, uint32_t argc, uint32_t key)
+struct sort_keys {
+    uint32_t store, pattern;
+};
+
+/* The options must be read as core/collection/data_cmd_sort.c reads them: the last STORE counts. */
+static struct sort_keys find_sort_keys(uint32_t argc, const struct slice *argv)
+{
+    struct sort_keys keys = {0};
+
+    for (uint32_t i = 2; i + 1 < argc; i++) {
+        if (is_word(argv[i], "limit")) {
+            i += 2;
+        } else if (is_word(argv[i], "store")) {
+            keys.store = ++i;
+        } else if (is_word(argv[i], "by") || is_word(argv[i], "get")) {
+            i++;
+            if (keys.pattern == 0 && argv[i].len > 0 &&
+                memchr(argv[i].data, '*', argv[i].len) != NULL)
+                keys.pattern = i;
+        }
+    }
+    return keys;
+}
+
+/* A command with an invalid count fails before it reads any of these keys. */
+static uint32_t next_counted_key(uint32_t at, uint32_t argc, const struct slice *argv, uint32_t key)
+{
+    int64_t count;
+
+    key = (key > at ? key : at) + 1;
+    return key < argc && number_parse_int64(argv[at], &count) && count < argc - at &&
+                   key - at <= count
+               ? key
+               : 0;
+}
+
+uint32_t command_next_key(const struct command *c, uint32_t argc, const struct slice *argv,
+                          uint32_t key)
 {
     uint32_t last = c->last < 0 ? argc - (uint32_t)-c->last : (uint32_t)c->last;
+    uint32_t next = key == 0 ? (uint32_t)c->first : key + (uint32_t)c->step;
 
-    key += (uint32_t)c->step;
-    return key <= last && key < argc ? key : 0;
+    if (c->first != 0 && next <= last && next < argc)
+        return next;
+    if (c->flags & CMD_SORTS && c->flags & CMD_WRITE && key == 1)
+        return find_sort_keys(argc, argv).store;
+    return command_numkeys_at(c) != 0 ? next_counted_key(command_numkeys_at(c), argc, argv, key)
+                                      : 0;
+}
+
+uint32_t command_key_pattern(const struct command *c, uint32_t argc, const struct slice *argv)
+{
+    return c->flags & CMD_SORTS ? find_sort_keys(argc, argv).pattern : 0;
 }
 
 uint64_t command_spec_flags(const struct command *c, bool rest)

@@ -241,7 +241,7 @@ bool database_reply_is_large(const struct call *call)
 
     if (c->run == cmd_set)
         return command_key_flags(c, call->argc, call->argv, 1) & KEY_ACCESS;
-    return c->flags & (CMD_READONLY | CMD_FETCH);
+    return c->flags & (CMD_READONLY | CMD_FETCH | CMD_TAKES);
 }
 
 /* Replies. */
@@ -311,6 +311,11 @@ enum call_result database_run(struct call *call)
         return call_error(call, refusal);
     if (command_data(call->command) == NULL)
         return call->command->run(call);
+    if (call->command->acl & ACL_BLOCKING)
+        return call_errorf(call,
+                           "ERR %s is not supported outside MULTI: a command cannot wait for an "
+                           "element. Use the form that does not block",
+                           command_title(call->command, text));
     struct pending *p = database_request(call, database, answer_command);
     if (p == NULL)
         return CALL_AGAIN;

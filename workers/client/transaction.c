@@ -149,7 +149,7 @@ static bool keys_fit(struct call *call)
 {
     const struct command *c = call->command;
 
-    for (uint32_t i = (uint32_t)c->first; i != 0; i = command_next_key(c, call->argc, i))
+    for (uint32_t i = 0; (i = command_next_key(c, call->argc, call->argv, i)) != 0;)
         if (!call_key_ok(call, call->argv[i]))
             return false;
     return true;
@@ -313,7 +313,9 @@ static uint32_t keys_used(const struct call *call)
 
     if (!command_uses_keys(c))
         return 0;
-    return c->first != 0 && command_next_key(c, call->argc, (uint32_t)c->first) == 0 ? 1 : 2;
+    return c->first != 0 && command_next_key(c, call->argc, call->argv, (uint32_t)c->first) == 0
+               ? 1
+               : 2;
 }
 
 /* The user's rules may have changed since the command was queued. */

@@ -31,13 +31,15 @@ static size_t count_top(void)
     return n;
 }
 
-static void write_flags(struct resp_out *out, uint32_t flags)
+static void write_flags(struct resp_out *out, uint32_t flags, bool blocking)
 {
     static const char *const names[] = {
         "write", "readonly", "denyoom", "admin",      "noscript",    "loading",
         "stale", "fast",     "no_auth", "allow_busy", "movablekeys", "no_async_loading"};
 
-    resp_set(out, (size_t)__builtin_popcount(flags));
+    resp_set(out, (size_t)__builtin_popcount(flags) + blocking);
+    if (blocking)
+        resp_simple(out, "blocking");
     for (unsigned i = 0; i < sizeof names / sizeof *names; i++)
         if (flags & 1u << i)
             resp_simple(out, names[i]);
@@ -45,8 +47,9 @@ static void write_flags(struct resp_out *out, uint32_t flags)
 
 static void write_acl(struct resp_out *out, const struct command *c)
 {
-    static const char *const names[] = {"@keyspace",  "@string", "@connection", "@admin",
-                                        "@dangerous", "@bitmap", "@transaction"};
+    static const char *const names[] = {"@keyspace",  "@string", "@connection",  "@admin",
+                                        "@dangerous", "@bitmap", "@transaction", "@set",
+                                        "@sortedset", "@list",   "@hash",        "@blocking"};
     bool write = c->flags & CMD_WRITE, read = c->flags & CMD_READONLY;
 
     resp_set(out, (size_t)__builtin_popcount(c->acl) + write + read + 1);
@@ -133,6 +136,17 @@ static const char *const *tips_of(const struct command *c)
         {"ttl", {"nondeterministic_output"}},
         {"pttl", {"nondeterministic_output"}},
         {"unlink", {"request_policy:multi_shard", "response_policy:agg_sum"}},
+        {"hrandfield", {"nondeterministic_output"}},
+        {"hscan", {"nondeterministic_output"}},
+        {"sdiff", {"nondeterministic_output_order"}},
+        {"sinter", {"nondeterministic_output_order"}},
+        {"smembers", {"nondeterministic_output_order"}},
+        {"spop", {"nondeterministic_output"}},
+        {"srandmember", {"nondeterministic_output"}},
+        {"sscan", {"nondeterministic_output"}},
+        {"sunion", {"nondeterministic_output_order"}},
+        {"zrandmember", {"nondeterministic_output"}},
+        {"zscan", {"nondeterministic_output"}},
     };
     static const char *const none[1] = {NULL};
 
@@ -167,43 +181,74 @@ static void write_key_flags(struct resp_out *out, uint64_t flags, bool variable)
         resp_simple(out, "variable_flags");
 }
 
-static void write_key_spec(struct resp_out *out, const struct command *c, bool rest, int first,
-                           int last)
+/* One step of a key specification. The pairs of its "spec" follow. */
+static void begin_key_step(struct resp_out *out, const char *step, const char *type, size_t pairs)
+{
+    resp_text(out, step);
+    resp_map(out, 2);
+    resp_text(out, "type");
+    resp_text(out, type);
+    resp_text(out, "spec");
+    resp_map(out, pairs);
+}
+
+static void write_pair(struct resp_out *out, const char *name, int value)
+{
+    resp_text(out, name);
+    resp_integer(out, value);
+}
+
+/* Everything before "find_keys". An index of 0 means that the position is unknown. */
+static void begin_key_spec(struct resp_out *out, const struct command *c, bool rest, int index)
 {
     resp_map(out, 3);
     resp_text(out, "flags");
     write_key_flags(out, command_spec_flags(c, rest), c->flags & CMD_VARIABLE_KEYS);
-    resp_text(out, "begin_search");
-    resp_map(out, 2);
-    resp_text(out, "type");
-    resp_text(out, "index");
-    resp_text(out, "spec");
-    resp_map(out, 1);
-    resp_text(out, "index");
-    resp_integer(out, first);
-    resp_text(out, "find_keys");
-    resp_map(out, 2);
-    resp_text(out, "type");
-    resp_text(out, "range");
-    resp_text(out, "spec");
-    resp_map(out, 3);
-    resp_text(out, "lastkey");
-    resp_integer(out, last < 0 ? last : last - first);
-    resp_text(out, "keystep");
-    resp_integer(out, c->step);
-    resp_text(out, "limit");
-    resp_integer(out, 0);
+    begin_key_step(out, "begin_search", index != 0 ? "index" : "unknown", index != 0);
+    if (index != 0)
+        write_pair(out, "index", index);
+}
+
+static void write_key_range(struct resp_out *out, const struct command *c, bool rest, int first,
+                            int last)
+{
+    begin_key_spec(out, c, rest, first);
+    begin_key_step(out, "find_keys", "range", 3);
+    write_pair(out, "lastkey", last < 0 ? last : last - first);
+    write_pair(out, "keystep", c->step);
+    write_pair(out, "limit", 0);
+}
+
+static void write_counted_keys(struct resp_out *out, const struct command *c, bool rest)
+{
+    begin_key_spec(out, c, rest, (int)command_numkeys_at(c));
+    begin_key_step(out, "find_keys", "keynum", 3);
+    write_pair(out, "keynumidx", 0);
+    write_pair(out, "firstkey", 1);
+    write_pair(out, "keystep", 1);
+}
+
+static void write_unknown_keys(struct resp_out *out, const struct command *c, bool rest)
+{
+    begin_key_spec(out, c, rest, 0);
+    begin_key_step(out, "find_keys", "unknown", 0);
 }
 
 static void write_key_specs(struct resp_out *out, const struct command *c)
 {
-    bool two = command_spec_flags(c, true) != 0;
+    bool two = command_spec_flags(c, true) != 0, sorts = c->flags & CMD_SORTS;
 
-    resp_set(out, (size_t)(c->first != 0) + two);
+    resp_set(out, (size_t)command_names_keys(c) + two + sorts);
     if (c->first != 0)
-        write_key_spec(out, c, false, c->first, two ? c->first : c->last);
-    if (two)
-        write_key_spec(out, c, true, c->first + c->step, c->last);
+        write_key_range(out, c, false, c->first, two ? c->first : c->last);
+    if (sorts)
+        write_unknown_keys(out, c, false); /* BY and GET */
+    if (command_numkeys_at(c) != 0)
+        write_counted_keys(out, c, two);
+    else if (two && sorts)
+        write_unknown_keys(out, c, true); /* STORE */
+    else if (two)
+        write_key_range(out, c, true, c->first + c->step, c->last);
 }
 
 static void write_info(struct resp_out *out, const struct command *c)
@@ -213,7 +258,7 @@ static void write_info(struct resp_out *out, const struct command *c)
     resp_array(out, 10);
     resp_text(out, c->name);
     resp_integer(out, c->arity);
-    write_flags(out, c->flags & CMD_SHOWN);
+    write_flags(out, c->flags & CMD_SHOWN, c->acl & ACL_BLOCKING);
     resp_integer(out, c->first);
     resp_integer(out, c->last);
     resp_integer(out, c->step);
@@ -359,16 +404,18 @@ static enum call_result reply_keys(struct call *call, bool with_flags)
 
     if (c == NULL)
         return call_error(call, "ERR Invalid command specified");
-    if (c->first == 0)
+    if (!command_names_keys(c))
         return call_error(call, "ERR The command has no key arguments");
     if (!command_arity_ok(c, argc))
         return call_error(call, "ERR Invalid number of arguments specified for command");
     uint32_t count = 0;
-    for (uint32_t i = (uint32_t)c->first; i != 0; i = command_next_key(c, argc, i))
+    for (uint32_t i = 0; (i = command_next_key(c, argc, argv, i)) != 0;)
         count++;
+    if (count == 0)
+        return call_error(call, "ERR Invalid arguments specified for command");
     struct resp_out *out = call_out(call);
     resp_array(out, count);
-    for (uint32_t i = (uint32_t)c->first; i != 0; i = command_next_key(c, argc, i)) {
+    for (uint32_t i = 0; (i = command_next_key(c, argc, argv, i)) != 0;) {
         if (with_flags)
             resp_array(out, 2);
         resp_bulk(out, argv[i]);

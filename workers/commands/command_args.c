@@ -38,12 +38,15 @@ static const char *type_of(const char *at, const char *end)
         return "integer";
     case 't':
         return "unix-time";
+    case 'w':
+        return "pure-token";
     case 'p':
+    case 'P':
         return "pattern";
     case 'd':
         return "double";
     default:
-        ASSERT(at[1] == 'k' || at[1] == 'K');
+        ASSERT(at[1] == 'k' || at[1] == 'K' || at[1] == 'D');
         return "key";
     }
 }
@@ -92,7 +95,8 @@ static void write_item(struct resp_out *out, const char *at, const char *end)
         name_len = strspn(name, NAME);
     }
     const char *type = pure ? "pure-token" : type_of(name + name_len, end);
-    bool key = strcmp(type, "key") == 0, nested = end[-1] == ')' || end[-1] == '}';
+    bool key = strcmp(type, "key") == 0 || (!pure && end[-1] == 'P');
+    bool nested = end[-1] == ')' || end[-1] == '}';
 
     ASSERT(multiple || !again);
     resp_map(out, 2u + key + (token_len > 0) + (optional || multiple) + nested);
@@ -101,7 +105,7 @@ static void write_item(struct resp_out *out, const char *at, const char *end)
     resp_text(out, type);
     if (key) {
         resp_text(out, "key_spec_index");
-        resp_integer(out, end[-1] == 'K');
+        resp_integer(out, end[-1] == 'D' ? 2 : end[-1] != 'k');
     }
     if (token_len > 0) {
         resp_text(out, "token");

@@ -6,6 +6,7 @@
  *   arg  = TOKEN                                      the word itself, in capitals
  *        | [TOKEN "="] name [type] ["+" ["*"]]        "+" once or more; "*" each with the token before it
  *   type = "#i" integer | "#d" double | "#t" Unix time | "#p" pattern | "#k" key | "#K" key with KEY_REST flags
+ *        | "#w" only the token, under this name | "#P" SORT's pattern for keys | "#D" SORT's destination
  *        | "(" list ")" one of them | "{" list "}" all of them, in this order;   otherwise a string
  *
  * Example: SET is key#k value [GET] [expiration(EX=seconds#i|KEEPTTL)]. */

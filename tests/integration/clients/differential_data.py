@@ -1,24 +1,20 @@
 #!/usr/bin/env python3
-"""Send the same random commands to redis-server 7.0 and to core/data (build/data-driver), and compare
+"""Send the same random commands on strings and keys to redis-server 7.0 and to build/data-driver, and compare
 the replies byte for byte. SEED chooses another run. COMMANDS sets the length of each case."""
-import io
 import os
 import random
 import re
-import subprocess
 import time
 
-import lib_redis_server
-from lib import BUILD, ROOT, Redis, case, equal, finish, skip
+from lib import Redis, case, equal, finish
+from lib_data_driver import (INT_MAX, INT_MIN, MAX_VALUE, NOT_INTEGERS, SEED, ask_driver, ask_redis, commands_in,
+                             mismatch, redis_7_0)
 
-SEED = int(os.environ.get("SEED", 1))
 COMMANDS = int(os.environ.get("COMMANDS", 20000))
 dice = random.Random(SEED)
 pick = dice.choice
 
 CHUNK = 4032
-MAX_VALUE = 8 << 20
-INT_MAX, INT_MIN = (1 << 63) - 1, -(1 << 63)
 FUTURE_S = int(time.time()) + 2_000_000_000
 # The driver's clock stands still, so remaining times only have to agree this closely.
 TTL_SLACK_S = 3600
@@ -27,7 +23,6 @@ KEYS = [b"a", b"b", b"c", b"n", b"", b"k\r\n\0", b"x" * 511, b"x" * 600 + b"1", 
 PAYLOADS = [bytes.fromhex(text) for text in (
     "000268690a00af6b9fe88e311b14", "00c1d4fe0a00c6c48623febede2e", "00c30a2802616261e01a010161620a00f727ec340732c3b6",
     "000268690a00af6b9fe88e311b01")]
-NOT_INTEGERS = ["", "x", "01", "-0", "+1", " 1", "1 ", "1.5", "-", "1e2", b"1\0", INT_MAX + 1, INT_MIN - 1]
 FLOATS = ["0.1", "-0.1", "1e3", "3.0e-5", "1e-20", "-1e-20", ".5", "5.", "0x1p4", "1e400", "inf", "-inf", "nan",
           "1e5000", "1e-5000", "1.1e4932", "-1.1e4932", "1e", "1,5", "0" * 5118 + "1", "0" * 5119 + "1"]
 
@@ -192,41 +187,6 @@ def with_fixed_times(words):
     return [words]
 
 
-def read_reply(stream):
-    """The bytes of one reply. An array, set or map is a list that starts with its header."""
-    line = stream.readline()
-    if not line:
-        raise AssertionError("the replies end early")
-    if line[:1] in b"*~%":
-        return [line] + [read_reply(stream) for _ in range(int(line[1:]) * (2 if line[:1] == b"%" else 1))]
-    if line[:1] == b"$" and int(line[1:]) >= 0:
-        return line + stream.read(int(line[1:]) + 2)
-    return line
-
-
-def ask_driver(commands, protocol):
-    done = subprocess.run([os.path.join(BUILD, "data-driver"), str(int(time.time() * 1000)), str(protocol)],
-                          input=b"".join(map(Redis.encode, commands)), capture_output=True)
-    equal(done.returncode, 0, f"SEED={SEED}: {done.stderr.decode(errors='replace')[:2000]} exit status")
-    stream = io.BytesIO(done.stdout)
-    return [read_reply(stream) for _ in commands]
-
-
-def ask_redis(commands, protocol):
-    replies = []
-    with Redis(PORT) as r:
-        r("HELLO", protocol)
-        r("FLUSHALL")
-        for at in range(0, len(commands), 200):
-            part = commands[at:at + 200]
-            r.sock.sendall(b"".join(b"MULTI\r\nEXEC\r\n" if c == ["CHECK"] else Redis.encode(c) for c in part))
-            for words in part:
-                if words == ["CHECK"]:
-                    read_reply(r.file)
-                replies.append(read_reply(r.file))
-    return replies
-
-
 def agree(name, ours, theirs):
     if name in ("DUMP", "OBJECT", "MEMORY") and all(re.match(rb"[$:]\d", reply) for reply in (ours, theirs)):
         return True  # they describe how each server stores the value
@@ -245,18 +205,11 @@ def agree(name, ours, theirs):
     return False
 
 
-def short(words):
-    return [w if len(str(w)) < 40 else f"{str(w)[:20]}...({len(str(w))})" for w in words]
-
-
 def compare(commands, protocol):
     replies = ask_driver(commands, protocol)
-    for at, (words, ours, theirs) in enumerate(zip(commands, replies, ask_redis(commands, protocol))):
+    for at, (words, ours, theirs) in enumerate(zip(commands, replies, ask_redis(PORT, commands, protocol))):
         if not agree(words[0], ours, theirs):
-            for earlier in commands[max(0, at - 8):at]:
-                print("# before:", short(earlier))
-            raise AssertionError(f"SEED={SEED}: command {at}, {short(words)}: ours {str(ours)[:200]}, "
-                                 f"Redis {str(theirs)[:200]}")
+            raise mismatch(commands, at, ours, theirs)
     return replies
 
 
@@ -267,9 +220,7 @@ def random_commands():
 
 def replies_equal_redis_in_resp2():
     commands = random_commands()
-    with open(os.path.join(ROOT, "core", "data", "data_command.def")) as f:
-        table = set(re.findall(r'^X\("(\w+)"', f.read(), re.M))
-    equal({words[0].lower() for words in commands}, table, "commands sent")
+    equal(commands_in("data") - {words[0].lower() for words in commands}, set(), "commands not sent")
     compare(commands, 2)
 
 
@@ -298,15 +249,7 @@ def the_longest_string_behaves_as_in_redis():
              ["INCR", "c"], ["GET", "c"]], 2)
 
 
-if not lib_redis_server.installed():
-    skip("data commands against Redis", "redis-server is not installed")
-    raise SystemExit(77)
-with lib_redis_server.running("--proto-max-bulk-len", str(MAX_VALUE)) as PORT:
-    with Redis(PORT) as server:
-        version = server.info("server")["redis_version"]
-    if not version.startswith("7.0."):
-        skip("data commands against Redis", f"the replies are those of Redis 7.0, and {version} is installed")
-        raise SystemExit(77)
+with redis_7_0("data commands against Redis") as PORT:
     case(replies_equal_redis_in_resp2)
     case(replies_equal_redis_in_resp3)
     case(the_same_commands_break_a_watch)

@@ -60,7 +60,7 @@ static inline void put_text(int to, const char *text)
 /* What has been replied, up to 64 KiB; "closed" is appended if the connection has ended. */
 static inline const char *got(int from)
 {
-    static char text[65536];
+    static char text[256u << 10]; /* holds the reply to COMMAND DOCS */
     size_t len = 0;
     ssize_t n = -1;
 

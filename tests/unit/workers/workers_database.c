@@ -66,7 +66,8 @@ static void no_command_reaches_database_0_from_another_database(void **state)
             len += snprintf(line + len, sizeof line - (size_t)len, " 1");
         const char *reply = ask(fd, line);
         if (groups.requests == before)
-            assert_has(reply, "database 1 is linearizable");
+            assert_has(reply,
+                       c->acl & ACL_BLOCKING ? "outside MULTI" : "database 1 is linearizable");
     }
     assert_has(ask(fd, "SET k v W 3"), "-ERR SET with W is not supported");
     assert_has(ask(fd, "SET k v CTX x"), "-ERR SET with CTX is not supported");
@@ -215,6 +216,36 @@ static void each_key_is_checked_for_what_the_command_does_with_it(void **state)
     assert_int_equal(groups.requests, requests);
 }
 
+static void the_acl_covers_counted_keys_and_the_options_of_sort(void **state)
+{
+    static const char *const denied[] = {"ZUNION 2 r1 w1",
+                                         "ZUNIONSTORE r1 1 r2",
+                                         "ZUNIONSTORE w1 2 r1 w2",
+                                         "LMPOP 2 both r1 LEFT",
+                                         "SORT r1 STORE r2",
+                                         "SORT r1 STORE w1 STORE r2",
+                                         "SORT r1 GET store STORE r2",
+                                         "SORT r1 BY r*",
+                                         "SORT_RO r1 GET r*"};
+
+    (void)state;
+    ASK("ACL SETUSER u on nopass +@all -@hash %R~r* %W~w* ~both\r\nAUTH u x", OK OK);
+    for (size_t i = 0; i < sizeof denied / sizeof *denied; i++)
+        assert_has(ask(fd, denied[i]), "-NOPERM No permissions to access a key");
+    assert_has(ask(fd, "HLEN both"), "-NOPERM User u has no permissions");
+    ASK("ZUNIONSTORE w1 2 r1 r2 WEIGHTS 1 2\r\nSORT r1 BY nosort GET # STORE w1", ":0\r\n:0\r\n");
+    ASK("ZUNION 9 w1\r\nACL SETUSER u %R~*\r\nSORT r1 BY w*", "-ERR syntax error\r\n" OK "*0\r\n");
+    ASK("COMMAND GETKEYS BLMPOP 0 2 a b LEFT", "*2\r\n$1\r\na\r\n$1\r\nb\r\n");
+}
+
+static void a_blocking_pop_runs_only_inside_multi(void **state)
+{
+    (void)state;
+    assert_has(ask(fd, "BLPOP l 0"), "-ERR BLPOP is not supported outside MULTI");
+    ASK("MULTI\r\nRPUSH l a\r\nBLPOP l 0\r\nBLPOP l 0\r\nEXEC",
+        OK "+QUEUED\r\n+QUEUED\r\n+QUEUED\r\n*3\r\n:1\r\n*2\r\n$1\r\nl\r\n$1\r\na\r\n*-1\r\n");
+}
+
 static void a_pause_does_not_let_a_subcommand_bypass_the_acl(void **state)
 {
     (void)state;
@@ -319,6 +350,8 @@ int main(void)
         T(only_deletes_pass_a_full_disk),
         T(hits_misses_and_errors_are_counted),
         T(each_key_is_checked_for_what_the_command_does_with_it),
+        T(the_acl_covers_counted_keys_and_the_options_of_sort),
+        T(a_blocking_pop_runs_only_inside_multi),
         T(a_pause_does_not_let_a_subcommand_bypass_the_acl),
         T(flushall_empties_every_database),
         T(a_worker_port_redirects_only_in_an_available_database),

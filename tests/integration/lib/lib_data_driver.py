@@ -1,0 +1,89 @@
+"""Send commands to build/data-driver and to redis-server 7.0, and read their replies as bytes."""
+import contextlib
+import glob
+import io
+import os
+import re
+import subprocess
+import time
+
+import lib_redis_server
+from lib import BUILD, ROOT, Redis, equal, skip
+
+SEED = int(os.environ.get("SEED", 1))
+MAX_VALUE = 8 << 20
+INT_MAX, INT_MIN = (1 << 63) - 1, -(1 << 63)
+NOT_INTEGERS = ["", "x", "01", "-0", "+1", " 1", "1 ", "1.5", "-", "1e2", b"1\0", INT_MAX + 1, INT_MIN - 1]
+
+
+def commands_in(folder):
+    """The names of the data commands whose handlers are in a folder of core/."""
+    sources = ""
+    for path in glob.glob(os.path.join(ROOT, "core", folder, "*.c")):
+        with open(path) as f:
+            sources += f.read()
+    with open(os.path.join(ROOT, "core", "data", "data_command.def")) as f:
+        table = re.findall(r'^X\("(\w+)", (\w+)', f.read(), re.M)
+    return {name for name, handler in table if f"void {handler}(" in sources}
+
+
+def read_reply(stream):
+    """The bytes of one reply. An array, set or map is a list that starts with its header."""
+    line = stream.readline()
+    if not line:
+        raise AssertionError("the replies end early")
+    if line[:1] in b"*~%":
+        return [line] + [read_reply(stream) for _ in range(int(line[1:]) * (2 if line[:1] == b"%" else 1))]
+    if line[:1] == b"$" and int(line[1:]) >= 0:
+        return line + stream.read(int(line[1:]) + 2)
+    return line
+
+
+def ask_driver(commands, protocol):
+    done = subprocess.run([os.path.join(BUILD, "data-driver"), str(int(time.time() * 1000)), str(protocol)],
+                          input=b"".join(map(Redis.encode, commands)), capture_output=True)
+    equal(done.returncode, 0, f"SEED={SEED}: {done.stderr.decode(errors='replace')[:2000]} exit status")
+    stream = io.BytesIO(done.stdout)
+    return [read_reply(stream) for _ in commands]
+
+
+def ask_redis(port, commands, protocol):
+    """Start from an empty database. The driver's CHECK becomes an empty MULTI and EXEC."""
+    replies = []
+    with Redis(port) as r:
+        r("HELLO", protocol)
+        r("FLUSHALL")
+        for at in range(0, len(commands), 200):
+            part = commands[at:at + 200]
+            r.sock.sendall(b"".join(b"MULTI\r\nEXEC\r\n" if c == ["CHECK"] else Redis.encode(c) for c in part))
+            for words in part:
+                if words == ["CHECK"]:
+                    read_reply(r.file)
+                replies.append(read_reply(r.file))
+    return replies
+
+
+def short(words):
+    return [w if len(str(w)) < 40 else f"{str(w)[:20]}...({len(str(w))})" for w in words[:16]]
+
+
+def mismatch(commands, at, ours, theirs):
+    for earlier in commands[max(0, at - 8):at]:
+        print("# before:", short(earlier))
+    return AssertionError(f"SEED={SEED}: command {at}, {short(commands[at])}: ours {str(ours)[:200]}, "
+                          f"Redis {str(theirs)[:200]}")
+
+
+@contextlib.contextmanager
+def redis_7_0(subject):
+    """The port of a redis-server with Clockwise's limit on strings. Skips the test if there is no such server."""
+    if not lib_redis_server.installed():
+        skip(subject, "redis-server is not installed")
+        raise SystemExit(77)
+    with lib_redis_server.running("--proto-max-bulk-len", str(MAX_VALUE)) as port:
+        with Redis(port) as server:
+            version = server.info("server")["redis_version"]
+        if not version.startswith("7.0."):
+            skip(subject, f"the replies are those of Redis 7.0, and {version} is installed")
+            raise SystemExit(77)
+        yield port

@@ -1,0 +1,203 @@
+/* What commands cost on a million elements, in row accesses and in bytes of effects. The sorted rows of
+ * data_kit.h are too slow for that size, so this host is a hash table. It cannot seek. */
+#include "core/collection/collection.h"
+#include "tests/unit/kit/data_test_kit.h"
+
+#define SLOTS       (1u << 22)
+#define SMALL       1000u
+#define FILL_BATCH  1000u
+#define ROUNDS      50u
+#define MOST_GROWTH 5
+#define MOST_BYTES  1000
+
+/* The sanitizer makes filling several times slower, and adds nothing to the counts. */
+#ifdef __SANITIZE_ADDRESS__
+#define LARGE 100000u
+#else
+#define LARGE 1000000u
+#endif
+
+/* A slot is NULL or a row in one allocation. A deleted row keeps its slot. */
+struct row {
+    uint16_t key_len, value_len;
+    bool deleted;
+    uint8_t bytes[];
+};
+
+static struct row **slots;
+
+static struct row **slot_of(struct slice key)
+{
+    size_t at = hash64(key.data, key.len) % SLOTS;
+
+    db.leader.calls++;
+    while (slots[at] != NULL && !slice_equal(slice_of(slots[at]->bytes, slots[at]->key_len), key))
+        at = (at + 1) % SLOTS;
+    return &slots[at];
+}
+
+static int table_get(void *context, struct slice key, struct slice *value)
+{
+    const struct row *row = *slot_of(key);
+
+    (void)context;
+    if (row == NULL || row->deleted)
+        return -ERR_NOTFOUND;
+    *value = slice_of(row->bytes + row->key_len, row->value_len);
+    return 0;
+}
+
+static int table_put(void *context, struct slice key, struct slice value)
+{
+    struct row **slot = slot_of(key), *row = realloc(*slot, sizeof *row + key.len + value.len);
+
+    (void)context;
+    ASSERT(row != NULL);
+    *row = (struct row){(uint16_t)key.len, (uint16_t)value.len, false};
+    memcpy(row->bytes, key.data, key.len);
+    memcpy(row->bytes + key.len, value.data, value.len);
+    *slot = row;
+    return 0;
+}
+
+static int table_del(void *context, struct slice key)
+{
+    struct row *row = *slot_of(key);
+
+    (void)context;
+    ASSERT(row != NULL);
+    row->deleted = true;
+    return 0;
+}
+
+static void use_table(void)
+{
+    slots = calloc(SLOTS, sizeof(struct row *));
+    ASSERT(slots != NULL);
+    db.leader.keyspace.get = table_get;
+    db.leader.keyspace.put = table_put;
+    db.leader.keyspace.del = table_del;
+}
+
+static void free_table(void)
+{
+    for (size_t i = 0; i < SLOTS; i++)
+        free(slots[i]);
+    free(slots);
+}
+
+/* The member of rank i is the number i, and so is its score. */
+static void fill(const char *name, enum data_type type, unsigned size)
+{
+    static struct collection c;
+    char text[16];
+
+    for (unsigned i = 0; i < size;) {
+        collection_open_any(database_begin(&db), slice_str(name), &c);
+        c.key.head.type = type;
+        for (unsigned end = i + FILL_BATCH; i < end; i++) {
+            struct slice member = slice_of(text, (size_t)snprintf(text, sizeof text, "%u", i));
+
+            collection_insert(&c, i, (struct item){member, member, i});
+        }
+        collection_save(&c);
+        assert_int_equal(data_end(&db.txn), 0);
+    }
+}
+
+struct cost {
+    uint64_t accesses, bytes;
+};
+
+/* In a command, K stands for the key and each N for a random number below the size. */
+static struct cost measure(const char *command, const char *name, unsigned size, unsigned rounds)
+{
+    struct cost cost = {0};
+
+    for (unsigned round = 0; round < rounds; round++) {
+        struct buf line = {0};
+
+        for (const char *c = command; *c != '\0'; c++) {
+            if (*c == 'N')
+                buf_printf(&line, "%u", (unsigned)rand_below(&db.leader.rand, size));
+            else if (*c == 'K')
+                buf_printf(&line, "%s", name);
+            else
+                buf_append(&line, c, 1);
+        }
+        buf_append(&line, "", 1);
+        db.leader.calls = 0;
+        begin();
+        execute((const char *)buf_head(&line));
+        assert_int_equal(data_end(&db.txn), 0);
+        assert_int_not_equal(buf_head(&reply.buf)[0], '-');
+        cost.accesses += db.leader.calls;
+        cost.bytes += buf_len(&db.effects);
+        buf_free(&line);
+    }
+    return (struct cost){cost.accesses / rounds, cost.bytes / rounds};
+}
+
+static void compare_costs(enum data_type type, const char *const *commands)
+{
+    use_table();
+    fill("small", type, SMALL);
+    fill("large", type, LARGE);
+    for (; *commands != NULL; commands++) {
+        struct cost small = measure(*commands, "small", SMALL, ROUNDS);
+        struct cost large = measure(*commands, "large", LARGE, ROUNDS);
+
+        print_message("%-36s rows %3u -> %3u, bytes %3u -> %3u\n", *commands,
+                      (unsigned)small.accesses, (unsigned)large.accesses, (unsigned)small.bytes,
+                      (unsigned)large.bytes);
+        assert_in_range(large.accesses, 1, MOST_GROWTH * small.accesses);
+        assert_in_range(large.bytes, 0, MOST_BYTES);
+    }
+    assert_in_range(measure("del K", "large", LARGE, 1).accesses, 1, 6);
+    free_table();
+}
+
+static void sorted_sets_cost_logarithmic_work(void **state)
+{
+    (void)state;
+    compare_costs(DATA_ZSET,
+                  (const char *[]){"zscore K N", "zrank K N", "zrange K 500 509", "zcount K N +inf",
+                                   "zrange K +inf N byscore rev limit 99 5", "zrandmember K",
+                                   "zadd K N mN", "zadd K N N", "zrem K N", "zpopmin K",
+                                   "zpopmax K", NULL});
+}
+
+static void lists_cost_logarithmic_work(void **state)
+{
+    (void)state;
+    compare_costs(DATA_LIST, (const char *[]){"lindex K N", "lset K N x", "linsert K before 0 x",
+                                              "lpush K N", "rpush K N", "lpop K", "rpop K",
+                                              "lmove K K left right", "ltrim K 1 -1", NULL});
+}
+
+static void sets_cost_logarithmic_work(void **state)
+{
+    (void)state;
+    compare_costs(DATA_SET, (const char *[]){"sismember K N", "srandmember K", "srandmember K 5",
+                                             "sintercard 2 K K limit 1", "sadd K mN", "srem K N",
+                                             "spop K", NULL});
+}
+
+static void hashes_cost_logarithmic_work(void **state)
+{
+    (void)state;
+    compare_costs(DATA_HASH, (const char *[]){"hget K N", "hrandfield K", "hincrby K N 1",
+                                              "hset K mN N", "hdel K N", NULL});
+}
+
+int main(void)
+{
+    const struct CMUnitTest tests[] = {
+        DATA_TEST(sorted_sets_cost_logarithmic_work),
+        DATA_TEST(lists_cost_logarithmic_work),
+        DATA_TEST(sets_cost_logarithmic_work),
+        DATA_TEST(hashes_cost_logarithmic_work),
+    };
+
+    return cmocka_run_group_tests(tests, NULL, NULL);
+}
