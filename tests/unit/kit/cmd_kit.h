@@ -57,7 +57,7 @@ static inline void put_text(int to, const char *text)
     assert_int_equal(write(to, text, strlen(text)), strlen(text));
 }
 
-/* What has been replied, up to 64 KiB; "closed" is appended if the connection has ended. */
+/* What has been replied, up to 256 KiB; "closed" is appended if the connection has ended. */
 static inline const char *got(int from)
 {
     static char text[256u << 10]; /* holds the reply to COMMAND DOCS */
