@@ -14,10 +14,11 @@
 
 /* Each step that is taken costs a sync of the disk, and every process of the node the reading of a new view. So the
  * steps of many partitions are taken together. */
-#define STEP_US    500000u  /* between steps */
-#define FOLLOW_US  20000u   /* between looks whether the workers act by what has been published */
-#define REST_US    1000000u /* while no change is under way */
-#define DRAINED_US 5000000u /* a node that has left has had nothing to give for so long */
+#define STEP_US     500000u   /* between steps */
+#define FOLLOW_US   20000u    /* between looks whether the workers act by what has been published */
+#define REST_US     1000000u  /* while no change is under way */
+#define DRAINED_US  5000000u  /* a node that has left has had nothing to give for so long */
+#define HELD_SAY_US 60000000u /* between two log lines about groups that keep it from exiting */
 
 /* ---- what workers and antientropyd say ---- */
 
@@ -124,6 +125,28 @@ static _Noreturn void leave(struct gossipd *g)
     exit(CHILD_EXIT_LEFT);
 }
 
+/* A group may need this node's vote to hand its replica over, so even a force-removed node waits for that. */
+static bool waits_for_groups(struct gossipd *g)
+{
+    struct change_watch *c = &g->watch;
+    uint32_t replicas = groups_replicas_held(g);
+    uint64_t now = loop_now_us(g->loop);
+
+    if (replicas == 0)
+        return false;
+    child_status(&g->child, "has left the ring; %u linearizable databases to hand off", replicas);
+    if (c->held_said_us == 0)
+        c->held_said_us = now + DRAINED_US;
+    if (now >= c->held_said_us) {
+        log_notice("this node has left the ring, but still has replicas of %u linearizable "
+                   "databases. It exits when their leaders have moved them to other nodes, which "
+                   "needs a majority of each",
+                   replicas);
+        c->held_said_us = now + HELD_SAY_US;
+    }
+    return true;
+}
+
 /* A member that has left stays until nothing is owed by it any more; one that was removed goes. */
 static void look_at_self(struct gossipd *g)
 {
@@ -133,7 +156,7 @@ static void look_at_self(struct gossipd *g)
     uint64_t now = loop_now_us(g->loop);
     struct burden held = {0};
 
-    if (self == RING_NO_OWNER || self >= r->count || !r->left[self]) {
+    if (self == RING_NO_OWNER || self >= r->count || !r->left[self] || waits_for_groups(g)) {
         c->drained_us = 0;
         return;
     }

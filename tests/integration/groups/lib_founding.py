@@ -28,12 +28,16 @@ def call(node, *words, database=1):
     return eventually(f"{node.name} answers {words}", attempt)[0]
 
 
-def replicas(node):
-    """{database: what the node publishes about its replica}"""
+def dump(node):
+    """The node's shared memory as JSON text. It is an empty object while the node starts."""
     tool = os.path.join(BUILD, "clockwise-shmdump")
     done = subprocess.run([tool, os.path.join(node.home, "run"), "--json"], capture_output=True, timeout=30)
-    groups = json.loads(done.stdout).get("groups") if done.returncode == 0 else None
-    return {group["database"]: group for group in groups or []}
+    return done.stdout.decode() if done.returncode == 0 else "{}"
+
+
+def replicas(node):
+    """{database: what the node publishes about its replica}"""
+    return {group["database"]: group for group in json.loads(dump(node)).get("groups") or []}
 
 
 def voter_ids(node):
@@ -75,6 +79,10 @@ def commit(node, *changes):
         done = subprocess.run([*tool, *words], capture_output=True, timeout=60)
         return done.stdout if done.returncode == 0 else None
 
+    def commits():
+        plan = succeeds("plan")
+        return plan and succeeds("commit", json.loads(plan)["plan"])
+
     for change in changes:
         eventually(f"{change} is staged", lambda: succeeds(*change.split()))
-    eventually("the plan is committed", lambda: succeeds("commit", json.loads(succeeds("plan"))["plan"]))
+    eventually("the plan is committed", commits)
