@@ -169,7 +169,11 @@ void clients_step(uint32_t client)
     world_schedule(EVENT_CLIENT, NULL, 1 + below(2 * (uint64_t)pause_ms), 0)->number = client;
     if (!world.clients_run)
         return;
-    if (c->worker == NULL || (c->pending == 0 && chance(2)))
+    bool cut_off = c->worker != NULL && c->worker->node == world.excused;
+
+    if (cut_off && c->pending > 0)
+        return;
+    if (c->worker == NULL || cut_off || (c->pending == 0 && chance(2)))
         reconnect(c);
     else if (c->pending == 0 && chance(world.chaos ? 2 : 20))
         select_database(c);

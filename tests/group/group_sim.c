@@ -203,6 +203,20 @@ static bool has_handed_over(void)
     return !faults_leads_others(leaving);
 }
 
+static uint32_t failing_group;
+
+static bool has_new_leader(void)
+{
+    struct group_status s;
+
+    FOR_NODES (n) {
+        worker_status(n, failing_group, &s);
+        if (s.serving)
+            return true;
+    }
+    return false;
+}
+
 /* The others elect a leader at once, while the old one still gets reads. */
 static void cut_off(uint32_t group)
 {
@@ -221,7 +235,7 @@ static void cut_off(uint32_t group)
 static void fail_over(void)
 {
     enum { STOP, KILL, SILENT_KILL, CUT_OFF } kind = below(4);
-    uint32_t group = any_group();
+    uint32_t group = failing_group = any_group();
 
     leaving = wishes[group].nodes[0];
     world.excused = kind == CUT_OFF ? leaving : NULL;
@@ -248,6 +262,9 @@ static void fail_over(void)
         cut_off(group);
     else
         faults_kill_node(leaving, kind != SILENT_KILL);
+    /* No follower stands this early without the notice. */
+    if (kind == KILL && !world_run_until(has_new_leader, ELECTION_MS * 7 / 10))
+        world_fail("failover: a killed leader is not replaced before the election timeout");
     await_service();
     memset(world.cut, 0, sizeof world.cut);
     faults_start_node(leaving);
