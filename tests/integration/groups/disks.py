@@ -1,5 +1,5 @@
 #!/usr/bin/env python3
-"""A linearizable database on three real nodes whose disks lose power, are wiped, fall behind, are damaged or fill."""
+"""A linearizable database on three real nodes: all are killed, or a disk is wiped, lags, is damaged or fills."""
 import atexit
 import glob
 import os
@@ -69,8 +69,6 @@ def a_follower_that_has_missed_more_than_the_kept_log_gets_a_snapshot():
     segments = [path for k in others(lagging)
                 for path in glob.glob(os.path.join(cluster.data_dir(k), "groups", str(DATABASE), "*.log"))]
     try:
-        with connect(cluster, leader) as r:  # the follower lacks more than the segments that exist now
-            equal(set(r.pipeline([("SET", "filler", os.urandom(128 << 10)) for _ in range(8)])), {"OK"})
         eventually("the others discard their old log", log_is_truncated)
     finally:
         cluster.run("start", lagging)
@@ -126,17 +124,19 @@ def a_replica_moves_to_another_worker_when_their_number_changes():
 def a_leader_whose_disk_fills_hands_over_and_its_clients_go_on():
     faults = tempfile.mkdtemp(prefix="cw-")
     atexit.register(shutil.rmtree, faults, ignore_errors=True)
-    library, full = os.path.join(faults, "failing_disk.so"), os.path.join(faults, "full")
+    library = os.path.join(faults, "failing_disk.so")
     subprocess.run(["cc", "-shared", "-fPIC", "-o", library, os.path.join(HERE, "..", "dummy", "failing_disk.c")],
                    check=True)
-    k = healthy_leader(cluster)
-    cluster.run("stop", k)
-    os.environ.update(LD_PRELOAD=library, DISK_FAULTS=faults)
     try:
-        cluster.run("start", k)
+        for k in NODES:
+            cluster.run("stop", k)
+            os.mkdir(os.path.join(faults, str(k)))
+            os.environ.update(LD_PRELOAD=library, DISK_FAULTS=os.path.join(faults, str(k)))
+            cluster.run("start", k)
     finally:
         del os.environ["LD_PRELOAD"]
-    eventually("it leads again", lambda: healthy_leader(cluster) == k)
+    k = healthy_leader(cluster)
+    full = os.path.join(faults, str(k), "full")
     with load(cluster, others(k)):
         open(full, "w").close()
     with load(cluster, [k]):

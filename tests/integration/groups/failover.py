@@ -1,12 +1,29 @@
 #!/usr/bin/env python3
 """A linearizable database on three real nodes that loses its leader, or its majority."""
 import os
+import re
 import signal
 
 from lib import Cluster, Error, case, equal, eventually, finish, kill
-from lib_failover import NODES, OPTIONS, TIMEOUT, connect, counter, healthy_leader, load, others, replica
+from lib_failover import NODES, OPTIONS, TIMEOUT_MS, connect, counter, healthy_leader, load, others, replica
 
 cluster = Cluster(nodes=3, workers=2, options=[*OPTIONS, "r=1", "w=1"])
+
+
+def reload_timeout(k: int, milliseconds: int) -> None:
+    path = os.path.join(cluster.dir, str(k), "node.conf")
+    with open(path) as f:
+        text = re.sub(r"request_timeout = .*", f"request_timeout = {milliseconds}ms", f.read())
+    with open(path, "w") as f:
+        f.write(text)
+
+    def timeout_of(worker: int) -> object:
+        with connect(cluster, k, worker) as r:
+            return r("CONFIG", "GET", "request_timeout")
+
+    before = timeout_of(0)
+    kill(cluster.supervisor(k), signal.SIGHUP)
+    eventually("the reload", lambda: all(timeout_of(worker) != before for worker in range(cluster.workers)))
 
 
 @case
@@ -81,18 +98,17 @@ def nor_when_it_is_stopped():
 @case
 def without_a_majority_requests_fail_and_database_0_serves():
     survivor = healthy_leader(cluster)
-    with connect(cluster, survivor) as r, cluster.redis(survivor) as available:
+    with connect(cluster, survivor) as r, cluster.redis(survivor, timeout=90) as available:
         equal(r("SET", "n", 0), "OK")
         for k in others(survivor):
             cluster.run("kill", k)
-        equal(r("CONFIG", "SET", "request_timeout", "300ms"), "OK")
+        reload_timeout(survivor, 300)
         write, = r.pipeline([("INCR", "n")])
         read, = r.pipeline([("GET", "n")])
-        equal(r("CONFIG", "SET", "request_timeout", TIMEOUT), "OK")
+        reload_timeout(survivor, TIMEOUT_MS)
         assert isinstance(write, Error) and str(write).split()[0] in ("UNKNOWN", "CLUSTERDOWN"), write
         assert isinstance(read, Error) and str(read).startswith("CLUSTERDOWN "), read
-        eventually("both are counted",
-                   lambda: sum(counter(cluster, survivor, name) for name in ("group_unknown", "group_unavailable")) == 2)
+        equal(counter(cluster, survivor, "group_unknown") + counter(cluster, survivor, "group_unavailable"), 2)
 
         r.send("INCRBY", "n", 10)
         eventually("the request waits", lambda: counter(cluster, survivor, "group_pending") == 1)

@@ -8,8 +8,8 @@ from lib import Cluster, Redis, equal, eventually
 
 NODES = (1, 2, 3)
 DATABASE = 1
-TIMEOUT = "60s"  # no stall of a busy machine may turn into an error reply
-OPTIONS = ("partitions=8", "databases=3", f"request_timeout={TIMEOUT}")
+TIMEOUT_MS = 60000  # no stall of a busy machine may turn into an error reply
+OPTIONS = ("partitions=8", "databases=3", f"request_timeout={TIMEOUT_MS}ms")
 BATCH = 20
 
 
