@@ -12,7 +12,7 @@ import sys
 sys.path.append(os.path.join(os.path.dirname(os.path.abspath(__file__)), "..", "integration/lib"))
 
 from dataset import Dataset
-from lib import case, equal, eventually, finish
+from lib import Error, case, equal, eventually, finish
 from load import Load
 from mixed_cluster import NODES, RELEASED_PROTOCOL, MixedCluster
 
@@ -62,6 +62,24 @@ def protocol_is(wanted):
         eventually(f"node {k} reports the cluster's protocol version", lambda: wanted(cluster.protocol(k)))
 
 
+def in_database_1(k, *words):
+    """The reply, or the error's text."""
+    with cluster.client(k) as client:
+        equal(client("SELECT", 1), "OK")
+        try:
+            return client(*words)
+        except Error as error:
+            return str(error)
+
+
+def check_database_1_waits(upgraded):
+    for k in upgraded:
+        reply = in_database_1(k, "SET", "linearizable", "early")
+        assert reply.startswith("CLUSTERDOWN") and "protocol 3" in reply, reply
+    for k in NODES:
+        equal({"founding", "groups"} & set(os.listdir(cluster.data_dir(k))), set(), f"new files of node {k}:")
+
+
 @case
 def the_release_writes_flushed_data_an_unflushed_journal_and_pending_hints():
     cluster.settle()
@@ -97,6 +115,7 @@ def with_protocol_max_all_nodes_upgrade_and_keep_the_released_protocol():
     replace(2, "kill", True, PINNED)
     replace(3, "stop", True, PINNED)
     protocol_is(lambda version: version == RELEASED_PROTOCOL)
+    check_database_1_waits(NODES)
 
 
 @case
@@ -111,6 +130,7 @@ def without_protocol_max_the_cluster_keeps_the_released_protocol_while_one_node_
     replace(3, "stop", True)
     replace(2, "kill", True)
     protocol_is(lambda version: version == RELEASED_PROTOCOL)
+    check_database_1_waits((2, 3))
 
 
 @case
@@ -127,6 +147,15 @@ def the_cluster_moves_to_the_new_protocol_with_its_last_node():
 
 
 @case
+def database_1_works_after_the_last_upgrade_and_starts_empty():
+    eventually("database 1 answers", lambda: in_database_1(1, "DBSIZE") == 0)
+    equal([in_database_1(k, "INCR", "linearizable") for k in NODES], [1, 2, 3])
+    with cluster.client(1) as client:
+        equal(client("GET", "linearizable"), None, "in database 0:")
+    compare()
+
+
+@case
 def everything_survives_a_crash_of_the_whole_upgraded_cluster():
     keys = load.stop()
     equal(load.violations(), [])
@@ -140,6 +169,21 @@ def everything_survives_a_crash_of_the_whole_upgraded_cluster():
         with cluster.client(k) as client:
             for key in keys:
                 key.get(client)
+        eventually(f"database 1 answers through node {k}", lambda: in_database_1(k, "GET", "linearizable") == b"3")
+
+
+@case
+def database_0_of_an_upgraded_cluster_cannot_become_linearizable():
+    cluster.take_down(3, "stop")
+    try:
+        cluster.bring_up(3, True, ["cluster.db0_mode=linearizable"])
+    except AssertionError:
+        assert "bootstrapped with db0_mode = available" in cluster.log(3), cluster.log(3)[-1000:]
+    else:
+        raise AssertionError("node 3 has started")
+    cluster.bring_up(3, True)
+    cluster.settle()
+    compare()
 
 
 finish()
