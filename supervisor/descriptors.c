@@ -3,6 +3,7 @@
 
 #include "base/err.h"
 #include "base/log.h"
+#include "core/group/group_place.h"
 #include "core/ring/ring.h"
 #include "ipc/fd_budget.h"
 #include "ipc/sockaddr.h"
@@ -61,6 +62,23 @@ static bool is_seed(const struct conf *c)
     return false;
 }
 
+/* The most groups that map to one worker. */
+static uint32_t most_groups(const struct conf *c)
+{
+    const struct ring_groups groups = {.databases = (uint8_t)c->cluster.databases,
+                                       .db0_linearizable =
+                                           c->cluster.db0_mode == CONF_DB0_LINEARIZABLE};
+    uint32_t mapped[LIMIT_WORKERS] = {0}, most = 0;
+
+    for (uint32_t group = 0; group < LIMIT_DATABASES; group++) {
+        uint16_t worker = group_worker_of(group, (uint16_t)c->node.workers);
+
+        if (group_exists(&groups, group) && ++mapped[worker] > most)
+            most = mapped[worker];
+    }
+    return most;
+}
+
 /* The budget of the worker that needs the most. `founders` nodes, this one among them, are about to
  * bootstrap a ring; 0: the vnodes on disk are all that is known. Others are assumed to be like this node. */
 static struct fd_budget budget_of(const struct conf *c, uint32_t founders)
@@ -69,7 +87,8 @@ static struct fd_budget budget_of(const struct conf *c, uint32_t founders)
     uint32_t nodes = c->cluster.seeds.count > 0 ? c->cluster.seeds.count : 1;
     struct fd_budget b = {.workers = c->node.workers,
                           .addresses = c->listen.count,
-                          .peer_workers = (nodes - 1) * c->node.workers};
+                          .peer_workers = (nodes - 1) * c->node.workers,
+                          .groups = most_groups(c)};
 
     for (uint32_t p = 0; p < c->cluster.partitions; p++) {
         uint16_t worker = ring_worker_of(p, (uint16_t)c->node.workers);
@@ -119,7 +138,7 @@ int descriptors_raise(const struct conf *c, char *error, size_t error_size)
         snprintf(error, error_size,
                  "the limit of open files (ulimit -n) is %" PRIu64 ", but a worker needs %" PRIu64
                  " for its %" PRIu32 " of %" PRIu32
-                 " partitions and its links, plus one for each client "
+                 " partitions, its linearizable databases and its links, plus one for each client "
                  "(max_clients is %" PRIu32
                  "): raise the limit with ulimit -Hn or with LimitNOFILE= in the "
                  "systemd unit, or use more workers",
