@@ -221,10 +221,16 @@ def unused(args: Namespace, report: Report) -> None:
              f"{after:.1f} MiB with them, {before:.1f} MiB without")
 
 
+def in_mib(size: str) -> float:
+    """A size as the configuration writes it, such as 256mb."""
+    number = size.rstrip("kmgtb")
+    return int(number) * 1024.0 ** ["", "kb", "mb", "gb", "tb"].index(size[len(number):]) / MIB
+
+
 def memory(args: Namespace, report: Report) -> None:
     with running(Database1(3)) as ours, concurrent.futures.ThreadPoolExecutor(1) as pool:
         with ours.connect(0) as node:
-            buffers = int(node("CONFIG", "GET", "write_buffer_total")[1]) / MIB
+            buffers = in_mib(node("CONFIG", "GET", "write_buffer_total")[1].decode())
         nodes = [ours.pids([k]) for k in (1, 2, 3)]
         peak = 0
         for flags in (("--unique",), ("--set", 0, "--requests", MANY_KEYS // 5)):
