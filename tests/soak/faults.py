@@ -14,6 +14,7 @@ from lib import Error, kill
 MOST_AWAY = 2
 FIRST_WIPE_S = 8
 NEXT_WIPE_S = 20  # after the rebuild, during which no whole node is killed
+WIPE_WAIT_S = 30  # without other faults; longer than any of them lasts
 FILLING_PAUSE_S = 2.5  # the longest pause while a lost disk is filled again, so that the next one can be lost soon
 BETWEEN_S = (0.1, 0.5, 1, 3)
 WEIGHTS = (50, 80, 100, 150, 300)
@@ -50,6 +51,9 @@ class Faults:
         if not self.filling and time.monotonic() > self.next_wipe:
             if not self.away and self.nodes.is_calm():
                 self.wipe(k)
+            elif time.monotonic() > self.next_wipe + WIPE_WAIT_S:
+                self.report.say("no disk is lost now: the replicas are not in sync")
+                self.next_wipe = time.monotonic() + NEXT_WIPE_S
             return
         kind = self.random.choices(list(self.kinds), self.kinds.values())[0]
         most = 1 if self.filling else MOST_AWAY
