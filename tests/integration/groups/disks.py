@@ -8,8 +8,9 @@ import signal
 import subprocess
 import tempfile
 
-from lib import BUILD, Cluster, case, equal, eventually, finish, kill, skip
-from lib_failover import BATCH, DATABASE, NODES, OPTIONS, Incrementer, connect, counter, healthy_leader, load, others
+from lib import BUILD, Cluster, Error, Redis, case, equal, eventually, finish, kill, skip
+from lib_failover import (BATCH, DATABASE, NODES, OPTIONS, Incrementer, connect, counter, healthy_leader, load, others,
+                          replica)
 
 # With these, at most 16 MiB of log are kept for a follower.
 SMALL = [*OPTIONS, "segment_size=1mb", "flush_age=100ms"]
@@ -137,10 +138,24 @@ def a_leader_whose_disk_fills_hands_over_and_its_clients_go_on():
         del os.environ["LD_PRELOAD"]
     k = healthy_leader(cluster)
     full = os.path.join(faults, str(k), "full")
-    with load(cluster, others(k)):
-        open(full, "w").close()
-    with load(cluster, [k]):
-        os.unlink(full)
+    count = 0
+
+    def increments(r: Redis) -> bool:
+        """Until it has handed over, the leader may refuse a write. That write has no effect."""
+        nonlocal count
+        reply, = r.pipeline([("INCR", "while full")])
+        if isinstance(reply, Error) and str(reply).startswith("DISKFULL "):
+            return False
+        count += 1
+        equal(reply, count)
+        return True
+
+    open(full, "w").close()
+    for node in (*others(k), k):
+        with connect(cluster, node) as r:
+            eventually(f"a write through node {node}", lambda: increments(r))
+    eventually("another leader", lambda: replica(cluster, k)["role"] != "leader")
+    os.unlink(full)
     healthy_leader(cluster)
     assert_intact(k)
 
