@@ -62,7 +62,8 @@ def surplus_clients_are_turned_away_and_the_store_keeps_its_descriptors():
 def idle_clients_are_disconnected_when_the_store_needs_their_descriptors():
     cluster = Cluster(1, 1, [*ALONE, "partitions=8"])
     idle = [connect(cluster) for _ in range(70)]
-    resource.prlimit(cluster.children(1)["worker-0"], resource.RLIMIT_NOFILE, (128, 128))
+    limit = 128 + 15 * 7  # the worker also reserves seven descriptors for each linearizable database
+    resource.prlimit(cluster.children(1)["worker-0"], resource.RLIMIT_NOFILE, (limit, limit))
     equal(idle[0].sock.recv(1), b"", "the client that has been idle longest")
     equal(idle[-1]("SET", "key", "value"), "OK")
     for r in idle:
