@@ -35,6 +35,16 @@
 #include "base/resp_reply.h"
 #include "core/data/data_row.h"
 
+/* What a blocking command would wait for. The host clears it, and the command fills it in. */
+struct data_wait {
+    bool woken;          /* set by the host: the command has been waiting */
+    enum data_type type; /* of the keys; DATA_NONE if the command's reply is final */
+    bool needs_keys;     /* the deletion of a key also ends the wait */
+    uint64_t timeout_ms; /* 0: none */
+    struct buf keys;     /* their ids, as struct hash128 */
+    struct buf request;  /* to execute instead of the original (data_request.h), or empty */
+};
+
 struct data_txn {
     /* The host may read these, also after data_end(). After a failure, `state` has no meaning. */
     struct data_state state; /* with this transaction's changes; time_ms is its time */
@@ -44,6 +54,9 @@ struct data_txn {
     /* The remaining work. A host that yields between commands, as for a script, may raise these. */
     uint64_t rows_left;  /* row accesses but those of data_txn_read(); starts at LIMIT_DATA_ROWS */
     uint64_t bytes_left; /* bytes read and pattern steps; starts at LIMIT_DATA_READ */
+
+    /* The host sets this if the command may wait. It is NULL in EXEC and in scripts. */
+    struct data_wait *wait;
 
     /* Private. */
     const struct data_keyspace *keyspace;

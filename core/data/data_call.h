@@ -43,6 +43,25 @@ bool data_call_integer_in(struct data_call *call, uint32_t i, int64_t min, int64
 /* Parse the timeout of a blocking command, in seconds. 0 means none. */
 bool data_call_timeout(struct data_call *call, uint32_t i, int64_t *timeout_ms);
 
+/* A blocking command that has nothing to return writes its null reply and calls this. It would wait until
+ * one of the `keys` arguments from `first_key` on has `type`. Where no wait is possible, as in EXEC, the null
+ * reply stands. Otherwise the host executes the command again after each data_key_save() of such a key, and
+ * after a failover, until it no longer calls this. What the command has changed so far takes effect. */
+void data_call_wait(struct data_call *call, enum data_type type, uint32_t first_key, uint32_t keys,
+                    int64_t timeout_ms);
+
+/* After data_call_wait(): later executions get these call->argc arguments, which are copied. */
+void data_call_wait_as(struct data_call *call, const struct slice *argv);
+
+/* After data_call_wait(): also execute the command again when a key is deleted or changes its type. */
+void data_call_wait_needs_keys(struct data_call *call);
+
+/* Is this a later execution of a command that has been waiting? */
+static inline bool data_call_is_woken(const struct data_call *call)
+{
+    return call->txn->wait != NULL && call->txn->wait->woken;
+}
+
 /* Is argument i short enough to be a key? The command table checks the keys at fixed positions. */
 bool data_call_check_key(struct data_call *call, uint32_t i);
 
