@@ -169,7 +169,8 @@ bool data_call_check_type(struct data_call *call, const struct data_key *key, en
 bool data_call_lookup(struct data_call *call, uint32_t i, enum data_type type, struct data_key *key)
 {
     ASSERT(i < call->argc);
-    data_key_lookup(call->txn, call->argv[i], key);
+    if (!data_key_lookup(call->txn, call->argv[i], key) && !call->command->writes)
+        data_key_notify(call->txn, 'm', "keymiss", key->name);
     return data_call_check_type(call, key, type);
 }
 
@@ -210,8 +211,10 @@ void data_call_set_expiry(struct data_call *call, struct data_key *key, int64_t 
     ASSERT(key->stored);
     if (expiry_ms <= (int64_t)call->txn->state.time_ms) {
         data_key_delete(call->txn, key);
+        data_key_notify(call->txn, 'g', "del", key->name);
         return;
     }
     key->head.expiry_ms = (uint64_t)expiry_ms;
     data_key_save(call->txn, key);
+    data_key_notify(call->txn, 'g', "expire", key->name);
 }

@@ -80,6 +80,7 @@ void data_cmd_setbit(struct data_call *call)
     if (old != bit || (uint64_t)offset / 8 >= key.head.size) {
         write_bits(call->txn, &key, offset, 1, (uint64_t)bit);
         data_key_save(call->txn, &key);
+        data_key_notify(call->txn, '$', "setbit", key.name);
     }
     resp_integer(call->reply, old);
 }
@@ -297,8 +298,10 @@ void data_cmd_bitop(struct data_call *call)
         data_bytes_replace(txn, &key, slice_of(result, longest));
         key.head.expiry_ms = 0;
         data_key_save(txn, &key);
+        data_key_notify(txn, '$', "set", key.name);
     } else if (key.stored) {
         data_key_delete(txn, &key);
+        data_key_notify(txn, 'g', "del", key.name);
     }
     resp_integer(call->reply, (int64_t)longest);
 }
@@ -451,6 +454,8 @@ void data_cmd_bitfield(struct data_call *call)
         if (parse_field(call, &i, &field) && field.verb != FIELD_OVERFLOW)
             changed |= run_field(call, &key, &field);
     }
-    if (changed)
+    if (changed) {
         data_key_save(call->txn, &key);
+        data_key_notify(call->txn, '$', "setbit", key.name);
+    }
 }

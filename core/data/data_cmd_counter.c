@@ -31,6 +31,7 @@ static void add_integer(struct data_call *call, int64_t increment)
     }
     data_bytes_replace(call->txn, &key, number_format_int64(value, text));
     data_key_save(call->txn, &key);
+    data_key_notify(call->txn, '$', "incrby", key.name);
     resp_integer(call->reply, value);
 }
 
@@ -87,5 +88,6 @@ void data_cmd_incrbyfloat(struct data_call *call)
     struct slice result = number_format_float(value, text);
     data_bytes_replace(call->txn, &key, result);
     data_key_save(call->txn, &key);
+    data_key_notify(call->txn, '$', "incrbyfloat", key.name);
     resp_bulk(call->reply, result);
 }

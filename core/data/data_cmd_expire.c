@@ -122,6 +122,7 @@ void data_cmd_persist(struct data_call *call)
     if (applies) {
         key.head.expiry_ms = 0;
         data_key_save(call->txn, &key);
+        data_key_notify(call->txn, 'g', "persist", key.name);
     }
     resp_integer(call->reply, applies);
 }

@@ -13,6 +13,7 @@ void data_cmd_del(struct data_call *call)
     for (uint32_t i = 1; i < call->argc; i++) {
         if (data_key_lookup(call->txn, call->argv[i], &key)) {
             data_key_delete(call->txn, &key);
+            data_key_notify(call->txn, 'g', "del", key.name);
             count++;
         }
     }
@@ -24,8 +25,12 @@ void data_cmd_exists(struct data_call *call)
     struct data_key key;
     int64_t count = 0;
 
-    for (uint32_t i = 1; i < call->argc; i++)
-        count += data_key_lookup(call->txn, call->argv[i], &key);
+    for (uint32_t i = 1; i < call->argc; i++) {
+        if (data_key_lookup(call->txn, call->argv[i], &key))
+            count++;
+        else
+            data_key_notify(call->txn, 'm', "keymiss", key.name);
+    }
     resp_integer(call->reply, count);
 }
 
@@ -61,6 +66,8 @@ static void rename_key(struct data_call *call, bool replace)
         data_key_save(call->txn, &to);
         from.head.generation = 0; /* the elements now belong to the new key */
         data_key_delete(call->txn, &from);
+        data_key_notify(call->txn, 'g', "rename_from", from.name);
+        data_key_notify(call->txn, 'g', "rename_to", to.name);
     }
     if (replace)
         resp_ok(call->reply);
@@ -123,6 +130,7 @@ static void copy_key(struct data_txn *txn, const struct data_key *from, struct d
             data_txn_fail(txn, -ERR_CORRUPT);
     }
     data_key_save(txn, to);
+    data_key_notify(txn, 'g', "copy_to", to->name);
 }
 
 static bool parse_copy(struct data_call *call, bool *replace)

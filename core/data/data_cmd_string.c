@@ -65,6 +65,7 @@ static void store(struct data_call *call, struct data_key *key, struct slice val
     data_bytes_replace(call->txn, key, value);
     key->head.expiry_ms = expiry_ms;
     data_key_save(call->txn, key);
+    data_key_notify(call->txn, '$', "set", key->name);
 }
 
 static void set_with(struct data_call *call, struct slice value, struct options options)
@@ -88,6 +89,8 @@ static void set_with(struct data_call *call, struct slice value, struct options 
         resp_null(call->reply);
     if (allowed)
         store(call, &key, value, options.no_time ? key.head.expiry_ms : (uint64_t)expiry_ms);
+    if (allowed && options.time_arg != 0)
+        data_key_notify(call->txn, 'g', "expire", key.name);
 }
 
 void data_cmd_set(struct data_call *call)
@@ -138,8 +141,10 @@ void data_cmd_getdel(struct data_call *call)
     if (!data_call_lookup(call, 1, DATA_STRING, &key))
         return;
     reply_value(call, &key);
-    if (key.stored)
+    if (key.stored) {
         data_key_delete(call->txn, &key);
+        data_key_notify(call->txn, 'g', "del", key.name);
+    }
 }
 
 void data_cmd_getex(struct data_call *call)
@@ -159,6 +164,7 @@ void data_cmd_getex(struct data_call *call)
     } else if (options.no_time && key.head.expiry_ms != 0) {
         key.head.expiry_ms = 0;
         data_key_save(call->txn, &key);
+        data_key_notify(call->txn, 'g', "persist", key.name);
     }
 }
 
@@ -168,7 +174,8 @@ void data_cmd_mget(struct data_call *call)
 
     resp_array(call->reply, call->argc - 1);
     for (uint32_t i = 1; i < call->argc && call->txn->error == 0; i++) {
-        data_key_lookup(call->txn, call->argv[i], &key);
+        if (!data_key_lookup(call->txn, call->argv[i], &key))
+            data_key_notify(call->txn, 'm', "keymiss", key.name);
         reply_value(call, &key);
     }
 }
@@ -233,7 +240,7 @@ void data_cmd_getrange(struct data_call *call)
                   data_bytes_view(call->txn, &key, (size_t)start, (size_t)(end - start + 1)));
 }
 
-/* Write a range and reply the new length. */
+/* Write a range and reply the new length. The event has the command's name. */
 static void write_range(struct data_call *call, struct data_key *key, uint64_t offset,
                         struct slice bytes)
 {
@@ -243,6 +250,7 @@ static void write_range(struct data_call *call, struct data_key *key, uint64_t o
     }
     data_bytes_write(call->txn, key, offset, bytes);
     data_key_save(call->txn, key);
+    data_key_notify(call->txn, '$', call->command->name, key->name);
     resp_integer(call->reply, (int64_t)key->head.size);
 }
 

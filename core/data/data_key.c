@@ -49,6 +49,14 @@ static void set_absent(struct data_key *key)
     key->inline_len = 0;
 }
 
+void data_key_notify(struct data_txn *txn, char event_class, const char *event, struct slice name)
+{
+    const struct data_keyspace *keyspace = txn->keyspace;
+
+    if (keyspace->emit != NULL && txn->error == 0)
+        keyspace->emit(keyspace->context, (uint8_t)event_class, slice_str(event), name);
+}
+
 bool data_key_lookup(struct data_txn *txn, struct slice name, struct data_key *key)
 {
     struct slice value, stored_name, inline_value;
@@ -67,6 +75,7 @@ bool data_key_lookup(struct data_txn *txn, struct slice name, struct data_key *k
     }
     if (data_key_is_expired(txn, head.expiry_ms)) {
         data_key_delete_head(txn, key->id, &head);
+        data_key_notify(txn, 'x', "expired", name);
         return false;
     }
     key->head = head;
@@ -107,6 +116,8 @@ void data_key_save(struct data_txn *txn, struct data_key *key)
         slice_of(key->inline_value, key->inline_len)};
     data_txn_put(txn, data_row_head(&row_key, txn->state.epoch, key->id), parts, 3);
     move_expiry(txn, key->id, key->indexed_ms, key->head.expiry_ms);
+    if (!key->stored)
+        data_key_notify(txn, 'n', "new", key->name);
     txn->state.keys += !key->stored;
     key->stored = true;
     key->indexed_ms = key->head.expiry_ms;

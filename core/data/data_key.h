@@ -47,6 +47,11 @@ void data_key_reset(struct data_txn *txn, struct data_key *key, enum data_type t
 /* Give the value a new generation. It must have none. */
 void data_key_new_generation(struct data_txn *txn, struct data_key *key);
 
+/* Emit a keyspace event, which subscribers get after the commit. `event_class` is its letter in
+ * notify-keyspace-events. data_key_lookup() emits "expired", and data_key_save() emits "new". A command
+ * emits all others, in Redis's order. */
+void data_key_notify(struct data_txn *txn, char event_class, const char *event, struct slice name);
+
 /* The name that TYPE replies. */
 const char *data_key_type_name(enum data_type type);
 
