@@ -108,10 +108,13 @@
 #define LIMIT_GROUP_REPLY   (48u << 20) /* bytes of one reply */
 #define LIMIT_GROUP_LOGGED                                                                         \
     (LIMIT_VALUE + (1u << 20)) /* bytes of a reply that survives a failover */
-#define LIMIT_GROUP_MESSAGE (LIMIT_GROUP_REPLY + (8u << 20))
-#define LIMIT_GROUP_PENDING 4096       /* unanswered requests of one worker for one database */
-#define LIMIT_GROUP_WINDOW  (4u << 20) /* their bytes, and those of unacknowledged replies */
-#define LIMIT_GROUP_STREAMS 2048       /* workers whose last writes a group remembers */
+#define LIMIT_GROUP_MESSAGE   (LIMIT_GROUP_REPLY + (8u << 20))
+#define LIMIT_GROUP_PENDING   4096       /* unanswered requests of one worker for one database */
+#define LIMIT_GROUP_WINDOW    (4u << 20) /* their bytes, and those of unacknowledged replies */
+#define LIMIT_GROUP_STREAMS   2048       /* workers whose last writes a group remembers */
+#define LIMIT_GROUP_WAITERS   16384      /* blocked clients of one worker */
+#define LIMIT_GROUP_WAIT_KEYS (1u << 18) /* keys of all blocked clients of one database */
+#define LIMIT_GROUP_BLOCKING  (1u << 20) /* bytes of one blocking command */
 
 /* Work in flight, per worker. */
 #define LIMIT_REQUESTS 16384 /* coordinated requests */

@@ -264,11 +264,15 @@ bool collection_call_open_first(struct data_call *call, const struct multi_pop *
                                 enum data_type type, struct collection *c)
 {
     for (uint32_t i = 0; i < pop->keys; i++) {
+        if (data_call_skips_key(call, pop->first_key + i))
+            continue;
         if (!collection_open(call, pop->first_key + i, type, c))
             return false;
         if (c->key.stored)
             return true;
     }
     resp_null_array(call->reply);
+    if (pop->blocking)
+        data_call_wait(call, type, pop->first_key, pop->keys, pop->timeout_ms);
     return false;
 }

@@ -35,14 +35,16 @@ struct multi_pop {
     uint32_t first_key, keys; /* arguments */
     bool from_end;
     uint64_t count;
+    bool blocking;
+    int64_t timeout_ms;
 };
 
 /* Parse "numkeys key... START|END [COUNT n]" from argument i on. The two words are in lower case. */
 bool collection_call_parse_pop(struct data_call *call, uint32_t i, const char *start,
                                const char *end, struct multi_pop *pop);
 
-/* Open the first key that exists. Otherwise reply a null array or an error, and return false. A null
- * array is where a blocking command would wait. */
+/* Open the first key that exists. Otherwise reply a null array or an error, and return false. With the
+ * null array, a blocking pop asks to wait. */
 bool collection_call_open_first(struct data_call *call, const struct multi_pop *pop,
                                 enum data_type type, struct collection *c);
 

@@ -295,11 +295,10 @@ void data_cmd_rpop(struct data_call *call)
 
 static void blocking_pop(struct data_call *call, bool from_end)
 {
-    struct multi_pop keys = {.first_key = 1, .keys = call->argc - 2};
+    struct multi_pop keys = {.first_key = 1, .keys = call->argc - 2, .blocking = true};
     struct collection list;
-    int64_t timeout_ms;
 
-    if (!data_call_timeout(call, call->argc - 1, &timeout_ms) ||
+    if (!data_call_timeout(call, call->argc - 1, &keys.timeout_ms) ||
         !collection_call_open_first(call, &keys, DATA_LIST, &list))
         return;
     resp_array(call->reply, 2);
@@ -321,10 +320,11 @@ static void multi_pop(struct data_call *call, bool blocking)
 {
     struct collection list;
     struct multi_pop pop;
-    int64_t timeout_ms;
 
-    if (!collection_call_parse_pop(call, blocking ? 2 : 1, "left", "right", &pop) ||
-        (blocking && !data_call_timeout(call, 1, &timeout_ms)) ||
+    if (!collection_call_parse_pop(call, blocking ? 2 : 1, "left", "right", &pop))
+        return;
+    pop.blocking = blocking;
+    if ((blocking && !data_call_timeout(call, 1, &pop.timeout_ms)) ||
         !collection_call_open_first(call, &pop, DATA_LIST, &list))
         return;
     resp_array(call->reply, 2);
@@ -344,7 +344,8 @@ void data_cmd_blmpop(struct data_call *call)
 
 /* Moves. */
 
-static void move(struct data_call *call, bool from_end, bool to_end)
+/* A negative timeout: it does not wait. */
+static void move(struct data_call *call, bool from_end, bool to_end, int64_t timeout_ms)
 {
     struct collection from, other;
     struct collection *to = slice_equal(call->argv[1], call->argv[2]) ? &from : &other;
@@ -354,6 +355,8 @@ static void move(struct data_call *call, bool from_end, bool to_end)
         return;
     if (!from.key.stored) {
         resp_null(call->reply);
+        if (timeout_ms >= 0)
+            data_call_wait(call, DATA_LIST, 1, 1, timeout_ms);
         return;
     }
     if (to != &from && !collection_open(call, 2, DATA_LIST, to))
@@ -381,18 +384,18 @@ static bool parse_side(struct data_call *call, uint32_t i, bool *is_end)
 void data_cmd_lmove(struct data_call *call)
 {
     bool from_end, to_end;
-    int64_t timeout_ms;
+    int64_t timeout_ms = -1;
 
     if (parse_side(call, 3, &from_end) && parse_side(call, 4, &to_end) &&
         (call->argc == 5 || data_call_timeout(call, 5, &timeout_ms)))
-        move(call, from_end, to_end);
+        move(call, from_end, to_end, timeout_ms);
 }
 
 /* Also BRPOPLPUSH, which has a timeout. */
 void data_cmd_rpoplpush(struct data_call *call)
 {
-    int64_t timeout_ms;
+    int64_t timeout_ms = -1;
 
     if (call->argc == 3 || data_call_timeout(call, 3, &timeout_ms))
-        move(call, true, false);
+        move(call, true, false, timeout_ms);
 }

@@ -226,11 +226,10 @@ void data_cmd_zpopmax(struct data_call *call)
 
 static void blocking_pop(struct data_call *call, bool from_end)
 {
-    struct multi_pop keys = {.first_key = 1, .keys = call->argc - 2};
+    struct multi_pop keys = {.first_key = 1, .keys = call->argc - 2, .blocking = true};
     struct collection zset;
-    int64_t timeout_ms;
 
-    if (!data_call_timeout(call, call->argc - 1, &timeout_ms) ||
+    if (!data_call_timeout(call, call->argc - 1, &keys.timeout_ms) ||
         !collection_call_open_first(call, &keys, DATA_ZSET, &zset))
         return;
     resp_array(call->reply, 3);
@@ -252,10 +251,11 @@ static void multi_pop(struct data_call *call, bool blocking)
 {
     struct collection zset;
     struct multi_pop pop;
-    int64_t timeout_ms;
 
-    if (!collection_call_parse_pop(call, blocking ? 2 : 1, "min", "max", &pop) ||
-        (blocking && !data_call_timeout(call, 1, &timeout_ms)) ||
+    if (!collection_call_parse_pop(call, blocking ? 2 : 1, "min", "max", &pop))
+        return;
+    pop.blocking = blocking;
+    if ((blocking && !data_call_timeout(call, 1, &pop.timeout_ms)) ||
         !collection_call_open_first(call, &pop, DATA_ZSET, &zset))
         return;
     struct span span = collection_call_end(&zset, pop.from_end, pop.count);

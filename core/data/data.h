@@ -37,12 +37,13 @@
 
 /* What a blocking command would wait for. The host clears it, and the command fills it in. */
 struct data_wait {
-    bool woken;          /* set by the host: the command has been waiting */
-    enum data_type type; /* of the keys; DATA_NONE if the command's reply is final */
-    bool needs_keys;     /* the deletion of a key also ends the wait */
-    uint64_t timeout_ms; /* 0: none */
-    struct buf keys;     /* their ids, as struct hash128 */
-    struct buf request;  /* to execute instead of the original (data_request.h), or empty */
+    bool woken;           /* set by the host: the command has been waiting, */
+    struct hash128 ready; /* and this key has changed */
+    enum data_type type;  /* of the keys; DATA_NONE if the command's reply is final */
+    bool needs_keys;      /* the deletion of a key also ends the wait */
+    uint64_t timeout_ms;  /* 0: none */
+    struct buf keys;      /* their ids: the high half and the low half, little-endian */
+    struct buf request;   /* to execute instead of the original (data_request.h), or empty */
 };
 
 struct data_txn {

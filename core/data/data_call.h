@@ -62,6 +62,10 @@ static inline bool data_call_is_woken(const struct data_call *call)
     return call->txn->wait != NULL && call->txn->wait->woken;
 }
 
+/* A woken pop takes only from the key that has woken it, because older waiters may be due the others. Is
+ * argument i another key? */
+bool data_call_skips_key(const struct data_call *call, uint32_t i);
+
 /* Is argument i short enough to be a key? The command table checks the keys at fixed positions. */
 bool data_call_check_key(struct data_call *call, uint32_t i);
 

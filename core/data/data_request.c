@@ -217,15 +217,9 @@ static void run_exec(struct data_txn *txn, struct slice *rest, bool may_write,
     }
 }
 
-int data_request_execute(const struct data_keyspace *keyspace, struct buf *effects,
-                         struct slice request, bool may_write, struct resp_out *reply)
-{
-    return data_request_execute_with(keyspace, effects, request, may_write, reply, NULL);
-}
-
-int data_request_execute_with(const struct data_keyspace *keyspace, struct buf *effects,
-                              struct slice request, bool may_write, struct resp_out *reply,
-                              const struct data_request_extension *extension)
+static int execute(const struct data_keyspace *keyspace, struct buf *effects, struct slice request,
+                   bool may_write, struct resp_out *reply,
+                   const struct data_request_extension *extension, struct data_wait *wait)
 {
     struct data_txn txn;
     struct slice head;
@@ -234,6 +228,7 @@ int data_request_execute_with(const struct data_keyspace *keyspace, struct buf *
     data_begin(&txn, keyspace, effects);
     bool valid = take_bytes(&request, 2, &head) && (head.data[1] == 2 || head.data[1] == 3);
     reply->protocol = valid ? head.data[1] : 2;
+    txn.wait = valid && head.data[0] == DATA_REQUEST_COMMAND ? wait : NULL;
     if (valid && head.data[0] == DATA_REQUEST_COMMAND)
         run_command(&txn, &request, may_write, reply, extension);
     else if (valid && head.data[0] == DATA_REQUEST_WATCH)
@@ -256,4 +251,24 @@ int data_request_execute_with(const struct data_keyspace *keyspace, struct buf *
         resp_error(reply, txn.failure);
     }
     return rc;
+}
+
+int data_request_execute(const struct data_keyspace *keyspace, struct buf *effects,
+                         struct slice request, bool may_write, struct resp_out *reply)
+{
+    return execute(keyspace, effects, request, may_write, reply, NULL, NULL);
+}
+
+int data_request_execute_with(const struct data_keyspace *keyspace, struct buf *effects,
+                              struct slice request, bool may_write, struct resp_out *reply,
+                              const struct data_request_extension *extension)
+{
+    return execute(keyspace, effects, request, may_write, reply, extension, NULL);
+}
+
+int data_request_execute_waiting(const struct data_keyspace *keyspace, struct buf *effects,
+                                 struct slice request, struct resp_out *reply,
+                                 struct data_wait *wait)
+{
+    return execute(keyspace, effects, request, true, reply, NULL, wait);
 }

@@ -1,8 +1,15 @@
-/* Blocking commands: what they wait for. Pure. */
+/* Blocking commands: what they wait for, and which keys have changed. Pure. */
+#include "core/data/data_wait.h"
+
 #include "base/check.h"
 #include "base/err.h"
 #include "core/data/data_call.h"
 #include "core/data/data_request.h"
+
+static struct hash128 id_of_argument(const struct data_call *call, uint32_t i)
+{
+    return hash128_seed(call->argv[i].data, call->argv[i].len, call->txn->state.seed);
+}
 
 void data_call_wait(struct data_call *call, enum data_type type, uint32_t first_key, uint32_t keys,
                     int64_t timeout_ms)
@@ -19,9 +26,11 @@ void data_call_wait(struct data_call *call, enum data_type type, uint32_t first_
     if (txn->state.revision == 0)
         data_txn_revision(txn);
     for (uint32_t i = first_key; i < first_key + keys; i++) {
-        struct hash128 id = hash128_seed(call->argv[i].data, call->argv[i].len, txn->state.seed);
+        struct hash128 id = id_of_argument(call, i);
+        uint8_t bytes[sizeof id];
 
-        if (buf_append(&wait->keys, &id, sizeof id) != 0)
+        store_le64(store_le64(bytes, id.high), id.low);
+        if (buf_append(&wait->keys, bytes, sizeof bytes) != 0)
             data_txn_fail(txn, -ERR_NOMEM);
     }
 }
@@ -40,4 +49,47 @@ void data_call_wait_needs_keys(struct data_call *call)
 {
     if (call->txn->wait != NULL)
         call->txn->wait->needs_keys = true;
+}
+
+bool data_call_skips_key(const struct data_call *call, uint32_t i)
+{
+    return data_call_is_woken(call) &&
+           !data_wait_same_key(id_of_argument(call, i), call->txn->wait->ready);
+}
+
+bool data_wait_row_is_key(const struct data_row *row, struct hash128 *id)
+{
+    uint64_t halves[2];
+
+    if (row->key.data[0] != DATA_SPACE_EPOCH || !data_row_numbers(row->key, 2, halves) ||
+        row->key.data[DATA_TABLE_PREFIX - 1] != DATA_TABLE_HEAD)
+        return false;
+    *id = (struct hash128){.high = halves[0], .low = halves[1]};
+    return true;
+}
+
+bool data_wait_row_is_state(const struct data_row *row, uint64_t *epoch)
+{
+    struct data_state state;
+
+    if (row->key.data[0] != DATA_SPACE_STATE || data_row_decode_state(row->value, &state) != 0)
+        return false;
+    *epoch = state.epoch;
+    return true;
+}
+
+int data_wait_key_type(const struct data_keyspace *keyspace, struct hash128 id,
+                       enum data_type *type)
+{
+    struct data_head head = {.type = DATA_NONE};
+    struct buf no_effects = {0};
+    struct data_row_key key;
+    struct slice value, name;
+    struct data_txn txn;
+
+    data_begin(&txn, keyspace, &no_effects);
+    if (data_txn_get(&txn, data_row_head(&key, txn.state.epoch, id), &value))
+        data_key_decode(&txn, id, value, &head, &name);
+    *type = head.type;
+    return data_end(&txn);
 }

@@ -110,7 +110,7 @@ static void undo_transaction(struct group_batch *b)
 static bool has_room(const struct group_batch *b)
 {
     return b->error == 0 && b->accesses < BATCH_ROWS &&
-           b->logged + buf_len(&b->lead->messages) < b->set->options.batch_bytes;
+           b->logged + b->woken_bytes + buf_len(&b->lead->messages) < b->set->options.batch_bytes;
 }
 
 /* Count more bytes toward the entry, if the disk has room for them. */
@@ -151,7 +151,7 @@ static struct slice add_reply(struct group_batch *b, struct buf *replies)
 static void end_request(struct group_batch *b, int rc)
 {
     struct group_lead *l = b->lead;
-    struct buf *replies = &b->last_held->replies;
+    struct buf *replies = &b->answers->replies;
     bool writes = b->flags & GROUP_WRITE, tagged = writes || b->flags & GROUP_KEEP;
 
     b->suspended = rc == GROUP_SUSPENDED;
@@ -177,6 +177,7 @@ static void end_request(struct group_batch *b, int rc)
     }
     struct group_item outcome = {0, add_reply(b, replies)};
 
+    group_waiters_note(&l->waiters, group_bytes(&l->effects), NULL);
     if (tagged && b->error == 0 && b->number > b->tags.done)
         note_error(b, group_tags_add(&b->tags, &l->run, b->number,
                                      whole ? outcome : (struct group_item){.tag = ERR_UNKNOWN}));
@@ -190,6 +191,10 @@ static void execute_request(struct group_batch *b, struct slice request)
 
     begin_transaction(b);
     resp_clear(&l->reply);
+    if (b->flags & GROUP_BLOCKS) {
+        end_request(b, group_block_execute(b, b->answers->session, request));
+        return;
+    }
     if (!(b->flags & GROUP_SCRIPT) || host->script == NULL) {
         end_request(b, data_request_execute(&b->keyspace, &l->effects, request, writes, &l->reply));
         return;
@@ -225,7 +230,7 @@ static bool answer_again(struct group_batch *b, struct group_session *session)
         return false;
     }
     b->accesses++;
-    add_item(b, &b->last_held->replies, outcome);
+    add_item(b, &b->answers->replies, outcome);
     return true;
 }
 
@@ -247,10 +252,69 @@ static struct group_held *hold(struct group_batch *b, struct group_session *sess
     return b->last_held = held;
 }
 
+/* Returns false if the disk has no room for the waiter's reply. */
+static bool serve_waiter(struct group_batch *b, struct group_waiter *waiter,
+                         const struct group_wait_key *key)
+{
+    struct group_lead *l = b->lead;
+    struct group_held *held = NULL;
+    struct buf replies = {0};
+
+    begin_transaction(b);
+    resp_clear(&l->reply);
+    enum group_retry result = group_block_retry(b, waiter, key->id);
+
+    if (l->reply.failed)
+        note_error(b, -ERR_NOMEM);
+    l->reply.failed = false;
+    if (result != GROUP_RETRY_SERVED)
+        undo_transaction(b);
+    if (result == GROUP_RETRY_WAITS || b->error != 0)
+        return true;
+    struct slice reply = add_reply(b, &replies);
+
+    if (result != GROUP_RETRY_ENDED && b->error == 0)
+        note_error(b, group_block_log(b, waiter, reply));
+    if (b->error != 0 || reserve(b, buf_len(&l->effects), true) != 0 ||
+        (held = hold(b, waiter->session)) == NULL) {
+        undo_transaction(b);
+        buf_free(&replies);
+        return false;
+    }
+    held->waiter = waiter->number;
+    held->replies = replies;
+    b->woken_bytes += reply.len;
+    if (GROUP_BUG(WOKEN_EARLY))
+        group_lead_send_woken(b->replica, held);
+    group_block_forget(l, waiter);
+    group_waiters_note(&l->waiters, group_bytes(&l->effects), key);
+    return true;
+}
+
+/* What does not fit into this batch is served at the start of the next, before any request. */
+static void serve_waiters(struct group_batch *b)
+{
+    struct group_lead *l = b->lead;
+    struct group_wait_key *key;
+
+    while (l->waiters.first_ready != NULL && !b->suspended && has_room(b) &&
+           b->set->now_ms >= l->wake_ms && (key = group_waiters_ready(&l->waiters)) != NULL) {
+        enum data_type type;
+
+        note_error(b, data_wait_key_type(&b->keyspace, key->id, &type));
+        struct group_waiter *waiter = b->error == 0 ? group_waiters_next(key, type) : NULL;
+
+        if (waiter != NULL && !serve_waiter(b, waiter, key)) {
+            group_waiters_recheck(&l->waiters, waiter);
+            l->wake_ms = b->set->now_ms + group_retry_ms(b->set);
+        }
+    }
+}
+
 /* During a suspended script, the session may have begun another attempt. */
 static void end_session(struct group_batch *b)
 {
-    struct group_held *held = b->last_held;
+    struct group_held *held = b->answers;
     struct group_session *session = held->session;
 
     held->end = b->number + 1;
@@ -269,7 +333,7 @@ static void end_session(struct group_batch *b)
 /* Execute a session's next requests, at least one. */
 static void execute_session(struct group_batch *b, struct group_session *session)
 {
-    struct group_held *held = hold(b, session);
+    struct group_held *held = b->answers = hold(b, session);
     struct slice rest = group_bytes(&session->items);
     struct group_item request;
     bool loaded = false;
@@ -288,6 +352,7 @@ static void execute_session(struct group_batch *b, struct group_session *session
         loaded |= tagged;
         if (b->error == 0 && (!tagged || GROUP_BUG(EXECUTES_TWICE) || !answer_again(b, session)))
             execute_request(b, request.bytes);
+        serve_waiters(b);
     }
     buf_consume(&session->items, buf_len(&session->items) - rest.len);
     if (!b->suspended)
@@ -309,8 +374,10 @@ static bool end_step(struct group_batch *b, struct data_txn *txn)
 
     if (rc == -ERR_CORRUPT)
         note_error(b, rc);
-    if (rc == 0 && reserve(b, buf_len(&b->lead->effects), true) == 0)
+    if (rc == 0 && reserve(b, buf_len(&b->lead->effects), true) == 0) {
+        group_waiters_note(&b->lead->waiters, group_bytes(&b->lead->effects), NULL);
         return true;
+    }
     undo_transaction(b);
     return false;
 }
@@ -462,6 +529,8 @@ static void start_batch(struct group_replica *r)
         l->sweep_due_ms = delay_ms == GROUP_NEVER ? GROUP_NEVER : s->now_ms + delay_ms;
     }
     b->after_sweep = group_rows_savepoint(b->rows);
+    group_lead_refuse_silent(r);
+    serve_waiters(b);
     while (!b->suspended && has_room(b) && l->first_waiting != NULL) {
         struct group_session *session = l->first_waiting;
 
@@ -478,6 +547,7 @@ static void resume_batch(struct group_batch *b)
     const struct group_set_host *host = &b->set->host;
 
     end_request(b, host->resume(host->context, b->replica->group, false));
+    serve_waiters(b);
     if (!b->suspended)
         end_session(b);
 }
@@ -510,7 +580,10 @@ uint64_t group_execute_due_ms(const struct group_replica *r)
         return GROUP_NEVER;
     if (l->first_waiting != NULL)
         return l->retry_ms;
-    return sweep_ready(r) ? group_max(l->retry_ms, l->sweep_due_ms) : GROUP_NEVER;
+    uint64_t wake_ms = l->waiters.first_ready != NULL ? l->wake_ms : GROUP_NEVER;
+
+    return group_max(l->retry_ms,
+                     group_min(wake_ms, sweep_ready(r) ? l->sweep_due_ms : GROUP_NEVER));
 }
 
 void group_execute(struct group_replica *r)

@@ -8,6 +8,7 @@
 #include "core/group/group_place.h"
 #include "core/group/group_set.h"
 #include "core/group/group_tags.h"
+#include "core/group/group_waiters.h"
 #include "core/planted.h"
 
 #define GROUP_NEVER     UINT64_MAX
@@ -24,6 +25,30 @@
 
 struct group_peer {
     uint16_t member, worker;
+};
+
+/* A request with GROUP_BLOCKS is a step(1) and a waiter's number(8, little-endian). BLOCK has the command's
+ * request after them. group_wait.c describes the steps. */
+enum group_step { GROUP_STEP_BLOCK, GROUP_STEP_RESUME, GROUP_STEP_CANCEL, GROUP_STEP_RELEASE };
+
+#define GROUP_STEP_BYTES 9
+
+/* The reply to a step is the command's reply, or begins with one of these bytes. */
+enum group_outcome {
+    GROUP_OUTCOME_WAITS = 1, /* after BLOCK the timeout follows, as for GROUP_WAITS */
+    GROUP_OUTCOME_GONE,      /* the waiter and its row are deleted */
+    GROUP_OUTCOME_NO_ROOM,   /* it cannot resume yet */
+    GROUP_OUTCOME_UNKNOWN,
+    GROUP_OUTCOME_LAST = GROUP_OUTCOME_UNKNOWN
+};
+
+/* A stream's waiters. */
+struct group_waits {
+    struct buf slots; /* of struct group_wait pointers */
+    struct group_wait *free;
+    struct group_wait *first_due, *last_due; /* these need a request, */
+    uint64_t due_ms;                         /* at this time at the latest */
+    uint32_t count;
 };
 
 /* A request without a reply. */
@@ -52,6 +77,11 @@ struct group_stream {
     struct group_peer peer; /* member is RING_NO_OWNER while that leader is not known to serve */
     bool asked;             /* group_set_leader() found none */
     uint64_t probe_due_ms, find_due_ms;
+
+    struct group_waits waits;
+    uint64_t woken; /* WOKEN messages of this attempt */
+    bool restart;   /* a new attempt must make the leader drop a waiter */
+    bool probing;   /* the last probe has no answer yet */
 };
 
 /* What a leader keeps of a stream during its term. */
@@ -68,6 +98,10 @@ struct group_session {
     uint64_t produced, received; /* bytes of answers in this attempt */
     uint32_t held;               /* answers that refer to it */
     struct group_tags_cursor cursor;
+
+    struct buf waiters; /* of struct group_waiter pointers, by slot; they end with the attempt */
+    uint32_t waiter_count;
+    uint64_t woken; /* WOKEN messages of this attempt */
 };
 
 /* Replies that wait for their ticket. Without a session they are messages for subscribers: for each, one
@@ -76,6 +110,7 @@ struct group_held {
     struct group_held *next;
     struct group_session *session;
     uint64_t attempt, first, end;
+    uint64_t waiter; /* not 0: the only item is this waiter's outcome */
     struct raft_ticket ticket;
     struct buf replies;
 };
@@ -92,11 +127,12 @@ struct group_batch {
     uint64_t accesses;
     size_t
         logged; /* an upper bound on the entry's bytes, but for the small rows of the tag table */
-    struct group_held *first_held,
-        *last_held; /* the last is of the session that is being executed */
+    size_t woken_bytes; /* of the replies for waiters */
+    struct group_held *first_held, *last_held;
     int error;
 
     /* The session and the request that are being executed. */
+    struct group_held *answers;
     struct group_tags tags;
     uint64_t number;
     uint8_t flags;
@@ -117,6 +153,10 @@ struct group_lead {
     uint64_t retry_ms;                  /* no batch starts before this time */
     uint64_t sweep_due_ms, sweep_index; /* the next sweep also waits for this entry to be applied */
     uint64_t config_index;
+    struct group_waiters waiters;
+    uint64_t waiter_serial;
+    uint64_t wake_ms;        /* no waiter is served before this time */
+    uint64_t silence_due_ms; /* when to look for silent sessions with waiters */
     struct group_batch batch;
     struct buf effects, run, messages, script; /* the batch's scratch, as is the next */
     struct resp_out reply;
@@ -226,7 +266,25 @@ void group_stream_on_leader(struct group_set *s, struct group_peer from,
                             const struct group_msg_LEADER *m);
 int group_stream_on_answer(struct group_set *s, const struct group_msg_ANSWER *m);
 void group_stream_on_refused(struct group_set *s, const struct group_msg_REFUSED *m);
+int group_stream_on_woken(struct group_set *s, const struct group_msg_WOKEN *m);
+/* As group_set_submit(), for a request of two parts. */
+int group_stream_submit(struct group_set *s, uint32_t database, struct group_order *order,
+                        uint64_t token, uint32_t flags, struct slice head, struct slice request);
 uint64_t group_stream_turn(struct group_set *s, uint32_t group);
+
+/* group_wait.c: a stream's waiters. */
+int group_wait_start(struct group_set *s, uint32_t group, struct group_order *order, uint64_t token,
+                     uint32_t flags, struct slice request);
+void group_wait_free(struct group_waits *all);
+/* A new attempt has begun. */
+void group_wait_resume_all(struct group_set *s, struct group_waits *all);
+/* `repeated`: an earlier attempt has sent the request too. */
+void group_wait_on_answer(struct group_set *s, struct group_stream *st, uint64_t number, int status,
+                          struct slice outcome, bool repeated);
+void group_wait_on_woken(struct group_set *s, struct group_waits *all, uint64_t number,
+                         struct slice outcome);
+/* Submit the requests that are due. Returns when to call it again. */
+uint64_t group_wait_turn(struct group_set *s, uint32_t group);
 
 /* group_replica.c: a replica's life, and Raft's event loop. */
 void group_replica_place(struct group_replica *r, const struct ring_index *index);
@@ -248,7 +306,26 @@ int group_lead_on_forward(struct group_replica *r, struct group_peer from,
 void group_lead_refuse(struct group_replica *r, const struct group_peer *peer);
 void group_lead_wait(struct group_lead *l, struct group_session *session);
 void group_lead_drop_held(struct group_held *held);
+void group_lead_send_woken(struct group_replica *r, const struct group_held *held);
 void group_lead_release(struct group_replica *r);
+/* Refuse the sessions with waiters that have stopped probing, so that they get no more elements. */
+void group_lead_refuse_silent(struct group_replica *r);
+
+/* group_block.c: a leader's waiters. The functions with a batch write lead->reply and lead->effects. */
+/* Execute a request with GROUP_BLOCKS. Returns what data_request_execute() would. */
+int group_block_execute(struct group_batch *b, struct group_session *session, struct slice request);
+enum group_retry {
+    GROUP_RETRY_WAITS,
+    GROUP_RETRY_SERVED,
+    GROUP_RETRY_FAILED, /* the transaction must be undone, and its error is the outcome */
+    GROUP_RETRY_ENDED   /* its row is gone, or has an outcome already */
+};
+/* Execute a waiter's command again. The batch must have no error. */
+enum group_retry group_block_retry(struct group_batch *b, const struct group_waiter *waiter,
+                                   struct hash128 ready);
+int group_block_log(struct group_batch *b, const struct group_waiter *waiter, struct slice reply);
+void group_block_forget(struct group_lead *l, struct group_waiter *waiter);
+void group_block_drop(struct group_lead *l, struct group_session *session);
 
 /* group_execute.c: a leader executes one batch, if one is due. */
 void group_execute(struct group_replica *r);

@@ -26,6 +26,7 @@ static void refuse(struct group_replica *r, struct group_session *session, bool 
     session->broken = true;
     session->first = session->end;
     buf_free(&session->items);
+    group_block_drop(r->lead, session);
     send_refusal(r, session->peer, session->stream, session->attempt, gap);
 }
 
@@ -33,6 +34,19 @@ void group_lead_refuse(struct group_replica *r, const struct group_peer *peer)
 {
     FOR_SESSIONS (r->lead, session)
         if (!session->broken && (peer == NULL || group_peer_equal(*peer, session->peer)))
+            refuse(r, session, false);
+}
+
+void group_lead_refuse_silent(struct group_replica *r)
+{
+    const struct group_set *s = r->set;
+
+    if (r->lead->waiters.links == 0 || s->now_ms < r->lead->silence_due_ms)
+        return;
+    r->lead->silence_due_ms = s->now_ms + group_retry_ms(s);
+    FOR_SESSIONS (r->lead, session)
+        if (session->waiter_count > 0 &&
+            s->now_ms > session->used_ms + 2 * (uint64_t)s->options.election_ms)
             refuse(r, session, false);
 }
 
@@ -51,6 +65,7 @@ static void free_session(struct group_lead *l, struct group_session **link)
     ASSERT(session->held == 0);
     *link = session->next_in_bucket;
     l->sessions--;
+    group_block_drop(l, session);
     buf_free(&session->items);
     free(session);
 }
@@ -69,6 +84,7 @@ void group_lead_end(struct group_replica *r, bool tell)
     for (uint32_t bucket = 0; bucket < GROUP_SESSION_BUCKETS; bucket++)
         while (l->buckets[bucket] != NULL)
             free_session(l, &l->buckets[bucket]);
+    group_waiters_free(&l->waiters);
     if (tell && l->serving)
         r->set->host.event(r->set->host.context, r->group, GROUP_EVENT_STEPS_DOWN);
     if (!GROUP_BUG(SPECULATION_KEPT) || !tell)
@@ -115,6 +131,8 @@ void group_lead_announce(struct group_replica *r)
     struct group_set *s = r->set;
 
     r->lead->serving = true;
+    /* The waiters of all streams get a moment to resume, so that the oldest is served first. */
+    r->lead->wake_ms = s->now_ms + group_retry_ms(s);
     s->host.event(s->host.context, r->group, GROUP_EVENT_LEADS);
     for (uint16_t member = 0; member < s->view->member_count; member++)
         for (uint16_t w = 0; group_link_present(s, member) && w < s->view->members[member].workers;
@@ -171,8 +189,8 @@ void group_lead_wait(struct group_lead *l, struct group_session *session)
     l->last_waiting = session;
 }
 
-static void start_attempt(struct group_session *session, struct group_peer from,
-                          const struct group_msg_FORWARD *m)
+static void start_attempt(struct group_lead *l, struct group_session *session,
+                          struct group_peer from, const struct group_msg_FORWARD *m)
 {
     session->broken = false;
     session->peer = from;
@@ -180,7 +198,8 @@ static void start_attempt(struct group_session *session, struct group_peer from,
     session->repeated = m->repeated;
     session->first_term = m->first_term;
     session->floor = session->released = session->first = session->end = m->floor;
-    session->produced = session->received = 0;
+    session->produced = session->received = session->woken = 0;
+    group_block_drop(l, session);
     session->cursor = (struct group_tags_cursor){0};
     buf_clear(&session->items);
 }
@@ -223,7 +242,23 @@ static void send_answer(struct group_replica *r, const struct group_session *ses
                     &(struct group_msg){GROUP_MSG_ANSWER, .u.ANSWER = {.stream = session->stream,
                                                                        .attempt = session->attempt,
                                                                        .first = first,
-                                                                       .replies = replies}});
+                                                                       .replies = replies,
+                                                                       .woken = session->woken}});
+}
+
+void group_lead_send_woken(struct group_replica *r, const struct group_held *held)
+{
+    struct group_session *session = held->session;
+    struct slice rest = group_bytes(&held->replies);
+    struct group_item outcome;
+
+    ASSERT(group_msg_take_item(&rest, &outcome));
+    group_link_send(r->set, session->peer, r->group,
+                    &(struct group_msg){GROUP_MSG_WOKEN, .u.WOKEN = {.stream = session->stream,
+                                                                     .attempt = session->attempt,
+                                                                     .count = ++session->woken,
+                                                                     .waiter = held->waiter,
+                                                                     .outcome = outcome.bytes}});
 }
 
 int group_lead_on_forward(struct group_replica *r, struct group_peer from,
@@ -238,8 +273,11 @@ int group_lead_on_forward(struct group_replica *r, struct group_peer from,
     if (group_lead_serves(r) && m->era == r->lead->era &&
         (m->term == r->lead->term || GROUP_BUG(OLD_FORWARD)))
         session = session_of(r->lead, m->stream);
-    if (session != NULL && m->attempt > session->attempt)
-        start_attempt(session, from, m);
+    /* An attempt that has had answers is new only if its session was forgotten, with its waiters. */
+    if (session != NULL && m->attempt > session->attempt) {
+        start_attempt(r->lead, session, from, m);
+        session->broken = m->received > 0;
+    }
     if (session == NULL || session->broken || m->attempt < session->attempt) {
         send_refusal(r, from, m->stream, m->attempt, false);
         return 0;
@@ -278,13 +316,16 @@ void group_lead_release(struct group_replica *r)
 
     for (struct group_held *held; (held = l->first_held) != NULL;) {
         struct group_session *session = held->session;
+        bool current = session != NULL && held->attempt == session->attempt && !session->broken;
 
         if (raft_ticket_state(r->raft, &held->ticket) != 0)
             return;
         l->first_held = held->next;
         if (session == NULL) {
             emit_messages(r, group_bytes(&held->replies));
-        } else if (held->attempt == session->attempt && !session->broken) {
+        } else if (current && held->waiter != 0) {
+            group_lead_send_woken(r, held);
+        } else if (current) {
             session->released = held->end;
             send_answer(r, session, held->first, group_bytes(&held->replies));
         }

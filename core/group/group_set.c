@@ -155,6 +155,8 @@ static int receive_own(struct group_set *s, struct group_peer from, struct slice
         return group_lead_on_forward(r, from, &m.u.FORWARD);
     case GROUP_MSG_ANSWER:
         return group_stream_on_answer(s, &m.u.ANSWER);
+    case GROUP_MSG_WOKEN:
+        return group_stream_on_woken(s, &m.u.WOKEN);
     case GROUP_MSG_REFUSED:
         group_stream_on_refused(s, &m.u.REFUSED);
         return 0;
@@ -223,7 +225,8 @@ static uint64_t turn_streams(struct group_set *s)
     uint64_t due_ms = GROUP_NEVER;
 
     for (uint32_t g = 0; g < LIMIT_DATABASES; g++)
-        if (s->streams[g].floor < s->streams[g].end || s->streams[g].asked)
+        if (s->streams[g].floor < s->streams[g].end || s->streams[g].asked ||
+            s->streams[g].waits.count > 0)
             due_ms = group_min(due_ms, group_stream_turn(s, g));
     return due_ms;
 }

@@ -28,7 +28,7 @@ enum group_event {
 };
 
 /* Arguments are borrowed until a callback returns. Only `reply` may call a function of the set, and only
- * group_set_submit(). */
+ * group_set_submit() and group_set_cancel(). */
 struct group_set_host {
     void *context; /* the first argument of every callback */
 
@@ -43,7 +43,10 @@ struct group_set_host {
      *   -ERR_UNKNOWN      a write without an answer in time: it may have taken effect, or still do so
      *   -ERR_UNAVAILABLE  it had no effect: no leader with a majority answered in time
      *   -ERR_DISKFULL     it had no effect: the leader's disk is full
-     *   -ERR_NOMEM        it had no effect: the leader has no memory for it */
+     *   -ERR_NOMEM        it had no effect: the leader has no memory for it
+     * The outcome of a request with GROUP_BLOCKS comes in no order, and there are two more statuses:
+     *   GROUP_WAITS       not the outcome: it waits; `reply` is its timeout in ms (8 bytes, little-endian)
+     *   GROUP_CANCELLED   it has stopped waiting, and has taken nothing */
     void (*reply)(void *context, uint64_t token, int status, struct slice reply);
 
     /* Open a replica's disk, and call group_set_opened() later. If there is none, `create` asks for an empty
@@ -75,6 +78,8 @@ struct group_set_host {
 };
 
 #define GROUP_SUSPENDED 1
+#define GROUP_WAITS     2
+#define GROUP_CANCELLED 3
 
 struct group_set_options {
     uint16_t worker;      /* this worker's index */
@@ -108,15 +113,18 @@ uint64_t group_set_turn(struct group_set *s);
 /* Requests. */
 
 enum group_request_flags {
-    GROUP_WRITE = 1, /* it may change keys, so it must be executed at most once */
-    GROUP_FREES = 2, /* with GROUP_WRITE: it only deletes, so a nearly full disk admits it */
-    GROUP_SCRIPT = 8 /* the host executes it */
+    GROUP_WRITE = 1,  /* it may change keys, so it must be executed at most once */
+    GROUP_FREES = 2,  /* with GROUP_WRITE: it only deletes, so a nearly full disk admits it */
+    GROUP_SCRIPT = 8, /* the host executes it */
+    GROUP_BLOCKS =
+        16 /* with GROUP_WRITE: one command of LIMIT_GROUP_BLOCKING bytes that may wait */
 };
 
 /* What the set remembers of one connection. All zero at first. The set keeps no pointer to it. */
 struct group_order {
     uint64_t first_read, last_read;
     uint32_t database;
+    uint64_t waiter; /* after a request with GROUP_BLOCKS: for group_set_cancel() */
 };
 
 /* Send a request (core/data/data_request.h) of at most LIMIT_GROUP_REQUEST bytes, which are copied. Requests
@@ -128,7 +136,11 @@ struct group_order {
 int group_set_submit(struct group_set *s, uint32_t database, struct group_order *order,
                      uint64_t token, uint32_t flags, struct slice request);
 
-/* The number of requests without a reply. */
+/* End a wait; the set keeps no timeout for it. The outcome follows within about twice the timeout of a
+ * request. It is the command's reply if the leader has served the waiter first. */
+void group_set_cancel(struct group_set *s, uint32_t database, uint64_t waiter);
+
+/* The number of requests without a reply. A waiter does not count. */
 uint32_t group_set_pending(const struct group_set *s);
 
 /* The leader that this worker last heard of, or RING_NO_OWNER. If it knows none, it asks. */

@@ -37,6 +37,7 @@ void group_stream_init(struct group_set *s, struct group_stream *st)
 void group_stream_free(struct group_stream *st)
 {
     free(st->pending);
+    group_wait_free(&st->waits);
     buf_free(&st->items);
 }
 
@@ -62,7 +63,9 @@ static void start_attempt(struct group_set *s, uint32_t group)
     st->attempt++;
     st->unsent = st->floor;
     st->repeated = st->fresh;
-    st->received = st->reported = 0;
+    st->received = st->reported = st->woken = 0;
+    st->restart = false;
+    group_wait_resume_all(s, &st->waits);
     s->due_ms = 0;
     if (st->floor < st->fresh)
         s->host.event(s->host.context, group, GROUP_EVENT_RESENT);
@@ -81,12 +84,9 @@ static bool keep_reads(struct group_stream *st, const struct group_order *order)
     return true;
 }
 
-int group_set_submit(struct group_set *s, uint32_t database, struct group_order *order,
-                     uint64_t token, uint32_t flags, struct slice request)
+int group_stream_submit(struct group_set *s, uint32_t database, struct group_order *order,
+                        uint64_t token, uint32_t flags, struct slice head, struct slice request)
 {
-    ASSERT(database < LIMIT_DATABASES &&
-           (flags & ~(GROUP_WRITE | GROUP_FREES | GROUP_SCRIPT)) == 0);
-    ASSERT(request.len > 0 && request.len <= LIMIT_GROUP_REQUEST);
     struct group_stream *st = &s->streams[database];
     uint64_t offset = st->items_offset + buf_len(&st->items);
 
@@ -99,11 +99,13 @@ int group_set_submit(struct group_set *s, uint32_t database, struct group_order 
     if (st->pending == NULL &&
         (st->pending = malloc(LIMIT_GROUP_PENDING * sizeof *st->pending)) == NULL)
         return -ERR_NOMEM;
-    uint8_t *to = group_msg_add_item(&st->items, (uint8_t)flags, request.len);
+    uint8_t *to = group_msg_add_item(&st->items, (uint8_t)flags, head.len + request.len);
 
     if (to == NULL)
         return -ERR_NOMEM;
-    memcpy(to, request.data, request.len);
+    memcpy(to, head.data, head.len);
+    if (request.len > 0)
+        memcpy(to + head.len, request.data, request.len);
     uint64_t number = st->end++;
 
     *pending_at(st, number) = (struct group_pending){token, s->now_ms + s->options.timeout_ms,
@@ -112,9 +114,20 @@ int group_set_submit(struct group_set *s, uint32_t database, struct group_order 
         *order = (struct group_order){.database = database};
     else
         *order = (struct group_order){order->first_read != 0 ? order->first_read : number, number,
-                                      database};
+                                      database, 0};
     s->due_ms = 0;
     return 0;
+}
+
+int group_set_submit(struct group_set *s, uint32_t database, struct group_order *order,
+                     uint64_t token, uint32_t flags, struct slice request)
+{
+    ASSERT(database < LIMIT_DATABASES &&
+           (flags & ~(GROUP_WRITE | GROUP_FREES | GROUP_SCRIPT | GROUP_BLOCKS)) == 0);
+    ASSERT(request.len > 0 && request.len <= LIMIT_GROUP_REQUEST);
+    if (flags & GROUP_BLOCKS)
+        return group_wait_start(s, database, order, token, flags, request);
+    return group_stream_submit(s, database, order, token, flags, request, slice_of(NULL, 0));
 }
 
 uint32_t group_set_pending(const struct group_set *s)
@@ -143,6 +156,7 @@ static void finish(struct group_set *s, struct group_stream *st, int status, str
 {
     uint64_t token = pending_at(st, st->floor)->token;
     size_t len = position_of(st, st->floor + 1);
+    bool blocks = buf_head(&st->items)[0] & GROUP_BLOCKS, repeated = st->floor < st->repeated;
 
     if (status == -ERR_UNKNOWN && !(buf_head(&st->items)[0] & GROUP_WRITE))
         status = -ERR_UNAVAILABLE;
@@ -152,7 +166,10 @@ static void finish(struct group_set *s, struct group_stream *st, int status, str
     st->floor++;
     st->unsent = group_max(st->unsent, st->floor);
     st->fresh = group_max(st->fresh, st->floor);
-    s->host.reply(s->host.context, token, status, reply);
+    if (blocks)
+        group_wait_on_answer(s, st, token, status, reply, repeated);
+    else
+        s->host.reply(s->host.context, token, status, reply);
 }
 
 void group_stream_on_leader(struct group_set *s, struct group_peer from,
@@ -200,8 +217,25 @@ int group_stream_on_answer(struct group_set *s, const struct group_msg_ANSWER *m
         finish(s, st, -reply.tag, reply.bytes);
     }
     st->received += m->replies.len;
+    st->probing = false;
+    st->restart |= m->woken > st->woken && !GROUP_BUG(WOKEN_NOT_COUNTED);
     s->due_ms = 0;
     return rest.len == 0 ? 0 : -ERR_FORMAT;
+}
+
+int group_stream_on_woken(struct group_set *s, const struct group_msg_WOKEN *m)
+{
+    struct group_stream *st = &s->streams[m->group];
+
+    if (m->outcome.len == 0)
+        return -ERR_FORMAT;
+    if (m->stream != st->id || m->attempt != st->attempt)
+        return 0;
+    st->woken += m->count == st->woken + 1;
+    st->restart |= m->count > st->woken && !GROUP_BUG(WOKEN_NOT_COUNTED);
+    s->due_ms = 0;
+    group_wait_on_woken(s, &st->waits, m->waiter, m->outcome);
+    return 0;
 }
 
 void group_stream_on_refused(struct group_set *s, const struct group_msg_REFUSED *m)
@@ -285,9 +319,13 @@ uint64_t group_stream_turn(struct group_set *s, uint32_t group)
 
         finish(s, st, sent ? -ERR_UNKNOWN : -ERR_UNAVAILABLE, slice_of(NULL, 0));
     }
-    uint64_t due_ms = st->floor < st->end ? pending_at(st, st->floor)->deadline_ms : GROUP_NEVER;
+    if (st->restart && knows_leader(st))
+        start_attempt(s, group);
+    uint64_t due_ms = st->waits.first_due != NULL ? group_wait_turn(s, group) : GROUP_NEVER;
 
-    if (s->founding == 0 || (st->floor == st->end && !st->asked))
+    if (st->floor < st->end)
+        due_ms = group_min(due_ms, pending_at(st, st->floor)->deadline_ms);
+    if (s->founding == 0 || (st->floor == st->end && !st->asked && st->waits.count == 0))
         return due_ms;
     if (!knows_leader(st))
         return group_min(due_ms, find_leader(s, group));
@@ -295,7 +333,9 @@ uint64_t group_stream_turn(struct group_set *s, uint32_t group)
     if (s->now_ms >= st->probe_due_ms) {
         /* A message may be lost, or the announcement of another leader. */
         forward(s, group, st->unsent);
-        find_leader(s, group);
+        if (st->floor < st->end || st->probing)
+            find_leader(s, group);
+        st->probing = true;
         st->probe_due_ms = s->now_ms + 2 * (uint64_t)group_retry_ms(s);
     } else if (st->received - st->reported >= LIMIT_GROUP_WINDOW / 4) {
         forward(s, group, st->unsent);

@@ -4,7 +4,7 @@
 #include "base/check.h"
 #include "base/err.h"
 
-enum { ROW_TABLE = DATA_ROW_HOST, ROW_STREAM, ROW_RUN };
+enum { ROW_TABLE = DATA_ROW_HOST, ROW_STREAM, ROW_RUN, ROW_WAITER };
 
 #define RUN_HEADER     8
 #define STREAM_NUMBERS 5
@@ -29,6 +29,12 @@ static struct slice run_key(struct data_row_key *key, uint64_t stream, uint64_t 
 {
     stream_key(key, ROW_RUN, stream);
     return data_row_add_number(key, run, 8);
+}
+
+struct slice group_tags_waiter_key(struct data_row_key *key, uint64_t stream, uint64_t number)
+{
+    stream_key(key, ROW_WAITER, stream);
+    return data_row_add_number(key, number, 8);
 }
 
 static int decode_numbers(struct slice value, uint64_t *numbers, unsigned count)
@@ -173,6 +179,22 @@ static int find_oldest(struct group_rows *rows, struct group_tags *oldest)
     return oldest->exists ? 0 : -ERR_CORRUPT;
 }
 
+static int delete_waiters(struct group_rows *rows, uint64_t stream)
+{
+    struct data_row_key first, key;
+    struct slice prefix = stream_key(&first, ROW_WAITER, stream);
+    struct data_row row;
+    int rc;
+
+    while ((rc = group_rows_seek(rows, prefix, &row)) == 0 && row.key.len > prefix.len &&
+           slice_equal(slice_of(row.key.data, prefix.len), prefix)) {
+        key.len = 0;
+        if ((rc = group_rows_delete(rows, data_row_add_bytes(&key, row.key))) != 0)
+            return rc;
+    }
+    return rc == -ERR_NOTFOUND ? 0 : rc;
+}
+
 static int forget_oldest(struct group_rows *rows, struct table *table)
 {
     struct data_row_key key;
@@ -181,7 +203,7 @@ static int forget_oldest(struct group_rows *rows, struct table *table)
 
     for (uint64_t run = oldest.first_run; rc == 0 && run < oldest.next_run; run++)
         rc = group_rows_delete(rows, run_key(&key, oldest.stream, run));
-    if (rc != 0)
+    if (rc != 0 || (rc = delete_waiters(rows, oldest.stream)) != 0)
         return rc;
     table->streams--;
     if (oldest.term > table->horizon)

@@ -6,6 +6,7 @@
  *   stream   0x81 stream(8)            done, term, time_ms, first_run, next_run
  *   run      0x82 stream(8) run(8)     its last request's number(8, little-endian); then for each
  *                                      reply its request's number and an item (group_msg.h)
+ *   waiter   0x83 stream(8) number(8)  see group_block.c
  *
  * A run holds the replies that one entry logs for a stream. It is deleted once the stream has them.
  * A full table forgets the stream that wrote longest ago. `horizon` is the latest term in which a
@@ -26,6 +27,8 @@ struct group_tags {
     uint64_t term, time_ms; /* of that entry */
     uint64_t first_run, next_run;
 };
+
+struct slice group_tags_waiter_key(struct data_row_key *key, uint64_t stream, uint64_t number);
 
 int group_tags_load(struct group_rows *rows, uint64_t stream, struct group_tags *tags);
 int group_tags_horizon(struct group_rows *rows, uint64_t *term);

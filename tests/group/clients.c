@@ -50,6 +50,8 @@ static void add_command(struct op *op, bool writes)
         c->kind = chance(60) ? COMMAND_LOCK : COMMAND_SET_PX;
     else
         c->kind = chance(2) ? COMMAND_FLUSHDB : writers[below(sizeof writers / sizeof *writers)];
+    if (c->kind == COMMAND_FLUSHDB && p->queues)
+        c->kind = COMMAND_DEL;
     c->ttl_ms = 1 + below(chance(50) ? 20 : 300);
     if (writes)
         c->value = make_value(op, c->kind);
@@ -98,6 +100,7 @@ static void submit(struct client *c, struct op *op)
 {
     enum command_kind first = op->commands[0].kind;
     bool frees = op->count == 1 && (first == COMMAND_DEL || first == COMMAND_FLUSHDB);
+    bool script = world.profile.queues && chance(10);
     struct buf request = {0};
 
     op->connection = c->connection;
@@ -106,7 +109,8 @@ static void submit(struct client *c, struct op *op)
     encode(op, &request);
     world.starving = c->worker->node->starving;
     int err = group_set_submit(c->worker->set, c->database, &c->order, op->number,
-                               (op->writes ? GROUP_WRITE : 0) | (frees ? GROUP_FREES : 0),
+                               (op->writes ? GROUP_WRITE : 0) | (frees ? GROUP_FREES : 0) |
+                                   (script ? GROUP_SCRIPT : 0),
                                slice_of(buf_head(&request), buf_len(&request)));
 
     buf_free(&request);

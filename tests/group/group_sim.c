@@ -272,6 +272,21 @@ static void fail_over(void)
     pause_clients();
 }
 
+static void check_queues(void)
+{
+    uint32_t group = any_group();
+
+    pause_clients();
+    queues_check();
+    /* With a tiny tag table, a leader forgets waiters. */
+    for (int round = 0; round < 3 && world.profile.streams == 0; round++) {
+        queues_drill(group, wishes[group].nodes[0], wishes[group].count >= 3);
+        await(converged, "the groups have not reached the wanted members after a drill");
+    }
+    queues_check();
+    world.clients_run = true;
+}
+
 /* All keys with a TTL have expired, and all replicas have applied the whole log. */
 static bool at_rest(void)
 {
@@ -338,6 +353,9 @@ static void choose_profile(struct profile *p, uint32_t nodes)
     p->replicas = (uint8_t)(chance(80) ? 3 : one_of(1, 2, 5));
     p->destructive = nodes >= 3 && p->replicas >= 3 && chance(60);
     p->disaster = nodes >= 3 && p->replicas == 3 && chance(20);
+    /* A forced recovery may lose elements. */
+    p->queues = world.seed % 3 == 2;
+    p->disaster &= !p->queues;
     p->disk.flush_entries = one_of(3, 20, 200);
     p->disk.kept_entries = one_of(0, 5, 50);
     p->disk.piece_rows = one_of(2, 5, 100);
@@ -414,6 +432,8 @@ static void create(uint64_t seed, bool log)
     FOR_NODES (n)
         faults_start_node(n);
     clients_start();
+    if (p->queues)
+        queues_start();
 }
 
 static void destroy(void)
@@ -442,6 +462,8 @@ uint64_t group_sim_run(uint64_t seed, bool log)
         world_run(CHAOS_MS / 3);
         heal();
     }
+    if (world.profile.queues)
+        check_queues();
     if (wishes[any_group()].count >= 3)
         fail_over();
     else

@@ -105,8 +105,11 @@ int __wrap_data_request_execute(const struct data_keyspace *keyspace, struct buf
 
     ASSERT(request.len > OP_TAG_BYTES && execution_count < EXECUTIONS);
     request.len -= OP_TAG_BYTES;
-    struct op *op = history_op(load_le32(request.data + request.len));
+    uint32_t tag = load_le32(request.data + request.len);
+    struct op *op = history_op(tag);
 
+    if (tag == 0)
+        return __real_data_request_execute(keyspace, effects, request, may_write, reply);
     if (op == NULL || op->database != keyspace->database || op->writes != may_write)
         world_fail("protocol: a leader executes a request that no client sent to its database");
     int err = __real_data_request_execute(keyspace, effects, request, may_write, reply);

@@ -80,7 +80,47 @@ static void host_send(void *context, uint16_t member, uint16_t worker, struct sl
 
 static void host_reply(void *context, uint64_t token, int status, struct slice reply)
 {
-    clients_reply(context, token, status, reply);
+    (token & QUEUES_TOKEN ? queues_reply : clients_reply)(context, token, status, reply);
+}
+
+static int host_resume(void *context, uint32_t group, bool cancel)
+{
+    struct worker *w = context;
+
+    if (!w->scripts[group].suspended)
+        world_fail("contract: %d.%u resumes a script that has ended", w->node->number, w->index);
+    if (!cancel && world.now_ms < w->scripts[group].until_ms) {
+        /* Each time slice of a script takes a millisecond. */
+        if (w->frozen_until_ms <= world.now_ms)
+            w->frozen_until_ms = world.now_ms + 1;
+        return GROUP_SUSPENDED;
+    }
+    LOG("%d.%u, group %u: a script %s", w->node->number, w->index, group,
+        cancel ? "is cancelled" : "ends");
+    w->scripts[group].suspended = false;
+    return cancel ? -ERR_AGAIN : w->scripts[group].result;
+}
+
+/* A script is an ordinary request, which stays suspended for a while after its changes. Faults aim at its
+ * leader, so that some scripts are cancelled. */
+static int host_script(void *context, uint32_t group, const struct data_keyspace *keyspace,
+                       struct buf *effects, struct slice request, bool may_write,
+                       struct resp_out *reply)
+{
+    struct worker *w = context;
+
+    if (w->scripts[group].suspended)
+        world_fail("contract: %d.%u starts a script during another", w->node->number, w->index);
+    int result = data_request_execute(keyspace, effects, request, may_write, reply);
+
+    if (!world.chaos || chance(30))
+        return result;
+    w->scripts[group].suspended = true;
+    w->scripts[group].result = result;
+    w->scripts[group].until_ms = world.now_ms + below(chance(5) ? 2 * ELECTION_MS : 10);
+    if (chance(10))
+        faults_aim(w);
+    return GROUP_SUSPENDED;
 }
 
 static void use_disk(struct worker *w, uint32_t group, enum event_kind kind, bool flag)
@@ -151,8 +191,10 @@ static int apply_and_note(void *context, const struct raft_entry *entry)
 
     if (err == -ERR_FORMAT)
         world_fail("protocol: entry %lu has malformed effects", entry->index);
-    if (err == 0 && entry->kind == RAFT_ENTRY_DATA)
+    if (err == 0 && entry->kind == RAFT_ENTRY_DATA) {
         history_applied(&copy, era);
+        queues_applied(&copy);
+    }
     free(data);
     return err;
 }
@@ -308,7 +350,9 @@ void worker_launch(struct worker *w)
                                   .open = host_open,
                                   .close = host_close,
                                   .random_bits = host_random_bits,
-                                  .event = host_event};
+                                  .event = host_event,
+                                  .script = host_script,
+                                  .resume = host_resume};
 
     if (w->set != NULL || w->index >= w->node->worker_count || !rings_has(w->node))
         return;
@@ -327,7 +371,11 @@ void worker_kill(struct worker *w, bool noticed)
         return;
     LOG("%d.%u ends", w->node->number, w->index);
     clients_disconnect(w);
+    queues_disconnect(w);
     group_set_close(w->set);
+    FOR_GROUPS (g)
+        if (w->scripts[g].suspended)
+            world_fail("contract: %d.%u has not cancelled its script", w->node->number, w->index);
     free(w->ring);
     *w = (struct worker){.node = w->node, .index = w->index, .life = w->life + 1};
     FOR_GROUPS (g) {

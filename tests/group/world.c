@@ -59,6 +59,8 @@ void world_run(uint64_t ms)
         world.hash = hash64_seed(e->bytes, e->len, world.hash + (world.now_ms << 4) + e->kind);
         if (e->kind == EVENT_CLIENT)
             clients_step(e->number);
+        else if (e->kind == EVENT_QUEUES)
+            queues_step();
         else if (e->kind == EVENT_CALL && world.chaos)
             e->call(e->worker);
         else if (e->kind != EVENT_CALL && !worker_handle(e))

@@ -41,6 +41,11 @@ struct worker {
     uint64_t frozen_until_ms, wake_ms, wall_ms;
     uint32_t spins; /* turns in a row that left work */
     uint32_t last_answered[GROUPS];
+    struct {
+        bool suspended;
+        int result;
+        uint64_t until_ms;
+    } scripts[GROUPS];
 };
 
 enum replica_use { REPLICA_CLOSED, REPLICA_OPENING, REPLICA_OPEN, REPLICA_CLOSING };
@@ -78,7 +83,8 @@ enum event_kind {
     EVENT_MESSAGE,
     /* For the world. */
     EVENT_CLIENT,
-    EVENT_CALL
+    EVENT_CALL,
+    EVENT_QUEUES
 };
 
 struct event {
@@ -103,6 +109,7 @@ struct profile {
     uint32_t faults;  /* a bit for each kind in use */
     bool destructive; /* faults may destroy one replica of a group at a time */
     bool disaster;    /* the run includes a lost majority */
+    bool queues;      /* it has the clients of queues.c, and scripts */
     uint8_t replicas;
     struct memory_disk_options disk;
 };
@@ -209,6 +216,18 @@ void clients_read_all(struct worker *w, uint32_t group);
 /* More requests, and more bytes of replies, than a stream may have in flight. */
 void clients_flood(struct worker *w, uint32_t group);
 bool clients_idle(void);
+
+/* queues.c. Its tokens have this bit, and its requests have the tag 0. */
+#define QUEUES_TOKEN ((uint64_t)1 << 32)
+void queues_start(void);
+void queues_step(void);
+void queues_reply(struct worker *w, uint64_t token, int status, struct slice reply);
+void queues_disconnect(const struct worker *w);
+void queues_applied(const struct raft_entry *entry);
+/* Stop the clients, check all that they were told, and cancel their waits. The cluster must be healthy. */
+void queues_check(void);
+/* After queues_check(). */
+void queues_drill(uint32_t group, struct node *leader, bool may_kill);
 
 /* faults.c */
 uint32_t faults_choose(void);

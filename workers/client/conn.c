@@ -70,6 +70,8 @@ static void watch(struct conn *conn, uint32_t event, bool on)
 
     if (on)
         events |= event;
+    if (conn->block.waiting && !conn->closing && !(events & EPOLLIN))
+        events |= EPOLLRDHUP;
     /* Of a socket that is neither read nor written, an error is reported once. */
     loop_modify(conn->clients->loop, &conn->watch, events != 0 ? events : (uint32_t)EPOLLET);
 }
@@ -139,6 +141,10 @@ static void conn_event(void *arg, uint32_t events)
     if (events & EPOLLIN && !conn->closing && conn->stall == CONN_RUNS)
         conn_read(conn);
     else if (events & EPOLLIN)
+        conn_watch_input(conn, false);
+    if (events & EPOLLRDHUP && conn->block.waiting)
+        conn_finish(conn);
+    else if (events & EPOLLRDHUP)
         conn_watch_input(conn, false);
     if (events & (EPOLLERR | EPOLLHUP) &&
         (conn->stall != CONN_RUNS || conn->closing || conn->ended))
@@ -262,6 +268,7 @@ struct conn *conn_open(struct clients *c, int fd, enum clients_port port, uint64
 void conn_finish(struct conn *conn)
 {
     conn->closing = true;
+    blocking_cancel(conn, BLOCKING_CLOSE);
     conn_watch_input(conn, false);
     clients_dirty(conn->clients, conn);
 }
@@ -280,6 +287,8 @@ void conn_close(struct conn *conn)
     ASSERT(c->arrivals.count == 0);
     loop_remove(c->loop, &conn->watch);
     loop_disarm(c->loop, &conn->stuck);
+    blocking_cancel(conn, BLOCKING_CLOSE);
+    blocking_ended(conn);
     wire_close(&conn->wire);
     if (conn->stall != CONN_RUNS)
         c->stats.paused--;

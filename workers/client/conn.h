@@ -3,6 +3,7 @@
 #ifndef CLOCKWISE_WORKERS_CONN_H
 #define CLOCKWISE_WORKERS_CONN_H
 
+#include "workers/client/blocking.h"
 #include "workers/client/clients.h"
 #include "workers/client/route.h"
 #include "workers/client/transaction.h"
@@ -90,6 +91,7 @@ struct conn {
     struct group_order order;
     struct transaction transaction;
     struct conn_flush_all flush;
+    struct conn_block block;
 
     struct route_told told;
     uint64_t created_us, active_us, sent_us;

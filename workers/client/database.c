@@ -202,7 +202,10 @@ enum call_result database_send(struct call *call, struct pending *p, uint32_t da
             wait_for_room(conn, database);
         return CALL_AGAIN;
     }
-    c->groups[database].requests++;
+    p->blocks = (flags & GROUP_BLOCKS) != 0;
+    *(p->blocks ? &c->pending.blocking : &c->groups[database].requests) += 1;
+    if (p->blocks)
+        conn->block = (struct conn_block){.active = true};
     c->pending.group_requests++;
     p->write = (flags & GROUP_WRITE) != 0;
     command_begun(call, p);
@@ -219,9 +222,24 @@ void clients_group_reply(struct clients *c, uint64_t token, int status, struct s
 
     if (!pending_part(&c->pending, token, &database))
         return;
-    ASSERT(database < LIMIT_DATABASES && c->groups[database].requests > 0);
-    c->groups[database].requests--;
+    ASSERT(database < LIMIT_DATABASES);
+    struct pending *p = pending_of(&c->pending, token);
+    uint32_t *requests = p->blocks ? &c->pending.blocking : &c->groups[database].requests;
+
+    ASSERT(*requests > 0);
     c->groups[database].busy = false;
+    if (status == GROUP_WAITS) {
+        if (p->conn != NULL)
+            blocking_waits(p->conn, p, reply);
+        return;
+    }
+    if (p->blocks && p->conn != NULL) {
+        /* As in Redis, the time of the wait does not make a command slow. */
+        if (p->conn->block.waiting)
+            p->started_us = c->engine->now_us;
+        blocking_ended(p->conn);
+    }
+    --*requests;
     c->pending.group_requests--;
     clients_reply(c, token, &(struct coord_reply){.status = status, .object = reply});
 }
@@ -306,6 +324,10 @@ static void answer_command(struct pending *p, uint32_t database, const struct co
     struct clients *c = p->conn->clients;
     char text[CALL_ERROR_SIZE];
 
+    if (answer->status == GROUP_CANCELLED) {
+        blocking_reply(p, out);
+        return;
+    }
     if (answer->status != 0) {
         database_error(c->engine, database, p->write, answer->status, text);
         call_fail(p, out, "%s", text);
@@ -325,21 +347,45 @@ static int encode_command(struct call *call, uint32_t argc, const struct slice *
     return rc != 0 ? rc : data_request_add_command(request, argc, argv);
 }
 
+/* Even XREAD is a write here, because the leader logs each waiter. */
+static enum call_result run_blocking(struct call *call, uint32_t database)
+{
+    uint32_t flags = database_flags(call->command);
+    size_t bytes = VARINT_MAX + 2;
+
+    for (uint32_t i = 0; i < call->argc; i++)
+        bytes += varint_size(call->argv[i].len) + call->argv[i].len;
+    if (bytes > LIMIT_GROUP_BLOCKING)
+        return call_errorf(call, "ERR a blocking command exceeds maximum allowed size (%u bytes)",
+                           LIMIT_GROUP_BLOCKING);
+    if (call->clients->pending.blocking == LIMIT_GROUP_WAITERS)
+        return call_errorf(call, "ERR too many blocked clients (at most %u per worker)",
+                           LIMIT_GROUP_WAITERS);
+    struct pending *p = database_request(call, database, answer_command);
+    if (p == NULL)
+        return CALL_AGAIN;
+    p->read = true;
+    return database_send(call, p, database,
+                         (flags != 0 ? flags : GROUP_WRITE | GROUP_FREES) | GROUP_BLOCKS,
+                         encode_command(call, call->argc, call->argv));
+}
+
 enum call_result database_run(struct call *call)
 {
     uint32_t database = call->conn->database;
     char text[CALL_ERROR_SIZE];
     const char *refusal = database_refusal(call, text);
 
+    if (call->conn->block.active) {
+        conn_stall(call->conn, CONN_ORDER);
+        return CALL_AGAIN;
+    }
     if (refusal != NULL)
         return call_error(call, refusal);
     if (!command_runs_at_leader(call->command))
         return call->command->run(call);
-    if (call->command->acl & ACL_BLOCKING)
-        return call_errorf(call,
-                           "ERR %s is not supported outside MULTI: a command cannot wait for an "
-                           "element. Use the form that does not block",
-                           command_title(call->command, text));
+    if (blocking_applies(call))
+        return run_blocking(call, database);
     struct pending *p = database_request(call, database, answer_command);
     if (p == NULL)
         return CALL_AGAIN;

@@ -98,6 +98,9 @@ struct engine {
     int (*submit)(void *arg, uint32_t database, struct group_order *order, uint64_t token,
                   uint32_t flags, struct slice request);
 
+    /* group_set_cancel(), for a request that `submit` has accepted. */
+    void (*cancel)(void *arg, uint32_t database, uint64_t waiter);
+
     /* group_set_leader(): the member that leads a group, or RING_NO_OWNER. May be NULL: unknown. */
     uint16_t (*leader)(void *arg, uint32_t group);
 

@@ -13,9 +13,10 @@
 #define PENDING_TEXT   64
 #define PENDING_NOBODY UINT64_MAX /* the token of a request whose answer nobody waits for */
 
-/* Each linearizable database has entries of its own, so one without a majority starves no other. */
+/* Each linearizable database has entries of its own, so one without a majority starves no other. So
+ * have the blocking commands, which would otherwise keep out the writes that they wait for. */
 #define PENDING_PER_DATABASE 1024
-#define PENDING_FOR_GROUPS   (LIMIT_DATABASES * PENDING_PER_DATABASE)
+#define PENDING_FOR_GROUPS   (LIMIT_DATABASES * PENDING_PER_DATABASE + LIMIT_GROUP_WAITERS)
 
 struct conn;
 struct pending;
@@ -42,6 +43,7 @@ struct pending {
     bool too_large; /* the reply has outgrown client_output: an error replaces it */
     bool write;     /* the request may change something: how errors are worded */
     bool read;      /* each of its answers may be as large as a value */
+    bool blocks;    /* its request has GROUP_BLOCKS */
     bool step;      /* one request of a longer command: it is not counted as a command */
     /* For the log of slow commands. */
     uint16_t command; /* index into the command table */
@@ -78,6 +80,7 @@ struct pending_table {
     uint32_t used_requests, max_requests, taken_requests;
     uint32_t shared_requests; /* the limit for all but group requests */
     uint32_t group_requests;  /* of taken_requests, those for linearizable databases */
+    uint32_t blocking;        /* of group_requests, those with GROUP_BLOCKS */
     size_t kept_bytes;        /* of memory that free slots hold for the next reply */
 };
 
@@ -102,6 +105,12 @@ uint64_t pending_request(struct pending_table *t, struct pending *p, uint32_t pa
 
 /* What was given to pending_request() for a token. False if the token is not in the table. */
 bool pending_part(const struct pending_table *t, uint64_t token, uint32_t *part);
+
+/* The reply that a token belongs to. The token must be in the table. */
+static inline struct pending *pending_of(const struct pending_table *t, uint64_t token)
+{
+    return t->requests[(uint32_t)token].pending;
+}
 
 /* The request of a token has been answered or refused: free its entry. NULL for a token that is not
  * (any more) in the table. */

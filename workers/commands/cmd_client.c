@@ -92,6 +92,8 @@ static const char *flags_of(const struct conn *conn)
         return local ? "OU" : "O";
     if (conn->transaction.state != TRANSACTION_NONE)
         return local ? "xU" : "x";
+    if (conn->block.waiting)
+        return local ? "bU" : "b";
     if (conn->no_evict)
         return local ? "Ue" : "e";
     return local ? "U" : "N";
@@ -185,18 +187,4 @@ enum call_result cmd_client_caching(struct call *call)
 {
     return call_error(call, "ERR CLIENT CACHING can be called only when the client is in tracking "
                             "mode with OPTIN or OPTOUT mode enabled");
-}
-
-enum call_result cmd_client_unblock(struct call *call)
-{
-    int64_t id;
-
-    if (call->argc > 4)
-        return command_too_many_arguments(call);
-    if (call->argc == 4 && !call_is(call, 3, "timeout") && !call_is(call, 3, "error"))
-        return call_error(call, "ERR CLIENT UNBLOCK reason should be TIMEOUT or ERROR");
-    if (!call_int64(call, 2, &id))
-        return call_not_integer(call);
-    resp_integer(call_out(call), 0); /* no command blocks */
-    return CALL_DONE;
 }

@@ -1,5 +1,5 @@
-/* CLIENT LIST, KILL, PAUSE and UNPAUSE: all connections of the node. Each worker does its share. Runs in
- * workers. */
+/* CLIENT LIST, KILL, UNBLOCK, PAUSE and UNPAUSE: all connections of the node. Each worker does its share.
+ * Runs in workers. */
 #include "workers/client/cmd.h"
 
 #include "base/err.h"
@@ -210,6 +210,38 @@ enum call_result cmd_client_kill(struct call *call)
     if (!kill_options(call))
         return CALL_DONE;
     return spread_begin(call, SPREAD_client_kill, call->argv + 2, call->argc - 2, 0, 0,
+                        spread_finish_sum);
+}
+
+/* --- UNBLOCK --- */
+
+/* An id, and perhaps "timeout" or "error". */
+void spread_client_unblock(struct clients *c, uint64_t asker, struct slice words,
+                           struct resp_out *text)
+{
+    struct slice word;
+    uint64_t id;
+
+    (void)asker;
+    struct conn *conn =
+        packed_take(&words, &word) && read_id(word, &id) ? clients_find(c, id) : NULL;
+    bool error = packed_take(&words, &word) && is_word(word, "error");
+
+    if (conn != NULL && blocking_cancel(conn, error ? BLOCKING_ERROR : BLOCKING_TIMEOUT))
+        resp_printf(text, "1\n");
+}
+
+enum call_result cmd_client_unblock(struct call *call)
+{
+    int64_t id;
+
+    if (call->argc > 4)
+        return command_too_many_arguments(call);
+    if (call->argc == 4 && !call_is(call, 3, "timeout") && !call_is(call, 3, "error"))
+        return call_error(call, "ERR CLIENT UNBLOCK reason should be TIMEOUT or ERROR");
+    if (!call_int64(call, 2, &id))
+        return call_not_integer(call);
+    return spread_begin(call, SPREAD_client_unblock, call->argv + 2, call->argc - 2, 0, 0,
                         spread_finish_sum);
 }
 

@@ -62,7 +62,7 @@ static void reply_to_client(void *context, uint64_t token, int status, struct sl
         worker_seg_count(&w->seg, CTR_group_unknown, 1);
     else if (status == -ERR_UNAVAILABLE)
         worker_seg_count(&w->seg, CTR_group_unavailable, 1);
-    else if (status != 0)
+    else if (status < 0)
         worker_seg_count(&w->seg, CTR_group_refused, 1);
     clients_group_reply(w->clients, token, status, reply);
 }
@@ -132,6 +132,11 @@ static int engine_submit(void *arg, uint32_t database, struct group_order *order
     if (rc == 0)
         worker_seg_count(&w->seg, CTR_group_requests, 1);
     return rc;
+}
+
+static void engine_cancel(void *arg, uint32_t database, uint64_t waiter)
+{
+    group_set_cancel(((struct worker *)arg)->groups->set, database, waiter);
 }
 
 static uint16_t engine_leader(void *arg, uint32_t group)
@@ -308,6 +313,7 @@ int group_host_open(struct worker *w)
     loop_hook(w->loop, &h->hook);
     after_sleep(h);
     w->engine.submit = engine_submit;
+    w->engine.cancel = engine_cancel;
     w->engine.leader = engine_leader;
     return 0;
 }

@@ -66,8 +66,7 @@ static void no_command_reaches_database_0_from_another_database(void **state)
             len += snprintf(line + len, sizeof line - (size_t)len, " 1");
         const char *reply = ask(fd, line);
         if (groups.requests == before)
-            assert_has(reply,
-                       c->acl & ACL_BLOCKING ? "outside MULTI" : "database 1 is linearizable");
+            assert_has(reply, "database 1 is linearizable");
     }
     assert_has(ask(fd, "SET k v W 3"), "-ERR SET with W is not supported");
     assert_has(ask(fd, "SET k v CTX x"), "-ERR SET with CTX is not supported");
@@ -238,10 +237,9 @@ static void the_acl_covers_counted_keys_and_the_options_of_sort(void **state)
     ASK("COMMAND GETKEYS BLMPOP 0 2 a b LEFT", "*2\r\n$1\r\na\r\n$1\r\nb\r\n");
 }
 
-static void a_blocking_pop_runs_only_inside_multi(void **state)
+static void a_blocking_pop_does_not_wait_inside_multi(void **state)
 {
     (void)state;
-    assert_has(ask(fd, "BLPOP l 0"), "-ERR BLPOP is not supported outside MULTI");
     ASK("MULTI\r\nRPUSH l a\r\nBLPOP l 0\r\nBLPOP l 0\r\nEXEC",
         OK "+QUEUED\r\n+QUEUED\r\n+QUEUED\r\n*3\r\n:1\r\n*2\r\n$1\r\nl\r\n$1\r\na\r\n*-1\r\n");
 }
@@ -351,7 +349,7 @@ int main(void)
         T(hits_misses_and_errors_are_counted),
         T(each_key_is_checked_for_what_the_command_does_with_it),
         T(the_acl_covers_counted_keys_and_the_options_of_sort),
-        T(a_blocking_pop_runs_only_inside_multi),
+        T(a_blocking_pop_does_not_wait_inside_multi),
         T(a_pause_does_not_let_a_subcommand_bypass_the_acl),
         T(flushall_empties_every_database),
         T(a_worker_port_redirects_only_in_an_available_database),

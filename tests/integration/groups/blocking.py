@@ -1,0 +1,191 @@
+#!/usr/bin/env python3
+"""Blocking commands on three real nodes: order of service, timeouts, disconnects, and failovers."""
+import contextlib
+import itertools
+import threading
+from collections.abc import Iterator
+
+from lib import Cluster, Error, Redis, case, equal, eventually, finish
+from lib_failover import NODES, OPTIONS, connect, healthy_leader, others
+
+cluster = Cluster(nodes=3, workers=2, options=OPTIONS)
+
+
+def flags(k: int, client_id: int) -> str:
+    """Empty once the client is gone."""
+    with cluster.redis(k) as r:
+        return r("CLIENT", "LIST", "ID", client_id).decode().partition(" flags=")[2].partition(" ")[0]
+
+
+class Waiter:
+    """A client that is blocked in the first of its commands."""
+
+    def __init__(self, k: int, *commands: tuple, worker: int | None = None) -> None:
+        self.k, self.redis = k, connect(cluster, k, worker)
+        self.id = self.redis("CLIENT", "ID")
+        self.redis.sock.sendall(b"".join(map(Redis.encode, commands)))
+        eventually("the client blocks", lambda: flags(k, self.id) == "b")
+
+    def replies(self, count: int = 1) -> list:
+        with self.redis:
+            return [self.redis.read_inner() for _ in range(count)]
+
+
+def run(k: int, *words: object) -> object:
+    with connect(cluster, k) as r:
+        return r(*words)
+
+
+@case
+def every_pop_waits_for_a_push_through_another_node():
+    for command, push, reply in (
+            (("BLPOP", "no", "l", 0), ("RPUSH", "l", "a", "b"), [b"l", b"a"]),
+            (("BRPOP", "l", 0), ("RPUSH", "l", "a", "b"), [b"l", b"b"]),
+            (("BLMPOP", 0, 2, "no", "l", "RIGHT", "COUNT", 5), ("RPUSH", "l", "a", "b"), [b"l", [b"b", b"a"]]),
+            (("BLMOVE", "l", "to", "LEFT", "LEFT", 0), ("RPUSH", "l", "a", "b"), b"a"),
+            (("BRPOPLPUSH", "l", "to", 0), ("RPUSH", "l", "a", "b"), b"b"),
+            (("BZPOPMIN", "z", 0), ("ZADD", "z", 1, "a", 2, "b"), [b"z", b"a", b"1"]),
+            (("BZPOPMAX", "z", 0), ("ZADD", "z", 1, "a", 2, "b"), [b"z", b"b", b"2"]),
+            (("BZMPOP", 0, 1, "z", "MIN"), ("ZADD", "z", 1, "a"), [b"z", [[b"a", b"1"]]]),
+            (("BLPOP", "l", 0), ("EVAL", "redis.call('RPUSH', 'l', 'a')", 0), [b"l", b"a"])):
+        waiter = Waiter(1, command)
+        run(2, *push)
+        equal(waiter.replies(), [reply], command[0])
+        run(3, "DEL", "l", "z", "to")
+
+
+@case
+def waiters_are_served_in_order_and_before_the_next_command():
+    waiters = [Waiter(k, ("BLPOP", "order", 0), worker=worker) for worker in (1, 0) for k in NODES]
+    with connect(cluster, 2) as r:
+        equal(r.pipeline([("RPUSH", "order", *range(7)), ("LRANGE", "order", 0, -1)]), [7, [b"6"]])
+    equal([w.replies()[0][1] for w in waiters], [b"%d" % i for i in range(6)])
+
+
+@case
+def a_move_wakes_the_next_waiter_and_a_transaction_wakes_none_before_its_end():
+    last, first = Waiter(1, ("BLPOP", "b", 0)), Waiter(2, ("BRPOPLPUSH", "a", "b", 0))
+    with connect(cluster, 3) as r:
+        r.pipeline([("MULTI",), ("RPUSH", "a", "gone"), ("DEL", "a"), ("EXEC",), ("SET", "a", "string"), ("DEL", "a"),
+                    ("RPUSH", "a", "x")])
+    equal(first.replies() + last.replies(), [b"x", [b"b", b"x"]])
+
+
+@case
+def a_waiter_for_two_keys_does_not_overtake_an_older_one():
+    old, new = Waiter(1, ("BLPOP", "a", 0)), Waiter(2, ("BLPOP", "a", "b", 0))
+    with connect(cluster, 3) as r:
+        r.pipeline([("MULTI",), ("RPUSH", "b", "1"), ("RPUSH", "a", "2"), ("EXEC",)])
+    equal(old.replies() + new.replies(), [[b"a", b"2"], [b"b", b"1"]])
+
+
+@case
+def a_timeout_gives_null_and_pipelined_commands_wait_for_it():
+    with connect(cluster, 1) as r:
+        equal(r.pipeline([("BLPOP", "t", 0.05), ("RPUSH", "t", "a"), ("BLPOP", "t", 0.05), ("BZPOPMIN", "t", 0.01)]),
+              [None, 1, [b"t", b"a"], None])
+        error, = r.pipeline([("BLPOP", *["k" * 1000] * 1100, 0)])
+        assert "blocking command exceeds" in str(error), error
+
+
+@case
+def client_unblock_ends_a_wait_in_any_worker():
+    quiet, loud = Waiter(1, ("BLPOP", "u", 0), ("PING",), worker=0), Waiter(1, ("BLPOP", "u", 0), worker=1)
+    with connect(cluster, 1) as r:
+        eventually("INFO counts them", lambda: int(r.info("clients")["blocked_clients"]) == 2)
+        equal([r("CLIENT", "UNBLOCK", quiet.id), r("CLIENT", "UNBLOCK", loud.id, "ERROR")], [1, 1])
+        equal(r("CLIENT", "UNBLOCK", r("CLIENT", "ID")), 0)
+        equal(quiet.replies(2), [None, "PONG"])
+        error, = loud.replies()
+        assert isinstance(error, Error) and str(error).startswith("UNBLOCKED "), error
+        equal(r.pipeline([("RPUSH", "u", "a"), ("LLEN", "u")]), [1, 1])
+        eventually("INFO counts none", lambda: int(r.info("clients")["blocked_clients"]) == 0)
+
+
+@case
+def a_client_that_has_disconnected_takes_nothing():
+    for more in ([], [("PING",)]):
+        waiter = Waiter(1, ("BLPOP", "d", 0), *more)
+        waiter.redis.close()
+        eventually("the connection is closed", lambda: flags(1, waiter.id) == "")
+        with connect(cluster, 2) as r:
+            equal(r.pipeline([("RPUSH", "d", "a"), ("LPOP", "d")]), [1, b"a"])
+
+
+@case
+def waiters_keep_their_order_when_the_leader_is_killed():
+    leader = healthy_leader(cluster)
+    waiters = [Waiter(k, ("BLPOP", "kept", 0)) for k in others(leader) * 2]
+    try:
+        cluster.run("kill", leader)
+        # This node's answer shows that its waiters have resumed: their requests were in the same stream before.
+        for k, worker in itertools.product(others(leader), (0, 1)):
+            with connect(cluster, k, worker) as r:
+                equal([r("LLEN", "kept"), r("LLEN", "kept")], [0, 0])
+        run(others(leader)[0], "RPUSH", "kept", *range(4))
+        equal([w.replies()[0][1] for w in waiters], [b"%d" % i for i in range(4)])
+    finally:
+        cluster.run("start", leader)
+
+
+@contextlib.contextmanager
+def jobs(nodes: list[int]) -> Iterator[None]:
+    """Jobs flow before and after the block, and each is delivered exactly once."""
+    taken: list[int] = []
+    pushed: list[int] = []
+    errors: list[Exception] = []
+    stopping = threading.Event()
+
+    def consume(k: int, timeout: float) -> None:
+        with connect(cluster, k) as r:
+            while (job := r("BLPOP", "jobs", timeout)) is None or job[1] != b"stop":
+                taken.extend([int(job[1])] if job else [])
+
+    def produce(k: int) -> None:
+        with connect(cluster, k) as r:
+            while not stopping.wait(0.002):
+                r("RPUSH", "jobs", len(pushed))
+                pushed.append(len(pushed))
+            r("RPUSH", "jobs", *["stop"] * 2 * len(nodes))
+
+    def advance() -> None:
+        goal = len(pushed) + 20
+        eventually("jobs are delivered", lambda: len(taken) >= goal or errors)
+
+    threading.excepthook = lambda failure: errors.append(failure.exc_value)
+    threads = [threading.Thread(target=consume, args=(k, t), daemon=True) for k in nodes for t in (0, 0.003)]
+    threads.append(threading.Thread(target=produce, args=(nodes[0],), daemon=True))
+    for thread in threads:
+        thread.start()
+    try:
+        advance()
+        yield
+        advance()
+    finally:
+        stopping.set()
+    eventually("the clients end", lambda: errors or not any(thread.is_alive() for thread in threads))
+    equal(errors, [])
+    equal(sorted(taken), pushed)
+
+
+@case
+def no_job_is_lost_or_delivered_twice_when_the_leader_is_frozen():
+    leader = healthy_leader(cluster)
+    try:
+        with jobs(others(leader)):
+            cluster.run("pause", leader)
+    finally:
+        cluster.run("resume", leader)
+
+
+@case
+def a_node_that_stops_disconnects_its_waiters_and_takes_nothing():
+    k, other = others(healthy_leader(cluster))
+    waiter = Waiter(k, ("BLPOP", "s", 0))
+    cluster.run("stop", k)
+    equal(waiter.redis.sock.recv(1), b"")
+    with connect(cluster, other) as r:
+        equal(r.pipeline([("RPUSH", "s", "a"), ("LPOP", "s")]), [1, b"a"])
+
+
+finish()
