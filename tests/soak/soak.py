@@ -2,6 +2,7 @@
 """Random faults against real processes while clients write and read, and a check of what these were promised: no
 acknowledged write is lost, no deleted or overwritten value is back, replicas become equal. Other clients use the
 linearizable databases. Their histories must be linearizable, and every node must serve them after the last fault.
+Database 1 also holds job queues, whose consumers block: every acknowledged job must be delivered, and only once.
 
 `make soak` builds and runs it. The seed decides what is tried; since processes and clients run as they like, the same
 seed finds the same mistake often, not always. Exit code 1: something was violated. To see that happen, give the nodes
@@ -24,6 +25,7 @@ from clients import Load
 from faults import Faults
 from linear_clients import LinearLoad
 from nodes import Nodes
+from queues import QueueLoad
 from report import Report
 
 REPLICAS = 3  # of each key, as scripts/cluster has it
@@ -63,6 +65,8 @@ def soak(nodes, args, report):
         raise AssertionError("the cluster does not come up")
     load = Load(nodes, report, args.seed, exact=args.strict or args.nodes == REPLICAS)
     loads = [load, *(LinearLoad(nodes, report, args.seed, database) for database in range(1, args.databases + 1))]
+    if args.databases > 0:
+        loads.append(QueueLoad(nodes, report, args.seed))
     for each in loads:
         each.start()
     time.sleep(QUIET_S)

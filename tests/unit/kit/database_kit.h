@@ -66,7 +66,9 @@ static inline int fake_submit(void *arg, uint32_t database, struct group_order *
     groups.requests++;
     groups.last_flags = flags;
     resp_init(&held.reply);
-    if (held.status == 0) {
+    if (flags & GROUP_SCRIPT) {
+        resp_error(&held.reply, "ERR this fake group has no script runner");
+    } else if (held.status == 0) {
         m->undoable = true;
         int rc = data_request_execute(&m->keyspace, &effects, request, (flags & GROUP_WRITE) != 0,
                                       &held.reply);
