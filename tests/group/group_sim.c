@@ -433,7 +433,7 @@ static void create(uint64_t seed, bool log)
         faults_start_node(n);
     clients_start();
     if (p->queues)
-        queues_start();
+        world_schedule(EVENT_QUEUES, NULL, 1, 0);
 }
 
 static void destroy(void)

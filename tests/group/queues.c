@@ -41,7 +41,6 @@ static struct {
 static uint32_t pop_count;
 static uint32_t consumers[CONSUMERS];
 static uint32_t lengths[GROUPS][QUEUES];
-static bool running;
 
 #define FOR_CALLS(c) for (struct call *c = calls + 1; c <= calls + call_count; c++)
 
@@ -133,7 +132,7 @@ void queues_step(void)
     uint32_t first = !world.groups.db0_linearizable, group = first;
     uint32_t *consumer = &consumers[below(CONSUMERS)];
 
-    if (!running)
+    if (!world.chaos)
         return;
     world_schedule(EVENT_QUEUES, NULL, 1 + below(world.profile.client_ms), 0);
     if (chance(20))
@@ -147,12 +146,6 @@ void queues_step(void)
     } else if (chance(40)) {
         cancel(&calls[*consumer]);
     }
-}
-
-void queues_start(void)
-{
-    running = true;
-    queues_step();
 }
 
 static struct call *push_of(uint32_t element, const struct call *c)
@@ -335,7 +328,6 @@ static void check_call(const struct call *c)
 
 void queues_check(void)
 {
-    running = false;
     await_replies();
     world_run(QUIET_MS);
     read_lists();

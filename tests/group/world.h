@@ -219,12 +219,12 @@ bool clients_idle(void);
 
 /* queues.c. Its tokens have this bit, and its requests have the tag 0. */
 #define QUEUES_TOKEN ((uint64_t)1 << 32)
-void queues_start(void);
+/* It repeats itself until the chaos ends. */
 void queues_step(void);
 void queues_reply(struct worker *w, uint64_t token, int status, struct slice reply);
 void queues_disconnect(const struct worker *w);
 void queues_applied(const struct raft_entry *entry);
-/* Stop the clients, check all that they were told, and cancel their waits. The cluster must be healthy. */
+/* Check all that the clients were told, and cancel their waits. The cluster must be healthy. */
 void queues_check(void);
 /* After queues_check(). */
 void queues_drill(uint32_t group, struct node *leader, bool may_kill);

@@ -6,6 +6,7 @@
 #include "base/err.h"
 #include "base/log.h"
 #include "ipc/sockaddr.h"
+#include "workers/client/database.h"
 
 #include <stdio.h>
 #include <stdlib.h>
@@ -268,7 +269,7 @@ struct conn *conn_open(struct clients *c, int fd, enum clients_port port, uint64
 void conn_finish(struct conn *conn)
 {
     conn->closing = true;
-    blocking_cancel(conn, BLOCKING_CLOSE);
+    database_cancel_wait(conn, BLOCKING_CLOSE);
     conn_watch_input(conn, false);
     clients_dirty(conn->clients, conn);
 }
@@ -287,8 +288,8 @@ void conn_close(struct conn *conn)
     ASSERT(c->arrivals.count == 0);
     loop_remove(c->loop, &conn->watch);
     loop_disarm(c->loop, &conn->stuck);
-    blocking_cancel(conn, BLOCKING_CLOSE);
-    blocking_ended(conn);
+    database_cancel_wait(conn, BLOCKING_CLOSE);
+    database_end_wait(conn);
     wire_close(&conn->wire);
     if (conn->stall != CONN_RUNS)
         c->stats.paused--;

@@ -3,7 +3,6 @@
 #ifndef CLOCKWISE_WORKERS_CONN_H
 #define CLOCKWISE_WORKERS_CONN_H
 
-#include "workers/client/blocking.h"
 #include "workers/client/clients.h"
 #include "workers/client/route.h"
 #include "workers/client/transaction.h"
@@ -35,6 +34,21 @@ struct conn_flush_all {
     uint8_t next;   /* the next database to flush */
     uint8_t failed; /* the database that `status` belongs to */
     int status;     /* the first failure, or 0 */
+};
+
+/* Why a client stops waiting in a blocking command. */
+enum blocking_end {
+    BLOCKING_NOT_CANCELLED,
+    BLOCKING_TIMEOUT, /* it gets a null reply */
+    BLOCKING_ERROR,   /* it gets UNBLOCKED */
+    BLOCKING_CLOSE    /* the connection is closed without a reply */
+};
+
+struct conn_block {
+    bool active;  /* a blocking command has no outcome yet */
+    bool waiting; /* the leader has confirmed that it waits */
+    enum blocking_end end;
+    struct loop_timer timer;
 };
 
 struct conn {

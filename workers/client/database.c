@@ -6,6 +6,7 @@
 #include "core/data/data_request.h"
 #include "core/group/group_place.h"
 #include "core/protocol.h"
+#include "workers/client/conn_impl.h"
 #include "workers/resp/resp_split.h"
 
 #include <stdio.h>
@@ -139,6 +140,76 @@ const char *database_refusal(const struct call *call, char text[CALL_ERROR_SIZE]
     return NULL;
 }
 
+/* Blocking commands. The leader decides what a waiter gets. This worker keeps the timeout. */
+
+/* A longer timeout counts as none. */
+#define TIMEOUT_MAX_MS ((uint64_t)1 << 42)
+
+/* A stream, group or consumer that is named BLOCK only makes a read take the slower path. */
+static bool may_wait(const struct call *call)
+{
+    if (!(call->command->acl & ACL_BLOCKING))
+        return false;
+    if (call->command->acl & (ACL_LIST | ACL_SORTEDSET))
+        return true;
+    for (uint32_t i = 1; i < call->argc; i++)
+        if (call_is(call, i, "block"))
+            return true;
+    return false;
+}
+
+static void timeout_due(void *conn)
+{
+    database_cancel_wait(conn, BLOCKING_TIMEOUT);
+}
+
+static void set_waiting(struct conn *conn, bool waiting)
+{
+    conn->clients->stats.blocked += (uint64_t)waiting - conn->block.waiting;
+    conn->block.waiting = waiting;
+}
+
+static void begin_wait(struct conn *conn, const struct pending *p, struct slice timeout)
+{
+    ASSERT(conn->block.active && timeout.len == 8);
+    uint64_t timeout_ms = load_le64(timeout.data);
+
+    set_waiting(conn, true);
+    if (timeout_ms > 0 && timeout_ms <= TIMEOUT_MAX_MS)
+        loop_arm(conn->clients->loop, &conn->block.timer, p->started_us + timeout_ms * 1000,
+                 timeout_due, conn);
+    /* A stalled connection is not read, so the loop must watch for its end instead. */
+    if (conn->stall != CONN_RUNS)
+        conn_watch_input(conn, false);
+    clients_finish_turn(conn->clients);
+}
+
+void database_end_wait(struct conn *conn)
+{
+    loop_disarm(conn->clients->loop, &conn->block.timer);
+    set_waiting(conn, false);
+    conn->block.active = false;
+}
+
+bool database_cancel_wait(struct conn *conn, enum blocking_end end)
+{
+    const struct engine *e = conn->clients->engine;
+
+    if (!conn->block.active || conn->block.end != BLOCKING_NOT_CANCELLED)
+        return false;
+    conn->block.end = end;
+    e->cancel(e->arg, conn->database, conn->order.waiter);
+    return true;
+}
+
+static void reply_to_cancelled(struct pending *p, struct resp_out *out)
+{
+    if (p->conn->block.end == BLOCKING_TIMEOUT)
+        resp_null_array(out);
+    else if (p->conn->block.end == BLOCKING_ERROR)
+        call_fail(p, out, "UNBLOCKED client unblocked via CLIENT UNBLOCK");
+}
+
 /* Requests. */
 
 static void wait_for_room(struct conn *conn, uint32_t database)
@@ -230,14 +301,14 @@ void clients_group_reply(struct clients *c, uint64_t token, int status, struct s
     c->groups[database].busy = false;
     if (status == GROUP_WAITS) {
         if (p->conn != NULL)
-            blocking_waits(p->conn, p, reply);
+            begin_wait(p->conn, p, reply);
         return;
     }
     if (p->blocks && p->conn != NULL) {
         /* As in Redis, the time of the wait does not make a command slow. */
         if (p->conn->block.waiting)
             p->started_us = c->engine->now_us;
-        blocking_ended(p->conn);
+        database_end_wait(p->conn);
     }
     --*requests;
     c->pending.group_requests--;
@@ -325,7 +396,7 @@ static void answer_command(struct pending *p, uint32_t database, const struct co
     char text[CALL_ERROR_SIZE];
 
     if (answer->status == GROUP_CANCELLED) {
-        blocking_reply(p, out);
+        reply_to_cancelled(p, out);
         return;
     }
     if (answer->status != 0) {
@@ -384,7 +455,7 @@ enum call_result database_run(struct call *call)
         return call_error(call, refusal);
     if (!command_runs_at_leader(call->command))
         return call->command->run(call);
-    if (blocking_applies(call))
+    if (may_wait(call))
         return run_blocking(call, database);
     struct pending *p = database_request(call, database, answer_command);
     if (p == NULL)

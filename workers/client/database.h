@@ -55,6 +55,15 @@ void database_error(const struct engine *e, uint32_t database, bool write, int s
 bool database_count_reply(struct clients *c, const struct command *command, uint32_t argc,
                           struct slice reply);
 
+/* A connection has one blocking command at a time, and runs no other command until that one has ended. */
+
+/* The command has its outcome, or the connection is gone. */
+void database_end_wait(struct conn *conn);
+
+/* Ask the leader to end the wait, if there is one. The client still gets an element that was popped for it
+ * before. Returns false if there is no wait, or if it is being cancelled already. */
+bool database_cancel_wait(struct conn *conn, enum blocking_end end);
+
 /* The first step of FLUSHALL: flush every linearizable database, with no other request in flight.
  * Call it again after CALL_AGAIN.
  * CALL_DONE: all have answered, nothing was replied, and conn->flush has the first failure. */

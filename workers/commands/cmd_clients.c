@@ -4,6 +4,7 @@
 
 #include "base/err.h"
 #include "base/number.h"
+#include "workers/client/database.h"
 #include "workers/client/spread.h"
 #include "workers/resp/packed.h"
 
@@ -227,7 +228,7 @@ void spread_client_unblock(struct clients *c, uint64_t asker, struct slice words
         packed_take(&words, &word) && read_id(word, &id) ? clients_find(c, id) : NULL;
     bool error = packed_take(&words, &word) && is_word(word, "error");
 
-    if (conn != NULL && blocking_cancel(conn, error ? BLOCKING_ERROR : BLOCKING_TIMEOUT))
+    if (conn != NULL && database_cancel_wait(conn, error ? BLOCKING_ERROR : BLOCKING_TIMEOUT))
         resp_printf(text, "1\n");
 }
 
