@@ -1,0 +1,146 @@
+"""Job queues in database 1. Producers push numbered jobs, and consumers wait for them, through all nodes.
+
+The consumers of one queue use BLMOVE to a list of their own, as reliable queues do. They read that list after an error,
+so every acknowledged job must reach one of them. The consumers of the other queue use BLPOP. There a job may be missing
+only for a BLPOP whose outcome the consumer has not learned. In both, no job may be delivered twice.
+"""
+import collections
+import itertools
+import random
+import threading
+import time
+from collections.abc import Callable
+
+from checks import wait
+from lib import Error, Redis
+from nodes import Nodes
+from report import Report
+
+DATABASE = 1
+MOVED, POPPED = "jobs:moved", "jobs:popped"
+CONSUMERS = 2  # of each queue
+PAUSE_S = 0.02
+SOCKET_TIMEOUT_S = 15
+BLOCK_S = (0.01, 0.05, 2)  # with the short ones, timeouts race with pushes
+COMMANDS_PER_CONNECTION = 200
+NOT_DONE, MAY_BE_DONE = "CLUSTERDOWN", "UNKNOWN"
+SHOWN = 16
+
+
+class QueueLoad:
+    def __init__(self, nodes: Nodes, report: Report, seed: int) -> None:
+        self.nodes, self.report, self.seed = nodes, report, seed
+        self.serial = itertools.count()
+        self.acknowledged: dict[str, set[int]] = {MOVED: set(), POPPED: set()}
+        self.uncertain: set[int] = set()  # pushes without an outcome
+        self.deliveries: list[tuple[int, str]] = []  # job and consumer
+        self.uncertain_pops = {f"popper {number}": 0 for number in range(CONSUMERS)}
+        self.producing, self.consuming = threading.Event(), threading.Event()
+        self.producers: list[threading.Thread] = []
+        self.consumers: list[threading.Thread] = []
+
+    def start(self) -> None:
+        self.producing.set()
+        self.consuming.set()
+        self.producers = [self.spawn(queue, self.push, self.producing) for queue in (MOVED, POPPED)]
+        self.consumers = [self.spawn(name, self.pop, self.consuming) for name in self.uncertain_pops]
+        self.consumers += [self.spawn(f"mover {number}", self.move, self.consuming) for number in range(CONSUMERS)]
+
+    def stop(self) -> None:
+        """The consumers go on until check()."""
+        self.producing.clear()
+        for thread in self.producers:
+            thread.join()
+
+    def spawn(self, name: str, step: Callable[[Redis, str, random.Random], None],
+              running: threading.Event) -> threading.Thread:
+        choices = random.Random(f"{self.seed} {name}")
+
+        def run() -> None:
+            while running.is_set():
+                try:
+                    with self.nodes.connect(choices.choice(self.nodes.numbers()), SOCKET_TIMEOUT_S) as redis:
+                        redis("SELECT", DATABASE)
+                        for _ in range(choices.randrange(1, COMMANDS_PER_CONNECTION)):
+                            time.sleep(choices.choice((0, PAUSE_S)))
+                            if not running.is_set():
+                                return
+                            step(redis, name, choices)
+                except Error as error:
+                    if not str(error).startswith((NOT_DONE, MAY_BE_DONE)):
+                        self.report.violation("strange answer", f"{name}: {error}")
+                    self.report.count(f"queue {str(error).split()[0]}")
+                except OSError as error:
+                    self.report.count(f"queue ended by {type(error).__name__}")
+                except Exception as error:
+                    self.report.violation("strange answer", f"{name}: {error!r}")
+                time.sleep(PAUSE_S)
+
+        thread = threading.Thread(target=run, daemon=True)
+        thread.start()
+        return thread
+
+    def push(self, redis: Redis, queue: str, _: random.Random) -> None:
+        job = next(self.serial)
+        self.uncertain.add(job)
+        try:
+            redis("RPUSH", queue, job)
+        except Error as error:
+            if str(error).startswith(NOT_DONE):
+                self.uncertain.remove(job)
+            raise
+        self.uncertain.remove(job)
+        self.acknowledged[queue].add(job)
+
+    def pop(self, redis: Redis, name: str, choices: random.Random) -> None:
+        self.uncertain_pops[name] += 1
+        try:
+            reply = redis("BLPOP", POPPED, choices.choice(BLOCK_S))
+        except Error as error:
+            self.uncertain_pops[name] -= str(error).startswith(NOT_DONE)
+            raise
+        self.uncertain_pops[name] -= 1
+        if reply is not None:
+            self.deliveries.append((int(reply[1]), name))
+            self.report.count("queue job popped")
+
+    def move(self, redis: Redis, name: str, choices: random.Random) -> None:
+        """The list also has the jobs of earlier moves whose replies were lost. A job stays there until it is done."""
+        moved = redis("BLMOVE", MOVED, name, "LEFT", "RIGHT", choices.choice(BLOCK_S))
+        jobs = redis("LRANGE", name, 0, -1)
+        if len(set(jobs)) < len(jobs) or moved not in (None, *jobs):
+            self.report.violation("strange answer", f"{name} has moved {moved!r}, and its list is {jobs!r}")
+        for job in jobs:
+            self.deliveries.append((int(job), name))
+            redis("LREM", name, 1, job)
+            self.report.count("queue job moved")
+
+    def drained(self) -> bool:
+        lists = [MOVED, POPPED, *(f"mover {number}" for number in range(CONSUMERS))]
+        try:
+            with self.nodes.connect(self.nodes.numbers()[0], SOCKET_TIMEOUT_S) as redis:
+                redis("SELECT", DATABASE)
+                return redis("EXISTS", *lists) == 0
+        except (OSError, Error):
+            return False
+
+    def check(self) -> None:
+        if wait(lambda: not self.drained()):
+            self.report.violation("no progress", "the consumers do not drain the queues after the last fault")
+        self.consuming.clear()
+        for thread in self.consumers:
+            thread.join()
+        self.report.say(f"queues: judging {sum(map(len, self.acknowledged.values()))} acknowledged jobs")
+        if not all(self.acknowledged.values()):
+            self.report.violation("no progress", "a queue has accepted no job during the faults")
+        # A mover sees a job again if it could not remove it from its list.
+        counts = collections.Counter(job for job, name in self.deliveries if name in self.uncertain_pops)
+        counts.update(job for job, name in set(self.deliveries) if name not in self.uncertain_pops)
+        unpopped = self.acknowledged[POPPED] - counts.keys()
+        for rule, jobs in (
+                ("job delivered twice", {job for job, count in counts.items() if count > 1}),
+                ("refused job delivered", counts.keys() - self.uncertain.union(*self.acknowledged.values())),
+                ("job lost by BLMOVE", self.acknowledged[MOVED] - counts.keys()),
+                ("job lost by BLPOP", unpopped if len(unpopped) > sum(self.uncertain_pops.values()) else set())):
+            if jobs:
+                self.report.violation(rule, f"{len(jobs)} jobs, among them {sorted(jobs)[:SHOWN]}")
