@@ -269,8 +269,11 @@ enum data_type collection_open_any(struct data_txn *txn, struct slice name, stru
 bool collection_open(struct data_call *call, uint32_t i, enum data_type type, struct collection *c)
 {
     ASSERT(i < call->argc);
-    if (collection_open_any(call->txn, call->argv[i], c) == DATA_NONE)
+    if (collection_open_any(call->txn, call->argv[i], c) == DATA_NONE) {
         c->key.head.type = type;
+        if (!call->command->writes)
+            data_key_notify(call->txn, 'm', "keymiss", c->key.name);
+    }
     return data_call_check_type(call, &c->key, type) && collection_ok(c);
 }
 
@@ -284,15 +287,27 @@ void collection_create(struct data_txn *txn, struct slice name, enum data_type t
     c->key.head.expiry_ms = 0;
 }
 
-void collection_save(struct collection *c)
+static void notify(const struct collection *c, const char *event)
+{
+    static const char classes[] = {
+        [DATA_LIST] = 'l', [DATA_SET] = 's', [DATA_ZSET] = 'z', [DATA_HASH] = 'h'};
+
+    if (event != NULL)
+        data_key_notify(c->txn, classes[c->key.head.type], event, c->key.name);
+}
+
+void collection_save(struct collection *c, const char *event)
 {
     if (!c->changed || !collection_ok(c))
         return;
     c->changed = false;
     if (collection_size(c) == 0) {
         ASSERT(is_inline(c));
-        if (c->key.stored)
+        if (c->key.stored) {
+            notify(c, event);
             data_key_delete(c->txn, &c->key);
+            data_key_notify(c->txn, 'g', "del", c->key.name);
+        }
         return;
     }
     if (!is_inline(c)) {
@@ -307,6 +322,7 @@ void collection_save(struct collection *c)
         c->key.inline_len = (size_t)(p - c->key.inline_value);
     }
     data_key_save(c->txn, &c->key);
+    notify(c, event);
 }
 
 void collection_append(struct collection *c, const struct item_batch *batch)
@@ -316,13 +332,13 @@ void collection_append(struct collection *c, const struct item_batch *batch)
 }
 
 void collection_store(struct data_txn *txn, struct slice name, enum data_type type,
-                      const struct item_batch *batch)
+                      const struct item_batch *batch, const char *event)
 {
     struct collection c;
 
     collection_create(txn, name, type, &c);
     collection_append(&c, batch);
-    collection_save(&c);
+    collection_save(&c, batch->len > 0 ? event : NULL);
 }
 
 /* Access by rank. */

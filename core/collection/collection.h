@@ -36,12 +36,14 @@ enum data_type collection_open_any(struct data_txn *txn, struct slice name, stru
 void collection_create(struct data_txn *txn, struct slice name, enum data_type type,
                        struct collection *c);
 
-/* Write the changes. An empty collection is deleted. */
-void collection_save(struct collection *c);
+/* Write the changes, if any, and emit the keyspace event unless it is NULL. An empty collection is deleted,
+ * and "del" follows the event. */
+void collection_save(struct collection *c, const char *event);
 
-/* Replace a key by a batch whose items are in the order of `type`. Only a list may repeat members. */
+/* Replace a key by a batch whose items are in the order of `type`. Only a list may repeat members. An
+ * empty batch deletes the key, and its only event is "del". */
 void collection_store(struct data_txn *txn, struct slice name, enum data_type type,
-                      const struct item_batch *batch);
+                      const struct item_batch *batch, const char *event);
 
 static inline uint64_t collection_size(const struct collection *c)
 {

@@ -45,7 +45,7 @@ void collection_call_delete(struct data_call *call, enum data_type type)
         return;
     for (uint32_t i = 2; i < call->argc; i++)
         deleted += collection_delete(&c, call->argv[i]);
-    collection_save(&c);
+    collection_save(&c, call->command->name);
     resp_integer(call->reply, deleted);
 }
 

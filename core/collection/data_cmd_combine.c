@@ -236,7 +236,7 @@ static void deliver(struct combination *m)
     if (m->output != COUNT && m->type == DATA_ZSET)
         item_batch_sort(call->txn, result, item_compare);
     if (m->output == STORE)
-        collection_store(call->txn, call->argv[1], m->type, result);
+        collection_store(call->txn, call->argv[1], m->type, result, call->command->name);
     if (m->output != REPLY) {
         resp_integer(call->reply, (int64_t)result->len);
         return;

@@ -8,10 +8,11 @@ static bool open_hash(struct data_call *call, struct collection *hash)
 }
 
 /* Set the field in argument 2, and save. */
-static void set_field(struct data_call *call, struct collection *hash, struct slice value)
+static void set_field(struct data_call *call, struct collection *hash, struct slice value,
+                      const char *event)
 {
     collection_put(hash, (struct item){.member = call->argv[2], .value = value});
-    collection_save(hash);
+    collection_save(hash, event);
 }
 
 static bool set_pairs(struct data_call *call, int64_t *added)
@@ -25,7 +26,7 @@ static bool set_pairs(struct data_call *call, int64_t *added)
     for (uint32_t i = 2; i < call->argc; i += 2)
         *added += !collection_put(
             &hash, (struct item){.member = call->argv[i], .value = call->argv[i + 1]});
-    collection_save(&hash);
+    collection_save(&hash, "hset");
     return true;
 }
 
@@ -54,7 +55,7 @@ void data_cmd_hsetnx(struct data_call *call)
         return;
     bool exists = collection_find(&hash, call->argv[2], &item);
     if (!exists)
-        set_field(call, &hash, call->argv[3]);
+        set_field(call, &hash, call->argv[3], "hset");
     resp_integer(call->reply, !exists);
 }
 
@@ -162,7 +163,7 @@ void data_cmd_hincrby(struct data_call *call)
     } else if (__builtin_add_overflow(value, increment, &value)) {
         data_call_error(call, "ERR increment or decrement would overflow");
     } else {
-        set_field(call, &hash, number_format_int64(value, text));
+        set_field(call, &hash, number_format_int64(value, text), "hincrby");
         resp_integer(call->reply, value);
     }
 }
@@ -189,7 +190,7 @@ void data_cmd_hincrbyfloat(struct data_call *call)
     } else {
         struct slice result = number_format_float(value + increment, text);
 
-        set_field(call, &hash, result);
+        set_field(call, &hash, result, "hincrbyfloat");
         resp_bulk(call->reply, result);
     }
 }

@@ -6,6 +6,16 @@ static bool open_list(struct data_call *call, struct collection *list)
     return collection_open(call, 1, DATA_LIST, list);
 }
 
+static const char *push_event(bool at_end)
+{
+    return at_end ? "rpush" : "lpush";
+}
+
+static const char *pop_event(bool from_end)
+{
+    return from_end ? "rpop" : "lpop";
+}
+
 static void push(struct collection *list, bool at_end, struct slice element)
 {
     collection_insert(list, at_end ? collection_size(list) : 0, (struct item){.member = element});
@@ -19,7 +29,7 @@ static void push_arguments(struct data_call *call, bool at_end, bool create)
         return;
     for (uint32_t i = 2; i < call->argc && (create || list.key.stored); i++)
         push(&list, at_end, call->argv[i]);
-    collection_save(&list);
+    collection_save(&list, push_event(at_end));
     resp_integer(call->reply, (int64_t)collection_size(&list));
 }
 
@@ -83,7 +93,7 @@ void data_cmd_lset(struct data_call *call)
         return;
     }
     collection_replace(&list, rank, call->argv[3]);
-    collection_save(&list);
+    collection_save(&list, "lset");
     resp_ok(call->reply);
 }
 
@@ -116,7 +126,7 @@ void data_cmd_ltrim(struct data_call *call)
         return;
     collection_trim(&list, span.rank, span.count);
     list.changed = true; /* as in Redis, even an LTRIM that removes nothing breaks a WATCH */
-    collection_save(&list);
+    collection_save(&list, "ltrim");
     resp_ok(call->reply);
 }
 
@@ -152,7 +162,7 @@ void data_cmd_linsert(struct data_call *call)
         return;
     }
     collection_insert(&list, rank + after, (struct item){.member = call->argv[4]});
-    collection_save(&list);
+    collection_save(&list, "linsert");
     resp_integer(call->reply, (int64_t)collection_size(&list));
 }
 
@@ -179,7 +189,7 @@ void data_cmd_lrem(struct data_call *call)
            find_next(&list, call->argv[3], count < 0, UINT64_MAX, &position, &rank);
          removed++)
         collection_remove(&list, rank, 1);
-    collection_save(&list);
+    collection_save(&list, "lrem");
     resp_integer(call->reply, (int64_t)removed);
 }
 
@@ -247,7 +257,7 @@ static void pop_one(struct resp_out *reply, struct collection *list, bool from_e
 
     resp_bulk(reply, collection_at(list, rank).member);
     collection_remove(list, rank, 1);
-    collection_save(list);
+    collection_save(list, pop_event(from_end));
 }
 
 static void pop_array(struct resp_out *reply, struct collection *list, bool from_end,
@@ -257,7 +267,7 @@ static void pop_array(struct resp_out *reply, struct collection *list, bool from
 
     collection_reply(list, span.rank, span.count, from_end, ITEM_MEMBER, reply);
     collection_remove(list, span.rank, span.count);
-    collection_save(list);
+    collection_save(list, pop_event(from_end));
 }
 
 static void pop(struct data_call *call, bool from_end)
@@ -366,8 +376,11 @@ static void move(struct data_call *call, bool from_end, bool to_end, int64_t tim
     if (moved.len == 1) {
         collection_remove(&from, rank, 1);
         push(to, to_end, moved.items[0].member);
-        collection_save(&from);
-        collection_save(to);
+        collection_save(to, push_event(to_end));
+        if (to == &from)
+            data_key_notify(call->txn, 'l', pop_event(from_end), from.key.name);
+        else
+            collection_save(&from, pop_event(from_end));
         resp_bulk(call->reply, moved.items[0].member);
     }
     item_batch_free(&moved);

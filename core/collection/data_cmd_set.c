@@ -22,7 +22,7 @@ void data_cmd_sadd(struct data_call *call)
         return;
     for (uint32_t i = 2; i < call->argc; i++)
         added += !collection_put(&set, (struct item){.member = call->argv[i]});
-    collection_save(&set);
+    collection_save(&set, "sadd");
     resp_integer(call->reply, added);
 }
 
@@ -80,9 +80,9 @@ void data_cmd_smove(struct data_call *call)
     bool found = contains(&from, member);
     if (found && !slice_equal(call->argv[1], call->argv[2])) {
         collection_delete(&from, member);
-        collection_save(&from);
+        collection_save(&from, "srem");
         collection_put(&to, (struct item){.member = member});
-        collection_save(&to);
+        collection_save(&to, "sadd");
     }
     resp_integer(call->reply, found);
 }
@@ -126,7 +126,7 @@ void data_cmd_spop(struct data_call *call)
             resp_null(call->reply);
         collection_remove(&set, 0, size);
     }
-    collection_save(&set);
+    collection_save(&set, "spop");
 }
 
 void data_cmd_srem(struct data_call *call)

@@ -241,7 +241,7 @@ void data_cmd_sort(struct data_call *call)
                 emit(call, &sorted.items[i].member, stored);
         }
         if (stored != NULL) {
-            collection_store(call->txn, call->argv[sort.store], DATA_LIST, stored);
+            collection_store(call->txn, call->argv[sort.store], DATA_LIST, stored, "sortstore");
             resp_integer(call->reply, (int64_t)stored->len);
         }
     }

@@ -161,7 +161,7 @@ static void run_query(struct data_call *call, struct query query)
         return;
     }
     collection_copy(&zset, span.rank, span.count, &batch);
-    collection_store(call->txn, call->argv[1], DATA_ZSET, &batch);
+    collection_store(call->txn, call->argv[1], DATA_ZSET, &batch, call->command->name);
     resp_integer(call->reply, (int64_t)batch.len);
     item_batch_free(&batch);
 }
@@ -213,7 +213,7 @@ static void count_range(struct data_call *call, enum range_kind kind, bool remov
     struct span span = resolve(&zset, &range);
     if (remove) {
         collection_remove(&zset, span.rank, span.count);
-        collection_save(&zset);
+        collection_save(&zset, call->command->name);
     }
     resp_integer(call->reply, (int64_t)span.count);
 }

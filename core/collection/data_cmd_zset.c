@@ -103,7 +103,7 @@ static void add(struct data_call *call, bool incr)
         item = (struct item){.member = call->argv[i + 1], .score = *scores++};
         applied = add_member(&zset, &zadd, &item);
     }
-    collection_save(&zset);
+    collection_save(&zset, zadd.incr ? "zincr" : "zadd");
     if (!zadd.incr)
         resp_integer(call->reply, zadd.added + (zadd.ch ? zadd.updated : 0));
     else if (!applied)
@@ -193,7 +193,7 @@ static void pop_span(struct resp_out *reply, struct collection *zset, struct spa
         resp_double(reply, item.score);
     }
     collection_remove(zset, span.rank, span.count);
-    collection_save(zset);
+    collection_save(zset, from_end ? "zpopmax" : "zpopmin");
 }
 
 static void pop(struct data_call *call, bool from_end)

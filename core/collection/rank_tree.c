@@ -328,7 +328,11 @@ void rank_tree_remove(struct rank_tree *tree, uint64_t rank)
 
     if (!descend(tree, rank, false))
         return;
-    ASSERT(tree->root.size > 1);
+    if (tree->root.size == 1) {
+        delete_node(tree, &path[0]);
+        tree->root = (struct rank_root){.last_node = tree->root.last_node};
+        return;
+    }
     remove_entry(&path[0], path[0].at);
     tree->root.size--;
     for (uint64_t level = 0; level + 1 < tree->root.height; level++) {

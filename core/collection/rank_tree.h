@@ -31,7 +31,7 @@ struct rank_node {
     struct rank_entry entries[RANK_TREE_LEAF + 1];
 };
 
-/* What the owner stores. All zero for an empty tree without rows. */
+/* What the owner stores. All but last_node are zero for an empty tree, which has no rows. */
 struct rank_root {
     uint64_t last_node, node, height, size;
 };
@@ -53,8 +53,6 @@ void rank_tree_flush(struct rank_tree *tree);
 
 uint64_t rank_tree_at(struct rank_tree *tree, uint64_t rank);
 void rank_tree_insert(struct rank_tree *tree, uint64_t rank, uint64_t item);
-
-/* The last remaining item cannot be removed: the owner discards the generation instead. */
 void rank_tree_remove(struct rank_tree *tree, uint64_t rank);
 
 /* Count the items for which before() is true, by binary search. They must precede all others. The

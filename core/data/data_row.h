@@ -36,7 +36,8 @@
  * A string of at most DATA_CHUNK bytes is inline: its generation is 0 and its inline value has
  * `size` bytes. A longer string has no inline value. It has one element per DATA_CHUNK bytes, with
  * the suffix index(4). Every chunk row exists, but it may be short or empty: the rest is zero bytes.
- * core/collection/collection_row.h describes lists, sets, sorted sets and hashes.
+ * core/collection/collection_row.h describes lists, sets, sorted sets and hashes, and
+ * core/stream/stream_row.h describes streams.
  *
  * GARBAGE. Deleting or replacing a value with a generation writes this one row. data_reclaim_step()
  * later deletes the generation's elements and then this row.
@@ -79,8 +80,8 @@ enum data_table {
     DATA_TABLE_GARBAGE = 4
 };
 
-/* No command creates a stream. The commands on keys handle every type: they treat its inline value and
- * its element suffixes as opaque bytes. */
+/* The commands on keys handle every type: they treat its inline value and its element suffixes as opaque
+ * bytes. */
 enum data_type {
     DATA_NONE = 0, /* the key does not exist; never stored */
     DATA_STRING = 1,

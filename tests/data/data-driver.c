@@ -3,7 +3,8 @@
  * usage: data-driver NOW_MS PROTOCOL < commands > replies
  *
  * The input is a sequence of RESP arrays. The clock stands still at NOW_MS. Besides the data commands,
- * the driver knows "WATCH key" and "CHECK", which stands for an empty MULTI and EXEC. Background
+ * the driver knows "WATCH key" and "CHECK", which stands for an empty MULTI and EXEC. "EVENTS" replies
+ * the name and key of each keyspace event of the previous command, except "keymiss". Background
  * steps run between commands. The exit status is 1 if a replay of the effects gives other rows. */
 #include "tests/unit/kit/data_kit.h"
 
@@ -22,6 +23,30 @@ struct driver {
     struct buf watch_keys[MAX_WATCHES];
     struct data_watch watches[MAX_WATCHES];
 };
+
+static struct resp_out events;
+static size_t event_count;
+
+static void record_event(void *context, uint8_t kind, struct slice subject, struct slice body)
+{
+    (void)context;
+    if (kind == 'm')
+        return;
+    resp_bulk(&events, subject);
+    resp_bulk(&events, body);
+    event_count++;
+}
+
+static void take_events(struct resp_out *reply)
+{
+    if (reply != NULL) {
+        resp_array(reply, 2 * event_count);
+        resp_take(reply, &events);
+    }
+    resp_free(&events);
+    resp_init(&events);
+    event_count = 0;
+}
 
 static bool read_length(char type, size_t *len)
 {
@@ -77,14 +102,16 @@ static void run(struct driver *d, uint32_t argc, const struct slice *argv)
 {
     const struct data_command *command = data_command_find(argv[0]);
     struct data_txn *txn = database_begin(&d->db);
+    bool wants_events = slice_equal(argv[0], slice_str("EVENTS"));
 
+    take_events(wants_events ? &d->reply : NULL);
     if (command != NULL)
         data_execute(txn, command, argc, argv, &d->reply);
     else if (slice_equal(argv[0], slice_str("WATCH")) && argc == 2)
         watch(d, argv[1]);
     else if (slice_equal(argv[0], slice_str("CHECK")))
         check_watches(d);
-    else
+    else if (!wants_events)
         resp_error(&d->reply, "ERR unknown command");
     if (database_end(&d->db) != 0) {
         resp_clear(&d->reply);
@@ -114,6 +141,7 @@ int main(int argc, char **argv)
         return 2;
     }
     database_init(&d.db, strtoull(argv[1], NULL, 10));
+    d.db.leader.keyspace.emit = record_event;
     resp_init(&d.reply);
     d.reply.protocol = argv[2][0] == '3' ? 3 : 2;
     for (size_t done = 1; same && read_length('*', &count); done++) {
@@ -133,5 +161,6 @@ int main(int argc, char **argv)
         fprintf(stderr, "data-driver: replaying the effects gave different rows\n");
     database_free(&d.db);
     resp_free(&d.reply);
+    resp_free(&events);
     return !same;
 }

@@ -49,10 +49,12 @@ enum command_flags {
 
     CMD_SCRIPT = 1 << 20, /* the leader's script runner executes it */
 
-    CMD_NUMKEYS_AT_1 = 1 << 24, /* argument 1 counts the keys that follow it */
-    CMD_NUMKEYS_AT_2 = 1 << 25, /* argument 2 does */
-    CMD_SORTS = 1 << 26,        /* it has the options STORE, BY and GET of SORT */
-    CMD_TAKES = 1 << 27         /* it is a write that replies elements */
+    CMD_NUMKEYS_AT_1 = 1 << 24,  /* argument 1 counts the keys that follow it */
+    CMD_NUMKEYS_AT_2 = 1 << 25,  /* argument 2 does */
+    CMD_SORTS = 1 << 26,         /* it has the options STORE, BY and GET of SORT */
+    CMD_TAKES = 1 << 27,         /* it is a write that replies elements */
+    CMD_READS_STREAMS = 1 << 28, /* its keys follow the word STREAMS */
+    CMD_GEO_STORES = 1 << 29     /* it has the options STORE and STOREDIST of GEORADIUS */
 };
 
 /* What a command does with a key, as in Redis's key specifications. These are part of a command's flags.
@@ -87,6 +89,9 @@ enum command_acl {
     ACL_SORTEDSET = 256,
     ACL_LIST = 512,
     ACL_HASH = 1024,
+    ACL_STREAM = 1 << 17,
+    ACL_HYPERLOGLOG = 1 << 18,
+    ACL_GEO = 1 << 19,
     ACL_BLOCKING = 2048
 };
 
@@ -142,7 +147,7 @@ static inline uint32_t command_numkeys_at(const struct command *c)
 
 static inline bool command_names_keys(const struct command *c)
 {
-    return c->first != 0 || command_numkeys_at(c) != 0;
+    return c->first != 0 || command_numkeys_at(c) != 0 || c->flags & CMD_READS_STREAMS;
 }
 
 /* Does it read or write the keys of a database? */

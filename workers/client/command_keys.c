@@ -35,6 +35,31 @@ static struct sort_keys find_sort_keys(uint32_t argc, const struct slice *argv)
     return keys;
 }
 
+/* The options must be read as core/geo/data_cmd_geosearch.c reads them. They follow the required arguments. */
+static uint32_t find_geo_store(const struct command *c, uint32_t argc, const struct slice *argv)
+{
+    uint32_t store = 0;
+
+    for (uint32_t i = (uint32_t)-c->arity; i + 1 < argc; i++) {
+        if (is_word(argv[i], "store") || is_word(argv[i], "storedist"))
+            store = ++i;
+    }
+    return store;
+}
+
+/* The options must be read as core/stream/data_cmd_xread.c reads them: a group may be named "streams". */
+static uint32_t next_stream_key(uint32_t argc, const struct slice *argv, uint32_t key)
+{
+    uint32_t i = 1;
+
+    while (i < argc && !is_word(argv[i], "streams"))
+        i += is_word(argv[i], "group") ? 3 : is_word(argv[i], "noack") ? 1 : 2;
+    if (i >= argc || (argc - i) % 2 == 0)
+        return 0;
+    key = (key > i ? key : i) + 1;
+    return key <= i + (argc - i) / 2 ? key : 0;
+}
+
 /* A command with an invalid count fails before it reads any of these keys. */
 static uint32_t next_counted_key(uint32_t at, uint32_t argc, const struct slice *argv, uint32_t key)
 {
@@ -55,6 +80,10 @@ uint32_t command_next_key(const struct command *c, uint32_t argc, const struct s
 
     if (c->first != 0 && next <= last && next < argc)
         return next;
+    if (c->flags & CMD_READS_STREAMS)
+        return next_stream_key(argc, argv, key);
+    if (c->flags & CMD_GEO_STORES && key == 1)
+        return find_geo_store(c, argc, argv);
     if (c->flags & CMD_SORTS && c->flags & CMD_WRITE && key == 1)
         return find_sort_keys(argc, argv).store;
     return command_numkeys_at(c) != 0 ? next_counted_key(command_numkeys_at(c), argc, argv, key)

@@ -234,16 +234,41 @@ static void write_unknown_keys(struct resp_out *out, const struct command *c, bo
     begin_key_step(out, "find_keys", "unknown", 0);
 }
 
+/* The key after a keyword or, with `half`, the first half of all arguments after it. */
+static void write_keyword_keys(struct resp_out *out, const struct command *c, const char *keyword,
+                               int start, bool half)
+{
+    resp_map(out, 3);
+    resp_text(out, "flags");
+    write_key_flags(out, command_spec_flags(c, c->first != 0), false);
+    begin_key_step(out, "begin_search", "keyword", 2);
+    resp_text(out, "keyword");
+    resp_text(out, keyword);
+    write_pair(out, "startfrom", start);
+    begin_key_step(out, "find_keys", "range", 3);
+    write_pair(out, "lastkey", half ? -1 : 0);
+    write_pair(out, "keystep", 1);
+    write_pair(out, "limit", half ? 2 : 0);
+}
+
 static void write_key_specs(struct resp_out *out, const struct command *c)
 {
     bool two = command_spec_flags(c, true) != 0, sorts = c->flags & CMD_SORTS;
+    bool geo_stores = c->flags & CMD_GEO_STORES;
 
-    resp_set(out, (size_t)command_names_keys(c) + two + sorts);
+    resp_set(out, (size_t)command_names_keys(c) + two + sorts + geo_stores);
     if (c->first != 0)
         write_key_range(out, c, false, c->first, two ? c->first : c->last);
     if (sorts)
         write_unknown_keys(out, c, false); /* BY and GET */
-    if (command_numkeys_at(c) != 0)
+    if (geo_stores)
+        write_keyword_keys(out, c, "STORE", -c->arity, false);
+    if (geo_stores)
+        write_keyword_keys(out, c, "STOREDIST", -c->arity, false);
+    else if (c->flags &
+             CMD_READS_STREAMS) /* the shortest form ends with STREAMS, a key and an ID */
+        write_keyword_keys(out, c, "STREAMS", -c->arity - 3, true);
+    else if (command_numkeys_at(c) != 0)
         write_counted_keys(out, c, two);
     else if (two && sorts)
         write_unknown_keys(out, c, true); /* STORE */

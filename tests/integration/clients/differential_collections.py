@@ -2,17 +2,14 @@
 """Send the same random commands on hashes, sets, lists and sorted sets to redis-server 7.0 and to
 build/data-driver, and compare the replies. SEED chooses another run. COMMANDS sets the length of each case."""
 import os
-import random
 import re
 import struct
 
 from lib import Redis, case, equal, finish
-from lib_data_driver import (INT_MAX, INT_MIN, NOT_INTEGERS, SEED, ask_driver, ask_redis, commands_in, mismatch,
-                             redis_7_0)
+from lib_data_driver import (INT_MAX, INT_MIN, NOT_INTEGERS, ask_driver, ask_redis, commands_in, compare_events, dice,
+                             joined, maybe, mismatch, pick, rarely, redis_7_0, several, text_of)
 
 COMMANDS = int(os.environ.get("COMMANDS", 5000))
-dice = random.Random(SEED)
-pick = dice.choice
 
 # Keys by their usual type. The last of each grows large. Ranges by member need equal scores, so only "lex" gets them.
 KEYS = {kind: [f"{kind}1", f"{kind}2", f"{kind}3"] for kind in "hslz"}
@@ -27,22 +24,6 @@ USUAL_MEMBERS = ["abcdef", range(-5, 6), range(1500), [f"m{i}" for i in range(15
 ODD_MEMBERS = [b"", b"a\0", b"a\r\n", b"\xff", "007", "-0", INT_MAX, INT_MIN, LONG, LONG + b"\0", LONG + b"a",
                LONG + b"b", LONG[1:] + b"y", b"z" * 5000]
 NOT_FLOATS = ["", "x", "nan", " 1", "1 ", "1e999", "1e-999", "1,5", "("]
-
-
-def rarely(chance=0.05):
-    return dice.random() < chance
-
-
-def several(make, most=4):
-    return [make() for _ in range(dice.randint(1, most))]
-
-
-def joined(make, most=4):
-    return [word for words in several(make, most) for word in words]
-
-
-def maybe(*choices):
-    return pick([[], *choices])
 
 
 def key(kind):
@@ -258,10 +239,6 @@ def leaves(reply):
     return [leaf for part in reply[1:] for leaf in leaves(part)] if isinstance(reply, list) else [reply]
 
 
-def text_of(bulk):
-    return bulk[bulk.index(b"\n") + 1:-2]
-
-
 def grouped(texts, size):
     return list(zip(*[iter(texts)] * size))
 
@@ -354,7 +331,7 @@ def configure(**settings):
 def replies_equal_redis_in_resp2():
     commands = random_commands()
     unsent = commands_in("collection") - {words[0].lower() for words in commands}
-    equal(unsent, {"dump", "restore", "object", "memory"}, "commands left to other cases")
+    equal(unsent, set(), "commands that are never sent")
     compare(commands, 2)
 
 
@@ -371,6 +348,17 @@ def the_same_commands_break_a_watch():
             commands += [["WATCH", pick(names)], words, ["CHECK"]]
     outcomes = {reply[0] for words, reply in zip(commands, compare(commands, 2)) if words == ["CHECK"]}
     equal(outcomes, {b"*0\r\n", b"*-1\r\n"}, "outcomes of EXEC")
+
+
+def keyspace_events_equal_redis():
+    commands = [command() for _ in range(COMMANDS // 2)]
+    # The servers would pop different members, and then differ in which keys exist.
+    compare_events(PORT, [words for words in commands if words[0] not in BLOCKING | set(LISTINGS) and
+                          not words[0].startswith("SORT")] + [
+        ["SADD", "a", 1, 2], ["SORT", "a", "STORE", "b"], ["SORT", "absent", "STORE", "b"], ["SPOP", "a", 0],
+        ["SPOP", "a"], ["SPOP", "a", 5], ["RPUSH", "a", 1, 2, 3], ["BLPOP", "a", 0], ["BRPOPLPUSH", "a", "a", 0],
+        ["BLMPOP", 0, 1, "a", "RIGHT", "COUNT", 5], ["ZADD", "a", 1, "x"], ["BZPOPMAX", "a", 0],
+        ["RESTORE", "a", 0, payload(2, b"\1\1x")], ["RESTORE", "a", 1, payload(2, b"\1\1x"), "ABSTTL", "REPLACE"]])
 
 
 def samples():
@@ -443,4 +431,5 @@ with redis_7_0("collections against Redis") as PORT:
     case(replies_equal_redis_in_resp2)
     case(replies_equal_redis_in_resp3)
     case(the_same_commands_break_a_watch)
+    case(keyspace_events_equal_redis)
 finish()

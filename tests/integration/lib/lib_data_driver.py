@@ -3,6 +3,7 @@ import contextlib
 import glob
 import io
 import os
+import random
 import re
 import subprocess
 import time
@@ -14,6 +15,28 @@ SEED = int(os.environ.get("SEED", 1))
 MAX_VALUE = 8 << 20
 INT_MAX, INT_MIN = (1 << 63) - 1, -(1 << 63)
 NOT_INTEGERS = ["", "x", "01", "-0", "+1", " 1", "1 ", "1.5", "-", "1e2", b"1\0", INT_MAX + 1, INT_MIN - 1]
+dice = random.Random(SEED)
+pick = dice.choice
+
+
+def rarely(chance=0.05):
+    return dice.random() < chance
+
+
+def several(make, most=4):
+    return [make() for _ in range(dice.randint(1, most))]
+
+
+def joined(make, most=4):
+    return [word for words in several(make, most) for word in words]
+
+
+def maybe(*choices):
+    return pick([[], *choices])
+
+
+def text_of(bulk):
+    return bulk[bulk.index(b"\n") + 1:-2]
 
 
 def commands_in(folder):
@@ -72,6 +95,26 @@ def mismatch(commands, at, ours, theirs):
         print("# before:", short(earlier))
     return AssertionError(f"SEED={SEED}: command {at}, {short(commands[at])}: ours {str(ours)[:200]}, "
                           f"Redis {str(theirs)[:200]}")
+
+
+def compare_events(port, commands):
+    """Check that each command emits the keyspace events that it emits in Redis, in the same order."""
+    channel = "__keyevent@0__:"
+    ours = ask_driver([words for command in commands for words in (command, ["EVENTS"])], 2)[1::2]
+    with Redis(port) as subscriber:
+        equal(subscriber("CONFIG", "SET", "notify-keyspace-events", "EAn"), "OK")
+        subscriber("PSUBSCRIBE", channel + "*")
+        ask_redis(port, [words for command in commands for words in (command, ["PUBLISH", channel, ""])], 2)
+        for at, events in enumerate(ours):
+            theirs = []
+            while (message := read_reply(subscriber.file)) and (name := text_of(message[3])[len(channel):]):
+                theirs += [name, text_of(message[4])]
+            # Redis replaces the destination of these by deleting it and adding it again.
+            if commands[at][0] in ("RENAME", "COPY", "RESTORE") and len(theirs) == len(events) + 1 and (
+                    theirs[0] == b"new"):
+                del theirs[:2]
+            if [text_of(bulk) for bulk in events[1:]] != theirs:
+                raise mismatch(commands, at, events[1:], theirs)
 
 
 @contextlib.contextmanager

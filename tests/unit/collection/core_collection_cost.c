@@ -100,7 +100,7 @@ static void fill(const char *name, enum data_type type, unsigned size)
 
             collection_insert(&c, i, (struct item){member, member, i});
         }
-        collection_save(&c);
+        collection_save(&c, NULL);
         assert_int_equal(data_end(&db.txn), 0);
     }
 }

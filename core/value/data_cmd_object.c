@@ -6,6 +6,7 @@
 #include "core/collection/rdb_collection.h"
 #include "core/data/data_bytes.h"
 #include "core/data/rdb_string.h"
+#include "core/stream/stream.h"
 
 /* An estimate of a row's bytes besides its payload: the row key, a head's fields, the checksum and LMDB's
  * node header. */
@@ -17,13 +18,6 @@
 struct restore_options {
     bool replace, absolute;
 };
-
-/* Open a string, a collection or an absent key. */
-static bool open_value(struct data_call *call, uint32_t i, struct collection *c)
-{
-    return collection_is_type(collection_open_any(call->txn, call->argv[i], c)) ||
-           data_call_check_type(call, &c->key, DATA_STRING);
-}
 
 /* Would Redis keep these items in an intset or a listpack? */
 static bool is_compact(struct collection *c, uint64_t most)
@@ -49,6 +43,8 @@ static const char *encoding_of(struct collection *c)
     switch (c->key.head.type) {
     case DATA_LIST:
         return "quicklist";
+    case DATA_STREAM:
+        return "stream";
     case DATA_SET:
         return is_compact(c, ITEM_SORTED_INTEGERS) ? "intset" : "hashtable";
     case DATA_ZSET:
@@ -66,8 +62,7 @@ void data_cmd_object(struct data_call *call)
     struct slice subcommand = call->argv[1];
     struct collection c;
 
-    if (!open_value(call, 2, &c))
-        return;
+    collection_open_any(call->txn, call->argv[2], &c);
     if (!c.key.stored)
         resp_null(call->reply);
     else if (data_call_is(subcommand, "refcount"))
@@ -113,12 +108,26 @@ static uint64_t element_bytes(struct collection *c)
     return size * (sampled / count + (type == DATA_LIST ? ROW_OVERHEAD : 2 * ROW_OVERHEAD));
 }
 
+/* An estimate of the bytes in the entries of the stream in argument 2. */
+static uint64_t stream_bytes(struct data_call *call)
+{
+    uint64_t sampled = 0, count = 0;
+    struct stream s;
+
+    if (!stream_open(call, 2, &s))
+        return 0;
+    for (; count < stream_length(&s) && count < USAGE_SAMPLES; count++)
+        sampled += stream_entry_bytes(&s, count);
+    return count > 0 ? stream_length(&s) * (sampled / count + ROW_OVERHEAD) : 0;
+}
+
 void data_cmd_memory(struct data_call *call)
 {
     struct collection c;
 
-    if (!parse_samples(call) || !open_value(call, 2, &c))
+    if (!parse_samples(call))
         return;
+    collection_open_any(call->txn, call->argv[2], &c);
     if (!c.key.stored) {
         resp_null(call->reply);
         return;
@@ -126,8 +135,11 @@ void data_cmd_memory(struct data_call *call)
     uint64_t rows = c.key.head.expiry_ms != 0 ? 2 : 1;
     uint64_t bytes = c.key.name.len + c.key.inline_len + rows * ROW_OVERHEAD;
 
-    resp_integer(call->reply,
-                 (int64_t)(bytes + (c.key.head.generation != 0 ? element_bytes(&c) : 0)));
+    if (c.key.head.type == DATA_STREAM)
+        bytes += stream_bytes(call);
+    else if (c.key.head.generation != 0)
+        bytes += element_bytes(&c);
+    resp_integer(call->reply, (int64_t)bytes);
 }
 
 void data_cmd_dump(struct data_call *call)
@@ -135,10 +147,14 @@ void data_cmd_dump(struct data_call *call)
     struct buf payload = {0};
     struct collection c;
 
-    if (!open_value(call, 1, &c))
-        return;
+    collection_open_any(call->txn, call->argv[1], &c);
     if (!c.key.stored) {
         resp_null(call->reply);
+        return;
+    }
+    if (c.key.head.type == DATA_STREAM) {
+        data_call_error(call,
+                        "ERR DUMP of a stream is not supported; use COPY, or XRANGE and XADD");
         return;
     }
     int rc =
@@ -220,9 +236,13 @@ static void restore_value(struct data_txn *txn, struct data_key *key, const stru
     struct collection c;
 
     if (expiry_ms != 0 && expiry_ms <= (int64_t)txn->state.time_ms) {
-        if (key->stored)
+        if (key->stored) {
             data_key_delete(txn, key);
-    } else if (value->type == DATA_STRING) {
+            data_key_notify(txn, 'g', "del", key->name);
+        }
+        return;
+    }
+    if (value->type == DATA_STRING) {
         data_bytes_replace(txn, key, slice_of(buf_head(&value->string), buf_len(&value->string)));
         key->head.expiry_ms = (uint64_t)expiry_ms;
         data_key_save(txn, key);
@@ -230,8 +250,9 @@ static void restore_value(struct data_txn *txn, struct data_key *key, const stru
         collection_create(txn, key->name, value->type, &c);
         collection_append(&c, &value->items);
         c.key.head.expiry_ms = (uint64_t)expiry_ms;
-        collection_save(&c);
+        collection_save(&c, NULL);
     }
+    data_key_notify(txn, 'g', "restore", key->name);
 }
 
 void data_cmd_restore(struct data_call *call)
