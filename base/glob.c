@@ -51,13 +51,13 @@ static bool match_one(struct slice *p, uint8_t byte, bool any_case)
     return match;
 }
 
-bool glob_match_counted(struct slice p, struct slice t, bool any_case, size_t *steps)
+bool glob_match_within(struct slice p, struct slice t, bool any_case, size_t most, size_t *steps)
 {
     struct slice star_p = {NULL, 0}, star_t = {NULL, 0};
     size_t stars = 0;
 
     *steps = 0; /* bytes of the pattern that were looked at, again and again */
-    while (*steps < GLOB_STEPS) {
+    while (*steps < most) {
         struct slice rest = p;
         bool match = false;
 
@@ -90,6 +90,11 @@ bool glob_match_counted(struct slice p, struct slice t, bool any_case, size_t *s
         }
     }
     return false;
+}
+
+bool glob_match_counted(struct slice pattern, struct slice text, bool any_case, size_t *steps)
+{
+    return glob_match_within(pattern, text, any_case, GLOB_STEPS, steps);
 }
 
 bool glob_match(struct slice pattern, struct slice text, bool any_case)

@@ -16,4 +16,8 @@ bool glob_match(struct slice pattern, struct slice text, bool any_case);
  * it is GLOB_STEPS or more and the result is false, the comparison may have been cut short. */
 bool glob_match_counted(struct slice pattern, struct slice text, bool any_case, size_t *steps);
 
+/* The same with a lower bound than GLOB_STEPS. */
+bool glob_match_within(struct slice pattern, struct slice text, bool any_case, size_t most,
+                       size_t *steps);
+
 #endif

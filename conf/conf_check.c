@@ -7,6 +7,7 @@
 #include "base/cpus.h"
 #include "base/err.h"
 #include "base/paths.h"
+#include "core/data/data_event.h"
 
 #include <ctype.h>
 #include <stdarg.h>
@@ -221,8 +222,12 @@ static int check_tls(const struct conf *c, unsigned *blame, char reason[CONF_ERR
 
 int conf_check(const struct conf *c, unsigned *blame, char reason[CONF_ERROR])
 {
+    uint32_t events;
     int rc;
 
+    if (!data_event_parse(c->cluster.notify_keyspace_events, &events))
+        return blame_key(blame, CONF_cluster_notify_keyspace_events, reason,
+                         "Invalid event class character. Use 'Ag$lshzxeKEtmdn'.");
     if ((c->cluster.partitions & (c->cluster.partitions - 1)) != 0)
         return blame_key(blame, CONF_cluster_partitions, reason, "%u is not a power of two",
                          c->cluster.partitions);

@@ -81,6 +81,16 @@
 #define LIMIT_MONITORS     4    /* connections that watch */
 #define LIMIT_MONITOR_RATE 5000 /* commands shown in a second */
 
+/* Publish/subscribe (workers/pubsub/pubsub.h). */
+#define LIMIT_PUBSUB_CHANNEL  (LIMIT_KEY + 32) /* bytes of a channel: fits any key's events */
+#define LIMIT_PUBSUB_PATTERN  1024             /* bytes of a pattern */
+#define LIMIT_PUBSUB_PATTERNS 16384            /* different patterns of one worker's clients */
+#define LIMIT_PUBSUB_BYTES    (48u << 20)      /* memory for their subscriptions */
+#define LIMIT_PUBSUB_STEPS    (8u << 20)       /* of pattern matching, for one message */
+#define LIMIT_PUBSUB_BACKLOG  (4u << 20)  /* unsent bytes of a link, beyond which PUBLISH waits */
+#define LIMIT_PUBSUB_OUTPUT   (32u << 20) /* unread bytes of a subscriber, as in Redis */
+#define LIMIT_PUBSUB_SCRIPT   (16u << 20) /* bytes that the scripts of one request publish */
+
 /* Clients that have to log in first and have not. */
 #define LIMIT_STRANGER_ARGS   10          /* arguments of one command, as in Redis */
 #define LIMIT_STRANGER_BULK   (16u << 10) /* bytes of one argument, as in Redis */

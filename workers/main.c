@@ -159,6 +159,8 @@ static void on_message(void *arg, uint16_t member, uint16_t worker, const struct
 
     if (m->kind == MSG_MERGED && handoff_owns(m->u.MERGED.request)) {
         handoff_host_receive(w, &m->u.MERGED);
+    } else if (m->kind == MSG_PUBSUB) {
+        worker_pubsub_receive(w, member, worker, &m->u.PUBSUB);
     } else if (!ask_receive(w, member, worker, m)) {
         store_set_patient(w->store, m->kind == MSG_MERGE && can_wait(w, &m->u.MERGE));
         coord_receive(w->coord, member, worker, m, w->engine.now_us, w->engine.wall_ms);
@@ -179,6 +181,7 @@ static void on_link_down(void *arg, uint16_t member, uint16_t worker)
     handoff_host_link_down(w, member, worker);
     ask_link_down(w, member, worker);
     group_host_link_down(w, member, worker);
+    pubsub_link_down(w->engine.pubsub, member, worker);
 }
 
 /* Requests have turned to others already, and take its answers if they come. */
@@ -533,6 +536,7 @@ int main(int argc, char **argv)
     if (rc != 0)
         give_up("cannot create the socket for antientropyd", rc, w->conf.node.runtime_dir);
     open_clients(w);
+    worker_pubsub_open(w);
     child_attach(&w->child, w->loop, &child_ops, w);
     child_status(&w->child, "waiting for the ring");
     on_ring_look(w);

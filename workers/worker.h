@@ -132,6 +132,11 @@ void worker_acl_turn(struct worker *w);
 void worker_acl_require(struct worker *w);
 void worker_acl_close(struct worker *w);
 
+/* worker_pubsub.c: call the first once the links and the clients are open. */
+void worker_pubsub_open(struct worker *w);
+void worker_pubsub_receive(struct worker *w, uint16_t member, uint16_t worker,
+                           const struct msg_PUBSUB *m);
+
 /* worker_info.c: fill what INFO and CONFIG GET want; the engine's callbacks. */
 void worker_info_fill(void *arg, struct worker_info *info);
 bool worker_info_config(void *arg, unsigned i, const char **name, char *value, size_t size);

@@ -2,6 +2,7 @@
  * file, so the configuration file is in force again after a restart or a reload. */
 #include "base/err.h"
 #include "base/log.h"
+#include "core/data/data_event.h"
 #include "workers/group/group_host.h"
 #include "workers/replica/handoff_host.h"
 #include "workers/worker.h"
@@ -94,6 +95,8 @@ void worker_fill_engine_conf(struct worker *w)
         .groups = {.databases = (uint8_t)c->cluster.databases,
                    .db0_linearizable = c->cluster.db0_mode == CONF_DB0_LINEARIZABLE},
     };
+    /* conf_check() has accepted the letters. */
+    data_event_parse(c->cluster.notify_keyspace_events, &w->engine.conf.keyspace_events);
 }
 
 void worker_apply_conf(struct worker *w)
@@ -106,6 +109,7 @@ void worker_apply_conf(struct worker *w)
     coord_set_conf(w->coord, &coord_conf);
     handoff_host_reload(w);
     group_host_reload(w);
+    pubsub_set_events(w->engine.pubsub, w->engine.conf.keyspace_events);
 }
 
 /* Keys that may change while running, but that other processes, or files, would have to hear of. */

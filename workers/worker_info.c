@@ -235,6 +235,9 @@ static void publish_clients(struct worker *w)
     counter_set(c, CTR_auth_failures, s->auth_failures);
     counter_set(c, CTR_acl_denied_commands, s->denied_commands);
     counter_set(c, CTR_acl_denied_keys, s->denied_keys);
+    counter_set(c, CTR_acl_denied_channels, s->denied_channels);
+    counter_set(c, CTR_subscribers_dropped, s->subscribers_dropped);
+    counter_set(c, CTR_clients_subscribed, pubsub_subscribers(w->engine.pubsub));
     counter_set(c, CTR_tls_handshakes, s->tls_handshakes);
     counter_set(c, CTR_tls_failures, s->tls_failures);
     counter_set(c, CTR_protocol_errors, s->protocol_errors);

@@ -137,6 +137,7 @@ bool worker_turn_ring(struct worker *w)
     store_set_protocol(w->store, ring_protocol(&w->view));
     coord_set_view(w->coord, &w->view, &w->ring_index);
     group_host_view(w);
+    pubsub_view(w->engine.pubsub, &w->view);
     link_set_set_view(w->links, &w->view);
     if (other && (first || !vnode_host_make(w, &w->view, false)))
         open_vnodes(w, first);
@@ -202,6 +203,7 @@ static bool before_sleep(void *arg)
             loop_arm(w->loop, &w->coord_timer, deadline, on_coord_deadline, w);
     }
     handoff_host_turn(w);
+    pubsub_turn(w->engine.pubsub, w->engine.now_us, w->engine.conf.timeout_ms * UINT64_C(1000));
     store_kick(w->store); /* the links' hook comes later: nobody hears of a write before this */
     if (store_durable(w->store) != w->durable)
         tell_durable(w);

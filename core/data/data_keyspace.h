@@ -65,7 +65,7 @@ struct data_keyspace {
 
     /* Send a message to subscribers once the transaction is committed, at most once. `kind` is an enum
      * data_message_kind, or the letter of a class of keyspace events, whose `subject` is the event's name
-     * and whose `body` is the key. May be NULL. */
+     * and whose `body` is the key. Slices from the host stay valid. May be NULL. */
     void (*emit)(void *context, uint8_t kind, struct slice subject, struct slice body);
 };
 

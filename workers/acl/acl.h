@@ -56,8 +56,11 @@ int acl_parse(struct acl *a, struct slice text, const char *name, bool births, c
 int acl_print(const struct acl *a, bool births, struct buf *out);
 
 /* May a user run this? *bad: the argument that it may not touch. */
-enum acl_verdict { ACL_ALLOWED, ACL_NO_COMMAND, ACL_NO_KEY };
+enum acl_verdict { ACL_ALLOWED, ACL_NO_COMMAND, ACL_NO_KEY, ACL_NO_CHANNEL };
 enum acl_verdict acl_check(const struct acl_user *u, const struct command *c, uint32_t argc,
                            const struct slice *argv, uint32_t *bad);
+
+/* May a user publish or subscribe to this? As in Redis, a pattern must equal one of the user's. */
+bool acl_check_channel(const struct acl_user *u, struct slice name, bool is_pattern);
 
 #endif

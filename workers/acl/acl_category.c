@@ -58,6 +58,8 @@ bool acl_category_has(int category, const struct command *c)
         return c->flags & CMD_READONLY;
     if (strcmp(name, "write") == 0)
         return c->flags & CMD_WRITE;
+    if (strcmp(name, "pubsub") == 0)
+        return c->flags & CMD_PUBSUB;
     if (strcmp(name, "fast") == 0)
         return c->flags & CMD_FAST;
     if (strcmp(name, "slow") == 0)

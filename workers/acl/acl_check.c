@@ -54,12 +54,39 @@ static bool may_run(const struct acl_user *u, const struct command *c, uint32_t 
     return false;
 }
 
+bool acl_check_channel(const struct acl_user *u, struct slice name, bool is_pattern)
+{
+    for (uint32_t i = 0; i < u->pattern_count && !u->all_channels; i++) {
+        struct slice rule = slice_str(u->patterns[i].text);
+
+        if (u->patterns[i].access == 0 &&
+            (is_pattern ? slice_equal(rule, name) : glob_match(rule, name, false)))
+            return true;
+    }
+    return u->all_channels;
+}
+
+/* The first argument that names a forbidden channel, or 0. Any user may unsubscribe. */
+static uint32_t forbidden_channel(const struct acl_user *u, const struct command *c, uint32_t argc,
+                                  const struct slice *argv)
+{
+    bool subscribes = c->run == cmd_subscribe || c->run == cmd_psubscribe;
+    uint32_t end = subscribes ? argc : c->run == cmd_publish ? 2 : 0;
+
+    for (uint32_t i = 1; i < end; i++)
+        if (!acl_check_channel(u, argv[i], c->run == cmd_psubscribe))
+            return i;
+    return 0;
+}
+
 enum acl_verdict acl_check(const struct acl_user *u, const struct command *c, uint32_t argc,
                            const struct slice *argv, uint32_t *bad)
 {
     *bad = 0;
     if (!may_run(u, c, argc, argv))
         return ACL_NO_COMMAND;
+    if (c->flags & CMD_PUBSUB && (*bad = forbidden_channel(u, c, argc, argv)) != 0)
+        return ACL_NO_CHANNEL;
     if (u->all_keys)
         return ACL_ALLOWED;
     /* CW.EXPLAIN names a key without being routed by it. */

@@ -92,14 +92,14 @@ static int newest_first(const void *a, const void *b)
 
 static void reply_entry(const struct acl_log_entry *e, uint64_t now_ms, struct resp_out *out)
 {
-    static const char *const reasons[] = {"auth", "command", "key"};
+    static const char *const reasons[] = {"auth", "command", "key", "channel"};
     uint64_t age_ms = now_ms > e->created_ms ? now_ms - e->created_ms : 0;
 
     resp_map(out, 10);
     resp_text(out, "count");
     resp_integer(out, (int64_t)e->count);
     resp_text(out, "reason");
-    resp_text(out, e->reason <= ACL_REFUSED_KEY ? reasons[e->reason] : "");
+    resp_text(out, e->reason <= ACL_REFUSED_CHANNEL ? reasons[e->reason] : "");
     resp_text(out, "context");
     resp_text(out, "toplevel");
     resp_text(out, "object");

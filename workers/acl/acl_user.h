@@ -1,6 +1,6 @@
 /* One user: passwords, what it may run, which keys it may touch; changed by rules as Redis writes them
  * ("on", ">secret", "~cache:*", "+@read", "-config|set"). Source: redis.io, "ACL", and "ACL SETUSER".
- * Not here: selectors; rules on channels are kept and shown, but there are no channels.
+ * Not here: selectors.
  *
  * Users are counted references: a set of users (acl.h) and the connections that are authenticated as
  * one hold them. One that is in a set is not changed any more: copy, change the copy, replace. Used by
@@ -64,10 +64,10 @@ int acl_user_describe_patterns(const struct acl_user *u, bool channels, struct b
 /* May it log in with this password? Takes the same time wherever the two differ. */
 bool acl_user_password_ok(const struct acl_user *u, struct slice password);
 
-/* May it run anything on any key? */
+/* May it run anything on any key and channel? */
 static inline bool acl_user_unlimited(const struct acl_user *u)
 {
-    return u->all_commands && u->rule_count == 0 && u->all_keys;
+    return u->all_commands && u->rule_count == 0 && u->all_keys && u->all_channels;
 }
 
 static inline bool acl_user_may_run(const struct acl_user *u, uint32_t command)

@@ -5,7 +5,7 @@
 #include "base/err.h"
 #include "base/log.h"
 #include "ipc/accept.h"
-#include "workers/client/command.h"
+#include "workers/client/cmd.h"
 #include "workers/client/conn.h"
 #include "workers/client/key_walk.h"
 
@@ -54,7 +54,9 @@ int clients_open(struct clients **out, struct loop *loop, struct engine *engine)
         free(c);
         return -ERR_NOMEM;
     }
-    if (pending_open(&c->pending, LIMIT_CLIENT_REQUESTS) != 0) {
+    if (pending_open(&c->pending, LIMIT_CLIENT_REQUESTS) != 0 ||
+        (engine->pubsub = cmd_pubsub_open(c)) == NULL) {
+        pending_close(&c->pending);
         acl_close(&c->acl);
         free(c);
         return -ERR_NOMEM;
@@ -84,6 +86,8 @@ void clients_close(struct clients *c)
     while (c->idle.first != NULL)
         conn_close(c->idle.first);
     key_order_close(c);
+    pubsub_free(c->engine->pubsub);
+    c->engine->pubsub = NULL;
     loop_cancel(c->loop, &c->flush);
     loop_disarm(c->loop, &c->retry);
     loop_disarm(c->loop, &c->tick);
@@ -504,6 +508,7 @@ void clients_forget(struct clients *c, struct conn *conn)
     list_remove(conn);
     unstall(conn);
     monitor_leave(c, conn);
+    pubsub_leave(c->engine->pubsub, &conn->subscriber);
     if (conn->is_dirty) {
         struct conn **at = &c->dirty;
         while (*at != conn)
@@ -541,7 +546,8 @@ static void follow_user(struct conn *conn, struct conn *running)
     if (now != NULL && now->birth == conn->user->birth) {
         acl_user_unref(conn->user);
         conn->user = acl_user_ref(now);
-        return;
+        if (cmd_pubsub_is_allowed(conn))
+            return;
     }
     conn_logout(conn);
     if (conn == running)
@@ -583,7 +589,7 @@ static void tick_due(void *arg)
         if (timeout_us == 0 || now <= conn->active_us + timeout_us)
             break;
         if (conn->owed == 0 && conn->stall != CONN_WALK && conn->stall != CONN_GROUP &&
-            !monitor_is_watcher(c, conn))
+            !monitor_is_watcher(c, conn) && conn->subscriber.total == 0)
             conn_doom(conn);
     }
     loop_arm(c->loop, &c->tick, loop_now_us(c->loop) + TICK_US, tick_due, c);

@@ -102,7 +102,7 @@ struct clients {
     /* Is another worker of the node below its capacity? Called with engine->arg; may be NULL. */
     bool (*room_elsewhere)(void *arg);
     bool yielding; /* full: other workers accept on the shared listeners */
-    struct log_limit capacity_log;
+    struct log_limit capacity_log, subscriber_log;
     bool draining;
     uint32_t cluster_clients; /* connections to worker ports */
 
@@ -193,7 +193,7 @@ bool clients_paused(const struct clients *c, const struct call *call);
 int clients_run(struct clients *c, struct slice words, struct buf *text);
 
 /* The users have changed: every connection follows its user; those whose user is gone, or is another
- * one now, end: `running` after its reply, the others at once. */
+ * one now, or has lost a channel that they subscribe to, end: `running` after its reply, the others at once. */
 void clients_users_changed(struct clients *c, struct conn *running);
 
 /* Lists, for conn.c. */

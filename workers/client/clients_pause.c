@@ -44,7 +44,7 @@ bool clients_paused(const struct clients *c, const struct call *call)
     if (!c->pausing)
         return false;
     if (!c->pause_all)
-        return command_may_write(command) ||
+        return command_may_write(command) || command->run == cmd_publish ||
                (command->run == cmd_exec && call->conn->transaction.writes);
     /* CLIENT goes on, so that a pause can be ended; but the next pause comes after it, as in Redis, or it
      * would be made one of all commands by the end of this one. */

@@ -24,4 +24,16 @@ bool cmd_name_ok(struct slice name);
 /* Name the connection; replies the error and returns false if the name is not allowed. */
 bool cmd_set_name(struct call *call, struct slice name);
 
+/* cmd_pubsub.c: the broker for these clients; NULL without memory. */
+struct pubsub *cmd_pubsub_open(struct clients *c);
+
+/* May the connection's user have all of its subscriptions? */
+bool cmd_pubsub_is_allowed(const struct conn *conn);
+
+/* Why the arguments of PUBLISH or SPUBLISH are refused, or NULL. */
+const char *cmd_publish_refusal(const struct slice *argv);
+
+#define CMD_PUBLISH_TOO_SLOW                                                                       \
+    "ERR matching this channel against the subscribed patterns takes too long"
+
 #endif

@@ -215,6 +215,9 @@ enum acl_verdict command_check_acl(struct call *call)
     } else if (verdict == ACL_NO_KEY) {
         call->clients->stats.denied_keys++;
         call_note_refusal(call, ACL_REFUSED_KEY, call->argv[bad], slice_str(u->name));
+    } else if (verdict == ACL_NO_CHANNEL) {
+        call->clients->stats.denied_channels++;
+        call_note_refusal(call, ACL_REFUSED_CHANNEL, call->argv[bad], slice_str(u->name));
     }
     return verdict;
 }
@@ -338,8 +341,23 @@ static enum call_result reject_denied(struct call *call, enum acl_verdict verdic
 
     if (verdict == ACL_NO_KEY)
         return reject(call, "NOPERM No permissions to access a key");
+    if (verdict == ACL_NO_CHANNEL)
+        return reject(
+            call,
+            "NOPERM this user has no permissions to access one of the channels used as arguments");
     snprintf(text, sizeof text, "NOPERM User %s has no permissions to run the '%s' command",
              call->conn->user->name, call->command->name);
+    return reject(call, text);
+}
+
+static enum call_result reject_while_subscribed(struct call *call)
+{
+    char text[CALL_ERROR_SIZE];
+
+    snprintf(text, sizeof text,
+             "ERR Can't execute '%s': only (P|S)SUBSCRIBE / (P|S)UNSUBSCRIBE / PING / QUIT / RESET "
+             "are allowed in this context",
+             call->command->name);
     return reject(call, text);
 }
 
@@ -417,6 +435,8 @@ enum call_result command_run(struct conn *conn, uint32_t argc, const struct slic
     enum acl_verdict verdict = command_check_acl(&call);
     if (verdict != ACL_ALLOWED)
         return reject_denied(&call, verdict);
+    if (conn_is_subscribed_mode(conn) && !(call.command->flags & CMD_SUBSCRIBED))
+        return reject_while_subscribed(&call);
     if (conn->port == CLIENTS_WORKER && may_redirect(&call) && route_moved(&call))
         return rejected(&call);
     if (clients_paused(c, &call)) {

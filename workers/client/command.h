@@ -49,6 +49,10 @@ enum command_flags {
 
     CMD_SCRIPT = 1 << 20, /* the leader's script runner executes it */
 
+    CMD_PUBSUB = 1 << 21,     /* it publishes, subscribes or inspects subscriptions */
+    CMD_SUBSCRIBED = 1 << 22, /* a RESP2 client with a subscription may use it */
+    CMD_SHARDED = 1 << 23,    /* its channels are shard channels */
+
     CMD_NUMKEYS_AT_1 = 1 << 24,  /* argument 1 counts the keys that follow it */
     CMD_NUMKEYS_AT_2 = 1 << 25,  /* argument 2 does */
     CMD_SORTS = 1 << 26,         /* it has the options STORE, BY and GET of SORT */

@@ -53,8 +53,8 @@ void conn_account(struct conn *conn)
     struct clients *c = conn->clients;
     size_t in = conn->in.capacity + resp_parse_memory(&conn->parser) + conn->waits.bytes +
                 transaction_memory(&conn->transaction);
-    size_t out =
-        conn->out.buf.capacity + conn->out.sealed + conn->held + conn->transaction.replies.capacity;
+    size_t out = conn->out.buf.capacity + conn->out.sealed + conn->held +
+                 conn->transaction.replies.capacity + resp_len(&conn->pushes);
 
     c->input_bytes += in - conn->counted_in;
     c->output_bytes += out - conn->counted_out;
@@ -308,6 +308,7 @@ void conn_close(struct conn *conn)
     transaction_discard(&conn->transaction);
     buf_free(&conn->in);
     resp_free(&conn->out);
+    resp_free(&conn->pushes);
     resp_parse_free(&conn->parser);
     conn->held = 0;
     conn_account(conn);

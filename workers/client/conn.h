@@ -107,6 +107,9 @@ struct conn {
     struct conn_flush_all flush;
     struct conn_block block;
 
+    struct pubsub_subscriber subscriber;
+    struct resp_out pushes; /* messages that wait until EXEC has written its whole reply */
+
     struct route_told told;
     uint64_t created_us, active_us, sent_us;
     char name[CONN_NAME], lib_name[CONN_NAME], lib_version[CONN_NAME];
@@ -124,6 +127,17 @@ bool conn_is_unix_socket(int fd);
 
 /* Where the next immediate reply of this connection goes, after those that it owes. */
 struct resp_out *conn_out(struct conn *conn);
+
+/* Where a message of up to `len` bytes for a subscriber goes; call conn_end_push() after writing it. NULL if the
+ * connection is closing, or is being disconnected because it does not read. */
+struct resp_out *conn_begin_push(struct conn *conn, size_t len);
+void conn_end_push(struct conn *conn);
+
+/* In RESP2, a client with a subscription may only use a few commands. */
+static inline bool conn_is_subscribed_mode(const struct conn *conn)
+{
+    return conn->subscriber.total > 0 && conn->out.protocol == 2;
+}
 
 /* Put a reply that must be waited for into the list. */
 void conn_owe(struct conn *conn, struct pending *p);

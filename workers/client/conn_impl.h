@@ -44,6 +44,8 @@ bool conn_output_high(const struct conn *conn);
 /* Does the client read too slowly? Whoever asks for one value gets it, however small the limit and however
  * slow the client: the largest of the replies does not count. */
 bool conn_reads_too_slowly(struct conn *conn);
+/* After a command: queue the messages that have waited for it. */
+void conn_release_pushes(struct conn *conn);
 /* Send what the socket takes. False if the connection is broken. */
 bool conn_send(struct conn *conn);
 

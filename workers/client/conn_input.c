@@ -144,6 +144,8 @@ static void run_one(struct conn *conn, struct slice unread)
     conn->unread = unread;
     conn->redo = command_run(conn, parser->argc, parser->argv) == CALL_AGAIN;
     conn->unread = slice_of(NULL, 0);
+    if (resp_has_memory(&conn->pushes))
+        conn_release_pushes(conn);
     conn_command_ran(conn, before);
 }
 

@@ -4,6 +4,7 @@
 
 #include "base/check.h"
 #include "base/err.h"
+#include "base/log.h"
 
 #include <errno.h>
 #include <stdio.h>
@@ -196,6 +197,88 @@ struct resp_out *conn_out(struct conn *conn)
     p->out.protocol = conn->out.protocol;
     append_owed(conn, p);
     return &p->out;
+}
+
+static bool is_inside_exec(const struct conn *conn)
+{
+    return conn->transaction.state == TRANSACTION_SUBMITTED ||
+           conn->transaction.state == TRANSACTION_REPLYING;
+}
+
+/* Like conn_out(), but a push is no command and is never silent. NULL if there is no room. */
+static struct resp_out *push_out(struct conn *conn)
+{
+    struct pending_table *table = &conn->clients->pending;
+    struct pending *p = conn->tail;
+
+    clients_dirty(conn->clients, conn);
+    if (p == NULL)
+        return &conn->out;
+    if (!p->ready) {
+        if (table->taken_slots == table->max_slots)
+            return NULL;
+        p = pending_take(table);
+        p->ready = true;
+        p->commands = 0;
+        append_owed(conn, p);
+    }
+    return &p->out;
+}
+
+/* One message can be copied for thousands of subscribers, so the total is checked here as well as at the end
+ * of the turn. */
+static bool has_room_for_push(const struct conn *conn, size_t len)
+{
+    const struct clients *c = conn->clients;
+    uint64_t total = c->engine->conf.output_total * (c->engine->workers + 1u);
+    size_t unsent = conn_unsent(conn) + resp_len(&conn->pushes);
+
+    return unsent <= LIMIT_PUBSUB_OUTPUT && unsent <= most_kept(conn) &&
+           (total == 0 || c->output_bytes <= total || unsent + len <= CONN_BUFFER_KEEP);
+}
+
+struct resp_out *conn_begin_push(struct conn *conn, size_t len)
+{
+    struct resp_out *out = NULL;
+
+    if (conn->closing || conn->doomed)
+        return NULL;
+    if (has_room_for_push(conn, len))
+        out = is_inside_exec(conn) ? &conn->pushes : push_out(conn);
+    if (out == NULL) {
+        conn->clients->stats.slow_readers++;
+        log_limited(&conn->clients->subscriber_log, LOG_WARN,
+                    "disconnecting subscriber %llu (%s): too many messages are unread",
+                    (unsigned long long)conn->id, conn->peer);
+        conn_doom(conn);
+        return NULL;
+    }
+    conn_note_reply(conn, len);
+    resp_seal_if_large(out);
+    out->protocol = conn->out.protocol;
+    return out;
+}
+
+void conn_end_push(struct conn *conn)
+{
+    if (conn->pushes.failed)
+        conn_doom(conn);
+    if (conn->tail != NULL && conn->tail->ready)
+        conn_hold(conn, conn->tail);
+    conn_account(conn);
+}
+
+void conn_release_pushes(struct conn *conn)
+{
+    if (is_inside_exec(conn))
+        return;
+    struct resp_out *out = push_out(conn);
+
+    if (out != NULL)
+        resp_move(out, &conn->pushes);
+    else
+        conn_doom(conn);
+    resp_free(&conn->pushes);
 }
 
 void conn_owe(struct conn *conn, struct pending *p)

@@ -322,7 +322,7 @@ int database_add_rules(const struct call *call)
     uint8_t len[VARINT_MAX];
     int rc = 0;
 
-    if (!acl_user_unlimited(user) || !user->all_channels) {
+    if (!acl_user_unlimited(user)) {
         rc = acl_user_describe_commands(user, &rules);
         for (int channels = 0; channels <= 1 && rc == 0; channels++)
             if ((rc = buf_append(&rules, " ", 1)) == 0)

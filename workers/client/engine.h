@@ -10,6 +10,7 @@
 #include "core/ring/ring.h"
 #include "ipc/tls.h"
 #include "workers/client/info.h"
+#include "workers/pubsub/pubsub.h"
 
 /* Settings of the client side. Strings are borrowed; all may change between two turns (reload). */
 struct engine_conf {
@@ -31,6 +32,7 @@ struct engine_conf {
     bool allow_flush;        /* may clients delete everything? */
     uint32_t script_timeout_ms;
     uint64_t script_memory;
+    uint32_t keyspace_events; /* core/data/data_event.h */
 
     bool announce_standalone;  /* front ports report that cluster mode is off */
     struct ring_groups groups; /* as configured; they apply until the ring view has its own */
@@ -85,6 +87,9 @@ struct engine {
     uint16_t workers; /* of this node; 0 means 1 */
 
     struct engine_conf conf;
+
+    /* The publish/subscribe broker. clients_open() makes it, and clients_close() frees it. */
+    struct pubsub *pubsub;
 
     /* coord_put() and coord_get() with the engine's clock. The answer comes through
      * clients_reply(clients, token, reply), perhaps before the call returns. -ERR_BUSY: no answer

@@ -19,7 +19,13 @@
 #define ALWAYS_ALLOWED ((size_t)16 << 10)
 
 /* The first byte of a queued command. EXEC sets it. */
-enum place { PLACE_LOCAL, PLACE_LEADER, PLACE_COMMAND_DENIED, PLACE_KEY_DENIED };
+enum place {
+    PLACE_LOCAL,
+    PLACE_LEADER,
+    PLACE_COMMAND_DENIED,
+    PLACE_KEY_DENIED,
+    PLACE_CHANNEL_DENIED
+};
 
 /* Reads the queue. */
 struct cursor {
@@ -178,7 +184,7 @@ bool transaction_queue(struct call *call)
         return false;
     }
     t->count++;
-    t->writes |= command_may_write(call->command);
+    t->writes |= command_may_write(call->command) || call->command->run == cmd_publish;
     t->scripts |= (call->command->flags & CMD_SCRIPT) != 0;
     resp_simple(call_out(call), "QUEUED");
     return true;
@@ -327,6 +333,8 @@ static enum place place_of(struct call *call, bool linearizable)
         return PLACE_COMMAND_DENIED;
     case ACL_NO_KEY:
         return PLACE_KEY_DENIED;
+    case ACL_NO_CHANNEL:
+        return PLACE_CHANNEL_DENIED;
     default:
         return linearizable && command_runs_at_leader(call->command) ? PLACE_LEADER : PLACE_LOCAL;
     }
@@ -494,8 +502,9 @@ static enum call_result reply_one(struct cursor *at)
             "NOPERM ACLs rules changed between the moment the transaction was "
             "accumulated and the EXEC call. This command is no longer allowed for the "
             "following reason: no permission to %s",
-            *at->place == PLACE_KEY_DENIED ? "touch the specified keys"
-                                           : "execute the command or subcommand");
+            *at->place == PLACE_KEY_DENIED       ? "touch the specified keys"
+            : *at->place == PLACE_CHANNEL_DENIED ? "access one of the channels used as arguments"
+                                                 : "execute the command or subcommand");
     struct slice rest = slice_of(buf_head(replies), buf_len(replies)), reply;
     bool complete = resp_split_reply(&rest, &reply);
 

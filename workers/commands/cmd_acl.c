@@ -336,8 +336,9 @@ enum call_result cmd_acl_dryrun(struct call *call)
     } else if (verdict == ACL_NO_COMMAND) {
         resp_printf(&text, "User %s has no permissions to run the '%s' command", u->name, c->name);
     } else {
-        resp_printf(&text, "User %s has no permissions to access the '%.*s' key", u->name,
-                    call_shown(argv[bad]), argv[bad].data);
+        resp_printf(&text, "User %s has no permissions to access the '%.*s' %s", u->name,
+                    call_shown(argv[bad]), argv[bad].data,
+                    verdict == ACL_NO_KEY ? "key" : "channel");
     }
     if (verdict != ACL_ALLOWED)
         resp_bulk(call_out(call), slice_of(buf_head(&text.buf), buf_len(&text.buf)));

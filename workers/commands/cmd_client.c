@@ -90,6 +90,8 @@ static const char *flags_of(const struct conn *conn)
         return local ? "cU" : "c";
     if (monitor_is_watcher(conn->clients, conn))
         return local ? "OU" : "O";
+    if (conn->subscriber.total > 0)
+        return local ? "PU" : "P";
     if (conn->transaction.state != TRANSACTION_NONE)
         return local ? "xU" : "x";
     if (conn->block.waiting)
@@ -108,13 +110,15 @@ void cmd_client_describe(const struct conn *conn, struct resp_out *to)
     conn_local_address(conn, local);
     resp_printf(
         to,
-        "id=%llu addr=%s laddr=%s fd=%d name=%s age=%llu idle=%llu flags=%s db=%u sub=0 "
-        "psub=0 ssub=0 multi=%lld qbuf=%zu qbuf-free=%zu argv-mem=%zu multi-mem=%zu rbs=%zu "
+        "id=%llu addr=%s laddr=%s fd=%d name=%s age=%llu idle=%llu flags=%s db=%u sub=%u "
+        "psub=%u ssub=%u multi=%lld qbuf=%zu qbuf-free=%zu argv-mem=%zu multi-mem=%zu rbs=%zu "
         "rbp=%zu obl=%zu oll=%u omem=%zu tot-mem=%zu events=%s%s cmd=%s user=%s "
         "redir=-1 resp=%u lib-name=%s lib-ver=%s\n",
         (unsigned long long)conn->id, conn->peer, local, conn->wire.fd, conn->name,
         (unsigned long long)((now - conn->created_us) / 1000000u),
         (unsigned long long)((now - conn->active_us) / 1000000u), flags_of(conn), conn->database,
+        conn->subscriber.count[PUBSUB_CHANNEL], conn->subscriber.count[PUBSUB_PATTERN],
+        conn->subscriber.count[PUBSUB_SHARD],
         t->state != TRANSACTION_NONE ? (long long)t->count : -1,
         conn->unread.len > 0 ? conn->unread.len : buf_len(&conn->in),
         conn->in.capacity - buf_len(&conn->in), resp_parse_memory(&conn->parser),

@@ -26,6 +26,11 @@ static bool known_type(struct slice type)
     return false;
 }
 
+static bool has_type(const struct conn *conn, struct slice type)
+{
+    return is_word(type, conn->subscriber.total > 0 ? "pubsub" : "normal");
+}
+
 static enum call_result unknown_type(struct call *call, uint32_t i)
 {
     return call_errorf(call, "ERR Unknown client type '%.*s'", call_shown(call->argv[i]),
@@ -44,16 +49,17 @@ static bool read_id(struct slice s, uint64_t *out)
 
 /* --- LIST --- */
 
-/* Without words all; otherwise "id" and ids. */
+/* Without words all; otherwise a type, or "id" and ids. */
 void spread_client_list(struct clients *c, uint64_t asker, struct slice words,
                         struct resp_out *text)
 {
     struct conn_list *lists[] = {&c->idle, &c->active};
     struct slice word;
+    bool filtered = packed_take(&words, &word);
     uint64_t id;
 
     (void)asker;
-    if (packed_take(&words, &word)) {
+    if (filtered && is_word(word, "id")) {
         while (packed_take(&words, &word)) {
             struct conn *found = read_id(word, &id) ? clients_find(c, id) : NULL;
 
@@ -64,7 +70,8 @@ void spread_client_list(struct clients *c, uint64_t asker, struct slice words,
     }
     for (int l = 0; l < 2; l++)
         for (struct conn *conn = lists[l]->first; conn != NULL; conn = conn->next)
-            cmd_client_describe(conn, text);
+            if (!filtered || has_type(conn, word))
+                cmd_client_describe(conn, text);
 }
 
 enum call_result cmd_client_list(struct call *call)
@@ -84,25 +91,24 @@ enum call_result cmd_client_list(struct call *call)
         return call_syntax_error(call);
     if (!known_type(call->argv[3]))
         return unknown_type(call, 3);
-    /* There are no others than normal ones: a list of no ids is empty. */
-    return spread_begin(call, SPREAD_client_list, call->argv + 3, !call_is(call, 3, "normal"), 0, 0,
-                        spread_finish_text);
+    return spread_begin(call, SPREAD_client_list, call->argv + 3, 1, 0, 0, spread_finish_text);
 }
 
 /* --- KILL --- */
 
 struct kill_filter {
     uint64_t id;
-    struct slice addr, laddr, user;
+    struct slice addr, laddr, user, type;
     bool skip_me;
-    bool nobody; /* a type that no connection here has */
 };
 
 static bool matches(const struct kill_filter *f, uint64_t asker, const struct conn *conn)
 {
     char local[CONN_ADDRESS];
 
-    if (f->nobody || (f->skip_me && conn->id == asker) || (f->id != 0 && conn->id != f->id))
+    if ((f->skip_me && conn->id == asker) || (f->id != 0 && conn->id != f->id))
+        return false;
+    if (f->type.data != NULL && !has_type(conn, f->type))
         return false;
     if (f->user.data != NULL && !slice_equal(f->user, slice_str(conn->user->name)))
         return false;
@@ -131,7 +137,7 @@ static const char *kill_option(struct kill_filter *f, struct slice option, struc
     } else if (is_word(option, "user")) {
         f->user = value;
     } else if (is_word(option, "type")) {
-        f->nobody |= !is_word(value, "normal");
+        f->type = value;
     } else {
         return "ERR syntax error";
     }

@@ -31,15 +31,15 @@ static size_t count_top(void)
     return n;
 }
 
-static void write_flags(struct resp_out *out, uint32_t flags, bool blocking)
+static void write_flags(struct resp_out *out, uint32_t flags, const char *first)
 {
     static const char *const names[] = {
         "write", "readonly", "denyoom", "admin",      "noscript",    "loading",
         "stale", "fast",     "no_auth", "allow_busy", "movablekeys", "no_async_loading"};
 
-    resp_set(out, (size_t)__builtin_popcount(flags) + blocking);
-    if (blocking)
-        resp_simple(out, "blocking");
+    resp_set(out, (size_t)__builtin_popcount(flags) + (first != NULL));
+    if (first != NULL)
+        resp_simple(out, first);
     for (unsigned i = 0; i < sizeof names / sizeof *names; i++)
         if (flags & 1u << i)
             resp_simple(out, names[i]);
@@ -52,7 +52,8 @@ static void write_acl(struct resp_out *out, const struct command *c)
                                         "@sortedset", "@list",   "@hash",        "@blocking"};
     bool write = c->flags & CMD_WRITE, read = c->flags & CMD_READONLY;
 
-    resp_set(out, (size_t)__builtin_popcount(c->acl) + write + read + 1);
+    resp_set(out,
+             (size_t)__builtin_popcount(c->acl) + write + read + !!(c->flags & CMD_PUBSUB) + 1);
     if (write)
         resp_simple(out, "@write");
     if (read)
@@ -60,6 +61,8 @@ static void write_acl(struct resp_out *out, const struct command *c)
     for (unsigned i = 0; i < sizeof names / sizeof *names; i++)
         if (c->acl & 1u << i)
             resp_simple(out, names[i]);
+    if (c->flags & CMD_PUBSUB)
+        resp_simple(out, "@pubsub");
     resp_simple(out, c->flags & CMD_FAST ? "@fast" : "@slow");
 }
 
@@ -276,6 +279,21 @@ static void write_key_specs(struct resp_out *out, const struct command *c)
         write_key_range(out, c, true, c->first + c->step, c->last);
 }
 
+static void write_shard_channel_spec(struct resp_out *out, const struct command *c)
+{
+    resp_set(out, 1);
+    resp_map(out, 3);
+    resp_text(out, "flags");
+    resp_set(out, 1);
+    resp_simple(out, "not_key");
+    begin_key_step(out, "begin_search", "index", 1);
+    write_pair(out, "index", 1);
+    begin_key_step(out, "find_keys", "range", 3);
+    write_pair(out, "lastkey", c->arity < 0 ? -1 : 0);
+    write_pair(out, "keystep", 1);
+    write_pair(out, "limit", 0);
+}
+
 static void write_info(struct resp_out *out, const struct command *c)
 {
     size_t subs = command_is_sub(c) ? 0 : count_subs(c);
@@ -283,13 +301,21 @@ static void write_info(struct resp_out *out, const struct command *c)
     resp_array(out, 10);
     resp_text(out, c->name);
     resp_integer(out, c->arity);
-    write_flags(out, c->flags & CMD_SHOWN, c->acl & ACL_BLOCKING);
-    resp_integer(out, c->first);
-    resp_integer(out, c->last);
-    resp_integer(out, c->step);
+    write_flags(out, c->flags & CMD_SHOWN,
+                c->acl & ACL_BLOCKING   ? "blocking"
+                : c->flags & CMD_PUBSUB ? "pubsub"
+                                        : NULL);
+    /* Cluster clients route a shard channel like a key. */
+    bool sharded = c->flags & CMD_SHARDED;
+    resp_integer(out, sharded ? 1 : c->first);
+    resp_integer(out, sharded ? (c->arity < 0 ? -1 : 1) : c->last);
+    resp_integer(out, sharded ? 1 : c->step);
     write_acl(out, c);
     write_tips(out, c);
-    write_key_specs(out, c);
+    if (sharded)
+        write_shard_channel_spec(out, c);
+    else
+        write_key_specs(out, c);
     if (subs > 0)
         resp_array(out, subs);
     else

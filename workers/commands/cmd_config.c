@@ -4,6 +4,7 @@
 #include "base/err.h"
 #include "base/glob.h"
 #include "base/mac.h"
+#include "core/data/data_event.h"
 #include "workers/client/spread.h"
 #include "workers/resp/packed.h"
 
@@ -31,7 +32,6 @@ static const struct fixed {
     {"latency-tracking-info-percentiles", "50 99 99.9"},
     {"maxmemory", "0"},
     {"maxmemory-policy", "noeviction"},
-    {"notify-keyspace-events", ""},
     {"proto-max-bulk-len", "8388608"},
     {"replica-read-only", "no"},
     {"replicaof", ""},
@@ -112,6 +112,7 @@ enum call_result cmd_config_get(struct call *call)
     }
     for (size_t i = 0; i < sizeof idle_keys / sizeof *idle_keys; i++)
         offer(&r, idle_keys[i].name, idle_keys[i].value);
+    offer(&r, "notify-keyspace-events", data_event_format(e->conf.keyspace_events, value));
     offer_number(&r, "databases", engine_groups(e).databases);
     offer_number(&r, "timeout", e->conf.timeout_s);
     offer_number(&r, "tcp-keepalive", e->conf.keepalive_s);
@@ -159,6 +160,8 @@ static void translate(struct setting *s)
         rename_to(s, "max_clients", "");
     } else if (is_name(s, "acllog-max-len")) {
         rename_to(s, "acllog_max_len", "");
+    } else if (is_name(s, "notify-keyspace-events")) {
+        rename_to(s, "notify_keyspace_events", "");
     } else if (is_name(s, "timeout")) {
         rename_to(s, "client_idle", "s");
     } else if (is_name(s, "tcp-keepalive")) {

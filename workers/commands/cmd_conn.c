@@ -34,10 +34,17 @@ enum call_result cmd_ping(struct call *call)
 {
     if (call->argc > 2)
         return call_error(call, "ERR wrong number of arguments for 'ping' command");
-    if (call->argc == 2)
-        resp_bulk(call_out(call), call->argv[1]);
-    else
-        resp_raw(call_out(call), "+PONG\r\n", 7);
+    struct resp_out *out = call_out(call);
+
+    if (conn_is_subscribed_mode(call->conn)) {
+        resp_array(out, 2);
+        resp_text(out, "pong");
+        resp_bulk(out, call->argc == 2 ? call->argv[1] : slice_str(""));
+    } else if (call->argc == 2) {
+        resp_bulk(out, call->argv[1]);
+    } else {
+        resp_raw(out, "+PONG\r\n", 7);
+    }
     return CALL_DONE;
 }
 
@@ -205,6 +212,7 @@ enum call_result cmd_reset(struct call *call)
     conn->name[0] = '\0';
     conn->no_evict = conn->no_touch = conn->knows_nodes = false;
     monitor_leave(call->clients, conn);
+    pubsub_leave(call->engine->pubsub, &conn->subscriber);
     conn_logout(conn);
     resp_simple(call_out(call), "RESET");
     return CALL_DONE;

@@ -118,6 +118,17 @@ static int resume_script(void *context, uint32_t group, bool cancel)
     return script_runner_resume(((struct group_host *)context)->scripts[group], cancel);
 }
 
+static bool wants_messages(void *context, uint8_t kind)
+{
+    return pubsub_wants(((struct group_host *)context)->w->engine.pubsub, kind);
+}
+
+static void emit_message(void *context, uint32_t group, uint8_t kind, struct slice subject,
+                         struct slice body)
+{
+    pubsub_emit(((struct group_host *)context)->w->engine.pubsub, group, kind, subject, body);
+}
+
 /* The engine's callbacks. */
 
 static int engine_submit(void *arg, uint32_t database, struct group_order *order, uint64_t token,
@@ -273,6 +284,8 @@ static int open_set(struct group_host *h)
         .event = note_event,
         .script = start_script,
         .resume = resume_script,
+        .wants = wants_messages,
+        .emit = emit_message,
     };
 
     return group_set_open(&h->set, &options, &host, w->engine.now_us / 1000);

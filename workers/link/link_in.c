@@ -150,7 +150,7 @@ static int take(struct inlink *i, const struct msg *m)
     if (member == RING_NO_OWNER)
         return -ERR_DENIED;
     struct link *l = link_set_find(s, member, i->worker);
-    if (l != NULL && m->kind != MSG_GROUP)
+    if (l != NULL && link_queue_lane(m) == LINK_LANE_MAIN)
         link_out_heard(l);
     s->stats.received++;
     if (m->kind == MSG_PING) {

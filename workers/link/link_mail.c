@@ -99,8 +99,7 @@ int link_mail_send(struct link_set *s, uint16_t worker, const struct msg *m)
 {
     if (s->mail_out == NULL || worker >= s->conf.workers)
         return -ERR_UNAVAILABLE;
-    enum link_lane lane = m->kind == MSG_GROUP ? LINK_LANE_GROUP : LINK_LANE_MAIN;
-    int rc = link_queue_append(&s->sibling[worker].out, lane, m, frame_append_mail);
+    int rc = link_queue_append(&s->sibling[worker].out, link_queue_lane(m), m, frame_append_mail);
 
     s->stats.backed_up += rc == -ERR_BUSY;
     s->stats.sent += rc == 0;

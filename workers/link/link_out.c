@@ -241,6 +241,8 @@ static int finish_greeting(struct link *l, const struct msg *m)
     l->waiting_us = buf_len(&l->out.lane[LINK_LANE_MAIN]) > 0 ? l->heard_us : 0;
     if (l->protocol < PROTOCOL_GROUPS)
         buf_clear(&l->out.lane[LINK_LANE_GROUP]);
+    if (l->protocol < PROTOCOL_PUBSUB)
+        buf_clear(&l->out.lane[LINK_LANE_PUBSUB]);
     if (l->failed)
         be_back(l);
     link_out_flush(l);
@@ -333,11 +335,11 @@ static int append(struct link *l, enum link_lane lane, const struct msg *m)
 }
 
 /* Before the handshake the peer's version is unknown: finish_greeting() drops what it cannot read. */
-static int send_group(struct link *l, const struct msg *m)
+static int send_in_own_lane(struct link *l, const struct msg *m, uint8_t since)
 {
-    if (l->state == LINK_UP ? l->protocol < PROTOCOL_GROUPS : l->failed)
+    if (l->state == LINK_UP ? l->protocol < since : l->failed)
         return -ERR_UNAVAILABLE;
-    return append(l, LINK_LANE_GROUP, m);
+    return append(l, link_queue_lane(m), m);
 }
 
 int link_out_send(struct link *l, const struct msg *m)
@@ -345,7 +347,9 @@ int link_out_send(struct link *l, const struct msg *m)
     struct link_set *s = l->set;
 
     if (m->kind == MSG_GROUP)
-        return send_group(l, m);
+        return send_in_own_lane(l, m, PROTOCOL_GROUPS);
+    if (m->kind == MSG_PUBSUB)
+        return send_in_own_lane(l, m, PROTOCOL_PUBSUB);
     if ((l->failed && !(is_silent(l) && is_answer(m))) || l->protocol < known_since(m) ||
         (l->leaving && m->kind == MSG_PUT))
         return -ERR_UNAVAILABLE;

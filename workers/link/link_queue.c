@@ -1,4 +1,4 @@
-/* The two lanes of a link's output. Runs in a worker. */
+/* The lanes of a link's output. Runs in a worker. */
 #include "workers/link/link_queue.h"
 
 #include "base/check.h"
@@ -51,15 +51,15 @@ static size_t run_of(const struct buf *lane)
 
 struct slice link_queue_next(struct link_queue *q, bool main_may_leave)
 {
-    if (q->run == 0) {
-        bool main_ready = main_may_leave && buf_len(&q->lane[LINK_LANE_MAIN]) > 0;
-        bool group_ready = buf_len(&q->lane[LINK_LANE_GROUP]) > 0;
+    for (unsigned step = 1; q->run == 0; step++) {
+        enum link_lane lane = (q->current + step) % LINK_LANES;
 
-        if (!main_ready && !group_ready)
+        if (step > LINK_LANES)
             return (struct slice){0};
-        q->current = group_ready && (!main_ready || q->current == LINK_LANE_MAIN) ? LINK_LANE_GROUP
-                                                                                  : LINK_LANE_MAIN;
-        q->run = run_of(&q->lane[q->current]);
+        if (buf_len(&q->lane[lane]) > 0 && (lane != LINK_LANE_MAIN || main_may_leave)) {
+            q->current = lane;
+            q->run = run_of(&q->lane[lane]);
+        }
     }
     return slice_of(buf_head(&q->lane[q->current]), q->run);
 }

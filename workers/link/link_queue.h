@@ -1,6 +1,6 @@
-/* The frames that wait for one stream to another worker, in two lanes. Database 0 and the linearizable
- * databases have a lane each, with a limit of its own, so neither fills or stops the other's. The lanes
- * take turns, in runs of whole frames. Order is kept within a lane. All zero is an empty queue. */
+/* The frames that wait for one stream to another worker, in three lanes. Database 0, the linearizable
+ * databases and publish/subscribe have a lane each, with a limit of its own, so none fills or stops another's.
+ * The lanes take turns, in runs of whole frames. Order is kept within a lane. All zero is an empty queue. */
 #ifndef CLOCKWISE_WORKERS_LINK_QUEUE_H
 #define CLOCKWISE_WORKERS_LINK_QUEUE_H
 
@@ -8,8 +8,9 @@
 #include "core/proto/msg.h"
 
 enum link_lane {
-    LINK_LANE_MAIN,  /* its frames wait until database 0's journal is written */
-    LINK_LANE_GROUP, /* its frames wait for nothing */
+    LINK_LANE_MAIN,   /* its frames wait until database 0's journal is written */
+    LINK_LANE_GROUP,  /* its frames wait for nothing */
+    LINK_LANE_PUBSUB, /* likewise */
     LINK_LANES
 };
 
@@ -21,7 +22,15 @@ struct link_queue {
 
 static inline size_t link_queue_bytes(const struct link_queue *q)
 {
-    return buf_len(&q->lane[LINK_LANE_MAIN]) + buf_len(&q->lane[LINK_LANE_GROUP]);
+    return buf_len(&q->lane[LINK_LANE_MAIN]) + buf_len(&q->lane[LINK_LANE_GROUP]) +
+           buf_len(&q->lane[LINK_LANE_PUBSUB]);
+}
+
+static inline enum link_lane link_queue_lane(const struct msg *m)
+{
+    return m->kind == MSG_GROUP    ? LINK_LANE_GROUP
+           : m->kind == MSG_PUBSUB ? LINK_LANE_PUBSUB
+                                   : LINK_LANE_MAIN;
 }
 
 /* Append a message with `encode`, which is frame_append_msg() or frame_append_mail(). -ERR_BUSY: the lane

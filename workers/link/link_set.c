@@ -49,6 +49,15 @@ int link_set_send(struct link_set *s, uint16_t member, uint16_t worker, const st
     return l == NULL ? -ERR_UNAVAILABLE : link_out_send(l, m);
 }
 
+size_t link_set_pubsub_backlog(const struct link_set *s, uint16_t member, uint16_t worker)
+{
+    if (member == s->self)
+        return buf_len(&s->sibling[worker].out.lane[LINK_LANE_PUBSUB]);
+    const struct link *l = link_set_find(s, member, worker);
+
+    return l != NULL ? buf_len(&l->out.lane[LINK_LANE_PUBSUB]) : 0;
+}
+
 bool link_set_reachable(const struct link_set *s, uint16_t member, uint16_t worker)
 {
     if (member == s->self)

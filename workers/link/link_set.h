@@ -10,8 +10,8 @@
  * pinged every second, a waiting one after half the timeout). It is tried again by itself, and
  * reachable again as soon as it answers. gossipd is told of both.
  *
- * GROUP messages have a queue of their own (link_queue.h), and take no part in that judgement. A leader
- * sends them all the time, so they would hide a link that has failed in one direction.
+ * GROUP and PUBSUB messages have queues of their own (link_queue.h), and take no part in that judgement.
+ * They may flow all the time, so they would hide a link that has failed in one direction.
  *
  * One thread; nothing blocks. Callbacks come from the loop and from link_set_set_view() and
  * link_set_sibling_up(), never from link_set_send(), and may call link_set_send(). */
@@ -44,7 +44,7 @@ struct link_set_events {
      * connection ends first, on_down follows. */
     void (*on_silent)(void *arg, uint16_t member, uint16_t worker);
     /* Asked before anything queued leaves, wherever in a turn that is: does what it tells of survive
-     * this process? false: all but GROUP messages stay queued until the next turn. NULL: always. */
+     * this process? false: all but GROUP and PUBSUB messages stay queued until the next turn. NULL: always. */
     bool (*may_leave)(void *arg);
 };
 
@@ -101,6 +101,9 @@ void link_set_set_view(struct link_set *s, const struct ring_view *view);
  * not in the view, speaks a version that does not know this message, or is about to end and this is a PUT; nothing is sent; -ERR_BUSY: its output is backed up; -ERR_LIMIT: longer than
  * a frame may be. A worker cannot send to itself (assertion). */
 int link_set_send(struct link_set *s, uint16_t member, uint16_t worker, const struct msg *m);
+
+/* The bytes of PUBSUB messages that wait for this worker. */
+size_t link_set_pubsub_backlog(const struct link_set *s, uint16_t member, uint16_t worker);
 
 /* Is it worth sending to? True for a link that is up, or that was never tried. */
 bool link_set_reachable(const struct link_set *s, uint16_t member, uint16_t worker);

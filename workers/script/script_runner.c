@@ -9,7 +9,7 @@
 #include "core/data/data_script.h"
 #include "core/group/group_set.h"
 #include "workers/acl/acl.h"
-#include "workers/client/call.h"
+#include "workers/client/cmd.h"
 #include "workers/script/script_stack.h"
 #include "workers/script/script_vm.h"
 
@@ -24,6 +24,10 @@
 #define TOO_BIG                                                                                    \
     "ERR the script needs more memory than limits.script_memory, or its reply is too large; "      \
     "nothing was changed"
+#define TOO_MANY_MESSAGES "ERR the script publishes too much; nothing was changed or published"
+
+/* What a published message counts against LIMIT_PUBSUB_SCRIPT, besides its bytes. */
+#define MESSAGE_OVERHEAD 128
 
 struct script_runner {
     const struct engine *engine;
@@ -41,6 +45,7 @@ struct script_runner {
     struct resp_out *reply;
     int result;
     uint64_t slice_started_us, used_us;
+    size_t published; /* bytes */
 
     /* The current script. */
     struct data_txn *txn;
@@ -98,7 +103,7 @@ static const char *refusal(const struct script_runner *r, const struct command *
 
     if (denied != NULL)
         return denied;
-    if (c->flags & CMD_WRITE && r->read_only)
+    if ((c->flags & CMD_WRITE || c->run == cmd_publish) && r->read_only)
         return "ERR Write commands are not allowed from read-only scripts.";
     return c->run == cmd_flushdb && !r->engine->conf.allow_flush ? CALL_FLUSH_DISABLED : NULL;
 }
@@ -128,6 +133,38 @@ static void reply_select(const struct data_keyspace *keyspace, struct slice inde
         resp_ok(reply);
 }
 
+/* The group holds the message until the commit. The count is that of this moment. */
+static void publish(struct script_runner *r, bool sharded, const struct slice *argv,
+                    struct resp_out *reply)
+{
+    const char *error = cmd_publish_refusal(argv);
+    int64_t count = error == NULL ? pubsub_count(r->engine->pubsub,
+                                                 sharded ? PUBSUB_SHARD : PUBSUB_CHANNEL, argv[1])
+                                  : -1;
+
+    if (count < 0) {
+        resp_error(reply, error != NULL ? error : CMD_PUBLISH_TOO_SLOW);
+        return;
+    }
+    r->published += argv[1].len + argv[2].len + MESSAGE_OVERHEAD;
+    if (r->published > LIMIT_PUBSUB_SCRIPT)
+        data_script_fail(r->txn, -ERR_LIMIT, TOO_MANY_MESSAGES);
+    else if (r->keyspace->emit != NULL)
+        r->keyspace->emit(r->keyspace->context, sharded ? DATA_SPUBLISH : DATA_PUBLISH, argv[1],
+                          argv[2]);
+    resp_integer(reply, count);
+}
+
+static void inspect_subscriptions(const struct script_runner *r, const struct command *c,
+                                  uint32_t argc, const struct slice *argv, struct resp_out *reply)
+{
+    const char *error =
+        pubsub_inspect(r->engine->pubsub, strchr(c->name, '|') + 1, argc, argv, reply);
+
+    if (error != NULL)
+        resp_error(reply, error);
+}
+
 static void call_command(void *arg, uint32_t argc, const struct slice *argv, struct resp_out *reply)
 {
     struct script_runner *r = arg;
@@ -145,6 +182,10 @@ static void call_command(void *arg, uint32_t argc, const struct slice *argv, str
         resp_simple(reply, "PONG");
     else if ((c->run == cmd_ping || c->run == cmd_echo) && argc == 2)
         resp_bulk(reply, argv[1]);
+    else if (c->run == cmd_publish)
+        publish(r, c->flags & CMD_SHARDED, argv, reply);
+    else if (c->run == cmd_pubsub)
+        inspect_subscriptions(r, c, argc, argv, reply);
     else if (c->run == cmd_time)
         reply_time(r->txn->state.time_ms, reply);
     else if (c->run == cmd_select)
@@ -427,6 +468,7 @@ int script_runner_start(struct script_runner *r, const struct data_keyspace *key
     r->effects = effects;
     r->request = slice_of(rules + len, (size_t)(end - rules) - len);
     r->may_write = may_write;
+    r->published = 0;
     r->reply = reply;
     r->used_us = 0;
     return script_runner_resume(r, false);

@@ -1,0 +1,19 @@
+/* The setting notify-keyspace-events as a set of bits, one for each of Redis's letters. Pure. */
+#ifndef CLOCKWISE_CORE_DATA_DATA_EVENT_H
+#define CLOCKWISE_CORE_DATA_DATA_EVENT_H
+
+#include <stdbool.h>
+#include <stdint.h>
+
+#define DATA_EVENT_TEXT 16 /* bytes of the longest normalized setting, with the final 0 */
+
+/* The bit of a class, or of K or E. 0 for any other letter. */
+uint32_t data_event_bit(char letter);
+
+/* False if the text has an unknown letter. */
+bool data_event_parse(const char *text, uint32_t *events);
+
+/* The normalized text, as CONFIG GET shows it. */
+const char *data_event_format(uint32_t events, char text[DATA_EVENT_TEXT]);
+
+#endif

@@ -1,0 +1,178 @@
+/* What the files of the broker share: pubsub_table.c (topics and subscriptions), pubsub_peer.c (the protocol
+ * between workers), pubsub_publish.c (routing) and pubsub.c (local subscribers). */
+#ifndef CLOCKWISE_WORKERS_PUBSUB_PUBSUB_IMPL_H
+#define CLOCKWISE_WORKERS_PUBSUB_PUBSUB_IMPL_H
+
+#include "core/limits.h"
+#include "workers/pubsub/pubsub.h"
+
+/* msg_PUBSUB.type */
+enum pubsub_type {
+    PUBSUB_CHANGES = 1, /* without entries it is a probe */
+    PUBSUB_ACK = 2,
+    PUBSUB_RESEND = 3, /* changes did not follow the known version: send a snapshot */
+    PUBSUB_PUBLISH = 4,
+    PUBSUB_SPUBLISH = 5
+};
+
+/* What a subscription counts against LIMIT_PUBSUB_BYTES, besides its name. */
+#define PUBSUB_OVERHEAD 192
+
+struct pubsub_node {
+    struct pubsub_node *next;
+    uint64_t hash;
+};
+
+/* A chained hash table. */
+struct pubsub_index {
+    struct pubsub_node **buckets;
+    size_t size, count;
+};
+
+/* A channel or pattern that has a subscription. */
+struct pubsub_topic {
+    struct pubsub_node node;
+    LIST_ENTRY(pubsub_topic) link; /* among those of its kind */
+    LIST_HEAD(, pubsub_subscription) local, remote;
+    uint32_t local_count;
+    enum pubsub_kind kind;
+    struct pubsub_topic *next_match; /* for the message that is being routed */
+    bool undecided;                  /* likewise: matching was cut short */
+    size_t len;
+    uint8_t name[];
+};
+
+/* One local client's subscription, or all that another worker has for the topic. */
+struct pubsub_subscription {
+    struct pubsub_node node;
+    LIST_ENTRY(pubsub_subscription) by_topic, by_subscriber;
+    struct pubsub_topic *topic;
+    struct pubsub_subscriber *subscriber;
+    struct pubsub_peer *peer; /* NULL: local */
+    uint32_t count;           /* of the peer's clients */
+};
+
+/* Another worker. */
+struct pubsub_peer {
+    LIST_ENTRY(pubsub_peer) link;
+    uint16_t member, worker;
+    uint64_t session;      /* names this struct; the peer starts anew when it changes */
+    uint64_t peer_session; /* 0: not heard from yet */
+
+    /* Its subscriptions. */
+    struct pubsub_subscriber subscriber;
+    size_t bytes;
+    uint32_t events;
+    uint64_t known; /* their version; 0: none */
+
+    /* Our subscriptions. */
+    uint64_t acked; /* the version that it knows */
+    bool needs_snapshot;
+    uint64_t snapshot_us, probe_us; /* the earliest times of the next ones */
+
+    /* Messages. */
+    uint64_t sent, received;
+    uint64_t published; /* its count, when last heard */
+    struct pubsub_peer *next_target;
+    bool is_target;
+    uint64_t receivers; /* of the message that is being routed */
+
+    bool down;         /* its link has failed since the last ACK */
+    uint64_t asked_us; /* when the oldest unanswered changes were sent; 0: there are none */
+};
+
+struct pubsub_member {
+    struct node_id id;
+    uint16_t workers;
+    struct pubsub_peer *peers;
+};
+
+struct pubsub {
+    struct pubsub_clients clients;
+    uint64_t seed, sessions;
+
+    struct pubsub_index topic_index, subscription_index;
+    LIST_HEAD(, pubsub_topic) topics[PUBSUB_KINDS];
+    uint32_t topic_count[PUBSUB_KINDS];
+
+    /* Local subscribers. */
+    LIST_HEAD(, pubsub_subscriber) subscribers;
+    uint32_t subscriber_count, local_patterns;
+    size_t bytes;
+    uint32_t events;
+    uint64_t version;   /* rises with every change of the subscriptions or `events`; starts at 1 */
+    uint64_t flushed;   /* the version that was last sent */
+    uint64_t confirmed; /* the last version that a client was told of */
+    struct buf changes; /* the entries since `flushed` */
+    bool changes_lost;  /* they did not fit: send snapshots */
+    struct buf waiters; /* struct pubsub_waiter, oldest first; one per owed reply */
+
+    uint64_t published;                          /* messages since the start */
+    uint32_t keyspace_classes, keyevent_classes; /* that any worker selects */
+    struct buf channel;                          /* scratch for the channel of an event */
+
+    struct pubsub_links links;
+    uint16_t worker, workers;
+    bool has_view;
+    bool learning; /* since the first view, some responsive worker has not sent its snapshot */
+    struct pubsub_member members[LIMIT_MEMBERS];
+    LIST_HEAD(, pubsub_peer) peers;
+    uint64_t now_us, timeout_us, tick_us;
+};
+
+struct pubsub_waiter {
+    uint64_t version, token;
+};
+
+static inline struct slice pubsub_name(const struct pubsub_topic *topic)
+{
+    return slice_of(topic->name, topic->len);
+}
+
+static inline size_t pubsub_name_limit(enum pubsub_kind kind)
+{
+    return kind == PUBSUB_PATTERN ? LIMIT_PUBSUB_PATTERN : LIMIT_PUBSUB_CHANNEL;
+}
+
+static inline bool pubsub_is_responsive(const struct pubsub *ps, const struct pubsub_peer *peer)
+{
+    return !peer->down && (peer->asked_us == 0 || ps->now_us - peer->asked_us <= ps->timeout_us);
+}
+
+/* pubsub_table.c. The lookups return NULL if there is none. */
+
+struct pubsub_topic *pubsub_table_topic(const struct pubsub *ps, enum pubsub_kind kind,
+                                        struct slice name);
+struct pubsub_subscription *pubsub_table_find(const struct pubsub *ps,
+                                              const struct pubsub_subscriber *s,
+                                              enum pubsub_kind kind, struct slice name);
+
+/* Add a subscription that does not exist. `peer` is NULL for a local one. NULL without memory. */
+struct pubsub_subscription *pubsub_table_add(struct pubsub *ps, struct pubsub_subscriber *s,
+                                             struct pubsub_peer *peer, enum pubsub_kind kind,
+                                             struct slice name);
+
+/* Free a subscription, and its topic if it was the last. */
+void pubsub_table_remove(struct pubsub *ps, struct pubsub_subscription *sub);
+
+/* pubsub_peer.c */
+
+/* The topic now has `count` local subscribers. */
+void pubsub_peer_note(struct pubsub *ps, const struct pubsub_topic *topic, uint32_t count);
+
+/* Send a published message. False if the link did not take it. */
+bool pubsub_peer_forward(struct pubsub *ps, struct pubsub_peer *peer, enum pubsub_kind kind,
+                         struct slice channel, struct slice body);
+
+void pubsub_peer_close_all(struct pubsub *ps);
+
+/* pubsub_publish.c */
+
+/* Deliver another worker's message to the local subscribers. */
+void pubsub_publish_here(struct pubsub *ps, enum pubsub_kind kind, struct slice channel,
+                         struct slice body);
+
+/* Some worker's `events` have changed. */
+void pubsub_publish_merge_events(struct pubsub *ps);
+
+#endif

@@ -1,0 +1,414 @@
+/* The protocol between two workers' brokers. It replicates subscriptions over links that can lose messages,
+ * and it detects when a subscriber may have missed one.
+ *
+ *   entry   kind(1) count(varint) length(varint) name
+ *
+ * An entry gives the sender's number of subscribers for a topic. CHANGES carries the entries from version
+ * `base` to `version`. With base 0 it is a snapshot, which replaces everything. The receiver answers ACK, or
+ * RESEND if it does not have `base`. Nothing is retransmitted: a probe reveals a loss, and a snapshot repairs
+ * it. */
+#include "base/check.h"
+#include "base/err.h"
+#include "base/hash.h"
+#include "base/varint.h"
+#include "workers/pubsub/pubsub_impl.h"
+
+#include <stdlib.h>
+
+#define RETRY_US     100000u  /* between probes of a worker that lags, and between snapshots */
+#define PROBE_US     1000000u /* between probes while either side has subscribers */
+#define CHANGES_KEEP ((size_t)64 << 10)
+
+static struct slice bytes_of(const struct buf *b)
+{
+    return slice_of(buf_head(b), buf_len(b));
+}
+
+/* Sending. */
+
+static bool send_to(struct pubsub *ps, struct pubsub_peer *peer, struct msg_PUBSUB m)
+{
+    m.session = peer->session;
+    m.peer_session = peer->peer_session;
+    m.known = peer->known;
+    m.sent = peer->sent;
+    m.published = ps->published;
+    int rc = ps->links.send(ps->links.context, peer->member, peer->worker,
+                            &(struct msg){.kind = MSG_PUBSUB, .u.PUBSUB = m});
+
+    peer->down |= rc == -ERR_UNAVAILABLE;
+    return rc == 0;
+}
+
+bool pubsub_peer_forward(struct pubsub *ps, struct pubsub_peer *peer, enum pubsub_kind kind,
+                         struct slice channel, struct slice body)
+{
+    uint8_t type = kind == PUBSUB_SHARD ? PUBSUB_SPUBLISH : PUBSUB_PUBLISH;
+
+    peer->sent++; /* also if the link refuses it: the peer then sees a gap */
+    return send_to(ps, peer, (struct msg_PUBSUB){.type = type, .channel = channel, .body = body});
+}
+
+static void send_changes(struct pubsub *ps, struct pubsub_peer *peer, uint64_t base,
+                         struct slice entries)
+{
+    if (peer->asked_us == 0)
+        peer->asked_us = ps->now_us;
+    peer->probe_us = ps->now_us + PROBE_US;
+    send_to(ps, peer,
+            (struct msg_PUBSUB){.type = PUBSUB_CHANGES,
+                                .base = base,
+                                .version = ps->version,
+                                .events = ps->events,
+                                .body = entries});
+}
+
+static bool add_entry(struct buf *out, const struct pubsub_topic *topic, uint32_t count)
+{
+    uint8_t head[1 + 2 * VARINT_MAX] = {(uint8_t)topic->kind};
+    const uint8_t *end = varint_store(varint_store(head + 1, count), topic->len);
+
+    return buf_append(out, head, (size_t)(end - head)) == 0 &&
+           buf_append(out, topic->name, topic->len) == 0;
+}
+
+void pubsub_peer_note(struct pubsub *ps, const struct pubsub_topic *topic, uint32_t count)
+{
+    ps->version++;
+    if (LIST_EMPTY(&ps->peers) || !add_entry(&ps->changes, topic, count))
+        ps->changes_lost = true;
+}
+
+static void flush_changes(struct pubsub *ps)
+{
+    struct pubsub_peer *peer;
+
+    LIST_FOREACH (peer, &ps->peers, link) {
+        peer->needs_snapshot |= ps->changes_lost;
+        if (!peer->needs_snapshot)
+            send_changes(ps, peer, ps->flushed, bytes_of(&ps->changes));
+    }
+    if (ps->changes_lost)
+        ps->tick_us = 0;
+    ps->flushed = ps->version;
+    ps->changes_lost = false;
+    buf_clear(&ps->changes);
+    buf_shrink(&ps->changes, CHANGES_KEEP);
+}
+
+static bool encode_snapshot(const struct pubsub *ps, struct buf *out)
+{
+    const struct pubsub_topic *topic;
+
+    for (int kind = 0; kind < PUBSUB_KINDS && ps->subscriber_count > 0; kind++) {
+        LIST_FOREACH (topic, &ps->topics[kind], link) {
+            if (topic->local_count > 0 && !add_entry(out, topic, topic->local_count)) {
+                buf_clear(out);
+                return false;
+            }
+        }
+    }
+    return true;
+}
+
+static bool needs_probe(const struct pubsub *ps, const struct pubsub_peer *peer, bool retry)
+{
+    if (peer->down || peer->known == 0 || peer->acked != ps->version || peer->asked_us != 0)
+        return retry;
+    return (ps->subscriber_count > 0 || peer->subscriber.total > 0) && ps->now_us >= peer->probe_us;
+}
+
+/* Send the snapshots and probes that are due. */
+static void tick(struct pubsub *ps)
+{
+    struct buf snapshot = {0};
+    struct pubsub_peer *peer;
+
+    ps->tick_us = ps->now_us + RETRY_US;
+    LIST_FOREACH (peer, &ps->peers, link) {
+        bool retry = ps->now_us + PROBE_US >= peer->probe_us + RETRY_US;
+
+        if (peer->needs_snapshot && ps->now_us >= peer->snapshot_us &&
+            (buf_len(&snapshot) > 0 || encode_snapshot(ps, &snapshot))) {
+            peer->needs_snapshot = false;
+            peer->snapshot_us = ps->now_us + RETRY_US;
+            send_changes(ps, peer, 0, bytes_of(&snapshot));
+        } else if (!peer->needs_snapshot && needs_probe(ps, peer, retry)) {
+            send_changes(ps, peer, ps->version, slice_of(NULL, 0));
+        }
+    }
+    buf_free(&snapshot);
+}
+
+/* Waiting for other workers. */
+
+static void confirm(struct pubsub *ps, struct pubsub_waiter waiter)
+{
+    if (waiter.version > ps->confirmed)
+        ps->confirmed = waiter.version;
+    ps->clients.confirm(ps->clients.context, waiter.token);
+}
+
+void pubsub_await(struct pubsub *ps, uint64_t token)
+{
+    struct pubsub_waiter waiter = {ps->version, token};
+
+    /* Confirming early is safe: check_for_loss() then covers the workers that do not know. */
+    if (LIST_EMPTY(&ps->peers) || buf_append(&ps->waiters, &waiter, sizeof waiter) != 0)
+        confirm(ps, waiter);
+}
+
+static void end_waits(struct pubsub *ps)
+{
+    const struct pubsub_peer *peer;
+    struct pubsub_waiter waiter;
+    uint64_t acked = ps->version;
+    bool all_known = true;
+
+    LIST_FOREACH (peer, &ps->peers, link) {
+        if (pubsub_is_responsive(ps, peer)) {
+            acked = peer->acked < acked ? peer->acked : acked;
+            all_known &= peer->known != 0;
+        }
+    }
+    ps->learning &= !all_known;
+    while (buf_len(&ps->waiters) > 0) {
+        memcpy(&waiter, buf_head(&ps->waiters), sizeof waiter);
+        if (waiter.version > acked)
+            break;
+        buf_consume(&ps->waiters, sizeof waiter);
+        confirm(ps, waiter);
+    }
+}
+
+void pubsub_turn(struct pubsub *ps, uint64_t now_us, uint64_t timeout_us)
+{
+    ps->now_us = now_us;
+    ps->timeout_us = timeout_us;
+    if (ps->flushed != ps->version)
+        flush_changes(ps);
+    if (now_us >= ps->tick_us)
+        tick(ps);
+    if (ps->learning || buf_len(&ps->waiters) > 0)
+        end_waits(ps);
+}
+
+/* Receiving. */
+
+static void forget_subscriptions(struct pubsub *ps, struct pubsub_peer *peer)
+{
+    for (int kind = 0; kind < PUBSUB_KINDS; kind++)
+        while (!LIST_EMPTY(&peer->subscriber.subscriptions[kind]))
+            pubsub_table_remove(ps, LIST_FIRST(&peer->subscriber.subscriptions[kind]));
+    peer->known = 0;
+}
+
+static void request_snapshot(struct pubsub *ps, struct pubsub_peer *peer)
+{
+    peer->needs_snapshot = true;
+    ps->tick_us = 0;
+}
+
+/* The peer is new, or has lost what it knew of this worker. */
+static void start_session(struct pubsub *ps, struct pubsub_peer *peer, uint64_t session)
+{
+    forget_subscriptions(ps, peer);
+    peer->peer_session = session;
+    peer->acked = peer->sent = peer->received = peer->published = 0;
+    peer->snapshot_us = 0;
+    peer->asked_us = ps->now_us;
+    peer->down = false;
+    request_snapshot(ps, peer);
+}
+
+/* A subscriber may have missed a message in two ways. The peer's count of messages for this worker has a
+ * gap. Or the peer has published something while it did not know of a confirmed subscription. */
+static void check_for_loss(struct pubsub *ps, struct pubsub_peer *peer, const struct msg_PUBSUB *m)
+{
+    bool carries_one = m->type == PUBSUB_PUBLISH || m->type == PUBSUB_SPUBLISH;
+    bool gap = m->sent != peer->received + carries_one;
+    bool unaware = peer->acked < ps->confirmed && m->published != peer->published;
+    struct pubsub_subscriber *s = gap || unaware ? LIST_FIRST(&ps->subscribers) : NULL;
+
+    for (; s != NULL; s = LIST_NEXT(s, link))
+        if (gap || (s->last_version > peer->acked && s->first_version <= ps->confirmed))
+            ps->clients.disconnect(s);
+    peer->received = m->sent;
+    peer->published = m->published;
+}
+
+static int apply_entry(struct pubsub *ps, struct pubsub_peer *peer, struct slice *rest)
+{
+    const uint8_t *end = rest->data + rest->len;
+    enum pubsub_kind kind = rest->data[0];
+    uint64_t count, len;
+    const uint8_t *at = varint_load(rest->data + 1, end, &count);
+
+    if (at == NULL || (at = varint_load(at, end, &len)) == NULL || len > (size_t)(end - at) ||
+        kind >= PUBSUB_KINDS || count > UINT32_MAX || len > pubsub_name_limit(kind))
+        return -ERR_FORMAT;
+    struct slice name = slice_of(at, len);
+    struct pubsub_subscription *sub = pubsub_table_find(ps, &peer->subscriber, kind, name);
+
+    *rest = slice_of(at + len, (size_t)(end - at) - len);
+    if (count == 0) {
+        if (sub != NULL)
+            pubsub_table_remove(ps, sub);
+        return 0;
+    }
+    if (sub == NULL && (sub = pubsub_table_add(ps, &peer->subscriber, peer, kind, name)) == NULL)
+        return -ERR_NOMEM;
+    sub->count = (uint32_t)count;
+    bool fits = peer->bytes <= LIMIT_PUBSUB_BYTES &&
+                peer->subscriber.count[PUBSUB_PATTERN] <= LIMIT_PUBSUB_PATTERNS;
+
+    return fits ? 0 : -ERR_FORMAT;
+}
+
+static int receive_changes(struct pubsub *ps, struct pubsub_peer *peer, const struct msg_PUBSUB *m)
+{
+    struct slice rest = m->body;
+    int rc = 0;
+
+    if (m->base != 0 && m->base != peer->known) {
+        send_to(ps, peer, (struct msg_PUBSUB){.type = PUBSUB_RESEND});
+        return 0;
+    }
+    if (m->base == 0)
+        forget_subscriptions(ps, peer);
+    while (rest.len > 0 && rc == 0)
+        rc = apply_entry(ps, peer, &rest);
+    if (rc != 0) {
+        forget_subscriptions(ps, peer); /* the peer's next probe gets RESEND */
+        return rc == -ERR_FORMAT ? rc : 0;
+    }
+    peer->known = m->version;
+    if (peer->events != m->events) {
+        peer->events = m->events;
+        pubsub_publish_merge_events(ps);
+    }
+    send_to(ps, peer, (struct msg_PUBSUB){.type = PUBSUB_ACK});
+    return 0;
+}
+
+static struct pubsub_peer *find_peer(const struct pubsub *ps, uint16_t member, uint16_t worker)
+{
+    if (member >= LIMIT_MEMBERS || worker >= ps->members[member].workers)
+        return NULL;
+    struct pubsub_peer *peer = &ps->members[member].peers[worker];
+
+    return peer->session != 0 ? peer : NULL;
+}
+
+int pubsub_receive(struct pubsub *ps, uint16_t member, uint16_t worker, const struct msg_PUBSUB *m)
+{
+    struct pubsub_peer *peer = find_peer(ps, member, worker);
+
+    if (m->type < PUBSUB_CHANGES || m->type > PUBSUB_SPUBLISH || m->session == 0)
+        return -ERR_FORMAT;
+    if (peer == NULL)
+        return 0;
+    if (m->session != peer->peer_session)
+        start_session(ps, peer, m->session);
+    /* Its counts are about another session, or none yet. Its subscriptions hold for any. */
+    if (m->peer_session != peer->session)
+        return m->type == PUBSUB_CHANGES ? receive_changes(ps, peer, m) : 0;
+    check_for_loss(ps, peer, m);
+    peer->acked = m->known;
+    if (m->type == PUBSUB_CHANGES)
+        return receive_changes(ps, peer, m);
+    if (m->type == PUBSUB_ACK) {
+        peer->down = false;
+        peer->asked_us = peer->acked == ps->flushed ? 0 : ps->now_us;
+    } else if (m->type == PUBSUB_RESEND) {
+        request_snapshot(ps, peer);
+    } else {
+        pubsub_publish_here(ps, m->type == PUBSUB_SPUBLISH ? PUBSUB_SHARD : PUBSUB_CHANNEL,
+                            m->channel, m->body);
+    }
+    return 0;
+}
+
+void pubsub_link_down(struct pubsub *ps, uint16_t member, uint16_t worker)
+{
+    struct pubsub_peer *peer = find_peer(ps, member, worker);
+
+    if (peer != NULL)
+        peer->down = true;
+}
+
+/* Members. */
+
+static void close_member(struct pubsub *ps, struct pubsub_member *member)
+{
+    for (struct pubsub_peer *peer = member->peers; member->workers > 0; member->workers--, peer++) {
+        if (peer->session != 0) {
+            forget_subscriptions(ps, peer);
+            LIST_REMOVE(peer, link);
+        }
+    }
+    free(member->peers);
+    member->peers = NULL;
+}
+
+/* Without memory the member stays closed until the next view. */
+static void open_member(struct pubsub *ps, uint16_t index, uint16_t workers, bool is_self)
+{
+    struct pubsub_member *member = &ps->members[index];
+
+    member->peers = calloc(workers, sizeof *member->peers);
+    member->workers = member->peers != NULL ? workers : 0;
+    for (uint16_t worker = 0; worker < member->workers; worker++) {
+        struct pubsub_peer *peer = &member->peers[worker];
+
+        if (is_self && worker == ps->worker)
+            continue;
+        ps->sessions++;
+        peer->member = index;
+        peer->worker = worker;
+        peer->session = hash64_seed(&ps->sessions, sizeof ps->sessions, ps->seed) | 1;
+        peer->needs_snapshot = true;
+        LIST_INSERT_HEAD(&ps->peers, peer, link);
+    }
+}
+
+void pubsub_view(struct pubsub *ps, const struct ring_view *view)
+{
+    ASSERT(ps->links.send != NULL);
+    for (uint16_t i = 0; i < LIMIT_MEMBERS; i++) {
+        const struct member *m = &view->members[i];
+        struct pubsub_member *member = &ps->members[i];
+        bool present = i < view->member_count && (m->state != MEMBER_LEFT || m->lingers);
+        uint16_t workers = i == view->self ? ps->workers : present ? m->workers : 0;
+
+        if (workers == member->workers && (workers == 0 || node_id_equal(&member->id, &m->id)))
+            continue;
+        close_member(ps, member);
+        member->id = m->id;
+        if (workers > 0)
+            open_member(ps, i, workers, i == view->self);
+        ps->tick_us = 0;
+    }
+    pubsub_publish_merge_events(ps);
+    ps->learning |= !ps->has_view;
+    ps->has_view = true;
+}
+
+void pubsub_peer_close_all(struct pubsub *ps)
+{
+    for (uint16_t i = 0; i < LIMIT_MEMBERS; i++)
+        close_member(ps, &ps->members[i]);
+}
+
+void pubsub_attach(struct pubsub *ps, const struct pubsub_links *links, uint16_t worker,
+                   uint16_t workers)
+{
+    ps->links = *links;
+    ps->worker = worker;
+    ps->workers = workers;
+}
+
+bool pubsub_is_isolated(const struct pubsub *ps)
+{
+    return ps->links.send != NULL && !ps->has_view;
+}

@@ -1,0 +1,222 @@
+/* Routes a published message or a keyspace event: finds the matching topics, delivers to the local
+ * subscribers, and sends one copy to each worker that has a matching subscriber. */
+#include "base/err.h"
+#include "base/glob.h"
+#include "core/data/data_event.h"
+#include "core/data/data_keyspace.h"
+#include "workers/pubsub/pubsub_impl.h"
+
+/* An ordinary pattern takes a few steps for each byte of the channel. One that takes more than this is
+ * pathological, and its subscribers are disconnected. */
+#define STEPS_PER_BYTE 64
+#define STEPS_AT_LEAST 1024
+
+struct route {
+    struct pubsub_topic *topics; /* linked by next_match */
+    size_t steps;
+};
+
+/* Patterns are undecided once the message has used up LIMIT_PUBSUB_STEPS. */
+static struct route find_topics(struct pubsub *ps, enum pubsub_kind kind, struct slice channel,
+                                bool local_only)
+{
+    struct route route = {.topics = pubsub_table_topic(ps, kind, channel)};
+    struct pubsub_topic **end = route.topics != NULL ? &route.topics->next_match : &route.topics;
+    struct pubsub_topic *topic =
+        kind == PUBSUB_SHARD ? NULL : LIST_FIRST(&ps->topics[PUBSUB_PATTERN]);
+
+    for (; topic != NULL; topic = LIST_NEXT(topic, link)) {
+        size_t most = STEPS_AT_LEAST + 2 * topic->len + STEPS_PER_BYTE * channel.len, steps;
+
+        if (local_only && topic->local_count == 0)
+            continue;
+        if (route.steps >= LIMIT_PUBSUB_STEPS)
+            most = 0;
+        most = most < GLOB_STEPS ? most : GLOB_STEPS;
+        bool matches = glob_match_within(pubsub_name(topic), channel, false, most, &steps);
+
+        route.steps += steps;
+        topic->undecided = !matches && steps >= most;
+        if (matches || topic->undecided) {
+            *end = topic;
+            end = &topic->next_match;
+        }
+    }
+    *end = NULL;
+    return route;
+}
+
+/* Returns the number of receivers. */
+static int64_t deliver(struct pubsub *ps, struct route route, struct slice channel,
+                       struct slice body)
+{
+    const struct pubsub_subscription *sub;
+    int64_t count = 0;
+
+    for (const struct pubsub_topic *topic = route.topics; topic; topic = topic->next_match) {
+        const struct pubsub_message message = {topic->kind, pubsub_name(topic), channel, body};
+
+        LIST_FOREACH (sub, &topic->local, by_topic) {
+            if (topic->undecided)
+                ps->clients.disconnect(sub->subscriber);
+            else
+                ps->clients.deliver(sub->subscriber, &message);
+            count += !topic->undecided;
+        }
+    }
+    return count;
+}
+
+void pubsub_publish_here(struct pubsub *ps, enum pubsub_kind kind, struct slice channel,
+                         struct slice body)
+{
+    deliver(ps, find_topics(ps, kind, channel, true), channel, body);
+}
+
+/* The workers that need the message, linked by next_target. A worker with an undecided pattern is among them,
+ * so that it disconnects the subscribers. */
+static struct pubsub_peer *find_targets(struct route route)
+{
+    const struct pubsub_subscription *sub;
+    struct pubsub_peer *targets = NULL;
+
+    for (const struct pubsub_topic *topic = route.topics; topic; topic = topic->next_match) {
+        LIST_FOREACH (sub, &topic->remote, by_topic) {
+            struct pubsub_peer *peer = sub->peer;
+
+            if (!peer->is_target) {
+                peer->is_target = true;
+                peer->receivers = 0;
+                peer->next_target = targets;
+                targets = peer;
+            }
+            peer->receivers += topic->undecided ? 0 : sub->count;
+        }
+    }
+    for (struct pubsub_peer *peer = targets; peer != NULL; peer = peer->next_target)
+        peer->is_target = false;
+    return targets;
+}
+
+static bool is_backed_up(const struct pubsub *ps, const struct pubsub_peer *targets)
+{
+    for (const struct pubsub_peer *peer = targets; peer != NULL; peer = peer->next_target)
+        if (pubsub_is_responsive(ps, peer) &&
+            ps->links.backlog(ps->links.context, peer->member, peer->worker) > LIMIT_PUBSUB_BACKLOG)
+            return true;
+    return false;
+}
+
+/* Returns the number of receivers. */
+static int64_t forward(struct pubsub *ps, struct pubsub_peer *targets, enum pubsub_kind kind,
+                       struct slice channel, struct slice body)
+{
+    uint64_t count = 0;
+
+    ps->published++;
+    for (struct pubsub_peer *peer = targets; peer != NULL; peer = peer->next_target)
+        if (pubsub_peer_forward(ps, peer, kind, channel, body) && pubsub_is_responsive(ps, peer))
+            count += peer->receivers;
+    return (int64_t)count;
+}
+
+int64_t pubsub_publish(struct pubsub *ps, enum pubsub_kind kind, struct slice channel,
+                       struct slice body, size_t *work)
+{
+    if (ps->learning)
+        return -ERR_BUSY;
+    struct route route = find_topics(ps, kind, channel, false);
+    struct pubsub_peer *targets = find_targets(route);
+
+    *work += route.steps;
+    if (route.steps >= LIMIT_PUBSUB_STEPS)
+        return -ERR_LIMIT;
+    if (is_backed_up(ps, targets))
+        return -ERR_BUSY;
+    int64_t count = forward(ps, targets, kind, channel, body) + deliver(ps, route, channel, body);
+
+    *work += (size_t)count * (channel.len + body.len);
+    return count;
+}
+
+int64_t pubsub_count(struct pubsub *ps, enum pubsub_kind kind, struct slice channel)
+{
+    struct route route = find_topics(ps, kind, channel, false);
+    uint64_t count = 0;
+
+    if (route.steps >= LIMIT_PUBSUB_STEPS)
+        return -ERR_LIMIT;
+    for (const struct pubsub_topic *topic = route.topics; topic; topic = topic->next_match)
+        count += topic->undecided ? 0 : topic->local_count;
+    for (const struct pubsub_peer *peer = find_targets(route); peer; peer = peer->next_target)
+        count += pubsub_is_responsive(ps, peer) ? peer->receivers : 0;
+    return (int64_t)count;
+}
+
+/* Messages of committed transactions. */
+
+static void publish_committed(struct pubsub *ps, enum pubsub_kind kind, struct slice channel,
+                              struct slice body)
+{
+    struct route route = find_topics(ps, kind, channel, false);
+
+    forward(ps, find_targets(route), kind, channel, body);
+    deliver(ps, route, channel, body);
+}
+
+static void publish_event(struct pubsub *ps, const char *prefix, uint32_t database,
+                          struct slice suffix, struct slice body)
+{
+    struct buf *channel = &ps->channel;
+
+    buf_clear(channel);
+    if (buf_printf(channel, "__%s@%u__:", prefix, database) == 0 &&
+        buf_append(channel, suffix.data, suffix.len) == 0)
+        publish_committed(ps, PUBSUB_CHANNEL, slice_of(buf_head(channel), buf_len(channel)), body);
+}
+
+bool pubsub_wants(const struct pubsub *ps, uint8_t kind)
+{
+    uint32_t classes = ps->keyspace_classes | ps->keyevent_classes;
+
+    return kind == DATA_PUBLISH || kind == DATA_SPUBLISH ||
+           (classes != 0 && (classes & data_event_bit((char)kind)) != 0);
+}
+
+void pubsub_emit(struct pubsub *ps, uint32_t database, uint8_t kind, struct slice subject,
+                 struct slice body)
+{
+    if (kind == DATA_PUBLISH || kind == DATA_SPUBLISH) {
+        publish_committed(ps, kind == DATA_PUBLISH ? PUBSUB_CHANNEL : PUBSUB_SHARD, subject, body);
+        return;
+    }
+    if (ps->keyspace_classes & data_event_bit((char)kind))
+        publish_event(ps, "keyspace", database, body, subject);
+    if (ps->keyevent_classes & data_event_bit((char)kind))
+        publish_event(ps, "keyevent", database, subject, body);
+}
+
+static void merge_events(struct pubsub *ps, uint32_t events)
+{
+    ps->keyspace_classes |= events & data_event_bit('K') ? events : 0;
+    ps->keyevent_classes |= events & data_event_bit('E') ? events : 0;
+}
+
+void pubsub_publish_merge_events(struct pubsub *ps)
+{
+    const struct pubsub_peer *peer;
+
+    ps->keyspace_classes = ps->keyevent_classes = 0;
+    merge_events(ps, ps->events);
+    LIST_FOREACH (peer, &ps->peers, link)
+        merge_events(ps, peer->events);
+}
+
+void pubsub_set_events(struct pubsub *ps, uint32_t events)
+{
+    if (events == ps->events)
+        return;
+    ps->events = events;
+    ps->version++;
+    pubsub_publish_merge_events(ps);
+}
