@@ -169,8 +169,10 @@ bool data_call_check_type(struct data_call *call, const struct data_key *key, en
 bool data_call_lookup(struct data_call *call, uint32_t i, enum data_type type, struct data_key *key)
 {
     ASSERT(i < call->argc);
-    if (!data_key_lookup(call->txn, call->argv[i], key) && !call->command->writes)
-        data_key_notify(call->txn, 'm', "keymiss", key->name);
+    if (call->command->writes)
+        data_key_lookup(call->txn, call->argv[i], key);
+    else
+        data_key_read(call->txn, call->argv[i], key);
     return data_call_check_type(call, key, type);
 }
 

@@ -276,7 +276,8 @@ void data_cmd_bitop(struct data_call *call)
     if (!parse_bitop(call, &op))
         return;
     for (uint32_t i = 3; i < call->argc; i++) {
-        if (!data_call_lookup(call, i, DATA_STRING, &key))
+        data_key_read(txn, call->argv[i], &key);
+        if (!data_call_check_type(call, &key, DATA_STRING))
             return;
         shortest = key.head.size < shortest ? key.head.size : shortest;
         longest = key.head.size > longest ? key.head.size : longest;

@@ -25,12 +25,8 @@ void data_cmd_exists(struct data_call *call)
     struct data_key key;
     int64_t count = 0;
 
-    for (uint32_t i = 1; i < call->argc; i++) {
-        if (data_key_lookup(call->txn, call->argv[i], &key))
-            count++;
-        else
-            data_key_notify(call->txn, 'm', "keymiss", key.name);
-    }
+    for (uint32_t i = 1; i < call->argc; i++)
+        count += data_key_read(call->txn, call->argv[i], &key);
     resp_integer(call->reply, count);
 }
 
@@ -38,7 +34,7 @@ void data_cmd_type(struct data_call *call)
 {
     struct data_key key;
 
-    data_key_lookup(call->txn, call->argv[1], &key);
+    data_key_read(call->txn, call->argv[1], &key);
     resp_simple(call->reply, data_key_type_name(key.head.type));
 }
 

@@ -76,7 +76,7 @@ static void set_with(struct data_call *call, struct slice value, struct options 
     if (options.time_arg != 0 &&
         !data_call_expiry(call, options.time_arg, options.unit, true, &expiry_ms))
         return;
-    bool exists = data_key_lookup(call->txn, call->argv[1], &key);
+    bool exists = (options.get ? data_key_read : data_key_lookup)(call->txn, call->argv[1], &key);
     bool allowed = exists ? !options.nx : !options.xx;
 
     if (options.get && !data_call_check_type(call, &key, DATA_STRING))
@@ -138,7 +138,8 @@ void data_cmd_getdel(struct data_call *call)
 {
     struct data_key key;
 
-    if (!data_call_lookup(call, 1, DATA_STRING, &key))
+    data_key_read(call->txn, call->argv[1], &key);
+    if (!data_call_check_type(call, &key, DATA_STRING))
         return;
     reply_value(call, &key);
     if (key.stored) {
@@ -153,7 +154,10 @@ void data_cmd_getex(struct data_call *call)
     struct data_key key;
     int64_t expiry_ms = 0;
 
-    if (!parse_options(call, false, &options) || !data_call_lookup(call, 1, DATA_STRING, &key))
+    if (!parse_options(call, false, &options))
+        return;
+    data_key_read(call->txn, call->argv[1], &key);
+    if (!data_call_check_type(call, &key, DATA_STRING))
         return;
     bool has_time = key.stored && options.time_arg != 0;
     if (has_time && !data_call_expiry(call, options.time_arg, options.unit, true, &expiry_ms))
@@ -174,8 +178,7 @@ void data_cmd_mget(struct data_call *call)
 
     resp_array(call->reply, call->argc - 1);
     for (uint32_t i = 1; i < call->argc && call->txn->error == 0; i++) {
-        if (!data_key_lookup(call->txn, call->argv[i], &key))
-            data_key_notify(call->txn, 'm', "keymiss", key.name);
+        data_key_read(call->txn, call->argv[i], &key);
         reply_value(call, &key);
     }
 }

@@ -86,6 +86,13 @@ bool data_key_lookup(struct data_txn *txn, struct slice name, struct data_key *k
     return true;
 }
 
+bool data_key_read(struct data_txn *txn, struct slice name, struct data_key *key)
+{
+    if (!data_key_lookup(txn, name, key))
+        data_key_notify(txn, 'm', "keymiss", name);
+    return key->stored;
+}
+
 static void move_expiry(struct data_txn *txn, struct hash128 id, uint64_t old_ms, uint64_t new_ms)
 {
     struct data_row_key row_key;

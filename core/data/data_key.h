@@ -27,6 +27,9 @@ static inline bool data_key_is_expired(const struct data_txn *txn, uint64_t expi
 /* Fill *key and return whether the key exists. Deletes the key if it has expired. */
 bool data_key_lookup(struct data_txn *txn, struct slice name, struct data_key *key);
 
+/* The same for a key that a command reads: it emits "keymiss" if the key is absent. */
+bool data_key_read(struct data_txn *txn, struct slice name, struct data_key *key);
+
 /* Decode the head row of `id` and verify it. False after a failure. *name points into `value`. */
 bool data_key_decode(struct data_txn *txn, struct hash128 id, struct slice value,
                      struct data_head *head, struct slice *name);

@@ -1,0 +1,147 @@
+#!/usr/bin/env python3
+"""Publish/subscribe and keyspace events across the workers of three nodes."""
+import contextlib
+import threading
+
+import lib_redis_server
+from lib import Cluster, Redis, case, equal, eventually, finish, skip
+from lib_failover import NODES, OPTIONS, connect, healthy_leader, others
+
+cluster = Cluster(nodes=3, workers=2, options=[*OPTIONS, "script_timeout=60s"])
+WORKERS = [(k, i) for k in NODES for i in range(2)]
+
+CONVERSATION = [
+    ("UNSUBSCRIBE", 1), ("SUBSCRIBE a b a", 3), ("PSUBSCRIBE a* [", 2), ("SSUBSCRIBE a", 1), ("PING", 1), ("PING x", 1),
+    ("PUBSUB NUMSUB a none", 1), ("PUBSUB SHARDCHANNELS", 1), ("PUBSUB NUMPAT", 1), ("PUBSUB CHANNELS b*", 1),
+    ("PUBSUB CHANNELS a b", 1), ("PUBSUB SHARDNUMSUB a b", 1), ("UNSUBSCRIBE b none", 2), ("PUNSUBSCRIBE [", 1),
+    ("SUNSUBSCRIBE", 1), ("PUNSUBSCRIBE", 1), ("UNSUBSCRIBE", 1), ("PUBLISH a", 1), ("PUBLISH a x", 1),
+    ("CONFIG SET notify-keyspace-events Q", 1), ("CONFIG SET notify-keyspace-events mgKE$", 1),
+    ("CONFIG GET notify-keyspace-events", 1)]
+WRITES = [
+    "SET k 1", "SET k 1 EX 100", "SET k 2 NX", "INCR k", "DECRBY k 2", "INCRBYFLOAT k 0.5", "APPEND k x", "GETSET k 1",
+    "SETRANGE k 1 y", "SETBIT k 0 1", "SETBIT k 0 1", "BITFIELD k SET u8 0 3", "BITOP NOT b k", "BITOP OR b none",
+    "EXPIRE k 100", "PERSIST k", "PERSIST k", "GETEX k EX 50", "GETEX k PERSIST", "RENAME k r", "COPY r c", "GETDEL c",
+    "MSET m 1 r 2", "SETEX m 100 v", "GET none", "MGET r none", "EXISTS none", "EXPIRE m -1", "DEL r none",
+    "TTL none", "TYPE none", "GETDEL none", "GETEX none", "GETSET g 1"]
+
+
+def subscriber(k, worker, *command):
+    client = connect(cluster, k, worker)
+    equal(client(*command)[2], 1)
+    return client
+
+
+def everyone_counts(channel, count):
+    for k, worker in WORKERS:
+        with connect(cluster, k, worker) as r:
+            eventually("the count arrives", lambda: r("PUBSUB", "NUMSUB", channel)[1] == count)
+
+
+@case
+def every_worker_reaches_every_subscriber_in_order():
+    healthy_leader(cluster)
+    with contextlib.ExitStack() as stack:
+        listeners = [stack.enter_context(subscriber(k, i, "SUBSCRIBE", "news")) for k, i in WORKERS]
+        patterned = stack.enter_context(subscriber(1, 0, "PSUBSCRIBE", "n?ws"))
+        sharded = stack.enter_context(subscriber(2, 1, "SSUBSCRIBE", "news"))
+        everyone_counts("news", 6)
+        for k, i in WORKERS:
+            with Redis(cluster.port(k) + 1 + i) as r:
+                equal(r.pipeline([("PUBLISH", "news", n) for n in range(200)]), [7] * 200)
+                equal(r("SPUBLISH", "news", k), 1)
+            for listener in listeners:
+                equal([listener.read() for _ in range(200)], [[b"message", b"news", b"%d" % n] for n in range(200)])
+            equal([patterned.read() for _ in range(200)][-1], [b"pmessage", b"n?ws", b"news", b"199"])
+            equal(sharded.read(), [b"smessage", b"news", b"%d" % k])
+    everyone_counts("news", 0)
+
+
+@case
+def a_confirmed_subscription_is_known_to_the_other_nodes():
+    with connect(cluster, 1, 1) as listener, connect(cluster, 3, 0) as r:
+        for n in range(50):
+            listener("SUBSCRIBE", n)
+            equal(r("PUBLISH", n, "x"), 1)
+            equal(listener.read()[2], b"x")
+            listener("UNSUBSCRIBE")
+            equal(r("PUBLISH", n, "x"), 0)
+
+
+@case
+def a_fast_publisher_is_throttled_and_loses_nothing():
+    body, count = b"x" * (1 << 20), 24
+    with subscriber(2, 0, "SUBSCRIBE", "bulk") as listener, connect(cluster, 1) as r:
+        sender = threading.Thread(target=r.sock.sendall, args=(r.encode(("PUBLISH", "bulk", body)) * count,))
+        sender.start()
+        equal([listener.read()[2] == body for _ in range(count)], [True] * count)
+        sender.join()
+
+
+@case
+def only_committed_transactions_and_scripts_publish():
+    with subscriber(3, 1, "SUBSCRIBE", "done") as listener, connect(cluster, 1) as r, connect(cluster, 2) as other:
+        everyone_counts("done", 1)
+        r("WATCH", "w")
+        other("SET", "w", 1)
+        equal(r.pipeline([["MULTI"], ["PUBLISH", "done", "aborted"], ["EXEC"]])[-1], None)
+        r.send("EVAL", "for i = 1, 99 do redis.call('publish', 'done', ('x'):rep(2^20)) end", 0)
+        assert "publishes too much" in str(r.read_inner())
+        equal(r.pipeline([["MULTI"], ["PUBLISH", "done", "exec"], ["INCR", "w"], ["EXEC"]])[-1], [1, 2])
+        equal(listener.read()[2], b"exec")
+        equal(r("EVAL", "return {redis.call('publish', 'done', 'script'), redis.call('pubsub', 'numpat')}", 0), [1, 0])
+        equal(listener.read()[2], b"script")
+
+
+def transcript(r, listener):
+    """The replies to CONVERSATION in both protocols, and the events of WRITES."""
+    said = []
+    for protocol in (3, 2):
+        r("HELLO", protocol)
+        for line, replies in CONVERSATION:
+            r.send(*line.split())
+            said += [(line, str(r.read_inner()).split(" - ")[0]) for _ in range(replies)]
+    r("CONFIG", "SET", "notify-keyspace-events", "KEAnm")
+    listener("PSUBSCRIBE", "__key*")
+    r.pipeline([line.split() for line in [*WRITES, "SET last 1 PX 1"]])
+    while said[-1] != [b"__keyevent@1__:expired", b"last"]:
+        said.append(listener.read()[2:])
+    r("CONFIG", "SET", "notify-keyspace-events", "")
+    return said
+
+
+if lib_redis_server.installed():
+    @case
+    def replies_and_keyspace_events_are_those_of_redis():
+        with lib_redis_server.running("--databases", "2") as port, Redis(port) as r, Redis(port) as listener:
+            r("SELECT", 1)
+            theirs = transcript(r, listener)
+        follower = others(healthy_leader(cluster))[0]
+        with connect(cluster, follower, 0) as r, connect(cluster, follower, 0) as listener:
+            ours = transcript(r, listener)
+        equal([pair for pair in zip(ours, theirs) if pair[0] != pair[1]][:3], [])
+else:
+    skip("replies and keyspace events are those of redis", "redis-server is not installed")
+
+
+@case
+def subscribers_outlive_the_leader_and_hear_its_successor_and_its_restart():
+    leader = healthy_leader(cluster)
+    first, second = others(leader)
+    with connect(cluster, first, 0) as listener, connect(cluster, second) as r:
+        listener("CONFIG", "SET", "notify-keyspace-events", "Ex")
+        listener("SUBSCRIBE", "__keyevent@1__:expired")
+        with subscriber(leader, 0, "SUBSCRIBE", "doomed"):
+            cluster.run("kill", leader)
+        eventually("its subscribers no longer count", lambda: r("PUBLISH", "doomed", "x") == 0)
+        equal(r("SET", "brief", 1, "PX", 1), "OK")
+        equal(listener.read()[2], b"brief")
+        equal(listener("SUBSCRIBE", "back")[2], 2)
+        cluster.run("start", leader)
+        with connect(cluster, leader, 1) as back:
+            eventually("it learns the subscription", lambda: back("PUBSUB", "NUMSUB", "back")[1] == 1)
+            equal(listener("SUBSCRIBE", "again")[2], 3)
+            equal(back("PUBLISH", "back", "hello"), 1)
+        equal(listener.read()[2], b"hello")
+
+
+finish()
