@@ -212,7 +212,8 @@ static struct resp_out *push_out(struct conn *conn)
     struct pending *p = conn->tail;
 
     clients_dirty(conn->clients, conn);
-    if (p == NULL)
+    /* A push does not wait for a blocking command, which may never end. */
+    if (p == NULL || (p == conn->head && p->blocks))
         return &conn->out;
     if (!p->ready) {
         if (table->taken_slots == table->max_slots)

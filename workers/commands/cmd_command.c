@@ -47,9 +47,10 @@ static void write_flags(struct resp_out *out, uint32_t flags, const char *first)
 
 static void write_acl(struct resp_out *out, const struct command *c)
 {
-    static const char *const names[] = {"@keyspace",  "@string", "@connection",  "@admin",
-                                        "@dangerous", "@bitmap", "@transaction", "@set",
-                                        "@sortedset", "@list",   "@hash",        "@blocking"};
+    static const char *const names[] = {"@keyspace",         "@string", "@connection",  "@admin",
+                                        "@dangerous",        "@bitmap", "@transaction", "@set",
+                                        "@sortedset",        "@list",   "@hash",        "@blocking",
+                                        [16] = "@scripting", "@stream", "@hyperloglog", "@geo"};
     bool write = c->flags & CMD_WRITE, read = c->flags & CMD_READONLY;
 
     resp_set(out,

@@ -90,6 +90,19 @@ static const char *acl_refusal(const struct script_runner *r, const struct comma
     }
 }
 
+/* Is it XREAD or XREADGROUP with the option BLOCK? */
+static bool reads_with_block(const struct command *c, uint32_t argc, const struct slice *argv)
+{
+    if (strncmp(c->name, "xread", 5) != 0)
+        return false;
+    for (uint32_t i = 1; i < argc && !data_call_is(argv[i], "streams"); i++) {
+        if (data_call_is(argv[i], "block"))
+            return true;
+        i += data_call_is(argv[i], "group") ? 2 : 0;
+    }
+    return false;
+}
+
 static const char *refusal(const struct script_runner *r, const struct command *c, uint32_t argc,
                            const struct slice *argv)
 {
@@ -103,6 +116,10 @@ static const char *refusal(const struct script_runner *r, const struct command *
 
     if (denied != NULL)
         return denied;
+    if (reads_with_block(c, argc, argv))
+        return strcmp(c->name, "xread") == 0
+                   ? "ERR xread command is not allowed with BLOCK option from scripts"
+                   : "ERR xreadgroup command is not allowed with BLOCK option from scripts";
     if ((c->flags & CMD_WRITE || c->run == cmd_publish) && r->read_only)
         return "ERR Write commands are not allowed from read-only scripts.";
     return c->run == cmd_flushdb && !r->engine->conf.allow_flush ? CALL_FLUSH_DISABLED : NULL;

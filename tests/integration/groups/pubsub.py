@@ -68,6 +68,19 @@ def a_confirmed_subscription_is_known_to_the_other_nodes():
 
 
 @case
+def a_push_does_not_wait_for_a_blocking_command():
+    with connect(cluster, 2, 1) as listener, connect(cluster, 1) as r, cluster.redis(2) as observer:
+        listener("HELLO", 3)
+        listener("SUBSCRIBE", "wake")
+        listener.send("BLPOP", "jobs", 0)
+        eventually("the client waits", lambda: observer.info("clients")["blocked_clients"] == "1")
+        equal(r("PUBLISH", "wake", "up"), 1)
+        equal(listener.read(), [b"message", b"wake", b"up"])
+        r("LPUSH", "jobs", "job")
+        equal(listener.read(), [b"jobs", b"job"])
+
+
+@case
 def a_fast_publisher_is_throttled_and_loses_nothing():
     body, count = b"x" * (1 << 20), 24
     with subscriber(2, 0, "SUBSCRIBE", "bulk") as listener, connect(cluster, 1) as r:
