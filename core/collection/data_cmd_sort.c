@@ -175,12 +175,12 @@ static bool arrange(struct data_call *call, struct sort *sort, struct item_batch
         return true;
     }
     collection_call_copy_all(&c, &elements);
-    if (sort->unsorted && sort->store == 0) {
+    if (sort->unsorted && sort->store == 0 && !call->txn->in_script) {
         *sorted = elements;
         *span = limit_span(sort, sorted->len);
         return true;
     }
-    /* A set has no order that could be stored, so Redis sorts it by its members. */
+    /* A set has no order that could be stored or given to a script, so Redis sorts it by its members. */
     if (sort->unsorted) {
         sort->alpha = true;
         sort->by = NULL;

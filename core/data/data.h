@@ -59,6 +59,9 @@ struct data_txn {
     /* The host sets this if the command may wait. It is NULL in EXEC and in scripts. */
     struct data_wait *wait;
 
+    /* The host sets this while a script calls a command. */
+    bool in_script;
+
     /* Private. */
     const struct data_keyspace *keyspace;
     struct buf *effects;

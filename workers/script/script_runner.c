@@ -191,6 +191,7 @@ static void call_command(void *arg, uint32_t argc, const struct slice *argv, str
     /* The time limit bounds the script's work, and these bound each command's. */
     r->txn->rows_left = LIMIT_DATA_ROWS;
     r->txn->bytes_left = LIMIT_DATA_READ;
+    r->txn->in_script = true;
     if (error != NULL)
         resp_error(reply, error);
     else if (command_data(c) != NULL)
@@ -209,6 +210,7 @@ static void call_command(void *arg, uint32_t argc, const struct slice *argv, str
         reply_select(r->keyspace, argv[1], reply);
     else
         resp_error(reply, "ERR This Redis command is not allowed from script");
+    r->txn->in_script = false;
 }
 
 static int allows(void *arg, uint32_t argc, const struct slice *argv)
