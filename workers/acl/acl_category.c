@@ -55,7 +55,7 @@ bool acl_category_has(int category, const struct command *c)
     if (categories[category].bit != 0)
         return c->acl & categories[category].bit;
     if (strcmp(name, "read") == 0)
-        return c->flags & CMD_READONLY;
+        return command_is_read(c);
     if (strcmp(name, "write") == 0)
         return c->flags & CMD_WRITE;
     if (strcmp(name, "pubsub") == 0)

@@ -140,6 +140,12 @@ static inline bool command_may_write(const struct command *c)
     return c->flags & CMD_WRITE || (c->flags & (CMD_SCRIPT | CMD_READONLY)) == CMD_SCRIPT;
 }
 
+/* Is it in the ACL category @read? As in Redis, EVAL_RO is not. */
+static inline bool command_is_read(const struct command *c)
+{
+    return (c->flags & (CMD_READONLY | CMD_SCRIPT)) == CMD_READONLY;
+}
+
 /* Its name as a user writes it: "CLUSTER SLOTS". */
 const char *command_title(const struct command *c, char title[COMMAND_NAME_SIZE]);
 

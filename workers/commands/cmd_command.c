@@ -31,15 +31,24 @@ static size_t count_top(void)
     return n;
 }
 
-static void write_flags(struct resp_out *out, uint32_t flags, const char *first)
+static void write_flags(struct resp_out *out, const struct command *c)
 {
     static const char *const names[] = {
         "write", "readonly", "denyoom", "admin",      "noscript",    "loading",
         "stale", "fast",     "no_auth", "allow_busy", "movablekeys", "no_async_loading"};
+    uint32_t flags = c->flags & CMD_SHOWN;
+    bool blocking = c->acl & ACL_BLOCKING, pubsub = c->flags & CMD_PUBSUB;
+    bool evaluates = c->flags & CMD_SCRIPT && command_names_keys(c);
 
-    resp_set(out, (size_t)__builtin_popcount(flags) + (first != NULL));
-    if (first != NULL)
-        resp_simple(out, first);
+    resp_set(out, (size_t)__builtin_popcount(flags) + blocking + pubsub + (evaluates ? 2 : 0));
+    if (blocking)
+        resp_simple(out, "blocking");
+    if (pubsub)
+        resp_simple(out, "pubsub");
+    if (evaluates) {
+        resp_simple(out, "skip_monitor");
+        resp_simple(out, "no_mandatory_keys");
+    }
     for (unsigned i = 0; i < sizeof names / sizeof *names; i++)
         if (flags & 1u << i)
             resp_simple(out, names[i]);
@@ -51,7 +60,7 @@ static void write_acl(struct resp_out *out, const struct command *c)
                                         "@dangerous",        "@bitmap", "@transaction", "@set",
                                         "@sortedset",        "@list",   "@hash",        "@blocking",
                                         [16] = "@scripting", "@stream", "@hyperloglog", "@geo"};
-    bool write = c->flags & CMD_WRITE, read = c->flags & CMD_READONLY;
+    bool write = c->flags & CMD_WRITE, read = command_is_read(c);
 
     resp_set(out,
              (size_t)__builtin_popcount(c->acl) + write + read + !!(c->flags & CMD_PUBSUB) + 1);
@@ -302,10 +311,7 @@ static void write_info(struct resp_out *out, const struct command *c)
     resp_array(out, 10);
     resp_text(out, c->name);
     resp_integer(out, c->arity);
-    write_flags(out, c->flags & CMD_SHOWN,
-                c->acl & ACL_BLOCKING   ? "blocking"
-                : c->flags & CMD_PUBSUB ? "pubsub"
-                                        : NULL);
+    write_flags(out, c);
     /* Cluster clients route a shard channel like a key. */
     bool sharded = c->flags & CMD_SHARDED;
     resp_integer(out, sharded ? 1 : c->first);

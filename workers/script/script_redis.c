@@ -90,6 +90,7 @@ static bool run_command(lua_State *lua)
     struct slice reply = whole_reply(lua, vm);
     bool failed = reply.data[0] == '-';
 
+    lua_settop(lua, 0); /* the arguments may fill the stack */
     script_value_push(lua, &reply);
     return failed;
 }
