@@ -8,7 +8,7 @@ from collections.abc import Iterator
 from lib import Cluster, Error, Redis, case, equal, eventually, finish
 from lib_failover import NODES, OPTIONS, connect, healthy_leader, others
 
-cluster = Cluster(nodes=3, workers=2, options=OPTIONS)
+cluster = Cluster(nodes=3, workers=2, options=[*OPTIONS, "allow_flush=yes"])
 
 
 def flags(k: int, client_id: int) -> str:
@@ -80,6 +80,32 @@ def a_waiter_for_two_keys_does_not_overtake_an_older_one():
 
 
 @case
+def every_stream_reader_gets_a_new_entry_but_only_one_consumer_of_a_group():
+    run(1, "XADD", "x", "1-0", "f", "old")
+    run(1, "XGROUP", "CREATE", "x", "g", "$")
+    readers = [Waiter(k, ("XREAD", "BLOCK", 0, "STREAMS", "x", "$")) for k in (1, 2)]
+    consumers = [Waiter(k, ("XREADGROUP", "GROUP", "g", k, "BLOCK", 0, "STREAMS", "x", ">")) for k in NODES]
+    run(3, "XADD", "x", "2-0", "f", "new")
+    for waiter in (*readers, consumers[0]):
+        equal(waiter.replies(), [[[b"x", [[b"2-0", [b"f", b"new"]]]]]])
+    run(3, "XADD", "x", "3-0", "f", "newer")
+    equal(consumers[1].replies(), [[[b"x", [[b"3-0", [b"f", b"newer"]]]]]])
+    run(3, "XGROUP", "DESTROY", "x", "g")
+    equal(str(consumers[2].replies()[0]).split()[0], "NOGROUP")
+    equal(run(1, "XREAD", "BLOCK", 10, "STREAMS", "x", "$"), None)
+
+
+@case
+def a_consumer_is_told_when_its_stream_is_gone():
+    for command in (("DEL", "y"), ("SET", "y", "string"), ("PEXPIRE", "y", 1), ("FLUSHDB",)):
+        run(1, "DEL", "y")
+        run(1, "XGROUP", "CREATE", "y", "g", "$", "MKSTREAM")
+        waiter = Waiter(1, ("XREADGROUP", "GROUP", "g", "c", "BLOCK", 0, "STREAMS", "y", ">"))
+        run(2, *command)
+        equal(str(waiter.replies()[0]), "UNBLOCKED the stream key no longer exists", command[0])
+
+
+@case
 def a_timeout_gives_null_and_pipelined_commands_wait_for_it():
     with connect(cluster, 1) as r:
         equal(r.pipeline([("BLPOP", "t", 0.05), ("RPUSH", "t", "a"), ("BLPOP", "t", 0.05), ("BZPOPMIN", "t", 0.01)]),
@@ -116,9 +142,12 @@ def a_client_that_has_disconnected_takes_nothing():
 def waiters_keep_their_order_when_the_leader_is_killed():
     leader = healthy_leader(cluster)
     waiters = [Waiter(k, ("BLPOP", "kept", 0)) for k in others(leader) * 2]
+    reader = Waiter(others(leader)[0], ("XREAD", "BLOCK", 0, "STREAMS", "log", "$"))
     try:
         cluster.run("kill", leader)
-        # This node's answer shows that its waiters have resumed: their requests were in the same stream before.
+        run(others(leader)[1], "XADD", "log", "1-0", "f", "v")
+        equal(reader.replies(), [[[b"log", [[b"1-0", [b"f", b"v"]]]]]])
+        # A worker's answers show that its waiters have resumed: their requests were in the same stream before.
         for k, worker in itertools.product(others(leader), (0, 1)):
             with connect(cluster, k, worker) as r:
                 equal([r("LLEN", "kept"), r("LLEN", "kept")], [0, 0])
