@@ -93,6 +93,9 @@ def short(words):
 def mismatch(commands, at, ours, theirs):
     for earlier in commands[max(0, at - 8):at]:
         print("# before:", short(earlier))
+    # Of long replies, show the first element that differs.
+    while isinstance(ours, list) and isinstance(theirs, list) and len(ours) == len(theirs) > 9 and ours != theirs:
+        ours, theirs = next(pair for pair in zip(ours, theirs) if pair[0] != pair[1])
     return AssertionError(f"SEED={SEED}: command {at}, {short(commands[at])}: ours {str(ours)[:200]}, "
                           f"Redis {str(theirs)[:200]}")
 

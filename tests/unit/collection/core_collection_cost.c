@@ -1,6 +1,7 @@
 /* What commands cost on a million elements, in row accesses and in bytes of effects. The sorted rows of
  * data_kit.h are too slow for that size, so this host is a hash table. It cannot seek. */
 #include "core/collection/collection.h"
+#include "core/stream/stream.h"
 #include "tests/unit/kit/data_test_kit.h"
 
 #define SLOTS       (1u << 22)
@@ -86,12 +87,37 @@ static void free_table(void)
     free(slots);
 }
 
+/* The entry of rank i has the ID i-1, and the group g has read none. */
+static void fill_stream(const char *name, unsigned size)
+{
+    const struct slice argv[] = {slice_str("xgroup"), slice_str("create"), slice_str(name),
+                                 slice_str("g"), slice_str("0")};
+    struct data_call call = {&db.txn, data_command_find(argv[0]), 5, argv, &reply};
+    static struct stream s;
+
+    for (unsigned i = 0; i < size;) {
+        database_begin(&db);
+        assert_true(stream_open(&call, 2, &s));
+        stream_create(&s);
+        for (unsigned end = i + FILL_BATCH; i < end; i++)
+            stream_append(&s, (struct stream_id){i, 1}, argv + 3, 2);
+        stream_save(&s);
+        if (i == size)
+            data_cmd_xgroup(&call);
+        assert_int_equal(data_end(&db.txn), 0);
+    }
+}
+
 /* The member of rank i is the number i, and so is its score. */
 static void fill(const char *name, enum data_type type, unsigned size)
 {
     static struct collection c;
     char text[16];
 
+    if (type == DATA_STREAM) {
+        fill_stream(name, size);
+        return;
+    }
     for (unsigned i = 0; i < size;) {
         collection_open_any(database_begin(&db), slice_str(name), &c);
         c.key.head.type = type;
@@ -190,13 +216,21 @@ static void hashes_cost_logarithmic_work(void **state)
                                               "hset K mN N", "hdel K N", NULL});
 }
 
+static void streams_cost_logarithmic_work(void **state)
+{
+    (void)state;
+    compare_costs(DATA_STREAM, (const char *[]){"xrange K N + count 1", "xrevrange K N - count 1",
+                                                "xreadgroup group g c count 1 streams K >",
+                                                "xclaim K g d 0 N-1 force", "xack K g N-1",
+                                                "xadd K * f N", "xdel K N-1", NULL});
+}
+
 int main(void)
 {
     const struct CMUnitTest tests[] = {
-        DATA_TEST(sorted_sets_cost_logarithmic_work),
-        DATA_TEST(lists_cost_logarithmic_work),
-        DATA_TEST(sets_cost_logarithmic_work),
-        DATA_TEST(hashes_cost_logarithmic_work),
+        DATA_TEST(sorted_sets_cost_logarithmic_work), DATA_TEST(lists_cost_logarithmic_work),
+        DATA_TEST(sets_cost_logarithmic_work),        DATA_TEST(hashes_cost_logarithmic_work),
+        DATA_TEST(streams_cost_logarithmic_work),
     };
 
     return cmocka_run_group_tests(tests, NULL, NULL);

@@ -244,6 +244,22 @@ static void a_blocking_pop_does_not_wait_inside_multi(void **state)
         OK "+QUEUED\r\n+QUEUED\r\n+QUEUED\r\n*3\r\n:1\r\n*2\r\n$1\r\nl\r\n$1\r\na\r\n*-1\r\n");
 }
 
+static void the_acl_covers_the_keys_of_xread_and_georadius(void **state)
+{
+    static const char *const denied[] = {"XREAD STREAMS r1 w1 0 0",
+                                         "XREADGROUP NOACK GROUP streams r1 STREAMS w1 >",
+                                         "XINFO STREAM w1", "GEORADIUS r1 0 0 1 m STORE r2",
+                                         "GEORADIUSBYMEMBER r1 store 1 m STORE w1 STOREDIST r2"};
+
+    (void)state;
+    ASK("ACL SETUSER u on nopass +@all -@hyperloglog %R~r* %W~w*\r\nAUTH u x", OK OK);
+    for (size_t i = 0; i < sizeof denied / sizeof *denied; i++)
+        assert_has(ask(fd, denied[i]), "-NOPERM No permissions to access a key");
+    assert_has(ask(fd, "PFADD w1"), "-NOPERM User u has no permissions");
+    ASK("XREAD COUNT 1 STREAMS r1 r2 0 0\r\nGEORADIUS r1 0 0 1 m STORE w1", "*-1\r\n:0\r\n");
+    ASK("COMMAND GETKEYS XREAD BLOCK 0 STREAMS a b 0 0", "*2\r\n$1\r\na\r\n$1\r\nb\r\n");
+}
+
 static void a_pause_does_not_let_a_subcommand_bypass_the_acl(void **state)
 {
     (void)state;
@@ -349,6 +365,7 @@ int main(void)
         T(hits_misses_and_errors_are_counted),
         T(each_key_is_checked_for_what_the_command_does_with_it),
         T(the_acl_covers_counted_keys_and_the_options_of_sort),
+        T(the_acl_covers_the_keys_of_xread_and_georadius),
         T(a_blocking_pop_does_not_wait_inside_multi),
         T(a_pause_does_not_let_a_subcommand_bypass_the_acl),
         T(flushall_empties_every_database),
