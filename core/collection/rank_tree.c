@@ -375,5 +375,8 @@ uint64_t rank_tree_search(struct rank_tree *tree, bool (*before)(void *context, 
         if (is_branch)
             entry = node->entries[low - 1];
     }
+    /* A damaged branch can name a cached node, whose count visit() does not check again. */
+    if (rank > tree->root.size)
+        data_txn_fail(tree->txn, -ERR_CORRUPT);
     return tree->txn->error == 0 ? rank : 0;
 }

@@ -3,6 +3,8 @@
 
 #include "base/number.h"
 
+#include <math.h>
+
 bool geo_call_point(struct data_call *call, uint32_t i, struct geo_point *point)
 {
     if (!number_parse_double(call->argv[i], &point->longitude) ||
@@ -62,9 +64,11 @@ void geo_reply_point(struct resp_out *reply, struct geo_point point)
 
 void geo_reply_distance(struct resp_out *reply, double distance)
 {
+    /* Redis rounds the scaled number, which sometimes differs from "%.4f" in the last digit. */
+    long long scaled = llrint(distance * 10000);
     struct buf text = {0};
 
-    reply->failed |= buf_printf(&text, "%.4f", distance) != 0;
+    reply->failed |= buf_printf(&text, "%lld.%04lld", scaled / 10000, scaled % 10000) != 0;
     resp_bulk(reply, slice_of(buf_head(&text), buf_len(&text)));
     buf_free(&text);
 }

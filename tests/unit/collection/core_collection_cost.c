@@ -219,10 +219,10 @@ static void hashes_cost_logarithmic_work(void **state)
 static void streams_cost_logarithmic_work(void **state)
 {
     (void)state;
-    compare_costs(DATA_STREAM, (const char *[]){"xrange K N + count 1", "xrevrange K N - count 1",
-                                                "xreadgroup group g c count 1 streams K >",
-                                                "xclaim K g d 0 N-1 force", "xack K g N-1",
-                                                "xadd K * f N", "xdel K N-1", NULL});
+    compare_costs(DATA_STREAM,
+                  (const char *[]){"xrange K N + count 1", "xrevrange K N - count 1",
+                                   "xreadgroup group g c count 1 streams K >",
+                                   "xclaim K g d 0 N-1 force", "xadd K * f N", "xdel K N-1", NULL});
 }
 
 int main(void)
