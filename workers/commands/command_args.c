@@ -85,7 +85,8 @@ static void write_item(struct resp_out *out, const char *at, const char *end)
     end -= multiple;
 
     const char *token = at, *name = at;
-    size_t token_len = strspn(at, CAPITALS), name_len = token_len;
+    bool symbol = end - at > 2 && strchr("=~*$", *at) != NULL && at[1] == '=';
+    size_t token_len = symbol ? 1 : strspn(at, CAPITALS), name_len = token_len;
     bool pure = token_len == (size_t)(end - at);
     if (!pure) {
         if (token_len > 0) {

@@ -9,6 +9,8 @@
  *        | "#w" only the token, under this name | "#P" SORT's pattern for keys | "#D" SORT's destination
  *        | "(" list ")" one of them | "{" list "}" all of them, in this order;   otherwise a string
  *
+ * Before "=", a TOKEN may also be one of = ~ * $. "#D" is also the key of GEORADIUS's STOREDIST.
+ *
  * Example: SET is key#k value [GET] [expiration(EX=seconds#i|KEEPTTL)]. */
 #ifndef CLOCKWISE_WORKERS_COMMAND_ARGS_H
 #define CLOCKWISE_WORKERS_COMMAND_ARGS_H
