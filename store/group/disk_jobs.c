@@ -71,6 +71,8 @@ static void *serve(void *arg)
     pthread_setname_np(pthread_self(), lane_kinds[lane - j->lanes].name);
     if (lane == &j->lanes[DISK_LANE_BULK])
         cpu_background();
+    else if (lane == &j->lanes[DISK_LANE_SYNC])
+        cpu_prompt(true); /* it may share the loop's CPU, and the disk should start at once */
     pthread_mutex_lock(&j->lock);
     while (!j->stopping) {
         struct disk_job *job = lane->waiting.first;

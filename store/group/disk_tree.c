@@ -2,6 +2,7 @@
 #include "store/group/disk_tree.h"
 
 #include "base/check.h"
+#include "base/cpu.h"
 #include "base/err.h"
 #include "base/hash.h"
 #include "base/varint.h"
@@ -11,7 +12,7 @@
 #include <inttypes.h>
 #include <stdio.h>
 
-enum { ROW_HEAD = 16, PROGRESS_HEAD = 24, VERIFY_BYTES = 16 << 20 };
+enum { ROW_HEAD = 16, PROGRESS_HEAD = 24, YIELD_ROWS = 64, VERIFY_BYTES = 16 << 20 };
 
 static const char progress_key[] = "progress";
 
@@ -302,8 +303,11 @@ int disk_tree_write(const struct disk_tree *t, size_t limit, const struct disk_n
 
     if (err != 0)
         return err;
-    for (; err == 0 && n != NULL && m.bytes < limit; n = n->next[0], merged++)
+    for (; err == 0 && n != NULL && m.bytes < limit; n = n->next[0]) {
         err = merge_node(&m, n);
+        if (++merged % YIELD_ROWS == 0)
+            cpu_give_way();
+    }
     if (err == 0)
         err = end_run(&m);
     buf_free(&m.copy);

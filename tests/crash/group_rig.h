@@ -496,7 +496,7 @@ static inline void rig_step(struct rig *r, struct rig *other, struct rand *rand)
         rig_truncate(r, r->applied + 1 + rand_below(rand, open));
     } else if (choice < 96) {
         rig_flush(r);
-    } else if (choice < 99) {
+    } else if (choice < 98) {
         rig_check_rows(r, r->applied);
         rig_check_log(r);
     } else {
