@@ -473,6 +473,7 @@ static void read_all_or_report(struct rig *r)
                           : err != 0 || !slice_equal(value, rig_value(e, bytes))))
             _exit(1);
     }
+    rig_close(r);
     _exit(0);
 }
 
