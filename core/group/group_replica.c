@@ -28,6 +28,41 @@ static bool is_owned(const struct group_replica *r)
            group_link_owner(s, s->view->self, r->group).worker == s->options.worker;
 }
 
+/* Does a node that has left the ring wait for this group, so that it can exit? */
+static bool keeps_leaver(const struct ring_view *view, const struct raft_config *config)
+{
+    for (uint32_t i = 0; i < config->count; i++) {
+        uint16_t member = ring_find(view, &config->members[i].node);
+
+        if (member != RING_NO_OWNER && view->members[member].lingers)
+            return true;
+    }
+    return false;
+}
+
+/* The ring completes a change without a new owner that is down, and so does the group: it releases the node that has
+ * left if a majority of the wanted nodes remains. The missing node is added when it returns. */
+static void want_members(struct group_replica *r)
+{
+    const struct ring_view *view = r->set->view;
+    const struct raft_config *config = raft_members(r->raft);
+    struct node_id present[LIMIT_REPLICAS];
+    uint32_t count = 0;
+
+    for (uint32_t i = 0; i < r->wanted_count; i++) {
+        const struct raft_member *m = raft_config_find(config, &r->wanted[i]);
+
+        if ((m != NULL && !m->learner) ||
+            view->members[ring_find(view, &r->wanted[i])].state != MEMBER_FAULTY)
+            present[count++] = r->wanted[i];
+    }
+    bool skips = count > r->wanted_count / 2 && keeps_leaver(view, config);
+
+    /* A ring that names a node twice changes no membership. */
+    if (raft_want(r->raft, skips ? present : r->wanted, skips ? count : r->wanted_count) != 0)
+        (void)raft_want(r->raft, NULL, 0);
+}
+
 void group_replica_place(struct group_replica *r, const struct ring_index *index)
 {
     const struct ring_view *view = r->set->view;
@@ -39,9 +74,8 @@ void group_replica_place(struct group_replica *r, const struct ring_index *index
         r->wanted[i] = view->members[members[i]].id;
         r->wanted_here |= members[i] == view->self;
     }
-    /* A ring that names a node twice changes no membership. */
-    if (r->life == LIFE_RUNNING && raft_want(r->raft, r->wanted, r->wanted_count) != 0)
-        (void)raft_want(r->raft, NULL, 0);
+    if (r->life == LIFE_RUNNING)
+        want_members(r);
     if (r->life != LIFE_BROKEN)
         group_replica_touch(r);
 }
@@ -115,7 +149,7 @@ static int start_raft(struct group_replica *r)
         rc = raft_replay(r->raft, &entry);
     }
     if (rc == 0 && (rc = raft_replay_end(r->raft)) == 0)
-        (void)raft_want(r->raft, r->wanted, r->wanted_count);
+        want_members(r);
     return rc;
 }
 
