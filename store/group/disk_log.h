@@ -194,8 +194,8 @@ int disk_log_sync_now(struct disk_log *l);
 
 bool disk_log_busy(const struct disk_log *l);
 
-/* The bytes that can be written without taking more space from the file system. */
-uint64_t disk_log_room(const struct disk_log *l, size_t *largest_record);
+/* Do the existing files have room for a record of `len` bytes, and for `reserve` more? */
+bool disk_log_fits(const struct disk_log *l, uint64_t len, uint64_t reserve);
 uint64_t disk_log_file_bytes(const struct disk_log *l);
 
 /* At the start (disk_log_replay.c). These block. */

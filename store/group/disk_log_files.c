@@ -402,24 +402,24 @@ uint64_t disk_log_advance(struct disk_log *l, uint64_t now_us, uint64_t free_byt
     return due_us;
 }
 
-uint64_t disk_log_room(const struct disk_log *l, size_t *largest_record)
+bool disk_log_fits(const struct disk_log *l, uint64_t len, uint64_t reserve)
 {
     const struct disk_segment *tail = disk_log_tail(l);
     uint64_t room = segment_file_bytes(tail) - tail->used;
-    bool first = true;
+    /* A record that does not fit the last segment leaves the rest of it unused. */
+    bool placed = room >= len;
 
-    *largest_record = room;
+    if (!placed)
+        room = 0;
     for (int slot = 0; slot < DISK_SPARES; slot++) {
         if (l->spares[slot].bytes == 0 || l->spares[slot].taken)
             continue;
-        uint64_t usable = l->spares[slot].bytes - DISK_STATE_MAX;
-
-        if (first && usable > *largest_record)
-            *largest_record = usable;
-        first = false;
-        room += usable;
+        room += l->spares[slot].bytes - DISK_STATE_MAX;
+        if (!placed && room < len)
+            return false;
+        placed = true;
     }
-    return room;
+    return room >= len + reserve;
 }
 
 uint64_t disk_log_file_bytes(const struct disk_log *l)

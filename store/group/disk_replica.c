@@ -108,13 +108,12 @@ static bool lacks_space(const struct disk_replica *r, uint64_t margin)
 static bool log_has_room(const struct disk_replica *r, size_t data_bytes, uint64_t reserve)
 {
     uint64_t len = DISK_ENTRY_HEAD + data_bytes;
-    size_t largest;
 
     if (r->log.no_room)
         return false;
     if (r->log.upkeep_us == 0 && free_bytes(r) >= len + reserve + margin_bytes(r) / 4)
         return true;
-    return disk_log_room(&r->log, &largest) >= len + reserve && largest >= len;
+    return disk_log_fits(&r->log, len, reserve);
 }
 
 /* What a client's entry must leave: room for votes, for Raft's own entries and perhaps for deletes. */

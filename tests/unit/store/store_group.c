@@ -36,7 +36,7 @@ static void memory_and_log_stay_within_their_bounds(void **state)
     rig_sync(a);
     assert_true(stats_of(a).written_bytes > 3 << 20);
     while (stats_of(a).log_bytes > 1 << 20)
-        rig_sync(a);
+        write_slowly(a, 5);
     rig_check_rows(a, a->applied);
 }
 
@@ -47,6 +47,8 @@ static void the_log_is_kept_for_a_follower_that_needs_it(void **state)
     a->conf.keep_log_bytes = 8 << 20;
     a->log_needed = 1;
     start(a);
+    while (count_files(a->conf.data_dir, "groups/1/*.log") < 2)
+        write_slowly(a, 20);
     rig_write(a, 1000);
     rig_flush(a);
     assert_int_equal(a->image.base, 1);

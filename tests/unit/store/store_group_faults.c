@@ -107,7 +107,7 @@ static void start_with_segments(struct rig *r)
     start(r);
     rig_vote(r);
     while (count_files(r->conf.data_dir, "groups/1/*.log") < 4)
-        rig_write(r, 20);
+        write_slowly(r, 20);
     rig_close(r);
 }
 
@@ -340,7 +340,7 @@ static void start_with_rows(struct rig *r, char *path)
     r->conf.keep_log_bytes = 1;
     start(r);
     while (r->image.base == 1)
-        rig_write(r, 200);
+        write_slowly(r, 100);
     rig_flush(r);
     rig_close(r);
     find_files(r->conf.data_dir, "groups/1/rows-*/data.mdb", 0, path);
@@ -423,7 +423,7 @@ static void missing_or_older_rows_are_damaged(void **state)
     uint64_t applied = a->applied;
 
     for (rig_open(a); a->image.base <= applied;)
-        rig_write(a, 50);
+        write_slowly(a, 50);
     rig_close(a);
     store(path, &old);
     buf_free(&old);
@@ -497,15 +497,22 @@ static void damaged_page_headers_give_no_wrong_answer_and_no_crash_loop(void **s
     struct buf saved[3];
     struct rand rand;
 
-    start_with_rows(&f->a, rows_path);
-    rig_open(&f->a);
+    /* One flush leaves no older versions of rows, which no checksum could tell from the newest. */
+    f->a.conf.memory_bytes = 64 << 20;
+    f->a.conf.keep_log_bytes = 1;
+    f->a.conf.flush_age_ms = UINT32_MAX;
+    start(&f->a);
+    /* The children's few records must fit the last segment, because only that one is restored. */
+    while (control_of(&f->a).segment < 4 || control_of(&f->a).offset > 32 << 10) {
+        rig_write(&f->a, 1);
+        usleep(100); /* leaves the CPU to the thread that prepares segments */
+    }
+    rig_flush(&f->a);
+    assert_true(f->a.image.base > 1);
     uint64_t pages = stats_of(&f->a).rows_bytes / FILE_PAGE;
 
-    /* The children's few records must fit the last segment, because only that one is restored. */
-    while (control_of(&f->a).offset > 32 << 10)
-        rig_write(&f->a, 1);
-    rig_flush(&f->a);
     rig_close(&f->a);
+    find_files(f->dir_a, "groups/1/rows-*/data.mdb", 0, rows_path);
     find_files(f->dir_a, "groups/1/*.log", 0, log_path);
     find_files(f->dir_a, "groups/1/control", 0, control_path);
     for (int i = 0; i < 3; i++)
@@ -553,7 +560,9 @@ static void a_full_disk_keeps_room_for_votes_and_recovers(void **state)
 
     start_with_rows(a, path);
     rig_open(a);
-    rig_write(a, 40);
+    do
+        write_slowly(a, 5);
+    while (count_files(a->conf.data_dir, "groups/1/spare-*") == 0);
     rig_close(a);
     free_bytes = 0;
     no_growth = true;
@@ -581,10 +590,11 @@ static void a_disk_that_fills_without_warning_delays_the_sync(void **state)
     start(a);
     no_growth = true;
     rig_append(a, 200);
-    for (rig_begin_sync(a); !a->news.unfit;)
+    for (rig_begin_sync(a); a->disk->admits(a->context, 1, true) != -ERR_DISKFULL;)
         rig_wait(a);
+    rig_turn(a);
+    assert_true(a->news.unfit);
     assert_true(a->news.synced.writes < a->writes);
-    assert_int_equal(a->disk->admits(a->context, 1, true), -ERR_DISKFULL);
     no_growth = false;
     rig_sync(a);
     await_admission(a, 0);

@@ -103,6 +103,13 @@ static inline void reopen_unchanged(struct rig *r)
     assert_true(rig_images_equal(&r->image, &before));
 }
 
+/* For loops that wait for background work. The flush keeps the writes from outrunning it. */
+static inline void write_slowly(struct rig *r, uint64_t count)
+{
+    rig_flush(r);
+    rig_write(r, count);
+}
+
 static inline struct group_store_stats stats_of(const struct rig *r)
 {
     struct group_store_stats stats;
