@@ -295,8 +295,9 @@ static void the_log_is_synced_while_a_flush_hangs(void **state)
     held = 0;
     hold = true;
     on_sync = hold_rows_sync;
-    for (rig_write(a, 100); held == 0;)
-        rig_sync(a);
+    /* The thread that hangs sends no news. */
+    for (rig_write(a, 100); held == 0; usleep(1000))
+        rig_turn(a);
     rig_write(a, 200);
     rig_check_rows(a, a->applied);
     hold = false;
