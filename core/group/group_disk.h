@@ -30,6 +30,7 @@ struct group_disk {
     struct raft_stored stored;
     /* The entries from stored.base.point.index + 1 to this index exist. */
     uint64_t last_index;
+    bool had_keys; /* the rows, or entries that are not applied yet, may hold keys */
 
     /* Describe a stored entry for raft_replay(). Only a configuration entry has data. Valid for the
      * indexes above, until the first write or turn(). It reads only memory. */

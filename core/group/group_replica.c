@@ -333,7 +333,7 @@ static void count_keys(struct group_replica *r, struct group_status *out)
                         : r->disk->get(r->disk->log.context, data_row_space(&key, DATA_SPACE_STATE),
                                        &value);
 
-    out->written = rc != -ERR_NOTFOUND;
+    out->written = rc != -ERR_NOTFOUND || r->disk->had_keys;
     if (rc == 0 && raft_state_usable(r->raft) && data_row_decode_state(value, &state) == 0) {
         out->keys = state.keys;
         out->expiring = state.expiring;
