@@ -66,7 +66,7 @@ static struct group_seat *seat_of(struct group_health *h, const struct ring_view
 static enum seat_state judge_replica(const struct group_health *h, const struct group_seat *seat,
                                      const struct group_status *s, uint64_t target)
 {
-    bool follows = h->best->state == GROUP_LEADER && s != h->best;
+    bool follows = h->best != NULL && h->best->state == GROUP_LEADER && s != h->best;
 
     if (s->condition & RAFT_DAMAGED)
         return SEAT_DAMAGED;

@@ -35,7 +35,7 @@ static int healthy_group(void **state)
     view.member_count = NODES;
     ring_index.partitions = 1;
     ring_index.walk[0] = (struct ring_walk){.count = 3, .primaries = 3, .member = {0, 1, 2}};
-    for (uint8_t i = 0; i < NODES; i++) {
+    for (unsigned i = 0; i < NODES; i++) {
         view.members[i] = (struct member){.id = {{(uint8_t)(i + 1)}}, .state = MEMBER_ALIVE};
         arrived[i] = &reports[i];
     }
