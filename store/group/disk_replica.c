@@ -588,6 +588,7 @@ void disk_replica_start(struct disk_replica *r)
                    .complete = r->rows->flushed.complete,
                    .damaged = r->damaged},
         .last_index = state->last_index,
+        .had_keys = r->log.has_keys,
         .describe = describe,
         .admits = admits,
         .sync = sync_log,
