@@ -167,6 +167,7 @@ def a_single_node_that_runs_on_a_copy_says_that_it_needs_recovery():
     equal(plan(1)["must_be_stopped"], [])
     status = status_when(1, "all are restored",
                          lambda s: [g["members"][0]["state"] for g in s["groups"]] == ["restored"] * 2)
+    equal(status["verdict"], "UNAVAILABLE")  # although the write may only be in the log
     reasons = "; ".join(status["reasons"])
     assert "force-recover" in reasons and "after a restore" in reasons, reasons
     recover(1, 2)
