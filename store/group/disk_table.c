@@ -137,12 +137,11 @@ bool disk_table_store(struct disk_table *t, const struct data_effect *effect, ui
 {
     struct disk_slot *slot = slot_of(t, effect->row.key, hash);
     struct slice value = effect->row.value;
-
-    if (slot->node == NULL)
-        *slot = (struct disk_slot){hash, insert(t, effect->row.key, hash)};
-    struct disk_node *n = slot->node;
+    struct disk_node *n = slot->node != NULL ? slot->node : insert(t, effect->row.key, hash);
     bool was_absent = n->deleted;
 
+    slot->hash = hash;
+    slot->node = n;
     if (value.len > n->value_capacity) {
         n->value_capacity = (uint32_t)((value.len + VALUE_STEP - 1) / VALUE_STEP * VALUE_STEP);
         n->value = take(t, n->value_capacity);
