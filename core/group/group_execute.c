@@ -8,6 +8,8 @@
 
 /* A batch ends after this many row accesses, so that the worker's other work goes on. */
 #define BATCH_ROWS 8192
+/* One request can take much longer. */
+#define KEEP_ALIVE_ROWS 1024
 /* No batch starts while the rows of entries that are not applied take this much memory. */
 #define SPECULATION_BYTES ((size_t)16 << 20)
 
@@ -33,7 +35,8 @@ static struct group_rows *rows_of(void *batch)
 {
     struct batch *b = batch;
 
-    b->accesses++;
+    if (++b->accesses % KEEP_ALIVE_ROWS == 0)
+        group_link_keep_alive(b->set);
     return b->rows;
 }
 

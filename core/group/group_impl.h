@@ -188,6 +188,8 @@ void group_link_send(struct group_set *s, struct group_peer to, uint32_t group,
 void group_link_send_raft(void *replica, const struct node_id *to, const struct raft_msg *m);
 /* Returns when to call it again. */
 uint64_t group_link_ping(struct group_set *s);
+/* Ping in the middle of long work, if that is due by the host's clock. */
+void group_link_keep_alive(struct group_set *s);
 
 /* group_stream.c: the client's side. */
 void group_stream_init(struct group_set *s, struct group_stream *st);

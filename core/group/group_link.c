@@ -78,7 +78,7 @@ static void ping_member(struct group_set *s, uint16_t member, uint32_t groups)
     }
 }
 
-uint64_t group_link_ping(struct group_set *s)
+static uint64_t ping_at(struct group_set *s, uint64_t now_ms)
 {
     uint32_t led = 0;
 
@@ -86,7 +86,7 @@ uint64_t group_link_ping(struct group_set *s)
         led |= (uint32_t)(s->replicas[g].lead != NULL) << g;
     if (led == 0 || s->view->member_count == 1)
         return GROUP_NEVER;
-    if (s->now_ms < s->ping_due_ms)
+    if (now_ms < s->ping_due_ms)
         return s->ping_due_ms;
     bool outsiders = s->pings++ % OUTSIDER_PINGS == 0;
 
@@ -101,5 +101,20 @@ uint64_t group_link_ping(struct group_set *s)
                 groups |= 1u << g;
         ping_member(s, member, groups);
     }
-    return s->ping_due_ms = s->now_ms + group_retry_ms(s);
+    return s->ping_due_ms = now_ms + group_retry_ms(s);
+}
+
+uint64_t group_link_ping(struct group_set *s)
+{
+    return ping_at(s, s->now_ms);
+}
+
+void group_link_keep_alive(struct group_set *s)
+{
+    uint64_t pings = s->pings;
+
+    if (s->host.now_ms != NULL)
+        ping_at(s, s->host.now_ms(s->host.context));
+    if (s->pings != pings)
+        s->host.flush(s->host.context);
 }

@@ -135,6 +135,7 @@ static int start_raft(struct group_replica *r)
         .backlog_bytes = 8 * s->options.batch_bytes,
         .entry_bytes = ENTRY_BYTES,
         .scratch = scratch,
+        .quorum_ms = s->options.quorum_ms,
         .send_context = r,
     };
 
@@ -227,11 +228,12 @@ static bool apply_committed(struct group_replica *r)
     const struct group_disk *disk = r->disk;
     uint64_t commit = raft_committed(r->raft);
     struct raft_entry entry;
+    size_t bytes = 0;
     int rc = 0;
 
     if (r->damaged || r->applied == commit)
         return false;
-    for (size_t bytes = 0; r->applied < commit && bytes < APPLY_BYTES; r->applied++) {
+    for (; r->applied < commit && bytes < APPLY_BYTES; r->applied++) {
         if ((rc = disk->log.entry_at(disk->log.context, r->applied + 1, &entry)) != 0)
             break;
         bytes += entry.data.len + RAFT_ENTRY_OVERHEAD;
@@ -239,6 +241,8 @@ static bool apply_committed(struct group_replica *r)
             break;
     }
     raft_applied(r->raft, r->applied);
+    if (bytes >= APPLY_BYTES)
+        group_link_keep_alive(r->set);
     if (r->lead != NULL)
         group_rows_retire(&r->rows,
                           GROUP_BUG(SPECULATION_KEPT) && !r->lead->serving ? 0 : r->applied);

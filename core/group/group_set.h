@@ -55,11 +55,17 @@ struct group_set_host {
 
     uint64_t (*random_bits)(void *context); /* unpredictable, and different in every process */
     void (*event)(void *context, uint32_t group, enum group_event event);
+
+    /* Both may be NULL. With them a leader goes on pinging during a long request, which would otherwise
+     * depose one leader after another. `flush` writes what `send` has queued. */
+    uint64_t (*now_ms)(void *context);
+    void (*flush)(void *context);
 };
 
 struct group_set_options {
     uint16_t worker;      /* this worker's index */
     uint32_t election_ms; /* see struct raft_options; a leader pings four times as often */
+    uint32_t quorum_ms;   /* see struct raft_options */
     uint32_t timeout_ms;  /* of a request */
 
     /* 0 selects the default. Small values let a test reach the bounds. */

@@ -114,6 +114,9 @@ struct raft_options {
      * used only during raft_flush(), so the replicas of one thread may share it. */
     uint8_t *scratch;
 
+    /* If this is more than twice election_ms, a leader waits this long for a majority instead. */
+    uint32_t quorum_ms;
+
     void *send_context; /* if not NULL, the host's `send` gets it instead of `context` */
 };
 

@@ -130,7 +130,8 @@ uint64_t raft_lead_flush(struct raft *r)
 {
     struct raft_leader *l = &r->leader;
     uint64_t heard_ms = majority_value(r, r->now_ms, offsetof(struct raft_peer, heard_ms));
-    uint64_t quorum_until_ms = heard_ms + 2 * (uint64_t)r->options.election_ms;
+    uint64_t quorum_until_ms =
+        heard_ms + raft_max(r->options.quorum_ms, 2 * (uint64_t)r->options.election_ms);
 
     /* Check-quorum (6.2). A leader that cannot hear would keep its followers from replacing it. */
     if (r->now_ms >= quorum_until_ms && !RAFT_BUG(NO_CHECK_QUORUM)) {

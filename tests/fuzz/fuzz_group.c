@@ -281,8 +281,13 @@ static void start(void)
         founders[i] = (struct raft_member){.node = views[0].members[i].id, .voter = i + 1u};
     for (int i = 0; i < NODES; i++) {
         struct node *n = &world.nodes[i];
-        const struct group_set_host host = {n,          send_message, take_reply,  open_disk,
-                                            close_disk, random_bits,  ignore_event};
+        const struct group_set_host host = {.context = n,
+                                            .send = send_message,
+                                            .reply = take_reply,
+                                            .open = open_disk,
+                                            .close = close_disk,
+                                            .random_bits = random_bits,
+                                            .event = ignore_event};
         struct raft_stored stored;
 
         ASSERT(raft_found(founders, NODES, founders[i].voter, &stored) == 0);

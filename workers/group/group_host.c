@@ -6,6 +6,7 @@
 #include "workers/group/group_host.h"
 
 #include "base/check.h"
+#include "base/clock.h"
 #include "base/err.h"
 #include "base/rand.h"
 #include "ipc/recover_order.h"
@@ -18,6 +19,9 @@
 #define PUBLISH_US   75000u   /* the links wake the loop every 25 ms */
 #define HAND_OVER_US 1000000u /* the other voters may be down, or stopping too */
 #define RANDOM_WORDS 32
+
+/* A leader outlasts its own long request, and its followers' work on the resulting entry. */
+#define QUORUM_ELECTIONS 5
 
 struct group_host {
     struct worker *w;
@@ -95,6 +99,17 @@ static uint64_t random_bits(void *context)
 static void note_event(void *context, uint32_t group, enum group_event event)
 {
     group_report_event(&((struct group_host *)context)->report, group, event);
+}
+
+static uint64_t now_ms(void *context)
+{
+    (void)context;
+    return clock_mono_us() / 1000;
+}
+
+static void flush_messages(void *context)
+{
+    link_set_write_groups(((struct group_host *)context)->w->links);
 }
 
 /* The engine's callbacks. */
@@ -235,6 +250,7 @@ static int open_set(struct group_host *h)
     const struct group_set_options options = {
         .worker = w->index,
         .election_ms = w->conf.cluster.election_timeout_ms,
+        .quorum_ms = QUORUM_ELECTIONS * w->conf.cluster.election_timeout_ms,
         .timeout_ms = w->conf.cluster.request_timeout_ms,
     };
     const struct group_set_host host = {
@@ -245,6 +261,8 @@ static int open_set(struct group_host *h)
         .close = close_replica,
         .random_bits = random_bits,
         .event = note_event,
+        .now_ms = now_ms,
+        .flush = flush_messages,
     };
 
     return group_set_open(&h->set, &options, &host, w->engine.now_us / 1000);

@@ -263,13 +263,10 @@ static int write_hello(struct link *l)
 }
 
 /* Like wire_flush(), for the frames that may leave. */
-static int write_frames(struct link *l)
+static int write_lanes(struct link *l, bool may_leave)
 {
-    bool may_leave = buf_len(&l->out.lane[LINK_LANE_MAIN]) == 0 || link_set_may_leave(l->set);
     struct slice run;
 
-    if (!may_leave)
-        link_out_queue(l);
     while ((run = link_queue_next(&l->out, may_leave)).len > 0) {
         ssize_t n = wire_send(&l->wire, run.data, run.len);
 
@@ -282,6 +279,23 @@ static int write_frames(struct link *l)
         l->set->stats.bytes_out += (uint64_t)n;
     }
     return 1;
+}
+
+static int write_frames(struct link *l)
+{
+    bool may_leave = buf_len(&l->out.lane[LINK_LANE_MAIN]) == 0 || link_set_may_leave(l->set);
+
+    if (!may_leave)
+        link_out_queue(l);
+    return write_lanes(l, may_leave);
+}
+
+/* The links stay queued, so the next flush meets any error again. */
+void link_set_write_groups(struct link_set *s)
+{
+    for (struct link *l = s->dirty; l != NULL; l = l->next_dirty)
+        if (l->state == LINK_UP && buf_len(&l->hello) == 0)
+            (void)write_lanes(l, false);
 }
 
 void link_out_queue(struct link *l)

@@ -102,6 +102,9 @@ void link_set_set_view(struct link_set *s, const struct ring_view *view);
  * a frame may be. A worker cannot send to itself (assertion). */
 int link_set_send(struct link_set *s, uint16_t member, uint16_t worker, const struct msg *m);
 
+/* Write the queued GROUP messages for other nodes now. No callback is called. */
+void link_set_write_groups(struct link_set *s);
+
 /* Is it worth sending to? True for a link that is up, or that was never tried. */
 bool link_set_reachable(const struct link_set *s, uint16_t member, uint16_t worker);
 

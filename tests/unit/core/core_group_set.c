@@ -1,0 +1,155 @@
+/* A group set whose host's clock runs during a request. The simulator's stands still. */
+#include "core/group/group_set.h"
+
+#include "core/data/data_request.h"
+#include "core/group/group_msg.h"
+#include "core/protocol.h"
+
+/* NOLINTBEGIN(bugprone-suspicious-include) */
+#include "tests/group/memory_disk.c"
+#include "tests/group/memory_items.c"
+/* NOLINTEND(bugprone-suspicious-include) */
+
+#include <setjmp.h>
+#include <stdarg.h>
+
+#include <cmocka.h>
+
+#define ELECTION_MS 200
+#define KEYS        20000
+
+static struct {
+    uint64_t now_ms, random;
+    uint64_t queued_claims, flushed_ms, longest_silence_ms;
+    bool opening, replied;
+} host;
+
+static void on_send(void *context, uint16_t member, uint16_t worker, struct slice message)
+{
+    (void)context, (void)member, (void)worker;
+    host.queued_claims += message.data[0] == RAFT_MSG_CLAIM;
+}
+
+static void note_silence(void)
+{
+    if (host.now_ms - host.flushed_ms > host.longest_silence_ms)
+        host.longest_silence_ms = host.now_ms - host.flushed_ms;
+}
+
+static void on_flush(void *context)
+{
+    (void)context;
+    note_silence();
+    if (host.queued_claims > 0)
+        host.flushed_ms = host.now_ms;
+    host.queued_claims = 0;
+}
+
+/* The work between two looks at the clock is slow. */
+static uint64_t on_clock(void *context)
+{
+    (void)context;
+    return host.now_ms += ELECTION_MS / 10;
+}
+
+static void on_reply(void *context, uint64_t token, int status, struct slice reply)
+{
+    (void)context, (void)token;
+    assert_int_equal(status, 0);
+    host.replied = slice_equal(reply, slice_str(":0\r\n"));
+}
+
+static void on_open(void *context, uint32_t group, uint64_t founding, bool create)
+{
+    (void)context, (void)group, (void)founding, (void)create;
+    host.opening = true;
+}
+
+static uint64_t on_random(void *context)
+{
+    (void)context;
+    return ++host.random;
+}
+
+static void on_event(void *context, uint32_t group, enum group_event event)
+{
+    (void)context, (void)group, (void)event;
+}
+
+static void turn(struct group_set *set, struct memory_disk *disk)
+{
+    host.now_ms++;
+    group_set_clock(set, host.now_ms, host.now_ms);
+    group_set_turn(set);
+    on_flush(NULL);
+    if (host.opening)
+        group_set_opened(set, 1, 0, memory_disk_open(disk));
+    host.opening = false;
+    while (memory_disk_work(disk))
+        group_set_wake(set, 1);
+}
+
+static void a_leader_pings_during_a_request_that_outlasts_the_election_timeout(void **state)
+{
+    static struct ring_view view = {.epoch = 1,
+                                    .q_bits = 3,
+                                    .n = 2,
+                                    .member_count = 2,
+                                    .groups = {.founding = 1, .databases = 2}};
+    static struct ring_index index;
+    static struct slice argv[1 + KEYS];
+    const struct group_set_options options = {.election_ms = ELECTION_MS, .timeout_ms = 60000};
+    const struct group_set_host hooks = {.send = on_send,
+                                         .reply = on_reply,
+                                         .open = on_open,
+                                         .random_bits = on_random,
+                                         .event = on_event,
+                                         .now_ms = on_clock,
+                                         .flush = on_flush};
+    struct raft_stored stored;
+    struct group_set *set;
+    struct buf request = {0};
+
+    (void)state;
+    for (uint8_t i = 0; i < 2; i++)
+        view.members[i] =
+            (struct member){.id.b = {i + 1}, .workers = 1, .protocol = PROTOCOL_GROUPS};
+    for (uint16_t p = 0; p < 8; p++)
+        view.owner[p] = view.next[p] = p % 2;
+    ring_index_build(&view, view.n, &index);
+    assert_int_equal(
+        raft_found(&(struct raft_member){.node = view.members[0].id, .voter = 1}, 1, 1, &stored),
+        0);
+    struct memory_disk *disk = memory_disk_new(&stored, &(struct memory_disk_options){0});
+
+    assert_int_equal(group_set_open(&set, &options, &hooks, 0), 0);
+    group_set_view(set, &view, &index);
+    while (group_set_leader(set, 1) != 0 && host.now_ms < 1000)
+        turn(set, disk);
+    for (size_t i = 0; i <= KEYS; i++)
+        argv[i] = slice_str("exists");
+    assert_int_equal(data_request_begin(&request, DATA_REQUEST_COMMAND, 2, 0), 0);
+    assert_int_equal(data_request_add_command(&request, 1 + KEYS, argv), 0);
+    assert_int_equal(group_set_submit(set, 1, &(struct group_order){0}, 1, 0,
+                                      slice_of(buf_head(&request), buf_len(&request))),
+                     0);
+    uint64_t started_ms = host.flushed_ms = host.now_ms;
+
+    host.longest_silence_ms = 0;
+    turn(set, disk);
+    assert_true(host.replied);
+    assert_true(host.now_ms - started_ms > ELECTION_MS);
+    assert_in_range(host.longest_silence_ms, 1, ELECTION_MS / 2);
+    buf_free(&request);
+    group_set_close(set);
+    memory_disk_free(disk);
+}
+
+int main(void)
+{
+    const struct CMUnitTest tests[] = {
+        cmocka_unit_test(a_leader_pings_during_a_request_that_outlasts_the_election_timeout),
+    };
+
+    return cmocka_run_group_tests(tests, NULL, NULL);
+}
