@@ -87,6 +87,8 @@ struct conn {
     struct conn_list *stalled; /* where it waits for others, or NULL */
 
     uint8_t database; /* as selected; it changes only while no request is in flight */
+    /* Bit d: a request to database d has timed out while the unread commands waited behind it. */
+    uint16_t timed_out;
     struct group_order order;
     struct transaction transaction;
     struct conn_flush_all flush;

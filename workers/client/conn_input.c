@@ -208,8 +208,10 @@ static size_t run_commands(struct conn *conn, uint8_t *data, size_t len, size_t 
         else if (conn_output_high(conn))
             conn_stall(conn, CONN_OUTPUT);
     }
-    if (at == len)
+    if (at == len) {
         route_pipeline_ends(&conn->told);
+        conn->timed_out = 0;
+    }
     return at;
 }
 

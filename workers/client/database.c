@@ -177,6 +177,10 @@ static int submit(struct call *call, uint32_t database, uint64_t token, uint32_t
     /* The database was selected before this node joined a cluster with fewer of them. */
     if (!group_exists(&groups, database))
         return -ERR_NOTFOUND;
+    /* A pipeline is admitted in batches. It waits for a leader once, not once for each batch. */
+    if (call->conn->timed_out & 1u << database && e->leader != NULL &&
+        e->leader(e->arg, database) == RING_NO_OWNER)
+        return -ERR_UNAVAILABLE;
     return e->submit(e->arg, database,
                      database == call->conn->database ? &call->conn->order : &unordered, token,
                      flags, slice_of(buf_head(request), buf_len(request)));
@@ -223,6 +227,12 @@ void clients_group_reply(struct clients *c, uint64_t token, int status, struct s
     c->groups[database].requests--;
     c->groups[database].busy = false;
     c->pending.group_requests--;
+    if (status == -ERR_UNAVAILABLE || status == -ERR_UNKNOWN) {
+        struct conn *conn = c->pending.requests[(uint32_t)token].pending->conn;
+
+        if (conn != NULL && conn->stall != CONN_RUNS)
+            conn->timed_out |= (uint16_t)(1u << database);
+    }
     clients_reply(c, token, &(struct coord_reply){.status = status, .object = reply});
 }
 

@@ -105,10 +105,15 @@ def without_a_majority_requests_fail_and_database_0_serves():
         reload_timeout(survivor, 300)
         write, = r.pipeline([("INCR", "n")])
         read, = r.pipeline([("GET", "n")])
+        timed_out = counter(cluster, survivor, "group_unknown") + counter(cluster, survivor, "group_unavailable")
+        # Only the first reads of a pipeline wait for a leader. The others must not wait again, batch after batch.
+        reads = r.pipeline([("GET", "n")] * 500)
+        equal({str(reply) for reply in reads}, {str(read)})
+        assert counter(cluster, survivor, "group_unavailable") < 250
         reload_timeout(survivor, TIMEOUT_MS)
         assert isinstance(write, Error) and str(write).split()[0] in ("UNKNOWN", "CLUSTERDOWN"), write
         assert isinstance(read, Error) and str(read).startswith("CLUSTERDOWN "), read
-        equal(counter(cluster, survivor, "group_unknown") + counter(cluster, survivor, "group_unavailable"), 2)
+        equal(timed_out, 2)
 
         r.send("INCRBY", "n", 10)
         eventually("the request waits", lambda: counter(cluster, survivor, "group_pending") == 1)
