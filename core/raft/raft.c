@@ -73,6 +73,7 @@ int raft_open(struct raft *r, const struct raft_options *options, const struct r
     r->damaged = stored->damaged;
     r->applied = r->damaged ? r->base.index : stored->applied;
     r->complete = r->damaged ? 0 : stored->complete;
+    r->complete_flushed = stored->complete_flushed;
     r->commit = r->base.index;
     r->writes = r->era_write = r->vote_write = 1;
     return 0;

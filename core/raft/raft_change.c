@@ -209,10 +209,13 @@ void raft_change_on_release(struct raft *r, const struct raft_msg_RELEASE *m)
         raft_end(r, RAFT_RELEASED);
 }
 
-/* A state that mixes moments is repaired only by the committed entries that it was made from. */
+/* A state that mixes moments is repaired only by the committed entries that it was made from. After an
+ * interrupted flush the log has them, although the restart has forgotten that they are committed. */
 bool raft_change_recoverable(const struct raft *r)
 {
-    return r->end == RAFT_RUNNING && !r->damaged && r->commit >= r->complete &&
+    uint64_t trusted = r->complete_flushed ? r->last.index : r->commit;
+
+    return r->end == RAFT_RUNNING && !r->damaged && trusted >= r->complete &&
            r->vote.term + 2 < RAFT_NUMBER_LIMIT;
 }
 

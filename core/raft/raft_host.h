@@ -128,6 +128,8 @@ struct raft_stored {
      * none after `complete`. Between the two it may hold any mixture, after a snapshot or a partial
      * flush. So the host stores `complete` before a flush and `applied` after it. */
     uint64_t applied, complete;
+    /* `complete` stems from a flush, not from a snapshot, so the log's entries up to it are committed. */
+    bool complete_flushed;
     bool damaged; /* the state cannot be used; `applied` and `complete` are ignored */
 };
 

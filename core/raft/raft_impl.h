@@ -93,6 +93,7 @@ struct raft {
 
     struct raft_point base, last;
     uint64_t synced, commit, applied, complete;
+    bool complete_flushed; /* as in struct raft_stored */
     bool damaged, unfit;
 
     /* Writes are numbered from 1. Number 1 stands for all that raft_open() was given. */

@@ -159,6 +159,7 @@ void raft_log_install(struct raft *r, const struct raft_base *snapshot, uint64_t
     r->base = *point;
     r->applied = point->index;
     r->complete = complete;
+    r->complete_flushed = false;
     r->damaged = false;
     raft_log_commit(r, point->index);
 }

@@ -586,6 +586,7 @@ void disk_replica_start(struct disk_replica *r)
                    .base = state->base,
                    .applied = r->rows->applied.point.index,
                    .complete = r->rows->flushed.complete,
+                   .complete_flushed = r->rows->flushed.complete > state->complete,
                    .damaged = r->damaged},
         .last_index = state->last_index,
         .had_keys = r->log.has_keys,

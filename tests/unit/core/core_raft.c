@@ -176,6 +176,33 @@ static void contradictory_files_and_bad_options_are_refused(void **state)
     assert_int_equal(raft_replay_end(A->raft), -ERR_CORRUPT);
 }
 
+/* Reopen A with a state that mixes entries 1 to 3, and a log that ends at `last`. */
+static bool recoverable_with_mixed_state(bool flushed, uint64_t last)
+{
+    struct raft_options options = kit_options(A);
+    struct raft_host host = kit_host(A);
+    struct raft_stored stored = kit_founded(0);
+
+    stored.complete = 3;
+    stored.complete_flushed = flushed;
+    assert_int_equal(raft_open(A->raft, &options, &host, &stored, 0), 0);
+    for (uint64_t index = 2; index <= last; index++) {
+        struct raft_entry entry = {.index = index, .term = 1, .kind = RAFT_ENTRY_DATA};
+
+        assert_int_equal(raft_replay(A->raft, &entry), 0);
+    }
+    assert_int_equal(raft_replay_end(A->raft), 0);
+    return kit_status(A).recoverable;
+}
+
+static void a_replica_is_recoverable_after_an_interrupted_flush(void **state)
+{
+    (void)state;
+    assert_true(recoverable_with_mixed_state(true, 3));
+    assert_false(recoverable_with_mixed_state(true, 2));
+    assert_false(recoverable_with_mixed_state(false, 3));
+}
+
 #define TEST(name) cmocka_unit_test_setup_teardown(name, kit_start, kit_stop)
 
 int main(void)
@@ -190,6 +217,7 @@ int main(void)
         TEST(a_transfer_settles_held_replies_first),
         TEST(a_damaged_leader_hands_over_and_is_reloaded),
         TEST(a_new_era_is_announced_only_after_its_sync),
+        TEST(a_replica_is_recoverable_after_an_interrupted_flush),
         TEST(contradictory_files_and_bad_options_are_refused),
     };
 

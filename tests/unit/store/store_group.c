@@ -198,6 +198,7 @@ static void a_snapshot_in_pieces_fills_an_empty_replica(void **state)
     assert_true(rig_snapshot(&f->a, &f->b, 60) >= 4);
     reopen_unchanged(&f->b);
     assert_int_equal(f->b.disk->stored.complete, f->a.applied);
+    assert_false(f->b.disk->stored.complete_flushed);
     rig_catch_up(&f->b);
     assert_int_equal(f->b.disk->get(f->b.context, slice_str(key), &found), 0);
     assert_true(slice_equal(found, value));

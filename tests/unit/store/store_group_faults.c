@@ -331,6 +331,7 @@ static void an_interrupted_flush_has_stored_complete_but_not_applied(void **stat
     reopen_unchanged(a);
     assert_int_equal(a->disk->stored.applied, 6);
     assert_int_equal(a->disk->stored.complete, 7);
+    assert_true(a->disk->stored.complete_flushed);
     assert_int_equal(a->disk->get(a->context, slice_str("\001100"), &found), 0);
     assert_int_equal(a->disk->get(a->context, slice_str("\001199"), &found), -ERR_NOTFOUND);
 }
