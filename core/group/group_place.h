@@ -2,6 +2,7 @@
 #ifndef CLOCKWISE_CORE_GROUP_GROUP_PLACE_H
 #define CLOCKWISE_CORE_GROUP_GROUP_PLACE_H
 
+#include "base/check.h"
 #include "core/ring/ring.h"
 
 /* Is this database linearizable? The answer does not depend on whether the groups are founded. */
@@ -14,6 +15,7 @@ static inline bool group_exists(const struct ring_groups *groups, uint32_t datab
  * leads, which are often `workers` apart. */
 static inline uint16_t group_worker_of(uint32_t group, uint16_t workers)
 {
+    ASSERT(workers > 0);
     return (uint16_t)((group + group / workers) % workers);
 }
 
