@@ -13,9 +13,7 @@ bool group_link_present(const struct group_set *s, uint16_t member)
 
 struct group_peer group_link_owner(const struct group_set *s, uint16_t member, uint32_t group)
 {
-    uint16_t workers = s->view->members[member].workers;
-
-    return (struct group_peer){member, workers > 0 ? group_worker_of(group, workers) : 0};
+    return (struct group_peer){member, group_worker_of(group, s->view->members[member].workers)};
 }
 
 static void send_payload(struct group_set *s, struct group_peer to)

@@ -2,7 +2,6 @@
 #ifndef CLOCKWISE_CORE_GROUP_GROUP_PLACE_H
 #define CLOCKWISE_CORE_GROUP_GROUP_PLACE_H
 
-#include "base/check.h"
 #include "core/ring/ring.h"
 
 /* Is this database linearizable? The answer does not depend on whether the groups are founded. */
@@ -12,11 +11,10 @@ static inline bool group_exists(const struct ring_groups *groups, uint32_t datab
 }
 
 /* The worker that owns a node's replica of a group. The second term spreads the groups that one node
- * leads, which are often `workers` apart. */
+ * leads, which are often `workers` apart. A member that has not been heard of shows 0 workers. */
 static inline uint16_t group_worker_of(uint32_t group, uint16_t workers)
 {
-    ASSERT(workers > 0);
-    return (uint16_t)((group + group / workers) % workers);
+    return workers > 0 ? (uint16_t)((group + group / workers) % workers) : 0;
 }
 
 /* The members that should hold a group, the preferred leader first: the primaries of a fixed partition,
