@@ -645,8 +645,11 @@ const struct group_disk *memory_disk_open(struct memory_disk *d)
     d->describable = true;
     d->interface = callbacks;
     d->interface.log.context = d;
-    d->interface.stored = (struct raft_stored){live->vote, live->base, live->applied.index,
-                                               live->complete, live->damaged};
+    d->interface.stored = (struct raft_stored){.vote = live->vote,
+                                               .base = live->base,
+                                               .applied = live->applied.index,
+                                               .complete = live->complete,
+                                               .damaged = live->damaged};
     d->interface.last_index = last_index(live);
     return &d->interface;
 }

@@ -46,8 +46,11 @@ static void open_replica(struct node *n)
         .entry_bytes = RAFT_CONFIG_BYTES,
         .scratch = scratch,
     };
-    struct raft_stored stored = {image->vote, image->base, image->state.applied.index,
-                                 image->state.complete, image->state.damaged};
+    struct raft_stored stored = {.vote = image->vote,
+                                 .base = image->base,
+                                 .applied = image->state.applied.index,
+                                 .complete = image->state.complete,
+                                 .damaged = image->state.damaged};
     struct raft_host host = host_of(n);
 
     n->raft = malloc(raft_size());
