@@ -331,12 +331,17 @@ uint64_t disk_replica_flush(const struct disk_replica *r, struct disk_rows *rows
 static uint64_t flush_due_us(const struct disk_replica *r)
 {
     const struct group_store *s = r->store;
+    const struct disk_progress *flushed = &r->rows->flushed;
     uint64_t live = r->rows->live.bytes, budget = table_budget(s);
 
     if (r->unflushed_bytes == 0)
         return DISK_NEVER;
     /* The log since the last flush is replayed after a restart. Hot keys fill it, but not the table. */
     if (r->flush_wanted || r->unflushed_bytes >= disk_max(budget, 4 * s->conf.segment_bytes))
+        return 0;
+    /* Until this flush, a restart would leave rows from a snapshot that only a leader can complete. */
+    if (flushed->applied.point.index < flushed->complete &&
+        flushed->complete <= r->rows->applied.point.index)
         return 0;
     if (live > budget / FLOOR_SHARE) {
         struct usage u = usage_of(s);

@@ -175,6 +175,24 @@ static void seeks_are_right_after_runs_of_deletes(void **state)
     }
 }
 
+static void rows_from_a_snapshot_are_flushed_once_they_are_complete(void **state)
+{
+    struct fixture *f = *state;
+
+    start(&f->a);
+    rig_write(&f->a, 10);
+    assert_int_equal(rig_open_as(&f->b, RIG_FOUNDING, true), 0);
+    rig_snapshot(&f->a, &f->b, 1);
+    reopen_unchanged(&f->b);
+    assert_true(f->b.disk->stored.applied < f->b.disk->stored.complete);
+    uint64_t before = stats_of(&f->b).flushes;
+
+    for (rig_catch_up(&f->b); stats_of(&f->b).flushes == before;)
+        rig_wait(&f->b);
+    reopen_unchanged(&f->b);
+    assert_int_equal(f->b.disk->stored.applied, f->b.disk->stored.complete);
+}
+
 static void a_snapshot_in_pieces_fills_an_empty_replica(void **state)
 {
     static const uint8_t bytes[4000];
@@ -357,6 +375,7 @@ int main(void)
         TEST(a_row_larger_than_all_bounds_survives),
         TEST(malformed_effects_change_nothing),
         TEST(seeks_are_right_after_runs_of_deletes),
+        TEST(rows_from_a_snapshot_are_flushed_once_they_are_complete),
         TEST(a_snapshot_in_pieces_fills_an_empty_replica),
         TEST(an_empty_snapshot_creates_no_file),
         TEST(a_damaged_or_abandoned_snapshot_leaves_the_rows_alone),
