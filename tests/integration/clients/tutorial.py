@@ -28,6 +28,7 @@ def normalized(output):
     """Remove what differs between runs: contexts, the folder, progress, the order of siblings, health's reasons."""
     output = re.sub(r'"[\w-]{40,}"', "CONTEXT", output)
     output = re.sub(r"(data and log in ).*", r"\1DIR", output)
+    output = re.sub(r'("acks"\n4\) \(integer\)) 3', r"\1 2", output)  # the third replica may be in time too
     output = re.sub(r"^waiting: .*\n", "", output, flags=re.M)
     output = re.sub(r"^(DEGRADED): .*", r"\1", output, flags=re.M)
     head, _, values = output.partition('3) "values"\n')

@@ -113,7 +113,7 @@ def too_few_descriptors_are_noticed_at_the_start():
         conf = os.path.join(folder, "node.conf")
         with open(conf, "w") as f:
             f.write(f"[node]\nport = {free_base(1) + 100}\nworkers = 2\ndata_dir = {folder}/d\nruntime_dir = {folder}/r\n"
-                    "[cluster]\npartitions = 128\nn = 1\nr = 1\nw = 1\n")
+                    "[cluster]\npartitions = 128\nn = 1\nr = 1\nw = 1\ndatabases = 1\n")
         for what in ("a new node", "one with data"):
             code, log = with_files(128, conf)
             equal(code, 78, f"{what}: {log}")

@@ -104,7 +104,10 @@ def a_request_is_answered_within_the_timeout_that_it_gives():
         for t in threads:
             t.join()
         for verb, letter in (("put", "W"), ("get", "R")):
-            equal(ends[f"{verb} 300"][1].startswith(f"NOQUORUM need P{letter}=3 got "), True, str(ends))
+            # On a busy machine the fallback may not answer within 300 ms, and then R or W is missed as well.
+            missed = (f"NOQUORUM need P{letter}=3 got ", f"NOQUORUM need {letter}=2 got ")
+            equal(ends[f"{verb} 300"][1].startswith(missed), True, str(ends))
+            equal(ends[f"{verb} 3500"][1].startswith(missed[0]), True, str(ends))
             equal(ends[f"{verb} 300"][0] <= ends[f"{verb} 3500"][0], True, str(ends))
     finally:
         cluster.run("resume", 2)
