@@ -18,6 +18,7 @@ class MixedCluster(Cluster):
         self.released_build = os.path.join(release, "build")
         self.build = dict.fromkeys(NODES, self.released_build)
         self.running = set(NODES)
+        self.catching_up = False  # between bring_up() and the end of settle()
         super().__init__(nodes=len(NODES), workers=WORKERS, options=options)
 
     def up(self, nodes, workers, options=()):
@@ -43,6 +44,7 @@ class MixedCluster(Cluster):
 
     def bring_up(self, k, current, options=()):
         """Start node k with the current programs or the released ones, and with options of its own."""
+        self.catching_up = True
         self.build[k] = BUILD if current else self.released_build
         path = os.path.join(self.dir, "cluster.json")
         with open(path) as f:
@@ -80,6 +82,7 @@ class MixedCluster(Cluster):
         for k in NODES:
             eventually(f"node {k}'s hints are delivered", lambda: self.counter(k, "hints_pending") == 0)
             eventually(f"node {k}'s replicas are in sync", lambda: self.counter(k, "store_not_whole") == 0)
+        self.catching_up = False
 
     def check_peers_understood(self):
         """A node that cannot decode a message closes the link and reconnects, which clients may never notice."""

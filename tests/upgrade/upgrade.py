@@ -13,7 +13,7 @@ sys.path.append(os.path.join(os.path.dirname(os.path.abspath(__file__)), "..", "
 
 from dataset import Dataset
 from lib import Error, case, equal, eventually, finish
-from load import Load
+from load import Key, Load
 from mixed_cluster import NODES, RELEASED_PROTOCOL, MixedCluster
 
 PINNED = [f"protocol_max={RELEASED_PROTOCOL}"]
@@ -143,6 +143,7 @@ def a_node_can_go_back_until_the_last_one_is_upgraded():
 def the_cluster_moves_to_the_new_protocol_with_its_last_node():
     replace(1, "kill", True)
     protocol_is(lambda version: version > RELEASED_PROTOCOL)
+    Key.reads_first = True
     check_state(2)
 
 
