@@ -46,6 +46,7 @@ struct walkers {
 struct clients_group {
     uint32_t requests;     /* without a reply */
     bool busy;             /* the group takes no request until it has answered one */
+    uint64_t timed_out_us; /* when a request last timed out; 0: never */
     struct conn_list line; /* connections that wait for room */
 };
 

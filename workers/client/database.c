@@ -177,6 +177,12 @@ static int submit(struct call *call, uint32_t database, uint64_t token, uint32_t
     /* The database was selected before this node joined a cluster with fewer of them. */
     if (!group_exists(&groups, database))
         return -ERR_NOTFOUND;
+    /* A command that has waited for room behind requests that timed out has had its wait. */
+    uint64_t timed_out_us = call->clients->groups[database].timed_out_us;
+
+    if (call->conn->redo && timed_out_us != 0 &&
+        e->now_us - timed_out_us < e->conf.timeout_ms * UINT64_C(1000))
+        call->conn->timed_out |= (uint16_t)(1u << database);
     /* A pipeline is admitted in batches. It waits for a leader once, not once for each batch. */
     if (call->conn->timed_out & 1u << database && e->leader != NULL &&
         e->leader(e->arg, database) == RING_NO_OWNER)
@@ -230,6 +236,7 @@ void clients_group_reply(struct clients *c, uint64_t token, int status, struct s
     if (status == -ERR_UNAVAILABLE || status == -ERR_UNKNOWN) {
         struct conn *conn = c->pending.requests[(uint32_t)token].pending->conn;
 
+        c->groups[database].timed_out_us = c->engine->now_us;
         if (conn != NULL && conn->stall != CONN_RUNS)
             conn->timed_out |= (uint16_t)(1u << database);
     }

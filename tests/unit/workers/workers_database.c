@@ -145,6 +145,31 @@ static void a_database_that_does_not_answer_starves_no_other(void **state)
     close(other);
 }
 
+static void commands_that_waited_behind_a_timeout_do_not_wait_again(void **state)
+{
+    int stuck[3];
+
+    (void)state;
+    fake->engine.conf.timeout_ms = 600000;
+    for (int i = 0; i < 3; i++) {
+        stuck[i] = client();
+        assert_string_equal(ask(stuck[i], "SELECT 1\r\nSET k 0"), OK OK);
+    }
+    groups.hold = true;
+    groups.status[1] = -ERR_UNAVAILABLE;
+    groups.requests = 0;
+    for (int i = 0; i < PENDING_PER_DATABASE; i++) {
+        put_text(stuck[i % 2], "INCR k\r\n");
+        turn();
+    }
+    assert_string_equal(ask(stuck[2], "INCR k\r\nINCR k"), "");
+    release_replies();
+    assert_has(ask(stuck[2], "PING"), "-CLUSTERDOWN ");
+    assert_int_equal(groups.requests, PENDING_PER_DATABASE);
+    for (int i = 0; i < 3; i++)
+        close(stuck[i]);
+}
+
 static void an_error_says_whether_the_write_may_have_taken_effect(void **state)
 {
     (void)state;
@@ -314,6 +339,7 @@ int main(void)
         T(a_pipeline_waits_only_where_the_database_changes),
         T(a_request_that_the_group_cannot_take_is_sent_once_later),
         T(a_database_that_does_not_answer_starves_no_other),
+        T(commands_that_waited_behind_a_timeout_do_not_wait_again),
         T(an_error_says_whether_the_write_may_have_taken_effect),
         T(select_succeeds_before_the_groups_exist),
         T(only_deletes_pass_a_full_disk),
