@@ -61,7 +61,7 @@ static void unavailable(const struct engine *e, uint32_t database, const char *e
                  database, end);
     else
         snprintf(text, CALL_ERROR_SIZE,
-                 "CLUSTERDOWN database %u has no leader that reaches a majority of its replicas: "
+                 "CLUSTERDOWN database %u has no leader with a majority, or is overloaded: "
                  "run clockwise cluster status%s",
                  database, end);
 }

@@ -176,7 +176,7 @@ static void an_error_says_whether_the_write_may_have_taken_effect(void **state)
     groups.status[1] = -ERR_UNKNOWN;
     assert_has(ask(fd, "INCR k"), "-UNKNOWN outcome unknown: the write may have taken effect");
     groups.status[1] = -ERR_UNAVAILABLE;
-    ASK("INCR k", "-CLUSTERDOWN database 1 has no leader that reaches a majority of its replicas: "
+    ASK("INCR k", "-CLUSTERDOWN database 1 has no leader with a majority, or is overloaded: "
                   "run clockwise cluster status; nothing was written\r\n");
     groups.status[1] = -ERR_DISKFULL;
     assert_has(ask(fd, "INCR k"), "-DISKFULL ");
@@ -263,9 +263,8 @@ static void flushall_empties_every_database(void **state)
     ASK("FLUSHALL\r\nDBSIZE\r\nSELECT 0\r\nDBSIZE", OK ":0\r\n" OK ":0\r\n");
     assert_int_equal(counts_of("flushall")->calls, 2);
     groups.status[2] = -ERR_UNAVAILABLE;
-    ASK("FLUSHALL",
-        "-CLUSTERDOWN database 2 has no leader that reaches a majority of its replicas: "
-        "run clockwise cluster status; other databases may have been flushed\r\n");
+    ASK("FLUSHALL", "-CLUSTERDOWN database 2 has no leader with a majority, or is overloaded: "
+                    "run clockwise cluster status; other databases may have been flushed\r\n");
     groups.status[2] = 0;
     ASK("FLUSHALL", OK);
 }
