@@ -73,11 +73,25 @@ static uint64_t table_budget(const struct group_store *s)
     return s->conf.memory_bytes - cache_budget(s);
 }
 
+/* A long flush releases the free part of the budget step by step. Otherwise writers would fill it at
+ * once, and then wait for the rest of the flush. */
+static uint64_t held_back(const struct disk_rows *rows, uint64_t budget)
+{
+    const struct disk_table *frozen = &rows->frozen;
+
+    if (frozen->bytes < budget / 4 || frozen->bytes >= budget ||
+        rows->frozen_written >= frozen->count)
+        return 0;
+    return (budget - frozen->bytes) * 3 / 4 * (frozen->count - rows->frozen_written) /
+           frozen->count;
+}
+
 bool disk_replica_tables_full(const struct disk_replica *r, const struct disk_rows *rows)
 {
     uint64_t budget = table_budget(r->store);
 
-    return disk_rows_memory(rows) > budget / FLOOR_SHARE && usage_of(r->store).tables >= budget;
+    return disk_rows_memory(rows) > budget / FLOOR_SHARE &&
+           usage_of(r->store).tables + held_back(rows, budget) >= budget;
 }
 
 /* Disk space. */

@@ -270,6 +270,7 @@ static void note_job(struct disk_rows *r, int err)
 void disk_rows_freeze(struct disk_rows *r)
 {
     ASSERT(!r->flushing);
+    r->frozen_written = 0;
     r->flushing = true;
     r->frozen = r->live;
     r->live = (struct disk_table){0};
@@ -316,6 +317,7 @@ static void end_flush(struct disk_job *job)
     r->file_bytes = lmdb_env_bytes(r->tree.env);
     r->reusable_bytes = r->work.reusable_bytes;
     r->stats->flushed_rows += r->work.written;
+    r->frozen_written += r->work.written;
     if (created || r->work.next != NULL)
         return;
     disk_table_free(&r->frozen);

@@ -36,6 +36,7 @@ struct disk_rows {
     struct raft_base applied;     /* the caller keeps it up to date */
     struct disk_progress flushed; /* what the file says */
     bool flushing;                /* `frozen` waits for its flush, even if it is empty */
+    uint64_t frozen_written;      /* its rows that are in the file */
     uint64_t file_bytes, reusable_bytes;
 
     /* The first error of a read or a job. A shortage is cleared by the next job that succeeds. */
