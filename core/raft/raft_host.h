@@ -114,6 +114,9 @@ struct raft_options {
      * used only during raft_flush(), so the replicas of one thread may share it. */
     uint8_t *scratch;
 
+    /* If this is more than twice election_ms, a leader waits this long for a majority instead. */
+    uint32_t quorum_ms;
+
     void *send_context; /* if not NULL, the host's `send` gets it instead of `context` */
 };
 
@@ -125,6 +128,8 @@ struct raft_stored {
      * none after `complete`. Between the two it may hold any mixture, after a snapshot or a partial
      * flush. So the host stores `complete` before a flush and `applied` after it. */
     uint64_t applied, complete;
+    /* `complete` stems from a flush, not from a snapshot, so the log's entries up to it are committed. */
+    bool complete_flushed;
     bool damaged; /* the state cannot be used; `applied` and `complete` are ignored */
 };
 

@@ -73,11 +73,25 @@ static uint64_t table_budget(const struct group_store *s)
     return s->conf.memory_bytes - cache_budget(s);
 }
 
+/* A long flush releases the free part of the budget step by step. Otherwise writers would fill it at
+ * once, and then wait for the rest of the flush. */
+static uint64_t held_back(const struct disk_rows *rows, uint64_t budget)
+{
+    const struct disk_table *frozen = &rows->frozen;
+
+    if (frozen->bytes < budget / 4 || frozen->bytes >= budget ||
+        rows->frozen_written >= frozen->count)
+        return 0;
+    return (budget - frozen->bytes) * 3 / 4 * (frozen->count - rows->frozen_written) /
+           frozen->count;
+}
+
 bool disk_replica_tables_full(const struct disk_replica *r, const struct disk_rows *rows)
 {
     uint64_t budget = table_budget(r->store);
 
-    return disk_rows_memory(rows) > budget / FLOOR_SHARE && usage_of(r->store).tables >= budget;
+    return disk_rows_memory(rows) > budget / FLOOR_SHARE &&
+           usage_of(r->store).tables + held_back(rows, budget) >= budget;
 }
 
 /* Disk space. */
@@ -108,13 +122,12 @@ static bool lacks_space(const struct disk_replica *r, uint64_t margin)
 static bool log_has_room(const struct disk_replica *r, size_t data_bytes, uint64_t reserve)
 {
     uint64_t len = DISK_ENTRY_HEAD + data_bytes;
-    size_t largest;
 
     if (r->log.no_room)
         return false;
     if (r->log.upkeep_us == 0 && free_bytes(r) >= len + reserve + margin_bytes(r) / 4)
         return true;
-    return disk_log_room(&r->log, &largest) >= len + reserve && largest >= len;
+    return disk_log_fits(&r->log, len, reserve);
 }
 
 /* What a client's entry must leave: room for votes, for Raft's own entries and perhaps for deletes. */
@@ -332,12 +345,17 @@ uint64_t disk_replica_flush(const struct disk_replica *r, struct disk_rows *rows
 static uint64_t flush_due_us(const struct disk_replica *r)
 {
     const struct group_store *s = r->store;
+    const struct disk_progress *flushed = &r->rows->flushed;
     uint64_t live = r->rows->live.bytes, budget = table_budget(s);
 
     if (r->unflushed_bytes == 0)
         return DISK_NEVER;
     /* The log since the last flush is replayed after a restart. Hot keys fill it, but not the table. */
     if (r->flush_wanted || r->unflushed_bytes >= disk_max(budget, 4 * s->conf.segment_bytes))
+        return 0;
+    /* Until this flush, a restart would leave rows from a snapshot that only a leader can complete. */
+    if (flushed->applied.point.index < flushed->complete &&
+        flushed->complete <= r->rows->applied.point.index)
         return 0;
     if (live > budget / FLOOR_SHARE) {
         struct usage u = usage_of(s);
@@ -587,8 +605,10 @@ void disk_replica_start(struct disk_replica *r)
                    .base = state->base,
                    .applied = r->rows->applied.point.index,
                    .complete = r->rows->flushed.complete,
+                   .complete_flushed = r->rows->flushed.complete > state->complete,
                    .damaged = r->damaged},
         .last_index = state->last_index,
+        .had_keys = r->log.has_keys,
         .describe = describe,
         .admits = admits,
         .sync = sync_log,

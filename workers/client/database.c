@@ -62,7 +62,7 @@ static void unavailable(const struct engine *e, uint32_t database, const char *e
                  database, end);
     else
         snprintf(text, CALL_ERROR_SIZE,
-                 "CLUSTERDOWN database %u has no leader that reaches a majority of its replicas: "
+                 "CLUSTERDOWN database %u has no leader with a majority, or is overloaded: "
                  "run clockwise cluster status%s",
                  database, end);
 }
@@ -248,6 +248,16 @@ static int submit(struct call *call, uint32_t database, uint64_t token, uint32_t
     /* The database was selected before this node joined a cluster with fewer of them. */
     if (!group_exists(&groups, database))
         return -ERR_NOTFOUND;
+    /* A command that has waited for room behind requests that timed out has had its wait. */
+    uint64_t timed_out_us = call->clients->groups[database].timed_out_us;
+
+    if (call->conn->redo && timed_out_us != 0 &&
+        e->now_us - timed_out_us < e->conf.timeout_ms * UINT64_C(1000))
+        call->conn->timed_out |= (uint16_t)(1u << database);
+    /* A pipeline is admitted in batches. It waits for a leader once, not once for each batch. */
+    if (call->conn->timed_out & 1u << database && e->leader != NULL &&
+        e->leader(e->arg, database) == RING_NO_OWNER)
+        return -ERR_UNAVAILABLE;
     return e->submit(e->arg, database,
                      database == call->conn->database ? &call->conn->order : &unordered, token,
                      flags, slice_of(buf_head(request), buf_len(request)));
@@ -312,6 +322,13 @@ void clients_group_reply(struct clients *c, uint64_t token, int status, struct s
     }
     --*requests;
     c->pending.group_requests--;
+    if (status == -ERR_UNAVAILABLE || status == -ERR_UNKNOWN) {
+        struct conn *conn = c->pending.requests[(uint32_t)token].pending->conn;
+
+        c->groups[database].timed_out_us = c->engine->now_us;
+        if (conn != NULL && conn->stall != CONN_RUNS)
+            conn->timed_out |= (uint16_t)(1u << database);
+    }
     clients_reply(c, token, &(struct coord_reply){.status = status, .object = reply});
 }
 

@@ -102,6 +102,9 @@ void link_set_set_view(struct link_set *s, const struct ring_view *view);
  * a frame may be. A worker cannot send to itself (assertion). */
 int link_set_send(struct link_set *s, uint16_t member, uint16_t worker, const struct msg *m);
 
+/* Write the queued GROUP messages for other nodes now. No callback is called. */
+void link_set_write_groups(struct link_set *s);
+
 /* The bytes of PUBSUB messages that wait for this worker. */
 size_t link_set_pubsub_backlog(const struct link_set *s, uint16_t member, uint16_t worker);
 

@@ -36,7 +36,7 @@ static void memory_and_log_stay_within_their_bounds(void **state)
     rig_sync(a);
     assert_true(stats_of(a).written_bytes > 3 << 20);
     while (stats_of(a).log_bytes > 1 << 20)
-        rig_sync(a);
+        write_slowly(a, 5);
     rig_check_rows(a, a->applied);
 }
 
@@ -47,6 +47,8 @@ static void the_log_is_kept_for_a_follower_that_needs_it(void **state)
     a->conf.keep_log_bytes = 8 << 20;
     a->log_needed = 1;
     start(a);
+    while (count_files(a->conf.data_dir, "groups/1/*.log") < 2)
+        write_slowly(a, 20);
     rig_write(a, 1000);
     rig_flush(a);
     assert_int_equal(a->image.base, 1);
@@ -173,6 +175,24 @@ static void seeks_are_right_after_runs_of_deletes(void **state)
     }
 }
 
+static void rows_from_a_snapshot_are_flushed_once_they_are_complete(void **state)
+{
+    struct fixture *f = *state;
+
+    start(&f->a);
+    rig_write(&f->a, 10);
+    assert_int_equal(rig_open_as(&f->b, RIG_FOUNDING, true), 0);
+    rig_snapshot(&f->a, &f->b, 1);
+    reopen_unchanged(&f->b);
+    assert_true(f->b.disk->stored.applied < f->b.disk->stored.complete);
+    uint64_t before = stats_of(&f->b).flushes;
+
+    for (rig_catch_up(&f->b); stats_of(&f->b).flushes == before;)
+        rig_wait(&f->b);
+    reopen_unchanged(&f->b);
+    assert_int_equal(f->b.disk->stored.applied, f->b.disk->stored.complete);
+}
+
 static void a_snapshot_in_pieces_fills_an_empty_replica(void **state)
 {
     static const uint8_t bytes[4000];
@@ -196,6 +216,7 @@ static void a_snapshot_in_pieces_fills_an_empty_replica(void **state)
     assert_true(rig_snapshot(&f->a, &f->b, 60) >= 4);
     reopen_unchanged(&f->b);
     assert_int_equal(f->b.disk->stored.complete, f->a.applied);
+    assert_false(f->b.disk->stored.complete_flushed);
     rig_catch_up(&f->b);
     assert_int_equal(f->b.disk->get(f->b.context, slice_str(key), &found), 0);
     assert_true(slice_equal(found, value));
@@ -354,6 +375,7 @@ int main(void)
         TEST(a_row_larger_than_all_bounds_survives),
         TEST(malformed_effects_change_nothing),
         TEST(seeks_are_right_after_runs_of_deletes),
+        TEST(rows_from_a_snapshot_are_flushed_once_they_are_complete),
         TEST(a_snapshot_in_pieces_fills_an_empty_replica),
         TEST(an_empty_snapshot_creates_no_file),
         TEST(a_damaged_or_abandoned_snapshot_leaves_the_rows_alone),

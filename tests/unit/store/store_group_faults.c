@@ -107,7 +107,7 @@ static void start_with_segments(struct rig *r)
     start(r);
     rig_vote(r);
     while (count_files(r->conf.data_dir, "groups/1/*.log") < 4)
-        rig_write(r, 20);
+        write_slowly(r, 20);
     rig_close(r);
 }
 
@@ -295,8 +295,9 @@ static void the_log_is_synced_while_a_flush_hangs(void **state)
     held = 0;
     hold = true;
     on_sync = hold_rows_sync;
-    for (rig_write(a, 100); held == 0;)
-        rig_sync(a);
+    /* The thread that hangs sends no news. */
+    for (rig_write(a, 100); held == 0; usleep(1000))
+        rig_turn(a);
     rig_write(a, 200);
     rig_check_rows(a, a->applied);
     hold = false;
@@ -330,6 +331,7 @@ static void an_interrupted_flush_has_stored_complete_but_not_applied(void **stat
     reopen_unchanged(a);
     assert_int_equal(a->disk->stored.applied, 6);
     assert_int_equal(a->disk->stored.complete, 7);
+    assert_true(a->disk->stored.complete_flushed);
     assert_int_equal(a->disk->get(a->context, slice_str("\001100"), &found), 0);
     assert_int_equal(a->disk->get(a->context, slice_str("\001199"), &found), -ERR_NOTFOUND);
 }
@@ -340,7 +342,7 @@ static void start_with_rows(struct rig *r, char *path)
     r->conf.keep_log_bytes = 1;
     start(r);
     while (r->image.base == 1)
-        rig_write(r, 200);
+        write_slowly(r, 100);
     rig_flush(r);
     rig_close(r);
     find_files(r->conf.data_dir, "groups/1/rows-*/data.mdb", 0, path);
@@ -423,7 +425,7 @@ static void missing_or_older_rows_are_damaged(void **state)
     uint64_t applied = a->applied;
 
     for (rig_open(a); a->image.base <= applied;)
-        rig_write(a, 50);
+        write_slowly(a, 50);
     rig_close(a);
     store(path, &old);
     buf_free(&old);
@@ -473,6 +475,7 @@ static void read_all_or_report(struct rig *r)
                           : err != 0 || !slice_equal(value, rig_value(e, bytes))))
             _exit(1);
     }
+    rig_close(r);
     _exit(0);
 }
 
@@ -496,15 +499,22 @@ static void damaged_page_headers_give_no_wrong_answer_and_no_crash_loop(void **s
     struct buf saved[3];
     struct rand rand;
 
-    start_with_rows(&f->a, rows_path);
-    rig_open(&f->a);
+    /* One flush leaves no older versions of rows, which no checksum could tell from the newest. */
+    f->a.conf.memory_bytes = 64 << 20;
+    f->a.conf.keep_log_bytes = 1;
+    f->a.conf.flush_age_ms = UINT32_MAX;
+    start(&f->a);
+    /* The children's few records must fit the last segment, because only that one is restored. */
+    while (control_of(&f->a).segment < 4 || control_of(&f->a).offset > 32 << 10) {
+        rig_write(&f->a, 1);
+        usleep(100); /* leaves the CPU to the thread that prepares segments */
+    }
+    rig_flush(&f->a);
+    assert_true(f->a.image.base > 1);
     uint64_t pages = stats_of(&f->a).rows_bytes / FILE_PAGE;
 
-    /* The children's few records must fit the last segment, because only that one is restored. */
-    while (control_of(&f->a).offset > 32 << 10)
-        rig_write(&f->a, 1);
-    rig_flush(&f->a);
     rig_close(&f->a);
+    find_files(f->dir_a, "groups/1/rows-*/data.mdb", 0, rows_path);
     find_files(f->dir_a, "groups/1/*.log", 0, log_path);
     find_files(f->dir_a, "groups/1/control", 0, control_path);
     for (int i = 0; i < 3; i++)
@@ -552,7 +562,9 @@ static void a_full_disk_keeps_room_for_votes_and_recovers(void **state)
 
     start_with_rows(a, path);
     rig_open(a);
-    rig_write(a, 40);
+    do
+        write_slowly(a, 5);
+    while (count_files(a->conf.data_dir, "groups/1/spare-*") == 0);
     rig_close(a);
     free_bytes = 0;
     no_growth = true;
@@ -580,10 +592,11 @@ static void a_disk_that_fills_without_warning_delays_the_sync(void **state)
     start(a);
     no_growth = true;
     rig_append(a, 200);
-    for (rig_begin_sync(a); !a->news.unfit;)
+    for (rig_begin_sync(a); a->disk->admits(a->context, 1, true) != -ERR_DISKFULL;)
         rig_wait(a);
+    rig_turn(a);
+    assert_true(a->news.unfit);
     assert_true(a->news.synced.writes < a->writes);
-    assert_int_equal(a->disk->admits(a->context, 1, true), -ERR_DISKFULL);
     no_growth = false;
     rig_sync(a);
     await_admission(a, 0);

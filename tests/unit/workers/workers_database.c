@@ -149,13 +149,38 @@ static void a_database_that_does_not_answer_starves_no_other(void **state)
     close(other);
 }
 
+static void commands_that_waited_behind_a_timeout_do_not_wait_again(void **state)
+{
+    int stuck[3];
+
+    (void)state;
+    fake->engine.conf.timeout_ms = 600000;
+    for (int i = 0; i < 3; i++) {
+        stuck[i] = client();
+        assert_string_equal(ask(stuck[i], "SELECT 1\r\nSET k 0"), OK OK);
+    }
+    groups.hold = true;
+    groups.status[1] = -ERR_UNAVAILABLE;
+    groups.requests = 0;
+    for (int i = 0; i < PENDING_PER_DATABASE; i++) {
+        put_text(stuck[i % 2], "INCR k\r\n");
+        turn();
+    }
+    assert_string_equal(ask(stuck[2], "INCR k\r\nINCR k"), "");
+    release_replies();
+    assert_has(ask(stuck[2], "PING"), "-CLUSTERDOWN ");
+    assert_int_equal(groups.requests, PENDING_PER_DATABASE);
+    for (int i = 0; i < 3; i++)
+        close(stuck[i]);
+}
+
 static void an_error_says_whether_the_write_may_have_taken_effect(void **state)
 {
     (void)state;
     groups.status[1] = -ERR_UNKNOWN;
     assert_has(ask(fd, "INCR k"), "-UNKNOWN outcome unknown: the write may have taken effect");
     groups.status[1] = -ERR_UNAVAILABLE;
-    ASK("INCR k", "-CLUSTERDOWN database 1 has no leader that reaches a majority of its replicas: "
+    ASK("INCR k", "-CLUSTERDOWN database 1 has no leader with a majority, or is overloaded: "
                   "run clockwise cluster status; nothing was written\r\n");
     groups.status[1] = -ERR_DISKFULL;
     assert_has(ask(fd, "INCR k"), "-DISKFULL ");
@@ -287,9 +312,8 @@ static void flushall_empties_every_database(void **state)
     ASK("FLUSHALL\r\nDBSIZE\r\nSELECT 0\r\nDBSIZE", OK ":0\r\n" OK ":0\r\n");
     assert_int_equal(counts_of("flushall")->calls, 2);
     groups.status[2] = -ERR_UNAVAILABLE;
-    ASK("FLUSHALL",
-        "-CLUSTERDOWN database 2 has no leader that reaches a majority of its replicas: "
-        "run clockwise cluster status; other databases may have been flushed\r\n");
+    ASK("FLUSHALL", "-CLUSTERDOWN database 2 has no leader with a majority, or is overloaded: "
+                    "run clockwise cluster status; other databases may have been flushed\r\n");
     groups.status[2] = 0;
     ASK("FLUSHALL", OK);
 }
@@ -363,6 +387,7 @@ int main(void)
         T(a_pipeline_waits_only_where_the_database_changes),
         T(a_request_that_the_group_cannot_take_is_sent_once_later),
         T(a_database_that_does_not_answer_starves_no_other),
+        T(commands_that_waited_behind_a_timeout_do_not_wait_again),
         T(an_error_says_whether_the_write_may_have_taken_effect),
         T(select_succeeds_before_the_groups_exist),
         T(only_deletes_pass_a_full_disk),
