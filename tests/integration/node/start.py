@@ -113,7 +113,7 @@ def too_few_descriptors_are_noticed_at_the_start():
         conf = os.path.join(folder, "node.conf")
         with open(conf, "w") as f:
             f.write(f"[node]\nport = {free_base(1) + 100}\nworkers = 2\ndata_dir = {folder}/d\nruntime_dir = {folder}/r\n"
-                    "[cluster]\npartitions = 128\nn = 1\nr = 1\nw = 1\n")
+                    "[cluster]\npartitions = 128\nn = 1\nr = 1\nw = 1\ndatabases = 1\n")
         for what in ("a new node", "one with data"):
             code, log = with_files(128, conf)
             equal(code, 78, f"{what}: {log}")
@@ -147,6 +147,7 @@ def a_second_supervisor_on_the_same_data_is_refused():
 def a_port_that_is_taken_is_named():
     base = free_base(1)
     with socket.socket() as taken, tempfile.TemporaryDirectory() as folder:
+        taken.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)  # an earlier test may have left TIME_WAIT
         taken.bind(("127.0.0.1", base + 100))
         taken.listen()
         code, out = clockwised(text=f"[node]\nport = {base + 100}\ndata_dir = {folder}/d\nruntime_dir = {folder}/r\n"

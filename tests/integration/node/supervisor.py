@@ -311,6 +311,7 @@ def a_second_supervisor_on_the_same_runtime_directory_is_refused():
 @case
 def a_port_in_use_is_named():
     with Node() as node, socket.socket() as taken:
+        taken.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)  # an earlier test may have left TIME_WAIT
         taken.bind(("127.0.0.1", node.port + 2))
         taken.listen()
         node.start(wait=False)
