@@ -16,6 +16,7 @@ fuzz_packet_SRC := gossipd/packet.c
 fuzz_group_SRC := tests/group/memory_disk.c tests/group/memory_items.c
 fuzz_acl_SRC  := $(call body,workers) $(call folder,shm conf store)
 fuzz_pubsub_SRC := $(wildcard workers/pubsub/*.c)
+fuzz_script_SRC := $(fuzz_acl_SRC)
 
 define fuzz_rule
 build/fuzz/$(1): tests/fuzz/$(1).c tests/fuzz/driver.c $$(call folder,base core ipc) $$($(1)_SRC)
