@@ -27,6 +27,18 @@ UNUSED_LIMIT_MIB = 16
 MANY_KEYS = 5_000_000
 MANY_KEYS_ALLOWANCE_MIB = 200
 NOT_PAGE_CACHE = ("Pss_Anon:", "Pss_Shmem:")
+MEMBERS = 1_000_000_000
+TYPE_COMMANDS = {"HSET": ["HSET hash KEY VALUE"], "SADD": ["SADD set KEY"], "ZADD": ["ZADD zset NUMBER KEY"],
+                 "LPUSH + RPOP": ["LPUSH list VALUE", "RPOP list"], "XADD": ["XADD stream * field VALUE"]}
+RATE_LIMIT = """local n = redis.call('INCR', KEYS[1])
+if n == 1 then redis.call('PEXPIRE', KEYS[1], ARGV[1]) end
+return n"""
+# The command that fills the collection, then those that are measured.
+SIZE_COMMANDS = {"hash": ["HSET c KEY 1", "HINCRBY c KEY 1"],
+                 "set": ["SADD c KEY", "SREM c KEY", "SADD c KEY"],
+                 "sorted set": ["ZADD c NUMBER KEY", "ZINCRBY c 500 KEY", "ZRANK c KEY"],
+                 "list": ["RPUSH c KEY", "LPUSH c KEY", "RPOP c"],
+                 "stream": ["XADD c * f KEY", "XADD c MAXLEN SIZE * f KEY"]}
 
 
 class Database1(Clockwise):
@@ -159,6 +171,41 @@ def single(args: Namespace, report: Report) -> None:
             compare(args, report, f"one node: {test.upper()}, times Redis, AOF always", (0.6, 1.0), ours, redis, test)
 
 
+def load_script(system: System, database: int) -> str:
+    with Redis(int(system.targets[0].split(":")[1])) as server:
+        server("SELECT", database)
+        return str(server("SCRIPT", "LOAD", RATE_LIMIT).decode())
+
+
+def types(args: Namespace, report: Report) -> None:
+    with running(Database1(1)) as ours, running(RedisServer("redis", *AOF_ALWAYS)) as redis:
+        load_script(redis, 0)
+        rows = {**TYPE_COMMANDS, "rate-limit script": [f"EVALSHA {load_script(ours, 1)} 1 KEY 60000"]}
+        for system in (ours, redis):
+            system.load(args, "--command", "LPUSH list VALUE", "--requests", 1000)  # so that RPOP finds an element
+        for name, commands in rows.items():
+            # Members are drawn from so many that nearly every command is a write.
+            keys = args.keys if name not in TYPE_COMMANDS else MEMBERS
+            compare(args, report, f"one node: {name}, times Redis", (0.5, 1.0), ours, redis, "set", "--keys", keys,
+                    *(f"--command={command}" for command in commands))
+
+
+def sizes(args: Namespace, report: Report) -> None:
+    """The server's CPU time per operation, on a collection whose size stays within a factor of two."""
+    for name, (add, *commands) in SIZE_COMMANDS.items():
+        cost, errors = [], 0
+        for size in (1000, 1_000_000):
+            with running(Database1(1)) as ours:
+                ours.load(args, "--command", add, "--unique", "--keys", size, "--depth", 16)
+                time.sleep(SETTLE_S)
+                result = ours.load(args, "--keys", size, "--seconds", args.seconds,
+                                   *(f"--command={command.replace('SIZE', str(size))}" for command in commands))
+                cost.append(1e6 * result["cpu_seconds"] / (result["set"]["ok"] + result["set"]["missing"]))
+                errors += result["set"]["failed"]
+        show(report, f"{name}: cost at 1,000,000 / at 1,000", cost[1] / cost[0], "", 5, None,
+             f"{cost[1]:.1f} and {cost[0]:.1f} us of CPU; {errors} errors", errors)
+
+
 def fail_leader(args: Namespace, system: Database1 | LinearEtcd, fault: str, *flags: object) -> dict[str, Any]:
     """Write through the other members while the leader fails. Then bring it back."""
     leader = await_leader(system)
@@ -244,9 +291,10 @@ def memory(args: Namespace, report: Report) -> None:
              None, f"peak beyond the page cache; write_buffer_total is {buffers:.0f} MiB; {errors} errors", errors)
 
 
-ROWS = {"etcd": against_etcd, "incr": incr, "single": single, "failover": failover, "unused": unused, "memory": memory}
+ROWS = {"etcd": against_etcd, "incr": incr, "single": single, "types": types, "failover": failover, "unused": unused,
+        "sizes": sizes, "memory": memory}
 
 
 def linearizable(args: Namespace, report: Report) -> None:
-    for name in args.row or [name for name in ROWS if name != "memory"]:
+    for name in args.row or [name for name in ROWS if name not in ("sizes", "memory")]:
         ROWS[name](args, report)

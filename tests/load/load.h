@@ -26,6 +26,7 @@
 #define LOAD_DEPTH     512
 #define LOAD_VALUE     (256 * 1024)
 #define LOAD_REASONS   16
+#define LOAD_COMMANDS  4
 #define SLOTS          16384
 
 enum op_kind { OP_SET, OP_GET, OP_WAIT, OP_MAP };
@@ -112,6 +113,8 @@ struct load {
     uint64_t keys, requests, rate, timeout_us, patience_us;
     double seconds;
     uint32_t value_bytes;
+    const char *commands[LOAD_COMMANDS];
+    uint32_t command_count, next_command;
 
     struct loop *loop;
     struct endpoint endpoints[LOAD_ENDPOINTS];

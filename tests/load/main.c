@@ -24,6 +24,8 @@ static const char usage[] =
     "  --database N           SELECT this database on every connection (0)\n"
     "  --linearizable         etcd: linearizable reads instead of serializable ones\n"
     "  --incr                 send INCR instead of SET, to keys of its own\n"
+    "  --command TEXT         send this command instead of SET. The words KEY, NUMBER and VALUE\n"
+    "                         stand for those of the operation. Up to 4 commands take turns.\n"
     "  --clients N            number of closed-loop clients (50)\n"
     "  --depth N              operations in each client's batch (1)\n"
     "  --set PERCENT          share of SET; the rest is GET (100)\n"
@@ -200,31 +202,19 @@ static void add_happening(const char *text)
     happenings[happening_count++].command = colon + 1;
 }
 
-static const struct option options[] = {{"protocol", 1, 0, 'p'},
-                                        {"cluster", 0, 0, 'c'},
-                                        {"clients", 1, 0, 'n'},
-                                        {"depth", 1, 0, 'd'},
-                                        {"set", 1, 0, 's'},
-                                        {"keys", 1, 0, 'k'},
-                                        {"size", 1, 0, 'z'},
-                                        {"requests", 1, 0, 'r'},
-                                        {"seconds", 1, 0, 't'},
-                                        {"rate", 1, 0, 'a'},
-                                        {"fill", 0, 0, 'f'},
-                                        {"unique", 0, 0, 'u'},
-                                        {"verify", 0, 0, 'v'},
-                                        {"wait", 1, 0, 'w'},
-                                        {"retry", 0, 0, 'y'},
-                                        {"timeout", 1, 0, 'o'},
-                                        {"patience", 1, 0, 'P'},
-                                        {"at", 1, 0, 'A'},
-                                        {"from", 1, 0, 'F'},
-                                        {"json", 0, 0, 'j'},
-                                        {"database", 1, 0, 'D'},
-                                        {"incr", 0, 0, 'i'},
-                                        {"linearizable", 0, 0, 'l'},
-                                        {"help", 0, 0, 'h'},
-                                        {0, 0, 0, 0}};
+static const struct option options[] = {{"protocol", 1, 0, 'p'}, {"cluster", 0, 0, 'c'},
+                                        {"clients", 1, 0, 'n'},  {"depth", 1, 0, 'd'},
+                                        {"set", 1, 0, 's'},      {"keys", 1, 0, 'k'},
+                                        {"size", 1, 0, 'z'},     {"requests", 1, 0, 'r'},
+                                        {"seconds", 1, 0, 't'},  {"rate", 1, 0, 'a'},
+                                        {"fill", 0, 0, 'f'},     {"unique", 0, 0, 'u'},
+                                        {"verify", 0, 0, 'v'},   {"wait", 1, 0, 'w'},
+                                        {"retry", 0, 0, 'y'},    {"timeout", 1, 0, 'o'},
+                                        {"patience", 1, 0, 'P'}, {"at", 1, 0, 'A'},
+                                        {"from", 1, 0, 'F'},     {"json", 0, 0, 'j'},
+                                        {"database", 1, 0, 'D'}, {"incr", 0, 0, 'i'},
+                                        {"command", 1, 0, 'M'},  {"linearizable", 0, 0, 'l'},
+                                        {"help", 0, 0, 'h'},     {0, 0, 0, 0}};
 
 static void set_number(struct load *l, int c, const char *text)
 {
@@ -303,6 +293,13 @@ static void parse(struct load *l, int argc, char **argv)
             break;
         case 'y':
             l->retry = true;
+            break;
+        case 'M':
+            if (l->command_count == LOAD_COMMANDS) {
+                fputs(usage, stderr);
+                exit(2);
+            }
+            l->commands[l->command_count++] = optarg;
             break;
         case 'i':
             l->incr = true;

@@ -11,6 +11,33 @@
 
 static const char ask_map[] = "*2\r\n$7\r\nCLUSTER\r\n$5\r\nNODES\r\n";
 
+/* `text` has one space between words. */
+static void send_command(struct conn *c, const struct op *op, const char *text, const char *key)
+{
+    struct load *l = c->load;
+    uint32_t words = 1;
+
+    for (const char *p = text; *p != 0; p++)
+        words += *p == ' ';
+    buf_printf(&c->out, "*%u\r\n", words);
+    while (words-- > 0) {
+        struct slice word = slice_of(text, strcspn(text, " "));
+
+        text += word.len + 1;
+        if (slice_equal(word, slice_str("KEY"))) {
+            word = slice_str(key);
+        } else if (slice_equal(word, slice_str("NUMBER"))) {
+            word = slice_str(strchr(key, ':') + 1);
+        } else if (slice_equal(word, slice_str("VALUE"))) {
+            lane_fill_value(l, op->number);
+            word = slice_of(l->value, l->value_bytes);
+        }
+        buf_printf(&c->out, "$%zu\r\n", word.len);
+        buf_append(&c->out, word.data, word.len);
+        buf_append(&c->out, "\r\n", 2);
+    }
+}
+
 static void send_op(struct conn *c, struct op *op)
 {
     struct load *l = c->load;
@@ -19,6 +46,10 @@ static void send_op(struct conn *c, struct op *op)
 
     switch (op->kind) {
     case OP_SET:
+        if (l->command_count > 0) {
+            send_command(c, op, l->commands[l->next_command++ % l->command_count], key);
+            break;
+        }
         if (l->incr) {
             buf_printf(&c->out, "*2\r\n$4\r\nINCR\r\n$%zu\r\nn%s\r\n", len + 1, key);
             break;
@@ -171,7 +202,7 @@ static const uint8_t *take(struct conn *c, const uint8_t *p, const uint8_t *end)
             return NULL;
         if (op->kind == OP_MAP)
             take_map(c->load, p, (size_t)n);
-        else if (!lane_value_good(c->load, op->number, p, (size_t)n))
+        else if (op->kind == OP_GET && !lane_value_good(c->load, op->number, p, (size_t)n))
             result = c->load->verifying ? RESULT_MISSING : RESULT_ERROR;
         p += n + 2;
         break;
