@@ -1,0 +1,7 @@
+# make test-apps: real libraries, unmodified, on a cluster of three nodes (tests/apps). It needs the network once.
+.PHONY: test-apps
+test-apps:
+	@scripts/install-deps --apps
+	@$(MAKE) --no-print-directory -j2 programs
+	@CLOCKWISE_BUILD=$(abspath $(BUILD)) tests/apps/run.py
+	@CLOCKWISE_BUILD=$(abspath $(BUILD)) tests/apps/failover.py
