@@ -27,6 +27,20 @@ NOT_DONE, MAY_BE_DONE = "CLUSTERDOWN", "UNKNOWN"
 SHOWN = 16
 
 
+def judge(acknowledged: dict[str, set[int]], uncertain: set[int], deliveries: list[tuple[int, str]],
+          uncertain_pops: dict[str, int]) -> dict[str, set[int]]:
+    """The broken rules, each with its jobs. The arguments are the fields of QueueLoad after the queues have drained."""
+    counts = collections.Counter(job for job, _ in deliveries)
+    unpopped = acknowledged[POPPED] - counts.keys()
+    rules = {
+        "job delivered twice": {job for job, count in counts.items() if count > 1},
+        "refused job delivered": counts.keys() - uncertain.union(*acknowledged.values()),
+        "job lost by BLMOVE": acknowledged[MOVED] - counts.keys(),
+        "job lost by BLPOP": unpopped if len(unpopped) > sum(uncertain_pops.values()) else set(),
+    }
+    return {rule: jobs for rule, jobs in rules.items() if jobs}
+
+
 class QueueLoad:
     def __init__(self, nodes: Nodes, report: Report, seed: int) -> None:
         self.nodes, self.report, self.seed = nodes, report, seed
@@ -35,6 +49,7 @@ class QueueLoad:
         self.uncertain: set[int] = set()  # pushes without an outcome
         self.deliveries: list[tuple[int, str]] = []  # job and consumer
         self.uncertain_pops = {f"popper {number}": 0 for number in range(CONSUMERS)}
+        self.unremoved: set[tuple[int, str]] = set()  # deliveries to movers whose LREM has not been acknowledged
         self.producing, self.consuming = threading.Event(), threading.Event()
         self.producers: list[threading.Thread] = []
         self.consumers: list[threading.Thread] = []
@@ -111,8 +126,12 @@ class QueueLoad:
         if len(set(jobs)) < len(jobs) or moved not in (None, *jobs):
             self.report.violation("strange answer", f"{name} has moved {moved!r}, and its list is {jobs!r}")
         for job in jobs:
-            self.deliveries.append((int(job), name))
+            delivery = int(job), name
+            if delivery not in self.unremoved:
+                self.unremoved.add(delivery)
+                self.deliveries.append(delivery)
             redis("LREM", name, 1, job)
+            self.unremoved.remove(delivery)
             self.report.count("queue job moved")
 
     def drained(self) -> bool:
@@ -133,14 +152,5 @@ class QueueLoad:
         self.report.say(f"queues: judging {sum(map(len, self.acknowledged.values()))} acknowledged jobs")
         if not all(self.acknowledged.values()):
             self.report.violation("no progress", "a queue has accepted no job during the faults")
-        # A mover sees a job again if it could not remove it from its list.
-        counts = collections.Counter(job for job, name in self.deliveries if name in self.uncertain_pops)
-        counts.update(job for job, name in set(self.deliveries) if name not in self.uncertain_pops)
-        unpopped = self.acknowledged[POPPED] - counts.keys()
-        for rule, jobs in (
-                ("job delivered twice", {job for job, count in counts.items() if count > 1}),
-                ("refused job delivered", counts.keys() - self.uncertain.union(*self.acknowledged.values())),
-                ("job lost by BLMOVE", self.acknowledged[MOVED] - counts.keys()),
-                ("job lost by BLPOP", unpopped if len(unpopped) > sum(self.uncertain_pops.values()) else set())):
-            if jobs:
-                self.report.violation(rule, f"{len(jobs)} jobs, among them {sorted(jobs)[:SHOWN]}")
+        for rule, jobs in judge(self.acknowledged, self.uncertain, self.deliveries, self.uncertain_pops).items():
+            self.report.violation(rule, f"{len(jobs)} jobs, among them {sorted(jobs)[:SHOWN]}")

@@ -1,15 +1,19 @@
 #!/usr/bin/env python3
 """The judge of linearizable databases in `make soak`. Each rule gets a history that it accepts and one that it
 rejects. No cluster is needed."""
+import contextlib
 import itertools
 import os
+import random
 import sys
 
-from lib import ROOT, case, equal, finish
+from lib import ROOT, Error, case, equal, finish
 
 sys.path.append(os.path.join(ROOT, "tests", "soak"))
 
 from linear_history import Judge, Operation, Outcome, Step  # noqa: E402
+from queues import MOVED, POPPED, QueueLoad, judge  # noqa: E402
+from report import Report  # noqa: E402
 
 DONE, REFUSED, UNKNOWN = Outcome.DONE, Outcome.REFUSED, Outcome.UNKNOWN
 connections = itertools.count()
@@ -151,6 +155,65 @@ def exec_succeeds_only_if_the_watched_key_is_unchanged():
     passes(op(3, 7, append(b"a;", 2)), guarded, end)
     breaks("not linearizable", op(3, 4, append(b"a;", 2)), guarded, end)
     breaks("not atomic", op(3, 7, append(b"a;", 2)), op(5, 6, get(None), append(b"b;", 4)), last(get(b"a;b;")))
+
+
+def queue_history(*turns):
+    """The broken rules. A turn is a client of the workload and the server's replies to it, which may be errors."""
+    load = QueueLoad(None, Report(), 0)
+    steps = {"jobs": load.push, "popp": load.pop, "move": load.move}
+    for client, *replies in turns:
+        def server(*_):
+            reply = replies.pop(0)
+            if isinstance(reply, Exception):
+                raise reply
+            return reply
+        with contextlib.suppress(Error, ConnectionError):
+            steps[client[:4]](server, client, random.Random(0))
+        equal(replies, [], "unused replies")
+    return judge(load.acknowledged, load.uncertain, load.deliveries, load.uncertain_pops)
+
+
+def pops(job, client="popper 0"):
+    return client, [POPPED, b"%d" % job]
+
+
+def moves(job, client="mover 0", removal=1):
+    return client, b"%d" % job, [b"%d" % job], removal
+
+
+@case
+def an_acknowledged_job_is_delivered():
+    equal(queue_history((MOVED, 1), (POPPED, 1), moves(0), pops(1)), {})
+    equal(queue_history((MOVED, 1), (MOVED, 2), moves(1)), {"job lost by BLMOVE": {0}})
+    equal(queue_history((MOVED, 1), ("mover 0", Error("UNKNOWN"))), {"job lost by BLMOVE": {0}})
+    equal(queue_history((POPPED, 1), ("popper 0", None)), {"job lost by BLPOP": {0}})
+    equal(queue_history((POPPED, 1), ("popper 0", Error("CLUSTERDOWN"))), {"job lost by BLPOP": {0}})
+
+
+@case
+def a_pop_without_an_outcome_excuses_one_missing_job():
+    for error in (Error("UNKNOWN"), ConnectionError()):
+        equal(queue_history((POPPED, 1), ("popper 0", error)), {})
+        equal(queue_history((POPPED, 1), (POPPED, 2), ("popper 0", error)), {"job lost by BLPOP": {0, 1}})
+
+
+@case
+def a_job_is_delivered_at_most_once():
+    twice = {"job delivered twice": {0}}
+    for other in (0, 1):
+        equal(queue_history((POPPED, 1), pops(0), pops(0, f"popper {other}")), twice)
+        equal(queue_history((MOVED, 1), moves(0), moves(0, f"mover {other}")), twice)
+    still_listed = "mover 0", None, [b"0"], 1
+    equal(queue_history((MOVED, 1), moves(0, removal=Error("UNKNOWN")), still_listed), {})
+    equal(queue_history((MOVED, 1), moves(0), still_listed), twice)
+
+
+@case
+def only_a_push_that_may_have_happened_is_delivered():
+    equal(queue_history((POPPED, Error("UNKNOWN"))), {})
+    equal(queue_history((POPPED, Error("UNKNOWN")), pops(0)), {})
+    equal(queue_history((POPPED, Error("CLUSTERDOWN")), pops(0)), {"refused job delivered": {0}})
+    equal(queue_history(pops(7)), {"refused job delivered": {7}})
 
 
 finish()
