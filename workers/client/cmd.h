@@ -18,6 +18,10 @@ void cmd_write_latencystats(const struct pending *p, struct resp_out *text);
 /* What INFO says. */
 void cmd_get_info(struct call *call, struct worker_info *info);
 
+/* The reply to INFO for a script, which cannot wait: it lacks the sections that ask other workers. */
+void cmd_info_in_script(const struct engine *engine, uint32_t argc, const struct slice *argv,
+                        struct resp_out *reply);
+
 /* Is this a name that a connection may have? */
 bool cmd_name_ok(struct slice name);
 

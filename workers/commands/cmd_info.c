@@ -210,7 +210,8 @@ static void write_sections(struct call *call, uint64_t wanted, struct resp_out *
     struct worker_info info;
 
     cmd_get_info(call, &info);
-    info.standalone = call->conn->port == CLIENTS_FRONT && call->engine->conf.announce_standalone;
+    info.standalone = (call->conn == NULL || call->conn->port == CLIENTS_FRONT) &&
+                      call->engine->conf.announce_standalone;
     for (size_t i = 0; i < sizeof info_sections / sizeof *info_sections; i++) {
         if (!(wanted & 1ull << i))
             continue;
@@ -237,6 +238,17 @@ static void finish_info(struct pending *p, struct resp_out *out)
         node_sections[i].write(p, &text);
     }
     resp_take_text(out, &text);
+}
+
+void cmd_info_in_script(const struct engine *engine, uint32_t argc, const struct slice *argv,
+                        struct resp_out *reply)
+{
+    struct call call = {.engine = (struct engine *)engine, .argc = argc, .argv = argv};
+    struct resp_out text;
+
+    resp_init(&text);
+    write_sections(&call, sections_wanted(&call), &text);
+    resp_take_text(reply, &text);
 }
 
 enum call_result cmd_info(struct call *call)

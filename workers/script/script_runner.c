@@ -204,6 +204,8 @@ static void call_command(void *arg, uint32_t argc, const struct slice *argv, str
         publish(r, c->flags & CMD_SHARDED, argv, reply);
     else if (c->run == cmd_pubsub)
         inspect_subscriptions(r, c, argc, argv, reply);
+    else if (c->run == cmd_info)
+        cmd_info_in_script(r->engine, argc, argv, reply);
     else if (c->run == cmd_time)
         reply_time(r->txn->state.time_ms, reply);
     else if (c->run == cmd_select)

@@ -51,6 +51,30 @@ static int unless_read_only(lua_State *lua)
     return call_original(lua);
 }
 
+/* For next() and rawget(), which would see only the empty view. The original returns no table that
+ * indexing the view does not. */
+static int through_view(lua_State *lua)
+{
+    if (lua_istable(lua, 1) && luaL_getmetafield(lua, 1, READ_ONLY)) {
+        int top = lua_gettop(lua) - 1;
+
+        if (luaL_getmetafield(lua, 1, "__index") && lua_istable(lua, -1))
+            lua_replace(lua, 1);
+        lua_settop(lua, top);
+    }
+    return call_original(lua);
+}
+
+/* Lua's pairs() keeps the original next(). Here the upvalue is the wrapped one. */
+static int pairs_through_view(lua_State *lua)
+{
+    luaL_checktype(lua, 1, LUA_TTABLE);
+    lua_pushvalue(lua, lua_upvalueindex(1));
+    lua_pushvalue(lua, 1);
+    lua_pushnil(lua);
+    return 3;
+}
+
 /* The original overflows on the widest ranges. */
 static int unpack_checked(lua_State *lua)
 {
@@ -187,8 +211,10 @@ static const struct {
     {"_G", "loadfile", NULL},
     {"_G", "loadstring", NULL},
     {"_G", "newproxy", NULL},
+    {"_G", "next", through_view},
     {"_G", "pcall", pcall_with_text},
     {"_G", "print", NULL},
+    {"_G", "rawget", through_view},
     {"_G", "rawset", unless_read_only},
     {"_G", "setfenv", NULL},
     {"_G", "setmetatable", unless_read_only},
@@ -244,6 +270,9 @@ static void open_all(lua_State *lua)
         lua_setfield(lua, -2, changes[i].name);
         lua_pop(lua, 1);
     }
+    lua_getglobal(lua, "next");
+    lua_pushcclosure(lua, pairs_through_view, 1);
+    lua_setglobal(lua, "pairs");
 }
 
 void script_sandbox_open(lua_State *lua)

@@ -41,6 +41,13 @@ SCRIPTS = [
     "local t = {3, 1, 2} table.sort(t) table.sort(t, function(a, b) return a > b end) return t",
     "return {('ab'):rep(2), (''):rep(3), unpack({1, 2, 3}, 2)}",
     "return {xpcall(function() error('x', 0) end, function(e) return e .. 'y' end)}",
+    "return {redis.call('info'):match('redis_version:(%d+)'), redis.call('info', 'replication'):match('role:%a+')}",
+    "return {redis.call('info', 'nothing'), redis.call('info', 'cpu', 'Clients'):find('redis_version') == nil}",
+    "return {rawget(_G, 'absent') == nil, rawget(_G, 'redis') == redis, rawget(redis, 'call') == redis.call}",
+    "local t = {} for name in pairs(bit) do t[#t + 1] = name end table.sort(t) return {t, next(struct) ~= nil}",
+    "local _, t = pairs(math) t.floor = nil", "for _, t in next, _G do if t == math then t.floor = nil end end",
+    "local t = setmetatable({1}, {__readonly = true, __index = 5}) return {rawget(t, 1), next(t)}",
+    "local n = 0 for k, v in pairs({1, 2, x = 4}) do n = n + v end return {n, (pcall(pairs)), (pcall(next, 1))}",
     "#!lua flags=no-writes\nreturn redis.call('del', 'x')", "#!lua flags=odd\nreturn 1", "#!js\nreturn 1",
 ]
 
