@@ -33,7 +33,9 @@ PAGES = files("*.md", "docs/**/*.md")
 
 @case
 def the_errors_page_lists_exactly_the_prefixes_in_the_code():
-    calls = [call for path in files("workers/**/*.c", "core/data/*.c") for call in ERROR_CALL.findall(read(path))]
+    calls = [call for path in files("workers/**/*.c", "core/*/*.c") for call in ERROR_CALL.findall(read(path))]
+    for path in files("core/data/*.h", "core/hyperloglog/*.c"):
+        calls += [", " + text for text in re.findall(r'^#define \w+[\s\\]+("[A-Z]+ )', read(path), re.M)]
     calls += [", " + text for text in re.findall(r'return ("[A-Z]+ )', read("core/data/data_txn.c"))]
     used = {prefix for call in calls for prefix in PREFIX.findall(call)}
     table = read("docs/errors.md").split("## Prefixes")[1].split("\n## ")[0]
