@@ -10,7 +10,7 @@ from lib import BUILD, ROOT, case, equal, finish
 # A string literal that starts with a word in capitals, where the code replies with an error.
 ERROR_CALL = re.compile(r"\b(?:(?:data_)?call_errorf?|call_fail|resp_errorf?|reject)\("
                         r"(?:[^;\"]|\"(?:\\.|[^\"\\])*\")*;")
-PREFIX = re.compile(r'[(,?:]\s*"([A-Z]{3,}) ')
+PREFIX = re.compile(r'[(,?:]\s*"([A-Z]{3,}) (?!option)')
 
 
 def files(*patterns):
