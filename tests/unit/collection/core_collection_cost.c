@@ -4,7 +4,10 @@
 #include "core/stream/stream.h"
 #include "tests/unit/kit/data_test_kit.h"
 
+#include <sys/mman.h>
+
 #define SLOTS       (1u << 22)
+#define MAPPED      ((size_t)1 << 30)
 #define SMALL       1000u
 #define FILL_BATCH  1000u
 #define ROUNDS      50u
@@ -18,14 +21,27 @@
 #define LARGE 1000000u
 #endif
 
-/* A slot is NULL or a row in one allocation. A deleted row keeps its slot. */
+/* A slot is NULL or a row. A deleted row keeps its slot. */
 struct row {
     uint16_t key_len, value_len;
+    uint32_t room; /* for the key and the value */
     bool deleted;
     uint8_t bytes[];
 };
 
+/* The slots and the rows share one mapping of huge pages. With malloc(), most time went to TLB misses and free(). */
 static struct row **slots;
+static size_t used;
+
+static struct row *new_row(size_t room)
+{
+    struct row *row = (struct row *)((char *)slots + used);
+
+    used += (sizeof *row + room + 7) / 8 * 8;
+    ASSERT(used <= MAPPED);
+    row->room = (uint32_t)room;
+    return row;
+}
 
 static struct row **slot_of(struct slice key)
 {
@@ -50,11 +66,13 @@ static int table_get(void *context, struct slice key, struct slice *value)
 
 static int table_put(void *context, struct slice key, struct slice value)
 {
-    struct row **slot = slot_of(key), *row = realloc(*slot, sizeof *row + key.len + value.len);
+    struct row **slot = slot_of(key), *row = *slot;
+    size_t size = key.len + value.len;
 
     (void)context;
-    ASSERT(row != NULL);
-    *row = (struct row){(uint16_t)key.len, (uint16_t)value.len, false};
+    if (row == NULL || row->room < size)
+        row = new_row(row == NULL ? size : 2 * size);
+    *row = (struct row){(uint16_t)key.len, (uint16_t)value.len, row->room, false};
     memcpy(row->bytes, key.data, key.len);
     memcpy(row->bytes + key.len, value.data, value.len);
     *slot = row;
@@ -73,8 +91,10 @@ static int table_del(void *context, struct slice key)
 
 static void use_table(void)
 {
-    slots = calloc(SLOTS, sizeof(struct row *));
-    ASSERT(slots != NULL);
+    slots = mmap(NULL, MAPPED, PROT_READ | PROT_WRITE, MAP_PRIVATE | MAP_ANONYMOUS, -1, 0);
+    ASSERT(slots != MAP_FAILED);
+    madvise(slots, MAPPED, MADV_HUGEPAGE);
+    used = SLOTS * sizeof(struct row *);
     db.leader.keyspace.get = table_get;
     db.leader.keyspace.put = table_put;
     db.leader.keyspace.del = table_del;
@@ -82,9 +102,7 @@ static void use_table(void)
 
 static void free_table(void)
 {
-    for (size_t i = 0; i < SLOTS; i++)
-        free(slots[i]);
-    free(slots);
+    munmap(slots, MAPPED);
 }
 
 /* The entry of rank i has the ID i-1, and the group g has read none. */
