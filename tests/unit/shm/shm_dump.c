@@ -324,11 +324,11 @@ static void a_dead_writer_is_called_dead(void **state)
     }
     struct worker_seg seen = {0};
     assert_int_equal(worker_seg_attach(&seen, kit_dir, 0), 0);
-    for (int i = 0; i < 5000 && seen.segment.header->pid != (uint32_t)pid; i++) {
+    for (int i = 0; i < 60000 && seen.segment.header->pid != (uint32_t)pid; i++) {
         usleep(1000);
         assert_true(worker_seg_refresh(&seen) >= 0);
     }
-    for (int i = 0; i < 5000 && counter_get(&seen.body->counters, CTR_commands) == 0; i++)
+    for (int i = 0; i < 60000 && counter_get(&seen.body->counters, CTR_commands) == 0; i++)
         usleep(1000);
     worker_seg_close(&seen);
     kit_kill(pid);

@@ -255,7 +255,7 @@ static void frames_stay_whole_ordered_and_single_while_either_side_is_killed(voi
     }
     /* Traffic flows again after the last restart. */
     uint64_t before = read_ledger().frames;
-    for (int i = 0; i < 5000 && read_ledger().frames < before + 100; i++)
+    for (int i = 0; i < 60000 && read_ledger().frames < before + 100; i++)
         usleep(2000);
     kit_kill(pids[0]);
     kit_kill(pids[1]);

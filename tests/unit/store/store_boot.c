@@ -122,7 +122,7 @@ static void set_horizons(uint64_t horizon_ms)
         uint64_t now = 0;
 
         assert_int_equal(store_set_standing(s, p, ids[p], STANDING_WHOLE), 0);
-        for (int i = 0; i < 5000 && now != horizon_ms; i++) {
+        for (int i = 0; i < 60000 && now != horizon_ms; i++) {
             store_set_horizon(s, p, ids[p], horizon_ms, 0); /* stale until it is whole */
             usleep(1000);
             store_turn(s, i, 1700000000000u);

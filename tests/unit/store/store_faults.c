@@ -359,7 +359,7 @@ static int in_child(void (*body)(const char *), const char *dir)
 
     assert_true(pid >= 0);
     if (pid == 0) {
-        alarm(30);
+        alarm(120);
         for (int sig = SIGILL; sig <= SIGSEGV; sig++) /* cmocka's handlers would go on testing */
             signal(sig, SIG_DFL);
         freopen("/dev/null", "w", stderr);

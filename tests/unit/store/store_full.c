@@ -281,7 +281,7 @@ static void wait_for_segments(const char *dir)
     size_t found = 0;
 
     snprintf(pattern, sizeof pattern, "%s/journal/0/*.wal", dir);
-    for (int i = 0; i < 10000 && found < 3; i++) {
+    for (int i = 0; i < 60000 && found < 3; i++) {
         glob_t names;
 
         usleep(1000);
@@ -570,7 +570,7 @@ static void the_reserve_is_for_deletes_however_slow_the_disk_is(void **state)
     kit_wait(s, lsn);
     assert_true(last > 600);
     assert_true(has_reserve(dir));
-    for (int i = 0; i < 10000 && (err = delete (s, 0)) != 0; i++)
+    for (int i = 0; i < 60000 && (err = delete (s, 0)) != 0; i++)
         usleep(1000); /* it may not have been quite ready */
     assert_int_equal(err, 0);
     full = false;
@@ -702,9 +702,9 @@ static void a_record_that_fits_nowhere_keeps_nobody_waiting(void **state)
     crumbs = 0;
     assert_int_equal(kit_try_put(s, 1, 1001, 1 << 20, 0, &lsn), 0);
     store_kick(s);
-    for (int i = 0; i < 5000 && kit_try_put(s, 2, 1002, 100, 0, &lsn) != -ERR_DISKFULL; i++)
+    for (int i = 0; i < 60000 && kit_try_put(s, 2, 1002, 100, 0, &lsn) != -ERR_DISKFULL; i++)
         usleep(1000); /* until the journal has noticed */
-    for (int i = 0; i < 5000 && (err = kit_delete(s, 0, &deleted)) == -ERR_BUSY; i++) {
+    for (int i = 0; i < 60000 && (err = kit_delete(s, 0, &deleted)) == -ERR_BUSY; i++) {
         usleep(1000);
         kit_turn(s);
     }

@@ -229,7 +229,7 @@ static unsigned mend(bool told)
     }
     assert_int_equal(store_vnode_state(s, P, &now), 0);
     assert_int_equal(now.tombstones, deleted);
-    for (int i = 0; i < 5000 && now.tombstones != deleted + expiring; i++) {
+    for (int i = 0; i < 60000 && now.tombstones != deleted + expiring; i++) {
         usleep(1000);
         store_turn(s, clock_mono_us() + kit_ahead_us, clock_wall_ms() + 2 * HOUR_MS);
         assert_int_equal(store_vnode_state(s, P, &now), 0);

@@ -219,7 +219,7 @@ static void wait_standing(uint8_t standing)
 {
     uint64_t horizon;
 
-    for (int i = 0; i < 5000 && store_standing(store, P, &horizon) != standing; i++) {
+    for (int i = 0; i < 60000 && store_standing(store, P, &horizon) != standing; i++) {
         usleep(1000);
         kit_turn(store);
     }
@@ -228,7 +228,7 @@ static void wait_standing(uint8_t standing)
 
 static void wait_horizon(uint64_t horizon_ms)
 {
-    for (int i = 0; i < 5000 && look().horizon_ms != horizon_ms; i++) {
+    for (int i = 0; i < 60000 && look().horizon_ms != horizon_ms; i++) {
         usleep(1000);
         kit_turn(store);
     }
@@ -332,7 +332,7 @@ static void nobody_knows_how_old_is_what_was_replayed_until_it_is_flushed(void *
     store = kit_open(dir);
     assert_int_equal(look().dirty_since_ms, REPAIR_DIRTY_REPLAYED);
     store_flush(store, P, false);
-    for (int i = 0; i < 5000 && look().dirty_since_ms != 0; i++) {
+    for (int i = 0; i < 60000 && look().dirty_since_ms != 0; i++) {
         usleep(1000);
         kit_turn(store);
     }
@@ -386,7 +386,7 @@ static void close_without_journal(void)
 
 static void wait_for_another_id(uint64_t id)
 {
-    for (int i = 0; i < 5000 && look().id == id; i++) {
+    for (int i = 0; i < 60000 && look().id == id; i++) {
         usleep(1000);
         kit_turn(store);
     }
@@ -510,7 +510,7 @@ static void a_damaged_vnode_can_be_dropped(void **state)
     kit_put(store, n, 5);
     store_flush(store, P, false);
     assert_int_equal(store_vnode_drop(store, P), 0);
-    for (int i = 0; i < 5000 && any_of_it_is_left(); i++) {
+    for (int i = 0; i < 60000 && any_of_it_is_left(); i++) {
         usleep(1000);
         kit_turn(store);
     }

@@ -305,11 +305,11 @@ static void test_strangers(void **state)
         start(w, 1);
         show_view(w);
         assert_int_equal(say(b, 0, 0), 0);
+        UNTIL(w, stats_of(a).dropped_handshake + stats_of(b).dropped_handshake > 0);
         run_for(w, 300000);
         assert_int_equal(stats_of(a).links_up, 0);
         assert_int_equal(stats_of(b).links_up, 0);
         assert_int_equal(a->messages, 0);
-        assert_true(stats_of(a).dropped_handshake + stats_of(b).dropped_handshake > 0);
         free_world(w);
     }
 }
