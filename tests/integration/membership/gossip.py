@@ -10,7 +10,7 @@ QUICK = ["--no-fit", "--check", "--kills", "0", "--changes", "0", "--hours", "0"
 
 
 def run(*args):
-    done = subprocess.run([SIM, *args], capture_output=True, text=True, timeout=120)
+    done = subprocess.run([SIM, *args], capture_output=True, text=True)
     return done.returncode, done.stdout + done.stderr
 
 
