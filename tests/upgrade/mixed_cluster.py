@@ -2,6 +2,7 @@
 import json
 import os
 import subprocess
+import sys
 
 from lib import BUILD, ROOT, Cluster, Redis, equal, eventually
 
@@ -30,7 +31,8 @@ class MixedCluster(Cluster):
 
     def run(self, verb, *words):
         build = self.build[words[0]] if verb in ("start", "stop", "kill") else self.released_build
-        command = [os.path.join(self.release, "scripts", "cluster"), verb, "-d", self.dir, *map(str, words)]
+        command = [sys.executable, "-S", os.path.join(self.release, "scripts", "cluster"), verb, "-d", self.dir,
+                   *map(str, words)]
         done = subprocess.run(command, capture_output=True, text=True, timeout=180,
                               env=dict(os.environ, CLOCKWISE_BUILD=build))
         if done.returncode != 0:

@@ -102,7 +102,7 @@ def the_release_writes_flushed_data_an_unflushed_journal_and_pending_hints():
 def an_upgraded_node_replays_the_journal_and_delivers_the_hints_of_the_release():
     global load
     cluster.bring_up(1, True, PINNED + NO_FLUSH)
-    assert cluster.counter(1, "store_recovered") > 0, "node 1 replayed no journal record"
+    eventually("node 1 has replayed journal records", lambda: cluster.counter(1, "store_recovered") > 0)
     eventually("node 1 finds its hints", lambda: cluster.counter(1, "hints_pending") > 0)
     load = Load(cluster)
     cluster.bring_up(3, False)

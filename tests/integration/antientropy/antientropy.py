@@ -43,6 +43,12 @@ def settled(*nodes):
     return all(sum_of(k, "store_not_whole") == 0 for k in nodes)
 
 
+def await_rounds(count):
+    """Wait until every node has compared its 32 partitions with two peers so often."""
+    goals = {k: repair(k)["repair_agreements"] + count * 32 * 2 for k in (1, 2, 3)}
+    eventually(f"{count} more rounds", lambda: all(repair(k)["repair_agreements"] >= goals[k] for k in goals))
+
+
 def child(k, role):
     return eventually(f"{role} of node {k}", lambda: cluster.children(k).get(role))
 
@@ -136,7 +142,7 @@ def what_was_deleted_while_a_node_was_away_stays_deleted_and_is_forgotten():
     eventually("no tombstones anywhere",
                lambda: all(sum_of(k, "store_tombstones") == 0 and sum_of(k, "store_keys") == KEYS - KEYS // 2
                            for k in (1, 2, 3)))
-    time.sleep(1.2)  # two more rounds
+    await_rounds(2)
     for k in (1, 2, 3):
         back = [v for v in alone(k, range(KEYS // 2)) if v != []]
         equal(back[:3], [], f"{len(back)} deleted keys have come back at node {k}")
@@ -147,7 +153,7 @@ def what_was_deleted_while_a_node_was_away_stays_deleted_and_is_forgotten():
 @case
 def replicas_that_are_the_same_repair_nothing():
     before = [repair(k) for k in (1, 2, 3)]
-    time.sleep(1.8)
+    await_rounds(3)
     after = [repair(k) for k in (1, 2, 3)]
     for b, a in zip(before, after):
         equal(a["repair_keys_mended"] - b["repair_keys_mended"], 0, "repairs while idle")
@@ -161,7 +167,8 @@ def a_stopped_antientropyd_keeps_no_pages_from_being_used_again():
 
     def overwrite():
         write(1, [("SET", f"key:{i}", f"other:{i}") for i in range(KEYS)])
-        time.sleep(0.3)
+        with cluster.redis(1) as r:
+            eventually("the flush", lambda: r.info("everything")["write_buffer_bytes"] == "0")
         return sum(os.path.getsize(f) for f in files)
 
     for _ in range(3):

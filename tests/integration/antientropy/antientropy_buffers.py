@@ -17,8 +17,9 @@ def a_wiped_node_that_calls_itself_whole_has_what_was_written_just_before():
     equal([x for x in replies if isinstance(x, Error)][:3], [], "errors")
     cluster.run("kill", 2)
     cluster.run("wipe", 2)
+    mark = len(cluster.log(2))
     cluster.run("start", 2)
-    eventually("a node that is whole", lambda: "all replicas on this node are in sync" in cluster.log(2))
+    eventually("a node that is whole", lambda: "all replicas on this node are in sync" in cluster.log(2)[mark:])
     time.sleep(2)
     rounds = cluster.dump(2, "repair")["repair"]["counters"]["repair_rounds"]
     # Some may have to be cut off and begun again, and a few may have their turn just now.

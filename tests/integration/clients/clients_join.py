@@ -117,7 +117,7 @@ def scans_tell_of_every_key_while_partitions_move():
         while changing() and cursor != b"0":
             cursor, keys = r("SCAN", cursor, "COUNT", "30")
             found.update(keys)
-        eventually("the change is complete", is_complete, 120)
+        eventually("the change is complete", is_complete)
         while cursor != b"0":
             cursor, keys = r("SCAN", cursor, "COUNT", "30")
             found.update(keys)

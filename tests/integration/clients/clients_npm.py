@@ -6,7 +6,7 @@ tree once."""
 import json
 
 from lib_npm import LIBRARIES, install, start, usable
-from lib import Cluster, case, equal, eventually, finish
+from lib import Cluster, alive, case, equal, finish
 
 # These learn a new map only from a MOVED answer of a node that is there: requests for a dead node wait in
 # the library until it is back, as they do with a Redis Cluster.
@@ -15,7 +15,7 @@ KEYS = 10000
 
 
 def result(child):
-    out, err = child.communicate(timeout=60)
+    out, err = child.communicate(timeout=180)
     if child.returncode != 0:
         raise AssertionError(err.strip()[-600:])
     return json.loads(out.strip().splitlines()[-1])
@@ -56,9 +56,9 @@ def check_library(library):
             counts = result(child)
         finally:
             child.kill()
-            if not cluster.ready(3):
+            if not alive(cluster.supervisor(3)):
                 cluster.run("start", 3)
-            eventually("node 3 is back", lambda: cluster.ready(3))
+            cluster.await_connected()
         print(f"# {library}: {counts}")
         equal(counts["lost"], 0, "acknowledged writes lost")
         if counts["acknowledged"] < KEYS * 9 // 10:

@@ -8,7 +8,7 @@ import subprocess
 import time
 
 from lib_npm import LIBRARIES, install, start, usable
-from lib import Cluster, case, equal, eventually, finish, kill
+from lib import Cluster, alive, case, equal, eventually, finish, kill
 
 VICTIM = 3
 SECONDS = {signal.SIGTERM: 5, signal.SIGKILL: 8, signal.SIGSTOP: 10}  # until gossip is sure of a lost node, and everybody knows
@@ -41,8 +41,9 @@ def outage(number):
             for pid in pids:
                 kill(pid, signal.SIGCONT)
         else:
+            eventually("the node has exited", lambda: not any(map(alive, pids)))
             cluster.run("start", VICTIM)
-        eventually("the node is back", lambda: cluster.ready(VICTIM))
+        cluster.await_connected()
     return counts
 
 

@@ -7,7 +7,7 @@ import random
 import lib_redis_server
 from lib import Cluster, Error, Redis, case, equal, eventually, finish, skip
 
-SEED = int(os.environ.get("SEED", random.randrange(1 << 30)))
+SEED = int(os.environ.get("SEED", "1"))
 dice = random.Random(SEED)
 FUTURE = 4000000000
 

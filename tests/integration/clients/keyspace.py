@@ -188,6 +188,7 @@ def a_scan_goes_on_while_a_node_is_down_and_a_worker_restarts():
         r.close()
     cluster.run("start", 3)
     eventually("node 3 is back", lambda: all(cluster.ready(k) for k in (1, 2, 3)))
+    cluster.await_connected()
 
 
 @case

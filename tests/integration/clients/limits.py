@@ -56,6 +56,7 @@ def reload(changes):
     with open(conf) as f:
         text = f.read()
     for section, line in changes:
+        text = re.sub(rf"(?m)^{line.split()[0]} = .*\n", "", text)
         text = text.replace(f"[{section}]\n", f"[{section}]\n{line}\n") if f"[{section}]" in text else (
             text + f"[{section}]\n{line}\n")
     with open(conf, "w") as f:
@@ -193,8 +194,8 @@ def the_system_is_told_to_ask_silent_clients_whether_they_live():
 
 @case
 def silent_clients_are_disconnected_after_their_time_and_others_are_not():
-    reload([("limits", "client_idle = 1s")])
-    eventually("the setting is in force", lambda: b"1" in setting("timeout"))
+    reload([("limits", "client_idle = 2s")])
+    eventually("the setting is in force", lambda: b"2" in setting("timeout"))
     with Redis(W0) as silent, Redis(W0) as busy:
         equal(silent("PING"), "PONG")
 
@@ -208,6 +209,8 @@ def silent_clients_are_disconnected_after_their_time_and_others_are_not():
 
         eventually("the silent one is disconnected", closed)
         equal(busy("PING"), "PONG")
+    reload([("limits", "client_idle = 0")])
+    eventually("the setting is off", lambda: setting("timeout") == b"0")
 
 
 @case

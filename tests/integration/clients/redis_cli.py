@@ -4,7 +4,7 @@ import re
 import shutil
 import subprocess
 
-from lib import Cluster, Redis, case, equal, finish, skip
+from lib import Cluster, Redis, case, equal, eventually, finish, skip
 
 KEYS = 1000
 
@@ -23,8 +23,8 @@ def has(text, *parts):
 
 def watch(*words, until, seconds=30):
     """Output of a mode that never ends, up to a line that has this in it."""
-    process = subprocess.Popen(["redis-cli", "-p", str(cluster.port(1)), *words], stdout=subprocess.PIPE,
-                               stderr=subprocess.STDOUT, text=True)
+    process = subprocess.Popen(["stdbuf", "-oL", "redis-cli", "-p", str(cluster.port(1)), *words],
+                               stdout=subprocess.PIPE, stderr=subprocess.STDOUT, text=True)
     try:
         for _ in range(200):
             line = process.stdout.readline()
@@ -73,6 +73,7 @@ def run():
 
     @case
     def info_has_what_tools_read():
+        eventually("the first flush, whose keys INFO counts", lambda: "db0:keys=" in cli("INFO", "keyspace"))
         text = cli("INFO", "everything")
         has(text, "cluster_enabled:1", "loading:0", "redis_version:7.2", "# Commandstats", "# Errorstats",
             "used_memory:", "maxmemory_policy:", "mem_fragmentation_ratio:", "instantaneous_ops_per_sec:",
@@ -122,6 +123,6 @@ def run():
 if shutil.which("redis-cli") is None:
     skip("redis-cli in all its modes", "redis-cli is not installed")
 else:
-    cluster = Cluster(nodes=2, workers=2, options=["n=2"])
+    cluster = Cluster(nodes=2, workers=2, options=["n=2", "flush_age=200ms"])
     run()
 finish()

@@ -12,7 +12,6 @@ import ssl
 import subprocess
 import sys
 import tempfile
-import time
 
 from lib import BUILD, ROOT, Cluster, Redis, case, equal, eventually, finish, kill, skip
 
@@ -39,7 +38,7 @@ cluster = Cluster(nodes=2, workers=2, options=[
     "n=2", "r=1", "w=1", "tls=yes", "tls_cluster=yes", f"tls_cert={path('used.crt')}",
     f"tls_key={path('used.key')}", f"tls_ca={path('ca.crt')}", "secret=between-nodes",
     "handshake_timeout=3s", "repair_interval=1s", "flush_age=300ms", "probe_interval=100ms",
-    "suspicion_timeout=500ms"])
+    "suspicion_timeout=500ms", "partitions=16"])
 PORT = cluster.port(1)
 PEER_PORT = PORT + 10001
 
@@ -78,6 +77,14 @@ def info():
             return r("INFO", "clockwise")
     except OSError:
         return b""
+
+
+def same_everywhere(probe):
+    """The result of probe(port), once all ports agree on it. Each worker reloads in its own time."""
+    def agreed():
+        results = {probe(port) for port in (PORT, PORT + 1, PORT + 2)}
+        return len(results) == 1 and results
+    return eventually("the workers agree", agreed).pop()
 
 
 def refused(action):
@@ -244,12 +251,15 @@ def a_certificate_is_asked_of_clients_once_sighup_says_so():
             f.write(text.replace("[security]\n", "[security]\n" + added))
         kill(cluster.supervisor(1), signal.SIGHUP)
 
-    def ping(certificate):
+    def ping_at(port, certificate):
         try:
-            with Secure(made=context(certificate=certificate)) as r:
+            with Secure(port, context(certificate=certificate)) as r:
                 return r("PING")
         except (ssl.SSLError, ConnectionError):
             return None
+
+    def ping(certificate):
+        return same_everywhere(lambda port: ping_at(port, certificate))
 
     reload("tls_auth_clients = yes\n")
     eventually("clients without a certificate are refused", lambda: ping(None) is None)
@@ -264,8 +274,10 @@ def a_certificate_is_asked_of_clients_once_sighup_says_so():
 
 
 def certificate_now():
-    with secure() as s:
-        return s.getpeercert(binary_form=True)
+    def shown(port):
+        with secure(port) as s:
+            return s.getpeercert(binary_form=True)
+    return same_everywhere(shown)
 
 
 def replace(certificate, key):
@@ -281,13 +293,11 @@ def sighup_takes_new_certificates_and_keeps_the_old_ones_if_they_are_bad():
     with Secure() as old:
         equal(old("PING"), "PONG")
         replace("client.crt", "client.key")
-        for _ in range(4):  # each worker takes a share of the connections
-            eventually("the new certificate is shown", lambda: certificate_now() != first)
+        eventually("the new certificate is shown", lambda: certificate_now() != first)
         second = certificate_now()
         replace("node.crt", "client.key")
         eventually("the mistake is in the log", lambda: "the certificates in use stay" in cluster.log(1))
-        for _ in range(4):
-            equal(certificate_now() == second, True)
+        equal(certificate_now() == second, True)
         replace("node.crt", "node.key")
         eventually("the first certificate is back", lambda: certificate_now() == first)
         equal(old("PING"), "PONG")
@@ -384,10 +394,16 @@ def a_bad_certificate_stops_the_start_with_its_name():
     equal((done.returncode, done.stderr.strip()), (78, f"{conf}:3: tls: needs tls_cert"))
 
 
+def starts_of_worker_0():
+    return len(re.findall(r"worker 0 \(pid \d+\) is ready", cluster.log(1)))
+
+
 @case
 def a_killed_worker_comes_back_with_its_certificate_and_links():
+    starts = starts_of_worker_0()
     kill(cluster.children(1)["worker-0"])
-    eventually("all links are up again", lambda: b"ring_ready:1" in info())
+    eventually("its successor is ready", lambda: starts_of_worker_0() > starts and b"ring_ready:1" in info())
+    cluster.await_connected()
     serves()
 
 
@@ -395,14 +411,14 @@ def a_killed_worker_comes_back_with_its_certificate_and_links():
 def a_worker_killed_while_the_certificate_is_bad_costs_nobody_else():
     with open(path("used.crt"), "w") as f:
         f.write("rubbish")
-    starts = len(re.findall(r"worker 0 \(pid \d+\) is ready", cluster.log(1)))
+    starts = starts_of_worker_0()
     before = cluster.children(1)
     kill(before["worker-0"])
     eventually("the reason is told with the successor's end",
                lambda: re.search(rf"exited with 78 after \S+ s: {path('used.crt')}: ", cluster.log(1)))
     serves()
     replace("node.crt", "node.key")
-    eventually("the successor is ready", lambda: len(re.findall(r"worker 0 \(pid \d+\) is ready", cluster.log(1))) == starts + 1)
+    eventually("the successor is ready", lambda: starts_of_worker_0() == starts + 1)
     now = cluster.children(1)
     equal({name for name in before if before[name] != now[name]}, {"worker-0"})
 

@@ -95,7 +95,7 @@ def damaged_rows_are_never_served_and_are_reloaded():
         assert_intact(damaged)
         return counter(cluster, damaged, "group_snapshots") > 0
 
-    eventually("the damage is found and repaired", reloaded, seconds=120)
+    eventually("the damage is found and repaired", reloaded)
     assert counter(cluster, damaged, "group_damaged") > 0
     healthy_leader(cluster)
     assert_intact(damaged)

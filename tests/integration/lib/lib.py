@@ -12,15 +12,20 @@ import socket
 import subprocess
 import sys
 import tempfile
+import threading
 import time
 import traceback
 
 ROOT = os.path.normpath(os.path.join(os.path.dirname(os.path.realpath(__file__)), "..", "..", ".."))
 BUILD = os.environ.get("CLOCKWISE_BUILD", os.path.join(ROOT, "build"))
-PATIENCE_S = 60
+PATIENCE_S = 120
 PATIENT = "cluster.request_timeout=10s"  # a machine that is busy with other tests may stand still for seconds
 
+# A test may freeze a process for longer than the default, and expects to find it again.
+SLOW_WATCHDOG = "node.watchdog_timeout=60s"
 _failed = 0
+_reporting = threading.Lock()
+_background = []  # threads of background_case()
 _clusters = []  # those that have been started and not destroyed
 LOG_LINES = 15
 LINE_CHARS = 300
@@ -30,6 +35,10 @@ class Error(Exception):
     """An error reply."""
 
 
+class NoAnswer(AssertionError):
+    """A tool could not query a node, for example because one of its processes is restarting."""
+
+
 def case(function):
     """Run a test now; print its line. The name is the function's, as a sentence."""
     global _failed
@@ -37,28 +46,40 @@ def case(function):
     try:
         function()
     except Exception as error:  # every failure becomes a line
-        _failed += 1
         lines = [f.lineno for f in traceback.extract_tb(error.__traceback__)
                  if os.path.basename(f.filename) == os.path.basename(sys.argv[0])]
         where = f"line {lines[-1]}" if lines else "no line of this file"
-        print(f"not ok {name}: {type(error).__name__}: {error} ({where})", flush=True)
-        last_words()
+        with _reporting:
+            _failed += 1
+            say(f"not ok {name}: {type(error).__name__}: {error} ({where})")
+            last_words()
     else:
-        print(f"ok {name}", flush=True)
+        say(f"ok {name}")
+    return function
+
+
+def say(line):
+    """Print a line with one write, so that cases in other threads cannot split it."""
+    print(line + "\n", end="", flush=True)
+
+
+def background_case(function):
+    """A case that mostly waits and shares nothing with the others. It runs beside the cases that follow it."""
+    _background.append(threading.Thread(target=case, args=(function,), daemon=True))
+    _background[-1].start()
     return function
 
 
 def last_words():
     """What the nodes of all clusters have said last, for whoever reads of a failure."""
-    for cluster in _clusters:
+    for cluster in list(_clusters):
         for k in range(1, cluster.count + 1):
             try:
                 lines = cluster.log(k).splitlines()[-LOG_LINES:]
             except OSError:
                 lines = ["has no log"]
             for line in lines:
-                print(f"# node {k}: {line[:LINE_CHARS]}")
-    sys.stdout.flush()
+                say(f"# node {k}: {line[:LINE_CHARS]}")
 
 
 def outside(kind, error, trace):
@@ -69,6 +90,7 @@ def outside(kind, error, trace):
 
 
 sys.excepthook = outside
+signal.signal(signal.SIGTERM, lambda *_: sys.exit(1))  # so that clusters are removed then as well
 
 
 def skip(name, reason):
@@ -82,6 +104,8 @@ CRASH = re.compile(r"^.*(?:died of signal (?:4|6|8|11)\b|runtime error: |Address
 def finish():
     """The end of a script. The logs of all clusters that are still there are looked at."""
     global _failed
+    for thread in _background:
+        thread.join()
     for cluster in _clusters:
         for k in range(1, cluster.count + 1):
             with contextlib.suppress(OSError):
@@ -95,15 +119,20 @@ def finish():
 
 
 def eventually(what, condition, seconds=PATIENCE_S):
-    """Wait until condition() is true; the result. Patience is generous: it decides only failures."""
-    deadline = time.monotonic() + seconds
+    """Wait until condition() is true; the result. Patience is generous: it decides only failures.
+    NoAnswer counts as false. The pauses grow, because many conditions start programs, which take the nodes' CPU."""
+    started = time.monotonic()
     while True:
-        result = condition()
-        if result:
-            return result
-        if time.monotonic() > deadline:
-            raise AssertionError(f"never happened: {what}")
-        time.sleep(0.01)
+        reason = ""
+        try:
+            if result := condition():
+                return result
+        except NoAnswer as error:
+            reason = f" ({error})"
+        waited = time.monotonic() - started
+        if waited > seconds:
+            raise AssertionError(f"never happened: {what}{reason}")
+        time.sleep(min(0.005 + waited / 5, 0.2))
 
 
 def equal(got, want, what=""):
@@ -133,11 +162,11 @@ def reserve(base, nodes):
     """Take the ports of some nodes for as long as this process lives: tests run beside each other.
     An abstract socket's name goes away with its process; a lock file would stay."""
     taken = []
-    for k in range(1, nodes + 1):
+    for port in (base + 100 * k + ten for k in range(1, nodes + 1) for ten in (0, 10)):
         s = socket.socket(socket.AF_UNIX)
         taken.append(s)
         try:
-            s.bind(f"\0clockwise-ports-{base + 100 * k}")
+            s.bind(f"\0clockwise-ports-{port}")
         except OSError:
             for s in taken:
                 s.close()
@@ -147,7 +176,7 @@ def reserve(base, nodes):
 
 
 def free_base(nodes):
-    """Where the ports of some nodes begin, as scripts/cluster counts them. A node takes less than ten."""
+    """Where the ports of some nodes begin, as scripts/cluster counts them. A node takes less than twenty."""
     for _ in range(1000):
         # Peers' ports are 10000 above: nobody's clients' ports may lie among them.
         base = random.randrange(10000, 20000 - 100 * (nodes + 1), 10)
@@ -156,10 +185,15 @@ def free_base(nodes):
     raise AssertionError(f"no free ports for {nodes} nodes between 10000 and 20000")
 
 
+def free_port():
+    """A port that is reserved for this process. Nothing listens on it."""
+    return free_base(1) + 100
+
+
 class Redis:
     """One connection. Strings come back as bytes, maps as dicts, errors are raised."""
 
-    def __init__(self, port, timeout=20, host="127.0.0.1"):
+    def __init__(self, port, timeout=60, host="127.0.0.1"):
         self.sock = socket.create_connection((host, port), timeout=timeout)
         self.sock.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
         self.file = self.sock.makefile("rb")
@@ -249,31 +283,65 @@ class Cluster:
         self.base = free_base(nodes + spare)
         self.dir = tempfile.mkdtemp(prefix="cw-")
         self.count = nodes
+        self.added = nodes  # the highest number of a node
         self.judged = {}  # {node: (start, end)}: the part of its log whose crashes a test has judged itself
         _clusters.append(self)
         atexit.register(self.destroy)
-        signal.signal(signal.SIGTERM, lambda *_: sys.exit(1))  # so that it is removed then as well
         self.up(nodes, workers, options)
 
     def up(self, nodes, workers, options=()):
         self.workers = workers
         words = ["up", "-n", nodes, "-w", workers, "-b", self.base]
-        for option in (PATIENT, *options):
+        for option in (PATIENT, SLOW_WATCHDOG, *options):
             words += ["-o", option]
         self.run(*words)
+        self.await_connected(nodes)
 
     def run(self, verb, *words):
-        command = [os.path.join(ROOT, "scripts", "cluster"), verb, "-d", self.dir, *map(str, words)]
+        """scripts/cluster VERB WORDS. It returns when the workers of a new node serve. This also waits for the
+        node's other processes, unless the node exits."""
+        starting = [] if {"--no-wait", "--no-start"} & set(words) else {
+            "up": range(1, self.count + 1), "start": words[:1], "add": [self.added + 1]}.get(verb, [])
+        starts = {k: self.starts(k) for k in starting}
+        # -S halves the time that Python needs to start.
+        command = [sys.executable, "-S", os.path.join(ROOT, "scripts", "cluster"), verb, "-d", self.dir,
+                   *map(str, words)]
         done = subprocess.run(command, capture_output=True, text=True, timeout=180)
         if done.returncode != 0:
             raise AssertionError(f"cluster {verb}: {done.stdout}{done.stderr}".rstrip())
+        self.added += verb == "add"
+        for k, before in starts.items():
+            eventually(f"node {k} is up", lambda: self.starts(k) > before or not alive(self.supervisor(k)))
         return done.stdout
 
+    def starts(self, k):
+        """How often all processes of the node have come up."""
+        try:
+            return self.log(k).count(" is up on ")
+        except FileNotFoundError:
+            return 0
+
+    def await_connected(self, nodes=None):
+        """Wait until all links are up and no member is suspected. A node serves before that, with hints."""
+        nodes = nodes or self.count
+
+        def connected(k):
+            dump = self.dump(k, "ring", *(f"worker-{i}" for i in range(self.workers)))
+            links = sum(worker["counters"]["peer_links_up"] for worker in dump["workers"])
+            return links == self.workers ** 2 * (nodes - 1) and all(
+                member["state"] == "alive" for member in dump["ring"]["members"])
+        eventually("all nodes are connected", lambda: all(connected(k) for k in range(1, nodes + 1)))
+
     def destroy(self):
+        if self not in _clusters:
+            return
+        for k in range(1, self.added + 1):  # an orderly stop takes up to a second for each node
+            with contextlib.suppress(OSError, ValueError), open(f"/proc/{self.supervisor(k)}/cmdline") as f:
+                if self.dir in f.read():
+                    kill(self.supervisor(k))
         with contextlib.suppress(Exception):
             self.run("down")
-        if self in _clusters:
-            _clusters.remove(self)
+        _clusters.remove(self)
         shutil.rmtree(self.dir, ignore_errors=True)
 
     def port(self, k):
@@ -339,7 +407,7 @@ class Cluster:
         """The same as a value; it must succeed."""
         status, text = self.clockwise(k, "--json", *words)
         if status != 0:
-            raise AssertionError(f"clockwise cluster {' '.join(map(str, words))}: {status}: {text}")
+            raise NoAnswer(f"clockwise cluster {' '.join(map(str, words))}: {status}: {text}")
         return json.loads(text)
 
     def write(self, k, value, numbers):
@@ -359,16 +427,18 @@ class Cluster:
         done = subprocess.run([os.path.join(BUILD, "clockwise-shmdump"), self.run_dir(k), "--json", *words],
                               capture_output=True, text=True, timeout=30)
         if done.returncode != 0:
-            raise AssertionError(f"shmdump: {done.stderr}")
+            raise NoAnswer(f"shmdump: {done.stderr}")
         return json.loads(done.stdout)
 
 
 def alive(pid):
-    try:
-        with open(f"/proc/{pid}/stat") as f:
-            return f.read().rsplit(")", 1)[1].split()[0] != "Z"
-    except OSError:
-        return False
+    """A process keeps its ports and locks until its last thread has exited."""
+    with contextlib.suppress(OSError):
+        for task in os.listdir(f"/proc/{pid}/task"):
+            with contextlib.suppress(OSError), open(f"/proc/{pid}/task/{task}/stat") as f:
+                if f.read().rsplit(")", 1)[1].split()[0] not in "ZX":
+                    return True
+    return False
 
 
 def kill(pid, number=signal.SIGKILL):

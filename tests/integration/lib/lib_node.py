@@ -4,7 +4,6 @@ import os
 import shutil
 import signal
 import subprocess
-import sys
 import tempfile
 
 from lib import BUILD, Error, Redis, eventually, free_base, ports_free
@@ -103,7 +102,6 @@ def make_nodes(count):
     nodes = [Node(os.path.join(root, str(k)), f"db{k}", base + 100 * k) for k in range(1, count + 1)]
     atexit.register(shutil.rmtree, root, ignore_errors=True)
     atexit.register(stop_all, nodes)
-    signal.signal(signal.SIGTERM, lambda *_: sys.exit(1))
     return nodes
 
 

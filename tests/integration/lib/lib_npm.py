@@ -32,8 +32,8 @@ def fetch():
         os.makedirs(folder)
         for name in ("package.json", "package-lock.json"):
             shutil.copy(os.path.join(SOURCE, name), folder)
-        done = subprocess.run(["npm", "ci", "--no-audit", "--no-fund", "--ignore-scripts"], cwd=folder, capture_output=True,
-                              text=True, timeout=240)
+        done = subprocess.run(["npm", "ci", "--no-audit", "--no-fund", "--ignore-scripts", "--prefer-offline"],
+                              cwd=folder, capture_output=True, text=True, timeout=600)
         if done.returncode != 0:
             skip("everything", f"npm could not fetch the libraries: {done.stderr.strip().splitlines()[-1:]}")
             return None

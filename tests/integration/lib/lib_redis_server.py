@@ -1,17 +1,10 @@
 """A redis-server of Debian's to compare with."""
 import contextlib
 import shutil
-import socket
 import subprocess
 import tempfile
 
-from lib import Redis, eventually
-
-
-def _free_port():
-    with socket.socket() as s:
-        s.bind(("127.0.0.1", 0))
-        return s.getsockname()[1]
+from lib import Redis, eventually, free_port
 
 
 def _answers(port):
@@ -28,14 +21,14 @@ def installed():
 
 def as_cluster():
     """A server that is a Redis Cluster by itself, while the block runs."""
-    return running("--cluster-enabled", "yes", "--cluster-port", str(_free_port()))
+    return running("--cluster-enabled", "yes", "--cluster-port", str(free_port()))
 
 
 @contextlib.contextmanager
 def running(*options):
     """The port of a server without persistence, while the block runs."""
     folder = tempfile.mkdtemp(prefix="cw-redis-")
-    port = _free_port()
+    port = free_port()
     server = subprocess.Popen(["redis-server", "--port", str(port), "--bind", "127.0.0.1", "--save", "",
                                "--databases", "1", "--dir", folder, *options],
                               stdout=subprocess.DEVNULL, stderr=subprocess.DEVNULL)

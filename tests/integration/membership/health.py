@@ -89,8 +89,10 @@ def one_dead_node_degrades_the_cluster_at_once():
     cluster.write(2, "missed", range(KEYS))
     becomes(1, 1, "node3 is down", f"{KEYS} hints are pending for node3")
     equal(cluster_info(1)["cluster_state"], "ok")
-    rows = eventually("node 2 reports", lambda: (m := members(1))["node2"]["reported"] and m)
-    equal((rows["node2"]["hints_held"], rows["node3"]["hints_pending"], rows["node3"]["reported"]), (KEYS, KEYS, False))
+    # If node 1 has stalled, node 2 holds hints for it too, for a moment.
+    rows = eventually("node 2 reports its hints",
+                      lambda: (m := members(1))["node2"]["reported"] and m["node2"]["hints_held"] == KEYS and m)
+    equal((rows["node3"]["hints_pending"], rows["node3"]["reported"]), (KEYS, False))
     eventually("the log has it", lambda: "storing hints for node3" in cluster.log(2))
     assert "quorum lost" not in cluster.log(1)
 

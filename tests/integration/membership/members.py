@@ -9,7 +9,8 @@ import subprocess
 
 from lib import BUILD, Cluster, Error, case, equal, eventually, finish
 
-cluster = Cluster(nodes=3, workers=2, spare=1, options=["suspicion_timeout=2s", "probe_interval=500ms", "secret=shared"])
+cluster = Cluster(nodes=3, workers=2, spare=1, options=[
+    "partitions=16", "suspicion_timeout=2s", "probe_interval=500ms", "secret=shared"])
 
 
 def ring(k):
@@ -122,7 +123,7 @@ def a_node_that_has_founded_a_ring_of_its_own_is_not_joined_and_takes_nothing_ov
         return where.dump(k, "gossip")["gossip"]["counters"]["gossip_foreign_rings"]
 
     before = [m["id"] for m in ring(1)["members"]]
-    apart = Cluster(nodes=1, workers=1, options=["secret=shared", "node.name=apart"])
+    apart = Cluster(nodes=1, workers=1, options=["partitions=16", "secret=shared", "node.name=apart"])
     status, text = cluster.clockwise(1, "join", f"127.0.0.1:{apart.port(1) + 10000}")
     equal(status, 1, text)
     if "is in a ring of its own" not in text:
@@ -144,13 +145,15 @@ def datagrams_of_others_are_dropped_and_counted():
     header = b"CWG1" + bytes(8) + os.urandom(56)  # of a cluster that does not exist
     with socket.socket(socket.AF_INET, socket.SOCK_DGRAM) as s:
         for i in range(50):
+            if i % 5 == 0:  # more would overflow a receive buffer of the default size
+                eventually("they are read", lambda: counted()["gossip_bad"] >= before["gossip_bad"] + 2 * i)
             s.sendto(os.urandom(i), address)  # no packet
             s.sendto(header + os.urandom(i), address)  # foreign
             s.sendto(header + os.urandom(1400 + i * 1000), address)  # huge
     eventually("all of them are counted", lambda: counted()["gossip_bad"] >= before["gossip_bad"] + 100 and
                counted()["gossip_denied"] >= before["gossip_denied"] + 50)
-    equal(set(states(1).values()), {"alive"})
-    equal(set(states(2).values()), {"alive"})
+    everyone_says(1, "alive")
+    eventually("node 1 believes in the others", lambda: set(states(1).values()) == {"alive"})
 
 
 def set_option(key, value):
@@ -195,7 +198,7 @@ def a_node_that_starts_alone_knows_its_ring_and_says_what_it_lacks():
                 return "NOQUORUM" in str(error)
         eventually("no quorum alone", refused)
         cluster.run("start", 1)
-        eventually("a quorum of two", lambda: two("SET", "together", "x") == "OK")
+        eventually("a quorum of two", lambda: two.pipeline([("SET", "together", "x")]) == ["OK"])
     cluster.run("start", 3)
     eventually("all members alive", lambda: all(set(states(k).values()) == {"alive"} for k in (1, 2, 3)))
 

@@ -6,7 +6,7 @@ data to be copied."""
 import os
 import subprocess
 
-from lib import BUILD, Cluster, Error, alive, case, equal, eventually, finish, kill
+from lib import BUILD, Cluster, Error, alive, case, equal, eventually, finish, free_port, kill
 
 QUICK = ["suspicion_timeout=1s", "probe_interval=200ms", "probe_timeout=100ms", "secret=shared"]
 
@@ -76,7 +76,7 @@ def requests_that_make_no_sense_are_refused_with_the_reason():
                           (["commit", "12"], "no changes are staged"), (["dance"], "unknown verb"),
                           (["replace", "node1"], "wrong number of arguments"),
                           (["join", "node2"], "is a member of the ring already"),
-                          (["join", "127.0.0.1:1"], "no node answers at")):
+                          (["join", f"127.0.0.1:{free_port()}"], "no node answers at")):
         text = refused(1, *words)
         assert reason in text, (words, text)
     equal(status()["staged"], [])

@@ -5,7 +5,7 @@ import os
 import subprocess
 import tempfile
 
-from lib import BUILD, ROOT, Cluster, case, equal, eventually, finish
+from lib import BUILD, ROOT, Cluster, case, equal, eventually, finish, free_port
 
 CERTS = tempfile.mkdtemp(prefix="cw-admin-")
 subprocess.run([os.path.join(ROOT, "tests", "certificates"), CERTS], check=True)
@@ -81,7 +81,7 @@ def a_node_that_cannot_be_asked_is_said_to_be_so():
     says(2, "certificate verify failed", "--tls", "--cacert", path("other.crt"), "-a", "open sesame")
     says(2, "other.missing", "--tls", "--cacert", path("other.missing"), "-a", "open sesame")
     says(2, "needs --tls", "-a", "open sesame")
-    says(2, "refused", *TLS, port=1)
+    says(2, "refused", *TLS, port=free_port())
 
 
 cluster.destroy()

@@ -55,7 +55,7 @@ def each_side_commits_a_change_of_its_own():
 def when_they_meet_there_is_one_ring_and_the_loser_says_so():
     net.link("up")
     eventually("all alive again", lambda: together(nodes))
-    eventually("one change is carried out", settled, 120)
+    eventually("one change is carried out", settled)
     equal([weights(k) for k in nodes], [weights(1)] * 4)
     winner = 1 if weights(1)["node1"] == 200 else 3
     loser = SIDES[winner]

@@ -5,6 +5,7 @@ import os
 import random
 import subprocess
 import threading
+import time
 
 from lib import BUILD, Cluster, Error, case, equal, eventually, finish, kill
 
@@ -36,6 +37,7 @@ class Load:
                 except Error as error:
                     self.bad.append(f"{key}: {error}")
                 n += 1
+                time.sleep(0.001)
 
     def end(self):
         self.stop = True
@@ -53,7 +55,7 @@ def carry_out(k):
 
 
 def complete(*who):
-    eventually("the change is complete", lambda: not any(status(k)["changing"] for k in who), 120)
+    eventually("the change is complete", lambda: not any(status(k)["changing"] for k in who))
 
 
 def nothing_is_missing(k, load=None):

@@ -1,7 +1,7 @@
 #!/usr/bin/env python3
 """A node leaves the ring while another one, which should take over from it, is dead: it ends by itself, nothing
 is missing, and the dead one is filled when it comes back."""
-from lib import Cluster, alive, case, equal, eventually, finish
+from lib import Cluster, alive, case, equal, eventually, finish, kill
 
 KEYS = 1500
 cluster = Cluster(nodes=3, workers=1, spare=1, options=[
@@ -39,7 +39,7 @@ def a_node_leaves_and_ends_although_one_that_should_take_over_is_dead():
     place = cluster.run("add").strip()
     cluster.admin(2, "join", place)
     carry_out(2)
-    eventually("the fourth has joined", lambda: not any(status(k)["changing"] for k in (1, 2, 3, 4)), 60)
+    eventually("the fourth has joined", lambda: not any(status(k)["changing"] for k in (1, 2, 3, 4)))
     leaver = cluster.supervisor(2)
     cluster.run("kill", 1)
     eventually("node 1 is faulty", lambda: all(member(k, "node1")["state"] == "faulty" for k in (2, 3, 4)))
@@ -48,7 +48,7 @@ def a_node_leaves_and_ends_although_one_that_should_take_over_is_dead():
     cluster.admin(3, "leave", "node2")
     carry_out(3)
     seen = []
-    eventually("node 2 ends", lambda: seen.append(cluster.clockwise(3, "status")[1]) or not alive(leaver), 60)
+    eventually("node 2 ends", lambda: seen.append(cluster.clockwise(3, "status")[1]) or not alive(leaver))
     assert any("continuing without node1" in text for text in seen), seen[-1]
     eventually("the change is complete", lambda: not any(status(k)["changing"] for k in (3, 4)))
     assert "left the ring" in cluster.log(2), cluster.log(2)[-500:]
@@ -69,7 +69,7 @@ def the_dead_one_is_filled_when_it_comes_back():
         with cluster.redis(1) as r:
             return b"vnodes_not_whole:0\r\n" in r("INFO", "antientropy")
 
-    eventually("all of its replicas are whole", whole, 60)
+    eventually("all of its replicas are whole", whole)
     # Now it can stand in for another.
     cluster.run("kill", 3)
     eventually("node 3 is faulty", lambda: member(1, "node3")["state"] == "faulty")
@@ -85,8 +85,8 @@ def lose_two_of_five():
         "n=2", "r=1", "w=2", "auto_remove_after=3s", "suspicion_timeout=2s", "probe_interval=300ms",
         "storage.flush_age=200ms", "limits.repair_interval=2s", "limits.surplus_after=1s"])
     write(1, "first")
-    for k in (4, 5):
-        cluster.run("kill", k)
+    for k in (4, 5):  # at the same moment: a node that is dead alone would be removed
+        kill(cluster.supervisor(k))
     eventually("both are faulty", lambda: all(member(1, n)["state"] == "faulty" for n in ("node4", "node5")))
     write(1, "newer", 300)  # what is owed to the two is kept by others
 

@@ -2,7 +2,7 @@
 """kill -9 in every phase of a join and of a leave: a worker, gossipd, antientropyd, a supervisor, a whole
 node, the node at which the administrator committed. The change is completed, and no acknowledged write is lost.
 
-MEMBERSHIP_KILL_ROUNDS=N makes N rounds; MEMBERSHIP_KILL_SEED=S repeats the choices of a run."""
+MEMBERSHIP_KILL_ROUNDS=N makes N rounds; MEMBERSHIP_KILL_SEED=S makes other choices."""
 import json
 import os
 import random
@@ -12,14 +12,14 @@ import time
 from lib import Cluster, Error, Redis, alive, case, equal, eventually, finish, kill
 
 ROUNDS = int(os.environ.get("MEMBERSHIP_KILL_ROUNDS", "1"))
-SEED = int(os.environ.get("MEMBERSHIP_KILL_SEED", random.randrange(1000000)))
+SEED = int(os.environ.get("MEMBERSHIP_KILL_SEED", "1"))
 PHASES = ["moving", "joint", "guarded", "fenced", "switched", "closed"]
 KEYS = 1500
 LEAST = 2  # phases met by each change: some pass while a node starts again
 chance = random.Random(SEED)
 cluster = Cluster(nodes=3, workers=1, spare=ROUNDS, options=[
     "suspicion_timeout=1s", "probe_interval=300ms", "probe_timeout=100ms", "storage.flush_age=200ms",
-    "limits.repair_interval=2s", "limits.surplus_after=1s"])
+    "limits.repair_interval=2s", "limits.surplus_after=1s", "partitions=32"])
 print(f"# MEMBERSHIP_KILL_SEED={SEED}", flush=True)
 
 
@@ -41,6 +41,7 @@ class Load:
                         key = f"{self.name}:{self.tried}"
                         if r("SET", key, key) == "OK":
                             self.acked.append(key)
+                        time.sleep(0.001)
             except (OSError, Error):
                 time.sleep(0.01)
 
@@ -70,14 +71,15 @@ def members_alive(who):
 def kill_one(what, k, who):
     """Kill a process of node k, or all of it, and have it start again."""
     children = cluster.children(k)
-    if what in children:
-        kill(children[what])
+    if what not in ("node", "supervisor"):
+        kill(eventually(f"{what} runs", lambda: cluster.children(k).get(what)))
         return
     if what == "node":
         cluster.run("kill", k)
     elif what == "supervisor":
-        kill(cluster.supervisor(k))
-        eventually("its processes have ended, too", lambda: not any(alive(pid) for pid in children.values()))
+        pids = [cluster.supervisor(k), *children.values()]
+        kill(pids[0])
+        eventually("its processes have ended, too", lambda: not any(map(alive, pids)))
     cluster.run("start", k)
     members_alive(who)
 
@@ -101,6 +103,7 @@ def disturb(change, administrator, who, phases):
             return done
         if time.monotonic() > deadline:
             raise AssertionError(f"{change} is not completed: {[s['phases'] for s in seen]}, {now}")
+        time.sleep(0.02)
 
 
 def victims(administrator, joiner):

@@ -4,7 +4,7 @@ import os
 import shutil
 import subprocess
 
-from lib import BUILD, Cluster, Error, case, equal, eventually, finish
+from lib import BUILD, Cluster, Error, case, equal, eventually, finish, free_port
 
 NEW = 4
 cluster = Cluster(nodes=3, workers=1, spare=1, options=[
@@ -93,7 +93,7 @@ def one_with_another_secret():
 
 @case
 def one_that_does_not_run():
-    code, text = cluster.clockwise(1, "join", "127.0.0.1:1")
+    code, text = cluster.clockwise(1, "join", f"127.0.0.1:{free_port()}")
     assert code == 1 and "Its log shows" in text, text
 
 

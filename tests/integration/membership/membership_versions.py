@@ -11,7 +11,8 @@ KEYS = 300
 NEWEST = 3
 OLD, NODES = 2, (1, 2, 3)
 cluster = Cluster(nodes=3, workers=1, spare=1, options=[
-    "suspicion_timeout=1s", "probe_interval=200ms", "storage.flush_age=200ms", "limits.repair_interval=1s"])
+    "suspicion_timeout=1s", "probe_interval=200ms", "storage.flush_age=200ms", "limits.repair_interval=1s",
+    "partitions=16"])
 
 
 def set_options(k, *options):
@@ -123,11 +124,11 @@ def the_ring_waits_for_the_older_node():
 @case
 def a_newcomer_that_does_not_speak_the_common_version_is_refused():
     before = [gossip(k, "gossip_incompatible") for k in NODES]
-    cluster.run("add", "-o", "protocol_min=2")
+    with contextlib.suppress(AssertionError):  # it may exit before it is ready
+        cluster.run("add", "-o", "protocol_min=2")
     ends_refused(4)
     for k, n in zip(NODES, before):
-        if gossip(k, "gossip_incompatible") <= n:
-            raise AssertionError(f"node {k} has not counted it")
+        eventually(f"node {k} counts it", lambda: gossip(k, "gossip_incompatible") > n)
         equal(set(announced(k)[1]), {"node1", "node2", "node3"})
     eventually("a log that says so", lambda: "no protocol version in common" in cluster.log(1))
 

@@ -276,6 +276,7 @@ def pages_that_are_overwritten_anywhere_in_a_vnode_never_give_wrong_values():
         except OSError:
             eventually("the worker is there again", lambda: three.redis(1).close() is None)
     equal([x for x in found if x is not None], [], "deleted values")
+    three.run("kill", 1)  # or antientropyd could reach the damage after its deaths have been counted
     said = three.log(1)
     deaths = re.findall(r"clockwised: .* died of signal (?:6|7|11)\b.*", said[mark:])
     assert len(deaths) <= DEATHS * len(damaged), deaths

@@ -107,7 +107,7 @@ def nothing_survives_the_supervisor_and_a_new_start_finds_all_data():
     children = cluster.children(1)
     equal(len(children), 4, "children")
     kill(cluster.supervisor(1))
-    eventually("all children are gone", lambda: not any(map(alive, children.values())), seconds=10)
+    eventually("all children are gone", lambda: not any(map(alive, children.values())))
     cluster.run("start", 1)
     with cluster.redis(1) as r:
         replies = r.pipeline([("GET", f"s:{i}") for i in range(2000)])

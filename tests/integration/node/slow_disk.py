@@ -55,11 +55,11 @@ def a_node_joins_and_another_leaves():
     open(NOTES, "w").close()
     cluster.admin(1, "join", place)
     carry_out(1)
-    eventually("the fourth has joined", lambda: not changing(1, 2, 3, 4), 60)
+    eventually("the fourth has joined", lambda: not changing(1, 2, 3, 4))
     leaver = cluster.supervisor(2)
     cluster.admin(1, "leave", "node2")
     carry_out(1)
-    eventually("node 2 ends", lambda: not alive(leaver), 60)
+    eventually("node 2 ends", lambda: not alive(leaver))
     eventually("the others have taken over", lambda: not changing(1, 3, 4))
     with cluster.redis(4, timeout=60) as r:
         got = r.pipeline([("GET", f"key:{i}") for i in range(KEYS)])
@@ -84,7 +84,7 @@ def a_committed_change_survives_the_death_of_who_was_asked():
         if status == 0:
             eventually("all know of it", lambda: [m["weight"] for k in (1, 3, 4) for m in cluster.admin(k, "status")["members"]
                                                   if m["name"] == "node3"] == [weight] * 3)
-        eventually("nothing moves", lambda: not changing(1, 3, 4), 60)
+        eventually("nothing moves", lambda: not changing(1, 3, 4))
 
 
 finish()

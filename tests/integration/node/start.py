@@ -183,7 +183,7 @@ def sigterm_drains_and_stops_everything():
     with Redis(cluster.port(1)) as r:
         equal(r("SET", "last", "words"), "OK")
     os.kill(pid, signal.SIGTERM)
-    eventually("the supervisor is gone", lambda: not alive(pid), seconds=20)
+    eventually("the supervisor is gone", lambda: not alive(pid))
     equal([name for name, child in children.items() if alive(child)], [])
     cluster.run("start", 1)
     with cluster.redis(1) as r:
@@ -193,6 +193,7 @@ def sigterm_drains_and_stops_everything():
 @case
 def a_node_killed_while_its_first_vnodes_are_made_lacks_nothing():
     young = Cluster(nodes=1, workers=2)
+    eventually("the vnodes are made", lambda: os.path.exists(f"{young.data_dir(1)}/founded"))
     young.run("kill", 1)
     os.remove(f"{young.data_dir(1)}/founded")
     for name in os.listdir(f"{young.data_dir(1)}/vnodes"):
@@ -201,7 +202,7 @@ def a_node_killed_while_its_first_vnodes_are_made_lacks_nothing():
     young.run("start", 1)
     with young.redis(1) as r:
         equal(set(r.pipeline([("GET", f"key:{i}") for i in range(2000)])), {None})
-    equal(os.path.exists(f"{young.data_dir(1)}/founded"), True)
+    eventually("the vnodes are made again", lambda: os.path.exists(f"{young.data_dir(1)}/founded"))
     young.destroy()
 
 

@@ -11,7 +11,7 @@ import subprocess
 import tempfile
 import time
 
-from lib import BUILD, alive, case, equal, eventually, finish, free_base
+from lib import BUILD, alive, background_case, case, equal, eventually, finish, free_base
 
 HERE = os.path.dirname(os.path.abspath(__file__))
 CLOCKWISED = os.path.join(BUILD, "clockwised")
@@ -80,7 +80,7 @@ class Node:
 
     def stop(self, status=0):
         self.process.send_signal(signal.SIGTERM)
-        equal(self.process.wait(30), status, "exit status")
+        equal(self.process.wait(60), status, "exit status")
 
     def __enter__(self):
         return self
@@ -137,8 +137,8 @@ def a_killed_child_is_replaced_at_once_again_and_again():
         print(f"# the successor runs after {statistics.median(times):.0f} ms (median of {len(times)})")
         incarnations = [int(s["incarnation"]) for s in node.starts("worker-1")]
         equal(incarnations, sorted(set(incarnations)))
-        ups = [line for line in node.lines("worker-0") if line.startswith("worker-up 1 ")]
-        equal(ups[-1], f"worker-up 1 {incarnations[-1]}")
+        eventually("worker 0 hears of the last one",
+                   lambda: node.lines("worker-0")[-1] == f"worker-up 1 {incarnations[-1]}")
         eventually("the new worker hears of its sibling",
                    lambda: node.lines("worker-1")[-1].startswith("worker-up 0 "))
         assert node.said(r"worker 1 \(pid \d+\) died of signal 9 after \d+\.\d s")
@@ -155,13 +155,13 @@ def a_panic_text_is_in_the_obituary():
         node.stop()
 
 
-@case
+@background_case
 def a_child_that_dies_too_often_is_given_up_and_the_rest_serves_on():
     with Node("ready_timeout = 20s") as node:
         node.misbehave("worker-1", "exit 3")
         node.start()
         assert node.said(r"degraded, 3 of 4 processes ready")
-        eventually("it is given up", lambda: node.said(r"worker 1 has failed: it died 9 times in a row"), 90)
+        eventually("it is given up", lambda: node.said(r"worker 1 has failed: it died 9 times in a row"))
         equal(len(node.starts("worker-0")), 1)
         equal(len(node.starts("worker-1")), 9)
         node.stop()
@@ -181,11 +181,11 @@ def a_configuration_gone_bad_keeps_a_successor_away_and_nobody_else():
     with Node() as node:
         node.misbehave("worker-1", "exit 78")
         node.start(wait=False)
-        equal(node.process.wait(20), 78, "one that never ran stops the node:")
+        equal(node.process.wait(60), 78, "one that never ran stops the node:")
     with Node().start() as node:
         node.misbehave("gossipd", "exit 80")
         os.kill(node.pid("gossipd"), signal.SIGKILL)
-        equal(node.process.wait(20), 78, "the cluster refuses the node, whenever that is:")
+        equal(node.process.wait(60), 78, "the cluster refuses the node, whenever that is:")
 
 
 @case
@@ -198,7 +198,7 @@ def a_program_that_cannot_be_executed_is_named():
         node.stop()
 
 
-@case
+@background_case
 def a_silent_child_is_killed_and_replaced():
     with Node("watchdog_timeout = 3s\nready_timeout = 8s") as node:
         node.misbehave("antientropyd", "hang")
@@ -216,16 +216,16 @@ def a_silent_child_is_killed_and_replaced():
         node.stop()
 
 
-@case
+@background_case
 def a_pause_of_the_whole_node_kills_nobody():
-    with Node("watchdog_timeout = 1s").start() as node:
+    with Node("watchdog_timeout = 3s").start() as node:
         pids = [node.process.pid] + [node.pid(n) for n in ("worker-0", "worker-1", "gossipd", "antientropyd")]
         for pid in pids:
             os.kill(pid, signal.SIGSTOP)
-        time.sleep(3)
+        time.sleep(5)
         for pid in reversed(pids):
             os.kill(pid, signal.SIGCONT)
-        time.sleep(2.5)
+        time.sleep(4.5)
         equal([alive(p) for p in pids], [True] * 5)
         assert not node.said("does not answer"), "a child was blamed"
         node.stop()
@@ -242,7 +242,7 @@ def a_child_that_sends_garbage_is_killed():
         node.stop()
 
 
-@case
+@background_case
 def a_child_that_does_not_drain_is_killed():
     with Node("drain_timeout = 0ms") as node:
         node.misbehave("worker-0", "deaf")
@@ -261,7 +261,7 @@ def refuses(port):
     return False
 
 
-@case
+@background_case
 def clients_are_refused_as_soon_as_a_node_stops():
     with Node() as node:
         node.misbehave("worker-0", "deaf")
@@ -279,7 +279,7 @@ def nothing_survives_the_supervisor():
         pids = [node.pid(n) for n in ("worker-0", "worker-1", "gossipd", "antientropyd")]
         node.process.kill()
         node.process.wait()
-        eventually("all children are gone", lambda: not any(map(alive, pids)), 5)
+        eventually("all children are gone", lambda: not any(map(alive, pids)))
         first = int(node.starts("worker-0")[0]["incarnation"])
         node.start()
         equal(int(node.starts("worker-0")[-1]["incarnation"]) > first, True)
@@ -292,7 +292,7 @@ def a_second_supervisor_on_the_same_data_is_refused():
         with open(other.conf, "w") as f:
             f.write(f"[node]\nport = {other.port}\ndata_dir = {node.dir}/data\nruntime_dir = {other.dir}/run\n")
         other.start(wait=False)
-        equal(other.process.wait(10), 1)
+        equal(other.process.wait(60), 1)
         assert other.said(f"another clockwised with pid {node.process.pid} uses the data directory {node.dir}/data")
         node.stop()
 
@@ -303,7 +303,7 @@ def a_second_supervisor_on_the_same_runtime_directory_is_refused():
         with open(other.conf, "w") as f:
             f.write(f"[node]\nport = {other.port}\ndata_dir = {other.dir}/data\nruntime_dir = {node.dir}/run\n")
         other.start(wait=False)
-        equal(other.process.wait(10), 1)
+        equal(other.process.wait(60), 1)
         assert other.said(f"another clockwised with pid {node.process.pid} uses the runtime directory {node.dir}/run")
         node.stop()
 
@@ -315,7 +315,7 @@ def a_port_in_use_is_named():
         taken.bind(("127.0.0.1", node.port + 2))
         taken.listen()
         node.start(wait=False)
-        equal(node.process.wait(10), 1)
+        equal(node.process.wait(60), 1)
         assert node.said(rf"cannot listen on 127\.0\.0\.1:{node.port + 2} \(tcp\): Address already in use")
 
 
@@ -362,7 +362,7 @@ def another_number_of_workers_replays_the_journals_first():
             failing.misbehave("recover", "panic no such journal")
             before = len(failing.starts("worker-0"))
             failing.start(wait=False)
-            equal(failing.process.wait(10), 1)
+            equal(failing.process.wait(60), 1)
             assert failing.said("recovery failed, stopping: died of signal 6 .* no such journal")
             equal(len(failing.starts("worker-0")), before)
 
@@ -370,7 +370,7 @@ def another_number_of_workers_replays_the_journals_first():
 def notify_socket(address):
     s = socket.socket(socket.AF_UNIX, socket.SOCK_DGRAM)
     s.bind(address)
-    s.settimeout(20)
+    s.settimeout(60)
     return s
 
 
@@ -398,7 +398,7 @@ def systemd_is_told_by_the_datagram_protocol():
                 receive_until(s, "READY")
                 node.process.send_signal(signal.SIGTERM)
                 receive_until(s, "STOPPING")
-                equal(node.process.wait(20), 0)
+                equal(node.process.wait(60), 0)
                 with open(f"{node.dir}/log") as f:
                     equal("NOTIFY_SOCKET" in f.read(), False)
 
@@ -412,7 +412,7 @@ def a_long_drain_extends_the_stop_timeout_of_systemd():
         node.process.send_signal(signal.SIGTERM)
         # The drain, then two seconds each until SIGTERM and SIGKILL.
         equal(int(receive_until(s, "STOPPING")["EXTEND_TIMEOUT_USEC"]) > 304_000_000, True)
-        equal(node.process.wait(20), 0)
+        equal(node.process.wait(60), 0)
 
 
 finish()

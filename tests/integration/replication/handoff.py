@@ -4,7 +4,7 @@ after it is back, even alone."""
 import os
 import time
 
-from lib import Cluster, Error, case, equal, eventually, finish
+from lib import Cluster, Error, background_case, case, equal, eventually, finish
 
 KEYS = int(os.environ.get("HANDOFF_KEYS", "20000"))
 cluster = Cluster(nodes=3, workers=2)
@@ -41,8 +41,8 @@ def missing(k, first, count):
 def hints_are_kept_for_a_dead_node_and_seen_in_counters_and_dump():
     cluster.run("kill", 2)
     write(0, KEYS)
-    eventually("a hint for every key", lambda: pending(1, 3) >= KEYS)
-    equal(pending(1, 3), KEYS, "hints")
+    # A live node that stalls gets hints too, for a moment.
+    eventually("exactly one hint for every key", lambda: pending(1, 3) == KEYS)
     one = info(1)
     if int(one["hints_bytes"]) < 20 * int(one["hints_pending"]):
         raise AssertionError(f"bytes of hints: {one}")
@@ -100,8 +100,9 @@ def hints_for_a_node_that_crashes_in_the_middle_of_delivery_arrive_later():
 
 
 def small(*options):
-    """A cluster with a dead node 2 and 2000 keys that it misses."""
-    c = Cluster(nodes=3, workers=2, options=options)
+    """A cluster with a dead node 2 and 2000 keys that it misses. No third node exists, for which a stall would
+    add hints."""
+    c = Cluster(nodes=2, workers=2, options=("w=1", "r=1", "partitions=16", *options))
     c.run("kill", 2)
     with c.redis(1) as r:
         replies = r.pipeline([("SET", f"key:{i}", "x" * 100) for i in range(2000)])
@@ -110,26 +111,22 @@ def small(*options):
 
 
 def total(c, name):
-    found = 0
-    for k in (1, 3):
-        with c.redis(k) as r:
-            text = r("INFO", "clockwise").decode()
-        found += sum(int(x.split(":")[1]) for x in text.splitlines() if x.startswith(name + ":"))
-    return found
+    with c.redis(1) as r:
+        return int(r.info("clockwise")[name])
 
 
-@case
+@background_case
 def hints_beyond_the_cap_of_bytes_are_counted_and_writes_go_on():
     c = small("hint_bytes=50kb")
     eventually("hints and overflows", lambda: total(c, "hints_pending") + total(c, "hints_overflowed") == 2000)
     equal(total(c, "hints_overflowed") > 500, True, "overflows")
-    equal(total(c, "hints_bytes") <= 2 * 50 * 1024, True, "bytes")
+    equal(total(c, "hints_bytes") <= 50 * 1024, True, "bytes")
     c.run("start", 2)
     eventually("no hints", lambda: total(c, "hints_pending") == 0)
     c.destroy()
 
 
-@case
+@background_case
 def hints_that_are_too_old_are_dropped_and_counted():
     c = small("hint_age=1s")
     eventually("all expired", lambda: total(c, "hints_expired") == 2000 and total(c, "hints_pending") == 0)
@@ -137,7 +134,7 @@ def hints_that_are_too_old_are_dropped_and_counted():
     c.destroy()
 
 
-@case
+@background_case
 def what_was_owed_to_a_disk_that_was_replaced_is_dropped():
     c = small("hint_age=20s")
     c.run("wipe", 2)
@@ -146,7 +143,7 @@ def what_was_owed_to_a_disk_that_was_replaced_is_dropped():
     equal(total(c, "hints_oldest_seconds"), 0)
     # Those that were made for the old id go from disk, too.
     eventually("every hint is accounted for", lambda: sum(
-        w["counters"]["hints_" + how] for k in (1, 3) for w in c.dump(k, "worker-0", "worker-1")["workers"]
+        w["counters"]["hints_" + how] for w in c.dump(1, "worker-0", "worker-1")["workers"]
         for how in ("orphaned", "expired", "delivered")) >= 2000)
     c.destroy()
 

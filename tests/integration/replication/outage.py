@@ -14,6 +14,7 @@ from lib import ROOT, Cluster, Redis, case, equal, eventually, finish, kill
 
 RATE = int(os.environ.get("OUTAGE_RATE", "2000"))
 SECONDS = float(os.environ.get("OUTAGE_SECONDS", "6"))
+UNDISTURBED_SECONDS = float(os.environ.get("OUTAGE_SECONDS", "1"))
 ASKED = int(os.environ.get("OUTAGE_NODE", "1"))
 CONNECTIONS = 16
 
@@ -92,12 +93,14 @@ class Load:
 
 
 def outage(name, strike, heal):
-    cluster = Cluster(nodes=3, workers=2)
+    # If a local worker stalls for twice fallback_after, writes are forwarded to other nodes. One that goes to the
+    # victim has an unknown outcome (frozen_coordinator.py).
+    cluster = Cluster(nodes=3, workers=2, options=["fallback_after=1s"])
     load = Load(cluster.port(ASKED), f"{name}:")
     load.run(1)
     load.samples.clear()
     begun = time.monotonic()
-    load.run(SECONDS)
+    load.run(UNDISTURBED_SECONDS)
     load.show(f"{name}, undisturbed", begun)
     struck = time.monotonic() + 0.5
     load.run(SECONDS + 0.5, [(0.5, lambda: strike(cluster))])

@@ -51,7 +51,7 @@ def with_all_nodes_there_every_quorum_is_met():
     refused("ERR", "CW.GET", KEY, "PR", 0)
     refused("ERR", "CW.PUT", KEY, "x", "DW", 9)
     refused("ERR an ID must not be empty", "CW.PUT", KEY, "x", "ID", "")
-    refused("NOQUORUM need PW=4", "CW.PUT", KEY, "x", "PW", 4, "TIMEOUT", 300)
+    refused("NOQUORUM need PW=4", "CW.PUT", KEY, "x", "PW", 4, "TIMEOUT", 1500)
 
 
 @case
@@ -61,12 +61,13 @@ def fallbacks_count_for_w_and_dw_but_not_for_pw_and_pr():
     equal(one("CW.PUT", KEY, "y", "CTX", seen, "W", 3)[b"acks"], 3)
     seen = one("CW.GET", KEY)[b"context"]
     equal(one("CW.PUT", KEY, "z", "CTX", seen, "DW", 3)[b"acks"], 3)
-    refused("NOQUORUM need PW=3 got 2", "CW.PUT", KEY, "z", "CTX", seen, "ID", "1", "PW", 3, "TIMEOUT", 500)
+    refused("NOQUORUM need PW=3 got 2", "CW.PUT", KEY, "z", "CTX", seen, "ID", "1", "PW", 3, "TIMEOUT", 1500)
     equal(one("CW.GET", KEY, "R", 3)[b"values"][-1:], [b"z"])
-    refused("NOQUORUM need PR=3 got 2", "CW.GET", KEY, "PR", 3, "TIMEOUT", 500)
+    refused("NOQUORUM need PR=3 got 2", "CW.GET", KEY, "PR", 3, "TIMEOUT", 1500)
     equal(one("CW.GET", KEY, "PR", 2)[b"values"][-1:], [b"z"])
     cluster.run("start", 3)
     eventually("node 3 counts again", lambda: not isinstance(one.pipeline([("CW.GET", KEY, "PR", 3)])[0], Error))
+    cluster.await_connected()
 
 
 @case
@@ -82,6 +83,7 @@ def all_nodes_see_what_a_fallback_has_taken_for_the_only_replica():
         equal([r("GET", key) for r in others], [None] * 3, key)
     cluster.run("start", 4)
     eventually("node 4 counts again", lambda: not isinstance(one.pipeline([("CW.GET", KEY, "PR", 3)])[0], Error))
+    cluster.await_connected()
 
 
 @case
@@ -113,6 +115,7 @@ def a_request_is_answered_within_the_timeout_that_it_gives():
         cluster.run("resume", 2)
         cluster.run("resume", 3)
     eventually("all count again", lambda: not isinstance(one.pipeline([("CW.GET", KEY, "PR", 3)])[0], Error))
+    cluster.await_connected()
 
 
 @case
@@ -125,6 +128,7 @@ def what_depends_on_what_is_there_is_refused_where_nobody_can_tell():
     for k in (2, 3, 4):
         cluster.run("start", k)
     eventually("all are there", lambda: not isinstance(one.pipeline([("CW.GET", KEY, "PR", 3)])[0], Error))
+    cluster.await_connected()
     equal((one("GET", KEY), one("TTL", KEY)), (b"kept", -1))
 
 

@@ -5,7 +5,7 @@ from lib import Cluster, case, equal, eventually, finish
 
 KEYS, NEWER = 4, 150
 LAST = [b"%d" % (NEWER - 1)]
-cluster = Cluster(nodes=3, workers=2, options=("limits.repair_interval=1h",))
+cluster = Cluster(nodes=3, workers=2, options=("partitions=16", "limits.repair_interval=1h"))
 
 
 def requests(name):
@@ -59,10 +59,11 @@ def receipts_are_no_keys():
 
 @case
 def a_node_that_has_been_filled_knows_old_requests_by_itself():
+    mark = len(cluster.log(3))
     for verb in ("kill", "wipe", "start"):
         cluster.run(verb, 3)
     said = "all replicas on this node are in sync"
-    eventually("node 3 is whole", lambda: said in cluster.log(3))
+    eventually("node 3 is whole", lambda: said in cluster.log(3)[mark:])
     for k in (1, 2):
         cluster.run("kill", k)
     with cluster.redis(3) as r:

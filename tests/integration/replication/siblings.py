@@ -4,9 +4,11 @@ contexts are checked; quorums are what was asked for."""
 import base64
 import os
 
-from lib import Cluster, Error, Redis, case, equal, eventually, finish
+from lib import Cluster, Error, Redis, background_case, case, equal, eventually, finish
 
+# With fallback_after, a short stall of a local worker does not get a write forwarded to a frozen node.
 cluster = Cluster(nodes=3, workers=2, options=(
+    "partitions=16", "fallback_after=1s",
     'prefix "any:".r=1', 'prefix "any:".w=1', 'prefix "all:".w=3', 'prefix "all:".r=1', 'prefix "all:twice:".w=2',
     'prefix "pair:".n=2'))
 
@@ -166,6 +168,7 @@ def a_write_that_a_frozen_node_carries_out_late_does_not_come_back():
         cluster.run("resume", 1)
     for n in range(60):
         one.read()
+    cluster.await_connected()
     for n in range(60):
         want = [] if n % 3 == 0 else [b"next"]
         eventually(f"late:{n} is {want}", lambda n=n, want=want: all(
@@ -179,8 +182,8 @@ def versions_that_pile_up_are_seen_before_writes_are_refused():
     # Whoever coordinates has counted them and said so; CW.PUT is not refused yet.
     eventually("the log warns of the key", lambda: any(
         "key 'pile-up' has " in cluster.log(k) for k in (1, 2, 3)))
-    most = [line for k in (1, 2, 3) for line in client(k)("INFO", "clockwise").decode().splitlines() if line.startswith("siblings_seen:")]
-    equal(max(int(line.split(":")[1]) for line in most), 40)
+    eventually("all 40 are counted",
+               lambda: max(int(r.info("clockwise")["siblings_seen"]) for r in (one, two, three)) == 40)
 
 
 @case
@@ -248,6 +251,7 @@ def explain_shows_who_is_away_who_holds_hints_and_who_is_stale():
     equal([found[k][b"hinted"] for k in (1, 2)], [0, 0])
     equal(found[1][b"version"][b"digest"], found[2][b"version"][b"digest"])
     cluster.run("start", 3)
+    cluster.await_connected()
     eventually("the hint is delivered", lambda: explain(two, "owed")[3][b"hinted"] == 0 and
                explain(two, "owed")[3][b"answer"] == b"ok")
     found = explain(two, "owed")
@@ -257,6 +261,7 @@ def explain_shows_who_is_away_who_holds_hints_and_who_is_stale():
         equal(explain(one, "owed")[3][b"answer"] in (b"silent", b"unreachable"), True)
     finally:
         cluster.run("resume", 3)
+    cluster.await_connected()
 
 
 @case
@@ -292,7 +297,7 @@ def owners(r, key):
 
 def four_nodes(sloppy):
     """A cluster of four, and a key with two of its three primaries dead: the number of a node that lives."""
-    c = Cluster(nodes=4, workers=1, options=(f"sloppy={sloppy}", "n=3", "r=2", "w=2"))
+    c = Cluster(nodes=4, workers=1, options=(f"sloppy={sloppy}", "n=3", "r=2", "w=2", "partitions=16"))
     with c.redis(1) as r:
         r("HELLO", "3")
         k = next(f"key{i}" for i in range(1000) if 1 not in owners(r, f"key{i}")[1:])
@@ -303,7 +308,7 @@ def four_nodes(sloppy):
     return c, k
 
 
-@case
+@background_case
 def a_sloppy_quorum_writes_and_reads_with_two_of_three_primaries_dead():
     c, key = four_nodes("yes")
     with c.redis(1) as r:
@@ -314,7 +319,7 @@ def a_sloppy_quorum_writes_and_reads_with_two_of_three_primaries_dead():
     c.destroy()
 
 
-@case
+@background_case
 def a_strict_quorum_refuses_what_its_primaries_cannot_give():
     c, key = four_nodes("no")
     with c.redis(1) as r:
@@ -325,7 +330,7 @@ def a_strict_quorum_refuses_what_its_primaries_cannot_give():
 
 @case
 def a_strict_quorum_reads_its_own_writes_while_nodes_die_and_come_back():
-    c = Cluster(nodes=3, workers=2, options=("sloppy=no",))
+    c = Cluster(nodes=3, workers=2, options=("sloppy=no", "partitions=16"))
     keys = [f"own:{i}" for i in range(50)]
     for turn in range(6):
         dead = turn % 3 + 1
@@ -340,6 +345,7 @@ def a_strict_quorum_reads_its_own_writes_while_nodes_die_and_come_back():
         with c.redis(dead) as r:
             for n, key in enumerate(keys):
                 equal(r("GET", key), f"{turn}:{n}".encode(), f"{key} through the node that came back")
+        c.await_connected()
     c.destroy()
 
 
