@@ -38,6 +38,9 @@
 #define LIMIT_CLOUD           128  /* dots outside a vector's reach in one causal context */
 #define LIMIT_IDS             1024 /* request ids remembered in one object: those of its siblings, */
 #define LIMIT_IDS_RECENT      16   /* and so many of the newest; others get receipts */
+#define LIMIT_MERGEABLE (2u << 20) /* a mergeable state stops growing at so many bytes, */
+#define LIMIT_MERGEABLE_CELLS 65536u /* or at so many values and runs */
+#define LIMIT_MERGEABLE_JOINED (48u << 20) /* bytes of a state after joins */
 #define LIMIT_OBJECT          (64u << 20) /* bytes of one encoded object */
 #define LIMIT_CONTEXT_TEXT    4640        /* bytes of a context as clients send it */
 /* A write without a context beside more than this is refused. What three replicas take without each other,

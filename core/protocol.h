@@ -16,6 +16,7 @@
 #define PROTOCOL_READ_FIRST 3
 #define PROTOCOL_FORMAT_2   3
 #define PROTOCOL_GROUPS     3 /* the first version with linearizable databases */
+#define PROTOCOL_MERGEABLE  3 /* the first version with PUT_UPDATE and object format 3 */
 #define PROTOCOL_PUBSUB     3 /* the first version with publish/subscribe */
 
 struct protocol_range {

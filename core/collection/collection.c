@@ -5,6 +5,7 @@
 #include "base/check.h"
 #include "base/err.h"
 #include "core/collection/collection_row.h"
+#include "core/data/data_lender.h"
 #include "core/data/data_scan.h"
 
 /* What reading an inline item counts against LIMIT_DATA_READ besides its bytes, like a row's key. */
@@ -23,6 +24,67 @@ static bool has_type(const struct collection *c, enum data_type type)
 static void fail_corrupt(struct collection *c)
 {
     data_txn_fail(c->txn, -ERR_CORRUPT);
+}
+
+/* Collections that the host lends. */
+
+static bool is_lent(const struct collection *c)
+{
+    return c->key.lent != NULL;
+}
+
+static const struct data_lender *lender(const struct collection *c)
+{
+    return c->txn->keyspace->lender;
+}
+
+static struct item lent_at(struct collection *c, uint64_t rank)
+{
+    const struct item *items = lender(c)->items(c->txn, c->key.lent);
+
+    ASSERT(rank < collection_size(c));
+    if (items == NULL)
+        return (struct item){0};
+    data_txn_charge(c->txn, INLINE_READ_COST + items[rank].member.len + items[rank].value.len);
+    return items[rank];
+}
+
+static uint64_t lent_search(struct collection *c, collection_before_fn *before, const void *context)
+{
+    uint64_t low = 0, high = collection_size(c);
+
+    while (low < high && collection_ok(c)) {
+        uint64_t middle = (low + high) / 2;
+        struct item item = lent_at(c, middle);
+
+        if (before(context, &item))
+            low = middle + 1;
+        else
+            high = middle;
+    }
+    return low;
+}
+
+/* Each of these returns whether the member existed. */
+
+static bool lent_put(struct collection *c, struct item item)
+{
+    uint64_t size = collection_size(c);
+
+    if (collection_ok(c))
+        c->key.head.size = lender(c)->put(c->txn, c->key.lent, c->key.head.type, &item);
+    c->changed = true;
+    return collection_size(c) == size;
+}
+
+static bool lent_delete(struct collection *c, struct slice member)
+{
+    uint64_t size = collection_size(c);
+
+    if (collection_ok(c))
+        c->key.head.size = lender(c)->remove(c->key.lent, member);
+    c->changed |= collection_size(c) < size;
+    return collection_size(c) < size;
 }
 
 /* Items as bytes. */
@@ -259,7 +321,7 @@ enum data_type collection_open_any(struct data_txn *txn, struct slice name, stru
     c->changed = false;
     data_key_lookup(txn, name, &c->key);
     enum data_type type = c->key.head.type;
-    if (collection_is_type(type) && !load(c)) {
+    if (collection_is_type(type) && !is_lent(c) && !load(c)) {
         fail_corrupt(c);
         c->key.head.size = 0;
     }
@@ -349,6 +411,8 @@ struct item collection_at(struct collection *c, uint64_t rank)
 
     if (!collection_ok(c))
         return item;
+    if (is_lent(c))
+        return lent_at(c, rank);
     if (!is_inline(c))
         return read_item(c, rank_tree_at(&c->tree, rank));
     struct slice rest = inline_from(c, rank);
@@ -373,6 +437,10 @@ void collection_reply(struct collection *c, uint64_t rank, uint64_t count, bool 
 
 void collection_insert(struct collection *c, uint64_t rank, struct item item)
 {
+    if (is_lent(c)) {
+        lent_put(c, item);
+        return;
+    }
     if (!collection_ok(c) || (is_inline(c) && splice_inline(c, rank, 0, &item)))
         return;
     if (is_inline(c))
@@ -396,7 +464,13 @@ void collection_remove(struct collection *c, uint64_t rank, uint64_t count)
     if (count == 0 || !collection_ok(c))
         return;
     ASSERT(rank < size && count <= size - rank);
-    if (is_inline(c)) {
+    if (is_lent(c)) {
+        /* The array stays until the lender is asked for it again. */
+        const struct item *items = lender(c)->items(c->txn, c->key.lent);
+
+        for (uint64_t i = 0; items != NULL && i < count; i++)
+            lent_delete(c, items[rank + i].member);
+    } else if (is_inline(c)) {
         splice_inline(c, rank, count, NULL);
     } else if (count > size - count) {
         struct item_batch kept = {0};
@@ -467,6 +541,8 @@ uint64_t collection_search(struct collection *c, collection_before_fn *before, c
     struct item item;
     uint64_t rank = 0;
 
+    if (is_lent(c))
+        return lent_search(c, before, context);
     if (!is_inline(c))
         return rank_tree_search(&c->tree, row_is_before, &(struct search){c, before, context});
     while (take_item(c, &rest, &item) && before(context, &item))
@@ -509,6 +585,10 @@ static uint64_t find_id(struct collection *c, struct slice member, struct item *
 
 bool collection_find(struct collection *c, struct slice member, struct item *item)
 {
+    if (is_lent(c))
+        return data_txn_charge(c->txn, INLINE_READ_COST + member.len) &&
+               lender(c)->find(c->key.lent, member, item) &&
+               data_txn_charge(c->txn, item->value.len);
     return find_id(c, member, item) != 0;
 }
 
@@ -539,6 +619,13 @@ static uint64_t rank_of(struct collection *c, uint64_t id, struct slice member, 
 bool collection_rank(struct collection *c, struct slice member, uint64_t *rank)
 {
     struct item item;
+
+    if (is_lent(c)) {
+        if (!collection_find(c, member, &item))
+            return false;
+        *rank = lent_search(c, sorts_before, &item);
+        return true;
+    }
     uint64_t id = find_id(c, member, &item);
 
     if (id != 0)
@@ -550,6 +637,8 @@ bool collection_delete(struct collection *c, struct slice member)
 {
     uint64_t rank;
 
+    if (is_lent(c))
+        return lent_delete(c, member);
     if (!collection_rank(c, member, &rank))
         return false;
     collection_remove(c, rank, 1);
@@ -579,6 +668,9 @@ bool collection_put(struct collection *c, struct item item)
 {
     bool sorted = has_type(c, DATA_ZSET);
     struct item old;
+
+    if (is_lent(c))
+        return lent_put(c, item);
     uint64_t id = find_id(c, item.member, &old);
 
     if (id == 0)

@@ -163,6 +163,7 @@ void data_cmd_hincrby(struct data_call *call)
     } else if (__builtin_add_overflow(value, increment, &value)) {
         data_call_error(call, "ERR increment or decrement would overflow");
     } else {
+        call->txn->increments = true;
         set_field(call, &hash, number_format_int64(value, text), "hincrby");
         resp_integer(call->reply, value);
     }
@@ -190,6 +191,7 @@ void data_cmd_hincrbyfloat(struct data_call *call)
     } else {
         struct slice result = number_format_float(value + increment, text);
 
+        call->txn->increments = true;
         set_field(call, &hash, result, "hincrbyfloat");
         resp_bulk(call->reply, result);
     }

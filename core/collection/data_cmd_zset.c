@@ -84,6 +84,8 @@ static bool add_member(struct collection *zset, struct zadd *zadd, struct item *
     if (item->score != old.score && !__builtin_isnan(item->score)) {
         collection_put(zset, *item);
         zadd->updated++;
+    } else if (item->score == old.score && zset->key.lent != NULL) {
+        collection_put(zset, old); /* it wins over a concurrent removal */
     }
     return true;
 }
@@ -99,6 +101,7 @@ static void add(struct data_call *call, bool incr)
     if (!parse_flags(call, &zadd) || (scores = parse_scores(call, zadd.first)) == NULL ||
         !open_zset(call, &zset))
         return;
+    call->txn->increments = zadd.incr;
     for (uint32_t i = zadd.first; i < call->argc; i += 2) {
         item = (struct item){.member = call->argv[i + 1], .score = *scores++};
         applied = add_member(&zset, &zadd, &item);

@@ -9,6 +9,7 @@
 #include "core/coord/coord_change.h"
 #include "core/coord/coord_event.h"
 #include "core/coord/coord_rmw.h"
+#include "core/protocol.h"
 
 /* Where the parts of a coordinator lie in its memory. */
 struct layout {
@@ -142,6 +143,13 @@ static const struct quorum_rule *rule_for(const struct coord *c, struct slice ke
 uint8_t coord_replicas(const struct coord *c, struct slice key)
 {
     return rule_for(c, key)->n;
+}
+
+int coord_check_mergeable(const struct coord *c, struct slice key)
+{
+    if (rule_for(c, key)->no_mergeable_types)
+        return -ERR_DENIED;
+    return c->view != NULL && c->view->epoch != 0 && c->protocol < PROTOCOL_MERGEABLE ? -ERR_VERSION : 0;
 }
 
 uint16_t coord_worker_at(const struct coord *c, uint16_t member, uint32_t partition)
@@ -353,6 +361,11 @@ int coord_put(struct coord *c, uint64_t token, const struct msg_PUT *put, uint64
     c->last_coordinator = COORD_ITSELF;
     if (!coord_place(c, put->key, &place)) {
         coord_answer_put(c, &asker, &(struct coord_reply){.status = -ERR_UNAVAILABLE});
+        return 0;
+    }
+    rc = put->op == PUT_UPDATE ? coord_check_mergeable(c, put->key) : 0;
+    if (rc != 0) {
+        coord_answer_put(c, &asker, &(struct coord_reply){.status = rc});
         return 0;
     }
     if (coord_rmw_applies(c, &place, put)) {

@@ -39,6 +39,7 @@ struct quorum_rule {
     uint8_t n, r, w, pr, pw, dw;
     bool sloppy;
     bool blocking_repair;
+    bool no_mergeable_types;
 };
 
 struct coord_conf {

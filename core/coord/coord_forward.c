@@ -134,6 +134,11 @@ static void line_up_put(const struct coord *c, const struct place *p, const stru
 {
     uint64_t half_us = (r->deadline_us - c->now_us) / 2;
 
+    if ((put->flags & PUT_REDIRECTED) != 0) { /* it is never held: the next SET would overtake it */
+        r->u.forward.count = candidates(c, p, false, r);
+        put_off_silent(c, r, r->u.forward.count);
+        return;
+    }
     if ((put->flags & PUT_READ_FIRST) == 0 || COORD_BUG(ANY_PRIMARY_COORDINATES)) {
         r->u.forward.count = line_up(c, p, true, r);
         return;

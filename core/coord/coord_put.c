@@ -7,6 +7,8 @@
 #include "core/coord/coord_event.h"
 #include "core/coord/coord_receipt.h"
 #include "core/coord/coord_rmw.h"
+#include "core/coord/coord_update.h"
+#include "core/object/mergeable.h"
 #include "core/protocol.h"
 
 /* A write on its way from the message to the store. */
@@ -21,6 +23,8 @@ struct job {
     struct slice old;  /* the encoded object before, in the host's memory until the store */
     struct slice context;
     uint64_t confirmed; /* see coord_put_after_read() */
+    struct coord_update *update; /* NULL unless the write changes a mergeable state */
+    bool becomes_mergeable;
 };
 
 static void answer(struct coord *c, const struct job *job, int status)
@@ -29,6 +33,8 @@ static void answer(struct coord *c, const struct job *job, int status)
 
     if (status == 0 && (job->put->flags & PUT_RETURN_OLD) != 0)
         reply.object = job->old;
+    if (status == 0)
+        reply.context = job->context;
     coord_answer_put(c, job->asker, &reply);
 }
 
@@ -60,6 +66,15 @@ static bool deletes_expired(const struct coord *c, const struct msg_PUT *put)
            !COORD_BUG(EXPIRED_NOT_DELETED);
 }
 
+/* Would the write return a collection as a string, or put a plain sibling beside it? */
+static bool has_wrong_type(const struct coord *c, const struct msg_PUT *put)
+{
+    struct sibling winner;
+
+    return object_is_mergeable(&c->mine) && put->flags & (PUT_RETURN_OLD | PUT_HAS_CONTEXT) &&
+           object_winner(&c->mine, c->wall_ms, &winner, NULL) && winner.type != MERGEABLE_STRING;
+}
+
 /* Fill job->write from the message and from what this vnode sees (c->mine). false: the conditions do
  * not hold, nothing is to be written. */
 static bool plan(struct coord *c, struct job *job)
@@ -75,6 +90,8 @@ static bool plan(struct coord *c, struct job *job)
         !deletes_expired(c, put))
         return false;
     switch ((enum put_op)put->op) {
+    case PUT_UPDATE:
+        break;
     case PUT_SET:
         if ((put->flags & PUT_KEEP_TTL) != 0)
             job->write.expiry_ms = existed ? winner.expiry_ms : 0;
@@ -143,6 +160,21 @@ static int load_all(struct coord *c, struct job *job)
     return rc;
 }
 
+/* The new state depends on the dot. A second attempt plans the write again. */
+static int apply_update(struct coord *c, struct job *job, int tries)
+{
+    if (tries > 0) {
+        job->write.tombstone = false;
+        plan(c, job);
+    }
+    int rc = coord_update_apply(c, job->place, job->put, job->update, &job->write);
+
+    if (rc >= 0 && job->put->op == PUT_UPDATE)
+        job->context = slice_of(buf_head(&job->update->reply.buf), buf_len(&job->update->reply.buf));
+    job->becomes_mergeable = rc == 0 && job->write.mergeable && !object_is_mergeable(&c->mine);
+    return rc;
+}
+
 /* Apply the write to c->mine: the result goes to scratch_a, the writer's context to c->reply. */
 static int apply(struct coord *c, struct job *job)
 {
@@ -156,6 +188,8 @@ static int apply(struct coord *c, struct job *job)
     for (int tries = 0;; tries++) {
         int rc = c->host.next_dot(c->host.arg, p->partition, &job->write.dot);
 
+        if (rc == 0 && job->update != NULL)
+            rc = apply_update(c, job, tries);
         if (rc != 0)
             return rc;
         buf_clear(c->scratch_a);
@@ -192,12 +226,30 @@ static int make_nothing(struct coord *c, struct job *job)
 /* Before format 2, a change of expiry writes the value again as a new version. */
 static bool changes_expiry_in_place(const struct coord *c, const struct job *job)
 {
-    return job->put->op == PUT_EXPIRE && !job->write.tombstone && !COORD_BUG(EXPIRE_REWRITES) &&
+    return job->put->op == PUT_EXPIRE && !job->write.tombstone && job->update == NULL && !COORD_BUG(EXPIRE_REWRITES) &&
            may_use_format_2(c, job->put);
 }
 
+/* A SET resets the increments that it sees, so it must take its turn among them at the first primary. */
+static bool is_redirected(const struct coord *c, const struct job *job)
+{
+    return job->put->op == PUT_SET && job->place->self != 0 &&
+           !(job->put->flags & (PUT_READ_FIRST | PUT_REDIRECTED)) &&
+           coord_update_applies(&c->mine, job->put) && !COORD_BUG(SET_STAYS_HERE);
+}
+
+static int redirect(struct coord *c, const struct job *job)
+{
+    struct msg_PUT put = *job->put;
+
+    put.flags |= PUT_REDIRECTED;
+    int rc = coord_forward_put(c, job->asker, job->place, &put, 0);
+
+    return rc == 0 ? 1 : rc;
+}
+
 /* From the message to the encoded object. 0, 1 (nothing to do, already answered) or an error. */
-static int make(struct coord *c, struct job *job)
+static int make(struct coord *c, struct job *job, struct coord_update *update)
 {
     const struct msg_PUT *put = job->put;
     int rc = load_all(c, job);
@@ -207,8 +259,16 @@ static int make(struct coord *c, struct job *job)
     if (c->mine.causal.time <
         put->known) /* others have been heard for this write, but not by this vnode */
         return -ERR_STALE;
-    if (put->op > PUT_EXPIRE)
+    if (put->op > PUT_UPDATE || (put->op == PUT_UPDATE && put->flags & PUT_HAS_CONTEXT))
         return -ERR_INVAL;
+    if (is_redirected(c, job))
+        return redirect(c, job);
+    if (has_wrong_type(c, put))
+        return -ERR_WRONGTYPE;
+    if (coord_update_applies(&c->mine, put)) {
+        *update = (struct coord_update){0};
+        job->update = update;
+    }
     job->write.seen = NULL;
     c->forgotten_count = 0; /* only apply() makes receipts */
     if ((put->flags & PUT_HAS_CONTEXT) != 0) {
@@ -230,6 +290,8 @@ static int make(struct coord *c, struct job *job)
     job->write.sibling_limit = c->conf.sibling_limit;
     job->write.sibling_bytes = LIMIT_SIBLING_BYTES;
     rc = apply(c, job);
+    if (rc == COORD_UNCHANGED)
+        return make_nothing(c, job);
     if (rc < 0)
         return rc;
     job->flags |= PUT_APPLIED;
@@ -281,7 +343,7 @@ static bool is_clients_fault(struct coord *c, int rc)
         coord_count(c, COORD_BADCTX, 1);
     else if (rc == -ERR_SIBLINGS)
         coord_count(c, COORD_SIBLINGS_OVER, 1);
-    return rc == -ERR_BADCTX || rc == -ERR_SIBLINGS || rc == -ERR_LIMIT || rc == -ERR_INVAL;
+    return rc == -ERR_BADCTX || rc == -ERR_SIBLINGS || rc == -ERR_LIMIT || rc == -ERR_INVAL || rc == -ERR_WRONGTYPE;
 }
 
 /* ---- Into the store, and out to the others. */
@@ -306,6 +368,8 @@ static void replicate(struct coord *c, const struct job *job, struct request *r,
     struct put_setup setup = {.w = w > dw ? w : dw,
                               .pw = coord_wanted(put->pw, p->rule->pw, p->n),
                               .sloppy = coord_is_sloppy(p),
+                              /* Each primary must know that it has to redirect the next SET. */
+                              .awaits_all = job->becomes_mergeable && !COORD_BUG(FIRST_UPDATE_HURRIES),
                               .replica_us = 1000ull * c->conf.replica_ms,
                               .again_us = AGAIN_US,
                               .patience_us = 1000ull * c->conf.patience_ms,
@@ -400,6 +464,63 @@ int coord_put_here(struct coord *c, const struct asker *asker, const struct plac
     return rc != 0 ? rc : coord_rmw_begin(c, asker, place, put);
 }
 
+static int carry_out(struct coord *c, struct job *job, struct coord_update *update)
+{
+    const struct place *place = job->place;
+    const struct msg_PUT *put = job->put;
+    bool alone = is_alone(job);
+    struct request *r = NULL;
+    struct ack ack = {.context = hold_nothing(), .old = hold_nothing()};
+    int rc;
+
+    if (acks_full(job->acks) || (!alone && c->table.first_free == COORD_NOWHERE))
+        return -ERR_BUSY;
+    rc = check_vnode(c, place, put);
+    if (rc != 0)
+        return rc;
+    rc = make(c, job, update);
+    if (rc == 0 && !has_room(c, job, alone))
+        rc = hold_blocks(job->old.len > job->context.len ? job->old.len : job->context.len) > c->holds.count / 2 ? -ERR_LIMIT : -ERR_BUSY;
+    if (rc == -ERR_BUSY)
+        return rc;
+    if (rc == 1)
+        return 0;
+    if (rc == 0) {
+        /* The store takes the old object out of the host's hands. */
+        ack.context = hold_keep(&c->holds, job->context);
+        if ((put->flags & PUT_RETURN_OLD) != 0)
+            ack.old = hold_keep(&c->holds, job->old);
+        rc = coord_receipt_keep(c, place->partition, &place->pos);
+    }
+    if (rc == 0) {
+        rc = c->host.store(c->host.arg, place->partition, &place->pos,
+                           slice_of(buf_head(c->scratch_a), buf_len(c->scratch_a)),
+                           job->write.tombstone, &ack.lsn);
+    }
+    if (rc != 0) {
+        hold_drop(&c->holds, &ack.context);
+        hold_drop(&c->holds, &ack.old);
+        if (!is_clients_fault(c, rc))
+            return rc;
+        job->flags = 0;
+        answer(c, job, rc);
+        return 0;
+    }
+    coord_count(c, COORD_PUT, 1);
+    count_siblings(c, job);
+    if (job->duplicate)
+        coord_count(c, COORD_DUPLICATE, 1);
+    c->last_lsn = ack.lsn;
+    ack.flags = job->flags;
+    if (alone) {
+        finish_alone(c, job, &ack);
+        return 0;
+    }
+    r = table_take(&c->table, REQUEST_PUT);
+    replicate(c, job, r, &ack);
+    return 0;
+}
+
 int coord_put_after_read(struct coord *c, const struct asker *asker, const struct place *place,
                          const struct msg_PUT *put, uint64_t confirmed)
 {
@@ -408,57 +529,12 @@ int coord_put_after_read(struct coord *c, const struct asker *asker, const struc
                       .put = put,
                       .acks = is_synced(place, put) ? &c->syncs : &c->acks,
                       .confirmed = confirmed};
-    bool alone = is_alone(&job);
-    struct request *r = NULL;
-    struct ack ack = {.context = hold_nothing(), .old = hold_nothing()};
-    int rc;
+    struct coord_update update;
+    int rc = carry_out(c, &job, &update);
 
-    if (acks_full(job.acks) || (!alone && c->table.first_free == COORD_NOWHERE))
-        return -ERR_BUSY;
-    rc = check_vnode(c, place, put);
-    if (rc != 0)
-        return rc;
-    rc = make(c, &job);
-    if (rc == 0 && !has_room(c, &job, alone))
-        rc = hold_blocks(job.old.len) > c->holds.count / 2 ? -ERR_LIMIT : -ERR_BUSY;
-    if (rc == -ERR_BUSY)
-        return rc;
-    if (rc == 1)
-        return 0;
-    if (rc == 0) {
-        /* The store takes the old object out of the host's hands. */
-        ack.context = hold_keep(&c->holds, job.context);
-        if ((put->flags & PUT_RETURN_OLD) != 0)
-            ack.old = hold_keep(&c->holds, job.old);
-        rc = coord_receipt_keep(c, place->partition, &place->pos);
-    }
-    if (rc == 0) {
-        rc = c->host.store(c->host.arg, place->partition, &place->pos,
-                           slice_of(buf_head(c->scratch_a), buf_len(c->scratch_a)),
-                           job.write.tombstone, &ack.lsn);
-    }
-    if (rc != 0) {
-        hold_drop(&c->holds, &ack.context);
-        hold_drop(&c->holds, &ack.old);
-        if (!is_clients_fault(c, rc))
-            return rc;
-        job.flags = 0;
-        answer(c, &job, rc);
-        return 0;
-    }
-    coord_count(c, COORD_PUT, 1);
-    count_siblings(c, &job);
-    if (job.duplicate)
-        coord_count(c, COORD_DUPLICATE, 1);
-    c->last_lsn = ack.lsn;
-    ack.flags = job.flags;
-    if (alone) {
-        finish_alone(c, &job, &ack);
-        return 0;
-    }
-    r = table_take(&c->table, REQUEST_PUT);
-    replicate(c, &job, r, &ack);
-    return 0;
+    if (job.update != NULL)
+        coord_update_free(job.update);
+    return rc;
 }
 
 /* ---- Actions. */

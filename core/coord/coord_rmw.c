@@ -10,7 +10,7 @@
 
 static bool depends_on_old(const struct msg_PUT *put)
 {
-    return put->op == PUT_EXPIRE || (put->flags & (PUT_KEEP_TTL | PUT_RETURN_OLD)) != 0 ||
+    return put->op == PUT_EXPIRE || put->op == PUT_UPDATE || (put->flags & (PUT_KEEP_TTL | PUT_RETURN_OLD)) != 0 ||
            (put->op == PUT_DELETE && (put->flags & PUT_HAS_CONTEXT) == 0);
 }
 
@@ -142,7 +142,7 @@ static bool is_settled(const struct place *place, const struct rmw *rmw, const s
     if (rmw->status != 0 && !goes_unread(place, put))
         return true;
     /* Fallbacks that never had the key cannot tell that there is nothing to delete or to expire. */
-    if (!rmw->found && !rmw->heard_primary && put->op != PUT_SET &&
+    if (!rmw->found && !rmw->heard_primary && put->op != PUT_SET && put->op != PUT_UPDATE &&
         !COORD_BUG(FALLBACKS_PROVE_ABSENCE)) {
         *reply = (struct coord_reply){.status = -ERR_NOPRIMARIES, .need = 1, .flags = PUT_UNHEARD};
         return true;

@@ -245,6 +245,17 @@ static void try_again(struct put *p, uint64_t now_us, struct put_actions *action
     }
 }
 
+static bool awaits_more(const struct put *p, uint64_t now_us)
+{
+    if (!p->setup.awaits_all || now_us >= p->linger_us || now_us >= p->setup.deadline_us)
+        return false;
+    for (uint8_t i = 0; i < p->setup.primaries; i++)
+        if ((p->state[i] == PUT_TARGET_SENT || p->state[i] == PUT_TARGET_LATE) &&
+            (p->setup.suspects >> i & 1) == 0)
+            return true;
+    return false;
+}
+
 /* Answer if that can be done, close if nothing is worth waiting for. */
 static void check(struct put *p, uint64_t now_us, struct put_actions *actions)
 {
@@ -252,6 +263,9 @@ static void check(struct put *p, uint64_t now_us, struct put_actions *actions)
     bool durable = p->durable || COORD_BUG(ACK_BEFORE_DURABLE);
     bool sent = is_waiting(p, false);
 
+    p->delayed = !p->answered && durable && v.enough && awaits_more(p, now_us);
+    if (p->delayed)
+        return;
     if (!p->answered && durable && v.enough)
         answer(p, true, &v, actions);
     else if (!p->answered && now_us >= p->setup.deadline_us)
@@ -363,7 +377,7 @@ bool put_can_spare(const struct put *p, uint8_t target, uint32_t unreachable)
     sure &= ~(s->suspects | unreachable);
     int count = __builtin_popcount(sure & first_list(p));
 
-    return s->also == 0 && count >= s->w && count >= s->pw;
+    return !s->awaits_all && s->also == 0 && count >= s->w && count >= s->pw;
 }
 
 uint64_t put_due(const struct put *p)
@@ -372,6 +386,8 @@ uint64_t put_due(const struct put *p)
 
     if (p->closed)
         return UINT64_MAX;
+    if (p->delayed && p->linger_us < due)
+        due = p->linger_us;
     if (!p->answered && p->again_us < due)
         due = p->again_us;
     if (!p->answered)

@@ -45,6 +45,7 @@ struct put_setup {
     uint8_t self;      /* index of the coordinator; beyond the primaries: it is a fallback */
     uint8_t w, pw;     /* durable copies wanted (w at least 1), and how many of them at primaries */
     bool sloppy;       /* fallbacks count, and are used */
+    bool awaits_all;   /* the answer also waits, up to linger_us, for all primaries that are no suspects */
     uint32_t counted; /* bits of the primaries in whose list w and pw are counted; 0: all of them */
     uint32_t
         also; /* bits of those of a second list, in which also_w and also_pw are wanted; or 0 */
@@ -63,6 +64,7 @@ struct put {
     struct put_setup setup;
     bool durable;  /* the coordinator's own copy */
     bool answered; /* PUT_DO_REPLY was given */
+    bool delayed;  /* only awaits_all holds the answer back */
     bool closed;
     uint8_t state[LIMIT_WALK];     /* enum put_target_state */
     uint8_t holds_for[LIMIT_WALK]; /* fallback: the primary in whose place it stands */

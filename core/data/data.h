@@ -62,6 +62,9 @@ struct data_txn {
     /* The host sets this while a script calls a command. */
     bool in_script;
 
+    /* The current command adds to a number. A lender may read this. */
+    bool increments;
+
     /* Private. */
     const struct data_keyspace *keyspace;
     struct buf *effects;

@@ -4,6 +4,7 @@
 
 #include "base/check.h"
 #include "base/err.h"
+#include "core/data/data_lender.h"
 #include "core/limits.h"
 
 static size_t min_size(size_t a, size_t b)
@@ -30,6 +31,9 @@ static struct slice get_chunk(struct data_txn *txn, const struct data_key *key, 
     struct slice chunk;
 
     ASSERT(index < chunks_in(key->head.size));
+    if (key->lent != NULL)
+        return slice_of(key->lent_string.data + index * DATA_CHUNK,
+                        min_size(DATA_CHUNK, key->head.size - index * DATA_CHUNK));
     if (key->head.generation == 0)
         return slice_of(key->inline_value, key->inline_len);
     if (data_txn_get(txn, chunk_key(&row_key, txn, key, index), &chunk) &&
@@ -75,6 +79,8 @@ struct slice data_bytes_view(struct data_txn *txn, const struct data_key *key, s
                              size_t len)
 {
     ASSERT(offset <= key->head.size && len <= key->head.size - offset);
+    if (key->lent != NULL)
+        return slice_of(key->lent_string.data + offset, data_txn_charge(txn, len) ? len : 0);
     if (key->head.generation == 0)
         return slice_of(key->inline_value + offset, len);
     uint8_t *copy = data_txn_scratch(txn, len);
@@ -113,6 +119,10 @@ void data_bytes_write(struct data_txn *txn, struct data_key *key, size_t offset,
 
     ASSERT(key->head.type == DATA_STRING || key->head.type == DATA_NONE);
     ASSERT(offset <= LIMIT_VALUE && end <= LIMIT_VALUE);
+    if (key->lent != NULL) {
+        data_txn_fail(txn, -ERR_INVAL);
+        return;
+    }
     key->head.type = DATA_STRING;
     if (key->head.generation == 0 && end <= DATA_CHUNK) {
         key->head.size = key->inline_len = patch(key->inline_value, key->inline_len, offset, bytes);
@@ -142,6 +152,13 @@ void data_bytes_write(struct data_txn *txn, struct data_key *key, size_t offset,
 
 void data_bytes_replace(struct data_txn *txn, struct data_key *key, struct slice bytes)
 {
+    if (key->lent != NULL) {
+        txn->keyspace->lender->set_string(txn, key->lent, bytes);
+        key->head.type = DATA_STRING;
+        key->head.size = bytes.len;
+        key->lent_string = bytes;
+        return;
+    }
     data_key_reset(txn, key, DATA_STRING);
     data_bytes_write(txn, key, 0, bytes);
 }

@@ -29,6 +29,7 @@ static void add_integer(struct data_call *call, int64_t increment)
         data_call_error(call, "ERR increment or decrement would overflow");
         return;
     }
+    call->txn->increments = true;
     data_bytes_replace(call->txn, &key, number_format_int64(value, text));
     data_key_save(call->txn, &key);
     data_key_notify(call->txn, '$', "incrby", key.name);
@@ -86,6 +87,7 @@ void data_cmd_incrbyfloat(struct data_call *call)
         return;
     }
     struct slice result = number_format_float(value, text);
+    call->txn->increments = true;
     data_bytes_replace(call->txn, &key, result);
     data_key_save(call->txn, &key);
     data_key_notify(call->txn, '$', "incrbyfloat", key.name);

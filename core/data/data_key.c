@@ -3,6 +3,7 @@
 
 #include "base/check.h"
 #include "base/err.h"
+#include "core/data/data_lender.h"
 
 static struct hash128 id_of(const struct data_txn *txn, struct slice name)
 {
@@ -57,6 +58,17 @@ void data_key_notify(struct data_txn *txn, char event_class, const char *event, 
         keyspace->emit(keyspace->context, (uint8_t)event_class, slice_str(event), name);
 }
 
+static bool borrow(struct data_txn *txn, struct data_key *key)
+{
+    key->lent_string = slice_str("");
+    if (txn->error == 0)
+        key->lent = txn->keyspace->lender->open_key(txn, key->name, &key->head, &key->lent_string);
+    if (key->lent == NULL)
+        data_txn_fail(txn, -ERR_INVAL);
+    key->stored = key->head.type != DATA_NONE;
+    return key->stored;
+}
+
 bool data_key_lookup(struct data_txn *txn, struct slice name, struct data_key *key)
 {
     struct slice value, stored_name, inline_value;
@@ -65,7 +77,10 @@ bool data_key_lookup(struct data_txn *txn, struct slice name, struct data_key *k
 
     key->name = name;
     key->id = id_of(txn, name);
+    key->lent = NULL;
     set_absent(key);
+    if (txn->keyspace->lender != NULL)
+        return borrow(txn, key);
     if (!data_txn_get(txn, data_row_head(&row_key, txn->state.epoch, key->id), &value) ||
         !decode(txn, value, &head, &stored_name, &inline_value))
         return false;
@@ -116,6 +131,11 @@ void data_key_save(struct data_txn *txn, struct data_key *key)
 
     if (txn->error != 0)
         return;
+    if (key->lent != NULL) {
+        txn->keyspace->lender->set_expiry(key->lent, key->head.expiry_ms);
+        key->stored = true;
+        return;
+    }
     ASSERT(key->inline_len <= DATA_CHUNK);
     key->head.revision = data_txn_revision(txn);
     struct slice parts[] = {
@@ -158,12 +178,17 @@ void data_key_delete(struct data_txn *txn, struct data_key *key)
 {
     ASSERT(key->stored);
     key->head.expiry_ms = key->indexed_ms;
-    data_key_delete_head(txn, key->id, &key->head);
+    if (key->lent != NULL)
+        txn->keyspace->lender->clear(key->lent);
+    else
+        data_key_delete_head(txn, key->id, &key->head);
     set_absent(key);
 }
 
 void data_key_reset(struct data_txn *txn, struct data_key *key, enum data_type type)
 {
+    if (key->lent != NULL)
+        txn->keyspace->lender->clear(key->lent);
     discard_generation(txn, key->head.generation);
     key->head = (struct data_head){.type = type, .expiry_ms = key->head.expiry_ms};
     key->inline_len = 0;

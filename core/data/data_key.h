@@ -15,6 +15,8 @@ struct data_key {
     struct data_head head; /* all zero if the key does not exist */
     bool stored;           /* a head row exists */
     uint64_t indexed_ms;   /* the time in its expiry row, or 0 */
+    void *lent;            /* the lender's value, or NULL if the key is in rows */
+    struct slice lent_string;
     size_t inline_len;
     uint8_t inline_value[DATA_CHUNK];
 };

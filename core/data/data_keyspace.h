@@ -67,6 +67,9 @@ struct data_keyspace {
      * data_message_kind, or the letter of a class of keyspace events, whose `subject` is the event's name
      * and whose `body` is the key. Slices from the host stay valid. May be NULL. */
     void (*emit)(void *context, uint8_t kind, struct slice subject, struct slice body);
+
+    /* If not NULL, the keys are not rows. See data_lender.h. */
+    const struct data_lender *lender;
 };
 
 #endif

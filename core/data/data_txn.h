@@ -32,7 +32,7 @@ void data_txn_delete(struct data_txn *txn, struct slice key);
 /* Start a command or a step: its first change takes a new revision. */
 static inline void data_txn_start_command(struct data_txn *txn)
 {
-    txn->has_revision = false;
+    txn->has_revision = txn->increments = false;
 }
 
 /* The revision of the current command's changes. */

@@ -4,6 +4,7 @@
 
 #include "base/check.h"
 #include "base/err.h"
+#include "core/object/object_mergeable.h"
 #include "core/planted.h"
 
 /* Single dots that a writer is given back. All that it had seen is superseded by its new write, so
@@ -28,7 +29,7 @@ static bool newer(const struct sibling *x, const struct sibling *y)
     return dot_compare(x->dot, y->dot) > 0;
 }
 
-bool object_winner(const struct object *o, uint64_t now_ms, struct sibling *out, uint32_t *live)
+bool object_newest_plain(const struct object *o, uint64_t now_ms, struct sibling *out, uint32_t *live)
 {
     struct sibling s;
     uint32_t count = 0;
@@ -38,6 +39,8 @@ bool object_winner(const struct object *o, uint64_t now_ms, struct sibling *out,
         bool is_live = sibling_is_live(&s, now_ms);
 
         count += is_live;
+        if (s.flags & SIBLING_MERGEABLE)
+            continue;
         if (!is_live && ((s.expiry_ms | s.expiry_time) == 0 || COORD_BUG(EXPIRED_HIDES_NOTHING)))
             continue;
         if (!found || newer(&s, out))
@@ -46,6 +49,15 @@ bool object_winner(const struct object *o, uint64_t now_ms, struct sibling *out,
     }
     if (live != NULL)
         *live = count;
+    return found;
+}
+
+bool object_winner(const struct object *o, uint64_t now_ms, struct sibling *out, uint32_t *live)
+{
+    bool found = object_newest_plain(o, now_ms, out, live);
+
+    if (object_is_mergeable(o))
+        return object_mergeable_winner(o, now_ms, out);
     return found && sibling_is_live(out, now_ms);
 }
 
@@ -199,6 +211,8 @@ static uint8_t *encode_siblings(const struct object *old, const struct object_wr
                              .value = w->value};
     bool written = false;
 
+    if (w->mergeable)
+        new.flags |= SIBLING_MERGEABLE;
     if (w->plain_delete) {
         new.flags |= SIBLING_EXPIRY_CHANGED;
         new.expiry_time = w->time;
@@ -373,9 +387,9 @@ int object_put(const struct object *old, const struct object_write *asked, struc
     uint8_t *base;
 
     ASSERT(dot_valid(w->dot) && old->key.len <= LIMIT_KEY && (reply == NULL || reply != w->seen));
-    ASSERT(!w->tombstone || w->value.len == 0);
+    ASSERT(!w->tombstone || w->mergeable || w->value.len == 0);
     ASSERT(!w->plain_delete || (w->tombstone && w->seen == NULL && w->expiry_ms == 0));
-    if (w->value.len > LIMIT_VALUE)
+    if (w->value.len > (w->mergeable ? LIMIT_MERGEABLE_JOINED : LIMIT_VALUE))
         return -ERR_LIMIT;
     if (w->seen != NULL && causal_highest(w->seen, w->dot.vnode) >= w->dot.n)
         return -ERR_BADCTX;
@@ -404,7 +418,7 @@ int object_put(const struct object *old, const struct object_write *asked, struc
     uint8_t *siblings = object_encode_front(base, &front);
     uint8_t *end = encode_siblings(old, w, kept.count, siblings);
 
-    if (kept.count > 0 || w->plain_delete)
+    if (kept.count > 0 || w->plain_delete || w->mergeable)
         object_encode_format(base, siblings, end);
     object_encode_finish(base, end);
     buf_filled(out, (size_t)(end - base));

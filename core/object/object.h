@@ -4,8 +4,8 @@
  * LEB128, unsigned, minimal length, at most 10 bytes.
  *
  *   offset  size  field
- *   0       1     format version: 2 if a sibling has flag 2, else 1
- *   1       1     type: 1 = siblings (others will come: mergeable types, registers)
+ *   0       1     format version: 3 if a sibling has flag 4, else 2 if one has flag 2, else 1
+ *   1       1     type: 1 = siblings
  *   2       2     flags: 0
  *   4       4     total length in bytes of the encoded object
  *   8       8     checksum: hash64 of everything from offset 16 on, seeded with bytes 0..7
@@ -15,7 +15,7 @@
  *           ...   varint id_count, (u64 request id, u64 vnode id, varint n, u64 time)*  sorted by
  *                 (request id, vnode id, n); the two highest bits of the time are flags
  *           ...   varint sibling_count, siblings sorted by (vnode id, n), each:
- *                   u8 flags (1 = tombstone, 2 = expiry changed), u64 vnode id, varint n,
+ *                   u8 flags (1 = tombstone, 2 = expiry changed, 4 = mergeable), u64 vnode id, varint n,
  *                   u64 time (hybrid logical clock: milliseconds << 16 | logical),
  *                   varint expiry (milliseconds since 1970; 0 = never),
  *                   with flag 2: u64 time of the last change of the expiry (hybrid logical clock),
@@ -36,6 +36,10 @@
  * theirs, so it hides the same older siblings and no newer one. It has both flags and no expiry; the time of the change
  * says when it happened.
  *
+ * The value of a mergeable sibling is the state of a counter, hash, set or sorted set (mergeable.h). It is a tombstone
+ * if the state is empty or has expired, and keeps its value even then. Format 3 is written only when all members speak
+ * PROTOCOL_MERGEABLE.
+ *
  * The version digest (object_digest) covers the context, the dots and changed expiries. A dot names its value, so
  * dropping an expired value's bytes changes no digest. */
 #ifndef CLOCKWISE_CORE_OBJECT_H
@@ -44,7 +48,7 @@
 #include "base/buf.h"
 #include "core/object/causal.h"
 
-enum { SIBLING_TOMBSTONE = 1, SIBLING_EXPIRY_CHANGED = 2 };
+enum { SIBLING_TOMBSTONE = 1, SIBLING_EXPIRY_CHANGED = 2, SIBLING_MERGEABLE = 4 };
 
 struct sibling {
     struct dot dot;
@@ -52,6 +56,7 @@ struct sibling {
     uint64_t expiry_ms;   /* 0: never */
     uint64_t expiry_time; /* when the expiry was last changed; 0 without SIBLING_EXPIRY_CHANGED */
     uint8_t flags;
+    uint8_t type;       /* enum mergeable_type; only in a winner with SIBLING_MERGEABLE */
     struct slice value; /* borrowed from the encoded object */
 };
 
@@ -105,6 +110,14 @@ int object_peek_key(struct slice encoded, struct slice *key);
 /* Walk siblings in dot_order(): start with *cursor = 0; returns false at the end. */
 bool object_next(const struct object *o, size_t *cursor, struct sibling *out);
 
+#define OBJECT_FORMAT_MERGEABLE 3
+
+/* Is one of the siblings mergeable? */
+static inline bool object_is_mergeable(const struct object *o)
+{
+    return o->encoded.len > 0 && o->encoded.data[0] == OBJECT_FORMAT_MERGEABLE;
+}
+
 /* Is the write of this dot among the siblings? */
 bool object_has_sibling(const struct object *o, struct dot dot);
 
@@ -119,7 +132,8 @@ static inline bool sibling_is_live(const struct sibling *s, uint64_t now_ms)
 
 /* The deterministic winner of a plain GET: the newest sibling, by time and then by dot. Deletes other than plain ones
  * are passed over. false: the key does not exist, because there is no such sibling or it is not live at now_ms. It then hides
- * older siblings. `live` counts all live siblings, hidden ones included; it may be NULL. */
+ * older siblings. `live` counts all live siblings, hidden ones included; it may be NULL.
+ * The winner of a mergeable object has the type and the expiry of the joined state, and no value. */
 bool object_winner(const struct object *o, uint64_t now_ms, struct sibling *out, uint32_t *live);
 
 /* Does o hold a value, be it hidden or expired? Another replica may have changed the expiry of an expired one. */
@@ -140,6 +154,7 @@ struct object_write {
     const struct request_heir *heir; /* of what old remembers and the result does not; or NULL */
     bool tombstone;
     bool plain_delete;      /* a tombstone without a context, in format 2; see above */
+    bool mergeable;         /* the value is a mergeable state, even for a tombstone */
     struct slice value;     /* empty for a tombstone; may not lie in the buffer written to */
     uint32_t sibling_limit; /* LIMIT_SIBLINGS */
     size_t sibling_bytes;   /* LIMIT_SIBLING_BYTES; 0: as many as an object has room for */

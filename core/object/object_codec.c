@@ -109,23 +109,31 @@ static const uint8_t *decode_sibling(struct sibling *s, const uint8_t *p, const 
         p += 8;
     }
     p = varint_load(p, end, &len);
-    if (p == NULL || len > LIMIT_VALUE || len > (size_t)(end - p))
+    if (p == NULL || len > (s->flags & SIBLING_MERGEABLE ? LIMIT_MERGEABLE_JOINED : LIMIT_VALUE) || len > (size_t)(end - p))
         return NULL;
     s->value = slice_of(p, len);
     return p + len;
 }
 
+/* `flags` are those of all siblings together. */
+static uint8_t format_for(uint8_t flags)
+{
+    return flags & SIBLING_MERGEABLE        ? OBJECT_FORMAT_MERGEABLE
+           : flags & SIBLING_EXPIRY_CHANGED ? OBJECT_FORMAT_EXPIRY_CHANGED
+                                            : OBJECT_FORMAT;
+}
+
 void object_encode_format(uint8_t *base, const uint8_t *siblings, const uint8_t *end)
 {
     struct sibling s;
+    uint8_t flags = 0;
 
-    base[0] = OBJECT_FORMAT;
     while (siblings != end) {
         siblings = decode_sibling(&s, siblings, end);
         ASSERT(siblings != NULL);
-        if ((s.flags & SIBLING_EXPIRY_CHANGED) != 0)
-            base[0] = OBJECT_FORMAT_EXPIRY_CHANGED;
+        flags |= s.flags;
     }
+    base[0] = format_for(flags);
 }
 
 bool object_has_sibling(const struct object *o, struct dot dot)
@@ -140,6 +148,8 @@ bool object_has_sibling(const struct object *o, struct dot dot)
 
 static bool sibling_valid(const struct sibling *s)
 {
+    if (s->flags & SIBLING_MERGEABLE)
+        return dot_valid(s->dot) && (s->flags & ~(SIBLING_TOMBSTONE | SIBLING_MERGEABLE)) == 0;
     return dot_valid(s->dot) && (s->flags & ~(SIBLING_TOMBSTONE | SIBLING_EXPIRY_CHANGED)) == 0 &&
            ((s->flags & SIBLING_TOMBSTONE) == 0 || s->value.len == 0);
 }
@@ -206,7 +216,7 @@ static bool check_siblings(struct object *o, const uint8_t *p, const uint8_t *en
         if (s.time > o->causal.time)
             o->causal.time = s.time;
     }
-    return p == end && ((flags & SIBLING_EXPIRY_CHANGED) != 0) == object_has_changed_expiry(o);
+    return p == end && o->encoded.data[0] == format_for(flags);
 }
 
 static bool decode(struct object *o)
@@ -242,7 +252,7 @@ int object_open(struct object *o, struct slice encoded)
         load_le32(base + 4) != encoded.len ||
         load_le64(base + OBJECT_CHECKSUM_AT) != checksum(base, encoded.len))
         return -ERR_CORRUPT;
-    if ((base[0] != OBJECT_FORMAT && base[0] != OBJECT_FORMAT_EXPIRY_CHANGED) ||
+    if (base[0] < OBJECT_FORMAT || base[0] > OBJECT_FORMAT_MERGEABLE ||
         base[1] != OBJECT_TYPE_SIBLINGS || base[2] != 0 || base[3] != 0)
         return -ERR_VERSION;
     o->encoded = encoded;

@@ -38,13 +38,17 @@ uint8_t *object_encode_front(uint8_t *base, const struct object_front *front);
 uint8_t *object_encode_sibling(uint8_t *p, const struct sibling *s);
 
 /* Set the format version at `base` to what the encoded siblings in [siblings, end) need. Call it before
- * object_encode_finish() whenever a sibling may have SIBLING_EXPIRY_CHANGED. */
+ * object_encode_finish() whenever a sibling may have SIBLING_EXPIRY_CHANGED or SIBLING_MERGEABLE. */
 void object_encode_format(uint8_t *base, const uint8_t *siblings, const uint8_t *end);
 
-static inline bool object_has_changed_expiry(const struct object *o)
+static inline bool object_has_later_format(const struct object *o)
 {
-    return o->encoded.len > 0 && o->encoded.data[0] == OBJECT_FORMAT_EXPIRY_CHANGED;
+    return o->encoded.len > 0 && o->encoded.data[0] != OBJECT_FORMAT;
 }
+
+/* The newest plain sibling that object_winner() considers, live or not. `live` as there. */
+bool object_newest_plain(const struct object *o, uint64_t now_ms, struct sibling *out,
+                         uint32_t *live);
 
 /* Note the length of an object that lies in [base, end). */
 void object_encode_length(uint8_t *base, const uint8_t *end);

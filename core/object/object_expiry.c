@@ -70,7 +70,9 @@ int object_drop_expired(const struct object *o, uint64_t now_ms, uint8_t protoco
             if (!keeps_expiry && (s.flags & SIBLING_EXPIRY_CHANGED) == 0)
                 s.expiry_ms = 0;
             s.flags |= SIBLING_TOMBSTONE;
-            s.value = slice_of(NULL, 0);
+            /* A concurrent sibling needs to know what a mergeable state has seen. */
+            if ((s.flags & SIBLING_MERGEABLE) == 0)
+                s.value = slice_of(NULL, 0);
         }
         r.end = object_encode_sibling(r.end, &s);
     }

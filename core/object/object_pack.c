@@ -14,7 +14,7 @@ static bool plain(const struct object *o, struct sibling *s)
     size_t cursor = 0;
 
     return o->encoded.len > 0 && o->encoded.len <= OBJECT_PACK_MAX && o->id_count == 0 &&
-           !object_has_changed_expiry(o) && o->sibling_count == 1 && o->causal.vector_count == 1 &&
+           !object_has_later_format(o) && o->sibling_count == 1 && o->causal.vector_count == 1 &&
            o->causal.cloud_count == 0 && object_next(o, &cursor, s) &&
            dot_equal(s->dot, o->causal.vector[0]);
 }

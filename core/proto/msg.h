@@ -12,7 +12,10 @@
 enum put_op {
     PUT_SET = 0,    /* store the value */
     PUT_DELETE = 1, /* store a tombstone */
-    PUT_EXPIRE = 2  /* set the expiry of the live siblings (0: PERSIST) */
+    PUT_EXPIRE = 2, /* set the expiry of the live siblings (0: PERSIST) */
+    /* The value is a request of core/data/data_request.h for the key's mergeable state. The answer's context is
+     * its reply. */
+    PUT_UPDATE = 3
 };
 
 enum put_flags {
@@ -26,7 +29,8 @@ enum put_flags {
     PUT_IF_EARLIER = 128, /* EXPIRE LT */
     PUT_WANT_CONTEXT = 256, /* answer a context (costs time; CW.* commands) */
     PUT_FULL_ANYHOW = 512,  /* the disks of all others are full as well: go by what is there */
-    PUT_READ_FIRST = 1024   /* the coordinator reads R replicas first (core/coord/coord_rmw.h) */
+    PUT_READ_FIRST = 1024,  /* the coordinator reads R replicas first (core/coord/coord_rmw.h) */
+    PUT_REDIRECTED = 2048   /* a SET of a mergeable key, sent on to the coordinator of its updates */
 };
 
 enum put_result_flags {

@@ -1,0 +1,62 @@
+/* Writes that change a mergeable state. See coord_update.h. */
+#include "core/coord/coord_update.h"
+
+#include "base/check.h"
+#include "base/err.h"
+#include "core/object/object_mergeable.h"
+#include "core/update/update.h"
+
+/* The conditions of a plain write have been checked, and *w says what it does. */
+static void apply_plain(const struct msg_PUT *put, const struct object_write *w, struct mergeable *s)
+{
+    if (w->tombstone) {
+        mergeable_clear(s);
+        return;
+    }
+    if (put->op == PUT_SET)
+        mergeable_assign(s, MERGEABLE_STRING, slice_str(""), put->value);
+    mergeable_set_expiry(s, w->expiry_ms);
+}
+
+static int change(struct coord *c, const struct place *place, const struct msg_PUT *put,
+                  struct update_key *key, struct coord_update *update, struct object_write *w)
+{
+    uint64_t horizon_ms;
+
+    if (put->op != PUT_UPDATE)
+        apply_plain(put, w, &key->state);
+    else if (update_execute(key, 1, put->value, true, c->wall_ms, w->time, &update->reply) != 0 ||
+             !key->state.changed)
+        return COORD_UNCHANGED;
+    if (coord_standing(c, place->partition, &horizon_ms) != STANDING_WHOLE)
+        horizon_ms = 0;
+    int rc = object_mergeable_store(&key->state, horizon_ms, &update->value, w);
+
+    if (rc != -ERR_LIMIT || put->op != PUT_UPDATE)
+        return rc;
+    update_reply_too_large(&update->reply);
+    return COORD_UNCHANGED;
+}
+
+int coord_update_apply(struct coord *c, const struct place *place, const struct msg_PUT *put,
+                       struct coord_update *update, struct object_write *w)
+{
+    struct update_key key = {.name = put->key};
+    int rc = object_mergeable_load(&c->mine, c->wall_ms, &key.state);
+
+    buf_clear(&update->value);
+    resp_clear(&update->reply);
+    if (w->time <= c->mine.causal.time && c->mine.causal.time < UINT64_MAX)
+        w->time = c->mine.causal.time + 1;
+    key.state.write = (struct mergeable_write){w->dot, w->time, c->wall_ms};
+    if (rc == 0)
+        rc = change(c, place, put, &key, update, w);
+    mergeable_free(&key.state);
+    return rc >= 0 && update->reply.failed ? -ERR_NOMEM : rc;
+}
+
+void coord_update_free(struct coord_update *update)
+{
+    buf_free(&update->value);
+    resp_free(&update->reply);
+}

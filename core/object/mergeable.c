@@ -1,0 +1,257 @@
+/* The memory and the order of a mergeable state, and the join. */
+#include "core/object/mergeable_impl.h"
+
+#include "base/err.h"
+#include "core/planted.h"
+
+#include <stdlib.h>
+
+#define BLOCK_BYTES 960u /* small enough for the allocator's per-thread cache */
+
+struct mergeable_block {
+    struct mergeable_block *next;
+    size_t used, size;
+    uint64_t words[];
+};
+
+void *mergeable_alloc(struct mergeable *s, size_t size)
+{
+    struct mergeable_block *b = s->blocks;
+
+    size = (size + 7) & ~(size_t)7;
+    if (b == NULL || b->size - b->used < size) {
+        size_t room = size > BLOCK_BYTES ? size : BLOCK_BYTES;
+
+        b = s->error == 0 ? malloc(sizeof *b + room) : NULL;
+        if (b == NULL) {
+            mergeable_fail(s, -ERR_NOMEM);
+            return NULL;
+        }
+        *b = (struct mergeable_block){.next = s->blocks, .size = room};
+        s->blocks = b;
+    }
+    b->used += size;
+    return (uint8_t *)b->words + b->used - size;
+}
+
+struct slice mergeable_copy(struct mergeable *s, struct slice bytes)
+{
+    void *copy = bytes.len > 0 ? mergeable_alloc(s, bytes.len) : NULL;
+
+    return copy != NULL ? slice_of(memcpy(copy, bytes.data, bytes.len), bytes.len) : slice_str("");
+}
+
+void mergeable_free(struct mergeable *s)
+{
+    for (struct mergeable_block *b = s->blocks, *next; b != NULL; b = next) {
+        next = b->next;
+        free(b);
+    }
+    *s = (struct mergeable){0};
+}
+
+/* Order. */
+
+static int compare_bytes(struct slice a, struct slice b)
+{
+    size_t common = a.len < b.len ? a.len : b.len;
+    int order = common > 0 ? memcmp(a.data, b.data, common) : 0;
+
+    return order != 0 ? order : (a.len > b.len) - (a.len < b.len);
+}
+
+int mergeable_compare_members(const struct mergeable_cell *a, const struct mergeable_cell *b)
+{
+    return a->type != b->type ? a->type - b->type : compare_bytes(a->name, b->name);
+}
+
+int mergeable_compare_cells(const struct mergeable_cell *a, const struct mergeable_cell *b)
+{
+    int order = mergeable_compare_members(a, b);
+
+    order = order != 0 ? order : dot_order(a->dot, b->dot);
+    return order != 0 ? order : a->kind - b->kind;
+}
+
+uint32_t mergeable_actor_at(const struct mergeable *s, uint64_t vnode)
+{
+    uint32_t low = 0, high = s->actor_count;
+
+    while (low < high) {
+        uint32_t middle = (low + high) / 2;
+
+        if (s->actors[middle].seen.vnode < vnode)
+            low = middle + 1;
+        else
+            high = middle;
+    }
+    return low;
+}
+
+struct mergeable_range mergeable_find(const struct mergeable *s, enum mergeable_type type,
+                                      struct slice name)
+{
+    const struct mergeable_cell wanted = {.type = (uint8_t)type, .name = name};
+    uint32_t low = 0, high = s->cell_count;
+
+    while (low < high) {
+        uint32_t middle = (low + high) / 2;
+
+        if (mergeable_compare_members(s->cells[middle], &wanted) < 0)
+            low = middle + 1;
+        else
+            high = middle;
+    }
+    while (high < s->cell_count && mergeable_compare_members(s->cells[high], &wanted) == 0)
+        high++;
+    return (struct mergeable_range){low, high};
+}
+
+/* The visible type is the one that was written last. */
+void mergeable_summarize(struct mergeable *s)
+{
+    uint32_t sizes[MERGEABLE_HASH + 1] = {0};
+    const struct mergeable_cell *counted = NULL;
+    uint64_t newest = s->has_base ? s->base_time : 0;
+
+    s->type = s->has_base ? MERGEABLE_STRING : MERGEABLE_NONE;
+    for (uint32_t i = 0; i < s->cell_count; i++) {
+        const struct mergeable_cell *c = s->cells[i];
+
+        if (c->position > s->last_position)
+            s->last_position = c->position;
+        if (!mergeable_is_live(c))
+            continue;
+        sizes[c->type] += counted == NULL || !slice_equal(counted->name, c->name) ||
+                          counted->type != c->type;
+        counted = c;
+        if (c->time >= newest) {
+            newest = c->time;
+            s->type = c->type;
+        }
+    }
+    s->size = s->type == MERGEABLE_STRING ? 1 : sizes[s->type];
+}
+
+/* The join. */
+
+/* A delete loses a tie, as among plain siblings. */
+static void join_base(struct mergeable *s, uint64_t time, const struct slice *value)
+{
+    if (time < s->base_time ||
+        (time == s->base_time &&
+         (value == NULL || (s->has_base && compare_bytes(*value, s->base) <= 0))))
+        return;
+    s->base_time = time;
+    s->has_base = value != NULL;
+    s->base = value != NULL ? *value : slice_of(NULL, 0);
+}
+
+void mergeable_join_string(struct mergeable *s, uint64_t time, const struct slice *value)
+{
+    join_base(s, time, value);
+    mergeable_summarize(s);
+}
+
+void mergeable_join_expiry(struct mergeable *s, uint64_t time, uint64_t expiry_ms)
+{
+    if (time > s->expiry_time || (time == s->expiry_time && expiry_ms > s->expiry_ms)) {
+        s->expiry_time = time;
+        s->expiry_ms = expiry_ms;
+    }
+}
+
+static bool has_removed(const struct mergeable *s, const struct mergeable_cell *c)
+{
+    uint32_t at = mergeable_actor_at(s, c->dot.vnode);
+    bool covered = at < s->actor_count && s->actors[at].seen.vnode == c->dot.vnode &&
+                   s->actors[at].seen.n >= c->dot.n;
+
+    return c->kind == MERGEABLE_VALUE && covered && !COORD_BUG(JOIN_KEEPS_REMOVED);
+}
+
+static void join_runs(struct mergeable_cell *a, const struct mergeable_cell *b)
+{
+    if (b->total.n > a->total.n && !COORD_BUG(JOIN_KEEPS_OLD_TOTAL)) {
+        a->total = b->total;
+        a->time = b->time;
+        a->bytes = b->bytes;
+        a->basis = b->basis;
+    }
+    if (b->reset.n > a->reset.n || (b->reset.n == a->reset.n && b->reset_ms > a->reset_ms)) {
+        a->reset = b->reset;
+        a->reset_ms = b->reset_ms;
+    }
+}
+
+static void join_cells(struct mergeable *a, const struct mergeable *b)
+{
+    uint32_t room = a->cell_count + b->cell_count, count = 0, i = 0, j = 0;
+    struct mergeable_cell **cells = mergeable_alloc(a, room * sizeof(void *));
+
+    while (cells != NULL && (i < a->cell_count || j < b->cell_count)) {
+        int order = i == a->cell_count   ? 1
+                    : j == b->cell_count ? -1
+                                         : mergeable_compare_cells(a->cells[i], b->cells[j]);
+        struct mergeable_cell *c = order <= 0 ? a->cells[i] : b->cells[j];
+
+        if (order == 0)
+            join_runs(c, b->cells[j]);
+        if (order == 0 || !has_removed(order < 0 ? b : a, c))
+            cells[count++] = c;
+        i += order <= 0;
+        j += order >= 0;
+    }
+    a->cells = cells;
+    a->cell_count = count;
+    a->cell_room = cells != NULL ? room : 0;
+}
+
+static uint64_t larger(uint64_t a, uint64_t b)
+{
+    return a > b ? a : b;
+}
+
+static void join_actors(struct mergeable *a, const struct mergeable *b)
+{
+    struct mergeable_actor *actors =
+        mergeable_alloc(a, ((size_t)a->actor_count + b->actor_count) * sizeof *actors);
+    uint32_t count = 0, i = 0, j = 0;
+
+    while (actors != NULL && (i < a->actor_count || j < b->actor_count)) {
+        bool in_a = j == b->actor_count ||
+                    (i < a->actor_count && a->actors[i].seen.vnode <= b->actors[j].seen.vnode);
+        struct mergeable_actor x = in_a ? a->actors[i++] : b->actors[j++];
+
+        if (in_a && j < b->actor_count && b->actors[j].seen.vnode == x.seen.vnode) {
+            x.seen.n = larger(x.seen.n, b->actors[j].seen.n);
+            x.removed_ms = larger(x.removed_ms, b->actors[j++].removed_ms);
+        }
+        actors[count++] = x;
+    }
+    a->actors = actors;
+    a->actor_count = count;
+}
+
+void mergeable_join(struct mergeable *s, struct slice encoded)
+{
+    struct mergeable other = {0};
+
+    mergeable_decode(s, encoded, &other);
+    if (s->error != 0)
+        return;
+    s->created = larger(s->created, other.created);
+    mergeable_join_expiry(s, other.expiry_time, other.expiry_ms);
+    join_base(s, other.base_time, other.has_base ? &other.base : NULL);
+    if (s->cell_count == 0 && s->actor_count == 0) {
+        s->cells = other.cells;
+        s->cell_count = other.cell_count;
+        s->cell_room = other.cell_room;
+        s->actors = other.actors;
+        s->actor_count = other.actor_count;
+    } else {
+        join_cells(s, &other);
+        join_actors(s, &other);
+    }
+    mergeable_summarize(s);
+}

@@ -1,0 +1,364 @@
+/* What a write does to a mergeable state. */
+#include "core/object/mergeable_impl.h"
+
+#include "base/check.h"
+#include "base/err.h"
+#include "base/number.h"
+#include "core/planted.h"
+
+static uint64_t after(uint64_t time, uint64_t earlier)
+{
+    return time > earlier || earlier == UINT64_MAX ? time : earlier + 1;
+}
+
+/* Removing. */
+
+/* Remove a live cell. Returns true if it stays, as a run that has been reset. */
+static bool retire(struct mergeable *s, struct mergeable_cell *c, uint64_t now_ms)
+{
+    if (c->kind == MERGEABLE_VALUE) {
+        struct mergeable_actor *actor = &s->actors[mergeable_actor_at(s, c->dot.vnode)];
+
+        if (actor->removed_ms < now_ms)
+            actor->removed_ms = now_ms;
+        return false;
+    }
+    c->reset = c->total;
+    c->reset_ms = now_ms;
+    /* No other replica can know a run that this write has begun. */
+    return !dot_equal(c->dot, s->write.dot) && !COORD_BUG(RESET_DROPS_RUN);
+}
+
+/* Remove the cells of a range that are not of the type `but`. Returns where the range ends now. */
+static uint32_t remove_cells(struct mergeable *s, struct mergeable_range cells,
+                             enum mergeable_type but, uint64_t now_ms)
+{
+    uint32_t kept = cells.first;
+
+    for (uint32_t i = cells.first; i < cells.end; i++) {
+        struct mergeable_cell *c = s->cells[i];
+
+        if (c->type == but || !mergeable_is_live(c) || retire(s, c, now_ms))
+            s->cells[kept++] = c;
+    }
+    if (kept < cells.end)
+        memmove(s->cells + kept, s->cells + cells.end,
+                (s->cell_count - cells.end) * sizeof(void *));
+    s->cell_count -= cells.end - kept;
+    return kept;
+}
+
+/* The delete of the base takes the place of what it saw, so a newer SET survives it. */
+static void keep_only(struct mergeable *s, enum mergeable_type type, uint64_t now_ms)
+{
+    remove_cells(s, (struct mergeable_range){0, s->cell_count}, type, now_ms);
+    if (s->has_base && type != MERGEABLE_STRING) {
+        s->base_time = COORD_BUG(DELETE_TAKES_UNSEEN_SET) ? after(s->write.time, s->base_time)
+                                                          : after(0, s->base_time);
+        s->has_base = s->base_assigned = false;
+        s->base = slice_of(NULL, 0);
+    }
+    if (s->type != type) {
+        s->type = MERGEABLE_NONE;
+        s->size = 0;
+    }
+}
+
+/* A hidden type must not appear when the visible one becomes empty. */
+static void begin_change(struct mergeable *s)
+{
+    ASSERT(dot_valid(s->write.dot));
+    if (!s->changed && !COORD_BUG(HIDDEN_TYPE_STAYS))
+        keep_only(s, s->type, s->write.now_ms);
+    s->changed = true;
+}
+
+void mergeable_clear(struct mergeable *s)
+{
+    begin_change(s);
+    keep_only(s, MERGEABLE_NONE, s->write.now_ms);
+}
+
+void mergeable_expire(struct mergeable *s, uint64_t now_ms)
+{
+    keep_only(s, MERGEABLE_NONE, now_ms);
+}
+
+static bool any_live(const struct mergeable *s, struct mergeable_range cells)
+{
+    for (uint32_t i = cells.first; i < cells.end; i++)
+        if (mergeable_is_live(s->cells[i]))
+            return true;
+    return false;
+}
+
+bool mergeable_remove(struct mergeable *s, struct slice name)
+{
+    ASSERT(s->type != MERGEABLE_STRING);
+    if (!any_live(s, mergeable_find(s, s->type, name)))
+        return false;
+    begin_change(s);
+    remove_cells(s, mergeable_find(s, s->type, name), MERGEABLE_NONE, s->write.now_ms);
+    if (--s->size == 0)
+        s->type = MERGEABLE_NONE;
+    return true;
+}
+
+void mergeable_set_expiry(struct mergeable *s, uint64_t expiry_ms)
+{
+    begin_change(s);
+    s->expiry_time = after(s->write.time, s->expiry_time);
+    s->expiry_ms = expiry_ms;
+}
+
+/* Adding. */
+
+static void become(struct mergeable *s, enum mergeable_type type)
+{
+    ASSERT(type != MERGEABLE_NONE);
+    begin_change(s);
+    if (s->type == MERGEABLE_NONE) {
+        s->created = after(s->write.time, s->created);
+        if (s->expiry_ms != 0)
+            mergeable_set_expiry(s, 0);
+    } else if (s->type != type) {
+        keep_only(s, type, s->write.now_ms);
+    }
+    s->type = type;
+}
+
+/* The member's place in the order of insertion. A new member is counted. */
+static uint64_t enter_member(struct mergeable *s, struct mergeable_range cells)
+{
+    uint64_t position = UINT64_MAX;
+
+    if (s->type == MERGEABLE_STRING) {
+        s->size = 1;
+        return 0;
+    }
+    if (!any_live(s, cells)) {
+        s->size++;
+        return ++s->last_position;
+    }
+    for (uint32_t i = cells.first; i < cells.end; i++)
+        if (mergeable_is_live(s->cells[i]) && s->cells[i]->position < position)
+            position = s->cells[i]->position;
+    return position;
+}
+
+static bool make_room(struct mergeable *s)
+{
+    if (s->cell_count >= LIMIT_MERGEABLE_CELLS)
+        mergeable_fail(s, -ERR_LIMIT);
+    if (s->error != 0 || s->cell_count < s->cell_room)
+        return s->error == 0;
+    uint32_t room = 2 * s->cell_count + 4;
+    struct mergeable_cell **cells = mergeable_alloc(s, room * sizeof(void *));
+
+    if (cells == NULL)
+        return false;
+    if (s->cell_count > 0)
+        memcpy(cells, s->cells, s->cell_count * sizeof(void *));
+    s->cells = cells;
+    s->cell_room = room;
+    return true;
+}
+
+/* Insert a cell of this write among its member's. NULL after a failure. */
+static struct mergeable_cell *add_cell(struct mergeable *s, struct mergeable_range *cells,
+                                       enum mergeable_kind kind, struct slice name,
+                                       uint64_t position)
+{
+    struct mergeable_cell *c = make_room(s) ? mergeable_alloc(s, sizeof *c) : NULL;
+    uint32_t at = cells->first;
+
+    if (c == NULL)
+        return NULL;
+    *c = (struct mergeable_cell){.type = (uint8_t)s->type,
+                                 .kind = (uint8_t)kind,
+                                 .name = mergeable_copy(s, name),
+                                 .dot = s->write.dot,
+                                 .time = s->write.time,
+                                 .position = position};
+    while (at < cells->end && mergeable_compare_cells(s->cells[at], c) < 0)
+        at++;
+    memmove(s->cells + at + 1, s->cells + at, (s->cell_count - at) * sizeof(void *));
+    s->cells[at] = c;
+    s->cell_count++;
+    cells->end++;
+    s->grown = true;
+    return c;
+}
+
+static void see_own_dot(struct mergeable *s)
+{
+    uint32_t at = mergeable_actor_at(s, s->write.dot.vnode);
+
+    if (at == s->actor_count || s->actors[at].seen.vnode != s->write.dot.vnode) {
+        struct mergeable_actor *actors = mergeable_alloc(s, (s->actor_count + 1) * sizeof *actors);
+
+        if (actors == NULL)
+            return;
+        for (uint32_t i = 0; i < s->actor_count; i++)
+            actors[i + (i >= at)] = s->actors[i];
+        actors[at].removed_ms = 0;
+        s->actors = actors;
+        s->actor_count++;
+    }
+    s->actors[at].seen = s->write.dot;
+}
+
+void mergeable_assign(struct mergeable *s, enum mergeable_type type, struct slice name,
+                      struct slice bytes)
+{
+    become(s, type);
+    struct mergeable_range cells = mergeable_find(s, type, name);
+    bool existed = any_live(s, cells);
+    uint64_t position = enter_member(s, cells);
+
+    if (existed && type == MERGEABLE_SET && COORD_BUG(ADD_KEEPS_OLD_DOT))
+        return;
+    if (type != MERGEABLE_STRING || !COORD_BUG(SET_KEEPS_RUNS))
+        cells.end = remove_cells(s, cells, MERGEABLE_NONE, s->write.now_ms);
+    if (type == MERGEABLE_STRING) {
+        s->base_time = after(s->write.time, s->base_time);
+        s->base = mergeable_copy(s, bytes);
+        s->has_base = s->base_assigned = true;
+        /* A concurrent change of expiry belongs to the value that it saw. */
+        mergeable_set_expiry(s, s->expiry_ms);
+        return;
+    }
+    see_own_dot(s);
+    struct mergeable_cell *c = add_cell(s, &cells, MERGEABLE_VALUE, name, position);
+
+    if (c != NULL)
+        c->bytes = mergeable_copy(s, bytes);
+}
+
+/* Increments. */
+
+/* This vnode's run of that kind. One that has been reset is never continued: it may be pruned elsewhere. */
+static struct mergeable_cell *own_run(const struct mergeable *s, struct mergeable_range cells,
+                                      enum mergeable_kind kind)
+{
+    for (uint32_t i = cells.end; i > cells.first; i--) {
+        struct mergeable_cell *c = s->cells[i - 1];
+
+        if (c->kind == kind && mergeable_is_live(c) &&
+            (c->dot.vnode == s->write.dot.vnode || COORD_BUG(RUN_SHARED)))
+            return c;
+    }
+    return NULL;
+}
+
+static bool has_float_run(const struct mergeable *s, struct mergeable_range cells)
+{
+    for (uint32_t i = cells.first; i < cells.end; i++)
+        if (s->cells[i]->kind == MERGEABLE_FLOAT_RUN && mergeable_is_live(s->cells[i]))
+            return true;
+    return false;
+}
+
+/* The run that takes an increment, and its new total. */
+struct increment {
+    enum mergeable_kind kind;
+    struct mergeable_cell *run; /* NULL: a new one */
+    struct mergeable_total total;
+};
+
+static bool as_integer(const struct mergeable *s, struct mergeable_range cells,
+                       const struct slice *old, struct slice result, struct increment *out)
+{
+    int64_t from = 0, to, step;
+
+    *out = (struct increment){.kind = MERGEABLE_INTEGER_RUN,
+                              .run = own_run(s, cells, MERGEABLE_INTEGER_RUN)};
+    return s->type != MERGEABLE_ZSET && !has_float_run(s, cells) &&
+           (old == NULL || number_parse_int64(*old, &from)) && number_parse_int64(result, &to) &&
+           !__builtin_sub_overflow(to, from, &step) &&
+           !__builtin_add_overflow(out->run != NULL ? out->run->total.integer : 0, step,
+                                   &out->total.integer);
+}
+
+static bool as_float(const struct mergeable *s, struct mergeable_range cells,
+                     const struct slice *old, struct slice result, struct increment *out)
+{
+    long double from = 0, to;
+
+    *out = (struct increment){.kind = MERGEABLE_FLOAT_RUN,
+                              .run = own_run(s, cells, MERGEABLE_FLOAT_RUN)};
+    if ((old != NULL && !mergeable_number(s->type, *old, &from)) ||
+        !mergeable_number(s->type, result, &to))
+        return false;
+    long double total = (out->run != NULL ? mergeable_real(&out->run->total) : 0) + (to - from);
+
+    if (!(total >= -__DBL_MAX__ && total <= __DBL_MAX__))
+        return false;
+    out->total.real[0] = (double)total;
+    out->total.real[1] = (double)(total - out->total.real[0]);
+    return true;
+}
+
+void mergeable_increment(struct mergeable *s, enum mergeable_type type, struct slice name,
+                         struct slice result)
+{
+    struct increment step;
+    struct slice value;
+
+    ASSERT(type != MERGEABLE_SET);
+    become(s, type);
+    struct mergeable_range cells = mergeable_find(s, type, name);
+    const struct slice *old = mergeable_value(s, type, cells, &value) ? &value : NULL;
+
+    /* An infinite score cannot be a sum. */
+    if ((!as_integer(s, cells, old, result, &step) && !as_float(s, cells, old, result, &step)) ||
+        COORD_BUG(INCREMENT_ASSIGNS)) {
+        mergeable_assign(s, type, name, result);
+        return;
+    }
+    uint64_t position = enter_member(s, cells);
+    struct mergeable_cell *run =
+        step.run != NULL ? step.run : add_cell(s, &cells, step.kind, name, position);
+
+    if (run == NULL)
+        return;
+    run->total = step.total;
+    run->total.n = COORD_BUG(RUN_SHARED) ? after(s->write.dot.n, run->reset.n + run->dot.n)
+                                         : s->write.dot.n;
+    run->time = s->write.time;
+    if (step.kind == MERGEABLE_FLOAT_RUN) {
+        run->bytes = mergeable_copy(s, result);
+        run->basis = mergeable_basis(s, type, cells);
+    }
+}
+
+/* Pruning. */
+
+static bool is_behind(uint64_t ms, uint64_t horizon_ms)
+{
+    return (horizon_ms != 0 && ms <= horizon_ms) || COORD_BUG(PRUNED_EARLY);
+}
+
+void mergeable_prune(struct mergeable *s, uint64_t horizon_ms)
+{
+    bool *needed = mergeable_alloc(s, s->actor_count);
+    uint32_t kept = 0;
+
+    if (needed == NULL)
+        return;
+    memset(needed, 0, s->actor_count);
+    for (uint32_t i = 0; i < s->cell_count; i++) {
+        struct mergeable_cell *c = s->cells[i];
+
+        if (c->kind == MERGEABLE_VALUE)
+            needed[mergeable_actor_at(s, c->dot.vnode)] = true;
+        if (mergeable_is_live(c) || !is_behind(c->reset_ms, horizon_ms))
+            s->cells[kept++] = c;
+    }
+    s->cell_count = kept;
+    kept = 0;
+    for (uint32_t i = 0; i < s->actor_count; i++)
+        if (needed[i] || !is_behind(s->actors[i].removed_ms, horizon_ms))
+            s->actors[kept++] = s->actors[i];
+    s->actor_count = kept;
+}

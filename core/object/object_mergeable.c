@@ -1,0 +1,141 @@
+/* From the siblings of an object to one mergeable state, and back. */
+#include "core/object/object_mergeable.h"
+
+#include "base/check.h"
+#include "base/err.h"
+#include "core/object/hlc.h"
+#include "core/object/object_codec.h"
+#include "core/planted.h"
+
+static bool is_older(const struct sibling *a, const struct sibling *b)
+{
+    return a->time != b->time ? a->time < b->time : dot_compare(a->dot, b->dot) < 0;
+}
+
+/* Step to the next sibling in the order of time. Of the plain ones only `plain` counts, if there is one.
+ * Start with a sibling that is all zero. */
+static bool next_by_time(const struct object *o, const struct sibling *plain, struct sibling *at)
+{
+    struct sibling s, next = {0};
+
+    for (size_t cursor = 0; object_next(o, &cursor, &s);) {
+        bool counts = s.flags & SIBLING_MERGEABLE || (plain != NULL && dot_equal(s.dot, plain->dot));
+
+        if (counts && is_older(at, &s) && (next.dot.vnode == 0 || is_older(&s, &next)))
+            next = s;
+    }
+    *at = next;
+    return next.dot.vnode != 0;
+}
+
+/* A plain sibling's value is not used once it has expired, because a replica may have dropped it. */
+static struct mergeable_head head_of(const struct sibling *sibling, uint64_t now_ms)
+{
+    struct mergeable_head head = {0};
+
+    if (sibling->flags & SIBLING_MERGEABLE) {
+        mergeable_peek(sibling->value, &head); /* the join reports damage */
+    } else if (!(sibling->flags & SIBLING_TOMBSTONE) || sibling->expiry_ms != 0) {
+        head.type = sibling_is_live(sibling, now_ms) ? MERGEABLE_STRING : MERGEABLE_NONE;
+        head.created = sibling->time;
+        head.expiry_time =
+            sibling->expiry_time > sibling->time ? sibling->expiry_time : sibling->time;
+        head.expiry_ms = sibling->expiry_ms;
+    }
+    return head;
+}
+
+static bool has_expired(uint64_t expiry_ms, uint64_t now_ms)
+{
+    return expiry_ms != 0 && expiry_ms <= now_ms;
+}
+
+/* Did the key expire before this sibling was written, without its writer having prevented that? The writer
+ * then created the key anew, or did not know of the expiry. Its write must not expire with the old ones. */
+static bool expired_before(const struct mergeable *s, const struct sibling *sibling,
+                           const struct mergeable_head *head)
+{
+    return has_expired(s->expiry_ms, hlc_ms(head->created)) ||
+           (has_expired(s->expiry_ms, hlc_ms(sibling->time)) && head->expiry_time < s->expiry_time);
+}
+
+static int load(const struct object *o, const struct sibling *plain, uint64_t now_ms,
+                struct mergeable *s)
+{
+    struct sibling at = {0};
+    bool live = false;
+
+    *s = (struct mergeable){0};
+    while (s->error == 0 && next_by_time(o, plain, &at)) {
+        struct mergeable_head head = head_of(&at, now_ms);
+
+        live |= head.type != MERGEABLE_NONE && !has_expired(head.expiry_ms, now_ms);
+        if (head.type != MERGEABLE_NONE && expired_before(s, &at, &head) &&
+            !COORD_BUG(EXPIRY_TAKES_LATER_WRITES)) {
+            mergeable_expire(s, now_ms);
+            s->expiry_time = s->expiry_ms = 0;
+        }
+        if (at.flags & SIBLING_MERGEABLE) {
+            mergeable_join(s, at.value);
+        } else {
+            mergeable_join_string(s, at.time, head.type != MERGEABLE_NONE ? &at.value : NULL);
+            mergeable_join_expiry(s, head.expiry_time, head.expiry_ms);
+        }
+    }
+    /* Without a live sibling the store will purge the object, so it must not read as present. */
+    if (s->error == 0 && (!live || has_expired(s->expiry_ms, now_ms)))
+        mergeable_expire(s, now_ms);
+    return s->error;
+}
+
+int object_mergeable_load(const struct object *o, uint64_t now_ms, struct mergeable *s)
+{
+    struct sibling plain;
+
+    return load(o, object_newest_plain(o, now_ms, &plain, NULL) ? &plain : NULL, now_ms, s);
+}
+
+int object_mergeable_load_states(const struct object *o, uint64_t now_ms, struct mergeable *s)
+{
+    return load(o, NULL, now_ms, s);
+}
+
+bool object_mergeable_winner(const struct object *o, uint64_t now_ms, struct sibling *out)
+{
+    struct mergeable_head head;
+    struct mergeable s;
+    size_t cursor = 0;
+
+    ASSERT(object_next(o, &cursor, out));
+    if (o->sibling_count > 1 || !mergeable_peek(out->value, &head)) {
+        /* After a failure the key counts as a string, and reading that reports the error. */
+        bool failed = object_mergeable_load(o, now_ms, &s) != 0;
+
+        head.type = failed ? MERGEABLE_STRING : s.type;
+        head.expiry_ms = failed ? 0 : s.expiry_ms;
+        mergeable_free(&s);
+    }
+    *out = (struct sibling){.dot = out->dot,
+                            .time = o->causal.time,
+                            .expiry_ms = head.expiry_ms,
+                            .flags = SIBLING_MERGEABLE,
+                            .type = (uint8_t)head.type};
+    return head.type != MERGEABLE_NONE && !has_expired(head.expiry_ms, now_ms);
+}
+
+int object_mergeable_store(struct mergeable *s, uint64_t horizon_ms, struct buf *out,
+                           struct object_write *w)
+{
+    ASSERT(buf_len(out) == 0 && w->seen == NULL);
+    mergeable_prune(s, horizon_ms);
+    if (s->error != 0)
+        return s->error;
+    w->mergeable = !s->base_assigned || s->cell_count > 0 || s->actor_count > 0;
+    w->tombstone = s->type == MERGEABLE_NONE;
+    w->plain_delete = false;
+    w->expiry_ms = w->tombstone ? 0 : s->expiry_ms;
+    int rc = w->mergeable ? mergeable_encode(s, out) : buf_append(out, s->base.data, s->base.len);
+
+    w->value = slice_of(buf_head(out), buf_len(out));
+    return rc == 0 && s->grown && buf_len(out) - s->base.len > LIMIT_MERGEABLE ? -ERR_LIMIT : rc;
+}

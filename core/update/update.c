@@ -1,0 +1,262 @@
+/* Lends mergeable states to the data commands (core/data/data_lender.h). */
+#include "core/update/update.h"
+
+#include "base/check.h"
+#include "base/err.h"
+#include "base/rand.h"
+#include "core/collection/item.h"
+#include "core/data/data_lender.h"
+#include "core/data/data_request.h"
+
+#include <stdlib.h>
+
+_Static_assert(MERGEABLE_STRING == (int)DATA_STRING && MERGEABLE_SET == (int)DATA_SET &&
+                   MERGEABLE_ZSET == (int)DATA_ZSET && MERGEABLE_HASH == (int)DATA_HASH,
+               "the types are converted by casts");
+
+/* What a command, and sorting the members, count against LIMIT_DATA_READ for each cell. */
+enum { COMMAND_COST = 4, SORT_COST = 64 };
+
+struct host {
+    struct update_key *keys;
+    uint32_t count;
+    uint64_t now_ms;
+    struct rand rand;
+};
+
+int update_compare_keys(const void *a, const void *b)
+{
+    return item_compare_members(&(struct item){.member = ((const struct update_key *)a)->name},
+                                &(struct item){.member = ((const struct update_key *)b)->name});
+}
+
+static void check(struct data_txn *txn, const struct mergeable *s)
+{
+    if (s->error != 0)
+        data_txn_fail(txn, s->error);
+}
+
+/* Keys. */
+
+static void *open_key(struct data_txn *txn, struct slice name, struct data_head *head,
+                      struct slice *string)
+{
+    const struct host *h = txn->keyspace->context;
+    struct update_key *key = bsearch(&(struct update_key){.name = name}, h->keys, h->count,
+                                     sizeof *h->keys, update_compare_keys);
+
+    if (key == NULL)
+        return NULL;
+    struct mergeable *s = &key->state;
+
+    data_txn_charge(txn, (uint64_t)COMMAND_COST * s->cell_count);
+    if (s->type != MERGEABLE_NONE && s->expiry_ms != 0 && s->expiry_ms <= h->now_ms)
+        mergeable_expire(s, h->now_ms);
+    if (s->type == MERGEABLE_NONE)
+        return key;
+    *head = (struct data_head){
+        .type = (enum data_type)s->type, .expiry_ms = s->expiry_ms, .size = s->size};
+    if (s->type == MERGEABLE_STRING)
+        head->size = mergeable_get(s, slice_str(""), string) ? string->len : 0;
+    check(txn, s);
+    return key;
+}
+
+static void set_expiry(void *value, uint64_t expiry_ms)
+{
+    struct mergeable *s = &((struct update_key *)value)->state;
+
+    if (s->expiry_ms != expiry_ms)
+        mergeable_set_expiry(s, expiry_ms);
+}
+
+static void clear(void *value)
+{
+    struct update_key *key = value;
+
+    key->items_valid = false;
+    mergeable_clear(&key->state);
+}
+
+static void write_member(struct data_txn *txn, struct update_key *key, enum data_type type,
+                         struct slice name, struct slice bytes)
+{
+    key->items_valid = false;
+    (txn->increments ? mergeable_increment : mergeable_assign)(&key->state, (enum mergeable_type)type,
+                                                               name, bytes);
+    check(txn, &key->state);
+}
+
+static void set_string(struct data_txn *txn, void *value, struct slice string)
+{
+    write_member(txn, value, DATA_STRING, slice_str(""), string);
+}
+
+/* Collections. */
+
+static struct item item_of(const struct mergeable *s, struct slice name, struct slice bytes)
+{
+    if (s->type == MERGEABLE_ZSET)
+        return (struct item){.member = name, .score = mergeable_score(bytes)};
+    return (struct item){.member = name, .value = bytes};
+}
+
+static bool find(void *value, struct slice member, struct item *item)
+{
+    struct mergeable *s = &((struct update_key *)value)->state;
+    struct slice bytes;
+
+    if (!mergeable_get(s, member, &bytes))
+        return false;
+    *item = item_of(s, member, bytes);
+    return true;
+}
+
+static int compare_items(const void *a, const void *b)
+{
+    return item_compare(a, b);
+}
+
+/* Hashes and sets are sorted by position, which takes the place of the score meanwhile. */
+static const struct item *items(struct data_txn *txn, void *value)
+{
+    struct update_key *key = value;
+    struct mergeable *s = &key->state;
+    bool scored = s->type == MERGEABLE_ZSET;
+    struct mergeable_member member;
+    uint32_t count = 0;
+
+    if (key->items_valid)
+        return key->items;
+    free(key->items);
+    key->items = calloc(s->size + 1, sizeof *key->items);
+    if (key->items == NULL)
+        data_txn_fail(txn, -ERR_NOMEM);
+    if (!data_txn_charge(txn, (uint64_t)SORT_COST * s->cell_count))
+        return NULL;
+    for (uint32_t cursor = 0; mergeable_next(s, &cursor, &member); count++) {
+        ASSERT(count < s->size);
+        key->items[count] = item_of(s, member.name, member.bytes);
+        if (!scored)
+            key->items[count].score = (double)member.position;
+    }
+    check(txn, s);
+    if (txn->error != 0)
+        return NULL;
+    ASSERT(count == s->size);
+    qsort(key->items, count, sizeof *key->items, compare_items);
+    for (uint32_t i = 0; !scored && i < count; i++)
+        key->items[i].score = 0;
+    key->items_valid = true;
+    return key->items;
+}
+
+static uint64_t put(struct data_txn *txn, void *value, enum data_type type, const struct item *item)
+{
+    struct update_key *key = value;
+    uint8_t score[8];
+
+    if (type == DATA_LIST)
+        data_txn_fail(txn, -ERR_INVAL);
+    else
+        write_member(txn, key, type, item->member,
+                     type == DATA_ZSET   ? mergeable_score_bytes(item->score, score)
+                     : type == DATA_HASH ? item->value
+                                         : slice_str(""));
+    return key->state.size;
+}
+
+static uint64_t remove_member(void *value, struct slice member)
+{
+    struct update_key *key = value;
+
+    if (mergeable_remove(&key->state, member))
+        key->items_valid = false;
+    return key->state.size;
+}
+
+/* The keyspace has no rows. */
+
+static int get_row(void *context, struct slice key, struct slice *value)
+{
+    (void)context, (void)key, (void)value;
+    return -ERR_NOTFOUND;
+}
+
+static int put_row(void *context, struct slice key, struct slice value)
+{
+    (void)context, (void)key, (void)value;
+    return -ERR_INVAL;
+}
+
+static int delete_row(void *context, struct slice key)
+{
+    return put_row(context, key, key);
+}
+
+static int seek_row(void *context, struct slice key, struct data_row *row)
+{
+    return get_row(context, key, &row->value);
+}
+
+static uint64_t host_now_ms(void *context)
+{
+    return ((const struct host *)context)->now_ms;
+}
+
+static uint64_t random_bits(void *context)
+{
+    return rand_next(&((struct host *)context)->rand);
+}
+
+void update_reply_too_large(struct resp_out *reply)
+{
+    resp_clear(reply);
+    resp_errorf(reply,
+                "ERR value exceeds maximum allowed size (%u bytes or %u members in the available "
+                "database); nothing was changed. Keep large collections in a linearizable database, "
+                "such as database 1",
+                LIMIT_MERGEABLE, LIMIT_MERGEABLE_CELLS);
+}
+
+int update_execute(struct update_key *keys, uint32_t count, struct slice request, bool may_write,
+                   uint64_t now_ms, uint64_t seed, struct resp_out *reply)
+{
+    static const struct data_lender lender = {.open_key = open_key,
+                                              .set_expiry = set_expiry,
+                                              .clear = clear,
+                                              .set_string = set_string,
+                                              .find = find,
+                                              .items = items,
+                                              .put = put,
+                                              .remove = remove_member};
+    struct host host = {.keys = keys, .count = count, .now_ms = now_ms};
+    const struct data_keyspace keyspace = {.context = &host,
+                                           .databases = 1,
+                                           .get = get_row,
+                                           .put = put_row,
+                                           .del = delete_row,
+                                           .seek = seek_row,
+                                           .now_ms = host_now_ms,
+                                           .random_bits = random_bits,
+                                           .lender = &lender};
+    struct buf effects = {0};
+
+    rand_seed(&host.rand, seed);
+    int rc = data_request_execute_with(&keyspace, &effects, request, may_write, reply, NULL);
+
+    buf_free(&effects);
+    for (uint32_t i = 0; i < count; i++) {
+        free(keys[i].items);
+        keys[i].items = NULL;
+        keys[i].items_valid = false;
+        if (keys[i].state.error == -ERR_LIMIT) {
+            update_reply_too_large(reply);
+        } else if (keys[i].state.error != 0) {
+            resp_clear(reply);
+            resp_error(reply, "OOM the server is out of memory; nothing was changed");
+        }
+        rc = rc != 0 ? rc : keys[i].state.error;
+    }
+    return rc;
+}

@@ -1,0 +1,31 @@
+/* Runs Redis's commands on the mergeable values of the available database. The commands are those of
+ * core/data and core/collection. Pure, but it allocates. */
+#ifndef CLOCKWISE_CORE_UPDATE_UPDATE_H
+#define CLOCKWISE_CORE_UPDATE_UPDATE_H
+
+#include "base/resp_reply.h"
+#include "core/object/mergeable.h"
+
+struct update_key {
+    struct slice name;
+    struct mergeable state;
+
+    /* Private. All zero at first. */
+    struct item *items; /* the members by rank */
+    bool items_valid;
+};
+
+/* Execute a request of core/data/data_request.h on some keys, and write its reply. `reply` must be empty.
+ * The keys must be sorted by update_compare_keys(). With `may_write`, their states must have a `write`.
+ *
+ * Returns 0, or a failure. The reply is then an error, and the states must not be stored. */
+int update_execute(struct update_key *keys, uint32_t count, struct slice request, bool may_write,
+                   uint64_t now_ms, uint64_t seed, struct resp_out *reply);
+
+/* For qsort(). */
+int update_compare_keys(const void *a, const void *b);
+
+/* Replace the reply by the error for a state that has reached its limit. */
+void update_reply_too_large(struct resp_out *reply);
+
+#endif
