@@ -46,6 +46,7 @@ struct conf_endpoints {
 struct conf_prefix {
     char prefix[LIMIT_NAME];
     uint32_t n, r, w, pr, pw, dw;
+    uint32_t mergeable_types; /* 0 or 1 */
 };
 
 enum conf_db0_mode { CONF_DB0_AVAILABLE, CONF_DB0_LINEARIZABLE };
@@ -160,6 +161,9 @@ bool conf_is_local(const struct conf *c);
 
 /* The level for log_setup(). */
 int conf_log_level(const struct conf *c);
+
+/* 1 for yes and its synonyms, 0 for no and its synonyms, negative for anything else. */
+int conf_parse_bool(const char *text);
 
 /* The most replicas that any key has, by the cluster's n and those of the prefix sections: so many nodes
  * keep a partition. */

@@ -44,6 +44,7 @@ struct loading {
     bool failed;       /* error is filled; the first one stays */
     char *error;
     unsigned prefix_line[CONF_PREFIXES][PREFIX_KEYS]; /* where the key was set, or 0 */
+    unsigned mergeable_line[CONF_PREFIXES];           /* likewise */
     unsigned prefix_section[CONF_PREFIXES];           /* line of the first section heading */
 };
 
@@ -224,6 +225,21 @@ static int bad_value(struct loading *l, const char *key, const char *reason, boo
     return fail(l, l->line, "%s: %s", key, reason);
 }
 
+static int set_prefix_mergeable(struct loading *l, const char *key)
+{
+    struct conf_prefix *p = &l->conf->prefix[l->prefix];
+    unsigned *line = &l->mergeable_line[l->prefix];
+    int truth = conf_parse_bool(conf_text_bare(l->value, false));
+
+    if (*line != 0)
+        return fail(l, l->line, "%s was already set for \"%s\" in line %u", key, p->prefix, *line);
+    if (truth < 0)
+        return bad_value(l, key, "write yes or no", false);
+    p->mergeable_types = (uint32_t)truth;
+    *line = l->line;
+    return 0;
+}
+
 static int set_prefix_key(struct loading *l, const char *key)
 {
     struct conf_prefix *p = &l->conf->prefix[l->prefix];
@@ -231,6 +247,8 @@ static int set_prefix_key(struct loading *l, const char *key)
     char reason[CONF_ERROR];
     int64_t number;
 
+    if (strcasecmp(key, "mergeable_types") == 0)
+        return set_prefix_mergeable(l, key);
     for (unsigned i = 0; i < PREFIX_KEYS; i++) {
         if (strcasecmp(prefix_keys[i], key) != 0)
             continue;
@@ -368,6 +386,8 @@ static int finish_prefixes(struct loading *l)
     for (uint32_t i = 0; i < c->prefix_count; i++) {
         struct conf_prefix *p = &c->prefix[i];
 
+        if (l->mergeable_line[i] == 0)
+            p->mergeable_types = c->cluster.mergeable_types;
         for (unsigned k = 0; k < PREFIX_KEYS; k++)
             if (l->prefix_line[i][k] == 0)
                 *prefix_number(p, k) = *cluster[k];

@@ -132,7 +132,7 @@ void *conf_field(struct conf *c, unsigned index, size_t *size)
 }
 
 /* 0 for no, 1 for yes, or -ERR_NOTFOUND. */
-static int parse_bool(const char *text)
+int conf_parse_bool(const char *text)
 {
     int found = conf_choice_find("no|yes|false|true|off|on|0|1", text, strlen(text));
 
@@ -142,7 +142,7 @@ static int parse_bool(const char *text)
 static int parse_choice(const char *text, const char *choices, uint8_t *out,
                         char reason[CONF_ERROR])
 {
-    int truth = parse_bool(text);
+    int truth = conf_parse_bool(text);
     const char *word = truth >= 0                         ? (truth == 1 ? "yes" : "no")
                        : strcasecmp(text, "warning") == 0 ? "warn"
                                                           : text;
@@ -246,9 +246,9 @@ int conf_value_set(struct conf *c, unsigned index, const char *text, char reason
     case DURATION:
         return parse_amount(p, k, text, field, reason);
     case BOOL:
-        if (parse_bool(text) < 0)
+        if (conf_parse_bool(text) < 0)
             return conf_refuse(reason, "neither yes nor no: \"%.80s\"", text);
-        *(bool *)field = parse_bool(text) == 1;
+        *(bool *)field = conf_parse_bool(text) == 1;
         return 0;
     case ENUM:
         return parse_choice(text, k->choices, field, reason);

@@ -41,6 +41,8 @@ static int print_all(const struct conf *loaded, bool masked, struct buf *out)
         rc = buf_printf(out,
                         "\n[prefix \"%s\"]\nn = %u\nr = %u\nw = %u\npr = %u\npw = %u\ndw = %u\n",
                         p->prefix, p->n, p->r, p->w, p->pr, p->pw, p->dw);
+        if (rc == 0 && p->mergeable_types != c->cluster.mergeable_types)
+            rc = buf_printf(out, "mergeable_types = %s\n", p->mergeable_types ? "yes" : "no");
     }
     return rc;
 }
@@ -209,6 +211,7 @@ const struct conf_prefix *conf_quorums(const struct conf *c, const void *key, si
                                     .w = c->cluster.w,
                                     .pr = c->cluster.pr,
                                     .pw = c->cluster.pw,
-                                    .dw = c->cluster.dw};
+                                    .dw = c->cluster.dw,
+                                    .mergeable_types = c->cluster.mergeable_types};
     return scratch;
 }

@@ -29,20 +29,20 @@
 #endif
 
 /* Keys, values, versions. */
-#define LIMIT_KEY             (64u << 10)
-#define LIMIT_VALUE           (8u << 20)
-#define LIMIT_SIBLINGS        64 /* a context-less write beyond it is refused; merges may pass it */
-#define LIMIT_SIBLINGS_SEEN   256  /* likewise one whose context covers none that is left */
-#define LIMIT_SIBLINGS_MERGED 1024 /* a merge keeps at most so many; see object_merge() */
-#define LIMIT_VECTOR          64   /* entries of one version vector */
-#define LIMIT_CLOUD           128  /* dots outside a vector's reach in one causal context */
-#define LIMIT_IDS             1024 /* request ids remembered in one object: those of its siblings, */
-#define LIMIT_IDS_RECENT      16   /* and so many of the newest; others get receipts */
-#define LIMIT_MERGEABLE (2u << 20) /* a mergeable state stops growing at so many bytes, */
-#define LIMIT_MERGEABLE_CELLS 65536u /* or at so many values and runs */
+#define LIMIT_KEY              (64u << 10)
+#define LIMIT_VALUE            (8u << 20)
+#define LIMIT_SIBLINGS         64 /* a context-less write beyond it is refused; merges may pass it */
+#define LIMIT_SIBLINGS_SEEN    256  /* likewise one whose context covers none that is left */
+#define LIMIT_SIBLINGS_MERGED  1024 /* a merge keeps at most so many; see object_merge() */
+#define LIMIT_VECTOR           64   /* entries of one version vector */
+#define LIMIT_CLOUD            128  /* dots outside a vector's reach in one causal context */
+#define LIMIT_IDS              1024 /* request ids remembered in one object: those of its siblings, */
+#define LIMIT_IDS_RECENT       16   /* and so many of the newest; others get receipts */
+#define LIMIT_MERGEABLE        (2u << 20)  /* a mergeable state stops growing at so many bytes, */
+#define LIMIT_MERGEABLE_CELLS  65536u      /* or at so many values and runs */
 #define LIMIT_MERGEABLE_JOINED (48u << 20) /* bytes of a state after joins */
-#define LIMIT_OBJECT          (64u << 20) /* bytes of one encoded object */
-#define LIMIT_CONTEXT_TEXT    4640        /* bytes of a context as clients send it */
+#define LIMIT_OBJECT           (64u << 20) /* bytes of one encoded object */
+#define LIMIT_CONTEXT_TEXT     4640        /* bytes of a context as clients send it */
 /* A write without a context beside more than this is refused. What three replicas take without each other,
  * each so much and one value more, fits into one object: else they could never be merged. */
 #define LIMIT_SIBLING_BYTES (12u << 20)

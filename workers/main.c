@@ -202,6 +202,11 @@ static int engine_put(void *arg, uint64_t token, const struct msg_PUT *put)
     return coord_put(w->coord, token, put, w->engine.now_us, w->engine.wall_ms);
 }
 
+static int engine_check_mergeable(void *arg, struct slice key)
+{
+    return coord_check_mergeable(((struct worker *)arg)->coord, key);
+}
+
 static uint32_t engine_next_coordinator(void *arg, const struct msg_PUT *put)
 {
     return coord_next_coordinator(((struct worker *)arg)->coord, put);
@@ -431,6 +436,7 @@ static void open_clients(struct worker *w)
     w->engine.siblings_clients = worker_info_clients;
     w->engine.show = ask_show;
     w->engine.replicas = engine_replicas;
+    w->engine.check_mergeable = engine_check_mergeable;
     w->engine.next_coordinator = engine_next_coordinator;
     w->engine.last_coordinator = engine_last_coordinator;
     w->engine.info = worker_info_fill;

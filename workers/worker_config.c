@@ -24,6 +24,7 @@ static void fill_rules(struct worker *w)
         .dw = (uint8_t)c->cluster.dw,
         .sloppy = c->cluster.sloppy,
         .blocking_repair = c->cluster.read_repair == CONF_REPAIR_BLOCKING,
+        .no_mergeable_types = !c->cluster.mergeable_types,
     };
     for (uint32_t i = 0; i < c->prefix_count; i++) {
         const struct conf_prefix *p = &c->prefix[i];
@@ -36,6 +37,7 @@ static void fill_rules(struct worker *w)
         w->rules[i + 1].pr = (uint8_t)p->pr;
         w->rules[i + 1].pw = (uint8_t)p->pw;
         w->rules[i + 1].dw = (uint8_t)p->dw;
+        w->rules[i + 1].no_mergeable_types = !p->mergeable_types;
     }
 }
 

@@ -147,9 +147,9 @@ uint8_t coord_replicas(const struct coord *c, struct slice key)
 
 int coord_check_mergeable(const struct coord *c, struct slice key)
 {
-    if (rule_for(c, key)->no_mergeable_types)
-        return -ERR_DENIED;
-    return c->view != NULL && c->view->epoch != 0 && c->protocol < PROTOCOL_MERGEABLE ? -ERR_VERSION : 0;
+    if (c->view != NULL && c->view->epoch != 0 && c->protocol < PROTOCOL_MERGEABLE)
+        return -ERR_VERSION;
+    return rule_for(c, key)->no_mergeable_types ? -ERR_DENIED : 0;
 }
 
 uint16_t coord_worker_at(const struct coord *c, uint16_t member, uint32_t partition)

@@ -174,6 +174,10 @@ void coord_link_down(struct coord *c, uint16_t member, uint16_t worker, uint64_t
  * nothing is due. */
 uint64_t coord_tick(struct coord *c, uint64_t now_us, uint64_t wall_ms);
 
+/* May the key be updated as a mergeable type? -ERR_DENIED: its rule says no. -ERR_VERSION: a member does not speak
+ * PROTOCOL_MERGEABLE. */
+int coord_check_mergeable(const struct coord *c, struct slice key);
+
 /* How many replicas a key is to have, by its rule; a ring of fewer nodes has fewer. */
 uint8_t coord_replicas(const struct coord *c, struct slice key);
 

@@ -22,7 +22,7 @@ struct job {
     bool duplicate;    /* of a request that was carried out before */
     struct slice old;  /* the encoded object before, in the host's memory until the store */
     struct slice context;
-    uint64_t confirmed; /* see coord_put_after_read() */
+    uint64_t confirmed;          /* see coord_put_after_read() */
     struct coord_update *update; /* NULL unless the write changes a mergeable state */
     bool becomes_mergeable;
 };
@@ -170,7 +170,8 @@ static int apply_update(struct coord *c, struct job *job, int tries)
     int rc = coord_update_apply(c, job->place, job->put, job->update, &job->write);
 
     if (rc >= 0 && job->put->op == PUT_UPDATE)
-        job->context = slice_of(buf_head(&job->update->reply.buf), buf_len(&job->update->reply.buf));
+        job->context =
+            slice_of(buf_head(&job->update->reply.buf), buf_len(&job->update->reply.buf));
     job->becomes_mergeable = rc == 0 && job->write.mergeable && !object_is_mergeable(&c->mine);
     return rc;
 }
@@ -226,8 +227,8 @@ static int make_nothing(struct coord *c, struct job *job)
 /* Before format 2, a change of expiry writes the value again as a new version. */
 static bool changes_expiry_in_place(const struct coord *c, const struct job *job)
 {
-    return job->put->op == PUT_EXPIRE && !job->write.tombstone && job->update == NULL && !COORD_BUG(EXPIRE_REWRITES) &&
-           may_use_format_2(c, job->put);
+    return job->put->op == PUT_EXPIRE && !job->write.tombstone && job->update == NULL &&
+           !COORD_BUG(EXPIRE_REWRITES) && may_use_format_2(c, job->put);
 }
 
 /* A SET resets the increments that it sees, so it must take its turn among them at the first primary. */
@@ -343,7 +344,8 @@ static bool is_clients_fault(struct coord *c, int rc)
         coord_count(c, COORD_BADCTX, 1);
     else if (rc == -ERR_SIBLINGS)
         coord_count(c, COORD_SIBLINGS_OVER, 1);
-    return rc == -ERR_BADCTX || rc == -ERR_SIBLINGS || rc == -ERR_LIMIT || rc == -ERR_INVAL || rc == -ERR_WRONGTYPE;
+    return rc == -ERR_BADCTX || rc == -ERR_SIBLINGS || rc == -ERR_LIMIT || rc == -ERR_INVAL ||
+           rc == -ERR_WRONGTYPE;
 }
 
 /* ---- Into the store, and out to the others. */
@@ -369,7 +371,8 @@ static void replicate(struct coord *c, const struct job *job, struct request *r,
                               .pw = coord_wanted(put->pw, p->rule->pw, p->n),
                               .sloppy = coord_is_sloppy(p),
                               /* Each primary must know that it has to redirect the next SET. */
-                              .awaits_all = job->becomes_mergeable && !COORD_BUG(FIRST_UPDATE_HURRIES),
+                              .awaits_all =
+                                  job->becomes_mergeable && !COORD_BUG(FIRST_UPDATE_HURRIES),
                               .replica_us = 1000ull * c->conf.replica_ms,
                               .again_us = AGAIN_US,
                               .patience_us = 1000ull * c->conf.patience_ms,
@@ -480,7 +483,10 @@ static int carry_out(struct coord *c, struct job *job, struct coord_update *upda
         return rc;
     rc = make(c, job, update);
     if (rc == 0 && !has_room(c, job, alone))
-        rc = hold_blocks(job->old.len > job->context.len ? job->old.len : job->context.len) > c->holds.count / 2 ? -ERR_LIMIT : -ERR_BUSY;
+        rc = hold_blocks(job->old.len > job->context.len ? job->old.len : job->context.len) >
+                     c->holds.count / 2
+                 ? -ERR_LIMIT
+                 : -ERR_BUSY;
     if (rc == -ERR_BUSY)
         return rc;
     if (rc == 1)

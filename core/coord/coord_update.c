@@ -7,7 +7,8 @@
 #include "core/update/update.h"
 
 /* The conditions of a plain write have been checked, and *w says what it does. */
-static void apply_plain(const struct msg_PUT *put, const struct object_write *w, struct mergeable *s)
+static void apply_plain(const struct msg_PUT *put, const struct object_write *w,
+                        struct mergeable *s)
 {
     if (w->tombstone) {
         mergeable_clear(s);

@@ -45,7 +45,8 @@ struct put_setup {
     uint8_t self;      /* index of the coordinator; beyond the primaries: it is a fallback */
     uint8_t w, pw;     /* durable copies wanted (w at least 1), and how many of them at primaries */
     bool sloppy;       /* fallbacks count, and are used */
-    bool awaits_all;   /* the answer also waits, up to linger_us, for all primaries that are no suspects */
+    bool
+        awaits_all; /* the answer also waits, up to linger_us, for all primaries that are no suspects */
     uint32_t counted; /* bits of the primaries in whose list w and pw are counted; 0: all of them */
     uint32_t
         also; /* bits of those of a second list, in which also_w and also_pw are wanted; or 0 */

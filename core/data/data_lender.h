@@ -27,8 +27,10 @@ struct data_lender {
     /* Collections. They behave as the functions of core/collection/collection.h. `put` and `remove`
      * return the new size. */
     bool (*find)(void *value, struct slice member, struct item *item);
-    const struct item *(*items)(struct data_txn *txn, void *value); /* by rank; NULL after a failure */
-    uint64_t (*put)(struct data_txn *txn, void *value, enum data_type type, const struct item *item);
+    const struct item *(*items)(struct data_txn *txn,
+                                void *value); /* by rank; NULL after a failure */
+    uint64_t (*put)(struct data_txn *txn, void *value, enum data_type type,
+                    const struct item *item);
     uint64_t (*remove)(void *value, struct slice member);
 };
 

@@ -122,8 +122,8 @@ void mergeable_summarize(struct mergeable *s)
             s->last_position = c->position;
         if (!mergeable_is_live(c))
             continue;
-        sizes[c->type] += counted == NULL || !slice_equal(counted->name, c->name) ||
-                          counted->type != c->type;
+        sizes[c->type] +=
+            counted == NULL || !slice_equal(counted->name, c->name) || counted->type != c->type;
         counted = c;
         if (c->time >= newest) {
             newest = c->time;

@@ -323,8 +323,8 @@ void mergeable_increment(struct mergeable *s, enum mergeable_type type, struct s
     if (run == NULL)
         return;
     run->total = step.total;
-    run->total.n = COORD_BUG(RUN_SHARED) ? after(s->write.dot.n, run->reset.n + run->dot.n)
-                                         : s->write.dot.n;
+    run->total.n =
+        COORD_BUG(RUN_SHARED) ? after(s->write.dot.n, run->reset.n + run->dot.n) : s->write.dot.n;
     run->time = s->write.time;
     if (step.kind == MERGEABLE_FLOAT_RUN) {
         run->bytes = mergeable_copy(s, result);

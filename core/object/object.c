@@ -29,7 +29,8 @@ static bool newer(const struct sibling *x, const struct sibling *y)
     return dot_compare(x->dot, y->dot) > 0;
 }
 
-bool object_newest_plain(const struct object *o, uint64_t now_ms, struct sibling *out, uint32_t *live)
+bool object_newest_plain(const struct object *o, uint64_t now_ms, struct sibling *out,
+                         uint32_t *live)
 {
     struct sibling s;
     uint32_t count = 0;
@@ -58,6 +59,7 @@ bool object_winner(const struct object *o, uint64_t now_ms, struct sibling *out,
 
     if (object_is_mergeable(o))
         return object_mergeable_winner(o, now_ms, out);
+    out->type = MERGEABLE_STRING;
     return found && sibling_is_live(out, now_ms);
 }
 

@@ -56,7 +56,7 @@ struct sibling {
     uint64_t expiry_ms;   /* 0: never */
     uint64_t expiry_time; /* when the expiry was last changed; 0 without SIBLING_EXPIRY_CHANGED */
     uint8_t flags;
-    uint8_t type;       /* enum mergeable_type; only in a winner with SIBLING_MERGEABLE */
+    uint8_t type;       /* enum mergeable_type; only object_winner() sets it */
     struct slice value; /* borrowed from the encoded object */
 };
 

@@ -109,7 +109,8 @@ static const uint8_t *decode_sibling(struct sibling *s, const uint8_t *p, const 
         p += 8;
     }
     p = varint_load(p, end, &len);
-    if (p == NULL || len > (s->flags & SIBLING_MERGEABLE ? LIMIT_MERGEABLE_JOINED : LIMIT_VALUE) || len > (size_t)(end - p))
+    if (p == NULL || len > (s->flags & SIBLING_MERGEABLE ? LIMIT_MERGEABLE_JOINED : LIMIT_VALUE) ||
+        len > (size_t)(end - p))
         return NULL;
     s->value = slice_of(p, len);
     return p + len;

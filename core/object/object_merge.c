@@ -266,7 +266,7 @@ static void encode_merged(const struct merge *m, const struct object_front *fron
         memcpy(p, encoded.data, encoded.len);
         p += encoded.len;
     }
-    if (object_has_later_format(m->a) || object_has_changed_expiry(m->b))
+    if (object_has_later_format(m->a) || object_has_later_format(m->b))
         object_encode_format(base, siblings, p);
     object_encode_finish(base, p);
     buf_filled(out, (size_t)(p - base));

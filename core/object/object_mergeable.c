@@ -19,7 +19,8 @@ static bool next_by_time(const struct object *o, const struct sibling *plain, st
     struct sibling s, next = {0};
 
     for (size_t cursor = 0; object_next(o, &cursor, &s);) {
-        bool counts = s.flags & SIBLING_MERGEABLE || (plain != NULL && dot_equal(s.dot, plain->dot));
+        bool counts =
+            s.flags & SIBLING_MERGEABLE || (plain != NULL && dot_equal(s.dot, plain->dot));
 
         if (counts && is_older(at, &s) && (next.dot.vnode == 0 || is_older(&s, &next)))
             next = s;

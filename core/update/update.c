@@ -82,8 +82,8 @@ static void write_member(struct data_txn *txn, struct update_key *key, enum data
                          struct slice name, struct slice bytes)
 {
     key->items_valid = false;
-    (txn->increments ? mergeable_increment : mergeable_assign)(&key->state, (enum mergeable_type)type,
-                                                               name, bytes);
+    (txn->increments ? mergeable_increment
+                     : mergeable_assign)(&key->state, (enum mergeable_type)type, name, bytes);
     check(txn, &key->state);
 }
 
@@ -212,11 +212,12 @@ static uint64_t random_bits(void *context)
 void update_reply_too_large(struct resp_out *reply)
 {
     resp_clear(reply);
-    resp_errorf(reply,
-                "ERR value exceeds maximum allowed size (%u bytes or %u members in the available "
-                "database); nothing was changed. Keep large collections in a linearizable database, "
-                "such as database 1",
-                LIMIT_MERGEABLE, LIMIT_MERGEABLE_CELLS);
+    resp_errorf(
+        reply,
+        "ERR value exceeds maximum allowed size (%u bytes or %u members in the available "
+        "database); nothing was changed. Keep large collections in a linearizable database, "
+        "such as database 1",
+        LIMIT_MERGEABLE, LIMIT_MERGEABLE_CELLS);
 }
 
 int update_execute(struct update_key *keys, uint32_t count, struct slice request, bool may_write,

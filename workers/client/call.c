@@ -4,12 +4,15 @@
 #include "base/check.h"
 #include "base/err.h"
 #include "base/number.h"
+#include "core/data/data_call.h"
+#include "core/object/object_mergeable.h"
 
 #include <stdarg.h>
 #include <stdio.h>
 #include <strings.h>
 
-#define SHOWN 256 /* bytes of an argument in an error; Redis shows all of it */
+#define COUNTER_KEEP 4096
+#define SHOWN        256 /* bytes of an argument in an error; Redis shows all of it */
 
 struct resp_out *call_out(struct call *call)
 {
@@ -311,6 +314,9 @@ void call_status(struct pending *p, const struct coord_reply *answer, struct res
     case ERR_LIMIT:
         call_fail(p, out, "ERR string exceeds maximum allowed size (all versions of the key)");
         return;
+    case ERR_WRONGTYPE:
+        call_fail(p, out, DATA_WRONG_TYPE);
+        return;
     case ERR_BUSY:
         call_fail(p, out, "BUSY too many requests in flight, try again");
         return;
@@ -335,6 +341,39 @@ bool call_winner(struct pending *p, const struct coord_reply *answer, struct sib
     return *status == 0 && object_winner(&c->object, c->engine->wall_ms, winner, NULL);
 }
 
+int call_counter(struct clients *c, struct mergeable *state, struct slice *value)
+{
+    struct slice text;
+
+    buf_clear(&c->counter);
+    buf_shrink(&c->counter, COUNTER_KEEP);
+    int rc = state->error == 0 && mergeable_get(state, slice_str(""), &text)
+                 ? buf_append(&c->counter, text.data, text.len)
+                 : state->error;
+
+    *value = buf_len(&c->counter) > 0 ? slice_of(buf_head(&c->counter), buf_len(&c->counter))
+                                      : slice_str("");
+    return rc;
+}
+
+bool call_string(struct pending *p, const struct coord_reply *answer, struct sibling *winner,
+                 int *status)
+{
+    struct clients *c = p->conn->clients;
+    struct mergeable state;
+
+    if (!call_winner(p, answer, winner, status))
+        return false;
+    if (winner->type != MERGEABLE_STRING) {
+        *status = -ERR_WRONGTYPE;
+    } else if (winner->flags & SIBLING_MERGEABLE) {
+        object_mergeable_load(&c->object, c->engine->wall_ms, &state);
+        *status = call_counter(c, &state, &winner->value);
+        mergeable_free(&state);
+    }
+    return *status == 0;
+}
+
 void call_value(struct pending *p, uint32_t part, const struct coord_reply *answer,
                 struct resp_out *out)
 {
@@ -342,7 +381,7 @@ void call_value(struct pending *p, uint32_t part, const struct coord_reply *answ
     int status;
 
     (void)part;
-    if (call_winner(p, answer, &winner, &status)) {
+    if (call_string(p, answer, &winner, &status)) {
         p->conn->clients->stats.hits++;
         resp_bulk(out, winner.value);
     } else if (status != 0) {

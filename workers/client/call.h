@@ -63,9 +63,18 @@ void call_fail(struct pending *p, struct resp_out *out, const char *format, ...)
 void call_status(struct pending *p, const struct coord_reply *answer, struct resp_out *out);
 
 /* The winner of an answered object at the engine's time; false: there is none. -ERR_* through
- * *status if the object is damaged. The value is valid until the next answer. */
+ * *status if the object is damaged. The value is valid until the next answer, and a mergeable
+ * winner has none. */
 bool call_winner(struct pending *p, const struct coord_reply *answer, struct sibling *winner,
                  int *status);
+
+/* The same with the value of a counter too. For a collection, *status is -ERR_WRONGTYPE. */
+bool call_string(struct pending *p, const struct coord_reply *answer, struct sibling *winner,
+                 int *status);
+
+/* Copy the string of a mergeable state. It is valid until the next call. Returns 0 or the state's failure. */
+struct mergeable;
+int call_counter(struct clients *c, struct mergeable *state, struct slice *value);
 
 /* Reply the winner's value, or null. Counts a hit or a miss. */
 void call_value(struct pending *p, uint32_t part, const struct coord_reply *answer,

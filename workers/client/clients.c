@@ -95,6 +95,7 @@ void clients_close(struct clients *c)
     pending_close(&c->pending);
     resp_free(&c->discard);
     buf_free(&c->request);
+    buf_free(&c->counter);
     monitor_close(c);
     acl_log_clear(&c->acl_log);
     acl_close(&c->acl);

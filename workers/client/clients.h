@@ -138,6 +138,7 @@ struct clients {
 
     struct resp_out discard; /* where replies go that nobody wants */
     struct object object;    /* scratch for reading answers */
+    struct buf counter;      /* likewise: see call_counter() */
     struct arrivals arrivals;
 };
 

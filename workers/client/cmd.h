@@ -40,4 +40,24 @@ const char *cmd_publish_refusal(const struct slice *argv);
 #define CMD_PUBLISH_TOO_SLOW                                                                       \
     "ERR matching this channel against the subscribed patterns takes too long"
 
+/* cmd_mergeable.c */
+
+/* Run a command of core/data in the available database, on the keys' values or on its first key. */
+enum call_result cmd_mergeable_read(struct call *call);
+enum call_result cmd_mergeable_write(struct call *call);
+
+/* Why cmd_mergeable() refuses this command line, as an error reply. NULL if it does not. */
+const char *cmd_mergeable_refusal(const struct call *call, char text[CALL_ERROR_SIZE]);
+
+/* Why this key cannot have a mergeable type, as part of an error text. NULL if it can. */
+const char *cmd_mergeable_unavailable(const struct engine *e, struct slice key);
+
+/* Can this command line be a part of an update? */
+bool cmd_mergeable_runs(const struct call *call);
+
+/* Send the request in clients->request to the key's coordinator, as call_put() does, and empty that buffer.
+ * `encoded` is the result of the encoding. The answer's context is the reply. */
+enum call_result cmd_mergeable_send(struct call *call, struct slice key, int encoded,
+                                    pending_answer_fn *answer, int64_t arg0, int64_t arg1);
+
 #endif

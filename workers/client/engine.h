@@ -52,6 +52,7 @@ struct engine_scan {
     struct position from, to; /* first and last position wanted */
     uint32_t rows;            /* records to look at, at most */
     struct slice pattern;     /* keys that match alone; empty: all */
+    uint8_t type;             /* enum mergeable_type: keys of this type alone; 0: all */
 };
 
 /* What a worker knows of a key whose partition it owns. */
@@ -112,6 +113,9 @@ struct engine {
     /* As coord_next_coordinator() and coord_last_coordinator(). Both may be NULL: it is always the same. */
     uint32_t (*next_coordinator)(void *arg, const struct msg_PUT *put);
     uint32_t (*last_coordinator)(void *arg);
+
+    /* As coord_check_mergeable(). May be NULL: always 0. */
+    int (*check_mergeable)(void *arg, struct slice key);
 
     /* Requests for these keys, at most LIMIT_PREFETCH, are likely to come next. May be NULL. */
     void (*prefetch)(void *arg, const struct slice *keys, uint32_t count);

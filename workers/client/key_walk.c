@@ -199,6 +199,7 @@ static int ask(struct pending *p, struct key_walk *walk, struct lane *lane)
                                .replica = lane->replica,
                                .from = lane->at,
                                .to = walk->to,
+                               .type = walk->setup.type,
                                .rows = rows > 0 ? rows : 1,
                                .pattern = slice_of((uint8_t *)(walk + 1), walk->setup.pattern.len)};
 
@@ -295,8 +296,10 @@ static void has_been_read(struct pending *p, struct key_walk *walk, struct lane 
     struct sibling winner;
     int status;
 
+    bool found = call_winner(p, answer, &winner, &status);
+
     /* Where no quorum can be had the key is told: somebody has it. */
-    if (call_winner(p, answer, &winner, &status) || status != 0)
+    if (status != 0 || (found && (walk->setup.type == 0 || winner.type == walk->setup.type)))
         pass_on(p, walk, lane, key);
 }
 

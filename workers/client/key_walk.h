@@ -38,6 +38,7 @@ struct key_walk_setup {
     int32_t slot;         /* this one alone; -1: all */
     bool mine;            /* only slots that the map gives this worker; at a worker port anyway */
     struct slice pattern; /* keys that match alone; empty: all. Copied */
+    uint8_t type;         /* as in struct engine_scan */
     uint64_t most;        /* for the caller */
 };
 

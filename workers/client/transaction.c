@@ -4,6 +4,7 @@
 #include "base/check.h"
 #include "base/err.h"
 #include "core/data/data_request.h"
+#include "workers/client/cmd.h"
 #include "workers/client/conn_impl.h"
 #include "workers/client/database.h"
 #include "workers/resp/resp_split.h"
@@ -148,7 +149,9 @@ static const char *queue_refusal(const struct call *call, char text[CALL_ERROR_S
                "database";
     if (c->flags & CMD_NOT_QUEUED)
         return "ERR Command not allowed inside a transaction";
-    return database_is_linearizable(call->conn) ? database_refusal(call, text) : NULL;
+    if (database_is_linearizable(call->conn))
+        return database_refusal(call, text);
+    return c->run == cmd_mergeable ? cmd_mergeable_refusal(call, text) : NULL;
 }
 
 static bool keys_fit(struct call *call)
@@ -340,6 +343,26 @@ static enum place place_of(struct call *call, bool linearizable)
     }
 }
 
+/* In the available database: send the commands on keys to the coordinator, if they make one update. */
+static bool place_update(struct call *call)
+{
+    struct cursor at = cursor_open(call);
+    struct slice key = {0};
+    bool possible = true;
+
+    while (possible && cursor_next(&at)) {
+        if (keys_used(&at.call) == 0 || *at.place != PLACE_LOCAL)
+            continue;
+        possible = keys_used(&at.call) == 1 && cmd_mergeable_runs(&at.call) &&
+                   (key.data != NULL ? slice_equal(key, at.call.argv[1])
+                                     : !cmd_mergeable_unavailable(call->engine, at.call.argv[1]));
+        key = possible ? at.call.argv[1] : key;
+        *at.place = PLACE_LEADER;
+        call->conn->transaction.local--;
+    }
+    return cursor_close(&at) && possible;
+}
+
 /* Decide where each command runs. Returns the error that refuses the whole transaction, or NULL. */
 static const char *check(struct call *call, char text[CALL_ERROR_SIZE])
 {
@@ -368,10 +391,11 @@ static const char *check(struct call *call, char text[CALL_ERROR_SIZE])
         return DISCARDED "the server is out of memory";
     if (refused)
         return DISCARDED "the configuration has changed, and a command is no longer allowed";
-    if (linearizable || keys <= 1)
+    if (linearizable || keys <= 1 || place_update(call))
         return NULL;
     snprintf(text, CALL_ERROR_SIZE,
-             DISCARDED "database 0 can run only one command on one key atomically; %s",
+             DISCARDED "database 0 can run commands atomically only on one key, and only those of "
+                       "its mergeable types; %s",
              database_advice(call->engine));
     return text;
 }
@@ -413,7 +437,7 @@ static void answer_exec(struct pending *p, uint32_t database, const struct coord
     } else if (!resp_split_array(&elements, &count)) {
         database_count_reply(conn->clients, command_at(p->command), p->argc, answer->object);
         resp_raw(out, answer->object.data, answer->object.len);
-    } else if (!count_replies(p, elements)) {
+    } else if (buf_len(&p->index) > 0 && !count_replies(p, elements)) {
         call_fail(p, out, "UNKNOWN outcome unknown: the leader's reply to EXEC is malformed");
     } else if (p->arg[0] == 0) {
         resp_raw(out, answer->object.data, answer->object.len);
@@ -484,6 +508,58 @@ static enum call_result submit(struct call *call)
         show_to_monitors(call);
     t->state = TRANSACTION_SUBMITTED;
     t->submitted = true;
+    return CALL_DONE;
+}
+
+/* EXEC: the coordinator's part, in the available database. */
+
+static bool has_replies(struct slice elements, int64_t count)
+{
+    for (struct slice reply; count > 0 && resp_split_reply(&elements, &reply); count--)
+        continue;
+    return count == 0 && elements.len == 0;
+}
+
+/* p->arg[0] as for answer_exec(); p->arg[1]: how many commands were sent. */
+static void answer_update(struct pending *p, uint32_t part, const struct coord_reply *answer,
+                          struct resp_out *out)
+{
+    struct slice elements = answer->context;
+    uint64_t count;
+
+    (void)part;
+    if (answer->status != 0)
+        call_status(p, answer, out);
+    else if (resp_split_array(&elements, &count) && !has_replies(elements, p->arg[1]))
+        call_fail(p, out, "UNKNOWN outcome unknown: the coordinator's reply to EXEC is malformed");
+    else
+        answer_exec(p, 0, &(struct coord_reply){.object = answer->context}, out);
+}
+
+static enum call_result submit_update(struct call *call)
+{
+    struct transaction *t = &call->conn->transaction;
+    struct buf *request = &call->clients->request;
+    struct cursor at = cursor_open(call);
+    struct slice key = {0};
+    int rc = data_request_begin(request, DATA_REQUEST_EXEC, call->conn->out.protocol, 0);
+
+    while (rc == 0 && cursor_next(&at)) {
+        if (*at.place != PLACE_LEADER)
+            continue;
+        key = at.call.argv[1];
+        rc = buf_append(request, at.encoded.data, at.encoded.len);
+    }
+    rc = cursor_close(&at) ? rc : -ERR_NOMEM;
+    t->state = TRANSACTION_SUBMITTED; /* the answer may come at once */
+    if (cmd_mergeable_send(call, key, rc, answer_update, t->local > 0, t->count - t->local) ==
+        CALL_AGAIN) {
+        t->state = TRANSACTION_CHECKED;
+        return CALL_AGAIN;
+    }
+    if (t->local == 0)
+        show_to_monitors(call);
+    t->submitted = call->begun;
     return CALL_DONE;
 }
 
@@ -578,7 +654,8 @@ enum call_result cmd_exec(struct call *call)
         if (t->state == TRANSACTION_REPLYING)
             resp_array(call_out(call), t->count);
     }
-    if (t->state == TRANSACTION_CHECKED && submit(call) == CALL_AGAIN)
+    if (t->state == TRANSACTION_CHECKED &&
+        (database_is_linearizable(conn) ? submit(call) : submit_update(call)) == CALL_AGAIN)
         return CALL_AGAIN;
     call->begun = t->submitted;
     if (t->state == TRANSACTION_REPLYING)

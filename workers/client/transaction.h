@@ -9,7 +9,8 @@
  *                                     └───────────────► REPLYING ───► NONE     nothing for a leader
  *
  * EXEC returns CALL_AGAIN whenever it must wait, and continues from its state. In the available database 0
- * every command is local, and a transaction may hold one command on one key. */
+ * a transaction uses at most one key. Several commands on it go to its coordinator, which takes the leader's
+ * place. A single one is local. */
 #ifndef CLOCKWISE_WORKERS_TRANSACTION_H
 #define CLOCKWISE_WORKERS_TRANSACTION_H
 

@@ -1,6 +1,7 @@
 /* Commands that show versions: CW.GET, CW.PUT, CW.DEL, CW.HELP. Runs in workers. */
 #include "base/err.h"
 #include "base/hash.h"
+#include "core/object/object_mergeable.h"
 #include "workers/client/cmd.h"
 #include "workers/commands/expiry.h"
 
@@ -20,6 +21,24 @@ static bool number_option(struct call *call, uint32_t i, int64_t low, int64_t hi
 
 /* --- reading --- */
 
+/* The mergeable siblings of c->object are shown as one value. Returns how many that is: 0 or 1. */
+static int mergeable_value(struct clients *c, struct slice *value)
+{
+    struct mergeable state;
+    int rc = object_mergeable_load_states(&c->object, c->engine->wall_ms, &state);
+    int count = state.type == MERGEABLE_STRING;
+
+    if (rc == 0 && count > 0)
+        rc = call_counter(c, &state, value);
+    mergeable_free(&state);
+    return rc != 0 ? rc : count;
+}
+
+static bool is_shown(const struct clients *c, const struct sibling *s)
+{
+    return !(s->flags & SIBLING_MERGEABLE) && sibling_is_live(s, c->engine->wall_ms);
+}
+
 static void write_object(struct pending *p, const struct coord_reply *answer, struct resp_out *out)
 {
     struct clients *c = p->conn->clients;
@@ -27,18 +46,26 @@ static void write_object(struct pending *p, const struct coord_reply *answer, st
     struct sibling winner, s;
     uint32_t live = 0;
     size_t cursor = 0;
-    int len = 0;
+    struct slice value = {0};
+    int len = 0, merged = 0;
 
     if (answer->object.len > 0) {
         int status = object_open(&c->object, answer->object);
         if (status == 0)
             len = causal_to_text(&c->object.causal, c->object.key, context, sizeof context);
-        if (status != 0 || len < 0) {
-            struct coord_reply error = {.status = status != 0 ? status : len};
+        if (status == 0 && object_is_mergeable(&c->object))
+            merged = object_winner(&c->object, c->engine->wall_ms, &winner, NULL) &&
+                             winner.type != MERGEABLE_STRING
+                         ? -ERR_WRONGTYPE
+                         : mergeable_value(c, &value);
+        if (status != 0 || len < 0 || merged < 0) {
+            struct coord_reply error = {.status = status != 0 ? status : len < 0 ? len : merged};
             call_status(p, &error, out);
             return;
         }
-        object_winner(&c->object, c->engine->wall_ms, &winner, &live);
+        live = (uint32_t)merged;
+        for (size_t at = 0; object_next(&c->object, &at, &s);)
+            live += is_shown(c, &s);
     }
     *(live > 0 ? &c->stats.hits : &c->stats.misses) += 1;
     resp_map(out, 2);
@@ -47,8 +74,10 @@ static void write_object(struct pending *p, const struct coord_reply *answer, st
     resp_text(out, "values");
     resp_array(out, live);
     while (live > 0 && object_next(&c->object, &cursor, &s))
-        if (sibling_is_live(&s, c->engine->wall_ms))
+        if (is_shown(c, &s))
             resp_bulk(out, s.value);
+    if (merged > 0)
+        resp_bulk(out, value);
 }
 
 static void answer_object(struct pending *p, uint32_t part, const struct coord_reply *answer,

@@ -1,5 +1,6 @@
 /* Commands on keys whatever their value: DEL, EXISTS, TYPE and the expiry family. Runs in workers. */
 #include "base/err.h"
+#include "core/data/data_key.h"
 #include "workers/client/call.h"
 #include "workers/commands/expiry.h"
 
@@ -91,7 +92,7 @@ static void answer_type(struct pending *p, uint32_t part, const struct coord_rep
     if (error.status != 0)
         call_status(p, &error, out);
     else
-        resp_simple(out, found ? "string" : "none");
+        resp_simple(out, data_key_type_name(found ? (enum data_type)winner.type : DATA_NONE));
 }
 
 enum call_result cmd_type(struct call *call)

@@ -79,7 +79,9 @@ static void take_value(struct pending *p, uint32_t part, const struct coord_repl
 
     if (p->failed)
         return;
-    bool found = call_winner(p, answer, &winner, &error.status);
+    bool found = call_string(p, answer, &winner, &error.status);
+    if (error.status == -ERR_WRONGTYPE)
+        error.status = 0;
     if (call_part_failed(p, &error))
         return;
     *(found ? &stats->hits : &stats->misses) += 1;

@@ -28,16 +28,6 @@ static bool found(struct pending *p, const struct coord_reply *answer, struct re
 
 /* --- OBJECT --- */
 
-static void answer_encoding(struct pending *p, uint32_t part, const struct coord_reply *answer,
-                            struct resp_out *out)
-{
-    struct sibling winner;
-
-    (void)part;
-    if (found(p, answer, out, &winner))
-        resp_text(out, rdb_string_encoding(winner.value.len, winner.value));
-}
-
 /* p->arg[0]: what to reply if the key is there; negative: the text of an error. */
 static void answer_known(struct pending *p, uint32_t part, const struct coord_reply *answer,
                          struct resp_out *out)
@@ -64,7 +54,7 @@ static enum call_result ask_key(struct call *call, uint32_t i, pending_answer_fn
 
 enum call_result cmd_object_encoding(struct call *call)
 {
-    return ask_key(call, 2, answer_encoding, 0);
+    return cmd_mergeable_read(call);
 }
 
 enum call_result cmd_object_freq(struct call *call)
@@ -181,26 +171,9 @@ enum call_result cmd_memory_purge(struct call *call)
 
 /* --- DUMP and RESTORE --- */
 
-static void answer_dump(struct pending *p, uint32_t part, const struct coord_reply *answer,
-                        struct resp_out *out)
-{
-    struct sibling winner;
-    struct buf payload;
-
-    (void)part;
-    if (!found(p, answer, out, &winner))
-        return;
-    buf_init(&payload, LIMIT_OBJECT);
-    if (rdb_string_write(&payload, winner.value) == 0)
-        resp_bulk(out, slice_of(buf_head(&payload), buf_len(&payload)));
-    else
-        out->failed = true;
-    buf_free(&payload);
-}
-
 enum call_result cmd_dump(struct call *call)
 {
-    return ask_key(call, 1, answer_dump, 0);
+    return cmd_mergeable_read(call);
 }
 
 /* Options from argument 4 on. Replies the error and returns false. */
@@ -249,6 +222,14 @@ static void answer_restored(struct pending *p, uint32_t part, const struct coord
         resp_ok(out);
 }
 
+/* By the RDB type in a payload's first byte. */
+static bool is_list_or_stream(struct slice payload)
+{
+    static const uint8_t types[] = {1, 10, 14, 18, 15, 19, 21};
+
+    return memchr(types, payload.data[0], sizeof types) != NULL;
+}
+
 enum call_result cmd_restore(struct call *call)
 {
     struct msg_PUT put = {.key = call->argv[1], .op = PUT_SET};
@@ -277,8 +258,13 @@ enum call_result cmd_restore(struct call *call)
     int rc = rdb_string_read(call->argv[3], &value);
     put.value = slice_of(buf_head(&value), buf_len(&value));
     enum call_result result;
-    if (rc == -ERR_VERSION)
-        result = call_error(call, "ERR RESTORE takes strings only: values are opaque strings here");
+    if (rc == -ERR_VERSION && is_list_or_stream(call->argv[3]))
+        result = call_errorf(call,
+                             "ERR RESTORE of a list or stream is not supported: database 0 is not "
+                             "linearizable; %s",
+                             database_advice(call->engine));
+    else if (rc == -ERR_VERSION)
+        result = cmd_mergeable_write(call);
     else if (rc != 0)
         result = call_error(call, "ERR Bad data format");
     else

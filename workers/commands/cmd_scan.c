@@ -3,6 +3,8 @@
 #include "workers/client/cmd.h"
 
 #include "base/err.h"
+#include "core/data/data_key.h"
+#include "core/object/mergeable.h"
 #include "workers/client/database.h"
 #include "workers/client/key_walk.h"
 #include "workers/client/route.h"
@@ -89,6 +91,22 @@ static bool read_cursor(struct slice s, uint64_t *out)
     return *end == '\0' && errno == 0;
 }
 
+static uint8_t type_named(const struct call *call, uint32_t i)
+{
+    static const uint8_t types[] = {MERGEABLE_STRING, MERGEABLE_SET, MERGEABLE_ZSET,
+                                    MERGEABLE_HASH};
+
+    for (size_t k = 0; k < sizeof types; k++)
+        if (call_is(call, i, data_key_type_name((enum data_type)types[k])))
+            return types[k];
+    return MERGEABLE_NONE;
+}
+
+static bool has_mergeable_types(const struct engine *e)
+{
+    return e->check_mergeable == NULL || e->check_mergeable(e->arg, slice_str("")) != -ERR_VERSION;
+}
+
 /* Replies the error and returns false. *nothing: no key can be of the type asked for. */
 static bool scan_options(struct call *call, struct key_walk_setup *setup, bool *nothing)
 {
@@ -108,7 +126,10 @@ static bool scan_options(struct call *call, struct key_walk_setup *setup, bool *
         } else if (more && call_is(call, i, "match")) {
             setup->pattern = call->argv[i + 1];
         } else if (more && call_is(call, i, "type")) {
-            *nothing = !call_is(call, i + 1, "string");
+            setup->type = type_named(call, i + 1);
+            /* A member of protocol 2 ignores the type, and has only strings. */
+            *nothing = setup->type == MERGEABLE_NONE ||
+                       (setup->type != MERGEABLE_STRING && !has_mergeable_types(call->engine));
         } else {
             break;
         }

@@ -133,7 +133,7 @@ static void answer_bad_time(struct pending *p, uint32_t part, const struct coord
     struct sibling winner;
 
     (void)part;
-    bool found = call_winner(p, answer, &winner, &error.status);
+    bool found = call_string(p, answer, &winner, &error.status);
     if (error.status != 0) {
         call_status(p, &error, out);
     } else if (!found) {
@@ -178,7 +178,7 @@ static bool look(struct pending *p, const struct coord_reply *answer, struct res
 {
     int status;
 
-    if (!call_winner(p, answer, winner, &status))
+    if (!call_string(p, answer, winner, &status))
         winner->value = slice_of(NULL, 0);
     if (status != 0) {
         struct coord_reply error = *answer;

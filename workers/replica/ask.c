@@ -169,7 +169,8 @@ int ask_scan(void *arg, uint64_t token, const struct engine_scan *s)
                                .from = slice_of(s->from.b, POSITION_BYTES),
                                .to = slice_of(s->to.b, POSITION_BYTES),
                                .rows = s->rows,
-                               .pattern = s->pattern}};
+                               .pattern = s->pattern,
+                               .type = s->type}};
     int rc = link_set_send(w->links, member, worker, &m);
     if (rc != 0)
         give(t, a);
@@ -276,6 +277,7 @@ struct look {
     struct ask_table *t;
     const struct position *to;
     struct slice pattern;
+    uint8_t type;
     uint32_t rows, most;
     size_t bytes;
     bool beyond; /* a position after `to` was met */
@@ -303,7 +305,8 @@ static void each_row(void *arg, const struct position *pos, struct slice encoded
         return;
     }
     if (object_open(&t->object, encoded) != 0 ||
-        !object_winner(&t->object, t->w->engine.wall_ms, &winner, NULL))
+        !object_winner(&t->object, t->w->engine.wall_ms, &winner, NULL) ||
+        (look->type != 0 && winner.type != look->type))
         return;
     if (look->pattern.len > 0 && !glob_match(look->pattern, t->object.key, false))
         return;
@@ -320,6 +323,7 @@ static int look_into(struct ask_table *t, const struct engine_scan *s, struct po
     struct look look = {.t = t,
                         .to = &s->to,
                         .pattern = s->pattern,
+                        .type = s->type,
                         .most = s->rows < ASK_ROWS ? s->rows : ASK_ROWS};
     int rc = 0;
 
@@ -374,7 +378,8 @@ static void serve_scan(struct worker *w, uint16_t member, uint16_t worker, const
 {
     struct msg out = {.kind = MSG_SCANNED, .u.SCANNED = {.request = m->request}};
     struct msg_SCANNED *done = &out.u.SCANNED;
-    struct engine_scan s = {.partition = m->partition, .rows = m->rows, .pattern = m->pattern};
+    struct engine_scan s = {
+        .partition = m->partition, .rows = m->rows, .pattern = m->pattern, .type = m->type};
     struct position next;
     bool ended = false;
     int rc = -ERR_INVAL;
