@@ -1,0 +1,85 @@
+#!/usr/bin/env python3
+"""Send the same random commands on counters, hashes, sets and sorted sets to redis-server 7.0 and to database 0 of
+three nodes, and compare the replies. Each command goes through a random node. SEED chooses another run. COMMANDS sets
+the length of each case."""
+import contextlib
+import os
+
+from lib import Cluster, Redis, case, equal, finish
+from lib_collections import ALL_KEYS, HASHES, SETS, SORTED_SETS, agree, contents, integer, score, with_listing
+from lib_data_driver import ask_redis, dice, maybe, mismatch, pick, rarely, read_reply, redis_7_0, several
+
+COMMANDS = int(os.environ.get("COMMANDS", 1000))
+NEED_ONE_ORDER = ("HSETNX", "SMOVE", "SPOP", "ZPOP", "BZ", "ZMPOP", "LRANGE")
+COUNTERS = ["string", "n1", "n2"]
+
+
+def any_key():
+    return pick(ALL_KEYS + COUNTERS * 3)
+
+
+def on_counter(name):
+    return pick([[pick(["INCR", "DECR", "GET", "STRLEN"]), name], [pick(["INCRBY", "DECRBY"]), name, integer()],
+                 [pick(["INCR", "GET"]), name], ["INCRBYFLOAT", name, pick([score(), 0.5, 0.1])],
+                 ["SET", name, pick([integer(), score()])] + maybe(["KEEPTTL"], ["GET"], ["EXAT", 1 << 33])])
+
+
+def on_key(name):
+    return pick([[pick(["TYPE", "EXISTS", "EXPIRETIME", "EXPIRETIME", "PERSIST", "GET"]), name],
+                 ["EXPIREAT", name, pick([1, 1 << 33, 1 << 34])] + maybe(["NX"], ["GT"]),
+                 [pick(["DEL", "GETDEL"]), name], ["GETRANGE", name, 0, 1], ["GETEX", name, "PERSIST"]])
+
+
+def is_offered(words):
+    options = {str(word).upper() for word in words[2:4]} if words[0] == "ZADD" else set()
+    return not words[0].startswith(NEED_ONE_ORDER) and "STORE" not in words[0] and not options & {"NX", "XX", "GT", "LT"}
+
+
+def command():
+    words = pick(HASHES + SETS + SORTED_SETS + [lambda: on_counter(any_key() if rarely() else pick(COUNTERS))] * 10 + [
+        lambda: on_key(any_key()), lambda: on_key(any_key()), lambda: ["MGET"] + several(any_key)])()
+    return words if is_offered(words) else command()
+
+
+def transaction():
+    name = pick(COUNTERS + ["h1"])
+    steps = [lambda: on_counter(name), lambda: on_key(name), lambda: ["PING"], lambda: ["HGETALL", name],
+             lambda: ["HSET", name, pick("abc"), integer()], lambda: ["HINCRBY", name, pick("abc"), integer()],
+             lambda: ["HDEL", name, pick("abc")]]
+    return [["MULTI"]] + several(lambda: pick(steps)(), 6) + [["EXEC"]]
+
+
+def compare(protocol):
+    batches = [transaction() if rarely(0.1) else with_listing(command()) for _ in range(COMMANDS)]
+    batches += [[words] for words in contents() if is_offered(words)]
+    commands, replies = [words for batch in batches for words in batch], []
+    with contextlib.ExitStack() as stack:
+        nodes = [stack.enter_context(cluster.redis(k)) for k in (1, 2, 3)]
+        for node in nodes:
+            node("HELLO", protocol)
+        nodes[0]("DEL", *ALL_KEYS, *COUNTERS, "lex")
+        for batch in batches:
+            node = dice.choice(nodes)
+            node.sock.sendall(b"".join(map(Redis.encode, batch)))
+            replies += [read_reply(node.file) for _ in batch]
+    for at, (ours, theirs) in enumerate(zip(replies, ask_redis(PORT, commands, protocol))):
+        if not agree(commands[at], ours, theirs, replies[at - 1]):
+            raise mismatch(commands, at, ours, theirs)
+
+
+def replies_equal_redis_in_resp2():
+    compare(2)
+
+
+def replies_equal_redis_in_resp3():
+    compare(3)
+
+
+with redis_7_0("database 0 against Redis") as PORT:
+    cluster = Cluster(3, 2, ["partitions=8", "databases=2"])
+    with Redis(PORT) as server:
+        # Now Redis keeps every hash in insertion order, as Clockwise does.
+        equal(server("CONFIG", "SET", "hash-max-listpack-entries", 100_000, "hash-max-listpack-value", 100_000), "OK")
+    case(replies_equal_redis_in_resp2)
+    case(replies_equal_redis_in_resp3)
+finish()
