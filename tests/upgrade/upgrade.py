@@ -76,6 +76,9 @@ def check_database_1_waits(upgraded):
     for k in upgraded:
         reply = in_database_1(k, "SET", "linearizable", "early")
         assert reply.startswith("CLUSTERDOWN") and "protocol 3" in reply, reply
+        with cluster.client(k) as client:
+            reply = str(client.pipeline([("INCR", "mergeable")])[0])
+        assert reply.startswith("ERR INCR is not supported") and "protocol 3" in reply, reply
     for k in NODES:
         equal({"founding", "groups"} & set(os.listdir(cluster.data_dir(k))), set(), f"new files of node {k}:")
 
@@ -153,6 +156,7 @@ def database_1_works_after_the_last_upgrade_and_starts_empty():
     equal([in_database_1(k, "INCR", "linearizable") for k in NODES], [1, 2, 3])
     with cluster.client(1) as client:
         equal(client("GET", "linearizable"), None, "in database 0:")
+        equal([client("INCR", "mergeable"), client("DEL", "mergeable")], [1, 1], "in database 0:")
     compare()
 
 

@@ -2,7 +2,8 @@
 """The shopping cart of the Dynamo paper on two sides of a real partition: four nodes in network
 namespaces of their own, two and two behind a bridge, and the link between the bridges goes down.
 Clients on both sides go on adding and removing items through contexts; after healing no added item
-is lost. Needs root, for the namespaces; they and their processes are removed at the end."""
+is lost. They do the same with a hash, a set, a sorted set and a counter, which merge by themselves.
+Needs root, for the namespaces; they and their processes are removed at the end."""
 import json
 import os
 
@@ -69,11 +70,51 @@ def shop(side, members, what):
                 removed[cart].add(gone)
 
 
+doubtful = dict.fromkeys(added, 0)  # transactions that failed, and may have counted
+
+
+def count(r, cart, *commands):
+    """Run commands that must not be repeated blindly."""
+    for _ in range(5):
+        reply = r.pipeline([("MULTI",), *commands, ("EXEC",)])[-1]
+        if not isinstance(reply, Error):
+            return
+        doubtful[cart] += 1
+    raise reply
+
+
+def primaries_agree(key):
+    replicas = connections[1]("CW.EXPLAIN", key)[b"preference"]
+    versions = [replica[b"version"] for replica in replicas if replica[b"role"] == b"primary"]
+    return None not in versions and len({version[b"digest"] for version in versions}) == 1
+
+
+def shop_with_types(side, members):
+    for k in members:
+        r = connections[k]
+        for cart in added:
+            count(r, cart, ("HINCRBY", f"h:{cart}", "tea", 1), ("HSET", f"h:{cart}", f"item-{k}", 1))
+            count(r, cart, ("INCR", f"n:{cart}"), ("EXPIRE", f"n:{cart}", 10_000))
+            count(r, cart, ("ZINCRBY", f"z:{cart}", 1, "tea"))
+            insist(r, "HDEL", f"h:{cart}", f"old-{side}")
+            insist(r, "SADD", f"s:{cart}", f"item-{k}")
+            insist(r, "SADD" if side == "a" else "SREM", f"s:{cart}", "contested")
+            insist(r, "SREM", f"s:{cart}", f"old-{side}")
+
+
 @case
 def carts_are_filled_before_the_partition():
     for cart in added:
         change(connections[1], cart, add=["first"])
     shop("both", (1, 2, 3, 4), "before")
+    for cart in added:
+        insist(connections[1], "HSET", f"h:{cart}", "tea", 10, "old-a", 1, "old-b", 1)
+        insist(connections[2], "SADD", f"s:{cart}", "contested", "old-a", "old-b")
+        insist(connections[3], "SET", f"n:{cart}", 10)
+        insist(connections[4], "ZADD", f"z:{cart}", 10, "tea")
+    # Each side must have seen what it is to remove.
+    eventually("all primaries have the keys", lambda: all(
+        primaries_agree(f"{kind}:{cart}") for cart in added for kind in "hsnz"))
 
 
 @case
@@ -82,6 +123,8 @@ def both_sides_of_a_partition_go_on_writing():
     shop("a", (1, 2), "apart")
     shop("b", (3, 4), "apart")
     shop("a", (2, 1), "late")
+    shop_with_types("a", (1, 2))
+    shop_with_types("b", (3, 4))
     # It is a partition: neither side sees what the other has added.
     for k in (1, 2):
         equal([i for i in read(connections[k], "cart:0")[0] if "-b-" in i], [], f"node {k}")
@@ -108,6 +151,18 @@ def no_added_item_is_lost_after_healing():
             equal(sorted(view - items), [], f"{cart} through node {k} has what nobody added")
             equal(view, views[0], f"{cart} through node {k} and through node 1")
     print(f"# at most {siblings} siblings after healing")
+
+
+@case
+def mergeable_types_have_every_change_after_healing():
+    items = {f"item-{k}".encode() for k in connections}
+    for cart in added:
+        for k, r in connections.items():
+            equal(set(r("HKEYS", f"h:{cart}")), items | {b"tea"}, f"{cart} through node {k}")
+            equal(set(r("SMEMBERS", f"s:{cart}")), items | {b"contested"}, f"{cart} through node {k}")
+            for number in (r("HGET", f"h:{cart}", "tea"), r("GET", f"n:{cart}"), r("ZSCORE", f"z:{cart}", "tea")):
+                assert 14 <= float(number) <= 14 + doubtful[cart], f"{cart} through node {k}: {number}"
+            assert r("TTL", f"n:{cart}") > 0
 
 
 @case

@@ -271,7 +271,7 @@ static void formats_to_come_are_told_from_damage(void **state)
     for (size_t at = 0; at < 4; at++) {
         uint8_t *bytes = exact_copy(r.o.encoded);
 
-        bytes[at] += 2;
+        bytes[at] += OBJECT_FORMAT_MERGEABLE;
         assert_int_equal(object_open(&o, slice_of(bytes, r.o.encoded.len)), -ERR_CORRUPT);
         seal(bytes, r.o.encoded.len);
         assert_int_equal(object_open(&o, slice_of(bytes, r.o.encoded.len)), -ERR_VERSION);

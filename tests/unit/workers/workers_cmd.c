@@ -95,7 +95,7 @@ static void expiry_commands_answer_as_redis_does(void **state)
 static void unknown_and_malformed_commands_get_the_errors_of_redis(void **state)
 {
     (void)state;
-    EXPECT("incr k", "-ERR incr is not supported: database 0 is not linearizable; " NO_DATABASE_1);
+    EXPECT("lpop k", "-ERR lpop is not supported: database 0 is not linearizable; " NO_DATABASE_1);
     EXPECT("Swapdb 5", "-ERR Swapdb is not supported: each database is replicated separately\r\n");
     EXPECT("foo x", "-ERR unknown command 'foo', with args beginning with: 'x' \r\n");
     EXPECT("foo", "-ERR unknown command 'foo', with args beginning with: \r\n");

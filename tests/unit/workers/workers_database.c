@@ -79,7 +79,7 @@ static void no_command_reaches_database_0_from_another_database(void **state)
 
 static void database_0_names_database_1_when_it_refuses(void **state)
 {
-    static const char *const refused[] = {"INCR k",    "SETBIT k 1 1", "RENAME a b",   "SET k v NX",
+    static const char *const refused[] = {"SPOP k",    "SETBIT k 1 1", "RENAME a b",   "SET k v NX",
                                           "SETNX k v", "WATCH k",      "RESTORE k 0 x"};
 
     (void)state;

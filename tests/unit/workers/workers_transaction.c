@@ -260,7 +260,7 @@ static void database_0_runs_one_command_on_one_key(void **state)
 static void database_0_refuses_what_it_cannot_run_atomically(void **state)
 {
     static const char *const transactions[] = {
-        "MULTI\r\nSET a 1\r\nSET b 2\r\nEXEC", "MULTI\r\nSET a 1\r\nGET a\r\nEXEC",
+        "MULTI\r\nSET a 1\r\nSET b 2\r\nEXEC", "MULTI\r\nSET a 1\r\nGET b\r\nEXEC",
         "MULTI\r\nMSET a 1 b 2\r\nEXEC",       "MULTI\r\nDBSIZE\r\nEXEC",
         "MULTI\r\nSET a 1\r\nINCR b\r\nEXEC",  "WATCH a\r\nMULTI\r\nSET a 1\r\nEXEC"};
 
