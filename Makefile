@@ -48,13 +48,20 @@ PC_MSGPACK := $(call module,msgpack-c msgpack)
 PC_INIH    := $(call module,inih)
 PC_OPENSSL := $(call module,openssl)
 PC_LUA     := $(strip $(call module,lua5.1-cjson) $(call module,lua5.1-bitop) $(call module,lua5.1))
+PC_EVENT   := $(call module,libevent)
 PC_CMOCKA  := $(call module,cmocka)
 PC_NGHTTP2 := $(call module,libnghttp2)
-PC_ALL     := $(strip $(PC_LMDB) $(PC_MSGPACK) $(PC_INIH) $(PC_OPENSSL) $(PC_LUA) $(PC_CMOCKA) $(PC_NGHTTP2) $(call module,libxxhash))
+PC_ALL     := $(strip $(PC_LMDB) $(PC_MSGPACK) $(PC_INIH) $(PC_OPENSSL) $(PC_LUA) $(PC_EVENT) $(PC_CMOCKA) $(PC_NGHTTP2) \
+              $(call module,libxxhash))
 PC_CFLAGS  := $(if $(PC_ALL),$(shell $(PKG_CONFIG) --cflags $(PC_ALL)))
-LIBS       := $(call libraries,$(PC_LMDB),-llmdb) $(call libraries,$(PC_MSGPACK),-lmsgpackc) \
-              $(call libraries,$(PC_INIH),-linih) $(call libraries,$(PC_OPENSSL),-lssl -lcrypto) \
-              $(call libraries,$(PC_LUA),-llua5.1-cjson -llua5.1-bitop -llua5.1) -lm $(LDLIBS)
+BASE_LIBS  := $(call libraries,$(PC_LMDB),-llmdb) $(call libraries,$(PC_MSGPACK),-lmsgpackc) \
+              $(call libraries,$(PC_INIH),-linih) $(call libraries,$(PC_OPENSSL),-lssl -lcrypto)
+LUA_LIBS   := $(call libraries,$(PC_LUA),-llua5.1-cjson -llua5.1-bitop -llua5.1)
+EVENT_LIBS := $(call libraries,$(PC_EVENT),-levent)
+# $(call links,FOLDER,ARCHIVE) is not empty if the target of the running rule is made from either.
+links       = $(findstring $(1)/,$^)$(filter %/$(2),$^)
+LIBS        = $(BASE_LIBS) $(if $(call links,workers/script,libworkers.a),$(LUA_LIBS)) \
+              $(if $(call links,httpd,libhttpd.a),$(EVENT_LIBS)) -lm $(LDLIBS)
 TEST_LIBS  := $(call libraries,$(PC_CMOCKA),-lcmocka)
 
 ALL_CPPFLAGS = -I. -D_GNU_SOURCE -DCLOCKWISE_VERSION='"$(VERSION)"' $(CPPFLAGS) $(PC_CFLAGS)
@@ -64,20 +71,21 @@ ALL_LDFLAGS  = -pthread $(CFLAGS) $(MODE_LDFLAGS) $(LDFLAGS)
 SHARED   := base core ipc shm conf store
 LIB      := $(BUILD)/libclockwise.a
 HEADERS  := ini.h:libinih-dev lmdb.h:liblmdb-dev msgpack.h:libmsgpack-dev xxhash.h:libxxhash-dev openssl/evp.h:libssl-dev \
-            lua.h:liblua5.1-0-dev lua-cjson.h:lua-cjson-dev lua-bitop.h:lua-bitop-dev
+            lua.h:liblua5.1-0-dev lua-cjson.h:lua-cjson-dev lua-bitop.h:lua-bitop-dev event2/http.h:libevent-dev
 
 objects   = $(patsubst %.c,$(BUILD)/obj/%.o,$(1))
 folder    = $(sort $(foreach d,$(1),$(wildcard $(d)/*.c $(d)/*/*.c)))
 body      = $(filter-out %/main.c,$(call folder,$(1)))
 lib_src  := $(foreach d,$(SHARED),$(call folder,$(d)))
 
-PROGRAMS := clockwised clockwise-worker clockwise-gossipd clockwise-antientropyd
+PROGRAMS := clockwised clockwise-worker clockwise-gossipd clockwise-antientropyd $(if $(wildcard httpd/main.c),clockwise-httpd)
 clockwised_DIR              := supervisor
 clockwise-worker_DIR        := workers
 clockwise-gossipd_DIR       := gossipd
 clockwise-antientropyd_DIR  := antientropyd
+clockwise-httpd_DIR         := httpd
 # tools/clockwise.c is the program build/clockwise, tools/NAME.c the program build/clockwise-NAME;
-# tools/lib_*.c are linked into those that use them.
+# tools/lib_*.c and tools/*/*.c are linked into those that use them.
 TOOLS    := clockwise $(patsubst tools/%.c,clockwise-%,$(filter-out tools/lib_% tools/clockwise.c,$(wildcard tools/*.c)))
 BENCHES  := $(patsubst tests/bench/%.c,%,$(wildcard tests/bench/bench-*.c))
 UNIT_SRC := $(call folder,tests/unit)
@@ -151,7 +159,7 @@ endef
 $(foreach p,$(PROGRAMS),$(eval $(call program_rule,$(p))))
 
 # An archive, so that a tool that is run many times a minute does not start with libraries that only others need.
-$(BUILD)/libtools.a: $(call objects,$(wildcard tools/lib_*.c))
+$(BUILD)/libtools.a: $(call objects,$(wildcard tools/lib_*.c tools/*/*.c))
 	@rm -f $@
 	$(Q)$(AR) rcs $@ $^
 
@@ -174,11 +182,11 @@ $(BUILD)/lib$(1).a: $(call objects,$(call body,$(1)))
 	@rm -f $$@
 	$(Q)$(AR) rcs $$@ $$^
 endef
-BODIES := supervisor workers gossipd antientropyd
+BODIES := supervisor workers gossipd antientropyd httpd
 $(foreach d,$(BODIES),$(eval $(call body_rule,$(d))))
 
 define unit_rule
-$(BUILD)/tests/$(1): $(call objects,$(filter %/$(1).c,$(UNIT_SRC))) $(patsubst %,$(BUILD)/lib%.a,$(filter $(firstword $(subst _, ,$(1))),$(BODIES))) $(LIB)
+$(BUILD)/tests/$(1): $(call objects,$(filter %/$(1).c,$(UNIT_SRC))) $(patsubst %,$(BUILD)/lib%.a,$(filter $(firstword $(subst _, ,$(1))),$(BODIES) tools)) $(LIB)
 	@mkdir -p $$(@D)
 	$(if $(V),,@echo "  LD    $$@")
 	$(Q)$(CC) $$(ALL_LDFLAGS) -o $$@ $$^ $$(TEST_LIBS) $$(LIBS)
