@@ -1,7 +1,9 @@
 /* clockwise: administers a cluster through the client port of any of its nodes. What it asks for is
- * carried out by that node's gossipd; this tool only speaks and prints. */
-#include "tools/lib_resp.h"
+ * carried out by that node's gossipd; this tool only speaks and prints. The subcommands of
+ * tools/lib_subcommand.h share its connection options. */
+#include "tools/lib_subcommand.h"
 
+#include "base/check.h"
 #include "base/clock.h"
 #include "base/err.h"
 
@@ -32,7 +34,7 @@ static const char try_again[] = "ERR TRYAGAIN ";
 
 struct wish {
     struct resp_client_conf conn;
-    const char *user, *password;
+    bool conn_given; /* the command line has a connection option */
     bool json;
     uint64_t timeout_us; /* of wait; UINT64_MAX: none */
     unsigned count;      /* words behind "cluster" */
@@ -45,6 +47,7 @@ static void help(FILE *out)
         "usage: clockwise [OPTION]... health\n"
         "       clockwise [OPTION]... wait [--timeout T]\n"
         "       clockwise [OPTION]... cluster VERB [ARGUMENT]...\n"
+        "       clockwise [OPTION]... COMMAND [ARGUMENT]...\n"
         "\n"
         "Administers a Clockwise cluster through any of its nodes.\n"
         "\n"
@@ -52,6 +55,15 @@ static void help(FILE *out)
         "  wait                return when it is safe to stop the next node: all nodes are up\n"
         "                      and in sync, no hints are pending, the ring is not changing, and\n"
         "                      every linearizable database has all its voters\n"
+        "\n"
+        "Commands with options of their own; see clockwise COMMAND --help:\n"
+        "\n"
+        "  backup DIR          copy the whole cluster into DIR while it serves\n"
+        "  restore DIR         load a backup into a cluster\n"
+        "  import URL          copy a database of a running Redis or Valkey into the cluster\n"
+        "  export URL          copy a database of the cluster into Redis or Valkey\n"
+        "  compact             return a node's free disk space to the file system now\n"
+        "  top                 show live rates, latencies and buffers of a node on this host\n"
         "\n"
         "Verbs of cluster. To change the ring, stage changes, review the plan, then commit it.\n"
         "NODE is a name, a node ID or ADDRESS:GOSSIP_PORT.\n"
@@ -128,23 +140,6 @@ static int call_patiently(struct resp_client *c, const char *const *words, unsig
     return rc == -ERR_AGAIN ? -ERR_DENIED : rc;
 }
 
-static int log_in(struct resp_client *c, const struct wish *w)
-{
-    const char *words[3] = {"AUTH"};
-    unsigned count = 1;
-    struct slice text;
-
-    if (w->password == NULL)
-        return 0;
-    if (w->user != NULL)
-        words[count++] = w->user;
-    words[count++] = w->password;
-    int rc = resp_client_call(c, words, count, &text);
-    if (rc == -ERR_DENIED)
-        snprintf(c->why, sizeof c->why, "%.*s", (int)text.len, (const char *)text.data);
-    return rc;
-}
-
 /* What became of one request. */
 enum outcome {
     ANSWERED,  /* the text is the answer */
@@ -167,7 +162,7 @@ static enum outcome request(const struct wish *w, struct resp_client *c, bool pa
     int rc = resp_client_open(c, &w->conn);
     if (rc != 0)
         return rc == -ERR_DENIED || rc == -ERR_INVAL ? NO_ACCESS : NO_ANSWER;
-    rc = log_in(c, w);
+    rc = resp_client_log_in(c, &w->conn);
     if (rc == -ERR_DENIED)
         return NO_ACCESS;
     if (rc == 0)
@@ -313,28 +308,6 @@ static int run_wait(struct wish *w)
 
 /* ---- the command line ---- */
 
-static bool parse_timeout(const char *text, uint64_t *out_us)
-{
-    static const struct {
-        const char *name;
-        double us;
-    } units[] = {{"", 1e6}, {"ms", 1e3}, {"s", 1e6}, {"m", 60e6}, {"min", 60e6}, {"h", 3600e6}};
-    size_t len = strspn(text, "0123456789.");
-    char *end;
-    double number = strtod(text, &end);
-
-    if (len == 0 || end != text + len || number > 1e9)
-        return false;
-    end += strspn(end, " ");
-    for (size_t i = 0; i < sizeof units / sizeof units[0]; i++) {
-        if (strcasecmp(end, units[i].name) == 0) {
-            *out_us = (uint64_t)(number * units[i].us);
-            return true;
-        }
-    }
-    return false;
-}
-
 /* getaddrinfo() takes what lies beyond for another port. */
 static bool is_port(const char *text)
 {
@@ -344,7 +317,20 @@ static bool is_port(const char *text)
     return digits > 0 && text[digits] == 0 && port >= 1 && port <= UINT16_MAX;
 }
 
-static int run(struct wish *w, char **words, unsigned count)
+static int run_subcommand(const struct subcommand *sub, const struct wish *w, char **args,
+                          unsigned count)
+{
+    const struct subcommand_call call = {
+        .node = w->conn, .json = w->json, .args = args, .count = count};
+
+    if (w->json && !sub->json)
+        return subcommand_usage(sub->name, "%s has no --json", sub->name);
+    if (w->conn_given && sub->local)
+        return subcommand_usage(sub->name, "%s takes no connection options", sub->name);
+    return sub->run(&call);
+}
+
+static int run(const struct subcommand *sub, struct wish *w, char **words, unsigned count)
 {
     bool wait = count > 0 && strcmp(words[0], "wait") == 0;
 
@@ -354,6 +340,8 @@ static int run(struct wish *w, char **words, unsigned count)
         return wrong("a Unix socket does not use TLS");
     if (w->timeout_us != UINT64_MAX && !wait)
         return wrong("--timeout applies only to wait");
+    if (sub != NULL)
+        return run_subcommand(sub, w, words + 1, count - 1);
     if (wait || (count > 0 && strcmp(words[0], "health") == 0)) {
         if (count > 1)
             return wrong("health and wait take no arguments");
@@ -362,7 +350,7 @@ static int run(struct wish *w, char **words, unsigned count)
         return wait ? run_wait(w) : run_once(w);
     }
     if (count == 0 || strcmp(words[0], "cluster") != 0)
-        return wrong("expected health, wait or cluster VERB");
+        return wrong("expected health, wait, cluster VERB or another command");
     w->words = words + 1;
     w->count = count - 1;
     if (w->count == 0 || w->count > WORDS)
@@ -370,92 +358,142 @@ static int run(struct wish *w, char **words, unsigned count)
     return run_once(w);
 }
 
+enum { JSON = 256, HELP, USER, TLS, CACERT, CERT, KEY, SNI, INSECURE, TIMEOUT };
+
+#define SHORT_OPTIONS "h:p:s:a:V"
+
+static const struct option shared_options[] = {{"host", required_argument, NULL, 'h'},
+                                               {"port", required_argument, NULL, 'p'},
+                                               {"password", required_argument, NULL, 'a'},
+                                               {"user", required_argument, NULL, USER},
+                                               {"tls", no_argument, NULL, TLS},
+                                               {"cacert", required_argument, NULL, CACERT},
+                                               {"cert", required_argument, NULL, CERT},
+                                               {"key", required_argument, NULL, KEY},
+                                               {"sni", required_argument, NULL, SNI},
+                                               {"insecure", no_argument, NULL, INSECURE},
+                                               {"socket", required_argument, NULL, 's'},
+                                               {"timeout", required_argument, NULL, TIMEOUT},
+                                               {"json", no_argument, NULL, JSON},
+                                               {"help", no_argument, NULL, HELP},
+                                               {"version", no_argument, NULL, 'V'},
+                                               {NULL, 0, NULL, 0}};
+
+#define SHARED_OPTIONS (sizeof shared_options / sizeof shared_options[0] - 1)
+
+/* Returns the subcommand that the first argument after the shared options names, or NULL. */
+static const struct subcommand *find_subcommand(int argc, char **argv)
+{
+    static const struct subcommand *const table[] = {
+#define X(name) &subcommand_##name,
+#include "tools/lib_subcommand.def"
+#undef X
+        NULL
+    };
+    const struct subcommand *found = NULL;
+    int option;
+
+    opterr = 0;
+    do
+        option = getopt_long(argc, argv, "+" SHORT_OPTIONS, shared_options, NULL);
+    while (option != -1 && option != '?');
+    for (size_t i = 0; option == -1 && optind < argc && table[i] != NULL; i++) {
+        if (strcmp(argv[optind], table[i]->name) == 0)
+            found = table[i];
+    }
+    opterr = 1;
+    optind = 0;
+    return found;
+}
+
+/* Returns 0 or USAGE. */
+static int set_connection_option(struct resp_client_conf *conn, int option, const char *argument)
+{
+    switch (option) {
+    case 'h':
+        conn->host = argument;
+        return 0;
+    case 'p':
+        conn->port = argument;
+        return is_port(argument) ? 0 : wrong("a port is a number from 1 to 65535");
+    case 's':
+        conn->socket = argument;
+        return 0;
+    case 'a':
+        conn->password = argument;
+        return 0;
+    case USER:
+        conn->user = argument;
+        return 0;
+    case TLS:
+        break;
+    case CACERT:
+        conn->ca = argument;
+        break;
+    case CERT:
+        conn->cert = argument;
+        break;
+    case KEY:
+        conn->key = argument;
+        break;
+    case SNI:
+        conn->server_name = argument;
+        break;
+    case INSECURE:
+        conn->insecure = true;
+        break;
+    default:
+        return wrong("unknown option");
+    }
+    conn->tls = true;
+    return 0;
+}
+
 int main(int argc, char **argv)
 {
-    enum { JSON = 256, HELP, USER, TLS, CACERT, CERT, KEY, SNI, INSECURE, TIMEOUT };
-    static const struct option options[] = {{"host", required_argument, NULL, 'h'},
-                                            {"port", required_argument, NULL, 'p'},
-                                            {"password", required_argument, NULL, 'a'},
-                                            {"user", required_argument, NULL, USER},
-                                            {"tls", no_argument, NULL, TLS},
-                                            {"cacert", required_argument, NULL, CACERT},
-                                            {"cert", required_argument, NULL, CERT},
-                                            {"key", required_argument, NULL, KEY},
-                                            {"sni", required_argument, NULL, SNI},
-                                            {"insecure", no_argument, NULL, INSECURE},
-                                            {"socket", required_argument, NULL, 's'},
-                                            {"timeout", required_argument, NULL, TIMEOUT},
-                                            {"json", no_argument, NULL, JSON},
-                                            {"help", no_argument, NULL, HELP},
-                                            {"version", no_argument, NULL, 'V'},
-                                            {NULL, 0, NULL, 0}};
+    const struct subcommand *sub = find_subcommand(argc, argv);
+    struct option options[SHARED_OPTIONS + SUBCOMMAND_MAX_OPTIONS + 1] = {0};
     struct wish w = {.conn = {.host = "127.0.0.1",
                               .port = "7379",
                               .timeout_ms = TIMEOUT_MS,
                               .cert = "",
                               .key = "",
-                              .ca = ""},
-                     .timeout_us = UINT64_MAX,
-                     .password = getenv("CLOCKWISE_PASSWORD")};
-    int option;
+                              .ca = "",
+                              .password = getenv("CLOCKWISE_PASSWORD")},
+                     .timeout_us = UINT64_MAX};
+    int option, status = OK;
 
-    while ((option = getopt_long(argc, argv, "h:p:s:a:V", options, NULL)) != -1) {
-        switch (option) {
-        case 'h':
-            w.conn.host = optarg;
-            break;
-        case 'p':
-            if (!is_port(optarg))
-                return wrong("a port is a number from 1 to 65535");
-            w.conn.port = optarg;
-            break;
-        case 'a':
-            w.password = optarg;
-            break;
-        case USER:
-            w.user = optarg;
-            break;
-        case TLS:
-            w.conn.tls = true;
-            break;
-        case CACERT:
-            w.conn.tls = true;
-            w.conn.ca = optarg;
-            break;
-        case CERT:
-            w.conn.tls = true;
-            w.conn.cert = optarg;
-            break;
-        case KEY:
-            w.conn.tls = true;
-            w.conn.key = optarg;
-            break;
-        case SNI:
-            w.conn.tls = true;
-            w.conn.server_name = optarg;
-            break;
-        case INSECURE:
-            w.conn.tls = w.conn.insecure = true;
-            break;
-        case 's':
-            w.conn.socket = optarg;
-            break;
-        case TIMEOUT:
-            if (!parse_timeout(optarg, &w.timeout_us))
-                return wrong("--timeout needs a duration such as 90, 90s, 1.5m or 2h");
-            break;
-        case JSON:
-            w.json = true;
-            break;
-        case HELP:
+    memcpy(options, shared_options, sizeof shared_options);
+    for (size_t i = 0; sub != NULL && sub->options != NULL && sub->options[i].name != NULL; i++) {
+        ASSERT(i < SUBCOMMAND_MAX_OPTIONS && sub->options[i].val >= SUBCOMMAND_OPTION);
+        options[SHARED_OPTIONS + i] = sub->options[i];
+    }
+    while (status == OK && (option = getopt_long(argc, argv, SHORT_OPTIONS, options, NULL)) != -1) {
+        if (option == HELP && sub != NULL) {
+            fputs(sub->help, stdout);
+            return OK;
+        }
+        if (option == HELP) {
             help(stdout);
             return OK;
-        case 'V':
+        }
+        if (option == 'V') {
             printf("clockwise %s\n", CLOCKWISE_VERSION);
             return OK;
-        default:
-            return wrong("unknown option");
+        }
+        if (option == JSON) {
+            w.json = true;
+        } else if (option == TIMEOUT) {
+            if (!subcommand_parse_duration(optarg, &w.timeout_us))
+                status = wrong("--timeout needs a duration such as 90, 90s, 1.5m or 2h");
+        } else if (sub != NULL && option >= SUBCOMMAND_OPTION) {
+            status = sub->option(option, optarg);
+        } else if (sub != NULL && option == '?') {
+            status = subcommand_usage(sub->name, "unknown option");
+        } else {
+            w.conn_given = true;
+            status = set_connection_option(&w.conn, option, optarg);
         }
     }
-    return run(&w, argv + optind, (unsigned)(argc - optind));
+    return status != OK ? status : run(sub, &w, argv + optind, (unsigned)(argc - optind));
 }

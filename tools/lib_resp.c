@@ -225,3 +225,20 @@ int resp_client_call(struct resp_client *c, const char *const *words, unsigned c
         rc = fail(c, -ERR_FORMAT, "the reply is not in the Redis protocol; is this a client port?");
     return rc == 0 && error ? -ERR_DENIED : rc;
 }
+
+int resp_client_log_in(struct resp_client *c, const struct resp_client_conf *conf)
+{
+    const char *words[3] = {"AUTH"};
+    unsigned count = 1;
+    struct slice text;
+
+    if (conf->password == NULL)
+        return 0;
+    if (conf->user != NULL)
+        words[count++] = conf->user;
+    words[count++] = conf->password;
+    int rc = resp_client_call(c, words, count, &text);
+    if (rc == -ERR_DENIED)
+        snprintf(c->why, sizeof c->why, "%.*s", (int)text.len, (const char *)text.data);
+    return rc;
+}

@@ -25,11 +25,15 @@ struct resp_client_conf {
     const char *server_name;     /* that the certificate must have; NULL: host */
     bool insecure;               /* accept any certificate */
     const char *socket;          /* a Unix socket, in place of host, port and TLS; NULL: none */
+    const char *user, *password; /* for resp_client_log_in(); may be NULL */
 };
 
 /* Connect. 0 or an error with a reason in c->why. Close it in either case. */
 int resp_client_open(struct resp_client *c, const struct resp_client_conf *conf);
 void resp_client_close(struct resp_client *c);
+
+/* Sends AUTH if conf has a password. -ERR_DENIED: the server refused it, and c->why says why. */
+int resp_client_log_in(struct resp_client *c, const struct resp_client_conf *conf);
 
 /* Send a command and receive its reply, a text of any kind: 0 with *text (valid until the next call),
  * -ERR_DENIED if it is an error reply (*text says which), other errors with a reason. */

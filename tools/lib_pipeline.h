@@ -1,0 +1,96 @@
+/* A pipelined client of the Redis protocol (RESP2), for tools that move much data.
+ *
+ *   while (there is work) {
+ *       while (pipeline_full(&p))
+ *           pipeline_read(&p, &reply);      replies come in the order of the commands
+ *       pipeline_command(&p, count, words);
+ *   }
+ *
+ * Queueing a command never blocks. pipeline_read() sends and receives at once, so it cannot
+ * deadlock with a server that stops reading until its replies are taken. Memory is bounded by one
+ * reply and by what the caller queues. After a connection error, every call returns that error. */
+#ifndef CLOCKWISE_TOOLS_LIB_PIPELINE_H
+#define CLOCKWISE_TOOLS_LIB_PIPELINE_H
+
+#include "tools/lib_resp.h"
+
+#define PIPELINE_WINDOW     1024
+#define PIPELINE_MAX_UNSENT ((size_t)1 << 20)
+#define PIPELINE_MAX_REPLY  ((size_t)64 << 20)
+#define PIPELINE_MAX_WAITED 1024
+
+enum reply_type { REPLY_NIL, REPLY_STATUS, REPLY_ERROR, REPLY_INTEGER, REPLY_STRING, REPLY_ARRAY };
+
+/* A reply is stored in preorder: the first element of an array `a` is a + 1. */
+struct reply {
+    enum reply_type type;
+    uint32_t span;     /* values in this one, itself included */
+    int64_t number;    /* an integer's value, or an array's length; otherwise 0 */
+    struct slice text; /* of a status, error, string or integer; not NUL-terminated */
+};
+
+static inline const struct reply *reply_next(const struct reply *element)
+{
+    return element + element->span;
+}
+
+/* An array's element. Returns a nil reply if `array` is no array or is too short. */
+const struct reply *reply_at(const struct reply *array, size_t index);
+
+/* Is this an error whose text starts with `prefix`? */
+bool reply_is_error(const struct reply *reply, const char *prefix);
+
+struct pipeline {
+    struct resp_client client; /* client.why explains the last error */
+    char address[280];         /* HOST:PORT or the socket's path, for messages */
+    size_t window;             /* pipeline_full() from this many pending replies; may be changed */
+    size_t max_reply;          /* in bytes; may be changed */
+    size_t pending;            /* commands whose replies have not been read */
+
+    /* Private. */
+    int error;
+    struct buf out;
+    struct buf values;      /* struct reply[] */
+    size_t parsed;          /* bytes of client.in that belong to the current reply */
+    uint64_t missing;       /* values that the current reply still needs */
+    uint64_t skip;          /* bytes of an oversized reply's string that are still to come */
+    bool oversized;         /* the current reply is being discarded */
+    uint64_t idle_since_us; /* 0: the connection has just made progress */
+};
+
+/* Connects and logs in. Returns 0 or an error with its reason in p->client.why; -ERR_DENIED means
+ * that the server refused the login. Close the pipeline in either case. */
+int pipeline_open(struct pipeline *p, const struct resp_client_conf *conf);
+void pipeline_close(struct pipeline *p);
+
+/* Queue a command, either whole or as pipeline_begin() followed by `count` words. The words are
+ * copied. If memory runs out, the next read fails. */
+void pipeline_command(struct pipeline *p, size_t count, const struct slice *words);
+void pipeline_begin(struct pipeline *p, size_t count);
+void pipeline_word(struct pipeline *p, struct slice word);
+void pipeline_text(struct pipeline *p, const char *word);
+void pipeline_number(struct pipeline *p, int64_t word);
+
+/* Should the caller read a reply before it queues more? */
+bool pipeline_full(const struct pipeline *p);
+
+/* Sends as much as the socket takes now. Reading does this too. */
+void pipeline_push(struct pipeline *p);
+
+/* Waits for the next reply, which stays valid until the next read. An error reply is a reply.
+ * -ERR_LIMIT: the reply exceeded max_reply and was discarded; the connection remains usable.
+ * -ERR_TIMEOUT: no byte moved for client.timeout_ms. This and all other errors are final. */
+int pipeline_read(struct pipeline *p, const struct reply **reply);
+
+/* Like pipeline_read(), but returns -ERR_AGAIN instead of waiting. */
+int pipeline_try_read(struct pipeline *p, const struct reply **reply);
+
+/* Waits up to timeout_ms until one of the pipelines can make progress. Call it after
+ * pipeline_try_read() has returned -ERR_AGAIN for each that has pending replies. */
+void pipeline_wait(struct pipeline *const *pipelines, size_t count, uint32_t timeout_ms);
+
+/* Sends one command, given as strings that end with NULL, and reads its reply. No other reply may
+ * be pending. */
+int pipeline_call(struct pipeline *p, const struct reply **reply, ...) __attribute__((sentinel));
+
+#endif

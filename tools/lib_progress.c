@@ -1,0 +1,140 @@
+/* Progress reports and rate limits. Runs in tools. */
+#include "tools/lib_progress.h"
+
+#include "base/clock.h"
+
+#include <inttypes.h>
+#include <stdio.h>
+#include <stdlib.h>
+#include <string.h>
+#include <sys/ioctl.h>
+#include <time.h>
+#include <unistd.h>
+
+#define BAR_EVERY_US  100000u
+#define LINE_EVERY_US 5000000u
+#define BAR_MIN       10
+#define BAR_MAX       40
+#define BURST_US      1e5
+#define MIN_SLEEP_US  2e3
+
+void progress_start(struct progress *p, const char *label, bool quiet)
+{
+    const char *term = getenv("TERM");
+
+    *p = (struct progress){.label = label, .quiet = quiet, .started_us = clock_mono_us()};
+    p->terminal = isatty(STDERR_FILENO) && (term == NULL || strcmp(term, "dumb") != 0);
+    p->next_us = p->started_us + (p->terminal ? 0 : LINE_EVERY_US);
+}
+
+double progress_seconds(const struct progress *p)
+{
+    return (double)(clock_mono_us() - p->started_us + 1) / 1e6;
+}
+
+const char *progress_count(uint64_t count, char out[PROGRESS_TEXT + 8])
+{
+    char digits[PROGRESS_TEXT];
+    int len = snprintf(digits, sizeof digits, "%" PRIu64, count);
+    char *at = out;
+
+    for (int i = 0; i < len; i++) {
+        if (i > 0 && (len - i) % 3 == 0)
+            *at++ = ',';
+        *at++ = digits[i];
+    }
+    *at = 0;
+    return out;
+}
+
+const char *progress_bytes(uint64_t bytes, char out[PROGRESS_TEXT])
+{
+    static const char *const units[] = {"B", "KB", "MB", "GB", "TB"};
+    double value = (double)bytes;
+    size_t unit = 0;
+
+    for (; value >= 1000 && unit + 1 < sizeof units / sizeof units[0]; unit++)
+        value /= 1024;
+    snprintf(out, PROGRESS_TEXT, "%.*f %s", unit > 0, value, units[unit]);
+    return out;
+}
+
+static void describe(const struct progress *p, double share, char *out, size_t size)
+{
+    char keys[PROGRESS_TEXT + 8], rate[PROGRESS_TEXT + 8], bytes[PROGRESS_TEXT];
+    char percent[PROGRESS_TEXT] = "", left[2 * PROGRESS_TEXT] = "";
+    double seconds = progress_seconds(p);
+
+    if (p->total > 0)
+        snprintf(percent, sizeof percent, "%d%%, ", (int)(share * 100));
+    if (share > 0.001 && share < 1 && seconds >= 1) {
+        uint64_t rest = (uint64_t)(seconds * (1 - share) / share) + 1;
+
+        snprintf(left, sizeof left, ", %" PRIu64 ":%02u left", rest / 60, (unsigned)(rest % 60));
+    }
+    snprintf(out, size, "%s%s keys, %s, %s keys/s%s", percent, progress_count(p->keys, keys),
+             progress_bytes(p->bytes, bytes),
+             progress_count((uint64_t)((double)p->keys / seconds), rate), left);
+}
+
+static void draw(const struct progress *p, double share, const char *text)
+{
+    struct winsize size = {0};
+    char bar[BAR_MAX + 4] = "", line[320];
+    int columns =
+        ioctl(STDERR_FILENO, TIOCGWINSZ, &size) == 0 && size.ws_col > 0 ? size.ws_col : 80;
+    /* Leave a fixed room for the text, so that the bar keeps its width as the numbers grow. */
+    int width = columns - (int)strlen(p->label) - 62;
+
+    if (p->total > 0 && width >= BAR_MIN) {
+        width = width < BAR_MAX ? width : BAR_MAX;
+        bar[0] = '[';
+        for (int i = 0; i < width; i++)
+            bar[1 + i] = i < (int)(share * width) ? '#' : '.';
+        bar[1 + width] = ']';
+        bar[2 + width] = ' ';
+    }
+    snprintf(line, sizeof line, "%s %s%s", p->label, bar, text);
+    fprintf(stderr, "\r%.*s\033[K", columns - 1, line);
+}
+
+void progress_show(struct progress *p)
+{
+    uint64_t now_us = clock_mono_us();
+    char text[192];
+
+    if (p->quiet || now_us < p->next_us)
+        return;
+    double share = p->total == 0 ? 0 : p->done >= p->total ? 1 : (double)p->done / (double)p->total;
+    p->next_us = now_us + (p->terminal ? BAR_EVERY_US : LINE_EVERY_US);
+    describe(p, share, text, sizeof text);
+    if (p->terminal)
+        draw(p, share, text);
+    else
+        fprintf(stderr, "%s: %s\n", p->label, text);
+    p->drawn = p->terminal;
+}
+
+void progress_clear(struct progress *p)
+{
+    if (p->drawn)
+        fputs("\r\033[K", stderr);
+    p->drawn = false;
+}
+
+void throttle_charge(struct throttle *t, uint64_t amount)
+{
+    if (t->per_second == 0)
+        return;
+    double now_us = (double)clock_mono_us();
+    if (t->due_us < now_us - BURST_US)
+        t->due_us = now_us - BURST_US;
+    t->due_us += (double)amount * 1e6 / (double)t->per_second;
+    if (t->due_us - now_us >= MIN_SLEEP_US) {
+        uint64_t us = (uint64_t)(t->due_us - now_us);
+        const struct timespec pause = {.tv_sec = (time_t)(us / 1000000),
+                                       .tv_nsec = (long)(us % 1000000) * 1000};
+
+        nanosleep(&pause, NULL);
+    }
+}

@@ -1,0 +1,45 @@
+/* Progress reports and rate limits for subcommands that run for long. Progress goes to standard
+ * error: as a bar on a terminal, and otherwise as a plain line every few seconds. */
+#ifndef CLOCKWISE_TOOLS_LIB_PROGRESS_H
+#define CLOCKWISE_TOOLS_LIB_PROGRESS_H
+
+#include <stdbool.h>
+#include <stdint.h>
+
+#define PROGRESS_TEXT 24
+
+struct progress {
+    /* The caller updates these, then calls progress_show(). */
+    const char *label;
+    uint64_t keys, bytes;
+    uint64_t done, total; /* in any one unit; total 0: unknown */
+
+    uint64_t started_us, next_us;
+    bool quiet, terminal, drawn;
+};
+
+void progress_start(struct progress *p, const char *label, bool quiet);
+
+/* Reports if a report is due. It costs one reading of the clock otherwise. */
+void progress_show(struct progress *p);
+
+/* Erases the bar. Call it before printing anything else, and at the end. */
+void progress_clear(struct progress *p);
+
+double progress_seconds(const struct progress *p);
+
+/* Write "1,234,567" and "11.8 MB" (powers of 1024). Both return `out`. */
+const char *progress_count(uint64_t count, char out[PROGRESS_TEXT + 8]);
+const char *progress_bytes(uint64_t bytes, char out[PROGRESS_TEXT]);
+
+/* A rate limit. Initialize it as {.per_second = N}; 0 means no limit. */
+struct throttle {
+    uint64_t per_second;
+    double due_us; /* when all that was charged is paid for */
+};
+
+/* Charges `amount`, and sleeps while the caller is ahead of the rate. A signal ends the sleep.
+ * Idle time earns credit for at most 0.1 s. */
+void throttle_charge(struct throttle *t, uint64_t amount);
+
+#endif
