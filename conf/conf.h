@@ -94,6 +94,7 @@ struct conf {
      * effective file has this list as its bind, so in a child the two are equal. */
     struct conf_hosts listen;
     char cluster_address[CONF_HOST]; /* the one of listen that has the ports for other nodes */
+    struct conf_hosts http_listen;   /* node.http_bind, resolved; only the supervisor fills it */
     uint32_t prefix_count;
     struct conf_prefix prefix[CONF_PREFIXES]; /* longest prefix first */
     uint8_t q_bits;                           /* partitions == 1 << q_bits */

@@ -129,7 +129,8 @@ static int check_ports(const struct conf *c, unsigned *blame, char reason[CONF_E
                   {CONF_node_worker_port, c->node.worker_port, c->node.workers},
                   {CONF_node_peer_port, c->node.peer_port, c->node.workers},
                   {CONF_node_gossip_port, c->node.gossip_port, 1},
-                  {CONF_node_repair_port, c->node.repair_port, 1}};
+                  {CONF_node_repair_port, c->node.repair_port, 1},
+                  {CONF_node_http_port, c->node.http_port, c->node.http_port != 0}};
 
     for (unsigned i = 0; i < sizeof ranges / sizeof ranges[0]; i++) {
         uint32_t end = ranges[i].first + ranges[i].count;

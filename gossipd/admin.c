@@ -3,6 +3,7 @@
 
 #include "base/err.h"
 #include "base/log.h"
+#include "gossipd/admin_publish.h"
 #include "ipc/accept.h"
 #include "ipc/frame.h"
 
@@ -258,6 +259,8 @@ int admin_open(struct gossipd *g, int listen_fd)
     g->admin = calloc(1, sizeof *g->admin);
     if (g->admin == NULL)
         return -ERR_NOMEM;
+    if (g->conf.node.http_port != 0)
+        admin_publish_start(g);
     return listen_fd < 0 ? 0
                          : loop_add(g->loop, &g->admin->listener, listen_fd, EPOLLIN, on_accept, g);
 }
@@ -267,6 +270,7 @@ void admin_close(struct gossipd *g)
     for (unsigned i = 0; i < CALLS; i++)
         if (g->admin->call[i].used)
             end(&g->admin->call[i]);
+    admin_publish_stop();
     loop_remove(g->loop, &g->admin->listener);
     free(g->admin);
     g->admin = NULL;

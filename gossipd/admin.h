@@ -45,6 +45,9 @@ bool admin_run(struct gossipd *g, struct admin_request *request, FILE *out);
 /* admin_show.c: what a plan comes to, and how the cluster is. */
 void admin_show_plan(struct gossipd *g, const struct member_plan *plan, bool json, FILE *out);
 void admin_show_status(struct gossipd *g, const struct health *h, bool json, FILE *out);
+/* How many replicas the ring change in progress has to copy, and how many it has copied. */
+void admin_show_progress(struct gossipd *g, const struct ring_view *v, uint32_t *to_copy,
+                         uint32_t *copied);
 /* Seconds that the rest of a change will take by the average rate so far, when so many replicas are filled after
  * elapsed_s, and nothing has come of it for idle_s. 0: that cannot be said, for that is much longer than usual. */
 uint64_t admin_time_to_go(uint32_t filled, uint32_t to_fill, uint64_t elapsed_s, uint64_t idle_s);

@@ -586,18 +586,11 @@ const struct health *admin_health_assess(struct gossipd *g, struct report_poll *
 
 /* ---- output ---- */
 
-static const char *verdict_name(enum health_verdict verdict)
-{
-    static const char *const names[] = {"OK", "DEGRADED", "UNAVAILABLE"};
-
-    return names[verdict];
-}
-
 void admin_health_print(const struct health *h, FILE *out)
 {
     const char *separator = ": ";
 
-    fputs(verdict_name(h->verdict), out);
+    fputs(status_seg_verdict_name(h->verdict), out);
     if (h->verdict == HEALTH_OK)
         fprintf(out, ": %u of %u %s up", h->members_up, h->members,
                 h->members == 1 ? "node is" : "nodes are");
@@ -633,7 +626,7 @@ void admin_health_json_databases(struct json *j, const char *name, uint32_t grou
 
 void admin_health_json(const struct health *h, struct json *j)
 {
-    json_text(j, "verdict", verdict_name(h->verdict));
+    json_text(j, "verdict", status_seg_verdict_name(h->verdict));
     json_findings(h, j, "reasons", false);
     json_findings(h, j, "notes", true);
     json_bool(j, "safe_to_stop", h->safe_to_stop);

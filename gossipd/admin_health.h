@@ -14,10 +14,12 @@
 #include "core/coord/availability.h"
 #include "gossipd/admin_group.h"
 #include "gossipd/warnings.h"
+#include "shm/status_seg.h"
 
 #define HEALTH_FINDINGS 48
 
-enum health_verdict { HEALTH_OK, HEALTH_DEGRADED, HEALTH_UNAVAILABLE };
+#define HEALTH_SETTLE_US                                                                           \
+    1000000u /* a request polls again for this long while health.settling is set */
 
 struct health_finding {
     enum health_verdict verdict; /* HEALTH_OK: a note */

@@ -14,7 +14,6 @@
 #define ATTEMPTS       5
 #define STREAM_ATTEMPT 2 /* this attempt goes over TCP, */
 #define STREAMS        8 /* to at most so many members: membership needs streams too */
-#define STALLED_US     1000000u
 #define REPAIR_SLACK_S 2 /* antientropyd publishes whole seconds, once a second */
 #define HINT_ENTRY     6
 #define HINT_ENTRIES   160 /* fit into one datagram */
@@ -48,7 +47,8 @@ static void add_worker(const struct worker_body *w, uint16_t members, struct rep
 
     if (state == WORKER_DRAINING)
         r->problems |= REPORT_STOPPING;
-    else if (state == WORKER_SERVING && heartbeat_us != 0 && now_us > heartbeat_us + STALLED_US)
+    else if (state == WORKER_SERVING && heartbeat_us != 0 &&
+             now_us > heartbeat_us + WORKER_STALLED_US)
         r->problems |= REPORT_STALLED;
     else if (state != WORKER_SERVING || atomic_load(&w->ring_version) == 0 ||
              counter_get(&w->counters, CTR_hints_counting) != 0)
@@ -92,7 +92,7 @@ static void add_replicas(struct gossipd *g, const struct ring_view *view, struct
         if (!group_exists(&view->groups, group))
             continue;
         if (view->groups.founding != 0 && segment_mapped(&w->segment) &&
-            atomic_load(&w->body->heartbeat_us) + STALLED_US >= clock_mono_us())
+            atomic_load(&w->body->heartbeat_us) + WORKER_STALLED_US >= clock_mono_us())
             worker_seg_group(w, group, &r->replicas[group]);
         else
             r->replicas[group].state = GROUP_OPENING;

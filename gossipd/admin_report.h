@@ -1,6 +1,6 @@
 /* Health reports of the members, for `clockwise cluster status`, `health` and `wait`.
  *
- * Reports are requested when an administrator asks and are never gossiped or cached. A report counts
+ * Reports are requested for each command and for status.seg, and are never gossiped or cached. A report counts
  * for a request only if it echoes a sequence number issued after that request arrived, so a verdict
  * never rests on old figures. A poll uses datagrams, and TCP for members that do not answer those.
  * Runs in gossipd. */

@@ -707,3 +707,13 @@ void admin_show_status(struct gossipd *g, const struct health *h, bool json, FIL
     else
         print_status(g, h, &f, out);
 }
+
+void admin_show_progress(struct gossipd *g, const struct ring_view *v, uint32_t *to_copy,
+                         uint32_t *copied)
+{
+    static struct transfers f;
+
+    follow(g, v, &f);
+    *to_copy = f.to_fill;
+    *copied = f.filled;
+}

@@ -12,7 +12,6 @@
 #include <string.h>
 
 /* Elections and lag that end within this time are not reported. */
-#define SETTLE_US 1000000u
 
 struct request {
     struct gossipd *g;
@@ -418,7 +417,8 @@ static const struct health *assess(const struct request *r)
 {
     const struct health *h = admin_health_assess(r->g, &r->call->poll);
 
-    r->call->again = h->settling && loop_now_us(r->g->loop) < r->call->arrived_us + SETTLE_US;
+    r->call->again =
+        h->settling && loop_now_us(r->g->loop) < r->call->arrived_us + HEALTH_SETTLE_US;
     return h;
 }
 

@@ -50,7 +50,8 @@
     X(WORKER, 3, "worker")                                                                         \
     X(MAIL, 4, "mail")                                                                             \
     X(GOSSIP, 5, "gossip")                                                                         \
-    X(REPAIR, 6, "repair")
+    X(REPAIR, 6, "repair")                                                                         \
+    X(STATUS, 7, "status")
 
 enum segment_kind {
 #define X(name, number, text) SEGMENT_##name = number,

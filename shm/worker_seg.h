@@ -32,6 +32,9 @@
 /* The CPU is short where cpu_wait_percent is at least this. */
 #define WORKER_CPU_SHORT_PERCENT 50u
 
+/* A serving worker whose heartbeat is older than this does not respond. */
+#define WORKER_STALLED_US 1000000u
+
 #include "base/hist.h"
 #include "core/group/group_status.h"
 #include "core/limits.h"

@@ -1,4 +1,4 @@
-/* Resolves the host names in `bind`. Runs in the supervisor before it opens any listener. */
+/* Resolves the host names in `bind` and `http_bind`. Runs in the supervisor before it opens any listener. */
 #include "supervisor/addresses.h"
 
 #include "base/err.h"
@@ -35,7 +35,8 @@ static bool add(struct conf_hosts *list, const char *address)
 
 /* A name may have addresses that this host lacks, such as ::1 for localhost where IPv6 is off. Those
  * are skipped. If the host has none of them, all are kept, so that the failure to listen names one. */
-static int add_bind(struct conf_hosts *listen, const char *host, char error[CONF_ERROR])
+static int add_bind(struct conf_hosts *listen, const char *key, const char *host,
+                    char error[CONF_ERROR])
 {
     char found[CONF_BINDS][LIMIT_ADDR];
     bool here[CONF_BINDS], any_here = false;
@@ -43,7 +44,7 @@ static int add_bind(struct conf_hosts *listen, const char *host, char error[CONF
     int count = sockaddr_resolve(host, found, CONF_BINDS, &why);
 
     if (count < 0) {
-        snprintf(error, CONF_ERROR, "bind: cannot resolve %s: %s", host, why);
+        snprintf(error, CONF_ERROR, "%s: cannot resolve %s: %s", key, host, why);
         return count == -ERR_AGAIN ? count : -ERR_INVAL;
     }
     for (int i = 0; i < count; i++) {
@@ -52,7 +53,7 @@ static int add_bind(struct conf_hosts *listen, const char *host, char error[CONF
     }
     for (int i = 0; i < count; i++)
         if ((here[i] || !any_here) && !add(listen, found[i])) {
-            snprintf(error, CONF_ERROR, "bind: the names resolve to more than %d addresses",
+            snprintf(error, CONF_ERROR, "%s: the names resolve to more than %d addresses", key,
                      CONF_BINDS);
             return -ERR_INVAL;
         }
@@ -66,7 +67,7 @@ int addresses_resolve(struct conf *c, char error[CONF_ERROR])
     const char *why;
 
     for (uint32_t i = 0; i < c->node.bind.count; i++) {
-        int rc = add_bind(&listen, c->node.bind.at[i], error);
+        int rc = add_bind(&listen, "bind", c->node.bind.at[i], error);
 
         if (rc != 0)
             return rc;
@@ -79,4 +80,14 @@ int addresses_resolve(struct conf *c, char error[CONF_ERROR])
             add(&announced, found[i]);
     }
     return conf_listen_on(c, &listen, &announced, error);
+}
+
+int addresses_resolve_http(struct conf *c, char error[CONF_ERROR])
+{
+    int rc = 0;
+
+    c->http_listen.count = 0;
+    for (uint32_t i = 0; rc == 0 && c->node.http_port != 0 && i < c->node.http_bind.count; i++)
+        rc = add_bind(&c->http_listen, "http_bind", c->node.http_bind.at[i], error);
+    return rc;
 }

@@ -9,4 +9,7 @@
  * Blocks, so the supervisor calls it once, before its event loop starts. */
 int addresses_resolve(struct conf *c, char error[CONF_ERROR]);
 
+/* The same for http_bind: fills c->http_listen, which is empty if http_port is 0. */
+int addresses_resolve_http(struct conf *c, char error[CONF_ERROR]);
+
 #endif

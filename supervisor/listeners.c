@@ -19,9 +19,9 @@
 #define ADMIN_BACKLOG 64
 #define GOSSIP_QUEUE  (1 << 20) /* bytes of datagrams that may wait while gossipd is replaced */
 
-/* A bound socket, listening if it is a stream. */
-static int open_inet(const struct conf *c, const char *address, int type, uint32_t port, int *out,
-                     char *error, size_t error_size)
+/* A bound socket, listening if it is a stream. `address` is one of `list`. */
+static int open_inet(const struct conf_hosts *list, const char *address, int type, uint32_t port,
+                     int *out, char *error, size_t error_size)
 {
     struct sockaddr_storage a;
     socklen_t len = sockaddr_make(address, (uint16_t)port, &a);
@@ -29,7 +29,7 @@ static int open_inet(const struct conf *c, const char *address, int type, uint32
     int fd = socket(a.ss_family, type | SOCK_NONBLOCK | SOCK_CLOEXEC, 0);
 
     /* Alone, "::" also takes IPv4 where the system allows. In a list it would collide with IPv4 entries. */
-    if (fd >= 0 && c->listen.count > 1 && strcmp(address, "::") == 0)
+    if (fd >= 0 && list->count > 1 && strcmp(address, "::") == 0)
         setsockopt(fd, IPPROTO_IPV6, IPV6_V6ONLY, &on, sizeof on);
     if (fd >= 0 && type == SOCK_STREAM) {
         /* Accepted sockets inherit these. */
@@ -132,11 +132,12 @@ static int open_client_ports(struct listeners *l, const struct conf *c, uint32_t
                              size_t error_size)
 {
     const char *address = c->listen.at[at];
-    int rc = open_inet(c, address, SOCK_STREAM, c->node.port, &l->front[at], error, error_size);
+    int rc =
+        open_inet(&c->listen, address, SOCK_STREAM, c->node.port, &l->front[at], error, error_size);
 
     for (uint32_t i = 0; rc == 0 && i < l->workers; i++)
-        rc = open_inet(c, address, SOCK_STREAM, c->node.worker_port + i, &l->client[i][at], error,
-                       error_size);
+        rc = open_inet(&c->listen, address, SOCK_STREAM, c->node.worker_port + i, &l->client[i][at],
+                       error, error_size);
     return rc;
 }
 
@@ -147,13 +148,14 @@ int listeners_open(struct listeners *l, const struct conf *c, char *error, size_
     memset(l, 0xff, sizeof *l); /* every descriptor -1 */
     l->workers = c->node.workers;
     l->addresses = c->listen.count;
+    l->http_addresses = c->http_listen.count;
     l->local_path[0] = 0;
     for (uint32_t at = 0; at < l->addresses; at++)
         if ((rc = open_client_ports(l, c, at, error, error_size)) != 0)
             goto out;
     for (uint32_t i = 0; i < l->workers; i++) {
-        if ((rc = open_inet(c, c->cluster_address, SOCK_STREAM, c->node.peer_port + i, &l->peer[i],
-                            error, error_size)) != 0)
+        if ((rc = open_inet(&c->listen, c->cluster_address, SOCK_STREAM, c->node.peer_port + i,
+                            &l->peer[i], error, error_size)) != 0)
             goto out;
         l->wake[i] = eventfd(0, EFD_NONBLOCK | EFD_CLOEXEC);
         if (l->wake[i] < 0) {
@@ -162,15 +164,19 @@ int listeners_open(struct listeners *l, const struct conf *c, char *error, size_
             goto out;
         }
     }
-    if ((rc = open_inet(c, c->cluster_address, SOCK_DGRAM, c->node.gossip_port, &l->gossip_udp,
-                        error, error_size)) != 0)
+    if ((rc = open_inet(&c->listen, c->cluster_address, SOCK_DGRAM, c->node.gossip_port,
+                        &l->gossip_udp, error, error_size)) != 0)
         goto out;
-    if ((rc = open_inet(c, c->cluster_address, SOCK_STREAM, c->node.gossip_port, &l->gossip_tcp,
-                        error, error_size)) != 0)
+    if ((rc = open_inet(&c->listen, c->cluster_address, SOCK_STREAM, c->node.gossip_port,
+                        &l->gossip_tcp, error, error_size)) != 0)
         goto out;
-    if ((rc = open_inet(c, c->cluster_address, SOCK_STREAM, c->node.repair_port, &l->repair, error,
-                        error_size)) != 0)
+    if ((rc = open_inet(&c->listen, c->cluster_address, SOCK_STREAM, c->node.repair_port,
+                        &l->repair, error, error_size)) != 0)
         goto out;
+    for (uint32_t at = 0; at < l->http_addresses; at++)
+        if ((rc = open_inet(&c->http_listen, c->http_listen.at[at], SOCK_STREAM, c->node.http_port,
+                            &l->http[at], error, error_size)) != 0)
+            goto out;
     if ((rc = open_unix(c, SOCK_DGRAM, "gossip.sock", &l->notify, error, error_size)) != 0)
         goto out;
     rc = open_unix(c, SOCK_STREAM, "admin.sock", &l->admin, error, error_size);
@@ -196,6 +202,8 @@ void listeners_refuse_clients(struct listeners *l)
         for (uint32_t i = 0; i < l->workers; i++)
             shutdown(l->client[i][at], SHUT_RDWR);
     }
+    for (uint32_t at = 0; at < l->http_addresses; at++)
+        shutdown(l->http[at], SHUT_RDWR);
     /* A Unix listener that is shut down stays readable, and accept() says EAGAIN: workers would spin. */
     if (l->local_path[0] != 0)
         unlink(l->local_path);
@@ -219,6 +227,8 @@ void listeners_close(struct listeners *l)
     close_fd(&l->gossip_udp);
     close_fd(&l->gossip_tcp);
     close_fd(&l->repair);
+    for (uint32_t at = 0; at < l->http_addresses; at++)
+        close_fd(&l->http[at]);
     close_fd(&l->notify);
     close_fd(&l->admin);
 }

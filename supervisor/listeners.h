@@ -15,9 +15,10 @@ struct listeners {
     int wake[LIMIT_WORKERS]; /* eventfds */
     int gossip_udp, gossip_tcp;
     int repair;
-    int notify; /* Unix datagram socket gossip.sock in the runtime directory */
-    int admin;  /* Unix stream socket admin.sock there, for workers with administrators' commands */
-    uint32_t workers, addresses;
+    int http[CONF_BINDS]; /* one for each address of http_bind, if http_port is set */
+    int notify;           /* Unix datagram socket gossip.sock in the runtime directory */
+    int admin; /* Unix stream socket admin.sock there, for workers with administrators' commands */
+    uint32_t workers, addresses, http_addresses;
     char local_path[CONF_SOCKET_PATH]; /* removed at the end; empty if we did not create it */
 };
 

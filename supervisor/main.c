@@ -326,10 +326,15 @@ static int configure(enum mode mode)
         fprintf(stderr, "%s\n", error);
         return CONF_EXIT;
     }
+    unsigned key = CONF_node_bind;
     int rc = addresses_resolve(&node.conf, error);
+    if (rc == 0) {
+        key = CONF_node_http_bind;
+        rc = addresses_resolve_http(&node.conf, error);
+    }
     if (rc == 0)
         return 0;
-    fprintf(stderr, "%s:%u: %s\n", config_name(), node.conf.line[CONF_node_bind], error);
+    fprintf(stderr, "%s:%u: %s\n", config_name(), node.conf.line[key], error);
     /* systemd does not restart a node after CONF_EXIT, and a resolver may recover. */
     return rc == -ERR_AGAIN && mode == MODE_RUN ? 1 : CONF_EXIT;
 }

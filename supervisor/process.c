@@ -203,6 +203,8 @@ static void collect(struct process *p, int channel, int panic, struct heirloom *
     }
     if (fds & ROLE_REPAIR)
         bequeath(h, "repair", 0, false, l->repair);
+    for (uint32_t at = 0; (fds & ROLE_HTTP) && at < l->http_addresses; at++)
+        bequeath(h, "http", at, at > 0, l->http[at]);
 }
 
 static int spawn(struct process *p, int channel, int panic)

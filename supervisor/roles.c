@@ -44,6 +44,17 @@ static const struct role roles[ROLE_COUNT] = {
                            .forget_ms = 60000,
                            .give_up_after = 8,
                            .retry_ms = 30000},
+    /* It starts before the workers, so that /readyz answers while they replay their journals. */
+    [ROLE_HTTPD] = {.name = "httpd",
+                    .program = "clockwise-httpd",
+                    .stage = 1,
+                    .fds = ROLE_HTTP,
+                    .oom_score = 400,
+                    .pause_ms = 100,
+                    .pause_max_ms = 5000,
+                    .forget_ms = 60000,
+                    .give_up_after = 8,
+                    .retry_ms = 30000},
 };
 
 const struct role *role_at(enum role_number number)

@@ -12,10 +12,18 @@ enum role_fds {
     ROLE_PEER = 4,    /* the worker's own peer port */
     ROLE_WAKE = 8,    /* the eventfd of every worker */
     ROLE_GOSSIP = 16, /* gossip UDP and TCP, and the socket of the workers' verdicts */
-    ROLE_REPAIR = 32  /* antientropyd's port for other nodes */
+    ROLE_REPAIR = 32, /* antientropyd's port for other nodes */
+    ROLE_HTTP = 64    /* http_port; without that key the role is not started */
 };
 
-enum role_number { ROLE_RECOVER, ROLE_GOSSIPD, ROLE_WORKER, ROLE_ANTIENTROPYD, ROLE_COUNT };
+enum role_number {
+    ROLE_RECOVER,
+    ROLE_GOSSIPD,
+    ROLE_WORKER,
+    ROLE_ANTIENTROPYD,
+    ROLE_HTTPD,
+    ROLE_COUNT
+};
 
 struct role {
     const char *name;      /* in logs, tools and STATUS */

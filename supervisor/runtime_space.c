@@ -4,6 +4,7 @@
 #include "base/err.h"
 #include "shm/mailbox.h"
 #include "shm/repair_seg.h"
+#include "shm/status_seg.h"
 
 #include <inttypes.h>
 #include <stdio.h>
@@ -25,9 +26,10 @@ uint64_t runtime_space_needed(const struct conf *c)
     uint64_t worker = mailbox_segment_bytes(c->node.workers) + sizeof(struct worker_body) +
                       partitions * sizeof(struct worker_vnode) + WORKER_SLACK_BYTES;
     uint64_t repair = partitions * LIMIT_REPLICAS * sizeof(struct repair_row);
+    uint64_t status = c->node.http_port != 0 ? SLOT_BYTES(sizeof(struct status_view)) : 0;
 
     /* A restarted process creates its segments before its predecessor's are released. */
-    return (c->node.workers + 1) * worker + 2 * repair + FIXED_BYTES;
+    return (c->node.workers + 1) * worker + 2 * (repair + status) + FIXED_BYTES;
 }
 
 static uint64_t bytes_of(const char *path)
@@ -53,6 +55,8 @@ static uint64_t remove_stale(const struct conf *c)
             unlink(path);
         kept += bytes_of(path);
     }
+    snprintf(path, sizeof path, "%s/status.seg", dir);
+    unlink(path);
     for (size_t i = 0; i < sizeof others / sizeof *others; i++) {
         snprintf(path, sizeof path, "%s/%s.seg", dir, others[i]);
         kept += bytes_of(path);

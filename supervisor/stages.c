@@ -22,6 +22,8 @@ void stages_start(struct node *n, bool recover)
         const struct role *role = role_at((enum role_number)r);
         uint32_t count = role->per_worker ? n->conf.node.workers : 1;
 
+        if ((role->fds & ROLE_HTTP) && n->listeners.http_addresses == 0)
+            continue;
         for (uint32_t i = 0; i < count; i++) {
             ASSERT(n->process_count < NODE_SEG_CHILDREN);
             process_init(&n->processes[n->process_count++], n, role, i);

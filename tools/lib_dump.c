@@ -16,7 +16,8 @@ static const struct {
     bool numbered;
 } known[] = {{"node", SEGMENT_NODE, false},     {"ring", SEGMENT_RING, false},
              {"gossip", SEGMENT_GOSSIP, false}, {"repair", SEGMENT_REPAIR, false},
-             {"worker-", SEGMENT_WORKER, true}, {"mail-", SEGMENT_MAIL, true}};
+             {"worker-", SEGMENT_WORKER, true}, {"mail-", SEGMENT_MAIL, true},
+             {"status", SEGMENT_STATUS, false}};
 
 /* Which segment does a file name stand for? */
 static void judge_name(struct dump_file *f)
@@ -85,6 +86,9 @@ static int attach_known(struct dump *d, struct dump_file *f, struct segment **se
     case SEGMENT_REPAIR:
         *seg = &d->repair.segment;
         return repair_seg_attach(&d->repair, d->dir);
+    case SEGMENT_STATUS:
+        *seg = &d->status.segment;
+        return status_seg_attach(&d->status, d->dir);
     case SEGMENT_WORKER:
         *seg = &d->workers[f->index].segment;
         return worker_seg_attach(&d->workers[f->index], d->dir, f->index);
@@ -219,6 +223,7 @@ void dump_close(struct dump *d)
     ring_seg_close(&d->ring);
     gossip_seg_close(&d->gossip);
     repair_seg_close(&d->repair);
+    segment_close(&d->status.segment);
     for (uint32_t i = 0; i < LIMIT_WORKERS; i++) {
         worker_seg_close(&d->workers[i]);
         segment_close(&d->mail[i]);

@@ -12,6 +12,7 @@
 #include "shm/node_seg.h"
 #include "shm/repair_seg.h"
 #include "shm/ring_seg.h"
+#include "shm/status_seg.h"
 #include "shm/worker_seg.h"
 
 #include <stdio.h>
@@ -42,6 +43,7 @@ struct dump {
     struct ring_seg ring;
     struct gossip_seg gossip;
     struct repair_seg repair;
+    struct status_seg status;
     struct worker_seg workers[LIMIT_WORKERS]; /* body NULL: not there */
     struct segment mail[LIMIT_WORKERS];       /* not mapped: not there */
     bool worker_alive[LIMIT_WORKERS];
