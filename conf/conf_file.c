@@ -352,8 +352,12 @@ static int finish_user_file(struct loading *l)
         return fail(l, l->conf->line[CONF_node_data_dir],
                     "data_dir: the path ends in what looks like a comment, and no such directory "
                     "exists; put the comment on its own line");
-    if (load_secret(l, CONF_cluster_secret, CONF_cluster_secret_file) != 0)
+    if (load_secret(l, CONF_cluster_secret, CONF_cluster_secret_file) != 0 ||
+        load_secret(l, CONF_cluster_secret_alternate, CONF_cluster_secret_alternate_file) != 0)
         return -ERR_INVAL;
+    if (l->conf->cluster.secret_alternate[0] != 0 && l->conf->cluster.secret[0] == 0)
+        return fail(l, l->conf->line[CONF_cluster_secret_alternate],
+                    "secret_alternate: it needs a secret; set secret or secret_file too");
     return load_secret(l, CONF_security_requirepass, CONF_security_requirepass_file);
 }
 

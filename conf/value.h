@@ -9,7 +9,8 @@
 
 static inline bool conf_key_is_secret(unsigned index)
 {
-    return index == CONF_cluster_secret || index == CONF_security_requirepass;
+    return index == CONF_cluster_secret || index == CONF_cluster_secret_alternate ||
+           index == CONF_security_requirepass;
 }
 
 /* Is text a spelling of the known key? Letter case does not matter, and '-' may stand for '_'. */

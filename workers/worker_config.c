@@ -9,6 +9,7 @@
 
 #include <stdio.h>
 #include <string.h>
+#include <strings.h>
 
 static void fill_rules(struct worker *w)
 {
@@ -126,7 +127,7 @@ static bool belongs_elsewhere(const char *name)
     for (size_t i = 0; i < sizeof names / sizeof *names; i++)
         if (strcmp(key, names[i]) == 0)
             return true;
-    return strncmp(key, "repair_", 7) == 0;
+    return strncmp(key, "repair_", 7) == 0 || strncasecmp(key, "secret", 6) == 0;
 }
 
 static bool same_value(const struct conf *a, const struct conf *b, unsigned key)

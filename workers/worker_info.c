@@ -144,7 +144,8 @@ bool worker_info_config(void *arg, unsigned i, const char **name, char *value, s
     if (i >= CONF_KEYS)
         return false;
     *name = conf_key_at(i)->key;
-    if (strcmp(*name, "secret") == 0 || strcmp(*name, "requirepass") == 0)
+    if (i == CONF_cluster_secret || i == CONF_cluster_secret_alternate ||
+        i == CONF_security_requirepass)
         text[0] = 0; /* never shown */
     else
         conf_format(&w->conf, i, text);
