@@ -1,0 +1,347 @@
+#!/usr/bin/env python3
+"""clockwise import and export against real servers: every type, large keys, refusals and failures.
+
+REDIS_SERVERS may list other redis-server or valkey-server programs, separated by colons. The round trip
+then runs against each of them too."""
+import contextlib
+import os
+import re
+import signal
+import socket
+import subprocess
+import tempfile
+import threading
+
+from lib import BUILD, ROOT, Cluster, Error, Redis, case, equal, eventually, finish, free_base
+
+FAR = 4102444800123  # an expiry in the year 2100
+MIB = 1 << 20
+BINARY = b"\x00\xff\r\n \"key\""
+FILES = tempfile.TemporaryDirectory(prefix="cw-move-")
+
+cluster = Cluster(nodes=1, workers=2, options=["n=1", "r=1", "w=1", "partitions=8", "allow_flush=yes"])
+
+
+@contextlib.contextmanager
+def server(*options, program="redis-server", port=None):
+    port = port or free_base(1) + 100
+    with tempfile.TemporaryDirectory(dir=FILES.name) as folder:
+        process = subprocess.Popen([program, "--port", str(port), "--bind", "127.0.0.1", "--save", "", "--dir", folder,
+                                    *map(str, options)], stdout=subprocess.DEVNULL)
+
+        def answers():
+            with contextlib.suppress(OSError, Error), Redis(port) as r:
+                return r("PING")
+        try:
+            eventually(f"{program} answers", answers)
+            yield port
+        finally:
+            process.kill()
+            process.wait()
+
+
+def database(port, number):
+    r = Redis(port, timeout=60)
+    r("SELECT", number)
+    return r
+
+
+def ours(number):
+    """A database of the node, once it serves."""
+    r = database(cluster.port(1), number)
+    eventually("the database serves", lambda: r.pipeline([("GET", "absent")]) == [None])
+    return r
+
+
+def url(port, number=0, login=""):
+    return f"redis://{login}127.0.0.1:{port}/{number}"
+
+
+def start(*words, **options):
+    return subprocess.Popen([os.path.join(BUILD, "clockwise"), "-p", str(cluster.port(1)), *map(str, words)],
+                            stdout=subprocess.PIPE, stderr=subprocess.STDOUT, text=True, **options)
+
+
+def outcome(process, status, *expected):
+    text = process.communicate(timeout=240)[0]
+    equal(process.returncode, status, text[:2000])
+    for part in expected:
+        assert part in text, f"no {part!r} in {text[:2000]!r}"
+    return text
+
+
+def tool(status, words, *expected, **options):
+    return outcome(start(*words, **options), status, *expected)
+
+
+def fill(r, commands):
+    errors = [reply for reply in r.pipeline(commands) if isinstance(reply, Error)]
+    equal(errors, [])
+
+
+def pairs(flat):
+    return dict(zip(flat[::2], flat[1::2]))
+
+
+def stream_of(r, key, counters):
+    def pick(flat, *names):
+        return [pairs(flat)[name] for name in names]
+    groups = [(pick(group, b"name", b"last-delivered-id", *[b"entries-read"] * counters),
+               [pick(consumer, b"name", b"pending") for consumer in r("XINFO", "CONSUMERS", key, group[1])],
+               [(entry, owner, idle >= 3600000, count)
+                for entry, owner, idle, count in r("XPENDING", key, group[1], "-", "+", 100000)])
+              for group in r("XINFO", "GROUPS", key)]
+    names = [b"length", b"last-generated-id"] + [b"entries-added", b"max-deleted-entry-id"] * counters
+    return r("XRANGE", key, "-", "+"), pick(r("XINFO", "STREAM", key), *names), groups
+
+
+def contents(r, modern=True):
+    """Everything in a database. Redis 6 has no stream counters and no exact expiry times."""
+    readers = {"string": lambda key: r("GET", key),
+               "list": lambda key: r("LRANGE", key, 0, -1),
+               "set": lambda key: sorted(r("SMEMBERS", key)),
+               "hash": lambda key: pairs(r("HGETALL", key)),
+               "zset": lambda key: {m: float(s) for m, s in pairs(r("ZRANGE", key, 0, -1, "WITHSCORES")).items()},
+               "stream": lambda key: stream_of(r, key, modern)}
+    keys = r("KEYS", "*")
+    kinds = r.pipeline([("TYPE", key) for key in keys])
+    expiries = r.pipeline([("PEXPIRETIME" if modern else "PTTL", key) for key in keys])
+    return {key: (kind, readers[kind](key), expiry if modern else expiry > 0)
+            for key, kind, expiry in zip(keys, kinds, expiries)}
+
+
+def same(got, want):
+    different = [key for key in {*got, *want} if got.get(key) != want.get(key)]
+    for key in different:
+        raise AssertionError(f"{len(different)} keys differ; {key!r}: got {str(got.get(key))[-700:]}, "
+                             f"want {str(want.get(key))[-700:]}")
+
+
+def every_type():
+    many = range(1500)
+    commands = [("SET", f"plain:{i}", i) for i in range(1100)]
+    commands += [("SET", BINARY, bytes(range(256))), ("SET", "", ""), ("SET", "large", b"v" * (2 * MIB + 1)),
+                 ("PFADD", "hll", "a", "b"), ("GEOADD", "geo", 13.361389, 38.115556, "Palermo"),
+                 ("RPUSH", "list", "b", "", "a", "b", BINARY), ("SADD", "set", 1, 2, 3), ("HSET", "hash", "", BINARY),
+                 ("ZADD", "zset", "-inf", "a", "inf", "b", 0.1, "c", "1e-300", "d", 2 ** 53 - 1, BINARY),
+                 ("RPUSH", "long list", *many), ("SADD", "long set", *many),
+                 ("HSET", "long hash", *(word for i in many for word in (f"f{i}", i))),
+                 ("ZADD", "long zset", *(word for i in many for word in (i / 7, f"m{i}"))),
+                 ("RPUSH", "wide list", *(bytes([i]) * MIB for i in range(10))),
+                 ("XGROUP", "CREATE", "new stream", "g", "$", "MKSTREAM"),
+                 ("XADD", "drained stream", "MAXLEN", 0, "5-5", "f", "v"),
+                 ("XADD", "full stream", f"{2 ** 64 - 1}-{2 ** 64 - 1}", "f", "v")]
+    commands += [("XADD", "stream", f"{i // 3 + 1}-{i % 3}", "n", i, BINARY, "") for i in range(600)]
+    commands += [("XGROUP", "CREATE", "stream", group, 0) for group in ("workers", BINARY, "unused")]
+    commands += [("XREADGROUP", "GROUP", "workers", "ann", "COUNT", 300, "STREAMS", "stream", ">"),
+                 ("XREADGROUP", "GROUP", BINARY, BINARY, "STREAMS", "stream", ">"),
+                 ("XGROUP", "CREATECONSUMER", "stream", "workers", "idle"), ("XACK", "stream", "workers", "20-0"),
+                 ("XCLAIM", "stream", "workers", "bob", 0, "30-1", "IDLE", 7200000, "RETRYCOUNT", 7),
+                 # These leave pending entries without stream entries: first, in the middle and last.
+                 ("XTRIM", "stream", "MAXLEN", 590), ("XDEL", "stream", "50-0", "200-2"),
+                 ("XADD", "trimmed stream", "1-1", "f", "v"), ("XGROUP", "CREATE", "trimmed stream", "g", 0),
+                 ("XREADGROUP", "GROUP", "g", "c", "STREAMS", "trimmed stream", ">"),
+                 ("XTRIM", "trimmed stream", "MAXLEN", 0)]
+    return commands + [("PEXPIREAT", key, FAR) for key in (BINARY, "large", "hash", "long list", "stream")]
+
+
+def round_trip(program):
+    with server(program=program) as port, database(port, 2) as source, database(port, 3) as back, ours(1) as target:
+        modern = not source.info("server")["redis_version"].startswith("6.")
+        target("FLUSHDB")
+        fill(source, every_type())
+        want = contents(source, modern)
+        tool(0, ["import", url(port, 2), "--db", 1], f"imported {len(want):,} keys", "; 0 not moved", "stream: 5")
+        same(contents(target, modern), want)
+        tool(0, ["export", url(port, 3), "--db", 1], f"exported {len(want):,} keys")
+        same(contents(back, modern), want)
+        if not isinstance(source.pipeline([("HEXPIRE", "long hash", 9999, "FIELDS", 1, "f700")])[0], Error):
+            tool(1, ["import", url(port, 2), "--db", 1, "--replace", "--match", "*hash"], "imported 1 key ",
+                 'not moved: "long hash": the hash has fields with TTLs')
+
+
+@case
+def every_type_survives_an_import_and_an_export():
+    for program in ["redis-server", *filter(None, os.environ.get("REDIS_SERVERS", "").split(":"))]:
+        print(f"# {program}")
+        round_trip(program)
+
+
+@contextlib.contextmanager
+def flaky_proxy(port, marker, error):
+    """Passes a connection on to the node, but answers the first request that contains `marker` with `error`,
+    after the node has run it. That request must be the only one in flight."""
+    listener = socket.create_server(("127.0.0.1", 0))
+    state = {"armed": True}
+
+    def serve(client):
+        with contextlib.suppress(OSError), client, socket.create_connection(("127.0.0.1", port)) as node:
+            replace = threading.Event()
+
+            def replies():
+                with contextlib.suppress(OSError):
+                    while data := node.recv(65536):
+                        if replace.is_set():
+                            replace.clear()
+                            data = error
+                        client.sendall(data)
+            threading.Thread(target=replies, daemon=True).start()
+            while data := client.recv(65536):
+                if marker in data and state.pop("armed", False):
+                    replace.set()
+                node.sendall(data)
+
+    def accept():
+        with contextlib.suppress(OSError):
+            while True:
+                threading.Thread(target=serve, args=(listener.accept()[0],), daemon=True).start()
+    threading.Thread(target=accept, daemon=True).start()
+    with listener:
+        yield listener.getsockname()[1]
+    assert not state, "the proxy saw no such request"
+
+
+with server() as PORT:
+    def redis(number):
+        return database(PORT, number)
+
+    @case
+    def database_0_takes_strings_and_lists_every_other_key():
+        with redis(0) as source, ours(0) as target:
+            fill(source, [("SET", "a", 1, "PXAT", FAR), ("SET", "b", 2), ("RPUSH", BINARY, 1), ("HSET", "h", 1, 2)])
+            tool(1, ["import", url(PORT)], "imported 2 keys", "; 2 not moved", 'not moved: "h": it is a hash',
+                 r'not moved: "\x00\xff\x0d\x0a \"key\"": it is a list, and database 0 holds only strings')
+            same(contents(target), {b"a": ("string", b"1", FAR), b"b": ("string", b"2", -1)})
+            target("SET", "b", "newer")
+            tool(1, ["import", url(PORT), "--match", "b"], 'not moved: "b": the target has this key')
+            equal(target("GET", "b"), b"newer")
+
+    @case
+    def an_export_copies_the_newest_sibling_and_says_so():
+        with ours(0) as source, redis(1) as target:
+            fill(source, [("CW.PUT", "cart", "milk"), ("CW.PUT", "cart", "tea")])
+            tool(1, ["export", url(PORT, 1), "--db", 0], 'partly moved: "cart": it has siblings', "exported 3 keys")
+            same(contents(target), contents(source))
+            tool(1, ["-p", cluster.port(1) + 1, "export", url(PORT, 1), "--db", 0], "this is a worker port")
+
+    @case
+    def existing_keys_stay_unless_replace_is_given():
+        with redis(2) as source, ours(2) as target:
+            fill(source, [("SET", "s", "new"), ("SADD", "small", "new"), ("RPUSH", "long", *range(1100)),
+                          ("SET", "fresh", 1)])
+            fill(target, [("HSET", "s", "old", 1), ("SADD", "small", "old"), ("SET", "long", "old", "PXAT", FAR)])
+            before = contents(target)
+            tool(1, ["import", url(PORT, 2)], "imported 1 key ", "because the target has them: 3")
+            same(contents(target), {**before, b"fresh": ("string", b"1", -1)})
+            tool(0, ["import", url(PORT, 2), "--replace"], "imported 4 keys")
+            same(contents(target), contents(source))
+
+    @case
+    def keys_beyond_the_limits_are_listed_and_leave_nothing_behind():
+        with redis(3) as source, ours(3) as target:
+            fill(source, [("SET", "k" * 65537, 1), ("SETRANGE", "value", 8 * MIB, "x"), ("SET", "k" * 65536, 1),
+                          ("SETRANGE", "fits", 8 * MIB - 1, "x"), ("RPUSH", "list", *range(50), b"x" * (8 * MIB + 1)),
+                          ("XADD", "stream", "*", "a", b"x" * 5 * MIB, "b", b"x" * 5 * MIB)])
+            tool(1, ["import", url(PORT, 3)], "imported 2 keys", "; 4 not moved", "the key has 65537 bytes",
+                 '"value": the value has 8388609 bytes', '"list": an element has 8388609 bytes',
+                 '"stream": an element of')
+            equal(sorted(target("KEYS", "*")), [b"fits", b"k" * 65536])
+            source("FLUSHDB")
+
+    def staging(number, source):
+        """A slow import of a long list, once a part of it has arrived."""
+        source("RPUSH", "long", *(f"{i:0100}" for i in range(20000)))
+        with ours(number) as target:
+            process = start("import", url(PORT, number), "--rate", "10kb")
+            key = eventually("a staging key appears", lambda: target("KEYS", "*"))[0]
+            assert key.startswith(b"long:clockwise-partial:"), key
+            eventually("it has a TTL", lambda: target("PTTL", key) > 0)
+        return process
+
+    @case
+    def an_interrupted_import_leaves_no_partial_key():
+        with redis(4) as source, ours(4) as target:
+            process = staging(4, source)
+            process.send_signal(signal.SIGINT)
+            outcome(process, 1, "interrupted", "the import is incomplete")
+            equal(target("KEYS", "*"), [])
+
+    @case
+    def a_lost_source_ends_the_import_with_status_2():
+        with redis(5) as source, ours(5) as target:
+            process = staging(5, source)
+            source("CLIENT", "KILL", "TYPE", "normal")
+            outcome(process, 2, f"lost the source, 127.0.0.1:{PORT}", "the import is incomplete")
+            equal(target("KEYS", "*"), [])
+
+    @case
+    def a_write_with_an_unknown_outcome_is_repeated_and_counted_once():
+        with redis(6) as source, ours(6) as target:
+            source("SET", "key", "the-value")
+            with flaky_proxy(cluster.port(1), b"the-value", b"-UNKNOWN no leader confirmed the write\r\n") as port:
+                tool(0, ["-p", port, "import", url(PORT, 6)], "imported 1 key ", "; 0 not moved")
+            same(contents(target), contents(source))
+
+    @case
+    def a_full_target_stops_the_export():
+        with redis(7) as target:
+            target("CONFIG", "SET", "maxmemory", 1)
+            try:
+                tool(1, ["export", url(PORT, 7), "--db", 2], "the target replied: OOM", "the export is incomplete")
+            finally:
+                target("CONFIG", "SET", "maxmemory", 0)
+            equal(target("KEYS", "*"), [])
+
+    @case
+    def wrong_arguments_are_refused_without_printing_the_password():
+        login = "me:hunter2@"
+        for words in ([], [f"http://{login}127.0.0.1"], [f"redis://{login}127.0.0.1:0"], [url(PORT, "x", login)],
+                      [url(PORT, 16, login)], [url(PORT, 0, login), "--db", 16], [url(PORT), "--rate", "fast"],
+                      [url(PORT), "--url-insecure"], [url(PORT), url(PORT, 0, login)], [url(PORT), "--json"]):
+            assert "hunter2" not in tool(64, ["import", *words], "see clockwise import --help")
+        tool(1, ["import", url(PORT, 99), "--db", 1], "cannot select database 99")
+        tool(1, ["-p", PORT, "import", url(PORT)], "is not a Clockwise node")
+        tool(2, ["import", url(free_base(1) + 100)], "(source): Connection refused")
+
+
+@case
+def a_read_only_user_imports_over_tls_and_the_password_is_never_printed():
+    subprocess.run([os.path.join(ROOT, "tests", "certificates"), FILES.name], check=True)
+    ca, cert, key = (os.path.join(FILES.name, name) for name in ("ca.crt", "node.crt", "node.key"))
+    tls = free_base(1) + 100
+    with server("--tls-port", tls, "--tls-cert-file", cert, "--tls-key-file", key, "--tls-ca-cert-file", ca) as port, \
+            Redis(port) as source, ours(7) as target:
+        fill(source, [("SET", "app:1", 1), ("RPUSH", "app:2", *range(1100)), ("SET", "other", 1),
+                      ("ACL", "SETUSER", "me", "on", ">hunter2@/:", "~app:*", "+@read"),
+                      ("CONFIG", "SET", "requirepass", "another")])
+        place = f"127.0.0.1:{tls}"
+        files = ["--db", 7, "--replace", "--url-cacert", ca, "--url-cert", cert, "--url-key", key]
+        text = tool(1, ["import", f"rediss://me:hunter2%40%2f:@{place}", *files], "imported 2 keys",
+                    'not moved: "other": the source replied: NOPERM')
+        equal(sorted(target("KEYS", "*")), [b"app:1", b"app:2"])
+        text += tool(0, ["import", f"rediss://{place}", *files], "imported 3 keys",
+                     env=dict(os.environ, CLOCKWISE_URL_PASSWORD="another"))
+        text += tool(2, ["import", f"rediss://me:hunter2@{place}", *files], "WRONGPASS")
+        text += tool(2, ["import", f"rediss://me:hunter2@{place}"], "certificate verify failed", "--url-cacert")
+        text += tool(2, ["import", f"redis://me:hunter2@{place}"], "needs rediss://")
+        text += tool(2, ["import", url(port)], "requires a password")
+        assert not re.search("hunter2|another", text), text
+
+
+@case
+def a_redis_cluster_is_imported_from_all_its_primaries():
+    options = ("--cluster-enabled", "yes", "--cluster-node-timeout", 60000)
+    with server(*options) as one, server(*options) as two, Redis(one) as a, Redis(two) as b, ours(8) as target:
+        a("CLUSTER", "ADDSLOTSRANGE", 0, 8191)
+        tool(1, ["import", url(one), "--db", 8], "only 8192 of the 16384 slots")
+        b("CLUSTER", "ADDSLOTSRANGE", 8192, 16383)
+        a("CLUSTER", "MEET", "127.0.0.1", two)
+        eventually("the cluster serves", lambda: all(b"cluster_state:ok" in r("CLUSTER", "INFO") for r in (a, b)))
+        for r in (a, b):
+            r.pipeline([("SET", f"key:{i}", i) for i in range(100)])
+        tool(0, ["import", url(two), "--db", 8], "imported 100 keys")
+        same(contents(target), {**contents(a), **contents(b)})
+        tool(1, ["export", url(one), "--db", 8], "the target is a Redis Cluster")
+
+
+finish()

@@ -1,0 +1,316 @@
+/* Scans the source and copies its small keys. Each batch takes three pipelined rounds: types, lengths
+ * and values. The lengths bound what the source must buffer for us. The writes of one batch are still
+ * in flight while the next is read. Every other key is deferred to single.c. */
+#include "tools/move/copy.h"
+
+#include "base/err.h"
+
+#include <stdio.h>
+
+#define SCAN_COUNT     1000
+#define SMALL_ELEMENTS 1024
+#define ELEMENT_BYTES  256               /* assumed size of an element that has not been read yet */
+#define ROUND_BYTES    ((size_t)4 << 20) /* of the values that are asked for at once */
+#define SMALL_REPLY    ((size_t)2 << 20)
+#define WRITE_WINDOW   4096              /* commands in flight to the target */
+#define WRITE_NAMES    ((size_t)4 << 20) /* bytes of their keys */
+#define PUSH_EVERY     128
+
+struct item {
+    struct key key;
+    uint64_t weight; /* expected bytes of the value */
+    bool done;       /* reported or deferred */
+};
+
+/* A queue entry. The bytes of the key's name follow it. */
+struct queued {
+    struct key key;
+    size_t commands;
+};
+
+struct batch {
+    struct copy *copy;
+    struct buf names, items;
+    struct buf writes;   /* keys whose replies the target has yet to send */
+    struct buf deferred; /* keys for single_copy() */
+};
+
+static void append(struct batch *b, struct buf *to, const void *data, size_t len)
+{
+    if (len > 0 && buf_append(to, data, len) != 0)
+        copy_fail(b->copy, COPY_STOP, "%s", err_text(-ERR_NOMEM));
+}
+
+static void enqueue(struct batch *b, struct buf *queue, const struct key *key, size_t commands)
+{
+    const struct queued entry = {.key = *key, .commands = commands};
+
+    if (buf_reserve(queue, sizeof entry + key->name.len) == NULL) {
+        copy_fail(b->copy, COPY_STOP, "%s", err_text(-ERR_NOMEM));
+        return;
+    }
+    append(b, queue, &entry, sizeof entry);
+    append(b, queue, key->name.data, key->name.len);
+}
+
+/* The name stays valid until the queue is changed. */
+static struct queued peek(const struct buf *queue)
+{
+    struct queued entry;
+
+    memcpy(&entry, buf_head(queue), sizeof entry);
+    entry.key.name.data = buf_head(queue) + sizeof entry;
+    return entry;
+}
+
+static void finish(struct batch *b, const struct key *key, enum copy_result result)
+{
+    if (result == COPY_TOO_LARGE || result == COPY_CHANGED || result == COPY_RETRY)
+        enqueue(b, &b->deferred, key, 0);
+    else
+        copy_report(b->copy, key, result);
+}
+
+static void settle(struct batch *b, struct item *item, enum copy_result result)
+{
+    if (result != COPY_OK && !item->done) {
+        item->done = true;
+        finish(b, &item->key, result);
+    }
+}
+
+static void finish_oldest_write(struct batch *b)
+{
+    struct queued entry = peek(&b->writes);
+    enum copy_result result = write_read_result(b->copy, &entry.key, entry.commands);
+
+    if (result == COPY_OK)
+        b->copy->progress.bytes += entry.key.bytes;
+    /* The write may have taken effect. The next attempt must not take it for an older key. */
+    entry.key.replace = entry.key.replace || result == COPY_RETRY;
+    finish(b, &entry.key, result);
+    buf_consume(&b->writes, sizeof entry + entry.key.name.len);
+}
+
+static void finish_writes(struct batch *b)
+{
+    while (buf_len(&b->writes) > 0)
+        finish_oldest_write(b);
+}
+
+static void copy_deferred(struct batch *b)
+{
+    if (buf_len(&b->deferred) > 0)
+        finish_writes(b);
+    while (buf_len(&b->deferred) > 0 && !copy_stopped(b->copy)) {
+        struct queued entry = peek(&b->deferred);
+
+        single_copy(b->copy, &entry.key);
+        buf_consume(&b->deferred, sizeof entry + entry.key.name.len);
+    }
+}
+
+static void read_types(struct batch *b, struct item *items, size_t count)
+{
+    /* Each question to an available database costs a quorum read, and it holds only strings. */
+    if (b->copy->source.available)
+        return;
+    for (size_t i = 0; i < count; i++)
+        copy_ask(&b->copy->source.pipe, "TYPE", items[i].key.name);
+    for (size_t i = 0; i < count; i++)
+        settle(b, &items[i], copy_read_type(b->copy, &items[i].key));
+}
+
+static void skip_existing(struct batch *b, struct item *items, size_t count)
+{
+    struct pipeline *p = &b->copy->target.lookup;
+    const struct reply *reply;
+
+    for (size_t i = 0; i < count; i++) {
+        if (!items[i].done)
+            copy_ask(p, "EXISTS", items[i].key.name);
+    }
+    for (size_t i = 0; i < count; i++) {
+        if (items[i].done)
+            continue;
+        enum copy_result result = copy_read(b->copy, p, &reply);
+        settle(b, &items[i], reply->number > 0 ? COPY_EXISTS : result);
+    }
+}
+
+static void read_lengths(struct batch *b, struct item *items, size_t count)
+{
+    struct copy *c = b->copy;
+
+    for (size_t i = 0; i < count; i++) {
+        if (!items[i].done)
+            copy_ask(&c->source.pipe, copy_commands[items[i].key.type].length, items[i].key.name);
+    }
+    for (struct item *item = items; item < items + count; item++) {
+        uint64_t length;
+
+        if (item->done)
+            continue;
+        settle(b, item, copy_read_length(c, &item->key, &length));
+        bool string = item->key.type == KEY_STRING;
+        if (item->key.type == KEY_STREAM || length > (string ? COPY_PIECE_BYTES : SMALL_ELEMENTS))
+            settle(b, item, COPY_TOO_LARGE);
+        item->weight = item->key.name.len + (string ? length : length * ELEMENT_BYTES);
+    }
+}
+
+static void ask_value(struct copy *c, const struct key *key)
+{
+    const char *const *fetch = copy_commands[key->type].fetch;
+    size_t words = 1;
+
+    while (fetch[words] != NULL)
+        words++;
+    copy_ask_expiry(c, key);
+    pipeline_begin(&c->source.pipe, words + 1);
+    pipeline_text(&c->source.pipe, c->source.available ? "CW.GET" : fetch[0]);
+    pipeline_word(&c->source.pipe, key->name);
+    for (size_t i = 1; i < words; i++)
+        pipeline_text(&c->source.pipe, fetch[i]);
+}
+
+/* Reads the replies to ask_value(), and queues the write. */
+static enum copy_result forward_value(struct batch *b, struct key *key)
+{
+    struct copy *c = b->copy;
+    const struct reply *value;
+    enum copy_result result = copy_read_expiry(c, key);
+
+    if (result != COPY_OK) {
+        pipeline_read(&c->source.pipe, &value);
+        return result;
+    }
+    result = copy_read(c, &c->source.pipe, &value);
+    if (result != COPY_OK)
+        return result;
+    if (c->source.available) {
+        if (reply_at(value, 3)->number > 1)
+            return COPY_TOO_LARGE;
+        value = reply_at(reply_at(value, 3), 0);
+    }
+    if (value->type == REPLY_NIL || (value->type == REPLY_ARRAY && value->number == 0))
+        return COPY_GONE;
+    if (key->type != KEY_STRING)
+        result = write_check_elements(c, key, value);
+    if (result != COPY_OK || c->stop[0] != 0)
+        return result;
+    size_t commands = key->type == KEY_STRING ? write_string(c, key, value->text)
+                                              : write_collection(c, key, value);
+    enqueue(b, &b->writes, key, commands);
+    return COPY_OK;
+}
+
+/* Copies the values of the first items. Returns their number. */
+static size_t copy_round(struct batch *b, struct item *items, size_t count)
+{
+    struct copy *c = b->copy;
+    uint64_t limit = copy_step_bytes(c, ROUND_BYTES), weight = 0, bytes = 0;
+    size_t taken = 0;
+
+    for (; taken < count && weight <= limit; taken++) {
+        if (!items[taken].done) {
+            ask_value(c, &items[taken].key);
+            weight += items[taken].weight;
+        }
+    }
+    c->source.pipe.max_reply = SMALL_REPLY;
+    for (size_t i = 0; i < taken; i++) {
+        while (buf_len(&b->writes) > 0 &&
+               (pipeline_full(&c->target.pipe) || buf_len(&b->writes) > WRITE_NAMES))
+            finish_oldest_write(b);
+        if (!items[i].done)
+            settle(b, &items[i], forward_value(b, &items[i].key));
+        bytes += items[i].key.bytes;
+        if (i % PUSH_EVERY == PUSH_EVERY - 1)
+            pipeline_push(&c->target.pipe);
+    }
+    c->source.pipe.max_reply = PIPELINE_MAX_REPLY;
+    pipeline_push(&c->target.pipe);
+    if (c->throttle.per_second != 0 && weight > limit)
+        finish_writes(b);
+    throttle_charge(&c->throttle, bytes);
+    return taken;
+}
+
+static void copy_batch(struct batch *b, const struct reply *keys)
+{
+    struct copy *c = b->copy;
+    size_t count = keys->span - 1, offset = 0;
+
+    buf_clear(&b->names);
+    buf_clear(&b->items);
+    for (size_t i = 1; i <= count; i++) {
+        const struct item item = {.key = {.name = keys[i].text, .replace = c->replace}};
+
+        append(b, &b->names, item.key.name.data, item.key.name.len);
+        append(b, &b->items, &item, sizeof item);
+    }
+    if (count == 0 || copy_stopped(c))
+        return;
+    struct item *items = (struct item *)buf_head(&b->items);
+    for (size_t i = 0; i < count; i++) {
+        items[i].key.name.data = buf_len(&b->names) > 0 ? buf_head(&b->names) + offset : NULL;
+        offset += items[i].key.name.len;
+    }
+    read_types(b, items, count);
+    if (c->check_existing)
+        skip_existing(b, items, count);
+    read_lengths(b, items, count);
+    for (size_t done = 0; done < count && !copy_stopped(c);)
+        done += copy_round(b, items + done, count - done);
+}
+
+static enum copy_result scan(struct copy *c, const char *cursor, const struct reply **reply)
+{
+    struct pipeline *p = &c->source.pipe;
+    uint64_t failing_since_us = 0;
+    int64_t count = SCAN_COUNT;
+    enum copy_result result;
+
+    do {
+        pipeline_begin(p, c->match != NULL ? 6 : 4);
+        pipeline_text(p, "SCAN");
+        pipeline_text(p, cursor);
+        pipeline_text(p, "COUNT");
+        pipeline_number(p, count);
+        if (c->match != NULL) {
+            pipeline_text(p, "MATCH");
+            pipeline_text(p, c->match);
+        }
+        result = copy_read(c, p, reply);
+        count /= result == COPY_TOO_LARGE ? 10 : 1;
+    } while ((result == COPY_TOO_LARGE && count > 0) ||
+             (result == COPY_RETRY && copy_back_off(c, &failing_since_us)));
+    if (result == COPY_OK && reply_at(*reply, 1)->type != REPLY_ARRAY)
+        result = copy_fail(c, COPY_REJECTED, "the source sent an unexpected reply");
+    return result == COPY_OK ? result : copy_fail(c, COPY_STOP, "cannot scan the keys: %s", c->why);
+}
+
+void batch_copy_all(struct copy *c)
+{
+    struct batch b = {.copy = c};
+    const struct reply *reply;
+    char cursor[64] = "0";
+
+    c->target.pipe.window = WRITE_WINDOW;
+    while (!copy_stopped(c) && scan(c, cursor, &reply) == COPY_OK) {
+        struct slice next = reply_at(reply, 0)->text;
+
+        snprintf(cursor, sizeof cursor, "%.*s", (int)next.len, (const char *)next.data);
+        copy_batch(&b, reply_at(reply, 1));
+        copy_deferred(&b);
+        if (strcmp(cursor, "0") == 0)
+            break;
+    }
+    finish_writes(&b);
+    copy_deferred(&b);
+    buf_free(&b.names);
+    buf_free(&b.items);
+    buf_free(&b.writes);
+    buf_free(&b.deferred);
+}

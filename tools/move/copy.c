@@ -1,0 +1,235 @@
+/* Classifies the replies of both servers, and reports what became of each key. */
+#include "tools/move/copy.h"
+
+#include "base/clock.h"
+#include "base/err.h"
+#include "core/limits.h"
+
+#include <inttypes.h>
+#include <stdarg.h>
+#include <stdio.h>
+#include <unistd.h>
+
+#define RETRY_FOR_US  30000000u
+#define RETRY_STEP_US 250000u
+#define SKEW_MS       1000 /* clocks that differ by less count as equal */
+
+volatile sig_atomic_t copy_interrupted;
+
+const struct key_commands copy_commands[KEY_TYPES] = {
+    [KEY_STRING] = {"string", "STRLEN", NULL, NULL, 1, {"GET"}},
+    [KEY_LIST] = {"list", "LLEN", NULL, "RPUSH", 1, {"LRANGE", "0", "-1"}},
+    [KEY_SET] = {"set", "SCARD", "SSCAN", "SADD", 1, {"SMEMBERS"}},
+    [KEY_HASH] = {"hash", "HLEN", "HSCAN", "HSET", 2, {"HGETALL"}},
+    [KEY_ZSET] = {"zset", "ZCARD", "ZSCAN", "ZADD", 2, {"ZRANGE", "0", "-1", "WITHSCORES"}},
+    [KEY_STREAM] = {"stream", "XLEN", NULL, NULL, 1, {NULL}}};
+
+enum copy_result copy_fail(struct copy *c, enum copy_result result, const char *format, ...)
+{
+    va_list arguments;
+
+    if (result == COPY_STOP && c->stop[0] != 0)
+        return result;
+    va_start(arguments, format);
+    if (result == COPY_STOP)
+        vsnprintf(c->stop, sizeof c->stop, format, arguments);
+    else
+        vsnprintf(c->why, sizeof c->why, format, arguments);
+    va_end(arguments);
+    return result;
+}
+
+bool copy_stopped(struct copy *c)
+{
+    if (copy_interrupted)
+        copy_fail(c, COPY_STOP, "interrupted");
+    progress_show(&c->progress);
+    return c->stop[0] != 0;
+}
+
+static const char *side_of(const struct copy *c, const struct pipeline *p)
+{
+    return p == &c->source.pipe || p == &c->source.lookup ? "source" : "target";
+}
+
+enum copy_result copy_classify(struct copy *c, const struct pipeline *p, const struct reply *reply)
+{
+    static const struct {
+        const char *prefix;
+        enum copy_result result;
+    } errors[] = {{"UNKNOWN ", COPY_RETRY},    {"NOQUORUM ", COPY_RETRY},
+                  {"TIMEOUT ", COPY_RETRY},    {"CLUSTERDOWN ", COPY_RETRY},
+                  {"BUSY ", COPY_RETRY},       {"LOADING ", COPY_RETRY},
+                  {"MASTERDOWN ", COPY_RETRY}, {"NOREPLICAS ", COPY_RETRY},
+                  {"DISKFULL ", COPY_STOP},    {"OOM ", COPY_STOP},
+                  {"READONLY ", COPY_STOP},    {"MISCONF ", COPY_STOP},
+                  {"NOAUTH ", COPY_STOP},      {"MOVED ", COPY_STOP},
+                  {"ASK ", COPY_STOP},         {"WRONGTYPE ", COPY_CHANGED},
+                  {"NOGROUP ", COPY_CHANGED},  {"ERR no such key", COPY_CHANGED}};
+    enum copy_result result = COPY_REJECTED;
+
+    if (reply->type != REPLY_ERROR)
+        return COPY_OK;
+    if (memmem(reply->text.data, reply->text.len, " exceeds ", strlen(" exceeds ")) != NULL &&
+        p == &c->source.pipe)
+        result = COPY_TOO_LARGE;
+    for (size_t i = 0; i < sizeof errors / sizeof errors[0]; i++) {
+        if (reply_is_error(reply, errors[i].prefix))
+            result = errors[i].result;
+    }
+    return copy_fail(c, result, "the %s replied: %.*s", side_of(c, p), (int)reply->text.len,
+                     (const char *)reply->text.data);
+}
+
+enum copy_result copy_read(struct copy *c, struct pipeline *p, const struct reply **reply)
+{
+    static const struct reply nil = {.type = REPLY_NIL, .span = 1};
+    int rc = pipeline_read(p, reply);
+
+    if (rc == 0)
+        return copy_classify(c, p, *reply);
+    *reply = &nil;
+    if (rc == -ERR_LIMIT)
+        return copy_fail(c, COPY_TOO_LARGE, "an element is too large: %s", p->client.why);
+    c->disconnected = c->disconnected || c->stop[0] == 0;
+    return copy_fail(c, COPY_STOP, "lost the %s, %s: %s", side_of(c, p), p->address, p->client.why);
+}
+
+bool copy_back_off(struct copy *c, uint64_t *since_us)
+{
+    uint64_t now_us = clock_mono_us();
+
+    if (*since_us == 0)
+        *since_us = now_us;
+    if (now_us - *since_us >= RETRY_FOR_US)
+        copy_fail(c, COPY_STOP, "gave up after %u s: %s", RETRY_FOR_US / 1000000, c->why);
+    else
+        usleep(RETRY_STEP_US);
+    return !copy_stopped(c);
+}
+
+uint64_t copy_step_bytes(const struct copy *c, uint64_t most)
+{
+    uint64_t step = c->throttle.per_second / 10;
+
+    return c->throttle.per_second != 0 && step < most ? step : most;
+}
+
+void copy_ask(struct pipeline *p, const char *command, struct slice key)
+{
+    pipeline_command(p, 2, (const struct slice[]){slice_str(command), key});
+}
+
+enum copy_result copy_read_type(struct copy *c, struct key *key)
+{
+    const struct reply *reply;
+    enum copy_result result = copy_read(c, &c->source.pipe, &reply);
+
+    if (result != COPY_OK)
+        return result;
+    if (slice_equal(reply->text, slice_str("none")))
+        return COPY_GONE;
+    for (key->type = 0; key->type < KEY_TYPES; key->type++) {
+        if (slice_equal(reply->text, slice_str(copy_commands[key->type].type)))
+            break;
+    }
+    if (key->type == KEY_TYPES)
+        return copy_fail(c, COPY_REJECTED, "Clockwise has no type %.*s", (int)reply->text.len,
+                         (const char *)reply->text.data);
+    if (key->type != KEY_STRING && c->target.available)
+        return copy_fail(c, COPY_REJECTED,
+                         "it is a %s, and database 0 holds only strings; use --db 1 or higher",
+                         copy_commands[key->type].type);
+    if (key->name.len > LIMIT_KEY && c->target.clockwise)
+        return copy_fail(c, COPY_REJECTED, "the key has %zu bytes; the limit is %u", key->name.len,
+                         LIMIT_KEY);
+    return COPY_OK;
+}
+
+enum copy_result copy_read_length(struct copy *c, const struct key *key, uint64_t *length)
+{
+    const struct reply *reply;
+    enum copy_result result = copy_read(c, &c->source.pipe, &reply);
+
+    *length = (uint64_t)reply->number;
+    if (key->type == KEY_STRING && *length > LIMIT_VALUE && c->target.clockwise)
+        return copy_fail(c, COPY_REJECTED, "the value has %" PRIu64 " bytes; the limit is %u",
+                         *length, LIMIT_VALUE);
+    return result;
+}
+
+void copy_ask_expiry(struct copy *c, const struct key *key)
+{
+    copy_ask(&c->source.pipe, c->source.expiretime ? "PEXPIRETIME" : "PTTL", key->name);
+}
+
+enum copy_result copy_read_expiry(struct copy *c, struct key *key)
+{
+    const struct reply *reply;
+    enum copy_result result = copy_read(c, &c->source.pipe, &reply);
+    int64_t shift = c->target.ahead_ms - c->source.ahead_ms;
+
+    key->expires_ms = 0;
+    if (result != COPY_OK || reply->number == -1)
+        return result;
+    if (reply->number < 0)
+        return COPY_GONE;
+    if (!c->source.expiretime)
+        shift = server_now_ms(&c->target);
+    else if (shift > -SKEW_MS && shift < SKEW_MS)
+        shift = 0;
+    if (__builtin_add_overflow(reply->number, shift, &key->expires_ms))
+        key->expires_ms = INT64_MAX;
+    return key->expires_ms > 0 ? COPY_OK : COPY_GONE;
+}
+
+/* Escapes as redis-cli does, so that each key takes one line and can be pasted into redis-cli. */
+static void print_escaped(struct slice text, bool quoted)
+{
+    for (size_t i = 0; i < text.len; i++) {
+        uint8_t byte = text.data[i];
+
+        if (byte < ' ' || byte > '~')
+            printf("\\x%02x", byte);
+        else if (quoted && (byte == '"' || byte == '\\'))
+            printf("\\%c", byte);
+        else
+            putchar(byte);
+    }
+}
+
+static void list_key(struct copy *c, const char *label, const struct key *key, const char *reason)
+{
+    progress_clear(&c->progress);
+    printf("%s: \"", label);
+    print_escaped(key->name, true);
+    fputs("\": ", stdout);
+    print_escaped(slice_str(reason), false);
+    putchar('\n');
+}
+
+void copy_report(struct copy *c, const struct key *key, enum copy_result result)
+{
+    if (result == COPY_STOP)
+        return;
+    c->progress.done++;
+    if (result == COPY_OK) {
+        c->moved[key->type]++;
+        c->progress.keys++;
+    } else if (result == COPY_GONE) {
+        c->gone++;
+    } else if (result == COPY_EXISTS) {
+        c->existing++;
+        list_key(c, "not moved", key, "the target has this key; --replace overwrites it");
+    } else {
+        c->rejected++;
+        list_key(c, "not moved", key, c->why);
+    }
+}
+
+void copy_report_siblings(struct copy *c, const struct key *key)
+{
+    c->with_siblings++;
+    list_key(c, "partly moved", key,
+             "it has siblings; only the newest, which GET returns, was copied");
+}

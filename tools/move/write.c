@@ -1,0 +1,234 @@
+/* Writes keys to the target of a copy, each one atomically. */
+#include "tools/move/copy.h"
+
+#include "core/limits.h"
+
+#include <inttypes.h>
+#include <stdio.h>
+
+#define STAGE_TTL_MS "3600000"
+#define STAGE_PREFIX 256  /* bytes of the key that start its staging name, for ACL key patterns */
+#define ADD_ELEMENTS 2048 /* in one command */
+#define WORD_FRAMING 16
+#define MAX_REQUEST  (LIMIT_CLIENT_INPUT - 4096)
+
+enum copy_result write_check_size(struct copy *c, const struct reply *words, size_t count)
+{
+    size_t total = 0;
+
+    if (!c->target.clockwise)
+        return COPY_OK;
+    for (size_t i = 0; i < count; i++) {
+        if (words[i].text.len > LIMIT_VALUE)
+            return copy_fail(c, COPY_REJECTED, "an element has %zu bytes; the limit is %u",
+                             words[i].text.len, LIMIT_VALUE);
+        total += words[i].text.len + WORD_FRAMING;
+    }
+    if (total > MAX_REQUEST || count > LIMIT_ARGS - 3)
+        return copy_fail(c, COPY_REJECTED, "an element of %zu bytes does not fit into one command",
+                         total);
+    return COPY_OK;
+}
+
+/* Without their TTLs, such fields would live for ever. */
+static enum copy_result check_field_ttls(struct copy *c, const struct key *key,
+                                         const struct reply *elements)
+{
+    struct pipeline *p = &c->source.lookup;
+    int64_t fields = elements->number / 2;
+    const struct reply *reply;
+
+    pipeline_begin(p, 4 + (size_t)fields);
+    pipeline_text(p, "HPTTL");
+    pipeline_word(p, key->name);
+    pipeline_text(p, "FIELDS");
+    pipeline_number(p, fields);
+    for (int64_t i = 0; i < fields; i++)
+        pipeline_word(p, elements[1 + 2 * i].text);
+    enum copy_result result = copy_read(c, p, &reply);
+    for (uint32_t i = 1; result == COPY_OK && i < reply->span; i++) {
+        if (reply[i].number == -2)
+            return copy_fail(c, COPY_CHANGED, "a field expired or was deleted");
+        if (reply[i].number >= 0)
+            return copy_fail(c, COPY_REJECTED,
+                             "the hash has fields with TTLs, which Clockwise does not support");
+    }
+    return result;
+}
+
+enum copy_result write_check_elements(struct copy *c, const struct key *key,
+                                      const struct reply *elements)
+{
+    unsigned words = copy_commands[key->type].words;
+    enum copy_result result = COPY_OK;
+
+    if (elements->type != REPLY_ARRAY || elements->span != elements->number + 1 ||
+        elements->number % words != 0)
+        return copy_fail(c, COPY_REJECTED, "the source sent an unexpected reply");
+    for (int64_t i = 0; result == COPY_OK && i < elements->number; i += words)
+        result = write_check_size(c, elements + 1 + i, words);
+    if (result == COPY_OK && key->type == KEY_HASH && c->source.field_ttls && elements->number > 0)
+        result = check_field_ttls(c, key, elements);
+    return result;
+}
+
+size_t write_string(struct copy *c, struct key *key, struct slice value)
+{
+    struct pipeline *p = &c->target.pipe;
+    bool if_absent = !key->replace && !c->target.available;
+
+    pipeline_begin(p, 3 + if_absent + (key->expires_ms != 0 ? 2 : 0));
+    pipeline_text(p, "SET");
+    pipeline_word(p, key->name);
+    pipeline_word(p, value);
+    if (if_absent)
+        pipeline_text(p, "NX");
+    if (key->expires_ms != 0) {
+        pipeline_text(p, "PXAT");
+        pipeline_number(p, key->expires_ms);
+    }
+    key->bytes = key->name.len + value.len;
+    return 1;
+}
+
+void write_stage_name(struct copy *c, const struct key *key)
+{
+    size_t len = key->name.len < STAGE_PREFIX ? key->name.len : STAGE_PREFIX;
+
+    if (len > 0)
+        memcpy(c->stage_bytes, key->name.data, len);
+    /* A command that timed out may still run, so no name is used twice. */
+    len += (size_t)snprintf(c->stage_bytes + len, sizeof c->stage_bytes - len,
+                            ":clockwise-partial:%016" PRIx64, c->run_id++);
+    c->stage = slice_of(c->stage_bytes, len);
+    c->staged = false;
+}
+
+static size_t element_bytes(const struct reply *element, unsigned words)
+{
+    return element[0].text.len + (words == 2 ? element[1].text.len : 0);
+}
+
+void write_stage_elements(struct copy *c, struct key *key, const struct reply *elements)
+{
+    const struct key_commands *commands = &copy_commands[key->type];
+    const struct reply *at = elements + 1, *end = reply_next(elements);
+    struct pipeline *p = &c->target.pipe;
+    /* ZADD takes the score first, and the source sends it second. */
+    size_t swap = key->type == KEY_ZSET;
+
+    while (at < end) {
+        size_t count = 0, bytes = 0;
+
+        do {
+            bytes += element_bytes(at + count, commands->words);
+            count += commands->words;
+        } while (at + count < end && count < (size_t)ADD_ELEMENTS * commands->words &&
+                 bytes + element_bytes(at + count, commands->words) <= COPY_PIECE_BYTES);
+        pipeline_begin(p, 2 + count);
+        pipeline_text(p, commands->add);
+        pipeline_word(p, c->stage);
+        for (size_t i = 0; i < count; i++)
+            pipeline_word(p, at[i ^ swap].text);
+        key->bytes += bytes;
+        at += count;
+    }
+}
+
+size_t write_collection(struct copy *c, struct key *key, const struct reply *elements)
+{
+    struct pipeline *p = &c->target.pipe;
+    size_t before = p->pending;
+
+    pipeline_command(p, 1, (const struct slice[]){slice_str("MULTI")});
+    if (elements != NULL) {
+        key->bytes = key->name.len;
+        write_stage_name(c, key);
+        write_stage_elements(c, key, elements);
+    }
+    if (key->expires_ms != 0) {
+        pipeline_begin(p, 3);
+        pipeline_text(p, "PEXPIREAT");
+        pipeline_word(p, c->stage);
+        pipeline_number(p, key->expires_ms);
+    } else if (elements == NULL) {
+        copy_ask(p, "PERSIST", c->stage);
+    }
+    pipeline_command(p, 3,
+                     (const struct slice[]){slice_str(key->replace ? "RENAME" : "RENAMENX"),
+                                            c->stage, key->name});
+    copy_ask(p, "UNLINK", c->stage);
+    pipeline_command(p, 1, (const struct slice[]){slice_str("EXEC")});
+    return p->pending - before;
+}
+
+/* Reads `count` replies, and returns the first failure. *last is the last reply. */
+static enum copy_result read_replies(struct copy *c, size_t count, const struct reply **last)
+{
+    enum copy_result result = COPY_OK;
+
+    for (size_t i = 0; i < count; i++) {
+        if (result == COPY_OK)
+            result = copy_read(c, &c->target.pipe, last);
+        else if (pipeline_read(&c->target.pipe, last) != 0)
+            break;
+    }
+    return result;
+}
+
+enum copy_result write_read_result(struct copy *c, const struct key *key, size_t commands)
+{
+    const struct reply *reply = NULL;
+    enum copy_result result = read_replies(c, commands, &reply);
+
+    if (result != COPY_OK || reply == NULL)
+        return result;
+    if (key->type == KEY_STRING)
+        return reply->type == REPLY_NIL ? COPY_EXISTS : COPY_OK;
+    if (reply->type != REPLY_ARRAY || reply->number < 2)
+        return copy_fail(c, COPY_REJECTED, "the target did not run the transaction");
+    for (uint32_t i = 1; result == COPY_OK && i < reply->span; i++)
+        result = copy_classify(c, &c->target.pipe, &reply[i]);
+    /* An expiry in the past deletes the staging key, so the rename fails. */
+    if (result == COPY_CHANGED && key->expires_ms != 0 &&
+        key->expires_ms <= server_now_ms(&c->target))
+        return COPY_GONE;
+    const struct reply *renamed = reply_at(reply, (size_t)reply->number - 2);
+    return result == COPY_OK && renamed->type == REPLY_INTEGER && renamed->number == 0 ? COPY_EXISTS
+                                                                                       : result;
+}
+
+enum copy_result write_stage_sync(struct copy *c)
+{
+    struct pipeline *p = &c->target.pipe;
+    const struct reply *reply = NULL;
+    bool had_ttl = c->staged;
+
+    if (p->pending == 0)
+        return copy_stopped(c) ? COPY_STOP : COPY_OK;
+    c->staged = true;
+    copy_ask(p, "PTTL", c->stage);
+    pipeline_command(
+        p, 3, (const struct slice[]){slice_str("PEXPIRE"), c->stage, slice_str(STAGE_TTL_MS)});
+    enum copy_result result = read_replies(c, p->pending - 1, &reply);
+    /* If the staging key expired or was evicted, this piece has created it again, without a TTL. */
+    if (result == COPY_OK && had_ttl && reply != NULL && reply->number < 0)
+        result = copy_fail(c, COPY_CHANGED, "the target dropped the partial copy");
+    if (result == COPY_OK)
+        result = copy_read(c, p, &reply);
+    else
+        pipeline_read(p, &reply);
+    return copy_stopped(c) ? COPY_STOP : result;
+}
+
+void write_stage_discard(struct copy *c)
+{
+    struct pipeline *p = &c->target.pipe;
+    const struct reply *reply;
+
+    if (c->staged || p->pending > 0)
+        copy_ask(p, "UNLINK", c->stage);
+    while (p->pending > 0 && p->error == 0)
+        pipeline_read(p, &reply);
+    c->staged = false;
+}
