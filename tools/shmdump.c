@@ -2,24 +2,19 @@
  * every segment read-only, talks to no process, changes nothing. */
 #include "base/table.h"
 #include "tools/lib_dump.h"
+#include "tools/lib_runtime.h"
 
 #include "base/check.h"
 #include "base/err.h"
 #include "base/paths.h"
 
-#include <errno.h>
 #include <getopt.h>
-#include <glob.h>
 #include <stdio.h>
 #include <stdlib.h>
 #include <string.h>
 #include <sys/stat.h>
-#include <unistd.h>
 
 enum { OK = 0, REFUSED = 1, USAGE = 64 };
-
-/* clockwised@NAME.service keeps its segments in a directory NAME below this one. */
-#define SYSTEMD_RUNTIME "/run/clockwise"
 
 static void help(FILE *out)
 {
@@ -75,36 +70,6 @@ static bool is_directory(const char *path)
     return strchr(path, '/') != NULL || (stat(path, &st) == 0 && S_ISDIR(st.st_mode));
 }
 
-/* Without DIR: if the default directory holds no node, look for instances of the systemd unit. A user's
- * instances are below the default directory, the system's below SYSTEMD_RUNTIME. */
-static int find_node(char dir[SEGMENT_PATH_MAX])
-{
-    const char *const parents[] = {dir, SYSTEMD_RUNTIME};
-    char path[SEGMENT_PATH_MAX + 16];
-    glob_t found = {0};
-    int status = OK;
-
-    snprintf(path, sizeof path, "%s/node.seg", dir);
-    if (access(path, F_OK) == 0 || errno == EACCES)
-        return OK;
-    for (size_t i = 0; i < 2 && found.gl_pathc == 0; i++) {
-        globfree(&found);
-        snprintf(path, sizeof path, "%s/*/", parents[i]);
-        (void)glob(path, 0, NULL, &found);
-    }
-    if (found.gl_pathc == 1) {
-        snprintf(dir, SEGMENT_PATH_MAX, "%.*s", (int)strlen(found.gl_pathv[0]) - 1,
-                 found.gl_pathv[0]);
-    } else if (found.gl_pathc > 1) {
-        fputs("clockwise-shmdump: found several nodes; pass one of these directories:\n", stderr);
-        for (size_t i = 0; i < found.gl_pathc; i++)
-            fprintf(stderr, "  %s\n", found.gl_pathv[i]);
-        status = USAGE;
-    }
-    globfree(&found);
-    return status;
-}
-
 static int show(const char *dir, const struct dump_wish *wish, bool json)
 {
     struct dump *d = malloc(sizeof *d);
@@ -113,11 +78,7 @@ static int show(const char *dir, const struct dump_wish *wish, bool json)
         check_panic("out of memory");
     int err = dump_load(d, dir, wish);
     if (err < 0) {
-        bool denied = access(dir, R_OK | X_OK) != 0 && errno == EACCES;
-
-        fprintf(stderr, "clockwise-shmdump: %s: %s\n", dir,
-                denied ? "permission denied; run this as root or as the node's user"
-                       : "no such directory; pass the node's runtime_dir");
+        fprintf(stderr, "clockwise-shmdump: %s: %s\n", dir, runtime_why_unreadable(dir));
         free(d);
         return REFUSED;
     }
@@ -174,7 +135,7 @@ int main(int argc, char **argv)
     if (optind < argc && is_directory(argv[optind])) {
         int n = snprintf(dir, sizeof dir, "%s", argv[optind++]);
         err = n < 0 || (size_t)n >= sizeof dir ? -ERR_LIMIT : 0;
-    } else if (err == 0 && find_node(dir) != OK) {
+    } else if (err == 0 && !runtime_find_node("clockwise-shmdump", dir)) {
         return USAGE;
     }
     if (err < 0) {

@@ -1,0 +1,310 @@
+/* Formats one frame of `clockwise top`. It fits 80 columns. Problems come first, so that a small
+ * terminal shows them. */
+#include "tools/top/view.h"
+
+#include "base/table.h"
+
+#include <inttypes.h>
+
+#define MAX_NAMED 4 /* members that one problem line names */
+
+/* One worker, or all together. Counters and histograms cover the interval. */
+struct row {
+    char name[16];
+    const char *state;
+    uint32_t workers;
+    struct view_worker values;
+};
+
+struct frame {
+    const struct dump *dump;
+    const struct view_sample *before, *now;
+    uint64_t interval_us;
+    uint32_t workers;
+    FILE *out;
+};
+
+void view_take_sample(const struct dump *d, struct view_sample *sample)
+{
+    sample->mono_us = d->now_mono_us;
+    for (uint32_t i = 0; i < LIMIT_WORKERS; i++) {
+        const struct worker_body *body = d->workers[i].body;
+        struct view_worker *w = &sample->workers[i];
+
+        if (body != NULL || w->incarnation != 0)
+            memset(w, 0, sizeof *w);
+        if (body == NULL)
+            continue;
+        w->incarnation = segment_incarnation(&d->workers[i].segment);
+        counter_sum(&body->counters, w->counters);
+        for (uint32_t h = 0; h < WORKER_HIST_COUNT; h++)
+            hist_merge(&w->hists[h], &body->hists[h].hist);
+    }
+}
+
+/* For how long a serving worker's event loop has not run; 0 if it is not stalled. */
+static uint64_t stalled_us(const struct dump *d, uint32_t worker)
+{
+    const struct worker_body *body = d->workers[worker].body;
+
+    if (body == NULL || !d->worker_alive[worker] || atomic_load(&body->state) != WORKER_SERVING)
+        return 0;
+    uint64_t beat_us = atomic_load(&body->heartbeat_us);
+    return beat_us != 0 && d->now_mono_us > beat_us + WORKER_STALLED_US ? d->now_mono_us - beat_us
+                                                                        : 0;
+}
+
+static const char *state_of(const struct dump *d, uint32_t worker)
+{
+    if (d->workers[worker].body == NULL)
+        return "absent";
+    if (!d->worker_alive[worker])
+        return "DEAD";
+    if (stalled_us(d, worker) > 0)
+        return "STALLED";
+    return worker_seg_state_name(atomic_load(&d->workers[worker].body->state));
+}
+
+static void add_worker(const struct frame *f, uint32_t worker, struct row *row)
+{
+    static struct view_worker zero;
+    const struct view_worker *now = &f->now->workers[worker], *before = &f->before->workers[worker];
+    struct hist difference;
+
+    /* A restarted worker counts from zero. */
+    if (before->incarnation != now->incarnation)
+        before = &zero;
+    for (uint32_t i = 0; i < COUNTER_COUNT; i++) {
+        uint64_t value = now->counters[i], *sum = &row->values.counters[i];
+
+        if (!counter_is_gauge((enum counter)i))
+            *sum += value > before->counters[i] ? value - before->counters[i] : 0;
+        else if (strncmp(counter_unit((enum counter)i), "max", 3) != 0)
+            *sum += value;
+        else if (value > *sum)
+            *sum = value;
+    }
+    for (uint32_t h = 0; h < WORKER_HIST_COUNT; h++) {
+        hist_difference(&difference, &now->hists[h], &before->hists[h]);
+        hist_merge(&row->values.hists[h], &difference);
+    }
+    row->workers++;
+}
+
+/* Row f->workers is the sum. */
+static void fill_row(const struct frame *f, uint32_t index, struct row *row)
+{
+    memset(row, 0, sizeof *row);
+    if (index < f->workers) {
+        snprintf(row->name, sizeof row->name, "%u", index);
+        row->state = state_of(f->dump, index);
+        add_worker(f, index, row);
+        return;
+    }
+    snprintf(row->name, sizeof row->name, "all");
+    row->state = "";
+    for (uint32_t i = 0; i < f->workers; i++)
+        add_worker(f, i, row);
+}
+
+static uint64_t rate(const struct frame *f, const struct row *row, enum counter c)
+{
+    return (uint64_t)((double)row->values.counters[c] * 1e6 / (double)f->interval_us + 0.5);
+}
+
+static void add_count(struct table *t, uint64_t count)
+{
+    char text[TABLE_NUMBER];
+
+    table_add(t, "%s", number_count(text, count));
+}
+
+static void add_bytes(struct table *t, uint64_t bytes)
+{
+    char text[TABLE_NUMBER];
+
+    table_add(t, "%s", number_bytes(text, bytes));
+}
+
+static void add_percentile(struct table *t, const struct hist *h, double share)
+{
+    char text[TABLE_NUMBER];
+
+    table_add(t, "%s", h->count == 0 ? "-" : number_us(text, hist_percentile_us(h, share)));
+}
+
+static void add_load(const struct frame *f, const struct row *row, struct table *t)
+{
+    uint64_t busy = row->values.counters[CTR_loop_busy] * 100 / f->interval_us / row->workers;
+
+    table_add(t, "%s", row->state);
+    table_add(t, "%" PRIu64 "%%", busy < 100 ? busy : 100);
+    add_count(t, row->values.counters[CTR_clients_current]);
+    add_count(t, rate(f, row, CTR_commands));
+    add_count(t, rate(f, row, CTR_commands_failed));
+    add_bytes(t, rate(f, row, CTR_client_bytes_in));
+    add_bytes(t, rate(f, row, CTR_client_bytes_out));
+}
+
+static void add_latency(const struct frame *f, const struct row *row, struct table *t)
+{
+    static const enum worker_hist kinds[] = {WORKER_HIST_GET, WORKER_HIST_PUT};
+    const uint64_t *counters = row->values.counters;
+
+    (void)f;
+    for (size_t i = 0; i < sizeof kinds / sizeof kinds[0]; i++) {
+        add_percentile(t, &row->values.hists[kinds[i]], 0.5);
+        add_percentile(t, &row->values.hists[kinds[i]], 0.99);
+    }
+    add_percentile(t, &row->values.hists[WORKER_HIST_LOOP_TURN], 0.99);
+    add_count(t, counters[CTR_requests_in_flight] + counters[CTR_group_pending]);
+}
+
+static void add_buffers(const struct frame *f, const struct row *row, struct table *t)
+{
+    const uint64_t *counters = row->values.counters;
+    uint64_t used = counters[CTR_store_buffer_bytes], limit = counters[CTR_store_buffer_limit];
+
+    add_bytes(t, used);
+    table_add(t, "%" PRIu64 "%%", limit > 0 ? used * 100 / limit : 0);
+    add_bytes(t, counters[CTR_store_journal_bytes]);
+    add_bytes(t, counters[CTR_client_buffer_bytes]);
+    add_count(t, counters[CTR_hints_pending]);
+    add_count(t, rate(f, row, CTR_hints_stored));
+    add_count(t, rate(f, row, CTR_hints_delivered));
+}
+
+static void print_table(const struct frame *f, const char *heading,
+                        void (*add_cells)(const struct frame *, const struct row *, struct table *))
+{
+    struct table t;
+    struct row row;
+
+    table_begin(&t, heading);
+    for (uint32_t i = 0; i < f->workers + (f->workers > 1); i++) {
+        fill_row(f, i, &row);
+        table_add(&t, "%s", row.name);
+        add_cells(f, &row, &t);
+    }
+    fputc('\n', f->out);
+    table_print(&t, f->out, NULL);
+}
+
+static bool node_runs(const struct dump *d)
+{
+    for (uint32_t i = 0; i < d->file_count; i++) {
+        if (d->files[i].kind == SEGMENT_NODE)
+            return d->files[i].alive;
+    }
+    return false;
+}
+
+static void print_heading(const struct frame *f)
+{
+    const struct dump *d = f->dump;
+    uint32_t alive = 0, members = 0, replicas = 0, led = 0;
+    char text[TABLE_NUMBER];
+
+    fprintf(f->out, "%s  %s", d->node_err == 0 ? d->node_view.name : d->dir,
+            number_time(text, d->now_ms));
+    if (d->node_err == 0 && node_runs(d) && d->now_ms >= d->node_view.started_ms)
+        fprintf(f->out, "  up %s", number_duration(text, d->now_ms - d->node_view.started_ms));
+    fprintf(f->out, "  interval %.1f s\n", (double)f->interval_us / 1e6);
+    if (d->ring_err != 0)
+        return;
+    for (uint32_t i = 0; i < d->ring_view.member_count && i < LIMIT_MEMBERS; i++) {
+        members += d->ring_view.members[i].state != MEMBER_LEFT;
+        alive += d->ring_view.members[i].state == MEMBER_ALIVE;
+    }
+    for (uint32_t group = 0; group < LIMIT_DATABASES; group++) {
+        struct group_status status;
+        uint32_t worker;
+
+        if (dump_group(d, group, &worker, &status)) {
+            replicas++;
+            led += status.state == GROUP_LEADER;
+        }
+    }
+    fprintf(f->out, "%u of %u nodes up; this node leads %u of its %u linearizable databases\n",
+            alive, members, led, replicas);
+}
+
+static void print_absent_members(const struct frame *f, uint32_t state, const char *label)
+{
+    const struct ring_view *ring = &f->dump->ring_view;
+    uint32_t count = 0;
+
+    for (uint32_t i = 0; f->dump->ring_err == 0 && i < ring->member_count && i < LIMIT_MEMBERS;
+         i++) {
+        if (ring->members[i].state == state && ++count <= MAX_NAMED)
+            fprintf(f->out, "%s%s", count == 1 ? label : ", ", ring->members[i].name);
+    }
+    if (count > MAX_NAMED)
+        fprintf(f->out, " and %u more", count - MAX_NAMED);
+    if (count > 0)
+        fputc('\n', f->out);
+}
+
+static void print_worker_problems(const struct frame *f, uint32_t i)
+{
+    const struct dump *d = f->dump;
+    uint64_t before = f->before->workers[i].incarnation, now = f->now->workers[i].incarnation;
+    char text[TABLE_NUMBER];
+
+    if (stalled_us(d, i) > 0)
+        fprintf(f->out, VIEW_PROBLEM "worker %u is stalled: its event loop has not run for %s\n", i,
+                number_us(text, stalled_us(d, i)));
+    else if (now != 0 && !d->worker_alive[i])
+        fprintf(f->out, VIEW_PROBLEM "worker %u is not running; its figures are its last ones\n",
+                i);
+    else if (before != 0 && now != 0 && before != now)
+        fprintf(f->out, VIEW_PROBLEM "worker %u has restarted\n", i);
+}
+
+static void print_problems(const struct frame *f)
+{
+    const struct dump *d = f->dump;
+    struct row all;
+    const uint64_t *counters = all.values.counters;
+
+    if (!node_runs(d))
+        fputs(VIEW_PROBLEM "the node is not running\n", f->out);
+    for (uint32_t i = 0; i < f->workers; i++)
+        print_worker_problems(f, i);
+    for (uint32_t i = 0; i < d->file_count; i++) {
+        if (d->files[i].err < 0)
+            fprintf(f->out, VIEW_PROBLEM "%s: %s\n", d->files[i].name, d->files[i].why);
+    }
+    print_absent_members(f, MEMBER_FAULTY, VIEW_PROBLEM "down: ");
+    print_absent_members(f, MEMBER_SUSPECT, VIEW_PROBLEM "suspect: ");
+    fill_row(f, f->workers, &all);
+    if (counters[CTR_store_full] > 0)
+        fputs(VIEW_PROBLEM "the disk is full, so writes are rejected\n", f->out);
+    if (counters[CTR_store_pressure] > 0)
+        fputs(VIEW_PROBLEM "full write buffers are throttling clients\n", f->out);
+    if (counters[CTR_quorum_failures] > 0)
+        fprintf(f->out, VIEW_PROBLEM "requests that missed their quorum: %" PRIu64 "\n",
+                counters[CTR_quorum_failures]);
+}
+
+void view_print(const struct dump *d, const struct view_sample *before,
+                const struct view_sample *now, FILE *out)
+{
+    struct frame f = {.dump = d,
+                      .before = before,
+                      .now = now,
+                      .interval_us = now->mono_us - before->mono_us + 1,
+                      .out = out};
+
+    for (uint32_t i = 0; i < LIMIT_WORKERS; i++) {
+        if (d->node_err == 0 ? i < d->node_view.workers : d->workers[i].body != NULL)
+            f.workers = i + 1;
+    }
+    print_heading(&f);
+    print_problems(&f);
+    print_table(&f, ">worker|state|>busy|>clients|>commands/s|>errors/s|>in/s|>out/s", add_load);
+    print_table(&f, ">worker|>read p50|>read p99|>write p50|>write p99|>loop p99|>in flight",
+                add_latency);
+    print_table(&f, ">worker|>write buf|>full|>journal|>client buf|>hints|>stored/s|>sent/s",
+                add_buffers);
+}
