@@ -7,8 +7,8 @@
 #include <stdio.h>
 
 #define STAGE_TTL_MS "3600000"
-#define STAGE_PREFIX 256  /* bytes of the key that start its staging name, for ACL key patterns */
-#define ADD_ELEMENTS 2048 /* in one command */
+#define STAGE_PREFIX 256 /* bytes of the key that start its staging name, for ACL key patterns */
+#define ADD_ELEMENTS 512 /* in one command, which holds a worker while it runs */
 #define WORD_FRAMING 16
 #define MAX_REQUEST  (LIMIT_CLIENT_INPUT - 4096)
 
