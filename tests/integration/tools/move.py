@@ -275,6 +275,19 @@ with server() as PORT:
             equal(target("KEYS", "*"), [])
 
     @case
+    def a_list_that_keeps_rotating_never_arrives_torn():
+        with redis(9) as source, ours(9) as target:
+            source("RPUSH", "queue", *range(1100))
+            process = start("import", url(PORT, 9), "--rate", "30kb")
+            eventually("the import ends",
+                       lambda: source("RPOPLPUSH", "queue", "queue") and process.poll() is not None, 240)
+            if process.returncode == 0:  # the rotation paused for a whole attempt
+                equal(sorted(map(int, target("LRANGE", "queue", 0, -1))), list(range(1100)))
+            else:
+                outcome(process, 1, '"queue": the list changed while it was read')
+                equal(target("KEYS", "*"), [])
+
+    @case
     def a_write_with_an_unknown_outcome_is_repeated_and_counted_once():
         with redis(6) as source, ours(6) as target:
             source("SET", "key", "the-value")
