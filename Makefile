@@ -120,7 +120,10 @@ help:
 	@echo 'make fuzz          run each fuzz target for FUZZ_SECONDS=N'
 	@echo 'make asan          build with ASan and UBSan; test-asan runs all tests so, test-asan-units the unit tests'
 	@echo 'make test-tsan     run the threaded unit tests with the thread sanitizer'
-	@echo 'make install       install into DESTDIR and PREFIX (default $(PREFIX))'
+	@echo 'make install       install into DESTDIR and PREFIX (default $(PREFIX)); make uninstall removes it again'
+	@echo 'make deb           install missing packages, build the Debian package into build/'
+	@echo 'make dist          pack the sources into build/clockwise-$(VERSION).tar.gz'
+	@echo 'make test-package  test the package and the operations manual under systemd (needs root and a Debian mirror)'
 	@echo 'Variables: CC, CFLAGS, CPPFLAGS, LDFLAGS, LDLIBS, PKG_CONFIG; WERROR=1 makes warnings errors; V=1 shows commands'
 
 # $(call require,HEADER:PACKAGE...) names the Debian package of every header that the compiler cannot find.

@@ -1,0 +1,34 @@
+# make dist, make deb and make test-package. None of them needs git.
+DIST_NAME := clockwise-$(VERSION)
+DIST      := build/$(DIST_NAME).tar.gz
+DEB_WORK  := build/deb
+
+# In a clone, the files that git tracks. In an unpacked tarball, all files but the output of builds and tests.
+list_sources = { [ -e .git ] && git ls-files -z; } || \
+  find . \( -path ./build -o -path ./.git -o -path ./.demo -o -name __pycache__ -o -name node_modules -o -name .env \) -prune -o \
+    ! -type d -printf '%P\0'
+
+.PHONY: dist deb test-package
+# The tarball depends only on the files' contents: owners, modes, order and times are fixed.
+dist:
+	@mkdir -p build
+	$(Q)($(list_sources)) | LC_ALL=C sort -z | tar --create --file=$(DIST) --use-compress-program='gzip -n' \
+	  --owner=0 --group=0 --numeric-owner --mode=u+w,go-w,a+rX --transform='s,^,$(DIST_NAME)/,S' \
+	  --mtime="$$(sed -n '/^ -- /{s/.*>  //p;q}' debian/changelog)" --null --files-from=-
+	@echo $(DIST)
+
+# The package is built from the tarball, because dpkg-buildpackage cleans its source tree and writes to the parent folder.
+deb: dist
+	@head -n 1 debian/changelog | grep -qF '($(VERSION))' || { echo 'add version $(VERSION) to debian/changelog' >&2; exit 1; }
+	@scripts/install-deps --deb
+	$(Q)rm -rf $(DEB_WORK) build/clockwise*.deb && mkdir -p $(DEB_WORK) && tar -xf $(DIST) -C $(DEB_WORK)
+	@echo '  DEB   $(DIST_NAME), log in $(DEB_WORK)/log'
+	$(Q)cd $(DEB_WORK)/$(DIST_NAME) && MAKEFLAGS= dpkg-buildpackage --build=binary --no-sign >../log 2>&1 || \
+	  { tail -n 40 ../log >&2; exit 1; }
+	$(Q)mv $(DEB_WORK)/*.deb build/
+	@echo 'To install it, run as root: apt-get install' ./build/clockwise_*.deb
+
+test-package: deb
+	@scripts/install-deps --package
+	@export PYTHONPATH=tests/integration/lib; tests/package/package.py build/clockwise_*.deb $(DIST); status=$$?; \
+	  tests/package/operations.py build/clockwise_*.deb && exit $$status
