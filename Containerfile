@@ -1,0 +1,23 @@
+# An image of one Clockwise node, installed from the Debian package. See docs/install.md.
+FROM docker.io/library/debian:12-slim AS build
+COPY . /src
+WORKDIR /src
+RUN scripts/install-deps --deb && make deb
+
+FROM docker.io/library/debian:12-slim
+COPY --from=build /src/build/clockwise_*.deb /tmp/
+COPY packaging/container/entrypoint /usr/local/bin/clockwise-entrypoint
+# The user has a fixed ID, so that every image can open the volumes of the one before.
+RUN groupadd --gid 7379 clockwise \
+ && useradd --uid 7379 --gid 7379 --home-dir /var/lib/clockwise --shell /usr/sbin/nologin clockwise \
+ && install -d -o clockwise -g clockwise -m 700 /var/lib/clockwise \
+ && apt-get update \
+ && apt-get install -y --no-install-recommends systemd-standalone-sysusers redis-tools /tmp/clockwise_*.deb \
+ && rm -rf /tmp/clockwise_*.deb /var/lib/apt/lists/*
+ENV STATE_DIRECTORY=/var/lib/clockwise/main RUNTIME_DIRECTORY=/dev/shm/clockwise
+USER 7379:7379
+VOLUME /var/lib/clockwise
+EXPOSE 7379
+# Exit status 1 means DEGRADED: the node still serves.
+HEALTHCHECK --interval=10s --start-period=60s CMD clockwise health || [ $? = 1 ]
+ENTRYPOINT ["clockwise-entrypoint"]
