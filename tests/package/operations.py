@@ -1,0 +1,183 @@
+#!/usr/bin/env python3
+"""The procedures of docs/operations.md as they are printed, on Debian hosts behind firewalls. Each case starts from the
+cluster that the one before has left. Also the entry script of the container image.
+
+usage: operations.py DEB"""
+import re
+import shlex
+import sys
+import textwrap
+
+import hosts
+from lib import case, equal, eventually, finish
+from manual_steps import source, steps
+
+DEB, = sys.argv[1:]
+KEYS = 200
+INSTALL, CREATE_SECRETS, CONFIGURE, START, CHECK = steps("Install a cluster")
+WAIT = "clockwise wait --timeout 10m"
+FIREWALL = """nft add table inet filter
+nft 'add chain inet filter input { type filter hook input priority filter; policy drop; }'
+nft add rule inet filter input iif lo accept
+nft add rule inet filter input ct state established,related accept
+"""
+
+hosts.enter(DEB)
+NEXT = hosts.next_version(DEB)
+db1, db2, db3, db4 = everyone = [hosts.Host(name) for name in hosts.NAMES]
+seeds = [db1, db2, db3]
+
+
+def write_keys(host):
+    for database in (0, 1):
+        replies = host.redis(f"-n {database} < <(seq {KEYS} | sed 's/.*/SET key& value&/')")
+        equal(replies.split(), ["OK"] * KEYS)
+
+
+def keys_are_there(host):
+    for database in (0, 1):
+        values = host.redis(f"-n {database} < <(seq {KEYS} | sed 's/.*/GET key&/')")
+        equal(values.split(), [f"value{k + 1}" for k in range(KEYS)], f"database {database}:")
+
+
+def set_up(host):
+    for path in ("/etc/clockwise/secret", "/etc/clockwise/password"):
+        host.write(path, db1.read(path))
+    host.sh(CONFIGURE)
+    host.sh(START)
+
+
+def plan_id(text):
+    return re.search(r"commit ([0-9a-f]+)$", text)[1]
+
+
+def await_member(name):
+    eventually(f"db1 knows {name}", lambda: name in db1.sh("clockwise cluster status || true"))
+
+
+def await_ring_of(count):
+    eventually(f"{count} members", lambda: f"OK: {count} of {count} nodes" in db1.sh(WAIT), 600)
+
+
+@case
+def the_package_installs_behind_a_firewall_that_opens_only_the_listed_ports():
+    for host in everyone:
+        host.sh(FIREWALL + steps("Ports")[0])
+        host.receive(DEB)
+        host.sh(INSTALL)
+
+
+@case
+def the_entry_script_of_the_image_forms_a_cluster_with_the_settings_of_the_compose_file():
+    compose = source("packaging/container/compose.yaml")
+    settings = [*re.search(r"^ENV (.*)", source("Containerfile"), re.M)[1].split(),
+                "CLOCKWISE_PASSWORD=password", "CLOCKWISE_SECRET=secret",
+                "CLOCKWISE_SEEDS=" + re.search(r"CLOCKWISE_SEEDS: (.*)", compose)[1],
+                "CLOCKWISE_CONFIG=" + textwrap.dedent(re.search(r"CLOCKWISE_CONFIG: \|\n((?: {6}.*\n)+)", compose)[1])]
+    for host in seeds:
+        host.write("/opt/entrypoint", source("packaging/container/entrypoint"))
+        host.sh("install -d -o clockwise /var/lib/clockwise; systemd-run --unit=image --uid=clockwise "
+                f"-p KillMode=mixed env {shlex.join(settings)} sh /opt/entrypoint")
+    try:
+        eventually("three healthy nodes", lambda: db1.succeeds("clockwise -a password health | grep 'OK: 3 of 3'"), 300)
+        equal(db2.sh("REDISCLI_AUTH=password redis-cli -h db3 -p 7379 -n 1 INCR visits"), "1")
+    finally:
+        for host in seeds:
+            host.sh("systemctl stop image; rm -r /var/lib/clockwise")
+
+
+@case
+def three_hosts_form_a_cluster_even_if_one_has_run_alone():
+    db2.sh("systemctl enable --now clockwised@main; " + WAIT)
+    db1.sh(CREATE_SECRETS)
+    for host in seeds:
+        set_up(host)
+    assert "OK: 3 of 3 nodes" in db3.sh(CHECK)
+    write_keys(db1)
+
+
+@case
+def the_nodes_restart_one_at_a_time():
+    for host in seeds:
+        host.sh(steps("Restart nodes one at a time")[0])
+        keys_are_there(host)
+
+
+@case
+def the_hosts_upgrade_one_at_a_time():
+    for host in seeds:
+        before = host.supervisor_pid()
+        host.receive(NEXT)
+        host.sh(steps("Upgrade")[0])
+        assert host.supervisor_pid() != before
+        keys_are_there(host)
+
+
+@case
+def a_changed_configuration_is_reloaded():
+    db1.sh(r"sed -i '/^\[node\]/a max_clients = 777' /etc/clockwise/main.conf")
+    db1.sh(steps("Change the configuration")[0])
+    eventually("the new value", lambda: db1.redis("CONFIG GET maxclients").split()[-1] == "777")
+
+
+@case
+def a_node_is_rebuilt_on_a_new_disk():
+    stop, start = steps("Replace a disk")
+    old_id = db2.sh("cat /var/lib/clockwise/main/node-id")
+    db2.sh(stop)
+    db2.sh("mount -t tmpfs -o mode=755 new-disk /var/lib/clockwise")
+    db2.sh(start)
+    assert db2.sh("cat /var/lib/clockwise/main/node-id") != old_id
+    keys_are_there(db2)
+
+
+@case
+def a_node_rejoins_after_it_is_told_of_a_snapshot():
+    db1.sh("systemctl stop clockwised@main")
+    db1.sh(steps("Copies and snapshots of a data directory")[0])
+    db1.sh("systemctl start clockwised@main; " + WAIT)
+    assert re.search(r"new ids?", db1.log(), re.I)
+    keys_are_there(db1)
+
+
+@case
+def a_node_joins_and_leaves():
+    set_up(db4)
+    await_member("db4")
+    for change, count in (("join", 4), ("leave", 3)):
+        plan = plan_id(db1.sh(f"clockwise cluster {change} db4; clockwise cluster plan"))
+        db1.sh(f"clockwise cluster commit {plan}")
+        await_ring_of(count)
+        keys_are_there(db1)
+    eventually("db4 exits", lambda: db4.unit("ActiveState") == "inactive", 600)
+    equal(db4.unit("Result"), "success")
+    db4.sh("systemctl disable clockwised@main; rm -r /var/lib/clockwise/main")
+
+
+@case
+def a_dead_host_is_replaced_by_one_of_another_name():
+    stage, commit, update_seeds = steps("Replace a host")
+    db3.power_off()
+    set_up(db4)
+    await_member("db4")
+    db1.sh(commit.replace("PLAN", plan_id(db1.sh(stage))))
+    for host in (db1, db2, db4):
+        host.sh(update_seeds)
+        assert "db3" not in host.read("/etc/clockwise/main.conf")
+    await_ring_of(3)
+    keys_are_there(db4)
+
+
+@case
+def a_database_is_recovered_from_its_last_replica():
+    for host in (db2, db4):
+        host.sh("systemctl stop clockwised@main; rm -r /var/lib/clockwise/main")
+    eventually("a plan", lambda: db1.succeeds("clockwise cluster force-recover | grep 'to apply this plan'"))
+    db1.sh(db1.sh("clockwise cluster force-recover").split("to apply this plan: ")[1])
+    for host in (db2, db4):
+        host.sh("systemctl start clockwised@main")
+    await_ring_of(3)
+    keys_are_there(db4)
+
+
+finish()
