@@ -17,6 +17,7 @@
 #define PROTOCOL_FORMAT_2   3
 #define PROTOCOL_GROUPS     3 /* the first version with linearizable databases */
 #define PROTOCOL_PUBSUB     3 /* the first version with publish/subscribe */
+#define PROTOCOL_BACKUP     3 /* the first version with PUT_RESTORE and with objects in SCANNED */
 
 struct protocol_range {
     uint8_t oldest, newest;

@@ -7,6 +7,7 @@
 #include "core/coord/coord_event.h"
 #include "core/coord/coord_receipt.h"
 #include "core/coord/coord_rmw.h"
+#include "core/object/object_backup.h"
 #include "core/protocol.h"
 
 /* A write on its way from the message to the store. */
@@ -81,6 +82,8 @@ static bool plan(struct coord *c, struct job *job)
         break;
     case PUT_DELETE:
         job->write.tombstone = true;
+        break;
+    case PUT_RESTORE: /* see make_restored() */
         break;
     case PUT_EXPIRE:
         if (!expiry_allowed(put->flags, winner.expiry_ms, put->expiry) ||
@@ -196,6 +199,24 @@ static bool changes_expiry_in_place(const struct coord *c, const struct job *job
            may_use_format_2(c, job->put);
 }
 
+/* The value is the number of a part(1), and siblings of a backup. */
+static int make_restored(struct coord *c, struct job *job)
+{
+    struct slice value = job->put->value;
+
+    if (value.len == 0)
+        return -ERR_INVAL;
+    c->forgotten_count = 0;
+    job->flags = PUT_APPLIED;
+    buf_clear(c->scratch_a);
+    int rc = object_backup_restore(&c->mine, value.data[0], slice_of(value.data + 1, value.len - 1),
+                                   hlc_now(&c->hlc, c->wall_ms), c->scratch_a, &job->write.dot);
+
+    if (rc == 0)
+        hlc_observe(&c->hlc, job->write.dot.n, c->wall_ms);
+    return rc;
+}
+
 /* From the message to the encoded object. 0, 1 (nothing to do, already answered) or an error. */
 static int make(struct coord *c, struct job *job)
 {
@@ -207,6 +228,8 @@ static int make(struct coord *c, struct job *job)
     if (c->mine.causal.time <
         put->known) /* others have been heard for this write, but not by this vnode */
         return -ERR_STALE;
+    if (put->op == PUT_RESTORE)
+        return make_restored(c, job);
     if (put->op > PUT_EXPIRE)
         return -ERR_INVAL;
     job->write.seen = NULL;

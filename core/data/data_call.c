@@ -4,6 +4,7 @@
 #include "base/check.h"
 #include "base/err.h"
 #include "base/number.h"
+#include "core/data/data_script.h"
 #include "core/limits.h"
 
 static const struct data_command commands[] = {
@@ -86,6 +87,8 @@ int data_execute(struct data_txn *txn, const struct data_command *command, uint3
     size_t reply_start = buf_len(&reply->buf);
 
     ASSERT(txn->keyspace != NULL && argc > 0);
+    if (txn->state.loading && command->run != data_cmd_flushdb)
+        data_script_fail(txn, -ERR_BUSY, DATA_LOADING);
     if (txn->error != 0)
         return txn->error;
     data_txn_start_command(txn);

@@ -13,6 +13,9 @@
 #define DATA_NOT_POSITIVE "ERR value is out of range, must be positive"
 #define DATA_NOT_FLOAT    "ERR value is not a valid float"
 #define DATA_WRONG_TYPE   "WRONGTYPE Operation against a key holding the wrong kind of value"
+#define DATA_LOADING                                                                               \
+    "LOADING this database is being restored from a backup; if that was interrupted, run "         \
+    "clockwise restore again"
 
 struct data_call {
     struct data_txn *txn;

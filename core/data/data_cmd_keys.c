@@ -182,11 +182,7 @@ void data_cmd_flushdb(struct data_call *call)
         data_call_error(call, DATA_SYNTAX_ERROR);
         return;
     }
-    if (state->keys > 0) {
-        state->flushed_revision = state->revision;
-        data_txn_revision(call->txn);
-        state->epoch++;
-        state->keys = state->expiring = 0;
-    }
+    if (state->keys > 0 || state->loading)
+        data_key_flush(call->txn);
     resp_ok(call->reply);
 }

@@ -162,6 +162,20 @@ void data_key_delete(struct data_txn *txn, struct data_key *key)
     set_absent(key);
 }
 
+void data_key_flush(struct data_txn *txn)
+{
+    struct data_state *state = &txn->state;
+
+    state->flushed_revision = state->revision;
+    /* Each epoch takes a revision. A restore has used the next epoch. */
+    for (uint64_t i = 0; i <= state->loading; i++) {
+        data_txn_start_command(txn);
+        data_txn_revision(txn);
+        state->epoch++;
+    }
+    state->keys = state->expiring = state->loading = 0;
+}
+
 void data_key_reset(struct data_txn *txn, struct data_key *key, enum data_type type)
 {
     discard_generation(txn, key->head.generation);

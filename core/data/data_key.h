@@ -43,6 +43,9 @@ void data_key_delete(struct data_txn *txn, struct data_key *key);
 /* The same for a head row that a scan has decoded. */
 void data_key_delete_head(struct data_txn *txn, struct hash128 id, const struct data_head *head);
 
+/* Delete all keys, and the rows of an unfinished restore, by starting a new epoch. */
+void data_key_flush(struct data_txn *txn);
+
 /* Replace the value by an empty one of `type`, and keep the expiry. The old elements become garbage.
  * The caller must save the key. */
 void data_key_reset(struct data_txn *txn, struct data_key *key, enum data_type type);

@@ -5,7 +5,11 @@
 #include "base/err.h"
 #include "core/limits.h"
 
-#define FORMAT 1
+#define FORMAT          1
+#define FORMAT_RESTORED 0x81
+
+/* The fields of the state that only FORMAT_RESTORED has. */
+#define RESTORED_FIELDS 2
 
 struct slice data_row_add_number(struct data_row_key *key, uint64_t number, unsigned bytes)
 {
@@ -99,35 +103,38 @@ static bool state_is_valid(const struct data_state *state)
     return state->time_ms <= INT64_MAX && state->revision >> DATA_COUNTER_BITS < DATA_ERAS &&
            state->flushed_revision <= state->revision && state->epoch <= state->revision &&
            state->generation <= INT64_MAX && state->keys <= INT64_MAX &&
-           state->expiring <= state->keys;
+           state->expiring <= state->keys && state->loading <= 1 && state->restore_eras < DATA_ERAS;
 }
 
 size_t data_row_encode_state(const struct data_state *state, uint8_t out[DATA_STATE_MAX])
 {
-    const uint64_t fields[] = {state->time_ms, state->revision,   state->flushed_revision,
-                               state->epoch,   state->generation, state->keys,
-                               state->expiring};
+    const uint64_t fields[] = {state->time_ms,  state->revision,   state->flushed_revision,
+                               state->epoch,    state->generation, state->keys,
+                               state->expiring, state->loading,    state->restore_eras};
+    bool restored = state->loading != 0 || state->restore_eras != 0;
 
-    out[0] = FORMAT;
+    out[0] = restored ? FORMAT_RESTORED : FORMAT;
     uint8_t *p = store_le64(out + 1, state->seed);
-    for (size_t i = 0; i < sizeof fields / sizeof *fields; i++)
+    for (size_t i = 0; i < sizeof fields / sizeof *fields - (restored ? 0 : RESTORED_FIELDS); i++)
         p = varint_store(p, fields[i]);
     return (size_t)(p - out);
 }
 
 int data_row_decode_state(struct slice value, struct data_state *state)
 {
-    uint64_t *const fields[] = {&state->time_ms, &state->revision,   &state->flushed_revision,
-                                &state->epoch,   &state->generation, &state->keys,
-                                &state->expiring};
+    uint64_t *const fields[] = {&state->time_ms,  &state->revision,   &state->flushed_revision,
+                                &state->epoch,    &state->generation, &state->keys,
+                                &state->expiring, &state->loading,    &state->restore_eras};
 
-    if (value.len > 0 && value.data[0] != FORMAT)
+    if (value.len > 0 && value.data[0] != FORMAT && value.data[0] != FORMAT_RESTORED)
         return -ERR_VERSION;
     if (value.len < 9)
         return -ERR_CORRUPT;
     const uint8_t *end = value.data + value.len;
     state->seed = load_le64(value.data + 1);
-    if (load_varints(value.data + 9, end, fields, sizeof fields / sizeof *fields) != end)
+    state->loading = state->restore_eras = 0;
+    size_t count = sizeof fields / sizeof *fields - (value.data[0] == FORMAT ? RESTORED_FIELDS : 0);
+    if (load_varints(value.data + 9, end, fields, count) != end)
         return -ERR_CORRUPT;
     return state_is_valid(state) ? 0 : -ERR_CORRUPT;
 }

@@ -11,12 +11,14 @@
  *   element    0x03 epoch(8) 0x03 generation(8) suffix       depends on the type
  *   garbage    0x03 epoch(8) 0x04 generation(8)              empty
  *
- * First bytes 0x04 to 0x7f are reserved. First bytes from 0x80 belong to the host.
+ * First bytes 0x04 to 0x7f are reserved: data_script.c uses 0x04 and 0x05, and a restore 0x06.
+ * First bytes from 0x80 belong to the host.
  *
  * STATE. The first write creates this row, and every transaction with effects rewrites it.
  *
  *   format(1) = 0x01, seed(8, little-endian), then the varints time_ms, revision, flushed_revision,
- *   epoch, generation, keys, expiring. See struct data_state.
+ *   epoch, generation, keys, expiring. See struct data_state. Once a restore has begun, the format is
+ *   0x81 and the varints loading and restore_eras follow.
  *
  * HEAD. One row per user key.
  *
@@ -68,7 +70,7 @@
 #define DATA_TABLE_PREFIX 10u
 
 /* Bytes of an encoded state, and of an encoded head before its name. */
-#define DATA_STATE_MAX (9 + 7 * VARINT_MAX)
+#define DATA_STATE_MAX (9 + 9 * VARINT_MAX)
 #define DATA_HEAD_MAX  (1 + 5 * VARINT_MAX)
 
 enum data_space { DATA_SPACE_STATE = 1, DATA_SPACE_DELETION = 2, DATA_SPACE_EPOCH = 3 };
@@ -98,9 +100,11 @@ struct data_state {
     uint64_t revision;         /* of the last change; 0 in a new database */
     uint64_t flushed_revision; /* the revision just before the last FLUSHDB */
     uint64_t epoch;
-    uint64_t generation; /* the last one issued */
-    uint64_t keys;       /* head rows in this epoch */
-    uint64_t expiring;   /* expiry rows in this epoch */
+    uint64_t generation;   /* the last one issued */
+    uint64_t keys;         /* head rows in this epoch */
+    uint64_t expiring;     /* expiry rows in this epoch */
+    uint64_t loading;      /* 1 while a restore fills the next epoch (data_restore.h) */
+    uint64_t restore_eras; /* how far restores have moved the era ahead of the group's */
 };
 
 struct data_head {

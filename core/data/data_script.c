@@ -36,6 +36,11 @@ static struct slice script_key(struct data_txn *txn, struct data_row_key *key, s
     return data_row_add_bytes(key, name);
 }
 
+struct slice data_script_prefix(struct data_txn *txn, struct data_row_key *key)
+{
+    return script_key(txn, key, slice_str(""));
+}
+
 bool data_script_get(struct data_txn *txn, struct slice name, struct slice *text)
 {
     struct data_row_key key;

@@ -8,6 +8,9 @@
 bool data_script_get(struct data_txn *txn, struct slice name, struct slice *text);
 void data_script_put(struct data_txn *txn, struct slice name, struct slice text);
 
+/* The beginning of the row keys of all current scripts. A name follows it. */
+struct slice data_script_prefix(struct data_txn *txn, struct data_row_key *key);
+
 /* Forget all scripts in O(1). data_script_reclaim() deletes their rows. */
 void data_script_flush(struct data_txn *txn);
 

@@ -37,11 +37,13 @@ static int get_row(void *batch, struct slice key, struct slice *value)
 
 static int put_row(void *batch, struct slice key, struct slice value)
 {
+    group_backup_note(batch, key, value.len);
     return group_rows_put(rows_of(batch), key, value);
 }
 
 static int delete_row(void *batch, struct slice key)
 {
+    group_backup_note(batch, key, 0);
     return group_rows_delete(rows_of(batch), key);
 }
 
@@ -199,7 +201,10 @@ static void execute_request(struct group_batch *b, struct slice request)
         return;
     }
     if (!(b->flags & GROUP_SCRIPT) || host->script == NULL) {
-        end_request(b, data_request_execute(&b->keyspace, &l->effects, request, writes, &l->reply));
+        const struct data_request_extension backup = {b, group_backup_run};
+
+        end_request(b, data_request_execute_with(&b->keyspace, &l->effects, request, writes,
+                                                 &l->reply, &backup));
         return;
     }
     /* The session's buffer can change while the script is suspended. */
@@ -388,10 +393,12 @@ static bool end_step(struct group_batch *b, struct data_txn *txn)
 /* After a forced recovery, revisions must exceed all that the lost members may have issued. */
 static void check_era(struct group_batch *b)
 {
-    uint32_t era = raft_era_number(b->lead->era) - 1;
     struct data_txn txn;
 
     begin_step(b, &txn);
+    uint32_t era = (uint32_t)group_min(raft_era_number(b->lead->era) - 1 + txn.state.restore_eras,
+                                       DATA_ERAS - 1);
+
     if (era > txn.state.revision >> DATA_COUNTER_BITS)
         data_start_era(&txn, era);
     if (!end_step(b, &txn))
@@ -565,6 +572,7 @@ void group_execute_end(struct group_replica *r)
         ASSERT(rc != GROUP_SUSPENDED);
         drop(&l->batch);
     }
+    group_backup_end_all(l);
     buf_free(&l->effects);
     buf_free(&l->run);
     buf_free(&l->messages);

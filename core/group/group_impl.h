@@ -23,6 +23,9 @@
 
 #define GROUP_SESSION_BUCKETS 128
 
+/* Backups of one database at a time. Another one ends the one that has been idle longest. */
+#define GROUP_BACKUPS 4
+
 struct group_peer {
     uint16_t member, worker;
 };
@@ -157,6 +160,7 @@ struct group_lead {
     uint64_t waiter_serial;
     uint64_t wake_ms;        /* no waiter is served before this time */
     uint64_t silence_due_ms; /* when to look for silent sessions with waiters */
+    struct group_backup *backups[GROUP_BACKUPS];
     struct group_batch batch;
     struct buf effects, run, messages, script; /* the batch's scratch, as is the next */
     struct resp_out reply;
@@ -328,6 +332,14 @@ enum group_retry group_block_retry(struct group_batch *b, const struct group_wai
 int group_block_log(struct group_batch *b, const struct group_waiter *waiter, struct slice reply);
 void group_block_forget(struct group_lead *l, struct group_waiter *waiter);
 void group_block_drop(struct group_lead *l, struct group_session *session);
+
+/* group_backup.c: backup and restore. */
+/* The `run` of a struct data_request_extension. */
+bool group_backup_run(void *batch, struct data_txn *txn, uint32_t argc, const struct slice *argv,
+                      struct resp_out *reply);
+/* A data command puts or deletes a row. */
+void group_backup_note(struct group_batch *b, struct slice key, size_t value_len);
+void group_backup_end_all(struct group_lead *l);
 
 /* group_execute.c: a leader executes one batch, if one is due. */
 void group_execute(struct group_replica *r);

@@ -119,6 +119,19 @@ void group_waiters_recheck(struct group_waiters *all, const struct group_waiter 
         make_ready(all, waiter->links[i].key);
 }
 
+void group_waiters_recheck_all(struct group_waiters *all)
+{
+    for (uint32_t i = 0; all->links > 0 && i < BUCKETS; i++)
+        for (struct group_wait_key *key = all->buckets[i]; key != NULL; key = key->next_in_bucket) {
+            key->needed_by = 0;
+            for (struct group_wait_link *link = key->first; link != NULL; link = link->next) {
+                link->waiter->needs_keys = true;
+                key->needed_by++;
+            }
+            make_ready(all, key);
+        }
+}
+
 static void note_flush(struct group_waiters *all)
 {
     for (uint32_t i = 0; i < BUCKETS; i++)

@@ -53,6 +53,9 @@ void group_waiters_free(struct group_waiters *all);
 /* Make a waiter's keys ready. */
 void group_waiters_recheck(struct group_waiters *all, const struct group_waiter *waiter);
 
+/* Have the command of every waiter executed again, whether its keys exist or not. */
+void group_waiters_recheck_all(struct group_waiters *all);
+
 /* Make the keys ready that these effects change, except `serving`, which may be NULL. */
 void group_waiters_note(struct group_waiters *all, struct slice effects,
                         const struct group_wait_key *serving);

@@ -12,7 +12,8 @@
 enum put_op {
     PUT_SET = 0,    /* store the value */
     PUT_DELETE = 1, /* store a tombstone */
-    PUT_EXPIRE = 2  /* set the expiry of the live siblings (0: PERSIST) */
+    PUT_EXPIRE = 2, /* set the expiry of the live siblings (0: PERSIST) */
+    PUT_RESTORE = 3 /* store the siblings of a backup (core/object/object_backup.h); protocol 3 */
 };
 
 enum put_flags {

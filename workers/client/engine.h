@@ -52,6 +52,11 @@ struct engine_scan {
     struct position from, to; /* first and last position wanted */
     uint32_t rows;            /* records to look at, at most */
     struct slice pattern;     /* keys that match alone; empty: all */
+
+    /* For a backup: ask `member`, whether it is a replica or not. The answer's object is a page
+     * (core/object/object_backup.h) from `from` to the end of the partition at most. */
+    bool objects;
+    uint16_t member;
 };
 
 /* What a worker knows of a key whose partition it owns. */

@@ -6,6 +6,7 @@
 #include "base/err.h"
 #include "base/glob.h"
 #include "core/object/object.h"
+#include "workers/replica/backup_page.h"
 #include "workers/replica/coord_host.h"
 #include "workers/replica/show.h"
 #include "workers/resp/packed.h"
@@ -51,7 +52,7 @@ int ask_open(struct worker *w)
     if (w->asks == NULL)
         return -ERR_NOMEM;
     w->asks->w = w;
-    buf_init(&w->asks->keys, LIMIT_OBJECT);
+    buf_init(&w->asks->keys, LIMIT_OBJECT + ASK_LARGE);
     return 0;
 }
 
@@ -150,11 +151,13 @@ int ask_scan(void *arg, uint64_t token, const struct engine_scan *s)
     const struct ring_walk *walk = &w->ring_index.walk[s->partition];
     if (s->replica >= walk->primaries)
         return -ERR_NOTFOUND;
-    uint16_t member = walk->member[s->replica];
+    uint16_t member = s->objects ? s->member : walk->member[s->replica];
     uint16_t worker = ring_worker_of(s->partition, w->view.members[member].workers);
     bool own = member == w->view.self && worker == w->index;
+    uint8_t state = w->view.members[member].state;
 
-    if (!own && (w->view.members[member].state >= MEMBER_FAULTY ||
+    /* A member that has left may still hold hinted writes, which a backup needs. */
+    if (!own && (state == MEMBER_FAULTY || (state == MEMBER_LEFT && !s->objects) ||
                  !link_set_reachable(w->links, member, worker)))
         return -ERR_UNAVAILABLE;
     struct ask *a = take(t, ASK_MAX, token, member, worker);
@@ -169,7 +172,8 @@ int ask_scan(void *arg, uint64_t token, const struct engine_scan *s)
                                .from = slice_of(s->from.b, POSITION_BYTES),
                                .to = slice_of(s->to.b, POSITION_BYTES),
                                .rows = s->rows,
-                               .pattern = s->pattern}};
+                               .pattern = s->pattern,
+                               .objects = s->objects}};
     int rc = link_set_send(w->links, member, worker, &m);
     if (rc != 0)
         give(t, a);
@@ -325,6 +329,8 @@ static int look_into(struct ask_table *t, const struct engine_scan *s, struct po
 
     buf_clear(&t->keys);
     *next = s->from;
+    if (s->objects)
+        return backup_page_read(t->w, s->partition, &s->from, &t->keys);
     if (ring_worker_of(s->partition, t->w->workers) != t->w->index)
         return -ERR_STALE;
     if (!coord_host_whole(t->w, s->partition))
@@ -374,7 +380,10 @@ static void serve_scan(struct worker *w, uint16_t member, uint16_t worker, const
 {
     struct msg out = {.kind = MSG_SCANNED, .u.SCANNED = {.request = m->request}};
     struct msg_SCANNED *done = &out.u.SCANNED;
-    struct engine_scan s = {.partition = m->partition, .rows = m->rows, .pattern = m->pattern};
+    struct engine_scan s = {.partition = m->partition,
+                            .rows = m->rows,
+                            .pattern = m->pattern,
+                            .objects = m->objects != 0};
     struct position next;
     bool ended = false;
     int rc = -ERR_INVAL;

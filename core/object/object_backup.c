@@ -1,0 +1,190 @@
+/* Converts between objects and the siblings of a backup. Runs in workers and in the admin tool. */
+#include "core/object/object_backup.h"
+
+#include "base/check.h"
+#include "base/err.h"
+#include "base/varint.h"
+#include "core/object/object_codec.h"
+
+/* The ID in the dots of part 0. Vnode IDs are random 64-bit numbers. */
+#define RESTORE_ID UINT64_C(0x726573746f726500)
+
+int object_backup_add(struct buf *out, const struct object_backup_sibling *s)
+{
+    uint8_t head[1 + 2 * VARINT_MAX] = {(uint8_t)s->kind};
+
+    if (s->kind == OBJECT_BACKUP_DELETED)
+        return buf_append(out, head, 1);
+    uint8_t *end = varint_store(varint_store(head + 1, s->expiry_ms), s->value.len);
+    int rc = buf_append(out, head, (size_t)(end - head));
+
+    return rc != 0 ? rc : buf_append(out, s->value.data, s->value.len);
+}
+
+bool object_backup_take(struct slice *rest, struct object_backup_sibling *s)
+{
+    uint64_t len = 0;
+
+    if (rest->len == 0)
+        return false;
+    const uint8_t *p = rest->data + 1, *end = rest->data + rest->len;
+
+    *s = (struct object_backup_sibling){.kind = rest->data[0]};
+    if (s->kind == OBJECT_BACKUP_VALUE) {
+        p = varint_load(p, end, &s->expiry_ms);
+        p = p != NULL ? varint_load(p, end, &len) : NULL;
+    } else if (s->kind != OBJECT_BACKUP_DELETED) {
+        return false;
+    }
+    if (p == NULL || s->expiry_ms > INT64_MAX || len > LIMIT_VALUE || len > (size_t)(end - p))
+        return false;
+    s->value = slice_of(p, len);
+    *rest = slice_of(p + len, (size_t)(end - p) - len);
+    return true;
+}
+
+/* The order of object_winner(). */
+static bool is_older(const struct sibling *a, const struct sibling *b)
+{
+    return a->time != b->time ? a->time < b->time : dot_compare(a->dot, b->dot) < 0;
+}
+
+/* The oldest live sibling that is newer than *s, or than nothing if `first`. */
+static bool next_live(const struct object *o, uint64_t now_ms, bool first, struct sibling *s)
+{
+    struct sibling previous = *s, candidate;
+    bool found = false;
+
+    for (size_t cursor = 0; object_next(o, &cursor, &candidate);) {
+        if (!sibling_is_live(&candidate, now_ms) || (!first && !is_older(&previous, &candidate)))
+            continue;
+        if (!found || is_older(&candidate, s))
+            *s = candidate;
+        found = true;
+    }
+    return found;
+}
+
+int object_backup_encode(const struct object *o, uint64_t now_ms, struct buf *out)
+{
+    struct sibling s = {0};
+    uint32_t live;
+    bool visible = object_winner(o, now_ms, &s, &live);
+    int rc = 0;
+
+    for (uint32_t i = 0; i < live && rc == 0; i++) {
+        ASSERT(next_live(o, now_ms, i == 0, &s));
+        rc = object_backup_add(
+            out, &(struct object_backup_sibling){OBJECT_BACKUP_VALUE, s.expiry_ms, s.value});
+    }
+    if (rc == 0 && live > 0 && !visible)
+        rc = object_backup_add(out, &(struct object_backup_sibling){.kind = OBJECT_BACKUP_DELETED});
+    return rc;
+}
+
+/* Encode the siblings of `old` whose dots have an ID from `low` to `high`. */
+static uint8_t *copy_siblings(uint8_t *p, const struct object *old, uint64_t low, uint64_t high)
+{
+    struct sibling s;
+
+    for (size_t cursor = 0; object_next(old, &cursor, &s);)
+        if (s.dot.vnode >= low && s.dot.vnode <= high)
+            p = object_encode_sibling(p, &s);
+    return p;
+}
+
+static uint8_t *encode_restored(uint8_t *p, struct slice siblings, struct dot dot)
+{
+    for (struct object_backup_sibling from; object_backup_take(&siblings, &from); dot.n++) {
+        struct sibling s = {
+            .dot = dot, .time = dot.n, .expiry_ms = from.expiry_ms, .value = from.value};
+
+        if (from.kind == OBJECT_BACKUP_DELETED) {
+            s.flags = SIBLING_TOMBSTONE | SIBLING_EXPIRY_CHANGED;
+            s.expiry_time = s.time;
+        }
+        p = object_encode_sibling(p, &s);
+    }
+    return p;
+}
+
+static uint64_t later(uint64_t time, uint64_t than)
+{
+    return time > than ? time : than + 1;
+}
+
+int object_backup_restore(const struct object *old, uint32_t part, struct slice siblings,
+                          uint64_t time, struct buf *out, struct dot *last)
+{
+    uint64_t id = RESTORE_ID + part, highest = causal_highest(&old->causal, id);
+    struct object_backup_sibling parsed;
+    struct slice rest = siblings;
+    struct causal context, restored;
+    struct sibling s;
+    uint32_t count = 0, kept = 0;
+    uint8_t *base;
+
+    while (count <= LIMIT_SIBLINGS_MERGED && object_backup_take(&rest, &parsed))
+        count++;
+    /* A client's context can claim any counter, but no timestamp has one of the two highest bits. */
+    if (count == 0 || rest.len > 0 || part >= OBJECT_BACKUP_PARTS ||
+        (highest | old->causal.time) >> 61 != 0)
+        return -ERR_INVAL;
+    for (size_t cursor = 0; part > 0 && object_next(old, &cursor, &s);)
+        kept += s.dot.vnode != id;
+    if (count + kept > LIMIT_SIBLINGS_MERGED)
+        return -ERR_LIMIT;
+
+    time = later(later(time, old->causal.time), highest);
+    *last = (struct dot){id, time + count - 1};
+    causal_clear(&restored);
+    ASSERT(causal_raise(&restored, id, last->n) == 0);
+    causal_copy(&context, &old->causal);
+    if (causal_join(&context, &restored) > 0 && kept > 0)
+        object_cover(&context, old, old, *last);
+
+    struct object_front front = {old->key, &context, old->ids, old->id_count, count + kept};
+    size_t bytes =
+        siblings.len + (size_t)count * OBJECT_SIBLING_MAX + (kept > 0 ? old->encoded.len : 0);
+    int rc = object_reserve(out, object_bound(&front, bytes), &base);
+
+    if (rc != 0)
+        return rc;
+    uint8_t *first = object_encode_front(base, &front), *p = first;
+
+    if (kept > 0)
+        p = copy_siblings(p, old, 0, id - 1);
+    p = encode_restored(p, siblings, (struct dot){id, time});
+    if (kept > 0)
+        p = copy_siblings(p, old, id + 1, UINT64_MAX);
+    object_encode_format(base, first, p);
+    object_encode_finish(base, p);
+    buf_filled(out, (size_t)(p - base));
+    return 0;
+}
+
+void object_page_encode(const struct object_page *page, uint8_t out[OBJECT_PAGE_HEADER])
+{
+    uint8_t *p = store_le64(store_le64(out, page->epoch), page->horizon_ms);
+
+    *p++ = page->standing;
+    *p++ = page->write_quorum;
+    *p++ = page->more;
+    memcpy(p, page->next.b, POSITION_BYTES);
+}
+
+bool object_page_take(struct slice *rest, struct object_page *page)
+{
+    const uint8_t *p = rest->data;
+
+    if (rest->len < OBJECT_PAGE_HEADER)
+        return false;
+    *page = (struct object_page){.epoch = load_le64(p),
+                                 .horizon_ms = load_le64(p + 8),
+                                 .standing = p[16],
+                                 .write_quorum = p[17],
+                                 .more = p[18] != 0};
+    memcpy(page->next.b, p + 19, POSITION_BYTES);
+    *rest = slice_of(p + OBJECT_PAGE_HEADER, rest->len - OBJECT_PAGE_HEADER);
+    return true;
+}

@@ -1,0 +1,253 @@
+/* CW.BACKUP and CW.RESTORE: the server's side of `clockwise backup` and `clockwise restore`. Runs in workers.
+ * docs/internals/backup-format.md lists the subcommands and their replies. */
+#include "base/err.h"
+#include "core/data/data_request.h"
+#include "core/group/group_place.h"
+#include "core/object/object_backup.h"
+#include "core/protocol.h"
+#include "workers/client/cmd.h"
+#include "workers/client/database.h"
+
+/* Of the subcommands and their replies. */
+#define BACKUP_INTERFACE 1
+
+/* Replies an error and returns false unless all members can take part. */
+static bool cluster_is_ready(struct call *call)
+{
+    const struct ring_view *v = call->engine->view;
+
+    if (v == NULL || v->epoch == 0 || call->engine->index == NULL || v->self >= v->member_count)
+        call_error(call, "CLUSTERDOWN this node has not joined a cluster yet");
+    else if (ring_protocol(v) == 0)
+        call_error(call, "CLUSTERDOWN this node does not know the version of every member yet");
+    else if (ring_protocol(v) < PROTOCOL_BACKUP)
+        call_errorf(call,
+                    "ERR backup and restore need protocol %d on every member: finish the upgrade, "
+                    "and remove protocol_max",
+                    PROTOCOL_BACKUP);
+    else
+        return true;
+    return false;
+}
+
+/* Argument i as a number below `limit`. Replies an error and returns false if it is none. */
+static bool index_argument(struct call *call, uint32_t i, uint32_t limit, uint32_t *out)
+{
+    int64_t n;
+
+    if (!call_int64(call, i, &n) || n < 0 || n >= limit) {
+        call_not_integer(call);
+        return false;
+    }
+    *out = (uint32_t)n;
+    return true;
+}
+
+/* Linearizable databases. */
+
+static void answer_leader(struct pending *p, uint32_t database, const struct coord_reply *answer,
+                          struct resp_out *out)
+{
+    char text[CALL_ERROR_SIZE];
+
+    if (answer->status == 0) {
+        database_count_reply(p->conn->clients, command_at(p->command), p->argc, answer->object);
+        resp_raw(out, answer->object.data, answer->object.len);
+        return;
+    }
+    database_error(p->conn->clients->engine, database, p->write, answer->status, text);
+    call_fail(p, out, "%s", text);
+}
+
+/* "NAME DATABASE n arguments" goes to that database's leader as "NAME arguments". */
+static enum call_result send_to_leader(struct call *call, uint32_t flags)
+{
+    struct ring_groups groups = engine_groups(call->engine);
+    struct buf *request = &call->clients->request;
+    struct slice argv[6] = {call->argv[0]};
+    uint32_t database, argc = call->argc - 2;
+
+    if (argc < 2 || argc > sizeof argv / sizeof *argv)
+        return call_syntax_error(call);
+    if (!index_argument(call, 2, LIMIT_DATABASES, &database))
+        return CALL_DONE;
+    if (!group_exists(&groups, database))
+        return call_errorf(call, "ERR the cluster has no linearizable database %u", database);
+    struct pending *p = database_request(call, database, answer_leader);
+
+    if (p == NULL)
+        return CALL_AGAIN;
+    p->read = flags == 0;
+    memcpy(argv + 1, call->argv + 3, (argc - 1) * sizeof *argv);
+    int rc = data_request_begin(request, DATA_REQUEST_COMMAND, call->conn->out.protocol, 0);
+
+    return database_send(call, p, database, flags,
+                         rc != 0 ? rc : data_request_add_command(request, argc, argv));
+}
+
+/* CW.BACKUP. */
+
+static enum call_result reply_info(struct call *call)
+{
+    const struct engine *e = call->engine;
+    struct ring_groups groups = engine_groups(e);
+    struct resp_out *out = call_out(call);
+
+    resp_array(out, 6);
+    resp_integer(out, BACKUP_INTERFACE);
+    resp_text(out, e->view->cluster);
+    resp_integer(out, e->index->partitions);
+    resp_integer(out, groups.databases);
+    resp_integer(out, groups.db0_linearizable);
+    resp_integer(out, (int64_t)e->wall_ms);
+    return CALL_DONE;
+}
+
+static bool may_hold_data(const struct member *m)
+{
+    return m->state != MEMBER_LEFT || m->lingers;
+}
+
+/* Every member is a source, because any of them can have been a fallback. */
+static enum call_result reply_sources(struct call *call)
+{
+    const struct ring_view *v = call->engine->view;
+    const struct ring_index *index = call->engine->index;
+    uint32_t partition;
+    size_t count = 0;
+
+    if (!index_argument(call, 2, index->partitions, &partition))
+        return CALL_DONE;
+    struct resp_out *out = call_out(call);
+
+    for (uint16_t i = 0; i < v->member_count; i++)
+        count += may_hold_data(&v->members[i]);
+    resp_array(out, 1 + 3 * count);
+    resp_integer(out, (int64_t)v->epoch);
+    for (uint16_t i = 0; i < v->member_count; i++) {
+        if (!may_hold_data(&v->members[i]))
+            continue;
+        resp_integer(out, i);
+        resp_text(out, v->members[i].name);
+        resp_text(out, ring_walk_primary(&index->walk[partition], i) >= 0 ? "primary"
+                       : ring_keeps(index, partition, i)                  ? "moving"
+                                                                          : "fallback");
+    }
+    return CALL_DONE;
+}
+
+static void answer_page(struct pending *p, uint32_t part, const struct coord_reply *answer,
+                        struct resp_out *out)
+{
+    (void)part;
+    if (answer->status == 0)
+        resp_bulk(out, answer->object);
+    else
+        call_fail(p, out, "CLUSTERDOWN cannot read from this member: %s", err_text(answer->status));
+}
+
+static enum call_result request_page(struct call *call)
+{
+    const struct engine *e = call->engine;
+    struct engine_scan scan = {.objects = true};
+    uint32_t member;
+
+    if (call->argv[3].len != POSITION_BYTES)
+        return call_syntax_error(call);
+    if (!index_argument(call, 2, e->view->member_count, &member))
+        return CALL_DONE;
+    scan.member = (uint16_t)member;
+    memcpy(scan.from.b, call->argv[3].data, POSITION_BYTES);
+    scan.partition = position_partition(&scan.from, e->view->q_bits);
+    uint64_t token = call_wait(call, answer_page);
+    int rc = e->scan(e->arg, token, &scan);
+
+    if (rc != 0)
+        clients_reply(call->clients, token, &(struct coord_reply){.status = rc});
+    return CALL_DONE;
+}
+
+enum call_result cmd_cw_backup(struct call *call)
+{
+    if (!cluster_is_ready(call))
+        return CALL_DONE;
+    if (call->argc == 2 && call_is(call, 1, "info"))
+        return reply_info(call);
+    if (call->argc == 3 && call_is(call, 1, "sources"))
+        return reply_sources(call);
+    if (call->argc == 4 && call_is(call, 1, "page"))
+        return request_page(call);
+    if (call->argc == 5 && call_is(call, 1, "database"))
+        return send_to_leader(call, 0);
+    return call_syntax_error(call);
+}
+
+/* CW.RESTORE. */
+
+static void answer_written(struct pending *p, uint32_t part, const struct coord_reply *answer,
+                           struct resp_out *out)
+{
+    (void)part;
+    if (answer->status == 0)
+        resp_ok(out);
+    else
+        call_status(p, answer, out);
+}
+
+/* PUT key part expiry value [expiry value ...], where the expiry -1 stands for a deleted sibling. */
+static enum call_result put_siblings(struct call *call)
+{
+    struct buf siblings = {0};
+    uint32_t part;
+    int rc = 0;
+
+    if (!index_argument(call, 3, OBJECT_BACKUP_PARTS, &part))
+        return CALL_DONE;
+    /* The first byte of a PUT_RESTORE's value is the part. */
+    buf_init(&siblings, LIMIT_CLIENT_INPUT);
+    rc = buf_append(&siblings, &(uint8_t){(uint8_t)part}, 1);
+    for (uint32_t i = 4; i < call->argc && rc == 0; i += 2) {
+        int64_t expiry_ms;
+
+        if (!call_int64(call, i, &expiry_ms) || expiry_ms < -1)
+            rc = -ERR_INVAL;
+        else
+            rc = object_backup_add(&siblings,
+                                   &(struct object_backup_sibling){
+                                       expiry_ms < 0 ? OBJECT_BACKUP_DELETED : OBJECT_BACKUP_VALUE,
+                                       (uint64_t)expiry_ms, call->argv[i + 1]});
+    }
+    struct msg_PUT put = {.key = call->argv[2],
+                          .value = slice_of(buf_head(&siblings), buf_len(&siblings)),
+                          .op = PUT_RESTORE};
+    enum call_result result = rc == 0 ? call_put(call, &put, answer_written, 0, 0)
+                                      : call_errorf(call, "ERR %s", err_text(rc));
+
+    buf_free(&siblings);
+    return result;
+}
+
+enum call_result cmd_cw_restore(struct call *call)
+{
+    if (!cluster_is_ready(call))
+        return CALL_DONE;
+    if (call_is(call, 1, "database"))
+        return send_to_leader(call, call_is(call, 3, "status")  ? 0
+                                    : call_is(call, 3, "begin") ? GROUP_WRITE | GROUP_FREES
+                                                                : GROUP_WRITE);
+    struct slice key = call->argv[2];
+
+    if (engine_groups(call->engine).db0_linearizable)
+        return call_error(call, "ERR database 0 is linearizable: use CW.RESTORE DATABASE 0");
+    if (!call_key_ok(call, key))
+        return CALL_DONE;
+    if (call->argc >= 6 && call->argc % 2 == 0 && call_is(call, 1, "put"))
+        return put_siblings(call);
+    if (call->argc == 3 && call_is(call, 1, "get"))
+        return call_get(call, &(struct msg_GET){.key = key}, call_value, 0, 0);
+    /* Without PUT_IF_EXISTS it also deletes siblings that GET does not show. */
+    if (call->argc == 3 && call_is(call, 1, "del"))
+        return call_put(call, &(struct msg_PUT){.key = key, .op = PUT_DELETE}, answer_written, 0,
+                        0);
+    return call_syntax_error(call);
+}

@@ -1,0 +1,98 @@
+/* Reads a page of a vnode's objects for a backup. Runs in a worker. */
+#include "workers/replica/backup_page.h"
+
+#include "base/err.h"
+#include "core/object/object_backup.h"
+
+#define PAGE_BYTES ((size_t)256 << 10)
+#define FIRST_ROWS 8u /* are read before it is known how large the rows are */
+
+struct reader {
+    struct buf *out;
+    struct object_page page;
+    struct position last;
+    uint32_t rows;
+    size_t bytes;
+    int error;
+};
+
+static void add_object(void *arg, const struct position *pos, struct slice object)
+{
+    struct reader *r = arg;
+
+    if (r->page.more || r->error != 0)
+        return;
+    /* Objects with one position stay on one page, because the position is the cursor. */
+    if (r->rows > 0 && r->bytes + object.len > PAGE_BYTES && position_compare(pos, &r->last) != 0) {
+        r->page.more = true;
+        r->page.next = *pos;
+        return;
+    }
+    r->error = buf_append(r->out, object.data, object.len);
+    r->last = *pos;
+    r->rows++;
+    r->bytes += object.len;
+}
+
+static int read_rows(struct worker *w, uint32_t partition, struct position cursor, struct reader *r)
+{
+    uint32_t rows = FIRST_ROWS;
+    int rc = 0;
+
+    while (rc == 0 && !r->page.more && r->error == 0) {
+        uint32_t before = r->rows;
+
+        rc = store_scan(w->store, partition, &cursor, rows, add_object, r);
+        if (rc == 0 && !r->page.more && (r->rows == before || r->bytes >= PAGE_BYTES)) {
+            r->page.more = true;
+            r->page.next = cursor;
+        } else if (r->bytes > 0 && r->bytes < PAGE_BYTES) {
+            rows = (uint32_t)((PAGE_BYTES - r->bytes) * r->rows / r->bytes) + FIRST_ROWS;
+        }
+    }
+    return rc < 0 ? rc : r->error;
+}
+
+static uint8_t smallest_write_quorum(const struct worker *w)
+{
+    uint8_t least = LIMIT_REPLICAS;
+
+    for (uint32_t i = 0; i <= w->conf.prefix_count; i++) {
+        const struct quorum_rule *rule = &w->rules[i];
+        uint8_t copies = rule->w > rule->dw ? rule->w : rule->dw;
+
+        copies = copies < rule->n ? copies : rule->n;
+        least = copies < least ? copies : least;
+    }
+    return least > 0 ? least : 1;
+}
+
+int backup_page_read(struct worker *w, uint32_t partition, const struct position *from,
+                     struct buf *out)
+{
+    struct reader r = {.out = out,
+                       .page = {.epoch = w->view.epoch,
+                                .standing = STANDING_MISSING,
+                                .write_quorum = smallest_write_quorum(w)}};
+    uint8_t header[OBJECT_PAGE_HEADER] = {0};
+    size_t start = buf_len(out);
+
+    if (ring_worker_of(partition, w->workers) != w->index)
+        return -ERR_STALE;
+    int rc = buf_append(out, header, sizeof header);
+
+    /* Soon after a start, a fallback's vnode may be on disk and not open yet. */
+    if (rc == 0 && store_vnode_id(w->store, partition) == 0)
+        rc = vnode_host_open(w, partition, false);
+    if (rc == 0) {
+        rc = read_rows(w, partition, *from, &r);
+        /* The scan skips a damaged row, and the vnode is then no longer in sync. */
+        r.page.standing = store_standing(w->store, partition, &r.page.horizon_ms);
+        r.page.horizon_ms = horizon_believed(
+            r.page.horizon_ms, horizon_late_after(w->conf.limits.hint_age_ms), w->engine.wall_ms);
+    }
+    if (rc != 0 && rc != -ERR_NOTFOUND)
+        return rc;
+    object_page_encode(&r.page, buf_head(out) + start);
+    return 0;
+}

@@ -1,0 +1,12 @@
+/* Reads a page of a vnode's objects for a backup (core/object/object_backup.h). Runs in a worker. */
+#ifndef CLOCKWISE_WORKERS_BACKUP_PAGE_H
+#define CLOCKWISE_WORKERS_BACKUP_PAGE_H
+
+#include "workers/worker.h"
+
+/* Append the page that starts at `from`: about 256 KiB, or one larger object. A node without the vnode has
+ * an empty page. 0, -ERR_STALE (another worker owns the partition), -ERR_NOMEM, or the store's error. */
+int backup_page_read(struct worker *w, uint32_t partition, const struct position *from,
+                     struct buf *out);
+
+#endif
