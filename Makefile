@@ -112,6 +112,7 @@ help:
 	@echo 'make demo          install missing packages, start three nodes, use them, kill one, stop them'
 	@echo 'make test          install missing packages, build, run the unit, simulator and integration tests'
 	@echo 'make test-upgrade  build the last release from git and upgrade a cluster from it under load'
+	@echo 'make test-backup   back up and restore clusters while nodes fail and the ring changes'
 	@echo 'make lint          check formatting and include rules; run clang-tidy, flake8 and mypy'
 	@echo 'make sim           run the simulator over SEEDS=A-B (default $(SEEDS))'
 	@echo 'make crash         test the storage engine against STATES=N power cuts (default $(STATES))'

@@ -1,0 +1,290 @@
+/* A backup's directory and its manifest. */
+#include "tools/backup/archive.h"
+
+#include "base/hash.h"
+
+#include <dirent.h>
+#include <errno.h>
+#include <fcntl.h>
+#include <fnmatch.h>
+#include <inttypes.h>
+#include <stdarg.h>
+#include <stdio.h>
+#include <stdlib.h>
+#include <sys/file.h>
+#include <sys/stat.h>
+#include <unistd.h>
+
+#define UNFINISHED     ARCHIVE_MANIFEST ".tmp"
+#define MAGIC          "clockwise-backup "
+#define MANIFEST_BYTES 16384
+#define CHECKSUM_LINE  (sizeof "checksum 0123456789abcdef\n" - 1)
+
+bool archive_fail(struct archive *a, const char *name, const char *format, ...)
+{
+    char text[384];
+    va_list arguments;
+
+    va_start(arguments, format);
+    vsnprintf(text, sizeof text, format, arguments);
+    va_end(arguments);
+    snprintf(a->why, sizeof a->why, "%.4096s%s%s: %s", a->path, name != NULL ? "/" : "",
+             name != NULL ? name : "", text);
+    return false;
+}
+
+const char *archive_file_name(const struct archive_file *file, char name[ARCHIVE_NAME])
+{
+    if (file->kind == ARCHIVE_OBJECTS)
+        snprintf(name, ARCHIVE_NAME, "db0-%u.objects", file->part);
+    else
+        snprintf(name, ARCHIVE_NAME, "db%u.rows", file->database);
+    return name;
+}
+
+uint64_t archive_bytes(const struct archive *a)
+{
+    uint64_t bytes = 0;
+
+    for (uint32_t i = 0; i < a->count; i++)
+        bytes += a->files[i].bytes;
+    return bytes;
+}
+
+int archive_write_all(int fd, struct slice bytes)
+{
+    for (size_t at = 0; at < bytes.len;) {
+        ssize_t n = write(fd, bytes.data + at, bytes.len - at);
+
+        if (n < 0 && errno != EINTR)
+            return errno;
+        at += n > 0 ? (size_t)n : 0;
+    }
+    return 0;
+}
+
+static bool open_directory(struct archive *a)
+{
+    a->dir = open(a->path, O_RDONLY | O_DIRECTORY | O_CLOEXEC);
+    return a->dir >= 0 || archive_fail(a, NULL, "cannot open the directory: %s", strerror(errno));
+}
+
+void archive_close(struct archive *a)
+{
+    if (a->dir >= 0)
+        close(a->dir);
+    a->dir = -1;
+}
+
+/* Writing. */
+
+static bool is_ours(const char *name)
+{
+    return strcmp(name, UNFINISHED) == 0 || fnmatch("db0-[0-7].objects", name, 0) == 0 ||
+           fnmatch("db[0-9].rows", name, 0) == 0 || fnmatch("db1[0-5].rows", name, 0) == 0;
+}
+
+/* With `remove`, delete the files of an unfinished backup. Otherwise check that there is nothing else. */
+static bool visit_files(struct archive *a, bool remove)
+{
+    DIR *dir = opendir(a->path);
+    bool ok =
+        dir != NULL || archive_fail(a, NULL, "cannot list the directory: %s", strerror(errno));
+
+    for (const struct dirent *entry; dir != NULL && ok && (entry = readdir(dir)) != NULL;) {
+        const char *name = entry->d_name;
+
+        if (remove && is_ours(name) && unlinkat(a->dir, name, 0) != 0)
+            ok = archive_fail(a, name, "cannot delete it: %s", strerror(errno));
+        else if (!remove && !is_ours(name) && strcmp(name, ".") != 0 && strcmp(name, "..") != 0 &&
+                 strcmp(name, "lost+found") != 0)
+            ok = archive_fail(a, NULL, "the directory contains '%s'; use a new or empty one", name);
+    }
+    if (dir != NULL)
+        closedir(dir);
+    return ok;
+}
+
+bool archive_create(struct archive *a, const char *path)
+{
+    *a = (struct archive){.path = path, .dir = -1, .created = mkdir(path, 0700) == 0};
+    if (!a->created && errno != EEXIST)
+        return archive_fail(a, NULL, "cannot create the directory: %s", strerror(errno));
+    if (!open_directory(a))
+        return false;
+    /* Some network file systems cannot lock a directory. */
+    if (flock(a->dir, LOCK_EX | LOCK_NB) != 0 && errno == EWOULDBLOCK)
+        return archive_fail(a, NULL, "another backup is being written to this directory");
+    if (faccessat(a->dir, ARCHIVE_MANIFEST, F_OK, 0) == 0)
+        return archive_fail(a, NULL,
+                            "the directory already holds a backup; use a new or empty one");
+    return visit_files(a, false) && visit_files(a, true);
+}
+
+void archive_discard(struct archive *a)
+{
+    unlinkat(a->dir, ARCHIVE_MANIFEST, 0);
+    visit_files(a, true);
+    if (a->created)
+        rmdir(a->path);
+}
+
+static int format_manifest(const struct archive *a, struct buf *text)
+{
+    char name[ARCHIVE_NAME];
+    int rc =
+        buf_printf(text,
+                   MAGIC "%d\nid %016" PRIx64 "\ncluster %s\nstarted_ms %" PRIu64
+                         "\ndatabases %u\ndb0_mode %s\npartial %s\n",
+                   ARCHIVE_VERSION, a->id, a->cluster, a->started_ms, a->databases,
+                   a->db0_linearizable ? "linearizable" : "available", a->partial ? "yes" : "no");
+
+    for (const struct archive_file *f = a->files; rc == 0 && f < a->files + a->count; f++)
+        rc = buf_printf(text,
+                        "file %s bytes %" PRIu64 " checksum %016" PRIx64 " keys %" PRIu64
+                        " revision %" PRIu64 " seed %016" PRIx64 "\n",
+                        archive_file_name(f, name), f->bytes, f->checksum, f->keys, f->revision,
+                        f->seed);
+    return rc != 0 ? rc
+                   : buf_printf(text, "checksum %016" PRIx64 "\n",
+                                hash64(buf_head(text), buf_len(text)));
+}
+
+/* 0 or an errno value. EINVAL: the file system does not sync directories. */
+static int sync_directory(int at, const char *path)
+{
+    int fd = openat(at, path, O_RDONLY | O_DIRECTORY | O_CLOEXEC);
+    int error = fd >= 0 && fsync(fd) != 0 && errno != EINVAL ? errno : 0;
+
+    if (fd >= 0)
+        close(fd);
+    return error;
+}
+
+bool archive_finish(struct archive *a)
+{
+    struct buf text = {0};
+    int fd = openat(a->dir, UNFINISHED, O_WRONLY | O_CREAT | O_EXCL | O_CLOEXEC, 0600);
+    int error = fd < 0 ? errno : format_manifest(a, &text) != 0 ? ENOMEM : 0;
+
+    error = error != 0 ? error : archive_write_all(fd, slice_of(buf_head(&text), buf_len(&text)));
+    if (error == 0 && fsync(fd) != 0)
+        error = errno;
+    error = error != 0 ? error : sync_directory(a->dir, ".");
+    if (error == 0 && renameat(a->dir, UNFINISHED, a->dir, ARCHIVE_MANIFEST) != 0)
+        error = errno;
+    error = error != 0 ? error : sync_directory(a->dir, ".");
+    if (error == 0 && a->created)
+        error = sync_directory(a->dir, "..");
+    if (fd >= 0)
+        close(fd);
+    buf_free(&text);
+    return error == 0 || archive_fail(a, ARCHIVE_MANIFEST, "cannot write it: %s", strerror(error));
+}
+
+/* Reading. The parser is lenient, because its result must then format to the same bytes. */
+
+/* What follows the next `label`. */
+static const char *after(const char **at, const char *label)
+{
+    const char *found = strstr(*at, label);
+
+    return *at = found != NULL ? found + strlen(label) : "";
+}
+
+static uint64_t number_after(const char **at, const char *label, int base)
+{
+    return strtoull(after(at, label), NULL, base);
+}
+
+static void parse_manifest(struct archive *a, const char *at)
+{
+    a->id = number_after(&at, "\nid ", 16);
+    after(&at, "\ncluster ");
+    snprintf(a->cluster, sizeof a->cluster, "%.*s", (int)strcspn(at, "\n"), at);
+    a->started_ms = number_after(&at, "\nstarted_ms ", 10);
+    a->databases = (uint32_t)number_after(&at, "\ndatabases ", 10);
+    a->db0_linearizable = *after(&at, "\ndb0_mode ") == 'l';
+    a->partial = *after(&at, "\npartial ") == 'y';
+    while (a->count < ARCHIVE_FILES && *after(&at, "\nfile db") != '\0') {
+        struct archive_file *f = &a->files[a->count++];
+
+        f->kind = strncmp(at, "0-", 2) == 0 ? ARCHIVE_OBJECTS : ARCHIVE_ROWS;
+        if (f->kind == ARCHIVE_OBJECTS)
+            f->part = (uint32_t)number_after(&at, "-", 10);
+        else
+            f->database = (uint32_t)number_after(&at, "", 10);
+        f->bytes = number_after(&at, " bytes ", 10);
+        f->checksum = number_after(&at, " checksum ", 16);
+        f->keys = number_after(&at, " keys ", 10);
+        f->revision = number_after(&at, " revision ", 10);
+        f->seed = number_after(&at, " seed ", 16);
+    }
+}
+
+/* No file is listed twice, and an available database 0 has all its parts. */
+static bool files_are_consistent(const struct archive *a)
+{
+    uint32_t parts = 0, databases = 0;
+
+    for (const struct archive_file *f = a->files; f < a->files + a->count; f++) {
+        bool objects = f->kind == ARCHIVE_OBJECTS;
+        uint32_t *seen = objects ? &parts : &databases, index = objects ? f->part : f->database;
+
+        if (index >= (objects ? ARCHIVE_PARTS : a->databases) || index >= LIMIT_DATABASES ||
+            *seen & 1u << index)
+            return false;
+        *seen |= 1u << index;
+    }
+    return a->db0_linearizable ? parts == 0
+                               : parts == (1u << ARCHIVE_PARTS) - 1 && (databases & 1) == 0;
+}
+
+static bool check_manifest(struct archive *a, const char *text, size_t len)
+{
+    char expected[CHECKSUM_LINE + 1];
+    struct buf again = {0};
+
+    if (strncmp(text, MAGIC, strlen(MAGIC)) != 0)
+        return archive_fail(a, ARCHIVE_MANIFEST, "this is not the manifest of a Clockwise backup");
+    size_t body = len > CHECKSUM_LINE ? len - CHECKSUM_LINE : 0;
+    unsigned long version = strtoul(text + strlen(MAGIC), NULL, 10);
+
+    snprintf(expected, sizeof expected, "checksum %016" PRIx64 "\n", hash64(text, body));
+    if (strcmp(text + body, expected) != 0)
+        return archive_fail(a, ARCHIVE_MANIFEST,
+                            "wrong checksum: the file is truncated or altered");
+    if (version != ARCHIVE_VERSION)
+        return archive_fail(
+            a, ARCHIVE_MANIFEST,
+            "the backup has format %lu, and this version of clockwise reads format %d", version,
+            ARCHIVE_VERSION);
+    parse_manifest(a, text);
+    bool valid = files_are_consistent(a) && format_manifest(a, &again) == 0 &&
+                 slice_equal(slice_of(buf_head(&again), buf_len(&again)), slice_of(text, len));
+
+    buf_free(&again);
+    return valid || archive_fail(a, ARCHIVE_MANIFEST, "the file is malformed");
+}
+
+bool archive_open(struct archive *a, const char *path)
+{
+    char text[MANIFEST_BYTES + 1] = "";
+
+    *a = (struct archive){.path = path};
+    if (!open_directory(a))
+        return false;
+    int fd = openat(a->dir, ARCHIVE_MANIFEST, O_RDONLY | O_NONBLOCK | O_CLOEXEC);
+
+    if (fd < 0 && errno == ENOENT)
+        return archive_fail(
+            a, ARCHIVE_MANIFEST,
+            "the file is missing: this is not a backup, or the backup is incomplete");
+    ssize_t len = fd < 0 ? -1 : read(fd, text, MANIFEST_BYTES);
+    bool ok = len >= 0 ? check_manifest(a, text, (size_t)len)
+                       : archive_fail(a, ARCHIVE_MANIFEST, "cannot read it: %s", strerror(errno));
+
+    if (fd >= 0)
+        close(fd);
+    return ok;
+}

@@ -1,0 +1,116 @@
+/* The files of a backup: a manifest, and data files of checksummed blocks. docs/internals/backup-format.md
+ * gives the bytes. A function that returns false has written the reason, with the file's path, to `why`. */
+#ifndef CLOCKWISE_TOOLS_BACKUP_ARCHIVE_H
+#define CLOCKWISE_TOOLS_BACKUP_ARCHIVE_H
+
+#include "base/buf.h"
+#include "core/limits.h"
+
+#define ARCHIVE_VERSION  1
+#define ARCHIVE_MANIFEST "MANIFEST"
+#define ARCHIVE_NAME     32 /* bytes of a file's name, with the final 0 */
+
+/* An available database 0 has one file for each eighth of the ring. */
+#define ARCHIVE_PARTS LIMIT_PARTITIONS_MIN
+#define ARCHIVE_FILES (ARCHIVE_PARTS + LIMIT_DATABASES)
+
+enum archive_kind { ARCHIVE_OBJECTS = 1, ARCHIVE_ROWS = 2 };
+
+/* The type of a record in a file of objects. It is the type byte of core/object/object.h. */
+enum { ARCHIVE_TYPE_SIBLINGS = 1 };
+
+struct archive_file {
+    enum archive_kind kind;
+    uint32_t database, part;
+    uint64_t bytes, checksum, keys;
+    uint64_t revision, seed; /* of a linearizable database */
+};
+
+struct archive {
+    const char *path;
+    int dir;
+    bool created; /* the directory, by archive_create() */
+    char why[4608];
+
+    /* The manifest. */
+    uint64_t id, started_ms;
+    char cluster[LIMIT_NAME];
+    uint32_t databases;
+    bool db0_linearizable;
+    bool partial; /* acknowledged writes may be missing */
+    uint32_t count;
+    struct archive_file files[ARCHIVE_FILES];
+};
+
+/* Start a backup in a directory that is missing, is empty, or holds an unfinished backup. */
+bool archive_create(struct archive *a, const char *path);
+
+/* Write the manifest, which makes the backup complete. */
+bool archive_finish(struct archive *a);
+
+/* After archive_create() has succeeded: delete what was written. */
+void archive_discard(struct archive *a);
+
+/* Read the manifest. */
+bool archive_open(struct archive *a, const char *path);
+
+/* Also after a failure. */
+void archive_close(struct archive *a);
+
+const char *archive_file_name(const struct archive_file *file, char name[ARCHIVE_NAME]);
+uint64_t archive_bytes(const struct archive *a);
+
+/* Set `why` to the path of the file, or of the directory if `name` is NULL, and the text. Returns false. */
+bool archive_fail(struct archive *a, const char *name, const char *format, ...)
+    __attribute__((format(printf, 3, 4)));
+
+/* 0 or an errno value. */
+int archive_write_all(int fd, struct slice bytes);
+
+/* Data files. */
+
+struct archive_stream {
+    struct archive *archive;
+    struct archive_file file; /* bytes and checksum: so far */
+    const struct archive_file *expected;
+    char name[ARCHIVE_NAME];
+    int fd;
+    struct buf block; /* what archive_read() has read */
+};
+
+/* Create a file, or empty it. Call archive_stream_close() in either case. */
+bool archive_write_begin(struct archive_stream *s, struct archive *a, enum archive_kind kind,
+                         uint32_t database, uint32_t part);
+
+/* Write whole records as one block. */
+bool archive_write(struct archive_stream *s, struct slice records);
+
+/* Sync the file, and enter s->file in the manifest. */
+bool archive_write_end(struct archive_stream *s);
+
+/* Delete the file instead. */
+void archive_write_cancel(struct archive_stream *s);
+
+/* Open a file of the manifest. Call archive_stream_close() in either case. */
+bool archive_read_begin(struct archive_stream *s, struct archive *a,
+                        const struct archive_file *file);
+
+/* Read the next block, and verify its checksum and the structure of its records. *records is empty at the end,
+ * and valid until the next call. */
+bool archive_read(struct archive_stream *s, struct slice *records);
+
+void archive_stream_close(struct archive_stream *s);
+
+/* A record in a file of objects. The body of ARCHIVE_TYPE_SIBLINGS is in core/object/object_backup.h. */
+struct archive_object {
+    uint8_t type;
+    struct slice key, body;
+};
+
+/* 0, or the error of buf_append(). */
+int archive_add_object(struct buf *records, const struct archive_object *object);
+
+/* Remove the first record from *records. False if there is none or it is malformed. */
+bool archive_take_object(struct slice *records, struct archive_object *object);
+
+#endif

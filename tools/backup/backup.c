@@ -1,0 +1,253 @@
+/* `clockwise backup`: copies a serving cluster into a directory, or checks such a copy. */
+#include "tools/backup/key_scan.h"
+
+#include "base/rand.h"
+#include "core/data/data_effects.h"
+#include "core/data/data_row.h"
+#include "core/object/object_backup.h"
+
+#include <signal.h>
+#include <stdio.h>
+
+#define BLOCK_BYTES ((size_t)128 << 10)
+
+/* How often the backup of a linearizable database starts again after it has made progress. */
+#define RESTARTS 10
+
+static struct job job = JOB_INIT("backup");
+
+/* An available database 0. */
+
+struct objects {
+    struct archive_stream stream;
+    struct buf block, siblings;
+};
+
+static bool write_block(struct objects *o)
+{
+    struct slice records = slice_of(buf_head(&o->block), buf_len(&o->block));
+
+    buf_clear(&o->block);
+    if (!job_archive_ok(&job, archive_write(&o->stream, records)))
+        return false;
+    job.progress.bytes += records.len;
+    job_advance(&job, records.len);
+    return true;
+}
+
+static bool add_object(void *arg, const struct object *object)
+{
+    struct objects *o = arg;
+
+    if (slice_equal(object->key, slice_str(JOB_MARKER)))
+        return job_fail(&job,
+                        "a restore of this cluster is unfinished: run clockwise restore again, "
+                        "or delete the key " JOB_MARKER " to keep the data as it is");
+    buf_clear(&o->siblings);
+    if (object_backup_encode(object, job.started_ms, &o->siblings) != 0 ||
+        archive_add_object(
+            &o->block,
+            &(struct archive_object){ARCHIVE_TYPE_SIBLINGS, object->key,
+                                     slice_of(buf_head(&o->siblings), buf_len(&o->siblings))}) != 0)
+        return job_fail(&job, "out of memory");
+    o->stream.file.keys++;
+    job.progress.keys++;
+    return buf_len(&o->block) < BLOCK_BYTES || write_block(o);
+}
+
+static bool copy_objects(void)
+{
+    uint32_t per_part = job.partitions / ARCHIVE_PARTS;
+    struct key_scan *scan = key_scan_open(&job);
+    struct objects o = {0};
+    bool ok = scan != NULL;
+
+    job.progress.label = "database 0";
+    job.progress.total = job.partitions;
+    for (uint32_t part = 0; ok && part < ARCHIVE_PARTS; part++) {
+        ok = job_archive_ok(&job,
+                            archive_write_begin(&o.stream, &job.archive, ARCHIVE_OBJECTS, 0, part));
+        for (uint32_t i = part * per_part; ok && i < (part + 1) * per_part; i++) {
+            job.progress.done = i;
+            ok = key_scan_partition(scan, i, add_object, &o);
+        }
+        ok = ok && write_block(&o) && job_archive_ok(&job, archive_write_end(&o.stream));
+        archive_stream_close(&o.stream);
+    }
+    buf_free(&o.block);
+    buf_free(&o.siblings);
+    key_scan_close(scan);
+    return ok;
+}
+
+/* A linearizable database. */
+
+enum outcome { COPIED, FAILED, UNAVAILABLE, INTERRUPTED };
+
+static uint64_t count_heads(struct slice records)
+{
+    struct data_effect record;
+    uint64_t heads = 0;
+
+    while (data_effects_next(&records, &record) == 0)
+        heads += record.row.key.data[0] == DATA_TABLE_HEAD;
+    return heads;
+}
+
+/* After UNAVAILABLE and INTERRUPTED, job.error has the reason. */
+static enum outcome copy_pages(struct archive_stream *stream)
+{
+    int64_t id = (int64_t)(rand_id() >> 1);
+    uint64_t keys_before = job.progress.keys;
+    const struct reply *reply;
+
+    job.progress.done = 0;
+    for (int64_t page = 0;; page++) {
+        pipeline_begin(&job.node, 5);
+        pipeline_text(&job.node, "CW.BACKUP");
+        pipeline_text(&job.node, "DATABASE");
+        pipeline_number(&job.node, stream->file.database);
+        pipeline_number(&job.node, id);
+        pipeline_number(&job.node, page);
+        if (!job_read(&job, &job.node, &reply))
+            return FAILED;
+        if (reply->type == REPLY_ERROR) {
+            job.progress.keys = keys_before;
+            return page == 0 ? UNAVAILABLE : INTERRUPTED;
+        }
+        struct slice records = reply_at(reply, 0)->text;
+        size_t changes = (size_t)reply_at(reply, 1)->number;
+
+        if (reply_at(reply, 0)->type != REPLY_STRING || reply->number < 6 ||
+            changes > records.len) {
+            job_unexpected_reply(&job);
+            return FAILED;
+        }
+        if (!job_archive_ok(&job, archive_write(stream, records)))
+            return FAILED;
+        stream->file.revision = (uint64_t)reply_at(reply, 3)->number;
+        stream->file.seed = (uint64_t)reply_at(reply, 4)->number;
+        stream->file.keys = job.progress.total = (uint64_t)reply_at(reply, 5)->number;
+        job.progress.done += count_heads(slice_of(records.data + changes, records.len - changes));
+        job.progress.keys = keys_before + job.progress.done;
+        job.progress.bytes += records.len;
+        /* The limit does not apply to changed rows, or the backup could never catch up with the clients. */
+        job_advance(&job, records.len - changes);
+        if (reply_at(reply, 2)->number != 0)
+            return COPIED;
+    }
+}
+
+static enum outcome try_database(uint32_t database)
+{
+    struct archive_stream stream;
+    bool ok = archive_write_begin(&stream, &job.archive, ARCHIVE_ROWS, database, 0);
+    uint64_t empty = stream.file.bytes;
+    enum outcome outcome = job_archive_ok(&job, ok) ? copy_pages(&stream) : FAILED;
+
+    if (outcome != COPIED || (stream.file.revision == 0 && stream.file.bytes == empty))
+        archive_write_cancel(&stream);
+    else if (!job_archive_ok(&job, archive_write_end(&stream)))
+        outcome = FAILED;
+    archive_stream_close(&stream);
+    return outcome;
+}
+
+static bool copy_database(uint32_t database)
+{
+    static char label[32];
+    enum outcome outcome;
+
+    snprintf(label, sizeof label, "database %u", database);
+    job.progress.label = label;
+    for (unsigned restarts = 0; (outcome = try_database(database)) != COPIED;) {
+        if (outcome == FAILED)
+            return false;
+        restarts += outcome == INTERRUPTED;
+        if (!job_error_is_transient(&job) || restarts > RESTARTS || !job_may_retry(&job)) {
+            if (!job.allow_partial)
+                return job_fail(&job, "%s: %s", label, job.error);
+            job_warn(&job, "%s is left out: %s", label, job.error);
+            job.archive.partial = true;
+            break;
+        }
+        if (outcome == INTERRUPTED)
+            job_warn(&job, "%s starts again: %s", label, job.error);
+    }
+    return true;
+}
+
+static bool copy_cluster(void)
+{
+    struct archive *a = &job.archive;
+
+    a->id = rand_id();
+    a->started_ms = job.started_ms;
+    a->databases = job.databases;
+    a->db0_linearizable = job.db0_linearizable;
+    snprintf(a->cluster, sizeof a->cluster, "%s", job.cluster);
+    progress_start(&job.progress, "backup", job.quiet);
+    if (!job.db0_linearizable && !copy_objects())
+        return false;
+    for (uint32_t database = !job.db0_linearizable; database < job.databases; database++)
+        if (!copy_database(database))
+            return false;
+    return job_archive_ok(&job, archive_finish(a));
+}
+
+static bool take_backup(const struct subcommand_call *call)
+{
+    /* A limit on the size of files is then an error like a full disk. */
+    signal(SIGXFSZ, SIG_IGN);
+    bool created = job_connect(&job, &call->node) &&
+                   job_archive_ok(&job, archive_create(&job.archive, call->args[0]));
+    bool ok = created && copy_cluster();
+
+    if (created && !ok) {
+        archive_discard(&job.archive);
+        job_fail(&job, "the backup has failed, and its files are deleted");
+    }
+    pipeline_close(&job.node);
+    return ok;
+}
+
+static int run(const struct subcommand_call *call)
+{
+    if (call->count != 1)
+        return subcommand_usage(job.name, "backup needs one directory");
+    bool ok = job.verify ? job_verify(&job, call->args[0]) : take_backup(call);
+
+    if (ok)
+        job_summary(&job, job.verify ? "verified" : "backed up");
+    archive_close(&job.archive);
+    return ok ? STATUS_OK : job.status;
+}
+
+static int option(int val, const char *argument)
+{
+    return job_option(&job, val, argument);
+}
+
+static const struct option options[] = {{"verify", no_argument, NULL, JOB_VERIFY},
+                                        {"allow-partial", no_argument, NULL, JOB_ALLOW_PARTIAL},
+                                        {"rate", required_argument, NULL, JOB_RATE},
+                                        {"retry-for", required_argument, NULL, JOB_RETRY_FOR},
+                                        {"quiet", no_argument, NULL, JOB_QUIET},
+                                        {0}};
+
+const struct subcommand subcommand_backup = {
+    .name = "backup",
+    .help =
+        "usage: clockwise [CONNECTION OPTIONS] backup [OPTIONS] DIR\n"
+        "       clockwise backup --verify DIR\n"
+        "\n"
+        "Copy all databases of a serving cluster into the new or empty directory DIR. The backup\n"
+        "holds every write that was acknowledged before it began, also with one node down.\n"
+        "\n"
+        "  --verify             check the files in DIR instead; needs no node\n"
+        "  --allow-partial      if too many nodes are down, copy what is "
+        "reachable\n" JOB_OPTIONS_HELP "\n"
+        "Exit status: 0 done, 1 failed, 2 cannot connect or log in, 64 wrong usage.\n",
+    .options = options,
+    .option = option,
+    .run = run};

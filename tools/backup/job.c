@@ -1,0 +1,241 @@
+/* Options, the connection, messages and retries of backup and restore. */
+#include "tools/backup/job.h"
+
+#include "base/clock.h"
+#include "base/table.h"
+
+#include <inttypes.h>
+#include <stdarg.h>
+#include <stdio.h>
+#include <time.h>
+
+#define INTERFACE  1 /* of CW.BACKUP and CW.RESTORE */
+#define TIMEOUT_MS 60000
+#define PAUSE_NS   200000000
+
+int job_option(struct job *job, int val, const char *argument)
+{
+    if (val == JOB_RATE && !subcommand_parse_bytes(argument, &job->throttle.per_second))
+        return subcommand_usage(job->name, "--rate needs bytes per second, such as 20mb");
+    if (val == JOB_RETRY_FOR && !subcommand_parse_duration(argument, &job->retry_for_us))
+        return subcommand_usage(job->name, "--retry-for needs a duration such as 90s or 5m");
+    job->quiet |= val == JOB_QUIET;
+    job->verify |= val == JOB_VERIFY;
+    job->allow_partial |= val == JOB_ALLOW_PARTIAL;
+    job->replace |= val == JOB_REPLACE;
+    return 0;
+}
+
+/* Messages. */
+
+__attribute__((format(printf, 3, 0))) static void print(struct job *job, const char *prefix,
+                                                        const char *format, va_list arguments)
+{
+    progress_clear(&job->progress);
+    fprintf(stderr, "clockwise: %s", prefix);
+    vfprintf(stderr, format, arguments);
+    fputc('\n', stderr);
+}
+
+bool job_fail(struct job *job, const char *format, ...)
+{
+    va_list arguments;
+
+    va_start(arguments, format);
+    print(job, "", format, arguments);
+    va_end(arguments);
+    return false;
+}
+
+void job_warn(struct job *job, const char *format, ...)
+{
+    va_list arguments;
+
+    va_start(arguments, format);
+    print(job, "warning: ", format, arguments);
+    va_end(arguments);
+}
+
+bool job_archive_ok(struct job *job, bool ok)
+{
+    return ok || job_fail(job, "%s", job->archive.why);
+}
+
+bool job_unexpected_reply(struct job *job)
+{
+    return job_fail(job, "%s sent an unexpected reply; use the clockwise tool of its version",
+                    job->node.address);
+}
+
+/* The connection. */
+
+bool job_open(struct job *job, struct pipeline *p)
+{
+    if (pipeline_open(p, job->conf) != 0) {
+        job->status = STATUS_UNREACHABLE;
+        return job_fail(job, "%s: %s", p->address, p->client.why);
+    }
+    p->client.timeout_ms = TIMEOUT_MS;
+    p->max_reply = LIMIT_FRAME;
+    return true;
+}
+
+void job_note_error(struct job *job, const struct reply *reply)
+{
+    snprintf(job->error, sizeof job->error, "%.*s", (int)reply->text.len,
+             (const char *)reply->text.data);
+}
+
+bool job_lost_connection(struct job *job, const struct pipeline *p)
+{
+    return job_fail(job, "lost the connection to %s: %s", p->address, p->client.why);
+}
+
+bool job_read(struct job *job, struct pipeline *p, const struct reply **reply)
+{
+    if (pipeline_read(p, reply) != 0)
+        return job_lost_connection(job, p);
+    if ((*reply)->type == REPLY_ERROR)
+        job_note_error(job, *reply);
+    return true;
+}
+
+bool job_connect(struct job *job, const struct resp_client_conf *conf)
+{
+    const struct reply *info;
+
+    job->conf = conf;
+    if (!job_open(job, &job->node))
+        return false;
+    do {
+        pipeline_command(&job->node, 2,
+                         (struct slice[]){slice_str("CW.BACKUP"), slice_str("INFO")});
+        if (!job_read(job, &job->node, &info))
+            return false;
+        if (reply_is_error(info, "ERR unknown command"))
+            return job_fail(job, "%s is not a Clockwise node, or its version has no %s",
+                            job->node.address, job->name);
+        if (reply_is_error(info, "NOAUTH") || reply_is_error(info, "NOPERM"))
+            job->status = STATUS_UNREACHABLE;
+        if (info->type == REPLY_ERROR && !job_retry(job, job->node.address))
+            return false;
+    } while (info->type == REPLY_ERROR);
+    int64_t partitions = reply_at(info, 2)->number, databases = reply_at(info, 3)->number;
+    struct slice cluster = reply_at(info, 1)->text;
+
+    if (reply_at(info, 0)->number != INTERFACE || partitions < ARCHIVE_PARTS ||
+        partitions > LIMIT_SLOTS || databases < 1 || databases > LIMIT_DATABASES ||
+        cluster.len == 0)
+        return job_unexpected_reply(job);
+    snprintf(job->cluster, sizeof job->cluster, "%.*s", (int)cluster.len,
+             (const char *)cluster.data);
+    job->partitions = (uint32_t)partitions;
+    job->databases = (uint32_t)databases;
+    job->db0_linearizable = reply_at(info, 4)->number != 0;
+    job->started_ms = (uint64_t)reply_at(info, 5)->number;
+    job->failing_since_us = 0;
+    return true;
+}
+
+/* Retries. */
+
+bool job_error_is_transient(const struct job *job)
+{
+    static const char *const prefixes[] = {"TRYAGAIN ", "CLUSTERDOWN ", "TIMEOUT ", "UNKNOWN ",
+                                           "NOQUORUM ", "BUSY ",        "CORRUPT "};
+
+    for (size_t i = 0; i < sizeof prefixes / sizeof *prefixes; i++)
+        if (strncmp(job->error, prefixes[i], strlen(prefixes[i])) == 0)
+            return true;
+    return false;
+}
+
+bool job_may_retry(struct job *job)
+{
+    uint64_t now_us = clock_mono_us();
+
+    if (job->failing_since_us == 0)
+        job->failing_since_us = now_us;
+    if (now_us - job->failing_since_us >= job->retry_for_us)
+        return false;
+    nanosleep(&(struct timespec){.tv_nsec = PAUSE_NS}, NULL);
+    return true;
+}
+
+bool job_retry(struct job *job, const char *subject)
+{
+    return (job_error_is_transient(job) && job_may_retry(job)) ||
+           job_fail(job, "%s: %s", subject, job->error);
+}
+
+void job_advance(struct job *job, uint64_t bytes)
+{
+    job->failing_since_us = 0;
+    progress_show(&job->progress);
+    throttle_charge(&job->throttle, bytes);
+}
+
+/* The backup as a whole. */
+
+static bool verify_file(struct job *job, const struct archive_file *file)
+{
+    struct archive_stream stream;
+    struct slice records;
+    bool ok = archive_read_begin(&stream, &job->archive, file);
+
+    while (ok && (ok = archive_read(&stream, &records)) && records.len > 0) {
+        job->progress.done = job->progress.bytes += records.len;
+        progress_show(&job->progress);
+    }
+    job->progress.keys += file->keys;
+    archive_stream_close(&stream);
+    return job_archive_ok(job, ok);
+}
+
+bool job_verify(struct job *job, const char *path)
+{
+    bool ok = true;
+
+    if (!job_archive_ok(job, archive_open(&job->archive, path)))
+        return false;
+    progress_start(&job->progress, "verify", job->quiet);
+    job->progress.total = archive_bytes(&job->archive);
+    for (uint32_t i = 0; i < job->archive.count; i++)
+        ok &= verify_file(job, &job->archive.files[i]);
+    progress_clear(&job->progress);
+    return ok;
+}
+
+void job_summary(struct job *job, const char *verb)
+{
+    const struct archive *a = &job->archive;
+    char count[TABLE_NUMBER], bytes[TABLE_NUMBER], when[32] = "";
+    time_t started = (time_t)(a->started_ms / 1000);
+    uint64_t total = 0;
+    struct tm tm;
+
+    progress_clear(&job->progress);
+    if (a->partial)
+        job_warn(job, "this backup is partial: it may lack acknowledged writes");
+    if (job->quiet)
+        return;
+    for (uint32_t database = 0; database < LIMIT_DATABASES; database++) {
+        uint64_t keys = 0, revision = 0;
+
+        for (const struct archive_file *f = a->files; f < a->files + a->count; f++) {
+            keys += f->database == database ? f->keys : 0;
+            revision += f->database == database ? f->revision : 0;
+        }
+        total += keys;
+        if (revision > 0)
+            printf("database %u: %s keys as of revision %" PRIu64 "\n", database,
+                   number_count(count, keys), revision);
+        else if (database == 0)
+            printf("database 0: %s keys\n", number_count(count, keys));
+    }
+    if (gmtime_r(&started, &tm) != NULL)
+        strftime(when, sizeof when, "%F %T UTC", &tm);
+    printf("%s %s keys (%s) in %.1f s: %s, cluster %s, %s\n", verb, number_count(count, total),
+           number_bytes(bytes, archive_bytes(a)), progress_seconds(&job->progress), a->path,
+           a->cluster, when);
+}

@@ -1,0 +1,99 @@
+/* What `clockwise backup` and `clockwise restore` share: options, the connection, messages and retries.
+ * A function that returns false has printed the reason. */
+#ifndef CLOCKWISE_TOOLS_BACKUP_JOB_H
+#define CLOCKWISE_TOOLS_BACKUP_JOB_H
+
+#include "tools/backup/archive.h"
+#include "tools/lib_pipeline.h"
+#include "tools/lib_progress.h"
+#include "tools/lib_subcommand.h"
+
+/* This key exists in an available database 0 while a restore is unfinished. */
+#define JOB_MARKER "clockwise:restore-in-progress"
+
+enum job_option {
+    JOB_RATE = SUBCOMMAND_OPTION,
+    JOB_RETRY_FOR,
+    JOB_QUIET,
+    JOB_VERIFY,
+    JOB_ALLOW_PARTIAL,
+    JOB_REPLACE
+};
+
+struct job {
+    const char *name; /* of the subcommand */
+    uint64_t retry_for_us;
+    bool quiet, verify, allow_partial, replace;
+    struct throttle throttle;
+    struct progress progress;
+    struct archive archive;
+
+    const struct resp_client_conf *conf;
+    struct pipeline node;
+    int status; /* the exit status after a failure */
+
+    /* The cluster. */
+    char cluster[LIMIT_NAME];
+    uint32_t partitions, databases;
+    bool db0_linearizable;
+    uint64_t started_ms; /* by the node's clock */
+
+    uint64_t failing_since_us; /* 0: the last step has succeeded */
+    char error[512];           /* the last error reply */
+};
+
+#define JOB_INIT(subcommand)                                                                       \
+    {                                                                                              \
+        .name = (subcommand), .retry_for_us = 20000000, .throttle = {.per_second = 100u << 20},    \
+        .archive = {.dir = -1}, .status = STATUS_FAILED                                            \
+    }
+
+#define JOB_OPTIONS_HELP                                                                           \
+    "  --rate BYTES         bytes of backup files per second (default 100mb; 0: no limit)\n"       \
+    "  --retry-for TIME     how long to wait for unavailable nodes (default 20s)\n"                \
+    "  --quiet              print only warnings and errors\n"
+
+/* As struct subcommand's `option`. */
+int job_option(struct job *job, int val, const char *argument);
+
+/* Print a line on standard error. The first returns false. */
+bool job_fail(struct job *job, const char *format, ...) __attribute__((format(printf, 2, 3)));
+void job_warn(struct job *job, const char *format, ...) __attribute__((format(printf, 2, 3)));
+
+/* Returns `ok`, and prints job->archive.why unless it is true. */
+bool job_archive_ok(struct job *job, bool ok);
+
+/* Open job->node, and ask for the cluster's properties. */
+bool job_connect(struct job *job, const struct resp_client_conf *conf);
+
+/* Open another connection. Close it in either case. */
+bool job_open(struct job *job, struct pipeline *p);
+
+/* Read a reply. False if the connection has failed. An error reply is copied to job->error. */
+bool job_read(struct job *job, struct pipeline *p, const struct reply **reply);
+
+/* The two halves of job_read(), for a caller that reads by itself. The second returns false. */
+void job_note_error(struct job *job, const struct reply *reply);
+bool job_lost_connection(struct job *job, const struct pipeline *p);
+
+/* Can the cause of job->error pass by itself? */
+bool job_error_is_transient(const struct job *job);
+
+/* Pause before another attempt. Returns false, and prints nothing, once attempts have failed for --retry-for. */
+bool job_may_retry(struct job *job);
+
+/* Both of these. If the answer is no, it prints job->error after `subject`. */
+bool job_retry(struct job *job, const char *subject);
+
+/* Report that a step has succeeded, which has moved this many bytes. It may sleep for the rate limit. */
+void job_advance(struct job *job, uint64_t bytes);
+
+bool job_unexpected_reply(struct job *job);
+
+/* Open job->archive and check all its files. */
+bool job_verify(struct job *job, const char *path);
+
+/* Print a line for each database of job->archive, and one with the totals that starts with `verb`. */
+void job_summary(struct job *job, const char *verb);
+
+#endif

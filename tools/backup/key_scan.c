@@ -1,0 +1,352 @@
+/* Merges the pages of all members into the objects of database 0. */
+#include "tools/backup/key_scan.h"
+
+#include "base/clock.h"
+#include "base/err.h"
+#include "core/object/horizon.h"
+#include "core/object/object_backup.h"
+
+#include <stdio.h>
+#include <stdlib.h>
+
+/* A member that has failed is left alone for this long, because each request may wait for a timeout. */
+#define AVOID_US 30000000u
+
+enum role { ROLE_FALLBACK, ROLE_MOVING, ROLE_PRIMARY };
+
+struct source {
+    uint16_t member;
+    char name[LIMIT_NAME];
+    enum role role;
+    bool loaded, failed, requested;
+    struct object_page page;
+    struct buf bytes;
+    struct slice rest;
+    struct slice object, key; /* the next object; empty if the page is used up */
+    struct position position;
+};
+
+struct key_scan {
+    struct job *job;
+    uint64_t epoch;
+    bool ring_changed;
+    uint8_t write_quorum;
+    uint32_t count;
+    struct source sources[LIMIT_MEMBERS];
+    uint64_t avoid_until_us[LIMIT_MEMBERS];
+
+    struct object merged, other;
+    struct buf result, spare, buried;
+};
+
+struct key_scan *key_scan_open(struct job *job)
+{
+    struct key_scan *scan = calloc(1, sizeof *scan);
+
+    if (scan == NULL) {
+        job_fail(job, "out of memory");
+        return NULL;
+    }
+    scan->job = job;
+    scan->write_quorum = LIMIT_REPLICAS;
+    return scan;
+}
+
+void key_scan_close(struct key_scan *scan)
+{
+    if (scan == NULL)
+        return;
+    for (size_t i = 0; i < LIMIT_MEMBERS; i++)
+        buf_free(&scan->sources[i].bytes);
+    buf_free(&scan->result);
+    buf_free(&scan->spare);
+    buf_free(&scan->buried);
+    free(scan);
+}
+
+/* Sources and their pages. */
+
+static bool load_sources(struct key_scan *scan, uint32_t partition)
+{
+    struct job *job = scan->job;
+    const struct reply *reply;
+
+    do {
+        pipeline_begin(&job->node, 3);
+        pipeline_text(&job->node, "CW.BACKUP");
+        pipeline_text(&job->node, "SOURCES");
+        pipeline_number(&job->node, partition);
+        if (!job_read(job, &job->node, &reply) ||
+            (reply->type == REPLY_ERROR && !job_retry(job, "database 0")))
+            return false;
+    } while (reply->type == REPLY_ERROR);
+    if (reply->type != REPLY_ARRAY || reply->number < 4 || reply->number / 3 > LIMIT_MEMBERS ||
+        reply->span != reply->number + 1 || reply->number % 3 != 1)
+        return job_unexpected_reply(job);
+    scan->epoch = (uint64_t)reply[1].number;
+    scan->count = (uint32_t)(reply->number / 3);
+    scan->ring_changed = false;
+    for (size_t i = 0; i < scan->count; i++) {
+        const struct reply *fields = reply + 2 + 3 * i;
+        struct source *s = &scan->sources[i];
+
+        *s = (struct source){.member = (uint16_t)((uint64_t)fields[0].number % LIMIT_MEMBERS),
+                             .bytes = s->bytes};
+        snprintf(s->name, sizeof s->name, "%.*s", (int)fields[1].text.len,
+                 (const char *)fields[1].text.data);
+        s->role = slice_equal(fields[2].text, slice_str("primary"))  ? ROLE_PRIMARY
+                  : slice_equal(fields[2].text, slice_str("moving")) ? ROLE_MOVING
+                                                                     : ROLE_FALLBACK;
+        s->failed = scan->avoid_until_us[s->member] > clock_mono_us();
+    }
+    return true;
+}
+
+static bool fail_object(struct key_scan *scan, const struct source *s, int rc)
+{
+    return job_fail(scan->job, "database 0: cannot use an object from %s: %s%s", s->name,
+                    err_text(rc), rc == -ERR_VERSION ? "; use a newer clockwise tool" : "");
+}
+
+static bool next_object(struct key_scan *scan, struct source *s)
+{
+    s->object.len = 0;
+    if (s->rest.len == 0)
+        return true;
+    if (!object_cut(&s->rest, &s->object) || object_peek_key(s->object, &s->key) != 0)
+        return fail_object(scan, s, -ERR_CORRUPT);
+    s->position = position_of(s->key);
+    return true;
+}
+
+static bool take_page(struct key_scan *scan, struct source *s, const struct reply *reply,
+                      const struct position *from)
+{
+    struct slice rest = reply->text;
+
+    s->object.len = 0;
+    s->loaded = reply->type == REPLY_STRING && object_page_take(&rest, &s->page) &&
+                (!s->page.more || position_compare(&s->page.next, from) > 0);
+    s->failed = !s->loaded;
+    if (s->failed) {
+        scan->avoid_until_us[s->member] = clock_mono_us() + AVOID_US;
+        return reply->type != REPLY_ERROR || job_error_is_transient(scan->job) ||
+               job_fail(scan->job, "database 0: %s", scan->job->error);
+    }
+    scan->ring_changed |= s->page.epoch > scan->epoch;
+    if (s->page.write_quorum < scan->write_quorum)
+        scan->write_quorum = s->page.write_quorum;
+    buf_clear(&s->bytes);
+    if (buf_append(&s->bytes, rest.data, rest.len) != 0)
+        return fail_object(scan, s, -ERR_NOMEM);
+    s->rest = slice_of(buf_head(&s->bytes), rest.len);
+    return next_object(scan, s);
+}
+
+/* Request a page from the fallbacks, or from the others. A source keeps a page that covers `from`, unless *renew
+ * is set. Sets *renew if it requests any. */
+static bool fetch(struct key_scan *scan, bool fallbacks, const struct position *from, bool *renew)
+{
+    struct pipeline *node = &scan->job->node;
+    const struct reply *reply;
+
+    for (struct source *s = scan->sources; s < scan->sources + scan->count; s++) {
+        s->requested =
+            (s->role == ROLE_FALLBACK) == fallbacks && !s->failed &&
+            (*renew || !s->loaded || (s->page.more && position_compare(&s->page.next, from) <= 0));
+        if (!s->requested)
+            continue;
+        pipeline_begin(node, 4);
+        pipeline_text(node, "CW.BACKUP");
+        pipeline_text(node, "PAGE");
+        pipeline_number(node, s->member);
+        pipeline_word(node, slice_of(from->b, POSITION_BYTES));
+    }
+    *renew = node->pending > 0;
+    for (struct source *s = scan->sources; s < scan->sources + scan->count; s++)
+        if (s->requested &&
+            (!job_read(scan->job, node, &reply) || !take_page(scan, s, reply, from)))
+            return false;
+    return true;
+}
+
+/* Has every acknowledged write a copy among the pages? If not, `why` says which members are absent. */
+static bool has_every_write(const struct key_scan *scan, char *why, size_t size)
+{
+    uint32_t primaries = 0, absent = 0;
+    size_t len = 0;
+
+    for (const struct source *s = scan->sources; s < scan->sources + scan->count; s++) {
+        primaries += s->role == ROLE_PRIMARY;
+        if (!s->failed && (s->role != ROLE_PRIMARY || s->page.standing == STANDING_WHOLE))
+            continue;
+        if (len < size)
+            len += (size_t)snprintf(why + len, size - len, "%s%s %s", absent > 0 ? ", " : "",
+                                    s->name, s->failed ? "does not answer" : "is out of sync");
+        absent++;
+    }
+    uint32_t copies = scan->write_quorum < primaries ? scan->write_quorum : primaries;
+
+    if (len < size)
+        snprintf(why + len, size - len, "; a write may be on only %u node%s", copies,
+                 copies == 1 ? "" : "s");
+    return absent < copies;
+}
+
+/* Have pages that cover `from`, from enough sources. */
+static bool load_pages(struct key_scan *scan, uint32_t partition, const struct position *from)
+{
+    struct job *job = scan->job;
+    char why[512] = "the nodes disagree about the ring";
+
+    for (;;) {
+        bool renew = false;
+
+        if (!fetch(scan, true, from, &renew) || !fetch(scan, false, from, &renew))
+            return false;
+        if (job->archive.partial && job->allow_partial)
+            return true;
+        if (!scan->ring_changed && has_every_write(scan, why, sizeof why)) {
+            job->failing_since_us = 0;
+            return true;
+        }
+        if (!job_may_retry(job))
+            break;
+        memset(scan->avoid_until_us, 0, sizeof scan->avoid_until_us);
+        if (!load_sources(scan, partition))
+            return false;
+    }
+    if (!job->allow_partial)
+        return job_fail(job,
+                        "database 0: cannot read every acknowledged write of partition %u: %s. Run "
+                        "clockwise health",
+                        partition, why);
+    job_warn(job, "database 0 may lack writes from partition %u on: %s", partition, why);
+    job->archive.partial = true;
+    return true;
+}
+
+/* Merging. */
+
+/* Others may hold a value whose tombstone the primaries have purged. */
+static bool is_current(const struct source *s)
+{
+    return s->role == ROLE_PRIMARY && s->page.standing != STANDING_AWAY;
+}
+
+static struct slice bytes_of(const struct buf *b)
+{
+    return slice_of(buf_head(b), buf_len(b));
+}
+
+/* Merge an object into scan->merged, without the siblings that the watermark shows to be deleted. */
+static int merge_object(struct key_scan *scan, struct slice object, uint64_t horizon_ms)
+{
+    if (slice_equal(object, scan->merged.encoded))
+        return 0;
+    if (scan->merged.encoded.len == 0 && horizon_ms == 0)
+        return object_open(&scan->merged, object);
+    int rc = object_open(&scan->other, object);
+
+    buf_clear(&scan->buried);
+    rc = rc != 0 ? rc : horizon_bury(&scan->merged, &scan->other, horizon_ms, &scan->buried);
+    if (rc == 2)
+        return 0;
+    if (rc == 1)
+        rc = object_open(&scan->other, bytes_of(&scan->buried));
+    buf_clear(&scan->spare);
+    rc = rc != 0 ? rc : object_merge(&scan->merged, &scan->other, NULL, &scan->spare);
+    struct buf previous = scan->result;
+
+    scan->result = scan->spare;
+    scan->spare = previous;
+    return rc != 0 ? rc : object_open(&scan->merged, bytes_of(&scan->result));
+}
+
+/* Merge the key's objects of the current sources, or of the others, and move past them. */
+static bool merge_key(struct key_scan *scan, struct slice key, bool current, uint64_t horizon_ms)
+{
+    for (struct source *s = scan->sources; s < scan->sources + scan->count; s++) {
+        if (s->object.len == 0 || is_current(s) != current || !slice_equal(s->key, key))
+            continue;
+        int rc = merge_object(scan, s->object, horizon_ms);
+
+        if (rc != 0)
+            return fail_object(scan, s, rc);
+        if (!next_object(scan, s))
+            return false;
+    }
+    return true;
+}
+
+static const struct source *first_object(const struct key_scan *scan)
+{
+    const struct source *first = NULL;
+
+    for (const struct source *s = scan->sources; s < scan->sources + scan->count; s++)
+        if (s->object.len > 0 &&
+            (first == NULL || position_compare(&s->position, &first->position) < 0))
+            first = s;
+    return first;
+}
+
+/* Merge the objects before `end`, or all if it is NULL. */
+static bool merge_pages(struct key_scan *scan, const struct position *end, key_scan_fn *each,
+                        void *arg)
+{
+    const struct source *first;
+    uint64_t horizon_ms = 0;
+
+    for (const struct source *s = scan->sources; s < scan->sources + scan->count; s++)
+        if (s->loaded && is_current(s) && s->page.horizon_ms > horizon_ms)
+            horizon_ms = s->page.horizon_ms;
+    while ((first = first_object(scan)) != NULL &&
+           (end == NULL || position_compare(&first->position, end) < 0)) {
+        struct slice key = first->key;
+        struct sibling winner;
+        uint32_t live;
+
+        object_empty(&scan->merged, key);
+        if (!merge_key(scan, key, true, 0) || !merge_key(scan, key, false, horizon_ms))
+            return false;
+        object_winner(&scan->merged, scan->job->started_ms, &winner, &live);
+        if (live > 0 && !each(arg, &scan->merged))
+            return false;
+    }
+    return true;
+}
+
+bool key_scan_partition(struct key_scan *scan, uint32_t partition, key_scan_fn *each, void *arg)
+{
+    uint32_t top_bits = partition * (65536 / scan->job->partitions);
+    struct position from = {{(uint8_t)(top_bits >> 8), (uint8_t)top_bits}};
+
+    if (!load_sources(scan, partition))
+        return false;
+    for (;;) {
+        const struct position *end = NULL;
+
+        if (!load_pages(scan, partition, &from))
+            return false;
+        for (const struct source *s = scan->sources; s < scan->sources + scan->count; s++)
+            if (s->loaded && s->page.more &&
+                (end == NULL || position_compare(&s->page.next, end) < 0))
+                end = &s->page.next;
+        if (!merge_pages(scan, end, each, arg))
+            return false;
+        if (end == NULL)
+            return true;
+        from = *end;
+    }
+}
+
+bool key_scan_all(struct job *job, key_scan_fn *each, void *arg)
+{
+    struct key_scan *scan = key_scan_open(job);
+    bool ok = scan != NULL;
+
+    for (uint32_t partition = 0; ok && partition < job->partitions; partition++)
+        ok = key_scan_partition(scan, partition, each, arg);
+    key_scan_close(scan);
+    return ok;
+}

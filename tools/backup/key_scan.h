@@ -1,0 +1,32 @@
+/* Reads the keys of an available database 0, with every write that was acknowledged before the scan began.
+ *
+ * Such a write is on W nodes, and with a sloppy quorum these can be any nodes. So the scan merges what every
+ * member holds of a partition, tombstones included, and it needs all members but W - 1. A primary that is out
+ * of sync counts as absent.
+ *
+ * Copies move while the scan runs. A node drops its copy only when all primaries have it, so the scan reads
+ * each range from the fallbacks first and from the primaries afterwards. A new ring restarts the range. */
+#ifndef CLOCKWISE_TOOLS_BACKUP_KEY_SCAN_H
+#define CLOCKWISE_TOOLS_BACKUP_KEY_SCAN_H
+
+#include "core/object/object.h"
+#include "tools/backup/job.h"
+
+struct key_scan;
+
+/* Receives each object with a live sibling, in the order of the ring. False ends the scan. It must not use
+ * job->node. */
+typedef bool key_scan_fn(void *arg, const struct object *object);
+
+/* NULL after a failure. */
+struct key_scan *key_scan_open(struct job *job);
+void key_scan_close(struct key_scan *scan);
+
+/* Returns false after a failure, or if `each` did. With --allow-partial, too few members are no failure, and
+ * set job->archive.partial. */
+bool key_scan_partition(struct key_scan *scan, uint32_t partition, key_scan_fn *each, void *arg);
+
+/* The same for all partitions. */
+bool key_scan_all(struct job *job, key_scan_fn *each, void *arg);
+
+#endif

@@ -1,0 +1,186 @@
+/* `clockwise restore`: checks a backup and the cluster, and then loads the one into the other.
+ *
+ * From its first write to its last, a restore leaves its run in the cluster: in the marker key, or in a
+ * database that is loading. That is how a repetition recognizes its own data. */
+#include "tools/backup/restore.h"
+
+#include "base/rand.h"
+
+#define RUN_BACKUP_BITS INT64_C(0x7fffffff00000000)
+
+static struct job job = JOB_INIT("restore");
+
+struct plan {
+    int64_t run, marker;
+    struct restore_status status[LIMIT_DATABASES];
+    struct archive_file files[LIMIT_DATABASES]; /* for each linearizable database */
+};
+
+static uint32_t first_linearizable(void)
+{
+    return !job.db0_linearizable;
+}
+
+static const char *mode_name(bool linearizable)
+{
+    return linearizable ? "linearizable" : "available";
+}
+
+/* Databases without keys need no counterpart. */
+static bool match_databases(struct plan *plan)
+{
+    const struct archive *a = &job.archive;
+
+    for (uint32_t database = 0; database < LIMIT_DATABASES; database++)
+        plan->files[database] = (struct archive_file){.database = database, .seed = rand_id()};
+    for (const struct archive_file *f = a->files; f < a->files + a->count; f++) {
+        if (f->keys > 0 && f->database >= job.databases)
+            return job_fail(
+                &job,
+                "the backup has keys in database %u, but the cluster has databases = %u. "
+                "Bootstrap a cluster with databases = %u",
+                f->database, job.databases, a->databases);
+        if (f->keys > 0 && f->database == 0 && a->db0_linearizable != job.db0_linearizable)
+            return job_fail(&job,
+                            "the backup needs db0_mode = %s, but the cluster has db0_mode = %s. "
+                            "Bootstrap a cluster with the mode of the backup",
+                            mode_name(a->db0_linearizable), mode_name(job.db0_linearizable));
+        if (f->kind == ARCHIVE_ROWS)
+            plan->files[f->database] = *f;
+    }
+    return true;
+}
+
+/* Continue an unfinished run of this backup, unless --replace is new. */
+static void adopt_run(struct plan *plan, int64_t run)
+{
+    if (run != 0 && plan->run == 0 && ((run ^ (int64_t)job.archive.id) & RUN_BACKUP_BITS) == 0 &&
+        (run & RESTORE_RUN_REPLACES || !job.replace))
+        plan->run = run;
+}
+
+static bool refuse_data(uint32_t database, bool unfinished)
+{
+    return job_fail(&job,
+                    "the cluster is not empty: database %u %s. Restore into an empty cluster, or "
+                    "pass --replace to delete all keys of all databases first",
+                    database,
+                    unfinished ? "holds an unfinished restore of another backup" : "has keys");
+}
+
+static bool check_empty(const struct plan *plan)
+{
+    bool exist = false;
+
+    for (uint32_t database = first_linearizable(); database < job.databases; database++) {
+        const struct restore_status *status = &plan->status[database];
+
+        if (status->keys > 0 || status->phase == DATA_RESTORE_LOADING)
+            return refuse_data(database, status->keys == 0);
+    }
+    if (!job.db0_linearizable && !restore_objects_exist(&job, &exist))
+        return false;
+    return !exist || refuse_data(0, plan->marker != 0);
+}
+
+/* Writes nothing. */
+static bool make_plan(struct plan *plan)
+{
+    if (!match_databases(plan) ||
+        (!job.db0_linearizable && !restore_objects_run(&job, &plan->marker)))
+        return false;
+    adopt_run(plan, plan->marker);
+    for (uint32_t database = first_linearizable(); database < job.databases; database++) {
+        if (!restore_rows_status(&job, database, &plan->status[database]))
+            return false;
+        if (plan->status[database].phase == DATA_RESTORE_LOADING)
+            adopt_run(plan, plan->status[database].run);
+    }
+    if (plan->run != 0)
+        return true;
+    plan->run = ((int64_t)job.archive.id & RUN_BACKUP_BITS) | (int64_t)((uint32_t)rand_id() << 2) |
+                2 | (job.replace ? RESTORE_RUN_REPLACES : 0);
+    return job.replace || check_empty(plan);
+}
+
+static bool needs_loading(const struct plan *plan, uint32_t database)
+{
+    const struct restore_status *status = &plan->status[database];
+
+    if (status->run == plan->run && status->phase == DATA_RESTORE_COMMITTED)
+        return false;
+    return plan->files[database].bytes > 0 ||
+           (plan->run & RESTORE_RUN_REPLACES &&
+            (status->keys > 0 || status->phase == DATA_RESTORE_LOADING));
+}
+
+static bool carry_out(const struct plan *plan)
+{
+    bool available = !job.db0_linearizable;
+
+    if (available && !restore_objects_mark(&job, plan->run))
+        return false;
+    /* Close all databases first, so that no client takes a lock or a job in one that only looks empty. */
+    for (uint32_t database = first_linearizable(); database < job.databases; database++)
+        if (needs_loading(plan, database) &&
+            !restore_rows_begin(&job, plan->run, &plan->files[database]))
+            return false;
+    if (available && plan->run & RESTORE_RUN_REPLACES && !restore_objects_delete(&job))
+        return false;
+    progress_start(&job.progress, "restore", job.quiet);
+    job.progress.total = archive_bytes(&job.archive);
+    if (available && !restore_objects_load(&job))
+        return false;
+    for (uint32_t database = first_linearizable(); database < job.databases; database++)
+        if (needs_loading(plan, database) &&
+            !restore_rows_load(&job, plan->run, &plan->files[database]))
+            return false;
+    return !available || restore_objects_mark(&job, 0);
+}
+
+static int run(const struct subcommand_call *call)
+{
+    struct plan plan = {0};
+
+    if (call->count != 1)
+        return subcommand_usage(job.name, "restore needs one directory");
+    bool planned =
+        job_verify(&job, call->args[0]) && job_connect(&job, &call->node) && make_plan(&plan);
+    bool ok = planned && carry_out(&plan);
+
+    if (ok)
+        job_summary(&job, "restored");
+    else
+        job_fail(&job, planned ? "the restore is unfinished: run the same command again"
+                               : "nothing was written");
+    if (job.conf != NULL)
+        pipeline_close(&job.node);
+    archive_close(&job.archive);
+    return ok ? STATUS_OK : job.status;
+}
+
+static int option(int val, const char *argument)
+{
+    return job_option(&job, val, argument);
+}
+
+static const struct option options[] = {{"replace", no_argument, NULL, JOB_REPLACE},
+                                        {"rate", required_argument, NULL, JOB_RATE},
+                                        {"retry-for", required_argument, NULL, JOB_RETRY_FOR},
+                                        {"quiet", no_argument, NULL, JOB_QUIET},
+                                        {0}};
+
+const struct subcommand subcommand_restore = {
+    .name = "restore",
+    .help =
+        "usage: clockwise [CONNECTION OPTIONS] restore [OPTIONS] DIR\n"
+        "\n"
+        "Check the backup in DIR, then load it into an empty cluster of any size and partition\n"
+        "count. After an interruption, run the same command again.\n"
+        "\n"
+        "  --replace            accept a cluster with data, and DELETE all its keys "
+        "first\n" JOB_OPTIONS_HELP "\n"
+        "Exit status: 0 done, 1 failed, 2 cannot connect or log in, 64 wrong usage.\n",
+    .options = options,
+    .option = option,
+    .run = run};

@@ -1,0 +1,42 @@
+/* The parts of `clockwise restore`. A function that returns false has printed the reason. */
+#ifndef CLOCKWISE_TOOLS_BACKUP_RESTORE_H
+#define CLOCKWISE_TOOLS_BACKUP_RESTORE_H
+
+#include "core/data/data_restore.h"
+#include "tools/backup/job.h"
+
+/* A run is one restore with all its repetitions. The cluster stores its number, which has bits of the
+ * backup's ID, random bits, and this flag. */
+#define RESTORE_RUN_REPLACES 1
+
+/* restore_objects.c: an available database 0. */
+
+/* The run in the marker key, or 0. */
+bool restore_objects_run(struct job *job, int64_t *run);
+
+/* Write the marker key, or delete it if `run` is 0. */
+bool restore_objects_mark(struct job *job, int64_t run);
+
+bool restore_objects_exist(struct job *job, bool *exist);
+
+/* Delete all keys but the marker. */
+bool restore_objects_delete(struct job *job);
+
+bool restore_objects_load(struct job *job);
+
+/* restore_rows.c: a linearizable database. */
+
+struct restore_status {
+    int64_t keys, run;
+    enum data_restore_phase phase;
+};
+
+bool restore_rows_status(struct job *job, uint32_t database, struct restore_status *status);
+
+/* Empty the database and close it to clients. `file` has 0 bytes if the backup lacks the database. */
+bool restore_rows_begin(struct job *job, int64_t run, const struct archive_file *file);
+
+/* Load the file and open the database, unless this run has done so already. */
+bool restore_rows_load(struct job *job, int64_t run, const struct archive_file *file);
+
+#endif

@@ -1,0 +1,287 @@
+/* Restores an available database 0. Writing a key twice has the effect of writing it once
+ * (core/object/object_backup.h), so a block with a failed write is simply sent again. */
+#include "tools/backup/restore.h"
+
+#include "base/err.h"
+#include "base/number.h"
+#include "core/object/object_backup.h"
+#include "tools/backup/key_scan.h"
+
+#include <stdio.h>
+
+#define SUBJECT "database 0"
+
+/* A block holds neighbouring keys, which one worker coordinates. So several files are sent at once. */
+#define LANES 4
+
+#define PART_BYTES LIMIT_VALUE
+
+static void begin_command(struct pipeline *p, const char *verb, struct slice key, size_t more)
+{
+    pipeline_begin(p, 3 + more);
+    pipeline_text(p, "CW.RESTORE");
+    pipeline_text(p, verb);
+    pipeline_word(p, key);
+}
+
+/* The marker. */
+
+static bool call_marker(struct job *job, const char *verb, int64_t run, const struct reply **reply)
+{
+    do {
+        begin_command(&job->node, verb, slice_str(JOB_MARKER), run != 0 ? 3 : 0);
+        if (run != 0) {
+            pipeline_number(&job->node, 0);
+            pipeline_number(&job->node, 0);
+            pipeline_number(&job->node, run);
+        }
+        if (!job_read(job, &job->node, reply) ||
+            ((*reply)->type == REPLY_ERROR && !job_retry(job, SUBJECT)))
+            return false;
+    } while ((*reply)->type == REPLY_ERROR);
+    job->failing_since_us = 0;
+    return true;
+}
+
+bool restore_objects_run(struct job *job, int64_t *run)
+{
+    const struct reply *reply;
+
+    if (!call_marker(job, "GET", 0, &reply))
+        return false;
+    if (reply->type != REPLY_STRING || !number_parse_int64(reply->text, run))
+        *run = 0;
+    return true;
+}
+
+bool restore_objects_mark(struct job *job, int64_t run)
+{
+    const struct reply *reply;
+
+    return call_marker(job, run != 0 ? "PUT" : "DEL", run, &reply);
+}
+
+/* Existing keys. */
+
+static bool note_key(void *exist, const struct object *object)
+{
+    (void)object;
+    *(bool *)exist = true;
+    return false;
+}
+
+bool restore_objects_exist(struct job *job, bool *exist)
+{
+    *exist = false;
+    return key_scan_all(job, note_key, exist) || *exist;
+}
+
+struct deleter {
+    struct job *job;
+    struct pipeline node;
+    char error[sizeof((struct job *)NULL)->error]; /* of a delete in this pass */
+};
+
+static bool await_delete(struct deleter *d)
+{
+    const struct reply *reply;
+
+    if (!job_read(d->job, &d->node, &reply))
+        return false;
+    if (reply->type == REPLY_ERROR)
+        memcpy(d->error, d->job->error, sizeof d->error);
+    else
+        d->job->progress.keys++;
+    progress_show(&d->job->progress);
+    return true;
+}
+
+static bool delete_key(void *arg, const struct object *object)
+{
+    struct deleter *d = arg;
+
+    while (pipeline_full(&d->node))
+        if (!await_delete(d))
+            return false;
+    if (!slice_equal(object->key, slice_str(JOB_MARKER)))
+        begin_command(&d->node, "DEL", object->key, 0);
+    return true;
+}
+
+bool restore_objects_delete(struct job *job)
+{
+    struct deleter d = {.job = job};
+    uint64_t failing_since_us = 0;
+    bool ok = job_open(job, &d.node);
+
+    progress_start(&job->progress, "delete", job->quiet);
+    while (ok) {
+        d.error[0] = '\0';
+        ok = key_scan_all(job, delete_key, &d);
+        while (ok && d.node.pending > 0)
+            ok = await_delete(&d);
+        if (!ok || d.error[0] == '\0')
+            break;
+        /* A scan that succeeds does not mean that the deletes will. */
+        memcpy(job->error, d.error, sizeof d.error);
+        job->failing_since_us = failing_since_us;
+        ok = job_retry(job, SUBJECT);
+        failing_since_us = job->failing_since_us;
+    }
+    progress_clear(&job->progress);
+    pipeline_close(&d.node);
+    return ok;
+}
+
+/* Loading. */
+
+struct lane {
+    struct pipeline node;
+    struct archive_stream stream;
+    struct slice records; /* the block in flight; empty if the lane has no file */
+    uint64_t keys;
+    bool failed;               /* a write of this block */
+    uint64_t failing_since_us; /* other lanes may advance meanwhile */
+};
+
+struct loader {
+    struct job *job;
+    uint32_t next_file;
+    size_t opened;
+    struct lane lanes[LANES];
+};
+
+static bool is_expired(const struct job *job, struct slice siblings)
+{
+    for (struct object_backup_sibling s; object_backup_take(&siblings, &s);)
+        if (s.kind == OBJECT_BACKUP_VALUE && (s.expiry_ms == 0 || s.expiry_ms > job->started_ms))
+            return false;
+    return true;
+}
+
+/* Send as many of the siblings as fit into one command, and remove them. */
+static void send_part(struct pipeline *p, struct slice key, int64_t part, struct slice *siblings)
+{
+    struct object_backup_sibling s;
+    struct slice rest = *siblings;
+    size_t count = 0;
+
+    while (object_backup_take(&rest, &s) && (count == 0 || siblings->len - rest.len <= PART_BYTES))
+        count++;
+    begin_command(p, "PUT", key, 1 + 2 * count);
+    pipeline_number(p, part);
+    for (; count > 0 && object_backup_take(siblings, &s); count--) {
+        pipeline_number(p, s.kind == OBJECT_BACKUP_DELETED ? -1 : (int64_t)s.expiry_ms);
+        pipeline_word(p, s.value);
+    }
+}
+
+static void send_block(const struct job *job, struct lane *lane)
+{
+    struct slice rest = lane->records;
+
+    lane->keys = 0;
+    lane->failed = false;
+    for (struct archive_object object; archive_take_object(&rest, &object); lane->keys++) {
+        if (is_expired(job, object.body))
+            continue;
+        for (int64_t part = 0; object.body.len > 0; part++)
+            send_part(&lane->node, object.key, part, &object.body);
+    }
+    pipeline_push(&lane->node);
+}
+
+/* Read the lane's next block, from the next file if its own has ended. */
+static bool read_block(struct loader *l, struct lane *lane)
+{
+    struct archive *a = &l->job->archive;
+
+    if (lane->records.len > 0 && !archive_read(&lane->stream, &lane->records))
+        return false;
+    while (lane->records.len == 0 && l->next_file < a->count) {
+        const struct archive_file *file = &a->files[l->next_file++];
+
+        if (file->kind != ARCHIVE_OBJECTS)
+            continue;
+        archive_stream_close(&lane->stream);
+        if (!archive_read_begin(&lane->stream, a, file) ||
+            !archive_read(&lane->stream, &lane->records))
+            return false;
+    }
+    return true;
+}
+
+/* All replies for the lane's block have come. */
+static bool end_block(struct loader *l, struct lane *lane)
+{
+    struct job *job = l->job;
+
+    if (lane->failed) {
+        job->failing_since_us = lane->failing_since_us;
+        if (!job_retry(job, SUBJECT))
+            return false;
+        lane->failing_since_us = job->failing_since_us;
+    } else {
+        job->progress.keys += lane->keys;
+        job->progress.done = job->progress.bytes += lane->records.len;
+        lane->failing_since_us = 0;
+        job_advance(job, lane->records.len);
+        if (!job_archive_ok(job, read_block(l, lane)))
+            return false;
+    }
+    send_block(job, lane);
+    return true;
+}
+
+/* Take the replies that have come, without waiting. */
+static bool serve_lane(struct loader *l, struct lane *lane)
+{
+    const struct reply *reply;
+
+    while (lane->node.pending > 0) {
+        int rc = pipeline_try_read(&lane->node, &reply);
+
+        if (rc == -ERR_AGAIN)
+            return true;
+        if (rc != 0)
+            return job_lost_connection(l->job, &lane->node);
+        if (reply->type != REPLY_ERROR)
+            continue;
+        lane->failed = true;
+        job_note_error(l->job, reply);
+        if (!job_error_is_transient(l->job))
+            return job_retry(l->job, SUBJECT);
+    }
+    do {
+        if (!end_block(l, lane))
+            return false;
+    } while (lane->node.pending == 0 && lane->records.len > 0);
+    return true;
+}
+
+bool restore_objects_load(struct job *job)
+{
+    struct loader l = {.job = job};
+    struct pipeline *nodes[LANES];
+    bool ok = true;
+
+    for (; ok && l.opened < LANES; l.opened++) {
+        l.lanes[l.opened].stream.fd = -1;
+        nodes[l.opened] = &l.lanes[l.opened].node;
+        ok = job_open(job, nodes[l.opened]);
+    }
+    for (bool busy = true; ok && busy;) {
+        busy = false;
+        for (size_t i = 0; ok && i < LANES; i++) {
+            ok = serve_lane(&l, &l.lanes[i]);
+            busy |= nodes[i]->pending > 0;
+        }
+        if (ok && busy)
+            pipeline_wait(nodes, LANES, 250);
+    }
+    for (size_t i = 0; i < l.opened; i++) {
+        pipeline_close(nodes[i]);
+        archive_stream_close(&l.lanes[i].stream);
+    }
+    return ok;
+}
