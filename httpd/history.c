@@ -1,0 +1,90 @@
+/* Turns the workers' totals into rates and percentiles: see history.h. Runs in httpd. */
+#include "httpd/history.h"
+
+#include "base/clock.h"
+
+#include <string.h>
+
+static const enum worker_hist hists[HISTORY_OPERATIONS] = {WORKER_HIST_GET, WORKER_HIST_PUT};
+
+static uint64_t advance(uint64_t *last, uint64_t total)
+{
+    uint64_t added = total - *last;
+
+    *last = total;
+    return added;
+}
+
+static void add_latency(struct hist *sum, struct hist *last, const struct hist *live)
+{
+    struct hist total = {0}, added = {0};
+
+    hist_merge(&total, live);
+    hist_difference(&added, &total, last);
+    hist_merge(sum, &added);
+    memcpy(last, &total, sizeof total);
+}
+
+static uint64_t per_second(uint64_t count, uint64_t elapsed_us)
+{
+    return (count * 1000000 + elapsed_us / 2) / elapsed_us;
+}
+
+void history_add(struct history *h, const struct snapshot *s)
+{
+    struct hist latency[HISTORY_OPERATIONS] = {0};
+    uint64_t commands = 0, errors = 0;
+    bool first = h->sampled_us == 0;
+
+    for (uint32_t i = 0; i < s->node.workers; i++) {
+        const struct worker_body *w = s->workers[i];
+        struct history_worker *last = &h->workers[i];
+
+        if (w == NULL)
+            continue;
+        uint64_t incarnation = segment_incarnation(&s->worker_segs[i].segment);
+        if (last->incarnation != incarnation)
+            memset(last, 0, sizeof *last);
+        last->incarnation = incarnation;
+        commands += advance(&last->commands, counter_get(&w->counters, CTR_commands));
+        errors += advance(&last->errors, counter_get(&w->counters, CTR_commands_failed));
+        for (unsigned op = 0; op < HISTORY_OPERATIONS; op++)
+            add_latency(&latency[op], &last->latency[op], &w->hists[hists[op]].hist);
+    }
+    uint64_t elapsed_us = advance(&h->sampled_us, s->now_us);
+    if (first || elapsed_us == 0)
+        return;
+
+    struct history_sample *out = &h->samples[h->count++ % HISTORY_SAMPLES];
+
+    out->time_ms = clock_wall_ms();
+    out->commands = per_second(commands, elapsed_us);
+    out->errors = per_second(errors, elapsed_us);
+    for (unsigned op = 0; op < HISTORY_OPERATIONS; op++) {
+        out->operations[op].rate = per_second(atomic_load(&latency[op].count), elapsed_us);
+        out->operations[op].p50_us = hist_percentile_us(&latency[op], 0.5);
+        out->operations[op].p99_us = hist_percentile_us(&latency[op], 0.99);
+    }
+}
+
+void history_json(const struct history *h, struct json *j, const char *name)
+{
+    json_array(j, name);
+    for (uint64_t i = h->count > HISTORY_SAMPLES ? h->count - HISTORY_SAMPLES : 0; i < h->count;
+         i++) {
+        const struct history_sample *s = &h->samples[i % HISTORY_SAMPLES];
+
+        json_object(j, NULL);
+        json_number(j, "time_ms", s->time_ms);
+        json_number(j, "commands", s->commands);
+        json_number(j, "errors", s->errors);
+        json_number(j, "reads", s->operations[HISTORY_READ].rate);
+        json_number(j, "read_p50_us", s->operations[HISTORY_READ].p50_us);
+        json_number(j, "read_p99_us", s->operations[HISTORY_READ].p99_us);
+        json_number(j, "writes", s->operations[HISTORY_WRITE].rate);
+        json_number(j, "write_p50_us", s->operations[HISTORY_WRITE].p50_us);
+        json_number(j, "write_p99_us", s->operations[HISTORY_WRITE].p99_us);
+        json_end(j);
+    }
+    json_end(j);
+}

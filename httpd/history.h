@@ -1,0 +1,38 @@
+/* This node's rates and latencies during the last two minutes, for the status page. Runs in httpd. */
+#ifndef CLOCKWISE_HTTPD_HISTORY_H
+#define CLOCKWISE_HTTPD_HISTORY_H
+
+#include "base/json.h"
+#include "httpd/snapshot.h"
+
+#define HISTORY_SAMPLES  120
+#define HISTORY_EVERY_US 1000000u
+
+enum history_operation { HISTORY_READ, HISTORY_WRITE, HISTORY_OPERATIONS };
+
+struct history_sample {
+    uint64_t time_ms;          /* wall clock */
+    uint64_t commands, errors; /* per second */
+    struct {
+        uint64_t rate, p50_us, p99_us;
+    } operations[HISTORY_OPERATIONS];
+};
+
+/* All zero at first. */
+struct history {
+    uint64_t count, sampled_us;
+    struct history_sample samples[HISTORY_SAMPLES]; /* sample i is at i % HISTORY_SAMPLES */
+    /* The totals of each worker at the last sample. A restarted worker counts from zero. */
+    struct history_worker {
+        uint64_t incarnation, commands, errors;
+        struct hist latency[HISTORY_OPERATIONS];
+    } workers[LIMIT_WORKERS];
+};
+
+/* Adds a sample for the time since the last call. The first call only notes the totals. */
+void history_add(struct history *h, const struct snapshot *s);
+
+/* An array of the samples, oldest first. */
+void history_json(const struct history *h, struct json *j, const char *name);
+
+#endif

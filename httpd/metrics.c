@@ -1,0 +1,267 @@
+/* Chooses and names the metrics. Runs in httpd.
+ *
+ * The metrics of a worker have the label `worker`. A sum over the workers would fall when one of them
+ * restarts, and Prometheus would take the remainder for new events. */
+#include "httpd/metrics.h"
+
+#include "httpd/exposition.h"
+#include "shm/group_text.h"
+
+#include <string.h>
+
+#define DISK_EXPIRES_US 60000000u /* gossipd measures every 10 s, unless the disk hangs */
+
+struct number {
+    char text[12];
+};
+
+static struct number number(uint32_t n)
+{
+    struct number out;
+
+    snprintf(out.text, sizeof out.text, "%u", n);
+    return out;
+}
+
+static void gauge(struct exposition *e, const char *name, const char *help)
+{
+    exposition_family(e, name, "gauge", help);
+}
+
+static void single(struct exposition *e, const char *name, const char *help, bool known,
+                   uint64_t value)
+{
+    gauge(e, name, help);
+    if (known)
+        exposition_sample(e, NULL, value);
+}
+
+/* ---- this node ---- */
+
+static void print_node(struct exposition *e, const struct snapshot *s)
+{
+    const struct node_view *n = &s->node;
+
+    gauge(e, "node_info", "always 1; the labels identify the node");
+    exposition_sample(e,
+                      LABELS("cluster", n->cluster, "node", n->name, "zone", n->zone, "version",
+                             CLOCKWISE_VERSION),
+                      1);
+    single(e, "start_time_seconds", "when the node started, as Unix time", true,
+           n->started_ms / 1000);
+    single(e, "live", "1 if /healthz succeeds", true, snapshot_is_live(s, NULL));
+    single(e, "ready", "1 if /readyz succeeds", true, snapshot_is_ready(s, NULL));
+    gauge(e, "worker_up", "1 if the worker serves and its event loop has run within a second");
+    for (uint32_t i = 0; i < n->workers; i++)
+        exposition_sample(e, LABELS("worker", number(i).text), snapshot_worker_up(s, i));
+    exposition_family(e, "process_restarts_total", "counter",
+                      "times the supervisor restarted a process");
+    for (const struct node_child *c = n->children; c < n->children + n->child_count; c++)
+        exposition_sample(e, LABELS("role", c->role, "index", number(c->index).text), c->restarts);
+}
+
+static void print_disk(struct exposition *e, const struct snapshot *s)
+{
+    const struct status_disk *d = &s->status_copy.disk;
+    bool known =
+        s->status != NULL && d->measured_us != 0 && s->now_us < d->measured_us + DISK_EXPIRES_US;
+
+    single(e, "disk_size_bytes", "size of the file system of data_dir", known, d->size_bytes);
+    single(e, "disk_available_bytes", "free space in the file system of data_dir", known,
+           d->available_bytes);
+    gauge(e, "disk_used_bytes", "disk space that a folder of data_dir occupies");
+    for (enum status_folder f = 0; known && f < STATUS_FOLDERS; f++)
+        exposition_sample(e, LABELS("folder", status_seg_folder_name(f)), d->used_bytes[f]);
+}
+
+/* ---- the cluster, as this node sees it ---- */
+
+static void print_health(struct exposition *e, const struct snapshot *s)
+{
+    static const char *const verdicts[] = {"ok", "degraded", "unavailable", "unknown"};
+    const struct status_view *v = &s->status_copy;
+    bool known = s->status != NULL;
+
+    gauge(e, "cluster_health",
+          "1 for the verdict of clockwise health: ok, degraded, unavailable or unknown");
+    for (enum health_verdict i = HEALTH_OK; i <= HEALTH_UNKNOWN; i++)
+        exposition_sample(e, LABELS("state", verdicts[i]), snapshot_verdict(s) == i);
+    single(e, "cluster_safe_to_stop", "1 if one node can be stopped now", known, v->safe_to_stop);
+    single(e, "cluster_members", "nodes in the ring", known, v->members);
+    single(e, "cluster_members_up", "nodes in the ring that are alive or suspect", known,
+           v->members_up);
+    single(e, "partitions_unreadable", "partitions that cannot reach the default read quorum",
+           known, v->partitions_unreadable);
+    single(e, "partitions_unwritable", "partitions that cannot reach the default write quorum",
+           known, v->partitions_unwritable);
+    single(e, "rebalance_replicas", "replicas that the ring change in progress has to copy in all",
+           known, v->replicas_to_copy);
+    single(e, "rebalance_replicas_copied", "replicas that the ring change in progress has copied",
+           known, v->replicas_copied);
+    gauge(e, "raft_group_available", "1 if the linearizable database has a leader that serves");
+    for (uint32_t db = 0; known && db < LIMIT_DATABASES; db++)
+        if (v->groups >> db & 1)
+            exposition_sample(e, LABELS("database", number(db).text),
+                              !(v->groups_failing >> db & 1));
+    gauge(e, "raft_group_degraded",
+          "1 if the linearizable database serves, but a member is down, lagging or moving");
+    for (uint32_t db = 0; known && db < LIMIT_DATABASES; db++)
+        if (v->groups >> db & 1)
+            exposition_sample(e, LABELS("database", number(db).text), v->groups_degraded >> db & 1);
+}
+
+static uint64_t hints_for(const struct snapshot *s, uint16_t member)
+{
+    uint64_t hints = 0;
+
+    for (uint32_t i = 0; i < s->node.workers; i++)
+        if (s->workers[i] != NULL)
+            hints += atomic_load(&s->workers[i]->peers[member].hints);
+    return hints;
+}
+
+/* Names need not be unique, for example while a node replaces another, but series must be. */
+static void print_member(struct exposition *e, const struct member *m, uint64_t value)
+{
+    char id[2 * NODE_ID_BYTES + 1];
+
+    node_id_format(&m->id, id);
+    if (m->state != MEMBER_LEFT)
+        exposition_sample(e, LABELS("member", m->name, "member_id", id), value);
+}
+
+static void print_ring(struct exposition *e, const struct snapshot *s)
+{
+    const struct ring_view *v = &s->ring_copy;
+    bool known = s->ring != NULL;
+
+    single(e, "ring_epoch", "version of the ring", known, v->epoch);
+    single(e, "ring_changing", "1 while a ring change is in progress", known,
+           known && ring_is_changing(v));
+    single(e, "partitions", "partitions of the ring", known, known ? UINT64_C(1) << v->q_bits : 0);
+    gauge(e, "member_up", "1 if this node's failure detector holds the member alive or suspect");
+    for (uint16_t i = 0; known && s->status != NULL && i < v->member_count; i++)
+        print_member(e, &v->members[i], v->members[i].state < MEMBER_FAULTY);
+    gauge(e, "member_hints_pending", "hints that this node holds for the member");
+    for (uint16_t i = 0; known && i < v->member_count; i++)
+        print_member(e, &v->members[i], hints_for(s, i));
+}
+
+/* ---- this node's replicas of the linearizable databases ---- */
+
+enum { IS_LEADER, HAS_LEADER, TERM, COMMIT, APPLIED, LAG, VOTERS, KEYS, REPLICA_METRICS };
+
+static void print_replicas(struct exposition *e, const struct snapshot *s)
+{
+    static const struct node_id none;
+    static const char *const families[REPLICA_METRICS][2] = {
+        [IS_LEADER] = {"raft_is_leader", "1 if this node's replica is the leader"},
+        [HAS_LEADER] = {"raft_has_leader", "1 if this node's replica knows a leader"},
+        [TERM] = {"raft_term", "current term of the replica"},
+        [COMMIT] = {"raft_commit_index", "last log entry that the replica knows to be committed"},
+        [APPLIED] = {"raft_applied_index", "last log entry that the replica has applied"},
+        [LAG] = {"raft_lag_entries", "on a leader, committed entries that its slowest member "
+                                     "lacks; otherwise those not yet applied"},
+        [VOTERS] = {"raft_voters", "voters in the replica's configuration"},
+        [KEYS] = {"raft_keys", "keys in the replica"}};
+    uint64_t values[LIMIT_DATABASES][REPLICA_METRICS] = {{0}};
+    bool present[LIMIT_DATABASES];
+
+    for (uint32_t db = 0; db < LIMIT_DATABASES; db++) {
+        struct group_status g;
+
+        present[db] = snapshot_replica(s, db, &g);
+        if (!present[db])
+            continue;
+        values[db][IS_LEADER] = g.state == GROUP_LEADER;
+        values[db][HAS_LEADER] = !node_id_equal(&g.leader, &none);
+        values[db][TERM] = g.term;
+        values[db][COMMIT] = g.commit;
+        values[db][APPLIED] = g.applied;
+        values[db][LAG] = group_lag(&g);
+        values[db][VOTERS] = group_voter_count(&g);
+        values[db][KEYS] = g.keys;
+    }
+    for (unsigned m = 0; m < REPLICA_METRICS; m++) {
+        gauge(e, families[m][0], families[m][1]);
+        for (uint32_t db = 0; db < LIMIT_DATABASES; db++)
+            if (present[db])
+                exposition_sample(e, LABELS("database", number(db).text), values[db][m]);
+    }
+}
+
+/* ---- latencies and counters ---- */
+
+static void print_latencies(struct exposition *e, const struct snapshot *s)
+{
+    exposition_family(
+        e, "request_duration_seconds", "histogram",
+        "time from the start of a client's command to the answer for one key or one Raft request");
+    for (uint32_t i = 0; i < s->node.workers; i++) {
+        if (s->workers[i] == NULL)
+            continue;
+        exposition_histogram(e, LABELS("worker", number(i).text, "operation", "read"),
+                             &s->workers[i]->hists[WORKER_HIST_GET].hist);
+        exposition_histogram(e, LABELS("worker", number(i).text, "operation", "write"),
+                             &s->workers[i]->hists[WORKER_HIST_PUT].hist);
+    }
+    exposition_family(e, "event_loop_iteration_seconds", "histogram",
+                      "time that a worker was busy in one event-loop iteration");
+    for (uint32_t i = 0; i < s->node.workers; i++)
+        if (s->workers[i] != NULL)
+            exposition_histogram(e, LABELS("worker", number(i).text),
+                                 &s->workers[i]->hists[WORKER_HIST_LOOP_TURN].hist);
+}
+
+static void print_value(struct exposition *e, const char *const *labels,
+                        const struct counter_block *b, enum counter c)
+{
+    const char *unit = counter_unit(c);
+
+    if (b == NULL)
+        return;
+    if (strcmp(unit, "us") == 0 || strcmp(unit, "max us") == 0)
+        exposition_seconds(e, labels, counter_get(b, c));
+    else
+        exposition_sample(e, labels, counter_get(b, c));
+}
+
+static void print_counter(struct exposition *e, const struct snapshot *s, enum counter c,
+                          const char *name)
+{
+    const char *owner = counter_owner(c);
+
+    exposition_family(e, name, counter_is_gauge(c) ? "gauge" : "counter", counter_description(c));
+    if (strcmp(owner, "GOSSIPD") == 0)
+        print_value(e, NULL, s->gossipd, c);
+    else if (strcmp(owner, "ANTIENTROPYD") == 0)
+        print_value(e, NULL, s->antientropyd, c);
+    else if (strcmp(owner, "SUPERVISOR") == 0)
+        print_value(e, NULL, s->supervisor, c);
+    else
+        for (uint32_t i = 0; i < s->node.workers; i++)
+            if (s->workers[i] != NULL)
+                print_value(e, LABELS("worker", number(i).text), &s->workers[i]->counters, c);
+}
+
+void metrics_print(const struct snapshot *s, FILE *out)
+{
+    static const struct {
+        enum counter counter;
+        const char *name;
+    } counters[] = {
+#define X(counter, name) {CTR_##counter, name},
+#include "httpd/metric.def"
+#undef X
+    };
+    struct exposition e = {.out = out};
+
+    print_node(&e, s);
+    print_health(&e, s);
+    print_ring(&e, s);
+    print_disk(&e, s);
+    print_replicas(&e, s);
+    print_latencies(&e, s);
+    for (size_t i = 0; i < sizeof counters / sizeof counters[0]; i++)
+        print_counter(&e, s, counters[i].counter, counters[i].name);
+}
