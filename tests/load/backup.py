@@ -8,7 +8,7 @@ from argparse import Namespace
 from collections.abc import Iterator
 from typing import Any
 
-from lib import BUILD, Redis
+from lib import BUILD
 from systems import Clockwise, command
 
 TOOL = os.path.join(BUILD, "clockwise")
@@ -66,11 +66,12 @@ def backup(args: Namespace, report: list[dict[str, Any]]) -> None:
                 fill = source.load(args, "--unique", "--requests", args.keys, "--seconds", 3600, "--depth", PIPELINE)
                 rate, cost = run_tool(source, "backup", directory, args.keys)
                 show(report, f"backup, database {database}", rate, BACKUP_FLOOR, BACKUP_AIM, cost)
-            with cluster(database) as target, Redis(int(port(target)), timeout=120) as client:
+            with cluster(database) as target:
                 rate, cost = run_tool(target, "restore", directory, args.keys)
-                client("SELECT", database)
-                if client("DBSIZE") != args.keys:
-                    raise SystemExit(f"bench: {client('DBSIZE')} of {args.keys} keys were restored")
+                # DBSIZE only estimates a large database 0, so a second backup counts the keys.
+                text = command(TOOL, "-p", port(target), "backup", os.path.join(directory, "again"))[1]
+                if f"database {database}: {args.keys:,} keys" not in text:
+                    raise SystemExit(f"bench: not all {args.keys} keys were restored: {text}")
                 sets = fill["set"]["ops"]
                 show(report, f"restore, database {database}", rate, RESTORE_FLOOR * sets, None,
                      f"{rate / sets:.2f} x SET ({fill['cpu_seconds'] / args.keys * 1e6:.2f} us per key); {cost}")
