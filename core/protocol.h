@@ -18,6 +18,7 @@
 #define PROTOCOL_GROUPS     3 /* the first version with linearizable databases */
 #define PROTOCOL_MERGEABLE  3 /* the first version with PUT_UPDATE and object format 3 */
 #define PROTOCOL_PUBSUB     3 /* the first version with publish/subscribe */
+#define PROTOCOL_BACKUP     3 /* the first version with PUT_RESTORE and with objects in SCANNED */
 
 struct protocol_range {
     uint8_t oldest, newest;

@@ -10,12 +10,13 @@
 #include "base/message_types.def"
 
 enum put_op {
-    PUT_SET = 0,    /* store the value */
-    PUT_DELETE = 1, /* store a tombstone */
-    PUT_EXPIRE = 2, /* set the expiry of the live siblings (0: PERSIST) */
+    PUT_SET = 0,     /* store the value */
+    PUT_DELETE = 1,  /* store a tombstone */
+    PUT_EXPIRE = 2,  /* set the expiry of the live siblings (0: PERSIST) */
+    PUT_RESTORE = 3, /* store the siblings of a backup (core/object/object_backup.h); protocol 3 */
     /* The value is a request of core/data/data_request.h for the key's mergeable state. The answer's context is
      * its reply. */
-    PUT_UPDATE = 3
+    PUT_UPDATE = 4
 };
 
 enum put_flags {

@@ -53,6 +53,11 @@ struct engine_scan {
     uint32_t rows;            /* records to look at, at most */
     struct slice pattern;     /* keys that match alone; empty: all */
     uint8_t type;             /* enum mergeable_type: keys of this type alone; 0: all */
+
+    /* For a backup: ask `member`, whether it is a replica or not. The answer's object is a page
+     * (core/object/object_backup.h) from `from` to the end of the partition at most. */
+    bool objects;
+    uint16_t member;
 };
 
 /* What a worker knows of a key whose partition it owns. */
