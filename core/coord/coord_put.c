@@ -267,6 +267,7 @@ static int make_restored(struct coord *c, struct job *job)
 
     if (rc == 0)
         hlc_observe(&c->hlc, job->write.dot.n, c->wall_ms);
+    job->becomes_mergeable = rc == 0 && buf_head(c->scratch_a)[0] == OBJECT_FORMAT_MERGEABLE;
     return rc;
 }
 

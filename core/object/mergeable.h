@@ -106,6 +106,7 @@ struct mergeable {
 
     /* Private. */
     uint64_t last_position;
+    bool unlimited;
     struct mergeable_block *blocks;
 };
 
@@ -155,6 +156,9 @@ void mergeable_assign(struct mergeable *s, enum mergeable_type type, struct slic
 /* Add to a number whatever makes it `result`. */
 void mergeable_increment(struct mergeable *s, enum mergeable_type type, struct slice name,
                          struct slice result);
+
+/* Replace everything by the members and the expiry of another collection. No limit applies. */
+void mergeable_replace(struct mergeable *s, struct mergeable *from);
 
 /* Remove a member of a collection. Returns whether it existed. */
 bool mergeable_remove(struct mergeable *s, struct slice name);

@@ -148,7 +148,7 @@ static uint64_t enter_member(struct mergeable *s, struct mergeable_range cells)
 
 static bool make_room(struct mergeable *s)
 {
-    if (s->cell_count >= LIMIT_MERGEABLE_CELLS)
+    if (s->cell_count >= LIMIT_MERGEABLE_CELLS && !s->unlimited)
         mergeable_fail(s, -ERR_LIMIT);
     if (s->error != 0 || s->cell_count < s->cell_room)
         return s->error == 0;
@@ -233,6 +233,23 @@ void mergeable_assign(struct mergeable *s, enum mergeable_type type, struct slic
 
     if (c != NULL)
         c->bytes = mergeable_copy(s, bytes);
+}
+
+void mergeable_replace(struct mergeable *s, struct mergeable *from)
+{
+    struct mergeable_member member;
+
+    mergeable_clear(s);
+    s->unlimited = true;
+    for (uint32_t cursor = 0; mergeable_next(from, &cursor, &member);) {
+        s->last_position = member.position - 1;
+        mergeable_assign(s, from->type, member.name, member.bytes);
+    }
+    mergeable_set_expiry(s, from->expiry_ms);
+    mergeable_summarize(s);
+    if (from->error != 0)
+        mergeable_fail(s, from->error);
+    s->grown = false;
 }
 
 /* Increments. */

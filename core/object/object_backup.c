@@ -4,7 +4,9 @@
 #include "base/check.h"
 #include "base/err.h"
 #include "base/varint.h"
+#include "core/object/hlc.h"
 #include "core/object/object_codec.h"
+#include "core/object/object_mergeable.h"
 
 /* The ID in the dots of part 0. Vnode IDs are random 64-bit numbers. */
 #define RESTORE_ID UINT64_C(0x726573746f726500)
@@ -30,7 +32,7 @@ bool object_backup_take(struct slice *rest, struct object_backup_sibling *s)
     const uint8_t *p = rest->data + 1, *end = rest->data + rest->len;
 
     *s = (struct object_backup_sibling){.kind = rest->data[0]};
-    if (s->kind == OBJECT_BACKUP_VALUE) {
+    if (s->kind == OBJECT_BACKUP_VALUE || s->kind == OBJECT_BACKUP_COLLECTION) {
         p = varint_load(p, end, &s->expiry_ms);
         p = p != NULL ? varint_load(p, end, &len) : NULL;
     } else if (s->kind != OBJECT_BACKUP_DELETED) {
@@ -49,14 +51,15 @@ static bool is_older(const struct sibling *a, const struct sibling *b)
     return a->time != b->time ? a->time < b->time : dot_compare(a->dot, b->dot) < 0;
 }
 
-/* The oldest live sibling that is newer than *s, or than nothing if `first`. */
+/* The oldest live plain sibling that is newer than *s, or than nothing if `first`. */
 static bool next_live(const struct object *o, uint64_t now_ms, bool first, struct sibling *s)
 {
     struct sibling previous = *s, candidate;
     bool found = false;
 
     for (size_t cursor = 0; object_next(o, &cursor, &candidate);) {
-        if (!sibling_is_live(&candidate, now_ms) || (!first && !is_older(&previous, &candidate)))
+        if (candidate.flags & SIBLING_MERGEABLE || !sibling_is_live(&candidate, now_ms) ||
+            (!first && !is_older(&previous, &candidate)))
             continue;
         if (!found || is_older(&candidate, s))
             *s = candidate;
@@ -65,19 +68,63 @@ static bool next_live(const struct object *o, uint64_t now_ms, bool first, struc
     return found;
 }
 
-int object_backup_encode(const struct object *o, uint64_t now_ms, struct buf *out)
+/* Append the live plain siblings. *last is the newest, or all zero. */
+static int add_plain(const struct object *o, uint64_t now_ms, struct buf *out, struct sibling *last)
 {
-    struct sibling s = {0};
-    uint32_t live;
-    bool visible = object_winner(o, now_ms, &s, &live);
     int rc = 0;
 
-    for (uint32_t i = 0; i < live && rc == 0; i++) {
-        ASSERT(next_live(o, now_ms, i == 0, &s));
-        rc = object_backup_add(
-            out, &(struct object_backup_sibling){OBJECT_BACKUP_VALUE, s.expiry_ms, s.value});
-    }
-    if (rc == 0 && live > 0 && !visible)
+    *last = (struct sibling){0};
+    while (rc == 0 && next_live(o, now_ms, last->dot.vnode == 0, last))
+        rc = object_backup_add(out, &(struct object_backup_sibling){OBJECT_BACKUP_VALUE,
+                                                                    last->expiry_ms, last->value});
+    return rc;
+}
+
+static int add_collection(const struct mergeable *state, struct buf *out)
+{
+    struct buf encoded = {0};
+    int rc = mergeable_encode(state, &encoded);
+    struct slice value = slice_of(buf_head(&encoded), buf_len(&encoded));
+
+    if (rc == 0 && value.len > LIMIT_VALUE)
+        rc = -ERR_LIMIT;
+    if (rc == 0)
+        rc = object_backup_add(out, &(struct object_backup_sibling){OBJECT_BACKUP_COLLECTION,
+                                                                    state->expiry_ms, value});
+    buf_free(&encoded);
+    return rc;
+}
+
+static int add_mergeable(const struct object *o, uint64_t now_ms, struct buf *out)
+{
+    struct object_backup_sibling shown = {.kind = OBJECT_BACKUP_VALUE};
+    struct mergeable state;
+    struct sibling last;
+    int rc = object_mergeable_load(o, now_ms, &state);
+
+    shown.expiry_ms = state.expiry_ms;
+    if (rc == 0 && state.type != MERGEABLE_STRING)
+        rc = add_collection(&state, out);
+    else if (rc == 0 && !mergeable_get(&state, slice_str(""), &shown.value))
+        rc = state.error;
+    else if (rc == 0 && (rc = add_plain(o, now_ms, out, &last)) == 0 &&
+             (last.dot.vnode == 0 || last.expiry_ms != shown.expiry_ms ||
+              !slice_equal(last.value, shown.value)))
+        rc = object_backup_add(out, &shown);
+    mergeable_free(&state);
+    return rc;
+}
+
+int object_backup_encode(const struct object *o, uint64_t now_ms, struct buf *out)
+{
+    struct sibling s;
+    bool visible = object_winner(o, now_ms, &s, NULL);
+
+    if (visible && object_is_mergeable(o))
+        return add_mergeable(o, now_ms, out);
+    int rc = add_plain(o, now_ms, out, &s);
+
+    if (rc == 0 && s.dot.vnode != 0 && !visible)
         rc = object_backup_add(out, &(struct object_backup_sibling){.kind = OBJECT_BACKUP_DELETED});
     return rc;
 }
@@ -113,6 +160,30 @@ static uint64_t later(uint64_t time, uint64_t than)
     return time > than ? time : than + 1;
 }
 
+/* One write replaces the old state by the members of the saved one. */
+static int restore_collection(const struct object *old, struct slice saved, struct dot dot,
+                              struct buf *out)
+{
+    struct object_write w = {.dot = dot, .time = dot.n, .sibling_limit = LIMIT_SIBLINGS};
+    struct mergeable state, from = {0};
+    struct buf value = {0};
+    int rc = object_mergeable_load(old, hlc_ms(dot.n), &state);
+
+    mergeable_join(&from, saved);
+    if (rc == 0 && (from.error != 0 || from.type <= MERGEABLE_STRING))
+        rc = from.error == -ERR_NOMEM ? from.error : -ERR_INVAL;
+    if (rc == 0) {
+        state.write = (struct mergeable_write){dot, dot.n, hlc_ms(dot.n)};
+        mergeable_replace(&state, &from);
+        rc = object_mergeable_store(&state, 0, &value, &w);
+    }
+    rc = rc != 0 ? rc : object_put(old, &w, out, NULL);
+    mergeable_free(&state);
+    mergeable_free(&from);
+    buf_free(&value);
+    return rc;
+}
+
 int object_backup_restore(const struct object *old, uint32_t part, struct slice siblings,
                           uint64_t time, struct buf *out, struct dot *last)
 {
@@ -121,14 +192,14 @@ int object_backup_restore(const struct object *old, uint32_t part, struct slice 
     struct slice rest = siblings;
     struct causal context, restored;
     struct sibling s;
-    uint32_t count = 0, kept = 0;
+    uint32_t count = 0, kept = 0, collections = 0;
     uint8_t *base;
 
-    while (count <= LIMIT_SIBLINGS_MERGED && object_backup_take(&rest, &parsed))
-        count++;
+    for (; count <= LIMIT_SIBLINGS_MERGED && object_backup_take(&rest, &parsed); count++)
+        collections += parsed.kind == OBJECT_BACKUP_COLLECTION;
     /* A client's context can claim any counter, but no timestamp has one of the two highest bits. */
     if (count == 0 || rest.len > 0 || part >= OBJECT_BACKUP_PARTS ||
-        (highest | old->causal.time) >> 61 != 0)
+        (collections > 0 && (count > 1 || part > 0)) || (highest | old->causal.time) >> 61 != 0)
         return -ERR_INVAL;
     for (size_t cursor = 0; part > 0 && object_next(old, &cursor, &s);)
         kept += s.dot.vnode != id;
@@ -137,6 +208,8 @@ int object_backup_restore(const struct object *old, uint32_t part, struct slice 
 
     time = later(later(time, old->causal.time), highest);
     *last = (struct dot){id, time + count - 1};
+    if (collections > 0)
+        return restore_collection(old, parsed.value, *last, out);
     causal_clear(&restored);
     ASSERT(causal_raise(&restored, id, last->n) == 0);
     causal_copy(&context, &old->causal);

@@ -4,7 +4,9 @@
  * cluster, and anti-entropy would take a version with an old timestamp for a purged one (horizon.h).
  *
  *   siblings   one after the other, oldest first; the last one decides what GET returns
- *   sibling    kind(1), then for OBJECT_BACKUP_VALUE the varints expiry_ms and length, and the value */
+ *   sibling    kind(1), then, unless it is deleted, the varints expiry_ms and length, and the value
+ *
+ * A hash, set or sorted set is one sibling, whose value is its state (mergeable.h). A counter is a string. */
 #ifndef CLOCKWISE_CORE_OBJECT_BACKUP_H
 #define CLOCKWISE_CORE_OBJECT_BACKUP_H
 
@@ -12,7 +14,11 @@
 #include "core/ring/position.h"
 
 /* A deleted sibling hides the older ones from GET, but not from CW.GET. */
-enum object_backup_kind { OBJECT_BACKUP_VALUE = 1, OBJECT_BACKUP_DELETED = 2 };
+enum object_backup_kind {
+    OBJECT_BACKUP_VALUE = 1,
+    OBJECT_BACKUP_DELETED = 2,
+    OBJECT_BACKUP_COLLECTION = 3
+};
 
 struct object_backup_sibling {
     enum object_backup_kind kind;
@@ -26,7 +32,7 @@ int object_backup_add(struct buf *out, const struct object_backup_sibling *s);
 /* Remove the first sibling from *rest. False if there is none or it is malformed. */
 bool object_backup_take(struct slice *rest, struct object_backup_sibling *s);
 
-/* Append the siblings of an object, or nothing if none is live. 0, or the error of buf_append(). */
+/* Append the siblings of an object, or nothing if none is live. 0, or a negated enum err. */
 int object_backup_encode(const struct object *o, uint64_t now_ms, struct buf *out);
 
 /* Siblings that do not fit into one command are restored in several parts, in order. */

@@ -1,4 +1,5 @@
 /* `clockwise backup`: copies a serving cluster into a directory, or checks such a copy. */
+#include "base/err.h"
 #include "tools/backup/key_scan.h"
 
 #include "base/rand.h"
@@ -44,8 +45,13 @@ static bool add_object(void *arg, const struct object *object)
                         "a restore of this cluster is unfinished: run clockwise restore again, "
                         "or delete the key " JOB_MARKER " to keep the data as it is");
     buf_clear(&o->siblings);
-    if (object_backup_encode(object, job.started_ms, &o->siblings) != 0 ||
-        archive_add_object(
+    int rc = object_backup_encode(object, job.started_ms, &o->siblings);
+
+    if (rc != 0)
+        return job_fail(&job, "cannot save a key of database 0: %s", err_text(rc));
+    if (buf_len(&o->siblings) == 0) /* its mergeable siblings add up to nothing */
+        return true;
+    if (archive_add_object(
             &o->block,
             &(struct archive_object){ARCHIVE_TYPE_SIBLINGS, object->key,
                                      slice_of(buf_head(&o->siblings), buf_len(&o->siblings))}) != 0)

@@ -154,7 +154,7 @@ struct loader {
 static bool is_expired(const struct job *job, struct slice siblings)
 {
     for (struct object_backup_sibling s; object_backup_take(&siblings, &s);)
-        if (s.kind == OBJECT_BACKUP_VALUE && (s.expiry_ms == 0 || s.expiry_ms > job->started_ms))
+        if (s.kind != OBJECT_BACKUP_DELETED && (s.expiry_ms == 0 || s.expiry_ms > job->started_ms))
             return false;
     return true;
 }
@@ -171,7 +171,9 @@ static void send_part(struct pipeline *p, struct slice key, int64_t part, struct
     begin_command(p, "PUT", key, 1 + 2 * count);
     pipeline_number(p, part);
     for (; count > 0 && object_backup_take(siblings, &s); count--) {
-        pipeline_number(p, s.kind == OBJECT_BACKUP_DELETED ? -1 : (int64_t)s.expiry_ms);
+        pipeline_number(p, s.kind == OBJECT_BACKUP_DELETED      ? -1
+                           : s.kind == OBJECT_BACKUP_COLLECTION ? -2
+                                                                : (int64_t)s.expiry_ms);
         pipeline_word(p, s.value);
     }
 }

@@ -194,7 +194,8 @@ static void answer_written(struct pending *p, uint32_t part, const struct coord_
         call_status(p, answer, out);
 }
 
-/* PUT key part expiry value [expiry value ...], where the expiry -1 stands for a deleted sibling. */
+/* PUT key part expiry value [expiry value ...], where the expiry -1 stands for a deleted sibling, and -2 for a
+ * collection. */
 static enum call_result put_siblings(struct call *call)
 {
     struct buf siblings = {0};
@@ -209,13 +210,15 @@ static enum call_result put_siblings(struct call *call)
     for (uint32_t i = 4; i < call->argc && rc == 0; i += 2) {
         int64_t expiry_ms;
 
-        if (!call_int64(call, i, &expiry_ms) || expiry_ms < -1)
+        if (!call_int64(call, i, &expiry_ms) || expiry_ms < -2)
             rc = -ERR_INVAL;
         else
             rc = object_backup_add(&siblings,
                                    &(struct object_backup_sibling){
-                                       expiry_ms < 0 ? OBJECT_BACKUP_DELETED : OBJECT_BACKUP_VALUE,
-                                       (uint64_t)expiry_ms, call->argv[i + 1]});
+                                       expiry_ms == -1   ? OBJECT_BACKUP_DELETED
+                                       : expiry_ms == -2 ? OBJECT_BACKUP_COLLECTION
+                                                         : OBJECT_BACKUP_VALUE,
+                                       expiry_ms < 0 ? 0 : (uint64_t)expiry_ms, call->argv[i + 1]});
     }
     struct msg_PUT put = {.key = call->argv[2],
                           .value = slice_of(buf_head(&siblings), buf_len(&siblings)),

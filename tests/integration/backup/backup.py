@@ -18,7 +18,8 @@ BACKUP = path("backup")
 LATER = 4 * 10**12
 SCRIPT = "return 'restored'"
 PLAIN = [b"key:%d" % i for i in range(2000)]
-KEYS = [*PLAIN, b"", b"\0\xff\r\n", b"k" * 65536, b"cart", b"timed", b"large", b"deleted"]
+KEYS = [*PLAIN, b"", b"\0\xff\r\n", b"k" * 65536, b"cart", b"timed", b"large", b"counter", b"deleted"]
+DATABASE_0_KEYS = len(KEYS)  # one of them is deleted, and there is a hash too
 
 
 def fill() -> None:
@@ -26,6 +27,9 @@ def fill() -> None:
     write(FROM, 0, [("CW.PUT", "cart", "milk", "ID", 1), ("CW.PUT", "cart", "eggs", "PXAT", LATER + 1, "ID", 2),
                     ("CW.PUT", "cart", "bread", "ID", 3), ("SET", "timed", "t", "PXAT", LATER),
                     ("SET", "large", os.urandom(700000)), ("SET", "deleted", "x"), ("DEL", "deleted")])
+    write(FROM, 0, [("SET", "counter", 10), ("INCR", "counter"), ("DEL", "profile"),
+                    ("HSET", "profile", "z", "first", "a", 1), ("HINCRBY", "profile", "a", 2),
+                    ("PEXPIREAT", "profile", LATER)])
     commands: list[Command] = [
         ("DEL", "list", "stream", "small"), ("SET", "", "empty name"), ("SET", "timed", "t", "PXAT", LATER),
         ("SET", "large", os.urandom(300000)), ("RPUSH", "list", *range(3000)), ("RPUSH", "small", "", "b"),
@@ -44,7 +48,9 @@ def target_is_empty() -> None:
 
 def target_equals_source() -> None:
     same(siblings(TO, KEYS), siblings(FROM, KEYS))
-    equal(call(TO, 0, "DBSIZE"), len(KEYS) - 1)
+    equal(call(TO, 0, "DBSIZE"), DATABASE_0_KEYS)
+    equal(call(TO, 0, "HVALS", "profile"), [b"first", b"3"])
+    equal(call(TO, 0, "PEXPIRETIME", "profile"), LATER)
     same(contents(TO, 1), contents(FROM, 1))
     Ledger.check(TO, 2, ACKNOWLEDGED[0])
 
@@ -57,7 +63,7 @@ def a_backup_is_taken_while_clients_write() -> None:
     fill()
     with Ledger(source.port(2), 2) as ledger:
         ACKNOWLEDGED[0] = ledger.acknowledged
-        tool(FROM, "backup", "--rate", "3mb", BACKUP, says=f"database 0: {len(KEYS) - 1:,} keys")
+        tool(FROM, "backup", "--rate", "3mb", BACKUP, says=f"database 0: {DATABASE_0_KEYS:,} keys")
     tool(1, "backup", "--verify", BACKUP, says="verified")
     equal(os.stat(BACKUP).st_mode & 0o077, 0)
 
@@ -193,7 +199,7 @@ def wrong_arguments_of_the_commands_are_errors() -> None:
 def one_node_may_be_down_but_not_two() -> None:
     source.run("kill", 3)
     write(FROM, 0, [("SET", "late", "write"), ("DEL", "key:1")])
-    tool(FROM, "backup", path("degraded"), says=f"database 0: {len(KEYS) - 1:,} keys")
+    tool(FROM, "backup", path("degraded"), says=f"database 0: {DATABASE_0_KEYS:,} keys")
     tool(TO, "restore", "--replace", path("degraded"), status=1, says="keys in database 3")
     source.run("kill", 2)
     tool(FROM, "backup", "--retry-for", "0", path("none"), status=1, says="cannot read every acknowledged write")
