@@ -112,9 +112,6 @@ static void copy_deferred(struct batch *b)
 
 static void read_types(struct batch *b, struct item *items, size_t count)
 {
-    /* Each question to an available database costs a quorum read, and it holds only strings. */
-    if (b->copy->source.available)
-        return;
     for (size_t i = 0; i < count; i++)
         copy_ask(&b->copy->source.pipe, "TYPE", items[i].key.name);
     for (size_t i = 0; i < count; i++)
@@ -159,6 +156,11 @@ static void read_lengths(struct batch *b, struct item *items, size_t count)
     }
 }
 
+static bool may_have_siblings(const struct copy *c, const struct key *key)
+{
+    return c->source.available && key->type == KEY_STRING;
+}
+
 static void ask_value(struct copy *c, const struct key *key)
 {
     const char *const *fetch = copy_commands[key->type].fetch;
@@ -168,7 +170,7 @@ static void ask_value(struct copy *c, const struct key *key)
         words++;
     copy_ask_expiry(c, key);
     pipeline_begin(&c->source.pipe, words + 1);
-    pipeline_text(&c->source.pipe, c->source.available ? "CW.GET" : fetch[0]);
+    pipeline_text(&c->source.pipe, may_have_siblings(c, key) ? "CW.GET" : fetch[0]);
     pipeline_word(&c->source.pipe, key->name);
     for (size_t i = 1; i < words; i++)
         pipeline_text(&c->source.pipe, fetch[i]);
@@ -188,7 +190,7 @@ static enum copy_result forward_value(struct batch *b, struct key *key)
     result = copy_read(c, &c->source.pipe, &value);
     if (result != COPY_OK)
         return result;
-    if (c->source.available) {
+    if (may_have_siblings(c, key)) {
         if (reply_at(value, 3)->number > 1)
             return COPY_TOO_LARGE;
         value = reply_at(reply_at(value, 3), 0);

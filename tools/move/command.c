@@ -172,7 +172,7 @@ static const char *target_refusal(struct server *target)
                "server, then use redis-cli --cluster import";
     if (target->version < SERVER_VERSION(6, 2))
         return "the target must be Redis 6.2 or newer, or Valkey";
-    if (!target->available && pipeline_call(&target->pipe, &reply, "MULTI", NULL) == 0) {
+    if (pipeline_call(&target->pipe, &reply, "MULTI", NULL) == 0) {
         if (reply_is_error(reply, "NOPERM") || reply_is_error(reply, "ERR"))
             return "the target refuses MULTI; its user needs +@transaction";
         pipeline_call(&target->pipe, &reply, "DISCARD", NULL);
@@ -362,7 +362,7 @@ const struct subcommand subcommand_import = {
         "usage: clockwise [OPTION]... import URL [--db M] [--replace]\n"
         "\n"
         "Copies a database of a running Redis, Valkey or Redis Cluster into the cluster, with all\n"
-        "types and TTLs. The available database 0 takes only strings.\n"
+        "types and TTLs. The available database 0 takes no lists, streams or large collections.\n"
         "\n" SHARED_HELP,
     .options = options,
     .option = set_option,

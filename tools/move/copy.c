@@ -136,9 +136,9 @@ enum copy_result copy_read_type(struct copy *c, struct key *key)
     if (key->type == KEY_TYPES)
         return copy_fail(c, COPY_REJECTED, "Clockwise has no type %.*s", (int)reply->text.len,
                          (const char *)reply->text.data);
-    if (key->type != KEY_STRING && c->target.available)
+    if ((key->type == KEY_LIST || key->type == KEY_STREAM) && c->target.available)
         return copy_fail(c, COPY_REJECTED,
-                         "it is a %s, and database 0 holds only strings; use --db 1 or higher",
+                         "it is a %s, and database 0 has no such type; use --db 1 or higher",
                          copy_commands[key->type].type);
     if (key->name.len > LIMIT_KEY && c->target.clockwise)
         return copy_fail(c, COPY_REJECTED, "the key has %zu bytes; the limit is %u", key->name.len,
@@ -155,6 +155,11 @@ enum copy_result copy_read_length(struct copy *c, const struct key *key, uint64_
     if (key->type == KEY_STRING && *length > LIMIT_VALUE && c->target.clockwise)
         return copy_fail(c, COPY_REJECTED, "the value has %" PRIu64 " bytes; the limit is %u",
                          *length, LIMIT_VALUE);
+    if (key->type != KEY_STRING && *length > LIMIT_MERGEABLE_CELLS && c->target.available)
+        return copy_fail(c, COPY_REJECTED,
+                         "it has %" PRIu64
+                         " members; the limit in database 0 is %u; use --db 1 or higher",
+                         *length, LIMIT_MERGEABLE_CELLS);
     return result;
 }
 

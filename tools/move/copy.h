@@ -8,7 +8,8 @@
  *   copy.c    classifies replies, and reports what became of each key
  *
  * A key appears at the target whole or not at all. A string is one SET. Any other value is built
- * under a staging name, which expires if the tool dies, and is then renamed. */
+ * under a staging name, which expires if the tool dies, and is then renamed. An available database
+ * cannot rename, so there the value is staged in an open transaction on the key itself. */
 #ifndef CLOCKWISE_TOOLS_MOVE_COPY_H
 #define CLOCKWISE_TOOLS_MOVE_COPY_H
 
@@ -66,7 +67,7 @@ struct copy {
 
     struct slice stage; /* the staging name of the current key */
     char stage_bytes[COPY_STAGE_BYTES];
-    bool staged; /* the staging key has been created */
+    bool staged; /* the staging key has been created, or the transaction is open */
 };
 
 extern volatile sig_atomic_t copy_interrupted;

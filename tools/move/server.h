@@ -17,13 +17,13 @@ struct server {
     struct pipeline lookup; /* for questions while replies are pending on `pipe` */
     bool opened, lookup_opened;
 
-    bool available;   /* Clockwise's leaderless database: it has only strings and no transactions */
-    bool cluster;     /* a node of a Redis Cluster */
-    bool stale;       /* a replica that has lost its primary */
-    bool expiretime;  /* it has PEXPIRETIME */
-    bool field_ttls;  /* some fields of its hashes may have TTLs */
-    unsigned version; /* of Redis, as SERVER_VERSION() */
-    int64_t ahead_ms; /* its clock minus ours */
+    bool available;      /* Clockwise's leaderless database: no lists, streams or RENAME */
+    bool cluster;        /* a node of a Redis Cluster */
+    bool stale;          /* a replica that has lost its primary */
+    bool expiretime;     /* it has PEXPIRETIME */
+    bool field_ttls;     /* some fields of its hashes may have TTLs */
+    unsigned version;    /* of Redis, as SERVER_VERSION() */
+    int64_t ahead_ms;    /* its clock minus ours */
     uint64_t other_keys; /* in the other databases of a Redis */
 };
 

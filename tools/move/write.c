@@ -56,17 +56,30 @@ static enum copy_result check_field_ttls(struct copy *c, const struct key *key,
     return result;
 }
 
+static size_t element_bytes(const struct reply *element, unsigned words)
+{
+    return element[0].text.len + (words == 2 ? element[1].text.len : 0);
+}
+
 enum copy_result write_check_elements(struct copy *c, const struct key *key,
                                       const struct reply *elements)
 {
     unsigned words = copy_commands[key->type].words;
     enum copy_result result = COPY_OK;
+    uint64_t bytes = key->bytes;
 
     if (elements->type != REPLY_ARRAY || elements->span != elements->number + 1 ||
         elements->number % words != 0)
         return copy_fail(c, COPY_REJECTED, "the source sent an unexpected reply");
-    for (int64_t i = 0; result == COPY_OK && i < elements->number; i += words)
+    for (int64_t i = 0; result == COPY_OK && i < elements->number; i += words) {
         result = write_check_size(c, elements + 1 + i, words);
+        bytes += element_bytes(elements + 1 + i, words);
+    }
+    /* The target decides on the exact size. This only keeps the transaction within its limit. */
+    if (result == COPY_OK && c->target.available && bytes > 2 * LIMIT_MERGEABLE)
+        return copy_fail(c, COPY_REJECTED,
+                         "it has over %u bytes, the limit in database 0; use --db 1 or higher",
+                         LIMIT_MERGEABLE);
     if (result == COPY_OK && key->type == KEY_HASH && c->source.field_ttls && elements->number > 0)
         result = check_field_ttls(c, key, elements);
     return result;
@@ -100,13 +113,8 @@ void write_stage_name(struct copy *c, const struct key *key)
     /* A command that timed out may still run, so no name is used twice. */
     len += (size_t)snprintf(c->stage_bytes + len, sizeof c->stage_bytes - len,
                             ":clockwise-partial:%016" PRIx64, c->run_id++);
-    c->stage = slice_of(c->stage_bytes, len);
+    c->stage = c->target.available ? key->name : slice_of(c->stage_bytes, len);
     c->staged = false;
-}
-
-static size_t element_bytes(const struct reply *element, unsigned words)
-{
-    return element[0].text.len + (words == 2 ? element[1].text.len : 0);
 }
 
 void write_stage_elements(struct copy *c, struct key *key, const struct reply *elements)
@@ -117,6 +125,11 @@ void write_stage_elements(struct copy *c, struct key *key, const struct reply *e
     /* ZADD takes the score first, and the source sends it second. */
     size_t swap = key->type == KEY_ZSET;
 
+    if (c->target.available && !c->staged) {
+        pipeline_command(p, 1, (const struct slice[]){slice_str("MULTI")});
+        copy_ask(p, "DEL", c->stage);
+        c->staged = true;
+    }
     while (at < end) {
         size_t count = 0, bytes = 0;
 
@@ -140,7 +153,8 @@ size_t write_collection(struct copy *c, struct key *key, const struct reply *ele
     struct pipeline *p = &c->target.pipe;
     size_t before = p->pending;
 
-    pipeline_command(p, 1, (const struct slice[]){slice_str("MULTI")});
+    if (!c->target.available)
+        pipeline_command(p, 1, (const struct slice[]){slice_str("MULTI")});
     if (elements != NULL) {
         key->bytes = key->name.len;
         write_stage_name(c, key);
@@ -154,10 +168,14 @@ size_t write_collection(struct copy *c, struct key *key, const struct reply *ele
     } else if (elements == NULL) {
         copy_ask(p, "PERSIST", c->stage);
     }
-    pipeline_command(p, 3,
-                     (const struct slice[]){slice_str(key->replace ? "RENAME" : "RENAMENX"),
-                                            c->stage, key->name});
-    copy_ask(p, "UNLINK", c->stage);
+    if (c->target.available) {
+        c->staged = false; /* EXEC closes the transaction, even if it fails */
+    } else {
+        pipeline_command(p, 3,
+                         (const struct slice[]){slice_str(key->replace ? "RENAME" : "RENAMENX"),
+                                                c->stage, key->name});
+        copy_ask(p, "UNLINK", c->stage);
+    }
     pipeline_command(p, 1, (const struct slice[]){slice_str("EXEC")});
     return p->pending - before;
 }
@@ -189,6 +207,8 @@ enum copy_result write_read_result(struct copy *c, const struct key *key, size_t
         return copy_fail(c, COPY_REJECTED, "the target did not run the transaction");
     for (uint32_t i = 1; result == COPY_OK && i < reply->span; i++)
         result = copy_classify(c, &c->target.pipe, &reply[i]);
+    if (c->target.available)
+        return result;
     /* An expiry in the past deletes the staging key, so the rename fails. */
     if (result == COPY_CHANGED && key->expires_ms != 0 &&
         key->expires_ms <= server_now_ms(&c->target))
@@ -206,6 +226,11 @@ enum copy_result write_stage_sync(struct copy *c)
 
     if (p->pending == 0)
         return copy_stopped(c) ? COPY_STOP : COPY_OK;
+    if (c->target.available) {
+        enum copy_result queued = read_replies(c, p->pending, &reply);
+
+        return copy_stopped(c) ? COPY_STOP : queued;
+    }
     c->staged = true;
     copy_ask(p, "PTTL", c->stage);
     pipeline_command(
@@ -226,7 +251,9 @@ void write_stage_discard(struct copy *c)
     struct pipeline *p = &c->target.pipe;
     const struct reply *reply;
 
-    if (c->staged || p->pending > 0)
+    if (c->target.available && c->staged)
+        pipeline_command(p, 1, (const struct slice[]){slice_str("DISCARD")});
+    else if (!c->target.available && (c->staged || p->pending > 0))
         copy_ask(p, "UNLINK", c->stage);
     while (p->pending > 0 && p->error == 0)
         pipeline_read(p, &reply);

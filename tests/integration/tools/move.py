@@ -19,7 +19,8 @@ MIB = 1 << 20
 BINARY = b"\x00\xff\r\n \"key\""
 FILES = tempfile.TemporaryDirectory(prefix="cw-move-")
 
-cluster = Cluster(nodes=1, workers=2, options=["n=1", "r=1", "w=1", "partitions=8", "allow_flush=yes"])
+cluster = Cluster(nodes=1, workers=2, options=["n=1", "r=1", "w=1", "partitions=8", "allow_flush=yes",
+                                               'prefix "strict:".mergeable_types=no'])
 
 
 @contextlib.contextmanager
@@ -206,11 +207,48 @@ with server() as PORT:
         return database(PORT, number)
 
     @case
-    def database_0_takes_strings_and_lists_every_other_key():
+    def database_0_takes_and_returns_its_mergeable_types():
+        with redis(10) as source, ours(0) as target, redis(11) as back:
+            fill(source, [words for words in every_type()
+                          if words[0] in ("HSET", "SADD", "ZADD", "GEOADD", "PEXPIREAT")])
+            fill(source, [("SET", "counter", 10), ("SADD", "", ""), ("PEXPIREAT", "long zset", FAR),
+                          ("SADD", "longest set", *range(65536))])
+            fill(target, [("SET", "hash", "old"), ("SADD", "long set", "old"), ("PEXPIREAT", "long set", FAR)])
+            tool(1, ["import", url(PORT, 10), "--db", 0], "because the target has them: 2")
+            equal([target("GET", "hash"), target("SMEMBERS", "long set")], [b"old", [b"old"]])
+            tool(0, ["import", url(PORT, 10), "--db", 0, "--replace"], "imported 10 keys", "zset: 3")
+            for r in (source, target):
+                fill(r, [("INCR", "counter"), ("HINCRBY", "long hash", "f7", 1), ("ZINCRBY", "zset", 0.2, "c")])
+            want = contents(source)
+            same(contents(target), want)
+            tool(0, ["export", url(PORT, 11), "--db", 0], "exported 10 keys")
+            same(contents(back), want)
+            target("FLUSHDB")
+
+    @case
+    def collections_that_database_0_cannot_hold_leave_the_old_value():
+        with redis(12) as source, ours(0) as target:
+            fill(source, [("SADD", "many", *range(65537)), ("HSET", "wide", "f", b"v" * (2 * MIB + 1)),
+                          ("SADD", "wider", *(b"%04000d" % i for i in range(2500))), ("XADD", "stream", "*", 1, 2),
+                          ("SADD", "heavy", *(b"%01500d" % i for i in range(1500))), ("SADD", "fits", *range(1100)),
+                          ("HSET", "strict:small", 1, 2), ("SADD", "strict:long", *range(1100))])
+            fill(target, [("SET", key, "old") for key in source("KEYS", "*")])
+            want = {**contents(target), b"fits": ("set", sorted(source("SMEMBERS", "fits")), -1)}
+            tool(1, ["import", url(PORT, 12), "--db", 0, "--replace"], "imported 1 key ", "; 7 not moved",
+                 '"many": it has 65537 members', '"wider": it has over 2097152 bytes', '"stream": it is a stream',
+                 *(f'"{key}": the target replied: ERR value exceeds' for key in ("wide", "heavy")),
+                 '"strict:small": the target replied: ERR HSET is not supported: mergeable_types is off',
+                 '"strict:long": the target replied: ERR SADD is not supported: mergeable_types is off')
+            same(contents(target), want)
+            target("FLUSHDB")
+            source("FLUSHDB")
+
+    @case
+    def database_0_takes_strings_and_lists_the_lists():
         with redis(0) as source, ours(0) as target:
-            fill(source, [("SET", "a", 1, "PXAT", FAR), ("SET", "b", 2), ("RPUSH", BINARY, 1), ("HSET", "h", 1, 2)])
-            tool(1, ["import", url(PORT)], "imported 2 keys", "; 2 not moved", 'not moved: "h": it is a hash',
-                 r'not moved: "\x00\xff\x0d\x0a \"key\"": it is a list, and database 0 holds only strings')
+            fill(source, [("SET", "a", 1, "PXAT", FAR), ("SET", "b", 2), ("RPUSH", BINARY, 1)])
+            tool(1, ["import", url(PORT)], "imported 2 keys", "; 1 not moved",
+                 r'not moved: "\x00\xff\x0d\x0a \"key\"": it is a list, and database 0 has no such type')
             same(contents(target), {b"a": ("string", b"1", FAR), b"b": ("string", b"2", -1)})
             target("SET", "b", "newer")
             tool(1, ["import", url(PORT), "--match", "b"], 'not moved: "b": the target has this key')
