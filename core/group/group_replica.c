@@ -82,6 +82,7 @@ void group_replica_place(struct group_replica *r, const struct ring_index *index
 
 void group_replica_free(struct group_replica *r)
 {
+    r->rows.keep_alive = NULL; /* the links may be closed */
     if (r->lead != NULL)
         group_lead_end(r, false);
     group_rows_retire(&r->rows, UINT64_MAX);
@@ -154,6 +155,11 @@ static int start_raft(struct group_replica *r)
     return rc;
 }
 
+static void keep_alive(void *set)
+{
+    group_link_keep_alive(set);
+}
+
 void group_set_opened(struct group_set *s, uint32_t group, int status,
                       const struct group_disk *disk)
 {
@@ -169,7 +175,7 @@ void group_set_opened(struct group_set *s, uint32_t group, int status,
         close_disk(r, false, LIFE_BROKEN);
         return;
     }
-    r->rows = (struct group_rows){.disk = disk};
+    r->rows = (struct group_rows){.disk = disk, .keep_alive = keep_alive, .context = s};
     rand_seed(&r->rows.rand, s->host.random_bits(s->host.context));
     r->damaged = disk->stored.damaged;
     r->applied = r->damaged ? disk->stored.base.point.index : disk->stored.applied;
@@ -237,6 +243,8 @@ static bool apply_committed(struct group_replica *r)
         if ((rc = disk->log.entry_at(disk->log.context, r->applied + 1, &entry)) != 0)
             break;
         bytes += entry.data.len + RAFT_ENTRY_OVERHEAD;
+        if (entry.data.len >= APPLY_BYTES)
+            group_link_keep_alive(r->set);
         if ((rc = disk->apply(disk->log.context, &entry)) != 0)
             break;
     }

@@ -9,6 +9,8 @@
 
 #include <stdlib.h>
 
+#define KEEP_ALIVE_CHANGES 4096
+
 struct group_row {
     struct group_change *change; /* the newest */
     uint16_t key_len;
@@ -257,10 +259,21 @@ int group_rows_next(struct group_rows *rows, struct data_row *row)
     return rc != 0 ? rc : settle(rows, row, &skipped);
 }
 
+/* A script can make a million changes, and a pass over them can outlast an election timeout. */
+static void count_change(const struct group_rows *rows, size_t *count)
+{
+    if (++*count % KEEP_ALIVE_CHANGES == 0 && rows->keep_alive != NULL)
+        rows->keep_alive(rows->context);
+}
+
 void group_rows_undo(struct group_rows *rows, const struct group_change *savepoint)
 {
-    while (rows->newest != savepoint)
+    size_t count = 0;
+
+    while (rows->newest != savepoint) {
         drop_change(rows, rows->newest);
+        count_change(rows, &count);
+    }
     rows->hole_end.len = 0;
 }
 
@@ -268,12 +281,14 @@ int group_rows_effects(const struct group_rows *rows, const struct group_change 
                        struct buf *effects)
 {
     const struct group_change *change = savepoint != NULL ? savepoint->newer : rows->oldest;
+    size_t count = 0;
     int rc = 0;
 
     for (; change != NULL && rc == 0; change = change->newer) {
         struct slice value = slice_of(change->value, change->len);
         struct data_effect added;
 
+        count_change(rows, &count);
         if (change->successor == NULL)
             rc = data_effects_add(effects, change->deleted ? DATA_EFFECT_DELETE : DATA_EFFECT_PUT,
                                   key_of(change->row), &value, !change->deleted, &added);
@@ -292,10 +307,13 @@ void group_rows_assign(struct group_rows *rows, const struct group_change *savep
 
 void group_rows_retire(struct group_rows *rows, uint64_t index)
 {
+    size_t count = 0;
+
     for (struct group_change *change = rows->oldest, *newer;
          change != NULL && change->index <= index; change = newer) {
         newer = change->newer;
         drop_change(rows, change);
+        count_change(rows, &count);
     }
     rows->hole_end.len = 0;
 }

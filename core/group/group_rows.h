@@ -20,6 +20,10 @@ struct group_rows {
     uint64_t index; /* of the entry that new changes belong to; the caller sets it */
     size_t bytes;   /* of memory */
 
+    /* Optional. Called now and then while many changes are undone, logged or retired. */
+    void (*keep_alive)(void *context);
+    void *context;
+
     struct group_row *heads[GROUP_ROWS_LEVELS]; /* a skip list of the changed rows */
     unsigned levels;
     struct group_change *oldest, *newest;

@@ -200,6 +200,36 @@ static void a_full_table_forgets_its_oldest_stream_and_remembers_its_term(void *
     group_rows_retire(&rows, UINT64_MAX);
 }
 
+static void count_call(void *calls)
+{
+    ++*(unsigned *)calls;
+}
+
+static void a_pass_over_many_changes_keeps_the_leader_alive(void **state)
+{
+    struct group_rows rows = empty_rows();
+    struct buf effects = {0};
+    unsigned calls = 0;
+
+    (void)state;
+    rows.keep_alive = count_call;
+    rows.context = &calls;
+    for (int undo = 0; undo < 2; undo++) {
+        for (int i = 0; i < 10000; i++)
+            assert_int_equal(group_rows_put(&rows, slice_str("k"), slice_str("v")), 0);
+        calls = 0;
+        assert_int_equal(group_rows_effects(&rows, NULL, &effects), 0);
+        assert_true(calls > 0);
+        calls = 0;
+        if (undo)
+            group_rows_undo(&rows, NULL);
+        else
+            group_rows_retire(&rows, UINT64_MAX);
+        assert_true(calls > 0);
+    }
+    buf_free(&effects);
+}
+
 /* Nodes of different versions exchange these bytes. */
 static void a_message_has_fixed_bytes_and_no_prefix_of_it_is_valid(void **state)
 {
@@ -227,6 +257,7 @@ int main(void)
         cmocka_unit_test(changes_are_seen_undone_logged_and_retired_as_in_a_model),
         cmocka_unit_test(a_reply_is_kept_until_its_stream_has_it),
         cmocka_unit_test(a_full_table_forgets_its_oldest_stream_and_remembers_its_term),
+        cmocka_unit_test(a_pass_over_many_changes_keeps_the_leader_alive),
         cmocka_unit_test(a_message_has_fixed_bytes_and_no_prefix_of_it_is_valid),
     };
 
