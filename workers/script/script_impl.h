@@ -19,7 +19,8 @@ struct script_vm {
     size_t used, collected; /* bytes now, and after the last full collection */
     bool must_allocate;     /* a library would leak memory of its own on an error */
     bool spoiled;           /* the interpreter must not run another script */
-    uint32_t steps;
+    uint32_t steps, long_steps;
+    uint32_t interval;             /* instructions or steps between two checks of the time */
     uint32_t cached;               /* compiled scripts */
     int globals, sandbox, scripts; /* references in the registry */
     int error_line;
@@ -46,6 +47,15 @@ static inline void script_vm_step(lua_State *lua, struct script_vm *vm)
 {
     if (++vm->steps % 256 == 0)
         script_vm_check(lua);
+}
+
+/* The same for a loop in which one iteration can read a whole string or table. */
+static inline void script_vm_long_step(lua_State *lua, struct script_vm *vm)
+{
+    if (++vm->long_steps >= vm->interval) {
+        vm->long_steps = 0;
+        script_vm_check(lua);
+    }
 }
 
 /* End the script because of its memory. */

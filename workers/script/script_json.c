@@ -9,6 +9,11 @@
 #define SPARSE_SAFE  1000
 #define BUFFER_KEEP  ((size_t)256 << 10)
 
+/* The least memory that Lua takes for a table, an element of an array, and a field. */
+#define TABLE_BYTES   56
+#define ELEMENT_BYTES 16
+#define FIELD_BYTES   40
+
 static int call_original(lua_State *lua)
 {
     lua_pushvalue(lua, lua_upvalueindex(1));
@@ -55,12 +60,40 @@ static int encode(lua_State *lua)
     return call_original(lua);
 }
 
+/* A lower bound of the memory for the tables of this text, which can be 30 times its size. */
+static size_t decoded_bytes(lua_State *lua, struct slice text)
+{
+    struct script_vm *vm = script_vm_of(lua);
+    size_t bytes = 0;
+    bool quoted = false;
+
+    for (size_t i = 0; i < text.len; i++) {
+        uint8_t c = text.data[i];
+
+        script_vm_step(lua, vm);
+        if (c == '"')
+            quoted = !quoted;
+        else if (quoted)
+            i += c == '\\';
+        else if (c == '[' || c == '{')
+            bytes += TABLE_BYTES;
+        else if (c == ',')
+            bytes += ELEMENT_BYTES;
+        else if (c == ':')
+            bytes += FIELD_BYTES - ELEMENT_BYTES;
+    }
+    return bytes;
+}
+
 static int decode(lua_State *lua)
 {
     struct script_vm *vm = script_vm_of(lua);
+    struct slice text = script_check_slice(lua, 1);
 
-    if (script_check_slice(lua, 1).len > SCRIPT_CODEC_BYTES)
+    if (text.len > SCRIPT_CODEC_BYTES)
         return luaL_error(lua, "Cannot parse more than %d bytes", (int)SCRIPT_CODEC_BYTES);
+    if (text.len > BUFFER_KEEP && decoded_bytes(lua, text) > vm->env->memory)
+        return script_vm_no_memory(lua);
     lua_pushvalue(lua, lua_upvalueindex(1));
     lua_insert(lua, 1);
     vm->must_allocate = true;

@@ -130,7 +130,7 @@ static int collect_only(lua_State *lua)
 
 static int compare_stepping(lua_State *lua)
 {
-    script_vm_step(lua, script_vm_of(lua));
+    script_vm_long_step(lua, script_vm_of(lua));
     if (lua_isnil(lua, lua_upvalueindex(1))) {
         lua_pushboolean(lua, lua_lessthan(lua, 1, 2));
         return 1;

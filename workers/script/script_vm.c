@@ -8,6 +8,10 @@
 
 #define HOOK_INSTRUCTIONS 200
 #define CACHED_SCRIPTS    1000
+/* The instructions between two hooks may read about this many bytes. A hook costs as much as several
+ * instructions, so it never runs more often than the minimum allows. */
+#define HOOK_BYTES            ((size_t)4 << 20)
+#define HOOK_INSTRUCTIONS_MIN 4
 /* An interpreter that holds more after a script is collected, and replaced if that does not help. */
 #define IDLE_BYTES ((size_t)8 << 20)
 #define KEEP_BYTES ((size_t)64 << 10)
@@ -21,6 +25,21 @@ static void ask_to_go_on(struct script_vm *vm)
 {
     if (vm->env != NULL && !vm->env->go_on(vm->env->arg) && vm->end == SCRIPT_REPLIED)
         vm->end = SCRIPT_STOPPED;
+}
+
+static void on_hook(lua_State *lua, lua_Debug *where);
+
+/* One instruction can read a whole string or table without allocating, for example `a < b` or
+ * table.remove(t, 1). So the larger the script's largest value, the more often the hook runs. */
+static void note_size(struct script_vm *vm, size_t size)
+{
+    if (size <= HOOK_BYTES / vm->interval || vm->interval == HOOK_INSTRUCTIONS_MIN ||
+        vm->end != SCRIPT_REPLIED)
+        return;
+    size_t interval = HOOK_BYTES / size;
+
+    vm->interval = interval > HOOK_INSTRUCTIONS_MIN ? (uint32_t)interval : HOOK_INSTRUCTIONS_MIN;
+    lua_sethook(vm->lua, on_hook, LUA_MASKCOUNT, (int)vm->interval);
 }
 
 /* Lua calls this from loops that run no hook, so it also keeps the time limit. */
@@ -40,6 +59,8 @@ static void *allocate(void *arg, void *old, size_t old_size, size_t size)
             vm->end = SCRIPT_NO_MEMORY;
         if (vm->end != SCRIPT_REPLIED && !vm->must_allocate)
             return NULL;
+        if (size > HOOK_BYTES / HOOK_INSTRUCTIONS)
+            note_size(vm, size);
     }
     void *memory = realloc(old, size);
 
@@ -271,6 +292,7 @@ enum script_end script_vm_run(struct script_vm *vm, const struct script_env *env
     vm->end = SCRIPT_REPLIED;
     vm->protocol = 2;
     vm->error_line = 1;
+    vm->interval = HOOK_INSTRUCTIONS;
     rand_seed(&vm->rand, env->seed);
     if (vm->lua == NULL) {
         vm->lua = lua_newstate(allocate, vm);
@@ -279,6 +301,7 @@ enum script_end script_vm_run(struct script_vm *vm, const struct script_env *env
     vm->env = env;
     if (rc == 0) {
         lua_sethook(vm->lua, on_hook, LUA_MASKCOUNT, HOOK_INSTRUCTIONS);
+        note_size(vm, run->body.len); /* its constants may be cached */
         rc = lua_cpcall(vm->lua, run_job, &job);
     }
     enum script_end end = rc != 0 && vm->end == SCRIPT_REPLIED ? SCRIPT_NO_MEMORY : vm->end;
