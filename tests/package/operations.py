@@ -180,4 +180,19 @@ def a_database_is_recovered_from_its_last_replica():
     keys_are_there(db4)
 
 
+@case
+def a_backup_is_restored_into_an_empty_cluster():
+    back_up, restore = steps("Back up and restore")
+    members = (db1, db2, db4)
+    db1.sh(back_up)
+    for host in members:
+        host.sh("systemctl stop clockwised@main; rm -r /var/lib/clockwise/main")
+    for host in members:
+        host.sh("systemctl start clockwised@main")
+    await_ring_of(3)
+    equal(db1.redis("DBSIZE"), "0")
+    db1.sh(restore)
+    keys_are_there(db2)
+
+
 finish()
