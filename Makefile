@@ -78,7 +78,7 @@ folder    = $(sort $(foreach d,$(1),$(wildcard $(d)/*.c $(d)/*/*.c)))
 body      = $(filter-out %/main.c,$(call folder,$(1)))
 lib_src  := $(foreach d,$(SHARED),$(call folder,$(d)))
 
-PROGRAMS := clockwised clockwise-worker clockwise-gossipd clockwise-antientropyd $(if $(wildcard httpd/main.c),clockwise-httpd)
+PROGRAMS := clockwised clockwise-worker clockwise-gossipd clockwise-antientropyd clockwise-httpd
 clockwised_DIR              := supervisor
 clockwise-worker_DIR        := workers
 clockwise-gossipd_DIR       := gossipd
