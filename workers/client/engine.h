@@ -69,6 +69,18 @@ struct engine_shown {
     struct node_id owed_to[LIMIT_WALK];
 };
 
+/* What CW.COMPACT reports. The counts are since the worker started, and RUN changes when it restarts. */
+enum {
+    ENGINE_COMPACT_PENDING,
+    ENGINE_COMPACT_DONE,
+    ENGINE_COMPACT_FAILED,
+    ENGINE_COMPACT_FREED_BYTES,
+    ENGINE_COMPACT_FILE_BYTES,
+    ENGINE_COMPACT_RECLAIMABLE_BYTES,
+    ENGINE_COMPACT_RUN,
+    ENGINE_COMPACT_FIELDS
+};
+
 struct engine {
     void *arg;
 
@@ -168,6 +180,9 @@ struct engine {
      * know), -ERR_INVAL with a reason; *bad is then the pair at fault. May be NULL. */
     int (*config_set)(void *arg, const struct engine_setting *pairs, uint32_t count, bool dry,
                       uint32_t *bad, char why[ENGINE_WHY]);
+
+    /* Report on the compaction of this worker's files. start: ask for it first. May be NULL. */
+    void (*compact)(void *arg, bool start, uint64_t fields[ENGINE_COMPACT_FIELDS]);
 
     /* The i-th configuration key with its value as text, for CONFIG GET; false past the end. */
     bool (*config)(void *arg, unsigned i, const char **name, char *value, size_t size);

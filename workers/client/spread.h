@@ -17,6 +17,7 @@ typedef void spread_fn(struct clients *c, uint64_t asker, struct slice words,
     X(client_pause)                                                                                \
     X(client_unblock)                                                                              \
     X(client_unpause)                                                                              \
+    X(compact)                                                                                     \
     X(config_set)                                                                                  \
     X(stats_reset)                                                                                 \
     X(slowlog_get)                                                                                 \

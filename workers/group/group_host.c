@@ -368,6 +368,11 @@ void group_host_close(struct worker *w)
     w->groups = NULL;
 }
 
+struct group_store *group_host_store(const struct worker *w)
+{
+    return w->groups->store;
+}
+
 void group_host_view(struct worker *w)
 {
     struct group_host *h = w->groups;

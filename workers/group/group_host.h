@@ -12,6 +12,9 @@ int group_host_open(struct worker *w);
 /* Sync and close the replicas. It blocks. The loop must not run again. */
 void group_host_close(struct worker *w);
 
+/* The files of this worker's replicas. */
+struct group_store *group_host_store(const struct worker *w);
+
 /* w->view or w->ring_index has changed. */
 void group_host_view(struct worker *w);
 

@@ -10,7 +10,7 @@
 
 #include <string.h>
 
-static void make_proof(const struct link_set *s, const struct msg_HELLO *h, enum link_role role,
+static void make_proof(const char *secret, const struct msg_HELLO *h, enum link_role role,
                        const uint8_t *caller_nonce, const uint8_t *called_nonce,
                        uint8_t out[MAC_BYTES])
 {
@@ -30,7 +30,7 @@ static void make_proof(const struct link_set *s, const struct msg_HELLO *h, enum
     p = store_le32(p, h->to_worker);
     memcpy(p, h->cluster.data, h->cluster.len); /* shorter than LIMIT_NAME: checked */
     p += h->cluster.len;
-    mac_compute(slice_str(s->conf.secret), slice_of(text, (size_t)(p - text)), out);
+    mac_compute(slice_str(secret), slice_of(text, (size_t)(p - text)), out);
 }
 
 int link_hello_append(const struct link_set *s, struct buf *out, enum link_role role,
@@ -49,7 +49,7 @@ int link_hello_append(const struct link_set *s, struct buf *out, enum link_role 
                                 .nonce = slice_of(own, LINK_NONCE)}};
 
     if (with_proof && s->conf.secret[0] != 0) {
-        make_proof(s, &m.u.HELLO, role, caller_nonce, called_nonce, proof);
+        make_proof(s->conf.secret, &m.u.HELLO, role, caller_nonce, called_nonce, proof);
         m.u.HELLO.proof = slice_of(proof, sizeof proof);
     }
     return frame_append_msg(out, &m);
@@ -73,16 +73,25 @@ int link_hello_check(const struct link_set *s, const struct msg_HELLO *h, const 
     return 0;
 }
 
+static bool proves(const char *secret, const struct msg_HELLO *h, enum link_role role,
+                   const uint8_t *caller_nonce, const uint8_t *called_nonce)
+{
+    uint8_t proof[MAC_BYTES];
+
+    if (secret[0] == 0 || h->proof.len != MAC_BYTES)
+        return false;
+    make_proof(secret, h, role, caller_nonce, called_nonce, proof);
+    return mac_equal(proof, h->proof.data, MAC_BYTES);
+}
+
 int link_hello_verify(const struct link_set *s, const struct wire *w, const struct msg_HELLO *h,
                       enum link_role role, const uint8_t *caller_nonce, const uint8_t *called_nonce,
                       const char **why)
 {
-    uint8_t proof[MAC_BYTES];
-
     if (s->conf.secret[0] == 0)
         return 0;
-    make_proof(s, h, role, caller_nonce, called_nonce, proof);
-    if (h->proof.len != MAC_BYTES || !mac_equal(proof, h->proof.data, MAC_BYTES))
+    if (!proves(s->conf.secret, h, role, caller_nonce, called_nonce) &&
+        !proves(s->conf.alternate, h, role, caller_nonce, called_nonce))
         return refuse(-ERR_DENIED, WIRE_WHY_SECRET, why);
     /* The proof covers the peer's protocol range, so a relay cannot make the peer look older. */
     if (wire_downgraded(w, protocol_common(s->conf.protocol, protocol_unpack(h->protocol))))

@@ -126,6 +126,12 @@ void link_set_set_tls(struct link_set *s, struct tls_context *tls)
     s->tls = tls;
 }
 
+void link_set_set_secrets(struct link_set *s, const char *secret, const char *alternate)
+{
+    snprintf(s->conf.secret, sizeof s->conf.secret, "%s", secret);
+    snprintf(s->conf.alternate, sizeof s->conf.alternate, "%s", alternate);
+}
+
 bool link_set_flushed(const struct link_set *s)
 {
     bool all = true;

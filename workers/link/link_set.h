@@ -52,6 +52,7 @@ struct link_set_conf {
     struct node_id self;
     char cluster[LIMIT_NAME];
     char secret[LIMIT_NAME * 2];    /* empty: peers prove nothing */
+    char alternate[LIMIT_NAME * 2]; /* a second secret that is accepted; may be empty */
     uint16_t worker;                /* own index */
     uint16_t workers;               /* of this node */
     struct protocol_range protocol; /* zeros: what this build speaks */
@@ -92,6 +93,9 @@ void link_set_close(struct link_set *s);
 /* From now on connections to and from other nodes begin with a TLS handshake; NULL: they are plain.
  * Borrowed until the next call; those that are open keep what they have. */
 void link_set_set_tls(struct link_set *s, struct tls_context *tls);
+
+/* Handshakes from now on prove `secret`, and accept a proof of either. `alternate` may be empty. Both are copied. */
+void link_set_set_secrets(struct link_set *s, const char *secret, const char *alternate);
 
 /* A new ring view, borrowed during the call. Links to members that are new connect; links to slots
  * whose member, address or port changed are closed (on_down) and made anew. */
