@@ -115,6 +115,7 @@ static int read_tls(struct antientropyd *a, struct tls_context **out, char why[T
                             .ca = a->conf.security.tls_ca,
                             .verify = TLS_VERIFY_REQUIRED,
                             .secret = a->conf.cluster.secret,
+                            .alternate = a->conf.cluster.secret_alternate,
                             .protocol = {.oldest = (uint8_t)a->conf.cluster.protocol_min,
                                          .newest = (uint8_t)a->conf.cluster.protocol_max}};
 
@@ -180,6 +181,7 @@ static void open_connections(struct antientropyd *a)
                                .incarnation = a->child.incarnation,
                                .cluster = a->conf.cluster.name,
                                .secret = a->conf.cluster.secret,
+                               .alternate = a->conf.cluster.secret_alternate,
                                .protocol = {.oldest = (uint8_t)a->conf.cluster.protocol_min,
                                             .newest = (uint8_t)a->conf.cluster.protocol_max},
                                .listen_fd = child_fd(&a->child, "repair")};

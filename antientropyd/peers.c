@@ -131,7 +131,7 @@ static int refuse(const struct peer *p, int rc, const char *why)
     return rc;
 }
 
-static void make_proof(const struct peers *s, const struct repair_HELLO *h, char role,
+static void make_proof(const char *secret, const struct repair_HELLO *h, char role,
                        const uint8_t *caller, const uint8_t *called, uint8_t out[MAC_BYTES])
 {
     uint8_t text[1 + 2 * NONCE + NODE_ID_BYTES + 4 + 8 + LIMIT_NAME], *p = text;
@@ -145,7 +145,7 @@ static void make_proof(const struct peers *s, const struct repair_HELLO *h, char
     p = store_le64(p, h->incarnation);
     memcpy(p, h->cluster.data, h->cluster.len); /* shorter than LIMIT_NAME: checked */
     p += h->cluster.len;
-    mac_compute(slice_str(s->conf.secret), slice_of(text, (size_t)(p - text)), out);
+    mac_compute(slice_str(secret), slice_of(text, (size_t)(p - text)), out);
 }
 
 static int say_hello(struct peer *p, bool with_proof)
@@ -160,8 +160,8 @@ static int say_hello(struct peer *p, bool with_proof)
                                    .nonce = slice_of(p->nonce, NONCE)}};
 
     if (with_proof && s->conf.secret[0] != 0) {
-        make_proof(s, &m.u.HELLO, p->ours ? 'c' : 'd', p->ours ? p->nonce : p->their_nonce,
-                   p->ours ? p->their_nonce : p->nonce, proof);
+        make_proof(s->conf.secret, &m.u.HELLO, p->ours ? 'c' : 'd',
+                   p->ours ? p->nonce : p->their_nonce, p->ours ? p->their_nonce : p->nonce, proof);
         m.u.HELLO.proof = slice_of(proof, sizeof proof);
     }
     return frame_append_repair(&p->hello, &m);
@@ -180,16 +180,24 @@ static int check_hello(const struct peer *p, const struct repair_HELLO *h)
                : refuse(p, -ERR_DENIED, WIRE_WHY_CLUSTER);
 }
 
+static bool proves(const struct peer *p, const struct repair_HELLO *h, const char *secret)
+{
+    uint8_t proof[MAC_BYTES];
+
+    if (secret == NULL || secret[0] == 0 || h->proof.len != MAC_BYTES)
+        return false;
+    make_proof(secret, h, p->ours ? 'd' : 'c', p->ours ? p->nonce : p->their_nonce,
+               p->ours ? p->their_nonce : p->nonce, proof);
+    return mac_equal(proof, h->proof.data, MAC_BYTES);
+}
+
 static int verify(const struct peer *p, const struct repair_HELLO *h)
 {
     const struct peers *s = p->set;
-    uint8_t proof[MAC_BYTES];
 
     if (s->conf.secret[0] == 0)
         return 0;
-    make_proof(s, h, p->ours ? 'd' : 'c', p->ours ? p->nonce : p->their_nonce,
-               p->ours ? p->their_nonce : p->nonce, proof);
-    if (h->proof.len != MAC_BYTES || !mac_equal(proof, h->proof.data, MAC_BYTES))
+    if (!proves(p, h, s->conf.secret) && !proves(p, h, s->conf.alternate))
         return refuse(p, -ERR_DENIED, WIRE_WHY_SECRET);
     /* The proof covers the peer's protocol range, so a relay cannot make the peer look older. */
     if (wire_downgraded(&p->wire, protocol_common(s->conf.protocol, protocol_unpack(h->protocol))))

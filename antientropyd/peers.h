@@ -17,7 +17,8 @@ struct peer;
 struct peers_conf {
     struct node_id self;
     uint64_t incarnation;
-    const char *cluster, *secret; /* borrowed */
+    const char *cluster;            /* borrowed */
+    const char *secret, *alternate; /* borrowed; a reload changes them in place */
     struct protocol_range protocol;
     int listen_fd;           /* -1: nobody can call */
     struct tls_context *tls; /* NULL: plain */

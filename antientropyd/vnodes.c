@@ -9,7 +9,6 @@
 enum {
     OPEN_MAX = 256,
     KEEP_US = 30000000,
-    CHECK_US = 10000, /* between looks whether another vnode has taken the place of one */
 };
 
 int vnodes_init(struct vnodes *v, const char *data_dir, uint8_t q_bits)
@@ -52,11 +51,9 @@ int vnodes_snapshot(struct vnodes *v, uint32_t partition, uint64_t now_us, struc
 {
     struct vnode_info *i = &v->info[partition];
 
-    if (i->snapshot != NULL && now_us - i->checked_us >= CHECK_US) {
-        i->checked_us = now_us;
-        if (!snapshot_is_current(i->snapshot))
-            vnodes_close(v, partition);
-    }
+    /* Checked at every use: the file that a compaction has replaced lacks all later flushes. */
+    if (i->snapshot != NULL && !snapshot_is_current(i->snapshot))
+        vnodes_close(v, partition);
     if (i->snapshot == NULL) {
         if (v->open >= OPEN_MAX)
             close_oldest(v);
@@ -65,7 +62,6 @@ int vnodes_snapshot(struct vnodes *v, uint32_t partition, uint64_t now_us, struc
         if (rc != 0)
             return rc;
         v->open++;
-        i->checked_us = now_us;
     }
     i->used_us = now_us;
     *out = i->snapshot;
@@ -75,6 +71,7 @@ int vnodes_snapshot(struct vnodes *v, uint32_t partition, uint64_t now_us, struc
 void vnodes_tidy(struct vnodes *v, uint64_t now_us)
 {
     for (uint32_t p = 0; v->open > 0 && p < v->partitions; p++)
-        if (v->info[p].snapshot != NULL && now_us - v->info[p].used_us > KEEP_US)
+        if (v->info[p].snapshot != NULL &&
+            (now_us - v->info[p].used_us > KEEP_US || !snapshot_is_current(v->info[p].snapshot)))
             vnodes_close(v, p);
 }

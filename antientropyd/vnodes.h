@@ -23,7 +23,6 @@ struct vnode_info {
     struct horizon taken;      /* until when what a peer had accepted is here */
     struct snapshot *snapshot; /* NULL: not open */
     uint64_t used_us;          /* when it was used last */
-    uint64_t checked_us;       /* when it was last looked at whether it is of the present vnode */
     uint64_t generation;       /* surplus: agreements are about what was there then */
     uint64_t fenced_ms;        /* ring change: when the phase was first seen to be RING_FENCED */
     bool hurried;              /* ring change: it was compared out of turn since it was fenced */
@@ -59,7 +58,8 @@ void vnodes_heard(struct vnode_info *v, uint64_t id);
 /* The snapshot of a partition, opened if need be, and again if another vnode has taken its place.
  * Errors as of snapshot_open(). */
 int vnodes_snapshot(struct vnodes *v, uint32_t partition, uint64_t now_us, struct snapshot **out);
-/* Close those that have not been used for a while. Not while any is in use. */
+/* Close those that have not been used for a while, and those whose file was replaced: an open file keeps its disk
+ * space. Not while any is in use. */
 void vnodes_tidy(struct vnodes *v, uint64_t now_us);
 void vnodes_close(struct vnodes *v, uint32_t partition);
 

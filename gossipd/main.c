@@ -144,6 +144,8 @@ static int open_packet(struct gossipd *g, enum packet_way way, const struct memb
         counter_add(g->counters, CTR_gossip_denied, 1);
     else if (rc != 0)
         counter_add(g->counters, CTR_gossip_bad, 1);
+    else if (g->box.last_alternate)
+        counter_add(g->counters, CTR_gossip_alternate_secret, 1);
     return rc;
 }
 
@@ -341,6 +343,12 @@ static bool is_first_start(const struct node_view *node)
     return true;
 }
 
+static void use_secrets(struct gossipd *g)
+{
+    packet_set_secrets(&g->box, slice_str(g->conf.cluster.secret),
+                       slice_str(g->conf.cluster.secret_alternate));
+}
+
 static void open_members(struct gossipd *g, const char *address)
 {
     static const char *const dir_name = "node.seg";
@@ -372,6 +380,7 @@ static void open_members(struct gossipd *g, const char *address)
     member_change_init(&g->members, g->change);
     packet_init(&g->box, g->conf.cluster.name, &self, g->child.incarnation,
                 slice_str(g->conf.cluster.secret));
+    use_secrets(g);
     gossipd_load(g);
     groups_open(g);
     member_log_init(&g->member_log, &g->members, clock_mono_us());
@@ -407,6 +416,7 @@ static int load_tls(struct gossipd *g, char why[TLS_WHY])
                             .ca = g->conf.security.tls_ca,
                             .verify = TLS_VERIFY_REQUIRED,
                             .secret = g->conf.cluster.secret,
+                            .alternate = g->conf.cluster.secret_alternate,
                             .protocol = {.oldest = (uint8_t)g->conf.cluster.protocol_min,
                                          .newest = (uint8_t)g->conf.cluster.protocol_max}};
     struct tls_context *fresh = NULL;
@@ -432,6 +442,7 @@ static void on_reload(void *arg)
         return;
     }
     log_setup(g->child.process_name, (enum log_level)conf_log_level(&g->conf));
+    use_secrets(g);
     settings_configure(g);
     if (g->streams == NULL)
         return; /* still waiting for announce to resolve */

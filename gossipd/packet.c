@@ -34,6 +34,12 @@ void packet_init(struct packet_box *b, const char *cluster, const struct member 
     b->secret = secret;
 }
 
+void packet_set_secrets(struct packet_box *b, struct slice secret, struct slice alternate)
+{
+    b->secret = secret;
+    b->alternate = alternate;
+}
+
 int packet_begin(struct packet_box *b, struct buf *out)
 {
     ASSERT(buf_len(out) == 0);
@@ -65,14 +71,14 @@ int packet_append(struct buf *out, const struct gossip *g, size_t max)
 }
 
 /* The code covers the packet with the code's own bytes as zeros. */
-static void code_of(const struct packet_box *b, struct slice packet, uint8_t out[MAC_BYTES])
+static void code_of(struct slice secret, struct slice packet, uint8_t out[MAC_BYTES])
 {
     uint8_t inner[2 * MAC_BYTES];
 
-    mac_compute(b->secret, slice_of(packet.data, AT_CODE), inner);
-    mac_compute(b->secret, slice_of(packet.data + PACKET_HEADER, packet.len - PACKET_HEADER),
+    mac_compute(secret, slice_of(packet.data, AT_CODE), inner);
+    mac_compute(secret, slice_of(packet.data + PACKET_HEADER, packet.len - PACKET_HEADER),
                 inner + MAC_BYTES);
-    mac_compute(b->secret, slice_of(inner, sizeof inner), out);
+    mac_compute(secret, slice_of(inner, sizeof inner), out);
 }
 
 void packet_seal(struct packet_box *b, struct buf *out)
@@ -80,7 +86,7 @@ void packet_seal(struct packet_box *b, struct buf *out)
     uint8_t code[MAC_BYTES];
 
     ASSERT(buf_len(out) >= PACKET_HEADER);
-    code_of(b, slice_of(buf_head(out), buf_len(out)), code);
+    code_of(b->secret, slice_of(buf_head(out), buf_len(out)), code);
     memcpy(buf_head(out) + AT_CODE, code, CODE_BYTES);
 }
 
@@ -145,7 +151,7 @@ static int doubt(struct packet_box *b, uint64_t place, enum packet_doubt why)
     return -ERR_DENIED;
 }
 
-/* Whoever has been configured anew comes with a new run. */
+/* A restart or a reload has corrected the settings of the node at this place. */
 static void trust(struct packet_box *b, uint64_t place)
 {
     unsigned i = find_stranger(b, place);
@@ -161,19 +167,25 @@ enum packet_doubt packet_doubt(const struct packet_box *b, const char *address, 
     return i < PACKET_STRANGERS ? b->stranger[i].doubt : PACKET_NO_DOUBT;
 }
 
-int packet_open(struct packet_box *b, enum packet_way way, struct slice bytes,
-                struct node_id *sender, struct slice *messages)
+static bool is_sealed_with(struct slice secret, struct slice packet)
 {
     uint8_t code[MAC_BYTES];
 
+    code_of(secret, packet, code);
+    return mac_equal(code, packet.data + AT_CODE, CODE_BYTES);
+}
+
+int packet_open(struct packet_box *b, enum packet_way way, struct slice bytes,
+                struct node_id *sender, struct slice *messages)
+{
     b->last_doubt = PACKET_NO_DOUBT;
     if (bytes.len < PACKET_HEADER || memcmp(bytes.data, magic, sizeof magic) != 0)
         return -ERR_FORMAT;
     uint64_t place = load_le64(bytes.data + AT_PLACE), run = load_le64(bytes.data + AT_RUN);
     if (load_le64(bytes.data + AT_CLUSTER) != b->cluster_hash)
         return doubt(b, place, PACKET_OTHER_CLUSTER);
-    code_of(b, bytes, code);
-    if (!mac_equal(code, bytes.data + AT_CODE, CODE_BYTES))
+    b->last_alternate = !is_sealed_with(b->secret, bytes);
+    if (b->last_alternate && (b->alternate.len == 0 || !is_sealed_with(b->alternate, bytes)))
         return doubt(b, place, PACKET_OTHER_SECRET);
     memcpy(sender->b, bytes.data + AT_SENDER, NODE_ID_BYTES);
     if (node_id_is_zero(sender) || (node_id_equal(sender, &b->self) && place == b->place))
@@ -184,10 +196,10 @@ int packet_open(struct packet_box *b, enum packet_way way, struct slice bytes,
     if (run > s->run) {
         memset(s->window, 0, sizeof s->window);
         s->run = run;
-        trust(b, place);
     }
     if (!take_sequence(&s->window[way], load_le64(bytes.data + AT_SEQUENCE)))
         return -ERR_DENIED;
+    trust(b, place);
     s->heard = ++b->clock;
     *messages = slice_of(bytes.data + PACKET_HEADER, bytes.len - PACKET_HEADER);
     return 0;

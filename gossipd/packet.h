@@ -33,8 +33,8 @@ struct packet_box {
     uint64_t cluster_hash;
     struct node_id self;
     uint64_t place, run, sequence;
-    struct slice secret; /* borrowed */
-    uint64_t clock;      /* counts packets taken, for the age of senders */
+    struct slice secret, alternate; /* borrowed */
+    uint64_t clock;                 /* counts packets taken, for the age of senders */
     struct packet_sender {
         struct node_id id;
         uint64_t place, run;
@@ -50,11 +50,15 @@ struct packet_box {
     } stranger[PACKET_STRANGERS];
     unsigned stranger_next;       /* the one that was noted longest ago */
     enum packet_doubt last_doubt; /* about the packet that packet_open() judged last */
+    bool last_alternate;          /* that packet was sealed with the alternate secret */
 };
 
 /* self: id, gossip address and port. run: see above. */
 void packet_init(struct packet_box *b, const char *cluster, const struct member *self, uint64_t run,
                  struct slice secret);
+
+/* Seal with `secret` from now on, and accept either. `alternate` may be empty. Both are borrowed. */
+void packet_set_secrets(struct packet_box *b, struct slice secret, struct slice alternate);
 
 /* Begin a packet in an empty buffer, then append messages, then seal it. packet_append() is 0, or
  * -ERR_LIMIT if the message would make the packet longer than max (the packet stays as it was). */

@@ -24,7 +24,8 @@ static const unsigned char binding_alpn[] = "\x11"
 
 struct binding {
     bool offered, required;
-    uint8_t key[MAC_BYTES]; /* derived from the cluster secret */
+    uint8_t key[MAC_BYTES];       /* derived from the cluster secret */
+    uint8_t alternate[MAC_BYTES]; /* from the alternate secret; without one, the same as `key` */
 };
 
 struct tls_context {
@@ -164,6 +165,10 @@ static int offer_binding(struct tls_context *c, const struct tls_conf *conf, cha
     c->binding.offered = true;
     c->binding.required = conf->protocol.oldest >= PROTOCOL_TLS_BINDING;
     mac_compute(slice_str(conf->secret), slice_str(BINDING_LABEL), c->binding.key);
+    bool has_alternate = conf->alternate != NULL && conf->alternate[0] != 0;
+
+    mac_compute(slice_str(has_alternate ? conf->alternate : conf->secret), slice_str(BINDING_LABEL),
+                c->binding.alternate);
     SSL_CTX_set_alpn_select_cb(c->ssl, select_binding, NULL);
     if (SSL_CTX_set_alpn_protos(c->ssl, binding_alpn, BINDING_ALPN_BYTES) != 0)
         return explain(why, "TLS channel binding");
@@ -286,32 +291,36 @@ static int deny(char why[TLS_WHY], const char *reason)
 }
 
 /* The side is part of the proof, so that a peer cannot send ours back. */
-static bool binding_proof(struct tls *t, bool of_server, uint8_t out[MAC_BYTES])
+static bool binding_proof(struct tls *t, const uint8_t key[MAC_BYTES], bool of_server,
+                          uint8_t out[MAC_BYTES])
 {
     uint8_t text[1 + MAC_BYTES] = {of_server ? 'S' : 'C'};
 
     if (SSL_export_keying_material(t->ssl, text + 1, MAC_BYTES, BINDING_LABEL,
                                    sizeof BINDING_LABEL - 1, NULL, 0, 0) != 1)
         return false;
-    mac_compute(slice_of(t->binding.key, MAC_BYTES), slice_of(text, sizeof text), out);
+    mac_compute(slice_of(key, MAC_BYTES), slice_of(text, sizeof text), out);
     return true;
 }
 
 static int exchange_proofs(struct tls *t, uint32_t *events, char why[TLS_WHY])
 {
     bool server = SSL_is_server(t->ssl) == 1;
-    uint8_t ours[MAC_BYTES], expected[MAC_BYTES];
+    uint8_t ours[MAC_BYTES], expected[MAC_BYTES], alternate[MAC_BYTES];
     uint8_t got[MAC_BYTES + 1]; /* the spare byte reveals a record that is too long */
     size_t n = 0;
 
-    if (!binding_proof(t, server, ours) || !binding_proof(t, !server, expected))
+    if (!binding_proof(t, t->binding.key, server, ours) ||
+        !binding_proof(t, t->binding.key, !server, expected) ||
+        !binding_proof(t, t->binding.alternate, !server, alternate))
         return deny(why, "cannot derive the TLS exporter value");
     if (!t->proof_sent && SSL_write_ex(t->ssl, ours, sizeof ours, &n) != 1)
         return handshake_stopped(t, 0, events, why);
     t->proof_sent = true;
     if (SSL_read_ex(t->ssl, got, sizeof got, &n) != 1)
         return handshake_stopped(t, 0, events, why);
-    if (n != MAC_BYTES || !mac_equal(got, expected, MAC_BYTES))
+    if (n != MAC_BYTES ||
+        !(mac_equal(got, expected, MAC_BYTES) || mac_equal(got, alternate, MAC_BYTES)))
         return deny(why, "the peer has a different cluster secret, or a proxy terminates TLS "
                          "between the nodes");
     t->bound = true;

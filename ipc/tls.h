@@ -46,7 +46,8 @@ struct tls_conf {
     enum tls_role role;
     /* Between nodes. With a secret, channel binding is offered if the range includes
      * PROTOCOL_TLS_BINDING, and required if the range has no older version. */
-    const char *secret; /* may be NULL */
+    const char *secret;    /* may be NULL */
+    const char *alternate; /* a second secret whose proof is accepted; may be NULL or empty */
     struct protocol_range protocol;
 };
 

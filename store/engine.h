@@ -1,9 +1,10 @@
-/* Inside of struct store, shared by store.c, records.c, writeback.c, stuck.c, repair.c, recover.c, preload.c and
- * scan.c alone. */
+/* Inside of struct store, shared by store.c, records.c, writeback.c, stuck.c, repair.c, recover.c, preload.c,
+ * compact.c and scan.c alone. */
 #ifndef CLOCKWISE_STORE_ENGINE_H
 #define CLOCKWISE_STORE_ENGINE_H
 
 #include "base/log.h"
+#include "store/compact.h"
 #include "store/flush/flusher.h"
 #include "store/fs/boot.h"
 #include "store/journal/journal.h"
@@ -52,6 +53,7 @@ struct store {
     } asked;               /* to be flushed whatever their age: store_flush() */
     struct vnode *readers; /* vnodes whose reader holds a snapshot */
     struct preload preload;
+    struct compact compact;
     uint32_t expiry_at; /* partition to look at next */
     uint64_t now_us, now_ms;
     uint64_t first_generation; /* of each vnode in this run; differs from those of earlier runs */

@@ -70,6 +70,11 @@ static bool ask(const struct store *s, size_t bytes)
     return room > most || room >= growth(s) + bytes * COPIES + journal_wants(s->journal);
 }
 
+uint64_t room_needed(const struct store *s)
+{
+    return (growth(s) + journal_wants(s->journal)) * (s->conf.workers > 0 ? s->conf.workers : 1);
+}
+
 bool room_for_any(struct store *s, size_t bytes)
 {
     s->unasked_bytes += bytes;

@@ -411,6 +411,9 @@ void store_stats(const struct store *s, struct store_stats *out)
             out->tombstones += s->vnodes[p]->tombs;
             out->timed += s->vnodes[p]->timed;
             out->file_bytes += s->vnodes[p]->file_bytes;
+            out->compaction.reclaimable_bytes += s->vnodes[p]->free_bytes;
+            out->compaction.pending +=
+                s->vnodes[p]->compaction.asked || s->vnodes[p]->compaction.running;
         }
 }
 

@@ -26,6 +26,7 @@
 #include "base/buf.h"
 #include "core/object/causal.h"
 #include "core/ring/position.h"
+#include "store/compact/compaction_conf.h"
 
 struct store;
 
@@ -66,6 +67,7 @@ struct store_stats {
     uint64_t expired_dropped;
     uint64_t journal_written_bytes; /* since the start, headers included */
     uint64_t file_bytes;            /* pages in use by all vnode files */
+    struct compaction_stats compaction;
     uint32_t vnodes_open;
     uint32_t last_sync_us, max_sync_us;
 };
@@ -143,6 +145,12 @@ uint64_t store_durable(const struct store *s);
  * it has been. If that is not enough it soon will be, and the descriptor becomes readable after each sync: ask again
  * then. One sync serves all that has been written when it begins. Call it after store_kick(). */
 uint64_t store_sync(struct store *s, uint64_t lsn);
+
+/* Compact vnode files in the background by these settings, which are copied. At first all are zero. */
+void store_set_compaction(struct store *s, const struct compaction_conf *conf);
+
+/* Flush all vnodes, then compact each that has enough free pages. store_stats() shows the progress. */
+void store_compact(struct store *s);
 
 /* Becomes readable when store_turn() has something to do. Owned by the store. */
 int store_event_fd(const struct store *s);

@@ -176,6 +176,8 @@ void engine_collect(struct store *s, struct vnode *v)
     struct vnode_work *w = &v->work;
 
     v->busy = false;
+    if (w->todo & VNODE_COMPACT)
+        compact_collect(s, v);
     if (w->todo == VNODE_PRELOAD)
         return;
     if (w->err == -ERR_CORRUPT) {
@@ -455,6 +457,7 @@ void store_turn(struct store *s, uint64_t now_mono_us, uint64_t now_ms)
         release_journal(s);
     start_flushes(s);
     look_for_expired(s);
+    compact_turn(s);
     preload_turn(s);
     if (s->now_us >= s->trim_us)
         s->trim_us = s->now_us + (wbuf_pool_trim(&s->pool) ? TRIM_ON_US : TRIM_US);

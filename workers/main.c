@@ -104,6 +104,7 @@ static void on_reload(void *arg)
     if (strcmp(before.security.requirepass, w->conf.security.requirepass) != 0)
         worker_acl_require(w);
     worker_tls_reload(w);
+    link_set_set_secrets(w->links, w->conf.cluster.secret, w->conf.cluster.secret_alternate);
     worker_apply_conf(w);
     worker_config_reloaded(w, &before);
 }
@@ -368,6 +369,7 @@ static void open_links(struct worker *w)
 
     snprintf(conf.cluster, sizeof conf.cluster, "%s", w->conf.cluster.name);
     snprintf(conf.secret, sizeof conf.secret, "%s", w->conf.cluster.secret);
+    snprintf(conf.alternate, sizeof conf.alternate, "%s", w->conf.cluster.secret_alternate);
     for (uint16_t i = 0; i < w->workers; i++) {
         char name[CHILD_FD_NAME];
 
@@ -437,6 +439,8 @@ static void open_clients(struct worker *w)
     w->engine.admin = engine_admin;
     w->engine.config = worker_info_config;
     w->engine.config_set = worker_config_set;
+    w->engine.compact = worker_compact;
+    worker_compact_configure(w);
     worker_fill_engine_conf(w);
     int rc = clients_open(&w->clients, w->loop, &w->engine);
     if (rc == 0)

@@ -145,4 +145,10 @@ uint64_t worker_info_clients(void *arg, uint64_t mine);
 /* Copy store, link and client numbers to the counters in shared memory. */
 void worker_info_publish(struct worker *w);
 
+/* worker_compact.c */
+void worker_compact_configure(struct worker *w);
+/* The engine's `compact`. */
+void worker_compact(void *arg, bool start, uint64_t fields[ENGINE_COMPACT_FIELDS]);
+void worker_compact_publish(struct worker *w);
+
 #endif

@@ -110,6 +110,7 @@ void worker_apply_conf(struct worker *w)
     coord_set_conf(w->coord, &coord_conf);
     handoff_host_reload(w);
     group_host_reload(w);
+    worker_compact_configure(w);
     pubsub_set_events(w->engine.pubsub, w->engine.conf.keyspace_events);
 }
 

@@ -283,6 +283,7 @@ static void publish_vnodes(struct worker *w)
 void worker_info_publish(struct worker *w)
 {
     publish_store(w);
+    worker_compact_publish(w);
     if (w->links != NULL) {
         publish_links(w);
         worker_health_publish(w);

@@ -12,6 +12,7 @@ static int read_files(const struct worker *w, enum tls_role role, enum tls_verif
                             .verify = verify,
                             .role = role,
                             .secret = role == TLS_ROLE_NODE ? w->conf.cluster.secret : NULL,
+                            .alternate = w->conf.cluster.secret_alternate,
                             .protocol = {.oldest = (uint8_t)w->conf.cluster.protocol_min,
                                          .newest = (uint8_t)w->conf.cluster.protocol_max}};
 

@@ -474,6 +474,8 @@ void flush_work(struct vnode *v, const struct flush_conf *conf)
         note_commits(v, conf);
         preload(v);
     }
+    if (v->work.todo & VNODE_COMPACT)
+        flush_compact(v, conf);
     buf_free(&f.bucket);
     free(f.changes);
     f.changes = NULL;

@@ -68,4 +68,7 @@ int flush_purge(struct flush *f);
 /* Note where the indexes by time begin, seen from a fresh transaction that changes nothing. */
 void flush_note_next_times(struct vnode *v);
 
+/* flush_compact.c */
+void flush_compact(struct vnode *v, const struct flush_conf *conf);
+
 #endif

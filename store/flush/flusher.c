@@ -161,6 +161,7 @@ static void prepared(struct flusher *f)
 static void work_on(struct flusher *f, struct vnode *v)
 {
     if (v->work.todo & VNODE_DROP) {
+        compaction_close(&v->compaction);
         lmdb_env_close(v->env);
         v->env = NULL;
         vnode_remove_files(v, f->conf.flush.vnode);

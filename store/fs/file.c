@@ -176,7 +176,7 @@ int file_load(const char *path, void *data, size_t size, size_t *got)
     return err;
 }
 
-int file_remove_dir(const char *path)
+static int remove_files_and_dir(const char *path)
 {
     DIR *dir = opendir(path);
     struct dirent *entry;
@@ -188,6 +188,15 @@ int file_remove_dir(const char *path)
             unlinkat(dirfd(dir), entry->d_name, 0);
     closedir(dir);
     return rmdir(path) == 0 ? 0 : err_from_errno(errno);
+}
+
+int file_remove_dir(const char *path)
+{
+    char copy[FILE_PATH + sizeof FILE_COPY_FOLDER];
+
+    snprintf(copy, sizeof copy, "%s/" FILE_COPY_FOLDER, path);
+    remove_files_and_dir(copy);
+    return remove_files_and_dir(path);
 }
 
 bool file_exists(const char *path)

@@ -48,7 +48,10 @@ int file_sync_all(const char *path);
 /* The whole of a file of at most `size` bytes. -ERR_NOTFOUND, -ERR_LIMIT if it is longer. */
 int file_load(const char *path, void *data, size_t size, size_t *got);
 
-/* Remove a directory and the plain files in it. A missing directory is fine. */
+/* In the folder of an environment: its copy during a compaction (store/lmdb/lmdb_copy.h). */
+#define FILE_COPY_FOLDER "compact"
+
+/* Remove a directory, the plain files in it, and its FILE_COPY_FOLDER. A missing directory is fine. */
 int file_remove_dir(const char *path);
 
 bool file_exists(const char *path);

@@ -35,6 +35,8 @@ uint32_t suspect_of_folder(const char *path)
 {
     const char *name = strrchr(path, '/');
 
+    if (name != NULL && strcmp(name + 1, FILE_COPY_FOLDER) == 0)
+        name = memrchr(path, '/', (size_t)(name - path));
     if (name != NULL && strncmp(name, "/rows-", 6) == 0) {
         const char *group = memrchr(path, '/', (size_t)(name - path));
 

@@ -484,6 +484,51 @@ static uint64_t advance_scrub(struct disk_replica *r, uint64_t now_us)
     return DISK_NEVER;
 }
 
+/* Jobs of a compaction and of a flush take turns. */
+static uint64_t advance_compaction(struct disk_replica *r, uint64_t now_us)
+{
+    struct group_store *s = r->store;
+    struct disk_rows *rows = r->rows;
+    struct compaction *c = &rows->compaction;
+
+    if (rows->job.busy)
+        return DISK_NEVER;
+    if (r->damaged && !c->running)
+        c->asked = false;
+    /* Deletes that came before the request free their pages only when they are flushed. */
+    if (c->asked && !c->running && rows->error == 0 &&
+        rows->flushed.applied.point.index < rows->compact_after)
+        return DISK_NEVER;
+    uint64_t due_us =
+        compaction_due(c, &s->compaction, now_us, rows->file_bytes, rows->reusable_bytes);
+
+    if (r->damaged ? !c->running : rows->flushing && rows->compacted_last)
+        return DISK_NEVER;
+    if (due_us > now_us)
+        return due_us;
+    compaction_start(c, &s->compaction, margin_bytes(r) + FLUSH_GROWTH * usage_of(s).tables,
+                     r->damaged);
+    disk_rows_compact(rows, &s->compaction, s->data_dir);
+    return DISK_NEVER;
+}
+
+void disk_replica_compact(struct disk_replica *r)
+{
+    struct disk_rows *rows = r->rows;
+
+    if (rows->tree.env == NULL)
+        return;
+    rows->compaction.asked = true;
+    rows->compact_after = rows->applied.point.index;
+    r->flush_wanted = r->unflushed_bytes > 0;
+    disk_replica_wake(r);
+}
+
+void disk_replica_wake(struct disk_replica *r)
+{
+    set_timer(r, clock_mono_us());
+}
+
 /* An idle replica gives its cache back, and notes whether its last key is gone. */
 static uint64_t advance_idle(struct disk_replica *r, uint64_t now_us)
 {
@@ -554,6 +599,7 @@ void disk_replica_advance(struct disk_replica *r)
     /* Snapshots and the scrub are throttled, so they go first and leave the rest to a flush. */
     due_us = disk_min(due_us, disk_snapshot_advance(r, now_us));
     due_us = disk_min(due_us, advance_scrub(r, now_us));
+    due_us = disk_min(due_us, advance_compaction(r, now_us));
     due_us = disk_min(due_us, advance_flush(r, now_us));
     advance_retired(r);
     trim_cache(r);

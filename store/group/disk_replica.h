@@ -82,6 +82,7 @@ struct group_store {
     char data_dir[FILE_PATH], runtime_dir[FILE_PATH];
     struct disk_jobs *jobs;
     struct group_store_stats stats;
+    struct compaction_conf compaction;
     struct disk_replica *replicas[LIMIT_DATABASES];
     uint64_t snapshot_us; /* no piece is read before this */
 
@@ -105,6 +106,12 @@ void disk_replica_start(struct disk_replica *r);
 
 /* Take in the results of jobs, start those that are due, and set the timer. */
 void disk_replica_advance(struct disk_replica *r);
+
+/* Have disk_replica_advance() called soon. */
+void disk_replica_wake(struct disk_replica *r);
+
+/* Flush the rows, then compact their file if it has enough free pages. */
+void disk_replica_compact(struct disk_replica *r);
 
 bool disk_replica_busy(const struct disk_replica *r);
 uint64_t disk_replica_memory(const struct disk_replica *r);

@@ -49,6 +49,7 @@ void disk_rows_free(struct disk_rows *r)
     if (r == NULL)
         return;
     ASSERT(!r->job.busy);
+    compaction_close(&r->compaction);
     lmdb_env_close(r->tree.env);
     disk_table_free(&r->live);
     disk_table_free(&r->frozen);
@@ -334,6 +335,7 @@ void disk_rows_flush(struct disk_rows *r, size_t limit)
     if (r->tree.env != NULL)
         lmdb_env_make_room(r->tree.env,
                            r->file_bytes + DISK_TREE_GROWTH + r->work.largest + LIMIT_RAFT_ENTRY);
+    r->compacted_last = false;
     start(r, run_flush, end_flush);
 }
 
@@ -365,11 +367,49 @@ void disk_rows_read(struct disk_rows *r, struct disk_read *read)
     start(r, run_read, end_read);
 }
 
+static void run_compact(struct disk_job *job)
+{
+    struct disk_rows *r = rows_of(job);
+    char path[FILE_PATH];
+
+    disk_tree_path(path, r->dir, r->work.tree.id);
+    suspect_working(SUSPECT_GROUP + job->group);
+    struct lmdb_env *fresh = compaction_run(
+        &r->compaction, &(struct compaction_file){
+                            .env = r->work.tree.env, .folder = path, .data_dir = r->work.data_dir});
+
+    if (fresh != NULL)
+        r->work.reusable_bytes = lmdb_env_free_bytes(fresh);
+    suspect_working(SUSPECT_NONE);
+}
+
+static void end_compact(struct disk_job *job)
+{
+    struct disk_rows *r = rows_of(job);
+
+    if (!compaction_collect(&r->compaction, r->work.compaction, clock_mono_us(), &r->tree.env,
+                            &r->stats->compaction, "database", job->group))
+        return;
+    r->file_bytes = lmdb_env_bytes(r->tree.env);
+    r->reusable_bytes = r->work.reusable_bytes;
+}
+
+void disk_rows_compact(struct disk_rows *r, const struct compaction_conf *conf,
+                       const char *data_dir)
+{
+    ASSERT(r->tree.env != NULL);
+    r->work.compaction = conf;
+    r->work.data_dir = data_dir;
+    r->compacted_last = true;
+    start(r, run_compact, end_compact);
+}
+
 static void run_delete(struct disk_job *job)
 {
     struct disk_rows *r = rows_of(job);
     char path[FILE_PATH];
 
+    compaction_close(&r->compaction);
     lmdb_env_close(r->work.tree.env);
     disk_tree_path(path, r->dir, r->work.tree.id);
     file_remove_dir(path); /* what remains is deleted when the replica is next opened */

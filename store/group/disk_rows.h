@@ -6,6 +6,7 @@
 #ifndef CLOCKWISE_STORE_GROUP_DISK_ROWS_H
 #define CLOCKWISE_STORE_GROUP_DISK_ROWS_H
 
+#include "store/compact/compaction.h"
 #include "store/group/disk_jobs.h"
 #include "store/group/disk_tree.h"
 #include "store/group/group_store.h"
@@ -43,7 +44,11 @@ struct disk_rows {
     int error;
     uint64_t retry_us; /* after a shortage */
 
+    struct compaction compaction;
+    bool compacted_last; /* no job of a flush has started since the last job of the compaction */
+
     /* For the replica. */
+    uint64_t compact_after;  /* a requested compaction waits until this entry is flushed */
     uint64_t after_position; /* the log must be synced this far before the next flush or deletion */
     struct disk_rows *next_retired;
 
@@ -63,6 +68,8 @@ struct disk_rows {
         size_t largest; /* the longest value of `frozen` */
         size_t limit;
         struct disk_read *read;
+        const struct compaction_conf *compaction;
+        const char *data_dir;
         uint64_t written, reusable_bytes;
         int status;
     } work;
@@ -99,6 +106,10 @@ void disk_rows_flush(struct disk_rows *r, size_t limit);
 
 /* Start a job for one step of a scan. The file must exist. */
 void disk_rows_read(struct disk_rows *r, struct disk_read *read);
+
+/* Start the job that compaction_start() has prepared. The file must exist. The arguments are borrowed. */
+void disk_rows_compact(struct disk_rows *r, const struct compaction_conf *conf,
+                       const char *data_dir);
 
 /* Start a job that deletes the file. When it is no longer busy, the caller frees the rows. */
 void disk_rows_delete(struct disk_rows *r);

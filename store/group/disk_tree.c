@@ -7,6 +7,7 @@
 #include "base/hash.h"
 #include "base/varint.h"
 #include "store/fs/file.h"
+#include "store/lmdb/lmdb_copy.h"
 
 #include <errno.h>
 #include <inttypes.h>
@@ -413,6 +414,8 @@ int disk_tree_open(struct disk_tree *t, const char *dir, bool verify, struct dis
     file_path(file, "%s/data.mdb", path);
     int err = file_find(file);
 
+    if (err == 0)
+        err = lmdb_copy_sweep(path);
     if (err == 0 && verify)
         err = lmdb_env_inspect(path);
     if (err == 0)

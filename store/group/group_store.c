@@ -223,6 +223,21 @@ void group_store_close(struct group_store *s)
     free(s);
 }
 
+void group_store_set_compaction(struct group_store *s, const struct compaction_conf *conf)
+{
+    s->compaction = *conf;
+    for (uint32_t group = 0; group < LIMIT_DATABASES; group++)
+        if (s->replicas[group] != NULL && s->replicas[group]->life == DISK_OPEN)
+            disk_replica_wake(s->replicas[group]);
+}
+
+void group_store_compact(struct group_store *s)
+{
+    for (uint32_t group = 0; group < LIMIT_DATABASES; group++)
+        if (s->replicas[group] != NULL && s->replicas[group]->life == DISK_OPEN)
+            disk_replica_compact(s->replicas[group]);
+}
+
 void group_store_stats(const struct group_store *s, struct group_store_stats *out)
 {
     *out = s->stats;
@@ -236,5 +251,7 @@ void group_store_stats(const struct group_store *s, struct group_store_stats *ou
         out->memory_bytes += disk_replica_memory(r);
         out->log_bytes += disk_log_file_bytes(&r->log);
         out->rows_bytes += r->rows->file_bytes;
+        out->compaction.reclaimable_bytes += r->rows->reusable_bytes;
+        out->compaction.pending += r->rows->compaction.asked || r->rows->compaction.running;
     }
 }

@@ -7,6 +7,7 @@
 #define CLOCKWISE_STORE_GROUP_GROUP_STORE_H
 
 #include "core/group/group_disk.h"
+#include "store/compact/compaction_conf.h"
 
 /* For a worker. One thread calls these functions and the disks' callbacks. */
 
@@ -62,6 +63,12 @@ struct group_store_event {
 /* Like a callback of each disk, this ends the validity of the slices that the disks have returned. */
 bool group_store_next(struct group_store *s, struct group_store_event *out);
 
+/* Compact the files of the rows in the background by these settings, which are copied. At first all are zero. */
+void group_store_set_compaction(struct group_store *s, const struct compaction_conf *conf);
+
+/* Flush all open replicas, then compact each file that has enough free pages. */
+void group_store_compact(struct group_store *s);
+
 struct group_store_stats {
     /* Now, over the open replicas. */
     uint64_t replicas;
@@ -77,6 +84,8 @@ struct group_store_stats {
     uint64_t new_voter_ids; /* replicas that may have lost a synced write */
     uint64_t disk_full;     /* entries that admits() refused */
     uint64_t last_sync_us, max_sync_us;
+
+    struct compaction_stats compaction;
 };
 
 void group_store_stats(const struct group_store *s, struct group_store_stats *out);

@@ -3,7 +3,6 @@
 #include "store/lmdb/lmdb_env.h"
 
 #include "base/check.h"
-#include "base/cpu.h"
 #include "base/err.h"
 #include "base/log.h"
 #include "store/fs/file.h"
@@ -17,8 +16,6 @@
 #include <lmdb.h>
 #include <stdio.h>
 #include <stdlib.h>
-#include <sys/mman.h>
-#include <sys/resource.h>
 #include <sys/stat.h>
 #include <unistd.h>
 
@@ -33,12 +30,7 @@ enum {
     MAGIC = 0x4c454e56,
     MAX_READERS = 126,
     MAP_FIRST = 8 << 20,
-    MAP_TIMES = 4,         /* of the file that is there */
-    PRELOAD_MAX = 4 << 20, /* in one call */
-    AHEAD_SHARE = 4,       /* of the file: so far ahead of it is prepared what it grows into, */
-    AHEAD_MIN = 512 << 10, /* ... but at least so far, */
-    AHEAD_MAX = 2 << 20,   /* ... and at most, */
-    AHEAD_STEP = 128 << 10 /* ... in steps of which the kernel leaves nothing out */
+    MAP_TIMES = 4, /* of the file that is there */
 };
 
 /* A transaction and its cursors, opened when first needed. */
@@ -58,6 +50,7 @@ struct lmdb_env {
     bool foreign; /* another process writes it */
     uint32_t partition;
     char *unlocked; /* its folder if it is open without its lock file, else NULL; owned */
+    struct lmdb_watcher *watcher;
     uint64_t map_bytes;
     uint64_t prepared;  /* bytes of the file up to which prepare_growth() has been */
     uint64_t preloaded; /* ... and lmdb_env_preload() */
@@ -95,15 +88,6 @@ bool lmdb_library_rejects(const char *folder)
     return rc == MDB_INVALID || rc == MDB_VERSION_MISMATCH;
 }
 
-/* A limit for the size of files is as good as a full disk. Without one, only a damaged page has numbers of pages
- * that are too large for a file. */
-static bool has_file_limit(void)
-{
-    struct rlimit limit;
-
-    return getrlimit(RLIMIT_FSIZE, &limit) == 0 && limit.rlim_cur != RLIM_INFINITY;
-}
-
 static int err_from_lmdb(int rc)
 {
     switch (rc) {
@@ -132,7 +116,7 @@ static int err_from_lmdb(int rc)
     case MDB_INCOMPATIBLE:
         return -ERR_VERSION;
     case EFBIG:
-        return has_file_limit() ? -ERR_DISKFULL : -ERR_CORRUPT;
+        return lmdb_file_has_size_limit() ? -ERR_DISKFULL : -ERR_CORRUPT;
     case EINVAL:
         return -ERR_CORRUPT;
     default:
@@ -411,7 +395,7 @@ void lmdb_env_close(struct lmdb_env *e)
     if (e == NULL)
         return;
     CHECK_MAGIC(e, MAGIC);
-    ASSERT(e->writer.txn == NULL);
+    ASSERT(e->writer.txn == NULL && e->watcher == NULL);
     side_close_cursors(&e->reader);
     if (e->reader.txn != NULL)
         mdb_txn_abort(e->reader.txn);
@@ -678,29 +662,13 @@ int lmdb_write_check(struct lmdb_env *e)
     return check_trees(e, lmdb_env_commits(e));
 }
 
-/* The kernel keeps what is written in one piece in one piece of its page cache, and a later change of a single page
- * there costs more the larger that is. So the pages that the file will grow into are in the cache before, one by one:
- * a hole at its end that takes no room on the disk is read. */
 static void prepare_growth(struct lmdb_env *e)
 {
-    uint64_t used = lmdb_env_bytes(e), ahead = used / AHEAD_SHARE;
+    uint64_t used = lmdb_env_bytes(e);
     mdb_filehandle_t fd;
-    struct stat st;
 
-    if (used > e->map_bytes) /* a damaged meta page */
-        return;
-    ahead = ahead < AHEAD_MIN ? AHEAD_MIN : ahead > AHEAD_MAX ? AHEAD_MAX : ahead;
-    if (e->prepared >= used + ahead / 2 || mdb_env_get_fd(e->env, &fd) != 0 || fstat(fd, &st) != 0)
-        return;
-    if (e->prepared < (uint64_t)st.st_size)
-        e->prepared = (uint64_t)st.st_size;
-    if (e->prepared >= used + ahead || ftruncate(fd, (off_t)(used + ahead)) != 0)
-        return;
-    for (uint64_t at = e->prepared; at < used + ahead; at += AHEAD_STEP) {
-        readahead(fd, (off_t)at, AHEAD_STEP);
-        cpu_give_way();
-    }
-    e->prepared = used + ahead;
+    if (used <= e->map_bytes && mdb_env_get_fd(e->env, &fd) == 0) /* else: a damaged meta page */
+        lmdb_file_prepare_growth(fd, used, &e->prepared);
 }
 
 /* Where the file is mapped, or NULL. LMDB does not say, but each page begins with its number. */
@@ -731,27 +699,31 @@ static uint8_t *find_map(struct lmdb_env *e)
 
 bool lmdb_env_preload(struct lmdb_env *e)
 {
-    uint64_t end = lmdb_env_bytes(e), stop = e->preloaded + PRELOAD_MAX;
+    uint64_t end = lmdb_env_bytes(e);
     uint8_t *map = e->preloaded < end ? find_map(e) : NULL;
     mdb_filehandle_t fd;
 
     if (map == NULL || mdb_env_get_fd(e->env, &fd) != 0)
         return true;
-    while (e->preloaded < end && e->preloaded < stop) {
-        size_t bytes = end - e->preloaded < AHEAD_STEP ? end - e->preloaded : AHEAD_STEP;
-
-        /* Faults would read page by page. What cannot be read is found by whoever needs it. */
-        readahead(fd, (off_t)e->preloaded, bytes);
-        madvise(map + e->preloaded, bytes, MADV_POPULATE_READ);
-        e->preloaded += bytes;
-        cpu_give_way();
-    }
+    lmdb_file_preload(fd, map, &e->preloaded, end);
     return e->preloaded >= end;
 }
 
 void lmdb_env_preload_anew(struct lmdb_env *e)
 {
     e->preloaded = 0;
+}
+
+void lmdb_env_watch(struct lmdb_env *e, struct lmdb_watcher *w)
+{
+    e->watcher = w;
+}
+
+static void note_change(struct lmdb_env *e, enum lmdb_db db, struct slice key)
+{
+    ASSERT(e->writer.txn != NULL);
+    if (e->watcher != NULL)
+        e->watcher->changed(e->watcher, db, key);
 }
 
 int lmdb_write_begin(struct lmdb_env *e)
@@ -810,7 +782,7 @@ int lmdb_write_reserve(struct lmdb_env *e, enum lmdb_db db, struct slice key, si
     MDB_cursor *cursor = NULL;
     int err;
 
-    ASSERT(e->writer.txn != NULL);
+    note_change(e, db, key);
     err = side_cursor(e, &e->writer, db, &cursor);
     if (err == 0)
         err = err_from_lmdb(mdb_cursor_put(cursor, &k, &v, MDB_RESERVE));
@@ -836,13 +808,17 @@ int lmdb_write_del(struct lmdb_env *e, enum lmdb_db db, struct slice key)
 {
     MDB_val k = val_of(key);
 
-    ASSERT(e->writer.txn != NULL);
+    note_change(e, db, key);
     return err_from_lmdb(mdb_del(e->writer.txn, e->dbi[db], &k, NULL));
 }
 
 int lmdb_write_del_here(struct lmdb_env *e, enum lmdb_db db)
 {
+    struct slice key, value;
+
     ASSERT(e->writer.txn != NULL && e->writer.live[db]);
+    if (side_fetch(e, &e->writer, db, MDB_GET_CURRENT, (struct slice){0}, &key, &value) == 0)
+        note_change(e, db, key);
     return err_from_lmdb(mdb_cursor_del(e->writer.cursors[db], 0));
 }
 
@@ -856,7 +832,7 @@ uint64_t lmdb_write_count(struct lmdb_env *e, enum lmdb_db db)
 
 int lmdb_write_clear(struct lmdb_env *e, enum lmdb_db db)
 {
-    ASSERT(e->writer.txn != NULL);
+    note_change(e, db, (struct slice){0});
     return err_from_lmdb(mdb_drop(e->writer.txn, e->dbi[db], 0));
 }
 
@@ -883,7 +859,11 @@ int lmdb_write_commit(struct lmdb_env *e)
     ASSERT(txn != NULL);
     side_close_cursors(&e->writer);
     e->writer.txn = NULL;
-    return err_from_lmdb(commit_txn(txn));
+    int err = err_from_lmdb(commit_txn(txn));
+
+    if (e->watcher != NULL)
+        e->watcher->ended(e->watcher, err == 0);
+    return err;
 }
 
 void lmdb_write_abort(struct lmdb_env *e)
@@ -892,4 +872,6 @@ void lmdb_write_abort(struct lmdb_env *e)
     side_close_cursors(&e->writer);
     mdb_txn_abort(e->writer.txn);
     e->writer.txn = NULL;
+    if (e->watcher != NULL)
+        e->watcher->ended(e->watcher, false);
 }

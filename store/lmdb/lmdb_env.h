@@ -137,6 +137,16 @@ int lmdb_write_commit_early(struct lmdb_env *e);
 int lmdb_write_sync(struct lmdb_env *e);
 void lmdb_write_abort(struct lmdb_env *e);
 
+/* Hears of every write, in the writing thread. */
+struct lmdb_watcher {
+    /* The row is about to change. An empty key stands for all rows of the database. */
+    void (*changed)(struct lmdb_watcher *w, enum lmdb_db db, struct slice key);
+    /* The transaction is over, and the callee may begin another. */
+    void (*ended)(struct lmdb_watcher *w, bool committed);
+};
+/* NULL: none. An environment with a watcher must not be closed. */
+void lmdb_env_watch(struct lmdb_env *e, struct lmdb_watcher *w);
+
 /* Bring the next few MiB of the file into the page cache and into the map, so that readers have no
  * faults there. true: none are left, until the file grows or its map does. For the writer, between transactions. Blocks
  * for reading. */

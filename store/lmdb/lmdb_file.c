@@ -3,6 +3,7 @@
  * something else in it. Runs where an environment is opened. */
 #include "store/lmdb/lmdb_file.h"
 
+#include "base/cpu.h"
 #include "base/err.h"
 #include "store/fs/file.h"
 #include "store/lmdb/lmdb_page.h"
@@ -11,6 +12,8 @@
 #include <errno.h>
 #include <fcntl.h>
 #include <stddef.h>
+#include <sys/mman.h>
+#include <sys/resource.h>
 #include <sys/stat.h>
 #include <unistd.h>
 
@@ -18,6 +21,14 @@
 #define MAGIC 0xBEEFC0DEu
 
 enum { PAGE_LEAST = 512, PAGE_MOST = 65536 };
+
+enum {
+    PRELOAD_MAX = 4 << 20, /* in one call */
+    AHEAD_SHARE = 4,       /* of the file: so far ahead of it is prepared what it grows into, */
+    AHEAD_MIN = 512 << 10, /* ... but at least so far, */
+    AHEAD_MAX = 2 << 20,   /* ... and at most, */
+    AHEAD_STEP = 128 << 10 /* ... in steps of which the kernel leaves nothing out */
+};
 
 enum {
     DATA_VERSION = 1,
@@ -191,4 +202,83 @@ void lmdb_file_remove_lock(const char *folder)
 
     file_path(path, "%s/lock.mdb", folder);
     unlink(path); /* if it cannot be removed, LMDB says what is wrong with it */
+}
+
+/* A commit's number selects its meta page by its lowest bit, so both numbers rise by the same even amount. The
+ * list of free pages keeps its lower numbers, which only makes those pages older. */
+static int raise_commits(int fd, uint64_t least)
+{
+    struct meta_page meta = {0};
+    int err = 0;
+
+    for (uint64_t page = 0, at = 0; err == 0 && page < 2; page++, at = meta.page_bytes) {
+        size_t got = 0;
+
+        err = file_read_at(fd, &meta, sizeof meta, at, &got);
+        if (err == 0 && (got < sizeof meta || meta.magic != MAGIC))
+            err = -ERR_CORRUPT;
+        meta.txn += least + least % 2;
+        if (err == 0)
+            err = file_write_at(fd, &meta, sizeof meta, at);
+    }
+    return err != 0 ? err : file_sync(fd);
+}
+
+int lmdb_file_raise_commits(const char *folder, uint64_t least)
+{
+    char path[FILE_PATH];
+
+    file_path(path, "%s/data.mdb", folder);
+    int fd = open(path, O_RDWR | O_CLOEXEC);
+
+    if (fd < 0)
+        return err_from_errno(errno);
+    int err = raise_commits(fd, least);
+
+    close(fd);
+    return err;
+}
+
+bool lmdb_file_has_size_limit(void)
+{
+    struct rlimit limit;
+
+    return getrlimit(RLIMIT_FSIZE, &limit) == 0 && limit.rlim_cur != RLIM_INFINITY;
+}
+
+/* The kernel keeps what is written in one piece in one piece of its page cache, and a later change of a single page
+ * there costs more the larger that is. So the pages that the file will grow into are in the cache before, one by one:
+ * a hole at its end that takes no room on the disk is read. */
+void lmdb_file_prepare_growth(int fd, uint64_t used, uint64_t *prepared)
+{
+    uint64_t ahead = used / AHEAD_SHARE;
+    struct stat st;
+
+    ahead = ahead < AHEAD_MIN ? AHEAD_MIN : ahead > AHEAD_MAX ? AHEAD_MAX : ahead;
+    if (*prepared >= used + ahead / 2 || fstat(fd, &st) != 0)
+        return;
+    if (*prepared < (uint64_t)st.st_size)
+        *prepared = (uint64_t)st.st_size;
+    if (*prepared >= used + ahead || ftruncate(fd, (off_t)(used + ahead)) != 0)
+        return;
+    for (uint64_t at = *prepared; at < used + ahead; at += AHEAD_STEP) {
+        readahead(fd, (off_t)at, AHEAD_STEP);
+        cpu_give_way();
+    }
+    *prepared = used + ahead;
+}
+
+void lmdb_file_preload(int fd, uint8_t *map, uint64_t *at, uint64_t end)
+{
+    uint64_t stop = *at + PRELOAD_MAX;
+
+    while (*at < end && *at < stop) {
+        size_t bytes = end - *at < AHEAD_STEP ? end - *at : AHEAD_STEP;
+
+        /* Faults would read page by page. What cannot be read is found by whoever needs it. */
+        readahead(fd, (off_t)*at, bytes);
+        madvise(map + *at, bytes, MADV_POPULATE_READ);
+        *at += bytes;
+        cpu_give_way();
+    }
 }

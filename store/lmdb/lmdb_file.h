@@ -1,4 +1,4 @@
-/* What LMDB takes from a data file without a look of its own. Used by lmdb_env.c alone. */
+/* What LMDB takes from a data file without a look of its own. Used by lmdb_env.c and lmdb_copy.c. */
 #ifndef CLOCKWISE_STORE_LMDB_FILE_H
 #define CLOCKWISE_STORE_LMDB_FILE_H
 
@@ -33,5 +33,18 @@ uint64_t lmdb_file_bytes(const char *folder);
 int lmdb_file_place_lock(const char *folder);
 /* Remove it, so that a new one is made. Who has the environment open does not notice. */
 void lmdb_file_remove_lock(const char *folder);
+
+/* Make the data.mdb in this folder count at least so many commits, durably. It must not be open. */
+int lmdb_file_raise_commits(const char *folder, uint64_t least);
+
+/* Does this process have a limit for the size of files? Reaching it counts as a full disk. Without one, only a
+ * damaged page has page numbers that are too large for a file. */
+bool lmdb_file_has_size_limit(void);
+
+/* Prepare the page cache for a file that is about to grow from `used` bytes. *prepared is how far that is done. */
+void lmdb_file_prepare_growth(int fd, uint64_t used, uint64_t *prepared);
+
+/* Read the next few MiB from *at towards `end` into the page cache and the map, and advance *at. */
+void lmdb_file_preload(int fd, uint8_t *map, uint64_t *at, uint64_t end);
 
 #endif

@@ -101,6 +101,9 @@ int snapshot_open(struct snapshot **out, const char *data_dir, uint32_t partitio
         err = load_meta(s, &meta);
         end(s);
     }
+    /* A compaction has switched files meanwhile, so data and lock file may not belong together. */
+    if (err != 0 && err != -ERR_NOTFOUND && files_of(s).data != s->files.data)
+        err = -ERR_AGAIN;
     if (err != 0) {
         snapshot_close(s);
         return err;

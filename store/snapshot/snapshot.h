@@ -16,7 +16,7 @@ struct snapshot;
 int snapshot_open(struct snapshot **out, const char *data_dir, uint32_t partition, uint8_t q_bits);
 void snapshot_close(struct snapshot *s);
 
-/* Is it still the vnode that lies in its place? false: it was dropped, or put into quarantine, or its worker has
+/* Is it still the vnode that lies in its place? false: it was dropped, compacted or put into quarantine, or its worker has
  * another lock file now. */
 bool snapshot_is_current(const struct snapshot *s);
 

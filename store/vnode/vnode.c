@@ -25,10 +25,15 @@ static uint64_t meta_check(const struct vnode_meta *meta)
     return hash64(meta, offsetof(struct vnode_meta, check));
 }
 
-int vnode_put_meta(struct vnode *v, struct vnode_meta *meta)
+int vnode_put_meta_in(struct lmdb_env *env, struct vnode_meta *meta)
 {
     meta->check = meta_check(meta);
-    return lmdb_write_put(v->env, LMDB_META, meta_key, slice_of(meta, sizeof *meta));
+    return lmdb_write_put(env, LMDB_META, meta_key, slice_of(meta, sizeof *meta));
+}
+
+int vnode_put_meta(struct vnode *v, struct vnode_meta *meta)
+{
+    return vnode_put_meta_in(v->env, meta);
 }
 
 static int load_meta(struct vnode *v, const struct vnode_conf *conf)
@@ -131,6 +136,7 @@ int vnode_replace(struct vnode *v, const struct vnode_conf *conf)
 
     if (leaves == NULL)
         return -ERR_NOMEM;
+    compaction_close(&v->compaction);
     if (v->env != NULL) /* it is where there was no room the last time */
         lmdb_env_leave(v->env, &w->ruin);
     lmdb_env_close(v->env);
@@ -167,7 +173,9 @@ static int open_or_create(struct vnode *v, const struct vnode_conf *conf, bool c
     if (err != 0 && err != -ERR_NOTFOUND)
         return err;
     if (err == 0) {
-        err = lmdb_env_open(&v->env, path);
+        err = lmdb_copy_sweep(path);
+        if (err == 0)
+            err = lmdb_env_open(&v->env, path);
         if (err == 0)
             err = load_meta(v, conf);
         else if (err == -ERR_NOTFOUND)
@@ -332,6 +340,7 @@ int vnode_open(struct vnode **out, const struct vnode_conf *conf, uint32_t parti
 void vnode_close(struct vnode *v)
 {
     ASSERT(!v->busy && !v->listed);
+    compaction_close(&v->compaction);
     lmdb_env_close(v->env);
     lmdb_ruin_close(&v->work.ruin);
     wbuf_clear(&v->live);

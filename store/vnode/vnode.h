@@ -2,6 +2,7 @@
  *
  * Folders below the data directory:
  *   vnodes/<partition>/    the LMDB environment
+ *   vnodes/<partition>/compact/  its copy during a compaction
  *   vnodes/<partition>.id  one line of text: which vnode is expected there, its worker, and how many
  *                          commits it had when this was written; so that a folder that has vanished
  *                          is noticed and not taken for a new one
@@ -34,6 +35,7 @@
 
 #include "core/object/horizon.h"
 #include "store/buffer/wbuf.h"
+#include "store/compact/compaction.h"
 #include "store/fs/commits.h"
 #include "store/lmdb/lmdb_env.h"
 
@@ -68,6 +70,7 @@ enum {
     VNODE_NEW_ID = 512,   /* take a new id, though nothing is lost that others were promised */
     VNODE_INDEX = 2048,   /* make the indexes by time anew, drop hints that are damaged */
     VNODE_PRELOAD = 4096, /* nothing but what follows all other work: lmdb_env_preload() */
+    VNODE_COMPACT = 8192, /* one job of its compaction, after all other work */
 };
 
 /* What the flush thread works on and gives back. */
@@ -141,6 +144,7 @@ struct vnode {
     uint64_t mark_id, mark_horizon_ms; /* asked for by VNODE_MARK */
     uint32_t mark_standing;
     struct vnode *reading_next;
+    struct compaction compaction;
 };
 
 struct vnode_conf {
@@ -197,6 +201,7 @@ int vnode_set_aside(const char *data_dir, uint32_t partition);
 
 /* Seal and write the meta row inside the present write transaction. */
 int vnode_put_meta(struct vnode *v, struct vnode_meta *meta);
+int vnode_put_meta_in(struct lmdb_env *env, struct vnode_meta *meta);
 
 /* Write the .id file for the present v->work.meta. Called after the commit that changed the id. */
 int vnode_write_id(const char *data_dir, const struct vnode *v, uint32_t worker);

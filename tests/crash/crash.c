@@ -7,6 +7,8 @@
  *   - a vnode that lost a write of which others can have heard has a new id, and keeps it from then on;
  *   - the same after a second power cut during the recovery from the first.
  *
+ * The workload compacts its vnodes now and then, in small steps, while it writes.
+ *
  * Of three workloads one runs on a store with `everysec` and one with `never`: there a write is acknowledged, now and
  * then, when it has been synced because somebody asked for that (DW).
  *
@@ -95,6 +97,7 @@ static struct store *open_store(const char *dir, const char *boot)
             store_close(s);
             return NULL;
         }
+    store_set_compaction(s, &(struct compaction_conf){.min_free_bytes = 4096, .step_bytes = 4096});
     return s;
 }
 
@@ -205,6 +208,34 @@ static void write_group(struct store *s, struct rand *r, uint64_t *version)
         note(HINT_ACKED, hinted, first, 0);
 }
 
+static uint64_t compactions;
+
+static void close_counting(struct store *s)
+{
+    struct store_stats stats;
+
+    store_stats(s, &stats);
+    compactions += stats.compaction.done;
+    store_close(s);
+}
+
+static void compact_under_writes(struct store *s, struct rand *r, uint64_t *version)
+{
+    struct store_stats stats;
+
+    store_compact(s);
+    for (int i = 0; store_stats(s, &stats), stats.compaction.pending > 0; i++) {
+        if (i < 24 && i % 4 == 3) {
+            write_group(s, r, version);
+            store_flush(s, (uint32_t)rand_below(r, PARTITIONS), false);
+        }
+        ahead_us += 100000;
+        usleep(200);
+        turn(s);
+    }
+    ASSERT(stats.compaction.failed == 0);
+}
+
 static void run_workload(const char *dir, struct rand *r)
 {
     uint64_t version = 1;
@@ -221,14 +252,16 @@ static void run_workload(const char *dir, struct rand *r)
             flush(s);
         else if (rand_chance(r, 40000)) /* flushes that go on during the next writes */
             ahead_us += 10 * 3600000000ull;
+        if (rand_chance(r, 15000))
+            compact_under_writes(s, r, &version);
         if (rand_chance(r, 8000)) {
-            store_close(s);
+            close_counting(s);
             s = open_store(dir, "live");
             ASSERT(s != NULL);
         }
     }
     flush(s);
-    store_close(s);
+    close_counting(s);
     recorder_end();
 }
 
@@ -454,6 +487,12 @@ static size_t choose_moment(size_t total, struct rand *r)
 {
     size_t near = (size_t)rand_below(r, total + 1);
 
+    if (rand_chance(r, 200000)) {
+        size_t moment = recorder_next_rename(near, "/" FILE_COPY_FOLDER "/") + rand_below(r, 12);
+
+        if (moment - 6 < total)
+            return moment - 6;
+    }
     if (rand_chance(r, 500000)) {
         size_t moment = events[rand_below(r, event_count)].moment + rand_below(r, 12);
 
@@ -544,7 +583,8 @@ int main(int argc, char **argv)
         done += run(base, seed, states - done < STATES_OF_A_RUN ? states - done : STATES_OF_A_RUN);
     if (!keep || failures == 0)
         recorder_remove(base);
-    printf("%" PRIu64 " crash states, %" PRIu64 " failed, new vnode ids in %" PRIu64 ", %.1f s\n",
-           done, failures, states_renewed, (double)(clock_mono_us() - begin) / 1e6);
+    printf("%" PRIu64 " crash states, %" PRIu64 " failed, new vnode ids in %" PRIu64 ", %" PRIu64
+           " compactions, %.1f s\n",
+           done, failures, states_renewed, compactions, (double)(clock_mono_us() - begin) / 1e6);
     return planted || planted_ids ? failures == 0 : failures > 0;
 }

@@ -11,6 +11,7 @@
 #include <inttypes.h>
 #include <stdlib.h>
 #include <sys/stat.h>
+#include <unistd.h>
 
 enum { STEPS = 150, WRITES_MAX = 4096, ROUNDS_PER_REPLICA = 3 };
 
@@ -26,7 +27,7 @@ static struct rig live, other;
 static size_t begun_at, founded_at;
 
 static struct {
-    uint64_t states, lost_writes, mixed_rows, compacted, installed;
+    uint64_t states, lost_writes, mixed_rows, compacted, installed, file_compactions;
 } seen;
 
 static void note_write(struct rig *r)
@@ -41,6 +42,25 @@ static void note_sync(struct rig *r)
 {
     for (uint64_t w = r->news.synced.writes; w > 0 && writes[w].synced_at == SIZE_MAX; w--)
         writes[w].synced_at = recorder_now();
+}
+
+static void compact_under_writes(void)
+{
+    struct group_store_stats before, now;
+
+    group_store_stats(live.store, &before);
+    group_store_compact(live.store);
+    for (int i = 0; group_store_stats(live.store, &now), now.compaction.pending > 0; i++) {
+        if (i < 6 && i % 2 == 1) {
+            rig_append(&live, 3);
+            rig_apply(&live, live.image.last);
+            rig_flush(&live);
+        }
+        usleep(200);
+        rig_turn(&live);
+    }
+    ASSERT(now.compaction.failed == 0);
+    seen.file_compactions += now.compaction.done - before.compaction.done;
 }
 
 static void record(struct rand *rand, bool found)
@@ -62,8 +82,13 @@ static void record(struct rand *rand, bool found)
     live.image.snapshot_end = snapshot_end;
     note_write(&live);
     rig_catch_up(&live);
-    for (int i = 0; i < STEPS; i++)
+    group_store_set_compaction(
+        live.store, &(struct compaction_conf){.min_free_bytes = 4096, .step_bytes = 16 << 10});
+    for (int i = 0; i < STEPS; i++) {
         rig_step(&live, &other, rand);
+        if (rand_chance(rand, 15000))
+            compact_under_writes();
+    }
     rig_close(&live);
     recorder_end();
 }
@@ -177,7 +202,9 @@ int main(int argc, char **argv)
     rig_close(&other);
     recorder_remove(root);
     printf("ok: %" PRIu64 " states; %" PRIu64 " lost unsynced writes, %" PRIu64
-           " had a compacted log, %" PRIu64 " a snapshot, %" PRIu64 " rows of several moments\n",
-           seen.states, seen.lost_writes, seen.compacted, seen.installed, seen.mixed_rows);
+           " had a compacted log, %" PRIu64 " a snapshot, %" PRIu64
+           " rows of several moments; %" PRIu64 " files were compacted\n",
+           seen.states, seen.lost_writes, seen.compacted, seen.installed, seen.mixed_rows,
+           seen.file_compactions);
     return 0;
 }

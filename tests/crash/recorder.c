@@ -74,6 +74,14 @@ size_t recorder_now(void)
     return n;
 }
 
+size_t recorder_next_rename(size_t from, const char *part)
+{
+    for (size_t i = from; i < note_count; i++)
+        if (notes[i].kind == N_RENAME && strstr(notes[i].path, part) != NULL)
+            return i;
+    return SIZE_MAX / 2;
+}
+
 /* The part of a path below the folder, or NULL. Lock files are LMDB's own business: it makes them
  * anew at each start. */
 static const char *ours(const char *path)
@@ -329,6 +337,21 @@ int rename(const char *from, const char *to)
     }
     pthread_mutex_unlock(&lock);
     return rc;
+}
+
+/* Only with folders that open() has seen. */
+int renameat(int from_dir, const char *from, int to_dir, const char *to)
+{
+    char old_path[PATH_MAX + 2 * PATH], new_path[PATH_MAX + 2 * PATH];
+
+    pthread_mutex_lock(&lock);
+    bool noted = recording && fds[from_dir].dir && fds[to_dir].dir;
+
+    snprintf(old_path, sizeof old_path, "%s/%s/%.200s", root, fds[from_dir].path, from);
+    snprintf(new_path, sizeof new_path, "%s/%s/%.200s", root, fds[to_dir].path, to);
+    pthread_mutex_unlock(&lock);
+    return noted ? rename(old_path, new_path)
+                 : (int)syscall(SYS_renameat2, from_dir, from, to_dir, to, 0);
 }
 
 static void note_removal(const char *below)
@@ -629,7 +652,7 @@ static void make_names(const char *out, size_t until, const struct content *file
         }
     }
     ASSERT(syscall(SYS_mkdir, out, 0700) == 0);
-    for (size_t depth = 0; depth < 4; depth++) /* folders before what is in them */
+    for (size_t depth = 0; depth < 5; depth++) /* folders before what is in them */
         for (uint32_t i = 0; i < FILES; i++) {
             char path[PATH_MAX + PATH];
             size_t slashes = 0;

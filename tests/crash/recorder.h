@@ -22,6 +22,9 @@ void recorder_end(void);
 /* How many notes there are; an index into them is a moment. Thread-safe. */
 size_t recorder_now(void);
 
+/* The first moment from `from` on at which a path that contains `part` is renamed. SIZE_MAX / 2: none. */
+size_t recorder_next_rename(size_t from, const char *part);
+
 /* Make the folder `out` (must not exist) as a power cut at the moment `at` could have left it. */
 void recorder_make(const char *out, size_t at, struct rand *r);
 

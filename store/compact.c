@@ -1,0 +1,89 @@
+/* Which vnode is compacted next. See compact.h. */
+#include "store/compact.h"
+
+#include "base/err.h"
+#include "store/engine.h"
+#include "store/room.h"
+
+enum { LOOK_US = 100000 };
+
+void store_set_compaction(struct store *s, const struct compaction_conf *conf)
+{
+    s->compact.conf = *conf;
+}
+
+void store_compact(struct store *s)
+{
+    s->compact.asked_us = s->now_us;
+    s->compact.look_us = 0;
+    for (uint32_t p = 0; p < s->partitions; p++)
+        if (s->vnodes[p] != NULL) {
+            s->vnodes[p]->compaction.asked = true;
+            store_flush(s, p, false);
+        }
+}
+
+/* Deletes that came before the request free their pages only when they are flushed. */
+static bool awaits_flush(const struct store *s, const struct vnode *v)
+{
+    return v->compaction.asked && !v->compaction.running && v->retry_us == 0 &&
+           ((v->listed && v->live_since_us <= s->compact.asked_us) ||
+            (v->frozen_lsn != 0 && v->frozen_since_us <= s->compact.asked_us));
+}
+
+static uint64_t due_us(const struct store *s, struct vnode *v)
+{
+    if (v->ruined || (v->renewing && !v->compaction.running)) {
+        v->compaction.asked = false;
+        return COMPACTION_NEVER;
+    }
+    if (awaits_flush(s, v))
+        return COMPACTION_NEVER;
+    return compaction_due(&v->compaction, &s->compact.conf, s->now_us, v->file_bytes,
+                          v->free_bytes);
+}
+
+/* The smallest copy goes first: on a nearly full disk, it makes room for the larger ones. */
+static struct vnode *choose(struct store *s)
+{
+    struct vnode *best = NULL;
+
+    for (uint32_t p = 0; p < s->partitions; p++) {
+        struct vnode *v = s->vnodes[p];
+
+        if (v != NULL && due_us(s, v) <= s->now_us &&
+            (best == NULL || v->file_bytes - v->free_bytes < best->file_bytes - best->free_bytes))
+            best = v;
+    }
+    return best;
+}
+
+void compact_turn(struct store *s)
+{
+    struct compact *c = &s->compact;
+    struct vnode *v = c->chosen ? s->vnodes[c->partition] : NULL;
+
+    /* Jobs of a compaction never follow each other directly, so a flush can start between them. */
+    if (v != NULL && (v->want & VNODE_COMPACT || (v->busy && v->work.todo & VNODE_COMPACT)))
+        return;
+    if (v == NULL || !v->compaction.running) {
+        if (s->now_us < c->look_us)
+            return;
+        v = choose(s);
+        c->chosen = v != NULL;
+        c->partition = v != NULL ? v->partition : 0;
+        c->look_us = s->now_us + LOOK_US;
+    }
+    if (v == NULL || due_us(s, v) > s->now_us || (v->busy && v->work.todo & VNODE_REPLACE))
+        return;
+    compaction_start(&v->compaction, &c->conf, room_needed(s), false);
+    engine_submit(s, v, VNODE_COMPACT);
+}
+
+void compact_collect(struct store *s, struct vnode *v)
+{
+    compaction_collect(&v->compaction, &s->compact.conf, s->now_us, &v->env, &s->stats.compaction,
+                       "vnode", v->partition);
+    if (v->compaction.job.status != -ERR_BUSY)
+        s->compact.look_us = 0;
+}

@@ -1,0 +1,217 @@
+/* When and how fast one LMDB file is compacted. See compaction.h. */
+#include "store/compact/compaction.h"
+
+#include "base/check.h"
+#include "base/err.h"
+#include "base/log.h"
+
+#include <errno.h>
+#include <fcntl.h>
+#include <inttypes.h>
+#include <sys/file.h>
+#include <sys/statvfs.h>
+#include <unistd.h>
+
+enum {
+    MIN_FREE_BYTES = 1 << 20,
+    ASKED_SHARE = 4,    /* a request needs this part of the least free bytes, */
+    ASKED_PERCENT = 10, /* ... and so much of the file */
+    STEP_BYTES = 1 << 20,
+    STEPS_A_SECOND = 8,      /* at least, so that a full disk is noticed soon at any rate */
+    SLACK_SHARE = 8,         /* a copy may be larger than the source's used pages by this part, */
+    SLACK_BYTES = 128 << 10, /* ... and by so much */
+    SPARE_MAX = 1 << 30,
+    SETTLE_US = 2000000, /* lets a mass deletion finish first */
+    LOCK_RETRY_US = 100000,
+    CREDIT_US = 100000, /* the loop may start a job this late without lowering the rate */
+    REST_US = 60000000  /* after a failure, and for a file that has grown again */
+};
+
+static uint64_t larger(uint64_t a, uint64_t b)
+{
+    return a > b ? a : b;
+}
+
+static uint64_t smaller(uint64_t a, uint64_t b)
+{
+    return a < b ? a : b;
+}
+
+/* The loop. */
+
+uint64_t compaction_due(struct compaction *c, const struct compaction_conf *conf, uint64_t now_us,
+                        uint64_t file_bytes, uint64_t free_bytes)
+{
+    uint64_t least = conf->min_free_bytes != 0 ? conf->min_free_bytes : MIN_FREE_BYTES;
+
+    if (c->running)
+        return c->next_us;
+    if (free_bytes < least / ASKED_SHARE || free_bytes * 100 < file_bytes * ASKED_PERCENT)
+        c->asked = false;
+    if (c->asked)
+        return c->next_us > now_us + LOCK_RETRY_US ? now_us : c->next_us;
+    if (conf->threshold == 0 || free_bytes < least ||
+        free_bytes * 100 < file_bytes * conf->threshold) {
+        c->sparse_us = 0;
+        return COMPACTION_NEVER;
+    }
+    if (c->sparse_us == 0)
+        c->sparse_us = now_us;
+    /* Overwrites alone can keep a small file mostly free. Copying it again and again would gain nothing. */
+    bool regrown = c->done_us != 0 && file_bytes >= c->done_bytes + least;
+
+    return larger(larger(c->next_us, c->sparse_us + SETTLE_US), regrown ? c->done_us + REST_US : 0);
+}
+
+void compaction_start(struct compaction *c, const struct compaction_conf *conf,
+                      uint64_t reserve_bytes, bool cancel)
+{
+    uint64_t step = conf->step_bytes != 0 ? conf->step_bytes : STEP_BYTES;
+
+    c->job.step_bytes = conf->rate != 0 ? smaller(step, conf->rate / STEPS_A_SECOND + 1) : step;
+    c->job.reserve_bytes = reserve_bytes;
+    c->job.cancel = cancel;
+}
+
+static void note_failure(struct compaction *c, bool asked, const char *kind, uint32_t number)
+{
+    int err = c->job.status;
+
+    if (asked || !c->failing)
+        log_warn("%s %" PRIu32 ": cannot compact its file: %s; the file is unchanged", kind, number,
+                 err == -ERR_DISKFULL ? "the disk has too little room for a copy of its rows"
+                                      : err_text(err));
+    c->failing = true;
+}
+
+bool compaction_collect(struct compaction *c, const struct compaction_conf *conf, uint64_t now_us,
+                        struct lmdb_env **env, struct compaction_stats *stats, const char *kind,
+                        uint32_t number)
+{
+    struct compaction_job *job = &c->job;
+    bool asked = c->asked;
+
+    if (job->status == -ERR_BUSY) {
+        c->running = false;
+        c->next_us = now_us + LOCK_RETRY_US;
+        return false;
+    }
+    if (!c->running) {
+        c->asked = false;
+        c->next_us = now_us;
+    }
+    c->running = job->status == -ERR_AGAIN;
+    c->next_us = larger(c->next_us, now_us - smaller(now_us, CREDIT_US));
+    if (conf->rate != 0)
+        c->next_us += smaller(job->copied * 1000000 / conf->rate, 1000000);
+    if (job->status == 0 && !job->cancel) {
+        stats->done++;
+        stats->freed_bytes += job->freed;
+        c->failing = false;
+        log_info("%s %" PRIu32 ": compacted its file, which freed %" PRIu64 " bytes", kind, number,
+                 job->freed);
+    } else if (!c->running) {
+        stats->failed++;
+        c->next_us = now_us + REST_US;
+        if (!job->cancel)
+            note_failure(c, asked, kind, number);
+    }
+    if (job->fresh == NULL)
+        return false;
+    lmdb_reader_reset(*env);
+    job->retired = *env;
+    *env = job->fresh;
+    job->fresh = NULL;
+    c->sparse_us = 0;
+    c->done_us = now_us;
+    c->done_bytes = lmdb_env_bytes(*env);
+    return true;
+}
+
+/* The thread. */
+
+static int lock_node(struct compaction_job *job, const char *data_dir)
+{
+    int fd = open(data_dir, O_RDONLY | O_DIRECTORY | O_CLOEXEC);
+
+    if (fd < 0)
+        return err_from_errno(errno);
+    if (flock(fd, LOCK_EX | LOCK_NB) != 0) {
+        int err = errno == EWOULDBLOCK ? -ERR_BUSY : err_from_errno(errno);
+
+        close(fd);
+        return err;
+    }
+    job->locked = true;
+    job->lock_fd = fd;
+    return 0;
+}
+
+/* A copy must not be what fills the disk. It leaves as much free as it takes, up to SPARE_MAX, and the reserve.
+ * If the reserve was gone before it began, compaction is the way to get it back. */
+static int check_room(struct compaction_job *job, const struct compaction_file *file)
+{
+    uint64_t used = lmdb_env_bytes(file->env) - lmdb_env_free_bytes(file->env);
+    uint64_t size = used + used / SLACK_SHARE + SLACK_BYTES;
+    uint64_t written = job->copy != NULL ? lmdb_env_bytes(lmdb_copy_env(job->copy)) : 0;
+    struct statvfs disk;
+
+    if (statvfs(file->folder, &disk) != 0 || disk.f_blocks == 0)
+        return 0;
+    uint64_t room = (uint64_t)disk.f_bavail * disk.f_frsize;
+
+    if (job->copy == NULL)
+        job->short_of_room = room < job->reserve_bytes + size;
+    uint64_t spare = larger(smaller(size, SPARE_MAX), job->short_of_room ? 0 : job->reserve_bytes);
+
+    return room >= size - smaller(size, written) + spare ? 0 : -ERR_DISKFULL;
+}
+
+static int advance(struct compaction_job *job, const struct compaction_file *file)
+{
+    if (lmdb_env_is_unlocked(file->env))
+        return -ERR_DISKFULL;
+    int err = job->locked ? 0 : lock_node(job, file->data_dir);
+
+    if (err == 0)
+        err = check_room(job, file);
+    if (err == 0 && job->copy == NULL)
+        err = lmdb_copy_begin(&job->copy, file->env, file->folder);
+    if (err == 0)
+        err = lmdb_copy_step(job->copy, job->step_bytes, &job->copied);
+    if (err != 0)
+        return err == -ERR_AGAIN && job->copy == NULL ? -ERR_IO : err;
+    if (file->seal != NULL)
+        err = file->seal(file->arg, lmdb_copy_env(job->copy));
+    if (err == 0)
+        err = lmdb_copy_switch(job->copy, &job->fresh, &job->freed);
+    lmdb_copy_end(job->copy);
+    job->copy = NULL;
+    return err == 0 ? -ERR_AGAIN : err == -ERR_AGAIN ? -ERR_IO : err;
+}
+
+struct lmdb_env *compaction_run(struct compaction *c, const struct compaction_file *file)
+{
+    struct compaction_job *job = &c->job;
+
+    ASSERT(job->fresh == NULL);
+    job->copied = 0;
+    job->status = job->cancel || job->retired != NULL ? 0 : advance(job, file);
+    if (job->status != -ERR_AGAIN)
+        compaction_close(c);
+    return job->fresh;
+}
+
+void compaction_close(struct compaction *c)
+{
+    struct compaction_job *job = &c->job;
+
+    lmdb_copy_end(job->copy);
+    lmdb_env_close(job->fresh);
+    lmdb_env_close(job->retired);
+    if (job->locked)
+        close(job->lock_fd);
+    job->copy = NULL;
+    job->fresh = job->retired = NULL;
+    job->locked = false;
+}

@@ -1,0 +1,72 @@
+/* When and how fast one LMDB file is compacted. Vnodes and group replicas each have a struct compaction.
+ *
+ *   loop: compaction_due() ─► compaction_start() ─► thread: compaction_run() ─► loop: compaction_collect()
+ *
+ * Each round is one short job of the thread that writes the file, so flushes go on between them. The first
+ * job takes a lock on the data directory, which makes a node compact one file at a time. The next to last
+ * switches files (store/lmdb/lmdb_copy.h). The last closes the old file, which frees its blocks. */
+#ifndef CLOCKWISE_STORE_COMPACT_COMPACTION_H
+#define CLOCKWISE_STORE_COMPACT_COMPACTION_H
+
+#include "store/compact/compaction_conf.h"
+#include "store/lmdb/lmdb_copy.h"
+
+#define COMPACTION_NEVER UINT64_MAX
+
+/* All zero at first. */
+struct compaction {
+    /* The loop's. */
+    bool asked;   /* by an operator */
+    bool running; /* it has the node's lock */
+    bool failing; /* the last attempt failed, and the log says so */
+    uint64_t next_us;
+    uint64_t sparse_us;           /* since when the file has been mostly free pages; 0: it is not */
+    uint64_t done_us, done_bytes; /* the last compaction, and the file's size after it */
+
+    /* The thread's, from compaction_start() until compaction_collect(). */
+    struct compaction_job {
+        size_t step_bytes;
+        uint64_t reserve_bytes;
+        bool cancel;
+
+        int status; /* -ERR_AGAIN: more jobs follow; -ERR_BUSY: another file has the lock */
+        uint64_t copied, freed;
+        struct lmdb_env *fresh; /* after the switch */
+
+        struct lmdb_copy *copy;
+        struct lmdb_env *retired;
+        bool locked, short_of_room;
+        int lock_fd;
+    } job;
+};
+
+/* When is the next job due, for a file of this size with so many bytes of free pages? It drops an operator's
+ * request if there is too little to free. */
+uint64_t compaction_due(struct compaction *c, const struct compaction_conf *conf, uint64_t now_us,
+                        uint64_t file_bytes, uint64_t free_bytes);
+
+/* Fill in the job. The copy leaves `reserve_bytes` of the disk free. `cancel` ends a running compaction. */
+void compaction_start(struct compaction *c, const struct compaction_conf *conf,
+                      uint64_t reserve_bytes, bool cancel);
+
+struct compaction_file {
+    struct lmdb_env *env;
+    const char *folder, *data_dir;
+    /* Changes the complete copy before the switch. May be NULL. */
+    int (*seal)(void *arg, struct lmdb_env *copy);
+    void *arg;
+};
+
+/* Do the job. It blocks. Returns the new environment if this job has switched files, else NULL. */
+struct lmdb_env *compaction_run(struct compaction *c, const struct compaction_file *file);
+
+/* Take in the job's result. After a switch it replaces *env, which ends the validity of all slices into it, and
+ * returns true. `kind` and `number` name the file in the log. */
+bool compaction_collect(struct compaction *c, const struct compaction_conf *conf, uint64_t now_us,
+                        struct lmdb_env **env, struct compaction_stats *stats, const char *kind,
+                        uint32_t number);
+
+/* Call it before the file's environment is closed. It blocks if a compaction is running. */
+void compaction_close(struct compaction *c);
+
+#endif
