@@ -75,6 +75,9 @@ def each_man_page_has_the_options_of_its_program():
     for page in pages:
         program = os.path.join(BUILD, os.path.splitext(os.path.basename(page))[0])
         usage = subprocess.run([program, "--help"], capture_output=True, text=True, check=True).stdout
+        if page.endswith("/clockwise.1"):
+            for name in re.findall(r"^X\((\w+)\)", read("tools/lib_subcommand.def"), re.M):
+                usage += subprocess.run([program, name, "--help"], capture_output=True, text=True, check=True).stdout
         documented = read(page).replace("\\-", "-")
         equal(*(sorted(set(re.findall(r"--[a-z][a-z-]+", text))) for text in (documented, usage)), f"{page}:")
 
