@@ -2,6 +2,7 @@
 #include "tools/lib_progress.h"
 
 #include "base/clock.h"
+#include "base/table.h"
 
 #include <inttypes.h>
 #include <stdio.h>
@@ -32,37 +33,10 @@ double progress_seconds(const struct progress *p)
     return (double)(clock_mono_us() - p->started_us + 1) / 1e6;
 }
 
-const char *progress_count(uint64_t count, char out[PROGRESS_TEXT + 8])
-{
-    char digits[PROGRESS_TEXT];
-    int len = snprintf(digits, sizeof digits, "%" PRIu64, count);
-    char *at = out;
-
-    for (int i = 0; i < len; i++) {
-        if (i > 0 && (len - i) % 3 == 0)
-            *at++ = ',';
-        *at++ = digits[i];
-    }
-    *at = 0;
-    return out;
-}
-
-const char *progress_bytes(uint64_t bytes, char out[PROGRESS_TEXT])
-{
-    static const char *const units[] = {"B", "KB", "MB", "GB", "TB"};
-    double value = (double)bytes;
-    size_t unit = 0;
-
-    for (; value >= 1000 && unit + 1 < sizeof units / sizeof units[0]; unit++)
-        value /= 1024;
-    snprintf(out, PROGRESS_TEXT, "%.*f %s", unit > 0, value, units[unit]);
-    return out;
-}
-
 static void describe(const struct progress *p, double share, char *out, size_t size)
 {
-    char keys[PROGRESS_TEXT + 8], rate[PROGRESS_TEXT + 8], bytes[PROGRESS_TEXT];
-    char percent[PROGRESS_TEXT] = "", left[2 * PROGRESS_TEXT] = "";
+    char keys[TABLE_NUMBER], rate[TABLE_NUMBER], bytes[TABLE_NUMBER];
+    char percent[TABLE_NUMBER] = "", left[TABLE_NUMBER] = "";
     double seconds = progress_seconds(p);
 
     if (p->total > 0)
@@ -72,19 +46,19 @@ static void describe(const struct progress *p, double share, char *out, size_t s
 
         snprintf(left, sizeof left, ", %" PRIu64 ":%02u left", rest / 60, (unsigned)(rest % 60));
     }
-    snprintf(out, size, "%s%s keys, %s, %s keys/s%s", percent, progress_count(p->keys, keys),
-             progress_bytes(p->bytes, bytes),
-             progress_count((uint64_t)((double)p->keys / seconds), rate), left);
+    snprintf(out, size, "%s%s keys, %s, %s keys/s%s", percent, number_count(keys, p->keys),
+             number_bytes(bytes, p->bytes),
+             number_count(rate, (uint64_t)((double)p->keys / seconds)), left);
 }
 
 static void draw(const struct progress *p, double share, const char *text)
 {
     struct winsize size = {0};
-    char bar[BAR_MAX + 4] = "", line[320];
+    char bar[BAR_MAX + 4] = "", line[400];
     int columns =
         ioctl(STDERR_FILENO, TIOCGWINSZ, &size) == 0 && size.ws_col > 0 ? size.ws_col : 80;
     /* Leave a fixed room for the text, so that the bar keeps its width as the numbers grow. */
-    int width = columns - (int)strlen(p->label) - 62;
+    int width = columns - (int)strlen(p->label) - 64;
 
     if (p->total > 0 && width >= BAR_MIN) {
         width = width < BAR_MAX ? width : BAR_MAX;
@@ -101,7 +75,7 @@ static void draw(const struct progress *p, double share, const char *text)
 void progress_show(struct progress *p)
 {
     uint64_t now_us = clock_mono_us();
-    char text[192];
+    char text[288];
 
     if (p->quiet || now_us < p->next_us)
         return;

@@ -6,8 +6,6 @@
 #include <stdbool.h>
 #include <stdint.h>
 
-#define PROGRESS_TEXT 24
-
 struct progress {
     /* The caller updates these, then calls progress_show(). */
     const char *label;
@@ -27,10 +25,6 @@ void progress_show(struct progress *p);
 void progress_clear(struct progress *p);
 
 double progress_seconds(const struct progress *p);
-
-/* Write "1,234,567" and "11.8 MB" (powers of 1024). Both return `out`. */
-const char *progress_count(uint64_t count, char out[PROGRESS_TEXT + 8]);
-const char *progress_bytes(uint64_t bytes, char out[PROGRESS_TEXT]);
 
 /* A rate limit. Initialize it as {.per_second = N}; 0 means no limit. */
 struct throttle {
