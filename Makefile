@@ -105,6 +105,7 @@ help:
 	@echo 'make test          install missing packages, build, run the unit, simulator and integration tests'
 	@echo 'make test-upgrade  build the last release from git and upgrade a cluster from it under load'
 	@echo 'make test-apps     install real libraries (BullMQ, Sidekiq, Celery and others) and run them on three nodes'
+	@echo 'make test-differential  compare replies with redis-server for ROUNDS=N seeds, from SEED=N on'
 	@echo 'make lint          check formatting and include rules; run clang-tidy, flake8 and mypy'
 	@echo 'make sim           run the simulator over SEEDS=A-B (default $(SEEDS))'
 	@echo 'make crash         test the storage engine against STATES=N power cuts (default $(STATES))'

@@ -434,6 +434,7 @@ static void open_clients(struct worker *w)
     w->engine.next_coordinator = engine_next_coordinator;
     w->engine.last_coordinator = engine_last_coordinator;
     w->engine.info = worker_info_fill;
+    w->engine.publish_clients = worker_info_publish_clients;
     w->engine.admin = engine_admin;
     w->engine.config = worker_info_config;
     w->engine.config_set = worker_config_set;

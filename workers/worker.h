@@ -144,5 +144,6 @@ bool worker_info_config(void *arg, unsigned i, const char **name, char *value, s
 uint64_t worker_info_clients(void *arg, uint64_t mine);
 /* Copy store, link and client numbers to the counters in shared memory. */
 void worker_info_publish(struct worker *w);
+void worker_info_publish_clients(void *arg);
 
 #endif

@@ -91,6 +91,8 @@ void worker_fill_engine_conf(struct worker *w)
         .allow_flush = c->security.allow_flush,
         .script_timeout_ms = c->limits.script_timeout_ms,
         .script_memory = c->limits.script_memory_bytes,
+        .data = {.stream_block_entries = c->limits.stream_node_max_entries,
+                 .sparse_bytes = (uint32_t)c->limits.hll_sparse_max_bytes},
         .announce_standalone = c->cluster.announce_standalone,
         .groups = {.databases = (uint8_t)c->cluster.databases,
                    .db0_linearizable = c->cluster.db0_mode == CONF_DB0_LINEARIZABLE},

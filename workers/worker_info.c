@@ -279,6 +279,11 @@ static void publish_vnodes(struct worker *w)
     counter_set(&w->seg.body->counters, CTR_store_not_whole, not_whole);
 }
 
+void worker_info_publish_clients(void *arg)
+{
+    publish_clients(arg);
+}
+
 void worker_info_publish(struct worker *w)
 {
     publish_store(w);

@@ -266,6 +266,13 @@ enum data_type collection_open_any(struct data_txn *txn, struct slice name, stru
     return type;
 }
 
+enum data_type collection_read_any(struct data_txn *txn, struct slice name, struct collection *c)
+{
+    if (collection_open_any(txn, name, c) == DATA_NONE)
+        data_key_notify(txn, 'm', "keymiss", name);
+    return c->key.head.type;
+}
+
 bool collection_open(struct data_call *call, uint32_t i, enum data_type type, struct collection *c)
 {
     ASSERT(i < call->argc);

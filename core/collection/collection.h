@@ -32,6 +32,9 @@ bool collection_open(struct data_call *call, uint32_t i, enum data_type type, st
 /* Open a key of any type, and return the type. Only a collection or an absent key may then be read. */
 enum data_type collection_open_any(struct data_txn *txn, struct slice name, struct collection *c);
 
+/* The same for a key that a command reads: it emits "keymiss" if the key is absent. */
+enum data_type collection_read_any(struct data_txn *txn, struct slice name, struct collection *c);
+
 /* Open a key as an empty collection without expiry that replaces whatever the key holds. */
 void collection_create(struct data_txn *txn, struct slice name, enum data_type type,
                        struct collection *c);

@@ -68,7 +68,7 @@ static bool check_inputs(struct combination *m)
 
     m->inputs = (void *)data_txn_scratch(call->txn, m->keys * sizeof *m->inputs);
     for (uint32_t i = 0; m->inputs != NULL && i < m->keys; i++) {
-        data_key_lookup(call->txn, call->argv[m->first_key + i], &key);
+        data_key_read(call->txn, call->argv[m->first_key + i], &key);
         if (key.head.type != DATA_SET && !data_call_check_type(call, &key, m->type))
             return false;
         m->inputs[i] = (struct input){m->first_key + i, key.head.size, 1};

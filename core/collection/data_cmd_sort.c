@@ -87,7 +87,7 @@ static bool look_up(struct data_txn *txn, struct slice pattern, struct slice ele
     memcpy(name, pattern.data, star);
     memcpy(name + star, element.data, element.len);
     memcpy(name + star + element.len, pattern.data + star + 1, end - star - 1);
-    if (collection_open_any(txn, slice_of(name, len), c) != (has_field ? DATA_HASH : DATA_STRING))
+    if (collection_read_any(txn, slice_of(name, len), c) != (has_field ? DATA_HASH : DATA_STRING))
         return false;
     if (!has_field) {
         *value = data_bytes_view(txn, &c->key, 0, c->key.head.size);
@@ -165,7 +165,7 @@ static bool arrange(struct data_call *call, struct sort *sort, struct item_batch
 {
     struct item_batch elements = {0};
     struct collection c;
-    enum data_type type = collection_open_any(call->txn, call->argv[1], &c);
+    enum data_type type = collection_read_any(call->txn, call->argv[1], &c);
 
     if (type != DATA_SET && type != DATA_ZSET && !data_call_check_type(call, &c.key, DATA_LIST))
         return false;

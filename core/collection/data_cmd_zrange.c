@@ -154,6 +154,7 @@ static void run_query(struct data_call *call, struct query query)
     if (!parse_options(call, key + 3, &query) || !parse_bounds(call, key + 1, &query.range) ||
         !collection_open(call, key, DATA_ZSET, &zset))
         return;
+    data_call_note_read(call, &zset.key);
     struct span span = apply_limit(resolve(&zset, &query.range), &query);
     if (!query.stores) {
         collection_reply(&zset, span.rank, span.count, query.range.reverse,

@@ -56,7 +56,7 @@ int rdb_collection_write(struct buf *out, struct collection *c)
             rc = buf_append(out, score, sizeof score);
         }
     }
-    return rc != 0 ? rc : rdb_write_footer(out, 0);
+    return rc != 0 ? rc : rdb_write_footer(out, 0, RDB_VERSION);
 }
 
 /* Reading. The first error is kept, and later reads give zeros and empty strings. */
@@ -227,8 +227,7 @@ static void read_listpack_entry(struct reader *r, struct slice *rest)
         read_integer(r, rest, code == 0xf4 ? 8 : code - 0xefu);
     else
         require(r, false);
-    size -= rest->len;
-    take_bytes(r, rest, size <= 127 ? 1 : size < 16383 ? 2 : size < 2097151 ? 3 : 4);
+    take_bytes(r, rest, rdb_listpack_trailer(size - rest->len));
 }
 
 /* Its size, in a ziplist the offset of the last entry, the count unless that exceeds 16 bits, entries. */
@@ -246,6 +245,14 @@ static void read_pack(struct reader *r, struct slice rest, bool is_ziplist)
             read_listpack_entry(r, &rest);
     }
     require(r, rest.len == 1 && (count == entries || count == UINT16_MAX));
+}
+
+int rdb_collection_read_listpack(struct data_txn *txn, struct slice pack, struct item_batch *batch)
+{
+    struct reader r = {.txn = txn, .type = DATA_LIST, .batch = batch};
+
+    read_pack(&r, pack, false);
+    return reading(&r) ? 0 : r.error;
 }
 
 static void read_score(struct reader *r, struct slice *rest, enum layout layout)

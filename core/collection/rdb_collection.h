@@ -9,7 +9,7 @@
 int rdb_collection_write(struct buf *out, struct collection *c);
 
 /* Read an intact payload into a batch, in the order of *type. It may also use the ziplists, listpacks,
- * quicklists and intsets of Redis 2.6 to 7.2. Returns 0, or
+ * quicklists and intsets of Redis 2.6 to 8 and of Valkey. Returns 0, or
  *
  *   -ERR_FORMAT    it is malformed or empty, or repeats a member
  *   -ERR_VERSION   it holds another type
@@ -19,5 +19,8 @@ int rdb_collection_write(struct buf *out, struct collection *c);
  * Safe on untrusted input. The caller frees the batch in every case. */
 int rdb_collection_read(struct data_txn *txn, struct slice payload, enum data_type *type,
                         struct item_batch *batch);
+
+/* The same for the bytes of one listpack. Each element becomes the member of an item. */
+int rdb_collection_read_listpack(struct data_txn *txn, struct slice pack, struct item_batch *batch);
 
 #endif

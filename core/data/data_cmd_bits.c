@@ -446,6 +446,8 @@ void data_cmd_bitfield(struct data_call *call)
 
     if (!check_fields(call, &replies, &size) || !data_call_lookup(call, 1, DATA_STRING, &key))
         return;
+    if (size == 0)
+        data_call_note_read(call, &key);
     /* As in Redis, the string grows even for a write that then fails with an overflow. */
     bool changed = size > key.head.size;
     if (changed)

@@ -41,7 +41,8 @@ void data_cmd_type(struct data_call *call)
 /* Give `to` the head and inline value of `from`. Both then name the same generation. */
 static void copy_head(struct data_txn *txn, const struct data_key *from, struct data_key *to)
 {
-    data_key_reset(txn, to, from->head.type);
+    if (to->stored)
+        data_key_delete(txn, to);
     to->head = from->head;
     to->inline_len = from->inline_len;
     memcpy(to->inline_value, from->inline_value, from->inline_len);
@@ -160,7 +161,7 @@ void data_cmd_copy(struct data_call *call)
 
     if (!parse_copy(call, &replace))
         return;
-    bool copies = data_key_lookup(call->txn, call->argv[1], &from) &&
+    bool copies = data_key_read(call->txn, call->argv[1], &from) &&
                   (!data_key_lookup(call->txn, call->argv[2], &to) || replace);
     if (copies)
         copy_key(call->txn, &from, &to);

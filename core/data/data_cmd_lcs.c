@@ -125,8 +125,8 @@ void data_cmd_lcs(struct data_call *call)
     struct lcs lcs = {0};
     struct data_key a, b;
 
-    data_key_lookup(txn, call->argv[1], &a);
-    data_key_lookup(txn, call->argv[2], &b);
+    data_key_read(txn, call->argv[1], &a);
+    data_key_read(txn, call->argv[2], &b);
     if ((a.stored && a.head.type != DATA_STRING) || (b.stored && b.head.type != DATA_STRING)) {
         data_call_error(call, "ERR The specified keys must contain string values");
         return;

@@ -32,6 +32,14 @@ struct data_row {
 
 enum data_message_kind { DATA_PUBLISH = 1, DATA_SPUBLISH = 2 };
 
+/* Configuration that decides how values are stored. The leader's applies, so nodes may differ. */
+struct data_settings {
+    uint32_t stream_block_entries; /* 0, or more than a block can hold: as many as it can */
+    uint32_t sparse_bytes;         /* a HyperLogLog becomes dense instead of growing beyond this */
+};
+
+#define DATA_SETTINGS_DEFAULT ((struct data_settings){100, 3000})
+
 /* Each callback that returns int returns 0 or a negated enum err. An error other than the
  * -ERR_NOTFOUND named below fails the transaction. */
 struct data_keyspace {
@@ -67,6 +75,8 @@ struct data_keyspace {
      * data_message_kind, or the letter of a class of keyspace events, whose `subject` is the event's name
      * and whose `body` is the key. Slices from the host stay valid. May be NULL. */
     void (*emit)(void *context, uint8_t kind, struct slice subject, struct slice body);
+
+    const struct data_settings *settings; /* NULL: the defaults */
 };
 
 #endif

@@ -6,6 +6,7 @@
 #define CLOCKWISE_CORE_DATA_DATA_TXN_H
 
 #include "core/data/data.h"
+#include "core/data/data_keyspace.h"
 
 /* Fail the transaction with a negated enum err. The first failure is kept. */
 void data_txn_fail(struct data_txn *txn, int error);
@@ -28,6 +29,11 @@ bool data_txn_read(struct data_txn *txn, struct slice key, struct slice *value);
  * point into the row that was read last. */
 void data_txn_put(struct data_txn *txn, struct slice key, const struct slice *parts, size_t count);
 void data_txn_delete(struct data_txn *txn, struct slice key);
+
+static inline struct data_settings data_txn_settings(const struct data_txn *txn)
+{
+    return txn->keyspace->settings != NULL ? *txn->keyspace->settings : DATA_SETTINGS_DEFAULT;
+}
 
 /* Start a command or a step: its first change takes a new revision. */
 static inline void data_txn_start_command(struct data_txn *txn)

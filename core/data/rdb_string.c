@@ -54,9 +54,9 @@ static uint64_t little(const uint8_t *at, int bytes)
 
 /* --- writing --- */
 
-int rdb_write_length(struct buf *out, size_t len)
+int rdb_write_length(struct buf *out, uint64_t len)
 {
-    uint8_t head[5];
+    uint8_t head[9];
     size_t size = 1;
 
     if (len < 64) {
@@ -66,10 +66,10 @@ int rdb_write_length(struct buf *out, size_t len)
         head[1] = (uint8_t)len;
         size = 2;
     } else {
-        head[0] = 0x80;
-        for (int i = 0; i < 4; i++)
-            head[1 + i] = (uint8_t)(len >> (24 - 8 * i));
-        size = 5;
+        head[0] = len > UINT32_MAX ? 0x81 : 0x80;
+        size = len > UINT32_MAX ? 9 : 5;
+        for (size_t i = 1; i < size; i++)
+            head[i] = (uint8_t)(len >> 8 * (size - 1 - i));
     }
     return buf_append(out, head, size);
 }
@@ -81,9 +81,9 @@ int rdb_write_string(struct buf *out, struct slice value)
     return rc != 0 ? rc : buf_append(out, value.data, value.len);
 }
 
-int rdb_write_footer(struct buf *out, size_t start)
+int rdb_write_footer(struct buf *out, size_t start, uint8_t rdb_version)
 {
-    uint8_t version[2] = {RDB_VERSION, 0}, sum[8];
+    uint8_t version[2] = {rdb_version, 0}, sum[8];
     int rc = buf_append(out, version, sizeof version);
 
     if (rc != 0)
@@ -101,7 +101,7 @@ int rdb_string_write(struct buf *out, struct slice value)
     int rc = buf_append(out, &type, TYPE_BYTES);
 
     rc = rc != 0 ? rc : rdb_write_string(out, value);
-    return rc != 0 ? rc : rdb_write_footer(out, start);
+    return rc != 0 ? rc : rdb_write_footer(out, start, RDB_VERSION);
 }
 
 /* --- reading --- */

@@ -38,11 +38,17 @@ int rdb_string_read(struct slice payload, struct buf *out);
 
 /* The parts of a payload, for other types. The footer covers the bytes of `out` from `start` on. A reader
  * advances *p, and rdb_read_string() appends to `out`. The errors are those above. */
-int rdb_write_length(struct buf *out, size_t len);
+int rdb_write_length(struct buf *out, uint64_t len);
 int rdb_write_string(struct buf *out, struct slice value);
-int rdb_write_footer(struct buf *out, size_t start);
+int rdb_write_footer(struct buf *out, size_t start, uint8_t rdb_version);
 int rdb_read_length(struct slice *p, uint64_t *len);
 int rdb_read_string(struct slice *p, struct buf *out);
+
+/* The bytes in which a listpack repeats the size of an element, after that element. */
+static inline size_t rdb_listpack_trailer(size_t size)
+{
+    return size <= 127 ? 1 : size < 16383 ? 2 : size < 2097151 ? 3 : 4;
+}
 
 /* CRC-64/Jones of bytes. */
 uint64_t rdb_crc64(struct slice bytes);

@@ -165,6 +165,7 @@ static bool parse(struct search *s)
 
     if (!collection_open(s->call, source, DATA_ZSET, &s->zset))
         return false;
+    data_call_note_read(s->call, &s->zset.key);
     if (s->form == RADIUS && (!parse_point(s, 2) || !parse_radius(s, 4)))
         return false;
     if (s->form == RADIUS_BY_MEMBER && s->zset.key.stored &&

@@ -518,7 +518,7 @@ static void start_batch(struct group_replica *r)
         .lead = l,
         .rows = &r->rows,
         .keyspace = {b, r->group, s->view->groups.databases, get_row, put_row, delete_row, seek_row,
-                     next_row, now_ms, random_bits, emit},
+                     next_row, now_ms, random_bits, emit, s->options.settings},
         .start = group_rows_savepoint(&r->rows),
         .time_ms = group_min(raft_entry_time(r->raft), INT64_MAX),
     };

@@ -95,6 +95,8 @@ struct group_set_options {
     /* 0 selects the default. Small values let a test reach the bounds. */
     uint32_t streams;     /* rows of the tag table: LIMIT_GROUP_STREAMS. Equal on all nodes */
     uint32_t batch_bytes; /* of one message or entry, unless a single request needs more */
+
+    const struct data_settings *settings; /* borrowed, and may change between turns; may be NULL */
 };
 
 /* The arguments are copied. now_ms is monotonic. 0 or -ERR_NOMEM. */

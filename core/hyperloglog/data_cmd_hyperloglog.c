@@ -1,8 +1,11 @@
-/* PFADD, PFCOUNT, PFMERGE and PFDEBUG. A HyperLogLog is a string, and a change logs only the chunks of it
- * that differ. Pure. */
+/* PFADD, PFCOUNT, PFMERGE, PFDEBUG and PFSELFTEST. A HyperLogLog is a string, and a change logs only the
+ * chunks of it that differ. Pure. */
 #include "core/data/data_bytes.h"
 #include "core/data/data_call.h"
 #include "core/hyperloglog/hyperloglog.h"
+
+/* What PFSELFTEST counts against LIMIT_DATA_READ, so that a transaction cannot repeat it for long. */
+#define SELF_TEST_COST (8u << 20)
 
 struct counter {
     struct data_key key;
@@ -14,6 +17,7 @@ static bool open_header(struct data_call *call, uint32_t i, struct counter *c)
 {
     if (!data_call_lookup(call, i, DATA_STRING, &c->key))
         return false;
+    c->h.sparse_max = data_txn_settings(call->txn).sparse_bytes;
     if (!c->key.stored) {
         hyperloglog_init(&c->h);
         return true;
@@ -85,6 +89,7 @@ static bool merge_keys(struct data_call *call, struct counter *c,
     for (uint32_t i = 1; i < call->argc; i++) {
         if (!open_counter(call, i, c))
             return false;
+        data_call_note_read(call, &c->key);
         if (c->key.stored && data_txn_charge(call->txn, HYPERLOGLOG_REGISTERS))
             hyperloglog_merge_into(&c->h, registers);
         *any_dense |= hyperloglog_is_dense(&c->h);
@@ -190,4 +195,14 @@ void data_cmd_pfdebug(struct data_call *call)
     } else {
         reply_runs(call->reply, &c.h);
     }
+}
+
+void data_cmd_pfselftest(struct data_call *call)
+{
+    const char *fault = data_txn_charge(call->txn, SELF_TEST_COST) ? hyperloglog_self_test() : NULL;
+
+    if (fault != NULL)
+        resp_errorf(call->reply, "ERR the self-test of HyperLogLog failed: %s", fault);
+    else
+        resp_ok(call->reply);
 }

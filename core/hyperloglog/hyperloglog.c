@@ -20,9 +20,6 @@
 #define RUN_VALUE_MAX   32u
 #define RUN_COUNT_MAX   4u
 
-/* A sparse string becomes dense instead of growing beyond this: Redis's hll-sparse-max-bytes. */
-#define SPARSE_MAX 3000u
-
 /* After a change, Redis takes this many steps to join neighbouring runs. */
 #define JOIN_STEPS 5
 
@@ -198,7 +195,7 @@ static bool set_sparse(struct hyperloglog *h, uint32_t index, uint8_t value)
     uint8_t *end = store_run(store_run(parts, run.value, before), value, 1);
     size_t len = (size_t)(store_run(end, run.value, run.count - before - 1) - parts);
 
-    if (len > run.size && h->len + len - run.size > SPARSE_MAX)
+    if (len > run.size && h->len + len - run.size > h->sparse_max)
         return false;
     splice(h, offset, run.size, slice_of(parts, len));
     join_runs(h, previous);
@@ -308,4 +305,62 @@ uint64_t hyperloglog_estimate(const uint8_t registers[HYPERLOGLOG_REGISTERS])
     /* Only a forged string has so many saturated registers that the estimate is out of range. */
     double estimate = z > 0 ? round(alpha * m * m / z) : INFINITY;
     return estimate < (double)INT64_MAX ? (uint64_t)estimate : INT64_MAX;
+}
+
+/* The self-test. */
+
+#define TEST_ELEMENTS   100000u
+#define TEST_SPARSE_MAX 1000u
+
+/* Six standard errors of 1.04 / sqrt(HYPERLOGLOG_REGISTERS). */
+#define TEST_TOLERANCE 0.05
+
+static bool dense_registers_hold_their_values(struct hyperloglog *h)
+{
+    bool hold = true;
+
+    hyperloglog_init(h);
+    hyperloglog_make_dense(h);
+    for (uint32_t round = 0; round < 2; round++) {
+        for (uint32_t i = 0; i < HYPERLOGLOG_REGISTERS; i++)
+            set_dense(h, i, (uint8_t)((i / 4 + i + 21 * round) & REGISTER_MASK));
+        for (uint32_t i = 0; i < HYPERLOGLOG_REGISTERS; i++)
+            hold &= hyperloglog_get(h, i) == ((i / 4 + i + 21 * round) & REGISTER_MASK);
+    }
+    return hold;
+}
+
+static uint64_t count_of(struct hyperloglog *h)
+{
+    uint8_t registers[HYPERLOGLOG_REGISTERS] = {0};
+
+    if (hyperloglog_decode(h))
+        hyperloglog_merge_into(h, registers);
+    return hyperloglog_estimate(registers);
+}
+
+const char *hyperloglog_self_test(void)
+{
+    struct hyperloglog dense, sparse = {.sparse_max = TEST_SPARSE_MAX};
+    uint8_t element[8];
+
+    if (!dense_registers_hold_their_values(&dense))
+        return "a dense register has lost its value";
+    hyperloglog_init(&sparse);
+    hyperloglog_init(&dense);
+    hyperloglog_make_dense(&dense);
+    for (uint64_t added = 1, checkpoint = 1; added <= TEST_ELEMENTS; added++) {
+        store_le64(element, added);
+        hyperloglog_add(&dense, slice_of(element, sizeof element));
+        hyperloglog_add(&sparse, slice_of(element, sizeof element));
+        if (added < checkpoint)
+            continue;
+        checkpoint *= 10;
+        uint64_t count = count_of(&dense);
+        if (count != count_of(&sparse))
+            return "the dense and the sparse encoding disagree";
+        if (fabs((double)count - (double)added) > TEST_TOLERANCE * (double)added)
+            return "the estimate is too far from the count";
+    }
+    return NULL;
 }

@@ -7,7 +7,7 @@
  *              01nnnnnn nnnnnnnn   n + 1 zeros
  *              1vvvvvnn            n + 1 registers of the value v + 1
  *
- * The same additions in the same order give the same bytes as in Redis 7.0 with its default settings. The
+ * The same additions in the same order give the same bytes as in Redis 7.0 with the same settings. The
  * estimator is from Otmar Ertl, "New cardinality estimation algorithms for HyperLogLog sketches". */
 #ifndef CLOCKWISE_CORE_HYPERLOGLOG_HYPERLOGLOG_H
 #define CLOCKWISE_CORE_HYPERLOGLOG_HYPERLOGLOG_H
@@ -23,6 +23,7 @@
 
 struct hyperloglog {
     size_t len;
+    size_t sparse_max; /* set by the owner: it becomes dense instead of growing beyond this */
     uint8_t bytes[HYPERLOGLOG_MAX];
     uint8_t sparse_registers[HYPERLOGLOG_REGISTERS]; /* the runs, decoded */
 };
@@ -61,5 +62,9 @@ void hyperloglog_cache_count(struct hyperloglog *h, uint64_t count);
 void hyperloglog_merge_into(const struct hyperloglog *h, uint8_t registers[HYPERLOGLOG_REGISTERS]);
 
 uint64_t hyperloglog_estimate(const uint8_t registers[HYPERLOGLOG_REGISTERS]);
+
+/* Check the encodings against each other, and the estimate against known counts. It takes some
+ * milliseconds. Returns NULL, or what is wrong. */
+const char *hyperloglog_self_test(void);
 
 #endif

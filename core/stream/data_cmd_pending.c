@@ -26,6 +26,7 @@ void data_cmd_xack(struct data_call *call)
 
     if (!stream_open(call, 1, &s))
         return;
+    data_call_note_read(call, &s.key);
     bool exists = stream_group_find(&s, call->argv[2], &group);
     for (uint32_t i = 3; exists && i < call->argc; i++) {
         if (!stream_id_argument(call, i, &id))

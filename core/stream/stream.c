@@ -50,7 +50,7 @@ static struct stream_id read_entry(struct stream *s, uint64_t item, struct slice
     return (struct stream_id){numbers[0], numbers[1]};
 }
 
-static struct stream_id read_whole_entry(struct stream *s, uint64_t rank, struct slice *body)
+struct stream_id stream_read_entry(struct stream *s, uint64_t rank, struct slice *body)
 {
     uint64_t item = item_at(s, rank);
     struct stream_id id = read_entry(s, item, body);
@@ -80,14 +80,14 @@ uint64_t stream_entry_bytes(struct stream *s, uint64_t rank)
 {
     struct slice body;
 
-    read_whole_entry(s, rank, &body);
+    stream_read_entry(s, rank, &body);
     return sizeof(struct stream_id) + body.len;
 }
 
 struct stream_id stream_reply_entry(struct stream *s, uint64_t rank, struct resp_out *reply)
 {
     struct slice body;
-    struct stream_id id = read_whole_entry(s, rank, &body);
+    struct stream_id id = stream_read_entry(s, rank, &body);
     uint64_t count, len;
 
     stream_row_take(s->txn, &body, &count, 1);
@@ -176,6 +176,21 @@ uint64_t stream_block_start(struct stream *s, uint64_t rank)
     return search_rank(s, block_is_lower, &block);
 }
 
+uint64_t stream_block_end(struct stream *s, uint64_t rank)
+{
+    uint64_t block = block_of(item_at(s, rank)) + 1, end = search_rank(s, block_is_lower, &block);
+
+    if (end <= rank)
+        fail_corrupt(s);
+    return end;
+}
+
+void stream_close_block(struct stream *s)
+{
+    if (s->last_item > 0)
+        s->last_item = (block_of(s->last_item) + 1) * STREAM_BLOCK;
+}
+
 uint64_t stream_blocks(struct stream *s)
 {
     if (stream_length(s) == 0)
@@ -184,14 +199,16 @@ uint64_t stream_blocks(struct stream *s)
     return block_of(item_at(s, stream_length(s) - 1)) - first + 1;
 }
 
-/* As in Redis, an entry starts a new block if the last block has lost all its entries. */
+/* As in Redis, an entry starts a new block if the last block is full or has lost all its entries. */
 static uint64_t next_item(struct stream *s)
 {
     uint64_t length = stream_length(s), last = s->last_item;
+    uint32_t most = data_txn_settings(s->txn).stream_block_entries;
 
-    if (last > 0 && (length == 0 || block_of(item_at(s, length - 1)) != block_of(last)))
-        last = (block_of(last) + 1) * STREAM_BLOCK;
-    return s->last_item = last + 1;
+    if (last > 0 && (length == 0 || block_of(item_at(s, length - 1)) != block_of(last) ||
+                     (most > 0 && last % STREAM_BLOCK >= most)))
+        stream_close_block(s);
+    return ++s->last_item;
 }
 
 /* Changes. */

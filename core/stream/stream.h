@@ -10,7 +10,8 @@
 #include "core/data/data_call.h"
 #include "core/stream/stream_id.h"
 
-/* Approximate trimming removes whole blocks of this many appended entries, as Redis does by default. */
+/* Approximate trimming removes whole blocks of appended entries. A block has this many item numbers, and
+ * the settings may end it earlier. */
 #define STREAM_BLOCK 100u
 
 /* Trimming and XGROUP DESTROY delete up to STREAM_RECLAIM_AT_ONCE entries or rows themselves. The rest is
@@ -59,6 +60,9 @@ uint64_t stream_count_through(struct stream *s, struct stream_id id);
 
 bool stream_find(struct stream *s, struct stream_id id, uint64_t *rank);
 
+/* *body is as in stream_row.h, and valid until the next row access. */
+struct stream_id stream_read_entry(struct stream *s, uint64_t rank, struct slice *body);
+
 /* Reply one entry as its ID and an array of fields and values. Returns the ID. */
 struct stream_id stream_reply_entry(struct stream *s, uint64_t rank, struct resp_out *reply);
 
@@ -75,8 +79,12 @@ void stream_remove(struct stream *s, uint64_t rank);
 /* Remove the first `count` entries. */
 void stream_trim(struct stream *s, uint64_t count);
 
-/* The rank of the first entry in the block of this one. */
+/* The rank of the first entry in the block of this one, and the rank after the last. */
 uint64_t stream_block_start(struct stream *s, uint64_t rank);
+uint64_t stream_block_end(struct stream *s, uint64_t rank);
+
+/* Let the next entry start a new block. */
+void stream_close_block(struct stream *s);
 
 /* The number of blocks from the first entry to the last, including any that XDEL has emptied. */
 uint64_t stream_blocks(struct stream *s);

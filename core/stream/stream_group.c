@@ -210,6 +210,13 @@ void stream_group_advance(struct stream_group *group, struct stream_id first_id,
     group->changed = true;
 }
 
+void stream_group_estimate_read(struct stream_group *group)
+{
+    group->entries_read =
+        added_through(group->stream, stream_first_id(group->stream), group->last_id);
+    group->changed = true;
+}
+
 bool stream_group_lag(struct stream_group *group, int64_t *lag)
 {
     struct stream *s = group->stream;
@@ -290,12 +297,19 @@ bool stream_consumer_find(struct stream_group *group, struct slice name,
     return found;
 }
 
+void stream_consumer_create(struct stream_group *group, struct slice name,
+                            struct stream_consumer *consumer)
+{
+    *consumer = (struct stream_consumer){.name = name, .hash = hash_name(txn_of(group), name)};
+    group->consumers++;
+    group->changed = true;
+}
+
 void stream_consumer_open(struct stream_group *group, struct slice name,
                           struct stream_consumer *consumer)
 {
     if (!stream_consumer_find(group, name, consumer)) {
-        group->consumers++;
-        group->changed = true;
+        stream_consumer_create(group, name, consumer);
         data_key_notify(txn_of(group), 't', "xgroup-createconsumer", group->stream->key.name);
     }
     consumer->seen_ms = txn_of(group)->state.time_ms;

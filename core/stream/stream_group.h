@@ -50,6 +50,9 @@ void stream_group_list_consumers(struct stream_group *group, struct item_batch *
 void stream_group_advance(struct stream_group *group, struct stream_id first_id,
                           struct stream_id id);
 
+/* Derive entries_read from last_id, where that is possible. */
+void stream_group_estimate_read(struct stream_group *group);
+
 /* Count the entries that the group has yet to read. False if deletions make that unknown. */
 bool stream_group_lag(struct stream_group *group, int64_t *lag);
 
@@ -68,6 +71,10 @@ bool stream_group_require(struct data_call *call, uint32_t i, struct stream *s,
 
 bool stream_consumer_find(struct stream_group *group, struct slice name,
                           struct stream_consumer *consumer);
+
+/* The name must be new. It emits no event. The caller must save the consumer and the group. */
+void stream_consumer_create(struct stream_group *group, struct slice name,
+                            struct stream_consumer *consumer);
 
 /* Find or create a consumer, and mark it as seen now. The caller must save it and the group. */
 void stream_consumer_open(struct stream_group *group, struct slice name,

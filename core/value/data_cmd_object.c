@@ -6,7 +6,7 @@
 #include "core/collection/rdb_collection.h"
 #include "core/data/data_bytes.h"
 #include "core/data/rdb_string.h"
-#include "core/stream/stream.h"
+#include "core/stream/rdb_stream.h"
 
 /* An estimate of a row's bytes besides its payload: the row key, a head's fields, the checksum and LMDB's
  * node header. */
@@ -146,21 +146,20 @@ void data_cmd_dump(struct data_call *call)
 {
     struct buf payload = {0};
     struct collection c;
+    struct stream s;
+    int rc = 0;
 
-    collection_open_any(call->txn, call->argv[1], &c);
+    collection_read_any(call->txn, call->argv[1], &c);
     if (!c.key.stored) {
         resp_null(call->reply);
         return;
     }
-    if (c.key.head.type == DATA_STREAM) {
-        data_call_error(call,
-                        "ERR DUMP of a stream is not supported; use COPY, or XRANGE and XADD");
-        return;
-    }
-    int rc =
-        c.key.head.type == DATA_STRING
-            ? rdb_string_write(&payload, data_bytes_view(call->txn, &c.key, 0, c.key.head.size))
-            : rdb_collection_write(&payload, &c);
+    if (c.key.head.type == DATA_STRING)
+        rc = rdb_string_write(&payload, data_bytes_view(call->txn, &c.key, 0, c.key.head.size));
+    else if (c.key.head.type != DATA_STREAM)
+        rc = rdb_collection_write(&payload, &c);
+    else if (stream_open(call, 1, &s))
+        rdb_stream_write(&payload, &s);
     if (rc == 0)
         resp_bulk(call->reply, slice_of(buf_head(&payload), buf_len(&payload)));
     else
@@ -213,7 +212,7 @@ static bool parse_ttl(struct data_call *call, bool absolute, int64_t *expiry_ms)
     return ttl == 0 || data_call_expiry(call, 2, absolute ? DATA_PXAT : DATA_PX, true, expiry_ms);
 }
 
-/* A payload after parsing. */
+/* A payload after parsing. That of a stream is only checked. */
 struct value {
     enum data_type type;
     struct buf string;
@@ -227,13 +226,20 @@ static int parse_payload(struct data_txn *txn, struct slice payload, struct valu
     value->type = DATA_STRING;
     /* A small payload can unpack to megabytes. */
     data_txn_charge(txn, buf_len(&value->string));
-    return rc == -ERR_VERSION ? rdb_collection_read(txn, payload, &value->type, &value->items) : rc;
+    if (rc == -ERR_VERSION)
+        rc = rdb_collection_read(txn, payload, &value->type, &value->items);
+    if (rc != -ERR_VERSION)
+        return rc;
+    value->type = DATA_STREAM;
+    return rdb_stream_check(txn, payload);
 }
 
-static void restore_value(struct data_txn *txn, struct data_key *key, const struct value *value,
+static void restore_value(struct data_call *call, struct data_key *key, const struct value *value,
                           int64_t expiry_ms)
 {
+    struct data_txn *txn = call->txn;
     struct collection c;
+    struct stream s;
 
     if (expiry_ms != 0 && expiry_ms <= (int64_t)txn->state.time_ms) {
         if (key->stored) {
@@ -242,7 +248,18 @@ static void restore_value(struct data_txn *txn, struct data_key *key, const stru
         }
         return;
     }
-    if (value->type == DATA_STRING) {
+    if (key->stored) {
+        data_key_delete(txn, key);
+        data_key_lookup(txn, call->argv[1], key);
+    }
+    if (value->type == DATA_STREAM) {
+        if (!stream_open(call, 1, &s))
+            return;
+        stream_create(&s);
+        rdb_stream_load(&s, call->argv[3]);
+        s.key.head.expiry_ms = (uint64_t)expiry_ms;
+        stream_save(&s);
+    } else if (value->type == DATA_STRING) {
         data_bytes_replace(txn, key, slice_of(buf_head(&value->string), buf_len(&value->string)));
         key->head.expiry_ms = (uint64_t)expiry_ms;
         data_key_save(txn, key);
@@ -278,13 +295,12 @@ void data_cmd_restore(struct data_call *call)
     if (rc == -ERR_NOMEM) {
         data_txn_fail(call->txn, rc);
     } else if (rc == -ERR_VERSION) {
-        data_call_error(
-            call,
-            "ERR Bad data format: RESTORE takes strings, lists, sets, sorted sets and hashes");
+        data_call_error(call, "ERR Bad data format: RESTORE takes the types of Redis 7.2, without "
+                              "modules or expiring hash fields");
     } else if (rc != 0) {
         data_call_error(call, "ERR Bad data format");
     } else {
-        restore_value(call->txn, &key, &value, expiry_ms);
+        restore_value(call, &key, &value, expiry_ms);
         resp_ok(call->reply);
     }
     buf_free(&value.string);

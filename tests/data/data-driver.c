@@ -4,8 +4,8 @@
  *
  * The input is a sequence of RESP arrays. The clock stands still at NOW_MS. Besides the data commands,
  * the driver knows "WATCH key" and "CHECK", which stands for an empty MULTI and EXEC. "EVENTS" replies
- * the name and key of each keyspace event of the previous command, except "keymiss". Background
- * steps run between commands. The exit status is 1 if a replay of the effects gives other rows. */
+ * the name and key of each keyspace event of the previous command. Background steps run between
+ * commands. The exit status is 1 if a replay of the effects gives other rows. */
 #include "tests/unit/kit/data_kit.h"
 
 #include <stdio.h>
@@ -30,8 +30,7 @@ static size_t event_count;
 static void record_event(void *context, uint8_t kind, struct slice subject, struct slice body)
 {
     (void)context;
-    if (kind == 'm')
-        return;
+    (void)kind;
     resp_bulk(&events, subject);
     resp_bulk(&events, body);
     event_count++;

@@ -24,12 +24,12 @@ static bool begins_alike(const char *kept, struct slice text)
 
 /* The place of an entry that this refusal belongs to, or of the one that makes room for it. */
 static uint32_t find(const struct acl_log *l, uint64_t now_ms, enum acl_refusal reason,
-                     struct slice object, struct slice user, bool *found)
+                     bool in_multi, struct slice object, struct slice user, bool *found)
 {
     for (uint32_t i = 0; i < l->count; i++) {
         const struct acl_log_entry *e = l->entries[i];
 
-        if (now_ms < e->updated_ms + SAME_MS && e->reason == reason &&
+        if (now_ms < e->updated_ms + SAME_MS && e->reason == reason && e->in_multi == in_multi &&
             begins_alike(e->object, object) && begins_alike(e->user, user)) {
             *found = true;
             return i;
@@ -39,8 +39,8 @@ static uint32_t find(const struct acl_log *l, uint64_t now_ms, enum acl_refusal 
     return l->count < l->most ? l->count : l->most - 1;
 }
 
-void acl_log_note(struct acl_log *l, uint64_t now_ms, enum acl_refusal reason, struct slice object,
-                  struct slice user, struct slice client)
+void acl_log_note(struct acl_log *l, uint64_t now_ms, enum acl_refusal reason, bool in_multi,
+                  struct slice object, struct slice user, struct slice client)
 {
     bool found;
 
@@ -48,7 +48,7 @@ void acl_log_note(struct acl_log *l, uint64_t now_ms, enum acl_refusal reason, s
         return;
     while (l->count > l->most)
         free(l->entries[--l->count]);
-    uint32_t at = find(l, now_ms, reason, object, user, &found);
+    uint32_t at = find(l, now_ms, reason, in_multi, object, user, &found);
     struct acl_log_entry *e = at < l->count ? l->entries[at] : malloc(sizeof *e);
 
     if (e == NULL)
@@ -56,7 +56,8 @@ void acl_log_note(struct acl_log *l, uint64_t now_ms, enum acl_refusal reason, s
     if (at == l->count)
         l->count++;
     if (!found) {
-        *e = (struct acl_log_entry){.id = l->next_id++, .created_ms = now_ms, .reason = reason};
+        *e = (struct acl_log_entry){
+            .id = l->next_id++, .created_ms = now_ms, .reason = reason, .in_multi = in_multi};
         keep_text(e->object, sizeof e->object, object);
         keep_text(e->user, sizeof e->user, user);
         keep_text(e->client, sizeof e->client, client);
@@ -101,7 +102,7 @@ static void reply_entry(const struct acl_log_entry *e, uint64_t now_ms, struct r
     resp_text(out, "reason");
     resp_text(out, e->reason <= ACL_REFUSED_CHANNEL ? reasons[e->reason] : "");
     resp_text(out, "context");
-    resp_text(out, "toplevel");
+    resp_text(out, e->in_multi ? "multi" : "toplevel");
     resp_text(out, "object");
     resp_text(out, e->object);
     resp_text(out, "username");

@@ -17,6 +17,7 @@ struct acl_log_entry {
     uint64_t created_ms, updated_ms; /* wall clock */
     uint64_t touched;                /* rises with every refusal of its worker */
     uint64_t reason;                 /* enum acl_refusal */
+    uint64_t in_multi;               /* 1: inside a transaction */
     char object[ACL_LOG_TEXT], user[ACL_LOG_TEXT];
     char client[512]; /* as CLIENT INFO shows it, without end of line */
 };
@@ -29,8 +30,8 @@ struct acl_log {
 };
 
 /* Note a refusal; without memory it is not noted. client: see above. */
-void acl_log_note(struct acl_log *l, uint64_t now_ms, enum acl_refusal reason, struct slice object,
-                  struct slice user, struct slice client);
+void acl_log_note(struct acl_log *l, uint64_t now_ms, enum acl_refusal reason, bool in_multi,
+                  struct slice object, struct slice user, struct slice client);
 
 void acl_log_clear(struct acl_log *l);
 

@@ -124,7 +124,8 @@ void call_note_refusal(struct call *call, enum acl_refusal reason, struct slice 
     resp_init(&text);
     cmd_client_describe(call->conn, &text);
     size_t len = buf_len(&text.buf);
-    acl_log_note(&call->clients->acl_log, call->engine->wall_ms, reason, object, user,
+    acl_log_note(&call->clients->acl_log, call->engine->wall_ms, reason,
+                 call->conn->transaction.state != TRANSACTION_NONE, object, user,
                  slice_of(buf_head(&text.buf), len > 0 ? len - 1 : 0));
     resp_free(&text);
 }

@@ -33,6 +33,7 @@ struct engine_conf {
     uint32_t script_timeout_ms;
     uint64_t script_memory;
     uint32_t keyspace_events; /* core/data/data_event.h */
+    struct data_settings data;
 
     bool announce_standalone;  /* front ports report that cluster mode is off */
     struct ring_groups groups; /* as configured; they apply until the ring view has its own */
@@ -145,6 +146,9 @@ struct engine {
 
     /* Fill what the client side does not know. *info comes zeroed but for `clients`. */
     void (*info)(void *arg, struct worker_info *info);
+
+    /* Update the shared counters of this worker's clients, which other workers add to INFO. May be NULL. */
+    void (*publish_clients)(void *arg);
 
     /* How many replicas a key is to have, by its rule. May be NULL: as many as its partition. */
     uint8_t (*replicas)(void *arg, struct slice key);

@@ -49,6 +49,7 @@ static const struct fixed idle_keys[] = {
     {"set-max-listpack-entries", "128"},  {"set-max-listpack-value", "64"},
     {"zset-max-listpack-entries", "128"}, {"zset-max-listpack-value", "64"},
     {"zset-max-ziplist-entries", "128"},  {"zset-max-ziplist-value", "64"},
+    {"stream-node-max-bytes", "0"},
 };
 
 struct config_reply {
@@ -114,6 +115,8 @@ enum call_result cmd_config_get(struct call *call)
         offer(&r, idle_keys[i].name, idle_keys[i].value);
     offer(&r, "notify-keyspace-events", data_event_format(e->conf.keyspace_events, value));
     offer_number(&r, "databases", engine_groups(e).databases);
+    offer_number(&r, "stream-node-max-entries", e->conf.data.stream_block_entries);
+    offer_number(&r, "hll-sparse-max-bytes", e->conf.data.sparse_bytes);
     offer_number(&r, "timeout", e->conf.timeout_s);
     offer_number(&r, "tcp-keepalive", e->conf.keepalive_s);
     offer_number(&r, "slowlog-log-slower-than", a->slow_us);
@@ -162,6 +165,10 @@ static void translate(struct setting *s)
         rename_to(s, "acllog_max_len", "");
     } else if (is_name(s, "notify-keyspace-events")) {
         rename_to(s, "notify_keyspace_events", "");
+    } else if (is_name(s, "stream-node-max-entries")) {
+        rename_to(s, "stream_node_max_entries", "");
+    } else if (is_name(s, "hll-sparse-max-bytes")) {
+        rename_to(s, "hll_sparse_max", "");
     } else if (is_name(s, "timeout")) {
         rename_to(s, "client_idle", "s");
     } else if (is_name(s, "tcp-keepalive")) {

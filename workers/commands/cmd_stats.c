@@ -26,6 +26,9 @@ void spread_commandstats(struct clients *c, uint64_t asker, struct slice words,
 {
     (void)asker;
     (void)words;
+    /* INFO then shows totals that agree with these figures. */
+    if (c->engine->publish_clients != NULL)
+        c->engine->publish_clients(c->engine->arg);
     for (uint32_t i = 0; i < command_count(); i++) {
         struct share s = {.command = i, .counts = c->activity.commands[i]};
 

@@ -289,6 +289,7 @@ static int open_set(struct group_host *h)
         .election_ms = w->conf.cluster.election_timeout_ms,
         .quorum_ms = QUORUM_ELECTIONS * w->conf.cluster.election_timeout_ms,
         .timeout_ms = w->conf.cluster.request_timeout_ms,
+        .settings = &w->engine.conf.data,
     };
     const struct group_set_host host = {
         .context = h,

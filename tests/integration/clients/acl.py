@@ -224,6 +224,14 @@ def refusals_are_logged_once_for_each_kind_and_bounded():
               (3, b"auth", b"AUTH", b"someone"))
         assert b"addr=127.0.0.1" in first[b"client-info"] and b"user=reader" in first[b"client-info"]
         equal(len(r("ACL", "LOG", "1")), 1)
+        equal(r("ACL", "SETUSER", "queuer", "on", ">queue", "+multi", "+discard"), "OK")
+        equal(bad("AUTH", "queuer", "queue"), "OK")
+        equal(bad("MULTI"), "OK")
+        error(bad, "SET", "a", "b")
+        equal(bad("DISCARD"), "OK")
+        equal(bad("AUTH", "reader", "read"), "OK")
+        equal(r("ACL", "DELUSER", "queuer"), 1)
+        equal([dict(zip(e[::2], e[1::2]))[b"context"] for e in r("ACL", "LOG", "2")], [b"multi", b"toplevel"])
         for i in range(300):
             error(bad, "AUTH", f"user{i}", "guess")
         equal(len(r("ACL", "LOG", "1000")), 128)

@@ -5,7 +5,7 @@ import itertools
 import os
 import re
 import time
-from typing import Any, Callable
+from typing import Any, Callable, Iterable
 
 from lib import Redis, case, equal, finish
 from lib_data_driver import (INT_MAX, NOT_INTEGERS, ask_driver, ask_redis, commands_in, compare_events, dice, joined,
@@ -263,12 +263,12 @@ def compare(commands: list[Words], protocol: int) -> list[Any]:
     return replies
 
 
-def compare_random(folder: str, generators: list[Callable[[], Words]]) -> None:
+def compare_random(folder: str, generators: list[Callable[[], Words]], untried: Iterable[str] = ()) -> None:
     for protocol in (2, 3):
         commands = random_commands(generators)
         succeeded = {words[0].lower() for words, reply in zip(commands, compare(commands, protocol))
                      if reply[:1] != b"-"}
-        equal(commands_in(folder) - succeeded, set(), "commands that never succeeded")
+        equal(commands_in(folder) - succeeded, set(untried), "commands that never succeeded")
 
 
 def streams_equal_redis() -> None:
@@ -276,7 +276,8 @@ def streams_equal_redis() -> None:
 
 
 def hyperloglogs_equal_redis_byte_for_byte() -> None:
-    compare_random("hyperloglog", COUNTER_COMMANDS)
+    compare_random("hyperloglog", COUNTER_COMMANDS, ["pfselftest"])
+    equal(ask_driver([["PFSELFTEST"]], 2), [b"+OK\r\n"])  # Redis takes seconds for its own
 
 
 def geo_indexes_equal_redis() -> None:
@@ -313,6 +314,35 @@ def a_hyperloglog_of_redis_has_the_same_count_here() -> None:
     compare(restores + [[command, key] for key in names for command in ("PFCOUNT", "PFADD", "GET")], 2)
 
 
+def streams_with_history() -> list[Words]:
+    """Commands that leave streams with groups, gaps, extreme IDs and each length of a listpack element."""
+    commands = [words for words in random_commands(STREAM_COMMANDS, COMMANDS // 4) if "BLOCK" not in words]
+    commands += [["XADD", "long", f"{i * i * 7}-{i % 3 * 40_000}", f"f{i // 40}", i] for i in range(1, 350)]
+    commands += [["XDEL", "long", "28-80000"], ["XTRIM", "long", "MAXLEN", 340], ["XGROUP", "CREATE", "long", "g", 0],
+                 ["XREADGROUP", "GROUP", "g", "a", "COUNT", 150, "STREAMS", "long", ">"],
+                 ["XREADGROUP", "GROUP", "g", "b", "STREAMS", "long", ">"], ["XDEL", "long", "70000-40000"],
+                 ["XGROUP", "CREATECONSUMER", "long", "g", "idle"], ["XGROUP", "CREATE", "empty", "g", "$", "MKSTREAM"]]
+    commands += [["XADD", "sizes", size + 1, "f", dice.randbytes(size)]
+                 for size in (0, 63, 64, 122, 123, 4095, 4096, 16377, 16378, 16379, 70_000)]
+    return commands + [["XADD", "ends", f"0-{ID_MAX}", "f", 1], ["XADD", "ends", f"{ID_MAX}-0", "g", 1, "g", 2]]
+
+
+def each_server_restores_the_streams_of_the_other() -> None:
+    writes = streams_with_history()
+    names = STREAMS + ["long", "empty", "sizes", "ends"]
+    dumps = [["DUMP", name] for name in names]
+    reads = [words for name in names for words in (["XINFO", "STREAM", name, "FULL", "COUNT", 0],
+                                                   ["XTRIM", name, "MAXLEN", "~", 120])]
+    for replies in (ask_driver(writes + dumps, 2), ask_redis(PORT, writes + dumps, 2)):
+        restores = [["RESTORE", name, 0, text_of(reply)] for name, reply in zip(names, replies[len(writes):])
+                    if reply != b"$-1\r\n"]
+        equal(compare(restores + reads, 2)[:len(restores)], [b"+OK\r\n"] * len(restores))
+        for words, got, want in zip(reads, ask_driver(restores + reads, 2)[len(restores):],
+                                    ask_redis(PORT, writes + reads, 2)[len(writes):]):
+            if words[0] == "XINFO":
+                equal(without_times(words, got), without_times(words, want), f"{words} after RESTORE")
+
+
 def keyspace_events_equal_redis() -> None:
     commands = random_commands(STREAM_COMMANDS + COUNTER_COMMANDS + GEO_COMMANDS, COMMANDS // 2)
     compare_events(PORT, [words for words in commands if "BLOCK" not in words and "auto" not in words])
@@ -321,10 +351,11 @@ def keyspace_events_equal_redis() -> None:
 with redis_7_0("streams, HyperLogLogs and geo indexes against Redis") as PORT:
     # Now a block of Redis ends only by its number of entries, as in Clockwise.
     with Redis(PORT) as server:
-        equal(server("CONFIG", "SET", "stream-node-max-bytes", 0), "OK")
+        equal(server("CONFIG", "SET", "stream-node-max-bytes", 0, "sanitize-dump-payload", "yes"), "OK")
     case(streams_equal_redis)
     case(approximate_trimming_removes_the_same_blocks)
     case(the_highest_ids_behave_the_same)
+    case(each_server_restores_the_streams_of_the_other)
     case(hyperloglogs_equal_redis_byte_for_byte)
     case(a_hyperloglog_of_redis_has_the_same_count_here)
     case(geo_indexes_equal_redis)

@@ -100,23 +100,30 @@ def mismatch(commands, at, ours, theirs):
                           f"Redis {str(theirs)[:200]}")
 
 
+def changes(events):
+    return [(name, key) for name, key in zip(events[::2], events[1::2]) if name != b"keymiss"]
+
+
+def misses(events):
+    return {key for name, key in zip(events[::2], events[1::2]) if name == b"keymiss"}
+
+
 def compare_events(port, commands):
-    """Check that each command emits the keyspace events that it emits in Redis, in the same order."""
+    """Check that each command emits the keyspace events that it emits in Redis, in the same order. Redis reports a
+    miss for each of its internal lookups, so misses are compared as a set, and only if the command succeeds."""
     channel = "__keyevent@0__:"
-    ours = ask_driver([words for command in commands for words in (command, ["EVENTS"])], 2)[1::2]
+    answers = ask_driver([words for command in commands for words in (command, ["EVENTS"])], 2)
+    replies, ours = answers[::2], answers[1::2]
     with Redis(port) as subscriber:
-        equal(subscriber("CONFIG", "SET", "notify-keyspace-events", "EAn"), "OK")
+        equal(subscriber("CONFIG", "SET", "notify-keyspace-events", "EAnm"), "OK")
         subscriber("PSUBSCRIBE", channel + "*")
         ask_redis(port, [words for command in commands for words in (command, ["PUBLISH", channel, ""])], 2)
         for at, events in enumerate(ours):
             theirs = []
             while (message := read_reply(subscriber.file)) and (name := text_of(message[3])[len(channel):]):
                 theirs += [name, text_of(message[4])]
-            # Redis replaces the destination of these by deleting it and adding it again.
-            if commands[at][0] in ("RENAME", "COPY", "RESTORE") and len(theirs) == len(events) + 1 and (
-                    theirs[0] == b"new"):
-                del theirs[:2]
-            if [text_of(bulk) for bulk in events[1:]] != theirs:
+            got = [text_of(bulk) for bulk in events[1:]]
+            if changes(got) != changes(theirs) or (replies[at][:1] != b"-" and misses(got) != misses(theirs)):
                 raise mismatch(commands, at, events[1:], theirs)
 
 

@@ -1,7 +1,8 @@
 /* What a comparison with Redis cannot show about streams, HyperLogLogs and geo indexes: rows, the clock,
  * garbage, waits, the size of effects, and damage. */
+#include "core/data/rdb_string.h"
 #include "core/hyperloglog/hyperloglog.h"
-#include "core/stream/stream.h"
+#include "core/stream/rdb_stream.h"
 #include "tests/unit/kit/data_test_kit.h"
 
 #define BYTES(literal) slice_of(literal, sizeof(literal) - 1)
@@ -334,6 +335,97 @@ static void rows_with_a_changed_bit_never_crash_a_command(void **state)
     assert_in_range(failures, 500, UINT32_MAX);
 }
 
+static void the_settings_size_blocks_and_sparse_strings(void **state)
+{
+    struct data_settings settings = {.stream_block_entries = 3, .sparse_bytes = 0};
+
+    (void)state;
+    db.leader.keyspace.settings = &settings;
+    fill(10);
+    settings.stream_block_entries = 0;
+    expect("XADD x 11 f v", "$4\r\n11-0");
+    expect("XTRIM x MAXLEN ~ 3", ":6");
+    expect("XTRIM x MAXLEN ~ 1", ":3");
+    expect("PFADD p a", ":1");
+    expect("PFDEBUG ENCODING p", "+dense");
+    db.leader.keyspace.settings = NULL;
+}
+
+static bool restore(const char *key, const struct buf *payload, size_t len)
+{
+    struct buf sealed = {0};
+
+    assert_int_equal(buf_append(&sealed, buf_head(payload), len), 0);
+    assert_int_equal(rdb_write_footer(&sealed, 0, RDB_VERSION), 0);
+    struct slice argv[] = {slice_str("RESTORE"), slice_str(key), slice_str("0"),
+                           slice_of(buf_head(&sealed), buf_len(&sealed))};
+    const char *answer = run_argv(4, argv);
+
+    if (answer[0] != '+')
+        assert_has(answer, "-ERR Bad data format");
+    buf_free(&sealed);
+    return answer[0] == '+';
+}
+
+/* A stream with the entry 5-1, which is pending for the consumer c of the group g. */
+static void write_payload(struct buf *out, enum rdb_stream_type type)
+{
+#define ADD(literal) assert_int_equal(buf_append(out, literal, sizeof(literal) - 1), 0)
+#define RAW_ID       "\0\0\0\0\0\0\0\5\0\0\0\0\0\0\0\1"
+#define TIME         "\7\0\0\0\0\0\0\0"
+    buf_clear(out);
+    assert_int_equal(buf_append(out, &(uint8_t){type}, 1), 0);
+    ADD("\1\x10" RAW_ID "\x1d\x1d\0\0\0\x0a\0");
+    ADD("\1\1\0\1\1\1\201f\2\0\1");
+    ADD("\2\1\0\1\0\1\201v\2\4\1\xff\1\5\1");
+    if (type != RDB_STREAM_5_0)
+        ADD("\5\1\0\0\1");
+    ADD("\1\1g\5\1");
+    if (type != RDB_STREAM_5_0)
+        ADD("\1");
+    ADD("\1" RAW_ID TIME "\2\1\1c" TIME);
+    if (type == RDB_STREAM_7_2)
+        ADD(TIME);
+    ADD("\1" RAW_ID);
+}
+
+static void payloads_of_each_redis_version_are_restored(void **state)
+{
+    static const enum rdb_stream_type types[] = {RDB_STREAM_5_0, RDB_STREAM_7_0, RDB_STREAM_7_2};
+    struct buf payload = {0};
+
+    (void)state;
+    for (size_t i = 0; i < sizeof types / sizeof *types; i++) {
+        write_payload(&payload, types[i]);
+        for (size_t len = 0; len < buf_len(&payload); len++)
+            assert_false(restore("x", &payload, len));
+        assert_true(restore("x", &payload, buf_len(&payload)));
+        expect("XRANGE x - +", "*1\r\n*2\r\n$3\r\n5-1\r\n*2\r\n$1\r\nf\r\n$1\r\nv");
+        expect("XPENDING x g - + 1", "*1\r\n*4\r\n$3\r\n5-1\r\n$1\r\nc\r\n:999993\r\n:2");
+        assert_has(run("XINFO GROUPS x"), "entries-read\r\n:1\r\n");
+        expect("DEL x", ":1");
+    }
+    buf_free(&payload);
+}
+
+static void a_payload_with_any_bit_flipped_is_restored_or_refused(void **state)
+{
+    struct buf payload = {0};
+
+    (void)state;
+    write_payload(&payload, RDB_STREAM_7_0);
+    for (size_t bit = 8; bit < 8 * buf_len(&payload); bit++) {
+        payload.data[bit / 8] ^= (uint8_t)(1u << bit % 8);
+        bool restored = restore("x", &payload, buf_len(&payload));
+
+        payload.data[bit / 8] ^= (uint8_t)(1u << bit % 8);
+        if (restored)
+            assert_has(run("XINFO STREAM x FULL"), "consumers");
+        assert_string_equal(run("DEL x"), restored ? ":1\r\n" : ":0\r\n");
+    }
+    buf_free(&payload);
+}
+
 int main(void)
 {
     const struct CMUnitTest tests[] = {
@@ -346,6 +438,9 @@ int main(void)
         DATA_TEST(no_row_outlives_its_entry_or_stream),
         DATA_TEST(a_waiting_xread_fixes_the_ids_of_that_moment),
         DATA_TEST(a_waiting_xreadgroup_ends_with_its_group_or_key),
+        DATA_TEST(the_settings_size_blocks_and_sparse_strings),
+        DATA_TEST(payloads_of_each_redis_version_are_restored),
+        DATA_TEST(a_payload_with_any_bit_flipped_is_restored_or_refused),
         DATA_TEST(pfadd_logs_only_the_chunks_that_change),
         DATA_TEST(a_malformed_hyperloglog_is_refused),
         DATA_TEST(a_hyperloglog_with_any_bit_flipped_is_used_or_refused),

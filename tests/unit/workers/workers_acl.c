@@ -255,23 +255,23 @@ static void the_log_keeps_the_newest_and_counts_what_is_alike(void **state)
 
     (void)state;
     for (int i = 0; i < 5; i++)
-        acl_log_note(&log, 1000, ACL_REFUSED_AUTH, slice_str("AUTH"), who, client);
+        acl_log_note(&log, 1000, ACL_REFUSED_AUTH, false, slice_str("AUTH"), who, client);
     assert_int_equal(log.count, 1);
     assert_int_equal(log.entries[0]->count, 5);
-    acl_log_note(&log, 61000, ACL_REFUSED_AUTH, slice_str("AUTH"), who,
+    acl_log_note(&log, 61000, ACL_REFUSED_AUTH, false, slice_str("AUTH"), who,
                  client); /* a minute later */
     assert_int_equal(log.count, 2);
-    acl_log_note(&log, 61000, ACL_REFUSED_KEY, slice_str("k"), who, client);
-    acl_log_note(&log, 61000, ACL_REFUSED_KEY, slice_str("l"), who, client);
+    acl_log_note(&log, 61000, ACL_REFUSED_KEY, false, slice_str("k"), who, client);
+    acl_log_note(&log, 61000, ACL_REFUSED_KEY, false, slice_str("l"), who, client);
     assert_int_equal(log.count, 3);
     assert_string_equal(log.entries[0]->object, "l");
     assert_int_equal(log.entries[2]->created_ms, 61000);
     log.most = 1;
-    acl_log_note(&log, 61000, ACL_REFUSED_KEY, slice_str("l"), who, client);
+    acl_log_note(&log, 61000, ACL_REFUSED_KEY, false, slice_str("l"), who, client);
     assert_int_equal(log.count, 1);
     assert_int_equal(log.entries[0]->count, 2);
     log.most = 0;
-    acl_log_note(&log, 61000, ACL_REFUSED_KEY, slice_str("m"), who, client);
+    acl_log_note(&log, 61000, ACL_REFUSED_KEY, false, slice_str("m"), who, client);
     assert_int_equal(log.count, 1);
     acl_log_clear(&log);
 }

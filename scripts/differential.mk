@@ -1,0 +1,16 @@
+# A long comparison with redis-server 7.0. `make test` runs the same tests briefly, with fixed seeds.
+# Each of ROUNDS rounds takes the next seed, starting at SEED (default: from the clock).
+DIFFERENTIAL_TESTS := differential_data differential_collections differential_streams differential
+ROUNDS   ?= 10
+COMMANDS ?= 30000
+
+.PHONY: test-differential
+test-differential: programs $(BUILD)/data-driver
+	@first=$(or $(SEED),$$(date +%s)); \
+	for seed in $$(seq $$first $$((first + $(ROUNDS) - 1))); do \
+	  for test in $(DIFFERENTIAL_TESTS); do \
+	    echo "SEED=$$seed COMMANDS=$(COMMANDS) $$test"; \
+	    SEED=$$seed COMMANDS=$(COMMANDS) CLOCKWISE_BUILD=$(abspath $(BUILD)) PYTHONPATH=tests/integration/lib \
+	      tests/integration/clients/$$test.py || exit 1; \
+	  done; \
+	done

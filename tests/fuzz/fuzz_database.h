@@ -1,0 +1,51 @@
+/* What the fuzz targets of the data commands share: an in-memory database that must stay consistent. */
+#ifndef CLOCKWISE_TESTS_FUZZ_DATABASE_H
+#define CLOCKWISE_TESTS_FUZZ_DATABASE_H
+
+#include "tests/unit/kit/data_kit.h"
+
+#define FUZZ_NOW_MS 1700000000000u
+
+/* Lower limits of a transaction keep each input fast, and make the limits easy to reach. */
+#define FUZZ_ROWS  4000u
+#define FUZZ_BYTES (1u << 20)
+
+/* Run one command, and leave its reply in `reply`. Returns false if that is an error. Only a limit may fail
+ * the transaction: any other failure means that a command has damaged the rows. */
+static inline bool fuzz_execute(struct database *db, uint32_t argc, const struct slice *argv,
+                                struct resp_out *reply)
+{
+    const struct data_command *command = data_command_find(argv[0]);
+    struct data_txn *txn = database_begin(db);
+
+    resp_clear(reply);
+    txn->rows_left = FUZZ_ROWS;
+    txn->bytes_left = FUZZ_BYTES;
+    if (command != NULL)
+        data_execute(txn, command, argc, argv, reply);
+    int rc = database_end(db);
+
+    ASSERT(rc == 0 || rc == -ERR_LIMIT);
+    if (rc != 0 || command == NULL)
+        return false;
+    ASSERT(buf_len(&reply->buf) > 0);
+    return buf_head(&reply->buf)[0] != '-';
+}
+
+/* The bytes of a bulk reply in RESP2. */
+static inline struct slice fuzz_bulk(const struct resp_out *reply)
+{
+    const uint8_t *head = buf_head(&reply->buf);
+    const uint8_t *text = (const uint8_t *)memchr(head, '\n', buf_len(&reply->buf)) + 1;
+
+    return slice_of(text, buf_len(&reply->buf) - (size_t)(text - head) - 2);
+}
+
+/* Check that the follower has the leader's rows, and free both. */
+static inline void fuzz_close(struct database *db)
+{
+    ASSERT(memory_equal(&db->leader, &db->follower));
+    database_free(db);
+}
+
+#endif
