@@ -3,7 +3,7 @@
 # tests/fuzz/corpus/NAME/ holds seeds. `make fuzz FUZZ_SECONDS=60` runs each for so long.
 #
 # Warnings are for the ordinary build; with sanitizers gcc finds some that are none.
-# A target names what it needs beyond base, core and ipc in fuzz_NAME_SRC.
+# All targets share one instrumented archive of the server's code. fuzz_NAME_SRC names further sources.
 FUZZ_SECONDS ?= 10
 FUZZ_CC      ?= $(shell command -v clang >/dev/null && echo 'int LLVMFuzzerTestOneInput(const char *d, unsigned long n){return d == 0 && n;}' \
   | clang -x c -fsanitize=fuzzer,address,undefined -o /dev/null - 2>/dev/null && echo clang || echo gcc)
@@ -11,25 +11,32 @@ FUZZ_TARGETS := $(patsubst tests/fuzz/%.c,%,$(wildcard tests/fuzz/fuzz_*.c))
 FUZZ_FLAGS    = $(ALL_CPPFLAGS) -std=gnu11 -O1 -g -pthread \
   -w -fno-sanitize-recover=all
 
-fuzz_resp_SRC := workers/resp/resp_parse.c
-fuzz_packet_SRC := gossipd/packet.c
+FUZZ_CLANG    = $(filter clang%,$(FUZZ_CC))
+FUZZ_OBJ     := build/fuzz/obj
+
 fuzz_group_SRC := tests/group/memory_disk.c tests/group/memory_items.c
-fuzz_acl_SRC  := $(call body,workers) $(call folder,shm conf store)
-fuzz_pubsub_SRC := $(wildcard workers/pubsub/*.c)
-fuzz_script_SRC := $(fuzz_acl_SRC)
+
+$(FUZZ_OBJ)/%.o: %.c
+	@mkdir -p $(@D)
+	$(if $(V),,@echo "  CC    $< (fuzz)")
+	$(Q)$(FUZZ_CC) $(FUZZ_FLAGS) -fsanitize=$(if $(FUZZ_CLANG),fuzzer-no-link$(,))address,undefined -MMD -MP -c -o $@ $<
+
+build/fuzz/libfuzzed.a: $(patsubst %.c,$(FUZZ_OBJ)/%.o,$(call folder,base core ipc shm conf store) $(call body,workers) gossipd/packet.c)
+	@rm -f $@
+	$(Q)$(AR) rcs $@ $^
 
 define fuzz_rule
-build/fuzz/$(1): tests/fuzz/$(1).c tests/fuzz/driver.c $$(call folder,base core ipc) $$($(1)_SRC)
-	@mkdir -p build/fuzz
-	$$(FUZZ_CC) $$(FUZZ_FLAGS) $$(if $$(filter clang%,$$(FUZZ_CC)),-fsanitize=fuzzer$$(,)address$$(,)undefined,-fsanitize=address$$(,)undefined) \
-	  -o $$@ $$(filter-out $$(if $$(filter clang%,$$(FUZZ_CC)),tests/fuzz/driver.c),$$^) $$(LDFLAGS) $$(LIBS)
+build/fuzz/$(1): $(patsubst %.c,$(FUZZ_OBJ)/%.o,tests/fuzz/$(1).c $($(1)_SRC)) build/fuzz/libfuzzed.a tests/fuzz/driver.c
+	$$(Q)$$(FUZZ_CC) $$(FUZZ_FLAGS) -fsanitize=$$(if $$(FUZZ_CLANG),fuzzer$$(,))address,undefined \
+	  -o $$@ $$(if $$(FUZZ_CLANG),,tests/fuzz/driver.c) $$(filter-out %.c,$$^) $$(LDFLAGS) $$(LIBS)
 endef
 $(foreach t,$(FUZZ_TARGETS),$(eval $(call fuzz_rule,$(t))))
+-include $(shell find $(FUZZ_OBJ) -name '*.d' 2>/dev/null)
 
 fuzz: $(addprefix build/fuzz/,$(FUZZ_TARGETS))
 	@for t in $(FUZZ_TARGETS); do echo "$$t:"; mkdir -p build/fuzz/work/$$t; \
 	  (cd build/fuzz/work/$$t && mkdir -p found && \
-	   ../../$$t -max_total_time=$(FUZZ_SECONDS) $(if $(filter clang%,$(FUZZ_CC)),-verbosity=0 -print_final_stats=1 -max_len=4096) \
+	   ../../$$t -max_total_time=$(FUZZ_SECONDS) $(if $(FUZZ_CLANG),-verbosity=0 -print_final_stats=1 -max_len=4096) \
 	     found $$(ls -d ../../../../tests/fuzz/corpus/$${t#fuzz_} 2>/dev/null)) || exit 1; done
 
 # The bench of the client side needs the workers' files.
