@@ -1,8 +1,8 @@
 /* Commands that add, remove and list the entries of a stream. Pure. */
 #include "core/stream/stream.h"
 
-/* Without LIMIT, approximate trimming removes at most this many entries. */
-#define DEFAULT_TRIM_LIMIT 10000
+/* Without LIMIT, approximate trimming removes at most the entries of this many full blocks. */
+#define DEFAULT_TRIM_BLOCKS 100
 
 /* XADD and XTRIM. */
 
@@ -68,7 +68,7 @@ static bool check_trim(struct data_call *call, bool required, struct trim *trim)
         return data_call_error(call,
                                "ERR syntax error, XTRIM must be called with a trimming strategy");
     if (!trim->has_limit)
-        trim->limit = DEFAULT_TRIM_LIMIT;
+        trim->limit = (int64_t)DEFAULT_TRIM_BLOCKS * stream_block_entries(call->txn);
     return trim->approximate || !trim->has_limit ||
            data_call_error(call,
                            "ERR syntax error, LIMIT cannot be used without the special ~ option");

@@ -185,6 +185,13 @@ uint64_t stream_block_end(struct stream *s, uint64_t rank)
     return end;
 }
 
+uint32_t stream_block_entries(const struct data_txn *txn)
+{
+    uint32_t most = data_txn_settings(txn).stream_block_entries;
+
+    return most > 0 && most < STREAM_BLOCK ? most : STREAM_BLOCK;
+}
+
 void stream_close_block(struct stream *s)
 {
     if (s->last_item > 0)
@@ -203,10 +210,9 @@ uint64_t stream_blocks(struct stream *s)
 static uint64_t next_item(struct stream *s)
 {
     uint64_t length = stream_length(s), last = s->last_item;
-    uint32_t most = data_txn_settings(s->txn).stream_block_entries;
 
     if (last > 0 && (length == 0 || block_of(item_at(s, length - 1)) != block_of(last) ||
-                     (most > 0 && last % STREAM_BLOCK >= most)))
+                     last % STREAM_BLOCK >= stream_block_entries(s->txn)))
         stream_close_block(s);
     return ++s->last_item;
 }

@@ -83,6 +83,9 @@ void stream_trim(struct stream *s, uint64_t count);
 uint64_t stream_block_start(struct stream *s, uint64_t rank);
 uint64_t stream_block_end(struct stream *s, uint64_t rank);
 
+/* How many entries a new block takes. */
+uint32_t stream_block_entries(const struct data_txn *txn);
+
 /* Let the next entry start a new block. */
 void stream_close_block(struct stream *s);
 

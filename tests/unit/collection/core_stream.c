@@ -346,6 +346,10 @@ static void the_settings_size_blocks_and_sparse_strings(void **state)
     expect("XADD x 11 f v", "$4\r\n11-0");
     expect("XTRIM x MAXLEN ~ 3", ":6");
     expect("XTRIM x MAXLEN ~ 1", ":3");
+    expect("DEL x", ":1");
+    settings.stream_block_entries = 1;
+    fill(103);
+    expect("XTRIM x MAXLEN ~ 1", ":100");
     expect("PFADD p a", ":1");
     expect("PFDEBUG ENCODING p", "+dense");
     db.leader.keyspace.settings = NULL;
