@@ -121,6 +121,24 @@ def a_changed_configuration_is_reloaded():
 
 
 @case
+def the_cluster_secret_is_rotated_by_reloads():
+    new = db1.sh("head -c 24 /dev/urandom | base64")
+    files = "/etc/clockwise/secret", "/etc/clockwise/alternate"
+    rotation = [f"cp -p {files[0]} {files[1]}; echo {new} > {files[1]}\n"
+                f"sed -i '/^secret_file/a secret_alternate_file = {files[1]}' /etc/clockwise/main.conf",
+                f"cp {files[0]} {files[1]}; echo {new} > {files[0]}",
+                "sed -i /^secret_alternate_file/d /etc/clockwise/main.conf"]
+    for step in rotation:
+        for host in seeds:
+            reloads = host.log().count("configuration reloaded")
+            host.sh(step + "\nsystemctl reload clockwised@main")
+            eventually("the reload", lambda: host.log().count("configuration reloaded") > reloads)
+            keys_are_there(host)
+    db1.sh("systemctl restart clockwised@main; " + WAIT)
+    equal([host.name for host in seeds if "different cluster secret" in host.log()], [])
+
+
+@case
 def a_node_is_rebuilt_on_a_new_disk():
     stop, start = steps("Replace a disk")
     old_id = db2.sh("cat /var/lib/clockwise/main/node-id")
