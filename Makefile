@@ -114,6 +114,8 @@ help:
 	@echo 'make test-upgrade  build the last release from git and upgrade a cluster from it under load'
 	@echo 'make test-backup   back up and restore clusters while nodes fail and the ring changes'
 	@echo 'make test-apps     install real libraries (BullMQ, Sidekiq, Celery and others) and run them on three nodes'
+	@echo 'make test-monitoring  check the metrics, alert rules and dashboard with promtool'
+	@echo 'make test-page     test the status page in Chromium; make screenshot renews docs/status-page.png'
 	@echo 'make lint          check formatting and include rules; run clang-tidy, flake8 and mypy'
 	@echo 'make sim           run the simulator over SEEDS=A-B (default $(SEEDS))'
 	@echo 'make crash         test the storage engine against STATES=N power cuts (default $(STATES))'

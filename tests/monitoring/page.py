@@ -1,0 +1,94 @@
+#!/usr/bin/env python3
+"""The status page in Chromium, against real nodes. With an argument, it saves screenshots in that folder."""
+import json
+import os
+import signal
+import sys
+
+import lib
+import lib_browser
+import lib_http
+from lib import case, equal
+
+HOSTILE = "<img src=x onerror=window.injected=1></script><script>window.injected=1</script>\"'&amp;"
+cluster = lib_http.Cluster(3, 1, ["partitions=16", "databases=4", "zone=rack{k}", "watchdog_timeout=10m",
+                                  "suspicion_timeout=2s"], spare=1)
+browser = lib_browser.Browser()
+
+
+def keep(name):
+    if len(sys.argv) > 1:
+        browser.screenshot(os.path.join(sys.argv[1], f"{name}.png"))
+
+
+@case
+def a_healthy_cluster_shows_its_ring_nodes_and_databases():
+    browser.open(cluster.http_port(1))
+    cluster.write(1, "value", range(500))
+    browser.wait_for("#reasons", "3 of 3 nodes are up")
+    equal(len(browser.texts("#ring .partition")), 16)
+    equal(browser.texts("#nodes td b"), ["node1", "node2", "node3"])
+    equal(browser.texts(".group b"), ["db 1", "db 2", "db 3"])
+    equal(browser.errors(), [])
+    keep("healthy")
+
+
+@case
+def a_hung_gossipd_makes_the_verdict_unknown():
+    pid = cluster.children(1)["gossipd"]
+    lib.kill(pid, signal.SIGSTOP)
+    try:
+        browser.wait_for("#reasons", "gossipd has not reported")
+        equal((browser.texts("#verdict"), browser.texts("#nodes td")), (["UNKNOWN"], []))
+    finally:
+        lib.kill(pid, signal.SIGCONT)
+    browser.wait_for("#verdict", "OK")
+
+
+@case
+def a_ring_change_shows_its_transfers():
+    cluster.run("add")
+    cluster.count = 4
+    cluster.run("pause", 2)  # without these two, the change cannot finish
+    cluster.run("pause", 3)
+    cluster.join(4)
+    browser.wait_for(".transfer", "to node4")
+    assert browser.texts("#ring .moving")
+    keep("transfer")
+
+
+@case
+def a_failing_cluster_shows_the_reasons():
+    for k in (2, 3, 4):
+        cluster.run("kill", k)
+    browser.wait_for("#reasons", "reads and writes fail")
+    browser.wait_for("#reasons", "are down")
+    equal(browser.texts("#verdict"), ["UNAVAILABLE"])
+    assert browser.texts("#ring .down")
+    equal(browser.errors(), [])
+    keep("failing")
+
+
+@case
+def hostile_names_stay_text():
+    """A node's configuration refuses such names, so they are put into a real answer."""
+    text = cluster.get(1, "/status.json")[1]
+    for name in ("node1", "node2", "node3", "node4", "rack1", "local"):
+        text = text.replace(name, json.dumps(HOSTILE)[1:-1])
+    browser.evaluate(f"void (window.fetch = async () => new Response({json.dumps(text)}))")
+    for selector in ("#where", "#reasons", "#nodes td b", "#nodes td:nth-child(3)", "#ring title", "#transfers"):
+        browser.wait_for(selector, HOSTILE)
+    equal((browser.texts("img"), len(browser.texts("script")), browser.evaluate("window.injected")), ([], 1, None))
+    equal(browser.errors(), [])
+
+
+@case
+def the_page_says_when_its_node_is_gone():
+    browser.open(cluster.http_port(1))
+    browser.wait_for("#verdict", "UNAVAILABLE")
+    cluster.run("kill", 1)
+    browser.wait_for("#reasons", "this node does not answer")
+    equal(browser.texts("#verdict"), ["UNKNOWN"])
+
+
+lib.finish()
