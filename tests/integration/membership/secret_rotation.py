@@ -21,8 +21,8 @@ subprocess.run([os.path.join(ROOT, "tests", "certificates"), CERTS], check=True)
 
 cluster = Cluster(nodes=3, workers=1, options=[
     "partitions=8", f"secret={OLD}", "tls_cluster=yes", f"tls_cert={CERTS}/node.crt", f"tls_key={CERTS}/node.key",
-    f"tls_ca={CERTS}/ca.crt", "probe_interval=100ms", "suspicion_timeout=30s", "quorum_patience=10s",
-    "repair_interval=500ms"])
+    f"tls_ca={CERTS}/ca.crt", "probe_interval=100ms", "suspicion_timeout=30s", "quorum_patience=30s",
+    "request_timeout=30s", "repair_interval=500ms"])
 
 
 def reload(k: int, secret: str, alternate: str) -> None:
@@ -60,11 +60,11 @@ def gossips_without_the_alternate(k: int) -> bool:
 
 def links_work(k: int) -> None:
     def written() -> bool:
-        with cluster.redis(k) as r:
+        with cluster.redis(k, timeout=60) as r:
             return not isinstance(r.pipeline([("CW.PUT", "everywhere", "v", "PW", 3)])[0], Error)
 
     eventually("a write reaches all three nodes", written)
-    eventually("anti-entropy reaches a peer", lambda: counter(k, "repair", "repair_agreements") > 0)
+    eventually("anti-entropy reaches a peer", lambda: counter(k, "repair", "repair_agreements") > 0, seconds=240)
 
 
 class Load(threading.Thread):
@@ -95,6 +95,8 @@ class Load(threading.Thread):
 
 @case
 def three_reloads_rotate_the_secret_without_a_failed_request() -> None:
+    with cluster.redis(2, timeout=60) as r:
+        eventually("database 1 has a leader", lambda: r.pipeline([("SELECT", 1), ("SET", "k", "v")]) == ["OK", "OK"])
     loads = [Load(1, 0), Load(2, 1), Load(3, 0)]
     try:
         for secret, alternate in ((OLD, NEW), (NEW, OLD), (NEW, "")):

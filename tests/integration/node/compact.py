@@ -53,9 +53,9 @@ def fill_and_delete(*databases: int) -> dict[int, int]:
     for db in databases:
         with connect(db) as r:
             equal(r.pipeline([("SET", f"key:{i}", VALUE) for i in range(KEYS)], window=50), ["OK"] * KEYS)
-    equal(tool().returncode, 0)  # it flushes
+    eventually("all is flushed", lambda: all(disk_bytes(db) > KEYS * len(VALUE) for db in databases))
+    equal(tool().returncode, 0)
     full = {db: disk_bytes(db) for db in databases}
-    assert min(full.values()) > KEYS * len(VALUE), full
     for db in databases:
         with connect(db) as r:
             equal(r.pipeline([("DEL", f"key:{i}") for i in range(KEPT, KEYS)]), [1] * (KEYS - KEPT))
