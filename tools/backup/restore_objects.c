@@ -147,7 +147,6 @@ struct lane {
 struct loader {
     struct job *job;
     uint32_t next_file;
-    size_t opened;
     struct lane lanes[LANES];
 };
 
@@ -263,13 +262,15 @@ bool restore_objects_load(struct job *job)
 {
     struct loader l = {.job = job};
     struct pipeline *nodes[LANES];
+    size_t opened = 0;
     bool ok = true;
 
-    for (; ok && l.opened < LANES; l.opened++) {
-        l.lanes[l.opened].stream.fd = -1;
-        nodes[l.opened] = &l.lanes[l.opened].node;
-        ok = job_open(job, nodes[l.opened]);
+    for (size_t i = 0; i < LANES; i++) {
+        l.lanes[i].stream.fd = -1;
+        nodes[i] = &l.lanes[i].node;
     }
+    while (ok && opened < LANES)
+        ok = job_open(job, nodes[opened++]);
     for (bool busy = true; ok && busy;) {
         busy = false;
         for (size_t i = 0; ok && i < LANES; i++) {
@@ -279,7 +280,7 @@ bool restore_objects_load(struct job *job)
         if (ok && busy)
             pipeline_wait(nodes, LANES, 250);
     }
-    for (size_t i = 0; i < l.opened; i++) {
+    for (size_t i = 0; i < opened; i++) {
         pipeline_close(nodes[i]);
         archive_stream_close(&l.lanes[i].stream);
     }
