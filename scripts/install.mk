@@ -25,9 +25,9 @@ $(call $(1),644,$(MANDIR)/man8,$(wildcard docs/man/*.8))
 $(call $(1),644,$(MANDIR)/man1,$(wildcard docs/man/*.1))
 $(call $(1),644,$(DOCDIR),$(MANUAL) $(wildcard docs/*.png) packaging/clockwise.conf.example packaging/main.conf LICENSE)
 $(call $(1),644,$(DOCDIR)/internals,$(wildcard docs/internals/*.md))
-$(call $(1),644,$(DOCDIR)/monitoring,$(wildcard packaging/monitoring/alerts.yml packaging/monitoring/dashboard.json))
+$(call $(1),644,$(DOCDIR)/monitoring,packaging/monitoring/alerts.yml packaging/monitoring/dashboard.json)
 endef
-copy_files   = $(if $(3),$(Q)install -D -m $(1) -t "$(DESTDIR)$(2)" $(3))
+copy_files   = $(Q)install -D -m $(1) -t "$(DESTDIR)$(2)" $(3)
 remove_files = $(Q)rm -f $(foreach f,$(notdir $(3)),"$(DESTDIR)$(2)/$(f)")
 
 .PHONY: install uninstall
