@@ -12,7 +12,10 @@
 #define DATA_NOT_INTEGER  "ERR value is not an integer or out of range"
 #define DATA_NOT_POSITIVE "ERR value is out of range, must be positive"
 #define DATA_NOT_FLOAT    "ERR value is not a valid float"
-#define DATA_WRONG_TYPE   "WRONGTYPE Operation against a key holding the wrong kind of value"
+#define DATA_TOO_MUCH                                                                              \
+    "ERR the command or transaction reads or writes too much; nothing was changed. "               \
+    "Split it up, or read in pages with SCAN, HSCAN, SSCAN, ZSCAN or a range"
+#define DATA_WRONG_TYPE "WRONGTYPE Operation against a key holding the wrong kind of value"
 #define DATA_LOADING                                                                               \
     "LOADING this database is being restored from a backup; if that was interrupted, run "         \
     "clockwise restore again"

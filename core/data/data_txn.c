@@ -4,6 +4,7 @@
 
 #include "base/check.h"
 #include "base/err.h"
+#include "core/data/data_call.h"
 #include "core/data/data_effects.h"
 #include "core/limits.h"
 
@@ -26,8 +27,7 @@ static const char *failure_text(int error)
     case ERR_VERSION:
         return "ERR this database was written by a newer version; nothing was changed";
     case ERR_LIMIT:
-        return "ERR the command or transaction reads or writes too much; nothing was changed. "
-               "Split it up, or read in pages with SCAN, HSCAN, SSCAN, ZSCAN or a range";
+        return DATA_TOO_MUCH;
     case ERR_EXISTS:
         return "ERR another key has the same hash; nothing was changed. Use a different key name";
     case ERR_NOMEM:

@@ -103,10 +103,8 @@ enum call_result call_get(struct call *call, const struct msg_GET *get, pending_
     return CALL_AGAIN;
 }
 
-enum call_result call_put(struct call *call, const struct msg_PUT *put, pending_answer_fn *answer,
-                          int64_t arg0, int64_t arg1)
+static enum call_result send_put(struct call *call, struct pending *p, const struct msg_PUT *put)
 {
-    struct pending *p = owe_one(call, true, answer, arg0, arg1);
     uint64_t token = pending_request(&call->clients->pending, p, 0);
 
     p->read = put->flags & PUT_RETURN_OLD;
@@ -116,6 +114,23 @@ enum call_result call_put(struct call *call, const struct msg_PUT *put, pending_
         return CALL_DONE;
     conn_disown(call->conn, p);
     return CALL_AGAIN;
+}
+
+enum call_result call_put(struct call *call, const struct msg_PUT *put, pending_answer_fn *answer,
+                          int64_t arg0, int64_t arg1)
+{
+    return send_put(call, owe_one(call, true, answer, arg0, arg1), put);
+}
+
+enum call_result call_put_indexed(struct call *call, const struct msg_PUT *put,
+                                  pending_answer_fn *answer, int64_t arg0, struct buf *index)
+{
+    struct pending *p = owe_one(call, true, answer, arg0, 0);
+
+    buf_free(&p->index);
+    p->index = *index;
+    *index = (struct buf){0};
+    return send_put(call, p, put);
 }
 
 void call_note_refusal(struct call *call, enum acl_refusal reason, struct slice object,

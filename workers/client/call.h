@@ -36,6 +36,10 @@ enum call_result call_get(struct call *call, const struct msg_GET *get, pending_
 enum call_result call_put(struct call *call, const struct msg_PUT *put, pending_answer_fn *answer,
                           int64_t arg0, int64_t arg1);
 
+/* As call_put(). The contents of `index` move to p->index before the answer can come. */
+enum call_result call_put_indexed(struct call *call, const struct msg_PUT *put,
+                                  pending_answer_fn *answer, int64_t arg0, struct buf *index);
+
 /* Wait for something else than the engine: `answer` will write the reply when clients_reply() is
  * called with the token. */
 uint64_t call_wait(struct call *call, pending_answer_fn *answer);

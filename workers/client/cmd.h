@@ -55,9 +55,9 @@ const char *cmd_mergeable_unavailable(const struct engine *e, struct slice key);
 /* Can this command line be a part of an update? */
 bool cmd_mergeable_runs(const struct call *call);
 
-/* Send the request in clients->request to the key's coordinator, as call_put() does, and empty that buffer.
- * `encoded` is the result of the encoding. The answer's context is the reply. */
+/* Send the request in clients->request to the key's coordinator, as call_put_indexed() does, and empty
+ * that buffer. `encoded` is the result of the encoding. The answer's context is the reply. */
 enum call_result cmd_mergeable_send(struct call *call, struct slice key, int encoded,
-                                    pending_answer_fn *answer, int64_t arg0, int64_t arg1);
+                                    pending_answer_fn *answer, int64_t arg0, struct buf *index);
 
 #endif

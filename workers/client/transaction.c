@@ -343,6 +343,18 @@ static enum place place_of(struct call *call, bool linearizable)
     }
 }
 
+/* Does the command use only the key *key? If *key has no data yet, it becomes the command's first key. */
+static bool uses_only(const struct call *call, struct slice *key)
+{
+    for (uint32_t i = 0; (i = command_next_key(call->command, call->argc, call->argv, i)) != 0;) {
+        if (key->data == NULL)
+            *key = call->argv[i];
+        else if (!slice_equal(*key, call->argv[i]))
+            return false;
+    }
+    return true;
+}
+
 /* In the available database: send the commands on keys to the coordinator, if they make one update. */
 static bool place_update(struct call *call)
 {
@@ -353,10 +365,8 @@ static bool place_update(struct call *call)
     while (possible && cursor_next(&at)) {
         if (keys_used(&at.call) == 0 || *at.place != PLACE_LOCAL)
             continue;
-        possible = keys_used(&at.call) == 1 && cmd_mergeable_runs(&at.call) &&
-                   (key.data != NULL ? slice_equal(key, at.call.argv[1])
-                                     : !cmd_mergeable_unavailable(call->engine, at.call.argv[1]));
-        key = possible ? at.call.argv[1] : key;
+        possible = cmd_mergeable_runs(&at.call) && uses_only(&at.call, &key) && key.data != NULL &&
+                   cmd_mergeable_unavailable(call->engine, key) == NULL;
         *at.place = PLACE_LEADER;
         call->conn->transaction.local--;
     }
@@ -513,25 +523,12 @@ static enum call_result submit(struct call *call)
 
 /* EXEC: the coordinator's part, in the available database. */
 
-static bool has_replies(struct slice elements, int64_t count)
-{
-    for (struct slice reply; count > 0 && resp_split_reply(&elements, &reply); count--)
-        continue;
-    return count == 0 && elements.len == 0;
-}
-
-/* p->arg[0] as for answer_exec(); p->arg[1]: how many commands were sent. */
 static void answer_update(struct pending *p, uint32_t part, const struct coord_reply *answer,
                           struct resp_out *out)
 {
-    struct slice elements = answer->context;
-    uint64_t count;
-
     (void)part;
     if (answer->status != 0)
         call_status(p, answer, out);
-    else if (resp_split_array(&elements, &count) && !has_replies(elements, p->arg[1]))
-        call_fail(p, out, "UNKNOWN outcome unknown: the coordinator's reply to EXEC is malformed");
     else
         answer_exec(p, 0, &(struct coord_reply){.object = answer->context}, out);
 }
@@ -542,18 +539,26 @@ static enum call_result submit_update(struct call *call)
     struct buf *request = &call->clients->request;
     struct cursor at = cursor_open(call);
     struct slice key = {0};
+    struct buf index = {0};
     int rc = data_request_begin(request, DATA_REQUEST_EXEC, call->conn->out.protocol, 0);
 
     while (rc == 0 && cursor_next(&at)) {
+        struct sent sent = {(uint32_t)(at.call.command - command_at(0)), at.call.argc};
+
         if (*at.place != PLACE_LEADER)
             continue;
-        key = at.call.argv[1];
+        if (key.data == NULL)
+            key = at.call.argv[command_next_key(at.call.command, at.call.argc, at.call.argv, 0)];
         rc = buf_append(request, at.encoded.data, at.encoded.len);
+        rc = rc != 0 ? rc : buf_append(&index, &sent, sizeof sent);
     }
     rc = cursor_close(&at) ? rc : -ERR_NOMEM;
     t->state = TRANSACTION_SUBMITTED; /* the answer may come at once */
-    if (cmd_mergeable_send(call, key, rc, answer_update, t->local > 0, t->count - t->local) ==
-        CALL_AGAIN) {
+    enum call_result result =
+        cmd_mergeable_send(call, key, rc, answer_update, t->local > 0, &index);
+
+    buf_free(&index);
+    if (result == CALL_AGAIN) {
         t->state = TRANSACTION_CHECKED;
         return CALL_AGAIN;
     }

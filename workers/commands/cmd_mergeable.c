@@ -3,6 +3,7 @@
 #include "base/check.h"
 #include "base/err.h"
 #include "base/varint.h"
+#include "core/data/data_call.h"
 #include "core/data/data_request.h"
 #include "core/object/object_mergeable.h"
 #include "core/update/update.h"
@@ -14,6 +15,7 @@
 
 #define REQUEST_HEADER 2 /* kind and protocol */
 #define REQUEST_KEEP   ((size_t)64 << 10)
+#define READ_CELLS     (16 * LIMIT_MERGEABLE_CELLS) /* decoded for one read of several keys */
 
 /* Refusals. */
 
@@ -105,7 +107,7 @@ static void answer_update(struct pending *p, uint32_t part, const struct coord_r
 }
 
 enum call_result cmd_mergeable_send(struct call *call, struct slice key, int encoded,
-                                    pending_answer_fn *answer, int64_t arg0, int64_t arg1)
+                                    pending_answer_fn *answer, int64_t arg0, struct buf *index)
 {
     struct buf *request = &call->clients->request;
     struct msg_PUT put = {
@@ -119,7 +121,7 @@ enum call_result cmd_mergeable_send(struct call *call, struct slice key, int enc
             call, "ERR command exceeds maximum allowed size (%u bytes in database 0); %s",
             LIMIT_VALUE, database_advice(call->engine));
     else
-        result = call_put(call, &put, answer, arg0, arg1);
+        result = call_put_indexed(call, &put, answer, arg0, index);
     buf_clear(request);
     buf_shrink(request, REQUEST_KEEP);
     return result;
@@ -135,7 +137,7 @@ enum call_result cmd_mergeable_write(struct call *call)
     if (!call_key_ok(call, call->argv[1]))
         return CALL_DONE;
     return cmd_mergeable_send(call, call->argv[1], encode(call, &call->clients->request),
-                              answer_update, 0, 0);
+                              answer_update, 0, &(struct buf){0});
 }
 
 /* Reads. p->index is the request, and p->parts has the objects that were found. */
@@ -148,7 +150,11 @@ static void take_object(struct pending *p, uint32_t part, const struct coord_rep
         return;
     if (buf_append(&out->buf, answer->object.data, answer->object.len) != 0)
         call_part_failed(p, &(struct coord_reply){.status = -ERR_NOMEM});
-    if (p->count > 1)
+    if (p->count == 1)
+        return;
+    if (buf_len(&out->buf) > LIMIT_DATA_READ)
+        call_part_failed(p, &(struct coord_reply){.status = -ERR_LIMIT});
+    else
         conn_check_parts(p);
 }
 
@@ -174,6 +180,7 @@ static int load_keys(const struct pending *p, struct update_key *keys)
 {
     struct clients *c = p->conn->clients;
     struct slice rest = slice_of(buf_head(&p->parts.buf), buf_len(&p->parts.buf)), encoded;
+    uint64_t cells = 0;
     int rc = 0;
 
     while (rc == 0 && object_cut(&rest, &encoded) && (rc = object_open(&c->object, encoded)) == 0) {
@@ -184,6 +191,9 @@ static int load_keys(const struct pending *p, struct update_key *keys)
             return -ERR_CORRUPT;
         mergeable_free(&key->state); /* a key may be named twice */
         rc = object_mergeable_load(&c->object, c->engine->wall_ms, &key->state);
+        cells += key->state.cell_count;
+        if (p->count > 1 && cells > READ_CELLS)
+            return -ERR_LIMIT;
     }
     return rc == 0 && rest.len > 0 ? -ERR_CORRUPT : rc;
 }
@@ -218,6 +228,8 @@ static void finish_read(struct pending *p, struct resp_out *out)
         call_part_failed(p, &(struct coord_reply){.status = evaluate(p, &reply)});
     if (p->too_large)
         conn_refuse_reply(p->conn, out);
+    else if (p->failed && p->count > 1 && p->error.status == -ERR_LIMIT)
+        call_fail(p, out, DATA_TOO_MUCH);
     else if (p->failed)
         call_status(p, &p->error, out);
     else

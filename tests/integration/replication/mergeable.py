@@ -55,6 +55,31 @@ def a_transaction_on_one_key_is_one_update():
 
 
 @case
+def a_transaction_may_name_its_key_in_any_position():
+    equal(r.pipeline([("MULTI",), ("ZUNION", 1, "rank"), ("ZADD", "rank", 1, "m"), ("ZINTER", 2, "rank", "rank"),
+                      ("DEL", "rank", "rank"), ("EXEC",)])[-1], [[], 1, [b"m"], 1])
+    for other in (("ZUNION", 1, "other"), ("ZUNION", 2, "1", "other"), ("DBSIZE",)):
+        r.pipeline([("MULTI",), ("ZADD", "1", 1, "m"), other])
+        assert refusal("EXEC").startswith("EXECABORT"), other
+    equal(r("EXISTS", "1"), 0)
+
+
+@case
+def the_commands_of_a_transaction_count_in_the_statistics():
+    r.pipeline([("MULTI",), ("DECRBY", "counted", 1), ("DECRBY", "counted", "x"), ("EXEC",)])
+    line = eventually("INFO counts them", lambda: r.info("commandstats").get("cmdstat_decrby"))
+    assert line.startswith("calls=2,") and line.endswith("failed_calls=1"), line
+
+
+@case
+def a_read_of_several_keys_decodes_a_bounded_number_of_members():
+    equal(r("SADD", "crowd", *range(20_000)), 20_000)
+    equal(r("SINTERCARD", 2, "crowd", "crowd"), 20_000)
+    assert "reads or writes too much" in refusal("SINTERCARD", 60, "nobody", *["crowd"] * 59)
+    equal(r("DEL", "crowd"), 1)
+
+
+@case
 def types_show_in_scan_and_guard_their_keys():
     r.pipeline([("SET", "t:string", 1), ("INCR", "t:counter"), ("HSET", "t:hash", "f", 1), ("SADD", "t:set", 1),
                 ("ZADD", "t:zset", 1, "m"), ("SADD", "t:emptied", 1), ("SREM", "t:emptied", 1)])
