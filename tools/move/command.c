@@ -374,8 +374,8 @@ const struct subcommand subcommand_export = {
         "usage: clockwise [OPTION]... export URL [--db M] [--replace]\n"
         "\n"
         "Copies a database of the cluster into a running Redis (6.2 or newer) or Valkey, with all\n"
-        "types and TTLs. Of a key with siblings it copies the newest, which GET returns; it lists\n"
-        "that key as partly moved, and exits with 1.\n"
+        "types and TTLs. Of a string with siblings it copies the newest, which GET returns; it\n"
+        "lists that key as partly moved, and exits with 1.\n"
         "\n" SHARED_HELP,
     .options = options,
     .option = set_option,
