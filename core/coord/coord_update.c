@@ -39,6 +39,11 @@ static int change(struct coord *c, const struct place *place, const struct msg_P
     return COORD_UNCHANGED;
 }
 
+static uint64_t later_than(uint64_t time, uint64_t earlier)
+{
+    return time <= earlier && earlier < UINT64_MAX ? earlier + 1 : time;
+}
+
 int coord_update_apply(struct coord *c, const struct place *place, const struct msg_PUT *put,
                        struct coord_update *update, struct object_write *w)
 {
@@ -47,8 +52,7 @@ int coord_update_apply(struct coord *c, const struct place *place, const struct 
 
     buf_clear(&update->value);
     resp_clear(&update->reply);
-    if (w->time <= c->mine.causal.time && c->mine.causal.time < UINT64_MAX)
-        w->time = c->mine.causal.time + 1;
+    w->time = later_than(later_than(w->time, c->mine.causal.time), key.state.expiry_time);
     key.state.write = (struct mergeable_write){w->dot, w->time, c->wall_ms};
     if (rc == 0)
         rc = change(c, place, put, &key, update, w);

@@ -4,6 +4,7 @@
 #include "base/check.h"
 #include "base/err.h"
 #include "core/object/hlc.h"
+#include "core/object/mergeable.h"
 #include "core/object/object_codec.h"
 #include "core/planted.h"
 
@@ -178,12 +179,23 @@ static bool supersedes(const struct object *mine, const struct object *theirs)
     return false;
 }
 
+/* A mergeable state knows when its key was created. Its later writes do not replace a concurrent one, as a SET does. */
+static uint64_t unpurged_since(const struct sibling *s)
+{
+    struct mergeable_head head;
+
+    return s->flags & SIBLING_MERGEABLE && mergeable_peek(s->value, &head) && head.created != 0 &&
+                   head.created < s->time && !COORD_BUG(LATE_UPDATE_IS_DEAD)
+               ? head.created
+               : s->time;
+}
+
 static bool has_older(const struct object *mine, uint64_t time)
 {
     struct sibling s;
 
     for (size_t cursor = 0; object_next(mine, &cursor, &s);)
-        if (s.time < time)
+        if (unpurged_since(&s) < time)
             return true;
     return false;
 }

@@ -113,7 +113,7 @@ static inline bool horizon_purges(const struct object *o, uint64_t now_ms, uint6
 
 /* `theirs` comes by way of repair to a vnode with this horizon that holds `mine` (perhaps empty).
  * What of it is dead? A sibling that is not newer than the horizon, that mine neither has nor covers,
- * unless mine has an older one, or theirs supersedes something that lives in mine (then it cannot have been
+ * unless mine has an older one or a mergeable state that was created before it, or theirs supersedes something that lives in mine (then it cannot have been
  * purged here). Returns
  *   0   nothing: merge it as it is
  *   1   some: out gets theirs without the dead siblings but with all of its context; merge that

@@ -74,7 +74,7 @@ struct mergeable_actor {
 /* One write. All its changes have the same dot. */
 struct mergeable_write {
     struct dot dot;
-    uint64_t time; /* later than the times of all siblings */
+    uint64_t time; /* later than the times of all siblings, and than expiry_time */
     uint64_t now_ms;
 };
 

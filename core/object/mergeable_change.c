@@ -107,7 +107,9 @@ bool mergeable_remove(struct mergeable *s, struct slice name)
 void mergeable_set_expiry(struct mergeable *s, uint64_t expiry_ms)
 {
     begin_change(s);
-    s->expiry_time = after(s->write.time, s->expiry_time);
+    /* A second change by the same write must not move ahead of the next write's time. */
+    if (s->expiry_time != s->write.time)
+        s->expiry_time = after(s->write.time, s->expiry_time);
     s->expiry_ms = expiry_ms;
 }
 

@@ -81,6 +81,7 @@ static int load(const struct object *o, const struct sibling *plain, uint64_t no
         } else {
             mergeable_join_string(s, at.time, head.type != MERGEABLE_NONE ? &at.value : NULL);
             mergeable_join_expiry(s, head.expiry_time, head.expiry_ms);
+            s->created = head.created > s->created ? head.created : s->created;
         }
     }
     /* Without a live sibling the store will purge the object, so it must not read as present. */

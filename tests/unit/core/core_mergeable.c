@@ -451,6 +451,34 @@ static void an_emptied_key_is_a_tombstone_and_becomes_plain_behind_the_horizon(v
     assert_false(object_is_mergeable(&a->o));
 }
 
+static void an_update_behind_the_horizon_counts_unless_the_key_was_created_after_it(void **state)
+{
+    struct buf out = {0};
+
+    (void)state;
+    horizon_ms = now_ms;
+    EXPECT(a, "SET k 10", "+OK|");
+    assert_false(object_is_mergeable(&a->o));
+    EXPECT(b, "INCR k", ":1|");
+    EXPECT(a, "INCR k", ":11|");
+    assert_int_equal(horizon_bury(&a->o, &b->o, now_ms, &out), 0);
+    EXPECT(c, "INCR k", ":1|"); /* as after a purge */
+    assert_int_equal(horizon_bury(&c->o, &b->o, now_ms, &out), 1);
+    buf_free(&out);
+}
+
+/* Otherwise an old expiry could outrank that of a SET which has replaced it. */
+static void the_time_of_an_expiry_is_that_of_its_write(void **state)
+{
+    struct mergeable s = {.write = {{a->vnode, 1}, 5000, now_ms}};
+
+    (void)state;
+    mergeable_assign(&s, MERGEABLE_STRING, slice_str(""), slice_str("1"));
+    mergeable_set_expiry(&s, now_ms + 100);
+    assert_int_equal(s.expiry_time, s.write.time);
+    mergeable_free(&s);
+}
+
 static size_t state_bytes(const struct replica *r)
 {
     struct sibling s;
@@ -577,6 +605,8 @@ int main(void)
         TEST(a_write_after_an_expiry_survives_it),
         TEST(an_extended_key_outlives_a_concurrent_write_that_has_expired),
         TEST(an_emptied_key_is_a_tombstone_and_becomes_plain_behind_the_horizon),
+        TEST(an_update_behind_the_horizon_counts_unless_the_key_was_created_after_it),
+        TEST(the_time_of_an_expiry_is_that_of_its_write),
         TEST(metadata_stays_bounded_through_a_thousand_vnode_ids),
         TEST(a_counter_takes_one_run_for_each_vnode_id),
         TEST(a_full_state_refuses_to_grow_but_merges_and_shrinks),
