@@ -1,7 +1,7 @@
 #!/bin/sh
 # The planted bugs that are looked for in tests: each must be found within so many seeds. The list names
-# every bug of core/planted.def: those marked "rare" take more seeds than a test has time for, and are
-# left to `sim --check-bugs`. With "quick": those that six seeds suffice for.
+# every bug of core/planted.def and planted_mergeable.def: those marked "rare" take more seeds than a test
+# has time for, and are left to `sim --check-bugs`. With "quick": those that six seeds suffice for.
 # usage: tests/sim/bugs.sh [BUILD [quick]]
 sim=${1:-build}/sim
 quick=${2:-}
@@ -101,6 +101,22 @@ FALLBACKS_PROVE_ABSENCE 6
 EXPIRED_NOT_DELETED 40
 DELETE_HIDES_NOTHING 40
 FIRST_QUORUM_SUFFICES 40
+JOIN_KEEPS_REMOVED 6
+JOIN_KEEPS_OLD_TOTAL 6
+RESET_IGNORED 40
+RESET_DROPS_RUN 6
+SET_KEEPS_RUNS 6
+RUN_SHARED 6
+INCREMENT_ASSIGNS 6
+ADD_KEEPS_OLD_DOT 40
+OLDER_VALUE_SHOWN 40
+DELETE_TAKES_UNSEEN_SET 40
+HIDDEN_TYPE_STAYS 100
+PRUNED_EARLY 6
+EXPIRY_TAKES_LATER_WRITES 40
+FIRST_UPDATE_HURRIES 6
+SET_STAYS_HERE 6
+LATE_UPDATE_IS_DEAD 40 --repair
 LIST
 }
 

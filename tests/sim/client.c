@@ -204,6 +204,8 @@ static void check_reply(struct sim *s, struct request *r, const struct coord_rep
     else
         oracle_read_replied(s, r, reply);
     check_shown(s, r, reply);
+    if (s->mergeable)
+        history_replied(s, r, reply);
     if (r->is_write)
         *(reply->status == 0 ? &s->writes_ok : &s->writes_failed) += 1;
     else
@@ -297,7 +299,7 @@ static void attempt(struct sim *s, unsigned client)
     r->is_write = c->write != NO_WRITE;
     r->write = c->write;
     r->want_all = c->kind != CLIENT_PLAIN || sim_percent(s, 20);
-    r->want_all &= !r->is_write || s->write[c->write].kind != WRITE_EXPIRE;
+    r->want_all &= !r->is_write || (s->write[c->write].kind != WRITE_EXPIRE && !s->mergeable);
     r->timeout_us = MS(sim_range(s, 3, 12) * 100);
     pick_worker(s, r, c->attempts == 1 ? c->home : (unsigned)rand_below(&s->rand, s->nodes));
     if (!key->strict && sim_percent(s, 20)) {
@@ -432,7 +434,12 @@ static void step(struct sim *s, const struct event *e)
     s->ops_left--;
     c->idle = false;
     c->attempts = 0;
-    act(s, (unsigned)e->a);
+    if (!s->mergeable) {
+        act(s, (unsigned)e->a);
+        return;
+    }
+    c->write = sim_percent(s, 25) ? NO_WRITE : history_draw_write(s, c->key);
+    attempt(s, (unsigned)e->a);
 }
 
 void client_start(struct sim *s, unsigned client)

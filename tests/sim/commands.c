@@ -134,7 +134,7 @@ static void set_up(struct sim *s)
     sim_run_until(s, SEC(2));
 }
 
-uint64_t sim_run_commands(const struct sim_options *options)
+struct sim *command_start_cluster(const struct sim_options *options)
 {
     static struct sim *s; /* stays reachable for the leak checker */
 
@@ -144,6 +144,13 @@ uint64_t sim_run_commands(const struct sim_options *options)
     rand_seed(&s->rand, ~options->seed);
     s->commands = s->calm = true;
     set_up(s);
+    return s;
+}
+
+uint64_t sim_run_commands(const struct sim_options *options)
+{
+    struct sim *s = command_start_cluster(options);
+
     for (unsigned k = 0; k < RACE_KEYS; k++)
         check_races(s, k);
     check_faults(s, RACE_KEYS);

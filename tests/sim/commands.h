@@ -36,6 +36,9 @@ struct command {
     struct msg_PUT put;
 };
 
+/* A healthy cluster with N = 3 and R = W = 2. */
+struct sim *command_start_cluster(const struct sim_options *options);
+
 const char *command_name(enum command_kind kind);
 
 /* Send the command to any worker of a node. It must stay in place until its reply has come. */

@@ -210,6 +210,8 @@ int disk_store(struct worker *w, unsigned key, struct slice object, uint64_t *ls
                       old != NULL && d->live.damaged[key] == SOUND ? slice_of(old->bytes, old->len)
                                                                    : slice_of(NULL, 0),
                       slice_of(b->bytes, b->len));
+    if (key < w->sim->keys && w->sim->mergeable)
+        history_stored(w->sim, w->node, key, slice_of(b->bytes, b->len));
     if (d->vnode[w->sim->key[key].partition].id == 0)
         disk_vnode_create(w->sim, w->node, w->sim->key[key].partition);
     if (op.given)

@@ -252,6 +252,8 @@ void fault_start(struct sim *s)
             s->fault_weight[k] = s->amnesiacs == 0 || loss != (k > FAULT_RESTORE)
                                      ? 0
                                      : (unsigned)sim_range(s, 1, 10);
+        if (k == FAULT_SPLIT && s->mergeable) /* states are joined only after concurrent writes */
+            s->fault_weight[k] += 15;
         s->fault_total += s->fault_weight[k];
     }
     if (sim_percent(s, 30)) {

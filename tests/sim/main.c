@@ -17,16 +17,23 @@ int sim_bug = BUG_NONE;
 static const struct {
     const char *name, *text;
     int bug;
+    bool mergeable;
 } bugs[] = {
-    {"NONE", "", BUG_NONE},
-#define X(name, text) {#name, text, BUG_##name},
+    {"NONE", "", BUG_NONE, false},
+#define X(name, text) {#name, text, BUG_##name, false},
 #include "core/planted.def"
 #include "core/planted_group.def"
+#undef X
+#define X(name, text) {#name, text, BUG_##name, true},
+#include "core/planted_mergeable.def"
 #undef X
 };
 enum { BUGS = sizeof bugs / sizeof bugs[0] };
 
 enum { MAX_JOBS = 64, BUG_SEEDS = 1500 };
+
+/* Without --mergeable, one seed in so many has the runs of the mergeable types as well. */
+enum { MERGEABLE_EVERY = 4 };
 
 struct result {
     bool failed;
@@ -45,7 +52,7 @@ struct batch {
     uint64_t first, last;
     unsigned jobs;
     bool stop_at_failure, silent;
-    bool database_0, groups; /* the runs of each seed */
+    bool database_0, groups, mergeable; /* the runs of each seed */
     const char *bug;
     const char *program;
     struct result *results; /* [last - first + 1] */
@@ -76,6 +83,10 @@ static void start_job(struct job *job, const struct batch *b, uint64_t seed)
             trace = sim_run(&options);
             trace ^= sim_run_commands(&options);
         }
+        if (b->mergeable && (!b->database_0 || seed % MERGEABLE_EVERY == 0)) {
+            trace ^= sim_run_mergeable_races(&options);
+            trace ^= sim_run_mergeable(&options);
+        }
         if (b->groups)
             trace ^= group_sim_run(seed, options.log);
         fflush(stdout);
@@ -98,7 +109,7 @@ static void say_failed(const struct batch *b, uint64_t seed, int status)
     if (b->bug != NULL)
         printf(" --bug %s", b->bug);
     if (!b->database_0)
-        printf(" --groups");
+        printf(b->groups ? " --groups" : " --mergeable");
     if (b->options.ring)
         printf(" --ring");
     if (b->options.repair)
@@ -172,13 +183,16 @@ static int summary(uint64_t passed, uint64_t failed)
     return failed > 0 || passed == 0;
 }
 
-/* An injected bug concerns either database 0 or the groups. */
+/* An injected bug concerns the strings of database 0, its mergeable types, or the groups. */
 static void inject_bug(struct batch *b, const char *name, int bug)
 {
     sim_bug = bug;
     b->bug = name;
     b->groups = strncmp(name, "GROUP_", 6) == 0 || strncmp(name, "RAFT_", 5) == 0;
-    b->database_0 = !b->groups;
+    b->mergeable = false;
+    for (int i = 1; i < BUGS; i++)
+        b->mergeable |= bugs[i].bug == bug && bugs[i].mergeable;
+    b->database_0 = !b->groups && !b->mergeable;
 }
 
 /* Each planted bug must be found, and the same seeds must pass without it. */
@@ -232,10 +246,12 @@ static void usage(FILE *out)
     fprintf(
         out,
         "usage: sim --seeds A-B [--bug NAME] [--jobs J] [--nodes N] [--ops N] [--trace] "
-        "[--log] [--ring] [--repair] [--early] [--groups] [--until-failure]\n"
+        "[--log] [--ring] [--repair] [--early] [--groups] [--mergeable] [--until-failure]\n"
         "       sim --list-bugs | --check-bugs | --check-replay\n"
         "Each seed simulates database 0, and then the linearizable databases;\n"
         "--groups simulates only the latter, and --ring, --repair and --early only the former;\n"
+        "--mergeable simulates only counters, hashes, sets and sorted sets in database 0,\n"
+        "which otherwise every fourth seed does as well;\n"
         "--ring changes the ring in every run, not in some of them; --repair likewise runs\n"
         "anti-entropy; --early as well, and has writes acknowledged before they are synced, "
         "but for\n"
@@ -288,25 +304,23 @@ static int report(const struct batch *b, bool trace)
 
 int main(int argc, char **argv)
 {
-    static const struct option options[] = {{"seeds", required_argument, NULL, 's'},
-                                            {"bug", required_argument, NULL, 'b'},
-                                            {"jobs", required_argument, NULL, 'j'},
-                                            {"nodes", required_argument, NULL, 'n'},
-                                            {"ops", required_argument, NULL, 'o'},
-                                            {"until-failure", no_argument, NULL, 'u'},
-                                            {"trace", no_argument, NULL, 't'},
-                                            {"ring", no_argument, NULL, 'r'},
-                                            {"repair", no_argument, NULL, 'e'},
-                                            {"early", no_argument, NULL, 'E'},
-                                            {"log", no_argument, NULL, 'l'},
-                                            {"list-bugs", no_argument, NULL, 'L'},
-                                            {"check-bugs", no_argument, NULL, 'C'},
-                                            {"check-replay", no_argument, NULL, 'R'},
-                                            {"groups", no_argument, NULL, 'g'},
-                                            {"help", no_argument, NULL, 'h'},
-                                            {NULL, 0, NULL, 0}};
-    struct batch b = {
-        .first = 1, .last = 20, .jobs = 1, .database_0 = true, .groups = true, .program = argv[0]};
+    static const struct option options[] = {
+        {"seeds", required_argument, NULL, 's'}, {"bug", required_argument, NULL, 'b'},
+        {"jobs", required_argument, NULL, 'j'},  {"nodes", required_argument, NULL, 'n'},
+        {"ops", required_argument, NULL, 'o'},   {"until-failure", no_argument, NULL, 'u'},
+        {"trace", no_argument, NULL, 't'},       {"ring", no_argument, NULL, 'r'},
+        {"repair", no_argument, NULL, 'e'},      {"early", no_argument, NULL, 'E'},
+        {"log", no_argument, NULL, 'l'},         {"list-bugs", no_argument, NULL, 'L'},
+        {"check-bugs", no_argument, NULL, 'C'},  {"check-replay", no_argument, NULL, 'R'},
+        {"groups", no_argument, NULL, 'g'},      {"mergeable", no_argument, NULL, 'm'},
+        {"help", no_argument, NULL, 'h'},        {NULL, 0, NULL, 0}};
+    struct batch b = {.first = 1,
+                      .last = 20,
+                      .jobs = 1,
+                      .database_0 = true,
+                      .groups = true,
+                      .mergeable = true,
+                      .program = argv[0]};
     bool trace = false;
     int mode = 0, c;
 
@@ -316,7 +330,9 @@ int main(int argc, char **argv)
         else if (c == 'b')
             inject_bug(&b, optarg, find_bug(optarg));
         else if (c == 'g')
-            b.database_0 = false;
+            b.database_0 = b.mergeable = false;
+        else if (c == 'm')
+            b.database_0 = b.groups = false;
         else if (c == 'j')
             b.jobs = (unsigned)atoi(optarg);
         else if (c == 'n')
@@ -344,7 +360,7 @@ int main(int argc, char **argv)
     }
     if (b.options.ring || b.options.repair || b.options.early)
         b.groups = false;
-    if ((!b.database_0 && !b.groups) || b.jobs < 1 || b.jobs > MAX_JOBS ||
+    if ((!b.database_0 && !b.groups && !b.mergeable) || b.jobs < 1 || b.jobs > MAX_JOBS ||
         b.options.nodes > SIM_NODES || b.options.nodes == 1 || b.options.nodes == 2 ||
         optind != argc) {
         usage(stderr);

@@ -377,6 +377,8 @@ static int request_put(struct worker *w, const struct request *r, uint64_t token
         put.flags |= PUT_IF_EXISTS;
     if (r->want_all)
         put.flags |= PUT_WANT_CONTEXT;
+    if (s->mergeable)
+        history_fill_put(s, r->write, &put);
     s->current_write = r->write;
     s->coordinating = true;
     int rc = coord_put(w->coord, token, &put, s->now, node_wall_ms(s, w->node));

@@ -90,7 +90,7 @@ static void make_keys(struct sim *s, unsigned n)
 
     for (unsigned p = 0; p < SIM_PARTITIONS; p++)
         s->first_row[p] = NO_ROW;
-    s->keys = (unsigned)sim_range(s, 4, SIM_KEYS);
+    s->keys = (unsigned)sim_range(s, 4, s->mergeable ? 8 : SIM_KEYS);
     for (unsigned k = 0; k < s->keys; k++) {
         struct key *key = &s->key[k];
 
@@ -141,14 +141,14 @@ static void set_up(struct sim *s)
     s->net.latency_us = sim_range(s, 30, 2000);
     s->net.jitter_us = sim_range(s, 10, 2000);
     s->sync_us = sim_range(s, 200, 20000);
-    s->think_us = sim_range(s, MS(2), MS(60));
-    s->calm = sim_percent(s, 12);
+    s->think_us = sim_range(s, MS(2), MS(60)) + (s->mergeable ? MS(40) : 0);
+    s->calm = sim_percent(s, s->mergeable ? 4 : 12);
     s->rolling = s->calm && sim_percent(s, 60);
     s->amnesia = !s->calm && sim_percent(s, 40) && !s->options.early;
     /* Few: so that a vnode restored from a backup soon has dots to issue twice. */
     s->block = (unsigned)(s->amnesia ? sim_range(s, 2, 4) : sim_range(s, 4, 32));
     s->handoff_always = sim_percent(s, 70);
-    s->protocol = sim_percent(s, 80) ? PROTOCOL_NEWEST : PROTOCOL_READ_FIRST - 1;
+    s->protocol = sim_percent(s, 80) || s->mergeable ? PROTOCOL_NEWEST : PROTOCOL_READ_FIRST - 1;
     set_up_repair(s);
     s->wrong_clocks &= n > 1; /* a single replica has nobody to compare its clock with */
     make_quorums(s, n);
@@ -167,7 +167,8 @@ static void set_up(struct sim *s)
     ring_start(s);
     sim_run_until(s, SEC(1)); /* links come up */
     s->clients = (unsigned)sim_range(s, 3, SIM_CLIENTS);
-    s->ops_left = s->options.ops != 0 ? s->options.ops : (unsigned)sim_range(s, 300, 2000);
+    s->ops_left = s->options.ops != 0 ? s->options.ops
+                                      : (unsigned)sim_range(s, 300, s->mergeable ? 1200 : 2000);
     for (unsigned i = 0; i < s->clients; i++) {
         s->client[i].kind = (uint8_t)(i % CLIENT_KINDS);
         s->client[i].home = (uint16_t)rand_below(&s->rand, s->nodes);
@@ -390,12 +391,14 @@ static void check_fallbacks(struct sim *s)
                  s->checks_failed != 0 ? "fails" : "succeeds");
 }
 
-uint64_t sim_run(const struct sim_options *options)
+/* Set-up, chaos, healing, and the checks of what is left. */
+static struct sim *run_chaos(const struct sim_options *options, bool mergeable)
 {
     struct sim *s = calloc(1, sizeof *s);
 
     ASSERT(s != NULL);
     s->options = *options;
+    s->mergeable = mergeable;
     rand_seed(&s->rand, options->seed);
     s->chaos = true;
     s->current_write = UINT64_MAX;
@@ -424,6 +427,21 @@ uint64_t sim_run(const struct sim_options *options)
     oracle_converged(s, false);
     oracle_final(s);
     check_quiet(s);
+    return s;
+}
+
+uint64_t sim_run_mergeable(const struct sim_options *options)
+{
+    struct sim *s = run_chaos(options, true);
+
+    history_final(s);
+    return s->trace;
+}
+
+uint64_t sim_run(const struct sim_options *options)
+{
+    struct sim *s = run_chaos(options, false);
+
     check_wiped(s);
     check_away(s);
     check_late(s);

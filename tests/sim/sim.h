@@ -17,6 +17,7 @@
  *   ring_check.c  what strict readers meet meanwhile
  *   run.c     the phases of a run: set-up, chaos, healing, final checks
  *   commands*.c  a second run of each seed: Redis commands against a model (commands.h)
+ *   mergeable/   further runs: counters, hashes, sets and sorted sets (mergeable/mergeable.h)
  *   main.c    command line, one child process for each seed
  *
  * Times are microseconds of virtual time. A failed check prints the reason and ends the process. */
@@ -324,7 +325,7 @@ bool net_down_since(const struct sim *s, unsigned from, unsigned to, uint64_t si
 
 /* --- oracle.c --- */
 
-enum write_kind { WRITE_PUT, WRITE_DELETE, WRITE_EXPIRE };
+enum write_kind { WRITE_PUT, WRITE_DELETE, WRITE_EXPIRE, WRITE_UPDATE };
 
 /* What one client once wanted to write: all attempts together. */
 struct write {
@@ -339,6 +340,7 @@ struct write {
     struct bits seen;
     struct bits events; /* dots issued for it */
     uint32_t length;    /* of the value */
+    struct history_write *history;
 };
 
 struct write_event { /* one dot */
@@ -377,6 +379,7 @@ struct key {
     struct bits buried;                 /* deletes that were purged, and all that they supersede */
     struct bits collected;              /* deletes superseded unseen, where siblings piled up */
     struct bits stranded;               /* see oracle_stranded() */
+    struct history_key *history;
 };
 
 /* A request of a client, one attempt. */
@@ -443,6 +446,17 @@ void oracle_tail_lost(struct sim *s, const struct worker *w);
 void oracle_read_sent(struct sim *s, const struct worker *from, uint64_t request);
 void oracle_read_done(struct sim *s, struct worker *to, unsigned from,
                       const struct msg_READ_DONE *m);
+
+/* --- mergeable/history.c --- */
+
+/* A random write for a mergeable key. NO_WRITE: the key's history is full. */
+uint32_t history_draw_write(struct sim *s, unsigned key);
+/* Make *put that write. Its slices are valid until the next call. */
+void history_fill_put(const struct sim *s, uint32_t write, struct msg_PUT *put);
+/* Follows oracle_stored(), while the node still has the old object. */
+void history_stored(struct sim *s, unsigned node, unsigned key, struct slice object);
+void history_replied(struct sim *s, const struct request *r, const struct coord_reply *reply);
+void history_final(struct sim *s);
 
 /* --- receipt.c --- */
 
@@ -623,6 +637,7 @@ struct sim {
     bool chaos, clients_stopped;
     uint8_t protocol; /* that all nodes speak */
     bool commands;    /* the run of commands.h */
+    bool mergeable;   /* the run of mergeable/mergeable.h */
     /* the oracle */
     unsigned keys, rows;
     unsigned first_row[SIM_PARTITIONS]; /* see FOR_ROWS */
@@ -653,6 +668,8 @@ struct sim {
 /* Run one seed; returns the trace hash, or ends the process. */
 uint64_t sim_run(const struct sim_options *options);
 uint64_t sim_run_commands(const struct sim_options *options);
+uint64_t sim_run_mergeable(const struct sim_options *options);
+uint64_t sim_run_mergeable_races(const struct sim_options *options);
 /* Give all nodes the first ring, with n replicas. */
 void sim_make_ring(struct sim *s, unsigned n);
 

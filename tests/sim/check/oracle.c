@@ -103,6 +103,8 @@ static uint32_t write_of_sibling(struct sim *s, unsigned key, const struct objec
 {
     uint64_t write = UINT64_MAX;
 
+    if (s->mergeable)
+        return (uint32_t)s->current_write;
     if ((x->flags & SIBLING_TOMBSTONE) != 0) {
         for (uint32_t i = 0; i < o->id_count; i++)
             if (dot_equal(o->ids[i].dot, x->dot))
@@ -231,7 +233,8 @@ static void siblings_of(struct sim *s, unsigned k, const struct object *o, const
             sim_fail(s, "a dot of one key shows up in %s", key->name);
         const struct write_event *e = &key->event[issued->event];
 
-        if ((x.flags & SIBLING_TOMBSTONE) == 0 && !slice_equal(x.value, oracle_value(s, e->write)))
+        if (!s->mergeable && (x.flags & SIBLING_TOMBSTONE) == 0 &&
+            !slice_equal(x.value, oracle_value(s, e->write)))
             sim_fail(s, "%s has a damaged value", key->name);
         bits_add(out, (unsigned)issued->event);
     }
@@ -534,7 +537,7 @@ static void accept(struct sim *s, const struct request *r, const struct coord_re
 {
     if (!s->options.early || r->dw > 0) /* the others may go with a power cut */
         note_acked(s, r->write);
-    if (reply->context.len > 0)
+    if (reply->context.len > 0 && !s->mergeable)
         check_write_context(s, r, reply->context);
     else if (r->want_all)
         sim_fail(s, "%s: no context although one was wanted", s->key[r->key].name);
@@ -859,7 +862,7 @@ static void check_key(struct sim *s, unsigned k)
      * one who has since forgotten its horizon. It hides nothing but what it has superseded. */
     for (unsigned e = 0; e < key->event_count; e++)
         if (bits_has(&siblings, e) && bits_has(&key->buried, e) && !s->wrong_clocks &&
-            s->write[key->event[e].write].kind != WRITE_DELETE)
+            s->write[key->event[e].write].kind != WRITE_DELETE && !s->mergeable)
             sim_fail(s, "%s: write %u has come back after it was deleted and purged", key->name,
                      key->event[e].write);
     for (uint32_t i = 0; i < key->acked_count; i++) {

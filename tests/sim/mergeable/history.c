@@ -1,0 +1,423 @@
+/* The explicit history of each sibling of a mergeable key. Every object that is stored or read must have the value of its
+ * siblings' histories, and every reply must follow from the history that its coordinator had. See mergeable.h. */
+#include "tests/sim/mergeable/mergeable.h"
+
+#include "base/check.h"
+#include "core/object/object_codec.h"
+#include "tests/sim/mergeable/watch.h"
+
+#include <stdlib.h>
+
+/* Clocks that have not been set differ by no more. */
+enum { SKEW_MS = 2000 };
+
+struct history {
+    struct model model;
+    struct bits events; /* of the key */
+    struct bits pruned; /* removed adds whose removal was behind a coordinator's horizon */
+    bool exempt;        /* it has met a documented limit, so its value is not checked */
+};
+
+struct history_key {
+    struct wire_mix mix;
+    unsigned commands; /* drawn so far */
+    struct model_adds adds;
+    struct bits beginnings; /* events that created the key, or left a plain sibling */
+    unsigned count;
+    struct history after[SIM_EVENTS]; /* each event of the key */
+};
+
+struct history_write {
+    struct model_request request;
+    /* By the last coordinator that tried it. */
+    bool tried, changes, exempt;
+    char reply[MODEL_TEXT];
+};
+
+static struct history_key *key_of(struct sim *s, unsigned k)
+{
+    struct key *key = &s->key[k];
+
+    if (key->history == NULL) {
+        key->history = calloc(1, sizeof *key->history);
+        ASSERT(key->history != NULL);
+        key->history->mix = wire_draw_mix(s);
+    }
+    return key->history;
+}
+
+/* What a node has of a key. A damaged record is nothing. */
+static struct slice held(const struct sim *s, unsigned node, unsigned k)
+{
+    const struct image *live = &s->node[node].disk.live;
+    const struct blob *b = live->damaged[k] == SOUND ? live->object[k] : NULL;
+
+    return b != NULL ? slice_of(b->bytes, b->len) : slice_of(NULL, 0);
+}
+
+/* From an object to its history. */
+
+static unsigned event_of(struct sim *s, unsigned k, struct dot dot)
+{
+    unsigned e = key_of(s, k)->count;
+
+    while (e > 0 && !dot_equal(s->key[k].event[e - 1].dot, dot))
+        e--;
+    ASSERT(e > 0);
+    return e - 1;
+}
+
+static const struct history *history_of(struct sim *s, unsigned k, struct dot dot)
+{
+    return &key_of(s, k)->after[event_of(s, k, dot)];
+}
+
+static int by_time(const void *x, const void *y)
+{
+    const struct sibling *a = x, *b = y;
+
+    return a->time != b->time ? (a->time < b->time ? -1 : 1) : dot_compare(a->dot, b->dot);
+}
+
+/* EXPIRE changes a plain sibling in place, so its expiry is no part of its history. The run of commands.h checks that,
+ * and which plain sibling wins. */
+static struct model model_of(struct sim *s, unsigned k, const struct sibling *x, bool wins,
+                             uint64_t now_ms)
+{
+    const struct model *m = &history_of(s, k, x->dot)->model;
+    struct model plain = {.seen = m->seen, .removed = m->removed};
+
+    if (x->flags & SIBLING_MERGEABLE)
+        return *m;
+    if (!wins)
+        return plain;
+    plain.has_string = sibling_is_live(x, now_ms);
+    plain.string = m->string;
+    plain.string_time = x->time;
+    if (!(x->flags & SIBLING_TOMBSTONE)) {
+        plain.created = x->time;
+        plain.expiry_time = x->expiry_time > x->time ? x->expiry_time : x->time;
+        plain.expiry_ms = x->expiry_ms;
+    }
+    return plain;
+}
+
+static void expire(struct sim *s, unsigned k, struct history *h)
+{
+    const struct model_adds *adds = &key_of(s, k)->adds;
+    bool sane = !h->exempt && h->model.expiry_ms != 0;
+
+    for (unsigned n = 0; n < s->nodes; n++)
+        sane &= !s->node[n].clock_jumped;
+    for (unsigned i = 0; sane && i < adds->count; i++)
+        if (model_is_live(&h->model, i) && adds->add[i].write.now_ms > h->model.expiry_ms + SKEW_MS)
+            sim_fail(s, "%s: an expiry removes write %u, which came after it", s->key[k].name,
+                     s->key[k].event[adds->add[i].event].write);
+    model_clear(&h->model, adds);
+}
+
+/* The documented limit: a sibling that is further behind than the tombstone horizon can bring back what was removed. */
+static bool is_behind_horizon(struct sim *s, unsigned k, const struct history *joined,
+                              const struct model *sibling)
+{
+    const struct model_adds *adds = &key_of(s, k)->adds;
+
+    for (unsigned i = 0; i < adds->count; i++) {
+        unsigned e = adds->add[i].event;
+        bool dropped = bits_has(&s->key[k].buried, e) || bits_has(&s->key[k].stranded, e);
+
+        if (model_is_live(sibling, i) &&
+            (bits_has(&joined->pruned, i) || (dropped && model_is_live(&joined->model, i))))
+            return true;
+    }
+    return false;
+}
+
+static void load(struct sim *s, unsigned k, struct slice object, uint64_t now_ms, struct history *h)
+{
+    static struct object o;
+    static struct sibling siblings[LIMIT_SIBLINGS_MERGED + 1];
+    const struct model_adds *adds = &key_of(s, k)->adds;
+    struct sibling plain = {0};
+    unsigned count = 0;
+    bool live = false;
+
+    *h = (struct history){0};
+    if (object.len == 0)
+        return;
+    ASSERT(object_open(&o, object) == 0);
+    object_newest_plain(&o, now_ms, &plain, NULL);
+    for (size_t cursor = 0; object_next(&o, &cursor, &siblings[count]);)
+        count++;
+    qsort(siblings, count, sizeof siblings[0], by_time);
+    for (const struct sibling *x = siblings; x < siblings + count; x++) {
+        const struct history *own = history_of(s, k, x->dot);
+        struct model m = model_of(s, k, x, dot_equal(x->dot, plain.dot), now_ms);
+        bool exists = model_type(&m, adds) != MERGEABLE_NONE;
+
+        h->exempt |= own->exempt;
+        live |= exists && !model_has_expired(&m, now_ms);
+        /* The key had expired before this writer created it anew, or before it wrote without knowing. */
+        if (exists && (model_has_expired(&h->model, hlc_ms(m.created)) ||
+                       (model_has_expired(&h->model, hlc_ms(x->time)) &&
+                        m.expiry_time < h->model.expiry_time))) {
+            expire(s, k, h);
+            h->model.expiry_time = h->model.expiry_ms = 0;
+        }
+        model_join(&h->model, &m);
+        bits_join(&h->events, &own->events);
+        bits_join(&h->pruned, &own->pruned);
+    }
+    if (model_has_expired(&h->model, now_ms))
+        expire(s, k, h);
+    if (!live)
+        model_clear(&h->model, adds);
+    for (unsigned i = 0; count > 1 && i < count; i++)
+        h->exempt |= is_behind_horizon(s, k, h, &history_of(s, k, siblings[i].dot)->model);
+}
+
+static void compare(struct sim *s, unsigned k, const struct history *h, struct slice object,
+                    uint64_t now_ms, const char *what)
+{
+    char expected[MODEL_TEXT], found[MODEL_TEXT];
+
+    model_describe(&h->model, &key_of(s, k)->adds, now_ms, expected);
+    wire_describe(s, k, object, now_ms, found);
+    if (s->options.log)
+        printf("           %s: %s has %s%s\n", s->key[k].name, what, found,
+               h->exempt ? " (exempt)" : "");
+    if (!h->exempt && strcmp(expected, found) != 0)
+        sim_fail(s, "%s: %s has \"%s\", and its history gives \"%s\"", s->key[k].name, what, found,
+                 expected);
+}
+
+static void check_value(struct sim *s, unsigned node, unsigned k, struct slice object,
+                        const char *what)
+{
+    struct history h;
+
+    load(s, k, object, node_wall_ms(s, node), &h);
+    compare(s, k, &h, object, node_wall_ms(s, node), what);
+}
+
+/* Writes. */
+
+uint32_t history_draw_write(struct sim *s, unsigned k)
+{
+    struct history_key *key = key_of(s, k);
+    struct write w = {.key = (uint16_t)k, .kind = WRITE_UPDATE, .length = 16};
+
+    if (key->commands + MODEL_COMMANDS > SIM_EVENTS)
+        return NO_WRITE;
+    w.history = calloc(1, sizeof *w.history);
+    ASSERT(w.history != NULL);
+    const struct model_request *request = &w.history->request;
+    const struct model_command *first = &request->command[0];
+
+    w.history->request = wire_draw_request(s, &key->mix);
+    key->commands += request->count;
+    if (request->count == 1 && first->op == MODEL_EXPIRE)
+        w.kind = WRITE_EXPIRE;
+    if (request->count == 1 && first->op == MODEL_ASSIGN && first->type == MERGEABLE_STRING)
+        w.kind = WRITE_PUT;
+    w.conditional = w.kind != WRITE_PUT;
+    return oracle_write(s, &w);
+}
+
+/* A coordinator ignores a context without PUT_HAS_CONTEXT, so it carries the number of the write. */
+void history_fill_put(const struct sim *s, uint32_t write, struct msg_PUT *put)
+{
+    static struct buf bytes;
+    static uint32_t number;
+
+    number = write;
+    wire_encode(&s->write[write].history->request, &bytes, put);
+    put->context = slice_of(&number, sizeof number);
+}
+
+void history_predict(const struct worker *worker, const struct msg_PUT *put)
+{
+    struct sim *s = worker->sim;
+    uint64_t now_ms = node_wall_ms(s, worker->node);
+    struct history h;
+    uint32_t number;
+
+    if (!s->mergeable)
+        return;
+    ASSERT(put->context.len == sizeof number);
+    memcpy(&number, put->context.data, sizeof number);
+    s->current_write = number;
+    unsigned k = s->write[number].key;
+    struct history_write *w = s->write[number].history;
+    struct model_adds *adds = &key_of(s, k)->adds;
+    struct mergeable_write write = {.time = UINT64_MAX / 2, .now_ms = now_ms};
+    unsigned count = adds->count;
+
+    s->key[k].coordinated_at[worker->node] = s->now;
+    load(s, k, held(s, worker->node, k), now_ms, &h);
+    w->changes = model_execute(&h.model, adds, &w->request, &write, w->reply);
+    w->tried = true;
+    w->exempt = h.exempt;
+    adds->count = count;
+}
+
+static void note_removals(struct sim *s, unsigned node, unsigned k, struct history *h)
+{
+    struct model_adds *adds = &key_of(s, k)->adds;
+    uint64_t now_ms = node_wall_ms(s, node), horizon_ms = 0;
+
+    repair_standing(&s->node[node].worker[worker_of_key(s, node, k)], s->key[k].partition,
+                    &horizon_ms);
+    for (unsigned i = 0; i < adds->count; i++) {
+        struct model_add *add = &adds->add[i];
+
+        if (!bits_has(&h->model.removed, i))
+            continue;
+        if (add->removed_ms == 0 || add->removed_ms > now_ms)
+            add->removed_ms = now_ms;
+        if (add->removed_ms <= horizon_ms)
+            bits_add(&h->pruned, i);
+    }
+}
+
+/* The key's newest event happens to what the node holds, and `object` is the result. */
+static void add_event(struct sim *s, unsigned node, unsigned k, struct slice object)
+{
+    struct history_key *key = key_of(s, k);
+    const struct write_event *event = &s->key[k].event[key->count];
+    struct write *w = &s->write[event->write];
+    struct mergeable_write write = {event->dot, event->time, node_wall_ms(s, node)};
+    struct history *h = &key->after[key->count];
+    unsigned first = key->adds.count;
+    char reply[MODEL_TEXT];
+
+    load(s, k, held(s, node, k), write.now_ms, h);
+    model_execute(&h->model, &key->adds, &w->history->request, &write, reply);
+    for (unsigned i = first; i < key->adds.count; i++)
+        key->adds.add[i].event = key->count;
+    if (h->model.created == write.time || object.data[0] != OBJECT_FORMAT_MERGEABLE)
+        bits_add(&key->beginnings, key->count);
+    bits_add(&h->events, key->count++);
+    note_removals(s, node, k, h);
+    if (w->kind == WRITE_EXPIRE)
+        w->kind = WRITE_UPDATE; /* it has a dot, so the oracle must find it again */
+    wire_log(s, k, &w->history->request);
+    compare(s, k, h, object, write.now_ms, "a coordinator");
+}
+
+void history_stored(struct sim *s, unsigned node, unsigned k, struct slice object)
+{
+    if (key_of(s, k)->count < s->key[k].event_count)
+        add_event(s, node, k, object);
+    else
+        check_value(s, node, k, object, "a replica");
+    ASSERT(key_of(s, k)->count == s->key[k].event_count);
+}
+
+void history_replied(struct sim *s, const struct request *r, const struct coord_reply *reply)
+{
+    char found[MODEL_TEXT];
+
+    if (reply->status != 0)
+        return;
+    if (!r->is_write) {
+        check_value(s, r->node, r->key, reply->object, "a read");
+        return;
+    }
+    const struct history_write *w = s->write[r->write].history;
+
+    wire_reply(&w->request, reply->flags, reply->context, found);
+    if (!w->tried || (!w->exempt && w->changes && (reply->flags & PUT_APPLIED) == 0))
+        sim_fail(s, "%s: write %u was acknowledged and not carried out", s->key[r->key].name,
+                 r->write);
+    if (!w->exempt && strcmp(found, w->reply) != 0)
+        sim_fail(s, "%s: the reply to write %u is\n%sand its history gives\n%s",
+                 s->key[r->key].name, r->write, found, w->reply);
+}
+
+/* The end. */
+
+/* The documented limit: a write that reaches no primary before the horizon counts as deleted, unless the key has been there
+ * since before that write. */
+static bool may_be_dropped(struct sim *s, unsigned k, unsigned e, const struct history *final)
+{
+    const struct key *key = &s->key[k];
+    uint64_t begun = 0; /* stays 0 if the key has been purged */
+
+    for (unsigned i = 0; i < key->event_count; i++)
+        if (bits_has(&key_of(s, k)->beginnings, i) && bits_has(&final->events, i) &&
+            key->event[i].time > begun)
+            begun = key->event[i].time;
+    return oracle_stranded(s, k, e) && (begun == 0 || begun >= key->event[e].time);
+}
+
+/* An empty or expired state may return, as a delete may. A live one must not. */
+static void check_stays_purged(struct sim *s, unsigned k, unsigned node)
+{
+    static struct object o;
+    struct sibling x;
+
+    if (held(s, node, k).len == 0 || s->wrong_clocks)
+        return;
+    ASSERT(object_open(&o, held(s, node, k)) == 0);
+    for (size_t cursor = 0; object_next(&o, &cursor, &x);)
+        if (sibling_is_live(&x, node_wall_ms(s, node)) &&
+            bits_has(&s->key[k].buried, event_of(s, k, x.dot)))
+            sim_fail(s, "%s: a write has come back after it was deleted and purged",
+                     s->key[k].name);
+}
+
+/* oracle_final() goes by what contexts cover. Here the states themselves must have seen each write. */
+static void check_final(struct sim *s, unsigned k)
+{
+    struct key *key = &s->key[k];
+    unsigned node = s->node[s->reference].index.walk[key->partition].member[0];
+    struct history h;
+
+    load(s, k, held(s, node, k), node_wall_ms(s, node), &h);
+    for (unsigned e = 0; e < key->event_count && !s->options.early; e++)
+        if (s->write[key->event[e].write].acked && !bits_has(&h.events, e) &&
+            !bits_has(&key->buried, e) && !may_be_dropped(s, k, e, &h))
+            sim_fail(s, "%s: acknowledged write %u is no part of the final state", key->name,
+                     key->event[e].write);
+    check_stays_purged(s, k, node);
+    compare(s, k, &h, held(s, node, k), node_wall_ms(s, node), "the final state");
+}
+
+static void write_through(struct sim *s, unsigned k, unsigned node)
+{
+    uint32_t write = history_draw_write(s, k);
+
+    if (write != NO_WRITE)
+        client_check_attempt(s, write, node);
+    client_check_wait(s);
+}
+
+/* A split between a key's primaries and all other nodes outlasts hints. Both sides write, the primaries last. */
+static void check_long_split(struct sim *s, unsigned k)
+{
+    const struct ring_walk *walk = &s->node[s->reference].index.walk[s->key[k].partition];
+    uint64_t split_us = SEC(6) + 2200 * s->hint_age_ms + s->repair_interval_us;
+    uint64_t end_us = s->now + split_us + 2 * s->repair_interval_us + s->surplus_us + SEC(5);
+
+    if (!s->repair || s->wrong_clocks || s->key[k].strict || walk->count < walk->primaries + 2)
+        return;
+    s->calm = false;
+    write_through(s, k, walk->member[0]);
+    for (unsigned i = 0; i < walk->primaries; i++)
+        for (unsigned j = walk->primaries; j < walk->count; j++)
+            fault_cut(s, walk->member[i], walk->member[j], split_us);
+    sim_run_until(s, s->now + SEC(2));
+    write_through(s, k, walk->member[walk->primaries]);
+    sim_run_until(s, s->now + SEC(2));
+    write_through(s, k, walk->member[0]);
+    sim_run_until(s, end_us);
+    check_final(s, k);
+}
+
+void history_final(struct sim *s)
+{
+    for (unsigned k = 0; k < s->keys; k++)
+        check_final(s, k);
+    check_long_split(s, 0);
+}

@@ -1,0 +1,160 @@
+/* Commands on mergeable keys through random nodes of a healthy cluster. Some order of them that respects real time must
+ * explain every reply and the final value, as on one Redis server. See mergeable.h. */
+#include "tests/sim/commands.h"
+#include "tests/sim/mergeable/mergeable.h"
+
+#include "base/check.h"
+#include "base/err.h"
+
+enum { RACE_KEYS = 4, ROUNDS = 6, RACERS = 5, FIRST_KEYS = 8 };
+
+struct racer {
+    struct model_request request;
+    struct msg_PUT put;
+    struct buf bytes;
+    struct request *sent;
+    uint64_t sent_us;
+    char reply[MODEL_TEXT];
+};
+
+struct race {
+    unsigned key, count;
+    struct racer racer[RACERS];
+    char value[MODEL_TEXT]; /* that a read finds afterwards */
+    /* One Redis. */
+    struct model model;
+    struct model_adds adds;
+    uint64_t time;
+};
+
+static void send_racer(struct sim *s, struct race *race, struct model_request request,
+                       unsigned node)
+{
+    struct racer *r = &race->racer[race->count++];
+
+    r->request = request;
+    r->put = (struct msg_PUT){.key = s->key[race->key].slice};
+    wire_encode(&request, &r->bytes, &r->put);
+    wire_log(s, race->key, &request);
+    r->sent_us = s->now;
+    r->sent = client_check_command(s, race->key, node, &r->put);
+}
+
+/* Can the requests outside `done` (bits) follow from *m? Wing and Gong's search. Success leaves the result in race->model. */
+// NOLINTNEXTLINE(misc-no-recursion): the depth is at most RACERS
+static bool is_linearizable(struct race *race, unsigned done, const struct model *m)
+{
+    uint64_t first_reply_us = UINT64_MAX;
+    unsigned adds = race->adds.count;
+    char text[MODEL_TEXT];
+
+    for (unsigned i = 0; i < race->count; i++)
+        if ((done >> i & 1) == 0 && race->racer[i].sent->replied_at < first_reply_us)
+            first_reply_us = race->racer[i].sent->replied_at;
+    if (first_reply_us == UINT64_MAX) {
+        model_describe(m, &race->adds, 0, text);
+        race->model = *m;
+        return strcmp(text, race->value) == 0;
+    }
+    for (unsigned i = 0; i < race->count; i++) {
+        const struct racer *r = &race->racer[i];
+        struct model next = *m;
+
+        if ((done >> i & 1) != 0 || r->sent_us > first_reply_us)
+            continue;
+        race->time += MODEL_COMMANDS + 1;
+        model_execute(&next, &race->adds, &r->request,
+                      &(struct mergeable_write){.time = race->time}, text);
+        if (strcmp(text, r->reply) == 0 && is_linearizable(race, done | 1u << i, &next))
+            return true;
+        race->adds.count = adds;
+    }
+    return false;
+}
+
+static void await_success(struct sim *s, const struct request *r)
+{
+    client_check_wait(s);
+    if (!r->replied || r->status != 0)
+        sim_fail(s, "%s: request %u failed with %s although nothing is broken", s->key[r->key].name,
+                 r->token, r->replied ? err_name(r->status) : "no reply");
+}
+
+static unsigned any_node(struct sim *s)
+{
+    return (unsigned)rand_below(&s->rand, s->nodes);
+}
+
+static void finish_round(struct sim *s, struct race *race)
+{
+    struct model before = race->model;
+
+    for (struct racer *r = race->racer; r < race->racer + race->count; r++) {
+        await_success(s, r->sent);
+        wire_reply(&r->request, r->sent->flags,
+                   slice_of(r->sent->reply_context->bytes, r->sent->reply_context->len), r->reply);
+        buf_free(&r->bytes);
+    }
+    const struct request *read = client_check_command(s, race->key, any_node(s), NULL);
+
+    await_success(s, read);
+    wire_describe(s, race->key, slice_of(read->reply_object->bytes, read->reply_object->len),
+                  node_wall_ms(s, read->node), race->value);
+    if (!is_linearizable(race, 0, &before))
+        sim_fail(s, "%s: no order of %u requests explains their replies and \"%s\"",
+                 s->key[race->key].name, race->count, race->value);
+    race->count = 0;
+}
+
+static struct model_request on_counter(enum model_op op, int64_t value)
+{
+    return (struct model_request){1, {{.op = op, .type = MERGEABLE_STRING, .value = value}}};
+}
+
+static void check_rounds(struct sim *s, struct race *race)
+{
+    struct wire_mix mix = wire_draw_mix(s);
+
+    mix.least_ttl_ms = 1000000000;
+    /* A SET that races with the first update of a key is concurrent with it, as documented. */
+    for (unsigned i = 0; i < RACERS; i++)
+        send_racer(s, race, on_counter(MODEL_INCREMENT, 1), any_node(s));
+    finish_round(s, race);
+    send_racer(s, race, (struct model_request){1, {{.op = MODEL_DEL}}}, any_node(s));
+    finish_round(s, race);
+    for (unsigned round = 0; round < ROUNDS; round++) {
+        for (unsigned i = 0; i < RACERS; i++) {
+            send_racer(s, race, wire_draw_request(s, &mix), any_node(s));
+            sim_run_until(s, s->now + sim_range(s, 0, 2 * s->net.latency_us + s->sync_us));
+        }
+        finish_round(s, race);
+    }
+}
+
+/* A SET follows an acknowledged increment at once, through the primary that is the last to get that increment. */
+static void check_set_resets(struct sim *s, struct race *race)
+{
+    unsigned slow = command_replica(s, race->key, 2);
+
+    s->node[slow].slow_us = MS(10);
+    for (unsigned round = 0; round < 2; round++) {
+        send_racer(s, race, on_counter(MODEL_INCREMENT, 1), command_replica(s, race->key, 0));
+        while (!race->racer[0].sent->abandoned)
+            sim_run_until(s, s->now + 50);
+        send_racer(s, race, on_counter(MODEL_ASSIGN, 100), slow);
+        finish_round(s, race);
+    }
+    s->node[slow].slow_us = 0;
+}
+
+uint64_t sim_run_mergeable_races(const struct sim_options *options)
+{
+    static struct race race;
+    struct sim *s = command_start_cluster(options);
+
+    for (unsigned k = 0; k < RACE_KEYS + FIRST_KEYS; k++) {
+        race = (struct race){.key = k};
+        (k < RACE_KEYS ? check_rounds : check_set_resets)(s, &race);
+    }
+    return s->trace;
+}
