@@ -203,8 +203,8 @@ static void a_full_table_forgets_its_oldest_stream_and_remembers_its_term(void *
 /* Nodes of different versions exchange these bytes. */
 static void a_message_has_fixed_bytes_and_no_prefix_of_it_is_valid(void **state)
 {
-    static const uint8_t bytes[] = {37, 6, 0xac, 2, 15, 1, 2, 3, 2, 'h', 'i'};
-    struct group_msg m = {GROUP_MSG_ANSWER, .u.ANSWER = {300, 15, 1, 2, 3, slice_str("hi")}};
+    static const uint8_t bytes[] = {37, 6, 0xac, 2, 15, 1, 2, 3, 2, 'h', 'i', 4};
+    struct group_msg m = {GROUP_MSG_ANSWER, .u.ANSWER = {300, 15, 1, 2, 3, slice_str("hi"), 4}};
     struct buf out = {0};
 
     (void)state;
