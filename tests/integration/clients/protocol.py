@@ -300,7 +300,7 @@ def a_transaction_is_refused_whole_however_late_it_is_read():
             r.send("MULTI")
             time.sleep(0.05)
             r.send("SET", "behind", "v")
-            r.send("GET", "behind")
+            r.send("GET", "another")
             r.send("EXEC")
             answers = [r.read_inner() for _ in range(5)]
             equal([isinstance(x, Error) for x in answers], [False, False, False, False, True], answers)
