@@ -54,7 +54,10 @@ static bool is_asked(const struct sim *s, unsigned node, const struct request *r
 
     for (unsigned n = 0; n < s->nodes; n++)
         asked &= n == node || s->node[n].view.members[node].state < MEMBER_FAULTY;
-    return asked || (primary && node == r->node && !reads_first(s, r));
+    /* A SET of a mergeable key goes to the first primary too. */
+    bool forwarded = reads_first(s, r) || (r->is_write && s->mergeable);
+
+    return asked || (primary && node == r->node && !forwarded);
 }
 
 void oracle_failed(struct sim *s, const struct request *r, const struct coord_reply *reply)
