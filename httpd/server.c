@@ -10,6 +10,7 @@
 #include "base/err.h"
 #include "base/log.h"
 
+#include <errno.h>
 #include <event2/buffer.h>
 #include <event2/bufferevent.h>
 #include <event2/event.h>
@@ -20,6 +21,7 @@
 
 #define TICK_US     100000
 #define INPUT_BYTES (4 * SERVER_HEADER_BYTES) /* received, but not parsed */
+#define WRITE_BYTES ((size_t)4 << 20)
 #define PLAIN_TEXT  "text/plain; charset=utf-8"
 
 /* The page loads nothing from elsewhere. Trusted Types make the browser refuse to parse a string as HTML. */
@@ -111,6 +113,9 @@ static struct bufferevent *on_connection(struct event_base *base, void *arg)
 
     c->bev = bufferevent_socket_new(base, -1, BEV_OPT_CLOSE_ON_FREE);
     ASSERT(c->bev != NULL); /* otherwise evhttp would make one that has no limits */
+    /* evhttp drops the unsent part of a reply when the client closes its side, as nc -N does. By
+     * default, libevent writes only 16 KiB at a time. */
+    bufferevent_set_max_single_write(c->bev, WRITE_BYTES);
     bufferevent_incref(c->bev);
     c->accepted_us = clock_mono_us();
     return c->bev;
@@ -175,6 +180,9 @@ static void on_libevent_log(int severity, const char *text)
 {
     static struct log_limit limit;
 
+    /* The supervisor shuts the listening socket down when the node stops. */
+    if (strstr(text, "accept()") != NULL && strstr(text, strerror(EINVAL)) != NULL)
+        return;
     if (severity >= EVENT_LOG_WARN)
         log_limited(&limit, LOG_WARN, "libevent: %s", text);
 }

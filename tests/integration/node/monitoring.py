@@ -165,6 +165,14 @@ def bad_requests_get_an_error_and_harm_nothing():
 
 
 @case
+def a_client_that_closes_its_side_gets_the_whole_page():
+    with connect(1) as sock:
+        sock.sendall(b"GET / HTTP/1.0\r\n\r\n")
+        sock.shutdown(socket.SHUT_WR)
+        equal(read_all(sock).partition(b"\r\n\r\n")[2].decode(), cluster.get(1, "/")[1])
+
+
+@case
 def idle_connections_neither_pile_up_nor_lock_out_a_scrape():
     pid = cluster.children(1)["httpd"]
     with contextlib.ExitStack() as stack:
