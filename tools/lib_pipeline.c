@@ -68,6 +68,13 @@ int pipeline_open(struct pipeline *p, const struct resp_client_conf *conf)
     return p->error;
 }
 
+const char *pipeline_tls_advice(const struct pipeline *p, const struct resp_client_conf *conf)
+{
+    return p->error == -ERR_CLOSED && !conf->tls && conf->socket == NULL
+               ? " (a port that speaks TLS needs --tls)"
+               : "";
+}
+
 void pipeline_close(struct pipeline *p)
 {
     resp_client_close(&p->client);

@@ -63,6 +63,9 @@ struct pipeline {
 int pipeline_open(struct pipeline *p, const struct resp_client_conf *conf);
 void pipeline_close(struct pipeline *p);
 
+/* Text to append to client.why if a node has closed the connection before its first reply. May be empty. */
+const char *pipeline_tls_advice(const struct pipeline *p, const struct resp_client_conf *conf);
+
 /* Queue a command, either whole or as pipeline_begin() followed by `count` words. The words are
  * copied. If memory runs out, the next read fails. */
 void pipeline_command(struct pipeline *p, size_t count, const struct slice *words);

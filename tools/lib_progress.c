@@ -16,6 +16,9 @@
 #define LINE_EVERY_US 5000000u
 #define BAR_MIN       10
 #define BAR_MAX       40
+#define TEXT_BYTES    288
+#define TEXT_ROOM     64
+#define RATE_ROOM     16 /* of TEXT_ROOM */
 #define BURST_US      1e5
 #define MIN_SLEEP_US  2e3
 
@@ -33,7 +36,7 @@ double progress_seconds(const struct progress *p)
     return (double)(clock_mono_us() - p->started_us + 1) / 1e6;
 }
 
-static void describe(const struct progress *p, double share, char *out, size_t size)
+static void describe(const struct progress *p, double share, bool with_rate, char *out, size_t size)
 {
     char keys[TABLE_NUMBER], rate[TABLE_NUMBER], bytes[TABLE_NUMBER];
     char percent[TABLE_NUMBER] = "", left[TABLE_NUMBER] = "";
@@ -46,20 +49,30 @@ static void describe(const struct progress *p, double share, char *out, size_t s
 
         snprintf(left, sizeof left, ", %" PRIu64 ":%02u left", rest / 60, (unsigned)(rest % 60));
     }
-    snprintf(out, size, "%s%s keys, %s, %s keys/s%s", percent, number_count(keys, p->keys),
-             number_bytes(bytes, p->bytes),
-             number_count(rate, (uint64_t)((double)p->keys / seconds)), left);
+    const char *size_text = number_bytes(bytes, p->bytes), *keys_text = number_count(keys, p->keys);
+
+    if (p->bytes_only != NULL)
+        snprintf(out, size, "%s%s %s%s", percent, size_text, p->bytes_only, left);
+    else if (with_rate)
+        snprintf(out, size, "%s%s keys, %s, %s keys/s%s", percent, keys_text, size_text,
+                 number_count(rate, (uint64_t)((double)p->keys / seconds)), left);
+    else
+        snprintf(out, size, "%s%s keys, %s%s", percent, keys_text, size_text, left);
 }
 
-static void draw(const struct progress *p, double share, const char *text)
+static void draw(const struct progress *p, double share)
 {
     struct winsize size = {0};
-    char bar[BAR_MAX + 4] = "", line[400];
+    char bar[BAR_MAX + 4] = "", text[TEXT_BYTES], line[400];
     int columns =
         ioctl(STDERR_FILENO, TIOCGWINSZ, &size) == 0 && size.ws_col > 0 ? size.ws_col : 80;
     /* Leave a fixed room for the text, so that the bar keeps its width as the numbers grow. */
-    int width = columns - (int)strlen(p->label) - 64;
+    int width = columns - (int)strlen(p->label) - TEXT_ROOM;
+    /* A narrow terminal gets the bar instead of the rate. */
+    bool with_rate = p->total == 0 || width >= BAR_MIN;
 
+    width += with_rate ? 0 : RATE_ROOM;
+    describe(p, share, with_rate, text, sizeof text);
     if (p->total > 0 && width >= BAR_MIN) {
         width = width < BAR_MAX ? width : BAR_MAX;
         bar[0] = '[';
@@ -75,17 +88,18 @@ static void draw(const struct progress *p, double share, const char *text)
 void progress_show(struct progress *p)
 {
     uint64_t now_us = clock_mono_us();
-    char text[288];
+    char text[TEXT_BYTES];
 
     if (p->quiet || now_us < p->next_us)
         return;
     double share = p->total == 0 ? 0 : p->done >= p->total ? 1 : (double)p->done / (double)p->total;
     p->next_us = now_us + (p->terminal ? BAR_EVERY_US : LINE_EVERY_US);
-    describe(p, share, text, sizeof text);
-    if (p->terminal)
-        draw(p, share, text);
-    else
+    if (p->terminal) {
+        draw(p, share);
+    } else {
+        describe(p, share, true, text, sizeof text);
         fprintf(stderr, "%s: %s\n", p->label, text);
+    }
     p->drawn = p->terminal;
 }
 

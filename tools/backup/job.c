@@ -69,12 +69,16 @@ bool job_unexpected_reply(struct job *job)
 
 /* The connection. */
 
+static bool fail_to_connect(struct job *job, const struct pipeline *p)
+{
+    job->status = STATUS_UNREACHABLE;
+    return job_fail(job, "%s: %s%s", p->address, p->client.why, pipeline_tls_advice(p, job->conf));
+}
+
 bool job_open(struct job *job, struct pipeline *p)
 {
-    if (pipeline_open(p, job->conf) != 0) {
-        job->status = STATUS_UNREACHABLE;
-        return job_fail(job, "%s: %s", p->address, p->client.why);
-    }
+    if (pipeline_open(p, job->conf) != 0)
+        return fail_to_connect(job, p);
     p->client.timeout_ms = TIMEOUT_MS;
     p->max_reply = LIMIT_FRAME;
     return true;
@@ -110,8 +114,10 @@ bool job_connect(struct job *job, const struct resp_client_conf *conf)
     do {
         pipeline_command(&job->node, 2,
                          (struct slice[]){slice_str("CW.BACKUP"), slice_str("INFO")});
-        if (!job_read(job, &job->node, &info))
-            return false;
+        if (pipeline_read(&job->node, &info) != 0)
+            return fail_to_connect(job, &job->node);
+        if (info->type == REPLY_ERROR)
+            job_note_error(job, info);
         if (reply_is_error(info, "ERR unknown command"))
             return job_fail(job, "%s is not a Clockwise node, or its version has no %s",
                             job->node.address, job->name);
@@ -164,8 +170,11 @@ bool job_may_retry(struct job *job)
 
 bool job_retry(struct job *job, const char *subject)
 {
-    return (job_error_is_transient(job) && job_may_retry(job)) ||
-           job_fail(job, "%s: %s", subject, job->error);
+    bool transient = job_error_is_transient(job);
+    bool advise = transient && strstr(job->error, "clockwise ") == NULL;
+
+    return (transient && job_may_retry(job)) ||
+           job_fail(job, "%s: %s%s", subject, job->error, advise ? "; run clockwise health" : "");
 }
 
 void job_advance(struct job *job, uint64_t bytes)

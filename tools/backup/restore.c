@@ -114,6 +114,13 @@ static bool needs_loading(const struct plan *plan, uint32_t database)
             (status->keys > 0 || status->phase == DATA_RESTORE_LOADING));
 }
 
+/* The main connection is idle while database 0 loads, so client_idle or a proxy may have closed it. */
+static bool reconnect(void)
+{
+    pipeline_close(&job.node);
+    return job_open(&job, &job.node);
+}
+
 static bool carry_out(const struct plan *plan)
 {
     bool available = !job.db0_linearizable;
@@ -129,7 +136,7 @@ static bool carry_out(const struct plan *plan)
         return false;
     progress_start(&job.progress, "restore", job.quiet);
     job.progress.total = archive_bytes(&job.archive);
-    if (available && !restore_objects_load(&job))
+    if (available && !(restore_objects_load(&job) && reconnect()))
         return false;
     for (uint32_t database = first_linearizable(); database < job.databases; database++)
         if (needs_loading(plan, database) &&

@@ -28,6 +28,7 @@ static const char help[] =
     "64 wrong usage.\n";
 
 static bool no_wait;
+static const struct resp_client_conf *unanswered; /* the node, until its first reply */
 
 struct status {
     uint64_t pending, compacted, failed, freed_bytes, file_bytes, reclaimable_bytes, run;
@@ -47,9 +48,11 @@ static int request(struct pipeline *p, const char *verb, struct status *out)
     const struct reply *reply = NULL;
 
     if (pipeline_call(p, &reply, "CW.COMPACT", verb, NULL) != 0) {
-        fprintf(stderr, "clockwise: lost the connection to %s: %s\n", p->address, p->client.why);
+        fprintf(stderr, "clockwise: lost the connection to %s: %s%s\n", p->address, p->client.why,
+                unanswered != NULL ? pipeline_tls_advice(p, unanswered) : "");
         return STATUS_UNREACHABLE;
     }
+    unanswered = NULL;
     if (reply_is_error(reply, "ERR unknown command")) {
         fprintf(stderr, "clockwise: %s cannot compact its files: upgrade it\n", p->address);
         return STATUS_FAILED;
@@ -75,6 +78,7 @@ static int wait_for_end(struct pipeline *p, const struct status *first, struct s
     struct progress progress;
 
     progress_start(&progress, "compacting", false);
+    progress.bytes_only = "freed";
     while (now->pending > 0) {
         nanosleep(&pause, NULL);
         int status = request(p, "STATUS", now);
@@ -143,10 +147,12 @@ static int run(const struct subcommand_call *call)
 
     if (call->count > 0)
         return subcommand_usage("compact", "compact takes no arguments");
+    unanswered = &call->node;
     if (pipeline_open(&p, &call->node) == 0)
         status = compact(&p, call->json);
     else
-        fprintf(stderr, "clockwise: %s: %s\n", p.address, p.client.why);
+        fprintf(stderr, "clockwise: %s: %s%s\n", p.address, p.client.why,
+                pipeline_tls_advice(&p, &call->node));
     pipeline_close(&p);
     return status;
 }

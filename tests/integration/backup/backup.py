@@ -1,15 +1,19 @@
 #!/usr/bin/env python3
 """clockwise backup and restore, from three nodes with 8 partitions to one node with 16. tests/backup/ has the
 cases that take longer."""
+import contextlib
 import os
+import pty
 import re
 import resource
 import shutil
+import socket
+import subprocess
 from typing import Callable
 
-from lib import Cluster, Error, case, equal, eventually, finish
-from lib_backup import (MARKER, Command, Ledger, call, connect, contents, path, revision, run, running, same, siblings,
-                        tool, write)
+from lib import BUILD, Cluster, Error, case, equal, eventually, finish
+from lib_backup import (MARKER, Command, Ledger, call, command_line, connect, contents, path, revision, run, running,
+                        same, siblings, tool, write)
 
 source = Cluster(nodes=3, workers=2, options=["partitions=8", "databases=4"])
 target = Cluster(nodes=1, workers=1, options=["partitions=16", "databases=3"])
@@ -66,6 +70,34 @@ def a_backup_is_taken_while_clients_write() -> None:
         tool(FROM, "backup", "--rate", "3mb", BACKUP, says=f"database 0: {DATABASE_0_KEYS:,} keys")
     tool(1, "backup", "--verify", BACKUP, says="verified")
     equal(os.stat(BACKUP).st_mode & 0o077, 0)
+
+
+@case
+def a_terminal_of_80_columns_gets_a_progress_bar() -> None:
+    master, terminal = pty.openpty()  # it has no size, which counts as 80 columns
+    shown = b""
+    with subprocess.Popen(command_line(FROM, "backup", path("shown")), stdout=terminal, stderr=terminal,
+                          env={**os.environ, "TERM": "xterm"}) as process:
+        os.close(terminal)
+        with contextlib.suppress(OSError):  # EIO: the tool has exited
+            while chunk := os.read(master, 4096):
+                shown += chunk
+    os.close(master)
+    shutil.rmtree(path("shown"), ignore_errors=True)
+    assert process.returncode == 0 and re.search(rb"database \d \[[#.]{10,}\] \d+%", shown), shown
+
+
+@case
+def a_port_that_closes_the_connection_may_need_tls() -> None:
+    with socket.create_server(("127.0.0.1", 0)) as server:
+        server.settimeout(120)
+        for words in (["backup", path("none")], ["restore", "-a", "secret", BACKUP], ["compact"]):
+            line = [os.path.join(BUILD, "clockwise"), "-p", str(server.getsockname()[1]), *words]
+            with subprocess.Popen(line, stderr=subprocess.PIPE, text=True) as process:
+                with server.accept()[0] as connection:
+                    connection.recv(1)
+                errors = process.communicate(timeout=120)[1]
+            assert process.returncode == 2 and "needs --tls" in errors, (words, errors)
 
 
 @case
@@ -169,6 +201,22 @@ def replace_deletes_what_the_backup_lacks_and_breaks_a_watch() -> None:
         equal(watcher.pipeline([("MULTI",), ("DEL", "list"), ("EXEC",)])[-1], None)
     assert revision(TO, 1) > before
     target_equals_source()
+
+
+@case
+def a_restore_survives_the_loss_of_its_idle_connection() -> None:
+    """The first connection is idle while four others load database 0. The test closes it, as client_idle would."""
+    def close_first_connection() -> bool:
+        ids = sorted(map(int, re.findall(rb"(?m)^id=(\d+) .* cmd=cw\.restore", call(TO, 0, "CLIENT", "LIST"))))
+        if len(ids) >= 5:
+            call(TO, 0, "CLIENT", "KILL", "ID", ids[0])
+        return len(ids) >= 5
+
+    with running(TO, "restore", "--replace", "--rate", "2mb", BACKUP) as restore:
+        eventually("database 0 loads", lambda: close_first_connection() or restore.poll() is not None)
+        output = restore.communicate(timeout=240)[0]
+    assert restore.returncode == 0, output
+    equal(call(TO, 0, "EXISTS", MARKER), 0)
 
 
 @case
