@@ -1,4 +1,4 @@
-/* Records the history and checks it. The linker sends the leader's calls of data_request_execute() through
+/* Records the history and checks it. The linker sends the leader's calls of data_request_execute_with() through
  * this file (scripts/sim.mk). An execution with effects gets one more, which deletes a row that never
  * exists. That row's key names the execution, so the simulator recognizes it in an applied entry. */
 #include "tests/group/world.h"
@@ -95,11 +95,16 @@ const char *history_describe(const struct op *op)
 }
 
 /* NOLINTBEGIN(bugprone-reserved-identifier): the linker chooses these names. */
-typeof(data_request_execute) __real_data_request_execute, __wrap_data_request_execute;
+typeof(data_request_execute_with) __real_data_request_execute_with,
+    __wrap_data_request_execute_with;
 
-int __wrap_data_request_execute(const struct data_keyspace *keyspace, struct buf *effects,
-                                struct slice request, bool may_write, struct resp_out *reply)
+int __wrap_data_request_execute_with(const struct data_keyspace *keyspace, struct buf *effects,
+                                     struct slice request, bool may_write, struct resp_out *reply,
+                                     const struct data_request_extension *extension)
 {
+    if (keyspace->lender != NULL) /* an update in database 0 */
+        return __real_data_request_execute_with(keyspace, effects, request, may_write, reply,
+                                                extension);
     struct worker *w = world.running;
     size_t before = buf_len(effects);
 
@@ -109,10 +114,12 @@ int __wrap_data_request_execute(const struct data_keyspace *keyspace, struct buf
     struct op *op = history_op(tag);
 
     if (tag == 0)
-        return __real_data_request_execute(keyspace, effects, request, may_write, reply);
+        return __real_data_request_execute_with(keyspace, effects, request, may_write, reply,
+                                                extension);
     if (op == NULL || op->database != keyspace->database || op->writes != may_write)
         world_fail("protocol: a leader executes a request that no client sent to its database");
-    int err = __real_data_request_execute(keyspace, effects, request, may_write, reply);
+    int err =
+        __real_data_request_execute_with(keyspace, effects, request, may_write, reply, extension);
     struct execution *e = &executions[execution_count];
     uint8_t mark[MARK_BYTES] = {MARK_SPACE};
 

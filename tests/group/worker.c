@@ -111,7 +111,7 @@ static int host_script(void *context, uint32_t group, const struct data_keyspace
 
     if (w->scripts[group].suspended)
         world_fail("contract: %d.%u starts a script during another", w->node->number, w->index);
-    int result = data_request_execute(keyspace, effects, request, may_write, reply);
+    int result = data_request_execute_with(keyspace, effects, request, may_write, reply, NULL);
 
     if (!world.chaos || chance(30))
         return result;
