@@ -78,7 +78,7 @@ folder    = $(sort $(foreach d,$(1),$(wildcard $(d)/*.c $(d)/*/*.c)))
 body      = $(filter-out %/main.c,$(call folder,$(1)))
 lib_src  := $(foreach d,$(SHARED),$(call folder,$(d)))
 
-PROGRAMS := clockwised clockwise-worker clockwise-gossipd clockwise-antientropyd $(if $(wildcard httpd/main.c),clockwise-httpd)
+PROGRAMS := clockwised clockwise-worker clockwise-gossipd clockwise-antientropyd clockwise-httpd
 clockwised_DIR              := supervisor
 clockwise-worker_DIR        := workers
 clockwise-gossipd_DIR       := gossipd
@@ -114,6 +114,9 @@ help:
 	@echo 'make test-upgrade  build the last release from git and upgrade a cluster from it under load'
 	@echo 'make test-backup   back up and restore clusters while nodes fail and the ring changes'
 	@echo 'make test-apps     install real libraries (BullMQ, Sidekiq, Celery and others) and run them on three nodes'
+	@echo 'make test-differential  compare replies with redis-server for ROUNDS=N seeds, from SEED=N on'
+	@echo 'make test-monitoring  check the metrics, alert rules and dashboard with promtool'
+	@echo 'make test-page     test the status page in Chromium; make screenshot renews docs/status-page.png'
 	@echo 'make lint          check formatting and include rules; run clang-tidy, flake8 and mypy'
 	@echo 'make sim           run the simulator over SEEDS=A-B (default $(SEEDS))'
 	@echo 'make crash         test the storage engine against STATES=N power cuts (default $(STATES))'

@@ -144,5 +144,12 @@ bool worker_info_config(void *arg, unsigned i, const char **name, char *value, s
 uint64_t worker_info_clients(void *arg, uint64_t mine);
 /* Copy store, link and client numbers to the counters in shared memory. */
 void worker_info_publish(struct worker *w);
+void worker_info_publish_clients(void *arg);
+
+/* worker_compact.c */
+void worker_compact_configure(struct worker *w);
+/* The engine's `compact`. */
+void worker_compact(void *arg, bool start, uint64_t fields[ENGINE_COMPACT_FIELDS]);
+void worker_compact_publish(struct worker *w);
 
 #endif

@@ -12,7 +12,10 @@
 #define DATA_NOT_INTEGER  "ERR value is not an integer or out of range"
 #define DATA_NOT_POSITIVE "ERR value is out of range, must be positive"
 #define DATA_NOT_FLOAT    "ERR value is not a valid float"
-#define DATA_WRONG_TYPE   "WRONGTYPE Operation against a key holding the wrong kind of value"
+#define DATA_TOO_MUCH                                                                              \
+    "ERR the command or transaction reads or writes too much; nothing was changed. "               \
+    "Split it up, or read in pages with SCAN, HSCAN, SSCAN, ZSCAN or a range"
+#define DATA_WRONG_TYPE "WRONGTYPE Operation against a key holding the wrong kind of value"
 #define DATA_LOADING                                                                               \
     "LOADING this database is being restored from a backup; if that was interrupted, run "         \
     "clockwise restore again"
@@ -75,6 +78,10 @@ bool data_call_check_key(struct data_call *call, uint32_t i);
 /* Look up the key in argument i. It may be absent (key->stored is false) or have `type`. */
 bool data_call_lookup(struct data_call *call, uint32_t i, enum data_type type,
                       struct data_key *key);
+
+/* A lookup emits "keymiss" for an absent key only in a command that does not write. A command that writes
+ * calls this after it has looked up a key that Redis counts as read. */
+void data_call_note_read(struct data_call *call, const struct data_key *key);
 
 /* Does the key have `type`, or is it absent? */
 bool data_call_check_type(struct data_call *call, const struct data_key *key, enum data_type type);

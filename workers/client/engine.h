@@ -33,6 +33,7 @@ struct engine_conf {
     uint32_t script_timeout_ms;
     uint64_t script_memory;
     uint32_t keyspace_events; /* core/data/data_event.h */
+    struct data_settings data;
 
     bool announce_standalone;  /* front ports report that cluster mode is off */
     struct ring_groups groups; /* as configured; they apply until the ring view has its own */
@@ -68,6 +69,18 @@ struct engine_shown {
     uint8_t standing; /* enum standing */
     uint8_t owed;     /* hints held for the key, and for whom */
     struct node_id owed_to[LIMIT_WALK];
+};
+
+/* What CW.COMPACT reports. The counts are since the worker started, and RUN changes when it restarts. */
+enum {
+    ENGINE_COMPACT_PENDING,
+    ENGINE_COMPACT_DONE,
+    ENGINE_COMPACT_FAILED,
+    ENGINE_COMPACT_FREED_BYTES,
+    ENGINE_COMPACT_FILE_BYTES,
+    ENGINE_COMPACT_RECLAIMABLE_BYTES,
+    ENGINE_COMPACT_RUN,
+    ENGINE_COMPACT_FIELDS
 };
 
 struct engine {
@@ -155,6 +168,9 @@ struct engine {
     /* Fill what the client side does not know. *info comes zeroed but for `clients`. */
     void (*info)(void *arg, struct worker_info *info);
 
+    /* Update the shared counters of this worker's clients, which other workers add to INFO. May be NULL. */
+    void (*publish_clients)(void *arg);
+
     /* How many replicas a key is to have, by its rule. May be NULL: as many as its partition. */
     uint8_t (*replicas)(void *arg, struct slice key);
     /* Ask the worker of a member that owns the key's partition there what it holds of it; this worker
@@ -172,6 +188,9 @@ struct engine {
      * know), -ERR_INVAL with a reason; *bad is then the pair at fault. May be NULL. */
     int (*config_set)(void *arg, const struct engine_setting *pairs, uint32_t count, bool dry,
                       uint32_t *bad, char why[ENGINE_WHY]);
+
+    /* Report on the compaction of this worker's files. start: ask for it first. May be NULL. */
+    void (*compact)(void *arg, bool start, uint64_t fields[ENGINE_COMPACT_FIELDS]);
 
     /* The i-th configuration key with its value as text, for CONFIG GET; false past the end. */
     bool (*config)(void *arg, unsigned i, const char **name, char *value, size_t size);

@@ -289,6 +289,7 @@ static int open_set(struct group_host *h)
         .election_ms = w->conf.cluster.election_timeout_ms,
         .quorum_ms = QUORUM_ELECTIONS * w->conf.cluster.election_timeout_ms,
         .timeout_ms = w->conf.cluster.request_timeout_ms,
+        .settings = &w->engine.conf.data,
     };
     const struct group_set_host host = {
         .context = h,
@@ -366,6 +367,11 @@ void group_host_close(struct worker *w)
     group_store_close(h->store);
     free(h);
     w->groups = NULL;
+}
+
+struct group_store *group_host_store(const struct worker *w)
+{
+    return w->groups->store;
 }
 
 void group_host_view(struct worker *w)
