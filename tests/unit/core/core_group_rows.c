@@ -233,7 +233,7 @@ static void a_pass_over_many_changes_keeps_the_leader_alive(void **state)
 /* Nodes of different versions exchange these bytes. */
 static void a_message_has_fixed_bytes_and_no_prefix_of_it_is_valid(void **state)
 {
-    static const uint8_t bytes[] = {37, 6, 0xac, 2, 15, 1, 2, 3, 2, 'h', 'i', 4};
+    static const uint8_t bytes[] = {37, 7, 0xac, 2, 15, 1, 2, 3, 2, 'h', 'i', 4};
     struct group_msg m = {GROUP_MSG_ANSWER, .u.ANSWER = {300, 15, 1, 2, 3, slice_str("hi"), 4}};
     struct buf out = {0};
 
