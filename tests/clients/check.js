@@ -51,7 +51,7 @@ async function openIoredis(module, cluster) {
     setWithExpiry: (key, value, ms) => client.set(key, value, "PX", ms),
     mget: (keys) => client.mget(...keys),
     batch: (commands) => Promise.all(commands.map(([name, ...words]) => client[name](...words))),
-    refused: () => client.incr("counter"),
+    refused: () => client.append("log", "line"),
     transaction: () => client.multi().set("in a transaction", "1").set("also in it", "1").exec(),
     close: () => client.disconnect(),
   };
@@ -80,7 +80,7 @@ async function openNodeRedis(module, cluster) {
     setWithExpiry: (key, value, ms) => client.set(key, value, { PX: ms }),
     mget: (keys) => client.mGet(keys),
     batch: (commands) => Promise.all(commands.map(([name, ...words]) => client[name](...words))),
-    refused: () => client.incr("counter"),
+    refused: () => client.append("log", "line"),
     transaction: () => client.multi().set("in a transaction", "1").set("also in it", "1").exec(),
     close: () => (client.destroy ? client.destroy() : client.disconnect()),
   };
@@ -114,7 +114,7 @@ async function basics(client) {
   ensure((await client.del("binary")) === 1, "DEL of a key that is there");
   ensure((await client.get("binary")) === null, "a deleted key is gone");
   const error = await client.refused().then(() => null, (reason) => reason);
-  ensure(error !== null, "INCR must be refused");
+  ensure(error !== null, "APPEND must be refused");
   const aborted = await client.transaction().then(() => null, (reason) => reason);
   ensure(aborted !== null, "a transaction must be refused");
   ensure((await client.get("in a transaction")) === null, "a refused transaction was carried out");
