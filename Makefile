@@ -111,6 +111,7 @@ help:
 	@echo 'make programs      build only the server and its tools'
 	@echo 'make demo          install missing packages, start three nodes, use them, kill one, stop them'
 	@echo 'make test          install missing packages, build, run the unit, simulator and integration tests'
+	@echo 'make test-long     run the long campaigns: npm clients, outages under load, large rings'
 	@echo 'make test-upgrade  build the last release from git and upgrade a cluster from it under load'
 	@echo 'make test-backup   back up and restore clusters while nodes fail and the ring changes'
 	@echo 'make test-apps     install real libraries (BullMQ, Sidekiq, Celery and others) and run them on three nodes'
@@ -207,6 +208,11 @@ deps:
 test: deps
 	@$(MAKE) --no-print-directory -j2 all
 	@scripts/test $(BUILD)
+
+.PHONY: test-long
+test-long: deps
+	@$(MAKE) --no-print-directory -j2 all
+	@scripts/test $(BUILD) long
 
 test-units: units
 	@scripts/test $(BUILD) unit

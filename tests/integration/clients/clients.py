@@ -109,11 +109,11 @@ def redis_py_uses_a_node_as_a_redis():
 
 
 @with_redis
-def a_pipeline_of_redis_py_that_is_a_transaction_is_refused_as_a_whole():
+def a_pipeline_of_redis_py_that_is_a_transaction_on_two_keys_is_refused_as_a_whole():
     r = redis.Redis(port=cluster.port(1))
     for size in (1, 100000):  # the large value is sent by itself
         try:
-            r.pipeline().set("tx", "x" * size).get("tx").execute()
+            r.pipeline().set("tx", "x" * size).get("other").execute()
             raise AssertionError("it was carried out")
         except redis.exceptions.ResponseError as error:
             equal("use database 1" in str(error), True, error)

@@ -302,7 +302,7 @@ def with_redis_server():
                 try:
                     ours("RESTORE", "list", 0, theirs("DUMP", "list"), "REPLACE")
                 except Error as error:
-                    equal("strings only" in str(error), True, str(error))
+                    equal("RESTORE of a list or stream is not supported" in str(error), True, str(error))
 
 
 if not lib_redis_server.installed():
