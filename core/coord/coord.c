@@ -108,6 +108,7 @@ void coord_set_stale_until(struct coord *c, uint64_t until_us)
 {
     CHECK_MAGIC(c, COORD_MAGIC);
     c->stale_until_us = until_us;
+    c->in_touch_ms = 0;
 }
 
 uint32_t coord_in_flight(const struct coord *c)

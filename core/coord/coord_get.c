@@ -8,6 +8,8 @@
 #include "core/coord/coord_event.h"
 #include "core/coord/coord_rmw.h"
 
+#define IN_TOUCH_MS 1000u /* from the return of a link until the other end uses it */
+
 static void answer(struct coord *c, const struct asker *asker, int status, struct slice object)
 {
     coord_answer_get(c, asker, &(struct coord_reply){.status = status, .object = object});
@@ -69,6 +71,20 @@ static int load_own(struct coord *c, const struct place *place, struct slice key
     return rc;
 }
 
+/* Does c->mine hold every acknowledged write, so that an update needs no read? The first primary coordinates the writes
+ * of a mergeable key, and any other coordinator waits for it while it is reachable. After it was out of touch, only a key
+ * that has been written since is known to be current. */
+static bool is_current(struct coord *c, const struct place *place, bool stale)
+{
+    uint64_t horizon_ms;
+
+    if (c->in_touch_ms == 0)
+        c->in_touch_ms = c->wall_ms + IN_TOUCH_MS;
+    return place->self == 0 && place->other == NULL && object_is_mergeable(&c->mine) &&
+           (!stale || hlc_ms(c->mine.causal.time) > c->in_touch_ms) &&
+           coord_standing(c, place->partition, &horizon_ms) == STANDING_WHOLE;
+}
+
 int coord_get_here(struct coord *c, const struct asker *asker, const struct place *place,
                    const struct msg_GET *get, uint64_t deadline_us)
 {
@@ -108,6 +124,10 @@ int coord_get_here(struct coord *c, const struct asker *asker, const struct plac
     }
     if (rc == 0)
         rc = object_open(&c->mine, object);
+    if (rc == 0 && asker->for_update && is_current(c, place, stale)) {
+        answer(c, asker, 0, object);
+        return 0;
+    }
     if (rc != 0 && rc != -ERR_NOTFOUND && place->n == 1) {
         /* Nobody else could know. */
         answer(c, asker, rc, slice_of(NULL, 0));

@@ -72,6 +72,7 @@ struct asker {
     uint16_t member, worker;
     bool remote;       /* a message from (member, worker), not a client of this worker */
     bool before_write; /* a read for the REQUEST_RMW whose id is `id` */
+    bool for_update;   /* that write is a PUT_UPDATE */
 };
 
 /* ---- coord_ack.c: queues in the order of the journal. One for what is to be durable as the host understands it, and
@@ -264,6 +265,7 @@ struct coord {
     const struct ring_index *index;
     uint8_t protocol;        /* ring_protocol() of the view */
     uint64_t stale_until_us; /* see coord_set_stale_until() */
+    uint64_t in_touch_ms;    /* it has missed nothing since; 0: to be set at its next use */
     struct buf *scratch_a;   /* objects made here */
     struct buf *scratch_b;   /* held bytes in one piece */
     struct hlc hlc;

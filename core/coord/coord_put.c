@@ -25,7 +25,7 @@ struct job {
     struct slice context;
     uint64_t confirmed;          /* see coord_put_after_read() */
     struct coord_update *update; /* NULL unless the write changes a mergeable state */
-    bool becomes_mergeable;
+    bool was_mergeable, becomes_mergeable;
 };
 
 static void answer(struct coord *c, const struct job *job, int status)
@@ -282,6 +282,7 @@ static int make(struct coord *c, struct job *job, struct coord_update *update)
     if (c->mine.causal.time <
         put->known) /* others have been heard for this write, but not by this vnode */
         return -ERR_STALE;
+    job->was_mergeable = object_is_mergeable(&c->mine);
     if (put->op == PUT_RESTORE)
         return make_restored(c, job);
     if (put->op > PUT_UPDATE || (put->op == PUT_UPDATE && put->flags & PUT_HAS_CONTEXT))
@@ -385,6 +386,14 @@ static void finish_alone(struct coord *c, const struct job *job, struct ack *ack
     ack_push(c, job->acks, ack);
 }
 
+/* Each primary must know that a key is mergeable, to redirect the next SET. And the first one must have all its writes,
+ * because it does not read before an update. */
+static bool awaits_all(const struct job *job)
+{
+    return (job->becomes_mergeable && !COORD_BUG(FIRST_UPDATE_HURRIES)) ||
+           (job->was_mergeable && job->place->self != 0);
+}
+
 static void replicate(struct coord *c, const struct job *job, struct request *r, struct ack *ack)
 {
     const struct place *p = job->place;
@@ -394,9 +403,7 @@ static void replicate(struct coord *c, const struct job *job, struct request *r,
     struct put_setup setup = {.w = w > dw ? w : dw,
                               .pw = coord_wanted(put->pw, p->rule->pw, p->n),
                               .sloppy = coord_is_sloppy(p),
-                              /* Each primary must know that it has to redirect the next SET. */
-                              .awaits_all =
-                                  job->becomes_mergeable && !COORD_BUG(FIRST_UPDATE_HURRIES),
+                              .awaits_all = awaits_all(job),
                               .replica_us = 1000ull * c->conf.replica_ms,
                               .again_us = AGAIN_US,
                               .patience_us = 1000ull * c->conf.patience_ms,

@@ -74,7 +74,7 @@ int coord_rmw_begin(struct coord *c, const struct asker *asker, const struct pla
 
     if (r == NULL)
         return -ERR_BUSY;
-    struct asker reader = {.id = r->id, .before_write = true};
+    struct asker reader = {.id = r->id, .before_write = true, .for_update = put->op == PUT_UPDATE};
     bool here = (put->flags & PUT_READ_FIRST) != 0 || (place->mine && place->self < place->n);
     int rc = 0;
 

@@ -250,8 +250,7 @@ static bool awaits_more(const struct put *p, uint64_t now_us)
     if (!p->setup.awaits_all || now_us >= p->linger_us || now_us >= p->setup.deadline_us)
         return false;
     for (uint8_t i = 0; i < p->setup.primaries; i++)
-        if ((p->state[i] == PUT_TARGET_SENT || p->state[i] == PUT_TARGET_LATE) &&
-            (p->setup.suspects >> i & 1) == 0)
+        if (p->state[i] == PUT_TARGET_SENT || p->state[i] == PUT_TARGET_LATE)
             return true;
     return false;
 }

@@ -46,7 +46,7 @@ struct put_setup {
     uint8_t w, pw;     /* durable copies wanted (w at least 1), and how many of them at primaries */
     bool sloppy;       /* fallbacks count, and are used */
     bool
-        awaits_all; /* the answer also waits, up to linger_us, for all primaries that are no suspects */
+        awaits_all; /* the answer also waits, up to linger_us, for all primaries that can be reached */
     uint32_t counted; /* bits of the primaries in whose list w and pw are counted; 0: all of them */
     uint32_t
         also; /* bits of those of a second list, in which also_w and also_pw are wanted; or 0 */
