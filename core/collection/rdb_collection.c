@@ -93,7 +93,7 @@ static struct slice take_bytes(struct reader *r, struct slice *rest, uint64_t le
 {
     require(r, len <= rest->len);
     if (r->error != 0 || len == 0)
-        return slice_of(NULL, 0);
+        return slice_str("");
     struct slice bytes = slice_of(rest->data, len);
     *rest = slice_of(rest->data + len, rest->len - len);
     return bytes;
@@ -129,7 +129,7 @@ static struct slice take_string(struct reader *r, struct slice *rest)
         r->error = rdb_read_string(rest, &r->string);
     /* A small payload can unpack to megabytes. */
     data_txn_charge(r->txn, buf_len(&r->string));
-    return reading(r) ? contents(&r->string) : slice_of(NULL, 0);
+    return reading(r) && buf_len(&r->string) > 0 ? contents(&r->string) : slice_str("");
 }
 
 static void complete_item(struct reader *r, struct slice value, double score)

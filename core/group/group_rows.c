@@ -270,8 +270,9 @@ void group_rows_undo(struct group_rows *rows, const struct group_change *savepoi
 {
     size_t count = 0;
 
-    while (rows->newest != savepoint) {
-        drop_change(rows, rows->newest);
+    for (struct group_change *change = rows->newest, *older; change != savepoint; change = older) {
+        older = change->older;
+        drop_change(rows, change);
         count_change(rows, &count);
     }
     rows->hole_end.len = 0;

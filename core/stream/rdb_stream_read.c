@@ -98,8 +98,9 @@ struct block {
 
 static struct slice take_element(struct reader *r, struct block *b)
 {
-    return require(r, b->next < b->elements.len) ? b->elements.items[b->next++].member
-                                                 : slice_str("");
+    bool remains = b->next < b->elements.len;
+
+    return require(r, remains) && remains ? b->elements.items[b->next++].member : slice_str("");
 }
 
 static uint64_t take_integer(struct reader *r, struct block *b)

@@ -32,7 +32,7 @@ def on_key(name):
 
 def is_offered(words):
     options = {str(word).upper() for word in words[2:4]} if words[0] == "ZADD" else set()
-    return not words[0].startswith(NEED_ONE_ORDER) and "STORE" not in words[0] and not options & {"NX", "XX", "GT", "LT"}
+    return not (words[0].startswith(NEED_ONE_ORDER) or "STORE" in words[0] or options & {"NX", "XX", "GT", "LT"})
 
 
 def command():
