@@ -35,12 +35,12 @@ def ask(nodes, k, commands, window=WINDOW):
     return answers
 
 
-def check(nodes, load, report):
+def check(nodes, load, report, other_keys):
     time.sleep(max(LIVES_S))  # what should not be below an expiring value is seen when that has gone
     if wait(lambda: not nodes.is_calm()):
         report.violation("no peace", "faults are over, but some node misses another one, hints or data",
                          [f"node {k}: {nodes.info(k)}" for k in nodes.numbers()])
-    keys = [noted.key for noted in [*load.histories, *load.lineages, *load.gatherings.values()]]
+    keys = [noted.key for noted in [*load.histories, *load.lineages, *load.gatherings.values()]] + other_keys
     report.say(f"all nodes are there; looking at {len(keys)} keys")
     check_replicas(nodes, report, keys)
     histories = load.histories

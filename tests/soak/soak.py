@@ -3,6 +3,7 @@
 acknowledged write is lost, no deleted or overwritten value is back, replicas become equal. Other clients use the
 linearizable databases. Their histories must be linearizable, and every node must serve them after the last fault.
 Database 1 also holds job queues, whose consumers block: every acknowledged job must be delivered, and only once.
+Database 0 also holds mergeable hashes: every acknowledged update must count, and only once.
 
 `make soak` builds and runs it. The seed decides what is tried; since processes and clients run as they like, the same
 seed finds the same mistake often, not always. Exit code 1: something was violated. To see that happen, give the nodes
@@ -20,6 +21,7 @@ import time
 sys.path.append(os.path.join(os.path.dirname(os.path.abspath(__file__)), "..", "integration/lib"))
 
 import lib_net
+from carts import CartLoad
 from checks import check, wait
 from clients import Load
 from faults import Faults
@@ -67,16 +69,18 @@ def soak(nodes, args, report):
     loads = [load, *(LinearLoad(nodes, report, args.seed, database) for database in range(1, args.databases + 1))]
     if args.databases > 0:
         loads.append(QueueLoad(nodes, report, args.seed))
-    for each in loads:
+    carts = CartLoad(nodes, report, args.seed)
+    for each in (*loads, carts):
         each.start()
     time.sleep(QUIET_S)
     Faults(nodes, report, args.seed, args.changes).run(args.seconds)
     time.sleep(QUIET_S)
-    for each in loads:
+    for each in (*loads, carts):
         each.stop()
     for linear in loads[1:]:
         linear.check()
-    check(nodes, load, report)
+    check(nodes, load, report, carts.keys)
+    carts.check()
 
 
 def copy_logs(nodes, folder):

@@ -11,6 +11,7 @@ from lib import ROOT, Error, case, equal, finish
 
 sys.path.append(os.path.join(ROOT, "tests", "soak"))
 
+import carts  # noqa: E402
 from linear_history import Judge, Operation, Outcome, Step  # noqa: E402
 from queues import MOVED, POPPED, QueueLoad, judge  # noqa: E402
 from report import Report  # noqa: E402
@@ -214,6 +215,15 @@ def only_a_push_that_may_have_happened_is_delivered():
     equal(queue_history((POPPED, Error("UNKNOWN")), pops(0)), {})
     equal(queue_history((POPPED, Error("CLUSTERDOWN")), pops(0)), {"refused job delivered": {0}})
     equal(queue_history(pops(7)), {"refused job delivered": {7}})
+
+
+@case
+def a_cart_has_each_acknowledged_item_and_counts_it_once():
+    sent, acknowledged = {b"1", b"2"}, {b"1"}
+    for cart, rules in (({b"1": b"1", b"count": b"1"}, []), ({b"1": b"1", b"2": b"1", b"count": b"2"}, []),
+                        ({b"2": b"1", b"count": b"1"}, ["item lost"]), ({b"1": b"1", b"count": b"2"}, ["wrong count"]),
+                        ({b"1": b"1", b"3": b"1", b"count": b"2"}, ["item from nowhere"])):
+        equal(list(carts.judge(cart, sent, acknowledged)), rules, cart)
 
 
 finish()
