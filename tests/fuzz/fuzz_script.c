@@ -3,6 +3,7 @@
  * request that fails must have no effects. */
 #include "core/group/group_set.h"
 #include "tests/unit/kit/data_kit.h"
+#include "workers/client/command.h"
 #include "workers/pubsub/pubsub.h"
 #include "workers/script/script_runner.h"
 
@@ -21,12 +22,15 @@ static const char *const scripts[] = {
     "return redis.pcall(unpack(cjson.decode(ARGV[1])))",
 };
 
+/* Each input gets its own, because the leak checker cannot read the guard page of a runner's stack. */
 static struct script_runner *new_runner(void)
 {
     static struct engine engine = {.conf = {.script_timeout_ms = 20, .script_memory = 4 << 20}};
 
-    if (engine.pubsub == NULL)
+    if (engine.pubsub == NULL) {
+        command_setup();
         engine.pubsub = pubsub_new(&(struct pubsub_clients){0}, 1);
+    }
     return script_runner_new(&engine);
 }
 
@@ -49,15 +53,15 @@ int LLVMFuzzerTestOneInput(const uint8_t *data, size_t size);
 
 int LLVMFuzzerTestOneInput(const uint8_t *data, size_t size)
 {
-    static struct script_runner *runner;
     struct buf request = {0}, effects = {0};
     struct resp_out reply;
     struct memory rows;
 
     if (size == 0)
         return 0;
-    if (runner == NULL)
-        runner = new_runner();
+    struct script_runner *runner = new_runner();
+
+    ASSERT(runner != NULL);
     memory_init(&rows, 1000);
     resp_init(&reply);
     encode(&request, data, size);
@@ -68,6 +72,7 @@ int LLVMFuzzerTestOneInput(const uint8_t *data, size_t size)
         rc = script_runner_resume(runner, false);
     ASSERT(resp_len(&reply) > 0);
     ASSERT(rc == 0 || buf_len(&effects) == 0);
+    script_runner_free(runner);
     memory_settle(&rows, rc == 0);
     memory_free(&rows);
     resp_free(&reply);
