@@ -14,8 +14,7 @@ enum call_result cmd_function(struct call *call)
 {
     if (call_is(call, 1, "flush"))
         return cmd_ok(call);
-    return call_error(call,
-                      "ERR FUNCTION is not supported: functions are not implemented; use EVAL");
+    return call_error(call, "ERR FUNCTION is not supported: use EVAL or SCRIPT LOAD instead");
 }
 
 enum call_result cmd_script_debug(struct call *call)
