@@ -8,7 +8,7 @@
 #include <stdint.h>
 
 #define PROTOCOL_OLDEST 1 /* that this build speaks */
-#define PROTOCOL_NEWEST 3
+#define PROTOCOL_NEWEST 4
 
 #define PROTOCOL_CHANGES 2 /* the first version that knows how a ring is changed: STEPS, STAGED */
 #define PROTOCOL_SHOW    2 /* the first version that knows SHOW and SHOWN */
@@ -19,6 +19,9 @@
 #define PROTOCOL_MERGEABLE  3 /* the first version with PUT_UPDATE and object format 3 */
 #define PROTOCOL_PUBSUB     3 /* the first version with publish/subscribe */
 #define PROTOCOL_BACKUP     3 /* the first version with PUT_RESTORE and with objects in SCANNED */
+
+#define PROTOCOL_COORDINATION 4 /* the first version with leases, locks and the change stream */
+#define PROTOCOL_IDLE_LINKS   4 /* the first version in which workers close idle links */
 
 struct protocol_range {
     uint8_t oldest, newest;
