@@ -583,10 +583,11 @@ void group_execute_end(struct group_replica *r)
 /* When Raft or the memory stops the leader, a commit or the disk gives the replica its next turn. */
 uint64_t group_execute_due_ms(const struct group_replica *r)
 {
+    const struct group_set_host *host = &r->set->host;
     const struct group_lead *l = r->lead;
 
     if (l->batch.suspended)
-        return 0;
+        return host->resume_ms != NULL ? host->resume_ms(host->context, r->group) : 0;
     if (raft_ready(r->raft) != 0 || r->rows.bytes >= SPECULATION_BYTES)
         return GROUP_NEVER;
     if (l->first_waiting != NULL)

@@ -75,6 +75,10 @@ struct group_set_host {
                   struct resp_out *reply);
     int (*resume)(void *context, uint32_t group, bool cancel);
 
+    /* The monotonic time at which a suspended script needs `resume` at the latest; without this callback, at
+     * once. The host calls group_set_wake() if the script can go on earlier. */
+    uint64_t (*resume_ms)(void *context, uint32_t group);
+
     /* Does anybody want messages of this kind (`emit` in struct data_keyspace)? If so, `emit` gets those
      * of committed transactions, on the leader and in their order. */
     bool (*wants)(void *context, uint8_t kind);
