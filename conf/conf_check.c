@@ -45,9 +45,12 @@ static uint64_t clamp(uint64_t value, uint64_t low, uint64_t high)
 static void resolve_cpus(struct conf *c)
 {
     uint64_t quota = cgroup_cpu_limit(""), usable = cpus_usable();
+    /* An upgrade must not give a node more workers than the nodes that are upgraded later accept. */
+    uint64_t most =
+        c->cluster.protocol_min < PROTOCOL_MANY_WORKERS ? LIMIT_WORKERS_OLD : LIMIT_WORKERS;
 
     if (c->node.workers == 0)
-        c->node.workers = (uint32_t)clamp(quota < usable ? quota : usable, 1, LIMIT_WORKERS);
+        c->node.workers = (uint32_t)clamp(quota < usable ? quota : usable, 1, most);
     if (quota < usable && c->line[CONF_node_cpu_pin] == 0)
         c->node.cpu_pin = false;
 }
@@ -107,6 +110,8 @@ int conf_resolve(struct conf *c, unsigned *blame, char reason[CONF_ERROR])
     /* An older node would serve database 0 as an available one. */
     if (c->cluster.db0_mode == CONF_DB0_LINEARIZABLE && c->cluster.protocol_min < PROTOCOL_GROUPS)
         c->cluster.protocol_min = PROTOCOL_GROUPS;
+    if (c->node.workers > LIMIT_WORKERS_OLD && c->cluster.protocol_min < PROTOCOL_MANY_WORKERS)
+        c->cluster.protocol_min = PROTOCOL_MANY_WORKERS;
     struct conf_hosts announced = {.count = 1};
     memcpy(announced.at[0], c->node.announce, CONF_HOST);
     conf_host_set_listen(c, &c->node.bind, &announced);
@@ -241,6 +246,10 @@ int conf_check(const struct conf *c, unsigned *blame, char reason[CONF_ERROR])
         return blame_key(blame, CONF_cluster_db0_mode, reason,
                          "linearizable needs protocol %u, but protocol_max is %u", PROTOCOL_GROUPS,
                          c->cluster.protocol_max);
+    if (c->node.workers > LIMIT_WORKERS_OLD && c->cluster.protocol_max < PROTOCOL_MANY_WORKERS)
+        return blame_key(blame, CONF_node_workers, reason,
+                         "more than %u workers need protocol %u, but protocol_max is %u",
+                         LIMIT_WORKERS_OLD, PROTOCOL_MANY_WORKERS, c->cluster.protocol_max);
     if (c->cluster.protocol_min > c->cluster.protocol_max)
         return blame_key(blame, CONF_cluster_protocol_min, reason,
                          "%u is more than protocol_max (%u)", c->cluster.protocol_min,

@@ -8,7 +8,8 @@
 #define LIMIT_PARTITIONS     4096  /* largest Q; a power of two */
 #define LIMIT_PARTITIONS_MIN 8
 #define LIMIT_MEMBERS        256 /* nodes in one ring */
-#define LIMIT_WORKERS        64  /* workers of one node */
+#define LIMIT_WORKERS        256 /* workers of one node */
+#define LIMIT_WORKERS_OLD    64  /* the same before PROTOCOL_MANY_WORKERS */
 #define LIMIT_REPLICAS       8   /* largest N */
 #define LIMIT_STAGED         64  /* changes of the ring in one plan */
 #define LIMIT_WALK           20  /* primaries, also those to come, and fallbacks of one key */

@@ -21,6 +21,7 @@
 #define PROTOCOL_BACKUP     3 /* the first version with PUT_RESTORE and with objects in SCANNED */
 
 #define PROTOCOL_COORDINATION 4 /* the first version with leases, locks and the change stream */
+#define PROTOCOL_MANY_WORKERS 4 /* the first version with more than 64 workers a node */
 #define PROTOCOL_IDLE_LINKS   4 /* the first version in which workers close idle links */
 
 struct protocol_range {

@@ -21,15 +21,15 @@ void verdict_note(struct verdict_table *t, const struct node_id *id, uint32_t fr
         row->id = *id;
     }
     if (down)
-        row->down[from] |= 1ull << worker;
+        worker_set_add(&row->down[from], worker);
     else
-        row->down[from] &= ~(1ull << worker);
+        worker_set_remove(&row->down[from], worker);
 }
 
 void verdict_forget(struct verdict_table *t, uint32_t from)
 {
     for (uint32_t i = 0; i < t->count && from < LIMIT_WORKERS; i++)
-        t->row[i].down[from] = 0;
+        t->row[i].down[from] = (struct worker_set){0};
     /* Rows without a verdict are free again. */
     uint32_t kept = 0;
     for (uint32_t i = 0; i < t->count; i++)
@@ -45,6 +45,6 @@ uint32_t verdict_count(const struct verdict_table *t, const struct node_id *id)
     for (uint32_t i = 0; i < t->count; i++)
         if (node_id_equal(&t->row[i].id, id))
             for (uint32_t from = 0; from < LIMIT_WORKERS; from++)
-                workers += t->row[i].down[from] != 0;
+                workers += !worker_set_is_empty(&t->row[i].down[from]);
     return workers;
 }

@@ -3,13 +3,14 @@
 #define CLOCKWISE_GOSSIPD_VERDICT_H
 
 #include "core/ring/ring.h"
+#include "core/worker_set.h"
 
 struct verdict_table {
     uint32_t count;
     struct verdict_row {
         struct node_id id;
-        uint64_t
-            down[LIMIT_WORKERS]; /* by worker of this node: a bit for each worker of the member */
+        /* By worker of this node: the workers of the member that it finds down. */
+        struct worker_set down[LIMIT_WORKERS];
     } row[LIMIT_MEMBERS];
 };
 

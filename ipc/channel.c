@@ -11,7 +11,8 @@
 #include <sys/socket.h>
 #include <sys/types.h>
 
-#define CHANNEL_BYTES 512 /* no message of this channel needs as many */
+#define CHANNEL_BYTES  512 /* no message of this channel needs as many */
+#define CHANNEL_BUFFER (1 << 20)
 
 /* Who may send a message of this kind over a channel: a set of enum channel_sender. */
 static unsigned senders_of(enum control_kind kind)
@@ -36,6 +37,8 @@ int channel_pair(int fds[2])
 {
     if (socketpair(AF_UNIX, SOCK_SEQPACKET | SOCK_NONBLOCK | SOCK_CLOEXEC, 0, fds) != 0)
         return -ERR_LIMIT;
+    /* A child is told of all workers at once, and the default buffer holds only about 270 messages. */
+    setsockopt(fds[0], SOL_SOCKET, SO_SNDBUF, &(int){CHANNEL_BUFFER}, sizeof(int));
     return 0;
 }
 

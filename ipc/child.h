@@ -12,6 +12,7 @@
 #ifndef CLOCKWISE_IPC_CHILD_H
 #define CLOCKWISE_IPC_CHILD_H
 
+#include "core/limits.h"
 #include "ipc/channel.h"
 #include "ipc/loop.h"
 
@@ -23,7 +24,7 @@
 /* ... and with this one that the cluster will not have it: it stops, for trying again does not help. */
 #define CHILD_EXIT_REFUSED 80
 
-#define CHILD_FDS     96
+#define CHILD_FDS     (LIMIT_WORKERS + 32)
 #define CHILD_FD_NAME 16
 
 /* What a process does on the supervisor's messages; members may be NULL. */

@@ -27,7 +27,7 @@ struct mailbox_body {
 };
 
 /* The rings' bytes begin on a page boundary of the file. */
-#define MAILBOX_RINGS_AT (12288 - sizeof(struct segment_header))
+#define MAILBOX_RINGS_AT (36864 - sizeof(struct segment_header))
 
 /* What a segment of this shape looks like; with one worker, the least that a reader accepts. */
 struct segment_spec mailbox_spec(uint32_t index, uint32_t workers, uint32_t ring_bits);

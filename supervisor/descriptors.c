@@ -14,6 +14,10 @@
 #include <sys/resource.h>
 #include <unistd.h>
 
+/* The supervisor's own descriptors. For each worker it also holds a client port on each address. */
+#define PER_WORKER      4 /* peer port, eventfd, control channel, pipe for the crash report */
+#define BESIDES_WORKERS 32
+
 static bool exists(const struct conf *c, const char *what)
 {
     char path[CONF_PATH + 32];
@@ -133,7 +137,17 @@ int descriptors_raise(const struct conf *c, char *error, size_t error_size)
     uint64_t have = limit.rlim_cur;
     struct fd_budget budget = expected_budget(c, have);
     uint64_t needed = fd_budget_minimum(&budget);
+    uint64_t own = (uint64_t)c->node.workers * (PER_WORKER + c->listen.count) + BESIDES_WORKERS;
 
+    if (have >= needed && have < own) {
+        snprintf(error, error_size,
+                 "the limit of open files (ulimit -n) is %" PRIu64
+                 ", but the supervisor needs %" PRIu64 " for %" PRIu32
+                 " workers: raise the limit with ulimit -Hn or with LimitNOFILE= in the "
+                 "systemd unit, or use fewer workers",
+                 have, own, c->node.workers);
+        return -ERR_NOFILES;
+    }
     if (have < needed) {
         snprintf(error, error_size,
                  "the limit of open files (ulimit -n) is %" PRIu64 ", but a worker needs %" PRIu64

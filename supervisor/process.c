@@ -160,7 +160,7 @@ static void on_channel(void *arg, uint32_t events)
 
 /* What a child inherits: a list of descriptors and the same as text for --fds. */
 struct heirloom {
-    int fds[SPAWN_FDS];
+    int fds[CHILD_FDS];
     size_t count;
     struct buf text;
 };
@@ -169,7 +169,7 @@ static void bequeath(struct heirloom *h, const char *name, uint32_t number, bool
 {
     int rc;
 
-    ASSERT(h->count < SPAWN_FDS && fd >= 0);
+    ASSERT(h->count < CHILD_FDS && fd >= 0);
     h->fds[h->count++] = fd;
     if (numbered)
         rc = buf_printf(&h->text, "%s%s%u=%d", h->count > 1 ? "," : "", name, number, fd);

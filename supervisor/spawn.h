@@ -5,8 +5,6 @@
 #include <stddef.h>
 #include <sys/types.h>
 
-#define SPAWN_FDS 96
-
 struct spawn {
     const char *program; /* absolute path; also argv[0] */
     char *const *argv;   /* ends with NULL */

@@ -233,7 +233,7 @@ static uint32_t targets_in(const struct coord *c, const struct suspicion *table,
     for (uint8_t i = 0; i < count; i++) {
         const struct suspicion *s = &table[r->member[i]];
 
-        if (s->workers != 0 && s->until_us > c->now_us && (s->workers >> r->worker[i] & 1) != 0)
+        if (s->until_us > c->now_us && worker_set_has(&s->workers, r->worker[i]))
             found |= 1u << i;
     }
     return found;
@@ -244,7 +244,9 @@ static void suspect(const struct coord *c, struct suspicion *table, const struct
 {
     struct suspicion *s = &table[r->member[target]];
 
-    s->workers = (s->until_us > c->now_us ? s->workers : 0) | 1ull << r->worker[target];
+    if (s->until_us <= c->now_us)
+        s->workers = (struct worker_set){0};
+    worker_set_add(&s->workers, r->worker[target]);
     s->until_us = c->now_us + SUSPICION_US;
 }
 
@@ -534,7 +536,8 @@ void coord_receive(struct coord *c, uint16_t member, uint16_t worker, const stru
 
     coord_enter(c, now_us, wall_ms);
     ASSERT(member < LIMIT_MEMBERS && worker < LIMIT_WORKERS);
-    c->suspicions[member].workers &= ~(1ull << worker);
+    if (c->suspicions[member].until_us > now_us)
+        worker_set_remove(&c->suspicions[member].workers, worker);
     switch (m->kind) {
     case MSG_PUT:
         asker.id = m->u.PUT.request;

@@ -20,6 +20,7 @@
 #include "core/coord/get.h"
 #include "core/coord/put.h"
 #include "core/planted.h"
+#include "core/worker_set.h"
 
 #define COORD_MAGIC   0x636f6f72u
 #define COORD_NOWHERE UINT32_MAX
@@ -229,6 +230,8 @@ struct request {
     } u;
 };
 
+_Static_assert(LIMIT_WORKERS - 1 <= UINT8_MAX, "a worker's index fits into request.worker");
+
 struct table {
     struct request *slots;
     uint32_t *heap; /* slots by due_us */
@@ -252,7 +255,7 @@ struct request *table_first(const struct table *t);
 /* Workers of a member that have been silent and have not been heard of since. Forgotten after a
  * while, so that they are tried again even if nothing is written to them. */
 struct suspicion {
-    uint64_t workers; /* bits */
+    struct worker_set workers;
     uint64_t until_us;
 };
 

@@ -41,6 +41,7 @@ static struct slice accuser_of(const struct membership *m, const struct member_r
 struct gossip member_news_of(const struct membership *all, const struct member_row *row)
 {
     const struct member *m = &row->m;
+    uint32_t more_workers = m->workers > LIMIT_WORKERS_OLD ? m->workers - LIMIT_WORKERS_OLD : 0;
 
     return (struct gossip){
         .kind = GOSSIP_NEWS,
@@ -52,7 +53,8 @@ struct gossip member_news_of(const struct membership *all, const struct member_r
                    .worker_port = m->worker_port,
                    .peer_port = m->peer_port,
                    .gossip_port = m->gossip_port,
-                   .workers = m->workers,
+                   .workers = m->workers - more_workers,
+                   .more_workers = more_workers,
                    .weight = m->weight,
                    .state = m->state,
                    .protocol = m->protocol,
@@ -77,11 +79,11 @@ static int read_news(const struct gossip_NEWS *g, struct member *out)
 {
     memset(out, 0, sizeof *out);
     if (g->id.len != NODE_ID_BYTES || g->state > MEMBER_LEFT || g->workers < 1 ||
-        g->workers > LIMIT_WORKERS || g->port > 65535 || g->worker_port > 65535 ||
-        g->peer_port > 65535 || g->gossip_port < 1 || g->gossip_port > 65535 || g->weight < 1 ||
-        g->weight > 65535 || g->address.len == 0 || g->name.len == 0 || g->protocol < 1 ||
-        g->repair_port > 65535 || (g->by.len != 0 && g->by.len != NODE_ID_BYTES) ||
-        g->incarnation == UINT64_MAX)
+        g->workers > LIMIT_WORKERS_OLD || g->more_workers > LIMIT_WORKERS - LIMIT_WORKERS_OLD ||
+        g->port > 65535 || g->worker_port > 65535 || g->peer_port > 65535 || g->gossip_port < 1 ||
+        g->gossip_port > 65535 || g->weight < 1 || g->weight > 65535 || g->address.len == 0 ||
+        g->name.len == 0 || g->protocol < 1 || g->repair_port > 65535 ||
+        (g->by.len != 0 && g->by.len != NODE_ID_BYTES) || g->incarnation == UINT64_MAX)
         return -ERR_FORMAT;
     if (!take_text(out->name, sizeof out->name, g->name) ||
         !take_text(out->zone, sizeof out->zone, g->zone) ||
@@ -95,7 +97,7 @@ static int read_news(const struct gossip_NEWS *g, struct member *out)
     out->peer_port = (uint16_t)g->peer_port;
     out->gossip_port = (uint16_t)g->gossip_port;
     out->repair_port = (uint16_t)g->repair_port;
-    out->workers = (uint16_t)g->workers;
+    out->workers = (uint16_t)(g->workers + g->more_workers);
     out->weight = (uint16_t)g->weight;
     out->state = g->state;
     out->protocol = g->protocol;

@@ -15,7 +15,7 @@ static bool build_map(const struct engine *e, struct cluster_map *map)
     map->view = e->view;
     map->partitions = 1u << e->view->q_bits;
     map->slots_each = LIMIT_SLOTS >> e->view->q_bits;
-    memset(map->first, 0xff, sizeof map->first);
+    memset(map->first, 0xff, sizeof map->first[0] * e->view->member_count * LIMIT_WORKERS);
     for (uint32_t p = 0; p < map->partitions; p++) {
         uint16_t slot = (uint16_t)(p * map->slots_each);
 
@@ -133,7 +133,7 @@ void cluster_map_each_replica(const struct engine *e, const struct cluster_map *
 
     if (!e->conf.advertise_replicas)
         return;
-    memset(met, 0, sizeof met);
+    memset(met, 0, (size_t)map->view->member_count * LIMIT_WORKERS / 8);
     for (uint16_t p = map->first[at]; p != CLUSTER_MAP_NONE; p = map->next[p]) {
         for (unsigned i = 0; cluster_map_next_replica(e, map, p, &i, &member, &worker);) {
             uint32_t one = member * LIMIT_WORKERS + worker;

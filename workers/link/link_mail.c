@@ -197,6 +197,7 @@ static void wake(struct link_set *s, uint16_t worker)
     ssize_t ignored = write(s->conf.wake_fd[worker], &one, sizeof one);
 
     (void)ignored;
+    worker_seg_count(s->conf.seg, CTR_mail_wakeups, 1);
 }
 
 bool link_mail_before_sleep(struct link_set *s, bool may_leave)

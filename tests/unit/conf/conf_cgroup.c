@@ -54,7 +54,7 @@ static void workers_follow_the_cpu_quota(void **state)
     assert_int_equal(conf.node.cpu_pin, cpus_usable() == 1);
     load(cpus_usable() + 1, CGROUP_UNLIMITED, "");
     assert_int_equal(conf.node.workers,
-                     cpus_usable() < LIMIT_WORKERS ? cpus_usable() : LIMIT_WORKERS);
+                     cpus_usable() < LIMIT_WORKERS_OLD ? cpus_usable() : LIMIT_WORKERS_OLD);
     assert_true(conf.node.cpu_pin);
 }
 

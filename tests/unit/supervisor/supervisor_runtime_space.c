@@ -25,7 +25,10 @@ static void the_directory_stays_within_its_budget_with_any_number_of_partitions(
     (void)state;
     conf.cluster.partitions = LIMIT_PARTITIONS;
     for (conf.node.workers = 1; conf.node.workers <= LIMIT_WORKERS; conf.node.workers++)
-        assert_true(runtime_space_needed(&conf) <= (conf.node.workers <= 16 ? 48 : 256) * MIB);
+        assert_true(runtime_space_needed(&conf) <= (conf.node.workers <= 16   ? 48
+                                                    : conf.node.workers <= 64 ? 256
+                                                                              : 768) *
+                                                       MIB);
 }
 
 static bool exists(const char *name, int flags)
