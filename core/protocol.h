@@ -23,6 +23,7 @@
 #define PROTOCOL_COORDINATION 4 /* the first version with leases, locks and the change stream */
 #define PROTOCOL_MANY_WORKERS 4 /* the first version with more than 64 workers a node */
 #define PROTOCOL_IDLE_LINKS   4 /* the first version in which workers close idle links */
+#define PROTOCOL_PARTS        4 /* the first version that logs a large batch in several entries */
 
 struct protocol_range {
     uint8_t oldest, newest;

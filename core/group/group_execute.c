@@ -1,9 +1,12 @@
-/* The leader executes requests and background steps in batches. A batch becomes at most one log entry, and
- * all of its replies wait for one ticket. A batch that cannot be finished leaves no trace. */
+/* The leader executes requests and background steps in batches. A batch becomes at most one log entry, or
+ * several parts if it is large. All of its replies wait for one ticket. A batch that cannot be finished has
+ * no effect. */
 #include "core/group/group_impl.h"
 
 #include "core/data/data_request.h"
 #include "core/data/data_script.h"
+#include "core/group/group_part.h"
+#include "core/protocol.h"
 
 #include <stdlib.h>
 
@@ -152,6 +155,22 @@ static struct slice add_reply(struct group_batch *b, struct buf *replies)
     return slice_of(to, len);
 }
 
+/* The undo may go on in later turns. */
+static void undo_request(struct group_batch *b)
+{
+    group_rows_start_undo(b->rows, b->savepoint);
+    buf_truncate(&b->lead->messages, b->messages_before);
+    b->suspended = b->ending = b->rows->undoing;
+}
+
+/* Show the waiters the next slice of a request's changes. */
+static void note_changes(struct group_batch *b, struct slice effects)
+{
+    b->unnoted =
+        group_waiters_note_some(&b->lead->waiters, effects, b->set->options.slice_bytes, NULL);
+    b->suspended = b->ending = b->unnoted.len > 0 || b->rows->undoing;
+}
+
 /* `rc` is the result of its execution. */
 static void end_request(struct group_batch *b, int rc)
 {
@@ -168,7 +187,7 @@ static void end_request(struct group_batch *b, int rc)
         return;
     }
     if ((rc != 0 && !GROUP_BUG(NO_UNDO)) || (!writes && GROUP_BUG(EXPIRY_NOT_LOGGED)))
-        undo_transaction(b);
+        undo_request(b);
     if (writes && buf_len(&l->effects) == 0 && GROUP_BUG(NOOP_NOT_LOGGED))
         tagged = false;
     bool whole = resp_len(&l->reply) <= LIMIT_GROUP_LOGGED;
@@ -176,13 +195,13 @@ static void end_request(struct group_batch *b, int rc)
 
     rc = reserve(b, buf_len(&l->effects) + tag_bytes, !writes || b->flags & GROUP_FREES);
     if (rc != 0) {
-        undo_transaction(b);
+        undo_request(b);
         add_item(b, replies, (struct group_item){.tag = (uint8_t)-rc});
         return;
     }
     struct group_item outcome = {0, add_reply(b, replies)};
 
-    group_waiters_note(&l->waiters, group_bytes(&l->effects), NULL);
+    note_changes(b, group_bytes(&l->effects));
     if (tagged && b->error == 0 && b->number > b->tags.done)
         note_error(b, group_tags_add(&b->tags, &l->run, b->number,
                                      whole ? outcome : (struct group_item){.tag = ERR_UNKNOWN}));
@@ -431,25 +450,68 @@ static uint64_t sweep(struct group_batch *b)
 
 /* The batch. */
 
+/* The last request of an ordinary batch takes it a little beyond batch_bytes, which is one slice too. */
+static bool needs_parts(const struct group_batch *b)
+{
+    size_t slice = b->set->options.slice_bytes;
+
+    return b->logging ||
+           (b->logged > slice + slice / 4 && ring_protocol(b->set->view) >= PROTOCOL_PARTS);
+}
+
+/* Log the batch, or its next part. b->logging says whether a part is left. */
+static int propose_changes(struct group_batch *b, struct raft_ticket *ticket)
+{
+    struct raft *raft = b->replica->raft;
+    struct buf *data = &b->lead->effects;
+    bool sliced = needs_parts(b);
+    struct raft_status status;
+
+    if (!b->logging)
+        b->logged_to = b->start;
+    b->logging = sliced;
+    if (sliced && raft_ready(raft) != 0)
+        return 0;
+    raft_status(raft, &status);
+    b->rows->index = status.last_index + 1;
+    buf_clear(data);
+    int rc = buf_append(data, "", 1); /* room for the mark of a part */
+
+    rc = rc != 0 ? rc : group_rows_log(b->rows, &b->logged_to, b->rows->index, sliced, data);
+    bool last = b->logged_to == group_rows_savepoint(b->rows);
+
+    b->logging = rc == 0 && !last;
+    if (rc != 0 || buf_len(data) == 1)
+        return rc;
+    if (b->has_parts)
+        *buf_head(data) = last ? GROUP_PART_LAST : GROUP_PART_MIDDLE;
+    else if (!last)
+        *buf_head(data) = GROUP_PART_FIRST;
+    else
+        buf_consume(data, 1);
+    /* The commit of the last entry also confirms the term for the reads of the batch. */
+    if ((rc = raft_propose(raft, group_bytes(data), ticket)) == 0)
+        b->has_parts = b->lead->open_parts = !last;
+    b->logging &= rc == 0;
+    return rc;
+}
+
 static int propose(struct group_batch *b, struct raft_ticket *ticket)
 {
     struct raft *raft = b->replica->raft;
 
     if (group_rows_savepoint(b->rows) == b->start) {
+        /* The replicas apply nothing after the parts of an abandoned batch until another entry follows. */
+        if (b->lead->open_parts && raft_propose(raft, slice_of(NULL, 0), ticket) == 0)
+            b->lead->open_parts = false;
         int rc = b->first_held != NULL ? raft_read(raft, ticket) : 0;
 
         if (GROUP_BUG(READ_UNCONFIRMED))
             ticket->round = 0;
         return rc;
     }
-    buf_clear(&b->lead->effects);
-    int rc = group_rows_effects(b->rows, b->start, &b->lead->effects);
+    int rc = propose_changes(b, ticket);
 
-    /* The commit of this entry also confirms the term for the reads of the batch. */
-    rc = rc != 0 ? rc : raft_propose(raft, group_bytes(&b->lead->effects), ticket);
-    /* Raft may have appended a configuration while a script was suspended. */
-    if (rc == 0)
-        group_rows_assign(b->rows, b->start, ticket->index);
     if (GROUP_BUG(REPLY_EARLY))
         ticket->index = 0;
     return rc;
@@ -457,7 +519,7 @@ static int propose(struct group_batch *b, struct raft_ticket *ticket)
 
 static void drop(struct group_batch *b)
 {
-    group_rows_undo(b->rows, b->start);
+    group_rows_start_undo(b->rows, b->start);
     for (struct group_held *held = b->first_held, *next; held != NULL; held = next) {
         next = held->next;
         group_lead_drop_held(held);
@@ -484,7 +546,9 @@ static void finish(struct group_batch *b)
     }
     if (b->error == 0)
         b->error = propose(b, &ticket);
-    if (b->error != 0 || group_rows_savepoint(b->rows) != b->after_sweep)
+    if (b->logging)
+        return;
+    if (b->error != 0 || l->open_parts || group_rows_savepoint(b->rows) != b->after_sweep)
         l->sweep_due_ms = group_min(l->sweep_due_ms, b->set->now_ms + SWEEP_AFTER_WRITE_MS);
     group_buffer_reset(&l->effects);
     group_buffer_reset(&l->run);
@@ -551,12 +615,17 @@ static void start_batch(struct group_replica *r)
     }
 }
 
-/* A script that has been suspended is the last request of its batch. */
+/* A request that has been suspended is the last request of its batch. */
 static void resume_batch(struct group_batch *b)
 {
     const struct group_set_host *host = &b->set->host;
 
-    end_request(b, host->resume(host->context, b->replica->group, false));
+    if (b->ending) {
+        group_rows_work(b->rows);
+        note_changes(b, b->unnoted);
+    } else {
+        end_request(b, host->resume(host->context, b->replica->group, false));
+    }
     serve_waiters(b);
     if (!b->suspended)
         end_session(b);
@@ -566,12 +635,13 @@ void group_execute_end(struct group_replica *r)
 {
     struct group_lead *l = r->lead;
 
-    if (l->batch.suspended) {
+    if (l->batch.suspended && !l->batch.ending) {
         int rc = r->set->host.resume(r->set->host.context, r->group, true);
 
         ASSERT(rc != GROUP_SUSPENDED);
-        drop(&l->batch);
     }
+    if (group_batch_open(r))
+        drop(&l->batch);
     group_backup_end_all(l);
     buf_free(&l->effects);
     buf_free(&l->run);
@@ -586,9 +656,13 @@ uint64_t group_execute_due_ms(const struct group_replica *r)
     const struct group_set_host *host = &r->set->host;
     const struct group_lead *l = r->lead;
 
+    if (l->batch.ending)
+        return 0;
     if (l->batch.suspended)
         return host->resume_ms != NULL ? host->resume_ms(host->context, r->group) : 0;
-    if (raft_ready(r->raft) != 0 || r->rows.bytes >= SPECULATION_BYTES)
+    if (l->batch.logging)
+        return raft_ready(r->raft) == 0 ? 0 : GROUP_NEVER;
+    if (raft_ready(r->raft) != 0 || r->rows.bytes >= SPECULATION_BYTES || group_rows_busy(&r->rows))
         return GROUP_NEVER;
     if (l->first_waiting != NULL)
         return l->retry_ms;
@@ -600,13 +674,13 @@ uint64_t group_execute_due_ms(const struct group_replica *r)
 
 void group_execute(struct group_replica *r)
 {
-    if (!r->lead->serving && raft_ready(r->raft) == 0)
+    if (!r->lead->serving && raft_ready(r->raft) == 0 && !group_rows_busy(&r->rows))
         group_lead_announce(r);
     if (group_execute_due_ms(r) > r->set->now_ms)
         return;
     if (r->lead->batch.suspended)
         resume_batch(&r->lead->batch);
-    else
+    else if (!r->lead->batch.logging)
         start_batch(r);
     if (!r->lead->batch.suspended)
         finish(&r->lead->batch);

@@ -141,7 +141,14 @@ struct group_batch {
     uint8_t flags;
     const struct group_change *savepoint;
     size_t messages_before;
-    bool suspended; /* the request is a script that waits for the next turn */
+    bool suspended; /* the request goes on in the next turn: as a script, */
+    bool ending;    /* or because not all of its changes are undone, or shown to the waiters */
+    struct slice unnoted; /* those in lead->effects that the waiters have not seen */
+
+    /* All requests have ended, and the next part of the batch is logged in the next turn. */
+    bool logging;
+    const struct group_change *logged_to;
+    bool has_parts; /* its first part is in the log */
 };
 
 /* A replica's state as the leader of one term. */
@@ -149,6 +156,7 @@ struct group_lead {
     uint64_t era, term;
     bool serving;     /* it has announced itself */
     bool era_checked; /* the revisions are of this era */
+    bool open_parts;  /* the log ends with parts, but not with the last one */
     struct group_session *buckets[GROUP_SESSION_BUCKETS];
     uint32_t sessions;
     struct group_session *first_waiting, *last_waiting;
@@ -175,6 +183,13 @@ enum group_life {
     LIFE_BROKEN /* it is opened again at due_ms */
 };
 
+/* The parts of a batch that a replica is about to apply. */
+struct group_parts {
+    uint64_t first, next; /* the search for their end began at `first`, and goes on at `next` */
+    uint64_t last;        /* 0 until it has found the end */
+    bool aborted;
+};
+
 struct group_replica {
     struct group_set *set;
     uint32_t group;
@@ -191,7 +206,8 @@ struct group_replica {
     struct raft *raft;
     uint64_t applied;
     bool damaged;
-    struct group_rows rows;  /* empty unless it leads */
+    struct group_parts parts;
+    struct group_rows rows;  /* empty, or being undone, unless it leads */
     struct group_lead *lead; /* NULL unless it leads */
 };
 
@@ -242,6 +258,12 @@ static inline bool group_peer_equal(struct group_peer a, struct group_peer b)
 static inline uint32_t group_retry_ms(const struct group_set *s)
 {
     return s->options.election_ms / 4;
+}
+
+/* Does the leader have a batch that spans turns? It holds savepoints of the rows. */
+static inline bool group_batch_open(const struct group_replica *r)
+{
+    return r->lead != NULL && (r->lead->batch.suspended || r->lead->batch.logging);
 }
 
 static inline void group_replica_touch(struct group_replica *r)
@@ -297,6 +319,9 @@ void group_replica_place(struct group_replica *r, const struct ring_index *index
 void group_replica_free(struct group_replica *r);
 void group_replica_damaged(struct group_replica *r);
 void group_replica_turn(struct group_replica *r);
+
+/* group_apply.c. Returns true if the next entry waits for the disk or for a commit, which wake the replica. */
+bool group_apply_committed(struct group_replica *r);
 
 /* group_lead.c: a leader's sessions and held replies. */
 /* Start or end r->lead as Raft's role demands. */

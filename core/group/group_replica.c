@@ -4,8 +4,6 @@
 #include <stdlib.h>
 
 #define REOPEN_MS 1000
-/* A turn applies entries until they add up to this many bytes. */
-#define APPLY_BYTES ((size_t)1 << 20)
 
 #define BATCH_MAX   ((size_t)1 << 20)
 #define ENTRY_BYTES (2 * BATCH_MAX + LIMIT_DATA_EFFECTS + LIMIT_GROUP_LOGGED)
@@ -82,10 +80,9 @@ void group_replica_place(struct group_replica *r, const struct ring_index *index
 
 void group_replica_free(struct group_replica *r)
 {
-    r->rows.keep_alive = NULL; /* the links may be closed */
     if (r->lead != NULL)
         group_lead_end(r, false);
-    group_rows_retire(&r->rows, UINT64_MAX);
+    group_rows_free(&r->rows);
     free(r->raft);
     r->raft = NULL;
     r->disk = NULL;
@@ -155,11 +152,6 @@ static int start_raft(struct group_replica *r)
     return rc;
 }
 
-static void keep_alive(void *set)
-{
-    group_link_keep_alive(set);
-}
-
 void group_set_opened(struct group_set *s, uint32_t group, int status,
                       const struct group_disk *disk)
 {
@@ -175,7 +167,8 @@ void group_set_opened(struct group_set *s, uint32_t group, int status,
         close_disk(r, false, LIFE_BROKEN);
         return;
     }
-    r->rows = (struct group_rows){.disk = disk, .keep_alive = keep_alive, .context = s};
+    r->rows = (struct group_rows){.disk = disk, .slice_bytes = s->options.slice_bytes};
+    r->parts = (struct group_parts){0};
     rand_seed(&r->rows.rand, s->host.random_bits(s->host.context));
     r->damaged = disk->stored.damaged;
     r->applied = r->damaged ? disk->stored.base.point.index : disk->stored.applied;
@@ -228,38 +221,6 @@ static bool collect_news(struct group_replica *r)
     return true;
 }
 
-/* Returns true if the disk waits for something, and will wake the replica. */
-static bool apply_committed(struct group_replica *r)
-{
-    const struct group_disk *disk = r->disk;
-    uint64_t commit = raft_committed(r->raft);
-    struct raft_entry entry;
-    size_t bytes = 0;
-    int rc = 0;
-
-    if (r->damaged || r->applied == commit)
-        return false;
-    for (; r->applied < commit && bytes < APPLY_BYTES; r->applied++) {
-        if ((rc = disk->log.entry_at(disk->log.context, r->applied + 1, &entry)) != 0)
-            break;
-        bytes += entry.data.len + RAFT_ENTRY_OVERHEAD;
-        if (entry.data.len >= APPLY_BYTES)
-            group_link_keep_alive(r->set);
-        if ((rc = disk->apply(disk->log.context, &entry)) != 0)
-            break;
-    }
-    raft_applied(r->raft, r->applied);
-    if (bytes >= APPLY_BYTES)
-        group_link_keep_alive(r->set);
-    /* A suspended batch holds savepoints. */
-    if (r->lead != NULL && !r->lead->batch.suspended)
-        group_rows_retire(&r->rows,
-                          GROUP_BUG(SPECULATION_KEPT) && !r->lead->serving ? 0 : r->applied);
-    if (rc == -ERR_FORMAT)
-        group_replica_damaged(r);
-    return rc != 0;
-}
-
 static uint64_t lead_turn(struct group_replica *r, uint64_t raft_due_ms)
 {
     const struct group_set *s = r->set;
@@ -283,8 +244,11 @@ static void run(struct group_replica *r)
         return;
     }
     group_lead_follow_role(r);
-    bool blocked = apply_committed(r);
+    bool blocked = group_apply_committed(r);
 
+    if (!group_batch_open(r))
+        group_rows_retire(&r->rows,
+                          GROUP_BUG(SPECULATION_KEPT) && !group_lead_serves(r) ? 0 : r->applied);
     if (r->lead != NULL)
         group_execute(r);
     r->due_ms = raft_flush(r->raft);
@@ -299,7 +263,8 @@ static void run(struct group_replica *r)
     group_lead_follow_role(r);
     if (r->lead != NULL)
         r->due_ms = lead_turn(r, r->due_ms);
-    if (!blocked && !r->damaged && r->applied < raft_committed(r->raft))
+    if (group_rows_busy(&r->rows) ||
+        (!blocked && !r->damaged && r->applied < raft_committed(r->raft)))
         r->due_ms = 0;
 }
 

@@ -12,21 +12,35 @@
 
 struct group_row;
 struct group_change;
+struct group_chunk;
 
 /* All zero, with `disk` set and `rand` seeded, is empty. */
 struct group_rows {
     const struct group_disk *disk;
     struct rand rand;
-    uint64_t index; /* of the entry that new changes belong to; the caller sets it */
+    uint64_t index; /* of the first entry that new changes can belong to; the caller keeps it */
     size_t bytes;   /* of memory */
 
-    /* Optional. Called now and then while many changes are undone, logged or retired. */
-    void (*keep_alive)(void *context);
-    void *context;
+    /* The work of one slice, in bytes; a row counts as some more. 0: no limit. */
+    size_t slice_bytes;
 
-    struct group_row *heads[GROUP_ROWS_LEVELS]; /* a skip list of the changed rows */
-    unsigned levels;
     struct group_change *oldest, *newest;
+    struct group_chunk *first_chunk, *last_chunk; /* their memory */
+
+    struct group_row **buckets; /* a hash index of the changed rows */
+    size_t bucket_count, row_count, most_rows;
+    uint64_t seed;
+
+    /* A skip list of them. It may lack the rows of the changes from `unsorted` on. */
+    struct group_row *heads[GROUP_ROWS_LEVELS];
+    unsigned levels;
+    struct group_change *unsorted;
+    size_t unsorted_count;
+
+    /* What group_rows_work() has left to do. */
+    bool undoing;
+    const struct group_change *undo_to;
+    uint64_t retired;
 
     /* The cursor: the next changed row and the next row of the disk. */
     struct group_row *at;
@@ -51,18 +65,27 @@ static inline const struct group_change *group_rows_savepoint(const struct group
     return rows->newest;
 }
 
-/* Undo the changes after a savepoint. */
+/* Undo the changes after a savepoint, all at once. */
 void group_rows_undo(struct group_rows *rows, const struct group_change *savepoint);
 
-/* Append the changes after a savepoint as effects, each row once. 0 or -ERR_NOMEM. */
-int group_rows_effects(const struct group_rows *rows, const struct group_change *savepoint,
-                       struct buf *effects);
+/* The same, but only one slice now. The rows cannot be read or changed until the rest is done. */
+void group_rows_start_undo(struct group_rows *rows, const struct group_change *savepoint);
 
-/* The changes after a savepoint belong to the entry with this index instead, which is no earlier. */
-void group_rows_assign(struct group_rows *rows, const struct group_change *savepoint,
-                       uint64_t index);
+/* Give the changes after the savepoint *logged to the entry with this index, append them as effects, and
+ * advance *logged. A change is left out if a later one replaces it. With `sliced` it stops after one
+ * slice. 0 or -ERR_NOMEM. */
+int group_rows_log(struct group_rows *rows, const struct group_change **logged, uint64_t index,
+                   bool sliced, struct buf *effects);
 
-/* Forget the changes of entries up to this index, which the disk has applied. UINT64_MAX frees all. */
+/* Forget the changes of entries up to this index, which the disk has applied. It does one slice of that,
+ * or of an undo that has been started. */
 void group_rows_retire(struct group_rows *rows, uint64_t index);
+
+/* Is a part of an undo or a retirement left? group_rows_work() does the next slice. */
+bool group_rows_busy(const struct group_rows *rows);
+void group_rows_work(struct group_rows *rows);
+
+/* Drop all changes at once, and free the memory. The rows stay usable. */
+void group_rows_free(struct group_rows *rows);
 
 #endif

@@ -4,6 +4,7 @@
 #include <stdlib.h>
 
 #define BATCH_BYTES (256u << 10)
+#define SLICE_BYTES (256u << 10)
 
 _Static_assert(LIMIT_DATABASES <= 32, "a group has a bit in PONG");
 
@@ -20,6 +21,8 @@ int group_set_open(struct group_set **out, const struct group_set_options *optio
         s->options.streams = LIMIT_GROUP_STREAMS;
     if (s->options.batch_bytes == 0)
         s->options.batch_bytes = BATCH_BYTES;
+    if (s->options.slice_bytes == 0)
+        s->options.slice_bytes = SLICE_BYTES;
     s->host = *host;
     s->now_ms = now_ms;
     for (uint32_t g = 0; g < LIMIT_DATABASES; g++) {

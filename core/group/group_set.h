@@ -99,6 +99,7 @@ struct group_set_options {
     /* 0 selects the default. Small values let a test reach the bounds. */
     uint32_t streams;     /* rows of the tag table: LIMIT_GROUP_STREAMS. Equal on all nodes */
     uint32_t batch_bytes; /* of one message or entry, unless a single request needs more */
+    uint32_t slice_bytes; /* of changes that a replica logs, applies or undoes in one turn */
 
     const struct data_settings *settings; /* borrowed, and may change between turns; may be NULL */
 };

@@ -140,14 +140,15 @@ static void note_flush(struct group_waiters *all)
                 make_ready(all, key);
 }
 
-void group_waiters_note(struct group_waiters *all, struct slice effects,
-                        const struct group_wait_key *serving)
+struct slice group_waiters_note_some(struct group_waiters *all, struct slice effects, size_t bytes,
+                                     const struct group_wait_key *serving)
 {
+    size_t rest = all->links > 0 && effects.len > bytes ? effects.len - bytes : 0;
     struct data_effect effect;
     struct hash128 id;
     uint64_t epoch;
 
-    while (all->links > 0 && data_effects_next(&effects, &effect) == 0) {
+    while (all->links > 0 && effects.len > rest && data_effects_next(&effects, &effect) == 0) {
         if (data_wait_row_is_key(&effect.row, &id)) {
             struct group_wait_key *key = *place_of(all, id);
 
@@ -158,6 +159,13 @@ void group_waiters_note(struct group_waiters *all, struct slice effects,
             note_flush(all);
         }
     }
+    return rest > 0 ? effects : slice_of(NULL, 0);
+}
+
+void group_waiters_note(struct group_waiters *all, struct slice effects,
+                        const struct group_wait_key *serving)
+{
+    group_waiters_note_some(all, effects, SIZE_MAX, serving);
 }
 
 struct group_wait_key *group_waiters_ready(struct group_waiters *all)

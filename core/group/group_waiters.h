@@ -60,6 +60,10 @@ void group_waiters_recheck_all(struct group_waiters *all);
 void group_waiters_note(struct group_waiters *all, struct slice effects,
                         const struct group_wait_key *serving);
 
+/* The same for about the first `bytes` of the effects. Returns the rest. */
+struct slice group_waiters_note_some(struct group_waiters *all, struct slice effects, size_t bytes,
+                                     const struct group_wait_key *serving);
+
 /* The key that became ready first, or NULL. */
 struct group_wait_key *group_waiters_ready(struct group_waiters *all);
 

@@ -6,6 +6,7 @@
 #include "base/err.h"
 #include "base/log.h"
 #include "core/data/data_row.h"
+#include "core/group/group_part.h"
 
 #include <inttypes.h>
 
@@ -214,7 +215,7 @@ static int append(void *context, const struct raft_entry *entry)
         return -ERR_DISKFULL;
     }
     if (!r->log.has_keys && entry->kind == RAFT_ENTRY_DATA)
-        r->log.has_keys = puts_key(entry->data);
+        r->log.has_keys = puts_key(group_part_effects(entry));
     return disk_log_append(&r->log, entry);
 }
 
@@ -348,7 +349,7 @@ static uint64_t flush_due_us(const struct disk_replica *r)
     const struct disk_progress *flushed = &r->rows->flushed;
     uint64_t live = r->rows->live.bytes, budget = table_budget(s);
 
-    if (r->unflushed_bytes == 0)
+    if (r->unflushed_bytes == 0 || r->between_parts)
         return DISK_NEVER;
     /* The log since the last flush is replayed after a restart. Hot keys fill it, but not the table. */
     if (r->flush_wanted || r->unflushed_bytes >= disk_max(budget, 4 * s->conf.segment_bytes))
@@ -399,11 +400,14 @@ static int apply(void *context, const struct raft_entry *entry)
 
     ASSERT(!r->damaged && entry->index == applied->point.index + 1);
     if (entry->kind == RAFT_ENTRY_DATA)
-        err = disk_replica_tables_full(r, r->rows) ? -ERR_AGAIN
-                                                   : disk_rows_apply(r->rows, entry->data);
+        err = !r->between_parts && disk_replica_tables_full(r, r->rows)
+                  ? -ERR_AGAIN
+                  : disk_rows_apply(r->rows, group_part_effects(entry));
     if (err == -ERR_FORMAT)
         return err;
     if (err == 0) {
+        if (entry->kind == RAFT_ENTRY_DATA)
+            r->between_parts = group_part_continues(entry);
         if (entry->kind == RAFT_ENTRY_CONFIG && raft_config_decode(entry->data, &config) == 0 &&
             disk_config_newer(&config, &applied->config))
             applied->config = config;

@@ -49,6 +49,7 @@ struct disk_replica {
     /* What was applied since the last flush began. */
     uint64_t unflushed_bytes, first_applied_us;
     bool flush_wanted;
+    bool between_parts; /* the rows hold only some parts of a batch, so no flush may begin */
     uint64_t last_applied_us;
     bool keys_counted; /* since then */
 

@@ -256,7 +256,7 @@ static void install(void *context, const struct raft_base *base, uint64_t comple
     rows->flushed = (struct disk_progress){*base, complete};
     rows->error = whole ? 0 : -ERR_CORRUPT;
     r->rows = rows;
-    r->damaged = r->flush_wanted = r->keys_counted = false;
+    r->damaged = r->flush_wanted = r->between_parts = r->keys_counted = false;
     r->unflushed_bytes = 0;
 }
 

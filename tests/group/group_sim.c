@@ -248,7 +248,8 @@ static void fail_over(void)
     world.errors_forbidden = world.profile.streams == 0;
     world_run(100);
     /* Tiny batches would need longer than the timeout for a flood. */
-    if (kind != CUT_OFF && world.profile.batch_bytes == 0 && chance(10)) {
+    if (kind != CUT_OFF && world.profile.batch_bytes + world.profile.slice_bytes == 0 &&
+        chance(10)) {
 
         clients_flood(wishes[group].nodes[1]->workers, group);
         world_run(below(30));
@@ -349,6 +350,8 @@ static void choose_profile(struct profile *p, uint32_t nodes)
     p->keys = one_of(1, 2, KEYS);
     p->streams = chance(25) ? 1 + below(4) : 0;
     p->batch_bytes = one_of(0, 1, 200);
+    /* Small slices split most batches into parts. Tiny batches would need a round trip for each part. */
+    p->slice_bytes = world.seed % 4 == 3 && p->batch_bytes != 1 ? 100 + world.seed % 5 * 150 : 0;
     p->faults = faults_choose();
     p->replicas = (uint8_t)(chance(80) ? 3 : one_of(1, 2, 5));
     p->destructive = nodes >= 3 && p->replicas >= 3 && chance(60);
@@ -369,6 +372,7 @@ static void choose_profile(struct profile *p, uint32_t nodes)
         p->client_ms = 30;
         p->clients = CLIENTS;
         p->keys = p->batch_bytes = 1;
+        p->slice_bytes = 0;
         p->fault_ms = 700;
     }
     /* The history knows an entry as committed once it is applied. So a leader that is about to be lost for

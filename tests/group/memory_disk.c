@@ -7,6 +7,7 @@
 #include "base/hash.h"
 #include "base/rand.h"
 #include "core/data/data_effects.h"
+#include "core/group/group_part.h"
 #include "tests/group/memory_items.h"
 
 #include <stdlib.h>
@@ -64,7 +65,7 @@ struct memory_disk {
     /* The rest is lost with the process. */
     struct job jobs[JOBS];
     size_t job_count;
-    bool flushing, loading, describable;
+    bool flushing, loading, describable, between_parts;
     struct raft_mark mark;
     struct raft_point flushed;
     size_t admitted; /* 1 + the bytes that admits() has promised to the next write */
@@ -308,7 +309,7 @@ static int disk_snapshot_open(void *context, const struct node_id *to, uint64_t 
     struct snapshot *s = snapshot_of(d, &(struct node_id){0});
 
     ASSERT(s != NULL && snapshot_of(d, to) == NULL && least <= d->live.applied.index);
-    if (must_wait(d))
+    if (must_wait(d) || d->between_parts)
         return -ERR_AGAIN;
     s->to = *to;
     *start = d->flushed.index >= least ? d->flushed : d->live.applied;
@@ -347,7 +348,7 @@ static int disk_snapshot_read(void *context, const struct node_id *to, uint64_t 
     struct snapshot *s = snapshot_of(d, to);
 
     ASSERT(s != NULL && (piece == s->pieces || piece + 1 == s->pieces));
-    if (must_wait(d))
+    if (must_wait(d) || (d->between_parts && !d->live.damaged))
         return -ERR_AGAIN;
     if (piece == s->pieces && read_piece(d, s) != 0)
         return -ERR_NOMEM;
@@ -403,7 +404,7 @@ static void disk_install(void *context, const struct raft_base *base, uint64_t c
                                .keep_log = keep_log, .items = memory_items_copy(&d->staged, true)});
     drop_staged(d);
     d->flushed = base->point;
-    d->flushing = false;
+    d->flushing = d->between_parts = false;
     for (size_t i = 0; i < d->job_count; i++)
         d->jobs[i].flushed.index = 0;
 }
@@ -449,7 +450,7 @@ static void flush_if_due(struct memory_disk *d)
 {
     struct image *live = &d->live;
 
-    if (d->flushing || live->damaged ||
+    if (d->flushing || live->damaged || d->between_parts ||
         live->applied.index < d->flushed.index + d->options.flush_entries)
         return;
     if (live->applied.index > live->complete)
@@ -470,10 +471,13 @@ static int disk_apply(void *context, const struct raft_entry *entry)
     ASSERT(entry->index == d->live.applied.index + 1);
     ASSERT(entry->term == entry_of(&d->live, entry->index)->term);
     flush_if_due(d);
-    if (entry->index > d->flushed.index + 2 * (uint64_t)d->options.flush_entries)
+    if (!d->between_parts &&
+        entry->index > d->flushed.index + 2 * (uint64_t)d->options.flush_entries)
         err = -ERR_AGAIN;
     else if (entry->kind == RAFT_ENTRY_DATA)
-        err = memory_rows_apply(&d->live.rows, entry->data);
+        err = memory_rows_apply(&d->live.rows, group_part_effects(entry));
+    if (err == 0 && entry->kind == RAFT_ENTRY_DATA)
+        d->between_parts = group_part_continues(entry);
     if (err == 0)
         d->live.applied = point_of(entry);
     expire(d);
@@ -600,7 +604,7 @@ static void reload(struct memory_disk *d)
     d->flushed = d->live.applied;
     d->mark = (struct raft_mark){0};
     d->job_count = d->admitted = 0;
-    d->flushing = d->loading = false;
+    d->flushing = d->loading = d->between_parts = false;
 }
 
 struct memory_disk *memory_disk_new(const struct raft_stored *stored,

@@ -3,6 +3,7 @@
 #include "tests/group/world.h"
 
 #include "core/group/group_place.h"
+#include "core/protocol.h"
 
 #include <stdlib.h>
 
@@ -83,8 +84,11 @@ static void fill_member(struct member *m, const struct ring *r, int at, const st
     bool reachable =
         n == self || (n->workers[0].set != NULL && !world.cut[n->number][self->number]);
 
-    *m = (struct member){
-        .id = n->id, .workers = n->worker_count, .weight = 1, .going = r->going[at]};
+    *m = (struct member){.id = n->id,
+                         .workers = n->worker_count,
+                         .weight = 1,
+                         .going = r->going[at],
+                         .protocol = PROTOCOL_NEWEST};
     m->state = r->left[at] ? MEMBER_LEFT : reachable || !world.chaos ? MEMBER_ALIVE : MEMBER_FAULTY;
     m->lingers = r->left[at] && !n->retired;
 }

@@ -2,6 +2,7 @@
  * delays and so reorders. The log names a worker as NODE.INDEX. */
 #include "tests/group/world.h"
 
+#include "core/group/group_part.h"
 #include "core/group/group_place.h"
 #include "tests/raft/timeline.h"
 
@@ -192,6 +193,7 @@ static int apply_and_note(void *context, const struct raft_entry *entry)
     if (err == -ERR_FORMAT)
         world_fail("protocol: entry %lu has malformed effects", entry->index);
     if (err == 0 && entry->kind == RAFT_ENTRY_DATA) {
+        copy.data = group_part_effects(&copy);
         history_applied(&copy, era);
         queues_applied(&copy);
     }
@@ -343,7 +345,8 @@ void worker_launch(struct worker *w)
                                         .election_ms = ELECTION_MS,
                                         .timeout_ms = world.timeout_ms,
                                         .streams = p->streams,
-                                        .batch_bytes = p->batch_bytes};
+                                        .batch_bytes = p->batch_bytes,
+                                        .slice_bytes = p->slice_bytes};
     struct group_set_host host = {.context = w,
                                   .send = host_send,
                                   .reply = host_reply,

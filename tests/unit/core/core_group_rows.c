@@ -87,7 +87,9 @@ static void change_rows(struct group_rows *rows, struct model *model, struct ran
         assert_int_equal(value == 0 ? group_rows_delete(rows, slice_of(&key, 1))
                                     : group_rows_put(rows, slice_of(&key, 1), slice_of(&value, 1)),
                          0);
-        expect_rows_from(rows, model, (uint8_t)rand_below(r, KEYS));
+        /* A seek sorts the rows, and some should stay unsorted. */
+        if (rand_below(r, 8) == 0)
+            expect_rows_from(rows, model, (uint8_t)rand_below(r, KEYS));
     }
 }
 
@@ -107,36 +109,54 @@ static void apply(struct buf *effects)
     buf_free(effects);
 }
 
-static void changes_are_seen_undone_logged_and_retired_as_in_a_model(void **state)
+static void finish_work(struct group_rows *rows)
+{
+    while (group_rows_busy(rows))
+        group_rows_work(rows);
+}
+
+static void compare_with_model(size_t slice_bytes)
 {
     struct group_rows rows = empty_rows();
     struct buf entries[ENTRIES] = {0};
     struct model model = {0};
     struct rand r;
 
-    (void)state;
+    rows.slice_bytes = slice_bytes;
     rand_seed(&r, 7);
     for (; rows.index <= 3000; rows.index++) {
         if (rows.index > ENTRIES) {
             apply(&entries[rows.index % ENTRIES]);
             group_rows_retire(&rows, rows.index - ENTRIES);
+            if (rand_below(&r, 2) == 0)
+                expect_rows_from(&rows, &model, 0);
+            finish_work(&rows);
         }
-        const struct group_change *start = group_rows_savepoint(&rows);
+        const struct group_change *logged = group_rows_savepoint(&rows);
 
         change_rows(&rows, &model, &r);
         const struct group_change *savepoint = group_rows_savepoint(&rows);
         struct model undone = model;
 
         change_rows(&rows, &undone, &r);
-        group_rows_undo(&rows, savepoint);
-        expect_rows_from(&rows, &model, 0);
-        assert_int_equal(group_rows_effects(&rows, start, &entries[rows.index % ENTRIES]), 0);
+        group_rows_start_undo(&rows, savepoint);
+        finish_work(&rows);
+        while (logged != savepoint)
+            assert_int_equal(
+                group_rows_log(&rows, &logged, rows.index, true, &entries[rows.index % ENTRIES]),
+                0);
     }
     for (unsigned i = 0; i < ENTRIES; i++)
         apply(&entries[(rows.index + i) % ENTRIES]);
-    group_rows_retire(&rows, UINT64_MAX);
+    group_rows_free(&rows);
     assert_memory_equal(&applied, &model, sizeof model);
-    assert_int_equal(rows.bytes, 0);
+}
+
+static void changes_are_seen_undone_logged_and_retired_as_in_a_model(void **state)
+{
+    (void)state;
+    compare_with_model(0);
+    compare_with_model(100);
 }
 
 /* Log the replies of the requests from `first` to `last`, in steps of two. Each is its number. */
@@ -175,7 +195,7 @@ static void a_reply_is_kept_until_its_stream_has_it(void **state)
         if (kept)
             assert_true(slice_equal(reply.bytes, slice_of(&n, 1)));
     }
-    group_rows_retire(&rows, UINT64_MAX);
+    group_rows_free(&rows);
 }
 
 static void a_full_table_forgets_its_oldest_stream_and_remembers_its_term(void **state)
@@ -197,37 +217,55 @@ static void a_full_table_forgets_its_oldest_stream_and_remembers_its_term(void *
     assert_false(tags.exists);
     assert_int_equal(group_tags_load(&rows, 1, &tags), 0);
     assert_int_equal(tags.done, 3);
-    group_rows_retire(&rows, UINT64_MAX);
+    group_rows_free(&rows);
 }
 
-static void count_call(void *calls)
+/* Big-endian, and above the keys of the disk. */
+static struct slice many_key(uint8_t bytes[4], uint32_t number)
 {
-    ++*(unsigned *)calls;
+    store_le32(bytes, __builtin_bswap32(number | 1u << 31));
+    return slice_of(bytes, 4);
 }
 
-static void a_pass_over_many_changes_keeps_the_leader_alive(void **state)
+static void many_rows_stay_in_order_and_go_in_slices(void **state)
 {
+    enum { ROWS = 20000, STRIDE = 7919, SLICE = 4096 };
+    static const uint8_t large[100000];
     struct group_rows rows = empty_rows();
     struct buf effects = {0};
-    unsigned calls = 0;
+    struct data_row row;
+    uint8_t key[4];
 
     (void)state;
-    rows.keep_alive = count_call;
-    rows.context = &calls;
+    rows.slice_bytes = SLICE;
     for (int undo = 0; undo < 2; undo++) {
-        for (int i = 0; i < 10000; i++)
-            assert_int_equal(group_rows_put(&rows, slice_str("k"), slice_str("v")), 0);
-        calls = 0;
-        assert_int_equal(group_rows_effects(&rows, NULL, &effects), 0);
-        assert_true(calls > 0);
-        calls = 0;
+        const struct group_change *logged = NULL;
+        uint64_t index = rows.retired;
+
+        for (uint32_t i = 0; i < ROWS; i++)
+            assert_int_equal(group_rows_put(&rows, many_key(key, i * STRIDE % ROWS),
+                                            slice_of(large, i % 1000 == 0 ? 5 * i : i % 50)),
+                             0);
+        int rc = group_rows_seek(&rows, many_key(key, 0), &row);
+
+        for (uint32_t i = 0; i < ROWS; i++, rc = group_rows_next(&rows, &row))
+            assert_true(rc == 0 && slice_equal(row.key, many_key(key, i)));
+        assert_int_equal(rc, -ERR_NOTFOUND);
+        while (logged != group_rows_savepoint(&rows))
+            assert_int_equal(group_rows_log(&rows, &logged, ++index, true, &effects), 0);
+        assert_true(index - rows.retired > ROWS / 32);
         if (undo)
-            group_rows_undo(&rows, NULL);
+            group_rows_start_undo(&rows, NULL);
         else
-            group_rows_retire(&rows, UINT64_MAX);
-        assert_true(calls > 0);
+            group_rows_retire(&rows, index);
+        for (size_t left = ROWS; rows.row_count > 0; group_rows_work(&rows)) {
+            assert_in_range(left - rows.row_count, 1, 32);
+            left = rows.row_count;
+        }
+        assert_int_equal(rows.bytes, 0);
     }
     buf_free(&effects);
+    group_rows_free(&rows);
 }
 
 /* Nodes of different versions exchange these bytes. */
@@ -257,7 +295,7 @@ int main(void)
         cmocka_unit_test(changes_are_seen_undone_logged_and_retired_as_in_a_model),
         cmocka_unit_test(a_reply_is_kept_until_its_stream_has_it),
         cmocka_unit_test(a_full_table_forgets_its_oldest_stream_and_remembers_its_term),
-        cmocka_unit_test(a_pass_over_many_changes_keeps_the_leader_alive),
+        cmocka_unit_test(many_rows_stay_in_order_and_go_in_slices),
         cmocka_unit_test(a_message_has_fixed_bytes_and_no_prefix_of_it_is_valid),
     };
 

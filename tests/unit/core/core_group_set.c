@@ -1,4 +1,4 @@
-/* A group set whose host's clock runs during a request. The simulator's stands still. */
+/* A group set with large requests. Its host's clock runs during a request; the simulator's stands still. */
 #include "core/group/group_set.h"
 
 #include "core/data/data_request.h"
@@ -22,7 +22,27 @@ static struct {
     uint64_t now_ms, random;
     uint64_t queued_claims, flushed_ms, longest_silence_ms;
     bool opening, replied;
+    struct slice expected_reply;
+    struct group_disk disk;
+    size_t appended_bytes, applied_rows; /* in this turn */
+    size_t most_bytes, most_rows;        /* in any turn */
 } host;
+
+static int count_append(void *context, const struct raft_entry *entry)
+{
+    host.appended_bytes += entry->data.len;
+    return disk_append(context, entry);
+}
+
+static int count_apply(void *context, const struct raft_entry *entry)
+{
+    struct slice rest = group_part_effects(entry);
+    struct data_effect effect;
+
+    while (entry->kind == RAFT_ENTRY_DATA && data_effects_next(&rest, &effect) == 0)
+        host.applied_rows++;
+    return disk_apply(context, entry);
+}
 
 static void on_send(void *context, uint16_t member, uint16_t worker, struct slice message)
 {
@@ -56,7 +76,7 @@ static void on_reply(void *context, uint64_t token, int status, struct slice rep
 {
     (void)context, (void)token;
     assert_int_equal(status, 0);
-    host.replied = slice_equal(reply, slice_str(":0\r\n"));
+    host.replied = slice_equal(reply, host.expected_reply);
 }
 
 static void on_open(void *context, uint32_t group, uint64_t founding, bool create)
@@ -80,16 +100,26 @@ static void turn(struct group_set *set, struct memory_disk *disk)
 {
     host.now_ms++;
     group_set_clock(set, host.now_ms, host.now_ms);
+    host.appended_bytes = host.applied_rows = 0;
     group_set_turn(set);
+    if (host.appended_bytes > host.most_bytes)
+        host.most_bytes = host.appended_bytes;
+    if (host.applied_rows > host.most_rows)
+        host.most_rows = host.applied_rows;
     on_flush(NULL);
-    if (host.opening)
-        group_set_opened(set, 1, 0, memory_disk_open(disk));
+    if (host.opening) {
+        host.disk = *memory_disk_open(disk);
+        host.disk.log.append = count_append;
+        host.disk.apply = count_apply;
+        group_set_opened(set, 1, 0, &host.disk);
+    }
     host.opening = false;
     while (memory_disk_work(disk))
         group_set_wake(set, 1);
 }
 
-static void a_leader_pings_during_a_request_that_outlasts_the_election_timeout(void **state)
+/* The only voter of database 1, in a cluster of two nodes that speak this protocol. */
+static struct group_set *start_leader(uint8_t protocol, struct memory_disk **disk)
 {
     static struct ring_view view = {.epoch = 1,
                                     .q_bits = 3,
@@ -97,7 +127,6 @@ static void a_leader_pings_during_a_request_that_outlasts_the_election_timeout(v
                                     .member_count = 2,
                                     .groups = {.founding = 1, .databases = 2}};
     static struct ring_index index;
-    static struct slice argv[1 + KEYS];
     const struct group_set_options options = {.election_ms = ELECTION_MS, .timeout_ms = 60000};
     const struct group_set_host hooks = {.send = on_send,
                                          .reply = on_reply,
@@ -108,31 +137,49 @@ static void a_leader_pings_during_a_request_that_outlasts_the_election_timeout(v
                                          .flush = on_flush};
     struct raft_stored stored;
     struct group_set *set;
-    struct buf request = {0};
 
-    (void)state;
+    memset(&host, 0, sizeof host);
     for (uint8_t i = 0; i < 2; i++)
-        view.members[i] =
-            (struct member){.id.b = {i + 1}, .workers = 1, .protocol = PROTOCOL_GROUPS};
+        view.members[i] = (struct member){.id.b = {i + 1}, .workers = 1, .protocol = protocol};
     for (uint16_t p = 0; p < 8; p++)
         view.owner[p] = view.next[p] = p % 2;
     ring_index_build(&view, view.n, &index);
     assert_int_equal(
         raft_found(&(struct raft_member){.node = view.members[0].id, .voter = 1}, 1, 1, &stored),
         0);
-    struct memory_disk *disk = memory_disk_new(&stored, &(struct memory_disk_options){0});
-
+    *disk = memory_disk_new(&stored, &(struct memory_disk_options){0});
     assert_int_equal(group_set_open(&set, &options, &hooks, 0), 0);
     group_set_view(set, &view, &index);
     while (group_set_leader(set, 1) != 0 && host.now_ms < 1000)
-        turn(set, disk);
-    for (size_t i = 0; i <= KEYS; i++)
-        argv[i] = slice_str("exists");
+        turn(set, *disk);
+    return set;
+}
+
+static void submit(struct group_set *set, uint32_t flags, uint32_t argc, const struct slice *argv,
+                   const char *expected_reply)
+{
+    struct buf request = {0};
+
     assert_int_equal(data_request_begin(&request, DATA_REQUEST_COMMAND, 2, 0), 0);
-    assert_int_equal(data_request_add_command(&request, 1 + KEYS, argv), 0);
-    assert_int_equal(group_set_submit(set, 1, &(struct group_order){0}, 1, 0,
+    assert_int_equal(data_request_add_command(&request, argc, argv), 0);
+    assert_int_equal(group_set_submit(set, 1, &(struct group_order){0}, 1, flags,
                                       slice_of(buf_head(&request), buf_len(&request))),
                      0);
+    buf_free(&request);
+    host.expected_reply = slice_str(expected_reply);
+    host.replied = false;
+}
+
+static void a_leader_pings_during_a_request_that_outlasts_the_election_timeout(void **state)
+{
+    static struct slice argv[1 + KEYS];
+    struct memory_disk *disk;
+    struct group_set *set = start_leader(PROTOCOL_GROUPS, &disk);
+
+    (void)state;
+    for (size_t i = 0; i <= KEYS; i++)
+        argv[i] = slice_str("exists");
+    submit(set, 0, 1 + KEYS, argv, ":0\r\n");
     uint64_t started_ms = host.flushed_ms = host.now_ms;
 
     host.longest_silence_ms = 0;
@@ -140,15 +187,56 @@ static void a_leader_pings_during_a_request_that_outlasts_the_election_timeout(v
     assert_true(host.replied);
     assert_true(host.now_ms - started_ms > ELECTION_MS);
     assert_in_range(host.longest_silence_ms, 1, ELECTION_MS / 2);
-    buf_free(&request);
     group_set_close(set);
     memory_disk_free(disk);
+}
+
+/* Push KEYS elements, and read the list as soon as the push is answered. */
+static void push_many(uint8_t protocol)
+{
+    static struct slice argv[2 + KEYS];
+    struct memory_disk *disk;
+    struct group_set *set = start_leader(protocol, &disk);
+    struct group_status status;
+
+    argv[0] = slice_str("rpush");
+    for (size_t i = 1; i < 2 + KEYS; i++)
+        argv[i] = slice_str("an element of the list");
+    submit(set, GROUP_WRITE, 2 + KEYS, argv, ":20000\r\n");
+    for (int i = 0; i < 1000 && !host.replied; i++)
+        turn(set, disk);
+    assert_true(host.replied);
+    argv[0] = slice_str("llen");
+    submit(set, 0, 2, argv, ":20000\r\n");
+    for (int i = 0; i < 100; i++)
+        turn(set, disk);
+    group_set_status(set, 1, &status);
+    assert_true(host.replied && status.applied == status.last_index && status.keys == 1);
+    group_set_close(set);
+    memory_disk_free(disk);
+}
+
+static void a_turn_logs_and_applies_only_a_slice_of_a_large_request(void **state)
+{
+    (void)state;
+    push_many(PROTOCOL_PARTS);
+    assert_in_range(host.most_bytes, 1, 256 << 10);
+    assert_in_range(host.most_rows, 1, 1200);
+}
+
+static void a_large_request_is_one_entry_while_a_member_cannot_read_parts(void **state)
+{
+    (void)state;
+    push_many(PROTOCOL_PARTS - 1);
+    assert_true(host.most_rows > KEYS);
 }
 
 int main(void)
 {
     const struct CMUnitTest tests[] = {
         cmocka_unit_test(a_leader_pings_during_a_request_that_outlasts_the_election_timeout),
+        cmocka_unit_test(a_turn_logs_and_applies_only_a_slice_of_a_large_request),
+        cmocka_unit_test(a_large_request_is_one_entry_while_a_member_cannot_read_parts),
     };
 
     return cmocka_run_group_tests(tests, NULL, NULL);

@@ -1,6 +1,8 @@
 /* The store of linearizable databases against a model: its log, rows, snapshots and directories. */
 #include "tests/unit/store/store_group_fixture.h"
 
+#include "core/group/group_part.h"
+
 static void random_writes_match_the_model_across_restarts(void **state)
 {
     struct fixture *f = *state;
@@ -132,6 +134,43 @@ static void malformed_effects_change_nothing(void **state)
     entry.data.len--;
     assert_int_equal(a->disk->apply(a->context, &entry), -ERR_FORMAT);
     rig_check_rows(a, 1);
+}
+
+static void commit_part(struct rig *r, uint8_t mark, const char *key)
+{
+    static const uint8_t bytes[200 << 10];
+    const struct slice value = slice_of(bytes, sizeof bytes);
+
+    assert_int_equal(buf_append(&r->effects, &mark, 1), 0);
+    add_effect(r, key, &value);
+    commit_effects(r);
+}
+
+/* The parts exceed the memory for tables, and a snapshot asks for a flush after each. */
+static void no_flush_holds_only_some_parts_of_a_batch(void **state)
+{
+    struct rig *a = &((struct fixture *)*state)->a;
+    char key[] = "\x03 ";
+    struct raft_point from;
+    struct slice value;
+
+    start(a);
+    for (int i = 0; i < 8; i++) {
+        key[1] = (char)('a' + i);
+        commit_part(a, i == 0 ? GROUP_PART_FIRST : GROUP_PART_MIDDLE, key);
+        assert_int_equal(
+            a->disk->log.snapshot_open(a->context, &(struct node_id){{9}}, a->applied, &from),
+            -ERR_AGAIN);
+    }
+    assert_true(stats_of(a).flushed_rows == 0 &&
+                count_files(((struct fixture *)*state)->dir_a, "groups/*/rows-*") == 0);
+    commit_part(a, GROUP_PART_LAST, "\x03z");
+    rig_flush(a);
+    reopen(a);
+    assert_int_equal(a->disk->stored.applied, 10);
+    assert_true(a->disk->had_keys);
+    assert_int_equal(a->disk->get(a->context, slice_str(key), &value), 0);
+    assert_int_equal(a->disk->get(a->context, slice_str("\x03z"), &value), 0);
 }
 
 /* Long runs of deleted rows, with rows that return into their middle. */
@@ -374,6 +413,7 @@ int main(void)
         TEST(configuration_entries_are_described_after_a_restart),
         TEST(a_row_larger_than_all_bounds_survives),
         TEST(malformed_effects_change_nothing),
+        TEST(no_flush_holds_only_some_parts_of_a_batch),
         TEST(seeks_are_right_after_runs_of_deletes),
         TEST(rows_from_a_snapshot_are_flushed_once_they_are_complete),
         TEST(a_snapshot_in_pieces_fills_an_empty_replica),
