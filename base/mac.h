@@ -13,9 +13,9 @@ void mac_compute(struct slice key, struct slice data, uint8_t out[MAC_BYTES]);
 /* SHA-256 of data. */
 void mac_sha256(struct slice data, uint8_t out[MAC_BYTES]);
 
-/* SHA-1, by which Redis names scripts. */
+/* SHA-1, by which Redis names scripts. step(arg), unless NULL, is called between the pieces of long data. */
 #define MAC_SHA1_BYTES 20
-void mac_sha1(struct slice data, uint8_t out[MAC_SHA1_BYTES]);
+void mac_sha1(struct slice data, void (*step)(void *arg), void *arg, uint8_t out[MAC_SHA1_BYTES]);
 
 /* Compare without telling by the time taken where the difference is. */
 bool mac_equal(const uint8_t *a, const uint8_t *b, size_t len);

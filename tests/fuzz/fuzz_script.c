@@ -7,6 +7,11 @@
 #include "workers/pubsub/pubsub.h"
 #include "workers/script/script_runner.h"
 
+#include <poll.h>
+#include <sys/eventfd.h>
+
+static int wake_fd;
+
 static const char *const scripts[] = {
     NULL, /* the first argument is the script */
     "return {cmsgpack.unpack(ARGV[1])}",
@@ -29,9 +34,10 @@ static struct script_runner *new_runner(void)
 
     if (engine.pubsub == NULL) {
         command_setup();
+        wake_fd = eventfd(0, EFD_NONBLOCK);
         engine.pubsub = pubsub_new(&(struct pubsub_clients){0}, 1);
     }
-    return script_runner_new(&engine);
+    return script_runner_new(&engine, wake_fd);
 }
 
 static void encode(struct buf *request, const uint8_t *data, size_t size)
@@ -68,8 +74,12 @@ int LLVMFuzzerTestOneInput(const uint8_t *data, size_t size)
     int rc = script_runner_start(runner, &rows.keyspace, &effects,
                                  slice_of(buf_head(&request), buf_len(&request)), true, &reply);
 
-    while (rc == GROUP_SUSPENDED)
+    while (rc == GROUP_SUSPENDED) {
+        if (script_runner_due_ms(runner) > 0 &&
+            poll(&(struct pollfd){wake_fd, POLLIN, 0}, 1, 1) > 0)
+            eventfd_read(wake_fd, &(eventfd_t){0});
         rc = script_runner_resume(runner, false);
+    }
     ASSERT(resp_len(&reply) > 0);
     ASSERT(rc == 0 || buf_len(&effects) == 0);
     script_runner_free(runner);

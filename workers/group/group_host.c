@@ -14,7 +14,9 @@
 #include "workers/group/group_report.h"
 #include "workers/script/script_runner.h"
 
+#include <errno.h>
 #include <stdlib.h>
+#include <sys/eventfd.h>
 #include <unistd.h>
 
 #define PUBLISH_US   75000u   /* the links wake the loop every 25 ms */
@@ -32,8 +34,9 @@ struct group_host {
 
     struct loop_hook hook;
     struct loop_timer timer;
-    struct loop_watch store_watch, order_watch;
+    struct loop_watch store_watch, order_watch, script_watch;
     int order_fd;
+    int script_fd;   /* the scripts' threads write it */
     uint64_t due_ms; /* what the timer is armed for */
     uint64_t publish_us, hand_over_until_us;
 
@@ -121,7 +124,7 @@ static int start_script(void *context, uint32_t group, const struct data_keyspac
     struct group_host *h = context;
 
     if (h->scripts[group] == NULL &&
-        (h->scripts[group] = script_runner_new(&h->w->engine)) == NULL) {
+        (h->scripts[group] = script_runner_new(&h->w->engine, h->script_fd)) == NULL) {
         resp_error(reply, "OOM the server is out of memory; nothing was changed");
         return -ERR_NOMEM;
     }
@@ -131,6 +134,11 @@ static int start_script(void *context, uint32_t group, const struct data_keyspac
 static int resume_script(void *context, uint32_t group, bool cancel)
 {
     return script_runner_resume(((struct group_host *)context)->scripts[group], cancel);
+}
+
+static uint64_t resume_script_ms(void *context, uint32_t group)
+{
+    return script_runner_due_ms(((struct group_host *)context)->scripts[group]);
 }
 
 static bool wants_messages(void *context, uint8_t kind)
@@ -215,6 +223,19 @@ static void on_order(void *arg, uint32_t events)
                   order.group, order.era, err_text(rc));
     group_report_changed(&h->report, order.group);
     worker_seg_recovery_publish(&h->w->seg, order.group, order.id, rc);
+}
+
+static void on_script(void *arg, uint32_t events)
+{
+    struct group_host *h = arg;
+    eventfd_t count;
+
+    (void)events;
+    if (eventfd_read(h->script_fd, &count) != 0)
+        return;
+    for (uint32_t group = 0; group < LIMIT_DATABASES; group++)
+        if (h->scripts[group] != NULL)
+            group_set_wake(h->set, group);
 }
 
 /* The timer only ends the sleep. */
@@ -303,6 +324,7 @@ static int open_set(struct group_host *h)
         .flush = flush_messages,
         .script = start_script,
         .resume = resume_script,
+        .resume_ms = resume_script_ms,
         .wants = wants_messages,
         .emit = emit_message,
     };
@@ -318,6 +340,14 @@ static int listen_for_orders(struct group_host *h)
     return loop_add(h->w->loop, &h->order_watch, h->order_fd, EPOLLIN, on_order, h);
 }
 
+static int listen_for_scripts(struct group_host *h)
+{
+    h->script_fd = eventfd(0, EFD_NONBLOCK | EFD_CLOEXEC);
+    if (h->script_fd < 0)
+        return err_from_errno(errno);
+    return loop_add(h->w->loop, &h->script_watch, h->script_fd, EPOLLIN, on_script, h);
+}
+
 int group_host_open(struct worker *w)
 {
     struct group_host *h = calloc(1, sizeof *h);
@@ -326,7 +356,7 @@ int group_host_open(struct worker *w)
         return -ERR_NOMEM;
     w->groups = h;
     h->w = w;
-    h->order_fd = -1;
+    h->order_fd = h->script_fd = -1;
     h->due_ms = UINT64_MAX;
     int rc = open_store(h);
 
@@ -334,6 +364,8 @@ int group_host_open(struct worker *w)
         rc = open_set(h);
     if (rc == 0)
         rc = listen_for_orders(h);
+    if (rc == 0)
+        rc = listen_for_scripts(h);
     if (rc != 0) {
         group_host_close(w);
         return rc;
@@ -357,6 +389,7 @@ void group_host_close(struct worker *w)
     loop_disarm(w->loop, &h->timer);
     loop_remove(w->loop, &h->store_watch);
     loop_remove(w->loop, &h->order_watch);
+    loop_remove(w->loop, &h->script_watch);
     if (h->order_fd >= 0)
         close(h->order_fd);
     if (h->set != NULL)
@@ -364,6 +397,8 @@ void group_host_close(struct worker *w)
     for (uint32_t group = 0; group < LIMIT_DATABASES; group++)
         if (h->scripts[group] != NULL)
             script_runner_free(h->scripts[group]);
+    if (h->script_fd >= 0)
+        close(h->script_fd);
     group_store_close(h->store);
     free(h);
     w->groups = NULL;

@@ -3,7 +3,9 @@
 #ifndef CLOCKWISE_WORKERS_SCRIPT_SCRIPT_IMPL_H
 #define CLOCKWISE_WORKERS_SCRIPT_SCRIPT_IMPL_H
 
+#include "base/log.h"
 #include "base/rand.h"
+#include "workers/script/script_task.h"
 #include "workers/script/script_vm.h"
 
 #include <lauxlib.h>
@@ -12,18 +14,38 @@
 /* The most bytes that cjson, cmsgpack or struct encode or decode at once. */
 #define SCRIPT_CODEC_BYTES ((size_t)16 << 20)
 
+/* The time is checked after this many steps. Handling SCRIPT_STEP_BYTES counts as one step. */
+#define SCRIPT_STEPS      256
+#define SCRIPT_STEP_BYTES 32
+
+/* More bytes than this are never copied, collected or freed in one go on the event loop. */
+#define SCRIPT_LARGE_BYTES ((size_t)1 << 20)
+
 struct script_vm {
+    struct script_task *task;
     lua_State *lua; /* NULL until the next script needs it */
-    const struct script_env *env;
+
+    /* The current script. It may outlive its request, so it works on copies. */
+    struct script_env env;
+    struct script_run run;
+    struct buf input; /* what `run` points to */
+    struct resp_out output;
+    bool running; /* the limits apply */
+    bool ended;   /* `end` and `output` are final */
+    bool called;  /* it has run a command in this time slice */
     enum script_end end;
+
     size_t used, collected; /* bytes now, and after the last full collection */
+    size_t largest;         /* allocation of this script */
+    uint32_t large_blocks;  /* live allocations that keep the script off the loop */
     bool must_allocate;     /* a library would leak memory of its own on an error */
     bool spoiled;           /* the interpreter must not run another script */
-    uint32_t steps, long_steps;
-    uint32_t interval;             /* instructions or steps between two checks of the time */
+    size_t steps, long_steps;
+    uint32_t interval;             /* instructions or long steps between two checks of the time */
     uint32_t cached;               /* compiled scripts */
     int globals, sandbox, scripts; /* references in the registry */
     int error_line;
+    struct log_limit log_limit; /* of redis.log() */
 
     uint8_t protocol; /* redis.setresp() */
     struct rand rand;
@@ -39,14 +61,29 @@ static inline struct script_vm *script_vm_of(lua_State *lua)
     return vm;
 }
 
-/* Raise an error if the script must end. */
+/* Pause or move to the background thread if that is due. Raise an error if the script must end. */
 void script_vm_check(lua_State *lua);
+
+/* Call this before long work that takes no steps. The script stays on the background thread until its next
+ * command. */
+void script_vm_leave_loop(struct script_vm *vm);
+
+/* Call this before vm->env.call or vm->env.allows, and script_vm_check() afterwards. It raises an error if
+ * the script must end. */
+void script_vm_enter_loop(lua_State *lua);
+
+/* Call this before copying or scanning bytes outside Lua's memory. */
+static inline void script_vm_step_bytes(lua_State *lua, struct script_vm *vm, size_t bytes)
+{
+    vm->steps += 1 + bytes / SCRIPT_STEP_BYTES;
+    if (vm->steps >= SCRIPT_STEPS)
+        script_vm_check(lua);
+}
 
 /* Call this in every iteration of a loop that a script can make long. */
 static inline void script_vm_step(lua_State *lua, struct script_vm *vm)
 {
-    if (++vm->steps % 256 == 0)
-        script_vm_check(lua);
+    script_vm_step_bytes(lua, vm, 0);
 }
 
 /* The same for a loop in which one iteration can read a whole string or table. */
@@ -80,6 +117,12 @@ static inline struct slice script_check_slice(lua_State *lua, int at)
 static inline void script_push_slice(lua_State *lua, struct slice s)
 {
     lua_pushlstring(lua, s.len > 0 ? (const char *)s.data : "", s.len);
+}
+
+/* A long array is left to grow by doubling, so that the allocator can tell it from a string. */
+static inline void script_push_array(lua_State *lua, uint64_t count)
+{
+    lua_createtable(lua, count < 4096 ? (int)count : 4096, 0);
 }
 
 /* Truncate toward zero, as Redis does on x86-64. */

@@ -1,5 +1,5 @@
 /* Debian's lua-cjson, within the script's limits. The library takes memory past Lua's allocator and
- * cannot be interrupted, so the size of its work is checked first. */
+ * cannot be interrupted, so the size of its work is checked first, and long work leaves the event loop. */
 #include "workers/script/script_impl.h"
 
 #include <lua-cjson.h>
@@ -8,6 +8,7 @@
 #define SPARSE_RATIO 100
 #define SPARSE_SAFE  1000
 #define BUFFER_KEEP  ((size_t)256 << 10)
+#define LOOP_BYTES   ((size_t)32 << 10) /* as numbers, they take about a millisecond */
 
 /* The least memory that Lua takes for a table, an element of an array, and a field. */
 #define TABLE_BYTES   56
@@ -56,6 +57,8 @@ static int encode(lua_State *lua)
         measure(lua, &bytes, 1);
     if (bytes > SCRIPT_CODEC_BYTES)
         return luaL_error(lua, "Cannot serialise more than %d bytes", (int)SCRIPT_CODEC_BYTES);
+    if (bytes > LOOP_BYTES)
+        script_vm_leave_loop(script_vm_of(lua));
     script_vm_of(lua)->spoiled |= bytes > BUFFER_KEEP;
     return call_original(lua);
 }
@@ -92,7 +95,10 @@ static int decode(lua_State *lua)
 
     if (text.len > SCRIPT_CODEC_BYTES)
         return luaL_error(lua, "Cannot parse more than %d bytes", (int)SCRIPT_CODEC_BYTES);
-    if (text.len > BUFFER_KEEP && decoded_bytes(lua, text) > vm->env->memory)
+    if (text.len > LOOP_BYTES)
+        script_vm_leave_loop(vm);
+    script_vm_step_bytes(lua, vm, text.len);
+    if (text.len > BUFFER_KEEP && decoded_bytes(lua, text) > vm->env.memory)
         return script_vm_no_memory(lua);
     lua_pushvalue(lua, lua_upvalueindex(1));
     lua_insert(lua, 1);

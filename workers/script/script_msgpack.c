@@ -14,7 +14,7 @@ static int write_bytes(void *arg, const char *data, size_t len)
     lua_State *lua = arg;
     struct script_vm *vm = script_vm_of(lua);
 
-    script_vm_step(lua, vm);
+    script_vm_step_bytes(lua, vm, len);
     if (buf_len(&vm->bytes) + len > SCRIPT_CODEC_BYTES)
         return luaL_error(lua, "Cannot pack more than %d bytes", (int)SCRIPT_CODEC_BYTES);
     return buf_append(&vm->bytes, data, len) == 0 ? 0 : script_vm_no_memory(lua);

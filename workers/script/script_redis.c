@@ -1,7 +1,6 @@
 /* The `redis` library of scripts. Source: redis.io, "Redis Lua API reference". */
 #include "workers/script/script_impl.h"
 
-#include "base/log.h"
 #include "base/number.h"
 
 #include <stdio.h>
@@ -61,6 +60,8 @@ static struct slice whole_reply(lua_State *lua, struct script_vm *vm)
         script_vm_no_memory(lua);
     if (vm->reply.first == NULL)
         return resp_head(&vm->reply);
+    if (resp_len(&vm->reply) > SCRIPT_LARGE_BYTES)
+        script_vm_leave_loop(vm);
     buf_clear(&vm->bytes);
     while (resp_len(&vm->reply) > 0) {
         struct slice piece = resp_head(&vm->reply);
@@ -85,7 +86,8 @@ static bool run_command(lua_State *lua)
     }
     resp_clear(&vm->reply);
     vm->reply.protocol = vm->protocol;
-    vm->env->call(vm->env->arg, (uint32_t)lua_gettop(lua), argv, &vm->reply);
+    script_vm_enter_loop(lua);
+    vm->env.call(vm->env.arg, (uint32_t)lua_gettop(lua), argv, &vm->reply);
     script_vm_check(lua);
     struct slice reply = whole_reply(lua, vm);
     bool failed = reply.data[0] == '-';
@@ -108,14 +110,16 @@ static int redis_pcall(lua_State *lua)
 
 static int redis_acl_check_cmd(lua_State *lua)
 {
-    const struct script_env *env = script_vm_of(lua)->env;
+    const struct script_env *env = &script_vm_of(lua)->env;
     const char *error;
     const struct slice *argv = command_of(lua, &error);
 
     if (argv == NULL)
         return raise_error(lua, error);
+    script_vm_enter_loop(lua);
     int allowed = env->allows(env->arg, (uint32_t)lua_gettop(lua), argv);
 
+    script_vm_check(lua);
     if (allowed < 0)
         return raise_error(lua, "ERR Invalid command passed to redis.acl_check_cmd()");
     lua_pushboolean(lua, allowed);
@@ -156,7 +160,7 @@ static int redis_sha1hex(lua_State *lua)
 
     if (lua_gettop(lua) != 1)
         return raise_error(lua, "ERR wrong number of arguments");
-    script_vm_sha(script_to_slice(lua, 1), sha);
+    script_vm_sha(script_to_slice(lua, 1), NULL, NULL, sha);
     script_vm_check(lua);
     lua_pushstring(lua, sha);
     return 1;
@@ -165,7 +169,6 @@ static int redis_sha1hex(lua_State *lua)
 static int redis_log(lua_State *lua)
 {
     static const enum log_level levels[] = {LOG_DEBUG, LOG_DEBUG, LOG_INFO, LOG_WARN};
-    static struct log_limit limit;
     char line[LOG_SHOWN];
     size_t len = 0;
 
@@ -184,7 +187,7 @@ static int redis_log(lua_State *lua)
         for (size_t k = 0; k < word.len && len < sizeof line; k++)
             line[len++] = (char)(word.data[k] < ' ' ? '?' : word.data[k]);
     }
-    log_limited(&limit, levels[level], "a script says:%.*s", (int)len, line);
+    log_limited(&script_vm_of(lua)->log_limit, levels[level], "a script says:%.*s", (int)len, line);
     return 0;
 }
 

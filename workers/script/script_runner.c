@@ -19,6 +19,8 @@
 #define SLICE_US 1000
 /* A longer slice is a stall of the machine rather than the script's doing. */
 #define SLICE_CHARGED_US 100000
+/* How often the time limit of a script on the background thread is checked. */
+#define AWAY_CHECK_MS 10
 
 #define TOO_LONG "ERR the script ran longer than limits.script_timeout; nothing was changed"
 #define TOO_BIG                                                                                    \
@@ -54,18 +56,55 @@ struct script_runner {
 
 /* Time. */
 
-/* A request pauses only here, inside a script, so r->txn is valid whenever it is paused. */
-static bool go_on(void *arg)
+/* A request is suspended only here, inside a script command, so r->txn is valid meanwhile. */
+static void suspend(struct script_runner *r)
+{
+    script_stack_pause(r->stack);
+    r->slice_started_us = clock_mono_us();
+}
+
+static void charge(struct script_runner *r, uint64_t elapsed_us)
+{
+    r->used_us += elapsed_us < SLICE_CHARGED_US ? elapsed_us : SLICE_CHARGED_US;
+}
+
+static bool must_pause(void *arg)
+{
+    const struct script_runner *r = arg;
+
+    return r->txn->error != 0 || clock_mono_us() - r->slice_started_us >= SLICE_US;
+}
+
+static bool pause_script(void *arg)
 {
     struct script_runner *r = arg;
-    uint64_t slice_us = clock_mono_us() - r->slice_started_us;
+    uint64_t paused_us = clock_mono_us();
+    bool away = script_vm_is_away(r->vm);
 
-    if (slice_us >= SLICE_US && r->txn->error != -ERR_CLOSED) {
-        r->used_us += slice_us < SLICE_CHARGED_US ? slice_us : SLICE_CHARGED_US;
-        if (r->used_us > r->engine->conf.script_timeout_ms * UINT64_C(1000))
-            data_script_fail(r->txn, -ERR_TIMEOUT, TOO_LONG);
-        script_stack_pause(r->stack);
-    }
+    charge(r, paused_us - r->slice_started_us);
+    if (r->used_us > r->engine->conf.script_timeout_ms * UINT64_C(1000))
+        data_script_fail(r->txn, -ERR_TIMEOUT, TOO_LONG);
+    if (r->txn->error != 0)
+        return false;
+    suspend(r);
+    if (away)
+        charge(r, r->slice_started_us - paused_us);
+    return r->txn->error == 0;
+}
+
+static void pause_if_due(void *arg)
+{
+    if (must_pause(arg))
+        (void)pause_script(arg); /* the transaction keeps a failure */
+}
+
+/* Wait for the cleanup after the previous script, which is not charged to this one. False after a failure. */
+static bool await_vm(struct script_runner *r)
+{
+    if (r->txn->error == 0 && script_vm_is_away(r->vm))
+        charge(r, clock_mono_us() - r->slice_started_us);
+    while (r->txn->error == 0 && script_vm_is_away(r->vm))
+        suspend(r);
     return r->txn->error == 0;
 }
 
@@ -195,7 +234,7 @@ static void call_command(void *arg, uint32_t argc, const struct slice *argv, str
     if (error != NULL)
         resp_error(reply, error);
     else if (command_data(c) != NULL)
-        (void)data_execute(r->txn, command_data(c), argc, argv, reply); /* go_on() sees a failure */
+        (void)data_execute(r->txn, command_data(c), argc, argv, reply); /* txn keeps a failure */
     else if (c->run == cmd_ping && argc == 1)
         resp_simple(reply, "PONG");
     else if ((c->run == cmd_ping || c->run == cmd_echo) && argc == 2)
@@ -291,11 +330,12 @@ static void run_in_vm(struct script_runner *r, const struct script_run *run, str
     const struct script_env env = {r,
                                    call_command,
                                    allows,
-                                   go_on,
+                                   must_pause,
+                                   pause_script,
                                    r->keyspace->random_bits(r->keyspace->context),
                                    r->engine->conf.script_memory};
 
-    if (r->txn->error == 0 && script_vm_run(r->vm, &env, run, reply) == SCRIPT_NO_MEMORY)
+    if (await_vm(r) && script_vm_run(r->vm, &env, run, reply) == SCRIPT_NO_MEMORY)
         data_script_fail(r->txn, -ERR_LIMIT, TOO_BIG);
 }
 
@@ -334,15 +374,19 @@ static bool find(struct script_runner *r, struct slice name, char sha[SCRIPT_SHA
 static bool load_by_name(struct script_runner *r, struct slice name, char sha[SCRIPT_SHA_TEXT + 1],
                          struct script_run *run, struct resp_out *reply)
 {
+    if (!await_vm(r))
+        return false;
     if (!find(r, name, sha, &run->body)) {
         resp_error(reply, "NOSCRIPT No matching script. Please use EVAL.");
         return false;
     }
     if (!take_shebang(r, &run->body, reply))
         return false;
-    if (script_vm_has(r->vm, sha))
+    if (script_vm_has(r->vm, sha)) {
+        run->body.data = NULL;
         return true;
-    /* The row can move while the compiler pauses. */
+    }
+    /* The row can move during a pause. */
     if (buf_append(&r->text, run->body.data, run->body.len) != 0)
         data_script_fail(r->txn, -ERR_NOMEM, TOO_BIG);
     run->body = slice_of(buf_head(&r->text), buf_len(&r->text));
@@ -367,7 +411,7 @@ static void eval(struct script_runner *r, bool by_name, uint32_t argc, const str
     }
     run.keys = (uint32_t)keys;
     if (!by_name)
-        script_vm_sha(argv[1], sha);
+        script_vm_sha(argv[1], pause_if_due, r, sha);
     if (by_name ? load_by_name(r, argv[1], sha, &run, reply) : load(r, argv[1], &run, reply))
         run_in_vm(r, &run, reply);
     buf_free(&r->text);
@@ -380,7 +424,7 @@ static void script(struct script_runner *r, uint32_t argc, const struct slice *a
     struct slice text;
 
     if (data_call_is(argv[1], "load")) {
-        script_vm_sha(argv[2], sha);
+        script_vm_sha(argv[2], pause_if_due, r, sha);
         if (load(r, argv[2], &(struct script_run){.sha = sha}, reply))
             resp_text(reply, sha);
     } else if (data_call_is(argv[1], "exists")) {
@@ -447,14 +491,14 @@ static void run_request(void *arg)
                                   &(struct data_request_extension){r, run_command});
 }
 
-struct script_runner *script_runner_new(const struct engine *engine)
+struct script_runner *script_runner_new(const struct engine *engine, int wake_fd)
 {
     struct script_runner *r = calloc(1, sizeof *r);
 
     if (r == NULL)
         return NULL;
     r->engine = engine;
-    r->vm = script_vm_new();
+    r->vm = script_vm_new(wake_fd);
     r->stack = script_stack_new(run_request, r);
     if (r->vm != NULL && r->stack != NULL)
         return r;
@@ -492,15 +536,18 @@ int script_runner_start(struct script_runner *r, const struct data_keyspace *key
     r->published = 0;
     r->reply = reply;
     r->used_us = 0;
+    r->slice_started_us = clock_mono_us();
     return script_runner_resume(r, false);
 }
 
 int script_runner_resume(struct script_runner *r, bool cancel)
 {
-    if (cancel) {
+    if (cancel)
         data_script_fail(r->txn, -ERR_CLOSED, TOO_LONG);
-        r->txn->error = -ERR_CLOSED; /* also after an earlier failure: it must not pause again */
-    }
-    r->slice_started_us = clock_mono_us();
     return script_stack_enter(r->stack) ? r->result : GROUP_SUSPENDED;
+}
+
+uint64_t script_runner_due_ms(const struct script_runner *r)
+{
+    return script_vm_is_away(r->vm) ? r->slice_started_us / 1000 + AWAY_CHECK_MS : 0;
 }

@@ -1,5 +1,6 @@
 /* Executes the requests of one database that contain EVAL, EVALSHA or SCRIPT, at its leader. A request runs
- * for about a millisecond at a time, so that the worker goes on serving everything else.
+ * for about a millisecond at a time, or on a background thread, so that the worker goes on serving
+ * everything else.
  *
  *   request   the length of the rules (varint), the rules, a request of core/data/data_request.h
  *   rules     the caller's ACL rules, separated by spaces; empty if it may do everything */
@@ -11,14 +12,18 @@
 
 struct script_runner;
 
-/* The engine is borrowed, for its settings. NULL without memory. */
-struct script_runner *script_runner_new(const struct engine *engine);
+/* The engine is borrowed, for its settings. So is wake_fd, an eventfd that the runner's thread writes when
+ * script_runner_due_ms() may have become 0. NULL without memory or a thread. */
+struct script_runner *script_runner_new(const struct engine *engine, int wake_fd);
+
+/* No request may be suspended. Waits until the thread has stopped a cancelled script. */
 void script_runner_free(struct script_runner *r);
 
-/* The callbacks `script` and `resume` of struct group_set_host. */
+/* The callbacks `script`, `resume` and `resume_ms` of struct group_set_host. */
 int script_runner_start(struct script_runner *r, const struct data_keyspace *keyspace,
                         struct buf *effects, struct slice request, bool may_write,
                         struct resp_out *reply);
 int script_runner_resume(struct script_runner *r, bool cancel);
+uint64_t script_runner_due_ms(const struct script_runner *r);
 
 #endif

@@ -123,9 +123,57 @@ static int collect_only(lua_State *lua)
 {
     static const char *const options[] = {"collect", "count", "step", NULL};
 
-    luaL_checkoption(lua, 1, "collect", options);
+    int option = luaL_checkoption(lua, 1, "collect", options);
+
+    if (script_vm_of(lua)->used > SCRIPT_LARGE_BYTES && strcmp(options[option], "count") != 0)
+        script_vm_leave_loop(script_vm_of(lua));
     script_vm_check(lua);
     return call_original(lua);
+}
+
+/* table.insert() and table.remove() shift up to 2^31 elements, even in a table that holds only a few. */
+static void move_element(lua_State *lua, struct script_vm *vm, int from, int to)
+{
+    script_vm_step(lua, vm);
+    lua_rawgeti(lua, 1, from);
+    lua_rawseti(lua, 1, to);
+}
+
+static int insert_stepping(lua_State *lua)
+{
+    struct script_vm *vm = script_vm_of(lua);
+
+    luaL_checktype(lua, 1, LUA_TTABLE);
+    if (luaL_getmetafield(lua, 1, READ_ONLY))
+        return refuse_change(lua);
+    size_t length = lua_objlen(lua, 1);
+
+    luaL_argcheck(lua, length < INT32_MAX, 1, "table is too long");
+    if (lua_gettop(lua) != 2 && lua_gettop(lua) != 3)
+        return luaL_error(lua, "wrong number of arguments to 'insert'");
+    int end = (int)length + 1, position = lua_gettop(lua) == 3 ? luaL_checkint(lua, 2) : end;
+
+    for (int i = end; i > position; i--)
+        move_element(lua, vm, i - 1, i);
+    lua_rawseti(lua, 1, position);
+    return 0;
+}
+
+static int remove_stepping(lua_State *lua)
+{
+    struct script_vm *vm = script_vm_of(lua);
+
+    luaL_checktype(lua, 1, LUA_TTABLE);
+    int last = (int)lua_objlen(lua, 1), position = luaL_optint(lua, 2, last);
+
+    if (position < 1 || position > last)
+        return 0;
+    lua_rawgeti(lua, 1, position);
+    for (int i = position; i < last; i++)
+        move_element(lua, vm, i + 1, i);
+    lua_pushnil(lua);
+    lua_rawseti(lua, 1, last);
+    return 1;
 }
 
 static int compare_stepping(lua_State *lua)
@@ -159,7 +207,7 @@ static int repeat_checked(lua_State *lua)
         lua_pushliteral(lua, "");
         return 1;
     }
-    if (count * (lua_Number)text.len > (lua_Number)script_vm_of(lua)->env->memory)
+    if (count * (lua_Number)text.len > (lua_Number)script_vm_of(lua)->env.memory)
         return script_vm_no_memory(lua);
     return call_original(lua);
 }
@@ -226,7 +274,8 @@ static const struct {
     {"string", "dump", NULL},
     {"string", "rep", repeat_checked},
     {"table", "foreachi", NULL},
-    {"table", "insert", unless_read_only},
+    {"table", "insert", insert_stepping},
+    {"table", "remove", remove_stepping},
     {"table", "sort", sort_stepping},
 };
 

@@ -11,18 +11,23 @@
 #define STACK_BYTES ((size_t)8 << 20)
 #define GUARD_BYTES ((size_t)64 << 10)
 
-/* Defined only under AddressSanitizer, which must know of every switch. */
+/* Defined only under AddressSanitizer or ThreadSanitizer, which must know of every switch. */
 /* NOLINTBEGIN(bugprone-reserved-identifier) */
 __attribute__((weak)) void __sanitizer_start_switch_fiber(void **fake, const void *bottom,
                                                           size_t size);
 __attribute__((weak)) void __sanitizer_finish_switch_fiber(void *fake, const void **bottom,
                                                            size_t *size);
+__attribute__((weak)) void *__tsan_get_current_fiber(void);
+__attribute__((weak)) void *__tsan_create_fiber(unsigned flags);
+__attribute__((weak)) void __tsan_destroy_fiber(void *fiber);
+__attribute__((weak)) void __tsan_switch_to_fiber(void *fiber, unsigned flags);
 /* NOLINTEND(bugprone-reserved-identifier) */
 
 struct side {
     ucontext_t context;
     const void *bottom;
     size_t size;
+    void *fiber;
 };
 
 struct script_stack {
@@ -34,7 +39,7 @@ struct script_stack {
 };
 
 /* makecontext() cannot pass a pointer. */
-static struct script_stack *entered;
+static _Thread_local struct script_stack *entered;
 
 static void arrive(void *fake, struct side *from)
 {
@@ -48,6 +53,10 @@ static void switch_to(struct side *here, struct side *there)
 
     if (__sanitizer_start_switch_fiber != NULL)
         __sanitizer_start_switch_fiber(&fake, there->bottom, there->size);
+    if (__tsan_switch_to_fiber != NULL) {
+        here->fiber = __tsan_get_current_fiber();
+        __tsan_switch_to_fiber(there->fiber, 0);
+    }
     int rc = swapcontext(&here->context, &there->context);
 
     ASSERT(rc == 0);
@@ -90,12 +99,16 @@ struct script_stack *script_stack_new(void (*run)(void *arg), void *arg)
     makecontext(&s->inside.context, serve, 0);
     /* Otherwise AddressSanitizer clears the stack's shadow at every switch. */
     s->inside.context.uc_stack = (stack_t){0};
+    if (__tsan_create_fiber != NULL)
+        s->inside.fiber = __tsan_create_fiber(0);
     return s;
 }
 
 void script_stack_free(struct script_stack *s)
 {
     ASSERT(s->finished);
+    if (__tsan_destroy_fiber != NULL)
+        __tsan_destroy_fiber(s->inside.fiber);
     if (mprotect(s->memory, GUARD_BYTES, PROT_READ | PROT_WRITE) == 0)
         free(s->memory);
     free(s);

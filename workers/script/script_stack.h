@@ -1,5 +1,5 @@
 /* A function that runs on a stack of its own, and can pause anywhere. Lua 5.1's coroutines cannot pause
- * inside pcall() or a library. One thread. */
+ * inside pcall() or a library. One thread at a time may enter it, and stacks may nest. */
 #ifndef CLOCKWISE_WORKERS_SCRIPT_SCRIPT_STACK_H
 #define CLOCKWISE_WORKERS_SCRIPT_SCRIPT_STACK_H
 

@@ -86,6 +86,7 @@ static uint8_t *extend(lua_State *lua, size_t len)
 {
     struct buf *bytes = &script_vm_of(lua)->bytes;
 
+    script_vm_step_bytes(lua, script_vm_of(lua), len);
     if (buf_len(bytes) + len > SCRIPT_CODEC_BYTES)
         luaL_error(lua, "Cannot pack more than %d bytes", (int)SCRIPT_CODEC_BYTES);
     uint8_t *to = buf_reserve(bytes, len + 1);

@@ -47,7 +47,7 @@ static void wrap(lua_State *lua, const char *field)
 
 static void push_elements(lua_State *lua, struct slice *rest, uint8_t type, long long count)
 {
-    lua_createtable(lua, type == '*' ? (int)count : 0, 0);
+    script_push_array(lua, type == '*' ? (uint64_t)count : 0);
     for (int i = 1; i <= count; i++) {
         if (type == '*')
             lua_pushinteger(lua, i);
@@ -76,6 +76,7 @@ void script_value_push(lua_State *lua, struct slice *rest)
     const uint8_t *end = memchr(rest->data, '\r', rest->len);
 
     ASSERT(end != NULL && end > rest->data);
+    script_vm_step(lua, script_vm_of(lua));
     luaL_checkstack(lua, 4, "reply");
     struct slice line = take(rest, (size_t)(end - rest->data));
     struct slice text = slice_of(line.data + 1, line.len - 1);
@@ -203,6 +204,9 @@ static void reply_value(lua_State *lua, struct resp_out *reply, unsigned depth)
     struct script_vm *vm = script_vm_of(lua);
     int type = lua_type(lua, -1);
 
+    /* A small heap can yield a large reply, by repeating one value. */
+    if (resp_len(reply) > SCRIPT_LARGE_BYTES)
+        script_vm_leave_loop(vm);
     script_vm_step(lua, vm);
     if (resp_len(reply) > LIMIT_GROUP_REPLY)
         script_vm_no_memory(lua);

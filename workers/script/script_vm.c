@@ -1,4 +1,9 @@
-/* The interpreter's life: its limits, its cache of compiled scripts, and one run. */
+/* The interpreter's life: its limits, its cache of compiled scripts, and one run.
+ *
+ * One Lua instruction or library call cannot be interrupted, and its time grows with its values. So a script
+ * runs on the event loop only while its values and its heap are small. It moves to the background thread
+ * before an allocation makes them large, and also when it computes for a whole time slice without a command.
+ * It returns to the loop for each command. */
 #include "workers/script/script_impl.h"
 
 #include "base/check.h"
@@ -6,68 +11,147 @@
 
 #include <stdlib.h>
 
-#define HOOK_INSTRUCTIONS 200
 #define CACHED_SCRIPTS    1000
-/* The instructions between two hooks may read about this many bytes. A hook costs as much as several
- * instructions, so it never runs more often than the minimum allows. */
-#define HOOK_BYTES            ((size_t)4 << 20)
-#define HOOK_INSTRUCTIONS_MIN 4
+#define HOOK_INSTRUCTIONS 200
+/* The instructions between two hooks may read about this many bytes. On the background thread, that only
+ * bounds how long a stopped script goes on. */
+#define LOOP_HOOK_BYTES   ((size_t)512 << 10)
+#define THREAD_HOOK_BYTES ((size_t)128 << 20)
+/* At these sizes the slowest operation takes a few milliseconds: a comparison of zero bytes, a traversal, and
+ * the collector's atomic phase. */
+#define LARGE_STRING_BYTES ((size_t)256 << 10)
+#define LARGE_TABLE_BYTES  ((size_t)2 << 20)
+#define LARGE_HEAP_BYTES   ((size_t)16 << 20)
 /* An interpreter that holds more after a script is collected, and replaced if that does not help. */
-#define IDLE_BYTES ((size_t)8 << 20)
-#define KEEP_BYTES ((size_t)64 << 10)
+#define IDLE_BYTES   ((size_t)4 << 20)
+#define KEEP_BYTES   ((size_t)64 << 10)
+#define COPY_BYTES   ((size_t)64 << 10) /* of the input, between two checks of the time */
+#define SOURCE_BYTES 256                /* that the compiler reads between two checks */
 
-struct job {
-    const struct script_run *run;
-    struct resp_out *reply;
-};
-
-static void ask_to_go_on(struct script_vm *vm)
-{
-    if (vm->env != NULL && !vm->env->go_on(vm->env->arg) && vm->end == SCRIPT_REPLIED)
-        vm->end = SCRIPT_STOPPED;
-}
+/* Time. */
 
 static void on_hook(lua_State *lua, lua_Debug *where);
 
-/* One instruction can read a whole string or table without allocating, for example `a < b` or
- * table.remove(t, 1). So the larger the script's largest value, the more often the hook runs. */
-static void note_size(struct script_vm *vm, size_t size)
+/* Lua 5.1 does not collect when an allocation fails, so garbage must not get near the limit. */
+static bool must_collect(const struct script_vm *vm)
 {
-    if (size <= HOOK_BYTES / vm->interval || vm->interval == HOOK_INSTRUCTIONS_MIN ||
-        vm->end != SCRIPT_REPLIED)
-        return;
-    size_t interval = HOOK_BYTES / size;
-
-    vm->interval = interval > HOOK_INSTRUCTIONS_MIN ? (uint32_t)interval : HOOK_INSTRUCTIONS_MIN;
-    lua_sethook(vm->lua, on_hook, LUA_MASKCOUNT, (int)vm->interval);
+    return vm->used > vm->env.memory / 2 && vm->used > vm->collected + vm->env.memory / 8;
 }
 
-/* Lua calls this from loops that run no hook, so it also keeps the time limit. */
+/* One instruction can read a whole string or table without allocating, for example `a < b`. So the larger
+ * the script's largest value, the more often the hook runs. Once the script must end, every instruction
+ * fails, so pcall() cannot keep it alive. */
+static void set_hook(struct script_vm *vm)
+{
+    size_t bytes = script_task_on_thread(vm->task) ? THREAD_HOOK_BYTES : LOOP_HOOK_BYTES;
+    uint32_t interval = HOOK_INSTRUCTIONS;
+
+    if (vm->end != SCRIPT_REPLIED || must_collect(vm) || vm->largest > bytes)
+        interval = 1;
+    else if (vm->largest > bytes / HOOK_INSTRUCTIONS)
+        interval = (uint32_t)(bytes / vm->largest);
+    if (interval != vm->interval)
+        lua_sethook(vm->lua, on_hook, LUA_MASKCOUNT, (int)interval);
+    vm->interval = interval;
+}
+
+void script_vm_leave_loop(struct script_vm *vm)
+{
+    script_task_move_to_thread(vm->task);
+}
+
+void script_vm_enter_loop(lua_State *lua)
+{
+    struct script_vm *vm = script_vm_of(lua);
+
+    if (!script_task_move_to_loop(vm->task) || vm->end != SCRIPT_REPLIED)
+        script_vm_check(lua);
+    ASSERT(!script_task_on_thread(vm->task));
+    vm->called = true;
+}
+
+static void yield_to_loop(struct script_vm *vm)
+{
+    bool large = vm->large_blocks > 0 || vm->used > LARGE_HEAP_BYTES;
+
+    if (!large && !vm->env.must_pause(vm->env.arg))
+        return;
+    if (large || !vm->called)
+        script_task_move_to_thread(vm->task);
+    else
+        script_task_pause(vm->task);
+    vm->called = false;
+}
+
+static void keep_time(struct script_vm *vm)
+{
+    vm->steps = 0;
+    if (!script_task_on_thread(vm->task))
+        yield_to_loop(vm);
+    if (vm->end == SCRIPT_REPLIED && script_task_is_detached(vm->task))
+        vm->end = SCRIPT_STOPPED;
+    set_hook(vm);
+}
+
+void script_vm_check(lua_State *lua)
+{
+    struct script_vm *vm = script_vm_of(lua);
+
+    keep_time(vm);
+    if (vm->end == SCRIPT_REPLIED)
+        return;
+    lua_pushnil(lua);
+    lua_error(lua);
+}
+
+/* Memory. */
+
+/* Lua does not say what a block is for. A table's parts have 2^n slots of 8, 16 or 40 bytes, and a block of
+ * any other size may be a string. Scripts that run a command for each element of a table are common, so tables
+ * get the higher limit. A string of just such a size gets it too. */
+static bool is_large(size_t size)
+{
+    if (size <= LARGE_STRING_BYTES)
+        return false;
+    size_t odd_factor = size >> __builtin_ctzll(size);
+
+    return size > LARGE_TABLE_BYTES || (odd_factor != 1 && odd_factor != 5);
+}
+
+/* Lua allocates in loops that run no hook, so this also keeps the time. */
+static bool may_allocate(struct script_vm *vm, size_t old_size, size_t size)
+{
+    if (size > old_size && vm->end == SCRIPT_REPLIED && size - old_size + vm->used > vm->env.memory)
+        vm->end = SCRIPT_NO_MEMORY;
+    if (size > vm->largest)
+        vm->largest = size;
+    if (size > LARGE_STRING_BYTES)
+        script_vm_leave_loop(vm);
+    vm->steps += 1 + size / SCRIPT_STEP_BYTES;
+    if (vm->steps >= SCRIPT_STEPS || vm->end != SCRIPT_REPLIED)
+        keep_time(vm);
+    return size <= old_size || vm->end == SCRIPT_REPLIED || vm->must_allocate;
+}
+
 static void *allocate(void *arg, void *old, size_t old_size, size_t size)
 {
     struct script_vm *vm = arg;
+    void *memory = NULL;
 
-    if (++vm->steps % 256 == 0 || size > KEEP_BYTES)
-        ask_to_go_on(vm);
+    if (vm->running && !may_allocate(vm, old_size, size))
+        return NULL;
     if (size == 0) {
         free(old);
-        vm->used -= old_size;
+    } else if ((memory = realloc(old, size)) == NULL) {
+        if (vm->running && vm->end == SCRIPT_REPLIED)
+            vm->end = SCRIPT_NO_MEMORY;
         return NULL;
     }
-    if (size > old_size && vm->env != NULL) {
-        if (vm->end == SCRIPT_REPLIED && size - old_size + vm->used > vm->env->memory)
-            vm->end = SCRIPT_NO_MEMORY;
-        if (vm->end != SCRIPT_REPLIED && !vm->must_allocate)
-            return NULL;
-        if (size > HOOK_BYTES / HOOK_INSTRUCTIONS)
-            note_size(vm, size);
-    }
-    void *memory = realloc(old, size);
-
-    if (memory != NULL)
-        vm->used += size - old_size;
-    else if (vm->end == SCRIPT_REPLIED)
-        vm->end = SCRIPT_NO_MEMORY;
+    vm->used += size - old_size;
+    vm->large_blocks += is_large(size);
+    vm->large_blocks -= is_large(old_size);
+    if (vm->running && vm->steps == 0)
+        set_hook(vm);
     return memory;
 }
 
@@ -77,29 +161,17 @@ static void collect(struct script_vm *vm)
     vm->collected = vm->used;
 }
 
-/* Lua 5.1 does not collect when an allocation fails, so garbage must not get near the limit. */
 static void on_hook(lua_State *lua, lua_Debug *where)
 {
     struct script_vm *vm = script_vm_of(lua);
-    uint64_t most = vm->env->memory;
 
     (void)where;
     script_vm_check(lua);
-    if (vm->used > most / 2 && vm->used > vm->collected + most / 8)
-        collect(vm);
-}
-
-/* From now on every instruction fails, so pcall() cannot keep the script alive. */
-void script_vm_check(lua_State *lua)
-{
-    struct script_vm *vm = script_vm_of(lua);
-
-    ask_to_go_on(vm);
-    if (vm->end == SCRIPT_REPLIED)
+    if (!must_collect(vm))
         return;
-    lua_sethook(lua, on_hook, LUA_MASKCOUNT, 1);
-    lua_pushnil(lua);
-    lua_error(lua);
+    if (vm->used > SCRIPT_LARGE_BYTES)
+        script_vm_leave_loop(vm);
+    collect(vm);
 }
 
 int script_vm_no_memory(lua_State *lua)
@@ -109,38 +181,24 @@ int script_vm_no_memory(lua_State *lua)
     return 0;
 }
 
-struct script_vm *script_vm_new(void)
-{
-    struct script_vm *vm = calloc(1, sizeof *vm);
-
-    if (vm != NULL)
-        resp_init(&vm->reply);
-    return vm;
-}
-
 static void close_lua(struct script_vm *vm)
 {
     if (vm->lua != NULL)
         lua_close(vm->lua);
-    ASSERT(vm->used == 0);
+    ASSERT(vm->used == 0 && vm->large_blocks == 0);
     vm->lua = NULL;
     vm->spoiled = false;
     vm->collected = vm->cached = 0;
 }
 
-void script_vm_free(struct script_vm *vm)
-{
-    close_lua(vm);
-    buf_free(&vm->bytes);
-    resp_free(&vm->reply);
-    free(vm);
-}
+/* Compiled scripts. */
 
-void script_vm_sha(struct slice body, char sha[SCRIPT_SHA_TEXT + 1])
+void script_vm_sha(struct slice body, void (*step)(void *arg), void *arg,
+                   char sha[SCRIPT_SHA_TEXT + 1])
 {
     uint8_t digest[MAC_SHA1_BYTES];
 
-    mac_sha1(body, digest);
+    mac_sha1(body, step, arg, digest);
     for (size_t i = 0; i < SCRIPT_SHA_TEXT; i++)
         sha[i] = "0123456789abcdef"[digest[i / 2] >> (i % 2 == 0 ? 4 : 0) & 15];
     sha[SCRIPT_SHA_TEXT] = '\0';
@@ -172,6 +230,7 @@ bool script_vm_has(struct script_vm *vm, const char *sha)
 {
     struct lookup l = {sha, false};
 
+    ASSERT(script_task_is_finished(vm->task));
     if (vm->lua != NULL && lua_cpcall(vm->lua, look_up, &l) != 0)
         close_lua(vm);
     return l.found;
@@ -185,24 +244,37 @@ static int open_libraries(lua_State *lua)
     return 0;
 }
 
+/* The compiler can take quadratic time without allocating, so it gets its text in pieces. */
+static const char *read_source(lua_State *lua, void *arg, size_t *size)
+{
+    struct slice *rest = arg;
+    const char *piece = (const char *)rest->data;
+
+    script_vm_check(lua);
+    *size = rest->len < SOURCE_BYTES ? rest->len : SOURCE_BYTES;
+    *rest = slice_of(rest->data + *size, rest->len - *size);
+    return piece;
+}
+
 /* Pushes the function, or writes an error reply and returns false. */
-static bool compile(lua_State *lua, const struct job *job)
+static bool compile(lua_State *lua)
 {
     struct script_vm *vm = script_vm_of(lua);
-    struct slice body = job->run->body;
+    struct slice body = vm->run.body;
     int rc = LUA_ERRSYNTAX;
 
+    ASSERT(body.data != NULL);
     /* Bytecode can break out of the interpreter. The collector can free a chunk's name under the parser. */
     if (body.len > 0 && body.data[0] == LUA_SIGNATURE[0]) {
         lua_pushliteral(lua, "user_script:1: precompiled chunks are not allowed");
     } else {
         lua_gc(lua, LUA_GCSTOP, 0);
-        rc = luaL_loadbuffer(lua, (const char *)body.data, body.len, "@user_script");
+        rc = lua_load(lua, read_source, &body, "@user_script");
         lua_gc(lua, LUA_GCRESTART, 0);
     }
     if (rc != 0) {
         script_vm_check(lua);
-        resp_errorf(job->reply, "ERR Error compiling script (new function): %.400s",
+        resp_errorf(&vm->output, "ERR Error compiling script (new function): %.400s",
                     lua_tostring(lua, -1));
         return false;
     }
@@ -210,18 +282,21 @@ static bool compile(lua_State *lua, const struct job *job)
     lua_setfenv(lua, -2);
     lua_rawgeti(lua, LUA_REGISTRYINDEX, vm->scripts);
     lua_pushvalue(lua, -2);
-    lua_setfield(lua, -2, job->run->sha);
+    lua_setfield(lua, -2, vm->run.sha);
     lua_pop(lua, 1);
     vm->spoiled |= ++vm->cached > CACHED_SCRIPTS;
     return true;
 }
 
+/* One run. These functions run in the task. */
+
 static void set_arguments(lua_State *lua, const char *name, const struct slice *argv,
                           uint32_t count)
 {
     lua_rawgeti(lua, LUA_REGISTRYINDEX, script_vm_of(lua)->globals);
-    lua_createtable(lua, (int)count, 0);
+    script_push_array(lua, count);
     for (uint32_t i = 0; i < count; i++) {
+        script_vm_step_bytes(lua, script_vm_of(lua), argv[i].len);
         script_push_slice(lua, argv[i]);
         lua_rawseti(lua, -2, (int)i + 1);
     }
@@ -242,26 +317,27 @@ static int note_error_line(lua_State *lua)
     return 1;
 }
 
-static void reply_raised(lua_State *lua, const struct job *job)
+static void reply_raised(lua_State *lua)
 {
+    struct script_vm *vm = script_vm_of(lua);
+
     if (script_value_field(lua, -1, "err", LUA_TSTRING))
         lua_pushfstring(lua, "%s", lua_tostring(lua, -1));
     else
         lua_pushfstring(lua, "ERR %s",
                         lua_isstring(lua, -1) ? lua_tostring(lua, -1) : "unknown error");
-    resp_error(job->reply,
-               lua_pushfstring(lua, "%s script: %s, on @user_script:%d.", lua_tostring(lua, -1),
-                               job->run->sha, script_vm_of(lua)->error_line));
+    resp_error(&vm->output, lua_pushfstring(lua, "%s script: %s, on @user_script:%d.",
+                                            lua_tostring(lua, -1), vm->run.sha, vm->error_line));
 }
 
 static int run_job(lua_State *lua)
 {
-    const struct job *job = lua_touserdata(lua, 1);
-    const struct script_run *run = job->run;
+    struct script_vm *vm = script_vm_of(lua);
+    const struct script_run *run = &vm->run;
 
     lua_pushcfunction(lua, note_error_line);
     push_cached(lua, run->sha);
-    if ((lua_isnil(lua, -1) && !compile(lua, job)) || run->compile_only)
+    if ((lua_isnil(lua, -1) && !compile(lua)) || run->compile_only)
         return 0;
     set_arguments(lua, "KEYS", run->argv, run->keys);
     set_arguments(lua, "ARGV", run->argv + run->keys, run->argc - run->keys);
@@ -269,9 +345,9 @@ static int run_job(lua_State *lua)
 
     script_vm_check(lua);
     if (rc == 0)
-        script_value_reply(lua, job->reply);
+        script_value_reply(lua, &vm->output);
     else
-        reply_raised(lua, job);
+        reply_raised(lua);
     return 0;
 }
 
@@ -283,38 +359,190 @@ static int collect_idle(lua_State *lua)
     return 0;
 }
 
-enum script_end script_vm_run(struct script_vm *vm, const struct script_env *env,
-                              const struct script_run *run, struct resp_out *reply)
+static void execute(struct script_vm *vm)
 {
-    struct job job = {run, reply};
     int rc = 0;
 
     vm->end = SCRIPT_REPLIED;
     vm->protocol = 2;
     vm->error_line = 1;
-    vm->interval = HOOK_INSTRUCTIONS;
-    rand_seed(&vm->rand, env->seed);
+    vm->interval = 0;
+    vm->largest = vm->run.body.len; /* its constants may be cached */
+    vm->called = true;
+    rand_seed(&vm->rand, vm->env.seed);
     if (vm->lua == NULL) {
         vm->lua = lua_newstate(allocate, vm);
         rc = vm->lua != NULL ? lua_cpcall(vm->lua, open_libraries, NULL) : LUA_ERRMEM;
     }
-    vm->env = env;
     if (rc == 0) {
-        lua_sethook(vm->lua, on_hook, LUA_MASKCOUNT, HOOK_INSTRUCTIONS);
-        note_size(vm, run->body.len); /* its constants may be cached */
-        rc = lua_cpcall(vm->lua, run_job, &job);
+        set_hook(vm);
+        vm->running = true;
+        rc = lua_cpcall(vm->lua, run_job, NULL);
+        vm->running = false;
     }
-    enum script_end end = rc != 0 && vm->end == SCRIPT_REPLIED ? SCRIPT_NO_MEMORY : vm->end;
+    if (rc != 0 && vm->end == SCRIPT_REPLIED)
+        vm->end = SCRIPT_NO_MEMORY;
+    vm->spoiled |= vm->end != SCRIPT_REPLIED;
+}
 
-    if (end == SCRIPT_REPLIED && !vm->spoiled && vm->used > IDLE_BYTES)
-        vm->spoiled = lua_cpcall(vm->lua, collect_idle, NULL) != 0 || vm->used > IDLE_BYTES;
-    if (end != SCRIPT_REPLIED || vm->spoiled)
+static bool too_large_to_keep(const struct script_vm *vm)
+{
+    return vm->used > IDLE_BYTES || vm->large_blocks > 0;
+}
+
+static void reset_buffer(struct buf *b)
+{
+    buf_clear(b);
+    buf_shrink(b, KEEP_BYTES);
+}
+
+static void reset_reply(struct resp_out *reply)
+{
+    resp_clear(reply);
+    buf_shrink(&reply->buf, KEEP_BYTES);
+    reply->failed = false;
+}
+
+static bool cleanup_is_long(const struct script_vm *vm)
+{
+    size_t buffers =
+        vm->input.capacity + vm->bytes.capacity + resp_len(&vm->reply) + resp_len(&vm->output);
+
+    return too_large_to_keep(vm) || buffers + (vm->spoiled ? vm->used : 0) > SCRIPT_LARGE_BYTES;
+}
+
+static void run_task(void *arg)
+{
+    struct script_vm *vm = arg;
+
+    execute(vm);
+    vm->ended = true;
+    /* The loop takes the result and detaches the task, so the client does not wait for the cleanup. */
+    if (cleanup_is_long(vm)) {
+        script_task_pause(vm->task);
+        reset_reply(&vm->output);
+    }
+    if (!vm->spoiled && too_large_to_keep(vm))
+        vm->spoiled = lua_cpcall(vm->lua, collect_idle, NULL) != 0 || too_large_to_keep(vm);
+    if (vm->spoiled)
         close_lua(vm);
-    vm->env = NULL;
-    buf_clear(&vm->bytes);
-    buf_shrink(&vm->bytes, KEEP_BYTES);
-    resp_clear(&vm->reply);
-    buf_shrink(&vm->reply.buf, KEEP_BYTES);
-    vm->reply.failed = false;
+    reset_buffer(&vm->input);
+    reset_buffer(&vm->bytes);
+    reset_reply(&vm->reply);
+}
+
+/* The event loop's side. */
+
+struct script_vm *script_vm_new(int wake_fd)
+{
+    struct script_vm *vm = calloc(1, sizeof *vm);
+
+    if (vm == NULL || (vm->task = script_task_new(run_task, vm, wake_fd)) == NULL) {
+        free(vm);
+        return NULL;
+    }
+    resp_init(&vm->reply);
+    resp_init(&vm->output);
+    return vm;
+}
+
+void script_vm_free(struct script_vm *vm)
+{
+    script_task_free(vm->task);
+    close_lua(vm);
+    buf_free(&vm->input);
+    buf_free(&vm->bytes);
+    resp_free(&vm->reply);
+    resp_free(&vm->output);
+    free(vm);
+}
+
+bool script_vm_is_away(const struct script_vm *vm)
+{
+    return script_task_is_away(vm->task);
+}
+
+/* Append to vm->input, which has room. False if the script was stopped meanwhile. */
+static bool copy_slice(struct script_vm *vm, struct slice from, struct slice *copy)
+{
+    *copy = slice_of(buf_head(&vm->input) + buf_len(&vm->input), from.len);
+    for (size_t at = 0, len; at < from.len; at += len) {
+        len = from.len - at < COPY_BYTES ? from.len - at : COPY_BYTES;
+        memcpy(buf_head(&vm->input) + buf_len(&vm->input), from.data + at, len);
+        buf_filled(&vm->input, len);
+        vm->steps += 1 + len / SCRIPT_STEP_BYTES;
+        if (vm->steps < SCRIPT_STEPS)
+            continue;
+        vm->steps = 0;
+        if (vm->env.must_pause(vm->env.arg) && !vm->env.pause(vm->env.arg))
+            return false;
+    }
+    return true;
+}
+
+static enum script_end copy_run(struct script_vm *vm, const struct script_run *run)
+{
+    struct slice sha = slice_of(run->sha, SCRIPT_SHA_TEXT + 1);
+    size_t table = run->argc * sizeof *run->argv;
+    size_t bytes = table + sha.len + (run->body.data != NULL ? run->body.len : 0);
+
+    for (uint32_t i = 0; i < run->argc; i++)
+        bytes += run->argv[i].len;
+    struct slice *argv = (void *)buf_reserve(&vm->input, bytes);
+
+    if (argv == NULL)
+        return SCRIPT_NO_MEMORY;
+    buf_filled(&vm->input, table);
+    vm->run = *run;
+    bool copied = copy_slice(vm, sha, &sha) &&
+                  (run->body.data == NULL || copy_slice(vm, run->body, &vm->run.body));
+
+    for (uint32_t i = 0; copied && i < run->argc; i++)
+        copied = copy_slice(vm, run->argv[i], &argv[i]);
+    vm->run.sha = (const char *)sha.data;
+    vm->run.argv = argv;
+    if (!copied)
+        reset_buffer(&vm->input);
+    return copied ? SCRIPT_REPLIED : SCRIPT_STOPPED;
+}
+
+static bool has_ended(const struct script_vm *vm)
+{
+    return !script_task_is_away(vm->task) && vm->ended;
+}
+
+/* False if the script was stopped. */
+static bool drive_task(struct script_vm *vm)
+{
+    vm->ended = false;
+    for (;;) {
+        /* The thread can hand the task back at any moment, so `ended` is read after the owner. */
+        if (!script_task_is_away(vm->task) && !vm->ended)
+            script_task_enter(vm->task);
+        if (has_ended(vm))
+            break;
+        /* On a shared CPU, the thread often preempts the loop and is already back with a command. */
+        if ((script_task_is_away(vm->task) || vm->env.must_pause(vm->env.arg)) &&
+            !vm->env.pause(vm->env.arg))
+            return false;
+    }
+    return true;
+}
+
+enum script_end script_vm_run(struct script_vm *vm, const struct script_env *env,
+                              const struct script_run *run, struct resp_out *reply)
+{
+    ASSERT(script_task_is_finished(vm->task));
+    vm->env = *env;
+    enum script_end end = copy_run(vm, run);
+
+    if (end != SCRIPT_REPLIED)
+        return end;
+    reset_reply(&vm->output);
+    vm->output.protocol = reply->protocol;
+    end = drive_task(vm) ? vm->end : SCRIPT_STOPPED;
+    if (end == SCRIPT_REPLIED)
+        resp_move(reply, &vm->output);
+    script_task_detach(vm->task);
     return end;
 }

@@ -1,5 +1,8 @@
 /* A sandboxed Lua 5.1 interpreter with Redis's libraries, and its cache of compiled scripts. It knows
- * no keys, users or connections. Nothing that one script does is visible to the next. One thread. */
+ * no keys, users or connections. Nothing that one script does is visible to the next.
+ *
+ * A script starts on the event loop's thread. Work that may be long and cannot be interrupted runs on a
+ * background thread (script_task.h). The loop's thread calls all functions here, and runs all callbacks. */
 #ifndef CLOCKWISE_WORKERS_SCRIPT_SCRIPT_VM_H
 #define CLOCKWISE_WORKERS_SCRIPT_SCRIPT_VM_H
 
@@ -19,9 +22,12 @@ struct script_env {
     /* May the script's user run this command? 1, 0, or -1 if it is no valid command. */
     int (*allows)(void *arg, uint32_t argc, const struct slice *argv);
 
-    /* Called every few microseconds, also from within libraries and the collector. It may switch to
-     * another stack for a while. Once it returns false, the script is stopped. */
-    bool (*go_on)(void *arg);
+    /* Asked every few microseconds: is the time slice over, or must the script stop? */
+    bool (*must_pause)(void *arg);
+
+    /* Let the event loop run, by switching to another stack. It may return before script_vm_is_away() has
+     * become false. If it returns false, the script is stopped. */
+    bool (*pause)(void *arg);
 
     uint64_t seed;   /* of math.random */
     uint64_t memory; /* the most bytes of the interpreter */
@@ -29,29 +35,38 @@ struct script_env {
 
 enum script_end {
     SCRIPT_REPLIED, /* the reply is written; it may be an error that the script raised */
-    SCRIPT_STOPPED, /* by go_on; the reply is incomplete, as with the next */
+    SCRIPT_STOPPED, /* by `pause`; no reply is written, as with the next */
     SCRIPT_NO_MEMORY
 };
 
 struct script_run {
     const char *sha;   /* in lower case, with a final 0 */
-    struct slice body; /* without a shebang line; needed only unless script_vm_has() */
+    struct slice body; /* without a shebang line; only its length is needed if script_vm_has() */
     bool compile_only; /* then no reply is written, except for a syntax error */
     uint32_t keys, argc;
     const struct slice *argv; /* the keys, then the other arguments */
 };
 
-/* NULL without memory. */
-struct script_vm *script_vm_new(void);
+/* wake_fd is a borrowed eventfd, which is written when the interpreter stops being away. NULL without memory
+ * or a thread. */
+struct script_vm *script_vm_new(int wake_fd);
+
+/* Waits for the background thread. */
 void script_vm_free(struct script_vm *vm);
+
+/* Does the background thread have the interpreter? It may still stop a script or free its memory after
+ * script_vm_run() has returned. The next two functions must not be called until it is done. */
+bool script_vm_is_away(const struct script_vm *vm);
 
 /* Is the script compiled? The answer holds until the next script_vm_run(). */
 bool script_vm_has(struct script_vm *vm, const char *sha);
 
+/* No argument is used after the return. */
 enum script_end script_vm_run(struct script_vm *vm, const struct script_env *env,
                               const struct script_run *run, struct resp_out *reply);
 
-/* The name of a script. */
-void script_vm_sha(struct slice body, char sha[SCRIPT_SHA_TEXT + 1]);
+/* The name of a script. The other arguments are those of mac_sha1(). */
+void script_vm_sha(struct slice body, void (*step)(void *arg), void *arg,
+                   char sha[SCRIPT_SHA_TEXT + 1]);
 
 #endif

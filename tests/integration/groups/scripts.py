@@ -2,7 +2,7 @@
 """Lua scripts: the same replies as redis-server, the sandbox, the limits, and a failover."""
 import os
 import random
-import threading
+import select
 
 import lib_redis_server
 from lib import Cluster, Error, Redis, case, equal, finish, skip
@@ -39,6 +39,11 @@ SCRIPTS = [
     "return {struct.unpack('>hBc0s', '\\255\\254\\2abcd\\0')}", "return struct.size('!8bdxh')",
     "return struct.unpack('i8', 'short')", "return {bit.tohex(255, -4), bit.band(6, 3), bit.lshift(1, 31)}",
     "local t = {3, 1, 2} table.sort(t) table.sort(t, function(a, b) return a > b end) return t",
+    "local t = {1, 2} table.insert(t, 3) table.insert(t, 1, 0) table.insert(t, 6, 9) table.insert(t, 0, 7) "
+    "return {t[0], t[7], t}",
+    "local t = {1, 2, 3, 4} return {table.remove(t), table.remove(t, 1), select('#', table.remove(t, 3)), t}",
+    "return select('#', table.remove({}))", "table.insert({})", "table.insert({}, 1, 2, 3)", "table.remove(1)",
+    "local s = ('x'):rep(2^21) redis.call('set', KEYS[1], s) return {redis.sha1hex(s), redis.call('get', KEYS[1]) == s}",
     "return {('ab'):rep(2), (''):rep(3), unpack({1, 2, 3}, 2)}",
     "return {xpcall(function() error('x', 0) end, function(e) return e .. 'y' end)}",
     "return {redis.call('info'):match('redis_version:(%d+)'), redis.call('info', 'replication'):match('role:%a+')}",
@@ -117,6 +122,8 @@ def a_script_that_passes_a_limit_has_no_effect():
             ("script_timeout", "while true do pcall(function() while true do end end) end"),
             ("script_timeout", "while true do xpcall(error, function() while true do end end) end"),
             ("script_timeout", "return (('a'):rep(200)):find(('a*'):rep(30) .. 'b')"),
+            ("script_timeout", "table.insert({}, -2^31, 1)"),
+            ("script_timeout", "local a = ('x'):rep(2^21) while a <= a do redis.call('incr', 'partial') end"),
             ("script_", "local t = {} for i = 1, 1e9 do t[i] = {i} end"),
             ("script_memory", "pcall(string.rep, 'x', 2^40)"),
             ("script_memory", "local s = 'x' while true do pcall(function() s = s .. s end) end"),
@@ -180,13 +187,14 @@ def a_script_runs_under_its_callers_rules_on_another_node():
 @case
 def other_databases_are_served_while_a_script_runs():
     leader = healthy_leader(cluster)
-    with connect(cluster, leader) as busy, cluster.redis(leader) as r:
-        done, served = threading.Event(), 0
-        busy.send("EVAL", "while true do end", 0)
-        threading.Thread(target=lambda: (busy.read_inner(), done.set())).start()
-        while not done.is_set():
-            served += r("PING") == "PONG"
-        assert served > 3, served
+    for script in ("while true do end", "while true do redis.call('ping') end",
+                   "local a = ('\\0'):rep(2^10):rep(2^12) while a <= a do end"):
+        with connect(cluster, leader) as busy, cluster.redis(leader) as r:
+            served = 0
+            busy.send("EVAL", script, 0)
+            while not select.select([busy.sock], [], [], 0)[0]:
+                served += r("PING") == "PONG"
+            assert served > 3, (script, served)
 
 
 @case
