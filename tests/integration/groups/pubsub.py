@@ -91,6 +91,18 @@ def a_fast_publisher_is_throttled_and_loses_nothing():
 
 
 @case
+def a_subscriber_that_never_reads_is_disconnected_and_its_backlog_is_freed():
+    body = b"x" * (1 << 20)
+    with subscriber(1, 0, "SUBSCRIBE", "ignored") as deaf, connect(cluster, 1, 0) as r:
+        # The limit is 32 MiB, and the kernel's socket buffers take some more.
+        assert any(r("PUBLISH", "ignored", body) == 0 for _ in range(80)), "it is still subscribed"
+        with contextlib.suppress(ConnectionResetError):
+            while deaf.sock.recv(1 << 20):
+                pass
+        eventually("the backlog is freed", lambda: int(r.info("clients")["client_reply_memory"]) < 8 << 20)
+
+
+@case
 def only_committed_transactions_and_scripts_publish():
     with subscriber(3, 1, "SUBSCRIBE", "done") as listener, connect(cluster, 1) as r, connect(cluster, 2) as other:
         everyone_counts("done", 1)
