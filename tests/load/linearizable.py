@@ -1,8 +1,10 @@
 """scripts/bench linearizable: database 1 beside etcd and Redis. docs/performance.md describes the method."""
 import concurrent.futures
 import contextlib
+import math
 import os
 import random
+import select
 import signal
 import statistics
 import time
@@ -39,6 +41,32 @@ SIZE_COMMANDS = {"hash": ["HSET c KEY 1", "HINCRBY c KEY 1"],
                  "sorted set": ["ZADD c NUMBER KEY", "ZINCRBY c 500 KEY", "ZRANK c KEY"],
                  "list": ["RPUSH c KEY", "LPUSH c KEY", "RPOP c"],
                  "stream": ["XADD c * f KEY", "XADD c MAXLEN SIZE * f KEY"]}
+
+ZEROS = "local a = ('\\0'):rep(2^10):rep(2^13) "  # 8 MiB
+NUMBERS = "local t = {} for i = 1, 1e6 do t[i] = i end "
+# All but the last few repeat one operation until the time limit stops them.
+HEAVY_SCRIPTS = {
+    "empty loop": "while true do end",
+    "commands": "while true do redis.call('GET', 'k') end",
+    "compare 8 MiB": ZEROS + "while a <= a do end",
+    "compare 250 KB, commands": "local a = ('\\0'):rep(1e3):rep(250) while a <= a do redis.call('PING') end",
+    "string to number": "local a = ('0'):rep(2^10):rep(2^14) while a + 0 do end",
+    "concatenate": ZEROS + "while true do local _ = a .. a end",
+    "upper, reverse, format": ZEROS + "while true do a:upper() a:reverse() string.format('%s', a) end",
+    "sha1hex": ZEROS + "while true do redis.sha1hex(a) end",
+    "table.remove, insert": NUMBERS + "while true do table.insert(t, 1, table.remove(t, 1)) end",
+    "table.concat": NUMBERS + "while true do table.concat(t) end",
+    "table.sort": NUMBERS + "while true do table.sort(t) end",
+    "unpack": "local t = {} while true do unpack(t, 1, 7000) end",
+    "rehash": "while true do local t = {} for i = 1, 5e5 do t[i + 0.5] = i end end",
+    "collect": "local t = {} for i = 1, 4e5 do t[i] = {} end while true do collectgarbage() end",
+    "cjson": NUMBERS + "while true do cjson.decode(cjson.encode(t)) end",
+    "cmsgpack": NUMBERS + "while true do cmsgpack.unpack(cmsgpack.pack(t)) end",
+    "fill the memory": "local t = {} while true do t = {t} end",
+    "compile 2 MB": "local a return a" + " and a" * 330_000,
+    "reply of 500,000 numbers": "local t = {} for i = 1, 5e5 do t[i] = i end return t",
+}
+SCRIPT_DELAY_LIMITS_MS = (10, 5)
 
 
 class Database1(Clockwise):
@@ -206,6 +234,32 @@ def sizes(args: Namespace, report: Report) -> None:
              f"{cost[1]:.1f} and {cost[0]:.1f} us of CPU; {errors} errors", errors)
 
 
+def longest_delay_ms(system: Database1, script: str) -> float:
+    """The slowest of the reads that one client sends to database 0 during a script and its cleanup."""
+    with system.connect(0) as busy, system.connect(0) as reader:
+        busy("SELECT", 1)
+        busy.send("EVAL", script, 0)
+        longest, until = 0.0, math.inf
+        while (start := time.monotonic()) < until:
+            reader("GET", "k")
+            longest = max(longest, time.monotonic() - start)
+            if until == math.inf and select.select([busy.sock], [], [], 0)[0]:
+                until = start + 0.1
+            time.sleep(0.0005)
+        return 1000 * longest
+
+
+def scripts(args: Namespace, report: Report) -> None:
+    """One worker serves both databases. Each script's figure is the median of the rounds."""
+    with running(Database1(1)) as ours:
+        delays = {}
+        for name, script in HEAVY_SCRIPTS.items():
+            delays[name] = statistics.median(longest_delay_ms(ours, script) for _ in range(args.rounds))
+            print(f"  {name:40} {delays[name]:8.2f} ms", flush=True)
+        worst = max(delays, key=delays.__getitem__)
+        show(report, "longest delay of database 0 by a script", delays[worst], "ms", *SCRIPT_DELAY_LIMITS_MS, worst)
+
+
 def fail_leader(args: Namespace, system: Database1 | LinearEtcd, fault: str, *flags: object) -> dict[str, Any]:
     """Write through the other members while the leader fails. Then bring it back."""
     leader = await_leader(system)
@@ -292,7 +346,7 @@ def memory(args: Namespace, report: Report) -> None:
 
 
 ROWS = {"etcd": against_etcd, "incr": incr, "single": single, "types": types, "failover": failover, "unused": unused,
-        "sizes": sizes, "memory": memory}
+        "scripts": scripts, "sizes": sizes, "memory": memory}
 
 
 def linearizable(args: Namespace, report: Report) -> None:
