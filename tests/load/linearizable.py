@@ -66,6 +66,13 @@ HEAVY_SCRIPTS = {
     "compile 2 MB": "local a return a" + " and a" * 330_000,
     "reply of 500,000 numbers": "local t = {} for i = 1, 5e5 do t[i] = i end return t",
 }
+ZADDS = "redis.call('DEL', 'z') for i = 1, 60000 do redis.call('ZADD', 'z', math.random(), i) end "
+WRITING_SCRIPTS = {
+    "60,000 ZADDs": ZADDS,
+    "100,000 SETs": "for i = 1, 1e5 do redis.call('SET', 'k' .. i, i) end",
+    "300 SETs of 100 KB": "local v = ('x'):rep(1e5) for i = 1, 300 do redis.call('SET', 'v' .. i, v) end",
+    "60,000 ZADDs, undone": ZADDS + "while true do end",
+}
 SCRIPT_DELAY_LIMITS_MS = (10, 5)
 
 
@@ -234,9 +241,10 @@ def sizes(args: Namespace, report: Report) -> None:
              f"{cost[1]:.1f} and {cost[0]:.1f} us of CPU; {errors} errors", errors)
 
 
-def longest_delay_ms(system: Database1, script: str) -> float:
-    """The slowest of the reads that one client sends to database 0 during a script and its cleanup."""
-    with system.connect(0) as busy, system.connect(0) as reader:
+def longest_delay_ms(system: Database1, script: str) -> tuple[float, bool]:
+    """The slowest read of database 0 at the leader's node, during a script and its cleanup. Did the script fail?"""
+    leader = await_leader(system)
+    with system.connect(leader) as busy, system.connect(leader) as reader:
         busy("SELECT", 1)
         busy.send("EVAL", script, 0)
         longest, until = 0.0, math.inf
@@ -244,20 +252,29 @@ def longest_delay_ms(system: Database1, script: str) -> float:
             reader("GET", "k")
             longest = max(longest, time.monotonic() - start)
             if until == math.inf and select.select([busy.sock], [], [], 0)[0]:
-                until = start + 0.1
+                until = start + 0.2
             time.sleep(0.0005)
-        return 1000 * longest
+        return 1000 * longest, busy.sock.recv(1) == b"-"
+
+
+def script_delays(args: Namespace, report: Report, row: str, nodes: int, cases: dict[str, str]) -> None:
+    """One worker serves both databases. Each script's figure is the median of the rounds."""
+    with running(Database1(nodes)) as ours:
+        delays = {}
+        for name, script in cases.items():
+            rounds, failed = zip(*(longest_delay_ms(ours, script) for _ in range(args.rounds)))
+            delays[name] = statistics.median(rounds)
+            print(f"  {name:40} {delays[name]:8.2f} ms   stopped in {sum(failed)} of {args.rounds}", flush=True)
+        worst = max(delays, key=delays.__getitem__)
+        show(report, row, delays[worst], "ms", *SCRIPT_DELAY_LIMITS_MS, worst)
 
 
 def scripts(args: Namespace, report: Report) -> None:
-    """One worker serves both databases. Each script's figure is the median of the rounds."""
-    with running(Database1(1)) as ours:
-        delays = {}
-        for name, script in HEAVY_SCRIPTS.items():
-            delays[name] = statistics.median(longest_delay_ms(ours, script) for _ in range(args.rounds))
-            print(f"  {name:40} {delays[name]:8.2f} ms", flush=True)
-        worst = max(delays, key=delays.__getitem__)
-        show(report, "longest delay of database 0 by a script", delays[worst], "ms", *SCRIPT_DELAY_LIMITS_MS, worst)
+    script_delays(args, report, "database 0's delay by a script's work", 1, HEAVY_SCRIPTS)
+
+
+def script_writes(args: Namespace, report: Report) -> None:
+    script_delays(args, report, "database 0's delay by a script's writes", 3, WRITING_SCRIPTS)
 
 
 def fail_leader(args: Namespace, system: Database1 | LinearEtcd, fault: str, *flags: object) -> dict[str, Any]:
@@ -346,7 +363,7 @@ def memory(args: Namespace, report: Report) -> None:
 
 
 ROWS = {"etcd": against_etcd, "incr": incr, "single": single, "types": types, "failover": failover, "unused": unused,
-        "scripts": scripts, "sizes": sizes, "memory": memory}
+        "scripts": scripts, "script-writes": script_writes, "sizes": sizes, "memory": memory}
 
 
 def linearizable(args: Namespace, report: Report) -> None:
