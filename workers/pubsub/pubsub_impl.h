@@ -52,10 +52,11 @@ struct pubsub_subscription {
     uint32_t count;           /* of the peer's clients */
 };
 
-/* Another worker. */
+/* Another worker with which this one exchanges subscriptions. */
 struct pubsub_peer {
     LIST_ENTRY(pubsub_peer) link;
     uint16_t member, worker;
+    bool paired;           /* of another node, over a permanent link */
     uint64_t session;      /* names this struct; the peer starts anew when it changes */
     uint64_t peer_session; /* 0: not heard from yet */
 
@@ -72,6 +73,7 @@ struct pubsub_peer {
 
     /* Messages. */
     uint64_t sent, received;
+    uint64_t checked;   /* how many of `sent` it has received, or knows to be lost */
     uint64_t published; /* its count, when last heard */
     struct pubsub_peer *next_target;
     bool is_target;
@@ -84,7 +86,8 @@ struct pubsub_peer {
 struct pubsub_member {
     struct node_id id;
     uint16_t workers;
-    struct pubsub_peer *peers;
+    bool has_roster;            /* one of its workers has sent its roster */
+    struct pubsub_peer **peers; /* [workers]; NULL: neither side has had a subscription */
 };
 
 struct pubsub {
@@ -112,11 +115,15 @@ struct pubsub {
     struct buf channel;                          /* scratch for the channel of an event */
 
     struct pubsub_links links;
-    uint16_t worker, workers;
+    uint16_t self, worker, workers;
+    uint8_t roster[(LIMIT_WORKERS + 7) / 8]; /* the local workers whose version is above 1 */
+    bool has_roster;                         /* a bit of it has been set */
+    bool knows_all;                          /* every worker of the view is a peer */
     bool has_view;
     bool learning; /* since the first view, some responsive worker has not sent its snapshot */
     struct pubsub_member members[LIMIT_MEMBERS];
     LIST_HEAD(, pubsub_peer) peers;
+    const struct pubsub_peer *awaited; /* the peer that held up the waits last, or NULL */
     uint64_t now_us, timeout_us, tick_us;
 };
 

@@ -6,22 +6,93 @@
  * An entry gives the sender's number of subscribers for a topic. CHANGES carries the entries from version
  * `base` to `version`. With base 0 it is a snapshot, which replaces everything. The receiver answers ACK, or
  * RESEND if it does not have `base`. Nothing is retransmitted: a probe reveals a loss, and a snapshot repairs
- * it. */
+ * it.
+ *
+ * A worker that has never had a subscription is at version 1, and two such workers have nothing to exchange. So a
+ * worker starts with few peers: the local workers, and those at its permanent links. The latter send a roster of
+ * their node, which names the workers that are worth asking. A worker that leaves version 1 tells all others. */
 #include "base/check.h"
 #include "base/err.h"
 #include "base/hash.h"
 #include "base/varint.h"
+#include "core/ring/pairing.h"
 #include "workers/pubsub/pubsub_impl.h"
 
 #include <stdlib.h>
 
 #define RETRY_US     100000u  /* between probes of a worker that lags, and between snapshots */
-#define PROBE_US     1000000u /* between probes while either side has subscribers */
+#define PROBE_US     1000000u /* between other probes */
 #define CHANGES_KEEP ((size_t)64 << 10)
 
 static struct slice bytes_of(const struct buf *b)
 {
     return slice_of(buf_head(b), buf_len(b));
+}
+
+/* Peers. */
+
+/* The peer for a worker of the view, which is added if it is new. NULL for this worker, and without memory. */
+static struct pubsub_peer *meet(struct pubsub *ps, uint16_t index, uint16_t worker)
+{
+    struct pubsub_member *member = &ps->members[index];
+    struct pubsub_peer *peer = member->peers[worker];
+
+    if (peer != NULL || (index == ps->self && worker == ps->worker) ||
+        (peer = calloc(1, sizeof *peer)) == NULL)
+        return peer;
+    ps->sessions++;
+    peer->member = index;
+    peer->worker = worker;
+    peer->paired =
+        index != ps->self && pairing_holds(ps->worker, ps->workers, worker, member->workers);
+    peer->session = hash64_seed(&ps->sessions, sizeof ps->sessions, ps->seed) | 1;
+    peer->needs_snapshot = true;
+    LIST_INSERT_HEAD(&ps->peers, peer, link);
+    ps->tick_us = 0;
+    return member->peers[worker] = peer;
+}
+
+static void meet_all(struct pubsub *ps)
+{
+    ps->knows_all = true;
+    for (uint16_t i = 0; i < LIMIT_MEMBERS; i++)
+        for (uint16_t w = 0; w < ps->members[i].workers; w++)
+            if (meet(ps, i, w) == NULL && (i != ps->self || w != ps->worker))
+                ps->knows_all = false;
+}
+
+static size_t roster_bytes(uint16_t workers)
+{
+    return (workers + 7u) / 8;
+}
+
+static void set_known(struct pubsub *ps, struct pubsub_peer *peer, uint64_t version)
+{
+    uint8_t bit = (uint8_t)(1u << peer->worker % 8), *byte = &ps->roster[peer->worker / 8];
+
+    peer->known = version;
+    if (peer->member != ps->self)
+        return;
+    *byte = (uint8_t)(version > 1 ? *byte | bit : *byte & ~bit);
+    ps->has_roster |= version > 1;
+}
+
+/* Probe the workers of which the roster says something else than this worker knows: it has not met them yet,
+ * or they have restarted. A node of protocol 3 has no roster, and talks to all workers. */
+static void follow_roster(struct pubsub *ps, const struct pubsub_peer *from, struct slice roster)
+{
+    struct pubsub_member *member = &ps->members[from->member];
+    bool valid = roster.len == roster_bytes(member->workers);
+
+    member->has_roster = true;
+    for (uint16_t w = 0; w < member->workers; w++) {
+        bool listed = !valid || (roster.data[w / 8] >> w % 8 & 1);
+        struct pubsub_peer *peer = listed ? meet(ps, from->member, w) : member->peers[w];
+
+        if (valid && peer != NULL && peer != from && listed != (peer->known > 1) &&
+            peer->asked_us == 0)
+            peer->asked_us = ps->now_us;
+    }
 }
 
 /* Sending. */
@@ -32,6 +103,7 @@ static bool send_to(struct pubsub *ps, struct pubsub_peer *peer, struct msg_PUBS
     m.peer_session = peer->peer_session;
     m.known = peer->known;
     m.sent = peer->sent;
+    m.received = peer->received;
     m.published = ps->published;
     int rc = ps->links.send(ps->links.context, peer->member, peer->worker,
                             &(struct msg){.kind = MSG_PUBSUB, .u.PUBSUB = m});
@@ -52,15 +124,21 @@ bool pubsub_peer_forward(struct pubsub *ps, struct pubsub_peer *peer, enum pubsu
 static void send_changes(struct pubsub *ps, struct pubsub_peer *peer, uint64_t base,
                          struct slice entries)
 {
+    /* A roster travels in snapshots, and in the probes of permanent links. */
+    bool with_roster =
+        peer->member != ps->self && (base == 0 || (peer->paired && entries.len == 0));
+
     if (peer->asked_us == 0)
         peer->asked_us = ps->now_us;
     peer->probe_us = ps->now_us + PROBE_US;
     send_to(ps, peer,
-            (struct msg_PUBSUB){.type = PUBSUB_CHANGES,
-                                .base = base,
-                                .version = ps->version,
-                                .events = ps->events,
-                                .body = entries});
+            (struct msg_PUBSUB){
+                .type = PUBSUB_CHANGES,
+                .base = base,
+                .version = ps->version,
+                .events = ps->events,
+                .body = entries,
+                .roster = slice_of(ps->roster, with_roster ? roster_bytes(ps->workers) : 0)});
 }
 
 static bool add_entry(struct buf *out, const struct pubsub_topic *topic, uint32_t count)
@@ -115,7 +193,20 @@ static bool needs_probe(const struct pubsub *ps, const struct pubsub_peer *peer,
 {
     if (peer->down || peer->known == 0 || peer->acked != ps->version || peer->asked_us != 0)
         return retry;
-    return (ps->subscriber_count > 0 || peer->subscriber.total > 0) && ps->now_us >= peer->probe_us;
+    /* The loss of the last published message shows only in a later message. */
+    bool watched =
+        peer->paired && (ps->has_roster || ps->subscriber_count > 0 || peer->subscriber.total > 0);
+
+    return (watched || peer->checked != peer->sent) && ps->now_us >= peer->probe_us;
+}
+
+/* While the partner gives no roster, the next worker of its node is asked. */
+static void find_roster(struct pubsub *ps, const struct pubsub_peer *peer)
+{
+    const struct pubsub_member *member = &ps->members[peer->member];
+
+    if (peer->paired && !member->has_roster && !pubsub_is_responsive(ps, peer))
+        meet(ps, peer->member, (uint16_t)((peer->worker + 1) % member->workers));
 }
 
 /* Send the snapshots and probes that are due. */
@@ -136,6 +227,7 @@ static void tick(struct pubsub *ps)
         } else if (!peer->needs_snapshot && needs_probe(ps, peer, retry)) {
             send_changes(ps, peer, ps->version, slice_of(NULL, 0));
         }
+        find_roster(ps, peer);
     }
     buf_free(&snapshot);
 }
@@ -158,6 +250,17 @@ void pubsub_await(struct pubsub *ps, uint64_t token)
         confirm(ps, waiter);
 }
 
+/* Does this peer alone keep every wait from ending? */
+static bool holds_up_all(const struct pubsub *ps, const struct pubsub_peer *peer)
+{
+    struct pubsub_waiter oldest = {UINT64_MAX, 0};
+
+    if (buf_len(&ps->waiters) > 0)
+        memcpy(&oldest, buf_head(&ps->waiters), sizeof oldest);
+    return pubsub_is_responsive(ps, peer) && peer->acked < oldest.version &&
+           (!ps->learning || peer->known == 0);
+}
+
 static void end_waits(struct pubsub *ps)
 {
     const struct pubsub_peer *peer;
@@ -165,7 +268,13 @@ static void end_waits(struct pubsub *ps)
     uint64_t acked = ps->version;
     bool all_known = true;
 
+    if (ps->awaited != NULL && holds_up_all(ps, ps->awaited))
+        return;
     LIST_FOREACH (peer, &ps->peers, link) {
+        if (holds_up_all(ps, peer)) {
+            ps->awaited = peer;
+            return;
+        }
         if (pubsub_is_responsive(ps, peer)) {
             acked = peer->acked < acked ? peer->acked : acked;
             all_known &= peer->known != 0;
@@ -185,6 +294,8 @@ void pubsub_turn(struct pubsub *ps, uint64_t now_us, uint64_t timeout_us)
 {
     ps->now_us = now_us;
     ps->timeout_us = timeout_us;
+    if (ps->version > 1 && !ps->knows_all)
+        meet_all(ps);
     if (ps->flushed != ps->version)
         flush_changes(ps);
     if (now_us >= ps->tick_us)
@@ -200,7 +311,7 @@ static void forget_subscriptions(struct pubsub *ps, struct pubsub_peer *peer)
     for (int kind = 0; kind < PUBSUB_KINDS; kind++)
         while (!LIST_EMPTY(&peer->subscriber.subscriptions[kind]))
             pubsub_table_remove(ps, LIST_FIRST(&peer->subscriber.subscriptions[kind]));
-    peer->known = 0;
+    set_known(ps, peer, 0);
 }
 
 static void request_snapshot(struct pubsub *ps, struct pubsub_peer *peer)
@@ -214,7 +325,7 @@ static void start_session(struct pubsub *ps, struct pubsub_peer *peer, uint64_t 
 {
     forget_subscriptions(ps, peer);
     peer->peer_session = session;
-    peer->acked = peer->sent = peer->received = peer->published = 0;
+    peer->acked = peer->sent = peer->checked = peer->received = peer->published = 0;
     peer->snapshot_us = 0;
     peer->asked_us = ps->now_us;
     peer->down = false;
@@ -282,7 +393,9 @@ static int receive_changes(struct pubsub *ps, struct pubsub_peer *peer, const st
         forget_subscriptions(ps, peer); /* the peer's next probe gets RESEND */
         return rc == -ERR_FORMAT ? rc : 0;
     }
-    peer->known = m->version;
+    set_known(ps, peer, m->version);
+    if (peer->member != ps->self && (m->base == 0 || m->roster.len > 0))
+        follow_roster(ps, peer, m->roster);
     if (peer->events != m->events) {
         peer->events = m->events;
         pubsub_publish_merge_events(ps);
@@ -291,21 +404,17 @@ static int receive_changes(struct pubsub *ps, struct pubsub_peer *peer, const st
     return 0;
 }
 
-static struct pubsub_peer *find_peer(const struct pubsub *ps, uint16_t member, uint16_t worker)
+static bool in_view(const struct pubsub *ps, uint16_t member, uint16_t worker)
 {
-    if (member >= LIMIT_MEMBERS || worker >= ps->members[member].workers)
-        return NULL;
-    struct pubsub_peer *peer = &ps->members[member].peers[worker];
-
-    return peer->session != 0 ? peer : NULL;
+    return member < LIMIT_MEMBERS && worker < ps->members[member].workers;
 }
 
 int pubsub_receive(struct pubsub *ps, uint16_t member, uint16_t worker, const struct msg_PUBSUB *m)
 {
-    struct pubsub_peer *peer = find_peer(ps, member, worker);
-
     if (m->type < PUBSUB_CHANGES || m->type > PUBSUB_SPUBLISH || m->session == 0)
         return -ERR_FORMAT;
+    struct pubsub_peer *peer = in_view(ps, member, worker) ? meet(ps, member, worker) : NULL;
+
     if (peer == NULL)
         return 0;
     if (m->session != peer->peer_session)
@@ -315,6 +424,7 @@ int pubsub_receive(struct pubsub *ps, uint16_t member, uint16_t worker, const st
         return m->type == PUBSUB_CHANGES ? receive_changes(ps, peer, m) : 0;
     check_for_loss(ps, peer, m);
     peer->acked = m->known;
+    peer->checked = m->received;
     if (m->type == PUBSUB_CHANGES)
         return receive_changes(ps, peer, m);
     if (m->type == PUBSUB_ACK) {
@@ -331,7 +441,8 @@ int pubsub_receive(struct pubsub *ps, uint16_t member, uint16_t worker, const st
 
 void pubsub_link_down(struct pubsub *ps, uint16_t member, uint16_t worker)
 {
-    struct pubsub_peer *peer = find_peer(ps, member, worker);
+    struct pubsub_peer *peer =
+        in_view(ps, member, worker) ? ps->members[member].peers[worker] : NULL;
 
     if (peer != NULL)
         peer->down = true;
@@ -341,40 +452,37 @@ void pubsub_link_down(struct pubsub *ps, uint16_t member, uint16_t worker)
 
 static void close_member(struct pubsub *ps, struct pubsub_member *member)
 {
-    for (struct pubsub_peer *peer = member->peers; member->workers > 0; member->workers--, peer++) {
-        if (peer->session != 0) {
+    for (uint16_t worker = 0; worker < member->workers; worker++) {
+        struct pubsub_peer *peer = member->peers[worker];
+
+        if (peer != NULL) {
             forget_subscriptions(ps, peer);
             LIST_REMOVE(peer, link);
+            free(peer);
         }
     }
     free(member->peers);
-    member->peers = NULL;
+    *member = (struct pubsub_member){0};
+    ps->awaited = NULL;
 }
 
 /* Without memory the member stays closed until the next view. */
-static void open_member(struct pubsub *ps, uint16_t index, uint16_t workers, bool is_self)
+static void open_member(struct pubsub *ps, uint16_t index, uint16_t workers)
 {
     struct pubsub_member *member = &ps->members[index];
 
-    member->peers = calloc(workers, sizeof *member->peers);
+    member->peers = calloc(workers, sizeof(struct pubsub_peer *));
     member->workers = member->peers != NULL ? workers : 0;
-    for (uint16_t worker = 0; worker < member->workers; worker++) {
-        struct pubsub_peer *peer = &member->peers[worker];
-
-        if (is_self && worker == ps->worker)
-            continue;
-        ps->sessions++;
-        peer->member = index;
-        peer->worker = worker;
-        peer->session = hash64_seed(&ps->sessions, sizeof ps->sessions, ps->seed) | 1;
-        peer->needs_snapshot = true;
-        LIST_INSERT_HEAD(&ps->peers, peer, link);
-    }
+    for (uint16_t worker = 0; worker < member->workers; worker++)
+        if (index == ps->self || pairing_holds(ps->worker, ps->workers, worker, workers))
+            meet(ps, index, worker);
+    ps->knows_all = false;
 }
 
 void pubsub_view(struct pubsub *ps, const struct ring_view *view)
 {
     ASSERT(ps->links.send != NULL);
+    ps->self = view->self;
     for (uint16_t i = 0; i < LIMIT_MEMBERS; i++) {
         const struct member *m = &view->members[i];
         struct pubsub_member *member = &ps->members[i];
@@ -386,7 +494,7 @@ void pubsub_view(struct pubsub *ps, const struct ring_view *view)
         close_member(ps, member);
         member->id = m->id;
         if (workers > 0)
-            open_member(ps, i, workers, i == view->self);
+            open_member(ps, i, workers);
         ps->tick_us = 0;
     }
     pubsub_publish_merge_events(ps);
