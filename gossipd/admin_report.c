@@ -6,6 +6,7 @@
 #include "base/rand.h"
 #include "base/varint.h"
 #include "core/group/group_place.h"
+#include "core/ring/pairing.h"
 #include "gossipd/admin_recover.h"
 
 #include <string.h>
@@ -119,10 +120,10 @@ void admin_report_local(struct gossipd *g, const struct ring_view *view,
     }
     for (uint16_t i = 0; i < view->member_count; i++)
         if (i != view->self && view->members[i].state < MEMBER_FAULTY)
-            links += (uint64_t)view->members[i].workers * g->conf.node.workers;
+            links += pairing_count((uint16_t)g->conf.node.workers, view->members[i].workers);
     for (uint32_t p = 0; view->epoch != 0 && p < index->partitions; p++)
         replicas += ring_keeps(index, p, view->self);
-    if (sums[CTR_peer_links_up] < links)
+    if (sums[CTR_peer_links_ready] < links)
         out->problems |= REPORT_CONNECTING;
     if (sums[CTR_store_full] != 0)
         out->problems |= REPORT_DISK_FULL;

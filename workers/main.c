@@ -358,6 +358,7 @@ static void open_links(struct worker *w)
         .incarnation = w->child.incarnation,
         .protocol = {.oldest = (uint8_t)w->conf.cluster.protocol_min,
                      .newest = (uint8_t)w->conf.cluster.protocol_max},
+        .idle_ms = w->conf.limits.peer_idle_ms,
         .listen_fd = child_fd(&w->child, "peer"),
         .runtime_dir = w->conf.node.runtime_dir,
         .wake_fd = w->wake_fd,

@@ -2,6 +2,7 @@
  * Runs in a worker; reads the segments of its siblings. */
 #include "base/err.h"
 #include "core/group/group_place.h"
+#include "core/ring/pairing.h"
 #include "workers/replica/handoff_host.h"
 #include "workers/worker.h"
 #include "workers/worker_health.h"
@@ -86,7 +87,7 @@ static bool ring_ready(const struct worker *w, const uint64_t *sums)
         return false;
     for (uint16_t i = 0; i < w->view.member_count; i++)
         if (i != w->view.self && w->view.members[i].state < MEMBER_FAULTY)
-            wanted += (uint64_t)w->view.members[i].workers * w->workers;
+            wanted += pairing_count(w->workers, w->view.members[i].workers);
     for (uint16_t i = 0; i < w->workers; i++) {
         const struct worker_seg *seg = i == w->index ? &w->seg : &w->sibling[i];
 
@@ -94,7 +95,7 @@ static bool ring_ready(const struct worker *w, const uint64_t *sums)
             atomic_load_explicit(&seg->body->state, memory_order_relaxed) != WORKER_SERVING)
             return false;
     }
-    return sums[CTR_peer_links_up] >= wanted;
+    return sums[CTR_peer_links_ready] >= wanted;
 }
 
 static void fill_replicas(const struct worker *w, struct worker_info *info)
@@ -191,6 +192,9 @@ static void publish_links(struct worker *w)
     link_set_stats(w->links, &s);
     counter_set(c, CTR_peer_links_up, s.links_up);
     counter_set(c, CTR_peer_links_older, s.links_older);
+    counter_set(c, CTR_peer_links_ready, s.links_ready);
+    counter_set(c, CTR_peer_links_closed, s.closed_idle);
+    counter_set(c, CTR_peer_heartbeats, s.pings);
     counter_set(c, CTR_peer_link_ups, s.connects);
     counter_set(c, CTR_peer_link_downs, s.downs);
     counter_set(c, CTR_peer_frames_sent, s.sent - s.mail_sent);

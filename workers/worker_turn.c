@@ -295,9 +295,9 @@ static void watch_touch(struct worker *w)
     if (w->links == NULL) /* the first turn is before they are opened */
         return;
     link_set_stats(w->links, &s);
-    if (s.connects != w->connects_seen)
+    if (s.reconnects != w->connects_seen)
         worker_turn_missed(w);
-    w->connects_seen = s.connects;
+    w->connects_seen = s.reconnects;
     sum = counter_get(&w->seg.body->counters, CTR_out_of_touch);
     for (uint16_t i = 0; i < w->workers; i++)
         if (i != w->index && segment_mapped(&w->sibling[i].segment))

@@ -126,6 +126,16 @@ void group_lead_on_find(struct group_replica *r, struct group_peer from)
                                                                            .term = r->lead->term}});
 }
 
+/* A worker that waits for the leader asks every node, so it has a link. Connecting to all others would hold up the
+ * new leader. But every worker names the leader of database 0 in its slot map. */
+static bool wants_announcement(const struct group_replica *r, uint16_t member, uint16_t worker)
+{
+    const struct group_set_host *host = &r->set->host;
+
+    return r->group == 0 || host->connected == NULL ||
+           host->connected(host->context, member, worker);
+}
+
 void group_lead_announce(struct group_replica *r)
 {
     struct group_set *s = r->set;
@@ -137,7 +147,8 @@ void group_lead_announce(struct group_replica *r)
     for (uint16_t member = 0; member < s->view->member_count; member++)
         for (uint16_t w = 0; group_link_present(s, member) && w < s->view->members[member].workers;
              w++)
-            group_lead_on_find(r, (struct group_peer){member, w});
+            if (wants_announcement(r, member, w))
+                group_lead_on_find(r, (struct group_peer){member, w});
 }
 
 static struct group_session **session_link(struct group_lead *l, uint64_t stream)

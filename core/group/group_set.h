@@ -67,6 +67,9 @@ struct group_set_host {
 
     /* The rest may be NULL. */
 
+    /* Would `send` reach this worker without opening a connection? NULL: always. */
+    bool (*connected)(void *context, uint16_t member, uint16_t worker);
+
     /* Execute a request with GROUP_SCRIPT as data_request_execute() does, or return GROUP_SUSPENDED. Its
      * database then waits, and each turn calls `resume`, which returns the same values. The arguments stay
      * valid until then. With `cancel` the script must end at once, without using the keyspace again. */

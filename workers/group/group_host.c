@@ -61,6 +61,11 @@ static void send_message(void *context, uint16_t member, uint16_t worker, struct
         worker_seg_count(&w->seg, CTR_group_messages_dropped, 1);
 }
 
+static bool is_connected(void *context, uint16_t member, uint16_t worker)
+{
+    return link_set_connected(((struct group_host *)context)->w->links, member, worker);
+}
+
 static void reply_to_client(void *context, uint64_t token, int status, struct slice reply)
 {
     struct worker *w = ((struct group_host *)context)->w;
@@ -322,6 +327,7 @@ static int open_set(struct group_host *h)
         .event = note_event,
         .now_ms = now_ms,
         .flush = flush_messages,
+        .connected = is_connected,
         .script = start_script,
         .resume = resume_script,
         .resume_ms = resume_script_ms,

@@ -19,6 +19,7 @@
 #define LINK_SILENT_MAX 1500000u /* so long a silent connection stays open */
 #define LINK_DOUBT      10000u   /* one that runs answers a PING in less */
 #define LINK_STRANGERS  128      /* accepted connections that have not proved anything yet */
+#define LINK_TICK       25000u   /* deadlines are multiples of this, so that links share wake-ups */
 #define LINK_READ_BYTES (256u << 10)
 
 /* ---- an outgoing connection: everything that this worker says to one worker of another node ---- */
@@ -30,19 +31,28 @@ enum link_state {
     LINK_UP
 };
 
+/* A link that is not permanent exists only while it is in use:
+ *
+ *   none --send--> parked --end of the iteration--> connecting --> up --idle--> closing --PONG--> parked --> none
+ *
+ * What is sent to a closing link waits for the next connection, which begins after the PONG. So the order holds. */
 struct link {
     struct link_set *set;
-    struct node_id node;
-    uint16_t member, worker; /* member in the newest view */
-    uint8_t protocol;        /* that both speak; 0: never connected yet */
-    char address[LIMIT_ADDR];
-    uint16_t port;
+    struct link_member *member;
+    uint16_t worker;
+    uint8_t protocol; /* that both speak; 0: no link to this node has connected yet */
     enum link_state state;
-    bool failed; /* down since it was last up: not worth sending to */
-    bool ever_up;
-    bool refused; /* nobody listens there */
-    bool leaving; /* it is about to end: no more writes are given to it to coordinate */
-    bool queued;  /* in set->dirty */
+    bool permanent; /* core/ring/pairing.h */
+    bool parked;    /* LINK_WAITING, but only for something to send */
+    bool closing;   /* LINK_UP, and the last frame of this connection has been sent */
+    bool failed;    /* down since it was last up: not worth sending to */
+    bool silent;    /* failed, but the connection and the queue are kept */
+    bool broken;    /* a connection has failed, and no later one has come up */
+    bool ever_up;   /* since made_us */
+    bool refused;   /* nobody listens there */
+    bool leaving;   /* it is about to end: no more writes are given to it to coordinate */
+    bool queued;    /* in set->dirty */
+    struct loop_timer timer;
     struct wire wire;
     struct loop_watch watch;
     struct link_queue out;
@@ -50,13 +60,31 @@ struct link {
     struct frame_reader in;
     uint8_t nonce[LINK_NONCE];
     uint64_t retry_at_us, retry_us;
-    uint64_t made_us;
+    uint64_t made_us;    /* when it ceased to be parked */
+    uint64_t used_us;    /* the last message in either direction, other than a PING */
+    uint64_t checked_us; /* when the timer last ran */
     uint64_t begun_us;   /* of the handshake */
     uint64_t heard_us;   /* anything from that worker, on any connection */
     uint64_t waiting_us; /* first thing sent since then; 0: nothing */
     uint64_t pinged_us;  /* last PING */
     uint64_t doubted_us; /* since when it is doubted, 0: it is not */
     struct link *next_dirty;
+};
+
+/* ---- another node ---- */
+
+struct link_member {
+    struct link_set *set;
+    struct node_id id;
+    uint16_t index; /* in the newest view */
+    char address[LIMIT_ADDR];
+    uint16_t port;                 /* of its worker 0 */
+    uint16_t workers;              /* 0 for this node and for members that have left */
+    struct link **links;           /* [workers]; NULL: no link */
+    uint16_t partner, scout;       /* the workers that are watched: see link_member.c */
+    uint16_t permanent_up, broken; /* numbers of links */
+    uint8_t protocol;              /* of the last handshake */
+    bool lost;                     /* its workers without a link are unreachable */
 };
 
 /* ---- an accepted connection: everything that one worker of another node says to this one ---- */
@@ -72,10 +100,12 @@ struct inlink {
     struct node_id node;
     uint16_t worker;
     uint64_t incarnation;
-    bool heard; /* that this worker is about to end */
+    uint16_t member; /* its index when it was last looked up */
+    bool heard;      /* that this worker is about to end */
+    bool closing;    /* the caller has sent its last frame */
     uint8_t nonce[LINK_NONCE], their_nonce[LINK_NONCE];
     bool greeted;
-    uint64_t begun_us;
+    struct loop_timer timer; /* of the handshake */
     struct inlink *next, *previous;
 };
 
@@ -99,9 +129,7 @@ struct link_set {
         refusal_log[2]; /* failed handshakes: [0] of links that we make, [1] of accepted ones */
 
     uint16_t self, members; /* of the newest view; self RING_NO_OWNER: none yet */
-    struct node_id member_id[LIMIT_MEMBERS];
-    struct link *links[LIMIT_MEMBERS]; /* [worker], NULL for self and for members that left */
-    uint16_t link_count[LIMIT_MEMBERS];
+    struct link_member member[LIMIT_MEMBERS];
     struct link *dirty;
     bool held; /* the last answer of events.may_leave was false */
 
@@ -114,11 +142,9 @@ struct link_set {
     struct mailbox_in *mail_in;
     struct mail_link sibling[LIMIT_WORKERS];
     struct loop_watch wake_watch;
-    uint64_t mail_refresh_us;
 
     struct loop_hook hook;
     struct loop_timer timer;
-    uint64_t timer_us; /* last time it ran */
     int gossip_fd;
 };
 
@@ -127,9 +153,8 @@ bool link_set_may_leave(struct link_set *s);
 int link_set_deliver(struct link_set *s, uint16_t member, uint16_t worker, const struct msg *m);
 
 /* link_out.c */
-void link_out_init(struct link *l, struct link_set *s, uint16_t member, uint16_t worker,
-                   const struct member *m);
-void link_out_close(struct link *l);
+struct link *link_out_new(struct link_member *m, uint16_t worker); /* parked; NULL without memory */
+void link_out_free(struct link *l);                                /* no callback */
 void link_out_connect(struct link *l);
 int link_out_send(struct link *l, const struct msg *m);
 void link_out_queue(struct link *l); /* have it flushed at the end of the turn */
@@ -138,12 +163,25 @@ void link_out_expect(struct link *l); /* that worker has just called: it is ther
 void link_out_fail(struct link *l);   /* close, tell of it, try again later */
 void link_out_heard(struct link *l);  /* it has said something, on whatever connection */
 void link_out_doubt(struct link *l);
-void link_out_tick(struct link *l, uint64_t now_us);
+void link_out_probe(struct link *l); /* send a PING if it is up */
+void link_out_retry(struct link *l); /* end its backoff */
+
+/* link_member.c */
+void link_member_open(struct link_member *m, const struct member *from);
+void link_member_close(struct link_member *m); /* no callback */
+/* The link to a worker, which is created if there is none. NULL without memory. */
+struct link *link_member_link(struct link_member *m, uint16_t worker);
+/* Must this link stay although it is idle? */
+bool link_member_needs(const struct link_member *m, const struct link *l);
+void link_member_scout(struct link_member *m); /* the partner is in trouble */
+void link_member_judge(struct link_member *m); /* is the node lost? */
+void link_member_failed(struct link_member *m, const struct link *l);
+void link_member_retry(struct link_member *m); /* the node is back: reconnect its broken links */
+bool link_member_ended(const struct link_member *m);
 
 /* link_in.c */
 int link_in_listen(struct link_set *s);
 void link_in_close_all(struct link_set *s);
-void link_in_tick(struct link_set *s, uint64_t now_us);
 /* A worker is gone: take in what it has still said. */
 void link_in_last_words(struct link_set *s, const struct node_id *node, uint16_t worker);
 

@@ -25,6 +25,7 @@ static void drop(struct inlink *i)
     struct link_set *s = i->set;
 
     loop_remove(s->loop, &i->watch);
+    loop_disarm(s->loop, &i->timer);
     wire_close(&i->wire);
     frame_reader_free(&i->in);
     buf_free(&i->out);
@@ -43,7 +44,7 @@ static void drop(struct inlink *i)
 static void lose(struct inlink *i)
 {
     struct link_set *s = i->set;
-    bool known = i->known;
+    bool known = i->known && !i->closing;
     uint16_t member = link_set_member(s, &i->node), worker = i->worker;
 
     drop(i);
@@ -107,6 +108,28 @@ static int tell_leaving(struct inlink *i)
     return frame_append_msg(&i->out, &m);
 }
 
+/* The caller is there, and its answers need a link. Without memory they are refused. */
+static void open_way_back(struct link_member *m, uint16_t worker)
+{
+    if (worker >= m->workers)
+        return;
+    m->lost = false;
+    struct link *l = link_member_link(m, worker);
+
+    if (l != NULL)
+        link_out_expect(l);
+}
+
+/* NULL if the caller's node is not in the view. */
+static struct link_member *member_of(struct inlink *i)
+{
+    struct link_set *s = i->set;
+
+    if (i->member >= s->members || !node_id_equal(&s->member[i->member].id, &i->node))
+        i->member = link_set_member(s, &i->node);
+    return i->member != RING_NO_OWNER ? &s->member[i->member] : NULL;
+}
+
 static int admit(struct inlink *i, const struct msg_HELLO *h, const char **why)
 {
     struct link_set *s = i->set;
@@ -125,10 +148,10 @@ static int admit(struct inlink *i, const struct msg_HELLO *h, const char **why)
     s->strangers--;
     s->stats.accepts++;
     i->in.max = LIMIT_FRAME;
+    loop_disarm(s->loop, &i->timer);
     drop_older(i);
-    struct link *l = link_set_find(s, link_set_member(s, &i->node), i->worker);
-    if (l != NULL)
-        link_out_expect(l);
+    if (member_of(i) != NULL)
+        open_way_back(&s->member[i->member], i->worker);
     return s->leaving ? tell_leaving(i) : 0;
 }
 
@@ -146,17 +169,28 @@ static int take(struct inlink *i, const struct msg *m)
             log_refusal(i, "authentication", why);
         return rc;
     }
-    uint16_t member = link_set_member(s, &i->node);
-    if (member == RING_NO_OWNER)
+    struct link_member *from = member_of(i);
+
+    if (from == NULL)
         return -ERR_DENIED;
+    if (i->closing)
+        return -ERR_FORMAT;
+    uint16_t member = from->index;
     struct link *l = link_set_find(s, member, i->worker);
+
     if (l != NULL && link_queue_lane(m) == LINK_LANE_MAIN)
         link_out_heard(l);
+    if (l != NULL && m->kind != MSG_PING)
+        l->used_us = loop_now_us(s->loop);
+    else if (m->kind != MSG_PING)
+        open_way_back(from, i->worker);
     s->stats.received++;
     if (m->kind == MSG_PING) {
-        struct msg pong = {.kind = MSG_PONG, .u.PONG = {.token = m->u.PING.token}};
+        struct msg pong = {.kind = MSG_PONG,
+                           .u.PONG = {.token = m->u.PING.token, .closing = m->u.PING.closing}};
 
         i->heard |= m->u.PING.heard != 0;
+        i->closing = m->u.PING.closing != 0;
         return frame_append_msg(&i->out, &pong);
     }
     if (m->kind == MSG_HELLO || m->kind == MSG_PONG)
@@ -243,14 +277,24 @@ static bool hear(struct inlink *i, bool all)
     return true;
 }
 
+/* The connection may be so new that its proof is still unread. */
 void link_in_last_words(struct link_set *s, const struct node_id *node, uint16_t worker)
 {
     struct inlink *i = s->inlinks;
 
-    while (i != NULL && !(i->known && i->worker == worker && node_id_equal(&i->node, node)))
+    while (i != NULL && !(i->greeted && i->worker == worker && node_id_equal(&i->node, node)))
         i = i->next;
-    if (i != NULL)
-        hear(i, true);
+    if (i != NULL && hear(i, true) && buf_len(&i->out) > 0)
+        loop_modify(s->loop, &i->watch, EPOLLIN | EPOLLOUT);
+}
+
+/* Strangers have to prove themselves in time. */
+static void on_late(void *arg)
+{
+    struct inlink *i = arg;
+
+    i->set->stats.dropped_handshake++;
+    drop(i);
 }
 
 static void on_ready(void *arg, uint32_t events)
@@ -291,7 +335,6 @@ static void on_accept(void *arg, uint32_t events)
         i->set = s;
         wire_init(&i->wire, fd);
         sockaddr_read(&from, i->address, &port);
-        i->begun_us = clock_mono_us();
         setsockopt(fd, IPPROTO_TCP, TCP_NODELAY, &one, sizeof one);
         frame_reader_init(&i->in, STRANGER_FRAME);
         buf_init(&i->out, 1u << 20);
@@ -306,6 +349,7 @@ static void on_accept(void *arg, uint32_t events)
             i->next->previous = i;
         s->inlinks = i;
         s->strangers++;
+        loop_arm(s->loop, &i->timer, clock_mono_us() + LINK_HELLO_TIME, on_late, i);
     }
 }
 
@@ -332,8 +376,9 @@ bool link_set_left(const struct link_set *s)
 {
     bool all = true;
 
+    /* A caller that has been greeted sends its queued writes right behind its proof. */
     for (const struct inlink *i = s->inlinks; i != NULL; i = i->next)
-        all &= !i->known || i->heard;
+        all &= !i->greeted || i->heard;
     return all;
 }
 
@@ -342,20 +387,4 @@ void link_in_close_all(struct link_set *s)
     loop_remove(s->loop, &s->listener);
     while (s->inlinks != NULL)
         drop(s->inlinks);
-}
-
-/* Strangers have to prove themselves in time. */
-void link_in_tick(struct link_set *s, uint64_t now_us)
-{
-    struct inlink *next;
-
-    if (s->strangers == 0)
-        return;
-    for (struct inlink *i = s->inlinks; i != NULL; i = next) {
-        next = i->next;
-        if (!i->known && now_us - i->begun_us > LINK_HELLO_TIME) {
-            s->stats.dropped_handshake++;
-            drop(i);
-        }
-    }
 }

@@ -5,35 +5,82 @@
 #include "base/err.h"
 #include "base/log.h"
 #include "base/rand.h"
+#include "base/varint.h"
+#include "core/ring/pairing.h"
 #include "ipc/sockaddr.h"
 #include "workers/link/link_impl.h"
 
 #include <errno.h>
 #include <netinet/in.h>
 #include <netinet/tcp.h>
-#include <stdio.h>
+#include <stdlib.h>
 #include <string.h>
 #include <sys/socket.h>
 #include <unistd.h>
 
 static void on_ready(void *arg, uint32_t events);
+static void schedule(struct link *l);
 
-void link_out_init(struct link *l, struct link_set *s, uint16_t member, uint16_t worker,
-                   const struct member *m)
+struct link *link_out_new(struct link_member *m, uint16_t worker)
 {
-    memset(l, 0, sizeof *l);
-    l->set = s;
-    l->member = member;
-    l->worker = worker;
-    l->node = m->id;
-    snprintf(l->address, sizeof l->address, "%s", m->address);
-    l->port = (uint16_t)(m->peer_port + worker);
+    struct link_set *s = m->set;
+    struct link *l = malloc(sizeof *l);
+
+    if (l == NULL)
+        return NULL;
+    *l = (struct link){
+        .set = s,
+        .member = m,
+        .worker = worker,
+        .protocol = m->protocol,
+        .permanent = pairing_holds(s->conf.worker, s->conf.workers, worker, m->workers),
+        .parked = true,
+        .failed = m->lost, /* only a scout is opened then */
+        .retry_us = LINK_RETRY_MIN,
+        .used_us = m->lost ? 0 : loop_now_us(s->loop),
+    };
     wire_init(&l->wire, -1);
-    l->retry_us = LINK_RETRY_MIN;
-    l->made_us = clock_mono_us();
     buf_init(&l->hello, 4096);
     frame_reader_init(&l->in, 4096);
     s->stats.links_known++;
+    schedule(l);
+    return l;
+}
+
+static uint16_t port_of(const struct link *l)
+{
+    return (uint16_t)(l->member->port + l->worker);
+}
+
+static uint32_t ready_links(const struct link_member *m)
+{
+    return m->broken == 0 ? m->permanent_up : 0;
+}
+
+/* Change the member's numbers of links, and the total that follows from them. */
+static void count_links(struct link_member *m, int permanent_up, int broken)
+{
+    m->set->stats.links_ready -= ready_links(m);
+    m->permanent_up = (uint16_t)(m->permanent_up + permanent_up);
+    m->broken = (uint16_t)(m->broken + broken);
+    m->set->stats.links_ready += ready_links(m);
+}
+
+static void set_broken(struct link *l, bool broken)
+{
+    count_links(l->member, 0, broken - l->broken);
+    l->broken = broken;
+}
+
+/* Is it being opened on demand? It then stands for a link that is up, and fails no sooner than one. */
+static bool is_opening(const struct link *l)
+{
+    return l->state != LINK_UP && !l->permanent && !l->broken && !l->parked;
+}
+
+static bool may_write(const struct link *l)
+{
+    return l->state == LINK_UP && !l->closing;
 }
 
 static bool is_older(const struct link *l)
@@ -49,10 +96,12 @@ static void hang_up(struct link *l)
     if (l->state == LINK_UP) {
         l->set->stats.links_up--;
         l->set->stats.links_older -= is_older(l);
+        count_links(l->member, -l->permanent, 0);
     }
     loop_remove(l->set->loop, &l->watch);
     wire_close(&l->wire);
     l->state = LINK_WAITING;
+    l->closing = false;
     buf_clear(&l->hello);
     frame_reader_free(&l->in);
     frame_reader_init(&l->in, 4096);
@@ -66,19 +115,58 @@ static void disconnect(struct link *l)
     link_queue_clear(&l->out);
 }
 
-void link_out_close(struct link *l)
+void link_out_free(struct link *l)
 {
+    struct link_set *s = l->set;
+    struct link **at = &s->dirty;
+
+    if (l->queued) {
+        while (*at != l)
+            at = &(*at)->next_dirty;
+        *at = l->next_dirty;
+    }
     disconnect(l);
+    set_broken(l, false);
+    loop_disarm(s->loop, &l->timer);
     buf_free(&l->hello);
     frame_reader_free(&l->in);
-    l->set->stats.links_known--;
+    l->member->links[l->worker] = NULL;
+    s->stats.links_known--;
+    free(l);
 }
 
 static void give_up(struct link *l)
 {
     l->failed = true;
     l->set->stats.downs++;
-    link_set_verdict(l->set, &l->node, l->worker, false);
+    link_set_verdict(l->set, &l->member->id, l->worker, false);
+}
+
+/* Answer the queued PUTs with a refusal, so that they go to the next coordinator. None of them has been written.
+ * Otherwise their outcome would be unknown, only because no link was open to show the failure earlier. */
+static void refuse_unsent_writes(struct link *l)
+{
+    struct link_set *s = l->set;
+    struct buf *lane = &l->out.lane[LINK_LANE_MAIN], frames = *lane;
+    struct msg m;
+
+    ASSERT(l->failed && l->out.run == 0);
+    *lane = (struct buf){0};
+    for (size_t len; buf_len(&frames) > 0; buf_consume(&frames, len)) {
+        const uint8_t *frame = buf_head(&frames);
+
+        len = FRAME_HEADER + load_le32(frame);
+        int rc = msg_codec_decode(s->codec, slice_of(frame + FRAME_HEADER, len - FRAME_HEADER), &m);
+
+        if (rc == 0 && m.kind == MSG_PUT)
+            s->events.on_message(s->events.arg, l->member->index, l->worker,
+                                 &(struct msg){.kind = MSG_PUT_DONE,
+                                               .u.PUT_DONE = {.request = m.u.PUT.request,
+                                                              .status = ERR_UNAVAILABLE}});
+        else if (l->silent) /* without memory its request times out */
+            (void)buf_append(lane, frame, len);
+    }
+    buf_free(&frames);
 }
 
 /* Nobody is to wait for it any longer. The connection stays: it may only be slow, and closing it would take the
@@ -86,49 +174,62 @@ static void give_up(struct link *l)
 static void fall_silent(struct link *l)
 {
     give_up(l);
-    l->set->events.on_silent(l->set->events.arg, l->member, l->worker);
-}
-
-static bool is_silent(const struct link *l)
-{
-    return l->failed && l->state == LINK_UP;
+    l->silent = true;
+    if (!may_write(l))
+        refuse_unsent_writes(l);
+    l->set->events.on_silent(l->set->events.arg, l->member->index, l->worker);
 }
 
 static void be_back(struct link *l)
 {
-    l->failed = false;
-    link_set_verdict(l->set, &l->node, l->worker, true);
+    l->failed = l->silent = l->member->lost = false;
+    link_set_verdict(l->set, &l->member->id, l->worker, true);
+}
+
+/* The other side turns us away while it has not heard of us yet, or has too many handshakes in progress. What is
+ * queued waits for the next call. False if that has gone on for too long. */
+static bool call_again(struct link *l)
+{
+    if (l->ever_up || clock_mono_us() - l->made_us >= LINK_GRACE)
+        return false;
+    hang_up(l);
+    l->retry_at_us = clock_mono_us() + LINK_RETRY_MIN;
+    schedule(l);
+    return true;
 }
 
 void link_out_fail(struct link *l)
 {
     struct link_set *s = l->set;
-    bool tell = !l->failed || is_silent(l);
 
-    /* While a ring is young the other side may not have heard of us yet and turn us away: what is
-     * queued waits for the next call. */
-    if (l->state == LINK_GREETING && !l->ever_up && clock_mono_us() - l->made_us < LINK_GRACE) {
-        hang_up(l);
-        l->retry_at_us = clock_mono_us() + LINK_RETRY_MIN;
+    if (l->state == LINK_GREETING && call_again(l))
         return;
-    }
     /* Its answers come by another connection, and some may have come before its end. */
     if (l->state == LINK_UP)
-        link_in_last_words(s, &l->node, l->worker);
+        link_in_last_words(s, &l->member->id, l->worker);
+    bool tell = !l->failed || l->silent, unsent = !may_write(l);
+
+    hang_up(l);
+    set_broken(l, true);
+    l->silent = false;
+    if (!l->failed)
+        give_up(l);
+    if (unsent)
+        refuse_unsent_writes(l);
     disconnect(l);
     l->retry_at_us = clock_mono_us() + l->retry_us;
     l->retry_us = l->retry_us * 2 < LINK_RETRY_MAX ? l->retry_us * 2 : LINK_RETRY_MAX;
-    if (!l->failed)
-        give_up(l);
+    schedule(l);
     if (tell)
-        s->events.on_down(s->events.arg, l->member, l->worker);
+        s->events.on_down(s->events.arg, l->member->index, l->worker);
+    link_member_failed(l->member, l);
 }
 
 /* ---- connecting ---- */
 
 static int begin_connect(const struct link *l)
 {
-    int fd = sockaddr_connect(l->address, l->port), one = 1;
+    int fd = sockaddr_connect(l->member->address, port_of(l)), one = 1;
 
     if (fd >= 0)
         setsockopt(fd, IPPROTO_TCP, TCP_NODELAY, &one, sizeof one);
@@ -139,6 +240,11 @@ void link_out_connect(struct link *l)
 {
     ASSERT(l->state == LINK_WAITING && l->wire.fd < 0);
     l->begun_us = clock_mono_us();
+    if (l->parked) {
+        l->parked = l->ever_up = false;
+        l->made_us = l->begun_us;
+        l->waiting_us = is_opening(l) ? l->begun_us : 0;
+    }
     wire_init(&l->wire, begin_connect(l));
     if (l->wire.fd < 0 ||
         loop_add(l->set->loop, &l->watch, l->wire.fd, EPOLLIN | EPOLLOUT, on_ready, l) != 0) {
@@ -147,14 +253,25 @@ void link_out_connect(struct link *l)
         return;
     }
     l->state = LINK_CONNECTING;
+    schedule(l);
+}
+
+void link_out_retry(struct link *l)
+{
+    l->retry_us = LINK_RETRY_MIN;
+    l->retry_at_us = 0;
+    schedule(l);
 }
 
 /* Answers to what it asks must not be refused because our own connection has not come back yet: they wait
  * for it, as they do when a ring is young. */
 void link_out_expect(struct link *l)
 {
+    if (l->silent)
+        l->waiting_us = loop_now_us(l->set->loop);
     if (l->failed)
         be_back(l);
+    l->used_us = loop_now_us(l->set->loop);
     l->retry_us = LINK_RETRY_MIN;
     if (l->state == LINK_WAITING)
         link_out_connect(l);
@@ -163,7 +280,7 @@ void link_out_expect(struct link *l)
 static void log_refusal(struct link *l, const char *step, const char *why)
 {
     log_limited(&l->set->refusal_log[0], LOG_WARN, "%s with the worker at %s:%u failed: %s", step,
-                l->address, l->port, why);
+                l->member->address, port_of(l), why);
 }
 
 /* Is the connection there, and its TLS handshake done if there is one? */
@@ -188,6 +305,8 @@ static bool connected(struct link *l)
         loop_modify(l->set->loop, &l->watch, wanted);
         return false;
     }
+    if (rc == -ERR_CLOSED && l->wire.tls != NULL && is_opening(l) && call_again(l))
+        return false;
     if (rc == -ERR_DENIED)
         l->set->stats.dropped_handshake++;
     if (rc != 0 && l->wire.tls != NULL)
@@ -219,7 +338,8 @@ static int finish_greeting(struct link *l, const struct msg *m)
     if (m->kind != MSG_HELLO)
         return -ERR_FORMAT;
     int rc = link_hello_check(s, h, &why);
-    if (rc == 0 && (memcmp(h->node.data, l->node.b, NODE_ID_BYTES) != 0 || h->worker != l->worker))
+    if (rc == 0 &&
+        (memcmp(h->node.data, l->member->id.b, NODE_ID_BYTES) != 0 || h->worker != l->worker))
         rc = -ERR_DENIED; /* somebody else lives there now */
     if (rc == 0)
         rc = link_hello_verify(s, &l->wire, h, LINK_CALLED, l->nonce, h->nonce.data, &why);
@@ -229,15 +349,22 @@ static int finish_greeting(struct link *l, const struct msg *m)
         rc = link_hello_append(s, &l->hello, LINK_CALLER, l->nonce, h->nonce.data, l->worker, true);
     if (rc != 0)
         return rc;
+    bool returns = l->permanent || l->broken || l->failed;
+
     l->state = LINK_UP;
     l->ever_up = true;
-    l->leaving = false; /* this is its successor */
+    l->leaving = l->member->lost = false; /* this is its successor */
     l->protocol = protocol_common(s->conf.protocol, protocol_unpack(h->protocol));
+    l->member->protocol = l->protocol;
+    count_links(l->member, l->permanent, 0);
+    set_broken(l, false);
     s->stats.links_up++;
     s->stats.links_older += is_older(l);
     s->stats.connects++;
+    s->stats.reconnects += returns;
     l->retry_us = LINK_RETRY_MIN;
     l->heard_us = clock_mono_us();
+    l->doubted_us = 0;
     l->waiting_us = buf_len(&l->out.lane[LINK_LANE_MAIN]) > 0 ? l->heard_us : 0;
     if (l->protocol < PROTOCOL_GROUPS)
         buf_clear(&l->out.lane[LINK_LANE_GROUP]);
@@ -245,6 +372,9 @@ static int finish_greeting(struct link *l, const struct msg *m)
         buf_clear(&l->out.lane[LINK_LANE_PUBSUB]);
     if (l->failed)
         be_back(l);
+    if (l->permanent)
+        link_member_retry(l->member);
+    schedule(l);
     link_out_flush(l);
     return 0;
 }
@@ -296,7 +426,7 @@ static int write_frames(struct link *l)
 void link_set_write_groups(struct link_set *s)
 {
     for (struct link *l = s->dirty; l != NULL; l = l->next_dirty)
-        if (l->state == LINK_UP && buf_len(&l->hello) == 0)
+        if (may_write(l) && buf_len(&l->hello) == 0)
             (void)write_lanes(l, false);
 }
 
@@ -313,7 +443,7 @@ void link_out_flush(struct link *l)
 {
     int rc = write_hello(l);
 
-    if (rc == 1 && l->state == LINK_UP)
+    if (rc == 1 && may_write(l))
         rc = write_frames(l);
     if (rc < 0) {
         link_out_fail(l);
@@ -344,6 +474,8 @@ static int append(struct link *l, enum link_lane lane, const struct msg *m)
     if (rc != 0)
         return rc;
     l->set->stats.sent++;
+    if (m->kind != MSG_PING)
+        l->used_us = loop_now_us(l->set->loop);
     link_out_queue(l);
     return 0;
 }
@@ -356,6 +488,19 @@ static int send_in_own_lane(struct link *l, const struct msg *m, uint8_t since)
     return append(l, link_queue_lane(m), m);
 }
 
+/* The interval at which a link that waits for an answer is checked. */
+static uint64_t check_us(const struct link *l)
+{
+    return l->set->conf.peer_timeout_ms * 125ull;
+}
+
+static void start_waiting(struct link *l)
+{
+    l->waiting_us = loop_now_us(l->set->loop);
+    if (l->timer.deadline_us > l->waiting_us + check_us(l) + LINK_TICK)
+        schedule(l);
+}
+
 int link_out_send(struct link *l, const struct msg *m)
 {
     struct link_set *s = l->set;
@@ -364,19 +509,33 @@ int link_out_send(struct link *l, const struct msg *m)
         return send_in_own_lane(l, m, PROTOCOL_GROUPS);
     if (m->kind == MSG_PUBSUB)
         return send_in_own_lane(l, m, PROTOCOL_PUBSUB);
-    if ((l->failed && !(is_silent(l) && is_answer(m))) || l->protocol < known_since(m) ||
+    if ((l->failed && !(l->silent && is_answer(m))) || l->protocol < known_since(m) ||
         (l->leaving && m->kind == MSG_PUT))
         return -ERR_UNAVAILABLE;
     /* A PING that the journal holds back would end the connection, which the groups need. */
     bool overtakes = s->held && m->kind == MSG_PING && m->u.PING.heard == 0;
     int rc = append(l, overtakes ? LINK_LANE_GROUP : LINK_LANE_MAIN, m);
 
-    if (rc == 0 && l->waiting_us == 0)
-        l->waiting_us = loop_now_us(s->loop);
+    if (rc == 0 && l->waiting_us == 0 && l->state == LINK_UP)
+        start_waiting(l);
     return rc;
 }
 
 /* ---- input: the answer to HELLO, then PONGs ---- */
+
+/* The other worker has taken in everything, and expects the end of the connection. */
+static void park(struct link *l)
+{
+    hang_up(l);
+    l->parked = true;
+    l->waiting_us = l->doubted_us = 0;
+    l->set->stats.closed_idle++;
+    if (l->failed)
+        be_back(l);
+    schedule(l);
+    if (link_queue_bytes(&l->out) > 0 || link_member_needs(l->member, l))
+        link_out_connect(l);
+}
 
 static int take(struct link *l, struct slice payload)
 {
@@ -389,10 +548,18 @@ static int take(struct link *l, struct slice payload)
         return finish_greeting(l, &m);
     if (m.kind != MSG_PONG)
         return -ERR_FORMAT;
+    if (m.u.PONG.closing != 0) {
+        if (!l->closing)
+            return -ERR_FORMAT;
+        park(l);
+        return 0;
+    }
     link_out_heard(l);
     if (m.u.PONG.leaving != 0 && !l->leaving) {
         l->leaving = true;
         (void)link_out_send(l, &(struct msg){.kind = MSG_PING, .u.PING = {.heard = 1}});
+        if (l->worker == l->member->partner)
+            link_member_scout(l->member);
     }
     return 0;
 }
@@ -415,10 +582,10 @@ static void on_input(struct link *l)
             return;
         }
         frame_reader_filled(&l->in, (size_t)n);
-        while (l->wire.fd >= 0 && (rc = frame_reader_next(&l->in, &payload)) == 1)
+        while (l->state >= LINK_GREETING && (rc = frame_reader_next(&l->in, &payload)) == 1)
             if ((rc = take(l, payload)) != 0)
                 break;
-        if (l->wire.fd < 0)
+        if (l->state < LINK_GREETING) /* that connection has ended */
             return;
         if (rc < 0) {
             if (rc == -ERR_FORMAT)
@@ -442,7 +609,7 @@ static void on_ready(void *arg, uint32_t events)
     }
     if (events & (EPOLLIN | EPOLLHUP | EPOLLERR))
         on_input(l);
-    if (l->wire.fd < 0 || !(events & EPOLLOUT))
+    if (l->state < LINK_GREETING || !(events & EPOLLOUT))
         return;
     uint64_t before = l->set->stats.bytes_out;
     link_out_flush(l);
@@ -456,9 +623,12 @@ static void on_ready(void *arg, uint32_t events)
 
 void link_out_heard(struct link *l)
 {
+    if (!may_write(l)) /* it waits for an answer on this very connection */
+        return;
     l->heard_us = loop_now_us(l->set->loop);
     l->waiting_us = l->doubted_us = 0;
-    if (is_silent(l))
+    l->member->lost = false;
+    if (l->silent)
         be_back(l);
 }
 
@@ -466,10 +636,15 @@ static void ping(struct link *l, uint64_t now_us)
 {
     struct msg m = {.kind = MSG_PING, .u.PING = {.token = now_us}};
 
-    if (now_us - l->pinged_us < l->set->conf.peer_timeout_ms * 250ull)
+    if (!may_write(l) || now_us < l->pinged_us + l->set->conf.peer_timeout_ms * 250ull)
         return; /* one every quarter of the timeout is enough */
     l->pinged_us = now_us;
-    link_out_send(l, &m);
+    l->set->stats.pings += link_out_send(l, &m) == 0;
+}
+
+void link_out_probe(struct link *l)
+{
+    ping(l, loop_now_us(l->set->loop));
 }
 
 void link_out_doubt(struct link *l)
@@ -477,14 +652,75 @@ void link_out_doubt(struct link *l)
     uint64_t now_us = loop_now_us(l->set->loop);
     bool just_heard = l->waiting_us == 0 && now_us < l->heard_us + LINK_DOUBT;
 
-    if (l->state != LINK_UP || just_heard || l->doubted_us != 0)
+    if ((l->state != LINK_UP && !is_opening(l)) || just_heard || l->doubted_us != 0)
         return;
     l->doubted_us = now_us;
     l->pinged_us = 0; /* the answer to an earlier PING may have come already */
     ping(l, now_us);
 }
 
-void link_out_tick(struct link *l, uint64_t now_us)
+/* ---- the timer ---- */
+
+/* Rounded down, so that one wake-up pings all links. */
+static uint64_t heartbeat_at(const struct link *l)
+{
+    uint64_t half_us = l->set->conf.peer_timeout_ms * 500ull;
+
+    return (l->heard_us / half_us + 4) * half_us;
+}
+
+static uint64_t idle_at(const struct link *l)
+{
+    uint32_t idle_ms = l->set->conf.idle_ms;
+
+    return idle_ms == 0 || link_member_needs(l->member, l) ? LOOP_NEVER
+                                                           : l->used_us + idle_ms * 1000ull;
+}
+
+/* An older worker would take the end of the connection for a failure. */
+static uint64_t close_at(const struct link *l)
+{
+    return may_write(l) && !l->failed && l->protocol >= PROTOCOL_IDLE_LINKS ? idle_at(l)
+                                                                            : LOOP_NEVER;
+}
+
+static void begin_closing(struct link *l, uint64_t now_us)
+{
+    const struct msg last = {.kind = MSG_PING, .u.PING = {.closing = 1}};
+
+    if (link_queue_bytes(&l->out) > 0 || frame_append_msg(&l->hello, &last) != 0) {
+        l->used_us = now_us;
+        return;
+    }
+    l->closing = true;
+    if (l->waiting_us == 0)
+        l->waiting_us = now_us;
+    link_out_queue(l);
+}
+
+/* A link that is up or opening has waited for an answer since l->waiting_us. */
+static void check_silence(struct link *l, uint64_t now_us)
+{
+    uint64_t timeout_us = l->set->conf.peer_timeout_ms * 1000ull;
+    uint64_t since_us = l->checked_us > l->waiting_us ? l->checked_us : l->waiting_us;
+
+    if (now_us > since_us + timeout_us / 2) { /* this worker has stalled: the silence was its own */
+        l->waiting_us = now_us;
+        l->doubted_us = 0;
+    }
+    if (l->worker == l->member->partner && l->pinged_us >= l->waiting_us &&
+        now_us >= l->pinged_us + timeout_us / 8)
+        link_member_scout(l->member);
+    if (l->failed && now_us > l->waiting_us + timeout_us + LINK_SILENT_MAX)
+        link_out_fail(l);
+    else if (!l->failed && now_us > l->waiting_us + timeout_us)
+        fall_silent(l);
+    else if (now_us > l->waiting_us + timeout_us / 2)
+        ping(l, now_us);
+    link_member_judge(l->member);
+}
+
+static void check_connection(struct link *l, uint64_t now_us)
 {
     uint64_t timeout_us = l->set->conf.peer_timeout_ms * 1000ull;
 
@@ -495,18 +731,65 @@ void link_out_tick(struct link *l, uint64_t now_us)
         break;
     case LINK_CONNECTING:
     case LINK_GREETING:
-        if (now_us - l->begun_us > (l->failed ? LINK_HELLO_TIME : timeout_us))
+        if (!is_opening(l) && now_us - l->begun_us > (l->failed ? LINK_HELLO_TIME : timeout_us))
             link_out_fail(l);
         break;
     case LINK_UP:
-        if (l->failed && now_us > l->waiting_us + timeout_us + LINK_SILENT_MAX)
-            link_out_fail(l);
-        else if (!l->failed && l->waiting_us != 0 && now_us > l->waiting_us + timeout_us)
-            fall_silent(l);
-        else if (l->waiting_us != 0 && now_us > l->waiting_us + timeout_us / 2)
-            ping(l, now_us);
-        else if (l->waiting_us == 0 && now_us > l->heard_us + 2 * timeout_us)
+        if (now_us >= close_at(l))
+            begin_closing(l, now_us);
+        else if (l->waiting_us == 0 && now_us >= heartbeat_at(l))
             ping(l, now_us);
         break;
     }
+}
+
+/* A broken link to a lost node says nothing that the member does not say. */
+static bool is_unneeded(const struct link *l, uint64_t now_us)
+{
+    if (l->parked)
+        return link_queue_bytes(&l->out) == 0;
+    return l->state == LINK_WAITING && l->broken && l->failed && l->member->lost &&
+           now_us >= idle_at(l);
+}
+
+static void on_timer(void *arg)
+{
+    struct link *l = arg;
+    uint64_t now_us = clock_mono_us();
+
+    if (is_unneeded(l, now_us)) {
+        if (l->failed) /* gossipd would keep the failure report for ever */
+            link_set_verdict(l->set, &l->member->id, l->worker, true);
+        link_out_free(l);
+        return;
+    }
+    if (l->waiting_us != 0)
+        check_silence(l, now_us);
+    check_connection(l, now_us);
+    l->checked_us = now_us;
+    schedule(l);
+}
+
+static uint64_t earlier(uint64_t a, uint64_t b)
+{
+    return a < b ? a : b;
+}
+
+/* The timer may run early, so a message that only postpones a deadline need not move it. */
+static void schedule(struct link *l)
+{
+    uint64_t now_us = loop_now_us(l->set->loop), due_us = now_us + check_us(l);
+
+    if (l->waiting_us != 0 && l->waiting_us < now_us)
+        due_us -= (now_us - l->waiting_us) % check_us(l);
+    if (l->parked)
+        due_us = now_us;
+    else if (l->state == LINK_WAITING)
+        due_us = l->waiting_us != 0 ? earlier(due_us, l->retry_at_us) : l->retry_at_us;
+    else if (l->state == LINK_UP)
+        due_us = earlier(l->waiting_us != 0 ? due_us : heartbeat_at(l), close_at(l));
+    if (due_us <= now_us)
+        due_us = now_us + 1;
+    loop_arm(l->set->loop, &l->timer, (due_us + LINK_TICK - 1) / LINK_TICK * LINK_TICK, on_timer,
+             l);
 }

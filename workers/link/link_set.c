@@ -16,7 +16,6 @@
 #include <sys/un.h>
 #include <unistd.h>
 
-#define TICK_US         25000u
 #define MAIL_REFRESH_US 1000000u
 
 /* ---- finding ---- */
@@ -24,16 +23,25 @@
 uint16_t link_set_member(const struct link_set *s, const struct node_id *id)
 {
     for (uint16_t i = 0; i < s->members; i++)
-        if (node_id_equal(&s->member_id[i], id))
+        if (node_id_equal(&s->member[i].id, id))
             return i;
     return RING_NO_OWNER;
 }
 
+static bool has_worker(const struct link_set *s, uint16_t member, uint16_t worker)
+{
+    return member < s->members && worker < s->member[member].workers;
+}
+
 struct link *link_set_find(const struct link_set *s, uint16_t member, uint16_t worker)
 {
-    if (member >= s->members || worker >= s->link_count[member])
-        return NULL;
-    return &s->links[member][worker];
+    return has_worker(s, member, worker) ? s->member[member].links[worker] : NULL;
+}
+
+/* Is a worker that has no link worth opening one to? */
+static bool may_open(const struct link_set *s, uint16_t member, uint16_t worker)
+{
+    return has_worker(s, member, worker) && !s->member[member].lost;
 }
 
 /* ---- what others do with it ---- */
@@ -46,7 +54,15 @@ int link_set_send(struct link_set *s, uint16_t member, uint16_t worker, const st
     }
     struct link *l = link_set_find(s, member, worker);
 
+    if (l == NULL && may_open(s, member, worker) &&
+        !(m->kind == MSG_PUT && link_set_ended(s, member)))
+        l = link_member_link(&s->member[member], worker);
     return l == NULL ? -ERR_UNAVAILABLE : link_out_send(l, m);
+}
+
+bool link_set_connected(const struct link_set *s, uint16_t member, uint16_t worker)
+{
+    return member == s->self || link_set_find(s, member, worker) != NULL;
 }
 
 size_t link_set_pubsub_backlog(const struct link_set *s, uint16_t member, uint16_t worker)
@@ -66,7 +82,7 @@ bool link_set_reachable(const struct link_set *s, uint16_t member, uint16_t work
 
     /* A doubted one is: the coordination asks others first, but has to try it when they are not
      * enough. It may only be busy, and a request refused for that would be refused for nothing. */
-    return l != NULL && !l->failed;
+    return l != NULL ? !l->failed : may_open(s, member, worker);
 }
 
 static bool is_overdue(const struct link_set *s, uint64_t doubted_us)
@@ -80,17 +96,12 @@ bool link_set_answers(const struct link_set *s, uint16_t member, uint16_t worker
 
     if (member == s->self)
         return !link_set_awaits(s, worker) && !is_overdue(s, s->sibling[worker].doubted_us);
-    return l != NULL && !l->failed && !is_overdue(s, l->doubted_us);
+    return l != NULL ? !l->failed && !is_overdue(s, l->doubted_us) : may_open(s, member, worker);
 }
 
 bool link_set_ended(const struct link_set *s, uint16_t member)
 {
-    const struct link *l = s->links[member];
-    uint16_t gone = 0;
-
-    while (gone < s->link_count[member] && (l[gone].refused || l[gone].leaving))
-        gone++;
-    return gone > 0 && gone == s->link_count[member];
+    return link_member_ended(&s->member[member]);
 }
 
 bool link_set_awaits(const struct link_set *s, uint16_t worker)
@@ -137,8 +148,9 @@ bool link_set_flushed(const struct link_set *s)
     bool all = true;
 
     for (uint16_t i = 0; i < s->members; i++)
-        for (uint16_t w = 0; w < s->link_count[i]; w++)
-            all &= link_queue_bytes(&s->links[i][w].out) == 0;
+        for (uint16_t w = 0; w < s->member[i].workers; w++)
+            all &=
+                s->member[i].links[w] == NULL || link_queue_bytes(&s->member[i].links[w]->out) == 0;
     for (uint16_t w = 0; w < s->conf.workers; w++)
         all &= link_queue_bytes(&s->sibling[w].out) == 0 || s->sibling[w].down;
     return all;
@@ -179,59 +191,25 @@ void link_set_verdict(struct link_set *s, const struct node_id *node, uint16_t w
 /* ---- views ---- */
 
 /* Whoever is told may send, so the links are gone before anybody is. */
-static void close_member(struct link_set *s, uint16_t member, bool tell)
+static void close_member(struct link_set *s, uint16_t member)
 {
-    struct link *links = s->links[member];
-    uint16_t count = s->link_count[member];
-    uint64_t lost = 0; /* a bit for each worker that may owe answers */
+    uint16_t workers = s->member[member].workers;
 
-    s->links[member] = NULL;
-    s->link_count[member] = 0;
-    for (uint16_t w = 0; w < count; w++) {
-        if (!links[w].failed)
-            lost |= 1ull << w;
-        link_out_close(&links[w]);
-    }
-    free(links);
-    for (uint16_t w = 0; tell && w < count; w++)
-        if (lost >> w & 1)
-            s->events.on_down(s->events.arg, member, w);
+    link_member_close(&s->member[member]);
+    for (uint16_t w = 0; w < workers; w++)
+        s->events.on_down(s->events.arg, member, w);
 }
 
-/* Links are queued by address: the list must not name closed ones. */
-static void forget_dirty(struct link_set *s)
+static bool same_links(const struct link_member *known, const struct member *m)
 {
-    for (struct link *l = s->dirty; l != NULL; l = l->next_dirty)
-        l->queued = false;
-    s->dirty = NULL;
-}
-
-static bool same_links(const struct link_set *s, uint16_t i, const struct member *m)
-{
-    return s->link_count[i] == m->workers && node_id_equal(&s->member_id[i], &m->id) &&
-           s->links[i][0].port == m->peer_port && strcmp(s->links[i][0].address, m->address) == 0;
+    return known->workers == m->workers && node_id_equal(&known->id, &m->id) &&
+           known->port == m->peer_port && strcmp(known->address, m->address) == 0;
 }
 
 /* One that has left has its answers until it is gone. */
 static bool wants_links(const struct link_set *s, uint16_t i, const struct member *m)
 {
     return i != s->self && (m->state != MEMBER_LEFT || m->lingers) && m->address[0] != 0;
-}
-
-static void open_member(struct link_set *s, uint16_t i, const struct member *m)
-{
-    struct link *links = calloc(m->workers, sizeof *links);
-
-    if (links == NULL) {
-        log_error("cannot connect to %s: out of memory", m->name);
-        return;
-    }
-    s->links[i] = links;
-    s->link_count[i] = m->workers;
-    for (uint16_t w = 0; w < m->workers; w++) {
-        link_out_init(&links[w], s, i, w, m);
-        link_out_connect(&links[w]);
-    }
 }
 
 bool link_set_may_leave(struct link_set *s)
@@ -264,40 +242,32 @@ static void flush_dirty(struct link_set *s)
             l->queued = false;
             if (l->state == LINK_UP)
                 link_out_flush(l);
+            else if (l->parked)
+                link_out_connect(l);
         }
     } while (s->dirty != NULL && link_set_may_leave(s));
-}
-
-static void queue_unsent(struct link_set *s)
-{
-    for (uint16_t i = 0; i < s->members; i++)
-        for (uint16_t w = 0; w < s->link_count[i]; w++)
-            if (link_queue_bytes(&s->links[i][w].out) > 0)
-                link_out_queue(&s->links[i][w]);
 }
 
 void link_set_set_view(struct link_set *s, const struct ring_view *v)
 {
     flush_dirty(s);
-    forget_dirty(s);
     s->self = v->self;
     for (uint16_t i = 0; i < v->member_count || i < s->members; i++) {
         const struct member *m = i < v->member_count ? &v->members[i] : NULL;
         bool wanted = m != NULL && wants_links(s, i, m);
 
-        if (s->link_count[i] > 0 && (!wanted || !same_links(s, i, m)))
-            close_member(s, i, true);
-        if (m != NULL)
-            s->member_id[i] = m->id;
+        if (s->member[i].workers > 0 && (!wanted || !same_links(&s->member[i], m)))
+            close_member(s, i);
+        if (m != NULL && s->member[i].workers == 0)
+            s->member[i] = (struct link_member){.set = s, .index = i, .id = m->id};
     }
     s->members = v->member_count;
     for (uint16_t i = 0; i < v->member_count; i++) {
         const struct member *m = &v->members[i];
 
-        if (wants_links(s, i, m) && s->link_count[i] == 0)
-            open_member(s, i, m);
+        if (wants_links(s, i, m) && m->workers > 0 && s->member[i].workers == 0)
+            link_member_open(&s->member[i], m);
     }
-    queue_unsent(s);
 }
 
 /* ---- the loop ---- */
@@ -319,35 +289,13 @@ static void after_sleep(void *arg)
     link_mail_after_sleep(arg);
 }
 
-/* We did not run for a while: the silence of the others meanwhile was ours. */
-static void forgive(struct link_set *s, uint64_t now_us)
-{
-    for (uint16_t i = 0; i < s->members; i++)
-        for (uint16_t w = 0; w < s->link_count[i]; w++)
-            if (s->links[i][w].waiting_us != 0) {
-                s->links[i][w].waiting_us = now_us;
-                s->links[i][w].doubted_us = 0;
-            }
-}
-
 static void on_tick(void *arg)
 {
     struct link_set *s = arg;
-    uint64_t now_us = clock_mono_us();
 
-    if (now_us - s->timer_us > s->conf.peer_timeout_ms * 500ull)
-        forgive(s, now_us);
-    s->timer_us = now_us;
-    for (uint16_t i = 0; i < s->members; i++)
-        for (uint16_t w = 0; w < s->link_count[i]; w++)
-            link_out_tick(&s->links[i][w], now_us);
-    link_in_tick(s, now_us);
-    if (now_us >= s->mail_refresh_us) {
-        s->mail_refresh_us = now_us + MAIL_REFRESH_US;
-        for (uint16_t w = 0; w < s->conf.workers; w++)
-            link_mail_refresh(s, w);
-    }
-    loop_arm(s->loop, &s->timer, now_us + TICK_US, on_tick, s);
+    for (uint16_t w = 0; w < s->conf.workers; w++)
+        link_mail_refresh(s, w);
+    loop_arm(s->loop, &s->timer, clock_mono_us() + MAIL_REFRESH_US, on_tick, s);
 }
 
 int link_set_open(struct link_set **out, const struct link_set_conf *conf,
@@ -379,7 +327,6 @@ int link_set_open(struct link_set **out, const struct link_set_conf *conf,
     }
     s->hook = (struct loop_hook){.before_sleep = before_sleep, .awake = after_sleep, .arg = s};
     loop_hook(loop, &s->hook);
-    s->timer_us = clock_mono_us();
     on_tick(s);
     *out = s;
     return 0;
@@ -389,7 +336,7 @@ void link_set_close(struct link_set *s)
 {
     loop_disarm(s->loop, &s->timer);
     for (uint16_t i = 0; i < s->members; i++)
-        close_member(s, i, false);
+        link_member_close(&s->member[i]);
     link_in_close_all(s);
     link_mail_close(s);
     if (s->gossip_fd >= 0)

@@ -1,9 +1,14 @@
-/* All links of one worker to other workers: TCP connections to every worker of every other member,
+/* All links of one worker to other workers: TCP connections to the workers of other members,
  * accepted connections from them, mailboxes to the sibling workers of this node. Knows no request.
  *
  * Each ordered pair of workers has one outgoing link; all messages A -> B, requests and answers
- * alike, go by A's link to B. A link connects by itself when a view names its target. What was sent
- * in a turn of the loop is written just before the loop sleeps: one write for each link.
+ * alike, go by A's link to B. What was sent in a turn of the loop is written just before the loop
+ * sleeps: one write for each link.
+ *
+ * The permanent links (core/ring/pairing.h) connect when a view names their target. Any other link opens when
+ * something is sent, and closes after idle_ms without a message. Callers notice neither. A worker without a
+ * link is reachable unless its whole node has failed (link_member.c). A PUT that was still unwritten when its
+ * link failed is answered with ERR_UNAVAILABLE.
  *
  * Failure is judged here first. A worker is unreachable when its connection is refused or reset, or
  * when it has been silent for peer_timeout_ms although something was sent to it (an idle link is
@@ -58,6 +63,7 @@ struct link_set_conf {
     struct protocol_range protocol; /* zeros: what this build speaks */
     uint64_t incarnation;           /* of this process */
     uint32_t peer_timeout_ms;       /* 0: 500 */
+    uint32_t idle_ms;               /* 0: idle links stay open */
     int listen_fd;           /* peer port, non-blocking, listening; stays the caller's; or -1 */
     const char *runtime_dir; /* mailboxes and gossip.sock; NULL: neither */
     struct tls_context *tls; /* see link_set_set_tls() */
@@ -76,7 +82,10 @@ struct link_set_stats {
     uint64_t dropped_format;           /* connections dropped for malformed bytes */
     uint64_t dropped_handshake;        /* wrong cluster, version, proof, receiver, or too slow */
     uint64_t backed_up;                /* sends refused with -ERR_BUSY */
-    uint32_t links_up, links_known;    /* outgoing, now */
+    uint64_t reconnects;               /* of `connects`: a permanent link, or one that had failed */
+    uint64_t closed_idle, pings;
+    uint32_t links_up, links_known; /* outgoing, now; known: also those that are not up */
+    uint32_t links_ready;           /* permanent, up, and to a member with no broken link */
     uint32_t
         links_older; /* of those that are up: they speak an older protocol version than we could */
 };
@@ -97,7 +106,7 @@ void link_set_set_tls(struct link_set *s, struct tls_context *tls);
 /* Handshakes from now on prove `secret`, and accept a proof of either. `alternate` may be empty. Both are copied. */
 void link_set_set_secrets(struct link_set *s, const char *secret, const char *alternate);
 
-/* A new ring view, borrowed during the call. Links to members that are new connect; links to slots
+/* A new ring view, borrowed during the call. Permanent links to new members connect; links to slots
  * whose member, address or port changed are closed (on_down) and made anew. */
 void link_set_set_view(struct link_set *s, const struct ring_view *view);
 
@@ -106,13 +115,16 @@ void link_set_set_view(struct link_set *s, const struct ring_view *view);
  * a frame may be. A worker cannot send to itself (assertion). */
 int link_set_send(struct link_set *s, uint16_t member, uint16_t worker, const struct msg *m);
 
+/* Can a message go to this worker without opening a link? */
+bool link_set_connected(const struct link_set *s, uint16_t member, uint16_t worker);
+
 /* Write the queued GROUP messages for other nodes now. No callback is called. */
 void link_set_write_groups(struct link_set *s);
 
 /* The bytes of PUBSUB messages that wait for this worker. */
 size_t link_set_pubsub_backlog(const struct link_set *s, uint16_t member, uint16_t worker);
 
-/* Is it worth sending to? True for a link that is up, or that was never tried. */
+/* Is it worth sending to? True for a link that is up, or that has yet to open. */
 bool link_set_reachable(const struct link_set *s, uint16_t member, uint16_t worker);
 
 /* Does it answer? Not if it is unreachable, has ended, or was asked for a sign of life (link_set_doubt()) and

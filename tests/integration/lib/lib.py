@@ -322,13 +322,13 @@ class Cluster:
             return 0
 
     def await_connected(self, nodes=None):
-        """Wait until all links are up and no member is suspected. A node serves before that, with hints."""
+        """Wait until all permanent links are up and no member is suspected. A node serves before that, with hints."""
         nodes = nodes or self.count
 
         def connected(k):
             dump = self.dump(k, "ring", *(f"worker-{i}" for i in range(self.workers)))
-            links = sum(worker["counters"]["peer_links_up"] for worker in dump["workers"])
-            return links == self.workers ** 2 * (nodes - 1) and all(
+            links = sum(worker["counters"]["peer_links_ready"] for worker in dump["workers"])
+            return links == self.workers * (nodes - 1) and all(
                 member["state"] == "alive" for member in dump["ring"]["members"])
         eventually("all nodes are connected", lambda: all(connected(k) for k in range(1, nodes + 1)))
 

@@ -37,7 +37,7 @@ struct node {
 };
 
 struct world {
-    struct node node[3];
+    struct node node[8];
     unsigned count;
     struct ring_view *view;
 };
