@@ -53,6 +53,18 @@
 #define LIMIT_DATA_READ    (64u << 20) /* bytes read, plus steps of pattern matching */
 #define LIMIT_DATA_EFFECTS (32u << 20) /* bytes of effects */
 
+/* What one transaction adds to the change stream (core/data/data_change.h). Beyond these it names only keys. */
+#define LIMIT_DATA_CHANGES (18u << 20) /* bytes */
+#define LIMIT_DATA_RENAMED 10000u      /* elements of renamed collections and streams */
+
+/* Leases and locks. */
+#define LIMIT_LEASES      100000u     /* of one database */
+#define LIMIT_LEASE_MS    2592000000u /* 30 days */
+#define LIMIT_LEASE_KEYS  10000u      /* of one lease, which ends in one transaction, */
+#define LIMIT_LEASE_NAMES (4u << 20)  /* and the bytes of their names */
+#define LIMIT_LEASE_LOCKS 10000u
+#define LIMIT_LOCK_VALUE  (64u << 10)
+
 /* Data commands and background steps that stop early and continue in the next call. */
 #define LIMIT_DATA_SCAN       10000      /* keys that one SCAN examines */
 #define LIMIT_DATA_SCAN_BYTES (4u << 20) /* its share of LIMIT_DATA_READ */
@@ -123,12 +135,13 @@
 #define LIMIT_GROUP_LOGGED                                                                         \
     (LIMIT_VALUE + (1u << 20)) /* bytes of a reply that survives a failover */
 #define LIMIT_GROUP_MESSAGE   (LIMIT_GROUP_REPLY + (8u << 20))
-#define LIMIT_GROUP_PENDING   4096       /* unanswered requests of one worker for one database */
-#define LIMIT_GROUP_WINDOW    (4u << 20) /* their bytes, and those of unacknowledged replies */
-#define LIMIT_GROUP_STREAMS   2048       /* workers whose last writes a group remembers */
-#define LIMIT_GROUP_WAITERS   16384      /* blocked clients of one worker */
-#define LIMIT_GROUP_WAIT_KEYS (1u << 18) /* keys of all blocked clients of one database */
-#define LIMIT_GROUP_BLOCKING  (1u << 20) /* bytes of one blocking command */
+#define LIMIT_GROUP_PENDING   4096        /* unanswered requests of one worker for one database */
+#define LIMIT_GROUP_WINDOW    (4u << 20)  /* their bytes, and those of unacknowledged replies */
+#define LIMIT_GROUP_STREAMS   2048        /* workers whose last writes a group remembers */
+#define LIMIT_GROUP_WAITERS   16384       /* blocked clients of one worker */
+#define LIMIT_GROUP_WAIT_KEYS (1u << 18)  /* keys of all blocked clients of one database */
+#define LIMIT_GROUP_BLOCKING  (1u << 20)  /* bytes of one blocking command */
+#define LIMIT_GROUP_WATCHES   (64u << 20) /* bytes of the blocked reads of one database */
 
 /* Work in flight, per worker. */
 #define LIMIT_REQUESTS 16384 /* coordinated requests */

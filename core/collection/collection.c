@@ -289,6 +289,74 @@ static void spill(struct collection *c)
         insert_row(c, collection_size(c), item);
 }
 
+/* The change stream. */
+
+static bool is_recorded(const struct collection *c)
+{
+    return data_change_is_on(c->txn) && !c->unrecorded;
+}
+
+void collection_record(struct collection *c, struct item item)
+{
+    static const enum data_op ops[] = {[DATA_LIST] = DATA_OP_RPUSH,
+                                       [DATA_SET] = DATA_OP_SADD,
+                                       [DATA_ZSET] = DATA_OP_ZADD,
+                                       [DATA_HASH] = DATA_OP_HSET};
+
+    data_change_begin(c->txn, &c->key, ops[c->key.head.type]);
+    if (has_type(c, DATA_ZSET))
+        data_change_add_score(c->txn, item.score);
+    data_change_add(c->txn, item.member);
+    if (has_type(c, DATA_HASH))
+        data_change_add(c->txn, item.value);
+}
+
+static void record_insertion(struct collection *c, uint64_t rank, struct item item)
+{
+    if (!has_type(c, DATA_LIST) || rank == collection_size(c)) {
+        collection_record(c, item);
+        return;
+    }
+    ASSERT(rank == 0);
+    data_change_begin(c->txn, &c->key, DATA_OP_LPUSH);
+    data_change_add(c->txn, item.member);
+}
+
+static void record_deletion(struct collection *c, struct slice member)
+{
+    data_change_begin(c->txn, &c->key,
+                      has_type(c, DATA_SET)    ? DATA_OP_SREM
+                      : has_type(c, DATA_ZSET) ? DATA_OP_ZREM
+                                               : DATA_OP_HDEL);
+    data_change_add(c->txn, member);
+}
+
+static void record_ranks(struct collection *c, enum data_op op, uint64_t rank, uint64_t count)
+{
+    data_change_begin(c->txn, &c->key, op);
+    data_change_add_integer(c->txn, (int64_t)rank);
+    data_change_add_integer(c->txn, (int64_t)(rank + count - 1));
+}
+
+static void record_removal(struct collection *c, uint64_t rank, uint64_t count)
+{
+    bool all = count == collection_size(c);
+
+    if (has_type(c, DATA_LIST)) {
+        ASSERT(rank == 0 || rank + count == collection_size(c));
+        data_change_begin(c->txn, &c->key, rank == 0 ? DATA_OP_LPOP : DATA_OP_RPOP);
+        data_change_add_integer(c->txn, (int64_t)count);
+    } else if (has_type(c, DATA_ZSET) && count > COLLECTION_INLINE_ITEMS) {
+        record_ranks(c, DATA_OP_ZREMRANGEBYRANK, rank, count);
+    } else if (!all || count <= COLLECTION_INLINE_ITEMS) { /* otherwise DEL says it all */
+        for (uint64_t i = 0; i < count && collection_ok(c); i++)
+            record_deletion(c, collection_at(c, rank + i).member);
+    }
+    /* LMOVE may refill the list, but a replay has deleted the key by then. */
+    if (all)
+        c->key.recorded_ms = 0;
+}
+
 /* Opening and saving. */
 
 static bool load(struct collection *c)
@@ -318,7 +386,7 @@ static bool load(struct collection *c)
 enum data_type collection_open_any(struct data_txn *txn, struct slice name, struct collection *c)
 {
     c->txn = txn;
-    c->changed = false;
+    c->changed = c->unrecorded = false;
     data_key_lookup(txn, name, &c->key);
     enum data_type type = c->key.head.type;
     if (collection_is_type(type) && !is_lent(c) && !load(c)) {
@@ -351,9 +419,12 @@ void collection_create(struct data_txn *txn, struct slice name, enum data_type t
 {
     c->txn = txn;
     c->changed = true;
-    data_key_lookup(txn, name, &c->key);
+    c->unrecorded = false;
+    if (data_key_lookup(txn, name, &c->key))
+        data_change_begin(txn, &c->key, DATA_OP_DEL);
     data_key_reset(txn, &c->key, type);
-    c->key.head.expiry_ms = 0;
+    data_key_persist(&c->key);
+    c->key.recorded_ms = 0;
 }
 
 static void notify(const struct collection *c, const char *event)
@@ -442,7 +513,7 @@ void collection_reply(struct collection *c, uint64_t rank, uint64_t count, bool 
         item_reply(reply, form, collection_at(c, reverse ? rank + count - 1 - i : rank + i));
 }
 
-void collection_insert(struct collection *c, uint64_t rank, struct item item)
+static void insert_item(struct collection *c, uint64_t rank, struct item item)
 {
     if (is_lent(c)) {
         lent_put(c, item);
@@ -455,16 +526,24 @@ void collection_insert(struct collection *c, uint64_t rank, struct item item)
     insert_row(c, rank, item);
 }
 
+void collection_insert(struct collection *c, uint64_t rank, struct item item)
+{
+    if (is_recorded(c))
+        record_insertion(c, rank, item);
+    insert_item(c, rank, item);
+}
+
 /* Start over with the items of a batch, and free it. The old rows are reclaimed in the background. */
 static void rebuild(struct collection *c, struct item_batch *batch)
 {
     data_key_reset(c->txn, &c->key, c->key.head.type);
     c->changed = true;
-    collection_append(c, batch);
+    for (size_t i = 0; i < batch->len && collection_ok(c); i++)
+        insert_item(c, i, batch->items[i]);
     item_batch_free(batch);
 }
 
-void collection_remove(struct collection *c, uint64_t rank, uint64_t count)
+static void remove_items(struct collection *c, uint64_t rank, uint64_t count)
 {
     uint64_t size = collection_size(c);
 
@@ -491,18 +570,27 @@ void collection_remove(struct collection *c, uint64_t rank, uint64_t count)
     }
 }
 
+void collection_remove(struct collection *c, uint64_t rank, uint64_t count)
+{
+    if (count > 0 && is_recorded(c))
+        record_removal(c, rank, count);
+    remove_items(c, rank, count);
+}
+
 void collection_trim(struct collection *c, uint64_t rank, uint64_t count)
 {
     uint64_t size = collection_size(c);
 
+    if (count > 0)
+        record_ranks(c, DATA_OP_LTRIM, rank, count);
     if (count < size - count) {
         struct item_batch kept = {0};
 
         collection_copy(c, rank, count, &kept);
         rebuild(c, &kept);
     } else {
-        collection_remove(c, rank + count, size - rank - count);
-        collection_remove(c, 0, rank);
+        remove_items(c, rank + count, size - rank - count);
+        remove_items(c, 0, rank);
     }
 }
 
@@ -525,6 +613,9 @@ static void overwrite(struct collection *c, uint64_t id, struct item item)
 void collection_replace(struct collection *c, uint64_t rank, struct slice member)
 {
     ASSERT(has_type(c, DATA_LIST));
+    data_change_begin(c->txn, &c->key, DATA_OP_LSET);
+    data_change_add_integer(c->txn, (int64_t)rank);
+    data_change_add(c->txn, member);
     overwrite(c, id_at(c, rank), (struct item){.member = member});
 }
 
@@ -648,7 +739,8 @@ bool collection_delete(struct collection *c, struct slice member)
         return lent_delete(c, member);
     if (!collection_rank(c, member, &rank))
         return false;
-    collection_remove(c, rank, 1);
+    record_deletion(c, member);
+    remove_items(c, rank, 1);
     return true;
 }
 
@@ -662,8 +754,8 @@ static void move(struct collection *c, uint64_t id, double old_score, struct ite
     if (to == from) {
         overwrite(c, id, item);
     } else if (is_inline(c)) {
-        collection_remove(c, from, 1);
-        collection_insert(c, to, item);
+        remove_items(c, from, 1);
+        insert_item(c, to, item);
     } else {
         rank_tree_remove(&c->tree, from);
         rank_tree_insert(&c->tree, to, id);
@@ -680,9 +772,11 @@ bool collection_put(struct collection *c, struct item item)
         return lent_put(c, item);
     uint64_t id = find_id(c, item.member, &old);
 
+    if (id == 0 || has_type(c, DATA_HASH) || (sorted && old.score != item.score))
+        collection_record(c, item);
     if (id == 0)
-        collection_insert(
-            c, sorted ? collection_search(c, sorts_before, &item) : collection_size(c), item);
+        insert_item(c, sorted ? collection_search(c, sorts_before, &item) : collection_size(c),
+                    item);
     else if (has_type(c, DATA_HASH))
         overwrite(c, id, item);
     else if (sorted && old.score != item.score)

@@ -12,6 +12,7 @@
 #include "core/collection/item.h"
 #include "core/collection/rank_tree.h"
 #include "core/data/data_call.h"
+#include "core/data/data_change.h"
 
 /* Bounds of an inline collection. Each change logs all of it. */
 #define COLLECTION_INLINE_BYTES 512u
@@ -21,7 +22,8 @@
 struct collection {
     struct data_txn *txn;
     struct data_key key;
-    bool changed; /* collection_save() will write the key, which breaks a WATCH */
+    bool changed;    /* collection_save() will write the key, which breaks a WATCH */
+    bool unrecorded; /* the caller records its changes in the change stream itself */
     uint64_t last_item;
     struct rank_tree tree;
 };
@@ -63,7 +65,10 @@ static inline bool collection_ok(const struct collection *c)
     return c->txn->error == 0;
 }
 
-/* By rank, for all types. */
+/* Record in the change stream that an item was put, or appended to a list. */
+void collection_record(struct collection *c, struct item item);
+
+/* By rank, for all types. A command that changes the middle of a list must set `unrecorded`. */
 
 struct item collection_at(struct collection *c, uint64_t rank);
 

@@ -145,6 +145,14 @@ static bool find_next(struct collection *list, struct slice element, bool from_e
     return false;
 }
 
+/* The change stream names no rank in the middle of a list, because no Redis command does. */
+static void record_command(struct data_call *call, struct collection *list, enum data_op op)
+{
+    data_change_begin(call->txn, &list->key, op);
+    for (uint32_t i = 2; i < call->argc; i++)
+        data_change_add(call->txn, call->argv[i]);
+}
+
 void data_cmd_linsert(struct data_call *call)
 {
     bool after = data_call_is(call->argv[2], "after");
@@ -161,6 +169,8 @@ void data_cmd_linsert(struct data_call *call)
         resp_integer(call->reply, list.key.stored ? -1 : 0);
         return;
     }
+    list.unrecorded = true;
+    record_command(call, &list, DATA_OP_LINSERT);
     collection_insert(&list, rank + after, (struct item){.member = call->argv[4]});
     collection_save(&list, "linsert");
     resp_integer(call->reply, (int64_t)collection_size(&list));
@@ -185,10 +195,13 @@ void data_cmd_lrem(struct data_call *call)
 
     if (!data_call_integer(call, 2, &count) || !open_list(call, &list))
         return;
+    list.unrecorded = true;
     for (; removed < limit_of(count) &&
            find_next(&list, call->argv[3], count < 0, UINT64_MAX, &position, &rank);
          removed++)
         collection_remove(&list, rank, 1);
+    if (removed > 0)
+        record_command(call, &list, DATA_OP_LREM);
     collection_save(&list, "lrem");
     resp_integer(call->reply, (int64_t)removed);
 }

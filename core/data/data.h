@@ -44,6 +44,31 @@ struct data_wait {
     uint64_t timeout_ms;  /* 0: none */
     struct buf keys;      /* their ids: the high half and the low half, little-endian */
     struct buf request;   /* to execute instead of the original (data_request.h), or empty */
+
+    /* Locks. */
+    bool others_resume; /* set by the host: older waiters may not have been served yet */
+    bool recheck;       /* execute the command again in its turn, even without a change */
+    bool blocks_queue;  /* the waiters behind it for `ready` would wait too */
+
+    /* Reads that wait without being logged. The host passes `since` and `mark` on to the next execution, and may
+     * raise `since` to a revision up to which no pattern has matched. Both are 0 at first. */
+    uint64_t since, mark;
+    struct buf
+        patterns; /* a change of a matching key ends the wait; see data_wait_take_pattern() */
+};
+
+/* What a transaction has added to the change stream (data_change.h). */
+struct data_changes {
+    struct buf *out; /* NULL while the stream is off */
+    size_t start;    /* its length at data_begin() */
+    uint64_t renamed_left;
+    bool overflowed;
+
+    /* The last change. */
+    uint8_t op;
+    size_t op_at;
+    struct hash128 id;
+    uint64_t revision;
 };
 
 struct data_txn {
@@ -72,6 +97,7 @@ struct data_txn {
     uint64_t first_revision; /* the revision at data_begin() */
     bool has_revision;       /* the current command has taken a revision */
     struct buf scratch;
+    struct data_changes changes;
 };
 
 /* Start a transaction. Its time is the later of the host's clock and the time of the last
@@ -102,6 +128,9 @@ struct data_command {
 
 /* Find a command by its name, in any case. NULL if it is not a data command. */
 const struct data_command *data_command_find(struct slice name);
+
+/* The same for a command line, which may name a subcommand. */
+const struct data_command *data_command_lookup(uint32_t argc, const struct slice *argv);
 
 /* The commands in alphabetical order. NULL past the end. */
 const struct data_command *data_command_at(size_t index);
@@ -140,12 +169,16 @@ bool data_watch_holds(struct data_txn *txn, struct slice key, struct data_watch 
 void data_start_era(struct data_txn *txn, uint32_t era);
 
 /* Background steps. Only the leader runs them, each in a transaction of its own, and it logs their
- * effects like any others. Both limit `most` to LIMIT_DATA_STEP. */
+ * effects like any others. `most` is at most LIMIT_DATA_STEP. */
 
 /* Delete up to `most` expired keys, oldest first. Returns the time at which the next key counts as
  * expired, or 0 if no key has an expiry. A time at or before txn->state.time_ms means that more keys
  * are due. Any later write can add an earlier expiry; `most` = 0 only reads the time. */
 uint64_t data_expire_step(struct data_txn *txn, uint32_t most);
+
+/* End the leases whose time is up, until about `most` of them and their keys are gone. Returns the milliseconds
+ * until the next step is due, or UINT64_MAX. Any later write can make that earlier. */
+uint64_t data_lease_step(struct data_txn *txn, uint32_t most);
 
 /* Delete up to `most` rows that FLUSHDB or a deleted value left behind. Returns false once none
  * remain. It takes no revision, and clients see no change. */

@@ -4,6 +4,7 @@
 
 #include "base/check.h"
 #include "base/err.h"
+#include "core/data/data_change.h"
 #include "core/data/data_lender.h"
 #include "core/limits.h"
 
@@ -113,7 +114,8 @@ static void patch_chunk(struct data_txn *txn, const struct data_key *key, size_t
     put_chunk(txn, key, index, slice_of(buffer, patch(buffer, len, skip, bytes)));
 }
 
-void data_bytes_write(struct data_txn *txn, struct data_key *key, size_t offset, struct slice bytes)
+static void write_range(struct data_txn *txn, struct data_key *key, size_t offset,
+                        struct slice bytes)
 {
     size_t end = offset + bytes.len, existing = chunks_in(key->head.size);
 
@@ -126,6 +128,7 @@ void data_bytes_write(struct data_txn *txn, struct data_key *key, size_t offset,
     key->head.type = DATA_STRING;
     if (key->head.generation == 0 && end <= DATA_CHUNK) {
         key->head.size = key->inline_len = patch(key->inline_value, key->inline_len, offset, bytes);
+        key->inline_changed = true;
         return;
     }
     if (key->head.generation == 0) {
@@ -150,6 +153,21 @@ void data_bytes_write(struct data_txn *txn, struct data_key *key, size_t offset,
         key->head.size = end;
 }
 
+/* An inline string is recorded whole, when it is saved. */
+void data_bytes_write(struct data_txn *txn, struct data_key *key, size_t offset, struct slice bytes)
+{
+    bool pads = bytes.len == 0 && offset > key->head.size;
+
+    if (key->head.generation != 0 || offset + bytes.len > DATA_CHUNK) {
+        if (key->inline_changed)
+            data_change_set(txn, key, slice_of(key->inline_value, key->inline_len));
+        data_change_begin(txn, key, DATA_OP_SETRANGE);
+        data_change_add_integer(txn, (int64_t)offset - pads);
+        data_change_add(txn, pads ? slice_of("", 1) : bytes);
+    }
+    write_range(txn, key, offset, bytes);
+}
+
 void data_bytes_replace(struct data_txn *txn, struct data_key *key, struct slice bytes)
 {
     if (key->lent != NULL) {
@@ -160,5 +178,7 @@ void data_bytes_replace(struct data_txn *txn, struct data_key *key, struct slice
         return;
     }
     data_key_reset(txn, key, DATA_STRING);
-    data_bytes_write(txn, key, 0, bytes);
+    if (bytes.len > DATA_CHUNK)
+        data_change_set(txn, key, bytes);
+    write_range(txn, key, 0, bytes);
 }

@@ -48,6 +48,20 @@ const struct data_command *data_command_find(struct slice name)
     return NULL;
 }
 
+const struct data_command *data_command_lookup(uint32_t argc, const struct slice *argv)
+{
+    const struct data_command *command = data_command_find(argv[0]);
+
+    for (const struct data_command *sub = command;
+         sub != NULL && argc > 1 && ++sub < commands + COMMAND_COUNT && sub->run == command->run;) {
+        const char *bar = strchr(sub->name, '|');
+
+        if (bar != NULL && data_call_is(argv[1], bar + 1))
+            return sub;
+    }
+    return command;
+}
+
 const struct data_command *data_command_at(size_t index)
 {
     return index < COMMAND_COUNT ? &commands[index] : NULL;
@@ -154,6 +168,36 @@ bool data_call_timeout(struct data_call *call, uint32_t i, int64_t *timeout_ms)
     *timeout_ms = (int64_t)ms;
     *timeout_ms += ms > (long double)*timeout_ms;
     return true;
+}
+
+bool data_call_timeout_ms(struct data_call *call, uint32_t i, int64_t *timeout_ms)
+{
+    if (!number_parse_int64(call->argv[i], timeout_ms))
+        return data_call_error(call, "ERR timeout is not an integer or out of range");
+    return *timeout_ms >= 0 || data_call_error(call, "ERR timeout is negative");
+}
+
+bool data_call_revision(struct data_call *call, uint32_t i, uint64_t *revision)
+{
+    int64_t number;
+
+    if (!data_call_integer_in(call, i, 0, INT64_MAX,
+                              "ERR a revision must be an integer, 0 or higher", &number))
+        return false;
+    *revision = (uint64_t)number;
+    if (*revision <= call->txn->state.revision)
+        return true;
+    resp_errorf(call->reply, "ERR revision %lld is in the future: this database is at %llu",
+                (long long)number, (unsigned long long)call->txn->state.revision);
+    return false;
+}
+
+bool data_call_coordinates(struct data_call *call)
+{
+    return (call->txn->keyspace->leader != NULL && call->txn->state.coordinates) ||
+           data_call_error(call,
+                           "CLUSTERDOWN leases, locks and the change stream are not available "
+                           "until every member speaks protocol 4: run clockwise cluster status");
 }
 
 bool data_call_check_key(struct data_call *call, uint32_t i)

@@ -49,12 +49,29 @@ bool data_call_integer_in(struct data_call *call, uint32_t i, int64_t min, int64
 /* Parse the timeout of a blocking command, in seconds. 0 means none. */
 bool data_call_timeout(struct data_call *call, uint32_t i, int64_t *timeout_ms);
 
+/* The same in milliseconds. */
+bool data_call_timeout_ms(struct data_call *call, uint32_t i, int64_t *timeout_ms);
+
+/* Parse a revision that the database has reached. */
+bool data_call_revision(struct data_call *call, uint32_t i, uint64_t *revision);
+
+/* Does the database offer leases, locks and the change stream yet? */
+bool data_call_coordinates(struct data_call *call);
+
 /* A blocking command that has nothing to return writes its null reply and calls this. It would wait until
  * one of the `keys` arguments from `first_key` on has `type`. Where no wait is possible, as in EXEC, the null
  * reply stands. Otherwise the host executes the command again after each data_key_save() of such a key, and
  * after a failover, until it no longer calls this. What the command has changed so far takes effect. */
 void data_call_wait(struct data_call *call, enum data_type type, uint32_t first_key, uint32_t keys,
                     int64_t timeout_ms);
+
+/* Like data_call_wait() for rows other than keys (data_wait_row_id()). The host may also execute the command
+ * again without a reason. */
+void data_call_wait_for(struct data_call *call, const struct hash128 *ids, size_t count,
+                        int64_t timeout_ms);
+
+/* After data_call_wait_for(), in a read: also wait for the change stream to name a matching key. */
+void data_call_wait_pattern(struct data_call *call, struct slice pattern);
 
 /* After data_call_wait(): later executions get these call->argc arguments, which are copied. */
 void data_call_wait_as(struct data_call *call, const struct slice *argv);

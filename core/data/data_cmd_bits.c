@@ -297,7 +297,7 @@ void data_cmd_bitop(struct data_call *call)
     data_key_lookup(txn, call->argv[2], &key);
     if (longest > 0) {
         data_bytes_replace(txn, &key, slice_of(result, longest));
-        key.head.expiry_ms = 0;
+        data_key_persist(&key);
         data_key_save(txn, &key);
         data_key_notify(txn, '$', "set", key.name);
     } else if (key.stored) {

@@ -1,6 +1,7 @@
 /* Commands on keys of any type, and DBSIZE and FLUSHDB. Pure. */
 #include "base/err.h"
 #include "core/data/data_call.h"
+#include "core/data/data_change.h"
 #include "core/data/data_effects.h"
 
 #define COPY_BATCH_BYTES (16u << 10)
@@ -46,6 +47,7 @@ static void copy_head(struct data_txn *txn, const struct data_key *from, struct 
     to->head = from->head;
     to->inline_len = from->inline_len;
     memcpy(to->inline_value, from->inline_value, from->inline_len);
+    data_change_defer(to);
 }
 
 static void rename_key(struct data_call *call, bool replace)
@@ -63,6 +65,7 @@ static void rename_key(struct data_call *call, bool replace)
         data_key_save(call->txn, &to);
         from.head.generation = 0; /* the elements now belong to the new key */
         data_key_delete(call->txn, &from);
+        data_change_value(call->txn, to.name, true);
         data_key_notify(call->txn, 'g', "rename_from", from.name);
         data_key_notify(call->txn, 'g', "rename_to", to.name);
     }
@@ -127,6 +130,7 @@ static void copy_key(struct data_txn *txn, const struct data_key *from, struct d
             data_txn_fail(txn, -ERR_CORRUPT);
     }
     data_key_save(txn, to);
+    data_change_value(txn, to->name, false);
     data_key_notify(txn, 'g', "copy_to", to->name);
 }
 

@@ -79,8 +79,7 @@ static void advance(struct iterator *it)
         load(it, data_txn_next(it->txn, data_row_slice(&it->table), &row), &row);
         return;
     }
-    data_key_notify(it->txn, 'x', "expired", it->name);
-    data_key_delete_head(it->txn, it->id, &it->head);
+    data_key_remove(it->txn, it->id, &it->head, it->name, true);
     it->deleted++;
     seek(it, it->id);
 }

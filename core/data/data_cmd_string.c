@@ -1,7 +1,9 @@
 /* Commands that get and set strings. Pure. */
 #include "core/data/data_bytes.h"
 #include "core/data/data_call.h"
+#include "core/data/data_lease.h"
 #include "core/limits.h"
+#include "core/planted.h"
 
 /* The options of SET and GETEX. */
 struct options {
@@ -9,6 +11,7 @@ struct options {
     bool no_time;      /* KEEPTTL or PERSIST; each excludes a time */
     uint32_t time_arg; /* the argument with the time, or 0 */
     enum data_time_unit unit;
+    uint32_t revision_arg, lease_arg; /* those of IFREV and LEASE, or 0 */
 };
 
 static bool is_time_option(struct slice word, enum data_time_unit *unit)
@@ -37,6 +40,10 @@ static bool parse_options(struct data_call *call, bool is_set, struct options *o
             options->xx = true;
         } else if (is_set && data_call_is(word, "get")) {
             options->get = true;
+        } else if (is_set && i + 1 < call->argc && data_call_is(word, "ifrev")) {
+            options->revision_arg = ++i;
+        } else if (is_set && i + 1 < call->argc && data_call_is(word, "lease")) {
+            options->lease_arg = ++i;
         } else if (data_call_is(word, is_set ? "keepttl" : "persist") && options->time_arg == 0) {
             options->no_time = true;
         } else if (is_time_option(word, &unit) && i + 1 < call->argc && !options->no_time &&
@@ -60,10 +67,11 @@ static void reply_value(struct data_call *call, const struct data_key *key)
 }
 
 static void store(struct data_call *call, struct data_key *key, struct slice value,
-                  uint64_t expiry_ms)
+                  uint64_t expiry_ms, uint64_t lease)
 {
     data_bytes_replace(call->txn, key, value);
     key->head.expiry_ms = expiry_ms;
+    key->head.lease = lease;
     data_key_save(call->txn, key);
     data_key_notify(call->txn, '$', "set", key->name);
 }
@@ -71,14 +79,22 @@ static void store(struct data_call *call, struct data_key *key, struct slice val
 static void set_with(struct data_call *call, struct slice value, struct options options)
 {
     struct data_key key;
+    struct data_lease lease;
     int64_t expiry_ms = 0;
+    uint64_t revision = 0;
 
-    if (options.time_arg != 0 &&
-        !data_call_expiry(call, options.time_arg, options.unit, true, &expiry_ms))
+    if ((options.time_arg != 0 &&
+         !data_call_expiry(call, options.time_arg, options.unit, true, &expiry_ms)) ||
+        (options.revision_arg != 0 && !data_call_revision(call, options.revision_arg, &revision)) ||
+        (options.lease_arg != 0 && !data_lease_argument(call, options.lease_arg, &lease)))
         return;
     bool exists = (options.get ? data_key_read : data_key_lookup)(call->txn, call->argv[1], &key);
     bool allowed = exists ? !options.nx : !options.xx;
+    uint64_t lease_id = options.lease_arg != 0 ? lease.id : options.no_time ? key.head.lease : 0;
 
+    if (options.revision_arg != 0 && revision != key.head.revision &&
+        !COORD_BUG(GROUP_IFREV_IGNORED))
+        allowed = false;
     if (options.get && !data_call_check_type(call, &key, DATA_STRING))
         return;
     if (options.get)
@@ -88,7 +104,8 @@ static void set_with(struct data_call *call, struct slice value, struct options 
     else
         resp_null(call->reply);
     if (allowed)
-        store(call, &key, value, options.no_time ? key.head.expiry_ms : (uint64_t)expiry_ms);
+        store(call, &key, value, options.no_time ? key.head.expiry_ms : (uint64_t)expiry_ms,
+              lease_id);
     if (allowed && options.time_arg != 0)
         data_key_notify(call->txn, 'g', "expire", key.name);
 }
@@ -122,7 +139,7 @@ void data_cmd_setnx(struct data_call *call)
     bool exists = data_key_lookup(call->txn, call->argv[1], &key);
 
     if (!exists)
-        store(call, &key, call->argv[2], 0);
+        store(call, &key, call->argv[2], 0, 0);
     resp_integer(call->reply, !exists);
 }
 
@@ -189,7 +206,7 @@ static void store_pairs(struct data_call *call)
 
     for (uint32_t i = 1; i < call->argc && call->txn->error == 0; i += 2) {
         data_key_lookup(call->txn, call->argv[i], &key);
-        store(call, &key, call->argv[i + 1], 0);
+        store(call, &key, call->argv[i + 1], 0, 0);
     }
 }
 

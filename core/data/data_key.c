@@ -3,7 +3,10 @@
 
 #include "base/check.h"
 #include "base/err.h"
+#include "core/data/data_change.h"
+#include "core/data/data_lease.h"
 #include "core/data/data_lender.h"
+#include "core/planted.h"
 
 static struct hash128 id_of(const struct data_txn *txn, struct slice name)
 {
@@ -46,7 +49,8 @@ static void set_absent(struct data_key *key)
 {
     key->head = (struct data_head){.type = DATA_NONE};
     key->stored = false;
-    key->indexed_ms = 0;
+    key->indexed_ms = key->indexed_lease = key->recorded_ms = 0;
+    key->recorded = key->inline_changed = false;
     key->inline_len = 0;
 }
 
@@ -89,13 +93,13 @@ bool data_key_lookup(struct data_txn *txn, struct slice name, struct data_key *k
         return false;
     }
     if (data_key_is_expired(txn, head.expiry_ms)) {
-        data_key_delete_head(txn, key->id, &head);
-        data_key_notify(txn, 'x', "expired", name);
+        data_key_remove(txn, key->id, &head, name, true);
         return false;
     }
     key->head = head;
     key->stored = true;
-    key->indexed_ms = head.expiry_ms;
+    key->indexed_ms = key->recorded_ms = head.expiry_ms;
+    key->indexed_lease = head.lease;
     key->inline_len = inline_value.len;
     memcpy(key->inline_value, inline_value.data, inline_value.len);
     return true;
@@ -143,11 +147,14 @@ void data_key_save(struct data_txn *txn, struct data_key *key)
         slice_of(key->inline_value, key->inline_len)};
     data_txn_put(txn, data_row_head(&row_key, txn->state.epoch, key->id), parts, 3);
     move_expiry(txn, key->id, key->indexed_ms, key->head.expiry_ms);
+    data_lease_move_key(txn, key->id, key->name.len, key->indexed_lease, key->head.lease);
+    data_change_saved(txn, key);
     if (!key->stored)
         data_key_notify(txn, 'n', "new", key->name);
     txn->state.keys += !key->stored;
     key->stored = true;
     key->indexed_ms = key->head.expiry_ms;
+    key->indexed_lease = key->head.lease;
 }
 
 static void discard_generation(struct data_txn *txn, uint64_t generation)
@@ -158,30 +165,43 @@ static void discard_generation(struct data_txn *txn, uint64_t generation)
         data_txn_put(txn, data_row_garbage(&row_key, txn->state.epoch, generation), NULL, 0);
 }
 
-void data_key_delete_head(struct data_txn *txn, struct hash128 id, const struct data_head *head)
+static void delete_head(struct data_txn *txn, struct hash128 id, const struct data_head *head,
+                        struct slice name, enum data_op op)
 {
     uint8_t bytes[VARINT_MAX];
     struct data_row_key row_key;
 
     if (txn->error != 0)
         return;
+    /* The name may point into a row, so this comes before any row access. */
+    if (op != DATA_OP_EXPIRED || !COORD_BUG(GROUP_EXPIRY_NOT_RECORDED))
+        data_change_begin_named(txn, id, name, op);
     struct slice revision =
         slice_of(bytes, (size_t)(varint_store(bytes, data_txn_revision(txn)) - bytes));
     data_txn_delete(txn, data_row_head(&row_key, txn->state.epoch, id));
     data_txn_put(txn, data_row_deletion(&row_key, id), &revision, 1);
     move_expiry(txn, id, head->expiry_ms, 0);
+    data_lease_move_key(txn, id, name.len, head->lease, 0);
     discard_generation(txn, head->generation);
     txn->state.keys--;
+}
+
+void data_key_remove(struct data_txn *txn, struct hash128 id, const struct data_head *head,
+                     struct slice name, bool expired)
+{
+    data_key_notify(txn, expired ? 'x' : 'g', expired ? "expired" : "del", name);
+    delete_head(txn, id, head, name, expired ? DATA_OP_EXPIRED : DATA_OP_DEL);
 }
 
 void data_key_delete(struct data_txn *txn, struct data_key *key)
 {
     ASSERT(key->stored);
     key->head.expiry_ms = key->indexed_ms;
+    key->head.lease = key->indexed_lease;
     if (key->lent != NULL)
         txn->keyspace->lender->clear(key->lent);
     else
-        data_key_delete_head(txn, key->id, &key->head);
+        delete_head(txn, key->id, &key->head, key->name, DATA_OP_DEL);
     set_absent(key);
 }
 
@@ -197,6 +217,7 @@ void data_key_flush(struct data_txn *txn)
         state->epoch++;
     }
     state->keys = state->expiring = state->loading = 0;
+    data_change_begin_named(txn, (struct hash128){0}, slice_str(""), DATA_OP_FLUSHDB);
 }
 
 void data_key_reset(struct data_txn *txn, struct data_key *key, enum data_type type)
@@ -204,7 +225,8 @@ void data_key_reset(struct data_txn *txn, struct data_key *key, enum data_type t
     if (key->lent != NULL)
         txn->keyspace->lender->clear(key->lent);
     discard_generation(txn, key->head.generation);
-    key->head = (struct data_head){.type = type, .expiry_ms = key->head.expiry_ms};
+    key->head = (struct data_head){
+        .type = type, .expiry_ms = key->head.expiry_ms, .lease = key->head.lease};
     key->inline_len = 0;
 }
 

@@ -12,10 +12,14 @@
 struct data_key {
     struct slice name; /* borrowed from the caller of data_key_lookup() */
     struct hash128 id;
-    struct data_head head; /* all zero if the key does not exist */
-    bool stored;           /* a head row exists */
-    uint64_t indexed_ms;   /* the time in its expiry row, or 0 */
-    void *lent;            /* the lender's value, or NULL if the key is in rows */
+    struct data_head head;  /* all zero if the key does not exist */
+    bool stored;            /* a head row exists */
+    uint64_t indexed_ms;    /* the time in its expiry row, or 0 */
+    uint64_t indexed_lease; /* the lease that counts it, or 0 */
+    uint64_t recorded_ms;   /* the expiry that the recorded changes leave it with (data_change.h) */
+    bool recorded;          /* a change of it has been recorded */
+    bool inline_changed;    /* its inline string has changed since */
+    void *lent;             /* the lender's value, or NULL if the key is in rows */
     struct slice lent_string;
     size_t inline_len;
     uint8_t inline_value[DATA_CHUNK];
@@ -42,15 +46,22 @@ void data_key_save(struct data_txn *txn, struct data_key *key);
 /* Delete a key that exists, with its value. */
 void data_key_delete(struct data_txn *txn, struct data_key *key);
 
-/* The same for a head row that a scan has decoded. */
-void data_key_delete_head(struct data_txn *txn, struct hash128 id, const struct data_head *head);
+/* The same for a head row that has just been decoded. It emits "expired" or "del". */
+void data_key_remove(struct data_txn *txn, struct hash128 id, const struct data_head *head,
+                     struct slice name, bool expired);
 
 /* Delete all keys, and the rows of an unfinished restore, by starting a new epoch. */
 void data_key_flush(struct data_txn *txn);
 
-/* Replace the value by an empty one of `type`, and keep the expiry. The old elements become garbage.
+/* Replace the value by an empty one of `type`, and keep the expiry and the lease. The old elements become garbage.
  * The caller must save the key. */
 void data_key_reset(struct data_txn *txn, struct data_key *key, enum data_type type);
+
+/* For a command that replaces a key as a whole: drop its expiry and its lease. */
+static inline void data_key_persist(struct data_key *key)
+{
+    key->head.expiry_ms = key->head.lease = 0;
+}
 
 /* Give the value a new generation. It must have none. */
 void data_key_new_generation(struct data_txn *txn, struct data_key *key);

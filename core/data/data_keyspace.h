@@ -36,9 +36,22 @@ enum data_message_kind { DATA_PUBLISH = 1, DATA_SPUBLISH = 2 };
 struct data_settings {
     uint32_t stream_block_entries; /* 0, or more than a block can hold: as many as it can */
     uint32_t sparse_bytes;         /* a HyperLogLog becomes dense instead of growing beyond this */
+    uint64_t change_retention;     /* bytes of the change stream; 0 turns it off */
 };
 
-#define DATA_SETTINGS_DEFAULT ((struct data_settings){100, 3000})
+#define DATA_SETTINGS_DEFAULT ((struct data_settings){100, 3000, 64u << 20})
+
+/* What leases and the change stream need from the host. */
+struct data_leader {
+    bool upgraded; /* every replica understands their rows */
+
+    /* `clock` names a monotonic clock. It is not 0, and higher than that of any earlier leader. `since_ms` is its
+     * time after the election. `now_ms` was read after the current request had arrived. */
+    uint64_t clock, since_ms, now_ms;
+
+    /* The changes that are not stored yet (data_change.h). A host that undoes a transaction truncates this. */
+    struct buf *changes;
+};
 
 /* Each callback that returns int returns 0 or a negated enum err. An error other than the
  * -ERR_NOTFOUND named below fails the transaction. */
@@ -80,6 +93,8 @@ struct data_keyspace {
 
     /* If not NULL, the keys are not rows. See data_lender.h. */
     const struct data_lender *lender;
+
+    const struct data_leader *leader; /* NULL: no leases, and no change stream */
 };
 
 #endif

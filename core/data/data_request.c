@@ -137,7 +137,8 @@ static void run_command(struct data_txn *txn, struct slice *rest, bool may_write
     }
     while (taken < argc && take_string(rest, &argv[taken]))
         taken++;
-    const struct data_command *command = taken == argc ? data_command_find(argv[0]) : NULL;
+    const struct data_command *command =
+        taken == argc ? data_command_lookup((uint32_t)argc, argv) : NULL;
     if (command != NULL && (may_write || !command->writes))
         (void)data_execute(txn, command, (uint32_t)argc, argv, reply); /* txn keeps a failure */
     else if (taken < argc || extension == NULL ||
@@ -267,8 +268,8 @@ int data_request_execute_with(const struct data_keyspace *keyspace, struct buf *
 }
 
 int data_request_execute_waiting(const struct data_keyspace *keyspace, struct buf *effects,
-                                 struct slice request, struct resp_out *reply,
+                                 struct slice request, bool may_write, struct resp_out *reply,
                                  struct data_wait *wait)
 {
-    return execute(keyspace, effects, request, true, reply, NULL, wait);
+    return execute(keyspace, effects, request, may_write, reply, NULL, wait);
 }

@@ -43,10 +43,10 @@ bool data_request_fill_watches(struct buf *watches, size_t offset, uint32_t coun
 int data_request_execute(const struct data_keyspace *keyspace, struct buf *effects,
                          struct slice request, bool may_write, struct resp_out *reply);
 
-/* The same for a request that may write. If it is one blocking command, that may fill in *wait, and its
- * reply then means nothing. The caller frees the buffers of *wait. */
+/* The same for a request that may wait. If it is one blocking command, that may fill in *wait. Its
+ * reply is then what a timeout would give. The caller frees the buffers of *wait. */
 int data_request_execute_waiting(const struct data_keyspace *keyspace, struct buf *effects,
-                                 struct slice request, struct resp_out *reply,
+                                 struct slice request, bool may_write, struct resp_out *reply,
                                  struct data_wait *wait);
 
 /* Commands that the host implements. `run` writes one reply, or fails the transaction. It returns false

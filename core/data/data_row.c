@@ -5,11 +5,27 @@
 #include "base/err.h"
 #include "core/limits.h"
 
-#define FORMAT          1
-#define FORMAT_RESTORED 0x81
+#define FORMAT             1
+#define FORMAT_RESTORED    0x81
+#define FORMAT_COORDINATES 0x82
 
-/* The fields of the state that only FORMAT_RESTORED has. */
-#define RESTORED_FIELDS 2
+#define HEAD_HAS_LEASE 0x80
+
+#define STATE_FIELDS(s)                                                                            \
+    {                                                                                              \
+        &(s)->time_ms, &(s)->revision, &(s)->flushed_revision, &(s)->epoch, &(s)->generation,      \
+            &(s)->keys, &(s)->expiring, &(s)->loading, &(s)->restore_eras, &(s)->leases,           \
+            &(s)->changes_floor, &(s)->changes_bytes                                               \
+    }
+
+/* How many of those a format has. 0 for an unknown one. */
+static size_t state_fields(uint8_t format)
+{
+    return format == FORMAT               ? 7
+           : format == FORMAT_RESTORED    ? 9
+           : format == FORMAT_COORDINATES ? 12
+                                          : 0;
+}
 
 struct slice data_row_add_number(struct data_row_key *key, uint64_t number, unsigned bytes)
 {
@@ -29,7 +45,7 @@ struct slice data_row_add_bytes(struct data_row_key *key, struct slice bytes)
     return data_row_slice(key);
 }
 
-static struct slice add_id(struct data_row_key *key, struct hash128 id)
+struct slice data_row_add_id(struct data_row_key *key, struct hash128 id)
 {
     data_row_add_number(key, id.high, 8);
     return data_row_add_number(key, id.low, 8);
@@ -57,7 +73,7 @@ struct slice data_row_deletion(struct data_row_key *key, struct hash128 id)
 struct slice data_row_head(struct data_row_key *key, uint64_t epoch, struct hash128 id)
 {
     data_row_table(key, epoch, DATA_TABLE_HEAD);
-    return add_id(key, id);
+    return data_row_add_id(key, id);
 }
 
 struct slice data_row_expiry(struct data_row_key *key, uint64_t epoch, uint64_t expiry_ms,
@@ -65,7 +81,7 @@ struct slice data_row_expiry(struct data_row_key *key, uint64_t epoch, uint64_t 
 {
     data_row_table(key, epoch, DATA_TABLE_EXPIRY);
     data_row_add_number(key, expiry_ms, 8);
-    return add_id(key, id);
+    return data_row_add_id(key, id);
 }
 
 struct slice data_row_elements(struct data_row_key *key, uint64_t epoch, uint64_t generation)
@@ -103,38 +119,34 @@ static bool state_is_valid(const struct data_state *state)
     return state->time_ms <= INT64_MAX && state->revision >> DATA_COUNTER_BITS < DATA_ERAS &&
            state->flushed_revision <= state->revision && state->epoch <= state->revision &&
            state->generation <= INT64_MAX && state->keys <= INT64_MAX &&
-           state->expiring <= state->keys && state->loading <= 1 && state->restore_eras < DATA_ERAS;
+           state->expiring <= state->keys && state->loading <= 1 &&
+           state->restore_eras < DATA_ERAS && state->changes_floor <= state->revision;
 }
 
 size_t data_row_encode_state(const struct data_state *state, uint8_t out[DATA_STATE_MAX])
 {
-    const uint64_t fields[] = {state->time_ms,  state->revision,   state->flushed_revision,
-                               state->epoch,    state->generation, state->keys,
-                               state->expiring, state->loading,    state->restore_eras};
+    const uint64_t *const fields[] = STATE_FIELDS(state);
     bool restored = state->loading != 0 || state->restore_eras != 0;
 
-    out[0] = restored ? FORMAT_RESTORED : FORMAT;
+    out[0] = state->coordinates ? FORMAT_COORDINATES : restored ? FORMAT_RESTORED : FORMAT;
     uint8_t *p = store_le64(out + 1, state->seed);
-    for (size_t i = 0; i < sizeof fields / sizeof *fields - (restored ? 0 : RESTORED_FIELDS); i++)
-        p = varint_store(p, fields[i]);
+    for (size_t i = 0, count = state_fields(out[0]); i < count; i++)
+        p = varint_store(p, *fields[i]);
     return (size_t)(p - out);
 }
 
 int data_row_decode_state(struct slice value, struct data_state *state)
 {
-    uint64_t *const fields[] = {&state->time_ms,  &state->revision,   &state->flushed_revision,
-                                &state->epoch,    &state->generation, &state->keys,
-                                &state->expiring, &state->loading,    &state->restore_eras};
+    uint64_t *const fields[] = STATE_FIELDS(state);
 
-    if (value.len > 0 && value.data[0] != FORMAT && value.data[0] != FORMAT_RESTORED)
+    if (value.len > 0 && state_fields(value.data[0]) == 0)
         return -ERR_VERSION;
     if (value.len < 9)
         return -ERR_CORRUPT;
     const uint8_t *end = value.data + value.len;
-    state->seed = load_le64(value.data + 1);
-    state->loading = state->restore_eras = 0;
-    size_t count = sizeof fields / sizeof *fields - (value.data[0] == FORMAT ? RESTORED_FIELDS : 0);
-    if (load_varints(value.data + 9, end, fields, count) != end)
+    *state = (struct data_state){.seed = load_le64(value.data + 1),
+                                 .coordinates = value.data[0] == FORMAT_COORDINATES};
+    if (load_varints(value.data + 9, end, fields, state_fields(value.data[0])) != end)
         return -ERR_CORRUPT;
     return state_is_valid(state) ? 0 : -ERR_CORRUPT;
 }
@@ -159,6 +171,10 @@ size_t data_row_encode_head(const struct data_head *head, size_t name_len,
     out[0] = (uint8_t)head->type;
     for (size_t i = 0; i < sizeof fields / sizeof *fields; i++)
         p = varint_store(p, fields[i]);
+    if (head->lease != 0) {
+        out[0] |= HEAD_HAS_LEASE;
+        p = varint_store(p, head->lease);
+    }
     return (size_t)(p - out);
 }
 
@@ -166,15 +182,20 @@ int data_row_decode_head(struct slice value, struct data_head *head, struct slic
                          struct slice *inline_value)
 {
     uint64_t name_len = 0;
-    uint64_t *const fields[] = {&head->revision, &head->expiry_ms, &head->generation, &head->size,
-                                &name_len};
+    uint64_t *const fields[] = {&head->revision, &head->expiry_ms, &head->generation,
+                                &head->size,     &name_len,        &head->lease};
 
     if (value.len == 0)
         return -ERR_CORRUPT;
+    bool has_lease = value.data[0] & HEAD_HAS_LEASE;
     const uint8_t *end = value.data + value.len;
-    const uint8_t *p = load_varints(value.data + 1, end, fields, sizeof fields / sizeof *fields);
-    head->type = value.data[0];
-    if (p == NULL || !head_is_valid(head) || name_len > LIMIT_KEY || name_len > (size_t)(end - p))
+
+    head->lease = 0;
+    const uint8_t *p =
+        load_varints(value.data + 1, end, fields, sizeof fields / sizeof *fields - !has_lease);
+    head->type = value.data[0] & ~HEAD_HAS_LEASE;
+    if (p == NULL || has_lease != (head->lease != 0) || !head_is_valid(head) ||
+        name_len > LIMIT_KEY || name_len > (size_t)(end - p))
         return -ERR_CORRUPT;
     *name = slice_of(p, name_len);
     *inline_value = slice_of(p + name_len, (size_t)(end - p) - name_len);

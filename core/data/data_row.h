@@ -11,19 +11,22 @@
  *   element    0x03 epoch(8) 0x03 generation(8) suffix       depends on the type
  *   garbage    0x03 epoch(8) 0x04 generation(8)              empty
  *
- * First bytes 0x04 to 0x7f are reserved: data_script.c uses 0x04 and 0x05, and a restore 0x06.
+ * First bytes 0x04 to 0x7f are reserved: data_script.c uses 0x04 and 0x05, a restore 0x06, data_lease.h 0x07
+ * and table 0x05, and data_change.h 0x08.
  * First bytes from 0x80 belong to the host.
  *
  * STATE. The first write creates this row, and every transaction with effects rewrites it.
  *
  *   format(1) = 0x01, seed(8, little-endian), then the varints time_ms, revision, flushed_revision,
  *   epoch, generation, keys, expiring. See struct data_state. Once a restore has begun, the format is
- *   0x81 and the varints loading and restore_eras follow.
+ *   0x81 and the varints loading and restore_eras follow. Once all nodes speak PROTOCOL_COORDINATION, the
+ *   format is 0x82, and leases, changes_floor and changes_bytes follow those.
  *
  * HEAD. One row per user key.
  *
  *   type(1), then the varints revision, expiry_ms, generation, size, name length,
  *   then the name (the user key), then the inline value up to the end of the row.
+ *   For a key with a lease, 0x80 is added to the type, and the varint lease follows the name length.
  *
  * The id is XXH3-128 of the name with the database's seed: the high half, then the low half. The
  * name is in the value, so LMDB's limit on row keys does not apply to it. Every lookup compares the
@@ -70,16 +73,23 @@
 #define DATA_TABLE_PREFIX 10u
 
 /* Bytes of an encoded state, and of an encoded head before its name. */
-#define DATA_STATE_MAX (9 + 9 * VARINT_MAX)
-#define DATA_HEAD_MAX  (1 + 5 * VARINT_MAX)
+#define DATA_STATE_MAX (9 + 12 * VARINT_MAX)
+#define DATA_HEAD_MAX  (1 + 6 * VARINT_MAX)
 
-enum data_space { DATA_SPACE_STATE = 1, DATA_SPACE_DELETION = 2, DATA_SPACE_EPOCH = 3 };
+enum data_space {
+    DATA_SPACE_STATE = 1,
+    DATA_SPACE_DELETION = 2,
+    DATA_SPACE_EPOCH = 3,
+    DATA_SPACE_LEASES = 7,
+    DATA_SPACE_CHANGES = 8
+};
 
 enum data_table {
     DATA_TABLE_HEAD = 1,
     DATA_TABLE_EXPIRY = 2,
     DATA_TABLE_ELEMENT = 3,
-    DATA_TABLE_GARBAGE = 4
+    DATA_TABLE_GARBAGE = 4,
+    DATA_TABLE_ATTACHED = 5
 };
 
 /* The commands on keys handle every type: they treat its inline value and its element suffixes as opaque
@@ -105,6 +115,11 @@ struct data_state {
     uint64_t expiring;     /* expiry rows in this epoch */
     uint64_t loading;      /* 1 while a restore fills the next epoch (data_restore.h) */
     uint64_t restore_eras; /* how far restores have moved the era ahead of the group's */
+
+    bool coordinates; /* the format is 0x82; otherwise the fields below are not stored */
+    uint64_t leases;
+    uint64_t changes_floor; /* the change stream is complete after this revision */
+    uint64_t changes_bytes; /* of its segments */
 };
 
 struct data_head {
@@ -113,6 +128,7 @@ struct data_head {
     uint64_t expiry_ms;  /* the last millisecond in which the key exists; 0: no expiry */
     uint64_t generation; /* 0: the value has no element rows */
     uint64_t size;       /* bytes of a string; elements of a collection */
+    uint64_t lease;      /* 0: none */
 };
 
 /* A row key under construction. */
@@ -139,6 +155,7 @@ struct slice data_row_garbage(struct data_row_key *key, uint64_t epoch, uint64_t
 /* Append the low `bytes` bytes of a number, or raw bytes, and return the whole key. They must fit. */
 struct slice data_row_add_number(struct data_row_key *key, uint64_t number, unsigned bytes);
 struct slice data_row_add_bytes(struct data_row_key *key, struct slice bytes);
+struct slice data_row_add_id(struct data_row_key *key, struct hash128 id);
 
 /* Read the `count` 8-byte numbers that follow the table byte. False if the key has another length. */
 bool data_row_numbers(struct slice key, unsigned count, uint64_t *numbers);

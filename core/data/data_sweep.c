@@ -11,12 +11,10 @@ static void expire_key(struct data_txn *txn, struct hash128 id, uint64_t expiry_
     struct slice value, name;
 
     if (data_txn_get(txn, data_row_head(&row_key, txn->state.epoch, id), &value) &&
-        data_key_decode(txn, id, value, &head, &name) && head.expiry_ms == expiry_ms) {
-        data_key_notify(txn, 'x', "expired", name);
-        data_key_delete_head(txn, id, &head);
-    } else {
+        data_key_decode(txn, id, value, &head, &name) && head.expiry_ms == expiry_ms)
+        data_key_remove(txn, id, &head, name, true);
+    else
         data_txn_fail(txn, -ERR_CORRUPT);
-    }
 }
 
 uint64_t data_expire_step(struct data_txn *txn, uint32_t most)

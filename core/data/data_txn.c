@@ -5,6 +5,7 @@
 #include "base/check.h"
 #include "base/err.h"
 #include "core/data/data_call.h"
+#include "core/data/data_change.h"
 #include "core/data/data_effects.h"
 #include "core/limits.h"
 
@@ -194,6 +195,7 @@ void data_begin(struct data_txn *txn, const struct data_keyspace *keyspace, stru
                              .effects_start = buf_len(effects)};
     load_state(txn);
     txn->first_revision = txn->state.revision;
+    data_change_open(txn);
     if (now_ms > txn->state.time_ms)
         txn->state.time_ms = now_ms;
 }
@@ -208,13 +210,17 @@ static void release(struct data_txn *txn)
 void data_abort(struct data_txn *txn)
 {
     buf_truncate(txn->effects, txn->effects_start);
+    if (data_change_is_on(txn))
+        buf_truncate(txn->changes.out, txn->changes.start);
     release(txn);
 }
 
 int data_end(struct data_txn *txn)
 {
-    if (buf_len(txn->effects) > txn->effects_start || txn->state.revision != txn->first_revision)
+    if (buf_len(txn->effects) > txn->effects_start || txn->state.revision != txn->first_revision) {
+        data_change_close(txn);
         save_state(txn);
+    }
     if (txn->error != 0)
         data_abort(txn);
     else
@@ -227,5 +233,5 @@ void data_start_era(struct data_txn *txn, uint32_t era)
     if (era >= DATA_ERAS || era <= txn->state.revision >> DATA_COUNTER_BITS)
         fail_with(txn, -ERR_INVAL, "ERR the new era is out of range; nothing was changed");
     if (txn->error == 0)
-        txn->state.revision = (uint64_t)era << DATA_COUNTER_BITS;
+        txn->state.changes_floor = txn->state.revision = (uint64_t)era << DATA_COUNTER_BITS;
 }

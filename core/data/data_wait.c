@@ -3,12 +3,21 @@
 
 #include "base/check.h"
 #include "base/err.h"
-#include "core/data/data_call.h"
+#include "core/data/data_lease.h"
 #include "core/data/data_request.h"
 
 static struct hash128 id_of_argument(const struct data_call *call, uint32_t i)
 {
     return hash128_seed(call->argv[i].data, call->argv[i].len, call->txn->state.seed);
+}
+
+static void add_id(struct data_txn *txn, struct hash128 id)
+{
+    uint8_t bytes[sizeof id];
+
+    store_le64(store_le64(bytes, id.high), id.low);
+    if (buf_append(&txn->wait->keys, bytes, sizeof bytes) != 0)
+        data_txn_fail(txn, -ERR_NOMEM);
 }
 
 void data_call_wait(struct data_call *call, enum data_type type, uint32_t first_key, uint32_t keys,
@@ -25,14 +34,47 @@ void data_call_wait(struct data_call *call, enum data_type type, uint32_t first_
     /* The ids depend on the seed, which only the first write of a database fixes. */
     if (txn->state.revision == 0)
         data_txn_revision(txn);
-    for (uint32_t i = first_key; i < first_key + keys; i++) {
-        struct hash128 id = id_of_argument(call, i);
-        uint8_t bytes[sizeof id];
+    for (uint32_t i = first_key; i < first_key + keys; i++)
+        add_id(txn, id_of_argument(call, i));
+}
 
-        store_le64(store_le64(bytes, id.high), id.low);
-        if (buf_append(&wait->keys, bytes, sizeof bytes) != 0)
-            data_txn_fail(txn, -ERR_NOMEM);
-    }
+void data_call_wait_for(struct data_call *call, const struct hash128 *ids, size_t count,
+                        int64_t timeout_ms)
+{
+    struct data_wait *wait = call->txn->wait;
+
+    ASSERT(wait != NULL && timeout_ms >= 0);
+    wait->needs_keys = true;
+    wait->type = DATA_STRING; /* with needs_keys, any type will do */
+    wait->timeout_ms = (uint64_t)timeout_ms;
+    for (size_t i = 0; i < count; i++)
+        add_id(call->txn, ids[i]);
+}
+
+int data_wait_add_pattern(struct buf *list, struct slice pattern)
+{
+    uint8_t len[VARINT_MAX];
+    int rc = buf_append(list, len, (size_t)(varint_store(len, pattern.len) - len));
+
+    return rc != 0 ? rc : buf_append(list, pattern.data, pattern.len);
+}
+
+bool data_wait_take_pattern(struct slice *rest, struct slice *pattern)
+{
+    uint64_t len;
+    const uint8_t *p = rest->len > 0 ? varint_load(rest->data, rest->data + rest->len, &len) : NULL;
+
+    if (p == NULL || len > rest->len - (size_t)(p - rest->data))
+        return false;
+    *pattern = slice_of(p, len);
+    *rest = slice_of(p + len, rest->len - (size_t)(p - rest->data) - len);
+    return true;
+}
+
+void data_call_wait_pattern(struct data_call *call, struct slice pattern)
+{
+    if (data_wait_add_pattern(&call->txn->wait->patterns, pattern) != 0)
+        data_txn_fail(call->txn, -ERR_NOMEM);
 }
 
 void data_call_wait_as(struct data_call *call, const struct slice *argv)
@@ -66,6 +108,15 @@ bool data_wait_row_is_key(const struct data_row *row, struct hash128 *id)
         return false;
     *id = (struct hash128){.high = halves[0], .low = halves[1]};
     return true;
+}
+
+bool data_wait_row_is_awaited(const struct data_effect *effect)
+{
+    struct slice key = effect->row.key;
+
+    return key.data[0] == DATA_SPACE_LEASES && key.len > 1 &&
+           (key.data[1] == DATA_LEASE_LOCK ||
+            key.data[1] == (effect->kind == DATA_EFFECT_DELETE ? DATA_LEASE : DATA_LEASE_HELD));
 }
 
 bool data_wait_row_is_state(const struct data_row *row, uint64_t *epoch)

@@ -69,8 +69,9 @@ static uint8_t table_of(struct group_backup *backup, struct slice key)
     if (key.len <= DATA_TABLE_PREFIX || key.data[0] != DATA_SPACE_EPOCH ||
         __builtin_bswap64(load_le64(key.data + 1)) != backup->epoch)
         return 0;
-    return key.data[DATA_TABLE_PREFIX - 1] == DATA_TABLE_EXPIRY ? 0
-                                                                : key.data[DATA_TABLE_PREFIX - 1];
+    uint8_t table = key.data[DATA_TABLE_PREFIX - 1];
+
+    return table == DATA_TABLE_EXPIRY || table == DATA_TABLE_ATTACHED ? 0 : table;
 }
 
 static struct slice changed_key(const struct group_backup *backup, size_t end)
@@ -123,6 +124,19 @@ struct page {
     struct buf records;
 };
 
+/* A backup has no leases, so a key with one is saved as expired. Returns the number of parts. */
+static size_t drop_lease(struct slice parts[3], uint8_t fields[DATA_HEAD_MAX])
+{
+    struct data_head head;
+
+    if (data_row_decode_head(parts[0], &head, &parts[1], &parts[2]) != 0 || head.lease == 0)
+        return 1;
+    head.lease = 0;
+    head.expiry_ms = 1;
+    parts[0] = slice_of(fields, data_row_encode_head(&head, parts[1].len, fields));
+    return 3;
+}
+
 /* Without a value the record is a delete. */
 static void add_record(struct page *p, struct slice row_key, const struct slice *value)
 {
@@ -130,12 +144,15 @@ static void add_record(struct page *p, struct slice row_key, const struct slice 
     size_t prefix = table == DATA_RESTORE_SCRIPT ? p->backup->scripts.len : DATA_TABLE_PREFIX;
     struct data_row_key key;
     struct data_effect added;
+    struct slice parts[3] = {value != NULL ? *value : slice_of(NULL, 0)};
+    uint8_t fields[DATA_HEAD_MAX];
+    size_t count = value == NULL ? 0 : table == DATA_TABLE_HEAD ? drop_lease(parts, fields) : 1;
 
     key.len = 0;
     data_row_add_number(&key, table, 1);
     data_row_add_bytes(&key, slice_of(row_key.data + prefix, row_key.len - prefix));
     if (data_effects_add(&p->records, value != NULL ? DATA_EFFECT_PUT : DATA_EFFECT_DELETE,
-                         data_row_slice(&key), value, value != NULL, &added) != 0)
+                         data_row_slice(&key), parts, count, &added) != 0)
         data_txn_fail(p->txn, -ERR_NOMEM);
 }
 

@@ -31,16 +31,19 @@ static struct group_waiter **slots_of(const struct group_session *session, size_
     return (struct group_waiter **)(void *)session->waiters.data;
 }
 
-static void forget_slot(struct group_lead *l, struct group_session *session, uint64_t number)
+bool group_block_forget_number(struct group_lead *l, struct group_session *session, uint64_t number)
 {
     size_t count, slot = number % LIMIT_GROUP_WAITERS;
     struct group_waiter **slots = slots_of(session, &count);
 
     if (slot >= count || slots[slot] == NULL || slots[slot]->number > number)
-        return;
+        return false;
+    bool same = slots[slot]->number == number;
+
     group_waiters_remove(&l->waiters, slots[slot]);
     slots[slot] = NULL;
     session->waiter_count--;
+    return same;
 }
 
 void group_block_drop(struct group_lead *l, struct group_session *session)
@@ -60,19 +63,19 @@ static bool has_room_for(const struct group_lead *l, struct slice ids)
     return l->waiters.links + ids.len / sizeof(struct hash128) <= LIMIT_GROUP_WAIT_KEYS;
 }
 
-/* NULL without memory. */
-static struct group_waiter *enroll(struct group_lead *l, const struct group_waiter *fields,
-                                   struct slice ids)
+struct group_waiter *group_block_enroll(struct group_lead *l, const struct group_waiter *fields,
+                                        struct slice ids, struct slice patterns)
 {
     struct group_session *session = fields->session;
     size_t count, slot = fields->number % LIMIT_GROUP_WAITERS;
     struct group_waiter **slots, *none = NULL;
 
-    forget_slot(l, session, fields->number);
+    group_block_forget_number(l, session, fields->number);
     for (slots = slots_of(session, &count); count <= slot; slots = slots_of(session, &count))
         if (buf_append(&session->waiters, &none, sizeof(struct group_waiter *)) != 0)
             return NULL;
-    if (slots[slot] != NULL || (slots[slot] = group_waiters_add(&l->waiters, fields, ids)) == NULL)
+    if (slots[slot] != NULL ||
+        (slots[slot] = group_waiters_add(&l->waiters, fields, ids, patterns)) == NULL)
         return NULL;
     session->waiter_count++;
     return slots[slot];
@@ -104,8 +107,12 @@ static int load_row(struct group_batch *b, struct group_session *session, uint64
             return -ERR_CORRUPT;
     if (n[2] > DATA_STREAM || n[4] >= rest.len)
         return -ERR_CORRUPT;
-    row->fields =
-        (struct group_waiter){session, number, n[0], n[1], (enum data_type)n[2], n[3] != 0, 0};
+    row->fields = (struct group_waiter){.session = session,
+                                        .number = number,
+                                        .index = n[0],
+                                        .serial = n[1],
+                                        .type = (enum data_type)n[2],
+                                        .needs_keys = n[3] != 0};
     row->ids = slice_of(rest.data, n[4]);
     row->request = slice_of(rest.data + n[4], rest.len - n[4]);
     return 0;
@@ -152,8 +159,12 @@ static int start_waiting(struct group_batch *b, struct group_session *session, u
                          const struct data_wait *wait, struct slice request)
 {
     struct group_lead *l = b->lead;
-    struct group_waiter fields = {
-        session, number, b->rows->index, ++l->waiter_serial, wait->type, wait->needs_keys, 0};
+    struct group_waiter fields = {.session = session,
+                                  .number = number,
+                                  .index = b->rows->index,
+                                  .serial = ++l->waiter_serial,
+                                  .type = wait->type,
+                                  .needs_keys = wait->needs_keys};
     struct slice ids = group_bytes(&wait->keys);
     uint8_t timeout[8];
 
@@ -169,7 +180,13 @@ static int start_waiting(struct group_batch *b, struct group_session *session, u
     int rc = write_waiting(b, &fields, ids,
                            buf_len(&wait->request) > 0 ? group_bytes(&wait->request) : request);
 
-    return rc == 0 && enroll(l, &fields, ids) == NULL ? -ERR_NOMEM : rc;
+    if (rc != 0)
+        return rc;
+    struct group_waiter *waiter = group_block_enroll(l, &fields, ids, slice_of(NULL, 0));
+
+    if (waiter != NULL && wait->recheck)
+        group_waiters_recheck(&l->waiters, waiter);
+    return waiter != NULL ? 0 : -ERR_NOMEM;
 }
 
 static void resume(struct group_batch *b, struct waiter_row *row)
@@ -179,7 +196,8 @@ static void resume(struct group_batch *b, struct waiter_row *row)
     if (GROUP_BUG(WAITER_LOSES_PLACE))
         row->fields.index = b->rows->index;
     struct group_waiter *waiter =
-        has_room_for(l, row->ids) ? enroll(l, &row->fields, row->ids) : NULL;
+        has_room_for(l, row->ids) ? group_block_enroll(l, &row->fields, row->ids, slice_of(NULL, 0))
+                                  : NULL;
 
     reply_with(b, waiter != NULL ? GROUP_OUTCOME_WAITS : GROUP_OUTCOME_NO_ROOM);
     if (waiter != NULL && !GROUP_BUG(RESUME_NOT_CHECKED))
@@ -198,7 +216,7 @@ static int follow_up(struct group_batch *b, struct group_session *session, uint8
         reply_with(b, GROUP_OUTCOME_GONE);
         return 0;
     }
-    forget_slot(b->lead, session, number);
+    group_block_forget_number(b->lead, session, number);
     if (step == GROUP_STEP_RESUME && row.waiting) {
         resume(b, &row);
         return 0;
@@ -212,16 +230,17 @@ static int follow_up(struct group_batch *b, struct group_session *session, uint8
     return 0;
 }
 
-static void free_wait(struct data_wait *wait)
+void group_block_free_wait(struct data_wait *wait)
 {
     buf_free(&wait->keys);
     buf_free(&wait->request);
+    buf_free(&wait->patterns);
 }
 
 int group_block_execute(struct group_batch *b, struct group_session *session, struct slice request)
 {
     struct group_lead *l = b->lead;
-    struct data_wait wait = {0};
+    struct data_wait wait = {.others_resume = b->set->now_ms < l->wake_ms};
     uint8_t step = request.data[0];
     int rc = 0, failure = 0;
 
@@ -236,11 +255,11 @@ int group_block_execute(struct group_batch *b, struct group_session *session, st
     if (step != GROUP_STEP_BLOCK)
         rc = follow_up(b, session, step, number);
     else
-        failure =
-            data_request_execute_waiting(&b->keyspace, &l->effects, request, &l->reply, &wait);
+        failure = data_request_execute_waiting(&b->keyspace, &l->effects, request, true, &l->reply,
+                                               &wait);
     if (failure == 0 && wait.type != DATA_NONE)
         rc = start_waiting(b, session, number, &wait, request);
-    free_wait(&wait);
+    group_block_free_wait(&wait);
     if (b->error == 0)
         b->error = rc;
     return failure;
@@ -264,15 +283,22 @@ enum group_retry group_block_retry(struct group_batch *b, const struct group_wai
     buf_clear(&l->script);
     if ((b->error = buf_append(&l->script, row.request.data, row.request.len)) != 0)
         return GROUP_RETRY_WAITS;
-    int rc = data_request_execute_waiting(&b->keyspace, &l->effects, group_bytes(&l->script),
+    int rc = data_request_execute_waiting(&b->keyspace, &l->effects, group_bytes(&l->script), true,
                                           &l->reply, &wait);
 
-    free_wait(&wait);
+    return group_block_end_retry(b, rc, &wait);
+}
+
+enum group_retry group_block_end_retry(struct group_batch *b, int rc, struct data_wait *wait)
+{
+    group_block_free_wait(wait);
     if (rc == -ERR_CORRUPT || rc == -ERR_NOMEM)
         b->error = rc;
     if (rc != 0)
         return GROUP_RETRY_FAILED;
-    return wait.type != DATA_NONE ? GROUP_RETRY_WAITS : GROUP_RETRY_SERVED;
+    if (wait->type == DATA_NONE)
+        return GROUP_RETRY_SERVED;
+    return wait->blocks_queue ? GROUP_RETRY_QUEUE_WAITS : GROUP_RETRY_WAITS;
 }
 
 int group_block_log(struct group_batch *b, const struct group_waiter *waiter, struct slice reply)
@@ -283,9 +309,4 @@ int group_block_log(struct group_batch *b, const struct group_waiter *waiter, st
                                                             : slice_of(unknown, sizeof unknown)};
 
     return GROUP_BUG(WAKE_NOT_LOGGED) ? 0 : write_row(b, waiter->session, waiter->number, parts, 2);
-}
-
-void group_block_forget(struct group_lead *l, struct group_waiter *waiter)
-{
-    forget_slot(l, waiter->session, waiter->number);
 }

@@ -3,6 +3,7 @@
  * no effect. */
 #include "core/group/group_impl.h"
 
+#include "core/data/data_change.h"
 #include "core/data/data_request.h"
 #include "core/data/data_script.h"
 #include "core/group/group_part.h"
@@ -19,6 +20,7 @@
 
 #define SWEEP_AFTER_WRITE_MS 100
 #define SWEEP_AT_LEAST_MS    1000 /* while keys can expire, because the wall clock may jump */
+#define SWEEP_LEASES_MS      20   /* leases that end within this time share an entry */
 #define SWEEP_STEPS          4
 
 /* A batch drops its messages for subscribers beyond this many bytes. */
@@ -106,13 +108,27 @@ static void begin_transaction(struct group_batch *b)
 {
     b->savepoint = group_rows_savepoint(b->rows);
     b->messages_before = buf_len(&b->lead->messages);
+    b->changes_before = buf_len(&b->lead->changes);
     buf_clear(&b->lead->effects);
+}
+
+/* What the transaction adds to the entry. */
+static size_t transaction_bytes(const struct group_batch *b)
+{
+    return buf_len(&b->lead->effects) + buf_len(&b->lead->changes) - b->changes_before;
+}
+
+static void drop_announcements(struct group_batch *b)
+{
+    buf_truncate(&b->lead->messages, b->messages_before);
+    if (!GROUP_BUG(CHANGES_NOT_UNDONE))
+        buf_truncate(&b->lead->changes, b->changes_before);
 }
 
 static void undo_transaction(struct group_batch *b)
 {
     group_rows_undo(b->rows, b->savepoint);
-    buf_truncate(&b->lead->messages, b->messages_before);
+    drop_announcements(b);
 }
 
 static bool has_room(const struct group_batch *b)
@@ -159,7 +175,7 @@ static struct slice add_reply(struct group_batch *b, struct buf *replies)
 static void undo_request(struct group_batch *b)
 {
     group_rows_start_undo(b->rows, b->savepoint);
-    buf_truncate(&b->lead->messages, b->messages_before);
+    drop_announcements(b);
     b->suspended = b->ending = b->rows->undoing;
 }
 
@@ -193,7 +209,7 @@ static void end_request(struct group_batch *b, int rc)
     bool whole = resp_len(&l->reply) <= LIMIT_GROUP_LOGGED;
     size_t tag_bytes = tagged ? 1 + 2 * VARINT_MAX + (whole ? resp_len(&l->reply) : 0) : 0;
 
-    rc = reserve(b, buf_len(&l->effects) + tag_bytes, !writes || b->flags & GROUP_FREES);
+    rc = reserve(b, transaction_bytes(b) + tag_bytes, !writes || b->flags & GROUP_FREES);
     if (rc != 0) {
         undo_request(b);
         add_item(b, replies, (struct group_item){.tag = (uint8_t)-rc});
@@ -216,7 +232,8 @@ static void execute_request(struct group_batch *b, struct slice request)
     begin_transaction(b);
     resp_clear(&l->reply);
     if (b->flags & GROUP_BLOCKS) {
-        end_request(b, group_block_execute(b, b->answers->session, request));
+        end_request(b, (b->flags & GROUP_WATCHES ? group_watch_execute : group_block_execute)(
+                           b, b->answers->session, request));
         return;
     }
     if (!(b->flags & GROUP_SCRIPT) || host->script == NULL) {
@@ -281,28 +298,32 @@ static struct group_held *hold(struct group_batch *b, struct group_session *sess
 
 /* Returns false if the disk has no room for the waiter's reply. */
 static bool serve_waiter(struct group_batch *b, struct group_waiter *waiter,
-                         const struct group_wait_key *key)
+                         struct group_wait_key *key)
 {
     struct group_lead *l = b->lead;
     struct group_held *held = NULL;
     struct buf replies = {0};
+    bool watches = waiter->request.len > 0;
 
     begin_transaction(b);
     resp_clear(&l->reply);
-    enum group_retry result = group_block_retry(b, waiter, key->id);
+    enum group_retry result =
+        watches ? group_watch_retry(b, waiter) : group_block_retry(b, waiter, key->id);
 
     if (l->reply.failed)
         note_error(b, -ERR_NOMEM);
     l->reply.failed = false;
     if (result != GROUP_RETRY_SERVED)
         undo_transaction(b);
-    if (result == GROUP_RETRY_WAITS || b->error != 0)
+    if (result == GROUP_RETRY_QUEUE_WAITS)
+        key->cursor = NULL;
+    if (result == GROUP_RETRY_WAITS || result == GROUP_RETRY_QUEUE_WAITS || b->error != 0)
         return true;
     struct slice reply = add_reply(b, &replies);
 
-    if (result != GROUP_RETRY_ENDED && b->error == 0)
+    if (!watches && result != GROUP_RETRY_ENDED && b->error == 0)
         note_error(b, group_block_log(b, waiter, reply));
-    if (b->error != 0 || reserve(b, buf_len(&l->effects), true) != 0 ||
+    if (b->error != 0 || reserve(b, transaction_bytes(b), true) != 0 ||
         (held = hold(b, waiter->session)) == NULL) {
         undo_transaction(b);
         buf_free(&replies);
@@ -313,7 +334,7 @@ static bool serve_waiter(struct group_batch *b, struct group_waiter *waiter,
     b->woken_bytes += reply.len;
     if (GROUP_BUG(WOKEN_EARLY))
         group_lead_send_woken(b->replica, held);
-    group_block_forget(l, waiter);
+    group_block_forget_number(l, waiter->session, waiter->number);
     group_waiters_note(&l->waiters, group_bytes(&l->effects), key);
     return true;
 }
@@ -401,7 +422,7 @@ static bool end_step(struct group_batch *b, struct data_txn *txn)
 
     if (rc == -ERR_CORRUPT)
         note_error(b, rc);
-    if (rc == 0 && reserve(b, buf_len(&b->lead->effects), true) == 0) {
+    if (rc == 0 && reserve(b, transaction_bytes(b), true) == 0) {
         group_waiters_note(&b->lead->waiters, group_bytes(&b->lead->effects), NULL);
         return true;
     }
@@ -424,7 +445,7 @@ static void check_era(struct group_batch *b)
         note_error(b, -ERR_AGAIN);
 }
 
-/* Delete expired keys and the rows of deleted values. Returns the delay until the next sweep. */
+/* Delete expired keys and leases, the rows of deleted values, and old changes. Returns the delay until the next sweep. */
 static uint64_t sweep(struct group_batch *b)
 {
     for (unsigned step = 0; step < SWEEP_STEPS && b->logged < b->set->options.batch_bytes; step++) {
@@ -432,18 +453,22 @@ static uint64_t sweep(struct group_batch *b)
 
         begin_step(b, &txn);
         uint64_t expiry_ms = data_expire_step(&txn, LIMIT_DATA_STEP);
-        bool garbage =
+        uint64_t lease_ms = data_lease_step(&txn, LIMIT_DATA_STEP);
+        bool garbage = data_change_trim(&txn, LIMIT_DATA_STEP);
+
+        garbage |=
             data_reclaim_step(&txn, LIMIT_DATA_STEP) || data_script_reclaim(&txn, LIMIT_DATA_STEP);
 
         if (!end_step(b, &txn))
             return SWEEP_AT_LEAST_MS;
-        if (garbage || (expiry_ms != 0 && expiry_ms <= txn.state.time_ms))
+        if (garbage || lease_ms == 0 || (expiry_ms != 0 && expiry_ms <= txn.state.time_ms))
             continue;
+        lease_ms = group_max(lease_ms, SWEEP_LEASES_MS);
         if (expiry_ms == 0)
-            return GROUP_NEVER;
+            return lease_ms;
         /* Keys that expire close together share an entry. */
-        return group_max(group_min(expiry_ms - b->time_ms, SWEEP_AT_LEAST_MS),
-                         SWEEP_AFTER_WRITE_MS);
+        return group_min(lease_ms, group_max(group_min(expiry_ms - b->time_ms, SWEEP_AT_LEAST_MS),
+                                             SWEEP_AFTER_WRITE_MS));
     }
     return 0;
 }
@@ -535,11 +560,29 @@ static void abandon(struct group_batch *b)
         group_replica_damaged(b->replica);
 }
 
+/* Store the next slice of the batch's changes. */
+static void store_changes(struct group_batch *b)
+{
+    /* Watchers are served once per batch, so that each gets all of its changes in one reply. */
+    if (!b->storing) {
+        group_watch_note(b);
+        serve_waiters(b);
+        group_watch_note(b);
+    }
+    note_error(b, data_change_store(&b->keyspace, group_bytes(&b->lead->changes),
+                                    &b->changes_stored, 2 * (size_t)b->set->options.slice_bytes));
+    b->storing = b->error == 0 && b->changes_stored < buf_len(&b->lead->changes);
+}
+
 static void finish(struct group_batch *b)
 {
     struct group_lead *l = b->lead;
     struct raft_ticket ticket = {0};
 
+    if (b->error == 0 && b->changes_stored < buf_len(&l->changes))
+        store_changes(b);
+    if (b->storing)
+        return;
     if (b->error == 0 && buf_len(&l->messages) > 0 && hold(b, NULL) != NULL) {
         b->last_held->replies = l->messages;
         l->messages = (struct buf){0};
@@ -550,6 +593,9 @@ static void finish(struct group_batch *b)
         return;
     if (b->error != 0 || l->open_parts || group_rows_savepoint(b->rows) != b->after_sweep)
         l->sweep_due_ms = group_min(l->sweep_due_ms, b->set->now_ms + SWEEP_AFTER_WRITE_MS);
+    if (b->error == 0)
+        group_watch_settle(b);
+    group_buffer_reset(&l->changes);
     group_buffer_reset(&l->effects);
     group_buffer_reset(&l->run);
     group_buffer_reset(&l->messages);
@@ -576,6 +622,27 @@ static bool sweep_ready(const struct group_replica *r)
     return r->applied >= r->lead->sweep_index;
 }
 
+/* The set's time was read before this turn's requests, so a lease that counted from it could end early. */
+static void prepare_coordination(struct group_batch *b)
+{
+    const struct group_set *s = b->set;
+    struct group_lead *l = b->lead;
+    bool stream_is_off = s->options.settings != NULL && s->options.settings->change_retention == 0;
+
+    l->data.now_ms = s->host.now_ms != NULL ? s->host.now_ms(s->host.context) : s->now_ms;
+    l->data.upgraded = s->coordinates;
+    if (l->data.clock == 0) {
+        l->data.clock = (uint64_t)raft_era_number(l->era) << 48 | l->term;
+        l->data.since_ms = l->data.now_ms;
+        l->data.changes = &l->changes;
+    }
+    b->keyspace.leader = &l->data;
+    /* Watchers must get their error, because they would miss the changes from now on. */
+    if (stream_is_off && !l->stream_was_off)
+        group_waiters_recheck_patterns(&l->waiters);
+    l->stream_was_off = stream_is_off;
+}
+
 static void start_batch(struct group_replica *r)
 {
     struct group_set *s = r->set;
@@ -595,6 +662,7 @@ static void start_batch(struct group_replica *r)
     };
     raft_status(r->raft, &status);
     r->rows.index = status.last_index + 1;
+    prepare_coordination(b);
     if (!l->era_checked)
         check_era(b);
     if (b->error == 0 && s->now_ms >= l->sweep_due_ms && sweep_ready(r)) {
@@ -643,6 +711,7 @@ void group_execute_end(struct group_replica *r)
     if (group_batch_open(r))
         drop(&l->batch);
     group_backup_end_all(l);
+    buf_free(&l->changes);
     buf_free(&l->effects);
     buf_free(&l->run);
     buf_free(&l->messages);
@@ -656,7 +725,7 @@ uint64_t group_execute_due_ms(const struct group_replica *r)
     const struct group_set_host *host = &r->set->host;
     const struct group_lead *l = r->lead;
 
-    if (l->batch.ending)
+    if (l->batch.ending || l->batch.storing)
         return 0;
     if (l->batch.suspended)
         return host->resume_ms != NULL ? host->resume_ms(host->context, r->group) : 0;
@@ -680,7 +749,7 @@ void group_execute(struct group_replica *r)
         return;
     if (r->lead->batch.suspended)
         resume_batch(&r->lead->batch);
-    else if (!r->lead->batch.logging)
+    else if (!group_batch_open(r))
         start_batch(r);
     if (!r->lead->batch.suspended)
         finish(&r->lead->batch);

@@ -36,6 +36,12 @@ enum group_step { GROUP_STEP_BLOCK, GROUP_STEP_RESUME, GROUP_STEP_CANCEL, GROUP_
 
 #define GROUP_STEP_BYTES 9
 
+/* With GROUP_WATCHES, `since`(8) and `mark`(8) of struct data_wait follow, and every step has the request. */
+#define GROUP_WATCH_STEP_BYTES (GROUP_STEP_BYTES + 16)
+
+/* The reply to a watcher that waits: GROUP_OUTCOME_WAITS, the timeout(8), `since`(8) and `mark`(8). */
+#define GROUP_WATCHES_BYTES 25
+
 /* The reply to a step is the command's reply, or begins with one of these bytes. */
 enum group_outcome {
     GROUP_OUTCOME_WAITS = 1, /* after BLOCK the timeout follows, as for GROUP_WAITS */
@@ -52,6 +58,8 @@ struct group_waits {
     struct group_wait *first_due, *last_due; /* these need a request, */
     uint64_t due_ms;                         /* at this time at the latest */
     uint32_t count;
+    uint64_t
+        progress; /* up to this revision, the watchers that wait at the leader have missed nothing */
 };
 
 /* A request without a reply. */
@@ -104,7 +112,9 @@ struct group_session {
 
     struct buf waiters; /* of struct group_waiter pointers, by slot; they end with the attempt */
     uint32_t waiter_count;
-    uint64_t woken; /* WOKEN messages of this attempt */
+    uint64_t woken;                     /* WOKEN messages of this attempt */
+    bool watches;                       /* it has had a watcher */
+    uint64_t progress, progress_due_ms; /* what it was last told, and when to tell it again */
 };
 
 /* Replies that wait for their ticket. Without a session they are messages for subscribers: for each, one
@@ -113,7 +123,8 @@ struct group_held {
     struct group_held *next;
     struct group_session *session;
     uint64_t attempt, first, end;
-    uint64_t waiter; /* not 0: the only item is this waiter's outcome */
+    uint64_t waiter;         /* not 0: the only item is this waiter's outcome */
+    uint64_t quiet_revision; /* in the last of a batch: the leader's after that batch */
     struct raft_ticket ticket;
     struct buf replies;
 };
@@ -130,7 +141,8 @@ struct group_batch {
     uint64_t accesses;
     size_t
         logged; /* an upper bound on the entry's bytes, but for the small rows of the tag table */
-    size_t woken_bytes; /* of the replies for waiters */
+    size_t woken_bytes;   /* of the replies for waiters */
+    size_t changes_noted; /* bytes of lead->changes that the patterns have been matched with */
     struct group_held *first_held, *last_held;
     int error;
 
@@ -140,10 +152,14 @@ struct group_batch {
     uint64_t number;
     uint8_t flags;
     const struct group_change *savepoint;
-    size_t messages_before;
+    size_t messages_before, changes_before;
     bool suspended; /* the request goes on in the next turn: as a script, */
     bool ending;    /* or because not all of its changes are undone, or shown to the waiters */
     struct slice unnoted; /* those in lead->effects that the waiters have not seen */
+
+    /* All requests have ended, and the next slice of lead->changes is stored in the next turn. */
+    bool storing;
+    size_t changes_stored;
 
     /* All requests have ended, and the next part of the batch is logged in the next turn. */
     bool logging;
@@ -168,6 +184,11 @@ struct group_lead {
     uint64_t waiter_serial;
     uint64_t wake_ms;        /* no waiter is served before this time */
     uint64_t silence_due_ms; /* when to look for silent sessions with waiters */
+    struct data_leader data;
+    struct buf changes;                      /* of this batch, for the change stream */
+    uint64_t noted_revision, quiet_revision; /* see group_watch.c */
+    uint64_t progress; /* the quiet_revision whose replies have all been sent */
+    bool stream_was_off;
     struct group_backup *backups[GROUP_BACKUPS];
     struct group_batch batch;
     struct buf effects, run, messages, script; /* the batch's scratch, as is the next */
@@ -220,6 +241,7 @@ struct group_set {
     uint64_t due_ms; /* 0: at once */
     uint64_t ping_due_ms, pings;
     bool stopping;
+    bool coordinates; /* all members speak PROTOCOL_COORDINATION */
     struct group_stream streams[LIMIT_DATABASES];
     struct group_replica replicas[LIMIT_DATABASES];
 
@@ -263,7 +285,8 @@ static inline uint32_t group_retry_ms(const struct group_set *s)
 /* Does the leader have a batch that spans turns? It holds savepoints of the rows. */
 static inline bool group_batch_open(const struct group_replica *r)
 {
-    return r->lead != NULL && (r->lead->batch.suspended || r->lead->batch.logging);
+    return r->lead != NULL &&
+           (r->lead->batch.suspended || r->lead->batch.storing || r->lead->batch.logging);
 }
 
 static inline void group_replica_touch(struct group_replica *r)
@@ -338,6 +361,9 @@ void group_lead_refuse(struct group_replica *r, const struct group_peer *peer);
 void group_lead_wait(struct group_lead *l, struct group_session *session);
 void group_lead_drop_held(struct group_held *held);
 void group_lead_send_woken(struct group_replica *r, const struct group_held *held);
+/* For waiter 0 the outcome is a revision: see group_watch_report(). */
+void group_lead_send_outcome(struct group_replica *r, struct group_session *session,
+                             uint64_t waiter, struct slice outcome);
 void group_lead_release(struct group_replica *r);
 /* Refuse the sessions with waiters that have stopped probing, so that they get no more elements. */
 void group_lead_refuse_silent(struct group_replica *r);
@@ -347,6 +373,7 @@ void group_lead_refuse_silent(struct group_replica *r);
 int group_block_execute(struct group_batch *b, struct group_session *session, struct slice request);
 enum group_retry {
     GROUP_RETRY_WAITS,
+    GROUP_RETRY_QUEUE_WAITS, /* and so would the waiters behind it */
     GROUP_RETRY_SERVED,
     GROUP_RETRY_FAILED, /* the transaction must be undone, and its error is the outcome */
     GROUP_RETRY_ENDED   /* its row is gone, or has an outcome already */
@@ -355,8 +382,26 @@ enum group_retry {
 enum group_retry group_block_retry(struct group_batch *b, const struct group_waiter *waiter,
                                    struct hash128 ready);
 int group_block_log(struct group_batch *b, const struct group_waiter *waiter, struct slice reply);
-void group_block_forget(struct group_lead *l, struct group_waiter *waiter);
+/* The result of an execution that returned `rc`. It frees *wait. */
+enum group_retry group_block_end_retry(struct group_batch *b, int rc, struct data_wait *wait);
+void group_block_free_wait(struct data_wait *wait);
+/* Add a waiter to the index and to its session. NULL without memory. */
+struct group_waiter *group_block_enroll(struct group_lead *l, const struct group_waiter *fields,
+                                        struct slice ids, struct slice patterns);
+/* Remove it again. Returns whether it was there. */
+bool group_block_forget_number(struct group_lead *l, struct group_session *session,
+                               uint64_t number);
 void group_block_drop(struct group_lead *l, struct group_session *session);
+
+/* group_watch.c: a leader's watchers. The first two are like group_block_execute() and group_block_retry(). */
+int group_watch_execute(struct group_batch *b, struct group_session *session, struct slice request);
+enum group_retry group_watch_retry(struct group_batch *b, struct group_waiter *watcher);
+/* Make the watchers ready that the batch's changes so far concern. */
+void group_watch_note(struct group_batch *b);
+/* The batch has been proposed, and its changes have been noted. */
+void group_watch_settle(struct group_batch *b);
+/* Now and then, tell a session with watchers the leader's `progress`. */
+void group_watch_report(struct group_replica *r, struct group_session *session);
 
 /* group_backup.c: backup and restore. */
 /* The `run` of a struct data_request_extension. */

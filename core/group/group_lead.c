@@ -257,19 +257,24 @@ static void send_answer(struct group_replica *r, const struct group_session *ses
                                                                        .woken = session->woken}});
 }
 
-void group_lead_send_woken(struct group_replica *r, const struct group_held *held)
+void group_lead_send_outcome(struct group_replica *r, struct group_session *session,
+                             uint64_t waiter, struct slice outcome)
 {
-    struct group_session *session = held->session;
-    struct slice rest = group_bytes(&held->replies);
-    struct group_item outcome;
-
-    ASSERT(group_msg_take_item(&rest, &outcome));
     group_link_send(r->set, session->peer, r->group,
                     &(struct group_msg){GROUP_MSG_WOKEN, .u.WOKEN = {.stream = session->stream,
                                                                      .attempt = session->attempt,
                                                                      .count = ++session->woken,
-                                                                     .waiter = held->waiter,
-                                                                     .outcome = outcome.bytes}});
+                                                                     .waiter = waiter,
+                                                                     .outcome = outcome}});
+}
+
+void group_lead_send_woken(struct group_replica *r, const struct group_held *held)
+{
+    struct slice rest = group_bytes(&held->replies);
+    struct group_item outcome;
+
+    ASSERT(group_msg_take_item(&rest, &outcome));
+    group_lead_send_outcome(r, held->session, held->waiter, outcome.bytes);
 }
 
 int group_lead_on_forward(struct group_replica *r, struct group_peer from,
@@ -300,6 +305,7 @@ int group_lead_on_forward(struct group_replica *r, struct group_peer from,
         refuse(r, session, true);
     } else if (count == 0) {
         send_answer(r, session, session->released, slice_of(NULL, 0));
+        group_watch_report(r, session);
     } else if (m->first == session->end) {
         if (buf_len(&session->items) + m->requests.len > SESSION_BYTES)
             return -ERR_FORMAT;
@@ -339,7 +345,9 @@ void group_lead_release(struct group_replica *r)
         } else if (current) {
             session->released = held->end;
             send_answer(r, session, held->first, group_bytes(&held->replies));
+            group_watch_report(r, session);
         }
+        l->progress = group_max(l->progress, held->quiet_revision);
         group_lead_drop_held(held);
     }
 }

@@ -1,6 +1,8 @@
 /* A group set's life, its turn of the event loop, and the dispatch of messages. */
 #include "core/group/group_impl.h"
 
+#include "core/protocol.h"
+
 #include <stdlib.h>
 
 #define BATCH_BYTES (256u << 10)
@@ -64,6 +66,7 @@ void group_set_view(struct group_set *s, const struct ring_view *view,
 
     ASSERT(view->self < view->member_count);
     s->view = view;
+    s->coordinates = ring_protocol(view) >= PROTOCOL_COORDINATION;
     s->founding = view->groups.founding;
     for (uint32_t g = 0; g < LIMIT_DATABASES; g++) {
         struct group_stream *st = &s->streams[g];

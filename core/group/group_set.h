@@ -133,7 +133,10 @@ enum group_request_flags {
     GROUP_FREES = 2,  /* with GROUP_WRITE: it only deletes, so a nearly full disk admits it */
     GROUP_SCRIPT = 8, /* the host executes it */
     GROUP_BLOCKS =
-        16 /* with GROUP_WRITE: one command of LIMIT_GROUP_BLOCKING bytes that may wait */
+        16, /* with GROUP_WRITE: one command of LIMIT_GROUP_BLOCKING bytes that may wait */
+    /* With GROUP_BLOCKS, instead of GROUP_WRITE: a read that may wait. After group_set_cancel() it has a reply too.
+     * It needs PROTOCOL_COORDINATION. */
+    GROUP_WATCHES = 32
 };
 
 /* What the set remembers of one connection. All zero at first. The set keeps no pointer to it. */

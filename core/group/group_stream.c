@@ -122,8 +122,8 @@ int group_stream_submit(struct group_set *s, uint32_t database, struct group_ord
 int group_set_submit(struct group_set *s, uint32_t database, struct group_order *order,
                      uint64_t token, uint32_t flags, struct slice request)
 {
-    ASSERT(database < LIMIT_DATABASES &&
-           (flags & ~(GROUP_WRITE | GROUP_FREES | GROUP_SCRIPT | GROUP_BLOCKS)) == 0);
+    ASSERT(database < LIMIT_DATABASES && (flags & ~(GROUP_WRITE | GROUP_FREES | GROUP_SCRIPT |
+                                                    GROUP_BLOCKS | GROUP_WATCHES)) == 0);
     ASSERT(request.len > 0 && request.len <= LIMIT_GROUP_REQUEST);
     if (flags & GROUP_BLOCKS)
         return group_wait_start(s, database, order, token, flags, request);
@@ -234,7 +234,10 @@ int group_stream_on_woken(struct group_set *s, const struct group_msg_WOKEN *m)
     st->woken += m->count == st->woken + 1;
     st->restart |= m->count > st->woken && !GROUP_BUG(WOKEN_NOT_COUNTED);
     s->due_ms = 0;
-    group_wait_on_woken(s, &st->waits, m->waiter, m->outcome);
+    if (m->waiter != 0)
+        group_wait_on_woken(s, &st->waits, m->waiter, m->outcome);
+    else if (m->count == st->woken && m->outcome.len == 8)
+        st->waits.progress = load_le64(m->outcome.data);
     return 0;
 }
 

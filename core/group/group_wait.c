@@ -5,7 +5,9 @@
  *   CANCEL   stop waiting
  *   RELEASE  delete the waiter's row; its client has the outcome
  *
- * RESUME and CANCEL return the outcome instead if the waiter has been served. */
+ * RESUME and CANCEL return the outcome instead if the waiter has been served.
+ *
+ * A watcher (GROUP_WATCHES) has no row. Each of its steps executes the read again, and it needs no RELEASE. */
 #include "core/group/group_impl.h"
 
 #include <stdlib.h>
@@ -19,6 +21,10 @@ struct group_wait {
     bool busy;      /* it is due, or its request has no answer yet */
     bool cancelled; /* by the host */
     bool ended;     /* the host has the outcome */
+
+    bool watches;
+    struct buf request;   /* a watcher's */
+    uint64_t since, mark; /* of struct data_wait */
 };
 
 static size_t slot_count(const struct group_waits *all)
@@ -41,8 +47,10 @@ static struct group_wait *find(const struct group_waits *all, uint64_t number)
 
 void group_wait_free(struct group_waits *all)
 {
-    for (size_t slot = 0; slot < slot_count(all); slot++)
+    for (size_t slot = 0; slot < slot_count(all); slot++) {
+        buf_free(&slot_at(all, slot)->request);
         free(slot_at(all, slot));
+    }
     buf_free(&all->slots);
 }
 
@@ -70,6 +78,7 @@ static int take_slot(struct group_waits *all, struct group_wait **out)
 static void free_slot(struct group_waits *all, struct group_wait *w)
 {
     w->used = false;
+    buf_free(&w->request);
     w->next = all->free;
     all->free = w;
     all->count--;
@@ -78,11 +87,14 @@ static void free_slot(struct group_waits *all, struct group_wait *w)
 static int submit(struct group_set *s, uint32_t group, struct group_order *order,
                   struct group_wait *w, uint32_t flags, struct slice request)
 {
-    uint8_t head[GROUP_STEP_BYTES] = {(uint8_t)w->step};
+    uint8_t head[GROUP_WATCH_STEP_BYTES] = {(uint8_t)w->step};
 
-    store_le64(head + 1, w->number);
+    store_le64(store_le64(store_le64(head + 1, w->number), w->since), w->mark);
+    if (w->watches)
+        return group_stream_submit(s, group, order, w->number, GROUP_BLOCKS | GROUP_WATCHES,
+                                   slice_of(head, sizeof head), group_bytes(&w->request));
     return group_stream_submit(s, group, order, w->number, flags | GROUP_BLOCKS,
-                               slice_of(head, sizeof head), request);
+                               slice_of(head, GROUP_STEP_BYTES), request);
 }
 
 int group_wait_start(struct group_set *s, uint32_t group, struct group_order *order, uint64_t token,
@@ -91,13 +103,16 @@ int group_wait_start(struct group_set *s, uint32_t group, struct group_order *or
     struct group_waits *all = &s->streams[group].waits;
     struct group_wait *w;
 
-    ASSERT(flags & GROUP_WRITE && !(flags & GROUP_SCRIPT) && request.len <= LIMIT_GROUP_BLOCKING);
+    ASSERT(!(flags & GROUP_WRITE) != !(flags & GROUP_WATCHES) && !(flags & GROUP_SCRIPT) &&
+           request.len <= LIMIT_GROUP_BLOCKING);
     int rc = take_slot(all, &w);
 
     if (rc != 0)
         return rc;
     w->token = token;
-    if ((rc = submit(s, group, order, w, flags, request)) != 0)
+    w->watches = flags & GROUP_WATCHES;
+    if ((w->watches && (rc = buf_append(&w->request, request.data, request.len)) != 0) ||
+        (rc = submit(s, group, order, w, flags, request)) != 0)
         free_slot(all, w);
     else
         order->waiter = w->number;
@@ -110,6 +125,8 @@ static void schedule(struct group_set *s, struct group_waits *all, struct group_
 {
     all->due_ms =
         group_min(all->first_due != NULL ? all->due_ms : GROUP_NEVER, s->now_ms + delay_ms);
+    if (!w->busy) /* so the leader has had it until now */
+        w->since = group_max(w->since, all->progress);
     w->busy = true;
     w->next = NULL;
     *(all->first_due != NULL ? &all->last_due->next : &all->first_due) = w;
@@ -139,7 +156,7 @@ void group_wait_resume_all(struct group_set *s, struct group_waits *all)
         if (w->used && !w->busy)
             schedule(s, all, w, 0);
     }
-    all->due_ms = 0;
+    all->due_ms = all->progress = 0;
 }
 
 static void end(struct group_set *s, struct group_wait *w, int status, struct slice reply)
@@ -158,7 +175,10 @@ static void end_with_outcome(struct group_set *s, struct group_wait *w, struct s
 /* A release that shares an entry with the client's next command costs no sync of its own. */
 static void release(struct group_set *s, struct group_waits *all, struct group_wait *w)
 {
-    schedule(s, all, w, s->stopping ? 0 : group_retry_ms(s));
+    if (w->watches)
+        free_slot(all, w);
+    else
+        schedule(s, all, w, s->stopping ? 0 : group_retry_ms(s));
 }
 
 void group_wait_on_woken(struct group_set *s, struct group_waits *all, uint64_t number,
@@ -168,9 +188,12 @@ void group_wait_on_woken(struct group_set *s, struct group_waits *all, uint64_t 
 
     if (w == NULL)
         return;
-    if (!w->busy)
-        release(s, all, w);
+    bool idle = !w->busy;
+
+    w->busy = true;
     end_with_outcome(s, w, outcome);
+    if (idle)
+        release(s, all, w);
 }
 
 static void on_failure(struct group_set *s, struct group_stream *st, struct group_wait *w,
@@ -206,13 +229,39 @@ static void on_waits(struct group_set *s, struct group_waits *all, struct group_
         w->busy = false;
 }
 
+static void on_watch_answer(struct group_set *s, struct group_waits *all, struct group_wait *w,
+                            int status, struct slice outcome)
+{
+    bool waits =
+        status == 0 && outcome.data[0] == GROUP_OUTCOME_WAITS && outcome.len == GROUP_WATCHES_BYTES;
+
+    if (waits) {
+        w->since = load_le64(outcome.data + 9);
+        w->mark = load_le64(outcome.data + 17);
+    }
+    if (waits && w->step == GROUP_STEP_BLOCK && !w->ended)
+        s->host.reply(s->host.context, w->token, GROUP_WAITS, slice_of(outcome.data + 1, 8));
+    else if (!waits && status == 0)
+        end_with_outcome(s, w, outcome);
+    else if (!waits && w->step != GROUP_STEP_RESUME)
+        end(s, w, status, outcome);
+    if (w->ended)
+        free_slot(all, w);
+    else if (w->cancelled || !waits)
+        schedule(s, all, w, w->cancelled ? 0 : group_retry_ms(s));
+    else
+        w->busy = false;
+}
+
 void group_wait_on_answer(struct group_set *s, struct group_stream *st, uint64_t number, int status,
                           struct slice outcome, bool repeated)
 {
     struct group_wait *w = find(&st->waits, number);
 
     ASSERT(w != NULL && w->busy);
-    if (status != 0 || outcome.data[0] == GROUP_OUTCOME_NO_ROOM) {
+    if (w->watches) {
+        on_watch_answer(s, &st->waits, w, status, outcome);
+    } else if (status != 0 || outcome.data[0] == GROUP_OUTCOME_NO_ROOM) {
         on_failure(s, st, w, status != 0 ? status : -ERR_NOMEM);
     } else if (outcome.data[0] == GROUP_OUTCOME_WAITS &&
                outcome.len == (w->step == GROUP_STEP_BLOCK ? 9 : 1)) {
@@ -239,6 +288,11 @@ uint64_t group_wait_turn(struct group_set *s, uint32_t group)
     /* Half of the stream's window is left to the clients. An answer brings the next turn. */
     for (struct group_wait *w;
          (w = all->first_due) != NULL && st->end - st->floor < LIMIT_GROUP_PENDING / 2;) {
+        if (w->watches && w->ended) {
+            all->first_due = w->next;
+            free_slot(all, w);
+            continue;
+        }
         w->step = w->ended       ? GROUP_STEP_RELEASE
                   : w->cancelled ? GROUP_STEP_CANCEL
                                  : GROUP_STEP_RESUME;

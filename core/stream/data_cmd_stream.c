@@ -147,6 +147,13 @@ static bool parse_xadd(struct data_call *call, struct trim *trim, struct xadd *x
            data_call_error(call, "ERR The ID specified in XADD must be greater than 0-0");
 }
 
+static void record_trim(struct stream *s)
+{
+    data_change_begin(s->txn, &s->key, DATA_OP_XTRIM);
+    data_change_add(s->txn, slice_str("maxlen"));
+    data_change_add_integer(s->txn, (int64_t)stream_length(s));
+}
+
 void data_cmd_xadd(struct data_call *call)
 {
     struct trim trim = {0};
@@ -163,7 +170,12 @@ void data_cmd_xadd(struct data_call *call)
         return;
     stream_create(&s);
     stream_append(&s, xadd.id, call->argv + xadd.first_field, call->argc - xadd.first_field);
+    stream_record(&s, DATA_OP_XADD, xadd.id);
+    for (uint32_t i = xadd.first_field; i < call->argc; i++)
+        data_change_add(call->txn, call->argv[i]);
     uint64_t removed = apply_trim(&s, &trim);
+    if (removed > 0)
+        record_trim(&s);
     stream_save(&s);
     data_key_notify(call->txn, 't', "xadd", s.key.name);
     if (removed > 0)
@@ -180,6 +192,7 @@ void data_cmd_xtrim(struct data_call *call)
         return;
     uint64_t removed = apply_trim(&s, &trim);
     if (removed > 0) {
+        record_trim(&s);
         stream_save(&s);
         data_key_notify(call->txn, 't', "xtrim", s.key.name);
     }
@@ -203,6 +216,7 @@ void data_cmd_xdel(struct data_call *call)
         if (!stream_find(&s, id, &rank))
             continue;
         stream_remove(&s, rank);
+        stream_record(&s, DATA_OP_XDEL, id);
         if (stream_id_compare(id, s.max_deleted_id) > 0)
             s.max_deleted_id = id;
         deleted++;
@@ -322,6 +336,7 @@ void data_cmd_xsetid(struct data_call *call)
         s.entries_added = (uint64_t)set.entries_added;
     if (!stream_id_is_zero(set.max_deleted_id))
         s.max_deleted_id = set.max_deleted_id;
+    stream_record_ids(&s);
     stream_save(&s);
     data_key_notify(call->txn, 't', "xsetid", s.key.name);
     resp_ok(call->reply);

@@ -54,6 +54,7 @@ static void create_group(struct xgroup *x)
     stream_create(&x->stream);
     stream_group_create(&x->stream, call->argv[3], &x->group);
     set_position(x, id);
+    stream_group_record(&x->group);
     stream_save(&x->stream);
     notify(x, "xgroup-create");
 }
@@ -77,6 +78,8 @@ static void destroy_group(struct xgroup *x)
 
     if (exists) {
         stream_group_destroy(&x->group);
+        data_change_begin(x->call->txn, &x->stream.key, DATA_OP_XGROUP_DESTROY);
+        data_change_add(x->call->txn, x->call->argv[3]);
         stream_save(&x->stream);
         notify(x, "xgroup-destroy");
     }

@@ -395,3 +395,22 @@ void stream_save(struct stream *s)
     s->key.inline_len = stream_row_store(s->key.inline_value, numbers, HEAD_NUMBERS).len;
     data_key_save(s->txn, &s->key);
 }
+
+void stream_record(struct stream *s, enum data_op op, struct stream_id id)
+{
+    char text[STREAM_ID_SIZE];
+
+    data_change_begin(s->txn, &s->key, op);
+    data_change_add(s->txn, stream_id_format(id, text));
+}
+
+void stream_record_ids(struct stream *s)
+{
+    char text[STREAM_ID_SIZE];
+
+    stream_record(s, DATA_OP_XSETID, s->last_id);
+    data_change_add(s->txn, slice_str("entriesadded"));
+    data_change_add_integer(s->txn, (int64_t)s->entries_added);
+    data_change_add(s->txn, slice_str("maxdeletedid"));
+    data_change_add(s->txn, stream_id_format(s->max_deleted_id, text));
+}

@@ -8,6 +8,7 @@
 
 #include "core/collection/rank_tree.h"
 #include "core/data/data_call.h"
+#include "core/data/data_change.h"
 #include "core/stream/stream_id.h"
 
 /* Approximate trimming removes whole blocks of appended entries. A block has this many item numbers, and
@@ -38,6 +39,10 @@ void stream_create(struct stream *s);
 
 /* Write the head, which breaks a WATCH. An empty stream continues to exist. */
 void stream_save(struct stream *s);
+
+/* For the change stream: begin a change whose first argument is an ID; record the stream's counters. */
+void stream_record(struct stream *s, enum data_op op, struct stream_id id);
+void stream_record_ids(struct stream *s);
 
 static inline uint64_t stream_length(const struct stream *s)
 {

@@ -132,6 +132,16 @@ void stream_group_create(struct stream *s, struct slice name, struct stream_grou
     s->groups++;
 }
 
+void stream_group_record(struct stream_group *group)
+{
+    struct stream *s = group->stream;
+    char text[STREAM_ID_SIZE];
+
+    data_change_begin(s->txn, &s->key, DATA_OP_XGROUP_CREATE);
+    data_change_add(s->txn, group->name);
+    data_change_add(s->txn, stream_id_format(group->last_id, text));
+}
+
 void stream_group_destroy(struct stream_group *group)
 {
     struct stream *s = group->stream;

@@ -42,6 +42,9 @@ void stream_group_save(struct stream_group *group);
 void stream_group_create(struct stream *s, struct slice name, struct stream_group *group);
 void stream_group_destroy(struct stream_group *group);
 
+/* Record the group's creation in the change stream. */
+void stream_group_record(struct stream_group *group);
+
 /* Copy the names of all groups, or of a group's consumers, into an empty batch, and sort them. */
 void stream_group_list(struct stream *s, struct item_batch *names);
 void stream_group_list_consumers(struct stream_group *group, struct item_batch *names);

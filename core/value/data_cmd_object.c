@@ -258,7 +258,9 @@ static void restore_value(struct data_call *call, struct data_key *key, const st
         stream_create(&s);
         rdb_stream_load(&s, call->argv[3]);
         s.key.head.expiry_ms = (uint64_t)expiry_ms;
+        data_change_defer(&s.key);
         stream_save(&s);
+        data_change_value(txn, key->name, false);
     } else if (value->type == DATA_STRING) {
         data_bytes_replace(txn, key, slice_of(buf_head(&value->string), buf_len(&value->string)));
         key->head.expiry_ms = (uint64_t)expiry_ms;

@@ -150,7 +150,7 @@ static bool put_head(struct data_txn *txn, struct restore *r, struct hash128 id,
     struct data_head head;
     struct slice parts[3];
 
-    if (data_row_decode_head(value, &head, &parts[1], &parts[2]) != 0 ||
+    if (data_row_decode_head(value, &head, &parts[1], &parts[2]) != 0 || head.lease != 0 ||
         !note_generation(txn, head.generation))
         return false;
     struct hash128 actual = hash128_seed(parts[1].data, parts[1].len, txn->state.seed);
@@ -350,6 +350,7 @@ static void commit(struct data_txn *txn, struct restore *r, uint64_t keys, struc
     if (txn->error != 0)
         return;
     data_txn_revision(txn);
+    state->changes_floor = state->revision;
     state->loading = false;
     state->epoch++;
     state->keys = r->keys;

@@ -214,11 +214,12 @@ typeof(data_request_execute_waiting) __real_data_request_execute_waiting,
     __wrap_data_request_execute_waiting;
 
 int __wrap_data_request_execute_waiting(const struct data_keyspace *keyspace, struct buf *effects,
-                                        struct slice request, struct resp_out *reply,
-                                        struct data_wait *wait)
+                                        struct slice request, bool may_write,
+                                        struct resp_out *reply, struct data_wait *wait)
 {
     struct worker *w = world.running;
-    int err = __real_data_request_execute_waiting(keyspace, effects, request, reply, wait);
+    int err =
+        __real_data_request_execute_waiting(keyspace, effects, request, may_write, reply, wait);
     uint8_t mark[5] = {MARK_SPACE};
 
     if (chance(3))

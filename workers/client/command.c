@@ -58,8 +58,10 @@ static const struct data_command *find_data(const struct command *c)
 {
     if (!command_uses_keys(c) || c->flags & CMD_SCRIPT)
         return NULL;
-    const struct data_command *data = data_command_find(slice_of(c->name, strcspn(c->name, "|")));
+    const struct data_command *data = data_command_find(slice_str(c->name));
 
+    if (data == NULL)
+        data = data_command_find(slice_of(c->name, strcspn(c->name, "|")));
     ASSERT(data != NULL ? data->writes == ((c->flags & CMD_WRITE) != 0)
                         : c->run != cmd_linearizable_only);
     return data;

@@ -47,6 +47,9 @@ enum command_flags {
     CMD_FETCH = 1 << 16,         /* it replies a value, or null for a missing key */
     CMD_VARIABLE_KEYS = 1 << 17, /* its key flags depend on its options */
 
+    CMD_COORDINATION = 1 << 18, /* it needs PROTOCOL_COORDINATION */
+    CMD_FILTERS_KEYS = 1 << 19, /* the leader gets the user's key patterns as its first argument */
+
     CMD_SCRIPT = 1 << 20, /* the leader's script runner executes it */
 
     CMD_PUBSUB = 1 << 21,     /* it publishes, subscribes or inspects subscriptions */

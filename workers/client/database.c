@@ -4,6 +4,7 @@
 #include "base/check.h"
 #include "base/err.h"
 #include "core/data/data_request.h"
+#include "core/data/data_wait.h"
 #include "core/group/group_place.h"
 #include "core/protocol.h"
 #include "workers/client/conn_impl.h"
@@ -23,12 +24,12 @@ const char *database_advice(const struct engine *e)
 
 /* Errors. */
 
-/* A member that keeps the groups from being bootstrapped, or NULL. */
-static const struct member *old_member(const struct ring_view *v)
+/* A member that does not speak this protocol version, or NULL. */
+static const struct member *member_below(const struct ring_view *v, uint8_t needed)
 {
-    uint8_t protocol = v->groups.founding == 0 ? ring_protocol(v) : PROTOCOL_GROUPS;
+    uint8_t protocol = ring_protocol(v);
 
-    for (uint16_t i = 0; protocol != 0 && protocol < PROTOCOL_GROUPS && i < v->member_count; i++) {
+    for (uint16_t i = 0; protocol != 0 && protocol < needed && i < v->member_count; i++) {
         const struct member *m = &v->members[i];
         bool gone = m->state == MEMBER_LEFT ? !m->lingers : m->going == MEMBER_GONE;
 
@@ -36,6 +37,12 @@ static const struct member *old_member(const struct ring_view *v)
             return m;
     }
     return NULL;
+}
+
+/* A member that keeps the groups from being bootstrapped, or NULL. */
+static const struct member *old_member(const struct ring_view *v)
+{
+    return v->groups.founding == 0 ? member_below(v, PROTOCOL_GROUPS) : NULL;
 }
 
 static bool has_ring(const struct engine *e)
@@ -126,6 +133,19 @@ const char *database_refusal(const struct call *call, char text[CALL_ERROR_SIZE]
                  option);
         return text;
     }
+    const struct member *old = c->flags & CMD_COORDINATION && has_ring(call->engine)
+                                   ? member_below(call->engine->view, PROTOCOL_COORDINATION)
+                                   : NULL;
+
+    if (old != NULL) {
+        char name[COMMAND_NAME_SIZE];
+
+        snprintf(text, CALL_ERROR_SIZE,
+                 "CLUSTERDOWN %s is not available until every member speaks protocol %d: upgrade "
+                 "%s or remove its protocol_max",
+                 command_title(c, name), PROTOCOL_COORDINATION, old->name);
+        return text;
+    }
     if (c->run == cmd_flushdb && !call->engine->conf.allow_flush)
         return CALL_FLUSH_DISABLED;
     if (command_uses_keys(c) && !command_runs_at_leader(c) && !(c->flags & CMD_ANY_MODE)) {
@@ -152,8 +172,12 @@ static bool may_wait(const struct call *call)
         return false;
     if (call->command->acl & (ACL_LIST | ACL_SORTEDSET))
         return true;
+    const char *option = call->command->flags & CMD_COORDINATION && call->command->flags & CMD_WRITE
+                             ? "wait"
+                             : "block";
+
     for (uint32_t i = 1; i < call->argc; i++)
-        if (call_is(call, i, "block"))
+        if (call_is(call, i, option))
             return true;
     return false;
 }
@@ -412,7 +436,9 @@ static void answer_command(struct pending *p, uint32_t database, const struct co
     struct clients *c = p->conn->clients;
     char text[CALL_ERROR_SIZE];
 
-    if (answer->status == GROUP_CANCELLED) {
+    /* A read that waits has a reply even after it was cancelled. */
+    if (answer->status == GROUP_CANCELLED ||
+        (p->blocks && !p->write && p->conn->block.end == BLOCKING_ERROR)) {
         reply_to_cancelled(p, out);
         return;
     }
@@ -425,6 +451,28 @@ static void answer_command(struct pending *p, uint32_t database, const struct co
     resp_raw(out, answer->object.data, answer->object.len);
 }
 
+/* The command with one more argument: the patterns of the keys that the user may read. */
+static int add_filtered_command(const struct call *call, struct buf *request)
+{
+    const struct acl_user *user = call->conn->user;
+    struct buf patterns = {0}, argv = {0};
+    int rc = user->all_keys ? data_wait_add_pattern(&patterns, slice_str("*")) : 0;
+
+    for (uint32_t i = 0; !user->all_keys && rc == 0 && i < user->pattern_count; i++)
+        if (user->patterns[i].access & ACL_ACCESS_READ)
+            rc = data_wait_add_pattern(&patterns, slice_str(user->patterns[i].text));
+    const struct slice first[] = {call->argv[0], slice_of(patterns.data, buf_len(&patterns))};
+
+    rc = rc != 0 ? rc : buf_append(&argv, first, sizeof first);
+    rc = rc != 0 ? rc : buf_append(&argv, call->argv + 1, (call->argc - 1) * sizeof *call->argv);
+    rc = rc != 0 ? rc
+                 : data_request_add_command(request, call->argc + 1,
+                                            (const struct slice *)(void *)argv.data);
+    buf_free(&patterns);
+    buf_free(&argv);
+    return rc;
+}
+
 static int encode_command(struct call *call, uint32_t argc, const struct slice *argv)
 {
     struct buf *request = &call->clients->request;
@@ -432,30 +480,42 @@ static int encode_command(struct call *call, uint32_t argc, const struct slice *
 
     rc = rc != 0 ? rc
                  : data_request_begin(request, DATA_REQUEST_COMMAND, call->conn->out.protocol, 0);
+    if (rc == 0 && call->command->flags & CMD_FILTERS_KEYS)
+        return add_filtered_command(call, request);
     return rc != 0 ? rc : data_request_add_command(request, argc, argv);
 }
 
-/* Even XREAD is a write here, because the leader logs each waiter. */
+/* XREAD is a write here, because the leader logs each waiter. It does not log the reads of coordination. */
+static uint32_t blocking_flags(const struct command *c)
+{
+    uint32_t flags = database_flags(c);
+
+    if (flags == 0)
+        flags = c->flags & CMD_COORDINATION ? GROUP_WATCHES : GROUP_WRITE | GROUP_FREES;
+    return flags | GROUP_BLOCKS;
+}
+
 static enum call_result run_blocking(struct call *call, uint32_t database)
 {
-    uint32_t flags = database_flags(call->command);
-    size_t bytes = VARINT_MAX + 2;
+    struct clients *c = call->clients;
 
-    for (uint32_t i = 0; i < call->argc; i++)
-        bytes += varint_size(call->argv[i].len) + call->argv[i].len;
-    if (bytes > LIMIT_GROUP_BLOCKING)
-        return call_errorf(call, "ERR a blocking command exceeds maximum allowed size (%u bytes)",
-                           LIMIT_GROUP_BLOCKING);
-    if (call->clients->pending.blocking == LIMIT_GROUP_WAITERS)
+    if (c->pending.blocking == LIMIT_GROUP_WAITERS)
         return call_errorf(call, "ERR too many blocked clients (at most %u per worker)",
                            LIMIT_GROUP_WAITERS);
     struct pending *p = database_request(call, database, answer_command);
     if (p == NULL)
         return CALL_AGAIN;
+    int rc = encode_command(call, call->argc, call->argv);
+
+    if (rc == -ERR_LIMIT || buf_len(&c->request) > LIMIT_GROUP_BLOCKING) {
+        pending_release(&c->pending, p);
+        buf_clear(&c->request);
+        buf_shrink(&c->request, REQUEST_KEEP);
+        return call_errorf(call, "ERR a blocking command exceeds maximum allowed size (%u bytes)",
+                           LIMIT_GROUP_BLOCKING);
+    }
     p->read = true;
-    return database_send(call, p, database,
-                         (flags != 0 ? flags : GROUP_WRITE | GROUP_FREES) | GROUP_BLOCKS,
-                         encode_command(call, call->argc, call->argv));
+    return database_send(call, p, database, blocking_flags(call->command), rc);
 }
 
 enum call_result database_run(struct call *call)

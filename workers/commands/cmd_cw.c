@@ -232,11 +232,7 @@ enum call_result cmd_cw_help(struct call *call)
 
         if (strncmp(c->name, "cw.", 3) != 0)
             continue;
-        size_t len = 0;
-        for (; c->name[len] != '\0'; len++)
-            line[len] = (char)(c->name[len] == '.' ? '.' : c->name[len] & ~0x20);
-        line[len] = '\0';
-        resp_simple(out, line);
+        resp_simple(out, command_title(c, line));
         snprintf(line, sizeof line, "    %s", c->summary);
         resp_simple(out, line);
     }

@@ -65,6 +65,12 @@ static bool set_options(struct call *call, struct msg_PUT *put)
                         "both sides of a network partition; %s",
                         database_advice(call->engine));
             return false;
+        } else if (call_is(call, i, "ifrev") || call_is(call, i, "lease")) {
+            call_errorf(
+                call,
+                "ERR SET with IFREV or LEASE is not supported: database 0 is not linearizable; %s",
+                database_advice(call->engine));
+            return false;
         } else {
             call_syntax_error(call);
             return false;

@@ -102,7 +102,7 @@ static inline int setup_databases(void **state)
     for (int i = 0; i < 2; i++) {
         view.members[i].workers = 1;
         view.members[i].worker_port = 7380;
-        view.members[i].protocol = PROTOCOL_GROUPS;
+        view.members[i].protocol = PROTOCOL_NEWEST;
     }
     for (uint32_t p = 0; p < 128; p++)
         view.owner[p] = view.next[p] = p >= 64;

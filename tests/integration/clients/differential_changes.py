@@ -1,0 +1,163 @@
+#!/usr/bin/env python3
+"""Random commands of every type go to database 1. Their change stream, replayed on redis-server, gives the same data."""
+import os
+
+import lib_collections
+from lib import Cluster, Error, Redis, case, equal, eventually, finish
+from lib_data_driver import SEED, dice, maybe, pick, rarely, redis_7_0, several
+
+COMMANDS = int(os.environ.get("COMMANDS", 4000))
+FUTURE_MS = 4_000_000_000_000
+STRINGS, STREAMS = ["string", "t1", "t2"], ["x1", "x2"]
+READS = {"string": ["GET"], "hash": ["HGETALL"], "set": ["SMEMBERS"], "list": ["LRANGE", 0, -1],
+         "zset": ["ZRANGE", 0, -1, "WITHSCORES"], "stream": ["XRANGE", "-", "+"]}
+
+
+def any_key():
+    return pick(lib_collections.ALL_KEYS + STRINGS + STREAMS)
+
+
+def value():
+    return pick([b"", b"7", dice.randbytes(20), dice.randbytes(dice.randrange(4020, 4040)), dice.randbytes(9000)])
+
+
+def offset():
+    return pick([0, 3, dice.randrange(4020, 4040), 12000])
+
+
+def later():
+    return FUTURE_MS + dice.randrange(3)
+
+
+def other_command():
+    string, stream, entry = pick(STRINGS), pick(STREAMS), f"{dice.randrange(1, 40)}-0"
+    return pick([
+        ["SET", string, value()] + maybe(["PXAT", later()], ["KEEPTTL"], ["NX"]), ["MSET", string, 1, any_key(), value()],
+        ["APPEND", string, value()], ["SETRANGE", string, offset(), value()], ["INCR", string], ["GETDEL", string],
+        ["INCRBYFLOAT", string, 0.1], ["SETBIT", string, 8 * offset(), 1], ["GETEX", string, "PERSIST"],
+        ["BITFIELD", string, "SET", "u8", 8 * offset(), 9, "OVERFLOW", "FAIL", "INCRBY", "u2", 8 * offset(), pick([1, 9])],
+        ["BITOP", "XOR", string, pick(STRINGS), pick(STRINGS)], ["PFADD", "p", *several(value)], ["PFCOUNT", "p"],
+        ["GEOADD", "z1", dice.random(), dice.random(), "place"],
+        ["XADD", stream, *maybe(["MAXLEN", 3], ["MINID", entry]), pick([entry, entry[:-1] + "*"]), "f", value()],
+        ["XDEL", stream, entry, "1-0"], ["XTRIM", stream, "MAXLEN", dice.randrange(4)], ["XSETID", stream, entry],
+        ["XGROUP", "CREATE", stream, pick("ab"), 0, "MKSTREAM"], ["XGROUP", "DESTROY", stream, pick("ab")],
+        ["RENAME", any_key(), any_key()], ["COPY", any_key(), any_key(), "REPLACE"], ["DEL", any_key(), any_key()],
+        ["PEXPIREAT", any_key(), later()], ["PERSIST", any_key()], ["SORT", any_key(), "ALPHA", "STORE", "l1"],
+        ["LMOVE", "l1", "l1", "LEFT", "RIGHT"], ["EVAL", "redis.call('SET', 't1', 'x') redis.call('DEL', 't2') error()", 0],
+        ["FLUSHDB"] if rarely(0.05) else ["PING"]])
+
+
+def command():
+    words = other_command() if rarely(0.5) else lib_collections.command()
+    return ["PING"] if words[0] in lib_collections.BLOCKING else words
+
+
+def send(r, commands):
+    r.sock.sendall(b"".join(map(Redis.encode, commands)))
+    return [r.read_inner() for _ in commands]
+
+
+def contents(r):
+    result = {}
+    for key in r("KEYS", "*"):
+        kind = r("TYPE", key)
+        items = r(READS[kind][0], key, *READS[kind][1:])
+        if kind in ("set", "hash"):
+            items = sorted(items) if kind == "set" else sorted(zip(items[::2], items[1::2]))
+        groups = [group[1] for group in r("XINFO", "GROUPS", key)] if kind == "stream" else None
+        result[key] = (kind, r("PEXPIRETIME", key), groups, items)
+    return result
+
+
+class Copy:
+    """A redis-server that follows the stream."""
+
+    def __init__(self):
+        self.redis, self.revision, self.revisions, self.operations = Redis(PORT), node("CW.REVISION"), {}, set()
+        equal((self.redis("FLUSHALL"), node("FLUSHDB")), ("OK", "OK"))
+
+    def repeat(self, key, operation, arguments):
+        if operation == "reload":
+            self.redis("DEL", key)
+            self.reloaded.add(key)
+        elif operation == "flushdb":
+            self.redis("FLUSHDB")
+        elif operation.startswith("xgroup-") and key not in self.reloaded:
+            self.redis("XGROUP", operation[7:], key, *arguments, *["MKSTREAM"] * (operation == "xgroup-create"))
+        elif key not in self.reloaded:
+            self.redis("DEL" if operation == "expired" else operation, key, *arguments)
+
+    def catch_up(self):
+        self.reloaded = set()
+        while (page := node("CW.CHANGES", self.revision, "COUNT", pick([1, 7, 1000])))[0] != self.revision:
+            for revision, key, operation, *arguments in page[1]:
+                assert self.revision < revision <= page[0]
+                self.revisions[key] = revision
+                self.operations.add(operation.decode())
+                self.repeat(key, operation.decode(), arguments)
+            self.revision = page[0]
+        for key in self.reloaded:
+            if payload := node("DUMP", key):
+                self.redis("RESTORE", key, max(0, node("PEXPIRETIME", key)), payload, "ABSTTL")
+
+    def check(self):
+        self.catch_up()
+        ours, theirs = contents(node), contents(self.redis)
+        for key in ours.keys() | theirs.keys():
+            assert ours.get(key) == theirs.get(key), f"SEED={SEED}: {key}: {str(ours.get(key))[:200]}, {str(theirs.get(key))[:200]}"
+            equal(self.revisions[key], node("CW.REVISION", key), f"SEED={SEED}: the revision of {key}")
+
+
+def replaying_the_stream_gives_the_same_data():
+    copy = Copy()
+    for _ in range(COMMANDS // 50):
+        send(node, [words for _ in range(40) for words in (
+            [["MULTI"], *several(command), ["EXEC"]] if rarely(0.1) else [command()])])
+        if payload := node("DUMP", any_key()):
+            node("RESTORE", any_key(), pick([0, later()]), payload, "REPLACE", "ABSTTL")
+        copy.check()
+    assert len(copy.operations) >= 24, copy.operations
+
+
+def expiries_and_the_ends_of_leases_are_in_the_stream():
+    copy = Copy()
+    short, revoked = node("CW.LEASE", "GRANT", 60_000), node("CW.LEASE", "GRANT", 60_000)
+    send(node, [["SET", "a", 1, "LEASE", revoked], ["HSET", "h", "f", 1], ["CW.LEASE", "ATTACH", short, "h"],
+                ["RENAME", "h", "i"], ["SET", "b", 1, "PX", 1], ["CW.LEASE", "REVOKE", revoked], ["SET", "stays", 1]])
+    equal(node("EVAL", "return redis.call('CW.LEASE', 'ATTACH', redis.call('CW.LEASE', 'GRANT', 1), 'i')", 0), 1)
+    eventually("the keys go", lambda: node("DBSIZE") == 1)
+    ends = {(key, operation) for _, key, operation, *_ in node("CW.CHANGES", copy.revision)[1]}
+    assert {(b"a", b"del"), (b"b", b"expired"), (b"i", b"expired")} <= ends, ends
+    copy.check()
+
+
+def what_is_too_large_is_reloaded():
+    copy = Copy()
+    node("RPUSH", "long", *range(10_001))
+    node("RENAME", "long", "renamed")
+    send(node, [["MULTI"], ["SET", "big1", b"x" * (7 << 20)], ["COPY", "big1", "big2"], ["COPY", "big1", "big3"],
+                ["SET", "small", 1], ["EXEC"]])
+    copy.check()
+    equal(copy.reloaded, {b"renamed", b"big3", b"small"})
+
+
+def an_old_revision_is_refused_and_the_rest_is_whole():
+    start = node("CW.REVISION")
+    node("CONFIG", "SET", "change_retention", "64kb")
+    send(node, [["SET", "k", "x" * 1000]] * 1000)
+    middle = node("CW.REVISION")
+    send(node, [["SET", "k", "x" * 1000]] * 50)
+    eventually("the stream is trimmed", lambda: isinstance(send(node, [["CW.CHANGES", start]])[0], Error))
+    assert str(send(node, [["CW.CHANGES", start]])[0]).startswith("COMPACTED")
+    equal([change[0] for change in node("CW.CHANGES", middle)[1]], list(range(middle + 1, middle + 51)))
+
+
+with redis_7_0("the change stream on Redis") as PORT:
+    cluster = Cluster(1, 1, ["partitions=8", "databases=2", "allow_flush=yes"])
+    node = cluster.redis(1)
+    node("SELECT", 1)
+    case(replaying_the_stream_gives_the_same_data)
+    case(expiries_and_the_ends_of_leases_are_in_the_stream)
+    case(what_is_too_large_is_reloaded)
+    case(an_old_revision_is_refused_and_the_rest_is_whole)
+finish()
