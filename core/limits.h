@@ -143,6 +143,11 @@
 #define LIMIT_GROUP_BLOCKING  (1u << 20)  /* bytes of one blocking command */
 #define LIMIT_GROUP_WATCHES   (64u << 20) /* bytes of the blocked reads of one database */
 
+/* Reads of pages that are not in memory, per worker (store/lmdb/read_pool.h). */
+#define LIMIT_COLD_THREADS 16   /* in flight */
+#define LIMIT_COLD_QUEUE   8192 /* in flight or queued */
+#define LIMIT_COLD_MISSES  256  /* that one execution of a request starts */
+
 /* Work in flight, per worker. */
 #define LIMIT_REQUESTS 16384 /* coordinated requests */
 /* Requests of a worker's own clients. Much less than what it coordinates, because siblings and other

@@ -17,11 +17,13 @@ uint64_t preload_share(const struct store *s)
     return s->open_count > 0 ? s->conf.preload_bytes / s->open_count : 0;
 }
 
+/* The pages that the loop has waited for, or has left to the read pool. */
 static uint64_t major_faults(void)
 {
     struct rusage usage;
 
-    return getrusage(RUSAGE_THREAD, &usage) == 0 ? (uint64_t)usage.ru_majflt : 0;
+    return residency_thread.all_misses +
+           (getrusage(RUSAGE_THREAD, &usage) == 0 ? (uint64_t)usage.ru_majflt : 0);
 }
 
 /* Is the pass done with this one? Of a file beyond its share, the kernel knows better what is needed. One that is

@@ -1,6 +1,6 @@
-/* Files are brought into memory before the loop reads them: it would wait for the disk page by page, and all its clients
- * with it. The flush thread does that (lmdb_env_preload()): after each flush for what is new, and in passes over all
- * vnodes when the loop has had to wait, after a reboot for example, or where the kernel has taken pages back. Runs in the
+/* Files are brought into memory before the loop reads them: each request would wait for the disk, page by
+ * page. The flush thread does that (lmdb_env_preload()): after each flush for what is new, and in passes over all
+ * vnodes when the loop has missed pages, after a reboot for example, or where the kernel has taken pages back. Runs in the
  * loop thread; nothing here blocks. */
 #ifndef CLOCKWISE_STORE_PRELOAD_H
 #define CLOCKWISE_STORE_PRELOAD_H

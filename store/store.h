@@ -107,13 +107,14 @@ int store_witness_dot(struct store *s, uint32_t partition, struct dot seen);
 /* The stored object of a key (encoded, see core/object/object.h). *out stays valid until the next call on
  * this store. -ERR_NOTFOUND; -ERR_CORRUPT if the record failed its checksum (the vnode has then
  * reported itself and is taking a new id: until store_next_dot() stops saying -ERR_BUSY). The
- * record is removed, so that a later get says -ERR_NOTFOUND. The record's key is compared in full. */
+ * record is removed, so that a later get says -ERR_NOTFOUND. The record's key is compared in full.
+ * -ERR_COLD instead of a page fault, while the thread defers reads (store/lmdb/residency.h). */
 int store_get(struct store *s, uint32_t partition, const struct position *pos, struct slice key,
               struct slice *out);
 
 /* These keys, at most LIMIT_PREFETCH, are about to be read or written: have the CPU fetch their records, all at once
- * instead of one after the other. Any bytes will do for a key; those of other workers are skipped. Waits for pages
- * that are not in memory, as store_get() would. */
+ * instead of one after the other. Any bytes will do for a key; those of other workers are skipped. It skips pages
+ * that are not in memory. */
 void store_prefetch(const struct store *s, const struct slice *keys, uint32_t count);
 
 /* Like store_get() by position alone, for those who walk positions. Should two keys share one, it

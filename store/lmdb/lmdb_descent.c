@@ -13,18 +13,7 @@
 enum {
     PLACE = 2,         /* bytes */
     VALUE_BYTES = 192, /* that are fetched; the CPU follows a longer copy by itself */
-    FEW_KEYS = 32,
 };
-
-static const uint8_t *page_of(const void *key)
-{
-    return (const uint8_t *)key - (uintptr_t)key % FILE_PAGE;
-}
-
-static uintptr_t map_of(const uint8_t *page)
-{
-    return (uintptr_t)page - load64(page) * FILE_PAGE;
-}
 
 static int32_t count_entries(const uint8_t *page)
 {
@@ -44,26 +33,18 @@ static bool is_branch(const uint8_t *page)
     return load16(page + 10) & BRANCH;
 }
 
-bool lmdb_descent_find_root(struct lmdb_root *root, const void *first_key, const void *later_key)
+static bool enter(struct lmdb_descent *d, uint64_t number)
 {
-    const uint8_t *first = page_of(first_key), *later = page_of(later_key);
-
-    if (first == later || map_of(first) != map_of(later))
+    if (number >= d->root.pages || !residency_has(d->root.residency, number * FILE_PAGE))
         return false;
-    root->page = first;
-    root->map = (const uint8_t *)map_of(first);
+    d->page = d->root.residency->map + number * FILE_PAGE;
+    __builtin_prefetch(d->page);
     return true;
 }
 
 static bool go_down(struct lmdb_descent *d, int32_t index)
 {
-    uint64_t below = load64(entry_at(d->page, index)) & 0xffffffffffffu;
-
-    if (below >= d->root.pages || ++d->depth == DEPTH)
-        return false;
-    d->page = d->root.map + below * FILE_PAGE;
-    __builtin_prefetch(d->page);
-    return true;
+    return ++d->depth < DEPTH && enter(d, load64(entry_at(d->page, index)) & 0xffffffffffffu);
 }
 
 /* Look at what the last step has asked for, and ask for more. It halves as LMDB does, and so meets the same keys.
@@ -78,7 +59,7 @@ static bool step(struct lmdb_descent *d)
         int32_t middle = (d->low + d->high) >> 1, above = -(int32_t)(d->prefix >= met);
 
         if (met == d->prefix && !is_branch(d->page)) {
-            lmdb_descent_prefetch_value(d->entry + ENTRY);
+            prefetch_bytes(d->entry + ENTRY + PREFETCH_LINE, VALUE_BYTES);
             return false;
         }
         /* No CPU can guess which half it is, so there is no branch. */
@@ -101,16 +82,16 @@ static bool step(struct lmdb_descent *d)
 void lmdb_descent_run(struct lmdb_descent *descents, uint32_t count)
 {
     struct lmdb_descent *going[LIMIT_PREFETCH];
+    uint32_t started = 0;
 
     ASSERT(count <= LIMIT_PREFETCH);
-    for (uint32_t i = 0; i < count; i++) {
-        struct lmdb_descent *d = going[i] = &descents[i];
-
-        d->page = d->root.page;
+    for (struct lmdb_descent *d = descents; d < descents + count; d++) {
         d->entry = NULL;
         d->depth = 0;
-        __builtin_prefetch(d->page);
+        if (enter(d, d->root.number))
+            going[started++] = d;
     }
+    count = started;
     while (count > 0) {
         uint32_t left = 0;
 
@@ -121,18 +102,4 @@ void lmdb_descent_run(struct lmdb_descent *descents, uint32_t count)
         }
         count = left;
     }
-}
-
-void lmdb_descent_prefetch_keys(const void *key)
-{
-    const uint8_t *page = page_of(key);
-    int32_t count = count_entries(page);
-
-    for (int32_t i = 0; i < count && count <= FEW_KEYS; i++)
-        __builtin_prefetch(entry_at(page, i) + ENTRY);
-}
-
-void lmdb_descent_prefetch_value(const void *key)
-{
-    prefetch_bytes((const uint8_t *)key + PREFETCH_LINE, VALUE_BYTES);
 }

@@ -7,6 +7,7 @@
 #include "base/log.h"
 #include "store/fs/file.h"
 #include "store/fs/suspect.h"
+#include "store/lmdb/lmdb_cursor.h"
 #include "store/lmdb/lmdb_file.h"
 #include "store/lmdb/lmdb_tree.h"
 
@@ -29,6 +30,7 @@
 enum {
     MAGIC = 0x4c454e56,
     MAX_READERS = 126,
+    MAIN_DB = 1,
     MAP_FIRST = 8 << 20,
     MAP_TIMES = 4, /* of the file that is there */
 };
@@ -42,8 +44,8 @@ struct side {
 
 struct lmdb_env {
     uint32_t magic;
-    bool reading;          /* the reader holds a snapshot */
-    struct lmdb_root root; /* of its data, once a lookup has shown it */
+    bool reading;  /* the reader holds a snapshot */
+    bool has_root; /* `data` belongs to that snapshot */
     MDB_env *env;
     MDB_dbi dbi[LMDB_DBS];
     struct side reader, writer;
@@ -52,8 +54,9 @@ struct lmdb_env {
     char *unlocked; /* its folder if it is open without its lock file, else NULL; owned */
     struct lmdb_watcher *watcher;
     uint64_t map_bytes;
-    uint64_t prepared;  /* bytes of the file up to which prepare_growth() has been */
-    uint64_t preloaded; /* ... and lmdb_env_preload() */
+    uint64_t prepared;       /* bytes of the file up to which prepare_growth() has been */
+    uint64_t preloaded;      /* ... and lmdb_env_preload() */
+    struct lmdb_cursor data; /* the reader's cursor on LMDB_DATA */
 };
 
 static const char *const db_names[LMDB_DBS] = {LMDB_DATA_NAME, "expiry", "tombs",
@@ -152,32 +155,17 @@ static int commit_txn(MDB_txn *txn)
     return rc == EIO && errno != EIO ? ENOSPC : rc;
 }
 
-/* Keys that a search has met: its first, and one of the page that it is in. */
-struct trail {
-    const void *first, *last;
-};
-
-/* While lmdb_reader_get() searches; else NULL. */
-static _Thread_local struct trail *trail;
-
-/* The order that LMDB has by itself, but sooner: a search in a large database mostly waits for memory. */
+/* The order that LMDB has by itself, with fewer instructions. */
 static int compare_positions(const MDB_val *a, const MDB_val *b)
 {
     size_t common = a->mv_size < b->mv_size ? a->mv_size : b->mv_size;
     uint64_t first[2];
 
-    if (trail != NULL && ((uintptr_t)trail->last ^ (uintptr_t)b->mv_data) >= FILE_PAGE) {
-        trail->last = b->mv_data;
-        if (trail->first == NULL)
-            trail->first = b->mv_data;
-        lmdb_descent_prefetch_keys(b->mv_data);
-    }
     if (common >= sizeof *first) {
         memcpy(&first[0], a->mv_data, sizeof *first);
         memcpy(&first[1], b->mv_data, sizeof *first);
         if (first[0] != first[1])
             return be64toh(first[0]) < be64toh(first[1]) ? -1 : 1;
-        lmdb_descent_prefetch_value(b->mv_data);
     }
     int order = common > 0 ? memcmp(a->mv_data, b->mv_data, common) : 0;
 
@@ -401,6 +389,7 @@ void lmdb_env_close(struct lmdb_env *e)
         mdb_txn_abort(e->reader.txn);
     if (e->env != NULL)
         mdb_env_close(e->env);
+    residency_close(&e->data.residency);
     e->magic = 0;
     free(e->unlocked);
     free(e);
@@ -535,7 +524,7 @@ bool lmdb_reader_reset(struct lmdb_env *e)
     mdb_txn_reset(e->reader.txn);
     memset(e->reader.live, 0, sizeof e->reader.live);
     e->reading = false;
-    e->root.page = NULL;
+    e->has_root = false;
     return true;
 }
 
@@ -574,32 +563,40 @@ static int side_fetch(struct lmdb_env *e, struct side *side, enum lmdb_db db, MD
     return 0;
 }
 
-static void note_root(struct lmdb_env *e, const struct trail *met)
+/* LMDB's main database has a row with the root of each named one. */
+static int find_root(struct lmdb_env *e)
 {
+    MDB_val name = val_of(slice_str(LMDB_DATA_NAME)), row;
+    MDB_envinfo info;
     MDB_stat stat_;
+    int rc = mdb_get(e->reader.txn, MAIN_DB, &name, &row);
 
-    if (met->first == met->last || mdb_env_stat(e->env, &stat_) != 0 ||
-        stat_.ms_psize != FILE_PAGE || !lmdb_descent_find_root(&e->root, met->first, met->last))
-        return;
-    uint64_t bytes = lmdb_env_bytes(e);
+    if (rc == 0 && (rc = mdb_env_info(e->env, &info)) == 0)
+        rc = mdb_env_stat(e->env, &stat_);
+    if (rc != 0)
+        return rc == MDB_NOTFOUND ? -ERR_CORRUPT : err_from_lmdb(rc);
+    rc = lmdb_cursor_open(&e->data, slice_of_val(&row), stat_.ms_psize, info.me_last_pgno + 1,
+                          info.me_mapsize);
+    e->has_root = rc == 0;
+    return rc;
+}
 
-    e->root.pages = (bytes < e->map_bytes ? bytes : e->map_bytes) / FILE_PAGE;
-    e->root.partition = e->partition;
+static int reader_begin_in(struct lmdb_env *e, enum lmdb_db db)
+{
+    int err = reader_begin(e);
+
+    return err == 0 && db == LMDB_DATA && !e->has_root ? find_root(e) : err;
 }
 
 int lmdb_reader_get(struct lmdb_env *e, enum lmdb_db db, struct slice key, struct slice *value)
 {
-    MDB_val k = val_of(key), v;
-    struct trail met = {0};
-    int err = reader_begin(e);
+    int err = reader_begin_in(e, db);
 
-    if (err != 0)
-        return err;
-    trail = &met;
+    if (err != 0 || db == LMDB_DATA)
+        return err != 0 ? err : lmdb_cursor_get(&e->data, key, value);
+    MDB_val k = val_of(key), v;
+
     err = err_from_lmdb(mdb_get(e->reader.txn, e->dbi[db], &k, &v));
-    trail = NULL;
-    if (e->root.page == NULL)
-        note_root(e, &met);
     if (err == 0)
         *value = slice_of_val(&v);
     return err;
@@ -607,29 +604,35 @@ int lmdb_reader_get(struct lmdb_env *e, enum lmdb_db db, struct slice key, struc
 
 bool lmdb_reader_root(const struct lmdb_env *e, struct lmdb_root *out)
 {
-    *out = e->root;
-    return out->page != NULL;
+    const struct lmdb_cursor *c = &e->data;
+
+    *out = (struct lmdb_root){&c->residency, c->root, c->pages, e->partition};
+    return e->has_root && c->root < c->pages && c->page_bytes == FILE_PAGE;
 }
 
 int lmdb_reader_seek(struct lmdb_env *e, enum lmdb_db db, struct slice from, struct slice *key,
                      struct slice *value)
 {
-    int err = reader_begin(e);
+    int err = reader_begin_in(e, db);
 
-    return err != 0 ? err : side_fetch(e, &e->reader, db, MDB_SET_RANGE, from, key, value);
+    if (err != 0 || db == LMDB_DATA)
+        return err != 0 ? err : lmdb_cursor_seek(&e->data, from, key, value);
+    return side_fetch(e, &e->reader, db, MDB_SET_RANGE, from, key, value);
 }
 
 int lmdb_reader_step(struct lmdb_env *e, enum lmdb_db db, struct slice *key, struct slice *value)
 {
     ASSERT(e->reading);
     suspect_reading(e->partition);
-    return side_fetch(e, &e->reader, db, MDB_NEXT, (struct slice){0}, key, value);
+    return db == LMDB_DATA ? lmdb_cursor_step(&e->data, key, value)
+                           : side_fetch(e, &e->reader, db, MDB_NEXT, (struct slice){0}, key, value);
 }
 
 int lmdb_reader_back(struct lmdb_env *e, enum lmdb_db db, struct slice *key, struct slice *value)
 {
     ASSERT(e->reading);
-    return side_fetch(e, &e->reader, db, MDB_PREV, (struct slice){0}, key, value);
+    return db == LMDB_DATA ? lmdb_cursor_back(&e->data, key, value)
+                           : side_fetch(e, &e->reader, db, MDB_PREV, (struct slice){0}, key, value);
 }
 
 uint64_t lmdb_reader_count(struct lmdb_env *e, enum lmdb_db db)

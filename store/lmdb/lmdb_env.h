@@ -88,10 +88,11 @@ uint64_t lmdb_env_free_bytes(struct lmdb_env *e);
 /* Free reader slots that dead processes left. */
 void lmdb_env_check_readers(struct lmdb_env *e);
 
-/* Reading, loop thread. The first call after a reset takes the newest snapshot. */
+/* Reading, loop thread. The first call after a reset takes the newest snapshot. Reads of LMDB_DATA also
+ * return -ERR_COLD while the thread defers them (residency.h). */
 int lmdb_reader_get(struct lmdb_env *e, enum lmdb_db db, struct slice key, struct slice *value);
-/* Where the tree of the data is, until the next reset. false: no lmdb_reader_get() has shown it since the last, or it is
- * a single page. */
+/* Where the tree of the data is, until the next reset. false: nothing was read there since the last, or it is
+ * empty. */
 bool lmdb_reader_root(const struct lmdb_env *e, struct lmdb_root *out);
 /* The first row with a key >= `from`; *key and *value are then its own. */
 int lmdb_reader_seek(struct lmdb_env *e, enum lmdb_db db, struct slice from, struct slice *key,

@@ -1,4 +1,4 @@
-/* A page of an LMDB data file, for those who read one without LMDB: lmdb_tree.c and lmdb_descent.c. The layout is
+/* A page of an LMDB data file, for those who read one without LMDB: lmdb_tree.c, lmdb_cursor.c and lmdb_descent.c. The layout is
  * LMDB 0.9's on a 64-bit machine.
  *
  *   page     0  8 its number   10  2 kind   12  2 end of the entries' places   14  2 where the entries begin

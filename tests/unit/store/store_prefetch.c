@@ -113,20 +113,6 @@ static void it_goes_on_beside_flushes(void **state)
     }
 }
 
-static void pages_that_contradict_each_other_show_no_root(void **state)
-{
-    static _Alignas(FILE_PAGE) uint64_t pages[3][FILE_PAGE / 8] = {{0}, {1}, {3}};
-    struct lmdb_root root = {0};
-
-    (void)state;
-    assert_false(lmdb_descent_find_root(&root, &pages[1][9], &pages[1][99]));
-    assert_false(lmdb_descent_find_root(&root, &pages[1][9], &pages[2][9]));
-    assert_null(root.page);
-    assert_true(lmdb_descent_find_root(&root, &pages[1][9], &pages[0][9]));
-    assert_ptr_equal(root.page, pages[1]);
-    assert_ptr_equal(root.map, pages[0]);
-}
-
 /* Mostly what makes cycles, the page after the last, and places at the very end. */
 static uint16_t nasty_number(struct rand *r)
 {
@@ -141,6 +127,7 @@ static void garbage_leads_neither_out_of_the_file_nor_round_for_ever(void **stat
     enum { PAGES = 2, BYTES = PAGES * FILE_PAGE, GUARD = 1 << 20, ALL = GUARD + BYTES + GUARD };
     uint8_t *all = mmap(NULL, ALL, PROT_NONE, MAP_PRIVATE | MAP_ANONYMOUS, -1, 0),
             *map = all + GUARD;
+    const struct residency residency = {.map = map};
     unsigned cycles = 0;
     struct rand r;
 
@@ -151,7 +138,7 @@ static void garbage_leads_neither_out_of_the_file_nor_round_for_ever(void **stat
         for (unsigned i = 0; i < BYTES / 2; i++)
             ((uint16_t *)(void *)map)[i] = nasty_number(&r);
         for (unsigned i = 0; i < 20; i++) {
-            struct lmdb_descent d = {.root = {.page = map + FILE_PAGE, .map = map, .pages = PAGES},
+            struct lmdb_descent d = {.root = {&residency, .number = 1, .pages = PAGES},
                                      .prefix = rand_below(&r, UINT64_MAX) >> 3 * i};
 
             lmdb_descent_run(&d, 1);
@@ -168,7 +155,6 @@ int main(void)
         cmocka_unit_test(descents_end_at_the_rows_that_lmdb_finds),
         cmocka_unit_test(a_root_is_forgotten_with_its_snapshot),
         cmocka_unit_test(it_goes_on_beside_flushes),
-        cmocka_unit_test(pages_that_contradict_each_other_show_no_root),
         cmocka_unit_test(garbage_leads_neither_out_of_the_file_nor_round_for_ever),
     };
 

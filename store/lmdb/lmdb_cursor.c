@@ -1,0 +1,294 @@
+/* Reading LMDB's trees page by page. See lmdb_cursor.h, and lmdb_page.h for the layout. */
+#include "store/lmdb/lmdb_cursor.h"
+
+#include "base/err.h"
+#include "store/lmdb/lmdb_page.h"
+
+#include <endian.h>
+#include <unistd.h>
+
+#define NO_ROOT    UINT64_MAX
+#define META_MAGIC 0xBEEFC0DEu
+
+enum {
+    META_PAGES = 2,
+    TREE_BYTES = 48,
+    TREE_ROOT_AT = 40,
+    KINDS = 0x6f,     /* the flags of a page that say what it holds */
+    LARGE_VALUE = 1,  /* the flag of an entry whose value has pages of its own */
+    FEW_ENTRIES = 32, /* a page with no more has all of its keys prefetched */
+    VALUE_LINES = 3, /* cache lines of a value that are prefetched; the CPU follows a longer copy */
+    LINE = 64
+};
+
+/* LMDB does not say where its map is, but each page begins with its number. The main database is one page,
+ * whose entries lie at its end. */
+static const uint8_t *map_of(struct slice tree, uint32_t page_bytes, uint64_t pages)
+{
+    uintptr_t unit = (uintptr_t)getpagesize() < page_bytes ? (uintptr_t)getpagesize() : page_bytes;
+    const uint8_t *page = tree.data - (uintptr_t)tree.data % unit - (page_bytes - unit);
+
+    return load64(page) < pages ? page - load64(page) * page_bytes : NULL;
+}
+
+int lmdb_cursor_open(struct lmdb_cursor *c, struct slice tree, uint32_t page_bytes, uint64_t pages,
+                     uint64_t map_bytes)
+{
+    c->pages = pages < map_bytes / page_bytes ? pages : map_bytes / page_bytes;
+    c->page_bytes = page_bytes;
+    c->depth = 0;
+    const uint8_t *map = tree.len == TREE_BYTES ? map_of(tree, page_bytes, c->pages) : NULL;
+
+    if (map == NULL)
+        return -ERR_CORRUPT;
+    if (map != c->residency.map || map_bytes != c->residency.bytes) {
+        if (load64(map) != 0 || load32(map + HEADER) != META_MAGIC)
+            return -ERR_CORRUPT;
+        residency_open(&c->residency, map, map_bytes);
+    }
+    c->root = load64(tree.data + TREE_ROOT_AT);
+    return 0;
+}
+
+static struct lmdb_cursor_level *top(struct lmdb_cursor *c)
+{
+    return &c->levels[c->depth - 1];
+}
+
+static bool is_branch(const uint8_t *page)
+{
+    return load16(page + 10) & BRANCH;
+}
+
+static uint32_t place_of(const uint8_t *page, int32_t index)
+{
+    return load16(page + HEADER + 2 * (size_t)index);
+}
+
+/* NULL if the entry and its key do not lie within the page. */
+static inline const uint8_t *entry_at(const struct lmdb_cursor *c, const uint8_t *page,
+                                      int32_t index)
+{
+    uint32_t place = place_of(page, index), last = c->page_bytes - ENTRY;
+
+    return place <= last && place + load16(page + place + 6) <= last ? page + place : NULL;
+}
+
+static struct slice key_of(const uint8_t *entry)
+{
+    return slice_of(entry + ENTRY, load16(entry + 6));
+}
+
+/* Add a page to the path. */
+static inline int enter(struct lmdb_cursor *c, uint64_t number)
+{
+    uint64_t offset = number * c->page_bytes;
+
+    if (number < META_PAGES || number >= c->pages || c->depth == LMDB_CURSOR_DEPTH)
+        return -ERR_CORRUPT;
+    if (residency_thread.deferring && !residency_has(&c->residency, offset)) {
+        residency_note_miss(&c->residency, offset, c->page_bytes);
+        return -ERR_COLD;
+    }
+    const uint8_t *page = c->residency.map + offset;
+    uint32_t kind = load16(page + 10) & KINDS, places_end = load16(page + 12);
+
+    if ((kind != BRANCH && kind != LEAF) || places_end < HEADER + 2 || places_end > c->page_bytes)
+        return -ERR_CORRUPT;
+    c->levels[c->depth++] = (struct lmdb_cursor_level){page, 0, (int32_t)(places_end - HEADER) / 2};
+    return 0;
+}
+
+static inline int enter_child(struct lmdb_cursor *c)
+{
+    const uint8_t *entry = entry_at(c, top(c)->page, top(c)->index);
+
+    return entry == NULL ? -ERR_CORRUPT : enter(c, load64(entry) & 0xffffffffffffu);
+}
+
+static inline int compare(struct slice a, struct slice b)
+{
+    size_t common = a.len < b.len ? a.len : b.len, at = 0;
+
+    for (; at + 8 <= common; at += 8) {
+        uint64_t x = load64(a.data + at), y = load64(b.data + at);
+
+        if (x != y)
+            return be64toh(x) < be64toh(y) ? -1 : 1;
+    }
+    for (; at < common; at++)
+        if (a.data[at] != b.data[at])
+            return a.data[at] - b.data[at];
+    return (a.len > common) - (b.len > common);
+}
+
+/* Point the last level at its first entry that is not below the key. Returns 1 if they are equal, else 0
+ * or -ERR_CORRUPT. The first entry of a branch has no key. */
+static inline int search_page(struct lmdb_cursor *c, struct slice key)
+{
+    struct lmdb_cursor_level *level = top(c);
+    const uint8_t *page = level->page;
+    int32_t low = is_branch(page), high = level->count - 1;
+
+    /* A search in a large tree mostly waits for memory. */
+    for (int32_t i = 0; level->count <= FEW_ENTRIES && c->depth > 1 && i < level->count; i++)
+        __builtin_prefetch(page + place_of(page, i) + ENTRY);
+    while (low <= high) {
+        int32_t middle = (low + high) >> 1;
+        const uint8_t *entry = entry_at(c, page, middle);
+
+        if (entry == NULL)
+            return -ERR_CORRUPT;
+        int order = compare(key, key_of(entry));
+
+        if (order == 0) {
+            level->index = middle;
+            return 1;
+        }
+        if (order > 0)
+            low = middle + 1;
+        else
+            high = middle - 1;
+    }
+    level->index = low;
+    return 0;
+}
+
+/* Go to the leaf in which the key belongs. Returns as search_page() does for that leaf, or an error. */
+static int descend(struct lmdb_cursor *c, struct slice key)
+{
+    c->depth = 0;
+    int rc = c->root == NO_ROOT ? -ERR_NOTFOUND : enter(c, c->root);
+
+    while (rc == 0) {
+        rc = search_page(c, key);
+        if (rc < 0 || !is_branch(top(c)->page))
+            break;
+        top(c)->index -= rc == 0;
+        rc = enter_child(c);
+    }
+    return rc;
+}
+
+/* Move by one row. The last level may also be a branch whose child is to be skipped. */
+static int move(struct lmdb_cursor *c, int32_t direction)
+{
+    uint32_t depth = c->depth;
+
+    for (; depth > 0; depth--) {
+        int32_t index = c->levels[depth - 1].index + direction;
+
+        if (index >= 0 && index < c->levels[depth - 1].count)
+            break;
+    }
+    if (depth == 0)
+        return -ERR_NOTFOUND;
+    c->depth = depth;
+    top(c)->index += direction;
+    while (is_branch(top(c)->page)) {
+        int rc = enter_child(c);
+
+        if (rc != 0)
+            return rc;
+        top(c)->index = direction > 0 ? 0 : top(c)->count - 1;
+    }
+    return 0;
+}
+
+static int read_large_value(struct lmdb_cursor *c, uint64_t number, size_t len, struct slice *value)
+{
+    uint64_t offset = number * c->page_bytes + HEADER;
+
+    if (number < META_PAGES || number >= c->pages || offset + len > c->pages * c->page_bytes)
+        return -ERR_CORRUPT;
+    if (residency_thread.deferring && !residency_has_range(&c->residency, offset, len)) {
+        residency_note_miss(&c->residency, offset, len);
+        return -ERR_COLD;
+    }
+    *value = slice_of(c->residency.map + offset, len);
+    return 0;
+}
+
+static inline int read_row(struct lmdb_cursor *c, struct slice *key, struct slice *value)
+{
+    const uint8_t *page = top(c)->page, *entry = entry_at(c, page, top(c)->index);
+
+    if (entry == NULL)
+        return -ERR_CORRUPT;
+    *key = key_of(entry);
+    const uint8_t *rest = key->data + key->len;
+    size_t len = load32(entry), room = (size_t)(page + c->page_bytes - rest);
+    uint16_t flags = load16(entry + 4);
+
+    if (flags == LARGE_VALUE && room >= sizeof(uint64_t))
+        return read_large_value(c, load64(rest), len, value);
+    if (flags != 0 || len > room)
+        return -ERR_CORRUPT;
+    *value = slice_of(rest, len);
+    return 0;
+}
+
+/* After a miss, note the missing pages that follow in key order. */
+static void read_ahead(struct lmdb_cursor *c)
+{
+    uint64_t left = (uint64_t)residency_thread.ahead * c->page_bytes;
+    struct slice key, value;
+
+    while (left > 0) {
+        int rc = move(c, 1);
+        uint64_t bytes = c->page_bytes;
+
+        if (rc == 0)
+            rc = read_row(c, &key, &value);
+        if (rc != 0 && rc != -ERR_COLD)
+            return;
+        if (rc == 0)
+            bytes = ENTRY + key.len + value.len;
+        left -= bytes < left ? bytes : left;
+    }
+}
+
+static int end_read(struct lmdb_cursor *c, int rc)
+{
+    if (rc == -ERR_COLD)
+        read_ahead(c);
+    if (rc != 0)
+        c->depth = 0;
+    return rc;
+}
+
+int lmdb_cursor_get(struct lmdb_cursor *c, struct slice key, struct slice *value)
+{
+    int rc = descend(c, key);
+
+    if (rc <= 0)
+        return end_read(c, rc == 0 ? -ERR_NOTFOUND : rc);
+    rc = read_row(c, &key, value);
+    for (size_t line = 1; rc == 0 && line <= VALUE_LINES; line++)
+        __builtin_prefetch(value->data + line * LINE);
+    return end_read(c, rc);
+}
+
+int lmdb_cursor_seek(struct lmdb_cursor *c, struct slice from, struct slice *key,
+                     struct slice *value)
+{
+    int rc = descend(c, from);
+
+    if (rc == 0 && top(c)->index == top(c)->count)
+        rc = move(c, 1);
+    return end_read(c, rc < 0 ? rc : read_row(c, key, value));
+}
+
+int lmdb_cursor_step(struct lmdb_cursor *c, struct slice *key, struct slice *value)
+{
+    int rc = move(c, 1);
+
+    return end_read(c, rc != 0 ? rc : read_row(c, key, value));
+}
+
+int lmdb_cursor_back(struct lmdb_cursor *c, struct slice *key, struct slice *value)
+{
+    int rc = move(c, -1);
+
+    return end_read(c, rc != 0 ? rc : read_row(c, key, value));
+}

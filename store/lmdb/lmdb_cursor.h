@@ -1,0 +1,44 @@
+/* A read cursor on a tree of LMDB's map, without LMDB. It finds what LMDB finds. But it knows which page
+ * it needs before it touches that page, so it can return -ERR_COLD instead of waiting for the disk
+ * (residency_defer()).
+ *
+ * Whatever the pages hold, it reads only within the file, and returns only slices that lie there.
+ * Other errors: -ERR_NOTFOUND, -ERR_CORRUPT. After an error, only a seek may follow. */
+#ifndef CLOCKWISE_STORE_LMDB_LMDB_CURSOR_H
+#define CLOCKWISE_STORE_LMDB_LMDB_CURSOR_H
+
+#include "base/slice.h"
+#include "store/lmdb/residency.h"
+
+#define LMDB_CURSOR_DEPTH 32
+
+struct lmdb_cursor {
+    struct residency residency; /* with the address of the map */
+    uint64_t root, pages;       /* page numbers are below `pages` */
+    uint32_t page_bytes;
+
+    /* The path from the root. */
+    uint32_t depth;
+    struct lmdb_cursor_level {
+        const uint8_t *page;
+        int32_t index, count;
+    } levels[LMDB_CURSOR_DEPTH];
+};
+
+/* Use another snapshot, which the caller holds. `tree` is the row that describes the tree in LMDB's main
+ * database, as it lies in the map. A cursor is all zero at first, and residency_close() frees it. */
+int lmdb_cursor_open(struct lmdb_cursor *c, struct slice tree, uint32_t page_bytes, uint64_t pages,
+                     uint64_t map_bytes);
+
+/* Only a seek or a get may follow. */
+int lmdb_cursor_get(struct lmdb_cursor *c, struct slice key, struct slice *value);
+
+/* Move to the first row at or after `from`. */
+int lmdb_cursor_seek(struct lmdb_cursor *c, struct slice from, struct slice *key,
+                     struct slice *value);
+
+/* Move to the next row, or to the previous one. */
+int lmdb_cursor_step(struct lmdb_cursor *c, struct slice *key, struct slice *value);
+int lmdb_cursor_back(struct lmdb_cursor *c, struct slice *key, struct slice *value);
+
+#endif

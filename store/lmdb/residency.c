@@ -1,0 +1,120 @@
+/* The event loop's knowledge of the page cache. See residency.h. */
+#include "store/lmdb/residency.h"
+
+#include "base/check.h"
+#include "base/clock.h"
+#include "base/varint.h"
+
+#include <stdlib.h>
+#include <string.h>
+#include <sys/mman.h>
+#include <sys/resource.h>
+#include <unistd.h>
+
+enum {
+    CHECK_US = 1000, /* between two calls of getrusage() */
+    TRUST_LEAST_US = 2000,
+    TRUST_AFTER_FAULT_US = 256000, /* at most */
+    TRUST_MOST_US = 64000000,
+    CALM_US = 1000000 /* without a fault, after which the period doubles */
+};
+
+_Thread_local struct residency_thread residency_thread;
+
+void residency_open(struct residency *r, const uint8_t *map, uint64_t bytes)
+{
+    unsigned shift = (unsigned)__builtin_ctzl((unsigned long)sysconf(_SC_PAGESIZE));
+
+    residency_close(r);
+    *r = (struct residency){calloc((bytes >> shift) / RESIDENCY_CHUNK + 1, sizeof *r->chunks), map,
+                            bytes, shift};
+}
+
+void residency_close(struct residency *r)
+{
+    free(r->chunks);
+    *r = (struct residency){0};
+}
+
+/* Where mincore() is forbidden, all pages count as resident, and the loop waits for those that are not. */
+static uint32_t ask_kernel(const struct residency *r, uint64_t chunk)
+{
+    uint64_t len = (uint64_t)RESIDENCY_CHUNK << r->page_shift, offset = chunk * len;
+    uint8_t resident[RESIDENCY_CHUNK] = {0};
+    uint32_t pages = 0;
+
+    if (mincore((void *)(r->map + offset), len < r->bytes - offset ? len : r->bytes - offset,
+                resident) != 0)
+        return UINT32_MAX;
+    /* The product gathers the lowest bits of eight bytes in its highest byte. */
+    for (unsigned i = 0; i < RESIDENCY_CHUNK; i += 8)
+        pages |=
+            (uint32_t)((load_le64(resident + i) & 0x0101010101010101u) * 0x0102040810204080u >> 56)
+            << i;
+    return pages;
+}
+
+bool residency_has_range(const struct residency *r, uint64_t offset, uint64_t len)
+{
+    if (r->chunks == NULL || len == 0)
+        return true;
+    ASSERT(offset + len <= r->bytes);
+    uint64_t first = offset >> r->page_shift, last = (offset + len - 1) >> r->page_shift;
+
+    for (uint64_t i = first / RESIDENCY_CHUNK; i <= last / RESIDENCY_CHUNK; i++) {
+        struct residency_chunk *chunk = &r->chunks[i];
+        uint32_t wanted = UINT32_MAX;
+
+        if (i == first / RESIDENCY_CHUNK)
+            wanted &= UINT32_MAX << first % RESIDENCY_CHUNK;
+        if (i == last / RESIDENCY_CHUNK)
+            wanted &= UINT32_MAX >> (RESIDENCY_CHUNK - 1 - last % RESIDENCY_CHUNK);
+        if (chunk->epoch != residency_thread.epoch || (chunk->pages & wanted) != wanted)
+            *chunk = (struct residency_chunk){ask_kernel(r, i), residency_thread.epoch};
+        if ((chunk->pages & wanted) != wanted)
+            return false;
+    }
+    return true;
+}
+
+void residency_note_miss(const struct residency *r, uint64_t offset, uint64_t len)
+{
+    struct residency_thread *t = &residency_thread;
+    uint64_t start = offset >> r->page_shift << r->page_shift;
+
+    t->all_misses++;
+    if (t->miss_count < LIMIT_COLD_MISSES)
+        t->misses[t->miss_count++] = (struct residency_miss){r->map + start, offset + len - start};
+}
+
+static uint64_t clamp(uint64_t n, uint64_t least, uint64_t most)
+{
+    return n < least ? least : n > most ? most : n;
+}
+
+void residency_check_faults(void)
+{
+    struct residency_thread *t = &residency_thread;
+    uint64_t now_us = clock_mono_us();
+    struct rusage usage;
+
+    if (now_us < t->check_us || getrusage(RUSAGE_THREAD, &usage) != 0)
+        return;
+    t->check_us = now_us + CHECK_US;
+    bool faulted = (uint64_t)usage.ru_majflt != t->major_faults;
+
+    t->major_faults = (uint64_t)usage.ru_majflt;
+    if (t->trust_us == 0) {
+        t->trust_us = TRUST_MOST_US;
+    } else if (faulted) {
+        t->trust_us = clamp(t->trust_us / 4, TRUST_LEAST_US, TRUST_AFTER_FAULT_US);
+        t->longer_us = now_us + CALM_US;
+    } else if (now_us >= t->longer_us) {
+        t->trust_us = clamp(t->trust_us * 2, TRUST_LEAST_US, TRUST_MOST_US);
+        t->longer_us = now_us + CALM_US;
+    }
+    if (faulted || now_us >= t->expires_us) {
+        t->epoch++;
+        t->expires_us = now_us + t->trust_us;
+    }
+}
