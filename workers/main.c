@@ -529,7 +529,9 @@ int main(int argc, char **argv)
     open_segments(w);
     open_store(w);
     open_coord(w);
-    int rc = handoff_host_open(w);
+    int rc = worker_cold_open(w);
+    if (rc == 0)
+        rc = handoff_host_open(w);
     if (rc == 0)
         rc = ask_open(w);
     if (rc != 0)
@@ -562,6 +564,7 @@ int main(int argc, char **argv)
     admin_close(w->admin);
     clients_close(w->clients);
     link_set_close(w->links);
+    worker_cold_close(w);
     group_host_close(w);
     vnode_host_fini(w);
     store_close(w->store);

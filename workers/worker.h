@@ -38,6 +38,7 @@ struct worker {
     bool sibling_restarts[LIMIT_WORKERS];     /* it has ended, and its successor is not known yet */
 
     struct store *store;
+    struct read_pool *read_pool;
     struct coord *coord;
     void *coord_memory;
     struct buf scratch_a, scratch_b;
@@ -65,7 +66,7 @@ struct worker {
     bool tell_sure[LIMIT_MEMBERS];
     struct vnode_host vnodes;
 
-    struct loop_watch store_watch;
+    struct loop_watch store_watch, read_pool_watch;
     struct loop_hook turn_hook;
     struct loop_timer coord_timer, handoff_timer, slow_timer, drain_timer, ring_timer, open_timer;
     uint64_t coord_deadline_us;
@@ -145,6 +146,11 @@ uint64_t worker_info_clients(void *arg, uint64_t mine);
 /* Copy store, link and client numbers to the counters in shared memory. */
 void worker_info_publish(struct worker *w);
 void worker_info_publish_clients(void *arg);
+
+/* worker_cold.c: the read pool, for both kinds of database. Open it before the event loop runs. */
+int worker_cold_open(struct worker *w);
+void worker_cold_close(struct worker *w);
+void worker_cold_publish(struct worker *w);
 
 /* worker_compact.c */
 void worker_compact_configure(struct worker *w);

@@ -293,6 +293,7 @@ void worker_info_publish(struct worker *w)
 {
     publish_store(w);
     worker_compact_publish(w);
+    worker_cold_publish(w);
     if (w->links != NULL) {
         publish_links(w);
         worker_health_publish(w);

@@ -7,6 +7,7 @@
 #include "base/err.h"
 #include "base/rand.h"
 #include "core/coord/coord_change.h"
+#include "core/coord/coord_cold.h"
 #include "core/coord/coord_event.h"
 #include "core/coord/coord_rmw.h"
 #include "core/protocol.h"
@@ -624,6 +625,10 @@ void coord_link_down(struct coord *c, uint16_t member, uint16_t worker, uint64_t
             if (r->asker.remote && r->asker.member == member && r->asker.worker == worker)
                 coord_release(c, r);
             break;
+        case REQUEST_COLD:
+            if (r->asker.remote && r->asker.member == member && r->asker.worker == worker)
+                coord_cold_forget(c, r);
+            break;
         case REQUEST_PARKED:
             /* Nothing has happened, and nobody is left to tell. */
             if (r->asker.member == member && r->asker.worker == worker)
@@ -648,6 +653,8 @@ uint64_t coord_tick(struct coord *c, uint64_t now_us, uint64_t wall_ms)
             coord_get_event(c, r, (struct get_event){.kind = GET_ON_TIME});
         else if (r->kind == REQUEST_PARKED)
             coord_park_retry(c, r);
+        else if (r->kind == REQUEST_COLD)
+            coord_cold_continue(c, r);
         else if (r->kind == REQUEST_RMW)
             coord_rmw_continue(c, r);
         else

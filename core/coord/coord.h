@@ -79,6 +79,12 @@ struct coord_host {
      * later than that; from store it may be 0. */
     int (*load)(void *arg, uint32_t partition, const struct position *pos, struct slice key,
                 struct slice *object, uint64_t *lsn);
+    /* As load, but -ERR_COLD instead of a wait for the disk. `fetch` then starts to read what the last
+     * such call has missed, and the host calls coord_fetched() later; or it returns -ERR_BUSY. Both may
+     * be NULL. */
+    int (*try_load)(void *arg, uint32_t partition, const struct position *pos, struct slice key,
+                    struct slice *object, uint64_t *lsn);
+    int (*fetch)(void *arg, uint64_t token);
     int (*store)(void *arg, uint32_t partition, const struct position *pos, struct slice object,
                  bool shrinks, uint64_t *lsn);
     /* Is there room for writes? If not, the vnode lacks what it was sent. May be NULL: yes. */
@@ -164,6 +170,9 @@ void coord_synced(struct coord *c, uint64_t lsn, uint64_t now_us);
 /* The newest LSN of which somebody waits to hear that it has been synced; 0: nobody waits. The host is to see to it
  * at once, and then to call coord_synced(). */
 uint64_t coord_awaits_sync(const struct coord *c);
+
+/* A fetch has ended, and the next coord_tick() goes on with its request. `failed`: another will not help. */
+void coord_fetched(struct coord *c, uint64_t token, bool failed, uint64_t now_us);
 
 /* The link to a worker broke: whatever was in flight there will not be answered. Forwarded writes
  * become unknown, replicas count as failed. */

@@ -5,6 +5,7 @@
 
 #include "base/check.h"
 #include "base/err.h"
+#include "core/coord/coord_cold.h"
 #include "core/coord/coord_event.h"
 #include "core/coord/coord_rmw.h"
 
@@ -64,7 +65,7 @@ static int load_own(struct coord *c, const struct place *place, struct slice key
     int rc = -ERR_NOTWHOLE;
 
     if (standing != STANDING_AWAY)
-        rc = c->host.load(c->host.arg, place->partition, &place->pos, key, object, &c->last_lsn);
+        rc = coord_cold_load(c, place->partition, &place->pos, key, object);
     if (rc == -ERR_NOTFOUND && standing == STANDING_MISSING && place->self < place->n)
         rc = -ERR_NOTWHOLE;
     coord_count(c, COORD_NOTWHOLE, rc == -ERR_NOTWHOLE);
@@ -103,8 +104,12 @@ int coord_get_here(struct coord *c, const struct asker *asker, const struct plac
     struct slice object = slice_of(NULL, 0);
     struct request *r;
     bool primary = place->self < place->n;
-    int rc = load_own(c, place, get->key, &object);
+    int rc = get->request_id != 0 && coord_cold_misses(c, place, get->key, get->request_id)
+                 ? -ERR_COLD
+                 : load_own(c, place, get->key, &object);
 
+    if (rc == -ERR_COLD)
+        return coord_cold_get(c, asker, place, get, deadline_us);
     /* After failures, R primaries can all have missed a write that a sloppy quorum acknowledged. */
     bool stale = setup.before_write && c->now_us < c->stale_until_us;
 

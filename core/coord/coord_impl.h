@@ -6,6 +6,7 @@
  *   coord_forward.c  requests sent on to another coordinator
  *   coord_rmw.c      writes that depend on the old value, and the read before them
  *   coord_park.c     writes of other coordinators that have to wait a moment, in their order
+ *   coord_cold.c     requests that wait for pages that are not in memory
  *   coord_change.c   both of them while the ring changes, and what replicas let count
  *   coord_replica.c  this worker as a replica: MERGE and READ of others, merging into the own vnode
  *   coord_receipt.c  retried writes whose objects have forgotten them
@@ -141,6 +142,7 @@ enum request_kind {
     REQUEST_PUT_AWAY, /* sent on to another coordinator */
     REQUEST_GET_AWAY,
     REQUEST_RMW,   /* a write that waits for its read */
+    REQUEST_COLD,  /* waits for the disk */
     REQUEST_PARKED /* a write that came from another and cannot be taken just now */
 };
 
@@ -175,6 +177,25 @@ struct parked_list {
 };
 
 #define PARKED_LISTS 256
+
+/* A request that waits for the disk. Its byte strings are in the holds of its slot. */
+struct cold {
+    uint8_t kind; /* enum msg_kind */
+    uint8_t fetches;
+    struct request *next; /* a write: in its list */
+    union {
+        struct msg_GET get;
+        struct msg_PUT put;
+        struct msg_READ read;
+        struct msg_MERGE merge;
+    };
+};
+
+struct cold_list {
+    struct request *first, *last;
+};
+
+#define COLD_LISTS 256
 
 /* A request sent on to another coordinator; `member` and `worker` of the request list those who
  * may coordinate it, in order. */
@@ -227,6 +248,7 @@ struct request {
         struct forward forward;
         struct parked parked;
         struct rmw rmw;
+        struct cold cold;
     } u;
 };
 
@@ -279,6 +301,11 @@ struct coord {
     uint32_t repairs;          /* numbers given to repairs of which the outcome is wanted */
     struct table table;
     struct parked_list parked[PARKED_LISTS];
+    struct {
+        bool running; /* a request that may not wait any more */
+        uint32_t writes;
+        struct cold_list lists[COLD_LISTS];
+    } cold;
     struct acks acks, syncs; /* what waits for the durable LSN, and for the synced one */
     struct holds holds;
     struct latency latency;

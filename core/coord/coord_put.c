@@ -4,6 +4,7 @@
 
 #include "base/check.h"
 #include "base/err.h"
+#include "core/coord/coord_cold.h"
 #include "core/coord/coord_event.h"
 #include "core/coord/coord_receipt.h"
 #include "core/coord/coord_rmw.h"
@@ -124,8 +125,10 @@ static bool plan(struct coord *c, struct job *job)
 static int load_own(struct coord *c, struct job *job)
 {
     const struct place *p = job->place;
-    int rc =
-        c->host.load(c->host.arg, p->partition, &p->pos, job->put->key, &job->old, &c->last_lsn);
+    struct slice key = job->put->key;
+    int rc = job->put->flags & PUT_READ_FIRST
+                 ? c->host.load(c->host.arg, p->partition, &p->pos, key, &job->old, &c->last_lsn)
+                 : coord_cold_load(c, p->partition, &p->pos, key, &job->old);
 
     if (rc == 0)
         rc = object_open(&c->mine, job->old);
@@ -491,8 +494,14 @@ static int check_vnode(struct coord *c, const struct place *place, const struct 
 int coord_put_here(struct coord *c, const struct asker *asker, const struct place *place,
                    const struct msg_PUT *put)
 {
-    if ((put->flags & PUT_READ_FIRST) == 0)
-        return coord_put_after_read(c, asker, place, put, 0);
+    if ((put->flags & PUT_READ_FIRST) == 0) {
+        bool waits =
+            (c->cold.writes > 0 && coord_cold_has_write(c, &place->pos)) ||
+            (put->request_id != 0 && coord_cold_misses(c, place, put->key, put->request_id));
+        int rc = waits ? -ERR_COLD : coord_put_after_read(c, asker, place, put, 0);
+
+        return rc == -ERR_COLD ? coord_cold_put(c, asker, place, put) : rc;
+    }
     int rc = check_vnode(c, place, put);
 
     return rc != 0 ? rc : coord_rmw_begin(c, asker, place, put);

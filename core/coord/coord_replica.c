@@ -4,6 +4,7 @@
 
 #include "base/check.h"
 #include "base/err.h"
+#include "core/coord/coord_cold.h"
 #include "core/coord/coord_event.h"
 #include "core/coord/coord_receipt.h"
 
@@ -109,10 +110,11 @@ static int merge_objects(struct coord *c, struct slice own, const struct request
 
 /* c->theirs merged with what the own vnode holds. */
 static int merge_with_vnode(struct coord *c, uint32_t partition, const struct position *pos,
-                            bool repair, struct merged *out)
+                            bool repair, bool may_wait, struct merged *out)
 {
-    struct slice own;
-    int rc = c->host.load(c->host.arg, partition, pos, c->theirs.key, &own, &c->last_lsn), buried;
+    struct slice own, key = c->theirs.key;
+    int buried, rc = may_wait ? coord_cold_load(c, partition, pos, key, &own)
+                              : c->host.load(c->host.arg, partition, pos, key, &own, &c->last_lsn);
 
     if (rc == 0)
         rc = object_open(&c->mine, own);
@@ -169,9 +171,10 @@ static int store_merged(struct coord *c, uint32_t partition, const struct positi
     return tombstone ? c->host.store(c->host.arg, partition, pos, m->object, true, &m->lsn) : rc;
 }
 
-int coord_merge_in(struct coord *c, uint32_t partition, const struct position *pos,
-                   const struct slice *expected, struct slice incoming, bool repair,
-                   struct merged *out)
+/* With `may_wait` it may return -ERR_COLD, and can then be repeated. */
+static int merge_in(struct coord *c, uint32_t partition, const struct position *pos,
+                    const struct slice *expected, struct slice incoming, bool repair, bool may_wait,
+                    struct merged *out)
 {
     int rc = open_theirs(c, expected, incoming, out);
 
@@ -181,7 +184,7 @@ int coord_merge_in(struct coord *c, uint32_t partition, const struct position *p
     observe(c, &c->theirs);
     rc = coord_receipt_arrives(c, partition);
     if (rc == 0)
-        rc = merge_with_vnode(c, partition, pos, repair, out);
+        rc = merge_with_vnode(c, partition, pos, repair, may_wait, out);
     if (rc == 0 && out->news && c->mine.id_count + c->theirs.id_count > 0)
         rc = coord_receipt_apply(c, partition, pos, out);
     out->lsn = c->last_lsn;
@@ -195,6 +198,13 @@ int coord_merge_in(struct coord *c, uint32_t partition, const struct position *p
     if (is_late(c))
         c->host.late(c->host.arg, partition);
     return 0;
+}
+
+int coord_merge_in(struct coord *c, uint32_t partition, const struct position *pos,
+                   const struct slice *expected, struct slice incoming, bool repair,
+                   struct merged *out)
+{
+    return merge_in(c, partition, pos, expected, incoming, repair, false, out);
 }
 
 int coord_merge_with(struct coord *c, struct slice own, const struct slice *expected,
@@ -264,8 +274,8 @@ static int merge(struct coord *c, const struct asker *asker, const struct msg_ME
         return -ERR_STALE;
     if (coord_standing(c, place.partition, &horizon_ms) == STANDING_AWAY)
         return -ERR_NOTWHOLE;
-    rc = coord_merge_in(c, place.partition, &place.pos, NULL, m->object,
-                        (m->flags & (MERGE_REPAIR | MERGE_HANDOFF)) != 0, &merged);
+    rc = merge_in(c, place.partition, &place.pos, NULL, m->object,
+                  (m->flags & (MERGE_REPAIR | MERGE_HANDOFF)) != 0, true, &merged);
     if (rc == 0)
         rc = keep_hint(c, place.partition, &place.pos, m->hint);
     if (rc != 0)
@@ -293,11 +303,14 @@ static int merge(struct coord *c, const struct asker *asker, const struct msg_ME
 
 void coord_serve_merge(struct coord *c, const struct asker *asker, const struct msg_MERGE *m)
 {
-    int rc;
+    int rc = merge(c, asker, m);
 
+    if (rc == -ERR_COLD) {
+        coord_cold_merge(c, asker, m);
+        return;
+    }
     if (m->epoch != 0 && c->view != NULL && m->epoch != c->view->epoch)
         coord_count(c, COORD_STALE_EPOCH, 1);
-    rc = merge(c, asker, m);
     if (rc != 0)
         answer_merge(c, asker, m->repair, rc);
 }
@@ -325,9 +338,11 @@ static int read_own(struct coord *c, const struct asker *asker, const struct msg
     standing = coord_standing(c, place.partition, &horizon_ms);
     if (standing == STANDING_AWAY)
         return -ERR_NOTWHOLE;
+    if (m->request_id != 0 && coord_cold_misses(c, &place, m->key, m->request_id))
+        return -ERR_COLD;
     if (m->request_id != 0)
         coord_receipt_send(c, asker, &place, m->request_id);
-    rc = c->host.load(c->host.arg, place.partition, &place.pos, m->key, &object, &c->last_lsn);
+    rc = coord_cold_load(c, place.partition, &place.pos, m->key, &object);
     if (rc == -ERR_NOTFOUND && coord_is_outsider(c, &place, m->epoch))
         return -ERR_STALE;
     if (rc == -ERR_NOTFOUND)
@@ -365,12 +380,15 @@ static int answer_durable(struct coord *c, const struct asker *asker, const stru
 void coord_serve_read(struct coord *c, const struct asker *asker, const struct msg_READ *m)
 {
     struct msg answer = {.kind = MSG_READ_DONE, .u.READ_DONE = {.request = m->request}};
-    int rc;
+    int rc = read_own(c, asker, m, &answer.u.READ_DONE);
 
+    if (rc == -ERR_COLD) {
+        coord_cold_read(c, asker, m);
+        return;
+    }
     if (m->epoch != 0 && c->view != NULL && m->epoch != c->view->epoch)
         coord_count(c, COORD_STALE_EPOCH, 1);
     coord_count(c, COORD_READ, 1);
-    rc = read_own(c, asker, m, &answer.u.READ_DONE);
     if (rc == 0 && (m->flags & READ_DURABLE) != 0) {
         rc = answer_durable(c, asker, &answer.u.READ_DONE);
         if (rc == 0)

@@ -140,7 +140,8 @@ struct sim *command_start_cluster(const struct sim_options *options)
 
     s = calloc(1, sizeof *s);
     ASSERT(s != NULL);
-    s->options = (struct sim_options){.seed = options->seed, .log = options->log};
+    s->options =
+        (struct sim_options){.seed = options->seed, .log = options->log, .cold = options->cold};
     rand_seed(&s->rand, ~options->seed);
     s->commands = s->calm = true;
     set_up(s);

@@ -116,6 +116,8 @@ static void say_failed(const struct batch *b, uint64_t seed, int status)
         printf(" --repair");
     if (b->options.early)
         printf(" --early");
+    if (b->options.cold)
+        printf(" --cold");
     if (b->options.nodes != 0)
         printf(" --nodes %u", b->options.nodes);
     if (b->options.ops != 0)
@@ -204,6 +206,7 @@ static int check_bugs(const struct batch *like)
         struct batch b = *like;
 
         inject_bug(&b, bugs[i].name, bugs[i].bug);
+        b.options.cold |= bugs[i].bug == BUG_COLD_IS_MISSING;
         b.first = 1;
         b.last = BUG_SEEDS;
         b.stop_at_failure = b.silent = true;
@@ -246,7 +249,8 @@ static void usage(FILE *out)
     fprintf(
         out,
         "usage: sim --seeds A-B [--bug NAME] [--jobs J] [--nodes N] [--ops N] [--trace] "
-        "[--log] [--ring] [--repair] [--early] [--groups] [--mergeable] [--until-failure]\n"
+        "[--log] [--ring] [--repair] [--early] [--cold] [--groups] [--mergeable] "
+        "[--until-failure]\n"
         "       sim --list-bugs | --check-bugs | --check-replay\n"
         "Each seed simulates database 0, and then the linearizable databases;\n"
         "--groups simulates only the latter, and --ring, --repair and --early only the former;\n"
@@ -256,6 +260,7 @@ static void usage(FILE *out)
         "anti-entropy; --early as well, and has writes acknowledged before they are synced, "
         "but for\n"
         "those with DW, which have to survive every power cut;\n"
+        "--cold has requests of database 0 wait for pages that are not in memory;\n"
         "--trace prints the trace hash of each seed, --log every event;\n"
         "--check-bugs plants one bug after the other and looks for a seed that finds it;\n"
         "--check-replay runs the seeds twice and compares the traces.\n");
@@ -304,16 +309,25 @@ static int report(const struct batch *b, bool trace)
 
 int main(int argc, char **argv)
 {
-    static const struct option options[] = {
-        {"seeds", required_argument, NULL, 's'}, {"bug", required_argument, NULL, 'b'},
-        {"jobs", required_argument, NULL, 'j'},  {"nodes", required_argument, NULL, 'n'},
-        {"ops", required_argument, NULL, 'o'},   {"until-failure", no_argument, NULL, 'u'},
-        {"trace", no_argument, NULL, 't'},       {"ring", no_argument, NULL, 'r'},
-        {"repair", no_argument, NULL, 'e'},      {"early", no_argument, NULL, 'E'},
-        {"log", no_argument, NULL, 'l'},         {"list-bugs", no_argument, NULL, 'L'},
-        {"check-bugs", no_argument, NULL, 'C'},  {"check-replay", no_argument, NULL, 'R'},
-        {"groups", no_argument, NULL, 'g'},      {"mergeable", no_argument, NULL, 'm'},
-        {"help", no_argument, NULL, 'h'},        {NULL, 0, NULL, 0}};
+    static const struct option options[] = {{"seeds", required_argument, NULL, 's'},
+                                            {"bug", required_argument, NULL, 'b'},
+                                            {"jobs", required_argument, NULL, 'j'},
+                                            {"nodes", required_argument, NULL, 'n'},
+                                            {"ops", required_argument, NULL, 'o'},
+                                            {"until-failure", no_argument, NULL, 'u'},
+                                            {"trace", no_argument, NULL, 't'},
+                                            {"ring", no_argument, NULL, 'r'},
+                                            {"repair", no_argument, NULL, 'e'},
+                                            {"early", no_argument, NULL, 'E'},
+                                            {"cold", no_argument, NULL, 'c'},
+                                            {"log", no_argument, NULL, 'l'},
+                                            {"list-bugs", no_argument, NULL, 'L'},
+                                            {"check-bugs", no_argument, NULL, 'C'},
+                                            {"check-replay", no_argument, NULL, 'R'},
+                                            {"groups", no_argument, NULL, 'g'},
+                                            {"mergeable", no_argument, NULL, 'm'},
+                                            {"help", no_argument, NULL, 'h'},
+                                            {NULL, 0, NULL, 0}};
     struct batch b = {.first = 1,
                       .last = 20,
                       .jobs = 1,
@@ -343,6 +357,8 @@ int main(int argc, char **argv)
             b.options.ring = true;
         else if (c == 'e')
             b.options.repair = true;
+        else if (c == 'c')
+            b.options.cold = true;
         else if (c == 'E')
             b.options.early = true;
         else if (c == 't')
@@ -358,7 +374,7 @@ int main(int argc, char **argv)
             return c == 'h' ? 0 : 2;
         }
     }
-    if (b.options.ring || b.options.repair || b.options.early)
+    if (b.options.ring || b.options.repair || b.options.early || b.options.cold)
         b.groups = false;
     if ((!b.database_0 && !b.groups && !b.mergeable) || b.jobs < 1 || b.jobs > MAX_JOBS ||
         b.options.nodes > SIM_NODES || b.options.nodes == 1 || b.options.nodes == 2 ||

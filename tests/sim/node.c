@@ -100,6 +100,14 @@ static int host_load(void *arg, uint32_t partition, const struct position *pos, 
     return disk_load(w, k, object);
 }
 
+static int host_try_load(void *arg, uint32_t partition, const struct position *pos,
+                         struct slice key, struct slice *object, uint64_t *lsn)
+{
+    struct worker *w = arg;
+
+    return cold_misses(w->sim) ? -ERR_COLD : host_load(w, partition, pos, key, object, lsn);
+}
+
 static int host_store(void *arg, uint32_t partition, const struct position *pos,
                       struct slice object, bool shrinks, uint64_t *lsn)
 {
@@ -456,6 +464,8 @@ void worker_start(struct sim *s, unsigned node, unsigned worker)
                               .silent = host_silent,
                               .answers = host_answers,
                               .load = host_load,
+                              .try_load = s->options.cold ? host_try_load : NULL,
+                              .fetch = cold_fetch,
                               .store = host_store,
                               .next_dot = host_next_dot,
                               .witness_dot = host_witness_dot,

@@ -4,6 +4,7 @@
  *   event.c   the event queue, the trace
  *   net.c     links between workers: delay, loss, duplication, partitions, resets
  *   disk.c    what store.h promises, and what a crash, a lost disk or a backup leaves of it
+ *   cold.c    pages that are not in memory
  *   node.c    nodes and workers: the host of core/coord/coord.h and core/coord/handoff.h
  *   client.c  clients: plain, with contexts, sessions, shopping carts
  *   repair.c  antientropyd of each node: the host of core/antientropy/exchange.h and core/object/horizon.h
@@ -94,6 +95,13 @@ _Noreturn void sim_fail(struct sim *s, const char *format, ...)
 uint64_t sim_range(struct sim *s, uint64_t low, uint64_t high);
 /* True in `percent` of 100 cases. */
 bool sim_percent(struct sim *s, unsigned percent);
+
+/* --- cold.c --- */
+
+/* Does this read find its page missing? */
+bool cold_misses(struct sim *s);
+/* The `fetch` of struct coord_host. */
+int cold_fetch(void *worker, uint64_t token);
 
 /* --- disk.c --- */
 
@@ -591,6 +599,7 @@ struct sim_options {
     bool log;
     bool repair; /* anti-entropy in every run */
     bool ring;   /* the ring changes in any case */
+    bool cold;   /* requests wait for pages that are not in memory */
     bool early;  /* writes are acknowledged when the kernel has them, and synced once a second */
 };
 

@@ -6,6 +6,8 @@
 #include "base/err.h"
 #include "base/log.h"
 #include "core/coord/coord_event.h"
+#include "store/lmdb/read_pool.h"
+#include "store/lmdb/residency.h"
 #include "store/store.h"
 #include "workers/link/link_set.h"
 #include "workers/replica/handoff_host.h"
@@ -52,6 +54,36 @@ static int host_load(void *arg, uint32_t partition, const struct position *pos, 
         rc = store_get(w->store, partition, pos, key, object);
     (void)lsn;
     return rc;
+}
+
+static int host_try_load(void *arg, uint32_t partition, const struct position *pos,
+                         struct slice key, struct slice *object, uint64_t *lsn)
+{
+    struct worker *w = arg;
+    int rc = open_vnode(w, partition, false);
+
+    (void)lsn;
+    if (rc != 0)
+        return rc;
+    residency_forget_misses();
+    residency_defer(0);
+    rc = store_get(w->store, partition, pos, key, object);
+    residency_block();
+    return rc;
+}
+
+static void on_fetched(void *arg, uint64_t token, bool failed)
+{
+    struct worker *w = arg;
+
+    coord_fetched(w->coord, token, failed, w->engine.now_us);
+}
+
+static int host_fetch(void *arg, uint64_t token)
+{
+    struct worker *w = arg;
+
+    return read_pool_fetch(w->read_pool, on_fetched, w, token);
 }
 
 static int host_store(void *arg, uint32_t partition, const struct position *pos,
@@ -205,6 +237,8 @@ void coord_host_fill(struct worker *w, struct coord_host *out)
         .send = host_send,
         .reachable = host_reachable,
         .load = host_load,
+        .try_load = host_try_load,
+        .fetch = host_fetch,
         .store = host_store,
         .has_room = host_has_room,
         .next_dot = host_next_dot,

@@ -1,4 +1,4 @@
-/* core/coord where writes of other coordinators have to wait: those of one key keep their order. */
+/* core/coord where requests have to wait for room or for the disk: writes of one key keep their order. */
 #include <setjmp.h>
 #include <stdarg.h>
 #include <stddef.h>
@@ -116,12 +116,76 @@ static void one_whose_time_runs_out_behind_others_is_answered(void **state)
     ends_with(&f, "third");
 }
 
+static void end_fetch(struct fixture *f, bool failed)
+{
+    coord_fetched(f->owner->coord, f->owner->fetch_token, failed, f->k->now_us);
+    kit_settle(f->k);
+}
+
+static void a_later_write_does_not_overtake_one_that_waits_for_the_disk(void **state)
+{
+    struct fixture f = begin();
+
+    (void)state;
+    f.owner->cold = true;
+    put(&f, FIRST, "first", 0);
+    f.owner->cold = false; /* the page is there before the fetch is reported */
+    put(&f, SECOND, "second", 20);
+    put(&f, THIRD, "third", 0);
+    pass(&f, 19000);
+    assert_int_equal(f.k->replies[SECOND].status, -ERR_TIMEOUT);
+    assert_int_equal(f.k->replies[FIRST].count + f.k->replies[THIRD].count, 0);
+    f.owner->dot_error = -ERR_BUSY;
+    end_fetch(&f, false);
+    f.owner->dot_error = 0;
+    pass(&f, 2000);
+    assert_int_equal(f.k->replies[FIRST].count + f.k->replies[THIRD].count, 2);
+    assert_int_equal(f.owner->fetches, 1);
+    ends_with(&f, "third");
+}
+
+static void a_request_blocks_at_last_if_its_page_is_always_evicted_or_unreadable(void **state)
+{
+    struct fixture f = begin();
+
+    (void)state;
+    f.owner->cold = true;
+    put(&f, FIRST, "first", 0);
+    end_fetch(&f, true);
+    assert_int_equal(f.k->replies[FIRST].count, 1);
+    put(&f, SECOND, "second", 0);
+    for (int i = 0; i < 20; i++)
+        end_fetch(&f, false);
+    assert_int_equal(f.k->replies[SECOND].count, 1);
+    f.owner->cold = false;
+    ends_with(&f, "second");
+}
+
+static void a_write_whose_fetch_outlasts_its_timeout_has_no_effect(void **state)
+{
+    struct fixture f = begin();
+
+    (void)state;
+    put(&f, FIRST, "first", 0);
+    f.owner->cold = true;
+    put(&f, SECOND, "second", 20);
+    pass(&f, 19000);
+    assert_int_equal(f.k->replies[SECOND].status, -ERR_TIMEOUT);
+    f.owner->cold = false;
+    end_fetch(&f, false);
+    assert_int_equal(f.k->replies[SECOND].count, 1);
+    ends_with(&f, "first");
+}
+
 int main(void)
 {
     const struct CMUnitTest tests[] = {
         cmocka_unit_test(a_later_write_does_not_overtake_one_that_waits),
         cmocka_unit_test(writes_that_wait_are_tried_again_in_their_order),
         cmocka_unit_test(one_whose_time_runs_out_behind_others_is_answered),
+        cmocka_unit_test(a_later_write_does_not_overtake_one_that_waits_for_the_disk),
+        cmocka_unit_test(a_request_blocks_at_last_if_its_page_is_always_evicted_or_unreadable),
+        cmocka_unit_test(a_write_whose_fetch_outlasts_its_timeout_has_no_effect),
     };
 
     return cmocka_run_group_tests(tests, NULL, NULL);

@@ -52,6 +52,9 @@ struct kit_node {
     uint64_t horizon_ms;
     uint32_t set_aside; /* objects */
     int store_error, load_error, dot_error;
+    bool cold;            /* no record is in memory */
+    uint64_t fetch_token; /* of the last fetch */
+    uint32_t fetches;
     bool up;
     bool awaited; /* by its siblings: it is down, and what they send waits for its successor */
 };
@@ -197,6 +200,22 @@ static inline int kit_load(void *arg, uint32_t partition, const struct position 
     return kit_load_at(arg, partition, pos, object, lsn);
 }
 
+static inline int kit_try_load(void *arg, uint32_t partition, const struct position *pos,
+                               struct slice key, struct slice *object, uint64_t *lsn)
+{
+    return ((struct kit_node *)arg)->cold ? -ERR_COLD
+                                          : kit_load(arg, partition, pos, key, object, lsn);
+}
+
+static inline int kit_fetch(void *arg, uint64_t token)
+{
+    struct kit_node *n = arg;
+
+    n->fetch_token = token;
+    n->fetches++;
+    return 0;
+}
+
 static inline int kit_store(void *arg, uint32_t partition, const struct position *pos,
                             struct slice object, bool shrinks, uint64_t *lsn)
 {
@@ -338,6 +357,8 @@ static inline void kit_boot(struct kit_node *n)
                               .send = kit_send,
                               .reachable = kit_reachable,
                               .load = kit_load,
+                              .try_load = kit_try_load,
+                              .fetch = kit_fetch,
                               .load_at = kit_load_at,
                               .store = kit_store,
                               .has_room = kit_has_room,

@@ -1,0 +1,40 @@
+/* A worker's read pool in its event loop, and the counters of cold reads. */
+#include "store/lmdb/read_pool.h"
+#include "store/lmdb/residency.h"
+#include "workers/worker.h"
+
+static void on_reads_done(void *arg, uint32_t events)
+{
+    (void)events;
+    read_pool_collect(arg);
+}
+
+int worker_cold_open(struct worker *w)
+{
+    int rc = read_pool_open(&w->read_pool);
+
+    return rc != 0 ? rc
+                   : loop_add(w->loop, &w->read_pool_watch, read_pool_fd(w->read_pool), EPOLLIN,
+                              on_reads_done, w->read_pool);
+}
+
+void worker_cold_close(struct worker *w)
+{
+    loop_remove(w->loop, &w->read_pool_watch);
+    read_pool_close(w->read_pool);
+    w->read_pool = NULL;
+}
+
+void worker_cold_publish(struct worker *w)
+{
+    struct read_pool_stats stats;
+
+    if (w->read_pool == NULL)
+        return;
+    read_pool_stats(w->read_pool, &stats);
+    counter_set(&w->seg.body->counters, CTR_cold_reads, stats.reads);
+    counter_set(&w->seg.body->counters, CTR_cold_reads_pending, stats.pending);
+    counter_set(&w->seg.body->counters, CTR_cold_reads_peak, stats.most_in_flight);
+    counter_set(&w->seg.body->counters, CTR_cold_read_threads, stats.threads);
+    counter_set(&w->seg.body->counters, CTR_cold_loop_faults, residency_thread.major_faults);
+}
