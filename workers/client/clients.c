@@ -217,6 +217,12 @@ static void accept_ready(void *arg, uint32_t events)
             return;
         clients_adopt(c, fd, l->port);
     }
+    /* The kernel wakes the first idle worker among those that watch a listener. Watching anew puts this one
+     * last, or it would get every connection while it has time to sleep. */
+    if (l->port == CLIENTS_FRONT && c->engine->workers > 1) {
+        loop_remove(c->loop, &l->watch);
+        update_listeners(c);
+    }
 }
 
 /* The kernel may give most connections of a shared listener to one worker. So a full worker leaves those
