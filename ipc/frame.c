@@ -5,6 +5,7 @@
 #include "base/check.h"
 #include "base/err.h"
 #include "base/hash.h"
+#include "base/varint.h"
 #include "core/limits.h"
 #include "ipc/mail_codec.h"
 #include "ipc/msg_codec.h"
@@ -61,10 +62,30 @@ int frame_append_mail(struct buf *out, const struct msg *m)
 
     if (err != 0)
         return err;
-    mail_codec_encode(m, buf_head(out) + before + FRAME_HEADER);
+    size_t size = frame_put_mail(buf_head(out) + before, FRAME_HEADER + len, m);
+
+    ASSERT(size == FRAME_HEADER + len);
     buf_filled(out, len);
-    seal(buf_head(out) + before, len);
     return 0;
+}
+
+size_t frame_put_mail(uint8_t *to, size_t room, const struct msg *m)
+{
+    size_t len =
+        room > FRAME_HEADER ? mail_codec_encode(m, to + FRAME_HEADER, room - FRAME_HEADER) : 0;
+
+    if (len == 0)
+        return 0;
+    store_le32(to, (uint32_t)len);
+    store_le32(to + 4, ~(uint32_t)len);
+    return FRAME_HEADER + len;
+}
+
+size_t frame_mail_size(const uint8_t header[FRAME_HEADER])
+{
+    uint32_t len = load_le32(header);
+
+    return load_le32(header + 4) == ~len && len <= LIMIT_FRAME ? FRAME_HEADER + len : 0;
 }
 
 int frame_append_repair(struct buf *out, const struct repair *m)

@@ -4,6 +4,9 @@
  *   | length | check  | payload ...        length: bytes of payload, u32 little-endian
  *                                          check: low 32 bits of hash64(payload), little-endian
  *
+ * In a mailbox the check is the complement of the length. Its bytes never leave the machine's memory, and
+ * are published only when they are complete, so only the framing is verified.
+ *
  * Nothing here blocks or touches a descriptor. */
 #ifndef CLOCKWISE_IPC_FRAME_H
 #define CLOCKWISE_IPC_FRAME_H
@@ -22,7 +25,13 @@ int frame_append_msg(struct buf *out, const struct msg *m);
 /* Likewise for a sibling worker, as ipc/mail_codec.h has it. */
 int frame_append_mail(struct buf *out, const struct msg *m);
 
-/* Likewise for a message of anti-entropy. */
+/* The same into `room` bytes. Returns the size of the frame, or 0 if it does not fit. */
+size_t frame_put_mail(uint8_t *to, size_t room, const struct msg *m);
+
+/* The size of the mailbox frame that has this header, header included; 0 if the header is invalid. */
+size_t frame_mail_size(const uint8_t header[FRAME_HEADER]);
+
+/* Like frame_append_msg(), for a message of anti-entropy. */
 int frame_append_repair(struct buf *out, const struct repair *m);
 
 /* The same around bytes that are encoded already. */

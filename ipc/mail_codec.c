@@ -25,33 +25,36 @@ size_t mail_codec_size(const struct msg *m)
     check_panic("unknown message kind %d", (int)m->kind);
 }
 
-static uint8_t *put(uint8_t *to, const void *from, size_t len)
-{
-    if (len > 0)
-        memcpy(to, from, len);
-    return to + len;
-}
-
-void mail_codec_encode(const struct msg *m, uint8_t *to)
+size_t mail_codec_encode(const struct msg *m, uint8_t *to, size_t room)
 {
     uint32_t number = m->kind;
+    size_t size;
 
-    to = put(to, &number, NUMBER);
     switch (m->kind) {
 #define MESSAGE(name, number, text)                                                                \
     case number: {                                                                                 \
-        struct msg_##name body = m->u.name;                                                        \
-        uint8_t *at = to + sizeof body;
+        const struct msg_##name *body = &m->u.name;                                                \
+        size = NUMBER + sizeof *body;                                                              \
+        if (size > room)                                                                           \
+            return 0;                                                                              \
+        memcpy(to + NUMBER, body, sizeof *body);
 #define BYTES(field)                                                                               \
-    at = put(at, body.field.data, body.field.len);                                                 \
-    body.field.data = NULL;
+    if (body->field.len > room - size)                                                             \
+        return 0;                                                                                  \
+    memset(to + NUMBER + ((const uint8_t *)&body->field.data - (const uint8_t *)body), 0,          \
+           sizeof body->field.data);                                                               \
+    if (body->field.len > 0)                                                                       \
+        memcpy(to + size, body->field.data, body->field.len);                                      \
+    size += body->field.len;
 #define END(name)                                                                                  \
-    (void)at;                                                                                      \
-    memcpy(to, &body, sizeof body);                                                                \
-    return;                                                                                        \
+    break;                                                                                         \
     }
 #include "core/proto/msg.def"
+    default:
+        check_panic("unknown message kind %d", (int)m->kind);
     }
+    memcpy(to, &number, NUMBER);
+    return size;
 }
 
 static bool take(struct slice *in, struct slice *field)

@@ -11,8 +11,9 @@
 /* So many bytes does it take. */
 size_t mail_codec_size(const struct msg *m);
 
-/* Write exactly that many bytes. */
-void mail_codec_encode(const struct msg *m, uint8_t *to);
+/* Write exactly that many bytes, and return their number. 0 if they exceed `room`, which may then have been
+ * overwritten. */
+size_t mail_codec_encode(const struct msg *m, uint8_t *to, size_t room);
 
 /* Decode a message that fills `in` exactly. BYTES fields point into it. -ERR_FORMAT; *out is then undefined. */
 int mail_codec_decode(struct slice in, struct msg *out);

@@ -13,7 +13,7 @@
  *      +8   base            P, before `consumer`: where the epoch begins in the stream. Constant
  *                           within an epoch
  *      +16  epochs          P, with `consumer`; for people
- *      +64  tail            P, with sequential consistency, after the bytes before it are in place.
+ *      +64  tail            P, with release, after the bytes before it are in place.
  *                           A stale one shows fewer bytes than there are
  *      +72  waiting         P, 1 when it had more to write than there was room, 0 when not. A stale
  *                           1 costs one wake-up too many
@@ -55,10 +55,13 @@
  * mailbox_write() with no bytes after a 1 of mailbox_out_refresh() tells at once whether what was sent
  * is lost.
  *
- * Wake-up. C stores sleeping = 1, looks at all tails once more and then blocks; P stores tail and
- * then loads sleeping. All four are sequentially consistent, so at least one of the two sees the
- * other's store, and no wake-up is lost. The other direction is alike: P stores waiting = 1, looks at
- * head once more and then leaves it; C stores head and then loads waiting.
+ * Wake-up. C never looks at all rings: it has a bell on the board (shm/board.h). After a batch P stores
+ * tail, sets its bit in the bell and then loads `asleep`. C stores asleep = 1, loads the bits once more and
+ * then blocks. These are sequentially consistent, so at least one of the two sees the other's store, and
+ * no wake-up is lost. Only the producer that clears `asleep` writes the eventfd: one sleep costs one
+ * wake-up, however many producers there are. If that producer dies in between, the supervisor's notice of
+ * its death wakes C. The other direction is alike: P stores waiting = 1, looks at head once more and then
+ * leaves it; C stores head and then loads waiting.
  *
  * Nothing here makes a system call except open, refresh and close; the caller owns the eventfds. */
 #ifndef CLOCKWISE_SHM_MAILBOX_H
@@ -91,8 +94,8 @@ int mailbox_out_open(struct mailbox_out **out, const char *dir, uint32_t self, u
                      size_t ring_bytes, const struct worker_seg *mine, char *why);
 void mailbox_out_close(struct mailbox_out *o);
 
-/* Look whether sibling `to` has been started anew (one stat call if not). Call for each sibling once
- * a second, and at once when the supervisor says WORKER_UP. 1: a new epoch has begun; 0: nothing
+/* Look whether sibling `to` has been started anew (one stat call if not). Call it when the supervisor
+ * says WORKER_UP. 1: a new epoch has begun; 0: nothing
  * new; a negative error: not there, or refused (the old state goes on). */
 int mailbox_out_refresh(struct mailbox_out *o, uint32_t to);
 
@@ -107,19 +110,30 @@ int64_t mailbox_write(struct mailbox_out *o, uint32_t to, const void *data, size
 /* Bytes that mailbox_write() would take now (0 also where it would say an error). */
 size_t mailbox_write_room(struct mailbox_out *o, uint32_t to);
 
-/* After the writes of one turn of the loop: must the eventfd of sibling `to` be written? True only
- * if bytes were added (or an epoch begun) since the last call and the sibling sleeps. */
+/* To build messages in the ring itself: the free bytes behind the tail that lie in one piece, *room of
+ * them. *room is 0 where mailbox_write() would take nothing. The space stays valid until mailbox_write() or
+ * mailbox_out_refresh() is called for this sibling. */
+uint8_t *mailbox_space(struct mailbox_out *o, uint32_t to, size_t *room);
+
+/* Append the next len bytes of that space to the stream. */
+void mailbox_commit(struct mailbox_out *o, uint32_t to, size_t len);
+
+/* After the writes of one iteration of the loop: ring the bell of sibling `to` if bytes were added (or an
+ * epoch begun) since the last call. True: the sibling sleeps, and the caller must write its eventfd. */
 bool mailbox_should_wake(struct mailbox_out *o, uint32_t to);
 
 /* Get ready to read from `workers` siblings' rings, attaching those that are there. `mine` is this
- * worker's own segment, open for writing; it must outlive the mailbox. -ERR_NOMEM. */
+ * worker's own segment, open for writing; it must outlive the mailbox. Errors as of board_open(). */
 int mailbox_in_open(struct mailbox_in **in, const char *dir, uint32_t self, uint32_t workers,
                     struct worker_seg *mine);
 void mailbox_in_close(struct mailbox_in *in);
 
-/* Look whether sibling `from` has been started anew. Call it as mailbox_out_refresh(), and also for
- * all siblings when woken up with nothing to read: a restarted producer may be knocking. */
+/* Look whether sibling `from` has been started anew. Call it as mailbox_out_refresh(). */
 int mailbox_in_refresh(struct mailbox_in *in, uint32_t from);
+
+/* The siblings that have rung the bell since the last call, listed in `from`; returns their number. Read
+ * all that they have written: they are not listed again for it. */
+uint32_t mailbox_senders(struct mailbox_in *in, uint16_t from[LIMIT_WORKERS]);
 
 /* The bytes that can be read from sibling `from` now: two slices (the second is not empty only where
  * the ring wraps), valid until mailbox_consume() or mailbox_in_refresh(). Returns their total, 0 if
@@ -136,8 +150,7 @@ void mailbox_consume(struct mailbox_in *in, uint32_t from, size_t n);
 bool mailbox_in_should_wake(struct mailbox_in *in, uint32_t from);
 
 /* Before blocking: announce sleep and look once more. true: block (siblings will write the eventfd).
- * false: there is mail that was not consumed, or an error not yet told; do not block, and
- * mailbox_sleep_end() is not needed. */
+ * false: mailbox_senders() has something to list; do not block, and mailbox_sleep_end() is not needed. */
 bool mailbox_sleep_begin(struct mailbox_in *in);
 
 /* After blocking. */

@@ -1,5 +1,5 @@
 /* The consumer's end of the mailboxes: worker C empties its siblings' rings. Runs in workers, in
- * their loop's thread; writes the inbox rows and the sleeping flag of worker-C.seg and nothing else.
+ * their loop's thread; writes the inbox rows and the sleeping flag of worker-C.seg, and C's bell.
  * The state machine is in mailbox.h. */
 #include "shm/mailbox_layout.h"
 
@@ -25,6 +25,8 @@ struct in_ring {
 
 struct mailbox_in {
     struct worker_seg *mine;
+    struct board *board;
+    struct board_bell *bell;
     char dir[SEGMENT_PATH_MAX];
     uint32_t self, workers;
     uint64_t incarnation;
@@ -39,6 +41,12 @@ int mailbox_in_open(struct mailbox_in **out, const char *dir, uint32_t self, uin
     struct mailbox_in *in = calloc(1, sizeof *in + workers * sizeof in->rings[0]);
     if (in == NULL)
         return -ERR_NOMEM;
+    int err = board_open(&in->board, dir);
+    if (err < 0) {
+        free(in);
+        return err;
+    }
+    in->bell = &in->board->bells[self];
     in->mine = mine;
     in->self = self;
     in->workers = workers;
@@ -58,6 +66,7 @@ void mailbox_in_close(struct mailbox_in *in)
         return;
     for (uint32_t from = 0; from < in->workers; from++)
         segment_close(&in->rings[from].segment);
+    board_close(in->board);
     free(in);
 }
 
@@ -103,7 +112,30 @@ int mailbox_in_refresh(struct mailbox_in *in, uint32_t from)
         if (changed == 0)
             changed = 1;
     }
-    return changed == 1 ? take_over(in, r, from) : changed;
+    if (changed != 1)
+        return changed;
+    /* It may have rung before its segment was mapped here. */
+    atomic_fetch_or(&in->bell->from[from / 64], UINT64_C(1) << from % 64);
+    return take_over(in, r, from);
+}
+
+uint32_t mailbox_senders(struct mailbox_in *in, uint16_t from[LIMIT_WORKERS])
+{
+    uint32_t count = 0;
+
+    for (uint32_t first = 0; first < in->workers; first += 64) {
+        _Atomic uint64_t *word = &in->bell->from[first / 64];
+
+        if (atomic_load_explicit(word, memory_order_relaxed) == 0)
+            continue;
+        for (uint64_t bits = atomic_exchange(word, 0); bits != 0; bits &= bits - 1) {
+            uint32_t worker = first + (uint32_t)__builtin_ctzll(bits);
+
+            if (worker < in->workers && worker != in->self)
+                from[count++] = (uint16_t)worker;
+        }
+    }
+    return count;
 }
 
 static bool named(const struct mailbox_in *in, const struct in_ring *r)
@@ -180,30 +212,21 @@ bool mailbox_in_should_wake(struct mailbox_in *in, uint32_t from)
     return atomic_load_explicit(&r->shared->waiting, memory_order_seq_cst) != 0;
 }
 
-static bool has_news(const struct mailbox_in *in, const struct in_ring *r)
-{
-    if (r->closed)
-        return true;
-    if (r->broken || r->shared == NULL || !named(in, r))
-        return false;
-    uint64_t tail = atomic_load_explicit(&r->shared->tail, memory_order_seq_cst);
-    return tail !=
-           (r->reading ? r->head : atomic_load_explicit(&r->shared->base, memory_order_relaxed));
-}
-
 bool mailbox_sleep_begin(struct mailbox_in *in)
 {
-    atomic_store_explicit(&in->mine->body->sleeping, 1, memory_order_seq_cst);
-    for (uint32_t from = 0; from < in->workers; from++) {
-        if (from != in->self && has_news(in, &in->rings[from])) {
+    atomic_store(&in->bell->asleep, 1);
+    for (uint32_t first = 0; first < in->workers; first += 64) {
+        if (atomic_load(&in->bell->from[first / 64]) != 0) {
             mailbox_sleep_end(in);
             return false;
         }
     }
+    atomic_store_explicit(&in->mine->body->sleeping, 1, memory_order_relaxed);
     return true;
 }
 
 void mailbox_sleep_end(struct mailbox_in *in)
 {
+    atomic_store_explicit(&in->bell->asleep, 0, memory_order_relaxed);
     atomic_store_explicit(&in->mine->body->sleeping, 0, memory_order_relaxed);
 }

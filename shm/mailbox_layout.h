@@ -4,6 +4,7 @@
 #ifndef CLOCKWISE_SHM_MAILBOX_LAYOUT_H
 #define CLOCKWISE_SHM_MAILBOX_LAYOUT_H
 
+#include "shm/board.h"
 #include "shm/mailbox.h"
 
 struct mailbox_ring {

@@ -1,5 +1,5 @@
 /* The producer's end of the mailboxes: worker P fills its rings. Runs in workers, in their loop's
- * thread; writes mail-P.seg and nothing else. The state machine is in mailbox.h. */
+ * thread; writes mail-P.seg and the bells. The state machine is in mailbox.h. */
 #include "shm/mailbox_layout.h"
 
 #include "base/check.h"
@@ -25,6 +25,7 @@ struct out_ring {
 struct mailbox_out {
     struct segment segment;
     struct mailbox_body *body;
+    struct board *board;
     char dir[SEGMENT_PATH_MAX];
     uint32_t self, workers;
     uint64_t incarnation;
@@ -71,7 +72,12 @@ int mailbox_out_open(struct mailbox_out **out, const char *dir, uint32_t self, u
     o->workers = workers;
     o->size = ring_bytes;
     o->incarnation = segment_incarnation(&mine->segment);
-    int err = make_segment(o, ring_bytes);
+    int err = board_open(&o->board, dir);
+    if (err < 0)
+        snprintf(o->segment.why, sizeof o->segment.why, "cannot map the file " BOARD_NAME ": %s",
+                 err_text(err));
+    else
+        err = make_segment(o, ring_bytes);
     if (err < 0) {
         if (why != NULL)
             snprintf(why, SEGMENT_WHY_MAX, "%s", o->segment.why);
@@ -96,6 +102,7 @@ void mailbox_out_close(struct mailbox_out *o)
     for (uint32_t to = 0; to < o->workers; to++)
         worker_seg_close(&o->rings[to].sibling);
     segment_close(&o->segment);
+    board_close(o->board);
     free(o);
 }
 
@@ -183,6 +190,32 @@ static size_t find_room(struct mailbox_out *o, struct out_ring *r, size_t len)
     return room < len ? (size_t)room : len;
 }
 
+static void publish(struct out_ring *r, size_t len)
+{
+    r->tail += len;
+    r->touched = true;
+    atomic_store_explicit(&r->shared->bytes, r->tail, memory_order_relaxed);
+    atomic_store_explicit(&r->shared->tail, r->tail, memory_order_release);
+}
+
+uint8_t *mailbox_space(struct mailbox_out *o, uint32_t to, size_t *room)
+{
+    size_t free_bytes = mailbox_write_room(o, to);
+    const struct out_ring *r = &o->rings[to];
+    size_t at = r->tail & (o->size - 1);
+
+    *room = free_bytes < o->size - at ? free_bytes : o->size - at;
+    return r->bytes + at;
+}
+
+void mailbox_commit(struct mailbox_out *o, uint32_t to, size_t len)
+{
+    struct out_ring *r = &o->rings[to];
+
+    ASSERT(to < o->workers && r->tail + len - r->head <= o->size);
+    publish(r, len);
+}
+
 int64_t mailbox_write(struct mailbox_out *o, uint32_t to, const void *data, size_t len)
 {
     ASSERT(to < o->workers && to != o->self);
@@ -205,20 +238,19 @@ int64_t mailbox_write(struct mailbox_out *o, uint32_t to, const void *data, size
     size_t first = n < o->size - at ? n : (size_t)(o->size - at);
     memcpy(r->bytes + at, data, first);
     memcpy(r->bytes, (const uint8_t *)data + first, n - first);
-    r->tail += n;
-    r->touched = true;
-    atomic_store_explicit(&r->shared->bytes, r->tail, memory_order_relaxed);
-    atomic_store_explicit(&r->shared->tail, r->tail, memory_order_seq_cst);
+    publish(r, n);
     return (int64_t)n;
 }
 
 bool mailbox_should_wake(struct mailbox_out *o, uint32_t to)
 {
-    ASSERT(to < o->workers && to != o->self);
+    ASSERT(to < o->workers);
     struct out_ring *r = &o->rings[to];
+    struct board_bell *bell = &o->board->bells[to];
 
-    if (!r->touched || r->sibling.body == NULL)
+    if (!r->touched)
         return false;
     r->touched = false;
-    return atomic_load_explicit(&r->sibling.body->sleeping, memory_order_seq_cst) != 0;
+    atomic_fetch_or(&bell->from[o->self / 64], UINT64_C(1) << o->self % 64);
+    return atomic_load(&bell->asleep) != 0 && atomic_exchange(&bell->asleep, 0) != 0;
 }

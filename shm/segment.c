@@ -325,6 +325,33 @@ void segment_close(struct segment *s)
     s->length = 0;
 }
 
+int segment_map_common(const char *dir, const char *name, size_t length, void **out)
+{
+    char path[SEGMENT_PATH_MAX];
+    int n = snprintf(path, sizeof path, "%s/%s", dir, name);
+
+    if (n < 0 || (size_t)n >= sizeof path)
+        return -ERR_LIMIT;
+    int fd = open(path, O_RDWR | O_CREAT | O_CLOEXEC | O_NOFOLLOW, 0640);
+    if (fd < 0)
+        return err_from_errno(errno);
+    /* Not posix_fallocate(): its fallback writes zeros, perhaps over another process's stores. */
+    bool sized = fallocate(fd, 0, 0, (off_t)length) == 0 ||
+                 (errno == EOPNOTSUPP && ftruncate(fd, (off_t)length) == 0);
+    void *map = sized ? mmap(NULL, length, PROT_READ | PROT_WRITE, MAP_SHARED, fd, 0) : MAP_FAILED;
+    int rc = map == MAP_FAILED ? err_from_errno(errno) : 0;
+
+    close(fd);
+    if (rc == 0)
+        *out = map;
+    return rc;
+}
+
+void segment_unmap_common(void *map, size_t length)
+{
+    munmap(map, length);
+}
+
 bool segment_writer_alive(const struct segment *s)
 {
     uint64_t birth = birth_of(s->header->pid);

@@ -144,6 +144,11 @@ int segment_reattach_if_replaced(struct segment *s);
  * tool. A file that was never published is removed. */
 void segment_close(struct segment *s);
 
+/* Map DIR/NAME for writing, as a plain file without a header that several processes write (shm/board.h).
+ * A missing file is created and filled with zeros. Errors as of segment_create(). */
+int segment_map_common(const char *dir, const char *name, size_t length, void **out);
+void segment_unmap_common(void *map, size_t length);
+
 /* Is the process that wrote this segment still running? Compares pid and birth. Reads /proc: for
  * tools, not for loops. */
 bool segment_writer_alive(const struct segment *s);

@@ -10,7 +10,7 @@
  *   16     cpu, workers   the worker at creation; constant
  *   24     ring_version   the worker, after it has taken a new ring view; gossipd announces a step of
  *                         a ring change when all workers act by it: a stale one delays that
- *   64     sleeping    -> the worker, around every wait; see mailbox.h (a line of its own)
+ *   64     sleeping       the worker, around every wait; for people (a line of its own)
  *   128    inbox[]     -> the worker, as it takes mail from producer j: one line per producer
  *                         {head, producer_incarnation, bytes, resets}; see mailbox.h. A stale head
  *                         shows less room than there is

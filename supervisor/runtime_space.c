@@ -2,6 +2,7 @@
 #include "supervisor/runtime_space.h"
 
 #include "base/err.h"
+#include "shm/board.h"
 #include "shm/mailbox.h"
 #include "shm/repair_seg.h"
 #include "shm/status_seg.h"
@@ -56,6 +57,8 @@ static uint64_t remove_stale(const struct conf *c)
         kept += bytes_of(path);
     }
     snprintf(path, sizeof path, "%s/status.seg", dir);
+    unlink(path);
+    snprintf(path, sizeof path, "%s/" BOARD_NAME, dir);
     unlink(path);
     for (size_t i = 0; i < sizeof others / sizeof *others; i++) {
         snprintf(path, sizeof path, "%s/%s.seg", dir, others[i]);

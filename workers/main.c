@@ -276,6 +276,9 @@ static void open_segments(struct worker *w)
                                cpu < 0 ? 0 : (uint32_t)cpu, w->child.incarnation);
     if (rc != 0)
         give_up("cannot create shared memory", rc, w->seg.segment.why);
+    rc = board_open(&w->board, dir);
+    if (rc != 0)
+        give_up("cannot map the file " BOARD_NAME, rc, dir);
     rc = node_seg_attach(&w->node, dir);
     if (rc == 0)
         rc = node_seg_read(&w->node, view);
@@ -568,6 +571,7 @@ int main(int argc, char **argv)
     group_host_close(w);
     vnode_host_fini(w);
     store_close(w->store);
+    board_close(w->board);
     worker_seg_close(&w->seg);
     log_info("stopped");
     return 0;

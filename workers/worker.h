@@ -8,6 +8,7 @@
 #include "core/coord/coord.h"
 #include "ipc/child.h"
 #include "ipc/loop.h"
+#include "shm/board.h"
 #include "shm/node_seg.h"
 #include "shm/repair_seg.h"
 #include "shm/ring_seg.h"
@@ -28,7 +29,8 @@ struct worker {
     uint16_t index;   /* own */
     uint16_t workers; /* of this node */
 
-    struct worker_seg seg;     /* own segment: counters, latencies, vnode table */
+    struct worker_seg seg; /* own segment: counters, latencies, vnode table */
+    struct board *board;
     struct ring_seg ring;      /* gossipd's */
     struct repair_seg repairs; /* antientropyd's: for INFO */
     struct node_seg node;      /* the supervisor's: pid and start for INFO */

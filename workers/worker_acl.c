@@ -1,5 +1,5 @@
-/* The users of this worker and how its siblings hear of changes: a counter in its shared memory
- * segment. Runs in a worker. */
+/* The users of this worker and how its siblings hear of changes: a counter on the board
+ * (shm/board.h). Runs in a worker. */
 #include "base/err.h"
 #include "base/log.h"
 #include "workers/acl/acl_store.h"
@@ -10,27 +10,19 @@
 
 static uint64_t newest(void *arg)
 {
-    struct worker *w = arg;
-    uint64_t most = 0;
+    const struct worker *w = arg;
 
-    for (uint16_t i = 0; i < w->workers; i++) {
-        const struct segment *s = &w->sibling[i].segment;
-
-        /* The successor may serve clients before the supervisor says that it is up. */
-        if (w->sibling_restarts[i])
-            worker_seg_refresh(&w->sibling[i]);
-        if (i == w->index || !segment_mapped(s))
-            continue;
-        uint64_t one = counter_get(&w->sibling[i].body->counters, CTR_acl_generation);
-        most = one > most ? one : most;
-    }
-    return most;
+    return atomic_load(&w->board->acl_generation);
 }
 
 static void announce(void *arg, uint64_t generation)
 {
     struct worker *w = arg;
+    uint64_t known = newest(w);
 
+    while (known < generation &&
+           !atomic_compare_exchange_weak(&w->board->acl_generation, &known, generation))
+        continue;
     counter_set(&w->seg.body->counters, CTR_acl_generation, generation);
 }
 

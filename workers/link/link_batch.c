@@ -1,6 +1,5 @@
 /* Messages that have arrived together, decoded together: so the keys of all are known before the first is dealt with. */
 #include "core/object/object.h"
-#include "ipc/mail_codec.h"
 #include "workers/link/link_impl.h"
 
 /* Which key does its receiver look up? */
@@ -33,7 +32,7 @@ int link_batch_read(struct link_batch *b, struct frame_reader *in, struct msg_co
 
         if (rc != 1)
             return rc;
-        rc = codec != NULL ? msg_codec_decode(codec, payload, m) : mail_codec_decode(payload, m);
+        rc = msg_codec_decode(codec, payload, m);
         if (rc != 0)
             return rc;
     }

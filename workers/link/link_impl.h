@@ -112,8 +112,13 @@ struct inlink {
 /* ---- a sibling of this node ---- */
 
 struct mail_link {
+    /* Free space in the ring. Frames of the main lane are built there, up to `next`, and committed at the
+     * end of the iteration. While it holds any, that lane of `out` is empty. */
+    uint8_t *start, *next, *end;
     struct link_queue out;
-    struct frame_reader in;
+    struct buf partial;  /* an incoming frame that is split by the end of the ring, or is larger */
+    bool is_due;         /* listed in mail_due */
+    bool unmapped;       /* its segments could not be mapped: try again */
     uint64_t doubted_us; /* as of a link */
     bool down; /* dead or not heard of yet, and no successor known: `out` is kept for that one */
 };
@@ -142,9 +147,12 @@ struct link_set {
     struct mailbox_in *mail_in;
     struct mail_link sibling[LIMIT_WORKERS];
     struct loop_watch wake_watch;
+    uint16_t mail_due[LIMIT_WORKERS]; /* the siblings that have unsent frames */
+    uint32_t mail_due_count;
+    size_t mail_ring_bytes;
+    struct loop_timer mail_retry;
 
     struct loop_hook hook;
-    struct loop_timer timer;
     int gossip_fd;
 };
 
@@ -190,7 +198,7 @@ int link_mail_open(struct link_set *s);
 void link_mail_close(struct link_set *s);
 int link_mail_send(struct link_set *s, uint16_t worker, const struct msg *m);
 void link_mail_doubt(struct link_set *s, uint16_t worker);
-void link_mail_take(struct link_set *s);
+bool link_mail_flushed(const struct link_set *s);
 bool link_mail_before_sleep(struct link_set *s, bool may_leave);
 void link_mail_after_sleep(struct link_set *s);
 void link_mail_refresh(struct link_set *s, uint16_t worker);
@@ -201,7 +209,7 @@ struct link_batch {
     uint32_t count;
     struct msg messages[LIMIT_PREFETCH];
 };
-/* Decode the next frames, `most` of them; codec NULL: they are mail. Valid as long as the frames' payloads. 1: there
+/* Decode the next frames, `most` of them. Valid as long as the frames' payloads. 1: there
  * may be more; 0: there are none; -ERR_FORMAT: what follows those in the batch is no message. */
 int link_batch_read(struct link_batch *b, struct frame_reader *in, struct msg_codec *codec,
                     uint32_t most);

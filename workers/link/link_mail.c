@@ -1,22 +1,34 @@
 /* Mailboxes: links to the sibling workers of this node through shared memory (shm/mailbox.h), with
- * frames as on TCP around messages as they are in memory. Runs in a worker; blocks nowhere. */
+ * frames around messages as they are in memory. Runs in a worker; blocks nowhere.
+ *
+ * With many workers nearly every request of the front port crosses a mailbox twice, often alone in its
+ * batch. So a message is encoded into the ring and decoded where it lies, and an iteration of the loop
+ * touches only the siblings that it has written to or that have rung the bell. */
 #include "base/check.h"
 #include "base/err.h"
 #include "base/log.h"
+#include "ipc/mail_codec.h"
 #include "workers/link/link_impl.h"
 
 #include <string.h>
 #include <unistd.h>
 
+#define RETRY_US 1000000u /* after a sibling's segments could not be mapped */
+
+/* The eventfd only ends the sleep. Its watch is edge-triggered, so it is never read. */
 static void on_wake(void *arg, uint32_t events)
 {
-    struct link_set *s = arg;
-    uint64_t count;
-
+    (void)arg;
     (void)events;
-    ssize_t ignored = read(s->conf.wake_fd[s->conf.worker], &count, sizeof count);
+}
+
+static void wake(struct link_set *s, uint16_t worker)
+{
+    const uint64_t one = 1;
+    ssize_t ignored = write(s->conf.wake_fd[worker], &one, sizeof one);
+
     (void)ignored;
-    link_mail_take(s);
+    worker_seg_count(s->conf.seg, CTR_mail_wakeups, 1);
 }
 
 int link_mail_open(struct link_set *s)
@@ -25,8 +37,9 @@ int link_mail_open(struct link_set *s)
 
     if (s->conf.runtime_dir == NULL || s->conf.seg == NULL || s->conf.workers < 2)
         return 0;
+    s->mail_ring_bytes = mailbox_ring_size(s->conf.workers);
     int rc = mailbox_out_open(&s->mail_out, s->conf.runtime_dir, s->conf.worker, s->conf.workers,
-                              mailbox_ring_size(s->conf.workers), s->conf.seg, why);
+                              s->mail_ring_bytes, s->conf.seg, why);
     if (rc != 0) {
         log_error("cannot create the mailboxes in %s: %s", s->conf.runtime_dir, why);
         return rc;
@@ -36,12 +49,12 @@ int link_mail_open(struct link_set *s)
     if (rc != 0)
         return rc;
     for (uint16_t i = 0; i < s->conf.workers; i++) {
-        frame_reader_init(&s->sibling[i].in, LIMIT_FRAME);
         /* The segment that is there may be that of the node's last run: what is sent waits until the
          * supervisor says that the sibling is up, which it says soon of one that is. */
         s->sibling[i].down = true;
     }
-    return loop_add(s->loop, &s->wake_watch, s->conf.wake_fd[s->conf.worker], EPOLLIN, on_wake, s);
+    return loop_add(s->loop, &s->wake_watch, s->conf.wake_fd[s->conf.worker], EPOLLIN | EPOLLET,
+                    on_wake, s);
 }
 
 void link_mail_close(struct link_set *s)
@@ -49,13 +62,27 @@ void link_mail_close(struct link_set *s)
     if (s->mail_out == NULL)
         return;
     loop_remove(s->loop, &s->wake_watch);
+    loop_disarm(s->loop, &s->mail_retry);
     mailbox_out_close(s->mail_out);
     if (s->mail_in != NULL)
         mailbox_in_close(s->mail_in);
     for (uint16_t i = 0; i < s->conf.workers; i++) {
         link_queue_clear(&s->sibling[i].out);
-        frame_reader_free(&s->sibling[i].in);
+        buf_free(&s->sibling[i].partial);
     }
+}
+
+/* ---- sending ---- */
+
+/* Move the uncommitted frames from the ring to the queue, and give up the space. Without memory they
+ * are lost, and their requests time out. */
+static void leave_ring(struct mail_link *l)
+{
+    if (l->next != l->start) {
+        ASSERT(buf_len(&l->out.lane[LINK_LANE_MAIN]) == 0);
+        (void)buf_append(&l->out.lane[LINK_LANE_MAIN], l->start, (size_t)(l->next - l->start));
+    }
+    l->start = l->next = l->end = NULL;
 }
 
 /* The sibling's last incarnation will not answer what it was sent. Its mail is a stream of its own: a
@@ -77,10 +104,11 @@ static void meet_successor(struct link_set *s, uint16_t worker)
     s->sibling[worker].down = false;
 }
 
-static void push(struct link_set *s, uint16_t worker, bool may_leave)
+static void write_queue(struct link_set *s, uint16_t worker, bool may_leave)
 {
     struct link_queue *out = &s->sibling[worker].out;
 
+    leave_ring(&s->sibling[worker]);
     for (int tries = 0; link_queue_bytes(out) > 0 && !s->sibling[worker].down && tries < 3;) {
         struct slice run = link_queue_next(out, may_leave);
         int64_t n = run.len == 0 ? 0 : mailbox_write(s->mail_out, worker, run.data, run.len);
@@ -92,19 +120,101 @@ static void push(struct link_set *s, uint16_t worker, bool may_leave)
         link_queue_consume(out, (size_t)n);
         tries += (size_t)n < run.len;
     }
-    link_queue_shrink(out, MAILBOX_RING_DEFAULT);
+    link_queue_shrink(out, s->mail_ring_bytes);
+}
+
+/* Returns whether nothing is left to send. */
+static bool flush(struct link_set *s, uint16_t worker, bool may_leave)
+{
+    struct mail_link *l = &s->sibling[worker];
+    bool done = true;
+
+    if (may_leave && l->next != l->start) {
+        mailbox_commit(s->mail_out, worker, (size_t)(l->next - l->start));
+        l->start = l->next;
+    }
+    if (!may_leave || link_queue_bytes(&l->out) > 0) {
+        write_queue(s, worker, may_leave);
+        done = link_queue_bytes(&l->out) == 0 && l->next == l->start;
+    }
+    if (mailbox_should_wake(s->mail_out, worker))
+        wake(s, worker);
+    return done;
+}
+
+/* A flush that meets a successor reports a failure, and its handlers may list more siblings. */
+static void flush_due(struct link_set *s, bool may_leave)
+{
+    for (uint32_t i = 0; i < s->mail_due_count;) {
+        uint16_t worker = s->mail_due[i];
+
+        if (flush(s, worker, may_leave)) {
+            s->sibling[worker].is_due = false;
+            s->mail_due[i] = s->mail_due[--s->mail_due_count];
+        } else {
+            i++;
+        }
+    }
+}
+
+bool link_mail_flushed(const struct link_set *s)
+{
+    for (uint32_t i = 0; i < s->mail_due_count; i++)
+        if (!s->sibling[s->mail_due[i]].down)
+            return false;
+    return true;
+}
+
+static bool put_in_ring(struct mail_link *l, const struct msg *m)
+{
+    size_t size = frame_put_mail(l->next, (size_t)(l->end - l->next), m);
+
+    if (size > 0)
+        l->next += size;
+    return size > 0;
+}
+
+/* The main lane's space is used up, or it has none. The sibling may have made room meanwhile. */
+static int send_with_more_space(struct link_set *s, uint16_t worker, const struct msg *m)
+{
+    struct mail_link *l = &s->sibling[worker];
+
+    if (!l->down && link_queue_bytes(&l->out) == 0) {
+        size_t built = (size_t)(l->next - l->start), room;
+
+        l->start = mailbox_space(s->mail_out, worker, &room);
+        l->next = l->start + built;
+        l->end = l->start + (room > built ? room : built);
+        if (put_in_ring(l, m))
+            return 0;
+    }
+    leave_ring(l);
+    return link_queue_append(&l->out, LINK_LANE_MAIN, m, frame_append_mail);
 }
 
 int link_mail_send(struct link_set *s, uint16_t worker, const struct msg *m)
 {
     if (s->mail_out == NULL || worker >= s->conf.workers)
         return -ERR_UNAVAILABLE;
-    int rc = link_queue_append(&s->sibling[worker].out, link_queue_lane(m), m, frame_append_mail);
+    struct mail_link *l = &s->sibling[worker];
+    enum link_lane lane = link_queue_lane(m);
+    int rc = 0;
 
-    s->stats.backed_up += rc == -ERR_BUSY;
-    s->stats.sent += rc == 0;
-    s->stats.mail_sent += rc == 0;
-    return rc;
+    if (lane != LINK_LANE_MAIN)
+        rc = link_queue_append(&l->out, lane, m, frame_append_mail);
+    else if (!put_in_ring(l, m))
+        rc = send_with_more_space(s, worker, m);
+    if (rc != 0) {
+        s->stats.backed_up += rc == -ERR_BUSY;
+        return rc;
+    }
+    s->stats.sent++;
+    s->stats.mail_sent++;
+    if (!l->is_due) {
+        l->is_due = true;
+        s->mail_due[s->mail_due_count++] = worker;
+    }
+    return 0;
 }
 
 void link_mail_doubt(struct link_set *s, uint16_t worker)
@@ -115,103 +225,136 @@ void link_mail_doubt(struct link_set *s, uint16_t worker)
         s->sibling[worker].doubted_us = loop_now_us(s->loop);
 }
 
-/* Any byte is a sign of life: where there is no room for a PONG, others are on their way. */
-static void take_message(struct link_set *s, uint16_t worker, const struct msg *m)
+/* ---- receiving ---- */
+
+/* Messages of several siblings, so that their keys are prefetched together. */
+struct mail_batch {
+    struct link_batch all;
+    uint16_t from[LIMIT_PREFETCH];
+};
+
+static void deliver(struct link_set *s, struct mail_batch *b)
 {
-    if (m->kind == MSG_PING)
-        (void)link_mail_send(s, worker, &(struct msg){.kind = MSG_PONG});
-    else if (m->kind != MSG_PONG && link_set_deliver(s, s->self, worker, m) != 0)
-        s->stats.dropped_format++;
-}
+    link_batch_prefetch(&b->all, s);
+    s->stats.received += b->all.count;
+    s->stats.mail_received += b->all.count;
+    for (uint32_t i = 0; i < b->all.count; i++) {
+        const struct msg *m = &b->all.messages[i];
 
-static void take_frames(struct link_set *s, uint16_t worker)
-{
-    struct frame_reader *in = &s->sibling[worker].in;
-    struct link_batch batch;
-    int rc;
-
-    do {
-        rc = link_batch_read(&batch, in, NULL, LIMIT_PREFETCH);
-        link_batch_prefetch(&batch, s);
-        s->stats.received += batch.count;
-        s->stats.mail_received += batch.count;
-        for (uint32_t i = 0; i < batch.count; i++)
-            take_message(s, worker, &batch.messages[i]);
-    } while (rc == 1);
-    /* Nobody but a sibling writes there: this is a bug or bad memory, and the stream cannot be
-     * entered again in its middle. A new incarnation begins a new one. */
-    if (rc < 0)
-        check_panic("malformed mail from worker %u: %s", worker, err_text(rc));
-}
-
-static void copy_in(struct frame_reader *in, const uint8_t *data, size_t len)
-{
-    while (len > 0) {
-        size_t room;
-        uint8_t *at = frame_reader_space(in, &room);
-
-        if (at == NULL)
-            return;
-        if (room > len)
-            room = len;
-        memcpy(at, data, room);
-        frame_reader_filled(in, room);
-        data += room;
-        len -= room;
+        if (m->kind == MSG_PING)
+            (void)link_mail_send(s, b->from[i], &(struct msg){.kind = MSG_PONG});
+        else if (m->kind != MSG_PONG && link_set_deliver(s, s->self, b->from[i], m) != 0)
+            s->stats.dropped_format++;
     }
+    b->all.count = 0;
 }
 
-static void take_from(struct link_set *s, uint16_t worker)
+/* Only a sibling writes there: this is a bug or bad memory, and the stream cannot be entered again in its
+ * middle. A new incarnation begins a new one. */
+static _Noreturn void malformed(uint16_t worker)
 {
+    check_panic("malformed mail from worker %u", worker);
+}
+
+/* The size of the frame that `bytes` begin with; that of a header while the header is incomplete. */
+static size_t frame_size(uint16_t worker, struct slice bytes)
+{
+    size_t size = bytes.len < FRAME_HEADER ? FRAME_HEADER : frame_mail_size(bytes.data);
+
+    if (size == 0)
+        malformed(worker);
+    return size;
+}
+
+static inline void add_frame(struct link_set *s, struct mail_batch *b, uint16_t worker,
+                             const uint8_t *frame, size_t size)
+{
+    if (mail_codec_decode(slice_of(frame + FRAME_HEADER, size - FRAME_HEADER),
+                          &b->all.messages[b->all.count]) != 0)
+        malformed(worker);
+    b->from[b->all.count++] = worker;
+    if (b->all.count == LIMIT_PREFETCH)
+        deliver(s, b);
+}
+
+/* Copy bytes of one frame aside, and deliver it once it is complete. Returns how many were taken. */
+static size_t collect(struct link_set *s, struct mail_batch *b, uint16_t worker, struct slice bytes)
+{
+    struct buf *partial = &s->sibling[worker].partial;
+    size_t lacking =
+        frame_size(worker, slice_of(buf_head(partial), buf_len(partial))) - buf_len(partial);
+    size_t taken = lacking < bytes.len ? lacking : bytes.len;
+
+    if (buf_append(partial, bytes.data, taken) != 0)
+        check_panic("out of memory for mail from worker %u", worker);
+    if (buf_len(partial) == frame_size(worker, slice_of(buf_head(partial), buf_len(partial)))) {
+        add_frame(s, b, worker, buf_head(partial), buf_len(partial));
+        deliver(s, b);
+        buf_clear(partial);
+        buf_shrink(partial, FRAME_KEEP);
+    }
+    return taken;
+}
+
+/* Returns the bytes that were read. They stay in the ring until their messages are delivered. */
+static size_t take_from(struct link_set *s, struct mail_batch *b, uint16_t worker)
+{
+    struct mail_link *l = &s->sibling[worker];
     struct slice part[2];
     int64_t n = mailbox_peek(s->mail_in, worker, part);
 
     if (n == -ERR_CLOSED) {
         /* What was sent to it is lose_sent()'s business: some of it may be for its successor. */
-        frame_reader_free(&s->sibling[worker].in);
-        frame_reader_init(&s->sibling[worker].in, LIMIT_FRAME);
+        buf_free(&l->partial);
         n = mailbox_peek(s->mail_in, worker, part);
     }
     if (n <= 0)
-        return;
-    s->sibling[worker].doubted_us = 0; /* a large message may take many turns to arrive */
-    for (int i = 0; i < 2; i++)
-        copy_in(&s->sibling[worker].in, part[i].data, part[i].len);
-    mailbox_consume(s->mail_in, worker, (size_t)n);
-    take_frames(s, worker);
-    frame_reader_shrink(&s->sibling[worker].in, FRAME_KEEP);
+        return 0;
+    /* Any byte is a sign of life: a large message may take many iterations to arrive, and where there is no
+     * room for a PONG, other messages are on their way. */
+    l->doubted_us = 0;
+    for (struct slice rest = part[0]; rest.len > 0;) {
+        size_t size = buf_len(&l->partial) == 0 ? frame_size(worker, rest) : SIZE_MAX;
+
+        if (size <= rest.len)
+            add_frame(s, b, worker, rest.data, size);
+        else
+            size = collect(s, b, worker, rest);
+        rest = slice_of(rest.data + size, rest.len - size);
+        if (rest.len == 0) {
+            rest = part[1];
+            part[1].len = 0;
+        }
+    }
+    return (size_t)n;
 }
 
-void link_mail_take(struct link_set *s)
+static void take_mail(struct link_set *s)
 {
-    if (s->mail_in == NULL || s->self == RING_NO_OWNER)
-        return;
-    for (uint16_t i = 0; i < s->conf.workers; i++)
-        if (i != s->conf.worker)
-            take_from(s, i);
+    uint16_t from[LIMIT_WORKERS];
+    size_t taken[LIMIT_WORKERS];
+    struct mail_batch batch;
+    uint32_t count = mailbox_senders(s->mail_in, from);
+
+    batch.all.count = 0;
+    for (uint32_t i = 0; i < count; i++)
+        taken[i] = take_from(s, &batch, from[i]);
+    if (batch.all.count > 0)
+        deliver(s, &batch);
+    for (uint32_t i = 0; i < count; i++) {
+        mailbox_consume(s->mail_in, from[i], taken[i]);
+        if (mailbox_in_should_wake(s->mail_in, from[i]))
+            wake(s, from[i]);
+    }
 }
 
-static void wake(struct link_set *s, uint16_t worker)
-{
-    const uint64_t one = 1;
-    ssize_t ignored = write(s->conf.wake_fd[worker], &one, sizeof one);
-
-    (void)ignored;
-    worker_seg_count(s->conf.seg, CTR_mail_wakeups, 1);
-}
+/* ---- the loop ---- */
 
 bool link_mail_before_sleep(struct link_set *s, bool may_leave)
 {
     if (s->mail_in == NULL)
         return false;
-    for (uint16_t i = 0; i < s->conf.workers; i++) {
-        if (i == s->conf.worker)
-            continue;
-        push(s, i, may_leave);
-        bool due = mailbox_should_wake(s->mail_out, i);
-        if (mailbox_in_should_wake(s->mail_in, i) || due)
-            wake(s, i);
-    }
+    flush_due(s, may_leave);
     return s->self != RING_NO_OWNER && !mailbox_sleep_begin(s->mail_in);
 }
 
@@ -220,32 +363,52 @@ void link_mail_after_sleep(struct link_set *s)
     if (s->mail_in == NULL)
         return;
     mailbox_sleep_end(s->mail_in);
-    link_mail_take(s);
+    if (s->self != RING_NO_OWNER)
+        take_mail(s);
+}
+
+/* ---- restarts ---- */
+
+/* As mailbox_out_refresh(). A loss is reported here and not at the next write: there may be none, and
+ * requests wait for answers. */
+static int refresh_out(struct link_set *s, uint16_t worker)
+{
+    leave_ring(&s->sibling[worker]);
+    int rc = mailbox_out_refresh(s->mail_out, worker);
+
+    if (rc == 1 && mailbox_write(s->mail_out, worker, NULL, 0) == -ERR_CLOSED)
+        meet_successor(s, worker);
+    return rc;
+}
+
+static void on_retry(void *arg)
+{
+    struct link_set *s = arg;
+
+    for (uint16_t i = 0; i < s->conf.workers; i++)
+        if (s->sibling[i].unmapped)
+            link_mail_refresh(s, i);
 }
 
 void link_mail_refresh(struct link_set *s, uint16_t worker)
 {
     if (s->mail_in == NULL || worker == s->conf.worker || worker >= s->conf.workers)
         return;
-    /* Told here and not at the next write: there may be none, and requests wait for answers. */
-    if (mailbox_out_refresh(s->mail_out, worker) == 1) {
-        if (mailbox_write(s->mail_out, worker, NULL, 0) == -ERR_CLOSED)
-            meet_successor(s, worker);
+    int out = refresh_out(s, worker), in = mailbox_in_refresh(s->mail_in, worker);
+
+    if (out == 1)
         s->sibling[worker].down = false;
-    }
-    mailbox_in_refresh(s->mail_in, worker);
+    s->sibling[worker].unmapped = out < 0 || in < 0;
+    if (s->sibling[worker].unmapped && !s->mail_retry.armed)
+        loop_arm(s->loop, &s->mail_retry, loop_now_us(s->loop) + RETRY_US, on_retry, s);
 }
 
 void link_mail_down(struct link_set *s, uint16_t worker)
 {
     if (s->mail_in == NULL || worker == s->conf.worker || worker >= s->conf.workers)
         return;
-    if (mailbox_out_refresh(s->mail_out, worker) ==
-        1) { /* its successor was faster than the news */
-        if (mailbox_write(s->mail_out, worker, NULL, 0) == -ERR_CLOSED)
-            meet_successor(s, worker);
+    if (refresh_out(s, worker) == 1) /* its successor was faster than the news */
         return;
-    }
     s->sibling[worker].down = true;
     lose_sent(s, worker);
 }

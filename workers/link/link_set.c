@@ -16,8 +16,6 @@
 #include <sys/un.h>
 #include <unistd.h>
 
-#define MAIL_REFRESH_US 1000000u
-
 /* ---- finding ---- */
 
 uint16_t link_set_member(const struct link_set *s, const struct node_id *id)
@@ -151,9 +149,7 @@ bool link_set_flushed(const struct link_set *s)
         for (uint16_t w = 0; w < s->member[i].workers; w++)
             all &=
                 s->member[i].links[w] == NULL || link_queue_bytes(&s->member[i].links[w]->out) == 0;
-    for (uint16_t w = 0; w < s->conf.workers; w++)
-        all &= link_queue_bytes(&s->sibling[w].out) == 0 || s->sibling[w].down;
-    return all;
+    return all && link_mail_flushed(s);
 }
 
 void link_set_stats(const struct link_set *s, struct link_set_stats *out)
@@ -289,15 +285,6 @@ static void after_sleep(void *arg)
     link_mail_after_sleep(arg);
 }
 
-static void on_tick(void *arg)
-{
-    struct link_set *s = arg;
-
-    for (uint16_t w = 0; w < s->conf.workers; w++)
-        link_mail_refresh(s, w);
-    loop_arm(s->loop, &s->timer, clock_mono_us() + MAIL_REFRESH_US, on_tick, s);
-}
-
 int link_set_open(struct link_set **out, const struct link_set_conf *conf,
                   const struct link_set_events *events, struct loop *loop)
 {
@@ -327,14 +314,12 @@ int link_set_open(struct link_set **out, const struct link_set_conf *conf,
     }
     s->hook = (struct loop_hook){.before_sleep = before_sleep, .awake = after_sleep, .arg = s};
     loop_hook(loop, &s->hook);
-    on_tick(s);
     *out = s;
     return 0;
 }
 
 void link_set_close(struct link_set *s)
 {
-    loop_disarm(s->loop, &s->timer);
     for (uint16_t i = 0; i < s->members; i++)
         link_member_close(&s->member[i]);
     link_in_close_all(s);

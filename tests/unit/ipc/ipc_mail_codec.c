@@ -52,7 +52,11 @@ static void test_all_kinds(void **state)
 
         assert_true(size < sizeof mail);
         memset(mail, 0xee, sizeof mail);
-        mail_codec_encode(&m, mail);
+        for (size_t room = 0; room < size; room++) {
+            assert_int_equal(mail_codec_encode(&m, mail, room), 0);
+            assert_int_equal(mail[room], 0xee);
+        }
+        assert_int_equal(mail_codec_encode(&m, mail, size), size);
         assert_int_equal(mail[size], 0xee);
         assert_int_equal(mail_codec_decode(slice_of(mail, size), &back), 0);
         pack(&m, &a);
@@ -75,10 +79,10 @@ static void test_lies(void **state)
     size_t size = mail_codec_size(&m), len = SIZE_MAX;
 
     (void)state;
-    mail_codec_encode(&m, mail);
+    mail_codec_encode(&m, mail, size);
     memcpy(mail + sizeof number + offsetof(struct msg_SHOW, key.len), &len, sizeof len);
     assert_int_equal(mail_codec_decode(slice_of(mail, size), &back), -ERR_FORMAT);
-    mail_codec_encode(&m, mail);
+    mail_codec_encode(&m, mail, size);
     memcpy(mail, &number, sizeof number);
     assert_int_equal(mail_codec_decode(slice_of(mail, size), &back), -ERR_FORMAT);
 }

@@ -56,6 +56,9 @@ static int teardown(void **state)
 static int64_t take(struct side *s, uint32_t from, char *out)
 {
     struct slice two[2];
+    uint16_t senders[LIMIT_WORKERS];
+
+    mailbox_senders(s->in, senders);
     int64_t n = mailbox_peek(s->in, from, two);
 
     if (n <= 0)
@@ -163,6 +166,70 @@ static void only_a_sleeper_is_woken(void **state)
     put("c");
     assert_false(mailbox_should_wake(p.out, 1));
     expect("bc");
+}
+
+static void bytes_built_in_the_ring_are_seen_once_committed(void **state)
+{
+    static char block[RING], got[RING];
+    size_t room;
+
+    (void)state;
+    assert_int_equal(mailbox_write(p.out, 1, block, RING - 5), RING - 5);
+    assert_int_equal(take(&c, 0, got), RING - 5);
+    memcpy(mailbox_space(p.out, 1, &room), "hello", 5);
+    assert_int_equal(room, 5); /* up to the end of the ring */
+    assert_int_equal(take(&c, 0, got), 0);
+    mailbox_commit(p.out, 1, 5);
+    mailbox_space(p.out, 1, &room);
+    assert_int_equal(room, RING - 5);
+    expect("hello");
+}
+
+static void the_bell_names_the_senders_and_only_the_first_wakes_the_sleeper(void **state)
+{
+    static const uint16_t who[] = {0, 63, 64, LIMIT_WORKERS - 1, 7};
+    enum { SENDERS = 4, READER = 7 };
+    static struct worker_seg seg[SENDERS + 1];
+    struct mailbox_out *out[SENDERS];
+    struct mailbox_in *in;
+    uint16_t from[LIMIT_WORKERS];
+
+    (void)state;
+    for (int i = 0; i <= SENDERS; i++)
+        assert_int_equal(
+            worker_seg_create(&seg[i], kit_dir, who[i], LIMIT_WORKERS, 8, 0, rand_id()), 0);
+    for (int i = 0; i < SENDERS; i++)
+        assert_int_equal(
+            mailbox_out_open(&out[i], kit_dir, who[i], LIMIT_WORKERS, RING, &seg[i], NULL), 0);
+    assert_int_equal(mailbox_in_open(&in, kit_dir, READER, LIMIT_WORKERS, &seg[SENDERS]), 0);
+    mailbox_senders(in, from);
+    assert_true(mailbox_sleep_begin(in));
+    for (int i = 0; i < SENDERS; i++) {
+        assert_int_equal(mailbox_write(out[i], READER, "x", 1), 1);
+        assert_int_equal(mailbox_should_wake(out[i], READER), i == 0);
+        mailbox_out_close(out[i]);
+    }
+    assert_int_equal(mailbox_senders(in, from), SENDERS);
+    assert_memory_equal(from, who, SENDERS * sizeof who[0]);
+    assert_int_equal(mailbox_senders(in, from), 0);
+    mailbox_in_close(in);
+    for (int i = 0; i <= SENDERS; i++)
+        worker_seg_close(&seg[i]);
+}
+
+static void a_bell_rung_before_the_writer_was_known_is_not_lost(void **state)
+{
+    uint16_t from[LIMIT_WORKERS];
+
+    (void)state;
+    end(&p);
+    start(&p, 0);
+    put("early");
+    mailbox_should_wake(p.out, 1);
+    assert_int_equal(mailbox_senders(c.in, from), 1);
+    assert_int_equal(mailbox_in_refresh(c.in, 0), 1);
+    assert_false(mailbox_sleep_begin(c.in));
+    expect("early");
 }
 
 static void a_restarted_reader_begins_at_a_frame_boundary(void **state)
@@ -516,6 +583,9 @@ int main(void)
         CASE(a_stream_longer_than_the_ring_gets_through_in_pieces),
         CASE(a_writer_that_waits_for_room_is_woken),
         CASE(only_a_sleeper_is_woken),
+        CASE(bytes_built_in_the_ring_are_seen_once_committed),
+        CASE(the_bell_names_the_senders_and_only_the_first_wakes_the_sleeper),
+        CASE(a_bell_rung_before_the_writer_was_known_is_not_lost),
         CASE(a_sibling_that_was_never_up_gets_nothing),
         CASE(a_bad_ring_size_is_refused),
         CASE(a_tool_sees_the_rings),

@@ -59,6 +59,8 @@ static void await(int fd, int timeout_ms)
         KIT_CHECK(read(fd, &n, sizeof n) == sizeof n);
 }
 
+static uint16_t senders[LIMIT_WORKERS]; /* there is only one, whose ring is read anyway */
+
 static void open_side(struct worker_seg *seg, struct mailbox_out **out, struct mailbox_in **in,
                       uint32_t self)
 {
@@ -97,6 +99,7 @@ static _Noreturn void produce(void)
         }
         if (mailbox_should_wake(out, 1))
             knock(wake[1]);
+        mailbox_senders(in, senders);
         if (sent < len && mailbox_sleep_begin(in)) {
             await(wake[0], 2);
             mailbox_sleep_end(in);
@@ -150,6 +153,7 @@ static _Noreturn void consume(void)
     open_side(&seg, &out, &in, 1);
     for (unsigned turn = 0;; turn++) {
         struct slice two[2];
+        mailbox_senders(in, senders);
         int64_t n = mailbox_peek(in, 0, two);
 
         KIT_CHECK(n >= 0 || n == -ERR_CLOSED);
@@ -283,6 +287,7 @@ static void play(uint32_t self, int turns)
             owed--;
         if (mailbox_should_wake(out, 1 - self))
             knock(wake[1 - self]);
+        mailbox_senders(in, senders);
         int64_t n = mailbox_peek(in, 1 - self, two);
         KIT_CHECK(n >= 0);
         mailbox_consume(in, 1 - self, (size_t)n);

@@ -1,5 +1,7 @@
 /* Siblings speak through real mailboxes, across restarts. */
 #include "base/err.h"
+#include "base/rand.h"
+#include "shm/mailbox.h"
 #include "tests/unit/kit/link_kit.h"
 #include "tests/unit/kit/shm_kit.h"
 
@@ -210,9 +212,50 @@ static void group_messages_have_a_lane_of_their_own(void **state)
     end_family(&f);
 }
 
+/* Frames go by the ring or by the queue, and the end of the ring splits them anywhere. */
+static void frames_of_any_size_keep_their_order_and_bytes(void **state)
+{
+    static uint8_t bytes[3 * MAILBOX_RING_DEFAULT / 2];
+    struct family f = {.w = calloc(1, sizeof *f.w)};
+    struct node *a = &f.w->node[0], *b = &f.w->node[1];
+    uint64_t sent = 0, token = 0;
+    struct rand r;
+
+    (void)state;
+    rand_seed(&r, 1);
+    for (size_t i = 0; i < sizeof bytes; i++)
+        bytes[i] = (uint8_t)rand_next(&r);
+    start_family(&f);
+    link_set_sibling_up(a->set, 1, b->conf.incarnation);
+    link_set_sibling_up(b->set, 0, a->conf.incarnation);
+    for (int round = 0; round < 300; round++) {
+        size_t len = 1 + rand_below(&r, round % 10 == 0 ? sizeof bytes : sizeof bytes / 30);
+        struct msg object = {.kind = MSG_READ_DONE, .u.READ_DONE.object = slice_of(bytes, len)};
+        uint64_t count = rand_below(&r, 200), at = rand_below(&r, count + 1);
+
+        for (uint64_t i = 0; i <= count; i++, sent++) {
+            struct msg numbered = {.kind = MSG_MERGED, .u.MERGED.request = token};
+
+            assert_int_equal(link_set_send(a->set, 0, 1, i == at ? &object : &numbered), 0);
+            token += i != at;
+            a->held = rand_below(&r, 2) == 0;
+            if (rand_below(&r, 100) == 0)
+                turn(f.w);
+        }
+        a->held = false;
+        UNTIL(f.w, b->messages == sent);
+        assert_int_equal(b->next_token, token);
+        assert_int_equal(buf_len(&b->last_object), len);
+        assert_memory_equal(buf_head(&b->last_object), bytes, len);
+        assert_true(link_set_flushed(a->set));
+    }
+    end_family(&f);
+}
+
 int main(void)
 {
     const struct CMUnitTest tests[] = {
+        cmocka_unit_test(frames_of_any_size_keep_their_order_and_bytes),
         cmocka_unit_test(group_messages_have_a_lane_of_their_own),
         cmocka_unit_test(answers_are_queued_beyond_the_limit_for_requests),
         TEST("siblings speak through mailboxes, across a restart", test_siblings),

@@ -1,0 +1,42 @@
+/* The board: the only shared memory that all workers of a node write. Each word on it stands for a
+ * question that a worker would otherwise have to ask of every other worker in every iteration of its loop.
+ *
+ * A word is changed by one atomic instruction, so a worker that dies leaves nothing half done. The words
+ * only say where to look: the data is in segments and files that have one writer. All zero is valid.
+ *
+ *   field            written by                                     a stale value costs
+ *   acl_generation   the worker that has rewritten the users file   one read of that file
+ *   bells[c].from    a producer sets its bit after its ring's tail; one look at an empty ring
+ *                    consumer c clears the bits before it reads
+ *   bells[c].asleep  consumer c, around every wait; the first       one wake-up
+ *                    producer that sees it clears it and wakes c
+ *
+ * The first worker creates the file, and the supervisor removes that of an earlier run. */
+#ifndef CLOCKWISE_SHM_BOARD_H
+#define CLOCKWISE_SHM_BOARD_H
+
+#include "core/worker_set.h"
+
+#include <stdatomic.h>
+
+#define BOARD_NAME "board"
+
+/* One cache line for each consumer. */
+struct board_bell {
+    _Atomic uint64_t from[WORKER_SET_WORDS];
+    _Atomic uint32_t asleep;
+} __attribute__((aligned(64)));
+
+struct board {
+    _Atomic uint64_t acl_generation;
+    struct board_bell bells[LIMIT_WORKERS];
+};
+
+/* Map the board in the runtime directory, and create it if it is missing. Errors as of
+ * segment_create(). */
+int board_open(struct board **out, const char *dir);
+
+/* Does nothing for NULL. */
+void board_close(struct board *b);
+
+#endif
