@@ -6,11 +6,11 @@
 #include <string.h>
 
 /* Length of the UTF-8 character at p, 0 if there is none. Overlong forms and surrogates are none. */
-static int character(const unsigned char *p)
+static int character(const unsigned char *p, size_t left)
 {
     int len = p[0] < 0x80 ? 1 : p[0] >= 0xf0 ? 4 : p[0] >= 0xe0 ? 3 : 2;
 
-    if (p[0] >= 0x80 && (p[0] < 0xc2 || p[0] > 0xf4))
+    if ((size_t)len > left || (p[0] >= 0x80 && (p[0] < 0xc2 || p[0] > 0xf4)))
         return 0;
     for (int i = 1; i < len; i++) {
         if ((p[i] & 0xc0) != 0x80)
@@ -22,13 +22,24 @@ static int character(const unsigned char *p)
     return len;
 }
 
-static void quote(FILE *out, const char *text)
+bool json_is_utf8(struct slice text)
 {
-    const unsigned char *p = (const unsigned char *)text;
+    for (size_t at = 0; at < text.len;) {
+        int len = character(text.data + at, text.len - at);
 
+        if (len == 0)
+            return false;
+        at += (size_t)len;
+    }
+    return true;
+}
+
+void json_quote(FILE *out, struct slice text)
+{
     fputc('"', out);
-    while (*p != 0) {
-        int len = character(p);
+    for (size_t at = 0; at < text.len;) {
+        const unsigned char *p = text.data + at;
+        int len = character(p, text.len - at);
 
         if (*p == '"' || *p == '\\')
             fprintf(out, "\\%c", *p);
@@ -36,7 +47,7 @@ static void quote(FILE *out, const char *text)
             fprintf(out, "\\u%04x", *p);
         else
             fwrite(p, 1, (size_t)len, out);
-        p += len == 0 ? 1 : len;
+        at += len == 0 ? 1 : (size_t)len;
     }
     fputc('"', out);
 }
@@ -50,7 +61,7 @@ static void lead(struct json *j, const char *name)
         j->any[j->depth - 1] = true;
     }
     if (name != NULL) {
-        quote(j->out, name);
+        json_quote(j->out, slice_str(name));
         fputs(": ", j->out);
     }
 }
@@ -106,7 +117,7 @@ void json_bool(struct json *j, const char *name, bool b)
 void json_text(struct json *j, const char *name, const char *text)
 {
     lead(j, name);
-    quote(j->out, text);
+    json_quote(j->out, slice_str(text));
 }
 
 void json_hex(struct json *j, const char *name, uint64_t n)

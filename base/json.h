@@ -3,6 +3,8 @@
 #ifndef CLOCKWISE_BASE_JSON_H
 #define CLOCKWISE_BASE_JSON_H
 
+#include "base/slice.h"
+
 #include <stdbool.h>
 #include <stdint.h>
 #include <stdio.h>
@@ -29,5 +31,9 @@ void json_bool(struct json *j, const char *name, bool b);
 void json_text(struct json *j, const char *name, const char *text);
 /* 64 random bits lose precision in most readers of JSON, so they are written as hex text. */
 void json_hex(struct json *j, const char *name, uint64_t n);
+
+/* For callers that lay out their own JSON: writes one string, as json_text() does. It may contain NUL. */
+void json_quote(FILE *out, struct slice text);
+bool json_is_utf8(struct slice text);
 
 #endif

@@ -39,6 +39,7 @@ struct wish {
     uint64_t timeout_us; /* of wait; UINT64_MAX: none */
     unsigned count;      /* words behind "cluster" */
     char **words;
+    unsigned literal_count; /* arguments after "--" */
 };
 
 static void help(FILE *out)
@@ -63,6 +64,8 @@ static void help(FILE *out)
         "  import URL          copy a database of a running Redis or Valkey into the cluster\n"
         "  export URL          copy a database of the cluster into Redis or Valkey\n"
         "  compact             return a node's free disk space to the file system now\n"
+        "  lock NAME -- CMD    run a command while holding a lock, with a fencing token\n"
+        "  watch [PATTERN]     print the changes of a linearizable database as JSON lines\n"
         "  top                 show live rates, latencies and buffers of a node on this host\n"
         "\n"
         "Verbs of cluster. To change the ring, stage changes, review the plan, then commit it.\n"
@@ -320,8 +323,11 @@ static bool is_port(const char *text)
 static int run_subcommand(const struct subcommand *sub, const struct wish *w, char **args,
                           unsigned count)
 {
-    const struct subcommand_call call = {
-        .node = w->conn, .json = w->json, .args = args, .count = count};
+    const struct subcommand_call call = {.node = w->conn,
+                                         .json = w->json,
+                                         .args = args,
+                                         .count = count,
+                                         .literal_count = w->literal_count};
 
     if (w->json && !sub->json)
         return subcommand_usage(sub->name, "%s has no --json", sub->name);
@@ -463,6 +469,10 @@ int main(int argc, char **argv)
                      .timeout_us = UINT64_MAX};
     int option, status = OK;
 
+    for (int i = argc - 1; i > 0; i--) {
+        if (strcmp(argv[i], "--") == 0)
+            w.literal_count = (unsigned)(argc - 1 - i);
+    }
     memcpy(options, shared_options, sizeof shared_options);
     for (size_t i = 0; sub != NULL && sub->options != NULL && sub->options[i].name != NULL; i++) {
         ASSERT(i < SUBCOMMAND_MAX_OPTIONS && sub->options[i].val >= SUBCOMMAND_OPTION);

@@ -17,6 +17,7 @@ struct subcommand_call {
     bool json;
     char **args; /* the arguments after the subcommand's name, without options */
     unsigned count;
+    unsigned literal_count; /* how many of them follow "--" */
 };
 
 struct subcommand {

@@ -12,7 +12,7 @@ COMP_WORDS=("$@") COMP_CWORD=$(($# - 1))
 _clockwise "$1" "${COMP_WORDS[-1]}" "${COMP_WORDS[-2]}"
 printf '%s\\n' "${COMPREPLY[@]}"
 """
-COMMANDS = ["backup", "cluster", "compact", "export", "health", "import", "restore", "top", "wait"]
+COMMANDS = ["backup", "cluster", "compact", "export", "health", "import", "lock", "restore", "top", "wait", "watch"]
 VERBS = ["clear", "commit", "force-recover", "force-remove", "join", "leave", "plan", "replace", "status", "weight"]
 
 
@@ -55,6 +55,12 @@ def a_command_adds_its_own_options():
 def the_value_of_an_option_is_not_taken_for_a_command():
     equal(offered("clockwise -p "), [])
     equal(offered("clockwise -h backup --json --port = 7379 cluster st"), ["status"])
+
+
+@case
+def lock_completes_its_command():
+    assert "printf" in offered("clockwise lock --ttl 5s name -- prin")
+    equal(offered("clockwise lock name -- ls --ca"), [])
 
 
 @case
