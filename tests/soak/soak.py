@@ -3,6 +3,7 @@
 acknowledged write is lost, no deleted or overwritten value is back, replicas become equal. Other clients use the
 linearizable databases. Their histories must be linearizable, and every node must serve them after the last fault.
 Database 1 also holds job queues, whose consumers block: every acknowledged job must be delivered, and only once.
+It has locks too: never two holders, rising tokens, and no lease that ends early. Readers replay its change stream.
 Database 0 also holds mergeable hashes: every acknowledged update must count, and only once.
 
 `make soak` builds and runs it. The seed decides what is tried; since processes and clients run as they like, the same
@@ -22,10 +23,12 @@ sys.path.append(os.path.join(os.path.dirname(os.path.abspath(__file__)), "..", "
 
 import lib_net
 from carts import CartLoad
+from changes import ChangeLoad
 from checks import check, wait
 from clients import Load
 from faults import Faults
 from linear_clients import LinearLoad
+from locks import LockLoad
 from nodes import Nodes
 from queues import QueueLoad
 from report import Report
@@ -68,7 +71,7 @@ def soak(nodes, args, report):
     load = Load(nodes, report, args.seed, exact=args.strict or args.nodes == REPLICAS)
     loads = [load, *(LinearLoad(nodes, report, args.seed, database) for database in range(1, args.databases + 1))]
     if args.databases > 0:
-        loads.append(QueueLoad(nodes, report, args.seed))
+        loads += [kind(nodes, report, args.seed) for kind in (QueueLoad, LockLoad, ChangeLoad)]
     carts = CartLoad(nodes, report, args.seed)
     for each in (*loads, carts):
         each.start()

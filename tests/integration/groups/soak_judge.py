@@ -12,6 +12,8 @@ from lib import ROOT, Error, case, equal, finish
 sys.path.append(os.path.join(ROOT, "tests", "soak"))
 
 import carts  # noqa: E402
+import locks  # noqa: E402
+from changes import COUNTER, HASH, LEFT, LIST, RIGHT, Replay  # noqa: E402
 from linear_history import Judge, Operation, Outcome, Step  # noqa: E402
 from queues import MOVED, POPPED, QueueLoad, judge  # noqa: E402
 from report import Report  # noqa: E402
@@ -224,6 +226,81 @@ def a_cart_has_each_acknowledged_item_and_counts_it_once():
                         ({b"2": b"1", b"count": b"1"}, ["item lost"]), ({b"1": b"1", b"count": b"2"}, ["wrong count"]),
                         ({b"1": b"1", b"3": b"1", b"count": b"2"}, ["item from nowhere"])):
         equal(list(carts.judge(cart, sent, acknowledged)), rules, cart)
+
+
+def tenure(token, granted, promised, lease=None, name="lock", **times):
+    times.setdefault("requested", 0)
+    return locks.Tenure(lease or next(connections), name, promised, granted=granted, tokens={token}, **times)
+
+
+def lock_rules(*tenures):
+    return {rule for rule, _ in locks.judge(list(tenures))}
+
+
+@case
+def a_lock_has_one_holder_until_its_release_or_the_end_of_the_promise():
+    equal(lock_rules(tenure(1, 1, 5), tenure(2, 6, 9)), set())
+    equal(lock_rules(tenure(1, 1, 5), tenure(2, 4, 9)), {"two holders"})
+    equal(lock_rules(tenure(1, 1, 5, released=3), tenure(2, 4, 9)), set())
+    equal(lock_rules(tenure(1, 1, 5), tenure(2, 4, 9, name="other")), set())
+    equal(lock_rules(tenure(1, 1, 5), tenure(2, 8, 3), tenure(3, 4, 9)), {"two holders"})
+    equal(lock_rules(tenure(1, 7, 5), tenure(2, 6, 9)), set(), "a reply that arrives late")
+
+
+@case
+def tokens_rise_and_a_lease_keeps_its_token():
+    equal(lock_rules(tenure(1, 1, 2), tenure(2, 4, 5, requested=3)), set())
+    equal(lock_rules(tenure(2, 1, 2), tenure(1, 4, 5, requested=3)), {"token did not rise"})
+    equal(lock_rules(tenure(1, 1, 2), tenure(1, 4, 5, requested=3)), {"token did not rise"})
+    twice = tenure(1, 1, 2)
+    twice.tokens.add(2)
+    equal(lock_rules(twice), {"token changed"})
+    equal(lock_rules(tenure(1, 1, 2, lease=-1), tenure(2, 4, 5, lease=-1)), {"lease ID reused"})
+
+
+@case
+def a_lease_lasts_as_long_as_it_was_promised():
+    equal(lock_rules(tenure(1, 1, 5, ended=6)), set())
+    equal(lock_rules(tenure(1, 1, 5, ended=4)), {"lease ended early"})
+    equal(lock_rules(tenure(1, 1, 5, released=3, ended=4)), set())
+
+
+def stream_rules(*pages):
+    replay = Replay(10)
+    return {rule for page in pages for rule in replay.take(page)}
+
+
+def sets(revision, key, value=b"v"):
+    return [revision, key, b"set", value]
+
+
+@case
+def each_page_of_changes_continues_the_one_before():
+    equal(stream_rules([10, []], [12, [sets(11, b"a"), sets(11, b"b")]], [13, [sets(13, b"a")]]), set())
+    for page in ([9, []], [11, [sets(10, b"a")]], [11, [sets(12, b"a")]], [12, [sets(12, b"a"), sets(11, b"b")]]):
+        equal(stream_rules(page), {"changes out of order"}, page)
+
+
+@case
+def the_stream_has_each_change_once_and_each_transaction_whole():
+    first = [11, [sets(11, COUNTER, b"1")]]
+    equal(stream_rules(first, [12, [sets(12, COUNTER, b"2")]]), set())
+    for value in (b"1", b"3"):
+        equal(stream_rules(first, [12, [sets(12, COUNTER, value)]]), {"change missed or repeated"})
+    equal(stream_rules([12, [sets(11, LEFT), sets(12, RIGHT)]]), set())
+    equal(stream_rules([11, [sets(11, LEFT)]], [12, [sets(12, RIGHT)]]), {"transaction split"})
+
+
+@case
+def a_replay_must_give_the_stored_keys():
+    replay = Replay(0)
+    equal(list(replay.take([6, [[1, LIST, b"rpush", b"a", b"b"], [2, LIST, b"lpop", b"1"],
+                                [3, HASH, b"hset", b"f", b"1", b"g", b"2"], [4, HASH, b"hdel", b"f"],
+                                sets(5, b"gone"), [6, b"gone", b"expired"]]])), [])
+    state = {LIST: [b"b"], HASH: {b"g": b"2"}}
+    equal(replay.differences(state), [])
+    for wrong in ({**state, b"gone": b"v"}, {**state, LIST: [b"a", b"b"]}, {LIST: [b"b"]}):
+        equal(len(replay.differences(wrong)), 1, wrong)
 
 
 finish()
