@@ -1,4 +1,4 @@
-/* etcd's gRPC for the load generator: KV/Put and KV/Range over HTTP/2 without TLS, by nghttp2. */
+/* etcd's gRPC for the load generator: KV/Put, Range, Txn and DeleteRange over HTTP/2 without TLS, by nghttp2. */
 #include "load.h"
 
 #ifdef LOAD_HAS_NGHTTP2 /* scripts/load.mk */
@@ -32,21 +32,48 @@ static uint8_t *field(uint8_t *p, uint8_t number, const void *data, size_t len)
     return p + len;
 }
 
+/* A TxnRequest that creates the key under a lease if it is absent, as etcd's own mutex does.
+ * TxnRequest: compare 1, success 2. Compare: target 2 (1 is CREATE), key 3, create_revision 5.
+ * RequestOp: request_put 2. PutRequest: key 1, lease 3. */
+static uint8_t *encode_lock(uint8_t *p, const char *key, size_t key_len, uint64_t lease)
+{
+    uint8_t compare[64] = {2 << 3, 1, 5 << 3, 0}, put[64] = {3 << 3}, request[80];
+    uint8_t *end = field(compare + 4, 3, key, key_len);
+
+    p = field(p, 1, compare, (size_t)(end - compare));
+    end = field(varint_store(put + 1, lease), 1, key, key_len);
+    end = field(request, 2, put, (size_t)(end - put));
+    return field(p, 2, request, (size_t)(end - request));
+}
+
+/* After its header, a TxnResponse has `succeeded` in field 2, and a DeleteRangeResponse has `deleted`. */
+static bool took_effect(const struct call *call)
+{
+    const uint8_t *answer = buf_head(&call->answer);
+    size_t len = buf_len(&call->answer), at = len > 6 ? 7u + answer[6] : len;
+
+    return at + 2 <= len && answer[at] == 2 << 3 && answer[at + 1] == 1;
+}
+
 /* The body: one byte 0 (not compressed), length (4, big-endian), protobuf. PutRequest: key 1, value 2.
- * RangeRequest: key 1, serializable 7. */
+ * RangeRequest: key 1, serializable 7. DeleteRangeRequest: key 1. */
 static void encode(struct load *l, const struct op *op, struct call *call)
 {
     char key[40];
     size_t key_len = lane_key(l, op->number, key);
-    uint8_t *base = malloc(key_len + l->value_bytes + 64), *p = base + 5;
+    uint8_t *base = malloc(2 * key_len + l->value_bytes + 64), *p = base + 5;
     uint32_t len;
 
     ASSERT(base != NULL);
-    p = field(p, 1, key, key_len);
-    if (op->kind == OP_SET) {
+    if (op->kind == OP_SET && l->lease_count > 0) {
+        p = op->unlocking ? field(p, 1, key, key_len)
+                          : encode_lock(p, key, key_len, lane_lease(op->lane));
+    } else if (op->kind == OP_SET) {
         lane_fill_value(l, op->number);
+        p = field(p, 1, key, key_len);
         p = field(p, 2, l->value, l->value_bytes);
     } else {
+        p = field(p, 1, key, key_len);
         *p++ = 7 << 3;
         *p++ = !l->verifying && !l->linearizable;
     }
@@ -152,6 +179,8 @@ static int on_stream_close(nghttp2_session *h2, int32_t stream, uint32_t error, 
             result = RESULT_RETRY;
         else if (op->kind == OP_GET && !has_value(s->conn->load, op, call))
             result = RESULT_MISSING;
+        else if (op->kind == OP_SET && s->conn->load->lease_count > 0 && !took_effect(call))
+            result = RESULT_MISSING;
         unlink_op(s->conn, op);
         lane_done(op, result);
     }
@@ -184,6 +213,9 @@ static void send_op(struct conn *c, struct op *op)
                           HEADER("te", "trailers")};
 
     ASSERT(call != NULL);
+    if (c->load->lease_count > 0)
+        put[2] = op->unlocking ? (nghttp2_nv)HEADER(":path", "/etcdserverpb.KV/DeleteRange")
+                               : (nghttp2_nv)HEADER(":path", "/etcdserverpb.KV/Txn");
     call->op = op;
     call->status = -1;
     encode(c->load, op, call);

@@ -24,6 +24,11 @@ size_t lane_key(const struct load *l, uint64_t number, char out[40])
     return 16;
 }
 
+uint64_t lane_lease(const struct lane *lane)
+{
+    return lane->load->leases[lane->index % lane->load->lease_count];
+}
+
 uint16_t lane_slot(uint64_t number)
 {
     char key[40];
@@ -169,6 +174,7 @@ static void make(struct load *l, struct op *op)
 {
     op->kind = OP_SET;
     op->attempts = 0;
+    op->unlocking = false;
     op->start_us = loop_now_us(l->loop);
     if (l->filling) {
         op->number = l->next_fill++;
@@ -316,6 +322,11 @@ void lane_done(struct op *op, enum op_result result)
             return;
         }
         result = RESULT_ERROR;
+    }
+    if (result == RESULT_OK && l->lease_count > 0 && op->kind == OP_SET && !op->unlocking) {
+        op->unlocking = true;
+        lane_send(op);
+        return;
     }
     if (result == RESULT_OK)
         succeeded(op, now);

@@ -368,4 +368,5 @@ ROWS = {"etcd": against_etcd, "incr": incr, "single": single, "types": types, "f
 
 def linearizable(args: Namespace, report: Report) -> None:
     for name in args.row or [name for name in ROWS if name not in ("sizes", "memory")]:
-        ROWS[name](args, report)
+        if name in ROWS:  # --row also names the rows of other cases
+            ROWS[name](args, report)

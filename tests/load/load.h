@@ -27,6 +27,7 @@
 #define LOAD_VALUE     (256 * 1024)
 #define LOAD_REASONS   16
 #define LOAD_COMMANDS  4
+#define LOAD_LEASES    1024
 #define SLOTS          16384
 
 enum op_kind { OP_SET, OP_GET, OP_WAIT, OP_MAP };
@@ -41,6 +42,8 @@ struct op {
     struct lane *lane;
     struct op *next; /* in a connection's queue, or in the list above */
     int32_t stream;  /* etcd: of this attempt */
+    bool unlocking;  /* --lock: the operation has the lock, and now releases it */
+    uint64_t token;
 };
 
 enum op_result { RESULT_OK, RESULT_MISSING, RESULT_MOVED, RESULT_RETRY, RESULT_ERROR };
@@ -115,6 +118,8 @@ struct load {
     uint32_t value_bytes;
     const char *commands[LOAD_COMMANDS];
     uint32_t command_count, next_command;
+    uint64_t leases[LOAD_LEASES]; /* of --lock; the lanes take them in turn */
+    uint32_t lease_count;
 
     struct loop *loop;
     struct endpoint endpoints[LOAD_ENDPOINTS];
@@ -160,6 +165,7 @@ void lane_send(struct op *op);
 void lane_done(struct op *op, enum op_result result);
 /* The slot of a key is at host:port now; endpoints that are new are added. */
 void lane_moved(struct load *l, uint16_t slot, const char *host, uint16_t port);
+uint64_t lane_lease(const struct lane *lane);
 uint16_t lane_slot(uint64_t number);
 void lane_send_again(struct load *l);
 size_t lane_key(const struct load *l, uint64_t number, char out[40]);

@@ -26,6 +26,8 @@ static const char usage[] =
     "  --incr                 send INCR instead of SET, to keys of its own\n"
     "  --command TEXT         send this command instead of SET. The words KEY, NUMBER and VALUE\n"
     "                         stand for those of the operation. Up to 4 commands take turns.\n"
+    "  --lock LEASE,...       in place of SET, take a lock under one of these leases and release "
+    "it\n"
     "  --clients N            number of closed-loop clients (50)\n"
     "  --depth N              operations in each client's batch (1)\n"
     "  --set PERCENT          share of SET; the rest is GET (100)\n"
@@ -202,19 +204,16 @@ static void add_happening(const char *text)
     happenings[happening_count++].command = colon + 1;
 }
 
-static const struct option options[] = {{"protocol", 1, 0, 'p'}, {"cluster", 0, 0, 'c'},
-                                        {"clients", 1, 0, 'n'},  {"depth", 1, 0, 'd'},
-                                        {"set", 1, 0, 's'},      {"keys", 1, 0, 'k'},
-                                        {"size", 1, 0, 'z'},     {"requests", 1, 0, 'r'},
-                                        {"seconds", 1, 0, 't'},  {"rate", 1, 0, 'a'},
-                                        {"fill", 0, 0, 'f'},     {"unique", 0, 0, 'u'},
-                                        {"verify", 0, 0, 'v'},   {"wait", 1, 0, 'w'},
-                                        {"retry", 0, 0, 'y'},    {"timeout", 1, 0, 'o'},
-                                        {"patience", 1, 0, 'P'}, {"at", 1, 0, 'A'},
-                                        {"from", 1, 0, 'F'},     {"json", 0, 0, 'j'},
-                                        {"database", 1, 0, 'D'}, {"incr", 0, 0, 'i'},
-                                        {"command", 1, 0, 'M'},  {"linearizable", 0, 0, 'l'},
-                                        {"help", 0, 0, 'h'},     {0, 0, 0, 0}};
+static const struct option options[] = {
+    {"protocol", 1, 0, 'p'}, {"cluster", 0, 0, 'c'},  {"clients", 1, 0, 'n'},
+    {"depth", 1, 0, 'd'},    {"set", 1, 0, 's'},      {"keys", 1, 0, 'k'},
+    {"size", 1, 0, 'z'},     {"requests", 1, 0, 'r'}, {"seconds", 1, 0, 't'},
+    {"rate", 1, 0, 'a'},     {"fill", 0, 0, 'f'},     {"unique", 0, 0, 'u'},
+    {"verify", 0, 0, 'v'},   {"wait", 1, 0, 'w'},     {"retry", 0, 0, 'y'},
+    {"timeout", 1, 0, 'o'},  {"patience", 1, 0, 'P'}, {"at", 1, 0, 'A'},
+    {"from", 1, 0, 'F'},     {"json", 0, 0, 'j'},     {"database", 1, 0, 'D'},
+    {"incr", 0, 0, 'i'},     {"command", 1, 0, 'M'},  {"linearizable", 0, 0, 'l'},
+    {"lock", 1, 0, 'L'},     {"help", 0, 0, 'h'},     {0, 0, 0, 0}};
 
 static void set_number(struct load *l, int c, const char *text)
 {
@@ -247,6 +246,10 @@ static void set_number(struct load *l, int c, const char *text)
         break;
     case 'D':
         l->database = (uint32_t)n;
+        break;
+    case 'L':
+        for (char *end; *text != 0 && l->lease_count < LOAD_LEASES; text = end + (*end != 0))
+            l->leases[l->lease_count++] = strtoull(text, &end, 10);
         break;
     case 'w':
         l->wait_replicas = (uint32_t)n;

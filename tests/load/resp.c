@@ -38,6 +38,15 @@ static void send_command(struct conn *c, const struct op *op, const char *text, 
     }
 }
 
+static void send_lock(struct conn *c, const struct op *op, const char *key)
+{
+    char text[64];
+
+    snprintf(text, sizeof text, "%s KEY %llu", op->unlocking ? "CW.UNLOCK" : "CW.LOCK",
+             (unsigned long long)(op->unlocking ? op->token : lane_lease(op->lane)));
+    send_command(c, op, text, key);
+}
+
 static void send_op(struct conn *c, struct op *op)
 {
     struct load *l = c->load;
@@ -46,6 +55,10 @@ static void send_op(struct conn *c, struct op *op)
 
     switch (op->kind) {
     case OP_SET:
+        if (l->lease_count > 0) {
+            send_lock(c, op, key);
+            break;
+        }
         if (l->command_count > 0) {
             send_command(c, op, l->commands[l->next_command++ % l->command_count], key);
             break;
@@ -189,6 +202,8 @@ static const uint8_t *take(struct conn *c, const uint8_t *p, const uint8_t *end)
         result = judge_error(c, line + 1);
         break;
     case ':':
+        if (c->load->lease_count > 0)
+            op->token = strtoull(line + 1, NULL, 10);
         if (op->kind == OP_WAIT && (uint32_t)atoi(line + 1) < c->load->wait_replicas)
             result = RESULT_ERROR;
         break;
