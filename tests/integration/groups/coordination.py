@@ -396,6 +396,8 @@ def a_restore_drops_leased_keys_and_tokens_keep_rising():
         equal(r("MGET", "leased", "plain"), [None, b"1"])
         refused(r, "NOLEASE", "CW.LEASE", "RENEW", lease)
         refused(r, "COMPACTED", "CW.CHANGES", token)
+        equal(r("CW.LOCK", "restored", grant(2)), None, "the old holder may still count on its lease:")
+        r("CW.UNLOCK", "restored", token)
         assert r("CW.LOCK", "restored", grant(2)) > token
 
 
