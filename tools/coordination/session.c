@@ -4,8 +4,10 @@
 #include "base/check.h"
 #include "base/err.h"
 
+#include <fcntl.h>
 #include <inttypes.h>
 #include <stdio.h>
+#include <unistd.h>
 
 #define PAUSE_MS 100u
 
@@ -63,8 +65,21 @@ int session_option(struct session *s, int val, const char *argument)
     }
 }
 
+/* A socket that took the number of a closed standard stream would send our output to the node. */
+static void reserve_standard_streams(void)
+{
+    int fd;
+
+    do
+        fd = open("/dev/null", O_RDONLY | O_CLOEXEC);
+    while (fd >= 0 && fd <= STDERR_FILENO);
+    if (fd >= 0)
+        close(fd);
+}
+
 int session_configure(struct session *s, const struct resp_client_conf *conf)
 {
+    reserve_standard_streams();
     s->conf = *conf;
     if (s->node_count > 0 && conf->socket != NULL)
         return subcommand_usage(s->name, "--nodes and --socket exclude each other");

@@ -243,6 +243,9 @@ def watch_prints_any_bytes_as_json_and_resumes_from_a_revision():
     equal(third, {"revision": third["revision"], "key": "w:text", "op": "del", "args": []})
     resumed = Tool([2], "watch", "--from", second["revision"], "w:*")
     equal(watched(resumed, 1), [third])
+    closed = subprocess.run(["sh", "-c", 'exec "$@" >&-', "sh", *resumed.process.args], capture_output=True,
+                            timeout=PATIENCE_S)
+    assert closed.returncode == 1 and b"cannot write" in closed.stderr, closed
     tool.process.kill()
     resumed.process.stdout.close()
     equal(resumed.process.wait(PATIENCE_S), 0)
