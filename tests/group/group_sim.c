@@ -288,6 +288,16 @@ static void check_queues(void)
     world.clients_run = true;
 }
 
+static void check_coordination(void)
+{
+    uint32_t group = !world.groups.db0_linearizable;
+
+    pause_clients();
+    coordination_check(wishes[group].nodes[0], wishes[group].count >= 3);
+    await(converged, "the groups have not reached the wanted members after a drill");
+    world.clients_run = true;
+}
+
 /* All keys with a TTL have expired, and all replicas have applied the whole log. */
 static bool at_rest(void)
 {
@@ -359,6 +369,10 @@ static void choose_profile(struct profile *p, uint32_t nodes)
     /* A forced recovery may lose elements. */
     p->queues = world.seed % 3 == 2;
     p->disaster &= !p->queues;
+    p->coordination = world.seed % 3 == 1;
+    p->settings = DATA_SETTINGS_DEFAULT;
+    if (world.seed % 5 < 2)
+        p->settings.change_retention = world.seed % 5 == 0 ? 200 : 5000;
     p->disk.flush_entries = one_of(3, 20, 200);
     p->disk.kept_entries = one_of(0, 5, 50);
     p->disk.piece_rows = one_of(2, 5, 100);
@@ -438,6 +452,9 @@ static void create(uint64_t seed, bool log)
     clients_start();
     if (p->queues)
         world_schedule(EVENT_QUEUES, NULL, 1, 0);
+    if (p->coordination)
+        world_schedule(EVENT_COORDINATION, NULL, 1, 0);
+    world.coordinating = true;
 }
 
 static void destroy(void)
@@ -468,6 +485,8 @@ uint64_t group_sim_run(uint64_t seed, bool log)
     }
     if (world.profile.queues)
         check_queues();
+    if (world.profile.coordination)
+        check_coordination();
     if (wishes[any_group()].count >= 3)
         fail_over();
     else

@@ -118,15 +118,6 @@ static void cancel(struct call *c)
     worker_leave(c->worker);
 }
 
-static struct worker *any_worker(void)
-{
-    struct node *n = &world.nodes[below(NODES)];
-
-    for (int tries = 0; tries < 4 * NODES && !rings_has(n); tries++)
-        n = &world.nodes[below(NODES)];
-    return &n->workers[below(n->worker_count)];
-}
-
 void queues_step(void)
 {
     uint32_t first = !world.groups.db0_linearizable, group = first;
@@ -138,9 +129,9 @@ void queues_step(void)
     if (chance(20))
         group += below(world.groups.databases - first);
     if (chance(30)) {
-        submit(any_worker(), group, CALL_PUSH, 1u << below(QUEUES));
+        submit(world_any_worker(), group, CALL_PUSH, 1u << below(QUEUES));
     } else if (*consumer == 0 || calls[*consumer].end != END_NONE) {
-        const struct call *c = submit(any_worker(), group, CALL_WAIT, 1 + below(3));
+        const struct call *c = submit(world_any_worker(), group, CALL_WAIT, 1 + below(3));
 
         *consumer = c != NULL ? number_of(c) : 0;
     } else if (chance(40)) {
@@ -224,7 +215,7 @@ int __wrap_data_request_execute_waiting(const struct data_keyspace *keyspace, st
 
     if (chance(3))
         faults_aim(w);
-    if (err != 0 || wait->type != DATA_NONE)
+    if (err != 0 || wait->type != DATA_NONE || !world.profile.queues)
         return err;
     ASSERT(pop_count < POPS);
     pops[pop_count].wait = last_number(request);
@@ -280,7 +271,7 @@ static struct call *submit_somewhere(const struct node *except, uint32_t group, 
                                      uint32_t queues)
 {
     for (int tries = 0; tries < 1000; tries++) {
-        struct worker *w = any_worker();
+        struct worker *w = world_any_worker();
         struct call *c =
             w->node != except && rings_has(w->node) ? submit(w, group, kind, queues) : NULL;
 

@@ -81,7 +81,10 @@ static void host_send(void *context, uint16_t member, uint16_t worker, struct sl
 
 static void host_reply(void *context, uint64_t token, int status, struct slice reply)
 {
-    (token & QUEUES_TOKEN ? queues_reply : clients_reply)(context, token, status, reply);
+    if (token & COORDINATION_TOKEN)
+        coordination_reply(context, token, status, reply);
+    else
+        (token & QUEUES_TOKEN ? queues_reply : clients_reply)(context, token, status, reply);
 }
 
 static int host_resume(void *context, uint32_t group, bool cancel)
@@ -196,6 +199,9 @@ static int apply_and_note(void *context, const struct raft_entry *entry)
         copy.data = group_part_effects(&copy);
         history_applied(&copy, era);
         queues_applied(&copy);
+        if (world.profile.coordination &&
+            context == world.running->node->replicas[!world.groups.db0_linearizable].disk)
+            changes_applied(&copy);
     }
     free(data);
     return err;
@@ -303,6 +309,12 @@ static void wake_at(struct worker *w, uint64_t due_ms)
     world_schedule(EVENT_WAKE, w, w->wake_ms - world.now_ms, 0);
 }
 
+/* How far a worker's monotonic clock is ahead of the world's. */
+static uint64_t clock_offset_ms(const struct worker *w)
+{
+    return world.profile.coordination ? (uint64_t)(w->node->number * 5 % NODES) * 100000 : 0;
+}
+
 void worker_enter(struct worker *w)
 {
     world.running = w;
@@ -310,13 +322,15 @@ void worker_enter(struct worker *w)
     w->wall_ms = world.now_ms + (uint64_t)(WALL_START_MS + w->node->skew_ms);
     if (w->wall_ms > world.latest_wall_ms)
         world.latest_wall_ms = w->wall_ms;
-    group_set_clock(w->set, world.now_ms, w->wall_ms);
+    group_set_clock(w->set, world.now_ms + clock_offset_ms(w), w->wall_ms);
 }
 
 static void turn(struct worker *w)
 {
     uint64_t due_ms = group_set_turn(w->set);
 
+    if (due_ms != UINT64_MAX)
+        due_ms = due_ms > clock_offset_ms(w) ? due_ms - clock_offset_ms(w) : 0;
     w->spins = due_ms <= world.now_ms ? w->spins + 1 : 0;
     if (w->spins > SPINS_MAX)
         world_fail("progress: %d.%u is in a busy loop", w->node->number, w->index);
@@ -338,6 +352,11 @@ void worker_leave(struct worker *w)
         turn(w);
 }
 
+void worker_leave_for_later(struct worker *w)
+{
+    wake_at(w, world.now_ms);
+}
+
 void worker_launch(struct worker *w)
 {
     const struct profile *p = &world.profile;
@@ -346,7 +365,8 @@ void worker_launch(struct worker *w)
                                         .timeout_ms = world.timeout_ms,
                                         .streams = p->streams,
                                         .batch_bytes = p->batch_bytes,
-                                        .slice_bytes = p->slice_bytes};
+                                        .slice_bytes = p->slice_bytes,
+                                        .settings = &p->settings};
     struct group_set_host host = {.context = w,
                                   .send = host_send,
                                   .reply = host_reply,
@@ -361,7 +381,7 @@ void worker_launch(struct worker *w)
         return;
     LOG("%d.%u starts", w->node->number, w->index);
     world.starving = false;
-    ASSERT(group_set_open(&w->set, &options, &host, world.now_ms) == 0);
+    ASSERT(group_set_open(&w->set, &options, &host, world.now_ms + clock_offset_ms(w)) == 0);
     w->wake_ms = UINT64_MAX;
     worker_enter(w);
     take_view(w);
@@ -375,6 +395,7 @@ void worker_kill(struct worker *w, bool noticed)
     LOG("%d.%u ends", w->node->number, w->index);
     clients_disconnect(w);
     queues_disconnect(w);
+    coordination_disconnect(w);
     group_set_close(w->set);
     FOR_GROUPS (g)
         if (w->scripts[g].suspended)

@@ -61,6 +61,8 @@ void world_run(uint64_t ms)
             clients_step(e->number);
         else if (e->kind == EVENT_QUEUES)
             queues_step();
+        else if (e->kind == EVENT_COORDINATION)
+            coordination_step();
         else if (e->kind == EVENT_CALL && world.chaos)
             e->call(e->worker);
         else if (e->kind != EVENT_CALL && !worker_handle(e))
@@ -113,6 +115,15 @@ void __wrap_free(void *block)
     __real_free(block);
 }
 /* NOLINTEND(bugprone-reserved-identifier) */
+
+struct worker *world_any_worker(void)
+{
+    struct node *n = &world.nodes[below(NODES)];
+
+    for (int tries = 0; tries < 4 * NODES && !rings_has(n); tries++)
+        n = &world.nodes[below(NODES)];
+    return &n->workers[below(n->worker_count)];
+}
 
 int64_t world_allocations(void)
 {

@@ -84,7 +84,8 @@ enum event_kind {
     /* For the world. */
     EVENT_CLIENT,
     EVENT_CALL,
-    EVENT_QUEUES
+    EVENT_QUEUES,
+    EVENT_COORDINATION
 };
 
 struct event {
@@ -110,6 +111,9 @@ struct profile {
     bool destructive; /* faults may destroy one replica of a group at a time */
     bool disaster;    /* the run includes a lost majority */
     bool queues;      /* it has the clients of queues.c, and scripts */
+    bool
+        coordination; /* it has those of coordination.h, and each node has a monotonic clock of its own */
+    struct data_settings settings;
     uint8_t replicas;
     struct memory_disk_options disk;
 };
@@ -120,7 +124,7 @@ struct world {
     uint64_t seed, now_ms, hash;
     uint64_t latest_wall_ms; /* that any worker has seen */
     bool logging, chaos, founded, split;
-    bool clients_run, errors_forbidden;
+    bool clients_run, coordinating, errors_forbidden;
     bool ran_short; /* of disk space or memory, at some time */
     bool starving;  /* allocations of the running worker may fail */
     uint32_t timeout_ms;
@@ -167,6 +171,8 @@ struct event *world_schedule(enum event_kind kind, struct worker *w, uint64_t de
 void world_later(void (*call)(struct worker *w), struct worker *w, uint64_t delay_ms);
 void world_run(uint64_t ms);
 bool world_run_until(bool (*reached)(void), uint64_t limit_ms);
+/* Mostly one of a node in the ring. */
+struct worker *world_any_worker(void);
 /* Blocks from malloc() and its relatives that are not freed. */
 int64_t world_allocations(void);
 
@@ -185,6 +191,7 @@ void worker_revive_lost(struct node *n, bool deliver);
 /* Begin and end an iteration of the worker's event loop. */
 void worker_enter(struct worker *w);
 void worker_leave(struct worker *w);
+void worker_leave_for_later(struct worker *w);
 /* Returns false if the event was postponed. */
 bool worker_handle(struct event *e);
 struct memory_disk *worker_new_disk(const struct raft_stored *stored);
@@ -228,6 +235,14 @@ void queues_applied(const struct raft_entry *entry);
 void queues_check(void);
 /* After queues_check(). */
 void queues_drill(uint32_t group, struct node *leader, bool may_kill);
+
+/* coordination.c, like queues.c */
+#define COORDINATION_TOKEN ((uint64_t)1 << 33)
+void coordination_step(void);
+void coordination_reply(struct worker *w, uint64_t token, int status, struct slice reply);
+void coordination_disconnect(const struct worker *w);
+void changes_applied(const struct raft_entry *entry);
+void coordination_check(struct node *leader, bool may_kill);
 
 /* faults.c */
 uint32_t faults_choose(void);
