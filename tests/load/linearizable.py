@@ -249,7 +249,8 @@ def longest_delay_ms(system: Database1, script: str) -> tuple[float, bool]:
         busy.send("EVAL", script, 0)
         longest, until = 0.0, math.inf
         while (start := time.monotonic()) < until:
-            reader("GET", "k")
+            with contextlib.suppress(Error):  # a timeout counts as a delay
+                reader("GET", "k")
             longest = max(longest, time.monotonic() - start)
             if until == math.inf and select.select([busy.sock], [], [], 0)[0]:
                 until = start + 0.2
