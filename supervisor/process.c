@@ -351,7 +351,9 @@ void process_died(struct process *p, int wait_status)
     uint64_t now_us = loop_now_us(n->loop), lived_us = now_us - p->started_us;
     bool was_ready = p->state == NODE_CHILD_READY;
     bool killed = WIFSIGNALED(wait_status) && WTERMSIG(wait_status) == SIGKILL && !p->hung;
-    bool orderly = wait_status == 0 && (n->phase == NODE_STOPPING || p->role->once);
+    int exited = WIFEXITED(wait_status) ? WEXITSTATUS(wait_status) : -1;
+    bool orderly =
+        exited == CHILD_EXIT_LEFT || (exited == 0 && (n->phase == NODE_STOPPING || p->role->once));
 
     obituary_write(wait_status, lived_us, p->panic, p->last_exit, sizeof p->last_exit);
     if (orderly)
@@ -372,8 +374,6 @@ void process_died(struct process *p, int wait_status)
         stages_process_ended(p, wait_status == 0);
         return;
     }
-    int exited = WIFEXITED(wait_status) ? WEXITSTATUS(wait_status) : -1;
-
     /* Starting it again cannot help. But where it has run before, a file has gone bad since, and the others still have
      * what was in it: they serve on. */
     if ((exited == CONF_EXIT && !p->served) || exited == CHILD_EXIT_REFUSED) {

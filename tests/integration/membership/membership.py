@@ -183,6 +183,7 @@ def a_node_that_leaves_ends_by_itself_and_its_id_is_spent():
     text = child.communicate(timeout=60)[0]
     equal(child.returncode, 0, text[-2000:])
     assert "has left the ring" in text
+    assert not [line for line in text.splitlines() if "error" in line and "exited with" in line], text[-2000:]
     equal(member("node4")["state"], "left")
     again = supervise(4)
     text = again.communicate(timeout=60)[0]
