@@ -174,6 +174,16 @@ def a_script_that_raises_an_error_keeps_its_writes_also_inside_multi():
 
 
 @case
+def a_score_of_minus_zero_reads_back_as_zero_in_both_kinds_of_database():
+    with connect(cluster, 1) as linearizable, cluster.redis(1) as available:
+        linearizable("EVAL", "redis.call('zadd', 'zeros', -1 * ARGV[1], 'a')", 0, 0)
+        available("ZADD", "zeros", "-0", "a")
+        for r in (linearizable, available):
+            equal(r("ZINCRBY", "zeros", "-0", "b"), b"-0")
+            equal(r("ZRANGE", "zeros", 0, -1, "WITHSCORES"), [b"a", b"0", b"b", b"0"])
+
+
+@case
 def a_script_runs_under_its_callers_rules_on_another_node():
     with connect(cluster, others(healthy_leader(cluster))[0]) as r:
         r("ACL", "SETUSER", "narrow", "on", ">secret", "~mine:*", "+@scripting", "+set")
