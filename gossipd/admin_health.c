@@ -431,6 +431,22 @@ static void check_service(struct health *h, enum group_service service, const ch
                     is_several(groups & ~used) ? "have" : "has", why);
 }
 
+static void check_restore(struct health *h)
+{
+    uint32_t loading = 0;
+    char list[GROUP_LIST_TEXT];
+
+    for (uint32_t group = 0; group < LIMIT_DATABASES; group++)
+        loading |= (uint32_t)(h->groups[group].best != NULL && h->groups[group].best->loading)
+                   << group;
+    h->groups_failing |= loading;
+    if (loading != 0)
+        add_finding(
+            h, HEALTH_UNAVAILABLE, UNSAFE,
+            "the restore of %s is unfinished: if it was interrupted, run clockwise restore again",
+            admin_group_list(loading, list));
+}
+
 static void check_stuck(struct health *h)
 {
     uint32_t stuck = 0;
@@ -510,6 +526,7 @@ static void check_groups(const struct gossipd *g, struct report_poll *poll, stru
     check_service(h, SERVICE_DAMAGED, "only damaged replicas");
     check_service(h, SERVICE_CUT, "no leader, because the voters cannot reach each other");
     check_service(h, SERVICE_ELECTING, "no leader yet");
+    check_restore(h);
     check_stuck(h);
     check_seats(h, SEAT_DOWN, NULL, false);
     check_seats(h, SEAT_SILENT, NULL, false);

@@ -11,16 +11,17 @@
 
 #include <string.h>
 
-#define ATTEMPT_US     200000u
-#define ATTEMPTS       5
-#define STREAM_ATTEMPT 2 /* this attempt goes over TCP, */
-#define STREAMS        8 /* to at most so many members: membership needs streams too */
-#define REPAIR_SLACK_S 2 /* antientropyd publishes whole seconds, once a second */
-#define HINT_ENTRY     6
-#define HINT_ENTRIES   160 /* fit into one datagram */
-#define MEMBER_ENTRY   (NODE_ID_BYTES + 17)
+#define ATTEMPT_US       200000u
+#define ATTEMPTS         5
+#define STREAM_ATTEMPT   2 /* this attempt goes over TCP, */
+#define STREAMS          8 /* to at most so many members: membership needs streams too */
+#define REPAIR_SLACK_S   2 /* antientropyd publishes whole seconds, once a second */
+#define HINT_ENTRY       6
+#define HINT_ENTRIES     160 /* fit into one datagram */
+#define MEMBER_ENTRY     (NODE_ID_BYTES + 17)
+#define LOADING_PROTOCOL 4 /* the first version with REPLICA_LOADING */
 
-enum { REPLICA_SERVING = 1, REPLICA_RECOVERABLE = 2, REPLICA_WRITTEN = 4 };
+enum { REPLICA_SERVING = 1, REPLICA_RECOVERABLE = 2, REPLICA_WRITTEN = 4, REPLICA_LOADING = 8 };
 
 /* The newest report of each member, by its index in the ring. gossipd has one thread. */
 static struct received {
@@ -165,7 +166,8 @@ static struct gossip encode_replica(const struct group_status *s, uint32_t group
                                          .condition = s->condition,
                                          .flags = (s->serving ? REPLICA_SERVING : 0) |
                                                   (s->recoverable ? REPLICA_RECOVERABLE : 0) |
-                                                  (s->written ? REPLICA_WRITTEN : 0),
+                                                  (s->written ? REPLICA_WRITTEN : 0) |
+                                                  (s->loading ? REPLICA_LOADING : 0),
                                          .era = s->era,
                                          .voter = s->voter,
                                          .term = s->term,
@@ -197,6 +199,7 @@ static void store_replica(struct gossipd *g, const struct node_id *sender,
                                .serving = (m->flags & REPLICA_SERVING) != 0,
                                .recoverable = (m->flags & REPLICA_RECOVERABLE) != 0,
                                .written = (m->flags & REPLICA_WRITTEN) != 0,
+                               .loading = (m->flags & REPLICA_LOADING) != 0,
                                .era = m->era,
                                .voter = m->voter,
                                .term = m->term,
@@ -244,6 +247,7 @@ static void send_report(struct gossipd *g, const struct member *to, uint64_t seq
         if (r.replicas[group].state == GROUP_ABSENT)
             continue;
         groups |= 1u << group;
+        r.replicas[group].loading &= to->protocol >= LOADING_PROTOCOL;
         list[count++] = encode_replica(&r.replicas[group], group, sequence, members[group]);
     }
     list[0] =

@@ -315,6 +315,7 @@ static void count_keys(struct group_replica *r, struct group_status *out)
     if (rc == 0 && raft_state_usable(r->raft) && data_row_decode_state(value, &state) == 0) {
         out->keys = state.keys;
         out->expiring = state.expiring;
+        out->loading = state.loading != 0;
     }
 }
 

@@ -34,7 +34,8 @@ struct group_status {
     uint64_t keys, expiring; /* as of `applied`; 0 while the rows are unusable */
     uint32_t member_count;   /* 0 in an empty replica */
     uint8_t written; /* the applied entries have changed the database, or its rows are damaged */
-    uint8_t spare[3];
+    uint8_t loading; /* a restore is unfinished, as of `applied` */
+    uint8_t spare[2];
     struct group_member_status members[LIMIT_RAFT_MEMBERS];
 };
 

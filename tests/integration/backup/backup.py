@@ -46,6 +46,11 @@ def fill() -> None:
     write(FROM, 1, commands)
 
 
+def health_says(port: int, text: str) -> None:
+    command = [os.path.join(BUILD, "clockwise"), "-p", str(port), "health"]
+    eventually(f"health says {text}", lambda: text in subprocess.run(command, capture_output=True, text=True).stdout)
+
+
 def target_is_empty() -> None:
     equal([call(TO, database, "DBSIZE") for database in range(3)], [0, 0, 0])
 
@@ -175,10 +180,12 @@ def an_interrupted_restore_shows_no_half_database_and_can_be_repeated() -> None:
         assert str(waiter.read_inner()).startswith("LOADING")
     for words in (("GET", "timed"), ("SET", "lock", 1, "NX"), ("EVAL", "return redis.call('DBSIZE')", 0)):
         assert "LOADING" in str(call(TO, 1, *words)), words
+    health_says(TO, "UNAVAILABLE: the restore of database")
     tool(TO, "backup", path("half"), status=1, says="restore of this cluster is unfinished")
     tool(TO, "restore", path("other"), status=1, says="unfinished restore of another backup")
     tool(TO, "restore", BACKUP, says="restored")
     target_equals_source()
+    health_says(TO, "OK: ")
     equal(call(TO, 0, "EXISTS", MARKER), 0)
     equal(call(TO, 1, "EVALSHA", call(FROM, 1, "SCRIPT", "LOAD", SCRIPT), 0), b"restored")
 
@@ -252,6 +259,16 @@ def one_node_may_be_down_but_not_two() -> None:
     source.run("kill", 2)
     tool(FROM, "backup", "--retry-for", "0", path("none"), status=1, says="cannot read every acknowledged write")
     assert not os.path.exists(path("none"))
+
+
+@case
+def every_node_reports_an_unfinished_restore() -> None:
+    for k in (2, 3):
+        source.run("start", k)
+    source.await_connected(3)
+    eventually("it begins", lambda: isinstance(call(FROM, 0, "CW.RESTORE", "DATABASE", 3, "BEGIN", 3, 1, 0, 1), int))
+    for k in (1, 2, 3):
+        health_says(source.port(k), "the restore of database 3 is unfinished")
 
 
 finish()
