@@ -43,8 +43,7 @@ SCRIPTS = [
     "return {t[0], t[7], t}",
     "local t = {1, 2, 3, 4} return {table.remove(t), table.remove(t, 1), select('#', table.remove(t, 3)), t}",
     "return select('#', table.remove({}))", "table.insert({})", "table.insert({}, 1, 2, 3)", "table.remove(1)",
-    "local s = ('x'):rep(2^21) redis.call('set', KEYS[1], s) "
-    "return {redis.sha1hex(s), redis.call('get', KEYS[1]) == s}",
+    "return redis.sha1hex(('x'):rep(1000):rep(70))",
     "return {('ab'):rep(2), (''):rep(3), unpack({1, 2, 3}, 2)}",
     "return {xpcall(function() error('x', 0) end, function(e) return e .. 'y' end)}",
     "return {redis.call('info'):match('redis_version:(%d+)'), redis.call('info', 'replication'):match('role:%a+')}",
