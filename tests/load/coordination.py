@@ -64,7 +64,7 @@ def locks(args: Namespace, report: Report) -> None:
 
 
 @contextlib.contextmanager
-def blocked_readers(system: Database1, pattern: str) -> Iterator[None]:
+def blocked_readers(system: Database1, pattern: str, errors: list[object]) -> Iterator[None]:
     """Afterwards each reader must get the one change that matches, which proves that it was waiting."""
     with contextlib.ExitStack() as stack:
         writer = stack.enter_context(connect(system, 0))
@@ -74,11 +74,11 @@ def blocked_readers(system: Database1, pattern: str) -> Iterator[None]:
             reader.send("CW.CHANGES", revision, "MATCH", pattern.format(i), "BLOCK", 0)
         time.sleep(0.5)
         yield
-        writer.pipeline([("SET", f"other:{i}:key", 1) for i in range(READERS)])
-        for i, reader in enumerate(readers):
-            page = reader.read()
-            if [change[1] for change in page[1]] != [b"other:%d:key" % i]:
-                raise SystemExit(f"bench: reader {i} got {page}")
+        keys = [b"other:%d:key" % i for i in range(READERS)]
+        for reader, key, written in zip(readers, keys, writer.pipeline([("SET", key, 1) for key in keys])):
+            reply = reader.read_inner() if written == "OK" else written
+            if not isinstance(reply, list) or [change[1] for change in reply[1]] != [key]:
+                errors.append(reply)
 
 
 def readers(args: Namespace, report: Report) -> None:
@@ -89,16 +89,17 @@ def readers(args: Namespace, report: Report) -> None:
         for name, pattern, clients in READER_ROWS:
             cost: dict[bool, list[float]] = {False: [], True: []}
             errors = 0
+            wrong: list[object] = []
             for _ in range(args.rounds):
                 for blocked in random.sample([False, True], 2):
-                    with blocked_readers(ours, pattern) if blocked else contextlib.nullcontext():
+                    with blocked_readers(ours, pattern, wrong) if blocked else contextlib.nullcontext():
                         result = ours.load(args, "--seconds", args.seconds, "--clients", clients or args.clients)
                     cost[blocked].append(1e6 * result["cpu_seconds"] / max(result["set"]["ok"], 1))
                     errors += result["set"]["failed"]
             show(report, f"SET's CPU, {READERS:,} readers: {name}",
                  statistics.median(a / b for a, b in zip(cost[True], cost[False])), "", 2, None,
                  f"{statistics.median(cost[True]):.1f} us with them, {statistics.median(cost[False]):.1f} us without; "
-                 f"{errors} errors", errors)
+                 f"{errors} errors; {len(wrong)} readers were not woken", errors + len(wrong))
 
 
 def leases(_: Namespace, report: Report) -> None:
