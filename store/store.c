@@ -121,6 +121,7 @@ static int start_threads(struct store *s, const struct journal_replay *r)
         .dir = s->journal_dir,
         .runtime_dir = s->conf.runtime_dir,
         .worker = s->conf.worker,
+        .workers = s->conf.workers,
         .segment_bytes = s->conf.segment_bytes,
         .durability = (int)s->conf.durability,
         .next_lsn = r->next_lsn,

@@ -352,7 +352,7 @@ static void find_reserve(struct journal *j)
 static int first_segment(struct journal *j)
 {
     const struct journal_conf *conf = &j->conf;
-    uint64_t size = conf->segment_bytes < JOURNAL_FIRST ? conf->segment_bytes : JOURNAL_FIRST;
+    uint64_t size = journal_first_size(conf);
     int err =
         journal_file_create(&j->current, j->dir, conf->worker, conf->next_sequence, size, NULL);
 
@@ -381,7 +381,7 @@ int journal_open(struct journal **out, const struct journal_conf *conf)
     file_path(j->dir, "%s", conf->dir);
     journal_guard_init(&j->guard, conf->dir, conf->runtime_dir, conf->worker);
     file_path(j->reserve_path, "%s/reserve.wal", conf->dir);
-    j->reserve_bytes = journal_reserve_size(conf->segment_bytes);
+    j->reserve_bytes = journal_reserve_size(conf);
     j->next_lsn = conf->next_lsn;
     j->left_from = conf->next_sequence;
     j->written_lsn = j->synced_lsn = conf->next_lsn - 1;

@@ -19,6 +19,7 @@ struct journal_conf {
     const char *dir;         /* journal/<worker>, exists */
     const char *runtime_dir; /* see journal_guard_init() */
     uint32_t worker;
+    uint32_t workers; /* of the node, which share the space for first segments; 0 counts as 1 */
     uint64_t segment_bytes;
     int durability;                  /* enum store_durability */
     uint64_t next_lsn;               /* first LSN to use */

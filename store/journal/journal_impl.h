@@ -16,6 +16,10 @@ enum {
     /* Bytes of segments that somebody waits for: */
     JOURNAL_FIRST = 16 << 20, /* the first two of a run, after which they double; */
     JOURNAL_HASTY = 4 << 20,  /* one made because none was prepared */
+    /* An idle worker has three files: two first segments and the reserve. Each is at most the worker's share of
+     * JOURNAL_NODE, so that an empty node's disk use does not grow with its workers. */
+    JOURNAL_NODE = 128 << 20,
+    JOURNAL_SHARE_MIN = 1 << 20,
     /* Of the reserve: */
     JOURNAL_RESERVE_MIN = 64 << 10,
     JOURNAL_RESERVE_MAX = 8 << 20,
@@ -109,8 +113,12 @@ int64_t journal_room(const struct journal *j);
 int journal_retain(struct journal *j, uint64_t sequence, uint64_t last_lsn, uint64_t bytes);
 /* There is no room for another segment. With the lock held. */
 void journal_note_full(struct journal *j);
-/* How large the reserve is to be, beside segments of this size. */
-uint64_t journal_reserve_size(uint64_t segment_bytes);
+/* The size of the first two segments of a run. */
+uint64_t journal_first_size(const struct journal_conf *conf);
+/* The size of the segment that follows one of `bytes`. */
+uint64_t journal_grown_size(const struct journal_conf *conf, uint64_t bytes);
+/* How large the reserve is to be. Never more than a first segment, which may have to replace it. */
+uint64_t journal_reserve_size(const struct journal_conf *conf);
 
 /* journal_thread.c. */
 void *journal_main(void *journal);

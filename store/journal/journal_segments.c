@@ -68,20 +68,38 @@ static void remove_released(struct journal *j, const struct journal_leisure *lei
     pthread_mutex_unlock(&j->lock);
 }
 
-uint64_t journal_reserve_size(uint64_t segment_bytes)
+static uint64_t smaller(uint64_t a, uint64_t b)
 {
-    uint64_t size = segment_bytes / 4;
+    return a < b ? a : b;
+}
 
-    return size < JOURNAL_RESERVE_MIN   ? JOURNAL_RESERVE_MIN
-           : size > JOURNAL_RESERVE_MAX ? JOURNAL_RESERVE_MAX
-                                        : size;
+uint64_t journal_first_size(const struct journal_conf *conf)
+{
+    uint64_t size = JOURNAL_FIRST;
+
+    while (size > JOURNAL_SHARE_MIN && size * conf->workers > JOURNAL_NODE)
+        size /= 2;
+    return smaller(size, conf->segment_bytes);
+}
+
+uint64_t journal_grown_size(const struct journal_conf *conf, uint64_t bytes)
+{
+    return smaller(2 * bytes, conf->segment_bytes);
+}
+
+uint64_t journal_reserve_size(const struct journal_conf *conf)
+{
+    uint64_t size =
+        smaller(smaller(conf->segment_bytes / 4, JOURNAL_RESERVE_MAX), journal_first_size(conf));
+
+    return size < JOURNAL_RESERVE_MIN ? JOURNAL_RESERVE_MIN : size;
 }
 
 /* On a full disk the first segment that becomes free is the reserve, if that has been used: deletes come
  * before other writes. */
 static void renew_reserve(struct journal *j)
 {
-    uint64_t size = journal_reserve_size(j->conf.segment_bytes);
+    uint64_t size = journal_reserve_size(&j->conf);
     struct retired old = {0};
     char path[FILE_PATH];
 
@@ -141,7 +159,7 @@ int journal_prepare(struct journal *j, const struct journal_leisure *caller)
     next = j->next.fd < 0 && !j->preparing;
     reserve = !j->have_reserve;
     if (reserve) /* one that was made on a full disk may have been smaller */
-        j->reserve_bytes = journal_reserve_size(j->conf.segment_bytes);
+        j->reserve_bytes = journal_reserve_size(&j->conf);
     sequence = j->sequence + 1;
     bytes = j->next_bytes;
     if (next)
@@ -243,7 +261,7 @@ uint64_t journal_wants(const struct journal *j)
     /* When the one at work is full, the next one begins, and the blocks of one more are taken. */
     soon = j->next.fd < 0 ? !j->claimed : left < j->conf.segment_bytes / 4;
     if (soon && j->released.count == 0)
-        bytes += j->conf.segment_bytes;
+        bytes += journal_grown_size(&j->conf, j->next_bytes);
     if (!j->have_reserve)
         bytes += j->reserve_bytes;
     pthread_mutex_unlock(&mutable->lock);

@@ -184,8 +184,7 @@ static bool switch_segment(struct journal *j)
     if (old.fd >= 0 && journal_retain(j, old.sequence, old.last_lsn, old.size) != 0)
         check_panic("no memory for the list of journal segments");
     j->current = j->next;
-    j->next_bytes =
-        2 * j->next_bytes < j->conf.segment_bytes ? 2 * j->next_bytes : j->conf.segment_bytes;
+    j->next_bytes = journal_grown_size(&j->conf, j->next_bytes);
     j->next.fd = -1;
     pthread_mutex_unlock(&j->lock);
     journal_file_close(&old);

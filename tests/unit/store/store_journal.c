@@ -492,6 +492,49 @@ static void released_segments_are_recycled_and_stale_bytes_never_come_back(void 
     kit_remove(dir);
 }
 
+static uint64_t segment_size(const char *dir, uint64_t sequence)
+{
+    char path[FILE_PATH];
+
+    journal_file_path(path, dir, sequence);
+    return file_size(path);
+}
+
+static void one_of_many_workers_starts_small_and_grows_to_full_segments(void **state)
+{
+    char dir[256], reserve[FILE_PATH];
+    struct journal_conf conf = {.dir = dir,
+                                .workers = 64,
+                                .segment_bytes = 8 << 20,
+                                .durability = STORE_ALWAYS,
+                                .next_lsn = 1,
+                                .next_sequence = 1,
+                                .progress = nothing,
+                                .need_prepare = nothing};
+    struct journal *j;
+
+    (void)state;
+    kit_dir(dir, sizeof dir);
+    file_path(reserve, "%s/reserve.wal", dir);
+    assert_int_equal(journal_open(&j, &conf), 0);
+    assert_int_equal(journal_prepare(j, NULL), 0);
+    assert_int_equal(segment_size(dir, 1) + segment_size(dir, 2) + file_size(reserve), 6 << 20);
+    assert_int_equal(segment_size(dir, 3), 0);
+    assert_in_range(journal_wants(j), 0, 4 << 20);
+    for (uint32_t n = 0; n < 1100; n++) {
+        uint64_t lsn = append(j, n, 8000);
+
+        if (n % 50 == 49) {
+            wait_durable(j, lsn);
+            assert_int_equal(journal_prepare(j, NULL), 0);
+        }
+    }
+    assert_int_equal(segment_size(dir, 3), 4 << 20);
+    assert_int_equal(segment_size(dir, 4), 8 << 20);
+    journal_close(j, true);
+    kit_remove(dir);
+}
+
 static void room_in_memory_is_not_claimed_while_there_is_plenty(void **state)
 {
     char dir[256];
@@ -526,6 +569,7 @@ int main(void)
         cmocka_unit_test(every_flipped_bit_before_the_end_mark_is_reported),
         cmocka_unit_test(a_missing_or_empty_journal_is_empty),
         cmocka_unit_test(released_segments_are_recycled_and_stale_bytes_never_come_back),
+        cmocka_unit_test(one_of_many_workers_starts_small_and_grows_to_full_segments),
         cmocka_unit_test(room_in_memory_is_not_claimed_while_there_is_plenty),
     };
 
