@@ -4,6 +4,7 @@
 #include <dirent.h>
 #include <errno.h>
 #include <limits.h>
+#include <linux/mempolicy.h>
 #include <sched.h>
 #include <stdbool.h>
 #include <stdint.h>
@@ -11,11 +12,13 @@
 #include <stdlib.h>
 #include <string.h>
 #include <sys/stat.h>
+#include <sys/syscall.h>
 #include <sys/sysmacros.h>
 #include <unistd.h>
 
-#define LAYERS 8  /* of volumes above a disk, such as encryption above LVM */
-#define MOST   10 /* nearly all: all but one in so many */
+#define LAYERS     8    /* of volumes above a disk, such as encryption above LVM */
+#define MOST       10   /* nearly all: all but one in so many */
+#define NUMA_NODES 1024 /* the most that Linux supports */
 
 unsigned cpus_usable(void)
 {
@@ -91,6 +94,80 @@ int cpus_all_like(pid_t other)
     cpu_set_t set;
 
     return sched_getaffinity(other, sizeof set, &set) == 0 ? set_all_threads(set) : -1;
+}
+
+/* --- NUMA --- */
+
+int cpus_numa_node(const char *root, int cpu)
+{
+    char path[PATH_MAX];
+    int node = -1;
+
+    snprintf(path, sizeof path, "%s/sys/devices/system/cpu/cpu%d", root, cpu);
+    DIR *d = opendir(path);
+
+    if (d == NULL)
+        return -1;
+    for (const struct dirent *entry; node < 0 && (entry = readdir(d)) != NULL;) {
+        const char *number = entry->d_name + strlen("node");
+
+        if (strncmp(entry->d_name, "node", strlen("node")) == 0 && *number >= '0' && *number <= '9')
+            node = (int)strtol(number, NULL, 10);
+    }
+    closedir(d);
+    return node;
+}
+
+void cpus_keep_near(const char *root, int cpu, cpu_set_t *set)
+{
+    char path[PATH_MAX];
+    cpu_set_t near;
+
+    snprintf(path, sizeof path, "%s/sys/devices/system/node/node%d", root,
+             cpus_numa_node(root, cpu));
+    DIR *d = opendir(path);
+
+    if (d == NULL)
+        return;
+    CPU_ZERO(&near);
+    for (const struct dirent *entry; (entry = readdir(d)) != NULL;) {
+        const char *number = entry->d_name + strlen("cpu");
+
+        if (strncmp(entry->d_name, "cpu", strlen("cpu")) == 0 && *number >= '0' && *number <= '9')
+            CPU_SET(strtoul(number, NULL, 10), &near);
+    }
+    closedir(d);
+    CPU_AND(&near, &near, set);
+    if (CPU_COUNT(&near) > 1)
+        *set = near;
+}
+
+int cpus_all_near(pid_t other, int cpu)
+{
+    cpu_set_t set;
+
+    if (sched_getaffinity(other, sizeof set, &set) != 0)
+        return -1;
+    cpus_keep_near("", cpu, &set);
+    return set_all_threads(set);
+}
+
+/* Preferred and not bound: when the node is full, remote memory is better than the out-of-memory killer. */
+int cpus_prefer_memory(int node)
+{
+    enum { BITS = CHAR_BIT * sizeof(unsigned long) };
+    unsigned long nodes[NUMA_NODES / BITS] = {0};
+    int policy;
+
+    if (syscall(SYS_get_mempolicy, &policy, NULL, 0UL, NULL, 0UL) != 0)
+        return -1;
+    if (policy != MPOL_DEFAULT || node < 0 || node >= NUMA_NODES) {
+        errno = policy != MPOL_DEFAULT ? EEXIST : EINVAL;
+        return -1;
+    }
+    nodes[node / BITS] = 1UL << node % BITS;
+    /* The kernel reads one bit fewer than it is told. */
+    return (int)syscall(SYS_set_mempolicy, MPOL_PREFERRED, nodes, NUMA_NODES + 1UL);
 }
 
 /* --- the disk's interrupts --- */

@@ -1,8 +1,9 @@
-/* Which CPUs a process may use, and which of them the disk interrupts. Nothing here blocks for longer than it takes to
- * read a few files of /proc and /sys. */
+/* Which CPUs a process may use, their NUMA nodes, and which of them the disk interrupts. Nothing here blocks for longer
+ * than it takes to read a few files of /proc and /sys. */
 #ifndef CLOCKWISE_BASE_CPUS_H
 #define CLOCKWISE_BASE_CPUS_H
 
+#include <sched.h>
 #include <sys/types.h>
 
 /* How many the calling process may use; at least 1. */
@@ -26,5 +27,19 @@ int cpus_only(void);
  * those that run where they no longer may have been moved. Returns 0, or -1: some may be as they were. */
 int cpus_all_stay(int cpu);
 int cpus_all_like(pid_t other);
+
+/* The NUMA node of a CPU. -1: the kernel does not say. `root` as above. */
+int cpus_numa_node(const char *root, int cpu);
+
+/* Remove from `set` the CPUs outside this CPU's NUMA node, unless fewer than two would be left. */
+void cpus_keep_near(const char *root, int cpu, cpu_set_t *set);
+
+/* As cpus_all_like(), narrowed by cpus_keep_near(). */
+int cpus_all_near(pid_t other, int cpu);
+
+/* The calling thread, and those that it starts, take memory from this NUMA node while it has some, on whichever CPU they
+ * run. That includes the pages of files and of tmpfs that they are the first to use. A policy that the process has
+ * inherited stays. Returns 0, or -1: errno, which is EEXIST for an inherited policy. */
+int cpus_prefer_memory(int node);
 
 #endif

@@ -6,7 +6,7 @@
 static bool leave(struct roam *r, pid_t supervisor)
 {
     r->home = cpus_only();
-    return r->home >= 0 && cpus_all_like(supervisor) == 0 && cpus_only() < 0;
+    return r->home >= 0 && cpus_all_near(supervisor, r->home) == 0 && cpus_only() < 0;
 }
 
 void roam_look(struct roam *r, pid_t supervisor, uint64_t waited_percent, uint64_t now_us)

@@ -1,6 +1,7 @@
 /* A pinned worker leaves its CPU while it has to share it. Where a client or any other busy program runs there too, the
  * worker would wait for that CPU while others are idle, and with it every client that wants one of its keys. So all of
- * its threads may then run wherever the supervisor may, and come back when it has been calm for a while. */
+ * its threads may then run wherever the supervisor may, and come back when it has been calm for a while. They stay on the
+ * NUMA node of that CPU, which has their memory, if the supervisor may use another CPU there. */
 #ifndef CLOCKWISE_WORKERS_ROAM_H
 #define CLOCKWISE_WORKERS_ROAM_H
 

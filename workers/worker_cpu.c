@@ -4,6 +4,7 @@
  * compete for one: it could be stopped for long otherwise. A worker that is pinned then looks for another CPU
  * (workers/roam.h). */
 #include "base/clock.h"
+#include "base/cpus.h"
 #include "base/log.h"
 #include "workers/worker.h"
 
@@ -17,10 +18,21 @@
 
 #define AMPLE_PERCENT 30u /* of the time, waited for a CPU: it is not short any more */
 
+/* The supervisor pins a worker before it executes, so the kernel's default already allocates locally. An explicit policy
+ * keeps it so while the worker is unpinned, and exempts the worker from the page faults of automatic NUMA balancing. */
+static void keep_memory_local(void)
+{
+    int cpu = cpus_only(), node = cpu < 0 ? -1 : cpus_numa_node("", cpu);
+
+    if (node >= 0 && cpus_prefer_memory(node) != 0)
+        log_debug("cannot prefer the memory of NUMA node %d: %s", node, strerror(errno));
+}
+
 void worker_cpu_open(struct worker *w)
 {
     struct sched_param none = {0};
 
+    keep_memory_local();
     if (sched_setscheduler(0, SCHED_BATCH, &none) != 0)
         log_warn("cannot set the scheduling policy SCHED_BATCH: %s", strerror(errno));
     w->cpu.fd = open("/proc/thread-self/schedstat", O_RDONLY | O_CLOEXEC);
