@@ -22,6 +22,7 @@
 
 #define PROTOCOL_COORDINATION 4 /* the first version with leases, locks and the change stream */
 #define PROTOCOL_MANY_WORKERS 4 /* the first version with more than 64 workers a node */
+#define PROTOCOL_EVEN_LEADERS 4 /* the first version that spreads preferred leaders over workers */
 #define PROTOCOL_IDLE_LINKS   4 /* the first version in which workers close idle links */
 #define PROTOCOL_PARTS        4 /* the first version that logs a large batch in several entries */
 

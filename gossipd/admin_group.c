@@ -110,7 +110,7 @@ static void fill_seats(const struct group_reports *r, uint32_t group, uint64_t t
                        struct group_health *h)
 {
     uint16_t wanted[LIMIT_REPLICAS];
-    uint32_t count = group_place(r->view, r->index, group, wanted);
+    uint32_t count = group_place_leader_first(r->view, r->index, group, wanted);
 
     for (uint32_t i = 0; i < count; i++)
         seat_of(h, r->view, &r->view->members[wanted[i]].id)->wanted = true;

@@ -17,8 +17,8 @@ static inline uint16_t group_worker_of(uint32_t group, uint16_t workers)
     return workers > 0 ? (uint16_t)((group + group / workers) % workers) : 0;
 }
 
-/* The members that should hold a group, the preferred leader first: the primaries of a fixed partition,
- * in the table that the ring moves to. Returns their number. */
+/* The members that should hold a group: the primaries of a fixed partition, in the table that the ring
+ * moves to. Returns their number. */
 static inline uint32_t group_place(const struct ring_view *view, const struct ring_index *index,
                                    uint32_t group, uint16_t members[LIMIT_REPLICAS])
 {
@@ -32,5 +32,11 @@ static inline uint32_t group_place(const struct ring_view *view, const struct ri
         members[i] = walk->member[i];
     return walk->primaries;
 }
+
+/* The same members, the preferred leader first. That is the first primary, unless another member leads fewer groups on
+ * the group's worker, or as many there and fewer in all. Older nodes always prefer the first primary, so this does too
+ * until every member speaks PROTOCOL_EVEN_LEADERS. It does not depend on which members are up. */
+uint32_t group_place_leader_first(const struct ring_view *view, const struct ring_index *index,
+                                  uint32_t group, uint16_t members[LIMIT_REPLICAS]);
 
 #endif

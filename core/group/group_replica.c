@@ -66,7 +66,7 @@ void group_replica_place(struct group_replica *r, const struct ring_index *index
     const struct ring_view *view = r->set->view;
     uint16_t members[LIMIT_REPLICAS];
 
-    r->wanted_count = group_place(view, index, r->group, members);
+    r->wanted_count = group_place_leader_first(view, index, r->group, members);
     r->wanted_here = false;
     for (uint32_t i = 0; i < r->wanted_count; i++) {
         r->wanted[i] = view->members[members[i]].id;

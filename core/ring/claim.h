@@ -9,7 +9,8 @@
  *   3. and in distinct zones, as far as there are zones;
  *   4. little moves from the old table to the new one;
  *   5. a member's neighbours are many different members, so that the load of a dead one and the
- *      rebuilding of a lost one are spread.
+ *      rebuilding of a lost one are spread;
+ *   6. a member's vnodes are spread evenly over its workers.
  * Where 2 is impossible (as many members as replicas, and Q no multiple of n: 3 members, n = 3, Q =
  * 128) the founding table has as few repeats as there can be; the walk of the ring skips them. */
 #ifndef CLOCKWISE_CORE_CLAIM_H

@@ -59,6 +59,10 @@ void claim_tally(struct claim_table *t, const uint16_t *before, const uint32_t *
 void claim_chain(struct claim_table *t, const uint16_t *before, const uint32_t *low,
                  const uint32_t *high, uint32_t enough);
 
+/* Swap partitions of a finished table until each member's workers hold about as many vnodes as each other. No
+ * member's count changes, no repeat is added, and no more partitions differ from v->owner than before. */
+void claim_even(const struct ring_view *v, uint16_t *owner);
+
 /* How wrong it is that somebody has so many partitions and not from low to high. What a member lacks that needs almost
  * all it may own counts more: it gets that only if its partitions lie in one row, and whole stretches of the ring would
  * have to move for it. */

@@ -484,6 +484,7 @@ static int found(const struct ring_view *v, uint16_t *owner)
             memcpy(owner, tried, t.q * sizeof tried[0]);
         least = wrong < least ? wrong : least;
     }
+    claim_even(v, owner);
     return 0;
 }
 
@@ -508,6 +509,7 @@ int claim_plan(const struct ring_view *v, uint16_t *owner)
     wrong = follow(v, false, owner);
     if (wrong > 0 && follow(v, true, other) < wrong)
         memcpy(owner, other, sizeof other[0] << v->q_bits);
+    claim_even(v, owner);
     return 0;
 }
 

@@ -66,7 +66,7 @@ bool cluster_map_shard(const struct engine *e, bool with_self, struct cluster_sh
     shard->count = 0;
     if (e->leader != NULL)
         add_if_up(e, shard, e->leader(e->arg, 0));
-    uint32_t count = group_place(e->view, e->index, 0, members);
+    uint32_t count = group_place_leader_first(e->view, e->index, 0, members);
     for (uint32_t i = 0; i < count; i++)
         add_if_up(e, shard, members[i]);
     if (with_self || shard->count == 0)
