@@ -1,6 +1,7 @@
 /* Turns membership and the members' reports into a verdict: see admin_health.h. Runs in gossipd. */
 #include "gossipd/admin_health.h"
 
+#include "conf/conf_sizing.h"
 #include "core/protocol.h"
 #include "gossipd/groups.h"
 
@@ -362,6 +363,17 @@ static void check_copies(const struct gossipd *g, struct health *h)
                     "the quorums need every replica: requests fail while a node is stopped");
 }
 
+static void check_balance(struct health *h)
+{
+    char text[CONF_SIZING_TEXT];
+
+    ring_balance_judge(&h->view, &h->balance);
+    if (!h->balance.uneven)
+        return;
+    conf_sizing_describe(&h->view, &h->balance, text);
+    add_finding(h, HEALTH_OK, SAFE, "%s", text);
+}
+
 /* ---- linearizable databases ---- */
 
 static bool is_several(uint32_t groups)
@@ -580,6 +592,7 @@ static void check_ring(struct gossipd *g, struct report_poll *poll, struct healt
     check_replicas(h);
     check_repair(g, h);
     check_copies(g, h);
+    check_balance(h);
     if (h->view.self != RING_NO_OWNER)
         check_groups(g, poll, h);
 }

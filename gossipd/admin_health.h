@@ -12,6 +12,7 @@
 
 #include "base/json.h"
 #include "core/coord/availability.h"
+#include "core/ring/ring_balance.h"
 #include "gossipd/admin_group.h"
 #include "gossipd/warnings.h"
 #include "shm/status_seg.h"
@@ -36,6 +37,7 @@ struct health {
     uint16_t members, members_up;      /* without those that have left */
     uint8_t copies;                    /* that a key without a prefix rule really has */
     struct availability availability;
+    struct ring_balance balance;
     struct group_health groups[LIMIT_DATABASES];
     uint32_t groups_failing, groups_degraded; /* a bit for each that does not serve, or only just */
     enum health_verdict verdict;

@@ -50,7 +50,7 @@ static void add_worker(const struct worker_body *w, uint16_t members, struct rep
     if (state == WORKER_DRAINING)
         r->problems |= REPORT_STOPPING;
     else if (state == WORKER_SERVING && heartbeat_us != 0 &&
-             now_us > heartbeat_us + WORKER_STALLED_US)
+             worker_seg_silence_us(w, now_us) > WORKER_STALLED_US)
         r->problems |= REPORT_STALLED;
     else if (state != WORKER_SERVING || atomic_load(&w->ring_version) == 0 ||
              counter_get(&w->counters, CTR_hints_counting) != 0)
@@ -94,7 +94,7 @@ static void add_replicas(struct gossipd *g, const struct ring_view *view, struct
         if (!group_exists(&view->groups, group))
             continue;
         if (view->groups.founding != 0 && segment_mapped(&w->segment) &&
-            atomic_load(&w->body->heartbeat_us) + WORKER_STALLED_US >= clock_mono_us())
+            worker_seg_silence_us(w->body, clock_mono_us()) <= WORKER_STALLED_US)
             worker_seg_group(w, group, &r->replicas[group]);
         else
             r->replicas[group].state = GROUP_OPENING;

@@ -2,6 +2,7 @@
 #include "base/err.h"
 #include "base/json.h"
 #include "base/table.h"
+#include "conf/conf_sizing.h"
 #include "gossipd/admin.h"
 
 #include <stdlib.h>
@@ -101,7 +102,47 @@ static void json_changes(struct gossipd *g, struct json *j, const char *name,
     json_end(j);
 }
 
+static void json_balance(struct json *j, const struct ring_view *v, const struct ring_balance *b)
+{
+    char text[CONF_SIZING_TEXT] = "";
+
+    if (b->uneven)
+        conf_sizing_describe(v, b, text);
+    json_object(j, "worker_balance");
+    json_number(j, "workers", b->workers);
+    json_number(j, "workers_without_vnodes", b->idle_workers);
+    json_text(j, "least_even_node", b->member != RING_NO_OWNER ? v->members[b->member].name : "");
+    json_number(j, "vnodes_min", b->fewest);
+    json_number(j, "vnodes_max", b->most);
+    json_bool(j, "uneven", b->uneven);
+    json_number(j, "recommended_partitions", b->recommended);
+    json_text(j, "warning", text);
+    json_end(j);
+}
+
 /* ---- plans ---- */
+
+static struct ring_balance balance_after(const struct gossipd *g, const struct member_plan *p)
+{
+    static struct ring_view then;
+    struct ring_balance b;
+
+    then = *p->then;
+    then.groups = g->view.groups;
+    ring_balance_judge(&then, &b);
+    return b;
+}
+
+static void print_balance(const struct gossipd *g, const struct member_plan *p, FILE *out)
+{
+    const struct ring_balance b = balance_after(g, p);
+    char text[CONF_SIZING_TEXT];
+
+    if (!b.uneven)
+        return;
+    conf_sizing_describe(p->then, &b, text);
+    fprintf(out, "warning: %s\n", text);
+}
 
 /* Keys and bytes that one replica of a partition has, judging by this node's: files and write buffers. */
 struct estimate {
@@ -245,6 +286,7 @@ static void print_plan(struct gossipd *g, const struct member_plan *p, FILE *out
     fprintf(out, "%u of %u partitions move; 'receives' and 'hands off' count replicas\n",
             p->moves.moving, 1u << p->then->q_bits);
     print_proof(p, out);
+    print_balance(g, p, out);
     if (p->sound)
         fprintf(out, "to apply this plan: clockwise cluster commit %016llx\n",
                 (unsigned long long)p->id);
@@ -296,6 +338,7 @@ static void json_lost(struct json *j, const struct ring_view *v)
 static void json_plan(struct gossipd *g, const struct member_plan *p, FILE *out)
 {
     const struct estimate e = judge_by_own(g);
+    const struct ring_balance balance = balance_after(g, p);
     struct json j;
 
     json_begin(&j, out);
@@ -336,6 +379,7 @@ static void json_plan(struct gossipd *g, const struct member_plan *p, FILE *out)
     json_bool(&j, "fewer_replicas_than_n", p->proof.fewer_than_n);
     json_bool(&j, "fewer_replicas_than_before", p->proof.fewer_than_before);
     json_end(&j);
+    json_balance(&j, p->then, &balance);
     json_lost(&j, p->then);
     json_moves(&j, p->then);
     json_end(&j);
@@ -667,6 +711,8 @@ static void json_status(struct gossipd *g, const struct health *h, const struct 
     json_number(&j, "protocol", member_common_protocol(&g->members));
     json_bool(&j, "changing", v->epoch != 0 && ring_change_is_open(v));
     json_members(g, &j, h, f);
+    if (v->epoch != 0)
+        json_balance(&j, v, &h->balance);
     admin_group_json(g, v, h->groups, &j);
     json_object(&j, "phases");
     for (unsigned i = 0; i < PHASES; i++)

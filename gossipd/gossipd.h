@@ -70,6 +70,7 @@ struct gossipd {
     int64_t clock_ms;      /* what is followed instead, 0: nothing (clock_follow()) */
     bool clock_doubted;    /* when it was last looked at */
     uint8_t replicas_said; /* the configured n, as last compared with the ring's */
+    uint64_t balance_said; /* a hash of the last warning about too few partitions */
     /* News ignored, as last logged, and when. */
     struct ignored {
         uint64_t said, said_us;

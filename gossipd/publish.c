@@ -1,12 +1,16 @@
 /* What gossipd tells the rest of its node through shared memory. Runs in gossipd. */
 #include "base/clock.h"
 #include "base/err.h"
+#include "base/hash.h"
 #include "base/log.h"
+#include "conf/conf_sizing.h"
 #include "core/object/horizon.h"
 #include "gossipd/gossipd.h"
 
+#include <stdio.h>
 #include <stdlib.h>
 #include <string.h>
+#include <sys/eventfd.h>
 
 static void count(struct gossipd *g)
 {
@@ -104,6 +108,24 @@ static void say_replicas(struct gossipd *g)
                  here, founded, here);
 }
 
+/* Once at bootstrap, when starting again costs nothing, then after each start and whenever the text changes. */
+static void say_balance(struct gossipd *g)
+{
+    struct ring_balance b;
+    char text[CONF_SIZING_TEXT] = "";
+
+    if (g->view.epoch == 0)
+        return;
+    ring_balance_judge(&g->view, &b);
+    if (b.uneven)
+        conf_sizing_describe(&g->view, &b, text);
+    uint64_t hash = hash64(text, strlen(text));
+
+    if (b.uneven && hash != g->balance_said)
+        log_warn("%s", text);
+    g->balance_said = hash;
+}
+
 static unsigned count_members(const struct ring_view *v)
 {
     unsigned members = 0;
@@ -119,6 +141,17 @@ static void fill_ring_view(struct gossipd *g)
     groups_fill_view(g, &g->view.groups);
 }
 
+/* An idle worker sleeps for a second. If a write fails, it finds the view after that. */
+static void wake_workers(const struct gossipd *g)
+{
+    for (uint16_t i = 0; i < g->conf.node.workers; i++) {
+        char name[CHILD_FD_NAME];
+
+        snprintf(name, sizeof name, "wake%u", i);
+        (void)eventfd_write(child_fd(&g->child, name), 1);
+    }
+}
+
 void gossipd_publish_ring(struct gossipd *g)
 {
     uint64_t epoch = g->view.epoch;
@@ -127,12 +160,14 @@ void gossipd_publish_ring(struct gossipd *g)
     g->view.clock_ms = g->clock_ms;
     g->view.version++;
     ring_seg_publish(&g->ring_seg, &g->view);
+    wake_workers(g);
     counter_add(g->counters, CTR_ring_publications, 1);
     say_replicas(g);
     if (g->view.epoch != epoch)
         log_notice("ring epoch %llu: %u members, %u partitions%s",
                    (unsigned long long)g->view.epoch, count_members(&g->view), 1u << g->view.q_bits,
                    ring_change_is_open(&g->view) ? ", ring change in progress" : "");
+    say_balance(g);
 }
 
 /* What workers act by, and what other nodes are told, must be known here after a crash. So a changed ring is

@@ -143,12 +143,12 @@ static bool serves(const struct worker_body *w)
            atomic_load(&w->heartbeat_us) != 0;
 }
 
-/* How long the event loop of a serving worker has not run. */
+/* How long the event loop of a serving worker is overdue. */
 static uint64_t silence_us(const struct snapshot *s, uint32_t worker)
 {
     const struct worker_body *w = s->workers[worker];
 
-    return serves(w) ? age_us(s, atomic_load(&w->heartbeat_us)) : 0;
+    return serves(w) ? worker_seg_silence_us(w, s->now_us) : 0;
 }
 
 bool snapshot_worker_up(const struct snapshot *s, uint32_t worker)

@@ -14,7 +14,12 @@ static const enum worker_hist watched[] = {WORKER_HIST_GET, WORKER_HIST_PUT};
 void pace_recent(struct hist *before, const struct worker_body *body, struct hist *out)
 {
     static struct hist now, difference;
+    uint64_t count = 0;
 
+    for (size_t h = 0; h < sizeof watched / sizeof watched[0]; h++)
+        count += atomic_load(&body->hists[watched[h]].hist.count);
+    if (count == atomic_load(&before->count))
+        return; /* an idle worker's buckets are not worth reading */
     memset(&now, 0, sizeof now);
     for (size_t h = 0; h < sizeof watched / sizeof watched[0]; h++)
         hist_merge(&now, &body->hists[watched[h]].hist);

@@ -10,6 +10,7 @@
  *   16     cpu, workers   the worker at creation; constant
  *   24     ring_version   the worker, after it has taken a new ring view; gossipd announces a step of
  *                         a ring change when all workers act by it: a stale one delays that
+ *   32     idle_until_us  the worker, before it sleeps for longer than 100 ms; see worker_seg_silence_us()
  *   64     sleeping       the worker, around every wait; for people (a line of its own)
  *   128    inbox[]     -> the worker, as it takes mail from producer j: one line per producer
  *                         {head, producer_incarnation, bytes, resets}; see mailbox.h. A stale head
@@ -32,7 +33,7 @@
 /* The CPU is short where cpu_wait_percent is at least this. */
 #define WORKER_CPU_SHORT_PERCENT 50u
 
-/* A serving worker whose heartbeat is older than this does not respond. */
+/* A serving worker whose worker_seg_silence_us() exceeds this does not respond. */
 #define WORKER_STALLED_US 1000000u
 
 #include "base/hist.h"
@@ -108,9 +109,10 @@ struct worker_body {
     _Atomic uint32_t state;        /* enum worker_state */
     uint32_t partitions;
     uint32_t cpu;
-    uint32_t workers;              /* of this node */
-    _Atomic uint64_t ring_version; /* of the ring view that this worker acts by, 0: none yet */
-    uint64_t zero0[4];
+    uint32_t workers;               /* of this node */
+    _Atomic uint64_t ring_version;  /* of the ring view that this worker acts by, 0: none yet */
+    _Atomic uint64_t idle_until_us; /* the heartbeat may pause until then */
+    uint64_t zero0[3];
     _Atomic uint32_t sleeping;
     uint32_t zero1[15];
     struct worker_inbox inbox[LIMIT_WORKERS];
@@ -143,6 +145,15 @@ void worker_seg_close(struct worker_seg *w);
 
 /* Writer: say that the loop is alive. Stores at most every 100 ms, so call it every turn. */
 void worker_seg_heartbeat(struct worker_seg *w, uint64_t now_mono_us);
+
+/* Reader: for how long the worker's heartbeat is overdue. The announced sleep of an idle worker does not count. */
+static inline uint64_t worker_seg_silence_us(const struct worker_body *w, uint64_t now_mono_us)
+{
+    uint64_t beat_us = atomic_load(&w->heartbeat_us), idle_us = atomic_load(&w->idle_until_us);
+    uint64_t since_us = beat_us > idle_us ? beat_us : idle_us;
+
+    return now_mono_us > since_us ? now_mono_us - since_us : 0;
+}
 
 /* Writer. */
 void worker_seg_set_state(struct worker_seg *w, enum worker_state state);

@@ -1,5 +1,5 @@
 /* Inside of struct store, shared by store.c, records.c, writeback.c, stuck.c, repair.c, recover.c, preload.c,
- * compact.c and scan.c alone. */
+ * compact.c, idle.c and scan.c alone. */
 #ifndef CLOCKWISE_STORE_ENGINE_H
 #define CLOCKWISE_STORE_ENGINE_H
 

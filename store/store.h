@@ -157,8 +157,11 @@ void store_compact(struct store *s);
 int store_event_fd(const struct store *s);
 
 /* Collect what the threads have finished, start what is due. Call when the descriptor is readable
- * and at least every 100 ms. now_ms is wall time, for expiry. */
+ * and at least every 100 ms, unless store_is_idle(). now_ms is wall time, for expiry. */
 void store_turn(struct store *s, uint64_t now_mono_us, uint64_t now_ms);
+
+/* Would store_turn() find nothing to do for this long, unless the store is used? O(partitions). */
+bool store_is_idle(const struct store *s, uint64_t for_us);
 
 /* Does only work in the background wait for what is written from now on? Its syncs are put together then, and
  * it waits some milliseconds. */

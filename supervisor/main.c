@@ -7,6 +7,7 @@
 #include "base/cpus.h"
 #include "base/err.h"
 #include "base/log.h"
+#include "conf/conf_sizing.h"
 #include "ipc/tls.h"
 #include "store/format.h"
 #include "supervisor/addresses.h"
@@ -339,6 +340,16 @@ static int configure(enum mode mode)
     return rc == -ERR_AGAIN && mode == MODE_RUN ? 1 : CONF_EXIT;
 }
 
+/* Only before the bootstrap: afterwards gossipd judges the real ring. */
+static void check_sizing(void)
+{
+    char path[CONF_PATH + 8], text[CONF_SIZING_TEXT];
+
+    snprintf(path, sizeof path, "%s/ring", node.conf.node.data_dir);
+    if (access(path, F_OK) != 0 && conf_sizing_predict(&node.conf, text))
+        fprintf(stderr, "%s: warning: %s\n", config_name(), text);
+}
+
 static int print_config(void)
 {
     struct buf text = {0};
@@ -380,6 +391,7 @@ int main(int argc, char **argv)
     if (mode == MODE_ROLLED_BACK)
         return mark_rolled_back();
     if (mode == MODE_TEST) {
+        check_sizing();
         printf("%s: ok\n", config_name());
         return 0;
     }

@@ -15,7 +15,7 @@ static const struct role roles[ROLE_COUNT] = {
     [ROLE_GOSSIPD] = {.name = "gossipd",
                       .program = "clockwise-gossipd",
                       .stage = 1,
-                      .fds = ROLE_GOSSIP,
+                      .fds = ROLE_GOSSIP | ROLE_WAKE,
                       .oom_score = 100,
                       .pause_ms = 100,
                       .pause_max_ms = 5000,

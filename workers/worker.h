@@ -85,6 +85,12 @@ struct worker {
     uint64_t clock_seen;
     uint64_t connects_seen;     /* of its links */
     uint64_t out_of_touch_seen; /* counted by all workers of this node */
+    uint64_t slow_turn_us;      /* when housekeeping last ran */
+    struct {
+        uint64_t until_us;            /* housekeeping pauses until then; 0: it runs every 100 ms */
+        bool just_began;              /* in this iteration of the loop */
+        uint64_t activity, active_us; /* a sum of counters, and when it last changed */
+    } idle;
     uint64_t part_until_us, drained_from_us, drain_deadline_us;
     bool draining, listens;
 };
@@ -101,8 +107,8 @@ void worker_turn_missed(struct worker *w);
 /* Stop accepting, finish what is in flight, then stop the loop. */
 void worker_turn_drain(struct worker *w);
 
-/* worker_cpu.c: call the first before threads are made, they inherit its policy; the second ten times a
- * second. */
+/* worker_cpu.c: call the first before threads and segments are made, they inherit its policies; the second with the
+ * housekeeping. */
 void worker_cpu_open(struct worker *w);
 void worker_cpu_turn(struct worker *w);
 

@@ -260,6 +260,8 @@ static void publish_vnodes(struct worker *w)
     for (uint32_t p = 0; p < w->ring_index.partitions; p++) {
         struct store_vnode_state s;
 
+        if (ring_worker_of(p, w->workers) != w->index)
+            continue;
         if (store_vnode_state(w->store, p, &s) != 0) {
             bool failed = vnode_host_failed(w, p);
 

@@ -13,8 +13,11 @@
 #include <inttypes.h>
 #include <stdlib.h>
 
-#define SLOW_TURN_US   100000u  /* store housekeeping */
-#define SLOWER_TURN_US 1000000u /* looking for restarted writers of segments */
+#define SLOW_TURN_US   100000u /* store housekeeping */
+#define SLOWER_TURN_US 900000u /* looking for restarted writers of segments */
+/* An idle worker's housekeeping follows the supervisor's ping, which comes every second. */
+#define IDLE_SLEEP_US  1100000u
+#define IDLE_AFTER_US  3000000u /* without a command or a message */
 #define OPEN_US        2000u    /* opening vnodes in one go, while clients are served */
 #define OPEN_PAUSE_US  2000u
 #define STOOD_STILL_US 300000u /* between two turns: others may have gone on without this worker */
@@ -41,6 +44,7 @@ static void note_lacking(struct worker *w)
 void worker_turn_missed(struct worker *w)
 {
     worker_seg_count(&w->seg, CTR_out_of_touch, 1);
+    atomic_fetch_add(&w->board->out_of_touch, 1);
     note_lacking(w);
 }
 
@@ -127,6 +131,8 @@ bool worker_turn_ring(struct worker *w)
     bool other = ring_compare(&w->view, &fresh) != 0 ||
                  memcmp(w->view.phase, fresh.phase, sizeof fresh.phase) != 0;
     tell_change(&w->view, &fresh);
+    if (w->idle.until_us != 0)
+        route_note(&w->engine); /* the old routes have held during the sleep */
     w->view = fresh;
     if (other)
         ring_index_build(&w->view, w->view.n, &w->ring_index);
@@ -187,12 +193,27 @@ static void on_coord_deadline(void *arg)
         loop_arm(w->loop, &w->coord_timer, w->coord_deadline_us, on_coord_deadline, w);
 }
 
+static void on_slow_turn(void *arg);
+
+/* Housekeeping follows every other iteration within SLOW_TURN_US, so an idle worker's counters are current. */
+static void end_idle(struct worker *w)
+{
+    if (w->idle.just_began) {
+        w->idle.just_began = false;
+        return;
+    }
+    w->idle.until_us = 0;
+    loop_arm(w->loop, &w->slow_timer, w->slow_turn_us + SLOW_TURN_US, on_slow_turn, w);
+}
+
 static bool before_sleep(void *arg)
 {
     struct worker *w = arg;
 
     if (w->coord == NULL)
         return false;
+    if (w->idle.until_us != 0)
+        end_idle(w);
     worker_turn_ring(w);
     uint64_t deadline = coord_tick(w->coord, w->engine.now_us, w->engine.wall_ms);
     if (deadline != w->coord_deadline_us) {
@@ -225,14 +246,27 @@ static bool before_sleep(void *arg)
     return false;
 }
 
+/* Other nodes may have gone on without this worker, or without a local worker that coordinates its requests. */
+static void watch_stalls(struct worker *w, uint64_t ran_us)
+{
+    uint64_t due_us = w->idle.until_us != 0 ? w->idle.until_us - SLOW_TURN_US : ran_us;
+
+    if (w->engine.now_us > due_us + STOOD_STILL_US)
+        worker_turn_missed(w);
+    uint64_t missed = atomic_load_explicit(&w->board->out_of_touch, memory_order_relaxed);
+
+    if (missed != w->out_of_touch_seen)
+        note_lacking(w);
+    w->out_of_touch_seen = missed;
+}
+
 static void after_sleep(void *arg)
 {
     struct worker *w = arg;
     uint64_t before_us = w->engine.now_us;
 
     refresh_clock(w);
-    if (w->engine.now_us - before_us > STOOD_STILL_US)
-        worker_turn_missed(w);
+    watch_stalls(w, before_us);
     w->turn_started_us = w->engine.now_us;
     /* What has come since may be from those who count on it that this node knows of the change. */
     worker_turn_ring(w);
@@ -286,11 +320,10 @@ static void watch_clock(struct worker *w)
     store_forget_horizons(w->store);
 }
 
-/* Whoever of this node's workers was out of touch may coordinate what this one is asked for. */
+/* Other nodes may have gone on while a link was down. */
 static void watch_touch(struct worker *w)
 {
     struct link_set_stats s;
-    uint64_t sum;
 
     if (w->links == NULL) /* the first turn is before they are opened */
         return;
@@ -298,13 +331,48 @@ static void watch_touch(struct worker *w)
     if (s.reconnects != w->connects_seen)
         worker_turn_missed(w);
     w->connects_seen = s.reconnects;
-    sum = counter_get(&w->seg.body->counters, CTR_out_of_touch);
-    for (uint16_t i = 0; i < w->workers; i++)
-        if (i != w->index && segment_mapped(&w->sibling[i].segment))
-            sum += counter_get(&w->sibling[i].body->counters, CTR_out_of_touch);
-    if (sum != w->out_of_touch_seen)
-        note_lacking(w);
-    w->out_of_touch_seen = sum;
+}
+
+/* The supervisor announces restarted workers. Checking one a second covers a lost announcement. */
+static void refresh_segments(struct worker *w)
+{
+    static uint16_t sibling;
+
+    if (ring_seg_refresh(&w->ring) == 1)
+        worker_turn_ring(w);
+    node_seg_refresh(&w->node);
+    repair_seg_refresh(&w->repairs);
+    sibling = (uint16_t)((sibling + 1) % w->workers);
+    if (sibling != w->index)
+        worker_seg_refresh(&w->sibling[sibling]);
+}
+
+/* Has the worker had no command and no message for a while? Then their timeouts and retries are over too. */
+static bool is_quiet(struct worker *w)
+{
+    static const enum counter activity[] = {
+        CTR_commands,         CTR_mail_frames_sent,     CTR_mail_frames_received,
+        CTR_peer_frames_sent, CTR_peer_frames_received, CTR_ring_changes};
+    uint64_t sum = 0;
+
+    for (size_t i = 0; i < sizeof activity / sizeof activity[0]; i++)
+        sum += counter_get(&w->seg.body->counters, activity[i]);
+    if (sum != w->idle.activity)
+        w->idle.active_us = w->engine.now_us;
+    w->idle.activity = sum;
+    return w->engine.now_us >= w->idle.active_us + IDLE_AFTER_US;
+}
+
+/* May housekeeping pause for IDLE_SLEEP_US? Not with an open link: the worker has to notice its own stalls then. */
+static bool is_idle(struct worker *w)
+{
+    if (!is_quiet(w) || w->view.epoch == 0 || w->draining ||
+        counter_get(&w->seg.body->counters, CTR_peer_links_up) > 0)
+        return false;
+    for (uint16_t i = 0; i < w->view.member_count; i++)
+        if (w->tell_us[i] != 0 && w->tell_us[i] != UINT64_MAX)
+            return false;
+    return handoff_host_is_idle(w) && store_is_idle(w->store, IDLE_SLEEP_US);
 }
 
 static void on_slow_turn(void *arg)
@@ -322,19 +390,22 @@ static void on_slow_turn(void *arg)
     route_note(&w->engine);
     watch_touch(w);
     worker_info_publish(w);
+    group_host_publish(w);
     worker_cpu_turn(w);
     if (w->engine.now_us - refreshed_us >= SLOWER_TURN_US) {
         refreshed_us = w->engine.now_us;
-        if (ring_seg_refresh(&w->ring) == 1)
-            worker_turn_ring(w);
+        refresh_segments(w);
         worker_files_update(w);
-        node_seg_refresh(&w->node);
-        repair_seg_refresh(&w->repairs);
-        for (uint16_t i = 0; i < w->workers; i++)
-            if (i != w->index)
-                worker_seg_refresh(&w->sibling[i]);
     }
-    loop_arm(w->loop, &w->slow_timer, w->engine.now_us + SLOW_TURN_US, on_slow_turn, w);
+    bool idle = is_idle(w);
+    uint64_t next_us = w->engine.now_us + (idle ? IDLE_SLEEP_US : SLOW_TURN_US);
+
+    w->slow_turn_us = w->engine.now_us;
+    w->idle.just_began = idle;
+    w->idle.until_us = idle ? next_us : 0;
+    if (idle)
+        atomic_store_explicit(&w->seg.body->idle_until_us, next_us, memory_order_relaxed);
+    loop_arm(w->loop, &w->slow_timer, next_us, on_slow_turn, w);
 }
 
 int worker_turn_start(struct worker *w)

@@ -4,6 +4,7 @@
 #include <stdlib.h>
 
 #define REOPEN_MS 1000
+#define ALONE_MS  1000
 
 #define BATCH_MAX   ((size_t)1 << 20)
 #define ENTRY_BYTES (2 * BATCH_MAX + LIMIT_DATA_EFFECTS + LIMIT_GROUP_LOGGED)
@@ -230,9 +231,12 @@ static uint64_t lead_turn(struct group_replica *r, uint64_t raft_due_ms)
     if (config_index != r->lead->config_index)
         tell(r, GROUP_EVENT_MEMBERS);
     r->lead->config_index = config_index;
-    /* Idle leaders wake up together. */
-    if (raft_due_ms >= s->now_ms + s->options.election_ms)
+    /* Idle leaders wake up together. The only node of a cluster has no followers to check. */
+    if (raft_due_ms >= s->now_ms + s->options.election_ms) {
+        if (s->view->member_count == 1 && raft_members(r->raft)->count == 1)
+            raft_due_ms += ALONE_MS;
         raft_due_ms -= raft_due_ms % s->options.election_ms;
+    }
     return group_min(raft_due_ms, group_execute_due_ms(r));
 }
 

@@ -50,8 +50,9 @@ static uint64_t stalled_us(const struct dump *d, uint32_t worker)
     if (body == NULL || !d->worker_alive[worker] || atomic_load(&body->state) != WORKER_SERVING)
         return 0;
     uint64_t beat_us = atomic_load(&body->heartbeat_us);
-    return beat_us != 0 && d->now_mono_us > beat_us + WORKER_STALLED_US ? d->now_mono_us - beat_us
-                                                                        : 0;
+    bool stalled = beat_us != 0 && worker_seg_silence_us(body, d->now_mono_us) > WORKER_STALLED_US;
+
+    return stalled && d->now_mono_us > beat_us ? d->now_mono_us - beat_us : 0;
 }
 
 static const char *state_of(const struct dump *d, uint32_t worker)

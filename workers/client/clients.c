@@ -73,7 +73,6 @@ int clients_open(struct clients **out, struct loop *loop, struct engine *engine)
     c->hook.before_sleep = before_sleep;
     c->hook.arg = c;
     loop_hook(loop, &c->hook);
-    loop_arm(loop, &c->tick, loop_now_us(loop) + TICK_US, tick_due, c);
     *out = c;
     return 0;
 }
@@ -191,6 +190,8 @@ struct conn *clients_adopt(struct clients *c, int fd, enum clients_port port)
         c->stats.rejected++;
         return NULL;
     }
+    if (!c->tick.armed)
+        loop_arm(c->loop, &c->tick, loop_now_us(c->loop) + TICK_US, tick_due, c);
     list_append(&c->active, conn);
     conn->next_bucket = *bucket(c, id);
     *bucket(c, id) = conn;
@@ -248,6 +249,7 @@ void clients_set_capacity(struct clients *c, uint64_t capacity)
     uint64_t closed = 0;
 
     c->capacity = capacity;
+    update_listeners(c); /* there is no tick without a connection */
     for (int l = 0; l < 2; l++)
         for (struct conn *conn = lists[l]->first; conn != NULL && closed < surplus;
              conn = conn->next) {
@@ -599,7 +601,8 @@ static void tick_due(void *arg)
             !monitor_is_watcher(c, conn) && conn->subscriber.total == 0)
             conn_doom(conn);
     }
-    loop_arm(c->loop, &c->tick, loop_now_us(c->loop) + TICK_US, tick_due, c);
+    if (c->stats.connected > 0)
+        loop_arm(c->loop, &c->tick, loop_now_us(c->loop) + TICK_US, tick_due, c);
 }
 
 /* --- the end --- */

@@ -19,7 +19,6 @@
 #include <sys/eventfd.h>
 #include <unistd.h>
 
-#define PUBLISH_US   75000u   /* the links wake the loop every 25 ms */
 #define HAND_OVER_US 1000000u /* the other voters may be down, or stopping too */
 #define RANDOM_WORDS 32
 
@@ -38,7 +37,8 @@ struct group_host {
     int order_fd;
     int script_fd;   /* the scripts' threads write it */
     uint64_t due_ms; /* what the timer is armed for */
-    uint64_t publish_us, hand_over_until_us;
+    uint64_t hand_over_until_us;
+    bool publish_all; /* at the end of this iteration */
 
     uint64_t random[RANDOM_WORDS];
     uint32_t random_left;
@@ -268,12 +268,10 @@ static bool before_sleep(void *arg)
     counter_set(&h->w->seg.body->counters, CTR_group_pending, group_set_pending(h->set));
 
     uint64_t due_ms = group_set_turn(h->set);
-    bool publish_all = now_us >= h->publish_us;
 
-    if (publish_all)
-        h->publish_us = now_us + PUBLISH_US;
-    if (publish_all || h->report.due != 0)
-        group_report_flush(&h->report, publish_all);
+    if (h->publish_all || h->report.due != 0)
+        group_report_flush(&h->report, h->publish_all);
+    h->publish_all = false;
     if (due_ms <= now_us / 1000)
         return true;
     wake_at(h, due_ms);
@@ -420,8 +418,14 @@ void group_host_view(struct worker *w)
     struct group_host *h = w->groups;
 
     h->has_view = true;
-    h->publish_us = 0;
+    h->publish_all = true;
     group_set_view(h->set, &w->view, &w->ring_index);
+}
+
+void group_host_publish(struct worker *w)
+{
+    if (w->groups != NULL)
+        w->groups->publish_all = true;
 }
 
 void group_host_reload(struct worker *w)

@@ -18,6 +18,9 @@ struct group_store *group_host_store(const struct worker *w);
 /* w->view or w->ring_index has changed. */
 void group_host_view(struct worker *w);
 
+/* Publish the status of all replicas before the loop sleeps. Does nothing before group_host_open(). */
+void group_host_publish(struct worker *w);
+
 /* w->conf has changed. */
 void group_host_reload(struct worker *w);
 

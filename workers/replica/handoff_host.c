@@ -561,7 +561,15 @@ void handoff_host_turn(struct worker *w)
         census_turn(w);
         st->due_us = now + CENSUS_PAUSE_US;
     }
-    loop_arm(w->loop, &w->handoff_timer, st->due_us, on_due, w);
+    if (!handoff_host_is_idle(w)) /* otherwise housekeeping wakes the loop often enough */
+        loop_arm(w->loop, &w->handoff_timer, st->due_us, on_due, w);
+}
+
+bool handoff_host_is_idle(const struct worker *w)
+{
+    const struct handoff_state *st = w->handoff;
+
+    return census_done(w) && st->table.count == 0 && w->engine.wall_ms < st->strays.due_ms;
 }
 
 /* ---- what others want to know ---- */

@@ -118,6 +118,41 @@ static void each_cpu_is_given_once_in_a_round_and_the_first_one_first(void **sta
     assert_int_equal(cpus_share(-1, 5), last);
 }
 
+static cpu_set_t near_to(int cpu, unsigned allowed)
+{
+    cpu_set_t set;
+
+    CPU_ZERO(&set);
+    for (int i = 0; i < 8; i++)
+        if (allowed >> i & 1)
+            CPU_SET(i, &set);
+    cpus_keep_near(root, cpu, &set);
+    return set;
+}
+
+static void assert_cpus(cpu_set_t set, unsigned want)
+{
+    for (int i = 0; i < 8; i++)
+        assert_int_equal(CPU_ISSET(i, &set) != 0, want >> i & 1);
+}
+
+/* Even CPUs are on node 0, and odd ones on node 12. */
+static void a_set_of_cpus_is_narrowed_to_one_numa_node(void **state)
+{
+    (void)state;
+    run("for c in 0 1 2 3 4 5; do n=$((c %% 2 * 12)); mkdir -p %s; done",
+        "sys/devices/system/cpu/cpu$c/node$n sys/devices/system/node/node$n/cpu$c "
+        "sys/devices/system/node/node$n/cpulist");
+    assert_int_equal(cpus_numa_node(root, 2), 0);
+    assert_int_equal(cpus_numa_node(root, 3), 12);
+    assert_int_equal(cpus_numa_node(root, 6), -1);
+    assert_cpus(near_to(2, 0x3f), 0x15);
+    assert_cpus(near_to(3, 0x3f), 0x2a);
+    assert_cpus(near_to(3, 0x0f), 0x0a);
+    assert_cpus(near_to(1, 0x07), 0x07); /* the only one of its node */
+    assert_cpus(near_to(6, 0x7f), 0x7f); /* its node is unknown */
+}
+
 int main(void)
 {
     const struct CMUnitTest tests[] = {
@@ -125,6 +160,7 @@ int main(void)
         cmocka_unit_test(a_disk_that_interrupts_several_has_none),
         cmocka_unit_test(interrupts_of_the_bridge_above_a_disk_are_not_the_disks),
         cmocka_unit_test(what_has_no_disk_has_no_cpu_either),
+        cmocka_unit_test(a_set_of_cpus_is_narrowed_to_one_numa_node),
         cmocka_unit_test(each_cpu_is_given_once_in_a_round_and_the_first_one_first),
     };
 

@@ -1,0 +1,128 @@
+#!/usr/bin/env python3
+"""A node with many workers: what it costs when idle, where its memory is, and the warning about too few partitions."""
+import glob
+import os
+import signal
+import subprocess
+import time
+
+from lib import BUILD, Cluster, background_case, case, equal, eventually, finish, kill, skip
+
+WORKERS = 16
+ALONE = ["n=1", "r=1", "w=1"]
+WARNING = "8 partitions are too few for 16 workers: 8 of them have no vnode. Use partitions = 128."
+cluster = Cluster(1, WORKERS, [*ALONE, "partitions=8", "databases=1", "flush_age=100ms", "cpu_pin=yes"])
+
+
+def counters(node, name):
+    return [worker["counters"][name] for worker in node.dump(1)["workers"]]
+
+
+def sleeps(pid):
+    with open(f"/proc/{pid}/status") as f:
+        return next(int(line.split()[1]) for line in f if line.startswith("voluntary_ctxt_switches"))
+
+
+def await_idle(node):
+    """A worker that does its housekeeping every 100 ms goes to sleep ten times a second."""
+    workers = [pid for name, pid in node.children(1).items() if name.startswith("worker")]
+
+    def is_idle():
+        began, before = time.monotonic(), list(map(sleeps, workers))
+        time.sleep(1)
+        most = max(sleeps(pid) - count for pid, count in zip(workers, before))
+        return most <= 3 * (time.monotonic() - began)
+    eventually("no worker wakes more than three times a second", is_idle)
+
+
+@background_case
+def a_hung_idle_worker_is_reported_and_replaced():
+    node = Cluster(1, 2, [*ALONE, "partitions=8", "databases=1", "segment_size=1mb"])
+    await_idle(node)
+    hung = node.children(1)["worker-1"]
+    kill(hung, signal.SIGSTOP)
+    eventually("health reports it", lambda: "does not respond" in node.clockwise(1, "health")[1])
+    with open(os.path.join(node.dir, "1", "node.conf")) as f:
+        text = f.read()
+    with open(os.path.join(node.dir, "1", "node.conf"), "w") as f:
+        f.write(text.replace("watchdog_timeout = 60s", "watchdog_timeout = 3s"))
+    kill(node.supervisor(1), signal.SIGHUP)
+    eventually("the watchdog replaces it", lambda: node.children(1).get("worker-1", hung) != hung)
+    assert f"worker 1 (pid {hung}) does not answer" in node.log(1)
+    node.destroy()
+
+
+@background_case
+def a_plan_warns_if_the_ring_outgrows_its_partitions():
+    pair = Cluster(1, 6, [*ALONE, "partitions=8", "databases=1", "segment_size=1mb"], spare=1)
+    address = pair.run("add").split()[-1]
+    eventually("the join is staged", lambda: pair.clockwise(1, "join", address)[0] == 0)
+    balance = pair.admin(1, "plan")["worker_balance"]
+    equal((balance["workers"], balance["uneven"], balance["recommended_partitions"]), (12, True, 128))
+    assert balance["workers_without_vnodes"] >= 4, balance
+    assert f"warning: {balance['warning']}\n" in pair.clockwise(1, "plan")[1]
+    pair.destroy()
+
+
+@case
+def bootstrap_and_status_name_a_better_partition_count():
+    eventually("the log warns", lambda: WARNING in cluster.log(1))
+    eventually("the verdict is unaffected", lambda: cluster.clockwise(1, "health")[0] == 0)
+    assert f"note: {WARNING}" in cluster.clockwise(1, "status")[1]
+    balance = cluster.admin(1, "status")["worker_balance"]
+    assert balance.pop("warning").startswith(WARNING)
+    equal(balance, {"workers": 16, "workers_without_vnodes": 8, "least_even_node": "node1", "vnodes_min": 0,
+                    "vnodes_max": 1, "uneven": True, "recommended_partitions": 128})
+    equal(counters(cluster, "store_vnodes").count(0), 8)
+    equal(cluster.log(1).count(WARNING), 1)
+
+
+@case
+def the_configuration_check_warns_before_the_bootstrap():
+    path = os.path.join(cluster.dir, "other.conf")
+    for partitions in (8, 128):
+        with open(path, "w") as f:
+            f.write(f"[node]\nworkers = 16\ndata_dir = {cluster.dir}/none\n[cluster]\npartitions = {partitions}\n")
+        done = subprocess.run([os.path.join(BUILD, "clockwised"), "-t", "-c", path], capture_output=True, text=True)
+        equal((done.returncode, WARNING in done.stderr, "too few" in done.stderr), (0, partitions == 8, partitions == 8))
+
+
+def every_thread_of_a_worker_prefers_the_memory_of_its_cpu():
+    for worker in cluster.dump(1)["workers"]:
+        pid = cluster.children(1)[f"worker-{worker['index']}"]
+        node = glob.glob(f"/sys/devices/system/cpu/cpu{worker['cpu']}/node*")[0].rsplit("node", 1)[1]
+        threads = glob.glob(f"/proc/{pid}/task/*/numa_maps")
+        assert len(threads) > 1
+        for path in threads:
+            with open(path) as f:
+                maps = [line.split() for line in f]
+            equal({words[1] for words in maps}, {f"prefer:{node}"})
+            own = next(words for words in maps if any(word.endswith(f"/worker-{worker['index']}.seg") for word in words))
+            assert any(word.startswith(f"N{node}=") for word in own), own
+
+
+with open("/proc/self/status") as status:
+    if "Seccomp:\t0" not in status.read() or not os.path.exists("/proc/self/numa_maps"):
+        skip("NUMA policy", "the kernel has no NUMA support, or a seccomp filter may refuse set_mempolicy")
+    else:
+        case(every_thread_of_a_worker_prefers_the_memory_of_its_cpu)
+
+
+@case
+def an_empty_node_takes_the_same_disk_with_any_number_of_workers():
+    def journals():
+        return glob.glob(os.path.join(cluster.data_dir(1), "journal", "*", "*.wal"))
+    eventually("all journals are prepared", lambda: sum(map(os.path.getsize, journals())) >= 384 << 20)
+    equal((len(journals()), sum(map(os.path.getsize, journals()))), (3 * WORKERS, 384 << 20))
+
+
+@case
+def idle_workers_sleep_and_still_expire_keys():
+    with cluster.redis(1) as r:
+        equal(r.pipeline([("SET", f"key:{i}", "v", "PX", 5000) for i in range(40)]), ["OK"] * 40)
+    await_idle(cluster)
+    eventually("sleeping workers count as healthy", lambda: cluster.clockwise(1, "health")[0] == 0)
+    eventually("the keys expire without a request", lambda: sum(counters(cluster, "store_expired")) == 40)
+
+
+finish()

@@ -1,0 +1,202 @@
+/* Vnodes and preferred leaders per worker, and the warning about too few partitions. */
+#include "core/group/group_place.h"
+#include "core/protocol.h"
+#include "core/ring/claim.h"
+#include "core/ring/ring_balance.h"
+
+#include <setjmp.h>
+#include <stdarg.h>
+#include <string.h>
+
+#include <cmocka.h>
+
+static struct ring_view v;
+static struct ring_index walks;
+
+static void settle(void)
+{
+    memcpy(v.next, v.owner, sizeof v.next);
+    ring_index_build(&v, v.n, &walks);
+}
+
+/* The members after the last are ready to join. */
+static void found(uint16_t nodes, uint16_t workers, uint32_t partitions)
+{
+    memset(&v, 0, sizeof v);
+    v.epoch = 1;
+    v.q_bits = (uint8_t)__builtin_ctz(partitions);
+    v.n = 3;
+    v.member_count = nodes;
+    v.groups.databases = 16;
+    for (uint16_t m = 0; m < LIMIT_MEMBERS; m++)
+        v.members[m] = (struct member){.id.b = {(uint8_t)m, 1},
+                                       .workers = workers,
+                                       .weight = 100,
+                                       .protocol = PROTOCOL_NEWEST};
+    assert_int_equal(claim_found(&v), 0);
+    settle();
+}
+
+static struct ring_balance judge(void)
+{
+    struct ring_balance b;
+
+    ring_balance_judge(&v, &b);
+    return b;
+}
+
+/* Every worker is within a quarter of its node's mean, rounded outward. */
+static void assert_even(void)
+{
+    for (uint16_t m = 0; m < v.member_count; m++) {
+        uint32_t count[LIMIT_WORKERS] = {0}, sum = 0, workers = v.members[m].workers;
+
+        for (uint32_t p = 0; p < walks.partitions; p++)
+            if (ring_keeps(&walks, p, m)) {
+                count[ring_worker_of(p, (uint16_t)workers)]++;
+                sum++;
+            }
+        for (uint32_t w = 0; w < workers; w++)
+            assert_in_range(count[w], 3 * sum / (4 * workers), (5 * sum - 1) / (4 * workers) + 1);
+    }
+}
+
+static void change(void)
+{
+    uint16_t owner[LIMIT_PARTITIONS];
+    struct claim_quality quality;
+
+    assert_int_equal(claim_plan(&v, owner), 0);
+    claim_judge(&v, owner, &quality);
+    assert_int_equal(quality.repeats, 0);
+    assert_in_range(quality.moved, 1, walks.partitions * 125 / 100 / v.member_count);
+    memcpy(v.owner, owner, sizeof owner[0] << v.q_bits);
+    settle();
+}
+
+static void the_recommended_count_gives_every_worker_its_share(void **state)
+{
+    static const uint32_t shapes[][3] = {{1, 64, 512},   {3, 48, 512},   {3, 64, 512},
+                                         {4, 64, 1024},  {5, 32, 512},   {8, 64, 2048},
+                                         {10, 32, 1024}, {20, 16, 1024}, {20, 64, 4096}};
+
+    (void)state;
+    for (size_t i = 0; i < sizeof shapes / sizeof shapes[0]; i++) {
+        found((uint16_t)shapes[i][0], (uint16_t)shapes[i][1], 128);
+        assert_true(judge().uneven);
+        assert_int_equal(judge().recommended, shapes[i][2]);
+        found((uint16_t)shapes[i][0], (uint16_t)shapes[i][1], shapes[i][2]);
+        assert_false(judge().uneven);
+        assert_int_equal(judge().recommended, shapes[i][2]);
+        assert_even();
+    }
+}
+
+static void no_recommendation_for_one_node_is_uneven_itself(void **state)
+{
+    (void)state;
+    for (uint16_t workers = 1; workers <= LIMIT_WORKERS; workers++) {
+        found(1, workers, 128);
+        assert_true(workers > 16 || !judge().uneven);
+        found(1, workers, judge().recommended);
+        assert_false(judge().uneven);
+    }
+}
+
+static void workers_without_vnodes_are_counted(void **state)
+{
+    (void)state;
+    found(1, 16, 8);
+    assert_int_equal(judge().workers, 16);
+    assert_int_equal(judge().idle_workers, 8);
+    assert_int_equal(judge().recommended, 128);
+    v.groups.db0_linearizable = true;
+    assert_false(judge().uneven);
+
+    found(20, 1, 8); /* twelve nodes own nothing */
+    assert_int_equal(judge().idle_workers, 12);
+    found(250, 64, LIMIT_PARTITIONS);
+    assert_true(judge().uneven);
+    assert_int_equal(judge().recommended, LIMIT_PARTITIONS);
+}
+
+static void a_ring_stays_even_while_it_grows_and_shrinks(void **state)
+{
+    (void)state;
+    found(5, 12, 1024);
+    assert_even();
+    while (v.member_count < 16) {
+        v.members[v.member_count].workers = v.member_count % 2 == 0 ? 8 : 16;
+        v.member_count++;
+        change();
+        assert_even();
+    }
+    v.members[3].going = MEMBER_LEAVES;
+    change();
+    assert_false(judge().uneven);
+    assert_int_equal(judge().workers, 4 * 12 + 6 * 16 + 5 * 8);
+}
+
+static uint32_t most_leaders_of_a_worker(void)
+{
+    static uint8_t count[LIMIT_MEMBERS][LIMIT_WORKERS];
+    uint32_t most = 0;
+
+    memset(count, 0, sizeof count);
+    for (uint32_t group = 1; group < 16; group++) {
+        uint16_t ring[LIMIT_REPLICAS], members[LIMIT_REPLICAS];
+        uint32_t n = group_place(&v, &walks, group, ring), seen = 0;
+
+        assert_int_equal(group_place_leader_first(&v, &walks, group, members), n);
+        for (uint32_t i = 0; i < n * n; i++)
+            seen |= (uint32_t)(members[i / n] == ring[i % n]) << i % n;
+        assert_int_equal(seen, (1u << n) - 1);
+        uint32_t led = ++count[members[0]][group_worker_of(group, v.members[members[0]].workers)];
+
+        most = led > most ? led : most;
+    }
+    return most;
+}
+
+static void leaders_are_spread_over_workers(void **state)
+{
+    (void)state;
+    for (uint16_t nodes = 1; nodes <= 20; nodes += nodes < 8 ? 1 : 6)
+        for (uint16_t workers = 1; workers <= 64; workers += workers < 16 ? 1 : 16) {
+            uint32_t all = (uint32_t)nodes * workers, least = (15 + all - 1) / all;
+
+            found(nodes, workers, 128);
+            assert_in_range(most_leaders_of_a_worker(), least, all >= 30 ? 1 : least + 1);
+        }
+}
+
+static void the_first_primary_leads_while_a_member_is_older(void **state)
+{
+    (void)state;
+    found(3, 4, 128);
+    assert_int_equal(most_leaders_of_a_worker(), 2);
+    v.members[2].state = MEMBER_FAULTY;
+    assert_int_equal(most_leaders_of_a_worker(), 2);
+    v.members[2].protocol = PROTOCOL_EVEN_LEADERS - 1;
+    assert_int_equal(most_leaders_of_a_worker(), 4);
+    for (uint32_t group = 1; group < 16; group++) {
+        uint16_t members[LIMIT_REPLICAS];
+
+        group_place_leader_first(&v, &walks, group, members);
+        assert_memory_equal(members, walks.walk[group].member, 3 * sizeof members[0]);
+    }
+}
+
+int main(void)
+{
+    const struct CMUnitTest tests[] = {
+        cmocka_unit_test(the_recommended_count_gives_every_worker_its_share),
+        cmocka_unit_test(no_recommendation_for_one_node_is_uneven_itself),
+        cmocka_unit_test(workers_without_vnodes_are_counted),
+        cmocka_unit_test(a_ring_stays_even_while_it_grows_and_shrinks),
+        cmocka_unit_test(leaders_are_spread_over_workers),
+        cmocka_unit_test(the_first_primary_leads_while_a_member_is_older),
+    };
+
+    return cmocka_run_group_tests_name("every worker gets work", tests, NULL, NULL);
+}
