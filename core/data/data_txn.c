@@ -11,6 +11,8 @@
 
 #define COUNTER_MAX (((uint64_t)1 << DATA_COUNTER_BITS) - 1)
 
+#define GROW_ONCE_BYTES ((size_t)2 << 20)
+
 static void fail_with(struct data_txn *txn, int error, const char *text)
 {
     ASSERT(error < 0);
@@ -101,6 +103,13 @@ bool data_txn_next(struct data_txn *txn, struct slice prefix, struct data_row *r
            accept_row(txn, prefix, row);
 }
 
+/* Growing step by step would copy megabytes in one time slice of a script. Unused room takes no memory. */
+static void grow_once(struct buf *b)
+{
+    if (b != NULL && buf_len(b) > GROW_ONCE_BYTES && b->capacity < LIMIT_DATA_EFFECTS)
+        (void)buf_reserve(b, LIMIT_DATA_EFFECTS);
+}
+
 static void change_row(struct data_txn *txn, enum data_effect_kind kind, struct slice key,
                        const struct slice *parts, size_t count)
 {
@@ -109,6 +118,8 @@ static void change_row(struct data_txn *txn, enum data_effect_kind kind, struct 
 
     if (!spend(txn, &txn->rows_left, 1))
         return;
+    grow_once(txn->effects);
+    grow_once(txn->changes.out);
     /* The host gets the copy in the effects, so both always hold the same bytes. */
     int rc = data_effects_add(txn->effects, kind, key, parts, count, &effect);
     if (rc == 0 && buf_len(txn->effects) - txn->effects_start > LIMIT_DATA_EFFECTS)

@@ -128,14 +128,16 @@ int disk_rows_apply(struct disk_rows *r, struct slice effects)
 {
     struct slice rest = effects;
     struct data_effect effect;
-    size_t count = 0;
+    struct disk_room room = {0};
     int err;
 
-    for (; (err = data_effects_next(&rest, &effect)) == 0; count++)
+    while ((err = data_effects_next(&rest, &effect)) == 0) {
         if (slice_equal(effect.row.key, disk_tree_end()))
             return -ERR_FORMAT;
+        disk_table_plan(&r->live, &effect, hash_key(r, effect.row.key), &room);
+    }
     if (err == -ERR_NOTFOUND)
-        err = disk_table_reserve(&r->live, count, effects.len);
+        err = disk_table_reserve(&r->live, &room);
     while (err == 0 && data_effects_next(&effects, &effect) == 0) {
         if (disk_table_store(&r->live, &effect, hash_key(r, effect.row.key)) &&
             effect.kind == DATA_EFFECT_PUT)

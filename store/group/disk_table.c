@@ -9,7 +9,7 @@
 enum {
     ARENA_MIN = 2048,
     ARENA_MAX = 1 << 20, /* unless one reservation needs more */
-    SLOTS_MIN = 32,
+    SLOTS_MIN = 4,
     VALUE_STEP = 16, /* so that a counter that gains a digit mostly stays in place */
     NODE_MAX = sizeof(struct disk_node) + (DISK_TABLE_LEVELS + 1) * sizeof(void *) + VALUE_STEP
 };
@@ -33,44 +33,74 @@ void disk_table_free(struct disk_table *t)
         t->arena = arena->older;
         free(arena);
     }
-    free(t->slots);
+    for (size_t i = 0; i < DISK_TABLE_SHARDS; i++)
+        free(t->shards[i].slots);
     *t = (struct disk_table){0};
 }
 
-static int grow_slots(struct disk_table *t, size_t rows)
+/* The low bits of a hash choose the slot, and the high bits the levels. */
+static size_t shard_number(uint64_t hash)
 {
+    return (hash >> 32) % DISK_TABLE_SHARDS;
+}
+
+/* The shards grow when they are between 40 % and 75 % full. */
+static bool has_room(size_t number, size_t slot_count, size_t rows)
+{
+    return rows * 8 * DISK_TABLE_SHARDS <= slot_count * 3 * (DISK_TABLE_SHARDS + number + 1);
+}
+
+static int grow_shard(struct disk_table *t, size_t number, size_t rows)
+{
+    struct disk_shard *shard = &t->shards[number];
     size_t count = SLOTS_MIN;
 
-    while (count * 3 < rows * 4)
+    while (!has_room(number, count, rows))
         count *= 2;
     struct disk_slot *slots = calloc(count, sizeof *slots);
 
     if (slots == NULL)
         return -ERR_NOMEM;
-    for (size_t i = 0; i < t->slot_count; i++) {
-        size_t at = t->slots[i].hash & (count - 1);
+    for (size_t i = 0; i < shard->slot_count; i++) {
+        size_t at = shard->slots[i].hash & (count - 1);
 
-        if (t->slots[i].node == NULL)
+        if (shard->slots[i].node == NULL)
             continue;
         while (slots[at].node != NULL)
             at = (at + 1) & (count - 1);
-        slots[at] = t->slots[i];
+        slots[at] = shard->slots[i];
     }
-    free(t->slots);
-    t->bytes += (count - t->slot_count) * sizeof *slots;
-    t->slots = slots;
-    t->slot_count = count;
+    free(shard->slots);
+    t->bytes += (count - shard->slot_count) * sizeof *slots;
+    shard->slots = slots;
+    shard->slot_count = count;
     return 0;
 }
 
-int disk_table_reserve(struct disk_table *t, size_t count, size_t bytes)
+void disk_table_plan(const struct disk_table *t, const struct data_effect *effect, uint64_t hash,
+                     struct disk_room *room)
 {
-    size_t needed = bytes + count * NODE_MAX;
+    const struct disk_shard *shard = &t->shards[shard_number(hash)];
 
-    if (count == 0)
+    room->count++;
+    room->bytes += effect->row.key.len + effect->row.value.len;
+    room->in_shard[shard_number(hash)]++;
+    if (shard->slots != NULL)
+        __builtin_prefetch(&shard->slots[hash & (shard->slot_count - 1)]);
+}
+
+int disk_table_reserve(struct disk_table *t, const struct disk_room *room)
+{
+    size_t needed = room->bytes + room->count * NODE_MAX;
+
+    if (room->count == 0)
         return 0;
-    if ((t->count + count) * 4 > t->slot_count * 3 && grow_slots(t, t->count + count) != 0)
-        return -ERR_NOMEM;
+    for (size_t i = 0; i < DISK_TABLE_SHARDS; i++) {
+        size_t rows = t->shards[i].count + room->in_shard[i];
+
+        if (!has_room(i, t->shards[i].slot_count, rows) && grow_shard(t, i, rows) != 0)
+            return -ERR_NOMEM;
+    }
     if (t->arena != NULL && t->arena->capacity - t->arena->used >= needed)
         return 0;
     size_t extra = t->bytes / 4 < ARENA_MAX ? t->bytes / 4 : ARENA_MAX;
@@ -98,8 +128,10 @@ static void *take(struct disk_table *t, size_t bytes)
 /* The key's slot, or the free one that it would take. */
 static struct disk_slot *slot_of(const struct disk_table *t, struct slice key, uint64_t hash)
 {
+    const struct disk_shard *shard = &t->shards[shard_number(hash)];
+
     for (size_t at = hash;; at++) {
-        struct disk_slot *slot = &t->slots[at & (t->slot_count - 1)];
+        struct disk_slot *slot = &shard->slots[at & (shard->slot_count - 1)];
 
         if (slot->node == NULL ||
             (slot->hash == hash && slice_equal(disk_node_key(slot->node), key)))
@@ -130,6 +162,7 @@ static struct disk_node *insert(struct disk_table *t, struct slice key, uint64_t
         }
     }
     t->count++;
+    t->shards[shard_number(hash)].count++;
     return n;
 }
 
@@ -155,7 +188,7 @@ bool disk_table_store(struct disk_table *t, const struct data_effect *effect, ui
 
 const struct disk_node *disk_table_find(const struct disk_table *t, struct slice key, uint64_t hash)
 {
-    return t->count == 0 ? NULL : slot_of(t, key, hash)->node;
+    return t->shards[shard_number(hash)].count == 0 ? NULL : slot_of(t, key, hash)->node;
 }
 
 const struct disk_node *disk_table_seek(const struct disk_table *t, struct slice key)

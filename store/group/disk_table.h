@@ -7,6 +7,7 @@
 #include "core/data/data_effects.h"
 
 #define DISK_TABLE_LEVELS 12
+#define DISK_TABLE_SHARDS 16
 
 struct disk_node {
     uint8_t *value;
@@ -17,13 +18,25 @@ struct disk_node {
     struct disk_node *next[]; /* one for each level; the key follows */
 };
 
+/* A part of the hash index. The parts grow at different times, so that no write moves all rows. */
+struct disk_shard {
+    struct disk_slot *slots;
+    size_t slot_count; /* a power of two */
+    size_t count;
+};
+
+/* The room that some effects need. */
+struct disk_room {
+    size_t count, bytes;
+    uint32_t in_shard[DISK_TABLE_SHARDS];
+};
+
 /* All zero is an empty table. */
 struct disk_table {
     size_t bytes; /* allocated */
     size_t count;
     struct disk_node *first[DISK_TABLE_LEVELS];
-    struct disk_slot *slots;
-    size_t slot_count; /* a power of two */
+    struct disk_shard shards[DISK_TABLE_SHARDS];
     struct disk_arena *arena;
 };
 
@@ -48,10 +61,14 @@ static inline int disk_key_compare(struct slice a, struct slice b)
 
 void disk_table_free(struct disk_table *t);
 
-/* Make room for this many effects, with this many bytes of keys and values. 0 or -ERR_NOMEM. */
-int disk_table_reserve(struct disk_table *t, size_t count, size_t bytes);
+/* Add an effect to `room`, which starts as all zero. `hash` is a hash of its key. */
+void disk_table_plan(const struct disk_table *t, const struct data_effect *effect, uint64_t hash,
+                     struct disk_room *room);
 
-/* Store an effect for which room is reserved. `hash` is a hash of its key. Returns false if the table
+/* 0 or -ERR_NOMEM. */
+int disk_table_reserve(struct disk_table *t, const struct disk_room *room);
+
+/* Store an effect for which room is reserved. Returns false if the table
  * already had a row with this key that was not deleted. */
 bool disk_table_store(struct disk_table *t, const struct data_effect *effect, uint64_t hash);
 
