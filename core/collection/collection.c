@@ -763,24 +763,35 @@ static void move(struct collection *c, uint64_t id, double old_score, struct ite
     }
 }
 
+void collection_add(struct collection *c, struct item item)
+{
+    if (is_lent(c)) {
+        lent_put(c, item);
+        return;
+    }
+    collection_record(c, item);
+    insert_item(
+        c, has_type(c, DATA_ZSET) ? collection_search(c, sorts_before, &item) : collection_size(c),
+        item);
+}
+
 bool collection_put(struct collection *c, struct item item)
 {
-    bool sorted = has_type(c, DATA_ZSET);
     struct item old;
 
     if (is_lent(c))
         return lent_put(c, item);
     uint64_t id = find_id(c, item.member, &old);
 
-    if (id == 0 || has_type(c, DATA_HASH) || (sorted && old.score != item.score))
+    if (id == 0) {
+        collection_add(c, item);
+    } else if (has_type(c, DATA_HASH)) {
         collection_record(c, item);
-    if (id == 0)
-        insert_item(c, sorted ? collection_search(c, sorts_before, &item) : collection_size(c),
-                    item);
-    else if (has_type(c, DATA_HASH))
         overwrite(c, id, item);
-    else if (sorted && old.score != item.score)
+    } else if (has_type(c, DATA_ZSET) && old.score != item.score) {
+        collection_record(c, item);
         move(c, id, old.score, item);
+    }
     return id != 0;
 }
 

@@ -106,6 +106,9 @@ bool collection_delete(struct collection *c, struct slice member);
 /* Add a member, or change its value or score. */
 bool collection_put(struct collection *c, struct item item);
 
+/* Add a member that collection_find() has not found. It saves the second lookup. */
+void collection_add(struct collection *c, struct item item);
+
 /* Append about `count` items to a batch, in an order in which no member ever moves. Start with cursor 0.
  * Returns the next cursor, or 0 at the end. Not for lists. */
 uint64_t collection_scan(struct collection *c, uint64_t cursor, uint64_t count,

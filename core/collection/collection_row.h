@@ -43,7 +43,7 @@ static inline struct slice collection_row_key(struct data_row_key *key, const st
     unsigned bytes = id == 0 ? 0 : 8 - (unsigned)__builtin_clzll(id) / 8;
 
     data_row_elements(key, txn->state.epoch, generation);
-    data_row_add_number(key, kind + bytes, 1);
+    key->bytes[key->len++] = (uint8_t)(kind + bytes);
     return data_row_add_number(key, id, bytes);
 }
 

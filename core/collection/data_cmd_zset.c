@@ -63,11 +63,11 @@ static const double *parse_scores(struct data_call *call, uint32_t first)
 }
 
 /* Redis stores -0 as 0 in a small sorted set. */
-static void put_member(struct collection *zset, struct item item)
+static struct item without_negative_zero(struct item item)
 {
     if (item.score == 0)
         item.score = 0;
-    collection_put(zset, item);
+    return item;
 }
 
 /* Returns false if a condition excludes the member. Otherwise item->score is its new score. If that is
@@ -79,7 +79,7 @@ static bool add_member(struct collection *zset, struct zadd *zadd, struct item *
     if (!collection_find(zset, item->member, &old)) {
         if (zadd->xx)
             return false;
-        put_member(zset, *item);
+        collection_add(zset, without_negative_zero(*item));
         zadd->added++;
         return true;
     }
@@ -90,7 +90,7 @@ static bool add_member(struct collection *zset, struct zadd *zadd, struct item *
     if ((zadd->gt && item->score <= old.score) || (zadd->lt && item->score >= old.score))
         return false;
     if (item->score != old.score && !__builtin_isnan(item->score)) {
-        put_member(zset, *item);
+        collection_put(zset, without_negative_zero(*item));
         zadd->updated++;
     } else if (item->score == old.score && zset->key.lent != NULL) {
         collection_put(zset, old); /* it wins over a concurrent removal */

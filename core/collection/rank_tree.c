@@ -31,15 +31,53 @@ static uint8_t *store_id(uint8_t *p, uint64_t id, uint64_t previous)
     return varint_store(p, difference << 1 ^ -(difference >> 63));
 }
 
-/* *id holds the previous id. A NULL position stays NULL. */
-static const uint8_t *load_id(const uint8_t *p, const uint8_t *end, uint64_t *id)
-{
-    uint64_t zigzag;
+/* Every command decodes a node per level. It reads a copy that is padded with zeros, so that it checks the
+ * length only once. */
+struct reader {
+    const uint8_t *p;
+    bool malformed;
+};
 
-    if (p == NULL || (p = varint_load(p, end, &zigzag)) == NULL)
-        return NULL;
-    *id += zigzag >> 1 ^ -(zigzag & 1);
-    return *id != 0 ? p : NULL;
+static uint64_t take_long_number(struct reader *in)
+{
+    uint64_t number = 0;
+    const uint8_t *after = varint_load(in->p, in->p + VARINT_MAX, &number);
+
+    in->malformed |= after == NULL;
+    if (after != NULL)
+        in->p = after;
+    return number;
+}
+
+__attribute__((always_inline)) static inline uint64_t take_number(struct reader *in)
+{
+    const uint8_t *p = in->p;
+
+    if (p[0] < 0x80) {
+        in->p += 1;
+        return p[0];
+    }
+    if (p[1] > 0 && p[1] < 0x80) {
+        in->p += 2;
+        return (p[0] & 0x7fu) | (uint64_t)p[1] << 7;
+    }
+    if (p[1] >= 0x80 && p[2] > 0 && p[2] < 0x80) {
+        in->p += 3;
+        return (p[0] & 0x7fu) | (p[1] & 0x7fu) << 7 | (uint64_t)p[2] << 14;
+    }
+    struct reader copy = *in; /* so that *in can stay in registers */
+    uint64_t number = take_long_number(&copy);
+
+    *in = copy;
+    return number;
+}
+
+__attribute__((always_inline)) static inline uint64_t take_id(struct reader *in, uint64_t previous)
+{
+    uint64_t zigzag = take_number(in), id = previous + (zigzag >> 1 ^ -(zigzag & 1));
+
+    in->malformed |= id == 0;
+    return id;
 }
 
 static void write_node(struct rank_tree *tree, uint64_t level, struct rank_node *node)
@@ -71,29 +109,37 @@ static void write_node(struct rank_tree *tree, uint64_t level, struct rank_node 
 static bool decode_node(const struct rank_tree *tree, uint64_t level, struct slice value,
                         uint64_t count, struct rank_node *node)
 {
-    if (value.len == 0 || value.data[0] < (level == 0 ? 1 : 2) ||
+    uint8_t bytes[NODE_BYTES_MAX];
+    struct reader in = {bytes + 1, false};
+    struct rank_entry entry = {.count = 1};
+    bool searchable = tree->searchable;
+
+    if (value.len == 0 || value.len > sizeof bytes || value.data[0] < (level == 0 ? 1 : 2) ||
         value.data[0] > most_entries(level))
         return false;
-    const uint8_t *p = value.data + 1, *end = value.data + value.len;
-    struct rank_entry entry = {.count = 1};
+    memcpy(bytes, value.data, value.len);
+    memset(bytes + value.len, 0, sizeof bytes - value.len);
+    uint32_t len = node->len = bytes[0];
 
-    node->len = value.data[0];
-    for (uint32_t i = 0; i < node->len; i++) {
-        p = load_id(p, end, &entry.id);
-        if (tree->searchable && level == 0)
-            entry.first = entry.id;
-        else if (tree->searchable)
-            p = load_id(p, end, &entry.first);
-        if (level > 0 && i + 1 == node->len)
-            entry.count = count;
-        else if (level > 0 && p != NULL)
-            p = varint_load(p, end, &entry.count);
-        if (p == NULL || entry.count == 0 || entry.count > count)
+    if (level == 0) {
+        for (uint32_t i = 0; i < len; i++) {
+            entry.id = take_id(&in, entry.id);
+            entry.first = searchable ? entry.id : 0;
+            node->entries[i] = entry;
+        }
+        return !in.malformed && in.p == bytes + value.len && count == len;
+    }
+    for (uint32_t i = 0; i < len; i++) {
+        entry.id = take_id(&in, entry.id);
+        if (searchable)
+            entry.first = take_id(&in, entry.first);
+        entry.count = i + 1 < len ? take_number(&in) : count;
+        if (entry.count == 0 || entry.count > count)
             return false;
         count -= entry.count;
         node->entries[i] = entry;
     }
-    return p == end && count == 0;
+    return !in.malformed && in.p == bytes + value.len;
 }
 
 static bool read_node(struct rank_tree *tree, uint64_t level, struct rank_entry entry,
@@ -161,9 +207,12 @@ static bool descend(struct rank_tree *tree, uint64_t rank, bool inserting)
 
         if (node == NULL)
             return false;
-        for (node->at = 0; node->at + 1 < node->len && rank >= node->entries[node->at].count;)
-            rank -= node->entries[node->at++].count;
-        entry = node->entries[node->at];
+        uint32_t at = 0, last = node->len - 1;
+
+        while (at < last && rank >= node->entries[at].count)
+            rank -= node->entries[at++].count;
+        node->at = at;
+        entry = node->entries[at];
     }
     struct rank_node *leaf = visit(tree, 0, entry);
     if (leaf == NULL || rank >= leaf->len + (uint64_t)inserting) {
@@ -191,13 +240,18 @@ static void remove_entry(struct rank_node *node, uint32_t at)
     node->dirty = true;
 }
 
-/* Bring the parent's entry up to date. Its row does not hold the count of its last entry. */
-static void update_entry(struct rank_node *parent, uint32_t at, const struct rank_node *child)
+/* A branch's row does not hold the count of its last entry. */
+static void set_entry(struct rank_node *parent, uint32_t at, struct rank_entry entry)
 {
-    struct rank_entry old = parent->entries[at], entry = entry_for(child);
+    struct rank_entry old = parent->entries[at];
 
     parent->entries[at] = entry;
     parent->dirty |= entry.first != old.first || (entry.count != old.count && at + 1 < parent->len);
+}
+
+static void update_entry(struct rank_node *parent, uint32_t at, const struct rank_node *child)
+{
+    set_entry(parent, at, entry_for(child));
 }
 
 /* Move entries between two neighbours until the left one has `left_len`. */
@@ -315,10 +369,20 @@ void rank_tree_insert(struct rank_tree *tree, uint64_t rank, uint64_t item)
     insert_entry(&path[0], path[0].at, (struct rank_entry){item, tree->searchable ? item : 0, 1});
     tree->root.size++;
     for (uint64_t level = 0; level < tree->root.height; level++) {
-        if (path[level].len > most_entries(level))
+        bool splits = path[level].len > most_entries(level);
+
+        if (splits)
             split(tree, level);
-        if (level + 1 < tree->root.height)
-            update_entry(&path[level + 1], path[level + 1].at, &path[level]);
+        if (level + 1 == tree->root.height)
+            break;
+        struct rank_node *parent = &path[level + 1];
+
+        if (splits)
+            update_entry(parent, parent->at, &path[level]);
+        else
+            set_entry(parent, parent->at,
+                      (struct rank_entry){path[level].id, path[level].entries[0].first,
+                                          parent->entries[parent->at].count + 1});
     }
 }
 

@@ -32,6 +32,12 @@ struct slice data_row_add_number(struct data_row_key *key, uint64_t number, unsi
     uint8_t big_endian[8];
 
     ASSERT(bytes <= sizeof big_endian);
+    /* One store of a fixed size is much faster than a copy. */
+    if (bytes > 0 && key->len <= DATA_ROW_KEY_MAX - sizeof big_endian) {
+        store_le64(key->bytes + key->len, __builtin_bswap64(number << (64 - 8 * bytes)));
+        key->len += bytes;
+        return data_row_slice(key);
+    }
     store_le64(big_endian, __builtin_bswap64(number));
     return data_row_add_bytes(key, slice_of(big_endian + sizeof big_endian - bytes, bytes));
 }
@@ -59,9 +65,10 @@ struct slice data_row_space(struct data_row_key *key, enum data_space space)
 
 struct slice data_row_table(struct data_row_key *key, uint64_t epoch, enum data_table table)
 {
-    data_row_space(key, DATA_SPACE_EPOCH);
-    data_row_add_number(key, epoch, 8);
-    return data_row_add_number(key, table, 1);
+    key->bytes[0] = DATA_SPACE_EPOCH;
+    *store_le64(key->bytes + 1, __builtin_bswap64(epoch)) = (uint8_t)table;
+    key->len = DATA_TABLE_PREFIX;
+    return data_row_slice(key);
 }
 
 struct slice data_row_deletion(struct data_row_key *key, struct hash128 id)
@@ -87,7 +94,9 @@ struct slice data_row_expiry(struct data_row_key *key, uint64_t epoch, uint64_t 
 struct slice data_row_elements(struct data_row_key *key, uint64_t epoch, uint64_t generation)
 {
     data_row_table(key, epoch, DATA_TABLE_ELEMENT);
-    return data_row_add_number(key, generation, 8);
+    store_le64(key->bytes + DATA_TABLE_PREFIX, __builtin_bswap64(generation));
+    key->len += 8;
+    return data_row_slice(key);
 }
 
 struct slice data_row_garbage(struct data_row_key *key, uint64_t epoch, uint64_t generation)

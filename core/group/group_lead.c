@@ -88,7 +88,7 @@ void group_lead_end(struct group_replica *r, bool tell)
     if (tell && l->serving)
         r->set->host.event(r->set->host.context, r->group, GROUP_EVENT_STEPS_DOWN);
     if (!GROUP_BUG(SPECULATION_KEPT) || !tell)
-        group_rows_start_undo(&r->rows, NULL);
+        group_rows_step_down(&r->rows);
     free(l);
     r->lead = NULL;
 }

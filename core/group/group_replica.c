@@ -171,6 +171,7 @@ void group_set_opened(struct group_set *s, uint32_t group, int status,
     r->rows = (struct group_rows){.disk = disk, .slice_bytes = s->options.slice_bytes};
     r->parts = (struct group_parts){0};
     rand_seed(&r->rows.rand, s->host.random_bits(s->host.context));
+    r->rows.seed = rand_next(&r->rows.rand);
     r->damaged = disk->stored.damaged;
     r->applied = r->damaged ? disk->stored.base.point.index : disk->stored.applied;
     rest(r, LIFE_RUNNING);

@@ -21,7 +21,7 @@
 
 /* What counts toward a slice: passing a change, and a search for its row here or in a replica's table. */
 #define CHANGE_COST 32
-#define SEARCH_COST 192
+#define SEARCH_COST 448
 
 #define NOT_LOGGED UINT64_MAX
 
@@ -154,8 +154,6 @@ static void resize_index(struct group_rows *rows, size_t count)
 
     if (buckets == NULL)
         return;
-    if (old == NULL)
-        rows->seed = rand_next(&rows->rand);
     rows->buckets = buckets;
     rows->bucket_count = count;
     for (size_t i = 0; rows->row_count > 0 && i < old_count; i++) {
@@ -179,6 +177,7 @@ static struct group_row *add_row(struct group_rows *rows, struct slice key, uint
         (struct group_row){.hash = hash, .key_len = (uint16_t)key.len, .levels = (uint8_t)levels};
     memcpy(&row->next[levels], key.data, key.len);
     index_row(rows, row);
+    group_cache_drop(&rows->cache, hash);
     rows->bytes += row_size(levels, key.len);
     if (++rows->row_count > rows->most_rows)
         rows->most_rows = rows->row_count;
@@ -339,15 +338,20 @@ int group_rows_delete(struct group_rows *rows, struct slice key)
 
 int group_rows_get(struct group_rows *rows, struct slice key, struct slice *value)
 {
-    const struct group_row *row = rows->row_count > 0 ? find(rows, key, hash_of(rows, key)) : NULL;
+    uint32_t hash = hash_of(rows, key);
+    const struct group_row *row = rows->row_count > 0 ? find(rows, key, hash) : NULL;
 
     ASSERT(!rows->undoing);
     if (row != NULL) {
         *value = slice_of(row->change->value, row->change->len);
         return row->change->deleted ? -ERR_NOTFOUND : 0;
     }
+    if (group_cache_get(&rows->cache, key, hash, value))
+        return 0;
     int rc = rows->disk->get(rows->disk->log.context, key, value);
 
+    if (rc == 0)
+        group_cache_offer(&rows->cache, key, hash, *value);
     return rc == -ERR_CORRUPT && COORD_BUG(GROUP_DAMAGE_AS_ABSENT) ? -ERR_NOTFOUND : rc;
 }
 
@@ -466,6 +470,12 @@ void group_rows_start_undo(struct group_rows *rows, const struct group_change *s
     undo(rows, savepoint, slice_limit(rows));
 }
 
+void group_rows_step_down(struct group_rows *rows)
+{
+    group_rows_start_undo(rows, NULL);
+    group_cache_free(&rows->cache);
+}
+
 int group_rows_log(struct group_rows *rows, const struct group_change **logged, uint64_t index,
                    bool sliced, struct buf *effects)
 {
@@ -520,6 +530,7 @@ void group_rows_free(struct group_rows *rows)
     ASSERT(rows->bytes == 0 && rows->first_chunk == rows->last_chunk);
     if (rows->first_chunk != NULL)
         free_chunk(rows, rows->first_chunk);
+    group_cache_free(&rows->cache);
     free(rows->buckets);
     rows->buckets = NULL;
     rows->bucket_count = 0;

@@ -6,6 +6,7 @@
 #include "base/buf.h"
 #include "base/rand.h"
 #include "core/data/data_row.h"
+#include "core/group/group_cache.h"
 #include "core/group/group_disk.h"
 
 #define GROUP_ROWS_LEVELS 10
@@ -14,10 +15,11 @@ struct group_row;
 struct group_change;
 struct group_chunk;
 
-/* All zero, with `disk` set and `rand` seeded, is empty. */
+/* All zero, with `disk` and `seed` set and `rand` seeded, is empty. */
 struct group_rows {
     const struct group_disk *disk;
     struct rand rand;
+    uint64_t seed;  /* of the hashes of keys */
     uint64_t index; /* of the first entry that new changes can belong to; the caller keeps it */
     size_t bytes;   /* of memory */
 
@@ -29,13 +31,14 @@ struct group_rows {
 
     struct group_row **buckets; /* a hash index of the changed rows */
     size_t bucket_count, row_count, most_rows;
-    uint64_t seed;
 
     /* A skip list of them. It may lack the rows of the changes from `unsorted` on. */
     struct group_row *heads[GROUP_ROWS_LEVELS];
     unsigned levels;
     struct group_change *unsorted;
     size_t unsorted_count;
+
+    struct group_cache cache; /* of the disk's rows that have no change here */
 
     /* What group_rows_work() has left to do. */
     bool undoing;
@@ -70,6 +73,9 @@ void group_rows_undo(struct group_rows *rows, const struct group_change *savepoi
 
 /* The same, but only one slice now. The rows cannot be read or changed until the rest is done. */
 void group_rows_start_undo(struct group_rows *rows, const struct group_change *savepoint);
+
+/* The disk is about to get changes from another leader. Start to undo all, and forget its rows. */
+void group_rows_step_down(struct group_rows *rows);
 
 /* Give the changes after the savepoint *logged to the entry with this index, append them as effects, and
  * advance *logged. A change is left out if a later one replaces it. With `sliced` it stops after one

@@ -268,6 +268,53 @@ static void many_rows_stay_in_order_and_go_in_slices(void **state)
     group_rows_free(&rows);
 }
 
+static uint8_t element; /* the value of every row of this disk */
+static unsigned element_reads;
+
+static int get_element(void *context, struct slice key, struct slice *value)
+{
+    (void)context, (void)key;
+    element_reads++;
+    *value = slice_of(&element, 1);
+    return 0;
+}
+
+static uint8_t read_element(struct group_rows *rows, uint64_t generation)
+{
+    struct data_row_key key;
+    struct slice value;
+
+    assert_int_equal(group_rows_get(rows, data_row_elements(&key, 0, generation), &value), 0);
+    return value.data[0];
+}
+
+static void a_cached_row_outlasts_a_scan_but_not_a_change_or_a_step_down(void **state)
+{
+    struct group_rows rows = {.disk = &(struct group_disk){.get = get_element}};
+    const struct group_change *logged = NULL;
+    struct buf effects = {0};
+    struct data_row_key key;
+
+    (void)state;
+    rand_seed(&rows.rand, 1);
+    element = 1;
+    for (uint64_t other = 2; other < 50000; other++)
+        assert_int_equal(read_element(&rows, 1) + read_element(&rows, other), 2);
+    assert_int_equal(element_reads, 49999);
+    element = 2;
+    assert_int_equal(group_rows_put(&rows, data_row_elements(&key, 0, 1), slice_of(&element, 1)),
+                     0);
+    assert_int_equal(group_rows_log(&rows, &logged, 1, false, &effects), 0);
+    group_rows_retire(&rows, 1);
+    for (int i = 0; i < 10; i++)
+        assert_int_equal(read_element(&rows, 1), 2);
+    group_rows_step_down(&rows);
+    element = 3;
+    assert_int_equal(read_element(&rows, 1), 3);
+    buf_free(&effects);
+    group_rows_free(&rows);
+}
+
 /* Nodes of different versions exchange these bytes. */
 static void a_message_has_fixed_bytes_and_no_prefix_of_it_is_valid(void **state)
 {
@@ -296,6 +343,7 @@ int main(void)
         cmocka_unit_test(a_reply_is_kept_until_its_stream_has_it),
         cmocka_unit_test(a_full_table_forgets_its_oldest_stream_and_remembers_its_term),
         cmocka_unit_test(many_rows_stay_in_order_and_go_in_slices),
+        cmocka_unit_test(a_cached_row_outlasts_a_scan_but_not_a_change_or_a_step_down),
         cmocka_unit_test(a_message_has_fixed_bytes_and_no_prefix_of_it_is_valid),
     };
 

@@ -221,7 +221,7 @@ static void a_turn_logs_and_applies_only_a_slice_of_a_large_request(void **state
     (void)state;
     push_many(PROTOCOL_PARTS);
     assert_in_range(host.most_bytes, 1, 256 << 10);
-    assert_in_range(host.most_rows, 1, 1200);
+    assert_in_range(host.most_rows, 1, 600);
 }
 
 static void a_large_request_is_one_entry_while_a_member_cannot_read_parts(void **state)
