@@ -67,6 +67,10 @@ static inline const uint8_t *varint_load(const uint8_t *p, const uint8_t *end, u
 {
     uint64_t value = 0;
 
+    if (p < end && *p < 0x80) {
+        *x = *p;
+        return p + 1;
+    }
     for (unsigned shift = 0; p < end && shift < 7 * VARINT_MAX; shift += 7) {
         uint8_t byte = *p++;
 

@@ -89,6 +89,9 @@ struct object {
     struct request_id ids[LIMIT_IDS];
     uint32_t sibling_count;
     size_t causal_at, ids_at, siblings_at; /* offsets of these parts in encoded */
+    /* The first sibling and the offset of its end. Most objects have no other, so they are decoded once. */
+    struct sibling first;
+    size_t first_end;
 };
 
 /* Verify and decode. -ERR_CORRUPT if the checksum, any length or any bound is wrong, -ERR_VERSION

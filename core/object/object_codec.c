@@ -93,6 +93,7 @@ static const uint8_t *decode_sibling(struct sibling *s, const uint8_t *p, const 
     if (end - p < 1 + 8)
         return NULL;
     s->flags = p[0];
+    s->type = 0;
     s->dot.vnode = load_le64(p + 1);
     p = varint_load(p + 9, end, &s->dot.n);
     if (p == NULL || end - p < 8)
@@ -207,15 +208,17 @@ static bool check_siblings(struct object *o, const uint8_t *p, const uint8_t *en
     uint8_t flags = 0;
 
     for (uint32_t i = 0; i < o->sibling_count; i++) {
-        struct sibling s;
+        struct sibling other, *s = i == 0 ? &o->first : &other;
 
-        p = decode_sibling(&s, p, end);
-        if (p == NULL || !sibling_valid(&s) || dot_order(last, s.dot) >= 0)
+        p = decode_sibling(s, p, end);
+        if (p == NULL || !sibling_valid(s) || dot_order(last, s->dot) >= 0)
             return false;
-        last = s.dot;
-        flags |= s.flags;
-        if (s.time > o->causal.time)
-            o->causal.time = s.time;
+        if (i == 0)
+            o->first_end = (size_t)(p - o->encoded.data);
+        last = s->dot;
+        flags |= s->flags;
+        if (s->time > o->causal.time)
+            o->causal.time = s->time;
     }
     return p == end && o->encoded.data[0] == format_for(flags);
 }
@@ -296,7 +299,12 @@ bool object_next(const struct object *o, size_t *cursor, struct sibling *out)
 
     if (at == o->encoded.len)
         return false;
-    ASSERT(at >= o->siblings_at && at < o->encoded.len);
+    if (at == o->siblings_at) {
+        *out = o->first;
+        *cursor = o->first_end;
+        return true;
+    }
+    ASSERT(at > o->siblings_at && at < o->encoded.len);
     const uint8_t *base = o->encoded.data;
     const uint8_t *p = decode_sibling(out, base + at, base + o->encoded.len);
 

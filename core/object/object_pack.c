@@ -74,24 +74,37 @@ static bool split(struct slice packed, struct slice *key, struct sibling *s)
     return true;
 }
 
+/* The view is filled from the short form. Decoding the full form would only find the same fields again. */
 int object_unpack(struct object *o, struct slice packed, uint8_t *room)
 {
-    struct causal seen;
-    struct object_front front = {.causal = &seen, .sibling_count = 1};
-    struct sibling s;
-    uint8_t *p;
+    struct object_front front = {.causal = &o->causal, .sibling_count = 1};
+    struct sibling *s = &o->first;
 
-    if (!object_is_packed(packed) || packed.len > OBJECT_PACK_MAX || !split(packed, &front.key, &s))
+    if (!object_is_packed(packed) || packed.len > OBJECT_PACK_MAX || !split(packed, &front.key, s))
         return -ERR_CORRUPT;
-    seen.vector_count = 1;
-    seen.cloud_count = 0;
-    seen.vector[0] = s.dot;
-    if (object_bound(&front, OBJECT_SIBLING_MAX + s.value.len) > OBJECT_PACK_ROOM)
+    o->causal.vector_count = 1;
+    o->causal.cloud_count = 0;
+    o->causal.vector[0] = s->dot;
+    o->causal.time = s->time;
+    if (object_bound(&front, OBJECT_SIBLING_MAX + s->value.len) > OBJECT_PACK_ROOM)
         return -ERR_CORRUPT;
-    p = object_encode_sibling(object_encode_front(room, &front), &s);
-    if ((size_t)(p - room) > OBJECT_PACK_MAX)
+    uint8_t *siblings = object_encode_front(room, &front),
+            *end = object_encode_sibling(siblings, s);
+
+    object_encode_finish(room, end);
+    o->encoded = slice_of(room, (size_t)(end - room));
+    if (o->encoded.len > OBJECT_PACK_MAX || !dot_valid(s->dot) ||
+        (s->flags & SIBLING_TOMBSTONE && s->value.len > 0) ||
+        memcmp(room + OBJECT_CHECKSUM_AT, packed.data + 1, CHECKSUM) != 0)
         return -ERR_CORRUPT;
-    object_encode_length(room, p);
-    memcpy(room + OBJECT_CHECKSUM_AT, packed.data + 1, CHECKSUM);
-    return object_open(o, slice_of(room, (size_t)(p - room)));
+    o->key = slice_of(room + OBJECT_HEAD + varint_size(front.key.len), front.key.len);
+    o->id_count = 0;
+    o->sibling_count = 1;
+    o->causal_at = (size_t)(o->key.data - room) + o->key.len;
+    o->siblings_at = (size_t)(siblings - room);
+    o->ids_at = o->siblings_at - 2; /* the counts of IDs and of siblings take a byte each */
+    o->first_end = o->encoded.len;
+    s->type = 0;
+    s->value.data = end - s->value.len;
+    return 0;
 }

@@ -28,8 +28,8 @@ static inline bool object_is_packed(struct slice row)
     return row.len > 0 && (row.data[0] & 0xF0) == 0xA0;
 }
 
-/* Make the full form in `room` (OBJECT_PACK_ROOM bytes) and open it into o. -ERR_CORRUPT or
- * -ERR_VERSION; o then has no meaning. */
+/* Make the full form in `room` (OBJECT_PACK_ROOM bytes) and open it into o. After -ERR_CORRUPT,
+ * o has no meaning. */
 int object_unpack(struct object *o, struct slice packed, uint8_t *room);
 
 #endif

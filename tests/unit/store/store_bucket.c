@@ -118,6 +118,41 @@ static void a_plain_object_is_packed_and_comes_back_to_the_byte(void **state)
     }
 }
 
+static void an_unpacked_object_has_the_view_of_its_full_form(void **state)
+{
+    static const uint8_t bytes[400];
+    const struct object *a = &o.object, *b = &scratch.object;
+    struct buf object = {0};
+
+    (void)state;
+    for (size_t len = 0; len < sizeof bytes; len += 19) {
+        struct slice full =
+            kit_object(&object, slice_of(bytes, len), (struct dot){7, 1 + len * len},
+                       slice_of(bytes, sizeof bytes - len), len % 2 * 1999999999999);
+        size_t in_a = 0, in_b = 0;
+        struct sibling x, y;
+
+        assert_int_equal(bucket_next(full, &(size_t){0}, &o), 1);
+        struct slice packed = bucket_pack(full, &o);
+
+        assert_true(object_is_packed(packed));
+        assert_int_equal(bucket_next(packed, &(size_t){0}, &scratch), 1);
+        assert_true(slice_equal(a->encoded, b->encoded) && slice_equal(a->key, b->key));
+        assert_true(b->key.data - b->encoded.data == a->key.data - a->encoded.data);
+        assert_true(a->causal_at == b->causal_at && a->ids_at == b->ids_at &&
+                    a->siblings_at == b->siblings_at);
+        assert_true(causal_equal(&a->causal, &b->causal) && a->causal.time == b->causal.time);
+        assert_true(b->id_count == 0 && b->sibling_count == 1);
+        assert_true(object_next(a, &in_a, &x) && object_next(b, &in_b, &y) && in_a == in_b);
+        assert_true(dot_equal(x.dot, y.dot) && x.time == y.time && x.flags == y.flags &&
+                    x.expiry_ms == y.expiry_ms && x.expiry_time == y.expiry_time);
+        assert_true(x.value.len == y.value.len &&
+                    y.value.data - b->encoded.data == x.value.data - a->encoded.data);
+        assert_false(object_next(b, &in_b, &y));
+    }
+    buf_free(&object);
+}
+
 static void every_flipped_bit_and_every_cut_of_a_packed_object_is_noticed(void **state)
 {
     struct buf object = {0};
@@ -196,6 +231,7 @@ int main(void)
         cmocka_unit_test(replaces_one_object_and_keeps_the_others),
         cmocka_unit_test(every_flipped_bit_of_a_bucket_is_noticed),
         cmocka_unit_test(a_plain_object_is_packed_and_comes_back_to_the_byte),
+        cmocka_unit_test(an_unpacked_object_has_the_view_of_its_full_form),
         cmocka_unit_test(every_flipped_bit_and_every_cut_of_a_packed_object_is_noticed),
         cmocka_unit_test(a_bucket_of_several_objects_or_a_large_one_is_left_as_it_is),
         cmocka_unit_test(leaf_covers_the_bits_below_the_partition),
