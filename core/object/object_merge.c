@@ -272,6 +272,15 @@ static void encode_merged(const struct merge *m, const struct object_front *fron
     buf_filled(out, (size_t)(p - base));
 }
 
+/* The usual case at a replica: b is the next version of a, so the result is b to the byte. */
+static bool is_successor(const struct object *a, const struct object *b)
+{
+    return a->sibling_count == 1 && b->sibling_count == 1 && a->id_count + b->id_count == 0 &&
+           a->causal.cloud_count + b->causal.cloud_count == 0 &&
+           b->causal.vector_count < LIMIT_VECTOR && causal_includes(&b->causal, &a->causal) &&
+           causal_covers(&a->causal, a->first.dot) && !causal_covers(&a->causal, b->first.dot);
+}
+
 int object_merge(const struct object *a, const struct object *b, const struct request_heir *heir,
                  struct buf *out)
 {
@@ -282,6 +291,8 @@ int object_merge(const struct object *a, const struct object *b, const struct re
 
     if (!slice_equal(a->key, b->key))
         return -ERR_INVAL;
+    if (is_successor(a, b))
+        return buf_append(out, b->encoded.data, b->encoded.len);
     m.a = a;
     m.b = b;
     m.dead_count = m.id_count = 0;
