@@ -4,6 +4,8 @@
 #include "base/hash.h"
 #include "core/limits.h"
 
+#include <endian.h>
+
 uint16_t position_slot_of_key(struct slice key)
 {
     const uint8_t *open = key.len == 0 ? NULL : memchr(key.data, '{', key.len);
@@ -22,11 +24,9 @@ struct position position_of(struct slice key)
 {
     struct hash128 h = hash128(key.data, key.len);
     uint64_t high = ((uint64_t)position_slot_of_key(key) << 50) | (h.high & ((1ull << 50) - 1));
+    uint64_t words[2] = {htobe64(high), htobe64(h.low)};
     struct position p;
 
-    for (int i = 0; i < 8; i++) {
-        p.b[i] = (uint8_t)(high >> (56 - 8 * i));
-        p.b[8 + i] = (uint8_t)(h.low >> (56 - 8 * i));
-    }
+    memcpy(p.b, words, sizeof p.b);
     return p;
 }
