@@ -255,24 +255,32 @@ static bool awaits_more(const struct put *p, uint64_t now_us)
     return false;
 }
 
+/* Answer if the outcome is known. Before the deadline, that takes the coordinator's own copy. */
+static void try_answer(struct put *p, uint64_t now_us, struct put_actions *actions)
+{
+    bool durable = p->durable || COORD_BUG(ACK_BEFORE_DURABLE);
+    bool overdue = now_us >= p->setup.deadline_us;
+
+    if (!durable && !overdue)
+        return;
+    struct verdict v = judge_both(p);
+
+    p->delayed = durable && v.enough && awaits_more(p, now_us);
+    if (p->delayed)
+        return;
+    if (durable && v.enough)
+        answer(p, true, &v, actions);
+    else if (overdue || (v.hopeless && (!is_waiting(p, false) || next_fallback(p) == PUT_NOBODY) &&
+                         !try_later(p, now_us)))
+        answer(p, false, &v, actions);
+}
+
 /* Answer if that can be done, close if nothing is worth waiting for. */
 static void check(struct put *p, uint64_t now_us, struct put_actions *actions)
 {
-    struct verdict v = judge_both(p);
-    bool durable = p->durable || COORD_BUG(ACK_BEFORE_DURABLE);
-    bool sent = is_waiting(p, false);
-
-    p->delayed = !p->answered && durable && v.enough && awaits_more(p, now_us);
-    if (p->delayed)
-        return;
-    if (!p->answered && durable && v.enough)
-        answer(p, true, &v, actions);
-    else if (!p->answered && now_us >= p->setup.deadline_us)
-        answer(p, false, &v, actions);
-    else if (!p->answered && durable && v.hopeless && (!sent || next_fallback(p) == PUT_NOBODY) &&
-             !try_later(p, now_us))
-        answer(p, false, &v, actions);
-    if (!p->answered || sent || (now_us < p->linger_us && is_waiting(p, true)))
+    if (!p->answered)
+        try_answer(p, now_us, actions);
+    if (!p->answered || is_waiting(p, now_us < p->linger_us))
         return;
     if (p->durable || now_us >= p->setup.deadline_us)
         close_it(p, actions);
