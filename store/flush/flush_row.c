@@ -17,6 +17,7 @@ static void put_be32(uint8_t *out, uint32_t n)
 
 /* What a bucket adds to its leaf, and where it is in the indexes by time. */
 struct weight {
+    uint32_t objects;
     uint64_t sum;
     struct index_times times;
 };
@@ -30,6 +31,7 @@ static int weigh_bucket(struct flush *f, const struct position *pos, struct slic
 
     memset(w, 0, sizeof *w);
     while ((rc = bucket_next(bucket, &at, &f->reader)) == 1) {
+        w->objects++;
         index_times_add(&w->times, &f->reader.object);
         if (f->conf->leaves)
             w->sum += merkle_leaf_mix(pos, object_digest(&f->reader.object));
@@ -107,17 +109,22 @@ static int move_times(struct flush *f, const struct position *pos, const struct 
     return err != 0 ? err : move_time(f, LMDB_TOMBS, pos, before->tomb, after->tomb);
 }
 
-int flush_replace_bucket(struct flush *f, const struct position *pos, struct slice before,
-                         struct slice after)
+/* Weigh the bucket that is about to be replaced. Its last object stays open in f->reader. */
+static void weigh_old(struct flush *f, const struct position *pos, struct slice before,
+                      struct weight *old)
 {
-    struct weight old, new;
-    int err = weigh_bucket(f, pos, before, &old);
-
-    if (err != 0) { /* its share of the leaf cannot be known any more */
+    if (weigh_bucket(f, pos, before, old) != 0) { /* its share of the leaf is unknown now */
         f->amnesia = f->rebuild = true;
         f->v->work.corrupt++;
     }
-    err = weigh_bucket(f, pos, after, &new);
+}
+
+static int write_bucket(struct flush *f, const struct position *pos, const struct weight *old,
+                        struct slice after)
+{
+    struct weight new;
+    int err = weigh_bucket(f, pos, after, &new);
+
     if (err != 0)
         check_panic("an object in the write buffer is damaged; check the machine's memory");
     if (after.len > 0)
@@ -128,8 +135,17 @@ int flush_replace_bucket(struct flush *f, const struct position *pos, struct sli
     if (err == -ERR_NOTFOUND)
         err = 0;
     if (err == 0)
-        err = move_times(f, pos, &old.times, &new.times);
-    return err == 0 ? add_to_leaf(f, pos, new.sum - old.sum) : err;
+        err = move_times(f, pos, &old->times, &new.times);
+    return err == 0 ? add_to_leaf(f, pos, new.sum - old->sum) : err;
+}
+
+int flush_replace_bucket(struct flush *f, const struct position *pos, struct slice before,
+                         struct slice after)
+{
+    struct weight old;
+
+    weigh_old(f, pos, before, &old);
+    return write_bucket(f, pos, &old, after);
 }
 
 /* The bucket without the object of a key, into f->bucket. */
@@ -164,31 +180,28 @@ int flush_write_entry(struct flush *f, const struct wbuf_entry *e)
     int err = lmdb_write_get(f->v->env, LMDB_DATA, flush_position(&e->pos), &before);
 
     struct slice key = slice_of(e->data + e->key_at, e->key_len);
+    struct weight old;
 
     if (err != 0 && err != -ERR_NOTFOUND)
         return err;
+    weigh_old(f, &e->pos, before, &old);
     if (bucket_is_void(object, key)) {
         err = bucket_without(f, before, key);
         if (err != 0 && err != -ERR_CORRUPT && err != -ERR_VERSION)
             return err;
         after = slice_of(buf_head(&f->bucket), buf_len(&f->bucket));
-    } else if (before.len > 0) {
-        size_t at = 0;
-
-        /* Nearly always the bucket holds just an older object of this very key. */
-        if (bucket_next(before, &at, &f->reader) != 1 || at != before.len ||
-            !slice_equal(f->reader.object.key, key)) {
-            buf_clear(&f->bucket);
-            err = bucket_replace(before, key, object, &f->reader, &f->bucket);
-            if (err == 0)
-                after = slice_of(buf_head(&f->bucket), buf_len(&f->bucket));
-            else if (err != -ERR_CORRUPT && err != -ERR_VERSION)
-                return err;
-        }
+    } else if (before.len > 0 && (old.objects != 1 || !slice_equal(f->reader.object.key, key))) {
+        /* This is rare: nearly always the bucket holds just an older object of this very key. */
+        buf_clear(&f->bucket);
+        err = bucket_replace(before, key, object, &f->reader, &f->bucket);
+        if (err == 0)
+            after = slice_of(buf_head(&f->bucket), buf_len(&f->bucket));
+        else if (err != -ERR_CORRUPT && err != -ERR_VERSION)
+            return err;
     }
     f->records++;
     f->bytes += after.len;
-    return flush_replace_bucket(f, &e->pos, before, after);
+    return write_bucket(f, &e->pos, &old, after);
 }
 
 /* Drop the row that the walk has come to, which is damaged or lies where it does not belong, and go on behind
