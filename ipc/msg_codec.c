@@ -1,138 +1,37 @@
-/* The only file that includes msgpack.h. Runs in every process; must not decode a byte that
- * ipc/msg_check.c has not walked.
+/* The only file in ipc/ that includes msgpack.h. Runs in every process.
  *
- * One generic encoder and decoder serve all tables: an X-macro turns each message into a shape, a
- * string with one letter for each field in order, from which the field's place in the structure
- * follows by the rules of alignment that all our compilers share (asserted at each use). */
+ * An X-macro turns each message into three functions, which bound, write and read its fields in order. Messages are
+ * flat, so the decoder reads them in one pass, without msgpack-c and without memory of its own. */
 #include "ipc/msg_codec.h"
 
 #include "base/check.h"
 #include "base/err.h"
-#include "core/limits.h"
 #include "ipc/msg_check.h"
 
 #include <msgpack.h>
 #include <stdlib.h>
 
-struct shape {
-    const char
-        *fields;   /* '8', '4', '1': unsigned number of so many bytes; 'b': bytes; NULL: none */
-    uint16_t size; /* of the structure */
-};
-
-static const struct shape msg_shapes[] = {
-#define SHAPES         "core/proto/msg.def"
-#define SHAPE_OF(name) msg_##name
-#include "ipc/msg_shape.def"
-};
-
-static const struct shape control_shapes[] = {
-#define SHAPES         "ipc/control.def"
-#define SHAPE_OF(name) control_##name
-#include "ipc/msg_shape.def"
-};
-
-static const struct shape gossip_shapes[] = {
-#define SHAPES         "core/proto/gossip.def"
-#define SHAPE_OF(name) gossip_##name
-#include "ipc/msg_shape.def"
-};
-
-static const struct shape repair_shapes[] = {
-#define SHAPES         "core/proto/repair.def"
-#define SHAPE_OF(name) repair_##name
-#include "ipc/msg_shape.def"
-};
-
 #define COUNT(table) (sizeof(table) / sizeof((table)[0]))
 
 struct msg_codec {
-    msgpack_zone zone;
+    char unused;
 };
 
 struct msg_codec *msg_codec_new(void)
 {
     struct msg_codec *c = malloc(sizeof *c);
 
-    if (c == NULL || !msgpack_zone_init(&c->zone, MSGPACK_ZONE_CHUNK_SIZE))
+    if (c == NULL)
         check_panic("no memory for a message decoder");
     return c;
 }
 
 void msg_codec_free(struct msg_codec *c)
 {
-    if (c == NULL)
-        return;
-    msgpack_zone_destroy(&c->zone);
     free(c);
 }
 
-static size_t field_size(char type)
-{
-    return type == 'b' ? sizeof(struct slice) : (size_t)(type - '0');
-}
-
-/* The place of the next field of this type at or after offset. */
-static size_t field_at(char type, size_t offset)
-{
-    size_t align = type == 'b' ? _Alignof(struct slice) : field_size(type);
-
-    return (offset + align - 1) / align * align;
-}
-
-static bool shape_fits(const struct shape *shape, size_t end)
-{
-    return end <= shape->size && shape->size - end < sizeof(uint64_t);
-}
-
-static uint64_t load_number(const uint8_t *from, char type)
-{
-    uint32_t u32;
-    uint64_t u64;
-
-    switch (type) {
-    case '1':
-        return *from;
-    case '4':
-        memcpy(&u32, from, sizeof u32);
-        return u32;
-    default:
-        memcpy(&u64, from, sizeof u64);
-        return u64;
-    }
-}
-
-static int store_number(uint8_t *to, char type, uint64_t value)
-{
-    uint32_t u32 = (uint32_t)value;
-
-    if (type == '8') {
-        memcpy(to, &value, sizeof value);
-    } else if (type == '4' && value <= UINT32_MAX) {
-        memcpy(to, &u32, sizeof u32);
-    } else if (type == '1' && value <= UINT8_MAX) {
-        *to = (uint8_t)value;
-    } else {
-        return -ERR_FORMAT;
-    }
-    return 0;
-}
-
-static size_t bound_of(const struct shape *shape, const uint8_t *body)
-{
-    size_t bound = 3 + 5, offset = 0; /* array head, message number */
-
-    for (const char *f = shape->fields; *f != 0; f++) {
-        offset = field_at(*f, offset);
-        bound += *f == 'b' ? 5 + ((const struct slice *)(const void *)(body + offset))->len
-                           : field_size(*f) + 1;
-        offset += field_size(*f);
-    }
-    ASSERT(shape_fits(shape, offset));
-    return bound;
-}
-
-/* The room is reserved beforehand, so the writer only moves a cursor. */
+/* The room is reserved beforehand, so the writer only moves a cursor and cannot fail. */
 static int write_out(void *cursor, const char *data, size_t len)
 {
     uint8_t **at = cursor;
@@ -142,59 +41,138 @@ static int write_out(void *cursor, const char *data, size_t len)
     return 0;
 }
 
-static int encode(const struct shape *shape, uint32_t number, const void *fields, struct buf *out)
+static uint8_t *put_array(uint8_t *at, uint32_t count)
 {
-    const uint8_t *body = fields;
-    size_t before = buf_len(out), bound = bound_of(shape, body), offset = 0;
-    msgpack_packer packer;
-    int failed = 0;
+    msgpack_pack_array(&(msgpack_packer){&at, write_out}, count);
+    return at;
+}
 
-    uint8_t *start = buf_reserve(out, bound), *at = start;
+static uint8_t *put_number(uint8_t *at, uint64_t n)
+{
+    msgpack_pack_uint64(&(msgpack_packer){&at, write_out}, n);
+    return at;
+}
 
-    if (start == NULL)
-        return out->limit != 0 && bound > out->limit - before ? -ERR_LIMIT : -ERR_NOMEM;
-    msgpack_packer_init(&packer, &at, write_out);
-    failed |= msgpack_pack_array(&packer, strlen(shape->fields) + 1);
-    failed |= msgpack_pack_uint32(&packer, number);
-    for (const char *f = shape->fields; *f != 0; f++) {
-        offset = field_at(*f, offset);
-        if (*f == 'b') {
-            const struct slice *s = (const struct slice *)(const void *)(body + offset);
+static uint8_t *put_bytes(uint8_t *at, struct slice s)
+{
+    ASSERT(s.len <= UINT32_MAX);
+    msgpack_pack_bin(&(msgpack_packer){&at, write_out}, s.len);
+    if (s.len > 0)
+        memcpy(at, s.data, s.len);
+    return at + s.len;
+}
 
-            ASSERT(s->len <= UINT32_MAX);
-            failed |= msgpack_pack_bin(&packer, s->len);
-            failed |= s->len == 0 ? 0 : msgpack_pack_bin_body(&packer, s->data, s->len);
-        } else {
-            failed |= msgpack_pack_uint64(&packer, load_number(body + offset, *f));
-        }
-        offset += field_size(*f);
-    }
-    ASSERT(!failed && (size_t)(at - start) <= bound);
-    buf_filled(out, (size_t)(at - start));
+/* After a failure or the array's last element, every field reads as zero or empty. */
+struct reader {
+    struct slice in;
+    uint64_t left; /* elements of the array */
+    bool failed;
+};
+
+/* A msgpack format family. Its first byte holds a small number itself, or says how many bytes of a number follow. */
+struct family {
+    uint8_t small, small_count; /* the first byte for 0, and how many numbers have such a byte */
+    uint8_t first, count;       /* the first bytes of the longer forms, each twice as wide */
+    uint8_t width;              /* of the number after `first` */
+};
+
+static const struct family numbers = {0x00, 128, 0xcc, 4, 1}, binaries = {0, 0, 0xc4, 3, 1},
+                           arrays = {0x90, 16, 0xdc, 2, 2};
+
+static uint64_t fail(struct reader *r)
+{
+    r->failed = true;
+    r->left = 0;
     return 0;
 }
 
-static int decode_fields(const struct shape *shape, const msgpack_object_array *array, void *fields)
+static void skip(struct slice *in, size_t len)
 {
-    uint8_t *body = fields;
-    size_t offset = 0;
-    uint32_t i = 1;
+    *in = slice_of(in->data + len, in->len - len);
+}
 
-    memset(body, 0, shape->size);
-    for (const char *f = shape->fields; *f != 0 && i < array->size; f++, i++) {
-        const msgpack_object *o = &array->ptr[i];
+/* The value of the next element if it is a number, or its length if it is a binary or an array. */
+static inline uint64_t take_head(struct reader *r, const struct family *f)
+{
+    if (r->left == 0)
+        return 0;
+    if (r->in.len == 0)
+        return fail(r);
+    const uint8_t *at = r->in.data;
+    uint8_t small = (uint8_t)(at[0] - f->small), form = (uint8_t)(at[0] - f->first);
+    uint64_t n = 0;
 
-        offset = field_at(*f, offset);
-        if (*f == 'b') {
-            if (o->type != MSGPACK_OBJECT_BIN)
-                return -ERR_FORMAT;
-            *(struct slice *)(void *)(body + offset) = slice_of(o->via.bin.ptr, o->via.bin.size);
-        } else if (o->type != MSGPACK_OBJECT_POSITIVE_INTEGER ||
-                   store_number(body + offset, *f, o->via.u64) != 0) {
-            return -ERR_FORMAT;
-        }
-        offset += field_size(*f);
+    r->left--;
+    if (small < f->small_count) {
+        skip(&r->in, 1);
+        return small;
     }
+    if (form >= f->count || (size_t)f->width << form >= r->in.len)
+        return fail(r);
+    size_t width = (size_t)f->width << form;
+
+    for (size_t i = 1; i <= width; i++)
+        n = n << 8 | at[i];
+    skip(&r->in, 1 + width);
+    return n;
+}
+
+static uint64_t take_number(struct reader *r, uint64_t most)
+{
+    uint64_t n = take_head(r, &numbers);
+
+    return n <= most ? n : fail(r);
+}
+
+static struct slice take_bytes(struct reader *r)
+{
+    if (r->left == 0)
+        return slice_of(NULL, 0);
+    uint64_t len = take_head(r, &binaries);
+    struct slice s = slice_of(r->in.data, len <= r->in.len ? len : fail(r));
+
+    skip(&r->in, s.len);
+    return s;
+}
+
+struct shape {
+    size_t (*bound)(const void *fields); /* NULL: no message has this number */
+    uint8_t *(*put)(uint8_t *at, const void *fields);
+    void (*take)(struct reader *r, void *fields);
+    uint32_t elements; /* the number and the fields */
+};
+
+#define SHAPES         "core/proto/msg.def"
+#define SHAPE_OF(name) msg_##name
+#define SHAPE_TABLE    msg_shapes
+#include "ipc/msg_shape.def"
+
+#define SHAPES         "ipc/control.def"
+#define SHAPE_OF(name) control_##name
+#define SHAPE_TABLE    control_shapes
+#include "ipc/msg_shape.def"
+
+#define SHAPES         "core/proto/gossip.def"
+#define SHAPE_OF(name) gossip_##name
+#define SHAPE_TABLE    gossip_shapes
+#include "ipc/msg_shape.def"
+
+#define SHAPES         "core/proto/repair.def"
+#define SHAPE_OF(name) repair_##name
+#define SHAPE_TABLE    repair_shapes
+#include "ipc/msg_shape.def"
+
+static int encode(const struct shape *shape, uint32_t number, const void *fields, struct buf *out)
+{
+    size_t bound = shape->bound(fields);
+    uint8_t *start = buf_reserve(out, bound);
+
+    if (start == NULL)
+        return out->limit != 0 && bound > out->limit - buf_len(out) ? -ERR_LIMIT : -ERR_NOMEM;
+    uint8_t *end = shape->put(put_number(put_array(start, shape->elements), number), fields);
+
+    ASSERT((size_t)(end - start) <= bound);
+    buf_filled(out, (size_t)(end - start));
     return 0;
 }
 
@@ -202,31 +180,28 @@ static int decode_fields(const struct shape *shape, const msgpack_object_array *
 static int decode(struct msg_codec *c, const struct shape *table, size_t table_size,
                   struct slice *in, uint32_t *number, void *fields)
 {
-    size_t len = msg_check_value(*in), at = 0;
-    msgpack_object object;
+    struct reader r = {.in = *in, .left = 1};
 
-    if (len == 0)
+    (void)c;
+    r.left = take_head(&r, &arrays);
+    if (r.left == 0)
         return -ERR_FORMAT;
-    msgpack_zone_clear(&c->zone);
-    if (msgpack_unpack((const char *)in->data, len, &at, &c->zone, &object) !=
-            MSGPACK_UNPACK_SUCCESS ||
-        at != len)
+    *number = (uint32_t)take_number(&r, table_size - 1);
+    if (r.failed || table[*number].bound == NULL)
         return -ERR_FORMAT;
-    if (object.type != MSGPACK_OBJECT_ARRAY || object.via.array.size == 0 ||
-        object.via.array.ptr[0].type != MSGPACK_OBJECT_POSITIVE_INTEGER)
+    table[*number].take(&r, fields);
+    /* The fields that a newer version has added may be of any type. */
+    size_t len = r.left == 0 ? in->len - r.in.len : msg_check_value(*in);
+
+    if (r.failed || len == 0)
         return -ERR_FORMAT;
-    uint64_t n = object.via.array.ptr[0].via.u64;
-    if (n >= table_size || table[n].fields == NULL)
-        return -ERR_FORMAT;
-    *number = (uint32_t)n;
-    in->data += len;
-    in->len -= len;
-    return decode_fields(&table[n], &object.via.array, fields);
+    skip(in, len);
+    return 0;
 }
 
 static const struct shape *shape_of(const struct shape *table, size_t size, unsigned kind)
 {
-    ASSERT(kind < size && table[kind].fields != NULL);
+    ASSERT(kind < size && table[kind].bound != NULL);
     return &table[kind];
 }
 
@@ -252,12 +227,12 @@ int msg_codec_encode_repair(const struct repair *m, struct buf *out)
 
 size_t msg_codec_bound_repair(const struct repair *m)
 {
-    return bound_of(shape_of(repair_shapes, COUNT(repair_shapes), m->kind), (const uint8_t *)&m->u);
+    return shape_of(repair_shapes, COUNT(repair_shapes), m->kind)->bound(&m->u);
 }
 
 size_t msg_codec_bound(const struct msg *m)
 {
-    return bound_of(shape_of(msg_shapes, COUNT(msg_shapes), m->kind), (const uint8_t *)&m->u);
+    return shape_of(msg_shapes, COUNT(msg_shapes), m->kind)->bound(&m->u);
 }
 
 int msg_codec_decode(struct msg_codec *c, struct slice in, struct msg *out)

@@ -3,11 +3,11 @@
  *
  * A message is a msgpack array [number, field, ...]. Decoders ignore fields past the ones they know
  * and set missing ones to zero or empty, so that a newer side may add fields at the end. Unknown
- * numbers, other types and values out of a field's range are -ERR_FORMAT. Input is walked by
- * ipc/msg_check.h before msgpack-c sees it.
+ * numbers, other types and values out of a field's range are -ERR_FORMAT. ipc/msg_check.h walks
+ * the fields that a decoder does not know.
  *
  * Nothing here blocks. Encoding allocates nothing but growth of the buffer; decoding allocates
- * nothing in the steady state. */
+ * nothing. */
 #ifndef CLOCKWISE_IPC_MSG_CODEC_H
 #define CLOCKWISE_IPC_MSG_CODEC_H
 

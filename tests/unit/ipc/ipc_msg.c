@@ -176,8 +176,9 @@ static void test_other_versions(void **state)
 {
     struct msg back;
 
-    /* PING of a newer side that has added a map, and of older ones that lack a field or both. */
-    assert_int_equal(msg_codec_decode(*state, slice_str("\x94\x02\x07\x01\x81\x01\x02"), &back), 0);
+    /* PING of a newer side that has added a map, and of older ones that lack some fields or all. */
+    assert_int_equal(msg_codec_decode(*state, slice_str("\x95\x02\x07\x01\x01\x81\x01\x02"), &back),
+                     0);
     assert_int_equal(back.kind, MSG_PING);
     assert_int_equal(back.u.PING.token, 7);
     assert_int_equal(back.u.PING.heard, 1);
@@ -186,6 +187,20 @@ static void test_other_versions(void **state)
     assert_int_equal(back.u.PING.heard, 0);
     assert_int_equal(msg_codec_decode(*state, slice_str("\x91\x02"), &back), 0);
     assert_int_equal(back.u.PING.token, 0);
+}
+
+static void test_wide_forms(void **state)
+{
+    struct msg back;
+
+    /* PING as array 16 and array 32, with numbers that are longer than they need be. */
+    assert_int_equal(DECODE(*state, "\xdc\0\2\xcc\x02\xcf\0\0\0\0\0\0\0\7"), 0);
+    assert_int_equal(
+        msg_codec_decode(*state, slice_of("\xdd\0\0\0\2\xcd\0\2\xce\1\2\3\4", 13), &back), 0);
+    assert_int_equal(back.u.PING.token, 0x01020304);
+    /* Unknown fields are walked: a declared one must be there, and whole. */
+    assert_int_equal(DECODE(*state, "\x95\x02\x07\x01\x01"), -ERR_FORMAT);
+    assert_int_equal(DECODE(*state, "\xdd\xff\xff\xff\xff\x02\x07\x01\x01"), -ERR_FORMAT);
 }
 
 static void test_nesting(void **state)
@@ -277,6 +292,7 @@ int main(void)
         {"declared counts, wrong types and unknown numbers are refused", test_refused, setup,
          teardown, NULL},
         {"fields may be missing or added at the end", test_other_versions, setup, teardown, NULL},
+        {"wide forms of arrays and numbers are read", test_wide_forms, setup, teardown, NULL},
         {"nesting and element counts are bounded", test_nesting, setup, teardown, NULL},
         {"control messages survive a round trip", test_control, setup, teardown, NULL},
         {"gossip messages follow one another", test_gossip_sequence, setup, teardown, NULL},
