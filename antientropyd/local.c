@@ -37,7 +37,6 @@ struct voice {
 struct local {
     struct local_conf conf;
     struct loop *loop;
-    struct msg_codec *codec;
     uint64_t next_request;
     struct pending pending[PENDING];
     struct voice voices[LIMIT_WORKERS];
@@ -106,7 +105,7 @@ static bool flush(struct voice *v)
 static int take(struct local *l, struct slice payload)
 {
     struct repair m;
-    int rc = msg_codec_decode_repair(l->codec, payload, &m);
+    int rc = msg_codec_decode_repair(payload, &m);
     uint64_t *request = rc == 0 ? request_of(&m) : NULL;
 
     if (request == NULL)
@@ -189,7 +188,6 @@ struct local *local_new(const struct local_conf *conf, struct loop *loop)
         return NULL;
     l->conf = *conf;
     l->loop = loop;
-    l->codec = msg_codec_new();
     for (uint16_t i = 0; i < LIMIT_WORKERS; i++) {
         l->voices[i].local = l;
         l->voices[i].worker = i;

@@ -61,7 +61,6 @@ struct peers {
     struct peers_conf conf;
     struct peers_events events;
     struct loop *loop;
-    struct msg_codec *codec;
     struct loop_watch listener;
     struct loop_task reap_task;
     struct loop_timer pace;
@@ -270,7 +269,7 @@ static int take(struct peer *p, struct slice payload)
 {
     struct peers *s = p->set;
     struct repair m;
-    int rc = msg_codec_decode_repair(s->codec, payload, &m);
+    int rc = msg_codec_decode_repair(payload, &m);
 
     if (rc != 0)
         return rc;
@@ -531,12 +530,10 @@ struct peers *peers_new(const struct peers_conf *conf, const struct peers_events
     s->conf = *conf;
     s->events = *events;
     s->loop = loop;
-    s->codec = msg_codec_new();
     s->budget = 1 << 20;
     s->tokens_us = clock_mono_us();
     if (conf->listen_fd >= 0 &&
         loop_add(loop, &s->listener, conf->listen_fd, EPOLLIN, on_accept, s) != 0) {
-        msg_codec_free(s->codec);
         free(s);
         return NULL;
     }

@@ -45,7 +45,6 @@ struct gossipd {
     struct child child;
     struct conf conf;
     struct loop *loop;
-    struct msg_codec *codec;
     struct packet_box box;
     struct membership members;
     void *member_memory;

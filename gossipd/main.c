@@ -111,7 +111,7 @@ int gossipd_take(struct gossipd *g, const struct node_id *sender,
 
     member_set_wall(&g->members, clock_machine_ms());
     while (messages.len > 0) {
-        int rc = msg_codec_next_gossip(g->codec, &messages, &m);
+        int rc = msg_codec_next_gossip(&messages, &m);
 
         if (rc == 0 && m.kind == GOSSIP_SETTINGS)
             rc = settings_receive(g, sender, &m.u.SETTINGS);
@@ -227,7 +227,7 @@ static void on_verdict(void *arg, uint32_t events)
 
         if (n < 0)
             break;
-        if (msg_codec_decode_control(g->codec, slice_of(bytes, (size_t)n), &c) != 0 ||
+        if (msg_codec_decode_control(slice_of(bytes, (size_t)n), &c) != 0 ||
             (c.kind != CONTROL_PEER_DOWN && c.kind != CONTROL_PEER_UP)) {
             counter_add(g->counters, CTR_gossip_bad, 1);
             continue;
@@ -474,7 +474,6 @@ int main(int argc, char **argv)
     g->loop = loop_new();
     if (g->loop == NULL)
         give_up("start", -ERR_NOMEM, "cannot create the event loop");
-    g->codec = msg_codec_new();
     if (aside_open(&g->saver, g->loop) != 0 || seeds_open(g) != 0 || settings_configure(g) != 0)
         give_up("start", -ERR_LIMIT, "out of file descriptors or memory");
     child_attach(&g->child, g->loop, &child_ops, g);

@@ -83,7 +83,7 @@ void gossipd_load(struct gossipd *g)
     struct gossip m;
     int rc = ring_file_load(dir, &content, &in);
 
-    while (rc == 0 && in.len > 0 && msg_codec_next_gossip(g->codec, &in, &m) == 0)
+    while (rc == 0 && in.len > 0 && msg_codec_next_gossip(&in, &m) == 0)
         restore(g, &m);
     if (rc != 0 && rc != -ERR_NOTFOUND)
         log_error("cannot read %s/" RING_FILE

@@ -80,7 +80,6 @@ static void copy_text(char out[CHANNEL_TEXT], struct slice text)
 
 int channel_receive(int fd, enum channel_sender sender, struct channel_msg *out)
 {
-    static struct msg_codec *codec;
     uint8_t in[CHANNEL_BYTES];
     struct control m;
     ssize_t n = recv(fd, in, sizeof in, MSG_DONTWAIT | MSG_TRUNC);
@@ -89,10 +88,7 @@ int channel_receive(int fd, enum channel_sender sender, struct channel_msg *out)
         return 0;
     if (n <= 0)
         return -ERR_CLOSED;
-    if (codec == NULL)
-        codec = msg_codec_new();
-    if ((size_t)n > sizeof in ||
-        msg_codec_decode_control(codec, slice_of(in, (size_t)n), &m) != 0 ||
+    if ((size_t)n > sizeof in || msg_codec_decode_control(slice_of(in, (size_t)n), &m) != 0 ||
         !(senders_of(m.kind) & (unsigned)sender))
         return -ERR_FORMAT;
     memset(out, 0, sizeof *out);

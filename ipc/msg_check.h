@@ -1,5 +1,5 @@
-/* A walk over msgpack bytes from outside, before any decoder allocates for them: five bytes can
- * declare an array of four thousand million elements. Pure. */
+/* A walk over msgpack bytes from outside, which finds the end of a message whose fields the decoder
+ * does not all know. Pure. */
 #ifndef CLOCKWISE_IPC_MSG_CHECK_H
 #define CLOCKWISE_IPC_MSG_CHECK_H
 
@@ -10,7 +10,7 @@
  * MSG_CHECK_ELEMENTS elements altogether, or using the reserved byte 0xc1. */
 size_t msg_check_value(struct slice in);
 
-/* Elements of all arrays and maps of one message; bounds the decoder's memory. */
+/* Elements of all arrays and maps of one message; bounds the walk. */
 #define MSG_CHECK_ELEMENTS 4096
 
 #endif

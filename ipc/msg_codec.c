@@ -9,27 +9,8 @@
 #include "ipc/msg_check.h"
 
 #include <msgpack.h>
-#include <stdlib.h>
 
 #define COUNT(table) (sizeof(table) / sizeof((table)[0]))
-
-struct msg_codec {
-    char unused;
-};
-
-struct msg_codec *msg_codec_new(void)
-{
-    struct msg_codec *c = malloc(sizeof *c);
-
-    if (c == NULL)
-        check_panic("no memory for a message decoder");
-    return c;
-}
-
-void msg_codec_free(struct msg_codec *c)
-{
-    free(c);
-}
 
 /* The room is reserved beforehand, so the writer only moves a cursor and cannot fail. */
 static int write_out(void *cursor, const char *data, size_t len)
@@ -177,12 +158,11 @@ static int encode(const struct shape *shape, uint32_t number, const void *fields
 }
 
 /* Decode the first value of *in as a message of a table and move *in past it. */
-static int decode(struct msg_codec *c, const struct shape *table, size_t table_size,
-                  struct slice *in, uint32_t *number, void *fields)
+static int decode(const struct shape *table, size_t table_size, struct slice *in, uint32_t *number,
+                  void *fields)
 {
     struct reader r = {.in = *in, .left = 1};
 
-    (void)c;
     r.left = take_head(&r, &arrays);
     if (r.left == 0)
         return -ERR_FORMAT;
@@ -235,10 +215,10 @@ size_t msg_codec_bound(const struct msg *m)
     return shape_of(msg_shapes, COUNT(msg_shapes), m->kind)->bound(&m->u);
 }
 
-int msg_codec_decode(struct msg_codec *c, struct slice in, struct msg *out)
+int msg_codec_decode(struct slice in, struct msg *out)
 {
     uint32_t kind;
-    int err = decode(c, msg_shapes, COUNT(msg_shapes), &in, &kind, &out->u);
+    int err = decode(msg_shapes, COUNT(msg_shapes), &in, &kind, &out->u);
 
     if (err != 0 || in.len != 0)
         return -ERR_FORMAT;
@@ -246,10 +226,10 @@ int msg_codec_decode(struct msg_codec *c, struct slice in, struct msg *out)
     return 0;
 }
 
-int msg_codec_decode_control(struct msg_codec *c, struct slice in, struct control *out)
+int msg_codec_decode_control(struct slice in, struct control *out)
 {
     uint32_t kind;
-    int err = decode(c, control_shapes, COUNT(control_shapes), &in, &kind, &out->u);
+    int err = decode(control_shapes, COUNT(control_shapes), &in, &kind, &out->u);
 
     if (err != 0 || in.len != 0)
         return -ERR_FORMAT;
@@ -257,10 +237,10 @@ int msg_codec_decode_control(struct msg_codec *c, struct slice in, struct contro
     return 0;
 }
 
-int msg_codec_decode_repair(struct msg_codec *c, struct slice in, struct repair *out)
+int msg_codec_decode_repair(struct slice in, struct repair *out)
 {
     uint32_t kind;
-    int err = decode(c, repair_shapes, COUNT(repair_shapes), &in, &kind, &out->u);
+    int err = decode(repair_shapes, COUNT(repair_shapes), &in, &kind, &out->u);
 
     if (err != 0 || in.len != 0)
         return -ERR_FORMAT;
@@ -268,10 +248,10 @@ int msg_codec_decode_repair(struct msg_codec *c, struct slice in, struct repair 
     return 0;
 }
 
-int msg_codec_next_gossip(struct msg_codec *c, struct slice *in, struct gossip *out)
+int msg_codec_next_gossip(struct slice *in, struct gossip *out)
 {
     uint32_t kind;
-    int err = decode(c, gossip_shapes, COUNT(gossip_shapes), in, &kind, &out->u);
+    int err = decode(gossip_shapes, COUNT(gossip_shapes), in, &kind, &out->u);
 
     if (err != 0)
         return err;

@@ -17,13 +17,6 @@
 #include "core/proto/repair.h"
 #include "ipc/control.h"
 
-/* Decoder memory, reused from message to message. One per thread that decodes. */
-struct msg_codec;
-
-/* Never NULL: without memory the process has no use for going on and panics. */
-struct msg_codec *msg_codec_new(void);
-void msg_codec_free(struct msg_codec *c);
-
 /* Append the encoded message to out. The bytes of BYTES fields are copied once, straight into out:
  * room for the whole message is reserved first. -ERR_LIMIT or -ERR_NOMEM leave out as it was. */
 int msg_codec_encode(const struct msg *m, struct buf *out);
@@ -36,12 +29,12 @@ size_t msg_codec_bound(const struct msg *m);
 size_t msg_codec_bound_repair(const struct repair *m);
 
 /* Decode a message that fills `in` exactly. BYTES fields point into `in` and stay valid as long as
- * its bytes do (they do not depend on the codec). -ERR_FORMAT; *out is then undefined. */
-int msg_codec_decode(struct msg_codec *c, struct slice in, struct msg *out);
-int msg_codec_decode_control(struct msg_codec *c, struct slice in, struct control *out);
-int msg_codec_decode_repair(struct msg_codec *c, struct slice in, struct repair *out);
+ * its bytes do. -ERR_FORMAT; *out is then undefined. */
+int msg_codec_decode(struct slice in, struct msg *out);
+int msg_codec_decode_control(struct slice in, struct control *out);
+int msg_codec_decode_repair(struct slice in, struct repair *out);
 
 /* Decode the first of several messages that follow one another and move *in past it. */
-int msg_codec_next_gossip(struct msg_codec *c, struct slice *in, struct gossip *out);
+int msg_codec_next_gossip(struct slice *in, struct gossip *out);
 
 #endif

@@ -69,10 +69,8 @@ bool recover_order_receive(int fd, struct control_FORCE_RECOVER *order)
 
     if (len <= 0)
         return false;
-    struct msg_codec *codec = msg_codec_new();
-    int rc = msg_codec_decode_control(codec, slice_of(room, (size_t)len), &message);
+    int rc = msg_codec_decode_control(slice_of(room, (size_t)len), &message);
 
-    msg_codec_free(codec);
     if (rc != 0 || message.kind != CONTROL_FORCE_RECOVER)
         return false;
     *order = message.u.FORCE_RECOVER;

@@ -23,19 +23,19 @@ enum past {
     PAST_RENAMED     /* in no ring, and saved under another name */
 };
 
-static enum past judge_messages(const struct conf *c, struct msg_codec *codec, struct slice in)
+static enum past judge_messages(const struct conf *c, struct slice in)
 {
     struct node_id self;
     struct gossip m;
 
-    if (msg_codec_next_gossip(codec, &in, &m) != 0 || m.kind != GOSSIP_NEWS ||
+    if (msg_codec_next_gossip(&in, &m) != 0 || m.kind != GOSSIP_NEWS ||
         m.u.NEWS.id.len != NODE_ID_BYTES)
         return PAST_KEEP;
     memcpy(self.b, m.u.NEWS.id.data, NODE_ID_BYTES);
     bool renamed = !slice_equal(m.u.NEWS.name, slice_str(c->node.name));
 
     while (in.len > 0) {
-        if (msg_codec_next_gossip(codec, &in, &m) != 0)
+        if (msg_codec_next_gossip(&in, &m) != 0)
             return PAST_KEEP;
         if (m.kind != GOSSIP_RING)
             continue;
@@ -50,15 +50,13 @@ static enum past judge_messages(const struct conf *c, struct msg_codec *codec, s
 
 static enum past read_past(const struct conf *c)
 {
-    struct msg_codec *codec = msg_codec_new();
     struct buf content = {0};
     struct slice messages = {0};
     enum past past = PAST_KEEP;
 
-    if (codec != NULL && ring_file_load(c->node.data_dir, &content, &messages) == 0)
-        past = judge_messages(c, codec, messages);
+    if (ring_file_load(c->node.data_dir, &content, &messages) == 0)
+        past = judge_messages(c, messages);
     buf_free(&content);
-    msg_codec_free(codec);
     return past;
 }
 

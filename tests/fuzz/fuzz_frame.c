@@ -10,8 +10,6 @@
 
 int LLVMFuzzerTestOneInput(const uint8_t *data, size_t size);
 
-static struct msg_codec *codec;
-
 static void require(bool ok)
 {
     if (!ok)
@@ -28,12 +26,12 @@ static void take_message(struct slice in)
     struct buf once = {0}, twice = {0};
     struct msg m, again;
 
-    if (msg_codec_decode(codec, in, &m) != 0)
+    if (msg_codec_decode(in, &m) != 0)
         return;
     require(msg_check_value(in) == in.len);
     require(msg_codec_encode(&m, &once) == 0);
     require(buf_len(&once) <= msg_codec_bound(&m));
-    require(msg_codec_decode(codec, whole(&once), &again) == 0);
+    require(msg_codec_decode(whole(&once), &again) == 0);
     require(msg_codec_encode(&again, &twice) == 0);
     require(slice_equal(whole(&once), whole(&twice)));
     buf_free(&once);
@@ -45,7 +43,7 @@ static void take_control(struct slice in)
     struct control m;
     struct buf out = {0};
 
-    if (msg_codec_decode_control(codec, in, &m) == 0)
+    if (msg_codec_decode_control(in, &m) == 0)
         require(msg_codec_encode_control(&m, &out) == 0);
     buf_free(&out);
 }
@@ -55,7 +53,7 @@ static void take_gossip(struct slice in)
     struct gossip m;
     struct buf out = {0};
 
-    while (in.len > 0 && msg_codec_next_gossip(codec, &in, &m) == 0) {
+    while (in.len > 0 && msg_codec_next_gossip(&in, &m) == 0) {
         buf_clear(&out);
         require(msg_codec_encode_gossip(&m, &out) == 0);
     }
@@ -86,8 +84,6 @@ static void take_stream(struct slice in, size_t step)
 
 int LLVMFuzzerTestOneInput(const uint8_t *data, size_t size)
 {
-    if (codec == NULL)
-        codec = msg_codec_new();
     if (size == 0)
         return 0;
     struct slice rest = slice_of(data + 1, size - 1);

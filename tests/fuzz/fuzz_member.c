@@ -11,7 +11,6 @@
 
 int LLVMFuzzerTestOneInput(const uint8_t *data, size_t size);
 
-static struct msg_codec *codec;
 static struct membership members;
 static struct founding founding;
 static void *memory;
@@ -128,8 +127,6 @@ int LLVMFuzzerTestOneInput(const uint8_t *data, size_t size)
     uint64_t now_us = 1000000;
     struct gossip g;
 
-    if (codec == NULL)
-        codec = msg_codec_new();
     begin();
     while (in.len > 2) {
         uint8_t who = in.data[0];
@@ -145,7 +142,7 @@ int LLVMFuzzerTestOneInput(const uint8_t *data, size_t size)
             member_tell(&members, who % 3, told, NULL);
         if (who & 16)
             member_hint_down(&members, &sender, now_us);
-        if (msg_codec_next_gossip(codec, &in, &g) != 0)
+        if (msg_codec_next_gossip(&in, &g) != 0)
             break;
         if (g.kind == GOSSIP_FOUNDING)
             take_founding(&sender, &g.u.FOUNDING, now_us);

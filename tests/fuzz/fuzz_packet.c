@@ -13,7 +13,6 @@
 int LLVMFuzzerTestOneInput(const uint8_t *data, size_t size);
 
 static struct packet_box from, to;
-static struct msg_codec *codec;
 
 static void require(bool ok)
 {
@@ -55,7 +54,7 @@ static void take_right_one(struct buf *out, struct slice said)
     make(out, said);
     require(believed(slice_of(buf_head(out), buf_len(out)), &messages));
     require(messages.len == said.len && memcmp(messages.data, said.data, said.len) == 0);
-    while (messages.len > 0 && msg_codec_next_gossip(codec, &messages, &g) == 0)
+    while (messages.len > 0 && msg_codec_next_gossip(&messages, &g) == 0)
         ;
     require(!believed(slice_of(buf_head(out), buf_len(out)), &messages)); /* again */
 }
@@ -85,8 +84,6 @@ int LLVMFuzzerTestOneInput(const uint8_t *data, size_t size)
 
     if (size == 0)
         return 0;
-    if (codec == NULL)
-        codec = msg_codec_new();
     begin(&from, 1);
     begin(&to, 2);
     rest = slice_of(data + 1, size - 1);

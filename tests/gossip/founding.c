@@ -399,7 +399,7 @@ static void start(struct world *w, unsigned i)
     }
     kit_boot(k, i);
     k->node[i].m.host.send = host_send;
-    while (in.len > 0 && msg_codec_next_gossip(k->codec, &in, &g) == 0)
+    while (in.len > 0 && msg_codec_next_gossip(&in, &g) == 0)
         member_receive(&k->node[i].m, &nobody, &nowhere, &g, k->now_us);
     n->job = NULL;
     founding_init(&n->founding, &k->node[i].m, &host, n->databases, &n->disk.saved,

@@ -74,7 +74,7 @@ static void introduce(struct kit *k)
     for (unsigned i = 0; i < k->count; i++) {
         member_tell_all(&k->node[i].m, keep_news, &said[i]);
         struct slice in = slice_of(buf_head(&said[i]), buf_len(&said[i]));
-        ASSERT(msg_codec_next_gossip(k->codec, &in, &news[i]) == 0);
+        ASSERT(msg_codec_next_gossip(&in, &news[i]) == 0);
     }
     for (unsigned i = 0; i < k->count; i++)
         for (unsigned j = 1; j < k->count; j++)
@@ -212,7 +212,7 @@ static void revive(struct cluster *c)
     kit_boot(k, c->subject);
     c->judged[c->subject] = 0;
     struct slice in = slice_of(buf_head(&saved), buf_len(&saved));
-    while (in.len > 0 && msg_codec_next_gossip(k->codec, &in, &g) == 0)
+    while (in.len > 0 && msg_codec_next_gossip(&in, &g) == 0)
         member_receive(&n->m, &nobody, &nowhere, &g, k->now_us);
     buf_free(&saved);
     c->incarnation = n->m.row[0].m.incarnation;
@@ -262,7 +262,7 @@ void measure_changes(struct cluster *c)
         memcpy(from.address, by->self.address, sizeof from.address);
         member_tell_all(&n->m, keep_news, &said);
         struct slice in = slice_of(buf_head(&said), buf_len(&said));
-        ASSERT(msg_codec_next_gossip(k->codec, &in, &g) == 0);
+        ASSERT(msg_codec_next_gossip(&in, &g) == 0);
         g.u.NEWS.state = MEMBER_FAULTY;
         member_receive(&n->m, &by->self.id, &from, &g, k->now_us);
         buf_free(&said);

@@ -76,7 +76,7 @@ static void start(struct world *w, unsigned i, unsigned seeds)
     }
     run(w, 1000); /* a new incarnation */
     kit_boot(k, i);
-    while (in.len > 0 && msg_codec_next_gossip(k->codec, &in, &g) == 0)
+    while (in.len > 0 && msg_codec_next_gossip(&in, &g) == 0)
         member_receive(&n->m, &nobody, &nowhere, &g, k->now_us);
     member_split_begin_check(&n->m, w->disk[i].stopped_before, k->now_us);
 }

@@ -22,8 +22,7 @@ static bool key_of(const struct msg *m, struct slice *key)
     }
 }
 
-int link_batch_read(struct link_batch *b, struct frame_reader *in, struct msg_codec *codec,
-                    uint32_t most)
+int link_batch_read(struct link_batch *b, struct frame_reader *in, uint32_t most)
 {
     for (b->count = 0; b->count < most; b->count++) {
         struct msg *m = &b->messages[b->count];
@@ -32,7 +31,7 @@ int link_batch_read(struct link_batch *b, struct frame_reader *in, struct msg_co
 
         if (rc != 1)
             return rc;
-        rc = msg_codec_decode(codec, payload, m);
+        rc = msg_codec_decode(payload, m);
         if (rc != 0)
             return rc;
     }

@@ -127,7 +127,6 @@ struct link_set {
     struct link_set_conf conf;
     struct link_set_events events;
     struct loop *loop;
-    struct msg_codec *codec;
     struct tls_context *tls; /* of new connections; NULL: plain */
     struct link_set_stats stats;
     struct log_limit
@@ -211,8 +210,7 @@ struct link_batch {
 };
 /* Decode the next frames, `most` of them. Valid as long as the frames' payloads. 1: there
  * may be more; 0: there are none; -ERR_FORMAT: what follows those in the batch is no message. */
-int link_batch_read(struct link_batch *b, struct frame_reader *in, struct msg_codec *codec,
-                    uint32_t most);
+int link_batch_read(struct link_batch *b, struct frame_reader *in, uint32_t most);
 void link_batch_prefetch(const struct link_batch *b, const struct link_set *s);
 
 /* link_hello.c: the handshake's messages and proofs. */

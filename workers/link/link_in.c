@@ -206,7 +206,7 @@ static int take_frames(struct inlink *i)
 
     do {
         /* Nothing is done ahead for a stranger, and its HELLO changes how long a frame may be. */
-        rc = link_batch_read(&batch, &i->in, i->set->codec, i->known ? LIMIT_PREFETCH : 1);
+        rc = link_batch_read(&batch, &i->in, i->known ? LIMIT_PREFETCH : 1);
         if (i->known)
             link_batch_prefetch(&batch, i->set);
         for (uint32_t k = 0; k < batch.count; k++) {

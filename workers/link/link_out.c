@@ -156,7 +156,7 @@ static void refuse_unsent_writes(struct link *l)
         const uint8_t *frame = buf_head(&frames);
 
         len = FRAME_HEADER + load_le32(frame);
-        int rc = msg_codec_decode(s->codec, slice_of(frame + FRAME_HEADER, len - FRAME_HEADER), &m);
+        int rc = msg_codec_decode(slice_of(frame + FRAME_HEADER, len - FRAME_HEADER), &m);
 
         if (rc == 0 && m.kind == MSG_PUT)
             s->events.on_message(s->events.arg, l->member->index, l->worker,
@@ -540,7 +540,7 @@ static void park(struct link *l)
 static int take(struct link *l, struct slice payload)
 {
     struct msg m;
-    int rc = msg_codec_decode(l->set->codec, payload, &m);
+    int rc = msg_codec_decode(payload, &m);
 
     if (rc != 0)
         return rc;

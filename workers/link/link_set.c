@@ -299,7 +299,6 @@ int link_set_open(struct link_set **out, const struct link_set_conf *conf,
         s->conf.protocol = (struct protocol_range){PROTOCOL_OLDEST, PROTOCOL_NEWEST};
     s->events = *events;
     s->loop = loop;
-    s->codec = msg_codec_new();
     s->tls = conf->tls;
     s->self = RING_NO_OWNER;
     s->gossip_fd = conf->runtime_dir == NULL
@@ -326,6 +325,5 @@ void link_set_close(struct link_set *s)
     link_mail_close(s);
     if (s->gossip_fd >= 0)
         close(s->gossip_fd);
-    msg_codec_free(s->codec);
     free(s);
 }

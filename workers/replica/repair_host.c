@@ -60,7 +60,6 @@ struct repair_host {
     struct worker *w;
     int listen_fd;
     struct loop_watch listener;
-    struct msg_codec *codec;
     struct buf scratch;
     struct caller *callers[CALLERS];
 };
@@ -270,7 +269,7 @@ static int answer_one(struct caller *c, struct slice payload)
     struct repair_host *h = c->host;
     struct repair m, answer;
     uint64_t lsn = 0, request = 0;
-    int rc = msg_codec_decode_repair(h->codec, payload, &m);
+    int rc = msg_codec_decode_repair(payload, &m);
 
     if (rc != 0)
         return rc;
@@ -484,7 +483,6 @@ int repair_host_open(struct repair_host **out, struct worker *w)
         return -ERR_NOMEM;
     h->w = w;
     h->listen_fd = -1;
-    h->codec = msg_codec_new();
     rc = listen_at(h);
     if (rc != 0) {
         repair_host_close(h);
@@ -504,7 +502,6 @@ void repair_host_close(struct repair_host *h)
     loop_remove(h->w->loop, &h->listener);
     if (h->listen_fd >= 0)
         close(h->listen_fd);
-    msg_codec_free(h->codec);
     buf_free(&h->scratch);
     free(h);
 }

@@ -79,14 +79,12 @@ static bool damage_was_found(void)
 /* Turns of the loop until something has come from antientropyd, which is then read. */
 static void hear(int fd, struct repair *m)
 {
-    static struct msg_codec *codec;
     static struct frame_reader in;
     struct slice payload;
     struct pollfd pf = {fd, POLLIN, 0};
     size_t room;
     int rc = 0;
 
-    codec = codec == NULL ? msg_codec_new() : codec;
     frame_reader_free(&in); /* of the call before, whose message has been looked at */
     frame_reader_init(&in, LIMIT_FRAME);
     for (int i = 0; i < TURNS && rc == 0; i++) {
@@ -100,7 +98,7 @@ static void hear(int fd, struct repair *m)
         rc = frame_reader_next(&in, &payload);
     }
     assert_int_equal(rc, 1);
-    assert_int_equal(msg_codec_decode_repair(codec, payload, m), 0);
+    assert_int_equal(msg_codec_decode_repair(payload, m), 0);
 }
 
 static void a_worker_hears_of_damage_until_it_is_mended(void **state)

@@ -435,7 +435,7 @@ static void test_saved(void **state)
     kit_run(&k, 5 * SECOND, NULL, NULL);
     kit_boot(&k, 1);
     struct slice in = slice_of(buf_head(&saved), buf_len(&saved));
-    while (in.len > 0 && msg_codec_next_gossip(k.codec, &in, &g) == 0)
+    while (in.len > 0 && msg_codec_next_gossip(&in, &g) == 0)
         assert_int_equal(member_receive(&k.node[1].m, &nobody, &nowhere, &g, k.now_us), 0);
     assert_int_equal(k.node[1].m.ring.epoch, 1);
     assert_int_equal(k.node[1].m.count, 3);
@@ -810,7 +810,7 @@ static void test_flips(void **state)
             buf_head(&bent)[bit / 8] ^= (uint8_t)(1u << bit % 8);
         struct slice in = slice_of(buf_head(&bent), buf_len(&bent));
         from.port = bit % 2 == 0 ? 1001 : 0;
-        while (in.len > 0 && msg_codec_next_gossip(k.codec, &in, &g) == 0)
+        while (in.len > 0 && msg_codec_next_gossip(&in, &g) == 0)
             if (member_receive(&k.node[0].m, &k.node[1].self.id, &from, &g, k.now_us) != 0)
                 break;
         if (bit % 64 == 0)

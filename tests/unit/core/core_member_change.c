@@ -586,7 +586,7 @@ static void test_restart(void **state)
     assert_int_equal(k.node[1].m.ring.epoch, 0);
     struct slice in = slice_of(buf_head(&saved), buf_len(&saved));
     while (in.len > 0) {
-        assert_int_equal(msg_codec_next_gossip(k.codec, &in, &g), 0);
+        assert_int_equal(msg_codec_next_gossip(&in, &g), 0);
         assert_int_equal(member_receive(&k.node[1].m, &nobody, &nowhere, &g, k.now_us), 0);
     }
     /* What it has announced still holds. */

@@ -59,7 +59,6 @@ static void begin(struct gossipd *g, const char *dir)
     snprintf(self.address, sizeof self.address, "10.0.0.1");
     memset(g, 0, sizeof *g);
     g->loop = loop_new();
-    g->codec = msg_codec_new();
     snprintf(g->conf.node.data_dir, sizeof g->conf.node.data_dir, "%s", dir);
     g->member_memory = malloc(member_memory(LIMIT_MEMBERS));
     member_init(&g->members, g->member_memory, LIMIT_MEMBERS, &conf, &host, &self, 1000, 1);
@@ -68,7 +67,6 @@ static void begin(struct gossipd *g, const char *dir)
 static void finish(struct gossipd *g)
 {
     loop_free(g->loop);
-    msg_codec_free(g->codec);
     free(g->member_memory);
 }
 

@@ -131,7 +131,6 @@ static void test_message_in_place(void **state)
     size_t len = LIMIT_VALUE;
     uint8_t *value = malloc(len);
     struct msg in = {.kind = MSG_PUT}, back;
-    struct msg_codec *codec = msg_codec_new();
     struct frame_reader reader;
     struct slice payload;
     struct buf out = {0};
@@ -144,11 +143,10 @@ static void test_message_in_place(void **state)
     frame_reader_init(&reader, LIMIT_FRAME);
     feed(&reader, buf_head(&out), buf_len(&out));
     assert_int_equal(frame_reader_next(&reader, &payload), 1);
-    assert_int_equal(msg_codec_decode(codec, payload, &back), 0);
+    assert_int_equal(msg_codec_decode(payload, &back), 0);
     assert_true(slice_equal(back.u.PUT.value, in.u.PUT.value));
     frame_reader_free(&reader);
     buf_free(&out);
-    msg_codec_free(codec);
     free(value);
 }
 

@@ -76,13 +76,7 @@ static int setup(void **state)
     rand_seed(&random_state, 7);
     for (size_t i = 0; i < sizeof pool; i++)
         pool[i] = (uint8_t)rand_next(&random_state);
-    *state = msg_codec_new();
-    return 0;
-}
-
-static int teardown(void **state)
-{
-    msg_codec_free(*state);
+    (void)state;
     return 0;
 }
 
@@ -97,12 +91,12 @@ static void test_round_trip(void **state)
             buf_clear(&out);
             assert_int_equal(msg_codec_encode(&in, &out), 0);
             assert_true(buf_len(&out) <= msg_codec_bound(&in));
-            assert_int_equal(
-                msg_codec_decode(*state, slice_of(buf_head(&out), buf_len(&out)), &back), 0);
+            assert_int_equal(msg_codec_decode(slice_of(buf_head(&out), buf_len(&out)), &back), 0);
             kinds[k].compare(&in, &back);
         }
     }
     buf_free(&out);
+    (void)state;
 }
 
 static void test_borrowed(void **state)
@@ -112,10 +106,11 @@ static void test_borrowed(void **state)
 
     in.u.READ_DONE.object = slice_of(pool, 3000);
     assert_int_equal(msg_codec_encode(&in, &out), 0);
-    assert_int_equal(msg_codec_decode(*state, slice_of(buf_head(&out), buf_len(&out)), &back), 0);
+    assert_int_equal(msg_codec_decode(slice_of(buf_head(&out), buf_len(&out)), &back), 0);
     assert_true(back.u.READ_DONE.object.data > buf_head(&out) &&
                 back.u.READ_DONE.object.data < out.data + out.end);
     buf_free(&out);
+    (void)state;
 }
 
 static void test_cut_and_flipped(void **state)
@@ -133,43 +128,44 @@ static void test_cut_and_flipped(void **state)
             uint8_t *exact = malloc(cut + 1); /* so that a sanitizer sees one byte too far */
 
             memcpy(exact, buf_head(&out), cut);
-            assert_int_equal(msg_codec_decode(*state, slice_of(exact, cut), &back), -ERR_FORMAT);
+            assert_int_equal(msg_codec_decode(slice_of(exact, cut), &back), -ERR_FORMAT);
             free(exact);
         }
         for (size_t bit = 0; bit < len * 8 && bit < 4000; bit++) {
             buf_head(&out)[bit / 8] ^= (uint8_t)(1u << bit % 8);
-            (void)msg_codec_decode(*state, slice_of(buf_head(&out), len), &back);
+            (void)msg_codec_decode(slice_of(buf_head(&out), len), &back);
             buf_head(&out)[bit / 8] ^= (uint8_t)(1u << bit % 8);
         }
         assert_int_equal(buf_append(&out, "\xc0", 1), 0);
-        assert_int_equal(msg_codec_decode(*state, slice_of(buf_head(&out), len + 1), &back),
-                         -ERR_FORMAT);
+        assert_int_equal(msg_codec_decode(slice_of(buf_head(&out), len + 1), &back), -ERR_FORMAT);
     }
     buf_free(&out);
+    (void)state;
 }
 
-static int decode_text(struct msg_codec *c, const char *bytes, size_t len)
+static int decode_text(const char *bytes, size_t len)
 {
     struct msg back;
 
-    return msg_codec_decode(c, slice_of(bytes, len), &back);
+    return msg_codec_decode(slice_of(bytes, len), &back);
 }
-#define DECODE(c, text) decode_text(c, text, sizeof(text) - 1)
+#define DECODE(text) decode_text(text, sizeof(text) - 1)
 
 static void test_refused(void **state)
 {
-    assert_int_equal(DECODE(*state, ""), -ERR_FORMAT);
-    assert_int_equal(DECODE(*state, "\x90"), -ERR_FORMAT);                 /* no number */
-    assert_int_equal(DECODE(*state, "\x02"), -ERR_FORMAT);                 /* no array */
-    assert_int_equal(DECODE(*state, "\x92\xcd\x01\x00\x01"), -ERR_FORMAT); /* unknown number */
-    assert_int_equal(DECODE(*state, "\x92\x04\x01"), -ERR_FORMAT);         /* gap in the numbers */
-    assert_int_equal(DECODE(*state, "\x92\xff\x01"), -ERR_FORMAT);         /* negative number */
-    assert_int_equal(DECODE(*state, "\x92\x02\xff"), -ERR_FORMAT);         /* PING with -1 */
-    assert_int_equal(DECODE(*state, "\x92\x02\xa1x"), -ERR_FORMAT);        /* PING with a text */
-    assert_int_equal(DECODE(*state, "\x93\x15\x01\xcf\0\0\0\1\0\0\0\0"), -ERR_FORMAT); /* > u32 */
-    assert_int_equal(DECODE(*state, "\xdd\xff\xff\xff\xff"), -ERR_FORMAT); /* 2^32-1 elements */
-    assert_int_equal(DECODE(*state, "\xc6\xff\xff\xff\xff"), -ERR_FORMAT); /* 2^32-1 bytes */
-    assert_int_equal(DECODE(*state, "\x92\xc1\x01"), -ERR_FORMAT);         /* reserved byte */
+    assert_int_equal(DECODE(""), -ERR_FORMAT);
+    assert_int_equal(DECODE("\x90"), -ERR_FORMAT);                 /* no number */
+    assert_int_equal(DECODE("\x02"), -ERR_FORMAT);                 /* no array */
+    assert_int_equal(DECODE("\x92\xcd\x01\x00\x01"), -ERR_FORMAT); /* unknown number */
+    assert_int_equal(DECODE("\x92\x04\x01"), -ERR_FORMAT);         /* gap in the numbers */
+    assert_int_equal(DECODE("\x92\xff\x01"), -ERR_FORMAT);         /* negative number */
+    assert_int_equal(DECODE("\x92\x02\xff"), -ERR_FORMAT);         /* PING with -1 */
+    assert_int_equal(DECODE("\x92\x02\xa1x"), -ERR_FORMAT);        /* PING with a text */
+    assert_int_equal(DECODE("\x93\x15\x01\xcf\0\0\0\1\0\0\0\0"), -ERR_FORMAT); /* > u32 */
+    assert_int_equal(DECODE("\xdd\xff\xff\xff\xff"), -ERR_FORMAT);             /* 2^32-1 elements */
+    assert_int_equal(DECODE("\xc6\xff\xff\xff\xff"), -ERR_FORMAT);             /* 2^32-1 bytes */
+    assert_int_equal(DECODE("\x92\xc1\x01"), -ERR_FORMAT);                     /* reserved byte */
+    (void)state;
 }
 
 static void test_other_versions(void **state)
@@ -177,16 +173,16 @@ static void test_other_versions(void **state)
     struct msg back;
 
     /* PING of a newer side that has added a map, and of older ones that lack some fields or all. */
-    assert_int_equal(msg_codec_decode(*state, slice_str("\x95\x02\x07\x01\x01\x81\x01\x02"), &back),
-                     0);
+    assert_int_equal(msg_codec_decode(slice_str("\x95\x02\x07\x01\x01\x81\x01\x02"), &back), 0);
     assert_int_equal(back.kind, MSG_PING);
     assert_int_equal(back.u.PING.token, 7);
     assert_int_equal(back.u.PING.heard, 1);
-    assert_int_equal(msg_codec_decode(*state, slice_str("\x92\x02\x07"), &back), 0);
+    assert_int_equal(msg_codec_decode(slice_str("\x92\x02\x07"), &back), 0);
     assert_int_equal(back.u.PING.token, 7);
     assert_int_equal(back.u.PING.heard, 0);
-    assert_int_equal(msg_codec_decode(*state, slice_str("\x91\x02"), &back), 0);
+    assert_int_equal(msg_codec_decode(slice_str("\x91\x02"), &back), 0);
     assert_int_equal(back.u.PING.token, 0);
+    (void)state;
 }
 
 static void test_wide_forms(void **state)
@@ -194,13 +190,13 @@ static void test_wide_forms(void **state)
     struct msg back;
 
     /* PING as array 16 and array 32, with numbers that are longer than they need be. */
-    assert_int_equal(DECODE(*state, "\xdc\0\2\xcc\x02\xcf\0\0\0\0\0\0\0\7"), 0);
-    assert_int_equal(
-        msg_codec_decode(*state, slice_of("\xdd\0\0\0\2\xcd\0\2\xce\1\2\3\4", 13), &back), 0);
+    assert_int_equal(DECODE("\xdc\0\2\xcc\x02\xcf\0\0\0\0\0\0\0\7"), 0);
+    assert_int_equal(msg_codec_decode(slice_of("\xdd\0\0\0\2\xcd\0\2\xce\1\2\3\4", 13), &back), 0);
     assert_int_equal(back.u.PING.token, 0x01020304);
     /* Unknown fields are walked: a declared one must be there, and whole. */
-    assert_int_equal(DECODE(*state, "\x95\x02\x07\x01\x01"), -ERR_FORMAT);
-    assert_int_equal(DECODE(*state, "\xdd\xff\xff\xff\xff\x02\x07\x01\x01"), -ERR_FORMAT);
+    assert_int_equal(DECODE("\x95\x02\x07\x01\x01"), -ERR_FORMAT);
+    assert_int_equal(DECODE("\xdd\xff\xff\xff\xff\x02\x07\x01\x01"), -ERR_FORMAT);
+    (void)state;
 }
 
 static void test_nesting(void **state)
@@ -238,12 +234,12 @@ static void test_control(void **state)
     in.u.WORKER_UP.incarnation = UINT64_MAX;
     buf_clear(&out);
     assert_int_equal(msg_codec_encode_control(&in, &out), 0);
-    assert_int_equal(
-        msg_codec_decode_control(*state, slice_of(buf_head(&out), buf_len(&out)), &back), 0);
+    assert_int_equal(msg_codec_decode_control(slice_of(buf_head(&out), buf_len(&out)), &back), 0);
     assert_int_equal(back.kind, CONTROL_WORKER_UP);
     assert_int_equal(back.u.WORKER_UP.index, 3);
     assert_true(back.u.WORKER_UP.incarnation == UINT64_MAX);
     buf_free(&out);
+    (void)state;
 }
 
 static void test_gossip_sequence(void **state)
@@ -259,14 +255,15 @@ static void test_gossip_sequence(void **state)
 
     struct slice rest = slice_of(buf_head(&out), buf_len(&out));
 
-    assert_int_equal(msg_codec_next_gossip(*state, &rest, &back), 0);
+    assert_int_equal(msg_codec_next_gossip(&rest, &back), 0);
     assert_int_equal(back.kind, GOSSIP_ACK);
-    assert_int_equal(msg_codec_next_gossip(*state, &rest, &back), 0);
+    assert_int_equal(msg_codec_next_gossip(&rest, &back), 0);
     assert_int_equal(back.kind, GOSSIP_NEWS);
     assert_true(slice_equal(back.u.NEWS.name, slice_str("b")));
     assert_int_equal(rest.len, 0);
-    assert_int_equal(msg_codec_next_gossip(*state, &rest, &back), -ERR_FORMAT);
+    assert_int_equal(msg_codec_next_gossip(&rest, &back), -ERR_FORMAT);
     buf_free(&out);
+    (void)state;
 }
 
 static void test_limit(void **state)
@@ -285,18 +282,18 @@ static void test_limit(void **state)
 int main(void)
 {
     const struct CMUnitTest tests[] = {
-        {"every message survives a round trip", test_round_trip, setup, teardown, NULL},
-        {"bytes are borrowed from the input, not copied", test_borrowed, setup, teardown, NULL},
+        {"every message survives a round trip", test_round_trip, setup, NULL, NULL},
+        {"bytes are borrowed from the input, not copied", test_borrowed, setup, NULL, NULL},
         {"a cut or lengthened message is refused, a flipped bit does no harm", test_cut_and_flipped,
-         setup, teardown, NULL},
-        {"declared counts, wrong types and unknown numbers are refused", test_refused, setup,
-         teardown, NULL},
-        {"fields may be missing or added at the end", test_other_versions, setup, teardown, NULL},
-        {"wide forms of arrays and numbers are read", test_wide_forms, setup, teardown, NULL},
-        {"nesting and element counts are bounded", test_nesting, setup, teardown, NULL},
-        {"control messages survive a round trip", test_control, setup, teardown, NULL},
-        {"gossip messages follow one another", test_gossip_sequence, setup, teardown, NULL},
-        {"a full buffer refuses a message whole", test_limit, setup, teardown, NULL},
+         setup, NULL, NULL},
+        {"declared counts, wrong types and unknown numbers are refused", test_refused, setup, NULL,
+         NULL},
+        {"fields may be missing or added at the end", test_other_versions, setup, NULL, NULL},
+        {"wide forms of arrays and numbers are read", test_wide_forms, setup, NULL, NULL},
+        {"nesting and element counts are bounded", test_nesting, setup, NULL, NULL},
+        {"control messages survive a round trip", test_control, setup, NULL, NULL},
+        {"gossip messages follow one another", test_gossip_sequence, setup, NULL, NULL},
+        {"a full buffer refuses a message whole", test_limit, setup, NULL, NULL},
     };
 
     return cmocka_run_group_tests_name("messages between processes", tests, NULL, NULL);

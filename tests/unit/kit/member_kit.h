@@ -66,7 +66,6 @@ struct kit {
     uint16_t at_place[KIT_PLACES]; /* node + 1 */
     struct kit_event *heap;
     size_t heap_count, heap_size;
-    struct msg_codec *codec;
     struct buf out;
     struct member_conf conf;
     void *user;
@@ -301,7 +300,6 @@ static inline void kit_init_sized(struct kit *k, unsigned nodes, unsigned founde
     rand_seed(&k->rand, seed);
     k->rows = nodes;
     k->node = calloc(nodes, sizeof *k->node);
-    k->codec = msg_codec_new();
     snprintf(k->conf.cluster, sizeof k->conf.cluster, "test");
     k->conf.q_bits = 6;
     k->conf.n = 3;
@@ -334,7 +332,6 @@ static inline void kit_free(struct kit *k)
     free(k->heap);
     free(k->node);
     buf_free(&k->out);
-    msg_codec_free(k->codec);
 }
 
 static inline uint64_t kit_wall_ms(const struct kit *k)
@@ -415,7 +412,7 @@ static inline void kit_take(struct kit *k, const struct kit_event *e)
 
     if (!n->up)
         return;
-    while (in.len > 0 && msg_codec_next_gossip(k->codec, &in, &g) == 0 && n->up)
+    while (in.len > 0 && msg_codec_next_gossip(&in, &g) == 0 && n->up)
         if (member_receive(&n->m, &e->packet->sender, &e->packet->from, &g, k->now_us) != 0)
             break;
     if (e->what == KIT_ASK && n->up)

@@ -37,7 +37,6 @@ static struct node {
 } nodes[NODES];
 
 static struct ring_view view;
-static struct msg_codec *codec;
 static uint64_t now_us, starts;
 
 static void deliver(struct pubsub_subscriber *s, const struct pubsub_message *m)
@@ -106,8 +105,7 @@ static void carry(uint16_t from, uint16_t to)
 
     for (size_t len; buf_len(queue) > 0; buf_consume(queue, sizeof len + len)) {
         memcpy(&len, buf_head(queue), sizeof len);
-        assert_int_equal(msg_codec_decode(codec, slice_of(buf_head(queue) + sizeof len, len), &m),
-                         0);
+        assert_int_equal(msg_codec_decode(slice_of(buf_head(queue) + sizeof len, len), &m), 0);
         assert_int_equal(pubsub_receive(nodes[to].broker, from, 0, &m.u.PUBSUB), 0);
     }
 }
@@ -139,7 +137,6 @@ static int setup(void **state)
     (void)state;
     memset(nodes, 0, sizeof nodes);
     now_us = 1000000;
-    codec = msg_codec_new();
     view.member_count = NODES;
     for (uint16_t i = 0; i < NODES; i++)
         view.members[i] = (struct member){.id.b = {(uint8_t)(i + 1)}, .workers = 1};
@@ -157,7 +154,6 @@ static int teardown(void **state)
         for (int to = 0; to < NODES; to++)
             buf_free(&nodes[i].to[to].queue);
     }
-    msg_codec_free(codec);
     return 0;
 }
 

@@ -29,7 +29,6 @@ static struct broker {
 } brokers[BROKERS];
 
 static struct ring_view view;
-static struct msg_codec *codec;
 static uint64_t now_us, starts;
 
 static void deliver(struct pubsub_subscriber *s, const struct pubsub_message *m)
@@ -97,8 +96,7 @@ static void carry(unsigned from, unsigned to)
 
     for (size_t len; buf_len(queue) > 0; buf_consume(queue, sizeof len + len)) {
         memcpy(&len, buf_head(queue), sizeof len);
-        assert_int_equal(msg_codec_decode(codec, slice_of(buf_head(queue) + sizeof len, len), &m),
-                         0);
+        assert_int_equal(msg_codec_decode(slice_of(buf_head(queue) + sizeof len, len), &m), 0);
         assert_int_equal(
             pubsub_receive(brokers[to].ps, (uint16_t)(from / WORKERS), from % WORKERS, &m.u.PUBSUB),
             0);
@@ -143,7 +141,6 @@ static int setup(void **state)
     (void)state;
     memset(brokers, 0, sizeof brokers);
     now_us = 1000000;
-    codec = msg_codec_new();
     view.member_count = 2;
     for (uint8_t i = 0; i < 2; i++)
         view.members[i] = (struct member){.id.b = {(uint8_t)(i + 1)}, .workers = WORKERS};
@@ -161,7 +158,6 @@ static int teardown(void **state)
         for (unsigned to = 0; to < BROKERS; to++)
             buf_free(&brokers[i].to[to]);
     }
-    msg_codec_free(codec);
     return 0;
 }
 
