@@ -96,6 +96,15 @@ class System:
                 total += sum(int(line.split()[1]) * 1024 for line in f if line.startswith(kinds))
         return total
 
+    def written(self):
+        """Bytes that the processes have sent to the disk, or have left in the page cache for it."""
+        total = 0
+        for pid in self.pids():
+            with contextlib.suppress(OSError), open(f"/proc/{pid}/io") as f:
+                counts = dict(line.split(": ") for line in f)
+                total += int(counts["write_bytes"]) - int(counts["cancelled_write_bytes"])
+        return total
+
     def load(self, args, *more):
         before = self.cpu()
         code, text = command(LOAD, "--json", "--clients", args.clients, "--size", args.size, "--keys", args.keys,
@@ -122,12 +131,12 @@ class System:
 
 
 class RedisServer(System):
-    def __init__(self, name, *options, replicas=0, flags=()):
+    def __init__(self, name, *options, replicas=0, flags=(), program="redis-server"):
         super().__init__(name, flags)
         ports = free_ports(1 + replicas)
         for i, port in enumerate(ports):
             os.mkdir(os.path.join(self.dir, str(port)))
-            words = ["redis-server", "--port", port, "--bind", "127.0.0.1", "--save", "", "--dir",
+            words = [program, "--port", port, "--bind", "127.0.0.1", "--save", "", "--dir",
                      os.path.join(self.dir, str(port)), *options]
             if i > 0:
                 words += ["--replicaof", f"127.0.0.1 {ports[0]}"]
@@ -136,6 +145,19 @@ class RedisServer(System):
         self.targets = [f"127.0.0.1:{ports[0]}"]
         if replicas:
             wait_for("replication", lambda: replication(ports[0]).count("state=online") == replicas)
+
+
+class Kvrocks(System):
+    """Syncs its write-ahead log before each reply. Compression is off, because the load's values are all alike."""
+
+    def __init__(self, name):
+        super().__init__(name)
+        port = free_ports(1)[0]
+        self.spawn("kvrocks", "--port", port, "--bind", "127.0.0.1", "--dir", self.dir, "--log-dir", "stdout",
+                   "--pidfile", os.path.join(self.dir, "pid"), "--rocksdb.write_options.sync", "yes",
+                   "--rocksdb.compression", "no")
+        wait_for(f"{name} on port {port}", lambda: listens(port))
+        self.targets = [f"127.0.0.1:{port}"]
 
 
 class RedisCluster(System):
@@ -262,6 +284,13 @@ def have(*programs):
     if missing:
         print(f"# left out: {', '.join(missing)} not installed (scripts/install-deps --bench)", flush=True)
     return not missing
+
+
+def installed(program):
+    """For a peer that scripts/install-deps does not install."""
+    if shutil.which(program) is None:
+        print(f"# left out: {program} is not on the PATH (conda-forge has a package)", flush=True)
+    return shutil.which(program) is not None
 
 
 def can_speak_etcd():
