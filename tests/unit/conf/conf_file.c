@@ -149,8 +149,9 @@ static void bad_numbers_are_refused(void **state)
     refused("[node]\nport = 7x\n", 2, "port: not a number between 1 and 65535: \"7x\"");
     refused("[node]\nport = -1\n", 2, "port: not a number between 1 and 65535: \"-1\"");
     refused("[node]\nport =\n", 2, "port: not a number between 1 and 65535: \"\"");
-    refused("[node]\nworkers = 65\n", 2, "workers: not a number between 1 and 64, or auto: \"65\"");
-    refused("[node]\nworkers = 0\n", 2, "workers: not a number between 1 and 64, or auto: \"0\"");
+    refused("[node]\nworkers = 257\n", 2,
+            "workers: not a number between 1 and 256, or auto: \"257\"");
+    refused("[node]\nworkers = 0\n", 2, "workers: not a number between 1 and 256, or auto: \"0\"");
     refused("[node]\nport = 99999999999999999999\n", 2,
             "port: not a number between 1 and 65535: \"99999999999999999999\"");
     refused("[storage]\nmap_size = 9999999999gb\n", 2,
@@ -202,6 +203,8 @@ static void keys_that_contradict_each_other_are_refused(void **state)
     refused("[cluster]\npw = 3\n", 2, "pw: 3 is more than w (2)");
     refused("[cluster]\ndb0_mode = linearizable\nprotocol_max = 2\n", 2,
             "db0_mode: linearizable needs protocol 3, but protocol_max is 2");
+    refused("[node]\nworkers = 65\n[cluster]\nprotocol_max = 3\n", 2,
+            "workers: more than 64 workers need protocol 4, but protocol_max is 3");
     refused("[node]\nport=7000\nworkers=4\nworker_port=7100\npeer_port=7103\n", 5,
             "peer_port: ports 7103 to 7106 overlap those of worker_port (7100 to 7103)");
     refused("[node]\nworkers=8\nport=7000\nworker_port = 65530\n", 4,

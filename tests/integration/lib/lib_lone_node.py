@@ -1,0 +1,67 @@
+"""One node from a configuration of its own, for more workers than scripts/cluster has ports for."""
+import contextlib
+import os
+import shutil
+import socket
+import subprocess
+import tempfile
+
+import lib
+
+PORTS = 600  # of one node: clients from its first port on, then HTTP, anti-entropy, gossip and peers
+
+
+def is_free(port):
+    with socket.socket() as s, contextlib.suppress(OSError):
+        s.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)
+        s.bind(("127.0.0.1", port))
+        return True
+    return False
+
+
+def free_range():
+    for first in range(2000, 7000 - PORTS, PORTS):
+        if lib.reserve(first, 1) and all(map(is_free, range(first, first + PORTS))):
+            return first
+    raise AssertionError(f"no {PORTS} free ports between 2000 and 7000")
+
+
+class LoneNode:
+    """Use it in a with statement. `node` and `cluster` are further lines of these sections."""
+
+    def __init__(self, workers, node="", cluster=""):
+        self.workers, self.port, self.dir = workers, free_range(), tempfile.mkdtemp(prefix="cw-")
+        self.http_port, self.run_dir = self.port + 297, os.path.join(self.dir, "run")
+        conf = os.path.join(self.dir, "node.conf")
+        with open(conf, "w") as f:
+            f.write(f"[node]\ndata_dir = {self.dir}/data\nruntime_dir = {self.run_dir}\nworkers = {workers}\n"
+                    f"port = {self.port}\nhttp_port = {self.http_port}\nrepair_port = {self.port + 298}\n"
+                    f"gossip_port = {self.port + 299}\npeer_port = {self.port + 300}\ncpu_pin = no\n"
+                    f"ready_timeout = 900s\nwatchdog_timeout = 120s\n{node}\n[cluster]\nrequest_timeout = 60s\n{cluster}\n"
+                    "[storage]\nsegment_size = 1mb\nmap_size = 64mb\n")
+        with open(os.path.join(self.dir, "log"), "w") as log:
+            self.process = subprocess.Popen([os.path.join(lib.BUILD, "clockwised"), "-c", conf], stdout=log, stderr=log)
+
+    def __enter__(self):
+        return self
+
+    def __exit__(self, *_):
+        self.process.kill()
+        self.process.wait()
+        shutil.rmtree(self.dir, ignore_errors=True)
+
+    def log(self):
+        with open(os.path.join(self.dir, "log"), errors="replace") as f:
+            return f.read()
+
+    def worker(self, index):
+        return lib.Redis(self.port + 1 + index, timeout=lib.PATIENCE_S)
+
+
+def check_refused_by(cluster, settings=""):
+    """A node with 65 workers tries to join a cluster that does not speak protocol 4."""
+    with LoneNode(65, cluster=f"name = local\nseeds = 127.0.0.1:{cluster.port(1) + 10000}\n"
+                              f"suspicion_timeout = 1s\n{settings}") as node:
+        lib.eventually("the node gives up", lambda: node.process.poll() is not None)
+        lib.equal(node.process.returncode, 78, "exit status")
+        assert "more than 64 workers need protocol 4 on every node" in node.log(), node.log()[-2000:]
