@@ -14,16 +14,14 @@ struct wanted {
     struct position pos;
 };
 
-/* Those of the keys that have a vnode here; how many. */
-static uint32_t find_vnodes(const struct store *s, const struct slice *keys, uint32_t count,
+/* Those of the positions that have a vnode here; how many. */
+static uint32_t find_vnodes(const struct store *s, const struct position *positions, uint32_t count,
                             struct wanted *out)
 {
     uint32_t found = 0;
 
     for (uint32_t i = 0; i < count; i++) {
-        if (keys[i].len > LIMIT_KEY)
-            continue;
-        struct position pos = position_of(keys[i]);
+        struct position pos = positions[i];
         const struct vnode *v = engine_vnode(s, position_partition(&pos, s->conf.q_bits));
 
         if (v == NULL || v->ruined)
@@ -36,7 +34,7 @@ static uint32_t find_vnodes(const struct store *s, const struct slice *keys, uin
     return found;
 }
 
-void store_prefetch(const struct store *s, const struct slice *keys, uint32_t count)
+void store_prefetch_at(const struct store *s, const struct position *positions, uint32_t count)
 {
     struct wanted wanted[LIMIT_PREFETCH];
     struct lmdb_descent descents[LIMIT_PREFETCH];
@@ -45,7 +43,7 @@ void store_prefetch(const struct store *s, const struct slice *keys, uint32_t co
     ASSERT(count <= LIMIT_PREFETCH);
     if (count < WORTH_IT)
         return;
-    count = find_vnodes(s, keys, count, wanted);
+    count = find_vnodes(s, positions, count, wanted);
     for (const struct wanted *w = wanted; w < wanted + count; w++) {
         const struct vnode *v = w->vnode;
         struct lmdb_descent *d = &descents[in_files];
@@ -58,4 +56,18 @@ void store_prefetch(const struct store *s, const struct slice *keys, uint32_t co
         in_files++;
     }
     lmdb_descent_run(descents, in_files);
+}
+
+void store_prefetch(const struct store *s, const struct slice *keys, uint32_t count)
+{
+    struct position positions[LIMIT_PREFETCH];
+    uint32_t found = 0;
+
+    ASSERT(count <= LIMIT_PREFETCH);
+    if (count < WORTH_IT)
+        return;
+    for (uint32_t i = 0; i < count; i++)
+        if (keys[i].len <= LIMIT_KEY)
+            positions[found++] = position_of(keys[i]);
+    store_prefetch_at(s, positions, found);
 }

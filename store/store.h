@@ -117,6 +117,9 @@ int store_get(struct store *s, uint32_t partition, const struct position *pos, s
  * that are not in memory. */
 void store_prefetch(const struct store *s, const struct slice *keys, uint32_t count);
 
+/* The same for keys whose positions are known. */
+void store_prefetch_at(const struct store *s, const struct position *positions, uint32_t count);
+
 /* Like store_get() by position alone, for those who walk positions. Should two keys share one, it
  * is the object of one of them. */
 int store_get_at(struct store *s, uint32_t partition, const struct position *pos,

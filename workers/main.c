@@ -158,7 +158,10 @@ static void on_message(void *arg, uint16_t member, uint16_t worker, const struct
 {
     struct worker *w = arg;
 
-    if (m->kind == MSG_MERGED && handoff_owns(m->u.MERGED.request)) {
+    if (m->kind == MSG_GET || m->kind == MSG_GET_DONE || m->kind == MSG_PUT ||
+        m->kind == MSG_PUT_DONE) {
+        coord_receive(w->coord, member, worker, m, w->engine.now_us, w->engine.wall_ms);
+    } else if (m->kind == MSG_MERGED && handoff_owns(m->u.MERGED.request)) {
         handoff_host_receive(w, &m->u.MERGED);
     } else if (m->kind == MSG_PUBSUB) {
         worker_pubsub_receive(w, member, worker, &m->u.PUBSUB);
@@ -232,6 +235,13 @@ static void prefetch(void *arg, const struct slice *keys, uint32_t count)
     const struct worker *w = arg;
 
     store_prefetch(w->store, keys, count);
+}
+
+static void prefetch_at(void *arg, const struct position *positions, uint32_t count)
+{
+    const struct worker *w = arg;
+
+    store_prefetch_at(w->store, positions, count);
 }
 
 static bool engine_answers(void *arg, uint16_t member, uint16_t worker)
@@ -372,6 +382,7 @@ static void open_links(struct worker *w)
                                      .on_message = on_message,
                                      .on_group = on_group,
                                      .prefetch = prefetch,
+                                     .prefetch_at = prefetch_at,
                                      .on_down = on_link_down,
                                      .on_silent = on_link_silent,
                                      .may_leave = may_leave};

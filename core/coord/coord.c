@@ -159,11 +159,11 @@ uint16_t coord_worker_at(const struct coord *c, uint16_t member, uint32_t partit
     return ring_worker_of(partition, c->view->members[member].workers);
 }
 
-bool coord_place(const struct coord *c, struct slice key, struct place *out)
+/* Fill in all of a place but its position. */
+static bool locate(const struct coord *c, struct slice key, struct place *out)
 {
     if (c->view == NULL || c->view->epoch == 0)
         return false;
-    out->pos = position_of(key);
     out->partition = position_partition(&out->pos, c->view->q_bits);
     out->walk = &c->index->walk[out->partition];
     out->other =
@@ -178,6 +178,12 @@ bool coord_place(const struct coord *c, struct slice key, struct place *out)
     out->mine = c->view->self != RING_NO_OWNER &&
                 coord_worker_at(c, c->view->self, out->partition) == c->worker;
     return out->walk->count > 0;
+}
+
+bool coord_place(const struct coord *c, struct slice key, struct place *out)
+{
+    out->pos = position_of(key);
+    return locate(c, key, out);
 }
 
 uint8_t coord_targets(const struct coord *c, const struct place *place, struct request *r,
@@ -423,9 +429,14 @@ int coord_get(struct coord *c, uint64_t token, const struct msg_GET *get, uint64
 /* ---- Messages. */
 
 /* May this worker coordinate or keep the key? An error for the asker, or 0. */
-static int check_place(struct coord *c, struct slice key, struct place *place)
+static int check_place(struct coord *c, const struct asker *asker, struct slice key,
+                       uint64_t position_low, uint64_t position_high, struct place *place)
 {
-    if (!coord_place(c, key, place))
+    bool is_known =
+        (position_low | position_high) != 0 && c->view != NULL && asker->member == c->view->self;
+
+    place->pos = is_known ? position_from_words(position_low, position_high) : position_of(key);
+    if (!locate(c, key, place))
         return -ERR_UNAVAILABLE;
     if (place->mine)
         return 0;
@@ -436,7 +447,7 @@ static int check_place(struct coord *c, struct slice key, struct place *place)
 static void serve_put(struct coord *c, const struct asker *asker, const struct msg_PUT *put)
 {
     struct place place;
-    int rc = check_place(c, put->key, &place);
+    int rc = check_place(c, asker, put->key, put->position_low, put->position_high, &place);
 
     if (rc == 0)
         rc = coord_park_waits(c, &place.pos) ? -ERR_BUSY : coord_put_here(c, asker, &place, put);
@@ -449,7 +460,7 @@ static void serve_put(struct coord *c, const struct asker *asker, const struct m
 static void serve_get(struct coord *c, const struct asker *asker, const struct msg_GET *get)
 {
     struct place place;
-    int rc = check_place(c, get->key, &place);
+    int rc = check_place(c, asker, get->key, get->position_low, get->position_high, &place);
 
     if (rc == 0)
         rc = coord_get_here(c, asker, &place, get, coord_deadline(c, get->timeout_ms));

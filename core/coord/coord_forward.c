@@ -147,6 +147,17 @@ static void line_up_put(const struct coord *c, const struct place *p, const stru
     r->u.forward.hold_us = c->now_us + (half_us < HOLD_US ? half_us : HOLD_US);
 }
 
+/* The fields position_low and position_high of a message for candidate i. */
+static void tell_position(const struct coord *c, const struct request *r, uint8_t i, uint64_t *low,
+                          uint64_t *high)
+{
+    *low = *high = 0;
+    if (r->member[i] != c->view->self)
+        return;
+    memcpy(low, r->pos.b, sizeof *low);
+    memcpy(high, r->pos.b + sizeof *low, sizeof *high);
+}
+
 /* ---- Writes. */
 
 static void end_put(struct coord *c, struct request *r, const struct coord_reply *reply)
@@ -181,8 +192,10 @@ static bool pass_to_sibling(struct coord *c, struct request *r, const struct msg
 static enum passed pass_put(struct coord *c, struct request *r, uint8_t from,
                             const struct msg_PUT *put)
 {
-    struct msg m = {.kind = MSG_PUT, .u.PUT = *put};
+    struct msg m;
 
+    m.kind = MSG_PUT;
+    m.u.PUT = *put;
     m.u.PUT.request = r->id;
     m.u.PUT.epoch = c->view->epoch;
     m.u.PUT.timeout_ms = patience_ms(c, r->deadline_us);
@@ -199,12 +212,13 @@ static enum passed pass_put(struct coord *c, struct request *r, uint8_t from,
             table_schedule(&c->table, r, coord_forward_due(r));
             return PASSED_LATER;
         }
+        tell_position(c, r, i, &m.u.PUT.position_low, &m.u.PUT.position_high);
         if (here || coord_send(c, r->member[i], r->worker[i], &m) != 0)
             continue;
         r->u.forward.at = i;
         r->u.forward.hop_us = hop_time(c);
         coord_count(c, from == 0 ? COORD_PUT_FORWARDED : COORD_PUT_REROUTED, 1);
-        table_schedule(&c->table, r, coord_forward_due(r));
+        table_schedule_last(&c->table, r, coord_forward_due(r));
         return PASSED_ON;
     }
     return from == 0 && pass_to_sibling(c, r, &m) ? PASSED_ON : PASSED_NOWHERE;
@@ -380,20 +394,22 @@ static void get_at_home(struct coord *c, struct request *r, const struct msg_GET
  * goes on waiting for those who have it, or has failed if `waiting` is false: nobody has. */
 static void send_get(struct coord *c, struct request *r, uint8_t from, bool waiting)
 {
-    struct msg m = {.kind = MSG_GET};
+    struct msg m;
 
+    m.kind = MSG_GET;
     get_message(c, r, &m.u.GET);
     for (uint8_t i = from; i < r->u.forward.count; i++) {
         if (is_here(c, r, i)) {
             get_at_home(c, r, &m.u.GET);
             return;
         }
+        tell_position(c, r, i, &m.u.GET.position_low, &m.u.GET.position_high);
         if (coord_send(c, r->member[i], r->worker[i], &m) != 0)
             continue;
         r->u.forward.at = i;
         r->u.forward.hop_us = hop_time(c);
         coord_count(c, from == 0 ? COORD_GET_FORWARDED : COORD_GET_REROUTED, 1);
-        table_schedule(&c->table, r, coord_forward_due(r));
+        table_schedule_last(&c->table, r, coord_forward_due(r));
         return;
     }
     if (!waiting)

@@ -45,7 +45,7 @@ struct hold hold_keep(struct holds *h, struct slice bytes)
     return hold;
 }
 
-void hold_drop(struct holds *h, struct hold *hold)
+void hold_drop_blocks(struct holds *h, struct hold *hold)
 {
     while (hold->first != COORD_NOWHERE) {
         uint32_t at = hold->first;
@@ -55,7 +55,6 @@ void hold_drop(struct holds *h, struct hold *hold)
         h->first_free = at;
         h->free++;
     }
-    hold->len = 0;
     ASSERT(h->free <= h->count);
 }
 

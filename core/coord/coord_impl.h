@@ -57,7 +57,15 @@ static inline uint32_t hold_blocks(size_t len)
 void hold_init(struct holds *h, struct hold_block *blocks, uint32_t count);
 /* There must be hold_blocks(len) free blocks. */
 struct hold hold_keep(struct holds *h, struct slice bytes);
-void hold_drop(struct holds *h, struct hold *hold);
+void hold_drop_blocks(struct holds *h, struct hold *hold);
+
+static inline void hold_drop(struct holds *h, struct hold *hold)
+{
+    if (hold->first != COORD_NOWHERE)
+        hold_drop_blocks(h, hold);
+    hold->len = 0;
+}
+
 /* The bytes in one piece: those of the block itself, or copied to the end of `buf`. Valid until the
  * hold is dropped or buf changes. An empty slice if there is no memory to copy to. */
 struct slice hold_bytes(const struct holds *h, const struct hold *hold, struct buf *buf);
@@ -215,7 +223,8 @@ struct forward {
 struct request {
     uint64_t id; /* generation << 16 | slot */
     uint64_t due_us;
-    uint32_t heap_at;
+    uint32_t heap_at;        /* COORD_NOWHERE: not scheduled; TABLE_IN_LINE: in the table's line */
+    uint32_t earlier, later; /* its neighbours in that line */
     uint32_t next_free;
     uint8_t kind;   /* enum request_kind */
     uint32_t flags; /* enum put_result_flags */
@@ -254,10 +263,13 @@ struct request {
 
 _Static_assert(LIMIT_WORKERS - 1 <= UINT8_MAX, "a worker's index fits into request.worker");
 
+#define TABLE_IN_LINE (COORD_NOWHERE - 1)
+
 struct table {
     struct request *slots;
     uint32_t *heap; /* slots by due_us */
     uint32_t count, used, heap_count, first_free;
+    uint32_t line_first, line_last; /* more slots by due_us, as a list */
 };
 
 void table_init(struct table *t, struct request *slots, uint32_t *heap, uint32_t count,
@@ -269,6 +281,8 @@ void table_give(struct table *t, struct request *r);
 struct request *table_find(struct table *t, uint64_t id);
 /* Due at this time; UINT64_MAX: never. */
 void table_schedule(struct table *t, struct request *r, uint64_t due_us);
+/* Likewise, and in constant time if it is not due before any other that was scheduled this way. */
+void table_schedule_last(struct table *t, struct request *r, uint64_t due_us);
 /* The one due first, NULL if none is scheduled. */
 struct request *table_first(const struct table *t);
 

@@ -1,5 +1,6 @@
 /* Slots of requests in flight: a free list whose last freed slot is used first (it is still in the
- * cache), ids that are never used twice, and a binary heap of deadlines. Runs in workers and in the
+ * cache), ids that are never used twice, and a binary heap of deadlines. Forwarded requests all wait equally
+ * long, so theirs come in order and are kept in a list instead. Runs in workers and in the
  * simulator. */
 #include "core/coord/coord_impl.h"
 
@@ -10,7 +11,11 @@
 void table_init(struct table *t, struct request *slots, uint32_t *heap, uint32_t count,
                 uint64_t generation)
 {
-    *t = (struct table){.slots = slots, .heap = heap, .count = count};
+    *t = (struct table){.slots = slots,
+                        .heap = heap,
+                        .count = count,
+                        .line_first = COORD_NOWHERE,
+                        .line_last = COORD_NOWHERE};
     ASSERT(count > 0 && count <= 1u << SLOT_BITS);
     for (uint32_t i = 0; i < count; i++) {
         slots[i].kind = REQUEST_FREE;
@@ -97,6 +102,12 @@ static void sift_down(struct table *t, uint32_t at)
     place_at(t, at, slot);
 }
 
+static void leave_line(struct table *t, const struct request *r)
+{
+    *(r->earlier == COORD_NOWHERE ? &t->line_first : &t->slots[r->earlier].later) = r->later;
+    *(r->later == COORD_NOWHERE ? &t->line_last : &t->slots[r->later].earlier) = r->earlier;
+}
+
 static void unschedule(struct table *t, struct request *r)
 {
     uint32_t at = r->heap_at;
@@ -104,6 +115,10 @@ static void unschedule(struct table *t, struct request *r)
     if (at == COORD_NOWHERE)
         return;
     r->heap_at = COORD_NOWHERE;
+    if (at == TABLE_IN_LINE) {
+        leave_line(t, r);
+        return;
+    }
     if (at == --t->heap_count)
         return;
     place_at(t, at, t->heap[t->heap_count]);
@@ -115,6 +130,8 @@ void table_schedule(struct table *t, struct request *r, uint64_t due_us)
 {
     uint64_t before = r->due_us;
 
+    if (r->heap_at == TABLE_IN_LINE)
+        unschedule(t, r);
     r->due_us = due_us;
     if (due_us == UINT64_MAX) {
         unschedule(t, r);
@@ -128,9 +145,29 @@ void table_schedule(struct table *t, struct request *r, uint64_t due_us)
     }
 }
 
+void table_schedule_last(struct table *t, struct request *r, uint64_t due_us)
+{
+    struct request *last = t->line_last != COORD_NOWHERE ? &t->slots[t->line_last] : NULL;
+
+    if (r->heap_at != COORD_NOWHERE || due_us == UINT64_MAX ||
+        (last != NULL && due_us < last->due_us)) {
+        table_schedule(t, r, due_us);
+        return;
+    }
+    r->due_us = due_us;
+    r->heap_at = TABLE_IN_LINE;
+    r->earlier = t->line_last;
+    r->later = COORD_NOWHERE;
+    t->line_last = *(last != NULL ? &last->later : &t->line_first) = slot_of(r);
+}
+
 struct request *table_first(const struct table *t)
 {
-    return t->heap_count > 0 ? &t->slots[t->heap[0]] : NULL;
+    struct request *of_heap = t->heap_count > 0 ? &t->slots[t->heap[0]] : NULL;
+    struct request *of_line = t->line_first != COORD_NOWHERE ? &t->slots[t->line_first] : NULL;
+
+    return of_line == NULL || (of_heap != NULL && of_heap->due_us <= of_line->due_us) ? of_heap
+                                                                                      : of_line;
 }
 
 void table_give(struct table *t, struct request *r)

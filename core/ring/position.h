@@ -20,6 +20,16 @@ struct position {
 
 struct position position_of(struct slice key);
 
+/* A position from two words that were copied from its bytes on this machine. */
+static inline struct position position_from_words(uint64_t low, uint64_t high)
+{
+    uint64_t words[2] = {low, high};
+    struct position p;
+
+    memcpy(p.b, words, sizeof p.b);
+    return p;
+}
+
 /* The slot of a key: only the part between the first '{' and the next '}' counts if not empty. */
 uint16_t position_slot_of_key(struct slice key);
 

@@ -165,7 +165,7 @@ bool link_mail_flushed(const struct link_set *s)
     return true;
 }
 
-static bool put_in_ring(struct mail_link *l, const struct msg *m)
+static inline bool put_in_ring(struct mail_link *l, const struct msg *m)
 {
     size_t size = frame_put_mail(l->next, (size_t)(l->end - l->next), m);
 
@@ -174,11 +174,14 @@ static bool put_in_ring(struct mail_link *l, const struct msg *m)
     return size > 0;
 }
 
-/* The main lane's space is used up, or it has none. The sibling may have made room meanwhile. */
-static int send_with_more_space(struct link_set *s, uint16_t worker, const struct msg *m)
+/* The frame is of another lane, or does not fit into the space. The sibling may have made room meanwhile. */
+__attribute__((noinline)) static int send_slowly(struct link_set *s, uint16_t worker,
+                                                 const struct msg *m)
 {
     struct mail_link *l = &s->sibling[worker];
 
+    if (link_queue_lane(m) != LINK_LANE_MAIN)
+        return link_queue_append(&l->out, link_queue_lane(m), m, frame_append_mail);
     if (!l->down && link_queue_bytes(&l->out) == 0) {
         size_t built = (size_t)(l->next - l->start), room;
 
@@ -197,13 +200,9 @@ int link_mail_send(struct link_set *s, uint16_t worker, const struct msg *m)
     if (s->mail_out == NULL || worker >= s->conf.workers)
         return -ERR_UNAVAILABLE;
     struct mail_link *l = &s->sibling[worker];
-    enum link_lane lane = link_queue_lane(m);
-    int rc = 0;
+    int rc =
+        link_queue_lane(m) == LINK_LANE_MAIN && put_in_ring(l, m) ? 0 : send_slowly(s, worker, m);
 
-    if (lane != LINK_LANE_MAIN)
-        rc = link_queue_append(&l->out, lane, m, frame_append_mail);
-    else if (!put_in_ring(l, m))
-        rc = send_with_more_space(s, worker, m);
     if (rc != 0) {
         s->stats.backed_up += rc == -ERR_BUSY;
         return rc;
@@ -233,9 +232,24 @@ struct mail_batch {
     uint16_t from[LIMIT_PREFETCH];
 };
 
+static void prefetch(const struct link_set *s, const struct link_batch *b)
+{
+    struct position positions[LIMIT_PREFETCH];
+    uint32_t count = 0;
+
+    for (const struct msg *m = b->messages; m < b->messages + b->count; m++) {
+        if (m->kind == MSG_GET)
+            positions[count++] = position_from_words(m->u.GET.position_low, m->u.GET.position_high);
+        else if (m->kind == MSG_PUT)
+            positions[count++] = position_from_words(m->u.PUT.position_low, m->u.PUT.position_high);
+    }
+    if (count > 0 && s->events.prefetch_at != NULL)
+        s->events.prefetch_at(s->events.arg, positions, count);
+}
+
 static void deliver(struct link_set *s, struct mail_batch *b)
 {
-    link_batch_prefetch(&b->all, s);
+    prefetch(s, &b->all);
     s->stats.received += b->all.count;
     s->stats.mail_received += b->all.count;
     for (uint32_t i = 0; i < b->all.count; i++) {

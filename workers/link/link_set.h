@@ -26,6 +26,7 @@
 #include "core/limits.h"
 #include "core/proto/msg.h"
 #include "core/protocol.h"
+#include "core/ring/position.h"
 #include "core/ring/ring.h"
 #include "ipc/loop.h"
 #include "ipc/tls.h"
@@ -42,6 +43,8 @@ struct link_set_events {
     int (*on_group)(void *arg, uint16_t member, uint16_t worker, struct slice message);
     /* Messages about these keys, at most LIMIT_PREFETCH, come next. May be NULL. */
     void (*prefetch)(void *arg, const struct slice *keys, uint32_t count);
+    /* Likewise for a sibling's messages, which name their keys' positions. */
+    void (*prefetch_at)(void *arg, const struct position *positions, uint32_t count);
     /* What was sent to this worker and is not answered yet will not be answered. Called at most once
      * for each thing sent. The worker may be reachable (again) already. */
     void (*on_down)(void *arg, uint16_t member, uint16_t worker);
