@@ -26,18 +26,22 @@
 /* A batch drops its messages for subscribers beyond this many bytes. */
 #define MESSAGE_BYTES LIMIT_DATA_EFFECTS
 
-static struct group_rows *rows_of(void *batch)
+static void count_access(struct group_batch *b)
 {
-    struct group_batch *b = batch;
-
     if (++b->accesses % KEEP_ALIVE_ROWS == 0)
         group_link_keep_alive(b->set);
+}
+
+static struct group_rows *rows_of(struct group_batch *b)
+{
+    count_access(b);
     return b->rows;
 }
 
 static int get_row(void *batch, struct slice key, struct slice *value)
 {
-    return group_rows_get(rows_of(batch), key, value);
+    count_access(batch);
+    return group_cold_get(batch, key, value);
 }
 
 static int put_row(void *batch, struct slice key, struct slice value)
@@ -54,12 +58,14 @@ static int delete_row(void *batch, struct slice key)
 
 static int seek_row(void *batch, struct slice key, struct data_row *row)
 {
-    return group_rows_seek(rows_of(batch), key, row);
+    count_access(batch);
+    return group_cold_seek(batch, key, row);
 }
 
 static int next_row(void *batch, struct data_row *row)
 {
-    return group_rows_next(rows_of(batch), row);
+    count_access(batch);
+    return group_cold_next(batch, row);
 }
 
 static uint64_t now_ms(void *batch)
@@ -195,7 +201,7 @@ static void end_request(struct group_batch *b, int rc)
     bool writes = b->flags & GROUP_WRITE, tagged = writes || b->flags & GROUP_KEEP;
 
     b->suspended = rc == GROUP_SUSPENDED;
-    if (b->suspended)
+    if (b->suspended || b->cold.misses > 0)
         return;
     if (rc == -ERR_CORRUPT || l->reply.failed) {
         note_error(b, rc == -ERR_CORRUPT ? rc : -ERR_NOMEM);
@@ -223,6 +229,16 @@ static void end_request(struct group_batch *b, int rc)
                                      whole ? outcome : (struct group_item){.tag = ERR_UNKNOWN}));
 }
 
+/* A backup changes the leader's memory, so it cannot be executed again. */
+static bool run_backup(void *batch, struct data_txn *txn, uint32_t argc, const struct slice *argv,
+                       struct resp_out *reply)
+{
+    struct group_batch *b = batch;
+
+    b->cold.deferring = false;
+    return b->cold.misses == 0 && group_backup_run(b, txn, argc, argv, reply);
+}
+
 static void execute_request(struct group_batch *b, struct slice request)
 {
     const struct group_set_host *host = &b->set->host;
@@ -237,12 +253,14 @@ static void execute_request(struct group_batch *b, struct slice request)
         return;
     }
     if (!(b->flags & GROUP_SCRIPT) || host->script == NULL) {
-        const struct data_request_extension backup = {b, group_backup_run};
+        const struct data_request_extension backup = {b, run_backup};
 
         end_request(b, data_request_execute_with(&b->keyspace, &l->effects, request, writes,
                                                  &l->reply, &backup));
         return;
     }
+    if (group_cold_script_misses(b, request))
+        return;
     /* The session's buffer can change while the script is suspended. */
     buf_clear(&l->script);
     note_error(b, buf_append(&l->script, request.data, request.len));
@@ -378,7 +396,7 @@ static void end_session(struct group_batch *b)
                                    b->set->options.streams));
 }
 
-/* Execute a session's next requests, at least one. */
+/* Execute a session's next requests, until one has to wait for the disk. */
 static void execute_session(struct group_batch *b, struct group_session *session)
 {
     struct group_held *held = b->answers = hold(b, session);
@@ -389,20 +407,33 @@ static void execute_session(struct group_batch *b, struct group_session *session
     if (held == NULL)
         return;
     buf_clear(&b->lead->run);
-    while (!b->suspended && has_room(b) && buf_len(&held->replies) < b->set->options.batch_bytes &&
-           group_msg_take_item(&rest, &request)) {
+    for (struct slice after = rest;
+         !b->suspended && has_room(b) && buf_len(&held->replies) < b->set->options.batch_bytes &&
+         group_msg_take_item(&after, &request);
+         rest = after) {
         bool tagged = request.tag & (GROUP_WRITE | GROUP_KEEP);
+        enum group_cold_turn turn = group_cold_begin(b, session, request.tag);
 
+        if (turn == GROUP_COLD_WAIT)
+            break;
         b->number = session->first++;
         b->flags = request.tag;
         if (tagged && !loaded)
             note_error(b, group_tags_load(b->rows, session->stream, &b->tags));
         loaded |= tagged;
-        if (b->error == 0 && (!tagged || GROUP_BUG(EXECUTES_TWICE) || !answer_again(b, session)))
+        if (turn == GROUP_COLD_ANSWERED)
+            add_item(b, &held->replies, (struct group_item){.tag = ERR_COLD});
+        else if (b->error == 0 &&
+                 (!tagged || GROUP_BUG(EXECUTES_TWICE) || !answer_again(b, session)))
             execute_request(b, request.bytes);
+        if (!group_cold_end(b, session, rest.len - after.len))
+            break;
         serve_waiters(b);
     }
+    b->number = session->first - 1;
     buf_consume(&session->items, buf_len(&session->items) - rest.len);
+    if (!b->suspended)
+        group_cold_probe(b, session);
     if (!b->suspended)
         end_session(b);
 }
@@ -449,16 +480,17 @@ static void check_era(struct group_batch *b)
 static uint64_t sweep(struct group_batch *b)
 {
     for (unsigned step = 0; step < SWEEP_STEPS && b->logged < b->set->options.batch_bytes; step++) {
+        uint32_t most = group_cold_begin_step(b);
         struct data_txn txn;
 
         begin_step(b, &txn);
-        uint64_t expiry_ms = data_expire_step(&txn, LIMIT_DATA_STEP);
-        uint64_t lease_ms = data_lease_step(&txn, LIMIT_DATA_STEP);
-        bool garbage = data_change_trim(&txn, LIMIT_DATA_STEP);
+        uint64_t expiry_ms = data_expire_step(&txn, most);
+        uint64_t lease_ms = data_lease_step(&txn, most);
+        bool garbage = data_change_trim(&txn, most);
 
-        garbage |=
-            data_reclaim_step(&txn, LIMIT_DATA_STEP) || data_script_reclaim(&txn, LIMIT_DATA_STEP);
+        garbage |= data_reclaim_step(&txn, most) || data_script_reclaim(&txn, most);
 
+        group_cold_end_step(b);
         if (!end_step(b, &txn))
             return SWEEP_AT_LEAST_MS;
         if (garbage || lease_ms == 0 || (expiry_ms != 0 && expiry_ms <= txn.state.time_ms))
@@ -678,8 +710,12 @@ static void start_batch(struct group_replica *r)
 
         l->first_waiting = session->next_waiting;
         session->waiting = false;
-        if (session->first < session->end)
+        if (group_cold_waits(session)) {
+            group_cold_probe(b, session);
+            group_lead_wait(l, session);
+        } else if (session->first < session->end) {
             execute_session(b, session);
+        }
     }
 }
 
@@ -753,4 +789,31 @@ void group_execute(struct group_replica *r)
         start_batch(r);
     if (!r->lead->batch.suspended)
         finish(&r->lead->batch);
+}
+
+void group_execute_begin(struct group_batch *b)
+{
+    begin_transaction(b);
+    resp_clear(&b->lead->reply);
+}
+
+void group_execute_undo(struct group_batch *b, bool sliced)
+{
+    (sliced ? undo_request : undo_transaction)(b);
+    buf_clear(&b->lead->effects);
+}
+
+bool group_execute_has_room(const struct group_batch *b)
+{
+    return has_room(b);
+}
+
+struct group_held *group_execute_hold(struct group_batch *b, struct group_session *session)
+{
+    return hold(b, session);
+}
+
+struct slice group_execute_add_reply(struct group_batch *b, struct buf *replies)
+{
+    return add_reply(b, replies);
 }

@@ -5,6 +5,7 @@
 #include "base/check.h"
 #include "base/err.h"
 #include "base/resp_reply.h"
+#include "core/group/group_cold.h"
 #include "core/group/group_place.h"
 #include "core/group/group_set.h"
 #include "core/group/group_tags.h"
@@ -68,6 +69,7 @@ struct group_pending {
     uint64_t offset;        /* of its item among all bytes that the stream has had */
     uint64_t previous_read; /* of its connection, or 0 */
     uint64_t first_term;    /* in which it was first sent */
+    bool answered;          /* by an EARLY message */
 };
 
 /* This worker's requests for one group. They are numbered from 1. */
@@ -109,6 +111,7 @@ struct group_session {
     uint64_t produced, received; /* bytes of answers in this attempt */
     uint32_t held;               /* answers that refer to it */
     struct group_tags_cursor cursor;
+    struct group_probes probes;
 
     struct buf waiters; /* of struct group_waiter pointers, by slot; they end with the attempt */
     uint32_t waiter_count;
@@ -125,6 +128,7 @@ struct group_held {
     uint64_t attempt, first, end;
     uint64_t waiter;         /* not 0: the only item is this waiter's outcome */
     uint64_t quiet_revision; /* in the last of a batch: the leader's after that batch */
+    bool early;              /* the replies are for an EARLY message */
     struct raft_ticket ticket;
     struct buf replies;
 };
@@ -141,7 +145,7 @@ struct group_batch {
     uint64_t accesses;
     size_t
         logged; /* an upper bound on the entry's bytes, but for the small rows of the tag table */
-    size_t woken_bytes;   /* of the replies for waiters */
+    size_t woken_bytes;   /* of the replies for waiters, and of early ones */
     size_t changes_noted; /* bytes of lead->changes that the patterns have been matched with */
     struct group_held *first_held, *last_held;
     int error;
@@ -151,6 +155,7 @@ struct group_batch {
     struct group_tags tags;
     uint64_t number;
     uint8_t flags;
+    struct group_cold cold;
     const struct group_change *savepoint;
     size_t messages_before, changes_before;
     bool suspended; /* the request goes on in the next turn: as a script, */
@@ -190,6 +195,8 @@ struct group_lead {
     uint64_t progress; /* the quiet_revision whose replies have all been sent */
     bool stream_was_off;
     struct group_backup *backups[GROUP_BACKUPS];
+    struct group_cold_sweep cold_sweep;
+    uint64_t wary_until_ms; /* a row read has missed recently */
     struct group_batch batch;
     struct buf effects, run, messages, script; /* the batch's scratch, as is the next */
     struct resp_out reply;
@@ -241,6 +248,7 @@ struct group_set {
     uint64_t due_ms; /* 0: at once */
     uint64_t ping_due_ms, pings;
     bool stopping;
+    bool early_reads; /* all members speak PROTOCOL_EARLY_READS */
     bool coordinates; /* all members speak PROTOCOL_COORDINATION */
     struct group_stream streams[LIMIT_DATABASES];
     struct group_replica replicas[LIMIT_DATABASES];
@@ -316,6 +324,7 @@ void group_stream_lose_leader(struct group_stream *st);
 void group_stream_on_leader(struct group_set *s, struct group_peer from,
                             const struct group_msg_LEADER *m);
 int group_stream_on_answer(struct group_set *s, const struct group_msg_ANSWER *m);
+int group_stream_on_early(struct group_set *s, const struct group_msg_EARLY *m);
 void group_stream_on_refused(struct group_set *s, const struct group_msg_REFUSED *m);
 int group_stream_on_woken(struct group_set *s, const struct group_msg_WOKEN *m);
 /* As group_set_submit(), for a request of two parts. */
@@ -416,5 +425,11 @@ void group_execute(struct group_replica *r);
 uint64_t group_execute_due_ms(const struct group_replica *r);
 /* Cancel a suspended batch, and free the scratch. */
 void group_execute_end(struct group_replica *r);
+/* For group_cold.c. A `sliced` undo may suspend the batch. */
+void group_execute_begin(struct group_batch *b);
+void group_execute_undo(struct group_batch *b, bool sliced);
+bool group_execute_has_room(const struct group_batch *b);
+struct group_held *group_execute_hold(struct group_batch *b, struct group_session *session);
+struct slice group_execute_add_reply(struct group_batch *b, struct buf *replies);
 
 #endif

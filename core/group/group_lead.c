@@ -67,6 +67,7 @@ static void free_session(struct group_lead *l, struct group_session **link)
     l->sessions--;
     group_block_drop(l, session);
     buf_free(&session->items);
+    buf_free(&session->probes.all);
     free(session);
 }
 
@@ -192,7 +193,7 @@ static struct group_session *session_of(struct group_lead *l, uint64_t stream)
 void group_lead_wait(struct group_lead *l, struct group_session *session)
 {
     if (session->waiting || session->first == session->end ||
-        session->produced >= session->received + LIMIT_GROUP_WINDOW)
+        session->produced >= session->received + LIMIT_GROUP_WINDOW || group_cold_is_idle(session))
         return;
     session->waiting = true;
     session->next_waiting = NULL;
@@ -319,6 +320,16 @@ int group_lead_on_forward(struct group_replica *r, struct group_peer from,
     return 0;
 }
 
+static void send_early(struct group_replica *r, const struct group_held *held)
+{
+    group_link_send(
+        r->set, held->session->peer, r->group,
+        &(struct group_msg){GROUP_MSG_EARLY, .u.EARLY = {.stream = held->session->stream,
+                                                         .attempt = held->attempt,
+                                                         .first = held->first,
+                                                         .replies = group_bytes(&held->replies)}});
+}
+
 static void emit_messages(struct group_replica *r, struct slice rest)
 {
     struct group_item subject, body;
@@ -342,6 +353,8 @@ void group_lead_release(struct group_replica *r)
             emit_messages(r, group_bytes(&held->replies));
         } else if (current && held->waiter != 0) {
             group_lead_send_woken(r, held);
+        } else if (current && held->early) {
+            send_early(r, held);
         } else if (current) {
             session->released = held->end;
             send_answer(r, session, held->first, group_bytes(&held->replies));

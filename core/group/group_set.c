@@ -66,6 +66,7 @@ void group_set_view(struct group_set *s, const struct ring_view *view,
 
     ASSERT(view->self < view->member_count);
     s->view = view;
+    s->early_reads = ring_protocol(view) >= PROTOCOL_EARLY_READS;
     s->coordinates = ring_protocol(view) >= PROTOCOL_COORDINATION;
     s->founding = view->groups.founding;
     for (uint32_t g = 0; g < LIMIT_DATABASES; g++) {
@@ -161,6 +162,8 @@ static int receive_own(struct group_set *s, struct group_peer from, struct slice
         return group_lead_on_forward(r, from, &m.u.FORWARD);
     case GROUP_MSG_ANSWER:
         return group_stream_on_answer(s, &m.u.ANSWER);
+    case GROUP_MSG_EARLY:
+        return group_stream_on_early(s, &m.u.EARLY);
     case GROUP_MSG_WOKEN:
         return group_stream_on_woken(s, &m.u.WOKEN);
     case GROUP_MSG_REFUSED:

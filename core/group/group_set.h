@@ -38,7 +38,7 @@ struct group_set_host {
     void (*send)(void *context, uint16_t member, uint16_t worker, struct slice message);
 
     /* The outcome of a request. Each accepted request gets exactly one, from group_set_turn() or
-     * group_set_receive(), and those of one database come in the order of submission.
+     * group_set_receive(), and those of one connection come in the order of submission.
      *   0                 `reply` is what data_request_execute() produced
      *   -ERR_UNKNOWN      a write without an answer in time: it may have taken effect, or still do so
      *   -ERR_UNAVAILABLE  it had no effect: no leader with a majority answered in time
@@ -81,6 +81,14 @@ struct group_set_host {
     /* The monotonic time at which a suspended script needs `resume` at the latest; without this callback, at
      * once. The host calls group_set_wake() if the script can go on earlier. */
     uint64_t (*resume_ms)(void *context, uint32_t group);
+
+    /* From `defer` until `block`, the disks' row reads return -ERR_COLD instead of waiting, and the host
+     * notes the missing pages: with `first`, in place of those noted before. It also notes what is missing
+     * among `ahead` further pages. `fetch` starts to read them all, and the host calls group_set_fetched()
+     * later; or it returns -ERR_BUSY, which it should do sooner for an `optional` fetch. */
+    void (*defer)(void *context, bool first, uint32_t ahead);
+    void (*block)(void *context);
+    int (*fetch)(void *context, uint64_t token, bool optional);
 
     /* Does anybody want messages of this kind (`emit` in struct data_keyspace)? If so, `emit` gets those
      * of committed transactions, on the leader and in their order. */
@@ -141,13 +149,14 @@ enum group_request_flags {
 
 /* What the set remembers of one connection. All zero at first. The set keeps no pointer to it. */
 struct group_order {
-    uint64_t first_read, last_read;
+    uint64_t first_read, last_read, last;
     uint32_t database;
     uint64_t waiter; /* after a request with GROUP_BLOCKS: for group_set_cancel() */
 };
 
 /* Send a request (core/data/data_request.h) of at most LIMIT_GROUP_REQUEST bytes, which are copied. Requests
- * for one database take effect in the order of submission. Before a connection changes its database, the
+ * for one database take effect in the order of submission, but a read may pass those of other connections.
+ * Before a connection changes its database, the
  * host waits for its replies. After an error no reply will come:
  *   -ERR_AGAIN  submit it again after this connection's earlier requests have their replies
  *   -ERR_BUSY   too many requests wait: submit it again after any reply
@@ -183,6 +192,9 @@ void group_set_closed(struct group_set *s, uint32_t group);
 
 /* A disk has news, or has finished what a callback waited for. */
 void group_set_wake(struct group_set *s, uint32_t group);
+
+/* A host.fetch has ended. `failed`: another will not help. */
+void group_set_fetched(struct group_set *s, uint64_t token, bool failed);
 
 /* Operation. */
 

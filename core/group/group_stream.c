@@ -1,7 +1,8 @@
 /* The client's side: one stream for each group carries this worker's requests to the leader, in order.
  *
  * An attempt sends the unanswered requests from the oldest on, to one leader in one term. Replies are
- * accepted only in order and only from the current attempt. After any loss a new attempt begins. */
+ * accepted only from the current attempt, and but for EARLY ones only in order.
+ * After any loss a new attempt begins. */
 #include "core/group/group_impl.h"
 
 #include <stdlib.h>
@@ -17,6 +18,11 @@ static size_t position_of(const struct group_stream *st, uint64_t number)
 {
     return number == st->end ? buf_len(&st->items)
                              : pending_at(st, number)->offset - st->items_offset;
+}
+
+static bool is_answered(const struct group_stream *st, uint64_t number)
+{
+    return number < st->floor || pending_at(st, number)->answered;
 }
 
 static bool knows_leader(const struct group_stream *st)
@@ -75,7 +81,7 @@ static void start_attempt(struct group_set *s, uint32_t group)
  * read that has been sent. */
 static bool keep_reads(struct group_stream *st, const struct group_order *order)
 {
-    if (order->last_read < st->floor || GROUP_BUG(READ_NOT_KEPT))
+    if (is_answered(st, order->last_read) || GROUP_BUG(READ_NOT_KEPT))
         return true;
     if (order->first_read < st->fresh)
         return false;
@@ -92,8 +98,14 @@ int group_stream_submit(struct group_set *s, uint32_t database, struct group_ord
 
     if (st->end - st->floor == LIMIT_GROUP_PENDING || buf_len(&st->items) >= LIMIT_GROUP_WINDOW)
         return -ERR_BUSY;
-    if (order->database != database || order->last_read < st->floor)
+    if (order->database != database)
         *order = (struct group_order){.database = database};
+    if (is_answered(st, order->last_read))
+        order->first_read = order->last_read = 0;
+    if (flags == 0 && s->early_reads)
+        flags = is_answered(st, order->last) ? GROUP_FIRST
+                : order->last == st->end - 1 ? GROUP_NEXT
+                                             : 0;
     if (flags & GROUP_WRITE && !keep_reads(st, order))
         return -ERR_AGAIN;
     if (st->pending == NULL &&
@@ -108,13 +120,13 @@ int group_stream_submit(struct group_set *s, uint32_t database, struct group_ord
         memcpy(to + head.len, request.data, request.len);
     uint64_t number = st->end++;
 
-    *pending_at(st, number) = (struct group_pending){token, s->now_ms + s->options.timeout_ms,
-                                                     offset, order->last_read, 0};
+    *pending_at(st, number) = (struct group_pending){
+        token, s->now_ms + s->options.timeout_ms, offset, order->last_read, 0, false};
     if (flags & GROUP_WRITE)
-        *order = (struct group_order){.database = database};
+        *order = (struct group_order){.last = number, .database = database};
     else
         *order = (struct group_order){order->first_read != 0 ? order->first_read : number, number,
-                                      database, 0};
+                                      number, database, 0};
     s->due_ms = 0;
     return 0;
 }
@@ -155,6 +167,7 @@ uint16_t group_set_leader(struct group_set *s, uint32_t group)
 static void finish(struct group_set *s, struct group_stream *st, int status, struct slice reply)
 {
     uint64_t token = pending_at(st, st->floor)->token;
+    bool answered = is_answered(st, st->floor);
     size_t len = position_of(st, st->floor + 1);
     bool blocks = buf_head(&st->items)[0] & GROUP_BLOCKS, repeated = st->floor < st->repeated;
 
@@ -168,7 +181,7 @@ static void finish(struct group_set *s, struct group_stream *st, int status, str
     st->fresh = group_max(st->fresh, st->floor);
     if (blocks)
         group_wait_on_answer(s, st, token, status, reply, repeated);
-    else
+    else if (!answered)
         s->host.reply(s->host.context, token, status, reply);
 }
 
@@ -192,7 +205,8 @@ static bool outcome_valid(struct group_item reply)
 {
     if (reply.tag == 0)
         return reply.bytes.len > 0;
-    return reply.tag == ERR_UNKNOWN || reply.tag == ERR_DISKFULL || reply.tag == ERR_NOMEM;
+    return reply.tag == ERR_UNKNOWN || reply.tag == ERR_DISKFULL || reply.tag == ERR_NOMEM ||
+           reply.tag == ERR_COLD;
 }
 
 int group_stream_on_answer(struct group_set *s, const struct group_msg_ANSWER *m)
@@ -213,6 +227,11 @@ int group_stream_on_answer(struct group_set *s, const struct group_msg_ANSWER *m
             return -ERR_FORMAT;
         if (number < st->floor)
             continue;
+        if (reply.tag == ERR_COLD && !is_answered(st, number)) { /* its EARLY message is lost */
+            if (knows_leader(st))
+                start_attempt(s, m->group);
+            return 0;
+        }
         st->probe_due_ms = s->now_ms + 2 * (uint64_t)group_retry_ms(s);
         finish(s, st, -reply.tag, reply.bytes);
     }
@@ -220,6 +239,27 @@ int group_stream_on_answer(struct group_set *s, const struct group_msg_ANSWER *m
     st->probing = false;
     st->restart |= m->woken > st->woken && !GROUP_BUG(WOKEN_NOT_COUNTED);
     s->due_ms = 0;
+    return rest.len == 0 ? 0 : -ERR_FORMAT;
+}
+
+int group_stream_on_early(struct group_set *s, const struct group_msg_EARLY *m)
+{
+    struct group_stream *st = &s->streams[m->group];
+    struct slice rest = m->replies;
+    struct group_item reply;
+
+    if (m->stream != st->id || m->attempt != st->attempt)
+        return 0;
+    for (uint64_t number = m->first; group_msg_take_item(&rest, &reply); number++) {
+        if (number >= st->fresh || reply.tag != 0 || !outcome_valid(reply))
+            return -ERR_FORMAT;
+        if (is_answered(st, number))
+            continue;
+        if (buf_head(&st->items)[position_of(st, number)] & (GROUP_WRITE | GROUP_BLOCKS))
+            return -ERR_FORMAT;
+        pending_at(st, number)->answered = true;
+        s->host.reply(s->host.context, pending_at(st, number)->token, 0, reply.bytes);
+    }
     return rest.len == 0 ? 0 : -ERR_FORMAT;
 }
 

@@ -11,6 +11,7 @@ struct client {
     struct worker *worker; /* NULL: not connected */
     uint32_t connection, database, pending;
     uint32_t writes; /* per cent of its commands */
+    uint32_t last_answered;
     struct group_order order;
     bool blocked; /* until it has all its replies */
     const struct op *watch;
@@ -264,10 +265,12 @@ void clients_reply(struct worker *w, uint64_t token, int status, struct slice re
         world_fail("replies: #%lu gets a reply that it does not wait for", token);
     while (c < clients + CLIENTS && c->connection != op->connection)
         c++;
-    if (c->connection != op->connection || c->worker != w ||
-        op->number < w->last_answered[op->database])
+    if (c->connection != op->connection || c->worker != w || op->number < c->last_answered ||
+        (op->number < w->last_answered[op->database]))
         world_fail("replies: %s is answered out of order", history_describe(op));
-    w->last_answered[op->database] = op->number;
+    c->last_answered = op->number;
+    if (op->writes || world.profile.cold == 0)
+        w->last_answered[op->database] = op->number;
     history_end(op, outcome_of(op, status, reply), status == 0 ? reply : slice_of(NULL, 0));
     LOG("%d.%u answers #%u: %s", w->node->number, w->index, op->number,
         status == 0 ? history_printable(reply) : err_name(status));

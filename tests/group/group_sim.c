@@ -373,6 +373,7 @@ static void choose_profile(struct profile *p, uint32_t nodes)
     p->settings = DATA_SETTINGS_DEFAULT;
     if (world.seed % 5 < 2)
         p->settings.change_retention = world.seed % 5 == 0 ? 200 : 5000;
+    p->cold = world.seed % 4 == 1 ? one_of(3, 15, 40) : 0;
     p->disk.flush_entries = one_of(3, 20, 200);
     p->disk.kept_entries = one_of(0, 5, 50);
     p->disk.piece_rows = one_of(2, 5, 100);

@@ -174,6 +174,54 @@ static void host_event(void *context, uint32_t group, enum group_event event)
         faults_aim(w);
 }
 
+/* Pages that are not in memory. Any row can be evicted at any time, also right after its fetch. */
+
+static struct group_disk warm_disk;
+
+static void host_defer(void *context, bool first, uint32_t ahead)
+{
+    (void)first, (void)ahead;
+    ((struct worker *)context)->deferring = true;
+}
+
+static void host_block(void *context)
+{
+    ((struct worker *)context)->deferring = false;
+}
+
+static int host_fetch(void *context, uint64_t token, bool optional)
+{
+    if (chance(optional ? 5 : 1))
+        return -ERR_BUSY;
+    struct event *e =
+        world_schedule(EVENT_FETCHED, context, 1 + below(chance(5) ? 30 : 3), sizeof token);
+
+    e->flag = chance(2);
+    store_le64(e->bytes, token);
+    return 0;
+}
+
+static bool misses(void)
+{
+    return world.chaos && world.running != NULL && world.running->deferring &&
+           chance(world.profile.cold);
+}
+
+static int cold_get(void *context, struct slice key, struct slice *value)
+{
+    return misses() ? -ERR_COLD : warm_disk.get(context, key, value);
+}
+
+static int cold_seek(void *context, struct slice key, struct data_row *row)
+{
+    return misses() ? -ERR_COLD : warm_disk.seek(context, key, row);
+}
+
+static int cold_next(void *context, struct data_row *row)
+{
+    return misses() ? -ERR_COLD : warm_disk.next(context, row);
+}
+
 static int (*disk_apply)(void *context, const struct raft_entry *entry);
 
 /* The disk frees the entry's data, so the history gets a copy. */
@@ -240,6 +288,10 @@ static void finish_open(struct worker *w, uint32_t group, bool create)
     r->interface = *memory_disk_open(r->disk);
     disk_apply = r->interface.apply;
     r->interface.apply = apply_and_note;
+    warm_disk = r->interface;
+    r->interface.get = cold_get;
+    r->interface.seek = cold_seek;
+    r->interface.next = cold_next;
     set_disk_faults(w->node, r->disk);
     LOG("%d.%u, group %u: opens voter %lx, log %lu to %lu", w->node->number, w->index, group,
         r->interface.stored.vote.voter, r->interface.stored.base.point.index,
@@ -374,6 +426,9 @@ void worker_launch(struct worker *w)
                                   .close = host_close,
                                   .random_bits = host_random_bits,
                                   .event = host_event,
+                                  .defer = host_defer,
+                                  .block = host_block,
+                                  .fetch = host_fetch,
                                   .script = host_script,
                                   .resume = host_resume};
 
@@ -462,6 +517,9 @@ bool worker_handle(struct event *e)
         break;
     case EVENT_DISK:
         finish_disk_work(w, e->number);
+        break;
+    case EVENT_FETCHED:
+        group_set_fetched(w->set, load_le64(e->bytes), e->flag);
         break;
     case EVENT_VIEW:
         take_view(w);

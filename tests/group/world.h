@@ -39,8 +39,9 @@ struct worker {
     struct publication *ring;
     uint64_t life; /* rises when the process ends; its local events are then dropped */
     uint64_t frozen_until_ms, wake_ms, wall_ms;
-    uint32_t spins; /* turns in a row that left work */
-    uint32_t last_answered[GROUPS];
+    uint32_t spins;                 /* turns in a row that left work */
+    uint32_t last_answered[GROUPS]; /* not counting reads that may pass others */
+    bool deferring;                 /* row reads may miss */
     struct {
         bool suspended;
         int result;
@@ -77,6 +78,7 @@ enum event_kind {
     EVENT_OPENED,
     EVENT_CLOSED,
     EVENT_DISK,
+    EVENT_FETCHED,
     EVENT_VIEW,
     EVENT_LINK_DOWN,
     /* For a worker. */
@@ -107,6 +109,7 @@ struct profile {
     uint32_t loss, duplicates, delays, aimed, again, writes, expiries;
     uint32_t jitter_ms, sync_ms, fault_ms, client_ms, timeout_ms;
     uint32_t clients, depth, keys, streams, batch_bytes, slice_bytes;
+    uint32_t cold;    /* row reads that find their page missing */
     uint32_t faults;  /* a bit for each kind in use */
     bool destructive; /* faults may destroy one replica of a group at a time */
     bool disaster;    /* the run includes a lost majority */

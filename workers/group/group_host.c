@@ -11,6 +11,8 @@
 #include "base/rand.h"
 #include "ipc/recover_order.h"
 #include "store/group/group_store.h"
+#include "store/lmdb/read_pool.h"
+#include "store/lmdb/residency.h"
 #include "workers/group/group_report.h"
 #include "workers/script/script_runner.h"
 
@@ -144,6 +146,37 @@ static int resume_script(void *context, uint32_t group, bool cancel)
 static uint64_t resume_script_ms(void *context, uint32_t group)
 {
     return script_runner_due_ms(((struct group_host *)context)->scripts[group]);
+}
+
+static void defer_reads(void *context, bool first, uint32_t ahead)
+{
+    (void)context;
+    if (first)
+        residency_forget_misses();
+    residency_defer(ahead);
+}
+
+static void block_reads(void *context)
+{
+    (void)context;
+    residency_block();
+}
+
+static void on_fetched(void *arg, uint64_t token, bool failed)
+{
+    group_set_fetched(((struct group_host *)arg)->set, token, failed);
+}
+
+static int fetch_pages(void *context, uint64_t token, bool optional)
+{
+    struct group_host *h = context;
+    struct read_pool_stats pool;
+
+    worker_seg_count(&h->w->seg, CTR_cold_requests, 1);
+    read_pool_stats(h->w->read_pool, &pool);
+    if (optional && pool.pending > LIMIT_COLD_QUEUE / 2)
+        return -ERR_BUSY;
+    return read_pool_fetch(h->w->read_pool, on_fetched, h, token);
 }
 
 static bool wants_messages(void *context, uint8_t kind)
@@ -329,6 +362,9 @@ static int open_set(struct group_host *h)
         .script = start_script,
         .resume = resume_script,
         .resume_ms = resume_script_ms,
+        .defer = defer_reads,
+        .block = block_reads,
+        .fetch = fetch_pages,
         .wants = wants_messages,
         .emit = emit_message,
     };

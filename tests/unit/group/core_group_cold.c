@@ -1,0 +1,320 @@
+/* A leader whose keys are not in memory. The test decides when each fetch ends. */
+#include "core/group/group_set.h"
+
+#include "base/hash.h"
+#include "core/data/data_request.h"
+#include "core/data/data_row.h"
+#include "core/protocol.h"
+
+/* NOLINTBEGIN(bugprone-suspicious-include) */
+#include "tests/group/memory_disk.c"
+#include "tests/group/memory_items.c"
+/* NOLINTEND(bugprone-suspicious-include) */
+
+#include <setjmp.h>
+#include <stdarg.h>
+#include <stdio.h>
+
+#include <cmocka.h>
+
+enum { KEYS = 20, MOST = 1024 };
+
+struct fetch {
+    uint64_t token;
+    uint32_t first, end; /* in host.missed */
+};
+
+static struct {
+    struct group_set *set;
+    struct memory_disk *memory;
+    struct group_disk disk;
+    int (*get)(void *context, struct slice key, struct slice *value);
+    uint64_t now_ms, random;
+    bool opening, deferring, cold;
+
+    /* A head row is in memory once a fetch of it has ended. */
+    struct {
+        uint64_t row;
+        bool resident;
+    } missed[MOST];
+    uint32_t miss_count, unfetched;
+    struct fetch fetches[MOST];
+    uint32_t fetch_count, blocking_reads;
+    char replies[4096];
+} host;
+
+static struct group_order connections[2];
+
+static int cold_get(void *context, struct slice key, struct slice *value)
+{
+    uint64_t row = hash64(key.data, key.len);
+    bool resident = !host.cold || key.data[0] != DATA_SPACE_EPOCH ||
+                    key.data[DATA_TABLE_PREFIX - 1] != DATA_TABLE_HEAD;
+
+    for (uint32_t i = 0; i < host.miss_count; i++)
+        resident |= host.missed[i].row == row && host.missed[i].resident;
+    host.blocking_reads += !resident && !host.deferring;
+    if (resident || !host.deferring)
+        return host.get(context, key, value);
+    assert_true(host.miss_count < MOST);
+    host.missed[host.miss_count].resident = false;
+    host.missed[host.miss_count++].row = row;
+    return -ERR_COLD;
+}
+
+static void on_defer(void *context, bool first, uint32_t ahead)
+{
+    (void)context, (void)ahead;
+    host.deferring = true;
+    if (first)
+        host.miss_count = host.unfetched;
+}
+
+static void on_block(void *context)
+{
+    (void)context;
+    host.deferring = false;
+}
+
+static int on_fetch(void *context, uint64_t token, bool optional)
+{
+    (void)context, (void)optional;
+    host.fetches[host.fetch_count++] = (struct fetch){token, host.unfetched, host.miss_count};
+    host.unfetched = host.miss_count;
+    return 0;
+}
+
+static void on_reply(void *context, uint64_t token, int status, struct slice reply)
+{
+    size_t at = strlen(host.replies);
+
+    (void)context, (void)token;
+    assert_int_equal(status, 0);
+    for (size_t i = 0; i < reply.len; i++)
+        if (reply.data[i] != '\r')
+            host.replies[at++] = (char)(reply.data[i] == '\n' ? ' ' : reply.data[i]);
+    host.replies[at] = 0;
+}
+
+static void on_open(void *context, uint32_t group, uint64_t founding, bool create)
+{
+    (void)context, (void)group, (void)founding, (void)create;
+    host.opening = true;
+}
+
+static uint64_t on_random(void *context)
+{
+    (void)context;
+    return ++host.random;
+}
+
+static void on_event(void *context, uint32_t group, enum group_event event)
+{
+    (void)context, (void)group;
+    assert_int_not_equal(event, GROUP_EVENT_RESENT);
+}
+
+static void run(unsigned ms)
+{
+    while (ms-- > 0) {
+        host.now_ms++;
+        group_set_clock(host.set, host.now_ms, host.now_ms);
+        group_set_turn(host.set);
+        if (host.opening) {
+            host.disk = *memory_disk_open(host.memory);
+            host.get = host.disk.get;
+            host.disk.get = cold_get;
+            group_set_opened(host.set, 1, 0, &host.disk);
+        }
+        host.opening = false;
+        while (memory_disk_work(host.memory))
+            group_set_wake(host.set, 1);
+    }
+}
+
+static void end_fetch(uint32_t i, bool evicted)
+{
+    for (uint32_t m = host.fetches[i].first; m < host.fetches[i].end; m++)
+        host.missed[m].resident = !evicted;
+    group_set_fetched(host.set, host.fetches[i].token, false);
+    run(5);
+}
+
+static void submit(unsigned connection, uint32_t flags, const char *format, unsigned n)
+{
+    struct slice argv[KEYS + 1];
+    struct buf request = {0};
+    char text[256], *rest = text;
+    uint32_t argc = 0;
+
+    snprintf(text, sizeof text, format, n, n);
+    while (rest != NULL)
+        argv[argc++] = slice_str(strsep(&rest, " "));
+    assert_int_equal(data_request_begin(&request, DATA_REQUEST_COMMAND, 2, 0), 0);
+    assert_int_equal(data_request_add_command(&request, argc, argv), 0);
+    assert_int_equal(group_set_submit(host.set, 1, &connections[connection], 1, flags,
+                                      slice_of(buf_head(&request), buf_len(&request))),
+                     0);
+    buf_free(&request);
+}
+
+static void expect(const char *replies)
+{
+    run(10);
+    assert_string_equal(host.replies, replies);
+    host.replies[0] = 0;
+}
+
+/* Key k<n> has the value n. Only k0 is in memory. */
+static int begin(void **state)
+{
+    static struct ring_view view = {.epoch = 1,
+                                    .q_bits = 3,
+                                    .n = 1,
+                                    .member_count = 1,
+                                    .groups = {.founding = 1, .databases = 2}};
+    static struct ring_index index;
+    const struct group_set_options options = {.election_ms = 200, .timeout_ms = 60000};
+    const struct group_set_host hooks = {.reply = on_reply,
+                                         .open = on_open,
+                                         .random_bits = on_random,
+                                         .event = on_event,
+                                         .defer = on_defer,
+                                         .block = on_block,
+                                         .fetch = on_fetch};
+    struct raft_stored stored;
+
+    (void)state;
+    memset(&host, 0, sizeof host);
+    memset(connections, 0, sizeof connections);
+    view.members[0] = (struct member){.id.b = {1}, .workers = 1, .protocol = PROTOCOL_NEWEST};
+    ring_index_build(&view, view.n, &index);
+    assert_int_equal(
+        raft_found(&(struct raft_member){.node = view.members[0].id, .voter = 1}, 1, 1, &stored),
+        0);
+    host.memory = memory_disk_new(&stored, &(struct memory_disk_options){0});
+    assert_int_equal(group_set_open(&host.set, &options, &hooks, 0), 0);
+    group_set_view(host.set, &view, &index);
+    for (unsigned n = 0; n < KEYS; n++)
+        submit(0, GROUP_WRITE, "set k%u %u", n);
+    run(1000);
+    host.cold = true;
+    submit(0, 0, "get k%u", 0);
+    run(5);
+    end_fetch(0, false);
+    host.replies[0] = 0;
+    host.fetch_count = 0;
+    return 0;
+}
+
+static int end(void **state)
+{
+    (void)state;
+    group_set_close(host.set);
+    memory_disk_free(host.memory);
+    return 0;
+}
+
+static void the_reads_of_a_pipeline_are_in_flight_together_and_answered_in_order(void **state)
+{
+    (void)state;
+    for (unsigned n = 1; n <= 9; n++)
+        submit(0, 0, "get k%u", n);
+    expect("");
+    assert_int_equal(host.fetch_count, 9);
+    for (uint32_t i = 8; i > 0; i--)
+        end_fetch(i, false);
+    expect("");
+    end_fetch(0, false);
+    expect("$1 1 $1 2 $1 3 $1 4 $1 5 $1 6 $1 7 $1 8 $1 9 ");
+    assert_int_equal(host.fetch_count, 9);
+    assert_int_equal(host.blocking_reads, 0);
+}
+
+static void an_mget_needs_one_fetch(void **state)
+{
+    (void)state;
+    submit(0, 0, "mget k1 k2 k%u k3 absent", 0);
+    expect("");
+    assert_int_equal(host.fetches[0].end - host.fetches[0].first, 4);
+    end_fetch(0, false);
+    expect("*5 $1 1 $1 2 $1 0 $1 3 $-1 ");
+    assert_int_equal(host.fetch_count, 1);
+}
+
+static void cached_reads_pass_a_cold_request_of_another_connection_only(void **state)
+{
+    (void)state;
+    submit(0, GROUP_WRITE, "mset k0 x k%u y", 1);
+    submit(0, 0, "get k%u", 0);
+    for (unsigned round = 0; round < 3; round++) {
+        submit(1, 0, "get k%u", 0);
+        submit(1, 0, "exists k%u", 0);
+        expect("$1 0 :1 ");
+    }
+    submit(1, GROUP_WRITE, "append k%u z", 0);
+    submit(1, 0, "get k%u", 0);
+    expect("");
+    end_fetch(0, false);
+    expect("+OK $1 x :2 $2 xz ");
+    assert_int_equal(group_set_pending(host.set), 0);
+}
+
+static void a_write_takes_effect_once_however_often_it_is_executed(void **state)
+{
+    (void)state;
+    submit(0, GROUP_WRITE, "incr k%u", 5);
+    submit(1, GROUP_WRITE, "incr k%u", 0);
+    submit(1, GROUP_WRITE, "incr k%u", 6);
+    run(5);
+    end_fetch(0, true);
+    end_fetch(2, false);
+    expect(":6 :1 ");
+    end_fetch(1, false);
+    expect(":7 ");
+}
+
+static void a_request_blocks_at_last_if_its_page_is_always_evicted(void **state)
+{
+    (void)state;
+    submit(0, 0, "get k%u", 7);
+    run(5);
+    for (uint32_t i = 0; i < host.fetch_count; i++)
+        end_fetch(i, true);
+    expect("$1 7 ");
+    assert_int_equal(host.blocking_reads, 1);
+}
+
+static void active_expiry_waits_for_its_pages_too(void **state)
+{
+    (void)state;
+    host.cold = false;
+    for (unsigned n = 1; n < KEYS; n++)
+        submit(0, GROUP_WRITE, "pexpire k%u 50", n);
+    run(20);
+    host.cold = true;
+    host.replies[0] = 0;
+    run(200);
+    assert_int_equal(host.fetch_count, 1);
+    for (uint32_t i = 0; i < host.fetch_count; i++)
+        end_fetch(i, false);
+    submit(0, 0, "dbsize", 0);
+    expect(":1 ");
+    assert_int_equal(host.blocking_reads, 0);
+}
+
+#define TEST(name) cmocka_unit_test_setup_teardown(name, begin, end)
+
+int main(void)
+{
+    const struct CMUnitTest tests[] = {
+        TEST(the_reads_of_a_pipeline_are_in_flight_together_and_answered_in_order),
+        TEST(an_mget_needs_one_fetch),
+        TEST(cached_reads_pass_a_cold_request_of_another_connection_only),
+        TEST(a_write_takes_effect_once_however_often_it_is_executed),
+        TEST(a_request_blocks_at_last_if_its_page_is_always_evicted),
+        TEST(active_expiry_waits_for_its_pages_too),
+    };
+
+    return cmocka_run_group_tests(tests, NULL, NULL);
+}
