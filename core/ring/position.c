@@ -2,9 +2,8 @@
 #include "core/ring/position.h"
 
 #include "base/hash.h"
+#include "base/varint.h"
 #include "core/limits.h"
-
-#include <endian.h>
 
 uint16_t position_slot_of_key(struct slice key)
 {
@@ -24,9 +23,9 @@ struct position position_of(struct slice key)
 {
     struct hash128 h = hash128(key.data, key.len);
     uint64_t high = ((uint64_t)position_slot_of_key(key) << 50) | (h.high & ((1ull << 50) - 1));
-    uint64_t words[2] = {htobe64(high), htobe64(h.low)};
     struct position p;
 
-    memcpy(p.b, words, sizeof p.b);
+    store_le64(p.b, __builtin_bswap64(high)); /* big-endian, so that bytes sort as numbers do */
+    store_le64(p.b + 8, __builtin_bswap64(h.low));
     return p;
 }
