@@ -251,6 +251,20 @@ int data_change_store(const struct data_keyspace *keyspace, struct slice segment
     return rc;
 }
 
+static uint64_t revision_of(struct slice key)
+{
+    return key.len == SEGMENT_KEY_BYTES ? __builtin_bswap64(load_le64(key.data + 1)) : 0;
+}
+
+bool data_change_is_newer(const struct data_row *row, uint64_t *revision)
+{
+    struct data_state state;
+
+    if (row->key.data[0] == DATA_SPACE_STATE)
+        *revision = data_row_decode_state(row->value, &state) == 0 ? state.revision : UINT64_MAX;
+    return row->key.data[0] == DATA_SPACE_CHANGES && revision_of(row->key) > *revision;
+}
+
 struct segment {
     uint64_t revision, parts, bytes;
 };
@@ -264,9 +278,7 @@ static bool pass_segment(struct data_txn *txn, struct data_row *row, struct segm
     struct slice prefix = data_row_space(&space, DATA_SPACE_CHANGES);
     bool more = true;
 
-    *s = (struct segment){0};
-    if (row->key.len == SEGMENT_KEY_BYTES)
-        s->revision = __builtin_bswap64(load_le64(row->key.data + 1));
+    *s = (struct segment){.revision = revision_of(row->key)};
     for (; more && slice_equal(row->key, segment_key(&key, s->revision, s->parts)); s->parts++) {
         if (out != NULL && buf_append(out, row->value.data, row->value.len) != 0)
             data_txn_fail(txn, -ERR_NOMEM);

@@ -6,6 +6,7 @@
 #include "base/err.h"
 #include "base/hash.h"
 #include "base/varint.h"
+#include "core/data/data_change.h"
 #include "store/fs/file.h"
 #include "store/lmdb/lmdb_copy.h"
 
@@ -340,6 +341,11 @@ int disk_tree_scan(const struct disk_tree *t, struct disk_scan *scan, size_t lim
     err = seek(t, &writer, disk_key_slice(&scan->from), &row, &before);
     while (err == 0 && scan->bytes < limit && !slice_equal(row.key, disk_tree_end())) {
         err = disk_tree_value(t, &row, &value);
+        if (err == 0 && out != NULL &&
+            data_change_is_newer(&(struct data_row){row.key, value}, &scan->revision)) {
+            err = seek(t, &writer, data_change_end(), &row, &before);
+            continue;
+        }
         if (err == 0 && out != NULL)
             err = data_effects_add(out, DATA_EFFECT_PUT, row.key, &value, 1, &added);
         scan->rows++;

@@ -83,9 +83,10 @@ struct disk_scan {
     struct disk_key from;
     bool ended;
     uint64_t rows, bytes; /* of the last step */
+    uint64_t revision;    /* for data_change_is_newer() */
 };
 
-/* Verify about `limit` bytes of rows, and append them to `out` as effects unless it is NULL. */
+/* Verify about `limit` bytes of rows, and append those that a snapshot needs to `out` as effects unless it is NULL. */
 int disk_tree_scan(const struct disk_tree *t, struct disk_scan *scan, size_t limit,
                    struct buf *out);
 

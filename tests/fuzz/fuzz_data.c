@@ -1,5 +1,6 @@
 /* Fuzz target: data commands with arbitrary arguments. Each line of the input is one command, and spaces
  * separate its arguments. A backslash quotes the next byte. The clock advances with each command. */
+#include "core/data/data_change.h"
 #include "tests/fuzz/fuzz_database.h"
 
 #define MAX_WORDS    32
@@ -46,6 +47,16 @@ static void run_line(struct database *db, struct slice *rest, struct resp_out *r
 
 static void sweep(struct database *db)
 {
+    struct buf *changes = db->leader.keyspace.leader->changes;
+    struct slice segment = slice_of(changes->data, buf_len(changes));
+
+    ASSERT(data_change_store(&db->leader.keyspace, segment, &(size_t){0}, SIZE_MAX) == 0 &&
+           data_change_store(&db->follower.keyspace, segment, &(size_t){0}, SIZE_MAX) == 0);
+    memory_settle(&db->leader, true);
+    buf_clear(changes);
+    data_lease_step(database_begin(db), 1);
+    data_change_trim(&db->txn, 10);
+    ASSERT(database_end(db) == 0);
     data_expire_step(database_begin(db), 1);
     ASSERT(database_end(db) == 0);
     data_reclaim_step(database_begin(db), 10);
@@ -57,16 +68,24 @@ int LLVMFuzzerTestOneInput(const uint8_t *data, size_t size)
     struct slice rest = slice_of(data, size);
     struct database db;
     struct resp_out reply;
+    struct buf changes = {0};
+    struct data_leader leader = {.upgraded = true, .clock = 1, .changes = &changes};
+    struct data_settings settings = DATA_SETTINGS_DEFAULT;
 
+    settings.change_retention = 300;
     database_init(&db, FUZZ_NOW_MS);
+    db.leader.keyspace.leader = &leader;
+    db.leader.keyspace.settings = &settings;
     resp_init(&reply);
     reply.protocol = 2 + size % 2;
     for (unsigned done = 1; rest.len > 0 && done <= MAX_COMMANDS; done++) {
         run_line(&db, &rest, &reply);
         db.leader.now_ms += STEP_MS;
+        leader.now_ms += STEP_MS;
         if (done % SWEEP_EVERY == 0)
             sweep(&db);
     }
+    buf_free(&changes);
     resp_free(&reply);
     fuzz_close(&db);
     return 0;

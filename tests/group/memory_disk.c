@@ -6,6 +6,7 @@
 #include "base/err.h"
 #include "base/hash.h"
 #include "base/rand.h"
+#include "core/data/data_change.h"
 #include "core/data/data_effects.h"
 #include "core/group/group_part.h"
 #include "tests/group/memory_items.h"
@@ -47,7 +48,7 @@ struct job {
 
 struct snapshot {
     struct node_id to; /* zero: not open */
-    uint64_t pieces;
+    uint64_t pieces, revision;
     bool last;
     struct buf piece, next_key;
 };
@@ -331,6 +332,10 @@ static int read_piece(struct memory_disk *d, struct snapshot *s)
 
         if (rows->at[at]->damaged)
             notice_damage(d);
+        if (data_change_is_newer(row, &s->revision)) {
+            at = memory_rows_seek(rows, data_change_end(), &equal) - 1;
+            continue;
+        }
         err |= data_effects_add(&s->piece, DATA_EFFECT_PUT, row->key, &row->value, 1, &added);
         buf_clear(&s->next_key);
         err |= buf_append(&s->next_key, row->key.data, row->key.len);
