@@ -51,6 +51,8 @@ struct data_leader {
 
     /* The changes that are not stored yet (data_change.h). A host that undoes a transaction truncates this. */
     struct buf *changes;
+
+    uint64_t bytes_read; /* each transaction adds what it has counted against LIMIT_DATA_READ */
 };
 
 /* Each callback that returns int returns 0 or a negated enum err. An error other than the
@@ -94,7 +96,7 @@ struct data_keyspace {
     /* If not NULL, the keys are not rows. See data_lender.h. */
     const struct data_lender *lender;
 
-    const struct data_leader *leader; /* NULL: no leases, and no change stream */
+    struct data_leader *leader; /* NULL: no leases, and no change stream */
 };
 
 #endif

@@ -214,6 +214,8 @@ void data_begin(struct data_txn *txn, const struct data_keyspace *keyspace, stru
 static void release(struct data_txn *txn)
 {
     ASSERT(txn->keyspace != NULL);
+    if (txn->keyspace->leader != NULL && txn->bytes_left < LIMIT_DATA_READ)
+        txn->keyspace->leader->bytes_read += LIMIT_DATA_READ - txn->bytes_left;
     buf_free(&txn->scratch);
     txn->keyspace = NULL;
 }

@@ -13,6 +13,8 @@
 
 /* A batch ends after this many row accesses, so that the worker's other work goes on. */
 #define BATCH_ROWS 8192
+/* Likewise for bytes read and steps of pattern matching. */
+#define BATCH_READ_BYTES ((uint64_t)1 << 20)
 /* One request can take much longer. */
 #define KEEP_ALIVE_ROWS 1024
 /* No batch starts while the rows of entries that are not applied take this much memory. */
@@ -140,6 +142,7 @@ static void undo_transaction(struct group_batch *b)
 static bool has_room(const struct group_batch *b)
 {
     return b->error == 0 && b->accesses < BATCH_ROWS &&
+           b->lead->data.bytes_read < BATCH_READ_BYTES &&
            b->logged + b->woken_bytes + buf_len(&b->lead->messages) < b->set->options.batch_bytes;
 }
 
@@ -662,6 +665,7 @@ static void prepare_coordination(struct group_batch *b)
     bool stream_is_off = s->options.settings != NULL && s->options.settings->change_retention == 0;
 
     l->data.now_ms = s->host.now_ms != NULL ? s->host.now_ms(s->host.context) : s->now_ms;
+    l->data.bytes_read = 0;
     l->data.upgraded = s->coordinates;
     if (l->data.clock == 0) {
         l->data.clock = (uint64_t)raft_era_number(l->era) << 48 | l->term;

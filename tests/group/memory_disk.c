@@ -326,10 +326,12 @@ static int read_piece(struct memory_disk *d, struct snapshot *s)
     int err = 0;
 
     buf_clear(&s->piece);
-    for (uint32_t n = 0; n < d->options.piece_rows && at < rows->count; n++, at++) {
+    for (uint32_t n = 0; n < d->options.piece_rows && at < rows->count; at++) {
         const struct data_row *row = &rows->at[at]->row;
         struct data_effect added;
 
+        /* The change stream has thousands of rows. In tiny pieces they would outlast the tiny log. */
+        n += row->key.data[0] != DATA_SPACE_CHANGES || at % 200 == 0;
         if (rows->at[at]->damaged)
             notice_damage(d);
         if (data_change_is_newer(row, &s->revision)) {

@@ -230,6 +230,24 @@ static void the_stream_keeps_its_retention_and_no_more(void **state)
     expect("cw.changes \1* 41", "*2\r\n:41\r\n*0");
 }
 
+static void a_snapshot_leaves_out_what_is_written_after_its_state_row(void **state)
+{
+    uint64_t revision = 0;
+    size_t sent = 0;
+
+    (void)state;
+    expect("set k 1", "+OK");
+    store_changes();
+    for (size_t i = 0; i < db.leader.count && !data_change_is_newer(&db.leader.rows[i], &revision);
+         i++) {
+        sent += db.leader.rows[i].key.data[0] == DATA_SPACE_CHANGES;
+        assert_true(sent <= 1);
+        expect("set k 2", "+OK");
+        store_changes();
+    }
+    assert_int_equal(sent, 1);
+}
+
 static void mark_found(void *context, void *found)
 {
     (void)context;
@@ -309,6 +327,7 @@ int main(void)
         LEADER_TEST(nothing_new_is_stored_before_the_upgrade),
         LEADER_TEST(a_page_keeps_a_transaction_together),
         LEADER_TEST(the_stream_keeps_its_retention_and_no_more),
+        LEADER_TEST(a_snapshot_leaves_out_what_is_written_after_its_state_row),
         cmocka_unit_test(the_index_finds_exactly_the_matching_patterns),
         cmocka_unit_test(patterns_that_do_not_match_cost_a_key_almost_nothing),
     };
