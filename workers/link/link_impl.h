@@ -85,6 +85,7 @@ struct link_member {
     uint16_t permanent_up, broken; /* numbers of links */
     uint8_t protocol;              /* of the last handshake */
     bool lost;                     /* its workers without a link are unreachable */
+    bool down;                     /* if lost: not merely silent; on_down has been called */
 };
 
 /* ---- an accepted connection: everything that one worker of another node says to this one ---- */

@@ -107,9 +107,13 @@ void link_member_judge(struct link_member *m)
 {
     struct link_set *s = m->set;
 
-    if (m->lost || !looks_lost(m))
+    if (!m->lost && looks_lost(m)) {
+        m->lost = true;
+        m->down = false;
+    }
+    if (!m->lost || m->down || m->links[m->partner]->silent)
         return;
-    m->lost = true;
+    m->down = true;
     /* Nothing is in flight to these workers, but one may be known as a group's leader or have subscribers. */
     for (uint16_t w = 0; w < m->workers; w++)
         if (m->links[w] == NULL)

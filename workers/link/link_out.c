@@ -35,7 +35,8 @@ struct link *link_out_new(struct link_member *m, uint16_t worker)
         .protocol = m->protocol,
         .permanent = pairing_holds(s->conf.worker, s->conf.workers, worker, m->workers),
         .parked = true,
-        .failed = m->lost, /* only a scout is opened then */
+        .failed = m->lost,
+        .silent = m->lost && !m->down,
         .retry_us = LINK_RETRY_MIN,
         .used_us = m->lost ? 0 : loop_now_us(s->loop),
     };
@@ -483,7 +484,7 @@ static int append(struct link *l, enum link_lane lane, const struct msg *m)
 /* Before the handshake the peer's version is unknown: finish_greeting() drops what it cannot read. */
 static int send_in_own_lane(struct link *l, const struct msg *m, uint8_t since)
 {
-    if (l->state == LINK_UP ? l->protocol < since : l->failed)
+    if (l->state == LINK_UP ? l->protocol < since : l->failed && !l->silent)
         return -ERR_UNAVAILABLE;
     return append(l, link_queue_lane(m), m);
 }

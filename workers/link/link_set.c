@@ -44,6 +44,16 @@ static bool may_open(const struct link_set *s, uint16_t member, uint16_t worker)
 
 /* ---- what others do with it ---- */
 
+/* As on an open link, GROUP and PUBSUB messages wait for a node that is only silent. */
+static bool may_open_for(const struct link_set *s, uint16_t member, uint16_t worker,
+                         const struct msg *m)
+{
+    if (may_open(s, member, worker))
+        return m->kind != MSG_PUT || !link_set_ended(s, member);
+    return has_worker(s, member, worker) && !s->member[member].down &&
+           link_queue_lane(m) != LINK_LANE_MAIN;
+}
+
 int link_set_send(struct link_set *s, uint16_t member, uint16_t worker, const struct msg *m)
 {
     if (member == s->self) {
@@ -52,8 +62,7 @@ int link_set_send(struct link_set *s, uint16_t member, uint16_t worker, const st
     }
     struct link *l = link_set_find(s, member, worker);
 
-    if (l == NULL && may_open(s, member, worker) &&
-        !(m->kind == MSG_PUT && link_set_ended(s, member)))
+    if (l == NULL && may_open_for(s, member, worker, m))
         l = link_member_link(&s->member[member], worker);
     return l == NULL ? -ERR_UNAVAILABLE : link_out_send(l, m);
 }

@@ -259,8 +259,12 @@ static void all_workers_of_a_frozen_node_are_unreachable_without_a_request(void 
     freeze(0xf);
     UNTIL(w, reachable() == 0);
     assert_false(link_set_ended(a->set, 1));
+    /* A short stall loses no message of Raft or publish/subscribe. */
+    assert_int_equal(send_group(a, 1, 3, 5), 0);
+    assert_int_equal(send_group(a, 1, 3, 5), 0);
+    assert_int_equal(downs_of[2] + downs_of[3] + reachable(), 0);
     freeze(0);
-    UNTIL(w, reachable() == 0xf && has_only_permanent_links());
+    UNTIL(w, b[3].group_messages == 2 && reachable() == 0xf && has_only_permanent_links());
 }
 
 static void a_crashed_partner_does_not_take_its_node_along(void **state)
