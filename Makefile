@@ -112,7 +112,7 @@ help:
 	@echo 'make demo          install missing packages, start three nodes, use them, kill one, stop them'
 	@echo 'make test          install missing packages, build, run the unit, simulator and integration tests'
 	@echo 'make test-long     run the long campaigns: npm clients, outages under load, large rings'
-	@echo 'make test-upgrade  build the last release from git and upgrade a cluster from it under load'
+	@echo 'make test-upgrade  build the earlier releases from git and upgrade a cluster from each under load'
 	@echo 'make test-backup   back up and restore clusters while nodes fail and the ring changes'
 	@echo 'make test-apps     install real libraries (BullMQ, Sidekiq, Celery and others) and run them on three nodes'
 	@echo 'make test-differential  compare replies with redis-server for ROUNDS=N seeds, from SEED=N on'

@@ -25,12 +25,13 @@ def front_ports(system: Clockwise) -> list[int]:
 
 
 def sockets_per_worker(system: Clockwise) -> float:
-    """Both ends of a link are on this machine, and each is a line of the table."""
+    """Both ends of a link are on this machine. The table may repeat a line while it changes."""
     ports = {port + PEER_PORT_OFFSET + worker for port in front_ports(system) for worker in range(WORKERS)}
     with open("/proc/net/tcp") as table:
         lines = [line.split() for line in table][1:]
-    accepted = sum(words[3] == ESTABLISHED and int(words[1].split(":")[1], 16) in ports for words in lines)
-    return 2 * accepted / (NODES * WORKERS)
+    accepted = {(words[1], words[2]) for words in lines
+                if words[3] == ESTABLISHED and int(words[1].split(":")[1], 16) in ports}
+    return 2 * len(accepted) / (NODES * WORKERS)
 
 
 def frames(system: Clockwise) -> tuple[int, int]:
@@ -54,7 +55,8 @@ def measure_idle(system: Clockwise, report: Report, row: str) -> None:
     time.sleep(WINDOW_S)
     (all_after, groups_after), node_seconds = frames(system), NODES * (time.monotonic() - started)
     groups = groups_after - groups_before
-    show(report, row, sockets_per_worker(system), (all_after - all_before - groups) / node_seconds, groups / node_seconds)
+    pings = all_after - all_before - groups
+    show(report, row, sockets_per_worker(system), pings / node_seconds, groups / node_seconds)
 
 
 def measure_load(system: Clockwise, args: Namespace, report: Report, row: str, *flags: object) -> None:
@@ -69,7 +71,8 @@ def measure_load(system: Clockwise, args: Namespace, report: Report, row: str, *
 
 
 def links(args: Namespace, report: Report) -> None:
-    print(f"{f'{NODES} nodes x {WORKERS} workers':<38}{'sockets/worker':>16}{'heartbeats/s/node':>18}{'Raft msgs/s/node':>18}")
+    title = f"{NODES} nodes x {WORKERS} workers"
+    print(f"{title:<38}{'sockets/worker':>16}{'heartbeats/s/node':>18}{'Raft msgs/s/node':>18}")
     with running(Clockwise("clockwise", NODES, WORKERS)) as system, contextlib.ExitStack() as subscribers:
         time.sleep(WINDOW_S)
         measure_idle(system, report, "idle, after the start")

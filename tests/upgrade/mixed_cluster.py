@@ -8,7 +8,7 @@ from lib import BUILD, ROOT, Cluster, Redis, equal, eventually
 
 NODES = (1, 2, 3)
 WORKERS = 2
-RELEASED_PROTOCOL = 2
+CLOSE_SOON = "limits.peer_idle=1s"  # so that links close and open during the test
 
 
 class MixedCluster(Cluster):
@@ -28,6 +28,10 @@ class MixedCluster(Cluster):
         super().up(nodes, workers, [
             "secret=upgrade-test", "tls_cluster=yes", f"tls_cert={certificates}/node.crt",
             f"tls_key={certificates}/node.key", f"tls_ca={certificates}/ca.crt", *options])
+
+    def await_connected(self, nodes=None):
+        """The current clockwise-shmdump cannot read a release's node."""
+        self.settle()
 
     def run(self, verb, *words):
         build = self.build[words[0]] if verb in ("start", "stop", "kill") else self.released_build
@@ -51,7 +55,7 @@ class MixedCluster(Cluster):
         path = os.path.join(self.dir, "cluster.json")
         with open(path) as f:
             info = json.load(f)
-        info.setdefault("added", {})[str(k)] = list(options)
+        info.setdefault("added", {})[str(k)] = [*options, CLOSE_SOON] if current else list(options)
         with open(path, "w") as f:
             json.dump(info, f)
         self.run("start", k)
@@ -78,9 +82,9 @@ class MixedCluster(Cluster):
 
     def settle(self):
         """Wait until all links are up, all hints are delivered and all replicas are in sync."""
-        links = WORKERS * WORKERS * (len(NODES) - 1)
         for k in NODES:
-            eventually(f"node {k}'s links are up", lambda: self.counter(k, "peer_links_up") == links)
+            name, links = ("peer_links_ready", WORKERS) if self.build[k] == BUILD else ("peer_links_up", WORKERS ** 2)
+            eventually(f"node {k}'s links are up", lambda: self.counter(k, name) == links * (len(NODES) - 1))
         for k in NODES:
             eventually(f"node {k}'s hints are delivered", lambda: self.counter(k, "hints_pending") == 0)
             eventually(f"node {k}'s replicas are in sync", lambda: self.counter(k, "store_not_whole") == 0)

@@ -1,0 +1,76 @@
+"""The steps of a rolling upgrade. After each replacement of a node they write more data, and compare everything written
+so far through every node."""
+from dataset import Dataset
+from lib import Error, equal, eventually
+from mixed_cluster import NODES, MixedCluster
+
+OPTIONS = ["partitions=16", "probe_interval=200ms", "suspicion_timeout=2s", "flush_age=500ms", "repair_interval=2s"]
+COORDINATION = (("CW.LEASE", "GRANT", 1000), ("CW.LOCK", "lock", 1), ("CW.CHANGES", 0), ("CW.REVISION",))
+
+
+class Rolling:
+    def __init__(self, release, options=()):
+        self.cluster = MixedCluster(release, [*OPTIONS, *options])
+        self.datasets = []
+        self.loads = []  # each has check()
+
+    def write_dataset(self, k):
+        with self.cluster.client(k) as client:
+            self.datasets.append(Dataset(f"set{len(self.datasets)}", client))
+
+    def compare(self, *quorum):
+        for k in NODES:
+            with self.cluster.client(k) as client:
+                for dataset in self.datasets:
+                    dataset.compare(client, *quorum)
+
+    def check_state(self, k):
+        """Everything that must hold after node k has been replaced."""
+        self.cluster.settle()
+        for load in self.loads:
+            load.check()
+        with self.cluster.client(k) as client:
+            for dataset in self.datasets:
+                dataset.use_saved_context(client)
+                dataset.retry_request(client)
+        self.write_dataset(k)
+        self.compare()
+        self.cluster.check_peers_understood()
+
+    def replace(self, k, verb, current, options=()):
+        self.cluster.take_down(k, verb)
+        self.write_dataset(min(self.cluster.running))  # node k gets this one as hints
+        self.cluster.bring_up(k, current, options)
+        self.check_state(k)
+
+    def protocol_is(self, wanted):
+        for k in NODES:
+            eventually(f"node {k} reports the cluster's protocol version", lambda: wanted(self.cluster.protocol(k)))
+
+    def in_database_1(self, k, *words):
+        """The reply, or the error's text."""
+        with self.cluster.client(k) as client:
+            equal(client("SELECT", 1), "OK")
+            try:
+                return client(*words)
+            except Error as error:
+                return str(error)
+
+    def check_coordination_waits(self, upgraded, older):
+        """The error names the node to upgrade."""
+        for k in upgraded:
+            for words in COORDINATION:
+                reply = str(self.in_database_1(k, *words))
+                assert reply.startswith("CLUSTERDOWN") and "protocol 4" in reply and f"node{older}" in reply, reply
+
+    def check_coordination_works(self):
+        for k in NODES:
+            eventually(f"node {k} grants a lease", lambda: isinstance(self.in_database_1(k, *COORDINATION[0]), int))
+        holder, rival = (self.in_database_1(k, "CW.LEASE", "GRANT", 600_000) for k in (1, 2))
+        token = self.in_database_1(2, "CW.LOCK", "lock", holder)
+        equal(self.in_database_1(3, "CW.LOCK", "lock", rival), None, "a lock that is held:")
+        start = self.in_database_1(3, "CW.REVISION")
+        assert 0 < token <= start, (token, start)
+        equal(self.in_database_1(1, "SET", "watched", "v"), "OK")
+        _, changes = self.in_database_1(2, "CW.CHANGES", start, "MATCH", "watched")
+        equal([change[:2] for change in changes], [[self.in_database_1(3, "CW.REVISION", "watched"), b"watched"]])
