@@ -36,6 +36,7 @@ void link_member_open(struct link_member *m, const struct member *from)
     ASSERT(m->workers == 0 && from->workers > 0);
     snprintf(m->address, sizeof m->address, "%s", from->address);
     m->port = from->peer_port;
+    m->partner = pairing_partner(conf->worker, from->workers);
     m->workers = complete ? from->workers : 0;
     for (uint16_t w = 0; complete && w < m->workers; w++)
         if (pairing_holds(conf->worker, conf->workers, w, m->workers))
@@ -45,7 +46,6 @@ void link_member_open(struct link_member *m, const struct member *from)
         link_member_close(m);
         return;
     }
-    m->partner = pairing_partner(conf->worker, m->workers);
     m->scout = next_scout(m, m->partner);
     for (uint16_t w = 0; w < m->workers; w++)
         if (m->links[w] != NULL && m->links[w]->parked)
