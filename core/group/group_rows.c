@@ -156,7 +156,7 @@ static void resize_index(struct group_rows *rows, size_t count)
         return;
     rows->buckets = buckets;
     rows->bucket_count = count;
-    for (size_t i = 0; rows->row_count > 0 && i < old_count; i++) {
+    for (size_t i = 0; old != NULL && rows->row_count > 0 && i < old_count; i++) {
         for (struct group_row *row = old[i], *next; row != NULL; row = next) {
             next = row->next_in_bucket;
             index_row(rows, row);
@@ -214,8 +214,12 @@ static size_t change_size(size_t len)
 
 static void free_chunk(struct group_rows *rows, struct group_chunk *chunk)
 {
-    *(chunk->older != NULL ? &chunk->older->newer : &rows->first_chunk) = chunk->newer;
-    *(chunk->newer != NULL ? &chunk->newer->older : &rows->last_chunk) = chunk->older;
+    bool first = chunk == rows->first_chunk, last = chunk == rows->last_chunk;
+
+    ASSERT(first == (chunk->older == NULL) && last == (chunk->newer == NULL));
+    ASSERT(chunk->older != chunk && chunk->newer != chunk);
+    *(first ? &rows->first_chunk : &chunk->older->newer) = chunk->newer;
+    *(last ? &rows->last_chunk : &chunk->newer->older) = chunk->older;
     free(chunk);
 }
 
@@ -317,6 +321,7 @@ static size_t drop_change(struct group_rows *rows, struct group_change *change)
         change->replaced->successor = NULL;
         change->row->change = change->replaced;
     } else {
+        /* NOLINTNEXTLINE(clang-analyzer-unix.Malloc): only its last change frees a row */
         cost += change->row->sorted ? SEARCH_COST : 0;
         remove_row(rows, change->row);
     }
