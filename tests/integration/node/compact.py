@@ -15,7 +15,7 @@ KEYS, KEPT = 1000, 100
 
 cluster = Cluster(nodes=1, workers=2, options=[
     "partitions=8", "request_timeout=30s", "flush_age=100ms", "segment_size=1mb", "repair_interval=500ms",
-    "compact_threshold=0"])
+    "compact_threshold=0", "change_retention=0"])
 DATA = cluster.data_dir(1)
 
 
