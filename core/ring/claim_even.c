@@ -117,7 +117,7 @@ void claim_even(const struct ring_view *v, uint16_t *owner)
         return; /* every member has a vnode of every partition */
     for (uint32_t p = 0; p < l.t.q; p++)
         account(&l, p, owner[p], 1);
-    uint32_t most_tries = TRIES / PASSES / l.t.q < l.t.q ? TRIES / PASSES / l.t.q : l.t.q;
+    uint32_t share = TRIES / PASSES >> v->q_bits, most_tries = share < l.t.q ? share : l.t.q;
 
     for (int pass = 0; pass < PASSES && any; pass++) {
         any = false;

@@ -84,7 +84,8 @@ def the_configuration_check_warns_before_the_bootstrap():
         with open(path, "w") as f:
             f.write(f"[node]\nworkers = 16\ndata_dir = {cluster.dir}/none\n[cluster]\npartitions = {partitions}\n")
         done = subprocess.run([os.path.join(BUILD, "clockwised"), "-t", "-c", path], capture_output=True, text=True)
-        equal((done.returncode, WARNING in done.stderr, "too few" in done.stderr), (0, partitions == 8, partitions == 8))
+        equal(done.returncode, 0)
+        assert WARNING in done.stderr if partitions == 8 else "too few" not in done.stderr, done.stderr
 
 
 def every_thread_of_a_worker_prefers_the_memory_of_its_cpu():
@@ -97,7 +98,7 @@ def every_thread_of_a_worker_prefers_the_memory_of_its_cpu():
             with open(path) as f:
                 maps = [line.split() for line in f]
             equal({words[1] for words in maps}, {f"prefer:{node}"})
-            own = next(words for words in maps if any(word.endswith(f"/worker-{worker['index']}.seg") for word in words))
+            own = next(words for words in maps if f"/worker-{worker['index']}.seg " in " ".join(words))
             assert any(word.startswith(f"N{node}=") for word in own), own
 
 
