@@ -17,7 +17,6 @@ from systems import LOAD, Clockwise, command
 
 Report = list[dict[str, Any]]
 
-READ_US = 1000
 DISK_BYTES = 16 << 30
 VALUE_BYTES = 1000
 BATCH = 64
@@ -34,16 +33,16 @@ def must(*words: object) -> str:
 
 
 class SlowDisk:
-    """ext4 on a loop device whose reads take READ_US each, mounted at `path` until `stack` ends."""
+    """ext4 on a loop device whose reads take `read_us` each, mounted at `path` until `stack` ends."""
 
-    def __init__(self, stack: contextlib.ExitStack) -> None:
+    def __init__(self, stack: contextlib.ExitStack, read_us: int) -> None:
         home = stack.enter_context(tempfile.TemporaryDirectory(prefix="cw-bench-"))
         backing, served, self.path = (os.path.join(home, name) for name in ("backing", "disk", "mount"))
         must("truncate", "-s", DISK_BYTES, backing, served)
         must("mkfs.ext4", "-q", "-E", "lazy_itable_init=0,lazy_journal_init=0", backing)
         os.mkdir(self.path)
         self.server = stack.enter_context(subprocess.Popen(
-            [os.path.join(BUILD, "bench-slow-disk"), backing, served, str(READ_US)],
+            [os.path.join(BUILD, "bench-slow-disk"), backing, served, str(read_us)],
             stdin=subprocess.PIPE, stdout=subprocess.PIPE, text=True, bufsize=1, start_new_session=True))
         self.counts()
         device = must("losetup", "--find", "--show", "--direct-io=on", served)
@@ -129,7 +128,7 @@ class Case:
         for pid in self.system.pids():
             with open(f"/proc/{pid}/task/{pid}/stat") as f:
                 name, fields = f.read().rsplit(")", 1)
-            total += int(fields.split()[9]) if "worker" in name or "clockwise-work" in name else 0
+            total += int(fields.split()[9]) if "clockwise-work" in name else 0
         return total
 
     def in_flight(self, row: str, load: Callable[[], dict[str, float]]) -> None:
@@ -166,7 +165,7 @@ class Case:
 
 def cold(args: Namespace, report: Report) -> None:
     with contextlib.ExitStack() as stack:
-        disk = SlowDisk(stack)
+        disk = SlowDisk(stack, args.read_us)
         for database in (0, 1):
             with node_on(disk) as system:
                 Case(args, report, disk, system, database).run()
