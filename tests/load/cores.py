@@ -1,6 +1,7 @@
 """scripts/bench cores: the work per request of one node as its workers grow in number, counted with callgrind.
 
-Every worker runs under callgrind and gets the same load. docs/performance.md describes the method."""
+Every worker runs under callgrind and gets the same load. docs/performance.md describes the method.
+If CLOCKWISE_PROFILES names a directory, it gets one worker's profile of each row."""
 import argparse
 import binascii
 import collections
@@ -104,8 +105,8 @@ class CountedNode(System):
             f.write(f"[node]\ndata_dir = {self.dir}/data\nruntime_dir = {self.dir}/run\nport = {self.port}\n"
                     f"workers = {self.workers}\ncpu_pin = no\nmax_clients = 1000000\n"
                     f"ready_timeout = {PATIENCE_S}s\nwatchdog_timeout = {PATIENCE_S}s\n"
-                    f"[cluster]\npartitions = {partitions}\ndatabases = 1\nn = 1\nr = 1\nw = 1\nrequest_timeout = 600s\n"
-                    f"fallback_after = 60s\n"
+                    f"[cluster]\npartitions = {partitions}\ndatabases = 1\nn = 1\nr = 1\nw = 1\n"
+                    f"request_timeout = 600s\nfallback_after = 60s\n"
                     f"[storage]\nwrite_buffer_total = {16 * self.workers}mb\nsegment_size = 8mb\nmap_size = 64mb\n"
                     f"flush_age = 3600s\n"
                     f"[limits]\ntotal_input = {128 * self.workers}mb\ntotal_output = {256 * self.workers}mb\n")
@@ -115,7 +116,7 @@ class CountedNode(System):
             with open(os.path.join(self.dir, "log0")) as f:
                 raise SystemExit(f"bench: {f.read()}")
         self.controls = [Redis(self.port + 1 + i, timeout=PATIENCE_S) for i in range(self.workers)]
-        self.controls[0]("CONFIG", "SET", "slowlog-log-slower-than", "-1")  # under valgrind every request is slow
+        self.controls[0]("CONFIG", "SET", "slowlog-log-slower-than", "-1")  # or it would take every request
         while self.controls[0].info("clockwise")["ring_ready"] != "1":
             time.sleep(0.5)
 
@@ -127,7 +128,8 @@ class CountedNode(System):
 
     def counters(self) -> Dict[str, float]:
         self.ask_all("INFO", "server")  # each worker publishes its counters
-        dump = subprocess.run([os.path.join(BUILD, "clockwise-shmdump"), f"{self.dir}/run", "--json"], capture_output=True, check=True)
+        dump = subprocess.run([os.path.join(BUILD, "clockwise-shmdump"), f"{self.dir}/run", "--json"],
+                              capture_output=True, check=True)
         workers = json.loads(dump.stdout)["workers"]
         return {name: sum(w["counters"].get(counter, 0) for w in workers) for name, counter in COUNTERS.items()}
 
@@ -232,7 +234,7 @@ def measure(node: CountedNode, clients: List[Client], test: str, depth: int, val
         for name, count in read_profile(path).items():
             total[name] = total.get(name, 0) + count
     if "CLOCKWISE_PROFILES" in os.environ:
-        shutil.copy(paths[0], os.path.join(os.environ["CLOCKWISE_PROFILES"], f"{node.workers}-{node.marks}-{test}-{depth}"))
+        shutil.copy(paths[0], f"{os.environ['CLOCKWISE_PROFILES']}/{node.workers}-{node.marks}-{test}-{depth}")
     return {"timers": 0, **{name: count / (len(clients) * ROUNDS[depth] * depth) for name, count in total.items()}}
 
 
@@ -257,7 +259,7 @@ def cores(args: argparse.Namespace, report: List[Dict[str, Any]]) -> None:
     if not have("valgrind", "strip"):
         return
     resource.setrlimit(resource.RLIMIT_NOFILE, (resource.getrlimit(resource.RLIMIT_NOFILE)[1],) * 2)
-    print(f"cores: per request, with {args.clients} connections per worker. Periodic timers are not in the instructions.\n"
+    print(f"cores: per request, with {args.clients} connections per worker. The instructions exclude the timers.\n"
           f"workers  port    request  instructions  timers  system calls  wake-ups  iterations   syncs  "
           f"against {BASE_WORKERS} workers", flush=True)
     base: Dict[Tuple[str, str, int], float] = {}
@@ -271,7 +273,7 @@ def cores(args: argparse.Namespace, report: List[Dict[str, Any]]) -> None:
                 verdict = f"{row['ratio']:.2f} x"
                 if workers == FLOOR_WORKERS:
                     verdict += f", floor {FLOOR} {'met' if row['ratio'] <= FLOOR else 'MISSED'}"
-            print(f"{workers:7}  {row['port']:6}  {row['test'].upper()} x{row['depth']:<2}  {row['instructions']:12,.0f}  "
-                  f"{row['timers']:6,.0f}  {row['syscalls']:12.3f}  {row['wakeups']:8.3f}  {row['iterations']:10.3f}  "
-                  f"{row['syncs']:6.3f}  {verdict}", flush=True)
+            print(f"{workers:7}  {row['port']:6}  {row['test'].upper()} x{row['depth']:<2}  "
+                  f"{row['instructions']:12,.0f}  {row['timers']:6,.0f}  {row['syscalls']:12.3f}  "
+                  f"{row['wakeups']:8.3f}  {row['iterations']:10.3f}  {row['syncs']:6.3f}  {verdict}", flush=True)
             report.append(row)

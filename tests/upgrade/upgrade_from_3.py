@@ -10,6 +10,7 @@ sys.path.append(os.path.join(os.path.dirname(os.path.abspath(__file__)), "..", "
 
 from features import Traffic, Values
 from lib import case, equal, eventually, finish
+from lib_lone_node import check_refused_by
 from load import Key, Load
 from mixed_cluster import NODES, WORKERS
 from rolling import Rolling
@@ -25,6 +26,14 @@ load = traffic = None
 @case
 def the_release_writes_data_of_every_kind():
     rolling.check_state(1)
+
+
+@case
+def the_release_refuses_a_node_with_more_than_64_workers():
+    certificates = os.path.join(cluster.dir, "certificates")
+    check_refused_by(cluster, "secret = upgrade-test\npartitions = 16\ndatabases = 3\n[security]\ntls_cluster = yes\n"
+                              f"tls_cert = {certificates}/node.crt\ntls_key = {certificates}/node.key\n"
+                              f"tls_ca = {certificates}/ca.crt")
 
 
 @case

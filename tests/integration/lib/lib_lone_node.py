@@ -37,10 +37,12 @@ class LoneNode:
             f.write(f"[node]\ndata_dir = {self.dir}/data\nruntime_dir = {self.run_dir}\nworkers = {workers}\n"
                     f"port = {self.port}\nhttp_port = {self.http_port}\nrepair_port = {self.port + 298}\n"
                     f"gossip_port = {self.port + 299}\npeer_port = {self.port + 300}\ncpu_pin = no\n"
-                    f"ready_timeout = 900s\nwatchdog_timeout = 120s\n{node}\n[cluster]\nrequest_timeout = 60s\n{cluster}\n"
+                    f"ready_timeout = 900s\nwatchdog_timeout = 120s\n{node}\n"
+                    f"[cluster]\nrequest_timeout = 60s\n{cluster}\n"
                     "[storage]\nsegment_size = 1mb\nmap_size = 64mb\n")
         with open(os.path.join(self.dir, "log"), "w") as log:
-            self.process = subprocess.Popen([os.path.join(lib.BUILD, "clockwised"), "-c", conf], stdout=log, stderr=log)
+            self.process = subprocess.Popen([os.path.join(lib.BUILD, "clockwised"), "-c", conf],
+                                            stdout=log, stderr=log)
 
     def __enter__(self):
         return self
