@@ -7,6 +7,7 @@
 #include "ipc/accept.h"
 #include "workers/client/cmd.h"
 #include "workers/client/conn.h"
+#include "workers/client/database.h"
 #include "workers/client/key_walk.h"
 
 #include <netinet/in.h>
@@ -553,6 +554,7 @@ static void follow_user(struct conn *conn, struct conn *running)
     if (now == conn->user)
         return;
     if (now != NULL && now->birth == conn->user->birth) {
+        database_follow_user(conn, now);
         acl_user_unref(conn->user);
         conn->user = acl_user_ref(now);
         if (cmd_pubsub_is_allowed(conn))

@@ -231,7 +231,7 @@ static enum call_result try_help(struct call *call, const char *name, const char
     size_t i = 0;
 
     for (; name[i] != '\0' && name[i] != '|' && i < NAME_MAX_LEN; i++)
-        container[i] = (char)(name[i] & ~0x20);
+        container[i] = (char)(name[i] >= 'a' && name[i] <= 'z' ? name[i] & ~0x20 : name[i]);
     container[i] = '\0';
     return call_errorf(call, "ERR unknown subcommand%s '%.*s'. Try %s HELP.", or_what,
                        printable(call->argv[1], 128), call->argv[1].data, container);

@@ -41,12 +41,14 @@ enum blocking_end {
     BLOCKING_NOT_CANCELLED,
     BLOCKING_TIMEOUT, /* it gets a null reply */
     BLOCKING_ERROR,   /* it gets UNBLOCKED */
+    BLOCKING_ACL,     /* it gets UNBLOCKED, because its user's rules have changed */
     BLOCKING_CLOSE    /* the connection is closed without a reply */
 };
 
 struct conn_block {
     bool active;  /* a blocking command has no outcome yet */
     bool waiting; /* the leader has confirmed that it waits */
+    bool watches; /* it is a read of coordination, which takes nothing */
     enum blocking_end end;
     struct loop_timer timer;
 };

@@ -226,12 +226,35 @@ bool database_cancel_wait(struct conn *conn, enum blocking_end end)
     return true;
 }
 
+static bool has_same_rules(const struct acl_user *a, const struct acl_user *b)
+{
+    bool same = a->all_keys == b->all_keys && a->pattern_count == b->pattern_count &&
+                memcmp(a->commands, b->commands, sizeof a->commands) == 0;
+
+    for (uint32_t i = 0; same && i < a->pattern_count; i++)
+        same = a->patterns[i].access == b->patterns[i].access &&
+               strcmp(a->patterns[i].text, b->patterns[i].text) == 0;
+    return same;
+}
+
+void database_follow_user(struct conn *conn, const struct acl_user *now)
+{
+    if (!conn->block.active || !conn->block.watches || has_same_rules(conn->user, now))
+        return;
+    /* A wait that has timed out may still get a page from the leader. */
+    if (!database_cancel_wait(conn, BLOCKING_ACL) && conn->block.end == BLOCKING_TIMEOUT)
+        conn->block.end = BLOCKING_ACL;
+}
+
 static void reply_to_cancelled(struct pending *p, struct resp_out *out)
 {
     if (p->conn->block.end == BLOCKING_TIMEOUT)
         resp_null_array(out);
     else if (p->conn->block.end == BLOCKING_ERROR)
         call_fail(p, out, "UNBLOCKED client unblocked via CLIENT UNBLOCK");
+    else if (p->conn->block.end == BLOCKING_ACL)
+        call_fail(p, out,
+                  "UNBLOCKED the ACL rules of this user have changed: send the command again");
 }
 
 /* Requests. */
@@ -310,7 +333,7 @@ enum call_result database_send(struct call *call, struct pending *p, uint32_t da
     p->blocks = (flags & GROUP_BLOCKS) != 0;
     *(p->blocks ? &c->pending.blocking : &c->groups[database].requests) += 1;
     if (p->blocks)
-        conn->block = (struct conn_block){.active = true};
+        conn->block = (struct conn_block){.active = true, .watches = flags & GROUP_WATCHES};
     c->pending.group_requests++;
     p->write = (flags & GROUP_WRITE) != 0;
     command_begun(call, p);
@@ -438,7 +461,8 @@ static void answer_command(struct pending *p, uint32_t database, const struct co
 
     /* A read that waits has a reply even after it was cancelled. */
     if (answer->status == GROUP_CANCELLED ||
-        (p->blocks && !p->write && p->conn->block.end == BLOCKING_ERROR)) {
+        (p->blocks && !p->write &&
+         (p->conn->block.end == BLOCKING_ERROR || p->conn->block.end == BLOCKING_ACL))) {
         reply_to_cancelled(p, out);
         return;
     }

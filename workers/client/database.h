@@ -64,6 +64,9 @@ void database_end_wait(struct conn *conn);
  * before. Returns false if there is no wait, or if it is being cancelled already. */
 bool database_cancel_wait(struct conn *conn, enum blocking_end end);
 
+/* The connection's user is about to become `now`. A blocked read of coordination must not go on under the old rules. */
+void database_follow_user(struct conn *conn, const struct acl_user *now);
+
 /* The first step of FLUSHALL: flush every linearizable database, with no other request in flight.
  * Call it again after CALL_AGAIN.
  * CALL_DONE: all have answered, nothing was replied, and conn->flush has the first failure. */

@@ -260,6 +260,12 @@ def database_0_refuses_the_commands():
 
 
 @case
+def an_unknown_subcommand_points_to_the_help():
+    with connect(cluster, 1) as r:
+        refused(r, "ERR unknown subcommand 'x'. Try CW.LEASE HELP.", "CW.LEASE", "x")
+
+
+@case
 def key_patterns_of_a_user_apply_to_changes_and_lock_names():
     run(1, "ACL", "SETUSER", "app", "on", ">secret", "~app:*", "%W~dropbox:*", "+@all")
     with connect(cluster, 1) as r:
@@ -274,6 +280,24 @@ def key_patterns_of_a_user_apply_to_changes_and_lock_names():
             refused(r, "NOPERM", *words)
     lock([1], "app:tool", "true", "--user", "app", env={**os.environ, "CLOCKWISE_PASSWORD": "secret"}).exits(0)
     lock([1], "private", "true", "--user", "app", "-a", "secret").exits(FAILED, "NOPERM")
+
+
+@case
+def a_blocked_read_does_not_outlive_the_rules_of_its_user():
+    for worker, words in enumerate((("CW.CHANGES", run(1, "CW.REVISION"), "BLOCK", 0),
+                                    ("CW.HOLDER", "old:lock", "BLOCK", 0))):
+        run(1, "ACL", "SETUSER", "reader", "reset", "on", ">secret", "~old:*", "+@all")
+        with connect(cluster, 1, worker) as r:
+            r("AUTH", "reader", "secret")
+            client_id = r("CLIENT", "ID")
+            r.send(*words)
+            eventually("the client blocks", lambda: blocked_in(1, f"id={client_id} "))
+            run(1, "ACL", "SETUSER", "reader", ">another")
+            assert blocked_in(1, f"id={client_id} ")
+            run(1, "ACL", "SETUSER", "reader", "resetkeys", "~new:*")
+            run(1, *(("CW.LOCK", "old:lock", grant(1)) if worker else ("SET", "old:key", "secret")))
+            reply = r.read_inner()
+            assert str(reply).startswith("UNBLOCKED the ACL rules"), reply
 
 
 @case
