@@ -104,16 +104,23 @@ static void add_change(struct page *p, const struct data_token *change, struct s
     p->count++;
 }
 
-static bool is_full(const struct page *p)
+/* Has the call done its share of work since it had `bytes_left`? */
+static bool has_done_enough(const struct page *p, uint64_t bytes_left)
 {
-    return p->count >= (uint64_t)p->limit ||
-           p->txn->bytes_left < LIMIT_DATA_READ - LIMIT_DATA_SCAN_BYTES;
+    return bytes_left - p->txn->bytes_left > LIMIT_DATA_SCAN_BYTES;
 }
 
-/* Returns false if the page ends in this segment, or with it. */
+static bool is_full(const struct page *p)
+{
+    return p->count >= (uint64_t)p->limit || resp_len(&p->changes) > LIMIT_DATA_SCAN_BYTES;
+}
+
+/* Returns false if the page ends in this segment, or with it. The cost of loading the segment counts only at its
+ * end. Otherwise a large one would be loaded again for each of its transactions. */
 static bool add_segment(struct page *p, struct slice rest)
 {
     struct data_token token = {.kind = DATA_TOKEN_END};
+    uint64_t bytes_left = p->txn->bytes_left;
 
     while (p->txn->error == 0 && data_change_take(&rest, &token)) {
         if (token.kind == DATA_TOKEN_CHANGE && is_wanted(p, &token)) {
@@ -124,13 +131,13 @@ static bool add_segment(struct page *p, struct slice rest)
             }
         } else if (token.kind == DATA_TOKEN_END && token.revision > p->revision) {
             p->revision = token.revision;
-            if (is_full(p))
+            if (is_full(p) || has_done_enough(p, bytes_left))
                 return false;
         }
     }
     if (rest.len > 0 || token.kind != DATA_TOKEN_END)
         data_txn_fail(p->txn, -ERR_CORRUPT);
-    return p->txn->error == 0;
+    return p->txn->error == 0 && !has_done_enough(p, LIMIT_DATA_READ);
 }
 
 /* Returns true if the page reaches the end of the stream. */

@@ -62,6 +62,7 @@ struct data_changes {
     struct buf *out; /* NULL while the stream is off */
     size_t start;    /* its length at data_begin() */
     uint64_t renamed_left;
+    uint32_t arguments;
     bool overflowed;
 
     /* The last change. */

@@ -12,6 +12,9 @@
 /* Beyond LIMIT_DATA_CHANGES there is this much room for the names of keys. */
 #define NAMES_BYTES (4u << 20)
 
+/* Of one transaction. A short argument is up to 6 times larger in a reply, which must fit LIMIT_GROUP_REPLY. */
+#define ARGUMENTS_MAX LIMIT_ARGS
+
 static const struct {
     const char *text;
     bool merges;
@@ -96,7 +99,8 @@ static void add_argument(struct data_txn *txn, enum data_token_kind kind, uint64
 
     if (!data_change_is_on(txn) || txn->error != 0 || c->op == DATA_OP_RELOAD)
         return;
-    if (recorded_bytes(txn) + bytes.len <= LIMIT_DATA_CHANGES) {
+    if (recorded_bytes(txn) + bytes.len <= LIMIT_DATA_CHANGES && c->arguments < ARGUMENTS_MAX) {
+        c->arguments++;
         add_token(txn, kind, length, bytes);
         return;
     }

@@ -63,7 +63,7 @@ enum data_op {
 const char *data_change_name(enum data_op op);
 
 /* Recording. None of these accesses a row, and all do nothing while the stream is off. Once a transaction has
- * recorded LIMIT_DATA_CHANGES bytes, changes with arguments become RELOAD. */
+ * recorded LIMIT_DATA_CHANGES bytes or LIMIT_ARGS arguments, changes with arguments become RELOAD. */
 
 static inline bool data_change_is_on(const struct data_txn *txn)
 {

@@ -62,9 +62,10 @@ static void rename_key(struct data_call *call, bool replace)
                  (!data_key_lookup(call->txn, call->argv[2], &to) || replace);
     if (moves) {
         copy_head(call->txn, &from, &to);
-        data_key_save(call->txn, &to);
         from.head.generation = 0; /* the elements now belong to the new key */
+        /* In this order, a lease never counts both names. */
         data_key_delete(call->txn, &from);
+        data_key_save(call->txn, &to);
         data_change_value(call->txn, to.name, true);
         data_key_notify(call->txn, 'g', "rename_from", from.name);
         data_key_notify(call->txn, 'g', "rename_to", to.name);

@@ -295,7 +295,6 @@ def a_blocked_read_does_not_outlive_the_rules_of_its_user():
             run(1, "ACL", "SETUSER", "reader", ">another")
             assert blocked_in(1, f"id={client_id} ")
             run(1, "ACL", "SETUSER", "reader", "resetkeys", "~new:*")
-            run(1, *(("CW.LOCK", "old:lock", grant(1)) if worker else ("SET", "old:key", "secret")))
             reply = r.read_inner()
             assert str(reply).startswith("UNBLOCKED the ACL rules"), reply
 

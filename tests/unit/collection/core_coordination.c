@@ -160,6 +160,7 @@ static void bounds_give_errors(void **state)
         buf_clear(&changes);
     }
     expect_error("set more v lease 1", "ERR too many keys for one lease");
+    expect("rename 1 x", "+OK");
     expect_error("cw.lock more 1", "ERR too many locks for one lease");
     expect("cw.lease revoke 1", "+OK");
     expect("dbsize", ":0");
@@ -203,6 +204,42 @@ static void a_page_keeps_a_transaction_together(void **state)
     expect("cw.changes \1a\1c 1 match [bc]", "*2\r\n:4\r\n*1" DEL(4, "c"));
     expect("cw.changes \1* 4", "*2\r\n:4\r\n*0");
     expect_error("cw.changes \1* 5", "ERR revision 5 is in the future");
+}
+
+static void a_large_change_does_not_shorten_the_pages_before_it(void **state)
+{
+    static uint8_t large[LIMIT_DATA_SCAN_BYTES + 1];
+    const struct slice set[] = {slice_str("set"), slice_str("large"),
+                                slice_of(large, sizeof large)};
+
+    (void)state;
+    expect("mset a 1 b 1", "+OK");
+    expect("del a", ":1");
+    expect("del b", ":1");
+    assert_string_equal(run_argv(3, set), "+OK\r\n");
+    store_changes();
+    expect("cw.changes \1* 1 match ?", "*2\r\n:4\r\n*2" DEL(2, "a") DEL(3, "b"));
+}
+
+/* Their bytes are within LIMIT_DATA_CHANGES, but 9 times as many would not fit into a reply. */
+static void too_many_short_arguments_give_reload(void **state)
+{
+    enum { ARGC = 1 + LIMIT_ARGS / 16 };
+    static struct slice xadd[ARGC];
+    char line[32];
+
+    (void)state;
+    for (size_t i = 0; i < ARGC; i++)
+        xadd[i] = slice_str(i == 0 ? "xadd" : "1");
+    assert_int_equal(*run_argv(ARGC, xadd), '$');
+    begin();
+    for (unsigned i = 1; i <= 17; i++) {
+        snprintf(line, sizeof line, "copy 1 c%u", i);
+        execute(line);
+    }
+    finish();
+    assert_non_null(strstr(run("cw.changes \1* 1 match c15"), "xadd"));
+    assert_non_null(strstr(run("cw.changes \1* 1 match c17"), "reload"));
 }
 
 static void the_stream_keeps_its_retention_and_no_more(void **state)
@@ -326,6 +363,8 @@ int main(void)
         LEADER_TEST(bounds_give_errors),
         LEADER_TEST(nothing_new_is_stored_before_the_upgrade),
         LEADER_TEST(a_page_keeps_a_transaction_together),
+        LEADER_TEST(a_large_change_does_not_shorten_the_pages_before_it),
+        LEADER_TEST(too_many_short_arguments_give_reload),
         LEADER_TEST(the_stream_keeps_its_retention_and_no_more),
         LEADER_TEST(a_snapshot_leaves_out_what_is_written_after_its_state_row),
         cmocka_unit_test(the_index_finds_exactly_the_matching_patterns),
