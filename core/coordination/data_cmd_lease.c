@@ -143,7 +143,7 @@ uint64_t data_lease_step(struct data_txn *txn, uint32_t most)
          done += 1 + lease.keys + lease.locks) {
         if (lease.deadline_ms > leader->now_ms)
             return adopting ? 0 : lease.deadline_ms - leader->now_ms;
-        if (done >= most)
+        if (done > 0 && done + 1 + lease.keys + lease.locks > most)
             return 0;
         deadline_key(&from, &lease);
         data_txn_start_command(txn);

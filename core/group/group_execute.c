@@ -479,6 +479,17 @@ static void check_era(struct group_batch *b)
         note_error(b, -ERR_AGAIN);
 }
 
+/* A lease with many keys needs all the room of a transaction. Returns the delay until the next step. */
+static uint64_t sweep_leases(struct group_batch *b, uint32_t most)
+{
+    struct data_txn txn;
+
+    begin_step(b, &txn);
+    uint64_t delay_ms = data_lease_step(&txn, most);
+
+    return end_step(b, &txn) ? delay_ms : SWEEP_AT_LEAST_MS;
+}
+
 /* Delete expired keys and leases, the rows of deleted values, and old changes. Returns the delay until the next sweep. */
 static uint64_t sweep(struct group_batch *b)
 {
@@ -488,7 +499,6 @@ static uint64_t sweep(struct group_batch *b)
 
         begin_step(b, &txn);
         uint64_t expiry_ms = data_expire_step(&txn, most);
-        uint64_t lease_ms = data_lease_step(&txn, most);
         bool garbage = data_change_trim(&txn, most);
 
         garbage |= data_reclaim_step(&txn, most) || data_script_reclaim(&txn, most);
@@ -496,6 +506,8 @@ static uint64_t sweep(struct group_batch *b)
         group_cold_end_step(b);
         if (!end_step(b, &txn))
             return SWEEP_AT_LEAST_MS;
+        uint64_t lease_ms = txn.state.leases > 0 ? sweep_leases(b, most) : GROUP_NEVER;
+
         if (garbage || lease_ms == 0 || (expiry_ms != 0 && expiry_ms <= txn.state.time_ms))
             continue;
         lease_ms = group_max(lease_ms, SWEEP_LEASES_MS);
