@@ -33,9 +33,9 @@ PATIENCE_S = 900
 MARK, MARK_HANDLER = "TIME", "cmd_time"
 
 # Periodic timers cost by the second, and valgrind stretches the seconds. Their cost is reported apart, except for the
-# callees that may complete requests.
-PERIODIC = {"on_slow_turn", "tick_due"}
-REQUEST_WORK = {"collect_store", "store_turn", "tell_durable", "coord_durable"}
+# callees that may complete requests. flush_row publishes the groups' status for on_slow_turn.
+PERIODIC = {"on_slow_turn", "tick_due", "flush_row"}
+REQUEST_WORK = {"collect_store", "tell_durable", "coord_durable"}
 
 COUNTERS = {"wakeups": "mail_wakeups", "iterations": "loop_turns", "syncs": "store_journal_syncs"}
 
@@ -116,9 +116,10 @@ class CountedNode(System):
             with open(os.path.join(self.dir, "log0")) as f:
                 raise SystemExit(f"bench: {f.read()}")
         self.controls = [Redis(self.port + 1 + i, timeout=PATIENCE_S) for i in range(self.workers)]
-        self.controls[0]("CONFIG", "SET", "slowlog-log-slower-than", "-1")  # or it would take every request
+        self.ask_all("PING")
         while self.controls[0].info("clockwise")["ring_ready"] != "1":
             time.sleep(0.5)
+        self.controls[0]("CONFIG", "SET", "slowlog-log-slower-than", "-1")  # or it would take every request
 
     def ask_all(self, *words: str) -> None:
         for control in self.controls:
