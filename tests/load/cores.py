@@ -63,7 +63,6 @@ def read_profile(path: str) -> Dict[str, float]:
                 if function in PERIODIC and not (is_call and callee in REQUEST_WORK):
                     total["timers"] += instructions
                     total["instructions"] -= instructions
-                    total["syscalls"] -= syscalls
                 # Without valgrind the clock is read with no system call.
                 if not is_call:
                     total["instructions"] += instructions
