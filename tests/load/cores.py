@@ -88,7 +88,8 @@ class CountedNode(System):
             os.symlink(os.path.abspath(os.path.join(BUILD, name)), os.path.join(programs, name))
         worker, wrapper = os.path.join(programs, "worker"), os.path.join(programs, "clockwise-worker")
         subprocess.run(["strip", "--strip-debug", "-o", worker, os.path.join(BUILD, "clockwise-worker")], check=True)
-        words = ["valgrind", "--tool=callgrind", "--quiet", "--vgdb=no", "--collect-systime=yes", "--dump-line=no",
+        # A worker that preempted the load generator would get its requests one by one, and so another load.
+        words = ["chrt", "--batch", "0", "nice", "-n", "19", "valgrind", "--tool=callgrind", "--quiet", "--vgdb=no", "--collect-systime=yes", "--dump-line=no",
                  "--separate-threads=yes",
                  "--compress-strings=no", "--compress-pos=no", f"--dump-before={MARK_HANDLER}",
                  f"--log-file={self.dir}/valgrind.%p", f"--callgrind-out-file={self.dir}/profile.%p", worker]
@@ -256,7 +257,7 @@ def count_node(workers: int, args: argparse.Namespace) -> Iterator[Dict[str, Any
 
 
 def cores(args: argparse.Namespace, report: List[Dict[str, Any]]) -> None:
-    if not have("valgrind", "strip"):
+    if not have("valgrind", "strip", "chrt"):
         return
     resource.setrlimit(resource.RLIMIT_NOFILE, (resource.getrlimit(resource.RLIMIT_NOFILE)[1],) * 2)
     print(f"cores: per request, with {args.clients} connections per worker. The instructions exclude the timers.\n"
