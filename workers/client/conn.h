@@ -70,6 +70,7 @@ struct conn {
     struct resp_parser parser;
     struct buf in;       /* bytes of commands not yet run; empty most of the time */
     struct slice unread; /* while a command runs: it and those behind it */
+    uint32_t foreseen;   /* bytes at the start of `in` whose keys have been prefetched */
     bool redo;           /* the parser's command could not be run yet: run it again */
     enum conn_stall stall;
     struct key_waits waits; /* requests that wait for others of their key */

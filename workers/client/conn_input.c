@@ -214,6 +214,7 @@ static size_t run_commands(struct conn *conn, uint8_t *data, size_t len, size_t 
         route_pipeline_ends(&conn->told);
         conn->timed_out = 0;
     }
+    conn->foreseen = foreseen > at ? (uint32_t)(foreseen - at) : 0;
     return at;
 }
 
@@ -235,7 +236,7 @@ static void keep_rest(struct conn *conn, const uint8_t *rest, size_t len)
 
 static void run_input(struct conn *conn)
 {
-    size_t done = run_commands(conn, buf_head(&conn->in), buf_len(&conn->in), 0);
+    size_t done = run_commands(conn, buf_head(&conn->in), buf_len(&conn->in), conn->foreseen);
 
     if (conn->closing || conn->doomed)
         buf_clear(&conn->in);

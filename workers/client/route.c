@@ -54,8 +54,12 @@ bool route_is_here(const struct engine *e, uint32_t partition)
 
 void route_note(struct engine *e)
 {
-    for (uint32_t p = 0; e->index != NULL && p < e->index->partitions; p++)
-        if (route_is_here(e, p))
+    if (e->index == NULL || e->view == NULL || e->view->self >= e->view->member_count)
+        return;
+    uint16_t workers = e->view->members[e->view->self].workers, worker = e->worker;
+
+    for (uint32_t p = 0, end = e->index->partitions; p < end; p++)
+        if (ring_worker_of(p, workers) == worker && route_is_here(e, p))
             e->routed_us[p] = e->now_us;
 }
 

@@ -283,7 +283,8 @@ static bool before_sleep(void *arg)
     uint64_t downs = s->stats.downs;
 
     flush_dirty(s);
-    bool has_mail = link_mail_before_sleep(s, link_set_may_leave(s));
+    bool has_mail =
+        link_mail_before_sleep(s, (s->mail_due_count == 0 && !s->held) || link_set_may_leave(s));
 
     /* The hooks before this one have yet to act on a link that has just failed. */
     return has_mail || s->stats.downs != downs;
