@@ -5,7 +5,8 @@ import lib_redis_server
 from lib import Cluster, Redis, case, equal, finish, skip
 
 # What the two sides may differ in: arguments of ours that Redis has not.
-OURS = {"set": ["context", "replicas"], "command|getkeys": ["command", "arg"],  # told by Redis 7.2
+OURS = {"set": ["revision", "id", "context", "replicas"],
+        "command|getkeys": ["command", "arg"],  # told by Redis 7.2
         "command|getkeysandflags": ["command", "arg"]}
 FIELDS = ("name", "type", "token", "flags", "key_spec_index")
 
