@@ -208,6 +208,7 @@ static bool collect_news(struct group_replica *r)
     raft_status(r->raft, &status);
     if (status.applied != r->applied || (r->damaged && !(status.condition & RAFT_DAMAGED))) {
         r->applied = status.applied;
+        r->parts = (struct group_parts){0};
         r->damaged = false;
         tell(r, GROUP_EVENT_RELOADED);
     }
