@@ -145,7 +145,8 @@ static bool named(const struct mailbox_in *in, const struct in_ring *r)
 
 /* The epoch names this worker: begin to read it where it begins. The producer believes head only
  * when its own incarnation stands beside it, so the order of the three stores matters. */
-static void begin_reading(struct mailbox_in *in, struct in_ring *r, uint32_t from)
+__attribute__((noinline)) static void begin_reading(struct mailbox_in *in, struct in_ring *r,
+                                                    uint32_t from)
 {
     struct worker_inbox *inbox = &in->mine->body->inbox[from];
 

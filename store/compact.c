@@ -48,10 +48,10 @@ static struct vnode *choose(struct store *s)
 {
     struct vnode *best = NULL;
 
-    for (uint32_t p = 0; p < s->partitions; p++) {
-        struct vnode *v = s->vnodes[p];
+    for (uint32_t i = 0; i < s->open_count; i++) {
+        struct vnode *v = s->open[i];
 
-        if (v != NULL && due_us(s, v) <= s->now_us &&
+        if (due_us(s, v) <= s->now_us &&
             (best == NULL || v->file_bytes - v->free_bytes < best->file_bytes - best->free_bytes))
             best = v;
     }

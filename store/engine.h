@@ -31,6 +31,7 @@ struct store {
     struct vnode_conf vnode_conf;
     struct flush_conf flush_conf;
     struct vnode **vnodes; /* by partition */
+    struct vnode **open;   /* the same without gaps: open_count of them, in no order */
     uint32_t partitions, open_count;
     struct wbuf_pool pool;
     uint64_t flush_turn_us;  /* from then on the next buffer that has gathered may be flushed */

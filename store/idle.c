@@ -23,8 +23,8 @@ bool store_is_idle(const struct store *s, uint64_t for_us)
     if (s->oldest != NULL || s->flushing_count > 0 || s->asked.count > 0 || s->preload.left > 0 ||
         s->trim_us <= s->now_us + for_us)
         return false;
-    for (uint32_t p = 0; p < s->partitions; p++)
-        if (s->vnodes[p] != NULL && !vnode_is_idle(s->vnodes[p], s->now_ms + for_us / 1000))
+    for (uint32_t i = 0; i < s->open_count; i++)
+        if (!vnode_is_idle(s->open[i], s->now_ms + for_us / 1000))
             return false;
     return true;
 }

@@ -80,10 +80,11 @@ int engine_init(struct store *s, const struct store_conf *conf)
     s->flush_conf =
         (struct flush_conf){s->data_dir, conf->worker, &s->vnode_conf, !conf->no_leaves};
     s->vnodes = calloc(s->partitions, sizeof *s->vnodes);
+    s->open = calloc(s->partitions, sizeof(struct vnode *));
     s->asked.partition = calloc(s->partitions, sizeof *s->asked.partition);
     s->asked.has = calloc(s->partitions, sizeof *s->asked.has);
-    if (s->vnodes == NULL || s->asked.partition == NULL || s->asked.has == NULL ||
-        commits_open(&s->vnode_conf.commits, s->partitions) != 0)
+    if (s->vnodes == NULL || s->open == NULL || s->asked.partition == NULL ||
+        s->asked.has == NULL || commits_open(&s->vnode_conf.commits, s->partitions) != 0)
         return -ERR_NOMEM;
     file_path(path, "%s/vnodes", s->data_dir);
     err = file_make_dir(path);
@@ -105,6 +106,7 @@ void engine_fini(struct store *s)
             vnode_close(s->vnodes[p]);
         }
     free(s->vnodes);
+    free(s->open);
     free(s->asked.partition);
     free(s->asked.has);
     commits_close(s->vnode_conf.commits);
@@ -269,7 +271,7 @@ int engine_open_vnode(struct store *s, uint32_t partition, bool create)
     s->stats.quarantined_vnodes += found.quarantined;
     s->stats.new_vnode_ids += found.lost || found.quarantined || found.renewed;
     s->vnodes[partition] = v;
-    s->open_count++;
+    s->open[s->open_count++] = v;
     return 0;
 }
 
@@ -325,6 +327,9 @@ int store_vnode_drop(struct store *s, uint32_t partition)
     engine_drop_live(s, v);
     s->vnodes[partition] = NULL;
     s->open_count--;
+    for (uint32_t i = 0; i < s->open_count; i++)
+        if (s->open[i] == v)
+            s->open[i] = s->open[s->open_count];
     v->want = 0;
     engine_submit(s, v, VNODE_DROP);
     return 0;
@@ -406,16 +411,16 @@ void store_stats(const struct store *s, struct store_stats *out)
     out->last_sync_us = j.last_sync_us;
     out->max_sync_us = j.max_sync_us;
     out->vnodes_open = s->open_count;
-    for (uint32_t p = 0; p < s->partitions; p++)
-        if (s->vnodes[p] != NULL) {
-            out->keys += s->vnodes[p]->keys;
-            out->tombstones += s->vnodes[p]->tombs;
-            out->timed += s->vnodes[p]->timed;
-            out->file_bytes += s->vnodes[p]->file_bytes;
-            out->compaction.reclaimable_bytes += s->vnodes[p]->free_bytes;
-            out->compaction.pending +=
-                s->vnodes[p]->compaction.asked || s->vnodes[p]->compaction.running;
-        }
+    for (uint32_t i = 0; i < s->open_count; i++) {
+        const struct vnode *v = s->open[i];
+
+        out->keys += v->keys;
+        out->tombstones += v->tombs;
+        out->timed += v->timed;
+        out->file_bytes += v->file_bytes;
+        out->compaction.reclaimable_bytes += v->free_bytes;
+        out->compaction.pending += v->compaction.asked || v->compaction.running;
+    }
 }
 
 uint64_t store_vnode_keys(const struct store *s, uint32_t partition)

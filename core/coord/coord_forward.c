@@ -14,8 +14,8 @@
 
 /* Who may coordinate, in order: with `nearest`, this node if it is a primary; the other primaries, then (in a sloppy
  * quorum) the fallbacks as they come in the walk, so that all nodes turn to the same one. */
-static uint8_t candidates(const struct coord *c, const struct place *p, bool nearest,
-                          struct request *r)
+__attribute__((always_inline)) static inline uint8_t
+candidates(const struct coord *c, const struct place *p, bool nearest, struct request *r)
 {
     uint8_t count = 0;
     uint16_t self = c->view->self;
@@ -112,8 +112,9 @@ uint64_t coord_forward_due(const struct request *r)
     return r->u.forward.hop_us < r->deadline_us ? r->u.forward.hop_us : r->deadline_us;
 }
 
-static struct request *begin(struct coord *c, const struct asker *asker, const struct place *p,
-                             enum request_kind kind, uint32_t timeout_ms)
+__attribute__((always_inline)) static inline struct request *
+begin(struct coord *c, const struct asker *asker, const struct place *p, enum request_kind kind,
+      uint32_t timeout_ms)
 {
     struct request *r = table_take(&c->table, kind);
 
@@ -358,12 +359,12 @@ static void end_get(struct coord *c, struct request *r, const struct coord_reply
     coord_answer_get(c, &asker, reply);
 }
 
-static void get_message(struct coord *c, const struct request *r, struct msg_GET *out)
+static void get_message(struct coord *c, const struct request *r, struct slice key,
+                        struct msg_GET *out)
 {
-    buf_clear(c->scratch_b);
     *out = (struct msg_GET){.request = r->id,
                             .epoch = c->view->epoch,
-                            .key = hold_bytes(&c->holds, &r->key, c->scratch_b),
+                            .key = key,
                             .flags = r->u.forward.flags,
                             .r = r->u.forward.r,
                             .pr = r->u.forward.pr,
@@ -372,7 +373,8 @@ static void get_message(struct coord *c, const struct request *r, struct msg_GET
 }
 
 /* Coordinate here after all. The request's slot is free again when this is called for. */
-static void get_at_home(struct coord *c, struct request *r, const struct msg_GET *get)
+__attribute__((noinline)) static void get_at_home(struct coord *c, struct request *r,
+                                                  const struct msg_GET *get)
 {
     struct asker asker = r->asker;
     uint64_t deadline_us = r->deadline_us;
@@ -392,12 +394,13 @@ static void get_at_home(struct coord *c, struct request *r, const struct msg_GET
 
 /* Send a read to the first candidate from index `from` on that can be sent to. If there is none, it
  * goes on waiting for those who have it, or has failed if `waiting` is false: nobody has. */
-static void send_get(struct coord *c, struct request *r, uint8_t from, bool waiting)
+__attribute__((always_inline)) static inline void
+send_get_of(struct coord *c, struct request *r, struct slice key, uint8_t from, bool waiting)
 {
     struct msg m;
 
     m.kind = MSG_GET;
-    get_message(c, r, &m.u.GET);
+    get_message(c, r, key, &m.u.GET);
     for (uint8_t i = from; i < r->u.forward.count; i++) {
         if (is_here(c, r, i)) {
             get_at_home(c, r, &m.u.GET);
@@ -423,6 +426,12 @@ static void send_get(struct coord *c, struct request *r, uint8_t from, bool wait
     end_get(c, r, &(struct coord_reply){.status = -ERR_NOQUORUM, .need = r->u.forward.need});
 }
 
+static void send_get(struct coord *c, struct request *r, uint8_t from, bool waiting)
+{
+    buf_clear(c->scratch_b);
+    send_get_of(c, r, hold_bytes(&c->holds, &r->key, c->scratch_b), from, waiting);
+}
+
 int coord_forward_get(struct coord *c, const struct asker *asker, const struct place *place,
                       const struct msg_GET *get)
 {
@@ -440,7 +449,7 @@ int coord_forward_get(struct coord *c, const struct asker *asker, const struct p
     r->u.forward.r = get->r;
     r->u.forward.pr = get->pr;
     r->u.forward.flags = get->flags;
-    send_get(c, r, 0, false);
+    send_get_of(c, r, get->key, 0, false);
     return 0;
 }
 

@@ -31,6 +31,12 @@ struct hold hold_keep(struct holds *h, struct slice bytes)
     struct hold hold = {COORD_NOWHERE, (uint32_t)bytes.len};
     uint32_t *link = &hold.first;
 
+    if (bytes.len > 0 && bytes.len <= HOLD_BLOCK) {
+        hold.first = take_block(h);
+        h->blocks[hold.first].next = COORD_NOWHERE;
+        memcpy(h->blocks[hold.first].bytes, bytes.data, bytes.len);
+        return hold;
+    }
     for (size_t done = 0; done < bytes.len;) {
         uint32_t at = take_block(h);
         struct hold_block *b = &h->blocks[at];

@@ -3,7 +3,8 @@
  *
  * With many workers nearly every request of the front port crosses a mailbox twice, often alone in its
  * batch. So a message is encoded into the ring and decoded where it lies, and an iteration of the loop
- * touches only the siblings that it has written to or that have rung the bell. */
+ * touches only the siblings that it has written to or that have rung the bell. The functions on that path
+ * are flattened, and the rare cases are kept out of them. */
 #include "base/check.h"
 #include "base/err.h"
 #include "base/log.h"
@@ -22,7 +23,7 @@ static void on_wake(void *arg, uint32_t events)
     (void)events;
 }
 
-static void wake(struct link_set *s, uint16_t worker)
+__attribute__((noinline)) static void wake(struct link_set *s, uint16_t worker)
 {
     const uint64_t one = 1;
     ssize_t ignored = write(s->conf.wake_fd[worker], &one, sizeof one);
@@ -104,7 +105,8 @@ static void meet_successor(struct link_set *s, uint16_t worker)
     s->sibling[worker].down = false;
 }
 
-static void write_queue(struct link_set *s, uint16_t worker, bool may_leave)
+__attribute__((noinline)) static void write_queue(struct link_set *s, uint16_t worker,
+                                                  bool may_leave)
 {
     struct link_queue *out = &s->sibling[worker].out;
 
@@ -143,7 +145,7 @@ static bool flush(struct link_set *s, uint16_t worker, bool may_leave)
 }
 
 /* A flush that meets a successor reports a failure, and its handlers may list more siblings. */
-static void flush_due(struct link_set *s, bool may_leave)
+__attribute__((flatten, noinline)) static void flush_due(struct link_set *s, bool may_leave)
 {
     for (uint32_t i = 0; i < s->mail_due_count;) {
         uint16_t worker = s->mail_due[i];
@@ -195,7 +197,8 @@ __attribute__((noinline)) static int send_slowly(struct link_set *s, uint16_t wo
     return link_queue_append(&l->out, LINK_LANE_MAIN, m, frame_append_mail);
 }
 
-int link_mail_send(struct link_set *s, uint16_t worker, const struct msg *m)
+__attribute__((flatten)) int link_mail_send(struct link_set *s, uint16_t worker,
+                                            const struct msg *m)
 {
     if (s->mail_out == NULL || worker >= s->conf.workers)
         return -ERR_UNAVAILABLE;
@@ -247,7 +250,7 @@ static void prefetch(const struct link_set *s, const struct link_batch *b)
         s->events.prefetch_at(s->events.arg, positions, count);
 }
 
-static void deliver(struct link_set *s, struct mail_batch *b)
+__attribute__((noinline)) static void deliver(struct link_set *s, struct mail_batch *b)
 {
     prefetch(s, &b->all);
     s->stats.received += b->all.count;
@@ -265,7 +268,7 @@ static void deliver(struct link_set *s, struct mail_batch *b)
 
 /* Only a sibling writes there: this is a bug or bad memory, and the stream cannot be entered again in its
  * middle. A new incarnation begins a new one. */
-static _Noreturn void malformed(uint16_t worker)
+__attribute__((noinline)) static _Noreturn void malformed(uint16_t worker)
 {
     check_panic("malformed mail from worker %u", worker);
 }
@@ -310,6 +313,31 @@ static size_t collect(struct link_set *s, struct mail_batch *b, uint16_t worker,
     return taken;
 }
 
+/* Take the whole frames that `bytes` begin with, and return the rest. */
+static struct slice take_whole(struct link_set *s, struct mail_batch *b, uint16_t worker,
+                               struct slice bytes)
+{
+    for (size_t size;
+         bytes.len >= FRAME_HEADER && (size = frame_size(worker, bytes)) <= bytes.len;) {
+        add_frame(s, b, worker, bytes.data, size);
+        bytes = slice_of(bytes.data + size, bytes.len - size);
+    }
+    return bytes;
+}
+
+/* The bytes may begin or end within a frame. */
+__attribute__((noinline)) static void take_pieces(struct link_set *s, struct mail_batch *b,
+                                                  uint16_t worker, struct slice bytes)
+{
+    while (bytes.len > 0) {
+        if (buf_len(&s->sibling[worker].partial) == 0)
+            bytes = take_whole(s, b, worker, bytes);
+        size_t taken = bytes.len > 0 ? collect(s, b, worker, bytes) : 0;
+
+        bytes = slice_of(bytes.data + taken, bytes.len - taken);
+    }
+}
+
 /* Returns the bytes that were read. They stay in the ring until their messages are delivered. */
 static size_t take_from(struct link_set *s, struct mail_batch *b, uint16_t worker)
 {
@@ -327,23 +355,16 @@ static size_t take_from(struct link_set *s, struct mail_batch *b, uint16_t worke
     /* Any byte is a sign of life: a large message may take many iterations to arrive, and where there is no
      * room for a PONG, other messages are on their way. */
     l->doubted_us = 0;
-    for (struct slice rest = part[0]; rest.len > 0;) {
-        size_t size = buf_len(&l->partial) == 0 ? frame_size(worker, rest) : SIZE_MAX;
+    struct slice rest = buf_len(&l->partial) == 0 ? take_whole(s, b, worker, part[0]) : part[0];
 
-        if (size <= rest.len)
-            add_frame(s, b, worker, rest.data, size);
-        else
-            size = collect(s, b, worker, rest);
-        rest = slice_of(rest.data + size, rest.len - size);
-        if (rest.len == 0) {
-            rest = part[1];
-            part[1].len = 0;
-        }
-    }
+    if (rest.len > 0)
+        take_pieces(s, b, worker, rest);
+    if (part[1].len > 0)
+        take_pieces(s, b, worker, part[1]);
     return (size_t)n;
 }
 
-static void take_mail(struct link_set *s)
+__attribute__((flatten, noinline)) static void take_mail(struct link_set *s)
 {
     uint16_t from[LIMIT_WORKERS];
     size_t taken[LIMIT_WORKERS];
@@ -368,7 +389,8 @@ bool link_mail_before_sleep(struct link_set *s, bool may_leave)
 {
     if (s->mail_in == NULL)
         return false;
-    flush_due(s, may_leave);
+    if (s->mail_due_count > 0)
+        flush_due(s, may_leave);
     return s->self != RING_NO_OWNER && !mailbox_sleep_begin(s->mail_in);
 }
 
