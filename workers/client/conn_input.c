@@ -149,10 +149,16 @@ static void run_one(struct conn *conn, struct slice unread)
     conn_command_ran(conn, before);
 }
 
+/* With more workers, nearly all keys of the front port belong to others, which prefetch them on arrival. */
+#define LOOKAHEAD_WORKERS 4
+
 /* Strangers get nothing read from the disk. Only the available database 0 is prefetched. */
 static size_t foresee(const struct conn *conn, struct lookahead *l, const uint8_t *data, size_t len)
 {
-    return conn_is_stranger(conn) || database_is_linearizable(conn)
+    bool forwards =
+        conn->port == CLIENTS_FRONT && conn->clients->engine->workers > LOOKAHEAD_WORKERS;
+
+    return forwards || conn_is_stranger(conn) || database_is_linearizable(conn)
                ? len
                : lookahead_add(l, slice_of(data, len));
 }
