@@ -98,6 +98,7 @@ static bool first_lease(struct data_txn *txn, struct slice from, struct data_lea
     struct data_row_key table, found, expected;
     struct data_row row;
 
+    *lease = (struct data_lease){0};
     if (!data_txn_seek(txn, data_lease_table(&table, DATA_LEASE_DEADLINE), from, &row))
         return false;
     found.len = 0;

@@ -89,8 +89,8 @@ class CountedNode(System):
         worker, wrapper = os.path.join(programs, "worker"), os.path.join(programs, "clockwise-worker")
         subprocess.run(["strip", "--strip-debug", "-o", worker, os.path.join(BUILD, "clockwise-worker")], check=True)
         # A worker that preempted the load generator would get its requests one by one, and so another load.
-        words = ["chrt", "--batch", "0", "nice", "-n", "19", "valgrind", "--tool=callgrind", "--quiet", "--vgdb=no", "--collect-systime=yes", "--dump-line=no",
-                 "--separate-threads=yes",
+        words = ["chrt", "--batch", "0", "nice", "-n", "19", "valgrind", "--tool=callgrind", "--quiet", "--vgdb=no",
+                 "--collect-systime=yes", "--dump-line=no", "--separate-threads=yes",
                  "--compress-strings=no", "--compress-pos=no", f"--dump-before={MARK_HANDLER}",
                  f"--log-file={self.dir}/valgrind.%p", f"--callgrind-out-file={self.dir}/profile.%p", worker]
         with open(wrapper, "w") as f:

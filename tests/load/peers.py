@@ -24,7 +24,8 @@ def show(report: Report, row: str, value: float, unit: str, aim: float | None, d
     """A ratio must reach its aim. Any other figure must stay within it. A failed request misses the aim."""
     met = aim is not None and errors == 0 and (value >= aim if unit == "x" else value <= aim)
     verdict = "" if aim is None else "meets aim" if met else "misses aim"
-    print(f"{row:38} {value:7.2f} {unit:3}  aim {aim or '-':<4} {verdict:10}  {detail}; {errors:.0f} errors", flush=True)
+    print(f"{row:38} {value:7.2f} {unit:3}  aim {aim or '-':<4} {verdict:10}  {detail}; {errors:.0f} errors",
+          flush=True)
     report.append({"case": "peers", "row": row, "value": value, "unit": unit, "aim": aim, "errors": errors,
                    "verdict": verdict, "detail": detail})
 

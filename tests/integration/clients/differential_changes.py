@@ -1,5 +1,5 @@
 #!/usr/bin/env python3
-"""Random commands of every type go to database 1. Their change stream, replayed on redis-server, gives the same data."""
+"""Random commands of every type go to database 1. Replaying their changes on redis-server gives the same data."""
 import os
 
 import lib_collections
@@ -32,10 +32,12 @@ def later():
 def other_command():
     string, stream, entry = pick(STRINGS), pick(STREAMS), f"{dice.randrange(1, 40)}-0"
     return pick([
-        ["SET", string, value()] + maybe(["PXAT", later()], ["KEEPTTL"], ["NX"]), ["MSET", string, 1, any_key(), value()],
+        ["SET", string, value()] + maybe(["PXAT", later()], ["KEEPTTL"], ["NX"]),
+        ["MSET", string, 1, any_key(), value()],
         ["APPEND", string, value()], ["SETRANGE", string, offset(), value()], ["INCR", string], ["GETDEL", string],
         ["INCRBYFLOAT", string, 0.1], ["SETBIT", string, 8 * offset(), 1], ["GETEX", string, "PERSIST"],
-        ["BITFIELD", string, "SET", "u8", 8 * offset(), 9, "OVERFLOW", "FAIL", "INCRBY", "u2", 8 * offset(), pick([1, 9])],
+        ["BITFIELD", string, "SET", "u8", 8 * offset(), 9, "OVERFLOW", "FAIL",
+         "INCRBY", "u2", 8 * offset(), pick([1, 9])],
         ["BITOP", "XOR", string, pick(STRINGS), pick(STRINGS)], ["PFADD", "p", *several(value)], ["PFCOUNT", "p"],
         ["GEOADD", "z1", dice.random(), dice.random(), "place"],
         ["XADD", stream, *maybe(["MAXLEN", 3], ["MINID", entry]), pick([entry, entry[:-1] + "*"]), "f", value()],
@@ -43,7 +45,8 @@ def other_command():
         ["XGROUP", "CREATE", stream, pick("ab"), 0, "MKSTREAM"], ["XGROUP", "DESTROY", stream, pick("ab")],
         ["RENAME", any_key(), any_key()], ["COPY", any_key(), any_key(), "REPLACE"], ["DEL", any_key(), any_key()],
         ["PEXPIREAT", any_key(), later()], ["PERSIST", any_key()], ["SORT", any_key(), "ALPHA", "STORE", "l1"],
-        ["LMOVE", "l1", "l1", "LEFT", "RIGHT"], ["EVAL", "redis.call('SET', 't1', 'x') redis.call('DEL', 't2') error()", 0],
+        ["LMOVE", "l1", "l1", "LEFT", "RIGHT"],
+        ["EVAL", "redis.call('SET', 't1', 'x') redis.call('DEL', 't2') error()", 0],
         ["FLUSHDB"] if rarely(0.05) else ["PING"]])
 
 
@@ -104,7 +107,8 @@ class Copy:
         self.catch_up()
         ours, theirs = contents(node), contents(self.redis)
         for key in ours.keys() | theirs.keys():
-            assert ours.get(key) == theirs.get(key), f"SEED={SEED}: {key}: {str(ours.get(key))[:200]}, {str(theirs.get(key))[:200]}"
+            assert ours.get(key) == theirs.get(key), \
+                f"SEED={SEED}: {key}: {str(ours.get(key))[:200]}, {str(theirs.get(key))[:200]}"
             equal(self.revisions[key], node("CW.REVISION", key), f"SEED={SEED}: the revision of {key}")
 
 
