@@ -144,7 +144,7 @@
 #define LIMIT_GROUP_WATCHES   (64u << 20) /* bytes of the blocked reads of one database */
 
 /* Reads of pages that are not in memory, per worker (store/lmdb/read_pool.h). */
-#define LIMIT_COLD_THREADS 16   /* in flight */
+#define LIMIT_COLD_THREADS 32   /* in flight */
 #define LIMIT_COLD_QUEUE   8192 /* in flight or queued */
 #define LIMIT_COLD_MISSES  256  /* that one execution of a request starts */
 
