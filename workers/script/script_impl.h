@@ -38,8 +38,11 @@ struct script_vm {
     size_t used, collected; /* bytes now, and after the last full collection */
     size_t largest;         /* allocation of this script */
     uint32_t large_blocks;  /* live allocations that keep the script off the loop */
-    bool must_allocate;     /* a library would leak memory of its own on an error */
-    bool spoiled;           /* the interpreter must not run another script */
+    bool large_string;      /* this script has had a string that does the same */
+    void *new_block;        /* the last allocation, if it may be such a string */
+    size_t new_block_size;
+    bool must_allocate; /* a library would leak memory of its own on an error */
+    bool spoiled;       /* the interpreter must not run another script */
     size_t steps, long_steps;
     uint32_t interval;             /* instructions or long steps between two checks of the time */
     uint32_t cached;               /* compiled scripts */
@@ -117,12 +120,6 @@ static inline struct slice script_check_slice(lua_State *lua, int at)
 static inline void script_push_slice(lua_State *lua, struct slice s)
 {
     lua_pushlstring(lua, s.len > 0 ? (const char *)s.data : "", s.len);
-}
-
-/* A long array is left to grow by doubling, so that the allocator can tell it from a string. */
-static inline void script_push_array(lua_State *lua, uint64_t count)
-{
-    lua_createtable(lua, count < 4096 ? (int)count : 4096, 0);
 }
 
 /* Truncate toward zero, as Redis does on x86-64. */

@@ -88,6 +88,8 @@ static bool run_command(lua_State *lua)
     vm->reply.protocol = vm->protocol;
     script_vm_enter_loop(lua);
     vm->env.call(vm->env.arg, (uint32_t)lua_gettop(lua), argv, &vm->reply);
+    if (resp_len(&vm->reply) == 0 && !vm->reply.failed)
+        vm->end = SCRIPT_STOPPED;
     script_vm_check(lua);
     struct slice reply = whole_reply(lua, vm);
     bool failed = reply.data[0] == '-';

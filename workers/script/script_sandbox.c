@@ -176,6 +176,21 @@ static int remove_stepping(lua_State *lua)
     return 1;
 }
 
+static int maxn_stepping(lua_State *lua)
+{
+    struct script_vm *vm = script_vm_of(lua);
+    lua_Number most = 0;
+
+    luaL_checktype(lua, 1, LUA_TTABLE);
+    for (lua_pushnil(lua); lua_next(lua, 1); script_vm_step(lua, vm)) {
+        lua_pop(lua, 1);
+        if (lua_type(lua, -1) == LUA_TNUMBER && lua_tonumber(lua, -1) > most)
+            most = lua_tonumber(lua, -1);
+    }
+    lua_pushnumber(lua, most);
+    return 1;
+}
+
 static int compare_stepping(lua_State *lua)
 {
     script_vm_long_step(lua, script_vm_of(lua));
@@ -275,6 +290,7 @@ static const struct {
     {"string", "rep", repeat_checked},
     {"table", "foreachi", NULL},
     {"table", "insert", insert_stepping},
+    {"table", "maxn", maxn_stepping},
     {"table", "remove", remove_stepping},
     {"table", "sort", sort_stepping},
 };

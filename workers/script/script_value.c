@@ -47,7 +47,7 @@ static void wrap(lua_State *lua, const char *field)
 
 static void push_elements(lua_State *lua, struct slice *rest, uint8_t type, long long count)
 {
-    script_push_array(lua, type == '*' ? (uint64_t)count : 0);
+    lua_createtable(lua, type == '*' ? (int)count : 0, 0);
     for (int i = 1; i <= count; i++) {
         if (type == '*')
             lua_pushinteger(lua, i);
@@ -208,6 +208,7 @@ static void reply_value(lua_State *lua, struct resp_out *reply, unsigned depth)
     if (resp_len(reply) > SCRIPT_LARGE_BYTES)
         script_vm_leave_loop(vm);
     script_vm_step(lua, vm);
+    resp_seal_if_large(reply);
     if (resp_len(reply) > LIMIT_GROUP_REPLY)
         script_vm_no_memory(lua);
     if (depth > REPLY_DEPTH || !lua_checkstack(lua, LUA_MINSTACK))

@@ -19,7 +19,7 @@
 #define THREAD_HOOK_BYTES ((size_t)128 << 20)
 /* At these sizes the slowest operation takes a few milliseconds: a comparison of zero bytes, a traversal, and
  * the collector's atomic phase. */
-#define LARGE_STRING_BYTES ((size_t)256 << 10)
+#define LARGE_STRING_BYTES ((size_t)128 << 10)
 #define LARGE_TABLE_BYTES  ((size_t)2 << 20)
 #define LARGE_HEAP_BYTES   ((size_t)16 << 20)
 /* An interpreter that holds more after a script is collected, and replaced if that does not help. */
@@ -27,6 +27,14 @@
 #define KEEP_BYTES   ((size_t)64 << 10)
 #define COPY_BYTES   ((size_t)64 << 10) /* of the input, between two checks of the time */
 #define SOURCE_BYTES 256                /* that the compiler reads between two checks */
+
+/* A string's block has a header that ends with its length, then its bytes and a zero (Lua 5.1's lobject.h). */
+struct string_header {
+    void *next;
+    uint8_t type, marked, reserved;
+    unsigned hash;
+    size_t len;
+};
 
 /* Time. */
 
@@ -70,9 +78,21 @@ void script_vm_enter_loop(lua_State *lua)
     vm->called = true;
 }
 
+/* Lua does not say what a block is for, so a new one is inspected once Lua has filled it in. Scripts that run a
+ * command for each element of a table are common, so tables have a higher limit than strings. */
+static void inspect_new_block(struct script_vm *vm)
+{
+    const struct string_header *header = vm->new_block;
+
+    if (header != NULL && sizeof *header + header->len + 1 == vm->new_block_size)
+        vm->large_string = true;
+    vm->new_block = NULL;
+}
+
 static void yield_to_loop(struct script_vm *vm)
 {
-    bool large = vm->large_blocks > 0 || vm->used > LARGE_HEAP_BYTES;
+    inspect_new_block(vm);
+    bool large = vm->large_string || vm->large_blocks > 0 || vm->used > LARGE_HEAP_BYTES;
 
     if (!large && !vm->env.must_pause(vm->env.arg))
         return;
@@ -106,18 +126,6 @@ void script_vm_check(lua_State *lua)
 
 /* Memory. */
 
-/* Lua does not say what a block is for. A table's parts have 2^n slots of 8, 16 or 40 bytes, and a block of
- * any other size may be a string. Scripts that run a command for each element of a table are common, so tables
- * get the higher limit. A string of just such a size gets it too. */
-static bool is_large(size_t size)
-{
-    if (size <= LARGE_STRING_BYTES)
-        return false;
-    size_t odd_factor = size >> __builtin_ctzll(size);
-
-    return size > LARGE_TABLE_BYTES || (odd_factor != 1 && odd_factor != 5);
-}
-
 /* Lua allocates in loops that run no hook, so this also keeps the time. */
 static bool may_allocate(struct script_vm *vm, size_t old_size, size_t size)
 {
@@ -138,6 +146,7 @@ static void *allocate(void *arg, void *old, size_t old_size, size_t size)
     struct script_vm *vm = arg;
     void *memory = NULL;
 
+    inspect_new_block(vm);
     if (vm->running && !may_allocate(vm, old_size, size))
         return NULL;
     if (size == 0) {
@@ -148,8 +157,12 @@ static void *allocate(void *arg, void *old, size_t old_size, size_t size)
         return NULL;
     }
     vm->used += size - old_size;
-    vm->large_blocks += is_large(size);
-    vm->large_blocks -= is_large(old_size);
+    vm->large_blocks += size > LARGE_TABLE_BYTES;
+    vm->large_blocks -= old_size > LARGE_TABLE_BYTES;
+    if (old == NULL && size > LARGE_STRING_BYTES) {
+        vm->new_block = memset(memory, 0, sizeof(struct string_header));
+        vm->new_block_size = size;
+    }
     if (vm->running && vm->steps == 0)
         set_hook(vm);
     return memory;
@@ -294,7 +307,7 @@ static void set_arguments(lua_State *lua, const char *name, const struct slice *
                           uint32_t count)
 {
     lua_rawgeti(lua, LUA_REGISTRYINDEX, script_vm_of(lua)->globals);
-    script_push_array(lua, count);
+    lua_createtable(lua, (int)count, 0);
     for (uint32_t i = 0; i < count; i++) {
         script_vm_step_bytes(lua, script_vm_of(lua), argv[i].len);
         script_push_slice(lua, argv[i]);
@@ -368,6 +381,8 @@ static void execute(struct script_vm *vm)
     vm->error_line = 1;
     vm->interval = 0;
     vm->largest = vm->run.body.len; /* its constants may be cached */
+    vm->large_string = vm->largest > LARGE_STRING_BYTES;
+    vm->new_block = NULL;
     vm->called = true;
     rand_seed(&vm->rand, vm->env.seed);
     if (vm->lua == NULL) {

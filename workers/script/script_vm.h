@@ -16,7 +16,8 @@ struct script_vm;
 struct script_env {
     void *arg;
 
-    /* Run a command, and write one reply in reply->protocol. */
+    /* Run a command, and write one reply in reply->protocol. Without a reply, the script is stopped. It may
+     * switch to another stack meanwhile. */
     void (*call)(void *arg, uint32_t argc, const struct slice *argv, struct resp_out *reply);
 
     /* May the script's user run this command? 1, 0, or -1 if it is no valid command. */
@@ -35,7 +36,7 @@ struct script_env {
 
 enum script_end {
     SCRIPT_REPLIED, /* the reply is written; it may be an error that the script raised */
-    SCRIPT_STOPPED, /* by `pause`; no reply is written, as with the next */
+    SCRIPT_STOPPED, /* by `pause` or `call`; no reply is written, as with the next */
     SCRIPT_NO_MEMORY
 };
 

@@ -43,6 +43,7 @@ SCRIPTS = [
     "return {t[0], t[7], t}",
     "local t = {1, 2, 3, 4} return {table.remove(t), table.remove(t, 1), select('#', table.remove(t, 3)), t}",
     "return select('#', table.remove({}))", "table.insert({})", "table.insert({}, 1, 2, 3)", "table.remove(1)",
+    "return {table.maxn({}), table.maxn({1, [7.5] = 1, ['9'] = 1, [-3] = 1}) * 2, (pcall(table.maxn))}",
     "return redis.sha1hex(('x'):rep(1000):rep(70))",
     "return {('ab'):rep(2), (''):rep(3), unpack({1, 2, 3}, 2)}",
     "return {xpcall(function() error('x', 0) end, function(e) return e .. 'y' end)}",

@@ -36,7 +36,8 @@ static void call(void *arg, uint32_t argc, const struct slice *argv, struct resp
     (void)arg;
     loop.calls++;
     loop.calls_elsewhere += !pthread_equal(pthread_self(), loop_thread);
-    resp_bulk(reply, argv[argc - 1]);
+    if (!slice_equal(argv[0], slice_str("fail")))
+        resp_bulk(reply, argv[argc - 1]);
 }
 
 static int allows(void *arg, uint32_t argc, const struct slice *argv)
@@ -183,7 +184,7 @@ static void the_time_is_checked_more_often_beside_longer_values(void **state)
     (void)state;
     run("local a, b = ('x'):rep(10), 'y' for i = 1, 2000 do local _ = a < b end");
     assert_in_range(loop.checks, 1, 200);
-    run("local a, b = ('x'):rep(2e5), 'y' for i = 1, 2000 do local _ = a < b end");
+    run("local a, b = ('x'):rep(12e4), 'y' for i = 1, 4000 do local _ = a < b end");
     assert_in_range(loop.checks, 2000, 100000);
 }
 
@@ -208,6 +209,9 @@ static void work_on_large_values_runs_in_the_background_also_after_a_command(voi
         "end",
         "local a = ('0'):rep(2^10):rep(2^11) redis.call('ping') for i = 1, 30 do local _ = a + 0 "
         "end",
+        /* This string takes exactly as much memory as a table of 131,072 elements. */
+        "local a = ('\\0'):rep(2^21 - 25) for i = 1, 12 do collectgarbage() end redis.call('ping') "
+        "for i = 1, 6 do local _ = a < a end",
         "local t = {} for i = 1, 2e5 do t[i] = i end redis.acl_check_cmd('ping') "
         "for i = 1, 30 do table.remove(t, 1) end",
         "local t = {} for i = 1, 2e4 do t[i] = {} end redis.call('ping') "
@@ -274,6 +278,14 @@ static void a_stopped_script_ends_wherever_it_is_and_runs_no_further_command(voi
     free(slow_to_compile);
 }
 
+static void a_command_without_a_reply_stops_the_script(void **state)
+{
+    (void)state;
+    assert_int_equal(run("pcall(redis.call, 'fail') redis.call('ping')"), SCRIPT_STOPPED);
+    assert_int_equal(run("local large = ('x'):rep(2^21) redis.call('fail')"), SCRIPT_STOPPED);
+    assert_int_equal(loop.calls, 1);
+}
+
 static void garbage_does_not_count_against_a_script_with_large_values(void **state)
 {
     (void)state;
@@ -296,6 +308,7 @@ int main(void)
         CASE(a_command_for_each_element_of_a_long_table_needs_no_thread),
         CASE(a_script_that_only_computes_leaves_the_loop_after_two_slices),
         CASE(a_stopped_script_ends_wherever_it_is_and_runs_no_further_command),
+        CASE(a_command_without_a_reply_stops_the_script),
         CASE(garbage_does_not_count_against_a_script_with_large_values),
     };
 
