@@ -93,6 +93,17 @@ void resp_consume(struct resp_out *out, size_t len)
         drop_first_chunk(out);
 }
 
+void resp_read(struct resp_out *out, uint8_t *to, size_t len)
+{
+    for (size_t at = 0, part; at < len; at += part) {
+        struct slice head = resp_head(out);
+
+        part = head.len < len - at ? head.len : len - at;
+        memcpy(to + at, head.data, part);
+        resp_consume(out, part);
+    }
+}
+
 static uint8_t *reserve(struct resp_out *out, size_t len)
 {
     struct buf *b = &out->buf;
@@ -187,19 +198,27 @@ void resp_integer(struct resp_out *out, int64_t n)
     header(out, ':', n);
 }
 
-void resp_bulk(struct resp_out *out, struct slice s)
+uint8_t *resp_bulk_space(struct resp_out *out, size_t len)
 {
-    uint8_t *p = reserve(out, HEADER_SIZE + s.len + 2);
+    uint8_t *p = reserve(out, HEADER_SIZE + len + 2);
 
     if (p == NULL)
-        return;
-    size_t len = put_header(p, '$', (int64_t)s.len);
-    if (s.len > 0)
-        memcpy(p + len, s.data, s.len);
-    len += s.len;
-    p[len++] = '\r';
-    p[len++] = '\n';
-    out->buf.end += len;
+        return NULL;
+    size_t header_len = put_header(p, '$', (int64_t)len);
+
+    p += header_len;
+    p[len] = '\r';
+    p[len + 1] = '\n';
+    out->buf.end += header_len + len + 2;
+    return p;
+}
+
+void resp_bulk(struct resp_out *out, struct slice s)
+{
+    uint8_t *p = resp_bulk_space(out, s.len);
+
+    if (p != NULL && s.len > 0)
+        memcpy(p, s.data, s.len);
 }
 
 void resp_text(struct resp_out *out, const char *text)

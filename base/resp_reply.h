@@ -61,6 +61,9 @@ static inline struct slice resp_head(const struct resp_out *out)
 
 void resp_consume(struct resp_out *out, size_t len);
 
+/* Copy the oldest `len` bytes, and drop them. */
+void resp_read(struct resp_out *out, uint8_t *to, size_t len);
+
 /* Drop all bytes but keep the memory of out->buf. */
 void resp_clear(struct resp_out *out);
 
@@ -78,6 +81,8 @@ void resp_errorf(struct resp_out *out, const char *format, ...)
 
 void resp_integer(struct resp_out *out, int64_t n);
 void resp_bulk(struct resp_out *out, struct slice s);
+/* A bulk string whose bytes the caller fills in. NULL without memory. */
+uint8_t *resp_bulk_space(struct resp_out *out, size_t len);
 void resp_text(struct resp_out *out, const char *text); /* a bulk string */
 void resp_null(struct resp_out *out);
 void resp_null_array(struct resp_out *out);

@@ -496,6 +496,7 @@ struct item collection_at(struct collection *c, uint64_t rank)
     struct slice rest = inline_from(c, rank);
     ASSERT(take_item(c, &rest, &item));
     data_txn_charge(c->txn, INLINE_READ_COST + item.member.len + item.value.len);
+    data_txn_pause(c->txn);
     return item;
 }
 
@@ -659,7 +660,7 @@ static uint64_t find_id(struct collection *c, struct slice member, struct item *
     ASSERT(!has_type(c, DATA_LIST));
     if (is_inline(c)) {
         value = inline_from(c, 0);
-        if (!data_txn_charge(c->txn, value.len))
+        if (!data_txn_charge(c->txn, value.len) || !data_txn_pause(c->txn))
             return 0;
         for (uint64_t id = 1; take_item(c, &value, item); id++) {
             if (slice_equal(item->member, member))

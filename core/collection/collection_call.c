@@ -126,7 +126,7 @@ static void reply_distinct(struct collection *c, uint64_t count, enum item_form 
     collection_call_copy_all(c, &all);
     item_reply_array(reply, form, all.len);
     /* Redis lists a whole sorted set from its highest score. */
-    for (size_t i = 0; i < all.len; i++)
+    for (size_t i = 0; i < all.len && data_txn_pause(c->txn); i++)
         item_reply(reply, form, all.items[c->key.head.type == DATA_ZSET ? all.len - 1 - i : i]);
     item_batch_free(&all);
 }
@@ -202,7 +202,7 @@ static void reply_page(struct data_call *call, enum data_type type, const struct
     char text[NUMBER_DOUBLE_SIZE];
     size_t kept = 0;
 
-    for (size_t i = 0; i < page->len && call->txn->error == 0; i++) {
+    for (size_t i = 0; i < page->len && data_txn_pause(call->txn); i++) {
         if (pattern == NULL || data_scan_matches(call->txn, *pattern, page->items[i].member))
             page->items[kept++] = page->items[i];
     }

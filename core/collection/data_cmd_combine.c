@@ -171,7 +171,7 @@ static void unite(struct combination *m)
     for (uint32_t i = 0; i < m->keys; i++)
         take(m, &m->inputs[i], 0, UINT64_MAX);
     item_batch_sort(m->call->txn, result, item_compare_members);
-    for (size_t i = 0; i < result->len; i++) {
+    for (size_t i = 0; i < result->len && data_txn_pause(m->call->txn); i++) {
         struct item *items = result->items;
 
         if (kept > 0 && slice_equal(items[kept - 1].member, items[i].member))
@@ -247,7 +247,7 @@ static void deliver(struct combination *m)
     } else {
         item_reply_array(call->reply, form, result->len);
     }
-    for (size_t i = 0; i < result->len; i++)
+    for (size_t i = 0; i < result->len && data_txn_pause(call->txn); i++)
         item_reply(call->reply, form, result->items[i]);
 }
 

@@ -106,7 +106,7 @@ static bool add_weights(struct data_call *call, const struct sort *sort,
 {
     struct collection c;
 
-    for (size_t i = 0; i < elements->len && call->txn->error == 0; i++) {
+    for (size_t i = 0; i < elements->len && data_txn_pause(call->txn); i++) {
         struct item item = {.member = elements->items[i].member};
         struct slice weight = item.member;
         bool found = sort->by == NULL || look_up(call->txn, *sort->by, item.member, &c, &weight);
@@ -234,7 +234,7 @@ void data_cmd_sort(struct data_call *call)
 
         if (stored == NULL)
             resp_array(call->reply, span.count * (sort.gets > 0 ? sort.gets : 1));
-        for (uint64_t i = span.rank; i < span.rank + span.count && call->txn->error == 0; i++) {
+        for (uint64_t i = span.rank; i < span.rank + span.count && data_txn_pause(call->txn); i++) {
             if (sort.gets > 0)
                 emit_gets(call, sorted.items[i].member, stored);
             else

@@ -7,6 +7,7 @@
 #include <stdlib.h>
 
 #define BLOCK_BYTES 4000
+#define PAUSE_ITEMS 256 /* that a sort merges between two pauses */
 
 struct item_block {
     struct item_block *next;
@@ -87,20 +88,22 @@ void item_batch_free(struct item_batch *batch)
 }
 
 /* qsort() need not be stable. `spare` has room for half of the items. */
-static void merge_sort(struct item *items, size_t len, struct item *spare,
+static void merge_sort(struct data_txn *txn, struct item *items, size_t len, struct item *spare,
                        int (*compare)(const struct item *a, const struct item *b))
 {
     size_t half = len / 2;
 
-    if (len < 2)
+    if (len < 2 || txn->error != 0)
         return;
-    merge_sort(items, half, spare, compare);
-    merge_sort(items + half, len - half, spare, compare);
+    merge_sort(txn, items, half, spare, compare);
+    merge_sort(txn, items + half, len - half, spare, compare);
     memcpy(spare, items, half * sizeof *items);
     for (size_t left = 0, right = half, to = 0; left < half; to++) {
         bool take_right = right < len && compare(&items[right], &spare[left]) < 0;
 
         items[to] = take_right ? items[right++] : spare[left++];
+        if (to % PAUSE_ITEMS == PAUSE_ITEMS - 1)
+            data_txn_pause(txn);
     }
 }
 
@@ -116,7 +119,7 @@ void item_batch_sort(struct data_txn *txn, struct item_batch *batch,
     if (spare == NULL)
         data_txn_fail(txn, -ERR_NOMEM);
     else
-        merge_sort(batch->items, batch->len, spare, compare);
+        merge_sort(txn, batch->items, batch->len, spare, compare);
     free(spare);
 }
 

@@ -29,7 +29,7 @@ struct item_batch {
 void item_batch_add(struct data_txn *txn, struct item_batch *batch, struct item item);
 void item_batch_free(struct item_batch *batch);
 
-/* A stable sort. */
+/* A stable sort. It counts as a row access. */
 void item_batch_sort(struct data_txn *txn, struct item_batch *batch,
                      int (*compare)(const struct item *a, const struct item *b));
 

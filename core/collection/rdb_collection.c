@@ -144,7 +144,7 @@ static void add_text(struct reader *r, struct slice text)
 {
     double score = 0;
 
-    if (!reading(r))
+    if (!data_txn_pause(r->txn) || !reading(r))
         return;
     if (r->type == DATA_LIST || r->type == DATA_SET) {
         item_batch_add(r->txn, r->batch, (struct item){.member = text});
@@ -298,7 +298,7 @@ static void require_distinct(struct reader *r)
     }
     memcpy(view.items, r->batch->items, len * sizeof *view.items);
     item_batch_sort(r->txn, &view, item_compare_members);
-    for (size_t i = 1; i < len && reading(r); i++)
+    for (size_t i = 1; i < len && data_txn_pause(r->txn) && reading(r); i++)
         require(r, !slice_equal(view.items[i - 1].member, view.items[i].member));
     free(view.items);
 }

@@ -97,6 +97,8 @@ struct data_txn {
     size_t effects_start;    /* the length of *effects at data_begin() */
     uint64_t first_revision; /* the revision at data_begin() */
     bool has_revision;       /* the current command has taken a revision */
+    uint64_t work;           /* since the last call of the keyspace's `pause` */
+    struct slice cursor;     /* the key of the row that a seek or next has found last */
     struct buf scratch;
     struct data_changes changes;
 };

@@ -91,6 +91,17 @@ struct slice data_bytes_view(struct data_txn *txn, const struct data_key *key, s
     return slice_of(copy, txn->error == 0 ? len : 0);
 }
 
+void data_bytes_reply(struct data_txn *txn, const struct data_key *key, size_t offset, size_t len,
+                      struct resp_out *reply)
+{
+    uint8_t *to;
+
+    if (key->lent != NULL || key->head.generation == 0)
+        resp_bulk(reply, data_bytes_view(txn, key, offset, len));
+    else if ((to = resp_bulk_space(reply, len)) != NULL)
+        data_bytes_read(txn, key, offset, len, to);
+}
+
 /* Overwrite a range of a buffer that holds `len` bytes. Returns the new length. */
 static size_t patch(uint8_t buffer[DATA_CHUNK], size_t len, size_t offset, struct slice bytes)
 {
@@ -163,7 +174,7 @@ void data_bytes_write(struct data_txn *txn, struct data_key *key, size_t offset,
             data_change_set(txn, key, slice_of(key->inline_value, key->inline_len));
         data_change_begin(txn, key, DATA_OP_SETRANGE);
         data_change_add_integer(txn, (int64_t)offset - pads);
-        data_change_add(txn, pads ? slice_of("", 1) : bytes);
+        data_change_add_long(txn, pads ? slice_of("", 1) : bytes);
     }
     write_range(txn, key, offset, bytes);
 }

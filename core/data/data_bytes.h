@@ -13,6 +13,10 @@ void data_bytes_read(struct data_txn *txn, const struct data_key *key, size_t of
 struct slice data_bytes_view(struct data_txn *txn, const struct data_key *key, size_t offset,
                              size_t len);
 
+/* Reply a range within the string. */
+void data_bytes_reply(struct data_txn *txn, const struct data_key *key, size_t offset, size_t len,
+                      struct resp_out *reply);
+
 /* Overwrite a range. An absent key becomes a string. A shorter string is first padded with zero
  * bytes, even if `bytes` is empty. The range must end within LIMIT_VALUE. */
 void data_bytes_write(struct data_txn *txn, struct data_key *key, size_t offset,

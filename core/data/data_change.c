@@ -7,7 +7,9 @@
 #include "core/limits.h"
 #include "core/planted.h"
 
-#define SEGMENT_KEY_BYTES 13
+#define SEGMENT_KEY_BYTES  13
+#define SEGMENT_PARTS_MAX  (1u << 16) /* far more than one entry can hold */
+#define SEGMENT_PARTS_READ 16         /* the length of a longer segment is found by a search */
 
 /* Beyond LIMIT_DATA_CHANGES there is this much room for the names of keys. */
 #define NAMES_BYTES (4u << 20)
@@ -40,6 +42,7 @@ static size_t recorded_bytes(const struct data_txn *txn)
 static void add_token(struct data_txn *txn, enum data_token_kind kind, uint64_t length,
                       struct slice bytes)
 {
+    data_txn_grow(txn->changes.out, bytes.len);
     uint8_t *start = buf_reserve(txn->changes.out, VARINT_MAX + bytes.len);
 
     if (start == NULL) {
@@ -92,26 +95,42 @@ void data_change_begin(struct data_txn *txn, struct data_key *key, enum data_op 
     data_change_begin_named(txn, key->id, key->name, op);
 }
 
-static void add_argument(struct data_txn *txn, enum data_token_kind kind, uint64_t length,
-                         struct slice bytes)
+/* Does the last change get one more argument of this length? If that is too much, the change becomes a reload. */
+static bool admit_argument(struct data_txn *txn, size_t len)
 {
     struct data_changes *c = &txn->changes;
 
     if (!data_change_is_on(txn) || txn->error != 0 || c->op == DATA_OP_RELOAD)
-        return;
-    if (recorded_bytes(txn) + bytes.len <= LIMIT_DATA_CHANGES && c->arguments < ARGUMENTS_MAX) {
+        return false;
+    if (recorded_bytes(txn) + len <= LIMIT_DATA_CHANGES && c->arguments < ARGUMENTS_MAX) {
         c->arguments++;
-        add_token(txn, kind, length, bytes);
-        return;
+        return true;
     }
     c->overflowed = true;
     c->op = buf_head(c->out)[c->op_at] = DATA_OP_RELOAD;
     buf_truncate(c->out, c->op_at + 1 + varint_size(c->revision));
+    return false;
 }
 
 void data_change_add(struct data_txn *txn, struct slice bytes)
 {
-    add_argument(txn, DATA_TOKEN_STRING, bytes.len, bytes);
+    if (admit_argument(txn, bytes.len))
+        add_token(txn, DATA_TOKEN_STRING, bytes.len, bytes);
+}
+
+void data_change_add_long(struct data_txn *txn, struct slice bytes)
+{
+    size_t at = bytes.len < DATA_CHUNK ? bytes.len : DATA_CHUNK;
+
+    if (!admit_argument(txn, bytes.len))
+        return;
+    data_txn_grow(txn->changes.out, bytes.len);
+    add_token(txn, DATA_TOKEN_STRING, bytes.len, slice_of(bytes.data, at));
+    for (size_t len; at < bytes.len && data_txn_pause(txn); at += len) {
+        len = bytes.len - at < DATA_CHUNK ? bytes.len - at : DATA_CHUNK;
+        if (buf_append(txn->changes.out, bytes.data + at, len) != 0)
+            data_txn_fail(txn, -ERR_NOMEM);
+    }
 }
 
 static void add_number(struct data_txn *txn, bool is_double, uint64_t bits)
@@ -119,7 +138,8 @@ static void add_number(struct data_txn *txn, bool is_double, uint64_t bits)
     uint8_t bytes[8];
 
     store_le64(bytes, bits);
-    add_argument(txn, DATA_TOKEN_NUMBER, is_double, slice_of(bytes, sizeof bytes));
+    if (admit_argument(txn, sizeof bytes))
+        add_token(txn, DATA_TOKEN_NUMBER, is_double, slice_of(bytes, sizeof bytes));
 }
 
 void data_change_add_integer(struct data_txn *txn, int64_t number)
@@ -138,7 +158,7 @@ void data_change_add_score(struct data_txn *txn, double score)
 void data_change_set(struct data_txn *txn, struct data_key *key, struct slice value)
 {
     data_change_begin(txn, key, DATA_OP_SET);
-    data_change_add(txn, value);
+    data_change_add_long(txn, value);
     key->recorded_ms = 0;
     key->inline_changed = false;
 }
@@ -273,6 +293,21 @@ struct segment {
     uint64_t revision, parts, bytes;
 };
 
+/* Move the cursor to the last part of a segment, without reading the others. All of those are full. */
+static bool seek_last_part(struct data_txn *txn, struct slice prefix, struct data_row *row,
+                           struct segment *s)
+{
+    struct data_row_key key;
+    struct slice value;
+
+    for (uint64_t step = SEGMENT_PARTS_MAX / 2; step > 0; step /= 2)
+        if (data_txn_get(txn, segment_key(&key, s->revision, s->parts + step), &value)) {
+            s->parts += step;
+            s->bytes += step * DATA_CHUNK;
+        }
+    return data_txn_seek(txn, prefix, segment_key(&key, s->revision, s->parts), row);
+}
+
 /* Step over the segment that begins at *row, and append its bytes to `out` unless that is NULL. Returns
  * whether *row then holds the start of another. */
 static bool pass_segment(struct data_txn *txn, struct data_row *row, struct segment *s,
@@ -284,6 +319,8 @@ static bool pass_segment(struct data_txn *txn, struct data_row *row, struct segm
 
     *s = (struct segment){.revision = revision_of(row->key)};
     for (; more && slice_equal(row->key, segment_key(&key, s->revision, s->parts)); s->parts++) {
+        if (out == NULL && s->parts == SEGMENT_PARTS_READ && !seek_last_part(txn, prefix, row, s))
+            return false;
         if (out != NULL && buf_append(out, row->value.data, row->value.len) != 0)
             data_txn_fail(txn, -ERR_NOMEM);
         s->bytes += row->value.len;

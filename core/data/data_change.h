@@ -79,6 +79,8 @@ void data_change_begin_named(struct data_txn *txn, struct hash128 id, struct sli
 
 /* Add an argument to the last change. */
 void data_change_add(struct data_txn *txn, struct slice bytes);
+/* The same for bytes that are not the host's. Beyond DATA_CHUNK it counts as a row access. */
+void data_change_add_long(struct data_txn *txn, struct slice bytes);
 void data_change_add_integer(struct data_txn *txn, int64_t number);
 void data_change_add_score(struct data_txn *txn, double score);
 

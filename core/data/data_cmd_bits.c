@@ -254,6 +254,12 @@ static void combine(struct data_txn *txn, const struct data_key *key, enum bitop
     }
 }
 
+static void fill(struct data_txn *txn, uint8_t *to, uint8_t byte, size_t len)
+{
+    for (size_t at = 0; at < len && data_txn_pause(txn); at += DATA_CHUNK)
+        memset(to + at, byte, len - at < DATA_CHUNK ? len - at : DATA_CHUNK);
+}
+
 static bool parse_bitop(struct data_call *call, enum bitop *op)
 {
     static const char *const names[BITOP_COUNT] = {"and", "or", "xor", "not"};
@@ -286,9 +292,10 @@ void data_cmd_bitop(struct data_call *call)
     if (result == NULL)
         return;
     /* NOT is XOR with ones. AND is zero past the shortest source. */
-    memset(result, 0, longest);
-    if (op == BITOP_AND || op == BITOP_NOT)
-        memset(result, 0xff, shortest < longest ? shortest : longest);
+    size_t ones = op == BITOP_AND || op == BITOP_NOT ? shortest : 0;
+
+    fill(txn, result, 0xff, ones);
+    fill(txn, result + ones, 0, longest - ones);
     for (uint32_t i = 3; i < call->argc; i++) {
         data_key_lookup(txn, call->argv[i], &key);
         combine(txn, &key, op, result);

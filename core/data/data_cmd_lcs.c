@@ -37,10 +37,10 @@ static uint32_t *cell(const struct lcs *lcs, size_t i, size_t j)
     return &lcs->lengths[i * (lcs->b_len + 1) + j];
 }
 
-static void fill_table(const struct lcs *lcs)
+static void fill_table(struct data_txn *txn, const struct lcs *lcs)
 {
     memset(lcs->lengths, 0, (lcs->b_len + 1) * sizeof *lcs->lengths);
-    for (size_t i = 1; i <= lcs->a_len; i++) {
+    for (size_t i = 1; i <= lcs->a_len && data_txn_pause(txn); i++) {
         const uint32_t *above = cell(lcs, i - 1, 0);
         uint32_t *row = cell(lcs, i, 0);
 
@@ -150,7 +150,9 @@ void data_cmd_lcs(struct data_call *call)
     lcs.b = lcs.a + lcs.a_len;
     data_bytes_read(txn, &a, 0, lcs.a_len, lcs.a);
     data_bytes_read(txn, &b, 0, lcs.b_len, lcs.b);
-    fill_table(&lcs);
+    fill_table(txn, &lcs);
+    if (txn->error != 0)
+        return;
     if (lcs.idx)
         reply_matches(call->reply, &lcs);
     else if (lcs.len)

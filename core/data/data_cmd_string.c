@@ -61,7 +61,7 @@ static bool parse_options(struct data_call *call, bool is_set, struct options *o
 static void reply_value(struct data_call *call, const struct data_key *key)
 {
     if (key->head.type == DATA_STRING)
-        resp_bulk(call->reply, data_bytes_view(call->txn, key, 0, key->head.size));
+        data_bytes_reply(call->txn, key, 0, key->head.size, call->reply);
     else
         resp_null(call->reply);
 }
@@ -256,8 +256,7 @@ void data_cmd_getrange(struct data_call *call)
     if ((start < 0 && end < start) || !data_call_clamp_range((int64_t)key.head.size, &start, &end))
         resp_text(call->reply, "");
     else
-        resp_bulk(call->reply,
-                  data_bytes_view(call->txn, &key, (size_t)start, (size_t)(end - start + 1)));
+        data_bytes_reply(call->txn, &key, (size_t)start, (size_t)(end - start + 1), call->reply);
 }
 
 /* Write a range and reply the new length. The event has the command's name. */

@@ -26,6 +26,9 @@
  * data commands never change them, not even in FLUSHDB. */
 #define DATA_ROW_HOST 0x80
 
+#define DATA_ACCESS_WORK 256
+#define DATA_PAUSED      1
+
 struct data_row {
     struct slice key, value;
 };
@@ -97,6 +100,13 @@ struct data_keyspace {
     const struct data_lender *lender;
 
     struct data_leader *leader; /* NULL: no leases, and no change stream */
+
+    /* A long transaction calls this whenever it has done `pause_work` more work, and passes the amount. Work is
+     * counted in bytes, and a row access as DATA_ACCESS_WORK of them. Returns 0 if nothing has happened, an error,
+     * or DATA_PAUSED if the host has done other things meanwhile. Then its slices and its cursor are invalid, but
+     * the rows must read as before. May be NULL. */
+    int (*pause)(void *context, uint64_t work);
+    uint32_t pause_work;
 };
 
 #endif

@@ -11,7 +11,7 @@
 
 #define COUNTER_MAX (((uint64_t)1 << DATA_COUNTER_BITS) - 1)
 
-#define GROW_ONCE_BYTES ((size_t)2 << 20)
+#define GROW_ONCE_BYTES ((size_t)1 << 20)
 
 static void fail_with(struct data_txn *txn, int error, const char *text)
 {
@@ -56,7 +56,44 @@ static bool spend(struct data_txn *txn, uint64_t *left, uint64_t amount)
 
 bool data_txn_charge(struct data_txn *txn, uint64_t bytes)
 {
+    txn->work += bytes;
     return spend(txn, &txn->bytes_left, bytes);
+}
+
+/* Counts one access. */
+static bool pause_is_due(struct data_txn *txn)
+{
+    txn->work += DATA_ACCESS_WORK;
+    return txn->work >= txn->keyspace->pause_work && txn->keyspace->pause != NULL &&
+           txn->error == 0;
+}
+
+/* Returns whether the host's slices and cursor have become invalid. */
+static bool pause_now(struct data_txn *txn)
+{
+    int rc = txn->keyspace->pause(txn->keyspace->context, txn->work);
+
+    txn->work = 0;
+    if (rc < 0)
+        data_txn_fail(txn, rc);
+    return rc == DATA_PAUSED;
+}
+
+bool data_txn_pause(struct data_txn *txn)
+{
+    if (pause_is_due(txn))
+        pause_now(txn);
+    return txn->error == 0;
+}
+
+/* The key may point into the previous row, so it moves to *copy first. */
+static bool pause_with_key(struct data_txn *txn, struct slice *key, struct data_row_key *copy)
+{
+    if (!pause_is_due(txn))
+        return false;
+    copy->len = 0;
+    *key = data_row_add_bytes(copy, *key);
+    return pause_now(txn);
 }
 
 static bool found(struct data_txn *txn, int rc)
@@ -69,7 +106,9 @@ static bool found(struct data_txn *txn, int rc)
 bool data_txn_read(struct data_txn *txn, struct slice key, struct slice *value)
 {
     const struct data_keyspace *keyspace = txn->keyspace;
+    struct data_row_key copy;
 
+    pause_with_key(txn, &key, &copy);
     return data_txn_charge(txn, key.len) &&
            found(txn, keyspace->get(keyspace->context, key, value)) &&
            data_txn_charge(txn, value->len);
@@ -82,6 +121,7 @@ bool data_txn_get(struct data_txn *txn, struct slice key, struct slice *value)
 
 static bool accept_row(struct data_txn *txn, struct slice prefix, const struct data_row *row)
 {
+    txn->cursor = row->key;
     return row->key.len >= prefix.len && slice_equal(slice_of(row->key.data, prefix.len), prefix) &&
            data_txn_charge(txn, row->key.len + row->value.len);
 }
@@ -90,7 +130,9 @@ bool data_txn_seek(struct data_txn *txn, struct slice prefix, struct slice from,
                    struct data_row *row)
 {
     const struct data_keyspace *keyspace = txn->keyspace;
+    struct data_row_key copy;
 
+    pause_with_key(txn, &from, &copy);
     return spend(txn, &txn->rows_left, 1) &&
            found(txn, keyspace->seek(keyspace->context, from, row)) && accept_row(txn, prefix, row);
 }
@@ -98,15 +140,20 @@ bool data_txn_seek(struct data_txn *txn, struct slice prefix, struct slice from,
 bool data_txn_next(struct data_txn *txn, struct slice prefix, struct data_row *row)
 {
     const struct data_keyspace *keyspace = txn->keyspace;
+    struct slice at = txn->cursor;
+    struct data_row_key copy;
 
+    if (pause_with_key(txn, &at, &copy) && txn->error == 0 &&
+        !(found(txn, keyspace->seek(keyspace->context, at, row)) && slice_equal(row->key, at)))
+        data_txn_fail(txn, -ERR_CORRUPT);
     return txn->error == 0 && found(txn, keyspace->next(keyspace->context, row)) &&
            accept_row(txn, prefix, row);
 }
 
-/* Growing step by step would copy megabytes in one time slice of a script. Unused room takes no memory. */
-static void grow_once(struct buf *b)
+/* Growing step by step would copy megabytes between two pauses. Unused room takes no memory. */
+void data_txn_grow(struct buf *b, size_t len)
 {
-    if (b != NULL && buf_len(b) > GROW_ONCE_BYTES && b->capacity < LIMIT_DATA_EFFECTS)
+    if (buf_len(b) + len > GROW_ONCE_BYTES && b->capacity < LIMIT_DATA_EFFECTS)
         (void)buf_reserve(b, LIMIT_DATA_EFFECTS);
 }
 
@@ -115,15 +162,20 @@ static void change_row(struct data_txn *txn, enum data_effect_kind kind, struct 
 {
     const struct data_keyspace *keyspace = txn->keyspace;
     struct data_effect effect;
+    size_t len = 0;
 
     if (!spend(txn, &txn->rows_left, 1))
         return;
-    grow_once(txn->effects);
-    grow_once(txn->changes.out);
+    for (size_t i = 0; i < count; i++)
+        len += parts[i].len;
+    txn->work += len;
+    data_txn_grow(txn->effects, len);
     /* The host gets the copy in the effects, so both always hold the same bytes. */
     int rc = data_effects_add(txn->effects, kind, key, parts, count, &effect);
     if (rc == 0 && buf_len(txn->effects) - txn->effects_start > LIMIT_DATA_EFFECTS)
         rc = -ERR_LIMIT;
+    if (rc == 0 && !data_txn_pause(txn))
+        return;
     if (rc == 0 && kind == DATA_EFFECT_PUT)
         rc = keyspace->put(keyspace->context, effect.row.key, effect.row.value);
     else if (rc == 0)

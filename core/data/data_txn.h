@@ -14,6 +14,13 @@ void data_txn_fail(struct data_txn *txn, int error);
 /* Count `bytes` against LIMIT_DATA_READ. False if the transaction has failed. */
 bool data_txn_charge(struct data_txn *txn, uint64_t bytes);
 
+/* Call this regularly in a long computation, so that the host can do other work. Like a row access, it invalidates
+ * earlier results and the cursor. False if the transaction has failed. */
+bool data_txn_pause(struct data_txn *txn);
+
+/* Make room for `len` more bytes in the effects or the changes, without copying much. */
+void data_txn_grow(struct buf *b, size_t len);
+
 /* Reads return false if there is no such row. The result is valid until the next row access. A seek
  * or next only finds a row whose key starts with `prefix`. */
 bool data_txn_get(struct data_txn *txn, struct slice key, struct slice *value);

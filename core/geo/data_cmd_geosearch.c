@@ -233,7 +233,7 @@ static void reply_matches(struct search *s, const struct item_batch *matches)
     struct resp_out *reply = s->call->reply;
 
     resp_array(reply, matches->len);
-    for (size_t i = 0; i < matches->len; i++) {
+    for (size_t i = 0; i < matches->len && data_txn_pause(s->call->txn); i++) {
         const struct item *match = &matches->items[i];
 
         if (details > 0)

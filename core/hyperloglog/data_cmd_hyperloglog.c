@@ -75,7 +75,7 @@ void data_cmd_pfadd(struct data_call *call)
     if (!open_counter(call, 1, &c))
         return;
     bool changed = !c.key.stored;
-    for (uint32_t i = 2; i < call->argc; i++)
+    for (uint32_t i = 2; i < call->argc && data_txn_pause(call->txn); i++)
         changed |= hyperloglog_add(&c.h, call->argv[i]);
     if (changed)
         save_addition(call->txn, &c);
@@ -131,7 +131,8 @@ void data_cmd_pfmerge(struct data_call *call)
         hyperloglog_make_dense(&c.h);
     for (uint32_t i = 0; i < HYPERLOGLOG_REGISTERS; i++) {
         /* Each change of a sparse string scans it. */
-        if (hyperloglog_raise(&c.h, i, registers[i]) && !hyperloglog_is_dense(&c.h))
+        if (hyperloglog_raise(&c.h, i, registers[i]) && !hyperloglog_is_dense(&c.h) &&
+            data_txn_pause(call->txn))
             data_txn_charge(call->txn, c.h.len);
     }
     save_addition(call->txn, &c);

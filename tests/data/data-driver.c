@@ -141,6 +141,7 @@ int main(int argc, char **argv)
     }
     database_init(&d.db, strtoull(argv[1], NULL, 10));
     d.db.leader.keyspace.emit = record_event;
+    d.db.leader.keyspace.pause = memory_pause;
     resp_init(&d.reply);
     d.reply.protocol = argv[2][0] == '3' ? 3 : 2;
     for (size_t done = 1; same && read_length('*', &count); done++) {

@@ -16,6 +16,8 @@ static inline bool fuzz_execute(struct database *db, uint32_t argc, const struct
                                 struct resp_out *reply)
 {
     const struct data_command *command = data_command_find(argv[0]);
+
+    db->leader.keyspace.pause = memory_pause;
     struct data_txn *txn = database_begin(db);
 
     resp_clear(reply);

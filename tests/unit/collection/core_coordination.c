@@ -267,6 +267,30 @@ static void the_stream_keeps_its_retention_and_no_more(void **state)
     expect("cw.changes \1* 41", "*2\r\n:41\r\n*0");
 }
 
+static void trimming_finds_the_length_of_a_large_segment_without_reading_it(void **state)
+{
+    (void)state;
+    for (size_t parts = 15; parts < 600; parts += parts < 20 ? 1 : 97) {
+        size_t len = parts * DATA_CHUNK;
+        uint8_t *value = calloc(len, 1);
+
+        run_argv(3, (struct slice[]){slice_str("set"), slice_str("k"), slice_of(value, len)});
+        free(value);
+        store_changes();
+        settings.change_retention = len;
+        db.leader.calls = 0;
+        data_change_trim(database_begin(&db), LIMIT_DATA_STEP);
+        assert_in_range(db.leader.calls, 1, 50);
+        assert_int_equal(database_end(&db), 0);
+        settings.change_retention = 0;
+        data_change_trim(database_begin(&db), LIMIT_DATA_STEP);
+        assert_int_equal(database_end(&db), 0);
+        assert_int_equal(db.txn.state.changes_bytes, 0);
+        assert_int_equal(rows_in_space(DATA_SPACE_CHANGES), 0);
+        settings.change_retention = len;
+    }
+}
+
 static void a_snapshot_leaves_out_what_is_written_after_its_state_row(void **state)
 {
     uint64_t revision = 0;
@@ -366,6 +390,7 @@ int main(void)
         LEADER_TEST(a_large_change_does_not_shorten_the_pages_before_it),
         LEADER_TEST(too_many_short_arguments_give_reload),
         LEADER_TEST(the_stream_keeps_its_retention_and_no_more),
+        LEADER_TEST(trimming_finds_the_length_of_a_large_segment_without_reading_it),
         LEADER_TEST(a_snapshot_leaves_out_what_is_written_after_its_state_row),
         cmocka_unit_test(the_index_finds_exactly_the_matching_patterns),
         cmocka_unit_test(patterns_that_do_not_match_cost_a_key_almost_nothing),

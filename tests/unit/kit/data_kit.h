@@ -28,6 +28,8 @@ struct memory {
     uint64_t calls;   /* of row callbacks */
     uint64_t fail_at; /* this call returns `fault`; 0: none */
     int fault;
+    uint64_t pauses, longest_work;
+    uint64_t stop_at; /* this pause fails the transaction; 0: none */
 };
 
 /* A leader, and a follower that only replays effects. */
@@ -115,6 +117,20 @@ static inline int memory_enter(struct memory *m)
     m->lent.key.data = NULL;
     m->cursor_valid = false;
     return ++m->calls == m->fail_at ? m->fault : 0;
+}
+
+/* As a keyspace's `pause`, with `pause_work` at 0, it invalidates slices and cursor at every chance. */
+static inline int memory_pause(void *context, uint64_t work)
+{
+    struct memory *m = context;
+
+    if (work > m->longest_work)
+        m->longest_work = work;
+    m->pauses++;
+    free((void *)m->lent.key.data);
+    m->lent.key.data = NULL;
+    m->cursor_valid = false;
+    return m->pauses == m->stop_at ? -ERR_CLOSED : DATA_PAUSED;
 }
 
 static inline int memory_lend(struct memory *m, size_t at, struct data_row *row)
