@@ -7,6 +7,9 @@
  * flight instead, and a follower that has missed entries rejects it. */
 #include "core/raft/raft_impl.h"
 
+/* One flush sends a follower at most this many batches, so that a full window does not hold up the host. */
+#define FLUSH_BATCHES 2
+
 /* A full window extends its newest run, which only delays the release of those bytes. */
 void raft_window_add(struct raft_window *w, uint64_t last_index, uint64_t bytes)
 {
@@ -152,8 +155,12 @@ uint64_t raft_replicate_flush(struct raft *r, struct raft_peer *p)
         return RAFT_NEVER;
     if (p->next <= r->base.index)
         probe_from(r, p, r->base.index);
-    while (may_send_entries(r, p) && send_batch(r, p))
-        continue;
+    unsigned batches = 0;
+
+    while (batches < FLUSH_BATCHES && may_send_entries(r, p) && send_batch(r, p))
+        batches++;
+    if (batches == FLUSH_BATCHES)
+        return r->now_ms + 1;
     bool waiting = raft_replicate_waiting(r, p) || RAFT_BUG(IDLE_HEARTBEATS);
 
     if ((waiting && r->now_ms >= p->retry_due_ms) ||

@@ -17,6 +17,7 @@
 
 #define ACCEPTS_PER_TURN 32
 #define READS_PER_TURN   8
+#define BYTES_PER_TURN   (512u << 10) /* no further read starts after this many */
 #define LAST_READS       64
 #define STRANGER_FRAME   4096 /* largest frame of somebody who has not proved anything */
 
@@ -248,6 +249,8 @@ static bool shake(struct inlink *i)
 /* Take in what has come; `all` of it if nothing will follow. Returns false if that has ended the link. */
 static bool hear(struct inlink *i, bool all)
 {
+    size_t taken = 0;
+
     for (int reads = 0; reads < (all ? LAST_READS : READS_PER_TURN); reads++) {
         size_t room;
         uint8_t *at = frame_reader_space(&i->in, &room);
@@ -271,7 +274,8 @@ static bool hear(struct inlink *i, bool all)
             lose(i);
             return false;
         }
-        if ((size_t)n < room && !all)
+        taken += (size_t)n;
+        if (((size_t)n < room || taken >= BYTES_PER_TURN) && !all)
             break;
     }
     return true;
