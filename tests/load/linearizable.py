@@ -64,6 +64,11 @@ HEAVY_SCRIPTS = {
     "cmsgpack": NUMBERS + "while true do cmsgpack.unpack(cmsgpack.pack(t)) end",
     "fill the memory": "local t = {} while true do t = {t} end",
     "compile 2 MB": "local a return a" + " and a" * 330_000,
+    "table.maxn, commands": "local t = {} for i = 1, 1e5 do t[i] = i end while table.maxn(t) do redis.call('PING') end",
+    "LRANGE of 100,000": "while true do redis.call('LRANGE', 'list', 0, -1) end",
+    "SORT of 100,000": "while true do redis.call('SORT', 'list', 'LIMIT', 0, 1) end",
+    "GET of 8 MB": "while true do redis.call('GET', 'string') end",
+    "100,000 PUBLISHes": "for i = 1, 1e5 do redis.call('PUBLISH', 'channel', i) end",
     "reply of 500,000 numbers": "local t = {} for i = 1, 5e5 do t[i] = i end return t",
 }
 ZADDS = "redis.call('DEL', 'z') for i = 1, 60000 do redis.call('ZADD', 'z', math.random(), i) end "
@@ -71,6 +76,8 @@ WRITING_SCRIPTS = {
     "60,000 ZADDs": ZADDS,
     "100,000 SETs": "for i = 1, 1e5 do redis.call('SET', 'k' .. i, i) end",
     "300 SETs of 100 KB": "local v = ('x'):rep(1e5) for i = 1, 300 do redis.call('SET', 'v' .. i, v) end",
+    "SORT and STORE of 100,000": "redis.call('SORT', 'list', 'STORE', 'sorted')",
+    "SET of 8 MB": "redis.call('SET', 'string', ('x'):rep(1e3):rep(8e3))",
     "60,000 ZADDs, undone": ZADDS + "while true do end",
 }
 SCRIPT_DELAY_LIMITS_MS = (10, 5)
@@ -261,13 +268,26 @@ def longest_delay_ms(system: Database1, script: str) -> tuple[float, bool]:
 def script_delays(args: Namespace, report: Report, row: str, nodes: int, cases: dict[str, str]) -> None:
     """One worker serves both databases. Each script's figure is the median of the rounds."""
     with running(Database1(nodes)) as ours:
+        with ours.connect(0) as node:
+            node("SELECT", 1)
+            node("RPUSH", "list", *random.sample(range(100_000), 100_000))
+            node("SET", "string", "x" * 8_000_000)
+        time.sleep(SETTLE_S)
         delays = {}
         for name, script in cases.items():
             rounds, failed = zip(*(longest_delay_ms(ours, script) for _ in range(args.rounds)))
             delays[name] = statistics.median(rounds)
             print(f"  {name:40} {delays[name]:8.2f} ms   stopped in {sum(failed)} of {args.rounds}", flush=True)
         worst = max(delays, key=delays.__getitem__)
-        show(report, row, delays[worst], "ms", *SCRIPT_DELAY_LIMITS_MS, worst)
+        cpus = len(os.sched_getaffinity(0))
+        if cpus > nodes:
+            show(report, row, delays[worst], "ms", *SCRIPT_DELAY_LIMITS_MS, worst)
+            return
+        # The figure then includes the time that the workers wait for a CPU.
+        detail = f"{worst}; {nodes} nodes and the client share {cpus} CPUs"
+        print(f"{row:42} {delays[worst]:8.2f} ms   not judged: {detail}", flush=True)
+        report.append({"case": "linearizable", "row": row, "value": delays[worst], "unit": "ms", "floor": None,
+                       "aim": None, "errors": 0, "verdict": "not judged", "detail": detail})
 
 
 def scripts(args: Namespace, report: Report) -> None:
@@ -275,6 +295,7 @@ def scripts(args: Namespace, report: Report) -> None:
 
 
 def script_writes(args: Namespace, report: Report) -> None:
+    script_delays(args, report, "one node: the delay by a script's writes", 1, WRITING_SCRIPTS)
     script_delays(args, report, "database 0's delay by a script's writes", 3, WRITING_SCRIPTS)
 
 
