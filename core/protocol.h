@@ -8,7 +8,7 @@
 #include <stdint.h>
 
 #define PROTOCOL_OLDEST 1 /* that this build speaks */
-#define PROTOCOL_NEWEST 4
+#define PROTOCOL_NEWEST 5
 
 #define PROTOCOL_CHANGES 2 /* the first version that knows how a ring is changed: STEPS, STAGED */
 #define PROTOCOL_SHOW    2 /* the first version that knows SHOW and SHOWN */
@@ -25,6 +25,8 @@
 #define PROTOCOL_EVEN_LEADERS 4 /* the first version that spreads preferred leaders over workers */
 #define PROTOCOL_IDLE_LINKS   4 /* the first version in which workers close idle links */
 #define PROTOCOL_PARTS        4 /* the first version that logs a large batch in several entries */
+
+#define PROTOCOL_PIECES 5 /* the first version that logs and sends a large reply in pieces */
 
 struct protocol_range {
     uint8_t oldest, newest;

@@ -2,6 +2,7 @@
 # its own Makefile builds them once, into build/release-COMMIT. The number is the newest protocol that it speaks.
 RELEASE_2 := 89ce40b
 RELEASE_3 := 3f904e2
+RELEASE_4 := a2ba073
 
 # A release's Makefile may append to the flag variables, so it must not inherit them from our command line. WARN= removes
 # its -Werror. Its LIBS are replaced by those that pkg-config found. -O0 saves most of the time.
@@ -18,6 +19,5 @@ build/release-%/built: | check-headers
 .PHONY: test-upgrade
 test-upgrade: deps
 	@$(MAKE) --no-print-directory -j2 programs
-	@$(MAKE) --no-print-directory build/release-$(RELEASE_2)/built build/release-$(RELEASE_3)/built
-	@CLOCKWISE_RELEASE_2=$(abspath build/release-$(RELEASE_2)) CLOCKWISE_RELEASE_3=$(abspath build/release-$(RELEASE_3)) \
-	  scripts/test $(BUILD) upgrade
+	@$(MAKE) --no-print-directory $(foreach n,2 3 4,build/release-$(RELEASE_$(n))/built)
+	@$(foreach n,2 3 4,CLOCKWISE_RELEASE_$(n)=$(abspath build/release-$(RELEASE_$(n)))) scripts/test $(BUILD) upgrade

@@ -16,8 +16,9 @@
 #define EARLY_BYTES (32u << 10)
 
 /* A probe gives up beyond these, because nothing slices its work. */
-#define PROBE_BYTES (64u << 10)
-#define PROBE_ROWS  2048
+#define PROBE_BYTES  (64u << 10)
+#define PROBE_ROWS   2048
+#define PROBE_SLICES 16
 
 /* For so long after a miss, a script's keys are looked up before it starts. */
 #define WARY_MS 1000
@@ -215,7 +216,7 @@ bool group_cold_end(struct group_batch *b, struct group_session *session, size_t
         int rc = host->resume(host->context, b->replica->group, true);
 
         ASSERT(rc != GROUP_SUSPENDED);
-        b->suspended = false;
+        b->suspended = b->hosted = false;
     }
     if (!GROUP_BUG(COLD_NOT_UNDONE))
         group_execute_undo(b, true);
@@ -292,11 +293,13 @@ static struct group_held *probe(struct group_batch *b, struct group_session *ses
         return NULL;
     b->cold = (struct group_cold){true, true, true, .accesses_before = b->accesses++};
     group_execute_begin(b);
+    group_execute_limit(b, PROBE_SLICES);
     if (request.tag & GROUP_SCRIPT)
         probe_script(b, request.bytes);
     else
         rc = data_request_execute_with(&b->keyspace, &l->effects, request.bytes,
                                        request.tag & GROUP_WRITE, &l->reply, NULL);
+    group_execute_limit(b, 0);
     bool valid = rc == 0 && (b->cold.misses == 0 || GROUP_BUG(COLD_AS_ABSENT)) &&
                  buf_len(&l->effects) == 0 && resp_len(&l->reply) <= EARLY_BYTES &&
                  may_answer(request.tag, early);

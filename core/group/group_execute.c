@@ -15,8 +15,12 @@
 #define BATCH_ROWS 8192
 /* Likewise for bytes read and steps of pattern matching. */
 #define BATCH_READ_BYTES ((uint64_t)1 << 20)
-/* One request can take much longer. */
-#define KEEP_ALIVE_ROWS 1024
+/* A request calls pause_request() after about 30 row accesses. */
+#define PAUSE_WORK (8u << 10)
+/* A request is long if its work exceeds this many slices. The host cannot execute one that has missed a row without
+ * waiting for the disk, so that one gets more. */
+#define TRIAL_SLICES      4
+#define COLD_TRIAL_SLICES 128
 /* No batch starts while the rows of entries that are not applied take this much memory. */
 #define SPECULATION_BYTES ((size_t)16 << 20)
 
@@ -28,46 +32,51 @@
 /* A batch drops its messages for subscribers beyond this many bytes. */
 #define MESSAGE_BYTES LIMIT_DATA_EFFECTS
 
-static void count_access(struct group_batch *b)
+static struct group_batch *accessed(struct group_batch *b)
 {
-    if (++b->accesses % KEEP_ALIVE_ROWS == 0)
-        group_link_keep_alive(b->set);
-}
-
-static struct group_rows *rows_of(struct group_batch *b)
-{
-    count_access(b);
-    return b->rows;
+    b->accesses++;
+    return b;
 }
 
 static int get_row(void *batch, struct slice key, struct slice *value)
 {
-    count_access(batch);
-    return group_cold_get(batch, key, value);
+    return group_cold_get(accessed(batch), key, value);
 }
 
 static int put_row(void *batch, struct slice key, struct slice value)
 {
     group_backup_note(batch, key, value.len);
-    return group_rows_put(rows_of(batch), key, value);
+    return group_rows_put(accessed(batch)->rows, key, value);
 }
 
 static int delete_row(void *batch, struct slice key)
 {
     group_backup_note(batch, key, 0);
-    return group_rows_delete(rows_of(batch), key);
+    return group_rows_delete(accessed(batch)->rows, key);
 }
 
 static int seek_row(void *batch, struct slice key, struct data_row *row)
 {
-    count_access(batch);
-    return group_cold_seek(batch, key, row);
+    return group_cold_seek(accessed(batch), key, row);
 }
 
 static int next_row(void *batch, struct data_row *row)
 {
-    count_access(batch);
-    return group_cold_next(batch, row);
+    return group_cold_next(accessed(batch), row);
+}
+
+static int pause_request(void *batch, uint64_t work)
+{
+    struct group_batch *b = batch;
+    const struct group_set_host *host = &b->set->host;
+
+    if (b->hosted)
+        return host->pause != NULL ? host->pause(host->context, b->replica->group) : 0;
+    group_link_keep_alive(b->set);
+    b->too_long = b->trial_work > 0 && work >= b->trial_work;
+    if (b->trial_work > 0 && !b->too_long)
+        b->trial_work -= work;
+    return b->too_long ? -ERR_AGAIN : 0;
 }
 
 static uint64_t now_ms(void *batch)
@@ -141,7 +150,7 @@ static void undo_transaction(struct group_batch *b)
 
 static bool has_room(const struct group_batch *b)
 {
-    return b->error == 0 && b->accesses < BATCH_ROWS &&
+    return b->error == 0 && !b->overtime && b->accesses < BATCH_ROWS &&
            b->lead->data.bytes_read < BATCH_READ_BYTES &&
            b->logged + b->woken_bytes + buf_len(&b->lead->messages) < b->set->options.batch_bytes;
 }
@@ -170,13 +179,7 @@ static struct slice add_reply(struct group_batch *b, struct buf *replies)
         note_error(b, -ERR_NOMEM);
         return slice_of(NULL, 0);
     }
-    for (size_t at = 0; at < len;) {
-        struct slice part = resp_head(reply);
-
-        memcpy(to + at, part.data, part.len);
-        resp_consume(reply, part.len);
-        at += part.len;
-    }
+    resp_read(reply, to, len);
     return slice_of(to, len);
 }
 
@@ -193,7 +196,7 @@ static void note_changes(struct group_batch *b, struct slice effects)
 {
     b->unnoted =
         group_waiters_note_some(&b->lead->waiters, effects, b->set->options.slice_bytes, NULL);
-    b->suspended = b->ending = b->unnoted.len > 0 || b->rows->undoing;
+    b->suspended = b->ending = b->unnoted.len > 0 || b->rows->undoing || group_piece_left(b);
 }
 
 /* `rc` is the result of its execution. */
@@ -203,7 +206,7 @@ static void end_request(struct group_batch *b, int rc)
     struct buf *replies = &b->answers->replies;
     bool writes = b->flags & GROUP_WRITE, tagged = writes || b->flags & GROUP_KEEP;
 
-    b->suspended = rc == GROUP_SUSPENDED;
+    b->suspended = b->hosted = rc == GROUP_SUSPENDED;
     if (b->suspended || b->cold.misses > 0)
         return;
     if (rc == -ERR_CORRUPT || l->reply.failed) {
@@ -224,10 +227,12 @@ static void end_request(struct group_batch *b, int rc)
         add_item(b, replies, (struct group_item){.tag = (uint8_t)-rc});
         return;
     }
-    struct group_item outcome = {0, add_reply(b, replies)};
+    bool logged = tagged && b->number > b->tags.done,
+         in_pieces = group_piece_start(b, logged && whole);
+    struct group_item outcome = {0, in_pieces ? slice_of(NULL, 0) : add_reply(b, replies)};
 
     note_changes(b, group_bytes(&l->effects));
-    if (tagged && b->error == 0 && b->number > b->tags.done)
+    if (logged && b->error == 0 && !(in_pieces && whole))
         note_error(b, group_tags_add(&b->tags, &l->run, b->number,
                                      whole ? outcome : (struct group_item){.tag = ERR_UNKNOWN}));
 }
@@ -239,37 +244,58 @@ static bool run_backup(void *batch, struct data_txn *txn, uint32_t argc, const s
     struct group_batch *b = batch;
 
     b->cold.deferring = false;
+    b->trial_work = 0;
     return b->cold.misses == 0 && group_backup_run(b, txn, argc, argv, reply);
+}
+
+/* Most requests are short, and need no means to pause. Returns false, with the request undone, if it is long. */
+static bool execute_directly(struct group_batch *b, struct slice request)
+{
+    const struct data_request_extension backup = {b, run_backup};
+    bool has_missed = b->cold.deferring && b->cold.reach != NULL;
+
+    group_execute_limit(b, b->set->host.script == NULL ? 0
+                           : has_missed                ? COLD_TRIAL_SLICES
+                                                       : TRIAL_SLICES);
+    int rc = data_request_execute_with(&b->keyspace, &b->lead->effects, request,
+                                       b->flags & GROUP_WRITE, &b->lead->reply, &backup);
+    bool again = b->too_long && b->cold.misses == 0;
+
+    group_execute_limit(b, 0);
+    if (!again)
+        end_request(b, rc);
+    else if (!GROUP_BUG(TRIAL_NOT_UNDONE))
+        undo_transaction(b);
+    return !again;
+}
+
+static void execute_by_host(struct group_batch *b, struct slice request)
+{
+    const struct group_set_host *host = &b->set->host;
+    struct group_lead *l = b->lead;
+
+    group_execute_begin(b);
+    /* The session's buffer can change while the request is suspended. */
+    buf_clear(&l->script);
+    note_error(b, buf_append(&l->script, request.data, request.len));
+    if (b->error != 0)
+        return;
+    b->hosted = true;
+    end_request(b, host->script(host->context, b->replica->group, &b->keyspace, &l->effects,
+                                group_bytes(&l->script), b->flags, &l->reply));
+    b->overtime = !b->suspended && group_clock_ms(b->set) >= l->data.now_ms + GROUP_TURN_MS;
 }
 
 static void execute_request(struct group_batch *b, struct slice request)
 {
-    const struct group_set_host *host = &b->set->host;
-    struct group_lead *l = b->lead;
-    bool writes = b->flags & GROUP_WRITE;
+    bool is_script = b->flags & GROUP_SCRIPT && b->set->host.script != NULL;
 
-    begin_transaction(b);
-    resp_clear(&l->reply);
-    if (b->flags & GROUP_BLOCKS) {
+    group_execute_begin(b);
+    if (b->flags & GROUP_BLOCKS)
         end_request(b, (b->flags & GROUP_WATCHES ? group_watch_execute : group_block_execute)(
                            b, b->answers->session, request));
-        return;
-    }
-    if (!(b->flags & GROUP_SCRIPT) || host->script == NULL) {
-        const struct data_request_extension backup = {b, run_backup};
-
-        end_request(b, data_request_execute_with(&b->keyspace, &l->effects, request, writes,
-                                                 &l->reply, &backup));
-        return;
-    }
-    if (group_cold_script_misses(b, request))
-        return;
-    /* The session's buffer can change while the script is suspended. */
-    buf_clear(&l->script);
-    note_error(b, buf_append(&l->script, request.data, request.len));
-    if (b->error == 0)
-        end_request(b, host->script(host->context, b->replica->group, &b->keyspace, &l->effects,
-                                    group_bytes(&l->script), writes, &l->reply));
+    else if (is_script ? !group_cold_script_misses(b, request) : !execute_directly(b, request))
+        execute_by_host(b, request);
 }
 
 /* Answer a request that an earlier attempt has executed, or may have. False if none has. */
@@ -283,6 +309,8 @@ static bool answer_again(struct group_batch *b, struct group_session *session)
     if (number <= tags->done) {
         int rc = group_tags_find(b->rows, tags, &session->cursor, number, &logged);
 
+        if (rc == 0)
+            rc = group_tags_join(b->rows, tags, session->cursor, &logged, &b->lead->script);
         if (rc == 0)
             outcome = logged;
         else if (rc != -ERR_NOTFOUND)
@@ -386,17 +414,13 @@ static void end_session(struct group_batch *b)
     struct group_held *held = b->answers;
     struct group_session *session = held->session;
 
-    held->end = b->number + 1;
+    held->end = b->piece_total > 0 ? b->number : b->number + 1;
     if (held->attempt == session->attempt)
         session->produced += buf_len(&held->replies);
     buf_shrink(&session->items, GROUP_BUFFER_KEEP / 16);
     group_lead_wait(b->lead, session);
-    if (b->error != 0 || buf_len(&b->lead->run) == 0)
-        return;
-    b->tags.term = b->lead->term;
-    b->tags.time_ms = b->time_ms;
-    note_error(b, group_tags_store(b->rows, &b->tags, &b->lead->run, session->floor,
-                                   b->set->options.streams));
+    if (b->error == 0 && buf_len(&b->lead->run) > 0)
+        note_error(b, group_execute_store_run(b));
 }
 
 /* Execute a session's next requests, until one has to wait for the disk. */
@@ -409,7 +433,6 @@ static void execute_session(struct group_batch *b, struct group_session *session
 
     if (held == NULL)
         return;
-    buf_clear(&b->lead->run);
     for (struct slice after = rest;
          !b->suspended && has_room(b) && buf_len(&held->replies) < b->set->options.batch_bytes &&
          group_msg_take_item(&after, &request);
@@ -539,8 +562,11 @@ static int propose_changes(struct group_batch *b, struct raft_ticket *ticket)
     bool sliced = needs_parts(b);
     struct raft_status status;
 
-    if (!b->logging)
+    if (!b->logging) {
         b->logged_to = b->start;
+        if (sliced)
+            group_buffer_reset(data); /* freeing megabytes is a turn's work too */
+    }
     b->logging = sliced;
     if (sliced && raft_ready(raft) != 0)
         return 0;
@@ -676,7 +702,7 @@ static void prepare_coordination(struct group_batch *b)
     struct group_lead *l = b->lead;
     bool stream_is_off = s->options.settings != NULL && s->options.settings->change_retention == 0;
 
-    l->data.now_ms = s->host.now_ms != NULL ? s->host.now_ms(s->host.context) : s->now_ms;
+    l->data.now_ms = group_clock_ms(s);
     l->data.bytes_read = 0;
     l->data.upgraded = s->coordinates;
     if (l->data.clock == 0) {
@@ -704,7 +730,9 @@ static void start_batch(struct group_replica *r)
         .lead = l,
         .rows = &r->rows,
         .keyspace = {b, r->group, s->view->groups.databases, get_row, put_row, delete_row, seek_row,
-                     next_row, now_ms, random_bits, emit, s->options.settings},
+                     next_row, now_ms, random_bits, emit, s->options.settings,
+                     .pause = pause_request,
+                     .pause_work = (uint32_t)group_min(PAUSE_WORK, s->options.slice_bytes)},
         .start = group_rows_savepoint(&r->rows),
         .time_ms = group_min(raft_entry_time(r->raft), INT64_MAX),
     };
@@ -742,6 +770,8 @@ static void resume_batch(struct group_batch *b)
 
     if (b->ending) {
         group_rows_work(b->rows);
+        if (!b->rows->undoing && group_piece_left(b))
+            note_error(b, group_piece_next(b));
         note_changes(b, b->unnoted);
     } else {
         end_request(b, host->resume(host->context, b->replica->group, false));
@@ -819,6 +849,12 @@ void group_execute_undo(struct group_batch *b, bool sliced)
     buf_clear(&b->lead->effects);
 }
 
+void group_execute_limit(struct group_batch *b, uint32_t slices)
+{
+    b->trial_work = (uint64_t)slices * b->set->options.slice_bytes;
+    b->too_long = false;
+}
+
 bool group_execute_has_room(const struct group_batch *b)
 {
     return has_room(b);
@@ -827,6 +863,14 @@ bool group_execute_has_room(const struct group_batch *b)
 struct group_held *group_execute_hold(struct group_batch *b, struct group_session *session)
 {
     return hold(b, session);
+}
+
+int group_execute_store_run(struct group_batch *b)
+{
+    b->tags.term = b->lead->term;
+    b->tags.time_ms = b->time_ms;
+    return group_tags_store(b->rows, &b->tags, &b->lead->run, b->answers->session->floor,
+                            b->set->options.streams);
 }
 
 struct slice group_execute_add_reply(struct group_batch *b, struct buf *replies)

@@ -22,6 +22,9 @@
 /* An empty buffer keeps at most this much memory. */
 #define GROUP_BUFFER_KEEP ((size_t)256 << 10)
 
+/* A batch starts no further script, and a turn no further replica, once the clock has advanced this much. */
+#define GROUP_TURN_MS 2
+
 #define GROUP_SESSION_BUCKETS 128
 
 /* Backups of one database at a time. Another one ends the one that has been idle longest. */
@@ -84,6 +87,7 @@ struct group_stream {
     struct buf items;
     uint64_t items_offset;       /* of the first byte in `items` */
     uint64_t received, reported; /* bytes of answers in this attempt */
+    struct buf pieces;           /* the start of the reply to request `floor` */
 
     uint64_t era, term; /* of the latest leader that it has heard of */
     struct node_id leader;
@@ -129,6 +133,8 @@ struct group_held {
     uint64_t waiter;         /* not 0: the only item is this waiter's outcome */
     uint64_t quiet_revision; /* in the last of a batch: the leader's after that batch */
     bool early;              /* the replies are for an EARLY message */
+    /* If the total is not 0, `replies` is no item but a piece of the reply to request `first`. */
+    size_t piece_offset, piece_total;
     struct raft_ticket ticket;
     struct buf replies;
 };
@@ -143,6 +149,7 @@ struct group_batch {
     const struct group_change *start, *after_sweep;
     uint64_t time_ms;
     uint64_t accesses;
+    bool overtime; /* the host's executions have used up the turn */
     size_t
         logged; /* an upper bound on the entry's bytes, but for the small rows of the tag table */
     size_t woken_bytes;   /* of the replies for waiters, and of early ones */
@@ -158,9 +165,14 @@ struct group_batch {
     struct group_cold cold;
     const struct group_change *savepoint;
     size_t messages_before, changes_before;
-    bool suspended; /* the request goes on in the next turn: as a script, */
-    bool ending;    /* or because not all of its changes are undone, or shown to the waiters */
-    struct slice unnoted; /* those in lead->effects that the waiters have not seen */
+    uint64_t trial_work; /* not 0: it fails as `too_long` after this much more work */
+    bool too_long;
+    bool hosted;          /* the host executes it */
+    bool suspended;       /* the request goes on in the next turn: in the host, */
+    bool ending;          /* or with the rest of its undo, of `unnoted`, or of its reply */
+    struct slice unnoted; /* changes in lead->effects that the waiters have not seen */
+    size_t piece_total;   /* not 0: its reply has this many bytes, and is handled in pieces */
+    bool logs_pieces;
 
     /* All requests have ended, and the next slice of lead->changes is stored in the next turn. */
     bool storing;
@@ -247,9 +259,11 @@ struct group_set {
     uint64_t now_ms, wall_ms;
     uint64_t due_ms; /* 0: at once */
     uint64_t ping_due_ms, pings;
+    uint32_t first_turn; /* the replica with which the next turn begins */
     bool stopping;
-    bool early_reads; /* all members speak PROTOCOL_EARLY_READS */
-    bool coordinates; /* all members speak PROTOCOL_COORDINATION */
+    bool early_reads;  /* all members speak PROTOCOL_EARLY_READS */
+    bool reply_pieces; /* all members speak PROTOCOL_PIECES */
+    bool coordinates;  /* all members speak PROTOCOL_COORDINATION */
     struct group_stream streams[LIMIT_DATABASES];
     struct group_replica replicas[LIMIT_DATABASES];
 
@@ -282,6 +296,12 @@ static inline void group_buffer_reset(struct buf *b)
 static inline bool group_peer_equal(struct group_peer a, struct group_peer b)
 {
     return a.member == b.member && a.worker == b.worker;
+}
+
+/* s->now_ms stands still during a turn. This advances, if the host has a clock. */
+static inline uint64_t group_clock_ms(const struct group_set *s)
+{
+    return s->host.now_ms != NULL ? s->host.now_ms(s->host.context) : s->now_ms;
 }
 
 /* The wait before a question is asked again. */
@@ -325,6 +345,7 @@ void group_stream_on_leader(struct group_set *s, struct group_peer from,
                             const struct group_msg_LEADER *m);
 int group_stream_on_answer(struct group_set *s, const struct group_msg_ANSWER *m);
 int group_stream_on_early(struct group_set *s, const struct group_msg_EARLY *m);
+int group_stream_on_piece(struct group_set *s, const struct group_msg_PIECE *m);
 void group_stream_on_refused(struct group_set *s, const struct group_msg_REFUSED *m);
 int group_stream_on_woken(struct group_set *s, const struct group_msg_WOKEN *m);
 /* As group_set_submit(), for a request of two parts. */
@@ -373,7 +394,8 @@ void group_lead_send_woken(struct group_replica *r, const struct group_held *hel
 /* For waiter 0 the outcome is a revision: see group_watch_report(). */
 void group_lead_send_outcome(struct group_replica *r, struct group_session *session,
                              uint64_t waiter, struct slice outcome);
-void group_lead_release(struct group_replica *r);
+/* Send a slice of the held replies whose tickets are settled. Returns true if more of them are left. */
+bool group_lead_release(struct group_replica *r);
 /* Refuse the sessions with waiters that have stopped probing, so that they get no more elements. */
 void group_lead_refuse_silent(struct group_replica *r);
 
@@ -412,6 +434,14 @@ void group_watch_settle(struct group_batch *b);
 /* Now and then, tell a session with watchers the leader's `progress`. */
 void group_watch_report(struct group_replica *r, struct group_session *session);
 
+/* group_piece.c: a leader's large replies. */
+/* Is lead->reply to be handled in pieces? Then the current request is the last of its batch. */
+bool group_piece_start(struct group_batch *b, bool logged);
+bool group_piece_left(const struct group_batch *b);
+/* Hold the next piece of lead->reply, and log it. */
+int group_piece_next(struct group_batch *b);
+void group_piece_send(struct group_replica *r, const struct group_held *held);
+
 /* group_backup.c: backup and restore. */
 /* The `run` of a struct data_request_extension. */
 bool group_backup_run(void *batch, struct data_txn *txn, uint32_t argc, const struct slice *argv,
@@ -425,11 +455,15 @@ void group_execute(struct group_replica *r);
 uint64_t group_execute_due_ms(const struct group_replica *r);
 /* Cancel a suspended batch, and free the scratch. */
 void group_execute_end(struct group_replica *r);
-/* For group_cold.c. A `sliced` undo may suspend the batch. */
+/* For group_cold.c and group_piece.c. A `sliced` undo may suspend the batch. */
 void group_execute_begin(struct group_batch *b);
 void group_execute_undo(struct group_batch *b, bool sliced);
+/* Fail the next execution after the work of this many slices. 0 lifts the limit. */
+void group_execute_limit(struct group_batch *b, uint32_t slices);
 bool group_execute_has_room(const struct group_batch *b);
 struct group_held *group_execute_hold(struct group_batch *b, struct group_session *session);
+/* Store the logged replies that lead->run has collected. */
+int group_execute_store_run(struct group_batch *b);
 struct slice group_execute_add_reply(struct group_batch *b, struct buf *replies);
 
 #endif

@@ -7,6 +7,9 @@
 /* A correct stream never has more bytes of requests without a reply. */
 #define SESSION_BYTES (LIMIT_GROUP_WINDOW + LIMIT_GROUP_REQUEST + 16)
 
+/* What a message for subscribers counts toward a slice, besides its bytes. */
+#define MESSAGE_WORK 128
+
 #define FOR_SESSIONS(l, session)                                                                   \
     for (uint32_t bucket = 0; bucket < GROUP_SESSION_BUCKETS; bucket++)                            \
         for (struct group_session *session = (l)->buckets[bucket]; session != NULL;                \
@@ -330,27 +333,40 @@ static void send_early(struct group_replica *r, const struct group_held *held)
                                                          .replies = group_bytes(&held->replies)}});
 }
 
-static void emit_messages(struct group_replica *r, struct slice rest)
+/* Emit and drop messages until *work reaches a slice. */
+static void emit_messages(struct group_replica *r, struct buf *messages, size_t *work)
 {
+    struct slice rest = group_bytes(messages);
     struct group_item subject, body;
 
-    while (group_msg_take_item(&rest, &subject) && group_msg_take_item(&rest, &body))
+    while (rest.len > 0 && *work < r->set->options.slice_bytes) {
+        ASSERT(group_msg_take_item(&rest, &subject) && group_msg_take_item(&rest, &body));
         r->set->host.emit(r->set->host.context, r->group, subject.tag, subject.bytes, body.bytes);
+        *work += MESSAGE_WORK + subject.bytes.len + body.bytes.len;
+    }
+    buf_consume(messages, buf_len(messages) - rest.len);
 }
 
-void group_lead_release(struct group_replica *r)
+bool group_lead_release(struct group_replica *r)
 {
     struct group_lead *l = r->lead;
+    size_t work = 0;
 
     for (struct group_held *held; (held = l->first_held) != NULL;) {
         struct group_session *session = held->session;
         bool current = session != NULL && held->attempt == session->attempt && !session->broken;
 
         if (raft_ticket_state(r->raft, &held->ticket) != 0)
-            return;
-        l->first_held = held->next;
+            return false;
+        if (work >= r->set->options.slice_bytes)
+            return true;
         if (session == NULL) {
-            emit_messages(r, group_bytes(&held->replies));
+            emit_messages(r, &held->replies, &work);
+            if (buf_len(&held->replies) > 0)
+                return true;
+        } else if (current && held->piece_total > 0) {
+            group_piece_send(r, held);
+            work += buf_len(&held->replies);
         } else if (current && held->waiter != 0) {
             group_lead_send_woken(r, held);
         } else if (current && held->early) {
@@ -360,7 +376,9 @@ void group_lead_release(struct group_replica *r)
             send_answer(r, session, held->first, group_bytes(&held->replies));
             group_watch_report(r, session);
         }
+        l->first_held = held->next;
         l->progress = group_max(l->progress, held->quiet_revision);
         group_lead_drop_held(held);
     }
+    return false;
 }

@@ -228,8 +228,8 @@ static uint64_t lead_turn(struct group_replica *r, uint64_t raft_due_ms)
 {
     const struct group_set *s = r->set;
     uint64_t config_index = raft_members(r->raft)->index;
+    bool has_more = group_lead_release(r);
 
-    group_lead_release(r);
     if (config_index != r->lead->config_index)
         tell(r, GROUP_EVENT_MEMBERS);
     r->lead->config_index = config_index;
@@ -239,7 +239,7 @@ static uint64_t lead_turn(struct group_replica *r, uint64_t raft_due_ms)
             raft_due_ms += ALONE_MS;
         raft_due_ms -= raft_due_ms % s->options.election_ms;
     }
-    return group_min(raft_due_ms, group_execute_due_ms(r));
+    return has_more ? 0 : group_min(raft_due_ms, group_execute_due_ms(r));
 }
 
 static void run(struct group_replica *r)

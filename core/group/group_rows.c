@@ -17,11 +17,11 @@
 #define MANY_BUCKETS ((size_t)1 << 17)
 
 /* A seek sorts the rows of at most this many changes. */
-#define UNSORTED_MAX 4096
+#define UNSORTED_MAX 1024
 
 /* What counts toward a slice: passing a change, and a search for its row here or in a replica's table. */
 #define CHANGE_COST 32
-#define SEARCH_COST 448
+#define SEARCH_COST 1200
 
 #define NOT_LOGGED UINT64_MAX
 

@@ -67,6 +67,7 @@ void group_set_view(struct group_set *s, const struct ring_view *view,
     ASSERT(view->self < view->member_count);
     s->view = view;
     s->early_reads = ring_protocol(view) >= PROTOCOL_EARLY_READS;
+    s->reply_pieces = ring_protocol(view) >= PROTOCOL_PIECES;
     s->coordinates = ring_protocol(view) >= PROTOCOL_COORDINATION;
     s->founding = view->groups.founding;
     for (uint32_t g = 0; g < LIMIT_DATABASES; g++) {
@@ -164,6 +165,8 @@ static int receive_own(struct group_set *s, struct group_peer from, struct slice
         return group_stream_on_answer(s, &m.u.ANSWER);
     case GROUP_MSG_EARLY:
         return group_stream_on_early(s, &m.u.EARLY);
+    case GROUP_MSG_PIECE:
+        return group_stream_on_piece(s, &m.u.PIECE);
     case GROUP_MSG_WOKEN:
         return group_stream_on_woken(s, &m.u.WOKEN);
     case GROUP_MSG_REFUSED:
@@ -240,6 +243,27 @@ static uint64_t turn_streams(struct group_set *s)
     return due_ms;
 }
 
+/* Busy replicas take turns, so that their slices do not add up to one long delay for the worker's other work. */
+static void turn_replicas(struct group_set *s)
+{
+    uint64_t until_ms = GROUP_NEVER;
+
+    for (uint32_t i = 0; i < LIMIT_DATABASES; i++) {
+        uint32_t g = (s->first_turn + i) % LIMIT_DATABASES;
+
+        if (s->replicas[g].due_ms > s->now_ms)
+            continue;
+        uint64_t now_ms = group_clock_ms(s);
+
+        if (now_ms >= until_ms) {
+            s->first_turn = g;
+            return;
+        }
+        until_ms = group_min(until_ms, now_ms + GROUP_TURN_MS);
+        group_replica_turn(&s->replicas[g]);
+    }
+}
+
 /* Streams go before the replicas and again after them, so that a request or a reply that stays in this
  * worker needs no second turn. */
 uint64_t group_set_turn(struct group_set *s)
@@ -251,9 +275,7 @@ uint64_t group_set_turn(struct group_set *s)
     if (s->view != NULL) {
         turn_streams(s);
         receive_from_self(s);
-        for (uint32_t g = 0; g < LIMIT_DATABASES; g++)
-            if (s->replicas[g].due_ms <= s->now_ms)
-                group_replica_turn(&s->replicas[g]);
+        turn_replicas(s);
         receive_from_self(s);
         due_ms = group_link_ping(s);
         for (uint32_t g = 0; g < LIMIT_DATABASES; g++)

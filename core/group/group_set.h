@@ -67,16 +67,21 @@ struct group_set_host {
 
     /* The rest may be NULL. */
 
+    /* Like `reply` with status 0, for a reply that has come in pieces. The host may take the buffer's memory. */
+    void (*large_reply)(void *context, uint64_t token, struct buf *reply);
+
     /* Would `send` reach this worker without opening a connection? NULL: always. */
     bool (*connected)(void *context, uint16_t member, uint16_t worker);
 
-    /* Execute a request with GROUP_SCRIPT as data_request_execute() does, or return GROUP_SUSPENDED. Its
-     * database then waits, and each turn calls `resume`, which returns the same values. The arguments stay
-     * valid until then. With `cancel` the script must end at once, without using the keyspace again. */
+    /* Execute a request as data_request_execute() does, or return GROUP_SUSPENDED. Its database then waits,
+     * and each turn calls `resume`, which returns the same values. The arguments stay valid until then. With
+     * `cancel` the request must end at once, without using the keyspace again. The set calls this for requests
+     * with GROUP_SCRIPT, and for others that prove to be long. Meanwhile `pause` is the keyspace's. */
     int (*script)(void *context, uint32_t group, const struct data_keyspace *keyspace,
-                  struct buf *effects, struct slice request, bool may_write,
+                  struct buf *effects, struct slice request, uint32_t flags,
                   struct resp_out *reply);
     int (*resume)(void *context, uint32_t group, bool cancel);
+    int (*pause)(void *context, uint32_t group);
 
     /* The monotonic time at which a suspended script needs `resume` at the latest; without this callback, at
      * once. The host calls group_set_wake() if the script can go on earlier. */

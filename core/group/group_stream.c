@@ -45,6 +45,7 @@ void group_stream_free(struct group_stream *st)
     free(st->pending);
     group_wait_free(&st->waits);
     buf_free(&st->items);
+    buf_free(&st->pieces);
 }
 
 void group_stream_lose_leader(struct group_stream *st)
@@ -71,6 +72,7 @@ static void start_attempt(struct group_set *s, uint32_t group)
     st->repeated = st->fresh;
     st->received = st->reported = st->woken = 0;
     st->restart = false;
+    buf_free(&st->pieces);
     group_wait_resume_all(s, &st->waits);
     s->due_ms = 0;
     if (st->floor < st->fresh)
@@ -170,6 +172,7 @@ static void finish(struct group_set *s, struct group_stream *st, int status, str
     bool answered = is_answered(st, st->floor);
     size_t len = position_of(st, st->floor + 1);
     bool blocks = buf_head(&st->items)[0] & GROUP_BLOCKS, repeated = st->floor < st->repeated;
+    bool in_pieces = reply.len > 0 && reply.data == st->pieces.data;
 
     if (status == -ERR_UNKNOWN && !(buf_head(&st->items)[0] & GROUP_WRITE))
         status = -ERR_UNAVAILABLE;
@@ -181,8 +184,12 @@ static void finish(struct group_set *s, struct group_stream *st, int status, str
     st->fresh = group_max(st->fresh, st->floor);
     if (blocks)
         group_wait_on_answer(s, st, token, status, reply, repeated);
+    else if (!answered && in_pieces && s->host.large_reply != NULL)
+        s->host.large_reply(s->host.context, token, &st->pieces);
     else if (!answered)
         s->host.reply(s->host.context, token, status, reply);
+    if (st->pieces.data != NULL)
+        buf_free(&st->pieces);
 }
 
 void group_stream_on_leader(struct group_set *s, struct group_peer from,
@@ -240,6 +247,35 @@ int group_stream_on_answer(struct group_set *s, const struct group_msg_ANSWER *m
     st->restart |= m->woken > st->woken && !GROUP_BUG(WOKEN_NOT_COUNTED);
     s->due_ms = 0;
     return rest.len == 0 ? 0 : -ERR_FORMAT;
+}
+
+int group_stream_on_piece(struct group_set *s, const struct group_msg_PIECE *m)
+{
+    struct group_stream *st = &s->streams[m->group];
+    size_t have = buf_len(&st->pieces);
+
+    if (m->stream != st->id || m->attempt != st->attempt)
+        return 0;
+    if (m->number >= st->fresh || m->total > LIMIT_GROUP_REPLY || m->offset >= m->total ||
+        m->bytes.len > m->total - m->offset)
+        return -ERR_FORMAT;
+    st->received += m->bytes.len;
+    st->probing = false;
+    s->due_ms = 0;
+    if (m->number < st->floor || (m->number == st->floor && m->offset < have))
+        return 0;
+    /* The whole reply's room is taken at once, so that no piece is copied again. */
+    if (m->number > st->floor || (m->offset > have && !GROUP_BUG(PIECE_SKIPPED)) ||
+        buf_reserve(&st->pieces, m->total - have) == NULL) {
+        if (knows_leader(st))
+            start_attempt(s, m->group);
+        return 0;
+    }
+    (void)buf_append(&st->pieces, m->bytes.data, m->bytes.len);
+    st->probe_due_ms = s->now_ms + 2 * (uint64_t)group_retry_ms(s);
+    if (m->offset + m->bytes.len == m->total)
+        finish(s, st, 0, group_bytes(&st->pieces));
+    return 0;
 }
 
 int group_stream_on_early(struct group_set *s, const struct group_msg_EARLY *m)

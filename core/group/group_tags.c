@@ -2,12 +2,15 @@
 #include "core/group/group_tags.h"
 
 #include "base/check.h"
-#include "base/err.h"
+#include "core/planted.h"
 
 enum { ROW_TABLE = DATA_ROW_HOST, ROW_STREAM, ROW_RUN, ROW_WAITER };
 
 #define RUN_HEADER     8
 #define STREAM_NUMBERS 5
+
+/* One for each unanswered request, and far fewer for the pieces of their replies. */
+#define RUNS_MAX (2 * (uint64_t)LIMIT_GROUP_PENDING)
 
 struct table {
     uint64_t streams, horizon;
@@ -60,8 +63,7 @@ static int decode_stream(uint64_t stream, struct slice value, struct group_tags 
 {
     uint64_t n[STREAM_NUMBERS];
 
-    if (decode_numbers(value, n, STREAM_NUMBERS) != 0 || n[3] > n[4] ||
-        n[4] - n[3] > LIMIT_GROUP_PENDING + 1)
+    if (decode_numbers(value, n, STREAM_NUMBERS) != 0 || n[3] > n[4] || n[4] - n[3] > RUNS_MAX)
         return -ERR_CORRUPT;
     *tags = (struct group_tags){stream, true, n[0], n[1], n[2], n[3], n[4]};
     return 0;
@@ -138,6 +140,31 @@ int group_tags_find(struct group_rows *rows, const struct group_tags *tags,
     return -ERR_NOTFOUND;
 }
 
+int group_tags_join(struct group_rows *rows, const struct group_tags *tags,
+                    struct group_tags_cursor cursor, struct group_item *reply, struct buf *out)
+{
+    if (reply->tag != GROUP_TAGS_MORE || reply->bytes.len == 0)
+        return 0;
+    buf_clear(out);
+    while (buf_append(out, reply->bytes.data, reply->bytes.len) == 0) {
+        struct slice run;
+        uint64_t number;
+
+        if (reply->tag != GROUP_TAGS_MORE || COORD_BUG(GROUP_PIECES_NOT_JOINED)) {
+            *reply = (struct group_item){0, slice_of(buf_head(out), buf_len(out))};
+            return 0;
+        }
+        int rc = get_run(rows, tags->stream, ++cursor.run, &run);
+
+        if (rc != 0)
+            return rc;
+        run = slice_of(run.data + RUN_HEADER, run.len - RUN_HEADER);
+        if (!group_msg_take_number(&run, &number) || !group_msg_take_item(&run, reply))
+            return -ERR_CORRUPT;
+    }
+    return -ERR_NOMEM;
+}
+
 int group_tags_add(struct group_tags *tags, struct buf *run, uint64_t number,
                    struct group_item reply)
 {
@@ -145,7 +172,7 @@ int group_tags_add(struct group_tags *tags, struct buf *run, uint64_t number,
     const uint8_t *start = buf_len(run) == 0 ? head : head + RUN_HEADER;
     const uint8_t *end = varint_store(head + RUN_HEADER, number);
 
-    ASSERT(number > tags->done);
+    ASSERT(number >= tags->done);
     if (buf_append(run, start, (size_t)(end - start)) != 0)
         return -ERR_NOMEM;
     uint8_t *to = group_msg_add_item(run, reply.tag, reply.bytes.len);
@@ -252,8 +279,10 @@ int group_tags_store(struct group_rows *rows, struct group_tags *tags, struct bu
     if (rc == 0)
         rc = group_rows_put(rows, run_key(&key, tags->stream, tags->next_run++),
                             slice_of(buf_head(run), buf_len(run)));
+    buf_clear(run);
     if (rc != 0)
         return rc;
+    tags->exists = true;
     return put_numbers(
         rows, stream_key(&key, ROW_STREAM, tags->stream),
         (uint64_t[]){tags->done, tags->term, tags->time_ms, tags->first_run, tags->next_run},

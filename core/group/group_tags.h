@@ -8,7 +8,8 @@
  *                                      reply its request's number and an item (group_msg.h)
  *   waiter   0x83 stream(8) number(8)  see group_block.c
  *
- * A run holds the replies that one entry logs for a stream. It is deleted once the stream has them.
+ * A run holds the replies that one batch logs for a stream. It is deleted once the stream has them.
+ * From PROTOCOL_PIECES on, a large reply is several items with the same number, each the last of its run.
  * A full table forgets the stream that wrote longest ago. `horizon` is the latest term in which a
  * forgotten stream wrote.
  *
@@ -16,8 +17,12 @@
 #ifndef CLOCKWISE_CORE_GROUP_GROUP_TAGS_H
 #define CLOCKWISE_CORE_GROUP_GROUP_TAGS_H
 
+#include "base/err.h"
 #include "core/group/group_msg.h"
 #include "core/group/group_rows.h"
+
+/* The tag of each piece of a reply but the last. An older version takes the outcome for unknown. */
+#define GROUP_TAGS_MORE ERR_UNKNOWN
 
 /* A stream's row. */
 struct group_tags {
@@ -44,12 +49,16 @@ struct group_tags_cursor {
 int group_tags_find(struct group_rows *rows, const struct group_tags *tags,
                     struct group_tags_cursor *cursor, uint64_t number, struct group_item *reply);
 
-/* Add a reply to the run that `run` collects, and raise tags->done. `run` starts empty. */
+/* If group_tags_find() has found a first piece, make *reply the whole reply, in `out`. */
+int group_tags_join(struct group_rows *rows, const struct group_tags *tags,
+                    struct group_tags_cursor cursor, struct group_item *reply, struct buf *out);
+
+/* Add a reply or a piece to the run that `run` collects, and raise tags->done. */
 int group_tags_add(struct group_tags *tags, struct buf *run, uint64_t number,
                    struct group_item reply);
 
-/* Store the stream's row and its new run, and delete its runs below `floor`. The table has at most
- * `most` streams. */
+/* Store the stream's row and its new run, and delete its runs below `floor`. It empties `run`. The table has
+ * at most `most` streams. */
 int group_tags_store(struct group_rows *rows, struct group_tags *tags, struct buf *run,
                      uint64_t floor, uint32_t most);
 

@@ -72,7 +72,8 @@ int LLVMFuzzerTestOneInput(const uint8_t *data, size_t size)
     resp_init(&reply);
     encode(&request, data, size);
     int rc = script_runner_start(runner, &rows.keyspace, &effects,
-                                 slice_of(buf_head(&request), buf_len(&request)), true, &reply);
+                                 slice_of(buf_head(&request), buf_len(&request)),
+                                 GROUP_SCRIPT | GROUP_WRITE, &reply);
 
     while (rc == GROUP_SUSPENDED) {
         if (script_runner_due_ms(runner) > 0 &&

@@ -32,7 +32,12 @@ static struct slice make_value(const struct op *op, enum command_kind kind)
              : chance(60)           ? "%u000"
                                     : "v%u",
              op->number);
-    return history_save(slice_str(text), slice_of(padding, below(200) == 0 ? LARGE_BYTES : 0));
+    size_t len = below(200) == 0 ? LARGE_BYTES : 0;
+
+    /* A reply with such a value has three pieces. */
+    if (world.profile.slice_bytes > 0 && chance(15))
+        len = 2 * (size_t)world.profile.slice_bytes;
+    return history_save(slice_str(text), slice_of(padding, len));
 }
 
 static void add_command(struct op *op, bool writes)

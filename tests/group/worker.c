@@ -108,14 +108,15 @@ static int host_resume(void *context, uint32_t group, bool cancel)
 /* A script is an ordinary request, which stays suspended for a while after its changes. Faults aim at its
  * leader, so that some scripts are cancelled. */
 static int host_script(void *context, uint32_t group, const struct data_keyspace *keyspace,
-                       struct buf *effects, struct slice request, bool may_write,
+                       struct buf *effects, struct slice request, uint32_t flags,
                        struct resp_out *reply)
 {
     struct worker *w = context;
 
     if (w->scripts[group].suspended)
         world_fail("contract: %d.%u starts a script during another", w->node->number, w->index);
-    int result = data_request_execute_with(keyspace, effects, request, may_write, reply, NULL);
+    int result =
+        data_request_execute_with(keyspace, effects, request, flags & GROUP_WRITE, reply, NULL);
 
     if (!world.chaos || chance(30))
         return result;

@@ -136,6 +136,7 @@ struct clients {
     struct loop_timer retry, tick;
     struct loop_hook hook;
 
+    struct buf *large_reply; /* during clients_group_large_reply() */
     struct resp_out discard; /* where replies go that nobody wants */
     struct object object;    /* scratch for reading answers */
     struct buf counter;      /* likewise: see call_counter() */
@@ -167,6 +168,9 @@ void clients_reply(struct clients *c, uint64_t token, const struct coord_reply *
 /* The outcome of engine->submit(), as group_set_host.reply reports it. It runs no command and submits
  * nothing: commands that waited for it run in a deferred task of the loop. */
 void clients_group_reply(struct clients *c, uint64_t token, int status, struct slice reply);
+
+/* The same with status 0. It may take the buffer's memory instead of copying it. */
+void clients_group_large_reply(struct clients *c, uint64_t token, struct buf *reply);
 
 /* Stop accepting and reading; connections end when their replies are sent. */
 void clients_drain(struct clients *c);

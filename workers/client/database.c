@@ -246,6 +246,28 @@ void database_follow_user(struct conn *conn, const struct acl_user *now)
         conn->block.end = BLOCKING_ACL;
 }
 
+void clients_group_large_reply(struct clients *c, uint64_t token, struct buf *reply)
+{
+    c->large_reply = reply;
+    clients_group_reply(c, token, 0, slice_of(buf_head(reply), buf_len(reply)));
+    c->large_reply = NULL;
+}
+
+void database_pass_reply(struct conn *conn, struct slice reply, struct resp_out *out)
+{
+    struct buf *large = conn->clients->large_reply;
+
+    /* conn_check_reply() must be able to cut a reply that is too long. */
+    if (large == NULL || reply.data != buf_head(large) || reply.len > conn_output_limit(conn)) {
+        resp_raw(out, reply.data, reply.len);
+        return;
+    }
+    struct resp_out whole = {.buf = *large};
+
+    resp_move(out, &whole);
+    *large = whole.buf;
+}
+
 static void reply_to_cancelled(struct pending *p, struct resp_out *out)
 {
     if (p->conn->block.end == BLOCKING_TIMEOUT)
@@ -472,7 +494,7 @@ static void answer_command(struct pending *p, uint32_t database, const struct co
         return;
     }
     database_count_reply(c, command_at(p->command), p->argc, answer->object);
-    resp_raw(out, answer->object.data, answer->object.len);
+    database_pass_reply(p->conn, answer->object, out);
 }
 
 /* The command with one more argument: the patterns of the keys that the user may read. */

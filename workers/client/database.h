@@ -55,6 +55,9 @@ void database_error(const struct engine *e, uint32_t database, bool write, int s
 bool database_count_reply(struct clients *c, const struct command *command, uint32_t argc,
                           struct slice reply);
 
+/* Append the leader's whole reply to a connection's output. */
+void database_pass_reply(struct conn *conn, struct slice reply, struct resp_out *out);
+
 /* A connection has one blocking command at a time, and runs no other command until that one has ended. */
 
 /* The command has its outcome, or the connection is gone. */

@@ -450,7 +450,7 @@ static void answer_exec(struct pending *p, uint32_t database, const struct coord
     } else if (buf_len(&p->index) > 0 && !count_replies(p, elements)) {
         call_fail(p, out, "UNKNOWN outcome unknown: the leader's reply to EXEC is malformed");
     } else if (p->arg[0] == 0) {
-        resp_raw(out, answer->object.data, answer->object.len);
+        database_pass_reply(conn, answer->object, out);
     } else {
         if (buf_append(&t->replies, elements.data, elements.len) != 0)
             conn_doom(conn);

@@ -46,7 +46,7 @@ struct group_host {
     uint32_t random_left;
     struct log_limit garbage_log;
     struct group_report report;
-    struct script_runner *scripts[LIMIT_DATABASES]; /* each is made by its first script */
+    struct script_runner *scripts[LIMIT_DATABASES]; /* each is made when it is first needed */
 };
 
 /* The set's callbacks. */
@@ -79,6 +79,11 @@ static void reply_to_client(void *context, uint64_t token, int status, struct sl
     else if (status < 0)
         worker_seg_count(&w->seg, CTR_group_refused, 1);
     clients_group_reply(w->clients, token, status, reply);
+}
+
+static void large_reply_to_client(void *context, uint64_t token, struct buf *reply)
+{
+    clients_group_large_reply(((struct group_host *)context)->w->clients, token, reply);
 }
 
 static void open_replica(void *context, uint32_t group, uint64_t founding, bool create)
@@ -125,7 +130,7 @@ static void flush_messages(void *context)
 }
 
 static int start_script(void *context, uint32_t group, const struct data_keyspace *keyspace,
-                        struct buf *effects, struct slice request, bool may_write,
+                        struct buf *effects, struct slice request, uint32_t flags,
                         struct resp_out *reply)
 {
     struct group_host *h = context;
@@ -135,12 +140,17 @@ static int start_script(void *context, uint32_t group, const struct data_keyspac
         resp_error(reply, "OOM the server is out of memory; nothing was changed");
         return -ERR_NOMEM;
     }
-    return script_runner_start(h->scripts[group], keyspace, effects, request, may_write, reply);
+    return script_runner_start(h->scripts[group], keyspace, effects, request, flags, reply);
 }
 
 static int resume_script(void *context, uint32_t group, bool cancel)
 {
     return script_runner_resume(((struct group_host *)context)->scripts[group], cancel);
+}
+
+static int pause_script(void *context, uint32_t group)
+{
+    return script_runner_pause(((struct group_host *)context)->scripts[group]);
 }
 
 static uint64_t resume_script_ms(void *context, uint32_t group)
@@ -352,6 +362,7 @@ static int open_set(struct group_host *h)
         .context = h,
         .send = send_message,
         .reply = reply_to_client,
+        .large_reply = large_reply_to_client,
         .open = open_replica,
         .close = close_replica,
         .random_bits = random_bits,
@@ -361,6 +372,7 @@ static int open_set(struct group_host *h)
         .connected = is_connected,
         .script = start_script,
         .resume = resume_script,
+        .pause = pause_script,
         .resume_ms = resume_script_ms,
         .defer = defer_reads,
         .block = block_reads,

@@ -43,20 +43,21 @@ struct script_runner {
     const struct data_keyspace *keyspace;
     struct buf *effects;
     struct slice request;
-    bool may_write;
+    uint32_t flags;
+    bool cancelled;
     struct resp_out *reply;
     int result;
     uint64_t slice_started_us, used_us;
     size_t published; /* bytes */
 
     /* The current script. */
-    struct data_txn *txn;
+    struct data_txn *txn; /* NULL outside EVAL, EVALSHA and SCRIPT */
     bool read_only;
 };
 
 /* Time. */
 
-/* A request is suspended only here, inside a script command, so r->txn is valid meanwhile. */
+/* In a script's command this runs on the interpreter's stack, which is then suspended with the request's. */
 static void suspend(struct script_runner *r)
 {
     script_stack_pause(r->stack);
@@ -68,11 +69,16 @@ static void charge(struct script_runner *r, uint64_t elapsed_us)
     r->used_us += elapsed_us < SLICE_CHARGED_US ? elapsed_us : SLICE_CHARGED_US;
 }
 
+static bool slice_is_over(const struct script_runner *r)
+{
+    return clock_mono_us() - r->slice_started_us >= SLICE_US;
+}
+
 static bool must_pause(void *arg)
 {
     const struct script_runner *r = arg;
 
-    return r->txn->error != 0 || clock_mono_us() - r->slice_started_us >= SLICE_US;
+    return r->txn->error != 0 || slice_is_over(r);
 }
 
 static bool pause_script(void *arg)
@@ -449,11 +455,12 @@ static bool run_command(void *arg, struct data_txn *txn, uint32_t argc, const st
     if (c == NULL || !(c->flags & CMD_SCRIPT) || !command_arity_ok(c, argc))
         return false;
     r->txn = txn;
-    r->read_only = !r->may_write || c->flags & CMD_READONLY;
+    r->read_only = !(r->flags & GROUP_WRITE) || c->flags & CMD_READONLY;
     if (command_is_sub(c))
         script(r, argc, argv, reply);
     else
         eval(r, strncmp(c->name, "evalsha", 7) == 0, argc, argv, reply);
+    r->txn = NULL;
     return true;
 }
 
@@ -482,13 +489,26 @@ static bool take_user(struct script_runner *r, struct slice rules)
     return valid;
 }
 
+static bool take_rules(struct script_runner *r, struct slice *request)
+{
+    const uint8_t *end = request->data + request->len;
+    uint64_t len;
+    const uint8_t *rules = varint_load(request->data, end, &len);
+
+    if (rules == NULL || len > (size_t)(end - rules))
+        return false;
+    *request = slice_of(rules + len, (size_t)(end - rules) - len);
+    return take_user(r, slice_of(rules, len));
+}
+
 static void run_request(void *arg)
 {
     struct script_runner *r = arg;
+    const struct data_request_extension scripts = {r, run_command};
 
     r->result =
-        data_request_execute_with(r->keyspace, r->effects, r->request, r->may_write, r->reply,
-                                  &(struct data_request_extension){r, run_command});
+        data_request_execute_with(r->keyspace, r->effects, r->request, r->flags & GROUP_WRITE,
+                                  r->reply, r->flags & GROUP_SCRIPT ? &scripts : NULL);
 }
 
 struct script_runner *script_runner_new(const struct engine *engine, int wake_fd)
@@ -518,21 +538,17 @@ void script_runner_free(struct script_runner *r)
 }
 
 int script_runner_start(struct script_runner *r, const struct data_keyspace *keyspace,
-                        struct buf *effects, struct slice request, bool may_write,
+                        struct buf *effects, struct slice request, uint32_t flags,
                         struct resp_out *reply)
 {
-    const uint8_t *end = request.data + request.len;
-    uint64_t len;
-    const uint8_t *rules = varint_load(request.data, end, &len);
-
-    if (rules == NULL || len > (size_t)(end - rules) || !take_user(r, slice_of(rules, len))) {
+    if (flags & GROUP_SCRIPT && !take_rules(r, &request)) {
         resp_error(reply, "ERR the leader cannot apply this user's ACL rules; nothing was changed");
         return -ERR_FORMAT;
     }
     r->keyspace = keyspace;
     r->effects = effects;
-    r->request = slice_of(rules + len, (size_t)(end - rules) - len);
-    r->may_write = may_write;
+    r->request = request;
+    r->flags = flags;
     r->published = 0;
     r->reply = reply;
     r->used_us = 0;
@@ -542,12 +558,25 @@ int script_runner_start(struct script_runner *r, const struct data_keyspace *key
 
 int script_runner_resume(struct script_runner *r, bool cancel)
 {
-    if (cancel)
+    r->cancelled = cancel;
+    if (cancel && r->txn != NULL)
         data_script_fail(r->txn, -ERR_CLOSED, TOO_LONG);
     return script_stack_enter(r->stack) ? r->result : GROUP_SUSPENDED;
 }
 
+int script_runner_pause(struct script_runner *r)
+{
+    if (!slice_is_over(r))
+        return 0;
+    if (r->txn != NULL)
+        (void)pause_script(r); /* the transaction keeps a failure */
+    else
+        suspend(r);
+    return r->cancelled ? -ERR_CLOSED : DATA_PAUSED;
+}
+
 uint64_t script_runner_due_ms(const struct script_runner *r)
 {
-    return script_vm_is_away(r->vm) ? r->slice_started_us / 1000 + AWAY_CHECK_MS : 0;
+    return r->txn != NULL && script_vm_is_away(r->vm) ? r->slice_started_us / 1000 + AWAY_CHECK_MS
+                                                      : 0;
 }

@@ -1,6 +1,6 @@
-/* Executes the requests of one database that contain EVAL, EVALSHA or SCRIPT, at its leader. A request runs
- * for about a millisecond at a time, or on a background thread, so that the worker goes on serving
- * everything else.
+/* Executes the requests of one database that contain EVAL, EVALSHA or SCRIPT, or that are long, at its leader.
+ * A request runs for about a millisecond at a time, or on a background thread, so that the worker goes on
+ * serving everything else. With GROUP_SCRIPT it has this form:
  *
  *   request   the length of the rules (varint), the rules, a request of core/data/data_request.h
  *   rules     the caller's ACL rules, separated by spaces; empty if it may do everything */
@@ -19,11 +19,12 @@ struct script_runner *script_runner_new(const struct engine *engine, int wake_fd
 /* No request may be suspended. Waits until the thread has stopped a cancelled script. */
 void script_runner_free(struct script_runner *r);
 
-/* The callbacks `script`, `resume` and `resume_ms` of struct group_set_host. */
+/* The callbacks `script`, `resume`, `pause` and `resume_ms` of struct group_set_host. */
 int script_runner_start(struct script_runner *r, const struct data_keyspace *keyspace,
-                        struct buf *effects, struct slice request, bool may_write,
+                        struct buf *effects, struct slice request, uint32_t flags,
                         struct resp_out *reply);
 int script_runner_resume(struct script_runner *r, bool cancel);
+int script_runner_pause(struct script_runner *r);
 uint64_t script_runner_due_ms(const struct script_runner *r);
 
 #endif

@@ -1,0 +1,73 @@
+#!/usr/bin/env python3
+"""Commands that take long and replies that are large, in a linearizable database."""
+import select
+
+from lib import Cluster, Error, case, equal, finish
+from lib_failover import NODES, OPTIONS, connect, healthy_leader, others
+
+ELEMENTS = 60_000
+cluster = Cluster(nodes=3, workers=2, options=[*OPTIONS, "script_timeout=50s", "flush_age=100ms"])
+elements = [b"%020d" % (i * 7919 % ELEMENTS) for i in range(ELEMENTS)]
+
+
+def outcome(r):
+    try:
+        return r.read()
+    except Error as error:
+        return str(error)
+
+
+@case
+def long_commands_are_answered_through_every_worker_in_order():
+    with connect(cluster, healthy_leader(cluster)) as r:
+        equal(r("RPUSH", "list", *elements), ELEMENTS)
+    for k, worker in zip(NODES, (0, 1, 0)):
+        with connect(cluster, k, worker) as r:
+            counter = f"n{k}"
+            replies = r.pipeline([("INCR", counter), ("LRANGE", "list", 0, -1), ("INCR", counter),
+                                  ("EVAL", "return redis.call('SORT', 'list')", 0), ("GET", counter)])
+            assert replies == [1, elements, 2, sorted(elements), b"2"], k
+            replies = r.pipeline([("MULTI",), ("INCR", counter), ("LRANGE", "list", 0, -1), ("EXEC",)])
+            assert replies[-1] == [3, elements], k
+
+
+@case
+def the_leaders_worker_serves_others_during_a_slow_pattern():
+    leader = healthy_leader(cluster)
+    pattern = "*" + "a" * 1000 + "b"
+    with connect(cluster, leader) as r:
+        r("MSET", *(word for i in range(100) for word in (f"{'a' * 2000}{i}", 1)))
+    for command in (("KEYS", pattern), ("EVAL", "return redis.call('KEYS', ARGV[1])", 0, pattern)):
+        with connect(cluster, leader, 0) as busy, connect(cluster, leader, 0) as r, connect(cluster, leader, 1) as s:
+            served = 0
+            busy.send(*command)
+            while not select.select([busy.sock], [], [], 0)[0]:
+                served += r("PING") == s("PING") == "PONG"
+            assert "reads or" in outcome(busy), command[0]
+            assert served > 3, (command[0], served)
+
+
+@case
+def a_failed_command_stops_a_script_that_holds_a_large_value():
+    script = "local large = ('x'):rep(2^22) redis.call('SET', 'undone', 1) pcall(redis.call, 'SRANDMEMBER', 's', -1e10)"
+    with connect(cluster, healthy_leader(cluster)) as r:
+        r("SADD", "s", "a")
+        for _ in range(5):
+            r.send("EVAL", script, 0)
+            assert "nothing was changed" in outcome(r)
+        equal(r("GET", "undone"), None)
+
+
+@case
+def large_replies_of_writes_survive_the_leader():
+    script = "local n = redis.call('INCR', 'runs') return {n, (n .. ','):rep(1000):rep(400)}"
+    leader = healthy_leader(cluster)
+    with connect(cluster, others(leader)[0]) as r:
+        r.sock.sendall(r.encode(("EVAL", script, 0)) * 30)
+        for n in range(1, 31):
+            assert r.read() == [n, b"%d," % n * 400_000], n
+            if n == 1:
+                cluster.run("kill", leader)
+
+
+finish()
