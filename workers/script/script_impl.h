@@ -38,8 +38,9 @@ struct script_vm {
     size_t used, collected; /* bytes now, and after the last full collection */
     size_t largest;         /* allocation of this script */
     uint32_t large_blocks;  /* live allocations that keep the script off the loop */
-    bool large_string;      /* this script has had a string that does the same */
-    void *new_block;        /* the last allocation, if it may be such a string */
+    uint32_t strings[64];   /* live long strings, by the highest bit of their size */
+    size_t string_orders;   /* those bits */
+    void *new_block; /* the last allocation, which may be such a string unless its size is 0 */
     size_t new_block_size;
     bool must_allocate; /* a library would leak memory of its own on an error */
     bool spoiled;       /* the interpreter must not run another script */

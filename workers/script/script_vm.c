@@ -17,6 +17,8 @@
  * bounds how long a stopped script goes on. */
 #define LOOP_HOOK_BYTES   ((size_t)512 << 10)
 #define THREAD_HOOK_BYTES ((size_t)128 << 20)
+/* Shorter strings do not make the hook run more often. */
+#define LONG_STRING_BYTES (LOOP_HOOK_BYTES / HOOK_INSTRUCTIONS)
 /* At these sizes the slowest operation takes a few milliseconds: a comparison of zero bytes, a traversal, and
  * the collector's atomic phase. */
 #define LARGE_STRING_BYTES ((size_t)128 << 10)
@@ -28,13 +30,46 @@
 #define COPY_BYTES   ((size_t)64 << 10) /* of the input, between two checks of the time */
 #define SOURCE_BYTES 256                /* that the compiler reads between two checks */
 
-/* A string's block has a header that ends with its length, then its bytes and a zero (Lua 5.1's lobject.h). */
+/* Long strings. Lua keeps one copy of equal strings, so a script can get the garbage of an earlier one without
+ * allocating it. Tables have a higher limit, because scripts that run a command for each element are common. */
+
+/* A string's block has this header, then its bytes and a zero (Lua 5.1's lobject.h). */
 struct string_header {
     void *next;
     uint8_t type, marked, reserved;
     unsigned hash;
     size_t len;
 };
+
+/* Lua does not tell the allocator what a block is for. A table that imitates a string only skews the counts. */
+static void count_string(struct script_vm *vm, const void *block, size_t size, bool live)
+{
+    const struct string_header *header = block;
+
+    if (size <= LONG_STRING_BYTES || sizeof *header + header->len + 1 != size)
+        return;
+    unsigned order = 63 - (unsigned)__builtin_clzll(size);
+
+    if (live)
+        vm->strings[order]++;
+    else if (vm->strings[order] > 0)
+        vm->strings[order]--;
+    vm->string_orders &= ~((size_t)1 << order);
+    vm->string_orders |= (size_t)(vm->strings[order] > 0) << order;
+}
+
+/* Lua fills in a new block before it allocates again or runs an instruction. */
+static void count_new_block(struct script_vm *vm)
+{
+    count_string(vm, vm->new_block, vm->new_block_size, true);
+    vm->new_block_size = 0;
+}
+
+static bool has_large_values(struct script_vm *vm)
+{
+    count_new_block(vm);
+    return vm->string_orders >= LARGE_STRING_BYTES || vm->large_blocks > 0;
+}
 
 /* Time. */
 
@@ -78,21 +113,9 @@ void script_vm_enter_loop(lua_State *lua)
     vm->called = true;
 }
 
-/* Lua does not say what a block is for, so a new one is inspected once Lua has filled it in. Scripts that run a
- * command for each element of a table are common, so tables have a higher limit than strings. */
-static void inspect_new_block(struct script_vm *vm)
-{
-    const struct string_header *header = vm->new_block;
-
-    if (header != NULL && sizeof *header + header->len + 1 == vm->new_block_size)
-        vm->large_string = true;
-    vm->new_block = NULL;
-}
-
 static void yield_to_loop(struct script_vm *vm)
 {
-    inspect_new_block(vm);
-    bool large = vm->large_string || vm->large_blocks > 0 || vm->used > LARGE_HEAP_BYTES;
+    bool large = has_large_values(vm) || vm->used > LARGE_HEAP_BYTES;
 
     if (!large && !vm->env.must_pause(vm->env.arg))
         return;
@@ -146,10 +169,11 @@ static void *allocate(void *arg, void *old, size_t old_size, size_t size)
     struct script_vm *vm = arg;
     void *memory = NULL;
 
-    inspect_new_block(vm);
+    count_new_block(vm);
     if (vm->running && !may_allocate(vm, old_size, size))
         return NULL;
     if (size == 0) {
+        count_string(vm, old, old_size, false);
         free(old);
     } else if ((memory = realloc(old, size)) == NULL) {
         if (vm->running && vm->end == SCRIPT_REPLIED)
@@ -159,7 +183,7 @@ static void *allocate(void *arg, void *old, size_t old_size, size_t size)
     vm->used += size - old_size;
     vm->large_blocks += size > LARGE_TABLE_BYTES;
     vm->large_blocks -= old_size > LARGE_TABLE_BYTES;
-    if (old == NULL && size > LARGE_STRING_BYTES) {
+    if (old == NULL && size > LONG_STRING_BYTES) {
         vm->new_block = memset(memory, 0, sizeof(struct string_header));
         vm->new_block_size = size;
     }
@@ -199,6 +223,8 @@ static void close_lua(struct script_vm *vm)
     if (vm->lua != NULL)
         lua_close(vm->lua);
     ASSERT(vm->used == 0 && vm->large_blocks == 0);
+    memset(vm->strings, 0, sizeof vm->strings);
+    vm->string_orders = 0;
     vm->lua = NULL;
     vm->spoiled = false;
     vm->collected = vm->cached = 0;
@@ -380,9 +406,7 @@ static void execute(struct script_vm *vm)
     vm->protocol = 2;
     vm->error_line = 1;
     vm->interval = 0;
-    vm->largest = vm->run.body.len; /* its constants may be cached */
-    vm->large_string = vm->largest > LARGE_STRING_BYTES;
-    vm->new_block = NULL;
+    vm->largest = vm->string_orders; /* about the size of the longest string */
     vm->called = true;
     rand_seed(&vm->rand, vm->env.seed);
     if (vm->lua == NULL) {
@@ -400,9 +424,9 @@ static void execute(struct script_vm *vm)
     vm->spoiled |= vm->end != SCRIPT_REPLIED;
 }
 
-static bool too_large_to_keep(const struct script_vm *vm)
+static bool too_large_to_keep(struct script_vm *vm)
 {
-    return vm->used > IDLE_BYTES || vm->large_blocks > 0;
+    return has_large_values(vm) || vm->used > IDLE_BYTES;
 }
 
 static void reset_buffer(struct buf *b)
@@ -418,7 +442,7 @@ static void reset_reply(struct resp_out *reply)
     reply->failed = false;
 }
 
-static bool cleanup_is_long(const struct script_vm *vm)
+static bool cleanup_is_long(struct script_vm *vm)
 {
     size_t buffers =
         vm->input.capacity + vm->bytes.capacity + resp_len(&vm->reply) + resp_len(&vm->output);

@@ -228,6 +228,23 @@ static void work_on_large_values_runs_in_the_background_also_after_a_command(voi
         assert_runs_in_background(scripts[i]);
 }
 
+static void strings_that_an_earlier_script_has_left_count_too(void **state)
+{
+    char *large = repeated("", "0", 500000, ""), *medium = repeated("", "0", 120000, "");
+
+    (void)state;
+    for (int round = 0; round < 3; round++) {
+        run_with("for i = 1, 4000 do local _ = ARGV[1] < 'y' end", slice_str(medium));
+        assert_in_range(loop.checks, 2000, 100000);
+    }
+    for (int round = 0; round < 3; round++) {
+        run_with("for i = 1, 4000 do local _ = ARGV[1] < 'y' end", slice_str(large));
+        assert_in_range(loop.checks, 0, 200);
+    }
+    free(large);
+    free(medium);
+}
+
 static void a_script_returns_to_the_loop_for_each_command(void **state)
 {
     (void)state;
@@ -304,6 +321,7 @@ int main(void)
         CASE(an_ordinary_script_never_leaves_the_loop),
         CASE(the_time_is_checked_more_often_beside_longer_values),
         CASE(work_on_large_values_runs_in_the_background_also_after_a_command),
+        CASE(strings_that_an_earlier_script_has_left_count_too),
         CASE(a_script_returns_to_the_loop_for_each_command),
         CASE(a_command_for_each_element_of_a_long_table_needs_no_thread),
         CASE(a_script_that_only_computes_leaves_the_loop_after_two_slices),
