@@ -766,6 +766,8 @@ static void move(struct collection *c, uint64_t id, double old_score, struct ite
 
 void collection_add(struct collection *c, struct item item)
 {
+    if (!collection_ok(c))
+        return;
     if (is_lent(c)) {
         lent_put(c, item);
         return;

@@ -54,6 +54,8 @@ static const double *parse_scores(struct data_call *call, uint32_t first)
     double *scores = (void *)data_txn_scratch(call->txn, count * sizeof *scores);
 
     for (uint32_t i = 0; scores != NULL && i < count; i++) {
+        if (!data_call_pause_for(call, first + 2 * i))
+            return NULL;
         if (!number_parse_double(call->argv[first + 2 * i], &scores[i])) {
             data_call_error(call, DATA_NOT_FLOAT);
             return NULL;
@@ -110,7 +112,7 @@ static void add(struct data_call *call, bool incr)
         !open_zset(call, &zset))
         return;
     call->txn->increments = zadd.incr;
-    for (uint32_t i = zadd.first; i < call->argc; i += 2) {
+    for (uint32_t i = zadd.first; i < call->argc && collection_ok(&zset); i += 2) {
         item = (struct item){.member = call->argv[i + 1], .score = *scores++};
         applied = add_member(&zset, &zadd, &item);
     }

@@ -117,4 +117,11 @@ bool data_call_expiry(struct data_call *call, uint32_t i, enum data_time_unit un
 /* Set the expiry of a key that exists and save it. If the time is not in the future, delete it. */
 void data_call_set_expiry(struct data_call *call, struct data_key *key, int64_t expiry_ms);
 
+/* data_txn_pause() for a loop that is about to parse or hash argument i. */
+static inline bool data_call_pause_for(struct data_call *call, uint32_t i)
+{
+    call->txn->work += call->argv[i].len;
+    return data_txn_pause(call->txn);
+}
+
 #endif

@@ -432,7 +432,7 @@ static bool check_fields(struct data_call *call, size_t *replies, size_t *size)
 {
     struct field field = {0};
 
-    for (uint32_t i = 2; i < call->argc;) {
+    for (uint32_t i = 2; i < call->argc && data_txn_pause(call->txn);) {
         if (!parse_field(call, &i, &field))
             return false;
         size_t end = ((size_t)field.offset + field.width + 7) / 8;

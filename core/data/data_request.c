@@ -8,7 +8,8 @@
 
 #include <stdlib.h>
 
-#define FEW_ARGUMENTS 16
+#define PAUSE_ARGUMENTS 512 /* decoding this many counts as one row access */
+#define FEW_ARGUMENTS   16
 
 static int add_number(struct buf *out, uint64_t number)
 {
@@ -136,7 +137,8 @@ static void run_command(struct data_txn *txn, struct slice *rest, bool may_write
         return;
     }
     while (taken < argc && take_string(rest, &argv[taken]))
-        taken++;
+        if (++taken % PAUSE_ARGUMENTS == 0)
+            data_txn_pause(txn);
     const struct data_command *command =
         taken == argc ? data_command_lookup((uint32_t)argc, argv) : NULL;
     if (command != NULL && (may_write || !command->writes))

@@ -23,7 +23,8 @@ static bool parse_geoadd(struct data_call *call, struct geoadd *add)
     if (add->first == call->argc || (call->argc - add->first) % 3 != 0 || (add->nx && add->xx))
         return data_call_error(call, DATA_SYNTAX_ERROR);
     for (uint32_t i = add->first; i < call->argc; i += 3) {
-        if (!geo_call_point(call, i, &point))
+        if (!data_call_pause_for(call, i) || !data_call_pause_for(call, i + 1) ||
+            !geo_call_point(call, i, &point))
             return false;
     }
     return true;
@@ -38,7 +39,8 @@ void data_cmd_geoadd(struct data_call *call)
 
     if (!parse_geoadd(call, &add) || !collection_open(call, 1, DATA_ZSET, &zset))
         return;
-    for (uint32_t i = add.first; i < call->argc && geo_call_point(call, i, &point); i += 3) {
+    for (uint32_t i = add.first;
+         i < call->argc && collection_ok(&zset) && geo_call_point(call, i, &point); i += 3) {
         struct item item = {.member = call->argv[i + 2], .score = geo_score(point)}, old;
         bool exists = collection_find(&zset, item.member, &old);
 

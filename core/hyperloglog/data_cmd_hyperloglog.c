@@ -75,7 +75,7 @@ void data_cmd_pfadd(struct data_call *call)
     if (!open_counter(call, 1, &c))
         return;
     bool changed = !c.key.stored;
-    for (uint32_t i = 2; i < call->argc && data_txn_pause(call->txn); i++)
+    for (uint32_t i = 2; i < call->argc && data_call_pause_for(call, i); i++)
         changed |= hyperloglog_add(&c.h, call->argv[i]);
     if (changed)
         save_addition(call->txn, &c);

@@ -28,7 +28,7 @@ void data_cmd_xack(struct data_call *call)
         return;
     data_call_note_read(call, &s.key);
     bool exists = stream_group_find(&s, call->argv[2], &group);
-    for (uint32_t i = 3; exists && i < call->argc; i++) {
+    for (uint32_t i = 3; exists && i < call->argc && data_txn_pause(call->txn); i++) {
         if (!stream_id_argument(call, i, &id))
             return;
     }

@@ -208,7 +208,7 @@ void data_cmd_xdel(struct data_call *call)
 
     if (!stream_open(call, 1, &s))
         return;
-    for (uint32_t i = 2; i < call->argc && s.key.stored; i++) {
+    for (uint32_t i = 2; i < call->argc && s.key.stored && data_txn_pause(call->txn); i++) {
         if (!stream_id_argument(call, i, &id))
             return;
     }

@@ -2,7 +2,7 @@
 #include "tests/unit/kit/data_test_kit.h"
 
 #define ELEMENTS   1500
-#define ARGUMENTS  3000
+#define ARGUMENTS  3002
 #define PAUSE_WORK 4096
 
 /* A sort counts its comparisons in advance. */
@@ -70,6 +70,8 @@ static void long_commands_pause_often_with_the_same_reply_and_effects(void **sta
         "keys *0000000000000000000000000000000000000000x",
         "smismember small a ...",
         "sadd small a ...",
+        "zadd few 1 ...",
+        "geoadd few 1 ...",
         "pfadd counter a ...",
         "get string",
         "bitop not inverse string",
