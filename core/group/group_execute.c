@@ -5,7 +5,6 @@
 
 #include "core/data/data_change.h"
 #include "core/data/data_request.h"
-#include "core/data/data_script.h"
 #include "core/group/group_part.h"
 #include "core/protocol.h"
 
@@ -23,11 +22,6 @@
 #define COLD_TRIAL_SLICES 128
 /* No batch starts while the rows of entries that are not applied take this much memory. */
 #define SPECULATION_BYTES ((size_t)16 << 20)
-
-#define SWEEP_AFTER_WRITE_MS 100
-#define SWEEP_AT_LEAST_MS    1000 /* while keys can expire, because the wall clock may jump */
-#define SWEEP_LEASES_MS      20   /* leases that end within this time share an entry */
-#define SWEEP_STEPS          4
 
 /* A batch drops its messages for subscribers beyond this many bytes. */
 #define MESSAGE_BYTES LIMIT_DATA_EFFECTS
@@ -91,18 +85,12 @@ static uint64_t random_bits(void *batch)
     return host->random_bits(host->context);
 }
 
-static void note_error(struct group_batch *b, int rc)
-{
-    if (b->error == 0)
-        b->error = rc;
-}
-
 static void add_item(struct group_batch *b, struct buf *out, struct group_item item)
 {
     uint8_t *to = group_msg_add_item(out, item.tag, item.bytes.len);
 
     if (to == NULL)
-        note_error(b, -ERR_NOMEM);
+        group_note_error(b, -ERR_NOMEM);
     else if (item.bytes.len > 0)
         memcpy(to, item.bytes.data, item.bytes.len);
 }
@@ -176,7 +164,7 @@ static struct slice add_reply(struct group_batch *b, struct buf *replies)
     uint8_t *to = group_msg_add_item(replies, 0, len);
 
     if (to == NULL) {
-        note_error(b, -ERR_NOMEM);
+        group_note_error(b, -ERR_NOMEM);
         return slice_of(NULL, 0);
     }
     resp_read(reply, to, len);
@@ -210,7 +198,7 @@ static void end_request(struct group_batch *b, int rc)
     if (b->suspended || b->cold.misses > 0)
         return;
     if (rc == -ERR_CORRUPT || l->reply.failed) {
-        note_error(b, rc == -ERR_CORRUPT ? rc : -ERR_NOMEM);
+        group_note_error(b, rc == -ERR_CORRUPT ? rc : -ERR_NOMEM);
         l->reply.failed = false;
         return;
     }
@@ -233,8 +221,9 @@ static void end_request(struct group_batch *b, int rc)
 
     note_changes(b, group_bytes(&l->effects));
     if (logged && b->error == 0 && !(in_pieces && whole))
-        note_error(b, group_tags_add(&b->tags, &l->run, b->number,
-                                     whole ? outcome : (struct group_item){.tag = ERR_UNKNOWN}));
+        group_note_error(b,
+                         group_tags_add(&b->tags, &l->run, b->number,
+                                        whole ? outcome : (struct group_item){.tag = ERR_UNKNOWN}));
 }
 
 /* A backup changes the leader's memory, so it cannot be executed again. */
@@ -277,7 +266,7 @@ static void execute_by_host(struct group_batch *b, struct slice request)
     group_execute_begin(b);
     /* The session's buffer can change while the request is suspended. */
     buf_clear(&l->script);
-    note_error(b, buf_append(&l->script, request.data, request.len));
+    group_note_error(b, buf_append(&l->script, request.data, request.len));
     if (b->error != 0)
         return;
     b->hosted = true;
@@ -314,9 +303,9 @@ static bool answer_again(struct group_batch *b, struct group_session *session)
         if (rc == 0)
             outcome = logged;
         else if (rc != -ERR_NOTFOUND)
-            note_error(b, rc);
+            group_note_error(b, rc);
     } else if (!tags->exists && number < session->repeated && !GROUP_BUG(EVICTED_STREAM)) {
-        note_error(b, group_tags_horizon(b->rows, &horizon));
+        group_note_error(b, group_tags_horizon(b->rows, &horizon));
         if (b->error == 0 && horizon < session->first_term)
             return false;
     } else {
@@ -332,7 +321,7 @@ static struct group_held *hold(struct group_batch *b, struct group_session *sess
     struct group_held *held = malloc(sizeof *held);
 
     if (held == NULL) {
-        note_error(b, -ERR_NOMEM);
+        group_note_error(b, -ERR_NOMEM);
         return NULL;
     }
     *held = (struct group_held){.session = session};
@@ -360,7 +349,7 @@ static bool serve_waiter(struct group_batch *b, struct group_waiter *waiter,
         watches ? group_watch_retry(b, waiter) : group_block_retry(b, waiter, key->id);
 
     if (l->reply.failed)
-        note_error(b, -ERR_NOMEM);
+        group_note_error(b, -ERR_NOMEM);
     l->reply.failed = false;
     if (result != GROUP_RETRY_SERVED)
         undo_transaction(b);
@@ -371,8 +360,8 @@ static bool serve_waiter(struct group_batch *b, struct group_waiter *waiter,
     struct slice reply = add_reply(b, &replies);
 
     if (!watches && result != GROUP_RETRY_ENDED && b->error == 0)
-        note_error(b, group_block_log(b, waiter, reply));
-    if (b->error != 0 || reserve(b, transaction_bytes(b), true) != 0 ||
+        group_note_error(b, group_block_log(b, waiter, reply));
+    if (b->error != 0 || group_execute_reserve(b) != 0 ||
         (held = hold(b, waiter->session)) == NULL) {
         undo_transaction(b);
         buf_free(&replies);
@@ -398,7 +387,7 @@ static void serve_waiters(struct group_batch *b)
            b->set->now_ms >= l->wake_ms && (key = group_waiters_ready(&l->waiters)) != NULL) {
         enum data_type type;
 
-        note_error(b, data_wait_key_type(&b->keyspace, key->id, &type));
+        group_note_error(b, data_wait_key_type(&b->keyspace, key->id, &type));
         struct group_waiter *waiter = b->error == 0 ? group_waiters_next(key, type) : NULL;
 
         if (waiter != NULL && !serve_waiter(b, waiter, key)) {
@@ -420,7 +409,7 @@ static void end_session(struct group_batch *b)
     buf_shrink(&session->items, GROUP_BUFFER_KEEP / 16);
     group_lead_wait(b->lead, session);
     if (b->error == 0 && buf_len(&b->lead->run) > 0)
-        note_error(b, group_execute_store_run(b));
+        group_note_error(b, group_execute_store_run(b));
 }
 
 /* Execute a session's next requests, until one has to wait for the disk. */
@@ -445,7 +434,7 @@ static void execute_session(struct group_batch *b, struct group_session *session
         b->number = session->first++;
         b->flags = request.tag;
         if (tagged && !loaded)
-            note_error(b, group_tags_load(b->rows, session->stream, &b->tags));
+            group_note_error(b, group_tags_load(b->rows, session->stream, &b->tags));
         loaded |= tagged;
         if (turn == GROUP_COLD_ANSWERED)
             add_item(b, &held->replies, (struct group_item){.tag = ERR_COLD});
@@ -462,85 +451,6 @@ static void execute_session(struct group_batch *b, struct group_session *session
         group_cold_probe(b, session);
     if (!b->suspended)
         end_session(b);
-}
-
-/* Background steps. */
-
-static void begin_step(struct group_batch *b, struct data_txn *txn)
-{
-    begin_transaction(b);
-    data_begin(txn, &b->keyspace, &b->lead->effects);
-}
-
-/* Returns false, with the step undone, if it failed or the disk has no room for it. */
-static bool end_step(struct group_batch *b, struct data_txn *txn)
-{
-    int rc = data_end(txn);
-
-    if (rc == -ERR_CORRUPT)
-        note_error(b, rc);
-    if (rc == 0 && reserve(b, transaction_bytes(b), true) == 0) {
-        group_waiters_note(&b->lead->waiters, group_bytes(&b->lead->effects), NULL);
-        return true;
-    }
-    undo_transaction(b);
-    return false;
-}
-
-/* After a forced recovery, revisions must exceed all that the lost members may have issued. */
-static void check_era(struct group_batch *b)
-{
-    struct data_txn txn;
-
-    begin_step(b, &txn);
-    uint32_t era = (uint32_t)group_min(raft_era_number(b->lead->era) - 1 + txn.state.restore_eras,
-                                       DATA_ERAS - 1);
-
-    if (era > txn.state.revision >> DATA_COUNTER_BITS)
-        data_start_era(&txn, era);
-    if (!end_step(b, &txn))
-        note_error(b, -ERR_AGAIN);
-}
-
-/* A lease with many keys needs all the room of a transaction. Returns the delay until the next step. */
-static uint64_t sweep_leases(struct group_batch *b, uint32_t most)
-{
-    struct data_txn txn;
-
-    begin_step(b, &txn);
-    uint64_t delay_ms = data_lease_step(&txn, most);
-
-    return end_step(b, &txn) ? delay_ms : SWEEP_AT_LEAST_MS;
-}
-
-/* Delete expired keys and leases, the rows of deleted values, and old changes. Returns the delay until the next sweep. */
-static uint64_t sweep(struct group_batch *b)
-{
-    for (unsigned step = 0; step < SWEEP_STEPS && b->logged < b->set->options.batch_bytes; step++) {
-        uint32_t most = group_cold_begin_step(b);
-        struct data_txn txn;
-
-        begin_step(b, &txn);
-        uint64_t expiry_ms = data_expire_step(&txn, most);
-        bool garbage = data_change_trim(&txn, most);
-
-        garbage |= data_reclaim_step(&txn, most) || data_script_reclaim(&txn, most);
-
-        group_cold_end_step(b);
-        if (!end_step(b, &txn))
-            return SWEEP_AT_LEAST_MS;
-        uint64_t lease_ms = txn.state.leases > 0 ? sweep_leases(b, most) : GROUP_NEVER;
-
-        if (garbage || lease_ms == 0 || (expiry_ms != 0 && expiry_ms <= txn.state.time_ms))
-            continue;
-        lease_ms = group_max(lease_ms, SWEEP_LEASES_MS);
-        if (expiry_ms == 0)
-            return lease_ms;
-        /* Keys that expire close together share an entry. */
-        return group_min(lease_ms, group_max(group_min(expiry_ms - b->time_ms, SWEEP_AT_LEAST_MS),
-                                             SWEEP_AFTER_WRITE_MS));
-    }
-    return 0;
 }
 
 /* The batch. */
@@ -642,9 +552,26 @@ static void store_changes(struct group_batch *b)
         serve_waiters(b);
         group_watch_note(b);
     }
-    note_error(b, data_change_store(&b->keyspace, group_bytes(&b->lead->changes),
-                                    &b->changes_stored, 2 * (size_t)b->set->options.slice_bytes));
+    group_note_error(b, data_change_store(&b->keyspace, group_bytes(&b->lead->changes),
+                                          &b->changes_stored,
+                                          2 * (size_t)b->set->options.slice_bytes));
     b->storing = b->error == 0 && b->changes_stored < buf_len(&b->lead->changes);
+}
+
+/* They go before the replies, so that what a client publishes next cannot overtake them. */
+static void hold_messages(struct group_batch *b)
+{
+    struct group_held *first = b->first_held, *last = b->last_held;
+
+    b->first_held = NULL;
+    if (hold(b, NULL) == NULL) {
+        b->first_held = first;
+        return;
+    }
+    *b->first_held = (struct group_held){.next = first, .replies = b->lead->messages};
+    b->lead->messages = (struct buf){0};
+    if (first != NULL)
+        b->last_held = last;
 }
 
 static void finish(struct group_batch *b)
@@ -656,16 +583,14 @@ static void finish(struct group_batch *b)
         store_changes(b);
     if (b->storing)
         return;
-    if (b->error == 0 && buf_len(&l->messages) > 0 && hold(b, NULL) != NULL) {
-        b->last_held->replies = l->messages;
-        l->messages = (struct buf){0};
-    }
+    if (b->error == 0 && buf_len(&l->messages) > 0)
+        hold_messages(b);
     if (b->error == 0)
         b->error = propose(b, &ticket);
     if (b->logging)
         return;
     if (b->error != 0 || l->open_parts || group_rows_savepoint(b->rows) != b->after_sweep)
-        l->sweep_due_ms = group_min(l->sweep_due_ms, b->set->now_ms + SWEEP_AFTER_WRITE_MS);
+        l->sweep_due_ms = group_min(l->sweep_due_ms, b->set->now_ms + GROUP_SWEEP_SOON_MS);
     if (b->error == 0)
         group_watch_settle(b);
     group_buffer_reset(&l->changes);
@@ -740,9 +665,9 @@ static void start_batch(struct group_replica *r)
     r->rows.index = status.last_index + 1;
     prepare_coordination(b);
     if (!l->era_checked)
-        check_era(b);
+        group_sweep_era(b);
     if (b->error == 0 && s->now_ms >= l->sweep_due_ms && sweep_ready(r)) {
-        uint64_t delay_ms = sweep(b);
+        uint64_t delay_ms = group_sweep(b);
 
         l->sweep_due_ms = delay_ms == GROUP_NEVER ? GROUP_NEVER : s->now_ms + delay_ms;
     }
@@ -771,7 +696,7 @@ static void resume_batch(struct group_batch *b)
     if (b->ending) {
         group_rows_work(b->rows);
         if (!b->rows->undoing && group_piece_left(b))
-            note_error(b, group_piece_next(b));
+            group_note_error(b, group_piece_next(b));
         note_changes(b, b->unnoted);
     } else {
         end_request(b, host->resume(host->context, b->replica->group, false));
@@ -853,6 +778,11 @@ void group_execute_limit(struct group_batch *b, uint32_t slices)
 {
     b->trial_work = (uint64_t)slices * b->set->options.slice_bytes;
     b->too_long = false;
+}
+
+int group_execute_reserve(struct group_batch *b)
+{
+    return reserve(b, transaction_bytes(b), true);
 }
 
 bool group_execute_has_room(const struct group_batch *b)

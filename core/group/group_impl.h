@@ -25,6 +25,9 @@
 /* A batch starts no further script, and a turn no further replica, once the clock has advanced this much. */
 #define GROUP_TURN_MS 2
 
+/* A sweep follows a write after this time. */
+#define GROUP_SWEEP_SOON_MS 100
+
 #define GROUP_SESSION_BUCKETS 128
 
 /* Backups of one database at a time. Another one ends the one that has been idle longest. */
@@ -317,6 +320,13 @@ static inline bool group_batch_open(const struct group_replica *r)
            (r->lead->batch.suspended || r->lead->batch.storing || r->lead->batch.logging);
 }
 
+/* The batch keeps its first error. */
+static inline void group_note_error(struct group_batch *b, int rc)
+{
+    if (b->error == 0)
+        b->error = rc;
+}
+
 static inline void group_replica_touch(struct group_replica *r)
 {
     r->due_ms = r->set->due_ms = 0;
@@ -442,6 +452,11 @@ bool group_piece_left(const struct group_batch *b);
 int group_piece_next(struct group_batch *b);
 void group_piece_send(struct group_replica *r, const struct group_held *held);
 
+/* group_sweep.c: a leader's background steps. */
+void group_sweep_era(struct group_batch *b);
+/* Delete expired keys and leases, the rows of deleted values, and old changes. Returns the delay until the next sweep. */
+uint64_t group_sweep(struct group_batch *b);
+
 /* group_backup.c: backup and restore. */
 /* The `run` of a struct data_request_extension. */
 bool group_backup_run(void *batch, struct data_txn *txn, uint32_t argc, const struct slice *argv,
@@ -455,11 +470,13 @@ void group_execute(struct group_replica *r);
 uint64_t group_execute_due_ms(const struct group_replica *r);
 /* Cancel a suspended batch, and free the scratch. */
 void group_execute_end(struct group_replica *r);
-/* For group_cold.c and group_piece.c. A `sliced` undo may suspend the batch. */
+/* For the other files that work on a batch. A `sliced` undo may suspend the batch. */
 void group_execute_begin(struct group_batch *b);
 void group_execute_undo(struct group_batch *b, bool sliced);
 /* Fail the next execution after the work of this many slices. 0 lifts the limit. */
 void group_execute_limit(struct group_batch *b, uint32_t slices);
+/* Count the transaction toward the entry, even if the disk is nearly full. */
+int group_execute_reserve(struct group_batch *b);
 bool group_execute_has_room(const struct group_batch *b);
 struct group_held *group_execute_hold(struct group_batch *b, struct group_session *session);
 /* Store the logged replies that lead->run has collected. */

@@ -231,6 +231,15 @@ static void call_command(void *arg, uint32_t argc, const struct slice *argv, str
 {
     struct script_runner *r = arg;
     const struct command *c = command_lookup(argc, argv);
+    size_t bytes = 0;
+
+    /* A script can pass one long string thousands of times. */
+    for (uint32_t i = 0; i < argc; i++)
+        bytes += argv[i].len;
+    if (bytes > LIMIT_DATA_EFFECTS) {
+        data_script_fail(r->txn, -ERR_LIMIT, DATA_TOO_MUCH);
+        return;
+    }
     const char *error = refusal(r, c, argc, argv);
 
     /* The time limit bounds the script's work, and these bound each command's. */

@@ -3,11 +3,16 @@
 import select
 
 from lib import Cluster, Error, case, equal, finish
-from lib_failover import NODES, OPTIONS, connect, healthy_leader, others
+from lib_failover import NODES, OPTIONS, connect, healthy_leader, others, replica
 
 ELEMENTS = 60_000
 cluster = Cluster(nodes=3, workers=2, options=[*OPTIONS, "script_timeout=50s", "flush_age=100ms"])
 elements = [b"%020d" % (i * 7919 % ELEMENTS) for i in range(ELEMENTS)]
+
+
+def at_leader():
+    leader = healthy_leader(cluster)
+    return connect(cluster, leader, replica(cluster, leader)["worker"])
 
 
 def outcome(r):
@@ -19,7 +24,7 @@ def outcome(r):
 
 @case
 def long_commands_are_answered_through_every_worker_in_order():
-    with connect(cluster, healthy_leader(cluster)) as r:
+    with at_leader() as r:
         equal(r("RPUSH", "list", *elements), ELEMENTS)
     for k, worker in zip(NODES, (0, 1, 0)):
         with connect(cluster, k, worker) as r:
@@ -33,16 +38,15 @@ def long_commands_are_answered_through_every_worker_in_order():
 
 @case
 def the_leaders_worker_serves_others_during_a_slow_pattern():
-    leader = healthy_leader(cluster)
     pattern = "*" + "a" * 1000 + "b"
-    with connect(cluster, leader) as r:
+    with at_leader() as r:
         r("MSET", *(word for i in range(100) for word in (f"{'a' * 2000}{i}", 1)))
     for command in (("KEYS", pattern), ("EVAL", "return redis.call('KEYS', ARGV[1])", 0, pattern)):
-        with connect(cluster, leader, 0) as busy, connect(cluster, leader, 0) as r, connect(cluster, leader, 1) as s:
+        with at_leader() as busy, at_leader() as r:
             served = 0
             busy.send(*command)
             while not select.select([busy.sock], [], [], 0)[0]:
-                served += r("PING") == s("PING") == "PONG"
+                served += r("PING") == "PONG"
             assert "reads or" in outcome(busy), command[0]
             assert served > 3, (command[0], served)
 
@@ -50,12 +54,29 @@ def the_leaders_worker_serves_others_during_a_slow_pattern():
 @case
 def a_failed_command_stops_a_script_that_holds_a_large_value():
     script = "local large = ('x'):rep(2^22) redis.call('SET', 'undone', 1) pcall(redis.call, 'SRANDMEMBER', 's', -1e10)"
-    with connect(cluster, healthy_leader(cluster)) as r:
+    with at_leader() as r:
         r("SADD", "s", "a")
         for _ in range(5):
             r.send("EVAL", script, 0)
             assert "nothing was changed" in outcome(r)
         equal(r("GET", "undone"), None)
+
+
+@case
+def a_script_cannot_multiply_one_string_into_a_huge_command():
+    script = "local t, s = {}, ('x'):rep(1e5) for i = 1, 7000 do t[i] = s end redis.call('PFADD', 'p', unpack(t))"
+    with at_leader() as r:
+        r.send("EVAL", script, 0)
+        assert "too much" in outcome(r)
+
+
+@case
+def at_the_leaders_worker_a_clients_next_message_follows_all_those_of_its_script():
+    with at_leader() as r, at_leader() as subscriber:
+        subscriber("SUBSCRIBE", "c")
+        r("EVAL", "for i = 1, 9999 do redis.call('PUBLISH', 'c', i) end", 0)
+        r("PUBLISH", "c", 10000)
+        assert [int(subscriber.read()[2]) for _ in range(10000)] == list(range(1, 10001))
 
 
 @case
