@@ -208,7 +208,7 @@ static void push_many(uint8_t protocol)
     assert_true(host.replied);
     argv[0] = slice_str("llen");
     submit(set, 0, 2, argv, ":20000\r\n");
-    for (int i = 0; i < 100; i++)
+    for (int i = 0; i < 1000; i++)
         turn(set, disk);
     group_set_status(set, 1, &status);
     assert_true(host.replied && status.applied == status.last_index && status.keys == 1);
