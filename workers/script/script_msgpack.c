@@ -224,7 +224,9 @@ static int unpack_one(lua_State *lua)
 
 static int unpack_limit(lua_State *lua)
 {
-    return unpack_some(lua, luaL_checkinteger(lua, 2), luaL_optinteger(lua, 3, 0));
+    lua_Integer limit = luaL_checkinteger(lua, 2), offset = luaL_optinteger(lua, 3, 0);
+
+    return limit == 0 && offset == 0 ? unpack_all(lua) : unpack_some(lua, limit, offset);
 }
 
 void script_msgpack_open(lua_State *lua)

@@ -35,6 +35,7 @@ SCRIPTS = [
     "return cmsgpack.pack(1, -1, 200, -200, 2^40, 0.5, 0.1, 'x', ('y'):rep(40), {}, {1, 2}, {a = 1}, true, nil)",
     "return {cmsgpack.unpack(cmsgpack.pack(-2^33, 2^33, {{1}, 'x'}, 70000, -70000))}",
     "return {cmsgpack.unpack_limit(cmsgpack.pack(1, 2, 3), 2, 0)}", "return cmsgpack.unpack('\\221\\255\\255')",
+    "return {cmsgpack.unpack_limit(cmsgpack.pack(1, 2, 3), 0, 0)}",
     "return struct.pack('>bHi3l<Ic2sfd!4bi', -1, 2, -3, 4, 5, 'abc', 'z', 0.5, 0.25, 1, 2)",
     "return {struct.unpack('>hBc0s', '\\255\\254\\2abcd\\0')}", "return struct.size('!8bdxh')",
     "return struct.unpack('i8', 'short')", "return {bit.tohex(255, -4), bit.band(6, 3), bit.lshift(1, 31)}",
