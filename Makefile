@@ -239,7 +239,7 @@ sim: $(BUILD)/sim
 
 demo:
 	@scripts/install-deps --demo
-	@$(MAKE) --no-print-directory -j2 $(addprefix $(BUILD)/,$(PROGRAMS) clockwise-shmdump)
+	@$(MAKE) --no-print-directory -j2 programs
 	@scripts/demo
 
 lint:
