@@ -215,8 +215,8 @@ static void end_request(struct group_batch *b, int rc)
         add_item(b, replies, (struct group_item){.tag = (uint8_t)-rc});
         return;
     }
-    bool logged = tagged && b->number > b->tags.done,
-         in_pieces = group_piece_start(b, logged && whole);
+    bool logged = tagged && b->number > b->tags.done;
+    bool in_pieces = group_piece_start(b, logged && whole);
     struct group_item outcome = {0, in_pieces ? slice_of(NULL, 0) : add_reply(b, replies)};
 
     note_changes(b, group_bytes(&l->effects));
