@@ -83,7 +83,8 @@ class MixedCluster(Cluster):
     def settle(self):
         """Wait until all links are up, all hints are delivered and all replicas are in sync."""
         for k in NODES:
-            name, links = ("peer_links_ready", WORKERS) if self.build[k] == BUILD else ("peer_links_up", WORKERS ** 2)
+            on_demand = "peer_links_ready" in self.dump(k)["workers"][0]["counters"]
+            name, links = ("peer_links_ready", WORKERS) if on_demand else ("peer_links_up", WORKERS ** 2)
             eventually(f"node {k}'s links are up", lambda: self.counter(k, name) == links * (len(NODES) - 1))
         for k in NODES:
             eventually(f"node {k}'s hints are delivered", lambda: self.counter(k, "hints_pending") == 0)
