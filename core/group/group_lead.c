@@ -302,6 +302,7 @@ int group_lead_on_forward(struct group_replica *r, struct group_peer from,
         send_refusal(r, from, m->stream, m->attempt, false);
         return 0;
     }
+    session->peer = from; /* a new ring may number the members differently */
     session->used_ms = r->set->now_ms;
     session->received = group_max(session->received, m->received);
     raise_floor(session, GROUP_BUG(GAP_ACCEPTED) && m->first > session->end ? m->first : m->floor);
