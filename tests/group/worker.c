@@ -385,7 +385,8 @@ static void turn(struct worker *w)
     if (due_ms != UINT64_MAX)
         due_ms = due_ms > clock_offset_ms(w) ? due_ms - clock_offset_ms(w) : 0;
     w->spins = due_ms <= world.now_ms ? w->spins + 1 : 0;
-    if (w->spins > SPINS_MAX)
+    /* With tiny slices, one large reply takes about a hundred turns. */
+    if (w->spins > (world.profile.slice_bytes > 0 ? 20 * SPINS_MAX : SPINS_MAX))
         world_fail("progress: %d.%u is in a busy loop", w->node->number, w->index);
     wake_at(w, due_ms);
     FOR_GROUPS (g) {
