@@ -279,15 +279,7 @@ def script_delays(args: Namespace, report: Report, row: str, nodes: int, cases: 
             delays[name] = statistics.median(rounds)
             print(f"  {name:40} {delays[name]:8.2f} ms   stopped in {sum(failed)} of {args.rounds}", flush=True)
         worst = max(delays, key=delays.__getitem__)
-        cpus = len(os.sched_getaffinity(0))
-        if cpus > nodes:
-            show(report, row, delays[worst], "ms", *SCRIPT_DELAY_LIMITS_MS, worst)
-            return
-        # The figure then includes the time that the workers wait for a CPU.
-        detail = f"{worst}; {nodes} nodes and the client share {cpus} CPUs"
-        print(f"{row:42} {delays[worst]:8.2f} ms   not judged: {detail}", flush=True)
-        report.append({"case": "linearizable", "row": row, "value": delays[worst], "unit": "ms", "floor": None,
-                       "aim": None, "errors": 0, "verdict": "not judged", "detail": detail})
+        show(report, row, delays[worst], "ms", *SCRIPT_DELAY_LIMITS_MS, worst)
 
 
 def scripts(args: Namespace, report: Report) -> None:
