@@ -8,7 +8,7 @@
 #include <stdint.h>
 
 #define PROTOCOL_OLDEST 1 /* that this build speaks */
-#define PROTOCOL_NEWEST 5
+#define PROTOCOL_NEWEST 6
 
 #define PROTOCOL_CHANGES 2 /* the first version that knows how a ring is changed: STEPS, STAGED */
 #define PROTOCOL_SHOW    2 /* the first version that knows SHOW and SHOWN */
