@@ -207,6 +207,15 @@ static void read_ziplist_entry(struct reader *r, struct slice *rest)
         require(r, false);
 }
 
+/* Only the longer trailer of Redis 7 starts with a zero. */
+static void read_listpack_trailer(struct reader *r, struct slice *rest, size_t size)
+{
+    uint8_t trailer[RDB_LISTPACK_TRAILER_MAX];
+    size_t len = rdb_listpack_trailer(size, rest->len > 0 && rest->data[0] == 0, trailer);
+
+    require(r, slice_equal(take_bytes(r, rest, len), slice_of(trailer, len)));
+}
+
 /* An encoding byte, the data, and the size of those two. */
 static void read_listpack_entry(struct reader *r, struct slice *rest)
 {
@@ -227,7 +236,7 @@ static void read_listpack_entry(struct reader *r, struct slice *rest)
         read_integer(r, rest, code == 0xf4 ? 8 : code - 0xefu);
     else
         require(r, false);
-    take_bytes(r, rest, rdb_listpack_trailer(size - rest->len));
+    read_listpack_trailer(r, rest, size - rest->len);
 }
 
 /* Its size, in a ziplist the offset of the last entry, the count unless that exceeds 16 bits, entries. */

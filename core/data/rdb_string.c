@@ -81,6 +81,18 @@ int rdb_write_string(struct buf *out, struct slice value)
     return rc != 0 ? rc : buf_append(out, value.data, value.len);
 }
 
+size_t rdb_listpack_trailer(size_t size, bool as_redis_7, uint8_t out[RDB_LISTPACK_TRAILER_MAX])
+{
+    uint64_t widest = (uint64_t)size + (as_redis_7 && size > 127);
+    size_t groups = 1;
+
+    while (groups < RDB_LISTPACK_TRAILER_MAX && widest >> 7 * groups != 0)
+        groups++;
+    for (size_t i = 0; i < groups; i++)
+        out[i] = (uint8_t)((size >> 7 * (groups - 1 - i) & 0x7f) | (i > 0 ? 0x80 : 0));
+    return groups;
+}
+
 int rdb_write_footer(struct buf *out, size_t start, uint8_t rdb_version)
 {
     uint8_t version[2] = {rdb_version, 0}, sum[8];

@@ -44,11 +44,13 @@ int rdb_write_footer(struct buf *out, size_t start, uint8_t rdb_version);
 int rdb_read_length(struct slice *p, uint64_t *len);
 int rdb_read_string(struct slice *p, struct buf *out);
 
-/* The bytes in which a listpack repeats the size of an element, after that element. */
-static inline size_t rdb_listpack_trailer(size_t size)
-{
-    return size <= 127 ? 1 : size < 16383 ? 2 : size < 2097151 ? 3 : 4;
-}
+/* A listpack repeats the size of each element after it, in groups of seven bits. Redis 7 gives the sizes
+ * 2^14 - 1 and 2^21 - 1 a leading group of zeros. Redis 8.8 and Valkey 9.1 do not, and the payload's version
+ * does not tell which rule its writer had. */
+#define RDB_LISTPACK_TRAILER_MAX 5
+
+/* Write that trailer for a size below 2^32, and return its length. */
+size_t rdb_listpack_trailer(size_t size, bool as_redis_7, uint8_t out[RDB_LISTPACK_TRAILER_MAX]);
 
 /* CRC-64/Jones of bytes. */
 uint64_t rdb_crc64(struct slice bytes);

@@ -10,14 +10,25 @@
  *   body       only the values if the flags say that the fields are the header's; or count, pairs
  *   group      name, last ID, entries read*, count, pending entries, count, consumers
  *   pending    raw ID, time of delivery, deliveries
- *   consumer   name, time last seen, time last active**, count, raw IDs of its pending entries */
+ *   consumer   name, time last seen, time last active**, count, raw IDs of its pending entries
+ *
+ * Redis 8.6 ends a stream with the state of XADD IDMP: duration, size, count, producers, two counters. Redis
+ * 8.8 ends a group with a count and the raw IDs of the pending entries that XNACK has released.
+ *
+ *   producer   name, count, and for each request a string and an ID */
 #ifndef CLOCKWISE_CORE_STREAM_RDB_STREAM_H
 #define CLOCKWISE_CORE_STREAM_RDB_STREAM_H
 
 #include "core/stream/stream.h"
 
 /* RDB's type bytes. */
-enum rdb_stream_type { RDB_STREAM_5_0 = 15, RDB_STREAM_7_0 = 19, RDB_STREAM_7_2 = 21 };
+enum rdb_stream_type {
+    RDB_STREAM_5_0 = 15,
+    RDB_STREAM_7_0 = 19,
+    RDB_STREAM_7_2 = 21,
+    RDB_STREAM_8_6 = 26,
+    RDB_STREAM_8_8 = 27
+};
 
 #define RDB_STREAM_RAW_ID 16
 

@@ -234,26 +234,47 @@ static bool claim_pending(struct reader *r, struct item_batch *unowned,
     return false;
 }
 
+/* Reads the IDs of a consumer's pending entries, and returns their number. */
+static uint64_t read_owned(struct reader *r, struct stream_group *group,
+                           struct stream_consumer *consumer, struct item_batch *unowned)
+{
+    struct stream_pending pending;
+    uint64_t count = take_number(r);
+
+    for (uint64_t i = 0; i < count && require(r, claim_pending(r, unowned, &pending)); i++) {
+        if (loading(r))
+            stream_pending_assign(group, consumer, &pending, false);
+    }
+    if (loading(r))
+        stream_consumer_save(group, consumer);
+    return count;
+}
+
 /* Returns the number of its pending entries. */
 static uint64_t read_consumer(struct reader *r, struct stream_group *group, struct slice name,
                               struct item_batch *unowned)
 {
     struct stream_consumer consumer = {0};
-    struct stream_pending pending;
 
     if (loading(r))
         stream_consumer_create(group, name, &consumer);
     consumer.seen_ms = take_time(r);
-    if (r->type == RDB_STREAM_7_2)
+    if (r->type >= RDB_STREAM_7_2)
         take_time(r);
-    uint64_t count = take_number(r);
-    for (uint64_t i = 0; i < count && require(r, claim_pending(r, unowned, &pending)); i++) {
-        if (loading(r))
-            stream_pending_assign(group, &consumer, &pending, false);
-    }
-    if (loading(r))
-        stream_consumer_save(group, &consumer);
-    return count;
+    return read_owned(r, group, &consumer, unowned);
+}
+
+/* A released entry goes to the consumer with the empty name, under which Redis's XPENDING lists it. */
+static uint64_t read_released(struct reader *r, struct stream_group *group,
+                              struct item_batch *unowned)
+{
+    struct stream_consumer consumer = {0};
+
+    if (r->rest.len == 0 || r->rest.data[0] == 0)
+        return take_number(r);
+    if (loading(r) && !stream_consumer_find(group, slice_str(""), &consumer))
+        stream_consumer_create(group, slice_str(""), &consumer);
+    return read_owned(r, group, &consumer, unowned);
 }
 
 static void read_group(struct reader *r, struct slice name)
@@ -272,6 +293,8 @@ static void read_group(struct reader *r, struct slice name)
     read_pending(r, &unowned);
     for (uint64_t count = take_number(r); count > 0 && reading(r); count--)
         owned += read_consumer(r, &group, take_name(r, &names), &unowned);
+    if (r->type >= RDB_STREAM_8_8)
+        owned += read_released(r, &group, &unowned);
     require(r, owned == unowned.len);
     require_distinct(r, &names);
     if (loading(r))
@@ -300,6 +323,22 @@ static void read_counters(struct reader *r)
     }
 }
 
+/* Clockwise has no XADD IDMP. */
+static void skip_producers(struct reader *r)
+{
+    take_number(r);
+    take_number(r);
+    for (uint64_t producers = take_number(r); producers > 0 && reading(r); producers--) {
+        take_string(r);
+        for (uint64_t count = take_number(r); count > 0 && reading(r); count--) {
+            take_string(r);
+            take_id(r);
+        }
+    }
+    take_number(r);
+    take_number(r);
+}
+
 static int read_stream(struct data_txn *txn, struct stream *target, struct slice payload)
 {
     struct reader r = {
@@ -307,7 +346,8 @@ static int read_stream(struct data_txn *txn, struct stream *target, struct slice
     struct item_batch names = {0};
 
     r.type = take_bytes(&r, 1).data[0];
-    if (r.type != RDB_STREAM_5_0 && r.type != RDB_STREAM_7_0 && r.type != RDB_STREAM_7_2)
+    if (r.type != RDB_STREAM_5_0 && r.type != RDB_STREAM_7_0 && r.type != RDB_STREAM_7_2 &&
+        r.type != RDB_STREAM_8_6 && r.type != RDB_STREAM_8_8)
         return r.error != 0 ? r.error : -ERR_VERSION;
     for (uint64_t count = take_number(&r); count > 0 && reading(&r); count--)
         read_block(&r);
@@ -315,6 +355,8 @@ static int read_stream(struct data_txn *txn, struct stream *target, struct slice
     for (uint64_t count = take_number(&r); count > 0 && reading(&r); count--)
         read_group(&r, take_name(&r, &names));
     require_distinct(&r, &names);
+    if (r.type >= RDB_STREAM_8_6)
+        skip_producers(&r);
     require(&r, r.rest.len == 0);
     item_batch_free(&names);
     buf_free(&r.string);

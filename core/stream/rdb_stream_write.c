@@ -57,11 +57,9 @@ static void write_raw_id(struct writer *w, struct stream_id id)
 
 static void pack_element(struct writer *w, struct slice encoding, struct slice data)
 {
-    size_t size = encoding.len + data.len, groups = rdb_listpack_trailer(size);
-    uint8_t trailer[VARINT_MAX];
+    uint8_t trailer[RDB_LISTPACK_TRAILER_MAX];
+    size_t groups = rdb_listpack_trailer(encoding.len + data.len, true, trailer);
 
-    for (size_t i = 0; i < groups; i++)
-        trailer[i] = (uint8_t)((size >> 7 * (groups - 1 - i) & 0x7f) | (i > 0 ? 0x80 : 0));
     check(w, buf_append(&w->pack, encoding.data, encoding.len));
     check(w, buf_append(&w->pack, data.data, data.len));
     check(w, buf_append(&w->pack, trailer, groups));

@@ -360,6 +360,53 @@ static void every_change_of_one_byte_in_a_payload_is_restored_or_refused(void **
     }
 }
 
+/* RESTORE the hash {a: a value whose listpack element has `size` bytes, b: c}. */
+static const char *restore_with_trailer(size_t size, struct slice trailer)
+{
+    struct slice rest = BYTES("\201b\2\201c\2\xff");
+    size_t total = 9 + size + trailer.len + rest.len;
+    struct buf payload = {0};
+
+    assert_int_equal(buf_append(&payload, "\x10", 1), 0);
+    assert_int_equal(rdb_write_length(&payload, total), 0);
+    uint8_t *pack = buf_reserve(&payload, total);
+    memset(pack, 'x', total);
+    store_le64(pack, total | (uint64_t)4 << 32);
+    memcpy(pack + 6, (const uint8_t[]){0x81, 'a', 2, 0xf0}, 4);
+    store_le64(pack + 10, size - 5);
+    memcpy(pack + 9 + size, trailer.data, trailer.len);
+    memcpy(pack + total - rest.len, rest.data, rest.len);
+    buf_filled(&payload, total);
+    assert_int_equal(rdb_write_footer(&payload, 0, RDB_VERSION), 0);
+    const char *text = run_argv(5, (struct slice[]){BYTES("RESTORE"), BYTES("r"), BYTES("0"),
+                                                    slice_of(buf_head(&payload), buf_len(&payload)),
+                                                    BYTES("REPLACE")});
+    buf_free(&payload);
+    return text;
+}
+
+static void both_trailers_of_a_listpack_element_are_read_and_no_other(void **state)
+{
+    const struct {
+        size_t size;
+        struct slice trailer;
+        bool valid;
+    } cases[] = {{16382, BYTES("\x7f\xfe"), true},         {16383, BYTES("\x7f\xff"), true},
+                 {16383, BYTES("\0\xff\xff"), true},       {16384, BYTES("\1\x80\x80"), true},
+                 {2097151, BYTES("\x7f\xff\xff"), true},   {2097151, BYTES("\0\xff\xff\xff"), true},
+                 {2097152, BYTES("\1\x80\x80\x80"), true}, {16382, BYTES("\0\xff\xfe"), false},
+                 {16383, BYTES("\x7f\xfe"), false},        {16383, BYTES("\x7f\xff\xff"), false}};
+
+    (void)state;
+    for (size_t i = 0; i < sizeof cases / sizeof *cases; i++) {
+        assert_starts(restore_with_trailer(cases[i].size, cases[i].trailer),
+                      cases[i].valid ? "+OK" : "-ERR Bad data format");
+        expect("HGET r b", "$1\r\nc");
+        if (cases[i].valid)
+            assert_int_equal(strtoul(run("HSTRLEN r a") + 1, NULL, 10), cases[i].size - 5);
+    }
+}
+
 int main(void)
 {
     const struct CMUnitTest tests[] = {
@@ -377,6 +424,7 @@ int main(void)
         DATA_TEST(a_missing_node_or_item_is_damage),
         DATA_TEST(rows_with_a_changed_byte_never_crash_a_command),
         DATA_TEST(a_malformed_payload_changes_nothing),
+        DATA_TEST(both_trailers_of_a_listpack_element_are_read_and_no_other),
         DATA_TEST(every_change_of_one_byte_in_a_payload_is_restored_or_refused),
     };
 

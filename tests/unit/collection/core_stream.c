@@ -388,14 +388,19 @@ static void write_payload(struct buf *out, enum rdb_stream_type type)
     if (type != RDB_STREAM_5_0)
         ADD("\1");
     ADD("\1" RAW_ID TIME "\2\1\1c" TIME);
-    if (type == RDB_STREAM_7_2)
+    if (type >= RDB_STREAM_7_2)
         ADD(TIME);
     ADD("\1" RAW_ID);
+    if (type >= RDB_STREAM_8_8)
+        ADD("\0");
+    if (type >= RDB_STREAM_8_6)
+        ADD("\x40\x64\x40\x64\1\1p\1\1i\5\1\1\0");
 }
 
 static void payloads_of_each_redis_version_are_restored(void **state)
 {
-    static const enum rdb_stream_type types[] = {RDB_STREAM_5_0, RDB_STREAM_7_0, RDB_STREAM_7_2};
+    static const enum rdb_stream_type types[] = {RDB_STREAM_5_0, RDB_STREAM_7_0, RDB_STREAM_7_2,
+                                                 RDB_STREAM_8_6, RDB_STREAM_8_8};
     struct buf payload = {0};
 
     (void)state;
@@ -410,6 +415,21 @@ static void payloads_of_each_redis_version_are_restored(void **state)
         expect("DEL x", ":1");
     }
     buf_free(&payload);
+}
+
+static void an_entry_that_xnack_has_released_stays_pending(void **state)
+{
+    struct buf payload = {0}, *out = &payload;
+
+    (void)state;
+    write_payload(out, RDB_STREAM_8_8);
+    buf_truncate(
+        out, (size_t)((uint8_t *)memmem(buf_head(out), buf_len(out), "\1c", 2) - buf_head(out)));
+    ADD("\1c" TIME TIME "\0\1" RAW_ID "\1\1\0\0\0");
+    assert_true(restore("x", out, buf_len(out)));
+    expect("XPENDING x g - + 1", "*1\r\n*4\r\n$3\r\n5-1\r\n$0\r\n\r\n:999993\r\n:2");
+    expect("XACK x g 5-1", ":1");
+    buf_free(out);
 }
 
 static void a_payload_with_any_bit_flipped_is_restored_or_refused(void **state)
@@ -444,6 +464,7 @@ int main(void)
         DATA_TEST(a_waiting_xreadgroup_ends_with_its_group_or_key),
         DATA_TEST(the_settings_size_blocks_and_sparse_strings),
         DATA_TEST(payloads_of_each_redis_version_are_restored),
+        DATA_TEST(an_entry_that_xnack_has_released_stays_pending),
         DATA_TEST(a_payload_with_any_bit_flipped_is_restored_or_refused),
         DATA_TEST(pfadd_logs_only_the_chunks_that_change),
         DATA_TEST(a_malformed_hyperloglog_is_refused),
