@@ -3,6 +3,7 @@
 
 #include "base/hash.h"
 
+#include <ctype.h>
 #include <dirent.h>
 #include <errno.h>
 #include <fcntl.h>
@@ -16,6 +17,7 @@
 #include <unistd.h>
 
 #define UNFINISHED     ARCHIVE_MANIFEST ".tmp"
+#define LACKING        "PARTIAL"
 #define MAGIC          "clockwise-backup "
 #define MANIFEST_BYTES 16384
 #define CHECKSUM_LINE  (sizeof "checksum 0123456789abcdef\n" - 1)
@@ -80,8 +82,9 @@ void archive_close(struct archive *a)
 
 static bool is_ours(const char *name)
 {
-    return strcmp(name, UNFINISHED) == 0 || fnmatch("db0-[0-7].objects", name, 0) == 0 ||
-           fnmatch("db[0-9].rows", name, 0) == 0 || fnmatch("db1[0-5].rows", name, 0) == 0;
+    return strcmp(name, UNFINISHED) == 0 || strcmp(name, LACKING) == 0 ||
+           fnmatch("db0-[0-7].objects", name, 0) == 0 || fnmatch("db[0-9].rows", name, 0) == 0 ||
+           fnmatch("db1[0-5].rows", name, 0) == 0;
 }
 
 /* With `remove`, delete the files of an unfinished backup. Otherwise check that there is nothing else. */
@@ -129,6 +132,23 @@ void archive_discard(struct archive *a)
         rmdir(a->path);
 }
 
+static int add_checksum(struct buf *text)
+{
+    return buf_printf(text, "checksum %016" PRIx64 "\n", hash64(buf_head(text), buf_len(text)));
+}
+
+/* This is a file of its own, because tools that predate it refuse a manifest with a new line. */
+static int format_lacking(const struct archive *a, struct buf *text)
+{
+    int rc = buf_printf(text, "id %016" PRIx64 "\ndatabases", a->id);
+
+    for (uint32_t database = 0; rc == 0 && database < LIMIT_DATABASES; database++)
+        if (a->lacking & 1u << database)
+            rc = buf_printf(text, " %u", database);
+    rc = rc != 0 ? rc : buf_printf(text, "\n");
+    return rc != 0 ? rc : add_checksum(text);
+}
+
 static int format_manifest(const struct archive *a, struct buf *text)
 {
     char name[ARCHIVE_NAME];
@@ -145,9 +165,7 @@ static int format_manifest(const struct archive *a, struct buf *text)
                         " revision %" PRIu64 " seed %016" PRIx64 "\n",
                         archive_file_name(f, name), f->bytes, f->checksum, f->keys, f->revision,
                         f->seed);
-    return rc != 0 ? rc
-                   : buf_printf(text, "checksum %016" PRIx64 "\n",
-                                hash64(buf_head(text), buf_len(text)));
+    return rc != 0 ? rc : add_checksum(text);
 }
 
 /* 0 or an errno value. EINVAL: the file system does not sync directories. */
@@ -161,24 +179,36 @@ static int sync_directory(int at, const char *path)
     return error;
 }
 
-bool archive_finish(struct archive *a)
+/* Creates and syncs a file. 0 or an errno value. */
+static int write_text(const struct archive *a, const char *name,
+                      int (*format)(const struct archive *, struct buf *))
 {
     struct buf text = {0};
-    int fd = openat(a->dir, UNFINISHED, O_WRONLY | O_CREAT | O_EXCL | O_CLOEXEC, 0600);
-    int error = fd < 0 ? errno : format_manifest(a, &text) != 0 ? ENOMEM : 0;
+    int fd = openat(a->dir, name, O_WRONLY | O_CREAT | O_EXCL | O_CLOEXEC, 0600);
+    int error = fd < 0 ? errno : format(a, &text) != 0 ? ENOMEM : 0;
 
     error = error != 0 ? error : archive_write_all(fd, slice_of(buf_head(&text), buf_len(&text)));
     if (error == 0 && fsync(fd) != 0)
         error = errno;
+    if (fd >= 0)
+        close(fd);
+    buf_free(&text);
+    return error;
+}
+
+bool archive_finish(struct archive *a)
+{
+    int error = a->partial ? write_text(a, LACKING, format_lacking) : 0;
+
+    if (error != 0)
+        return archive_fail(a, LACKING, "cannot write it: %s", strerror(error));
+    error = write_text(a, UNFINISHED, format_manifest);
     error = error != 0 ? error : sync_directory(a->dir, ".");
     if (error == 0 && renameat(a->dir, UNFINISHED, a->dir, ARCHIVE_MANIFEST) != 0)
         error = errno;
     error = error != 0 ? error : sync_directory(a->dir, ".");
     if (error == 0 && a->created)
         error = sync_directory(a->dir, "..");
-    if (fd >= 0)
-        close(fd);
-    buf_free(&text);
     return error == 0 || archive_fail(a, ARCHIVE_MANIFEST, "cannot write it: %s", strerror(error));
 }
 
@@ -267,6 +297,47 @@ static bool check_manifest(struct archive *a, const char *text, size_t len)
     return valid || archive_fail(a, ARCHIVE_MANIFEST, "the file is malformed");
 }
 
+/* A database without a file was left out or never written. */
+static void infer_lacking(struct archive *a)
+{
+    for (uint32_t database = 0; database < a->databases && database < LIMIT_DATABASES; database++)
+        a->lacking |= 1u << database;
+    for (const struct archive_file *f = a->files; f < a->files + a->count; f++)
+        if (f->kind == ARCHIVE_ROWS)
+            a->lacking &= ~(1u << f->database);
+    a->lacking_inferred = true;
+}
+
+static bool check_lacking(struct archive *a, const char *text, size_t len)
+{
+    struct buf again = {0};
+    const char *at = text;
+    char *end;
+
+    for (after(&at, "\ndatabases"); at[0] == ' ' && isdigit((uint8_t)at[1]); at = end)
+        a->lacking |= 1u << strtoul(at, &end, 10) % LIMIT_DATABASES;
+    bool valid = format_lacking(a, &again) == 0 &&
+                 slice_equal(slice_of(buf_head(&again), buf_len(&again)), slice_of(text, len));
+
+    buf_free(&again);
+    return valid ||
+           archive_fail(a, LACKING, "the file is truncated, altered or part of another backup");
+}
+
+/* Returns the length, or -1 with errno set. The text gets a final 0. */
+static ssize_t read_text(const struct archive *a, const char *name, char text[MANIFEST_BYTES + 1])
+{
+    int fd = openat(a->dir, name, O_RDONLY | O_NONBLOCK | O_CLOEXEC);
+    ssize_t len = fd < 0 ? -1 : read(fd, text, MANIFEST_BYTES);
+    int error = errno;
+
+    if (fd >= 0)
+        close(fd);
+    text[len > 0 ? len : 0] = '\0';
+    errno = error;
+    return len;
+}
+
 bool archive_open(struct archive *a, const char *path)
 {
     char text[MANIFEST_BYTES + 1] = "";
@@ -274,17 +345,23 @@ bool archive_open(struct archive *a, const char *path)
     *a = (struct archive){.path = path};
     if (!open_directory(a))
         return false;
-    int fd = openat(a->dir, ARCHIVE_MANIFEST, O_RDONLY | O_NONBLOCK | O_CLOEXEC);
+    ssize_t len = read_text(a, ARCHIVE_MANIFEST, text);
 
-    if (fd < 0 && errno == ENOENT)
+    if (len < 0 && errno == ENOENT)
         return archive_fail(
             a, ARCHIVE_MANIFEST,
             "the file is missing: this is not a backup, or the backup is incomplete");
-    ssize_t len = fd < 0 ? -1 : read(fd, text, MANIFEST_BYTES);
-    bool ok = len >= 0 ? check_manifest(a, text, (size_t)len)
-                       : archive_fail(a, ARCHIVE_MANIFEST, "cannot read it: %s", strerror(errno));
-
-    if (fd >= 0)
-        close(fd);
-    return ok;
+    if (len < 0)
+        return archive_fail(a, ARCHIVE_MANIFEST, "cannot read it: %s", strerror(errno));
+    if (!check_manifest(a, text, (size_t)len))
+        return false;
+    if (!a->partial)
+        return true;
+    len = read_text(a, LACKING, text);
+    if (len >= 0)
+        return check_lacking(a, text, (size_t)len);
+    if (errno != ENOENT)
+        return archive_fail(a, LACKING, "cannot read it: %s", strerror(errno));
+    infer_lacking(a);
+    return true;
 }

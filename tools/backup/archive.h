@@ -40,6 +40,11 @@ struct archive {
     bool partial; /* acknowledged writes may be missing */
     uint32_t count;
     struct archive_file files[ARCHIVE_FILES];
+
+    /* Of a partial backup, one bit for each database. A linearizable database was left out, and an
+     * available database 0 may lack writes. */
+    uint32_t lacking;
+    bool lacking_inferred; /* the backup does not record them, so these are the candidates */
 };
 
 /* Start a backup in a directory that is missing, is empty, or holds an unfinished backup. */
@@ -51,7 +56,7 @@ bool archive_finish(struct archive *a);
 /* After archive_create() has succeeded: delete what was written. */
 void archive_discard(struct archive *a);
 
-/* Read the manifest. */
+/* Read the manifest, and what a partial backup lacks. */
 bool archive_open(struct archive *a, const char *path);
 
 /* Also after a failure. */

@@ -175,6 +175,7 @@ static bool copy_database(uint32_t database)
                 return job_fail(&job, "%s: %s", label, job.error);
             job_warn(&job, "%s is left out: %s", label, job.error);
             job.archive.partial = true;
+            job.archive.lacking |= 1u << database;
             break;
         }
         if (outcome == INTERRUPTED)
@@ -223,6 +224,8 @@ static int run(const struct subcommand_call *call)
         return subcommand_usage(job.name, "backup needs one directory");
     bool ok = job.verify ? job_verify(&job, call->args[0]) : take_backup(call);
 
+    if (ok && !job.verify)
+        job_warn_partial(&job);
     if (ok)
         job_summary(&job, job.verify ? "verified" : "backed up");
     archive_close(&job.archive);
@@ -250,7 +253,8 @@ const struct subcommand subcommand_backup = {
         "Copy all databases of a serving cluster into the new or empty directory DIR. The backup\n"
         "holds every write that was acknowledged before it began, also with one node down.\n"
         "\n"
-        "  --verify             check the files in DIR instead; needs no node\n"
+        "  --verify             check the files in DIR instead, and name the databases that a\n"
+        "                       partial backup lacks; needs no node\n"
         "  --allow-partial      if too many nodes are down, copy what is "
         "reachable\n" JOB_OPTIONS_HELP "\n"
         "Exit status: 0 done, 1 failed, 2 cannot connect or log in, 64 wrong usage.\n",

@@ -201,6 +201,37 @@ static bool verify_file(struct job *job, const struct archive_file *file)
     return job_archive_ok(job, ok);
 }
 
+/* The linearizable ones among the databases that a partial backup lacks. */
+static uint32_t left_out(const struct archive *a)
+{
+    return a->db0_linearizable ? a->lacking : a->lacking & ~1u;
+}
+
+void job_warn_partial(struct job *job)
+{
+    const struct archive *a = &job->archive;
+    uint32_t databases = left_out(a);
+    char list[sizeof "databases" + LIMIT_DATABASES * sizeof ", 15"];
+    size_t len = (size_t)snprintf(list, sizeof list, "database%s",
+                                  (databases & (databases - 1)) != 0 ? "s" : "");
+
+    for (uint32_t database = 0; database < LIMIT_DATABASES; database++)
+        if (databases & 1u << database)
+            len += (size_t)snprintf(list + len, sizeof list - len, "%s %u",
+                                    databases & ((1u << database) - 1) ? "," : "", database);
+    if (databases != 0 && a->lacking_inferred)
+        job_warn(job,
+                 "this backup is partial: it has no data of %s, and does not record which were "
+                 "left out and which were never written",
+                 list);
+    else if (databases != 0)
+        job_warn(job, "this backup is partial: it lacks %s", list);
+    if (databases != a->lacking)
+        job_warn(job, "this backup is partial: database 0 may lack acknowledged writes");
+    else if (a->partial && databases == 0)
+        job_warn(job, "this backup is partial: it may lack acknowledged writes");
+}
+
 bool job_verify(struct job *job, const char *path)
 {
     bool ok = true;
@@ -212,6 +243,7 @@ bool job_verify(struct job *job, const char *path)
     for (uint32_t i = 0; i < job->archive.count; i++)
         ok &= verify_file(job, &job->archive.files[i]);
     progress_clear(&job->progress);
+    job_warn_partial(job);
     return ok;
 }
 
@@ -224,8 +256,6 @@ void job_summary(struct job *job, const char *verb)
     struct tm tm;
 
     progress_clear(&job->progress);
-    if (a->partial)
-        job_warn(job, "this backup is partial: it may lack acknowledged writes");
     if (job->quiet)
         return;
     for (uint32_t database = 0; database < LIMIT_DATABASES; database++) {
@@ -236,7 +266,10 @@ void job_summary(struct job *job, const char *verb)
             revision += f->database == database ? f->revision : 0;
         }
         total += keys;
-        if (revision > 0)
+        if (left_out(a) & 1u << database)
+            printf("database %u: left out%s\n", database,
+                   a->lacking_inferred ? ", or never written" : "");
+        else if (revision > 0)
             printf("database %u: %s keys as of revision %" PRIu64 "\n", database,
                    number_count(count, keys), revision);
         else if (database == 0)

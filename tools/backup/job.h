@@ -90,7 +90,10 @@ void job_advance(struct job *job, uint64_t bytes);
 
 bool job_unexpected_reply(struct job *job);
 
-/* Open job->archive and check all its files. */
+/* If job->archive is partial, warn and name the databases that it lacks. */
+void job_warn_partial(struct job *job);
+
+/* Open job->archive, check all its files, and warn if it is partial. */
 bool job_verify(struct job *job, const char *path);
 
 /* Print a line for each database of job->archive, and one with the totals that starts with `verb`. */

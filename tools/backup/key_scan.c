@@ -223,6 +223,7 @@ static bool load_pages(struct key_scan *scan, uint32_t partition, const struct p
                         partition, why);
     job_warn(job, "database 0 may lack writes from partition %u on: %s", partition, why);
     job->archive.partial = true;
+    job->archive.lacking |= 1;
     return true;
 }
 

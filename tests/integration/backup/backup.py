@@ -262,6 +262,23 @@ def one_node_may_be_down_but_not_two() -> None:
 
 
 @case
+def verify_and_restore_name_the_databases_that_a_partial_backup_lacks() -> None:
+    partial, record = path("partial"), path("partial/PARTIAL")
+    lacks = "it lacks databases 1, 2, 3\n"
+    tool(FROM, "backup", "--allow-partial", "--retry-for", "0", partial, says=lacks)
+    output = tool(TO, "backup", "--verify", partial, says=lacks)
+    assert "database 0 may lack acknowledged writes" in output and "database 2: left out\n" in output, output
+    tool(TO, "restore", "--replace", "--quiet", partial, says=lacks)
+    with open(record, "r+") as file:
+        text = file.read()
+        file.seek(0)
+        file.write(text.replace(" 2 ", " 4 "))
+    tool(TO, "backup", "--verify", partial, status=1, says="PARTIAL: the file is truncated, altered")
+    os.unlink(record)  # as in a backup of version 0.1
+    tool(TO, "backup", "--verify", partial, says="it has no data of databases 1, 2, 3, and does not record")
+
+
+@case
 def every_node_reports_an_unfinished_restore() -> None:
     for k in (2, 3):
         source.run("start", k)
