@@ -48,17 +48,25 @@ bool reply_is_error(const struct reply *reply, const char *prefix)
            memcmp(reply->text.data, prefix, len) == 0;
 }
 
-int pipeline_open(struct pipeline *p, const struct resp_client_conf *conf)
+void pipeline_init(struct pipeline *p, const struct resp_client_conf *conf)
 {
-    const int on = 1;
-
-    *p = (struct pipeline){.window = PIPELINE_WINDOW, .max_reply = PIPELINE_MAX_REPLY};
+    *p = (struct pipeline){.client = {.wire = {.fd = -1}},
+                           .window = PIPELINE_WINDOW,
+                           .max_reply = PIPELINE_MAX_REPLY,
+                           .error = -ERR_CLOSED};
     if (conf->socket != NULL)
         snprintf(p->address, sizeof p->address, "%s", conf->socket);
     else if (strchr(conf->host, ':') != NULL)
         snprintf(p->address, sizeof p->address, "[%s]:%s", conf->host, conf->port);
     else
         snprintf(p->address, sizeof p->address, "%s:%s", conf->host, conf->port);
+}
+
+int pipeline_open(struct pipeline *p, const struct resp_client_conf *conf)
+{
+    const int on = 1;
+
+    pipeline_init(p, conf);
     p->error = resp_client_open(&p->client, conf);
     if (p->error == 0)
         p->error = resp_client_log_in(&p->client, conf);
@@ -66,6 +74,23 @@ int pipeline_open(struct pipeline *p, const struct resp_client_conf *conf)
         setsockopt(p->client.wire.fd, IPPROTO_TCP, TCP_NODELAY, &on, sizeof on);
     buf_clear(&p->client.in);
     return p->error;
+}
+
+int pipeline_reopen(struct pipeline *p, const struct resp_client_conf *conf)
+{
+    size_t window = p->window, max_reply = p->max_reply;
+
+    pipeline_close(p);
+    pipeline_open(p, conf);
+    p->window = window;
+    p->max_reply = max_reply;
+    return p->error;
+}
+
+int pipeline_abort(struct pipeline *p, int rc, const char *why)
+{
+    p->error = 0;
+    return fail(p, rc, why);
 }
 
 const char *pipeline_tls_advice(const struct pipeline *p, const struct resp_client_conf *conf)
@@ -90,9 +115,10 @@ static void append(struct pipeline *p, char type, size_t length, const struct sl
     struct slice number = number_format_int64((int64_t)length, digits);
     size_t head_len = number.len + 3;
     size_t total = head_len + (body != NULL ? length + 2 : 0);
-    uint8_t *at = p->error == 0 ? buf_reserve(&p->out, total) : NULL;
+    uint8_t *at = p->error == 0 || p->revive != NULL ? buf_reserve(&p->out, total) : NULL;
     if (at == NULL) {
-        fail(p, -ERR_NOMEM, err_text(-ERR_NOMEM));
+        if (p->error == 0 || p->revive != NULL)
+            pipeline_abort(p, -ERR_NOMEM, err_text(-ERR_NOMEM));
         return;
     }
     at[0] = (uint8_t)type;
@@ -108,8 +134,12 @@ static void append(struct pipeline *p, char type, size_t length, const struct sl
 
 void pipeline_begin(struct pipeline *p, size_t count)
 {
-    if (p->pending++ == 0)
+    if (p->pending++ == 0) {
         p->idle_since_us = 0;
+        p->in_flight = false;
+        if (p->error != 0)
+            buf_clear(&p->out);
+    }
     append(p, '*', count, NULL);
 }
 
@@ -142,17 +172,58 @@ bool pipeline_full(const struct pipeline *p)
     return p->pending > 0 && (p->pending >= p->window || buf_len(&p->out) >= PIPELINE_MAX_UNSENT);
 }
 
+static bool is_idle(const struct pipeline *p)
+{
+    return clock_mono_us() - p->sent_us > PIPELINE_IDLE_US;
+}
+
+bool pipeline_lingers(const struct pipeline *p)
+{
+    return p->pending > 0 && p->in_flight && (p->error != 0 || is_idle(p));
+}
+
+void pipeline_cancel(struct pipeline *p)
+{
+    ASSERT(p->pending == 0 || !p->in_flight || p->error != 0);
+    buf_clear(&p->out);
+    p->pending = 0;
+}
+
+/* The queued commands wait aside while `revive` runs. */
+static void start_sending(struct pipeline *p)
+{
+    if (p->in_flight || p->pending == 0)
+        return;
+    if (p->revive != NULL && (p->error == 0 ? is_idle(p) : p->error == -ERR_CLOSED)) {
+        const struct pipeline before = *p;
+
+        p->out = (struct buf){0};
+        p->pending = 0;
+        p->revive = NULL;
+        before.revive(p, before.revive_arg);
+        buf_free(&p->out);
+        p->out = before.out;
+        p->pending = before.pending;
+        p->revive = before.revive;
+        p->revive_arg = before.revive_arg;
+    }
+    p->in_flight = true;
+}
+
 void pipeline_push(struct pipeline *p)
 {
     uint64_t sent = 0;
 
+    start_sending(p);
     if (p->error != 0 || buf_len(&p->out) == 0)
         return;
     /* A broken connection shows when we receive, after the server's last replies. */
     if (wire_flush(&p->client.wire, &p->out, &sent) < 0)
         buf_clear(&p->out);
-    if (sent > 0)
+    if (sent > 0) {
         p->idle_since_us = 0;
+        p->sent_us = clock_mono_us();
+    }
 }
 
 /* ---- replies ---- */
@@ -298,8 +369,9 @@ static int receive(struct pipeline *p)
     return -ERR_AGAIN;
 }
 
-int pipeline_try_read(struct pipeline *p, const struct reply **reply)
+static int try_read(struct pipeline *p, const struct reply **reply)
 {
+    start_sending(p);
     if (p->error != 0)
         return p->error;
     ASSERT(p->pending > 0);
@@ -313,6 +385,15 @@ int pipeline_try_read(struct pipeline *p, const struct reply **reply)
         if (rc != 0)
             return rc;
     }
+}
+
+int pipeline_try_read(struct pipeline *p, const struct reply **reply)
+{
+    int rc = try_read(p, reply);
+
+    if (p->error != 0 && p->revive != NULL && p->pending > 0)
+        p->pending--;
+    return rc;
 }
 
 void pipeline_wait(struct pipeline *const *pipelines, size_t count, uint32_t timeout_ms)
@@ -345,7 +426,7 @@ int pipeline_call(struct pipeline *p, const struct reply **reply, ...)
     va_list words;
     size_t count = 0;
 
-    if (p->error != 0)
+    if (p->error != 0 && (p->revive == NULL || p->pending > 0))
         return p->error;
     ASSERT(p->pending == 0);
     va_start(words, reply);

@@ -8,7 +8,8 @@
  *
  * Queueing a command never blocks. pipeline_read() sends and receives at once, so it cannot
  * deadlock with a server that stops reading until its replies are taken. Memory is bounded by one
- * reply and by what the caller queues. After a connection error, every call returns that error. */
+ * reply and by what the caller queues. After a connection error, every call returns that error,
+ * unless the pipeline has a `revive` function. */
 #ifndef CLOCKWISE_TOOLS_LIB_PIPELINE_H
 #define CLOCKWISE_TOOLS_LIB_PIPELINE_H
 
@@ -18,6 +19,7 @@
 #define PIPELINE_MAX_UNSENT ((size_t)1 << 20)
 #define PIPELINE_MAX_REPLY  ((size_t)64 << 20)
 #define PIPELINE_MAX_WAITED 1024
+#define PIPELINE_IDLE_US    250000 /* shorter than any server's idle timeout */
 
 enum reply_type { REPLY_NIL, REPLY_STATUS, REPLY_ERROR, REPLY_INTEGER, REPLY_STRING, REPLY_ARRAY };
 
@@ -47,8 +49,16 @@ struct pipeline {
     size_t max_reply;          /* in bytes; may be changed */
     size_t pending;            /* commands whose replies have not been read */
 
+    /* Optional. It runs before commands are sent on a connection that is idle or that the server has
+     * closed, but only if no earlier command awaits its reply. So no command is ever sent twice. It
+     * finds the pipeline empty, and may use pipeline_call() and pipeline_reopen(). */
+    void (*revive)(struct pipeline *p, void *arg);
+    void *revive_arg;
+
     /* Private. */
     int error;
+    bool in_flight;   /* a part of the pending commands may have been sent */
+    uint64_t sent_us; /* when a byte was last sent */
     struct buf out;
     struct buf values;      /* struct reply[] */
     size_t parsed;          /* bytes of client.in that belong to the current reply */
@@ -62,6 +72,15 @@ struct pipeline {
  * that the server refused the login. Close the pipeline in either case. */
 int pipeline_open(struct pipeline *p, const struct resp_client_conf *conf);
 void pipeline_close(struct pipeline *p);
+
+/* Makes a pipeline whose connection counts as closed, for `revive` to open. */
+void pipeline_init(struct pipeline *p, const struct resp_client_conf *conf);
+
+/* Like pipeline_open(), for a pipeline that exists. It keeps the window and the limit. */
+int pipeline_reopen(struct pipeline *p, const struct resp_client_conf *conf);
+
+/* Fails the connection with this error and reason, and returns `rc`. Only -ERR_CLOSED is revived. */
+int pipeline_abort(struct pipeline *p, int rc, const char *why);
 
 /* Text to append to client.why if a node has closed the connection before its first reply. May be empty. */
 const char *pipeline_tls_advice(const struct pipeline *p, const struct resp_client_conf *conf);
@@ -77,12 +96,19 @@ void pipeline_number(struct pipeline *p, int64_t word);
 /* Should the caller read a reply before it queues more? */
 bool pipeline_full(const struct pipeline *p);
 
+/* Are replies pending on a connection that has been idle? Read them first, so that `revive` can run. */
+bool pipeline_lingers(const struct pipeline *p);
+
+/* Forgets the pending commands. Either none of them has been sent, or the connection has failed. */
+void pipeline_cancel(struct pipeline *p);
+
 /* Sends as much as the socket takes now. Reading does this too. */
 void pipeline_push(struct pipeline *p);
 
 /* Waits for the next reply, which stays valid until the next read. An error reply is a reply.
  * -ERR_LIMIT: the reply exceeded max_reply and was discarded; the connection remains usable.
- * -ERR_TIMEOUT: no byte moved for client.timeout_ms. This and all other errors are final. */
+ * -ERR_TIMEOUT: no byte moved for client.timeout_ms. This and all other errors are final.
+ * With `revive`, -ERR_CLOSED is the result of each pending command, and later ones may succeed. */
 int pipeline_read(struct pipeline *p, const struct reply **reply);
 
 /* Like pipeline_read(), but returns -ERR_AGAIN instead of waiting. */

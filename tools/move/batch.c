@@ -201,6 +201,8 @@ static enum copy_result forward_value(struct batch *b, struct key *key)
         result = write_check_elements(c, key, value);
     if (result != COPY_OK || c->stop[0] != 0)
         return result;
+    if (pipeline_lingers(&c->target.pipe))
+        finish_writes(b);
     size_t commands = key->type == KEY_STRING ? write_string(c, key, value->text)
                                               : write_collection(c, key, value);
     enqueue(b, &b->writes, key, commands);

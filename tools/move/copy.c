@@ -30,6 +30,7 @@ enum copy_result copy_fail(struct copy *c, enum copy_result result, const char *
 
     if (result == COPY_STOP && c->stop[0] != 0)
         return result;
+    c->why_closed = false;
     va_start(arguments, format);
     if (result == COPY_STOP)
         vsnprintf(c->stop, sizeof c->stop, format, arguments);
@@ -91,6 +92,11 @@ enum copy_result copy_read(struct copy *c, struct pipeline *p, const struct repl
     *reply = &nil;
     if (rc == -ERR_LIMIT)
         return copy_fail(c, COPY_TOO_LARGE, "an element is too large: %s", p->client.why);
+    if (rc == -ERR_CLOSED && c->stop[0] == 0) {
+        copy_fail(c, COPY_RETRY, "lost the %s, %s: %s", side_of(c, p), p->address, p->client.why);
+        c->why_closed = true;
+        return COPY_RETRY;
+    }
     c->disconnected = c->disconnected || c->stop[0] == 0;
     return copy_fail(c, COPY_STOP, "lost the %s, %s: %s", side_of(c, p), p->address, p->client.why);
 }
@@ -101,10 +107,12 @@ bool copy_back_off(struct copy *c, uint64_t *since_us)
 
     if (*since_us == 0)
         *since_us = now_us;
-    if (now_us - *since_us >= RETRY_FOR_US)
+    if (now_us - *since_us >= RETRY_FOR_US) {
+        c->disconnected = c->disconnected || c->why_closed;
         copy_fail(c, COPY_STOP, "gave up after %u s: %s", RETRY_FOR_US / 1000000, c->why);
-    else
+    } else {
         usleep(RETRY_STEP_US);
+    }
     return !copy_stopped(c);
 }
 
@@ -163,27 +171,59 @@ enum copy_result copy_read_length(struct copy *c, const struct key *key, uint64_
     return result;
 }
 
+/* If the source refuses TIME, the moment of expiry minus the TTL reveals its clock. */
+static bool needs_ttl(const struct server *source)
+{
+    return !source->expiretime || !source->clock_known;
+}
+
 void copy_ask_expiry(struct copy *c, const struct key *key)
 {
-    copy_ask(&c->source.pipe, c->source.expiretime ? "PEXPIRETIME" : "PTTL", key->name);
+    c->expiry_asked_ms = (int64_t)clock_wall_ms();
+    if (c->source.expiretime)
+        copy_ask(&c->source.pipe, "PEXPIRETIME", key->name);
+    if (needs_ttl(&c->source))
+        copy_ask(&c->source.pipe, "PTTL", key->name);
+}
+
+/* Reads the reply to PEXPIRETIME or PTTL. -1: the key does not expire. */
+static enum copy_result read_time(struct copy *c, int64_t *ms)
+{
+    const struct reply *reply;
+    enum copy_result result = copy_read(c, &c->source.pipe, &reply);
+
+    *ms = reply->number;
+    return result == COPY_OK && *ms < -1 ? COPY_GONE : result;
 }
 
 enum copy_result copy_read_expiry(struct copy *c, struct key *key)
 {
-    const struct reply *reply;
-    enum copy_result result = copy_read(c, &c->source.pipe, &reply);
-    int64_t shift = c->target.ahead_ms - c->source.ahead_ms;
+    const struct server *source = &c->source;
+    const struct reply *ignored;
+    int64_t moment_ms = 0, ttl_ms = 0;
+    enum copy_result result = source->expiretime ? read_time(c, &moment_ms) : COPY_OK;
 
+    if (needs_ttl(source) && result == COPY_OK && moment_ms >= 0)
+        result = read_time(c, &ttl_ms);
+    else if (needs_ttl(source))
+        pipeline_read(&c->source.pipe, &ignored);
     key->expires_ms = 0;
-    if (result != COPY_OK || reply->number == -1)
+    if (result != COPY_OK || moment_ms < 0 || ttl_ms < 0)
         return result;
-    if (reply->number < 0)
-        return COPY_GONE;
-    if (!c->source.expiretime)
-        shift = server_now_ms(&c->target);
-    else if (shift > -SKEW_MS && shift < SKEW_MS)
-        shift = 0;
-    if (__builtin_add_overflow(reply->number, shift, &key->expires_ms))
+    int64_t ahead_ms = source->ahead_ms;
+    if (!source->expiretime) {
+        ahead_ms = -(int64_t)clock_wall_ms(); /* a TTL counts from now */
+        moment_ms = ttl_ms;
+    } else if (!source->clock_known) {
+        ahead_ms = server_clock_ahead(moment_ms - ttl_ms, c->expiry_asked_ms);
+    }
+    result = write_learn_clock(c, key);
+    if (result != COPY_OK)
+        return result;
+    int64_t shift;
+    if (__builtin_sub_overflow(c->target.ahead_ms, ahead_ms, &shift) ||
+        __builtin_add_overflow(moment_ms, shift > -SKEW_MS && shift < SKEW_MS ? 0 : shift,
+                               &key->expires_ms))
         key->expires_ms = INT64_MAX;
     return key->expires_ms > 0 ? COPY_OK : COPY_GONE;
 }
@@ -206,7 +246,10 @@ static void print_escaped(struct slice text, bool quoted)
 static void list_key(struct copy *c, const char *label, const struct key *key, const char *reason)
 {
     progress_clear(&c->progress);
-    printf("%s: \"", label);
+    printf("%s: ", label);
+    if (c->all_databases)
+        printf("database %u: ", c->source.database);
+    putchar('"');
     print_escaped(key->name, true);
     fputs("\": ", stdout);
     print_escaped(slice_str(reason), false);

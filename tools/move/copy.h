@@ -9,7 +9,11 @@
  *
  * A key appears at the target whole or not at all. A string is one SET. Any other value is built
  * under a staging name, which expires if the tool dies, and is then renamed. An available database
- * cannot rename, so there the value is staged in an open transaction on the key itself. */
+ * cannot rename, so there the value is staged in a transaction on the key itself, which is sent
+ * only when it is complete.
+ *
+ * No command is sent twice. If a connection closes with commands in flight, their keys start again,
+ * under new staging names. */
 #ifndef CLOCKWISE_TOOLS_MOVE_COPY_H
 #define CLOCKWISE_TOOLS_MOVE_COPY_H
 
@@ -56,18 +60,22 @@ struct copy {
     const char *match;   /* NULL: all keys */
     bool replace;        /* overwrite keys that the target has */
     bool check_existing; /* ask the target for each key before reading its value */
+    bool all_databases;  /* so the report names each key's database */
     uint64_t run_id;     /* makes the staging names unique */
     struct throttle throttle;
     struct progress progress;
 
     uint64_t moved[KEY_TYPES], gone, existing, rejected, with_siblings;
     char why[512];
+    bool why_closed;   /* `why` is about a closed connection */
     char stop[1024];   /* why the copy ended early; empty while it runs */
     bool disconnected; /* it ended because a connection failed */
 
+    int64_t expiry_asked_ms; /* when copy_ask_expiry() was last called */
+
     struct slice stage; /* the staging name of the current key */
     char stage_bytes[COPY_STAGE_BYTES];
-    bool staged; /* the staging key has been created, or the transaction is open */
+    bool staged; /* the staging key has been created, or the transaction has been begun */
 };
 
 extern volatile sig_atomic_t copy_interrupted;
@@ -96,7 +104,7 @@ uint64_t copy_step_bytes(const struct copy *c, uint64_t most);
 /* Queues "COMMAND key". */
 void copy_ask(struct pipeline *p, const char *command, struct slice key);
 
-/* Questions to the source. Each copy_read_*() consumes one reply, and rejects a key that the target
+/* Questions to the source. Each copy_read_*() consumes the replies to one, and rejects a key that the target
  * cannot hold. */
 enum copy_result copy_read_type(struct copy *c, struct key *key);
 enum copy_result copy_read_length(struct copy *c, const struct key *key, uint64_t *length);
@@ -115,6 +123,9 @@ enum copy_result write_check_size(struct copy *c, const struct reply *words, siz
 /* Rejects elements, in the order of the source's reply, that the target cannot hold. */
 enum copy_result write_check_elements(struct copy *c, const struct key *key,
                                       const struct reply *elements);
+
+/* Makes sure that the target's clock is known. A target that refuses TIME gets a probe key beside `key`. */
+enum copy_result write_learn_clock(struct copy *c, const struct key *key);
 
 /* Each queues the commands that make the key appear, and returns their number. `elements` is the
  * whole value, or NULL if the value has been staged. */

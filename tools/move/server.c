@@ -1,23 +1,19 @@
-/* Connects to one side of a copy and finds out what it can do. A managed Redis or a restricted user
- * may refuse any of these questions, so each has a safe default. */
+/* Connects to one side of a copy, and replaces connections that the server has closed. */
 #include "tools/move/server.h"
 
 #include "base/clock.h"
 #include "base/err.h"
-#include "base/number.h"
-#include "core/limits.h"
 
 #include <stdarg.h>
 #include <stdio.h>
-#include <stdlib.h>
 #include <unistd.h>
 
-#define PROBE_KEY       "clockwise-probe"
 #define EMPTY_SCANS     4096
+#define OPEN_ATTEMPTS   3
 #define LOADING_POLL_US 200000
+#define PING_TIMEOUT_MS 5000 /* a firewall may drop an idle connection without closing it */
 
-__attribute__((format(printf, 3, 4))) static int fail(struct server *s, int rc, const char *format,
-                                                      ...)
+int server_fail(struct server *s, int rc, const char *format, ...)
 {
     va_list arguments;
 
@@ -27,41 +23,68 @@ __attribute__((format(printf, 3, 4))) static int fail(struct server *s, int rc, 
     return rc;
 }
 
-/* Returns a copy of a section of INFO, empty if the server refuses it, or NULL. */
-static char *read_info(struct server *s, const char *section)
+/* Completes pipeline_open() or pipeline_reopen(), whose result is `rc`. A failure is final for `p`. */
+static int select_database(struct server *s, struct pipeline *p, int rc)
 {
     const struct reply *reply;
-
-    if (pipeline_call(&s->pipe, &reply, "INFO", section, NULL) != 0)
-        return NULL;
-    return strndup((const char *)reply->text.data,
-                   reply->type == REPLY_STRING ? reply->text.len : 0);
-}
-
-static uint64_t number_after(const char *text, const char *name, uint64_t otherwise)
-{
-    const char *at = strstr(text, name);
-
-    return at != NULL ? strtoull(at + strlen(name), NULL, 10) : otherwise;
-}
-
-static int connect_and_select(struct server *s, struct pipeline *p)
-{
-    const struct reply *reply;
-    char number[16];
-    int rc = pipeline_open(p, &s->conf);
+    char text[RESP_WHY];
 
     /* A server without AUTH repeats the arguments, and so the password, in its error. */
     if (rc == -ERR_DENIED && strstr(p->client.why, "unknown command") != NULL)
-        return fail(s, rc, "the server has no AUTH command");
+        return pipeline_abort(p, rc, "the server has no AUTH command");
     if (rc != 0 || s->database == 0)
         return rc;
-    snprintf(number, sizeof number, "%u", s->database);
-    rc = pipeline_call(p, &reply, "SELECT", number, NULL);
-    if (rc != 0 || reply->type != REPLY_ERROR || reply_is_error(reply, "NOAUTH"))
+    snprintf(text, sizeof text, "%u", s->database);
+    rc = pipeline_call(p, &reply, "SELECT", text, NULL);
+    if (rc != 0 || reply->type != REPLY_ERROR)
         return rc;
-    return fail(s, -ERR_INVAL, "cannot select database %u: %.*s", s->database, (int)reply->text.len,
-                (const char *)reply->text.data);
+    if (reply_is_error(reply, "NOAUTH"))
+        return pipeline_abort(p, -ERR_DENIED, "the server requires a password");
+    snprintf(text, sizeof text, "cannot select database %u: %.*s", s->database,
+             (int)reply->text.len, (const char *)reply->text.data);
+    return pipeline_abort(p, -ERR_INVAL, text);
+}
+
+/* A cursor of Redis is valid in only one process, and a target that has restarted may have lost keys. */
+static void require_same_run(struct server *s)
+{
+    struct server_run old = s->run, new = probe_run(s);
+    bool by_id = old.id[0] != 0 && new.id[0] != 0;
+
+    s->run = new;
+    if (s->pipe.error != 0)
+        s->run = old;
+    else if (!by_id && (old.client_id == 0 || new.client_id == 0))
+        pipeline_abort(&s->pipe, -ERR_UNAVAILABLE,
+                       "it closed the connection, and may have restarted; the user needs +info to "
+                       "tell");
+    else if (by_id ? strcmp(old.id, new.id) != 0 : new.client_id <= old.client_id)
+        pipeline_abort(&s->pipe, -ERR_UNAVAILABLE,
+                       "it has restarted, or another server now has its address");
+}
+
+/* The pipeline's `revive`. Any reply to PING will do, also a refusal. */
+static void revive(struct pipeline *p, void *arg)
+{
+    struct server *s = arg;
+    const struct reply *reply;
+
+    p->client.timeout_ms = PING_TIMEOUT_MS;
+    int rc = pipeline_call(p, &reply, "PING", NULL);
+    p->client.timeout_ms = s->conf.timeout_ms;
+    if (rc == 0 || select_database(s, p, pipeline_reopen(p, &s->conf)) != 0 || p != &s->pipe)
+        return;
+    s->reconnects++;
+    if (!s->clockwise)
+        require_same_run(s);
+}
+
+bool server_refuses(const struct reply *reply)
+{
+    /* Redis wraps the refusal of EXEC in EXECABORT. */
+    return reply_is_error(reply, "ERR unknown command") ||
+           (reply->type == REPLY_ERROR &&
+            memmem(reply->text.data, reply->text.len, "NOPERM", strlen("NOPERM")) != NULL);
 }
 
 static int wait_until_loaded(struct server *s)
@@ -74,184 +97,55 @@ static int wait_until_loaded(struct server *s)
         if (rc != 0)
             return rc;
         if (reply_is_error(reply, "NOAUTH"))
-            return fail(s, -ERR_DENIED, "the server requires a password");
+            return server_fail(s, -ERR_DENIED, "the server requires a password");
         if (reply->type == REPLY_ERROR && !reply_is_error(reply, "LOADING") &&
-            !reply_is_error(reply, "NOPERM") && !reply_is_error(reply, "MISCONF") &&
-            !reply_is_error(reply, "ERR unknown command"))
-            return fail(s, -ERR_UNAVAILABLE, "%.*s", (int)reply->text.len,
-                        (const char *)reply->text.data);
-        if (!reply_is_error(reply, "LOADING"))
-            return 0;
+            !reply_is_error(reply, "MISCONF") && !server_refuses(reply))
+            return server_fail(s, -ERR_UNAVAILABLE, "%.*s", (int)reply->text.len,
+                               (const char *)reply->text.data);
+        if (server_refuses(reply))
+            rc = pipeline_call(&s->pipe, &reply, "SCAN", "0", "COUNT", "1", NULL);
+        if (rc != 0 || !reply_is_error(reply, "LOADING"))
+            return rc;
         if (first)
             fprintf(stderr, "waiting: %s is loading its data\n", s->pipe.address);
         usleep(LOADING_POLL_US);
     }
 }
 
-/* On a worker port, SCAN covers only a part of an available database. */
-static int require_front_port(struct server *s, uint64_t front_port)
-{
-    const struct reply *reply;
-    char line[512];
-
-    if (s->conf.socket != NULL || front_port == 0 ||
-        pipeline_call(&s->pipe, &reply, "CLIENT", "INFO", NULL) != 0)
-        return 0;
-    snprintf(line, sizeof line, "%.*s", (int)reply->text.len, (const char *)reply->text.data);
-    char *address = strstr(line, " laddr=");
-    if (address == NULL)
-        return 0;
-    address[1 + strcspn(address + 1, " ")] = 0;
-    const char *port = strrchr(address, ':');
-    if (port == NULL || strtoull(port + 1, NULL, 10) == front_port)
-        return 0;
-    return fail(s, -ERR_INVAL, "this is a worker port; use the node's front port, %u",
-                (unsigned)front_port);
-}
-
-static int inspect_clockwise(struct server *s, uint64_t front_port)
-{
-    char *groups = read_info(s, "groups");
-
-    s->available =
-        s->database == 0 && (groups == NULL || strstr(groups, "db0_mode:linearizable") == NULL);
-    s->expiretime = true;
-    free(groups);
-    return s->available ? require_front_port(s, front_port) : 0;
-}
-
-static bool has_command(struct server *s, size_t count, const char *const *words)
-{
-    const struct reply *reply;
-
-    pipeline_begin(&s->pipe, count);
-    for (size_t i = 0; i < count; i++)
-        pipeline_text(&s->pipe, words[i]);
-    return pipeline_read(&s->pipe, &reply) == 0 && !reply_is_error(reply, "ERR") &&
-           !reply_is_error(reply, "NOPERM");
-}
-
-static void inspect_redis(struct server *s, char *info)
-{
-    bool maybe_field_ttls = true;
-    char *rest;
-
-    s->stale = strstr(info, "master_link_status:down") != NULL;
-    s->cluster = strstr(info, "cluster_enabled:1") != NULL ||
-                 (info[0] == 0 && has_command(s, 2, (const char *[]){"CLUSTER", "SLOTS"}));
-    for (char *line = strtok_r(info, "\n", &rest); line; line = strtok_r(NULL, "\n", &rest)) {
-        if (strncmp(line, "db", 2) != 0 || strstr(line, ":keys=") == NULL)
-            continue;
-        if (number_after(line, "db", 0) != s->database)
-            s->other_keys += number_after(line, ":keys=", 0);
-        else
-            maybe_field_ttls =
-                number_after(line, "subexpiry=", number_after(line, "volatile_items=", 1)) > 0;
-    }
-    s->expiretime = has_command(s, 2, (const char *[]){"PEXPIRETIME", PROBE_KEY});
-    s->field_ttls = maybe_field_ttls &&
-                    has_command(s, 5, (const char *[]){"HPTTL", PROBE_KEY, "FIELDS", "1", "f"});
-}
-
-/* The server read its clock between our two readings. A difference that the delay explains is none. */
-static void compare_clocks(struct server *s)
-{
-    const struct reply *reply;
-    int64_t before = (int64_t)clock_wall_ms(), seconds, us;
-
-    if (pipeline_call(&s->pipe, &reply, "TIME", NULL) != 0 ||
-        !number_parse_int64(reply_at(reply, 0)->text, &seconds) || seconds < 0 ||
-        seconds > UINT32_MAX || !number_parse_int64(reply_at(reply, 1)->text, &us))
-        return;
-    int64_t theirs = seconds * 1000 + us / 1000, after = (int64_t)clock_wall_ms();
-    s->ahead_ms = theirs < before ? theirs - before : theirs > after ? theirs - after : 0;
-}
-
-int server_open(struct server *s)
+static int try_open(struct server *s)
 {
     *s = (struct server){
-        .conf = s->conf, .database = s->database, .clockwise = s->clockwise, .opened = true};
-    int rc = connect_and_select(s, &s->pipe);
+        .conf = s->conf, .database = s->database, .match = s->match, .opened = true};
+    pipeline_init(&s->lookup, &s->conf);
+    int rc = select_database(s, &s->pipe, pipeline_open(&s->pipe, &s->conf));
     if (rc == 0)
         rc = wait_until_loaded(s);
-    if (rc != 0)
-        return rc;
-    char *info = read_info(s, "default");
-    if (info == NULL)
-        return s->pipe.error != 0 ? s->pipe.error : fail(s, -ERR_NOMEM, "cannot read INFO");
-    const char *version = strstr(info, "redis_version:");
-    s->version = SERVER_VERSION(7, 0);
-    if (version != NULL)
-        s->version =
-            (unsigned)SERVER_VERSION(number_after(version, ":", 0), number_after(version, ".", 0));
-    if (info[0] != 0)
-        s->clockwise = strstr(info, "clockwise_version:") != NULL;
-    if (strstr(info, "_mode:sentinel") != NULL)
-        rc = fail(s, -ERR_INVAL, "this is a Sentinel; give the address of the primary");
-    else if (s->clockwise)
-        rc = inspect_clockwise(s, number_after(info, "tcp_port:", 0));
-    else
-        inspect_redis(s, info);
-    free(info);
     if (rc == 0)
-        compare_clocks(s);
-    return rc != 0 ? rc : s->pipe.error;
+        rc = probe_server(s);
+    s->pipe.revive = s->lookup.revive = revive;
+    s->pipe.revive_arg = s->lookup.revive_arg = s;
+    return rc;
 }
 
-int server_open_lookup(struct server *s)
+/* The probes start again if the server closes the connection between them. */
+int server_open(struct server *s)
 {
-    s->lookup_opened = true;
-    int rc = connect_and_select(s, &s->lookup);
-    return s->lookup.error != 0 && rc != -ERR_DENIED ? fail(s, rc, "%s", s->lookup.client.why) : rc;
+    int rc = try_open(s);
+
+    for (int attempt = 1; rc == -ERR_CLOSED && attempt < OPEN_ATTEMPTS; attempt++) {
+        server_close(s);
+        rc = try_open(s);
+    }
+    return rc;
 }
 
 void server_close(struct server *s)
 {
-    if (s->opened)
+    if (s->opened) {
         pipeline_close(&s->pipe);
-    if (s->lookup_opened)
         pipeline_close(&s->lookup);
-    s->opened = s->lookup_opened = false;
-}
-
-static int add_primary(const struct server *s, const struct reply *node, struct buf *out)
-{
-    struct slice host = reply_at(node, 0)->text;
-    struct server_address address = {0};
-
-    /* A node that does not know its own address leaves it empty. */
-    if (host.len == 0)
-        host = slice_str(s->conf.host);
-    snprintf(address.host, sizeof address.host, "%.*s", (int)host.len, (const char *)host.data);
-    snprintf(address.port, sizeof address.port, "%u", (uint16_t)reply_at(node, 1)->number);
-    for (size_t at = 0; at < buf_len(out); at += sizeof address) {
-        if (memcmp(buf_head(out) + at, &address, sizeof address) == 0)
-            return 0;
     }
-    return buf_append(out, &address, sizeof address);
-}
-
-int server_list_primaries(struct server *s, struct buf *out)
-{
-    const struct reply *reply;
-    unsigned slots = 0;
-    int rc = pipeline_call(&s->pipe, &reply, "CLUSTER", "SLOTS", NULL);
-
-    if (rc != 0)
-        return rc;
-    if (reply->type != REPLY_ARRAY)
-        return fail(s, -ERR_INVAL, "cannot list the primaries of this Redis Cluster: %.*s",
-                    (int)reply->text.len, (const char *)reply->text.data);
-    const struct reply *range = reply + 1;
-    for (int64_t i = 0; i < reply->number; i++, range = reply_next(range)) {
-        slots += (unsigned)reply_at(range, 1)->number - (unsigned)reply_at(range, 0)->number + 1;
-        if (add_primary(s, reply_at(range, 2), out) != 0)
-            return fail(s, -ERR_NOMEM, "%s", err_text(-ERR_NOMEM));
-    }
-    if (slots != LIMIT_SLOTS)
-        return fail(s, -ERR_INVAL, "only %u of the %u slots of this Redis Cluster have a primary",
-                    slots, LIMIT_SLOTS);
-    return 0;
+    s->opened = false;
 }
 
 uint64_t server_count_keys(struct server *s)
@@ -263,24 +157,39 @@ uint64_t server_count_keys(struct server *s)
     return (uint64_t)reply->number;
 }
 
-bool server_is_empty(struct server *s)
+enum answer server_has_keys(struct server *s)
 {
     const struct reply *reply;
     char cursor[64] = "0";
 
     for (int i = 0; i < EMPTY_SCANS; i++) {
-        if (pipeline_call(&s->pipe, &reply, "SCAN", cursor, "COUNT", "100", NULL) != 0 ||
-            reply_at(reply, 1)->type != REPLY_ARRAY || reply_at(reply, 1)->number > 0)
-            return false;
+        if (pipeline_call(&s->pipe, &reply, "SCAN", cursor, "COUNT", "100", NULL) != 0)
+            return ANSWER_UNKNOWN;
+        if (reply_at(reply, 1)->type != REPLY_ARRAY) {
+            server_fail(s, 0, "%.*s", (int)reply->text.len, (const char *)reply->text.data);
+            return ANSWER_UNKNOWN;
+        }
+        if (reply_at(reply, 1)->number > 0)
+            return ANSWER_YES;
         struct slice next = reply_at(reply, 0)->text;
         snprintf(cursor, sizeof cursor, "%.*s", (int)next.len, (const char *)next.data);
         if (strcmp(cursor, "0") == 0)
-            return true;
+            return ANSWER_NO;
     }
-    return false;
+    /* The database has so many expired or deleted keys that it may well have live ones. */
+    return ANSWER_YES;
 }
 
 int64_t server_now_ms(const struct server *s)
 {
     return (int64_t)clock_wall_ms() + s->ahead_ms;
+}
+
+int64_t server_clock_ahead(int64_t theirs_ms, int64_t before_ms)
+{
+    int64_t after_ms = (int64_t)clock_wall_ms();
+
+    if (theirs_ms < before_ms)
+        return theirs_ms - before_ms;
+    return theirs_ms > after_ms ? theirs_ms - after_ms : 0;
 }

@@ -1,53 +1,115 @@
-/* One side of a copy: a connection to a database of Clockwise, Redis or Valkey, and what that server
- * can do. */
+/* One side of a copy: the connections to a database of Clockwise, Redis or Valkey, and what that
+ * server can do.
+ *
+ *   server.c  connects, and replaces connections that the server has closed
+ *   probe.c   finds out what the server is, and which commands the user may run
+ *   layout.c  finds the primaries of a Redis Cluster, and the databases that have keys
+ *
+ * A managed Redis or a restricted user may refuse any question. A refusal never counts as "no": the
+ * tool asks in another way, or records that it does not know. */
 #ifndef CLOCKWISE_TOOLS_MOVE_SERVER_H
 #define CLOCKWISE_TOOLS_MOVE_SERVER_H
 
 #include "tools/lib_pipeline.h"
 
 #define SERVER_VERSION(major, minor) ((major)*100u + (minor))
+#define SERVER_PROBE_KEY             320 /* bytes of a probe key, with the final 0 */
+
+enum answer { ANSWER_UNKNOWN, ANSWER_NO, ANSWER_YES };
+
+/* Identifies a server process. A field is empty or 0 if the server does not reveal it. */
+struct server_run {
+    char id[64];
+    int64_t client_id; /* of our connection; it starts low again after a restart */
+};
 
 struct server {
     /* Set by the caller. */
     struct resp_client_conf conf;
     uint32_t database;
-    bool clockwise; /* server_open() also sets it */
+    const char *match; /* the pattern of the keys to copy, or NULL */
 
+    /* Each connects again when it must. `lookup` first connects when it is used. */
     struct pipeline pipe;
     struct pipeline lookup; /* for questions while replies are pending on `pipe` */
-    bool opened, lookup_opened;
+    bool opened;
+    uint64_t reconnects; /* of `pipe`; each ends a WATCH */
+    struct server_run run;
 
-    bool available;      /* Clockwise's leaderless database: no lists, streams or RENAME */
-    bool cluster;        /* a node of a Redis Cluster */
-    bool stale;          /* a replica that has lost its primary */
-    bool expiretime;     /* it has PEXPIRETIME */
-    bool field_ttls;     /* some fields of its hashes may have TTLs */
-    unsigned version;    /* of Redis, as SERVER_VERSION() */
-    int64_t ahead_ms;    /* its clock minus ours */
-    uint64_t other_keys; /* in the other databases of a Redis */
+    bool clockwise;
+    bool available;         /* Clockwise's leaderless database: no lists, streams or RENAME */
+    bool mode_assumed;      /* `available` is only the default */
+    bool one_database;      /* it cannot have other databases */
+    bool expiretime;        /* the user may run PEXPIRETIME */
+    enum answer cluster;    /* a node of a Redis Cluster */
+    enum answer shard_port; /* a worker port, where SCAN covers a part of an available database */
+    enum answer stale;      /* a replica that has lost its primary */
+    bool field_ttls;        /* some fields of its hashes may have TTLs */
+    const char *field_ttl_command; /* reads those TTLs; NULL: the user may not */
+    unsigned version;              /* of Redis, as SERVER_VERSION() */
+    bool clock_known;
+    int64_t ahead_ms; /* its clock minus ours */
 };
 
-struct server_address {
-    char host[256], port[8];
-};
+/* The functions below return 0, or an error with its reason in s->pipe.client.why. -ERR_INVAL: the
+ * server answers, but cannot take part in the copy. */
 
-/* The functions below return 0, or an error with its reason in s->pipe.client.why. */
+/* ---- server.c ---- */
 
-/* Connects, logs in, waits while the server loads its data, and selects the database. -ERR_INVAL:
- * the server answers, but cannot take part in a copy. Call server_close() in every case. */
+/* Connects, logs in, selects the database, waits while the server loads its data, and probes it. Call
+ * server_close() in every case. */
 int server_open(struct server *s);
-int server_open_lookup(struct server *s);
 void server_close(struct server *s);
 
-/* Fills `out` with one struct server_address for each primary of a Redis Cluster. */
-int server_list_primaries(struct server *s, struct buf *out);
+/* Sets the reason, and returns `rc`. */
+int server_fail(struct server *s, int rc, const char *format, ...)
+    __attribute__((format(printf, 3, 4)));
+
+/* Does this reply say that the command is unknown or forbidden? */
+bool server_refuses(const struct reply *reply);
 
 /* Returns the number of keys, or 0 if the server does not say. Clockwise may estimate it. */
 uint64_t server_count_keys(struct server *s);
 
-/* Returns false if in doubt. */
-bool server_is_empty(struct server *s);
+/* Scans until it finds a key. After ANSWER_UNKNOWN, s->pipe.client.why has the reason. */
+enum answer server_has_keys(struct server *s);
 
 int64_t server_now_ms(const struct server *s);
+
+/* A server has read `theirs_ms` from its clock between our `before_ms` and now. Returns its clock minus
+ * ours. A difference that the delay explains is none. */
+int64_t server_clock_ahead(int64_t theirs_ms, int64_t before_ms);
+
+/* ---- probe.c ---- */
+
+int probe_server(struct server *s);
+struct server_run probe_run(struct server *s);
+
+/* Returns a section of INFO, which the caller frees. It is empty if the server refuses it. NULL: the
+ * connection has failed. */
+char *probe_info(struct server *s, const char *section);
+
+/* Names a key for a question whose answer does not depend on the key's value. The name starts like
+ * s->match, because the user may be restricted to such keys. */
+const char *probe_key(const struct server *s, uint32_t number, char key[SERVER_PROBE_KEY]);
+
+/* ---- layout.c ---- */
+
+struct layout_address {
+    char host[256], port[8];
+};
+
+struct layout_database {
+    uint32_t number;
+    uint64_t keys; /* 0: the server has not counted them */
+};
+
+/* Asks a node of a Redis Cluster for the primary of each slot. `owners` gets the primary's index in
+ * `primaries`, an array of struct layout_address that is extended as needed. */
+int layout_read_slots(struct server *s, struct buf *primaries, uint16_t *owners);
+
+/* Adds the databases that have keys to `databases`, a sorted array of struct layout_database. It may
+ * leave out s->database unless `with_own` is set. -ERR_AGAIN: the failure may pass. */
+int layout_add_databases(struct server *s, bool with_own, struct buf *databases);
 
 #endif

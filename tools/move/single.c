@@ -1,6 +1,9 @@
 /* Copies one key alone, in pieces, and retries it after passing failures. */
 #include "tools/move/copy.h"
 
+#include "base/err.h"
+#include "base/hash.h"
+
 #include <stdio.h>
 
 #define FIRST_COUNT 8
@@ -60,15 +63,17 @@ struct position {
     char cursor[64]; /* of a scan */
     int64_t index;   /* in a list */
     int64_t count;   /* elements to ask for */
+    uint64_t digest; /* of a list's elements so far */
+    bool checking;   /* this is the second reading of a list, which writes nothing */
     bool done;
 };
 
-static enum copy_result stage_piece(struct copy *c, struct key *key, struct position *at)
+static enum copy_result copy_piece(struct copy *c, struct key *key, struct position *at)
 {
     const char *scan = copy_commands[key->type].scan;
     struct pipeline *p = &c->source.pipe;
     const struct reply *reply;
-    uint64_t before = key->bytes;
+    uint64_t bytes = 0;
 
     pipeline_begin(p, scan != NULL ? 5 : 4);
     pipeline_text(p, scan != NULL ? scan : "LRANGE");
@@ -91,7 +96,15 @@ static enum copy_result stage_piece(struct copy *c, struct key *key, struct posi
         result = write_check_elements(c, key, elements);
     if (result != COPY_OK)
         return result;
-    write_stage_elements(c, key, elements);
+    for (const struct reply *word = elements + 1; word < reply_next(elements); word++) {
+        bytes += word->text.len;
+        if (key->type == KEY_LIST)
+            at->digest = hash64_seed(word->text.data, word->text.len, at->digest);
+    }
+    if (!at->checking) {
+        write_stage_elements(c, key, elements);
+        c->progress.bytes += bytes;
+    }
     if (scan != NULL) {
         struct slice cursor = reply_at(reply, 0)->text;
 
@@ -99,40 +112,70 @@ static enum copy_result stage_piece(struct copy *c, struct key *key, struct posi
     }
     at->done = scan != NULL ? strcmp(at->cursor, "0") == 0 : elements->number < at->count;
     at->index += elements->number;
-    at->count = single_next_count(c, at->count, key->bytes - before);
-    c->progress.bytes += key->bytes - before;
-    throttle_charge(&c->throttle, key->bytes - before);
+    at->count = single_next_count(c, at->count, bytes);
+    throttle_charge(&c->throttle, bytes);
     return write_stage_sync(c);
 }
 
-/* Ends a WATCH. Returns whether the key has changed since. */
-static bool watch_fired(struct pipeline *p)
+static enum copy_result copy_pieces(struct copy *c, struct key *key, uint64_t length,
+                                    struct position *at)
 {
-    const struct reply *reply;
+    enum copy_result result = COPY_OK;
 
-    return pipeline_call(p, &reply, "MULTI", NULL) == 0 && reply->type != REPLY_ERROR &&
-           pipeline_call(p, &reply, "EXEC", NULL) == 0 && reply->type == REPLY_NIL;
+    while (result == COPY_OK && !at->done &&
+           (key->type != KEY_LIST || (uint64_t)at->index <= length))
+        result = copy_piece(c, key, at);
+    return result;
 }
 
-/* A scan returns every element that stays in the key. A list is read by index, which would skip or
- * repeat elements if a client pushed or popped meanwhile. So a list is watched, and its length is
- * checked as well, because the user may lack the permission to WATCH. */
+/* Ends a WATCH that was set after that many reconnects. Has the key changed since? */
+static enum answer watch_fired(struct server *source, uint64_t reconnects)
+{
+    struct pipeline *p = &source->pipe;
+    const struct reply *reply;
+
+    if (pipeline_call(p, &reply, "MULTI", NULL) != 0 || reply->type == REPLY_ERROR ||
+        pipeline_call(p, &reply, "EXEC", NULL) != 0)
+        return ANSWER_UNKNOWN;
+    if (reply->type == REPLY_ERROR)
+        pipeline_abort(p, -ERR_CLOSED, "EXEC has failed"); /* the transaction may still be open */
+    if (reply->type == REPLY_ERROR || source->reconnects != reconnects)
+        return ANSWER_UNKNOWN;
+    return reply->type == REPLY_NIL ? ANSWER_YES : ANSWER_NO;
+}
+
+/* A list is read by index, which would skip or repeat elements if a client pushed or popped meanwhile.
+ * So the list is watched. If the user may not WATCH, or the connection was replaced, it is read twice. */
+static enum copy_result stage_list(struct copy *c, struct key *key, uint64_t length)
+{
+    struct position at = {.count = FIRST_COUNT}, again = {.count = FIRST_COUNT, .checking = true};
+    const struct reply *reply;
+
+    copy_ask(&c->source.pipe, "WATCH", key->name);
+    bool watching = copy_read(c, &c->source.pipe, &reply) == COPY_OK;
+    uint64_t reconnects = c->source.reconnects;
+    enum copy_result result = copy_pieces(c, key, length, &at);
+    enum answer changed = watching ? watch_fired(&c->source, reconnects) : ANSWER_UNKNOWN;
+
+    if ((uint64_t)at.index != length)
+        changed = ANSWER_YES;
+    if (result == COPY_OK && changed == ANSWER_UNKNOWN) {
+        result = copy_pieces(c, key, length, &again);
+        changed = again.index == at.index && again.digest == at.digest ? ANSWER_NO : ANSWER_YES;
+    }
+    if (result == COPY_OK && changed == ANSWER_YES)
+        return copy_fail(c, COPY_CHANGED, "the list changed while it was read; pause its writers");
+    return result == COPY_OK && at.index == 0 ? COPY_GONE : result;
+}
+
+/* A scan returns every element that stays in the key. */
 static enum copy_result stage_collection(struct copy *c, struct key *key, uint64_t length)
 {
     struct position at = {.cursor = "0", .count = FIRST_COUNT};
-    enum copy_result result = COPY_OK;
-    const struct reply *reply;
-    bool watching = false;
 
-    if (key->type == KEY_LIST) {
-        copy_ask(&c->source.pipe, "WATCH", key->name);
-        watching = copy_read(c, &c->source.pipe, &reply) == COPY_OK;
-    }
-    while (result == COPY_OK && !at.done && (key->type != KEY_LIST || (uint64_t)at.index <= length))
-        result = stage_piece(c, key, &at);
-    bool changed = watching && watch_fired(&c->source.pipe);
-    if (result == COPY_OK && key->type == KEY_LIST && (changed || (uint64_t)at.index != length))
-        return copy_fail(c, COPY_CHANGED, "the list changed while it was read; pause its writers");
+    if (key->type == KEY_LIST)
+        return stage_list(c, key, length);
+    enum copy_result result = copy_pieces(c, key, length, &at);
     return result == COPY_OK && at.index == 0 ? COPY_GONE : result;
 }
 

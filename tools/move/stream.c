@@ -297,16 +297,22 @@ static enum copy_result claim_pending(struct stream *s, const struct group *grou
                                       const struct reply *page)
 {
     struct pipeline *p = &s->copy->target.pipe;
+    enum copy_result result = write_learn_clock(s->copy, s->key);
     int64_t now_ms = server_now_ms(&s->copy->target);
 
+    if (result != COPY_OK)
+        return result;
     for (const struct reply *at = page + 1; at < reply_next(page); at = reply_next(at)) {
+        /* After XNACK, an entry has the idle time -1 and may be claimed at once. */
+        int64_t idle_ms = reply_at(at, 2)->number;
+
         begin(p, "XCLAIM", NULL, s->copy->stage, 10);
         pipeline_word(p, group->name);
         pipeline_word(p, reply_at(at, 1)->text);
         pipeline_text(p, "0");
         pipeline_word(p, reply_at(at, 0)->text);
         pipeline_text(p, "TIME");
-        pipeline_number(p, now_ms - reply_at(at, 2)->number);
+        pipeline_number(p, idle_ms < 0 ? 0 : now_ms - idle_ms);
         pipeline_text(p, "RETRYCOUNT");
         pipeline_number(p, reply_at(at, 3)->number);
         pipeline_text(p, "FORCE");

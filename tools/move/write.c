@@ -1,6 +1,7 @@
 /* Writes keys to the target of a copy, each one atomically. */
 #include "tools/move/copy.h"
 
+#include "base/clock.h"
 #include "core/limits.h"
 
 #include <inttypes.h>
@@ -9,6 +10,7 @@
 #define STAGE_TTL_MS "3600000"
 #define STAGE_PREFIX 256 /* bytes of the key that start its staging name, for ACL key patterns */
 #define ADD_ELEMENTS 512 /* in one command, which holds a worker while it runs */
+#define PROBE_TTL_MS INT64_C(86400000)
 #define WORD_FRAMING 16
 #define MAX_REQUEST  (LIMIT_CLIENT_INPUT - 4096)
 
@@ -38,8 +40,12 @@ static enum copy_result check_field_ttls(struct copy *c, const struct key *key,
     int64_t fields = elements->number / 2;
     const struct reply *reply;
 
+    if (c->source.field_ttl_command == NULL)
+        return copy_fail(
+            c, COPY_REJECTED,
+            "cannot tell whether its fields have TTLs; the source's user needs +hpttl");
     pipeline_begin(p, 4 + (size_t)fields);
-    pipeline_text(p, "HPTTL");
+    pipeline_text(p, c->source.field_ttl_command);
     pipeline_word(p, key->name);
     pipeline_text(p, "FIELDS");
     pipeline_number(p, fields);
@@ -85,6 +91,52 @@ enum copy_result write_check_elements(struct copy *c, const struct key *key,
     return result;
 }
 
+/* A command that timed out may still run, so no name is used twice. */
+static struct slice new_staging_name(struct copy *c, const struct key *key,
+                                     char name[COPY_STAGE_BYTES])
+{
+    size_t len = key->name.len < STAGE_PREFIX ? key->name.len : STAGE_PREFIX;
+
+    if (len > 0)
+        memcpy(name, key->name.data, len);
+    len += (size_t)snprintf(name + len, COPY_STAGE_BYTES - len, ":clockwise-partial:%016" PRIx64,
+                            c->run_id++);
+    return slice_of(name, len);
+}
+
+/* The TTL of a key with a known expiry reveals the clock. */
+enum copy_result write_learn_clock(struct copy *c, const struct key *key)
+{
+    struct pipeline *p = &c->target.lookup;
+    const struct reply *reply;
+    char bytes[COPY_STAGE_BYTES];
+
+    if (c->target.clock_known)
+        return COPY_OK;
+    struct slice name = new_staging_name(c, key, bytes);
+    int64_t before_ms = (int64_t)clock_wall_ms(), expires_ms = before_ms + PROBE_TTL_MS;
+    pipeline_begin(p, 5);
+    pipeline_text(p, "SET");
+    pipeline_word(p, name);
+    pipeline_text(p, "");
+    pipeline_text(p, "PXAT");
+    pipeline_number(p, expires_ms);
+    copy_ask(p, "PTTL", name);
+    copy_ask(p, "UNLINK", name);
+    enum copy_result result = copy_read(c, p, &reply);
+    if (result == COPY_OK)
+        result = copy_read(c, p, &reply);
+    c->target.clock_known = result == COPY_OK && reply->number > 0;
+    if (c->target.clock_known)
+        c->target.ahead_ms = server_clock_ahead(expires_ms - reply->number, before_ms);
+    else if (result == COPY_OK || result == COPY_REJECTED)
+        result = copy_fail(c, COPY_REJECTED,
+                           "cannot read the target's clock; the target's user needs +time");
+    while (p->pending > 0)
+        pipeline_read(p, &reply);
+    return result;
+}
+
 size_t write_string(struct copy *c, struct key *key, struct slice value)
 {
     struct pipeline *p = &c->target.pipe;
@@ -106,14 +158,7 @@ size_t write_string(struct copy *c, struct key *key, struct slice value)
 
 void write_stage_name(struct copy *c, const struct key *key)
 {
-    size_t len = key->name.len < STAGE_PREFIX ? key->name.len : STAGE_PREFIX;
-
-    if (len > 0)
-        memcpy(c->stage_bytes, key->name.data, len);
-    /* A command that timed out may still run, so no name is used twice. */
-    len += (size_t)snprintf(c->stage_bytes + len, sizeof c->stage_bytes - len,
-                            ":clockwise-partial:%016" PRIx64, c->run_id++);
-    c->stage = c->target.available ? key->name : slice_of(c->stage_bytes, len);
+    c->stage = c->target.available ? key->name : new_staging_name(c, key, c->stage_bytes);
     c->staged = false;
 }
 
@@ -188,8 +233,8 @@ static enum copy_result read_replies(struct copy *c, size_t count, const struct 
     for (size_t i = 0; i < count; i++) {
         if (result == COPY_OK)
             result = copy_read(c, &c->target.pipe, last);
-        else if (pipeline_read(&c->target.pipe, last) != 0)
-            break;
+        else
+            pipeline_read(&c->target.pipe, last);
     }
     return result;
 }
@@ -224,13 +269,9 @@ enum copy_result write_stage_sync(struct copy *c)
     const struct reply *reply = NULL;
     bool had_ttl = c->staged;
 
-    if (p->pending == 0)
+    /* A transaction would not survive an idle timeout, so it stays in the queue until EXEC. */
+    if (p->pending == 0 || c->target.available)
         return copy_stopped(c) ? COPY_STOP : COPY_OK;
-    if (c->target.available) {
-        enum copy_result queued = read_replies(c, p->pending, &reply);
-
-        return copy_stopped(c) ? COPY_STOP : queued;
-    }
     c->staged = true;
     copy_ask(p, "PTTL", c->stage);
     pipeline_command(
@@ -251,11 +292,11 @@ void write_stage_discard(struct copy *c)
     struct pipeline *p = &c->target.pipe;
     const struct reply *reply;
 
-    if (c->target.available && c->staged)
-        pipeline_command(p, 1, (const struct slice[]){slice_str("DISCARD")});
-    else if (!c->target.available && (c->staged || p->pending > 0))
+    /* The pending commands have not been sent. */
+    pipeline_cancel(p);
+    if (!c->target.available && c->staged) {
         copy_ask(p, "UNLINK", c->stage);
-    while (p->pending > 0 && p->error == 0)
         pipeline_read(p, &reply);
+    }
     c->staged = false;
 }

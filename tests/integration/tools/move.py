@@ -1,11 +1,12 @@
 #!/usr/bin/env python3
 """clockwise import and export against real servers: every type, large keys, refusals and failures.
 
-REDIS_SERVERS may list other redis-server or valkey-server programs, separated by colons. The round trip
-then runs against each of them too."""
+REDIS_SERVERS may list other redis-server or valkey-server programs, separated by colons. The round trips
+then run against each of them too."""
 import contextlib
 import os
 import re
+import select
 import signal
 import socket
 import subprocess
@@ -18,6 +19,7 @@ FAR = 4102444800123  # an expiry in the year 2100
 MIB = 1 << 20
 BINARY = b"\x00\xff\r\n \"key\""
 FILES = tempfile.TemporaryDirectory(prefix="cw-move-")
+PROGRAMS = ["redis-server", *filter(None, os.environ.get("REDIS_SERVERS", "").split(":"))]
 
 cluster = Cluster(nodes=1, workers=2, options=["n=1", "r=1", "w=1", "partitions=8", "allow_flush=yes",
                                                'prefix "strict:".mergeable_types=no'])
@@ -159,47 +161,120 @@ def round_trip(program):
         if not isinstance(source.pipeline([("HEXPIRE", "long hash", 9999, "FIELDS", 1, "f700")])[0], Error):
             tool(1, ["import", url(port, 2), "--db", 1, "--replace", "--match", "*hash"], "imported 1 key ",
                  'not moved: "long hash": the hash has fields with TTLs')
+            source("ACL", "SETUSER", "narrow", "on", ">pw", "~long*", "+@read", "+select")
+            for rules, reason in ((["-hpttl"], "the hash has fields with TTLs"),
+                                  (["-httl", "-hpexpiretime", "-hexpiretime"], "the source's user needs +hpttl")):
+                source("ACL", "SETUSER", "narrow", *rules)
+                tool(1, ["import", url(port, 2, "narrow:pw@"), "--db", 1, "--replace", "--match", "long h*"], reason)
 
 
 @case
 def every_type_survives_an_import_and_an_export():
-    for program in ["redis-server", *filter(None, os.environ.get("REDIS_SERVERS", "").split(":"))]:
+    for program in PROGRAMS:
         print(f"# {program}")
         round_trip(program)
 
 
-@contextlib.contextmanager
-def flaky_proxy(port, marker, error):
-    """Passes a connection on to the node, but answers the first request that contains `marker` with `error`,
-    after the node has run it. That request must be the only one in flight."""
-    listener = socket.create_server(("127.0.0.1", 0))
-    state = {"armed": True}
+def at_every_boundary():
+    """Each value has an element at which a length or an integer changes its encoding, and others around it."""
+    sizes = [0, 1, 62, 63, 64, 65, *range(124, 129), *range(249, 256), 4095, 4096, *range(16377, 16380), 16383, 16384,
+             65535, 65536, *range(2097145, 2097148)]
+    integers = [sign * 2 ** bits + step for bits in (7, 12, 15, 23, 31, 63) for sign in (1, -1) for step in (-1, 0)]
+    for name, element in [*((f"size {n}", b"x" * n) for n in sizes), *((n, n) for n in [-1, 0, 12, 13, *integers])]:
+        yield from [("SET", f"string {name}", element), ("RPUSH", f"list {name}", "a", element, "b", 0),
+                    ("HSET", f"hash {name}", "a", element, "b", "c"), ("SADD", f"set {name}", 1, element, 2),
+                    ("ZADD", f"zset {name}", 1, element, 2.5, "b"), ("XADD", f"stream {name}", "1-1", "f", element),
+                    ("XADD", f"stream {name}", "1-2", "f", "v")]
+    for count in (65534, 65536):
+        yield ("RPUSH", f"list of {count}", *[7] * count)
 
-    def serve(client):
-        with contextlib.suppress(OSError), client, socket.create_connection(("127.0.0.1", port)) as node:
-            replace = threading.Event()
 
-            def replies():
-                with contextlib.suppress(OSError):
-                    while data := node.recv(65536):
-                        if replace.is_set():
-                            replace.clear()
-                            data = error
-                        client.sendall(data)
-            threading.Thread(target=replies, daemon=True).start()
-            while data := client.recv(65536):
-                if marker in data and state.pop("armed", False):
-                    replace.set()
-                node.sendall(data)
+def restore_all(source, target, keys):
+    target("FLUSHDB")
+    dumps = source.pipeline([("DUMP", key) for key in keys], window=20)
+    fill(target, [("RESTORE", key, 0, dump) for key, dump in zip(keys, dumps)])
 
-    def accept():
+
+@case
+def dump_and_restore_agree_with_the_servers_at_every_boundary_of_the_encodings():
+    for program in PROGRAMS:
+        with server(program=program) as port, database(port, 0) as source, database(port, 1) as back, ours(1) as node:
+            modern = not source.info("server")["redis_version"].startswith("6.")
+            fill(source, [("CONFIG", "SET", "list-max-ziplist-size", -5),
+                          ("CONFIG", "SET", "sanitize-dump-payload", "yes"),
+                          *(("CONFIG", "SET", f"{kind}-max-ziplist-value", 4 * MIB) for kind in ("hash", "zset"))])
+            source.pipeline([("CONFIG", "SET", "set-max-listpack-value", 4 * MIB)])  # since Redis 7.2
+            fill(source, list(at_every_boundary()))
+            want = contents(source, modern)
+            restore_all(source, node, list(want))
+            same(contents(node, modern), want)
+            # DUMP writes streams as Redis 7.0 does. Older servers read none, and newer ones not these two.
+            if not source.info("server")["redis_version"].startswith("7.0."):
+                unreadable = rb"stream size (16378|2097146)" if modern else rb"stream"
+                want = {key: value for key, value in want.items() if not re.match(unreadable, key)}
+            restore_all(node, back, list(want))
+            same(contents(back, modern), want)
+            node("FLUSHDB")
+
+
+class Proxy:
+    """Passes connections on to the port `upstream`. `on_request(data)` may return the bytes that the client gets
+    instead of the next reply; with CUT, the proxy closes the connection instead. The server runs the request in
+    any case. A connection that is silent for `idle` seconds is closed."""
+    CUT = b"cut"
+
+    def __init__(self, upstream, on_request=lambda data: None, idle=None, rewrite=lambda data: data):
+        self.upstream, self.on_request, self.idle, self.rewrite = upstream, on_request, idle, rewrite
+        self.listener = socket.create_server(("127.0.0.1", 0))
+        self.port = self.listener.getsockname()[1]
+        self.clients, self.timeouts = [], 0
+        threading.Thread(target=self.accept, daemon=True).start()
+
+    def __enter__(self):
+        return self
+
+    def __exit__(self, *_):
+        self.cut(listener=True)
+        self.listener.close()
+
+    def cut(self, listener=False):
+        for connection in [self.listener] * listener + self.clients:
+            with contextlib.suppress(OSError):
+                connection.shutdown(socket.SHUT_RDWR)
+
+    def accept(self):
         with contextlib.suppress(OSError):
             while True:
-                threading.Thread(target=serve, args=(listener.accept()[0],), daemon=True).start()
-    threading.Thread(target=accept, daemon=True).start()
-    with listener:
-        yield listener.getsockname()[1]
-    assert not state, "the proxy saw no such request"
+                self.clients.append(self.listener.accept()[0])
+                threading.Thread(target=self.serve, args=(self.clients[-1],), daemon=True).start()
+
+    def serve(self, client):
+        with contextlib.suppress(OSError), client, socket.create_connection(("127.0.0.1", self.upstream)) as node:
+            for connection in (client, node):
+                connection.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
+            substitute, waiting = None, False
+            while ready := select.select([client, node], [], [], None if waiting else self.idle)[0]:
+                data = ready[0].recv(1 << 20)
+                waiting = ready[0] is client
+                if not data or (not waiting and substitute == self.CUT):
+                    return
+                if waiting:
+                    substitute = substitute or self.on_request(data)
+                    node.sendall(data)
+                else:
+                    client.sendall(substitute or self.rewrite(data))
+                    substitute = None
+            self.timeouts += 1
+
+
+def once_each(markers, substitute):
+    """For a Proxy: substitutes the reply to the first request with each marker, and removes that marker."""
+    def on_request(data):
+        for marker in markers:
+            if marker in data:
+                markers.remove(marker)
+                return substitute
+    return on_request
 
 
 with server() as PORT:
@@ -286,11 +361,11 @@ with server() as PORT:
             equal(sorted(target("KEYS", "*")), [b"fits", b"k" * 65536])
             source("FLUSHDB")
 
-    def staging(number, source):
+    def staging(number, source, address):
         """A slow import of a long list, once a part of it has arrived."""
         source("RPUSH", "long", *(f"{i:0100}" for i in range(20000)))
         with ours(number) as target:
-            process = start("import", url(PORT, number), "--rate", "10kb")
+            process = start("import", address, "--rate", "10kb")
             key = eventually("a staging key appears", lambda: target("KEYS", "*"))[0]
             assert key.startswith(b"long:clockwise-partial:"), key
             eventually("it has a TTL", lambda: target("PTTL", key) > 0)
@@ -299,39 +374,86 @@ with server() as PORT:
     @case
     def an_interrupted_import_leaves_no_partial_key():
         with redis(4) as source, ours(4) as target:
-            process = staging(4, source)
+            process = staging(4, source, url(PORT, 4))
             process.send_signal(signal.SIGINT)
             outcome(process, 1, "interrupted", "the import is incomplete")
             equal(target("KEYS", "*"), [])
 
     @case
-    def a_lost_source_ends_the_import_with_status_2():
-        with redis(5) as source, ours(5) as target:
-            process = staging(5, source)
-            source("CLIENT", "KILL", "TYPE", "normal")
-            outcome(process, 2, f"lost the source, 127.0.0.1:{PORT}", "the import is incomplete")
-            equal(target("KEYS", "*"), [])
+    def a_source_that_is_lost_or_replaced_ends_the_import_with_status_2():
+        with server() as other, redis(5) as source, ours(5) as target:
+            fill(source, [("ACL", "SETUSER", "plain", "on", ">pw", "~*", "+@read", "+select")])
+            for _ in range(50):  # without INFO, only lower client IDs reveal another process
+                redis(5).close()
+            with Redis(other) as r:
+                fill(r, [("ACL", "SETUSER", "plain", "on", ">pw", "~*", "+@read", "+select")])
+            for login, successor, reason in (("", other, "it has restarted"), ("plain:pw@", other, "it has restarted"),
+                                             ("", free_base(1) + 100, "")):
+                with Proxy(PORT) as proxy:
+                    process = staging(5, source, url(proxy.port, 5, login))
+                    proxy.upstream = successor
+                    proxy.cut(listener=not reason)
+                    outcome(process, 2, f"lost the source, 127.0.0.1:{proxy.port}: {reason}", "import is incomplete")
+                equal(target("KEYS", "*"), [])
 
     @case
     def a_list_that_keeps_rotating_never_arrives_torn():
         with redis(9) as source, ours(9) as target:
             source("RPUSH", "queue", *range(1100))
-            process = start("import", url(PORT, 9), "--rate", "30kb")
-            eventually("the import ends",
-                       lambda: source("RPOPLPUSH", "queue", "queue") and process.poll() is not None, 240)
-            if process.returncode == 0:  # the rotation paused for a whole attempt
-                equal(sorted(map(int, target("LRANGE", "queue", 0, -1))), list(range(1100)))
-            else:
-                outcome(process, 1, '"queue": the list changed while it was read')
+            source("ACL", "SETUSER", "unwatching", "on", ">pw", "~*", "+@read", "+select")
+
+            def rotate(data):
+                if b"LRANGE" in data:
+                    source("RPOPLPUSH", "queue", "queue")
+            for login in ("", "unwatching:pw@"):
+                with Proxy(PORT, rotate) as proxy:
+                    tool(1, ["import", url(proxy.port, 9, login)], '"queue": the list changed while it was read')
                 equal(target("KEYS", "*"), [])
 
     @case
     def a_write_with_an_unknown_outcome_is_repeated_and_counted_once():
         with redis(6) as source, ours(6) as target:
             source("SET", "key", "the-value")
-            with flaky_proxy(cluster.port(1), b"the-value", b"-UNKNOWN no leader confirmed the write\r\n") as port:
-                tool(0, ["-p", port, "import", url(PORT, 6)], "imported 1 key ", "; 0 not moved")
+            markers = [b"the-value"]
+            with Proxy(cluster.port(1), once_each(markers, b"-UNKNOWN no leader confirmed the write\r\n")) as proxy:
+                tool(0, ["-p", proxy.port, "import", url(PORT, 6)], "imported 1 key ", "; 0 not moved")
+            equal(markers, [])
             same(contents(target), contents(source))
+
+    @case
+    def a_connection_that_breaks_after_a_write_duplicates_nothing():
+        with redis(13) as source, ours(13) as target:
+            fill(source, [("RPUSH", "small", "a", "b"), ("RPUSH", "long", *range(1100), "near-the-end"),
+                          ("XADD", "stream", "1-1", "f", "v"), ("SET", "string", "v")])
+            target("SET", "unrelated", 1)
+            writes = [b"EXISTS", b"RENAMENX", b"near-the-end", b"XADD", b"PERSIST"]
+            reads = [b"$4\r\n1000\r\n", b"LLEN", b"WATCH", b"XRANGE", b"EXEC"]
+            with Proxy(cluster.port(1), once_each(writes, Proxy.CUT)) as node, \
+                    Proxy(PORT, once_each(reads, Proxy.CUT)) as remote:
+                tool(0, ["-p", node.port, "import", url(remote.port, 13)], "imported 4 keys")
+            equal(writes + reads, [])
+            same(contents(target), {**contents(source), b"unrelated": ("string", b"1", -1)})
+
+    @case
+    def a_copy_survives_idle_timeouts_on_every_connection():
+        """Each large element causes a pause that is longer than the timeouts."""
+        large = b"x" * 40000
+        with redis(14) as source, ours(0) as available, ours(14) as linearizable, redis(15) as back:
+            fill(source, [("SET", "string", large), ("SADD", "set", *range(1100), large)])
+            fill(linearizable, [("RPUSH", "list", large, *range(1100)), ("XADD", "stream", "1-1", "f", large)])
+            available("FLUSHDB")
+            for r in (available, back):
+                r("SET", "unrelated", 1)
+            with Proxy(cluster.port(1), idle=0.4) as node, Proxy(PORT, idle=0.4) as remote:
+                processes = [start("-p", node.port, "import", url(remote.port, 14), "--db", 0, "--rate", "40kb"),
+                             start("-p", node.port, "export", url(remote.port, 15), "--db", 14, "--rate", "40kb")]
+                for process in processes:
+                    outcome(process, 0, "ed 2 keys")
+            assert node.timeouts and remote.timeouts
+            for r, origin in ((available, source), (back, linearizable)):
+                r("DEL", "unrelated")
+                same(contents(r), contents(origin))
+            available("FLUSHDB")
 
     @case
     def a_full_target_stops_the_export():
@@ -348,7 +470,8 @@ with server() as PORT:
         login = "me:hunter2@"
         for words in ([], [f"http://{login}127.0.0.1"], [f"redis://{login}127.0.0.1:0"], [url(PORT, "x", login)],
                       [url(PORT, 16, login)], [url(PORT, 0, login), "--db", 16], [url(PORT), "--rate", "fast"],
-                      [url(PORT), "--url-insecure"], [url(PORT), url(PORT, 0, login)], [url(PORT), "--json"]):
+                      [url(PORT), "--url-insecure"], [url(PORT), url(PORT, 0, login)], [url(PORT), "--json"],
+                      [url(PORT, 1), "--all-databases"], [url(PORT), "--all-databases", "--db", 1]):
             assert "hunter2" not in tool(64, ["import", *words], "see clockwise import --help")
         tool(1, ["import", url(PORT, 99), "--db", 1], "cannot select database 99")
         tool(1, ["-p", PORT, "import", url(PORT)], "is not a Clockwise node")
@@ -372,6 +495,14 @@ def a_read_only_user_imports_over_tls_and_the_password_is_never_printed():
         equal(sorted(target("KEYS", "*")), [b"app:1", b"app:2"])
         text += tool(0, ["import", f"rediss://{place}", *files], "imported 3 keys",
                      env=dict(os.environ, CLOCKWISE_URL_PASSWORD="another"))
+        source("SELECT", 1)
+        fill(source, [("RPUSH", "app:3", *range(1100)), ("ACL", "SETUSER", "me", "+select")])
+        with Proxy(tls) as proxy:
+            process = start("import", f"rediss://me:hunter2%40%2f:@127.0.0.1:{proxy.port}/1", *files, "--rate", "2kb")
+            eventually("a staging key appears", lambda: target("KEYS", "app:3*"))
+            proxy.cut()
+            text += outcome(process, 0, "imported 1 key ")
+        equal(target("LRANGE", "app:3", 0, -1), source("LRANGE", "app:3", 0, -1))
         text += tool(2, ["import", f"rediss://me:hunter2@{place}", *files], "WRONGPASS")
         text += tool(2, ["import", f"rediss://me:hunter2@{place}"], "certificate verify failed", "--url-cacert")
         text += tool(2, ["import", f"redis://me:hunter2@{place}"], "needs rediss://")
@@ -393,6 +524,92 @@ def a_redis_cluster_is_imported_from_all_its_primaries():
         tool(0, ["import", url(two), "--db", 8], "imported 100 keys")
         same(contents(target), {**contents(a), **contents(b)})
         tool(1, ["export", url(one), "--db", 8], "the target is a Redis Cluster")
+        for r in (a, b):
+            fill(r, [("ACL", "SETUSER", "reader", "on", ">pw", "~*", "+@read"),
+                     ("ACL", "SETUSER", "narrow", "on", ">pw", "~key:*", "+@read")])
+        tool(1, ["import", url(two, 0, "narrow:pw@"), "--db", 8], "the user needs +cluster|slots")
+        for login, words in (("reader:pw@", []), ("narrow:pw@", ["--match", "key:*"])):
+            target("FLUSHDB")
+            tool(0, ["import", url(two, 0, login), "--db", 8, *words], "imported 100 keys")
+            same(contents(target), {**contents(a), **contents(b)})
+        tool(1, ["export", url(one, 0, "reader:pw@"), "--db", 8], "the target is a Redis Cluster")
+
+
+@case
+def a_server_that_hides_what_it_is_is_asked_in_other_ways():
+    hidden = [word for name in ("INFO", "HELLO", "CLUSTER") for word in ("--rename-command", name, "")]
+    with server(*hidden) as port, Redis(port) as source, ours(10):
+        fill(source, [("SET", "app:1", 1), ("ACL", "SETUSER", "narrow", "on", ">pw", "~app:*", "+@read")])
+        tool(0, ["import", url(port), "--db", 10], "imported 1 key ")
+        tool(1, ["import", url(port, 0, "narrow:pw@"), "--db", 10], "whether the source is a Redis Cluster", "+info")
+    with server(*hidden, "--cluster-enabled", "yes") as port:
+        tool(1, ["import", url(port), "--db", 10], "cannot list the primaries of this Redis Cluster")
+
+
+@case
+def a_hash_is_not_moved_if_its_field_ttls_cannot_be_read():
+    """The proxies make Redis 7.0 look like a newer server that forbids the commands or has renamed them."""
+    def forbid(data):
+        return b"-NOPERM User u has no permissions to run the command\r\n" if b"FIELDS" in data else None
+
+    def newer(data):
+        return re.sub(rb"redis_version:\d\.\d", b"redis_version:7.4", data).replace(b"subexpiry=", b"subexpirx=")
+    with server() as port, Redis(port) as source, ours(11) as target:
+        fill(source, [("HSET", "hash", "f", "v"), ("SET", "string", 1)])
+        for substitute in (forbid, lambda data: forbid(data) and b"-ERR unknown command\r\n"):
+            with Proxy(port, substitute, rewrite=newer) as proxy:
+                tool(1, ["import", url(proxy.port), "--db", 11, "--replace"], "imported 1 key ",
+                     '"hash": cannot tell whether its fields have TTLs', "+hpttl")
+        equal(target("KEYS", "*"), [b"string"])
+
+
+@case
+def users_with_only_the_documented_permissions_make_an_exact_copy():
+    writer = ("on", ">pw", "~*", "+@read", "+@write", "+@transaction", "+select")
+    with server() as port, database(port, 0) as source, database(port, 1) as back, ours(0) as target:
+        target("FLUSHDB")
+        fill(source, [("SET", f"key:{i}", i, "PXAT", FAR) for i in range(50)])
+        source("ACL", "SETUSER", "reader", "on", ">pw", "~*", "+@read")
+        source("ACL", "SETUSER", "writer", *writer)
+        target("ACL", "SETUSER", "writer", *writer)
+        target("ACL", "SETUSER", "narrow", "on", ">pw", "~key:*", "+@read")
+        login = ["--user", "writer", "--password", "pw"]
+        tool(0, [*login, "import", url(port, 0, "reader:pw@")], "imported 50 keys",
+             "cannot tell whether the source has keys in other databases", "+info or +select")
+        same(contents(target), contents(source))
+        export = ["export", url(port, 1, "writer:pw@"), "--db", 0]
+        tool(1, ["-p", cluster.port(1) + 1, *login, *export], "this is a worker port")
+        tool(1, ["--user", "narrow", "--password", "pw", *export], "whether the source is a worker port", "+info")
+        tool(0, [*login, *export], "exported 50 keys")
+        same(contents(back), contents(source))
+        source("ACL", "SETUSER", "writer", "-exec")
+        tool(1, [*login, *export], "the target refuses EXEC")
+        tool(1, ["import", url(port, 0, "reader:pw@"), "--all-databases"], "cannot list the databases", "+select")
+
+
+@case
+def one_run_copies_all_databases_and_lists_those_that_the_target_lacks():
+    for number in range(16):
+        with ours(number) as r:
+            r("FLUSHDB")
+    with server("--databases", 32) as port, server("--databases", 8) as small:
+        for number in (0, 3, 15, 20):
+            with database(port, number) as r:
+                fill(r, [("SET", "string", number), ("RPUSH", "list", number)])
+                r("ACL", "SETUSER", "reader", "on", ">pw", "~*", "+@read", "+select")
+        for login in ("", "reader:pw@"):
+            tool(0, ["import", url(port, 3, login), "--quiet", "--replace"], "other databases: 6 (in 0, 15, 20)")
+            tool(1, ["import", url(port, 0, login), "--all-databases", "--replace"], "imported 5 keys",
+                 'not moved: database 0: "list": it is a list', "not moved: database 20: ", "  database 15: 2")
+        tool(0, ["export", url(small, 3)], "other databases: 3 (in 0, 15)")
+        tool(1, ["export", url(small), "--all-databases", "--replace"], "exported 3 keys", "not moved: database 15: ")
+        with database(port, 0) as r:
+            r("FLUSHALL")
+        tool(0, ["export", url(port), "--all-databases"], "exported 5 keys")
+        for number in (0, 3, 15):
+            with database(port, number) as r, ours(number) as node:
+                equal(r("GET", "string"), b"%d" % number)
+                same(contents(r), contents(node))
 
 
 finish()
