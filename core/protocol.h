@@ -28,6 +28,9 @@
 
 #define PROTOCOL_PIECES 5 /* the first version that logs and sends a large reply in pieces */
 
+/* The first version in which a group's members report their clocks and slow disks, and its time may step back. */
+#define PROTOCOL_GROUP_TIME 6
+
 struct protocol_range {
     uint8_t oldest, newest;
 };

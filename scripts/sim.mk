@@ -12,7 +12,7 @@ $(BUILD)/obj-sim/%.o: %.c | check-headers
 	$(Q)$(CC) $(ALL_CPPFLAGS) $(ALL_CFLAGS) -DCLOCKWISE_PLANTED_BUGS -MMD -MP -c -o $@ $<
 
 # tests/group watches the leaders execute requests, and counts allocations.
-SIM_WRAPPED := data_request_execute_with data_request_execute_waiting coord_put_here coord_put_after_read malloc calloc realloc free
+SIM_WRAPPED := data_begin data_request_execute_with data_request_execute_waiting coord_put_here coord_put_after_read malloc calloc realloc free
 
 $(BUILD)/sim: $(SIM_OBJ)
 	$(if $(V),,@echo "  LD    $@")

@@ -179,6 +179,10 @@ void data_start_era(struct data_txn *txn, uint32_t era);
  * are due. Any later write can add an earlier expiry; `most` = 0 only reads the time. */
 uint64_t data_expire_step(struct data_txn *txn, uint32_t most);
 
+/* Step the database's time back to the host's clock. A scan may have skipped an expired key without deleting it, so
+ * data_expire_step() must have found, in this transaction, that no more keys are due. */
+void data_rewind_time(struct data_txn *txn);
+
 /* End the leases whose time is up, until about `most` of them and their keys are gone. Returns the milliseconds
  * until the next step is due, or UINT64_MAX. Any later write can make that earlier. */
 uint64_t data_lease_step(struct data_txn *txn, uint32_t most);

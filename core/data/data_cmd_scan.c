@@ -70,7 +70,7 @@ static bool is_live(const struct iterator *it)
 
 /* Move on, and delete the current key if it has expired. Past LIMIT_DATA_STEP deletions, an expired
  * key is only skipped. That is safe: the deletions have put this transaction's time into the state
- * row, so no later transaction sees the key alive. */
+ * row, and that time steps back only once the key is deleted. */
 static void advance(struct iterator *it)
 {
     struct data_row row;

@@ -83,7 +83,7 @@ struct data_keyspace {
      * seek or next that succeeded, so a cursor need not survive a get, put or delete. */
     int (*next)(void *context, struct data_row *row);
 
-    /* Milliseconds since 1970, below 2^63. Called once per transaction. */
+    /* Milliseconds since 1970, below 2^63. A transaction reads it at its start. */
     uint64_t (*now_ms)(void *context);
 
     /* 64 random bits. They seed the key hash, so clients should not be able to predict them. */

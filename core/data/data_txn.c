@@ -300,3 +300,12 @@ void data_start_era(struct data_txn *txn, uint32_t era)
     if (txn->error == 0)
         txn->state.changes_floor = txn->state.revision = (uint64_t)era << DATA_COUNTER_BITS;
 }
+
+void data_rewind_time(struct data_txn *txn)
+{
+    uint64_t now_ms = txn->keyspace->now_ms(txn->keyspace->context);
+
+    ASSERT(now_ms <= txn->state.time_ms);
+    txn->state.time_ms = now_ms;
+    save_state(txn);
+}

@@ -539,6 +539,7 @@ static void abandon(struct group_batch *b)
     drop(b);
     group_lead_refuse(b->replica, NULL);
     b->lead->retry_ms = b->set->now_ms + group_retry_ms(b->set);
+    b->lead->latest_time_ms = GROUP_NEVER; /* the batch may have stepped it back */
     if (b->error == -ERR_CORRUPT)
         group_replica_damaged(b->replica);
 }
@@ -659,13 +660,17 @@ static void start_batch(struct group_replica *r)
                      .pause = pause_request,
                      .pause_work = (uint32_t)group_min(PAUSE_WORK, s->options.slice_bytes)},
         .start = group_rows_savepoint(&r->rows),
-        .time_ms = group_min(raft_entry_time(r->raft), INT64_MAX),
+        .time_ms = group_time_ms(r),
     };
     raft_status(r->raft, &status);
     r->rows.index = status.last_index + 1;
     prepare_coordination(b);
     if (!l->era_checked)
         group_sweep_era(b);
+    if (b->error == 0 && !group_sweep_rewind(b)) {
+        b->after_sweep = group_rows_savepoint(b->rows);
+        return;
+    }
     if (b->error == 0 && s->now_ms >= l->sweep_due_ms && sweep_ready(r)) {
         uint64_t delay_ms = group_sweep(b);
 
@@ -738,7 +743,8 @@ uint64_t group_execute_due_ms(const struct group_replica *r)
         return host->resume_ms != NULL ? host->resume_ms(host->context, r->group) : 0;
     if (l->batch.logging)
         return raft_ready(r->raft) == 0 ? 0 : GROUP_NEVER;
-    if (raft_ready(r->raft) != 0 || r->rows.bytes >= SPECULATION_BYTES || group_rows_busy(&r->rows))
+    if (!l->time_agreed || raft_ready(r->raft) != 0 || r->rows.bytes >= SPECULATION_BYTES ||
+        group_rows_busy(&r->rows))
         return GROUP_NEVER;
     if (l->first_waiting != NULL)
         return l->retry_ms;
@@ -750,7 +756,8 @@ uint64_t group_execute_due_ms(const struct group_replica *r)
 
 void group_execute(struct group_replica *r)
 {
-    if (!r->lead->serving && raft_ready(r->raft) == 0 && !group_rows_busy(&r->rows))
+    if (!r->lead->serving && r->lead->time_agreed && raft_ready(r->raft) == 0 &&
+        !group_rows_busy(&r->rows))
         group_lead_announce(r);
     if (group_execute_due_ms(r) > r->set->now_ms)
         return;

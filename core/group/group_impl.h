@@ -28,6 +28,12 @@
 /* A sweep follows a write after this time. */
 #define GROUP_SWEEP_SOON_MS 100
 
+/* The database's time waits for an agreed time that is behind it by at most this much. Otherwise it steps back. */
+#define GROUP_TIME_SLACK_MS 1000
+
+/* No clock reads this or more. Sums and differences of such times fit an int64_t. */
+#define GROUP_TIME_LIMIT_MS ((uint64_t)1 << 60)
+
 #define GROUP_SESSION_BUCKETS 128
 
 /* Backups of one database at a time. Another one ends the one that has been idle longest. */
@@ -35,6 +41,22 @@
 
 struct group_peer {
     uint16_t member, worker;
+};
+
+/* What pings have measured of another node (group_path.c). A clock's offset is its wall time minus this worker's
+ * monotonic time. */
+struct group_path {
+    struct node_id node;
+
+    /* The shortest round trips of the current period and of the one before. */
+    uint32_t shortest_ms, earlier_shortest_ms;
+    uint64_t period_started_ms;
+    uint64_t sampled_ms; /* 0: never */
+
+    /* The latest answer to a ping. */
+    uint64_t asked_ms, answered_ms; /* 0: none has come */
+    bool has_clock;                 /* false before PROTOCOL_GROUP_TIME */
+    int64_t offset_ms;
 };
 
 /* A request with GROUP_BLOCKS is a step(1) and a waiter's number(8, little-endian). BLOCK has the command's
@@ -192,6 +214,7 @@ struct group_lead {
     uint64_t era, term;
     bool serving;     /* it has announced itself */
     bool era_checked; /* the revisions are of this era */
+    bool time_agreed; /* a majority has reported its clocks in this term */
     bool open_parts;  /* the log ends with parts, but not with the last one */
     struct group_session *buckets[GROUP_SESSION_BUCKETS];
     uint32_t sessions;
@@ -200,6 +223,9 @@ struct group_lead {
     uint64_t retry_ms;                  /* no batch starts before this time */
     uint64_t sweep_due_ms, sweep_index; /* the next sweep also waits for this entry to be applied */
     uint64_t config_index;
+    uint64_t elected_ms;
+    uint64_t
+        latest_time_ms; /* the database's time is no later than this; GROUP_NEVER if that is unknown */
     struct group_waiters waiters;
     uint64_t waiter_serial;
     uint64_t wake_ms;        /* no waiter is served before this time */
@@ -249,6 +275,8 @@ struct group_replica {
     struct raft *raft;
     uint64_t applied;
     bool damaged;
+    bool has_time;          /* it has learnt an agreed time, as the leader or from one, */
+    int64_t time_offset_ms; /* and this is its offset, as in struct group_path */
     struct group_parts parts;
     struct group_rows rows;  /* empty, or being undone, unless it leads */
     struct group_lead *lead; /* NULL unless it leads */
@@ -264,9 +292,11 @@ struct group_set {
     uint64_t ping_due_ms, pings;
     uint32_t first_turn; /* the replica with which the next turn begins */
     bool stopping;
-    bool early_reads;  /* all members speak PROTOCOL_EARLY_READS */
-    bool reply_pieces; /* all members speak PROTOCOL_PIECES */
-    bool coordinates;  /* all members speak PROTOCOL_COORDINATION */
+    bool early_reads;                       /* all members speak PROTOCOL_EARLY_READS */
+    bool reply_pieces;                      /* all members speak PROTOCOL_PIECES */
+    bool coordinates;                       /* all members speak PROTOCOL_COORDINATION */
+    bool rewinds;                           /* all members speak PROTOCOL_GROUP_TIME */
+    struct group_path paths[LIMIT_MEMBERS]; /* by member */
     struct group_stream streams[LIMIT_DATABASES];
     struct group_replica replicas[LIMIT_DATABASES];
 
@@ -344,6 +374,29 @@ void group_link_send_raft(void *replica, const struct node_id *to, const struct 
 uint64_t group_link_ping(struct group_set *s);
 /* Ping in the middle of long work, if that is due by the host's clock. */
 void group_link_keep_alive(struct group_set *s);
+
+/* Answer a PING or TIMED_PING. */
+void group_link_on_ping(struct group_set *s, struct group_peer from, const struct group_msg *m);
+
+/* group_path.c: round trips to the other nodes, and their clocks. */
+/* Another node has measured this round trip to this one. */
+void group_path_add_round_trip(struct group_set *s, uint16_t member, uint64_t round_trip_ms);
+/* `m` is NULL for a PONG. */
+void group_path_on_pong(struct group_set *s, uint16_t member, const struct group_msg_TIMED_PONG *m);
+/* NULL unless the member has answered a ping recently. */
+const struct group_path *group_path_answered(const struct group_set *s, uint16_t member);
+/* Both are 0 without a recent measurement. */
+uint32_t group_path_round_trip_ms(const struct group_set *s, uint16_t member);
+uint32_t group_path_farthest_ms(const struct group_set *s);
+
+/* group_time.c: the time that a group's members agree on. */
+/* The agreed time at the start of this turn, or 0 if the replica knows none. */
+uint64_t group_time_ms(const struct group_replica *r);
+/* Take the voters' latest clocks into account, if the replica leads, and call raft_set_clock(). */
+void group_time_update(struct group_replica *r);
+/* Add a TIME message to the set's `out`, if the replica knows the time. */
+void group_time_encode(struct group_replica *r);
+void group_time_on_time(struct group_replica *r, const struct group_msg_TIME *m);
 
 /* group_stream.c: the client's side. */
 void group_stream_init(struct group_set *s, struct group_stream *st);
@@ -454,6 +507,8 @@ void group_piece_send(struct group_replica *r, const struct group_held *held);
 
 /* group_sweep.c: a leader's background steps. */
 void group_sweep_era(struct group_batch *b);
+/* Step the database's time back if it is ahead of the batch's. Returns false while requests must wait for that. */
+bool group_sweep_rewind(struct group_batch *b);
 /* Delete expired keys and leases, the rows of deleted values, and old changes. Returns the delay until the next sweep. */
 uint64_t group_sweep(struct group_batch *b);
 

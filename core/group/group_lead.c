@@ -49,7 +49,8 @@ void group_lead_refuse_silent(struct group_replica *r)
     r->lead->silence_due_ms = s->now_ms + group_retry_ms(s);
     FOR_SESSIONS (r->lead, session)
         if (session->waiter_count > 0 &&
-            s->now_ms > session->used_ms + 2 * (uint64_t)s->options.election_ms)
+            s->now_ms > session->used_ms + 2 * (uint64_t)s->options.election_ms +
+                            2 * (uint64_t)group_path_round_trip_ms(s, session->peer.member))
             refuse(r, session, false);
 }
 
@@ -113,6 +114,12 @@ void group_lead_follow_role(struct group_replica *r)
     r->lead->term = term;
     resp_init(&r->lead->reply);
     r->lead->config_index = raft_members(r->raft)->index;
+    r->lead->elected_ms = r->set->now_ms;
+    r->lead->latest_time_ms = GROUP_NEVER;
+    group_time_update(r);
+    /* The clocks then arrive before the first entry of the term is committed. */
+    if (!r->lead->time_agreed)
+        r->set->ping_due_ms = 0;
     group_replica_touch(r);
 }
 
@@ -146,7 +153,7 @@ void group_lead_announce(struct group_replica *r)
 
     r->lead->serving = true;
     /* The waiters of all streams get a moment to resume, so that the oldest is served first. */
-    r->lead->wake_ms = s->now_ms + group_retry_ms(s);
+    r->lead->wake_ms = s->now_ms + group_retry_ms(s) + group_path_farthest_ms(s);
     s->host.event(s->host.context, r->group, GROUP_EVENT_LEADS);
     for (uint16_t member = 0; member < s->view->member_count; member++)
         for (uint16_t w = 0; group_link_present(s, member) && w < s->view->members[member].workers;

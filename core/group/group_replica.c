@@ -115,6 +115,13 @@ void group_set_closed(struct group_set *s, uint32_t group)
     rest(&s->replicas[group], s->replicas[group].life_after_close);
 }
 
+static uint32_t round_trip_ms(void *replica, const struct node_id *node)
+{
+    const struct group_set *s = ((struct group_replica *)replica)->set;
+
+    return group_path_round_trip_ms(s, ring_find(s->view, node));
+}
+
 static int start_raft(struct group_replica *r)
 {
     struct group_set *s = r->set;
@@ -135,6 +142,7 @@ static int start_raft(struct group_replica *r)
         .entry_bytes = ENTRY_BYTES,
         .scratch = scratch,
         .quorum_ms = s->options.quorum_ms,
+        .round_trip_ms = round_trip_ms,
         .send_context = r,
     };
 
@@ -170,6 +178,7 @@ void group_set_opened(struct group_set *s, uint32_t group, int status,
     }
     r->rows = (struct group_rows){.disk = disk, .slice_bytes = s->options.slice_bytes};
     r->parts = (struct group_parts){0};
+    r->has_time = false;
     rand_seed(&r->rows.rand, s->host.random_bits(s->host.context));
     r->rows.seed = rand_next(&r->rows.rand);
     r->damaged = disk->stored.damaged;
@@ -220,6 +229,7 @@ static bool collect_news(struct group_replica *r)
         group_replica_damaged(r);
     if (!r->damaged)
         raft_compact(r->raft, &news.discard);
+    raft_set_upgraded(r->raft, s->rewinds);
     raft_set_unfit(r->raft, news.unfit || s->stopping || s->view->clock_ms != 0);
     return true;
 }
@@ -244,7 +254,7 @@ static uint64_t lead_turn(struct group_replica *r, uint64_t raft_due_ms)
 
 static void run(struct group_replica *r)
 {
-    raft_set_clock(r->raft, r->set->now_ms, r->set->wall_ms);
+    group_time_update(r);
     if (!collect_news(r)) {
         close_disk(r, false, LIFE_BROKEN);
         return;
@@ -303,7 +313,7 @@ int group_set_force_recover(struct group_set *s, uint32_t group, uint32_t era_nu
         return -ERR_INVAL;
     struct group_replica *r = &s->replicas[group];
 
-    raft_set_clock(r->raft, s->now_ms, s->wall_ms);
+    raft_set_clock(r->raft, s->now_ms, group_time_ms(r));
     group_replica_touch(r);
     return raft_force_recover(r->raft, era_number);
 }
@@ -347,7 +357,7 @@ void group_set_status(struct group_set *s, uint32_t group, struct group_status *
     }
     const struct raft_config *config = raft_members(r->raft);
 
-    raft_set_clock(r->raft, s->now_ms, s->wall_ms);
+    raft_set_clock(r->raft, s->now_ms, group_time_ms(r));
     raft_status(r->raft, &status);
     out->state = status.role == RAFT_LEADER     ? GROUP_LEADER
                  : status.role == RAFT_FOLLOWER ? GROUP_FOLLOWER

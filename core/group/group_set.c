@@ -69,6 +69,7 @@ void group_set_view(struct group_set *s, const struct ring_view *view,
     s->early_reads = ring_protocol(view) >= PROTOCOL_EARLY_READS;
     s->reply_pieces = ring_protocol(view) >= PROTOCOL_PIECES;
     s->coordinates = ring_protocol(view) >= PROTOCOL_COORDINATION;
+    s->rewinds = ring_protocol(view) >= PROTOCOL_GROUP_TIME;
     s->founding = view->groups.founding;
     for (uint32_t g = 0; g < LIMIT_DATABASES; g++) {
         struct group_stream *st = &s->streams[g];
@@ -91,17 +92,8 @@ static struct group_replica *running(struct group_set *s, uint32_t group)
 
     if (r->life != LIFE_RUNNING || r->founding != s->founding)
         return NULL;
-    raft_set_clock(r->raft, s->now_ms, s->wall_ms);
+    raft_set_clock(r->raft, s->now_ms, group_time_ms(r));
     return r;
-}
-
-static void on_ping(struct group_set *s, struct group_peer from)
-{
-    struct group_msg pong = {.kind = GROUP_MSG_PONG};
-
-    for (uint32_t g = 0; g < LIMIT_DATABASES; g++)
-        pong.u.PONG.running |= (uint32_t)(s->replicas[g].life == LIFE_RUNNING) << g;
-    group_link_send(s, from, 0, &pong);
 }
 
 static void on_pong(struct group_set *s, struct group_peer from, uint32_t groups)
@@ -148,10 +140,19 @@ static int receive_own(struct group_set *s, struct group_peer from, struct slice
 
     switch (m.kind) {
     case GROUP_MSG_PING:
-        on_ping(s, from);
+    case GROUP_MSG_TIMED_PING:
+        group_link_on_ping(s, from, &m);
         return 0;
     case GROUP_MSG_PONG:
+        group_path_on_pong(s, from.member, NULL);
         on_pong(s, from, m.u.PONG.running);
+        return 0;
+    case GROUP_MSG_TIMED_PONG:
+        group_path_on_pong(s, from.member, &m.u.TIMED_PONG);
+        on_pong(s, from, m.u.TIMED_PONG.running);
+        return 0;
+    case GROUP_MSG_TIME:
+        group_time_on_time(r, &m.u.TIME);
         return 0;
     case GROUP_MSG_FIND:
         group_lead_on_find(r, from);

@@ -7,6 +7,7 @@
 #define SWEEP_AT_LEAST_MS 1000 /* while keys can expire, because the wall clock may jump */
 #define SWEEP_LEASES_MS   20   /* leases that end within this time share an entry */
 #define SWEEP_STEPS       4
+#define REWIND_FETCH_MS   2 /* between two attempts to read pages that are not in memory */
 
 static void begin_step(struct group_batch *b, struct data_txn *txn)
 {
@@ -42,6 +43,60 @@ void group_sweep_era(struct group_batch *b)
         data_start_era(&txn, era);
     if (!end_step(b, &txn))
         group_note_error(b, -ERR_AGAIN);
+}
+
+static bool is_ahead(const struct group_batch *b, uint64_t time_ms)
+{
+    return time_ms > b->time_ms + GROUP_TIME_SLACK_MS;
+}
+
+enum rewind_step { REWIND_DONE, REWIND_MORE, REWIND_FETCHING, REWIND_FAILED };
+
+/* The keys that have expired by the database's time are deleted first, because a client may have seen them as gone. */
+static enum rewind_step rewind_step(struct group_batch *b)
+{
+    uint32_t most = group_cold_begin_step(b);
+    struct data_txn txn;
+
+    begin_step(b, &txn);
+    bool ahead = is_ahead(b, txn.state.time_ms);
+    uint64_t expiry_ms = ahead ? data_expire_step(&txn, most) : 0;
+    bool more = expiry_ms != 0 && expiry_ms <= txn.state.time_ms, missed = b->cold.misses > 0;
+
+    if (ahead && !more)
+        data_rewind_time(&txn);
+    group_cold_end_step(b);
+    if (!end_step(b, &txn))
+        return missed ? REWIND_FETCHING : REWIND_FAILED;
+    if (more)
+        return REWIND_MORE;
+    if (ahead)
+        b->set->host.event(b->set->host.context, b->replica->group, GROUP_EVENT_REWOUND);
+    b->lead->latest_time_ms = txn.state.time_ms;
+    raft_rewind_time(b->replica->raft);
+    return REWIND_DONE;
+}
+
+/* A request that ran before the step would give its keys deadlines that are too late by as much. */
+bool group_sweep_rewind(struct group_batch *b)
+{
+    struct group_lead *l = b->lead;
+    enum rewind_step result = REWIND_MORE;
+
+    l->latest_time_ms = group_max(l->latest_time_ms, b->time_ms);
+    if (!is_ahead(b, l->latest_time_ms) || !b->set->rewinds || GROUP_BUG(TIME_NEVER_REWINDS))
+        return true;
+    for (unsigned step = 0;
+         result == REWIND_MORE && step < SWEEP_STEPS && b->logged < b->set->options.batch_bytes;
+         step++)
+        result = rewind_step(b);
+    /* A disk that has no room for the step must not stop the reads. The next batch tries again. */
+    if (result == REWIND_DONE || result == REWIND_FAILED)
+        return true;
+    if (result == REWIND_FETCHING)
+        l->retry_ms = b->set->now_ms + REWIND_FETCH_MS;
+    l->sweep_due_ms = 0;
+    return false;
 }
 
 /* A lease with many keys needs all the room of a transaction. Returns the delay until the next step. */

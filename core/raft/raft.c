@@ -109,6 +109,8 @@ void raft_check(const struct raft *r)
     INVARIANT(r->follower.received <= r->last.index);
     INVARIANT(r->config.era <= r->vote.era);
     INVARIANT(r->role == RAFT_FOLLOWER || (r->end == RAFT_RUNNING && raft_elect_is_voter(r)));
+    INVARIANT(r->follower.votes == 0 ||
+              (r->role != RAFT_LEADER && r->vote.voted_for == r->vote.voter));
     INVARIANT(r->role < RAFT_CANDIDATE || r->vote.voted_for == r->vote.voter);
     INVARIANT(r->role == RAFT_LEADER ? r->last.term == r->vote.term : r->leader.peer_count == 0);
 }
@@ -131,8 +133,7 @@ void raft_send(struct raft *r, const struct raft_member *to, struct raft_msg *m)
     if (r->synced_writes < r->era_write)
         return;
     raft_address(r, to->voter, m);
-    r->host.send(r->options.send_context != NULL ? r->options.send_context : r->host.context,
-                 &to->node, m);
+    r->host.send(raft_send_context(r), &to->node, m);
 }
 
 void raft_end(struct raft *r, enum raft_end end)
@@ -158,6 +159,12 @@ void raft_set_clock(struct raft *r, uint64_t now_ms, uint64_t wall_ms)
     r->wall_ms = wall_ms;
 }
 
+void raft_set_upgraded(struct raft *r, bool upgraded)
+{
+    CHECK_MAGIC(r, RAFT_MAGIC);
+    r->upgraded = upgraded;
+}
+
 uint64_t raft_flush(struct raft *r)
 {
     uint64_t due_ms = RAFT_NEVER;
@@ -172,7 +179,7 @@ uint64_t raft_flush(struct raft *r)
     if (r->role == RAFT_LEADER)
         due_ms = raft_lead_flush(r);
     if (r->role != RAFT_LEADER)
-        due_ms = r->election_due_ms;
+        due_ms = raft_min(r->election_due_ms, raft_timing_probe_disk(r));
     raft_check(r);
     ASSERT(due_ms > r->now_ms);
     return due_ms;
@@ -188,6 +195,7 @@ void raft_link_up(struct raft *r, const struct node_id *node)
     struct raft_peer *p = &r->leader.peers[at];
 
     p->down = false;
+    p->round_trip_ms = raft_timing_round_trip_ms(r, node);
     /* A live link does not excuse a replica that owes an answer. */
     if (!p->replaced && !raft_replicate_waiting(r, p))
         p->heard_ms = r->now_ms;
@@ -210,7 +218,8 @@ uint8_t raft_condition(const struct raft *r)
     bool replaying = !r->damaged && !raft_state_usable(r);
 
     return (r->damaged ? RAFT_DAMAGED : 0) | (replaying ? RAFT_REPLAYING : 0) |
-           (r->unfit ? RAFT_UNFIT : 0);
+           (r->unfit ? RAFT_UNFIT : 0) |
+           (r->upgraded && raft_timing_disk_is_slow(r) ? RAFT_SLOW : 0);
 }
 
 void raft_status(const struct raft *r, struct raft_status *out)
@@ -225,7 +234,7 @@ void raft_status(const struct raft *r, struct raft_status *out)
         .synced = r->synced,
         .commit = r->commit,
         .applied = r->applied,
-        .condition = raft_condition(r),
+        .condition = raft_condition(r) & ~RAFT_SLOW,
         .recoverable = raft_change_recoverable(r),
         .receiving = r->follower.receiving,
     };

@@ -57,8 +57,12 @@ int raft_replay_end(struct raft *r);
 
 /* The event loop. */
 
-/* now_ms never decreases. wall_ms, since 1970, is used only for the times of entries. */
+/* now_ms never decreases. wall_ms, since 1970, is used only for the times of entries; it is 0 if the host does not
+ * know the time. */
 void raft_set_clock(struct raft *r, uint64_t now_ms, uint64_t wall_ms);
+
+/* Set while every node speaks PROTOCOL_GROUP_TIME. Only then does a replica report RAFT_SLOW. */
+void raft_set_upgraded(struct raft *r, bool upgraded);
 
 /* Handle a message, or a claim from a ping. `from` is the authenticated sender.
  *   0            handled, or ignored as outdated
@@ -117,6 +121,9 @@ void raft_compact(struct raft *r, const struct raft_point *flushed);
 
 /* Serving. */
 
+/* Is it a candidate or a pre-candidate? */
+bool raft_is_standing(const struct raft *r);
+
 /* The term that this replica leads, or 0. */
 uint64_t raft_leading_term(const struct raft *r);
 
@@ -127,8 +134,11 @@ uint64_t raft_leading_term(const struct raft *r);
  *   -ERR_BUSY         the backlog is full; raft_read() still works */
 int raft_ready(const struct raft *r);
 
-/* The time that the next entry will have. It is the "now" of a command. */
+/* The time that the next entry will have: the later of wall_ms and the previous entry's time. */
 uint64_t raft_entry_time(const struct raft *r);
+
+/* Let the next entry have wall_ms as its time, even if the previous entry's is later. Only for an upgraded leader. */
+void raft_rewind_time(struct raft *r);
 
 /* What a held reply waits for. Tickets of one kind are settled in the order of their issue. */
 struct raft_ticket {
@@ -161,8 +171,8 @@ int raft_want(struct raft *r, const struct node_id *nodes, uint32_t count);
  * leads if no other member can. */
 void raft_set_unfit(struct raft *r, bool unfit);
 
-/* Hand leadership to the voter on this node (3.10). The attempt is abandoned after election_ms.
- * Leadership later returns to the preferred leader. -ERR_UNAVAILABLE: this replica does not lead.
+/* Hand leadership to the voter on this node (3.10). The attempt is abandoned after an election timeout and
+ * the time that the voter needs for two syncs. Leadership later returns to the preferred leader. -ERR_UNAVAILABLE: this replica does not lead.
  * -ERR_NOTFOUND: the node has no other voter. -ERR_BUSY: a transfer is in progress. */
 int raft_transfer(struct raft *r, const struct node_id *to);
 
@@ -192,7 +202,7 @@ struct raft_status {
     struct raft_vote vote;
     struct node_id leader; /* zero if none is known */
     uint64_t base_index, last_index, last_term, synced, commit, applied;
-    uint8_t condition; /* enum raft_condition */
+    uint8_t condition; /* enum raft_condition, without RAFT_SLOW */
     bool recoverable;  /* raft_force_recover() would accept this replica */
     bool receiving;    /* false: staged snapshot pieces may be deleted */
 };

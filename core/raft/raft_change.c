@@ -99,12 +99,12 @@ static bool remove_member(struct raft *r, const struct raft_peer *p)
     return propose_config(r, &next);
 }
 
-/* A learner has caught up when it receives, within election_ms, all that the log held at the start of
+/* A learner has caught up when it receives, within raft_timing_catch_up_ms(), all that the log held at the start of
  * that time (4.2.1). */
 static bool promote(struct raft *r, struct raft_peer *p)
 {
     ASSERT(p->member.learner && p->goal >= r->leader.first_index);
-    if (p->match >= p->goal && r->now_ms - p->goal_started_ms > r->options.election_ms) {
+    if (p->match >= p->goal && r->now_ms - p->goal_started_ms > raft_timing_catch_up_ms(r, p)) {
         p->goal = r->last.index;
         p->goal_started_ms = r->now_ms;
     }

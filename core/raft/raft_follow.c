@@ -11,8 +11,8 @@ int raft_follow_leader(struct raft *r, const struct raft_member *leader)
         return -ERR_FORMAT;
     raft_elect_step_down(r);
     f->leader = *leader;
-    f->alive_until_ms = r->now_ms + r->options.election_ms;
-    raft_elect_reset_timer(r);
+    f->votes = 0;
+    f->alive_until_ms = r->now_ms + raft_elect_reset_timer(r);
     return 0;
 }
 

@@ -95,11 +95,13 @@ struct raft_options {
     uint64_t founding; /* the id of the founding record; not 0 */
     uint64_t seed;     /* random; for election timeouts and eras */
 
-    /* A follower stands after one to two times this without a claim. A leader steps down after twice
+    /* These two are minimums: the replica lengthens its timeouts for far members and slow disks.
+     *
+     * A follower stands after one to two times this without a claim. A leader steps down after twice
      * this without a majority. Use at least three ping intervals. */
     uint32_t election_ms;
     /* The wait for an answer before asking again, and the longest random delay before an election
-     * after a link-down notice. At least 1, at most election_ms; several round trips and syncs. */
+     * after a link-down notice. At least 1, at most election_ms. */
     uint32_t retry_ms;
 
     /* Each of these three may be exceeded by one entry or message. */
@@ -117,7 +119,12 @@ struct raft_options {
     /* If this is more than twice election_ms, a leader waits this long for a majority instead. */
     uint32_t quorum_ms;
 
-    void *send_context; /* if not NULL, the host's `send` gets it instead of `context` */
+    /* The round trip to a node, without passing delays; 0 if it is not known. A host measures it while its replica
+     * leads or stands, and lets the other node know. May be NULL. */
+    uint32_t (*round_trip_ms)(void *context, const struct node_id *node);
+
+    void *
+        send_context; /* if not NULL, `round_trip_ms` and the host's `send` get it instead of `context` */
 };
 
 /* What the host found on disk, apart from the log's entries. */

@@ -29,6 +29,13 @@ struct raft_stream {
     uint64_t due_ms; /* when to send the piece again, or to open the next stream */
 };
 
+/* Times one operation at a time, which ends when a rising number reaches its goal. */
+struct raft_stopwatch {
+    uint64_t goal; /* 0: none is being timed */
+    uint64_t started_ms;
+    uint64_t last_ms; /* the duration of the latest one that has ended */
+};
+
 /* What the leader knows about another member. */
 struct raft_peer {
     struct raft_member member;
@@ -36,7 +43,8 @@ struct raft_peer {
     uint64_t next;  /* the next entry to send */
     uint64_t round, round_sent, commit_sent;
     uint64_t base_index;
-    uint64_t heard_ms;
+    uint64_t heard_ms, round_trip_ms;
+    struct raft_stopwatch ack; /* from sending an entry until it is known to be synced there */
     uint64_t retry_due_ms;
     uint64_t paused_until_ms;       /* its disk is full: no entries before this time */
     uint64_t goal, goal_started_ms; /* a learner's current catch-up round (4.2.1) */
@@ -76,6 +84,7 @@ struct raft_follower {
     uint64_t reported_synced;
     uint8_t reported_condition;
     struct raft_member grant_due; /* the candidate to answer once the vote is synced */
+    uint32_t votes; /* for this replica, like `grants`; 0 unless it can still win this term */
     uint64_t stream, next_piece;
     bool receiving;
 };
@@ -94,11 +103,12 @@ struct raft {
     struct raft_point base, last;
     uint64_t synced, commit, applied, complete;
     bool complete_flushed; /* as in struct raft_stored */
-    bool damaged, unfit;
+    bool damaged, unfit, upgraded;
 
     /* Writes are numbered from 1. Number 1 stands for all that raft_open() was given. */
     uint64_t writes, marked_writes, synced_writes;
     uint64_t era_write, vote_write, cut_write; /* the newest write of each kind */
+    struct raft_stopwatch sync;
 
     /* A configuration is in force from its append on (4.1). At most one is uncommitted. */
     struct raft_config config, committed_config;
@@ -107,7 +117,7 @@ struct raft {
 
     uint64_t election_due_ms;
     uint32_t attempts; /* elections since a leader was last heard */
-    uint32_t grants;   /* a bit for each position in `config` */
+    uint32_t grants;   /* of pre-votes: a bit for each position in `config` */
     bool requests_due;
 
     struct raft_follower follower;
@@ -124,6 +134,11 @@ static inline uint64_t raft_min(uint64_t a, uint64_t b)
 static inline uint64_t raft_max(uint64_t a, uint64_t b)
 {
     return a > b ? a : b;
+}
+
+static inline void *raft_send_context(const struct raft *r)
+{
+    return r->options.send_context != NULL ? r->options.send_context : r->host.context;
 }
 
 /* raft.c */
@@ -149,7 +164,8 @@ bool raft_log_vote_synced(const struct raft *r);
 
 /* raft_elect.c */
 bool raft_elect_is_voter(const struct raft *r);
-void raft_elect_reset_timer(struct raft *r);
+/* Returns the election timeout. */
+uint64_t raft_elect_reset_timer(struct raft *r);
 void raft_elect_step_down(struct raft *r);
 void raft_elect_enter_term(struct raft *r, uint64_t term);
 void raft_elect_leader_lost(struct raft *r);
@@ -200,6 +216,22 @@ void raft_change_on_identity(struct raft *r, const struct raft_member *from, uin
 void raft_change_on_leave(struct raft *r, const struct raft_member *from);
 void raft_change_on_release(struct raft *r, const struct raft_msg_RELEASE *m);
 void raft_change_flush(struct raft *r);
+
+/* raft_timing.c */
+/* 0 if it is not known. */
+uint64_t raft_timing_round_trip_ms(const struct raft *r, const struct node_id *node);
+/* The longest round trip to a voter. */
+uint64_t raft_timing_farthest_ms(const struct raft *r);
+/* election_ms and retry_ms of struct raft_options, for a member at this distance. */
+uint64_t raft_timing_election_ms(const struct raft *r, uint64_t round_trip_ms);
+uint64_t raft_timing_retry_ms(const struct raft *r, uint64_t round_trip_ms);
+/* How long a peer that keeps up may need to sync the log as it is now. */
+uint64_t raft_timing_catch_up_ms(const struct raft *r, const struct raft_peer *p);
+void raft_timing_start(const struct raft *r, struct raft_stopwatch *w, uint64_t goal);
+void raft_timing_stop(const struct raft *r, struct raft_stopwatch *w, uint64_t reached);
+bool raft_timing_disk_is_slow(const struct raft *r);
+/* Returns when to call it again. */
+uint64_t raft_timing_probe_disk(struct raft *r);
 
 /* raft_transfer.c */
 uint64_t raft_transfer_flush(struct raft *r);

@@ -27,7 +27,7 @@ bool raft_lead_peer_active(const struct raft *r, const struct raft_peer *p)
 {
     ASSERT(p->heard_ms <= r->now_ms);
     return p->answered && !p->down && !p->replaced &&
-           r->now_ms - p->heard_ms <= r->options.election_ms;
+           r->now_ms - p->heard_ms <= raft_timing_election_ms(r, p->round_trip_ms);
 }
 
 /* A removed member gets no more entries. So no replica ever holds its own uncommitted removal, and
@@ -52,11 +52,13 @@ void raft_lead_match_peers(struct raft *r)
             p->member = *m;
         } else if (m->voter != r->vote.voter) {
             ASSERT(l->peer_count < LIMIT_RAFT_MEMBERS - 1);
-            l->peers[l->peer_count++] = (struct raft_peer){.member = *m,
-                                                           .next = r->last.index,
-                                                           .heard_ms = r->now_ms,
-                                                           .goal = r->last.index,
-                                                           .goal_started_ms = r->now_ms};
+            l->peers[l->peer_count++] =
+                (struct raft_peer){.member = *m,
+                                   .next = r->last.index,
+                                   .heard_ms = r->now_ms,
+                                   .round_trip_ms = raft_timing_round_trip_ms(r, &m->node),
+                                   .goal = r->last.index,
+                                   .goal_started_ms = r->now_ms};
         }
     }
     ASSERT(l->peer_count == r->config.count - 1);
@@ -126,12 +128,20 @@ void raft_lead_advance(struct raft *r)
     ASSERT(l->confirmed_round <= l->round);
 }
 
+static uint64_t quorum_ms(const struct raft *r)
+{
+    uint64_t farthest_ms = 0;
+
+    for (uint32_t i = 0; i < r->leader.peer_count; i++)
+        farthest_ms = raft_max(farthest_ms, r->leader.peers[i].round_trip_ms);
+    return raft_max(r->options.quorum_ms, 2 * raft_timing_election_ms(r, farthest_ms));
+}
+
 uint64_t raft_lead_flush(struct raft *r)
 {
     struct raft_leader *l = &r->leader;
     uint64_t heard_ms = majority_value(r, r->now_ms, offsetof(struct raft_peer, heard_ms));
-    uint64_t quorum_until_ms =
-        heard_ms + raft_max(r->options.quorum_ms, 2 * (uint64_t)r->options.election_ms);
+    uint64_t quorum_until_ms = heard_ms + quorum_ms(r);
 
     /* Check-quorum (6.2). A leader that cannot hear would keep its followers from replacing it. */
     if (r->now_ms >= quorum_until_ms && !RAFT_BUG(NO_CHECK_QUORUM)) {

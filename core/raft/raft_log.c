@@ -99,6 +99,13 @@ uint64_t raft_entry_time(const struct raft *r)
     return RAFT_BUG(TIME_RUNS_BACK) ? r->wall_ms : raft_max(r->wall_ms, r->last.time_ms);
 }
 
+void raft_rewind_time(struct raft *r)
+{
+    CHECK_MAGIC(r, RAFT_MAGIC);
+    ASSERT(r->role == RAFT_LEADER && r->upgraded);
+    r->last.time_ms = raft_min(r->last.time_ms, r->wall_ms);
+}
+
 int raft_log_append_own(struct raft *r, enum raft_entry_kind kind, struct slice data)
 {
     ASSERT(r->role >= RAFT_CANDIDATE || kind == RAFT_ENTRY_CONFIG);
@@ -106,7 +113,7 @@ int raft_log_append_own(struct raft *r, enum raft_entry_kind kind, struct slice 
         r, &(struct raft_entry){r->last.index + 1, r->vote.term, raft_entry_time(r), kind, data});
 }
 
-/* The last time stays as it is. It is an upper bound until the next append replaces it. */
+/* The last time stays as it is. The next append replaces it. */
 void raft_log_truncate(struct raft *r, uint64_t from)
 {
     ASSERT(r->role == RAFT_FOLLOWER);
@@ -199,6 +206,8 @@ struct raft_mark raft_sync_begin(struct raft *r)
 {
     raft_check(r);
     r->marked_writes = r->writes;
+    if (r->synced_writes < r->writes)
+        raft_timing_start(r, &r->sync, r->writes);
     return (struct raft_mark){r->writes, r->last.index};
 }
 
@@ -207,6 +216,7 @@ void raft_synced(struct raft *r, struct raft_mark mark)
     raft_check(r);
     ASSERT(mark.writes <= r->marked_writes);
     r->synced_writes = raft_max(r->synced_writes, mark.writes);
+    raft_timing_stop(r, &r->sync, r->synced_writes);
     /* A mark from before a truncation describes entries that have been replaced since. */
     if (mark.writes >= r->cut_write)
         r->synced = raft_max(r->synced, mark.index);

@@ -60,8 +60,7 @@ static bool append_valid(const struct raft_msg_APPEND *m)
         return false;
     for (struct slice rest = m->entries; rest.len > 0; previous = entry) {
         if (raft_entry_decode(&rest, previous.index + 1, &entry) != 0 ||
-            !entry_possible(entry.index, entry.term, m->term) || entry.term < previous.term ||
-            entry.time_ms < previous.time_ms)
+            !entry_possible(entry.index, entry.term, m->term) || entry.term < previous.term)
             return false;
         if (entry.kind == RAFT_ENTRY_CONFIG && !config_possible(entry.data, m->era))
             return false;

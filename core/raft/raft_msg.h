@@ -20,7 +20,8 @@ enum raft_condition {
     RAFT_DAMAGED = 1,   /* its state is damaged; it needs a snapshot */
     RAFT_REPLAYING = 2, /* its state is not usable until it has applied more of the log */
     RAFT_UNFIT = 4,     /* its host says so: raft_set_unfit() */
-    RAFT_CONDITIONS = 7
+    RAFT_SLOW = 8,      /* its latest sync took longer than election_ms; see raft_set_upgraded() */
+    RAFT_CONDITIONS = 15
 };
 
 /* The host routes a message by the group in its header. */

@@ -56,6 +56,7 @@ static void probe_from(struct raft *r, struct raft_peer *p, uint64_t index)
     raft_window_release(&p->window, RAFT_NEVER);
     p->next = raft_max(index, r->base.index) + 1;
     p->probing = true;
+    p->ack.goal = 0;
 }
 
 static void on_rejection(struct raft *r, struct raft_peer *p, const struct raft_msg_APPEND_DONE *m)
@@ -86,6 +87,7 @@ int raft_replicate_on_done(struct raft *r, struct raft_peer *p,
     p->round = raft_max(p->round, m->round);
     p->match = raft_max(p->match, m->synced);
     raft_window_release(&p->window, p->match);
+    raft_timing_stop(r, &p->ack, p->match);
     if (m->received + 1 >= p->next) {
         p->next = m->received + 1;
         p->probing = p->behind = false;
@@ -123,7 +125,7 @@ static void send_append(struct raft *r, struct raft_peer *p, struct slice entrie
 /* Returns false if the host has none of the next entries in memory. */
 static bool send_batch(struct raft *r, struct raft_peer *p)
 {
-    uint64_t index = p->next;
+    uint64_t index = p->next, time_ms = 0;
     size_t len = 0;
     struct raft_entry entry;
 
@@ -132,12 +134,17 @@ static bool send_batch(struct raft *r, struct raft_peer *p)
         if (r->host.entry_at(r->host.context, index, &entry) != 0)
             break;
         INVARIANT(entry.index == index && entry.data.len <= r->options.entry_bytes);
+        /* Before PROTOCOL_GROUP_TIME, a follower refuses a message within which the time steps back. */
+        if (entry.time_ms < time_ms)
+            break;
+        time_ms = entry.time_ms;
         len += raft_entry_encode(&entry, r->options.scratch + len);
     }
     if (len == 0)
         return false;
     send_append(r, p, slice_of(r->options.scratch, len), false);
     raft_window_add(&p->window, index - 1, len);
+    raft_timing_start(r, &p->ack, index - 1);
     p->next = index;
     return true;
 }

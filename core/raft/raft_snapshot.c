@@ -57,7 +57,7 @@ static void send_piece(struct raft *r, struct raft_peer *p)
         m.u.SNAPSHOT.config = slice_of(config, raft_config_encode(&r->committed_config, config));
     }
     raft_send(r, &p->member, &m);
-    s->due_ms = r->now_ms + r->options.election_ms;
+    s->due_ms = r->now_ms + raft_timing_election_ms(r, p->round_trip_ms);
 }
 
 uint64_t raft_snapshot_flush(struct raft *r, struct raft_peer *p)

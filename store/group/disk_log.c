@@ -150,7 +150,7 @@ static void take_state(struct disk_log *l, const struct disk_state *state, bool 
     else if (state->last_index < l->state.last_index)
         cut(l, next, next);
     l->state = *state;
-    if (state->base.point.time_ms > l->last_time_ms)
+    if (state->last_index == state->base.point.index)
         l->last_time_ms = state->base.point.time_ms;
     while (term_count(l) > 1 && term(l, 1)->first <= state->base.point.index + 1)
         buf_consume(&l->terms, sizeof(struct disk_term));

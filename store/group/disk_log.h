@@ -66,7 +66,7 @@ struct disk_log {
     struct rand salts;
 
     struct disk_state state; /* after all writes so far */
-    uint64_t last_time_ms;   /* of the last entry, or later */
+    uint64_t last_time_ms;   /* of the last entry that was appended */
     uint64_t founding, chain;
     bool has_keys;
 

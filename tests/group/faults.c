@@ -162,9 +162,27 @@ static void starve(struct worker *w)
 
 static void step_clock(struct worker *w)
 {
-    uint32_t most_ms = chance(50) ? 200 : 2000;
+    uint32_t most_ms = chance(50) ? 200 : 6000;
 
     w->node->skew_ms = (int64_t)below(2 * (uint64_t)most_ms) - most_ms;
+    rings_gossip();
+}
+
+static void toggle_slow_disk(struct worker *w)
+{
+    w->node->slow_disk_ms = w->node->slow_disk_ms > 0 ? 0 : duration_ms();
+}
+
+static void toggle_distance(struct worker *unused)
+{
+    (void)unused;
+    world.round_trip_ms = world.round_trip_ms > 0 ? 0 : below(200);
+}
+
+static void change_release(struct worker *w)
+{
+    kill_node(w);
+    w->node->old = !w->node->old;
     rings_gossip();
 }
 
@@ -382,6 +400,9 @@ static const struct {
     {"ring change", change_ring},
     {"ring change", change_ring},
     {"split ring", split_ring},
+    {"slow or fast disk", toggle_slow_disk},
+    {"far or near nodes", toggle_distance},
+    {"rollback or upgrade", change_release},
 };
 
 #define KINDS       (sizeof kinds / sizeof *kinds)
@@ -454,6 +475,9 @@ void faults_heal(void)
 {
     LOG("healing");
     world.chaos = false;
+    world.round_trip_ms = 0;
+    FOR_NODES (n)
+        n->old = false;
     memset(world.cut, 0, sizeof world.cut);
     rings_settle();
     FOR_NODES (n) {
@@ -462,6 +486,7 @@ void faults_heal(void)
         worker_revive_lost(n, false);
         n->starving = false;
         n->skew_ms = 0;
+        n->slow_disk_ms = 0;
         n->disk_faults = (struct memory_disk_faults){0};
         FOR_GROUPS (g)
             if (n->replicas[g].disk != NULL)

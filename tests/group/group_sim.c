@@ -298,6 +298,18 @@ static void check_coordination(void)
     world.clients_run = true;
 }
 
+static void check_timing(void (*drill)(uint32_t group, struct node *const *nodes, uint32_t count))
+{
+    uint32_t group = any_group();
+
+    world.errors_forbidden = false;
+    world.excused = NULL;
+    drill(group, wishes[group].nodes, wishes[group].count);
+    faults_heal();
+    await(converged, "the groups have not reached the wanted members after a drill");
+    pause_clients();
+}
+
 /* All keys with a TTL have expired, and all replicas have applied the whole log. */
 static bool at_rest(void)
 {
@@ -493,6 +505,10 @@ uint64_t group_sim_run(uint64_t seed, bool log)
     else
         await_service();
     pause_clients();
+    if (seed % 2 == 0)
+        check_timing(timing_drill_clocks);
+    else if (seed % 4 == 1)
+        check_timing(timing_drill_slow);
     check_replicas();
     FOR_GROUPS (g)
         history_check(g);

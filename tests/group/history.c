@@ -126,8 +126,8 @@ int __wrap_data_request_execute_with(const struct data_keyspace *keyspace, struc
     *e = (struct execution){.op = op,
                             .reply = history_save(resp_head(reply), slice_of(NULL, 0)),
                             .at_ms = world.now_ms,
-                            .earliest_ms = w->wall_ms,
-                            .latest_ms = world.latest_wall_ms,
+                            .earliest_ms = world.time_ms,
+                            .latest_ms = world.latest_time_ms,
                             .era = world.era[op->database],
                             .has_effects = buf_len(effects) > before};
     ASSERT(e->reply.len == resp_len(reply));
@@ -323,8 +323,8 @@ static _Noreturn void report(const struct execution *e, bool in_order)
         world_fail("order within a connection: %s was executed at %lu, out of its turn",
                    history_describe(e->op), e->at_ms);
     for (uint32_t k = 0; k < KEYS; k++)
-        LOG("the model has %c = '%s', expiring from %lu to %lu", model_key_name(k).data[0],
-            history_printable(m->keys[k].value), m->keys[k].earliest_ms, m->keys[k].latest_ms);
+        LOG("the model has %c = '%s', expiring at %lu", model_key_name(k).data[0],
+            history_printable(m->keys[k].value), m->keys[k].expiry_ms);
     world_fail("linearizability: no order explains that %s, executed at %lu, gave %s",
                history_describe(e->op), e->at_ms, history_printable(e->reply));
 }

@@ -60,9 +60,10 @@ struct execution {
     struct op *op;
     struct slice reply;
     uint64_t at_ms;
-    uint64_t earliest_ms, latest_ms; /* the bounds on the database's clock */
-    uint64_t index;                  /* of the entry with its effects, once that is applied */
-    uint32_t era, applied_in;        /* the latter has a bit for each era */
+    uint64_t earliest_ms,
+        latest_ms;            /* its own time, and the latest at which a key may have expired */
+    uint64_t index;           /* of the entry with its effects, once that is applied */
+    uint32_t era, applied_in; /* the latter has a bit for each era */
     bool has_effects;
 };
 
@@ -92,8 +93,8 @@ const char *history_printable(struct slice bytes);
 /* model.c */
 
 struct model_key {
-    struct slice value;              /* empty if the key does not exist */
-    uint64_t earliest_ms, latest_ms; /* the bounds on its expiry; 0 without one */
+    struct slice value; /* empty if the key does not exist */
+    uint64_t expiry_ms; /* 0 without one */
 };
 
 /* What the model knows of a connection. */

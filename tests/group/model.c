@@ -1,5 +1,5 @@
 /* A sequential model of Redis for the commands that the clients send. It shares no code with core/data.
- * Clocks may be wrong, so it knows an expiry only within bounds. An expired key is gone for good. */
+ * The time may step back, so a key may have expired at any time that the database has had. An expired key is gone for good. */
 #include "tests/group/history.h"
 
 #include "base/check.h"
@@ -81,10 +81,10 @@ void model_expiries(const struct model *m, const struct execution *e, uint32_t *
 
     *may = *must = 0;
     for (uint32_t k = 0; k < KEYS; k++) {
-        if (m->keys[k].latest_ms == 0 || !(seen >> k & 1))
+        if (m->keys[k].expiry_ms == 0 || !(seen >> k & 1))
             continue;
-        *may |= (uint32_t)(e->latest_ms > m->keys[k].earliest_ms) << k;
-        *must |= (uint32_t)(e->earliest_ms > m->keys[k].latest_ms) << k;
+        *may |= (uint32_t)(e->latest_ms > m->keys[k].expiry_ms) << k;
+        *must |= (uint32_t)(e->earliest_ms > m->keys[k].expiry_ms) << k;
     }
 }
 
@@ -162,8 +162,7 @@ static bool run_command(struct model *m, const struct execution *e, const struct
     case COMMAND_SET_PX:
         if (exists && c->kind == COMMAND_LOCK)
             return expect_value(reply, none.value);
-        change(m, c->key,
-               (struct model_key){c->value, e->earliest_ms + c->ttl_ms, e->latest_ms + c->ttl_ms});
+        change(m, c->key, (struct model_key){c->value, e->earliest_ms + c->ttl_ms});
         return expect(reply, ok);
     case COMMAND_SETNX:
         if (!exists)
@@ -231,8 +230,7 @@ bool model_equal(const struct model *a, const struct model *b)
 {
     for (uint32_t k = 0; k < KEYS; k++)
         if (!slice_equal(a->keys[k].value, b->keys[k].value) ||
-            a->keys[k].earliest_ms != b->keys[k].earliest_ms ||
-            a->keys[k].latest_ms != b->keys[k].latest_ms)
+            a->keys[k].expiry_ms != b->keys[k].expiry_ms)
             return false;
     return memcmp(a->slots, b->slots, sizeof a->slots) == 0;
 }

@@ -2,14 +2,15 @@
  * delays and so reorders. The log names a worker as NODE.INDEX. */
 #include "tests/group/world.h"
 
+#include "core/group/group_msg.h"
 #include "core/group/group_part.h"
 #include "core/group/group_place.h"
+#include "core/protocol.h"
 #include "tests/raft/timeline.h"
 
 #include <stdlib.h>
 
-#define WALL_START_MS 1000000
-#define SPINS_MAX     1000
+#define SPINS_MAX 1000
 
 struct worker *worker_owning(struct node *n, uint32_t group)
 {
@@ -63,10 +64,13 @@ static void host_send(void *context, uint16_t member, uint16_t worker, struct sl
         lose(w, to, message);
         return;
     }
+    if (world.now_ms < world.clocks_lost_until_ms &&
+        (message.data[0] == GROUP_MSG_TIMED_PONG || message.data[0] == GROUP_MSG_TIME))
+        return;
     if (to->set == NULL && chance(10))
         worker_report_down(to, w);
     for (int copies = 1 + (world.chaos && chance(p->duplicates)); copies > 0; copies--) {
-        uint64_t delay_ms = 1;
+        uint64_t delay_ms = 1 + (to->node != w->node ? world.round_trip_ms / 2 : 0);
 
         if (world.chaos)
             delay_ms += below(chance(p->delays) ? (chance(20) ? 1500 : 60) : p->jitter_ms);
@@ -163,8 +167,8 @@ static uint64_t host_random_bits(void *context)
 static void host_event(void *context, uint32_t group, enum group_event event)
 {
     static const char *const names[] = {
-        "leads",       "steps down",  "changes the members", "is damaged",
-        "is reloaded", "is released", "is superseded",       "sends requests again"};
+        "leads",       "steps down",    "changes the members",  "is damaged",         "is reloaded",
+        "is released", "is superseded", "sends requests again", "steps its time back"};
     struct worker *w = context;
 
     LOG("%d.%u, group %u: %s", w->node->number, w->index, group,
@@ -331,8 +335,9 @@ static void schedule_disk_work(struct worker *w, uint32_t group)
     if (r->working)
         return;
     r->working = true;
-    world_schedule(EVENT_DISK, w, 1 + below(world.chaos ? world.profile.sync_ms : 2), 0)->number =
-        group;
+    uint64_t delay_ms = w->node->slow_disk_ms + 1 + below(world.chaos ? world.profile.sync_ms : 2);
+
+    world_schedule(EVENT_DISK, w, delay_ms, 0)->number = group;
 }
 
 void worker_disks_changed(struct node *n)
@@ -350,6 +355,9 @@ static void take_view(struct worker *w)
     struct publication *old = w->ring;
 
     w->ring = rings_publish(w->node);
+    for (uint16_t i = 0; i < w->ring->view.member_count; i++)
+        if (node_of(&w->ring->view.members[i].id)->old)
+            w->ring->view.members[i].protocol = PROTOCOL_GROUP_TIME - 1;
     group_set_view(w->set, &w->ring->view, &w->ring->index);
     free(old);
 }
@@ -372,10 +380,8 @@ void worker_enter(struct worker *w)
 {
     world.running = w;
     world.starving = w->node->starving;
-    w->wall_ms = world.now_ms + (uint64_t)(WALL_START_MS + w->node->skew_ms);
-    if (w->wall_ms > world.latest_wall_ms)
-        world.latest_wall_ms = w->wall_ms;
-    group_set_clock(w->set, world.now_ms + clock_offset_ms(w), w->wall_ms);
+    group_set_clock(w->set, world.now_ms + clock_offset_ms(w),
+                    world.now_ms + (uint64_t)(WALL_START_MS + w->node->skew_ms));
 }
 
 static void turn(struct worker *w)

@@ -18,6 +18,8 @@
 #define PARTITIONS  8
 #define ELECTION_MS 200
 
+#define WALL_START_MS 1700000000000
+
 /* A ring document. Members are numbers of nodes; owners are places in `members`. */
 struct ring {
     uint64_t epoch;
@@ -38,7 +40,7 @@ struct worker {
     struct group_set *set; /* NULL: the process does not run */
     struct publication *ring;
     uint64_t life; /* rises when the process ends; its local events are then dropped */
-    uint64_t frozen_until_ms, wake_ms, wall_ms;
+    uint64_t frozen_until_ms, wake_ms;
     uint32_t spins;                 /* turns in a row that left work */
     uint32_t last_answered[GROUPS]; /* not counting reads that may pass others */
     bool deferring;                 /* row reads may miss */
@@ -65,7 +67,9 @@ struct node {
     bool used, retired; /* it has been in a ring; it never starts again */
     bool stopping, starving;
     uint16_t worker_count;
+    bool old; /* it speaks the protocol before PROTOCOL_GROUP_TIME */
     int64_t skew_ms;
+    uint64_t slow_disk_ms; /* added to all work of its disks */
     struct memory_disk_faults disk_faults;
     struct worker workers[WORKERS];
     struct replica replicas[GROUPS];
@@ -125,7 +129,9 @@ struct world {
     struct rand rand;
     struct profile profile;
     uint64_t seed, now_ms, hash;
-    uint64_t latest_wall_ms; /* that any worker has seen */
+    uint64_t round_trip_ms;           /* between any two nodes, besides the usual delays */
+    uint64_t clocks_lost_until_ms;    /* the network loses the messages that report a clock */
+    uint64_t time_ms, latest_time_ms; /* of the last transaction, and the latest of any */
     bool logging, chaos, founded, split;
     bool clients_run, coordinating, errors_forbidden;
     bool ran_short; /* of disk space or memory, at some time */
@@ -246,6 +252,10 @@ void coordination_reply(struct worker *w, uint64_t token, int status, struct sli
 void coordination_disconnect(const struct worker *w);
 void changes_applied(const struct raft_entry *entry);
 void coordination_check(struct node *leader, bool may_kill);
+
+/* timing.c: drills on a healthy cluster, for a group on these nodes. The caller heals the faults that they leave. */
+void timing_drill_clocks(uint32_t group, struct node *const *nodes, uint32_t count);
+void timing_drill_slow(uint32_t group, struct node *const *nodes, uint32_t count);
 
 /* faults.c */
 uint32_t faults_choose(void);

@@ -47,7 +47,7 @@ void net_send(enum event_kind kind, int from, int to, const struct raft_msg *m)
     if (world.cut[from][to] || (world.chaos && chance(p->loss)))
         return;
     for (int copies = 1 + (world.chaos && chance(p->duplicates)); copies > 0; copies--) {
-        uint64_t delay_ms = 1;
+        uint64_t delay_ms = 1 + world.round_trip_ms / 2;
 
         if (world.chaos)
             delay_ms += below(chance(p->delays) ? (chance(20) ? 1500 : 60) : p->jitter_ms);

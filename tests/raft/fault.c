@@ -97,6 +97,17 @@ static void fill_disk(struct node *n)
     n->disk.full_until_ms = world.now_ms + duration_ms();
 }
 
+static void toggle_slow_disk(struct node *n)
+{
+    n->disk.slow_ms = n->disk.slow_ms > 0 ? 0 : duration_ms();
+}
+
+static void toggle_distance(struct node *unused)
+{
+    (void)unused;
+    world.round_trip_ms = world.round_trip_ms > 0 ? 0 : below(500);
+}
+
 static void step_clock(struct node *n)
 {
     n->skew_ms = (int64_t)below(20000) - 10000;
@@ -276,6 +287,8 @@ static const struct {
     {"ring change", change_ring},
     {"ring change", change_ring},
     {"forced recovery", force_recover},
+    {"slow or fast disk", toggle_slow_disk},
+    {"far or near nodes", toggle_distance},
 };
 
 #define KINDS       (sizeof kinds / sizeof *kinds)
@@ -315,8 +328,16 @@ void fault_hit(struct node *n)
     inject(below(AIMED_KINDS), n);
 }
 
+void fault_end_slowness(void)
+{
+    world.round_trip_ms = 0;
+    FOR_NODES (n)
+        n->disk.slow_ms = 0;
+}
+
 void fault_heal(void)
 {
+    fault_end_slowness();
     world.chaos = false;
     memset(world.cut, 0, sizeof world.cut);
     FOR_NODES (n) {

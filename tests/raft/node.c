@@ -22,6 +22,13 @@ void node_set_clock(struct node *n)
     raft_set_clock(n->raft, world.now_ms, world.now_ms + (uint64_t)(WALL_START_MS + n->skew_ms));
 }
 
+static uint32_t round_trip_ms(void *context, const struct node_id *node)
+{
+    const struct node *n = context;
+
+    return n->measured[node_of(node)->number] ? (uint32_t)world.round_trip_ms : 0;
+}
+
 static void open_replica(struct node *n)
 {
     const struct profile *p = &world.profile;
@@ -45,6 +52,7 @@ static void open_replica(struct node *n)
         .backlog_bytes = p->backlog_bytes,
         .entry_bytes = RAFT_CONFIG_BYTES,
         .scratch = scratch,
+        .round_trip_ms = round_trip_ms,
     };
     struct raft_stored stored = {.vote = image->vote,
                                  .base = image->base,
@@ -64,6 +72,7 @@ static void open_replica(struct node *n)
     ASSERT(raft_replay_end(n->raft) == 0);
     ASSERT(raft_want(n->raft, n->wanted, n->wanted_count) == 0);
     raft_set_unfit(n->raft, n->unfit);
+    raft_set_upgraded(n->raft, true);
     n->state = image->state;
     trace("node %d opens voter %lx: log %lu to %lu", n->number, image->vote.voter,
           image->base.point.index, image->last);
@@ -79,6 +88,7 @@ static void close_replica(struct node *n)
     n->life++;
     n->syncs = n->held_count = n->requests = 0;
     n->speculative_term = n->checked_commit = n->checked_term = n->checked_config = 0;
+    memset(n->measured, 0, sizeof n->measured);
     memset(n->snapshots, 0, sizeof n->snapshots);
     memset(n->staged, 0xee, sizeof n->staged);
 }
@@ -120,7 +130,8 @@ static void flush_state(struct node *n)
     disk_write(&n->disk, &w);
     w.state = n->state;
     disk_write(&n->disk, &w);
-    if (raft_log_needed(n->raft) >= n->state.applied.index || chance(30))
+    /* A far or slow member could never finish a snapshot if the log went on being discarded. */
+    if (raft_log_needed(n->raft) >= n->state.applied.index || (world.chaos && chance(30)))
         raft_compact(n->raft, &n->state.applied);
 }
 
@@ -145,10 +156,11 @@ static void apply_committed(struct node *n)
 
 static void start_sync(struct node *n)
 {
-    if (n->syncs >= 3 || !raft_sync_needed(n->raft))
+    if (n->syncs >= (n->disk.slow_ms > 0 ? 1 : 3) || !raft_sync_needed(n->raft))
         return;
     struct event *e =
-        event_add(EVENT_SYNCED, n->number, 1 + below(world.chaos ? world.profile.sync_ms : 2));
+        event_add(EVENT_SYNCED, n->number,
+                  n->disk.slow_ms + 1 + below(world.chaos ? world.profile.sync_ms : 2));
 
     e->mark = raft_sync_begin(n->raft);
     e->position = n->disk.done + n->disk.queued;
@@ -198,13 +210,14 @@ static void ping_all(struct node *n)
             continue;
         }
         net_send(EVENT_PING, n->number, peer->number, &claim);
-        if (world.now_ms - n->pong_ms[peer->number] > LINK_TIMEOUT_MS)
+        if (world.now_ms - n->pong_ms[peer->number] > LINK_TIMEOUT_MS + world.round_trip_ms)
             raft_link_down(n->raft, &peer->id);
     }
 }
 
 static void receive(struct node *n, const struct event *e)
 {
+    n->measured[e->from] = true;
     int err = raft_receive(n->raft, &world.nodes[e->from].id, &e->msg);
 
     if (world.tracing && e->kind == EVENT_MESSAGE)
@@ -224,6 +237,7 @@ static void report(struct node *n, const struct event *e)
         break;
     case EVENT_PONG:
         n->pong_ms[e->from] = world.now_ms;
+        n->measured[e->from] = true;
         raft_link_up(n->raft, &world.nodes[e->from].id);
         break;
     case EVENT_LINK_DOWN:

@@ -283,6 +283,137 @@ static uint32_t one_of(uint32_t a, uint32_t b, uint32_t c)
     return (uint32_t[]){a, b, c}[below(3)];
 }
 
+static struct node *serving_node(void)
+{
+    FOR_NODES (n)
+        if (n->raft != NULL && (raft_ready(n->raft) == 0 || raft_ready(n->raft) == -ERR_BUSY))
+            return n;
+    return NULL;
+}
+
+static bool any_serves(void)
+{
+    return serving_node() != NULL;
+}
+
+static bool wanted_members_serve(void)
+{
+    const struct node *leader = serving_node();
+
+    if (leader == NULL || raft_members(leader->raft)->count != world.wanted_count)
+        return false;
+    for (uint32_t i = 0; i < world.wanted_count; i++) {
+        const struct raft_member *m =
+            raft_config_find(raft_members(leader->raft), &world.wanted[i]);
+
+        if (m == NULL || m->learner)
+            return false;
+    }
+    return true;
+}
+
+/* All or some disks become slow, or the nodes far apart, or both. Returns the time for a sync and a round trip. */
+static uint64_t become_slow(void)
+{
+    uint64_t sync_ms = one_of(0, 900, 4000);
+    bool all = chance(50);
+
+    world.round_trip_ms = one_of(sync_ms > 0 ? 0 : 300, 150, 500);
+    trace("syncs take %lu ms, and round trips %lu ms", sync_ms, world.round_trip_ms);
+    FOR_NODES (n)
+        n->disk.slow_ms = all || chance(50) ? sync_ms : 0;
+    return sync_ms + world.round_trip_ms;
+}
+
+/* Only a preferred leader with a fast disk may take over. */
+static void expect_stable_leader(uint64_t step_ms)
+{
+    struct node *leader = serving_node();
+    uint64_t term = raft_leading_term(leader->raft);
+
+    run_for(2 * step_ms + 10 * (uint64_t)ELECTION_MS);
+    if (raft_leading_term(leader->raft) != term &&
+        (leader == preferred() || preferred()->disk.slow_ms > 0 || preferred()->raft == NULL))
+        fail("stability: slow disks or far nodes depose a leader");
+}
+
+static void restart_all(void)
+{
+    FOR_NODES (n) {
+        node_stop(n);
+        node_start(n);
+    }
+}
+
+/* An election takes three syncs and three round trips. The limit allows for a split vote. */
+static void drill_slow_election(void)
+{
+    uint64_t step_ms = become_slow();
+
+    if (chance(50)) {
+        world.clients = true;
+        run_for(below(2 * step_ms));
+        fault_kill(preferred(), chance(50));
+    } else {
+        restart_all();
+    }
+    if (!run_until(any_serves, 12 * step_ms + 4 * (uint64_t)ELECTION_MS))
+        fail("progress: slow disks or far nodes prevent an election");
+    else
+        expect_stable_leader(step_ms);
+}
+
+static void drill_slow_move(void)
+{
+    uint64_t step_ms = become_slow();
+
+    world.clients = true;
+    fault_choose_wanted();
+    FOR_NODES (n)
+        node_take_wanted(n);
+    if (!run_until(wanted_members_serve, 60 * step_ms + HEALING_MS))
+        fail("progress: slow disks or far nodes prevent a change of members");
+}
+
+static bool no_sync_in_flight(void)
+{
+    FOR_NODES (n)
+        if (n->syncs > 0)
+            return false;
+    return true;
+}
+
+/* What was measured during a slow spell delays neither a failover nor the return of the preferred leader. */
+static void drill_slow_spell(void)
+{
+    /* With a tiny window, a slow member falls ever further behind. */
+    world.profile.batch_bytes = 2048;
+    world.profile.window_bytes = 100000;
+    restart_all();
+    if (!heal())
+        return;
+    bool elects = chance(70);
+
+    (elects ? drill_slow_election : drill_slow_move)();
+    world.clients = false;
+    fault_heal();
+    run_until(no_sync_in_flight, HEALING_MS);
+    run_for(2 * (uint64_t)ELECTION_MS);
+    if (elects && any_serves() && no_sync_in_flight() && chance(50)) {
+        struct node *leader = serving_node();
+
+        fault_kill(leader, true);
+        if (!run_until(any_serves, ELECTION_MS - 2 * PING_MS))
+            fail("failover: a killed leader is replaced late after a slow spell");
+        node_start(leader);
+    }
+    if (!run_until(converged, 2 * (uint64_t)HEALING_MS))
+        fail("progress: the preferred leader does not return after a slow spell");
+    run_for(ELECTION_MS);
+    if (!failed() && world.wanted_count >= 3)
+        drill_killed_leader();
+}
+
 static void choose_profile(struct profile *p)
 {
     p->loss = one_of(0, 2, 15);
@@ -324,6 +455,7 @@ static void reset(uint64_t seed, bool tracing)
     world.tracing = tracing;
     world.chaos = world.clients = true;
     memset(world.cut, 0, sizeof world.cut);
+    fault_end_slowness();
     choose_profile(&world.profile);
     FOR_NODES (n) {
         node_stop(n);
@@ -377,5 +509,7 @@ bool run_seed(uint64_t seed, bool tracing)
     for (size_t i = 0; i < sizeof drills / sizeof *drills; i++)
         if (!failed() && world.wanted_count >= 3)
             drills[i]();
+    if (!failed() && world.wanted_count >= 3 && seed % 2 == 0)
+        drill_slow_spell();
     return !failed();
 }

@@ -71,6 +71,7 @@ struct disk {
     size_t queued, capacity;
     uint64_t done; /* writes that have left the queue */
     uint64_t stalled_until_ms, full_until_ms;
+    uint64_t slow_ms; /* each sync takes this much longer, and they do not overlap */
 };
 
 /* A reply that waits for its ticket. */
@@ -94,6 +95,7 @@ struct node {
     bool up, unfit;
     uint64_t life; /* rises when the replica stops; events of earlier lives are dropped */
     uint64_t frozen_until_ms, wake_ms, pong_ms[NODES];
+    bool measured[NODES]; /* the round trip to that node, since this replica has started */
     int64_t skew_ms;
     struct node_id wanted[NODES];
     uint32_t wanted_count;
@@ -169,6 +171,7 @@ struct world {
     struct rand rand;
     struct profile profile;
     uint64_t now_ms, hash, messages, next_value;
+    uint64_t round_trip_ms; /* between any two nodes, besides the usual delays */
     bool tracing, chaos, clients;
     char failure[256]; /* empty until a checker fails */
     struct node nodes[NODES];
@@ -252,6 +255,7 @@ void fault_kill(struct node *n, bool noticed);
 void fault_isolate(const struct node *n, bool inbound, bool outbound);
 void fault_choose_wanted(void);
 bool fault_force_recover(void);
+void fault_end_slowness(void);
 void fault_heal(void);
 
 /* check.c */

@@ -99,6 +99,11 @@ static void log_replica(const struct ring_view *view, struct group_report_row *r
     if (happened(row, GROUP_EVENT_RELOADED))
         log_limited(limit, routine_level(row), "database %u: installed a snapshot from the leader",
                     group);
+    if (happened(row, GROUP_EVENT_REWOUND))
+        log_limited(limit, LOG_WARN,
+                    "database %u: its time was ahead of the members' clocks, and has stepped back; "
+                    "keys may have expired early: check the clocks",
+                    group);
     if (happened(row, GROUP_EVENT_RELEASED))
         log_limited(limit, routine_level(row),
                     "database %u: deleting this node's replica, which is no longer needed", group);

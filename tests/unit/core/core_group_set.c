@@ -12,6 +12,7 @@
 
 #include <setjmp.h>
 #include <stdarg.h>
+#include <stdio.h>
 
 #include <cmocka.h>
 
@@ -19,7 +20,7 @@
 #define KEYS        20000
 
 static struct {
-    uint64_t now_ms, random;
+    uint64_t now_ms, ahead_ms, random;
     uint64_t queued_claims, flushed_ms, longest_silence_ms;
     bool opening, replied;
     struct slice expected_reply;
@@ -99,7 +100,7 @@ static void on_event(void *context, uint32_t group, enum group_event event)
 static void turn(struct group_set *set, struct memory_disk *disk)
 {
     host.now_ms++;
-    group_set_clock(set, host.now_ms, host.now_ms);
+    group_set_clock(set, host.now_ms, host.now_ms + host.ahead_ms);
     host.appended_bytes = host.applied_rows = 0;
     group_set_turn(set);
     if (host.appended_bytes > host.most_bytes)
@@ -231,12 +232,68 @@ static void a_large_request_is_one_entry_while_a_member_cannot_read_parts(void *
     assert_true(host.most_rows > KEYS);
 }
 
+static void call(struct group_set *set, struct memory_disk *disk, uint32_t flags, char *command,
+                 const char *expected_reply)
+{
+    struct slice argv[8];
+    uint32_t argc = 0;
+
+    for (char *word; (word = strsep(&command, " ")) != NULL;)
+        argv[argc++] = slice_str(word);
+    submit(set, flags, argc, argv, expected_reply);
+    for (int i = 0; i < 100 && !host.replied; i++)
+        turn(set, disk);
+    assert_true(host.replied);
+}
+
+/* KEYS deletes only some of the expired keys that it skips. */
+static void keys_that_a_scan_saw_expired_stay_gone_when_the_time_steps_back(void **state)
+{
+    struct memory_disk *disk;
+    struct group_set *set = start_leader(PROTOCOL_GROUP_TIME, &disk);
+    struct group_status status;
+    char command[64];
+
+    (void)state;
+    for (int i = 0; i < 6000; i++) {
+        snprintf(command, sizeof command, "set %d x ex 100000", i);
+        call(set, disk, GROUP_WRITE, command, "+OK\r\n");
+    }
+    host.ahead_ms = 200000000;
+    call(set, disk, 0, (char[]){"keys *"}, "*0\r\n");
+    group_set_status(set, 1, &status);
+    assert_true(status.keys > 2000);
+    host.ahead_ms = 0;
+    call(set, disk, GROUP_WRITE, (char[]){"set lock x ex 100"}, "+OK\r\n");
+    call(set, disk, 0, (char[]){"keys *"}, "*1\r\n$4\r\nlock\r\n");
+    host.ahead_ms = 200000;
+    call(set, disk, 0, (char[]){"exists lock"}, ":0\r\n");
+    group_set_close(set);
+    memory_disk_free(disk);
+}
+
+static void the_time_does_not_step_back_while_a_member_would_refuse_that(void **state)
+{
+    struct memory_disk *disk;
+    struct group_set *set = start_leader(PROTOCOL_GROUP_TIME - 1, &disk);
+
+    (void)state;
+    host.ahead_ms = 200000000;
+    call(set, disk, GROUP_WRITE, (char[]){"set lock x ex 100"}, "+OK\r\n");
+    host.ahead_ms = 0;
+    call(set, disk, 0, (char[]){"ttl lock"}, ":100\r\n");
+    group_set_close(set);
+    memory_disk_free(disk);
+}
+
 int main(void)
 {
     const struct CMUnitTest tests[] = {
         cmocka_unit_test(a_leader_pings_during_a_request_that_outlasts_the_election_timeout),
         cmocka_unit_test(a_turn_logs_and_applies_only_a_slice_of_a_large_request),
         cmocka_unit_test(a_large_request_is_one_entry_while_a_member_cannot_read_parts),
+        cmocka_unit_test(keys_that_a_scan_saw_expired_stay_gone_when_the_time_steps_back),
+        cmocka_unit_test(the_time_does_not_step_back_while_a_member_would_refuse_that),
     };
 
     return cmocka_run_group_tests(tests, NULL, NULL);

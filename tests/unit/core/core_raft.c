@@ -26,6 +26,26 @@ static void proposals_of_one_iteration_share_a_message(void **state)
     assert_int_equal(kit_status(B).last_index, 12);
 }
 
+/* A follower that has been rolled back refuses a message within which the time steps back. */
+static void a_step_back_in_time_begins_a_new_message(void **state)
+{
+    struct raft_ticket ticket;
+
+    (void)state;
+    raft_set_upgraded(A->raft, true);
+    raft_set_clock(A->raft, kit.now_ms, 5000000);
+    propose(A, 10);
+    raft_set_clock(A->raft, kit.now_ms, 1000);
+    assert_int_equal(raft_entry_time(A->raft), 5000000);
+    raft_rewind_time(A->raft);
+    ticket = propose(A, 10);
+    raft_flush(A->raft);
+    assert_int_equal(kit.letters, 4);
+    kit_exchange(3);
+    assert_int_equal(raft_ticket_state(A->raft, &ticket), 0);
+    assert_int_equal(B->log[ticket.index].time_ms, 1000);
+}
+
 static void reads_of_one_iteration_share_a_round(void **state)
 {
     struct raft_ticket first, second, later;
@@ -209,6 +229,7 @@ int main(void)
 {
     const struct CMUnitTest tests[] = {
         TEST(proposals_of_one_iteration_share_a_message),
+        TEST(a_step_back_in_time_begins_a_new_message),
         TEST(reads_of_one_iteration_share_a_round),
         TEST(two_followers_commit_without_the_disk_of_the_leader),
         TEST(a_slow_follower_gets_one_window_and_holds_up_nobody),
