@@ -358,12 +358,14 @@ static void fill_side(struct session *s)
         s->mine.flags |= EXCHANGE_CLOCKS;
 }
 
-/* What this node only keeps for others may still be written to, unless it has left the ring. */
+/* What this node only keeps for others may still be written to, unless it has left the ring. A stale vnode
+ * takes no writes, and its hints wait for the comparison. */
 static bool is_worth_it(const struct session *s)
 {
     const struct antientropyd *a = s->owner;
     const struct vnode_info *v = &a->vnodes.info[s->partition];
-    uint64_t quiet_ms = standing_has_left(a) ? 0 : a->conf.limits.surplus_after_ms;
+    bool closed = standing_has_left(a) || s->vnode.standing == STANDING_AWAY;
+    uint64_t quiet_ms = closed ? 0 : a->conf.limits.surplus_after_ms;
 
     return !s->ours || !v->surplus ||
            (s->vnode.dirty_since == 0 && clock_wall_ms() >= s->vnode.last_write + quiet_ms);

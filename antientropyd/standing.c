@@ -36,6 +36,15 @@ static void ask_whole(struct antientropyd *a, uint32_t p, uint64_t vnode)
     counter_add(a->counters, CTR_repair_made_whole, 1);
 }
 
+/* The primaries have seen all that a stale fallback holds, so it may deliver its hints and take writes again. */
+static void ask_not_stale(struct antientropyd *a, uint32_t p, uint64_t vnode)
+{
+    struct repair m = {.kind = REPAIR_SET_WHOLE,
+                       .u.SET_WHOLE = {.partition = p, .vnode = vnode, .surplus = 1}};
+
+    local_ask(a->local, p, &m, on_done, NULL);
+}
+
 /* late: as the worker told it, or 0 (core/proto/repair.def). */
 static void ask_horizon(struct antientropyd *a, uint32_t p, uint64_t vnode, uint64_t horizon,
                         uint64_t late)
@@ -138,6 +147,11 @@ static void review(struct antientropyd *a, uint32_t p, const struct repair_STATE
     struct vnode_info *v = &a->vnodes.info[p];
     const struct ring_walk *walk = &a->index.walk[p];
 
+    if (v->surplus && vnode->standing == STANDING_AWAY) {
+        if (horizon_complete(&v->agreed, &a->view, walk, 0, false))
+            ask_not_stale(a, p, vnode->vnode);
+        return;
+    }
     if (v->surplus) {
         /* One that has left does not wait for the dead: those who live have it by now. */
         if (horizon_complete(&v->agreed, &a->view, walk, 0, !standing_has_left(a)))

@@ -53,6 +53,7 @@ struct handoff {
     struct position batch[BATCH];
     uint32_t batch_at, batch_count;
     uint64_t retry_us[LIMIT_MEMBERS];
+    uint32_t resume[LIMIT_MEMBERS]; /* the partition at which a target's next round begins */
     uint32_t free;
     struct slot slots[];
 };
@@ -93,6 +94,16 @@ static void leave_pair(struct handoff *h)
     h->batch_at = h->batch_count = 0;
     h->more = false;
     memset(&h->cursor, 0, sizeof h->cursor);
+}
+
+/* Leave the target for this round. Its next round begins at `resume`, so a partition that it keeps
+ * refusing does not block the partitions after it. */
+static void skip_target(struct handoff *h, uint32_t resume)
+{
+    uint32_t last = (1u << h->view->q_bits) - 1;
+
+    h->resume[h->member] = resume & last;
+    h->partition = last;
 }
 
 static void begin_round(struct handoff *h)
@@ -315,11 +326,15 @@ static bool next_pair(struct handoff *h, uint32_t *steps, uint64_t now_us)
                 return false;
             }
         }
+        if (h->partition == 0) {
+            h->partition = h->resume[h->member] & (partitions - 1);
+            h->resume[h->member] = 0;
+        }
         const struct member *target = &h->view->members[h->member];
 
         (*steps)--;
         if (h->member == h->view->self || h->retry_us[h->member] > now_us) {
-            h->partition = partitions - 1; /* skip this target */
+            skip_target(h, h->partition);
             continue;
         }
         if (ring_worker_of(h->partition, h->conf.workers) != h->conf.worker ||
@@ -328,7 +343,7 @@ static bool next_pair(struct handoff *h, uint32_t *steps, uint64_t now_us)
         if (target->state != MEMBER_LEFT && ring_keeps(h->index, h->partition, h->member) &&
             receiver(h) == RING_NO_OWNER) {
             h->retry_us[h->member] = now_us + RETRY_US;
-            h->partition = partitions - 1;
+            skip_target(h, h->partition + 1);
             continue;
         }
         h->more = true;
@@ -417,7 +432,7 @@ uint64_t handoff_tick(struct handoff *h, uint64_t now_us)
         if (rc != 0) {
             h->retry_us[h->member] = now_us + RETRY_US;
             leave_pair(h);
-            h->partition = (1u << h->view->q_bits) - 1;
+            skip_target(h, h->partition + 1);
             continue;
         }
         h->credit_us -= cost_us(h);

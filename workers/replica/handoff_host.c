@@ -119,6 +119,19 @@ static bool is_counted(const struct handoff_state *st, uint16_t member, uint32_t
     return position_compare(pos, &c->cursor) < 0;
 }
 
+void handoff_host_recount(struct worker *w)
+{
+    struct handoff_state *st = w->handoff;
+
+    hint_table_free(&st->table);
+    memset(st->backlog, 0, sizeof st->backlog);
+    memset(&st->census, 0, sizeof st->census);
+    memset(&st->sweep, 0, sizeof st->sweep);
+    st->sweep_oldest_ms = UINT64_MAX;
+    st->round_oldest_ms = st->oldest_ms = 0;
+    hint_strays_look(&st->strays);
+}
+
 /* What is on disk is kept by the id of its target, what is in the table by its index in the view. When another node
  * has taken an index, that of one whose disk was replaced, say, the table is wrong: count anew. What is owed to an id
  * that is gone is not found by that any more, and not counted. */
@@ -133,15 +146,8 @@ static void follow_ids(struct worker *w)
     st->id_count = v->member_count;
     for (uint16_t i = 0; i < v->member_count; i++)
         st->ids[i] = v->members[i].id;
-    if (same)
-        return;
-    hint_table_free(&st->table);
-    memset(st->backlog, 0, sizeof st->backlog);
-    memset(&st->census, 0, sizeof st->census);
-    memset(&st->sweep, 0, sizeof st->sweep);
-    st->sweep_oldest_ms = UINT64_MAX;
-    st->round_oldest_ms = st->oldest_ms = 0;
-    hint_strays_look(&st->strays);
+    if (!same)
+        handoff_host_recount(w);
 }
 
 static bool census_done(const struct worker *w)
@@ -259,6 +265,22 @@ static bool drop(struct worker *w, uint16_t member, uint32_t partition, const st
     return true;
 }
 
+/* The store drops damaged hints, and those of a vnode that it replaces, without telling the table. They would stay
+ * pending, so a pair is cleared when the store has no hint for it. */
+static void forget_lost(struct worker *w, uint16_t member, uint32_t partition)
+{
+    struct handoff_state *st = w->handoff;
+    struct place start = {.member = member, .partition = partition};
+
+    if (hint_table_pair(&st->table, member, partition) == NULL || read_batch(w, &start, 1) != 1 ||
+        st->count > 0)
+        return;
+    while (hint_table_pair(&st->table, member, partition) != NULL) {
+        hint_table_remove(&st->table, member, partition);
+        st->strays_dropped++;
+    }
+}
+
 static int host_scan(void *arg, uint32_t partition, const struct node_id *target,
                      struct position *cursor, uint32_t max, struct position *out)
 {
@@ -271,7 +293,10 @@ static int host_scan(void *arg, uint32_t partition, const struct node_id *target
         return rc;
     memcpy(out, st->pos, st->count * sizeof *out);
     *cursor = place.cursor;
-    return (int)st->count;
+    if (st->count > 0)
+        return (int)st->count;
+    forget_lost(w, place.member, partition);
+    return 0;
 }
 
 static int host_load(void *arg, uint32_t partition, const struct position *pos,
@@ -380,6 +405,8 @@ static bool sweep_batch(struct worker *w)
     }
     if (rc == 1 && st->sweep_oldest_ms != UINT64_MAX)
         pair->oldest_ms = st->sweep_oldest_ms;
+    else if (rc == 1)
+        forget_lost(w, s->member, s->partition);
     return rc != 0;
 }
 

@@ -34,6 +34,9 @@ void handoff_host_link_down(struct worker *w, uint16_t member, uint16_t worker);
 /* Before every sleep of the loop: do what is due, and arm the timer for what is not. */
 void handoff_host_turn(struct worker *w);
 
+/* Count the hints on disk again, because a vnode was opened after the first count. */
+void handoff_host_recount(struct worker *w);
+
 /* Are there no hints to count, deliver or drop? */
 bool handoff_host_is_idle(const struct worker *w);
 

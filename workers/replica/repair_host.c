@@ -177,7 +177,7 @@ static int change_vnode(struct worker *w, const struct repair *m, uint64_t *requ
     case REPAIR_SET_WHOLE:
         *request = m->u.SET_WHOLE.request;
         return store_set_standing(w->store, m->u.SET_WHOLE.partition, m->u.SET_WHOLE.vnode,
-                                  STANDING_WHOLE);
+                                  m->u.SET_WHOLE.surplus != 0 ? STANDING_MISSING : STANDING_WHOLE);
     case REPAIR_SET_HORIZON:
         *request = m->u.SET_HORIZON.request;
         return store_set_horizon(w->store, m->u.SET_HORIZON.partition, m->u.SET_HORIZON.vnode,

@@ -5,6 +5,7 @@
 #include "base/err.h"
 #include "base/log.h"
 #include "store/store.h"
+#include "workers/replica/handoff_host.h"
 #include "workers/worker.h"
 
 #include <stdlib.h>
@@ -204,6 +205,7 @@ bool vnode_host_retries(struct worker *w)
         return true;
     }
     log_notice("all vnodes are open now");
+    handoff_host_recount(w);
     h->retry_us = h->retries = 0;
     return false;
 }

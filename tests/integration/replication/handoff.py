@@ -1,7 +1,9 @@
 #!/usr/bin/env python3
 """Hinted handoff with real processes: what a dead node misses is kept for it, and it has all of it
 after it is back, even alone."""
+import glob
 import os
+import shutil
 import time
 
 from lib import Cluster, Error, background_case, case, equal, eventually, finish
@@ -145,6 +147,59 @@ def what_was_owed_to_a_disk_that_was_replaced_is_dropped():
     eventually("every hint is accounted for", lambda: sum(
         w["counters"]["hints_" + how] for w in c.dump(1, "worker-0", "worker-1")["workers"]
         for how in ("orphaned", "expired", "delivered")) >= 2000)
+    c.destroy()
+
+
+def with_fallback_hints():
+    """A cluster with a dead node 2. Node 1 has hints for it, also in partitions of which it is no replica."""
+    c = Cluster(nodes=3, workers=1, options=("n=2", "w=2", "r=1", "partitions=8", "databases=1"))
+    c.run("kill", 2)
+    eventually("all writes succeed", lambda: write_all(c))
+    eventually("hints", lambda: total(c, "hints_pending") > 0)
+    return c
+
+
+def write_all(c):
+    with c.redis(3) as r:
+        return r.pipeline([("SET", f"key:{i}", "x") for i in range(200)]).count("OK") == 200
+
+
+@background_case
+def hints_on_a_copied_data_directory_are_delivered():
+    c = with_fallback_hints()
+    c.run("stop", 1)
+    data = c.data_dir(1)
+    os.rename(data, data + ".old")
+    shutil.copytree(data + ".old", data)
+    c.run("start", 1, "--no-wait")
+    c.run("start", 2)
+    c.await_connected()
+    eventually("hints are delivered", lambda: total(c, "hints_delivered") > 0 and total(c, "hints_pending") == 0)
+    equal(total(c, "hints_expired"), 0)
+    c.destroy()
+
+
+@background_case
+def a_hint_that_the_store_drops_as_damaged_does_not_stay_pending():
+    c = Cluster(nodes=2, workers=1, options=("w=1", "r=1", "partitions=8", "databases=1", "flush_age=100ms"))
+    c.run("kill", 2)
+    with open(os.path.join(c.data_dir(2), "node-id")) as f:
+        target = bytes.fromhex(f.read())
+    with c.redis(1) as r:
+        equal(r("SET", "key", "value"), "OK")
+
+    def damage():
+        """A hint's row is its target and a position, followed by a checksummed time."""
+        for path in glob.glob(os.path.join(c.data_dir(1), "vnodes", "*", "data.mdb")):
+            with open(path, "r+b", buffering=0) as f:
+                at = f.read().find(target)
+                if at >= 0:
+                    return os.pwrite(f.fileno(), b"\xff" * 8, at + 32)
+        return None
+    eventually("the hint is flushed", damage)
+    eventually("the hint is counted", lambda: total(c, "hints_pending") == 1)
+    c.run("start", 2)
+    eventually("nothing is pending", lambda: total(c, "hints_pending") == 0)
     c.destroy()
 
 

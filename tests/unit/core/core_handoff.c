@@ -18,6 +18,8 @@ struct world {
     bool hint[HINTS]; /* for member 1, partition 0 */
     uint64_t digest[HINTS];
     bool up, away;
+    bool owes_more; /* partition 5 has hints too */
+    int scans_of_more;
     uint16_t down; /* this member cannot be reached; 0: all can */
     uint16_t last_to;
     int sent, scans;
@@ -57,8 +59,9 @@ static bool is_away(void *arg, uint32_t partition)
 
 static bool owes(void *arg, uint32_t partition, const struct node_id *target)
 {
-    (void)arg;
-    return partition == 0 && target->b[0] == 1;
+    const struct world *w = arg;
+
+    return (partition == 0 || (partition == 5 && w->owes_more)) && target->b[0] == 1;
 }
 
 static int scan(void *arg, uint32_t partition, const struct node_id *target,
@@ -68,8 +71,11 @@ static int scan(void *arg, uint32_t partition, const struct node_id *target,
     uint32_t count = 0;
     uint8_t i = cursor->b[0];
 
-    (void)partition;
     (void)target;
+    if (partition != 0) {
+        w->scans_of_more++;
+        return 0;
+    }
     w->scans++;
     for (; i < HINTS && count < max; i++)
         if (w->hint[i])
@@ -232,6 +238,24 @@ static void test_what_fails_stays_and_is_tried_again(void **state)
     assert_int_equal(left(w), 0);
 }
 
+static void test_a_refused_partition_does_not_block_the_later_ones(void **state)
+{
+    struct world *w = world(8, 1000000);
+    int answered = 0;
+
+    (void)state;
+    w->owes_more = true;
+    for (uint64_t now = 0; now < 1000000; now += 1000) {
+        handoff_tick(w->h, now);
+        for (; answered < w->sent; answered++)
+            answer(w, answered % HINTS, ERR_DISKFULL, now);
+    }
+    assert_true(w->scans_of_more > 1);
+    assert_int_equal(left(w), HINTS);
+    run(w, 1000000, 2000000);
+    assert_int_equal(left(w), 0);
+}
+
 static void test_silence_is_a_failure(void **state)
 {
     struct world *w = world(8, 1000000);
@@ -341,6 +365,7 @@ int main(void)
         cmocka_unit_test(test_in_flight_is_bounded),
         cmocka_unit_test(test_one_call_does_a_bounded_piece_of_the_work),
         cmocka_unit_test(test_what_fails_stays_and_is_tried_again),
+        cmocka_unit_test(test_a_refused_partition_does_not_block_the_later_ones),
         cmocka_unit_test(test_silence_is_a_failure),
         cmocka_unit_test(test_a_changed_object_keeps_its_hint),
         cmocka_unit_test(test_orphans_are_removed),
