@@ -324,7 +324,7 @@ int recover_journal(struct store *s, const char *dir, uint32_t worker, struct jo
     } else if (err == 0 && had > 0) {
         log_error("the journal of worker %u is gone", worker);
         err = renew_vnodes_of(s, worker, VNODE_RENEW, true);
-    } else if (err == 0 && (s->known.copy || boot_is_copy(dir))) {
+    } else if (err == 0 && (s->known.copy || boot_is_copy(s->data_dir, dir))) {
         log_error("the journal of worker %u is a copy: it may be older than its vnodes", worker);
         err = renew_vnodes_of(s, worker, VNODE_RENEW, true);
     } else if (err == 0 && cut) {
@@ -349,7 +349,7 @@ static int recover_and_remove(struct store *s, const char *name, uint64_t *recor
     int err;
 
     file_path(dir, "%s/journal/%s", s->data_dir, name);
-    err = commits_load(s->vnode_conf.commits, dir, &s->known);
+    err = commits_load(s->vnode_conf.commits, s->data_dir, dir, &s->known);
     if (err == 0)
         err = suspect_take(dir, s->data_dir, &s->stats.quarantined_vnodes);
     if (err == 0)

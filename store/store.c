@@ -232,7 +232,7 @@ int store_open(struct store **out, const struct store_conf *conf)
         err = s->event_fd < 0 ? err_from_errno(errno) : 0;
     }
     if (err == 0)
-        err = commits_load(s->vnode_conf.commits, s->journal_dir, &s->known);
+        err = commits_load(s->vnode_conf.commits, s->data_dir, s->journal_dir, &s->known);
     if (err == 0)
         err = suspect_take(s->journal_dir, s->data_dir, &s->stats.quarantined_vnodes);
     if (err == 0)

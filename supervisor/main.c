@@ -12,6 +12,7 @@
 #include "store/format.h"
 #include "supervisor/addresses.h"
 #include "supervisor/descriptors.h"
+#include "supervisor/moved.h"
 #include "supervisor/node.h"
 #include "supervisor/node_id.h"
 #include "supervisor/process.h"
@@ -37,17 +38,21 @@
 #define TICK_US 1000000u
 
 static struct node node;
+static bool moved; /* --moved */
 
 static _Noreturn void usage(int status)
 {
     fprintf(status == 0 ? stdout : stderr,
-            "Usage: clockwised [-c FILE] [-t | -T | --rolled-back]\n"
+            "Usage: clockwised [-c FILE] [-t | -T | --moved | --rolled-back]\n"
             "Run one node of a Clockwise cluster in the foreground.\n\n"
             "  -c, --config FILE   read this configuration file\n"
             "                      (default: a single node on 127.0.0.1, port 7379)\n"
             "  -t, --test          check the configuration and exit\n"
             "  -T, --print-config  check it, print every effective value and exit;\n"
             "                      secrets are masked\n"
+            "      --moved         run on a data directory that was stopped cleanly and then\n"
+            "                      moved; give it at the first start, and never start the\n"
+            "                      original again\n"
             "      --rolled-back   record that the disk was restored from a block-level\n"
             "                      snapshot, and exit; run it before the node starts\n"
             "  -h, --help          print this help\n"
@@ -62,13 +67,11 @@ enum mode { MODE_RUN, MODE_TEST, MODE_PRINT, MODE_ROLLED_BACK };
 
 static enum mode parse_arguments(int argc, char **argv)
 {
-    static const struct option options[] = {{"config", required_argument, NULL, 'c'},
-                                            {"test", no_argument, NULL, 't'},
-                                            {"print-config", no_argument, NULL, 'T'},
-                                            {"help", no_argument, NULL, 'h'},
-                                            {"version", no_argument, NULL, 'V'},
-                                            {"rolled-back", no_argument, NULL, 'R'},
-                                            {NULL, 0, NULL, 0}};
+    static const struct option options[] = {
+        {"config", required_argument, NULL, 'c'}, {"test", no_argument, NULL, 't'},
+        {"print-config", no_argument, NULL, 'T'}, {"help", no_argument, NULL, 'h'},
+        {"version", no_argument, NULL, 'V'},      {"moved", no_argument, NULL, 'M'},
+        {"rolled-back", no_argument, NULL, 'R'},  {NULL, 0, NULL, 0}};
     enum mode mode = MODE_RUN;
     bool rolled_back = false;
     int option;
@@ -84,6 +87,9 @@ static enum mode parse_arguments(int argc, char **argv)
         case 'T':
             mode = MODE_PRINT;
             break;
+        case 'M':
+            moved = true;
+            break;
         case 'R':
             rolled_back = true;
             break;
@@ -96,7 +102,7 @@ static enum mode parse_arguments(int argc, char **argv)
             usage(2);
         }
     }
-    if (optind != argc || (rolled_back && mode != MODE_RUN))
+    if (optind != argc || ((rolled_back || moved) && mode != MODE_RUN) || (rolled_back && moved))
         usage(2);
     return rolled_back ? MODE_ROLLED_BACK : mode;
 }
@@ -277,7 +283,7 @@ static void tick(void *arg)
 }
 
 /* Everything that can fail before the first child, in order. */
-static int prepare(bool *recover, char *error, size_t size)
+static int prepare(const struct moved_plan *plan, bool *recover, char *error, size_t size)
 {
     const struct conf *c = &node.conf;
     uint32_t workers;
@@ -292,6 +298,7 @@ static int prepare(bool *recover, char *error, size_t size)
         (rc = runtime_space_prepare(c, error, size)) != 0 ||
         (rc = standalone_reset(c, error, size)) != 0 ||
         (rc = node_id_load(c->node.data_dir, &node.id, error, size)) != 0 ||
+        (rc = moved_start(c->node.data_dir, plan, error, size)) != 0 ||
         (rc = node_id_read_workers(c->node.data_dir, &workers, error, size)) != 0)
         return rc;
     node.next_incarnation = (node.started_ms << 20) + 1;
@@ -379,6 +386,7 @@ static int mark_rolled_back(void)
 int main(int argc, char **argv)
 {
     char error[CONF_ERROR];
+    struct moved_plan plan = {0};
     bool recover = false;
     enum mode mode = parse_arguments(argc, argv);
 
@@ -404,11 +412,16 @@ int main(int argc, char **argv)
         log_error("%s", error);
         return CONF_EXIT;
     }
+    if (moved && moved_check(node.conf.node.data_dir, sd_notify_is_active(), &plan, error,
+                             sizeof error) != 0) {
+        log_error("--moved is refused, and nothing was changed: %s", error);
+        return CONF_EXIT;
+    }
     find_programs();
     node.started_ms = clock_wall_ms();
     node.loop = loop_new();
     ASSERT(node.loop != NULL);
-    if (prepare(&recover, error, sizeof error) != 0) {
+    if (prepare(&plan, &recover, error, sizeof error) != 0) {
         log_error("%s", error);
         return 1;
     }
@@ -417,6 +430,7 @@ int main(int argc, char **argv)
     tick(NULL);
     stages_start(&node, recover);
     loop_run(node.loop);
+    moved_stop(node.conf.node.data_dir, &plan);
     report_now(&node);
     node_seg_close(&node.seg);
     listeners_close(&node.listeners);

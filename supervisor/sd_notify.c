@@ -50,6 +50,11 @@ void sd_notify_setup(void)
     unsetenv("WATCHDOG_PID");
 }
 
+bool sd_notify_is_active(void)
+{
+    return notify_fd >= 0;
+}
+
 void sd_notify_send(const char *format, ...)
 {
     char text[1024];

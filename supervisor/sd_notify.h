@@ -3,10 +3,14 @@
 #ifndef CLOCKWISE_SUPERVISOR_SD_NOTIFY_H
 #define CLOCKWISE_SUPERVISOR_SD_NOTIFY_H
 
+#include <stdbool.h>
 #include <stdint.h>
 
 /* Read the environment and remove the variables from it, so that no child speaks for us. */
 void sd_notify_setup(void);
+
+/* Has a service manager started this process? */
+bool sd_notify_is_active(void);
 
 /* Send assignments, one per line, as "READY=1\nSTATUS=...". */
 void sd_notify_send(const char *format, ...) __attribute__((format(printf, 1, 2)));

@@ -63,14 +63,22 @@ bool boot_is_same(const char *journal_dir, const char *id)
     return id[0] != 0 && load(journal_dir, &noted) && strcmp(noted.id, id) == 0;
 }
 
-bool boot_is_copy(const char *journal_dir)
+bool boot_identities(const char *journal_dir, struct identity *recorded, struct identity *found)
 {
-    uint64_t inode, birth_ns;
     struct noted noted;
 
-    return load(journal_dir, &noted) && noted.folder &&
-           file_identity(AT_FDCWD, journal_dir, &inode, &birth_ns) == 0 &&
-           (inode != noted.inode || birth_ns != noted.birth_ns);
+    if (!load(journal_dir, &noted) || !noted.folder)
+        return false;
+    *recorded = (struct identity){noted.inode, noted.birth_ns};
+    return file_identity(AT_FDCWD, journal_dir, &found->inode, &found->birth_ns) == 0;
+}
+
+bool boot_is_copy(const char *data_dir, const char *journal_dir)
+{
+    struct identity recorded, found;
+
+    return boot_identities(journal_dir, &recorded, &found) &&
+           identity_is_copy(data_dir, recorded, found);
 }
 
 int boot_mark_copy(const char *journal_dir)

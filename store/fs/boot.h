@@ -13,6 +13,8 @@
 #ifndef CLOCKWISE_STORE_BOOT_H
 #define CLOCKWISE_STORE_BOOT_H
 
+#include "store/fs/identity.h"
+
 #include <stdbool.h>
 
 #define BOOT_ID 64 /* room for an id as text, with the final 0 */
@@ -26,7 +28,10 @@ bool boot_is_same(const char *journal_dir, const char *id);
 
 /* Is this folder another one than that in which boot_note() was last called, and so a copy? Blocks for a
  * read. */
-bool boot_is_copy(const char *journal_dir);
+bool boot_is_copy(const char *data_dir, const char *journal_dir);
+
+/* The folder's identity at the last boot_note(), and now. Returns false if either is unknown. Blocks for a read. */
+bool boot_identities(const char *journal_dir, struct identity *recorded, struct identity *found);
 
 /* Make boot_is_copy() true until the next boot_note(). Blocks for syncs. -ERR_IO, -ERR_DISKFULL. */
 int boot_mark_copy(const char *journal_dir);

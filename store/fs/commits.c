@@ -7,6 +7,7 @@
 #include "base/log.h"
 #include "base/varint.h"
 #include "store/fs/file.h"
+#include "store/fs/identity.h"
 
 #include <fcntl.h>
 #include <pthread.h>
@@ -105,16 +106,16 @@ uint64_t commits_least(struct commits *c, uint32_t partition, uint64_t id)
 }
 
 /* Is the file at this path another than the one with this inode and birth time? */
-static bool is_other(const char *path, uint64_t inode, uint64_t birth_ns)
+static bool is_other(const char *data_dir, const char *path, uint64_t inode, uint64_t birth_ns)
 {
-    uint64_t own_inode, own_birth_ns;
+    struct identity found;
 
-    return file_identity(AT_FDCWD, path, &own_inode, &own_birth_ns) == 0 &&
-           (own_inode != inode || own_birth_ns != birth_ns);
+    return file_identity(AT_FDCWD, path, &found.inode, &found.birth_ns) == 0 &&
+           identity_is_copy(data_dir, (struct identity){inode, birth_ns}, found);
 }
 
-static int take_entries(struct commits *c, const char *path, const uint8_t *bytes, size_t len,
-                        struct commits_journal *out)
+static int take_entries(struct commits *c, const char *data_dir, const char *path,
+                        const uint8_t *bytes, size_t len, struct commits_journal *out)
 {
     uint64_t count;
 
@@ -128,7 +129,7 @@ static int take_entries(struct commits *c, const char *path, const uint8_t *byte
         uint64_t partition = load_le64(at), id = load_le64(at + 8);
 
         if (partition == SELF) {
-            out->copy = is_other(path, id, load_le64(at + 16));
+            out->copy = is_other(data_dir, path, id, load_le64(at + 16));
             continue;
         }
         if (partition >= c->partitions || id == 0)
@@ -141,7 +142,8 @@ static int take_entries(struct commits *c, const char *path, const uint8_t *byte
     return 0;
 }
 
-int commits_load(struct commits *c, const char *journal_dir, struct commits_journal *out)
+int commits_load(struct commits *c, const char *data_dir, const char *journal_dir,
+                 struct commits_journal *out)
 {
     size_t room = HEADER + ((size_t)c->partitions + 1) * ENTRY + CHECK, got;
     uint8_t *bytes = malloc(room);
@@ -155,7 +157,7 @@ int commits_load(struct commits *c, const char *journal_dir, struct commits_jour
     c->saved_lsn = 0;
     err = file_load(path, bytes, room, &got);
     if (err == 0)
-        err = take_entries(c, path, bytes, got, out);
+        err = take_entries(c, data_dir, path, bytes, got, out);
     free(bytes);
     if (err == -ERR_CORRUPT || err == -ERR_LIMIT || err == -ERR_IO) {
         log_error(

@@ -34,7 +34,8 @@ struct commits_journal {
 
 /* Add what the file in this journal folder says. One that is missing says nothing; neither does a damaged
  * one, which is reported in the log. Blocks. -ERR_DENIED, -ERR_NOFILES, -ERR_NOMEM. */
-int commits_load(struct commits *c, const char *journal_dir, struct commits_journal *out);
+int commits_load(struct commits *c, const char *data_dir, const char *journal_dir,
+                 struct commits_journal *out);
 
 /* Whatever a copy calls for has been done: what is saved from now on is ours. The next call of
  * commits_save() makes the file anew in any case: should that of an earlier run be written over it, it tells. */

@@ -7,6 +7,7 @@
  *   spare-<slot>     segments that wait for use
  *   rows-<id>/       the rows (disk_tree.h)
  *   renew, failed    empty; either gives the replica a new voter id
+ *   former-vote      the vote before a copy was detected (disk_former_vote.h)
  *   suspect          empty; the process crashed while it used the rows (store/fs/suspect.h) */
 #ifndef CLOCKWISE_STORE_GROUP_DISK_DIR_H
 #define CLOCKWISE_STORE_GROUP_DISK_DIR_H

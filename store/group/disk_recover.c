@@ -4,6 +4,8 @@
 
 #include "base/err.h"
 #include "base/log.h"
+#include "store/fs/identity.h"
+#include "store/group/disk_former_vote.h"
 
 #include <inttypes.h>
 #include <sys/statvfs.h>
@@ -15,6 +17,7 @@ struct findings {
     struct disk_replay replay;
     struct disk_state state; /* to be stored */
     const char *renew;       /* why the replica needs a new voter id, or NULL */
+    bool only_copy;          /* the only reason for that is that the directory is a copy */
     bool log_damaged;
 };
 
@@ -129,12 +132,16 @@ static void judge_log(struct disk_replica *r, struct findings *f)
         f->renew = "its log is damaged";
     else if (found->founding == 0)
         f->renew = "its control file is damaged";
-    else if (found->inode != now->inode || found->birth_ns != now->birth_ns)
-        f->renew = "its directory is a copy";
     else if (journal_guard_read(&r->log.guard) == JOURNAL_GUARD_FAILED)
         f->renew = "a write or sync of its log has failed";
     else if (has_marker(r, "renew"))
         f->renew = "an operator has reported a rollback of the disk";
+    else
+        f->only_copy =
+            identity_is_copy(r->store->data_dir, (struct identity){found->inode, found->birth_ns},
+                             (struct identity){now->inode, now->birth_ns});
+    if (f->only_copy)
+        f->renew = "its directory is a copy (see clockwised --moved)";
 }
 
 static int new_rows(struct disk_replica *r, uint64_t id)
@@ -197,6 +204,7 @@ static void join_log_and_rows(struct disk_replica *r, struct findings *f)
 
     if (continues && missing <= state->base.point.index)
         return;
+    f->only_copy = false;
     if (f->renew == NULL)
         f->renew = "its log is older than its rows";
     if (!continues)
@@ -224,16 +232,33 @@ static int remove_unusable_segments(const struct disk_replica *r, const struct f
     return buf_len(numbers) > 0 ? file_sync_dir(r->dir) : 0;
 }
 
+static void choose_voter(struct disk_replica *r, struct findings *f)
+{
+    const struct identity control = {r->log.sync.control.inode, r->log.sync.control.birth_ns};
+    const struct raft_vote former = f->state.vote;
+
+    if (f->renew != NULL) {
+        f->state.vote.voter = rand_id();
+        f->state.vote.voted_for = 0;
+        if (f->only_copy)
+            disk_former_vote_save(r->dir, &former, &f->state);
+    } else if (identity_adoption_of(r->store->data_dir, control) == IDENTITY_MOVED_LATE &&
+               disk_former_vote_restore(r->dir, &f->state)) {
+        log_notice("database %" PRIu32
+                   ": the replica in %s takes its former voter id back, because "
+                   "the directory was moved",
+                   r->group, r->dir);
+        set_guard(r, f->state.vote.voter);
+    }
+}
+
 /* Store the state. Its salt also cuts off whatever a torn write has left behind it. The evidence for a
  * new voter id goes only after that id is on disk. */
 static int store_state(struct disk_replica *r, struct findings *f)
 {
     if (f->log_damaged)
         disk_dir_copy_log(r->store->data_dir, r->group);
-    if (f->renew != NULL) {
-        f->state.vote.voter = rand_id();
-        f->state.vote.voted_for = 0;
-    }
+    choose_voter(r, f);
     disk_log_save(&r->log, &f->state);
     int err = disk_log_sync_now(&r->log);
 

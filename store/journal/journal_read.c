@@ -6,6 +6,7 @@
 #include "base/log.h"
 #include "store/fs/file.h"
 #include "store/journal/journal_file.h"
+#include "store/journal/journal_guard.h"
 
 #include <dirent.h>
 #include <errno.h>
@@ -317,6 +318,27 @@ int journal_replay(const char *dir, struct journal_replay *r)
         trim_segments(dir, r);
     free(w.data);
     return rc;
+}
+
+int journal_ends_cleanly(const char *dir, uint32_t worker)
+{
+    struct journal_walker w = {.dir = dir, .worker = worker};
+    struct journal_replay r = {0};
+    struct journal_record record;
+    struct journal_guard guard;
+    bool clean = false;
+    int rc = list_segments(dir, &r);
+
+    if (rc == 0 && r.segment_count > 0) {
+        w.segments = &r.segments[r.segment_count - 1];
+        w.count = 1;
+        while ((rc = journal_walk(&w, &record)) == 1)
+            clean = record.type == JOURNAL_CLEAN;
+    }
+    free(w.data);
+    journal_replay_free(&r);
+    journal_guard_init(&guard, dir, NULL, worker);
+    return rc != 0 ? rc : clean && journal_guard_read(&guard) != JOURNAL_GUARD_FAILED;
 }
 
 void journal_replay_free(struct journal_replay *r)

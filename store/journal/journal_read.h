@@ -44,4 +44,8 @@ struct journal_replay {
 int journal_replay(const char *dir, struct journal_replay *r);
 void journal_replay_free(struct journal_replay *r);
 
+/* Did the worker close the journal in `dir` in an orderly way? Reads only the newest segment, and changes nothing.
+ * Returns 1, 0 (also if there is no journal), or an error. */
+int journal_ends_cleanly(const char *dir, uint32_t worker);
+
 #endif

@@ -8,6 +8,7 @@
 #include "base/hash.h"
 #include "base/log.h"
 #include "store/fs/file.h"
+#include "store/fs/identity.h"
 #include "store/fs/starts.h"
 #include "store/row/index_row.h"
 #include "store/row/merkle_leaf.h"
@@ -212,33 +213,35 @@ static int recognise(struct vnode *v, const struct vnode_conf *conf,
         return err;
     if (expected->id != meta->id)
         what = "its .id file names another id";
-    else if (inode != meta->inode || birth_ns != meta->birth_ns)
+    else if (identity_is_copy(conf->data_dir, (struct identity){meta->inode, meta->birth_ns},
+                              (struct identity){inode, birth_ns}))
         what = "its file is a copy";
     else if (commits < expected->commits ||
              commits < commits_least(conf->commits, v->partition, meta->id))
         what = "its file was rolled back";
+    found->adopted = what == NULL && (inode != meta->inode || birth_ns != meta->birth_ns);
+    meta->inode = inode;
+    meta->birth_ns = birth_ns;
     if (what == NULL)
         return 0;
     log_error("vnode %" PRIu32 " is not the one that was last open here (%s): it takes a new id",
               v->partition, what);
-    meta->inode = inode;
-    meta->birth_ns = birth_ns;
     vnode_take_new_id(meta, STANDING_AWAY); /* it may be as old as one likes */
     found->renewed = true;
     return 0;
 }
 
 /* Where the dots of this run begin. Numbers from start * STARTS_DOTS on belong to this start, unless a
- * run before it gave so many that it had to reserve beyond its own share. A new id has to be
+ * run before it gave so many that it had to reserve beyond its own share. A changed meta row has to be
  * committed in any case. So do the numbers of a start that is not recorded. */
-static int open_dots(struct vnode *v, const struct vnode_conf *conf, bool renewed)
+static int open_dots(struct vnode *v, const struct vnode_conf *conf, bool changed)
 {
     struct vnode_meta *meta = &v->work.meta;
     uint64_t first = conf->start * STARTS_DOTS;
     uint64_t before = meta->reserved;
     int err;
 
-    if (before < first && !renewed && !conf->start_unsaved) {
+    if (before < first && !changed && !conf->start_unsaved) {
         v->next_n = first;
         meta->reserved = first + STARTS_DOTS - 1;
         return 0;
@@ -280,7 +283,7 @@ static int open_steps(struct vnode *v, const struct vnode_conf *conf, bool creat
     if (err != 0)
         return err;
     lmdb_reader_reset(v->env);
-    err = open_dots(v, conf, found->renewed);
+    err = open_dots(v, conf, found->renewed || found->adopted);
     /* LMDB allocates as much as its list of free pages says. If that is damaged, every start would fail here. */
     if (err == -ERR_NOMEM && lmdb_write_check(v->env) == -ERR_CORRUPT)
         err = -ERR_CORRUPT;

@@ -160,6 +160,7 @@ struct vnode_conf {
 
 struct vnode_opened {
     bool created, lost, quarantined, renewed; /* what was found */
+    bool adopted; /* its file has a new identity, but is no copy (identity.h) */
 };
 
 /* Open, or with create on make, the vnode of a partition. -ERR_NOTFOUND (it never existed),

@@ -28,12 +28,12 @@ class Node:
                     f"data_dir = {self.data}\nruntime_dir = {self.home}/run\n{node}\n"
                     f"[cluster]\n{FAST}seeds = {', '.join(seeds)}\n{cluster}\n")
 
-    def start(self, seeds=(), node="", cluster="", env=None):
+    def start(self, seeds=(), node="", cluster="", env=None, options=()):
         """Start with an empty log."""
         self.configure(seeds, node, cluster)
         with open(os.path.join(self.home, "log"), "w") as log:
             self.process = subprocess.Popen(
-                [os.path.join(BUILD, "clockwised"), "-c", os.path.join(self.home, "conf")],
+                [os.path.join(BUILD, "clockwised"), "-c", os.path.join(self.home, "conf"), *options],
                 stdin=subprocess.DEVNULL, stdout=log, stderr=log, env={**os.environ, **(env or {})})
         return self
 

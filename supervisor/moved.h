@@ -1,0 +1,39 @@
+/* Decides at each start whether the files of the data directory are adopted (store/fs/identity.h): after
+ * clockwised --moved, or because the file system reports other birth times. Runs in the supervisor; blocks.
+ *
+ * A --moved that stays in a unit file would also vouch for the next restored backup. So DATA_DIR/moved records how the
+ * last start used the option, and each copy takes that record along. A start without the option removes the file. */
+#ifndef CLOCKWISE_SUPERVISOR_MOVED_H
+#define CLOCKWISE_SUPERVISOR_MOVED_H
+
+#include <stdbool.h>
+#include <stddef.h>
+
+/* The content of DATA_DIR/moved. */
+enum moved_mark {
+    MOVED_UNUSED,  /* the last start had no --moved */
+    MOVED_RUNNING, /* it had, and that run has not ended, or has crashed */
+    MOVED_STOPPED, /* that run has ended */
+    MOVED_KEPT     /* the option seems to be part of a stored command, and adopts no further copy */
+};
+
+/* All zero for a start without --moved. */
+struct moved_plan {
+    bool adopt;
+    enum moved_mark mark;
+};
+
+/* Plan a start with --moved. `service`: a service manager has started this process. Changes nothing. Returns 0, or
+ * -ERR_INVAL with the reason for the refusal in `error`. */
+int moved_check(const char *data_dir, bool service, struct moved_plan *plan, char *error,
+                size_t error_size);
+
+/* Carry out the plan. The caller holds the directory's lock, and node-id exists. After a crash or an error, the same
+ * command can be run again. */
+int moved_start(const char *data_dir, const struct moved_plan *plan, char *error,
+                size_t error_size);
+
+/* Record that the run has ended. */
+void moved_stop(const char *data_dir, const struct moved_plan *plan);
+
+#endif
