@@ -3,6 +3,7 @@
 import glob
 import os
 import pathlib
+import signal
 import subprocess
 import tempfile
 
@@ -124,7 +125,9 @@ def an_adoption_does_not_cover_a_later_copy_but_a_forgotten_option_can_be_given_
 def a_directory_that_was_not_stopped_cleanly_is_never_adopted():
     before = start_fresh()
     children = subprocess.check_output(["cat", *glob.glob(f"/proc/{db1.process.pid}/task/*/children")]).split()
-    subprocess.run(["sh", "-c", 'kill -STOP "$@" && kill -KILL "$@"', "sh", str(db1.process.pid), *children], check=True)
+    db1.process.send_signal(signal.SIGSTOP)  # so that it restarts nobody
+    for pid in children:
+        os.kill(int(pid), signal.SIGKILL)
     db1.crash()
     move(db1)
     is_refused("was not stopped cleanly")
