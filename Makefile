@@ -140,6 +140,8 @@ if [ -n "$$missing" ]; then echo "missing Debian packages; run: apt-get install 
 endef
 
 check-headers:
+	@case "$$(echo __SIZEOF_POINTER__ | $(CC) $(CPPFLAGS) $(CFLAGS) -E -P -x c - 2>/dev/null)" in *4) \
+	  echo 'Clockwise needs a 64-bit system, because it maps its databases into memory, but $(firstword $(CC)) builds 32-bit programs' >&2; exit 1;; esac
 	$(call require,$(HEADERS))
 
 check-test-headers:
