@@ -28,14 +28,15 @@ static bool serves(void *arg, uint16_t member, uint32_t partition, bool write)
     return reaches(w, member, ring_worker_of(partition, w->view.members[member].workers));
 }
 
-static bool is_unreachable(const struct worker *w, uint16_t member)
+/* A worker whose answers are lost counts only with `mute`. */
+static bool is_unreachable(const struct worker *w, uint16_t member, bool mute)
 {
     const struct member *m = &w->view.members[member];
 
     if (m->state == MEMBER_LEFT)
         return false;
     for (uint16_t i = 0; i < m->workers; i++)
-        if (!reaches(w, member, i))
+        if (!reaches(w, member, i) && (mute || !link_set_mute(w->links, member, i)))
             return true;
     return m->state == MEMBER_FAULTY;
 }
@@ -67,7 +68,7 @@ static void log_loss(const struct worker *w, const struct availability *a)
     size_t len = 0;
 
     for (uint16_t i = 0; i < w->view.member_count && len < sizeof names; i++)
-        if (is_unreachable(w, i))
+        if (is_unreachable(w, i, true))
             len += (size_t)snprintf(names + len, sizeof names - len, "%s%s", len > 0 ? ", " : "",
                                     w->view.members[i].name);
     log_error("quorum lost: reads fail in %u and writes in %u of %u partitions; unreachable: %s",
@@ -108,10 +109,10 @@ void worker_health_publish(struct worker *w)
     if (w->view.epoch == 0)
         return;
     for (uint16_t i = 0; i < w->view.member_count; i++) {
-        bool unreachable = is_unreachable(w, i);
-
-        atomic_store_explicit(&body->peers[i].unreachable, unreachable, memory_order_relaxed);
-        any_unreachable |= unreachable;
+        /* The report names the direction that fails. A mute member reports the other one. */
+        atomic_store_explicit(&body->peers[i].unreachable, is_unreachable(w, i, false),
+                              memory_order_relaxed);
+        any_unreachable |= is_unreachable(w, i, true);
     }
     if (any_unreachable && w->view.groups.db0_linearizable)
         a = group_availability(w);

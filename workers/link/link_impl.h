@@ -49,9 +49,10 @@ struct link {
     bool silent;    /* failed, but the connection and the queue are kept */
     bool broken;    /* a connection has failed, and no later one has come up */
     bool ever_up;   /* since made_us */
-    bool refused;   /* nobody listens there */
-    bool leaving;   /* it is about to end: no more writes are given to it to coordinate */
-    bool queued;    /* in set->dirty */
+    bool mute;    /* its last PONG said that it cannot answer, and nothing has come from it since */
+    bool refused; /* nobody listens there */
+    bool leaving; /* it is about to end: no more writes are given to it to coordinate */
+    bool queued;  /* in set->dirty */
     struct loop_timer timer;
     struct wire wire;
     struct loop_watch watch;
@@ -106,6 +107,7 @@ struct inlink {
     bool closing;    /* the caller has sent its last frame */
     uint8_t nonce[LINK_NONCE], their_nonce[LINK_NONCE];
     bool greeted;
+    uint8_t protocol;        /* that both speak */
     struct loop_timer timer; /* of the handshake */
     struct inlink *next, *previous;
 };

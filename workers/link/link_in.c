@@ -146,6 +146,7 @@ static int admit(struct inlink *i, const struct msg_HELLO *h, const char **why)
     if (rc != 0)
         return rc;
     i->known = true;
+    i->protocol = protocol_common(s->conf.protocol, protocol_unpack(h->protocol));
     s->strangers--;
     s->stats.accepts++;
     i->in.max = LIMIT_FRAME;
@@ -190,6 +191,7 @@ static int take(struct inlink *i, const struct msg *m)
         struct msg pong = {.kind = MSG_PONG,
                            .u.PONG = {.token = m->u.PING.token, .closing = m->u.PING.closing}};
 
+        pong.u.PONG.mute = i->protocol >= PROTOCOL_MUTE && l != NULL && l->failed && !l->silent;
         i->heard |= m->u.PING.heard != 0;
         i->closing = m->u.PING.closing != 0;
         return frame_append_msg(&i->out, &pong);

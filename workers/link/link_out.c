@@ -268,6 +268,7 @@ void link_out_retry(struct link *l)
  * for it, as they do when a ring is young. */
 void link_out_expect(struct link *l)
 {
+    l->mute = false;
     if (l->silent)
         l->waiting_us = loop_now_us(l->set->loop);
     if (l->failed)
@@ -556,6 +557,7 @@ static int take(struct link *l, struct slice payload)
         return 0;
     }
     link_out_heard(l);
+    l->mute = m.u.PONG.mute != 0;
     if (m.u.PONG.leaving != 0 && !l->leaving) {
         l->leaving = true;
         (void)link_out_send(l, &(struct msg){.kind = MSG_PING, .u.PING = {.heard = 1}});
@@ -628,7 +630,7 @@ void link_out_heard(struct link *l)
         return;
     l->heard_us = loop_now_us(l->set->loop);
     l->waiting_us = l->doubted_us = 0;
-    l->member->lost = false;
+    l->member->lost = l->mute = false;
     if (l->silent)
         be_back(l);
 }

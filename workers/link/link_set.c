@@ -89,7 +89,14 @@ bool link_set_reachable(const struct link_set *s, uint16_t member, uint16_t work
 
     /* A doubted one is: the coordination asks others first, but has to try it when they are not
      * enough. It may only be busy, and a request refused for that would be refused for nothing. */
-    return l != NULL ? !l->failed : may_open(s, member, worker);
+    return l != NULL ? !l->failed && !l->mute : may_open(s, member, worker);
+}
+
+bool link_set_mute(const struct link_set *s, uint16_t member, uint16_t worker)
+{
+    const struct link *l = link_set_find(s, member, worker);
+
+    return l != NULL && !l->failed && l->mute;
 }
 
 static bool is_overdue(const struct link_set *s, uint64_t doubted_us)
@@ -101,6 +108,8 @@ bool link_set_answers(const struct link_set *s, uint16_t member, uint16_t worker
 {
     const struct link *l = member == s->self ? NULL : link_set_find(s, member, worker);
 
+    if (l != NULL && l->mute)
+        return false;
     if (member == s->self)
         return !link_set_awaits(s, worker) && !is_overdue(s, s->sibling[worker].doubted_us);
     return l != NULL ? !l->failed && !is_overdue(s, l->doubted_us) : may_open(s, member, worker);

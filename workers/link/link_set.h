@@ -130,6 +130,9 @@ size_t link_set_pubsub_backlog(const struct link_set *s, uint16_t member, uint16
 /* Is it worth sending to? True for a link that is up, or that has yet to open. */
 bool link_set_reachable(const struct link_set *s, uint16_t member, uint16_t worker);
 
+/* Is it unreachable only because its own link to this worker, which carries its answers, has failed? */
+bool link_set_mute(const struct link_set *s, uint16_t member, uint16_t worker);
+
 /* Does it answer? Not if it is unreachable, has ended, or was asked for a sign of life (link_set_doubt()) and
  * has let some time pass. */
 bool link_set_answers(const struct link_set *s, uint16_t member, uint16_t worker);
