@@ -118,7 +118,8 @@
 #define LIMIT_ACL_NAME      128        /* bytes of a name */
 #define LIMIT_ACL_PASSWORDS 32         /* of one user */
 #define LIMIT_ACL_PATTERNS  256        /* of keys and channels, of one user */
-#define LIMIT_ACL_RULES     256        /* about commands, of one user */
+#define LIMIT_ACL_RULES     1024       /* about commands, of one user */
+#define LIMIT_ACL_SELECTORS 64         /* of one user; each has patterns and rules of its own */
 #define LIMIT_ACL_RULE      4096       /* bytes of a pattern */
 #define LIMIT_ACL_TEXT      (4u << 20) /* bytes of all users as text */
 #define LIMIT_ACL_LOG       1000       /* refusals remembered by one worker */

@@ -15,12 +15,12 @@ static void judge(const struct acl *a)
 
     for (uint32_t i = 0; i < a->count; i++) {
         const struct acl_user *u = a->users[i];
-        enum acl_verdict verdict = acl_check(u, command_find(argv[0]), 4, argv, &bad);
+        enum acl_verdict verdict = acl_check(u, 1, command_find(argv[0]), 4, argv, &bad);
 
         ASSERT(!acl_user_unlimited(u) || verdict == ACL_ALLOWED);
         ASSERT(verdict != ACL_NO_KEY || bad == 1);
         struct acl_user *copy = acl_user_copy(u);
-        ASSERT(copy != NULL && acl_check(copy, command_find(argv[0]), 4, argv, &bad) == verdict);
+        ASSERT(copy != NULL && acl_check(copy, 1, command_find(argv[0]), 4, argv, &bad) == verdict);
         acl_user_unref(copy);
     }
 }

@@ -4,12 +4,16 @@
 #include "base/check.h"
 #include "base/err.h"
 #include "base/rand.h"
+#include "workers/acl/acl_quote.h"
+#include "workers/acl/acl_user_impl.h"
 
 #include <stdio.h>
 #include <stdlib.h>
+#include <strings.h>
 
 #define DEFAULT_NAME  "default"
 #define DEFAULT_BIRTH 1
+#define UTF8_BOM      "\xef\xbb\xbf"
 
 /* ---- the set ---- */
 
@@ -166,19 +170,6 @@ bool acl_require(struct acl *a, const char *password, int *rc)
 
 /* ---- text ---- */
 
-static struct slice next_word(struct slice *line)
-{
-    const uint8_t *p = line->data, *end = line->data + line->len;
-
-    while (p < end && (*p == ' ' || *p == '\t' || *p == '\r'))
-        p++;
-    const uint8_t *start = p;
-    while (p < end && *p != ' ' && *p != '\t' && *p != '\r')
-        p++;
-    *line = slice_of(p, (size_t)(end - p));
-    return slice_of(start, (size_t)(p - start));
-}
-
 static bool parse_birth(struct slice word, uint64_t *out)
 {
     *out = 0;
@@ -204,17 +195,18 @@ static bool same_rights(const struct acl_user *x, const struct acl_user *y)
 }
 
 static const char *parse_user(struct acl *fresh, struct slice line, uint64_t birth,
-                              const struct acl *old)
+                              const struct acl *old, struct slice *bad)
 {
     static char duplicate[LIMIT_ACL_NAME + 32]; /* one thread; looked at before the next line */
 
-    struct slice name = next_word(&line), rule;
-    const char *why = NULL;
+    struct slice name = acl_user_next_word(&line);
     const struct acl_user *before;
 
+    *bad = name;
     if (!acl_user_name_ok(name))
         return "Usernames can't contain spaces or null characters, nor be empty or too long";
     if (acl_find(fresh, name) != NULL) {
+        bad->data = NULL;
         snprintf(duplicate, sizeof duplicate, "Duplicate user '%.*s' found", (int)name.len,
                  name.data);
         return duplicate;
@@ -222,8 +214,7 @@ static const char *parse_user(struct acl *fresh, struct slice line, uint64_t bir
     struct acl_user *u = acl_user_new(name, birth);
     if (u == NULL)
         return ACL_NO_MEMORY;
-    while (why == NULL && (rule = next_word(&line)).len > 0)
-        why = acl_user_apply(u, rule);
+    const char *why = acl_user_apply_text(u, line, bad);
     if (why != NULL) {
         acl_user_unref(u);
         return why;
@@ -235,25 +226,48 @@ static const char *parse_user(struct acl *fresh, struct slice line, uint64_t bir
                                                               : rand_id();
     }
     int rc = acl_put(fresh, u);
-    return rc == 0 ? NULL : rc == -ERR_NOMEM ? ACL_NO_MEMORY : err_text(rc);
+    bad->data = NULL;
+    return rc == 0 ? NULL : rc == -ERR_NOMEM ? ACL_NO_MEMORY : "Too many users";
 }
 
+/* After an error, *bad is the wrong word, or has no data if no single word is wrong. */
 static const char *parse_line(struct acl *fresh, struct slice line, bool births,
-                              const struct acl *old)
+                              const struct acl *old, struct slice *bad)
 {
     uint64_t birth = 0;
-    struct slice word = next_word(&line);
+    struct slice word = acl_user_next_word(&line);
 
     if (word.len == 0 || (word.data[0] == '#' && !births))
         return NULL;
     if (births) {
         if (!parse_birth(word, &birth))
             return "line should begin with a number";
-        word = next_word(&line);
+        word = acl_user_next_word(&line);
     }
-    if (!slice_equal(word, slice_str("user")))
+    *bad = word;
+    if (word.len != 4 || strncasecmp((const char *)word.data, "user", 4) != 0)
         return "line should begin with user keyword";
-    return parse_user(fresh, line, birth, old);
+    return parse_user(fresh, line, birth, old, bad);
+}
+
+/* A line ends with LF, CRLF or CR. */
+static struct slice next_line(struct slice *text)
+{
+    size_t len = 0;
+
+    while (len < text->len && text->data[len] != '\n' && text->data[len] != '\r')
+        len++;
+    struct slice line = slice_of(text->data, len);
+    bool crlf = len + 1 < text->len && text->data[len] == '\r' && text->data[len + 1] == '\n';
+
+    len += (size_t)(len < text->len) + crlf;
+    *text = slice_of(text->data + len, text->len - len);
+    return line;
+}
+
+static bool begins_with(struct slice text, const char *prefix)
+{
+    return text.len >= strlen(prefix) && memcmp(text.data, prefix, strlen(prefix)) == 0;
 }
 
 int acl_parse(struct acl *a, struct slice text, const char *name, bool births, char why[ACL_WHY])
@@ -262,19 +276,26 @@ int acl_parse(struct acl *a, struct slice text, const char *name, bool births, c
     unsigned number = 0;
     int rc = 0;
 
+    if (begins_with(text, "\xff\xfe") || begins_with(text, "\xfe\xff")) {
+        snprintf(why, ACL_WHY, "%s:1: the file is UTF-16: save it as UTF-8", name);
+        return -ERR_INVAL;
+    }
+    if (begins_with(text, UTF8_BOM))
+        text = slice_of(text.data + strlen(UTF8_BOM), text.len - strlen(UTF8_BOM));
     while (text.len > 0) {
-        const uint8_t *end = memchr(text.data, '\n', text.len);
-        size_t len = end != NULL ? (size_t)(end - text.data) : text.len;
-        const char *wrong = parse_line(&fresh, slice_of(text.data, len), births, a);
+        struct slice line = next_line(&text), bad = {0};
+        const char *wrong = parse_line(&fresh, line, births, a, &bad);
+        char word[ACL_QUOTE] = "";
 
         number++;
-        if (wrong != NULL) {
-            snprintf(why, ACL_WHY, "%s:%u: %s", name, number, wrong);
-            acl_close(&fresh);
-            return strcmp(wrong, ACL_NO_MEMORY) == 0 ? -ERR_NOMEM : -ERR_INVAL;
-        }
-        len += end != NULL;
-        text = slice_of(text.data + len, text.len - len);
+        if (wrong == NULL)
+            continue;
+        if (bad.data != NULL)
+            acl_quote_word(line, bad, word);
+        snprintf(why, ACL_WHY, "%s:%u: %s%s%s", name, number, word, word[0] != 0 ? ": " : "",
+                 wrong);
+        acl_close(&fresh);
+        return strcmp(wrong, ACL_NO_MEMORY) == 0 ? -ERR_NOMEM : -ERR_INVAL;
     }
     if (fresh.standard == NULL)
         rc = acl_put(&fresh, acl_user_ref(a->standard));

@@ -6,7 +6,7 @@
 
 #include "workers/acl/acl_user.h"
 
-#define ACL_WHY 320 /* bytes of a reason, with the final 0 */
+#define ACL_WHY 512 /* bytes of a reason, with the final 0 */
 
 struct command;
 
@@ -49,16 +49,22 @@ bool acl_require(struct acl *a, const char *password, int *rc);
 /* All users from text, one "user NAME RULES..." in a line; '#' begins a comment. births: each line
  * begins with the user's number, as acl_print() writes them; otherwise users of other make than in
  * `a` count as new ones. A text without the default user leaves that one as it is in `a`. All or
- * nothing: -ERR_INVAL with "name:line: reason", -ERR_LIMIT, -ERR_NOMEM. */
+ * nothing: -ERR_INVAL with "name:line: word: reason", -ERR_LIMIT, -ERR_NOMEM. */
 int acl_parse(struct acl *a, struct slice text, const char *name, bool births, char why[ACL_WHY]);
 
 /* Append all users as text. */
 int acl_print(const struct acl *a, bool births, struct buf *out);
 
-/* May a user run this? *bad: the argument that it may not touch. */
-enum acl_verdict { ACL_ALLOWED, ACL_NO_COMMAND, ACL_NO_KEY, ACL_NO_CHANNEL };
-enum acl_verdict acl_check(const struct acl_user *u, const struct command *c, uint32_t argc,
-                           const struct slice *argv, uint32_t *bad);
+/* May a user run this on a connection in `database`? *bad: the argument that it may not touch. If all sets
+ * of rules refuse, the verdict is that of the set that came furthest. */
+enum acl_verdict { ACL_ALLOWED, ACL_NO_DATABASE, ACL_NO_COMMAND, ACL_NO_KEY, ACL_NO_CHANNEL };
+enum acl_verdict acl_check(const struct acl_user *u, uint32_t database, const struct command *c,
+                           uint32_t argc, const struct slice *argv, uint32_t *bad);
+
+/* The same for one set of rules (acl_user_rule_set()), without the user's selectors. */
+enum acl_verdict acl_check_rule_set(const struct acl_user *u, uint32_t database,
+                                    const struct command *c, uint32_t argc,
+                                    const struct slice *argv, uint32_t *bad);
 
 /* May a user publish or subscribe to this? As in Redis, a pattern must equal one of the user's. */
 bool acl_check_channel(const struct acl_user *u, struct slice name, bool is_pattern);

@@ -2,6 +2,7 @@
  * workers; makes no system call. */
 #include "base/check.h"
 #include "base/glob.h"
+#include "base/number.h"
 #include "workers/acl/acl.h"
 #include "workers/client/command.h"
 
@@ -54,7 +55,30 @@ static bool may_run(const struct acl_user *u, const struct command *c, uint32_t 
     return false;
 }
 
-bool acl_check_channel(const struct acl_user *u, struct slice name, bool is_pattern)
+/* As in Valkey, the other commands run in any database. */
+static bool needs_database(const struct command *c)
+{
+    return command_uses_keys(c) || c->flags & (CMD_READONLY | CMD_WRITE) || c->acl & ACL_KEYSPACE;
+}
+
+static bool may_use_database(const struct acl_user *u, uint32_t database, const struct command *c,
+                             const struct slice *argv, uint32_t *bad)
+{
+    int64_t selected;
+
+    if (u->databases == ACL_ALL_DATABASES)
+        return true;
+    if (c->run == cmd_flushall || c->run == cmd_cw_backup || c->run == cmd_cw_restore)
+        return false;
+    if (c->run != cmd_select)
+        return !needs_database(c) || acl_user_may_use(u, database);
+    if (number_parse_int64(argv[1], &selected) && acl_user_may_use(u, (uint64_t)selected))
+        return true;
+    *bad = 1;
+    return false;
+}
+
+static bool may_use_channel(const struct acl_user *u, struct slice name, bool is_pattern)
 {
     for (uint32_t i = 0; i < u->pattern_count && !u->all_channels; i++) {
         struct slice rule = slice_str(u->patterns[i].text);
@@ -66,6 +90,14 @@ bool acl_check_channel(const struct acl_user *u, struct slice name, bool is_patt
     return u->all_channels;
 }
 
+bool acl_check_channel(const struct acl_user *u, struct slice name, bool is_pattern)
+{
+    for (uint32_t i = 0; i <= u->selector_count; i++)
+        if (may_use_channel(acl_user_rule_set(u, i), name, is_pattern))
+            return true;
+    return false;
+}
+
 /* The first argument that names a forbidden channel, or 0. Any user may unsubscribe. */
 static uint32_t forbidden_channel(const struct acl_user *u, const struct command *c, uint32_t argc,
                                   const struct slice *argv)
@@ -74,15 +106,18 @@ static uint32_t forbidden_channel(const struct acl_user *u, const struct command
     uint32_t end = subscribes ? argc : c->run == cmd_publish ? 2 : 0;
 
     for (uint32_t i = 1; i < end; i++)
-        if (!acl_check_channel(u, argv[i], c->run == cmd_psubscribe))
+        if (!may_use_channel(u, argv[i], c->run == cmd_psubscribe))
             return i;
     return 0;
 }
 
-enum acl_verdict acl_check(const struct acl_user *u, const struct command *c, uint32_t argc,
-                           const struct slice *argv, uint32_t *bad)
+enum acl_verdict acl_check_rule_set(const struct acl_user *u, uint32_t database,
+                                    const struct command *c, uint32_t argc,
+                                    const struct slice *argv, uint32_t *bad)
 {
     *bad = 0;
+    if (!may_use_database(u, database, c, argv, bad))
+        return ACL_NO_DATABASE;
     if (!may_run(u, c, argc, argv))
         return ACL_NO_COMMAND;
     if (c->flags & CMD_PUBSUB && (*bad = forbidden_channel(u, c, argc, argv)) != 0)
@@ -99,4 +134,21 @@ enum acl_verdict acl_check(const struct acl_user *u, const struct command *c, ui
     }
     *bad = reads_all_keys(u) ? 0 : command_key_pattern(c, argc, argv);
     return *bad == 0 ? ACL_ALLOWED : ACL_NO_KEY;
+}
+
+enum acl_verdict acl_check(const struct acl_user *u, uint32_t database, const struct command *c,
+                           uint32_t argc, const struct slice *argv, uint32_t *bad)
+{
+    enum acl_verdict verdict = acl_check_rule_set(u, database, c, argc, argv, bad);
+
+    for (uint32_t i = 0; i < u->selector_count && verdict != ACL_ALLOWED; i++) {
+        uint32_t at;
+        enum acl_verdict other = acl_check_rule_set(u->selectors[i], database, c, argc, argv, &at);
+
+        if (other == ACL_ALLOWED || other > verdict || (other == verdict && at > *bad)) {
+            verdict = other;
+            *bad = at;
+        }
+    }
+    return verdict;
 }

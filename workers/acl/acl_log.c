@@ -93,7 +93,7 @@ static int newest_first(const void *a, const void *b)
 
 static void reply_entry(const struct acl_log_entry *e, uint64_t now_ms, struct resp_out *out)
 {
-    static const char *const reasons[] = {"auth", "command", "key", "channel"};
+    static const char *const reasons[] = {"auth", "command", "key", "channel", "database"};
     uint64_t age_ms = now_ms > e->created_ms ? now_ms - e->created_ms : 0;
 
     resp_map(out, 10);

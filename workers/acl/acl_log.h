@@ -9,7 +9,13 @@
 
 #define ACL_LOG_TEXT 128 /* bytes kept of a name, with the final 0 */
 
-enum acl_refusal { ACL_REFUSED_AUTH, ACL_REFUSED_COMMAND, ACL_REFUSED_KEY, ACL_REFUSED_CHANNEL };
+enum acl_refusal {
+    ACL_REFUSED_AUTH,
+    ACL_REFUSED_COMMAND,
+    ACL_REFUSED_KEY,
+    ACL_REFUSED_CHANNEL,
+    ACL_REFUSED_DATABASE
+};
 
 /* No pointers: workers of a node, which are of one build, hand each other entries as they are. */
 struct acl_log_entry {

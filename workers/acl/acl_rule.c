@@ -1,6 +1,7 @@
 /* The rules that make a user: parsed and applied. Runs in workers; makes no system call. */
 #include "base/check.h"
 #include "workers/acl/acl_category.h"
+#include "workers/acl/acl_foreign.h"
 #include "workers/acl/acl_user_impl.h"
 
 #include <stdlib.h>
@@ -17,7 +18,9 @@
 #define AFTER_ALL_CHANNELS                                                                         \
     "Adding a pattern after the * pattern (or the 'allchannels' flag) is not valid and does not "  \
     "have any effect. Try 'resetchannels' to start with an empty list of channels"
-#define NO_SELECTORS "Clockwise has no selectors: create a separate user instead"
+#define BAD_DATABASE  "The provided database ID is out of range"
+#define UNMATCHED     "Unmatched parenthesis in acl selector"
+#define ENDS_SELECTOR "A rule inside a selector cannot end with a parenthesis"
 
 /* ---- passwords and patterns ---- */
 
@@ -131,28 +134,6 @@ static void forget_firsts(struct acl_user *u, uint32_t command)
     }
 }
 
-/* A command of Redis that is not here: allowing it allows nothing, but files that do so are good. */
-static bool is_refused(struct slice name)
-{
-    static const char *const names[] = {
-#define REFUSED(group, names, why) names,
-#include "workers/client/command_refused.def"
-#undef REFUSED
-    };
-
-    for (size_t i = 0; i < sizeof names / sizeof *names; i++) {
-        const char *at = names[i];
-
-        while (*at != 0) {
-            size_t len = strcspn(at, " ");
-            if (len == name.len && memcmp(at, name.data, len) == 0)
-                return true;
-            at += len + strspn(at + len, " ");
-        }
-    }
-    return false;
-}
-
 /* A container stands for its subcommands. */
 static void allow_all_of(struct acl_user *u, const struct command *c, bool yes)
 {
@@ -175,12 +156,17 @@ static const char *change_command(struct acl_user *u, struct slice name, bool ye
         return NULL;
     }
     if (bar == NULL)
-        return is_refused(name) ? NULL : UNKNOWN_NAME;
+        return acl_foreign_command(name) ? NULL : UNKNOWN_NAME;
     size_t at = (size_t)(bar - name.data);
     struct slice argument = slice_of(bar + 1, name.len - at - 1);
     c = command_find(slice_of(name.data, at));
     if (c == NULL)
-        return is_refused(slice_of(name.data, at)) ? NULL : UNKNOWN_NAME;
+        return acl_foreign_command(name) ? NULL : UNKNOWN_NAME;
+    /* FUNCTION is no container here, and FLUSH is all that it does. */
+    if (!yes && slice_equal(name, slice_str("function|flush")))
+        allow_all_of(u, c, false);
+    if ((command_is_container(c) || !yes) && acl_foreign_command(name))
+        return NULL;
     bool deeper = memchr(argument.data, '|', argument.len) != NULL;
     if (command_is_container(c) && deeper)
         return FIRST_OF_SUB;
@@ -194,7 +180,7 @@ static const char *change_category(struct acl_user *u, struct slice name, bool y
     int category = acl_category_find(name);
 
     if (category < 0)
-        return UNKNOWN_NAME;
+        return acl_foreign_category(name) ? NULL : UNKNOWN_NAME;
     for (size_t i = 0; i < command_count(); i++)
         if (acl_category_has(category, command_at(i))) {
             allow(u, (uint32_t)i, yes);
@@ -224,6 +210,32 @@ static const char *command_rule(struct acl_user *u, struct slice rule)
     return why != NULL ? why : acl_user_note_rule(u, small);
 }
 
+/* ---- databases ---- */
+
+/* "db=0,2" replaces the list. A number that no database can have allows nothing. */
+static const char *database_rule(struct acl_user *u, struct slice list)
+{
+    uint64_t databases = 0;
+    size_t at = 0;
+
+    _Static_assert(LIMIT_DATABASES < 63, "no list is ACL_ALL_DATABASES");
+    do {
+        size_t start = at;
+        uint64_t number = 0;
+
+        if (at < list.len && list.data[at] == '-')
+            return BAD_DATABASE;
+        for (; at < list.len && list.data[at] >= '0' && list.data[at] <= '9'; at++)
+            if ((number = number * 10 + (list.data[at] - '0')) > INT32_MAX)
+                return BAD_DATABASE;
+        if (at == start || (at < list.len && list.data[at] != ','))
+            return ACL_UNKNOWN_RULE;
+        databases |= number < 63 ? 1ull << number : 0;
+    } while (at++ < list.len);
+    u->databases = databases;
+    return NULL;
+}
+
 /* ---- words ---- */
 
 static void set_all_keys(struct acl_user *u, bool yes)
@@ -245,6 +257,8 @@ static void reset(struct acl_user *u)
     set_all_keys(u, false);
     set_all_channels(u, false);
     acl_user_reset_commands(u, false);
+    acl_user_reset_selectors(u);
+    u->databases = ACL_ALL_DATABASES;
 }
 
 static bool is_word(struct slice rule, const char *word)
@@ -254,37 +268,25 @@ static bool is_word(struct slice rule, const char *word)
 
 static const char *word_rule(struct acl_user *u, struct slice rule)
 {
-    if (is_word(rule, "on") || is_word(rule, "off")) {
-        u->on = rule.len == 2;
-    } else if (is_word(rule, "nopass") || is_word(rule, "resetpass")) {
-        acl_user_reset_passwords(u);
-        u->nopass = is_word(rule, "nopass");
-    } else if (is_word(rule, "allkeys") || is_word(rule, "resetkeys")) {
+    if (is_word(rule, "allkeys") || is_word(rule, "resetkeys"))
         set_all_keys(u, is_word(rule, "allkeys"));
-    } else if (is_word(rule, "allchannels") || is_word(rule, "resetchannels")) {
+    else if (is_word(rule, "allchannels") || is_word(rule, "resetchannels"))
         set_all_channels(u, is_word(rule, "allchannels"));
-    } else if (is_word(rule, "allcommands") || is_word(rule, "nocommands")) {
+    else if (is_word(rule, "allcommands") || is_word(rule, "nocommands"))
         acl_user_reset_commands(u, is_word(rule, "allcommands"));
-    } else if (is_word(rule, "reset")) {
-        reset(u);
-    } else if (!is_word(rule, "sanitize-payload") && !is_word(rule, "skip-sanitize-payload") &&
-               !is_word(rule, "clearselectors")) {
+    else if (is_word(rule, "alldbs") || is_word(rule, "resetdbs"))
+        u->databases = is_word(rule, "alldbs") ? ACL_ALL_DATABASES : 0;
+    else if (rule.len >= 3 && is_word(slice_of(rule.data, 3), "db="))
+        return database_rule(u, slice_of(rule.data + 3, rule.len - 3));
+    else
         return ACL_UNKNOWN_RULE;
-    }
     return NULL;
 }
 
-const char *acl_user_apply(struct acl_user *u, struct slice rule)
+/* A rule that a selector may have too. */
+static const char *permission_rule(struct acl_user *u, struct slice rule)
 {
-    ASSERT(u->refs == 1);
-    if (rule.len == 0)
-        return NULL; /* as in Redis */
     switch (rule.data[0]) {
-    case '>':
-    case '<':
-    case '#':
-    case '!':
-        return password_rule(u, rule);
     case '~':
     case '%':
         return key_rule(u, rule);
@@ -293,9 +295,90 @@ const char *acl_user_apply(struct acl_user *u, struct slice rule)
     case '+':
     case '-':
         return command_rule(u, rule);
-    case '(':
-        return NO_SELECTORS;
     default:
         return word_rule(u, rule);
     }
+}
+
+/* ---- selectors and lists of rules ---- */
+
+struct slice acl_user_next_word(struct slice *text)
+{
+    const uint8_t *p = text->data, *end = text->data + text->len;
+
+    while (p < end && (*p == ' ' || *p == '\t'))
+        p++;
+    const uint8_t *start = p;
+    while (p < end && *p != ' ' && *p != '\t')
+        p++;
+    *text = slice_of(p, (size_t)(end - p));
+    return slice_of(start, (size_t)(p - start));
+}
+
+static bool closes_selector(struct slice word)
+{
+    return word.data[word.len - 1] == ')';
+}
+
+static const char *selector_rule(struct acl_user *u, struct slice rule, struct slice *bad)
+{
+    if (!closes_selector(rule))
+        return UNMATCHED;
+    struct acl_user *selector = acl_user_new(slice_str(""), 0);
+    struct slice rest = slice_of(rule.data + 1, rule.len - 2);
+    const char *why = selector == NULL ? ACL_NO_MEMORY : NULL;
+
+    /* The description of a selector with a word that closes it could not be read again. */
+    for (struct slice word; why == NULL && (word = acl_user_next_word(&rest)).len > 0;) {
+        why = closes_selector(word) ? ENDS_SELECTOR : permission_rule(selector, word);
+        *bad = word;
+    }
+    if (why == NULL)
+        return acl_user_add_selector(u, selector);
+    acl_user_unref(selector);
+    return why;
+}
+
+static const char *apply(struct acl_user *u, struct slice rule, struct slice *bad)
+{
+    ASSERT(u->refs == 1 && rule.len > 0);
+    if (rule.data[0] == '(')
+        return selector_rule(u, rule, bad);
+    if (rule.data[0] == '>' || rule.data[0] == '<' || rule.data[0] == '#' || rule.data[0] == '!')
+        return password_rule(u, rule);
+    if (is_word(rule, "on") || is_word(rule, "off")) {
+        u->on = rule.len == 2;
+    } else if (is_word(rule, "nopass") || is_word(rule, "resetpass")) {
+        acl_user_reset_passwords(u);
+        u->nopass = is_word(rule, "nopass");
+    } else if (is_word(rule, "reset")) {
+        reset(u);
+    } else if (is_word(rule, "clearselectors")) {
+        acl_user_reset_selectors(u);
+    } else if (!is_word(rule, "sanitize-payload") && !is_word(rule, "skip-sanitize-payload")) {
+        return permission_rule(u, rule);
+    }
+    return NULL;
+}
+
+const char *acl_user_apply(struct acl_user *u, struct slice rule)
+{
+    struct slice bad;
+
+    return rule.len > 0 ? apply(u, rule, &bad) : NULL; /* Redis accepts an empty rule */
+}
+
+const char *acl_user_apply_text(struct acl_user *u, struct slice text, struct slice *bad)
+{
+    const char *why = NULL;
+
+    for (struct slice rule; why == NULL && (rule = acl_user_next_word(&text)).len > 0;) {
+        struct slice word = *bad = rule;
+
+        while (rule.data[0] == '(' && !closes_selector(rule) &&
+               (word = acl_user_next_word(&text)).len > 0)
+            rule.len = (size_t)(word.data + word.len - rule.data);
+        why = apply(u, rule, bad);
+    }
+    return why;
 }

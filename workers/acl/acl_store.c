@@ -14,6 +14,8 @@
 
 #define SHARED_NAME "users"
 #define HEAD        "clockwise-users"
+#define NEEDS_PASSWORD                                                                             \
+    "the default user needs a password because the node listens on a non-loopback address"
 
 /* ---- the shared file ---- */
 
@@ -104,9 +106,7 @@ static int publish(struct acl_store *s, char why[ACL_WHY])
     int rc;
 
     if (s->conf.exposed && !acl_closed(s->acl)) {
-        snprintf(
-            why, ACL_WHY,
-            "the default user needs a password because the node listens on a non-loopback address");
+        snprintf(why, ACL_WHY, NEEDS_PASSWORD);
         return -ERR_DENIED;
     }
     if ((rc = write_shared(s, s->generation + 1)) != 0) {
@@ -158,17 +158,45 @@ int acl_store_end(struct acl_store *s, bool keep, char why[ACL_WHY])
     return rc;
 }
 
-int acl_store_load(struct acl_store *s, char why[ACL_WHY])
+static int read_file(struct acl *a, const char *file, char why[ACL_WHY])
 {
     char *text = NULL;
     size_t len = 0;
-    int rc = load_text(s->file, &text, &len);
+    int rc = load_text(file, &text, &len);
 
     if (rc != 0)
-        snprintf(why, ACL_WHY, "%s: %s", s->file, err_text(rc));
+        snprintf(why, ACL_WHY, "%s: %s", file, err_text(rc));
     else
-        rc = acl_parse(s->acl, slice_of(text, len), s->file, false, why);
+        rc = acl_parse(a, slice_of(text, len), file, false, why);
     free(text);
+    return rc;
+}
+
+int acl_store_load(struct acl_store *s, char why[ACL_WHY])
+{
+    return read_file(s->acl, s->file, why);
+}
+
+int acl_store_check(const char *file, bool exposed, char why[ACL_WHY])
+{
+    struct buf shared = {.limit = LIMIT_ACL_TEXT};
+    struct acl a;
+    /* An exposed node has a requirepass, and its value does not matter here. */
+    int rc = acl_open(&a, "requirepass");
+
+    if (rc != 0) {
+        snprintf(why, ACL_WHY, "%s: %s", file, err_text(rc));
+        return rc;
+    }
+    rc = read_file(&a, file, why);
+    if (rc == 0 && exposed && !acl_closed(&a)) {
+        snprintf(why, ACL_WHY, "%s: " NEEDS_PASSWORD, file);
+        rc = -ERR_DENIED;
+    }
+    if (rc == 0 && (rc = acl_print(&a, true, &shared)) != 0)
+        snprintf(why, ACL_WHY, "%s: cannot store these users: %s", file, err_text(rc));
+    buf_free(&shared);
+    acl_close(&a);
     return rc;
 }
 

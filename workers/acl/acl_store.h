@@ -63,6 +63,9 @@ int acl_store_end(struct acl_store *s, bool keep, char why[ACL_WHY]);
 /* Within a change: replace the users by those of the aclfile. */
 int acl_store_load(struct acl_store *s, char why[ACL_WHY]);
 
+/* Would a node start with this aclfile? Changes nothing. Errors come with a reason. */
+int acl_store_check(const char *file, bool exposed, char why[ACL_WHY]);
+
 /* Begin to write the aclfile; `saved` tells how it went. -ERR_BUSY: one is being written. */
 int acl_store_save(struct acl_store *s, uint64_t token);
 

@@ -64,6 +64,15 @@ void acl_user_reset_commands(struct acl_user *u, bool all)
     memset(u->commands, all ? 0xff : 0, sizeof u->commands);
 }
 
+void acl_user_reset_selectors(struct acl_user *u)
+{
+    for (uint32_t i = 0; i < u->selector_count; i++)
+        acl_user_unref(u->selectors[i]);
+    free(u->selectors);
+    u->selectors = NULL;
+    u->selector_count = 0;
+}
+
 bool acl_user_name_ok(struct slice name)
 {
     if (name.len == 0 || name.len > LIMIT_ACL_NAME)
@@ -82,6 +91,7 @@ struct acl_user *acl_user_new(struct slice name, uint64_t birth)
         return NULL;
     u->refs = 1;
     u->birth = birth;
+    u->databases = ACL_ALL_DATABASES;
     u->name = text_of(name);
     if (u->name == NULL) {
         free(u);
@@ -104,6 +114,7 @@ void acl_user_unref(struct acl_user *u)
     acl_user_reset_patterns(u, false);
     acl_user_reset_patterns(u, true);
     acl_user_reset_commands(u, false);
+    acl_user_reset_selectors(u);
     free(u->name);
     free(u);
 }
@@ -250,6 +261,24 @@ const char *acl_user_note_rule(struct acl_user *u, const char *rule)
     return NULL;
 }
 
+/* ---- selectors ---- */
+
+const char *acl_user_add_selector(struct acl_user *u, struct acl_user *selector)
+{
+    bool full = u->selector_count == LIMIT_ACL_SELECTORS;
+    void *more = selector == NULL || full
+                     ? NULL
+                     : grow(u->selectors, u->selector_count, sizeof(struct acl_user *));
+
+    if (more == NULL) {
+        acl_user_unref(selector);
+        return full ? ACL_TOO_MANY : ACL_NO_MEMORY;
+    }
+    u->selectors = more;
+    u->selectors[u->selector_count++] = selector;
+    return NULL;
+}
+
 /* ---- description ---- */
 
 int acl_user_describe_commands(const struct acl_user *u, struct buf *out)
@@ -292,19 +321,28 @@ static int describe_passwords(const struct acl_user *u, struct buf *out)
     return rc;
 }
 
-int acl_user_describe(const struct acl_user *u, struct buf *out)
+int acl_user_describe_databases(const struct acl_user *u, struct buf *out)
 {
-    size_t before;
-    int rc =
-        buf_printf(out, "user %s %s%s", u->name, u->on ? "on" : "off", u->nopass ? " nopass" : "");
+    const char *before = "db=";
+    int rc = 0;
 
-    if (rc == 0)
-        rc = describe_passwords(u, out);
-    if (rc == 0)
-        rc = buf_printf(out, " ");
-    before = buf_len(out);
-    if (rc == 0)
-        rc = acl_user_describe_patterns(u, false, out);
+    if (u->databases == ACL_ALL_DATABASES || u->databases == 0)
+        return buf_printf(out, "%s", u->databases == 0 ? "resetdbs" : "alldbs");
+    for (unsigned database = 0; rc == 0 && database < 64; database++) {
+        if (!acl_user_may_use(u, database))
+            continue;
+        rc = buf_printf(out, "%s%u", before, database);
+        before = ",";
+    }
+    return rc;
+}
+
+/* One set of rules. "alldbs" is left out, because Redis does not know it. */
+static int describe_rule_set(const struct acl_user *u, bool databases, struct buf *out)
+{
+    size_t before = buf_len(out);
+    int rc = acl_user_describe_patterns(u, false, out);
+
     if (rc == 0)
         rc = buf_printf(out, "%s%s", buf_len(out) > before ? " " : "",
                         u->all_channels ? "" : "resetchannels ");
@@ -313,7 +351,47 @@ int acl_user_describe(const struct acl_user *u, struct buf *out)
         rc = acl_user_describe_patterns(u, true, out);
     if (rc == 0)
         rc = buf_printf(out, "%s", buf_len(out) > before ? " " : "");
+    if (rc == 0 && databases && u->databases != ACL_ALL_DATABASES &&
+        (rc = acl_user_describe_databases(u, out)) == 0)
+        rc = buf_printf(out, " ");
     return rc == 0 ? acl_user_describe_commands(u, out) : rc;
+}
+
+static int describe_selector(const struct acl_user *selector, bool databases, struct buf *out)
+{
+    int rc = buf_printf(out, " (");
+
+    if (rc == 0)
+        rc = describe_rule_set(selector, databases, out);
+    return rc == 0 ? buf_printf(out, ")") : rc;
+}
+
+int acl_user_describe(const struct acl_user *u, struct buf *out)
+{
+    int rc =
+        buf_printf(out, "user %s %s%s", u->name, u->on ? "on" : "off", u->nopass ? " nopass" : "");
+
+    if (rc == 0)
+        rc = describe_passwords(u, out);
+    if (rc == 0)
+        rc = buf_printf(out, " ");
+    if (rc == 0)
+        rc = describe_rule_set(u, true, out);
+    for (uint32_t i = 0; rc == 0 && i < u->selector_count; i++)
+        rc = describe_selector(u->selectors[i], true, out);
+    return rc;
+}
+
+int acl_user_describe_in(const struct acl_user *u, uint32_t database, bool selectors,
+                         struct buf *out)
+{
+    int rc =
+        acl_user_may_use(u, database) ? describe_rule_set(u, false, out) : buf_printf(out, "-@all");
+
+    for (uint32_t i = 0; rc == 0 && selectors && i < u->selector_count; i++)
+        if (acl_user_may_use(u->selectors[i], database))
+            rc = describe_selector(u->selectors[i], false, out);
+    return rc;
 }
 
 /* ---- copies ---- */
@@ -334,6 +412,8 @@ struct acl_user *acl_user_copy(const struct acl_user *u)
         why = acl_user_note_rule(c, u->rules[i]);
     for (uint32_t i = 0; why == NULL && i < u->first_count; i++)
         why = acl_user_add_first(c, u->firsts[i].command, slice_str(u->firsts[i].argument));
+    for (uint32_t i = 0; why == NULL && i < u->selector_count; i++)
+        why = acl_user_add_selector(c, acl_user_ref(u->selectors[i]));
     if (why != NULL) {
         acl_user_unref(c);
         return NULL;
@@ -343,6 +423,7 @@ struct acl_user *acl_user_copy(const struct acl_user *u)
     c->all_keys = u->all_keys;
     c->all_channels = u->all_channels;
     c->all_commands = u->all_commands;
+    c->databases = u->databases;
     memcpy(c->commands, u->commands, sizeof c->commands);
     return c;
 }

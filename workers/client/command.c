@@ -209,10 +209,16 @@ enum acl_verdict command_check_acl(struct call *call)
 
     if (acl_user_unlimited(u))
         return ACL_ALLOWED;
-    enum acl_verdict verdict = acl_check(u, call->command, call->argc, call->argv, &bad);
+    enum acl_verdict verdict =
+        acl_check(u, call->conn->database, call->command, call->argc, call->argv, &bad);
     if (verdict == ACL_NO_COMMAND) {
         call->clients->stats.denied_commands++;
         call_note_refusal(call, ACL_REFUSED_COMMAND, slice_str(call->command->name),
+                          slice_str(u->name));
+    } else if (verdict == ACL_NO_DATABASE) {
+        call->clients->stats.denied_commands++;
+        call_note_refusal(call, ACL_REFUSED_DATABASE,
+                          bad != 0 ? call->argv[bad] : slice_str(call->command->name),
                           slice_str(u->name));
     } else if (verdict == ACL_NO_KEY) {
         call->clients->stats.denied_keys++;
@@ -341,6 +347,8 @@ static enum call_result reject_denied(struct call *call, enum acl_verdict verdic
 {
     char text[CALL_ERROR_SIZE];
 
+    if (verdict == ACL_NO_DATABASE)
+        return reject(call, "NOPERM No permissions to access database");
     if (verdict == ACL_NO_KEY)
         return reject(call, "NOPERM No permissions to access a key");
     if (verdict == ACL_NO_CHANNEL)

@@ -226,14 +226,24 @@ bool database_cancel_wait(struct conn *conn, enum blocking_end end)
     return true;
 }
 
-static bool has_same_rules(const struct acl_user *a, const struct acl_user *b)
+static bool is_same_rule_set(const struct acl_user *a, const struct acl_user *b)
 {
     bool same = a->all_keys == b->all_keys && a->pattern_count == b->pattern_count &&
+                a->databases == b->databases &&
                 memcmp(a->commands, b->commands, sizeof a->commands) == 0;
 
     for (uint32_t i = 0; same && i < a->pattern_count; i++)
         same = a->patterns[i].access == b->patterns[i].access &&
                strcmp(a->patterns[i].text, b->patterns[i].text) == 0;
+    return same;
+}
+
+static bool has_same_rules(const struct acl_user *a, const struct acl_user *b)
+{
+    bool same = a->selector_count == b->selector_count;
+
+    for (uint32_t i = 0; same && i <= a->selector_count; i++)
+        same = is_same_rule_set(acl_user_rule_set(a, i), acl_user_rule_set(b, i));
     return same;
 }
 
@@ -409,10 +419,10 @@ int database_add_rules(const struct call *call)
     int rc = 0;
 
     if (!acl_user_unlimited(user)) {
-        rc = acl_user_describe_commands(user, &rules);
-        for (int channels = 0; channels <= 1 && rc == 0; channels++)
-            if ((rc = buf_append(&rules, " ", 1)) == 0)
-                rc = acl_user_describe_patterns(user, channels, &rules);
+        bool selectors = user->selector_count > 0 && has_ring(call->engine) &&
+                         member_below(call->engine->view, PROTOCOL_SELECTORS) == NULL;
+
+        rc = acl_user_describe_in(user, call->conn->database, selectors, &rules);
     }
     rc =
         rc != 0 ? rc : buf_append(request, len, (size_t)(varint_store(len, buf_len(&rules)) - len));
@@ -497,16 +507,27 @@ static void answer_command(struct pending *p, uint32_t database, const struct co
     database_pass_reply(p->conn, answer->object, out);
 }
 
+static int add_readable_patterns(const struct acl_user *rules, struct buf *patterns)
+{
+    int rc = rules->all_keys ? data_wait_add_pattern(patterns, slice_str("*")) : 0;
+
+    for (uint32_t i = 0; !rules->all_keys && rc == 0 && i < rules->pattern_count; i++)
+        if (rules->patterns[i].access & ACL_ACCESS_READ)
+            rc = data_wait_add_pattern(patterns, slice_str(rules->patterns[i].text));
+    return rc;
+}
+
 /* The command with one more argument: the patterns of the keys that the user may read. */
 static int add_filtered_command(const struct call *call, struct buf *request)
 {
     const struct acl_user *user = call->conn->user;
     struct buf patterns = {0}, argv = {0};
-    int rc = user->all_keys ? data_wait_add_pattern(&patterns, slice_str("*")) : 0;
+    int rc = 0;
 
-    for (uint32_t i = 0; !user->all_keys && rc == 0 && i < user->pattern_count; i++)
-        if (user->patterns[i].access & ACL_ACCESS_READ)
-            rc = data_wait_add_pattern(&patterns, slice_str(user->patterns[i].text));
+    for (uint32_t i = 0; rc == 0 && i <= user->selector_count; i++)
+        if (acl_check_rule_set(acl_user_rule_set(user, i), call->conn->database, call->command,
+                               call->argc, call->argv, &(uint32_t){0}) == ACL_ALLOWED)
+            rc = add_readable_patterns(acl_user_rule_set(user, i), &patterns);
     const struct slice first[] = {call->argv[0], slice_of(patterns.data, buf_len(&patterns))};
 
     rc = rc != 0 ? rc : buf_append(&argv, first, sizeof first);

@@ -332,6 +332,7 @@ static uint32_t keys_used(const struct call *call)
 static enum place place_of(struct call *call, bool linearizable)
 {
     switch (command_check_acl(call)) {
+    case ACL_NO_DATABASE:
     case ACL_NO_COMMAND:
         return PLACE_COMMAND_DENIED;
     case ACL_NO_KEY:

@@ -46,27 +46,47 @@ static bool end(struct call *call, bool keep)
     return rc == 0;
 }
 
+/* The rule at argument *at, which moves past it. A selector may span arguments, which are joined in
+ * `joined`. False without memory. */
+static bool next_rule(const struct call *call, uint32_t *at, struct buf *joined, struct slice *rule)
+{
+    *rule = call->argv[(*at)++];
+    if (rule->len == 0 || rule->data[0] != '(')
+        return true;
+    buf_clear(joined);
+    int rc = buf_append(joined, rule->data, rule->len);
+
+    for (; rc == 0 && *at < call->argc && buf_head(joined)[buf_len(joined) - 1] != ')'; ++*at)
+        if ((rc = buf_append(joined, " ", 1)) == 0)
+            rc = buf_append(joined, call->argv[*at].data, call->argv[*at].len);
+    if (rc == 0)
+        *rule = slice_of(buf_head(joined), buf_len(joined));
+    return rc == 0;
+}
+
 /* A changed copy of a user, or NULL after an error reply. */
 static struct acl_user *changed_user(struct call *call)
 {
     const struct acl_user *old = acl_find(&call->clients->acl, call->argv[2]);
     struct acl_user *u = old != NULL ? acl_user_copy(old) : acl_user_new(call->argv[2], rand_id());
     const char *why = NULL;
-    uint32_t i;
+    struct buf joined = {0};
+    struct slice rule = {0};
 
     if (u == NULL) {
         call_error(call, "ERR out of memory");
         return NULL;
     }
-    for (i = 3; i < call->argc && why == NULL; i++)
-        why = acl_user_apply(u, call->argv[i]);
-    if (why == NULL)
-        return u;
-    struct slice bad = call->argv[i - 1];
-    call_errorf(call, "ERR Error in ACL SETUSER modifier '%.*s': %s", call_shown(bad), bad.data,
-                why);
-    acl_user_unref(u);
-    return NULL;
+    for (uint32_t at = 3; at < call->argc && why == NULL;)
+        why = next_rule(call, &at, &joined, &rule) ? acl_user_apply(u, rule) : ACL_NO_MEMORY;
+    if (why != NULL) {
+        call_errorf(call, "ERR Error in ACL SETUSER modifier '%.*s': %s", call_shown(rule),
+                    rule.data, why);
+        acl_user_unref(u);
+        u = NULL;
+    }
+    buf_free(&joined);
+    return u;
 }
 
 enum call_result cmd_acl_setuser(struct call *call)
@@ -200,33 +220,55 @@ static void reply_passwords(const struct acl_user *u, struct resp_out *out)
     }
 }
 
-enum call_result cmd_acl_getuser(struct call *call)
+/* The field "databases" appears only in a set of rules that limits them. */
+static size_t rule_set_fields(const struct acl_user *u)
 {
-    const struct acl_user *u = acl_find(&call->clients->acl, call->argv[2]);
-    struct buf commands = {0}, keys = {0}, channels = {0};
-    struct resp_out *out = call_out(call);
+    return u->databases == ACL_ALL_DATABASES ? 3 : 4;
+}
 
-    if (u == NULL) {
-        resp_null(out);
-        return CALL_DONE;
-    }
+static void reply_rule_set(const struct acl_user *u, struct resp_out *out)
+{
+    struct buf commands = {0}, keys = {0}, channels = {0}, databases = {0};
+
     if (acl_user_describe_commands(u, &commands) != 0 ||
         acl_user_describe_patterns(u, false, &keys) != 0 ||
         acl_user_describe_patterns(u, true, &channels) != 0)
         out->failed = true;
-    resp_map(out, 6);
-    resp_text(out, "flags");
-    reply_flags(u, out);
-    resp_text(out, "passwords");
-    reply_passwords(u, out);
     resp_text(out, "commands");
     reply_buf(out, &commands);
     resp_text(out, "keys");
     reply_buf(out, &keys);
     resp_text(out, "channels");
     reply_buf(out, &channels);
+    if (u->databases == ACL_ALL_DATABASES)
+        return;
+    if (acl_user_describe_databases(u, &databases) != 0)
+        out->failed = true;
+    resp_text(out, "databases");
+    reply_buf(out, &databases);
+}
+
+enum call_result cmd_acl_getuser(struct call *call)
+{
+    const struct acl_user *u = acl_find(&call->clients->acl, call->argv[2]);
+    struct resp_out *out = call_out(call);
+
+    if (u == NULL) {
+        resp_null(out);
+        return CALL_DONE;
+    }
+    resp_map(out, 3 + rule_set_fields(u));
+    resp_text(out, "flags");
+    reply_flags(u, out);
+    resp_text(out, "passwords");
+    reply_passwords(u, out);
+    reply_rule_set(u, out);
     resp_text(out, "selectors");
-    resp_array(out, 0);
+    resp_array(out, u->selector_count);
+    for (uint32_t i = 0; i < u->selector_count; i++) {
+        resp_map(out, rule_set_fields(u->selectors[i]));
+        reply_rule_set(u->selectors[i], out);
+    }
     return CALL_DONE;
 }
 
@@ -328,11 +370,14 @@ enum call_result cmd_acl_dryrun(struct call *call)
         return call_errorf(call, "ERR Command '%.*s' not found", call_shown(argv[0]), argv[0].data);
     if (!command_arity_ok(c, argc))
         return call_errorf(call, "ERR wrong number of arguments for '%s' command", c->name);
-    enum acl_verdict verdict = acl_check(u, c, argc, argv, &bad);
+    enum acl_verdict verdict = acl_check(u, call->conn->database, c, argc, argv, &bad);
     struct resp_out text;
     resp_init(&text);
     if (verdict == ACL_ALLOWED) {
         resp_ok(call_out(call));
+    } else if (verdict == ACL_NO_DATABASE) {
+        resp_printf(&text, "User %s has no permissions to access database %.*s", u->name,
+                    call_shown(argv[bad]), argv[bad].data);
     } else if (verdict == ACL_NO_COMMAND) {
         resp_printf(&text, "User %s has no permissions to run the '%s' command", u->name, c->name);
     } else {

@@ -121,7 +121,8 @@ static const char *acl_refusal(const struct script_runner *r, const struct comma
 {
     uint32_t bad;
 
-    switch (r->user != NULL ? acl_check(r->user, c, argc, argv, &bad) : ACL_ALLOWED) {
+    /* The rules of a request are those for its database, and name none. */
+    switch (r->user != NULL ? acl_check(r->user, 0, c, argc, argv, &bad) : ACL_ALLOWED) {
     case ACL_ALLOWED:
         return NULL;
     case ACL_NO_COMMAND:
@@ -485,11 +486,8 @@ static bool take_user(struct script_runner *r, struct slice rules)
     bool valid =
         (rules.len == 0 || r->user != NULL) && buf_append(&r->rules, rules.data, rules.len) == 0;
 
-    while (valid && rules.len > 0) {
-        struct slice rule = take_word(&rules, ' ');
-
-        valid = rule.len == 0 || acl_user_apply(r->user, rule) == NULL;
-    }
+    if (valid && rules.len > 0)
+        valid = acl_user_apply_text(r->user, rules, &(struct slice){0}) == NULL;
     if (!valid) {
         acl_user_unref(r->user);
         r->user = NULL;

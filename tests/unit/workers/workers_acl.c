@@ -12,11 +12,13 @@
 #include <cmocka.h>
 
 static struct acl_user *user;
+static uint32_t database;
 
 static int setup(void **state)
 {
     (void)state;
     command_setup();
+    database = 0;
     user = acl_user_new(slice_str("u"), 7);
     return user == NULL;
 }
@@ -30,11 +32,7 @@ static int teardown(void **state)
 
 static void apply(const char *rules)
 {
-    char text[512], *rest = text, *rule;
-
-    snprintf(text, sizeof text, "%s", rules);
-    while ((rule = strsep(&rest, " ")) != NULL)
-        assert_null(acl_user_apply(user, slice_str(rule)));
+    assert_null(acl_user_apply_text(user, slice_str(rules), &(struct slice){0}));
 }
 
 static void shows(const char *expected)
@@ -59,7 +57,7 @@ static enum acl_verdict verdict(const char *line)
         argv[argc++] = slice_str(word);
     const struct command *c = command_lookup(argc, argv);
     assert_non_null(c);
-    return acl_check(user, c, argc, argv, &bad);
+    return acl_check(user, database, c, argc, argv, &bad);
 }
 
 static void a_new_user_may_do_nothing(void **state)
@@ -160,20 +158,22 @@ static void a_copy_is_whole_and_the_original_stays_as_it_was(void **state)
 static void one_user_has_only_so_many_rules(void **state)
 {
     char rule[64];
-    int taken[3] = {0};
+    int taken[4] = {0};
 
     (void)state;
-    for (int i = 0; i < 400; i++) {
+    for (int i = 0; i < 2 * LIMIT_ACL_RULES; i++) {
         snprintf(rule, sizeof rule, "~key%d", i);
         taken[0] += acl_user_apply(user, slice_str(rule)) == NULL;
         snprintf(rule, sizeof rule, ">password%d", i);
         taken[1] += acl_user_apply(user, slice_str(rule)) == NULL;
         snprintf(rule, sizeof rule, "+get|%d", i);
         taken[2] += acl_user_apply(user, slice_str(rule)) == NULL;
+        taken[3] += acl_user_apply(user, slice_str("(+get)")) == NULL;
     }
     assert_int_equal(taken[0], LIMIT_ACL_PATTERNS);
     assert_int_equal(taken[1], LIMIT_ACL_PASSWORDS);
     assert_int_equal(taken[2], LIMIT_ACL_RULES);
+    assert_int_equal(taken[3], LIMIT_ACL_SELECTORS);
 }
 
 static void users_are_read_whole_or_not_at_all_and_keep_their_births(void **state)
@@ -190,7 +190,7 @@ static void users_are_read_whole_or_not_at_all_and_keep_their_births(void **stat
     uint64_t x = acl_find(&a, slice_str("x"))->birth, y = acl_find(&a, slice_str("y"))->birth;
     assert_int_equal(acl_parse(&a, slice_str("user x on +get\nuser z +nonsense"), "f", false, why),
                      -ERR_INVAL);
-    assert_string_equal(why, "f:2: Unknown command or category name in ACL");
+    assert_string_equal(why, "f:2: word 3, '+nonsense': Unknown command or category name in ACL");
     assert_int_equal(a.count, 3);
     assert_int_equal(acl_parse(&a, slice_str("user x on +get\nuser y off +set"), "f", false, why),
                      0);
@@ -199,6 +199,138 @@ static void users_are_read_whole_or_not_at_all_and_keep_their_births(void **stat
     assert_non_null(acl_login(&a, slice_str("default"), slice_str("secret")));
     assert_null(acl_login(&a, slice_str("default"), slice_str("other")));
     assert_null(acl_login(&a, slice_str("nobody"), slice_str("secret")));
+    acl_close(&a);
+}
+
+static void one_set_of_rules_must_allow_all_of_a_command(void **state)
+{
+    (void)state;
+    apply("+get +mget ~a* (+set +mget ~b*) ( +publish &c )");
+    assert_int_equal(verdict("get a"), ACL_ALLOWED);
+    assert_int_equal(verdict("set b v"), ACL_ALLOWED);
+    assert_int_equal(verdict("publish c v"), ACL_ALLOWED);
+    assert_int_equal(verdict("get b"), ACL_NO_KEY);
+    assert_int_equal(verdict("set a v"), ACL_NO_KEY);
+    assert_int_equal(verdict("mget a b"), ACL_NO_KEY);
+    assert_int_equal(verdict("publish d v"), ACL_NO_CHANNEL);
+    assert_int_equal(verdict("del a"), ACL_NO_COMMAND);
+    shows("user u off ~a* resetchannels -@all +get +mget (~b* resetchannels -@all +set +mget) "
+          "(resetchannels &c -@all +publish)");
+    assert_non_null(acl_user_apply(user, slice_str("(on)")));
+    assert_non_null(acl_user_apply(user, slice_str("((+get))")));
+    assert_non_null(acl_user_apply(user, slice_str("(~a) +get)")));
+    apply("clearselectors");
+    assert_int_equal(verdict("set b v"), ACL_NO_COMMAND);
+}
+
+static void a_user_stays_in_its_databases(void **state)
+{
+    static const char *const refused[] = {"get k",    "dbsize",   "scan 0",      "eval x 0",
+                                          "flushdb",  "flushall", "cw.backup x", "cw.restore x y",
+                                          "select 0", "select x", "select 64",   "cw.changes 0"};
+    struct buf rules = {0};
+
+    (void)state;
+    apply("~* &* +@all db=5 db=1,2,99 (+get ~shared db=0)");
+    assert_false(acl_user_unlimited(user));
+    for (size_t i = 0; i < sizeof refused / sizeof *refused; i++)
+        assert_int_not_equal(verdict(refused[i]), ACL_ALLOWED);
+    assert_int_equal(verdict("get shared"), ACL_ALLOWED);
+    assert_int_equal(verdict("ping"), ACL_ALLOWED);
+    assert_int_equal(verdict("select 2"), ACL_ALLOWED);
+    assert_int_equal(verdict("select 5"), ACL_NO_DATABASE);
+    database = 1;
+    assert_int_equal(verdict("flushdb"), ACL_ALLOWED);
+    assert_int_equal(verdict("flushall"), ACL_NO_DATABASE);
+    shows("user u off ~* &* db=1,2 +@all (~shared resetchannels db=0 -@all +get)");
+    assert_int_equal(acl_user_describe_in(user, 0, true, &rules), 0);
+    assert_true(slice_equal(slice_of(buf_head(&rules), buf_len(&rules)),
+                            slice_str("-@all (~shared resetchannels -@all +get)")));
+    buf_free(&rules);
+    assert_non_null(acl_user_apply(user, slice_str("db=")));
+    assert_non_null(acl_user_apply(user, slice_str("db=1,")));
+    assert_non_null(acl_user_apply(user, slice_str("db=-1")));
+    apply("clearselectors resetdbs");
+    assert_int_equal(verdict("get k"), ACL_NO_DATABASE);
+    apply("alldbs");
+    assert_true(acl_user_unlimited(user));
+}
+
+static void names_that_only_other_servers_have_allow_nothing(void **state)
+{
+    static const char *const typos[] = {"-flushal", "+@raed", "-cw.putt", "-client|capaa", "+."};
+
+    (void)state;
+    apply("~* +hexpire +json.get +@search +client|capa +commandlog|get +module|list +debug|sleep");
+    for (uint32_t i = 0; i < command_count(); i++)
+        assert_false(acl_user_may_run(user, i));
+    apply("+@all -hsetex -@json -script|show -function|load");
+    assert_int_equal(verdict("function flush"), ACL_ALLOWED);
+    apply("-function|flush");
+    assert_int_equal(verdict("function flush"), ACL_NO_COMMAND);
+    for (size_t i = 0; i < sizeof typos / sizeof *typos; i++)
+        assert_non_null(acl_user_apply(user, slice_str(typos[i])));
+}
+
+static void files_load_as_other_servers_and_editors_save_them(void **state)
+{
+    static const char *const files[] = {
+        "user default on nopass sanitize-payload ~* &* alldbs +@all\n"
+        "user x on sanitize-payload %R~* resetchannels db=0,1 -@all +get (~b* resetchannels alldbs "
+        "-@all +set)\n",
+        "\xef\xbb\xbfuser default on nopass ~* &* +@all\r\n\r\nuser x on %R~* db=0,1 +get (+set "
+        "~b*)\r\n",
+        "# users\ruser default on nopass ~* &* +@all\r\tUSER  x ON %r~* DB=1,0\t+GET ( ~b* +set )"};
+    const struct slice expected = slice_str(
+        "user default on nopass ~* &* +@all\n"
+        "user x on %R~* resetchannels db=0,1 -@all +get (~b* resetchannels -@all +set)\n");
+    char why[ACL_WHY];
+
+    (void)state;
+    for (size_t i = 0; i < sizeof files / sizeof *files; i++) {
+        struct buf text = {0};
+        struct acl a;
+
+        assert_int_equal(acl_open(&a, "secret"), 0);
+        assert_int_equal(acl_parse(&a, slice_str(files[i]), "f", false, why), 0);
+        assert_int_equal(acl_print(&a, false, &text), 0);
+        assert_true(slice_equal(slice_of(buf_head(&text), buf_len(&text)), expected));
+        buf_free(&text);
+        acl_close(&a);
+    }
+}
+
+static void an_error_names_the_word_but_no_password(void **state)
+{
+    static const char *const cases[][2] = {
+        {"\r\nuser x on >hunter2 +@raed", "f:2: word 5, '+@raed': Unknown"},
+        {"user x on >hunter2 alkeys", "word 5, 'alkeys': Syntax"},
+        {"user x on >hunter2 ~* everything", "word 6, 'everything': Syntax"},
+        {"user x on (+get +gett ~*)", "word 5, '+gett': Unknown"},
+        {"user x (+get ~* >hunter2", "word 3, '(+get': Unmatched"},
+        {"user x nopass +get\xc2\xa0+set", "word 4, '+get\\xc2\\xa0+set'"},
+        {"usr x on >hunter2", "word 1, 'usr': line should"},
+        {"user", "after word 1: Usernames"},
+        {"user x on <hunter2", "word 4, '<...': The password"},
+        {"user x on #hunter2", "word 4, '#...': The password hash"},
+        {"user x (>hunter2 +get)", "word 3, '>...': Syntax"},
+        {"user x on +get>hunter2", "word 4, '+get>...': Unknown"},
+        {"user x on \">hunter2\"", "word 4 (not shown"},
+        {"user x on hunter2 ~*", "word 4 (not shown"},
+        {"user x on >my hunter2 ~*", "word 5 (not shown"},
+        {"hunter2", "word 1 (not shown"},
+        {"\xff\xfeu", "UTF-16"},
+    };
+    char why[ACL_WHY];
+    struct acl a;
+
+    (void)state;
+    assert_int_equal(acl_open(&a, NULL), 0);
+    for (size_t i = 0; i < sizeof cases / sizeof *cases; i++) {
+        assert_int_equal(acl_parse(&a, slice_str(cases[i][0]), "f", false, why), -ERR_INVAL);
+        if (strstr(why, cases[i][1]) == NULL || strstr(why, "hunter") != NULL)
+            fail_msg("%s: %s", cases[i][0], why);
+    }
     acl_close(&a);
 }
 
@@ -289,6 +421,11 @@ int main(void)
         T(a_copy_is_whole_and_the_original_stays_as_it_was),
         T(one_user_has_only_so_many_rules),
         T(users_are_read_whole_or_not_at_all_and_keep_their_births),
+        T(one_set_of_rules_must_allow_all_of_a_command),
+        T(a_user_stays_in_its_databases),
+        T(names_that_only_other_servers_have_allow_nothing),
+        T(files_load_as_other_servers_and_editors_save_them),
+        T(an_error_names_the_word_but_no_password),
         T(a_password_may_be_given_as_its_hash),
         T(there_are_only_so_many_users),
         T(the_log_keeps_the_newest_and_counts_what_is_alike),
