@@ -123,26 +123,22 @@ static int read_tls(struct antientropyd *a, struct tls_context **out, char why[T
     return a->conf.security.tls_cluster ? tls_context_new(out, &conf, why) : 0;
 }
 
-static void on_reload(void *arg)
+static bool on_reload(void *arg, char why[CHILD_WHY])
 {
     struct antientropyd *a = arg;
     static struct conf fresh;
     struct tls_context *tls;
-    char error[CONF_ERROR], why[TLS_WHY];
 
-    if (conf_load(&fresh, a->child.config, error) != 0 ||
-        conf_take_reloadable(&a->conf, &fresh, NULL, NULL, error) < 0) {
-        log_error("reload: %s", error);
-        return;
-    }
+    if (conf_load(&fresh, a->child.config, why) != 0 ||
+        conf_take_reloadable(&a->conf, &fresh, NULL, NULL, why) < 0)
+        return false;
     log_setup(a->child.process_name, (enum log_level)conf_log_level(&a->conf));
-    if (read_tls(a, &tls, why) != 0) {
-        log_error("reload: keeping the current TLS certificates: %s", why);
-        return;
-    }
+    if (read_tls(a, &tls, why) != 0)
+        return false;
     peers_set_tls(a->peers, tls);
     tls_context_free(a->tls);
     a->tls = tls;
+    return true;
 }
 
 static const struct child_ops child_ops = {.reload = on_reload};

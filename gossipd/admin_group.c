@@ -127,6 +127,33 @@ static void fill_seats(const struct group_reports *r, uint32_t group, uint64_t t
     }
 }
 
+bool admin_group_linked(const struct group_reports *r, uint16_t a, uint16_t b)
+{
+    return (r->report[a] == NULL || !report_cannot_reach(r->report[a], b)) &&
+           (r->report[b] == NULL || !report_cannot_reach(r->report[b], a));
+}
+
+static bool is_linked_with_majority(const struct group_reports *r, const struct group_health *h,
+                                    uint16_t member)
+{
+    uint32_t linked = 0;
+
+    for (const struct group_seat *s = h->seats; s < h->seats + h->seat_count; s++)
+        linked += is_voter(s) && s->present && admin_group_linked(r, member, s->member);
+    return 2 * linked > h->voters;
+}
+
+/* A leader that has failed, or that has lost its majority, is about to be replaced. That is not this
+ * node's fault. */
+static bool is_cut_off(const struct group_reports *r, const struct group_health *h)
+{
+    return h->service == SERVICE_OK && h->leader != RING_NO_OWNER &&
+           r->view->self != RING_NO_OWNER && r->report[h->leader] != NULL &&
+           !report_explains_lost_links(r->report[h->leader]) &&
+           !admin_group_linked(r, r->view->self, h->leader) &&
+           is_linked_with_majority(r, h, h->leader);
+}
+
 /* Is there a running voter with usable rows that reaches a majority? */
 static enum group_service judge_election(const struct group_reports *r,
                                          const struct group_health *h)
@@ -134,14 +161,9 @@ static enum group_service judge_election(const struct group_reports *r,
     enum group_service service = SERVICE_DAMAGED;
 
     for (const struct group_seat *a = h->seats; a < h->seats + h->seat_count; a++) {
-        uint32_t reached = 0;
-
         if (!is_voter(a) || !a->present || a->state == SEAT_DAMAGED)
             continue;
-        for (const struct group_seat *b = h->seats; b < h->seats + h->seat_count; b++)
-            reached +=
-                is_voter(b) && b->present && !report_cannot_reach(r->report[a->member], b->member);
-        if (2 * reached > h->voters)
+        if (is_linked_with_majority(r, h, a->member))
             return SERVICE_ELECTING;
         service = SERVICE_CUT;
     }
@@ -192,6 +214,7 @@ void admin_group_assess(const struct group_reports *r, uint32_t group, uint64_t 
         *target = out->best->commit;
     fill_seats(r, group, *target, out);
     out->service = judge_service(r, out);
+    out->cut_off = is_cut_off(r, out);
     out->stuck = out->service == SERVICE_DAMAGED ||
                  (out->service == SERVICE_NO_MAJORITY && !may_regain_majority(r->view, out));
 }

@@ -49,6 +49,7 @@ struct group_health {
     enum group_service service;
     bool written;    /* a client has changed the database at some time */
     bool stuck;      /* starting the nodes that are down will not make it serve */
+    bool cut_off;    /* it serves, but this node is not linked with its leader */
     uint16_t leader; /* in the view, or RING_NO_OWNER */
     /* The leader's report, else that of the most advanced replica, else NULL. */
     const struct group_status *best;
@@ -69,6 +70,10 @@ struct group_reports {
  * the reports. */
 void admin_group_assess(const struct group_reports *r, uint32_t group, uint64_t *target,
                         struct group_health *out);
+
+/* Do the links between two members work in both directions? A request needs both, because its answer
+ * travels on the link of the member that answers. A member without a report is given the benefit of the doubt. */
+bool admin_group_linked(const struct group_reports *r, uint16_t a, uint16_t b);
 
 /* The replica that a member reports, if it is open. Otherwise NULL. */
 const struct group_status *admin_group_replica(const struct group_reports *r, uint16_t member,

@@ -9,8 +9,9 @@
 #include <stdio.h>
 #include <string.h>
 
-#define NAMES_SHOWN 3
-#define NAMES_TEXT  (NAMES_SHOWN * (LIMIT_NAME + 2) + 32)
+#define OUTSIDERS_SHOWN 8
+#define NAMES_SHOWN     3
+#define NAMES_TEXT      (NAMES_SHOWN * (LIMIT_NAME + 2) + 32)
 
 enum { SAFE = false, UNSAFE = true };
 
@@ -147,6 +148,47 @@ static void check_problems(struct health *h)
     }
 }
 
+/* A restart may be the cure, so a failed reload does not hold up a rolling restart. */
+static void check_reloads(const struct gossipd *g, struct health *h)
+{
+    const char *error = admin_report_reload_error(g);
+    struct names others = {0};
+
+    if (error[0] != 0)
+        add_finding(h, HEALTH_DEGRADED, SAFE, "the last reload of %s failed: %s", g->conf.node.name,
+                    error);
+    for (uint16_t i = 0; i < h->view.member_count; i++)
+        if (i != h->view.self && h->report[i] != NULL &&
+            (h->report[i]->problems & REPORT_RELOAD_FAILED) != 0)
+            names_add(&others, h->view.members[i].name);
+    if (others.count > 0)
+        add_finding(h, HEALTH_DEGRADED, SAFE,
+                    "the last reload of %s failed: clockwise health there says why",
+                    names_text(&others));
+}
+
+/* Nodes that run, but refuse every request until they are joined. Each is named, for the operator's
+ * next command. */
+static void check_outsiders(const struct gossipd *g, struct health *h)
+{
+    unsigned count = 0;
+
+    for (uint16_t i = 1; i < g->members.count; i++) {
+        const struct member *m = &g->members.row[i].m;
+
+        if (!is_up(m) || ring_find(&h->view, &m->id) != RING_NO_OWNER)
+            continue;
+        if (++count <= OUTSIDERS_SHOWN)
+            add_finding(h, HEALTH_OK, SAFE,
+                        "%s runs outside the ring and serves no keys. To add it: clockwise cluster "
+                        "join %s, then plan and commit",
+                        m->name, m->name);
+    }
+    if (count > OUTSIDERS_SHOWN)
+        add_finding(h, HEALTH_OK, SAFE, "%u more outside the ring: see clockwise cluster status",
+                    count - OUTSIDERS_SHOWN);
+}
+
 /* Has no other finding explained why the links to this member are down? */
 static bool seems_well(const struct gossipd *g, const struct health *h, uint16_t member)
 {
@@ -155,8 +197,7 @@ static bool seems_well(const struct gossipd *g, const struct health *h, uint16_t
 
     if (m->state != MEMBER_ALIVE)
         return false;
-    return r != NULL ? (r->problems & (REPORT_STARTING | REPORT_STOPPING | REPORT_STALLED)) == 0
-                     : !can_report(g, m);
+    return r != NULL ? !report_explains_lost_links(r) : !can_report(g, m);
 }
 
 static void check_links(const struct gossipd *g, struct health *h)
@@ -199,6 +240,9 @@ static bool serves(void *arg, uint16_t member, uint32_t partition, bool write)
     if (r == NULL)
         return member == h->view.self ||
                (is_up(&h->view.members[member]) && !report_cannot_reach(&h->own, member));
+    /* A member answers on its own link. The workers learn of its failure only from PROTOCOL_MUTE on. */
+    if (report_cannot_reach(r, h->view.self))
+        return false;
     return !write || (r->problems & REPORT_DISK_FULL) == 0;
 }
 
@@ -443,6 +487,24 @@ static void check_service(struct health *h, enum group_service service, const ch
                     is_several(groups & ~used) ? "have" : "has", why);
 }
 
+static void check_leader_links(struct health *h)
+{
+    uint32_t cut_off = 0, used = groups_in_use(h);
+    char list[GROUP_LIST_TEXT];
+
+    for (uint32_t group = 0; group < LIMIT_DATABASES; group++)
+        cut_off |= (uint32_t)h->groups[group].cut_off << group;
+    h->groups_failing |= cut_off;
+    h->settling = h->settling || cut_off != 0;
+    if (cut_off & used)
+        add_finding(h, HEALTH_UNAVAILABLE, UNSAFE, "this node is cut off from the leader of %s",
+                    admin_group_list(cut_off & used, list));
+    else if (cut_off != 0)
+        add_finding(h, h->verdict == HEALTH_UNAVAILABLE ? HEALTH_OK : HEALTH_DEGRADED, UNSAFE,
+                    "this node is cut off from the leader of %s (unused)",
+                    admin_group_list(cut_off, list));
+}
+
 static void check_restore(struct health *h)
 {
     uint32_t loading = 0;
@@ -538,6 +600,7 @@ static void check_groups(const struct gossipd *g, struct report_poll *poll, stru
     check_service(h, SERVICE_DAMAGED, "only damaged replicas");
     check_service(h, SERVICE_CUT, "no leader, because the voters cannot reach each other");
     check_service(h, SERVICE_ELECTING, "no leader yet");
+    check_leader_links(h);
     check_restore(h);
     check_stuck(h);
     check_seats(h, SEAT_DOWN, NULL, false);
@@ -595,6 +658,7 @@ static void check_ring(struct gossipd *g, struct report_poll *poll, struct healt
     check_balance(h);
     if (h->view.self != RING_NO_OWNER)
         check_groups(g, poll, h);
+    check_outsiders(g, h);
 }
 
 const struct health *admin_health_assess(struct gossipd *g, struct report_poll *poll)
@@ -610,6 +674,7 @@ const struct health *admin_health_assess(struct gossipd *g, struct report_poll *
                     "there is no ring yet: this node is waiting for its seeds");
     else
         check_ring(g, poll, &h);
+    check_reloads(g, &h);
     warnings_each(g, add_warning, &h);
     return &h;
 }

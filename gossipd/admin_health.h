@@ -3,7 +3,7 @@
  *   OK           every member is up, connected and in sync
  *   DEGRADED     requests with the default quorums succeed, but something needs attention or time
  *   UNAVAILABLE  reads or writes with the default quorums fail in at least one partition, or a
- *                linearizable database that is in use cannot serve
+ *                linearizable database that is in use cannot serve. Both mean requests to this node
  *
  * A linearizable database that no client has ever written makes the cluster DEGRADED at worst. So the
  * verdict keeps its meaning for a cluster that uses only an available database 0. */

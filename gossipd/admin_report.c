@@ -6,6 +6,7 @@
 #include "base/rand.h"
 #include "base/varint.h"
 #include "core/group/group_place.h"
+#include "core/protocol.h"
 #include "core/ring/pairing.h"
 #include "gossipd/admin_recover.h"
 
@@ -101,6 +102,16 @@ static void add_replicas(struct gossipd *g, const struct ring_view *view, struct
     }
 }
 
+const char *admin_report_reload_error(const struct gossipd *g)
+{
+    static struct node_seg seg; /* the supervisor never replaces it */
+    static struct node_view node;
+
+    if (!segment_mapped(&seg.segment))
+        node_seg_attach(&seg, g->conf.node.runtime_dir);
+    return node_seg_read(&seg, &node) == 0 ? node.reload_error : "";
+}
+
 void admin_report_local(struct gossipd *g, const struct ring_view *view,
                         const struct ring_index *index, struct report *out)
 {
@@ -128,6 +139,8 @@ void admin_report_local(struct gossipd *g, const struct ring_view *view,
         out->problems |= REPORT_CONNECTING;
     if (sums[CTR_store_full] != 0)
         out->problems |= REPORT_DISK_FULL;
+    if (admin_report_reload_error(g)[0] != 0)
+        out->problems |= REPORT_RELOAD_FAILED;
     /* By subtraction, so that a replica that no worker has opened yet counts as out of sync. */
     if (replicas > sums[CTR_store_whole])
         out->out_of_sync = (uint32_t)(replicas - sums[CTR_store_whole]);
@@ -235,6 +248,9 @@ static void send_report(struct gossipd *g, const struct member *to, uint64_t seq
     if (g->view.epoch != 0)
         ring_index_build(&g->view, g->view.n, &index);
     admin_report_local(g, &g->view, &index, &r);
+    if (to->protocol < PROTOCOL_RELOAD_REPORT ||
+        g->members.row[0].m.protocol < PROTOCOL_RELOAD_REPORT)
+        r.problems &= ~(uint32_t)REPORT_RELOAD_FAILED;
     for (uint16_t i = 0; i < g->view.member_count && len < sizeof entries; i++) {
         if (r.hints_for[i] == 0)
             continue;

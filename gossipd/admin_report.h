@@ -18,7 +18,8 @@ enum report_problem {
     REPORT_STOPPING = 1 << 1,   /* the node is shutting down */
     REPORT_STALLED = 1 << 2,    /* a worker's event loop does not run */
     REPORT_CONNECTING = 1 << 3, /* a link to a live member is not up */
-    REPORT_DISK_FULL = 1 << 4
+    REPORT_DISK_FULL = 1 << 4,
+    REPORT_RELOAD_FAILED = 1 << 5 /* the last reload; from PROTOCOL_RELOAD_REPORT on */
 };
 
 struct report {
@@ -41,6 +42,12 @@ static inline bool report_cannot_reach(const struct report *r, uint16_t member)
     return (r->unreachable[member / 8] >> member % 8 & 1) != 0;
 }
 
+/* Has the member a problem that takes its links down, although the network works? */
+static inline bool report_explains_lost_links(const struct report *r)
+{
+    return (r->problems & (REPORT_STARTING | REPORT_STOPPING | REPORT_STALLED)) != 0;
+}
+
 /* One round of requests. */
 struct report_poll {
     uint64_t sequence;
@@ -60,6 +67,9 @@ const struct report *admin_report_of(const struct report_poll *poll, const struc
 /* This node's own report. `view` and `index` describe the current ring. */
 void admin_report_local(struct gossipd *g, const struct ring_view *view,
                         const struct ring_index *index, struct report *out);
+
+/* Why this node's last reload failed, or "". Valid until the next call. */
+const char *admin_report_reload_error(const struct gossipd *g);
 
 /* Handles REPORT_REQUEST, REPORT, REPLICA and RECOVER from a verified sender. false: `m` is another
  * message. */

@@ -430,26 +430,22 @@ static int load_tls(struct gossipd *g, char why[TLS_WHY])
     return 0;
 }
 
-static void on_reload(void *arg)
+static bool on_reload(void *arg, char why[CHILD_WHY])
 {
     struct gossipd *g = arg;
     static struct conf fresh;
-    char error[CONF_ERROR];
 
-    if (conf_load(&fresh, g->child.config, error) != 0 ||
-        conf_take_reloadable(&g->conf, &fresh, NULL, NULL, error) < 0) {
-        log_error("reload: %s", error);
-        return;
-    }
+    if (conf_load(&fresh, g->child.config, why) != 0 ||
+        conf_take_reloadable(&g->conf, &fresh, NULL, NULL, why) < 0)
+        return false;
     log_setup(g->child.process_name, (enum log_level)conf_log_level(&g->conf));
     use_secrets(g);
     settings_configure(g);
     if (g->streams == NULL)
-        return; /* still waiting for announce to resolve */
+        return true; /* still waiting for announce to resolve */
     fill_conf(&g->conf, &g->members.conf);
     seeds_configure(g);
-    if (load_tls(g, error) != 0)
-        log_error("reload: keeping the current certificate: %s", error);
+    return load_tls(g, why) == 0;
 }
 
 static void on_worker_up(void *arg, uint32_t index, uint64_t incarnation)

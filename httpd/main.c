@@ -84,16 +84,15 @@ static void sample(void *arg)
     loop_arm(loop, &sample_timer, loop_now_us(loop) + HISTORY_EVERY_US, sample, arg);
 }
 
-static void on_reload(void *arg)
+static bool on_reload(void *arg, char why[CHILD_WHY])
 {
     static struct conf fresh;
-    char error[CONF_ERROR];
 
     (void)arg;
-    if (conf_load(&fresh, child.config, error) == 0)
-        log_setup(child.process_name, (enum log_level)conf_log_level(&fresh));
-    else
-        log_error("reload: %s", error);
+    if (conf_load(&fresh, child.config, why) != 0)
+        return false;
+    log_setup(child.process_name, (enum log_level)conf_log_level(&fresh));
+    return true;
 }
 
 static void on_drain(void *arg)

@@ -21,6 +21,7 @@ static unsigned senders_of(enum control_kind kind)
     case CONTROL_READY:
     case CONTROL_STATUS:
     case CONTROL_PONG:
+    case CONTROL_RELOADED:
         return FROM_CHILD;
     case CONTROL_PING:
     case CONTROL_RELOAD:
@@ -54,6 +55,12 @@ int channel_send(int fd, const struct channel_msg *msg)
         m.u.PING.token = msg->token;
     if (msg->kind == CONTROL_PONG)
         m.u.PONG.token = msg->token;
+    if (msg->kind == CONTROL_RELOAD)
+        m.u.RELOAD.token = msg->token;
+    if (msg->kind == CONTROL_RELOADED) {
+        m.u.RELOADED.token = msg->token;
+        m.u.RELOADED.text = slice_of(msg->text, strnlen(msg->text, CHANNEL_TEXT - 1));
+    }
     if (msg->kind == CONTROL_WORKER_UP) {
         m.u.WORKER_UP.index = msg->index;
         m.u.WORKER_UP.incarnation = msg->incarnation;
@@ -99,6 +106,12 @@ int channel_receive(int fd, enum channel_sender sender, struct channel_msg *out)
         out->token = m.u.PING.token;
     if (m.kind == CONTROL_PONG)
         out->token = m.u.PONG.token;
+    if (m.kind == CONTROL_RELOAD)
+        out->token = m.u.RELOAD.token;
+    if (m.kind == CONTROL_RELOADED) {
+        out->token = m.u.RELOADED.token;
+        copy_text(out->text, m.u.RELOADED.text);
+    }
     if (m.kind == CONTROL_WORKER_UP) {
         out->index = m.u.WORKER_UP.index;
         out->incarnation = m.u.WORKER_UP.incarnation;

@@ -9,7 +9,7 @@
 #include <stdbool.h>
 #include <stdint.h>
 
-#define CHANNEL_TEXT 200 /* bytes of a STATUS text, with the final 0 */
+#define CHANNEL_TEXT 400 /* bytes of a text, with the final 0 */
 
 /* The two ends of a channel. */
 enum channel_sender { FROM_SUPERVISOR = 1, FROM_CHILD = 2 };
@@ -19,8 +19,8 @@ struct channel_msg {
     enum control_kind kind;
     uint32_t index;          /* WORKER_UP, WORKER_DOWN */
     uint64_t incarnation;    /* WORKER_UP */
-    uint64_t token;          /* PING, PONG */
-    char text[CHANNEL_TEXT]; /* STATUS */
+    uint64_t token;          /* PING, PONG, RELOAD, RELOADED */
+    char text[CHANNEL_TEXT]; /* STATUS, RELOADED */
 };
 
 /* A connected pair, non-blocking and close-on-exec. 0 or -ERR_LIMIT. The caller closes both. */

@@ -155,6 +155,18 @@ static void drain(struct child *c)
         loop_stop(c->loop);
 }
 
+static void reload(struct child *c, uint64_t token)
+{
+    struct channel_msg answer = {.kind = CONTROL_RELOADED, .token = token};
+    char why[CHILD_WHY] = "";
+
+    if (c->ops != NULL && c->ops->reload != NULL && !c->ops->reload(c->arg, why)) {
+        ASSERT(why[0] != 0);
+        snprintf(answer.text, sizeof answer.text, "%.*s", CHANNEL_TEXT - 1, why);
+    }
+    channel_send(c->channel, &answer);
+}
+
 static void handle(struct child *c, const struct channel_msg *msg)
 {
     struct channel_msg answer = {.kind = CONTROL_PONG, .token = msg->token};
@@ -165,8 +177,7 @@ static void handle(struct child *c, const struct channel_msg *msg)
         channel_send(c->channel, &answer);
         break;
     case CONTROL_RELOAD:
-        if (c->ops != NULL && c->ops->reload != NULL)
-            c->ops->reload(c->arg);
+        reload(c, msg->token);
         break;
     case CONTROL_DRAIN:
         drain(c);

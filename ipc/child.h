@@ -26,11 +26,13 @@
 
 #define CHILD_FDS     (LIMIT_WORKERS + 32)
 #define CHILD_FD_NAME 16
+#define CHILD_WHY     512 /* bytes of a reason, with the final 0 */
 
 /* What a process does on the supervisor's messages; members may be NULL. */
 struct child_ops {
-    /* The effective file has changed. */
-    void (*reload)(void *arg);
+    /* Read the effective file, and the files that it names, again. False, with a reason, if something old
+     * stays in force. The supervisor logs and reports the reason. */
+    bool (*reload)(void *arg, char why[CHILD_WHY]);
     /* Finish what is in flight, then stop the loop and exit with 0. Also called on SIGTERM. Called
      * at most once. NULL: the loop is stopped at once. */
     void (*drain)(void *arg);

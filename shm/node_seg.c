@@ -25,6 +25,7 @@ static const struct segment_field fields[] = {
     SEGMENT_FIELD(struct node_view, runtime_dir),
     SEGMENT_FIELD(struct node_view, config_file),
     SEGMENT_FIELD(struct node_view, status),
+    SEGMENT_FIELD(struct node_view, reload_error),
     SEGMENT_FIELD(struct node_view, supervisor_pid),
     SEGMENT_FIELD(struct node_view, child_count),
     SEGMENT_FIELD(struct node_view, started_ms),
@@ -110,6 +111,7 @@ static void end_texts(struct node_view *v)
     END_TEXT(v->runtime_dir);
     END_TEXT(v->config_file);
     END_TEXT(v->status);
+    END_TEXT(v->reload_error);
     for (uint32_t i = 0; i < NODE_SEG_CHILDREN; i++) {
         END_TEXT(v->children[i].role);
         END_TEXT(v->children[i].status);

@@ -19,6 +19,7 @@
 
 #define NODE_SEG_CHILDREN (LIMIT_WORKERS + 4)
 #define NODE_SEG_REASON   160
+#define NODE_SEG_ERROR    576
 #define NODE_SEG_PATH     240
 
 enum node_child_state {
@@ -56,8 +57,9 @@ struct node_view {
     char durability[16];
     char data_dir[NODE_SEG_PATH];
     char runtime_dir[NODE_SEG_PATH];
-    char config_file[NODE_SEG_PATH]; /* as given by the user; empty: none */
-    char status[NODE_SEG_REASON];    /* as told to systemd */
+    char config_file[NODE_SEG_PATH];   /* as given by the user; empty: none */
+    char status[NODE_SEG_REASON];      /* as told to systemd */
+    char reload_error[NODE_SEG_ERROR]; /* why the last reload failed; empty: it did not */
     int32_t supervisor_pid;
     uint32_t child_count;
     uint64_t started_ms; /* wall time */

@@ -16,16 +16,17 @@
 #include "supervisor/node.h"
 #include "supervisor/node_id.h"
 #include "supervisor/process.h"
+#include "supervisor/reload_socket.h"
 #include "supervisor/report.h"
 #include "supervisor/rolled_back.h"
 #include "supervisor/runtime_space.h"
 #include "supervisor/sd_notify.h"
+#include "supervisor/spawn.h"
 #include "supervisor/stages.h"
 #include "supervisor/standalone.h"
 
 #include <errno.h>
 #include <getopt.h>
-#include <inttypes.h>
 #include <signal.h>
 #include <stdio.h>
 #include <stdlib.h>
@@ -44,10 +45,11 @@ static _Noreturn void usage(int status)
 {
     fprintf(status == 0 ? stdout : stderr,
             "Usage: clockwised [-c FILE] [-t | -T | --moved | --rolled-back]\n"
+            "       clockwised --reload PID\n"
             "Run one node of a Clockwise cluster in the foreground.\n\n"
             "  -c, --config FILE   read this configuration file\n"
             "                      (default: a single node on 127.0.0.1, port 7379)\n"
-            "  -t, --test          check the configuration and exit\n"
+            "  -t, --test          check the configuration and the files it names, and exit\n"
             "  -T, --print-config  check it, print every effective value and exit;\n"
             "                      secrets are masked\n"
             "      --moved         run on a data directory that was stopped cleanly and then\n"
@@ -55,10 +57,12 @@ static _Noreturn void usage(int status)
             "                      original again\n"
             "      --rolled-back   record that the disk was restored from a block-level\n"
             "                      snapshot, and exit; run it before the node starts\n"
+            "      --reload PID    make the node whose clockwised has this process ID reload,\n"
+            "                      wait for the result, and fail if the reload fails\n"
             "  -h, --help          print this help\n"
             "  -V, --version       print the version\n\n"
             "SIGTERM or SIGINT finishes the requests in flight and stops the node.\n"
-            "SIGHUP reloads the configuration.\n\n"
+            "SIGHUP reloads the configuration, without waiting for the result.\n\n"
             "Exit status: 0 success, 1 failure, 2 wrong usage, 78 wrong configuration.\n");
     exit(status);
 }
@@ -67,13 +71,18 @@ enum mode { MODE_RUN, MODE_TEST, MODE_PRINT, MODE_ROLLED_BACK };
 
 static enum mode parse_arguments(int argc, char **argv)
 {
-    static const struct option options[] = {
-        {"config", required_argument, NULL, 'c'}, {"test", no_argument, NULL, 't'},
-        {"print-config", no_argument, NULL, 'T'}, {"help", no_argument, NULL, 'h'},
-        {"version", no_argument, NULL, 'V'},      {"moved", no_argument, NULL, 'M'},
-        {"rolled-back", no_argument, NULL, 'R'},  {NULL, 0, NULL, 0}};
+    static const struct option options[] = {{"config", required_argument, NULL, 'c'},
+                                            {"test", no_argument, NULL, 't'},
+                                            {"print-config", no_argument, NULL, 'T'},
+                                            {"help", no_argument, NULL, 'h'},
+                                            {"version", no_argument, NULL, 'V'},
+                                            {"moved", no_argument, NULL, 'M'},
+                                            {"rolled-back", no_argument, NULL, 'R'},
+                                            {"reload", required_argument, NULL, 'L'},
+                                            {NULL, 0, NULL, 0}};
     enum mode mode = MODE_RUN;
     bool rolled_back = false;
+    const char *reload_pid = NULL;
     int option;
 
     while ((option = getopt_long(argc, argv, "c:tThV", options, NULL)) != -1) {
@@ -93,6 +102,9 @@ static enum mode parse_arguments(int argc, char **argv)
         case 'R':
             rolled_back = true;
             break;
+        case 'L':
+            reload_pid = optarg;
+            break;
         case 'h':
             usage(0);
         case 'V':
@@ -101,6 +113,11 @@ static enum mode parse_arguments(int argc, char **argv)
         default:
             usage(2);
         }
+    }
+    if (reload_pid != NULL) {
+        if (optind != argc || node.config_file != NULL || mode != MODE_RUN || rolled_back || moved)
+            usage(2);
+        exit(reload_socket_request(reload_pid));
     }
     if (optind != argc || ((rolled_back || moved) && mode != MODE_RUN) || (rolled_back && moved))
         usage(2);
@@ -180,51 +197,30 @@ static bool tls_usable(const struct conf *c, char why[TLS_WHY])
     return rc == 0;
 }
 
-/* Read the file again and adopt it, or change nothing. Returns the number of changes, or a negative
- * error after logging it. */
-static int adopt_config(void)
+/* Read the file again and adopt it, or change nothing: see reload_adopt_fn. */
+static int adopt_config(char error[CONF_ERROR])
 {
     static struct conf fresh, merged;
-    char error[CONF_ERROR];
+    char why[TLS_WHY];
     int taken = conf_load_user(&fresh, node.config_file, log_warning, error);
 
     merged = node.conf;
     if (taken == 0)
         taken = conf_take_reloadable(&merged, &fresh, name_ignored, NULL, error);
-    if (taken < 0) {
-        log_error("not reloaded: %s", error);
+    if (taken < 0)
         return taken;
-    }
-    if (!tls_usable(&merged, error)) {
-        log_error("not reloaded; the certificates in use stay: %s", error);
+    if (!tls_usable(&merged, why)) {
+        snprintf(error, CONF_ERROR, "the certificates in use stay: %s", why);
         return -ERR_INVAL;
     }
     int rc = taken > 0 ? conf_write_effective(&merged, node.effective) : 0;
     if (rc != 0) {
-        log_error("not reloaded: cannot write %s: %s", node.effective, err_text(rc));
+        snprintf(error, CONF_ERROR, "cannot write %s: %s", node.effective, err_text(rc));
         return rc;
     }
     node.conf = merged;
+    log_setup("clockwised", conf_log_level(&node.conf));
     return taken;
-}
-
-static void reload(void)
-{
-    struct channel_msg msg = {.kind = CONTROL_RELOAD};
-
-    if (node.phase == NODE_RUNNING)
-        sd_notify_send("RELOADING=1\nMONOTONIC_USEC=%" PRIu64, clock_mono_us());
-    int taken = adopt_config();
-    if (taken >= 0) {
-        log_setup("clockwised", conf_log_level(&node.conf));
-        log_notice("configuration reloaded, %d changes", taken);
-        for (uint32_t i = 0; i < node.process_count; i++)
-            process_send(&node.processes[i], &msg);
-        counter_add(node_seg_counters(&node.seg), CTR_reloads, 1);
-    }
-    report_now(&node);
-    if (node.phase == NODE_RUNNING)
-        sd_notify_send("READY=1\nSTATUS=%s", node.status);
 }
 
 static void on_signal(void *arg, uint32_t events)
@@ -235,7 +231,7 @@ static void on_signal(void *arg, uint32_t events)
     (void)events;
     while (read(node.signal_fd, &info, sizeof info) == (ssize_t)sizeof info) {
         if (info.ssi_signo == SIGHUP)
-            reload();
+            reload_begin(&node);
         else if (info.ssi_signo == SIGTERM || info.ssi_signo == SIGINT)
             stages_stop(&node);
     }
@@ -357,6 +353,28 @@ static void check_sizing(void)
         fprintf(stderr, "%s: warning: %s\n", config_name(), text);
 }
 
+/* Only the worker program can judge the ACL file. It prints the reason. Returns the exit status. */
+static int check_acl_file(void)
+{
+    char program[CONF_PATH + 64];
+    char *const argv[] = {program, "--check-acl", node.conf.security.aclfile,
+                          conf_is_local(&node.conf) ? "local" : "exposed", NULL};
+    const struct spawn s = {.program = program, .argv = argv, .panic_fd = STDERR_FILENO, .cpu = -1};
+    int status;
+    pid_t pid;
+
+    if (node.conf.security.aclfile[0] == 0)
+        return 0;
+    find_programs();
+    snprintf(program, sizeof program, "%s/%s", node.program_dir, role_at(ROLE_WORKER)->program);
+    signal(SIGCHLD, SIG_DFL); /* waitpid() fails if the caller left it ignored */
+    if (spawn_start(&s, &pid) == 0 && waitpid(pid, &status, 0) == pid && WIFEXITED(status) &&
+        (WEXITSTATUS(status) == 0 || WEXITSTATUS(status) == CONF_EXIT))
+        return WEXITSTATUS(status);
+    fprintf(stderr, "cannot check %s: %s has failed\n", node.conf.security.aclfile, program);
+    return 1;
+}
+
 static int print_config(void)
 {
     struct buf text = {0};
@@ -392,6 +410,8 @@ int main(int argc, char **argv)
 
     log_setup("clockwised", LOG_INFO);
     int status = configure(mode);
+    if (status == 0 && (mode == MODE_TEST || mode == MODE_PRINT))
+        status = check_acl_file();
     if (status != 0)
         return status;
     if (mode == MODE_PRINT)
@@ -426,6 +446,7 @@ int main(int argc, char **argv)
         return 1;
     }
     watch_signals();
+    reload_open(&node, adopt_config);
     node.tick_us = node.notified_us = loop_now_us(node.loop);
     tick(NULL);
     stages_start(&node, recover);

@@ -8,6 +8,7 @@
 #include "ipc/loop.h"
 #include "shm/node_seg.h"
 #include "supervisor/listeners.h"
+#include "supervisor/reload.h"
 #include "supervisor/roles.h"
 
 #include <sys/types.h>
@@ -35,6 +36,7 @@ struct process {
     bool attempted;    /* has been READY or has died since the node started */
     bool served;       /* has been READY since the node started */
     bool hung;         /* killed by us for not answering */
+    bool reloading;    /* has not answered the last RELOAD */
     char status[CHANNEL_TEXT];
     char last_exit[NODE_SEG_REASON];
 };
@@ -63,6 +65,7 @@ struct node {
     struct loop_watch signal_watch;
     int signal_fd;
     unsigned stop_step;
+    struct reload reload;
     struct loop_task report_task;
     struct node_seg seg;
     struct node_view view;

@@ -155,6 +155,8 @@ static void on_channel(void *arg, uint32_t events)
             p->asked_us = 0;
         if (msg.kind == CONTROL_STATUS)
             take_status(p, msg.text);
+        if (msg.kind == CONTROL_RELOADED)
+            reload_answered(p, &msg);
     }
 }
 
@@ -367,6 +369,7 @@ void process_died(struct process *p, int wait_status)
     p->channel = p->panic = -1;
     p->pid = 0;
     p->status[0] = 0;
+    reload_process_died(p);
     if (p->role->per_worker)
         stages_worker_died(p);
     if (n->phase == NODE_STOPPING || p->role->once) {

@@ -45,7 +45,8 @@ static void describe(struct node *n, char out[NODE_SEG_REASON])
         wanted++;
         ready += n->processes[i].state == NODE_CHILD_READY;
     }
-    len = (size_t)snprintf(out, NODE_SEG_REASON, "%s%u of %u processes ready",
+    len = (size_t)snprintf(out, NODE_SEG_REASON, "%s%s%u of %u processes ready",
+                           n->reload.error[0] != 0 ? "the last reload failed; " : "",
                            n->phase == NODE_STOPPING   ? "stopping, "
                            : n->phase == NODE_STARTING ? "starting, "
                            : ready < wanted            ? "degraded, "
@@ -129,6 +130,7 @@ static void fill(struct node *n, const char *status)
 {
     fill_conf(n);
     fill_children(n);
+    memcpy(n->view.reload_error, n->reload.error, sizeof n->view.reload_error);
     snprintf(n->view.status, sizeof n->view.status, "%s", status);
 }
 

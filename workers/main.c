@@ -8,6 +8,8 @@
 #include "base/rand.h"
 #include "core/coord/handoff.h"
 #include "store/fs/touch.h"
+#include "workers/acl/acl_store.h"
+#include "workers/client/command.h"
 #include "workers/group/group_host.h"
 #include "workers/replica/ask.h"
 #include "workers/replica/coord_host.h"
@@ -87,26 +89,47 @@ static int recover_and_exit(struct worker *w)
     return 0;
 }
 
+/* --check-acl FILE local|exposed, for clockwised -t. Only workers know the commands that rules name. */
+static int check_acl_and_exit(const char *file, const char *reach)
+{
+    char why[ACL_WHY];
+
+    command_setup();
+    int rc = acl_store_check(file, strcmp(reach, "local") != 0, why);
+    if (rc == 0)
+        return 0;
+    fprintf(stderr, "%s\n", why);
+    return err_is_shortage(rc) ? EXIT_START : CONF_EXIT;
+}
+
 /* ---- what the rest of the node tells us ---- */
 
-static void on_reload(void *arg)
+/* Each part is tried. `why` has the last failure. */
+static bool on_reload(void *arg, char why[CHILD_WHY])
 {
     struct worker *w = arg;
     static struct conf fresh, before;
-    char error[CONF_ERROR];
+    bool good = true;
 
     before = w->conf;
-    if (conf_load(&fresh, w->child.config, error) != 0 ||
-        conf_take_reloadable(&w->conf, &fresh, NULL, NULL, error) < 0) {
-        log_error("cannot reload the configuration: %s", error);
-        return;
+    if (conf_load(&fresh, w->child.config, why) != 0 ||
+        conf_take_reloadable(&w->conf, &fresh, NULL, NULL, why) < 0)
+        return false;
+    /* Only ACL LOAD applies the file, but an error in it would stop the next start. */
+    if (w->index == 0 && w->conf.security.aclfile[0] != 0)
+        good = acl_store_check(w->conf.security.aclfile, !conf_is_local(&w->conf), why) == 0;
+    if (strcmp(before.security.requirepass, w->conf.security.requirepass) != 0 &&
+        worker_acl_require(w, why) != 0) {
+        /* The next reload must see the change again. */
+        memcpy(w->conf.security.requirepass, before.security.requirepass,
+               sizeof before.security.requirepass);
+        good = false;
     }
-    if (strcmp(before.security.requirepass, w->conf.security.requirepass) != 0)
-        worker_acl_require(w);
-    worker_tls_reload(w);
+    good = worker_tls_reload(w, why) == 0 && good;
     link_set_set_secrets(w->links, w->conf.cluster.secret, w->conf.cluster.secret_alternate);
     worker_apply_conf(w);
     worker_config_reloaded(w, &before);
+    return good;
 }
 
 static void on_drain(void *arg)
@@ -521,6 +544,8 @@ int main(int argc, char **argv)
     struct worker *w = &the_worker;
     char error[CONF_ERROR];
 
+    if (argc == 4 && strcmp(argv[1], "--check-acl") == 0)
+        return check_acl_and_exit(argv[2], argv[3]);
     child_start(&w->child, "worker", true, argc, argv);
     if (conf_load(&w->conf, w->child.config, error) != 0)
         give_up("cannot load the configuration", -ERR_INVAL, error);

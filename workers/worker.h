@@ -118,10 +118,10 @@ void worker_files_update(struct worker *w);
 bool worker_files_room_elsewhere(void *arg);
 
 /* worker_tls.c: certificates and keys. The first time everything must be there: -ERR_INVAL or
- * -ERR_NOMEM with a reason. Later, what cannot be used is logged and the old stays in force;
+ * -ERR_NOMEM with a reason. Later, what cannot be used is the same error, and the old stays in force;
  * connections keep what they began with. */
 int worker_tls_open(struct worker *w, char why[TLS_WHY]);
-void worker_tls_reload(struct worker *w);
+int worker_tls_reload(struct worker *w, char why[TLS_WHY]);
 
 /* worker_config.c: settings of the coordination (rules are borrowed from w) and of the client side, as the
  * configuration has them; what follows from a changed one; the engine's config_set. */
@@ -138,7 +138,7 @@ int worker_config_set(void *arg, const struct engine_setting *pairs, uint32_t co
  * requirepass is another one: it becomes the default user's password. */
 int worker_acl_open(struct worker *w, char why[ACL_WHY]);
 void worker_acl_turn(struct worker *w);
-void worker_acl_require(struct worker *w);
+int worker_acl_require(struct worker *w, char why[ACL_WHY]);
 void worker_acl_close(struct worker *w);
 
 /* worker_pubsub.c: call the first once the links and the clients are open. */

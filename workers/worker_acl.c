@@ -1,7 +1,6 @@
 /* The users of this worker and how its siblings hear of changes: a counter on the board
  * (shm/board.h). Runs in a worker. */
 #include "base/err.h"
-#include "base/log.h"
 #include "workers/acl/acl_store.h"
 #include "workers/worker.h"
 
@@ -65,24 +64,26 @@ void worker_acl_turn(struct worker *w)
         clients_users_changed(w->clients, NULL);
 }
 
-void worker_acl_require(struct worker *w)
+int worker_acl_require(struct worker *w, char why[ACL_WHY])
 {
-    char why[ACL_WHY] = "";
-    int rc = acl_store_begin(w->acl_store, why);
+    char cause[ACL_WHY] = "";
+    int rc = acl_store_begin(w->acl_store, cause);
 
     if (rc ==
         -ERR_BUSY) /* whoever holds the lock reloads too, and before or after that does this */
-        return;
+        return 0;
     if (rc == 0) {
         bool changed = acl_require(&w->clients->acl, w->conf.security.requirepass, &rc);
-        int ended = acl_store_end(w->acl_store, changed, why);
+        int ended = acl_store_end(w->acl_store, changed, cause);
 
         rc = rc != 0 ? rc : ended;
         clients_users_changed(w->clients, NULL);
     }
     if (rc != 0)
-        log_error("cannot apply the new requirepass, the old password stays in force: %s: %s",
-                  err_text(rc), why);
+        snprintf(why, ACL_WHY,
+                 "cannot apply the new requirepass, the old password stays in force: %.400s",
+                 cause[0] != 0 ? cause : err_text(rc));
+    return rc;
 }
 
 void worker_acl_close(struct worker *w)

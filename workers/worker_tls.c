@@ -1,7 +1,8 @@
 /* The certificates of a worker's ports: read at the start, read again on reload. Runs in a worker;
  * blocks for the files. */
-#include "base/log.h"
 #include "workers/worker.h"
+
+#include <stdio.h>
 
 static int read_files(const struct worker *w, enum tls_role role, enum tls_verify verify,
                       struct tls_context **out, char why[TLS_WHY])
@@ -51,11 +52,13 @@ int worker_tls_open(struct worker *w, char why[TLS_WHY])
     return replace(w, why);
 }
 
-void worker_tls_reload(struct worker *w)
+int worker_tls_reload(struct worker *w, char why[TLS_WHY])
 {
-    char why[TLS_WHY];
+    char reason[TLS_WHY];
+    int rc = replace(w, reason);
 
-    if (replace(w, why) != 0)
-        log_error("reload: the certificates in use stay: %s", why);
+    if (rc != 0)
+        snprintf(why, TLS_WHY, "%s", reason);
     link_set_set_tls(w->links, w->peer_tls);
+    return rc;
 }

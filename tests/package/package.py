@@ -110,6 +110,16 @@ def a_reload_reads_the_configuration_again():
 
 
 @case
+def a_refused_reload_fails_systemctl_and_leaves_the_node_running():
+    host.sh("cp /etc/clockwise/main.conf /root/main.conf; echo nonsense >> /etc/clockwise/main.conf")
+    equal(host.sh(f"systemctl reload {UNIT} 2>/dev/null || echo failed"), "failed")
+    equal(host.unit("ActiveState"), "active")
+    assert "the last reload" in host.sh("clockwise health || true")
+    host.sh(f"cp /root/main.conf /etc/clockwise/main.conf; systemctl reload {UNIT}")
+    assert "the last reload" not in host.sh("clockwise health || true")
+
+
+@case
 def systemd_restarts_a_killed_supervisor():
     host.sh(f"kill -9 {host.supervisor_pid()}")
     restarted_by_systemd()

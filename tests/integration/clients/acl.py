@@ -81,7 +81,7 @@ def rules_are_kept_and_shown_as_redis_shows_them():
 @case
 def wrong_rules_are_refused_whole_in_redis_words():
     wrong = {
-        "blah": "Syntax error", "%Z~x": "Syntax error", "%~x": "Syntax error", "(+get)": "Clockwise has no selectors",
+        "blah": "Syntax error", "%Z~x": "Syntax error", "%~x": "Syntax error", "(+get": "Unmatched parenthesis",
         "+foo": "Unknown command or category name in ACL", "+@foo": "Unknown command or category name in ACL",
         "+config|foo": "Unknown command or category name in ACL",
         "+config|get|x": "Allowing first-arg of a subcommand is not supported",
@@ -285,8 +285,8 @@ def save_and_load_go_through_the_file_whole_or_not_at_all():
                         + "user kept2 on +nonsense\n")
             number = len(saved.splitlines()) - 1 + 3
             equal(error(r, "ACL", "LOAD"),
-                  f"ERR {FILE}:{number}: Unknown command or category name in ACL. WARNING: ACL errors detected, no "
-                  "change to the previously active ACL rules was performed")
+                  f"ERR {FILE}:{number}: word 4, '+nonsense': Unknown command or category name in ACL. "
+                  "WARNING: ACL errors detected, no change to the previously active ACL rules was performed")
             equal(goes("PING"), "PONG")
             with open(FILE, "w") as f:
                 f.write("".join(line + "\n" for line in saved.splitlines() if "user keys" not in line))
@@ -369,11 +369,16 @@ def a_password_set_by_command_may_have_any_bytes():
 
 
 def start(options):
-    """Exit status and last words of a node that does not come up."""
+    """Exit status and last words of a node that does not come up. The check before a start must agree."""
     conf, base = os.path.join(DIR, "node.conf"), free_base(1) + 100
     with open(conf, "w") as f:
         f.write(f"[node]\nport = {base}\nworkers = 1\ndata_dir = {DIR}/data\nruntime_dir = {DIR}/run\n{options}")
     done = subprocess.run([os.path.join(BUILD, "clockwised"), "-c", conf], capture_output=True, text=True, timeout=60)
+    for flag in ("-t", "-T"):
+        check = subprocess.run([os.path.join(BUILD, "clockwised"), flag, "-c", conf], capture_output=True, text=True,
+                               timeout=60)
+        equal((check.returncode, check.stdout), (done.returncode, ""), flag)
+        assert check.stderr.split(": ")[-1] in done.stderr, check.stderr
     return done.returncode, done.stderr
 
 
@@ -390,11 +395,56 @@ def a_reload_names_what_it_takes_back_from_config_set():
     equal(cluster.log(1).count("worker-0: the reload replaced"), 1, "once:")
 
 
+def reload_and_judge():
+    """The exit status and the error of clockwised --reload, and the health afterwards."""
+    done = subprocess.run([os.path.join(BUILD, "clockwised"), "--reload", str(cluster.supervisor(1))],
+                          capture_output=True, text=True, timeout=100)
+    with on(W0) as r:
+        return done.returncode, done.stderr, r("CW.CLUSTER", "health").decode()
+
+
+@case
+def a_mistake_in_the_file_fails_a_reload_and_shows_in_health_until_one_succeeds():
+    with open(FILE) as f:
+        good = f.read()
+    with open(FILE, "w") as f:
+        f.write("user app on >hunter2 +@raed\n")
+    why = f"worker 0: {FILE}:1: word 5, '+@raed': Unknown command or category name in ACL"
+    status, text, health = reload_and_judge()
+    equal((status, text), (1, f"clockwised: the reload failed: {why}\n"))
+    assert health.startswith("DEGRADED") and f"the last reload of node1 failed: {why}" in health, health
+    with open(FILE, "w") as f:
+        f.write(good)
+    status, text, health = reload_and_judge()
+    assert status == 0 and "reload" not in health, (text, health)
+
+
+@case
+def selectors_and_database_rules_hold_in_commands_scripts_and_the_change_stream():
+    with on(W0) as admin:
+        equal(admin("ACL", "SETUSER", "sel", "on", ">p", "db=1,2", "+select", "+eval", "+get", "~*", "(+set",
+                    "+cw.changes", "~s*", "db=1)", "(+set +cw.changes ~t* db=2)"), "OK")
+        equal(admin("ACL", "GETUSER", "sel")[10:13], [b"databases", b"db=1,2", b"selectors"])
+        equal(admin("SELECT", 1), "OK")
+        eventually("database 1 serves", lambda: r_inner(admin, "SET", "t1", "hidden") == "OK")
+        with on(W1, "sel", "p") as r:
+            for words in (("GET", "s1"), ("SELECT", 3)):
+                equal(error(r, *words), "NOPERM No permissions to access database")
+            equal(r("SELECT", 1), "OK")
+            assert error(r, "SET", "t1", "v").startswith("NOPERM")
+            script = "return redis.call('set', ARGV[1], 'shown')"
+            equal(r("EVAL", script, 0, "s1"), "OK")
+            assert "can't access" in error(r, "EVAL", script, 0, "t1")
+            changes = repr(r("CW.CHANGES", 0))
+            assert "shown" in changes and "hidden" not in changes, changes
+        equal(admin("ACL", "DELUSER", "sel"), 1)
+
+
 @case
 def a_file_with_a_mistake_stops_the_start_with_its_line():
     bad = os.path.join(DIR, "bad.acl")
-    for text, why in (("user a on +get\nuser b on blah\n", f"{bad}:2: Syntax error"),
-                      ("\nusr a\n", f"{bad}:2: line should begin with user keyword"),
+    for text, why in (("user a on +get\nuser b on nopass blah\n", f"{bad}:2: word 5, 'blah': Syntax error"),
+                      ("\nusr a\n", f"{bad}:2: word 1, 'usr': line should begin with user keyword"),
                       ("user a on\nuser a on\n", f"{bad}:2: Duplicate user 'a' found")):
         with open(bad, "w") as f:
             f.write(text)

@@ -5,8 +5,8 @@ import os
 import signal
 import subprocess
 
-from lib import BUILD, Cluster, Error, case, equal, eventually, finish, kill
-from lib_node import make_nodes
+from lib import BUILD, Cluster, Error, Redis, case, equal, eventually, finish, kill
+from lib_node import make_nodes, wipe_all
 
 FAST = ["partitions=16", "suspicion_timeout=2s", "probe_interval=300ms"]
 KEYS = 300
@@ -220,11 +220,45 @@ def differing_settings_degrade_but_do_not_hold_up_a_rolling_change():
 
 
 @case
+def a_failed_reload_shows_on_every_member_until_one_succeeds():
+    db2.reload(SEEDS, cluster="secret_file = /nowhere/secret")
+    becomes(db2, 1, "the last reload of db2 failed: ", "/nowhere/secret")
+    becomes(db1, 1, "the last reload of db2 failed: clockwise health there says why")
+    db2.reload(SEEDS)
+    eventually("it is forgotten", lambda: "reload" not in tool(db1, "health")[1])
+
+
+@case
 def a_split_brain_is_named():
     equal(stray.start().serves(1)("SET", "stray", "1"), "OK")
     db1.reload(SEEDS + [stray.seed])
     becomes(db1, 1, f"split brain: db3 ({stray.seed}) runs a different ring")
     equal(tool(db1, "wait", "--timeout", "0")[0], 1)
+
+
+@case
+def one_node_grows_to_three_and_wait_names_those_outside():
+    nodes = [db1, db2, stray]
+    wipe_all(nodes)
+    db1.start(cluster="databases = 2").serves(1)
+    equal(tool(db1, "wait", "--timeout", "60")[0], 0)
+    for database in (0, 1):
+        with Redis(db1.port) as r:
+            equal((r("SELECT", database), r("SET", "old", database)), ("OK", "OK"))
+    db1.stop()
+    for node in nodes:
+        node.start([other.seed for other in nodes], cluster="databases = 2")
+    becomes(db1, 0, "db2 runs outside the ring", "db3 runs outside the ring")
+    status, text = tool(db1, "wait", "--timeout", "60")
+    assert status == 0 and "cluster join db2" in text and "cluster join db3" in text, text
+    db1.cluster("join", "db2")
+    db1.cluster("join", "db3")
+    db1.cluster("commit", db1.cluster("plan").split()[-1])
+    eventually("three members", lambda: tool(db1, "wait", "--timeout", "60") == (0, "OK: 3 of 3 nodes are up\n"))
+    db1.stop()
+    for database in (0, 1):
+        with Redis(db2.port) as r:
+            equal((r("SELECT", database), r("GET", "old")), ("OK", str(database).encode()))
 
 
 finish()

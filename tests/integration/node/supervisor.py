@@ -346,6 +346,33 @@ def a_reload_takes_over_what_may_change():
         node.stop()
 
 
+def ask_for_reload(pid):
+    done = subprocess.run([CLOCKWISED, "--reload", str(pid)], capture_output=True, text=True, timeout=100)
+    return done.returncode, done.stderr
+
+
+@case
+def the_caller_of_a_reload_learns_which_process_has_refused_it():
+    with Node().start() as node:
+        node.configure("[cluster]\nr = 1")
+        equal(ask_for_reload(node.process.pid), (0, ""))
+        equal([node.lines(name)[-1] for name in ("gossipd", "worker-0", "worker-1", "antientropyd")], ["reload 1"] * 4)
+        for name, title in (("gossipd", "gossipd"), ("worker-1", "worker 1"), ("antientropyd", "antientropyd")):
+            node.misbehave(name, "refuse no key")
+            equal(ask_for_reload(node.process.pid), (1, f"clockwised: the reload failed: {title}: no key\n"))
+            node.misbehave(name, "")
+        equal(ask_for_reload(node.process.pid), (0, ""))
+        node.misbehave("worker-0", "die")
+        assert "worker 0: it exited before" in ask_for_reload(node.process.pid)[1]
+        node.configure("nonsense")
+        status, text = ask_for_reload(node.process.pid)
+        assert status == 1 and "node.conf:7: '=' is missing" in text, text
+        node.stop()
+    status, text = ask_for_reload(os.getpid())
+    assert status == 1 and "is not a running clockwised" in text, text
+    equal([ask_for_reload(pid)[0] for pid in ("", "0", "-1", "x")], [2] * 4)
+
+
 @case
 def another_number_of_workers_replays_the_journals_first():
     with Node(workers=2).start() as node:

@@ -35,16 +35,18 @@ static void messages_arrive_as_they_were_sent(void **state)
         {.kind = CONTROL_READY},
         {.kind = CONTROL_STATUS, .text = "replaying journal, 40 %"},
         {.kind = CONTROL_STATUS},
+        {.kind = CONTROL_RELOADED, .token = 7, .text = "cannot read the key"},
         {.kind = CONTROL_PONG, .token = UINT64_MAX}};
     const struct channel_msg from_supervisor[] = {
         {.kind = CONTROL_PING, .token = 1},
         {.kind = CONTROL_RELOAD},
+        {.kind = CONTROL_RELOAD, .token = 7},
         {.kind = CONTROL_DRAIN},
         {.kind = CONTROL_WORKER_UP, .index = 63, .incarnation = 1ull << 61}};
     struct channel_msg got;
 
     (void)state;
-    for (size_t i = 0; i < 4; i++) {
+    for (size_t i = 0; i < 5; i++) {
         assert_int_equal(channel_send(fds[1], &from_child[i]), 0);
         assert_int_equal(channel_receive(fds[0], FROM_CHILD, &got), 1);
         assert_memory_equal(&got, &from_child[i], sizeof got);
