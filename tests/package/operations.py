@@ -87,6 +87,29 @@ def the_entry_script_of_the_image_forms_a_cluster_with_the_settings_of_the_compo
 
 
 @case
+def one_host_with_keys_grows_to_three():
+    print_settings, stage, commit = steps("Grow from one node to three")
+    shipped = db1.read("/etc/clockwise/main.conf")
+    try:
+        db1.sh("systemctl enable --now clockwised@main; " + WAIT)
+        write_keys(db1)
+        assert "partitions = " in db1.sh(print_settings)
+        db1.sh(CREATE_SECRETS)
+        for host in seeds:
+            set_up(host)
+        eventually("wait names both", lambda: re.findall(r"(\w+) runs outside", db1.sh(WAIT)) in (
+            ["db2", "db3"], ["db3", "db2"]))
+        equal(db1.sh(commit.replace("PLAN", plan_id(db1.sh(stage)))).splitlines()[-1], "OK: 3 of 3 nodes are up")
+        db1.sh("systemctl stop clockwised@main")
+        keys_are_there(db2)
+    finally:
+        for host in seeds:
+            host.sh("systemctl disable --now clockwised@main; cd /etc/clockwise\n"
+                    "rm -rf /var/lib/clockwise/main secret password")
+            host.write("/etc/clockwise/main.conf", shipped)
+
+
+@case
 def three_hosts_form_a_cluster_even_if_one_has_run_alone():
     db2.sh("systemctl enable --now clockwised@main; " + WAIT)
     db1.sh(CREATE_SECRETS)
