@@ -168,6 +168,39 @@ static void a_leader_that_sends_no_report_is_known_through_its_followers(void **
     assert_int_equal(seat(0), SEAT_REMOVED);
 }
 
+static void a_link_in_one_direction_elects_nobody(void **state)
+{
+    (void)state;
+    take_down(0);
+    reports[1].unreachable[0] = 1 << 2;
+    assert_int_equal(assess(), SERVICE_CUT);
+}
+
+static bool is_cut_off(uint16_t self)
+{
+    view.self = self;
+    assess();
+    view.self = 0;
+    return health.cut_off;
+}
+
+static void a_node_is_cut_off_only_from_a_leader_that_will_stay(void **state)
+{
+    (void)state;
+    reports[0].unreachable[0] = 1 << 1;
+    reports[3].unreachable[0] = 1 << 0;
+    assert_true(is_cut_off(1) && is_cut_off(3));
+    assert_false(is_cut_off(0) || is_cut_off(2));
+    reports[0].problems = REPORT_STALLED;
+    assert_false(is_cut_off(1));
+    reports[0].problems = 0;
+    reports[2].unreachable[0] = 1 << 0;
+    assert_false(is_cut_off(1));
+    reports[2].unreachable[0] = 0;
+    arrived[0] = NULL;
+    assert_false(is_cut_off(3));
+}
+
 static void databases_are_listed_as_ranges(void **state)
 {
     char text[GROUP_LIST_TEXT];
@@ -191,6 +224,8 @@ int main(void)
         TEST(a_group_moves_until_its_voters_are_the_wanted_nodes),
         TEST(a_majority_needs_links_and_usable_rows),
         TEST(a_leader_that_sends_no_report_is_known_through_its_followers),
+        TEST(a_link_in_one_direction_elects_nobody),
+        TEST(a_node_is_cut_off_only_from_a_leader_that_will_stay),
         TEST(databases_are_listed_as_ranges),
     };
 
