@@ -29,10 +29,12 @@
 #define PROTOCOL_PIECES 5 /* the first version that logs and sends a large reply in pieces */
 
 /* The first version in which a group's members report their clocks and slow disks, and its time may step back. */
-#define PROTOCOL_GROUP_TIME    6
+#define PROTOCOL_GROUP_TIME 6
+
 #define PROTOCOL_SELECTORS     6 /* the first version with ACL selectors in a script's request */
 #define PROTOCOL_MUTE          6 /* the first version in which a PONG says that answers are lost */
 #define PROTOCOL_RELOAD_REPORT 6 /* the first version with REPORT_RELOAD_FAILED */
+#define PROTOCOL_FOUNDED_RING  6 /* the first version whose ring names the founding of the groups */
 
 struct protocol_range {
     uint8_t oldest, newest;

@@ -49,6 +49,27 @@ uint32_t groups_replicas_held(struct gossipd *g)
     return held;
 }
 
+void groups_warn_of_keys(const struct gossipd *g)
+{
+    const char *dir = g->conf.node.data_dir;
+
+    if (group_store_has_keys(dir))
+        log_error("%s/groups still holds keys that this node could not hand off: keep that "
+                  "directory",
+                  dir);
+}
+
+bool groups_are_lost(const struct gossipd *g)
+{
+    return founding_is_lost(&g->groups->founding);
+}
+
+void groups_force(struct gossipd *g)
+{
+    founding_force(&g->groups->founding, rand_id() | 1);
+    groups_wake(g);
+}
+
 /* ---- jobs, on the background thread ---- */
 
 static int create_replicas(const char *data_dir, const struct founding_job *job)
@@ -272,6 +293,12 @@ bool groups_describe(const struct gossipd *g, char *text, size_t size)
     if (founding_id(&g->groups->founding) != 0) {
         snprintf(text, size, "bootstrapped");
         return true;
+    }
+    if (founding_is_lost(&g->groups->founding)) {
+        snprintf(text, size,
+                 "all former members were removed at once, and may have held keys. Start one of "
+                 "them, or see clockwise cluster force-recover");
+        return false;
     }
     for (unsigned why = FOUNDING_WAITS_PROTOCOL; why <= FOUNDING_WAITS_ANSWER; why++) {
         if (name_members(g, (enum founding_wait)why, names, sizeof names) > 0) {

@@ -37,6 +37,13 @@ bool groups_hold_ring(const struct gossipd *g);
 /* The number of replicas that this node's workers still have, or may have. */
 uint32_t groups_replicas_held(struct gossipd *g);
 
+/* Log an error if a replica on this node holds keys. It blocks, so call it only before an exit. */
+void groups_warn_of_keys(const struct gossipd *g);
+
+/* See founding_is_lost() and founding_force(). */
+bool groups_are_lost(const struct gossipd *g);
+void groups_force(struct gossipd *g);
+
 /* Are the groups founded? If not, `text` says what the founding waits for, and names the members:
  * "waiting for db3 to speak protocol 3". founding_waits_for() gives the reason for each member. */
 bool groups_describe(const struct gossipd *g, char *text, size_t size);

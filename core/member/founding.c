@@ -54,19 +54,46 @@ static bool takes_part(const struct founding *f, uint16_t member)
     return member < r->count && !r->left[member] && r->going[member] != MEMBER_GONE;
 }
 
+/* The ring also lists its former members. */
 static uint16_t index_of(const struct founding *f, const struct node_id *id)
 {
     const struct member_ring *r = &f->members->ring;
 
     for (uint16_t i = 0; i < r->count; i++)
-        if (takes_part(f, i) && node_id_equal(&r->id[i], id))
+        if (node_id_equal(&r->id[i], id))
             return i;
     return RING_NO_OWNER;
 }
 
+/* RING_NO_OWNER unless this node takes part. */
 static uint16_t own_index(const struct founding *f)
 {
-    return index_of(f, &f->members->row[0].m.id);
+    uint16_t member = index_of(f, &f->members->row[0].m.id);
+
+    return takes_part(f, member) ? member : RING_NO_OWNER;
+}
+
+/* Can another member, present or former, answer now? */
+static bool can_answer(const struct founding *f, uint16_t member)
+{
+    const struct member_row *row = member < f->members->ring.count ? row_of(f, member) : NULL;
+
+    return row != NULL && row != &f->members->row[0] && row->m.state < MEMBER_FAULTY &&
+           row->m.protocol >= PROTOCOL_GROUPS &&
+           (takes_part(f, member) || !COORD_BUG(FOUNDING_FORMER_IGNORED));
+}
+
+static bool owes_answer(const struct founding *f, uint16_t member)
+{
+    return can_answer(f, member) && !f->peer[member].answered;
+}
+
+static bool all_answered(const struct founding *f)
+{
+    for (uint16_t i = 0; i < f->members->ring.count; i++)
+        if (owes_answer(f, i))
+            return false;
+    return true;
 }
 
 static uint16_t coordinator(const struct founding *f)
@@ -169,6 +196,62 @@ static void promise(struct founding *f, const struct founding_record *attempt)
     f->nonce = random_id(f);
 }
 
+/* ---- what the ring says ---- */
+
+/* Every owner was a member when a record was published, or has joined members that had it. */
+static bool removes_all_witnesses(const struct founding *f)
+{
+    const struct member_ring *r = &f->members->ring;
+
+    for (uint32_t p = 0; p < 1u << r->q_bits; p++) {
+        const struct member_row *row = row_of(f, r->owner[p]);
+
+        if (takes_part(f, r->owner[p]) || (row != NULL && row->m.protocol < PROTOCOL_GROUPS))
+            return false;
+    }
+    return true;
+}
+
+static void mark_ring(struct founding *f)
+{
+    struct membership *m = f->members;
+    struct member_founding mark = m->ring.founding;
+
+    if (m->ring.epoch == 0 || founding_is_foreign(f))
+        return;
+    const struct founding_saved *best =
+        f->saved.stage == FOUNDING_PUBLISHED ? &f->saved : &f->learned;
+
+    if (best->stage == FOUNDING_PUBLISHED && !COORD_BUG(FOUNDING_RING_UNMARKED))
+        mark = (struct member_founding){best->record.id, best->record.databases};
+    else if (mark.id == 0 && removes_all_witnesses(f) && !COORD_BUG(FOUNDING_NO_WITNESS))
+        mark.id = MEMBER_FOUNDING_UNKNOWN;
+    if (mark.id == m->ring.founding.id)
+        return;
+    m->ring.founding = mark;
+    m->host.changed(m->host.arg, MEMBER_CHANGED_RING);
+}
+
+static bool may_found(const struct founding *f)
+{
+    return is_undecided(f) && f->members->ring.founding.id == 0;
+}
+
+bool founding_is_lost(const struct founding *f)
+{
+    return f->members->ring.founding.id == MEMBER_FOUNDING_UNKNOWN && is_current(f, &f->ring) &&
+           is_undecided(f) && all_answered(f);
+}
+
+void founding_force(struct founding *f, uint64_t id)
+{
+    ASSERT(founding_is_lost(f) && id % 2 == 1);
+    f->learned = (struct founding_saved){
+        .stage = FOUNDING_PUBLISHED,
+        .record = {.id = id, .epoch = f->ring.epoch, .databases = f->databases}};
+    mark_ring(f);
+}
+
 /* ---- whom it waits for ---- */
 
 static bool has_reached(const struct founding *f, uint16_t member, uint8_t stage)
@@ -218,8 +301,13 @@ static bool all_reached(const struct founding *f, uint8_t stage)
 
 enum founding_wait founding_waits_for(const struct founding *f, uint16_t member)
 {
-    if (founding_id(f) != 0 || !takes_part(f, member))
+    if (founding_id(f) != 0)
         return FOUNDING_WAITS_NOT;
+    if (!takes_part(f, member) || (is_undecided(f) && !may_found(f))) {
+        bool asks = is_undecided(f) && (coordinates(f) || !may_found(f));
+
+        return asks && owes_answer(f, member) ? FOUNDING_WAITS_ANSWER : FOUNDING_WAITS_NOT;
+    }
     if (obstacle(f, member) != FOUNDING_WAITS_NOT || !all_ready(f))
         return obstacle(f, member);
     uint8_t stage = f->saved.stage != FOUNDING_NONE ? FOUNDING_ACCEPTED
@@ -270,12 +358,9 @@ static void send_state(struct founding *f, const struct member_row *to, uint64_t
 
 static bool ask(struct founding *f, uint16_t member)
 {
-    const struct member_row *row = takes_part(f, member) ? row_of(f, member) : NULL;
-
-    if (row == NULL || row == &f->members->row[0] || row->m.state >= MEMBER_FAULTY ||
-        row->m.protocol < PROTOCOL_GROUPS)
+    if (!can_answer(f, member))
         return false;
-    send_state(f, row, f->peer[member].nonce, false);
+    send_state(f, row_of(f, member), f->peer[member].nonce, false);
     return true;
 }
 
@@ -330,17 +415,34 @@ static bool decode_voters(const struct founding *f, struct slice in, struct foun
     return at == in.len;
 }
 
-static void learn(struct founding *f, const struct node_id *sender,
-                  const struct founding_saved *theirs)
+static void learn(struct founding *f, const struct founding_saved *theirs)
 {
-    if (f->saved.stage == FOUNDING_PUBLISHED) {
-        if (theirs->stage == FOUNDING_PUBLISHED && theirs->record.id != f->saved.record.id)
-            f->rival = *sender;
-    } else if (theirs->record.databases != f->databases) {
+    if (f->saved.stage == FOUNDING_PUBLISHED)
+        return;
+    if (theirs->record.databases != f->databases)
         f->host.refuse(f->host.arg, FOUNDING_OTHER_DATABASES, &theirs->record);
-    } else if (supersedes(theirs, &f->learned)) {
+    else if (supersedes(theirs, &f->learned))
         f->learned = *theirs;
-    }
+}
+
+/* A record from outside the members that take part. It must not compete with another that they may be publishing. */
+static void learn_published(struct founding *f, const struct founding_record *record)
+{
+    const struct founding_saved theirs = {.stage = FOUNDING_PUBLISHED, .record = *record};
+
+    if (f->saved.stage == FOUNDING_NONE ? !is_saving(f) : f->saved.record.id == record->id)
+        learn(f, &theirs);
+}
+
+static void learn_from_ring(struct founding *f)
+{
+    const struct member_founding *mark = &f->members->ring.founding;
+
+    if (member_founding_is_known(mark) && f->saved.stage != FOUNDING_PUBLISHED &&
+        f->learned.stage != FOUNDING_PUBLISHED && all_answered(f))
+        learn_published(f, &(struct founding_record){.id = mark->id,
+                                                     .epoch = f->ring.epoch,
+                                                     .databases = mark->databases});
 }
 
 /* The coordinator of this node's ring asks for a promise, or orders the creation of the replicas. */
@@ -350,7 +452,7 @@ static int join_attempt(struct founding *f, const struct founding_record *attemp
     if (COORD_BUG(FOUNDING_SECOND_RECORD) && f->saved.stage == FOUNDING_ACCEPTED && !f->busy &&
         attempt->id != f->saved.record.id)
         f->saved = f->learned = (struct founding_saved){0};
-    if (!is_undecided(f) || attempt->databases != f->databases)
+    if (!may_found(f) || attempt->databases != f->databases)
         return 0;
     if (attempt->id != f->attempt.id)
         promise(f, attempt);
@@ -384,8 +486,17 @@ static int take_state(struct founding *f, uint16_t member, const struct gossip_F
     if (g->id != p->id || g->stage > p->stage)
         p->stage = g->stage;
     p->id = g->id;
+    p->answered = true;
+    if (!takes_part(f, member)) {
+        if (g->stage == FOUNDING_PUBLISHED && !COORD_BUG(FOUNDING_FORMER_IGNORED))
+            learn_published(f, &theirs.record);
+        return 0;
+    }
+    if (g->stage == FOUNDING_PUBLISHED && f->saved.stage == FOUNDING_PUBLISHED &&
+        g->id != f->saved.record.id)
+        f->rival = f->members->ring.id[member];
     if (g->stage >= FOUNDING_ACCEPTED)
-        learn(f, &f->members->ring.id[member], &theirs);
+        learn(f, &theirs);
     else if (g->stage != FOUNDING_NONE && member == coordinator(f) && own_index(f) != RING_NO_OWNER)
         return join_attempt(f, &theirs.record, g->voters);
     return 0;
@@ -493,10 +604,13 @@ static void start_due_job(struct founding *f)
         start_job(f, FOUNDING_DROP, &(struct founding_saved){0});
         return;
     }
-    if (is_silent(f) || own_index(f) == RING_NO_OWNER)
+    if (is_silent(f) || index_of(f, &f->members->row[0].m.id) == RING_NO_OWNER)
         return;
     const struct founding_saved next = next_saved(f);
 
+    /* A former member needs the id to hand its replicas over. */
+    if (own_index(f) == RING_NO_OWNER && next.stage != FOUNDING_PUBLISHED)
+        return;
     if (!same_saved(&next, &f->saved))
         start_job(f, FOUNDING_SAVE, &next);
     else if (is_undecided(f) && f->has_voters && f->attempt_stage == FOUNDING_PROMISED)
@@ -505,9 +619,17 @@ static void start_due_job(struct founding *f)
 
 /* ---- the coordinator ---- */
 
+static bool all_former_answered(const struct founding *f)
+{
+    for (uint16_t i = 0; i < f->members->ring.count; i++)
+        if (!takes_part(f, i) && owes_answer(f, i))
+            return false;
+    return true;
+}
+
 static void coordinate(struct founding *f)
 {
-    if (f->attempt_stage == FOUNDING_NONE && all_ready(f)) {
+    if (f->attempt_stage == FOUNDING_NONE && all_ready(f) && all_former_answered(f)) {
         promise(f, &(struct founding_record){
                        .id = random_id(f), .epoch = f->ring.epoch, .databases = f->databases});
         f->send_at_us = 0;
@@ -526,7 +648,10 @@ uint64_t founding_step(struct founding *f, uint64_t now_us)
     uint64_t next_us = now_us + f->members->conf.probe_interval_us;
 
     follow_ring(f);
-    if (!is_silent(f) && coordinates(f) && is_undecided(f))
+    mark_ring(f);
+    if (!is_silent(f))
+        learn_from_ring(f);
+    if (!is_silent(f) && coordinates(f) && may_found(f))
         coordinate(f);
     if (!f->busy && now_us >= f->job_at_us)
         start_due_job(f);

@@ -17,6 +17,15 @@
  * and a member creates replicas only for a message that echoes its nonce. The nonce is never stored, and
  * changes with each promise. So neither a restored disk nor a delayed message repeats a creation.
  *
+ * One plan can remove every member that has the record. These rules keep the new members from founding again:
+ *
+ *   1. Members that have left or are being removed still pass on a published record. The coordinator begins
+ *      no attempt until each of them has answered or is faulty.
+ *   2. The ring names the published record (struct member_founding), and no attempt begins in such a ring.
+ *      A member takes the record from the ring if all live members have answered without one.
+ *   3. A ring that removes all its owners at once and names no record is marked MEMBER_FOUNDING_UNKNOWN, and no
+ *      attempt begins in it either. Only a former member's record or founding_force() ends that state.
+ *
  * A node that founded its groups alone drops its record if it is then taken into another ring. If those
  * groups hold keys, it refuses that ring instead. */
 #ifndef CLOCKWISE_CORE_MEMBER_FOUNDING_H
@@ -85,6 +94,7 @@ struct founding_peer {
     uint64_t nonce; /* 0: nothing yet */
     uint64_t id;
     uint8_t stage, databases;
+    bool answered; /* in this ring */
 };
 
 struct founding {
@@ -134,6 +144,13 @@ uint64_t founding_id(const struct founding *f);
 /* Has this node founded its groups alone, and is now in another ring? Until FOUNDING_DROP has succeeded, the
  * host neither saves nor publishes that ring. So a node that refuses it can still run alone. */
 bool founding_is_foreign(const struct founding *f);
+
+/* May the cluster have had groups, although no live member has their record? */
+bool founding_is_lost(const struct founding *f);
+
+/* Publish a new record in place of a lost one. Its groups have no voters, so each needs a forced recovery.
+ * `id` must be odd. */
+void founding_force(struct founding *f, uint64_t id);
 
 /* The id of a first voter. Never 0. */
 uint64_t founding_voter(uint64_t id, const struct node_id *node, uint32_t group);

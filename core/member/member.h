@@ -108,6 +108,22 @@ struct member_version {
     struct node_id proposer;
 };
 
+/* What a ring says about the cluster's linearizable databases (core/member/founding.h). It is no part of the
+ * ring's version, and passes from each document to the next. */
+struct member_founding {
+    uint64_t
+        id; /* of the published record, MEMBER_FOUNDING_UNKNOWN, or 0 if none is known to exist */
+    uint8_t databases;
+};
+
+/* All members that would know of a founding were removed at once. Real IDs are odd. */
+#define MEMBER_FOUNDING_UNKNOWN 2
+
+static inline bool member_founding_is_known(const struct member_founding *f)
+{
+    return f->id != 0 && f->id != MEMBER_FOUNDING_UNKNOWN;
+}
+
 struct member_ring {
     uint64_t epoch; /* 0: none yet */
     struct node_id proposer;
@@ -124,6 +140,7 @@ struct member_ring {
     struct member_version history[MEMBER_HISTORY]; /* the versions before, newest first */
     struct ring_change change[LIMIT_STAGED];       /* what was committed last, */
     struct member_version changed;                 /* with which version */
+    struct member_founding founding;
 };
 
 /* A node that serves as a separate store under this cluster's name: core/member/member_split.h. */

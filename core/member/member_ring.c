@@ -99,7 +99,9 @@ struct gossip member_ring_message(const struct membership *m, struct member_ring
                    .changed = r->changed.epoch,
                    .changed_by = slice_of(r->changed.proposer.b, NODE_ID_BYTES),
                    .written_off = slice_of(r->written_off, r->count),
-                   .db0_linearizable = m->conf.db0_linearizable},
+                   .db0_linearizable = m->conf.db0_linearizable,
+                   .founding = r->founding.id,
+                   .databases = r->founding.databases},
     };
 }
 
@@ -154,9 +156,9 @@ static bool sound(const struct gossip_RING *g, size_t q)
            (g->going.len == 0 || g->going.len == count) &&
            (g->weights.len == 0 || g->weights.len == 2 * count) &&
            (g->written_off.len == 0 || g->written_off.len == count) &&
-           member_sound_history(g->history) && member_read_changes(g->changes, list) >= 0 &&
-           sound_table(g, g->owner, q) && (g->next.len == 0 || sound_table(g, g->next, q)) &&
-           sound_members(g, q);
+           g->databases <= LIMIT_DATABASES && member_sound_history(g->history) &&
+           member_read_changes(g->changes, list) >= 0 && sound_table(g, g->owner, q) &&
+           (g->next.len == 0 || sound_table(g, g->next, q)) && sound_members(g, q);
 }
 
 unsigned member_versions(const struct member_ring *r, struct member_version *out)
@@ -245,6 +247,11 @@ static void take_document(struct member_ring *r, const struct gossip_RING *g)
     r->changed.epoch = g->changed;
     if (g->changed_by.len == NODE_ID_BYTES)
         memcpy(r->changed.proposer.b, g->changed_by.data, NODE_ID_BYTES);
+
+    const struct member_founding theirs = {.id = g->founding, .databases = g->databases};
+
+    if (r->founding.id == 0 || member_founding_is_known(&theirs))
+        r->founding = theirs;
 }
 
 /* The setting in which a ring contradicts this node's configuration, as a sentence; or NULL. */

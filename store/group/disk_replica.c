@@ -201,7 +201,8 @@ static bool puts_key(struct slice effects)
     struct data_effect effect;
 
     while (data_effects_next(&effects, &effect) == 0)
-        if (effect.kind == DATA_EFFECT_PUT && effect.row.key.data[0] == DATA_SPACE_EPOCH)
+        if (effect.kind == DATA_EFFECT_PUT && (effect.row.key.data[0] == DATA_SPACE_EPOCH ||
+                                               effect.row.key.data[0] == DATA_SPACE_LEASES))
             return true;
     return false;
 }
@@ -550,7 +551,7 @@ static uint64_t advance_idle(struct disk_replica *r, uint64_t now_us)
     disk_log_evict(&r->log, applied, 0);
     if (r->log.has_keys && applied >= r->rows->flushed.complete &&
         disk_rows_get(r->rows, slice_of(&state_key, 1), &value) == 0 &&
-        data_row_decode_state(value, &state) == 0 && state.keys == 0)
+        data_row_decode_state(value, &state) == 0 && state.keys == 0 && state.leases == 0)
         r->log.has_keys = false;
     return DISK_NEVER;
 }

@@ -35,7 +35,8 @@ struct node {
     struct disk disk, snapshot;
     struct buf ring; /* as saved */
     struct member_version saved_ring;
-    unsigned seeds; /* one bit for each node */
+    uint64_t saved_mark; /* of that ring */
+    unsigned seeds;      /* one bit for each node */
     uint8_t databases;
     bool damaged; /* it has lost files under its present node id */
     const struct founding_job *job;
@@ -68,6 +69,8 @@ struct world {
     struct voter voter[VOTERS];
     unsigned voter_count, jobs_done;
     uint64_t published; /* the cluster's id */
+    bool unmarked;      /* nodes with keys send rings as protocol 5 does: without the founding */
+    bool forced;        /* an administrator has given up the groups */
     unsigned stranger;  /* the node that may found groups of its own; NODES: none */
     const char *failure;
     struct ring_view view;
@@ -217,6 +220,7 @@ static void save_ring(struct node *n)
     buf_clear(&n->ring);
     member_tell_all(m, kit_append, &n->ring);
     n->saved_ring = (struct member_version){m->ring.epoch, m->ring.proposer};
+    n->saved_mark = m->ring.founding.id;
 }
 
 /* ---- the host ---- */
@@ -226,7 +230,7 @@ static void host_start_job(void *arg, const struct founding_job *job)
     struct node *n = arg;
 
     if (job->saved.stage == FOUNDING_PUBLISHED && job->saved.alone.epoch == 0 &&
-        n->disk.saved.stage != FOUNDING_PUBLISHED && n->world->published == 0)
+        !n->world->forced && n->disk.saved.stage != FOUNDING_PUBLISHED && n->world->published == 0)
         check_first_publication(n->world, &kit_of(n)->m.ring, job->saved.record.id);
     n->job = job;
     n->job_us = n->world->kit.now_us + draw(n->world, n->world->job_us);
@@ -316,10 +320,12 @@ static void tick(struct world *w)
             finish_job(n);
         if (!k->up)
             continue;
-        if (k->m.ring.epoch != n->saved_ring.epoch ||
+        if (k->m.ring.epoch != n->saved_ring.epoch || k->m.ring.founding.id != n->saved_mark ||
             !node_id_equal(&k->m.ring.proposer, &n->saved_ring.proposer))
             save_ring(n);
         founding_step(&n->founding, w->kit.now_us);
+        if (w->unmarked && n->disk.keys)
+            kit_of(n)->m.ring.founding = (struct member_founding){0};
         check_published(n);
     }
 }
@@ -618,6 +624,136 @@ static void seedless_node_is_wiped(struct world *w)
             "a node that has refused a cluster cannot run alone");
 }
 
+/* ---- plans of any size ---- */
+
+/* gossipd completes a change when the data is copied. Here no data exists. */
+static void complete_change(struct world *w)
+{
+    static const uint8_t copied[1 << 3] = {STEP_SURE, STEP_SURE, STEP_SURE, STEP_SURE,
+                                           STEP_SURE, STEP_SURE, STEP_SURE, STEP_SURE};
+
+    for (uint64_t steps = draw(w, 2) ? 0 : 40; steps > 0 && w->failure == NULL; steps--) {
+        for (unsigned i = 0; i < NODES; i++) {
+            struct membership *m = &w->kit.node[i].m;
+
+            if (!w->kit.node[i].up)
+                continue;
+            member_view(m, &w->view);
+            if (member_change_step(m, &w->view, copied))
+                member_change_tell(m);
+        }
+        run(w, SECOND / 10);
+    }
+}
+
+/* Node `by` replaces the first `count` of `members` old nodes by the nodes that follow those. */
+static bool replace_nodes(struct world *w, unsigned by, unsigned members, unsigned count,
+                          bool may_leave)
+{
+    struct ring_change list[2 * NODES];
+    struct member_plan plan;
+    uint32_t length = 0;
+    uint64_t how = draw(w, may_leave ? 4 : 3);
+
+    for (unsigned i = 0; i < count; i++) {
+        const struct node_id *old = &w->kit.node[i].self.id;
+        const struct node_id *new = &w->kit.node[members + i].self.id;
+
+        if (how < 2) {
+            list[length++] = (struct ring_change){.kind = RING_REPLACE, .node = *old, .with = *new};
+            continue;
+        }
+        list[length++] = (struct ring_change){.kind = RING_JOIN, .node = *new};
+        list[length++] =
+            (struct ring_change){.kind = how == 2 ? RING_REMOVE : RING_LEAVE, .node = *old};
+    }
+    return member_commit_list(&w->kit.node[by].m, list, length, &plan) == 0;
+}
+
+/* Start a founded cluster and as many spare nodes. The first of those may hear of the ring before the founding. */
+static unsigned start_with_spares(struct world *w)
+{
+    unsigned members = 1 + (unsigned)draw(w, NODES / 2);
+
+    start_cluster(w, members);
+    if (draw(w, 2))
+        start(w, members);
+    require_founded(w, 0);
+    for (unsigned i = 0; i < members; i++)
+        w->node[i].disk.keys = true;
+    w->loss = draw(w, 2) ? 0 : 1000000;
+    for (unsigned i = members; i < 2 * members; i++)
+        if (!w->kit.node[i].up)
+            start(w, i);
+    run(w, 5 * SECOND);
+    return members;
+}
+
+/* One plan replaces up to all nodes. The old ones run an older release, or die, or both. */
+static void nodes_are_replaced(struct world *w)
+{
+    w->unmarked = draw(w, 2);
+    unsigned members = start_with_spares(w);
+    unsigned count = draw(w, 2) ? members : 1 + (unsigned)draw(w, members);
+    bool die = count == members && draw(w, 2);
+
+    REQUIRE(w, replace_nodes(w, draw(w, 2) && !die ? 0 : members, members, count, !die),
+            "a plan is refused");
+    for (unsigned i = 0; die && i < members; i++)
+        stop(w, i);
+    run(w, draw(w, 20 * SECOND));
+    complete_change(w);
+    heal(w);
+    for (unsigned i = members; i < members + count && draw(w, 2); i++) {
+        stop(w, i);
+        start(w, i);
+    }
+    run(w, 30 * SECOND);
+    if (founding_is_lost(&w->node[members].founding)) {
+        REQUIRE(w, die, "the record counts as lost although its holders run");
+        if (draw(w, 2)) {
+            w->forced = true;
+            founding_force(&w->node[members].founding, w->published = 7);
+        } else {
+            start(w, (unsigned)draw(w, members));
+        }
+    }
+    require_founded(w, members);
+}
+
+/* The ring alone remembers the founding, after all members have lost their record and their replicas. */
+static void all_records_are_lost(struct world *w)
+{
+    unsigned members = 1 + (unsigned)draw(w, 3);
+
+    start_cluster(w, members);
+    require_founded(w, 0);
+    run(w, SECOND);
+    for (unsigned i = 0; i < members; i++) {
+        stop(w, i);
+        w->node[i].disk = (struct disk){0};
+        w->node[i].damaged = true;
+    }
+    start_cluster(w, members);
+    require_founded(w, 0);
+}
+
+/* Releases before protocol 6 leave the founding out of their ring, and do not learn it from former members. */
+static void old_nodes_cannot_replace_all(struct world *w)
+{
+    for (unsigned i = 0; i < NODES; i++) {
+        w->kit.node[i].self.protocol = PROTOCOL_FOUNDED_RING - 1;
+        w->kit.node[i].self.protocol_oldest = PROTOCOL_OLDEST;
+    }
+    unsigned members = start_with_spares(w);
+    const struct ring_change change = {
+        .kind = RING_REPLACE, .node = w->kit.node[0].self.id, .with = w->kit.node[members].self.id};
+    struct member_plan plan;
+
+    REQUIRE(w, (member_commit_list(&w->kit.node[0].m, &change, 1, &plan) == 0) == (members > 1),
+            "older nodes may replace some members, but not all");
+}
+
 static const char *run_scenario(void (*scenario)(struct world *w), uint64_t seed)
 {
     static struct world world;
@@ -659,6 +795,9 @@ bool founding_check(uint64_t seed, unsigned runs)
         {"other databases", other_databases, 1},
         {"one node grows to three", start_alone_and_grow, 1},
         {"seedless node is wiped", seedless_node_is_wiped, 1},
+        {"nodes are replaced", nodes_are_replaced, 5},
+        {"all records are lost", all_records_are_lost, 1},
+        {"old nodes cannot replace all", old_nodes_cannot_replace_all, 1},
     };
 
     for (size_t i = 0; i < sizeof scenarios / sizeof scenarios[0]; i++) {

@@ -80,7 +80,7 @@ def no_fault_founds_the_groups_twice_or_stalls_the_founding():
 def injected_founding_bugs_are_found():
     for bug in ("STALE_ECHO", "NO_PROMISES", "NO_REPLICAS", "PUBLISHED_EARLY", "SECOND_RECORD"):
         found("FOUNDING_" + bug, "--founding", "50")
-    for bug in ("SKIPS_OLD", "KEEPS_OWN", "DROPS_KEYS"):
+    for bug in ("SKIPS_OLD", "KEEPS_OWN", "DROPS_KEYS", "FORMER_IGNORED", "RING_UNMARKED", "NO_WITNESS"):
         found("FOUNDING_" + bug, "--founding", "10")
 
 
