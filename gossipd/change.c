@@ -98,6 +98,7 @@ static bool still_held(struct gossipd *g, struct burden *out)
 
 static _Noreturn void refuse_spent_id(struct gossipd *g, const char *how)
 {
+    groups_warn_of_keys(g);
     child_status(&g->child, "this node %s", how);
     child_give_up(&g->child, CHILD_EXIT_REFUSED,
                   "this node %s, and its node ID cannot be reused. To join again, start with an "
@@ -120,6 +121,7 @@ static _Noreturn void leave(struct gossipd *g)
 
     if (rc != 0)
         log_warn("cannot write %s/" LEFT_NAME ": %s", g->conf.node.data_dir, err_text(rc));
+    groups_warn_of_keys(g);
     log_notice("this node has left the ring and handed off all its data: shutting down");
     child_status(&g->child, "left the ring");
     exit(CHILD_EXIT_LEFT);
@@ -147,7 +149,8 @@ static bool waits_for_groups(struct gossipd *g)
     return true;
 }
 
-/* A member that has left stays until nothing is owed by it any more; one that was removed goes. */
+/* A member that has left stays until nothing is owed by it any more; one that was removed goes. A node that was
+ * replaced while it ran stays too, because its hints may be the only copies of some writes. */
 static void look_at_self(struct gossipd *g)
 {
     struct change_watch *c = &g->watch;
@@ -156,17 +159,23 @@ static void look_at_self(struct gossipd *g)
     uint64_t now = loop_now_us(g->loop);
     struct burden held = {0};
 
+    if (self < r->count && !r->left[self])
+        c->replaced_alive =
+            r->going[self] == MEMBER_GONE && !r->written_off[self] &&
+            (c->replaced_alive || ring_change_replaces(r->change, r->change_count, &r->id[self]));
     if (self == RING_NO_OWNER || self >= r->count || !r->left[self] || waits_for_groups(g)) {
         c->drained_us = 0;
         return;
     }
-    if (r->going[self] == MEMBER_GONE)
+    bool drained = c->drained_us != 0 && now > c->drained_us + DRAINED_US;
+
+    if (r->going[self] == MEMBER_GONE && (!c->replaced_alive || drained))
         refuse_spent_id(g, "was removed from the ring by an administrator");
     if (!workers_follow(g) || !still_held(g, &held) || held.hints + held.vnodes > 0)
         c->drained_us = 0;
     else if (c->drained_us == 0)
         c->drained_us = now;
-    else if (now > c->drained_us + DRAINED_US)
+    else if (drained)
         leave(g);
     child_status(&g->child, "has left the ring; %llu hints and %u vnodes to hand off",
                  (unsigned long long)held.hints, held.vnodes);

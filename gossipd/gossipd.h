@@ -36,6 +36,7 @@ struct change_watch {
     uint64_t not_removed;          /* whom auto_remove_after cannot remove, hashed; 0: nobody */
     uint64_t drained_us;           /* since when it has nothing left to give; 0: it has */
     uint64_t held_said_us;         /* when to log next that it waits for its groups; 0: not set */
+    bool replaced_alive;           /* a plan replaces this node while it runs */
     uint64_t look_us;              /* when to look next at what others have done */
     bool waits;                    /* until the workers act by that */
     struct loop_timer timer;

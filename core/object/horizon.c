@@ -115,12 +115,10 @@ static unsigned count_missing(const struct horizon *h, const struct ring_view *v
     unsigned missing = 0, waited_for = 0;
 
     for (uint8_t i = 0; i < list->primaries; i++) {
-        const struct member *m = &view->members[list->member[i]];
-
         if (has_from(h, view, list->member[i], since_ms))
             continue;
         missing++;
-        waited_for += m->going != MEMBER_GONE && m->state != MEMBER_LEFT;
+        waited_for += ring_change_awaits(view, list, i);
     }
     return waited_for > 0 ? missing : 0;
 }
@@ -137,8 +135,8 @@ bool horizon_filled(const struct horizon *h, const struct ring_view *view,
         bool here = has_from(h, view, old->member[i], since_ms);
 
         have += here;
-        if (!here && m->going != MEMBER_GONE && m->state != MEMBER_LEFT &&
-            m->state != MEMBER_FAULTY && !COORD_BUG(FILLED_BY_ONE))
+        if (!here && ring_change_awaits(view, old, i) && m->state != MEMBER_FAULTY &&
+            !COORD_BUG(FILLED_BY_ONE))
             return false;
     }
     for (uint8_t n = 0; n <= LIMIT_REPLICAS; n++)

@@ -90,7 +90,7 @@ bool horizon_complete(const struct horizon *h, const struct ring_view *view,
 
 /* In a change of the ring: has the vnode of a member of the next list agreed, later than since_ms, with
  * every other primary of the old list that is not faulty, and of each list that changes with all but so many
- * as may be unheard of (core/ring/ring_change.h)? Those that never come back are not waited for, but count as long as
+ * as may be unheard of (core/ring/ring_change.h)? Those that ring_change_awaits() excludes are not waited for, but count as long as
  * any other is: a write may be left with that one alone. At least one agreement, or being an old primary itself,
  * is needed, unless all of them were written off. */
 bool horizon_filled(const struct horizon *h, const struct ring_view *view,

@@ -72,6 +72,19 @@ bool ring_change_is_lost(const struct ring_view *v, const struct ring_walk *old)
     return old->primaries > 0;
 }
 
+bool ring_change_awaits(const struct ring_view *v, const struct ring_walk *old, uint8_t place)
+{
+    ASSERT(place < old->primaries);
+    const struct member *m = &v->members[old->member[place]];
+    unsigned gone = 0;
+
+    if (m->going != MEMBER_GONE || m->state == MEMBER_LEFT)
+        return is_heeded(m);
+    for (uint8_t i = 0; i < old->primaries; i++)
+        gone += v->members[old->member[i]].going == MEMBER_GONE;
+    return gone > 1 && !m->written_off && !COORD_BUG(REPLACED_NOT_AWAITED);
+}
+
 bool ring_change_is_new(const struct ring_walk *old, const struct ring_walk *next,
                         const struct ring_quorum *quorum, uint16_t member)
 {
@@ -118,16 +131,25 @@ static bool new_members_at(const struct ring_view *v, const struct ring_lists *l
 static bool all_at(const struct ring_view *v, const struct ring_lists *l,
                    const struct ring_progress *progress, uint32_t partition, uint8_t step)
 {
-    unsigned unheard = 0;
+    unsigned unheard = 0, awaited = 0;
 
     for (uint16_t m = 0; m < v->member_count; m++)
         if (is_heeded(&v->members[m]) && v->members[m].state != MEMBER_FAULTY &&
             step_of(progress, m, partition) < step)
             return false;
-    for (uint8_t i = 0; i < l->old.primaries; i++)
-        unheard += is_heeded(&v->members[l->old.member[i]]) &&
-                   step_of(progress, l->old.member[i], partition) < step;
-    return unheard <= ring_change_tolerance(l->quorum);
+    for (uint8_t i = 0; i < l->old.primaries; i++) {
+        const struct member *m = &v->members[l->old.member[i]];
+        bool awaits = ring_change_awaits(v, &l->old, i);
+
+        if (step_of(progress, l->old.member[i], partition) >= step)
+            continue;
+        if (awaits && m->state != MEMBER_FAULTY)
+            return false;
+        /* A replaced node that still runs can form a quorum with one that is awaited. */
+        unheard += m->state != MEMBER_LEFT && !m->written_off;
+        awaited += awaits;
+    }
+    return awaited == 0 || unheard <= ring_change_tolerance(l->quorum);
 }
 
 /* ---- Phases. */

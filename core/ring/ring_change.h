@@ -46,6 +46,9 @@
  * was not filled with, and is refilled like any other (core/object/horizon.h). Where too many are faulty the
  * change waits.
  *
+ * One plan may replace several old primaries of a list, and these may hold the only copies of a write. So the
+ * change waits for them as for members that leave, unless they are written off (ring_change_awaits()).
+ *
  * A member that is faulty when its removal is planned is *written off*. Where all old primaries are, nothing
  * is left to be filled with, and the change goes on without. One that was alive then is waited for by those who
  * have nobody else, for it may only seem faulty later on.
@@ -141,6 +144,9 @@ bool ring_change_lists(const struct ring_walk *old, const struct ring_walk *next
  * nothing, but for what others kept for them. */
 bool ring_change_is_lost(const struct ring_view *v, const struct ring_walk *old);
 
+/* Does the change wait for the primary at this place of an old list? */
+bool ring_change_awaits(const struct ring_view *v, const struct ring_walk *old, uint8_t place);
+
 /* Has this member to be filled, because it is new in any of these lists? */
 bool ring_change_is_new(const struct ring_walk *old, const struct ring_walk *next,
                         const struct ring_quorum *quorum, uint16_t member);
@@ -219,5 +225,9 @@ struct ring_change {
 int ring_change_plan(const struct ring_view *now, const struct ring_change *list, uint32_t count,
                      const struct member *known, uint32_t known_count,
                      const struct node_id *proposer, struct ring_view *out, uint32_t *at);
+
+/* Does this list replace the node by another? */
+bool ring_change_replaces(const struct ring_change *list, uint32_t count,
+                          const struct node_id *node);
 
 #endif

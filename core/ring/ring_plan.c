@@ -160,3 +160,12 @@ int ring_change_plan(const struct ring_view *now, const struct ring_change *list
     ring_change_phases(out, NULL, (struct ring_quorum){.r = 1, .w = 1});
     return 0;
 }
+
+bool ring_change_replaces(const struct ring_change *list, uint32_t count,
+                          const struct node_id *node)
+{
+    for (uint32_t i = 0; i < count; i++)
+        if (list[i].kind == RING_REPLACE && node_id_equal(&list[i].node, node))
+            return true;
+    return false;
+}

@@ -172,6 +172,23 @@ static void start_later(struct node *n)
             world_later(worker_launch, w, below(200));
 }
 
+/* One plan replaces up to all owners, which keep running. Returns false if no unused node is left. */
+static bool replace_owners(struct ring *r, uint16_t owners[NODES], uint32_t count)
+{
+    uint32_t wanted = chance(50) ? count : 1 + below(count), replaced = 0;
+    uint8_t going = chance(50) ? MEMBER_GONE : MEMBER_LEAVES;
+
+    for (struct node *n; replaced < wanted && (n = join(r)) != NULL; replaced++) {
+        uint32_t pick = replaced + below(count - replaced);
+
+        LOG("node %u is replaced", r->members[owners[pick]]);
+        r->going[owners[pick]] = going;
+        owners[pick] = owners[replaced];
+        start_later(n);
+    }
+    return replaced > 0;
+}
+
 /* A run that destroys replicas keeps three owners. */
 void rings_change(int side)
 {
@@ -183,6 +200,11 @@ void rings_change(int side)
     if (memcmp(r->owner, r->next, sizeof r->next) != 0 && chance(50)) {
         LOG("ring %d completes its change", side);
         complete(r);
+        rings_gossip();
+        return;
+    }
+    if (!world.split && chance(20) && replace_owners(r, owners, count)) {
+        deal(r);
         rings_gossip();
         return;
     }

@@ -559,6 +559,31 @@ static struct ring_change change_of(const struct ring_view *v, enum ring_change_
     return (struct ring_change){.kind = (uint8_t)kind, .node = v->members[n].id, .weight = weight};
 }
 
+/* One plan swaps any number of running members for spare nodes. Returns the number of changes. */
+static uint32_t swap_nodes(struct sim *s, const struct ring_view *v, struct ring_change *list)
+{
+    const struct quorum_rule *strict = &s->rule[1];
+    /* A single replaced node is not awaited, so the quorums must do without it. */
+    bool forces =
+        !s->rivals && strict->r >= 2 && strict->w >= 2 && s->rule[0].w >= 2 && sim_percent(s, 70);
+    unsigned first = any_node(s), spares = 0;
+    uint32_t count = 0;
+
+    for (unsigned n = 0; n < s->nodes; n++) {
+        if (v->members[n].weight != 0 || v->members[n].state == MEMBER_LEFT)
+            continue;
+        list[count++] = change_of(v, RING_WEIGHT, n, 100);
+        spares++;
+    }
+    for (unsigned i = 0; i < s->nodes && spares > 0; i++) {
+        if (!is_member(v, (first + i) % s->nodes))
+            continue;
+        list[count++] = change_of(v, forces ? RING_REMOVE : RING_LEAVE, (first + i) % s->nodes, 0);
+        spares--;
+    }
+    return count;
+}
+
 /* What an administrator may come to want, given what this node knows. Returns the number of changes. */
 static uint32_t think_of(struct sim *s, unsigned n, const struct ring_view *v,
                          struct ring_change *list)
@@ -589,9 +614,11 @@ static void commit(struct sim *s, unsigned n)
 {
     static struct ring_view planned;
     struct ring_view *v = view_of(s, n);
-    struct ring_change list[2];
+    struct ring_change list[SIM_NODES];
     struct ring_proof proof;
-    uint32_t count = think_of(s, n, v, list), at;
+    bool swaps = s->ring->swaps && s->removed == 0 && find_spare(s, v) >= 0;
+    uint32_t count = swaps ? swap_nodes(s, v, list) : think_of(s, n, v, list), at;
+    uint32_t replaced = 0;
     struct doc d;
 
     if (count == 0 || ring_change_plan(v, list, count, v->members, v->member_count,
@@ -603,7 +630,8 @@ static void commit(struct sim *s, unsigned n)
         unsigned victim = ring_find(v, &list[i].node);
 
         sim_trace(s, "change", list[i].kind, victim, list[i].weight);
-        if (list[i].kind != RING_REMOVE)
+        replaced |= (uint32_t)(swaps && list[i].kind != RING_WEIGHT) << victim;
+        if (list[i].kind != RING_REMOVE || swaps)
             continue;
         node_crash(s, victim); /* for good */
         s->removed |= 1u << victim;
@@ -619,6 +647,8 @@ static void commit(struct sim *s, unsigned n)
     s->ring->commits++;
     adopt(s, n, &d);
     update(s, n);
+    if (replaced != 0)
+        ring_fault_swap(s, replaced);
 }
 
 static void administer(struct sim *s, const struct event *e)
@@ -673,6 +703,11 @@ void ring_set_up(struct sim *s, unsigned n)
     /* Where two quorums meet in one node only, one that lacks something shows. */
     if (rand_below(&r, 100) < 50)
         s->rule[1].r = s->rule[1].w = (uint8_t)(n / 2 + 1);
+    s->ring->swaps = rand_below(&r, 100) < 25;
+    if (s->ring->swaps && s->options.nodes == 0) {
+        s->nodes = SIM_NODES;
+        s->spares = n > 3 ? SIM_NODES - n : 2 + (unsigned)rand_below(&r, 3);
+    }
 }
 
 void ring_start(struct sim *s)

@@ -28,6 +28,7 @@ struct ring_sim {
     uint8_t late_from[SIM_NODES];   /* the phase in which that begins; 0: in none */
     unsigned changes;               /* still to be committed */
     bool aims;                      /* what breaks is often what a change depends on */
+    bool swaps;                     /* plans swap any number of running nodes for spares */
     unsigned commits, superseded, completions, handed_over;
     struct {
         uint64_t epoch, hash;
@@ -49,6 +50,8 @@ static inline struct ring_view *view_of(struct sim *s, unsigned n)
 void ring_fault_start(struct sim *s);
 /* The node has just committed a change: perhaps something that it depends on breaks soon. */
 void ring_fault_commit(struct sim *s, unsigned node);
+/* A plan replaces these running nodes, one bit each. Some of them may be cut off together, and go on serving. */
+void ring_fault_swap(struct sim *s, uint32_t replaced);
 /* The node sees a partition in another phase than before. */
 void ring_fault_phase(struct sim *s, unsigned node, uint8_t phase);
 /* After chaos everybody hears again. */

@@ -144,6 +144,21 @@ void ring_fault_commit(struct sim *s, unsigned n)
         sim_after(s, sim_range(s, 0, 4 * s->ring->copy_us), aim, NULL, n, 0);
 }
 
+void ring_fault_swap(struct sim *s, uint32_t replaced)
+{
+    uint32_t island = replaced & ~(1u << rand_below(&s->rand, s->nodes));
+    uint64_t duration = sim_range(s, SEC(1), SEC(6));
+
+    for (unsigned n = 0; s->ring->aims && n < s->nodes; n++) {
+        if (!(island >> n & 1))
+            continue;
+        go_deaf(s, n, duration);
+        for (unsigned o = 0; o < s->nodes; o++)
+            if (!(island >> o & 1))
+                fault_cut(s, n, o, duration);
+    }
+}
+
 /* ---- Nodes that go deaf. */
 
 static void deafen(struct sim *s, const struct event *e)

@@ -154,7 +154,11 @@ static void a_moved_vnode_is_filled_by_all_old_owners_but_those_that_make_no_quo
     view.members[1].going = MEMBER_GONE;
     assert_false(horizon_filled(&h, &view, &walk, &next, &two_of_three, 50));
     view.members[2].going = MEMBER_GONE;
+    /* Two that ran when they were replaced may only seem faulty, and may be all that have a write. */
+    assert_false(horizon_filled(&h, &view, &walk, &next, &two_of_three, 50));
+    view.members[1].written_off = view.members[2].written_off = true;
     assert_true(horizon_filled(&h, &view, &walk, &next, &two_of_three, 50));
+    view.members[1].written_off = view.members[2].written_off = false;
     view.members[0].going = view.members[2].going = MEMBER_GONE;
     horizon_reset(&h, 7);
     assert_false(horizon_filled(&h, &view, &walk, &next, &two_of_three, 50));

@@ -455,8 +455,11 @@ static void test_faulty_members_are_not_waited_for_unless_they_could_make_a_quor
     progress[b].step[p] = STEP_NONE;
     then.members[b].state = MEMBER_FAULTY;
     assert_int_equal(phase_now(p), RING_JOINT);
-    /* One that never comes back is no danger. */
+    /* One that ran when it was replaced may still form a quorum with the other. */
     then.members[b].going = MEMBER_GONE;
+    assert_int_equal(phase_now(p), RING_JOINT);
+    /* One that never comes back is no danger. */
+    then.members[b].written_off = true;
     assert_int_equal(phase_now(p), RING_FENCED);
     /* Nor is one that keeps none of it, if nobody reaches it. */
     for (uint16_t m = 0; m < then.member_count; m++) {
