@@ -43,7 +43,8 @@ bool admin_needs_reports(const struct admin_words *w);
 bool admin_run(struct gossipd *g, struct admin_request *request, FILE *out);
 
 /* admin_show.c: what a plan comes to, and how the cluster is. */
-void admin_show_plan(struct gossipd *g, const struct member_plan *plan, bool json, FILE *out);
+void admin_show_plan(struct gossipd *g, const struct member_plan *plan, const struct health *h,
+                     bool json, FILE *out);
 void admin_show_status(struct gossipd *g, const struct health *h, bool json, FILE *out);
 /* How many replicas the ring change in progress has to copy, and how many it has copied. */
 void admin_show_progress(struct gossipd *g, const struct ring_view *v, uint32_t *to_copy,

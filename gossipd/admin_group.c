@@ -177,7 +177,8 @@ static enum group_service judge_service(const struct group_reports *r, struct gr
     if (h->best == NULL)
         return SERVICE_NO_MAJORITY;
     for (const struct group_seat *s = h->seats; s < h->seats + h->seat_count; s++)
-        unreported += is_voter(s) && (s->state == SEAT_SILENT || s->state == SEAT_REMOVED);
+        unreported +=
+            is_voter(s) && !s->present && (s->state == SEAT_SILENT || s->state == SEAT_REMOVED);
 
     /* A leader or its followers may be ones that send no report. */
     uint16_t leader = ring_find(r->view, &h->best->leader);
@@ -191,9 +192,15 @@ static enum group_service judge_service(const struct group_reports *r, struct gr
     return 2 * h->present > h->voters ? judge_election(r, h) : SERVICE_NO_MAJORITY;
 }
 
-static bool may_regain_majority(const struct ring_view *v, const struct group_health *h)
+/* If no replica reports, any node that sends no report may have one. */
+static bool may_regain_majority(const struct group_reports *r, const struct group_health *h)
 {
+    const struct ring_view *v = r->view;
     uint32_t lost = 0, empty = 0;
+
+    for (uint16_t i = 0; h->best == NULL && i < v->member_count; i++)
+        if (report_is_expected(&v->members[i]) && r->report[i] == NULL)
+            return true;
 
     for (const struct group_seat *s = h->seats; s < h->seats + h->seat_count; s++) {
         bool gone = s->state == SEAT_REMOVED &&
@@ -216,7 +223,7 @@ void admin_group_assess(const struct group_reports *r, uint32_t group, uint64_t 
     out->service = judge_service(r, out);
     out->cut_off = is_cut_off(r, out);
     out->stuck = out->service == SERVICE_DAMAGED ||
-                 (out->service == SERVICE_NO_MAJORITY && !may_regain_majority(r->view, out));
+                 (out->service == SERVICE_NO_MAJORITY && !may_regain_majority(r, out));
 }
 
 /* ---- words ---- */

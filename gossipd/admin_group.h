@@ -22,7 +22,7 @@ enum group_service {
 enum seat_state {
     SEAT_OK,
     SEAT_DOWN,
-    SEAT_REMOVED, /* it has left the ring, so it sends no reports */
+    SEAT_REMOVED, /* it has left the ring */
     SEAT_SILENT,  /* it is not known to be down, but has sent no report */
     SEAT_OPENING,
     SEAT_BROKEN,

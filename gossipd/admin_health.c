@@ -96,9 +96,11 @@ static void collect_reports(struct gossipd *g, const struct report_poll *poll, s
 
         h->members += m->state != MEMBER_LEFT;
         h->members_up += is_up(m);
+        if (report_is_expected(m))
+            h->group_report[i] = i == v->self ? &h->own : admin_report_of(poll, &m->id);
         if (!is_up(m))
             continue;
-        h->report[i] = i == v->self ? &h->own : admin_report_of(poll, &m->id);
+        h->report[i] = h->group_report[i];
         for (uint16_t k = 0; h->report[i] != NULL && k < v->member_count; k++)
             h->hints_for[k] += h->report[i]->hints_for[k];
     }
@@ -447,13 +449,17 @@ static void check_founding(const struct gossipd *g, struct health *h, uint32_t a
             names_text(&old), old.count == 1 ? "speaks" : "speak", PROTOCOL_GROUPS);
         return;
     }
-    h->settling = h->members_up == h->members;
     groups_describe(g, awaited, sizeof awaited);
+    if (groups_are_lost(g)) {
+        add_finding(h, HEALTH_UNAVAILABLE, UNSAFE, "no member knows %s: %s", list, awaited);
+        return;
+    }
+    h->settling = h->members_up == h->members;
     add_finding(h, verdict, UNSAFE, "%s %s not bootstrapped yet: %s", list,
                 is_several(all) ? "are" : "is", awaited);
 }
 
-/* A database of which no replica reports counts as in use if any other is. */
+/* A database of which no replica reports counts as in use if any other is, or if it has no replica left. */
 static uint32_t groups_in_use(const struct health *h)
 {
     uint32_t written = h->view.groups.db0_linearizable, unknown = 0;
@@ -461,7 +467,7 @@ static uint32_t groups_in_use(const struct health *h)
     for (uint32_t group = 0; group < LIMIT_DATABASES; group++) {
         const struct group_health *gh = &h->groups[group];
 
-        written |= (uint32_t)gh->written << group;
+        written |= (uint32_t)(gh->written || (gh->best == NULL && gh->stuck)) << group;
         unknown |= (uint32_t)(gh->service != SERVICE_NONE && gh->best == NULL) << group;
     }
     return written != 0 ? written | unknown : 0;
@@ -586,7 +592,7 @@ static void check_voters(struct health *h)
 static void check_groups(const struct gossipd *g, struct report_poll *poll, struct health *h)
 {
     const struct group_reports reports = {
-        .view = &h->view, .index = &h->index, .report = h->report};
+        .view = &h->view, .index = &h->index, .report = h->group_report};
     uint32_t all = admin_group_all(&h->view);
 
     if (all != 0 && h->view.groups.founding == 0) {

@@ -32,6 +32,8 @@ struct health {
     struct ring_view view;
     struct ring_index index;
     const struct report *report[LIMIT_MEMBERS]; /* by index in the view; NULL: none arrived */
+    /* The same, and the reports of members that have left but may still hold replicas. */
+    const struct report *group_report[LIMIT_MEMBERS];
     struct report own;
     uint64_t hints_for[LIMIT_MEMBERS]; /* summed over all reports */
     uint16_t members, members_up;      /* without those that have left */

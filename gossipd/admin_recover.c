@@ -30,6 +30,7 @@ struct arguments {
 
 struct plan {
     const struct health *health;
+    const struct member_ring *ring;
     uint64_t id;
     uint32_t era;
     uint32_t hopeless; /* groups without a majority and without a recoverable replica */
@@ -115,7 +116,7 @@ static bool parse_arguments(const struct admin_words *w, struct arguments *a, FI
 
 static struct group_reports reports_of(const struct health *h)
 {
-    return (struct group_reports){.view = &h->view, .index = &h->index, .report = h->report};
+    return (struct group_reports){.view = &h->view, .index = &h->index, .report = h->group_report};
 }
 
 /* Any node may hold a replica, and the plan must see them all. */
@@ -124,13 +125,13 @@ static bool check_reports(const struct health *h, uint32_t groups, FILE *out)
     for (uint16_t i = 0; i < h->view.member_count; i++) {
         const struct member *m = &h->view.members[i];
 
-        if (m->state < MEMBER_FAULTY && h->report[i] == NULL)
+        if (report_is_expected(m) && h->group_report[i] == NULL)
             return fail(out,
                         "TRYAGAIN %s does not answer, but is not yet known to be down: wait until "
                         "clockwise cluster status shows it as down",
                         m->name);
-        for (uint32_t group = 0; h->report[i] != NULL && group < LIMIT_DATABASES; group++)
-            if ((groups >> group & 1) && h->report[i]->replicas[group].state == GROUP_OPENING)
+        for (uint32_t group = 0; h->group_report[i] != NULL && group < LIMIT_DATABASES; group++)
+            if ((groups >> group & 1) && h->group_report[i]->replicas[group].state == GROUP_OPENING)
                 return fail(out, "TRYAGAIN %s is still opening its replica of database %u", m->name,
                             group);
     }
@@ -160,9 +161,9 @@ static uint32_t highest_era(const struct health *h)
     uint32_t era = 1;
 
     for (uint16_t i = 0; i < h->view.member_count; i++)
-        for (uint32_t group = 0; h->report[i] != NULL && group < LIMIT_DATABASES; group++)
-            if (h->report[i]->replicas[group].era > era)
-                era = h->report[i]->replicas[group].era;
+        for (uint32_t group = 0; h->group_report[i] != NULL && group < LIMIT_DATABASES; group++)
+            if (h->group_report[i]->replicas[group].era > era)
+                era = h->group_report[i]->replicas[group].era;
     return era;
 }
 
@@ -173,6 +174,11 @@ static void add_stopped(struct plan *p, const struct node_id *node)
             return;
     if (p->stopped_count < sizeof p->stopped / sizeof p->stopped[0])
         p->stopped[p->stopped_count++] = *node;
+}
+
+static bool is_removed_by_force(const struct plan *p, uint16_t member)
+{
+    return p->ring->going[member] == MEMBER_GONE;
 }
 
 static void add_group(struct plan *p, uint32_t group)
@@ -186,7 +192,7 @@ static void add_group(struct plan *p, uint32_t group)
         return;
     }
 
-    const struct group_status *s = &h->report[survivor]->replicas[group];
+    const struct group_status *s = &h->group_report[survivor]->replicas[group];
     const uint64_t facts[] = {group, s->voter, s->era, s->term, s->last_term, s->last_index};
 
     p->from[group] = s;
@@ -199,8 +205,12 @@ static void add_group(struct plan *p, uint32_t group)
                                                      .last_index = s->last_index};
     p->id = hash64_seed(facts, sizeof facts, p->id);
     for (const struct group_seat *seat = gh->seats; seat < gh->seats + gh->seat_count; seat++)
-        if (seat->state == SEAT_DOWN || seat->state == SEAT_REMOVED)
+        if (seat->state == SEAT_DOWN || (seat->state == SEAT_REMOVED && !seat->present))
             add_stopped(p, &seat->node);
+    /* Without a configuration, any node that has gone may be a voter. */
+    for (uint16_t i = 0; gh->best == NULL && i < h->view.member_count; i++)
+        if (!report_is_expected(&h->view.members[i]) && is_removed_by_force(p, i))
+            add_stopped(p, &h->view.members[i].id);
 }
 
 static uint32_t lost_groups(const struct health *h)
@@ -215,13 +225,15 @@ static uint32_t lost_groups(const struct health *h)
     return lost;
 }
 
-static bool make_plan(const struct health *h, const struct arguments *a, struct plan *p, FILE *out)
+static bool make_plan(const struct gossipd *g, const struct health *h, const struct arguments *a,
+                      struct plan *p, FILE *out)
 {
     uint32_t all = admin_group_all(&h->view), lost = lost_groups(h);
     uint32_t chosen = a->groups != 0 ? a->groups : lost, highest = highest_era(h);
     char list[GROUP_LIST_TEXT];
 
-    *p = (struct plan){.health = h, .era = a->era != 0 ? a->era : highest + 1};
+    *p = (struct plan){
+        .health = h, .ring = &g->members.ring, .era = a->era != 0 ? a->era : highest + 1};
     if (h->view.epoch == 0 || h->view.self == RING_NO_OWNER || h->view.groups.founding == 0)
         return fail(out, "this node knows no linearizable databases: see clockwise health");
     if (chosen & ~all)
@@ -436,6 +448,44 @@ static bool follow_orders(struct gossipd *g, struct admin_request *r, const stru
                 admin_group_list(waiting, list), era);
 }
 
+/* No member has the founding record. A new one gives the nodes empty replicas, which a second plan then starts. */
+static bool replace_record(struct gossipd *g, const struct admin_request *r,
+                           const struct arguments *a, FILE *out)
+{
+    const struct member_ring *ring = &g->members.ring;
+    uint64_t id = hash64_seed(ring->proposer.b, NODE_ID_BYTES, ring->epoch);
+    const char *done = "gave up the former linearizable databases. To start empty ones, run "
+                       "clockwise cluster force-recover again";
+    struct json j;
+
+    if (a->commit && a->id != id)
+        return fail(out, "plan %016llx is out of date: review the plan again",
+                    (unsigned long long)a->id);
+    if (a->commit) {
+        log_warn("committed plan %016llx: giving up the linearizable databases of the former "
+                 "members",
+                 (unsigned long long)id);
+        groups_force(g);
+    }
+    if (r->words.json) {
+        json_begin(&j, out);
+        json_object(&j, NULL);
+        json_hex(&j, "plan", id);
+        json_text(&j, a->commit ? "done" : "warning", a->commit ? done : "DATA LOSS");
+        json_end(&j);
+    } else if (a->commit) {
+        fprintf(out, "%s\n", done);
+    } else {
+        fprintf(out,
+                "plan %016llx: give up all linearizable databases\n"
+                "DATA LOSS: all will be EMPTY. Only the removed members can have their keys: start "
+                "those instead if you can.\n"
+                "to apply this plan: clockwise cluster force-recover commit %016llx\n",
+                (unsigned long long)id, (unsigned long long)id);
+    }
+    return true;
+}
+
 bool admin_recover_run(struct gossipd *g, struct admin_request *r, FILE *out)
 {
     static struct plan plan; /* too large for the stack */
@@ -445,7 +495,11 @@ bool admin_recover_run(struct gossipd *g, struct admin_request *r, FILE *out)
 
     if (r->orders.groups != 0)
         return follow_orders(g, r, h, out);
-    if (!parse_arguments(&r->words, &a, out) || !make_plan(h, &a, &plan, out))
+    if (!parse_arguments(&r->words, &a, out))
+        return false;
+    if (groups_are_lost(g) && h->view.self != RING_NO_OWNER)
+        return replace_record(g, r, &a, out);
+    if (!make_plan(g, h, &a, &plan, out))
         return false;
     if (!a.commit) {
         if (r->words.json)

@@ -191,6 +191,7 @@ static struct gossip encode_replica(const struct group_status *s, uint32_t group
                                          .commit = s->commit,
                                          .applied = s->applied,
                                          .keys = s->keys,
+                                         .bytes = s->bytes,
                                          .members = slice_of(members, (size_t)(at - members))}};
 }
 
@@ -222,6 +223,7 @@ static void store_replica(struct gossipd *g, const struct node_id *sender,
                                .commit = m->commit,
                                .applied = m->applied,
                                .keys = m->keys,
+                               .bytes = m->bytes,
                                .member_count = (uint32_t)(m->members.len / MEMBER_ENTRY)};
     memcpy(s->leader.b, m->leader.data, NODE_ID_BYTES);
     for (size_t i = 0; i < s->member_count; i++) {
@@ -348,7 +350,7 @@ static bool is_awaited(const struct gossipd *g, const struct report_poll *poll, 
 {
     const struct member *m = &g->view.members[member];
 
-    return member != g->view.self && m->state < MEMBER_FAULTY && m->protocol >= REPORT_PROTOCOL &&
+    return member != g->view.self && report_is_expected(m) && m->protocol >= REPORT_PROTOCOL &&
            g->members.row[0].m.protocol >= REPORT_PROTOCOL && admin_report_of(poll, &m->id) == NULL;
 }
 

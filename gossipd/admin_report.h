@@ -48,6 +48,12 @@ static inline bool report_explains_lost_links(const struct report *r)
     return (r->problems & (REPORT_STARTING | REPORT_STOPPING | REPORT_STALLED)) != 0;
 }
 
+/* A member that has left still reports while it runs, because it may hold replicas of the groups. */
+static inline bool report_is_expected(const struct member *m)
+{
+    return m->state < MEMBER_FAULTY || m->lingers;
+}
+
 /* One round of requests. */
 struct report_poll {
     uint64_t sequence;

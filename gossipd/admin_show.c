@@ -4,6 +4,7 @@
 #include "base/table.h"
 #include "conf/conf_sizing.h"
 #include "gossipd/admin.h"
+#include "gossipd/admin_moves.h"
 
 #include <stdlib.h>
 #include <string.h>
@@ -248,7 +249,8 @@ static void print_proof(const struct member_plan *p, FILE *out)
     fputs("\n", out);
 }
 
-static void print_plan(struct gossipd *g, const struct member_plan *p, FILE *out)
+static void print_plan(struct gossipd *g, const struct member_plan *p,
+                       const struct group_moves *groups, FILE *out)
 {
     const struct estimate e = judge_by_own(g);
     char bytes[TABLE_NUMBER], keys[TABLE_NUMBER];
@@ -273,18 +275,23 @@ static void print_plan(struct gossipd *g, const struct member_plan *p, FILE *out
         table_add(&t, "%u", p->moves.after[i]);
         table_add(&t, "%u", p->moves.gains[i]);
         table_add(&t, "%u", p->moves.losses[i]);
-        table_add(&t, "%s", number_count(keys, share(e.keys, &e, p->moves.gains[i])));
-        table_add(&t, "%s", number_bytes(bytes, share(e.bytes, &e, p->moves.gains[i])));
+        table_add(&t, "%s",
+                  number_count(keys, share(e.keys, &e, p->moves.gains[i]) + groups->keys[i]));
+        table_add(&t, "%s",
+                  number_bytes(bytes, share(e.bytes, &e, p->moves.gains[i]) + groups->bytes[i]));
     }
     table_print(&t, out, NULL);
     for (uint16_t i = 0; i < p->then->member_count; i++)
-        if (p->then->members[i].going == MEMBER_GONE && p->then->members[i].state < MEMBER_FAULTY)
+        if (p->then->members[i].going == MEMBER_GONE && p->then->members[i].state < MEMBER_FAULTY &&
+            !ring_change_replaces(g->change->staged.list, g->change->staged.count,
+                                  &p->then->members[i].id))
             fprintf(out,
                     "note: %s is up, but will be removed without handing off its data; use leave "
                     "to hand it off first\n",
                     p->then->members[i].name);
     fprintf(out, "%u of %u partitions move; 'receives' and 'hands off' count replicas\n",
             p->moves.moving, 1u << p->then->q_bits);
+    admin_moves_print(groups, out);
     print_proof(p, out);
     print_balance(g, p, out);
     if (p->sound)
@@ -335,7 +342,8 @@ static void json_lost(struct json *j, const struct ring_view *v)
     json_end(j);
 }
 
-static void json_plan(struct gossipd *g, const struct member_plan *p, FILE *out)
+static void json_plan(struct gossipd *g, const struct member_plan *p,
+                      const struct group_moves *groups, FILE *out)
 {
     const struct estimate e = judge_by_own(g);
     const struct ring_balance balance = balance_after(g, p);
@@ -365,8 +373,8 @@ static void json_plan(struct gossipd *g, const struct member_plan *p, FILE *out)
         json_number(&j, "partitions_after", p->moves.after[i]);
         json_number(&j, "replicas_received", p->moves.gains[i]);
         json_number(&j, "replicas_given_away", p->moves.losses[i]);
-        json_number(&j, "keys_received", share(e.keys, &e, p->moves.gains[i]));
-        json_number(&j, "bytes_received", share(e.bytes, &e, p->moves.gains[i]));
+        json_number(&j, "keys_received", share(e.keys, &e, p->moves.gains[i]) + groups->keys[i]);
+        json_number(&j, "bytes_received", share(e.bytes, &e, p->moves.gains[i]) + groups->bytes[i]);
         json_end(&j);
     }
     json_end(&j);
@@ -382,15 +390,20 @@ static void json_plan(struct gossipd *g, const struct member_plan *p, FILE *out)
     json_balance(&j, p->then, &balance);
     json_lost(&j, p->then);
     json_moves(&j, p->then);
+    admin_moves_json(groups, p->then, &j);
     json_end(&j);
 }
 
-void admin_show_plan(struct gossipd *g, const struct member_plan *plan, bool json, FILE *out)
+void admin_show_plan(struct gossipd *g, const struct member_plan *plan, const struct health *h,
+                     bool json, FILE *out)
 {
+    static struct group_moves groups;
+
+    admin_moves_count(h, plan->then, &groups);
     if (json)
-        json_plan(g, plan, out);
+        json_plan(g, plan, &groups, out);
     else
-        print_plan(g, plan, out);
+        print_plan(g, plan, &groups, out);
 }
 
 /* ---- status ---- */
@@ -434,9 +447,9 @@ static void follow_missed(struct gossipd *g, const struct ring_view *v, const st
     }
     for (uint8_t i = 0; i < old->primaries; i++) {
         const struct member *m = &v->members[old->member[i]];
-        bool missed = m->going == MEMBER_GONE
-                          ? gone == old->primaries && !m->written_off
-                          : faulty > ring_change_tolerance(g->members.conf.quorum);
+        bool missed = ring_change_awaits(v, old, i)
+                          ? faulty > ring_change_tolerance(g->members.conf.quorum)
+                          : gone == old->primaries && !m->written_off;
 
         t->member_missed[old->member[i]] += m->state == MEMBER_FAULTY && missed;
     }

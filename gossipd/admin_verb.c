@@ -350,7 +350,7 @@ static bool verb_plan(const struct request *r)
 
     if (rc != 0)
         return explain(r, rc, s->list, s->count, plan.at);
-    admin_show_plan(r->g, &plan, r->words->json, r->out);
+    admin_show_plan(r->g, &plan, admin_health_assess(r->g, &r->call->poll), r->words->json, r->out);
     return true;
 }
 
@@ -383,6 +383,11 @@ static bool verb_commit(const struct request *r)
                     "plan %s does not match the current ring and staged changes, whose plan is "
                     "%016llx: review the plan again",
                     r->words->at[1], (unsigned long long)plan.id);
+    if (rc == -ERR_VERSION && member_plan_forgets_groups(&r->g->members, &plan))
+        return fail(r,
+                    "refused: nodes that do not speak protocol %u would lose the linearizable "
+                    "databases if they replaced all members at once: replace them in two plans",
+                    PROTOCOL_FOUNDED_RING);
     if (rc == -ERR_VERSION)
         return fail(r,
                     "a member speaks protocol version %u, which does not support ring changes: "
@@ -472,7 +477,7 @@ static const struct verb {
     {"replace", 3, 3, verb_replace, false},
     {"force-remove", 2, 2, verb_remove, false},
     {"weight", 3, 3, verb_weight, false},
-    {"plan", 1, 1, verb_plan, false},
+    {"plan", 1, 1, verb_plan, true},
     {"commit", 2, 2, verb_commit, false},
     {"clear", 1, 1, verb_clear, false},
     {"force-recover", 1, 6, verb_recover, true},

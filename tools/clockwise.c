@@ -76,7 +76,7 @@ static void help(FILE *out)
         "  join NODE           add a running node to the ring\n"
         "  leave [NODE]        hand off NODE's partitions, then shut it down\n"
         "                      (default: the node you are connected to)\n"
-        "  replace OLD NEW     give OLD's partitions to NEW, without waiting for OLD\n"
+        "  replace OLD NEW     give OLD's partitions to NEW; OLD may be running or down\n"
         "  force-remove NODE   remove a node that will not return; the others rebuild its "
         "replicas\n"
         "  weight NODE W       give NODE a share of the partitions in proportion to W\n"

@@ -32,6 +32,7 @@ struct group_status {
     struct node_id leader; /* zero if none is known */
     uint64_t last_index, last_term, synced, commit, applied;
     uint64_t keys, expiring; /* as of `applied`; 0 while the rows are unusable */
+    uint64_t bytes;          /* an estimate of the rows' size; the host fills it in */
     uint32_t member_count;   /* 0 in an empty replica */
     uint8_t written; /* the applied entries have changed the database, or its rows are damaged */
     uint8_t loading; /* a restore is unfinished, as of `applied` */

@@ -255,3 +255,16 @@ void group_store_stats(const struct group_store *s, struct group_store_stats *ou
         out->compaction.pending += r->rows->compaction.asked || r->rows->compaction.running;
     }
 }
+
+uint64_t group_store_bytes(const struct group_store *s, uint32_t group)
+{
+    ASSERT(group < LIMIT_DATABASES);
+    const struct disk_replica *r = s->replicas[group];
+
+    if (r == NULL || r->life != DISK_OPEN)
+        return 0;
+    const struct disk_rows *rows = r->rows;
+    uint64_t unused = rows->reusable_bytes < rows->file_bytes ? rows->reusable_bytes : 0;
+
+    return rows->file_bytes - unused + disk_rows_memory(rows);
+}

@@ -90,6 +90,9 @@ struct group_store_stats {
 
 void group_store_stats(const struct group_store *s, struct group_store_stats *out);
 
+/* An estimate of the bytes that a snapshot of this replica would have. 0 unless it is open. */
+uint64_t group_store_bytes(const struct group_store *s, uint32_t group);
+
 /* For any process. These functions block. */
 
 struct group_store_founder {
@@ -106,7 +109,7 @@ struct group_store_founder {
 int group_store_found(const char *data_dir, uint64_t founding,
                       const struct group_store_founder *founders, uint32_t count);
 
-/* May any replica on this node hold a key? Workers may have them open. The answer is true from before
+/* May any replica on this node hold a key or a lease? Workers may have them open. The answer is true from before
  * the first key is acknowledged until shortly after the last one is deleted, and if it is unknown. */
 bool group_store_has_keys(const char *data_dir);
 

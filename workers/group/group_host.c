@@ -423,6 +423,7 @@ int group_host_open(struct worker *w)
         return rc;
     }
     h->report.set = h->set;
+    h->report.store = h->store;
     h->report.seg = &w->seg;
     h->report.view = &w->view;
     h->hook = (struct loop_hook){.before_sleep = before_sleep, .awake = after_sleep, .arg = h};

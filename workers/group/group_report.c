@@ -120,6 +120,8 @@ static void flush_row(struct group_report *r, uint32_t group)
     struct group_status status = {0};
 
     group_set_status(r->set, group, &status);
+    if (status.written)
+        status.bytes = group_store_bytes(r->store, group);
     if (!row->published || memcmp(&status, &row->status, sizeof status) != 0) {
         row->status = status;
         row->published = true;

@@ -5,10 +5,12 @@
 #include "base/log.h"
 #include "core/group/group_set.h"
 #include "shm/worker_seg.h"
+#include "store/group/group_store.h"
 
-/* Set the first three fields and leave the rest zero. */
+/* Set the first four fields and leave the rest zero. */
 struct group_report {
     struct group_set *set;
+    const struct group_store *store;
     struct worker_seg *seg;
     const struct ring_view *view;
 

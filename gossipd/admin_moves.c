@@ -1,0 +1,109 @@
+/* Counts the replicas of linearizable databases that a plan moves. See admin_moves.h. */
+#include "gossipd/admin_moves.h"
+
+#include "base/table.h"
+#include "core/group/group_place.h"
+
+#include <string.h>
+
+/* Without a report of the group's members, assume that the replicas are where the ring wants them now. */
+static bool has_replica(const struct health *h, uint32_t group, const struct group_status *best,
+                        const struct node_id *node)
+{
+    uint16_t wanted[LIMIT_REPLICAS];
+    uint32_t count =
+        best != NULL ? best->member_count : group_place(&h->view, &h->index, group, wanted);
+
+    for (uint32_t i = 0; i < count; i++)
+        if (node_id_equal(node,
+                          best != NULL ? &best->members[i].node : &h->view.members[wanted[i]].id))
+            return true;
+    return false;
+}
+
+/* A node outside the ring does not judge the groups for its health, so they are judged here. */
+static void count_group(const struct health *h, const struct ring_view *then,
+                        const struct ring_index *index, uint32_t group, struct group_moves *out)
+{
+    const struct group_reports reports = {
+        .view = &h->view, .index = &h->index, .report = h->group_report};
+    struct group_move *move = &out->group[group];
+    uint16_t wanted[LIMIT_REPLICAS];
+    uint32_t count = group_place(then, index, group, wanted);
+    struct group_health health;
+    uint64_t target = 0;
+
+    admin_group_assess(&reports, group, &target, &health);
+    if (health.best != NULL)
+        *move = (struct group_move){.keys = health.best->keys, .bytes = health.best->bytes};
+    else if (h->view.groups.founding == 0)
+        return;
+    for (uint32_t i = 0; i < count; i++) {
+        if (has_replica(h, group, health.best, &then->members[wanted[i]].id))
+            continue;
+        move->to[move->count++] = wanted[i];
+        out->keys[wanted[i]] += move->keys;
+        out->bytes[wanted[i]] += move->bytes;
+    }
+    out->stopped |= (uint32_t)(move->count > 0 && health.service == SERVICE_NO_MAJORITY) << group;
+}
+
+void admin_moves_count(const struct health *h, const struct ring_view *then,
+                       struct group_moves *out)
+{
+    static struct ring_index index; /* too large for the stack */
+
+    memset(out, 0, sizeof *out);
+    ring_index_build(then, then->n, &index);
+    for (uint32_t group = 0; group < LIMIT_DATABASES; group++)
+        if (group_exists(&h->view.groups, group))
+            count_group(h, then, &index, group, out);
+}
+
+void admin_moves_print(const struct group_moves *moves, FILE *out)
+{
+    char list[GROUP_LIST_TEXT], keys_text[TABLE_NUMBER], bytes_text[TABLE_NUMBER];
+    uint32_t groups = 0, replicas = 0;
+    uint64_t keys = 0, bytes = 0;
+
+    for (uint32_t group = 0; group < LIMIT_DATABASES; group++) {
+        const struct group_move *move = &moves->group[group];
+
+        groups |= (uint32_t)(move->count > 0) << group;
+        replicas += move->count;
+        keys += move->count * move->keys;
+        bytes += move->count * move->bytes;
+    }
+    if (groups == 0)
+        return;
+    fprintf(out, "linearizable %s: %u new %s with %s keys and %s, included in the estimates\n",
+            admin_group_list(groups, list), replicas, replicas == 1 ? "replica" : "replicas",
+            number_count(keys_text, keys), number_bytes(bytes_text, bytes));
+    if (moves->stopped != 0)
+        fprintf(out,
+                "warning: %s cannot move without a majority. Start the missing nodes, also after "
+                "the commit, or accept DATA LOSS with clockwise cluster force-recover\n",
+                admin_group_list(moves->stopped, list));
+}
+
+void admin_moves_json(const struct group_moves *moves, const struct ring_view *then, struct json *j)
+{
+    json_array(j, "database_moves");
+    for (uint32_t group = 0; group < LIMIT_DATABASES; group++) {
+        const struct group_move *move = &moves->group[group];
+
+        if (move->count == 0)
+            continue;
+        json_object(j, NULL);
+        json_number(j, "database", group);
+        json_number(j, "keys", move->keys);
+        json_number(j, "bytes", move->bytes);
+        json_array(j, "to");
+        for (uint32_t i = 0; i < move->count; i++)
+            json_text(j, NULL, then->members[move->to[i]].name);
+        json_end(j);
+        json_end(j);
+    }
+    json_end(j);
+    admin_health_json_databases(j, "databases_without_majority", moves->stopped);
+}
