@@ -48,7 +48,7 @@ def check(nodes, load, report, other_keys):
         histories = check_histories(nodes, histories, report, k)
         check_versions(nodes, load, report, k)
     check_counts(nodes, report, keys)
-    for k in nodes.numbers():
+    for k in nodes.all_numbers():
         for line in nodes.crashes(k):
             report.violation("crash", f"node {k}: {line}")
 
@@ -56,7 +56,7 @@ def check(nodes, load, report, other_keys):
 def check_replicas(nodes, report, keys):
     """All primaries of a key have the same versions, soon after the last fault."""
     def different():
-        answers = zip(keys, ask(nodes, 1, [("CW.EXPLAIN", key) for key in keys], EXPLAINED))
+        answers = zip(keys, ask(nodes, nodes.numbers()[0], [("CW.EXPLAIN", key) for key in keys], EXPLAINED))
         return [(key, answer) for key, answer in answers if isinstance(answer, Error) or not are_equal(answer)]
 
     for key, answer in wait(different):

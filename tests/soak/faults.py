@@ -2,6 +2,7 @@
 
 The seed decides what is tried in which order; what it meets depends on the machine. At most two nodes are away at a
 time, unless all are killed at once. A disk is lost only when everybody has everything: no more than one copy is ever taken from the cluster.
+A plan replaces nodes only then, too. The other faults go on while the data moves.
 """
 import contextlib
 import functools
@@ -9,12 +10,15 @@ import random
 import signal
 import time
 
-from lib import Error, kill
+from lib import Error, eventually, kill
 
 MOST_AWAY = 2
 FIRST_WIPE_S = 8
 NEXT_WIPE_S = 20  # after the rebuild, during which no whole node is killed
 WIPE_WAIT_S = 30  # without other faults; longer than any of them lasts
+FIRST_SWAP_S = 20
+NEXT_SWAP_S = 15  # after the replaced nodes have exited
+SWAP_WAIT_S = 300  # for their exit after the last fault
 FILLING_PAUSE_S = 2.5  # the longest pause while a lost disk is filled again, so that the next one can be lost soon
 BETWEEN_S = (0.1, 0.5, 1, 3)
 WEIGHTS = (50, 80, 100, 150, 300)
@@ -28,6 +32,8 @@ class Faults:
         self.away = {}  # {node: (when it comes back, what is said then, what brings it back)}
         self.filling = None  # the node whose disk was lost, until it has everything again
         self.next_wipe = time.monotonic() + FIRST_WIPE_S
+        self.replaced = []  # nodes that have yet to exit
+        self.next_swap = time.monotonic() + FIRST_SWAP_S
         # What may happen, and how often.
         self.kinds = {self.kill_worker: 4, self.kill_daemon: 2, self.kill_node: 3, self.pause_node: 3,
                       self.pause_worker: 2, self.cut_off: 5 if nodes.net else 0, self.change_ring: 3 if changes else 0,
@@ -41,14 +47,37 @@ class Faults:
                 self.report.say(f"node {self.filling} has everything again")
                 self.filling = None
                 self.next_wipe = time.monotonic() + NEXT_WIPE_S
+            self.drop_exited()
             self.strike()
             time.sleep(self.random.choice(BETWEEN_S))
         self.bring_back()
+        end = time.monotonic() + SWAP_WAIT_S
+        while self.drop_exited() and time.monotonic() < end:
+            time.sleep(0.5)
+        if self.replaced:
+            self.report.violation("no progress", f"the replaced nodes {self.replaced} do not exit")
+
+    def drop_exited(self):
+        """Forget the replaced nodes that have exited, and return the others."""
+        for k in [k for k in self.replaced if k not in self.away and self.nodes.has_exited(k)]:
+            self.report.say(f"node {k} has exited")
+            self.replaced.remove(k)
+            self.nodes.members = [member for member in self.nodes.members if member != k]
+            self.next_swap = time.monotonic() + NEXT_SWAP_S
+        return self.replaced
 
     def strike(self):
         """One fault, if there may be one now."""
         k = self.random.choice(self.nodes.numbers())
-        if not self.filling and time.monotonic() > self.next_wipe:
+        settled = not self.filling and not self.replaced
+        if settled and self.nodes.spare() > 0 and time.monotonic() > self.next_swap and self.next_swap < self.next_wipe:
+            if not self.away and self.nodes.is_calm():
+                self.swap()
+            elif time.monotonic() > self.next_swap + WIPE_WAIT_S:
+                self.report.say("no node is replaced now: the replicas are not in sync")
+                self.next_swap = time.monotonic() + NEXT_SWAP_S
+            return
+        if settled and time.monotonic() > self.next_wipe:
             if not self.away and self.nodes.is_calm():
                 self.wipe(k)
             elif time.monotonic() > self.next_wipe + WIPE_WAIT_S:
@@ -60,8 +89,15 @@ class Faults:
         stays = kind in (self.kill_worker, self.kill_daemon, self.change_ring)
         if k in self.away or (len(self.away) >= most and not stays):
             return
+        if self.replaced and kind == self.change_ring:
+            return  # a plan writes off the replaced nodes that are down at that moment
         if not self.filling or kind not in (self.kill_node, self.kill_supervisor, self.kill_all, self.cut_off):
-            kind(k)
+            with self.unless_exited(k):
+                kind(k)
+
+    def unless_exited(self, k):
+        """A replaced node may exit just before a signal reaches it."""
+        return contextlib.suppress(AssertionError) if k in self.replaced else contextlib.nullcontext()
 
     def send_away(self, k, seconds, what, how):
         if self.filling:
@@ -74,7 +110,8 @@ class Faults:
         for k, (when, what, how) in list(self.away.items()):
             if now >= when:
                 del self.away[k]
-                how()
+                with self.unless_exited(k):
+                    how()
                 self.report.say(f"  over: {what}")
 
     def children(self, k, are_workers):
@@ -140,6 +177,28 @@ class Faults:
         self.nodes.run("wipe", k)
         self.send_away(k, self.random.choice((0, 3, 8)), f"lose the disk of node {k}", lambda: self.nodes.start(k))
         self.filling = k
+
+    def swap(self):
+        """One plan replaces up to all nodes, by `replace` or by `join` and `leave`."""
+        members = self.nodes.numbers()
+        count = min(self.random.choice((len(members), self.random.randint(1, len(members)))), self.nodes.spare())
+        old, leaves = self.random.sample(members, count), self.random.random() < 0.3
+        new = [self.nodes.add() for _ in old]
+        at = self.random.choice(members + new)
+
+        def administer(*words):
+            def attempt():
+                with contextlib.suppress(OSError, Error):
+                    return self.nodes.administer(at, *words)
+            return eventually(f"node {at} takes {words}", attempt)
+
+        for a, b in zip(old, new):
+            for change in (("join", b), ("leave", a)) if leaves else (("replace", a, b),):
+                administer(change[0], *(f"node{k}" for k in change[1:]))
+        administer("commit", administer("plan")["plan"])
+        self.report.say(f"replace nodes {old} by {new} at node {at}" + (", which leave" if leaves else ""))
+        self.nodes.members = members + new
+        self.replaced = old
 
     def change_ring(self, k):
         """Somebody gives a node another weight, whatever else is under way: partitions move."""

@@ -7,11 +7,12 @@ import re
 import subprocess
 
 import lib_net
-from lib import BUILD, CRASH, Cluster, Error, Redis
+from lib import BUILD, CRASH, Cluster, Error, Redis, alive
 
 PASSWORD = "soak-password"
 SECRET = "soak-between-nodes"
 INFO_S = 3
+SPARE = 30  # new nodes that one run can add
 # Beside what the user says. Repair looks for differences often: a run is short.
 OPTIONS = (f"requirepass={PASSWORD}", f"secret={SECRET}", "repair_interval=5s")
 # A process that was stopped for long is put down by its supervisor, with a signal that else means a crash.
@@ -20,8 +21,9 @@ PUT_DOWN = re.compile(r"\(pid (\d+)\) (?:does not answer|was not ready in time)"
 
 class Nodes(Cluster):
     def __init__(self, nodes, workers, options, cut):
-        self.net = lib_net.Net(nodes) if cut else None
-        super().__init__(nodes, workers, options)
+        self.net = lib_net.Net(nodes + SPARE) if cut else None
+        self.members = list(range(1, nodes + 1))  # replaced nodes stay here until they have exited
+        super().__init__(nodes, workers, options, spare=SPARE)
 
     def up(self, nodes, workers, options=()):
         self.workers = workers
@@ -34,7 +36,7 @@ class Nodes(Cluster):
 
     def destroy(self):
         """At once: nodes whose processes are stopped would not end in an orderly way."""
-        for k in self.numbers():
+        for k in self.all_numbers():
             self.kill_rest(k)
         super().destroy()
 
@@ -49,7 +51,27 @@ class Nodes(Cluster):
         return "bind=0.0.0.0", f"announce={lib_net.address('{k}')}", f"seeds={seeds}"
 
     def numbers(self):
-        return range(1, self.count + 1)
+        return self.members
+
+    def all_numbers(self):
+        """Also those of the nodes that have been replaced."""
+        return range(1, self.added + 1)
+
+    def spare(self):
+        return self.count + SPARE - self.added
+
+    def add(self):
+        """Start a new node outside the ring, and return its number."""
+        host = lib_net.address if self.net else lambda _: "127.0.0.1"
+        seeds = ", ".join(f"{host(k)}:{self.port(k) + 10000}" for k in self.members)
+        with self.place(self.added + 1):
+            self.run("add", "-o", f"seeds={seeds}")
+        return self.added
+
+    def has_exited(self, k):
+        """Has the node shut down because it is no longer in the ring?"""
+        return not alive(self.supervisor(k)) and re.search(
+            "has left the ring and handed off|its node ID cannot be reused", self.log(k)) is not None
 
     def place(self, k):
         """Where a node and its clients are."""
@@ -102,14 +124,17 @@ class Nodes(Cluster):
 
     def is_calm(self):
         """Do all know that all are there, and does nobody owe anybody anything?"""
+        if len(self.members) != self.count:
+            return False
         wanted = {"ring_ready": "1", "ring_members_alive": str(self.count), "hints_pending": "0"}
         return all(wanted.items() <= self.info(k).items() for k in self.numbers()) and all(
             self.is_whole(k) and self.is_settled(k) for k in self.numbers()) and self.passes_wait()
 
     def passes_wait(self):
         """Does `clockwise wait` allow the loss of a node? It also waits for the members of the Raft groups."""
-        command = [os.path.join(BUILD, "clockwise"), "-p", str(self.port(1)), "wait", "--timeout", str(INFO_S)]
-        with self.place(1):
+        k = self.members[0]
+        command = [os.path.join(BUILD, "clockwise"), "-p", str(self.port(k)), "wait", "--timeout", str(INFO_S)]
+        with self.place(k):
             return subprocess.run(command, capture_output=True, env={**os.environ, "CLOCKWISE_PASSWORD": PASSWORD},
                                   timeout=60).returncode == 0
 

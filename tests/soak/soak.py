@@ -5,6 +5,7 @@ linearizable databases. Their histories must be linearizable, and every node mus
 Database 1 also holds job queues, whose consumers block: every acknowledged job must be delivered, and only once.
 It has locks too: never two holders, rising tokens, and no lease that ends early. Readers replay its change stream.
 Database 0 also holds mergeable hashes: every acknowledged update must count, and only once.
+Meanwhile, plans replace any number of nodes at once.
 
 `make soak` builds and runs it. The seed decides what is tried; since processes and clients run as they like, the same
 seed finds the same mistake often, not always. Exit code 1: something was violated. To see that happen, give the nodes
@@ -88,7 +89,7 @@ def soak(nodes, args, report):
 
 def copy_logs(nodes, folder):
     os.makedirs(folder, exist_ok=True)
-    for k in nodes.numbers():
+    for k in nodes.all_numbers():
         with open(os.path.join(folder, f"node{k}.log"), "w") as f:
             f.write(nodes.log(k))
 
