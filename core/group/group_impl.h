@@ -414,6 +414,8 @@ int group_stream_on_woken(struct group_set *s, const struct group_msg_WOKEN *m);
 /* As group_set_submit(), for a request of two parts. */
 int group_stream_submit(struct group_set *s, uint32_t database, struct group_order *order,
                         uint64_t token, uint32_t flags, struct slice head, struct slice request);
+/* The bytes that the next attempt sends for a request. NULL if the request has ended. */
+uint8_t *group_stream_request(struct group_stream *st, uint64_t number);
 uint64_t group_stream_turn(struct group_set *s, uint32_t group);
 
 /* group_wait.c: a stream's waiters. */

@@ -133,6 +133,20 @@ int group_stream_submit(struct group_set *s, uint32_t database, struct group_ord
     return 0;
 }
 
+uint8_t *group_stream_request(struct group_stream *st, uint64_t number)
+{
+    struct group_item item;
+
+    if (number < st->floor)
+        return NULL;
+    uint8_t *first = buf_head(&st->items) + position_of(st, number);
+    struct slice rest = slice_of(first, position_of(st, number + 1) - position_of(st, number));
+    bool taken = group_msg_take_item(&rest, &item);
+
+    ASSERT(taken && rest.len == 0);
+    return first + (item.bytes.data - first);
+}
+
 int group_set_submit(struct group_set *s, uint32_t database, struct group_order *order,
                      uint64_t token, uint32_t flags, struct slice request)
 {

@@ -7,6 +7,9 @@
  *
  * RESUME and CANCEL return the outcome instead if the waiter has been served.
  *
+ * A cancel turns an unanswered BLOCK into a CANCEL under the same request number. A leader that has logged the BLOCK
+ * repeats its answer. Any other leader finds no row, so the command takes nothing.
+ *
  * A watcher (GROUP_WATCHES) has no row. Each of its steps executes the read again, and it needs no RELEASE. */
 #include "core/group/group_impl.h"
 
@@ -15,6 +18,7 @@
 struct group_wait {
     uint64_t number; /* modulo LIMIT_GROUP_WAITERS it is the slot; never used twice */
     uint64_t token;
+    uint64_t block;          /* the number of its BLOCK in the stream */
     struct group_wait *next; /* among those that are due or free */
     enum group_step step;    /* of its last request */
     bool used;
@@ -112,11 +116,13 @@ int group_wait_start(struct group_set *s, uint32_t group, struct group_order *or
     w->token = token;
     w->watches = flags & GROUP_WATCHES;
     if ((w->watches && (rc = buf_append(&w->request, request.data, request.len)) != 0) ||
-        (rc = submit(s, group, order, w, flags, request)) != 0)
+        (rc = submit(s, group, order, w, flags, request)) != 0) {
         free_slot(all, w);
-    else
-        order->waiter = w->number;
-    return rc;
+        return rc;
+    }
+    order->waiter = w->number;
+    w->block = order->last;
+    return 0;
 }
 
 /* Its next request goes out after `delay_ms`, or earlier with other requests. */
@@ -142,6 +148,10 @@ void group_set_cancel(struct group_set *s, uint32_t database, uint64_t waiter)
 
     if (w == NULL || w->ended)
         return;
+    uint8_t *block = group_stream_request(&s->streams[database], w->block);
+
+    if (block != NULL && !w->watches && !GROUP_BUG(CANCELLED_BLOCK_RESENT))
+        block[0] = GROUP_STEP_CANCEL;
     w->cancelled = true;
     if (!w->busy)
         schedule(s, all, w, 0);
@@ -266,7 +276,9 @@ void group_wait_on_answer(struct group_set *s, struct group_stream *st, uint64_t
     } else if (outcome.data[0] == GROUP_OUTCOME_WAITS &&
                outcome.len == (w->step == GROUP_STEP_BLOCK ? 9 : 1)) {
         on_waits(s, &st->waits, w, outcome, repeated);
-    } else if (outcome.data[0] == GROUP_OUTCOME_GONE) {
+    } else if (outcome.data[0] == GROUP_OUTCOME_GONE ||
+               (outcome.data[0] == GROUP_OUTCOME_UNKNOWN && w->step == GROUP_STEP_BLOCK &&
+                w->cancelled)) {
         end(s, w, GROUP_CANCELLED, outcome);
         free_slot(&st->waits, w);
     } else {

@@ -339,13 +339,24 @@ static void report_leader_down(struct worker *leader)
             worker_report_down(leader, w);
 }
 
+/* No leader has the BLOCK when its client disconnects. An element is ready for it at the next leader. */
+static struct call *abandon_wait(const struct node *dead, uint32_t group)
+{
+    struct call *push = submit_somewhere(dead, group, CALL_PUSH, 2);
+    struct call *wait = submit(push->worker, group, CALL_WAIT, 2);
+
+    ASSERT(wait != NULL);
+    cancel(wait);
+    return wait;
+}
+
 /* Without other faults, one disturbance hits a row of waiters. Each must get its element, in their order. */
 void queues_drill(uint32_t group, struct node *leader, bool may_kill)
 {
     enum { LOSE_ANSWERS, BREAK_LINKS, KILL } kind = below(may_kill ? 3 : 2);
     const struct node *except = kind == KILL ? leader : NULL;
     uint32_t count = 2 + below(4);
-    struct call *waits[6], *pushes[6];
+    struct call *waits[6], *pushes[6], *abandoned = NULL;
 
     while (lengths[group][0] > 0) {
         submit_somewhere(NULL, group, CALL_WAIT, 1);
@@ -361,6 +372,7 @@ void queues_drill(uint32_t group, struct node *leader, bool may_kill)
     world_run(below(8));
     if (kind == KILL) {
         faults_kill_node(leader, true);
+        abandoned = abandon_wait(leader, group);
     } else if (kind == BREAK_LINKS) {
         report_leader_down(worker_owning(leader, group));
         world_run(QUIET_MS);
@@ -377,6 +389,9 @@ void queues_drill(uint32_t group, struct node *leader, bool may_kill)
     world.cut[leader->number][deaf->number] = false;
     await_replies();
     world_run(QUIET_MS);
+    if (abandoned != NULL && abandoned->popped != 0)
+        world_fail("no pop after a cancel: $%u was cancelled without a leader, but %u was popped",
+                   number_of(abandoned), abandoned->popped);
     for (uint32_t i = 0; i < count; i++)
         if (waits[i]->end != END_DONE)
             world_fail("no lost wake-up: $%u has not got its element", number_of(waits[i]));
