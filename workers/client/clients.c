@@ -475,6 +475,41 @@ static void enforce_output_total(struct clients *c)
     }
 }
 
+/* The connection that holds the most input read ahead, or NULL. *total is the memory of all of them. */
+static struct conn *largest_read_ahead(const struct clients *c, size_t *total)
+{
+    const struct conn_list *lists[] = {&c->idle, &c->active};
+    struct conn *largest = NULL;
+
+    *total = 0;
+    for (int l = 0; l < 2; l++)
+        for (struct conn *conn = lists[l]->first; conn != NULL; conn = conn->next) {
+            if (!conn->holds_read_ahead)
+                continue;
+            *total += conn->in.capacity;
+            if (largest == NULL || conn->in.capacity > largest->in.capacity)
+                largest = conn;
+        }
+    return largest;
+}
+
+void clients_limit_read_ahead(struct clients *c)
+{
+    uint64_t share = c->engine->conf.input_total;
+    uint64_t most = share > c->limits.max_command ? share : c->limits.max_command;
+    struct conn *largest;
+    size_t total;
+
+    while (share != 0 && c->input_bytes > most &&
+           (largest = largest_read_ahead(c, &total)) != NULL && total > most) {
+        log_limited(&c->read_ahead_log, LOG_WARN,
+                    "commands pipelined behind blocking commands exceed limits.total_input: "
+                    "disconnecting client %llu (%s), which holds the most (%zu bytes)",
+                    (unsigned long long)largest->id, largest->peer, buf_len(&largest->in));
+        conn_drop_read_ahead(largest);
+    }
+}
+
 static void flush_turn(void *arg)
 {
     struct clients *c = arg;

@@ -103,7 +103,7 @@ struct clients {
     /* Is another worker of the node below its capacity? Called with engine->arg; may be NULL. */
     bool (*room_elsewhere)(void *arg);
     bool yielding; /* full: other workers accept on the shared listeners */
-    struct log_limit capacity_log, subscriber_log;
+    struct log_limit capacity_log, subscriber_log, read_ahead_log;
     bool draining;
     uint32_t cluster_clients; /* connections to worker ports */
 
@@ -208,6 +208,10 @@ void clients_dirty(struct clients *c, struct conn *conn);  /* look at it at the 
 void clients_forget(struct clients *c, struct conn *conn); /* it is about to be freed */
 /* Try it again when there is room, after those that wait in this list already. */
 void clients_stall(struct clients *c, struct conn *conn, struct conn_list *list);
+
+/* A connection has read ahead. Disconnect those that hold the most, until all together fit this worker's share of
+ * total_input. */
+void clients_limit_read_ahead(struct clients *c);
 
 /* There is something to do at the end of this turn: arrivals, replies, connections that may go on. */
 void clients_finish_turn(struct clients *c);

@@ -71,15 +71,13 @@ static void watch(struct conn *conn, uint32_t event, bool on)
 
     if (on)
         events |= event;
-    if (conn->block.waiting && !conn->closing && !(events & EPOLLIN))
-        events |= EPOLLRDHUP;
     /* Of a socket that is neither read nor written, an error is reported once. */
     loop_modify(conn->clients->loop, &conn->watch, events != 0 ? events : (uint32_t)EPOLLET);
 }
 
 void conn_watch_input(struct conn *conn, bool on)
 {
-    watch(conn, EPOLLIN, on && !conn->ended);
+    watch(conn, EPOLLIN, (on || conn_reads_ahead(conn)) && !conn->ended);
 }
 
 void conn_watch_output(struct conn *conn, bool on)
@@ -141,11 +139,9 @@ static void conn_event(void *arg, uint32_t events)
     }
     if (events & EPOLLIN && !conn->closing && conn->stall == CONN_RUNS)
         conn_read(conn);
+    else if (events & EPOLLIN && conn_reads_ahead(conn))
+        conn_read_ahead(conn);
     else if (events & EPOLLIN)
-        conn_watch_input(conn, false);
-    if (events & EPOLLRDHUP && conn->block.waiting)
-        conn_finish(conn);
-    else if (events & EPOLLRDHUP)
         conn_watch_input(conn, false);
     if (events & (EPOLLERR | EPOLLHUP) &&
         (conn->stall != CONN_RUNS || conn->closing || conn->ended))

@@ -1,5 +1,9 @@
 /* One client connection: reads, parses, runs commands in order, writes replies in order, and stops
- * reading while something is full. Used by workers; one thread; nothing here blocks. */
+ * reading while something is full. Used by workers; one thread; nothing here blocks.
+ *
+ * A client that has closed must take nothing with a blocking command, but the end of its input comes only after all
+ * that it has pipelined. So a stalled connection reads ahead, without running anything, while it is blocked or has
+ * stalled for long. The end of input cancels a blocking command, and keeps later ones from starting. */
 #ifndef CLOCKWISE_WORKERS_CONN_H
 #define CLOCKWISE_WORKERS_CONN_H
 
@@ -58,9 +62,7 @@ struct conn {
     struct wire wire;
     struct clients *clients;
     struct loop_watch watch;
-    struct loop_timer
-        stuck; /* runs during the handshake, and while the client must read, or bytes of
-                                others must go, first */
+    struct loop_timer stuck; /* runs during the handshake, and during most stalls */
     uint64_t id;
     enum clients_port port;
     bool unix_socket;        /* never under TLS, as in Redis */
@@ -73,6 +75,8 @@ struct conn {
     uint32_t foreseen;   /* bytes at the start of `in` whose keys have been prefetched */
     bool redo;           /* the parser's command could not be run yet: run it again */
     enum conn_stall stall;
+    bool long_stall;        /* this stall has lasted so long that the client may have given up */
+    bool holds_read_ahead;  /* `in` has grown during a stall, and still holds whole commands */
     struct key_waits waits; /* requests that wait for others of their key */
     struct pending *gather; /* the command of many keys that is being issued */
     const struct command *last_command;
@@ -231,6 +235,9 @@ void conn_finish(struct conn *conn);
 
 /* Close at the end of this turn. */
 void conn_doom(struct conn *conn);
+
+/* Disconnect a client that has read too far ahead. */
+void conn_drop_read_ahead(struct conn *conn);
 
 /* Close and free now. Not from within a command of this connection. */
 void conn_close(struct conn *conn);

@@ -12,7 +12,7 @@
 
 /* Tell the totals of the clients what its buffers take now. */
 void conn_account(struct conn *conn);
-/* Does the loop watch for bytes to read, for room to write? */
+/* Does the loop watch for bytes to read, for room to write? Input stays watched while conn_reads_ahead(). */
 void conn_watch_input(struct conn *conn, bool on);
 void conn_watch_output(struct conn *conn, bool on);
 
@@ -20,6 +20,10 @@ void conn_watch_output(struct conn *conn, bool on);
 
 /* Read what has arrived; the commands in it are run in this turn. May doom the connection. */
 void conn_read(struct conn *conn);
+/* Is it read although it is stalled? */
+bool conn_reads_ahead(const struct conn *conn);
+/* Read what has arrived, and keep it for the end of the stall. May end this or another connection. */
+void conn_read_ahead(struct conn *conn);
 /* May the commands that wait be run now? Not for a stall that clients_stall() keeps. */
 bool conn_stall_is_over(const struct conn *conn);
 

@@ -17,6 +17,12 @@
 /* A client that must read before it is served on, and reads nothing for so long, is disconnected. */
 #define STUCK_US 30000000u
 
+/* After so long a stalled connection reads ahead. Shorter stalls are the ordinary flow control of a pipeline. */
+#define LONG_STALL_US 100000u
+
+/* Reads of one connection in one turn, while it reads ahead. Under TLS each returns one record. */
+#define READ_AHEAD_READS 16
+
 /* A turn ends after so long, which is looked at after so many commands. */
 #define TURN_US     50000u
 #define CLOCK_EVERY 16
@@ -52,6 +58,22 @@ static void stuck_due(void *arg)
     conn_doom(conn);
 }
 
+static void long_stall_due(void *arg)
+{
+    struct conn *conn = arg;
+
+    conn->long_stall = true;
+    conn_watch_input(conn, false);
+}
+
+/* Can the stall last for seconds, with a blocking command behind it, and without a reply that would show that the
+ * client has gone? */
+static bool may_hide_close(const struct conn *conn, enum conn_stall why)
+{
+    return why == CONN_PAUSED || why == CONN_ORDER || why == CONN_GROUP ||
+           (why == CONN_PIPELINE && database_is_linearizable(conn));
+}
+
 void conn_stall(struct conn *conn, enum conn_stall why)
 {
     struct loop *loop = conn->clients->loop;
@@ -60,10 +82,13 @@ void conn_stall(struct conn *conn, enum conn_stall why)
         conn->clients->stats.paused++, conn->clients->stats.pauses++;
     conn->clients->stats.blocked += (why == CONN_PAUSED) - (uint64_t)(conn->stall == CONN_PAUSED);
     conn->stall = why;
+    conn->long_stall = false;
     if (why == CONN_BUSY || why == CONN_MEMORY)
         clients_stall(conn->clients, conn, &conn->clients->stalled);
     if (why == CONN_OUTPUT || why == CONN_MEMORY)
         loop_arm(loop, &conn->stuck, loop_now_us(loop) + STUCK_US, stuck_due, conn);
+    else if (may_hide_close(conn, why))
+        loop_arm(loop, &conn->stuck, loop_now_us(loop) + LONG_STALL_US, long_stall_due, conn);
 }
 
 static void refuse(struct conn *conn, enum resp_status status)
@@ -224,7 +249,16 @@ static size_t run_commands(struct conn *conn, uint8_t *data, size_t len, size_t 
     return at;
 }
 
-/* Keep what is left of bytes that lie among the arrivals. */
+/* The command that must run again began at the address `from`, and now begins `in`. */
+static void move_arguments(struct conn *conn, uintptr_t from)
+{
+    const uint8_t *to = buf_head(&conn->in);
+
+    for (uint32_t i = 0; conn->redo && from != (uintptr_t)to && i < conn->parser.argc; i++)
+        conn->parser.argv[i].data = to + ((uintptr_t)conn->parser.argv[i].data - from);
+}
+
+/* Keep what is left of bytes that lie outside `in`. */
 static void keep_rest(struct conn *conn, const uint8_t *rest, size_t len)
 {
     if (conn->closing || conn->doomed || len == 0)
@@ -233,11 +267,18 @@ static void keep_rest(struct conn *conn, const uint8_t *rest, size_t len)
         conn_doom(conn);
         return;
     }
-    if (conn->redo) {
-        const uint8_t *moved = buf_head(&conn->in);
-        for (uint32_t i = 0; i < conn->parser.argc; i++)
-            conn->parser.argv[i].data = moved + (conn->parser.argv[i].data - rest);
-    }
+    move_arguments(conn, (uintptr_t)rest);
+}
+
+/* The start of one more command must not keep the whole buffer alive. */
+static void end_read_ahead(struct conn *conn)
+{
+    struct buf large = conn->in;
+
+    buf_init(&conn->in, 0);
+    keep_rest(conn, buf_head(&large), buf_len(&large));
+    buf_free(&large);
+    conn->holds_read_ahead = false;
 }
 
 static void run_input(struct conn *conn)
@@ -249,6 +290,8 @@ static void run_input(struct conn *conn)
     else
         buf_consume(&conn->in, done);
     buf_shrink(&conn->in, CONN_BUFFER_KEEP);
+    if (conn->holds_read_ahead && conn->stall == CONN_RUNS)
+        end_read_ahead(conn);
 }
 
 static ssize_t receive(struct conn *conn, void *to, size_t room)
@@ -269,10 +312,10 @@ static ssize_t receive(struct conn *conn, void *to, size_t room)
         conn_doom(conn);
         return 0;
     }
-    /* The client has closed its side; it may still want its replies. */
+    /* The client has closed its side; it may still want its replies. A blocked one counts as gone, as in Redis. */
     conn->ended = true;
     conn_watch_input(conn, false);
-    if (conn->stall == CONN_RUNS)
+    if (conn->stall == CONN_RUNS || conn->block.active)
         conn_finish(conn);
     return 0;
 }
@@ -348,6 +391,54 @@ void conn_read(struct conn *conn)
     }
     conn_run_arrivals(conn->clients); /* they were first */
     read_on(conn);
+}
+
+bool conn_reads_ahead(const struct conn *conn)
+{
+    const struct clients *c = conn->clients;
+    uint64_t most = c->engine->conf.input_total;
+
+    if (conn->stall == CONN_RUNS || conn->closing || conn->doomed || conn->ended)
+        return false;
+    /* A client that is not blocked can be slowed down instead, so it only uses spare memory. */
+    return conn->block.waiting || (conn->long_stall && (most == 0 || c->input_bytes < most / 2));
+}
+
+void conn_read_ahead(struct conn *conn)
+{
+    struct clients *c = conn->clients;
+
+    for (int i = 0; i < READ_AHEAD_READS && conn_reads_ahead(conn); i++) {
+        size_t capacity = conn->in.capacity;
+        uintptr_t from = (uintptr_t)buf_head(&conn->in);
+        uint8_t bytes[READ_STEP];
+        size_t len = (size_t)receive(conn, bytes, sizeof bytes);
+
+        if (len == 0)
+            return;
+        if (buf_append(&conn->in, bytes, len) != 0) {
+            conn_doom(conn);
+            return;
+        }
+        move_arguments(conn, from);
+        if (conn->in.capacity == capacity)
+            continue;
+        conn->holds_read_ahead |= conn->in.capacity > CONN_BUFFER_KEEP;
+        conn_account(conn);
+        clients_limit_read_ahead(c);
+    }
+}
+
+void conn_drop_read_ahead(struct conn *conn)
+{
+    /* A blocked client still gets an element that the leader has popped for it. */
+    if (conn->block.active)
+        conn_finish(conn);
+    else
+        conn_doom(conn);
+    buf_free(&conn->in);
+    conn->holds_read_ahead = false;
+    conn_account(conn);
 }
 
 bool conn_stall_is_over(const struct conn *conn)

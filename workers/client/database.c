@@ -202,9 +202,8 @@ static void begin_wait(struct conn *conn, const struct pending *p, struct slice 
     if (timeout_ms > 0 && timeout_ms <= TIMEOUT_MAX_MS)
         loop_arm(conn->clients->loop, &conn->block.timer, p->started_us + timeout_ms * 1000,
                  timeout_due, conn);
-    /* A stalled connection is not read, so the loop must watch for its end instead. */
-    if (conn->stall != CONN_RUNS)
-        conn_watch_input(conn, false);
+    if (conn_reads_ahead(conn))
+        conn_watch_input(conn, true);
     clients_finish_turn(conn->clients);
 }
 
@@ -566,6 +565,11 @@ static enum call_result run_blocking(struct call *call, uint32_t database)
 {
     struct clients *c = call->clients;
 
+    /* The client has closed while this command was waiting for its turn. */
+    if (call->conn->ended) {
+        conn_finish(call->conn);
+        return CALL_DONE;
+    }
     if (c->pending.blocking == LIMIT_GROUP_WAITERS)
         return call_errorf(call, "ERR too many blocked clients (at most %u per worker)",
                            LIMIT_GROUP_WAITERS);

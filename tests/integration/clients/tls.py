@@ -162,6 +162,18 @@ def a_megabyte_each_way_in_a_pipeline_arrives_whole():
 
 
 @case
+def a_blocked_client_that_closes_behind_a_large_pipeline_takes_nothing():
+    with Secure() as admin:
+        admin("SELECT", 1)
+        eventually("database 1 answers", lambda: admin.pipeline([("LLEN", "jobs")]) == [0])
+        with Secure() as r:
+            client_id = r.pipeline([("SELECT", 1), ("CLIENT", "ID")])[1]
+            r.sock.sendall(r.encode(("BLPOP", "jobs", 0)) + r.encode(("SET", "k", "x" * 1000)) * 15_000)
+        eventually("the connection is closed", lambda: admin("CLIENT", "LIST", "ID", client_id) == b"")
+        equal(admin.pipeline([("RPUSH", "jobs", "a"), ("LLEN", "jobs")]), [1, 1])
+
+
+@case
 def a_plain_client_at_the_tls_port_is_disconnected_without_a_word_of_ours():
     with plain() as s:
         s.sendall(b"PING\r\n" * 10)

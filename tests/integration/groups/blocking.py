@@ -2,13 +2,14 @@
 """Blocking commands on three real nodes: order of service, timeouts, disconnects, and failovers."""
 import contextlib
 import itertools
+import socket
 import threading
 from collections.abc import Iterator
 
 from lib import Cluster, Error, Redis, case, equal, eventually, finish
 from lib_failover import NODES, OPTIONS, connect, healthy_leader, others
 
-cluster = Cluster(nodes=3, workers=2, options=[*OPTIONS, "allow_flush=yes"])
+cluster = Cluster(nodes=3, workers=2, options=[*OPTIONS, "allow_flush=yes", "total_input=96mb"])
 
 
 def flags(k: int, client_id: int) -> str:
@@ -136,6 +137,68 @@ def a_client_that_has_disconnected_takes_nothing():
         eventually("the connection is closed", lambda: flags(1, waiter.id) == "")
         with connect(cluster, 2) as r:
             equal(r.pipeline([("RPUSH", "d", "a"), ("LPOP", "d")]), [1, b"a"])
+
+
+def filler(size: int) -> bytes:
+    return Redis.encode(("ECHO", "x" * 1000)) * (size // 1000)
+
+
+@case
+def a_client_that_has_disconnected_takes_nothing_however_much_it_has_pipelined():
+    run(1, "XGROUP", "CREATE", "dx", "g", "$", "MKSTREAM")
+    holder, rival = (run(1, "CW.LEASE", "GRANT", 600_000) for _ in range(2))
+    token = run(1, "CW.LOCK", "dl", holder)
+    for size, command, offer, check, left in (
+            (400_000, ("BLPOP", "dp", 0), ("RPUSH", "dp", "a"), ("LLEN", "dp"), 1),
+            (30_000_000, ("BLMOVE", "dm", "to", "LEFT", "LEFT", 0), ("RPUSH", "dm", "a"), ("LLEN", "dm"), 1),
+            (5_000, ("BZPOPMIN", "dz", 0), ("ZADD", "dz", 1, "a"), ("ZCARD", "dz"), 1),
+            (3_000_000, ("XREADGROUP", "GROUP", "g", "c", "BLOCK", 0, "STREAMS", "dx", ">"),
+             ("XADD", "dx", "*", "f", "v"), ("XPENDING", "dx", "g", "-", "+", 1), []),
+            (3_000_000, ("CW.LOCK", "dl", rival, "WAIT", 0), ("CW.UNLOCK", "dl", token), ("CW.HOLDER", "dl"), None)):
+        waiter = Waiter(1, command)
+        waiter.redis.sock.sendall(filler(size) + Redis.encode(command))
+        waiter.redis.close()
+        eventually("the connection is closed", lambda: flags(1, waiter.id) == "")
+        run(2, *offer)
+        equal(run(2, *check), left, command[0])
+
+
+@case
+def a_blocking_command_does_not_start_after_its_client_has_closed():
+    run(2, "RPUSH", "held", "a")
+    with cluster.redis(1) as admin, connect(cluster, 1) as r:
+        client_id = r("CLIENT", "ID")
+        admin("CLIENT", "PAUSE", 600_000, "WRITE")
+        try:
+            pipeline = Redis.encode(("SET", "before", 1)) + filler(3_000_000) + Redis.encode(("BLPOP", "held", 0))
+            r.sock.sendall(pipeline)
+            r.sock.shutdown(socket.SHUT_WR)
+            eventually("the node has read it all", lambda: f"qbuf={len(pipeline)} " in admin(
+                "CLIENT", "LIST", "ID", client_id).decode())
+        finally:
+            admin("CLIENT", "UNPAUSE")
+        equal(r.file.read(), b"+OK\r\n" + b"$1000\r\n%s\r\n" % (b"x" * 1000) * 3000)
+    equal(run(2, "LLEN", "held"), 1)
+
+
+@case
+def a_live_client_gets_every_reply_of_a_large_pipeline_behind_a_blocking_command():
+    waiter = Waiter(1, ("BLPOP", "live", 0))
+    waiter.redis.sock.sendall(filler(20_000_000) + Redis.encode(("BLPOP", "live", 0)))
+    run(2, "RPUSH", "live", "a", "b")
+    assert waiter.replies(20_002) == [[b"live", b"a"], *[b"x" * 1000] * 20_000, [b"live", b"b"]]
+
+
+@case
+def the_blocked_client_that_holds_the_most_is_disconnected_at_total_input():
+    large, small = (Waiter(1, ("BLPOP", "bound", 0), worker=0) for _ in range(2))
+    small.redis.sock.sendall(filler(1_000_000))
+    with contextlib.suppress(ConnectionError):
+        large.redis.sock.sendall(filler(100_000_000))
+    eventually("the connection is closed", lambda: flags(1, large.id) == "")
+    assert "exceed limits.total_input: disconnecting client" in cluster.log(1)
+    run(2, "RPUSH", "bound", "a")
+    equal(small.replies(1001)[0], [b"bound", b"a"])
 
 
 @case
