@@ -3,6 +3,12 @@
 RELEASE_2 := 89ce40b
 RELEASE_3 := 3f904e2
 RELEASE_4 := a2ba073
+RELEASE_5 := 66eaa3c
+RELEASES  := 2 3 4 5
+
+RELEASE_PROGRAMS := clockwised clockwise-worker clockwise-gossipd clockwise-antientropyd clockwise-shmdump
+# The first release whose backups are tested.
+build/release-$(RELEASE_5)/built: RELEASE_PROGRAMS += clockwise
 
 # A release's Makefile may append to the flag variables, so it must not inherit them from our command line. WARN= removes
 # its -Werror. Its LIBS are replaced by those that pkg-config found. -O0 saves most of the time.
@@ -13,11 +19,11 @@ build/release-%/built: | check-headers
 	$(Q)rm -rf $(@D) && mkdir -p $(@D) && git archive $* | tar -x -C $(@D)
 	$(Q)MAKEFLAGS= CC='$(CC) $(CPPFLAGS) $(PC_CFLAGS)' CFLAGS=-O0 make -s -j2 -C $(@D) V=1 SAN= LTO= WARN= \
 	  LIBS='$(BASE_LIBS) $(LUA_LIBS) -lm $(LDLIBS)' \
-	  $(addprefix build/,clockwised clockwise-worker clockwise-gossipd clockwise-antientropyd clockwise-shmdump)
+	  $(addprefix build/,$(RELEASE_PROGRAMS))
 	@touch $@
 
 .PHONY: test-upgrade
 test-upgrade: deps
 	@$(MAKE) --no-print-directory -j2 programs
-	@$(MAKE) --no-print-directory $(foreach n,2 3 4,build/release-$(RELEASE_$(n))/built)
-	@$(foreach n,2 3 4,CLOCKWISE_RELEASE_$(n)=$(abspath build/release-$(RELEASE_$(n)))) scripts/test $(BUILD) upgrade
+	@$(MAKE) --no-print-directory $(foreach n,$(RELEASES),build/release-$(RELEASE_$(n))/built)
+	@$(foreach n,$(RELEASES),CLOCKWISE_RELEASE_$(n)=$(abspath build/release-$(RELEASE_$(n)))) scripts/test $(BUILD) upgrade

@@ -1,6 +1,6 @@
 #!/usr/bin/env python3
 """A rolling upgrade from the release that speaks protocol 4, and the way back. Protocol 5 changes how large replies are
-sent and logged.
+sent and logged. The way back stays open up to protocol 5.
 
 CLOCKWISE_RELEASE_4 names the release's source tree, with its programs in build/.
 """
@@ -43,9 +43,9 @@ def upgraded_nodes_exchange_large_replies_with_the_release():
 
 
 @case
-def the_cluster_moves_to_the_new_protocol_with_its_last_node():
-    rolling.replace(3, "stop", True)
-    rolling.protocol_is(lambda version: version > 4)
+def the_cluster_moves_to_protocol_5_with_its_last_node():
+    rolling.replace(3, "stop", True, ["protocol_max=5"])
+    rolling.protocol_is(lambda version: version == 5)
     rolling.check_coordination_works()
     rolling.check_state(3)
 
