@@ -9,7 +9,9 @@ uint64_t hlc_now(struct hlc *h, uint64_t wall_ms)
 
     ASSERT(wall_ms < UINT64_C(1) << 47); /* the year 6429: whoever told us this is not a clock */
     ASSERT(h->last < UINT64_MAX);
-    h->last = wall > h->last ? wall : h->last + 1;
+    bool reset = hlc_ms(h->last) > wall_ms + HLC_RESET_AHEAD_MS;
+
+    h->last = wall > h->last || reset ? wall : h->last + 1;
     return h->last;
 }
 

@@ -1,5 +1,5 @@
-/* Hybrid logical clock: time stamps that follow the wall clock and never run backwards, not even
- * when it jumps (Kulkarni et al., "Logical Physical Clocks", 2014). Pure: the wall clock is told.
+/* Hybrid logical clock: time stamps that follow the wall clock and do not run backwards when it
+ * is set back a little (Kulkarni et al., "Logical Physical Clocks", 2014). Pure: the wall clock is told.
  *
  * A stamp is milliseconds since 1970 << 16 | a logical part that counts events within and beyond
  * the millisecond; it overflows into the milliseconds, which is harmless. Stamps choose the
@@ -15,12 +15,16 @@
  * the next century must not drag every other along. */
 #define HLC_MAX_AHEAD_MS 60000u
 
+/* A clock that is further ahead of the wall clock than this starts again from it, as after a restart. Otherwise one
+ * wrong reading would let this clock's writes win over later ones until the wall clock had caught up. */
+#define HLC_RESET_AHEAD_MS (2 * (uint64_t)HLC_MAX_AHEAD_MS)
+
 /* All zero is a valid clock that has seen nothing. */
 struct hlc {
     uint64_t last; /* the highest stamp issued or adopted */
 };
 
-/* A stamp above every one issued or adopted before. */
+/* A stamp above every one issued or adopted before, unless that is beyond HLC_RESET_AHEAD_MS. */
 uint64_t hlc_now(struct hlc *h, uint64_t wall_ms);
 
 /* Take note of another node's stamp: later stamps of this clock will be above it. false if it lies

@@ -20,7 +20,7 @@ static void stamps_follow_the_wall_clock(void **state)
     assert_int_equal(hlc_ms(h.last), 1001);
 }
 
-static void stamps_never_run_backwards(void **state)
+static void stamps_run_backwards_only_from_far_ahead(void **state)
 {
     struct hlc h = {0};
     struct rand r;
@@ -35,9 +35,21 @@ static void stamps_never_run_backwards(void **state)
             hlc_observe(&h, rand_below(&r, (wall + 200000) << 16), wall);
         uint64_t now = hlc_now(&h, wall);
 
-        assert_true(now > last);
+        assert_true(now > last || hlc_ms(last) > wall + HLC_RESET_AHEAD_MS);
+        assert_in_range(hlc_ms(now), wall, wall + HLC_RESET_AHEAD_MS + 1);
         last = now;
     }
+}
+
+static void a_wrong_reading_does_not_last(void **state)
+{
+    struct hlc h = {0};
+
+    (void)state;
+    uint64_t ahead = hlc_now(&h, 5000 + HLC_RESET_AHEAD_MS);
+
+    assert_int_equal(hlc_now(&h, 5000), ahead + 1);
+    assert_int_equal(hlc_now(&h, 4999), (uint64_t)4999 << 16);
 }
 
 static void a_remote_stamp_is_passed(void **state)
@@ -79,11 +91,12 @@ int main(void)
 {
     const struct CMUnitTest tests[] = {
         cmocka_unit_test(stamps_follow_the_wall_clock),
-        cmocka_unit_test(stamps_never_run_backwards),
+        cmocka_unit_test(stamps_run_backwards_only_from_far_ahead),
+        cmocka_unit_test(a_wrong_reading_does_not_last),
         cmocka_unit_test(a_remote_stamp_is_passed),
         cmocka_unit_test(a_stamp_too_far_ahead_is_not_adopted),
         cmocka_unit_test(the_logical_part_carries_into_the_milliseconds),
     };
 
-    return cmocka_run_group_tests_name("a clock that only goes forward", tests, NULL, NULL);
+    return cmocka_run_group_tests_name("a hybrid logical clock", tests, NULL, NULL);
 }
