@@ -34,11 +34,6 @@ void member_init(struct membership *m, void *memory, uint32_t rows, const struct
     m->ring.n = conf->n;
 }
 
-void member_set_wall(struct membership *m, uint64_t wall_ms)
-{
-    m->wall_ms = wall_ms;
-}
-
 void member_hint_down(struct membership *m, const struct node_id *id, uint64_t now_us)
 {
     struct member_row *row = member_find(m, id);

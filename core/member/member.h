@@ -52,6 +52,9 @@
  * would take years to catch up. */
 #define MEMBER_AHEAD_MS (24ull * 3600 * 1000)
 
+/* Replaces another member's incarnation that turns out to be further ahead. Any update overrides it. */
+#define MEMBER_INCARNATION_UNKNOWN 0
+
 struct member_endpoint {
     char address[LIMIT_ADDR];
     uint16_t port;
@@ -293,7 +296,8 @@ void member_init(struct membership *m, void *memory, uint32_t rows, const struct
                  const struct member_host *host, const struct member *self, uint64_t wall_ms,
                  uint64_t seed);
 
-/* The wall clock, to be told before each packet that is received: incarnations and other clocks are measured by it. */
+/* The wall clock, to be told before each packet that is received: incarnations and other clocks are measured by it.
+ * If it was set back, incarnations beyond MEMBER_AHEAD_MS are reset: this node's own starts again from the clock. */
 void member_set_wall(struct membership *m, uint64_t wall_ms);
 
 /* By how much is this node's wall clock behind (negative: ahead of) that of the cluster, if by more than

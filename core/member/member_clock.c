@@ -1,7 +1,38 @@
 /* Membership: whose wall clock is wrong. */
 #include "core/member/member_impl.h"
+#include "core/planted.h"
 
 enum { CLOCKS = 63 /* as many members' are looked at */ };
+
+bool member_is_ahead(const struct membership *m, uint64_t incarnation)
+{
+    return incarnation > m->wall_ms + MEMBER_AHEAD_MS;
+}
+
+/* Nobody with a right clock accepts such an incarnation, and its owner cannot override it. If this node's clock is the
+ * wrong one, gossip restores the others' incarnations once it is right, and a refutation restores its own. */
+static void reset_incarnations_ahead(struct membership *m)
+{
+    for (uint16_t i = 0; i < m->count; i++) {
+        struct member_row *row = &m->row[i];
+
+        if (!member_is_ahead(m, row->m.incarnation) ||
+            (i == 0 ? COORD_BUG(OWN_INCARNATION_STAYS_AHEAD) : COORD_BUG(INCARNATIONS_STAY_AHEAD)))
+            continue;
+        row->m.incarnation = i == 0 ? m->wall_ms : MEMBER_INCARNATION_UNKNOWN;
+        member_index_update(m, row);
+        m->host.changed(m->host.arg, MEMBER_CHANGED_ROWS);
+    }
+}
+
+void member_set_wall(struct membership *m, uint64_t wall_ms)
+{
+    bool set_back = wall_ms < m->wall_ms;
+
+    m->wall_ms = wall_ms;
+    if (set_back)
+        reset_incarnations_ahead(m);
+}
 
 void member_take_clock(const struct membership *m, struct member_row *row, uint64_t wall_ms)
 {

@@ -74,6 +74,7 @@ uint64_t member_suspect_step(struct membership *m, uint64_t now_us);
 void member_refute(struct membership *m, uint64_t above);
 
 /* member_clock.c */
+bool member_is_ahead(const struct membership *m, uint64_t incarnation); /* see MEMBER_AHEAD_MS */
 void member_take_clock(const struct membership *m, struct member_row *row, uint64_t wall_ms);
 
 /* member_pause.c */

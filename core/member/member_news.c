@@ -2,6 +2,7 @@
 #include "base/check.h"
 #include "base/err.h"
 #include "core/member/member_impl.h"
+#include "core/planted.h"
 
 #include <string.h>
 
@@ -350,7 +351,11 @@ int member_take_news(struct membership *m, const struct node_id *sender,
 
     if (rc != 0)
         return rc;
-    if (news.incarnation > m->wall_ms + MEMBER_AHEAD_MS) {
+    /* The saved members may be the only ones that this node can find, whichever run had the wrong clock. */
+    if (node_id_is_zero(sender) && member_is_ahead(m, news.incarnation) &&
+        !COORD_BUG(SAVED_AHEAD_DROPPED))
+        news.incarnation = MEMBER_INCARNATION_UNKNOWN;
+    if (member_is_ahead(m, news.incarnation)) {
         m->counts[MEMBER_COUNT_ahead]++;
         return 0;
     }

@@ -387,6 +387,44 @@ static const char *all_members_move(struct world *w)
     return NULL;
 }
 
+/* Some clocks are days off, from a start or by a jump. Nodes restart meanwhile, and as the clocks are corrected. The
+ * seeds may lead nowhere, so that a node has only its saved members. */
+static const char *clocks_days_off(struct world *w)
+{
+    const int64_t day_ms = MEMBER_AHEAD_MS;
+    int64_t off_ms = (day_ms / 2 + (int64_t)draw(w, 5 * day_ms)) * (draw(w, 2) ? 1 : -1);
+    unsigned order[3] = {0}, wrong = 1 + (unsigned)draw(w, 7), seeds = draw(w, 2) ? 7 : 0;
+
+    found_cluster(w, 0);
+    for (int corrected = 0; corrected <= 1; corrected++) {
+        shuffle(w, order);
+        for (unsigned k = 0; k < 3; k++) {
+            unsigned i = order[k];
+            bool restarts = draw(w, 2);
+
+            if (restarts) {
+                stop(w, i);
+                pause_a_while(w);
+            }
+            w->kit.node[i].clock_ms = !corrected && wrong >> i & 1 ? off_ms : 0;
+            if (restarts)
+                start(w, i, seeds);
+            pause_a_while(w);
+        }
+    }
+    run(w, SETTLE_US);
+    REQUIRE(is_one_cluster(w), "the cluster fell apart");
+    for (unsigned a = 0; a < 3; a++)
+        for (unsigned b = 0; b < 3; b++) {
+            const struct member_row *row = member_find(&w->kit.node[a].m, &w->kit.node[b].self.id);
+
+            REQUIRE(row != NULL && row->m.state <= MEMBER_SUSPECT, "a member has not rejoined");
+            REQUIRE(row->m.incarnation <= kit_wall_ms(&w->kit) + MEMBER_AHEAD_MS,
+                    "an incarnation is still out of its owner's reach");
+        }
+    return NULL;
+}
+
 static const char *run_scenario(const char *(*scenario)(struct world *w), uint64_t seed)
 {
     static struct world w;
@@ -424,6 +462,7 @@ bool split_check(uint64_t seed, unsigned runs)
         {"clone of a member", clone_of_a_member},
         {"two clusters", two_clusters},
         {"all members move", all_members_move},
+        {"clocks days off", clocks_days_off},
     };
     bool ok = true;
 

@@ -72,6 +72,12 @@ def injected_split_brain_bugs_are_found():
 
 
 @case
+def injected_bugs_that_keep_a_node_out_after_a_wrong_clock_are_found():
+    for bug in ("OWN_INCARNATION_STAYS_AHEAD", "INCARNATIONS_STAY_AHEAD", "SAVED_AHEAD_DROPPED"):
+        found(bug, "--split", "30")
+
+
+@case
 def no_fault_founds_the_groups_twice_or_stalls_the_founding():
     good("--founding", "20")
 

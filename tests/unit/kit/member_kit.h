@@ -362,8 +362,8 @@ static inline void kit_boot(struct kit *k, unsigned i)
     if (n->memory == NULL)
         n->memory = malloc(member_memory(k->rows));
     kit_enter_place(k, i);
-    member_init(&n->m, n->memory, k->rows, &k->conf, &host, &n->self, kit_wall_ms(k),
-                rand_next(&k->rand));
+    member_init(&n->m, n->memory, k->rows, &k->conf, &host, &n->self,
+                kit_wall_ms(k) + (uint64_t)n->clock_ms, rand_next(&k->rand));
     if (k->changes) {
         if (n->change == NULL)
             n->change = malloc(sizeof *n->change);
