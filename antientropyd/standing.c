@@ -88,14 +88,20 @@ void standing_clocks(struct antientropyd *a, uint32_t partition, uint64_t vnode,
     doubt_clocks(a);
 }
 
-/* What was agreed on by another clock says nothing. */
+/* What was agreed on by another clock says nothing. Nor does the time at which a ring change began. */
 static void watch_clock(struct antientropyd *a)
 {
     if (llabs(clock_set_by_ms(&a->clock_seen)) <= HORIZON_SLACK_MS)
         return;
     doubt_clocks(a);
-    for (uint32_t p = 0; p < a->vnodes.partitions; p++)
-        vnodes_heard(&a->vnodes.info[p], a->vnodes.info[p].agreed.vnode);
+    a->change_since_ms = a->clocks_ms;
+    for (uint32_t p = 0; p < a->vnodes.partitions; p++) {
+        struct vnode_info *v = &a->vnodes.info[p];
+
+        vnodes_heard(v, v->agreed.vnode);
+        if (v->fenced_ms != 0)
+            v->fenced_ms = a->clocks_ms;
+    }
 }
 
 static void move_horizon(struct antientropyd *a, uint32_t p, const struct repair_STATE_DONE *vnode,

@@ -79,7 +79,7 @@ static uint32_t repair_age_s(struct gossipd *g)
 
     uint64_t age_s = counter_get(&seg->body->counters, CTR_repair_staleness) + REPAIR_SLACK_S;
 
-    if (seg->segment.header->created_ms + (age_s + 1) * 1000 >= clock_wall_ms())
+    if (seg->body->started_us + (age_s + 1) * 1000000 >= clock_mono_us())
         return REPORT_NEVER;
     return saturate(age_s);
 }

@@ -2,6 +2,7 @@
 #include "shm/repair_seg.h"
 
 #include "base/check.h"
+#include "base/clock.h"
 #include "base/err.h"
 
 #include <stdio.h>
@@ -9,6 +10,7 @@
 static const struct segment_field fields[] = {
     SEGMENT_FIELD(struct repair_body, partitions),
     SEGMENT_FIELD(struct repair_body, replicas),
+    SEGMENT_FIELD(struct repair_body, started_us),
     SEGMENT_FIELD(struct repair_body, counters),
     SEGMENT_FIELD(struct repair_body, copied),
     SEGMENT_FIELD(struct repair_copied, epoch),
@@ -52,6 +54,7 @@ int repair_seg_create(struct repair_seg *r, const char *dir, uint64_t incarnatio
     r->body = segment_body(&r->segment);
     r->body->partitions = partitions;
     r->body->replicas = LIMIT_REPLICAS;
+    r->body->started_us = clock_mono_us();
     counter_init(&r->body->counters);
     err = segment_publish(&r->segment);
     if (err < 0)

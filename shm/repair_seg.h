@@ -3,6 +3,7 @@
  *   offset field       who changes it; why a stale read is harmless
  *   0      partitions  antientropyd at creation; constant
  *   4      replicas    antientropyd at creation; constant (rows per partition)
+ *   8      started_us  antientropyd at creation; constant
  *   64     counters    antientropyd; see counter.h
  *   ...    copied      antientropyd, through slot_publish(): one struct repair_copied. gossipd reads
  *                      it and tells everybody; a stale one is a step behind, never ahead
@@ -52,7 +53,8 @@ struct repair_copied {
 struct repair_body {
     uint32_t partitions;
     uint32_t replicas;
-    uint64_t zero[7];
+    uint64_t started_us; /* monotonic time */
+    uint64_t zero[6];
     struct counter_block counters __attribute__((aligned(64)));
     uint8_t copied[SLOT_BYTES(sizeof(struct repair_copied))] __attribute__((aligned(64)));
     struct repair_row rows[];

@@ -1,6 +1,7 @@
 /* What anti-entropy asks of the engine: standing, horizon, and the removal of rows. Loop thread. */
 #include "store/engine.h"
 
+#include "base/clock.h"
 #include "base/err.h"
 #include "base/log.h"
 #include "core/proto/repair.h"
@@ -170,9 +171,17 @@ static void forget_horizon(struct store *s, struct vnode *v)
 
 void store_forget_horizons(struct store *s)
 {
-    for (uint32_t p = 0; p < s->partitions; p++)
-        if (s->vnodes[p] != NULL)
-            forget_horizon(s, s->vnodes[p]);
+    uint64_t now_ms = clock_wall_ms();
+
+    for (uint32_t p = 0; p < s->partitions; p++) {
+        struct vnode *v = s->vnodes[p];
+
+        if (v == NULL)
+            continue;
+        forget_horizon(s, v);
+        /* Times in the future would hold back the watermark and the cleanup until they had come. */
+        v->late_ms = v->last_write_ms = now_ms;
+    }
 }
 
 int store_set_horizon(struct store *s, uint32_t partition, uint64_t id, uint64_t horizon_ms,

@@ -282,22 +282,23 @@ static void tick(void *arg)
 static int prepare(const struct moved_plan *plan, bool *recover, char *error, size_t size)
 {
     const struct conf *c = &node.conf;
+    /* It rises with every start, so it stays in the future after a run with a wrong clock. */
+    uint64_t run_ms = node.started_ms;
     uint32_t workers;
     int rc;
 
     if ((rc = node_id_make_dir(c->node.data_dir, error, size)) != 0 ||
         (rc = node_id_make_dir(c->node.runtime_dir, error, size)) != 0 ||
-        (rc = node_id_lock(c->node.data_dir, "data", &node.data_lock, &node.started_ms, error,
+        (rc = node_id_lock(c->node.data_dir, "data", &node.data_lock, &run_ms, error, size)) != 0 ||
+        (rc = node_id_lock(c->node.runtime_dir, "runtime", &node.runtime_lock, &run_ms, error,
                            size)) != 0 ||
-        (rc = node_id_lock(c->node.runtime_dir, "runtime", &node.runtime_lock, &node.started_ms,
-                           error, size)) != 0 ||
         (rc = runtime_space_prepare(c, error, size)) != 0 ||
         (rc = standalone_reset(c, error, size)) != 0 ||
         (rc = node_id_load(c->node.data_dir, &node.id, error, size)) != 0 ||
         (rc = moved_start(c->node.data_dir, plan, error, size)) != 0 ||
         (rc = node_id_read_workers(c->node.data_dir, &workers, error, size)) != 0)
         return rc;
-    node.next_incarnation = (node.started_ms << 20) + 1;
+    node.next_incarnation = (run_ms << 20) + 1;
     node.disk_cpu = cpus_of_disk("", c->node.data_dir);
     *recover = workers != 0 && workers != c->node.workers;
     if (workers == 0 &&

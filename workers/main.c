@@ -326,6 +326,7 @@ static void open_segments(struct worker *w)
     ring_seg_read(&w->ring, &w->view);
     memset(&w->view, 0, sizeof w->view);
     w->ring.seen = 0;
+    clock_set_by_ms(&w->clock_seen); /* a jump counts from here */
     for (uint16_t i = 0; i < w->workers; i++)
         if (i != w->index)
             worker_seg_attach(&w->sibling[i], dir, i);
@@ -335,7 +336,9 @@ static void open_segments(struct worker *w)
  * worker's end perhaps, while the others may be down, does not count: a replica that is up holds back their horizons. */
 static void look_for_absence(struct worker *w)
 {
-    uint64_t epoch, ms, since_ms = w->node_started_ms;
+    /* The clock may have been set back since the node started. */
+    uint64_t epoch, ms, now_ms = clock_wall_ms();
+    uint64_t since_ms = w->node_started_ms < now_ms ? w->node_started_ms : now_ms;
 
     if (store_touch_load(w->conf.node.data_dir, &epoch, &ms) != 0 || since_ms < ms ||
         since_ms - ms <= w->conf.limits.hint_age_ms)

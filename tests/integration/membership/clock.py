@@ -9,6 +9,7 @@ from lib import BUILD, Cluster, case, equal, eventually, finish, skip
 
 KEYS = 200
 WRONG_S = 4 * 3600  # more than hints are kept
+DAYS_S = 3 * 86400  # more than an incarnation may be ahead
 PARTITIONS = 16
 HERE = os.path.dirname(os.path.abspath(__file__))
 
@@ -24,14 +25,22 @@ class Clocks(Cluster):
         super().__init__(workers=1, options=(
             f"cluster.partitions={PARTITIONS}", "limits.repair_interval=1s", "storage.flush_age=500ms",
             *how.pop("options", ())), **how)
-        library, self.wrong_by = os.path.join(self.dir, "wrong_clock.so"), os.path.join(self.dir, "wrong_by")
-        subprocess.run(["cc", "-shared", "-fPIC", "-o", library, os.path.join(HERE, "..", "dummy", "wrong_clock.c")], check=True)
+        self.library, self.wrong_by = os.path.join(self.dir, "wrong_clock.so"), os.path.join(self.dir, "wrong_by")
+        subprocess.run(["cc", "-shared", "-fPIC", "-o", self.library, os.path.join(HERE, "..", "dummy", "wrong_clock.c")], check=True)
         self.set_clock(0)
         self.run("stop", 2)
-        os.environ.update(LD_PRELOAD=library, WRONG_CLOCK=self.wrong_by)
+        self.start_node_2()
+        eventually("node 2 is ready", lambda: self.ready(2))
+
+    def start_node_2(self):
+        os.environ.update(LD_PRELOAD=self.library, WRONG_CLOCK=self.wrong_by)
         self.run("start", 2)
         del os.environ["LD_PRELOAD"]
-        eventually("node 2 is ready", lambda: self.ready(2))
+
+    def healthy(self):
+        for k in range(1, self.count + 1):
+            command = [os.path.join(BUILD, "clockwise"), "-p", str(self.port(k)), "health"]
+            eventually(f"health is OK at node {k}", lambda: subprocess.run(command, capture_output=True).returncode == 0)
 
     def set_clock(self, seconds):
         with open(self.wrong_by + ".new", "w") as f:
@@ -86,6 +95,40 @@ def what_a_node_misses_after_its_clock_was_ahead_is_not_dropped():
     cluster.run("start", 2)
     cluster.rounds(2)
     cluster.all_there("key")
+
+
+def later_write_wins(cluster, key):
+    """Of two siblings, GET returns the one with the later timestamp."""
+    with cluster.redis(2) as earlier, cluster.redis(1) as later:
+        earlier("CW.PUT", key, "earlier")
+        time.sleep(0.01)
+        later("CW.PUT", key, "later")
+        equal(later("GET", key), b"later", key)
+
+
+@case
+def a_node_whose_clock_was_days_off_rejoins_once_it_is_right():
+    cluster = Clocks(nodes=3, options=("databases=2", "probe_interval=200ms", "suspicion_timeout=1s"))
+    for wrong_s in (DAYS_S, -DAYS_S):
+        cluster.run("kill", 2)
+        eventually("node 2 is down", lambda: "faulty" in (m["state"] for m in cluster.dump(1, "ring")["ring"]["members"]))
+        cluster.write(1, "value", range(KEYS))
+        cluster.set_clock(wrong_s)
+        cluster.start_node_2()
+        cluster.says(2, "s ahead of most members" if wrong_s > 0 else "s behind most members")
+        cluster.set_clock(0)
+        cluster.healthy()
+        cluster.all_there("key")
+        later_write_wins(cluster, f"started:{wrong_s}")
+
+    cluster.set_clock(DAYS_S)
+    with cluster.redis(2) as r:
+        r("SET", "stamped", "in the future")
+    cluster.set_clock(0)
+    cluster.healthy()
+    later_write_wins(cluster, "jumped")
+    with cluster.redis(1) as r:
+        equal(r.pipeline([("SET", "stamped", "now"), ("GET", "stamped")]), ["OK", b"now"])
 
 
 finish()
