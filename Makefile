@@ -74,7 +74,7 @@ HEADERS  := ini.h:libinih-dev lmdb.h:liblmdb-dev msgpack.h:libmsgpack-dev xxhash
             lua.h:liblua5.1-0-dev lua-cjson.h:lua-cjson-dev lua-bitop.h:lua-bitop-dev event2/http.h:libevent-dev
 
 objects   = $(patsubst %.c,$(BUILD)/obj/%.o,$(1))
-folder    = $(sort $(foreach d,$(1),$(wildcard $(d)/*.c $(d)/*/*.c)))
+folder    = $(sort $(foreach d,$(1),$(wildcard $(d)/*.c $(d)/*/*.c $(d)/*/*/*.c)))
 body      = $(filter-out %/main.c,$(call folder,$(1)))
 lib_src  := $(foreach d,$(SHARED),$(call folder,$(d)))
 

@@ -7,7 +7,7 @@
 #include "base/cpus.h"
 #include "base/err.h"
 #include "base/paths.h"
-#include "core/data/data_event.h"
+#include "core/linearizable/data/data_event.h"
 
 #include <ctype.h>
 #include <stdarg.h>

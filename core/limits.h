@@ -48,12 +48,12 @@
  * each so much and one value more, fits into one object: else they could never be merged. */
 #define LIMIT_SIBLING_BYTES (12u << 20)
 
-/* One transaction of the data commands (core/data/data.h). Beyond these it fails without effect. */
+/* One transaction of the data commands (core/linearizable/data/data.h). Beyond these it fails without effect. */
 #define LIMIT_DATA_ROWS    (1u << 18)  /* row lookups, seeks, puts and deletes */
 #define LIMIT_DATA_READ    (64u << 20) /* bytes read, plus steps of pattern matching */
 #define LIMIT_DATA_EFFECTS (32u << 20) /* bytes of effects */
 
-/* What one transaction adds to the change stream (core/data/data_change.h). Beyond these it names only keys. */
+/* What one transaction adds to the change stream (core/linearizable/data/data_change.h). Beyond these it names only keys. */
 #define LIMIT_DATA_CHANGES (18u << 20) /* bytes */
 #define LIMIT_DATA_RENAMED 10000u      /* elements of renamed collections and streams */
 
@@ -129,7 +129,7 @@
 #define LIMIT_RAFT_ENTRY     LIMIT_OBJECT         /* bytes of data in one log entry */
 #define LIMIT_RAFT_IN_FLIGHT 64 /* unacknowledged messages with entries, per follower */
 
-/* Linearizable databases (core/group/group_set.h). */
+/* Linearizable databases (core/linearizable/group/group_set.h). */
 #define LIMIT_DATABASES     16
 #define LIMIT_GROUP_REQUEST (16u << 20) /* bytes of one command, or of all that MULTI queues */
 #define LIMIT_GROUP_REPLY   (48u << 20) /* bytes of one reply */

@@ -2,7 +2,7 @@
 #include "gossipd/admin_group.h"
 
 #include "base/table.h"
-#include "core/group/group_place.h"
+#include "core/linearizable/group/group_place.h"
 #include "gossipd/admin.h"
 #include "shm/group_text.h"
 

@@ -2,7 +2,7 @@
 #include "gossipd/admin_moves.h"
 
 #include "base/table.h"
-#include "core/group/group_place.h"
+#include "core/linearizable/group/group_place.h"
 
 #include <string.h>
 

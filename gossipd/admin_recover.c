@@ -5,8 +5,8 @@
 #include "base/log.h"
 #include "base/rand.h"
 #include "base/table.h"
-#include "core/data/data_row.h"
-#include "core/group/group_place.h"
+#include "core/linearizable/data/data_row.h"
+#include "core/linearizable/group/group_place.h"
 #include "gossipd/admin.h"
 #include "ipc/recover_order.h"
 

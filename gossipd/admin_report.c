@@ -5,7 +5,7 @@
 #include "base/clock.h"
 #include "base/rand.h"
 #include "base/varint.h"
-#include "core/group/group_place.h"
+#include "core/linearizable/group/group_place.h"
 #include "core/protocol.h"
 #include "core/ring/pairing.h"
 #include "gossipd/admin_recover.h"

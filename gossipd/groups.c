@@ -5,7 +5,7 @@
 #include "base/clock.h"
 #include "base/err.h"
 #include "base/log.h"
-#include "core/group/group_place.h"
+#include "core/linearizable/group/group_place.h"
 #include "core/member/member_split.h"
 #include "gossipd/founding_file.h"
 #include "gossipd/gossipd.h"

@@ -3,7 +3,7 @@
 
 #include "base/clock.h"
 #include "base/err.h"
-#include "core/group/group_place.h"
+#include "core/linearizable/group/group_place.h"
 
 #include <inttypes.h>
 #include <stdarg.h>

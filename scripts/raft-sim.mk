@@ -1,5 +1,5 @@
-# build/raft-sim: core/raft alone, in virtual time, with injected bugs compiled in.
-RAFT_SRC := $(call folder,core/raft tests/raft)
+# build/raft-sim: core/linearizable/raft alone, in virtual time, with injected bugs compiled in.
+RAFT_SRC := $(call folder,core/linearizable/raft tests/raft)
 RAFT_OBJ := $(patsubst %.c,$(BUILD)/obj-raft/%.o,$(RAFT_SRC)) $(call objects,$(call folder,base))
 
 $(BUILD)/obj-raft/%.o: %.c | check-headers

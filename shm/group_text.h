@@ -2,8 +2,8 @@
 #ifndef CLOCKWISE_SHM_GROUP_TEXT_H
 #define CLOCKWISE_SHM_GROUP_TEXT_H
 
-#include "core/group/group_status.h"
-#include "core/raft/raft_msg.h"
+#include "core/linearizable/group/group_status.h"
+#include "core/linearizable/raft/raft_msg.h"
 
 /* The replica's own entry in its configuration, or NULL. */
 static inline const struct group_member_status *group_own_member(const struct group_status *s)

@@ -37,8 +37,8 @@
 #define WORKER_STALLED_US 1000000u
 
 #include "base/hist.h"
-#include "core/group/group_status.h"
 #include "core/limits.h"
+#include "core/linearizable/group/group_status.h"
 #include "shm/counter.h"
 #include "shm/segment.h"
 #include "shm/slot.h"

@@ -3,7 +3,7 @@
 
 #include "base/err.h"
 #include "base/log.h"
-#include "core/group/group_place.h"
+#include "core/linearizable/group/group_place.h"
 #include "core/ring/ring.h"
 #include "ipc/fd_budget.h"
 #include "ipc/sockaddr.h"

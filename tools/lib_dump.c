@@ -4,7 +4,7 @@
 
 #include "base/clock.h"
 #include "base/err.h"
-#include "core/group/group_place.h"
+#include "core/linearizable/group/group_place.h"
 
 #include <dirent.h>
 #include <stdlib.h>

@@ -2,7 +2,7 @@
  * file, so the configuration file is in force again after a restart or a reload. */
 #include "base/err.h"
 #include "base/log.h"
-#include "core/data/data_event.h"
+#include "core/linearizable/data/data_event.h"
 #include "workers/group/group_host.h"
 #include "workers/replica/handoff_host.h"
 #include "workers/worker.h"

@@ -1,6 +1,6 @@
 /* How many clients a worker can hold beside the descriptors that its store and links need. Runs in a
  * worker; reads the limit anew each time, so a limit raised with prlimit takes effect. */
-#include "core/group/group_place.h"
+#include "core/linearizable/group/group_place.h"
 #include "ipc/fd_budget.h"
 #include "workers/worker.h"
 

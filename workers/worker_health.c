@@ -3,7 +3,7 @@
 
 #include "base/log.h"
 #include "core/coord/availability.h"
-#include "core/group/group_place.h"
+#include "core/linearizable/group/group_place.h"
 #include "workers/worker.h"
 
 #include <stdio.h>

@@ -1,7 +1,7 @@
 /* What INFO, DBSIZE and CONFIG GET say, and the copy of the worker's numbers into shared memory.
  * Runs in a worker; reads the segments of its siblings. */
 #include "base/err.h"
-#include "core/group/group_place.h"
+#include "core/linearizable/group/group_place.h"
 #include "core/ring/pairing.h"
 #include "workers/replica/handoff_host.h"
 #include "workers/worker.h"

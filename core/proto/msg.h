@@ -14,7 +14,7 @@ enum put_op {
     PUT_DELETE = 1,  /* store a tombstone */
     PUT_EXPIRE = 2,  /* set the expiry of the live siblings (0: PERSIST) */
     PUT_RESTORE = 3, /* store the siblings of a backup (core/object/object_backup.h); protocol 3 */
-    /* The value is a request of core/data/data_request.h for the key's mergeable state. The answer's context is
+    /* The value is a request of core/linearizable/data/data_request.h for the key's mergeable state. The answer's context is
      * its reply. */
     PUT_UPDATE = 4
 };

@@ -1,12 +1,12 @@
-/* Lends mergeable states to the data commands (core/data/data_lender.h). */
+/* Lends mergeable states to the data commands (core/linearizable/data/data_lender.h). */
 #include "core/update/update.h"
 
 #include "base/check.h"
 #include "base/err.h"
 #include "base/rand.h"
-#include "core/collection/item.h"
-#include "core/data/data_lender.h"
-#include "core/data/data_request.h"
+#include "core/linearizable/collection/item.h"
+#include "core/linearizable/data/data_lender.h"
+#include "core/linearizable/data/data_request.h"
 
 #include <stdlib.h>
 

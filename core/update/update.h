@@ -1,5 +1,5 @@
 /* Runs Redis's commands on the mergeable values of the available database. The commands are those of
- * core/data and core/collection. Pure, but it allocates. */
+ * core/linearizable/data and core/linearizable/collection. Pure, but it allocates. */
 #ifndef CLOCKWISE_CORE_UPDATE_UPDATE_H
 #define CLOCKWISE_CORE_UPDATE_UPDATE_H
 
@@ -15,7 +15,7 @@ struct update_key {
     bool items_valid;
 };
 
-/* Execute a request of core/data/data_request.h on some keys, and write its reply. `reply` must be empty.
+/* Execute a request of core/linearizable/data/data_request.h on some keys, and write its reply. `reply` must be empty.
  * The keys must be sorted by update_compare_keys(). With `may_write`, their states must have a `write`.
  *
  * Returns 0, or a failure. The reply is then an error, and the states must not be stored. */

@@ -12,7 +12,7 @@
 #ifndef CLOCKWISE_STORE_GROUP_DISK_RECORD_H
 #define CLOCKWISE_STORE_GROUP_DISK_RECORD_H
 
-#include "core/raft/raft_host.h"
+#include "core/linearizable/raft/raft_host.h"
 
 enum {
     DISK_VERSION = 1, /* of all files of a replica */

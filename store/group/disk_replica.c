@@ -5,8 +5,8 @@
 #include "base/clock.h"
 #include "base/err.h"
 #include "base/log.h"
-#include "core/data/data_row.h"
-#include "core/group/group_part.h"
+#include "core/linearizable/data/data_row.h"
+#include "core/linearizable/group/group_part.h"
 
 #include <inttypes.h>
 

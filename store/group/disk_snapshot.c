@@ -1,6 +1,6 @@
 /* Sends and receives snapshots. Runs in the event loop; background jobs read and write the rows.
  *
- *   piece   checksum(8) version(1) last(1) stream(8), then puts as in core/data/data_effects.h
+ *   piece   checksum(8) version(1) last(1) stream(8), then puts as in core/linearizable/data/data_effects.h
  *
  * The checksum covers the rest, and is seeded with the number of the piece. The stream is random. Pieces
  * are read from the file alone, so a snapshot starts at the last flushed entry. */

@@ -4,7 +4,7 @@
 #ifndef CLOCKWISE_STORE_GROUP_DISK_TABLE_H
 #define CLOCKWISE_STORE_GROUP_DISK_TABLE_H
 
-#include "core/data/data_effects.h"
+#include "core/linearizable/data/data_effects.h"
 
 #define DISK_TABLE_LEVELS 12
 #define DISK_TABLE_SHARDS 16

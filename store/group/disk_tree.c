@@ -6,7 +6,7 @@
 #include "base/err.h"
 #include "base/hash.h"
 #include "base/varint.h"
-#include "core/data/data_change.h"
+#include "core/linearizable/data/data_change.h"
 #include "store/fs/file.h"
 #include "store/lmdb/lmdb_copy.h"
 

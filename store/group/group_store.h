@@ -1,4 +1,4 @@
-/* The disks of linearizable databases: core/group/group_disk.h on files and LMDB.
+/* The disks of linearizable databases: core/linearizable/group/group_disk.h on files and LMDB.
  * docs/internals/group-store.md gives the formats and the reasons.
  *
  * A replica lives in DATA_DIR/groups/<group>/, whichever worker owns it. A file lock keeps two processes
@@ -6,7 +6,7 @@
 #ifndef CLOCKWISE_STORE_GROUP_GROUP_STORE_H
 #define CLOCKWISE_STORE_GROUP_GROUP_STORE_H
 
-#include "core/group/group_disk.h"
+#include "core/linearizable/group/group_disk.h"
 #include "store/compact/compaction_conf.h"
 
 /* For a worker. One thread calls these functions and the disks' callbacks. */

@@ -1,7 +1,7 @@
 /* Power cuts for the store of linearizable databases.
  *
  * A round records random work of one replica. Then the power is cut after each write, sync and change of a
- * name, and the replica is opened on what remains. It must keep the three rules of core/raft/raft_host.h
+ * name, and the replica is opened on what remains. It must keep the three rules of core/linearizable/raft/raft_host.h
  * and its voter id. The next round starts from one of those states, so recovery is cut as well. */
 #include "base/log.h"
 #include "store/fs/file.h"

@@ -8,8 +8,8 @@
 #include "base/err.h"
 #include "base/rand.h"
 #include "base/varint.h"
-#include "core/data/data_effects.h"
-#include "core/data/data_row.h"
+#include "core/linearizable/data/data_effects.h"
+#include "core/linearizable/data/data_row.h"
 #include "store/group/group_store.h"
 
 #include <poll.h>

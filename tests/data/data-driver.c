@@ -1,4 +1,4 @@
-/* Runs core/data over an in-memory keyspace, for comparison with redis-server.
+/* Runs core/linearizable/data over an in-memory keyspace, for comparison with redis-server.
  *
  * usage: data-driver NOW_MS PROTOCOL < commands > replies
  *

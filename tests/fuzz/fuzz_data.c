@@ -1,6 +1,6 @@
 /* Fuzz target: data commands with arbitrary arguments. Each line of the input is one command, and spaces
  * separate its arguments. A backslash quotes the next byte. The clock advances with each command. */
-#include "core/data/data_change.h"
+#include "core/linearizable/data/data_change.h"
 #include "tests/fuzz/fuzz_database.h"
 
 #define MAX_WORDS    32

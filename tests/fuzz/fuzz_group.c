@@ -6,8 +6,8 @@
 #include "base/check.h"
 #include "base/err.h"
 #include "base/rand.h"
-#include "core/data/data_request.h"
-#include "core/group/group_set.h"
+#include "core/linearizable/data/data_request.h"
+#include "core/linearizable/group/group_set.h"
 #include "core/protocol.h"
 #include "tests/group/memory_disk.h"
 

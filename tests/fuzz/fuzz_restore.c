@@ -1,6 +1,6 @@
 /* Fuzz target: the payload of RESTORE. The input is a payload without its version and checksum. A payload
  * that is refused must change nothing. The DUMP of one that is accepted must be accepted too. */
-#include "core/data/rdb_string.h"
+#include "core/linearizable/data/rdb_string.h"
 #include "tests/fuzz/fuzz_database.h"
 
 #define MAX_WORDS 8

@@ -1,7 +1,7 @@
 /* Fuzz target: scripts, and the parsers that scripts can call. The first byte selects a script. The rest
  * is its two arguments, separated by the first newline. Every request must end with one reply, and a
  * request that fails must have no effects. */
-#include "core/group/group_set.h"
+#include "core/linearizable/group/group_set.h"
 #include "tests/unit/kit/data_kit.h"
 #include "workers/client/command.h"
 #include "workers/pubsub/pubsub.h"

@@ -4,7 +4,7 @@
 
 #include "base/check.h"
 #include "base/err.h"
-#include "core/group/group_place.h"
+#include "core/linearizable/group/group_place.h"
 #include "core/member/founding.h"
 #include "core/member/member_split.h"
 #include "tests/unit/kit/member_kit.h"

@@ -1,5 +1,5 @@
 #!/bin/sh
-# Check that the simulators find the bugs injected into core/group and core/raft.
+# Check that the simulators find the bugs injected into core/linearizable/group and core/linearizable/raft.
 #
 # bugs.txt names a simulator, a bug and a seed that finds it. A change of the code can change what a seed
 # does, so the search goes on from there. With "pin", the seeds that it ends at are written to bugs.txt.

@@ -4,8 +4,8 @@
 
 #include "base/glob.h"
 #include "base/number.h"
-#include "core/data/data_change.h"
-#include "core/data/data_effects.h"
+#include "core/linearizable/data/data_change.h"
+#include "core/linearizable/data/data_effects.h"
 
 #include <stdlib.h>
 

@@ -2,7 +2,7 @@
 #include "tests/group/coordination.h"
 
 #include "base/number.h"
-#include "core/data/data_wait.h"
+#include "core/linearizable/data/data_wait.h"
 
 #include <stdarg.h>
 #include <stdio.h>

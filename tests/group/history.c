@@ -3,7 +3,7 @@
  * exists. That row's key names the execution, so the simulator recognizes it in an applied entry. */
 #include "tests/group/world.h"
 
-#include "core/data/data_effects.h"
+#include "core/linearizable/data/data_effects.h"
 
 #include <stdio.h>
 
@@ -12,7 +12,7 @@
 #define CONNECTIONS 4096
 #define SAVED_BYTES (256u << 20)
 #define MODELS      1024
-#define MARK_SPACE  0x7f /* reserved in core/data/data_row.h */
+#define MARK_SPACE  0x7f /* reserved in core/linearizable/data/data_row.h */
 #define MARK_BYTES  5
 
 static struct op ops[OPS];

@@ -7,8 +7,8 @@
 #ifndef CLOCKWISE_TESTS_GROUP_HISTORY_H
 #define CLOCKWISE_TESTS_GROUP_HISTORY_H
 
-#include "core/data/data_request.h"
-#include "core/raft/raft_format.h"
+#include "core/linearizable/data/data_request.h"
+#include "core/linearizable/raft/raft_format.h"
 
 #define KEYS         4
 #define OP_COMMANDS  KEYS

@@ -6,9 +6,9 @@
 #include "base/err.h"
 #include "base/hash.h"
 #include "base/rand.h"
-#include "core/data/data_change.h"
-#include "core/data/data_effects.h"
-#include "core/group/group_part.h"
+#include "core/linearizable/data/data_change.h"
+#include "core/linearizable/data/data_effects.h"
+#include "core/linearizable/group/group_part.h"
 #include "tests/group/memory_items.h"
 
 #include <stdlib.h>

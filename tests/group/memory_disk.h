@@ -1,5 +1,5 @@
 /* A struct group_disk in memory, for the simulator, unit tests and fuzz targets. It keeps the contract of
- * core/group/group_disk.h and no more: a crash loses a suffix of the unsynced writes, a flush can be
+ * core/linearizable/group/group_disk.h and no more: a crash loses a suffix of the unsynced writes, a flush can be
  * cut in half, and every callback frees the bytes that the previous one returned. It asserts the
  * caller's side of the contract.
  *
@@ -13,7 +13,7 @@
 #ifndef CLOCKWISE_TESTS_GROUP_MEMORY_DISK_H
 #define CLOCKWISE_TESTS_GROUP_MEMORY_DISK_H
 
-#include "core/group/group_disk.h"
+#include "core/linearizable/group/group_disk.h"
 
 struct memory_disk;
 

@@ -3,7 +3,7 @@
 
 #include "base/err.h"
 #include "base/hash.h"
-#include "core/data/data_effects.h"
+#include "core/linearizable/data/data_effects.h"
 
 #include <stdlib.h>
 

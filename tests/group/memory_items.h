@@ -3,8 +3,8 @@
 #define CLOCKWISE_TESTS_GROUP_MEMORY_ITEMS_H
 
 #include "base/check.h"
-#include "core/data/data_keyspace.h"
-#include "core/raft/raft_format.h"
+#include "core/linearizable/data/data_keyspace.h"
+#include "core/linearizable/raft/raft_format.h"
 
 /* A row or a log entry. The images and writes of one disk share it. */
 struct item {

@@ -1,4 +1,4 @@
-/* A sequential model of Redis for the commands that the clients send. It shares no code with core/data.
+/* A sequential model of Redis for the commands that the clients send. It shares no code with core/linearizable/data.
  * The time may step back, so a key may have expired at any time that the database has had. An expired key is gone for good. */
 #include "tests/group/history.h"
 
@@ -211,7 +211,7 @@ bool model_run(struct model *m, const struct execution *e, uint32_t slot, uint32
     }
     if (op->watch != NULL)
         *s = (struct model_slot){.last_op = op->number};
-    /* core/data/data.h lets the watch of an absent key fail without a change of that key. */
+    /* core/linearizable/data/data.h lets the watch of an absent key fail without a change of that key. */
     if (aborted(e))
         return !knows_watch || !watch.watch_intact || !watch.watch_existed;
     if (op->watch != NULL && knows_watch && !watch.watch_intact)

@@ -4,7 +4,7 @@
  * also deletes a row that names it, so the simulator knows which pops were committed. */
 #include "tests/group/world.h"
 
-#include "core/data/data_effects.h"
+#include "core/linearizable/data/data_effects.h"
 
 #include <stdio.h>
 #include <stdlib.h>

@@ -2,7 +2,7 @@
  * random delay. During a split, each side changes a ring of its own. */
 #include "tests/group/world.h"
 
-#include "core/group/group_place.h"
+#include "core/linearizable/group/group_place.h"
 #include "core/protocol.h"
 
 #include <stdlib.h>

@@ -2,7 +2,7 @@
  * data_begin() through this file (scripts/sim.mk). */
 #include "tests/group/world.h"
 
-#include "core/data/data.h"
+#include "core/linearizable/data/data.h"
 
 #define HOUR_MS      3600000
 #define TOLERANCE_MS 60

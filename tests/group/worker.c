@@ -2,9 +2,9 @@
  * delays and so reorders. The log names a worker as NODE.INDEX. */
 #include "tests/group/world.h"
 
-#include "core/group/group_msg.h"
-#include "core/group/group_part.h"
-#include "core/group/group_place.h"
+#include "core/linearizable/group/group_msg.h"
+#include "core/linearizable/group/group_part.h"
+#include "core/linearizable/group/group_place.h"
 #include "core/protocol.h"
 #include "tests/raft/timeline.h"
 

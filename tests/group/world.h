@@ -6,7 +6,7 @@
 #include "base/check.h"
 #include "base/err.h"
 #include "base/rand.h"
-#include "core/group/group_set.h"
+#include "core/linearizable/group/group_set.h"
 #include "core/planted.h"
 #include "tests/group/history.h"
 #include "tests/group/memory_disk.h"

@@ -34,7 +34,7 @@ static size_t move_bytes(struct raft_msg *m, uint8_t *to)
 #define END(name)                                                                                  \
     break;                                                                                         \
     }
-#include "core/raft/raft_msg.def"
+#include "core/linearizable/raft/raft_msg.def"
     }
     return len;
 }

@@ -1,4 +1,4 @@
-/* The callbacks of core/raft/raft_host.h on a simulated node. A snapshot has one row in each piece,
+/* The callbacks of core/linearizable/raft/raft_host.h on a simulated node. A snapshot has one row in each piece,
  * read when the piece is first asked for, so its pieces show different moments. */
 #include "tests/raft/sim.h"
 

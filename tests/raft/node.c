@@ -1,4 +1,4 @@
-/* A simulated node's event loop, in the order that core/raft/raft.h prescribes. */
+/* A simulated node's event loop, in the order that core/linearizable/raft/raft.h prescribes. */
 #include "tests/raft/sim.h"
 
 #include <stdlib.h>

@@ -1,13 +1,13 @@
 /* The simulated world of build/raft-sim: one group on a few nodes, in virtual milliseconds. The nodes
- * use the public headers of core/raft only. One seed gives one run. */
+ * use the public headers of core/linearizable/raft only. One seed gives one run. */
 #ifndef CLOCKWISE_TESTS_RAFT_SIM_H
 #define CLOCKWISE_TESTS_RAFT_SIM_H
 
 #include "base/check.h"
 #include "base/err.h"
 #include "base/rand.h"
+#include "core/linearizable/raft/raft.h"
 #include "core/planted.h"
-#include "core/raft/raft.h"
 #include "tests/raft/timeline.h"
 
 #define NODES       6

@@ -4,8 +4,8 @@
 
 #include "base/check.h"
 #include "base/hash.h"
-#include "core/data/data_effects.h"
-#include "core/data/data_restore.h"
+#include "core/linearizable/data/data_effects.h"
+#include "core/linearizable/data/data_restore.h"
 #include "core/object/object_backup.h"
 
 #include <errno.h>

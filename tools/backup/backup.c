@@ -3,8 +3,8 @@
 #include "tools/backup/key_scan.h"
 
 #include "base/rand.h"
-#include "core/data/data_effects.h"
-#include "core/data/data_row.h"
+#include "core/linearizable/data/data_effects.h"
+#include "core/linearizable/data/data_row.h"
 #include "core/object/object_backup.h"
 
 #include <signal.h>

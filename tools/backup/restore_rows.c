@@ -1,8 +1,8 @@
-/* Restores a linearizable database with the commands of core/data/data_restore.h. After an error that can pass,
+/* Restores a linearizable database with the commands of core/linearizable/data/data_restore.h. After an error that can pass,
  * the database begins again. A failover alone causes no error. */
 #include "tools/backup/restore.h"
 
-#include "core/data/data_effects.h"
+#include "core/linearizable/data/data_effects.h"
 
 #include <stdio.h>
 

@@ -4,7 +4,7 @@
 #include "base/check.h"
 #include "base/err.h"
 #include "base/number.h"
-#include "core/data/data_call.h"
+#include "core/linearizable/data/data_call.h"
 #include "core/object/object_mergeable.h"
 
 #include <stdarg.h>

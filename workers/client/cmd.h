@@ -42,7 +42,7 @@ const char *cmd_publish_refusal(const struct slice *argv);
 
 /* cmd_mergeable.c */
 
-/* Run a command of core/data in the available database, on the keys' values or on its first key. */
+/* Run a command of core/linearizable/data in the available database, on the keys' values or on its first key. */
 enum call_result cmd_mergeable_read(struct call *call);
 enum call_result cmd_mergeable_write(struct call *call);
 

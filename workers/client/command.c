@@ -3,7 +3,7 @@
 
 #include "base/check.h"
 #include "base/log.h"
-#include "core/data/data.h"
+#include "core/linearizable/data/data.h"
 #include "workers/client/command_refused.h"
 #include "workers/client/database.h"
 #include "workers/client/route.h"
@@ -53,7 +53,7 @@ static bool same_name(const char *name, struct slice given)
     return name[given.len] == '\0';
 }
 
-/* core/data knows a subcommand by its container's name, and has only those that take a key. */
+/* core/linearizable/data knows a subcommand by its container's name, and has only those that take a key. */
 static const struct data_command *find_data(const struct command *c)
 {
     if (!command_uses_keys(c) || c->flags & CMD_SCRIPT)

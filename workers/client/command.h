@@ -127,7 +127,7 @@ size_t command_count(void); /* with subcommands */
 bool command_is_sub(const struct command *c);
 bool command_is_container(const struct command *c);
 
-/* The command of core/data that runs it in a linearizable database, or NULL. */
+/* The command of core/linearizable/data that runs it in a linearizable database, or NULL. */
 struct data_command;
 const struct data_command *command_data(const struct command *c);
 

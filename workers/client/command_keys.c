@@ -15,7 +15,7 @@ struct sort_keys {
     uint32_t store, pattern;
 };
 
-/* The options must be read as core/collection/data_cmd_sort.c reads them: the last STORE counts. */
+/* The options must be read as core/linearizable/collection/data_cmd_sort.c reads them: the last STORE counts. */
 static struct sort_keys find_sort_keys(uint32_t argc, const struct slice *argv)
 {
     struct sort_keys keys = {0};
@@ -35,7 +35,7 @@ static struct sort_keys find_sort_keys(uint32_t argc, const struct slice *argv)
     return keys;
 }
 
-/* The options must be read as core/geo/data_cmd_geosearch.c reads them. They follow the required arguments. */
+/* The options must be read as core/linearizable/geo/data_cmd_geosearch.c reads them. They follow the required arguments. */
 static uint32_t find_geo_store(const struct command *c, uint32_t argc, const struct slice *argv)
 {
     uint32_t store = 0;
@@ -47,7 +47,7 @@ static uint32_t find_geo_store(const struct command *c, uint32_t argc, const str
     return store;
 }
 
-/* The options must be read as core/stream/data_cmd_xread.c reads them: a group may be named "streams". */
+/* The options must be read as core/linearizable/stream/data_cmd_xread.c reads them: a group may be named "streams". */
 static uint32_t next_stream_key(uint32_t argc, const struct slice *argv, uint32_t key)
 {
     uint32_t i = 1;

@@ -3,9 +3,9 @@
 
 #include "base/check.h"
 #include "base/err.h"
-#include "core/data/data_request.h"
-#include "core/data/data_wait.h"
-#include "core/group/group_place.h"
+#include "core/linearizable/data/data_request.h"
+#include "core/linearizable/data/data_wait.h"
+#include "core/linearizable/group/group_place.h"
 #include "core/protocol.h"
 #include "workers/client/conn_impl.h"
 #include "workers/resp/resp_split.h"

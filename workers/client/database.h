@@ -1,8 +1,8 @@
 /* Commands in a linearizable database. The connection's worker checks a command, encodes it
- * (core/data/data_request.h) and submits it to the database's group. The leader's reply goes to the client
+ * (core/linearizable/data/data_request.h) and submits it to the database's group. The leader's reply goes to the client
  * unchanged. Used by workers; one thread; nothing blocks.
  *
- * A command goes to the leader if core/data has a command of its name. Any other command runs in this
+ * A command goes to the leader if core/linearizable/data has a command of its name. Any other command runs in this
  * worker, unless it would use the keys of the available database 0. */
 #ifndef CLOCKWISE_WORKERS_DATABASE_H
 #define CLOCKWISE_WORKERS_DATABASE_H

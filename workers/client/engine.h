@@ -5,7 +5,7 @@
 #define CLOCKWISE_WORKERS_ENGINE_H
 
 #include "core/coord/coord.h"
-#include "core/group/group_set.h"
+#include "core/linearizable/group/group_set.h"
 #include "core/proto/msg.h"
 #include "core/ring/ring.h"
 #include "ipc/tls.h"
@@ -32,7 +32,7 @@ struct engine_conf {
     bool allow_flush;        /* may clients delete everything? */
     uint32_t script_timeout_ms;
     uint64_t script_memory;
-    uint32_t keyspace_events; /* core/data/data_event.h */
+    uint32_t keyspace_events; /* core/linearizable/data/data_event.h */
     struct data_settings data;
 
     bool announce_standalone;  /* front ports report that cluster mode is off */

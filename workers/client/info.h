@@ -2,7 +2,7 @@
 #ifndef CLOCKWISE_WORKERS_INFO_H
 #define CLOCKWISE_WORKERS_INFO_H
 
-#include "core/group/group_status.h"
+#include "core/linearizable/group/group_status.h"
 #include "shm/counter.h"
 
 #include <stdbool.h>

@@ -3,7 +3,7 @@
 
 #include "base/check.h"
 #include "base/err.h"
-#include "core/data/data_request.h"
+#include "core/linearizable/data/data_request.h"
 #include "workers/client/cmd.h"
 #include "workers/client/conn_impl.h"
 #include "workers/client/database.h"

@@ -2,7 +2,7 @@
 #include "workers/commands/cluster_map.h"
 
 #include "base/hash.h"
-#include "core/group/group_place.h"
+#include "core/linearizable/group/group_place.h"
 #include "workers/client/route.h"
 
 #include <stdio.h>

@@ -1,8 +1,8 @@
 /* CW.BACKUP and CW.RESTORE: the server's side of `clockwise backup` and `clockwise restore`. Runs in workers.
  * docs/internals/backup-format.md lists the subcommands and their replies. */
 #include "base/err.h"
-#include "core/data/data_request.h"
-#include "core/group/group_place.h"
+#include "core/linearizable/data/data_request.h"
+#include "core/linearizable/group/group_place.h"
 #include "core/object/object_backup.h"
 #include "core/protocol.h"
 #include "workers/client/cmd.h"

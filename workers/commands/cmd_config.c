@@ -4,7 +4,7 @@
 #include "base/err.h"
 #include "base/glob.h"
 #include "base/mac.h"
-#include "core/data/data_event.h"
+#include "core/linearizable/data/data_event.h"
 #include "workers/client/spread.h"
 #include "workers/resp/packed.h"
 

@@ -1,6 +1,6 @@
 /* Commands on keys whatever their value: DEL, EXISTS, TYPE and the expiry family. Runs in workers. */
 #include "base/err.h"
-#include "core/data/data_key.h"
+#include "core/linearizable/data/data_key.h"
 #include "workers/client/call.h"
 #include "workers/commands/expiry.h"
 

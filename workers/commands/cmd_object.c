@@ -3,7 +3,7 @@
 #include "workers/client/cmd.h"
 
 #include "base/err.h"
-#include "core/data/rdb_string.h"
+#include "core/linearizable/data/rdb_string.h"
 #include "workers/client/database.h"
 #include "workers/commands/expiry.h"
 

@@ -3,7 +3,7 @@
 #include "workers/client/cmd.h"
 
 #include "base/err.h"
-#include "core/data/data_key.h"
+#include "core/linearizable/data/data_key.h"
 #include "core/object/mergeable.h"
 #include "workers/client/database.h"
 #include "workers/client/key_walk.h"

@@ -1,4 +1,4 @@
-/* A worker as the host of its linearizable databases. It connects core/group/group_set.h to the event
+/* A worker as the host of its linearizable databases. It connects core/linearizable/group/group_set.h to the event
  * loop, the links, the disks, the clients and shared memory. */
 #ifndef CLOCKWISE_WORKERS_GROUP_GROUP_HOST_H
 #define CLOCKWISE_WORKERS_GROUP_GROUP_HOST_H

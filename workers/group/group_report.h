@@ -3,7 +3,7 @@
 #define CLOCKWISE_WORKERS_GROUP_GROUP_REPORT_H
 
 #include "base/log.h"
-#include "core/group/group_set.h"
+#include "core/linearizable/group/group_set.h"
 #include "shm/worker_seg.h"
 #include "store/group/group_store.h"
 

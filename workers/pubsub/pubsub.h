@@ -98,7 +98,7 @@ bool pubsub_wants(const struct pubsub *ps, uint8_t kind);
 void pubsub_emit(struct pubsub *ps, uint32_t database, uint8_t kind, struct slice subject,
                  struct slice body);
 
-/* This worker's notify-keyspace-events (core/data/data_event.h). An event is published if the setting of any
+/* This worker's notify-keyspace-events (core/linearizable/data/data_event.h). An event is published if the setting of any
  * worker selects it. */
 void pubsub_set_events(struct pubsub *ps, uint32_t events);
 

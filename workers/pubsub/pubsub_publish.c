@@ -2,8 +2,8 @@
  * subscribers, and sends one copy to each worker that has a matching subscriber. */
 #include "base/err.h"
 #include "base/glob.h"
-#include "core/data/data_event.h"
-#include "core/data/data_keyspace.h"
+#include "core/linearizable/data/data_event.h"
+#include "core/linearizable/data/data_keyspace.h"
 #include "workers/pubsub/pubsub_impl.h"
 
 /* An ordinary pattern takes a few steps for each byte of the channel. One that takes more than this is

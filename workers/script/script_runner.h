@@ -2,12 +2,12 @@
  * A request runs for about a millisecond at a time, or on a background thread, so that the worker goes on
  * serving everything else. With GROUP_SCRIPT it has this form:
  *
- *   request   the length of the rules (varint), the rules, a request of core/data/data_request.h
+ *   request   the length of the rules (varint), the rules, a request of core/linearizable/data/data_request.h
  *   rules     the caller's ACL rules, separated by spaces; empty if it may do everything */
 #ifndef CLOCKWISE_WORKERS_SCRIPT_SCRIPT_RUNNER_H
 #define CLOCKWISE_WORKERS_SCRIPT_SCRIPT_RUNNER_H
 
-#include "core/data/data_request.h"
+#include "core/linearizable/data/data_request.h"
 #include "workers/client/engine.h"
 
 struct script_runner;

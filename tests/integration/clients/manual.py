@@ -33,10 +33,10 @@ PAGES = files("*.md", "docs/**/*.md")
 
 @case
 def the_errors_page_lists_exactly_the_prefixes_in_the_code():
-    calls = [call for path in files("workers/**/*.c", "core/*/*.c") for call in ERROR_CALL.findall(read(path))]
-    for path in files("core/data/*.h", "core/hyperloglog/*.c"):
+    calls = [call for path in files("workers/**/*.c", "core/**/*.c") for call in ERROR_CALL.findall(read(path))]
+    for path in files("core/linearizable/data/*.h", "core/linearizable/hyperloglog/*.c"):
         calls += [", " + text for text in re.findall(r'^#define \w+[\s\\]+("[A-Z]+ )', read(path), re.M)]
-    calls += [", " + text for text in re.findall(r'return ("[A-Z]+ )', read("core/data/data_txn.c"))]
+    calls += [", " + text for text in re.findall(r'return ("[A-Z]+ )', read("core/linearizable/data/data_txn.c"))]
     used = {prefix for call in calls for prefix in PREFIX.findall(call)}
     table = read("docs/errors.md").split("## Prefixes")[1].split("\n## ")[0]
     equal(sorted(re.findall(r"^\| `([A-Z]+)` \|", table, re.M)), sorted(used))

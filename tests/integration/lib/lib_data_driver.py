@@ -40,12 +40,12 @@ def text_of(bulk):
 
 
 def commands_in(folder):
-    """The names of the data commands whose handlers are in a folder of core/."""
+    """The names of the data commands whose handlers are in a folder of core/linearizable/."""
     sources = ""
-    for path in glob.glob(os.path.join(ROOT, "core", folder, "*.c")):
+    for path in glob.glob(os.path.join(ROOT, "core", "linearizable", folder, "*.c")):
         with open(path) as f:
             sources += f.read()
-    with open(os.path.join(ROOT, "core", "data", "data_command.def")) as f:
+    with open(os.path.join(ROOT, "core", "linearizable", "data", "data_command.def")) as f:
         table = re.findall(r'^X\("(\w+)", (\w+)', f.read(), re.M)
     return {name for name, handler in table if f"void {handler}(" in sources}
 

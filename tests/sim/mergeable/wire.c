@@ -3,7 +3,7 @@
 
 #include "base/check.h"
 #include "base/err.h"
-#include "core/data/data_request.h"
+#include "core/linearizable/data/data_request.h"
 #include "core/object/object_mergeable.h"
 
 static enum mergeable_type draw_type(struct sim *s)

@@ -1,7 +1,7 @@
 /* What a comparison with Redis cannot show: the rows of collections, fair choice, scans in pages, limits,
  * damaged rows and malformed payloads. */
-#include "core/collection/collection.h"
-#include "core/data/rdb_string.h"
+#include "core/linearizable/collection/collection.h"
+#include "core/linearizable/data/rdb_string.h"
 #include "tests/unit/kit/data_test_kit.h"
 
 #define BYTES(literal) slice_of(literal, sizeof(literal) - 1)

@@ -1,7 +1,7 @@
 /* What commands cost on a million elements, in row accesses and in bytes of effects. The sorted rows of
  * data_kit.h are too slow for that size, so this host is a hash table. It cannot seek. */
-#include "core/collection/collection.h"
-#include "core/stream/stream.h"
+#include "core/linearizable/collection/collection.h"
+#include "core/linearizable/stream/stream.h"
 #include "tests/unit/kit/data_test_kit.h"
 
 #include <sys/mman.h>

@@ -1,6 +1,6 @@
 /* The counted B+ tree against an array, and the invariants of its rows. */
-#include "core/collection/collection_row.h"
-#include "core/collection/rank_tree.h"
+#include "core/linearizable/collection/collection_row.h"
+#include "core/linearizable/collection/rank_tree.h"
 #include "tests/unit/kit/data_test_kit.h"
 
 #define GENERATION 1

@@ -1,8 +1,8 @@
 /* Revisions, leases, locks and the change stream as pure commands, and the index of patterns. The simulator
  * covers waiting and failover, and differential_changes.py the changes of every type. */
 #include "base/glob.h"
-#include "core/data/data_change.h"
-#include "core/group/group_patterns.h"
+#include "core/linearizable/data/data_change.h"
+#include "core/linearizable/group/group_patterns.h"
 #include "tests/unit/kit/data_test_kit.h"
 
 static struct buf changes;

@@ -1,8 +1,8 @@
 /* What a comparison with Redis cannot show about streams, HyperLogLogs and geo indexes: rows, the clock,
  * garbage, waits, the size of effects, and damage. */
-#include "core/data/rdb_string.h"
-#include "core/hyperloglog/hyperloglog.h"
-#include "core/stream/rdb_stream.h"
+#include "core/linearizable/data/rdb_string.h"
+#include "core/linearizable/hyperloglog/hyperloglog.h"
+#include "core/linearizable/stream/rdb_stream.h"
 #include "tests/unit/kit/data_test_kit.h"
 
 #define BYTES(literal) slice_of(literal, sizeof(literal) - 1)

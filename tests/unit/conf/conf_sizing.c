@@ -1,5 +1,5 @@
 /* Vnodes and preferred leaders per worker, and the warning about too few partitions. */
-#include "core/group/group_place.h"
+#include "core/linearizable/group/group_place.h"
 #include "core/protocol.h"
 #include "core/ring/claim.h"
 #include "core/ring/ring_balance.h"

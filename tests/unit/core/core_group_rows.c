@@ -1,8 +1,8 @@
 /* A leader's speculative rows against a model, the tag table, and the codec of the group messages. */
-#include "core/group/group_tags.h"
+#include "core/linearizable/group/group_tags.h"
 
 #include "base/err.h"
-#include "core/data/data_effects.h"
+#include "core/linearizable/data/data_effects.h"
 
 #include <setjmp.h>
 #include <stdarg.h>

@@ -1,8 +1,8 @@
 /* A group set with large requests. Its host's clock runs during a request; the simulator's stands still. */
-#include "core/group/group_set.h"
+#include "core/linearizable/group/group_set.h"
 
-#include "core/data/data_request.h"
-#include "core/group/group_msg.h"
+#include "core/linearizable/data/data_request.h"
+#include "core/linearizable/group/group_msg.h"
 #include "core/protocol.h"
 
 /* NOLINTBEGIN(bugprone-suspicious-include) */

@@ -9,7 +9,7 @@
 #include "base/err.h"
 #include "base/number.h"
 #include "base/rand.h"
-#include "core/data/data_request.h"
+#include "core/linearizable/data/data_request.h"
 #include "core/object/horizon.h"
 #include "core/object/object_mergeable.h"
 #include "core/protocol.h"

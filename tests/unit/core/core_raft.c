@@ -1,4 +1,4 @@
-/* The promises of core/raft/raft.h that build/raft-sim does not check: bounds, batching and errors. */
+/* The promises of core/linearizable/raft/raft.h that build/raft-sim does not check: bounds, batching and errors. */
 #include "tests/unit/kit/raft_kit.h"
 
 #define A (&kit.nodes[0])

@@ -113,7 +113,7 @@ static void damage(struct kit_letter *letter)
 #define END(name)                                                                                  \
     break;                                                                                         \
     }
-#include "core/raft/raft_msg.def"
+#include "core/linearizable/raft/raft_msg.def"
     }
     int err = raft_receive(letter->to->raft, &letter->from->id, m);
 
@@ -174,7 +174,7 @@ static void damaged_messages_of_every_kind_break_no_invariant(void **state)
         }
     }
 #define MESSAGE(name, number, text) assert_true(kinds_seen >> number & 1);
-#include "core/raft/raft_msg.def"
+#include "core/linearizable/raft/raft_msg.def"
     assert_true(accepted > DAMAGE_RUNS && refused > DAMAGE_RUNS);
 }
 

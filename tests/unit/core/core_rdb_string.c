@@ -1,5 +1,5 @@
 /* Which RDB versions RESTORE accepts. */
-#include "core/data/rdb_string.h"
+#include "core/linearizable/data/rdb_string.h"
 
 #include "base/varint.h"
 

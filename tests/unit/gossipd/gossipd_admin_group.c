@@ -7,7 +7,7 @@
 
 #include <cmocka.h>
 
-#include "core/raft/raft_msg.h"
+#include "core/linearizable/raft/raft_msg.h"
 #include "gossipd/admin_group.h"
 
 #include <string.h>

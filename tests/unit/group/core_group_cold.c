@@ -1,9 +1,9 @@
 /* A leader whose keys are not in memory. The test decides when each fetch ends. */
-#include "core/group/group_set.h"
+#include "core/linearizable/group/group_set.h"
 
 #include "base/hash.h"
-#include "core/data/data_request.h"
-#include "core/data/data_row.h"
+#include "core/linearizable/data/data_request.h"
+#include "core/linearizable/data/data_row.h"
 #include "core/protocol.h"
 
 /* NOLINTBEGIN(bugprone-suspicious-include) */

@@ -1,4 +1,4 @@
-/* An in-memory host for core/data: sorted rows, an undo log, a manual clock and injected faults. It
+/* An in-memory host for core/linearizable/data: sorted rows, an undo log, a manual clock and injected faults. It
  * enforces the contract of data_keyspace.h. Each result is a copy that the next callback frees, so
  * the address sanitizer catches a slice that is kept too long. */
 #ifndef CLOCKWISE_TESTS_DATA_KIT_H
@@ -7,8 +7,8 @@
 #include "base/check.h"
 #include "base/err.h"
 #include "base/rand.h"
-#include "core/data/data.h"
-#include "core/data/data_effects.h"
+#include "core/linearizable/data/data.h"
+#include "core/linearizable/data/data_effects.h"
 
 #include <stdlib.h>
 

@@ -1,4 +1,4 @@
-/* cmocka helpers for core/data: a fresh database per test, and commands written as text. Every test
+/* cmocka helpers for core/linearizable/data: a fresh database per test, and commands written as text. Every test
  * ends by checking that the follower, which only replayed effects, has the leader's rows. */
 #ifndef CLOCKWISE_TESTS_DATA_TEST_KIT_H
 #define CLOCKWISE_TESTS_DATA_TEST_KIT_H

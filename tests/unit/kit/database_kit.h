@@ -6,7 +6,7 @@
 #include "cmd_kit.h"
 #include "data_kit.h"
 
-#include "core/data/data_request.h"
+#include "core/linearizable/data/data_request.h"
 #include "core/protocol.h"
 #include "workers/client/command.h"
 

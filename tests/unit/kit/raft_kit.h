@@ -11,7 +11,7 @@
 #include <cmocka.h>
 
 #include "base/err.h"
-#include "core/raft/raft.h"
+#include "core/linearizable/raft/raft.h"
 
 #define KIT_NODES       3
 #define KIT_LOG         256

@@ -1,7 +1,7 @@
 /* The store of linearizable databases against a model: its log, rows, snapshots and directories. */
 #include "tests/unit/store/store_group_fixture.h"
 
-#include "core/group/group_part.h"
+#include "core/linearizable/group/group_part.h"
 
 static void random_writes_match_the_model_across_restarts(void **state)
 {

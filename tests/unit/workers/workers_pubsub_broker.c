@@ -1,6 +1,6 @@
 /* The publish/subscribe brokers of three workers, over links that the test delays, cuts and heals. */
 #include "base/err.h"
-#include "core/data/data_event.h"
+#include "core/linearizable/data/data_event.h"
 #include "ipc/msg_codec.h"
 #include "workers/pubsub/pubsub.h"
 

@@ -1,0 +1,84 @@
+/* Records a whole value in the change stream, for commands that move or copy its rows. Pure. */
+#include "base/err.h"
+#include "core/limits.h"
+#include "core/linearizable/collection/collection.h"
+#include "core/linearizable/data/data_bytes.h"
+#include "core/linearizable/data/data_change.h"
+#include "core/linearizable/stream/stream_group.h"
+#include "core/linearizable/stream/stream_row.h"
+
+static bool goes_on(const struct data_txn *txn)
+{
+    return txn->error == 0 && !txn->changes.overflowed;
+}
+
+static void record_entry(struct stream *s, uint64_t rank)
+{
+    struct slice body;
+    uint64_t count = 0, len;
+
+    stream_record(s, DATA_OP_XADD, stream_read_entry(s, rank, &body));
+    stream_row_take(s->txn, &body, &count, 1);
+    for (; count > 0 && stream_row_take(s->txn, &body, &len, 1) && len <= body.len; count--) {
+        data_change_add(s->txn, slice_of(body.data, len));
+        body = slice_of(body.data + len, body.len - len);
+    }
+}
+
+static void record_stream(struct data_txn *txn, struct slice name)
+{
+    struct data_call call = {txn, data_command_find(slice_str("xadd")), 1, &name, NULL};
+    struct item_batch groups = {0};
+    struct stream_group group;
+    struct stream s;
+
+    if (!stream_open(&call, 0, &s))
+        return;
+    for (uint64_t rank = 0; rank < stream_length(&s) && goes_on(txn); rank++)
+        record_entry(&s, rank);
+    stream_record_ids(&s);
+    stream_group_list(&s, &groups);
+    for (size_t i = 0; i < groups.len && stream_group_find(&s, groups.items[i].member, &group); i++)
+        stream_group_record(&group);
+    item_batch_free(&groups);
+}
+
+static void record_value(struct collection *c)
+{
+    struct data_txn *txn = c->txn;
+
+    if (c->key.head.type == DATA_STRING)
+        data_change_set(txn, &c->key, data_bytes_view(txn, &c->key, 0, c->key.head.size));
+    else if (c->key.head.type == DATA_STREAM)
+        record_stream(txn, c->key.name);
+    else
+        for (uint64_t rank = 0; rank < collection_size(c) && goes_on(txn); rank++)
+            collection_record(c, collection_at(c, rank));
+    c->key.recorded = true;
+    c->key.recorded_ms = 0;
+    data_change_saved(txn, &c->key);
+}
+
+void data_change_value(struct data_txn *txn, struct slice name, bool bounded)
+{
+    uint64_t rows_left = txn->rows_left, bytes_left = txn->bytes_left;
+    struct collection c;
+
+    if (!data_change_is_on(txn))
+        return;
+    /* The stream has bounds of its own. It must not make a command fail that works without it. */
+    txn->rows_left = txn->bytes_left = UINT64_MAX;
+    enum data_type type = collection_open_any(txn, name, &c);
+    uint64_t elements = bounded && type != DATA_STRING ? c.key.head.size : 0;
+
+    /* No Redis command creates an empty stream. */
+    if (elements > txn->changes.renamed_left || !goes_on(txn) ||
+        (type != DATA_STRING && c.key.head.size == 0)) {
+        data_change_begin(txn, &c.key, DATA_OP_RELOAD);
+    } else {
+        txn->changes.renamed_left -= elements;
+        record_value(&c);
+    }
+    txn->rows_left = rows_left;
+    txn->bytes_left = bytes_left;
+}

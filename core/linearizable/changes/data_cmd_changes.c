@@ -1,0 +1,233 @@
+/* CW.REVISION and CW.CHANGES. Pure.
+ *
+ * The client's worker inserts an argument before those of CW.CHANGES: the patterns of the keys that the user may
+ * read, each as a varint length and bytes. */
+#include "base/err.h"
+#include "base/glob.h"
+#include "base/number.h"
+#include "core/limits.h"
+#include "core/linearizable/data/data_call.h"
+#include "core/linearizable/data/data_change.h"
+#include "core/linearizable/data/data_wait.h"
+#include "core/planted.h"
+
+#define DEFAULT_COUNT 1000
+
+/* What a segment counts against LIMIT_DATA_SCAN_BYTES besides its bytes: it needs a seek. */
+#define SEGMENT_COST 1024
+
+void data_cmd_revision(struct data_call *call)
+{
+    struct data_key key;
+
+    if (call->argc > 2) {
+        data_call_wrong_arity(call);
+    } else if (call->argc == 1) {
+        resp_integer(call->reply, (int64_t)call->txn->state.revision);
+    } else if (data_call_check_key(call, 1)) {
+        data_key_lookup(call->txn, call->argv[1], &key);
+        resp_integer(call->reply, (int64_t)key.head.revision);
+    }
+}
+
+struct page {
+    struct data_txn *txn;
+    struct slice readable, pattern;
+    bool has_pattern;
+    int64_t limit, block_ms; /* block_ms is -1 without BLOCK */
+    uint64_t revision;       /* the page holds all changes up to this one */
+    uint64_t count;
+    struct resp_out changes;
+};
+
+static bool matches(struct data_txn *txn, struct slice pattern, struct slice name)
+{
+    size_t steps;
+    bool match = glob_match_counted(pattern, name, false, &steps);
+
+    if (!match && steps >= GLOB_STEPS)
+        data_txn_fail(txn, -ERR_LIMIT);
+    return data_txn_charge(txn, steps) && match;
+}
+
+static bool is_wanted(struct page *p, const struct data_token *change)
+{
+    struct slice pattern;
+
+    if (change->revision <= p->revision)
+        return false;
+    if (change->op == DATA_OP_FLUSHDB)
+        return true;
+    if (p->has_pattern && !matches(p->txn, p->pattern, change->bytes))
+        return false;
+    for (struct slice rest = p->readable; data_wait_take_pattern(&rest, &pattern);)
+        if (matches(p->txn, pattern, change->bytes))
+            return true;
+    return false;
+}
+
+static bool is_argument(const struct data_token *token)
+{
+    return token->kind == DATA_TOKEN_STRING || token->kind == DATA_TOKEN_NUMBER;
+}
+
+static void reply_argument(struct resp_out *out, const struct data_token *token)
+{
+    char text[NUMBER_DOUBLE_SIZE];
+    double score;
+
+    if (token->kind == DATA_TOKEN_STRING) {
+        resp_bulk(out, token->bytes);
+        return;
+    }
+    uint64_t bits = load_le64(token->bytes.data);
+
+    memcpy(&score, &bits, sizeof score);
+    resp_bulk(out, token->is_double ? number_format_double(score, text)
+                                    : number_format_int64((int64_t)bits, text));
+}
+
+/* `arguments` are the tokens after the change. */
+static void add_change(struct page *p, const struct data_token *change, struct slice arguments)
+{
+    struct data_token token;
+    size_t count = 0;
+
+    for (struct slice rest = arguments; data_change_take(&rest, &token) && is_argument(&token);)
+        count++;
+    resp_array(&p->changes, 3 + count);
+    resp_integer(&p->changes, (int64_t)change->revision);
+    resp_bulk(&p->changes, change->bytes);
+    resp_text(&p->changes, data_change_name(change->op));
+    for (; count > 0 && data_change_take(&arguments, &token); count--)
+        reply_argument(&p->changes, &token);
+    p->count++;
+}
+
+/* Has the call done its share of work since it had `bytes_left`? */
+static bool has_done_enough(const struct page *p, uint64_t bytes_left)
+{
+    return bytes_left - p->txn->bytes_left > LIMIT_DATA_SCAN_BYTES;
+}
+
+static bool is_full(const struct page *p)
+{
+    return p->count >= (uint64_t)p->limit || resp_len(&p->changes) > LIMIT_DATA_SCAN_BYTES;
+}
+
+/* Returns false if the page ends in this segment, or with it. The cost of loading the segment counts only at its
+ * end. Otherwise a large one would be loaded again for each of its transactions. */
+static bool add_segment(struct page *p, struct slice rest)
+{
+    struct data_token token = {.kind = DATA_TOKEN_END};
+    uint64_t bytes_left = p->txn->bytes_left;
+
+    while (p->txn->error == 0 && data_change_take(&rest, &token)) {
+        if (token.kind == DATA_TOKEN_CHANGE && is_wanted(p, &token)) {
+            add_change(p, &token, rest);
+            if (is_full(p) && COORD_BUG(GROUP_PAGE_SPLITS_TRANSACTION)) {
+                p->revision = token.revision;
+                return false;
+            }
+        } else if (token.kind == DATA_TOKEN_END && token.revision > p->revision) {
+            p->revision = token.revision;
+            if (is_full(p) || has_done_enough(p, bytes_left))
+                return false;
+        }
+    }
+    if (rest.len > 0 || token.kind != DATA_TOKEN_END)
+        data_txn_fail(p->txn, -ERR_CORRUPT);
+    return p->txn->error == 0 && !has_done_enough(p, LIMIT_DATA_READ);
+}
+
+/* Returns true if the page reaches the end of the stream. */
+static bool fill(struct page *p)
+{
+    const struct data_changes *recent = &p->txn->changes;
+    struct buf segment = {0};
+    bool room = true;
+
+    while (room && p->revision < p->txn->state.revision &&
+           data_change_load(p->txn, p->revision, &segment))
+        room = data_txn_charge(p->txn, SEGMENT_COST) &&
+               add_segment(p, slice_of(buf_head(&segment), buf_len(&segment)));
+    buf_free(&segment);
+    /* The host has not stored the changes of the current log entry yet. */
+    if (room && recent->start > 0 && !COORD_BUG(GROUP_CHANGES_SKIP_BATCH))
+        room = data_txn_charge(p->txn, recent->start) &&
+               add_segment(p, slice_of(buf_head(recent->out), recent->start));
+    if (room)
+        p->revision = p->txn->first_revision;
+    return room;
+}
+
+static bool parse_options(struct data_call *call, struct page *p)
+{
+    bool valid = true;
+
+    for (uint32_t i = 3; valid && i < call->argc; i += 2) {
+        struct slice word = i + 1 < call->argc ? call->argv[i] : slice_str("");
+
+        if (data_call_is(word, "count")) {
+            valid = data_call_integer_in(call, i + 1, 1, INT64_MAX, DATA_NOT_POSITIVE, &p->limit);
+        } else if (data_call_is(word, "block")) {
+            valid = data_call_timeout_ms(call, i + 1, &p->block_ms);
+        } else if (data_call_is(word, "match")) {
+            p->pattern = call->argv[i + 1];
+            p->has_pattern = true;
+        } else {
+            valid = data_call_error(call, DATA_SYNTAX_ERROR);
+        }
+    }
+    if (!valid || p->pattern.len <= LIMIT_ACL_RULE)
+        return valid;
+    resp_errorf(call->reply, "ERR the pattern exceeds maximum allowed size (%u bytes)",
+                LIMIT_ACL_RULE);
+    return false;
+}
+
+static bool is_retained(struct data_call *call, uint64_t revision)
+{
+    uint64_t floor = call->txn->state.changes_floor;
+
+    if (!data_change_is_on(call->txn))
+        return data_call_error(call, "ERR the change stream is off: set change_retention above 0");
+    if (revision >= floor)
+        return true;
+    resp_errorf(call->reply,
+                "COMPACTED the changes after revision %llu are no longer kept; the stream starts "
+                "after %llu. Take a new copy",
+                (unsigned long long)revision, (unsigned long long)floor);
+    return false;
+}
+
+void data_cmd_changes(struct data_call *call)
+{
+    struct data_wait *wait = call->txn->wait;
+    struct page p = {
+        .txn = call->txn, .readable = call->argv[1], .limit = DEFAULT_COUNT, .block_ms = -1};
+
+    if (!data_call_coordinates(call) || !data_call_revision(call, 2, &p.revision) ||
+        !parse_options(call, &p))
+        return;
+    if (wait != NULL && wait->since > p.revision && wait->since <= call->txn->state.revision)
+        p.revision = wait->since;
+    if (!is_retained(call, p.revision))
+        return;
+    resp_init(&p.changes);
+    bool at_end = fill(&p);
+
+    resp_array(call->reply, 2);
+    resp_integer(call->reply, (int64_t)p.revision);
+    resp_array(call->reply, p.count);
+    resp_take(call->reply, &p.changes);
+    if (wait == NULL || p.block_ms < 0 || p.count > 0 || !at_end)
+        return;
+    wait->since = p.revision;
+    data_call_wait_for(call, NULL, 0, p.block_ms);
+    /* A user who may read no key still gets FLUSHDB, which wakes every pattern. */
+    if (p.has_pattern || p.readable.len == 0)
+        data_call_wait_pattern(call, p.has_pattern ? p.pattern : slice_str(""));
+    for (struct slice pattern; !p.has_pattern && data_wait_take_pattern(&p.readable, &pattern);)
+        data_call_wait_pattern(call, pattern);
+}

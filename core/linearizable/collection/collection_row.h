@@ -1,0 +1,50 @@
+/* The rows of lists, sets, sorted sets and hashes. This is a format on disk and in the log, and it
+ * extends core/linearizable/data/data_row.h. Numbers in values are varints.
+ *
+ * A collection is a sequence of items. The head's size counts them and is never 0. Hashes and sets are
+ * in insertion order. Sorted sets are ordered by score and then by member. An item is
+ *
+ *   list, set    length, member
+ *   hash         length, field, length, value
+ *   sorted set   length, member, score(8, IEEE 754, little-endian)
+ *
+ * A small collection has generation 0, and its inline value is its items in order. The inline value of
+ * any other is the numbers last item id, last node id, root node id and height, and it has these
+ * element rows:
+ *
+ *   row     suffix                     value
+ *   node    0x10 + n, node id(n)       see below
+ *   item    0x20 + n, item id(n)       one item
+ *   index   0x30, member hash(16)      item id; lists have no index
+ *
+ * An id is big-endian without leading zero bytes. Ids start at 1 and rise. No row key contains a member,
+ * so members can have any length. The hash is XXH3-128 with the database's seed, and every lookup compares
+ * the member. The top 53 bits of the hash are the member's position for HSCAN, SSCAN and ZSCAN.
+ *
+ * NODE. The nodes form a counted B+ tree of item ids. A node is its number of entries, then the entries:
+ *
+ *   leaf     item id
+ *   branch   child node id, first item id below it (not in lists), items below it (not in the last entry)
+ *
+ * Each id is stored as the zigzag-encoded difference from the same field of the previous entry. The last
+ * count follows from the parent's, so an append usually changes no branch. */
+#ifndef CLOCKWISE_CORE_COLLECTION_COLLECTION_ROW_H
+#define CLOCKWISE_CORE_COLLECTION_COLLECTION_ROW_H
+
+#include "core/linearizable/data/data_txn.h"
+
+enum collection_row { COLLECTION_NODE = 0x10, COLLECTION_ITEM = 0x20, COLLECTION_INDEX = 0x30 };
+
+/* The key of a node or an item. With COLLECTION_INDEX and id 0, the prefix of the index rows. */
+static inline struct slice collection_row_key(struct data_row_key *key, const struct data_txn *txn,
+                                              uint64_t generation, enum collection_row kind,
+                                              uint64_t id)
+{
+    unsigned bytes = id == 0 ? 0 : 8 - (unsigned)__builtin_clzll(id) / 8;
+
+    data_row_elements(key, txn->state.epoch, generation);
+    key->bytes[key->len++] = (uint8_t)(kind + bytes);
+    return data_row_add_number(key, id, bytes);
+}
+
+#endif

@@ -1,0 +1,218 @@
+/* Commands on hashes. Pure. */
+#include "base/number.h"
+#include "core/linearizable/collection/collection_call.h"
+
+static bool open_hash(struct data_call *call, struct collection *hash)
+{
+    return collection_open(call, 1, DATA_HASH, hash);
+}
+
+/* Set the field in argument 2, and save. */
+static void set_field(struct data_call *call, struct collection *hash, struct slice value,
+                      const char *event)
+{
+    collection_put(hash, (struct item){.member = call->argv[2], .value = value});
+    collection_save(hash, event);
+}
+
+static bool set_pairs(struct data_call *call, int64_t *added)
+{
+    struct collection hash;
+
+    if (call->argc % 2 == 1)
+        return data_call_wrong_arity(call);
+    if (!open_hash(call, &hash))
+        return false;
+    for (uint32_t i = 2; i < call->argc; i += 2)
+        *added += !collection_put(
+            &hash, (struct item){.member = call->argv[i], .value = call->argv[i + 1]});
+    collection_save(&hash, "hset");
+    return true;
+}
+
+void data_cmd_hset(struct data_call *call)
+{
+    int64_t added = 0;
+
+    if (set_pairs(call, &added))
+        resp_integer(call->reply, added);
+}
+
+void data_cmd_hmset(struct data_call *call)
+{
+    int64_t added = 0;
+
+    if (set_pairs(call, &added))
+        resp_ok(call->reply);
+}
+
+void data_cmd_hsetnx(struct data_call *call)
+{
+    struct collection hash;
+    struct item item;
+
+    if (!open_hash(call, &hash))
+        return;
+    bool exists = collection_find(&hash, call->argv[2], &item);
+    if (!exists)
+        set_field(call, &hash, call->argv[3], "hset");
+    resp_integer(call->reply, !exists);
+}
+
+static void reply_value(struct data_call *call, struct collection *hash, struct slice field)
+{
+    struct item item;
+
+    if (collection_find(hash, field, &item))
+        resp_bulk(call->reply, item.value);
+    else
+        resp_null(call->reply);
+}
+
+void data_cmd_hget(struct data_call *call)
+{
+    struct collection hash;
+
+    if (open_hash(call, &hash))
+        reply_value(call, &hash, call->argv[2]);
+}
+
+void data_cmd_hmget(struct data_call *call)
+{
+    struct collection hash;
+
+    if (!open_hash(call, &hash))
+        return;
+    resp_array(call->reply, call->argc - 2);
+    for (uint32_t i = 2; i < call->argc; i++)
+        reply_value(call, &hash, call->argv[i]);
+}
+
+void data_cmd_hexists(struct data_call *call)
+{
+    struct collection hash;
+    struct item item;
+
+    if (open_hash(call, &hash))
+        resp_integer(call->reply, collection_find(&hash, call->argv[2], &item));
+}
+
+void data_cmd_hstrlen(struct data_call *call)
+{
+    struct collection hash;
+    struct item item;
+
+    if (open_hash(call, &hash))
+        resp_integer(call->reply,
+                     collection_find(&hash, call->argv[2], &item) ? (int64_t)item.value.len : 0);
+}
+
+static void reply_all(struct data_call *call, bool fields, bool values)
+{
+    struct collection hash;
+
+    if (!open_hash(call, &hash))
+        return;
+    if (fields && values)
+        resp_map(call->reply, collection_size(&hash));
+    else
+        resp_array(call->reply, collection_size(&hash));
+    for (uint64_t rank = 0; rank < collection_size(&hash) && collection_ok(&hash); rank++) {
+        struct item item = collection_at(&hash, rank);
+
+        if (fields)
+            resp_bulk(call->reply, item.member);
+        if (values)
+            resp_bulk(call->reply, item.value);
+    }
+}
+
+void data_cmd_hgetall(struct data_call *call)
+{
+    reply_all(call, true, true);
+}
+
+void data_cmd_hkeys(struct data_call *call)
+{
+    reply_all(call, true, false);
+}
+
+void data_cmd_hvals(struct data_call *call)
+{
+    reply_all(call, false, true);
+}
+
+/* The text of the counter in argument 2. An absent field counts as 0. */
+static struct slice counter_text(struct data_call *call, struct collection *hash)
+{
+    struct item item;
+
+    return collection_find(hash, call->argv[2], &item) ? item.value : slice_str("0");
+}
+
+void data_cmd_hincrby(struct data_call *call)
+{
+    char text[NUMBER_INT64_SIZE];
+    struct collection hash;
+    int64_t value, increment;
+
+    if (!data_call_integer(call, 3, &increment) || !open_hash(call, &hash))
+        return;
+    if (!number_parse_int64(counter_text(call, &hash), &value)) {
+        data_call_error(call, "ERR hash value is not an integer");
+    } else if (__builtin_add_overflow(value, increment, &value)) {
+        data_call_error(call, "ERR increment or decrement would overflow");
+    } else {
+        call->txn->increments = true;
+        set_field(call, &hash, number_format_int64(value, text), "hincrby");
+        resp_integer(call->reply, value);
+    }
+}
+
+static bool parse_float_increment(struct data_call *call, long double *increment)
+{
+    if (!number_parse_float(call->argv[3], increment))
+        return data_call_error(call, DATA_NOT_FLOAT);
+    return __builtin_isfinite(*increment) || data_call_error(call, "ERR value is NaN or Infinity");
+}
+
+void data_cmd_hincrbyfloat(struct data_call *call)
+{
+    char text[NUMBER_FLOAT_SIZE];
+    long double value, increment;
+    struct collection hash;
+
+    if (!parse_float_increment(call, &increment) || !open_hash(call, &hash))
+        return;
+    if (!number_parse_float(counter_text(call, &hash), &value)) {
+        data_call_error(call, "ERR hash value is not a float");
+    } else if (!__builtin_isfinite(value + increment)) {
+        data_call_error(call, "ERR increment would produce NaN or Infinity");
+    } else {
+        struct slice result = number_format_float(value + increment, text);
+
+        call->txn->increments = true;
+        set_field(call, &hash, result, "hincrbyfloat");
+        resp_bulk(call->reply, result);
+    }
+}
+
+void data_cmd_hdel(struct data_call *call)
+{
+    collection_call_delete(call, DATA_HASH);
+}
+
+void data_cmd_hlen(struct data_call *call)
+{
+    collection_call_size(call, DATA_HASH);
+}
+
+void data_cmd_hrandfield(struct data_call *call)
+{
+    collection_call_random(call, DATA_HASH);
+}
+
+void data_cmd_hscan(struct data_call *call)
+{
+    collection_call_scan(call, DATA_HASH);
+}

@@ -1,0 +1,167 @@
+/* Compares, copies, sorts and replies items. Pure. */
+#include "core/linearizable/collection/item.h"
+
+#include "base/err.h"
+#include "base/number.h"
+
+#include <stdlib.h>
+
+#define BLOCK_BYTES 4000
+#define PAUSE_ITEMS 256 /* that a sort merges between two pauses */
+
+struct item_block {
+    struct item_block *next;
+    size_t used, capacity;
+    uint8_t bytes[];
+};
+
+int item_compare(const struct item *a, const struct item *b)
+{
+    if (a->score != b->score)
+        return a->score < b->score ? -1 : 1;
+    return slice_compare(a->member, b->member);
+}
+
+int item_compare_members(const struct item *a, const struct item *b)
+{
+    return slice_compare(a->member, b->member);
+}
+
+/* Room for one more item with `len` bytes. */
+static bool reserve(struct item_batch *batch, size_t len)
+{
+    if (batch->len == batch->capacity) {
+        size_t capacity = batch->capacity * 2 + 16;
+        struct item *items = realloc(batch->items, capacity * sizeof *items);
+
+        if (items == NULL)
+            return false;
+        batch->items = items;
+        batch->capacity = capacity;
+    }
+    if (batch->blocks != NULL && len <= batch->blocks->capacity - batch->blocks->used)
+        return true;
+    size_t capacity = len > BLOCK_BYTES ? len : BLOCK_BYTES;
+    struct item_block *block = malloc(sizeof *block + capacity);
+    if (block == NULL)
+        return false;
+    *block = (struct item_block){.next = batch->blocks, .capacity = capacity};
+    batch->blocks = block;
+    return true;
+}
+
+static struct slice keep(struct item_block *block, struct slice bytes)
+{
+    uint8_t *copy = block->bytes + block->used;
+
+    if (bytes.len > 0)
+        memcpy(copy, bytes.data, bytes.len);
+    block->used += bytes.len;
+    return slice_of(copy, bytes.len);
+}
+
+void item_batch_add(struct data_txn *txn, struct item_batch *batch, struct item item)
+{
+    size_t len = item.member.len + item.value.len;
+
+    if (!data_txn_charge(txn, sizeof item + len))
+        return;
+    if (!reserve(batch, len)) {
+        data_txn_fail(txn, -ERR_NOMEM);
+        return;
+    }
+    item.member = keep(batch->blocks, item.member);
+    item.value = keep(batch->blocks, item.value);
+    batch->items[batch->len++] = item;
+}
+
+void item_batch_free(struct item_batch *batch)
+{
+    while (batch->blocks != NULL) {
+        struct item_block *block = batch->blocks;
+
+        batch->blocks = block->next;
+        free(block);
+    }
+    free(batch->items);
+    *batch = (struct item_batch){0};
+}
+
+/* qsort() need not be stable. `spare` has room for half of the items. */
+static void merge_sort(struct data_txn *txn, struct item *items, size_t len, struct item *spare,
+                       int (*compare)(const struct item *a, const struct item *b))
+{
+    size_t half = len / 2;
+
+    if (len < 2 || txn->error != 0)
+        return;
+    merge_sort(txn, items, half, spare, compare);
+    merge_sort(txn, items + half, len - half, spare, compare);
+    memcpy(spare, items, half * sizeof *items);
+    for (size_t left = 0, right = half, to = 0; left < half; to++) {
+        bool take_right = right < len && compare(&items[right], &spare[left]) < 0;
+
+        items[to] = take_right ? items[right++] : spare[left++];
+        if (to % PAUSE_ITEMS == PAUSE_ITEMS - 1)
+            data_txn_pause(txn);
+    }
+}
+
+void item_batch_sort(struct data_txn *txn, struct item_batch *batch,
+                     int (*compare)(const struct item *a, const struct item *b))
+{
+    /* The comparisons are work too. */
+    size_t rounds = 64 - (size_t)__builtin_clzll(batch->len | 1);
+
+    if (batch->len < 2 || !data_txn_charge(txn, batch->len * rounds))
+        return;
+    struct item *spare = malloc(batch->len / 2 * sizeof *spare);
+    if (spare == NULL)
+        data_txn_fail(txn, -ERR_NOMEM);
+    else
+        merge_sort(txn, batch->items, batch->len, spare, compare);
+    free(spare);
+}
+
+/* Integers have no leading zeros, so the longer text has the larger magnitude. */
+static int compare_integers(const struct item *a, const struct item *b)
+{
+    struct slice x = a->member, y = b->member;
+    int sign = x.data[0] == '-' ? -1 : 1;
+
+    if ((x.data[0] == '-') != (y.data[0] == '-'))
+        return sign;
+    if (x.len != y.len)
+        return x.len > y.len ? sign : -sign;
+    return sign * slice_compare(x, y);
+}
+
+bool item_batch_sort_integers(struct data_txn *txn, struct item_batch *batch)
+{
+    int64_t number;
+
+    if (batch->len > ITEM_SORTED_INTEGERS)
+        return false;
+    for (size_t i = 0; i < batch->len; i++) {
+        if (!number_parse_int64(batch->items[i].member, &number))
+            return false;
+    }
+    item_batch_sort(txn, batch, compare_integers);
+    return true;
+}
+
+void item_reply_array(struct resp_out *reply, enum item_form form, uint64_t count)
+{
+    resp_array(reply, form != ITEM_MEMBER && reply->protocol == 2 ? 2 * count : count);
+}
+
+void item_reply(struct resp_out *reply, enum item_form form, struct item item)
+{
+    if (form != ITEM_MEMBER && reply->protocol == 3)
+        resp_array(reply, 2);
+    resp_bulk(reply, item.member);
+    if (form == ITEM_WITH_VALUE)
+        resp_bulk(reply, item.value);
+    else if (form == ITEM_WITH_SCORE)
+        resp_double(reply, item.score);
+}

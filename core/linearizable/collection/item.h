@@ -1,0 +1,46 @@
+/* Items of collections, and batches of them in memory. Pure. */
+#ifndef CLOCKWISE_CORE_COLLECTION_ITEM_H
+#define CLOCKWISE_CORE_COLLECTION_ITEM_H
+
+#include "core/linearizable/data/data_txn.h"
+
+/* Redis keeps a set of up to this many integers in numeric order. */
+#define ITEM_SORTED_INTEGERS 512
+
+struct item {
+    struct slice member; /* a list's element, a hash's field */
+    struct slice value;  /* hashes only */
+    double score;        /* sorted sets only */
+};
+
+/* The order of a sorted set: by score, then by member. */
+int item_compare(const struct item *a, const struct item *b);
+int item_compare_members(const struct item *a, const struct item *b);
+
+/* Copies of items that outlive row accesses. Their memory counts against LIMIT_DATA_READ. A batch that is
+ * all zero is empty. The owner may reorder the items and lower `len`. */
+struct item_batch {
+    struct item *items;
+    size_t len, capacity;
+    struct item_block *blocks;
+};
+
+/* Append a copy. Does nothing after a failure of the transaction. */
+void item_batch_add(struct data_txn *txn, struct item_batch *batch, struct item item);
+void item_batch_free(struct item_batch *batch);
+
+/* A stable sort. It counts as a row access. */
+void item_batch_sort(struct data_txn *txn, struct item_batch *batch,
+                     int (*compare)(const struct item *a, const struct item *b));
+
+/* If the members are at most ITEM_SORTED_INTEGERS integers, sort them by value and return true. */
+bool item_batch_sort_integers(struct data_txn *txn, struct item_batch *batch);
+
+/* How an item appears in a reply. In RESP3 an item with its value or score is an array of two. */
+enum item_form { ITEM_MEMBER, ITEM_WITH_VALUE, ITEM_WITH_SCORE };
+
+/* Start an array of `count` items, and write one of them. */
+void item_reply_array(struct resp_out *reply, enum item_form form, uint64_t count);
+void item_reply(struct resp_out *reply, enum item_form form, struct item item);
+
+#endif

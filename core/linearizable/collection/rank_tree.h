@@ -1,0 +1,63 @@
+/* A sequence of item ids as a counted B+ tree in element rows (collection_row.h). Reading, inserting and
+ * removing at a rank access O(log n) rows. Ranks start at 0. Pure.
+ *
+ * The struct caches one node per level, and writes a changed node when another takes its place. So
+ * operations on neighbouring ranks share their row accesses. After a failure of the transaction, the
+ * functions do nothing and return 0. */
+#ifndef CLOCKWISE_CORE_COLLECTION_RANK_TREE_H
+#define CLOCKWISE_CORE_COLLECTION_RANK_TREE_H
+
+#include "core/linearizable/data/data_txn.h"
+
+/* Entries of a node. A node other than the root is at least a quarter full. Nodes are small because a
+ * change logs one per level. */
+#define RANK_TREE_LEAF   32u
+#define RANK_TREE_BRANCH 16u
+
+/* The smallest tree that needs another level has more than four billion items. */
+#define RANK_TREE_HEIGHT 15u
+
+struct rank_entry {
+    uint64_t id;    /* of the child; in a leaf, of the item */
+    uint64_t first; /* the first item id below this entry, if the tree is searchable */
+    uint64_t count; /* items below this entry */
+};
+
+struct rank_node {
+    uint64_t id; /* 0: no node is cached */
+    uint32_t len;
+    uint32_t at; /* the entry on the path to the last rank */
+    bool dirty;
+    struct rank_entry entries[RANK_TREE_LEAF + 1];
+};
+
+/* What the owner stores. All but last_node are zero for an empty tree, which has no rows. */
+struct rank_root {
+    uint64_t last_node, node, height, size;
+};
+
+struct rank_tree {
+    struct data_txn *txn;
+    uint64_t generation;
+    bool searchable;
+    struct rank_root root;
+    struct rank_node path[RANK_TREE_HEIGHT]; /* the leaf comes first */
+};
+
+/* Reads no row. `searchable` must be the same whenever a tree is opened. */
+void rank_tree_open(struct rank_tree *tree, struct data_txn *txn, uint64_t generation,
+                    bool searchable, struct rank_root root);
+
+/* Write the changed nodes. The owner then stores tree->root. */
+void rank_tree_flush(struct rank_tree *tree);
+
+uint64_t rank_tree_at(struct rank_tree *tree, uint64_t rank);
+void rank_tree_insert(struct rank_tree *tree, uint64_t rank, uint64_t item);
+void rank_tree_remove(struct rank_tree *tree, uint64_t rank);
+
+/* Count the items for which before() is true, by binary search. They must precede all others. The
+ * callback may read rows. The tree must be searchable. */
+uint64_t rank_tree_search(struct rank_tree *tree, bool (*before)(void *context, uint64_t item),
+                          void *context);
+
+#endif

@@ -1,0 +1,194 @@
+/* Redis's data commands as pure functions over ordered rows. This header is what a host calls.
+ * data_keyspace.h is what a host supplies, and data_effects.h is what it replicates.
+ *
+ * Everything runs in a transaction: one command, one EXEC, one script or one background step.
+ *
+ *     struct data_txn txn;
+ *
+ *     data_begin(&txn, &keyspace, &effects);
+ *     data_execute(&txn, command, argc, argv, &reply);     any number of calls
+ *     if (data_end(&txn) != 0) {
+ *         undo the keyspace's puts and deletes since data_begin();
+ *         discard the transaction's replies;
+ *         resp_error(&reply, txn.failure);
+ *     }
+ *
+ * A transaction writes to the keyspace at once and appends the same changes to `effects`. The host
+ * logs the effects and holds the replies until they are committed. A read can have effects too: it
+ * deletes a key that it finds expired. A keyspace has one open transaction at a time.
+ *
+ * There are two kinds of error. A command error, such as WRONGTYPE or a syntax error, is an ordinary
+ * reply, and the transaction continues as in Redis. A failure ends the whole transaction without
+ * effect. After a failure the functions below do nothing, and data_end() returns it:
+ *
+ *   -ERR_CORRUPT   a row is damaged or missing; the replica must be reloaded
+ *   -ERR_VERSION   the rows have a newer format
+ *   -ERR_LIMIT     the transaction exceeds a LIMIT_DATA_* bound, or the era has no revision left
+ *   -ERR_EXISTS    another key has the same 128-bit id (data_row.h)
+ *   -ERR_NOMEM     a buffer could not grow
+ *   other          the error of a keyspace callback
+ *
+ * The host checks ACLs and allow_flush, and implements MULTI, EXEC, SELECT and FLUSHALL. */
+#ifndef CLOCKWISE_CORE_DATA_DATA_H
+#define CLOCKWISE_CORE_DATA_DATA_H
+
+#include "base/resp_reply.h"
+#include "core/linearizable/data/data_row.h"
+
+/* What a blocking command would wait for. The host clears it, and the command fills it in. */
+struct data_wait {
+    bool woken;           /* set by the host: the command has been waiting, */
+    struct hash128 ready; /* and this key has changed */
+    enum data_type type;  /* of the keys; DATA_NONE if the command's reply is final */
+    bool needs_keys;      /* the deletion of a key also ends the wait */
+    uint64_t timeout_ms;  /* 0: none */
+    struct buf keys;      /* their ids: the high half and the low half, little-endian */
+    struct buf request;   /* to execute instead of the original (data_request.h), or empty */
+
+    /* Locks. */
+    bool others_resume; /* set by the host: older waiters may not have been served yet */
+    bool recheck;       /* execute the command again in its turn, even without a change */
+    bool blocks_queue;  /* the waiters behind it for `ready` would wait too */
+
+    /* Reads that wait without being logged. The host passes `since` and `mark` on to the next execution, and may
+     * raise `since` to a revision up to which no pattern has matched. Both are 0 at first. */
+    uint64_t since, mark;
+    struct buf
+        patterns; /* a change of a matching key ends the wait; see data_wait_take_pattern() */
+};
+
+/* What a transaction has added to the change stream (data_change.h). */
+struct data_changes {
+    struct buf *out; /* NULL while the stream is off */
+    size_t start;    /* its length at data_begin() */
+    uint64_t renamed_left;
+    uint32_t arguments;
+    bool overflowed;
+
+    /* The last change. */
+    uint8_t op;
+    size_t op_at;
+    struct hash128 id;
+    uint64_t revision;
+};
+
+struct data_txn {
+    /* The host may read these, also after data_end(). After a failure, `state` has no meaning. */
+    struct data_state state; /* with this transaction's changes; time_ms is its time */
+    int error;               /* 0, or the first failure */
+    const char *failure;     /* the error reply for that failure; static */
+
+    /* The remaining work. A host that yields between commands, as for a script, may raise these. */
+    uint64_t rows_left;  /* row accesses but those of data_txn_read(); starts at LIMIT_DATA_ROWS */
+    uint64_t bytes_left; /* bytes read and pattern steps; starts at LIMIT_DATA_READ */
+
+    /* The host sets this if the command may wait. It is NULL in EXEC and in scripts. */
+    struct data_wait *wait;
+
+    /* The host sets this while a script calls a command. */
+    bool in_script;
+
+    /* The current command adds to a number. A lender may read this. */
+    bool increments;
+
+    /* Private. */
+    const struct data_keyspace *keyspace;
+    struct buf *effects;
+    size_t effects_start;    /* the length of *effects at data_begin() */
+    uint64_t first_revision; /* the revision at data_begin() */
+    bool has_revision;       /* the current command has taken a revision */
+    uint64_t work;           /* since the last call of the keyspace's `pause` */
+    struct slice cursor;     /* the key of the row that a seek or next has found last */
+    struct buf scratch;
+    struct data_changes changes;
+};
+
+/* Start a transaction. Its time is the later of the host's clock and the time of the last
+ * transaction with effects, and it stands still until the end. `effects` may hold the effects of
+ * earlier transactions. The host must not change it until data_end() or data_abort(), and must call
+ * one of them. */
+void data_begin(struct data_txn *txn, const struct data_keyspace *keyspace, struct buf *effects);
+
+/* Finish a transaction. Returns 0 with the effects complete; a transaction that changed nothing has
+ * appended none. After a failure it removes the transaction's effects and returns the failure. The
+ * host must then undo the transaction's puts and deletes. */
+int data_end(struct data_txn *txn) __attribute__((warn_unused_result));
+
+/* Abandon a transaction and remove its effects. The host must undo its puts and deletes. */
+void data_abort(struct data_txn *txn);
+
+/* Commands. */
+
+struct data_call;
+
+struct data_command {
+    const char *name; /* in lower case */
+    void (*run)(struct data_call *call);
+    int arity;   /* counts the name; negative: at least that many */
+    bool writes; /* Redis's write flag; a command without it can still expire keys */
+    int first_key, last_key, key_step; /* as in Redis's COMMAND; 0, 0, 0 without keys */
+};
+
+/* Find a command by its name, in any case. NULL if it is not a data command. */
+const struct data_command *data_command_find(struct slice name);
+
+/* The same for a command line, which may name a subcommand. */
+const struct data_command *data_command_lookup(uint32_t argc, const struct slice *argv);
+
+/* The commands in alphabetical order. NULL past the end. */
+const struct data_command *data_command_at(size_t index);
+
+/* Check the number of arguments and the lengths of keys and values, without a keyspace. On an error
+ * it appends the reply and returns false. MULTI calls this before it queues a command. */
+bool data_command_check(const struct data_command *command, uint32_t argc, const struct slice *argv,
+                        struct resp_out *reply);
+
+/* Check and run one command; argv[0] is its name. Appends exactly one reply, in reply->protocol,
+ * and returns 0. After a failure it appends nothing and returns the failure. A command that changes
+ * keys takes one new revision. data_command.def states each command's work. */
+int data_execute(struct data_txn *txn, const struct data_command *command, uint32_t argc,
+                 const struct slice *argv, struct resp_out *reply);
+
+/* WATCH. The connection keeps one of these per key. It is valid on every replica, so it survives a
+ * failover. Both functions read O(1) rows and delete the key if it has expired. */
+struct data_watch {
+    uint64_t revision; /* of the database at WATCH */
+    bool existed;
+};
+
+struct data_watch data_watch_start(struct data_txn *txn, struct slice key);
+
+/* May EXEC run? Call it in EXEC's transaction, before the queued commands. It returns false if the
+ * key was written, deleted, expired or flushed since data_watch_start(), in a new era, and after a
+ * failure. It never misses a change. For a key that was absent both times, it also returns false
+ *
+ *   - if another key of the same slot (1 in DATA_SLOTS) was deleted or expired, or
+ *   - if any key changed and a FLUSHDB followed. */
+bool data_watch_holds(struct data_txn *txn, struct slice key, struct data_watch watch);
+
+/* Start a new era, after force-recover or a restore. Later revisions exceed all revisions of
+ * earlier eras, and no earlier WATCH holds. A new database is in era 0. The transaction fails with
+ * -ERR_INVAL unless `era` is above the current era and below DATA_ERAS. */
+void data_start_era(struct data_txn *txn, uint32_t era);
+
+/* Background steps. Only the leader runs them, each in a transaction of its own, and it logs their
+ * effects like any others. `most` is at most LIMIT_DATA_STEP. */
+
+/* Delete up to `most` expired keys, oldest first. Returns the time at which the next key counts as
+ * expired, or 0 if no key has an expiry. A time at or before txn->state.time_ms means that more keys
+ * are due. Any later write can add an earlier expiry; `most` = 0 only reads the time. */
+uint64_t data_expire_step(struct data_txn *txn, uint32_t most);
+
+/* Step the database's time back to the host's clock. A scan may have skipped an expired key without deleting it, so
+ * data_expire_step() must have found, in this transaction, that no more keys are due. */
+void data_rewind_time(struct data_txn *txn);
+
+/* End the leases whose time is up, until about `most` of them and their keys are gone. Returns the milliseconds
+ * until the next step is due, or UINT64_MAX. Any later write can make that earlier. */
+uint64_t data_lease_step(struct data_txn *txn, uint32_t most);
+
+/* Delete up to `most` rows that FLUSHDB or a deleted value left behind. Returns false once none
+ * remain. It takes no revision, and clients see no change. */
+bool data_reclaim_step(struct data_txn *txn, uint32_t most);
+
+#endif

@@ -1,0 +1,275 @@
+/* The command table, dispatch, and argument helpers. Pure. */
+#include "core/linearizable/data/data_call.h"
+
+#include "base/check.h"
+#include "base/err.h"
+#include "base/number.h"
+#include "core/limits.h"
+#include "core/linearizable/data/data_script.h"
+
+static const struct data_command commands[] = {
+#define X(...) {__VA_ARGS__},
+#include "core/linearizable/data/data_command.def"
+#undef X
+};
+
+#define COMMAND_COUNT (sizeof commands / sizeof *commands)
+
+/* Like strcmp() of the argument in lower case and `word`. */
+static int compare_word(struct slice argument, const char *word)
+{
+    size_t i = 0;
+
+    for (; i < argument.len && word[i] != '\0'; i++) {
+        uint8_t c = argument.data[i];
+        int difference = (c >= 'A' && c <= 'Z' ? c | 0x20 : c) - word[i];
+
+        if (difference != 0)
+            return difference;
+    }
+    return (i < argument.len) - (word[i] != '\0');
+}
+
+const struct data_command *data_command_find(struct slice name)
+{
+    size_t low = 0, high = COMMAND_COUNT;
+
+    while (low < high) {
+        size_t middle = (low + high) / 2;
+        int order = compare_word(name, commands[middle].name);
+
+        if (order == 0)
+            return &commands[middle];
+        if (order < 0)
+            high = middle;
+        else
+            low = middle + 1;
+    }
+    return NULL;
+}
+
+const struct data_command *data_command_lookup(uint32_t argc, const struct slice *argv)
+{
+    const struct data_command *command = data_command_find(argv[0]);
+
+    for (const struct data_command *sub = command;
+         sub != NULL && argc > 1 && ++sub < commands + COMMAND_COUNT && sub->run == command->run;) {
+        const char *bar = strchr(sub->name, '|');
+
+        if (bar != NULL && data_call_is(argv[1], bar + 1))
+            return sub;
+    }
+    return command;
+}
+
+const struct data_command *data_command_at(size_t index)
+{
+    return index < COMMAND_COUNT ? &commands[index] : NULL;
+}
+
+static bool is_key(const struct data_command *command, uint32_t i)
+{
+    int64_t position = i;
+
+    return command->key_step > 0 && position >= command->first_key &&
+           (command->last_key < 0 || position <= command->last_key) &&
+           (position - command->first_key) % command->key_step == 0;
+}
+
+bool data_command_check(const struct data_command *command, uint32_t argc, const struct slice *argv,
+                        struct resp_out *reply)
+{
+    struct data_call call = {NULL, command, argc, argv, reply};
+
+    if (command->arity > 0 ? argc != (uint32_t)command->arity : argc < (uint32_t)-command->arity)
+        return data_call_wrong_arity(&call);
+    for (uint32_t i = 1; i < argc; i++) {
+        if (argv[i].len > LIMIT_KEY && is_key(command, i))
+            return data_call_check_key(&call, i);
+        if (argv[i].len > LIMIT_VALUE) {
+            resp_errorf(reply, "ERR string exceeds maximum allowed size (%u bytes)", LIMIT_VALUE);
+            return false;
+        }
+    }
+    return true;
+}
+
+int data_execute(struct data_txn *txn, const struct data_command *command, uint32_t argc,
+                 const struct slice *argv, struct resp_out *reply)
+{
+    struct data_call call = {txn, command, argc, argv, reply};
+    size_t reply_start = buf_len(&reply->buf);
+
+    ASSERT(txn->keyspace != NULL && argc > 0);
+    if (txn->state.loading && command->run != data_cmd_flushdb)
+        data_script_fail(txn, -ERR_BUSY, DATA_LOADING);
+    if (txn->error != 0)
+        return txn->error;
+    data_txn_start_command(txn);
+    if (data_command_check(command, argc, argv, reply))
+        command->run(&call);
+    if (reply->failed)
+        data_txn_fail(txn, -ERR_NOMEM);
+    if (txn->error != 0)
+        buf_truncate(&reply->buf, reply_start);
+    ASSERT(txn->error != 0 || buf_len(&reply->buf) > reply_start);
+    return txn->error;
+}
+
+bool data_call_is(struct slice argument, const char *word)
+{
+    return compare_word(argument, word) == 0;
+}
+
+bool data_call_error(struct data_call *call, const char *text)
+{
+    resp_error(call->reply, text);
+    return false;
+}
+
+bool data_call_wrong_arity(struct data_call *call)
+{
+    resp_errorf(call->reply, "ERR wrong number of arguments for '%s' command", call->command->name);
+    return false;
+}
+
+bool data_call_integer(struct data_call *call, uint32_t i, int64_t *value)
+{
+    ASSERT(i < call->argc);
+    return number_parse_int64(call->argv[i], value) || data_call_error(call, DATA_NOT_INTEGER);
+}
+
+bool data_call_integer_in(struct data_call *call, uint32_t i, int64_t min, int64_t max,
+                          const char *error, int64_t *value)
+{
+    ASSERT(i < call->argc);
+    if (!number_parse_int64(call->argv[i], value))
+        return data_call_error(call, error != NULL ? error : DATA_NOT_INTEGER);
+    if (*value >= min && *value <= max)
+        return true;
+    if (error != NULL)
+        return data_call_error(call, error);
+    resp_errorf(call->reply, "ERR value is out of range, value must between %lld and %lld",
+                (long long)min, (long long)max);
+    return false;
+}
+
+bool data_call_timeout(struct data_call *call, uint32_t i, int64_t *timeout_ms)
+{
+    long double seconds;
+
+    if (!number_parse_float(call->argv[i], &seconds))
+        return data_call_error(call, "ERR timeout is not a float or out of range");
+    long double ms = seconds * 1000;
+    if (ms <= -1)
+        return data_call_error(call, "ERR timeout is negative");
+    if (ms >= (long double)(INT64_MAX - (int64_t)call->txn->state.time_ms))
+        return data_call_error(call, "ERR timeout is out of range");
+    *timeout_ms = (int64_t)ms;
+    *timeout_ms += ms > (long double)*timeout_ms;
+    return true;
+}
+
+bool data_call_timeout_ms(struct data_call *call, uint32_t i, int64_t *timeout_ms)
+{
+    if (!number_parse_int64(call->argv[i], timeout_ms))
+        return data_call_error(call, "ERR timeout is not an integer or out of range");
+    return *timeout_ms >= 0 || data_call_error(call, "ERR timeout is negative");
+}
+
+bool data_call_revision(struct data_call *call, uint32_t i, uint64_t *revision)
+{
+    int64_t number;
+
+    if (!data_call_integer_in(call, i, 0, INT64_MAX,
+                              "ERR a revision must be an integer, 0 or higher", &number))
+        return false;
+    *revision = (uint64_t)number;
+    if (*revision <= call->txn->state.revision)
+        return true;
+    resp_errorf(call->reply, "ERR revision %lld is in the future: this database is at %llu",
+                (long long)number, (unsigned long long)call->txn->state.revision);
+    return false;
+}
+
+bool data_call_coordinates(struct data_call *call)
+{
+    return (call->txn->keyspace->leader != NULL && call->txn->state.coordinates) ||
+           data_call_error(call,
+                           "CLUSTERDOWN leases, locks and the change stream are not available "
+                           "until every member speaks protocol 4: run clockwise cluster status");
+}
+
+bool data_call_check_key(struct data_call *call, uint32_t i)
+{
+    if (call->argv[i].len <= LIMIT_KEY)
+        return true;
+    resp_errorf(call->reply, "ERR key exceeds maximum allowed size (%u bytes)", LIMIT_KEY);
+    return false;
+}
+
+bool data_call_check_type(struct data_call *call, const struct data_key *key, enum data_type type)
+{
+    return !key->stored || key->head.type == type || data_call_error(call, DATA_WRONG_TYPE);
+}
+
+bool data_call_lookup(struct data_call *call, uint32_t i, enum data_type type, struct data_key *key)
+{
+    ASSERT(i < call->argc);
+    if (call->command->writes)
+        data_key_lookup(call->txn, call->argv[i], key);
+    else
+        data_key_read(call->txn, call->argv[i], key);
+    return data_call_check_type(call, key, type);
+}
+
+void data_call_note_read(struct data_call *call, const struct data_key *key)
+{
+    if (call->command->writes && !key->stored)
+        data_key_notify(call->txn, 'm', "keymiss", key->name);
+}
+
+static int64_t from_start(int64_t len, int64_t index)
+{
+    if (index >= 0)
+        return index;
+    return index < -len ? 0 : len + index;
+}
+
+bool data_call_clamp_range(int64_t len, int64_t *start, int64_t *end)
+{
+    *start = from_start(len, *start);
+    *end = from_start(len, *end);
+    if (*end >= len)
+        *end = len - 1;
+    return *start <= *end;
+}
+
+bool data_call_expiry(struct data_call *call, uint32_t i, enum data_time_unit unit, bool positive,
+                      int64_t *expiry_ms)
+{
+    int64_t scale = unit == DATA_EX || unit == DATA_EXAT ? 1000 : 1;
+    int64_t base_ms = unit == DATA_EX || unit == DATA_PX ? (int64_t)call->txn->state.time_ms : 0;
+    int64_t value;
+
+    if (!data_call_integer(call, i, &value))
+        return false;
+    if ((value > 0 || !positive) && !__builtin_mul_overflow(value, scale, &value) &&
+        !__builtin_add_overflow(value, base_ms, expiry_ms))
+        return true;
+    resp_errorf(call->reply, "ERR invalid expire time in '%s' command", call->command->name);
+    return false;
+}
+
+void data_call_set_expiry(struct data_call *call, struct data_key *key, int64_t expiry_ms)
+{
+    ASSERT(key->stored);
+    if (expiry_ms <= (int64_t)call->txn->state.time_ms) {
+        data_key_delete(call->txn, key);
+        data_key_notify(call->txn, 'g', "del", key->name);
+        return;
+    }
+    key->head.expiry_ms = (uint64_t)expiry_ms;
+    data_key_save(call->txn, key);
+    data_key_notify(call->txn, 'g', "expire", key->name);
+}

@@ -1,0 +1,127 @@
+/* One running command: its arguments, its reply, and the helpers that handlers share. Private to
+ * the commands. A helper that returns false has written Redis's error reply, unless it says otherwise.
+ *
+ * A handler validates everything before its first write, because a command error undoes nothing.
+ * The order of its checks follows Redis 7.0, which decides the error when several apply. */
+#ifndef CLOCKWISE_CORE_DATA_DATA_CALL_H
+#define CLOCKWISE_CORE_DATA_DATA_CALL_H
+
+#include "core/linearizable/data/data_key.h"
+
+#define DATA_SYNTAX_ERROR "ERR syntax error"
+#define DATA_NOT_INTEGER  "ERR value is not an integer or out of range"
+#define DATA_NOT_POSITIVE "ERR value is out of range, must be positive"
+#define DATA_NOT_FLOAT    "ERR value is not a valid float"
+#define DATA_TOO_MUCH                                                                              \
+    "ERR the command or transaction reads or writes too much; nothing was changed. "               \
+    "Split it up, or read in pages with SCAN, HSCAN, SSCAN, ZSCAN or a range"
+#define DATA_WRONG_TYPE "WRONGTYPE Operation against a key holding the wrong kind of value"
+#define DATA_LOADING                                                                               \
+    "LOADING this database is being restored from a backup; if that was interrupted, run "         \
+    "clockwise restore again"
+
+struct data_call {
+    struct data_txn *txn;
+    const struct data_command *command;
+    uint32_t argc;
+    const struct slice *argv;
+    struct resp_out *reply;
+};
+
+#define X(name, handler, ...) void handler(struct data_call *call);
+#include "core/linearizable/data/data_command.def"
+#undef X
+
+/* Does the argument equal `word`, which is in lower case? Ignores case and writes no reply. */
+bool data_call_is(struct slice argument, const char *word);
+
+/* Write an error reply. Returns false. */
+bool data_call_error(struct data_call *call, const char *text);
+bool data_call_wrong_arity(struct data_call *call);
+
+/* Parse argument i as a signed 64-bit integer. */
+bool data_call_integer(struct data_call *call, uint32_t i, int64_t *value);
+
+/* The same within a range. `error` replaces both of Redis's usual errors, unless it is NULL. */
+bool data_call_integer_in(struct data_call *call, uint32_t i, int64_t min, int64_t max,
+                          const char *error, int64_t *value);
+
+/* Parse the timeout of a blocking command, in seconds. 0 means none. */
+bool data_call_timeout(struct data_call *call, uint32_t i, int64_t *timeout_ms);
+
+/* The same in milliseconds. */
+bool data_call_timeout_ms(struct data_call *call, uint32_t i, int64_t *timeout_ms);
+
+/* Parse a revision that the database has reached. */
+bool data_call_revision(struct data_call *call, uint32_t i, uint64_t *revision);
+
+/* Does the database offer leases, locks and the change stream yet? */
+bool data_call_coordinates(struct data_call *call);
+
+/* A blocking command that has nothing to return writes its null reply and calls this. It would wait until
+ * one of the `keys` arguments from `first_key` on has `type`. Where no wait is possible, as in EXEC, the null
+ * reply stands. Otherwise the host executes the command again after each data_key_save() of such a key, and
+ * after a failover, until it no longer calls this. What the command has changed so far takes effect. */
+void data_call_wait(struct data_call *call, enum data_type type, uint32_t first_key, uint32_t keys,
+                    int64_t timeout_ms);
+
+/* Like data_call_wait() for rows other than keys (data_wait_row_id()). The host may also execute the command
+ * again without a reason. */
+void data_call_wait_for(struct data_call *call, const struct hash128 *ids, size_t count,
+                        int64_t timeout_ms);
+
+/* After data_call_wait_for(), in a read: also wait for the change stream to name a matching key. */
+void data_call_wait_pattern(struct data_call *call, struct slice pattern);
+
+/* After data_call_wait(): later executions get these call->argc arguments, which are copied. */
+void data_call_wait_as(struct data_call *call, const struct slice *argv);
+
+/* After data_call_wait(): also execute the command again when a key is deleted or changes its type. */
+void data_call_wait_needs_keys(struct data_call *call);
+
+/* Is this a later execution of a command that has been waiting? */
+static inline bool data_call_is_woken(const struct data_call *call)
+{
+    return call->txn->wait != NULL && call->txn->wait->woken;
+}
+
+/* A woken pop takes only from the key that has woken it, because older waiters may be due the others. Is
+ * argument i another key? */
+bool data_call_skips_key(const struct data_call *call, uint32_t i);
+
+/* Is argument i short enough to be a key? The command table checks the keys at fixed positions. */
+bool data_call_check_key(struct data_call *call, uint32_t i);
+
+/* Look up the key in argument i. It may be absent (key->stored is false) or have `type`. */
+bool data_call_lookup(struct data_call *call, uint32_t i, enum data_type type,
+                      struct data_key *key);
+
+/* A lookup emits "keymiss" for an absent key only in a command that does not write. A command that writes
+ * calls this after it has looked up a key that Redis counts as read. */
+void data_call_note_read(struct data_call *call, const struct data_key *key);
+
+/* Does the key have `type`, or is it absent? */
+bool data_call_check_type(struct data_call *call, const struct data_key *key, enum data_type type);
+
+/* Resolve an inclusive range over `len` items, as GETRANGE does: a negative index counts from the
+ * end, and both indexes are clamped. Returns false, without a reply, if the range is empty. */
+bool data_call_clamp_range(int64_t len, int64_t *start, int64_t *end);
+
+enum data_time_unit { DATA_EX, DATA_PX, DATA_EXAT, DATA_PXAT };
+
+/* Parse argument i as a time and convert it to milliseconds since 1970. With `positive`, the
+ * argument must be above 0. Otherwise the result may be negative. */
+bool data_call_expiry(struct data_call *call, uint32_t i, enum data_time_unit unit, bool positive,
+                      int64_t *expiry_ms);
+
+/* Set the expiry of a key that exists and save it. If the time is not in the future, delete it. */
+void data_call_set_expiry(struct data_call *call, struct data_key *key, int64_t expiry_ms);
+
+/* data_txn_pause() for a loop that is about to parse or hash argument i. */
+static inline bool data_call_pause_for(struct data_call *call, uint32_t i)
+{
+    call->txn->work += call->argv[i].len;
+    return data_txn_pause(call->txn);
+}
+
+#endif

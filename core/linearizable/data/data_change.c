@@ -1,0 +1,381 @@
+/* Records, stores, loads and trims the change stream. Pure. */
+#include "core/linearizable/data/data_change.h"
+
+#include "base/check.h"
+#include "base/err.h"
+#include "core/limits.h"
+#include "core/linearizable/data/data_wait.h"
+#include "core/planted.h"
+
+#define SEGMENT_KEY_BYTES  13
+#define SEGMENT_PARTS_MAX  (1u << 16) /* far more than one entry can hold */
+#define SEGMENT_PARTS_READ 16         /* the length of a longer segment is found by a search */
+
+/* Beyond LIMIT_DATA_CHANGES there is this much room for the names of keys. */
+#define NAMES_BYTES (4u << 20)
+
+/* Of one transaction. A short argument is up to 6 times larger in a reply, which must fit LIMIT_GROUP_REPLY. */
+#define ARGUMENTS_MAX LIMIT_ARGS
+
+static const struct {
+    const char *text;
+    bool merges;
+} ops[] = {
+#define X(name, text, merges) {text, merges},
+    DATA_OPS(X)
+#undef X
+};
+
+const char *data_change_name(enum data_op op)
+{
+    ASSERT(op < DATA_OP_COUNT);
+    return ops[op].text;
+}
+
+/* Recording. */
+
+static size_t recorded_bytes(const struct data_txn *txn)
+{
+    return buf_len(txn->changes.out) - txn->changes.start;
+}
+
+static void add_token(struct data_txn *txn, enum data_token_kind kind, uint64_t length,
+                      struct slice bytes)
+{
+    data_txn_grow(txn->changes.out, bytes.len);
+    uint8_t *start = buf_reserve(txn->changes.out, VARINT_MAX + bytes.len);
+
+    if (start == NULL) {
+        data_txn_fail(txn, -ERR_NOMEM);
+        return;
+    }
+    uint8_t *p = varint_store(start, length << 2 | kind);
+
+    if (bytes.len > 0)
+        memcpy(p, bytes.data, bytes.len);
+    buf_filled(txn->changes.out, (size_t)(p - start) + bytes.len);
+}
+
+/* Has the current command made the last change, and to this key? */
+static bool is_last(const struct data_txn *txn, struct hash128 id, enum data_op op)
+{
+    return txn->changes.revision == txn->state.revision && txn->changes.op == op &&
+           data_wait_same_key(txn->changes.id, id);
+}
+
+void data_change_begin_named(struct data_txn *txn, struct hash128 id, struct slice name,
+                             enum data_op op)
+{
+    struct data_changes *c = &txn->changes;
+
+    if (!data_change_is_on(txn) || txn->error != 0)
+        return;
+    uint64_t revision = data_txn_revision(txn);
+
+    if (c->overflowed && op > DATA_OP_FLUSHDB)
+        op = DATA_OP_RELOAD;
+    if (ops[op].merges && is_last(txn, id, op))
+        return;
+    uint8_t tail[1 + VARINT_MAX] = {(uint8_t)op};
+
+    add_token(txn, DATA_TOKEN_CHANGE, name.len, name);
+    c->op_at = buf_len(c->out);
+    if (buf_append(c->out, tail, (size_t)(varint_store(tail + 1, revision) - tail)) != 0)
+        data_txn_fail(txn, -ERR_NOMEM);
+    if (recorded_bytes(txn) > LIMIT_DATA_CHANGES + NAMES_BYTES)
+        data_txn_fail(txn, -ERR_LIMIT);
+    c->id = id;
+    c->op = (uint8_t)op;
+    c->revision = revision;
+}
+
+void data_change_begin(struct data_txn *txn, struct data_key *key, enum data_op op)
+{
+    key->recorded = true;
+    data_change_begin_named(txn, key->id, key->name, op);
+}
+
+/* Does the last change get one more argument of this length? If that is too much, the change becomes a reload. */
+static bool admit_argument(struct data_txn *txn, size_t len)
+{
+    struct data_changes *c = &txn->changes;
+
+    if (!data_change_is_on(txn) || txn->error != 0 || c->op == DATA_OP_RELOAD)
+        return false;
+    if (recorded_bytes(txn) + len <= LIMIT_DATA_CHANGES && c->arguments < ARGUMENTS_MAX) {
+        c->arguments++;
+        return true;
+    }
+    c->overflowed = true;
+    c->op = buf_head(c->out)[c->op_at] = DATA_OP_RELOAD;
+    buf_truncate(c->out, c->op_at + 1 + varint_size(c->revision));
+    return false;
+}
+
+void data_change_add(struct data_txn *txn, struct slice bytes)
+{
+    if (admit_argument(txn, bytes.len))
+        add_token(txn, DATA_TOKEN_STRING, bytes.len, bytes);
+}
+
+void data_change_add_long(struct data_txn *txn, struct slice bytes)
+{
+    size_t at = bytes.len < DATA_CHUNK ? bytes.len : DATA_CHUNK;
+
+    if (!admit_argument(txn, bytes.len))
+        return;
+    data_txn_grow(txn->changes.out, bytes.len);
+    add_token(txn, DATA_TOKEN_STRING, bytes.len, slice_of(bytes.data, at));
+    for (size_t len; at < bytes.len && data_txn_pause(txn); at += len) {
+        len = bytes.len - at < DATA_CHUNK ? bytes.len - at : DATA_CHUNK;
+        if (buf_append(txn->changes.out, bytes.data + at, len) != 0)
+            data_txn_fail(txn, -ERR_NOMEM);
+    }
+}
+
+static void add_number(struct data_txn *txn, bool is_double, uint64_t bits)
+{
+    uint8_t bytes[8];
+
+    store_le64(bytes, bits);
+    if (admit_argument(txn, sizeof bytes))
+        add_token(txn, DATA_TOKEN_NUMBER, is_double, slice_of(bytes, sizeof bytes));
+}
+
+void data_change_add_integer(struct data_txn *txn, int64_t number)
+{
+    add_number(txn, false, (uint64_t)number);
+}
+
+void data_change_add_score(struct data_txn *txn, double score)
+{
+    uint64_t bits;
+
+    memcpy(&bits, &score, sizeof bits);
+    add_number(txn, true, bits);
+}
+
+void data_change_set(struct data_txn *txn, struct data_key *key, struct slice value)
+{
+    data_change_begin(txn, key, DATA_OP_SET);
+    data_change_add_long(txn, value);
+    key->recorded_ms = 0;
+    key->inline_changed = false;
+}
+
+void data_change_saved(struct data_txn *txn, struct data_key *key)
+{
+    uint64_t expiry_ms = key->head.expiry_ms;
+
+    if (!data_change_is_on(txn))
+        return;
+    if (key->inline_changed)
+        data_change_set(txn, key, slice_of(key->inline_value, key->inline_len));
+    if (expiry_ms == key->recorded_ms) {
+        if (!key->recorded)
+            data_change_begin(txn, key, DATA_OP_TOUCH);
+    } else if (expiry_ms == 0) {
+        data_change_begin(txn, key, DATA_OP_PERSIST);
+    } else {
+        if (key->recorded && is_last(txn, key->id, DATA_OP_SET))
+            data_change_add(txn, slice_str("pxat"));
+        else
+            data_change_begin(txn, key, DATA_OP_PEXPIREAT);
+        data_change_add_integer(txn, (int64_t)expiry_ms);
+    }
+    key->recorded_ms = expiry_ms;
+}
+
+void data_change_open(struct data_txn *txn)
+{
+    const struct data_leader *leader = txn->keyspace->leader;
+    struct data_state *state = &txn->state;
+
+    if (leader == NULL)
+        return;
+    if (leader->upgraded && !state->coordinates) {
+        state->coordinates = true;
+        state->changes_floor = state->revision;
+    }
+    if (state->coordinates && data_txn_settings(txn).change_retention > 0)
+        txn->changes = (struct data_changes){.out = leader->changes,
+                                             .start = buf_len(leader->changes),
+                                             .renamed_left = LIMIT_DATA_RENAMED};
+}
+
+void data_change_close(struct data_txn *txn)
+{
+    uint8_t revision[8];
+
+    if (!data_change_is_on(txn)) {
+        txn->state.changes_floor = txn->state.revision;
+    } else if (recorded_bytes(txn) > 0) {
+        store_le64(revision, txn->state.revision);
+        add_token(txn, DATA_TOKEN_END, 0, slice_of(revision, sizeof revision));
+        txn->state.changes_bytes += recorded_bytes(txn);
+    }
+}
+
+/* Reading. */
+
+bool data_change_take(struct slice *rest, struct data_token *token)
+{
+    uint64_t head;
+
+    if (rest->len == 0)
+        return false;
+    const uint8_t *end = rest->data + rest->len, *p = varint_load(rest->data, end, &head);
+
+    if (p == NULL)
+        return false;
+    token->kind = (enum data_token_kind)(head & 3);
+    token->is_double = head >> 2 != 0;
+    uint64_t len = token->kind <= DATA_TOKEN_STRING ? head >> 2 : 8;
+
+    if (len > (size_t)(end - p))
+        return false;
+    token->bytes = slice_of(p, len);
+    p += len;
+    if (token->kind == DATA_TOKEN_END)
+        token->revision = load_le64(token->bytes.data);
+    if (token->kind == DATA_TOKEN_CHANGE) {
+        if (p == end || *p >= DATA_OP_COUNT)
+            return false;
+        token->op = (enum data_op) * p;
+        if ((p = varint_load(p + 1, end, &token->revision)) == NULL)
+            return false;
+    }
+    *rest = slice_of(p, (size_t)(end - p));
+    return true;
+}
+
+/* Segments. */
+
+static struct slice segment_key(struct data_row_key *key, uint64_t revision, uint64_t part)
+{
+    data_row_space(key, DATA_SPACE_CHANGES);
+    data_row_add_number(key, revision, 8);
+    return data_row_add_number(key, part, 4);
+}
+
+int data_change_store(const struct data_keyspace *keyspace, struct slice segment, size_t *at,
+                      size_t most)
+{
+    struct data_row_key key;
+    int rc = 0;
+
+    for (size_t start = *at; *at < segment.len && *at - start < most && rc == 0;) {
+        size_t len = segment.len - *at < DATA_CHUNK ? segment.len - *at : DATA_CHUNK;
+
+        rc = keyspace->put(keyspace->context,
+                           segment_key(&key, data_change_last(segment), *at / DATA_CHUNK),
+                           slice_of(segment.data + *at, len));
+        *at += len;
+    }
+    return rc;
+}
+
+static uint64_t revision_of(struct slice key)
+{
+    return key.len == SEGMENT_KEY_BYTES ? __builtin_bswap64(load_le64(key.data + 1)) : 0;
+}
+
+bool data_change_is_newer(const struct data_row *row, uint64_t *revision)
+{
+    struct data_state state;
+
+    if (row->key.data[0] == DATA_SPACE_STATE)
+        *revision = data_row_decode_state(row->value, &state) == 0 ? state.revision : UINT64_MAX;
+    return row->key.data[0] == DATA_SPACE_CHANGES && revision_of(row->key) > *revision;
+}
+
+struct segment {
+    uint64_t revision, parts, bytes;
+};
+
+/* Move the cursor to the last part of a segment, without reading the others. All of those are full. */
+static bool seek_last_part(struct data_txn *txn, struct slice prefix, struct data_row *row,
+                           struct segment *s)
+{
+    struct data_row_key key;
+    struct slice value;
+
+    for (uint64_t step = SEGMENT_PARTS_MAX / 2; step > 0; step /= 2)
+        if (data_txn_get(txn, segment_key(&key, s->revision, s->parts + step), &value)) {
+            s->parts += step;
+            s->bytes += step * DATA_CHUNK;
+        }
+    return data_txn_seek(txn, prefix, segment_key(&key, s->revision, s->parts), row);
+}
+
+/* Step over the segment that begins at *row, and append its bytes to `out` unless that is NULL. Returns
+ * whether *row then holds the start of another. */
+static bool pass_segment(struct data_txn *txn, struct data_row *row, struct segment *s,
+                         struct buf *out)
+{
+    struct data_row_key space, key;
+    struct slice prefix = data_row_space(&space, DATA_SPACE_CHANGES);
+    bool more = true;
+
+    *s = (struct segment){.revision = revision_of(row->key)};
+    for (; more && slice_equal(row->key, segment_key(&key, s->revision, s->parts)); s->parts++) {
+        if (out == NULL && s->parts == SEGMENT_PARTS_READ && !seek_last_part(txn, prefix, row, s))
+            return false;
+        if (out != NULL && buf_append(out, row->value.data, row->value.len) != 0)
+            data_txn_fail(txn, -ERR_NOMEM);
+        s->bytes += row->value.len;
+        more = data_txn_next(txn, prefix, row);
+    }
+    if (s->bytes < 8 || s->revision > txn->state.revision)
+        data_txn_fail(txn, -ERR_CORRUPT);
+    return more && txn->error == 0;
+}
+
+bool data_change_load(struct data_txn *txn, uint64_t revision, struct buf *out)
+{
+    struct data_row_key space, from;
+    struct data_row row;
+    struct segment s;
+
+    buf_clear(out);
+    if (!data_txn_seek(txn, data_row_space(&space, DATA_SPACE_CHANGES),
+                       segment_key(&from, revision + 1, 0), &row))
+        return false;
+    pass_segment(txn, &row, &s, out);
+    if (txn->error == 0 && data_change_last(slice_of(buf_head(out), buf_len(out))) != s.revision)
+        data_txn_fail(txn, -ERR_CORRUPT);
+    return txn->error == 0;
+}
+
+bool data_change_trim(struct data_txn *txn, uint32_t most)
+{
+    uint64_t retention = data_txn_settings(txn).change_retention, rows = 0;
+    struct data_state *state = &txn->state;
+    struct segment old[LIMIT_DATA_STEP];
+    struct data_row_key key;
+    struct data_row row;
+    size_t count = 0;
+
+    ASSERT(most <= LIMIT_DATA_STEP);
+    if (state->changes_bytes <= retention)
+        return false;
+    struct slice prefix = data_row_space(&key, DATA_SPACE_CHANGES);
+
+    /* A delete would move the cursor, so the segments are listed first. */
+    for (bool more = data_txn_seek(txn, prefix, prefix, &row); more && rows < most; count++) {
+        more = pass_segment(txn, &row, &old[count], NULL);
+        if (old[count].bytes > state->changes_bytes)
+            data_txn_fail(txn, -ERR_CORRUPT);
+        if (txn->error != 0 || state->changes_bytes - old[count].bytes < retention)
+            break;
+        state->changes_bytes -= old[count].bytes;
+        rows += old[count].parts;
+    }
+    for (size_t i = 0; i < count; i++) {
+        for (uint64_t part = 0; part < old[i].parts; part++)
+            data_txn_delete(txn, segment_key(&key, old[i].revision, part));
+        if (old[i].revision > state->changes_floor && !COORD_BUG(GROUP_TRIM_KEEPS_FLOOR))
+            state->changes_floor = old[i].revision;
+    }
+    return rows >= most;
+}

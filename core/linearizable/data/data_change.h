@@ -1,0 +1,151 @@
+/* The change stream: what each transaction has done to each key, as Redis commands. Pure.
+ *
+ * Commands record their changes in the host's buffer (struct data_leader). The host stores that buffer once per
+ * log entry, as a segment. So a small write costs no row of its own.
+ *
+ *   row       key                          value
+ *   segment   0x08 revision(8) part(4)     the next DATA_CHUNK bytes of whole transactions
+ *
+ * `revision` is that of the segment's last transaction. A segment is a sequence of tokens. Each begins with the
+ * varint length << 2 | kind:
+ *
+ *   0 change     the key (`length` bytes), an enum data_op(1), and the revision as a varint
+ *   1 string     an argument of the change: `length` bytes
+ *   2 number     an argument: 8 bytes, little-endian; an integer if `length` is 0, and a double if it is 1
+ *   3 end        of a transaction: its last revision(8, little-endian)
+ *
+ * The stream is complete after state.changes_floor. Segments up to that revision are garbage. */
+#ifndef CLOCKWISE_CORE_DATA_DATA_CHANGE_H
+#define CLOCKWISE_CORE_DATA_DATA_CHANGE_H
+
+#include "core/linearizable/data/data_key.h"
+
+/* X(NAME, text, may a later change of the same key add its arguments?). The order is a stored format. */
+#define DATA_OPS(X)                                                                                \
+    X(RELOAD, "reload", true)                                                                      \
+    X(DEL, "del", true)                                                                            \
+    X(EXPIRED, "expired", false)                                                                   \
+    X(FLUSHDB, "flushdb", false)                                                                   \
+    X(TOUCH, "touch", false)                                                                       \
+    X(PEXPIREAT, "pexpireat", false)                                                               \
+    X(PERSIST, "persist", false)                                                                   \
+    X(SET, "set", false)                                                                           \
+    X(SETRANGE, "setrange", false)                                                                 \
+    X(HSET, "hset", true)                                                                          \
+    X(HDEL, "hdel", true)                                                                          \
+    X(SADD, "sadd", true)                                                                          \
+    X(SREM, "srem", true)                                                                          \
+    X(ZADD, "zadd", true)                                                                          \
+    X(ZREM, "zrem", true)                                                                          \
+    X(ZREMRANGEBYRANK, "zremrangebyrank", false)                                                   \
+    X(LPUSH, "lpush", true)                                                                        \
+    X(RPUSH, "rpush", true)                                                                        \
+    X(LPOP, "lpop", false)                                                                         \
+    X(RPOP, "rpop", false)                                                                         \
+    X(LTRIM, "ltrim", false)                                                                       \
+    X(LSET, "lset", false)                                                                         \
+    X(LINSERT, "linsert", false)                                                                   \
+    X(LREM, "lrem", false)                                                                         \
+    X(XADD, "xadd", false)                                                                         \
+    X(XDEL, "xdel", true)                                                                          \
+    X(XTRIM, "xtrim", false)                                                                       \
+    X(XSETID, "xsetid", false)                                                                     \
+    X(XGROUP_CREATE, "xgroup-create", false)                                                       \
+    X(XGROUP_DESTROY, "xgroup-destroy", false)
+
+enum data_op {
+#define X(name, text, merges) DATA_OP_##name,
+    DATA_OPS(X)
+#undef X
+        DATA_OP_COUNT
+};
+
+const char *data_change_name(enum data_op op);
+
+/* Recording. None of these accesses a row, and all do nothing while the stream is off. Once a transaction has
+ * recorded LIMIT_DATA_CHANGES bytes or LIMIT_ARGS arguments, changes with arguments become RELOAD. */
+
+static inline bool data_change_is_on(const struct data_txn *txn)
+{
+    return txn->changes.out != NULL;
+}
+
+/* Start a change of a key that the command will save or delete. */
+void data_change_begin(struct data_txn *txn, struct data_key *key, enum data_op op);
+
+/* The same without a struct data_key. */
+void data_change_begin_named(struct data_txn *txn, struct hash128 id, struct slice name,
+                             enum data_op op);
+
+/* Add an argument to the last change. */
+void data_change_add(struct data_txn *txn, struct slice bytes);
+/* The same for bytes that are not the host's. Beyond DATA_CHUNK it counts as a row access. */
+void data_change_add_long(struct data_txn *txn, struct slice bytes);
+void data_change_add_integer(struct data_txn *txn, int64_t number);
+void data_change_add_score(struct data_txn *txn, double score);
+
+/* Record the whole of a string. */
+void data_change_set(struct data_txn *txn, struct data_key *key, struct slice value);
+
+/* For data_key_save(): record an inline string and the expiry if they have changed, or else TOUCH. */
+void data_change_saved(struct data_txn *txn, struct data_key *key);
+
+/* Save a key that has got its value without recorded changes, and record all of that value. With `bounded`, the
+ * values of one transaction have at most LIMIT_DATA_RENAMED elements, and others become RELOAD. core/linearizable/value/
+ * implements the second step, because it needs every type. */
+static inline void data_change_defer(struct data_key *key)
+{
+    key->recorded = true;
+    key->recorded_ms = key->head.expiry_ms;
+}
+void data_change_value(struct data_txn *txn, struct slice name, bool bounded);
+
+/* For data_begin() and data_end(). */
+void data_change_open(struct data_txn *txn);
+void data_change_close(struct data_txn *txn);
+
+/* Reading. */
+
+enum data_token_kind { DATA_TOKEN_CHANGE, DATA_TOKEN_STRING, DATA_TOKEN_NUMBER, DATA_TOKEN_END };
+
+struct data_token {
+    enum data_token_kind kind;
+    struct slice bytes; /* the key, the string, or the 8 bytes of the number */
+    enum data_op op;
+    bool is_double;
+    uint64_t revision; /* of a change or an end */
+};
+
+/* Decode the first token of *rest and advance *rest. False if there is none or it is malformed. */
+bool data_change_take(struct slice *rest, struct data_token *token);
+
+/* Replace the content of `out` by the first stored segment that ends after `revision`. False if there is none. */
+bool data_change_load(struct data_txn *txn, uint64_t revision, struct buf *out);
+
+/* The revision of the last transaction in a segment that is not empty. */
+static inline uint64_t data_change_last(struct slice segment)
+{
+    return load_le64(segment.data + segment.len - 8);
+}
+
+/* For the host: put the rows for about `most` bytes of a segment from *at on, and advance *at. Returns 0 or the
+ * keyspace's error. */
+int data_change_store(const struct data_keyspace *keyspace, struct slice segment, size_t *at,
+                      size_t most);
+
+/* For a snapshot, which shows each row to this function in order. *revision is its memory, 0 at first. True for a
+ * segment that is newer than the snapshot's state row: the snapshot then goes on at data_change_end(). The
+ * receiver gets such segments from the log, and a snapshot that followed them might never end. */
+bool data_change_is_newer(const struct data_row *row, uint64_t *revision);
+
+static inline struct slice data_change_end(void)
+{
+    static const uint8_t key[] = {DATA_SPACE_CHANGES + 1};
+
+    return slice_of(key, sizeof key);
+}
+
+/* A background step, like data_reclaim_step(): delete the oldest segments beyond the retention. */
+bool data_change_trim(struct data_txn *txn, uint32_t most);
+
+#endif

@@ -1,0 +1,128 @@
+/* Commands that set, read and remove the expiry of a key. Pure. */
+#include "core/linearizable/data/data_call.h"
+
+/* Bytes of an unknown option that its error repeats. */
+#define OPTION_SHOWN 128
+
+struct conditions {
+    bool nx, xx, gt, lt;
+};
+
+static bool parse_conditions(struct data_call *call, struct conditions *c)
+{
+    *c = (struct conditions){0};
+    for (uint32_t i = 3; i < call->argc; i++) {
+        struct slice word = call->argv[i];
+
+        if (data_call_is(word, "nx")) {
+            c->nx = true;
+        } else if (data_call_is(word, "xx")) {
+            c->xx = true;
+        } else if (data_call_is(word, "gt")) {
+            c->gt = true;
+        } else if (data_call_is(word, "lt")) {
+            c->lt = true;
+        } else {
+            resp_errorf(call->reply, "ERR Unsupported option %.*s",
+                        word.len < OPTION_SHOWN ? (int)word.len : OPTION_SHOWN,
+                        word.len > 0 ? (const char *)word.data : "");
+            return false;
+        }
+    }
+    if (c->nx && (c->xx || c->gt || c->lt))
+        return data_call_error(
+            call, "ERR NX and XX, GT or LT options at the same time are not compatible");
+    if (c->gt && c->lt)
+        return data_call_error(call, "ERR GT and LT options at the same time are not compatible");
+    return true;
+}
+
+/* For GT and LT, a key without an expiry lives forever. */
+static bool conditions_hold(struct conditions c, int64_t old_ms, int64_t new_ms)
+{
+    if (old_ms == 0)
+        return !c.xx && !c.gt;
+    return !c.nx && (!c.gt || new_ms > old_ms) && (!c.lt || new_ms < old_ms);
+}
+
+static void expire(struct data_call *call, enum data_time_unit unit)
+{
+    struct conditions conditions;
+    struct data_key key;
+    int64_t expiry_ms;
+
+    if (!parse_conditions(call, &conditions) || !data_call_expiry(call, 2, unit, false, &expiry_ms))
+        return;
+    bool applies = data_key_lookup(call->txn, call->argv[1], &key) &&
+                   conditions_hold(conditions, (int64_t)key.head.expiry_ms, expiry_ms);
+    if (applies)
+        data_call_set_expiry(call, &key, expiry_ms);
+    resp_integer(call->reply, applies);
+}
+
+void data_cmd_expire(struct data_call *call)
+{
+    expire(call, DATA_EX);
+}
+
+void data_cmd_pexpire(struct data_call *call)
+{
+    expire(call, DATA_PX);
+}
+
+void data_cmd_expireat(struct data_call *call)
+{
+    expire(call, DATA_EXAT);
+}
+
+void data_cmd_pexpireat(struct data_call *call)
+{
+    expire(call, DATA_PXAT);
+}
+
+/* Reply the time from `since_ms` to the expiry, rounded to the nearest `unit_ms`. */
+static void reply_expiry(struct data_call *call, uint64_t since_ms, uint64_t unit_ms)
+{
+    struct data_key key;
+
+    if (!data_key_read(call->txn, call->argv[1], &key))
+        resp_integer(call->reply, -2);
+    else if (key.head.expiry_ms == 0)
+        resp_integer(call->reply, -1);
+    else
+        resp_integer(call->reply,
+                     (int64_t)((key.head.expiry_ms - since_ms + unit_ms / 2) / unit_ms));
+}
+
+void data_cmd_ttl(struct data_call *call)
+{
+    reply_expiry(call, call->txn->state.time_ms, 1000);
+}
+
+void data_cmd_pttl(struct data_call *call)
+{
+    reply_expiry(call, call->txn->state.time_ms, 1);
+}
+
+void data_cmd_expiretime(struct data_call *call)
+{
+    reply_expiry(call, 0, 1000);
+}
+
+void data_cmd_pexpiretime(struct data_call *call)
+{
+    reply_expiry(call, 0, 1);
+}
+
+void data_cmd_persist(struct data_call *call)
+{
+    struct data_key key;
+    bool applies = data_key_lookup(call->txn, call->argv[1], &key) && key.head.expiry_ms != 0;
+
+    if (applies) {
+        key.head.expiry_ms = 0;
+        data_key_save(call->txn, &key);
+        data_key_notify(call->txn, 'g', "persist", key.name);
+    }
+    resp_integer(call->reply, applies);
+}

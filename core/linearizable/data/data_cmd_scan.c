@@ -1,0 +1,247 @@
+/* SCAN, KEYS and RANDOMKEY: commands that iterate over the head rows. Pure.
+ *
+ * Heads are ordered by a hash of the key, and the SCAN cursor is a position in that order. A key
+ * never changes its position, so a full scan returns every key that existed throughout, exactly
+ * once, on any replica. */
+#include "base/err.h"
+#include "base/glob.h"
+#include "base/number.h"
+#include "core/limits.h"
+#include "core/linearizable/data/data_scan.h"
+
+#define SCAN_COUNT 10
+
+/* RANDOMKEY picks among this many keys after a random position. Taking the first one would favor
+ * keys that follow a large gap between hashes. */
+#define RANDOM_CHOICES 16
+
+struct iterator {
+    struct data_txn *txn;
+    struct data_row_key table;
+    uint32_t deleted; /* expired keys */
+    bool valid;       /* the fields below describe a key */
+    struct hash128 id;
+    struct data_head head;
+    struct slice name; /* valid until the iterator moves */
+};
+
+struct filter {
+    struct data_scan_options options;
+    struct resp_out names; /* of the keys that passed */
+    size_t count;
+};
+
+static void load(struct iterator *it, bool found, const struct data_row *row)
+{
+    uint64_t halves[2];
+
+    it->valid = false;
+    if (!found)
+        return;
+    if (!data_row_numbers(row->key, 2, halves)) {
+        data_txn_fail(it->txn, -ERR_CORRUPT);
+        return;
+    }
+    it->id = (struct hash128){halves[0], halves[1]};
+    it->valid = data_key_decode(it->txn, it->id, row->value, &it->head, &it->name);
+}
+
+static void seek(struct iterator *it, struct hash128 id)
+{
+    struct data_row_key row_key;
+    struct slice from = data_row_head(&row_key, it->txn->state.epoch, id);
+    struct data_row row;
+
+    load(it, data_txn_seek(it->txn, data_row_slice(&it->table), from, &row), &row);
+}
+
+static void start(struct iterator *it, struct data_txn *txn, uint64_t high)
+{
+    it->txn = txn;
+    it->deleted = 0;
+    data_row_table(&it->table, txn->state.epoch, DATA_TABLE_HEAD);
+    seek(it, (struct hash128){.high = high});
+}
+
+static bool is_live(const struct iterator *it)
+{
+    return !data_key_is_expired(it->txn, it->head.expiry_ms);
+}
+
+/* Move on, and delete the current key if it has expired. Past LIMIT_DATA_STEP deletions, an expired
+ * key is only skipped. That is safe: the deletions have put this transaction's time into the state
+ * row, and that time steps back only once the key is deleted. */
+static void advance(struct iterator *it)
+{
+    struct data_row row;
+
+    if (is_live(it) || it->deleted == LIMIT_DATA_STEP) {
+        load(it, data_txn_next(it->txn, data_row_slice(&it->table), &row), &row);
+        return;
+    }
+    data_key_remove(it->txn, it->id, &it->head, it->name, true);
+    it->deleted++;
+    seek(it, it->id);
+}
+
+bool data_scan_matches(struct data_txn *txn, struct slice pattern, struct slice name)
+{
+    size_t steps;
+
+    /* In Redis, "*" matches the empty key but "**" does not. */
+    if (name.len == 0)
+        return pattern.len == 0 || slice_equal(pattern, slice_str("*"));
+    bool match = glob_match_counted(pattern, name, false, &steps);
+    if (!match && steps >= GLOB_STEPS)
+        data_txn_fail(txn, -ERR_LIMIT);
+    return data_txn_charge(txn, steps) && match;
+}
+
+static void collect(struct filter *filter, const struct iterator *it)
+{
+    const struct slice *type = filter->options.type, *pattern = filter->options.pattern;
+
+    if (!is_live(it) || (type != NULL && !data_call_is(*type, data_key_type_name(it->head.type))) ||
+        (pattern != NULL && !data_scan_matches(it->txn, *pattern, it->name)))
+        return;
+    resp_bulk(&filter->names, it->name);
+    filter->count++;
+}
+
+static void reply_names(struct data_call *call, struct filter *filter)
+{
+    resp_array(call->reply, filter->count);
+    resp_take(call->reply, &filter->names);
+}
+
+void data_cmd_keys(struct data_call *call)
+{
+    struct filter filter = {.options.pattern = &call->argv[1]};
+    struct iterator it;
+
+    resp_init(&filter.names);
+    for (start(&it, call->txn, 0); it.valid; advance(&it))
+        collect(&filter, &it);
+    reply_names(call, &filter);
+}
+
+/* Redis 7.0 accepts a sign, leading zeros and the empty string. A negative number wraps around. */
+static bool parse_cursor(struct slice text, uint64_t *cursor)
+{
+    bool has_sign = text.len > 1 && (text.data[0] == '-' || text.data[0] == '+');
+
+    *cursor = 0;
+    for (size_t i = has_sign; i < text.len; i++) {
+        unsigned digit = (unsigned)text.data[i] - '0';
+
+        if (digit > 9 || __builtin_mul_overflow(*cursor, 10, cursor) ||
+            __builtin_add_overflow(*cursor, digit, cursor))
+            return false;
+    }
+    if (has_sign && text.data[0] == '-')
+        *cursor = -*cursor;
+    return true;
+}
+
+bool data_scan_parse_cursor(struct data_call *call, uint32_t i, uint64_t *cursor)
+{
+    return parse_cursor(call->argv[i], cursor) || data_call_error(call, "ERR invalid cursor");
+}
+
+bool data_scan_parse_options(struct data_call *call, uint32_t i, bool allow_type,
+                             struct data_scan_options *options)
+{
+    *options = (struct data_scan_options){.count = SCAN_COUNT};
+    for (; i < call->argc; i += 2) {
+        struct slice word = call->argv[i];
+
+        if (i + 1 == call->argc)
+            return data_call_error(call, DATA_SYNTAX_ERROR);
+        if (data_call_is(word, "match")) {
+            options->pattern = &call->argv[i + 1];
+        } else if (allow_type && data_call_is(word, "type")) {
+            options->type = &call->argv[i + 1];
+        } else if (!data_call_is(word, "count")) {
+            return data_call_error(call, DATA_SYNTAX_ERROR);
+        } else if (!data_call_integer(call, i + 1, &options->count)) {
+            return false;
+        } else if (options->count < 1) {
+            return data_call_error(call, DATA_SYNTAX_ERROR);
+        }
+    }
+    return true;
+}
+
+bool data_scan_is_full(const struct data_txn *txn, uint64_t seen, uint64_t count,
+                       uint64_t bytes_before)
+{
+    return seen >= count || seen >= LIMIT_DATA_SCAN ||
+           bytes_before - txn->bytes_left >= LIMIT_DATA_SCAN_BYTES;
+}
+
+void data_scan_reply_cursor(struct resp_out *reply, uint64_t cursor)
+{
+    char text[NUMBER_INT64_SIZE];
+
+    resp_array(reply, 2);
+    resp_bulk(reply, number_format_int64((int64_t)cursor, text));
+}
+
+/* Collect one page. Returns the next cursor. */
+static uint64_t scan_page(struct data_txn *txn, uint64_t cursor, struct filter *filter)
+{
+    uint64_t bytes_before = txn->bytes_left, count = (uint64_t)filter->options.count, seen = 0;
+    struct iterator it;
+
+    for (start(&it, txn, cursor << DATA_SCAN_SHIFT); it.valid; advance(&it), seen++) {
+        uint64_t position = it.id.high >> DATA_SCAN_SHIFT;
+
+        /* A cursor cannot point between two keys with the same position. */
+        if (data_scan_is_full(txn, seen, count, bytes_before) && position > cursor)
+            return position;
+        cursor = position;
+        collect(filter, &it);
+    }
+    return 0;
+}
+
+void data_cmd_scan(struct data_call *call)
+{
+    struct filter filter = {0};
+    uint64_t cursor;
+
+    if (!data_scan_parse_cursor(call, 1, &cursor) ||
+        !data_scan_parse_options(call, 2, true, &filter.options))
+        return;
+    resp_init(&filter.names);
+    cursor = cursor < DATA_SCAN_END ? scan_page(call->txn, cursor, &filter) : 0;
+    data_scan_reply_cursor(call->reply, cursor);
+    reply_names(call, &filter);
+}
+
+void data_cmd_randomkey(struct data_call *call)
+{
+    struct data_txn *txn = call->txn;
+    const struct data_keyspace *keyspace = txn->keyspace;
+    uint64_t choices = txn->state.keys < RANDOM_CHOICES ? txn->state.keys : RANDOM_CHOICES;
+    uint64_t skip = choices > 0 ? keyspace->random_bits(keyspace->context) % choices : 0;
+    struct iterator it;
+
+    start(&it, txn, keyspace->random_bits(keyspace->context));
+    /* The first pass starts in the middle. Only a full pass proves that no key is alive. */
+    for (bool may_have_keys = true, full_pass = false; may_have_keys; full_pass = true) {
+        may_have_keys = !full_pass;
+        if (full_pass)
+            seek(&it, (struct hash128){0});
+        for (; it.valid; advance(&it)) {
+            if (!is_live(&it))
+                continue;
+            if (skip-- == 0) {
+                resp_bulk(call->reply, it.name);
+                return;
+            }
+            may_have_keys = true;
+        }
+    }
+    resp_null(call->reply);
+}

@@ -1,0 +1,301 @@
+/* Commands that get and set strings. Pure. */
+#include "core/limits.h"
+#include "core/linearizable/data/data_bytes.h"
+#include "core/linearizable/data/data_call.h"
+#include "core/linearizable/data/data_lease.h"
+#include "core/planted.h"
+
+/* The options of SET and GETEX. */
+struct options {
+    bool nx, xx, get;
+    bool no_time;      /* KEEPTTL or PERSIST; each excludes a time */
+    uint32_t time_arg; /* the argument with the time, or 0 */
+    enum data_time_unit unit;
+    uint32_t revision_arg, lease_arg; /* those of IFREV and LEASE, or 0 */
+};
+
+static bool is_time_option(struct slice word, enum data_time_unit *unit)
+{
+    static const char *const names[] = {
+        [DATA_EX] = "ex", [DATA_PX] = "px", [DATA_EXAT] = "exat", [DATA_PXAT] = "pxat"};
+
+    for (*unit = DATA_EX; *unit <= DATA_PXAT; (*unit)++) {
+        if (data_call_is(word, names[*unit]))
+            return true;
+    }
+    return false;
+}
+
+/* As in Redis, an option may be repeated, and the last time counts. */
+static bool parse_options(struct data_call *call, bool is_set, struct options *options)
+{
+    *options = (struct options){0};
+    for (uint32_t i = is_set ? 3 : 2; i < call->argc; i++) {
+        struct slice word = call->argv[i];
+        enum data_time_unit unit;
+
+        if (is_set && data_call_is(word, "nx") && !options->xx) {
+            options->nx = true;
+        } else if (is_set && data_call_is(word, "xx") && !options->nx) {
+            options->xx = true;
+        } else if (is_set && data_call_is(word, "get")) {
+            options->get = true;
+        } else if (is_set && i + 1 < call->argc && data_call_is(word, "ifrev")) {
+            options->revision_arg = ++i;
+        } else if (is_set && i + 1 < call->argc && data_call_is(word, "lease")) {
+            options->lease_arg = ++i;
+        } else if (data_call_is(word, is_set ? "keepttl" : "persist") && options->time_arg == 0) {
+            options->no_time = true;
+        } else if (is_time_option(word, &unit) && i + 1 < call->argc && !options->no_time &&
+                   (options->time_arg == 0 || options->unit == unit)) {
+            options->unit = unit;
+            options->time_arg = ++i;
+        } else {
+            return data_call_error(call, DATA_SYNTAX_ERROR);
+        }
+    }
+    return true;
+}
+
+/* Reply the whole string, or null if the key holds none. */
+static void reply_value(struct data_call *call, const struct data_key *key)
+{
+    if (key->head.type == DATA_STRING)
+        data_bytes_reply(call->txn, key, 0, key->head.size, call->reply);
+    else
+        resp_null(call->reply);
+}
+
+static void store(struct data_call *call, struct data_key *key, struct slice value,
+                  uint64_t expiry_ms, uint64_t lease)
+{
+    data_bytes_replace(call->txn, key, value);
+    key->head.expiry_ms = expiry_ms;
+    key->head.lease = lease;
+    data_key_save(call->txn, key);
+    data_key_notify(call->txn, '$', "set", key->name);
+}
+
+static void set_with(struct data_call *call, struct slice value, struct options options)
+{
+    struct data_key key;
+    struct data_lease lease;
+    int64_t expiry_ms = 0;
+    uint64_t revision = 0;
+
+    if ((options.time_arg != 0 &&
+         !data_call_expiry(call, options.time_arg, options.unit, true, &expiry_ms)) ||
+        (options.revision_arg != 0 && !data_call_revision(call, options.revision_arg, &revision)) ||
+        (options.lease_arg != 0 && !data_lease_argument(call, options.lease_arg, &lease)))
+        return;
+    bool exists = (options.get ? data_key_read : data_key_lookup)(call->txn, call->argv[1], &key);
+    bool allowed = exists ? !options.nx : !options.xx;
+    uint64_t lease_id = options.lease_arg != 0 ? lease.id : options.no_time ? key.head.lease : 0;
+
+    if (options.revision_arg != 0 && revision != key.head.revision &&
+        !COORD_BUG(GROUP_IFREV_IGNORED))
+        allowed = false;
+    if (options.get && !data_call_check_type(call, &key, DATA_STRING))
+        return;
+    if (options.get)
+        reply_value(call, &key);
+    else if (allowed)
+        resp_ok(call->reply);
+    else
+        resp_null(call->reply);
+    if (allowed)
+        store(call, &key, value, options.no_time ? key.head.expiry_ms : (uint64_t)expiry_ms,
+              lease_id);
+    if (allowed && options.time_arg != 0)
+        data_key_notify(call->txn, 'g', "expire", key.name);
+}
+
+void data_cmd_set(struct data_call *call)
+{
+    struct options options;
+
+    if (parse_options(call, true, &options))
+        set_with(call, call->argv[2], options);
+}
+
+void data_cmd_setex(struct data_call *call)
+{
+    set_with(call, call->argv[3], (struct options){.time_arg = 2, .unit = DATA_EX});
+}
+
+void data_cmd_psetex(struct data_call *call)
+{
+    set_with(call, call->argv[3], (struct options){.time_arg = 2, .unit = DATA_PX});
+}
+
+void data_cmd_getset(struct data_call *call)
+{
+    set_with(call, call->argv[2], (struct options){.get = true});
+}
+
+void data_cmd_setnx(struct data_call *call)
+{
+    struct data_key key;
+    bool exists = data_key_lookup(call->txn, call->argv[1], &key);
+
+    if (!exists)
+        store(call, &key, call->argv[2], 0, 0);
+    resp_integer(call->reply, !exists);
+}
+
+void data_cmd_get(struct data_call *call)
+{
+    struct data_key key;
+
+    if (data_call_lookup(call, 1, DATA_STRING, &key))
+        reply_value(call, &key);
+}
+
+void data_cmd_getdel(struct data_call *call)
+{
+    struct data_key key;
+
+    data_key_read(call->txn, call->argv[1], &key);
+    if (!data_call_check_type(call, &key, DATA_STRING))
+        return;
+    reply_value(call, &key);
+    if (key.stored) {
+        data_key_delete(call->txn, &key);
+        data_key_notify(call->txn, 'g', "del", key.name);
+    }
+}
+
+void data_cmd_getex(struct data_call *call)
+{
+    struct options options;
+    struct data_key key;
+    int64_t expiry_ms = 0;
+
+    if (!parse_options(call, false, &options))
+        return;
+    data_key_read(call->txn, call->argv[1], &key);
+    if (!data_call_check_type(call, &key, DATA_STRING))
+        return;
+    bool has_time = key.stored && options.time_arg != 0;
+    if (has_time && !data_call_expiry(call, options.time_arg, options.unit, true, &expiry_ms))
+        return;
+    reply_value(call, &key);
+    if (has_time) {
+        data_call_set_expiry(call, &key, expiry_ms);
+    } else if (options.no_time && key.head.expiry_ms != 0) {
+        key.head.expiry_ms = 0;
+        data_key_save(call->txn, &key);
+        data_key_notify(call->txn, 'g', "persist", key.name);
+    }
+}
+
+void data_cmd_mget(struct data_call *call)
+{
+    struct data_key key;
+
+    resp_array(call->reply, call->argc - 1);
+    for (uint32_t i = 1; i < call->argc && call->txn->error == 0; i++) {
+        data_key_read(call->txn, call->argv[i], &key);
+        reply_value(call, &key);
+    }
+}
+
+static void store_pairs(struct data_call *call)
+{
+    struct data_key key;
+
+    for (uint32_t i = 1; i < call->argc && call->txn->error == 0; i += 2) {
+        data_key_lookup(call->txn, call->argv[i], &key);
+        store(call, &key, call->argv[i + 1], 0, 0);
+    }
+}
+
+static bool has_pairs(struct data_call *call)
+{
+    return call->argc % 2 == 1 || data_call_wrong_arity(call);
+}
+
+void data_cmd_mset(struct data_call *call)
+{
+    if (!has_pairs(call))
+        return;
+    store_pairs(call);
+    resp_ok(call->reply);
+}
+
+void data_cmd_msetnx(struct data_call *call)
+{
+    struct data_key key;
+    bool exists = false;
+
+    if (!has_pairs(call))
+        return;
+    for (uint32_t i = 1; i < call->argc && !exists; i += 2)
+        exists = data_key_lookup(call->txn, call->argv[i], &key);
+    if (!exists)
+        store_pairs(call);
+    resp_integer(call->reply, !exists);
+}
+
+void data_cmd_strlen(struct data_call *call)
+{
+    struct data_key key;
+
+    if (data_call_lookup(call, 1, DATA_STRING, &key))
+        resp_integer(call->reply, (int64_t)key.head.size);
+}
+
+void data_cmd_getrange(struct data_call *call)
+{
+    struct data_key key;
+    int64_t start, end;
+
+    if (!data_call_integer(call, 2, &start) || !data_call_integer(call, 3, &end) ||
+        !data_call_lookup(call, 1, DATA_STRING, &key))
+        return;
+    if ((start < 0 && end < start) || !data_call_clamp_range((int64_t)key.head.size, &start, &end))
+        resp_text(call->reply, "");
+    else
+        data_bytes_reply(call->txn, &key, (size_t)start, (size_t)(end - start + 1), call->reply);
+}
+
+/* Write a range and reply the new length. The event has the command's name. */
+static void write_range(struct data_call *call, struct data_key *key, uint64_t offset,
+                        struct slice bytes)
+{
+    if (offset + bytes.len > LIMIT_VALUE) {
+        data_call_error(call, "ERR string exceeds maximum allowed size (proto-max-bulk-len)");
+        return;
+    }
+    data_bytes_write(call->txn, key, offset, bytes);
+    data_key_save(call->txn, key);
+    data_key_notify(call->txn, '$', call->command->name, key->name);
+    resp_integer(call->reply, (int64_t)key->head.size);
+}
+
+void data_cmd_append(struct data_call *call)
+{
+    struct data_key key;
+
+    if (data_call_lookup(call, 1, DATA_STRING, &key))
+        write_range(call, &key, key.head.size, call->argv[2]);
+}
+
+void data_cmd_setrange(struct data_call *call)
+{
+    struct data_key key;
+    int64_t offset;
+
+    if (!data_call_integer(call, 2, &offset))
+        return;
+    if (offset < 0) {
+        data_call_error(call, "ERR offset is out of range");
+        return;
+    }
+    if (!data_call_lookup(call, 1, DATA_STRING, &key))
+        return;
+    if (call->argv[3].len == 0)
+        resp_integer(call->reply, (int64_t)key.head.size);
+    else
+        write_range(call, &key, (uint64_t)offset, call->argv[3]);
+}

@@ -1,0 +1,83 @@
+/* Encodes, decodes and replays effects. Pure. Followers run only this file of core/linearizable/data. */
+#include "core/linearizable/data/data_effects.h"
+
+#include "base/check.h"
+#include "base/err.h"
+#include "base/varint.h"
+
+int data_effects_add(struct buf *effects, enum data_effect_kind kind, struct slice key,
+                     const struct slice *parts, size_t count, struct data_effect *added)
+{
+    size_t len = 0;
+
+    ASSERT(key.len > 0 && key.len <= DATA_ROW_KEY_MAX);
+    ASSERT(kind == DATA_EFFECT_PUT || count == 0);
+    for (size_t i = 0; i < count; i++)
+        len += parts[i].len;
+    uint8_t *start = buf_reserve(effects, 1 + VARINT_MAX + key.len + VARINT_MAX + len);
+    if (start == NULL)
+        return -ERR_NOMEM;
+
+    start[0] = (uint8_t)kind;
+    uint8_t *p = varint_store(start + 1, key.len);
+    *added = (struct data_effect){.kind = kind, .row.key = slice_of(p, key.len)};
+    memcpy(p, key.data, key.len);
+    p += key.len;
+    if (kind == DATA_EFFECT_PUT)
+        p = varint_store(p, len);
+    added->row.value = slice_of(p, len);
+    for (size_t i = 0; i < count; i++) {
+        if (parts[i].len > 0)
+            memcpy(p, parts[i].data, parts[i].len);
+        p += parts[i].len;
+    }
+    buf_filled(effects, (size_t)(p - start));
+    return 0;
+}
+
+/* Read a length and that many bytes. Returns the position after them, or NULL. */
+static const uint8_t *load_bytes(const uint8_t *p, const uint8_t *end, struct slice *bytes)
+{
+    uint64_t len;
+
+    p = varint_load(p, end, &len);
+    if (p == NULL || len > (size_t)(end - p))
+        return NULL;
+    *bytes = slice_of(p, len);
+    return p + len;
+}
+
+int data_effects_next(struct slice *rest, struct data_effect *effect)
+{
+    if (rest->len == 0)
+        return -ERR_NOTFOUND;
+    const uint8_t *end = rest->data + rest->len;
+    uint8_t kind = rest->data[0];
+
+    if (kind != DATA_EFFECT_PUT && kind != DATA_EFFECT_DELETE)
+        return -ERR_FORMAT;
+    *effect = (struct data_effect){.kind = kind};
+    const uint8_t *p = load_bytes(rest->data + 1, end, &effect->row.key);
+    if (p != NULL && kind == DATA_EFFECT_PUT)
+        p = load_bytes(p, end, &effect->row.value);
+    if (p == NULL || effect->row.key.len == 0 || effect->row.key.len > DATA_ROW_KEY_MAX)
+        return -ERR_FORMAT;
+    *rest = slice_of(p, (size_t)(end - p));
+    return 0;
+}
+
+int data_effects_apply(const struct data_keyspace *keyspace, struct slice effects)
+{
+    struct data_effect effect;
+    int rc = 0;
+
+    for (struct slice rest = effects; rest.len > 0 && rc == 0;)
+        rc = data_effects_next(&rest, &effect);
+    while (rc == 0 && data_effects_next(&effects, &effect) == 0) {
+        if (effect.kind == DATA_EFFECT_PUT)
+            rc = keyspace->put(keyspace->context, effect.row.key, effect.row.value);
+        else
+            rc = keyspace->del(keyspace->context, effect.row.key);
+    }
+    return rc;
+}

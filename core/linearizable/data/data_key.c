@@ -1,0 +1,285 @@
+/* Looks up, saves and deletes user keys, and checks WATCH. Pure. */
+#include "core/linearizable/data/data_key.h"
+
+#include "base/check.h"
+#include "base/err.h"
+#include "core/linearizable/data/data_change.h"
+#include "core/linearizable/data/data_lease.h"
+#include "core/linearizable/data/data_lender.h"
+#include "core/planted.h"
+
+static struct hash128 id_of(const struct data_txn *txn, struct slice name)
+{
+    return hash128_seed(name.data, name.len, txn->state.seed);
+}
+
+/* A valid head can still contradict the state row. */
+static bool decode(struct data_txn *txn, struct slice value, struct data_head *head,
+                   struct slice *name, struct slice *inline_value)
+{
+    const struct data_state *state = &txn->state;
+
+    if (data_row_decode_head(value, head, name, inline_value) == 0 &&
+        head->revision <= state->revision && head->generation <= state->generation &&
+        state->keys > 0 && (head->expiry_ms == 0 || state->expiring > 0))
+        return true;
+    data_txn_fail(txn, -ERR_CORRUPT);
+    return false;
+}
+
+static bool name_has_id(const struct data_txn *txn, struct slice name, struct hash128 id)
+{
+    struct hash128 actual = id_of(txn, name);
+
+    return actual.high == id.high && actual.low == id.low;
+}
+
+bool data_key_decode(struct data_txn *txn, struct hash128 id, struct slice value,
+                     struct data_head *head, struct slice *name)
+{
+    struct slice inline_value;
+
+    if (decode(txn, value, head, name, &inline_value) && name_has_id(txn, *name, id))
+        return true;
+    data_txn_fail(txn, -ERR_CORRUPT);
+    return false;
+}
+
+static void set_absent(struct data_key *key)
+{
+    key->head = (struct data_head){.type = DATA_NONE};
+    key->stored = false;
+    key->indexed_ms = key->indexed_lease = key->recorded_ms = 0;
+    key->recorded = key->inline_changed = false;
+    key->inline_len = 0;
+}
+
+void data_key_notify(struct data_txn *txn, char event_class, const char *event, struct slice name)
+{
+    const struct data_keyspace *keyspace = txn->keyspace;
+
+    if (keyspace->emit != NULL && txn->error == 0)
+        keyspace->emit(keyspace->context, (uint8_t)event_class, slice_str(event), name);
+}
+
+static bool borrow(struct data_txn *txn, struct data_key *key)
+{
+    key->lent_string = slice_str("");
+    if (txn->error == 0)
+        key->lent = txn->keyspace->lender->open_key(txn, key->name, &key->head, &key->lent_string);
+    if (key->lent == NULL)
+        data_txn_fail(txn, -ERR_INVAL);
+    key->stored = key->head.type != DATA_NONE;
+    return key->stored;
+}
+
+bool data_key_lookup(struct data_txn *txn, struct slice name, struct data_key *key)
+{
+    struct slice value, stored_name, inline_value;
+    struct data_row_key row_key;
+    struct data_head head;
+
+    key->name = name;
+    key->id = id_of(txn, name);
+    key->lent = NULL;
+    set_absent(key);
+    if (txn->keyspace->lender != NULL)
+        return borrow(txn, key);
+    if (!data_txn_get(txn, data_row_head(&row_key, txn->state.epoch, key->id), &value) ||
+        !decode(txn, value, &head, &stored_name, &inline_value))
+        return false;
+    if (!slice_equal(stored_name, name)) {
+        data_txn_fail(txn, name_has_id(txn, stored_name, key->id) ? -ERR_EXISTS : -ERR_CORRUPT);
+        return false;
+    }
+    if (data_key_is_expired(txn, head.expiry_ms)) {
+        data_key_remove(txn, key->id, &head, name, true);
+        return false;
+    }
+    key->head = head;
+    key->stored = true;
+    key->indexed_ms = key->recorded_ms = head.expiry_ms;
+    key->indexed_lease = head.lease;
+    key->inline_len = inline_value.len;
+    memcpy(key->inline_value, inline_value.data, inline_value.len);
+    return true;
+}
+
+bool data_key_read(struct data_txn *txn, struct slice name, struct data_key *key)
+{
+    if (!data_key_lookup(txn, name, key))
+        data_key_notify(txn, 'm', "keymiss", name);
+    return key->stored;
+}
+
+static void move_expiry(struct data_txn *txn, struct hash128 id, uint64_t old_ms, uint64_t new_ms)
+{
+    struct data_row_key row_key;
+
+    if (old_ms == new_ms)
+        return;
+    if (old_ms != 0) {
+        data_txn_delete(txn, data_row_expiry(&row_key, txn->state.epoch, old_ms, id));
+        txn->state.expiring--;
+    }
+    if (new_ms != 0) {
+        data_txn_put(txn, data_row_expiry(&row_key, txn->state.epoch, new_ms, id), NULL, 0);
+        txn->state.expiring++;
+    }
+}
+
+void data_key_save(struct data_txn *txn, struct data_key *key)
+{
+    uint8_t fields[DATA_HEAD_MAX];
+    struct data_row_key row_key;
+
+    if (txn->error != 0)
+        return;
+    if (key->lent != NULL) {
+        txn->keyspace->lender->set_expiry(key->lent, key->head.expiry_ms);
+        key->stored = true;
+        return;
+    }
+    ASSERT(key->inline_len <= DATA_CHUNK);
+    key->head.revision = data_txn_revision(txn);
+    struct slice parts[] = {
+        slice_of(fields, data_row_encode_head(&key->head, key->name.len, fields)), key->name,
+        slice_of(key->inline_value, key->inline_len)};
+    data_txn_put(txn, data_row_head(&row_key, txn->state.epoch, key->id), parts, 3);
+    move_expiry(txn, key->id, key->indexed_ms, key->head.expiry_ms);
+    data_lease_move_key(txn, key->id, key->name.len, key->indexed_lease, key->head.lease);
+    data_change_saved(txn, key);
+    if (!key->stored)
+        data_key_notify(txn, 'n', "new", key->name);
+    txn->state.keys += !key->stored;
+    key->stored = true;
+    key->indexed_ms = key->head.expiry_ms;
+    key->indexed_lease = key->head.lease;
+}
+
+static void discard_generation(struct data_txn *txn, uint64_t generation)
+{
+    struct data_row_key row_key;
+
+    if (generation != 0)
+        data_txn_put(txn, data_row_garbage(&row_key, txn->state.epoch, generation), NULL, 0);
+}
+
+static void delete_head(struct data_txn *txn, struct hash128 id, const struct data_head *head,
+                        struct slice name, enum data_op op)
+{
+    uint8_t bytes[VARINT_MAX];
+    struct data_row_key row_key;
+
+    if (txn->error != 0)
+        return;
+    /* The name may point into a row, so this comes before any row access. */
+    if (op != DATA_OP_EXPIRED || !COORD_BUG(GROUP_EXPIRY_NOT_RECORDED))
+        data_change_begin_named(txn, id, name, op);
+    struct slice revision =
+        slice_of(bytes, (size_t)(varint_store(bytes, data_txn_revision(txn)) - bytes));
+    data_txn_delete(txn, data_row_head(&row_key, txn->state.epoch, id));
+    data_txn_put(txn, data_row_deletion(&row_key, id), &revision, 1);
+    move_expiry(txn, id, head->expiry_ms, 0);
+    data_lease_move_key(txn, id, name.len, head->lease, 0);
+    discard_generation(txn, head->generation);
+    txn->state.keys--;
+}
+
+void data_key_remove(struct data_txn *txn, struct hash128 id, const struct data_head *head,
+                     struct slice name, bool expired)
+{
+    data_key_notify(txn, expired ? 'x' : 'g', expired ? "expired" : "del", name);
+    delete_head(txn, id, head, name, expired ? DATA_OP_EXPIRED : DATA_OP_DEL);
+}
+
+void data_key_delete(struct data_txn *txn, struct data_key *key)
+{
+    ASSERT(key->stored);
+    key->head.expiry_ms = key->indexed_ms;
+    key->head.lease = key->indexed_lease;
+    if (key->lent != NULL)
+        txn->keyspace->lender->clear(key->lent);
+    else
+        delete_head(txn, key->id, &key->head, key->name, DATA_OP_DEL);
+    set_absent(key);
+}
+
+void data_key_flush(struct data_txn *txn)
+{
+    struct data_state *state = &txn->state;
+
+    state->flushed_revision = state->revision;
+    /* Each epoch takes a revision. A restore has used the next epoch. */
+    for (uint64_t i = 0; i <= state->loading; i++) {
+        data_txn_start_command(txn);
+        data_txn_revision(txn);
+        state->epoch++;
+    }
+    state->keys = state->expiring = state->loading = 0;
+    data_change_begin_named(txn, (struct hash128){0}, slice_str(""), DATA_OP_FLUSHDB);
+}
+
+void data_key_reset(struct data_txn *txn, struct data_key *key, enum data_type type)
+{
+    if (key->lent != NULL)
+        txn->keyspace->lender->clear(key->lent);
+    discard_generation(txn, key->head.generation);
+    key->head = (struct data_head){
+        .type = type, .expiry_ms = key->head.expiry_ms, .lease = key->head.lease};
+    key->inline_len = 0;
+}
+
+void data_key_new_generation(struct data_txn *txn, struct data_key *key)
+{
+    ASSERT(key->head.generation == 0);
+    key->head.generation = ++txn->state.generation;
+}
+
+const char *data_key_type_name(enum data_type type)
+{
+    static const char *const names[] = {"none", "string", "list", "set", "zset", "hash", "stream"};
+
+    ASSERT(type <= DATA_STREAM);
+    return names[type];
+}
+
+struct data_watch data_watch_start(struct data_txn *txn, struct slice name)
+{
+    struct data_key key;
+
+    data_txn_start_command(txn);
+    /* The lookup comes first: deleting a key that had already expired must not break the watch. */
+    bool existed = data_key_lookup(txn, name, &key);
+    return (struct data_watch){.revision = txn->state.revision, .existed = existed};
+}
+
+/* The last revision that deleted a key of this id's slot. */
+static uint64_t deletion_revision(struct data_txn *txn, struct hash128 id)
+{
+    struct data_row_key row_key;
+    struct slice value;
+    uint64_t revision = 0;
+
+    if (data_txn_get(txn, data_row_deletion(&row_key, id), &value) &&
+        (value.len == 0 ||
+         varint_load(value.data, value.data + value.len, &revision) != value.data + value.len))
+        data_txn_fail(txn, -ERR_CORRUPT);
+    return revision;
+}
+
+bool data_watch_holds(struct data_txn *txn, struct slice name, struct data_watch watch)
+{
+    const struct data_state *state = &txn->state;
+    struct data_key key;
+
+    if (watch.revision > state->revision ||
+        watch.revision >> DATA_COUNTER_BITS != state->revision >> DATA_COUNTER_BITS)
+        return false;
+    data_txn_start_command(txn);
+    if (data_key_lookup(txn, name, &key))
+        return key.head.revision <= watch.revision;
+    /* The key is absent. It may have been created after WATCH and then deleted or flushed. */
+    return !watch.existed && state->flushed_revision <= watch.revision &&
+           deletion_revision(txn, key.id) <= watch.revision && txn->error == 0;
+}

@@ -1,0 +1,77 @@
+/* User keys of any type. Private to core/linearizable/data. These functions keep the head rows, the expiry index,
+ * the counts and the deletion table consistent. Each accesses O(1) rows.
+ *
+ * A command looks a key up, changes the struct, and saves it. Apart from FLUSHDB, every change of a
+ * key passes through data_key_save() or data_key_delete(). */
+#ifndef CLOCKWISE_CORE_DATA_DATA_KEY_H
+#define CLOCKWISE_CORE_DATA_DATA_KEY_H
+
+#include "core/linearizable/data/data_txn.h"
+
+/* A copy of one head row. It is stale once another struct for the same name is saved or deleted. */
+struct data_key {
+    struct slice name; /* borrowed from the caller of data_key_lookup() */
+    struct hash128 id;
+    struct data_head head;  /* all zero if the key does not exist */
+    bool stored;            /* a head row exists */
+    uint64_t indexed_ms;    /* the time in its expiry row, or 0 */
+    uint64_t indexed_lease; /* the lease that counts it, or 0 */
+    uint64_t recorded_ms;   /* the expiry that the recorded changes leave it with (data_change.h) */
+    bool recorded;          /* a change of it has been recorded */
+    bool inline_changed;    /* its inline string has changed since */
+    void *lent;             /* the lender's value, or NULL if the key is in rows */
+    struct slice lent_string;
+    size_t inline_len;
+    uint8_t inline_value[DATA_CHUNK];
+};
+
+static inline bool data_key_is_expired(const struct data_txn *txn, uint64_t expiry_ms)
+{
+    return expiry_ms != 0 && expiry_ms < txn->state.time_ms;
+}
+
+/* Fill *key and return whether the key exists. Deletes the key if it has expired. */
+bool data_key_lookup(struct data_txn *txn, struct slice name, struct data_key *key);
+
+/* The same for a key that a command reads: it emits "keymiss" if the key is absent. */
+bool data_key_read(struct data_txn *txn, struct slice name, struct data_key *key);
+
+/* Decode the head row of `id` and verify it. False after a failure. *name points into `value`. */
+bool data_key_decode(struct data_txn *txn, struct hash128 id, struct slice value,
+                     struct data_head *head, struct slice *name);
+
+/* Create or update the key, under the current command's revision. */
+void data_key_save(struct data_txn *txn, struct data_key *key);
+
+/* Delete a key that exists, with its value. */
+void data_key_delete(struct data_txn *txn, struct data_key *key);
+
+/* The same for a head row that has just been decoded. It emits "expired" or "del". */
+void data_key_remove(struct data_txn *txn, struct hash128 id, const struct data_head *head,
+                     struct slice name, bool expired);
+
+/* Delete all keys, and the rows of an unfinished restore, by starting a new epoch. */
+void data_key_flush(struct data_txn *txn);
+
+/* Replace the value by an empty one of `type`, and keep the expiry and the lease. The old elements become garbage.
+ * The caller must save the key. */
+void data_key_reset(struct data_txn *txn, struct data_key *key, enum data_type type);
+
+/* For a command that replaces a key as a whole: drop its expiry and its lease. */
+static inline void data_key_persist(struct data_key *key)
+{
+    key->head.expiry_ms = key->head.lease = 0;
+}
+
+/* Give the value a new generation. It must have none. */
+void data_key_new_generation(struct data_txn *txn, struct data_key *key);
+
+/* Emit a keyspace event, which subscribers get after the commit. `event_class` is its letter in
+ * notify-keyspace-events. data_key_lookup() emits "expired", and data_key_save() emits "new". A command
+ * emits all others, in Redis's order. */
+void data_key_notify(struct data_txn *txn, char event_class, const char *event, struct slice name);
+
+/* The name that TYPE replies. */
+const char *data_key_type_name(enum data_type type);
+
+#endif

@@ -1,0 +1,64 @@
+/* A request to a linearizable database, as the bytes that travel from the client's worker to the leader,
+ * and its execution as one transaction. Pure.
+ *
+ *   request   kind(1) protocol(1) body
+ *   COMMAND   command
+ *   WATCH     command, whose arguments are the keys
+ *   EXEC      count of watches, watches, then commands up to the end
+ *   command   argc, then each argument as length and bytes
+ *   watch     the key as length and bytes, then what WATCH returned for it
+ *
+ * Numbers are varints. The reply to COMMAND is RESP. The reply to EXEC is a RESP array, or a null array if
+ * a watch does not hold. The reply to WATCH is '+' and DATA_WATCH_BYTES for each key. A request of any kind
+ * that fails has a RESP error as its reply. */
+#ifndef CLOCKWISE_CORE_DATA_DATA_REQUEST_H
+#define CLOCKWISE_CORE_DATA_DATA_REQUEST_H
+
+#include "core/linearizable/data/data.h"
+
+enum data_request_kind { DATA_REQUEST_COMMAND = 1, DATA_REQUEST_WATCH = 2, DATA_REQUEST_EXEC = 3 };
+
+#define DATA_WATCH_BYTES 9
+
+/* Each of these appends a part of a request, and returns 0 or the error of buf_append().
+ * `watches` is ignored unless the kind is EXEC. */
+int data_request_begin(struct buf *out, enum data_request_kind kind, uint8_t protocol,
+                       uint32_t watches);
+int data_request_add_watch(struct buf *out, struct slice key,
+                           const uint8_t watch[DATA_WATCH_BYTES]);
+int data_request_add_command(struct buf *out, uint32_t argc, const struct slice *argv);
+
+/* Remove what data_request_add_command() appended from *rest. `argv` is cleared, and receives *argc of
+ * struct slice that point into the old *rest. 0, -ERR_FORMAT or -ERR_NOMEM. */
+int data_request_take_command(struct slice *rest, struct buf *argv, uint32_t *argc);
+
+/* Copy the reply to a WATCH into the `count` watches at `offset`, which were added before that reply was
+ * known. False if the reply does not fit them. */
+bool data_request_fill_watches(struct buf *watches, size_t offset, uint32_t count,
+                               struct slice reply);
+
+/* Execute a request, which may be garbage, and write one reply in the request's protocol.
+ * `reply` must be empty. Without `may_write`, a command that writes fails the request with -ERR_FORMAT.
+ * Returns 0, or a failure as data_end() does, and the caller then undoes the puts and deletes. */
+int data_request_execute(const struct data_keyspace *keyspace, struct buf *effects,
+                         struct slice request, bool may_write, struct resp_out *reply);
+
+/* The same for a request that may wait. If it is one blocking command, that may fill in *wait. Its
+ * reply is then what a timeout would give. The caller frees the buffers of *wait. */
+int data_request_execute_waiting(const struct data_keyspace *keyspace, struct buf *effects,
+                                 struct slice request, bool may_write, struct resp_out *reply,
+                                 struct data_wait *wait);
+
+/* Commands that the host implements. `run` writes one reply, or fails the transaction. It returns false
+ * for a command that it does not know either. */
+struct data_request_extension {
+    void *arg;
+    bool (*run)(void *arg, struct data_txn *txn, uint32_t argc, const struct slice *argv,
+                struct resp_out *reply);
+};
+
+int data_request_execute_with(const struct data_keyspace *keyspace, struct buf *effects,
+                              struct slice request, bool may_write, struct resp_out *reply,
+                              const struct data_request_extension *extension);
+
+#endif

@@ -1,0 +1,33 @@
+/* Loads the rows of a backup into a linearizable database. Pure. core/linearizable/value/ implements this, because the
+ * check needs every type.
+ *
+ * BEGIN empties the database and sets `loading` in the state row. Until COMMIT, every command but FLUSHDB
+ * fails with LOADING. The rows arrive under the next epoch, where no command looks. COMMIT checks them, in as
+ * many steps as that takes, and then switches to that epoch.
+ *
+ *   STATUS                           replies [keys, revision, run, DATA_RESTORE_*]
+ *   BEGIN run seed revision replace  replies a token; fails if there are keys and `replace` is 0
+ *   LOAD token step records          effects (data_effects.h) on the keys below
+ *   EXTEND token step key bytes      appends to a row that does not fit into one command
+ *   COMMIT token step keys           replies 0 if it must be sent again, and at last the new revision
+ *
+ * `run` names one restore of the whole cluster. Steps count from 0, and one out of order fails. So a lost or
+ * late command cannot leave a gap.
+ *
+ * A key in a backup is the row key of data_row.h from the table byte on, or DATA_RESTORE_SCRIPT and a script's
+ * name. Expiry rows and counts are derived from the heads. */
+#ifndef CLOCKWISE_CORE_DATA_DATA_RESTORE_H
+#define CLOCKWISE_CORE_DATA_DATA_RESTORE_H
+
+#include "core/linearizable/data/data.h"
+
+#define DATA_RESTORE_SCRIPT 5
+
+enum data_restore_phase { DATA_RESTORE_NONE, DATA_RESTORE_LOADING, DATA_RESTORE_COMMITTED };
+
+/* Execute one of the commands above, whose name is argv[0]. Writes one reply, or fails the transaction. No
+ * argument makes it fail with -ERR_CORRUPT. */
+void data_restore_execute(struct data_txn *txn, uint32_t argc, const struct slice *argv,
+                          struct resp_out *reply);
+
+#endif

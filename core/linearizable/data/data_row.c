@@ -1,0 +1,214 @@
+/* Builds row keys, and encodes and verifies the state and head rows. Pure. */
+#include "core/linearizable/data/data_row.h"
+
+#include "base/check.h"
+#include "base/err.h"
+#include "core/limits.h"
+
+#define FORMAT             1
+#define FORMAT_RESTORED    0x81
+#define FORMAT_COORDINATES 0x82
+
+#define HEAD_HAS_LEASE 0x80
+
+#define STATE_FIELDS(s)                                                                            \
+    {                                                                                              \
+        &(s)->time_ms, &(s)->revision, &(s)->flushed_revision, &(s)->epoch, &(s)->generation,      \
+            &(s)->keys, &(s)->expiring, &(s)->loading, &(s)->restore_eras, &(s)->leases,           \
+            &(s)->changes_floor, &(s)->changes_bytes                                               \
+    }
+
+/* How many of those a format has. 0 for an unknown one. */
+static size_t state_fields(uint8_t format)
+{
+    return format == FORMAT               ? 7
+           : format == FORMAT_RESTORED    ? 9
+           : format == FORMAT_COORDINATES ? 12
+                                          : 0;
+}
+
+struct slice data_row_add_number(struct data_row_key *key, uint64_t number, unsigned bytes)
+{
+    uint8_t big_endian[8];
+
+    ASSERT(bytes <= sizeof big_endian);
+    /* One store of a fixed size is much faster than a copy. */
+    if (bytes > 0 && key->len <= DATA_ROW_KEY_MAX - sizeof big_endian) {
+        store_le64(key->bytes + key->len, __builtin_bswap64(number << (64 - 8 * bytes)));
+        key->len += bytes;
+        return data_row_slice(key);
+    }
+    store_le64(big_endian, __builtin_bswap64(number));
+    return data_row_add_bytes(key, slice_of(big_endian + sizeof big_endian - bytes, bytes));
+}
+
+struct slice data_row_add_bytes(struct data_row_key *key, struct slice bytes)
+{
+    ASSERT(bytes.len <= DATA_ROW_KEY_MAX - key->len);
+    if (bytes.len > 0)
+        memcpy(key->bytes + key->len, bytes.data, bytes.len);
+    key->len += bytes.len;
+    return data_row_slice(key);
+}
+
+struct slice data_row_add_id(struct data_row_key *key, struct hash128 id)
+{
+    data_row_add_number(key, id.high, 8);
+    return data_row_add_number(key, id.low, 8);
+}
+
+struct slice data_row_space(struct data_row_key *key, enum data_space space)
+{
+    key->len = 0;
+    return data_row_add_number(key, space, 1);
+}
+
+struct slice data_row_table(struct data_row_key *key, uint64_t epoch, enum data_table table)
+{
+    key->bytes[0] = DATA_SPACE_EPOCH;
+    *store_le64(key->bytes + 1, __builtin_bswap64(epoch)) = (uint8_t)table;
+    key->len = DATA_TABLE_PREFIX;
+    return data_row_slice(key);
+}
+
+struct slice data_row_deletion(struct data_row_key *key, struct hash128 id)
+{
+    data_row_space(key, DATA_SPACE_DELETION);
+    return data_row_add_number(key, id.low % DATA_SLOTS, 2);
+}
+
+struct slice data_row_head(struct data_row_key *key, uint64_t epoch, struct hash128 id)
+{
+    data_row_table(key, epoch, DATA_TABLE_HEAD);
+    return data_row_add_id(key, id);
+}
+
+struct slice data_row_expiry(struct data_row_key *key, uint64_t epoch, uint64_t expiry_ms,
+                             struct hash128 id)
+{
+    data_row_table(key, epoch, DATA_TABLE_EXPIRY);
+    data_row_add_number(key, expiry_ms, 8);
+    return data_row_add_id(key, id);
+}
+
+struct slice data_row_elements(struct data_row_key *key, uint64_t epoch, uint64_t generation)
+{
+    data_row_table(key, epoch, DATA_TABLE_ELEMENT);
+    store_le64(key->bytes + DATA_TABLE_PREFIX, __builtin_bswap64(generation));
+    key->len += 8;
+    return data_row_slice(key);
+}
+
+struct slice data_row_garbage(struct data_row_key *key, uint64_t epoch, uint64_t generation)
+{
+    data_row_table(key, epoch, DATA_TABLE_GARBAGE);
+    return data_row_add_number(key, generation, 8);
+}
+
+bool data_row_numbers(struct slice key, unsigned count, uint64_t *numbers)
+{
+    if (key.len != DATA_TABLE_PREFIX + (size_t)count * 8)
+        return false;
+    for (size_t i = 0; i < count; i++)
+        numbers[i] = __builtin_bswap64(load_le64(key.data + DATA_TABLE_PREFIX + i * 8));
+    return true;
+}
+
+/* Read `count` varints. Returns the position after them, or NULL. */
+static const uint8_t *load_varints(const uint8_t *p, const uint8_t *end, uint64_t *const *fields,
+                                   size_t count)
+{
+    for (size_t i = 0; i < count && p != NULL; i++)
+        p = varint_load(p, end, fields[i]);
+    return p;
+}
+
+static bool state_is_valid(const struct data_state *state)
+{
+    return state->time_ms <= INT64_MAX && state->revision >> DATA_COUNTER_BITS < DATA_ERAS &&
+           state->flushed_revision <= state->revision && state->epoch <= state->revision &&
+           state->generation <= INT64_MAX && state->keys <= INT64_MAX &&
+           state->expiring <= state->keys && state->loading <= 1 &&
+           state->restore_eras < DATA_ERAS && state->changes_floor <= state->revision;
+}
+
+size_t data_row_encode_state(const struct data_state *state, uint8_t out[DATA_STATE_MAX])
+{
+    const uint64_t *const fields[] = STATE_FIELDS(state);
+    bool restored = state->loading != 0 || state->restore_eras != 0;
+
+    out[0] = state->coordinates ? FORMAT_COORDINATES : restored ? FORMAT_RESTORED : FORMAT;
+    uint8_t *p = store_le64(out + 1, state->seed);
+    for (size_t i = 0, count = state_fields(out[0]); i < count; i++)
+        p = varint_store(p, *fields[i]);
+    return (size_t)(p - out);
+}
+
+int data_row_decode_state(struct slice value, struct data_state *state)
+{
+    uint64_t *const fields[] = STATE_FIELDS(state);
+
+    if (value.len > 0 && state_fields(value.data[0]) == 0)
+        return -ERR_VERSION;
+    if (value.len < 9)
+        return -ERR_CORRUPT;
+    const uint8_t *end = value.data + value.len;
+    *state = (struct data_state){.seed = load_le64(value.data + 1),
+                                 .coordinates = value.data[0] == FORMAT_COORDINATES};
+    if (load_varints(value.data + 9, end, fields, state_fields(value.data[0])) != end)
+        return -ERR_CORRUPT;
+    return state_is_valid(state) ? 0 : -ERR_CORRUPT;
+}
+
+static bool head_is_valid(const struct data_head *head)
+{
+    if (head->type < DATA_STRING || head->type > DATA_STREAM || head->revision == 0 ||
+        head->expiry_ms > INT64_MAX)
+        return false;
+    return head->type != DATA_STRING ||
+           (head->size <= LIMIT_VALUE && (head->size > DATA_CHUNK) == (head->generation != 0));
+}
+
+size_t data_row_encode_head(const struct data_head *head, size_t name_len,
+                            uint8_t out[DATA_HEAD_MAX])
+{
+    const uint64_t fields[] = {head->revision, head->expiry_ms, head->generation, head->size,
+                               name_len};
+    uint8_t *p = out + 1;
+
+    ASSERT(head_is_valid(head) && name_len <= LIMIT_KEY);
+    out[0] = (uint8_t)head->type;
+    for (size_t i = 0; i < sizeof fields / sizeof *fields; i++)
+        p = varint_store(p, fields[i]);
+    if (head->lease != 0) {
+        out[0] |= HEAD_HAS_LEASE;
+        p = varint_store(p, head->lease);
+    }
+    return (size_t)(p - out);
+}
+
+int data_row_decode_head(struct slice value, struct data_head *head, struct slice *name,
+                         struct slice *inline_value)
+{
+    uint64_t name_len = 0;
+    uint64_t *const fields[] = {&head->revision, &head->expiry_ms, &head->generation,
+                                &head->size,     &name_len,        &head->lease};
+
+    if (value.len == 0)
+        return -ERR_CORRUPT;
+    bool has_lease = value.data[0] & HEAD_HAS_LEASE;
+    const uint8_t *end = value.data + value.len;
+
+    head->lease = 0;
+    const uint8_t *p =
+        load_varints(value.data + 1, end, fields, sizeof fields / sizeof *fields - !has_lease);
+    head->type = value.data[0] & ~HEAD_HAS_LEASE;
+    if (p == NULL || has_lease != (head->lease != 0) || !head_is_valid(head) ||
+        name_len > LIMIT_KEY || name_len > (size_t)(end - p))
+        return -ERR_CORRUPT;
+    *name = slice_of(p, name_len);
+    *inline_value = slice_of(p + name_len, (size_t)(end - p) - name_len);
+    if (head->type == DATA_STRING && inline_value->len != (head->generation == 0 ? head->size : 0))
+        return -ERR_CORRUPT;
+    return inline_value->len <= DATA_CHUNK ? 0 : -ERR_CORRUPT;
+}

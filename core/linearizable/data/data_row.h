@@ -1,0 +1,172 @@
+/* The row layout of a linearizable database. This is a format on disk and in the log. Pure.
+ *
+ * Integers in row keys are big-endian, so that rows sort by them. Integers in row values are varints
+ * (base/varint.h) unless a size is given. The store adds the checksums.
+ *
+ *   row        key (bytes)                                   value
+ *   state      0x01                                          see below
+ *   deletion   0x02 slot(2)                                  revision
+ *   head       0x03 epoch(8) 0x01 id(16)                     see below
+ *   expiry     0x03 epoch(8) 0x02 expiry_ms(8) id(16)        empty
+ *   element    0x03 epoch(8) 0x03 generation(8) suffix       depends on the type
+ *   garbage    0x03 epoch(8) 0x04 generation(8)              empty
+ *
+ * First bytes 0x04 to 0x7f are reserved: data_script.c uses 0x04 and 0x05, a restore 0x06, data_lease.h 0x07
+ * and table 0x05, and data_change.h 0x08.
+ * First bytes from 0x80 belong to the host.
+ *
+ * STATE. The first write creates this row, and every transaction with effects rewrites it.
+ *
+ *   format(1) = 0x01, seed(8, little-endian), then the varints time_ms, revision, flushed_revision,
+ *   epoch, generation, keys, expiring. See struct data_state. Once a restore has begun, the format is
+ *   0x81 and the varints loading and restore_eras follow. Once all nodes speak PROTOCOL_COORDINATION, the
+ *   format is 0x82, and leases, changes_floor and changes_bytes follow those.
+ *
+ * HEAD. One row per user key.
+ *
+ *   type(1), then the varints revision, expiry_ms, generation, size, name length,
+ *   then the name (the user key), then the inline value up to the end of the row.
+ *   For a key with a lease, 0x80 is added to the type, and the varint lease follows the name length.
+ *
+ * The id is XXH3-128 of the name with the database's seed: the high half, then the low half. The
+ * name is in the value, so LMDB's limit on row keys does not apply to it. Every lookup compares the
+ * name. If two names ever had one id, commands on the second would fail; they would never see the
+ * first key's value. The top 53 bits of the id are the key's SCAN position.
+ *
+ * EXPIRY. One row per head whose expiry_ms is not 0. The first row is the next key to expire.
+ *
+ * ELEMENT. A value that is not inline has a generation, and its rows are under that generation.
+ * Generations start at 1 and are never reused. RENAME moves only the head.
+ *
+ * A string of at most DATA_CHUNK bytes is inline: its generation is 0 and its inline value has
+ * `size` bytes. A longer string has no inline value. It has one element per DATA_CHUNK bytes, with
+ * the suffix index(4). Every chunk row exists, but it may be short or empty: the rest is zero bytes.
+ * core/linearizable/collection/collection_row.h describes lists, sets, sorted sets and hashes, and
+ * core/linearizable/stream/stream_row.h describes streams.
+ *
+ * GARBAGE. Deleting or replacing a value with a generation writes this one row. data_reclaim_step()
+ * later deletes the generation's elements and then this row.
+ *
+ * EPOCH. FLUSHDB increments the epoch in the state row. Commands never read rows of an older epoch,
+ * and data_reclaim_step() deletes them.
+ *
+ * DELETION. A fixed table of DATA_SLOTS rows for WATCH. A key's slot is the low half of its id modulo
+ * DATA_SLOTS. The row holds the last revision that deleted or expired a key of that slot. A missing
+ * row means 0. */
+#ifndef CLOCKWISE_CORE_DATA_DATA_ROW_H
+#define CLOCKWISE_CORE_DATA_DATA_ROW_H
+
+#include "base/hash.h"
+#include "base/varint.h"
+#include "core/linearizable/data/data_keyspace.h"
+
+/* With LMDB's page header and the store's checksum, a chunk fits one 4 KiB page. */
+#define DATA_CHUNK 4032u
+#define DATA_SLOTS 16384u
+
+/* A revision is era << DATA_COUNTER_BITS | counter. It stays below 2^53, so that Lua and JavaScript
+ * represent it exactly. */
+#define DATA_COUNTER_BITS 46
+#define DATA_ERAS         128u
+
+/* Bytes of the keys above before the part that follows the table byte. */
+#define DATA_TABLE_PREFIX 10u
+
+/* Bytes of an encoded state, and of an encoded head before its name. */
+#define DATA_STATE_MAX (9 + 12 * VARINT_MAX)
+#define DATA_HEAD_MAX  (1 + 6 * VARINT_MAX)
+
+enum data_space {
+    DATA_SPACE_STATE = 1,
+    DATA_SPACE_DELETION = 2,
+    DATA_SPACE_EPOCH = 3,
+    DATA_SPACE_LEASES = 7,
+    DATA_SPACE_CHANGES = 8
+};
+
+enum data_table {
+    DATA_TABLE_HEAD = 1,
+    DATA_TABLE_EXPIRY = 2,
+    DATA_TABLE_ELEMENT = 3,
+    DATA_TABLE_GARBAGE = 4,
+    DATA_TABLE_ATTACHED = 5
+};
+
+/* The commands on keys handle every type: they treat its inline value and its element suffixes as opaque
+ * bytes. */
+enum data_type {
+    DATA_NONE = 0, /* the key does not exist; never stored */
+    DATA_STRING = 1,
+    DATA_LIST = 2,
+    DATA_SET = 3,
+    DATA_ZSET = 4,
+    DATA_HASH = 5,
+    DATA_STREAM = 6
+};
+
+struct data_state {
+    uint64_t seed;             /* of the key hash; random, and fixed by the first write */
+    uint64_t time_ms;          /* the time of the last transaction with effects */
+    uint64_t revision;         /* of the last change; 0 in a new database */
+    uint64_t flushed_revision; /* the revision just before the last FLUSHDB */
+    uint64_t epoch;
+    uint64_t generation;   /* the last one issued */
+    uint64_t keys;         /* head rows in this epoch */
+    uint64_t expiring;     /* expiry rows in this epoch */
+    uint64_t loading;      /* 1 while a restore fills the next epoch (data_restore.h) */
+    uint64_t restore_eras; /* how far restores have moved the era ahead of the group's */
+
+    bool coordinates; /* the format is 0x82; otherwise the fields below are not stored */
+    uint64_t leases;
+    uint64_t changes_floor; /* the change stream is complete after this revision */
+    uint64_t changes_bytes; /* of its segments */
+};
+
+struct data_head {
+    enum data_type type;
+    uint64_t revision;   /* of the key's last change */
+    uint64_t expiry_ms;  /* the last millisecond in which the key exists; 0: no expiry */
+    uint64_t generation; /* 0: the value has no element rows */
+    uint64_t size;       /* bytes of a string; elements of a collection */
+    uint64_t lease;      /* 0: none */
+};
+
+/* A row key under construction. */
+struct data_row_key {
+    size_t len;
+    uint8_t bytes[DATA_ROW_KEY_MAX];
+};
+
+static inline struct slice data_row_slice(const struct data_row_key *key)
+{
+    return slice_of(key->bytes, key->len);
+}
+
+/* Each of these overwrites *key with the row key or prefix of the table above and returns it. */
+struct slice data_row_space(struct data_row_key *key, enum data_space space);
+struct slice data_row_table(struct data_row_key *key, uint64_t epoch, enum data_table table);
+struct slice data_row_deletion(struct data_row_key *key, struct hash128 id);
+struct slice data_row_head(struct data_row_key *key, uint64_t epoch, struct hash128 id);
+struct slice data_row_expiry(struct data_row_key *key, uint64_t epoch, uint64_t expiry_ms,
+                             struct hash128 id);
+struct slice data_row_elements(struct data_row_key *key, uint64_t epoch, uint64_t generation);
+struct slice data_row_garbage(struct data_row_key *key, uint64_t epoch, uint64_t generation);
+
+/* Append the low `bytes` bytes of a number, or raw bytes, and return the whole key. They must fit. */
+struct slice data_row_add_number(struct data_row_key *key, uint64_t number, unsigned bytes);
+struct slice data_row_add_bytes(struct data_row_key *key, struct slice bytes);
+struct slice data_row_add_id(struct data_row_key *key, struct hash128 id);
+
+/* Read the `count` 8-byte numbers that follow the table byte. False if the key has another length. */
+bool data_row_numbers(struct slice key, unsigned count, uint64_t *numbers);
+
+/* Encoders return the length. Decoders return 0 or -ERR_CORRUPT, and data_row_decode_state() returns
+ * -ERR_VERSION for an unknown format. *name and *inline_value point into `value`. */
+size_t data_row_encode_state(const struct data_state *state, uint8_t out[DATA_STATE_MAX]);
+int data_row_decode_state(struct slice value, struct data_state *state);
+size_t data_row_encode_head(const struct data_head *head, size_t name_len,
+                            uint8_t out[DATA_HEAD_MAX]);
+int data_row_decode_head(struct slice value, struct data_head *head, struct slice *name,
+                         struct slice *inline_value);
+
+#endif

@@ -1,0 +1,94 @@
+/* Stored scripts.
+ *
+ *   row      key                        value
+ *   epoch    0x04                       the number of SCRIPT FLUSHes(8, little-endian); missing: 0
+ *   script   0x05 epoch(8) name(40)     the text */
+#include "core/linearizable/data/data_script.h"
+
+#include "base/err.h"
+#include "core/linearizable/data/data_txn.h"
+
+enum { SPACE_EPOCH = 4, SPACE_SCRIPT = 5 };
+
+static struct slice space(struct data_row_key *key, uint8_t first)
+{
+    key->len = 0;
+    return data_row_add_number(key, first, 1);
+}
+
+static uint64_t load_epoch(struct data_txn *txn)
+{
+    struct data_row_key key;
+    struct slice value;
+
+    if (!data_txn_get(txn, space(&key, SPACE_EPOCH), &value))
+        return 0;
+    if (value.len == 8)
+        return load_le64(value.data);
+    data_txn_fail(txn, -ERR_CORRUPT);
+    return 0;
+}
+
+static struct slice script_key(struct data_txn *txn, struct data_row_key *key, struct slice name)
+{
+    space(key, SPACE_SCRIPT);
+    data_row_add_number(key, load_epoch(txn), 8);
+    return data_row_add_bytes(key, name);
+}
+
+struct slice data_script_prefix(struct data_txn *txn, struct data_row_key *key)
+{
+    return script_key(txn, key, slice_str(""));
+}
+
+bool data_script_get(struct data_txn *txn, struct slice name, struct slice *text)
+{
+    struct data_row_key key;
+
+    return data_txn_get(txn, script_key(txn, &key, name), text);
+}
+
+void data_script_put(struct data_txn *txn, struct slice name, struct slice text)
+{
+    struct data_row_key key;
+
+    data_txn_put(txn, script_key(txn, &key, name), &text, 1);
+}
+
+void data_script_flush(struct data_txn *txn)
+{
+    struct data_row_key key;
+    struct data_row row;
+    uint8_t epoch[8];
+    struct slice value = slice_of(epoch, sizeof epoch), all = space(&key, SPACE_SCRIPT);
+
+    /* An unused database stays unwritten. */
+    if (!data_txn_seek(txn, all, all, &row))
+        return;
+    store_le64(epoch, load_epoch(txn) + 1);
+    data_txn_put(txn, space(&key, SPACE_EPOCH), &value, 1);
+}
+
+bool data_script_reclaim(struct data_txn *txn, uint32_t most)
+{
+    struct data_row_key key, current;
+    struct slice all = space(&key, SPACE_SCRIPT), kept = script_key(txn, &current, slice_str(""));
+    struct data_row row;
+
+    for (uint32_t done = 0; data_txn_seek(txn, all, all, &row); done++) {
+        if (row.key.len >= kept.len && memcmp(row.key.data, kept.data, kept.len) >= 0)
+            break;
+        if (done == most)
+            return true;
+        data_txn_delete(txn, row.key);
+    }
+    return false;
+}
+
+void data_script_fail(struct data_txn *txn, int error, const char *text)
+{
+    if (txn->error != 0)
+        return;
+    data_txn_fail(txn, error);
+    txn->failure = text;
+}

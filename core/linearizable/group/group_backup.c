@@ -1,0 +1,310 @@
+/* The leader's side of CW.BACKUP and CW.RESTORE.
+ *
+ * A backup reads the rows in order, one page per request, while writes go on. The leader notes each row that
+ * changes behind the backup's cursor, and the next page starts with the current state of those rows. So when
+ * the cursor reaches the end, the pages add up to the database at that moment. This needs no read transaction
+ * and writes nothing. It ends with the leader's term, and the tool then starts this database again.
+ *
+ *   cw.backup id page   replies [records, bytes of them that are changes, last page?, revision, seed, keys]
+ *
+ * Page 0 starts a backup. The records are effects on the keys of core/linearizable/data/data_restore.h. */
+#include "core/linearizable/group/group_impl.h"
+
+#include "base/number.h"
+#include "core/linearizable/data/data_call.h"
+#include "core/linearizable/data/data_effects.h"
+#include "core/linearizable/data/data_restore.h"
+#include "core/linearizable/data/data_script.h"
+
+#include <stdlib.h>
+
+/* A page has this many bytes of rows, plus as many as clients have written ahead of the cursor since the
+ * previous page. Otherwise the cursor might never reach the end. */
+#define PAGE_BYTES      ((size_t)256 << 10)
+#define PAGE_BYTES_MOST ((size_t)8 << 20)
+#define PAGE_CHANGES    32768u
+
+/* A backup ends if the keys of its changed rows exceed this, or if it requests no page for so long. */
+#define CHANGED_BYTES ((size_t)32 << 20)
+#define IDLE_MS       120000
+
+#define RECENT_SLOTS 4096
+
+struct group_backup {
+    uint64_t id, page, used_ms;
+    uint64_t epoch;
+    struct data_row_key scripts; /* the prefix of their rows */
+    struct data_row_key cursor;  /* the rows before it have been sent */
+    size_t written_ahead;
+    bool overflowed;
+    struct buf changed; /* a stack of row keys, each followed by its length(4) */
+    /* By hash, where a key ends in `changed`, or 0. It keeps most duplicates out. */
+    uint32_t recent[RECENT_SLOTS];
+};
+
+static void end_backup(struct group_backup **slot)
+{
+    if (*slot != NULL)
+        buf_free(&(*slot)->changed);
+    free(*slot);
+    *slot = NULL;
+}
+
+void group_backup_end_all(struct group_lead *l)
+{
+    for (size_t i = 0; i < GROUP_BACKUPS; i++)
+        end_backup(&l->backups[i]);
+}
+
+static bool starts_with(struct slice key, struct slice prefix)
+{
+    return key.len >= prefix.len && memcmp(key.data, prefix.data, prefix.len) == 0;
+}
+
+/* The first byte of the row's key in a backup, or 0 if a backup does not hold the row. */
+static uint8_t table_of(struct group_backup *backup, struct slice key)
+{
+    if (starts_with(key, data_row_slice(&backup->scripts)))
+        return DATA_RESTORE_SCRIPT;
+    if (key.len <= DATA_TABLE_PREFIX || key.data[0] != DATA_SPACE_EPOCH ||
+        __builtin_bswap64(load_le64(key.data + 1)) != backup->epoch)
+        return 0;
+    uint8_t table = key.data[DATA_TABLE_PREFIX - 1];
+
+    return table == DATA_TABLE_EXPIRY || table == DATA_TABLE_ATTACHED ? 0 : table;
+}
+
+static struct slice changed_key(const struct group_backup *backup, size_t end)
+{
+    const uint8_t *length = buf_head(&backup->changed) + end - 4;
+
+    return slice_of(length - load_le32(length), load_le32(length));
+}
+
+static void note_change(struct group_backup *backup, struct slice key, size_t value_len)
+{
+    uint8_t length[4];
+
+    if (backup->overflowed || table_of(backup, key) == 0)
+        return;
+    if (slice_compare(key, data_row_slice(&backup->cursor)) >= 0) {
+        backup->written_ahead += key.len + value_len;
+        return;
+    }
+    uint32_t *recent = &backup->recent[hash64(key.data, key.len) % RECENT_SLOTS];
+
+    if (*recent != 0 && slice_equal(changed_key(backup, *recent), key))
+        return;
+    store_le32(length, (uint32_t)key.len);
+    backup->overflowed = buf_append(&backup->changed, key.data, key.len) != 0 ||
+                         buf_append(&backup->changed, length, sizeof length) != 0;
+    *recent = (uint32_t)buf_len(&backup->changed);
+    if (backup->overflowed)
+        buf_free(&backup->changed);
+}
+
+/* A change that is undone later only costs a needless record. */
+void group_backup_note(struct group_batch *b, struct slice key, size_t value_len)
+{
+    for (size_t i = 0; i < GROUP_BACKUPS; i++) {
+        struct group_backup **slot = &b->lead->backups[i];
+
+        if (*slot != NULL && b->set->now_ms > (*slot)->used_ms + IDLE_MS)
+            end_backup(slot);
+        if (*slot != NULL)
+            note_change(*slot, key, value_len);
+    }
+}
+
+/* Pages. */
+
+struct page {
+    struct data_txn *txn;
+    struct group_backup *backup;
+    struct buf records;
+};
+
+/* A backup has no leases, so a key with one is saved as expired. Returns the number of parts. */
+static size_t drop_lease(struct slice parts[3], uint8_t fields[DATA_HEAD_MAX])
+{
+    struct data_head head;
+
+    if (data_row_decode_head(parts[0], &head, &parts[1], &parts[2]) != 0 || head.lease == 0)
+        return 1;
+    head.lease = 0;
+    head.expiry_ms = 1;
+    parts[0] = slice_of(fields, data_row_encode_head(&head, parts[1].len, fields));
+    return 3;
+}
+
+/* Without a value the record is a delete. */
+static void add_record(struct page *p, struct slice row_key, const struct slice *value)
+{
+    uint8_t table = table_of(p->backup, row_key);
+    size_t prefix = table == DATA_RESTORE_SCRIPT ? p->backup->scripts.len : DATA_TABLE_PREFIX;
+    struct data_row_key key;
+    struct data_effect added;
+    struct slice parts[3] = {value != NULL ? *value : slice_of(NULL, 0)};
+    uint8_t fields[DATA_HEAD_MAX];
+    size_t count = value == NULL ? 0 : table == DATA_TABLE_HEAD ? drop_lease(parts, fields) : 1;
+
+    key.len = 0;
+    data_row_add_number(&key, table, 1);
+    data_row_add_bytes(&key, slice_of(row_key.data + prefix, row_key.len - prefix));
+    if (data_effects_add(&p->records, value != NULL ? DATA_EFFECT_PUT : DATA_EFFECT_DELETE,
+                         data_row_slice(&key), parts, count, &added) != 0)
+        data_txn_fail(p->txn, -ERR_NOMEM);
+}
+
+static void add_changes(struct page *p)
+{
+    struct group_backup *backup = p->backup;
+
+    memset(backup->recent, 0, sizeof backup->recent);
+    for (uint32_t count = 0; count < PAGE_CHANGES && buf_len(&backup->changed) > 0 &&
+                             buf_len(&p->records) < PAGE_BYTES_MOST && p->txn->error == 0;
+         count++) {
+        struct slice key = changed_key(backup, buf_len(&backup->changed)), value;
+
+        add_record(p, key, data_txn_get(p->txn, key, &value) ? &value : NULL);
+        buf_truncate(&backup->changed, buf_len(&backup->changed) - key.len - 4);
+    }
+}
+
+/* Add the rows with this prefix that the cursor has not passed. Returns false if the page is full first. */
+static bool add_rows(struct page *p, struct slice prefix, size_t most)
+{
+    struct data_row_key *cursor = &p->backup->cursor;
+    struct slice from = data_row_slice(cursor);
+    struct data_row row;
+
+    for (bool found =
+             data_txn_seek(p->txn, prefix, slice_compare(from, prefix) > 0 ? from : prefix, &row);
+         found; found = data_txn_next(p->txn, prefix, &row)) {
+        if (buf_len(&p->records) >= most) {
+            cursor->len = 0;
+            data_row_add_bytes(cursor, row.key);
+            return false;
+        }
+        add_record(p, row.key, &row.value);
+    }
+    return true;
+}
+
+/* Returns true for the last page. */
+static bool add_next_rows(struct page *p)
+{
+    static const enum data_table tables[] = {DATA_TABLE_HEAD, DATA_TABLE_ELEMENT,
+                                             DATA_TABLE_GARBAGE};
+    struct group_backup *backup = p->backup;
+    size_t most =
+        group_min(buf_len(&p->records) + PAGE_BYTES + backup->written_ahead, PAGE_BYTES_MOST);
+    struct data_row_key prefix;
+
+    backup->written_ahead = 0;
+    for (size_t i = 0; i < sizeof tables / sizeof *tables; i++)
+        if (!add_rows(p, data_row_table(&prefix, backup->epoch, tables[i]), most))
+            return false;
+    return add_rows(p, data_row_slice(&backup->scripts), most);
+}
+
+/* The slot of this backup, else a free one, else the one that was used longest ago. */
+static struct group_backup **find_slot(struct group_lead *l, uint64_t id)
+{
+    struct group_backup **best = &l->backups[0];
+
+    for (size_t i = 0; i < GROUP_BACKUPS; i++) {
+        struct group_backup **slot = &l->backups[i];
+
+        if (*slot != NULL && (*slot)->id == id)
+            return slot;
+        if (*slot == NULL || (*best != NULL && (*slot)->used_ms < (*best)->used_ms))
+            best = slot;
+    }
+    return best;
+}
+
+static void start_backup(struct data_txn *txn, struct group_backup **slot, uint64_t id)
+{
+    end_backup(slot);
+    if ((*slot = calloc(1, sizeof **slot)) == NULL) {
+        data_txn_fail(txn, -ERR_NOMEM);
+        return;
+    }
+    (*slot)->id = id;
+    (*slot)->epoch = txn->state.epoch;
+    data_script_prefix(txn, &(*slot)->scripts);
+    buf_init(&(*slot)->changed, CHANGED_BYTES);
+}
+
+/* Why the backup cannot go on with this page, or NULL. */
+static const char *obstacle(struct data_txn *txn, struct group_backup *backup, uint64_t id,
+                            uint64_t page)
+{
+    struct data_row_key scripts;
+
+    if (backup == NULL || backup->id != id || backup->page != page)
+        return "TRYAGAIN the leader has changed, or a page of the backup was lost";
+    if (backup->overflowed)
+        return "TRYAGAIN clients write faster than the backup reads";
+    if (backup->epoch != txn->state.epoch ||
+        !slice_equal(data_script_prefix(txn, &scripts), data_row_slice(&backup->scripts)))
+        return "TRYAGAIN the database or its scripts were flushed during the backup";
+    return NULL;
+}
+
+static void reply_page(struct group_batch *b, struct data_txn *txn, uint64_t id, uint64_t number,
+                       struct resp_out *reply)
+{
+    struct group_backup **slot = find_slot(b->lead, id);
+
+    if (number == 0 && !txn->state.loading)
+        start_backup(txn, slot, id);
+    const char *why = txn->state.loading ? DATA_LOADING : obstacle(txn, *slot, id, number);
+
+    if (why != NULL || txn->error != 0) {
+        data_script_fail(txn, -ERR_AGAIN, why);
+        return;
+    }
+    struct page p = {.txn = txn, .backup = *slot};
+
+    p.backup->page++;
+    p.backup->used_ms = b->set->now_ms;
+    add_changes(&p);
+    size_t changes = buf_len(&p.records);
+    bool last = buf_len(&p.backup->changed) == 0 && add_next_rows(&p);
+
+    resp_array(reply, 6);
+    resp_bulk(reply, group_bytes(&p.records));
+    resp_integer(reply, (int64_t)changes);
+    resp_integer(reply, last);
+    resp_integer(reply, (int64_t)txn->state.revision);
+    resp_integer(reply, (int64_t)txn->state.seed);
+    resp_integer(reply, (int64_t)txn->state.keys);
+    buf_free(&p.records);
+    if (last || txn->error != 0)
+        end_backup(slot);
+}
+
+bool group_backup_run(void *batch, struct data_txn *txn, uint32_t argc, const struct slice *argv,
+                      struct resp_out *reply)
+{
+    struct group_batch *b = batch;
+    int64_t id, page;
+
+    if (argc == 3 && data_call_is(argv[0], "cw.backup")) {
+        if (number_parse_int64(argv[1], &id) && number_parse_int64(argv[2], &page))
+            reply_page(b, txn, (uint64_t)id, (uint64_t)page, reply);
+        else
+            resp_error(reply, DATA_NOT_INTEGER);
+        return true;
+    }
+    if (argc < 2 || !data_call_is(argv[0], "cw.restore") ||
+        !(b->flags & GROUP_WRITE || data_call_is(argv[1], "status")))
+        return false;
+    data_restore_execute(txn, argc - 1, argv + 1, reply);
+    /* Waiters know their keys by ids that depend on the seed, which a restore replaces. They get LOADING. */
+    if (txn->state.loading)
+        group_waiters_recheck_all(&b->lead->waiters);
+    return true;
+}

@@ -1,0 +1,312 @@
+/* Blocking commands at the leader. Each waiter has a replicated row (group_tags.h) from its first execution
+ * until its stream releases it. The row is one of these:
+ *
+ *   waiting   0x01, then the varints index, serial, type, needs_keys and the bytes of the key ids,
+ *             then those ids, then the request
+ *   served    0x02, then the outcome
+ *
+ * The entry that serves a waiter also changes its row, so any later leader knows the outcome. */
+#include "core/linearizable/group/group_impl.h"
+
+#include "core/linearizable/data/data_effects.h"
+#include "core/linearizable/data/data_request.h"
+
+enum { ROW_WAITING = 1, ROW_SERVED = 2, ROW_NUMBERS = 5 };
+
+/* A decoded row. The slices are valid until the next use of the rows. */
+struct waiter_row {
+    bool waiting;
+    struct group_waiter fields;
+    struct slice ids, request;
+    struct slice outcome; /* unless it is waiting */
+};
+
+static const uint8_t unknown[] = {GROUP_OUTCOME_UNKNOWN};
+
+/* A session's waiters. */
+
+static struct group_waiter **slots_of(const struct group_session *session, size_t *count)
+{
+    *count = buf_len(&session->waiters) / sizeof(struct group_waiter *);
+    return (struct group_waiter **)(void *)session->waiters.data;
+}
+
+bool group_block_forget_number(struct group_lead *l, struct group_session *session, uint64_t number)
+{
+    size_t count, slot = number % LIMIT_GROUP_WAITERS;
+    struct group_waiter **slots = slots_of(session, &count);
+
+    if (slot >= count || slots[slot] == NULL || slots[slot]->number > number)
+        return false;
+    bool same = slots[slot]->number == number;
+
+    group_waiters_remove(&l->waiters, slots[slot]);
+    slots[slot] = NULL;
+    session->waiter_count--;
+    return same;
+}
+
+void group_block_drop(struct group_lead *l, struct group_session *session)
+{
+    size_t count;
+    struct group_waiter **slots = slots_of(session, &count);
+
+    for (size_t slot = 0; slot < count; slot++)
+        if (slots[slot] != NULL)
+            group_waiters_remove(&l->waiters, slots[slot]);
+    buf_free(&session->waiters);
+    session->waiter_count = 0;
+}
+
+static bool has_room_for(const struct group_lead *l, struct slice ids)
+{
+    return l->waiters.links + ids.len / sizeof(struct hash128) <= LIMIT_GROUP_WAIT_KEYS;
+}
+
+struct group_waiter *group_block_enroll(struct group_lead *l, const struct group_waiter *fields,
+                                        struct slice ids, struct slice patterns)
+{
+    struct group_session *session = fields->session;
+    size_t count, slot = fields->number % LIMIT_GROUP_WAITERS;
+    struct group_waiter **slots, *none = NULL;
+
+    group_block_forget_number(l, session, fields->number);
+    for (slots = slots_of(session, &count); count <= slot; slots = slots_of(session, &count))
+        if (buf_append(&session->waiters, &none, sizeof(struct group_waiter *)) != 0)
+            return NULL;
+    if (slots[slot] != NULL ||
+        (slots[slot] = group_waiters_add(&l->waiters, fields, ids, patterns)) == NULL)
+        return NULL;
+    session->waiter_count++;
+    return slots[slot];
+}
+
+/* Rows. */
+
+/* A missing row means that the tag table has forgotten the stream, or that a forced recovery lost it. */
+static int load_row(struct group_batch *b, struct group_session *session, uint64_t number,
+                    struct waiter_row *row)
+{
+    struct data_row_key key;
+    struct slice rest;
+    uint64_t n[ROW_NUMBERS];
+    int rc = group_rows_get(b->rows, group_tags_waiter_key(&key, session->stream, number), &rest);
+
+    b->accesses++;
+    *row = (struct waiter_row){.outcome = slice_of(unknown, sizeof unknown)};
+    if (rc != 0)
+        return rc == -ERR_NOTFOUND ? 0 : rc;
+    if (rest.len < 2 || (rest.data[0] != ROW_WAITING && rest.data[0] != ROW_SERVED))
+        return -ERR_CORRUPT;
+    row->waiting = rest.data[0] == ROW_WAITING;
+    row->outcome = rest = slice_of(rest.data + 1, rest.len - 1);
+    if (!row->waiting)
+        return 0;
+    for (unsigned i = 0; i < ROW_NUMBERS; i++)
+        if (!group_msg_take_number(&rest, &n[i]))
+            return -ERR_CORRUPT;
+    if (n[2] > DATA_STREAM || n[4] >= rest.len)
+        return -ERR_CORRUPT;
+    row->fields = (struct group_waiter){.session = session,
+                                        .number = number,
+                                        .index = n[0],
+                                        .serial = n[1],
+                                        .type = (enum data_type)n[2],
+                                        .needs_keys = n[3] != 0};
+    row->ids = slice_of(rest.data, n[4]);
+    row->request = slice_of(rest.data + n[4], rest.len - n[4]);
+    return 0;
+}
+
+/* Without parts it deletes the row. The batch counts the bytes that this adds to lead->effects. */
+static int write_row(struct group_batch *b, const struct group_session *session, uint64_t number,
+                     const struct slice *parts, size_t count)
+{
+    struct data_effect effect;
+    struct data_row_key key;
+    int rc = data_effects_add(&b->lead->effects, count > 0 ? DATA_EFFECT_PUT : DATA_EFFECT_DELETE,
+                              group_tags_waiter_key(&key, session->stream, number), parts, count,
+                              &effect);
+
+    b->accesses++;
+    if (rc != 0)
+        return rc;
+    return count > 0 ? group_rows_put(b->rows, effect.row.key, effect.row.value)
+                     : group_rows_delete(b->rows, effect.row.key);
+}
+
+static int write_waiting(struct group_batch *b, const struct group_waiter *w, struct slice ids,
+                         struct slice request)
+{
+    const uint64_t n[ROW_NUMBERS] = {w->index, w->serial, w->type, w->needs_keys, ids.len};
+    uint8_t head[1 + ROW_NUMBERS * VARINT_MAX] = {ROW_WAITING}, *p = head + 1;
+
+    for (unsigned i = 0; i < ROW_NUMBERS; i++)
+        p = varint_store(p, n[i]);
+    const struct slice parts[] = {slice_of(head, (size_t)(p - head)), ids, request};
+
+    return write_row(b, w->session, w->number, parts, 3);
+}
+
+/* The requests of a stream. Each writes lead->reply, and returns an error only if the batch must end. */
+
+static void reply_with(struct group_batch *b, uint8_t outcome)
+{
+    resp_raw(&b->lead->reply, &outcome, 1);
+}
+
+static int start_waiting(struct group_batch *b, struct group_session *session, uint64_t number,
+                         const struct data_wait *wait, struct slice request)
+{
+    struct group_lead *l = b->lead;
+    struct group_waiter fields = {.session = session,
+                                  .number = number,
+                                  .index = b->rows->index,
+                                  .serial = ++l->waiter_serial,
+                                  .type = wait->type,
+                                  .needs_keys = wait->needs_keys};
+    struct slice ids = group_bytes(&wait->keys);
+    uint8_t timeout[8];
+
+    resp_clear(&l->reply);
+    if (!has_room_for(l, ids)) {
+        resp_errorf(&l->reply, "ERR blocked clients already wait for too many keys (at most %u)",
+                    LIMIT_GROUP_WAIT_KEYS);
+        return 0;
+    }
+    reply_with(b, GROUP_OUTCOME_WAITS);
+    store_le64(timeout, wait->timeout_ms);
+    resp_raw(&l->reply, timeout, sizeof timeout);
+    int rc = write_waiting(b, &fields, ids,
+                           buf_len(&wait->request) > 0 ? group_bytes(&wait->request) : request);
+
+    if (rc != 0)
+        return rc;
+    struct group_waiter *waiter = group_block_enroll(l, &fields, ids, slice_of(NULL, 0));
+
+    if (waiter != NULL && wait->recheck)
+        group_waiters_recheck(&l->waiters, waiter);
+    return waiter != NULL ? 0 : -ERR_NOMEM;
+}
+
+static void resume(struct group_batch *b, struct waiter_row *row)
+{
+    struct group_lead *l = b->lead;
+
+    if (GROUP_BUG(WAITER_LOSES_PLACE))
+        row->fields.index = b->rows->index;
+    struct group_waiter *waiter =
+        has_room_for(l, row->ids) ? group_block_enroll(l, &row->fields, row->ids, slice_of(NULL, 0))
+                                  : NULL;
+
+    reply_with(b, waiter != NULL ? GROUP_OUTCOME_WAITS : GROUP_OUTCOME_NO_ROOM);
+    if (waiter != NULL && !GROUP_BUG(RESUME_NOT_CHECKED))
+        group_waiters_recheck(&l->waiters, waiter);
+}
+
+static int follow_up(struct group_batch *b, struct group_session *session, uint8_t step,
+                     uint64_t number)
+{
+    struct waiter_row row = {0};
+    int rc = step == GROUP_STEP_RELEASE ? 0 : load_row(b, session, number, &row);
+
+    if (rc != 0)
+        return rc;
+    if (step == GROUP_STEP_CANCEL && GROUP_BUG(CANCEL_KEEPS_WAITER) && row.waiting) {
+        reply_with(b, GROUP_OUTCOME_GONE);
+        return 0;
+    }
+    group_block_forget_number(b->lead, session, number);
+    if (step == GROUP_STEP_RESUME && row.waiting) {
+        resume(b, &row);
+        return 0;
+    }
+    if (step == GROUP_STEP_RELEASE || row.waiting ||
+        (step == GROUP_STEP_CANCEL && GROUP_BUG(CANCEL_DROPS_REPLY))) {
+        reply_with(b, GROUP_OUTCOME_GONE);
+        return write_row(b, session, number, NULL, 0);
+    }
+    resp_raw(&b->lead->reply, row.outcome.data, row.outcome.len);
+    return 0;
+}
+
+void group_block_free_wait(struct data_wait *wait)
+{
+    buf_free(&wait->keys);
+    buf_free(&wait->request);
+    buf_free(&wait->patterns);
+}
+
+int group_block_execute(struct group_batch *b, struct group_session *session, struct slice request)
+{
+    struct group_lead *l = b->lead;
+    struct data_wait wait = {.others_resume = b->set->now_ms < l->wake_ms};
+    uint8_t step = request.data[0];
+    int rc = 0, failure = 0;
+
+    if (request.len < GROUP_STEP_BYTES || request.len > GROUP_STEP_BYTES + LIMIT_GROUP_BLOCKING ||
+        step > GROUP_STEP_RELEASE || (step != GROUP_STEP_RESUME && !(b->flags & GROUP_WRITE))) {
+        reply_with(b, GROUP_OUTCOME_UNKNOWN);
+        return 0;
+    }
+    uint64_t number = load_le64(request.data + 1);
+
+    request = slice_of(request.data + GROUP_STEP_BYTES, request.len - GROUP_STEP_BYTES);
+    if (step != GROUP_STEP_BLOCK)
+        rc = follow_up(b, session, step, number);
+    else
+        failure = data_request_execute_waiting(&b->keyspace, &l->effects, request, true, &l->reply,
+                                               &wait);
+    if (failure == 0 && wait.type != DATA_NONE)
+        rc = start_waiting(b, session, number, &wait, request);
+    group_block_free_wait(&wait);
+    if (b->error == 0)
+        b->error = rc;
+    return failure;
+}
+
+/* Serving. */
+
+enum group_retry group_block_retry(struct group_batch *b, const struct group_waiter *waiter,
+                                   struct hash128 ready)
+{
+    struct group_lead *l = b->lead;
+    struct data_wait wait = {.woken = true, .ready = ready};
+    struct waiter_row row;
+
+    if ((b->error = load_row(b, waiter->session, waiter->number, &row)) != 0)
+        return GROUP_RETRY_WAITS;
+    if (!row.waiting) {
+        resp_raw(&l->reply, row.outcome.data, row.outcome.len);
+        return GROUP_RETRY_ENDED;
+    }
+    buf_clear(&l->script);
+    if ((b->error = buf_append(&l->script, row.request.data, row.request.len)) != 0)
+        return GROUP_RETRY_WAITS;
+    int rc = data_request_execute_waiting(&b->keyspace, &l->effects, group_bytes(&l->script), true,
+                                          &l->reply, &wait);
+
+    return group_block_end_retry(b, rc, &wait);
+}
+
+enum group_retry group_block_end_retry(struct group_batch *b, int rc, struct data_wait *wait)
+{
+    group_block_free_wait(wait);
+    if (rc == -ERR_CORRUPT || rc == -ERR_NOMEM)
+        b->error = rc;
+    if (rc != 0)
+        return GROUP_RETRY_FAILED;
+    if (wait->type == DATA_NONE)
+        return GROUP_RETRY_SERVED;
+    return wait->blocks_queue ? GROUP_RETRY_QUEUE_WAITS : GROUP_RETRY_WAITS;
+}
+
+int group_block_log(struct group_batch *b, const struct group_waiter *waiter, struct slice reply)
+{
+    const uint8_t served = ROW_SERVED;
+    const struct slice parts[] = {slice_of(&served, 1), reply.len <= LIMIT_GROUP_LOGGED
+                                                            ? reply
+                                                            : slice_of(unknown, sizeof unknown)};
+
+    return GROUP_BUG(WAKE_NOT_LOGGED) ? 0 : write_row(b, waiter->session, waiter->number, parts, 2);
+}

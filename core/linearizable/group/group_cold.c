@@ -1,0 +1,449 @@
+/* Requests and background steps that wait for the disk. See group_cold.h. */
+#include "core/linearizable/group/group_impl.h"
+
+#include "base/number.h"
+#include "core/linearizable/data/data_request.h"
+
+/* A request blocks for the disk once its void executions have cost this much. Each costs 1, and 1 more
+ * for every COST_ROWS row accesses. That guarantees progress, whatever the kernel evicts. */
+#define COST_MOST 256
+#define COST_ROWS 1024
+
+/* A session's probes start no fetch while this many of its misses are being fetched. */
+#define READING_MOST 128
+
+/* EARLY messages are outside the stream's window, so a longer reply waits for its turn. */
+#define EARLY_BYTES (32u << 10)
+
+/* A probe gives up beyond these, because nothing slices its work. */
+#define PROBE_BYTES  (64u << 10)
+#define PROBE_ROWS   2048
+#define PROBE_SLICES 16
+
+/* For so long after a miss, a script's keys are looked up before it starts. */
+#define WARY_MS 1000
+
+#define SWEEP_HALVINGS 5
+#define SWEEP_FETCHES  128
+
+/* A token is group(8 bits) stream(32) number(24), or has this bit. A token that outlives its request
+ * may wake another, which then only misses again. */
+#define TOKEN_SWEEP  ((uint64_t)1 << 63)
+#define TOKEN_NUMBER 0xffffffu
+
+enum probe_state { PROBE_SEEN, PROBE_READING, PROBE_READY, PROBE_ANSWERED };
+
+struct group_probe {
+    uint32_t end; /* the offset after its item */
+    uint16_t cost, misses;
+    enum probe_state state;
+};
+
+/* Reading rows. */
+
+/* False if the read must fail. */
+static bool begin_read(const struct group_batch *b)
+{
+    const struct group_cold *c = &b->cold;
+
+    if (c->probing && b->accesses - c->accesses_before > PROBE_ROWS)
+        return false;
+    if (c->deferring)
+        b->set->host.defer(b->set->host.context, c->misses == 0,
+                           c->reach != NULL ? c->reach->pages : 0);
+    return true;
+}
+
+static void reach_further(struct group_reach *reach, bool rising)
+{
+    reach->pages =
+        rising ? (uint32_t)group_min(2 * reach->pages + 1, LIMIT_COLD_MISSES) : reach->pages / 4;
+}
+
+/* A cursor moves in key order, so its misses count as rising. */
+static int end_read(struct group_batch *b, int rc, const struct slice *key)
+{
+    struct group_reach *reach = b->cold.reach;
+
+    if (b->cold.deferring)
+        b->set->host.block(b->set->host.context);
+    if (rc != -ERR_COLD)
+        return rc;
+    ASSERT(b->cold.deferring);
+    b->cold.misses++;
+    b->lead->wary_until_ms = b->set->now_ms + WARY_MS;
+    if (key != NULL && key->len > DATA_TABLE_PREFIX && key->data[0] == DATA_SPACE_EPOCH &&
+        key->data[DATA_TABLE_PREFIX - 1] == DATA_TABLE_HEAD) {
+        if (reach != NULL)
+            reach->pages = 0;
+        return b->cold.speculates && b->cold.misses < LIMIT_COLD_MISSES ? -ERR_NOTFOUND : rc;
+    }
+    if (reach == NULL)
+        return rc;
+    reach_further(reach, key == NULL || (reach->missed.len > 0 &&
+                                         memcmp(key->data, reach->missed.bytes,
+                                                group_min(key->len, reach->missed.len)) > 0));
+    if (key != NULL) {
+        reach->missed.len = 0;
+        data_row_add_bytes(&reach->missed, *key);
+    }
+    return rc;
+}
+
+int group_cold_get(struct group_batch *b, struct slice key, struct slice *value)
+{
+    return begin_read(b) ? end_read(b, group_rows_get(b->rows, key, value), &key) : -ERR_AGAIN;
+}
+
+int group_cold_seek(struct group_batch *b, struct slice key, struct data_row *row)
+{
+    return begin_read(b) ? end_read(b, group_rows_seek(b->rows, key, row), NULL) : -ERR_AGAIN;
+}
+
+int group_cold_next(struct group_batch *b, struct data_row *row)
+{
+    return begin_read(b) ? end_read(b, group_rows_next(b->rows, row), NULL) : -ERR_AGAIN;
+}
+
+/* A session's probes. */
+
+static size_t probe_count(const struct group_probes *ps)
+{
+    return buf_len(&ps->all) / sizeof(struct group_probe);
+}
+
+static struct group_probe *probe_at(const struct group_probes *ps, size_t index)
+{
+    ASSERT(index < probe_count(ps));
+    return (struct group_probe *)(void *)buf_head(&ps->all) + index;
+}
+
+static uint32_t offset_of(const struct group_probes *ps, size_t index)
+{
+    return index == 0 ? ps->origin : probe_at(ps, index - 1)->end;
+}
+
+static void set_state(struct group_probes *ps, struct group_probe *p, enum probe_state state)
+{
+    ps->reading -= p->state == PROBE_READING ? p->misses : 0;
+    ps->ready -= p->state == PROBE_READY;
+    p->state = state;
+    ps->reading += state == PROBE_READING ? p->misses : 0;
+    ps->ready += state == PROBE_READY;
+}
+
+/* Forget the requests that are executed or given up. Returns the probe of the oldest, or NULL. */
+static struct group_probe *oldest_probe(struct group_session *session)
+{
+    struct group_probes *ps = &session->probes;
+
+    while (buf_len(&ps->all) > 0) {
+        struct group_probe *p = probe_at(ps, 0);
+
+        if (ps->attempt == session->attempt && ps->first == session->first)
+            return p;
+        set_state(ps, p, PROBE_SEEN);
+        ps->origin = p->end;
+        ps->first++;
+        ps->reach.pages = ps->reach.missed.len = 0;
+        buf_consume(&ps->all, sizeof *p);
+    }
+    return NULL;
+}
+
+/* NULL without memory. */
+static struct group_probe *add_probe(struct group_session *session, size_t item_bytes)
+{
+    struct group_probes *ps = &session->probes;
+    size_t index = probe_count(ps);
+    struct group_probe p = {.end = offset_of(ps, index) + (uint32_t)item_bytes};
+
+    if (index == 0) {
+        ASSERT(ps->reading == 0 && ps->ready == 0);
+        ps->attempt = session->attempt;
+        ps->first = session->first;
+    }
+    return buf_append(&ps->all, &p, sizeof p) == 0 ? probe_at(ps, index) : NULL;
+}
+
+/* The execution that has just ended has missed. A request that cannot wait will block at its turn. */
+static void fetch(struct group_batch *b, struct group_session *session, size_t index)
+{
+    const struct group_set_host *host = &b->set->host;
+    struct group_probes *ps = &session->probes;
+    struct group_probe *p = probe_at(ps, index);
+    uint64_t token = (uint64_t)b->replica->group << 56 | (uint64_t)(uint32_t)session->stream << 24 |
+                     ((ps->first + index) & TOKEN_NUMBER);
+    uint64_t cost = p->cost + 1 + (b->accesses - b->cold.accesses_before) / COST_ROWS;
+
+    set_state(ps, p, PROBE_SEEN);
+    p->cost = (uint16_t)group_min(cost, COST_MOST);
+    p->misses = (uint16_t)group_min(b->cold.misses, LIMIT_COLD_MISSES);
+    if (host->fetch(host->context, token, index > 0) == 0)
+        set_state(ps, p, PROBE_READING);
+    else if (index == 0)
+        p->cost = COST_MOST;
+}
+
+/* The oldest request. */
+
+enum group_cold_turn group_cold_begin(struct group_batch *b, struct group_session *session,
+                                      uint8_t flags)
+{
+    const struct group_probe *p = oldest_probe(session);
+
+    if (p != NULL && (p->state == PROBE_READING || p->state == PROBE_ANSWERED))
+        return p->state == PROBE_READING ? GROUP_COLD_WAIT : GROUP_COLD_ANSWERED;
+    /* A watcher's step changes the index of waiters before it reads. A blocking command does so if it
+     * finds its keys absent, and a script may then do anything. */
+    b->cold =
+        (struct group_cold){.deferring = b->set->host.defer != NULL && !(flags & GROUP_WATCHES) &&
+                                         (p == NULL || p->cost < COST_MOST),
+                            .speculates = !(flags & (GROUP_BLOCKS | GROUP_SCRIPT)),
+                            .accesses_before = b->accesses,
+                            .reach = p != NULL ? &session->probes.reach : NULL};
+    return GROUP_COLD_EXECUTE;
+}
+
+bool group_cold_end(struct group_batch *b, struct group_session *session, size_t item_bytes)
+{
+    const struct group_set_host *host = &b->set->host;
+
+    b->cold.deferring = false;
+    if (b->cold.misses == 0)
+        return true;
+    if (b->suspended) {
+        int rc = host->resume(host->context, b->replica->group, true);
+
+        ASSERT(rc != GROUP_SUSPENDED);
+        b->suspended = b->hosted = false;
+    }
+    if (!GROUP_BUG(COLD_NOT_UNDONE))
+        group_execute_undo(b, true);
+    b->lead->reply.failed = false;
+    session->first--;
+    if (oldest_probe(session) != NULL || add_probe(session, item_bytes) != NULL)
+        fetch(b, session, 0);
+    else if (b->error == 0)
+        b->error = -ERR_NOMEM;
+    b->cold.misses = 0;
+    return false;
+}
+
+/* Later requests. */
+
+/* A script is not run ahead of its turn. But it names its keys (workers/script/script_runner.h). */
+static void probe_script(struct group_batch *b, struct slice request)
+{
+    struct buf arguments = {0};
+    struct data_txn txn;
+    uint64_t rules;
+    uint32_t argc;
+    int64_t keys;
+
+    if (!group_msg_take_number(&request, &rules) || request.len < 2 || rules > request.len - 2 ||
+        request.data[rules] != DATA_REQUEST_COMMAND)
+        return;
+    request = slice_of(request.data + rules + 2, request.len - rules - 2);
+    int rc = data_request_take_command(&request, &arguments, &argc);
+    const struct slice *argv = (const void *)buf_head(&arguments);
+
+    if (rc == 0 && argc > 3 && number_parse_int64(argv[2], &keys) && keys <= argc - 3) {
+        data_begin(&txn, &b->keyspace, &b->lead->effects);
+        for (int64_t i = 0; i < keys && txn.error == 0; i++)
+            data_watch_start(&txn, argv[3 + i]);
+        data_abort(&txn);
+    }
+    buf_free(&arguments);
+}
+
+/* A script that is stopped costs its interpreter. */
+bool group_cold_script_misses(struct group_batch *b, struct slice request)
+{
+    if (!b->cold.deferring || b->set->now_ms >= b->lead->wary_until_ms)
+        return false;
+    b->cold.speculates = true;
+    probe_script(b, request);
+    b->cold.speculates = false;
+    if (b->cold.misses == 0)
+        group_execute_undo(b, false);
+    return b->cold.misses > 0;
+}
+
+/* `early` has the replies of the requests just before this one, or is NULL. */
+static bool may_answer(uint8_t flags, const struct group_held *early)
+{
+    if (flags & (GROUP_WRITE | GROUP_KEEP | GROUP_SCRIPT | GROUP_BLOCKS))
+        return false;
+    return flags & GROUP_FIRST || (flags & GROUP_NEXT && early != NULL) ||
+           GROUP_BUG(EARLY_OVERTAKES);
+}
+
+/* Returns the EARLY message that has got the request's reply, or NULL. */
+static struct group_held *probe(struct group_batch *b, struct group_session *session, size_t index,
+                                struct group_item request, struct group_held *early)
+{
+    struct group_probes *ps = &session->probes;
+    struct group_lead *l = b->lead;
+    struct group_probe *p = probe_at(ps, index);
+    int rc = -ERR_AGAIN;
+
+    set_state(ps, p, PROBE_SEEN);
+    if (request.tag & GROUP_BLOCKS || request.bytes.len > PROBE_BYTES || p->cost >= COST_MOST)
+        return NULL;
+    b->cold = (struct group_cold){true, true, true, .accesses_before = b->accesses++};
+    group_execute_begin(b);
+    group_execute_limit(b, PROBE_SLICES);
+    if (request.tag & GROUP_SCRIPT)
+        probe_script(b, request.bytes);
+    else
+        rc = data_request_execute_with(&b->keyspace, &l->effects, request.bytes,
+                                       request.tag & GROUP_WRITE, &l->reply, NULL);
+    group_execute_limit(b, 0);
+    bool valid = rc == 0 && (b->cold.misses == 0 || GROUP_BUG(COLD_AS_ABSENT)) &&
+                 buf_len(&l->effects) == 0 && resp_len(&l->reply) <= EARLY_BYTES &&
+                 may_answer(request.tag, early);
+
+    if (!valid) {
+        group_execute_undo(b, false);
+        if (b->cold.misses > 0 && ps->reading < READING_MOST)
+            fetch(b, session, index);
+        else if (b->cold.misses > 0)
+            set_state(ps, p, PROBE_READY);
+    }
+    l->reply.failed = false;
+    b->cold = (struct group_cold){0};
+    if (!valid || (early == NULL && (early = group_execute_hold(b, session)) == NULL))
+        return NULL;
+    if (!early->early)
+        early->first = ps->first + index;
+    early->early = true;
+    b->woken_bytes += group_execute_add_reply(b, &early->replies).len;
+    set_state(ps, p, PROBE_ANSWERED);
+    return early;
+}
+
+static struct slice items_from(const struct group_session *session, size_t index)
+{
+    size_t offset = offset_of(&session->probes, index) - session->probes.origin;
+
+    ASSERT(offset <= buf_len(&session->items));
+    return slice_of(buf_head(&session->items) + offset, buf_len(&session->items) - offset);
+}
+
+bool group_cold_waits(struct group_session *session)
+{
+    const struct group_probe *oldest = oldest_probe(session);
+
+    return oldest != NULL && oldest->state == PROBE_READING;
+}
+
+void group_cold_probe(struct group_batch *b, struct group_session *session)
+{
+    struct group_probes *ps = &session->probes;
+    struct group_held *early = NULL;
+    struct group_item request;
+
+    if (!group_cold_waits(session))
+        return;
+    /* New requests go first, because some are reads that need not wait at all. */
+    for (struct slice rest = items_from(session, probe_count(ps));
+         rest.len > 0 && group_execute_has_room(b);) {
+        size_t before = rest.len;
+
+        ASSERT(group_msg_take_item(&rest, &request));
+        if (add_probe(session, before - rest.len) == NULL) {
+            b->error = -ERR_NOMEM;
+            return;
+        }
+        early = probe(b, session, probe_count(ps) - 1, request, early);
+    }
+    for (size_t i = 1; i < probe_count(ps) && ps->ready > 0 && ps->reading < READING_MOST &&
+                       group_execute_has_room(b);
+         i++) {
+        if (probe_at(ps, i)->state != PROBE_READY)
+            continue;
+        struct slice rest = items_from(session, i);
+
+        ASSERT(group_msg_take_item(&rest, &request));
+        probe(b, session, i, request, NULL);
+    }
+}
+
+bool group_cold_is_idle(struct group_session *session)
+{
+    const struct group_probes *ps = &session->probes;
+
+    return group_cold_waits(session) && probe_count(ps) == session->end - session->first &&
+           (ps->ready == 0 || ps->reading >= READING_MOST);
+}
+
+/* Background steps. One that misses is undone, so steps shrink while they miss. */
+
+uint32_t group_cold_begin_step(struct group_batch *b)
+{
+    struct group_cold_sweep *sweep = &b->lead->cold_sweep;
+
+    b->cold = (struct group_cold){.deferring =
+                                      b->set->host.defer != NULL && sweep->fetches < SWEEP_FETCHES,
+                                  .reach = &sweep->reach};
+    return LIMIT_DATA_STEP >> sweep->halvings;
+}
+
+void group_cold_end_step(struct group_batch *b)
+{
+    const struct group_set_host *host = &b->set->host;
+    struct group_cold_sweep *sweep = &b->lead->cold_sweep;
+
+    if (b->cold.misses == 0) {
+        sweep->halvings -= sweep->halvings > 0;
+        sweep->fetches = 0;
+    } else {
+        sweep->halvings += sweep->halvings < SWEEP_HALVINGS;
+        sweep->fetches++;
+        if (host->fetch(host->context, TOKEN_SWEEP | (uint64_t)b->replica->group << 56, false) != 0)
+            sweep->fetches = SWEEP_FETCHES;
+    }
+    b->cold = (struct group_cold){0};
+}
+
+/* The end of a fetch. */
+
+static void wake_request(struct group_lead *l, struct group_session *session, uint64_t token,
+                         bool failed)
+{
+    struct group_probes *ps = &session->probes;
+
+    if (oldest_probe(session) == NULL)
+        return;
+    size_t index = (token - ps->first) & TOKEN_NUMBER;
+
+    if (index >= probe_count(ps) || probe_at(ps, index)->state != PROBE_READING)
+        return;
+    set_state(ps, probe_at(ps, index), PROBE_READY);
+    if (failed)
+        probe_at(ps, index)->cost = COST_MOST;
+    group_lead_wait(l, session);
+}
+
+void group_set_fetched(struct group_set *s, uint64_t token, bool failed)
+{
+    uint32_t group = (uint32_t)((token & ~TOKEN_SWEEP) >> 56), stream = (uint32_t)(token >> 24);
+
+    ASSERT(group < LIMIT_DATABASES);
+    struct group_lead *l = s->replicas[group].lead;
+
+    if (l == NULL)
+        return;
+    group_replica_touch(&s->replicas[group]);
+    if (token & TOKEN_SWEEP) {
+        l->sweep_due_ms = 0;
+        if (failed)
+            l->cold_sweep.fetches = SWEEP_FETCHES;
+        return;
+    }
+    for (struct group_session *session = l->buckets[stream % GROUP_SESSION_BUCKETS];
+         session != NULL; session = session->next_in_bucket)
+        if ((uint32_t)session->stream == stream)
+            wake_request(l, session, token, failed);
+}

@@ -1,0 +1,92 @@
+/* Requests that wait for the disk, at the leader. For the files of this folder only.
+ *
+ * A request that needs a page that is not in memory is undone. It stays the oldest of its session while the
+ * host fetches the page, and is then executed again. So a stream's requests still take effect in order.
+ *
+ * Meanwhile the leader *probes* the session's later requests: it executes each and undoes it. That starts
+ * their fetches too. If a probe was a read that missed nothing, and its connection waits for no earlier
+ * request, its reply is valid, and leaves in an EARLY message. */
+#ifndef CLOCKWISE_CORE_GROUP_GROUP_COLD_H
+#define CLOCKWISE_CORE_GROUP_GROUP_COLD_H
+
+#include "base/buf.h"
+#include "core/linearizable/data/data_row.h"
+
+/* Flags beside enum group_request_flags, which a stream sets on plain reads. */
+#define GROUP_FIRST 64  /* every earlier request of its connection has its reply */
+#define GROUP_NEXT  128 /* the previous request of the stream is its connection's previous one */
+
+/* The first protocol version with them and with EARLY. */
+#define PROTOCOL_EARLY_READS 4
+
+struct group_batch;
+struct group_session;
+
+/* Read-ahead for a request that misses again and again. It grows while the missed row keys rise. */
+struct group_reach {
+    uint32_t pages;
+    struct data_row_key missed;
+};
+
+/* The execution in progress. */
+struct group_cold {
+    bool deferring;  /* a row read may return -ERR_COLD */
+    bool speculates; /* a key that is not in memory is taken for absent, to find further misses */
+    bool probing;
+    uint32_t misses; /* not 0: the result is void */
+    uint64_t accesses_before;
+    struct group_reach *reach; /* NULL: no read-ahead */
+};
+
+/* What the leader knows of a session's waiting requests. All zero at first. */
+struct group_probes {
+    struct buf all; /* of struct group_probe, from request `first` on */
+    uint64_t attempt, first;
+    uint32_t origin;  /* the offset of that request's item */
+    uint32_t reading; /* misses that are being fetched */
+    uint32_t ready;   /* requests to probe again */
+    struct group_reach reach;
+};
+
+/* The background steps. All zero at first. */
+struct group_cold_sweep {
+    uint8_t halvings; /* of the size of a step */
+    uint8_t fetches;  /* since a step has succeeded */
+    struct group_reach reach;
+};
+
+/* The reads of struct data_keyspace. */
+int group_cold_get(struct group_batch *b, struct slice key, struct slice *value);
+int group_cold_seek(struct group_batch *b, struct slice key, struct data_row *row);
+int group_cold_next(struct group_batch *b, struct data_row *row);
+
+enum group_cold_turn {
+    GROUP_COLD_EXECUTE,
+    GROUP_COLD_WAIT,    /* its pages are on their way */
+    GROUP_COLD_ANSWERED /* in an EARLY message */
+};
+
+/* Before the session's oldest request is executed. */
+enum group_cold_turn group_cold_begin(struct group_batch *b, struct group_session *session,
+                                      uint8_t flags);
+
+/* Are the keys that a script names not in memory? It is then not started. */
+bool group_cold_script_misses(struct group_batch *b, struct slice request);
+
+/* Afterwards. False: the request, whose item has this many bytes, was undone and is the oldest again. */
+bool group_cold_end(struct group_batch *b, struct group_session *session, size_t item_bytes);
+
+/* Are the pages of the session's oldest request on their way? */
+bool group_cold_waits(struct group_session *session);
+
+/* Probe the requests behind the oldest, if that one waits. */
+void group_cold_probe(struct group_batch *b, struct group_session *session);
+
+/* Does only the end of a fetch, or another request, give the session something to do? */
+bool group_cold_is_idle(struct group_session *session);
+
+/* Around a background step. The first returns how many keys or rows the step may take. */
+uint32_t group_cold_begin_step(struct group_batch *b);
+void group_cold_end_step(struct group_batch *b);
+
+#endif

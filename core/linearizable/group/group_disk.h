@@ -1,0 +1,70 @@
+/* The disk of one group's replica: its vote, its Raft log and its ordered rows. store/group/ implements
+ * this on files and LMDB, and the simulator in memory. No callback blocks or calls back.
+ *
+ * The rules for writes in core/linearizable/raft/raft_host.h hold. The log is the write-ahead log of the rows. */
+#ifndef CLOCKWISE_CORE_GROUP_GROUP_DISK_H
+#define CLOCKWISE_CORE_GROUP_GROUP_DISK_H
+
+#include "core/linearizable/data/data_keyspace.h"
+#include "core/linearizable/raft/raft.h"
+
+/* What the disk reports in each iteration of the event loop. */
+struct group_disk_news {
+    /* The newest mark passed to sync() whose writes are on disk. All zero before the first. */
+    struct raft_mark synced;
+    /* The replica should discard the log up to this applied entry, whose effects are flushed. All
+     * zero if it should not. The disk decides how much log to keep. */
+    struct raft_point discard;
+    bool damaged; /* a row or the rows' file is damaged; true until install() */
+    bool unfit;   /* the disk is nearly full, or a sync has stalled: another member should lead */
+    bool failed;  /* a write or sync has failed, or the log is damaged: close and open it again */
+};
+
+struct group_disk {
+    /* The storage callbacks of Raft. `send` is NULL. log.context is also the first argument of the
+     * callbacks below. The snapshot callbacks throttle themselves. */
+    struct raft_host log;
+
+    /* What was found on disk. The disk has already stored a new voter id if the replica may have lost
+     * a synced write. */
+    struct raft_stored stored;
+    /* The entries from stored.base.point.index + 1 to this index exist. */
+    uint64_t last_index;
+    bool had_keys; /* the rows, or entries that are not applied yet, may hold keys */
+
+    /* Describe a stored entry for raft_replay(). Only a configuration entry has data. Valid for the
+     * indexes above, until the first write or turn(). It reads only memory. */
+    void (*describe)(void *context, uint64_t index, struct raft_entry *out);
+
+    /* Is there room for an entry with this many bytes of data? After 0, an append of at most this size
+     * succeeds if it is the next write. `frees`: the entry mostly deletes, and may use the reserve.
+     * -ERR_DISKFULL, or -ERR_NOMEM. append() itself always may use the reserve. */
+    int (*admits)(void *context, size_t bytes, bool frees);
+
+    /* Start to sync all writes so far. turn() reports the mark when that is done. */
+    void (*sync)(void *context, struct raft_mark mark);
+
+    /* Apply the next committed entry, of any kind, to the rows. The data of a RAFT_ENTRY_DATA are described
+     * in core/linearizable/group/group_part.h, and may be what entry_at() has just returned. A part is passed only if
+     * its whole batch is committed. Until the last one, no flush or snapshot may show the earlier ones.
+     *   -ERR_AGAIN   nothing was applied: the memory table is full until a flush ends
+     *   -ERR_FORMAT  nothing was applied: the effects are malformed */
+    int (*apply)(void *context, const struct raft_entry *entry);
+
+    /* The applied rows, with the meanings of core/linearizable/data/data_keyspace.h. A returned slice, and the cursor,
+     * are valid until the next callback of this disk. -ERR_COLD: see `defer` in group_set.h. */
+    int (*get)(void *context, struct slice key, struct slice *value);
+    int (*seek)(void *context, struct slice key, struct data_row *row);
+    int (*next)(void *context, struct data_row *row);
+
+    /* The replica has found rows that contradict each other. Treat it like a wrong checksum. */
+    void (*mark_damaged)(void *context);
+
+    /* Collect the results of background work and start more. `log_needed` is raft_log_needed().
+     * Without `receiving`, staged snapshot pieces may be deleted. It is called often, and must be cheap.
+     * Whenever background work ends that a callback has answered -ERR_AGAIN for, or that changes the
+     * news, the host calls group_set_wake(). */
+    void (*turn)(void *context, uint64_t log_needed, bool receiving, struct group_disk_news *news);
+};
+
+#endif

@@ -1,0 +1,392 @@
+/* A leader's sessions, which put each stream's requests in order, and the replies that it holds until
+ * Raft has settled their tickets. All of it ends with the term. */
+#include "core/linearizable/group/group_impl.h"
+
+#include <stdlib.h>
+
+/* A correct stream never has more bytes of requests without a reply. */
+#define SESSION_BYTES (LIMIT_GROUP_WINDOW + LIMIT_GROUP_REQUEST + 16)
+
+/* What a message for subscribers counts toward a slice, besides its bytes. */
+#define MESSAGE_WORK 128
+
+#define FOR_SESSIONS(l, session)                                                                   \
+    for (uint32_t bucket = 0; bucket < GROUP_SESSION_BUCKETS; bucket++)                            \
+        for (struct group_session *session = (l)->buckets[bucket]; session != NULL;                \
+             session = session->next_in_bucket)
+
+static void send_refusal(struct group_replica *r, struct group_peer to, uint64_t stream,
+                         uint64_t attempt, bool gap)
+{
+    group_link_send(
+        r->set, to, r->group,
+        &(struct group_msg){GROUP_MSG_REFUSED,
+                            .u.REFUSED = {.stream = stream, .attempt = attempt, .gap = gap}});
+}
+
+static void refuse(struct group_replica *r, struct group_session *session, bool gap)
+{
+    session->broken = true;
+    session->first = session->end;
+    buf_free(&session->items);
+    group_block_drop(r->lead, session);
+    send_refusal(r, session->peer, session->stream, session->attempt, gap);
+}
+
+void group_lead_refuse(struct group_replica *r, const struct group_peer *peer)
+{
+    FOR_SESSIONS (r->lead, session)
+        if (!session->broken && (peer == NULL || group_peer_equal(*peer, session->peer)))
+            refuse(r, session, false);
+}
+
+void group_lead_refuse_silent(struct group_replica *r)
+{
+    const struct group_set *s = r->set;
+
+    if (r->lead->waiters.links == 0 || s->now_ms < r->lead->silence_due_ms)
+        return;
+    r->lead->silence_due_ms = s->now_ms + group_retry_ms(s);
+    FOR_SESSIONS (r->lead, session)
+        if (session->waiter_count > 0 &&
+            s->now_ms > session->used_ms + 2 * (uint64_t)s->options.election_ms +
+                            2 * (uint64_t)group_path_round_trip_ms(s, session->peer.member))
+            refuse(r, session, false);
+}
+
+void group_lead_drop_held(struct group_held *held)
+{
+    if (held->session != NULL)
+        held->session->held--;
+    buf_free(&held->replies);
+    free(held);
+}
+
+static void free_session(struct group_lead *l, struct group_session **link)
+{
+    struct group_session *session = *link;
+
+    ASSERT(session->held == 0);
+    *link = session->next_in_bucket;
+    l->sessions--;
+    group_block_drop(l, session);
+    buf_free(&session->items);
+    buf_free(&session->probes.all);
+    free(session);
+}
+
+void group_lead_end(struct group_replica *r, bool tell)
+{
+    struct group_lead *l = r->lead;
+
+    group_execute_end(r);
+    if (tell)
+        group_lead_refuse(r, NULL);
+    for (struct group_held *held = l->first_held, *next; held != NULL; held = next) {
+        next = held->next;
+        group_lead_drop_held(held);
+    }
+    for (uint32_t bucket = 0; bucket < GROUP_SESSION_BUCKETS; bucket++)
+        while (l->buckets[bucket] != NULL)
+            free_session(l, &l->buckets[bucket]);
+    group_waiters_free(&l->waiters);
+    if (tell && l->serving)
+        r->set->host.event(r->set->host.context, r->group, GROUP_EVENT_STEPS_DOWN);
+    if (!GROUP_BUG(SPECULATION_KEPT) || !tell)
+        group_rows_step_down(&r->rows);
+    free(l);
+    r->lead = NULL;
+}
+
+void group_lead_follow_role(struct group_replica *r)
+{
+    uint64_t term = raft_leading_term(r->raft);
+
+    if (r->lead != NULL && r->lead->term != term)
+        group_lead_end(r, true);
+    /* Without memory it serves nothing, and tries again in its next turn. */
+    if (r->lead != NULL || term == 0 || (r->lead = calloc(1, sizeof *r->lead)) == NULL)
+        return;
+    struct raft_status status;
+
+    raft_status(r->raft, &status);
+    r->lead->era = status.vote.era;
+    r->lead->term = term;
+    resp_init(&r->lead->reply);
+    r->lead->config_index = raft_members(r->raft)->index;
+    r->lead->elected_ms = r->set->now_ms;
+    r->lead->latest_time_ms = GROUP_NEVER;
+    group_time_update(r);
+    /* The clocks then arrive before the first entry of the term is committed. */
+    if (!r->lead->time_agreed)
+        r->set->ping_due_ms = 0;
+    group_replica_touch(r);
+}
+
+bool group_lead_serves(const struct group_replica *r)
+{
+    return r->lead != NULL && r->lead->serving && r->lead->term == raft_leading_term(r->raft) &&
+           !r->damaged && r->founding == r->set->founding;
+}
+
+void group_lead_on_find(struct group_replica *r, struct group_peer from)
+{
+    if (group_lead_serves(r))
+        group_link_send(r->set, from, r->group,
+                        &(struct group_msg){GROUP_MSG_LEADER, .u.LEADER = {.era = r->lead->era,
+                                                                           .term = r->lead->term}});
+}
+
+/* A worker that waits for the leader asks every node, so it has a link. Connecting to all others would hold up the
+ * new leader. But every worker names the leader of database 0 in its slot map. */
+static bool wants_announcement(const struct group_replica *r, uint16_t member, uint16_t worker)
+{
+    const struct group_set_host *host = &r->set->host;
+
+    return r->group == 0 || host->connected == NULL ||
+           host->connected(host->context, member, worker);
+}
+
+void group_lead_announce(struct group_replica *r)
+{
+    struct group_set *s = r->set;
+
+    r->lead->serving = true;
+    /* The waiters of all streams get a moment to resume, so that the oldest is served first. */
+    r->lead->wake_ms = s->now_ms + group_retry_ms(s) + group_path_farthest_ms(s);
+    s->host.event(s->host.context, r->group, GROUP_EVENT_LEADS);
+    for (uint16_t member = 0; member < s->view->member_count; member++)
+        for (uint16_t w = 0; group_link_present(s, member) && w < s->view->members[member].workers;
+             w++)
+            if (wants_announcement(r, member, w))
+                group_lead_on_find(r, (struct group_peer){member, w});
+}
+
+static struct group_session **session_link(struct group_lead *l, uint64_t stream)
+{
+    struct group_session **link = &l->buckets[stream % GROUP_SESSION_BUCKETS];
+
+    while (*link != NULL && (*link)->stream != stream)
+        link = &(*link)->next_in_bucket;
+    return link;
+}
+
+static bool forget_idle_session(struct group_lead *l)
+{
+    const struct group_session *oldest = NULL;
+
+    FOR_SESSIONS (l, session)
+        if (!session->waiting && session->held == 0 &&
+            (oldest == NULL || session->used_ms < oldest->used_ms))
+            oldest = session;
+    if (oldest != NULL)
+        free_session(l, session_link(l, oldest->stream));
+    return oldest != NULL;
+}
+
+/* NULL if there is no room. */
+static struct group_session *session_of(struct group_lead *l, uint64_t stream)
+{
+    struct group_session *session = *session_link(l, stream);
+
+    if (session != NULL)
+        return session;
+    if (l->sessions == LIMIT_GROUP_STREAMS && !forget_idle_session(l))
+        return NULL;
+    if ((session = calloc(1, sizeof *session)) == NULL)
+        return NULL;
+    session->stream = stream;
+    l->sessions++;
+    return *session_link(l, stream) = session;
+}
+
+void group_lead_wait(struct group_lead *l, struct group_session *session)
+{
+    if (session->waiting || session->first == session->end ||
+        session->produced >= session->received + LIMIT_GROUP_WINDOW || group_cold_is_idle(session))
+        return;
+    session->waiting = true;
+    session->next_waiting = NULL;
+    *(l->first_waiting != NULL ? &l->last_waiting->next_waiting : &l->first_waiting) = session;
+    l->last_waiting = session;
+}
+
+static void start_attempt(struct group_lead *l, struct group_session *session,
+                          struct group_peer from, const struct group_msg_FORWARD *m)
+{
+    session->broken = false;
+    session->peer = from;
+    session->attempt = m->attempt;
+    session->repeated = m->repeated;
+    session->first_term = m->first_term;
+    session->floor = session->released = session->first = session->end = m->floor;
+    session->produced = session->received = session->woken = 0;
+    group_block_drop(l, session);
+    session->cursor = (struct group_tags_cursor){0};
+    buf_clear(&session->items);
+}
+
+/* Requests that the stream has given up are not executed any more. */
+static void raise_floor(struct group_session *session, uint64_t floor)
+{
+    struct slice rest = group_bytes(&session->items);
+    struct group_item item;
+
+    session->floor = group_max(session->floor, floor);
+    while (session->first < floor && group_msg_take_item(&rest, &item))
+        session->first++;
+    buf_consume(&session->items, buf_len(&session->items) - rest.len);
+    session->first = group_max(session->first, floor);
+    session->end = group_max(session->end, floor);
+}
+
+/* The number of requests in a message, or -1 if no correct stream sends it. */
+static int64_t count_requests(const struct group_msg_FORWARD *m)
+{
+    struct slice rest = m->requests;
+    struct group_item item;
+    uint64_t count = 0;
+
+    while (group_msg_take_item(&rest, &item) && item.bytes.len > 0 &&
+           item.bytes.len <= LIMIT_GROUP_REQUEST)
+        count++;
+    bool valid = rest.len == 0 && m->attempt > 0 && m->floor > 0 && m->floor <= m->first &&
+                 m->first < RAFT_NUMBER_LIMIT && m->received < RAFT_NUMBER_LIMIT &&
+                 m->first - m->floor + count <= LIMIT_GROUP_PENDING;
+
+    return valid ? (int64_t)count : -1;
+}
+
+static void send_answer(struct group_replica *r, const struct group_session *session,
+                        uint64_t first, struct slice replies)
+{
+    group_link_send(r->set, session->peer, r->group,
+                    &(struct group_msg){GROUP_MSG_ANSWER, .u.ANSWER = {.stream = session->stream,
+                                                                       .attempt = session->attempt,
+                                                                       .first = first,
+                                                                       .replies = replies,
+                                                                       .woken = session->woken}});
+}
+
+void group_lead_send_outcome(struct group_replica *r, struct group_session *session,
+                             uint64_t waiter, struct slice outcome)
+{
+    group_link_send(r->set, session->peer, r->group,
+                    &(struct group_msg){GROUP_MSG_WOKEN, .u.WOKEN = {.stream = session->stream,
+                                                                     .attempt = session->attempt,
+                                                                     .count = ++session->woken,
+                                                                     .waiter = waiter,
+                                                                     .outcome = outcome}});
+}
+
+void group_lead_send_woken(struct group_replica *r, const struct group_held *held)
+{
+    struct slice rest = group_bytes(&held->replies);
+    struct group_item outcome;
+
+    ASSERT(group_msg_take_item(&rest, &outcome));
+    group_lead_send_outcome(r, held->session, held->waiter, outcome.bytes);
+}
+
+int group_lead_on_forward(struct group_replica *r, struct group_peer from,
+                          const struct group_msg_FORWARD *m)
+{
+    int64_t count = count_requests(m);
+    struct group_session *session = NULL;
+
+    if (count < 0)
+        return -ERR_FORMAT;
+    /* A request that was sent to an earlier term may have been given up, and overtaken since. */
+    if (group_lead_serves(r) && m->era == r->lead->era &&
+        (m->term == r->lead->term || GROUP_BUG(OLD_FORWARD)))
+        session = session_of(r->lead, m->stream);
+    /* An attempt that has had answers is new only if its session was forgotten, with its waiters. */
+    if (session != NULL && m->attempt > session->attempt) {
+        start_attempt(r->lead, session, from, m);
+        session->broken = m->received > 0;
+    }
+    if (session == NULL || session->broken || m->attempt < session->attempt) {
+        send_refusal(r, from, m->stream, m->attempt, false);
+        return 0;
+    }
+    session->peer = from; /* a new ring may number the members differently */
+    session->used_ms = r->set->now_ms;
+    session->received = group_max(session->received, m->received);
+    raise_floor(session, GROUP_BUG(GAP_ACCEPTED) && m->first > session->end ? m->first : m->floor);
+    if (m->first > session->end) {
+        refuse(r, session, true);
+    } else if (count == 0) {
+        send_answer(r, session, session->released, slice_of(NULL, 0));
+        group_watch_report(r, session);
+    } else if (m->first == session->end) {
+        if (buf_len(&session->items) + m->requests.len > SESSION_BYTES)
+            return -ERR_FORMAT;
+        if (buf_append(&session->items, m->requests.data, m->requests.len) == 0)
+            session->end += (uint64_t)count;
+        else
+            refuse(r, session, false);
+    }
+    group_lead_wait(r->lead, session);
+    group_replica_touch(r);
+    return 0;
+}
+
+static void send_early(struct group_replica *r, const struct group_held *held)
+{
+    group_link_send(
+        r->set, held->session->peer, r->group,
+        &(struct group_msg){GROUP_MSG_EARLY, .u.EARLY = {.stream = held->session->stream,
+                                                         .attempt = held->attempt,
+                                                         .first = held->first,
+                                                         .replies = group_bytes(&held->replies)}});
+}
+
+/* Emit and drop messages until *work reaches a slice. */
+static void emit_messages(struct group_replica *r, struct buf *messages, size_t *work)
+{
+    struct slice rest = group_bytes(messages);
+    struct group_item subject, body;
+
+    while (rest.len > 0 && *work < r->set->options.slice_bytes) {
+        ASSERT(group_msg_take_item(&rest, &subject) && group_msg_take_item(&rest, &body));
+        r->set->host.emit(r->set->host.context, r->group, subject.tag, subject.bytes, body.bytes);
+        *work += MESSAGE_WORK + subject.bytes.len + body.bytes.len;
+    }
+    buf_consume(messages, buf_len(messages) - rest.len);
+}
+
+bool group_lead_release(struct group_replica *r)
+{
+    struct group_lead *l = r->lead;
+    size_t work = 0;
+
+    for (struct group_held *held; (held = l->first_held) != NULL;) {
+        struct group_session *session = held->session;
+        bool current = session != NULL && held->attempt == session->attempt && !session->broken;
+
+        if (raft_ticket_state(r->raft, &held->ticket) != 0)
+            return false;
+        if (work >= r->set->options.slice_bytes)
+            return true;
+        if (session == NULL) {
+            emit_messages(r, &held->replies, &work);
+            if (buf_len(&held->replies) > 0)
+                return true;
+        } else if (current && held->piece_total > 0) {
+            group_piece_send(r, held);
+            work += buf_len(&held->replies);
+        } else if (current && held->waiter != 0) {
+            group_lead_send_woken(r, held);
+        } else if (current && held->early) {
+            send_early(r, held);
+        } else if (current) {
+            session->released = held->end;
+            send_answer(r, session, held->first, group_bytes(&held->replies));
+            group_watch_report(r, session);
+        }
+        l->first_held = held->next;
+        l->progress = group_max(l->progress, held->quiet_revision);
+        group_lead_drop_held(held);
+    }
+    return false;
+}

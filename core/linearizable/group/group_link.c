@@ -1,0 +1,181 @@
+/* How a group set reaches other workers and itself, and the pings that carry its leaders' claims. A candidate pings
+ * too, which measures the round trips that its election needs. */
+#include "core/linearizable/group/group_impl.h"
+
+#include "core/protocol.h"
+
+/* Nodes outside a group get its claim with every so many pings. It lets a removed replica leave. */
+#define OUTSIDER_PINGS 10
+
+bool group_link_present(const struct group_set *s, uint16_t member)
+{
+    const struct member *m = &s->view->members[member];
+
+    return m->workers > 0 && (m->state != MEMBER_LEFT || m->lingers || member == s->view->self);
+}
+
+struct group_peer group_link_owner(const struct group_set *s, uint16_t member, uint32_t group)
+{
+    return (struct group_peer){member, group_worker_of(group, s->view->members[member].workers)};
+}
+
+static void send_payload(struct group_set *s, struct group_peer to)
+{
+    ASSERT(buf_len(&s->out) <= LIMIT_GROUP_MESSAGE);
+    if (buf_len(&s->out) > 0 && to.member < s->view->member_count)
+        s->host.send(s->host.context, to.member, to.worker, group_bytes(&s->out));
+    group_buffer_reset(&s->out);
+}
+
+/* Without memory a message is lost, which every protocol here survives. */
+void group_link_send(struct group_set *s, struct group_peer to, uint32_t group, struct group_msg *m)
+{
+    m->u.FIND.founding = s->founding;
+    m->u.FIND.group = group;
+    if (group_peer_equal(to, (struct group_peer){s->view->self, s->options.worker})) {
+        (void)group_msg_encode(&s->to_self, m);
+        return;
+    }
+    (void)group_msg_encode(&s->out, m);
+    send_payload(s, to);
+}
+
+void group_link_send_raft(void *replica, const struct node_id *to, const struct raft_msg *m)
+{
+    struct group_replica *r = replica;
+    struct group_set *s = r->set;
+    uint16_t member = ring_find(s->view, to);
+
+    if (member == RING_NO_OWNER || member == s->view->self)
+        return;
+    (void)group_msg_encode_raft(&s->out, m);
+    send_payload(s, group_link_owner(s, member, r->group));
+}
+
+static bool concerns(const struct group_replica *r, const struct node_id *node)
+{
+    for (uint32_t i = 0; i < r->wanted_count; i++)
+        if (node_id_equal(&r->wanted[i], node))
+            return true;
+    return raft_config_find(raft_members(r->raft), node) != NULL;
+}
+
+static bool measures(const struct group_set *s, uint16_t member)
+{
+    return s->view->members[member].protocol >= PROTOCOL_GROUP_TIME &&
+           s->view->members[s->view->self].protocol >= PROTOCOL_GROUP_TIME;
+}
+
+static void send_ping(struct group_set *s, struct group_peer to, uint32_t untimed)
+{
+    const struct group_path *path = group_path_answered(s, to.member);
+    struct group_msg m = {.kind = GROUP_MSG_PING};
+
+    if (measures(s, to.member))
+        m = (struct group_msg){GROUP_MSG_TIMED_PING,
+                               .u.TIMED_PING = {.sent_ms = group_clock_ms(s), .untimed = untimed}};
+    if (measures(s, to.member) && path != NULL && path->has_clock)
+        m.u.TIMED_PING.round_trip_ms =
+            (uint32_t)group_min(path->answered_ms - path->asked_ms + 1, UINT32_MAX);
+    group_link_send(s, to, 0, &m);
+}
+
+void group_link_on_ping(struct group_set *s, struct group_peer from, const struct group_msg *m)
+{
+    const struct group_msg_TIMED_PING *ping = &m->u.TIMED_PING;
+    uint32_t running = 0;
+
+    for (uint32_t g = 0; g < LIMIT_DATABASES; g++)
+        running |= (uint32_t)(s->replicas[g].life == LIFE_RUNNING) << g;
+    if (m->kind == GROUP_MSG_PING) {
+        group_link_send(s, from, 0, &(struct group_msg){GROUP_MSG_PONG, .u.PONG.running = running});
+        return;
+    }
+    if (from.member == s->view->self)
+        return;
+    if (ping->round_trip_ms > 0)
+        group_path_add_round_trip(s, from.member, ping->round_trip_ms - 1);
+    for (uint32_t g = 0; g < LIMIT_DATABASES; g++)
+        if ((ping->untimed & running) >> g & 1)
+            group_time_encode(&s->replicas[g]);
+    /* The turn may have begun before the ping was sent. */
+    uint64_t wall_ms = s->wall_ms + (group_max(group_clock_ms(s), s->now_ms) - s->now_ms);
+
+    group_link_send(
+        s, from, 0,
+        &(struct group_msg){
+            GROUP_MSG_TIMED_PONG,
+            .u.TIMED_PONG = {.running = running, .sent_ms = ping->sent_ms, .wall_ms = wall_ms}});
+}
+
+/* One payload for each of the member's workers: the claims of all groups in `groups`, and a ping. */
+static void ping_member(struct group_set *s, uint16_t member, uint32_t groups)
+{
+    struct raft_msg claim;
+
+    while (groups != 0) {
+        struct group_peer to = group_link_owner(s, member, (uint32_t)__builtin_ctz(groups));
+        uint32_t untimed = 0;
+
+        for (uint32_t g = 0; g < LIMIT_DATABASES; g++) {
+            struct group_replica *r = &s->replicas[g];
+
+            if (!(groups >> g & 1) || group_link_owner(s, member, g).worker != to.worker)
+                continue;
+            groups &= ~(1u << g);
+            untimed |= (uint32_t)!r->has_time << g;
+            if (!raft_claim(r->raft, &s->view->members[member].id, &claim))
+                continue;
+            (void)group_msg_encode_raft(&s->out, &claim);
+            if (claim.u.CLAIM.to != 0 && measures(s, member))
+                group_time_encode(r);
+        }
+        send_ping(s, to, untimed);
+    }
+}
+
+static uint64_t ping_at(struct group_set *s, uint64_t now_ms)
+{
+    uint32_t led = 0, standing = 0;
+
+    for (uint32_t g = 0; g < LIMIT_DATABASES; g++) {
+        const struct group_replica *r = &s->replicas[g];
+
+        led |= (uint32_t)(r->lead != NULL) << g;
+        standing |= (uint32_t)(r->life == LIFE_RUNNING && raft_is_standing(r->raft)) << g;
+    }
+    if ((led | standing) == 0 || s->view->member_count == 1)
+        return GROUP_NEVER;
+    if (now_ms < s->ping_due_ms)
+        return s->ping_due_ms;
+    bool outsiders = s->pings++ % OUTSIDER_PINGS == 0;
+
+    for (uint16_t member = 0; member < s->view->member_count; member++) {
+        uint32_t groups = 0;
+
+        if (member == s->view->self || !group_link_present(s, member))
+            continue;
+        for (uint32_t g = 0; g < LIMIT_DATABASES; g++)
+            if ((led | standing) >> g & 1 &&
+                ((outsiders && led >> g & 1) ||
+                 concerns(&s->replicas[g], &s->view->members[member].id)))
+                groups |= 1u << g;
+        ping_member(s, member, groups);
+    }
+    return s->ping_due_ms = now_ms + group_retry_ms(s);
+}
+
+uint64_t group_link_ping(struct group_set *s)
+{
+    return ping_at(s, s->now_ms);
+}
+
+void group_link_keep_alive(struct group_set *s)
+{
+    uint64_t pings = s->pings;
+
+    if (s->host.now_ms != NULL)
+        ping_at(s, s->host.now_ms(s->host.context));
+    if (s->pings != pings)
+        s->host.flush(s->host.context);
+}

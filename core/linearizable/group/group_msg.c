@@ -1,0 +1,199 @@
+/* The codec of group_msg.h, driven by the two lists of messages. */
+#include "core/linearizable/group/group_msg.h"
+
+#include "base/check.h"
+#include "base/err.h"
+#include "base/varint.h"
+
+enum field_type { FIELD_U8, FIELD_U32, FIELD_U64, FIELD_BYTES };
+
+struct field {
+    enum field_type type;
+    void *at;
+};
+
+#define FIELDS_MAX 20
+
+/* Each function lists the fields of *m and returns their count, or 0 for an unknown kind. */
+
+static unsigned group_fields(struct group_msg *m, struct field *f)
+{
+    unsigned n = 0;
+
+    switch (m->kind) {
+#define MESSAGE(name, number, text)                                                                \
+    case GROUP_MSG_##name: {                                                                       \
+        struct group_msg_##name *one = &m->u.name;
+#include "core/linearizable/group/group_msg_fields.def"
+
+#include "core/linearizable/group/group_msg.def"
+    }
+    return n;
+}
+
+static unsigned raft_fields(struct raft_msg *m, struct field *f)
+{
+    unsigned n = 0;
+
+    switch (m->kind) {
+#define MESSAGE(name, number, text)                                                                \
+    case RAFT_MSG_##name: {                                                                        \
+        struct raft_msg_##name *one = &m->u.name;
+#include "core/linearizable/group/group_msg_fields.def"
+
+#include "core/linearizable/raft/raft_msg.def"
+    }
+    return n;
+}
+
+static uint64_t number_of(const struct field *f)
+{
+    switch (f->type) {
+    case FIELD_U8:
+        return *(const uint8_t *)f->at;
+    case FIELD_U32:
+        return *(const uint32_t *)f->at;
+    case FIELD_U64:
+        return *(const uint64_t *)f->at;
+    default:
+        return ((const struct slice *)f->at)->len;
+    }
+}
+
+static int encode(struct buf *out, uint8_t kind, const struct field *fields, unsigned count)
+{
+    size_t room = 2 + (size_t)count * VARINT_MAX;
+
+    ASSERT(count > 0 && count <= FIELDS_MAX);
+    for (unsigned i = 0; i < count; i++)
+        room += fields[i].type == FIELD_BYTES ? number_of(&fields[i]) : 0;
+    uint8_t *start = buf_reserve(out, room), *p = start;
+
+    if (start == NULL)
+        return -ERR_NOMEM;
+    *p++ = kind;
+    *p++ = (uint8_t)count;
+    for (unsigned i = 0; i < count; i++) {
+        uint64_t number = number_of(&fields[i]);
+
+        p = varint_store(p, number);
+        if (fields[i].type == FIELD_BYTES && number > 0) {
+            memcpy(p, ((const struct slice *)fields[i].at)->data, number);
+            p += number;
+        }
+    }
+    buf_filled(out, (size_t)(p - start));
+    return 0;
+}
+
+int group_msg_encode(struct buf *out, const struct group_msg *m)
+{
+    struct field fields[FIELDS_MAX];
+    struct group_msg copy = *m;
+
+    return encode(out, (uint8_t)m->kind, fields, group_fields(&copy, fields));
+}
+
+int group_msg_encode_raft(struct buf *out, const struct raft_msg *m)
+{
+    struct field fields[FIELDS_MAX];
+    struct raft_msg copy = *m;
+
+    return encode(out, (uint8_t)m->kind, fields, raft_fields(&copy, fields));
+}
+
+static void skip(struct slice *rest, size_t len)
+{
+    *rest = slice_of(rest->data + len, rest->len - len);
+}
+
+bool group_msg_take_number(struct slice *rest, uint64_t *number)
+{
+    const uint8_t *after =
+        rest->len > 0 ? varint_load(rest->data, rest->data + rest->len, number) : NULL;
+
+    if (after != NULL)
+        skip(rest, (size_t)(after - rest->data));
+    return after != NULL;
+}
+
+static bool take_field(struct slice *rest, const struct field *f)
+{
+    uint64_t number;
+
+    if (!group_msg_take_number(rest, &number))
+        return false;
+    switch (f->type) {
+    case FIELD_U8:
+        *(uint8_t *)f->at = (uint8_t)number;
+        return number <= UINT8_MAX;
+    case FIELD_U32:
+        *(uint32_t *)f->at = (uint32_t)number;
+        return number <= UINT32_MAX;
+    case FIELD_U64:
+        *(uint64_t *)f->at = number;
+        return true;
+    default:
+        if (number > rest->len)
+            return false;
+        *(struct slice *)f->at = slice_of(rest->data, number);
+        skip(rest, number);
+        return true;
+    }
+}
+
+static int decode(struct slice *rest, const struct field *fields, unsigned known)
+{
+    if (known == 0 || rest->len < 2 || rest->data[1] > known)
+        return -ERR_FORMAT;
+    unsigned count = rest->data[1];
+
+    skip(rest, 2);
+    for (unsigned i = 0; i < count; i++)
+        if (!take_field(rest, &fields[i]))
+            return -ERR_FORMAT;
+    return 0;
+}
+
+int group_msg_decode(struct slice *rest, struct group_msg *m)
+{
+    struct field fields[FIELDS_MAX];
+
+    memset(m, 0, sizeof *m);
+    m->kind = rest->len > 0 ? rest->data[0] : 0;
+    return decode(rest, fields, group_fields(m, fields));
+}
+
+int group_msg_decode_raft(struct slice *rest, struct raft_msg *m)
+{
+    struct field fields[FIELDS_MAX];
+
+    memset(m, 0, sizeof *m);
+    m->kind = rest->len > 0 ? rest->data[0] : 0;
+    return decode(rest, fields, raft_fields(m, fields));
+}
+
+uint8_t *group_msg_add_item(struct buf *out, uint8_t tag, size_t len)
+{
+    size_t size = 1 + varint_size(len) + len;
+    uint8_t *p = buf_reserve(out, size);
+
+    if (p == NULL)
+        return NULL;
+    buf_filled(out, size);
+    *p = tag;
+    return varint_store(p + 1, len);
+}
+
+bool group_msg_take_item(struct slice *rest, struct group_item *item)
+{
+    if (rest->len == 0)
+        return false;
+    struct slice after = slice_of(rest->data + 1, rest->len - 1);
+
+    if (!take_field(&after, &(struct field){FIELD_BYTES, &item->bytes}))
+        return false;
+    item->tag = rest->data[0];
+    *rest = after;
+    return true;
+}

@@ -1,0 +1,39 @@
+/* The data of a RAFT_ENTRY_DATA. This is a format on disk and on the wire. Pure.
+ *
+ * A batch is normally one entry, whose data are its effects (core/linearizable/data/data_effects.h). From
+ * PROTOCOL_PARTS on, a large batch is logged in several entries, so that no replica copies, sends or
+ * applies all of it at once:
+ *
+ *   part   0x80 (first), 0x81 (middle) or 0x82 (last), then effects
+ *
+ * Only configuration entries may lie between the parts of a batch. Any other entry before the last part
+ * aborts the batch, and then none of its parts has an effect. */
+#ifndef CLOCKWISE_CORE_GROUP_GROUP_PART_H
+#define CLOCKWISE_CORE_GROUP_GROUP_PART_H
+
+#include "core/linearizable/raft/raft_format.h"
+
+enum group_part { GROUP_PART_NONE, GROUP_PART_FIRST = 0x80, GROUP_PART_MIDDLE, GROUP_PART_LAST };
+
+static inline enum group_part group_part_of(const struct raft_entry *entry)
+{
+    uint8_t mark = entry->kind == RAFT_ENTRY_DATA && entry->data.len > 0 ? entry->data.data[0] : 0;
+
+    return mark >= GROUP_PART_FIRST && mark <= GROUP_PART_LAST ? mark : GROUP_PART_NONE;
+}
+
+/* Do more parts of the same batch follow? */
+static inline bool group_part_continues(const struct raft_entry *entry)
+{
+    return group_part_of(entry) == GROUP_PART_FIRST || group_part_of(entry) == GROUP_PART_MIDDLE;
+}
+
+/* The effects of any RAFT_ENTRY_DATA. */
+static inline struct slice group_part_effects(const struct raft_entry *entry)
+{
+    return group_part_of(entry) == GROUP_PART_NONE
+               ? entry->data
+               : slice_of(entry->data.data + 1, entry->data.len - 1);
+}
+
+#endif

@@ -1,0 +1,388 @@
+/* A replica's life, and its turn of the event loop in the order that core/linearizable/raft/raft.h prescribes. */
+#include "core/linearizable/group/group_impl.h"
+
+#include <stdlib.h>
+
+#define REOPEN_MS 1000
+#define ALONE_MS  1000
+
+#define BATCH_MAX   ((size_t)1 << 20)
+#define ENTRY_BYTES (2 * BATCH_MAX + LIMIT_DATA_EFFECTS + LIMIT_GROUP_LOGGED)
+
+_Static_assert(ENTRY_BYTES + BATCH_MAX + 1024 <= LIMIT_GROUP_MESSAGE, "an entry fits a message");
+
+/* Raft's scratch, for all replicas of the process. Only the pages that are used take memory. */
+static uint8_t scratch[BATCH_MAX + ENTRY_BYTES + RAFT_ENTRY_OVERHEAD];
+
+static void tell(struct group_replica *r, enum group_event event)
+{
+    r->set->host.event(r->set->host.context, r->group, event);
+}
+
+static bool is_owned(const struct group_replica *r)
+{
+    const struct group_set *s = r->set;
+
+    return s->founding != 0 && group_exists(&s->view->groups, r->group) &&
+           group_link_owner(s, s->view->self, r->group).worker == s->options.worker;
+}
+
+/* Does a node that has left the ring wait for this group, so that it can exit? */
+static bool keeps_leaver(const struct ring_view *view, const struct raft_config *config)
+{
+    for (uint32_t i = 0; i < config->count; i++) {
+        uint16_t member = ring_find(view, &config->members[i].node);
+
+        if (member != RING_NO_OWNER && view->members[member].lingers)
+            return true;
+    }
+    return false;
+}
+
+/* The ring completes a change without a new owner that is down, and so does the group: it releases the node that has
+ * left if a majority of the wanted nodes remains. The missing node is added when it returns. */
+static void want_members(struct group_replica *r)
+{
+    const struct ring_view *view = r->set->view;
+    const struct raft_config *config = raft_members(r->raft);
+    struct node_id present[LIMIT_REPLICAS];
+    uint32_t count = 0;
+
+    for (uint32_t i = 0; i < r->wanted_count; i++) {
+        const struct raft_member *m = raft_config_find(config, &r->wanted[i]);
+
+        if ((m != NULL && !m->learner) ||
+            view->members[ring_find(view, &r->wanted[i])].state != MEMBER_FAULTY)
+            present[count++] = r->wanted[i];
+    }
+    bool skips = count > r->wanted_count / 2 && keeps_leaver(view, config);
+
+    /* A ring that names a node twice changes no membership. */
+    if (raft_want(r->raft, skips ? present : r->wanted, skips ? count : r->wanted_count) != 0)
+        (void)raft_want(r->raft, NULL, 0);
+}
+
+void group_replica_place(struct group_replica *r, const struct ring_index *index)
+{
+    const struct ring_view *view = r->set->view;
+    uint16_t members[LIMIT_REPLICAS];
+
+    r->wanted_count = group_place_leader_first(view, index, r->group, members);
+    r->wanted_here = false;
+    for (uint32_t i = 0; i < r->wanted_count; i++) {
+        r->wanted[i] = view->members[members[i]].id;
+        r->wanted_here |= members[i] == view->self;
+    }
+    if (r->life == LIFE_RUNNING)
+        want_members(r);
+    if (r->life != LIFE_BROKEN)
+        group_replica_touch(r);
+}
+
+void group_replica_free(struct group_replica *r)
+{
+    if (r->lead != NULL)
+        group_lead_end(r, false);
+    group_rows_free(&r->rows);
+    free(r->raft);
+    r->raft = NULL;
+    r->disk = NULL;
+}
+
+static void close_disk(struct group_replica *r, bool remove, enum group_life then)
+{
+    if (r->lead != NULL)
+        group_lead_end(r, true);
+    group_replica_free(r);
+    r->life = LIFE_CLOSING;
+    r->life_after_close = then;
+    r->due_ms = GROUP_NEVER;
+    r->set->host.close(r->set->host.context, r->group, remove);
+}
+
+static void rest(struct group_replica *r, enum group_life life)
+{
+    group_replica_touch(r);
+    r->life = life;
+    r->broken = life == LIFE_BROKEN;
+    if (r->broken)
+        r->due_ms = r->set->now_ms + REOPEN_MS;
+}
+
+void group_set_closed(struct group_set *s, uint32_t group)
+{
+    ASSERT(group < LIMIT_DATABASES && s->replicas[group].life == LIFE_CLOSING);
+    rest(&s->replicas[group], s->replicas[group].life_after_close);
+}
+
+static uint32_t round_trip_ms(void *replica, const struct node_id *node)
+{
+    const struct group_set *s = ((struct group_replica *)replica)->set;
+
+    return group_path_round_trip_ms(s, ring_find(s->view, node));
+}
+
+static int start_raft(struct group_replica *r)
+{
+    struct group_set *s = r->set;
+    const struct group_disk *disk = r->disk;
+    struct raft_host host = disk->log;
+    struct raft_entry entry;
+    struct raft_options options = {
+        .node = s->view->members[s->view->self].id,
+        .group = r->group,
+        .database = r->group,
+        .founding = r->founding,
+        .seed = s->host.random_bits(s->host.context),
+        .election_ms = s->options.election_ms,
+        .retry_ms = (uint32_t)group_max(s->options.election_ms / 10, 1),
+        .batch_bytes = s->options.batch_bytes,
+        .window_bytes = 8 * s->options.batch_bytes,
+        .backlog_bytes = 8 * s->options.batch_bytes,
+        .entry_bytes = ENTRY_BYTES,
+        .scratch = scratch,
+        .quorum_ms = s->options.quorum_ms,
+        .round_trip_ms = round_trip_ms,
+        .send_context = r,
+    };
+
+    ASSERT(s->options.batch_bytes <= BATCH_MAX);
+    host.send = group_link_send_raft;
+    if ((r->raft = malloc(raft_size())) == NULL)
+        return -ERR_NOMEM;
+    int rc = raft_open(r->raft, &options, &host, &disk->stored, s->now_ms);
+
+    for (uint64_t i = disk->stored.base.point.index + 1; rc == 0 && i <= disk->last_index; i++) {
+        disk->describe(disk->log.context, i, &entry);
+        rc = raft_replay(r->raft, &entry);
+    }
+    if (rc == 0 && (rc = raft_replay_end(r->raft)) == 0)
+        want_members(r);
+    return rc;
+}
+
+void group_set_opened(struct group_set *s, uint32_t group, int status,
+                      const struct group_disk *disk)
+{
+    ASSERT(group < LIMIT_DATABASES && s->replicas[group].life == LIFE_OPENING);
+    struct group_replica *r = &s->replicas[group];
+
+    if (status != 0) {
+        rest(r, status == -ERR_NOTFOUND ? LIFE_ABSENT : LIFE_BROKEN);
+        return;
+    }
+    r->disk = disk;
+    if (start_raft(r) != 0) {
+        close_disk(r, false, LIFE_BROKEN);
+        return;
+    }
+    r->rows = (struct group_rows){.disk = disk, .slice_bytes = s->options.slice_bytes};
+    r->parts = (struct group_parts){0};
+    r->has_time = false;
+    rand_seed(&r->rows.rand, s->host.random_bits(s->host.context));
+    r->rows.seed = rand_next(&r->rows.rand);
+    r->damaged = disk->stored.damaged;
+    r->applied = r->damaged ? disk->stored.base.point.index : disk->stored.applied;
+    rest(r, LIFE_RUNNING);
+    if (r->damaged)
+        tell(r, GROUP_EVENT_DAMAGED);
+}
+
+void group_set_wake(struct group_set *s, uint32_t group)
+{
+    ASSERT(group < LIMIT_DATABASES);
+    if (s->replicas[group].life == LIFE_RUNNING)
+        group_replica_touch(&s->replicas[group]);
+}
+
+void group_replica_damaged(struct group_replica *r)
+{
+    if (r->damaged)
+        return;
+    r->damaged = true;
+    r->disk->mark_damaged(r->disk->log.context);
+    raft_state_damaged(r->raft);
+    if (r->lead != NULL)
+        group_lead_refuse(r, NULL);
+    tell(r, GROUP_EVENT_DAMAGED);
+}
+
+/* Returns false if the disk has failed. */
+static bool collect_news(struct group_replica *r)
+{
+    struct group_set *s = r->set;
+    struct group_disk_news news = {0};
+    struct raft_status status;
+
+    raft_status(r->raft, &status);
+    if (status.applied != r->applied || (r->damaged && !(status.condition & RAFT_DAMAGED))) {
+        r->applied = status.applied;
+        r->parts = (struct group_parts){0};
+        r->damaged = false;
+        tell(r, GROUP_EVENT_RELOADED);
+    }
+    r->disk->turn(r->disk->log.context, raft_log_needed(r->raft), status.receiving, &news);
+    if (news.failed)
+        return false;
+    raft_synced(r->raft, news.synced);
+    if (news.damaged)
+        group_replica_damaged(r);
+    if (!r->damaged)
+        raft_compact(r->raft, &news.discard);
+    raft_set_upgraded(r->raft, s->rewinds);
+    raft_set_unfit(r->raft, news.unfit || s->stopping || s->view->clock_ms != 0);
+    return true;
+}
+
+static uint64_t lead_turn(struct group_replica *r, uint64_t raft_due_ms)
+{
+    const struct group_set *s = r->set;
+    uint64_t config_index = raft_members(r->raft)->index;
+    bool has_more = group_lead_release(r);
+
+    if (config_index != r->lead->config_index)
+        tell(r, GROUP_EVENT_MEMBERS);
+    r->lead->config_index = config_index;
+    /* Idle leaders wake up together. The only node of a cluster has no followers to check. */
+    if (raft_due_ms >= s->now_ms + s->options.election_ms) {
+        if (s->view->member_count == 1 && raft_members(r->raft)->count == 1)
+            raft_due_ms += ALONE_MS;
+        raft_due_ms -= raft_due_ms % s->options.election_ms;
+    }
+    return has_more ? 0 : group_min(raft_due_ms, group_execute_due_ms(r));
+}
+
+static void run(struct group_replica *r)
+{
+    group_time_update(r);
+    if (!collect_news(r)) {
+        close_disk(r, false, LIFE_BROKEN);
+        return;
+    }
+    group_lead_follow_role(r);
+    bool blocked = group_apply_committed(r);
+
+    if (!group_batch_open(r))
+        group_rows_retire(&r->rows,
+                          GROUP_BUG(SPECULATION_KEPT) && !group_lead_serves(r) ? 0 : r->applied);
+    if (r->lead != NULL)
+        group_execute(r);
+    r->due_ms = raft_flush(r->raft);
+    if (raft_ended(r->raft) != RAFT_RUNNING) {
+        tell(r,
+             raft_ended(r->raft) == RAFT_RELEASED ? GROUP_EVENT_RELEASED : GROUP_EVENT_SUPERSEDED);
+        close_disk(r, true, LIFE_ABSENT);
+        return;
+    }
+    if (raft_sync_needed(r->raft))
+        r->disk->sync(r->disk->log.context, raft_sync_begin(r->raft));
+    group_lead_follow_role(r);
+    if (r->lead != NULL)
+        r->due_ms = lead_turn(r, r->due_ms);
+    if (group_rows_busy(&r->rows) ||
+        (!blocked && !r->damaged && r->applied < raft_committed(r->raft)))
+        r->due_ms = 0;
+}
+
+void group_replica_turn(struct group_replica *r)
+{
+    struct group_set *s = r->set;
+    bool owned = is_owned(r), same = r->founding == s->founding;
+
+    r->due_ms = GROUP_NEVER;
+    if (r->life == LIFE_RUNNING && owned && same) {
+        run(r);
+    } else if (r->life == LIFE_RUNNING) {
+        close_disk(r, false, LIFE_UNKNOWN);
+    } else if (r->life == LIFE_OPENING || r->life == LIFE_CLOSING) {
+        return;
+    } else if (!owned) {
+        r->life = LIFE_UNKNOWN;
+    } else if (r->life != LIFE_ABSENT || r->wanted_here || !same) {
+        r->life = LIFE_OPENING;
+        r->founding = s->founding;
+        s->host.open(s->host.context, r->group, s->founding, r->wanted_here);
+    }
+}
+
+int group_set_force_recover(struct group_set *s, uint32_t group, uint32_t era_number)
+{
+    if (group >= LIMIT_DATABASES || s->replicas[group].life != LIFE_RUNNING)
+        return -ERR_NOTFOUND;
+    if (era_number > DATA_ERAS)
+        return -ERR_INVAL;
+    struct group_replica *r = &s->replicas[group];
+
+    raft_set_clock(r->raft, s->now_ms, group_time_ms(r));
+    group_replica_touch(r);
+    return raft_force_recover(r->raft, era_number);
+}
+
+static void count_keys(struct group_replica *r, struct group_status *out)
+{
+    struct data_row_key key;
+    struct data_state state;
+    struct slice value;
+    int rc = r->damaged ? -ERR_CORRUPT
+                        : r->disk->get(r->disk->log.context, data_row_space(&key, DATA_SPACE_STATE),
+                                       &value);
+
+    out->written = rc != -ERR_NOTFOUND || r->disk->had_keys;
+    if (rc == 0 && raft_state_usable(r->raft) && data_row_decode_state(value, &state) == 0) {
+        out->keys = state.keys;
+        out->expiring = state.expiring;
+        out->loading = state.loading != 0;
+    }
+}
+
+static enum group_state resting_state(const struct group_replica *r)
+{
+    if (r->set->view == NULL)
+        return GROUP_OPENING;
+    if (r->life == LIFE_ABSENT || (r->life == LIFE_UNKNOWN && !is_owned(r)))
+        return GROUP_ABSENT;
+    return r->broken ? GROUP_BROKEN : GROUP_OPENING;
+}
+
+void group_set_status(struct group_set *s, uint32_t group, struct group_status *out)
+{
+    ASSERT(group < LIMIT_DATABASES);
+    struct group_replica *r = &s->replicas[group];
+    struct raft_status status;
+
+    memset(out, 0, sizeof *out);
+    if (r->life != LIFE_RUNNING) {
+        out->state = (uint8_t)resting_state(r);
+        return;
+    }
+    const struct raft_config *config = raft_members(r->raft);
+
+    raft_set_clock(r->raft, s->now_ms, group_time_ms(r));
+    raft_status(r->raft, &status);
+    out->state = status.role == RAFT_LEADER     ? GROUP_LEADER
+                 : status.role == RAFT_FOLLOWER ? GROUP_FOLLOWER
+                                                : GROUP_CANDIDATE;
+    out->condition = status.condition;
+    out->serving = group_lead_serves(r);
+    out->recoverable = status.recoverable;
+    out->era = raft_era_number(status.vote.era);
+    out->voter = status.vote.voter;
+    out->term = status.vote.term;
+    out->leader = status.leader;
+    out->last_index = status.last_index;
+    out->last_term = status.last_term;
+    out->synced = status.synced;
+    out->commit = status.commit;
+    out->applied = status.applied;
+    count_keys(r, out);
+    out->member_count = config->count;
+    for (uint32_t i = 0; i < config->count; i++) {
+        const struct raft_member *m = &config->members[i];
+
+        out->members[i] =
+            (struct group_member_status){.node = m->node,
+                                         .voter = m->voter,
+                                         .synced = raft_member_synced(r->raft, &m->node),
+                                         .learner = m->learner};
+    }
+}

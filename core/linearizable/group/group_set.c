@@ -1,0 +1,306 @@
+/* A group set's life, its turn of the event loop, and the dispatch of messages. */
+#include "core/linearizable/group/group_impl.h"
+
+#include "core/protocol.h"
+
+#include <stdlib.h>
+
+#define BATCH_BYTES (256u << 10)
+#define SLICE_BYTES (256u << 10)
+
+_Static_assert(LIMIT_DATABASES <= 32, "a group has a bit in PONG");
+
+int group_set_open(struct group_set **out, const struct group_set_options *options,
+                   const struct group_set_host *host, uint64_t now_ms)
+{
+    struct group_set *s = calloc(1, sizeof *s);
+
+    ASSERT(options->election_ms >= 4);
+    if (s == NULL)
+        return -ERR_NOMEM;
+    s->options = *options;
+    if (s->options.streams == 0)
+        s->options.streams = LIMIT_GROUP_STREAMS;
+    if (s->options.batch_bytes == 0)
+        s->options.batch_bytes = BATCH_BYTES;
+    if (s->options.slice_bytes == 0)
+        s->options.slice_bytes = SLICE_BYTES;
+    s->host = *host;
+    s->now_ms = now_ms;
+    for (uint32_t g = 0; g < LIMIT_DATABASES; g++) {
+        group_stream_init(s, &s->streams[g]);
+        s->replicas[g].set = s;
+        s->replicas[g].group = g;
+    }
+    *out = s;
+    return 0;
+}
+
+void group_set_close(struct group_set *s)
+{
+    for (uint32_t g = 0; g < LIMIT_DATABASES; g++) {
+        group_stream_free(&s->streams[g]);
+        group_replica_free(&s->replicas[g]);
+    }
+    buf_free(&s->out);
+    buf_free(&s->to_self);
+    buf_free(&s->from_self);
+    free(s);
+}
+
+void group_set_clock(struct group_set *s, uint64_t now_ms, uint64_t wall_ms)
+{
+    s->now_ms = group_max(s->now_ms, now_ms);
+    s->wall_ms = wall_ms;
+}
+
+void group_set_timeout(struct group_set *s, uint32_t timeout_ms)
+{
+    s->options.timeout_ms = timeout_ms;
+}
+
+void group_set_view(struct group_set *s, const struct ring_view *view,
+                    const struct ring_index *index)
+{
+    bool refounded = view->groups.founding != s->founding;
+
+    ASSERT(view->self < view->member_count);
+    s->view = view;
+    s->early_reads = ring_protocol(view) >= PROTOCOL_EARLY_READS;
+    s->reply_pieces = ring_protocol(view) >= PROTOCOL_PIECES;
+    s->coordinates = ring_protocol(view) >= PROTOCOL_COORDINATION;
+    s->rewinds = ring_protocol(view) >= PROTOCOL_GROUP_TIME;
+    s->founding = view->groups.founding;
+    for (uint32_t g = 0; g < LIMIT_DATABASES; g++) {
+        struct group_stream *st = &s->streams[g];
+
+        if (refounded)
+            group_stream_refound(st);
+        if (st->peer.member != RING_NO_OWNER &&
+            (st->peer.member >= view->member_count ||
+             !node_id_equal(&view->members[st->peer.member].id, &st->leader)))
+            group_stream_lose_leader(st);
+        group_replica_place(&s->replicas[g], index);
+    }
+    s->due_ms = 0;
+}
+
+/* The running replica of a group, with its clock set, or NULL. */
+static struct group_replica *running(struct group_set *s, uint32_t group)
+{
+    struct group_replica *r = &s->replicas[group];
+
+    if (r->life != LIFE_RUNNING || r->founding != s->founding)
+        return NULL;
+    raft_set_clock(r->raft, s->now_ms, group_time_ms(r));
+    return r;
+}
+
+static void on_pong(struct group_set *s, struct group_peer from, uint32_t groups)
+{
+    for (uint32_t g = 0; g < LIMIT_DATABASES; g++) {
+        struct group_replica *r =
+            groups >> g & 1 && s->replicas[g].lead != NULL ? running(s, g) : NULL;
+
+        if (r == NULL)
+            continue;
+        raft_link_up(r->raft, &s->view->members[from.member].id);
+        group_replica_touch(r);
+    }
+}
+
+static int receive_raft(struct group_set *s, struct group_peer from, struct slice *rest)
+{
+    struct raft_msg m;
+
+    if (group_msg_decode_raft(rest, &m) != 0)
+        return -ERR_FORMAT;
+    uint32_t group = raft_msg_header(&m).group;
+
+    if (group >= LIMIT_DATABASES)
+        return -ERR_FORMAT;
+    struct group_replica *r = running(s, group);
+
+    if (r == NULL)
+        return 0;
+    group_replica_touch(r);
+    return raft_receive(r->raft, &s->view->members[from.member].id, &m) == -ERR_FORMAT ? -ERR_FORMAT
+                                                                                       : 0;
+}
+
+static int receive_own(struct group_set *s, struct group_peer from, struct slice *rest)
+{
+    struct group_msg m;
+
+    if (group_msg_decode(rest, &m) != 0 || m.u.FIND.group >= LIMIT_DATABASES)
+        return -ERR_FORMAT;
+    if (m.u.FIND.founding != s->founding)
+        return 0;
+    struct group_replica *r = &s->replicas[m.u.FIND.group];
+
+    switch (m.kind) {
+    case GROUP_MSG_PING:
+    case GROUP_MSG_TIMED_PING:
+        group_link_on_ping(s, from, &m);
+        return 0;
+    case GROUP_MSG_PONG:
+        group_path_on_pong(s, from.member, NULL);
+        on_pong(s, from, m.u.PONG.running);
+        return 0;
+    case GROUP_MSG_TIMED_PONG:
+        group_path_on_pong(s, from.member, &m.u.TIMED_PONG);
+        on_pong(s, from, m.u.TIMED_PONG.running);
+        return 0;
+    case GROUP_MSG_TIME:
+        group_time_on_time(r, &m.u.TIME);
+        return 0;
+    case GROUP_MSG_FIND:
+        group_lead_on_find(r, from);
+        return 0;
+    case GROUP_MSG_LEADER:
+        group_stream_on_leader(s, from, &m.u.LEADER);
+        return 0;
+    case GROUP_MSG_FORWARD:
+        return group_lead_on_forward(r, from, &m.u.FORWARD);
+    case GROUP_MSG_ANSWER:
+        return group_stream_on_answer(s, &m.u.ANSWER);
+    case GROUP_MSG_EARLY:
+        return group_stream_on_early(s, &m.u.EARLY);
+    case GROUP_MSG_PIECE:
+        return group_stream_on_piece(s, &m.u.PIECE);
+    case GROUP_MSG_WOKEN:
+        return group_stream_on_woken(s, &m.u.WOKEN);
+    case GROUP_MSG_REFUSED:
+        group_stream_on_refused(s, &m.u.REFUSED);
+        return 0;
+    }
+    UNREACHABLE();
+}
+
+static int receive(struct group_set *s, struct group_peer from, struct slice payload)
+{
+    int rc = 0;
+
+    while (rc == 0 && payload.len > 0)
+        rc = group_msg_is_raft(payload) ? receive_raft(s, from, &payload)
+                                        : receive_own(s, from, &payload);
+    return rc;
+}
+
+static void receive_from_self(struct group_set *s)
+{
+    struct buf messages = s->to_self;
+
+    if (buf_len(&messages) == 0)
+        return;
+    s->to_self = s->from_self;
+    /* Only a peer that speaks for this worker's streams can make these invalid. */
+    (void)receive(s, (struct group_peer){s->view->self, s->options.worker}, group_bytes(&messages));
+    group_buffer_reset(&messages);
+    s->from_self = messages;
+}
+
+int group_set_receive(struct group_set *s, uint16_t member, uint16_t worker, struct slice message)
+{
+    if (s->founding == 0 || member >= s->view->member_count)
+        return 0;
+    int rc = receive(s, (struct group_peer){member, worker}, message);
+
+    if (buf_len(&s->to_self) > 0)
+        s->due_ms = 0;
+    return rc;
+}
+
+void group_set_link_down(struct group_set *s, uint16_t member, uint16_t worker)
+{
+    struct group_peer peer = {member, worker};
+
+    if (s->founding == 0 || member >= s->view->member_count)
+        return;
+    for (uint32_t g = 0; g < LIMIT_DATABASES; g++) {
+        struct group_replica *r = running(s, g);
+
+        if (group_peer_equal(s->streams[g].peer, peer))
+            group_stream_lose_leader(&s->streams[g]);
+        if (r == NULL)
+            continue;
+        if (r->lead != NULL)
+            group_lead_refuse(r, &peer);
+        if (member != s->view->self && group_peer_equal(group_link_owner(s, member, g), peer))
+            raft_link_down(r->raft, &s->view->members[member].id);
+        group_replica_touch(r);
+    }
+    s->due_ms = 0;
+}
+
+static uint64_t turn_streams(struct group_set *s)
+{
+    uint64_t due_ms = GROUP_NEVER;
+
+    for (uint32_t g = 0; g < LIMIT_DATABASES; g++)
+        if (s->streams[g].floor < s->streams[g].end || s->streams[g].asked ||
+            s->streams[g].waits.count > 0)
+            due_ms = group_min(due_ms, group_stream_turn(s, g));
+    return due_ms;
+}
+
+/* Busy replicas take turns, so that their slices do not add up to one long delay for the worker's other work. */
+static void turn_replicas(struct group_set *s)
+{
+    uint64_t until_ms = GROUP_NEVER;
+
+    for (uint32_t i = 0; i < LIMIT_DATABASES; i++) {
+        uint32_t g = (s->first_turn + i) % LIMIT_DATABASES;
+
+        if (s->replicas[g].due_ms > s->now_ms)
+            continue;
+        uint64_t now_ms = group_clock_ms(s);
+
+        if (now_ms >= until_ms) {
+            s->first_turn = g;
+            return;
+        }
+        until_ms = group_min(until_ms, now_ms + GROUP_TURN_MS);
+        group_replica_turn(&s->replicas[g]);
+    }
+}
+
+/* Streams go before the replicas and again after them, so that a request or a reply that stays in this
+ * worker needs no second turn. */
+uint64_t group_set_turn(struct group_set *s)
+{
+    if (s->now_ms < s->due_ms)
+        return s->due_ms;
+    uint64_t due_ms = GROUP_NEVER;
+
+    if (s->view != NULL) {
+        turn_streams(s);
+        receive_from_self(s);
+        turn_replicas(s);
+        receive_from_self(s);
+        due_ms = group_link_ping(s);
+        for (uint32_t g = 0; g < LIMIT_DATABASES; g++)
+            due_ms = group_min(due_ms, s->replicas[g].due_ms);
+    }
+    /* A reply callback of the last pass may submit to a stream that has had its turn. */
+    s->due_ms = GROUP_NEVER;
+    due_ms = group_min(due_ms, turn_streams(s));
+    s->due_ms = buf_len(&s->to_self) > 0 ? 0 : group_min(s->due_ms, due_ms);
+    return s->due_ms;
+}
+
+void group_set_stopping(struct group_set *s, bool stopping)
+{
+    s->stopping = stopping;
+    for (uint32_t g = 0; g < LIMIT_DATABASES; g++)
+        group_set_wake(s, g);
+}
+
+bool group_set_leads_others(const struct group_set *s)
+{
+    for (uint32_t g = 0; g < LIMIT_DATABASES; g++)
+        if (s->replicas[g].lead != NULL &&
+            raft_config_voters(raft_members(s->replicas[g].raft)) > 1)
+            return true;
+    return false;
+}

@@ -1,0 +1,221 @@
+/* The linearizable databases as one worker sees them: the replicas that it owns, and the streams by which
+ * it sends its clients' requests to each group's leader. Workers and the simulator run the same code.
+ * It allocates memory, but has no clock, socket or file. One thread uses a set.
+ *
+ *   client ─► group_set_submit() ─► stream ══ FORWARD ══► session ─► execute ─► Raft log
+ *          ◄─ host.reply()       ◄─        ◄══ ANSWER ═══         ◄─ after the commit
+ *
+ * In each iteration of its event loop the host calls group_set_clock(), reports what happened, and then
+ * calls group_set_turn(). docs/internals/groups.md gives the reasons. */
+#ifndef CLOCKWISE_CORE_GROUP_GROUP_SET_H
+#define CLOCKWISE_CORE_GROUP_GROUP_SET_H
+
+#include "base/resp_reply.h"
+#include "core/linearizable/group/group_disk.h"
+#include "core/linearizable/group/group_status.h"
+
+struct group_set;
+
+enum group_event {
+    GROUP_EVENT_LEADS,      /* this replica has begun to serve as the leader */
+    GROUP_EVENT_STEPS_DOWN, /* it no longer leads */
+    GROUP_EVENT_MEMBERS,    /* as the leader, it has changed the configuration */
+    GROUP_EVENT_DAMAGED,    /* its rows are damaged, and it waits for a snapshot */
+    GROUP_EVENT_RELOADED,   /* it has installed a snapshot */
+    GROUP_EVENT_RELEASED,   /* it is deleted, because no configuration needs it */
+    GROUP_EVENT_SUPERSEDED, /* it is deleted, because a forced recovery began a later era */
+    GROUP_EVENT_RESENT,     /* this worker sends unanswered requests again */
+    GROUP_EVENT_REWOUND     /* as the leader, it steps the database's time back */
+};
+
+/* Arguments are borrowed until a callback returns. Only `reply` may call a function of the set, and only
+ * group_set_submit() and group_set_cancel(). */
+struct group_set_host {
+    void *context; /* the first argument of every callback */
+
+    /* Send at most LIMIT_GROUP_MESSAGE bytes to group_set_receive() of another worker, on any member of the
+     * newest view. They may be lost, duplicated or reordered, which costs time.
+     * The host drops those for a worker that the view does not show yet. */
+    void (*send)(void *context, uint16_t member, uint16_t worker, struct slice message);
+
+    /* The outcome of a request. Each accepted request gets exactly one, from group_set_turn() or
+     * group_set_receive(), and those of one connection come in the order of submission.
+     *   0                 `reply` is what data_request_execute() produced
+     *   -ERR_UNKNOWN      a write without an answer in time: it may have taken effect, or still do so
+     *   -ERR_UNAVAILABLE  it had no effect: no leader with a majority answered in time
+     *   -ERR_DISKFULL     it had no effect: the leader's disk is full
+     *   -ERR_NOMEM        it had no effect: the leader has no memory for it
+     * The outcome of a request with GROUP_BLOCKS comes in no order, and there are two more statuses:
+     *   GROUP_WAITS       not the outcome: it waits; `reply` is its timeout in ms (8 bytes, little-endian)
+     *   GROUP_CANCELLED   it has stopped waiting, and has taken nothing */
+    void (*reply)(void *context, uint64_t token, int status, struct slice reply);
+
+    /* Open a replica's disk, and call group_set_opened() later. If there is none, `create` asks for an empty
+     * one with a new voter id. The set never founds a group: the first members' disks exist before the
+     * view has a founding id. */
+    void (*open)(void *context, uint32_t group, uint64_t founding, bool create);
+
+    /* Close a disk that was opened, and call group_set_closed() later. `remove` deletes it. */
+    void (*close)(void *context, uint32_t group, bool remove);
+
+    uint64_t (*random_bits)(void *context); /* unpredictable, and different in every process */
+    void (*event)(void *context, uint32_t group, enum group_event event);
+
+    /* Both may be NULL. With them a leader goes on pinging during a long request, which would otherwise
+     * depose one leader after another. `flush` writes what `send` has queued. */
+    uint64_t (*now_ms)(void *context);
+    void (*flush)(void *context);
+
+    /* The rest may be NULL. */
+
+    /* Like `reply` with status 0, for a reply that has come in pieces. The host may take the buffer's memory. */
+    void (*large_reply)(void *context, uint64_t token, struct buf *reply);
+
+    /* Would `send` reach this worker without opening a connection? NULL: always. */
+    bool (*connected)(void *context, uint16_t member, uint16_t worker);
+
+    /* Execute a request as data_request_execute() does, or return GROUP_SUSPENDED. Its database then waits,
+     * and each turn calls `resume`, which returns the same values. The arguments stay valid until then. With
+     * `cancel` the request must end at once, without using the keyspace again. The set calls this for requests
+     * with GROUP_SCRIPT, and for others that prove to be long. Meanwhile `pause` is the keyspace's. */
+    int (*script)(void *context, uint32_t group, const struct data_keyspace *keyspace,
+                  struct buf *effects, struct slice request, uint32_t flags,
+                  struct resp_out *reply);
+    int (*resume)(void *context, uint32_t group, bool cancel);
+    int (*pause)(void *context, uint32_t group);
+
+    /* The monotonic time at which a suspended script needs `resume` at the latest; without this callback, at
+     * once. The host calls group_set_wake() if the script can go on earlier. */
+    uint64_t (*resume_ms)(void *context, uint32_t group);
+
+    /* From `defer` until `block`, the disks' row reads return -ERR_COLD instead of waiting, and the host
+     * notes the missing pages: with `first`, in place of those noted before. It also notes what is missing
+     * among `ahead` further pages. `fetch` starts to read them all, and the host calls group_set_fetched()
+     * later; or it returns -ERR_BUSY, which it should do sooner for an `optional` fetch. */
+    void (*defer)(void *context, bool first, uint32_t ahead);
+    void (*block)(void *context);
+    int (*fetch)(void *context, uint64_t token, bool optional);
+
+    /* Does anybody want messages of this kind (`emit` in struct data_keyspace)? If so, `emit` gets those
+     * of committed transactions, on the leader and in their order. */
+    bool (*wants)(void *context, uint8_t kind);
+    void (*emit)(void *context, uint32_t group, uint8_t kind, struct slice subject,
+                 struct slice body);
+};
+
+#define GROUP_SUSPENDED 1
+#define GROUP_WAITS     2
+#define GROUP_CANCELLED 3
+
+struct group_set_options {
+    uint16_t worker;      /* this worker's index */
+    uint32_t election_ms; /* see struct raft_options; a leader pings four times as often */
+    uint32_t quorum_ms;   /* see struct raft_options */
+    uint32_t timeout_ms;  /* of a request */
+
+    /* 0 selects the default. Small values let a test reach the bounds. */
+    uint32_t streams;     /* rows of the tag table: LIMIT_GROUP_STREAMS. Equal on all nodes */
+    uint32_t batch_bytes; /* of one message or entry, unless a single request needs more */
+    uint32_t slice_bytes; /* of changes that a replica logs, applies or undoes in one turn */
+
+    const struct data_settings *settings; /* borrowed, and may change between turns; may be NULL */
+};
+
+/* The arguments are copied. now_ms is monotonic. 0 or -ERR_NOMEM. */
+int group_set_open(struct group_set **out, const struct group_set_options *options,
+                   const struct group_set_host *host, uint64_t now_ms);
+
+/* Free the set. It calls no callback, except to cancel scripts. The host closes the disks itself. */
+void group_set_close(struct group_set *s);
+
+void group_set_clock(struct group_set *s, uint64_t now_ms, uint64_t wall_ms);
+void group_set_timeout(struct group_set *s, uint32_t timeout_ms);
+
+/* Both are borrowed until the next call. view->self is a member. Nothing is opened or sent while
+ * view->groups.founding is 0; requests wait until their timeout. */
+void group_set_view(struct group_set *s, const struct ring_view *view,
+                    const struct ring_index *index);
+
+/* Do what is due. Returns the monotonic time at which to call it again at the latest, which is not
+ * after now_ms if work is left. With nothing to do it costs a few instructions. */
+uint64_t group_set_turn(struct group_set *s);
+
+/* Requests. */
+
+enum group_request_flags {
+    GROUP_WRITE = 1,  /* it may change keys, so it must be executed at most once */
+    GROUP_FREES = 2,  /* with GROUP_WRITE: it only deletes, so a nearly full disk admits it */
+    GROUP_SCRIPT = 8, /* the host executes it */
+    GROUP_BLOCKS =
+        16, /* with GROUP_WRITE: one command of LIMIT_GROUP_BLOCKING bytes that may wait */
+    /* With GROUP_BLOCKS, instead of GROUP_WRITE: a read that may wait. After group_set_cancel() it has a reply too.
+     * It needs PROTOCOL_COORDINATION. */
+    GROUP_WATCHES = 32
+};
+
+/* What the set remembers of one connection. All zero at first. The set keeps no pointer to it. */
+struct group_order {
+    uint64_t first_read, last_read, last;
+    uint32_t database;
+    uint64_t waiter; /* after a request with GROUP_BLOCKS: for group_set_cancel() */
+};
+
+/* Send a request (core/linearizable/data/data_request.h) of at most LIMIT_GROUP_REQUEST bytes, which are copied. Requests
+ * for one database take effect in the order of submission, but a read may pass those of other connections.
+ * Before a connection changes its database, the
+ * host waits for its replies. After an error no reply will come:
+ *   -ERR_AGAIN  submit it again after this connection's earlier requests have their replies
+ *   -ERR_BUSY   too many requests wait: submit it again after any reply
+ *   -ERR_NOMEM */
+int group_set_submit(struct group_set *s, uint32_t database, struct group_order *order,
+                     uint64_t token, uint32_t flags, struct slice request);
+
+/* End a wait; the set keeps no timeout for it. The outcome follows within about twice the timeout of a
+ * request. It is the command's reply if the leader has served the waiter first. */
+void group_set_cancel(struct group_set *s, uint32_t database, uint64_t waiter);
+
+/* The number of requests without a reply. A waiter does not count. */
+uint32_t group_set_pending(const struct group_set *s);
+
+/* The leader that this worker last heard of, or RING_NO_OWNER. If it knows none, it asks. */
+uint16_t group_set_leader(struct group_set *s, uint32_t group);
+
+/* The network. */
+
+/* Handle what another worker's `send` was given. -ERR_FORMAT: it is garbage; drop the link. */
+int group_set_receive(struct group_set *s, uint16_t member, uint16_t worker, struct slice message);
+
+/* The link to a worker has failed, or the worker has ended. A false notice is harmless. */
+void group_set_link_down(struct group_set *s, uint16_t member, uint16_t worker);
+
+/* The disks. */
+
+/* The result of host.open: 0 and a disk that is valid until host.close; -ERR_NOTFOUND if there is none and
+ * `create` was not set; or another error, after which the set tries again every second. */
+void group_set_opened(struct group_set *s, uint32_t group, int status,
+                      const struct group_disk *disk);
+void group_set_closed(struct group_set *s, uint32_t group);
+
+/* A disk has news, or has finished what a callback waited for. */
+void group_set_wake(struct group_set *s, uint32_t group);
+
+/* A host.fetch has ended. `failed`: another will not help. */
+void group_set_fetched(struct group_set *s, uint64_t token, bool failed);
+
+/* Operation. */
+
+/* Set before a planned stop: this worker hands over the groups that it leads. The set also does that
+ * while view->clock_ms says that this node's clock is wrong. */
+void group_set_stopping(struct group_set *s, bool stopping);
+
+/* Does it lead a group that has another voter? A stopping worker waits a moment for false. */
+bool group_set_leads_others(const struct group_set *s);
+
+/* raft_force_recover() on this worker's replica. -ERR_NOTFOUND if it has none that is open.
+ * -ERR_INVAL also if the number is above DATA_ERAS. */
+int group_set_force_recover(struct group_set *s, uint32_t group, uint32_t era_number);
+
+/* Any group below LIMIT_DATABASES; one that another worker owns is GROUP_ABSENT. */
+void group_set_status(struct group_set *s, uint32_t group, struct group_status *out);
+
+#endif

@@ -1,0 +1,140 @@
+/* The background steps that a leader runs at the start of a batch. */
+#include "core/linearizable/group/group_impl.h"
+
+#include "core/linearizable/data/data_change.h"
+#include "core/linearizable/data/data_script.h"
+
+#define SWEEP_AT_LEAST_MS 1000 /* while keys can expire, because the wall clock may jump */
+#define SWEEP_LEASES_MS   20   /* leases that end within this time share an entry */
+#define SWEEP_STEPS       4
+#define REWIND_FETCH_MS   2 /* between two attempts to read pages that are not in memory */
+
+static void begin_step(struct group_batch *b, struct data_txn *txn)
+{
+    group_execute_begin(b);
+    data_begin(txn, &b->keyspace, &b->lead->effects);
+}
+
+/* Returns false, with the step undone, if it failed or the disk has no room for it. */
+static bool end_step(struct group_batch *b, struct data_txn *txn)
+{
+    int rc = data_end(txn);
+
+    if (rc == -ERR_CORRUPT)
+        group_note_error(b, rc);
+    if (rc == 0 && group_execute_reserve(b) == 0) {
+        group_waiters_note(&b->lead->waiters, group_bytes(&b->lead->effects), NULL);
+        return true;
+    }
+    group_execute_undo(b, false);
+    return false;
+}
+
+/* After a forced recovery, revisions must exceed all that the lost members may have issued. */
+void group_sweep_era(struct group_batch *b)
+{
+    struct data_txn txn;
+
+    begin_step(b, &txn);
+    uint32_t era = (uint32_t)group_min(raft_era_number(b->lead->era) - 1 + txn.state.restore_eras,
+                                       DATA_ERAS - 1);
+
+    if (era > txn.state.revision >> DATA_COUNTER_BITS)
+        data_start_era(&txn, era);
+    if (!end_step(b, &txn))
+        group_note_error(b, -ERR_AGAIN);
+}
+
+static bool is_ahead(const struct group_batch *b, uint64_t time_ms)
+{
+    return time_ms > b->time_ms + GROUP_TIME_SLACK_MS;
+}
+
+enum rewind_step { REWIND_DONE, REWIND_MORE, REWIND_FETCHING, REWIND_FAILED };
+
+/* The keys that have expired by the database's time are deleted first, because a client may have seen them as gone. */
+static enum rewind_step rewind_step(struct group_batch *b)
+{
+    uint32_t most = group_cold_begin_step(b);
+    struct data_txn txn;
+
+    begin_step(b, &txn);
+    bool ahead = is_ahead(b, txn.state.time_ms);
+    uint64_t expiry_ms = ahead ? data_expire_step(&txn, most) : 0;
+    bool more = expiry_ms != 0 && expiry_ms <= txn.state.time_ms, missed = b->cold.misses > 0;
+
+    if (ahead && !more)
+        data_rewind_time(&txn);
+    group_cold_end_step(b);
+    if (!end_step(b, &txn))
+        return missed ? REWIND_FETCHING : REWIND_FAILED;
+    if (more)
+        return REWIND_MORE;
+    if (ahead)
+        b->set->host.event(b->set->host.context, b->replica->group, GROUP_EVENT_REWOUND);
+    b->lead->latest_time_ms = txn.state.time_ms;
+    raft_rewind_time(b->replica->raft);
+    return REWIND_DONE;
+}
+
+/* A request that ran before the step would give its keys deadlines that are too late by as much. */
+bool group_sweep_rewind(struct group_batch *b)
+{
+    struct group_lead *l = b->lead;
+    enum rewind_step result = REWIND_MORE;
+
+    l->latest_time_ms = group_max(l->latest_time_ms, b->time_ms);
+    if (!is_ahead(b, l->latest_time_ms) || !b->set->rewinds || GROUP_BUG(TIME_NEVER_REWINDS))
+        return true;
+    for (unsigned step = 0;
+         result == REWIND_MORE && step < SWEEP_STEPS && b->logged < b->set->options.batch_bytes;
+         step++)
+        result = rewind_step(b);
+    /* A disk that has no room for the step must not stop the reads. The next batch tries again. */
+    if (result == REWIND_DONE || result == REWIND_FAILED)
+        return true;
+    if (result == REWIND_FETCHING)
+        l->retry_ms = b->set->now_ms + REWIND_FETCH_MS;
+    l->sweep_due_ms = 0;
+    return false;
+}
+
+/* A lease with many keys needs all the room of a transaction. Returns the delay until the next step. */
+static uint64_t sweep_leases(struct group_batch *b, uint32_t most)
+{
+    struct data_txn txn;
+
+    begin_step(b, &txn);
+    uint64_t delay_ms = data_lease_step(&txn, most);
+
+    return end_step(b, &txn) ? delay_ms : SWEEP_AT_LEAST_MS;
+}
+
+uint64_t group_sweep(struct group_batch *b)
+{
+    for (unsigned step = 0; step < SWEEP_STEPS && b->logged < b->set->options.batch_bytes; step++) {
+        uint32_t most = group_cold_begin_step(b);
+        struct data_txn txn;
+
+        begin_step(b, &txn);
+        uint64_t expiry_ms = data_expire_step(&txn, most);
+        bool garbage = data_change_trim(&txn, most);
+
+        garbage |= data_reclaim_step(&txn, most) || data_script_reclaim(&txn, most);
+
+        group_cold_end_step(b);
+        if (!end_step(b, &txn))
+            return SWEEP_AT_LEAST_MS;
+        uint64_t lease_ms = txn.state.leases > 0 ? sweep_leases(b, most) : GROUP_NEVER;
+
+        if (garbage || lease_ms == 0 || (expiry_ms != 0 && expiry_ms <= txn.state.time_ms))
+            continue;
+        lease_ms = group_max(lease_ms, SWEEP_LEASES_MS);
+        if (expiry_ms == 0)
+            return lease_ms;
+        /* Keys that expire close together share an entry. */
+        return group_min(lease_ms, group_max(group_min(expiry_ms - b->time_ms, SWEEP_AT_LEAST_MS),
+                                             GROUP_SWEEP_SOON_MS));
+    }
+    return 0;
+}

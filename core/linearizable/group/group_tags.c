@@ -1,0 +1,290 @@
+/* The rows of the tag table. */
+#include "core/linearizable/group/group_tags.h"
+
+#include "base/check.h"
+#include "core/planted.h"
+
+enum { ROW_TABLE = DATA_ROW_HOST, ROW_STREAM, ROW_RUN, ROW_WAITER };
+
+#define RUN_HEADER     8
+#define STREAM_NUMBERS 5
+
+/* One for each unanswered request, and far fewer for the pieces of their replies. */
+#define RUNS_MAX (2 * (uint64_t)LIMIT_GROUP_PENDING)
+
+struct table {
+    uint64_t streams, horizon;
+};
+
+static struct slice table_key(struct data_row_key *key, uint8_t kind)
+{
+    key->len = 0;
+    return data_row_add_number(key, kind, 1);
+}
+
+static struct slice stream_key(struct data_row_key *key, uint8_t kind, uint64_t stream)
+{
+    table_key(key, kind);
+    return data_row_add_number(key, stream, 8);
+}
+
+static struct slice run_key(struct data_row_key *key, uint64_t stream, uint64_t run)
+{
+    stream_key(key, ROW_RUN, stream);
+    return data_row_add_number(key, run, 8);
+}
+
+struct slice group_tags_waiter_key(struct data_row_key *key, uint64_t stream, uint64_t number)
+{
+    stream_key(key, ROW_WAITER, stream);
+    return data_row_add_number(key, number, 8);
+}
+
+static int decode_numbers(struct slice value, uint64_t *numbers, unsigned count)
+{
+    for (unsigned i = 0; i < count; i++)
+        if (!group_msg_take_number(&value, &numbers[i]))
+            return -ERR_CORRUPT;
+    return 0;
+}
+
+static int put_numbers(struct group_rows *rows, struct slice key, const uint64_t *numbers,
+                       unsigned count)
+{
+    uint8_t bytes[STREAM_NUMBERS * VARINT_MAX], *p = bytes;
+
+    ASSERT(count <= STREAM_NUMBERS);
+    for (unsigned i = 0; i < count; i++)
+        p = varint_store(p, numbers[i]);
+    return group_rows_put(rows, key, slice_of(bytes, (size_t)(p - bytes)));
+}
+
+static int decode_stream(uint64_t stream, struct slice value, struct group_tags *tags)
+{
+    uint64_t n[STREAM_NUMBERS];
+
+    if (decode_numbers(value, n, STREAM_NUMBERS) != 0 || n[3] > n[4] || n[4] - n[3] > RUNS_MAX)
+        return -ERR_CORRUPT;
+    *tags = (struct group_tags){stream, true, n[0], n[1], n[2], n[3], n[4]};
+    return 0;
+}
+
+int group_tags_load(struct group_rows *rows, uint64_t stream, struct group_tags *tags)
+{
+    struct data_row_key key;
+    struct slice value;
+    int rc = group_rows_get(rows, stream_key(&key, ROW_STREAM, stream), &value);
+
+    *tags = (struct group_tags){.stream = stream};
+    if (rc != 0)
+        return rc == -ERR_NOTFOUND ? 0 : rc;
+    return decode_stream(stream, value, tags);
+}
+
+static int load_table(struct group_rows *rows, struct table *table)
+{
+    struct data_row_key key;
+    struct slice value;
+    uint64_t n[2] = {0};
+    int rc = group_rows_get(rows, table_key(&key, ROW_TABLE), &value);
+
+    if (rc == 0)
+        rc = decode_numbers(value, n, 2);
+    *table = (struct table){n[0], n[1]};
+    return rc == -ERR_NOTFOUND ? 0 : rc;
+}
+
+int group_tags_horizon(struct group_rows *rows, uint64_t *term)
+{
+    struct table table;
+    int rc = load_table(rows, &table);
+
+    *term = table.horizon;
+    return rc;
+}
+
+static int get_run(struct group_rows *rows, uint64_t stream, uint64_t run, struct slice *value)
+{
+    struct data_row_key key;
+    int rc = group_rows_get(rows, run_key(&key, stream, run), value);
+
+    return rc == -ERR_NOTFOUND || (rc == 0 && value->len < RUN_HEADER) ? -ERR_CORRUPT : rc;
+}
+
+int group_tags_find(struct group_rows *rows, const struct group_tags *tags,
+                    struct group_tags_cursor *cursor, uint64_t number, struct group_item *reply)
+{
+    if (cursor->run < tags->first_run)
+        *cursor = (struct group_tags_cursor){.run = tags->first_run};
+    for (; cursor->run < tags->next_run; *cursor = (struct group_tags_cursor){cursor->run + 1, 0}) {
+        struct slice run;
+        int rc = get_run(rows, tags->stream, cursor->run, &run);
+
+        if (rc != 0)
+            return rc;
+        while (load_le64(run.data) >= number) {
+            size_t at = RUN_HEADER + cursor->offset;
+            uint64_t found;
+
+            if (at >= run.len)
+                return -ERR_CORRUPT;
+            struct slice rest = slice_of(run.data + at, run.len - at);
+
+            if (!group_msg_take_number(&rest, &found) || !group_msg_take_item(&rest, reply))
+                return -ERR_CORRUPT;
+            if (found >= number)
+                return found == number ? 0 : -ERR_NOTFOUND;
+            cursor->offset = run.len - rest.len - RUN_HEADER;
+        }
+    }
+    return -ERR_NOTFOUND;
+}
+
+int group_tags_join(struct group_rows *rows, const struct group_tags *tags,
+                    struct group_tags_cursor cursor, struct group_item *reply, struct buf *out)
+{
+    if (reply->tag != GROUP_TAGS_MORE || reply->bytes.len == 0)
+        return 0;
+    buf_clear(out);
+    while (buf_append(out, reply->bytes.data, reply->bytes.len) == 0) {
+        struct slice run;
+        uint64_t number;
+
+        if (reply->tag != GROUP_TAGS_MORE || COORD_BUG(GROUP_PIECES_NOT_JOINED)) {
+            *reply = (struct group_item){0, slice_of(buf_head(out), buf_len(out))};
+            return 0;
+        }
+        int rc = get_run(rows, tags->stream, ++cursor.run, &run);
+
+        if (rc != 0)
+            return rc;
+        run = slice_of(run.data + RUN_HEADER, run.len - RUN_HEADER);
+        if (!group_msg_take_number(&run, &number) || !group_msg_take_item(&run, reply))
+            return -ERR_CORRUPT;
+    }
+    return -ERR_NOMEM;
+}
+
+int group_tags_add(struct group_tags *tags, struct buf *run, uint64_t number,
+                   struct group_item reply)
+{
+    uint8_t head[RUN_HEADER + VARINT_MAX] = {0};
+    const uint8_t *start = buf_len(run) == 0 ? head : head + RUN_HEADER;
+    const uint8_t *end = varint_store(head + RUN_HEADER, number);
+
+    ASSERT(number >= tags->done);
+    if (buf_append(run, start, (size_t)(end - start)) != 0)
+        return -ERR_NOMEM;
+    uint8_t *to = group_msg_add_item(run, reply.tag, reply.bytes.len);
+
+    if (to == NULL)
+        return -ERR_NOMEM;
+    if (reply.bytes.len > 0)
+        memcpy(to, reply.bytes.data, reply.bytes.len);
+    tags->done = number;
+    return 0;
+}
+
+/* A scan is cheap enough: a stream is new only after a worker process has started. */
+static int find_oldest(struct group_rows *rows, struct group_tags *oldest)
+{
+    struct data_row_key key;
+    struct data_row row;
+    struct group_tags tags;
+    int rc = group_rows_seek(rows, table_key(&key, ROW_STREAM), &row);
+
+    *oldest = (struct group_tags){0};
+    for (; rc == 0 && row.key.data[0] == ROW_STREAM; rc = group_rows_next(rows, &row)) {
+        if (row.key.len != 9 ||
+            decode_stream(__builtin_bswap64(load_le64(row.key.data + 1)), row.value, &tags) != 0)
+            return -ERR_CORRUPT;
+        if (!oldest->exists || tags.time_ms < oldest->time_ms)
+            *oldest = tags;
+    }
+    if (rc != 0 && rc != -ERR_NOTFOUND)
+        return rc;
+    return oldest->exists ? 0 : -ERR_CORRUPT;
+}
+
+static int delete_waiters(struct group_rows *rows, uint64_t stream)
+{
+    struct data_row_key first, key;
+    struct slice prefix = stream_key(&first, ROW_WAITER, stream);
+    struct data_row row;
+    int rc;
+
+    while ((rc = group_rows_seek(rows, prefix, &row)) == 0 && row.key.len > prefix.len &&
+           slice_equal(slice_of(row.key.data, prefix.len), prefix)) {
+        key.len = 0;
+        if ((rc = group_rows_delete(rows, data_row_add_bytes(&key, row.key))) != 0)
+            return rc;
+    }
+    return rc == -ERR_NOTFOUND ? 0 : rc;
+}
+
+static int forget_oldest(struct group_rows *rows, struct table *table)
+{
+    struct data_row_key key;
+    struct group_tags oldest;
+    int rc = find_oldest(rows, &oldest);
+
+    for (uint64_t run = oldest.first_run; rc == 0 && run < oldest.next_run; run++)
+        rc = group_rows_delete(rows, run_key(&key, oldest.stream, run));
+    if (rc != 0 || (rc = delete_waiters(rows, oldest.stream)) != 0)
+        return rc;
+    table->streams--;
+    if (oldest.term > table->horizon)
+        table->horizon = oldest.term;
+    return group_rows_delete(rows, stream_key(&key, ROW_STREAM, oldest.stream));
+}
+
+static int admit_stream(struct group_rows *rows, uint32_t most)
+{
+    struct data_row_key key;
+    struct table table;
+    int rc = load_table(rows, &table);
+
+    if (rc == 0 && table.streams >= most)
+        rc = forget_oldest(rows, &table);
+    if (rc != 0)
+        return rc;
+    return put_numbers(rows, table_key(&key, ROW_TABLE),
+                       (uint64_t[]){table.streams + 1, table.horizon}, 2);
+}
+
+static int delete_runs(struct group_rows *rows, struct group_tags *tags, uint64_t floor)
+{
+    struct data_row_key key;
+    struct slice run;
+
+    for (; tags->first_run < tags->next_run; tags->first_run++) {
+        int rc = get_run(rows, tags->stream, tags->first_run, &run);
+
+        if (rc != 0 || load_le64(run.data) >= floor)
+            return rc;
+        if ((rc = group_rows_delete(rows, run_key(&key, tags->stream, tags->first_run))) != 0)
+            return rc;
+    }
+    return 0;
+}
+
+int group_tags_store(struct group_rows *rows, struct group_tags *tags, struct buf *run,
+                     uint64_t floor, uint32_t most)
+{
+    struct data_row_key key;
+    int rc = tags->exists ? delete_runs(rows, tags, floor) : admit_stream(rows, most);
+
+    ASSERT(buf_len(run) > RUN_HEADER);
+    store_le64(buf_head(run), tags->done);
+    if (rc == 0)
+        rc = group_rows_put(rows, run_key(&key, tags->stream, tags->next_run++),
+                            slice_of(buf_head(run), buf_len(run)));
+    buf_clear(run);
+    if (rc != 0)
+        return rc;
+    tags->exists = true;
+    return put_numbers(
+        rows, stream_key(&key, ROW_STREAM, tags->stream),
+        (uint64_t[]){tags->done, tags->term, tags->time_ms, tags->first_run, tags->next_run},
+        STREAM_NUMBERS);
+}

@@ -1,0 +1,318 @@
+/* Blocking commands on the client's side. A waiter has at most one request in its stream at a time:
+ *
+ *   BLOCK    execute the command, and wait if it has nothing to return
+ *   RESUME   wait again, after the leader has dropped the stream's waiters
+ *   CANCEL   stop waiting
+ *   RELEASE  delete the waiter's row; its client has the outcome
+ *
+ * RESUME and CANCEL return the outcome instead if the waiter has been served.
+ *
+ * A cancel turns an unanswered BLOCK into a CANCEL under the same request number. A leader that has logged the BLOCK
+ * repeats its answer. Any other leader finds no row, so the command takes nothing.
+ *
+ * A watcher (GROUP_WATCHES) has no row. Each of its steps executes the read again, and it needs no RELEASE. */
+#include "core/linearizable/group/group_impl.h"
+
+#include <stdlib.h>
+
+struct group_wait {
+    uint64_t number; /* modulo LIMIT_GROUP_WAITERS it is the slot; never used twice */
+    uint64_t token;
+    uint64_t block;          /* the number of its BLOCK in the stream */
+    struct group_wait *next; /* among those that are due or free */
+    enum group_step step;    /* of its last request */
+    bool used;
+    bool busy;      /* it is due, or its request has no answer yet */
+    bool cancelled; /* by the host */
+    bool ended;     /* the host has the outcome */
+
+    bool watches;
+    struct buf request;   /* a watcher's */
+    uint64_t since, mark; /* of struct data_wait */
+};
+
+static size_t slot_count(const struct group_waits *all)
+{
+    return buf_len(&all->slots) / sizeof(struct group_wait *);
+}
+
+static struct group_wait *slot_at(const struct group_waits *all, size_t slot)
+{
+    return ((struct group_wait **)(void *)all->slots.data)[slot];
+}
+
+static struct group_wait *find(const struct group_waits *all, uint64_t number)
+{
+    size_t slot = number % LIMIT_GROUP_WAITERS;
+    struct group_wait *w = slot < slot_count(all) ? slot_at(all, slot) : NULL;
+
+    return w != NULL && w->used && w->number == number ? w : NULL;
+}
+
+void group_wait_free(struct group_waits *all)
+{
+    for (size_t slot = 0; slot < slot_count(all); slot++) {
+        buf_free(&slot_at(all, slot)->request);
+        free(slot_at(all, slot));
+    }
+    buf_free(&all->slots);
+}
+
+static int take_slot(struct group_waits *all, struct group_wait **out)
+{
+    struct group_wait *w = all->free;
+
+    if (w != NULL) {
+        all->free = w->next;
+    } else if (slot_count(all) == LIMIT_GROUP_WAITERS) {
+        return -ERR_BUSY;
+    } else if ((w = malloc(sizeof *w)) != NULL &&
+               buf_append(&all->slots, &w, sizeof(struct group_wait *)) == 0) {
+        w->number = slot_count(all) - 1;
+    } else {
+        free(w);
+        return -ERR_NOMEM;
+    }
+    *w = (struct group_wait){.number = w->number + LIMIT_GROUP_WAITERS, .used = true, .busy = true};
+    all->count++;
+    *out = w;
+    return 0;
+}
+
+static void free_slot(struct group_waits *all, struct group_wait *w)
+{
+    w->used = false;
+    buf_free(&w->request);
+    w->next = all->free;
+    all->free = w;
+    all->count--;
+}
+
+static int submit(struct group_set *s, uint32_t group, struct group_order *order,
+                  struct group_wait *w, uint32_t flags, struct slice request)
+{
+    uint8_t head[GROUP_WATCH_STEP_BYTES] = {(uint8_t)w->step};
+
+    store_le64(store_le64(store_le64(head + 1, w->number), w->since), w->mark);
+    if (w->watches)
+        return group_stream_submit(s, group, order, w->number, GROUP_BLOCKS | GROUP_WATCHES,
+                                   slice_of(head, sizeof head), group_bytes(&w->request));
+    return group_stream_submit(s, group, order, w->number, flags | GROUP_BLOCKS,
+                               slice_of(head, GROUP_STEP_BYTES), request);
+}
+
+int group_wait_start(struct group_set *s, uint32_t group, struct group_order *order, uint64_t token,
+                     uint32_t flags, struct slice request)
+{
+    struct group_waits *all = &s->streams[group].waits;
+    struct group_wait *w;
+
+    ASSERT(!(flags & GROUP_WRITE) != !(flags & GROUP_WATCHES) && !(flags & GROUP_SCRIPT) &&
+           request.len <= LIMIT_GROUP_BLOCKING);
+    int rc = take_slot(all, &w);
+
+    if (rc != 0)
+        return rc;
+    w->token = token;
+    w->watches = flags & GROUP_WATCHES;
+    if ((w->watches && (rc = buf_append(&w->request, request.data, request.len)) != 0) ||
+        (rc = submit(s, group, order, w, flags, request)) != 0) {
+        free_slot(all, w);
+        return rc;
+    }
+    order->waiter = w->number;
+    w->block = order->last;
+    return 0;
+}
+
+/* Its next request goes out after `delay_ms`, or earlier with other requests. */
+static void schedule(struct group_set *s, struct group_waits *all, struct group_wait *w,
+                     uint32_t delay_ms)
+{
+    all->due_ms =
+        group_min(all->first_due != NULL ? all->due_ms : GROUP_NEVER, s->now_ms + delay_ms);
+    if (!w->busy) /* so the leader has had it until now */
+        w->since = group_max(w->since, all->progress);
+    w->busy = true;
+    w->next = NULL;
+    *(all->first_due != NULL ? &all->last_due->next : &all->first_due) = w;
+    all->last_due = w;
+    s->due_ms = 0;
+}
+
+void group_set_cancel(struct group_set *s, uint32_t database, uint64_t waiter)
+{
+    ASSERT(database < LIMIT_DATABASES);
+    struct group_waits *all = &s->streams[database].waits;
+    struct group_wait *w = find(all, waiter);
+
+    if (w == NULL || w->ended)
+        return;
+    uint8_t *block = group_stream_request(&s->streams[database], w->block);
+
+    if (block != NULL && !w->watches && !GROUP_BUG(CANCELLED_BLOCK_RESENT))
+        block[0] = GROUP_STEP_CANCEL;
+    w->cancelled = true;
+    if (!w->busy)
+        schedule(s, all, w, 0);
+    all->due_ms = s->due_ms = 0;
+}
+
+void group_wait_resume_all(struct group_set *s, struct group_waits *all)
+{
+    for (size_t slot = 0; slot < slot_count(all); slot++) {
+        struct group_wait *w = slot_at(all, slot);
+
+        if (w->used && !w->busy)
+            schedule(s, all, w, 0);
+    }
+    all->due_ms = all->progress = 0;
+}
+
+static void end(struct group_set *s, struct group_wait *w, int status, struct slice reply)
+{
+    if (w->ended)
+        return;
+    w->ended = true;
+    s->host.reply(s->host.context, w->token, status, status == 0 ? reply : slice_of(NULL, 0));
+}
+
+static void end_with_outcome(struct group_set *s, struct group_wait *w, struct slice outcome)
+{
+    end(s, w, outcome.data[0] > GROUP_OUTCOME_LAST ? 0 : -ERR_UNKNOWN, outcome);
+}
+
+/* A release that shares an entry with the client's next command costs no sync of its own. */
+static void release(struct group_set *s, struct group_waits *all, struct group_wait *w)
+{
+    if (w->watches)
+        free_slot(all, w);
+    else
+        schedule(s, all, w, s->stopping ? 0 : group_retry_ms(s));
+}
+
+void group_wait_on_woken(struct group_set *s, struct group_waits *all, uint64_t number,
+                         struct slice outcome)
+{
+    struct group_wait *w = find(all, number);
+
+    if (w == NULL)
+        return;
+    bool idle = !w->busy;
+
+    w->busy = true;
+    end_with_outcome(s, w, outcome);
+    if (idle)
+        release(s, all, w);
+}
+
+static void on_failure(struct group_set *s, struct group_stream *st, struct group_wait *w,
+                       int status)
+{
+    struct slice none = slice_of(NULL, 0);
+
+    if (w->step == GROUP_STEP_BLOCK || w->step == GROUP_STEP_CANCEL) {
+        /* The leader may still have the waiter, and must not serve it after the client's next command. */
+        st->restart |= w->step == GROUP_STEP_CANCEL || status != -ERR_UNAVAILABLE;
+        end(s, w, w->step == GROUP_STEP_BLOCK ? status : -ERR_UNKNOWN, none);
+    }
+    if ((w->step == GROUP_STEP_BLOCK && status == -ERR_UNAVAILABLE) || (w->ended && s->stopping))
+        free_slot(&st->waits, w);
+    else
+        schedule(s, &st->waits, w, w->cancelled && !w->ended ? 0 : group_retry_ms(s));
+}
+
+static void on_waits(struct group_set *s, struct group_waits *all, struct group_wait *w,
+                     struct slice outcome, bool repeated)
+{
+    /* A repeated BLOCK may have been answered from the tag table, which enrolls no waiter. */
+    bool enrolled = w->step != GROUP_STEP_BLOCK || !repeated || GROUP_BUG(LOGGED_BLOCK_TRUSTED);
+
+    if (w->step == GROUP_STEP_BLOCK && !w->ended)
+        s->host.reply(s->host.context, w->token, GROUP_WAITS,
+                      slice_of(outcome.data + 1, outcome.len - 1));
+    if (w->ended)
+        release(s, all, w);
+    else if (w->cancelled || !enrolled)
+        schedule(s, all, w, 0);
+    else
+        w->busy = false;
+}
+
+static void on_watch_answer(struct group_set *s, struct group_waits *all, struct group_wait *w,
+                            int status, struct slice outcome)
+{
+    bool waits =
+        status == 0 && outcome.data[0] == GROUP_OUTCOME_WAITS && outcome.len == GROUP_WATCHES_BYTES;
+
+    if (waits) {
+        w->since = load_le64(outcome.data + 9);
+        w->mark = load_le64(outcome.data + 17);
+    }
+    if (waits && w->step == GROUP_STEP_BLOCK && !w->ended)
+        s->host.reply(s->host.context, w->token, GROUP_WAITS, slice_of(outcome.data + 1, 8));
+    else if (!waits && status == 0)
+        end_with_outcome(s, w, outcome);
+    else if (!waits && w->step != GROUP_STEP_RESUME)
+        end(s, w, status, outcome);
+    if (w->ended)
+        free_slot(all, w);
+    else if (w->cancelled || !waits)
+        schedule(s, all, w, w->cancelled ? 0 : group_retry_ms(s));
+    else
+        w->busy = false;
+}
+
+void group_wait_on_answer(struct group_set *s, struct group_stream *st, uint64_t number, int status,
+                          struct slice outcome, bool repeated)
+{
+    struct group_wait *w = find(&st->waits, number);
+
+    ASSERT(w != NULL && w->busy);
+    if (w->watches) {
+        on_watch_answer(s, &st->waits, w, status, outcome);
+    } else if (status != 0 || outcome.data[0] == GROUP_OUTCOME_NO_ROOM) {
+        on_failure(s, st, w, status != 0 ? status : -ERR_NOMEM);
+    } else if (outcome.data[0] == GROUP_OUTCOME_WAITS &&
+               outcome.len == (w->step == GROUP_STEP_BLOCK ? 9 : 1)) {
+        on_waits(s, &st->waits, w, outcome, repeated);
+    } else if (outcome.data[0] == GROUP_OUTCOME_GONE ||
+               (outcome.data[0] == GROUP_OUTCOME_UNKNOWN && w->step == GROUP_STEP_BLOCK &&
+                w->cancelled)) {
+        end(s, w, GROUP_CANCELLED, outcome);
+        free_slot(&st->waits, w);
+    } else {
+        end_with_outcome(s, w, outcome);
+        if (w->step == GROUP_STEP_BLOCK || w->step == GROUP_STEP_RELEASE)
+            free_slot(&st->waits, w);
+        else
+            release(s, &st->waits, w);
+    }
+}
+
+uint64_t group_wait_turn(struct group_set *s, uint32_t group)
+{
+    struct group_stream *st = &s->streams[group];
+    struct group_waits *all = &st->waits;
+
+    if (all->first_due != NULL && s->now_ms < all->due_ms && st->fresh == st->end && !s->stopping)
+        return all->due_ms;
+    /* Half of the stream's window is left to the clients. An answer brings the next turn. */
+    for (struct group_wait *w;
+         (w = all->first_due) != NULL && st->end - st->floor < LIMIT_GROUP_PENDING / 2;) {
+        if (w->watches && w->ended) {
+            all->first_due = w->next;
+            free_slot(all, w);
+            continue;
+        }
+        w->step = w->ended       ? GROUP_STEP_RELEASE
+                  : w->cancelled ? GROUP_STEP_CANCEL
+                                 : GROUP_STEP_RESUME;
+        if (submit(s, group, &(struct group_order){0}, w,
+                   w->step == GROUP_STEP_RESUME ? 0 : GROUP_WRITE | GROUP_FREES,
+                   slice_of(NULL, 0)) != 0)
+            return s->now_ms + group_retry_ms(s);
+        all->first_due = w->next;
+    }
+    return GROUP_NEVER;
+}

@@ -1,0 +1,238 @@
+/* CW.LEASE, and the background step that ends leases. Pure. */
+#include "base/err.h"
+#include "core/limits.h"
+#include "core/linearizable/data/data_change.h"
+#include "core/linearizable/data/data_lease.h"
+#include "core/planted.h"
+
+static struct slice deadline_key(struct data_row_key *key, const struct data_lease *lease)
+{
+    data_lease_row(key, DATA_LEASE_DEADLINE, lease->clock);
+    data_row_add_number(key, lease->deadline_ms, 8);
+    return data_row_add_number(key, lease->id, 8);
+}
+
+/* The first time at which the lease may end. The clock is rounded down, so one more millisecond must pass. */
+static uint64_t deadline_from(uint64_t start_ms, const struct data_lease *lease)
+{
+    return start_ms + lease->ttl_ms + 1;
+}
+
+static uint64_t deadline_of(const struct data_leader *leader, const struct data_lease *lease)
+{
+    if (lease->clock == leader->clock || COORD_BUG(GROUP_LEASE_KEEPS_DEADLINE))
+        return lease->deadline_ms;
+    return deadline_from(leader->since_ms, lease);
+}
+
+/* Also saves the lease. A new lease has no deadline yet. */
+static void set_deadline(struct data_txn *txn, struct data_lease *lease, uint64_t deadline_ms)
+{
+    struct data_row_key key;
+
+    if (lease->deadline_ms != 0)
+        data_txn_delete(txn, deadline_key(&key, lease));
+    lease->clock = txn->keyspace->leader->clock;
+    lease->deadline_ms = deadline_ms;
+    data_txn_put(txn, deadline_key(&key, lease), NULL, 0);
+    data_lease_save(txn, lease);
+}
+
+/* Ending a lease. */
+
+/* Delete the next row of an index whose keys are a prefix and an id. *position starts as the prefix. */
+static bool take_id(struct data_txn *txn, struct data_row_key *position, size_t prefix_len,
+                    struct hash128 *id)
+{
+    struct data_row row;
+
+    if (!data_txn_seek(txn, slice_of(position->bytes, prefix_len), data_row_slice(position), &row))
+        return false;
+    if (row.key.len != prefix_len + sizeof *id) {
+        data_txn_fail(txn, -ERR_CORRUPT);
+        return false;
+    }
+    id->high = __builtin_bswap64(load_le64(row.key.data + prefix_len));
+    id->low = __builtin_bswap64(load_le64(row.key.data + prefix_len + 8));
+    position->len = prefix_len;
+    data_txn_delete(txn, data_row_add_id(position, *id));
+    return true;
+}
+
+static void delete_key(struct data_txn *txn, uint64_t lease, struct hash128 id, bool expired)
+{
+    struct data_row_key key;
+    struct data_head head;
+    struct slice value, name;
+
+    if (!data_txn_get(txn, data_row_head(&key, txn->state.epoch, id), &value) ||
+        !data_key_decode(txn, id, value, &head, &name) || head.lease != lease) {
+        data_txn_fail(txn, -ERR_CORRUPT);
+        return;
+    }
+    head.lease = 0; /* the caller has detached it */
+    data_key_remove(txn, id, &head, name, expired);
+}
+
+static void end_lease(struct data_txn *txn, const struct data_lease *lease, bool expired)
+{
+    struct data_row_key position, key;
+    struct hash128 id;
+    size_t len = data_lease_attached(&position, txn->state.epoch, lease->id).len;
+
+    for (uint64_t i = 0; i < lease->keys && take_id(txn, &position, len, &id); i++)
+        delete_key(txn, lease->id, id, expired);
+    len = data_lease_row(&position, DATA_LEASE_HELD, lease->id).len;
+    for (uint64_t i = 0; i < lease->locks && take_id(txn, &position, len, &id); i++) {
+        data_lease_table(&key, DATA_LEASE_LOCK);
+        data_txn_delete(txn, data_row_add_id(&key, id));
+    }
+    data_txn_delete(txn, deadline_key(&key, lease));
+    data_txn_delete(txn, data_lease_row(&key, DATA_LEASE, lease->id));
+    txn->state.leases--;
+}
+
+/* The lease with the first deadline row at or after `from`. */
+static bool first_lease(struct data_txn *txn, struct slice from, struct data_lease *lease)
+{
+    struct data_row_key table, found, expected;
+    struct data_row row;
+
+    *lease = (struct data_lease){0};
+    if (!data_txn_seek(txn, data_lease_table(&table, DATA_LEASE_DEADLINE), from, &row))
+        return false;
+    found.len = 0;
+    struct slice key = data_row_add_bytes(&found, row.key);
+
+    if (key.len < 8 ||
+        !data_lease_load(txn, __builtin_bswap64(load_le64(key.data + key.len - 8)), lease) ||
+        !slice_equal(key, deadline_key(&expected, lease)))
+        data_txn_fail(txn, -ERR_CORRUPT);
+    return txn->error == 0;
+}
+
+/* Move the leases of earlier leaders to this one's clock. Their rows come first. Returns true if more remain. */
+static bool adopt_leases(struct data_txn *txn, uint32_t most)
+{
+    const struct data_leader *leader = txn->keyspace->leader;
+    struct data_lease lease;
+    struct data_row_key from;
+
+    data_lease_table(&from, DATA_LEASE_DEADLINE);
+    for (uint32_t done = 0;
+         first_lease(txn, data_row_slice(&from), &lease) && lease.clock != leader->clock; done++) {
+        if (done == most)
+            return true;
+        deadline_key(&from, &lease);
+        set_deadline(txn, &lease, deadline_of(leader, &lease));
+    }
+    return false;
+}
+
+uint64_t data_lease_step(struct data_txn *txn, uint32_t most)
+{
+    const struct data_leader *leader = txn->keyspace->leader;
+    struct data_lease lease;
+    struct data_row_key from;
+
+    if (txn->state.leases == 0)
+        return UINT64_MAX;
+    bool adopting = adopt_leases(txn, most);
+
+    data_lease_row(&from, DATA_LEASE_DEADLINE, leader->clock);
+    for (uint64_t done = 0; first_lease(txn, data_row_slice(&from), &lease);
+         done += 1 + lease.keys + lease.locks) {
+        if (lease.deadline_ms > leader->now_ms)
+            return adopting ? 0 : lease.deadline_ms - leader->now_ms;
+        if (done > 0 && done + 1 + lease.keys + lease.locks > most)
+            return 0;
+        deadline_key(&from, &lease);
+        data_txn_start_command(txn);
+        end_lease(txn, &lease, true);
+    }
+    return adopting ? 0 : UINT64_MAX;
+}
+
+/* The commands. */
+
+static void grant(struct data_call *call)
+{
+    struct data_txn *txn = call->txn;
+    int64_t ttl_ms;
+
+    _Static_assert(LIMIT_LEASE_MS == 2592000000, "as the error says");
+    if (!data_call_integer_in(call, 2, 1, LIMIT_LEASE_MS,
+                              "ERR the time of a lease must be from 1 to 2592000000 ms (30 days)",
+                              &ttl_ms))
+        return;
+    if (txn->state.leases >= LIMIT_LEASES) {
+        resp_errorf(call->reply, "ERR too many leases (at most %u per database)", LIMIT_LEASES);
+        return;
+    }
+    struct data_lease lease = {
+        .id = data_txn_revision(txn), .ttl_ms = (uint64_t)ttl_ms, .epoch = txn->state.epoch};
+
+    txn->state.leases++;
+    set_deadline(txn, &lease, deadline_from(txn->keyspace->leader->now_ms, &lease));
+    resp_integer(call->reply, (int64_t)lease.id);
+}
+
+static void renew(struct data_call *call, struct data_lease *lease)
+{
+    if (!COORD_BUG(GROUP_RENEWAL_IGNORED))
+        set_deadline(call->txn, lease, deadline_from(call->txn->keyspace->leader->now_ms, lease));
+    resp_integer(call->reply, (int64_t)lease->ttl_ms);
+}
+
+static void revoke(struct data_call *call, struct data_lease *lease)
+{
+    end_lease(call->txn, lease, false);
+    resp_ok(call->reply);
+}
+
+static void time_left(struct data_call *call, struct data_lease *lease)
+{
+    const struct data_leader *leader = call->txn->keyspace->leader;
+    uint64_t last_ms = deadline_of(leader, lease) - 1;
+
+    resp_integer(call->reply, last_ms > leader->now_ms ? (int64_t)(last_ms - leader->now_ms) : 0);
+}
+
+static void attach(struct data_call *call, struct data_lease *lease)
+{
+    struct data_key key;
+
+    if (!data_call_check_key(call, 3))
+        return;
+    if (data_key_lookup(call->txn, call->argv[3], &key) && key.head.lease != lease->id) {
+        key.head.lease = lease->id;
+        data_key_save(call->txn, &key);
+    }
+    resp_integer(call->reply, key.stored);
+}
+
+void data_cmd_lease(struct data_call *call)
+{
+    static const struct {
+        const char *name;
+        uint32_t argc;
+        void (*run)(struct data_call *call, struct data_lease *lease);
+    } subcommands[] = {
+        {"renew", 3, renew}, {"revoke", 3, revoke}, {"ttl", 3, time_left}, {"attach", 4, attach}};
+    struct data_lease lease;
+
+    if (!data_call_coordinates(call))
+        return;
+    if (call->argc == 3 && data_call_is(call->argv[1], "grant")) {
+        grant(call);
+        return;
+    }
+    for (size_t i = 0; i < sizeof subcommands / sizeof *subcommands; i++) {
+        if (call->argc != subcommands[i].argc || !data_call_is(call->argv[1], subcommands[i].name))
+            continue;
+        if (data_lease_argument(call, 2, &lease))
+            subcommands[i].run(call, &lease);
+        return;
+    }
+    data_call_error(call, DATA_SYNTAX_ERROR);
+}

@@ -1,0 +1,239 @@
+/* The inside of a replica, shared by the files of this folder only. */
+#ifndef CLOCKWISE_CORE_RAFT_IMPL_H
+#define CLOCKWISE_CORE_RAFT_IMPL_H
+
+#include "base/check.h"
+#include "base/err.h"
+#include "base/rand.h"
+#include "core/linearizable/raft/raft.h"
+#include "core/planted.h"
+
+#define RAFT_MAGIC     0x52414654u
+#define RAFT_NEVER     UINT64_MAX
+#define RAFT_BUG(name) COORD_BUG(RAFT_##name)
+
+/* Runs of entries that wait for an acknowledgement, oldest first, with their sizes. */
+struct raft_window {
+    struct {
+        uint64_t last_index, bytes;
+    } runs[LIMIT_RAFT_IN_FLIGHT];
+    uint32_t first, count;
+    uint64_t bytes;
+};
+
+/* A snapshot that the leader is sending. One piece is in flight at a time. */
+struct raft_stream {
+    uint64_t id; /* 0: none is open */
+    struct raft_point start;
+    uint64_t piece;
+    uint64_t due_ms; /* when to send the piece again, or to open the next stream */
+};
+
+/* Times one operation at a time, which ends when a rising number reaches its goal. */
+struct raft_stopwatch {
+    uint64_t goal; /* 0: none is being timed */
+    uint64_t started_ms;
+    uint64_t last_ms; /* the duration of the latest one that has ended */
+};
+
+/* What the leader knows about another member. */
+struct raft_peer {
+    struct raft_member member;
+    uint64_t match; /* synced there, and equal to this log */
+    uint64_t next;  /* the next entry to send */
+    uint64_t round, round_sent, commit_sent;
+    uint64_t base_index;
+    uint64_t heard_ms, round_trip_ms;
+    struct raft_stopwatch ack; /* from sending an entry until it is known to be synced there */
+    uint64_t retry_due_ms;
+    uint64_t paused_until_ms;       /* its disk is full: no entries before this time */
+    uint64_t goal, goal_started_ms; /* a learner's current catch-up round (4.2.1) */
+    uint8_t condition;
+    bool answered; /* in this term */
+    bool probing;  /* where the logs part is unknown: send no entries */
+    bool behind;   /* it needs entries that are discarded here */
+    bool down;     /* its link is */
+    bool replaced; /* its node has another voter id now */
+    struct raft_window window;
+    struct raft_stream stream;
+};
+
+/* The leader's state. Zero in every other role. */
+struct raft_leader {
+    uint64_t first_index; /* of its empty entry */
+    uint64_t round, confirmed_round;
+    bool round_wanted;
+    uint64_t streams;
+    struct raft_window backlog;
+    struct raft_member joiner; /* answered an invitation; voter 0: none did */
+    uint64_t successor;        /* the voter id that a transfer aims at, or 0 */
+    uint64_t transfer_until_ms, take_over_due_ms;
+    uint64_t handover_after_ms, drift_after_ms;
+    uint32_t peer_count;
+    struct raft_peer peers[LIMIT_RAFT_MEMBERS - 1];
+};
+
+/* What a follower knows about the current term. Zeroed when the term changes. */
+struct raft_follower {
+    struct raft_member leader; /* voter 0: none is known */
+    uint64_t alive_until_ms;   /* pre-votes are refused before this time */
+    uint64_t received;         /* the log equals the leader's up to here */
+    uint64_t round;
+    uint64_t rejected, hint_index, hint_term;
+    bool full, answer_due;
+    uint64_t reported_synced;
+    uint8_t reported_condition;
+    struct raft_member grant_due; /* the candidate to answer once the vote is synced */
+    uint32_t votes; /* for this replica, like `grants`; 0 unless it can still win this term */
+    uint64_t stream, next_piece;
+    bool receiving;
+};
+
+struct raft {
+    uint32_t magic;
+    struct raft_options options;
+    struct raft_host host;
+    struct rand rand;
+    uint64_t now_ms, wall_ms;
+    bool replaying;
+    enum raft_end end;
+    enum raft_role role;
+    struct raft_vote vote;
+
+    struct raft_point base, last;
+    uint64_t synced, commit, applied, complete;
+    bool complete_flushed; /* as in struct raft_stored */
+    bool damaged, unfit, upgraded;
+
+    /* Writes are numbered from 1. Number 1 stands for all that raft_open() was given. */
+    uint64_t writes, marked_writes, synced_writes;
+    uint64_t era_write, vote_write, cut_write; /* the newest write of each kind */
+    struct raft_stopwatch sync;
+
+    /* A configuration is in force from its append on (4.1). At most one is uncommitted. */
+    struct raft_config config, committed_config;
+    struct node_id wanted[LIMIT_REPLICAS];
+    uint32_t wanted_count;
+
+    uint64_t election_due_ms;
+    uint32_t attempts; /* elections since a leader was last heard */
+    uint32_t grants;   /* of pre-votes: a bit for each position in `config` */
+    bool requests_due;
+
+    struct raft_follower follower;
+    struct raft_leader leader;
+};
+
+_Static_assert(LIMIT_RAFT_MEMBERS <= 32, "a member has a bit in `grants`");
+
+static inline uint64_t raft_min(uint64_t a, uint64_t b)
+{
+    return a < b ? a : b;
+}
+
+static inline uint64_t raft_max(uint64_t a, uint64_t b)
+{
+    return a > b ? a : b;
+}
+
+static inline void *raft_send_context(const struct raft *r)
+{
+    return r->options.send_context != NULL ? r->options.send_context : r->host.context;
+}
+
+/* raft.c */
+void raft_check(const struct raft *r);
+void raft_address(const struct raft *r, uint64_t to, struct raft_msg *m);
+void raft_send(struct raft *r, const struct raft_member *to, struct raft_msg *m);
+uint8_t raft_condition(const struct raft *r);
+void raft_end(struct raft *r, enum raft_end end);
+
+/* raft_log.c */
+uint64_t raft_log_term(const struct raft *r, uint64_t index);
+/* The last index up to `index` whose term is at most `term`. Below the base if there is none. */
+uint64_t raft_log_search(const struct raft *r, uint64_t index, uint64_t term);
+/* Negative, 0 or positive as this log is less, equally or more up to date than one that ends so. */
+int raft_log_compare(const struct raft *r, uint64_t last_index, uint64_t last_term);
+int raft_log_append(struct raft *r, const struct raft_entry *entry);
+int raft_log_append_own(struct raft *r, enum raft_entry_kind kind, struct slice data);
+void raft_log_truncate(struct raft *r, uint64_t from);
+void raft_log_commit(struct raft *r, uint64_t index);
+void raft_log_install(struct raft *r, const struct raft_base *snapshot, uint64_t complete);
+void raft_log_save_vote(struct raft *r);
+bool raft_log_vote_synced(const struct raft *r);
+
+/* raft_elect.c */
+bool raft_elect_is_voter(const struct raft *r);
+/* Returns the election timeout. */
+uint64_t raft_elect_reset_timer(struct raft *r);
+void raft_elect_step_down(struct raft *r);
+void raft_elect_enter_term(struct raft *r, uint64_t term);
+void raft_elect_leader_lost(struct raft *r);
+void raft_elect_take_over(struct raft *r);
+void raft_elect_on_vote(struct raft *r, const struct raft_member *from,
+                        const struct raft_msg_VOTE *m);
+void raft_elect_on_vote_done(struct raft *r, const struct raft_member *from,
+                             const struct raft_msg_VOTE_DONE *m);
+void raft_elect_flush(struct raft *r);
+
+/* raft_follow.c */
+int raft_follow_leader(struct raft *r, const struct raft_member *leader);
+int raft_follow_on_claim(struct raft *r, const struct raft_msg_CLAIM *m);
+int raft_follow_on_append(struct raft *r, const struct raft_msg_APPEND *m);
+void raft_follow_flush(struct raft *r);
+
+/* raft_lead.c */
+void raft_lead_start(struct raft *r);
+void raft_lead_stop(struct raft *r);
+void raft_lead_match_peers(struct raft *r);
+/* The position of the peer on this node, or -1. */
+int raft_lead_peer_at(const struct raft *r, const struct node_id *node);
+struct raft_peer *raft_lead_peer(struct raft *r, const struct raft_member *member);
+bool raft_lead_peer_active(const struct raft *r, const struct raft_peer *p);
+void raft_lead_advance(struct raft *r);
+uint64_t raft_lead_flush(struct raft *r);
+
+/* raft_replicate.c */
+void raft_window_add(struct raft_window *w, uint64_t last_index, uint64_t bytes);
+void raft_window_release(struct raft_window *w, uint64_t index);
+bool raft_replicate_waiting(const struct raft *r, const struct raft_peer *p);
+int raft_replicate_on_done(struct raft *r, struct raft_peer *p,
+                           const struct raft_msg_APPEND_DONE *m);
+uint64_t raft_replicate_flush(struct raft *r, struct raft_peer *p);
+
+/* raft_snapshot.c */
+void raft_snapshot_close(struct raft *r, struct raft_peer *p);
+uint64_t raft_snapshot_flush(struct raft *r, struct raft_peer *p);
+int raft_snapshot_on_done(struct raft *r, struct raft_peer *p,
+                          const struct raft_msg_SNAPSHOT_DONE *m);
+int raft_snapshot_on_piece(struct raft *r, const struct raft_msg_SNAPSHOT *m);
+
+/* raft_change.c */
+bool raft_change_wanted(const struct raft *r, const struct node_id *node);
+bool raft_change_recoverable(const struct raft *r);
+void raft_change_on_outsider_claim(struct raft *r, const struct raft_member *leader, bool invited);
+void raft_change_on_identity(struct raft *r, const struct raft_member *from, uint64_t addressed);
+void raft_change_on_leave(struct raft *r, const struct raft_member *from);
+void raft_change_on_release(struct raft *r, const struct raft_msg_RELEASE *m);
+void raft_change_flush(struct raft *r);
+
+/* raft_timing.c */
+/* 0 if it is not known. */
+uint64_t raft_timing_round_trip_ms(const struct raft *r, const struct node_id *node);
+/* The longest round trip to a voter. */
+uint64_t raft_timing_farthest_ms(const struct raft *r);
+/* election_ms and retry_ms of struct raft_options, for a member at this distance. */
+uint64_t raft_timing_election_ms(const struct raft *r, uint64_t round_trip_ms);
+uint64_t raft_timing_retry_ms(const struct raft *r, uint64_t round_trip_ms);
+/* How long a peer that keeps up may need to sync the log as it is now. */
+uint64_t raft_timing_catch_up_ms(const struct raft *r, const struct raft_peer *p);
+void raft_timing_start(const struct raft *r, struct raft_stopwatch *w, uint64_t goal);
+void raft_timing_stop(const struct raft *r, struct raft_stopwatch *w, uint64_t reached);
+bool raft_timing_disk_is_slow(const struct raft *r);
+/* Returns when to call it again. */
+uint64_t raft_timing_probe_disk(struct raft *r);
+
+/* raft_transfer.c */
+uint64_t raft_transfer_flush(struct raft *r);
+
+#endif

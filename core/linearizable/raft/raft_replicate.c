@@ -1,0 +1,179 @@
+/* The leader's side of replication to one peer (3.5, 10.2).
+ *
+ *   pipelining --a rejection--> probing --the logs meet--> pipelining
+ *                                  '--they meet before the base--> behind (raft_snapshot.c)
+ *
+ * Entries are never resent on a timer. The leader sends an empty APPEND after the last entry in
+ * flight instead, and a follower that has missed entries rejects it. */
+#include "core/linearizable/raft/raft_impl.h"
+
+/* One flush sends a follower at most this many batches, so that a full window does not hold up the host. */
+#define FLUSH_BATCHES 2
+
+/* A full window extends its newest run, which only delays the release of those bytes. */
+void raft_window_add(struct raft_window *w, uint64_t last_index, uint64_t bytes)
+{
+    ASSERT(bytes > 0);
+    ASSERT(w->count <= LIMIT_RAFT_IN_FLIGHT);
+    if (w->count < LIMIT_RAFT_IN_FLIGHT) {
+        uint32_t fresh = (w->first + w->count++) % LIMIT_RAFT_IN_FLIGHT;
+
+        w->runs[fresh].last_index = w->runs[fresh].bytes = 0;
+    }
+    uint32_t at = (w->first + w->count - 1) % LIMIT_RAFT_IN_FLIGHT;
+
+    ASSERT(last_index > w->runs[at].last_index);
+    w->runs[at].last_index = last_index;
+    w->runs[at].bytes += bytes;
+    w->bytes += bytes;
+}
+
+void raft_window_release(struct raft_window *w, uint64_t index)
+{
+    while (w->count > 0 && w->runs[w->first].last_index <= index) {
+        ASSERT(w->bytes >= w->runs[w->first].bytes);
+        w->bytes -= w->runs[w->first].bytes;
+        w->first = (w->first + 1) % LIMIT_RAFT_IN_FLIGHT;
+        w->count--;
+    }
+    ASSERT((w->count == 0) == (w->bytes == 0));
+}
+
+static bool owes_round(const struct raft *r, const struct raft_peer *p)
+{
+    return !p->member.learner && p->round < r->leader.round;
+}
+
+bool raft_replicate_waiting(const struct raft *r, const struct raft_peer *p)
+{
+    return p->probing || p->match < r->last.index || owes_round(r, p);
+}
+
+/* Continue after this index with a probe, or after the base if the entry is discarded. */
+static void probe_from(struct raft *r, struct raft_peer *p, uint64_t index)
+{
+    ASSERT(index >= p->match && index <= r->last.index);
+    raft_window_release(&p->window, RAFT_NEVER);
+    p->next = raft_max(index, r->base.index) + 1;
+    p->probing = true;
+    p->ack.goal = 0;
+}
+
+static void on_rejection(struct raft *r, struct raft_peer *p, const struct raft_msg_APPEND_DONE *m)
+{
+    ASSERT(m->rejected > 0);
+    if (m->rejected <= p->match || (p->probing && m->rejected != p->next - 1))
+        return;
+    uint64_t common = raft_max(raft_log_search(r, m->hint_index, m->hint_term), p->match);
+
+    ASSERT(common < m->rejected);
+    probe_from(r, p, common);
+    p->behind = common < r->base.index;
+    if (!p->behind)
+        p->retry_due_ms = 0;
+}
+
+int raft_replicate_on_done(struct raft *r, struct raft_peer *p,
+                           const struct raft_msg_APPEND_DONE *m)
+{
+    ASSERT(m->term == r->vote.term && m->from == p->member.voter);
+    if (m->received > r->last.index || m->rejected > r->last.index || m->round > r->leader.round)
+        return -ERR_FORMAT;
+    p->answered = true;
+    p->down = false;
+    p->heard_ms = r->now_ms;
+    p->condition = m->condition;
+    p->base_index = m->base_index;
+    p->round = raft_max(p->round, m->round);
+    p->match = raft_max(p->match, m->synced);
+    raft_window_release(&p->window, p->match);
+    raft_timing_stop(r, &p->ack, p->match);
+    if (m->received + 1 >= p->next) {
+        p->next = m->received + 1;
+        p->probing = p->behind = false;
+    }
+    if (m->full) {
+        probe_from(r, p, raft_max(p->match, m->received));
+        p->paused_until_ms = p->retry_due_ms = r->now_ms + r->options.retry_ms;
+    } else if (m->rejected != 0) {
+        on_rejection(r, p, m);
+    }
+    ASSERT(p->match < p->next && p->next <= r->last.index + 1);
+    raft_lead_advance(r);
+    return 0;
+}
+
+static void send_append(struct raft *r, struct raft_peer *p, struct slice entries, bool urgent)
+{
+    ASSERT(p->next > r->base.index && p->next <= r->last.index + 1);
+    ASSERT(!p->probing || entries.len == 0);
+    raft_send(r, &p->member,
+              &(struct raft_msg){RAFT_MSG_APPEND, .u.APPEND = {
+                                                      .prev_index = p->next - 1,
+                                                      .prev_term = raft_log_term(r, p->next - 1),
+                                                      .commit = r->commit,
+                                                      .round = r->leader.round,
+                                                      .urgent = urgent,
+                                                      .entries = entries,
+                                                  }});
+    p->round_sent = r->leader.round;
+    p->commit_sent = r->commit;
+    if (urgent || entries.len > 0)
+        p->retry_due_ms = r->now_ms + r->options.retry_ms;
+}
+
+/* Returns false if the host has none of the next entries in memory. */
+static bool send_batch(struct raft *r, struct raft_peer *p)
+{
+    uint64_t index = p->next, time_ms = 0;
+    size_t len = 0;
+    struct raft_entry entry;
+
+    ASSERT(index > r->base.index && index <= r->last.index);
+    for (; index <= r->last.index && len < r->options.batch_bytes; index++) {
+        if (r->host.entry_at(r->host.context, index, &entry) != 0)
+            break;
+        INVARIANT(entry.index == index && entry.data.len <= r->options.entry_bytes);
+        /* Before PROTOCOL_GROUP_TIME, a follower refuses a message within which the time steps back. */
+        if (entry.time_ms < time_ms)
+            break;
+        time_ms = entry.time_ms;
+        len += raft_entry_encode(&entry, r->options.scratch + len);
+    }
+    if (len == 0)
+        return false;
+    send_append(r, p, slice_of(r->options.scratch, len), false);
+    raft_window_add(&p->window, index - 1, len);
+    raft_timing_start(r, &p->ack, index - 1);
+    p->next = index;
+    return true;
+}
+
+static bool may_send_entries(const struct raft *r, const struct raft_peer *p)
+{
+    return !p->probing && p->next <= r->last.index && r->now_ms >= p->paused_until_ms &&
+           p->window.count < LIMIT_RAFT_IN_FLIGHT && p->window.bytes < r->options.window_bytes;
+}
+
+uint64_t raft_replicate_flush(struct raft *r, struct raft_peer *p)
+{
+    ASSERT(r->role == RAFT_LEADER);
+    if (p->down || p->replaced)
+        return RAFT_NEVER;
+    if (p->next <= r->base.index)
+        probe_from(r, p, r->base.index);
+    unsigned batches = 0;
+
+    while (batches < FLUSH_BATCHES && may_send_entries(r, p) && send_batch(r, p))
+        batches++;
+    if (batches == FLUSH_BATCHES)
+        return r->now_ms + 1;
+    bool waiting = raft_replicate_waiting(r, p) || RAFT_BUG(IDLE_HEARTBEATS);
+
+    if ((waiting && r->now_ms >= p->retry_due_ms) ||
+        (owes_round(r, p) && p->round_sent < r->leader.round))
+        send_append(r, p, slice_of(NULL, 0), true);
+    else if (!p->probing && p->commit_sent < raft_min(r->commit, p->next - 1))
+        send_append(r, p, slice_of(NULL, 0), false);
+    return waiting ? p->retry_due_ms : RAFT_NEVER;
+}

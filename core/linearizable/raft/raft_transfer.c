@@ -1,0 +1,117 @@
+/* Leadership transfer (3.10). The leader stops serving, waits until its successor has the whole log
+ * and all held replies are settled, and then tells the successor to stand.
+ *
+ * A damaged or unfit leader hands over as soon as it can. A healthy one hands over to the preferred
+ * leader, or to any wanted voter if it is not wanted itself. It tries seldom, because every attempt
+ * pauses clients. A member with a slow disk would pause them for three syncs, so it succeeds only a leader that
+ * is damaged or not wanted. */
+#include "core/linearizable/raft/raft_impl.h"
+
+/* The pauses between attempts, in election timeouts. */
+#define HANDOVER_PAUSE 1
+#define DRIFT_PAUSE    9
+
+void raft_set_unfit(struct raft *r, bool unfit)
+{
+    CHECK_MAGIC(r, RAFT_MAGIC);
+    r->unfit = unfit;
+}
+
+static void begin(struct raft *r, const struct raft_peer *p)
+{
+    struct raft_leader *l = &r->leader;
+    uint64_t attempt_ms = raft_timing_catch_up_ms(r, p);
+    uint64_t election_ms = raft_timing_election_ms(r, p->round_trip_ms);
+
+    ASSERT(r->role == RAFT_LEADER && l->successor == 0);
+    ASSERT(!p->member.learner);
+    l->successor = p->member.voter;
+    l->take_over_due_ms = 0;
+    l->transfer_until_ms = r->now_ms + attempt_ms;
+    l->handover_after_ms = l->transfer_until_ms + HANDOVER_PAUSE * election_ms;
+    l->drift_after_ms = l->transfer_until_ms + DRIFT_PAUSE * election_ms;
+}
+
+int raft_transfer(struct raft *r, const struct node_id *to)
+{
+    raft_check(r);
+    if (r->role != RAFT_LEADER)
+        return -ERR_UNAVAILABLE;
+    int at = raft_lead_peer_at(r, to);
+
+    if (at < 0 || r->leader.peers[at].member.learner)
+        return -ERR_NOTFOUND;
+    if (r->leader.successor != 0)
+        return -ERR_BUSY;
+    begin(r, &r->leader.peers[at]);
+    return 0;
+}
+
+/* An unfit successor is still better than a damaged leader, which serves nothing. */
+static bool can_succeed(const struct raft *r, const struct raft_peer *p, uint8_t tolerated)
+{
+    uint8_t obstacles = r->damaged ? RAFT_DAMAGED : RAFT_CONDITIONS & ~tolerated;
+
+    return !p->member.learner && !(p->condition & obstacles) && !p->probing &&
+           p->next > r->commit && p->match >= r->leader.first_index && raft_lead_peer_active(r, p);
+}
+
+static const struct raft_peer *choose_successor(const struct raft *r, uint8_t tolerated)
+{
+    const struct raft_leader *l = &r->leader;
+    bool ailing = r->damaged || r->unfit;
+    uint32_t choices = r->wanted_count;
+
+    ASSERT(l->successor == 0);
+    if (!ailing && raft_change_wanted(r, &r->options.node))
+        choices = 1;
+    /* Nodes that disagree about the wanted list must not pass leadership back and forth at once. */
+    if (r->now_ms < (ailing ? l->handover_after_ms : l->drift_after_ms))
+        return NULL;
+    for (uint32_t i = 0; i < choices; i++) {
+        int at = raft_lead_peer_at(r, &r->wanted[i]);
+
+        if (at >= 0 && can_succeed(r, &l->peers[at], tolerated))
+            return &l->peers[at];
+    }
+    for (uint32_t i = 0; ailing && i < l->peer_count; i++)
+        if (can_succeed(r, &l->peers[i], tolerated))
+            return &l->peers[i];
+    return NULL;
+}
+
+uint64_t raft_transfer_flush(struct raft *r)
+{
+    struct raft_leader *l = &r->leader;
+    const struct raft_peer *p;
+
+    ASSERT(r->role == RAFT_LEADER);
+    if (r->now_ms >= l->transfer_until_ms)
+        l->successor = 0;
+    if (l->successor == 0) {
+        p = choose_successor(r, RAFT_BUG(SLOW_SUCCESSOR) ? RAFT_SLOW : 0);
+        if (p == NULL && !raft_change_wanted(r, &r->options.node))
+            p = choose_successor(r, RAFT_SLOW);
+        if (p == NULL)
+            return RAFT_NEVER;
+        begin(r, p);
+    }
+    /* Membership does not change during a transfer. */
+    for (p = l->peers; p->member.voter != l->successor; p++)
+        ASSERT(p + 1 < l->peers + l->peer_count);
+    /* The time for syncs is not granted to a successor that has fallen silent, or has no more to sync. */
+    uint64_t election_ms = raft_timing_election_ms(r, p->round_trip_ms);
+
+    if (r->now_ms - p->heard_ms > election_ms) {
+        l->successor = 0;
+        return r->now_ms + 1;
+    }
+    if (p->match < r->last.index || r->commit < r->last.index || l->confirmed_round < l->round)
+        return l->transfer_until_ms;
+    l->transfer_until_ms = raft_min(l->transfer_until_ms, r->now_ms + election_ms);
+    if (r->now_ms >= l->take_over_due_ms) {
+        raft_send(r, &p->member, &(struct raft_msg){.kind = RAFT_MSG_TAKE_OVER});
+        l->take_over_due_ms = r->now_ms + r->options.retry_ms;
+    }
+    return raft_min(l->take_over_due_ms, l->transfer_until_ms);
+}

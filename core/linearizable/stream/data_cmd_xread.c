@@ -1,0 +1,295 @@
+/* XREAD and XREADGROUP. Pure. */
+#include "core/linearizable/stream/stream_group.h"
+
+struct xread {
+    struct data_call *call;
+    bool in_group;            /* XREADGROUP */
+    uint32_t group;           /* the argument with its name; the consumer's follows */
+    uint32_t first_key, keys; /* the IDs follow the keys */
+    bool blocks, no_ack;
+    int64_t timeout_ms;
+    uint64_t most;
+    struct resp_out served; /* a name and an array for each of `served_count` streams */
+    uint32_t served_count;
+};
+
+static bool parse_timeout(struct xread *x, uint32_t i)
+{
+    struct data_call *call = x->call;
+
+    x->blocks = true;
+    if (!data_call_integer_in(call, i, INT64_MIN, INT64_MAX,
+                              "ERR timeout is not an integer or out of range", &x->timeout_ms))
+        return false;
+    if (x->timeout_ms < 0)
+        return data_call_error(call, "ERR timeout is negative");
+    return x->timeout_ms <= INT64_MAX - (int64_t)call->txn->state.time_ms ||
+           data_call_error(call, "ERR timeout is out of range");
+}
+
+static bool allow_group_option(struct xread *x, const char *option)
+{
+    if (!x->in_group)
+        resp_errorf(x->call->reply,
+                    "ERR The %s option is only supported by XREADGROUP. You called XREAD instead.",
+                    option);
+    return x->in_group;
+}
+
+static bool parse_streams(struct xread *x, uint32_t first_key)
+{
+    struct data_call *call = x->call;
+
+    x->first_key = first_key;
+    x->keys = (call->argc - first_key) / 2;
+    if ((call->argc - first_key) % 2 == 1)
+        return data_call_error(call, "ERR Unbalanced XREAD list of streams: for each stream key an "
+                                     "ID or '$' must be specified.");
+    return !x->in_group || x->group != 0 ||
+           data_call_error(call, "ERR Missing GROUP option for XREADGROUP");
+}
+
+/* workers/client/command_keys.c must find the same STREAMS. */
+static bool parse_options(struct xread *x)
+{
+    struct data_call *call = x->call;
+    int64_t count = 0;
+    bool ok = true;
+
+    for (uint32_t i = 1; ok && i < call->argc; i++) {
+        struct slice word = call->argv[i];
+        uint32_t more = call->argc - i - 1;
+
+        if (more > 0 && data_call_is(word, "streams")) {
+            x->most = count > 0 ? (uint64_t)count : UINT64_MAX;
+            return parse_streams(x, i + 1);
+        }
+        if (more > 0 && data_call_is(word, "block")) {
+            ok = parse_timeout(x, ++i);
+        } else if (more > 0 && data_call_is(word, "count")) {
+            ok = data_call_integer(call, ++i, &count);
+        } else if (more > 1 && data_call_is(word, "group")) {
+            ok = allow_group_option(x, "GROUP");
+            x->group = i + 1;
+            i += 2;
+        } else if (data_call_is(word, "noack")) {
+            ok = x->no_ack = allow_group_option(x, "NOACK");
+        } else {
+            break;
+        }
+    }
+    return ok && data_call_error(call, DATA_SYNTAX_ERROR);
+}
+
+/* One stream of the command, and the ID after which to read. */
+struct source {
+    struct stream stream;
+    struct stream_group group;
+    struct stream_id after; /* in a group, STREAM_ID_MAX stands for ">" */
+};
+
+static bool open_stream(struct xread *x, uint32_t key, struct source *source)
+{
+    struct data_call *call = x->call;
+    bool woken = data_call_is_woken(call);
+
+    /* While a client waits, its keys can change their type. XREAD then keeps waiting. */
+    if (woken && (!data_key_lookup(call->txn, call->argv[key], &source->stream.key) ||
+                  source->stream.key.head.type != DATA_STREAM)) {
+        source->stream.key.stored = false;
+        return !x->in_group || data_call_error(call, "UNBLOCKED the stream key no longer exists");
+    }
+    if (!data_call_check_key(call, key) || !stream_open(call, key, &source->stream))
+        return false;
+    if (!x->in_group || stream_group_find(&source->stream, call->argv[x->group], &source->group))
+        return true;
+    if (woken)
+        return data_call_error(
+            call, "NOGROUP the consumer group this client was blocked on no longer exists");
+    return stream_group_error(
+        call, "NOGROUP No such key '%' or consumer group '%' in XREADGROUP with GROUP option",
+        call->argv[key], call->argv[x->group]);
+}
+
+static bool open_source(struct xread *x, uint32_t index, struct source *source)
+{
+    struct data_call *call = x->call;
+    uint32_t id = x->first_key + x->keys + index;
+
+    if (!open_stream(x, x->first_key + index, source))
+        return false;
+    if (data_call_is(call->argv[id], "$")) {
+        source->after = source->stream.key.stored ? source->stream.last_id : STREAM_ID_MIN;
+        return !x->in_group ||
+               data_call_error(call,
+                               "ERR The $ ID is meaningless in the context of XREADGROUP: you want "
+                               "to read the history of this consumer by specifying a proper ID, or "
+                               "use the > ID to get new messages. The $ ID would just return an "
+                               "empty result set.");
+    }
+    if (data_call_is(call->argv[id], ">")) {
+        source->after = STREAM_ID_MAX;
+        return x->in_group ||
+               data_call_error(call, "ERR The > ID can be specified only when calling XREADGROUP "
+                                     "using the GROUP <group> <consumer> option.");
+    }
+    return stream_id_argument(call, id, &source->after);
+}
+
+/* Start the part of the reply for one stream. An array of entries must follow. */
+static struct resp_out *begin_stream(struct xread *x, const struct stream *s)
+{
+    if (x->served.protocol == 2)
+        resp_array(&x->served, 2);
+    resp_bulk(&x->served, s->key.name);
+    x->served_count++;
+    return &x->served;
+}
+
+/* The number of entries to reply after an ID. *rank is that of the first. */
+static uint64_t count_after(struct xread *x, struct stream *s, struct stream_id id, uint64_t *rank)
+{
+    *rank = stream_count_through(s, id);
+    return stream_length(s) - *rank < x->most ? stream_length(s) - *rank : x->most;
+}
+
+static void serve_entries(struct xread *x, struct source *source)
+{
+    uint64_t rank, count = count_after(x, &source->stream, source->after, &rank);
+
+    if (count > 0)
+        stream_reply_range(&source->stream, rank, count, false, begin_stream(x, &source->stream));
+}
+
+/* Without new entries this writes nothing, so an idle consumer adds nothing to the log. */
+static void deliver_new(struct xread *x, struct stream_group *group)
+{
+    struct stream *s = group->stream;
+    uint64_t rank, count = count_after(x, s, group->last_id, &rank);
+    struct stream_consumer consumer;
+    struct stream_pending pending;
+
+    if (count == 0)
+        return;
+    struct stream_id first_id = stream_first_id(s);
+    stream_consumer_open(group, x->call->argv[x->group + 1], &consumer);
+    resp_array(begin_stream(x, s), count);
+    for (uint64_t i = 0; i < count && stream_ok(s); i++) {
+        struct stream_id id = stream_reply_entry(s, rank + i, &x->served);
+
+        stream_group_advance(group, first_id, id);
+        if (x->no_ack)
+            continue;
+        /* After XGROUP SETID, the entry may be pending already. */
+        bool existed = stream_pending_find(group, id, &pending);
+        pending.delivered_ms = s->txn->state.time_ms;
+        pending.deliveries = 1;
+        stream_pending_assign(group, &consumer, &pending, existed);
+    }
+    stream_consumer_save(group, &consumer);
+    stream_group_save(group);
+}
+
+/* Deliver the consumer's pending entries again. One that has left the stream has no fields. */
+static void deliver_history(struct xread *x, struct stream_group *group, struct stream_id after)
+{
+    struct stream_pending pending = {.id = after};
+    struct stream_consumer consumer;
+    struct resp_out entries;
+    uint64_t count = 0, rank;
+
+    resp_init(&entries);
+    entries.protocol = x->served.protocol;
+    stream_consumer_open(group, x->call->argv[x->group + 1], &consumer);
+    for (; count < x->most && stream_pending_next(group, &consumer, &pending); count++) {
+        if (stream_find(group->stream, pending.id, &rank)) {
+            stream_reply_entry(group->stream, rank, &entries);
+            pending.delivered_ms = x->call->txn->state.time_ms;
+            pending.deliveries++;
+            stream_pending_assign(group, &consumer, &pending, true);
+        } else {
+            resp_array(&entries, 2);
+            stream_id_reply(&entries, pending.id);
+            resp_null_array(&entries);
+        }
+    }
+    stream_consumer_save(group, &consumer);
+    stream_group_save(group);
+    resp_array(begin_stream(x, group->stream), count);
+    resp_take(&x->served, &entries);
+}
+
+/* Later executions must not resolve "$" again, or they would skip the entries that they wait for. */
+static void wait_with_fixed_ids(struct xread *x)
+{
+    struct data_call *call = x->call;
+    size_t argv_bytes = call->argc * sizeof *call->argv;
+    uint8_t *memory = data_txn_scratch(call->txn, argv_bytes + (size_t)x->keys * STREAM_ID_SIZE);
+    struct source source;
+
+    if (memory == NULL)
+        return;
+    struct slice *argv = memcpy(memory, call->argv, argv_bytes);
+    char(*texts)[STREAM_ID_SIZE] = (void *)(memory + argv_bytes);
+    for (uint32_t i = 0; i < x->keys && open_source(x, i, &source); i++)
+        argv[x->first_key + x->keys + i] = stream_id_format(source.after, texts[i]);
+    data_call_wait_as(call, argv);
+}
+
+static void wait_for_entries(struct xread *x)
+{
+    data_call_wait(x->call, DATA_STREAM, x->first_key, x->keys, x->timeout_ms);
+    if (x->in_group)
+        data_call_wait_needs_keys(x->call);
+    else if (!data_call_is_woken(x->call))
+        wait_with_fixed_ids(x);
+}
+
+static void read_streams(struct data_call *call, bool in_group)
+{
+    struct xread x = {.call = call, .in_group = in_group};
+    struct source source;
+
+    if (!parse_options(&x))
+        return;
+    /* An error in any stream must come before the first delivery. */
+    for (uint32_t i = 0; x.keys > 1 && i < x.keys; i++) {
+        if (!open_source(&x, i, &source))
+            return;
+    }
+    resp_init(&x.served);
+    x.served.protocol = call->reply->protocol;
+    for (uint32_t i = 0; i < x.keys; i++) {
+        if (!open_source(&x, i, &source)) {
+            resp_free(&x.served);
+            return;
+        }
+        if (!source.stream.key.stored)
+            continue;
+        if (!in_group)
+            serve_entries(&x, &source);
+        else if (stream_id_compare(source.after, STREAM_ID_MAX) == 0)
+            deliver_new(&x, &source.group);
+        else
+            deliver_history(&x, &source.group, source.after);
+    }
+    if (x.served_count == 0)
+        resp_null_array(call->reply);
+    else if (call->reply->protocol == 2)
+        resp_array(call->reply, x.served_count);
+    else
+        resp_map(call->reply, x.served_count);
+    resp_take(call->reply, &x.served);
+    if (x.served_count == 0 && x.blocks)
+        wait_for_entries(&x);
+}
+
+void data_cmd_xread(struct data_call *call)
+{
+    read_streams(call, false);
+}
+
+void data_cmd_xreadgroup(struct data_call *call)
+{
+    read_streams(call, true);
+}

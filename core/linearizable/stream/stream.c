@@ -1,0 +1,416 @@
+/* Keeps the head, the entries and the tree of a stream consistent, and deletes its garbage. Pure. */
+#include "core/linearizable/stream/stream.h"
+
+#include "base/check.h"
+#include "base/err.h"
+#include "core/linearizable/stream/stream_row.h"
+
+#define HEAD_NUMBERS 13
+
+/* A longer body gets its own row. */
+#define INLINE_BODY_MAX 512u
+
+static void fail_corrupt(struct stream *s)
+{
+    data_txn_fail(s->txn, -ERR_CORRUPT);
+}
+
+bool stream_row_take(struct data_txn *txn, struct slice *rest, uint64_t *numbers, size_t count)
+{
+    for (size_t i = 0; i < count; i++) {
+        const uint8_t *p =
+            rest->len > 0 ? varint_load(rest->data, rest->data + rest->len, &numbers[i]) : NULL;
+
+        if (p == NULL) {
+            memset(numbers, 0, count * sizeof *numbers);
+            data_txn_fail(txn, -ERR_CORRUPT);
+            return false;
+        }
+        *rest = slice_of(p, rest->len - (size_t)(p - rest->data));
+    }
+    return true;
+}
+
+/* Entries. */
+
+static uint64_t item_at(struct stream *s, uint64_t rank)
+{
+    return rank_tree_at(&s->tree, s->trimmed + rank);
+}
+
+/* *body is what follows the ID in the entry's row. */
+static struct stream_id read_entry(struct stream *s, uint64_t item, struct slice *body)
+{
+    struct data_row_key key;
+    uint64_t numbers[2];
+
+    if (!data_txn_read(s->txn, stream_row_key(&key, s, STREAM_ROW_ENTRY, item), body))
+        *body = slice_of(NULL, 0);
+    stream_row_take(s->txn, body, numbers, 2);
+    return (struct stream_id){numbers[0], numbers[1]};
+}
+
+struct stream_id stream_read_entry(struct stream *s, uint64_t rank, struct slice *body)
+{
+    uint64_t item = item_at(s, rank);
+    struct stream_id id = read_entry(s, item, body);
+    struct data_row_key key;
+
+    if (body->len == 0 &&
+        !data_txn_read(s->txn, stream_row_key(&key, s, STREAM_ROW_BODY, item), body)) {
+        *body = slice_of(NULL, 0);
+        fail_corrupt(s);
+    }
+    return id;
+}
+
+struct stream_id stream_id_at(struct stream *s, uint64_t rank)
+{
+    struct slice body;
+
+    return read_entry(s, item_at(s, rank), &body);
+}
+
+struct stream_id stream_first_id(struct stream *s)
+{
+    return stream_length(s) > 0 ? stream_id_at(s, 0) : STREAM_ID_MIN;
+}
+
+uint64_t stream_entry_bytes(struct stream *s, uint64_t rank)
+{
+    struct slice body;
+
+    stream_read_entry(s, rank, &body);
+    return sizeof(struct stream_id) + body.len;
+}
+
+struct stream_id stream_reply_entry(struct stream *s, uint64_t rank, struct resp_out *reply)
+{
+    struct slice body;
+    struct stream_id id = stream_read_entry(s, rank, &body);
+    uint64_t count, len;
+
+    stream_row_take(s->txn, &body, &count, 1);
+    resp_array(reply, 2);
+    stream_id_reply(reply, id);
+    resp_array(reply, count);
+    for (; count > 0 && stream_row_take(s->txn, &body, &len, 1) && len <= body.len; count--) {
+        resp_bulk(reply, slice_of(body.data, len));
+        body = slice_of(body.data + len, body.len - len);
+    }
+    if (count > 0 || body.len > 0)
+        fail_corrupt(s);
+    return id;
+}
+
+void stream_reply_range(struct stream *s, uint64_t rank, uint64_t count, bool reverse,
+                        struct resp_out *reply)
+{
+    resp_array(reply, count);
+    for (uint64_t i = 0; i < count && stream_ok(s); i++)
+        stream_reply_entry(s, reverse ? rank + count - 1 - i : rank + i, reply);
+}
+
+/* Searches. */
+
+struct search {
+    struct stream *s;
+    struct stream_id id;
+    uint64_t first_item;
+};
+
+/* XSETID can lower the last ID of an emptied stream, so the IDs of trimmed items may be out of order. */
+static bool id_is_below(void *context, uint64_t item)
+{
+    struct search *search = context;
+    struct slice body;
+
+    return item < search->first_item ||
+           stream_id_compare(read_entry(search->s, item, &body), search->id) < 0;
+}
+
+static uint64_t search_rank(struct stream *s, bool (*before)(void *, uint64_t), void *context)
+{
+    uint64_t rank = rank_tree_search(&s->tree, before, context);
+
+    return rank > s->trimmed ? rank - s->trimmed : 0;
+}
+
+uint64_t stream_count_below(struct stream *s, struct stream_id id)
+{
+    if (stream_length(s) == 0 || stream_id_is_zero(id))
+        return 0;
+    if (stream_id_compare(id, s->last_id) > 0)
+        return stream_length(s);
+    return search_rank(s, id_is_below, &(struct search){s, id, s->trimmed > 0 ? item_at(s, 0) : 0});
+}
+
+uint64_t stream_count_through(struct stream *s, struct stream_id id)
+{
+    return stream_id_increment(&id) ? stream_count_below(s, id) : stream_length(s);
+}
+
+bool stream_find(struct stream *s, struct stream_id id, uint64_t *rank)
+{
+    *rank = stream_count_below(s, id);
+    return *rank < stream_length(s) && stream_id_compare(stream_id_at(s, *rank), id) == 0 &&
+           stream_ok(s);
+}
+
+/* Blocks. Items 1 to STREAM_BLOCK are block 0. */
+
+static uint64_t block_of(uint64_t item)
+{
+    return (item - 1) / STREAM_BLOCK;
+}
+
+static bool block_is_lower(void *context, uint64_t item)
+{
+    return block_of(item) < *(const uint64_t *)context;
+}
+
+uint64_t stream_block_start(struct stream *s, uint64_t rank)
+{
+    uint64_t block = block_of(item_at(s, rank));
+
+    return search_rank(s, block_is_lower, &block);
+}
+
+uint64_t stream_block_end(struct stream *s, uint64_t rank)
+{
+    uint64_t block = block_of(item_at(s, rank)) + 1, end = search_rank(s, block_is_lower, &block);
+
+    if (end <= rank)
+        fail_corrupt(s);
+    return end;
+}
+
+uint32_t stream_block_entries(const struct data_txn *txn)
+{
+    uint32_t most = data_txn_settings(txn).stream_block_entries;
+
+    return most > 0 && most < STREAM_BLOCK ? most : STREAM_BLOCK;
+}
+
+void stream_close_block(struct stream *s)
+{
+    if (s->last_item > 0)
+        s->last_item = (block_of(s->last_item) + 1) * STREAM_BLOCK;
+}
+
+uint64_t stream_blocks(struct stream *s)
+{
+    if (stream_length(s) == 0)
+        return 0;
+    uint64_t first = block_of(item_at(s, 0));
+    return block_of(item_at(s, stream_length(s) - 1)) - first + 1;
+}
+
+/* As in Redis, an entry starts a new block if the last block is full or has lost all its entries. */
+static uint64_t next_item(struct stream *s)
+{
+    uint64_t length = stream_length(s), last = s->last_item;
+
+    if (last > 0 && (length == 0 || block_of(item_at(s, length - 1)) != block_of(last) ||
+                     last % STREAM_BLOCK >= stream_block_entries(s->txn)))
+        stream_close_block(s);
+    return ++s->last_item;
+}
+
+/* Changes. */
+
+static struct slice encode_body(struct stream *s, const struct slice *strings, uint32_t count)
+{
+    size_t len = VARINT_MAX;
+
+    for (uint32_t i = 0; i < count; i++)
+        len += varint_size(strings[i].len) + strings[i].len;
+    uint8_t *body = data_txn_scratch(s->txn, len);
+    if (body == NULL)
+        return slice_of(NULL, 0);
+    uint8_t *p = varint_store(body, count);
+    for (uint32_t i = 0; i < count; i++) {
+        p = varint_store(p, strings[i].len);
+        if (strings[i].len > 0)
+            memcpy(p, strings[i].data, strings[i].len);
+        p += strings[i].len;
+    }
+    return slice_of(body, (size_t)(p - body));
+}
+
+void stream_append(struct stream *s, struct stream_id id, const struct slice *strings,
+                   uint32_t count)
+{
+    uint8_t id_bytes[2 * VARINT_MAX];
+    struct slice parts[] = {stream_row_store(id_bytes, (uint64_t[]){id.ms, id.sequence}, 2),
+                            encode_body(s, strings, count)};
+    bool is_long = parts[1].len > INLINE_BODY_MAX;
+    uint64_t item = next_item(s);
+    struct data_row_key key;
+
+    ASSERT(s->key.head.generation != 0 && stream_id_compare(id, s->last_id) > 0);
+    data_txn_put(s->txn, stream_row_key(&key, s, STREAM_ROW_ENTRY, item), parts, is_long ? 1 : 2);
+    if (is_long)
+        data_txn_put(s->txn, stream_row_key(&key, s, STREAM_ROW_BODY, item), &parts[1], 1);
+    rank_tree_insert(&s->tree, s->tree.root.size, item);
+    s->key.head.size++;
+    s->entries_added++;
+    s->last_id = id;
+}
+
+/* `position` counts the trimmed items too. */
+static void delete_item(struct stream *s, uint64_t position)
+{
+    uint64_t item = rank_tree_at(&s->tree, position);
+    struct data_row_key key;
+    struct slice body;
+
+    read_entry(s, item, &body);
+    if (body.len == 0)
+        data_txn_delete(s->txn, stream_row_key(&key, s, STREAM_ROW_BODY, item));
+    data_txn_delete(s->txn, stream_row_key(&key, s, STREAM_ROW_ENTRY, item));
+    rank_tree_remove(&s->tree, position);
+}
+
+void stream_remove(struct stream *s, uint64_t rank)
+{
+    ASSERT(rank < stream_length(s));
+    delete_item(s, s->trimmed + rank);
+    s->key.head.size--;
+}
+
+void stream_trim(struct stream *s, uint64_t count)
+{
+    ASSERT(count <= stream_length(s));
+    s->trimmed += count;
+    s->key.head.size -= count;
+    s->reclaim += count < STREAM_RECLAIM_AT_ONCE ? count : STREAM_RECLAIM_AT_ONCE;
+}
+
+/* Garbage. */
+
+/* Delete rows of one destroyed group, and then the row that names it. */
+static void reclaim_group(struct stream *s)
+{
+    struct data_row_key elements, marker, prefix, from;
+    struct slice generation =
+        data_row_elements(&elements, s->txn->state.epoch, s->key.head.generation);
+    struct data_row row;
+
+    if (!data_txn_seek(s->txn, generation, stream_row_key(&from, s, STREAM_ROW_DESTROYED, 0),
+                       &row)) {
+        fail_corrupt(s);
+        return;
+    }
+    marker.len = 0;
+    data_row_add_bytes(&marker, row.key);
+    prefix = marker;
+    prefix.bytes[generation.len] -= STREAM_ROW_DESTROYED - STREAM_ROW_OF_GROUP;
+    for (from = prefix; s->reclaim > 0; s->reclaim--) {
+        if (!data_txn_seek(s->txn, data_row_slice(&prefix), data_row_slice(&from), &row)) {
+            data_txn_delete(s->txn, data_row_slice(&marker));
+            s->destroyed_groups--;
+            s->reclaim--;
+            return;
+        }
+        from.len = 0;
+        data_txn_delete(s->txn, data_row_add_bytes(&from, row.key));
+    }
+}
+
+static void reclaim(struct stream *s)
+{
+    for (; s->trimmed > 0 && s->reclaim > 0 && stream_ok(s); s->trimmed--, s->reclaim--)
+        delete_item(s, 0);
+    while (s->destroyed_groups > 0 && s->reclaim > 0 && stream_ok(s))
+        reclaim_group(s);
+}
+
+/* Opening and saving. */
+
+/* The fields of the inline value, in order. */
+static void list_fields(struct stream *s, struct rank_root *root, uint64_t *fields[HEAD_NUMBERS])
+{
+    uint64_t *const all[HEAD_NUMBERS] = {&s->last_item,
+                                         &root->last_node,
+                                         &root->node,
+                                         &root->height,
+                                         &s->trimmed,
+                                         &s->last_id.ms,
+                                         &s->last_id.sequence,
+                                         &s->max_deleted_id.ms,
+                                         &s->max_deleted_id.sequence,
+                                         &s->entries_added,
+                                         &s->groups,
+                                         &s->last_group,
+                                         &s->destroyed_groups};
+
+    memcpy(fields, all, sizeof all);
+}
+
+bool stream_open(struct data_call *call, uint32_t i, struct stream *s)
+{
+    uint64_t numbers[HEAD_NUMBERS] = {0}, *fields[HEAD_NUMBERS];
+    struct rank_root root;
+
+    s->txn = call->txn;
+    s->reclaim = STREAM_RECLAIM_LATER;
+    if (!data_call_lookup(call, i, DATA_STREAM, &s->key))
+        return false;
+    struct slice rest = slice_of(s->key.inline_value, s->key.inline_len);
+    if (s->key.stored)
+        stream_row_take(s->txn, &rest, numbers, HEAD_NUMBERS);
+    list_fields(s, &root, fields);
+    for (size_t n = 0; n < HEAD_NUMBERS; n++)
+        *fields[n] = numbers[n];
+    root.size = s->trimmed + stream_length(s);
+    if (rest.len > 0 || s->key.stored != (s->key.head.generation != 0) || root.size < s->trimmed ||
+        root.size > s->last_item || s->last_item > INT64_MAX)
+        fail_corrupt(s);
+    rank_tree_open(&s->tree, s->txn, s->key.head.generation, true, root);
+    return stream_ok(s);
+}
+
+void stream_create(struct stream *s)
+{
+    if (s->key.stored)
+        return;
+    s->key.head.type = DATA_STREAM;
+    data_key_new_generation(s->txn, &s->key);
+    rank_tree_open(&s->tree, s->txn, s->key.head.generation, true, (struct rank_root){0});
+}
+
+void stream_save(struct stream *s)
+{
+    uint64_t numbers[HEAD_NUMBERS], *fields[HEAD_NUMBERS];
+
+    reclaim(s);
+    if (!stream_ok(s))
+        return;
+    ASSERT(s->tree.root.size == s->trimmed + stream_length(s));
+    rank_tree_flush(&s->tree);
+    list_fields(s, &s->tree.root, fields);
+    for (size_t n = 0; n < HEAD_NUMBERS; n++)
+        numbers[n] = *fields[n];
+    s->key.inline_len = stream_row_store(s->key.inline_value, numbers, HEAD_NUMBERS).len;
+    data_key_save(s->txn, &s->key);
+}
+
+void stream_record(struct stream *s, enum data_op op, struct stream_id id)
+{
+    char text[STREAM_ID_SIZE];
+
+    data_change_begin(s->txn, &s->key, op);
+    data_change_add(s->txn, stream_id_format(id, text));
+}
+
+void stream_record_ids(struct stream *s)
+{
+    char text[STREAM_ID_SIZE];
+
+    stream_record(s, DATA_OP_XSETID, s->last_id);
+    data_change_add(s->txn, slice_str("entriesadded"));
+    data_change_add_integer(s->txn, (int64_t)s->entries_added);
+    data_change_add(s->txn, slice_str("maxdeletedid"));
+    data_change_add(s->txn, stream_id_format(s->max_deleted_id, text));
+}

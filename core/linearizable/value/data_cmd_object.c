@@ -1,0 +1,310 @@
+/* Commands on how a value is stored, and on its serialized form: OBJECT, MEMORY USAGE, DUMP and RESTORE.
+ * Pure. */
+#include "base/err.h"
+#include "base/number.h"
+#include "core/linearizable/collection/collection_call.h"
+#include "core/linearizable/collection/rdb_collection.h"
+#include "core/linearizable/data/data_bytes.h"
+#include "core/linearizable/data/rdb_string.h"
+#include "core/linearizable/stream/rdb_stream.h"
+
+/* An estimate of a row's bytes besides its payload: the row key, a head's fields, the checksum and LMDB's
+ * node header. */
+#define ROW_OVERHEAD 48
+
+/* MEMORY USAGE extrapolates from this many items, whatever SAMPLES says. */
+#define USAGE_SAMPLES 16
+
+struct restore_options {
+    bool replace, absolute;
+};
+
+/* Would Redis keep these items in an intset or a listpack? */
+static bool is_compact(struct collection *c, uint64_t most)
+{
+    bool compact = collection_size(c) <= most;
+    int64_t number;
+
+    for (uint64_t rank = 0; compact && rank < collection_size(c); rank++) {
+        struct item item = collection_at(c, rank);
+
+        compact = c->key.head.type == DATA_SET ? number_parse_int64(item.member, &number)
+                                               : item.member.len <= COLLECTION_LISTPACK_BYTES &&
+                                                     item.value.len <= COLLECTION_LISTPACK_BYTES;
+    }
+    return compact;
+}
+
+/* The encoding that Redis 7.0 would choose for a new key with this value. */
+static const char *encoding_of(struct collection *c)
+{
+    uint64_t size = c->key.head.size;
+
+    switch (c->key.head.type) {
+    case DATA_LIST:
+        return "quicklist";
+    case DATA_STREAM:
+        return "stream";
+    case DATA_SET:
+        return is_compact(c, ITEM_SORTED_INTEGERS) ? "intset" : "hashtable";
+    case DATA_ZSET:
+        return is_compact(c, COLLECTION_LISTPACK_MEMBERS) ? "listpack" : "skiplist";
+    case DATA_HASH:
+        return is_compact(c, COLLECTION_LISTPACK_FIELDS) ? "listpack" : "hashtable";
+    default:
+        return rdb_string_encoding(
+            size, data_bytes_view(c->txn, &c->key, 0, size <= NUMBER_INT64_SIZE ? size : 0));
+    }
+}
+
+void data_cmd_object(struct data_call *call)
+{
+    struct slice subcommand = call->argv[1];
+    struct collection c;
+
+    collection_open_any(call->txn, call->argv[2], &c);
+    if (!c.key.stored)
+        resp_null(call->reply);
+    else if (data_call_is(subcommand, "refcount"))
+        resp_integer(call->reply, 1);
+    else if (data_call_is(subcommand, "freq"))
+        data_call_error(call, RDB_NO_FREQUENCY);
+    else if (data_call_is(subcommand, "idletime"))
+        data_call_error(call, RDB_NO_IDLE_TIME);
+    else if (data_call_is(subcommand, "encoding"))
+        resp_text(call->reply, encoding_of(&c));
+    else
+        data_call_error(call, DATA_SYNTAX_ERROR);
+}
+
+static bool parse_samples(struct data_call *call)
+{
+    int64_t samples;
+
+    for (uint32_t i = 3; i < call->argc; i += 2) {
+        if (!data_call_is(call->argv[i], "samples") || i + 1 == call->argc)
+            return data_call_error(call, DATA_SYNTAX_ERROR);
+        if (!data_call_integer(call, i + 1, &samples))
+            return false;
+        if (samples < 0)
+            return data_call_error(call, DATA_SYNTAX_ERROR);
+    }
+    return data_call_is(call->argv[1], "usage") || data_call_error(call, DATA_SYNTAX_ERROR);
+}
+
+/* An estimate of the bytes in a value's element rows. */
+static uint64_t element_bytes(struct collection *c)
+{
+    uint64_t size = c->key.head.size, sampled = 0, count = 0;
+    enum data_type type = c->key.head.type;
+
+    if (type == DATA_STRING)
+        return size + (size + DATA_CHUNK - 1) / DATA_CHUNK * ROW_OVERHEAD;
+    do {
+        struct item item = collection_at(c, count);
+
+        sampled += item.member.len + item.value.len + (type == DATA_ZSET ? sizeof item.score : 0);
+    } while (++count < size && count < USAGE_SAMPLES);
+    return size * (sampled / count + (type == DATA_LIST ? ROW_OVERHEAD : 2 * ROW_OVERHEAD));
+}
+
+/* An estimate of the bytes in the entries of the stream in argument 2. */
+static uint64_t stream_bytes(struct data_call *call)
+{
+    uint64_t sampled = 0, count = 0;
+    struct stream s;
+
+    if (!stream_open(call, 2, &s))
+        return 0;
+    for (; count < stream_length(&s) && count < USAGE_SAMPLES; count++)
+        sampled += stream_entry_bytes(&s, count);
+    return count > 0 ? stream_length(&s) * (sampled / count + ROW_OVERHEAD) : 0;
+}
+
+void data_cmd_memory(struct data_call *call)
+{
+    struct collection c;
+
+    if (!parse_samples(call))
+        return;
+    collection_open_any(call->txn, call->argv[2], &c);
+    if (!c.key.stored) {
+        resp_null(call->reply);
+        return;
+    }
+    uint64_t rows = c.key.head.expiry_ms != 0 ? 2 : 1;
+    uint64_t bytes = c.key.name.len + c.key.inline_len + rows * ROW_OVERHEAD;
+
+    if (c.key.head.type == DATA_STREAM)
+        bytes += stream_bytes(call);
+    else if (c.key.head.generation != 0)
+        bytes += element_bytes(&c);
+    resp_integer(call->reply, (int64_t)bytes);
+}
+
+void data_cmd_dump(struct data_call *call)
+{
+    struct buf payload = {0};
+    struct collection c;
+    struct stream s;
+    int rc = 0;
+
+    collection_read_any(call->txn, call->argv[1], &c);
+    if (!c.key.stored) {
+        resp_null(call->reply);
+        return;
+    }
+    if (c.key.head.type == DATA_STRING)
+        rc = rdb_string_write(&payload, data_bytes_view(call->txn, &c.key, 0, c.key.head.size));
+    else if (c.key.head.type != DATA_STREAM)
+        rc = rdb_collection_write(&payload, &c);
+    else if (stream_open(call, 1, &s))
+        rdb_stream_write(&payload, &s);
+    if (rc == 0)
+        resp_bulk(call->reply, slice_of(buf_head(&payload), buf_len(&payload)));
+    else
+        data_txn_fail(call->txn, -ERR_NOMEM);
+    buf_free(&payload);
+}
+
+/* IDLETIME and FREQ exclude each other. They are checked, and have no effect. */
+static bool parse_restore_options(struct data_call *call, struct restore_options *options)
+{
+    bool has_idle = false, has_freq = false;
+    int64_t n;
+
+    for (uint32_t i = 4; i < call->argc; i++) {
+        struct slice word = call->argv[i];
+        bool more = i + 1 < call->argc;
+
+        if (data_call_is(word, "replace")) {
+            options->replace = true;
+        } else if (data_call_is(word, "absttl")) {
+            options->absolute = true;
+        } else if (more && !has_freq && data_call_is(word, "idletime")) {
+            has_idle = true;
+            if (!data_call_integer(call, ++i, &n))
+                return false;
+            if (n < 0)
+                return data_call_error(call, "ERR Invalid IDLETIME value, must be >= 0");
+        } else if (more && !has_idle && data_call_is(word, "freq")) {
+            has_freq = true;
+            if (!data_call_integer(call, ++i, &n))
+                return false;
+            if (n < 0 || n > UINT8_MAX)
+                return data_call_error(call, "ERR Invalid FREQ value, must be >= 0 and <= 255");
+        } else {
+            return data_call_error(call, DATA_SYNTAX_ERROR);
+        }
+    }
+    return true;
+}
+
+/* *expiry_ms stays 0 for a TTL of 0. */
+static bool parse_ttl(struct data_call *call, bool absolute, int64_t *expiry_ms)
+{
+    int64_t ttl;
+
+    if (!data_call_integer(call, 2, &ttl))
+        return false;
+    if (ttl < 0)
+        return data_call_error(call, "ERR Invalid TTL value, must be >= 0");
+    return ttl == 0 || data_call_expiry(call, 2, absolute ? DATA_PXAT : DATA_PX, true, expiry_ms);
+}
+
+/* A payload after parsing. That of a stream is only checked. */
+struct value {
+    enum data_type type;
+    struct buf string;
+    struct item_batch items;
+};
+
+static int parse_payload(struct data_txn *txn, struct slice payload, struct value *value)
+{
+    int rc = rdb_string_read(payload, &value->string);
+
+    value->type = DATA_STRING;
+    /* A small payload can unpack to megabytes. */
+    data_txn_charge(txn, buf_len(&value->string));
+    if (rc == -ERR_VERSION)
+        rc = rdb_collection_read(txn, payload, &value->type, &value->items);
+    if (rc != -ERR_VERSION)
+        return rc;
+    value->type = DATA_STREAM;
+    return rdb_stream_check(txn, payload);
+}
+
+static void restore_value(struct data_call *call, struct data_key *key, const struct value *value,
+                          int64_t expiry_ms)
+{
+    struct data_txn *txn = call->txn;
+    struct collection c;
+    struct stream s;
+
+    if (expiry_ms != 0 && expiry_ms <= (int64_t)txn->state.time_ms) {
+        if (key->stored) {
+            data_key_delete(txn, key);
+            data_key_notify(txn, 'g', "del", key->name);
+        }
+        return;
+    }
+    if (key->stored) {
+        data_key_delete(txn, key);
+        data_key_lookup(txn, call->argv[1], key);
+    }
+    if (value->type == DATA_STREAM) {
+        if (!stream_open(call, 1, &s))
+            return;
+        stream_create(&s);
+        rdb_stream_load(&s, call->argv[3]);
+        s.key.head.expiry_ms = (uint64_t)expiry_ms;
+        data_change_defer(&s.key);
+        stream_save(&s);
+        data_change_value(txn, key->name, false);
+    } else if (value->type == DATA_STRING) {
+        data_bytes_replace(txn, key, slice_of(buf_head(&value->string), buf_len(&value->string)));
+        key->head.expiry_ms = (uint64_t)expiry_ms;
+        data_key_save(txn, key);
+    } else {
+        collection_create(txn, key->name, value->type, &c);
+        collection_append(&c, &value->items);
+        c.key.head.expiry_ms = (uint64_t)expiry_ms;
+        collection_save(&c, NULL);
+    }
+    data_key_notify(txn, 'g', "restore", key->name);
+}
+
+void data_cmd_restore(struct data_call *call)
+{
+    struct restore_options options = {0};
+    struct value value = {0};
+    struct data_key key;
+    int64_t expiry_ms = 0;
+
+    if (!parse_restore_options(call, &options))
+        return;
+    if (data_key_lookup(call->txn, call->argv[1], &key) && !options.replace) {
+        data_call_error(call, "BUSYKEY Target key name already exists.");
+        return;
+    }
+    if (!parse_ttl(call, options.absolute, &expiry_ms))
+        return;
+    if (!rdb_string_intact(call->argv[3])) {
+        data_call_error(call, "ERR DUMP payload version or checksum are wrong");
+        return;
+    }
+    int rc = parse_payload(call->txn, call->argv[3], &value);
+    if (rc == -ERR_NOMEM) {
+        data_txn_fail(call->txn, rc);
+    } else if (rc == -ERR_VERSION) {
+        data_call_error(call, "ERR Bad data format: RESTORE takes the types of Redis 7.2, without "
+                              "modules or expiring hash fields");
+    } else if (rc != 0) {
+        data_call_error(call, "ERR Bad data format");
+    } else {
+        restore_value(call, &key, &value, expiry_ms);
+        resp_ok(call->reply);
+    }
+    buf_free(&value.string);
+    item_batch_free(&value.items);
+}

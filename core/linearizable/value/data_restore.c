@@ -1,0 +1,430 @@
+/* Loads and checks the rows of a backup (core/linearizable/data/data_restore.h). Pure.
+ *
+ *   row       key    value
+ *   restore   0x06   the fields of struct restore, each 8 bytes, little-endian */
+#include "core/linearizable/data/data_restore.h"
+
+#include "base/err.h"
+#include "base/number.h"
+#include "core/limits.h"
+#include "core/linearizable/collection/collection.h"
+#include "core/linearizable/data/data_bytes.h"
+#include "core/linearizable/data/data_effects.h"
+#include "core/linearizable/data/data_script.h"
+#include "core/linearizable/stream/stream.h"
+
+#define SCRIPT_NAME_BYTES 40
+#define GENERATION_MAX    ((uint64_t)1 << 62)
+
+/* One step of the check reads about this much. */
+#define CHECK_BYTES ((uint64_t)2 << 20)
+#define CHECK_ROWS  8192u
+
+static const uint8_t restore_key[] = {6};
+
+struct restore {
+    uint64_t run, step, committed;
+    uint64_t revision; /* of every restored key; COMMIT takes it, so that no WATCH holds */
+    uint64_t keys, expiring;
+    struct hash128 check_id; /* the check goes on at this head, */
+    uint64_t check_rank;     /* and at this item */
+};
+
+#define RESTORE_FIELDS(r)                                                                          \
+    {                                                                                              \
+        &(r)->run, &(r)->step, &(r)->committed, &(r)->revision, &(r)->keys, &(r)->expiring,        \
+            &(r)->check_id.high, &(r)->check_id.low, &(r)->check_rank                              \
+    }
+
+static void load_restore(struct data_txn *txn, struct restore *r)
+{
+    uint64_t *const fields[] = RESTORE_FIELDS(r);
+    const size_t count = sizeof fields / sizeof *fields;
+    struct slice value;
+
+    *r = (struct restore){0};
+    if (!data_txn_get(txn, slice_of(restore_key, sizeof restore_key), &value))
+        return;
+    if (value.len != 8 * count)
+        data_txn_fail(txn, -ERR_CORRUPT);
+    for (size_t i = 0; i < count && txn->error == 0; i++)
+        *fields[i] = load_le64(value.data + 8 * i);
+}
+
+static void save_restore(struct data_txn *txn, struct restore *r)
+{
+    uint64_t *const fields[] = RESTORE_FIELDS(r);
+    uint8_t bytes[8 * (sizeof fields / sizeof *fields)];
+    struct slice value = slice_of(bytes, sizeof bytes);
+
+    for (size_t i = 0; i < sizeof fields / sizeof *fields; i++)
+        store_le64(bytes + 8 * i, *fields[i]);
+    data_txn_put(txn, slice_of(restore_key, sizeof restore_key), &value, 1);
+}
+
+static void refuse(struct data_txn *txn, const char *text)
+{
+    data_script_fail(txn, -ERR_INVAL, text);
+}
+
+static void refuse_rows(struct data_txn *txn)
+{
+    refuse(txn, "ERR the rows of the backup are malformed or contradict each other");
+}
+
+static uint64_t staged_epoch(const struct data_txn *txn)
+{
+    return txn->state.epoch + 1;
+}
+
+/* BEGIN. */
+
+/* The source may have issued revisions after its backup, but only within the backup's era. */
+static void pass_revision(struct data_txn *txn, uint64_t revision)
+{
+    uint64_t own = txn->state.revision >> DATA_COUNTER_BITS;
+    uint64_t era = (revision >> DATA_COUNTER_BITS) + 1;
+
+    era = era < DATA_ERAS ? era : DATA_ERAS - 1;
+    if (era > own) {
+        data_start_era(txn, (uint32_t)era);
+        txn->state.restore_eras += era - own;
+    }
+    if (txn->state.revision < revision)
+        txn->state.revision = revision;
+}
+
+static void begin(struct data_txn *txn, const int64_t n[4], struct resp_out *reply)
+{
+    struct data_state *state = &txn->state;
+    uint64_t revision = (uint64_t)n[2];
+
+    /* An era has room for the restore's own revisions, and for many more. */
+    if (revision >= ((uint64_t)DATA_ERAS << DATA_COUNTER_BITS) - UINT32_MAX)
+        refuse(txn, "ERR the revision is out of range");
+    if (state->keys > 0 && n[3] == 0)
+        refuse(txn, "ERR the database is not empty");
+    if (txn->error != 0)
+        return;
+    pass_revision(txn, revision);
+    data_key_flush(txn);
+    state->seed = (uint64_t)n[1];
+    state->loading = true;
+    save_restore(txn, &(struct restore){.run = (uint64_t)n[0], .revision = state->revision + 1});
+    resp_integer(reply, (int64_t)staged_epoch(txn));
+}
+
+/* LOAD and EXTEND. */
+
+static bool note_generation(struct data_txn *txn, uint64_t generation)
+{
+    if (generation > txn->state.generation && generation <= GENERATION_MAX)
+        txn->state.generation = generation;
+    return generation <= GENERATION_MAX;
+}
+
+static void remove_head(struct data_txn *txn, struct restore *r, struct hash128 id, bool deletes)
+{
+    struct data_row_key key;
+    struct data_head head;
+    struct slice value, name, inline_value;
+
+    if (!data_txn_get(txn, data_row_head(&key, staged_epoch(txn), id), &value))
+        return;
+    if (data_row_decode_head(value, &head, &name, &inline_value) != 0) {
+        data_txn_fail(txn, -ERR_CORRUPT);
+        return;
+    }
+    if (deletes)
+        data_txn_delete(txn, data_row_slice(&key));
+    if (head.expiry_ms != 0)
+        data_txn_delete(txn, data_row_expiry(&key, staged_epoch(txn), head.expiry_ms, id));
+    r->keys--;
+    r->expiring -= head.expiry_ms != 0;
+}
+
+static bool put_head(struct data_txn *txn, struct restore *r, struct hash128 id, struct slice value)
+{
+    uint8_t fields[DATA_HEAD_MAX];
+    struct data_row_key key;
+    struct data_head head;
+    struct slice parts[3];
+
+    if (data_row_decode_head(value, &head, &parts[1], &parts[2]) != 0 || head.lease != 0 ||
+        !note_generation(txn, head.generation))
+        return false;
+    struct hash128 actual = hash128_seed(parts[1].data, parts[1].len, txn->state.seed);
+
+    if (actual.high != id.high || actual.low != id.low)
+        return false;
+    head.revision = r->revision;
+    parts[0] = slice_of(fields, data_row_encode_head(&head, parts[1].len, fields));
+    data_txn_put(txn, data_row_head(&key, staged_epoch(txn), id), parts, 3);
+    if (head.expiry_ms != 0)
+        data_txn_put(txn, data_row_expiry(&key, staged_epoch(txn), head.expiry_ms, id), NULL, 0);
+    r->keys++;
+    r->expiring += head.expiry_ms != 0;
+    return true;
+}
+
+static uint64_t number_at(struct slice key, size_t offset)
+{
+    return __builtin_bswap64(load_le64(key.data + offset));
+}
+
+/* The row key for an element, a garbage row or a script of a backup. False for any other key. */
+static bool staged_key(struct data_txn *txn, struct slice from, struct data_row_key *key)
+{
+    if (from.len < 9 || from.len > DATA_ROW_KEY_MAX - DATA_TABLE_PREFIX)
+        return false;
+    if (from.data[0] == DATA_RESTORE_SCRIPT && from.len == 1 + SCRIPT_NAME_BYTES)
+        data_script_prefix(txn, key);
+    else if ((from.data[0] == DATA_TABLE_ELEMENT ||
+              (from.data[0] == DATA_TABLE_GARBAGE && from.len == 9)) &&
+             note_generation(txn, number_at(from, 1)))
+        data_row_table(key, staged_epoch(txn), from.data[0]);
+    else
+        return false;
+    data_row_add_bytes(key, slice_of(from.data + 1, from.len - 1));
+    return true;
+}
+
+static bool load_record(struct data_txn *txn, struct restore *r, const struct data_effect *record)
+{
+    bool deletes = record->kind == DATA_EFFECT_DELETE;
+    struct slice from = record->row.key;
+    struct data_row_key key;
+
+    if (from.len == 1 + sizeof(struct hash128) && from.data[0] == DATA_TABLE_HEAD) {
+        struct hash128 id = {number_at(from, 1), number_at(from, 9)};
+
+        remove_head(txn, r, id, deletes);
+        return deletes || put_head(txn, r, id, record->row.value);
+    }
+    if (!staged_key(txn, from, &key))
+        return false;
+    if (deletes)
+        data_txn_delete(txn, data_row_slice(&key));
+    else
+        data_txn_put(txn, data_row_slice(&key), &record->row.value, 1);
+    return true;
+}
+
+static void load(struct data_txn *txn, struct restore *r, struct slice records)
+{
+    struct data_effect record;
+
+    while (records.len > 0 && txn->error == 0)
+        if (data_effects_next(&records, &record) != 0 || !load_record(txn, r, &record))
+            refuse_rows(txn);
+}
+
+static void extend(struct data_txn *txn, struct slice from, struct slice bytes)
+{
+    struct slice parts[2] = {[1] = bytes};
+    struct data_row_key key;
+
+    if (staged_key(txn, from, &key) && data_txn_get(txn, data_row_slice(&key), &parts[0]))
+        data_txn_put(txn, data_row_slice(&key), parts, 2);
+    else
+        refuse_rows(txn);
+}
+
+/* COMMIT. A command that finds contradictory rows takes its replica out of service. So the check reads each
+ * value as a command would, while such a finding only fails the restore. */
+
+static bool step_is_over(const struct data_txn *txn)
+{
+    return txn->error != 0 || txn->bytes_left < LIMIT_DATA_READ - CHECK_BYTES ||
+           txn->rows_left < LIMIT_DATA_ROWS - CHECK_ROWS;
+}
+
+/* These two check at least one item from *rank on, and return whether any is left. */
+
+static bool check_collection(struct collection *c, uint64_t *rank)
+{
+    struct data_txn *txn = c->txn;
+
+    do {
+        struct item item = collection_at(c, *rank);
+        uint8_t *member =
+            c->key.head.type != DATA_LIST ? data_txn_scratch(txn, item.member.len) : NULL;
+
+        if (member == NULL)
+            continue;
+        memcpy(member, item.member.data, item.member.len);
+        if (!collection_find(c, slice_of(member, item.member.len), &item))
+            data_txn_fail(txn, -ERR_CORRUPT);
+    } while (++*rank < collection_size(c) && !step_is_over(txn));
+    return *rank < collection_size(c);
+}
+
+static bool check_stream(struct data_txn *txn, struct slice name, uint64_t *rank)
+{
+    struct resp_out entry;
+    struct data_call call = {txn, data_command_find(slice_str("xadd")), 1, &name, &entry};
+    struct stream s;
+
+    resp_init(&entry);
+    bool more = stream_open(&call, 0, &s) && *rank < stream_length(&s);
+
+    while (more) {
+        stream_reply_entry(&s, *rank, &entry);
+        resp_clear(&entry);
+        more = ++*rank < stream_length(&s);
+        if (step_is_over(txn))
+            break;
+    }
+    resp_free(&entry);
+    return more;
+}
+
+static bool check_value(struct data_txn *txn, struct slice row_name, uint64_t *rank)
+{
+    struct buf copy = {0};
+    struct data_row_key key;
+    struct collection c;
+    struct slice garbage;
+    bool more = false;
+
+    if (buf_append(&copy, row_name.data, row_name.len) != 0)
+        data_txn_fail(txn, -ERR_NOMEM);
+    struct slice name =
+        slice_of(buf_len(&copy) > 0 ? buf_head(&copy) : restore_key, buf_len(&copy));
+    enum data_type type = collection_open_any(txn, name, &c);
+
+    if (c.key.head.generation != 0 &&
+        data_txn_get(txn, data_row_garbage(&key, txn->state.epoch, c.key.head.generation),
+                     &garbage))
+        data_txn_fail(txn, -ERR_CORRUPT);
+    if (txn->error == 0 && type == DATA_STRING)
+        data_bytes_view(txn, &c.key, 0, c.key.head.size);
+    else if (txn->error == 0 && type == DATA_STREAM)
+        more = check_stream(txn, name, rank);
+    else if (txn->error == 0 && *rank < collection_size(&c))
+        more = check_collection(&c, rank);
+    buf_free(&copy);
+    return more;
+}
+
+/* Returns true when all heads are checked. */
+static bool check_heads(struct data_txn *txn, struct restore *r)
+{
+    struct data_row_key table, from;
+    struct slice prefix = data_row_table(&table, txn->state.epoch, DATA_TABLE_HEAD);
+    struct data_row row;
+    bool found =
+        data_txn_seek(txn, prefix, data_row_head(&from, txn->state.epoch, r->check_id), &row);
+
+    for (bool first = true; found; first = false) {
+        struct data_head head;
+        struct slice name;
+        uint64_t id[2];
+
+        if (!data_row_numbers(row.key, 2, id))
+            data_txn_fail(txn, -ERR_CORRUPT);
+        else
+            r->check_id = (struct hash128){id[0], id[1]};
+        if ((!first && step_is_over(txn)) || txn->error != 0 ||
+            !data_key_decode(txn, r->check_id, row.value, &head, &name))
+            return false;
+        if (head.type == DATA_STRING && head.generation == 0) {
+            found = data_txn_next(txn, prefix, &row);
+            continue;
+        }
+        if (check_value(txn, name, &r->check_rank))
+            return false;
+        r->check_rank = 0;
+        data_row_head(&from, txn->state.epoch, r->check_id);
+        found = data_txn_seek(txn, prefix, data_row_add_number(&from, 0, 1), &row);
+    }
+    return txn->error == 0;
+}
+
+static void commit(struct data_txn *txn, struct restore *r, uint64_t keys, struct resp_out *reply)
+{
+    struct data_state *state = &txn->state, loading = *state;
+
+    if (keys != r->keys)
+        refuse_rows(txn);
+    if (txn->error != 0)
+        return;
+    data_txn_revision(txn);
+    state->changes_floor = state->revision;
+    state->loading = false;
+    state->epoch++;
+    state->keys = r->keys;
+    state->expiring = r->expiring;
+    state->time_ms = 0; /* so that a lookup expires no key */
+    r->committed = check_heads(txn, r);
+    state->time_ms = loading.time_ms;
+    if (!r->committed)
+        *state = loading;
+    if (txn->error == -ERR_CORRUPT) {
+        txn->error = 0;
+        refuse_rows(txn);
+    }
+    resp_integer(reply, r->committed ? (int64_t)state->revision : 0);
+}
+
+/* Dispatch. */
+
+static void status(const struct data_txn *txn, const struct restore *r, struct resp_out *reply)
+{
+    resp_array(reply, 4);
+    resp_integer(reply, (int64_t)txn->state.keys);
+    resp_integer(reply, (int64_t)txn->state.revision);
+    resp_integer(reply, (int64_t)r->run);
+    resp_integer(reply, txn->state.loading ? DATA_RESTORE_LOADING
+                        : r->committed     ? DATA_RESTORE_COMMITTED
+                                           : DATA_RESTORE_NONE);
+}
+
+/* Is it this command, with `numbers` integers and then `strings` other arguments? */
+static bool matches(uint32_t argc, const struct slice *argv, const char *name, uint32_t numbers,
+                    uint32_t strings, int64_t n[4])
+{
+    bool valid = argc == 1 + numbers + strings && data_call_is(argv[0], name);
+
+    for (uint32_t i = 0; valid && i < numbers; i++)
+        valid = number_parse_int64(argv[1 + i], &n[i]);
+    return valid;
+}
+
+static bool take_step(struct data_txn *txn, struct restore *r, const int64_t n[4])
+{
+    if (!txn->state.loading || (uint64_t)n[0] != staged_epoch(txn))
+        refuse(txn, "ERR this restore was cancelled by FLUSHDB, FLUSHALL or another restore");
+    else if ((uint64_t)n[1] != r->step++)
+        refuse(txn, "TRYAGAIN an earlier step of this restore has failed: begin again");
+    return txn->error == 0;
+}
+
+void data_restore_execute(struct data_txn *txn, uint32_t argc, const struct slice *argv,
+                          struct resp_out *reply)
+{
+    struct restore r;
+    int64_t n[4] = {0};
+
+    load_restore(txn, &r);
+    if (matches(argc, argv, "status", 0, 0, n)) {
+        status(txn, &r, reply);
+    } else if (matches(argc, argv, "begin", 4, 0, n)) {
+        begin(txn, n, reply);
+    } else if (matches(argc, argv, "commit", 3, 0, n)) {
+        if (take_step(txn, &r, n))
+            commit(txn, &r, (uint64_t)n[2], reply);
+        save_restore(txn, &r);
+    } else if (matches(argc, argv, "load", 2, 1, n) || matches(argc, argv, "extend", 2, 2, n)) {
+        if (take_step(txn, &r, n) && argc == 4)
+            load(txn, &r, argv[3]);
+        else if (argc == 5)
+            extend(txn, argv[3], argv[4]);
+        r.check_id = (struct hash128){0};
+        r.check_rank = 0;
+        save_restore(txn, &r);
+        resp_ok(reply);
+    } else {
+        refuse(txn, DATA_SYNTAX_ERROR);
+    }
+}
