@@ -1,5 +1,5 @@
-/* Every bound of the product, in one place. Nothing in Clockwise grows past a number on this page
- * (or a configuration key whose range is on this page). */
+/* The bounds that modules share, and most of those that users meet (docs/limits.md). Configurable bounds are
+ * in conf/conf.def. A bound that only one module needs is defined in that module. */
 #ifndef CLOCKWISE_CORE_LIMITS_H
 #define CLOCKWISE_CORE_LIMITS_H
 
