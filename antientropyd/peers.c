@@ -19,8 +19,6 @@
 #include "ipc/wire.h"
 
 #include <errno.h>
-#include <netinet/in.h>
-#include <netinet/tcp.h>
 #include <stdio.h>
 #include <stdlib.h>
 #include <sys/socket.h>
@@ -33,6 +31,7 @@ enum {
     OUT_MAX = 80 << 20,    /* bytes that wait to be sent to one peer */
     BURST_MS = 20,         /* of the budget that may be spent at once */
     HELLO_US = 5000000,    /* time to prove oneself */
+    STALLED_MS = 10000,    /* until a connection that delivers nothing is closed */
     READS = 4,             /* per connection and turn */
     PACE_US = 5000         /* between looks at an overdrawn budget */
 };
@@ -470,7 +469,6 @@ static void on_peer(void *arg, uint32_t events)
 static struct peer *make_peer(struct peers *s, int fd, bool ours)
 {
     struct peer *p = calloc(1, sizeof *p);
-    int one = 1;
 
     if (p == NULL) {
         close(fd);
@@ -481,7 +479,7 @@ static struct peer *make_peer(struct peers *s, int fd, bool ours)
     p->begun_us = clock_mono_us();
     p->state = ours ? PEER_CONNECTING : PEER_GREETING;
     wire_init(&p->wire, fd);
-    setsockopt(fd, IPPROTO_TCP, TCP_NODELAY, &one, sizeof one);
+    sockaddr_tune_peer(fd, STALLED_MS);
     frame_reader_init(&p->in, STRANGER_FRAME);
     buf_init(&p->out, OUT_MAX);
     if ((!ours && s->conf.tls != NULL && wire_secure(&p->wire, s->conf.tls, true) != 0) ||

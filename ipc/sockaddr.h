@@ -24,4 +24,9 @@ int sockaddr_resolve(const char *host, char out[][LIMIT_ADDR], unsigned max, con
  * is no address, or what the system says. Never blocks. */
 int sockaddr_connect(const char *address, uint16_t port);
 
+/* Set the options of a long-lived connection between nodes, at either end. Writes leave at once. The connection fails when
+ * the other machine has accepted no data, or answered no keepalive, for about timeout_ms. Otherwise TCP would retransmit at
+ * doubling intervals, and stay unusable after an outage for as long again. */
+void sockaddr_tune_peer(int fd, uint32_t timeout_ms);
+
 #endif

@@ -9,6 +9,7 @@
 #include "ipc/wire.h"
 #include "shm/mailbox.h"
 #include "workers/link/link_queue.h"
+#include "workers/link/link_round_trip.h"
 #include "workers/link/link_set.h"
 
 #define LINK_NONCE      16
@@ -17,7 +18,7 @@
 #define LINK_GRACE      2000000u /* a new link may be turned away for so long */
 #define LINK_HELLO_TIME 2000000u /* a handshake that takes longer is given up */
 #define LINK_SILENT_MAX 1500000u /* so long a silent connection stays open */
-#define LINK_DOUBT      10000u   /* one that runs answers a PING in less */
+#define LINK_DOUBT      10000u   /* one that runs answers a PING in less, plus the round trip */
 #define LINK_STRANGERS  128      /* accepted connections that have not proved anything yet */
 #define LINK_TICK       25000u   /* deadlines are multiples of this, so that links share wake-ups */
 #define LINK_READ_BYTES (256u << 10)
@@ -53,6 +54,7 @@ struct link {
     bool refused; /* nobody listens there */
     bool leaving; /* it is about to end: no more writes are given to it to coordinate */
     bool queued;  /* in set->dirty */
+    bool asked;   /* something that it answers has been sent since waiting_us was 0 */
     struct loop_timer timer;
     struct wire wire;
     struct loop_watch watch;
@@ -64,7 +66,7 @@ struct link {
     uint64_t made_us;    /* when it ceased to be parked */
     uint64_t used_us;    /* the last message in either direction, other than a PING */
     uint64_t checked_us; /* when the timer last ran */
-    uint64_t begun_us;   /* of the handshake */
+    uint64_t begun_us;   /* of the handshake's current step */
     uint64_t heard_us;   /* anything from that worker, on any connection */
     uint64_t waiting_us; /* first thing sent since then; 0: nothing */
     uint64_t pinged_us;  /* last PING */
@@ -79,8 +81,9 @@ struct link_member {
     struct node_id id;
     uint16_t index; /* in the newest view */
     char address[LIMIT_ADDR];
-    uint16_t port;                 /* of its worker 0 */
-    uint16_t workers;              /* 0 for this node and for members that have left */
+    uint16_t port;    /* of its worker 0 */
+    uint16_t workers; /* 0 for this node and for members that have left */
+    struct round_trip round_trip;
     struct link **links;           /* [workers]; NULL: no link */
     uint16_t partner, scout;       /* the workers that are watched: see link_member.c */
     uint16_t permanent_up, broken; /* numbers of links */
@@ -160,6 +163,8 @@ struct link_set {
 
 /* link_set.c */
 bool link_set_may_leave(struct link_set *s);
+/* Set the socket options of a new connection, in either direction. */
+void link_set_tune(const struct link_set *s, int fd);
 int link_set_deliver(struct link_set *s, uint16_t member, uint16_t worker, const struct msg *m);
 
 /* link_out.c */
@@ -183,6 +188,8 @@ void link_member_close(struct link_member *m); /* no callback */
 struct link *link_member_link(struct link_member *m, uint16_t worker);
 /* Must this link stay although it is idle? */
 bool link_member_needs(const struct link_member *m, const struct link *l);
+/* How long a worker of this node may leave something unanswered. */
+uint64_t link_member_timeout_us(const struct link_member *m);
 void link_member_scout(struct link_member *m); /* the partner is in trouble */
 void link_member_judge(struct link_member *m); /* is the node lost? */
 void link_member_failed(struct link_member *m, const struct link *l);

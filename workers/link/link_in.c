@@ -8,8 +8,6 @@
 #include "workers/link/link_impl.h"
 
 #include <errno.h>
-#include <netinet/in.h>
-#include <netinet/tcp.h>
 #include <stdlib.h>
 #include <string.h>
 #include <sys/socket.h>
@@ -323,7 +321,6 @@ static void on_ready(void *arg, uint32_t events)
 static void on_accept(void *arg, uint32_t events)
 {
     struct link_set *s = arg;
-    int one = 1;
 
     (void)events;
     for (int k = 0; k < ACCEPTS_PER_TURN; k++) {
@@ -341,7 +338,7 @@ static void on_accept(void *arg, uint32_t events)
         i->set = s;
         wire_init(&i->wire, fd);
         sockaddr_read(&from, i->address, &port);
-        setsockopt(fd, IPPROTO_TCP, TCP_NODELAY, &one, sizeof one);
+        link_set_tune(s, fd);
         frame_reader_init(&i->in, STRANGER_FRAME);
         buf_init(&i->out, 1u << 20);
         if ((s->tls != NULL && wire_secure(&i->wire, s->tls, true) != 0) ||

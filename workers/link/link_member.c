@@ -70,6 +70,16 @@ bool link_member_needs(const struct link_member *m, const struct link *l)
            (l->worker == m->scout && (partner->failed || partner->broken || partner->leaving));
 }
 
+uint64_t link_member_timeout_us(const struct link_member *m)
+{
+    uint64_t timeout_us = m->set->conf.peer_timeout_ms * 1000ull;
+
+    /* A node that has never answered may be far. */
+    if (m->round_trip.measured_us == 0)
+        return timeout_us + timeout_us / 2;
+    return timeout_us + 2ull * m->round_trip.longest_us;
+}
+
 void link_member_scout(struct link_member *m)
 {
     struct link *scout = link_member_link(m, m->scout);
@@ -82,7 +92,7 @@ void link_member_scout(struct link_member *m)
 
 static bool is_overdue(const struct link *l, uint64_t now_us)
 {
-    return l->waiting_us != 0 && now_us > l->waiting_us + l->set->conf.peer_timeout_ms * 500ull;
+    return l->waiting_us != 0 && now_us > l->waiting_us + link_member_timeout_us(l->member) / 2;
 }
 
 /* The scout starts later than the partner. It gets only half of the timeout if the partner is silent, so that a

@@ -11,8 +11,6 @@
 #include "workers/link/link_impl.h"
 
 #include <errno.h>
-#include <netinet/in.h>
-#include <netinet/tcp.h>
 #include <stdlib.h>
 #include <string.h>
 #include <sys/socket.h>
@@ -20,6 +18,7 @@
 
 static void on_ready(void *arg, uint32_t events);
 static void schedule(struct link *l);
+static void measure(struct link *l, uint64_t sent_us);
 
 struct link *link_out_new(struct link_member *m, uint16_t worker)
 {
@@ -230,10 +229,10 @@ void link_out_fail(struct link *l)
 
 static int begin_connect(const struct link *l)
 {
-    int fd = sockaddr_connect(l->member->address, port_of(l)), one = 1;
+    int fd = sockaddr_connect(l->member->address, port_of(l));
 
     if (fd >= 0)
-        setsockopt(fd, IPPROTO_TCP, TCP_NODELAY, &one, sizeof one);
+        link_set_tune(l->set, fd);
     return fd;
 }
 
@@ -285,6 +284,18 @@ static void log_refusal(struct link *l, const char *step, const char *why)
                 l->member->address, port_of(l), why);
 }
 
+/* A step of the handshake is done. Each takes a round trip, which does not count as silence. */
+static void finish_step(struct link *l)
+{
+    uint64_t now_us = clock_mono_us();
+
+    if (l->waiting_us != 0)
+        l->waiting_us += now_us - (l->begun_us > l->waiting_us ? l->begun_us : l->waiting_us);
+    if (l->doubted_us != 0)
+        l->doubted_us += now_us - (l->begun_us > l->doubted_us ? l->begun_us : l->doubted_us);
+    l->begun_us = now_us;
+}
+
 /* Is the connection there, and its TLS handshake done if there is one? */
 static bool connected(struct link *l)
 {
@@ -300,6 +311,8 @@ static bool connected(struct link *l)
         else if (tls != NULL)
             rc = wire_secure(&l->wire, tls, false);
         l->refused = error == ECONNREFUSED;
+        if (rc == 0)
+            finish_step(l);
     }
     if (rc == 0 && !wire_ready(&l->wire))
         rc = wire_handshake(&l->wire, &wanted, why);
@@ -323,6 +336,7 @@ static void greet(struct link *l)
     static const uint8_t zeros[LINK_NONCE];
 
     rand_bytes(l->nonce, sizeof l->nonce);
+    finish_step(l);
     l->state = LINK_GREETING;
     if (link_hello_append(l->set, &l->hello, LINK_CALLER, l->nonce, zeros, l->worker, false) != 0)
         link_out_fail(l);
@@ -368,6 +382,7 @@ static int finish_greeting(struct link *l, const struct msg *m)
     l->heard_us = clock_mono_us();
     l->doubted_us = 0;
     l->waiting_us = buf_len(&l->out.lane[LINK_LANE_MAIN]) > 0 ? l->heard_us : 0;
+    l->asked = false;
     if (l->protocol < PROTOCOL_GROUPS)
         buf_clear(&l->out.lane[LINK_LANE_GROUP]);
     if (l->protocol < PROTOCOL_PUBSUB)
@@ -376,6 +391,7 @@ static int finish_greeting(struct link *l, const struct msg *m)
         be_back(l);
     if (l->permanent)
         link_member_retry(l->member);
+    measure(l, l->begun_us);
     schedule(l);
     link_out_flush(l);
     return 0;
@@ -468,6 +484,12 @@ static bool is_answer(const struct msg *m)
            m->kind == MSG_READ_DONE;
 }
 
+static bool is_request(const struct msg *m)
+{
+    return !is_answer(m) && m->kind != MSG_SCANNED && m->kind != MSG_SHOWN &&
+           (m->kind != MSG_MERGE || m->u.MERGE.request != 0);
+}
+
 static int append(struct link *l, enum link_lane lane, const struct msg *m)
 {
     int rc = link_queue_append(&l->out, lane, m, frame_append_msg);
@@ -518,8 +540,11 @@ int link_out_send(struct link *l, const struct msg *m)
     bool overtakes = s->held && m->kind == MSG_PING && m->u.PING.heard == 0;
     int rc = append(l, overtakes ? LINK_LANE_GROUP : LINK_LANE_MAIN, m);
 
-    if (rc == 0 && l->waiting_us == 0 && l->state == LINK_UP)
+    /* Answers get no answer, so silence after them counts only from the first request or PING. */
+    if (rc == 0 && l->state == LINK_UP && (l->waiting_us == 0 || (!l->asked && is_request(m)))) {
+        l->asked = is_request(m);
         start_waiting(l);
+    }
     return rc;
 }
 
@@ -558,6 +583,8 @@ static int take(struct link *l, struct slice payload)
     }
     link_out_heard(l);
     l->mute = m.u.PONG.mute != 0;
+    if (m.u.PONG.token != 0)
+        measure(l, m.u.PONG.token);
     if (m.u.PONG.leaving != 0 && !l->leaving) {
         l->leaving = true;
         (void)link_out_send(l, &(struct msg){.kind = MSG_PING, .u.PING = {.heard = 1}});
@@ -645,6 +672,31 @@ static void ping(struct link *l, uint64_t now_us)
     l->set->stats.pings += link_out_send(l, &m) == 0;
 }
 
+/* The answer to what was sent at sent_us has come. */
+static void measure(struct link *l, uint64_t sent_us)
+{
+    uint64_t now_us = clock_mono_us();
+
+    if (sent_us > now_us) /* not a token of ours */
+        return;
+    bool again = link_round_trip_add(&l->member->round_trip, now_us - sent_us, now_us);
+
+    if (again && sent_us >= l->pinged_us) { /* no later PING is in flight */
+        l->pinged_us = 0;
+        ping(l, now_us);
+    }
+}
+
+/* A link that hears answers sends no heartbeats. It still has to notice when a long round trip has become short. */
+static bool is_due_for_measuring(const struct link *l, uint64_t now_us)
+{
+    const struct round_trip *t = &l->member->round_trip;
+
+    return l->worker == l->member->partner && t->longest_us > ROUND_TRIP_NEAR_US &&
+           l->pinged_us <= t->measured_us &&
+           now_us >= t->measured_us + l->set->conf.peer_timeout_ms * 500ull;
+}
+
 void link_out_probe(struct link *l)
 {
     ping(l, loop_now_us(l->set->loop));
@@ -655,7 +707,7 @@ void link_out_doubt(struct link *l)
     uint64_t now_us = loop_now_us(l->set->loop);
     bool just_heard = l->waiting_us == 0 && now_us < l->heard_us + LINK_DOUBT;
 
-    if ((l->state != LINK_UP && !is_opening(l)) || just_heard || l->doubted_us != 0)
+    if ((l->state != LINK_UP && (l->failed || l->parked)) || just_heard || l->doubted_us != 0)
         return;
     l->doubted_us = now_us;
     l->pinged_us = 0; /* the answer to an earlier PING may have come already */
@@ -706,17 +758,18 @@ static void check_silence(struct link *l, uint64_t now_us)
 {
     uint64_t timeout_us = l->set->conf.peer_timeout_ms * 1000ull;
     uint64_t since_us = l->checked_us > l->waiting_us ? l->checked_us : l->waiting_us;
+    uint64_t allowed_us = link_member_timeout_us(l->member);
 
     if (now_us > since_us + timeout_us / 2) { /* this worker has stalled: the silence was its own */
         l->waiting_us = now_us;
         l->doubted_us = 0;
     }
     if (l->worker == l->member->partner && l->pinged_us >= l->waiting_us &&
-        now_us >= l->pinged_us + timeout_us / 8)
+        now_us >= l->pinged_us + timeout_us / 8 + l->member->round_trip.longest_us)
         link_member_scout(l->member);
-    if (l->failed && now_us > l->waiting_us + timeout_us + LINK_SILENT_MAX)
+    if (l->failed && now_us > l->waiting_us + allowed_us + LINK_SILENT_MAX)
         link_out_fail(l);
-    else if (!l->failed && now_us > l->waiting_us + timeout_us)
+    else if (!l->failed && now_us > l->waiting_us + allowed_us)
         fall_silent(l);
     else if (now_us > l->waiting_us + timeout_us / 2)
         ping(l, now_us);
@@ -725,7 +778,7 @@ static void check_silence(struct link *l, uint64_t now_us)
 
 static void check_connection(struct link *l, uint64_t now_us)
 {
-    uint64_t timeout_us = l->set->conf.peer_timeout_ms * 1000ull;
+    uint64_t timeout_us = link_member_timeout_us(l->member);
 
     switch (l->state) {
     case LINK_WAITING:
@@ -740,7 +793,8 @@ static void check_connection(struct link *l, uint64_t now_us)
     case LINK_UP:
         if (now_us >= close_at(l))
             begin_closing(l, now_us);
-        else if (l->waiting_us == 0 && now_us >= heartbeat_at(l))
+        else if ((l->waiting_us == 0 && now_us >= heartbeat_at(l)) ||
+                 is_due_for_measuring(l, now_us))
             ping(l, now_us);
         break;
     }

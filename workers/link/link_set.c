@@ -6,6 +6,7 @@
 #include "base/err.h"
 #include "base/log.h"
 #include "ipc/control.h"
+#include "ipc/sockaddr.h"
 #include "workers/link/link_impl.h"
 
 #include <errno.h>
@@ -99,9 +100,15 @@ bool link_set_mute(const struct link_set *s, uint16_t member, uint16_t worker)
     return l != NULL && !l->failed && l->mute;
 }
 
-static bool is_overdue(const struct link_set *s, uint64_t doubted_us)
+uint32_t link_set_round_trip_us(const struct link_set *s, uint16_t member)
 {
-    return doubted_us != 0 && loop_now_us(s->loop) >= doubted_us + LINK_DOUBT;
+    return s->member[member].lost ? 0 : s->member[member].round_trip.longest_us;
+}
+
+static bool is_overdue(const struct link_set *s, uint16_t member, uint64_t doubted_us)
+{
+    return doubted_us != 0 && loop_now_us(s->loop) >= doubted_us + LINK_DOUBT +
+                                                          link_set_round_trip_us(s, member) * 3 / 2;
 }
 
 bool link_set_answers(const struct link_set *s, uint16_t member, uint16_t worker)
@@ -111,8 +118,9 @@ bool link_set_answers(const struct link_set *s, uint16_t member, uint16_t worker
     if (l != NULL && l->mute)
         return false;
     if (member == s->self)
-        return !link_set_awaits(s, worker) && !is_overdue(s, s->sibling[worker].doubted_us);
-    return l != NULL ? !l->failed && !is_overdue(s, l->doubted_us) : may_open(s, member, worker);
+        return !link_set_awaits(s, worker) && !is_overdue(s, member, s->sibling[worker].doubted_us);
+    return l != NULL ? !l->failed && !is_overdue(s, member, l->doubted_us)
+                     : may_open(s, member, worker);
 }
 
 bool link_set_ended(const struct link_set *s, uint16_t member)
@@ -230,6 +238,12 @@ bool link_set_may_leave(struct link_set *s)
 {
     s->held = s->events.may_leave != NULL && !s->events.may_leave(s->events.arg);
     return !s->held;
+}
+
+/* The limit is above the time for which a silent link stays open, so it matters only if the other direction works. */
+void link_set_tune(const struct link_set *s, int fd)
+{
+    sockaddr_tune_peer(fd, 3 * s->conf.peer_timeout_ms + LINK_SILENT_MAX / 1000);
 }
 
 int link_set_deliver(struct link_set *s, uint16_t member, uint16_t worker, const struct msg *m)

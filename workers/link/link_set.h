@@ -11,8 +11,9 @@
  * link failed is answered with ERR_UNAVAILABLE.
  *
  * Failure is judged here first. A worker is unreachable when its connection is refused or reset, or
- * when it has been silent for peer_timeout_ms although something was sent to it (an idle link is
- * pinged every second, a waiting one after half the timeout). It is tried again by itself, and
+ * when it has left a request or a PING unanswered for peer_timeout_ms plus two measured round trips (an
+ * idle link is pinged every second, a waiting one after half the timeout). A connection also ends when
+ * TCP cannot deliver its data, whatever arrives on other connections. It is tried again by itself, and
  * reachable again as soon as it answers. gossipd is told of both.
  *
  * GROUP and PUBSUB messages have queues of their own (link_queue.h), and take no part in that judgement.
@@ -134,8 +135,11 @@ bool link_set_reachable(const struct link_set *s, uint16_t member, uint16_t work
 bool link_set_mute(const struct link_set *s, uint16_t member, uint16_t worker);
 
 /* Does it answer? Not if it is unreachable, has ended, or was asked for a sign of life (link_set_doubt()) and
- * has let some time pass. */
+ * has let more than a round trip pass. */
 bool link_set_answers(const struct link_set *s, uint16_t member, uint16_t worker);
+
+/* The longest recent round trip to a node, from PINGs and handshakes. 0 if none has been measured, or if the node is lost. */
+uint32_t link_set_round_trip_us(const struct link_set *s, uint16_t member);
 
 /* Has this node ended, or told that it is about to, and not come back? Its supervisor listens for all of its workers as
  * long as it runs. So all who can reach its machine know at once; of a machine that has gone nobody does. */
