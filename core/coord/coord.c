@@ -22,8 +22,6 @@ struct layout {
  * with the largest value, which GETSET and GETDEL return. */
 #define HOLD_POOL (3 * LIMIT_VALUE)
 
-#define LINGER_US 400000u /* how long late answers are waited for while slots are plenty */
-
 static size_t align(size_t n)
 {
     return (n + 15) & ~(size_t)15;
@@ -219,14 +217,6 @@ uint64_t coord_deadline(const struct coord *c, uint32_t timeout_ms)
     return c->now_us + 1000ull * (timeout_ms != 0 ? timeout_ms : c->conf.timeout_ms);
 }
 
-uint64_t coord_linger(const struct coord *c)
-{
-    uint64_t least = 2000ull * c->conf.replica_ms;
-
-    /* A hint costs more than a slot, as long as there are slots. */
-    return c->table.used > c->table.count / 2 || least > LINGER_US ? least : LINGER_US;
-}
-
 /* ---- Sending and answering. */
 
 #define SUSPICION_US 1000000u
@@ -259,7 +249,12 @@ static void suspect(const struct coord *c, struct suspicion *table, const struct
 
 uint32_t coord_suspects(const struct coord *c, const struct request *r, uint8_t count)
 {
-    return targets_in(c, c->suspicions, r, count);
+    uint32_t found = targets_in(c, c->suspicions, r, count);
+
+    for (uint8_t i = 0; found >> i != 0; i++)
+        if ((found >> i & 1) != 0 && coord_is_responsive(c, r, i))
+            found &= ~(1u << i);
+    return found;
 }
 
 uint32_t coord_lacking(const struct coord *c, const struct request *r, uint8_t count)
@@ -650,6 +645,22 @@ void coord_link_down(struct coord *c, uint16_t member, uint16_t worker, uint64_t
     }
 }
 
+static void tick_put(struct coord *c, struct request *r)
+{
+    struct put *p = &r->u.put;
+
+    p->live = coord_liveness(c, r, p->setup.primaries, p->answered);
+    coord_put_event(c, r, (struct put_event){.kind = PUT_ON_TIME});
+}
+
+static void tick_get(struct coord *c, struct request *r)
+{
+    struct get *g = &r->u.get;
+
+    g->live = coord_liveness(c, r, g->setup.primaries, g->answered);
+    coord_get_event(c, r, (struct get_event){.kind = GET_ON_TIME});
+}
+
 uint64_t coord_tick(struct coord *c, uint64_t now_us, uint64_t wall_ms)
 {
     struct request *r;
@@ -659,9 +670,9 @@ uint64_t coord_tick(struct coord *c, uint64_t now_us, uint64_t wall_ms)
     next = ack_expire(c);
     while ((r = table_first(&c->table)) != NULL && r->due_us <= now_us) {
         if (r->kind == REQUEST_PUT)
-            coord_put_event(c, r, (struct put_event){.kind = PUT_ON_TIME});
+            tick_put(c, r);
         else if (r->kind == REQUEST_GET)
-            coord_get_event(c, r, (struct get_event){.kind = GET_ON_TIME});
+            tick_get(c, r);
         else if (r->kind == REQUEST_PARKED)
             coord_park_retry(c, r);
         else if (r->kind == REQUEST_COLD)

@@ -18,6 +18,8 @@
  * A worker that was silent once is not waited for again until something is heard of it. That holds for forwards as well,
  * also those to a sibling: one that is not answered soon has the host ask for a sign of life, and who gives none comes last.
  *
+ * A primary that is only far or slow has not failed: liveness.h says when a fallback counts in its place.
+ *
  * A write: put.h. A read: get.h. Both are state machines step(state, event, now) -> actions; coord.c
  * routes events to them and their actions to the host. */
 #ifndef CLOCKWISE_CORE_COORD_H
@@ -43,11 +45,11 @@ struct quorum_rule {
 };
 
 struct coord_conf {
-    uint32_t requests;     /* coordinated requests in flight, at most LIMIT_REQUESTS */
-    uint32_t hold_bytes;   /* memory for keys and values of requests in flight; 0: the default */
-    uint32_t timeout_ms;   /* a request without a TIMEOUT of its own */
-    uint32_t replica_ms;   /* a replica silent for so long is replaced by a fallback */
-    uint32_t patience_ms;  /* too few reachable: those who failed are tried again for so long */
+    uint32_t requests;    /* coordinated requests in flight, at most LIMIT_REQUESTS */
+    uint32_t hold_bytes;  /* memory for keys and values of requests in flight; 0: the default */
+    uint32_t timeout_ms;  /* a request without a TIMEOUT of its own */
+    uint32_t replica_ms;  /* a replica is late after this long, or more if it is far (liveness.h) */
+    uint32_t patience_ms; /* too few reachable: those who failed are tried again for so long */
     uint32_t hedge_min_ms; /* a read is hedged after the observed p99, but not earlier */
     uint32_t sibling_limit;
     uint64_t late_after_ms;          /* horizon_late_after(); 0: nothing is late */
@@ -113,11 +115,14 @@ struct coord_host {
     void (*reply)(void *arg, uint64_t token, const struct coord_reply *reply);
     /* Count one of enum coord_event (see coord_event.def); optional, may be NULL. */
     void (*count)(void *arg, int event, uint64_t n);
-    /* A replica has not answered for replica_ms, or a coordinator for twice as long; optional, may be NULL. The host is to
+    /* A replica is late, or a coordinator has not answered for twice as long; optional, may be NULL. The host is to
      * ask it for a sign of life, so that no other request has to wait for it. */
     void (*silent)(void *arg, uint16_t member, uint16_t worker);
-    /* false: it owes such a sign, which it would have given by now if it ran. May be NULL: all answer. */
+    /* false: it owes such a sign, which it would have given by now if it ran. May be NULL: every coordinator is tried in
+     * its turn, and every late replica is doubted. */
     bool (*answers)(void *arg, uint16_t member, uint16_t worker);
+    /* The measured round trip to another member; 0 if it is unknown or the member has failed. May be NULL. */
+    uint32_t (*round_trip_us)(void *arg, uint16_t member);
     /* A write has left so many versions of a key that they are more than half of sibling_limit, or take more than half
      * of LIMIT_SIBLING_BYTES; optional, may be NULL. People should hear of it before writes are refused. The key is borrowed. */
     void (*piling)(void *arg, struct slice key, uint32_t siblings);

@@ -48,10 +48,11 @@ static bool answers(const struct coord *c, const struct request *r, uint8_t i)
            c->host.answers(c->host.arg, r->member[i], r->worker[i]);
 }
 
-/* Of the first `count` candidates those that do not answer come last. They stay, for there may be nobody else. */
-static void put_off_silent(const struct coord *c, struct request *r, uint8_t count)
+/* Primaries that do not answer come last among the primaries. They stay ahead of the fallbacks, because they may only be
+ * far, and a fallback does not know the versions that a write has to replace. */
+static void put_off_silent(const struct coord *c, struct request *r, uint8_t primaries)
 {
-    for (uint8_t i = 0, front = 0; i < count; i++) {
+    for (uint8_t i = 0, front = 0; primaries > 1 && i < primaries; i++) {
         uint16_t member = r->member[i];
         uint8_t worker = r->worker[i];
 
@@ -66,13 +67,11 @@ static void put_off_silent(const struct coord *c, struct request *r, uint8_t cou
     }
 }
 
-/* A read tries silent primaries before fallbacks: these are quick to say that they have nothing. */
-static uint8_t line_up(const struct coord *c, const struct place *p, bool write, struct request *r)
+static uint8_t line_up(const struct coord *c, const struct place *p, struct request *r)
 {
     uint8_t count = candidates(c, p, true, r);
 
-    if (count > 1)
-        put_off_silent(c, r, write ? count : p->n);
+    put_off_silent(c, r, p->n);
     return count;
 }
 
@@ -84,7 +83,7 @@ static uint32_t coordinator_at(const struct request *r, uint8_t i)
 uint32_t coord_forward_target(const struct coord *c, const struct place *place)
 {
     struct request r;
-    uint8_t count = line_up(c, place, true, &r);
+    uint8_t count = line_up(c, place, &r);
 
     for (uint8_t i = 0; i < count && !is_here(c, &r, i); i++)
         if (c->host.reachable(c->host.arg, r.member[i], r.worker[i]))
@@ -101,10 +100,10 @@ static uint32_t patience_ms(const struct coord *c, uint64_t deadline_us)
     return left > 0 ? (uint32_t)left : 1;
 }
 
-static uint64_t hop_time(const struct coord *c)
+static uint64_t hop_time(const struct coord *c, const struct request *r)
 {
     /* The coordinator may itself have to wait for one silent replica. */
-    return c->now_us + 2000ull * c->conf.replica_ms;
+    return c->now_us + 2 * coord_replica_us(c, r, r->u.forward.primaries);
 }
 
 uint64_t coord_forward_due(const struct request *r)
@@ -125,7 +124,7 @@ begin(struct coord *c, const struct asker *asker, const struct place *p, enum re
     r->partition = p->partition;
     r->start_us = c->now_us;
     r->deadline_us = coord_deadline(c, timeout_ms);
-    r->u.forward = (struct forward){.hop_us = UINT64_MAX};
+    r->u.forward = (struct forward){.primaries = p->n, .hop_us = UINT64_MAX};
     return r;
 }
 
@@ -137,11 +136,11 @@ static void line_up_put(const struct coord *c, const struct place *p, const stru
 
     if ((put->flags & PUT_REDIRECTED) != 0) { /* it is never held: the next SET would overtake it */
         r->u.forward.count = candidates(c, p, false, r);
-        put_off_silent(c, r, r->u.forward.count);
+        put_off_silent(c, r, p->n);
         return;
     }
     if ((put->flags & PUT_READ_FIRST) == 0 || COORD_BUG(ANY_PRIMARY_COORDINATES)) {
-        r->u.forward.count = line_up(c, p, true, r);
+        r->u.forward.count = line_up(c, p, r);
         return;
     }
     r->u.forward.count = candidates(c, p, false, r);
@@ -217,7 +216,7 @@ static enum passed pass_put(struct coord *c, struct request *r, uint8_t from,
         if (here || coord_send(c, r->member[i], r->worker[i], &m) != 0)
             continue;
         r->u.forward.at = i;
-        r->u.forward.hop_us = hop_time(c);
+        r->u.forward.hop_us = hop_time(c, r);
         coord_count(c, from == 0 ? COORD_PUT_FORWARDED : COORD_PUT_REROUTED, 1);
         table_schedule_last(&c->table, r, coord_forward_due(r));
         return PASSED_ON;
@@ -345,7 +344,7 @@ static void put_held(struct coord *c, struct request *r)
     ASSERT(r->u.forward.again);
     r->u.forward.held = false;
     if (c->now_us >= r->u.forward.hold_us)
-        put_off_silent(c, r, r->u.forward.count);
+        put_off_silent(c, r, r->u.forward.primaries);
     put_again(c, r, 0, -ERR_UNAVAILABLE);
 }
 
@@ -410,7 +409,7 @@ send_get_of(struct coord *c, struct request *r, struct slice key, uint8_t from, 
         if (coord_send(c, r->member[i], r->worker[i], &m) != 0)
             continue;
         r->u.forward.at = i;
-        r->u.forward.hop_us = hop_time(c);
+        r->u.forward.hop_us = hop_time(c, r);
         coord_count(c, from == 0 ? COORD_GET_FORWARDED : COORD_GET_REROUTED, 1);
         table_schedule_last(&c->table, r, coord_forward_due(r));
         return;
@@ -442,7 +441,7 @@ int coord_forward_get(struct coord *c, const struct asker *asker, const struct p
     r = begin(c, asker, place, REQUEST_GET_AWAY, get->timeout_ms);
     if (r == NULL)
         return -ERR_BUSY;
-    r->u.forward.count = line_up(c, place, false, r);
+    r->u.forward.count = line_up(c, place, r);
     r->key = hold_keep(&c->holds, get->key);
     r->u.forward.need = coord_wanted(get->r, place->rule->r, place->n);
     r->request_id = get->request_id;

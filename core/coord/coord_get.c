@@ -42,6 +42,7 @@ static void start(struct coord *c, struct request *r, const struct get_setup *se
     r->start_us = c->now_us;
     r->deadline_us = setup->deadline_us;
     get_init(&r->u.get, setup, readable, digest, durable);
+    r->u.get.live.responsive = ~setup->suspects;
     if (local == 0)
         keep_shown(c, r, c->mine.encoded);
     /* What the own replica holds may be on its way to the disk: with blocking repair a read must not
@@ -96,10 +97,8 @@ int coord_get_here(struct coord *c, const struct asker *asker, const struct plac
                               .blocking = place->rule->blocking_repair,
                               .thorough = get->request_id != 0,
                               .before_write = asker->before_write,
-                              .replica_us = 1000ull * c->conf.replica_ms,
                               .again_us = AGAIN_US,
                               .patience_us = 1000ull * c->conf.patience_ms,
-                              .linger_us = coord_linger(c),
                               .deadline_us = deadline_us};
     struct slice object = slice_of(NULL, 0);
     struct request *r;
@@ -115,9 +114,8 @@ int coord_get_here(struct coord *c, const struct asker *asker, const struct plac
 
     setup.thorough |= setup.before_write && place->n > 1 && !COORD_BUG(FIRST_QUORUM_SUFFICES);
     setup.primaries_only = get->request_id == 0 && !stale;
-    if ((rc == 0 || rc == -ERR_NOTFOUND) && !setup.thorough && (primary || !setup.before_write)) {
-        if (setup.r <= 1 && setup.pr <= primary && (primary || (setup.sloppy && rc == 0)) &&
-            (!setup.blocking || c->last_lsn <= c->acks.done)) {
+    if ((rc == 0 || rc == -ERR_NOTFOUND) && !setup.thorough && primary) {
+        if (setup.r <= 1 && setup.pr <= 1 && (!setup.blocking || c->last_lsn <= c->acks.done)) {
             coord_count(c, COORD_GET, 1);
             answer(c, asker, 0, rc == 0 ? object : slice_of(NULL, 0));
             return 0;
@@ -151,6 +149,9 @@ int coord_get_here(struct coord *c, const struct asker *asker, const struct plac
     r->key = hold_keep(&c->holds, get->key);
     setup.r = setup.r > 0 ? setup.r : 1;
     setup.count = coord_targets(c, place, r, &setup.self);
+    setup.overlap = liveness_overlap(place->n, setup.r, place->rule->w);
+    setup.replica_us = coord_replica_us(c, r, setup.primaries);
+    setup.linger_us = coord_linger(c, setup.replica_us);
     setup.suspects = stale ? 0 : coord_suspects(c, r, setup.count);
     setup.lacking = coord_lacking(c, r, setup.count);
     setup.hedge_us = 1000ull * c->conf.hedge_min_ms;

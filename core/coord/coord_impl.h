@@ -13,6 +13,7 @@
  *   coord_table.c    slots of requests in flight, and the heap of their deadlines
  *   coord_ack.c      what waits for the disk
  *   coord_hold.c     keys and texts kept for requests in flight
+ *   coord_liveness.c how long replicas are waited for
  *   coord_latency.c  how fast replicas answer */
 #ifndef CLOCKWISE_CORE_COORD_IMPL_H
 #define CLOCKWISE_CORE_COORD_IMPL_H
@@ -209,6 +210,7 @@ struct cold_list {
  * may coordinate it, in order. */
 struct forward {
     uint8_t count, at; /* at: whom it was sent to last */
+    uint8_t primaries; /* the first so many candidates */
     uint8_t r, pr;     /* of a read, as its client put it */
     uint8_t need;      /* of a read: what r means here */
     bool again;        /* a write: `kept` holds it, so that it can be sent once more */
@@ -389,10 +391,7 @@ void coord_tell(struct coord *c, const struct asker *asker, const struct msg *m)
 /* Drop what the request holds and give its slot back. */
 void coord_release(struct coord *c, struct request *r);
 
-/* How long a request may outlive its answer, to hear from those who are late. */
-uint64_t coord_linger(const struct coord *c);
-
-/* Bits of the first count targets that are under suspicion. */
+/* Bits of the first count targets that are under suspicion, and have not answered a PING since. */
 uint32_t coord_suspects(const struct coord *c, const struct request *r, uint8_t count);
 /* Likewise: whose worker is being filled? */
 uint32_t coord_lacking(const struct coord *c, const struct request *r, uint8_t count);
@@ -418,6 +417,18 @@ void coord_answer_held(struct coord *c, const struct asker *asker, struct coord_
 /* Coordinate a client's write here or forward it, as for a plain SET. 0 or -ERR_BUSY. */
 int coord_route_put(struct coord *c, const struct asker *asker, const struct place *place,
                     const struct msg_PUT *put);
+
+/* coord_liveness.c. The request's members and workers must be set. */
+
+/* After how long one of its primaries is late. */
+uint64_t coord_replica_us(const struct coord *c, const struct request *r, uint8_t primaries);
+/* How long a request may outlive its answer, to hear from those who are late. */
+uint64_t coord_linger(const struct coord *c, uint64_t replica_us);
+/* Has this target, a worker of another node, answered its PINGs in time? */
+bool coord_is_responsive(const struct coord *c, const struct request *r, uint8_t target);
+/* The state of its primaries now. `answered`: the request has its reply. */
+struct liveness coord_liveness(const struct coord *c, const struct request *r, uint8_t primaries,
+                               bool answered);
 
 /* coord_put.c. An error means that this worker could not do it (it is busy, its disk is full or
  * damaged): nothing has happened and nobody was answered. */

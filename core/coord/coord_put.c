@@ -407,14 +407,15 @@ static void replicate(struct coord *c, const struct job *job, struct request *r,
                               .pw = coord_wanted(put->pw, p->rule->pw, p->n),
                               .sloppy = coord_is_sloppy(p),
                               .awaits_all = awaits_all(job),
-                              .replica_us = 1000ull * c->conf.replica_ms,
                               .again_us = AGAIN_US,
                               .patience_us = 1000ull * c->conf.patience_ms,
-                              .linger_us = coord_linger(c),
                               .deadline_us = coord_deadline(c, put->timeout_ms)};
 
     setup.w = setup.w > 0 ? setup.w : 1;
     coord_put_targets(c, p, put, r, &setup);
+    setup.overlap = liveness_overlap(p->n, setup.w, p->rule->r);
+    setup.replica_us = coord_replica_us(c, r, setup.primaries);
+    setup.linger_us = coord_linger(c, setup.replica_us);
     setup.suspects = coord_suspects(c, r, setup.count);
     r->asker = *job->asker;
     r->dot = job->write.dot;

@@ -50,18 +50,44 @@ static bool is_suspect(const struct get *g, uint8_t i)
     return (g->setup.suspects >> i & 1) != 0;
 }
 
-/* Is it too early to count fallbacks? Most were never written to, and a primary may still answer. */
-static bool is_premature(const struct get *g)
+static bool is_gone(const struct get *g, uint8_t i)
 {
-    if (g->whole != 0 && !g->setup.before_write)
-        return false;
+    return (g->live.gone >> i & 1) != 0;
+}
+
+/* The primaries, the coordinator included, that have said what they hold. `or_asked`: or that have been asked. */
+static uint8_t primaries_heard(const struct get *g, bool or_asked)
+{
+    uint8_t heard = 0;
+
+    for (uint8_t i = 0; i < g->setup.primaries; i++)
+        heard += i == g->setup.self
+                     ? g->local
+                     : g->state[i] == GET_TARGET_HAVE || g->state[i] == GET_TARGET_REPAIRING ||
+                           (or_asked && is_waiting(g, i));
+    return heard;
+}
+
+/* Is it too early to count fallbacks? over: the deadline has come. */
+static bool is_premature(const struct get *g, bool over)
+{
+    uint32_t pending = 0;
+
     for (uint8_t i = 0; i < g->setup.primaries; i++) {
-        bool given_up = COORD_BUG(SLOW_PRIMARY_IS_GONE) && (is_late(g, i) || is_suspect(g, i));
+        bool given_up = is_gone(g, i) ||
+                        (COORD_BUG(SLOW_PRIMARY_IS_GONE) && (is_late(g, i) || is_suspect(g, i)));
 
         if (i != g->setup.self && !given_up && (is_waiting(g, i) || g->state[i] == GET_TARGET_IDLE))
-            return true;
+            pending |= 1u << i;
     }
-    return false;
+    if (pending == 0)
+        return false;
+    if (!over && (g->whole == 0 || g->setup.before_write))
+        return true;
+    if (COORD_BUG(LATE_PRIMARY_NOT_READ))
+        return false;
+    return primaries_heard(g, false) < g->setup.overlap ||
+           (!over && (pending & g->live.responsive) != 0);
 }
 
 struct tally {
@@ -75,7 +101,6 @@ struct tally {
 static struct tally count(const struct get *g, bool over)
 {
     struct tally t = {0};
-    bool premature = !over && is_premature(g);
 
     for (uint8_t i = 0; i < g->setup.count; i++) {
         bool primary = i < g->setup.primaries;
@@ -92,7 +117,7 @@ static struct tally count(const struct get *g, bool over)
             have = false;
             waiting = true;
         }
-        if (have && premature && !primary) {
+        if (have && !primary && is_premature(g, over)) {
             t.may++;
             continue;
         }
@@ -145,7 +170,7 @@ static uint8_t next_target(const struct get *g)
 
     if (i == none)
         i = first_idle(g, 0, g->setup.primaries, suspects);
-    if (i == none && is_fallback_due(g))
+    if (i == none && primaries_heard(g, true) >= g->setup.overlap && is_fallback_due(g))
         i = first_idle(g, g->setup.primaries, none, suspects);
     if (i == none)
         i = first_idle(g, 0, g->setup.primaries, 0);
@@ -349,6 +374,24 @@ static void take_object(struct get *g, const struct get_event *event)
     }
 }
 
+/* Mark the targets that have not answered as late. A late primary is watched until it is gone, because fallbacks may count
+ * from then on. */
+static void mark_late(struct get *g, uint64_t now_us, struct get_actions *actions)
+{
+    g->slow_us = UINT64_MAX;
+    for (uint8_t i = 0; i < g->setup.count; i++) {
+        bool watched =
+            !g->answered && g->live.poll_us > 0 && i < g->setup.primaries && !is_gone(g, i);
+
+        if (!is_waiting(g, i) || (is_late(g, i) && !watched))
+            continue;
+        g->late |= 1u << i;
+        add(actions, GET_DO_BLAME, i);
+        if (watched)
+            g->slow_us = now_us + g->live.poll_us;
+    }
+}
+
 static void pass_time(struct get *g, uint64_t now_us, struct get_actions *actions)
 {
     if (!g->answered && now_us >= g->hedge_us) {
@@ -356,13 +399,7 @@ static void pass_time(struct get *g, uint64_t now_us, struct get_actions *action
         ask_next(g, true, now_us, actions);
     }
     if (now_us >= g->slow_us) {
-        g->slow_us = UINT64_MAX;
-        for (uint8_t i = 0; i < g->setup.count; i++) {
-            if (!is_waiting(g, i) || is_late(g, i))
-                continue;
-            g->late |= 1u << i;
-            add(actions, GET_DO_BLAME, i);
-        }
+        mark_late(g, now_us, actions);
         if (!g->answered)
             top_up(g, now_us, actions);
     }

@@ -9,12 +9,15 @@
  * with `blocking`, before the reply and with an acknowledgement.
  *
  * Primaries that are being filled come after the others: what they lack would be asked for once more elsewhere.
- * Those that have been silent lately come last, after fallbacks. A slow primary is hedged with the next one after
+ * Those that have been silent lately come last, after fallbacks that could count. A slow primary is hedged with the next one after
  * hedge_us. A fallback is asked only in place of a primary that failed or has been silent for replica_us, not as a
  * hedge while nothing has been found, and not at all in a strict quorum: a fallback asked for mere slowness would
- * know nothing and count as an answer. While nothing has been found, and in a read before a write, the answers of
- * fallbacks count only when every primary has answered or failed, or at the deadline. A primary that is merely slow may hold
- * the key, and the coordinator may itself be a fallback that was never written to.
+ * know nothing and count as an answer.
+ *
+ * A fallback may hold an old copy or none, and the coordinator may itself be one. So fallbacks do not count while a primary
+ * that is not gone (liveness.h) has yet to answer, and
+ *   - fewer than `overlap` primaries have answered; or
+ *   - before the deadline: that primary is responsive, nothing has been found, or a write depends on the read.
  *
  * A thorough read looks for something that few may have, and that no hint brings: a receipt. It asks all primaries and, in a
  * sloppy quorum, as many fallbacks, and waits up to linger_us for all that were not silent before. R still decides whether
@@ -24,6 +27,7 @@
 #ifndef CLOCKWISE_CORE_GET_H
 #define CLOCKWISE_CORE_GET_H
 
+#include "core/coord/liveness.h"
 #include "core/limits.h"
 
 #include <stdbool.h>
@@ -44,6 +48,7 @@ struct get_setup {
     uint8_t primaries;   /* the first so many are the preference list; 1 to count */
     uint8_t self;        /* index of the coordinator */
     uint8_t r, pr;       /* replicas wanted (r at least 1), and how many of them primaries */
+    uint8_t overlap;     /* see liveness.h */
     bool sloppy;         /* fallbacks count, and are asked */
     bool blocking;       /* repair before the reply */
     bool thorough;       /* hear all who can be reached */
@@ -59,9 +64,10 @@ struct get_setup {
 
 struct get {
     struct get_setup setup;
-    bool local;         /* the own replica could be read, or has been made anew */
-    bool local_durable; /* what it holds now is on disk (matters when blocking) */
-    bool answered;      /* GET_DO_REPLY was given */
+    struct liveness live; /* the driver sets it before GET_ON_START and each GET_ON_TIME */
+    bool local;           /* the own replica could be read, or has been made anew */
+    bool local_durable;   /* what it holds now is on disk (matters when blocking) */
+    bool answered;        /* GET_DO_REPLY was given */
     bool closed;
     uint8_t state[LIMIT_WALK];   /* enum get_target_state */
     uint32_t late;               /* bit i: silent for replica_us; somebody else has been asked */

@@ -84,6 +84,7 @@ static bool is_held(const struct put *p, uint8_t primary)
 struct tally {
     uint8_t got, got_primaries; /* durable copies that count */
     uint8_t may, may_primaries; /* that could still come */
+    uint8_t awaited;            /* of may_primaries: those that are not gone */
 };
 
 /* Is it a primary that somebody has to stand in for, and nobody does? */
@@ -122,6 +123,7 @@ static struct tally count(const struct put *p, uint32_t list)
         t.got_primaries += have && primary;
         t.may += waiting;
         t.may_primaries += waiting && primary;
+        t.awaited += waiting && primary && (p->live.gone >> i & 1) == 0;
     }
     /* In a sloppy quorum those of the other list are as good as fallbacks. */
     if (p->setup.sloppy) {
@@ -156,10 +158,24 @@ struct verdict {
     bool primaries;    /* and whether of primaries */
 };
 
+/* How many of w copies must be at primaries, so that a read of primaries alone meets one. */
+static uint8_t overlap_of(const struct put *p, const struct tally *t, uint8_t w)
+{
+    uint8_t wanted = p->setup.overlap < w ? p->setup.overlap : w;
+    uint8_t possible = t->got_primaries + t->awaited;
+
+    if (COORD_BUG(LATE_PRIMARY_NOT_WRITTEN))
+        return 0;
+    return wanted < possible ? wanted : possible;
+}
+
 static struct verdict judge(const struct put *p, uint32_t list, uint8_t w, uint8_t pw)
 {
     struct tally t = count(p, list);
     uint8_t asked = COORD_BUG(W_MINUS_ONE) && w > 1 ? w - 1 : w;
+    uint8_t overlap = overlap_of(p, &t, asked);
+
+    pw = pw > overlap ? pw : overlap;
     struct verdict v = {.enough = t.got >= asked && t.got_primaries >= pw,
                         .hopeless = t.got + t.may < w || t.got_primaries + t.may_primaries < pw,
                         .need = w,
@@ -273,6 +289,8 @@ static void try_answer(struct put *p, uint64_t now_us, struct put_actions *actio
     else if (overdue || (v.hopeless && (!is_waiting(p, false) || next_fallback(p) == PUT_NOBODY) &&
                          !try_later(p, now_us)))
         answer(p, false, &v, actions);
+    else if (!v.primaries && !is_waiting(p, false))
+        try_later(p, now_us); /* only late replicas are left, and a fallback may have been busy */
 }
 
 /* Answer if that can be done, close if nothing is worth waiting for. */
@@ -319,9 +337,18 @@ static void start(struct put *p, uint64_t now_us, struct put_actions *actions)
         add(actions, PUT_DO_HINT)->primary = own;
 }
 
+/* Can the outcome change when a late primary is gone? */
+static bool awaits_late(const struct put *p)
+{
+    for (uint8_t i = 0; !p->answered && i < p->setup.primaries; i++)
+        if (p->state[i] == PUT_TARGET_LATE && (p->live.gone >> i & 1) == 0)
+            return true;
+    return false;
+}
+
 static void pass_time(struct put *p, uint64_t now_us, struct put_actions *actions)
 {
-    uint32_t silent = 0;
+    uint32_t silent = 0, responsive = COORD_BUG(SLOW_SYNC_IS_SILENCE) ? 0 : p->live.responsive;
 
     if (now_us < p->slow_us)
         return;
@@ -329,13 +356,19 @@ static void pass_time(struct put *p, uint64_t now_us, struct put_actions *action
     /* Those that replace() sends to lie in the same list and have their own time to answer. */
     for (uint8_t i = 0; i < p->setup.count; i++)
         silent |= (uint32_t)(p->state[i] == PUT_TARGET_SENT) << i;
-    for (uint8_t i = 0; silent != 0; i++, silent >>= 1) {
-        if ((silent & 1) == 0)
+    for (uint8_t i = 0; silent >> i != 0; i++) {
+        if ((silent >> i & 1) == 0)
+            continue;
+        add(actions, PUT_DO_BLAME)->target = i;
+        if ((responsive >> i & 1) != 0)
             continue;
         p->state[i] = PUT_TARGET_LATE;
-        add(actions, PUT_DO_BLAME)->target = i;
         replace(p, i, now_us, actions);
     }
+    ASSERT(responsive == 0 || p->live.poll_us > 0);
+    if (p->slow_us == UINT64_MAX && p->live.poll_us > 0 &&
+        ((silent & responsive) != 0 || awaits_late(p)))
+        p->slow_us = now_us + p->live.poll_us;
 }
 
 void put_step(struct put *p, struct put_event event, uint64_t now_us, struct put_actions *actions)

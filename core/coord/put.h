@@ -2,10 +2,11 @@
  * value and no address: it counts in indices of the key's walk (core/ring/ring.h), and whoever drives it
  * (core/coord/coord_put.c) keeps the object, in the coordinator's own vnode.
  *
- * The object goes to every other primary at once. A primary that cannot be reached, fails, or stays
- * silent for replica_us is replaced by the next node of the walk, which keeps the object with a hint
- * (sloppy quorum; none of this in a strict one). The answer goes out when the coordinator's own copy
- * is durable and enough others have said that theirs are. After that acknowledgements are still
+ * The object goes to every other primary at once. A primary that cannot be reached, fails, or is silent
+ * for replica_us and not responsive (liveness.h) is replaced by the next node of the walk, which keeps the
+ * object with a hint (sloppy quorum; none of this in a strict one). The answer goes out when the coordinator's
+ * own copy is durable and enough others have said that theirs are. `overlap` of the copies must be at
+ * primaries, as long as so many are not gone. After that acknowledgements are still
  * collected for a while; in the end the coordinator keeps a hint of its own for each primary that
  * never acknowledged and that no fallback holds the object for.
  *
@@ -15,7 +16,7 @@
  * that is not counted nobody stands in. In a sloppy quorum the primaries of the one list may stand in for
  * lost ones of the other: they have the object, and those it is owed to get hints in the end.
  *
- * When all that are left could not make W, the write does not fail at once: a link that breaks, or a
+ * When all that are left could not make W, or only with late ones, the write does not fail at once: a link that breaks, or a
  * worker that is being replaced, is back in a moment. Those who failed are tried again for a while (a
  * merge may come twice); only then is it said that there are too few.
  *
@@ -24,6 +25,7 @@
 #ifndef CLOCKWISE_CORE_PUT_H
 #define CLOCKWISE_CORE_PUT_H
 
+#include "core/coord/liveness.h"
 #include "core/limits.h"
 
 #include <stdbool.h>
@@ -44,6 +46,7 @@ struct put_setup {
     uint8_t primaries; /* the first so many are the preference list; 1 to count */
     uint8_t self;      /* index of the coordinator; beyond the primaries: it is a fallback */
     uint8_t w, pw;     /* durable copies wanted (w at least 1), and how many of them at primaries */
+    uint8_t overlap;   /* see liveness.h */
     bool sloppy;       /* fallbacks count, and are used */
     bool
         awaits_all; /* the answer also waits, up to linger_us, for all primaries that can be reached */
@@ -52,7 +55,7 @@ struct put_setup {
         also; /* bits of those of a second list, in which also_w and also_pw are wanted; or 0 */
     uint8_t also_w, also_pw;
     uint32_t suspects;   /* bits of indices silent lately: sent to, but not waited for */
-    uint64_t replica_us; /* silence after which a replica is replaced */
+    uint64_t replica_us; /* silence after which a replica is late */
     uint64_t again_us; /* too few are left to make W: those who could not be reached are tried again
                             after so long, ... */
     uint64_t patience_us; /* ... for so long from the start, before the write fails; 0: never */
@@ -63,9 +66,10 @@ struct put_setup {
 
 struct put {
     struct put_setup setup;
-    bool durable;  /* the coordinator's own copy */
-    bool answered; /* PUT_DO_REPLY was given */
-    bool delayed;  /* only awaits_all holds the answer back */
+    struct liveness live; /* the driver renews it before each PUT_ON_TIME */
+    bool durable;         /* the coordinator's own copy */
+    bool answered;        /* PUT_DO_REPLY was given */
+    bool delayed;         /* only awaits_all holds the answer back */
     bool closed;
     uint8_t state[LIMIT_WALK];     /* enum put_target_state */
     uint8_t holds_for[LIMIT_WALK]; /* fallback: the primary in whose place it stands */

@@ -51,6 +51,15 @@ int command_run(struct sim *s, struct command *c, unsigned key, unsigned node)
     return c->request->status;
 }
 
+void command_must_run(struct sim *s, struct command *c, unsigned key, unsigned node)
+{
+    int rc = command_run(s, c, key, node);
+
+    if (rc != 0)
+        sim_fail(s, "%s: %s at node %u failed with %s", s->key[key].name, command_name(c->kind),
+                 node, err_name(rc));
+}
+
 struct key_state command_seen(struct sim *s, const struct command *c, uint32_t *live)
 {
     static struct object o;
@@ -155,5 +164,6 @@ uint64_t sim_run_commands(const struct sim_options *options)
     for (unsigned k = 0; k < RACE_KEYS; k++)
         check_races(s, k);
     check_faults(s, RACE_KEYS);
+    check_distance(s, SIM_KEYS - 1);
     return s->trace;
 }

@@ -3,7 +3,8 @@
  *
  *   commands.c         the cluster, and how a checker sends a command
  *   commands_race.c    concurrent commands in a healthy cluster must be linearizable
- *   commands_faults.c  what must hold across partitions, restarts and slow primaries */
+ *   commands_faults.c  what must hold across partitions, restarts and slow primaries
+ *   commands_distance.c  what must hold at two sites and with slow disks */
 #ifndef CLOCKWISE_TESTS_SIM_COMMANDS_H
 #define CLOCKWISE_TESTS_SIM_COMMANDS_H
 
@@ -47,6 +48,9 @@ void command_send(struct sim *s, struct command *c, unsigned key, unsigned node)
 /* Send it and wait for the reply; returns its status. */
 int command_run(struct sim *s, struct command *c, unsigned key, unsigned node);
 
+/* Likewise, and the run fails if the command does. */
+void command_must_run(struct sim *s, struct command *c, unsigned key, unsigned node);
+
 /* The key as the reply shows it: for a write, before the write. `live` counts its live siblings, and may be NULL. */
 struct key_state command_seen(struct sim *s, const struct command *c, uint32_t *live);
 
@@ -59,6 +63,13 @@ unsigned command_replica(const struct sim *s, unsigned key, unsigned i);
 /* An expiry that no run reaches. */
 uint64_t command_far_expiry(struct sim *s);
 
+/* Give requests enough time for far replicas and slow disks, and set all clocks right. */
+void command_allow_distance(struct sim *s);
+
+/* Spread the nodes over two sites, often with the key's primaries far from its fallbacks. */
+void command_separate(struct sim *s, unsigned key);
+
+void check_distance(struct sim *s, unsigned key);
 void check_races(struct sim *s, unsigned key);
 /* Uses the keys from `key` on, one for each fault. */
 void check_faults(struct sim *s, unsigned key);

@@ -10,15 +10,6 @@
 
 enum { OLD = 1, NEW = 2 };
 
-static void must_run(struct sim *s, struct command *c, unsigned key, unsigned node)
-{
-    int rc = command_run(s, c, key, node);
-
-    if (rc != 0)
-        sim_fail(s, "%s: %s at node %u failed with %s", s->key[key].name, command_name(c->kind),
-                 node, err_name(rc));
-}
-
 /* Read the key through every node. Returns the number of its live siblings. */
 static uint32_t expect_everywhere(struct sim *s, unsigned key, struct key_state want,
                                   const char *otherwise)
@@ -28,7 +19,7 @@ static uint32_t expect_everywhere(struct sim *s, unsigned key, struct key_state 
     for (unsigned node = 0; node < s->nodes; node++) {
         struct command get = {.kind = COMMAND_GET};
 
-        must_run(s, &get, key, node);
+        command_must_run(s, &get, key, node);
         struct key_state seen = command_seen(s, &get, &live);
 
         if (seen.value != want.value || seen.expiry_ms != want.expiry_ms)
@@ -71,9 +62,9 @@ static void check_expiry_dies_with_its_version(struct sim *s, unsigned key)
     command_reset_key(s, key, (struct key_state){OLD, command_far_expiry(s)});
     uint64_t healed_us = split_replicas(s, key, node);
 
-    must_run(s, &write, key, node[0]);
+    command_must_run(s, &write, key, node[0]);
     sim_run_until(s, s->now + SEC(1));
-    must_run(s, &touch, key, node[1]);
+    command_must_run(s, &touch, key, node[1]);
     sim_run_until(s, healed_us);
     expect_everywhere(s, key, write.to, "a change of expiry has undone a DEL or a SET");
 }
@@ -111,11 +102,11 @@ static void check_extension_outlives_the_old_expiry(struct sim *s, unsigned key)
     command_reset_key(s, key, (struct key_state){OLD, node_wall_ms(s, 0) + 4000});
     uint64_t healed_us = split_replicas(s, key, node);
 
-    must_run(s, &touch, key, node[0]);
+    command_must_run(s, &touch, key, node[0]);
     sim_run_until(s, s->now + SEC(4));
     drop_expired(s, key);
     if (deleted)
-        must_run(s, &del, key, node[1]);
+        command_must_run(s, &del, key, node[1]);
     sim_run_until(s, healed_us);
     if (deleted)
         expect_everywhere(s, key, del.to, "an extended value has survived its DEL");
@@ -130,10 +121,10 @@ static void check_expired_value_hides_older(struct sim *s, unsigned key)
     unsigned node[2];
     uint64_t healed_us = split_replicas(s, key, node);
 
-    must_run(s, &old, key, node[0]);
+    command_must_run(s, &old, key, node[0]);
     sim_run_until(s, s->now + SEC(1)); /* more than the clocks differ */
     new.to.expiry_ms = node_wall_ms(s, 0) + (sim_percent(s, 50) ? 1000 : 8000);
-    must_run(s, &new, key, node[1]);
+    command_must_run(s, &new, key, node[1]);
     sim_run_until(s, s->now + SEC(2));
     drop_expired(s, key);
     sim_run_until(s, healed_us + SEC(1));
@@ -155,11 +146,11 @@ static void check_delete_takes_the_place_of_its_version(struct sim *s, unsigned 
     unsigned node[2];
     uint64_t healed_us = split_replicas(s, key, node);
 
-    must_run(s, unseen_is_newer ? &seen : &unseen, key, node[!unseen_is_newer]);
+    command_must_run(s, unseen_is_newer ? &seen : &unseen, key, node[!unseen_is_newer]);
     sim_run_until(s, s->now + SEC(1));
-    must_run(s, unseen_is_newer ? &unseen : &seen, key, node[unseen_is_newer]);
+    command_must_run(s, unseen_is_newer ? &unseen : &seen, key, node[unseen_is_newer]);
     sim_run_until(s, s->now + SEC(1));
-    must_run(s, &del, key, node[0]);
+    command_must_run(s, &del, key, node[0]);
     sim_run_until(s, healed_us);
     if (unseen_is_newer)
         expect_everywhere(s, key, unseen.to, "a delete hides a newer value that it has not seen");
@@ -181,11 +172,11 @@ static void check_restarted_coordinator(struct sim *s, unsigned key)
     for (unsigned i = 0; i < down; i++)
         node_crash(s, command_replica(s, key, i));
     sim_run_until(s, s->now + NOTICED_US);
-    must_run(s, &del, key, command_replica(s, key, 2));
+    command_must_run(s, &del, key, command_replica(s, key, 2));
     for (unsigned i = 0; i < down; i++)
         node_start(s, command_replica(s, key, i));
     sim_run_until(s, s->now + MS(200));
-    must_run(s, &ask, key, (unsigned)rand_below(&s->rand, s->nodes));
+    command_must_run(s, &ask, key, (unsigned)rand_below(&s->rand, s->nodes));
     if (command_seen(s, &ask, NULL).value != 0)
         sim_fail(s, "%s: %s returns a deleted value after a restart", s->key[key].name,
                  command_name(ask.kind));
@@ -208,7 +199,7 @@ static void check_first_reply_is_final(struct sim *s, unsigned key)
         sim_run_until(s, s->now + 10);
     node_crash(s, first);
     sim_run_until(s, s->now + NOTICED_US);
-    must_run(s, &get, key, command_replica(s, key, 1));
+    command_must_run(s, &get, key, command_replica(s, key, 1));
     if (command_seen(s, &get, NULL).value != 0)
         sim_fail(s, "%s: the key exists after a DEL has replied", s->key[key].name);
     node_start(s, first);
@@ -225,7 +216,7 @@ static void check_slow_primaries(struct sim *s, unsigned key)
     sim_run_until(s, s->now + NOTICED_US);
     for (unsigned i = 1; i < 3; i++)
         node_freeze(s, command_replica(s, key, i), MS(245)); /* their links stay up */
-    must_run(s, &ask, key, command_replica(s, key, 3));
+    command_must_run(s, &ask, key, command_replica(s, key, 3));
     if (command_seen(s, &ask, NULL).value != OLD)
         sim_fail(s, "%s: %s misses a key that two slow primaries hold", s->key[key].name,
                  command_name(ask.kind));

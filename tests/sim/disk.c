@@ -403,7 +403,7 @@ void disk_kick(struct worker *w)
 {
     struct journal *j = &w->journal;
     struct sim *s = w->sim;
-    uint64_t slow = s->node[w->node].slow_us;
+    uint64_t slow = s->node[w->node].slow_us + s->node[w->node].slow_sync_us;
 
     if ((COORD_BUG(SYNC_LIES) || s->options.early) && j->count > 0 &&
         w->durable < j->first_lsn + j->count - 1)

@@ -2,6 +2,7 @@
 #include "tests/sim/sim.h"
 
 #include "base/check.h"
+#include "base/hash.h"
 
 #include <stdlib.h>
 
@@ -233,6 +234,16 @@ static void roll(struct sim *s, const struct event *e)
     sim_after(s, down + sim_range(s, MS(1500), MS(3000)), roll, NULL, e->a + 1, 0);
 }
 
+/* The nodes are at two sites and at one in turn. */
+static void move_apart(struct sim *s, const struct event *e)
+{
+    (void)e;
+    if (!s->chaos)
+        return;
+    net_separate(s, s->net.site != 0 ? 0 : (uint32_t)sim_range(s, 1, (1u << s->nodes) - 2));
+    sim_after(s, sim_range(s, MS(200), SEC(4)), move_apart, NULL, 0, 0);
+}
+
 void fault_start(struct sim *s)
 {
     _Static_assert((int)FAULT_KINDS <= (int)SIM_FAULTS, "a weight for each kind");
@@ -256,6 +267,9 @@ void fault_start(struct sim *s)
             s->fault_weight[k] += 15;
         s->fault_total += s->fault_weight[k];
     }
+    /* Drawn apart, so that the other runs keep their faults. */
+    if (hash64_seed(&s->options.seed, sizeof s->options.seed, 2) % 6 == 0)
+        sim_after(s, SEC(1), move_apart, NULL, 0, 0);
     if (sim_percent(s, 30)) {
         s->net.loss = (unsigned)sim_range(s, 0, 30);
         s->net.duplicate = (unsigned)sim_range(s, 0, 50);

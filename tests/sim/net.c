@@ -76,6 +76,40 @@ static bool repeatable(int kind)
     return kind != MSG_PUT;
 }
 
+static bool is_far(const struct sim *s, unsigned a, unsigned b)
+{
+    return ((s->net.site >> a ^ s->net.site >> b) & 1) != 0;
+}
+
+static uint64_t draw_distance(struct sim *s, unsigned a, unsigned b)
+{
+    return is_far(s, a, b) ? s->net.distance_us + sim_range(s, 0, s->net.distance_jitter_us) : 0;
+}
+
+static void measure(struct sim *s, unsigned from, unsigned to)
+{
+    s->net.round_trip_us[from][to] =
+        is_far(s, from, to) ? 2 * (s->net.distance_us + s->net.distance_jitter_us) : 0;
+}
+
+static void heartbeat(struct sim *s, const struct event *e)
+{
+    (void)e;
+    for (unsigned from = 0; from < s->nodes; from++)
+        for (unsigned to = 0; to < s->nodes; to++)
+            measure(s, from, to);
+}
+
+void net_separate(struct sim *s, uint32_t site)
+{
+    s->net.site = site;
+    s->net.separated_at = s->now;
+    s->net.distance_us = sim_range(s, MS(5), MS(160));
+    s->net.distance_jitter_us = sim_range(s, 0, MS(80));
+    sim_trace(s, "separate", site, s->net.distance_us, s->net.distance_jitter_us);
+    sim_after(s, SEC(1), heartbeat, NULL, 0, 0);
+}
+
 static uint64_t travel_time(struct sim *s, const struct flight *f)
 {
     uint64_t slow = s->node[f->from_node].slow_us + s->node[f->to_node].slow_us;
@@ -83,7 +117,7 @@ static uint64_t travel_time(struct sim *s, const struct flight *f)
     if (f->from_node == f->to_node)
         return sim_range(s, 3, 60);
     return s->net.latency_us + sim_range(s, 0, s->net.jitter_us) +
-           (slow > 0 ? sim_range(s, 0, slow) : 0);
+           (slow > 0 ? sim_range(s, 0, slow) : 0) + draw_distance(s, f->from_node, f->to_node);
 }
 
 static void launch(struct sim *s, struct flight *f, uint64_t sum)
@@ -126,6 +160,7 @@ int net_send(struct worker *from, unsigned node, unsigned worker, const struct m
                      : 1;
 
     s->net.messages++;
+    s->net.forwarded_reads += m->kind == MSG_GET;
     s->net.forwarded[node] += m->kind == MSG_PUT;
     if (m->kind == MSG_MERGE && (m->u.MERGE.flags & MERGE_REPAIR) != 0)
         s->net.repairs++;
@@ -258,10 +293,12 @@ static void sign_of_life(struct sim *s, const struct event *e)
     unsigned from = e->a >> 24 & 255, to = e->a >> 8 & 255;
     struct stream *stream = stream_at(s, e->a);
 
-    if (!stream->up || (stream->live && can_talk(s, from, to) && !node_frozen(s, to)))
+    if (!stream->up || (stream->live && can_talk(s, from, to) && !node_frozen(s, to))) {
         stream->doubted_at = 0;
-    else
+        measure(s, from, to);
+    } else {
         sim_after(s, MS(5), sign_of_life, NULL, e->a, 0);
+    }
 }
 
 void net_doubt(struct worker *from, unsigned node, unsigned worker)
@@ -272,14 +309,18 @@ void net_doubt(struct worker *from, unsigned node, unsigned worker)
     if (stream_at(s, a)->doubted_at != 0)
         return;
     stream_at(s, a)->doubted_at = s->now;
-    sim_after(s, 2 * s->net.latency_us + s->node[node].slow_us, sign_of_life, NULL, a, 0);
+    uint64_t one_way_us = s->net.latency_us + draw_distance(s, from->node, node);
+
+    sim_after(s, 2 * one_way_us + s->node[node].slow_us, sign_of_life, NULL, a, 0);
 }
 
 bool net_answers(const struct worker *from, unsigned node, unsigned worker)
 {
     uint64_t since = from->sim->net.stream[from->node][from->index][node][worker].doubted_at;
 
-    return since == 0 || from->sim->now < since + MS(10);
+    uint64_t round_trip_us = from->sim->net.round_trip_us[from->node][node];
+
+    return since == 0 || from->sim->now < since + MS(10) + round_trip_us * 3 / 2;
 }
 
 /* Whoever calls has its answers: they wait for the other connection (link_out_expect()). */
@@ -397,10 +438,14 @@ void net_heal(struct sim *s)
 {
     memset(s->net.blocked, 0, sizeof s->net.blocked);
     s->net.loss = s->net.duplicate = s->net.reorder = 0;
+    if (s->net.site != 0)
+        net_separate(s, 0);
 }
 
 bool net_well_since(const struct sim *s, unsigned a, unsigned b, uint64_t since)
 {
+    if (s->net.site != 0 || s->net.separated_at >= since)
+        return false;
     if (s->net.blocked[a][b] || s->net.blocked[b][a] || s->net.unblocked_at[a][b] >= since ||
         s->net.unblocked_at[b][a] >= since)
         return false;

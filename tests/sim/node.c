@@ -87,6 +87,13 @@ static bool host_answers(void *arg, uint16_t member, uint16_t worker)
     return net_answers(arg, member, worker);
 }
 
+static uint32_t host_round_trip_us(void *arg, uint16_t member)
+{
+    const struct worker *w = arg;
+
+    return (uint32_t)w->sim->net.round_trip_us[w->node][member];
+}
+
 static int host_load(void *arg, uint32_t partition, const struct position *pos, struct slice key,
                      struct slice *object, uint64_t *lsn)
 {
@@ -172,6 +179,7 @@ static int host_hint_add(void *arg, uint32_t partition, const struct node_id *ta
 
     ASSERT(partition == w->sim->key[key_at(w->sim, pos)].partition);
     handoff_wake(w->handoff);
+    w->sim->hints_stored++;
     return disk_hint(w, OP_HINT_ADD, key_at(w->sim, pos), node_of_id(w->sim, target), lsn);
 }
 
@@ -463,6 +471,7 @@ void worker_start(struct sim *s, unsigned node, unsigned worker)
                               .reachable = host_reachable,
                               .silent = host_silent,
                               .answers = host_answers,
+                              .round_trip_us = host_round_trip_us,
                               .load = host_load,
                               .try_load = s->options.cold ? host_try_load : NULL,
                               .fetch = cold_fetch,

@@ -2,7 +2,7 @@
  * run: everything random is drawn from one generator, every event enters one trace hash.
  *
  *   event.c   the event queue, the trace
- *   net.c     links between workers: delay, loss, duplication, partitions, resets
+ *   net.c     links between workers: delay, distance, loss, duplication, partitions, resets
  *   disk.c    what store.h promises, and what a crash, a lost disk or a backup leaves of it
  *   cold.c    pages that are not in memory
  *   node.c    nodes and workers: the host of core/coord/coord.h and core/coord/handoff.h
@@ -249,9 +249,10 @@ struct node {
     uint64_t stops;        /* how often it was told to */
     uint64_t frozen_until; /* events for it wait until then */
     uint64_t thawed_at;
-    uint64_t trouble_at; /* when anything last happened to it */
-    bool unnoticed;      /* restored from a backup in a way that its own files do not tell */
-    uint64_t slow_us;    /* added to what it sends, receives and syncs */
+    uint64_t trouble_at;   /* when anything last happened to it */
+    bool unnoticed;        /* restored from a backup in a way that its own files do not tell */
+    uint64_t slow_us;      /* added to what it sends, receives and syncs */
+    uint64_t slow_sync_us; /* at most so much is added to its syncs alone */
     struct repairer *repairer;
     int64_t wall_offset_ms;
     bool clock_jumped;           /* that has changed */
@@ -304,8 +305,12 @@ struct net {
     bool blocked[SIM_NODES][SIM_NODES]; /* from, to */
     uint64_t unblocked_at[SIM_NODES][SIM_NODES];
     uint64_t latency_us, jitter_us;
+    uint32_t site;                                /* bit per node: it is at the second site */
+    uint64_t distance_us, distance_jitter_us;     /* added to each message between the sites */
+    uint64_t separated_at;                        /* when the sites last changed */
+    uint64_t round_trip_us[SIM_NODES][SIM_NODES]; /* as the links have measured it */
     unsigned loss, duplicate, reorder; /* per 1000 messages; only where links lose at all */
-    uint64_t messages, repairs;
+    uint64_t messages, repairs, forwarded_reads;
     uint64_t forwarded[SIM_NODES]; /* writes, by whom they were sent to */
 };
 
@@ -314,6 +319,9 @@ bool net_reachable(const struct worker *from, unsigned node, unsigned worker);
 /* As link_set_doubt() and link_set_answers(). */
 void net_doubt(struct worker *from, unsigned node, unsigned worker);
 bool net_answers(const struct worker *from, unsigned node, unsigned worker);
+/* Move the nodes of `site` (bits) to a random distance from the others; 0 brings all together. The links measure the
+ * new round trips with their next PING. */
+void net_separate(struct sim *s, uint32_t site);
 /* The worker is gone: its links break; others notice soon, or after a silence. */
 void net_worker_gone(struct sim *s, unsigned node, unsigned worker, bool silent);
 void net_worker_back(struct sim *s, unsigned node, unsigned worker);
@@ -562,6 +570,9 @@ void check_purge(struct sim *s, unsigned node, unsigned key);
 void check_drop(struct sim *s, unsigned node, unsigned key);
 /* Has all that is alive in an object been deleted and purged since, or does it count as that? */
 bool check_buried(struct sim *s, unsigned key, const struct blob *b);
+/* A plain delete is stamped like the version that it removes, so a new one can lie below a horizon. A replica may drop it
+ * if all its siblings are newer, because the delete then hides nothing. Is event e such a delete? */
+bool check_outdated_delete(struct sim *s, unsigned k, unsigned e, const struct bits *siblings);
 /* After healing: replicas become equal by anti-entropy alone, tombstones and surplus vnodes go, and then
  * nothing moves any more. */
 void check_repaired_by_itself(struct sim *s);
@@ -671,6 +682,7 @@ struct sim {
     struct request **request;
     uint32_t request_count, request_capacity;
     uint32_t checks_waiting, checks_failed;
+    uint64_t hints_stored;
     uint64_t writes_ok, writes_failed, reads_ok, reads_failed, refused;
 };
 

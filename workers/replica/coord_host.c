@@ -178,6 +178,11 @@ static bool host_answers(void *arg, uint16_t member, uint16_t worker)
     return link_set_answers(((struct worker *)arg)->links, member, worker);
 }
 
+static uint32_t host_round_trip_us(void *arg, uint16_t member)
+{
+    return link_set_round_trip_us(((struct worker *)arg)->links, member);
+}
+
 static int host_load_at(void *arg, uint32_t partition, const struct position *pos,
                         struct slice *object, uint64_t *lsn)
 {
@@ -253,6 +258,7 @@ void coord_host_fill(struct worker *w, struct coord_host *out)
         .count = host_count,
         .silent = host_silent,
         .answers = host_answers,
+        .round_trip_us = host_round_trip_us,
         .piling = host_piling,
     };
 }

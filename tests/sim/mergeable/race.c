@@ -156,5 +156,9 @@ uint64_t sim_run_mergeable_races(const struct sim_options *options)
         race = (struct race){.key = k};
         (k < RACE_KEYS ? check_rounds : check_set_resets)(s, &race);
     }
+    race = (struct race){.key = RACE_KEYS + FIRST_KEYS};
+    command_allow_distance(s);
+    command_separate(s, race.key);
+    check_rounds(s, &race);
     return s->trace;
 }

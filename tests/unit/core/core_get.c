@@ -461,6 +461,31 @@ static void test_blocking_repair(void **state)
     assert_true(a.list[0].kind == GET_DO_REPLY && a.list[0].ok);
 }
 
+static void an_old_copy_at_a_fallback_is_no_answer_while_primaries_are_reachable(void **state)
+{
+    struct get_actions a;
+    struct get g =
+        begin((struct get_setup){.count = 4, .primaries = 3, .r = 2, .overlap = 2, .sloppy = true},
+              7, &a);
+
+    (void)state;
+    g.live.poll_us = 2;
+    while (g.state[3] == GET_TARGET_IDLE)
+        take(&g, (struct get_event){.kind = GET_ON_TIME}, get_due(&g), &a);
+    take(&g, (struct get_event){GET_ON_DIGEST, 3, 7, 0}, get_due(&g) - 1, &a);
+    assert_false(g.answered);
+    struct get overdue = g;
+
+    take(&overdue, (struct get_event){.kind = GET_ON_TIME}, DEADLINE, &a);
+    assert_true(overdue.answered);
+    for (uint32_t i = 0; i < a.count; i++)
+        assert_false(a.list[i].ok);
+    g.live.gone = 6;
+    assert_true(get_due(&g) < DEADLINE);
+    take(&g, (struct get_event){.kind = GET_ON_TIME}, get_due(&g), &a);
+    assert_true(a.list[0].kind == GET_DO_REPLY && a.list[0].ok);
+}
+
 int main(void)
 {
     const struct CMUnitTest tests[] = {
@@ -473,6 +498,7 @@ int main(void)
         cmocka_unit_test(test_suspects_come_last),
         cmocka_unit_test(test_unreachable_for_a_moment),
         cmocka_unit_test(test_blocking_repair),
+        cmocka_unit_test(an_old_copy_at_a_fallback_is_no_answer_while_primaries_are_reachable),
         cmocka_unit_test(test_all_orders),
     };
 

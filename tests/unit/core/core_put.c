@@ -408,6 +408,47 @@ static void a_primary_is_spare_only_while_others_can_make_the_quorum(void **stat
     assert_false(put_can_spare(&p, 2, 0));
 }
 
+static void a_fallback_counts_for_a_needed_primary_only_when_that_is_gone(void **state)
+{
+    struct put_actions a;
+    struct put p = begin(
+        (struct put_setup){.count = 4, .primaries = 3, .w = 2, .overlap = 2, .sloppy = true}, &a);
+
+    (void)state;
+    take(&p, PUT_ON_DURABLE, 0, 1, &a);
+    p.live = (struct liveness){.responsive = 6, .poll_us = 2};
+    take(&p, PUT_ON_TIME, 0, REPLICA_US, &a);
+    assert_true(a.count == 2 && a.list[0].kind == PUT_DO_BLAME && a.list[1].kind == PUT_DO_BLAME);
+    p.live.responsive = 0;
+    take(&p, PUT_ON_TIME, 0, put_due(&p), &a);
+    assert_true(a.list[1].kind == PUT_DO_SEND && a.list[1].target == 3);
+    take(&p, PUT_ON_ACK, 3, REPLICA_US + 3, &a);
+    p.live.gone = 2;
+    take(&p, PUT_ON_TIME, 0, put_due(&p), &a);
+    assert_false(p.answered);
+    p.live.gone = 6;
+    assert_true(put_due(&p) < DEADLINE);
+    take(&p, PUT_ON_TIME, 0, put_due(&p), &a);
+    assert_true(a.list[0].kind == PUT_DO_REPLY && a.list[0].ok);
+}
+
+static void a_busy_fallback_is_tried_again_while_the_primary_is_late(void **state)
+{
+    struct put_actions a;
+    struct put p = begin(
+        (struct put_setup){
+            .count = 3, .primaries = 2, .w = 2, .sloppy = true, .again_us = 2, .patience_us = 30},
+        &a);
+
+    (void)state;
+    take(&p, PUT_ON_DURABLE, 0, 1, &a);
+    take(&p, PUT_ON_TIME, 0, REPLICA_US, &a);
+    take(&p, PUT_ON_FAIL, 2, REPLICA_US, &a);
+    assert_int_equal(put_due(&p), REPLICA_US + 2);
+    take(&p, PUT_ON_TIME, 0, put_due(&p), &a);
+    assert_true(a.count == 1 && a.list[0].kind == PUT_DO_SEND && a.list[0].target == 2);
+}
+
 int main(void)
 {
     const struct CMUnitTest tests[] = {
@@ -419,6 +460,8 @@ int main(void)
         cmocka_unit_test(test_unreachable_for_a_moment),
         cmocka_unit_test(test_patience_ends),
         cmocka_unit_test(a_primary_is_spare_only_while_others_can_make_the_quorum),
+        cmocka_unit_test(a_fallback_counts_for_a_needed_primary_only_when_that_is_gone),
+        cmocka_unit_test(a_busy_fallback_is_tried_again_while_the_primary_is_late),
         cmocka_unit_test(test_all_orders),
     };
 
