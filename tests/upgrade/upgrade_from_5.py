@@ -16,7 +16,7 @@ from features import Traffic, Values
 from lib import BUILD, Cluster, case, equal, eventually, finish
 from lib_backup import call, path, tool
 from load import Key, Load
-from mixed_cluster import NODES
+from mixed_cluster import NODES, MixedCluster
 from rolling import Rolling
 
 RELEASED_PROTOCOL = 5
@@ -32,11 +32,15 @@ Key.reads_first = True
 load = traffic = None
 
 
+def released_tool(port, verb, directory):
+    subprocess.run([os.path.join(cluster.released_build, "clockwise"), "-p", str(port), verb, "--quiet",
+                    "--retry-for", "90s", directory], check=True)
+
+
 @case
 def the_release_writes_data_of_every_type_and_a_backup():
     rolling.check_state(1)
-    subprocess.run([os.path.join(cluster.released_build, "clockwise"), "-p", str(cluster.port(1)), "backup", "--quiet",
-                    "--retry-for", "90s", BACKUP], check=True)
+    released_tool(cluster.port(1), "backup", BACKUP)
 
 
 @case
@@ -108,6 +112,14 @@ def everything_survives_a_crash_of_the_whole_upgraded_cluster():
 @case
 def a_lease_of_the_release_still_deletes_its_key_and_releases_its_lock():
     coordination.revoke()
+
+
+@case
+def the_release_restores_a_backup_of_the_upgraded_cluster():
+    tool(cluster.port(1), "backup", path("upgraded"))
+    target = MixedCluster(cluster.release, ["partitions=8", DATABASES])
+    released_tool(target.port(1), "restore", path("upgraded"))
+    every_type.compare(target.port(1))
 
 
 finish()
