@@ -101,12 +101,12 @@ int node_id_lock(const char *dir, const char *what, int *fd, uint64_t *started_m
     if (before_ms < UINT64_MAX >> 22 && *started_ms <= before_ms)
         *started_ms = before_ms + 1;
     int len = snprintf(text, sizeof text, "%d %" PRIu64 "\n", (int)getpid(), *started_ms);
-    /* The text only serves the next start and error messages. On a full disk the lock works without it.
-     * It is synced, because other nodes take the gossip of a run with a lower number for a replay. */
-    if ((pwrite(*fd, text, (size_t)len, 0) != len || ftruncate(*fd, len) != 0 ||
-         fdatasync(*fd) != 0) &&
-        errno != ENOSPC && errno != EDQUOT)
+    /* The text only serves the next start and error messages. On a full disk the lock works without it. */
+    if ((pwrite(*fd, text, (size_t)len, 0) != len || ftruncate(*fd, len) != 0) && errno != ENOSPC &&
+        errno != EDQUOT)
         return fail(error, error_size, "write", path, errno);
+    /* Other nodes take the gossip of a run with a lower number for a replay. A failing disk is the store's to report. */
+    (void)fdatasync(*fd);
     return 0;
 }
 
