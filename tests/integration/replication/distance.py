@@ -72,7 +72,8 @@ class RelayedCluster(Cluster):
 cluster = RelayedCluster(nodes=len(NODES), workers=1, options=["partitions=8", "databases=1", "suspicion_timeout=1m"])
 with cluster.redis(1) as explainer:
     explained = explainer("CW.EXPLAIN", KEYS[0])
-walk = [int(replica[replica.index(b"name") + 1][len("node"):]) for replica in explained[explained.index(b"preference") + 1]]
+preference = explained[explained.index(b"preference") + 1]
+walk = [int(replica[replica.index(b"name") + 1][len("node"):]) for replica in preference]
 primaries, outsider = walk[:3], walk[3]
 
 
