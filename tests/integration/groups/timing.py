@@ -26,7 +26,8 @@ class Faulty(Cluster):
         eventually("all nodes serve", lambda: all(self.ready(k) for k in NODES))
 
     def start(self, k):
-        faults = {"LD_PRELOAD": self.library, "WRONG_CLOCK": f"{self.dir}/clock{k}", "SYNC_DELAY": f"{self.dir}/sync{k}"}
+        faults = {"LD_PRELOAD": self.library, "WRONG_CLOCK": f"{self.dir}/clock{k}",
+                  "SYNC_DELAY": f"{self.dir}/sync{k}"}
         os.environ.update(faults)
         try:
             self.run("start", k, "--no-wait")
