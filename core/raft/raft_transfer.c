@@ -7,7 +7,7 @@
  * is damaged or not wanted. */
 #include "core/raft/raft_impl.h"
 
-/* The pauses between attempts, in election timeouts. */
+/* The pauses between attempts, in multiples of election_ms. */
 #define HANDOVER_PAUSE 1
 #define DRIFT_PAUSE    9
 
@@ -21,7 +21,7 @@ static void begin(struct raft *r, const struct raft_peer *p)
 {
     struct raft_leader *l = &r->leader;
     uint64_t attempt_ms = raft_timing_catch_up_ms(r, p);
-    uint64_t election_ms = raft_timing_election_ms(r, p->round_trip_ms);
+    uint64_t election_ms = r->options.election_ms;
 
     ASSERT(r->role == RAFT_LEADER && l->successor == 0);
     ASSERT(!p->member.learner);
