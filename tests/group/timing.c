@@ -186,7 +186,8 @@ static void elect_slowly(void)
 
 void timing_drill_slow(uint32_t group, struct node *const *nodes, uint32_t count)
 {
-    if (count < 3)
+    /* With tiny batches, a follower that lags needs a sync for each entry. */
+    if (count < 3 || world.profile.batch_bytes == 1)
         return;
     drill = (typeof(drill)){group, nodes, count, .checks_time = false};
     elect_slowly();
