@@ -29,7 +29,7 @@ ifneq ($(SAN),)
 MODE_CFLAGS  := -fsanitize=$(SAN) -fno-sanitize-recover=all
 MODE_LDFLAGS := -fsanitize=$(SAN)
 else
-# The worker is optimised across files (docs/performance.md); LTO= turns that off. Objects keep their machine code as well,
+# The worker is optimised across files; LTO= turns that off. Objects keep their machine code as well,
 # so that all else links at once; a compiler that cannot do both goes without.
 LTO      := -flto -ffat-lto-objects -fno-strict-aliasing
 ifneq ($(and $(LTO),$(shell $(CC) -Werror $(LTO) -S -x c -o - /dev/null >/dev/null 2>&1 && echo yes)),)

@@ -1,6 +1,6 @@
 /* How fast work in the background may go while clients have to wait for its sake: requests' 99th
  * percentile of the last while against what it was at rest. A given part more, twice in a row, is too much:
- * the aim is less than twice over all, which docs/performance.md measures. Used by antientropyd for its
+ * the aim is less than twice over all, which scripts/bench measures. Used by antientropyd for its
  * bytes and by workers for hints; the unit of a budget is its user's. One thread; nothing blocks. */
 #ifndef CLOCKWISE_SHM_PACE_H
 #define CLOCKWISE_SHM_PACE_H

@@ -22,7 +22,7 @@
 #define OPEN_PAUSE_US  2000u
 #define STOOD_STILL_US 300000u /* between two turns: others may have gone on without this worker */
 #define ENDED_US       300000u /* since a node has ended: by then every other has noticed */
-#define SPREAD_US      500000u /* until twice as many know of a verdict (docs/performance.md) */
+#define SPREAD_US      500000u /* until twice as many know of a verdict (tests/gossip/README.md) */
 
 static void refresh_clock(struct worker *w)
 {

@@ -1,4 +1,4 @@
-"""scripts/bench cold: reads of data that is not in memory. docs/performance.md describes the method."""
+"""scripts/bench cold: reads of data that is not in memory. README.md describes the method."""
 import contextlib
 import ctypes
 import glob

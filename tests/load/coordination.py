@@ -1,4 +1,4 @@
-"""scripts/bench coordination: locks, the change stream and leases. docs/performance.md describes the method."""
+"""scripts/bench coordination: locks, the change stream and leases. README.md describes the method."""
 import contextlib
 import http.client
 import json

@@ -1,6 +1,6 @@
 """scripts/bench cores: the work per request of one node as its workers grow in number, counted with callgrind.
 
-Every worker runs under callgrind and gets the same load. docs/performance.md describes the method.
+Every worker runs under callgrind and gets the same load. README.md describes the method.
 If CLOCKWISE_PROFILES names a directory, it gets one worker's profile of each row."""
 import argparse
 import binascii

@@ -1,4 +1,4 @@
-"""scripts/bench empty: the CPU and disk that an empty, idle node takes. docs/performance.md describes the method."""
+"""scripts/bench empty: the CPU and disk that an empty, idle node takes. README.md describes the method."""
 import contextlib
 import os
 import time

@@ -1,4 +1,4 @@
-"""scripts/bench linearizable: database 1 beside etcd and Redis. docs/performance.md describes the method."""
+"""scripts/bench linearizable: database 1 beside etcd and Redis. README.md describes the method."""
 import concurrent.futures
 import contextlib
 import math

@@ -1,4 +1,4 @@
-"""scripts/bench links: the sockets and heartbeats between the workers of three nodes. docs/performance.md describes the
+"""scripts/bench links: the sockets and heartbeats between the workers of three nodes. README.md describes the
 method. It reads only released counters, so CLOCKWISE_BUILD may name an older build."""
 import contextlib
 import json

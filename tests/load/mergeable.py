@@ -1,4 +1,4 @@
-"""scripts/bench mergeable: the mergeable types of database 0. docs/performance.md describes the method."""
+"""scripts/bench mergeable: the mergeable types of database 0. README.md describes the method."""
 import statistics
 import time
 from argparse import Namespace

@@ -1,4 +1,4 @@
-"""scripts/bench peers: database 0 beside Valkey and Kvrocks. docs/performance.md describes the method."""
+"""scripts/bench peers: database 0 beside Valkey and Kvrocks. README.md describes the method."""
 import random
 import statistics
 import time

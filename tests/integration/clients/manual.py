@@ -28,7 +28,7 @@ def anchors(page):
     return {re.sub(r"[^\w -]", "", title.lower()).replace(" ", "-") for title in titles}
 
 
-PAGES = files("*.md", "docs/**/*.md")
+PAGES = files("*.md", "docs/**/*.md", "tests/*/README.md")
 
 
 @case
