@@ -50,6 +50,7 @@ struct disk_jobs {
 
 static void push(struct queue *q, struct disk_job *job)
 {
+    ASSERT(job->busy);
     job->next = NULL;
     if (q->first == NULL)
         q->first = job;
@@ -100,6 +101,7 @@ static void spawn(struct disk_jobs *j, struct lane *lane)
     static const int faults[] = {SIGSEGV, SIGBUS, SIGFPE, SIGILL};
     sigset_t blocked, before;
 
+    ASSERT(lane->thread_count < lane_kinds[lane - j->lanes].threads);
     sigfillset(&blocked);
     for (size_t i = 0; i < sizeof faults / sizeof faults[0]; i++)
         sigdelset(&blocked, faults[i]);

@@ -53,11 +53,13 @@ static size_t term_count(const struct disk_log *l)
 
 static struct disk_term *term(const struct disk_log *l, size_t i)
 {
+    ASSERT(i < term_count(l));
     return &DISK_ARRAY(&l->terms, struct disk_term)[i];
 }
 
 static uint8_t *offset_of_entry(const struct disk_block *b, uint64_t number)
 {
+    ASSERT(b->data != NULL && (number + 1) * OFFSET_BYTES <= b->capacity);
     return b->data + b->capacity - (number + 1) * OFFSET_BYTES;
 }
 
@@ -67,6 +69,7 @@ static struct disk_block *add_block(struct disk_log *l, size_t capacity)
     struct disk_block *b = calloc(1, sizeof *b);
     uint8_t *data = capacity > 0 ? malloc(capacity) : NULL;
 
+    ASSERT(capacity <= UINT32_MAX && l->synced <= l->end);
     if (b == NULL || (capacity > 0 && data == NULL) ||
         buf_append(&l->blocks, (const void *)&b, sizeof(void *)) != 0) {
         free(b);
@@ -89,6 +92,7 @@ static struct disk_block *add_block(struct disk_log *l, size_t capacity)
 
 static void count_record(struct disk_log *l, struct disk_block *b, size_t len)
 {
+    ASSERT(b == last_block(l) && (b->data == NULL || b->bytes + len <= b->capacity));
     b->bytes += (uint32_t)len;
     disk_log_tail(l)->used += len;
     l->end += len;
@@ -159,6 +163,7 @@ static void take_state(struct disk_log *l, const struct disk_state *state, bool 
 int disk_log_index(struct disk_log *l, const struct raft_entry *entry,
                    const struct disk_state *state, bool restart, size_t len, uint64_t seed)
 {
+    ASSERT((entry == NULL) != (state == NULL));
     if (state != NULL)
         take_state(l, state, restart);
     struct disk_block *b = last_block(l);
@@ -187,6 +192,7 @@ int disk_log_index(struct disk_log *l, const struct raft_entry *entry,
 /* An empty block was reserved for an entry that has grown since. */
 static struct disk_block *enlarge(struct disk_log *l, struct disk_block *b, size_t capacity)
 {
+    ASSERT(b->bytes == 0 && b->count == 0 && !b->sealed);
     uint8_t *data = malloc(capacity);
 
     if (data == NULL)
@@ -228,6 +234,7 @@ static void write_state(struct disk_log *l, struct disk_block *b)
     const struct disk_place place = {l->founding, tail->number, l->chain, rand_next(&l->salts)};
     size_t len = disk_record_encode_state(&l->state, &place, b->data + b->bytes);
 
+    ASSERT(b->data != NULL);
     l->chain = disk_record_seal(b->data + b->bytes, tail->used == 0 ? 0 : l->chain);
     count_record(l, b, len);
 }
@@ -328,6 +335,7 @@ static struct disk_block *block_of(const struct disk_log *l, uint64_t index)
 {
     size_t low = 0, high = disk_log_block_count(l);
 
+    ASSERT(high > 0 && index <= l->state.last_index);
     while (high - low > 1) {
         size_t middle = low + (high - low) / 2;
 
@@ -377,6 +385,7 @@ void disk_log_describe(const struct disk_log *l, uint64_t index, struct raft_ent
 
 static void drop_data(struct disk_log *l, struct disk_block *b)
 {
+    ASSERT(b->data == NULL || l->cached_bytes >= b->capacity);
     if (b->data == NULL)
         return;
     TAILQ_REMOVE(&l->cache, b, cached);
@@ -407,6 +416,7 @@ void disk_log_evict(struct disk_log *l, uint64_t unneeded, size_t limit)
 
 void disk_log_prune(struct disk_log *l)
 {
+    ASSERT(l->state_end <= l->end);
     if (l->synced < l->state_end || l->load.job.busy)
         return;
     while (disk_log_block_count(l) > 1) {

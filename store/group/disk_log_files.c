@@ -36,6 +36,7 @@ static void prepare_sync(struct disk_log *l)
 {
     size_t i = disk_log_block_count(l) - 1, s = disk_log_segment_count(l) - 1;
 
+    ASSERT(!l->sync.job.busy && l->error == 0 && l->synced <= l->end);
     while (disk_log_segment(l, s)->position > l->synced)
         s--;
     while (i > 0 && disk_log_block(l, i)->position > l->synced)
@@ -71,6 +72,7 @@ static int must_succeed(struct disk_log *l, int err)
 
 static int write_parts(struct disk_log *l, int fd, uint64_t *offset)
 {
+    ASSERT(l->sync.part_count <= DISK_SYNC_PARTS);
     for (uint32_t i = 0; i < l->sync.part_count; i++) {
         int err = file_write_at(fd, l->sync.parts[i].data, l->sync.parts[i].len, *offset);
 
@@ -86,6 +88,7 @@ static int write_new_segment(struct disk_log *l, uint64_t *offset)
 {
     char spare[FILE_PATH], path[FILE_PATH];
 
+    ASSERT(l->sync.slot >= 0 && l->sync.slot < DISK_SPARES && *offset == 0);
     disk_dir_spare_path(spare, l->dir, (uint32_t)l->sync.slot);
     disk_dir_segment_path(path, l->dir, l->sync.segment);
     /* Closing first guarantees a free descriptor. */
@@ -144,6 +147,7 @@ static void finish_sync(struct disk_log *l)
 {
     int err = l->sync.status;
 
+    ASSERT(l->synced <= l->sync.end && l->sync.end <= l->end);
     if (l->sync.failed || (err != 0 && !err_is_shortage(err))) {
         log_error("database %" PRIu32 ": cannot write the log in %s: %s", l->sync.job.group, l->dir,
                   err_text(err));
@@ -193,6 +197,7 @@ static void start_sync(struct disk_log *l)
 
 void disk_log_sync(struct disk_log *l)
 {
+    ASSERT(l->sync_wanted <= l->end);
     l->sync_wanted = l->end;
     if (!l->no_room)
         start_sync(l);
@@ -216,6 +221,7 @@ int disk_log_sync_now(struct disk_log *l)
 
 static int read_block(const struct disk_log *l, struct disk_block *b)
 {
+    ASSERT(b->data != NULL && b->bytes <= b->capacity);
     char path[FILE_PATH];
     size_t got = 0;
 
@@ -264,6 +270,7 @@ static void end_load(struct disk_job *job)
     struct disk_block *b = l->load.block;
     int err = l->load.status;
 
+    ASSERT(b->data == NULL);
     if (err != 0) {
         log_error("database %" PRIu32 ": cannot read segment %" PRIu64 " of the log in %s: %s",
                   job->group, b->segment, l->dir, err_text(err));
@@ -281,6 +288,7 @@ static void end_load(struct disk_job *job)
 
 void disk_log_load(struct disk_log *l, struct disk_block *block)
 {
+    ASSERT(!l->load.job.busy && block->data == NULL);
     l->load.block = block;
     l->load.copy = *block;
     l->load.job.run = run_load;
@@ -313,6 +321,7 @@ static void run_upkeep(struct disk_job *job)
     char spare[FILE_PATH], path[FILE_PATH];
     int *status = &l->upkeep.status;
 
+    ASSERT(l->upkeep.segment != 0 || l->upkeep.slot != DISK_NO_SLOT);
     disk_dir_segment_path(path, l->dir, l->upkeep.segment);
     if (l->upkeep.slot == DISK_NO_SLOT) {
         *status = unlink(path) == 0 ? 0 : err_from_errno(errno);
@@ -330,6 +339,7 @@ static void end_upkeep(struct disk_job *job)
     struct disk_log *l = DISK_OWNER(job, struct disk_log, upkeep.job);
     int err = l->upkeep.status;
 
+    ASSERT(l->upkeep.segment == 0 || l->upkeep.segment == disk_log_segment(l, 0)->number);
     if (err != 0 && err != -ERR_NOTFOUND) {
         if (l->upkeep_us == 0)
             log_warn("database %" PRIu32 ": cannot %s a log segment in %s: %s", job->group,
@@ -356,6 +366,7 @@ static bool plan_upkeep(struct disk_log *l, uint64_t free_bytes)
     uint64_t bytes = GROWTH * tail->capacity;
     bool ready = false;
 
+    ASSERT(!l->upkeep.job.busy && oldest->number <= tail->number);
     l->upkeep.slot = DISK_NO_SLOT;
     for (int slot = 0; slot < DISK_SPARES; slot++) {
         ready |= l->spares[slot].bytes > 0 && !l->spares[slot].taken;

@@ -2,6 +2,7 @@
  * thread. disk_recover.c decides what an early end of the records means. */
 #include "store/group/disk_log.h"
 
+#include "base/check.h"
 #include "base/err.h"
 
 #include <dirent.h>
@@ -56,6 +57,7 @@ static int next_record(struct reader *r, uint64_t *chain)
 static int replay_state(struct disk_log *l, const struct reader *r, uint64_t number, bool first,
                         struct disk_replay *out)
 {
+    ASSERT(buf_len(&r->bytes) >= DISK_RECORD_HEAD);
     const uint8_t *record = buf_head(&r->bytes);
     struct disk_state state;
     struct disk_place place;
@@ -127,6 +129,7 @@ static int is_segment(const struct dirent *e)
 
 int disk_log_replay(struct disk_log *l, struct disk_replay *out)
 {
+    ASSERT(l->end == 0 && disk_log_segment_count(l) == 0);
     struct dirent **names;
     int count = scandir(l->dir, &names, is_segment, alphasort), err = 0;
 
@@ -165,6 +168,7 @@ int disk_log_resume(struct disk_log *l, const struct disk_control *control)
     struct disk_control *written = &l->sync.control;
     char path[FILE_PATH];
 
+    ASSERT(l->sync.fd < 0 && l->sync.control_fd < 0 && l->synced == l->end);
     for (uint32_t slot = 0; slot < DISK_SPARES; slot++) {
         disk_dir_spare_path(path, l->dir, slot);
         uint64_t bytes = file_size(path);

@@ -1,6 +1,7 @@
 /* The records of a replica's log. See disk_record.h. */
 #include "store/group/disk_record.h"
 
+#include "base/check.h"
 #include "base/err.h"
 #include "base/hash.h"
 #include "base/varint.h"
@@ -13,6 +14,7 @@ static size_t finish(uint8_t *record, const uint8_t *end, uint32_t type)
 {
     size_t len = (size_t)(end - record);
 
+    ASSERT(len >= DISK_RECORD_HEAD && len <= DISK_RECORD_MAX);
     store_le32(store_le32(record + 8, (uint32_t)(len - DISK_RECORD_HEAD)), type);
     return len;
 }

@@ -2,6 +2,7 @@
  * and makes the log and the rows agree. */
 #include "store/group/disk_replica.h"
 
+#include "base/check.h"
 #include "base/err.h"
 #include "base/log.h"
 #include "store/fs/identity.h"
@@ -80,6 +81,7 @@ static void unlock(struct disk_replica *r)
 /* Lock the directory and read the log. -ERR_NOTFOUND also if what was there has been moved away. */
 static int read_log(struct disk_replica *r, struct findings *f)
 {
+    ASSERT(r->lock_fd < 0 && r->founding != 0);
     const char *data_dir = r->store->data_dir;
     int err = disk_dir_lock(r->dir, &r->lock_fd);
 
@@ -125,6 +127,7 @@ static void judge_log(struct disk_replica *r, struct findings *f)
     const struct disk_segment *tail = disk_log_tail(&r->log);
     const struct disk_control *found = &f->control, *now = &r->log.sync.control;
 
+    ASSERT(f->renew == NULL && r->log.founding == r->founding);
     f->log_damaged = f->replay.missing > f->state.base.point.index ||
                      f->replay.newest > tail->number || found->segment > tail->number ||
                      (found->segment == tail->number && found->offset > tail->used);
@@ -153,6 +156,7 @@ static int new_rows(struct disk_replica *r, uint64_t id)
 
 static int open_rows(struct disk_replica *r, struct disk_state *state)
 {
+    ASSERT(r->rows == NULL && r->lock_fd >= 0);
     bool at_origin = state->base.point.index == state->origin;
     int err = new_rows(r, state->rows);
 
@@ -202,6 +206,7 @@ static void join_log_and_rows(struct disk_replica *r, struct findings *f)
                      (index == disk_max(missing, state->base.point.index) ||
                       disk_log_term_at(&r->log, index) == at->point.term);
 
+    ASSERT(r->damaged || index >= state->base.point.index);
     if (continues && missing <= state->base.point.index)
         return;
     f->only_copy = false;
@@ -237,6 +242,7 @@ static void choose_voter(struct disk_replica *r, struct findings *f)
     const struct identity control = {r->log.sync.control.inode, r->log.sync.control.birth_ns};
     const struct raft_vote former = f->state.vote;
 
+    ASSERT(!f->only_copy || f->renew != NULL);
     if (f->renew != NULL) {
         f->state.vote.voter = rand_id();
         f->state.vote.voted_for = 0;
@@ -256,6 +262,7 @@ static void choose_voter(struct disk_replica *r, struct findings *f)
  * new voter id goes only after that id is on disk. */
 static int store_state(struct disk_replica *r, struct findings *f)
 {
+    ASSERT(r->lock_fd >= 0 && r->log.sync.fd >= 0);
     if (f->log_damaged)
         disk_dir_copy_log(r->store->data_dir, r->group);
     choose_voter(r, f);
@@ -316,6 +323,7 @@ int disk_recover_open(struct disk_replica *r)
 {
     struct findings f = {0};
 
+    ASSERT(r->life == DISK_OPENING);
     r->lock_fd = -1;
     disk_dir_path(r->dir, r->store->data_dir, r->group);
     disk_dir_remove_leftovers(r->store->data_dir, r->group);
@@ -332,6 +340,7 @@ int disk_recover_open(struct disk_replica *r)
 
 void disk_recover_close(struct disk_replica *r)
 {
+    ASSERT(r->life == DISK_CLOSING && !disk_replica_busy(r));
     int err = r->remove || r->log.error != 0 ? 0 : disk_log_sync_now(&r->log);
 
     release(r);

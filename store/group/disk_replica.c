@@ -143,6 +143,7 @@ static int admits(void *context, size_t bytes, bool frees)
 {
     struct disk_replica *r = context;
 
+    ASSERT(is_open(r));
     if (log_has_room(r, bytes, reserve_bytes(r, frees)) &&
         (frees || !lacks_space(r, margin_bytes(r) + FLUSH_GROWTH * bytes)))
         return disk_log_reserve(&r->log, bytes);
@@ -192,6 +193,7 @@ static void save_vote(void *context, const struct raft_vote *vote)
     struct disk_replica *r = context;
     struct disk_state state = r->log.state;
 
+    ASSERT(is_open(r));
     state.vote = *vote;
     disk_log_save(&r->log, &state);
 }
@@ -211,6 +213,7 @@ static int append(void *context, const struct raft_entry *entry)
 {
     struct disk_replica *r = context;
 
+    ASSERT(is_open(r) && entry->index == r->log.state.last_index + 1);
     if (!log_has_room(r, entry->data.len, VOTE_RESERVE)) {
         r->low_on_space = true;
         return -ERR_DISKFULL;
@@ -258,6 +261,7 @@ static void describe(void *context, uint64_t index, struct raft_entry *out)
 /* `in_flight` stays until it is synced, so that marks are reported even if the log never catches up. */
 static void settle_marks(struct disk_replica *r)
 {
+    ASSERT(r->in_flight.position <= r->newest.position && r->newest.position <= r->log.end);
     if (r->in_flight.position > r->log.synced)
         return;
     r->synced = r->newest.position <= r->log.synced ? r->newest.mark : r->in_flight.mark;
@@ -274,6 +278,7 @@ static void sync_log(void *context, struct raft_mark mark)
 {
     struct disk_replica *r = context;
 
+    ASSERT(is_open(r));
     r->newest = (struct disk_mark){mark, r->log.end};
     settle_marks(r);
     disk_log_sync(&r->log);
@@ -288,6 +293,7 @@ static void sync_log(void *context, struct raft_mark mark)
 /* The newest flushed entry that begins a segment, and after which enough log remains. */
 static struct raft_point discard_point(const struct disk_replica *r)
 {
+    ASSERT(disk_log_segment_count(&r->log) > 0);
     /* A snapshot takes longer the more rows there are, and needs the log that is written meanwhile. */
     uint64_t most = disk_max(r->store->conf.keep_log_bytes, r->rows->file_bytes);
     uint64_t least = r->store->conf.keep_log_bytes / KEEP_SHARE;
@@ -309,6 +315,7 @@ static struct raft_point discard_point(const struct disk_replica *r)
 
 void disk_replica_fail(struct disk_replica *r, const char *what, int err)
 {
+    ASSERT(err < 0);
     if (r->log.error != 0)
         return;
     log_error("database %" PRIu32 ": cannot %s in %s: %s", r->group, what, r->dir, err_text(err));
@@ -350,6 +357,7 @@ static uint64_t flush_due_us(const struct disk_replica *r)
     const struct disk_progress *flushed = &r->rows->flushed;
     uint64_t live = r->rows->live.bytes, budget = table_budget(s);
 
+    ASSERT(!r->rows->flushing && !r->damaged);
     if (r->unflushed_bytes == 0 || r->between_parts)
         return DISK_NEVER;
     /* The log since the last flush is replayed after a restart. Hot keys fill it, but not the table. */
@@ -442,6 +450,7 @@ static int next(void *context, struct data_row *row)
 
 void disk_replica_retire(struct disk_replica *r, struct disk_rows *rows)
 {
+    ASSERT(rows == NULL || rows->next_retired == NULL);
     if (rows == NULL)
         return;
     rows->after_position = r->log.end;
@@ -471,6 +480,7 @@ static uint64_t advance_scrub(struct disk_replica *r, uint64_t now_us)
     const struct group_store_conf *conf = &r->store->conf;
     struct disk_read *read = &r->scrub.read;
 
+    ASSERT(conf->scrub_rate > 0 && (r->scrub.started || !read->pending));
     if (r->scrub.started && !read->pending) {
         r->scrub.started = false;
         r->store->stats.scrubbed_rows += read->scan.rows;
@@ -521,6 +531,7 @@ void disk_replica_compact(struct disk_replica *r)
 {
     struct disk_rows *rows = r->rows;
 
+    ASSERT(is_open(r));
     if (rows->tree.env == NULL)
         return;
     rows->compaction.asked = true;
@@ -587,6 +598,7 @@ void disk_replica_advance(struct disk_replica *r)
 {
     uint64_t now_us = clock_mono_us();
 
+    ASSERT(is_open(r));
     r->due_us = DISK_NEVER;
     if (r->rows->error == -ERR_CORRUPT)
         mark_damaged(r);
@@ -644,6 +656,7 @@ void disk_replica_start(struct disk_replica *r)
     const struct disk_state *state = &r->log.state;
     uint64_t now_us = clock_mono_us();
 
+    ASSERT(is_open(r) && r->rows != NULL);
     r->disk = (struct group_disk){
         .log = {.context = r,
                 .save_vote = save_vote,

@@ -33,6 +33,7 @@ struct disk_rows *disk_rows_new(struct disk_jobs *jobs, struct group_store_stats
 
 int disk_rows_open(struct disk_rows *r, bool verify)
 {
+    ASSERT(!r->job.busy && r->tree.env == NULL);
     suspect_working(SUSPECT_GROUP + r->job.group);
     int err = disk_tree_open(&r->tree, r->dir, verify, &r->flushed);
 
@@ -80,6 +81,7 @@ static void add_gap(struct disk_rows *r, struct slice from, struct slice to)
     struct disk_gap gap = {.used = ++r->gap_clock};
     uint32_t oldest = 0;
 
+    ASSERT(r->gap_count <= DISK_ROWS_GAPS);
     if (r->gaps == NULL)
         r->gaps = calloc(DISK_ROWS_GAPS, sizeof *r->gaps);
     if (r->gaps == NULL || disk_key_compare(from, to) >= 0)
@@ -256,6 +258,7 @@ static struct disk_rows *rows_of(struct disk_job *job)
 static void start(struct disk_rows *r, void (*run)(struct disk_job *),
                   void (*done)(struct disk_job *))
 {
+    ASSERT(!r->job.busy);
     r->work.tree = r->tree;
     r->job.run = run;
     r->job.done = done;
@@ -311,6 +314,7 @@ static void end_flush(struct disk_job *job)
     struct disk_rows *r = rows_of(job);
     bool created = r->tree.env == NULL;
 
+    ASSERT(r->flushing);
     note_job(r, r->work.status);
     if (r->work.status != 0)
         return;
@@ -355,6 +359,7 @@ static void end_read(struct disk_job *job)
 {
     struct disk_rows *r = rows_of(job);
 
+    ASSERT(r->work.read->pending);
     r->work.read->pending = false;
     r->work.read->status = r->work.status;
     if (r->work.status != 0 && !err_is_shortage(r->work.status))

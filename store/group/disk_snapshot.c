@@ -40,6 +40,7 @@ static struct disk_sender *find_sender(const struct disk_replica *r, const struc
 
 static void free_sender(struct disk_sender **s)
 {
+    ASSERT(*s == NULL || !(*s)->read.pending);
     if (*s != NULL)
         buf_free(&(*s)->bytes);
     free(*s);
@@ -74,6 +75,7 @@ static void seal_piece(struct disk_replica *r, struct disk_sender *s, uint64_t n
     uint8_t *p = buf_head(&s->bytes);
     size_t len = buf_len(&s->bytes);
 
+    ASSERT(len >= PIECE_HEAD && !s->read.pending);
     p[8] = DISK_VERSION;
     p[9] = s->read.scan.ended;
     store_le64(p + 10, s->stream);
@@ -86,6 +88,7 @@ static void seal_piece(struct disk_replica *r, struct disk_sender *s, uint64_t n
 
 static uint64_t advance_sender(struct disk_replica *r, struct disk_sender *s, uint64_t now_us)
 {
+    ASSERT(!s->closed);
     if (s->step == SENDER_READING && !s->read.pending)
         seal_piece(r, s, now_us);
     if (s->step != SENDER_WANTED || r->rows->job.busy)
@@ -177,6 +180,7 @@ static int stage_rows(struct disk_replica *r, struct slice effects)
 {
     struct disk_stage *stage = &r->stage;
 
+    ASSERT(!stage->ended);
     if (effects.len == 0)
         return 0;
     if (stage->rows == NULL) {
@@ -230,6 +234,7 @@ static void install(void *context, const struct raft_base *base, uint64_t comple
     /* Only a faulty peer ends a snapshot with a piece that does not say it is the last. */
     bool whole = complete == 1 || stage_is_on_disk(&r->stage);
 
+    ASSERT(r->life == DISK_OPEN);
     if (complete == 1 || !whole)
         disk_snapshot_unstage(r);
     struct disk_rows *rows = r->stage.rows != NULL ? r->stage.rows : new_rows(r);

@@ -55,6 +55,7 @@ static int grow_shard(struct disk_table *t, size_t number, size_t rows)
     struct disk_shard *shard = &t->shards[number];
     size_t count = SLOTS_MIN;
 
+    ASSERT(number < DISK_TABLE_SHARDS && rows >= shard->count);
     while (!has_room(number, count, rows))
         count *= 2;
     struct disk_slot *slots = calloc(count, sizeof *slots);
@@ -130,6 +131,7 @@ static struct disk_slot *slot_of(const struct disk_table *t, struct slice key, u
 {
     const struct disk_shard *shard = &t->shards[shard_number(hash)];
 
+    ASSERT(shard->count < shard->slot_count);
     for (size_t at = hash;; at++) {
         struct disk_slot *slot = &shard->slots[at & (shard->slot_count - 1)];
 

@@ -106,6 +106,7 @@ static int seek(const struct disk_tree *t, const struct cursor *c, struct slice 
 
 int disk_tree_value(const struct disk_tree *t, const struct data_row *row, struct slice *value)
 {
+    ASSERT(row->value.len >= ROW_HEAD);
     *value = slice_of(row->value.data + ROW_HEAD, row->value.len - ROW_HEAD);
     return load_le64(row->value.data + 8) == hash_pair(t, row->key, *value) ? 0 : -ERR_CORRUPT;
 }
@@ -138,12 +139,14 @@ int disk_tree_seek(const struct disk_tree *t, struct slice key, struct data_row 
 
 int disk_tree_next(const struct disk_tree *t, struct data_row *row)
 {
+    ASSERT(t->env != NULL);
     return step(t, &reader, row);
 }
 
 static int put_row(const struct disk_tree *t, struct slice before, struct slice key,
                    struct slice value)
 {
+    ASSERT(key.len > 0 && key.len <= DATA_ROW_KEY_MAX);
     uint8_t *p;
     int err = lmdb_write_reserve(t->env, LMDB_DATA, key, ROW_HEAD + value.len, &p);
 
@@ -298,6 +301,7 @@ int disk_tree_write(const struct disk_tree *t, size_t limit, const struct disk_n
                     uint64_t *count, const struct disk_progress *during,
                     const struct disk_progress *after)
 {
+    ASSERT(t->env != NULL && limit > 0);
     struct merge m = {.tree = t};
     const struct disk_node *n = *next;
     uint64_t merged = 0;
@@ -329,6 +333,7 @@ int disk_tree_write(const struct disk_tree *t, size_t limit, const struct disk_n
 
 int disk_tree_scan(const struct disk_tree *t, struct disk_scan *scan, size_t limit, struct buf *out)
 {
+    ASSERT(t->env != NULL && limit > 0);
     struct data_effect added;
     struct slice before, value;
     struct data_row row;
@@ -413,6 +418,7 @@ int disk_tree_create(struct disk_tree *t, const char *dir)
 
 int disk_tree_open(struct disk_tree *t, const char *dir, bool verify, struct disk_progress *out)
 {
+    ASSERT(t->env == NULL);
     char path[FILE_PATH], file[FILE_PATH];
     struct disk_scan scan = {0};
 

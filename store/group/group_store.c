@@ -86,6 +86,7 @@ static void report_opened(struct group_store *s, uint32_t group, int status)
 
 static void end_open(struct disk_job *job)
 {
+    ASSERT(replica_of(job)->life == DISK_OPENING);
     struct disk_replica *r = replica_of(job);
 
     report_opened(r->store, r->group, r->status);
@@ -124,6 +125,7 @@ static void run_close(struct disk_job *job)
 
 static void end_close(struct disk_job *job)
 {
+    ASSERT(replica_of(job)->life == DISK_CLOSING);
     struct disk_replica *r = replica_of(job);
 
     r->store->closed |= 1u << r->group;
@@ -133,6 +135,7 @@ static void end_close(struct disk_job *job)
 
 static void drain(struct disk_replica *r)
 {
+    ASSERT(r->life == DISK_DRAINING && !r->job.busy);
     if (disk_replica_busy(r))
         return;
     r->life = DISK_CLOSING;

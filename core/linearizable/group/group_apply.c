@@ -12,6 +12,7 @@ static int find_end_of_parts(struct group_replica *r)
     struct group_parts *p = &r->parts;
     struct raft_entry entry;
 
+    ASSERT(r->applied < raft_committed(r->raft) && r->parts.last <= r->applied);
     if (p->first != r->applied + 1)
         *p = (struct group_parts){.first = r->applied + 1, .next = r->applied + 1};
     for (; p->last == 0 && p->next <= raft_committed(r->raft); p->next++) {
@@ -35,6 +36,7 @@ static int find_end_of_parts(struct group_replica *r)
 /* Returns 0, -ERR_AGAIN or -ERR_FORMAT. *bytes grows by the work that was done. */
 static int apply_next(struct group_replica *r, size_t *bytes)
 {
+    ASSERT(!r->damaged && r->applied < raft_committed(r->raft));
     const struct group_disk *disk = r->disk;
     uint64_t index = r->applied + 1;
     struct raft_entry entry;
@@ -69,6 +71,7 @@ bool group_apply_committed(struct group_replica *r)
     size_t bytes = 0;
     int rc = 0;
 
+    ASSERT(r->life == LIFE_RUNNING);
     if (r->damaged || r->applied == commit)
         return false;
     while (rc == 0 && r->applied < commit && bytes < r->set->options.slice_bytes)

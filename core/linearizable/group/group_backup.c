@@ -8,7 +8,7 @@
  *   cw.backup id page   replies [records, bytes of them that are changes, last page?, revision, seed, keys]
  *
  * Page 0 starts a backup. The records are effects on the keys of core/linearizable/data/data_restore.h. */
-#include "core/linearizable/group/group_impl.h"
+#include "core/linearizable/group/group_batch.h"
 
 #include "base/number.h"
 #include "core/linearizable/data/data_call.h"
@@ -78,6 +78,7 @@ static struct slice changed_key(const struct group_backup *backup, size_t end)
 {
     const uint8_t *length = buf_head(&backup->changed) + end - 4;
 
+    ASSERT(end > 4 && end <= buf_len(&backup->changed));
     return slice_of(length - load_le32(length), load_le32(length));
 }
 
@@ -148,6 +149,7 @@ static void add_record(struct page *p, struct slice row_key, const struct slice 
     uint8_t fields[DATA_HEAD_MAX];
     size_t count = value == NULL ? 0 : table == DATA_TABLE_HEAD ? drop_lease(parts, fields) : 1;
 
+    ASSERT(row_key.len >= prefix);
     key.len = 0;
     data_row_add_number(&key, table, 1);
     data_row_add_bytes(&key, slice_of(row_key.data + prefix, row_key.len - prefix));
@@ -160,6 +162,7 @@ static void add_changes(struct page *p)
 {
     struct group_backup *backup = p->backup;
 
+    ASSERT(!backup->overflowed);
     memset(backup->recent, 0, sizeof backup->recent);
     for (uint32_t count = 0; count < PAGE_CHANGES && buf_len(&backup->changed) > 0 &&
                              buf_len(&p->records) < PAGE_BYTES_MOST && p->txn->error == 0;
@@ -178,6 +181,7 @@ static bool add_rows(struct page *p, struct slice prefix, size_t most)
     struct slice from = data_row_slice(cursor);
     struct data_row row;
 
+    ASSERT(prefix.len > 0 && most <= PAGE_BYTES_MOST);
     for (bool found =
              data_txn_seek(p->txn, prefix, slice_compare(from, prefix) > 0 ? from : prefix, &row);
          found; found = data_txn_next(p->txn, prefix, &row)) {
@@ -201,6 +205,7 @@ static bool add_next_rows(struct page *p)
         group_min(buf_len(&p->records) + PAGE_BYTES + backup->written_ahead, PAGE_BYTES_MOST);
     struct data_row_key prefix;
 
+    ASSERT(buf_len(&backup->changed) == 0);
     backup->written_ahead = 0;
     for (size_t i = 0; i < sizeof tables / sizeof *tables; i++)
         if (!add_rows(p, data_row_table(&prefix, backup->epoch, tables[i]), most))
@@ -258,6 +263,7 @@ static void reply_page(struct group_batch *b, struct data_txn *txn, uint64_t id,
 {
     struct group_backup **slot = find_slot(b->lead, id);
 
+    ASSERT(!b->cold.deferring && b->trial_work == 0);
     if (number == 0 && !txn->state.loading)
         start_backup(txn, slot, id);
     const char *why = txn->state.loading ? DATA_LOADING : obstacle(txn, *slot, id, number);

@@ -6,7 +6,7 @@
  *   served    0x02, then the outcome
  *
  * The entry that serves a waiter also changes its row, so any later leader knows the outcome. */
-#include "core/linearizable/group/group_impl.h"
+#include "core/linearizable/group/group_batch.h"
 
 #include "core/linearizable/data/data_effects.h"
 #include "core/linearizable/data/data_request.h"
@@ -36,6 +36,7 @@ bool group_block_forget_number(struct group_lead *l, struct group_session *sessi
     size_t count, slot = number % LIMIT_GROUP_WAITERS;
     struct group_waiter **slots = slots_of(session, &count);
 
+    ASSERT(session->waiter_count <= count && count <= LIMIT_GROUP_WAITERS);
     if (slot >= count || slots[slot] == NULL || slots[slot]->number > number)
         return false;
     bool same = slots[slot]->number == number;
@@ -51,6 +52,7 @@ void group_block_drop(struct group_lead *l, struct group_session *session)
     size_t count;
     struct group_waiter **slots = slots_of(session, &count);
 
+    ASSERT(session->waiter_count <= count);
     for (size_t slot = 0; slot < count; slot++)
         if (slots[slot] != NULL)
             group_waiters_remove(&l->waiters, slots[slot]);
@@ -70,6 +72,7 @@ struct group_waiter *group_block_enroll(struct group_lead *l, const struct group
     size_t count, slot = fields->number % LIMIT_GROUP_WAITERS;
     struct group_waiter **slots, *none = NULL;
 
+    ASSERT(!session->broken);
     group_block_forget_number(l, session, fields->number);
     for (slots = slots_of(session, &count); count <= slot; slots = slots_of(session, &count))
         if (buf_append(&session->waiters, &none, sizeof(struct group_waiter *)) != 0)
@@ -128,6 +131,7 @@ static int write_row(struct group_batch *b, const struct group_session *session,
                               group_tags_waiter_key(&key, session->stream, number), parts, count,
                               &effect);
 
+    ASSERT(!b->cold.probing);
     b->accesses++;
     if (rc != 0)
         return rc;
@@ -141,6 +145,7 @@ static int write_waiting(struct group_batch *b, const struct group_waiter *w, st
     const uint64_t n[ROW_NUMBERS] = {w->index, w->serial, w->type, w->needs_keys, ids.len};
     uint8_t head[1 + ROW_NUMBERS * VARINT_MAX] = {ROW_WAITING}, *p = head + 1;
 
+    ASSERT(w->type != DATA_NONE && request.len > 0);
     for (unsigned i = 0; i < ROW_NUMBERS; i++)
         p = varint_store(p, n[i]);
     const struct slice parts[] = {slice_of(head, (size_t)(p - head)), ids, request};
@@ -168,6 +173,7 @@ static int start_waiting(struct group_batch *b, struct group_session *session, u
     struct slice ids = group_bytes(&wait->keys);
     uint8_t timeout[8];
 
+    ASSERT(b->flags & GROUP_WRITE && wait->type != DATA_NONE);
     resp_clear(&l->reply);
     if (!has_room_for(l, ids)) {
         resp_errorf(&l->reply, "ERR blocked clients already wait for too many keys (at most %u)",
@@ -193,6 +199,7 @@ static void resume(struct group_batch *b, struct waiter_row *row)
 {
     struct group_lead *l = b->lead;
 
+    ASSERT(row->waiting && row->request.len > 0);
     if (GROUP_BUG(WAITER_LOSES_PLACE))
         row->fields.index = b->rows->index;
     struct group_waiter *waiter =
@@ -207,6 +214,7 @@ static void resume(struct group_batch *b, struct waiter_row *row)
 static int follow_up(struct group_batch *b, struct group_session *session, uint8_t step,
                      uint64_t number)
 {
+    ASSERT(step != GROUP_STEP_BLOCK && step <= GROUP_STEP_RELEASE);
     struct waiter_row row = {0};
     int rc = step == GROUP_STEP_RELEASE ? 0 : load_row(b, session, number, &row);
 
@@ -239,6 +247,7 @@ void group_block_free_wait(struct data_wait *wait)
 
 int group_block_execute(struct group_batch *b, struct group_session *session, struct slice request)
 {
+    ASSERT(b->flags & GROUP_BLOCKS && request.len > 0);
     struct group_lead *l = b->lead;
     struct data_wait wait = {.others_resume = b->set->now_ms < l->wake_ms};
     uint8_t step = request.data[0];
@@ -267,13 +276,15 @@ int group_block_execute(struct group_batch *b, struct group_session *session, st
 
 /* Serving. */
 
-enum group_retry group_block_retry(struct group_batch *b, const struct group_waiter *waiter,
-                                   struct hash128 ready)
+/* Execute a waiter's command again. */
+static enum group_retry retry(struct group_batch *b, const struct group_waiter *waiter,
+                              struct hash128 ready)
 {
     struct group_lead *l = b->lead;
     struct data_wait wait = {.woken = true, .ready = ready};
     struct waiter_row row;
 
+    ASSERT(b->error == 0 && waiter->request.len == 0);
     if ((b->error = load_row(b, waiter->session, waiter->number, &row)) != 0)
         return GROUP_RETRY_WAITS;
     if (!row.waiting) {
@@ -301,12 +312,76 @@ enum group_retry group_block_end_retry(struct group_batch *b, int rc, struct dat
     return wait->blocks_queue ? GROUP_RETRY_QUEUE_WAITS : GROUP_RETRY_WAITS;
 }
 
-int group_block_log(struct group_batch *b, const struct group_waiter *waiter, struct slice reply)
+static int store_outcome(struct group_batch *b, const struct group_waiter *waiter,
+                         struct slice reply)
 {
     const uint8_t served = ROW_SERVED;
     const struct slice parts[] = {slice_of(&served, 1), reply.len <= LIMIT_GROUP_LOGGED
                                                             ? reply
                                                             : slice_of(unknown, sizeof unknown)};
 
+    ASSERT(waiter->request.len == 0 && reply.len > 0);
     return GROUP_BUG(WAKE_NOT_LOGGED) ? 0 : write_row(b, waiter->session, waiter->number, parts, 2);
+}
+
+/* Returns false if the disk has no room for the waiter's reply. */
+static bool serve_waiter(struct group_batch *b, struct group_waiter *waiter,
+                         struct group_wait_key *key)
+{
+    struct group_lead *l = b->lead;
+    struct group_held *held = NULL;
+    struct buf replies = {0};
+    bool watches = waiter->request.len > 0;
+
+    ASSERT(b->error == 0 && !waiter->session->broken);
+    group_txn_begin(b);
+    enum group_retry result = watches ? group_watch_retry(b, waiter) : retry(b, waiter, key->id);
+
+    if (l->reply.failed)
+        group_note_error(b, -ERR_NOMEM);
+    l->reply.failed = false;
+    if (result != GROUP_RETRY_SERVED)
+        group_txn_undo(b, false);
+    if (result == GROUP_RETRY_QUEUE_WAITS)
+        key->cursor = NULL;
+    if (result == GROUP_RETRY_WAITS || result == GROUP_RETRY_QUEUE_WAITS || b->error != 0)
+        return true;
+    struct slice reply = group_txn_take_reply(b, &replies);
+
+    if (!watches && result != GROUP_RETRY_ENDED && b->error == 0)
+        group_note_error(b, store_outcome(b, waiter, reply));
+    if (b->error != 0 || group_txn_reserve(b, 0, true) != 0 ||
+        (held = group_batch_hold(b, waiter->session)) == NULL) {
+        group_txn_undo(b, false);
+        buf_free(&replies);
+        return false;
+    }
+    held->waiter = waiter->number;
+    held->replies = replies;
+    b->woken_bytes += reply.len;
+    if (GROUP_BUG(WOKEN_EARLY))
+        group_lead_send_woken(b->replica, held);
+    group_block_forget_number(l, waiter->session, waiter->number);
+    group_waiters_note(&l->waiters, group_bytes(&l->effects), key);
+    return true;
+}
+
+void group_block_serve(struct group_batch *b)
+{
+    struct group_lead *l = b->lead;
+    struct group_wait_key *key;
+
+    ASSERT(!b->cold.deferring && !b->rows->undoing);
+    while (l->waiters.first_ready != NULL && group_batch_has_room(b) &&
+           b->set->now_ms >= l->wake_ms && (key = group_waiters_ready(&l->waiters)) != NULL) {
+        enum data_type type;
+
+        group_note_error(b, data_wait_key_type(&b->keyspace, key->id, &type));
+        struct group_waiter *waiter = b->error == 0 ? group_waiters_next(key, type) : NULL;
+
+        if (waiter != NULL && !serve_waiter(b, waiter, key)) {
+            group_waiters_recheck(&l->waiters, waiter);
+            l->wake_ms = b->set->now_ms + group_retry_ms(b->set);
+        }
+    }
 }

@@ -1,5 +1,5 @@
 /* Requests and background steps that wait for the disk. See group_cold.h. */
-#include "core/linearizable/group/group_impl.h"
+#include "core/linearizable/group/group_batch.h"
 
 #include "base/number.h"
 #include "core/linearizable/data/data_request.h"
@@ -125,6 +125,7 @@ static uint32_t offset_of(const struct group_probes *ps, size_t index)
 
 static void set_state(struct group_probes *ps, struct group_probe *p, enum probe_state state)
 {
+    ASSERT(p->state != PROBE_READING || ps->reading >= p->misses);
     ps->reading -= p->state == PROBE_READING ? p->misses : 0;
     ps->ready -= p->state == PROBE_READY;
     p->state = state;
@@ -176,6 +177,7 @@ static void fetch(struct group_batch *b, struct group_session *session, size_t i
                      ((ps->first + index) & TOKEN_NUMBER);
     uint64_t cost = p->cost + 1 + (b->accesses - b->cold.accesses_before) / COST_ROWS;
 
+    ASSERT(b->cold.misses > 0);
     set_state(ps, p, PROBE_SEEN);
     p->cost = (uint16_t)group_min(cost, COST_MOST);
     p->misses = (uint16_t)group_min(b->cold.misses, LIMIT_COLD_MISSES);
@@ -190,6 +192,7 @@ static void fetch(struct group_batch *b, struct group_session *session, size_t i
 enum group_cold_turn group_cold_begin(struct group_batch *b, struct group_session *session,
                                       uint8_t flags)
 {
+    ASSERT(session->first < session->end && b->cold.misses == 0);
     const struct group_probe *p = oldest_probe(session);
 
     if (p != NULL && (p->state == PROBE_READING || p->state == PROBE_ANSWERED))
@@ -207,19 +210,12 @@ enum group_cold_turn group_cold_begin(struct group_batch *b, struct group_sessio
 
 bool group_cold_end(struct group_batch *b, struct group_session *session, size_t item_bytes)
 {
-    const struct group_set_host *host = &b->set->host;
-
+    ASSERT(!b->cold.probing);
     b->cold.deferring = false;
     if (b->cold.misses == 0)
         return true;
-    if (b->suspended) {
-        int rc = host->resume(host->context, b->replica->group, true);
-
-        ASSERT(rc != GROUP_SUSPENDED);
-        b->suspended = b->hosted = false;
-    }
     if (!GROUP_BUG(COLD_NOT_UNDONE))
-        group_execute_undo(b, true);
+        group_txn_undo(b, true);
     b->lead->reply.failed = false;
     session->first--;
     if (oldest_probe(session) != NULL || add_probe(session, item_bytes) != NULL)
@@ -260,13 +256,14 @@ static void probe_script(struct group_batch *b, struct slice request)
 /* A script that is stopped costs its interpreter. */
 bool group_cold_script_misses(struct group_batch *b, struct slice request)
 {
+    ASSERT(b->flags & GROUP_SCRIPT && b->cold.misses == 0);
     if (!b->cold.deferring || b->set->now_ms >= b->lead->wary_until_ms)
         return false;
     b->cold.speculates = true;
     probe_script(b, request);
     b->cold.speculates = false;
     if (b->cold.misses == 0)
-        group_execute_undo(b, false);
+        group_txn_undo(b, false);
     return b->cold.misses > 0;
 }
 
@@ -288,24 +285,25 @@ static struct group_held *probe(struct group_batch *b, struct group_session *ses
     struct group_probe *p = probe_at(ps, index);
     int rc = -ERR_AGAIN;
 
+    ASSERT(index > 0 && p->state != PROBE_READING && p->state != PROBE_ANSWERED);
     set_state(ps, p, PROBE_SEEN);
     if (request.tag & GROUP_BLOCKS || request.bytes.len > PROBE_BYTES || p->cost >= COST_MOST)
         return NULL;
     b->cold = (struct group_cold){true, true, true, .accesses_before = b->accesses++};
-    group_execute_begin(b);
-    group_execute_limit(b, PROBE_SLICES);
+    group_txn_begin(b);
+    group_txn_limit(b, PROBE_SLICES);
     if (request.tag & GROUP_SCRIPT)
         probe_script(b, request.bytes);
     else
         rc = data_request_execute_with(&b->keyspace, &l->effects, request.bytes,
                                        request.tag & GROUP_WRITE, &l->reply, NULL);
-    group_execute_limit(b, 0);
+    group_txn_limit(b, 0);
     bool valid = rc == 0 && (b->cold.misses == 0 || GROUP_BUG(COLD_AS_ABSENT)) &&
                  buf_len(&l->effects) == 0 && resp_len(&l->reply) <= EARLY_BYTES &&
                  may_answer(request.tag, early);
 
     if (!valid) {
-        group_execute_undo(b, false);
+        group_txn_undo(b, false);
         if (b->cold.misses > 0 && ps->reading < READING_MOST)
             fetch(b, session, index);
         else if (b->cold.misses > 0)
@@ -313,12 +311,12 @@ static struct group_held *probe(struct group_batch *b, struct group_session *ses
     }
     l->reply.failed = false;
     b->cold = (struct group_cold){0};
-    if (!valid || (early == NULL && (early = group_execute_hold(b, session)) == NULL))
+    if (!valid || (early == NULL && (early = group_batch_hold(b, session)) == NULL))
         return NULL;
     if (!early->early)
         early->first = ps->first + index;
     early->early = true;
-    b->woken_bytes += group_execute_add_reply(b, &early->replies).len;
+    b->woken_bytes += group_txn_take_reply(b, &early->replies).len;
     set_state(ps, p, PROBE_ANSWERED);
     return early;
 }
@@ -348,7 +346,7 @@ void group_cold_probe(struct group_batch *b, struct group_session *session)
         return;
     /* New requests go first, because some are reads that need not wait at all. */
     for (struct slice rest = items_from(session, probe_count(ps));
-         rest.len > 0 && group_execute_has_room(b);) {
+         rest.len > 0 && group_batch_has_room(b);) {
         size_t before = rest.len;
 
         ASSERT(group_msg_take_item(&rest, &request));
@@ -359,7 +357,7 @@ void group_cold_probe(struct group_batch *b, struct group_session *session)
         early = probe(b, session, probe_count(ps) - 1, request, early);
     }
     for (size_t i = 1; i < probe_count(ps) && ps->ready > 0 && ps->reading < READING_MOST &&
-                       group_execute_has_room(b);
+                       group_batch_has_room(b);
          i++) {
         if (probe_at(ps, i)->state != PROBE_READY)
             continue;
@@ -384,6 +382,7 @@ uint32_t group_cold_begin_step(struct group_batch *b)
 {
     struct group_cold_sweep *sweep = &b->lead->cold_sweep;
 
+    ASSERT(b->answers == NULL && sweep->halvings <= SWEEP_HALVINGS);
     b->cold = (struct group_cold){.deferring =
                                       b->set->host.defer != NULL && sweep->fetches < SWEEP_FETCHES,
                                   .reach = &sweep->reach};
@@ -395,6 +394,7 @@ void group_cold_end_step(struct group_batch *b)
     const struct group_set_host *host = &b->set->host;
     struct group_cold_sweep *sweep = &b->lead->cold_sweep;
 
+    ASSERT(b->cold.reach == &sweep->reach);
     if (b->cold.misses == 0) {
         sweep->halvings -= sweep->halvings > 0;
         sweep->fetches = 0;

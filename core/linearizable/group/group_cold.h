@@ -12,13 +12,6 @@
 #include "base/buf.h"
 #include "core/linearizable/data/data_row.h"
 
-/* Flags beside enum group_request_flags, which a stream sets on plain reads. */
-#define GROUP_FIRST 64  /* every earlier request of its connection has its reply */
-#define GROUP_NEXT  128 /* the previous request of the stream is its connection's previous one */
-
-/* The first protocol version with them and with EARLY. */
-#define PROTOCOL_EARLY_READS 4
-
 struct group_batch;
 struct group_session;
 

@@ -1,6 +1,6 @@
 /* A leader's sessions, which put each stream's requests in order, and the replies that it holds until
  * Raft has settled their tickets. All of it ends with the term. */
-#include "core/linearizable/group/group_impl.h"
+#include "core/linearizable/group/group_batch.h"
 
 #include <stdlib.h>
 
@@ -26,6 +26,7 @@ static void send_refusal(struct group_replica *r, struct group_peer to, uint64_t
 
 static void refuse(struct group_replica *r, struct group_session *session, bool gap)
 {
+    ASSERT(!session->broken);
     session->broken = true;
     session->first = session->end;
     buf_free(&session->items);
@@ -56,6 +57,7 @@ void group_lead_refuse_silent(struct group_replica *r)
 
 void group_lead_drop_held(struct group_held *held)
 {
+    ASSERT(held->session == NULL || held->session->held > 0);
     if (held->session != NULL)
         held->session->held--;
     buf_free(&held->replies);
@@ -79,7 +81,8 @@ void group_lead_end(struct group_replica *r, bool tell)
 {
     struct group_lead *l = r->lead;
 
-    group_execute_end(r);
+    group_batch_cancel(l->batch);
+    group_backup_end_all(l);
     if (tell)
         group_lead_refuse(r, NULL);
     for (struct group_held *held = l->first_held, *next; held != NULL; held = next) {
@@ -94,6 +97,12 @@ void group_lead_end(struct group_replica *r, bool tell)
         r->set->host.event(r->set->host.context, r->group, GROUP_EVENT_STEPS_DOWN);
     if (!GROUP_BUG(SPECULATION_KEPT) || !tell)
         group_rows_step_down(&r->rows);
+    buf_free(&l->changes);
+    buf_free(&l->effects);
+    buf_free(&l->run);
+    buf_free(&l->messages);
+    buf_free(&l->script);
+    resp_free(&l->reply);
     free(l);
     r->lead = NULL;
 }
@@ -105,11 +114,13 @@ void group_lead_follow_role(struct group_replica *r)
     if (r->lead != NULL && r->lead->term != term)
         group_lead_end(r, true);
     /* Without memory it serves nothing, and tries again in its next turn. */
-    if (r->lead != NULL || term == 0 || (r->lead = calloc(1, sizeof *r->lead)) == NULL)
+    if (r->lead != NULL || term == 0 ||
+        (r->lead = calloc(1, sizeof *r->lead + group_batch_size())) == NULL)
         return;
     struct raft_status status;
 
     raft_status(r->raft, &status);
+    r->lead->batch = (struct group_batch *)(r->lead + 1);
     r->lead->era = status.vote.era;
     r->lead->term = term;
     resp_init(&r->lead->reply);
@@ -151,6 +162,7 @@ void group_lead_announce(struct group_replica *r)
 {
     struct group_set *s = r->set;
 
+    ASSERT(!r->lead->serving && r->lead->time_agreed);
     r->lead->serving = true;
     /* The waiters of all streams get a moment to resume, so that the oldest is served first. */
     r->lead->wake_ms = s->now_ms + group_retry_ms(s) + group_path_farthest_ms(s);
@@ -189,6 +201,7 @@ static struct group_session *session_of(struct group_lead *l, uint64_t stream)
 {
     struct group_session *session = *session_link(l, stream);
 
+    ASSERT(l->sessions <= LIMIT_GROUP_STREAMS);
     if (session != NULL)
         return session;
     if (l->sessions == LIMIT_GROUP_STREAMS && !forget_idle_session(l))
@@ -202,6 +215,7 @@ static struct group_session *session_of(struct group_lead *l, uint64_t stream)
 
 void group_lead_wait(struct group_lead *l, struct group_session *session)
 {
+    ASSERT(session->first <= session->end);
     if (session->waiting || session->first == session->end ||
         session->produced >= session->received + LIMIT_GROUP_WINDOW || group_cold_is_idle(session))
         return;
@@ -214,6 +228,7 @@ void group_lead_wait(struct group_lead *l, struct group_session *session)
 static void start_attempt(struct group_lead *l, struct group_session *session,
                           struct group_peer from, const struct group_msg_FORWARD *m)
 {
+    ASSERT(m->attempt > session->attempt && m->floor > 0);
     session->broken = false;
     session->peer = from;
     session->attempt = m->attempt;
@@ -232,6 +247,7 @@ static void raise_floor(struct group_session *session, uint64_t floor)
     struct slice rest = group_bytes(&session->items);
     struct group_item item;
 
+    ASSERT(!session->broken);
     session->floor = group_max(session->floor, floor);
     while (session->first < floor && group_msg_take_item(&rest, &item))
         session->first++;
@@ -247,10 +263,11 @@ static int64_t count_requests(const struct group_msg_FORWARD *m)
     struct group_item item;
     uint64_t count = 0;
 
-    while (group_msg_take_item(&rest, &item) && item.bytes.len > 0 &&
-           item.bytes.len <= LIMIT_GROUP_REQUEST)
-        count++;
-    bool valid = rest.len == 0 && m->attempt > 0 && m->floor > 0 && m->floor <= m->first &&
+    for (; rest.len > 0; count++)
+        if (!group_msg_take_item(&rest, &item) || item.bytes.len == 0 ||
+            item.bytes.len > LIMIT_GROUP_REQUEST)
+            return -1;
+    bool valid = m->attempt > 0 && m->floor > 0 && m->floor <= m->first &&
                  m->first < RAFT_NUMBER_LIMIT && m->received < RAFT_NUMBER_LIMIT &&
                  m->first - m->floor + count <= LIMIT_GROUP_PENDING;
 
@@ -260,6 +277,7 @@ static int64_t count_requests(const struct group_msg_FORWARD *m)
 static void send_answer(struct group_replica *r, const struct group_session *session,
                         uint64_t first, struct slice replies)
 {
+    ASSERT(!session->broken);
     group_link_send(r->set, session->peer, r->group,
                     &(struct group_msg){GROUP_MSG_ANSWER, .u.ANSWER = {.stream = session->stream,
                                                                        .attempt = session->attempt,
@@ -271,6 +289,7 @@ static void send_answer(struct group_replica *r, const struct group_session *ses
 void group_lead_send_outcome(struct group_replica *r, struct group_session *session,
                              uint64_t waiter, struct slice outcome)
 {
+    ASSERT(outcome.len > 0);
     group_link_send(r->set, session->peer, r->group,
                     &(struct group_msg){GROUP_MSG_WOKEN, .u.WOKEN = {.stream = session->stream,
                                                                      .attempt = session->attempt,
@@ -284,6 +303,7 @@ void group_lead_send_woken(struct group_replica *r, const struct group_held *hel
     struct slice rest = group_bytes(&held->replies);
     struct group_item outcome;
 
+    ASSERT(held->waiter != 0 && held->session != NULL);
     ASSERT(group_msg_take_item(&rest, &outcome));
     group_lead_send_outcome(r, held->session, held->waiter, outcome.bytes);
 }
@@ -333,6 +353,7 @@ int group_lead_on_forward(struct group_replica *r, struct group_peer from,
 
 static void send_early(struct group_replica *r, const struct group_held *held)
 {
+    ASSERT(held->early && held->attempt == held->session->attempt);
     group_link_send(
         r->set, held->session->peer, r->group,
         &(struct group_msg){GROUP_MSG_EARLY, .u.EARLY = {.stream = held->session->stream,
@@ -347,6 +368,7 @@ static void emit_messages(struct group_replica *r, struct buf *messages, size_t 
     struct slice rest = group_bytes(messages);
     struct group_item subject, body;
 
+    ASSERT(r->set->host.emit != NULL);
     while (rest.len > 0 && *work < r->set->options.slice_bytes) {
         ASSERT(group_msg_take_item(&rest, &subject) && group_msg_take_item(&rest, &body));
         r->set->host.emit(r->set->host.context, r->group, subject.tag, subject.bytes, body.bytes);
@@ -360,6 +382,7 @@ bool group_lead_release(struct group_replica *r)
     struct group_lead *l = r->lead;
     size_t work = 0;
 
+    ASSERT(l->first_held == NULL || l->last_held->next == NULL);
     for (struct group_held *held; (held = l->first_held) != NULL;) {
         struct group_session *session = held->session;
         bool current = session != NULL && held->attempt == session->attempt && !session->broken;

@@ -11,6 +11,7 @@ bool group_link_present(const struct group_set *s, uint16_t member)
 {
     const struct member *m = &s->view->members[member];
 
+    ASSERT(member < s->view->member_count);
     return m->workers > 0 && (m->state != MEMBER_LEFT || m->lingers || member == s->view->self);
 }
 
@@ -46,6 +47,7 @@ void group_link_send_raft(void *replica, const struct node_id *to, const struct 
     struct group_set *s = r->set;
     uint16_t member = ring_find(s->view, to);
 
+    ASSERT(s->view != NULL);
     if (member == RING_NO_OWNER || member == s->view->self)
         return;
     (void)group_msg_encode_raft(&s->out, m);
@@ -54,6 +56,7 @@ void group_link_send_raft(void *replica, const struct node_id *to, const struct 
 
 static bool concerns(const struct group_replica *r, const struct node_id *node)
 {
+    ASSERT(r->life == LIFE_RUNNING);
     for (uint32_t i = 0; i < r->wanted_count; i++)
         if (node_id_equal(&r->wanted[i], node))
             return true;
@@ -71,6 +74,7 @@ static void send_ping(struct group_set *s, struct group_peer to, uint32_t untime
     const struct group_path *path = group_path_answered(s, to.member);
     struct group_msg m = {.kind = GROUP_MSG_PING};
 
+    ASSERT(to.member != s->view->self);
     if (measures(s, to.member))
         m = (struct group_msg){GROUP_MSG_TIMED_PING,
                                .u.TIMED_PING = {.sent_ms = group_clock_ms(s), .untimed = untimed}};
@@ -85,6 +89,7 @@ void group_link_on_ping(struct group_set *s, struct group_peer from, const struc
     const struct group_msg_TIMED_PING *ping = &m->u.TIMED_PING;
     uint32_t running = 0;
 
+    ASSERT(m->kind == GROUP_MSG_PING || m->kind == GROUP_MSG_TIMED_PING);
     for (uint32_t g = 0; g < LIMIT_DATABASES; g++)
         running |= (uint32_t)(s->replicas[g].life == LIFE_RUNNING) << g;
     if (m->kind == GROUP_MSG_PING) {

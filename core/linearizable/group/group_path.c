@@ -38,6 +38,7 @@ void group_path_add_round_trip(struct group_set *s, uint16_t member, uint64_t ro
 {
     struct group_path *p = path_to(s, member);
 
+    ASSERT(p->shortest_ms <= ROUND_TRIP_MAX_MS);
     if (s->now_ms >= p->period_started_ms + s->options.election_ms) {
         p->period_started_ms = s->now_ms;
         p->earlier_shortest_ms = p->shortest_ms;

@@ -1,5 +1,5 @@
 /* A large reply is copied, logged and sent in pieces, one in each turn. Each piece is a slice long. */
-#include "core/linearizable/group/group_impl.h"
+#include "core/linearizable/group/group_batch.h"
 
 /* The leader's side. */
 
@@ -7,6 +7,7 @@ bool group_piece_start(struct group_batch *b, bool logged)
 {
     size_t total = resp_len(&b->lead->reply);
 
+    ASSERT(b->piece_total == 0);
     if (!b->set->reply_pieces || b->flags & GROUP_BLOCKS ||
         total <= 2 * (size_t)b->set->options.slice_bytes)
         return false;
@@ -22,9 +23,10 @@ bool group_piece_left(const struct group_batch *b)
 
 int group_piece_next(struct group_batch *b)
 {
+    ASSERT(group_piece_left(b) && resp_len(&b->lead->reply) <= b->piece_total);
     struct group_lead *l = b->lead;
     struct group_session *session = b->answers->session;
-    struct group_held *held = group_execute_hold(b, session);
+    struct group_held *held = group_batch_hold(b, session);
     size_t left = resp_len(&l->reply), len = group_min(left, b->set->options.slice_bytes);
     uint8_t *to = held != NULL ? buf_reserve(&held->replies, len) : NULL;
 
@@ -51,6 +53,7 @@ void group_piece_send(struct group_replica *r, const struct group_held *held)
 {
     struct group_session *session = held->session;
 
+    ASSERT(held->piece_offset + buf_len(&held->replies) <= held->piece_total);
     if (held->piece_offset + buf_len(&held->replies) == held->piece_total)
         session->released = held->first + 1;
     group_link_send(

@@ -1,5 +1,5 @@
 /* A replica's life, and its turn of the event loop in the order that core/linearizable/raft/raft.h prescribes. */
-#include "core/linearizable/group/group_impl.h"
+#include "core/linearizable/group/group_batch.h"
 
 #include <stdlib.h>
 
@@ -48,6 +48,7 @@ static void want_members(struct group_replica *r)
     struct node_id present[LIMIT_REPLICAS];
     uint32_t count = 0;
 
+    ASSERT(r->wanted_count <= LIMIT_REPLICAS);
     for (uint32_t i = 0; i < r->wanted_count; i++) {
         const struct raft_member *m = raft_config_find(config, &r->wanted[i]);
 
@@ -91,6 +92,7 @@ void group_replica_free(struct group_replica *r)
 
 static void close_disk(struct group_replica *r, bool remove, enum group_life then)
 {
+    ASSERT(r->disk != NULL && (r->life == LIFE_OPENING || r->life == LIFE_RUNNING));
     if (r->lead != NULL)
         group_lead_end(r, true);
     group_replica_free(r);
@@ -102,6 +104,7 @@ static void close_disk(struct group_replica *r, bool remove, enum group_life the
 
 static void rest(struct group_replica *r, enum group_life life)
 {
+    ASSERT((life == LIFE_RUNNING) == (r->raft != NULL) && r->lead == NULL);
     group_replica_touch(r);
     r->life = life;
     r->broken = life == LIFE_BROKEN;
@@ -197,6 +200,7 @@ void group_set_wake(struct group_set *s, uint32_t group)
 
 void group_replica_damaged(struct group_replica *r)
 {
+    ASSERT(r->life == LIFE_RUNNING);
     if (r->damaged)
         return;
     r->damaged = true;
@@ -214,6 +218,7 @@ static bool collect_news(struct group_replica *r)
     struct group_disk_news news = {0};
     struct raft_status status;
 
+    ASSERT(r->disk != NULL && r->raft != NULL);
     raft_status(r->raft, &status);
     if (status.applied != r->applied || (r->damaged && !(status.condition & RAFT_DAMAGED))) {
         r->applied = status.applied;
@@ -236,6 +241,7 @@ static bool collect_news(struct group_replica *r)
 
 static uint64_t lead_turn(struct group_replica *r, uint64_t raft_due_ms)
 {
+    ASSERT(r->lead->term == raft_leading_term(r->raft));
     const struct group_set *s = r->set;
     uint64_t config_index = raft_members(r->raft)->index;
     bool has_more = group_lead_release(r);
@@ -249,11 +255,12 @@ static uint64_t lead_turn(struct group_replica *r, uint64_t raft_due_ms)
             raft_due_ms += ALONE_MS;
         raft_due_ms -= raft_due_ms % s->options.election_ms;
     }
-    return has_more ? 0 : group_min(raft_due_ms, group_execute_due_ms(r));
+    return has_more ? 0 : group_min(raft_due_ms, group_batch_due_ms(r));
 }
 
 static void run(struct group_replica *r)
 {
+    ASSERT(r->life == LIFE_RUNNING && r->founding == r->set->founding);
     group_time_update(r);
     if (!collect_news(r)) {
         close_disk(r, false, LIFE_BROKEN);
@@ -262,11 +269,11 @@ static void run(struct group_replica *r)
     group_lead_follow_role(r);
     bool blocked = group_apply_committed(r);
 
-    if (!group_batch_open(r))
+    if (!group_batch_is_open(r))
         group_rows_retire(&r->rows,
                           GROUP_BUG(SPECULATION_KEPT) && !group_lead_serves(r) ? 0 : r->applied);
     if (r->lead != NULL)
-        group_execute(r);
+        group_batch_turn(r);
     r->due_ms = raft_flush(r->raft);
     if (raft_ended(r->raft) != RAFT_RUNNING) {
         tell(r,
@@ -289,6 +296,7 @@ void group_replica_turn(struct group_replica *r)
     struct group_set *s = r->set;
     bool owned = is_owned(r), same = r->founding == s->founding;
 
+    ASSERT((r->life == LIFE_RUNNING) == (r->raft != NULL));
     r->due_ms = GROUP_NEVER;
     if (r->life == LIFE_RUNNING && owned && same) {
         run(r);
@@ -327,6 +335,7 @@ static void count_keys(struct group_replica *r, struct group_status *out)
                         : r->disk->get(r->disk->log.context, data_row_space(&key, DATA_SPACE_STATE),
                                        &value);
 
+    ASSERT(r->life == LIFE_RUNNING);
     out->written = rc != -ERR_NOTFOUND || r->disk->had_keys;
     if (rc == 0 && raft_state_usable(r->raft) && data_row_decode_state(value, &state) == 0) {
         out->keys = state.keys;
@@ -337,6 +346,7 @@ static void count_keys(struct group_replica *r, struct group_status *out)
 
 static enum group_state resting_state(const struct group_replica *r)
 {
+    ASSERT(r->life != LIFE_RUNNING && r->lead == NULL);
     if (r->set->view == NULL)
         return GROUP_OPENING;
     if (r->life == LIFE_ABSENT || (r->life == LIFE_UNKNOWN && !is_owned(r)))

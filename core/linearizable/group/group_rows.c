@@ -88,6 +88,7 @@ static void sort_row(struct group_rows *rows, struct group_row *row)
 {
     struct group_row **links[GROUP_ROWS_LEVELS];
 
+    ASSERT(!row->sorted && row->levels <= GROUP_ROWS_LEVELS);
     search(rows, key_of(row), links);
     for (; rows->levels < row->levels; rows->levels++)
         links[rows->levels] = &rows->heads[rows->levels];
@@ -112,6 +113,7 @@ static void unsort_row(struct group_rows *rows, const struct group_row *row)
 
 static void sort_all_but(struct group_rows *rows, size_t changes)
 {
+    ASSERT((rows->unsorted_count == 0) || rows->unsorted != NULL);
     for (; rows->unsorted_count > changes; rows->unsorted_count--) {
         if (!rows->unsorted->row->sorted)
             sort_row(rows, rows->unsorted->row);
@@ -128,6 +130,7 @@ static uint32_t hash_of(const struct group_rows *rows, struct slice key)
 
 static struct group_row **bucket_of(const struct group_rows *rows, uint32_t hash)
 {
+    ASSERT(rows->bucket_count == FEW_BUCKETS || rows->bucket_count == MANY_BUCKETS);
     return &rows->buckets[hash & (rows->bucket_count - 1)];
 }
 
@@ -190,6 +193,7 @@ static void remove_row(struct group_rows *rows, struct group_row *row)
 {
     struct group_row **link = bucket_of(rows, row->hash);
 
+    ASSERT(rows->row_count > 0 && rows->bytes >= row_size(row->levels, row->key_len));
     while (*link != row)
         link = &(*link)->next_in_bucket;
     *link = row->next_in_bucket;
@@ -249,6 +253,7 @@ static void release_memory(struct group_rows *rows, size_t size, bool newest)
 {
     struct group_chunk *chunk = newest ? rows->last_chunk : rows->first_chunk;
 
+    ASSERT(chunk->changes > 0 && size <= chunk->used && size <= rows->bytes);
     rows->bytes -= size;
     if (newest)
         chunk->used -= size;
@@ -369,6 +374,7 @@ static int note_below(struct group_rows *rows, int rc)
 /* Negative if the changed row comes first, 0 if it hides the disk's row. One of them exists. */
 static int cursor_order(const struct group_rows *rows)
 {
+    ASSERT(rows->at != NULL || rows->has_below);
     if (rows->at == NULL || !rows->has_below)
         return rows->at == NULL ? 1 : -1;
     return compare(key_of(rows->at), rows->below.key);
@@ -409,6 +415,7 @@ static int settle(struct group_rows *rows, struct data_row *row, uint64_t *skipp
 
 static void copy_key(struct data_row_key *to, struct slice key)
 {
+    ASSERT(key.len <= sizeof to->bytes);
     to->len = key.len;
     memmove(to->bytes, key.data, key.len);
 }
@@ -438,6 +445,7 @@ int group_rows_seek(struct group_rows *rows, struct slice key, struct data_row *
 
 int group_rows_next(struct group_rows *rows, struct data_row *row)
 {
+    ASSERT(!rows->undoing);
     uint64_t skipped = 0;
     int rc = advance(rows);
 

@@ -1,5 +1,5 @@
 /* A group set's life, its turn of the event loop, and the dispatch of messages. */
-#include "core/linearizable/group/group_impl.h"
+#include "core/linearizable/group/group_lead.h"
 
 #include "core/protocol.h"
 
@@ -28,7 +28,7 @@ int group_set_open(struct group_set **out, const struct group_set_options *optio
     s->host = *host;
     s->now_ms = now_ms;
     for (uint32_t g = 0; g < LIMIT_DATABASES; g++) {
-        group_stream_init(s, &s->streams[g]);
+        group_forwarder_init(s, &s->forwarders[g]);
         s->replicas[g].set = s;
         s->replicas[g].group = g;
     }
@@ -39,7 +39,7 @@ int group_set_open(struct group_set **out, const struct group_set_options *optio
 void group_set_close(struct group_set *s)
 {
     for (uint32_t g = 0; g < LIMIT_DATABASES; g++) {
-        group_stream_free(&s->streams[g]);
+        group_forwarder_free(&s->forwarders[g]);
         group_replica_free(&s->replicas[g]);
     }
     buf_free(&s->out);
@@ -72,14 +72,14 @@ void group_set_view(struct group_set *s, const struct ring_view *view,
     s->rewinds = ring_protocol(view) >= PROTOCOL_GROUP_TIME;
     s->founding = view->groups.founding;
     for (uint32_t g = 0; g < LIMIT_DATABASES; g++) {
-        struct group_stream *st = &s->streams[g];
+        struct group_forwarder *f = &s->forwarders[g];
 
         if (refounded)
-            group_stream_refound(st);
-        if (st->peer.member != RING_NO_OWNER &&
-            (st->peer.member >= view->member_count ||
-             !node_id_equal(&view->members[st->peer.member].id, &st->leader)))
-            group_stream_lose_leader(st);
+            group_forwarder_refound(f);
+        if (f->peer.member != RING_NO_OWNER &&
+            (f->peer.member >= view->member_count ||
+             !node_id_equal(&view->members[f->peer.member].id, &f->leader)))
+            group_forwarder_lose_leader(f);
         group_replica_place(&s->replicas[g], index);
     }
     s->due_ms = 0;
@@ -90,6 +90,7 @@ static struct group_replica *running(struct group_set *s, uint32_t group)
 {
     struct group_replica *r = &s->replicas[group];
 
+    ASSERT(group < LIMIT_DATABASES);
     if (r->life != LIFE_RUNNING || r->founding != s->founding)
         return NULL;
     raft_set_clock(r->raft, s->now_ms, group_time_ms(r));
@@ -158,20 +159,20 @@ static int receive_own(struct group_set *s, struct group_peer from, struct slice
         group_lead_on_find(r, from);
         return 0;
     case GROUP_MSG_LEADER:
-        group_stream_on_leader(s, from, &m.u.LEADER);
+        group_forwarder_on_leader(s, from, &m.u.LEADER);
         return 0;
     case GROUP_MSG_FORWARD:
         return group_lead_on_forward(r, from, &m.u.FORWARD);
     case GROUP_MSG_ANSWER:
-        return group_stream_on_answer(s, &m.u.ANSWER);
+        return group_forwarder_on_answer(s, &m.u.ANSWER);
     case GROUP_MSG_EARLY:
-        return group_stream_on_early(s, &m.u.EARLY);
+        return group_forwarder_on_early(s, &m.u.EARLY);
     case GROUP_MSG_PIECE:
-        return group_stream_on_piece(s, &m.u.PIECE);
+        return group_forwarder_on_piece(s, &m.u.PIECE);
     case GROUP_MSG_WOKEN:
-        return group_stream_on_woken(s, &m.u.WOKEN);
+        return group_forwarder_on_woken(s, &m.u.WOKEN);
     case GROUP_MSG_REFUSED:
-        group_stream_on_refused(s, &m.u.REFUSED);
+        group_forwarder_on_refused(s, &m.u.REFUSED);
         return 0;
     }
     UNREACHABLE();
@@ -181,6 +182,7 @@ static int receive(struct group_set *s, struct group_peer from, struct slice pay
 {
     int rc = 0;
 
+    ASSERT(from.member < s->view->member_count);
     while (rc == 0 && payload.len > 0)
         rc = group_msg_is_raft(payload) ? receive_raft(s, from, &payload)
                                         : receive_own(s, from, &payload);
@@ -191,6 +193,7 @@ static void receive_from_self(struct group_set *s)
 {
     struct buf messages = s->to_self;
 
+    ASSERT(buf_len(&s->from_self) == 0);
     if (buf_len(&messages) == 0)
         return;
     s->to_self = s->from_self;
@@ -220,8 +223,8 @@ void group_set_link_down(struct group_set *s, uint16_t member, uint16_t worker)
     for (uint32_t g = 0; g < LIMIT_DATABASES; g++) {
         struct group_replica *r = running(s, g);
 
-        if (group_peer_equal(s->streams[g].peer, peer))
-            group_stream_lose_leader(&s->streams[g]);
+        if (group_peer_equal(s->forwarders[g].peer, peer))
+            group_forwarder_lose_leader(&s->forwarders[g]);
         if (r == NULL)
             continue;
         if (r->lead != NULL)
@@ -233,14 +236,14 @@ void group_set_link_down(struct group_set *s, uint16_t member, uint16_t worker)
     s->due_ms = 0;
 }
 
-static uint64_t turn_streams(struct group_set *s)
+static uint64_t turn_forwarders(struct group_set *s)
 {
     uint64_t due_ms = GROUP_NEVER;
 
     for (uint32_t g = 0; g < LIMIT_DATABASES; g++)
-        if (s->streams[g].floor < s->streams[g].end || s->streams[g].asked ||
-            s->streams[g].waits.count > 0)
-            due_ms = group_min(due_ms, group_stream_turn(s, g));
+        if (s->forwarders[g].floor < s->forwarders[g].end || s->forwarders[g].asked ||
+            s->forwarders[g].blocked.count > 0)
+            due_ms = group_min(due_ms, group_forwarder_turn(s, g));
     return due_ms;
 }
 
@@ -274,7 +277,7 @@ uint64_t group_set_turn(struct group_set *s)
     uint64_t due_ms = GROUP_NEVER;
 
     if (s->view != NULL) {
-        turn_streams(s);
+        turn_forwarders(s);
         receive_from_self(s);
         turn_replicas(s);
         receive_from_self(s);
@@ -284,7 +287,7 @@ uint64_t group_set_turn(struct group_set *s)
     }
     /* A reply callback of the last pass may submit to a stream that has had its turn. */
     s->due_ms = GROUP_NEVER;
-    due_ms = group_min(due_ms, turn_streams(s));
+    due_ms = group_min(due_ms, turn_forwarders(s));
     s->due_ms = buf_len(&s->to_self) > 0 ? 0 : group_min(s->due_ms, due_ms);
     return s->due_ms;
 }

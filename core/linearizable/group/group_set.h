@@ -1,9 +1,9 @@
 /* The linearizable databases as one worker sees them: the replicas that it owns, and the streams by which
- * it sends its clients' requests to each group's leader. Workers and the simulator run the same code.
+ * it forwards its clients' requests to each group's leader. Workers and the simulator run the same code.
  * It allocates memory, but has no clock, socket or file. One thread uses a set.
  *
- *   client ─► group_set_submit() ─► stream ══ FORWARD ══► session ─► execute ─► Raft log
- *          ◄─ host.reply()       ◄─        ◄══ ANSWER ═══         ◄─ after the commit
+ *   client ─► group_set_submit() ─► forwarder ══ FORWARD ══► session ─► batch ─► Raft log
+ *          ◄─ host.reply()       ◄─           ◄══ ANSWER ═══         ◄─ after the commit
  *
  * In each iteration of its event loop the host calls group_set_clock(), reports what happened, and then
  * calls group_set_turn(). docs/internals/groups.md gives the reasons. */

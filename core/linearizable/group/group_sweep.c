@@ -1,5 +1,5 @@
 /* The background steps that a leader runs at the start of a batch. */
-#include "core/linearizable/group/group_impl.h"
+#include "core/linearizable/group/group_batch.h"
 
 #include "core/linearizable/data/data_change.h"
 #include "core/linearizable/data/data_script.h"
@@ -11,7 +11,8 @@
 
 static void begin_step(struct group_batch *b, struct data_txn *txn)
 {
-    group_execute_begin(b);
+    ASSERT(b->answers == NULL && b->first_held == NULL);
+    group_txn_begin(b);
     data_begin(txn, &b->keyspace, &b->lead->effects);
 }
 
@@ -22,11 +23,11 @@ static bool end_step(struct group_batch *b, struct data_txn *txn)
 
     if (rc == -ERR_CORRUPT)
         group_note_error(b, rc);
-    if (rc == 0 && group_execute_reserve(b) == 0) {
+    if (rc == 0 && group_txn_reserve(b, 0, true) == 0) {
         group_waiters_note(&b->lead->waiters, group_bytes(&b->lead->effects), NULL);
         return true;
     }
-    group_execute_undo(b, false);
+    group_txn_undo(b, false);
     return false;
 }
 
@@ -35,6 +36,7 @@ void group_sweep_era(struct group_batch *b)
 {
     struct data_txn txn;
 
+    ASSERT(!b->lead->era_checked);
     begin_step(b, &txn);
     uint32_t era = (uint32_t)group_min(raft_era_number(b->lead->era) - 1 + txn.state.restore_eras,
                                        DATA_ERAS - 1);
@@ -83,6 +85,7 @@ bool group_sweep_rewind(struct group_batch *b)
     struct group_lead *l = b->lead;
     enum rewind_step result = REWIND_MORE;
 
+    ASSERT(b->error == 0 && l->time_agreed);
     l->latest_time_ms = group_max(l->latest_time_ms, b->time_ms);
     if (!is_ahead(b, l->latest_time_ms) || !b->set->rewinds || GROUP_BUG(TIME_NEVER_REWINDS))
         return true;
@@ -112,6 +115,7 @@ static uint64_t sweep_leases(struct group_batch *b, uint32_t most)
 
 uint64_t group_sweep(struct group_batch *b)
 {
+    ASSERT(b->replica->applied >= b->lead->sweep_index);
     for (unsigned step = 0; step < SWEEP_STEPS && b->logged < b->set->options.batch_bytes; step++) {
         uint32_t most = group_cold_begin_step(b);
         struct data_txn txn;

@@ -114,6 +114,7 @@ static int get_run(struct group_rows *rows, uint64_t stream, uint64_t run, struc
 int group_tags_find(struct group_rows *rows, const struct group_tags *tags,
                     struct group_tags_cursor *cursor, uint64_t number, struct group_item *reply)
 {
+    ASSERT(tags->first_run <= tags->next_run);
     if (cursor->run < tags->first_run)
         *cursor = (struct group_tags_cursor){.run = tags->first_run};
     for (; cursor->run < tags->next_run; *cursor = (struct group_tags_cursor){cursor->run + 1, 0}) {
@@ -228,6 +229,7 @@ static int forget_oldest(struct group_rows *rows, struct table *table)
     struct group_tags oldest;
     int rc = find_oldest(rows, &oldest);
 
+    ASSERT(table->streams > 0);
     for (uint64_t run = oldest.first_run; rc == 0 && run < oldest.next_run; run++)
         rc = group_rows_delete(rows, run_key(&key, oldest.stream, run));
     if (rc != 0 || (rc = delete_waiters(rows, oldest.stream)) != 0)
@@ -244,6 +246,7 @@ static int admit_stream(struct group_rows *rows, uint32_t most)
     struct table table;
     int rc = load_table(rows, &table);
 
+    ASSERT(most > 0);
     if (rc == 0 && table.streams >= most)
         rc = forget_oldest(rows, &table);
     if (rc != 0)
@@ -257,6 +260,7 @@ static int delete_runs(struct group_rows *rows, struct group_tags *tags, uint64_
     struct data_row_key key;
     struct slice run;
 
+    ASSERT(tags->exists && tags->first_run <= tags->next_run);
     for (; tags->first_run < tags->next_run; tags->first_run++) {
         int rc = get_run(rows, tags->stream, tags->first_run, &run);
 

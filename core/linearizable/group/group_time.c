@@ -3,7 +3,7 @@
  *
  * Clocks are compared as offsets (struct group_path). The followers learn the agreed time from the leader's pings, so
  * that after a failover it can decide between two clocks that disagree. */
-#include "core/linearizable/group/group_impl.h"
+#include "core/linearizable/group/group_lead.h"
 
 /* The leader's own clock needs no measurement. It is used if it is this close to the median. */
 #define OWN_CLOCK_MS 50
@@ -46,6 +46,7 @@ static void collect_clocks(const struct group_replica *r, struct clocks *out)
     const struct group_set *s = r->set;
     const struct raft_config *config = raft_members(r->raft);
 
+    ASSERT(r->lead != NULL);
     *out = (struct clocks){.voters = raft_config_voters(config), .answered = 1};
     add_clock(out, offset_of(s, s->wall_ms));
     for (uint32_t i = 0; i < config->count; i++) {
@@ -68,6 +69,7 @@ static bool is_confirmed(const struct group_replica *r, const struct clocks *c, 
 {
     uint32_t near = r->has_time && distance_ms(r->time_offset_ms, offset_ms) <= OWN_CLOCK_MS;
 
+    ASSERT(c->count > 0 && c->count <= c->answered);
     for (uint32_t i = 0; i < c->count; i++)
         near += distance_ms(c->sorted_ms[i], offset_ms) <= GROUP_TIME_SLACK_MS;
     return near > 1;

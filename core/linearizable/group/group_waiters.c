@@ -18,6 +18,7 @@ static struct group_wait_key **place_of(const struct group_waiters *all, struct 
 {
     struct group_wait_key **place = &all->buckets[id.low % BUCKETS];
 
+    ASSERT(all->buckets != NULL);
     while (*place != NULL && !data_wait_same_key((*place)->id, id))
         place = &(*place)->next_in_bucket;
     return place;
@@ -25,6 +26,7 @@ static struct group_wait_key **place_of(const struct group_waiters *all, struct 
 
 static void free_if_unused(struct group_waiters *all, struct group_wait_key *key)
 {
+    ASSERT((key->first == NULL) == (key->last == NULL));
     if (key->first != NULL || key->ready)
         return;
     *place_of(all, key->id) = key->next_in_bucket;
@@ -111,6 +113,7 @@ struct group_waiter *group_waiters_add(struct group_waiters *all, const struct g
 
 void group_waiters_remove(struct group_waiters *all, struct group_waiter *waiter)
 {
+    ASSERT(all->links >= waiter->link_count && all->request_bytes >= waiter->request.len);
     for (uint32_t i = 0; i < waiter->link_count; i++) {
         struct group_wait_link *link = &waiter->links[i];
         struct group_wait_key *key = link->key;
@@ -135,6 +138,7 @@ void group_waiters_free(struct group_waiters *all)
 
 static void make_ready(struct group_waiters *all, struct group_wait_key *key)
 {
+    ASSERT(!key->ready || all->first_ready != NULL);
     key->cursor = key->first;
     if (key->ready)
         return;
@@ -250,6 +254,7 @@ struct group_wait_key *group_waiters_ready(struct group_waiters *all)
 
 struct group_waiter *group_waiters_next(struct group_wait_key *key, enum data_type type)
 {
+    ASSERT(key->ready);
     if (type == DATA_NONE && key->needed_by == 0)
         key->cursor = NULL;
     while (key->cursor != NULL) {

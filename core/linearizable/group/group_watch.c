@@ -4,7 +4,7 @@
  * A watcher is executed again only if a change may concern it. `quiet_revision` stands for all others: up to it,
  * no watcher that still waits has a change to get. Streams learn it too, so that a watcher resumes from a recent
  * revision however long it has waited. */
-#include "core/linearizable/group/group_impl.h"
+#include "core/linearizable/group/group_batch.h"
 
 #include "core/linearizable/data/data_change.h"
 #include "core/linearizable/data/data_request.h"
@@ -31,6 +31,7 @@ static int start_watching(struct group_batch *b, struct group_session *session, 
                                   .mark = wait->mark};
     uint8_t outcome[GROUP_WATCHES_BYTES] = {GROUP_OUTCOME_WAITS};
 
+    ASSERT(request.len > 0 && wait->type != DATA_NONE);
     resp_clear(&l->reply);
     if (l->waiters.links + LIMIT_ACL_PATTERNS > LIMIT_GROUP_WAIT_KEYS ||
         l->waiters.request_bytes + request.len > LIMIT_GROUP_WATCHES) {
@@ -50,6 +51,7 @@ int group_watch_execute(struct group_batch *b, struct group_session *session, st
 {
     struct group_lead *l = b->lead;
 
+    ASSERT(b->flags & GROUP_BLOCKS && b->flags & GROUP_WATCHES);
     if (request.len <= GROUP_WATCH_STEP_BYTES ||
         request.len > GROUP_WATCH_STEP_BYTES + LIMIT_GROUP_BLOCKING ||
         b->flags & (GROUP_WRITE | GROUP_KEEP)) {
@@ -74,6 +76,7 @@ int group_watch_execute(struct group_batch *b, struct group_session *session, st
 
 enum group_retry group_watch_retry(struct group_batch *b, struct group_waiter *watcher)
 {
+    ASSERT(b->error == 0 && watcher->request.len > 0);
     struct data_wait wait = {.woken = true,
                              .since = group_max(watcher->since, b->lead->quiet_revision),
                              .mark = watcher->mark};
@@ -98,6 +101,7 @@ void group_watch_settle(struct group_batch *b)
 {
     struct group_lead *l = b->lead;
 
+    ASSERT(b->error == 0 && b->changes_noted == buf_len(&l->changes));
     if (buf_len(&l->changes) > 0)
         l->noted_revision = data_change_last(group_bytes(&l->changes));
     if (group_waiters_ready(&l->waiters) == NULL)
@@ -112,6 +116,7 @@ void group_watch_report(struct group_replica *r, struct group_session *session)
 {
     uint8_t revision[8];
 
+    ASSERT(!session->broken);
     if (!session->watches || session->waiter_count == 0 || session->progress >= r->lead->progress ||
         r->set->now_ms < session->progress_due_ms)
         return;

@@ -15,12 +15,12 @@
 
 #include <stdlib.h>
 
-struct group_wait {
+struct group_blocked_client {
     uint64_t number; /* modulo LIMIT_GROUP_WAITERS it is the slot; never used twice */
     uint64_t token;
-    uint64_t block;          /* the number of its BLOCK in the stream */
-    struct group_wait *next; /* among those that are due or free */
-    enum group_step step;    /* of its last request */
+    uint64_t block;                    /* the number of its BLOCK in the stream */
+    struct group_blocked_client *next; /* among those that are due or free */
+    enum group_step step;              /* of its last request */
     bool used;
     bool busy;      /* it is due, or its request has no answer yet */
     bool cancelled; /* by the host */
@@ -31,25 +31,26 @@ struct group_wait {
     uint64_t since, mark; /* of struct data_wait */
 };
 
-static size_t slot_count(const struct group_waits *all)
+static size_t slot_count(const struct group_blocked_clients *all)
 {
-    return buf_len(&all->slots) / sizeof(struct group_wait *);
+    return buf_len(&all->slots) / sizeof(struct group_blocked_client *);
 }
 
-static struct group_wait *slot_at(const struct group_waits *all, size_t slot)
+static struct group_blocked_client *slot_at(const struct group_blocked_clients *all, size_t slot)
 {
-    return ((struct group_wait **)(void *)all->slots.data)[slot];
+    ASSERT(slot < slot_count(all));
+    return ((struct group_blocked_client **)(void *)all->slots.data)[slot];
 }
 
-static struct group_wait *find(const struct group_waits *all, uint64_t number)
+static struct group_blocked_client *find(const struct group_blocked_clients *all, uint64_t number)
 {
     size_t slot = number % LIMIT_GROUP_WAITERS;
-    struct group_wait *w = slot < slot_count(all) ? slot_at(all, slot) : NULL;
+    struct group_blocked_client *w = slot < slot_count(all) ? slot_at(all, slot) : NULL;
 
     return w != NULL && w->used && w->number == number ? w : NULL;
 }
 
-void group_wait_free(struct group_waits *all)
+void group_blocked_client_free(struct group_blocked_clients *all)
 {
     for (size_t slot = 0; slot < slot_count(all); slot++) {
         buf_free(&slot_at(all, slot)->request);
@@ -58,29 +59,32 @@ void group_wait_free(struct group_waits *all)
     buf_free(&all->slots);
 }
 
-static int take_slot(struct group_waits *all, struct group_wait **out)
+static int take_slot(struct group_blocked_clients *all, struct group_blocked_client **out)
 {
-    struct group_wait *w = all->free;
+    struct group_blocked_client *w = all->free;
 
+    ASSERT(all->count <= slot_count(all) && (w == NULL || !w->used));
     if (w != NULL) {
         all->free = w->next;
     } else if (slot_count(all) == LIMIT_GROUP_WAITERS) {
         return -ERR_BUSY;
     } else if ((w = malloc(sizeof *w)) != NULL &&
-               buf_append(&all->slots, &w, sizeof(struct group_wait *)) == 0) {
+               buf_append(&all->slots, &w, sizeof(struct group_blocked_client *)) == 0) {
         w->number = slot_count(all) - 1;
     } else {
         free(w);
         return -ERR_NOMEM;
     }
-    *w = (struct group_wait){.number = w->number + LIMIT_GROUP_WAITERS, .used = true, .busy = true};
+    *w = (struct group_blocked_client){
+        .number = w->number + LIMIT_GROUP_WAITERS, .used = true, .busy = true};
     all->count++;
     *out = w;
     return 0;
 }
 
-static void free_slot(struct group_waits *all, struct group_wait *w)
+static void free_slot(struct group_blocked_clients *all, struct group_blocked_client *w)
 {
+    ASSERT(w->used && all->count > 0);
     w->used = false;
     buf_free(&w->request);
     w->next = all->free;
@@ -89,23 +93,24 @@ static void free_slot(struct group_waits *all, struct group_wait *w)
 }
 
 static int submit(struct group_set *s, uint32_t group, struct group_order *order,
-                  struct group_wait *w, uint32_t flags, struct slice request)
+                  struct group_blocked_client *w, uint32_t flags, struct slice request)
 {
     uint8_t head[GROUP_WATCH_STEP_BYTES] = {(uint8_t)w->step};
 
+    ASSERT(w->used && w->busy && !(w->watches && w->step == GROUP_STEP_RELEASE));
     store_le64(store_le64(store_le64(head + 1, w->number), w->since), w->mark);
     if (w->watches)
-        return group_stream_submit(s, group, order, w->number, GROUP_BLOCKS | GROUP_WATCHES,
-                                   slice_of(head, sizeof head), group_bytes(&w->request));
-    return group_stream_submit(s, group, order, w->number, flags | GROUP_BLOCKS,
-                               slice_of(head, GROUP_STEP_BYTES), request);
+        return group_forwarder_submit(s, group, order, w->number, GROUP_BLOCKS | GROUP_WATCHES,
+                                      slice_of(head, sizeof head), group_bytes(&w->request));
+    return group_forwarder_submit(s, group, order, w->number, flags | GROUP_BLOCKS,
+                                  slice_of(head, GROUP_STEP_BYTES), request);
 }
 
-int group_wait_start(struct group_set *s, uint32_t group, struct group_order *order, uint64_t token,
-                     uint32_t flags, struct slice request)
+int group_blocked_client_start(struct group_set *s, uint32_t group, struct group_order *order,
+                               uint64_t token, uint32_t flags, struct slice request)
 {
-    struct group_waits *all = &s->streams[group].waits;
-    struct group_wait *w;
+    struct group_blocked_clients *all = &s->forwarders[group].blocked;
+    struct group_blocked_client *w;
 
     ASSERT(!(flags & GROUP_WRITE) != !(flags & GROUP_WATCHES) && !(flags & GROUP_SCRIPT) &&
            request.len <= LIMIT_GROUP_BLOCKING);
@@ -126,9 +131,10 @@ int group_wait_start(struct group_set *s, uint32_t group, struct group_order *or
 }
 
 /* Its next request goes out after `delay_ms`, or earlier with other requests. */
-static void schedule(struct group_set *s, struct group_waits *all, struct group_wait *w,
-                     uint32_t delay_ms)
+static void schedule(struct group_set *s, struct group_blocked_clients *all,
+                     struct group_blocked_client *w, uint32_t delay_ms)
 {
+    ASSERT(w->used && (all->first_due == NULL || all->last_due != w));
     all->due_ms =
         group_min(all->first_due != NULL ? all->due_ms : GROUP_NEVER, s->now_ms + delay_ms);
     if (!w->busy) /* so the leader has had it until now */
@@ -143,12 +149,12 @@ static void schedule(struct group_set *s, struct group_waits *all, struct group_
 void group_set_cancel(struct group_set *s, uint32_t database, uint64_t waiter)
 {
     ASSERT(database < LIMIT_DATABASES);
-    struct group_waits *all = &s->streams[database].waits;
-    struct group_wait *w = find(all, waiter);
+    struct group_blocked_clients *all = &s->forwarders[database].blocked;
+    struct group_blocked_client *w = find(all, waiter);
 
     if (w == NULL || w->ended)
         return;
-    uint8_t *block = group_stream_request(&s->streams[database], w->block);
+    uint8_t *block = group_forwarder_request(&s->forwarders[database], w->block);
 
     if (block != NULL && !w->watches && !GROUP_BUG(CANCELLED_BLOCK_RESENT))
         block[0] = GROUP_STEP_CANCEL;
@@ -158,10 +164,10 @@ void group_set_cancel(struct group_set *s, uint32_t database, uint64_t waiter)
     all->due_ms = s->due_ms = 0;
 }
 
-void group_wait_resume_all(struct group_set *s, struct group_waits *all)
+void group_blocked_client_resume_all(struct group_set *s, struct group_blocked_clients *all)
 {
     for (size_t slot = 0; slot < slot_count(all); slot++) {
-        struct group_wait *w = slot_at(all, slot);
+        struct group_blocked_client *w = slot_at(all, slot);
 
         if (w->used && !w->busy)
             schedule(s, all, w, 0);
@@ -169,7 +175,7 @@ void group_wait_resume_all(struct group_set *s, struct group_waits *all)
     all->due_ms = all->progress = 0;
 }
 
-static void end(struct group_set *s, struct group_wait *w, int status, struct slice reply)
+static void end(struct group_set *s, struct group_blocked_client *w, int status, struct slice reply)
 {
     if (w->ended)
         return;
@@ -177,24 +183,28 @@ static void end(struct group_set *s, struct group_wait *w, int status, struct sl
     s->host.reply(s->host.context, w->token, status, status == 0 ? reply : slice_of(NULL, 0));
 }
 
-static void end_with_outcome(struct group_set *s, struct group_wait *w, struct slice outcome)
+static void end_with_outcome(struct group_set *s, struct group_blocked_client *w,
+                             struct slice outcome)
 {
+    ASSERT(outcome.len > 0);
     end(s, w, outcome.data[0] > GROUP_OUTCOME_LAST ? 0 : -ERR_UNKNOWN, outcome);
 }
 
 /* A release that shares an entry with the client's next command costs no sync of its own. */
-static void release(struct group_set *s, struct group_waits *all, struct group_wait *w)
+static void release(struct group_set *s, struct group_blocked_clients *all,
+                    struct group_blocked_client *w)
 {
+    ASSERT(w->ended && w->busy);
     if (w->watches)
         free_slot(all, w);
     else
         schedule(s, all, w, s->stopping ? 0 : group_retry_ms(s));
 }
 
-void group_wait_on_woken(struct group_set *s, struct group_waits *all, uint64_t number,
-                         struct slice outcome)
+void group_blocked_client_on_woken(struct group_set *s, struct group_blocked_clients *all,
+                                   uint64_t number, struct slice outcome)
 {
-    struct group_wait *w = find(all, number);
+    struct group_blocked_client *w = find(all, number);
 
     if (w == NULL)
         return;
@@ -206,25 +216,27 @@ void group_wait_on_woken(struct group_set *s, struct group_waits *all, uint64_t 
         release(s, all, w);
 }
 
-static void on_failure(struct group_set *s, struct group_stream *st, struct group_wait *w,
-                       int status)
+static void on_failure(struct group_set *s, struct group_forwarder *f,
+                       struct group_blocked_client *w, int status)
 {
     struct slice none = slice_of(NULL, 0);
 
+    ASSERT(status < 0 && !w->watches);
     if (w->step == GROUP_STEP_BLOCK || w->step == GROUP_STEP_CANCEL) {
         /* The leader may still have the waiter, and must not serve it after the client's next command. */
-        st->restart |= w->step == GROUP_STEP_CANCEL || status != -ERR_UNAVAILABLE;
+        f->restart |= w->step == GROUP_STEP_CANCEL || status != -ERR_UNAVAILABLE;
         end(s, w, w->step == GROUP_STEP_BLOCK ? status : -ERR_UNKNOWN, none);
     }
     if ((w->step == GROUP_STEP_BLOCK && status == -ERR_UNAVAILABLE) || (w->ended && s->stopping))
-        free_slot(&st->waits, w);
+        free_slot(&f->blocked, w);
     else
-        schedule(s, &st->waits, w, w->cancelled && !w->ended ? 0 : group_retry_ms(s));
+        schedule(s, &f->blocked, w, w->cancelled && !w->ended ? 0 : group_retry_ms(s));
 }
 
-static void on_waits(struct group_set *s, struct group_waits *all, struct group_wait *w,
-                     struct slice outcome, bool repeated)
+static void on_waits(struct group_set *s, struct group_blocked_clients *all,
+                     struct group_blocked_client *w, struct slice outcome, bool repeated)
 {
+    ASSERT(!w->watches && outcome.data[0] == GROUP_OUTCOME_WAITS);
     /* A repeated BLOCK may have been answered from the tag table, which enrolls no waiter. */
     bool enrolled = w->step != GROUP_STEP_BLOCK || !repeated || GROUP_BUG(LOGGED_BLOCK_TRUSTED);
 
@@ -239,12 +251,13 @@ static void on_waits(struct group_set *s, struct group_waits *all, struct group_
         w->busy = false;
 }
 
-static void on_watch_answer(struct group_set *s, struct group_waits *all, struct group_wait *w,
-                            int status, struct slice outcome)
+static void on_watch_answer(struct group_set *s, struct group_blocked_clients *all,
+                            struct group_blocked_client *w, int status, struct slice outcome)
 {
     bool waits =
         status == 0 && outcome.data[0] == GROUP_OUTCOME_WAITS && outcome.len == GROUP_WATCHES_BYTES;
 
+    ASSERT(w->watches && w->busy);
     if (waits) {
         w->since = load_le64(outcome.data + 9);
         w->mark = load_le64(outcome.data + 17);
@@ -263,43 +276,44 @@ static void on_watch_answer(struct group_set *s, struct group_waits *all, struct
         w->busy = false;
 }
 
-void group_wait_on_answer(struct group_set *s, struct group_stream *st, uint64_t number, int status,
-                          struct slice outcome, bool repeated)
+void group_blocked_client_on_answer(struct group_set *s, struct group_forwarder *f, uint64_t number,
+                                    int status, struct slice outcome, bool repeated)
 {
-    struct group_wait *w = find(&st->waits, number);
+    struct group_blocked_client *w = find(&f->blocked, number);
 
     ASSERT(w != NULL && w->busy);
     if (w->watches) {
-        on_watch_answer(s, &st->waits, w, status, outcome);
+        on_watch_answer(s, &f->blocked, w, status, outcome);
     } else if (status != 0 || outcome.data[0] == GROUP_OUTCOME_NO_ROOM) {
-        on_failure(s, st, w, status != 0 ? status : -ERR_NOMEM);
+        on_failure(s, f, w, status != 0 ? status : -ERR_NOMEM);
     } else if (outcome.data[0] == GROUP_OUTCOME_WAITS &&
                outcome.len == (w->step == GROUP_STEP_BLOCK ? 9 : 1)) {
-        on_waits(s, &st->waits, w, outcome, repeated);
+        on_waits(s, &f->blocked, w, outcome, repeated);
     } else if (outcome.data[0] == GROUP_OUTCOME_GONE ||
                (outcome.data[0] == GROUP_OUTCOME_UNKNOWN && w->step == GROUP_STEP_BLOCK &&
                 w->cancelled)) {
         end(s, w, GROUP_CANCELLED, outcome);
-        free_slot(&st->waits, w);
+        free_slot(&f->blocked, w);
     } else {
         end_with_outcome(s, w, outcome);
         if (w->step == GROUP_STEP_BLOCK || w->step == GROUP_STEP_RELEASE)
-            free_slot(&st->waits, w);
+            free_slot(&f->blocked, w);
         else
-            release(s, &st->waits, w);
+            release(s, &f->blocked, w);
     }
 }
 
-uint64_t group_wait_turn(struct group_set *s, uint32_t group)
+uint64_t group_blocked_client_turn(struct group_set *s, uint32_t group)
 {
-    struct group_stream *st = &s->streams[group];
-    struct group_waits *all = &st->waits;
+    struct group_forwarder *f = &s->forwarders[group];
+    struct group_blocked_clients *all = &f->blocked;
 
-    if (all->first_due != NULL && s->now_ms < all->due_ms && st->fresh == st->end && !s->stopping)
+    ASSERT(all->first_due == NULL || all->first_due->busy);
+    if (all->first_due != NULL && s->now_ms < all->due_ms && f->fresh == f->end && !s->stopping)
         return all->due_ms;
     /* Half of the stream's window is left to the clients. An answer brings the next turn. */
-    for (struct group_wait *w;
-         (w = all->first_due) != NULL && st->end - st->floor < LIMIT_GROUP_PENDING / 2;) {
+    for (struct group_blocked_client *w;
+         (w = all->first_due) != NULL && f->end - f->floor < LIMIT_GROUP_PENDING / 2;) {
         if (w->watches && w->ended) {
             all->first_due = w->next;
             free_slot(all, w);

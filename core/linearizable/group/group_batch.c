@@ -1,0 +1,530 @@
+/* The state machine of a leader's batch. All replies of a batch wait for one ticket. A batch that cannot be finished
+ * has no effect. */
+#include "core/linearizable/group/group_batch.h"
+
+#include "core/linearizable/data/data_change.h"
+
+#include <stdlib.h>
+
+/* A batch ends after this many row accesses, so that the worker's other work goes on. */
+#define BATCH_ROWS 8192
+/* Likewise for bytes read and steps of pattern matching. */
+#define BATCH_READ_BYTES ((uint64_t)1 << 20)
+/* A request calls pause_request() after about 30 row accesses. */
+#define PAUSE_WORK (8u << 10)
+/* No batch starts while the rows of entries that are not applied take this much memory. */
+#define SPECULATION_BYTES ((size_t)16 << 20)
+
+/*     ┌──► IDLE ──► EXECUTING ──► STORING ──► LOGGING ──┐
+ *     │              ▲     ▲         │                  │
+ *     │              ▼     ▼         │ error            │
+ *     │         IN_HOST   ENDING     │                  │
+ *     └──────────────────────────────┴──────────────────┘
+ *
+ * Most batches go from IDLE to IDLE in one turn. A batch can pause in any phase but EXECUTING, so that the worker's
+ * other work goes on. resume() continues it in a later turn. A request that has paused is the last of its batch.
+ * A leader that steps down takes a paused batch to IDLE, and undoes it.
+ *
+ * A request that waits for the disk does not pause the batch. It is undone, and stays in its session (group_cold.h). */
+enum batch_phase {
+    BATCH_IDLE,      /* it holds no savepoint and no reply */
+    BATCH_EXECUTING, /* background steps, waiters and requests run */
+    BATCH_IN_HOST,   /* the host executes a script or a long request, and may use the keyspace */
+    BATCH_ENDING,    /* a request has ended, but group_execute_has_rest() */
+    BATCH_STORING, /* all requests have ended, and lead->changes become rows of the change stream */
+    BATCH_LOGGING  /* the rows are final, and become an entry or its parts */
+};
+
+static const uint8_t may_follow[] = {
+    [BATCH_IDLE] = 1 << BATCH_EXECUTING,
+    [BATCH_EXECUTING] = 1 << BATCH_IN_HOST | 1 << BATCH_ENDING | 1 << BATCH_STORING,
+    [BATCH_IN_HOST] = 1 << BATCH_EXECUTING | 1 << BATCH_IDLE,
+    [BATCH_ENDING] = 1 << BATCH_EXECUTING | 1 << BATCH_IDLE,
+    [BATCH_STORING] = 1 << BATCH_LOGGING | 1 << BATCH_IDLE,
+    [BATCH_LOGGING] = 1 << BATCH_IDLE,
+};
+
+struct machine {
+    struct group_batch batch; /* first, for machine_of() */
+    enum batch_phase phase;
+    const struct group_change *after_sweep; /* the savepoint after the background steps */
+    size_t changes_stored;                  /* BATCH_STORING: bytes of lead->changes */
+    struct group_proposal proposal;         /* BATCH_LOGGING */
+};
+
+static struct machine *machine_of(struct group_batch *b)
+{
+    return (struct machine *)b;
+}
+
+static void enter(struct machine *m, enum batch_phase next)
+{
+    const struct group_batch *b = &m->batch;
+
+    ASSERT(may_follow[m->phase] & 1 << next);
+    ASSERT(next == BATCH_ENDING || next == BATCH_IDLE ||
+           (!b->rows->undoing && b->unnoted.len == 0));
+    ASSERT(next != BATCH_IDLE || b->first_held == NULL);
+    m->phase = next;
+}
+
+bool group_batch_has_room(const struct group_batch *b)
+{
+    return b->error == 0 && !b->overtime && b->accesses < BATCH_ROWS &&
+           b->lead->data.bytes_read < BATCH_READ_BYTES &&
+           b->logged + b->woken_bytes + buf_len(&b->lead->messages) < b->set->options.batch_bytes;
+}
+
+struct group_held *group_batch_hold(struct group_batch *b, struct group_session *session)
+{
+    struct group_held *held = malloc(sizeof *held);
+
+    ASSERT(machine_of(b)->phase != BATCH_IDLE && machine_of(b)->phase != BATCH_LOGGING);
+    if (held == NULL) {
+        group_note_error(b, -ERR_NOMEM);
+        return NULL;
+    }
+    *held = (struct group_held){.session = session};
+    if (session != NULL) {
+        held->attempt = session->attempt;
+        held->first = session->first;
+        session->held++;
+    }
+    *(b->first_held != NULL ? &b->last_held->next : &b->first_held) = held;
+    return b->last_held = held;
+}
+
+/* BATCH_IN_HOST. */
+
+static int pause_request(void *batch, uint64_t work)
+{
+    struct group_batch *b = batch;
+    const struct group_set_host *host = &b->set->host;
+
+    if (machine_of(b)->phase == BATCH_IN_HOST)
+        return host->pause != NULL ? host->pause(host->context, b->replica->group) : 0;
+    group_link_keep_alive(b->set);
+    return group_txn_work(b, work);
+}
+
+static void host_returned(struct machine *m, int rc)
+{
+    ASSERT(m->phase == BATCH_IN_HOST);
+    if (rc == GROUP_SUSPENDED)
+        return;
+    enter(m, BATCH_EXECUTING);
+    group_execute_end(&m->batch, rc);
+}
+
+static void execute_in_host(struct machine *m, struct slice request)
+{
+    struct group_batch *b = &m->batch;
+    const struct group_set_host *host = &b->set->host;
+    struct group_lead *l = b->lead;
+
+    group_txn_begin(b);
+    /* The session's buffer can change while the request is suspended. */
+    buf_clear(&l->script);
+    group_note_error(b, buf_append(&l->script, request.data, request.len));
+    if (b->error != 0)
+        return;
+    enter(m, BATCH_IN_HOST);
+    host_returned(m, host->script(host->context, b->replica->group, &b->keyspace, &l->effects,
+                                  group_bytes(&l->script), b->flags, &l->reply));
+    b->overtime = m->phase == BATCH_EXECUTING && !group_execute_has_rest(b) &&
+                  group_clock_ms(b->set) >= l->data.now_ms + GROUP_TURN_MS;
+}
+
+static void cancel_in_host(struct machine *m)
+{
+    const struct group_set_host *host = &m->batch.set->host;
+
+    ASSERT(m->phase == BATCH_IN_HOST);
+    int rc = host->resume(host->context, m->batch.replica->group, true);
+
+    ASSERT(rc != GROUP_SUSPENDED);
+}
+
+/* BATCH_EXECUTING. */
+
+/* After a request or a slice of it: has it ended? Otherwise the batch pauses. */
+static bool settle_request(struct machine *m)
+{
+    if (m->phase == BATCH_EXECUTING && group_execute_has_rest(&m->batch))
+        enter(m, BATCH_ENDING);
+    return m->phase == BATCH_EXECUTING;
+}
+
+/* Returns false if the request has paused the batch, or waits for the disk. It is consumed unless it waits. */
+static bool execute_request(struct machine *m, struct slice *items)
+{
+    struct group_batch *b = &m->batch;
+    struct group_session *session = b->answers->session;
+    struct slice rest = *items;
+    struct group_item request;
+
+    ASSERT(m->phase == BATCH_EXECUTING);
+    ASSERT(group_msg_take_item(&rest, &request));
+    enum group_cold_turn turn = group_cold_begin(b, session, request.tag);
+
+    if (turn == GROUP_COLD_WAIT)
+        return false;
+    if (!group_execute(b, request, turn == GROUP_COLD_ANSWERED))
+        execute_in_host(m, request.bytes);
+    if (m->phase == BATCH_IN_HOST && b->cold.misses > 0) {
+        cancel_in_host(m);
+        enter(m, BATCH_EXECUTING);
+    }
+    bool executed = group_cold_end(b, session, items->len - rest.len);
+
+    if (executed)
+        *items = rest;
+    return settle_request(m) && executed;
+}
+
+/* While the batch was paused, the session may have begun another attempt. */
+static void end_session(struct group_batch *b)
+{
+    struct group_held *held = b->answers;
+    struct group_session *session = held->session;
+
+    ASSERT(machine_of(b)->phase == BATCH_EXECUTING && session->held > 0);
+    held->end = b->piece_total > 0 ? b->number : b->number + 1;
+    if (held->attempt == session->attempt)
+        session->produced += buf_len(&held->replies);
+    buf_shrink(&session->items, GROUP_BUFFER_KEEP / 16);
+    group_lead_wait(b->lead, session);
+    if (b->error == 0 && buf_len(&b->lead->run) > 0)
+        group_note_error(b, group_execute_store_run(b));
+}
+
+static void execute_session(struct machine *m, struct group_session *session)
+{
+    struct group_batch *b = &m->batch;
+    struct slice items = group_bytes(&session->items);
+
+    ASSERT(items.len > 0 && buf_len(&b->lead->run) == 0);
+    b->has_tags = false;
+    if ((b->answers = group_batch_hold(b, session)) == NULL)
+        return;
+    while (items.len > 0 && group_batch_has_room(b) &&
+           buf_len(&b->answers->replies) < b->set->options.batch_bytes &&
+           execute_request(m, &items))
+        group_block_serve(b);
+    b->number = session->first - 1;
+    buf_consume(&session->items, buf_len(&session->items) - items.len);
+    if (m->phase != BATCH_EXECUTING)
+        return;
+    group_cold_probe(b, session);
+    end_session(b);
+}
+
+static bool sweep_ready(const struct group_replica *r)
+{
+    return r->applied >= r->lead->sweep_index;
+}
+
+/* The set's time was read before this turn's requests, so a lease that counted from it could end early. */
+static void prepare_coordination(struct group_batch *b)
+{
+    const struct group_set *s = b->set;
+    struct group_lead *l = b->lead;
+    bool stream_is_off = s->options.settings != NULL && s->options.settings->change_retention == 0;
+
+    l->data.now_ms = group_clock_ms(s);
+    l->data.bytes_read = 0;
+    l->data.upgraded = s->coordinates;
+    if (l->data.clock == 0) {
+        l->data.clock = (uint64_t)raft_era_number(l->era) << 48 | l->term;
+        l->data.since_ms = l->data.now_ms;
+        l->data.changes = &l->changes;
+    }
+    /* Watchers must get their error, because they would miss the changes from now on. */
+    if (stream_is_off && !l->stream_was_off)
+        group_waiters_recheck_patterns(&l->waiters);
+    l->stream_was_off = stream_is_off;
+}
+
+/* Returns false if the requests must wait for another batch. */
+static bool run_background_steps(struct group_batch *b)
+{
+    struct group_lead *l = b->lead;
+
+    ASSERT(group_rows_savepoint(b->rows) == b->start);
+    if (!l->era_checked)
+        group_sweep_era(b);
+    if (b->error == 0 && !group_sweep_rewind(b))
+        return false;
+    if (b->error == 0 && b->set->now_ms >= l->sweep_due_ms && sweep_ready(b->replica)) {
+        uint64_t delay_ms = group_sweep(b);
+
+        l->sweep_due_ms = delay_ms == GROUP_NEVER ? GROUP_NEVER : b->set->now_ms + delay_ms;
+    }
+    return true;
+}
+
+static void execute_sessions(struct machine *m)
+{
+    struct group_batch *b = &m->batch;
+    struct group_lead *l = b->lead;
+
+    group_lead_refuse_silent(b->replica);
+    group_block_serve(b);
+    while (m->phase == BATCH_EXECUTING && group_batch_has_room(b) && l->first_waiting != NULL) {
+        struct group_session *session = l->first_waiting;
+
+        ASSERT(session->waiting);
+        l->first_waiting = session->next_waiting;
+        session->waiting = false;
+        if (group_cold_waits(session)) {
+            group_cold_probe(b, session);
+            group_lead_wait(l, session);
+        } else if (session->first < session->end) {
+            execute_session(m, session);
+        }
+    }
+}
+
+static void start(struct machine *m, struct group_replica *r)
+{
+    struct group_batch *b = &m->batch;
+    struct raft_status status;
+
+    ASSERT(m->phase == BATCH_IDLE && r->lead->time_agreed && !group_rows_busy(&r->rows));
+    *m = (struct machine){.batch = {.replica = r,
+                                    .set = r->set,
+                                    .lead = r->lead,
+                                    .rows = &r->rows,
+                                    .start = group_rows_savepoint(&r->rows),
+                                    .time_ms = group_time_ms(r)}};
+    b->keyspace = group_txn_keyspace(b);
+    b->keyspace.pause = pause_request;
+    b->keyspace.pause_work = (uint32_t)group_min(PAUSE_WORK, r->set->options.slice_bytes);
+    enter(m, BATCH_EXECUTING);
+    raft_status(r->raft, &status);
+    r->rows.index = status.last_index + 1;
+    prepare_coordination(b);
+    bool serves = run_background_steps(b);
+
+    m->after_sweep = group_rows_savepoint(b->rows);
+    if (serves)
+        execute_sessions(m);
+}
+
+static void continue_request(struct machine *m)
+{
+    struct group_batch *b = &m->batch;
+    const struct group_set_host *host = &b->set->host;
+
+    if (m->phase == BATCH_IN_HOST) {
+        host_returned(m, host->resume(host->context, b->replica->group, false));
+    } else {
+        group_execute_continue(b);
+        if (!group_execute_has_rest(b))
+            enter(m, BATCH_EXECUTING);
+    }
+    if (!settle_request(m))
+        return;
+    group_block_serve(b);
+    end_session(b);
+}
+
+/* Watchers are served once per batch, so that each gets all of its changes in one reply. */
+static void end_execution(struct machine *m)
+{
+    struct group_batch *b = &m->batch;
+
+    if (b->error == 0 && buf_len(&b->lead->changes) > 0) {
+        group_watch_note(b);
+        group_block_serve(b);
+        group_watch_note(b);
+    }
+    enter(m, BATCH_STORING);
+}
+
+/* The end of a batch. */
+
+static void drop(struct machine *m)
+{
+    struct group_batch *b = &m->batch;
+
+    group_rows_start_undo(b->rows, b->start);
+    for (struct group_held *held; (held = b->first_held) != NULL;) {
+        b->first_held = held->next;
+        group_lead_drop_held(held);
+    }
+    enter(m, BATCH_IDLE);
+}
+
+static void abandon(struct machine *m)
+{
+    struct group_batch *b = &m->batch;
+
+    ASSERT(b->error != 0);
+    drop(m);
+    group_lead_refuse(b->replica, NULL);
+    b->lead->retry_ms = b->set->now_ms + group_retry_ms(b->set);
+    b->lead->latest_time_ms = GROUP_NEVER; /* the batch may have stepped it back */
+    if (b->error == -ERR_CORRUPT)
+        group_replica_damaged(b->replica);
+}
+
+/* The leader sends the replies when Raft has settled their ticket. */
+static void hand_over(struct machine *m)
+{
+    struct group_batch *b = &m->batch;
+    struct group_lead *l = b->lead;
+
+    ASSERT(m->phase == BATCH_LOGGING && b->error == 0);
+    group_watch_settle(b);
+    l->era_checked = true;
+    if (m->after_sweep != b->start)
+        l->sweep_index = b->rows->index;
+    for (struct group_held *held = b->first_held; held != NULL; held = held->next)
+        held->ticket = m->proposal.ticket;
+    if (b->first_held != NULL) {
+        *(l->first_held != NULL ? &l->last_held->next : &l->first_held) = b->first_held;
+        l->last_held = b->last_held;
+    }
+    b->first_held = NULL;
+    enter(m, BATCH_IDLE);
+}
+
+static void finish(struct machine *m)
+{
+    struct group_batch *b = &m->batch;
+    struct group_lead *l = b->lead;
+
+    if (b->error != 0 || l->open_parts || group_rows_savepoint(b->rows) != m->after_sweep)
+        l->sweep_due_ms = group_min(l->sweep_due_ms, b->set->now_ms + GROUP_SWEEP_SOON_MS);
+    (b->error == 0 ? hand_over : abandon)(m);
+    group_buffer_reset(&l->changes);
+    group_buffer_reset(&l->effects);
+    group_buffer_reset(&l->run);
+    group_buffer_reset(&l->messages);
+    group_buffer_reset(&l->script);
+    resp_clear(&l->reply);
+    buf_shrink(&l->reply.buf, GROUP_BUFFER_KEEP);
+}
+
+/* BATCH_STORING. */
+
+/* They go before the replies, so that what a client publishes next cannot overtake them. */
+static void hold_messages(struct group_batch *b)
+{
+    struct group_held *first = b->first_held, *last = b->last_held;
+
+    b->first_held = NULL;
+    if (group_batch_hold(b, NULL) == NULL) {
+        b->first_held = first;
+        return;
+    }
+    *b->first_held = (struct group_held){.next = first, .replies = b->lead->messages};
+    b->lead->messages = (struct buf){0};
+    if (first != NULL)
+        b->last_held = last;
+}
+
+static void store_changes(struct machine *m)
+{
+    struct group_batch *b = &m->batch;
+    struct slice changes = group_bytes(&b->lead->changes);
+
+    ASSERT(m->changes_stored <= changes.len);
+    if (b->error == 0 && changes.len > 0)
+        b->error = data_change_store(&b->keyspace, changes, &m->changes_stored,
+                                     2 * (size_t)b->set->options.slice_bytes);
+    if (b->error == 0 && m->changes_stored < changes.len)
+        return;
+    if (b->error == 0 && buf_len(&b->lead->messages) > 0)
+        hold_messages(b);
+    if (b->error != 0) {
+        finish(m);
+        return;
+    }
+    enter(m, BATCH_LOGGING);
+    group_propose_begin(b, &m->proposal);
+}
+
+/* Turns. */
+
+/* Each step does a bounded amount of work. If it leaves its phase, the next step follows in the same turn. */
+static void resume(struct machine *m, struct group_replica *r)
+{
+    if (m->phase == BATCH_IDLE)
+        start(m, r);
+    else if (m->phase == BATCH_IN_HOST || m->phase == BATCH_ENDING)
+        continue_request(m);
+    if (m->phase == BATCH_EXECUTING)
+        end_execution(m);
+    if (m->phase == BATCH_STORING)
+        store_changes(m);
+    if (m->phase == BATCH_LOGGING && !group_propose_next(&m->batch, &m->proposal))
+        finish(m);
+}
+
+static uint64_t start_due_ms(const struct group_replica *r)
+{
+    const struct group_lead *l = r->lead;
+
+    if (!l->time_agreed || raft_ready(r->raft) != 0 || r->rows.bytes >= SPECULATION_BYTES ||
+        group_rows_busy(&r->rows))
+        return GROUP_NEVER;
+    if (l->first_waiting != NULL)
+        return l->retry_ms;
+    uint64_t wake_ms = l->waiters.first_ready != NULL ? l->wake_ms : GROUP_NEVER;
+
+    return group_max(l->retry_ms,
+                     group_min(wake_ms, sweep_ready(r) ? l->sweep_due_ms : GROUP_NEVER));
+}
+
+/* When Raft or the memory stops the leader, a commit or the disk gives the replica its next turn. */
+uint64_t group_batch_due_ms(const struct group_replica *r)
+{
+    const struct group_set_host *host = &r->set->host;
+
+    switch (machine_of(r->lead->batch)->phase) {
+    case BATCH_IDLE:
+        return start_due_ms(r);
+    case BATCH_IN_HOST:
+        return host->resume_ms != NULL ? host->resume_ms(host->context, r->group) : 0;
+    case BATCH_ENDING:
+    case BATCH_STORING:
+        return 0;
+    case BATCH_LOGGING:
+        return raft_ready(r->raft) == 0 ? 0 : GROUP_NEVER;
+    case BATCH_EXECUTING:
+        break;
+    }
+    UNREACHABLE();
+}
+
+void group_batch_turn(struct group_replica *r)
+{
+    ASSERT(r->life == LIFE_RUNNING && r->lead != NULL);
+    if (!r->lead->serving && r->lead->time_agreed && raft_ready(r->raft) == 0 &&
+        !group_rows_busy(&r->rows))
+        group_lead_announce(r);
+    if (group_batch_due_ms(r) <= r->set->now_ms)
+        resume(machine_of(r->lead->batch), r);
+}
+
+bool group_batch_is_open(const struct group_replica *r)
+{
+    return r->lead != NULL && machine_of(r->lead->batch)->phase != BATCH_IDLE;
+}
+
+size_t group_batch_size(void)
+{
+    return sizeof(struct machine);
+}
+
+void group_batch_cancel(struct group_batch *b)
+{
+    struct machine *m = machine_of(b);
+
+    if (m->phase == BATCH_IN_HOST)
+        cancel_in_host(m);
+    if (m->phase != BATCH_IDLE)
+        drop(m);
+}

@@ -1,0 +1,167 @@
+/* A batch: the requests and background steps that a leader executes together. For the files of this folder only.
+ * group_batch.c drives it, and alone knows its phase. The other files each do one step. */
+#ifndef CLOCKWISE_CORE_GROUP_GROUP_BATCH_H
+#define CLOCKWISE_CORE_GROUP_GROUP_BATCH_H
+
+#include "core/linearizable/group/group_lead.h"
+
+/* A sweep follows a write after this time. */
+#define GROUP_SWEEP_SOON_MS 100
+
+struct group_batch {
+    struct group_replica *replica;
+    struct group_set *set;
+    struct group_lead *lead;
+    struct group_rows *rows;
+    struct data_keyspace keyspace;
+    const struct group_change *start; /* the savepoint before the batch */
+    uint64_t time_ms;
+    uint64_t accesses;
+    bool overtime; /* the host's executions have used up the turn */
+    size_t
+        logged; /* an upper bound on the entry's bytes, but for the small rows of the tag table */
+    size_t woken_bytes;   /* of the replies for waiters, and of early ones */
+    size_t changes_noted; /* bytes of lead->changes that the patterns have been matched with */
+    struct group_held *first_held, *last_held;
+    int error;
+
+    /* The session that is being executed. */
+    struct group_held *answers;
+    struct group_tags tags;
+    bool has_tags; /* they are loaded for the first request that needs them */
+
+    /* Its current request. */
+    uint64_t number;
+    uint8_t flags;
+    struct group_cold cold;
+    struct slice unnoted; /* changes in lead->effects that the waiters have not seen */
+    size_t piece_total;   /* not 0: its reply has this many bytes, and is handled in pieces */
+    bool logs_pieces;
+
+    /* The current transaction. */
+    const struct group_change *savepoint;
+    size_t messages_before, changes_before;
+    uint64_t trial_work; /* not 0: it fails as `too_long` after this much more work */
+    bool too_long;
+};
+
+/* The batch keeps its first error. */
+static inline void group_note_error(struct group_batch *b, int rc)
+{
+    if (b->error == 0)
+        b->error = rc;
+}
+
+/* group_batch.c: the state machine. A leader has one batch, which it uses again and again. */
+/* The bytes of a batch with its private state. All zero is an idle batch. */
+size_t group_batch_size(void);
+/* An open batch ends without an effect. */
+void group_batch_cancel(struct group_batch *b);
+/* Start a batch or resume the open one, if that is due. */
+void group_batch_turn(struct group_replica *r);
+uint64_t group_batch_due_ms(const struct group_replica *r);
+/* Does the replica lead, and have a batch that spans turns? That holds savepoints of the rows. */
+bool group_batch_is_open(const struct group_replica *r);
+bool group_batch_has_room(const struct group_batch *b);
+/* Add empty replies to the batch. NULL without memory, which is then the batch's error. */
+struct group_held *group_batch_hold(struct group_batch *b, struct group_session *session);
+
+/* group_txn.c: a transaction within a batch. It is a request, a waiter's retry or a background step. */
+/* It lacks `pause`. */
+struct data_keyspace group_txn_keyspace(struct group_batch *b);
+void group_txn_begin(struct group_batch *b);
+/* Only a request's undo may be `sliced`: group_execute_continue() does the rest. */
+void group_txn_undo(struct group_batch *b, bool sliced);
+/* Fail the next execution after the work of this many slices. 0 lifts the limit. */
+void group_txn_limit(struct group_batch *b, uint32_t slices);
+/* Count work toward that limit. 0 or -ERR_AGAIN. */
+int group_txn_work(struct group_batch *b, uint64_t work);
+/* Count the transaction and `extra_bytes` toward the entry. A nearly full disk admits only one that `frees`.
+ * 0, -ERR_DISKFULL or -ERR_NOMEM. */
+int group_txn_reserve(struct group_batch *b, size_t extra_bytes, bool frees);
+void group_txn_add_item(struct group_batch *b, struct buf *out, struct group_item item);
+/* Move lead->reply to the end of `replies`, and return it there. */
+struct slice group_txn_take_reply(struct group_batch *b, struct buf *replies);
+
+/* group_execute.c: one request. */
+/* Execute or answer the oldest request of the batch's session. Returns false if the host must execute it. */
+bool group_execute(struct group_batch *b, struct group_item request, bool answered_early);
+/* Log and hold the reply of an execution that has returned `rc`. */
+void group_execute_end(struct group_batch *b, int rc);
+/* Is a part of the request's undo, of its changes for the waiters, or of its reply left for later turns? */
+bool group_execute_has_rest(const struct group_batch *b);
+/* Do a slice of that. */
+void group_execute_continue(struct group_batch *b);
+/* Store the logged replies that lead->run has collected. */
+int group_execute_store_run(struct group_batch *b);
+
+/* group_propose.c: a batch's entry in the log, or its parts. */
+struct group_proposal {
+    const struct group_change *logged_to;
+    bool sliced;               /* each turn logs one part */
+    bool has_parts;            /* the first part is in the log */
+    struct raft_ticket ticket; /* for the replies, once all is logged */
+};
+void group_propose_begin(struct group_batch *b, struct group_proposal *p);
+/* Log the batch or its next part. Returns true if a part is left. A failure is the batch's error. */
+bool group_propose_next(struct group_batch *b, struct group_proposal *p);
+
+/* group_block.c: a leader's waiters. The functions with a batch write lead->reply and lead->effects. */
+/* Execute a request with GROUP_BLOCKS. Returns what data_request_execute() would. */
+int group_block_execute(struct group_batch *b, struct group_session *session, struct slice request);
+enum group_retry {
+    GROUP_RETRY_WAITS,
+    GROUP_RETRY_QUEUE_WAITS, /* and so would the waiters behind it */
+    GROUP_RETRY_SERVED,
+    GROUP_RETRY_FAILED, /* the transaction must be undone, and its error is the outcome */
+    GROUP_RETRY_ENDED   /* its row is gone, or has an outcome already */
+};
+/* Serve the waiters that are ready. What does not fit into this batch is served at the start of the next, before any
+ * request. */
+void group_block_serve(struct group_batch *b);
+/* The result of an execution that returned `rc`. It frees *wait. */
+enum group_retry group_block_end_retry(struct group_batch *b, int rc, struct data_wait *wait);
+void group_block_free_wait(struct data_wait *wait);
+/* Add a waiter to the index and to its session. NULL without memory. */
+struct group_waiter *group_block_enroll(struct group_lead *l, const struct group_waiter *fields,
+                                        struct slice ids, struct slice patterns);
+/* Remove it again. Returns whether it was there. */
+bool group_block_forget_number(struct group_lead *l, struct group_session *session,
+                               uint64_t number);
+void group_block_drop(struct group_lead *l, struct group_session *session);
+
+/* group_watch.c: a leader's watchers. The first is like group_block_execute(). */
+int group_watch_execute(struct group_batch *b, struct group_session *session, struct slice request);
+/* Execute a watcher's read again. */
+enum group_retry group_watch_retry(struct group_batch *b, struct group_waiter *watcher);
+/* Make the watchers ready that the batch's changes so far concern. */
+void group_watch_note(struct group_batch *b);
+/* The batch has been proposed, and its changes have been noted. */
+void group_watch_settle(struct group_batch *b);
+/* Now and then, tell a session with watchers the leader's `progress`. */
+void group_watch_report(struct group_replica *r, struct group_session *session);
+
+/* group_piece.c: a leader's large replies. */
+/* Is lead->reply to be handled in pieces? Then the current request is the last of its batch. */
+bool group_piece_start(struct group_batch *b, bool logged);
+bool group_piece_left(const struct group_batch *b);
+/* Hold the next piece of lead->reply, and log it. */
+int group_piece_next(struct group_batch *b);
+void group_piece_send(struct group_replica *r, const struct group_held *held);
+
+/* group_sweep.c: a leader's background steps. */
+void group_sweep_era(struct group_batch *b);
+/* Step the database's time back if it is ahead of the batch's. Returns false while requests must wait for that. */
+bool group_sweep_rewind(struct group_batch *b);
+/* Delete expired keys and leases, the rows of deleted values, and old changes. Returns the delay until the next sweep. */
+uint64_t group_sweep(struct group_batch *b);
+
+/* group_backup.c: backup and restore. */
+/* The `run` of a struct data_request_extension. */
+bool group_backup_run(void *batch, struct data_txn *txn, uint32_t argc, const struct slice *argv,
+                      struct resp_out *reply);
+/* A data command puts or deletes a row. */
+void group_backup_note(struct group_batch *b, struct slice key, size_t value_len);
+void group_backup_end_all(struct group_lead *l);
+
+#endif

@@ -1,0 +1,447 @@
+/* The client's side: one forwarder for each group sends this worker's requests to the leader, as an ordered stream.
+ *
+ * An attempt sends the unanswered requests from the oldest on, to one leader in one term. Replies are
+ * accepted only from the current attempt, and but for EARLY ones only in order.
+ * After any loss a new attempt begins. */
+#include "core/linearizable/group/group_impl.h"
+
+#include <stdlib.h>
+
+static struct group_pending *pending_at(const struct group_forwarder *f, uint64_t number)
+{
+    ASSERT(number >= f->floor && number < f->end);
+    return &f->pending[number % LIMIT_GROUP_PENDING];
+}
+
+/* The position in f->items at which a request begins, or would. */
+static size_t position_of(const struct group_forwarder *f, uint64_t number)
+{
+    return number == f->end ? buf_len(&f->items) : pending_at(f, number)->offset - f->items_offset;
+}
+
+static bool is_answered(const struct group_forwarder *f, uint64_t number)
+{
+    return number < f->floor || pending_at(f, number)->answered;
+}
+
+static bool knows_leader(const struct group_forwarder *f)
+{
+    return f->peer.member != RING_NO_OWNER;
+}
+
+void group_forwarder_init(struct group_set *s, struct group_forwarder *f)
+{
+    *f = (struct group_forwarder){.id = s->host.random_bits(s->host.context),
+                                  .floor = 1,
+                                  .unsent = 1,
+                                  .fresh = 1,
+                                  .end = 1,
+                                  .peer.member = RING_NO_OWNER};
+}
+
+void group_forwarder_free(struct group_forwarder *f)
+{
+    free(f->pending);
+    group_blocked_client_free(&f->blocked);
+    buf_free(&f->items);
+    buf_free(&f->pieces);
+}
+
+void group_forwarder_lose_leader(struct group_forwarder *f)
+{
+    f->peer.member = RING_NO_OWNER;
+}
+
+/* The new groups know nothing of what was sent, so those requests end at once. */
+void group_forwarder_refound(struct group_forwarder *f)
+{
+    ASSERT(f->floor <= f->fresh && f->fresh <= f->end);
+    group_forwarder_lose_leader(f);
+    f->era = f->term = 0;
+    f->attempt++;
+    for (uint64_t number = f->floor; number < f->fresh; number++)
+        pending_at(f, number)->deadline_ms = 0;
+}
+
+static void start_attempt(struct group_set *s, uint32_t group)
+{
+    struct group_forwarder *f = &s->forwarders[group];
+
+    ASSERT(knows_leader(f));
+    f->attempt++;
+    f->unsent = f->floor;
+    f->repeated = f->fresh;
+    f->received = f->reported = f->woken = 0;
+    f->restart = false;
+    buf_free(&f->pieces);
+    group_blocked_client_resume_all(s, &f->blocked);
+    s->due_ms = 0;
+    if (f->floor < f->fresh)
+        s->host.event(s->host.context, group, GROUP_EVENT_RESENT);
+}
+
+/* Before a write: have the replies of the connection's unanswered reads logged. That is too late for a
+ * read that has been sent. */
+static bool keep_reads(struct group_forwarder *f, const struct group_order *order)
+{
+    ASSERT(order->first_read <= order->last_read && order->last_read < f->end);
+    if (is_answered(f, order->last_read) || GROUP_BUG(READ_NOT_KEPT))
+        return true;
+    if (order->first_read < f->fresh)
+        return false;
+    for (uint64_t n = order->last_read; n >= f->floor; n = pending_at(f, n)->previous_read)
+        buf_head(&f->items)[position_of(f, n)] |= GROUP_KEEP;
+    return true;
+}
+
+int group_forwarder_submit(struct group_set *s, uint32_t database, struct group_order *order,
+                           uint64_t token, uint32_t flags, struct slice head, struct slice request)
+{
+    struct group_forwarder *f = &s->forwarders[database];
+    uint64_t offset = f->items_offset + buf_len(&f->items);
+
+    ASSERT(head.len > 0 && f->end - f->floor <= LIMIT_GROUP_PENDING);
+    if (f->end - f->floor == LIMIT_GROUP_PENDING || buf_len(&f->items) >= LIMIT_GROUP_WINDOW)
+        return -ERR_BUSY;
+    if (order->database != database)
+        *order = (struct group_order){.database = database};
+    if (is_answered(f, order->last_read))
+        order->first_read = order->last_read = 0;
+    if (flags == 0 && s->early_reads)
+        flags = is_answered(f, order->last) ? GROUP_FIRST
+                : order->last == f->end - 1 ? GROUP_NEXT
+                                            : 0;
+    if (flags & GROUP_WRITE && !keep_reads(f, order))
+        return -ERR_AGAIN;
+    if (f->pending == NULL &&
+        (f->pending = malloc(LIMIT_GROUP_PENDING * sizeof *f->pending)) == NULL)
+        return -ERR_NOMEM;
+    uint8_t *to = group_msg_add_item(&f->items, (uint8_t)flags, head.len + request.len);
+
+    if (to == NULL)
+        return -ERR_NOMEM;
+    memcpy(to, head.data, head.len);
+    if (request.len > 0)
+        memcpy(to + head.len, request.data, request.len);
+    uint64_t number = f->end++;
+
+    *pending_at(f, number) = (struct group_pending){
+        token, s->now_ms + s->options.timeout_ms, offset, order->last_read, 0, false};
+    if (flags & GROUP_WRITE)
+        *order = (struct group_order){.last = number, .database = database};
+    else
+        *order = (struct group_order){order->first_read != 0 ? order->first_read : number, number,
+                                      number, database, 0};
+    s->due_ms = 0;
+    return 0;
+}
+
+uint8_t *group_forwarder_request(struct group_forwarder *f, uint64_t number)
+{
+    struct group_item item;
+
+    if (number < f->floor)
+        return NULL;
+    uint8_t *first = buf_head(&f->items) + position_of(f, number);
+    struct slice rest = slice_of(first, position_of(f, number + 1) - position_of(f, number));
+    bool taken = group_msg_take_item(&rest, &item);
+
+    ASSERT(taken && rest.len == 0);
+    return first + (item.bytes.data - first);
+}
+
+int group_set_submit(struct group_set *s, uint32_t database, struct group_order *order,
+                     uint64_t token, uint32_t flags, struct slice request)
+{
+    ASSERT(database < LIMIT_DATABASES && (flags & ~(GROUP_WRITE | GROUP_FREES | GROUP_SCRIPT |
+                                                    GROUP_BLOCKS | GROUP_WATCHES)) == 0);
+    ASSERT(request.len > 0 && request.len <= LIMIT_GROUP_REQUEST);
+    if (flags & GROUP_BLOCKS)
+        return group_blocked_client_start(s, database, order, token, flags, request);
+    return group_forwarder_submit(s, database, order, token, flags, request, slice_of(NULL, 0));
+}
+
+uint32_t group_set_pending(const struct group_set *s)
+{
+    uint64_t count = 0;
+
+    for (uint32_t g = 0; g < LIMIT_DATABASES; g++)
+        count += s->forwarders[g].end - s->forwarders[g].floor;
+    return (uint32_t)count;
+}
+
+uint16_t group_set_leader(struct group_set *s, uint32_t group)
+{
+    ASSERT(group < LIMIT_DATABASES);
+    struct group_forwarder *f = &s->forwarders[group];
+
+    if (!knows_leader(f) && !f->asked) {
+        f->asked = true;
+        s->due_ms = 0;
+    }
+    return f->peer.member;
+}
+
+/* End the oldest request. Only a write can have an unknown outcome. */
+static void finish(struct group_set *s, struct group_forwarder *f, int status, struct slice reply)
+{
+    uint64_t token = pending_at(f, f->floor)->token;
+    bool answered = is_answered(f, f->floor);
+    size_t len = position_of(f, f->floor + 1);
+    bool blocks = buf_head(&f->items)[0] & GROUP_BLOCKS, repeated = f->floor < f->repeated;
+    bool in_pieces = reply.len > 0 && reply.data == f->pieces.data;
+
+    ASSERT(status <= 0 && len <= buf_len(&f->items));
+    if (status == -ERR_UNKNOWN && !(buf_head(&f->items)[0] & GROUP_WRITE))
+        status = -ERR_UNAVAILABLE;
+    buf_consume(&f->items, len);
+    buf_shrink(&f->items, GROUP_BUFFER_KEEP);
+    f->items_offset += len;
+    f->floor++;
+    f->unsent = group_max(f->unsent, f->floor);
+    f->fresh = group_max(f->fresh, f->floor);
+    if (blocks)
+        group_blocked_client_on_answer(s, f, token, status, reply, repeated);
+    else if (!answered && in_pieces && s->host.large_reply != NULL)
+        s->host.large_reply(s->host.context, token, &f->pieces);
+    else if (!answered)
+        s->host.reply(s->host.context, token, status, reply);
+    if (f->pieces.data != NULL)
+        buf_free(&f->pieces);
+}
+
+void group_forwarder_on_leader(struct group_set *s, struct group_peer from,
+                               const struct group_msg_LEADER *m)
+{
+    struct group_forwarder *f = &s->forwarders[m->group];
+    bool same = m->era == f->era && m->term == f->term;
+
+    ASSERT(from.member < s->view->member_count);
+    if (same ? knows_leader(f) : m->era < f->era || (m->era == f->era && m->term < f->term))
+        return;
+    f->era = m->era;
+    f->term = m->term;
+    f->peer = from;
+    f->leader = s->view->members[from.member].id;
+    f->asked = false;
+    start_attempt(s, m->group);
+}
+
+static bool outcome_valid(struct group_item reply)
+{
+    if (reply.tag == 0)
+        return reply.bytes.len > 0;
+    return reply.tag == ERR_UNKNOWN || reply.tag == ERR_DISKFULL || reply.tag == ERR_NOMEM ||
+           reply.tag == ERR_COLD;
+}
+
+int group_forwarder_on_answer(struct group_set *s, const struct group_msg_ANSWER *m)
+{
+    struct group_forwarder *f = &s->forwarders[m->group];
+    struct slice rest = m->replies;
+    struct group_item reply;
+
+    if (m->stream != f->id || (m->attempt != f->attempt && !GROUP_BUG(OLD_ANSWER)))
+        return 0;
+    if (m->first > f->floor) {
+        if (knows_leader(f))
+            start_attempt(s, m->group);
+        return 0;
+    }
+    for (uint64_t number = m->first; group_msg_take_item(&rest, &reply); number++) {
+        if (number >= f->fresh || !outcome_valid(reply))
+            return -ERR_FORMAT;
+        if (number < f->floor)
+            continue;
+        if (reply.tag == ERR_COLD && !is_answered(f, number)) { /* its EARLY message is lost */
+            if (knows_leader(f))
+                start_attempt(s, m->group);
+            return 0;
+        }
+        f->probe_due_ms = s->now_ms + 2 * (uint64_t)group_retry_ms(s);
+        finish(s, f, -reply.tag, reply.bytes);
+    }
+    f->received += m->replies.len;
+    f->probing = false;
+    f->restart |= m->woken > f->woken && !GROUP_BUG(WOKEN_NOT_COUNTED);
+    s->due_ms = 0;
+    return rest.len == 0 ? 0 : -ERR_FORMAT;
+}
+
+int group_forwarder_on_piece(struct group_set *s, const struct group_msg_PIECE *m)
+{
+    struct group_forwarder *f = &s->forwarders[m->group];
+    size_t have = buf_len(&f->pieces);
+
+    if (m->stream != f->id || m->attempt != f->attempt)
+        return 0;
+    if (m->number >= f->fresh || m->total > LIMIT_GROUP_REPLY || m->offset >= m->total ||
+        m->bytes.len > m->total - m->offset)
+        return -ERR_FORMAT;
+    f->received += m->bytes.len;
+    f->probing = false;
+    s->due_ms = 0;
+    if (m->number < f->floor || (m->number == f->floor && m->offset < have))
+        return 0;
+    /* The whole reply's room is taken at once, so that no piece is copied again. */
+    if (m->number > f->floor || (m->offset > have && !GROUP_BUG(PIECE_SKIPPED)) ||
+        buf_reserve(&f->pieces, m->total - have) == NULL) {
+        if (knows_leader(f))
+            start_attempt(s, m->group);
+        return 0;
+    }
+    (void)buf_append(&f->pieces, m->bytes.data, m->bytes.len);
+    f->probe_due_ms = s->now_ms + 2 * (uint64_t)group_retry_ms(s);
+    if (m->offset + m->bytes.len == m->total)
+        finish(s, f, 0, group_bytes(&f->pieces));
+    return 0;
+}
+
+int group_forwarder_on_early(struct group_set *s, const struct group_msg_EARLY *m)
+{
+    struct group_forwarder *f = &s->forwarders[m->group];
+    struct slice rest = m->replies;
+    struct group_item reply;
+
+    if (m->stream != f->id || m->attempt != f->attempt)
+        return 0;
+    for (uint64_t number = m->first; group_msg_take_item(&rest, &reply); number++) {
+        if (number >= f->fresh || reply.tag != 0 || !outcome_valid(reply))
+            return -ERR_FORMAT;
+        if (is_answered(f, number))
+            continue;
+        if (buf_head(&f->items)[position_of(f, number)] & (GROUP_WRITE | GROUP_BLOCKS))
+            return -ERR_FORMAT;
+        pending_at(f, number)->answered = true;
+        s->host.reply(s->host.context, pending_at(f, number)->token, 0, reply.bytes);
+    }
+    return rest.len == 0 ? 0 : -ERR_FORMAT;
+}
+
+int group_forwarder_on_woken(struct group_set *s, const struct group_msg_WOKEN *m)
+{
+    struct group_forwarder *f = &s->forwarders[m->group];
+
+    if (m->outcome.len == 0)
+        return -ERR_FORMAT;
+    if (m->stream != f->id || m->attempt != f->attempt)
+        return 0;
+    f->woken += m->count == f->woken + 1;
+    f->restart |= m->count > f->woken && !GROUP_BUG(WOKEN_NOT_COUNTED);
+    s->due_ms = 0;
+    if (m->waiter != 0)
+        group_blocked_client_on_woken(s, &f->blocked, m->waiter, m->outcome);
+    else if (m->count == f->woken && m->outcome.len == 8)
+        f->blocked.progress = load_le64(m->outcome.data);
+    return 0;
+}
+
+void group_forwarder_on_refused(struct group_set *s, const struct group_msg_REFUSED *m)
+{
+    struct group_forwarder *f = &s->forwarders[m->group];
+
+    if (m->stream != f->id || m->attempt != f->attempt || !knows_leader(f))
+        return;
+    if (m->gap)
+        start_attempt(s, m->group);
+    else
+        group_forwarder_lose_leader(f);
+    s->due_ms = 0;
+}
+
+/* Send the requests from f->unsent up to `end`. */
+static void forward(struct group_set *s, uint32_t group, uint64_t end)
+{
+    struct group_forwarder *f = &s->forwarders[group];
+    size_t from = position_of(f, f->unsent), to = position_of(f, end);
+
+    ASSERT(knows_leader(f) && f->floor <= f->unsent && f->unsent <= end && end <= f->end);
+    for (; f->fresh < end; f->fresh++)
+        pending_at(f, f->fresh)->first_term = f->term;
+    struct group_msg m = {
+        GROUP_MSG_FORWARD,
+        .u.FORWARD = {
+            .era = f->era,
+            .term = f->term,
+            .stream = f->id,
+            .attempt = f->attempt,
+            .floor = f->floor,
+            .repeated = f->repeated,
+            .first_term = f->floor < f->fresh ? pending_at(f, f->floor)->first_term : 0,
+            .received = f->received,
+            .first = f->unsent,
+            .requests = slice_of(to > from ? buf_head(&f->items) + from : NULL, to - from),
+        }};
+
+    if (f->unsent == f->floor)
+        f->probe_due_ms = s->now_ms + 2 * (uint64_t)group_retry_ms(s);
+    f->unsent = end;
+    f->reported = f->received;
+    group_link_send(s, f->peer, group, &m);
+}
+
+static void forward_unsent(struct group_set *s, uint32_t group)
+{
+    struct group_forwarder *f = &s->forwarders[group];
+
+    ASSERT(f->unsent <= f->fresh);
+    while (f->unsent < f->end) {
+        size_t full = position_of(f, f->unsent) + s->options.batch_bytes;
+        uint64_t end = buf_len(&f->items) <= full ? f->end : f->unsent + 1;
+
+        while (end < f->end && position_of(f, end) < full)
+            end++;
+        forward(s, group, end);
+    }
+}
+
+/* Every node is asked, because a group can lag behind the ring by any number of changes. */
+static uint64_t find_leader(struct group_set *s, uint32_t group)
+{
+    struct group_forwarder *f = &s->forwarders[group];
+
+    ASSERT(s->founding != 0);
+    if (s->now_ms < f->find_due_ms)
+        return f->find_due_ms;
+    for (uint16_t member = 0; member < s->view->member_count; member++)
+        if (group_link_present(s, member))
+            group_link_send(s, group_link_owner(s, member, group), group,
+                            &(struct group_msg){.kind = GROUP_MSG_FIND});
+    f->asked = false;
+    return f->find_due_ms = s->now_ms + group_retry_ms(s);
+}
+
+uint64_t group_forwarder_turn(struct group_set *s, uint32_t group)
+{
+    struct group_forwarder *f = &s->forwarders[group];
+
+    ASSERT(f->floor <= f->unsent && f->unsent <= f->fresh && f->fresh <= f->end);
+    while (f->floor < f->end && pending_at(f, f->floor)->deadline_ms <= s->now_ms) {
+        bool sent = f->floor < f->fresh && !GROUP_BUG(UNKNOWN_AS_REFUSED);
+
+        finish(s, f, sent ? -ERR_UNKNOWN : -ERR_UNAVAILABLE, slice_of(NULL, 0));
+    }
+    if (f->restart && knows_leader(f))
+        start_attempt(s, group);
+    uint64_t due_ms =
+        f->blocked.first_due != NULL ? group_blocked_client_turn(s, group) : GROUP_NEVER;
+
+    if (f->floor < f->end)
+        due_ms = group_min(due_ms, pending_at(f, f->floor)->deadline_ms);
+    if (s->founding == 0 || (f->floor == f->end && !f->asked && f->blocked.count == 0))
+        return due_ms;
+    if (!knows_leader(f))
+        return group_min(due_ms, find_leader(s, group));
+    forward_unsent(s, group);
+    if (s->now_ms >= f->probe_due_ms) {
+        /* A message may be lost, or the announcement of another leader. */
+        forward(s, group, f->unsent);
+        if (f->floor < f->end || f->probing)
+            find_leader(s, group);
+        f->probing = true;
+        f->probe_due_ms = s->now_ms + 2 * (uint64_t)group_retry_ms(s);
+    } else if (f->received - f->reported >= LIMIT_GROUP_WINDOW / 4) {
+        forward(s, group, f->unsent);
+    }
+    return group_min(due_ms, f->probe_due_ms);
+}

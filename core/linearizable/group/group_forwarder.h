@@ -1,0 +1,124 @@
+/* The client's side of a group: forwarding, and the clients that are blocked. For the files of this folder only. */
+#ifndef CLOCKWISE_CORE_GROUP_GROUP_FORWARDER_H
+#define CLOCKWISE_CORE_GROUP_GROUP_FORWARDER_H
+
+#include "core/linearizable/group/group_msg.h"
+#include "core/linearizable/group/group_set.h"
+
+struct group_peer {
+    uint16_t member, worker;
+};
+
+/* A flag beside enum group_request_flags: a write follows this read on its connection. Its reply is
+ * logged, because a second execution would see that write. */
+#define GROUP_KEEP 4
+
+/* More flags, for plain reads (group_cold.h). */
+#define GROUP_FIRST 64  /* every earlier request of its connection has its reply */
+#define GROUP_NEXT  128 /* the previous request of the stream is its connection's previous one */
+
+/* The first protocol version with them and with EARLY. */
+#define PROTOCOL_EARLY_READS 4
+
+/* A request with GROUP_BLOCKS is a step(1) and a waiter's number(8, little-endian). BLOCK has the command's
+ * request after them. group_blocked_client.c describes the steps. */
+enum group_step { GROUP_STEP_BLOCK, GROUP_STEP_RESUME, GROUP_STEP_CANCEL, GROUP_STEP_RELEASE };
+
+#define GROUP_STEP_BYTES 9
+
+/* With GROUP_WATCHES, `since`(8) and `mark`(8) of struct data_wait follow, and every step has the request. */
+#define GROUP_WATCH_STEP_BYTES (GROUP_STEP_BYTES + 16)
+
+/* The reply to a watcher that waits: GROUP_OUTCOME_WAITS, the timeout(8), `since`(8) and `mark`(8). */
+#define GROUP_WATCHES_BYTES 25
+
+/* The reply to a step is the command's reply, or begins with one of these bytes. */
+enum group_outcome {
+    GROUP_OUTCOME_WAITS = 1, /* after BLOCK the timeout follows, as for GROUP_WAITS */
+    GROUP_OUTCOME_GONE,      /* the waiter and its row are deleted */
+    GROUP_OUTCOME_NO_ROOM,   /* it cannot resume yet */
+    GROUP_OUTCOME_UNKNOWN,
+    GROUP_OUTCOME_LAST = GROUP_OUTCOME_UNKNOWN
+};
+
+/* A stream's waiters. */
+struct group_blocked_clients {
+    struct buf slots; /* of struct group_blocked_client pointers */
+    struct group_blocked_client *free;
+    struct group_blocked_client *first_due, *last_due; /* these need a request, */
+    uint64_t due_ms;                                   /* at this time at the latest */
+    uint32_t count;
+    uint64_t
+        progress; /* up to this revision, the watchers that wait at the leader have missed nothing */
+};
+
+/* A request without a reply. */
+struct group_pending {
+    uint64_t token, deadline_ms;
+    uint64_t offset;        /* of its item among all bytes that the stream has had */
+    uint64_t previous_read; /* of its connection, or 0 */
+    uint64_t first_term;    /* in which it was first sent */
+    bool answered;          /* by an EARLY message */
+};
+
+/* It sends this worker's requests for one group to the leader. Its requests form a stream, and are numbered from 1. */
+struct group_forwarder {
+    uint64_t id, attempt;
+    uint64_t floor;                /* the oldest request without a reply */
+    uint64_t unsent;               /* the next to send in this attempt */
+    uint64_t fresh;                /* the first that was never sent */
+    uint64_t repeated;             /* `fresh` at the start of this attempt */
+    uint64_t end;                  /* the next to be submitted */
+    struct group_pending *pending; /* LIMIT_GROUP_PENDING of them, by number; NULL until used */
+    struct buf items;
+    uint64_t items_offset;       /* of the first byte in `items` */
+    uint64_t received, reported; /* bytes of answers in this attempt */
+    struct buf pieces;           /* the start of the reply to request `floor` */
+
+    uint64_t era, term; /* of the latest leader that it has heard of */
+    struct node_id leader;
+    struct group_peer peer; /* member is RING_NO_OWNER while that leader is not known to serve */
+    bool asked;             /* group_set_leader() found none */
+    uint64_t probe_due_ms, find_due_ms;
+
+    struct group_blocked_clients blocked;
+    uint64_t woken; /* WOKEN messages of this attempt */
+    bool restart;   /* a new attempt must make the leader drop a waiter */
+    bool probing;   /* the last probe has no answer yet */
+};
+
+/* group_forwarder.c: the client's side. */
+void group_forwarder_init(struct group_set *s, struct group_forwarder *f);
+void group_forwarder_free(struct group_forwarder *f);
+/* The cluster has other groups now. */
+void group_forwarder_refound(struct group_forwarder *f);
+void group_forwarder_lose_leader(struct group_forwarder *f);
+void group_forwarder_on_leader(struct group_set *s, struct group_peer from,
+                               const struct group_msg_LEADER *m);
+int group_forwarder_on_answer(struct group_set *s, const struct group_msg_ANSWER *m);
+int group_forwarder_on_early(struct group_set *s, const struct group_msg_EARLY *m);
+int group_forwarder_on_piece(struct group_set *s, const struct group_msg_PIECE *m);
+void group_forwarder_on_refused(struct group_set *s, const struct group_msg_REFUSED *m);
+int group_forwarder_on_woken(struct group_set *s, const struct group_msg_WOKEN *m);
+/* As group_set_submit(), for a request of two parts. */
+int group_forwarder_submit(struct group_set *s, uint32_t database, struct group_order *order,
+                           uint64_t token, uint32_t flags, struct slice head, struct slice request);
+/* The bytes that the next attempt sends for a request. NULL if the request has ended. */
+uint8_t *group_forwarder_request(struct group_forwarder *f, uint64_t number);
+uint64_t group_forwarder_turn(struct group_set *s, uint32_t group);
+
+/* group_blocked_client.c: a stream's waiters. */
+int group_blocked_client_start(struct group_set *s, uint32_t group, struct group_order *order,
+                               uint64_t token, uint32_t flags, struct slice request);
+void group_blocked_client_free(struct group_blocked_clients *all);
+/* A new attempt has begun. */
+void group_blocked_client_resume_all(struct group_set *s, struct group_blocked_clients *all);
+/* `repeated`: an earlier attempt has sent the request too. */
+void group_blocked_client_on_answer(struct group_set *s, struct group_forwarder *f, uint64_t number,
+                                    int status, struct slice outcome, bool repeated);
+void group_blocked_client_on_woken(struct group_set *s, struct group_blocked_clients *all,
+                                   uint64_t number, struct slice outcome);
+/* Submit the requests that are due. Returns when to call it again. */
+uint64_t group_blocked_client_turn(struct group_set *s, uint32_t group);
+
+#endif
