@@ -111,6 +111,7 @@ help:
 	@echo 'make programs      build only the server and its tools'
 	@echo 'make demo          install missing packages, start three nodes, use them, kill one, stop them'
 	@echo 'make test          install missing packages, build, run the unit, simulator and integration tests'
+	@echo 'make test-all      run every campaign that make test leaves out, or CAMPAIGNS="A B", and end with a table'
 	@echo 'make test-long     run the long campaigns: npm clients, outages under load, large rings'
 	@echo 'make test-upgrade  build the earlier releases from git and upgrade a cluster from each under load'
 	@echo 'make test-backup   back up and restore clusters while nodes fail and the ring changes'
@@ -211,7 +212,10 @@ test: deps
 	@$(MAKE) --no-print-directory -j2 all
 	@scripts/test $(BUILD)
 
-.PHONY: test-long
+.PHONY: test-all test-long
+test-all:
+	@scripts/test-all $(CAMPAIGNS)
+
 test-long: deps
 	@$(MAKE) --no-print-directory -j2 all
 	@scripts/test $(BUILD) long
@@ -241,7 +245,7 @@ sim: $(BUILD)/sim
 
 demo:
 	@scripts/install-deps --demo
-	@$(MAKE) --no-print-directory -j2 programs
+	@scripts/progress $(MAKE) --no-print-directory -j2 programs
 	@scripts/demo
 
 lint:

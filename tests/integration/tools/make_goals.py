@@ -1,0 +1,92 @@
+#!/usr/bin/env python3
+"""The scripts behind make demo and make test-all, with a small Makefile and campaigns that take no time."""
+import contextlib
+import io
+import os
+import pty
+import re
+import runpy
+import subprocess
+import tempfile
+
+from lib import ROOT, case, equal, finish
+
+MAKEFILE = """\
+all: $(addprefix file,1 2 3 4 5 6 7 8 9)
+file%:
+\t@echo "  CC    $@.c"
+\t@[ $@ != file4 ] || echo "file4.c: warning: unused" >&2
+broken: file1
+\t@echo "file1.c: error: broken" >&2; false
+"""
+ENV = {name: value for name, value in os.environ.items() if not name.startswith(("MAKE", "MFLAGS"))}
+scratch = tempfile.TemporaryDirectory(prefix="cw-")
+with open(os.path.join(scratch.name, "Makefile"), "w") as f:
+    f.write(MAKEFILE)
+test_all = runpy.run_path(os.path.join(ROOT, "scripts", "test-all"))
+Campaign, Need = test_all["Campaign"], test_all["Need"]
+
+
+def progress(goal, stdout=subprocess.PIPE):
+    return subprocess.run([os.path.join(ROOT, "scripts", "progress"), "make", goal], cwd=scratch.name, env=ENV,
+                          stdout=stdout, stderr=subprocess.PIPE, text=True)
+
+
+def run_all(*campaigns):
+    """The exit status, and the table's rows without their times."""
+    with contextlib.redirect_stdout(io.StringIO()) as out:
+        status = test_all["run_all"](list(campaigns), scratch.name)
+    return status, re.findall(r"^(\S+) +(\w+) +\d+:\d\d *(.*)$", out.getvalue(), re.M)
+
+
+@case
+def a_build_prints_one_line_to_a_pipe_and_keeps_its_warnings():
+    done = progress("all")
+    equal((done.returncode, done.stdout, done.stderr), (0, "Building: 9 steps\n", "file4.c: warning: unused\n"))
+
+
+@case
+def a_build_rewrites_one_line_on_a_terminal():
+    reader, terminal = pty.openpty()
+    equal(progress("all", terminal).returncode, 0)
+    shown = b""
+    while not shown.endswith(b"\n"):
+        shown += os.read(reader, 4096)
+    equal((shown.count(b"\n"), shown.split(b"\033[K")[-1]), (1, b"Building: step 9 of 9\r\n"))
+
+
+@case
+def a_failed_build_shows_its_error_and_fails():
+    done = progress("broken")
+    equal((done.returncode, done.stderr.splitlines()[0]), (2, "file1.c: error: broken"))
+
+
+@case
+def campaigns_go_on_after_a_failure_and_end_with_a_table():
+    status, rows = run_all(Campaign("bad", "echo 1 failed; echo 'make: *** Error 1'; exit 2"),
+                           Campaign("unmet", "exit 1", (Need("true"), Need("false", "needs root"))),
+                           Campaign("missing", "exit 1", (Need("echo no package; false"),)),
+                           Campaign("declines", "echo no tclsh; exit 77"),
+                           Campaign("good", "echo 3 passed"))
+    log = os.path.relpath(os.path.join(scratch.name, "bad.log"))
+    equal(rows, [("bad", "FAILED", f"see {log}: 1 failed"), ("unmet", "skipped", "needs root"),
+                 ("missing", "skipped", "no package"), ("declines", "skipped", "no tclsh"),
+                 ("good", "passed", "3 passed")])
+    equal(status, 1)
+
+
+@case
+def skipped_campaigns_fail_a_run_only_if_none_passed():
+    equal(run_all(Campaign("good", "true"), Campaign("declines", "exit 77"))[0], 0)
+    equal(run_all(Campaign("declines", "exit 77"))[0], 1)
+
+
+@case
+def every_test_goal_of_make_help_is_a_campaign():
+    with open(os.path.join(ROOT, "Makefile")) as makefile:
+        goals = set(re.findall(r"@echo 'make (test-[\w-]+)", makefile.read()))
+    equal(goals - {campaign.name for campaign in test_all["CAMPAIGNS"]}, {"test-all"})
+
+
+scratch.cleanup()
+finish()
