@@ -147,7 +147,7 @@ static uint64_t request_id(struct slice key, struct slice id)
 static bool write_option(struct call *call, uint32_t *i, struct msg_PUT *put)
 {
     uint32_t at = *i;
-    enum expiry_unit unit;
+    enum data_time_unit unit;
     int64_t n = 0;
 
     if (at + 1 >= call->argc) {
@@ -173,8 +173,8 @@ static bool write_option(struct call *call, uint32_t *i, struct msg_PUT *put)
         put->timeout_ms = (uint32_t)n;
         return good;
     }
-    if (put->op == PUT_SET && put->expiry == 0 && expiry_option(call, at, &unit))
-        return expiry_read(call, at + 1, unit, &put->expiry);
+    if (put->op == PUT_SET && put->expiry == 0 && data_options_time_unit(call->argv[at], &unit))
+        return expiry_read(call, at + 1, unit, true, &put->expiry);
     uint8_t *replicas = call_is(call, at, "w")    ? &put->w
                         : call_is(call, at, "pw") ? &put->pw
                         : call_is(call, at, "dw") ? &put->dw

@@ -118,41 +118,27 @@ static void answer_applied(struct pending *p, uint32_t part, const struct coord_
 /* NX, XX, GT, LT behind argument 2. Replies the error and returns false. */
 static bool expire_conditions(struct call *call, uint32_t *flags)
 {
-    for (uint32_t i = 3; i < call->argc; i++) {
-        if (call_is(call, i, "nx")) {
-            *flags |= PUT_IF_NO_TTL;
-        } else if (call_is(call, i, "xx")) {
-            *flags |= PUT_IF_TTL;
-        } else if (call_is(call, i, "gt")) {
-            *flags |= PUT_IF_LATER;
-        } else if (call_is(call, i, "lt")) {
-            *flags |= PUT_IF_EARLIER;
-        } else {
-            call_errorf(call, "ERR Unsupported option %.*s", call_shown(call->argv[i]),
-                        call->argv[i].data);
-            return false;
-        }
-    }
-    if ((*flags & PUT_IF_NO_TTL) && (*flags & (PUT_IF_TTL | PUT_IF_LATER | PUT_IF_EARLIER))) {
-        call_error(call, "ERR NX and XX, GT or LT options at the same time are not compatible");
-        return false;
-    }
-    if ((*flags & PUT_IF_LATER) && (*flags & PUT_IF_EARLIER)) {
-        call_error(call, "ERR GT and LT options at the same time are not compatible");
-        return false;
-    }
-    return true;
+    struct data_expire_conditions c;
+    const char *error = data_options_expire(call->argc, call->argv, &c);
+
+    if (c.unknown != NULL)
+        call_errorf(call, "%s%.*s", error, call_shown(*c.unknown), c.unknown->data);
+    else if (error != NULL)
+        call_error(call, error);
+    *flags |= (c.nx ? PUT_IF_NO_TTL : 0) | (c.xx ? PUT_IF_TTL : 0) | (c.gt ? PUT_IF_LATER : 0) |
+              (c.lt ? PUT_IF_EARLIER : 0);
+    return error == NULL;
 }
 
 enum call_result cmd_expire(struct call *call)
 {
     const char *name = call->command->name;
     bool at = name[strlen(name) - 1] == 't';
-    enum expiry_unit unit =
-        name[0] == 'p' ? (at ? EXPIRY_PXAT : EXPIRY_PX) : (at ? EXPIRY_EXAT : EXPIRY_EX);
+    enum data_time_unit unit =
+        name[0] == 'p' ? (at ? DATA_PXAT : DATA_PX) : (at ? DATA_EXAT : DATA_EX);
     struct msg_PUT put = {.key = call->argv[1], .op = PUT_EXPIRE, .flags = PUT_IF_EXISTS};
 
-    if (!expire_conditions(call, &put.flags) || !expiry_read_any(call, 2, unit, &put.expiry) ||
+    if (!expire_conditions(call, &put.flags) || !expiry_read(call, 2, unit, false, &put.expiry) ||
         !call_key_ok(call, put.key))
         return CALL_DONE;
     return call_put(call, &put, answer_applied, 0, 0);

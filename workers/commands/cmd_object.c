@@ -86,17 +86,9 @@ static void answer_usage(struct pending *p, uint32_t part, const struct coord_re
 
 enum call_result cmd_memory_usage(struct call *call)
 {
-    int64_t samples;
+    const char *error = data_options_memory_usage(call->argc, call->argv);
 
-    for (uint32_t i = 3; i < call->argc; i += 2) {
-        if (!call_is(call, i, "samples") || i + 1 == call->argc)
-            return call_syntax_error(call);
-        if (!call_int64(call, i + 1, &samples))
-            return call_not_integer(call);
-        if (samples < 0)
-            return call_syntax_error(call);
-    }
-    return ask_key(call, 2, answer_usage, 0);
+    return error != NULL ? call_error(call, error) : ask_key(call, 2, answer_usage, 0);
 }
 
 static void pair(struct resp_out *out, const char *name, uint64_t n)
@@ -176,42 +168,6 @@ enum call_result cmd_dump(struct call *call)
     return cmd_mergeable_read(call);
 }
 
-/* Options from argument 4 on. Replies the error and returns false. */
-static bool restore_options(struct call *call, bool *replace, bool *absolute)
-{
-    int64_t n;
-    bool has_idle = false, has_freq = false; /* Redis has room for one of them */
-
-    for (uint32_t i = 4; i < call->argc; i++) {
-        bool more = i + 1 < call->argc;
-
-        if (call_is(call, i, "replace")) {
-            *replace = true;
-        } else if (call_is(call, i, "absttl")) {
-            *absolute = true;
-        } else if (more && ((call_is(call, i, "idletime") && !has_freq) ||
-                            (call_is(call, i, "freq") && !has_idle))) {
-            bool freq = call_is(call, i, "freq");
-
-            has_freq |= freq;
-            has_idle |= !freq;
-            if (!call_int64(call, ++i, &n)) {
-                call_not_integer(call);
-                return false;
-            }
-            if (n < 0 || (freq && n > 255)) {
-                call_error(call, freq ? "ERR Invalid FREQ value, must be >= 0 and <= 255"
-                                      : "ERR Invalid IDLETIME value, must be >= 0");
-                return false;
-            }
-        } else {
-            call_syntax_error(call);
-            return false;
-        }
-    }
-    return true;
-}
-
 static void answer_restored(struct pending *p, uint32_t part, const struct coord_reply *answer,
                             struct resp_out *out)
 {
@@ -233,13 +189,14 @@ static bool is_list_or_stream(struct slice payload)
 enum call_result cmd_restore(struct call *call)
 {
     struct msg_PUT put = {.key = call->argv[1], .op = PUT_SET};
-    bool replace = false, absolute = false;
+    struct data_restore_options options;
+    const char *error = data_options_restore(call->argc, call->argv, &options);
     struct buf value;
     int64_t ttl;
 
-    if (!restore_options(call, &replace, &absolute))
-        return CALL_DONE;
-    if (!replace)
+    if (error != NULL)
+        return call_error(call, error);
+    if (!options.replace)
         return call_errorf(call,
                            "ERR RESTORE without REPLACE is not supported: in database 0 it could "
                            "succeed on both sides of a network partition; %s",
@@ -250,7 +207,7 @@ enum call_result cmd_restore(struct call *call)
         return call_error(call, "ERR Invalid TTL value, must be >= 0");
     if (!rdb_string_intact(call->argv[3]))
         return call_error(call, "ERR DUMP payload version or checksum are wrong");
-    if (ttl > 0 && !expiry_read(call, 2, absolute ? EXPIRY_PXAT : EXPIRY_PX, &put.expiry))
+    if (ttl > 0 && !expiry_read(call, 2, options.absolute ? DATA_PXAT : DATA_PX, true, &put.expiry))
         return CALL_DONE;
     if (!call_key_ok(call, put.key))
         return CALL_DONE;

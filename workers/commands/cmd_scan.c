@@ -3,7 +3,7 @@
 #include "workers/client/cmd.h"
 
 #include "base/err.h"
-#include "core/linearizable/data/data_key.h"
+#include "core/linearizable/data/data_call.h"
 #include "core/object/mergeable.h"
 #include "workers/client/database.h"
 #include "workers/client/key_walk.h"
@@ -91,13 +91,13 @@ static bool read_cursor(struct slice s, uint64_t *out)
     return *end == '\0' && errno == 0;
 }
 
-static uint8_t type_named(const struct call *call, uint32_t i)
+static uint8_t type_named(struct slice name)
 {
     static const uint8_t types[] = {MERGEABLE_STRING, MERGEABLE_SET, MERGEABLE_ZSET,
                                     MERGEABLE_HASH};
 
     for (size_t k = 0; k < sizeof types; k++)
-        if (call_is(call, i, data_key_type_name((enum data_type)types[k])))
+        if (data_call_is(name, data_key_type_name((enum data_type)types[k])))
             return types[k];
     return MERGEABLE_NONE;
 }
@@ -110,36 +110,23 @@ static bool has_mergeable_types(const struct engine *e)
 /* Replies the error and returns false. *nothing: no key can be of the type asked for. */
 static bool scan_options(struct call *call, struct key_walk_setup *setup, bool *nothing)
 {
-    int64_t count;
+    struct data_scan_options options;
+    const char *error = data_options_scan(call->argc, call->argv, 2, true, &options);
 
-    for (uint32_t i = 2; i < call->argc; i += 2) {
-        bool more = i + 1 < call->argc;
-
-        if (more && call_is(call, i, "count")) {
-            if (!call_int64(call, i + 1, &count)) {
-                call_not_integer(call);
-                return false;
-            }
-            if (count < 1)
-                break;
-            setup->rows = count < SCAN_MOST_ROWS ? (uint32_t)count : SCAN_MOST_ROWS;
-        } else if (more && call_is(call, i, "match")) {
-            setup->pattern = call->argv[i + 1];
-        } else if (more && call_is(call, i, "type")) {
-            setup->type = type_named(call, i + 1);
-            /* A member of protocol 2 ignores the type, and has only strings. */
-            *nothing = setup->type == MERGEABLE_NONE ||
-                       (setup->type != MERGEABLE_STRING && !has_mergeable_types(call->engine));
-        } else {
-            break;
-        }
-        if (i + 2 >= call->argc)
-            return true;
+    if (error != NULL) {
+        call_error(call, error);
+        return false;
     }
-    if (call->argc == 2)
-        return true;
-    call_syntax_error(call);
-    return false;
+    setup->rows = options.count < SCAN_MOST_ROWS ? (uint32_t)options.count : SCAN_MOST_ROWS;
+    if (options.pattern != NULL)
+        setup->pattern = *options.pattern;
+    if (options.type != NULL) {
+        setup->type = type_named(*options.type);
+        /* A member of protocol 2 ignores the type, and has only strings. */
+        *nothing = setup->type == MERGEABLE_NONE ||
+                   (setup->type != MERGEABLE_STRING && !has_mergeable_types(call->engine));
+    }
+    return true;
 }
 
 static bool drop_key(struct pending *p, struct key_walk *walk, struct slice key)
@@ -152,12 +139,8 @@ static bool drop_key(struct pending *p, struct key_walk *walk, struct slice key)
 
 enum call_result cmd_scan(struct call *call)
 {
-    struct key_walk_setup setup = {.each = keep_key,
-                                   .finish = finish_scan,
-                                   .lanes = 1,
-                                   .resumable = true,
-                                   .rows = 10,
-                                   .slot = -1};
+    struct key_walk_setup setup = {
+        .each = keep_key, .finish = finish_scan, .lanes = 1, .resumable = true, .slot = -1};
     bool nothing = false;
 
     if (!read_cursor(call->argv[1], &setup.cursor))

@@ -1,5 +1,6 @@
 /* Commands on values: GET, SET and their relatives. Runs in workers. */
 #include "base/err.h"
+#include "core/linearizable/data/data_call.h"
 #include "workers/client/database.h"
 #include "workers/commands/expiry.h"
 
@@ -39,16 +40,13 @@ static bool replicas_option(struct call *call, uint32_t i, uint8_t *out)
 /* SET's options from argument 3 on. Replies the error and returns false. */
 static bool set_options(struct call *call, struct msg_PUT *put)
 {
-    struct expiry_choice choice = {0};
+    struct data_expiry_options choice = {0};
 
     for (uint32_t i = 3; i < call->argc; i++) {
         bool more = i + 1 < call->argc;
 
-        if (more && expiry_choose(call, i, &choice)) {
-            i++;
-        } else if (call_is(call, i, "keepttl") && choice.at == 0) {
-            put->flags |= PUT_KEEP_TTL;
-            choice.other = true;
+        if (data_options_take_expiry(call->argc, call->argv, "keepttl", &i, &choice)) {
+            put->flags |= choice.no_time ? PUT_KEEP_TTL : 0;
         } else if (call_is(call, i, "get")) {
             put->flags |= PUT_RETURN_OLD;
         } else if (more && call_is(call, i, "ctx")) {
@@ -77,7 +75,8 @@ static bool set_options(struct call *call, struct msg_PUT *put)
         }
     }
     /* As in Redis, the time is looked at when all options have been understood. */
-    return choice.at == 0 || expiry_read(call, choice.at, choice.unit, &put->expiry);
+    return choice.time_arg == 0 ||
+           expiry_read(call, choice.time_arg, choice.unit, true, &put->expiry);
 }
 
 enum call_result cmd_set(struct call *call)
@@ -101,11 +100,11 @@ enum call_result cmd_getset(struct call *call)
     return call_put(call, &put, call_value, 0, 0);
 }
 
-static enum call_result set_expiring(struct call *call, enum expiry_unit unit)
+static enum call_result set_expiring(struct call *call, enum data_time_unit unit)
 {
     struct msg_PUT put = {.key = call->argv[1], .value = call->argv[3], .op = PUT_SET};
 
-    if (!expiry_read(call, 2, unit, &put.expiry) || !call_key_ok(call, put.key) ||
+    if (!expiry_read(call, 2, unit, true, &put.expiry) || !call_key_ok(call, put.key) ||
         !call_value_ok(call, put.value))
         return CALL_DONE;
     return call_put(call, &put, answer_ok, 0, 0);
@@ -113,12 +112,12 @@ static enum call_result set_expiring(struct call *call, enum expiry_unit unit)
 
 enum call_result cmd_setex(struct call *call)
 {
-    return set_expiring(call, EXPIRY_EX);
+    return set_expiring(call, DATA_EX);
 }
 
 enum call_result cmd_psetex(struct call *call)
 {
-    return set_expiring(call, EXPIRY_PX);
+    return set_expiring(call, DATA_PX);
 }
 
 enum call_result cmd_getdel(struct call *call)
@@ -155,21 +154,19 @@ enum call_result cmd_getex(struct call *call)
 {
     struct msg_PUT put = {
         .key = call->argv[1], .op = PUT_EXPIRE, .flags = PUT_RETURN_OLD | PUT_IF_EXISTS};
-    struct expiry_choice choice = {0};
+    struct data_expiry_options choice = {0};
 
     if (call->argc == 2)
         return cmd_get(call);
     for (uint32_t i = 2; i < call->argc; i++) {
-        if (i + 1 < call->argc && expiry_choose(call, i, &choice))
-            i++;
-        else if (call_is(call, i, "persist") && choice.at == 0)
-            choice.other = true;
-        else
+        if (!data_options_take_expiry(call->argc, call->argv, "persist", &i, &choice))
             return call_syntax_error(call);
     }
     if (!call_key_ok(call, put.key))
         return CALL_DONE;
-    int rc = choice.at != 0 ? expiry_try(call, choice.at, choice.unit, &put.expiry) : 0;
+    int rc = choice.time_arg != 0
+                 ? expiry_try(call, choice.time_arg, choice.unit, true, &put.expiry)
+                 : 0;
     if (rc != 0) {
         struct msg_GET get = {.key = put.key};
 
@@ -223,18 +220,8 @@ static void answer_range(struct pending *p, uint32_t part, const struct coord_re
     (void)part;
     if (!look(p, answer, out, &winner))
         return;
-    int64_t len = (int64_t)winner.value.len;
-    if (start < 0 && end < 0 && start > end) {
-        resp_text(out, "");
-        return;
-    }
-    if (start < 0)
-        start = start < -len ? 0 : len + start;
-    if (end < 0)
-        end = end < -len ? 0 : len + end;
-    if (end >= len)
-        end = len - 1;
-    if (start > end || len == 0)
+    if ((start < 0 && end < start) ||
+        !data_call_clamp_range((int64_t)winner.value.len, &start, &end))
         resp_text(out, "");
     else
         resp_bulk(out, slice_of(winner.value.data + start, (size_t)(end - start + 1)));

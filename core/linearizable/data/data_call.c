@@ -248,17 +248,14 @@ bool data_call_clamp_range(int64_t len, int64_t *start, int64_t *end)
 bool data_call_expiry(struct data_call *call, uint32_t i, enum data_time_unit unit, bool positive,
                       int64_t *expiry_ms)
 {
-    int64_t scale = unit == DATA_EX || unit == DATA_EXAT ? 1000 : 1;
-    int64_t base_ms = unit == DATA_EX || unit == DATA_PX ? (int64_t)call->txn->state.time_ms : 0;
-    int64_t value;
+    ASSERT(i < call->argc);
+    int rc = data_options_time(call->argv[i], unit, positive, call->txn->state.time_ms, expiry_ms);
 
-    if (!data_call_integer(call, i, &value))
-        return false;
-    if ((value > 0 || !positive) && !__builtin_mul_overflow(value, scale, &value) &&
-        !__builtin_add_overflow(value, base_ms, expiry_ms))
-        return true;
-    resp_errorf(call->reply, "ERR invalid expire time in '%s' command", call->command->name);
-    return false;
+    if (rc == -ERR_FORMAT)
+        data_call_error(call, DATA_NOT_INTEGER);
+    else if (rc != 0)
+        resp_errorf(call->reply, "ERR invalid expire time in '%s' command", call->command->name);
+    return rc == 0;
 }
 
 void data_call_set_expiry(struct data_call *call, struct data_key *key, int64_t expiry_ms)

@@ -7,6 +7,7 @@
 #define CLOCKWISE_CORE_DATA_DATA_CALL_H
 
 #include "core/linearizable/data/data_key.h"
+#include "core/linearizable/data/data_options.h"
 
 #define DATA_SYNTAX_ERROR "ERR syntax error"
 #define DATA_NOT_INTEGER  "ERR value is not an integer or out of range"
@@ -38,6 +39,12 @@ bool data_call_is(struct slice argument, const char *word);
 /* Write an error reply. Returns false. */
 bool data_call_error(struct data_call *call, const char *text);
 bool data_call_wrong_arity(struct data_call *call);
+
+/* Takes the result of a parser of data_options.h. */
+static inline bool data_call_accept(struct data_call *call, const char *error)
+{
+    return error == NULL || data_call_error(call, error);
+}
 
 /* Parse argument i as a signed 64-bit integer. */
 bool data_call_integer(struct data_call *call, uint32_t i, int64_t *value);
@@ -107,10 +114,7 @@ bool data_call_check_type(struct data_call *call, const struct data_key *key, en
  * end, and both indexes are clamped. Returns false, without a reply, if the range is empty. */
 bool data_call_clamp_range(int64_t len, int64_t *start, int64_t *end);
 
-enum data_time_unit { DATA_EX, DATA_PX, DATA_EXAT, DATA_PXAT };
-
-/* Parse argument i as a time and convert it to milliseconds since 1970. With `positive`, the
- * argument must be above 0. Otherwise the result may be negative. */
+/* data_options_time() for argument i. */
 bool data_call_expiry(struct data_call *call, uint32_t i, enum data_time_unit unit, bool positive,
                       int64_t *expiry_ms);
 

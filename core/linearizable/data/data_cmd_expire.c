@@ -4,41 +4,20 @@
 /* Bytes of an unknown option that its error repeats. */
 #define OPTION_SHOWN 128
 
-struct conditions {
-    bool nx, xx, gt, lt;
-};
-
-static bool parse_conditions(struct data_call *call, struct conditions *c)
+static bool parse_conditions(struct data_call *call, struct data_expire_conditions *c)
 {
-    *c = (struct conditions){0};
-    for (uint32_t i = 3; i < call->argc; i++) {
-        struct slice word = call->argv[i];
+    const char *error = data_options_expire(call->argc, call->argv, c);
 
-        if (data_call_is(word, "nx")) {
-            c->nx = true;
-        } else if (data_call_is(word, "xx")) {
-            c->xx = true;
-        } else if (data_call_is(word, "gt")) {
-            c->gt = true;
-        } else if (data_call_is(word, "lt")) {
-            c->lt = true;
-        } else {
-            resp_errorf(call->reply, "ERR Unsupported option %.*s",
-                        word.len < OPTION_SHOWN ? (int)word.len : OPTION_SHOWN,
-                        word.len > 0 ? (const char *)word.data : "");
-            return false;
-        }
-    }
-    if (c->nx && (c->xx || c->gt || c->lt))
-        return data_call_error(
-            call, "ERR NX and XX, GT or LT options at the same time are not compatible");
-    if (c->gt && c->lt)
-        return data_call_error(call, "ERR GT and LT options at the same time are not compatible");
-    return true;
+    if (c->unknown == NULL)
+        return data_call_accept(call, error);
+    resp_errorf(call->reply, "%s%.*s", error,
+                c->unknown->len < OPTION_SHOWN ? (int)c->unknown->len : OPTION_SHOWN,
+                c->unknown->len > 0 ? (const char *)c->unknown->data : "");
+    return false;
 }
 
 /* For GT and LT, a key without an expiry lives forever. */
-static bool conditions_hold(struct conditions c, int64_t old_ms, int64_t new_ms)
+static bool conditions_hold(struct data_expire_conditions c, int64_t old_ms, int64_t new_ms)
 {
     if (old_ms == 0)
         return !c.xx && !c.gt;
@@ -47,7 +26,7 @@ static bool conditions_hold(struct conditions c, int64_t old_ms, int64_t new_ms)
 
 static void expire(struct data_call *call, enum data_time_unit unit)
 {
-    struct conditions conditions;
+    struct data_expire_conditions conditions;
     struct data_key key;
     int64_t expiry_ms;
 

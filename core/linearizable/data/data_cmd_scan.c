@@ -9,8 +9,6 @@
 #include "core/limits.h"
 #include "core/linearizable/data/data_scan.h"
 
-#define SCAN_COUNT 10
-
 /* RANDOMKEY picks among this many keys after a random position. Taking the first one would favor
  * keys that follow a large gap between hashes. */
 #define RANDOM_CHOICES 16
@@ -151,25 +149,8 @@ bool data_scan_parse_cursor(struct data_call *call, uint32_t i, uint64_t *cursor
 bool data_scan_parse_options(struct data_call *call, uint32_t i, bool allow_type,
                              struct data_scan_options *options)
 {
-    *options = (struct data_scan_options){.count = SCAN_COUNT};
-    for (; i < call->argc; i += 2) {
-        struct slice word = call->argv[i];
-
-        if (i + 1 == call->argc)
-            return data_call_error(call, DATA_SYNTAX_ERROR);
-        if (data_call_is(word, "match")) {
-            options->pattern = &call->argv[i + 1];
-        } else if (allow_type && data_call_is(word, "type")) {
-            options->type = &call->argv[i + 1];
-        } else if (!data_call_is(word, "count")) {
-            return data_call_error(call, DATA_SYNTAX_ERROR);
-        } else if (!data_call_integer(call, i + 1, &options->count)) {
-            return false;
-        } else if (options->count < 1) {
-            return data_call_error(call, DATA_SYNTAX_ERROR);
-        }
-    }
-    return true;
+    return data_call_accept(call,
+                            data_options_scan(call->argc, call->argv, i, allow_type, options));
 }
 
 bool data_scan_is_full(const struct data_txn *txn, uint64_t seen, uint64_t count,

@@ -5,54 +5,29 @@
 #include "core/linearizable/data/data_lease.h"
 #include "core/planted.h"
 
-/* The options of SET and GETEX. */
-struct options {
+struct set_options {
     bool nx, xx, get;
-    bool no_time;      /* KEEPTTL or PERSIST; each excludes a time */
-    uint32_t time_arg; /* the argument with the time, or 0 */
-    enum data_time_unit unit;
+    struct data_expiry_options expiry;
     uint32_t revision_arg, lease_arg; /* those of IFREV and LEASE, or 0 */
 };
 
-static bool is_time_option(struct slice word, enum data_time_unit *unit)
+static bool parse_set_options(struct data_call *call, struct set_options *options)
 {
-    static const char *const names[] = {
-        [DATA_EX] = "ex", [DATA_PX] = "px", [DATA_EXAT] = "exat", [DATA_PXAT] = "pxat"};
-
-    for (*unit = DATA_EX; *unit <= DATA_PXAT; (*unit)++) {
-        if (data_call_is(word, names[*unit]))
-            return true;
-    }
-    return false;
-}
-
-/* As in Redis, an option may be repeated, and the last time counts. */
-static bool parse_options(struct data_call *call, bool is_set, struct options *options)
-{
-    *options = (struct options){0};
-    for (uint32_t i = is_set ? 3 : 2; i < call->argc; i++) {
+    for (uint32_t i = 3; i < call->argc; i++) {
         struct slice word = call->argv[i];
-        enum data_time_unit unit;
 
-        if (is_set && data_call_is(word, "nx") && !options->xx) {
+        if (data_call_is(word, "nx") && !options->xx)
             options->nx = true;
-        } else if (is_set && data_call_is(word, "xx") && !options->nx) {
+        else if (data_call_is(word, "xx") && !options->nx)
             options->xx = true;
-        } else if (is_set && data_call_is(word, "get")) {
+        else if (data_call_is(word, "get"))
             options->get = true;
-        } else if (is_set && i + 1 < call->argc && data_call_is(word, "ifrev")) {
+        else if (i + 1 < call->argc && data_call_is(word, "ifrev"))
             options->revision_arg = ++i;
-        } else if (is_set && i + 1 < call->argc && data_call_is(word, "lease")) {
+        else if (i + 1 < call->argc && data_call_is(word, "lease"))
             options->lease_arg = ++i;
-        } else if (data_call_is(word, is_set ? "keepttl" : "persist") && options->time_arg == 0) {
-            options->no_time = true;
-        } else if (is_time_option(word, &unit) && i + 1 < call->argc && !options->no_time &&
-                   (options->time_arg == 0 || options->unit == unit)) {
-            options->unit = unit;
-            options->time_arg = ++i;
-        } else {
+        else if (!data_options_take_expiry(call->argc, call->argv, "keepttl", &i, &options->expiry))
             return data_call_error(call, DATA_SYNTAX_ERROR);
-        }
     }
     return true;
 }
@@ -76,21 +51,22 @@ static void store(struct data_call *call, struct data_key *key, struct slice val
     data_key_notify(call->txn, '$', "set", key->name);
 }
 
-static void set_with(struct data_call *call, struct slice value, struct options options)
+static void set_with(struct data_call *call, struct slice value, struct set_options options)
 {
+    const struct data_expiry_options expiry = options.expiry;
     struct data_key key;
     struct data_lease lease;
     int64_t expiry_ms = 0;
     uint64_t revision = 0;
 
-    if ((options.time_arg != 0 &&
-         !data_call_expiry(call, options.time_arg, options.unit, true, &expiry_ms)) ||
+    if ((expiry.time_arg != 0 &&
+         !data_call_expiry(call, expiry.time_arg, expiry.unit, true, &expiry_ms)) ||
         (options.revision_arg != 0 && !data_call_revision(call, options.revision_arg, &revision)) ||
         (options.lease_arg != 0 && !data_lease_argument(call, options.lease_arg, &lease)))
         return;
     bool exists = (options.get ? data_key_read : data_key_lookup)(call->txn, call->argv[1], &key);
     bool allowed = exists ? !options.nx : !options.xx;
-    uint64_t lease_id = options.lease_arg != 0 ? lease.id : options.no_time ? key.head.lease : 0;
+    uint64_t lease_id = options.lease_arg != 0 ? lease.id : expiry.no_time ? key.head.lease : 0;
 
     if (options.revision_arg != 0 && revision != key.head.revision &&
         !COORD_BUG(GROUP_IFREV_IGNORED))
@@ -104,33 +80,33 @@ static void set_with(struct data_call *call, struct slice value, struct options 
     else
         resp_null(call->reply);
     if (allowed)
-        store(call, &key, value, options.no_time ? key.head.expiry_ms : (uint64_t)expiry_ms,
+        store(call, &key, value, expiry.no_time ? key.head.expiry_ms : (uint64_t)expiry_ms,
               lease_id);
-    if (allowed && options.time_arg != 0)
+    if (allowed && expiry.time_arg != 0)
         data_key_notify(call->txn, 'g', "expire", key.name);
 }
 
 void data_cmd_set(struct data_call *call)
 {
-    struct options options;
+    struct set_options options = {0};
 
-    if (parse_options(call, true, &options))
+    if (parse_set_options(call, &options))
         set_with(call, call->argv[2], options);
 }
 
 void data_cmd_setex(struct data_call *call)
 {
-    set_with(call, call->argv[3], (struct options){.time_arg = 2, .unit = DATA_EX});
+    set_with(call, call->argv[3], (struct set_options){.expiry = {.time_arg = 2, .unit = DATA_EX}});
 }
 
 void data_cmd_psetex(struct data_call *call)
 {
-    set_with(call, call->argv[3], (struct options){.time_arg = 2, .unit = DATA_PX});
+    set_with(call, call->argv[3], (struct set_options){.expiry = {.time_arg = 2, .unit = DATA_PX}});
 }
 
 void data_cmd_getset(struct data_call *call)
 {
-    set_with(call, call->argv[2], (struct options){.get = true});
+    set_with(call, call->argv[2], (struct set_options){.get = true});
 }
 
 void data_cmd_setnx(struct data_call *call)
@@ -167,12 +143,16 @@ void data_cmd_getdel(struct data_call *call)
 
 void data_cmd_getex(struct data_call *call)
 {
-    struct options options;
+    struct data_expiry_options options = {0};
     struct data_key key;
     int64_t expiry_ms = 0;
 
-    if (!parse_options(call, false, &options))
-        return;
+    for (uint32_t i = 2; i < call->argc; i++) {
+        if (!data_options_take_expiry(call->argc, call->argv, "persist", &i, &options)) {
+            data_call_error(call, DATA_SYNTAX_ERROR);
+            return;
+        }
+    }
     data_key_read(call->txn, call->argv[1], &key);
     if (!data_call_check_type(call, &key, DATA_STRING))
         return;

@@ -8,11 +8,6 @@
 #define DATA_SCAN_SHIFT 11
 #define DATA_SCAN_END   ((uint64_t)1 << (64 - DATA_SCAN_SHIFT))
 
-struct data_scan_options {
-    const struct slice *pattern, *type; /* NULL: any */
-    int64_t count;
-};
-
 /* Parse argument i, and the options from argument i on. As in data_call.h, false means an error reply. */
 bool data_scan_parse_cursor(struct data_call *call, uint32_t i, uint64_t *cursor);
 bool data_scan_parse_options(struct data_call *call, uint32_t i, bool allow_type,

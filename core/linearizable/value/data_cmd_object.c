@@ -15,10 +15,6 @@
 /* MEMORY USAGE extrapolates from this many items, whatever SAMPLES says. */
 #define USAGE_SAMPLES 16
 
-struct restore_options {
-    bool replace, absolute;
-};
-
 /* Would Redis keep these items in an intset or a listpack? */
 static bool is_compact(struct collection *c, uint64_t most)
 {
@@ -79,17 +75,8 @@ void data_cmd_object(struct data_call *call)
 
 static bool parse_samples(struct data_call *call)
 {
-    int64_t samples;
-
-    for (uint32_t i = 3; i < call->argc; i += 2) {
-        if (!data_call_is(call->argv[i], "samples") || i + 1 == call->argc)
-            return data_call_error(call, DATA_SYNTAX_ERROR);
-        if (!data_call_integer(call, i + 1, &samples))
-            return false;
-        if (samples < 0)
-            return data_call_error(call, DATA_SYNTAX_ERROR);
-    }
-    return data_call_is(call->argv[1], "usage") || data_call_error(call, DATA_SYNTAX_ERROR);
+    return data_call_accept(call, data_options_memory_usage(call->argc, call->argv)) &&
+           (data_call_is(call->argv[1], "usage") || data_call_error(call, DATA_SYNTAX_ERROR));
 }
 
 /* An estimate of the bytes in a value's element rows. */
@@ -165,39 +152,6 @@ void data_cmd_dump(struct data_call *call)
     else
         data_txn_fail(call->txn, -ERR_NOMEM);
     buf_free(&payload);
-}
-
-/* IDLETIME and FREQ exclude each other. They are checked, and have no effect. */
-static bool parse_restore_options(struct data_call *call, struct restore_options *options)
-{
-    bool has_idle = false, has_freq = false;
-    int64_t n;
-
-    for (uint32_t i = 4; i < call->argc; i++) {
-        struct slice word = call->argv[i];
-        bool more = i + 1 < call->argc;
-
-        if (data_call_is(word, "replace")) {
-            options->replace = true;
-        } else if (data_call_is(word, "absttl")) {
-            options->absolute = true;
-        } else if (more && !has_freq && data_call_is(word, "idletime")) {
-            has_idle = true;
-            if (!data_call_integer(call, ++i, &n))
-                return false;
-            if (n < 0)
-                return data_call_error(call, "ERR Invalid IDLETIME value, must be >= 0");
-        } else if (more && !has_idle && data_call_is(word, "freq")) {
-            has_freq = true;
-            if (!data_call_integer(call, ++i, &n))
-                return false;
-            if (n < 0 || n > UINT8_MAX)
-                return data_call_error(call, "ERR Invalid FREQ value, must be >= 0 and <= 255");
-        } else {
-            return data_call_error(call, DATA_SYNTAX_ERROR);
-        }
-    }
-    return true;
 }
 
 /* *expiry_ms stays 0 for a TTL of 0. */
@@ -276,12 +230,12 @@ static void restore_value(struct data_call *call, struct data_key *key, const st
 
 void data_cmd_restore(struct data_call *call)
 {
-    struct restore_options options = {0};
+    struct data_restore_options options;
     struct value value = {0};
     struct data_key key;
     int64_t expiry_ms = 0;
 
-    if (!parse_restore_options(call, &options))
+    if (!data_call_accept(call, data_options_restore(call->argc, call->argv, &options)))
         return;
     if (data_key_lookup(call->txn, call->argv[1], &key) && !options.replace) {
         data_call_error(call, "BUSYKEY Target key name already exists.");
