@@ -6,6 +6,7 @@
 #include "base/check.h"
 #include "base/clock.h"
 #include "base/err.h"
+#include "tools/lib_pipeline.h"
 
 #include <getopt.h>
 #include <stdio.h>
@@ -128,7 +129,7 @@ static bool strip_prefix(struct slice *text, const char *prefix)
 }
 
 /* Like call(), again and again while the node waits for the one who is to join. */
-static int call_patiently(struct resp_client *c, const char *const *words, unsigned count,
+static int call_patiently(struct pipeline *c, const char *const *words, unsigned count,
                           struct slice *text)
 {
     const struct timespec pause = {.tv_nsec = TRY_NS};
@@ -137,7 +138,7 @@ static int call_patiently(struct resp_client *c, const char *const *words, unsig
     for (int i = 0; i < TRIES && rc == -ERR_AGAIN; i++) {
         if (i > 0)
             nanosleep(&pause, NULL);
-        rc = resp_client_call(c, words, count, text);
+        rc = pipeline_call_text(c, words, count, text);
         if (rc == -ERR_DENIED && strip_prefix(text, try_again))
             rc = -ERR_AGAIN;
     }
@@ -148,12 +149,12 @@ static int call_patiently(struct resp_client *c, const char *const *words, unsig
 enum outcome {
     ANSWERED,  /* the text is the answer */
     REJECTED,  /* the text is the node's error */
-    NO_ANSWER, /* the connection failed; c->why has the cause */
+    NO_ANSWER, /* the connection failed; c->client.why has the cause */
     NO_ACCESS  /* the same, and trying again will not help */
 };
 
 /* Connects, logs in and sends CW.CLUSTER with the given words. Close `c` in every case. */
-static enum outcome request(const struct wish *w, struct resp_client *c, bool patient,
+static enum outcome request(const struct wish *w, struct pipeline *c, bool patient,
                             struct slice *text)
 {
     const char *words[WORDS + 2] = {"CW.CLUSTER"};
@@ -163,32 +164,33 @@ static enum outcome request(const struct wish *w, struct resp_client *c, bool pa
         words[count++] = w->words[i];
     if (w->json)
         words[count++] = "JSON";
-    int rc = resp_client_open(c, &w->conn);
+    int rc = pipeline_connect(c, &w->conn);
     if (rc != 0)
         return rc == -ERR_DENIED || rc == -ERR_INVAL ? NO_ACCESS : NO_ANSWER;
-    rc = resp_client_log_in(c, &w->conn);
+    rc = pipeline_log_in(c, &w->conn);
     if (rc == -ERR_DENIED)
         return NO_ACCESS;
     if (rc == 0)
         rc = patient ? call_patiently(c, words, count, text)
-                     : resp_client_call(c, words, count, text);
+                     : pipeline_call_text(c, words, count, text);
     if (rc == 0 || rc == -ERR_DENIED)
         return rc == 0 ? ANSWERED : REJECTED;
     if (!w->conn.tls && w->conn.socket == NULL) {
-        size_t len = strlen(c->why);
+        size_t len = strlen(c->client.why);
 
-        snprintf(c->why + len, sizeof c->why - len, " (a port that speaks TLS needs --tls)");
+        snprintf(c->client.why + len, sizeof c->client.why - len,
+                 " (a port that speaks TLS needs --tls)");
     }
     return NO_ANSWER;
 }
 
-static void describe_failure(const struct wish *w, const struct resp_client *c,
-                             enum outcome outcome, struct slice text, char out[REASON_BYTES])
+static void describe_failure(const struct wish *w, const struct pipeline *c, enum outcome outcome,
+                             struct slice text, char out[REASON_BYTES])
 {
     if (outcome != REJECTED && w->conn.socket != NULL) {
-        snprintf(out, REASON_BYTES, "%s: %s", w->conn.socket, c->why);
+        snprintf(out, REASON_BYTES, "%s: %s", w->conn.socket, c->client.why);
     } else if (outcome != REJECTED) {
-        snprintf(out, REASON_BYTES, "%s:%s: %s", w->conn.host, w->conn.port, c->why);
+        snprintf(out, REASON_BYTES, "%s:%s: %s", w->conn.host, w->conn.port, c->client.why);
     } else if (strip_prefix(&text, "ERR unknown verb 'health'") ||
                strip_prefix(&text, "ERR unknown verb 'safe-to-stop'")) {
         snprintf(out, REASON_BYTES,
@@ -220,7 +222,7 @@ static int health_status(struct slice text)
 static int run_once(const struct wish *w)
 {
     bool health = strcasecmp(w->words[0], "health") == 0;
-    struct resp_client c;
+    struct pipeline c;
     struct slice text = slice_of(NULL, 0);
     enum outcome outcome = request(w, &c, true, &text);
     char reason[REASON_BYTES];
@@ -233,7 +235,7 @@ static int run_once(const struct wish *w)
         fprintf(stderr, "clockwise: %s\n", reason);
         status = outcome == REJECTED && !health ? REFUSED : UNREACHABLE;
     }
-    resp_client_close(&c);
+    pipeline_close(&c);
     return status;
 }
 
@@ -258,7 +260,7 @@ static bool may_pass(enum outcome outcome, struct slice text)
 }
 
 /* Returns the exit status, or KEEP_WAITING. A run of good answers may finish after the timeout. */
-static int wait_step(const struct wish *w, struct resp_client *c, struct waiting *state)
+static int wait_step(const struct wish *w, struct pipeline *c, struct waiting *state)
 {
     struct slice text = slice_of(NULL, 0);
     uint64_t asked_us = clock_mono_us();
@@ -300,10 +302,10 @@ static int run_wait(struct wish *w)
     w->words = words;
     w->conn.timeout_ms = WAIT_STEP_MS;
     for (;;) {
-        struct resp_client c;
+        struct pipeline c;
         int status = wait_step(w, &c, &state);
 
-        resp_client_close(&c);
+        pipeline_close(&c);
         if (status != KEEP_WAITING)
             return status;
         nanosleep(&pause, NULL);

@@ -19,6 +19,9 @@
 #define MAX_LENGTH    ((int64_t)1 << 40)
 #define WAIT_STEP_MS  250
 
+#define NOT_RESP      "the reply is not in the Redis protocol; is this a client port?"
+#define SERVER_CLOSED "the server closed the connection"
+
 static int fail(struct pipeline *p, int rc, const char *why)
 {
     if (p->error == 0) {
@@ -62,18 +65,35 @@ void pipeline_init(struct pipeline *p, const struct resp_client_conf *conf)
         snprintf(p->address, sizeof p->address, "%s:%s", conf->host, conf->port);
 }
 
-int pipeline_open(struct pipeline *p, const struct resp_client_conf *conf)
+int pipeline_connect(struct pipeline *p, const struct resp_client_conf *conf)
 {
     const int on = 1;
 
     pipeline_init(p, conf);
     p->error = resp_client_open(&p->client, conf);
-    if (p->error == 0)
-        p->error = resp_client_log_in(&p->client, conf);
     if (p->error == 0 && conf->socket == NULL)
         setsockopt(p->client.wire.fd, IPPROTO_TCP, TCP_NODELAY, &on, sizeof on);
-    buf_clear(&p->client.in);
     return p->error;
+}
+
+int pipeline_log_in(struct pipeline *p, const struct resp_client_conf *conf)
+{
+    const char *words[] = {"AUTH", conf->user != NULL ? conf->user : conf->password,
+                           conf->password};
+    struct slice text;
+
+    if (conf->password == NULL)
+        return 0;
+    p->error = pipeline_call_text(p, words, conf->user != NULL ? 3 : 2, &text);
+    if (p->error == -ERR_DENIED)
+        snprintf(p->client.why, sizeof p->client.why, "%.*s", (int)text.len,
+                 (const char *)text.data);
+    return p->error;
+}
+
+int pipeline_open(struct pipeline *p, const struct resp_client_conf *conf)
+{
+    return pipeline_connect(p, conf) != 0 ? p->error : pipeline_log_in(p, conf);
 }
 
 int pipeline_reopen(struct pipeline *p, const struct resp_client_conf *conf)
@@ -333,7 +353,7 @@ static int parse_reply(struct pipeline *p, const struct reply **reply)
             break;
         int rc = parse_value(p);
         if (rc == -ERR_FORMAT)
-            return fail(p, rc, "the reply is not in the Redis protocol; is this a client port?");
+            return fail(p, rc, NOT_RESP);
         if (rc != 0)
             return rc;
     }
@@ -360,7 +380,7 @@ static int receive(struct pipeline *p)
         return 0;
     }
     if (n == 0 || (errno != EAGAIN && errno != EINTR))
-        return fail(p, -ERR_CLOSED, n == 0 ? "the server closed the connection" : strerror(errno));
+        return fail(p, -ERR_CLOSED, n == 0 ? SERVER_CLOSED : strerror(errno));
     uint64_t now_us = clock_mono_us();
     if (p->idle_since_us == 0)
         p->idle_since_us = now_us;
@@ -439,4 +459,25 @@ int pipeline_call(struct pipeline *p, const struct reply **reply, ...)
         pipeline_text(p, va_arg(words, const char *));
     va_end(words);
     return pipeline_read(p, reply);
+}
+
+int pipeline_call_text(struct pipeline *p, const char *const *words, size_t count,
+                       struct slice *text)
+{
+    const struct reply *reply;
+
+    pipeline_begin(p, count);
+    for (size_t i = 0; i < count; i++)
+        pipeline_text(p, words[i]);
+    int rc = pipeline_read(p, &reply);
+    if (rc == -ERR_TIMEOUT)
+        return pipeline_abort(p, rc, RESP_TIMED_OUT);
+    if (rc == -ERR_CLOSED && strcmp(p->client.why, SERVER_CLOSED) == 0)
+        return pipeline_abort(p, rc, "the node closed the connection");
+    if (rc != 0)
+        return rc;
+    if (reply->type == REPLY_NIL || reply->type == REPLY_ARRAY)
+        return fail(p, -ERR_FORMAT, NOT_RESP);
+    *text = reply->text;
+    return reply->type == REPLY_ERROR ? -ERR_DENIED : 0;
 }

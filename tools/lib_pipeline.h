@@ -73,6 +73,10 @@ struct pipeline {
 int pipeline_open(struct pipeline *p, const struct resp_client_conf *conf);
 void pipeline_close(struct pipeline *p);
 
+/* The two steps of pipeline_open(). The second does nothing unless conf has a password. */
+int pipeline_connect(struct pipeline *p, const struct resp_client_conf *conf);
+int pipeline_log_in(struct pipeline *p, const struct resp_client_conf *conf);
+
 /* Makes a pipeline whose connection counts as closed, for `revive` to open. */
 void pipeline_init(struct pipeline *p, const struct resp_client_conf *conf);
 
@@ -121,5 +125,9 @@ void pipeline_wait(struct pipeline *const *pipelines, size_t count, uint32_t tim
 /* Sends one command, given as strings that end with NULL, and reads its reply. No other reply may
  * be pending. */
 int pipeline_call(struct pipeline *p, const struct reply **reply, ...) __attribute__((sentinel));
+
+/* The same for a reply that must be a text of any kind. -ERR_DENIED: *text is an error reply. */
+int pipeline_call_text(struct pipeline *p, const char *const *words, size_t count,
+                       struct slice *text);
 
 #endif

@@ -1,4 +1,4 @@
-/* A blocking client of the Redis protocol. Runs in tools. */
+/* Opens a connection to a server of the Redis protocol. Runs in tools. */
 #include "tools/lib_resp.h"
 
 #include "base/err.h"
@@ -9,14 +9,11 @@
 #include <poll.h>
 #include <signal.h>
 #include <stdio.h>
-#include <stdlib.h>
 #include <string.h>
 #include <sys/epoll.h>
 #include <sys/socket.h>
 #include <sys/un.h>
 #include <unistd.h>
-
-#define LARGEST_REPLY ((size_t)16 << 20)
 
 static int fail(struct resp_client *c, int rc, const char *why)
 {
@@ -33,7 +30,7 @@ static int wait_for(struct resp_client *c, short events)
     do
         n = poll(&p, 1, (int)c->timeout_ms);
     while (n < 0 && errno == EINTR);
-    return n > 0 ? 0 : fail(c, -ERR_TIMEOUT, "timed out waiting for the node");
+    return n > 0 ? 0 : fail(c, -ERR_TIMEOUT, RESP_TIMED_OUT);
 }
 
 static int connect_one(struct resp_client *c, const struct addrinfo *a)
@@ -132,113 +129,4 @@ void resp_client_close(struct resp_client *c)
     wire_close(&c->wire);
     tls_context_free(c->tls);
     buf_free(&c->in);
-}
-
-static int send_all(struct resp_client *c, struct buf *out)
-{
-    while (buf_len(out) > 0) {
-        ssize_t n = wire_send(&c->wire, buf_head(out), buf_len(out));
-
-        if (n < 0 && errno == EAGAIN && wait_for(c, POLLOUT) != 0)
-            return -ERR_TIMEOUT;
-        if (n < 0 && errno != EAGAIN && errno != EINTR)
-            return fail(c, -ERR_CLOSED, strerror(errno));
-        if (n > 0)
-            buf_consume(out, (size_t)n);
-    }
-    return 0;
-}
-
-static int receive_more(struct resp_client *c)
-{
-    uint8_t *at = buf_len(&c->in) > LARGEST_REPLY ? NULL : buf_reserve(&c->in, TLS_RECORD);
-
-    if (at == NULL)
-        return fail(c, -ERR_LIMIT, "the reply is too long");
-    for (;;) {
-        ssize_t n = wire_recv(&c->wire, at, TLS_RECORD);
-
-        if (n > 0) {
-            buf_filled(&c->in, (size_t)n);
-            return 0;
-        }
-        if (n == 0)
-            return fail(c, -ERR_CLOSED, "the node closed the connection");
-        if (errno == EAGAIN && wait_for(c, POLLIN) != 0)
-            return -ERR_TIMEOUT;
-        if (errno != EAGAIN && errno != EINTR)
-            return fail(c, -ERR_CLOSED, strerror(errno));
-    }
-}
-
-/* Is a reply complete? 1 and *text and *error, 0 if not yet, -ERR_FORMAT. */
-static int parse(const struct buf *in, struct slice *text, bool *error)
-{
-    const char *at = (const char *)buf_head(in);
-    const char *line = memchr(at, '\n', buf_len(in));
-
-    if (line == NULL)
-        return 0;
-    if (line == at || line[-1] != '\r')
-        return -ERR_FORMAT;
-    *error = at[0] == '-';
-    if (at[0] == '+' || at[0] == '-' || at[0] == ':') {
-        *text = slice_of(at + 1, (size_t)(line - 1 - at - 1));
-        return 1;
-    }
-    char *end;
-    long long len = strtoll(at + 1, &end, 10);
-    if (at[0] != '$' || end != line - 1 || len < 0 || (size_t)len > LARGEST_REPLY)
-        return -ERR_FORMAT;
-    if (buf_len(in) < (size_t)(line + 1 - at) + (size_t)len + 2)
-        return 0;
-    *text = slice_of(line + 1, (size_t)len);
-    return 1;
-}
-
-int resp_client_call(struct resp_client *c, const char *const *words, unsigned count,
-                     struct slice *text)
-{
-    struct buf out = {0};
-    char head[32];
-    bool error = false;
-    int rc = 0, n = snprintf(head, sizeof head, "*%u\r\n", count);
-
-    buf_clear(&c->in);
-    rc = buf_append(&out, head, (size_t)n);
-    for (unsigned i = 0; i < count && rc == 0; i++) {
-        n = snprintf(head, sizeof head, "$%zu\r\n", strlen(words[i]));
-        rc = buf_append(&out, head, (size_t)n);
-        if (rc == 0)
-            rc = buf_append(&out, words[i], strlen(words[i]));
-        if (rc == 0)
-            rc = buf_append(&out, "\r\n", 2);
-    }
-    if (rc != 0)
-        fail(c, rc, err_text(rc));
-    else
-        rc = send_all(c, &out);
-    buf_free(&out);
-    while (rc == 0 && (n = buf_len(&c->in) == 0 ? 0 : parse(&c->in, text, &error)) == 0)
-        rc = receive_more(c);
-    if (rc == 0 && n < 0)
-        rc = fail(c, -ERR_FORMAT, "the reply is not in the Redis protocol; is this a client port?");
-    return rc == 0 && error ? -ERR_DENIED : rc;
-}
-
-int resp_client_log_in(struct resp_client *c, const struct resp_client_conf *conf)
-{
-    const char *words[3] = {"AUTH"};
-    unsigned count = 1;
-    struct slice text;
-
-    if (conf->password == NULL)
-        return 0;
-    if (conf->user != NULL)
-        words[count++] = conf->user;
-    words[count++] = conf->password;
-    int rc = resp_client_call(c, words, count, &text);
-    if (rc == -ERR_DENIED)
-        snprintf(c->why, sizeof c->why, "%.*s", (int)text.len, (const char *)text.data);
-    return rc;
 }
