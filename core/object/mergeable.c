@@ -52,17 +52,9 @@ void mergeable_free(struct mergeable *s)
 
 /* Order. */
 
-static int compare_bytes(struct slice a, struct slice b)
-{
-    size_t common = a.len < b.len ? a.len : b.len;
-    int order = common > 0 ? memcmp(a.data, b.data, common) : 0;
-
-    return order != 0 ? order : (a.len > b.len) - (a.len < b.len);
-}
-
 int mergeable_compare_members(const struct mergeable_cell *a, const struct mergeable_cell *b)
 {
-    return a->type != b->type ? a->type - b->type : compare_bytes(a->name, b->name);
+    return a->type != b->type ? a->type - b->type : slice_compare(a->name, b->name);
 }
 
 int mergeable_compare_cells(const struct mergeable_cell *a, const struct mergeable_cell *b)
@@ -140,7 +132,7 @@ static void join_base(struct mergeable *s, uint64_t time, const struct slice *va
 {
     if (time < s->base_time ||
         (time == s->base_time &&
-         (value == NULL || (s->has_base && compare_bytes(*value, s->base) <= 0))))
+         (value == NULL || (s->has_base && slice_compare(*value, s->base) <= 0))))
         return;
     s->base_time = time;
     s->has_base = value != NULL;

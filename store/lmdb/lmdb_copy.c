@@ -42,14 +42,6 @@ struct lmdb_copy {
     int error;
 };
 
-static int compare_keys(struct slice a, struct slice b)
-{
-    size_t common = a.len < b.len ? a.len : b.len;
-    int order = common > 0 ? memcmp(a.data, b.data, common) : 0;
-
-    return order != 0 ? order : (a.len > b.len) - (a.len < b.len);
-}
-
 /* Run `fill` with a transaction on each side, and commit the copy's. The source's only reads. */
 static int transact(struct lmdb_copy *c, int (*fill)(struct lmdb_copy *, void *), void *arg)
 {
@@ -78,7 +70,7 @@ static void on_change(struct lmdb_watcher *watcher, enum lmdb_db db, struct slic
     const struct change change = {(uint16_t)db, (uint16_t)key.len};
 
     if (c->error != 0 || db > c->db ||
-        (db == c->db && compare_keys(key, slice_of(c->next, c->next_len)) >= 0))
+        (db == c->db && slice_compare(key, slice_of(c->next, c->next_len)) >= 0))
         return;
     c->error = key.len > KEY_MAX ? -ERR_CORRUPT : buf_append(&c->changes, &change, sizeof change);
     if (c->error == 0 && key.len > 0)
@@ -189,7 +181,7 @@ static int copy_database(struct lmdb_copy *c, struct step *step)
     int err = lmdb_write_seek(c->source, c->db, before, &key, &value);
 
     for (uint32_t rows = 0; err == 0; rows++) {
-        if (key.len > KEY_MAX || compare_keys(key, before) < (rows > 0 ? 1 : 0))
+        if (key.len > KEY_MAX || slice_compare(key, before) < (rows > 0 ? 1 : 0))
             return -ERR_CORRUPT;
         if (step->bytes >= step->limit) {
             memcpy(c->next, key.data, key.len);
