@@ -147,6 +147,26 @@ static void a_silent_server_times_out(void **state)
     close(server);
 }
 
+static void a_refused_login_ends_the_connection_with_the_reason(void **state)
+{
+    static const char expected[] = "*3\r\n$4\r\nAUTH\r\n$3\r\nada\r\n$2\r\npw\r\n";
+    const struct resp_client_conf conf = {.user = "ada", .password = "pw"};
+    const struct reply *reply;
+    struct pipeline p;
+    char sent[64];
+    int server = open_pair(&p, 0);
+
+    (void)state;
+    assert_int_equal(write(server, "-WRONGPASS\r\n", 12), 12);
+    assert_int_equal(pipeline_log_in(&p, &conf), -ERR_DENIED);
+    assert_string_equal(p.client.why, "WRONGPASS");
+    assert_int_equal(pipeline_call(&p, &reply, "PING", NULL), -ERR_DENIED);
+    assert_int_equal(read(server, sent, sizeof sent), sizeof expected - 1);
+    assert_memory_equal(sent, expected, sizeof expected - 1);
+    pipeline_close(&p);
+    close(server);
+}
+
 int main(void)
 {
     const struct CMUnitTest tests[] = {
@@ -155,6 +175,7 @@ int main(void)
         cmocka_unit_test(an_oversized_reply_is_discarded_and_the_next_is_read),
         cmocka_unit_test(malformed_replies_end_the_connection),
         cmocka_unit_test(the_last_reply_of_a_closed_connection_is_read),
+        cmocka_unit_test(a_refused_login_ends_the_connection_with_the_reason),
         cmocka_unit_test(a_silent_server_times_out)};
 
     return cmocka_run_group_tests(tests, NULL, NULL);
