@@ -80,7 +80,7 @@ int pipeline_log_in(struct pipeline *p, const struct resp_client_conf *conf)
 {
     const char *words[] = {"AUTH", conf->user != NULL ? conf->user : conf->password,
                            conf->password};
-    struct slice text;
+    struct slice text = slice_str("");
 
     if (conf->password == NULL)
         return 0;
