@@ -99,7 +99,7 @@ static void check_watches(struct driver *d)
 
 static void run(struct driver *d, uint32_t argc, const struct slice *argv)
 {
-    const struct data_command *command = data_command_find(argv[0]);
+    const struct data_command *command = data_command_lookup(argc, argv);
     struct data_txn *txn = database_begin(&d->db);
     bool wants_events = slice_equal(argv[0], slice_str("EVENTS"));
 

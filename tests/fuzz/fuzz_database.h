@@ -15,7 +15,7 @@
 static inline bool fuzz_execute(struct database *db, uint32_t argc, const struct slice *argv,
                                 struct resp_out *reply)
 {
-    const struct data_command *command = data_command_find(argv[0]);
+    const struct data_command *command = data_command_lookup(argc, argv);
 
     db->leader.keyspace.pause = memory_pause;
     struct data_txn *txn = database_begin(db);

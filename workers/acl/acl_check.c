@@ -58,7 +58,7 @@ static bool may_run(const struct acl_user *u, const struct command *c, uint32_t 
 /* As in Valkey, the other commands run in any database. */
 static bool needs_database(const struct command *c)
 {
-    return command_uses_keys(c) || c->flags & (CMD_READONLY | CMD_WRITE) || c->acl & ACL_KEYSPACE;
+    return command_uses_keys(c) || c->flags & (CMD_READONLY | CMD_WRITE | CMD_NEEDS_DATABASE);
 }
 
 static bool may_use_database(const struct acl_user *u, uint32_t database, const struct command *c,
@@ -68,9 +68,9 @@ static bool may_use_database(const struct acl_user *u, uint32_t database, const 
 
     if (u->databases == ACL_ALL_DATABASES)
         return true;
-    if (c->run == cmd_flushall || c->run == cmd_cw_backup || c->run == cmd_cw_restore)
+    if (c->flags & CMD_ALL_DATABASES)
         return false;
-    if (c->run != cmd_select)
+    if (!(c->flags & CMD_SELECTS))
         return !needs_database(c) || acl_user_may_use(u, database);
     if (number_parse_int64(argv[1], &selected) && acl_user_may_use(u, (uint64_t)selected))
         return true;
@@ -102,11 +102,10 @@ bool acl_check_channel(const struct acl_user *u, struct slice name, bool is_patt
 static uint32_t forbidden_channel(const struct acl_user *u, const struct command *c, uint32_t argc,
                                   const struct slice *argv)
 {
-    bool subscribes = c->run == cmd_subscribe || c->run == cmd_psubscribe;
-    uint32_t end = subscribes ? argc : c->run == cmd_publish ? 2 : 0;
+    uint32_t end = c->flags & CMD_SUBSCRIBES ? argc : c->flags & CMD_PUBLISHES ? 2 : 0;
 
     for (uint32_t i = 1; i < end; i++)
-        if (!may_use_channel(u, argv[i], c->run == cmd_psubscribe))
+        if (!may_use_channel(u, argv[i], c->flags & CMD_PATTERNS))
             return i;
     return 0;
 }
@@ -124,8 +123,7 @@ enum acl_verdict acl_check_rule_set(const struct acl_user *u, uint32_t database,
         return ACL_NO_CHANNEL;
     if (u->all_keys)
         return ACL_ALLOWED;
-    /* CW.EXPLAIN names a key without being routed by it. */
-    uint32_t first = c->run == cmd_cw_explain ? 1 : command_next_key(c, argc, argv, 0);
+    uint32_t first = c->flags & CMD_UNROUTED_KEY ? 1 : command_next_key(c, argc, argv, 0);
     for (uint32_t i = first; i != 0 && i < argc; i = command_next_key(c, argc, argv, i)) {
         if (!may_touch(u, argv[i], access_of(command_key_flags(c, argc, argv, i)))) {
             *bad = i;

@@ -44,9 +44,9 @@ bool clients_paused(const struct clients *c, const struct call *call)
     if (!c->pausing)
         return false;
     if (!c->pause_all)
-        return command_may_write(command) || command->run == cmd_publish ||
-               (command->run == cmd_exec && call->conn->transaction.writes);
+        return command_may_write(command) || command->flags & CMD_PUBLISHES ||
+               (command->flags & CMD_ENDS_MULTI && call->conn->transaction.writes);
     /* CLIENT goes on, so that a pause can be ended; but the next pause comes after it, as in Redis, or it
      * would be made one of all commands by the end of this one. */
-    return strncmp(command->name, "client|", 7) != 0 || command->run == cmd_client_pause;
+    return !(command->flags & CMD_UNPAUSED);
 }

@@ -46,7 +46,7 @@ const char *cmd_publish_refusal(const struct slice *argv);
 enum call_result cmd_mergeable_read(struct call *call);
 enum call_result cmd_mergeable_write(struct call *call);
 
-/* Why cmd_mergeable() refuses this command line, as an error reply. NULL if it does not. */
+/* Why the available database refuses this line of a CMD_MERGEABLE command, as an error reply. NULL if it does not. */
 const char *cmd_mergeable_refusal(const struct call *call, char text[CALL_ERROR_SIZE]);
 
 /* Why this key cannot have a mergeable type, as part of an error text. NULL if it can. */

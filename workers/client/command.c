@@ -1,4 +1,4 @@
-/* The command table: index by name, checks before a command runs. Runs in workers. */
+/* The command table: checks before a command runs. Runs in workers. */
 #include "workers/client/command.h"
 
 #include "base/check.h"
@@ -11,87 +11,36 @@
 #include <stdio.h>
 #include <strings.h>
 
-#define INDEX_SIZE   1024 /* a power of two, more than twice the commands */
 #define NAME_MAX_LEN (COMMAND_NAME_SIZE - 1)
 
 static const struct command commands[] = {
-#define COMMAND(...) {__VA_ARGS__},
-#include "workers/client/command.def"
-#undef COMMAND
+#define X(name, run, data, arity, flags, first, last, step, key_flags, acl, ...)                   \
+    {name,       run,       arity,                                                                 \
+     flags,      first,     last,                                                                  \
+     step,       key_flags, (acl) | ((flags)&CMD_MAY_BLOCK ? ACL_BLOCKING : 0),                    \
+     __VA_ARGS__},
+#include "core/command/command.def"
+#undef X
 };
 
-/* Open addressing; 0: free, else position plus 1. Built once, before the first command. */
-static uint16_t name_index[INDEX_SIZE];
-
-static const struct data_command *data_commands[sizeof commands / sizeof *commands];
-
-_Static_assert(sizeof commands / sizeof *commands * 2 < INDEX_SIZE, "the index is too small");
 _Static_assert(sizeof commands / sizeof *commands <= 64 * ACL_COMMAND_WORDS,
                "users have too few bits for commands");
 _Static_assert(sizeof commands / sizeof *commands <= ACTIVITY_COMMANDS, "too many commands");
 _Static_assert(PENDING_TEXT == ACTIVITY_TEXT, "both hold the beginning of an argument");
 
-static uint8_t lower(uint8_t c)
-{
-    return c >= 'A' && c <= 'Z' ? c | 0x20 : c;
-}
-
-static uint32_t hash_name(struct slice name)
-{
-    uint32_t h = 2166136261u;
-
-    for (size_t i = 0; i < name.len; i++)
-        h = (h ^ lower(name.data[i])) * 16777619u;
-    return h ^ h >> 15;
-}
-
-static bool same_name(const char *name, struct slice given)
-{
-    for (size_t i = 0; i < given.len; i++)
-        if ((uint8_t)name[i] != lower(given.data[i]) || name[i] == '\0')
-            return false;
-    return name[given.len] == '\0';
-}
-
-/* core/linearizable/data knows a subcommand by its container's name, and has only those that take a key. */
-static const struct data_command *find_data(const struct command *c)
-{
-    if (!command_uses_keys(c) || c->flags & CMD_SCRIPT)
-        return NULL;
-    const struct data_command *data = data_command_find(slice_str(c->name));
-
-    if (data == NULL)
-        data = data_command_find(slice_of(c->name, strcspn(c->name, "|")));
-    ASSERT(data != NULL ? data->writes == ((c->flags & CMD_WRITE) != 0)
-                        : c->run != cmd_linearizable_only);
-    return data;
-}
-
 void command_setup(void)
 {
     command_refused_setup();
-    memset(name_index, 0, sizeof name_index);
-    for (size_t i = 0; i < command_count(); i++) {
-        uint32_t at = hash_name(slice_str(commands[i].name)) % INDEX_SIZE;
+}
 
-        while (name_index[at] != 0)
-            at = (at + 1) % INDEX_SIZE;
-        name_index[at] = (uint16_t)(i + 1);
-        data_commands[i] = find_data(&commands[i]);
-    }
+static const struct command *command_in_line(int line)
+{
+    return line >= 0 ? &commands[line] : NULL;
 }
 
 const struct command *command_find(struct slice name)
 {
-    if (name.len > NAME_MAX_LEN)
-        return NULL;
-    for (uint32_t at = hash_name(name) % INDEX_SIZE; name_index[at] != 0;
-         at = (at + 1) % INDEX_SIZE) {
-        const struct command *c = &commands[name_index[at] - 1];
-        if (same_name(c->name, name))
-            return c;
-    }
-    return NULL;
+    return command_in_line(command_table_find(name));
 }
 
 const struct command *command_at(size_t index)
@@ -107,7 +56,7 @@ size_t command_count(void)
 
 const struct data_command *command_data(const struct command *c)
 {
-    return data_commands[c - commands];
+    return data_command_at((size_t)(c - commands));
 }
 
 const char *command_title(const struct command *c, char title[COMMAND_NAME_SIZE])
@@ -132,7 +81,7 @@ bool command_is_sub(const struct command *c)
 
 bool command_is_container(const struct command *c)
 {
-    return c->run == command_container || c->run == cmd_command;
+    return c->flags & CMD_CONTAINER;
 }
 
 bool command_arity_ok(const struct command *c, uint32_t argc)
@@ -192,14 +141,11 @@ static const struct command *find_first(struct slice word)
 
 const struct command *command_lookup(uint32_t argc, const struct slice *argv)
 {
-    char name[NAME_MAX_LEN + 1];
     const struct command *c = find_first(argv[0]);
 
     if (c == NULL || !command_is_container(c) || argc < 2)
         return c;
-    int len = snprintf(name, sizeof name, "%s|%.*s", c->name, printable(argv[1], sizeof name),
-                       argv[1].data);
-    return len < (int)sizeof name ? command_find(slice_of(name, (size_t)len)) : NULL;
+    return command_in_line(command_table_find_sub(c->name, argv[1]));
 }
 
 enum acl_verdict command_check_acl(struct call *call)
@@ -262,7 +208,7 @@ static void remember(const struct call *call, struct pending *p)
     p->argc = call->argc;
     p->text_size = 0;
     p->cut = 0;
-    if (call->argc > 1 && call->command->run != cmd_auth) { /* a password is not remembered */
+    if (call->argc > 1 && !(call->command->flags & CMD_SECRET)) {
         size_t len = call->argv[1].len < PENDING_TEXT ? call->argv[1].len : PENDING_TEXT;
 
         memcpy(p->text, call->argv[1].data, len);
@@ -324,7 +270,7 @@ static enum call_result rejected(struct call *call)
 /* As in Redis, a rejected EXEC ends the transaction. */
 static enum call_result reject(struct call *call, const char *error)
 {
-    if (call->command->run == cmd_exec) {
+    if (call->command->flags & CMD_ENDS_MULTI) {
         transaction_discard(&call->conn->transaction);
         call_errorf(call, "EXECABORT Transaction discarded because of: %s",
                     strncmp(error, "ERR ", 4) == 0 ? error + 4 : error);
@@ -402,7 +348,7 @@ static enum call_result execute_or_queue(struct call *call)
 static bool may_redirect(const struct call *call)
 {
     return call->command->first > 0 && call->conn->transaction.state == TRANSACTION_NONE &&
-           call->command->run != cmd_watch && !database_is_linearizable(call->conn);
+           !(call->command->flags & CMD_NOT_MOVED) && !database_is_linearizable(call->conn);
 }
 
 enum call_result command_run(struct conn *conn, uint32_t argc, const struct slice *argv)

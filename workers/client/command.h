@@ -3,6 +3,7 @@
 #ifndef CLOCKWISE_WORKERS_COMMAND_H
 #define CLOCKWISE_WORKERS_COMMAND_H
 
+#include "core/command/command_table.h"
 #include "workers/client/conn.h"
 
 /* What a handler gets. argv is valid during the call. */
@@ -22,66 +23,6 @@ enum call_result {
 };
 
 typedef enum call_result command_fn(struct call *call);
-
-/* As COMMAND shows them. */
-enum command_flags {
-    CMD_WRITE = 1,
-    CMD_READONLY = 2,
-    CMD_DENYOOM = 4,
-    CMD_ADMIN = 8,
-    CMD_NOSCRIPT = 16,
-    CMD_LOADING = 32,
-    CMD_STALE = 64,
-    CMD_FAST = 128,
-    CMD_NO_AUTH = 256,
-    CMD_ALLOW_BUSY = 512,
-    CMD_MOVABLE = 1024,
-    CMD_NO_ASYNC = 2048,
-    CMD_SHOWN = 4095,
-
-    /* COMMAND does not show these. */
-    CMD_AT_ONCE = 1 << 12,       /* inside MULTI it runs instead of being queued */
-    CMD_NOT_QUEUED = 1 << 13,    /* inside MULTI it is refused */
-    CMD_KEYSPACE = 1 << 14,      /* it uses the keys of the database without naming one as a key */
-    CMD_ANY_MODE = 1 << 15,      /* its handler serves linearizable databases too */
-    CMD_FETCH = 1 << 16,         /* it replies a value, or null for a missing key */
-    CMD_VARIABLE_KEYS = 1 << 17, /* its key flags depend on its options */
-
-    CMD_COORDINATION = 1 << 18, /* it needs PROTOCOL_COORDINATION */
-    CMD_FILTERS_KEYS = 1 << 19, /* the leader gets the user's key patterns as its first argument */
-
-    CMD_SCRIPT = 1 << 20, /* the leader's script runner executes it */
-
-    CMD_PUBSUB = 1 << 21,     /* it publishes, subscribes or inspects subscriptions */
-    CMD_SUBSCRIBED = 1 << 22, /* a RESP2 client with a subscription may use it */
-    CMD_SHARDED = 1 << 23,    /* its channels are shard channels */
-
-    CMD_NUMKEYS_AT_1 = 1 << 24,  /* argument 1 counts the keys that follow it */
-    CMD_NUMKEYS_AT_2 = 1 << 25,  /* argument 2 does */
-    CMD_SORTS = 1 << 26,         /* it has the options STORE, BY and GET of SORT */
-    CMD_TAKES = 1 << 27,         /* it is a write that replies elements */
-    CMD_READS_STREAMS = 1 << 28, /* its keys follow the word STREAMS */
-    CMD_GEO_STORES = 1 << 29     /* it has the options STORE and STOREDIST of GEORADIUS */
-};
-
-/* What a command does with a key, as in Redis's key specifications. These are part of a command's flags.
- * Without any, a write has RW and UPDATE, and a read has RO and ACCESS. */
-#define KEY_RO      (1ull << 32)
-#define KEY_RW      (1ull << 33)
-#define KEY_OW      (1ull << 34)
-#define KEY_RM      (1ull << 35)
-#define KEY_ACCESS  (1ull << 36)
-#define KEY_UPDATE  (1ull << 37)
-#define KEY_INSERT  (1ull << 38)
-#define KEY_DELETE  (1ull << 39)
-#define KEY_CHANGES (KEY_UPDATE | KEY_INSERT | KEY_DELETE)
-#define KEY_ALL     (0xffull << 32)
-
-/* The flags of the keys after the first, if they differ. */
-#define KEY_REST_SHIFT  8
-#define KEY_REST(flags) ((flags) << KEY_REST_SHIFT)
-
-#define COMMAND_NAME_SIZE 33 /* with the final 0 */
 
 enum command_acl {
     ACL_SCRIPTING = 1 << 16,
@@ -106,14 +47,15 @@ struct command {
     const char *name; /* small letters; "client|id" for a subcommand */
     command_fn *run;
     int arity;             /* with the name; negative: at least so many */
-    uint64_t flags;        /* enum command_flags and KEY_* */
+    uint64_t flags;        /* CMD_* */
     int first, last, step; /* keys, as in COMMAND */
+    uint32_t key_flags;    /* KEY_* */
     uint32_t acl;          /* enum command_acl, beyond what the flags imply */
     const char *group, *since, *summary;
     const char *arguments; /* in the notation of command_args.h */
 };
 
-/* Build the index. Call once before anything else here. */
+/* Call once before anything else here. */
 void command_setup(void);
 
 /* By name, any case; NULL if there is none. "client|id" finds a subcommand. */
@@ -134,7 +76,7 @@ const struct data_command *command_data(const struct command *c);
 /* Does the leader execute it in a linearizable database? */
 static inline bool command_runs_at_leader(const struct command *c)
 {
-    return c->flags & CMD_SCRIPT || command_data(c) != NULL;
+    return c->flags & (CMD_SCRIPT | CMD_DATA);
 }
 
 /* Can it change keys or stored scripts? */
@@ -212,8 +154,8 @@ const struct command *command_lookup(uint32_t argc, const struct slice *argv);
 bool command_arity_ok(const struct command *c, uint32_t argc);
 
 /* Every handler named in command.def. */
-#define COMMAND(name, run, ...) command_fn run;
-#include "workers/client/command.def"
-#undef COMMAND
+#define X(name, run, ...) command_fn run;
+#include "core/command/command.def"
+#undef X
 
 #endif

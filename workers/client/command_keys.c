@@ -97,7 +97,7 @@ uint32_t command_key_pattern(const struct command *c, uint32_t argc, const struc
 
 uint64_t command_spec_flags(const struct command *c, bool rest)
 {
-    uint64_t flags = (rest ? c->flags >> KEY_REST_SHIFT : c->flags) & KEY_ALL;
+    uint64_t flags = (rest ? c->key_flags >> KEY_REST_SHIFT : c->key_flags) & KEY_ALL;
 
     if (flags != 0 || rest)
         return flags;
@@ -125,6 +125,7 @@ uint64_t command_key_flags(const struct command *c, uint32_t argc, const struct 
                            uint32_t key)
 {
     if (c->flags & CMD_VARIABLE_KEYS)
-        return c->run == cmd_set ? flags_of_set(argc, argv) : flags_of_bitfield(argc, argv);
+        return c->flags & CMD_SET_OPTIONS ? flags_of_set(argc, argv)
+                                          : flags_of_bitfield(argc, argv);
     return command_spec_flags(c, key > (uint32_t)c->first && command_spec_flags(c, true) != 0);
 }

@@ -124,7 +124,7 @@ static const char *quorum_option(const struct call *call)
 const char *database_refusal(const struct call *call, char text[CALL_ERROR_SIZE])
 {
     const struct command *c = call->command;
-    const char *option = c->run == cmd_set ? quorum_option(call) : NULL;
+    const char *option = c->flags & CMD_SET_OPTIONS ? quorum_option(call) : NULL;
 
     if (option != NULL) {
         snprintf(text, CALL_ERROR_SIZE,
@@ -146,7 +146,7 @@ const char *database_refusal(const struct call *call, char text[CALL_ERROR_SIZE]
                  command_title(c, name), PROTOCOL_COORDINATION, old->name);
         return text;
     }
-    if (c->run == cmd_flushdb && !call->engine->conf.allow_flush)
+    if (c->flags & CMD_FLUSHES && !call->engine->conf.allow_flush)
         return CALL_FLUSH_DISABLED;
     if (command_uses_keys(c) && !command_runs_at_leader(c) && !(c->flags & CMD_ANY_MODE)) {
         char name[COMMAND_NAME_SIZE];
@@ -168,16 +168,12 @@ const char *database_refusal(const struct call *call, char text[CALL_ERROR_SIZE]
 /* A stream, group or consumer that is named BLOCK only makes a read take the slower path. */
 static bool may_wait(const struct call *call)
 {
-    if (!(call->command->acl & ACL_BLOCKING))
-        return false;
-    if (call->command->acl & (ACL_LIST | ACL_SORTEDSET))
-        return true;
-    const char *option = call->command->flags & CMD_COORDINATION && call->command->flags & CMD_WRITE
-                             ? "wait"
-                             : "block";
+    uint64_t flags = call->command->flags;
 
+    if (!(flags & (CMD_BLOCK_OPTION | CMD_WAIT_OPTION)))
+        return flags & CMD_BLOCKS;
     for (uint32_t i = 1; i < call->argc; i++)
-        if (call_is(call, i, option))
+        if (call_is(call, i, flags & CMD_WAIT_OPTION ? "wait" : "block"))
             return true;
     return false;
 }
@@ -432,20 +428,18 @@ int database_add_rules(const struct call *call)
 
 uint32_t database_flags(const struct command *c)
 {
-    uint64_t changes = (c->flags | c->flags >> KEY_REST_SHIFT) & KEY_CHANGES;
-
     if (c->flags & CMD_SCRIPT)
         return command_may_write(c) ? GROUP_SCRIPT | GROUP_WRITE : GROUP_SCRIPT;
     if (!(c->flags & CMD_WRITE))
         return 0;
-    return changes == KEY_DELETE || c->run == cmd_flushdb ? GROUP_WRITE | GROUP_FREES : GROUP_WRITE;
+    return c->flags & CMD_FREES ? GROUP_WRITE | GROUP_FREES : GROUP_WRITE;
 }
 
 bool database_reply_is_large(const struct call *call)
 {
     const struct command *c = call->command;
 
-    if (c->run == cmd_set)
+    if (c->flags & CMD_SET_OPTIONS)
         return command_key_flags(c, call->argc, call->argv, 1) & KEY_ACCESS;
     return c->flags & (CMD_SCRIPT | CMD_READONLY | CMD_FETCH | CMD_TAKES);
 }
@@ -472,10 +466,11 @@ bool database_count_reply(struct clients *c, const struct command *command, uint
         clients_count_error(c, prefix);
         return true;
     }
-    if (command->run == cmd_exists && resp_split_integer(reply, &found)) {
+    if (command->flags & CMD_COUNTS_KEYS && resp_split_integer(reply, &found)) {
         c->stats.hits += (uint64_t)found;
         c->stats.misses += argc - 1 - (uint64_t)found;
-    } else if (command->run == cmd_mget && resp_split_array(&reply, &count)) {
+    } else if (command->flags & CMD_FETCH && command->last < 0 &&
+               resp_split_array(&reply, &count)) {
         while (resp_split_reply(&reply, &value))
             count_value(&c->stats, value);
     } else if (command->flags & CMD_FETCH) {

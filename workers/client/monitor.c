@@ -108,7 +108,7 @@ static bool pay(struct monitor *m, uint64_t now_us)
 
 static bool may_be_shown(const struct command *command)
 {
-    return command != NULL && !(command->flags & CMD_ADMIN) && command->run != cmd_auth;
+    return command != NULL && !(command->flags & (CMD_ADMIN | CMD_SECRET));
 }
 
 void monitor_note(const struct call *call)
@@ -126,7 +126,7 @@ void monitor_note(const struct call *call)
         m->missed++;
         return;
     }
-    if (call->command->run == cmd_hello && shown > 2)
+    if (call->command->flags & CMD_SECRET_OPTIONS && shown > 2)
         shown = 2; /* a password may follow */
     l.len = 0;
     put_time(&l, call->engine->wall_ms);

@@ -132,7 +132,7 @@ static bool selects_other_database(const struct call *call)
 {
     int64_t n;
 
-    return call->command->run == cmd_select && call_int64(call, 1, &n) && n >= 0 &&
+    return call->command->flags & CMD_SELECTS && call_int64(call, 1, &n) && n >= 0 &&
            n < engine_groups(call->engine).databases && n != call->conn->database;
 }
 
@@ -140,7 +140,7 @@ static const char *queue_refusal(const struct call *call, char text[CALL_ERROR_S
 {
     const struct command *c = call->command;
 
-    if (c->run == cmd_flushall)
+    if (c->flags & CMD_ALL_DATABASES && c->flags & CMD_WRITE)
         return "ERR FLUSHALL inside MULTI is not allowed: a transaction covers one database; use "
                "FLUSHDB";
     if (selects_other_database(call))
@@ -151,7 +151,7 @@ static const char *queue_refusal(const struct call *call, char text[CALL_ERROR_S
         return "ERR Command not allowed inside a transaction";
     if (database_is_linearizable(call->conn))
         return database_refusal(call, text);
-    return c->run == cmd_mergeable ? cmd_mergeable_refusal(call, text) : NULL;
+    return c->flags & CMD_MERGEABLE ? cmd_mergeable_refusal(call, text) : NULL;
 }
 
 static bool keys_fit(struct call *call)
@@ -169,7 +169,7 @@ bool transaction_queue(struct call *call)
     struct transaction *t = &call->conn->transaction;
     char text[CALL_ERROR_SIZE];
 
-    if (call->command->run == cmd_linearizable_only && !database_is_linearizable(call->conn)) {
+    if (call->command->flags & CMD_LINEARIZABLE_ONLY && !database_is_linearizable(call->conn)) {
         cmd_linearizable_only(call);
         return false;
     }
@@ -187,7 +187,7 @@ bool transaction_queue(struct call *call)
         return false;
     }
     t->count++;
-    t->writes |= command_may_write(call->command) || call->command->run == cmd_publish;
+    t->writes |= command_may_write(call->command) || call->command->flags & CMD_PUBLISHES;
     t->scripts |= (call->command->flags & CMD_SCRIPT) != 0;
     resp_simple(call_out(call), "QUEUED");
     return true;

@@ -324,7 +324,7 @@ enum call_result cmd_acl_cat(struct call *call)
         const struct command *c = command_at(i);
 
         /* As in Redis, a container is nothing that one could run. */
-        if (c->run == command_container || !acl_category_has(category, c))
+        if ((command_is_container(c) && !command_arity_ok(c, 1)) || !acl_category_has(category, c))
             continue;
         resp_text(&list, c->name);
         count++;

@@ -37,7 +37,7 @@ static void write_flags(struct resp_out *out, const struct command *c)
         "write", "readonly", "denyoom", "admin",      "noscript",    "loading",
         "stale", "fast",     "no_auth", "allow_busy", "movablekeys", "no_async_loading"};
     uint32_t flags = c->flags & CMD_SHOWN;
-    bool blocking = c->acl & ACL_BLOCKING, pubsub = c->flags & CMD_PUBSUB;
+    bool blocking = c->flags & CMD_MAY_BLOCK, pubsub = c->flags & CMD_PUBSUB;
     bool evaluates = c->flags & CMD_SCRIPT && command_names_keys(c);
 
     resp_set(out, (size_t)__builtin_popcount(flags) + blocking + pubsub + (evaluates ? 2 : 0));

@@ -22,10 +22,10 @@
 /* The index of an option that makes the write depend on one order of writes, or 0. */
 static uint32_t condition_of(const struct call *call)
 {
-    bool zadd = strcmp(call->command->name, "zadd") == 0;
+    bool zadd = call->command->flags & CMD_ZADD_OPTIONS;
 
-    for (uint32_t i = zadd ? 2 : 3; i < call->argc && (zadd || call->command->run == cmd_set);
-         i++) {
+    for (uint32_t i = zadd ? 2 : 3;
+         i < call->argc && (zadd || call->command->flags & CMD_SET_OPTIONS); i++) {
         if (call_is(call, i, "nx") || call_is(call, i, "xx") ||
             (zadd && (call_is(call, i, "gt") || call_is(call, i, "lt"))))
             return i;
@@ -70,15 +70,7 @@ const char *cmd_mergeable_refusal(const struct call *call, char text[CALL_ERROR_
 
 bool cmd_mergeable_runs(const struct call *call)
 {
-    static command_fn *const handlers[] = {
-        cmd_mergeable, cmd_get,   cmd_set,    cmd_setex,    cmd_psetex, cmd_getset,
-        cmd_getdel,    cmd_getex, cmd_strlen, cmd_getrange, cmd_mget,   cmd_del,
-        cmd_exists,    cmd_type,  cmd_expire, cmd_persist,  cmd_ttl,    cmd_dump};
-
-    for (size_t i = 0; i < sizeof handlers / sizeof *handlers; i++)
-        if (call->command->run == handlers[i])
-            return condition_of(call) == 0;
-    return false;
+    return call->command->flags & (CMD_MERGEABLE | CMD_IN_UPDATE) && condition_of(call) == 0;
 }
 
 /* Writes. */
@@ -260,8 +252,10 @@ enum call_result cmd_mergeable_read(struct call *call)
     return call_many_issued(call, p);
 }
 
-enum call_result cmd_mergeable(struct call *call)
+enum call_result cmd_data(struct call *call)
 {
+    if (!(call->command->flags & CMD_MERGEABLE))
+        return cmd_linearizable_only(call);
     char text[CALL_ERROR_SIZE];
 
     if (call->command->flags & CMD_WRITE)

@@ -139,7 +139,7 @@ static enum pubsub_kind kind_of(const struct command *c)
 {
     if (c->flags & CMD_SHARDED)
         return PUBSUB_SHARD;
-    return c->run == cmd_psubscribe || c->run == cmd_punsubscribe ? PUBSUB_PATTERN : PUBSUB_CHANNEL;
+    return c->flags & CMD_PATTERNS ? PUBSUB_PATTERN : PUBSUB_CHANNEL;
 }
 
 enum call_result cmd_subscribe(struct call *call)

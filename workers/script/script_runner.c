@@ -139,7 +139,7 @@ static const char *acl_refusal(const struct script_runner *r, const struct comma
 /* Is it XREAD or XREADGROUP with the option BLOCK? */
 static bool reads_with_block(const struct command *c, uint32_t argc, const struct slice *argv)
 {
-    if (strncmp(c->name, "xread", 5) != 0)
+    if (!(c->flags & CMD_READS_STREAMS))
         return false;
     for (uint32_t i = 1; i < argc && !data_call_is(argv[i], "streams"); i++) {
         if (data_call_is(argv[i], "block"))
@@ -163,12 +163,12 @@ static const char *refusal(const struct script_runner *r, const struct command *
     if (denied != NULL)
         return denied;
     if (reads_with_block(c, argc, argv))
-        return strcmp(c->name, "xread") == 0
+        return c->flags & CMD_READONLY
                    ? "ERR xread command is not allowed with BLOCK option from scripts"
                    : "ERR xreadgroup command is not allowed with BLOCK option from scripts";
-    if ((c->flags & CMD_WRITE || c->run == cmd_publish) && r->read_only)
+    if (c->flags & (CMD_WRITE | CMD_PUBLISHES) && r->read_only)
         return "ERR Write commands are not allowed from read-only scripts.";
-    return c->run == cmd_flushdb && !r->engine->conf.allow_flush ? CALL_FLUSH_DISABLED : NULL;
+    return c->flags & CMD_FLUSHES && !r->engine->conf.allow_flush ? CALL_FLUSH_DISABLED : NULL;
 }
 
 static void reply_time(uint64_t ms, struct resp_out *reply)
@@ -249,21 +249,21 @@ static void call_command(void *arg, uint32_t argc, const struct slice *argv, str
     r->txn->in_script = true;
     if (error != NULL)
         resp_error(reply, error);
-    else if (command_data(c) != NULL)
+    else if (c->flags & CMD_DATA)
         (void)data_execute(r->txn, command_data(c), argc, argv, reply); /* txn keeps a failure */
-    else if (c->run == cmd_ping && argc == 1)
+    else if (c->flags & CMD_SCRIPT_PING && argc == 1)
         resp_simple(reply, "PONG");
-    else if ((c->run == cmd_ping || c->run == cmd_echo) && argc == 2)
+    else if (c->flags & CMD_SCRIPT_PING && argc == 2)
         resp_bulk(reply, argv[1]);
-    else if (c->run == cmd_publish)
+    else if (c->flags & CMD_PUBLISHES)
         publish(r, c->flags & CMD_SHARDED, argv, reply);
-    else if (c->run == cmd_pubsub)
+    else if (c->flags & CMD_PUBSUB)
         inspect_subscriptions(r, c, argc, argv, reply);
-    else if (c->run == cmd_info)
+    else if (c->flags & CMD_SCRIPT_INFO)
         cmd_info_in_script(r->engine, argc, argv, reply);
-    else if (c->run == cmd_time)
+    else if (c->flags & CMD_SCRIPT_TIME)
         reply_time(r->txn->state.time_ms, reply);
-    else if (c->run == cmd_select)
+    else if (c->flags & CMD_SELECTS)
         reply_select(r->keyspace, argv[1], reply);
     else
         resp_error(reply, "ERR This Redis command is not allowed from script");
@@ -469,7 +469,7 @@ static bool run_command(void *arg, struct data_txn *txn, uint32_t argc, const st
     if (command_is_sub(c))
         script(r, argc, argv, reply);
     else
-        eval(r, strncmp(c->name, "evalsha", 7) == 0, argc, argv, reply);
+        eval(r, c->flags & CMD_BY_SHA, argc, argv, reply);
     r->txn = NULL;
     return true;
 }

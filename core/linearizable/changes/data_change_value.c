@@ -27,7 +27,8 @@ static void record_entry(struct stream *s, uint64_t rank)
 
 static void record_stream(struct data_txn *txn, struct slice name)
 {
-    struct data_call call = {txn, data_command_find(slice_str("xadd")), 1, &name, NULL};
+    const struct slice xadd = slice_str("xadd");
+    struct data_call call = {txn, data_command_lookup(1, &xadd), 1, &name, NULL};
     struct item_batch groups = {0};
     struct stream_group group;
     struct stream s;

@@ -124,19 +124,17 @@ struct data_call;
 struct data_command {
     const char *name; /* in lower case */
     void (*run)(struct data_call *call);
-    int arity;   /* counts the name; negative: at least that many */
-    bool writes; /* Redis's write flag; a command without it can still expire keys */
+    uint64_t flags; /* of core/command/command_table.h */
+    int arity;      /* counts the name; negative: at least that many */
+    bool writes;    /* Redis's write flag; a command without it can still expire keys */
     int first_key, last_key, key_step; /* as in Redis's COMMAND; 0, 0, 0 without keys */
 };
 
-/* Find a command by its name, in any case. NULL if it is not a data command. */
-const struct data_command *data_command_find(struct slice name);
-
-/* The same for a command line, which may name a subcommand. */
+/* The command or subcommand that a command line names, in any case. NULL if that is not a data command. */
 const struct data_command *data_command_lookup(uint32_t argc, const struct slice *argv);
 
-/* The commands in alphabetical order. NULL past the end. */
-const struct data_command *data_command_at(size_t index);
+/* The command in this line of core/command/command.def. NULL if that is not a data command, or past the end. */
+const struct data_command *data_command_at(size_t line);
 
 /* Check the number of arguments and the lengths of keys and values, without a keyspace. On an error
  * it appends the reply and returns false. MULTI calls this before it queues a command. */
@@ -145,7 +143,7 @@ bool data_command_check(const struct data_command *command, uint32_t argc, const
 
 /* Check and run one command; argv[0] is its name. Appends exactly one reply, in reply->protocol,
  * and returns 0. After a failure it appends nothing and returns the failure. A command that changes
- * keys takes one new revision. data_command.def states each command's work. */
+ * keys takes one new revision. command.def states each command's work. */
 int data_execute(struct data_txn *txn, const struct data_command *command, uint32_t argc,
                  const struct slice *argv, struct resp_out *reply);
 

@@ -1,77 +1,50 @@
-/* The command table, dispatch, and argument helpers. Pure. */
+/* The data commands of core/command/command.def, their dispatch, and argument helpers. Pure. */
 #include "core/linearizable/data/data_call.h"
 
 #include "base/check.h"
 #include "base/err.h"
 #include "base/number.h"
+#include "core/command/command_table.h"
 #include "core/limits.h"
 #include "core/linearizable/data/data_script.h"
 
+/* By line of the table. The leader's argument of CMD_FILTERS_KEYS counts toward the arity. */
 static const struct data_command commands[] = {
-#define X(...) {__VA_ARGS__},
-#include "core/linearizable/data/data_command.def"
+#define X(name, run, data, arity, flags, first, last, step, ...)                                   \
+    {name,  data, flags, (arity) - !!((flags)&CMD_FILTERS_KEYS), ((flags)&CMD_WRITE) != 0,         \
+     first, last, step},
+#include "core/command/command.def"
 #undef X
 };
 
-#define COMMAND_COUNT (sizeof commands / sizeof *commands)
-
-/* Like strcmp() of the argument in lower case and `word`. */
-static int compare_word(struct slice argument, const char *word)
+void data_cmd_none(struct data_call *call)
 {
-    size_t i = 0;
-
-    for (; i < argument.len && word[i] != '\0'; i++) {
-        uint8_t c = argument.data[i];
-        int difference = (c >= 'A' && c <= 'Z' ? c | 0x20 : c) - word[i];
-
-        if (difference != 0)
-            return difference;
-    }
-    return (i < argument.len) - (word[i] != '\0');
+    (void)call;
+    UNREACHABLE();
 }
 
-const struct data_command *data_command_find(struct slice name)
+const struct data_command *data_command_at(size_t line)
 {
-    size_t low = 0, high = COMMAND_COUNT;
-
-    while (low < high) {
-        size_t middle = (low + high) / 2;
-        int order = compare_word(name, commands[middle].name);
-
-        if (order == 0)
-            return &commands[middle];
-        if (order < 0)
-            high = middle;
-        else
-            low = middle + 1;
-    }
-    return NULL;
+    return line < sizeof commands / sizeof *commands && commands[line].flags & CMD_DATA
+               ? &commands[line]
+               : NULL;
 }
 
 const struct data_command *data_command_lookup(uint32_t argc, const struct slice *argv)
 {
-    const struct data_command *command = data_command_find(argv[0]);
+    int line = command_table_find(argv[0]);
 
-    for (const struct data_command *sub = command;
-         sub != NULL && argc > 1 && ++sub < commands + COMMAND_COUNT && sub->run == command->run;) {
-        const char *bar = strchr(sub->name, '|');
-
-        if (bar != NULL && data_call_is(argv[1], bar + 1))
-            return sub;
-    }
-    return command;
-}
-
-const struct data_command *data_command_at(size_t index)
-{
-    return index < COMMAND_COUNT ? &commands[index] : NULL;
+    if (line >= 0 && commands[line].flags & CMD_CONTAINER && argc > 1)
+        line = command_table_find_sub(commands[line].name, argv[1]);
+    return line >= 0 ? data_command_at((size_t)line) : NULL;
 }
 
 static bool is_key(const struct data_command *command, uint32_t i)
 {
     int64_t position = i;
 
-    return command->key_step > 0 && position >= command->first_key &&
+    return command->key_step > 0 && !(command->flags & CMD_CHECKS_KEY) &&
+           position >= command->first_key &&
            (command->last_key < 0 || position <= command->last_key) &&
            (position - command->first_key) % command->key_step == 0;
 }
@@ -101,7 +74,7 @@ int data_execute(struct data_txn *txn, const struct data_command *command, uint3
     size_t reply_start = buf_len(&reply->buf);
 
     ASSERT(txn->keyspace != NULL && argc > 0);
-    if (txn->state.loading && command->run != data_cmd_flushdb)
+    if (txn->state.loading && !(command->flags & CMD_FLUSHES))
         data_script_fail(txn, -ERR_BUSY, DATA_LOADING);
     if (txn->error != 0)
         return txn->error;
@@ -118,7 +91,15 @@ int data_execute(struct data_txn *txn, const struct data_command *command, uint3
 
 bool data_call_is(struct slice argument, const char *word)
 {
-    return compare_word(argument, word) == 0;
+    size_t i = 0;
+
+    for (; i < argument.len && word[i] != '\0'; i++) {
+        uint8_t c = argument.data[i];
+
+        if ((c >= 'A' && c <= 'Z' ? c | 0x20 : c) != word[i])
+            return false;
+    }
+    return i == argument.len && word[i] == '\0';
 }
 
 bool data_call_error(struct data_call *call, const char *text)

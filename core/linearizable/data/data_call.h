@@ -29,8 +29,8 @@ struct data_call {
     struct resp_out *reply;
 };
 
-#define X(name, handler, ...) void handler(struct data_call *call);
-#include "core/linearizable/data/data_command.def"
+#define X(name, run, handler, ...) void handler(struct data_call *call);
+#include "core/command/command.def"
 #undef X
 
 /* Does the argument equal `word`, which is in lower case? Ignores case and writes no reply. */

@@ -262,7 +262,8 @@ static bool check_collection(struct collection *c, uint64_t *rank)
 static bool check_stream(struct data_txn *txn, struct slice name, uint64_t *rank)
 {
     struct resp_out entry;
-    struct data_call call = {txn, data_command_find(slice_str("xadd")), 1, &name, &entry};
+    const struct slice xadd = slice_str("xadd");
+    struct data_call call = {txn, data_command_lookup(1, &xadd), 1, &name, &entry};
     struct stream s;
 
     resp_init(&entry);

@@ -45,8 +45,10 @@ def commands_in(folder):
     for path in glob.glob(os.path.join(ROOT, "core", "linearizable", folder, "*.c")):
         with open(path) as f:
             sources += f.read()
-    with open(os.path.join(ROOT, "core", "linearizable", "data", "data_command.def")) as f:
-        table = re.findall(r'^X\("(\w+)", (\w+)', f.read(), re.M)
+    table = []
+    for path in glob.glob(os.path.join(ROOT, "core", "command", "*.def")):
+        with open(path) as f:
+            table += re.findall(r'^D\w+_COMMAND\("(\w+)(?:\|\w+)?",.*? (data_cmd_\w+)', f.read(), re.M)
     return {name for name, handler in table if f"void {handler}(" in sources}
 
 

@@ -110,7 +110,7 @@ static void fill_stream(const char *name, unsigned size)
 {
     const struct slice argv[] = {slice_str("xgroup"), slice_str("create"), slice_str(name),
                                  slice_str("g"), slice_str("0")};
-    struct data_call call = {&db.txn, data_command_find(argv[0]), 5, argv, &reply};
+    struct data_call call = {&db.txn, data_command_lookup(5, argv), 5, argv, &reply};
     static struct stream s;
 
     for (unsigned i = 0; i < size;) {

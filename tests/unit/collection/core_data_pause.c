@@ -41,7 +41,7 @@ static struct buf try_command(const char *line, bool pausing, uint64_t stop_at)
     db.leader.pauses = db.leader.longest_work = 0;
     db.leader.stop_at = stop_at;
     begin();
-    int rc = data_execute(&db.txn, data_command_find(argv[0]), argc, argv, &reply);
+    int rc = data_execute(&db.txn, data_command_lookup(argc, argv), argc, argv, &reply);
 
     assert_int_equal(rc, stop_at > 0 ? -ERR_CLOSED : 0);
     assert_int_equal(buf_append(&result, buf_head(&reply.buf), buf_len(&reply.buf)), 0);

@@ -19,17 +19,25 @@ static void fill(unsigned count, const char *options)
         assert_string_equal(run("SET k%u v%s", i, options), "+OK\r\n");
 }
 
+static const char *name_of(const char *first, const char *second)
+{
+    const struct slice argv[] = {slice_str(first), slice_str(second)};
+    const struct data_command *command = data_command_lookup(2, argv);
+
+    return command != NULL ? command->name : "none";
+}
+
 static void every_command_is_found_by_its_name(void **state)
 {
-    const struct data_command *command;
-
     (void)state;
-    for (size_t i = 0; (command = data_command_at(i)) != NULL; i++)
-        assert_ptr_equal(data_command_find(slice_str(command->name)), command);
-    assert_string_equal(data_command_find(slice_str("BitField_RO"))->name, "bitfield_ro");
-    assert_null(data_command_find(slice_str("ge")));
-    assert_null(data_command_find(slice_of("get", 4)));
-    assert_null(data_command_find(slice_of(NULL, 0)));
+    assert_string_equal(name_of("BitField_RO", "k"), "bitfield_ro");
+    assert_string_equal(name_of("XGROUP", "Create"), "xgroup|create");
+    assert_string_equal(name_of("xgroup", "help"), "none");
+    assert_string_equal(name_of("xgroup", "a-word-that-is-longer-than-any-name"), "none");
+    assert_string_equal(name_of("ping", "k"), "none");
+    assert_string_equal(name_of("ge", "k"), "none");
+    assert_null(data_command_lookup(1, (struct slice[]){slice_of("get", 4)}));
+    assert_null(data_command_lookup(1, (struct slice[]){slice_of(NULL, 0)}));
 }
 
 static void relative_times_count_from_the_transaction(void **state)

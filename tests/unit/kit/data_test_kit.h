@@ -48,7 +48,7 @@ static inline int execute(const char *line)
         argv[argc] = slice_of(at, strcspn(at, " "));
         at += argv[argc++].len;
     }
-    const struct data_command *command = data_command_find(argv[0]);
+    const struct data_command *command = data_command_lookup(argc, argv);
     ASSERT(command != NULL);
     return data_execute(&db.txn, command, argc, argv, &reply);
 }
@@ -74,7 +74,7 @@ static inline void begin(void)
 static inline const char *run_argv(uint32_t argc, const struct slice *argv)
 {
     begin();
-    data_execute(&db.txn, data_command_find(argv[0]), argc, argv, &reply);
+    data_execute(&db.txn, data_command_lookup(argc, argv), argc, argv, &reply);
     return finish();
 }
 

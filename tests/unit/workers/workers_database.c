@@ -14,34 +14,22 @@ static int worker_port_client(void)
     return pair[0];
 }
 
-static void every_data_command_has_a_line_in_the_command_table(void **state)
+static void the_flags_of_every_command_fit_together(void **state)
 {
-    const struct data_command *data;
-
     (void)state;
-    for (size_t i = 0; (data = data_command_at(i)) != NULL; i++) {
-        size_t lines = 0;
+    for (size_t i = 0; i < command_count(); i++) {
+        const struct command *c = command_at(i);
+        const struct slice name = slice_str(c->name);
 
-        for (size_t j = 0; j < command_count(); j++) {
-            const struct command *c = command_at(j);
-
-            if (command_data(c) != data)
-                continue;
-            lines++;
-            /* Only ATTACH has a key, and its handler checks that. */
-            if (strcmp(c->name, "cw.lease|attach") == 0)
-                continue;
-            /* The subcommands of XGROUP and XINFO each need at least the arguments of their data command. */
-            if (command_is_sub(c) && data->arity < 0)
-                assert_true(abs(c->arity) >= -data->arity);
-            else
-                assert_int_equal(c->arity - !!(c->flags & CMD_FILTERS_KEYS), data->arity);
-            assert_int_equal(c->first, data->first_key);
-            assert_int_equal(c->last, data->last_key);
-            assert_int_equal(c->step, data->key_step);
-        }
-        if (lines == 0)
-            fail_msg("%s is not in command.def", data->name);
+        assert_ptr_equal(command_find(name), c);
+        assert_ptr_equal(data_command_lookup(1, &name), command_data(c));
+        assert_int_equal(command_data(c) != NULL, (c->flags & CMD_DATA) != 0);
+        assert_true(!(c->flags & CMD_DATA) || command_uses_keys(c));
+        assert_true(!(c->flags & (CMD_MERGEABLE | CMD_IN_UPDATE | CMD_MAY_BLOCK)) ||
+                    c->flags & CMD_DATA);
+        assert_true(!(c->flags & CMD_FREES) || c->flags & CMD_WRITE);
+        assert_true(c->run != cmd_linearizable_only || c->flags & CMD_LINEARIZABLE_ONLY);
+        assert_true(c->run != command_container || c->flags & CMD_CONTAINER);
     }
 }
 
@@ -383,7 +371,7 @@ static void replies_are_split_only_if_they_are_complete(void **state)
 int main(void)
 {
     const struct CMUnitTest tests[] = {
-        T(every_data_command_has_a_line_in_the_command_table),
+        T(the_flags_of_every_command_fit_together),
         T(each_database_has_its_own_keys),
         T(no_command_reaches_database_0_from_another_database),
         T(database_0_names_database_1_when_it_refuses),
