@@ -162,9 +162,11 @@ static void collect(struct group_store *s)
     uint32_t finished = disk_jobs_collect(s->jobs, &timer);
     uint64_t now_us = timer ? clock_mono_us() : 0;
 
-    for (uint32_t group = 0; group < LIMIT_DATABASES; group++) {
+    /* Only the timer concerns replicas without a finished job. */
+    for (uint32_t left = timer ? (1u << LIMIT_DATABASES) - 1 : finished; left != 0;
+         left &= left - 1) {
+        uint32_t group = (uint32_t)__builtin_ctz(left), bit = 1u << group;
         struct disk_replica *r = s->replicas[group];
-        uint32_t bit = 1u << group;
 
         if (r != NULL && r->life == DISK_DRAINING)
             drain(r);

@@ -184,8 +184,8 @@ static struct slice take_until(struct slice *rest, uint8_t separator)
 
 static void submit(struct node *n, uint32_t flags, struct slice request)
 {
-    if (request.len > 0 &&
-        group_set_submit(n->set, DATABASE, &n->order, world.submitted, flags, request) == 0)
+    if (request.len > 0 && group_set_submit(n->set, group_of(DATABASE), &n->order, world.submitted,
+                                            flags, request) == 0)
         world.submitted++;
 }
 

@@ -114,7 +114,7 @@ static void submit(struct client *c, struct op *op)
     world.starving = false;
     encode(op, &request);
     world.starving = c->worker->node->starving;
-    int err = group_set_submit(c->worker->set, c->database, &c->order, op->number,
+    int err = group_set_submit(c->worker->set, group_of(c->database), &c->order, op->number,
                                (op->writes ? GROUP_WRITE : 0) | (frees ? GROUP_FREES : 0) |
                                    (script ? GROUP_SCRIPT : 0),
                                slice_of(buf_head(&request), buf_len(&request)));
@@ -156,6 +156,13 @@ static void select_database(struct client *c)
     c->database = first + below(world.groups.databases - first);
     c->watch = NULL;
     c->writes = chance(world.profile.readers) ? 2 : world.profile.writes;
+    if (world.groups.databases < GROUPS || world.chaos)
+        return;
+    /* By chance alone, the clients would take too long to show that each of many groups serves. */
+    c->writes = 50;
+    for (uint32_t i = 0;
+         i < GROUPS && world.writes[c->database] > 0 && world.reads[c->database] > 0; i++)
+        c->database = c->database + 1 < GROUPS ? c->database + 1 : first;
 }
 
 static void reconnect(struct client *c)

@@ -77,8 +77,9 @@ static struct request *submit(const struct request *fields, uint32_t flags, cons
     worker_enter(w);
     struct request *r = NULL;
 
-    if (group_set_submit(w->set, COORDINATION_GROUP, &order, COORDINATION_TOKEN | request_count,
-                         flags, slice_of(buf_head(&bytes), buf_len(&bytes))) == 0) {
+    if (group_set_submit(w->set, group_of(COORDINATION_GROUP), &order,
+                         COORDINATION_TOKEN | request_count, flags,
+                         slice_of(buf_head(&bytes), buf_len(&bytes))) == 0) {
         LOG("%d.%u submits &%u: %s", w->node->number, w->index, request_count, line);
         r = &requests[request_count++];
         *r = *fields;
@@ -143,7 +144,7 @@ void coordination_cancel(struct request *r)
     LOG("%d.%u cancels &%ld", r->worker->node->number, r->worker->index, r - requests);
     r->cancelled = true;
     worker_enter(r->worker);
-    group_set_cancel(r->worker->set, COORDINATION_GROUP, r->waiter);
+    group_set_cancel(r->worker->set, group_of(COORDINATION_GROUP), r->waiter);
     worker_leave(r->worker);
 }
 

@@ -10,6 +10,9 @@
 #define LONG_TIMEOUT_MS 2000
 #define DELAY_MAX_MS    1600 /* no message is on its way for longer, and no worker is frozen */
 
+/* These seeds have more groups than a cluster can have databases. */
+#define MANY_GROUPS_EVERY 127
+
 /* Where the ring wants each group, since the last healing. */
 static struct {
     uint32_t count;
@@ -447,7 +450,11 @@ static void create(uint64_t seed, bool log)
     choose_profile(&world.profile, nodes);
     world.timeout_ms = p->timeout_ms;
     world.groups.founding = rand_next(&world.rand) | 1;
-    world.groups.databases = (uint8_t)one_of(2, 2, GROUPS);
+    world.groups.databases = (uint8_t)one_of(2, 2, 4);
+    if (seed % MANY_GROUPS_EVERY == 0) {
+        world.groups.databases = GROUPS;
+        world.profile.clients = CLIENTS;
+    }
     world.groups.db0_linearizable = chance(25);
     LOG("groups: %u nodes, N %u, %u databases, timeout %u ms, streams %u, batch %u bytes", nodes,
         p->replicas, world.groups.databases, p->timeout_ms, p->streams, p->batch_bytes);

@@ -93,7 +93,7 @@ static struct call *submit(struct worker *w, uint32_t group, enum call_kind kind
     if (kind != CALL_WAIT)
         ASSERT(buf_append(&request, (uint8_t[OP_TAG_BYTES]){0}, OP_TAG_BYTES) == 0);
     worker_enter(w);
-    int err = group_set_submit(w->set, group, &order, QUEUES_TOKEN | number, flags[kind],
+    int err = group_set_submit(w->set, group_of(group), &order, QUEUES_TOKEN | number, flags[kind],
                                slice_of(buf_head(&request), buf_len(&request)));
 
     buf_free(&request);
@@ -114,7 +114,7 @@ static void cancel(struct call *c)
     LOG("%d.%u cancels $%u", c->worker->node->number, c->worker->index, number_of(c));
     c->cancelled = true;
     worker_enter(c->worker);
-    group_set_cancel(c->worker->set, c->group, c->waiter);
+    group_set_cancel(c->worker->set, group_of(c->group), c->waiter);
     worker_leave(c->worker);
 }
 

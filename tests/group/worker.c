@@ -423,6 +423,8 @@ void worker_launch(struct worker *w)
     struct group_set_options options = {.worker = w->index,
                                         .election_ms = ELECTION_MS,
                                         .timeout_ms = world.timeout_ms,
+                                        .groups =
+                                            world.groups.databases > LIMIT_DATABASES ? GROUPS : 0,
                                         .streams = p->streams,
                                         .batch_bytes = p->batch_bytes,
                                         .slice_bytes = p->slice_bytes,

@@ -13,7 +13,7 @@
 
 #define NODES       8 /* that ever exist; a ring has at most five owners */
 #define WORKERS     3
-#define GROUPS      4
+#define GROUPS      64 /* in the runs with many; the others have at most four */
 #define CLIENTS     6
 #define PARTITIONS  8
 #define ELECTION_MS 200

@@ -396,10 +396,10 @@ static void resume_walkers(struct clients *c, struct walkers *w)
     }
 }
 
-/* Resume the connections that wait for one linearizable database, until one of them has to wait again. */
-static void resume_group(struct clients *c, uint32_t database)
+/* Resume the connections that wait for one group, until one of them has to wait again. */
+static void resume_group(struct clients *c, uint32_t group)
 {
-    struct clients_group *g = &c->groups[database];
+    struct clients_group *g = &c->groups[group];
     struct conn *conn;
 
     while (!c->pressure && !c->turn_over && !clients_group_is_full(g) &&
@@ -410,7 +410,7 @@ static void resume_group(struct clients *c, uint32_t database)
             break;
     }
     if (g->line.first == NULL)
-        c->groups_waiting &= ~(1u << database);
+        c->groups_waiting &= ~(1u << group);
 }
 
 /* Give stalled connections another chance, the one that waits longest first, until the engine has

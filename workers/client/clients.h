@@ -118,7 +118,7 @@ struct clients {
     struct conn *called;       /* the first of their line, whose turn it is now, or NULL */
 
     struct clients_group groups[LIMIT_DATABASES];
-    uint32_t groups_waiting; /* a bit for each database whose line may not be empty */
+    uint32_t groups_waiting; /* a bit for each group whose line may not be empty */
     struct buf request;      /* scratch for encoding a request to a group */
 
     size_t input_bytes;  /* memory that the connections hold for commands */

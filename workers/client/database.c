@@ -217,7 +217,7 @@ bool database_cancel_wait(struct conn *conn, enum blocking_end end)
     if (!conn->block.active || conn->block.end != BLOCKING_NOT_CANCELLED)
         return false;
     conn->block.end = end;
-    e->cancel(e->arg, conn->database, conn->order.waiter);
+    e->cancel(e->arg, group_of(conn->database), conn->order.waiter);
     return true;
 }
 
@@ -286,20 +286,25 @@ static void reply_to_cancelled(struct pending *p, struct resp_out *out)
 
 /* Requests. */
 
+static struct clients_group *group_for(struct clients *c, uint32_t database)
+{
+    return &c->groups[group_of(database).number];
+}
+
 static void wait_for_room(struct conn *conn, uint32_t database)
 {
     struct clients *c = conn->clients;
 
     conn_stall(conn, CONN_GROUP);
-    clients_stall(c, conn, &c->groups[database].line);
-    c->groups_waiting |= 1u << database;
+    clients_stall(c, conn, &group_for(c, database)->line);
+    c->groups_waiting |= 1u << group_of(database).number;
 }
 
 struct pending *database_request(struct call *call, uint32_t database, pending_answer_fn *answer)
 {
     struct clients *c = call->clients;
 
-    if (clients_group_is_full(&c->groups[database])) {
+    if (clients_group_is_full(group_for(c, database))) {
         wait_for_room(call->conn, database);
         return NULL;
     }
@@ -323,16 +328,16 @@ static int submit(struct call *call, uint32_t database, uint64_t token, uint32_t
     if (!group_exists(&groups, database))
         return -ERR_NOTFOUND;
     /* A command that has waited for room behind requests that timed out has had its wait. */
-    uint64_t timed_out_us = call->clients->groups[database].timed_out_us;
+    uint64_t timed_out_us = group_for(call->clients, database)->timed_out_us;
 
     if (call->conn->redo && timed_out_us != 0 &&
         e->now_us - timed_out_us < e->conf.timeout_ms * UINT64_C(1000))
         call->conn->timed_out |= (uint16_t)(1u << database);
     /* A pipeline is admitted in batches. It waits for a leader once, not once for each batch. */
     if (call->conn->timed_out & 1u << database && e->leader != NULL &&
-        e->leader(e->arg, database) == RING_NO_OWNER)
+        e->leader(e->arg, group_of(database)) == RING_NO_OWNER)
         return -ERR_UNAVAILABLE;
-    return e->submit(e->arg, database,
+    return e->submit(e->arg, group_of(database),
                      database == call->conn->database ? &call->conn->order : &unordered, token,
                      flags, slice_of(buf_head(request), buf_len(request)));
 }
@@ -350,7 +355,7 @@ enum call_result database_send(struct call *call, struct pending *p, uint32_t da
     if (rc == -ERR_AGAIN || rc == -ERR_BUSY) {
         pending_answered(&c->pending, token, &database);
         pending_release(&c->pending, p);
-        c->groups[database].busy = rc == -ERR_BUSY && c->groups[database].requests > 0;
+        group_for(c, database)->busy = rc == -ERR_BUSY && group_for(c, database)->requests > 0;
         if (rc == -ERR_AGAIN && conn->in_flight > 0)
             conn_stall(conn, CONN_ORDER);
         else
@@ -358,7 +363,7 @@ enum call_result database_send(struct call *call, struct pending *p, uint32_t da
         return CALL_AGAIN;
     }
     p->blocks = (flags & GROUP_BLOCKS) != 0;
-    *(p->blocks ? &c->pending.blocking : &c->groups[database].requests) += 1;
+    *(p->blocks ? &c->pending.blocking : &group_for(c, database)->requests) += 1;
     if (p->blocks)
         conn->block = (struct conn_block){.active = true, .watches = flags & GROUP_WATCHES};
     c->pending.group_requests++;
@@ -379,10 +384,10 @@ void clients_group_reply(struct clients *c, uint64_t token, int status, struct s
         return;
     ASSERT(database < LIMIT_DATABASES);
     struct pending *p = pending_of(&c->pending, token);
-    uint32_t *requests = p->blocks ? &c->pending.blocking : &c->groups[database].requests;
+    uint32_t *requests = p->blocks ? &c->pending.blocking : &group_for(c, database)->requests;
 
     ASSERT(*requests > 0);
-    c->groups[database].busy = false;
+    group_for(c, database)->busy = false;
     if (status == GROUP_WAITS) {
         if (p->conn != NULL)
             begin_wait(p->conn, p, reply);
@@ -399,7 +404,7 @@ void clients_group_reply(struct clients *c, uint64_t token, int status, struct s
     if (status == -ERR_UNAVAILABLE || status == -ERR_UNKNOWN) {
         struct conn *conn = c->pending.requests[(uint32_t)token].pending->conn;
 
-        c->groups[database].timed_out_us = c->engine->now_us;
+        group_for(c, database)->timed_out_us = c->engine->now_us;
         if (conn != NULL && conn->stall != CONN_RUNS)
             conn->timed_out |= (uint16_t)(1u << database);
     }

@@ -119,14 +119,14 @@ struct engine {
     /* group_set_submit(), with the same arguments and errors. Called only while this node is a member of a
      * ring. The outcome comes through clients_group_reply(), never before this call returns. -ERR_UNAVAILABLE:
      * the worker cannot reach any group yet, and no reply will come. */
-    int (*submit)(void *arg, uint32_t database, struct group_order *order, uint64_t token,
+    int (*submit)(void *arg, struct group_id group, struct group_order *order, uint64_t token,
                   uint32_t flags, struct slice request);
 
     /* group_set_cancel(), for a request that `submit` has accepted. */
-    void (*cancel)(void *arg, uint32_t database, uint64_t waiter);
+    void (*cancel)(void *arg, struct group_id group, uint64_t waiter);
 
     /* group_set_leader(): the member that leads a group, or RING_NO_OWNER. May be NULL: unknown. */
-    uint16_t (*leader)(void *arg, uint32_t group);
+    uint16_t (*leader)(void *arg, struct group_id group);
 
     /* As coord_next_coordinator() and coord_last_coordinator(). Both may be NULL: it is always the same. */
     uint32_t (*next_coordinator)(void *arg, const struct msg_PUT *put);

@@ -194,34 +194,34 @@ static bool wants_messages(void *context, uint8_t kind)
     return pubsub_wants(((struct group_host *)context)->w->engine.pubsub, kind);
 }
 
-static void emit_message(void *context, uint32_t group, uint8_t kind, struct slice subject,
+static void emit_message(void *context, uint32_t database, uint8_t kind, struct slice subject,
                          struct slice body)
 {
-    pubsub_emit(((struct group_host *)context)->w->engine.pubsub, group, kind, subject, body);
+    pubsub_emit(((struct group_host *)context)->w->engine.pubsub, database, kind, subject, body);
 }
 
 /* The engine's callbacks. */
 
-static int engine_submit(void *arg, uint32_t database, struct group_order *order, uint64_t token,
-                         uint32_t flags, struct slice request)
+static int engine_submit(void *arg, struct group_id group, struct group_order *order,
+                         uint64_t token, uint32_t flags, struct slice request)
 {
     struct worker *w = arg;
 
     if (!w->groups->has_view)
         return -ERR_UNAVAILABLE;
-    int rc = group_set_submit(w->groups->set, database, order, token, flags, request);
+    int rc = group_set_submit(w->groups->set, group, order, token, flags, request);
 
     if (rc == 0)
         worker_seg_count(&w->seg, CTR_group_requests, 1);
     return rc;
 }
 
-static void engine_cancel(void *arg, uint32_t database, uint64_t waiter)
+static void engine_cancel(void *arg, struct group_id group, uint64_t waiter)
 {
-    group_set_cancel(((struct worker *)arg)->groups->set, database, waiter);
+    group_set_cancel(((struct worker *)arg)->groups->set, group, waiter);
 }
 
-static uint16_t engine_leader(void *arg, uint32_t group)
+static uint16_t engine_leader(void *arg, struct group_id group)
 {
     struct group_host *h = ((struct worker *)arg)->groups;
 

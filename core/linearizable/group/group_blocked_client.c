@@ -146,15 +146,15 @@ static void schedule(struct group_set *s, struct group_blocked_clients *all,
     s->due_ms = 0;
 }
 
-void group_set_cancel(struct group_set *s, uint32_t database, uint64_t waiter)
+void group_set_cancel(struct group_set *s, struct group_id id, uint64_t waiter)
 {
-    ASSERT(database < LIMIT_DATABASES);
-    struct group_blocked_clients *all = &s->forwarders[database].blocked;
+    ASSERT(id.number < s->options.groups);
+    struct group_blocked_clients *all = &s->forwarders[id.number].blocked;
     struct group_blocked_client *w = find(all, waiter);
 
     if (w == NULL || w->ended)
         return;
-    uint8_t *block = group_forwarder_request(&s->forwarders[database], w->block);
+    uint8_t *block = group_forwarder_request(&s->forwarders[id.number], w->block);
 
     if (block != NULL && !w->watches && !GROUP_BUG(CANCELLED_BLOCK_RESENT))
         block[0] = GROUP_STEP_CANCEL;

@@ -26,7 +26,7 @@
 #define SWEEP_HALVINGS 5
 #define SWEEP_FETCHES  128
 
-/* A token is group(8 bits) stream(32) number(24), or has this bit. A token that outlives its request
+/* A token is group(7 bits) stream(32) number(24), or has this bit. A token that outlives its request
  * may wake another, which then only misses again. */
 #define TOKEN_SWEEP  ((uint64_t)1 << 63)
 #define TOKEN_NUMBER 0xffffffu
@@ -430,7 +430,7 @@ void group_set_fetched(struct group_set *s, uint64_t token, bool failed)
 {
     uint32_t group = (uint32_t)((token & ~TOKEN_SWEEP) >> 56), stream = (uint32_t)(token >> 24);
 
-    ASSERT(group < LIMIT_DATABASES);
+    ASSERT(group < s->options.groups);
     struct group_lead *l = s->replicas[group].lead;
 
     if (l == NULL)

@@ -29,6 +29,12 @@ static bool knows_leader(const struct group_forwarder *f)
     return f->peer.member != RING_NO_OWNER;
 }
 
+static void activate(struct group_set *s, uint32_t group)
+{
+    group_schedule_set(&s->forwarding, group, 0);
+    s->due_ms = 0;
+}
+
 void group_forwarder_init(struct group_set *s, struct group_forwarder *f)
 {
     *f = (struct group_forwarder){.id = s->host.random_bits(s->host.context),
@@ -94,17 +100,17 @@ static bool keep_reads(struct group_forwarder *f, const struct group_order *orde
     return true;
 }
 
-int group_forwarder_submit(struct group_set *s, uint32_t database, struct group_order *order,
+int group_forwarder_submit(struct group_set *s, uint32_t group, struct group_order *order,
                            uint64_t token, uint32_t flags, struct slice head, struct slice request)
 {
-    struct group_forwarder *f = &s->forwarders[database];
+    struct group_forwarder *f = &s->forwarders[group];
     uint64_t offset = f->items_offset + buf_len(&f->items);
 
     ASSERT(head.len > 0 && f->end - f->floor <= LIMIT_GROUP_PENDING);
     if (f->end - f->floor == LIMIT_GROUP_PENDING || buf_len(&f->items) >= LIMIT_GROUP_WINDOW)
         return -ERR_BUSY;
-    if (order->database != database)
-        *order = (struct group_order){.database = database};
+    if (order->group != group)
+        *order = (struct group_order){.group = group};
     if (is_answered(f, order->last_read))
         order->first_read = order->last_read = 0;
     if (flags == 0 && s->early_reads)
@@ -128,11 +134,12 @@ int group_forwarder_submit(struct group_set *s, uint32_t database, struct group_
     *pending_at(f, number) = (struct group_pending){
         token, s->now_ms + s->options.timeout_ms, offset, order->last_read, 0, false};
     if (flags & GROUP_WRITE)
-        *order = (struct group_order){.last = number, .database = database};
+        *order = (struct group_order){.last = number, .group = group};
     else
         *order = (struct group_order){order->first_read != 0 ? order->first_read : number, number,
-                                      number, database, 0};
-    s->due_ms = 0;
+                                      number, group, 0};
+    s->pending++;
+    activate(s, group);
     return 0;
 }
 
@@ -150,34 +157,30 @@ uint8_t *group_forwarder_request(struct group_forwarder *f, uint64_t number)
     return first + (item.bytes.data - first);
 }
 
-int group_set_submit(struct group_set *s, uint32_t database, struct group_order *order,
+int group_set_submit(struct group_set *s, struct group_id id, struct group_order *order,
                      uint64_t token, uint32_t flags, struct slice request)
 {
-    ASSERT(database < LIMIT_DATABASES && (flags & ~(GROUP_WRITE | GROUP_FREES | GROUP_SCRIPT |
-                                                    GROUP_BLOCKS | GROUP_WATCHES)) == 0);
+    ASSERT(id.number < s->options.groups && (flags & ~(GROUP_WRITE | GROUP_FREES | GROUP_SCRIPT |
+                                                       GROUP_BLOCKS | GROUP_WATCHES)) == 0);
     ASSERT(request.len > 0 && request.len <= LIMIT_GROUP_REQUEST);
     if (flags & GROUP_BLOCKS)
-        return group_blocked_client_start(s, database, order, token, flags, request);
-    return group_forwarder_submit(s, database, order, token, flags, request, slice_of(NULL, 0));
+        return group_blocked_client_start(s, id.number, order, token, flags, request);
+    return group_forwarder_submit(s, id.number, order, token, flags, request, slice_of(NULL, 0));
 }
 
 uint32_t group_set_pending(const struct group_set *s)
 {
-    uint64_t count = 0;
-
-    for (uint32_t g = 0; g < LIMIT_DATABASES; g++)
-        count += s->forwarders[g].end - s->forwarders[g].floor;
-    return (uint32_t)count;
+    return s->pending;
 }
 
-uint16_t group_set_leader(struct group_set *s, uint32_t group)
+uint16_t group_set_leader(struct group_set *s, struct group_id id)
 {
-    ASSERT(group < LIMIT_DATABASES);
-    struct group_forwarder *f = &s->forwarders[group];
+    ASSERT(id.number < s->options.groups);
+    struct group_forwarder *f = &s->forwarders[id.number];
 
     if (!knows_leader(f) && !f->asked) {
         f->asked = true;
-        s->due_ms = 0;
+        activate(s, id.number);
     }
     return f->peer.member;
 }
@@ -198,6 +201,7 @@ static void finish(struct group_set *s, struct group_forwarder *f, int status, s
     buf_shrink(&f->items, GROUP_BUFFER_KEEP);
     f->items_offset += len;
     f->floor++;
+    s->pending--;
     f->unsent = group_max(f->unsent, f->floor);
     f->fresh = group_max(f->fresh, f->floor);
     if (blocks)

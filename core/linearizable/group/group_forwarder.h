@@ -101,7 +101,7 @@ int group_forwarder_on_piece(struct group_set *s, const struct group_msg_PIECE *
 void group_forwarder_on_refused(struct group_set *s, const struct group_msg_REFUSED *m);
 int group_forwarder_on_woken(struct group_set *s, const struct group_msg_WOKEN *m);
 /* As group_set_submit(), for a request of two parts. */
-int group_forwarder_submit(struct group_set *s, uint32_t database, struct group_order *order,
+int group_forwarder_submit(struct group_set *s, uint32_t group, struct group_order *order,
                            uint64_t token, uint32_t flags, struct slice head, struct slice request);
 /* The bytes that the next attempt sends for a request. NULL if the request has ended. */
 uint8_t *group_forwarder_request(struct group_forwarder *f, uint64_t number);

@@ -9,9 +9,9 @@
 #include "core/linearizable/group/group_msg.h"
 #include "core/linearizable/group/group_place.h"
 #include "core/linearizable/group/group_rows.h"
+#include "core/linearizable/group/group_schedule.h"
 #include "core/planted.h"
 
-#define GROUP_NEVER     UINT64_MAX
 #define GROUP_BUG(name) COORD_BUG(GROUP_##name)
 
 /* An empty buffer keeps at most this much memory. */
@@ -25,6 +25,9 @@
 
 /* No clock reads this or more. Sums and differences of such times fit an int64_t. */
 #define GROUP_TIME_LIMIT_MS ((uint64_t)1 << 60)
+
+/* A ping or its answer has one bit for each of this many groups, from the one in its header on. */
+#define GROUP_PING_BITS 32
 
 /* What pings have measured of another node (group_path.c). A clock's offset is its wall time minus this worker's
  * monotonic time. */
@@ -48,7 +51,7 @@ enum group_life {
     LIFE_OPENING,
     LIFE_RUNNING,
     LIFE_CLOSING,
-    LIFE_BROKEN /* it is opened again at due_ms */
+    LIFE_BROKEN /* it is opened again at its due time */
 };
 
 /* The parts of a batch that a replica is about to apply. */
@@ -60,10 +63,9 @@ struct group_parts {
 
 struct group_replica {
     struct group_set *set;
-    uint32_t group;
+    uint32_t group, database;
     enum group_life life, life_after_close;
     uint64_t founding; /* that it was opened with */
-    uint64_t due_ms;   /* 0: at once */
     struct node_id wanted[LIMIT_REPLICAS];
     uint32_t wanted_count;
     bool wanted_here;
@@ -96,8 +98,16 @@ struct group_set {
     bool coordinates;                       /* all members speak PROTOCOL_COORDINATION */
     bool rewinds;                           /* all members speak PROTOCOL_GROUP_TIME */
     struct group_path paths[LIMIT_MEMBERS]; /* by member */
-    struct group_forwarder forwarders[LIMIT_DATABASES];
-    struct group_replica replicas[LIMIT_DATABASES];
+
+    /* By group, options.groups of each. They are in the set's allocation. */
+    struct group_forwarder *forwarders;
+    struct group_replica *replicas;
+    struct group_schedule turns; /* when each replica needs its next turn */
+    struct group_schedule
+        forwarding; /* 0: the forwarder may have requests, blocked clients or a question */
+    struct group_schedule
+        pinging;      /* 0: the replica has led or stood for election in its last turn */
+    uint32_t pending; /* requests without a reply */
 
     struct buf out;       /* the payload that is being built */
     struct buf to_self;   /* messages for this worker */
@@ -142,9 +152,15 @@ static inline uint32_t group_retry_ms(const struct group_set *s)
     return s->options.election_ms / 4;
 }
 
+static inline void group_replica_set_due(struct group_replica *r, uint64_t due_ms)
+{
+    group_schedule_set(&r->set->turns, r->group, due_ms);
+}
+
 static inline void group_replica_touch(struct group_replica *r)
 {
-    r->due_ms = r->set->due_ms = 0;
+    group_replica_set_due(r, 0);
+    r->set->due_ms = 0;
 }
 
 /* group_link.c: addresses, sending and pings. */
@@ -155,6 +171,8 @@ struct group_peer group_link_owner(const struct group_set *s, uint16_t member, u
 void group_link_send(struct group_set *s, struct group_peer to, uint32_t group,
                      struct group_msg *m);
 void group_link_send_raft(void *replica, const struct node_id *to, const struct raft_msg *m);
+/* Note whether a replica needs pings. */
+void group_link_follow_role(struct group_replica *r);
 /* Returns when to call it again. */
 uint64_t group_link_ping(struct group_set *s);
 /* Ping in the middle of long work, if that is due by the host's clock. */

@@ -128,6 +128,7 @@ void group_lead_follow_role(struct group_replica *r)
     r->lead->elected_ms = r->set->now_ms;
     r->lead->latest_time_ms = GROUP_NEVER;
     group_time_update(r);
+    group_link_follow_role(r);
     /* The clocks then arrive before the first entry of the term is committed. */
     if (!r->lead->time_agreed)
         r->set->ping_due_ms = 0;
@@ -154,7 +155,7 @@ static bool wants_announcement(const struct group_replica *r, uint16_t member, u
 {
     const struct group_set_host *host = &r->set->host;
 
-    return r->group == 0 || host->connected == NULL ||
+    return r->database == 0 || host->connected == NULL ||
            host->connected(host->context, member, worker);
 }
 
@@ -371,7 +372,8 @@ static void emit_messages(struct group_replica *r, struct buf *messages, size_t 
     ASSERT(r->set->host.emit != NULL);
     while (rest.len > 0 && *work < r->set->options.slice_bytes) {
         ASSERT(group_msg_take_item(&rest, &subject) && group_msg_take_item(&rest, &body));
-        r->set->host.emit(r->set->host.context, r->group, subject.tag, subject.bytes, body.bytes);
+        r->set->host.emit(r->set->host.context, r->database, subject.tag, subject.bytes,
+                          body.bytes);
         *work += MESSAGE_WORK + subject.bytes.len + body.bytes.len;
     }
     buf_consume(messages, buf_len(messages) - rest.len);

@@ -69,7 +69,7 @@ static bool measures(const struct group_set *s, uint16_t member)
            s->view->members[s->view->self].protocol >= PROTOCOL_GROUP_TIME;
 }
 
-static void send_ping(struct group_set *s, struct group_peer to, uint32_t untimed)
+static void send_ping(struct group_set *s, struct group_peer to, uint32_t first, uint32_t untimed)
 {
     const struct group_path *path = group_path_answered(s, to.member);
     struct group_msg m = {.kind = GROUP_MSG_PING};
@@ -81,92 +81,105 @@ static void send_ping(struct group_set *s, struct group_peer to, uint32_t untime
     if (measures(s, to.member) && path != NULL && path->has_clock)
         m.u.TIMED_PING.round_trip_ms =
             (uint32_t)group_min(path->answered_ms - path->asked_ms + 1, UINT32_MAX);
-    group_link_send(s, to, 0, &m);
+    group_link_send(s, to, first, &m);
 }
 
 void group_link_on_ping(struct group_set *s, struct group_peer from, const struct group_msg *m)
 {
     const struct group_msg_TIMED_PING *ping = &m->u.TIMED_PING;
-    uint32_t running = 0;
+    uint32_t first = m->u.PING.group / GROUP_PING_BITS * GROUP_PING_BITS, running = 0;
 
     ASSERT(m->kind == GROUP_MSG_PING || m->kind == GROUP_MSG_TIMED_PING);
-    for (uint32_t g = 0; g < LIMIT_DATABASES; g++)
-        running |= (uint32_t)(s->replicas[g].life == LIFE_RUNNING) << g;
+    for (uint32_t i = 0; i < GROUP_PING_BITS && first + i < s->options.groups; i++)
+        running |= (uint32_t)(s->replicas[first + i].life == LIFE_RUNNING) << i;
     if (m->kind == GROUP_MSG_PING) {
-        group_link_send(s, from, 0, &(struct group_msg){GROUP_MSG_PONG, .u.PONG.running = running});
+        group_link_send(s, from, first,
+                        &(struct group_msg){GROUP_MSG_PONG, .u.PONG.running = running});
         return;
     }
     if (from.member == s->view->self)
         return;
     if (ping->round_trip_ms > 0)
         group_path_add_round_trip(s, from.member, ping->round_trip_ms - 1);
-    for (uint32_t g = 0; g < LIMIT_DATABASES; g++)
-        if ((ping->untimed & running) >> g & 1)
-            group_time_encode(&s->replicas[g]);
+    for (uint32_t left = ping->untimed & running; left != 0; left &= left - 1)
+        group_time_encode(&s->replicas[first + (uint32_t)__builtin_ctz(left)]);
     /* The turn may have begun before the ping was sent. */
     uint64_t wall_ms = s->wall_ms + (group_max(group_clock_ms(s), s->now_ms) - s->now_ms);
 
     group_link_send(
-        s, from, 0,
+        s, from, first,
         &(struct group_msg){
             GROUP_MSG_TIMED_PONG,
             .u.TIMED_PONG = {.running = running, .sent_ms = ping->sent_ms, .wall_ms = wall_ms}});
 }
 
-/* One payload for each of the member's workers: the claims of all groups in `groups`, and a ping. */
-static void ping_member(struct group_set *s, uint16_t member, uint32_t groups)
+/* One payload for each of the member's workers: the claims of the groups, and a ping. Bit i is group `first` + i. */
+static void ping_groups(struct group_set *s, uint16_t member, uint32_t first, uint32_t groups)
 {
     struct raft_msg claim;
 
     while (groups != 0) {
-        struct group_peer to = group_link_owner(s, member, (uint32_t)__builtin_ctz(groups));
+        struct group_peer to = group_link_owner(s, member, first + (uint32_t)__builtin_ctz(groups));
         uint32_t untimed = 0;
 
-        for (uint32_t g = 0; g < LIMIT_DATABASES; g++) {
-            struct group_replica *r = &s->replicas[g];
+        for (uint32_t left = groups; left != 0; left &= left - 1) {
+            uint32_t i = (uint32_t)__builtin_ctz(left);
+            struct group_replica *r = &s->replicas[first + i];
 
-            if (!(groups >> g & 1) || group_link_owner(s, member, g).worker != to.worker)
+            if (group_link_owner(s, member, r->group).worker != to.worker)
                 continue;
-            groups &= ~(1u << g);
-            untimed |= (uint32_t)!r->has_time << g;
+            groups &= ~(1u << i);
+            untimed |= (uint32_t)!r->has_time << i;
             if (!raft_claim(r->raft, &s->view->members[member].id, &claim))
                 continue;
             (void)group_msg_encode_raft(&s->out, &claim);
             if (claim.u.CLAIM.to != 0 && measures(s, member))
                 group_time_encode(r);
         }
-        send_ping(s, to, untimed);
+        send_ping(s, to, first, untimed);
     }
+}
+
+static bool needs_pings(const struct group_replica *r)
+{
+    return r->lead != NULL || (r->life == LIFE_RUNNING && raft_is_standing(r->raft));
+}
+
+void group_link_follow_role(struct group_replica *r)
+{
+    group_schedule_set(&r->set->pinging, r->group, needs_pings(r) ? 0 : GROUP_NEVER);
+}
+
+static void ping_member(struct group_set *s, uint16_t member, bool outsiders)
+{
+    uint32_t first = 0, groups = 0;
+
+    GROUP_FOR_DUE (g, &s->pinging, 0, 0) {
+        const struct group_replica *r = &s->replicas[g];
+
+        if (g >= first + GROUP_PING_BITS) {
+            ping_groups(s, member, first, groups);
+            first = g - g % GROUP_PING_BITS;
+            groups = 0;
+        }
+        if (needs_pings(r) &&
+            ((outsiders && r->lead != NULL) || concerns(r, &s->view->members[member].id)))
+            groups |= 1u << (g - first);
+    }
+    ping_groups(s, member, first, groups);
 }
 
 static uint64_t ping_at(struct group_set *s, uint64_t now_ms)
 {
-    uint32_t led = 0, standing = 0;
-
-    for (uint32_t g = 0; g < LIMIT_DATABASES; g++) {
-        const struct group_replica *r = &s->replicas[g];
-
-        led |= (uint32_t)(r->lead != NULL) << g;
-        standing |= (uint32_t)(r->life == LIFE_RUNNING && raft_is_standing(r->raft)) << g;
-    }
-    if ((led | standing) == 0 || s->view->member_count == 1)
+    if (group_schedule_earliest(&s->pinging) == GROUP_NEVER || s->view->member_count == 1)
         return GROUP_NEVER;
     if (now_ms < s->ping_due_ms)
         return s->ping_due_ms;
     bool outsiders = s->pings++ % OUTSIDER_PINGS == 0;
 
-    for (uint16_t member = 0; member < s->view->member_count; member++) {
-        uint32_t groups = 0;
-
-        if (member == s->view->self || !group_link_present(s, member))
-            continue;
-        for (uint32_t g = 0; g < LIMIT_DATABASES; g++)
-            if ((led | standing) >> g & 1 &&
-                ((outsiders && led >> g & 1) ||
-                 concerns(&s->replicas[g], &s->view->members[member].id)))
-                groups |= 1u << g;
-        ping_member(s, member, groups);
-    }
+    for (uint16_t member = 0; member < s->view->member_count; member++)
+        if (member != s->view->self && group_link_present(s, member))
+            ping_member(s, member, outsiders);
     return s->ping_due_ms = now_ms + group_retry_ms(s);
 }
 

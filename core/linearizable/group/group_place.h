@@ -1,8 +1,25 @@
-/* Where the ring wants each group. Group g holds database g. Pure. */
+/* Which group holds a database, and where the ring wants each group. Pure. */
 #ifndef CLOCKWISE_CORE_GROUP_GROUP_PLACE_H
 #define CLOCKWISE_CORE_GROUP_GROUP_PLACE_H
 
 #include "core/ring/ring.h"
+
+/* A client names a database, and its request goes to a group. The type keeps the two numbers apart. Messages, files and
+ * the callbacks of a host name a group by its `number`. */
+struct group_id {
+    uint32_t number;
+};
+
+/* The mapping, in both directions. Group g holds all of database g. */
+static inline struct group_id group_of(uint32_t database)
+{
+    return (struct group_id){database};
+}
+
+static inline uint32_t group_database(struct group_id group)
+{
+    return group.number;
+}
 
 /* Is this database linearizable? The answer does not depend on whether the groups are founded. */
 static inline bool group_exists(const struct ring_groups *groups, uint32_t database)

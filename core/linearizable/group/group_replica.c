@@ -23,7 +23,7 @@ static bool is_owned(const struct group_replica *r)
 {
     const struct group_set *s = r->set;
 
-    return s->founding != 0 && group_exists(&s->view->groups, r->group) &&
+    return s->founding != 0 && group_exists(&s->view->groups, r->database) &&
            group_link_owner(s, s->view->self, r->group).worker == s->options.worker;
 }
 
@@ -98,7 +98,7 @@ static void close_disk(struct group_replica *r, bool remove, enum group_life the
     group_replica_free(r);
     r->life = LIFE_CLOSING;
     r->life_after_close = then;
-    r->due_ms = GROUP_NEVER;
+    group_replica_set_due(r, GROUP_NEVER);
     r->set->host.close(r->set->host.context, r->group, remove);
 }
 
@@ -109,12 +109,12 @@ static void rest(struct group_replica *r, enum group_life life)
     r->life = life;
     r->broken = life == LIFE_BROKEN;
     if (r->broken)
-        r->due_ms = r->set->now_ms + REOPEN_MS;
+        group_replica_set_due(r, r->set->now_ms + REOPEN_MS);
 }
 
 void group_set_closed(struct group_set *s, uint32_t group)
 {
-    ASSERT(group < LIMIT_DATABASES && s->replicas[group].life == LIFE_CLOSING);
+    ASSERT(group < s->options.groups && s->replicas[group].life == LIFE_CLOSING);
     rest(&s->replicas[group], s->replicas[group].life_after_close);
 }
 
@@ -134,7 +134,7 @@ static int start_raft(struct group_replica *r)
     struct raft_options options = {
         .node = s->view->members[s->view->self].id,
         .group = r->group,
-        .database = r->group,
+        .database = r->database,
         .founding = r->founding,
         .seed = s->host.random_bits(s->host.context),
         .election_ms = s->options.election_ms,
@@ -167,7 +167,7 @@ static int start_raft(struct group_replica *r)
 void group_set_opened(struct group_set *s, uint32_t group, int status,
                       const struct group_disk *disk)
 {
-    ASSERT(group < LIMIT_DATABASES && s->replicas[group].life == LIFE_OPENING);
+    ASSERT(group < s->options.groups && s->replicas[group].life == LIFE_OPENING);
     struct group_replica *r = &s->replicas[group];
 
     if (status != 0) {
@@ -193,7 +193,7 @@ void group_set_opened(struct group_set *s, uint32_t group, int status,
 
 void group_set_wake(struct group_set *s, uint32_t group)
 {
-    ASSERT(group < LIMIT_DATABASES);
+    ASSERT(group < s->options.groups);
     if (s->replicas[group].life == LIFE_RUNNING)
         group_replica_touch(&s->replicas[group]);
 }
@@ -274,7 +274,7 @@ static void run(struct group_replica *r)
                           GROUP_BUG(SPECULATION_KEPT) && !group_lead_serves(r) ? 0 : r->applied);
     if (r->lead != NULL)
         group_batch_turn(r);
-    r->due_ms = raft_flush(r->raft);
+    group_replica_set_due(r, raft_flush(r->raft));
     if (raft_ended(r->raft) != RAFT_RUNNING) {
         tell(r,
              raft_ended(r->raft) == RAFT_RELEASED ? GROUP_EVENT_RELEASED : GROUP_EVENT_SUPERSEDED);
@@ -285,10 +285,10 @@ static void run(struct group_replica *r)
         r->disk->sync(r->disk->log.context, raft_sync_begin(r->raft));
     group_lead_follow_role(r);
     if (r->lead != NULL)
-        r->due_ms = lead_turn(r, r->due_ms);
+        group_replica_set_due(r, lead_turn(r, group_schedule_get(&r->set->turns, r->group)));
     if (group_rows_busy(&r->rows) ||
         (!blocked && !r->damaged && r->applied < raft_committed(r->raft)))
-        r->due_ms = 0;
+        group_replica_set_due(r, 0);
 }
 
 void group_replica_turn(struct group_replica *r)
@@ -297,7 +297,7 @@ void group_replica_turn(struct group_replica *r)
     bool owned = is_owned(r), same = r->founding == s->founding;
 
     ASSERT((r->life == LIFE_RUNNING) == (r->raft != NULL));
-    r->due_ms = GROUP_NEVER;
+    group_replica_set_due(r, GROUP_NEVER);
     if (r->life == LIFE_RUNNING && owned && same) {
         run(r);
     } else if (r->life == LIFE_RUNNING) {
@@ -315,7 +315,7 @@ void group_replica_turn(struct group_replica *r)
 
 int group_set_force_recover(struct group_set *s, uint32_t group, uint32_t era_number)
 {
-    if (group >= LIMIT_DATABASES || s->replicas[group].life != LIFE_RUNNING)
+    if (group >= s->options.groups || s->replicas[group].life != LIFE_RUNNING)
         return -ERR_NOTFOUND;
     if (era_number > DATA_ERAS)
         return -ERR_INVAL;
@@ -356,7 +356,7 @@ static enum group_state resting_state(const struct group_replica *r)
 
 void group_set_status(struct group_set *s, uint32_t group, struct group_status *out)
 {
-    ASSERT(group < LIMIT_DATABASES);
+    ASSERT(group < s->options.groups);
     struct group_replica *r = &s->replicas[group];
     struct raft_status status;
 

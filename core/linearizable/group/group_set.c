@@ -8,17 +8,44 @@
 #define BATCH_BYTES (256u << 10)
 #define SLICE_BYTES (256u << 10)
 
-_Static_assert(LIMIT_DATABASES <= 32, "a group has a bit in PONG");
+_Static_assert(LIMIT_DATABASES <= GROUP_SET_MOST, "each database has a group");
+
+/* One allocation holds the set and its tables. */
+static struct group_set *allocate(uint32_t groups)
+{
+    uint32_t leaves = 1;
+
+    ASSERT(groups <= GROUP_SET_MOST);
+    while (leaves < groups)
+        leaves *= 2;
+    size_t nodes = 2 * (size_t)leaves;
+    struct group_set *s =
+        calloc(1, sizeof *s + groups * (sizeof *s->forwarders + sizeof *s->replicas) +
+                      3 * nodes * sizeof(uint64_t));
+
+    if (s == NULL)
+        return NULL;
+    s->forwarders = (struct group_forwarder *)(s + 1);
+    s->replicas = (struct group_replica *)(s->forwarders + groups);
+    uint64_t *due_ms = memset(s->replicas + groups, 0xff, 3 * nodes * sizeof *due_ms);
+
+    s->turns = (struct group_schedule){leaves, due_ms};
+    s->forwarding = (struct group_schedule){leaves, due_ms + nodes};
+    s->pinging = (struct group_schedule){leaves, due_ms + 2 * nodes};
+    return s;
+}
 
 int group_set_open(struct group_set **out, const struct group_set_options *options,
                    const struct group_set_host *host, uint64_t now_ms)
 {
-    struct group_set *s = calloc(1, sizeof *s);
+    uint32_t groups = options->groups != 0 ? options->groups : LIMIT_DATABASES;
+    struct group_set *s = allocate(groups);
 
     ASSERT(options->election_ms >= 4);
     if (s == NULL)
         return -ERR_NOMEM;
     s->options = *options;
+    s->options.groups = groups;
     if (s->options.streams == 0)
         s->options.streams = LIMIT_GROUP_STREAMS;
     if (s->options.batch_bytes == 0)
@@ -27,10 +54,12 @@ int group_set_open(struct group_set **out, const struct group_set_options *optio
         s->options.slice_bytes = SLICE_BYTES;
     s->host = *host;
     s->now_ms = now_ms;
-    for (uint32_t g = 0; g < LIMIT_DATABASES; g++) {
+    for (uint32_t g = 0; g < s->options.groups; g++) {
         group_forwarder_init(s, &s->forwarders[g]);
         s->replicas[g].set = s;
         s->replicas[g].group = g;
+        s->replicas[g].database = group_database((struct group_id){g});
+        group_replica_touch(&s->replicas[g]);
     }
     *out = s;
     return 0;
@@ -38,7 +67,7 @@ int group_set_open(struct group_set **out, const struct group_set_options *optio
 
 void group_set_close(struct group_set *s)
 {
-    for (uint32_t g = 0; g < LIMIT_DATABASES; g++) {
+    for (uint32_t g = 0; g < s->options.groups; g++) {
         group_forwarder_free(&s->forwarders[g]);
         group_replica_free(&s->replicas[g]);
     }
@@ -71,7 +100,7 @@ void group_set_view(struct group_set *s, const struct ring_view *view,
     s->coordinates = ring_protocol(view) >= PROTOCOL_COORDINATION;
     s->rewinds = ring_protocol(view) >= PROTOCOL_GROUP_TIME;
     s->founding = view->groups.founding;
-    for (uint32_t g = 0; g < LIMIT_DATABASES; g++) {
+    for (uint32_t g = 0; g < s->options.groups; g++) {
         struct group_forwarder *f = &s->forwarders[g];
 
         if (refounded)
@@ -90,18 +119,19 @@ static struct group_replica *running(struct group_set *s, uint32_t group)
 {
     struct group_replica *r = &s->replicas[group];
 
-    ASSERT(group < LIMIT_DATABASES);
+    ASSERT(group < s->options.groups);
     if (r->life != LIFE_RUNNING || r->founding != s->founding)
         return NULL;
     raft_set_clock(r->raft, s->now_ms, group_time_ms(r));
     return r;
 }
 
-static void on_pong(struct group_set *s, struct group_peer from, uint32_t groups)
+static void on_pong(struct group_set *s, struct group_peer from, uint32_t first, uint32_t groups)
 {
-    for (uint32_t g = 0; g < LIMIT_DATABASES; g++) {
+    for (first -= first % GROUP_PING_BITS; groups != 0; groups &= groups - 1) {
+        uint32_t g = first + (uint32_t)__builtin_ctz(groups);
         struct group_replica *r =
-            groups >> g & 1 && s->replicas[g].lead != NULL ? running(s, g) : NULL;
+            g < s->options.groups && s->replicas[g].lead != NULL ? running(s, g) : NULL;
 
         if (r == NULL)
             continue;
@@ -118,7 +148,7 @@ static int receive_raft(struct group_set *s, struct group_peer from, struct slic
         return -ERR_FORMAT;
     uint32_t group = raft_msg_header(&m).group;
 
-    if (group >= LIMIT_DATABASES)
+    if (group >= s->options.groups)
         return -ERR_FORMAT;
     struct group_replica *r = running(s, group);
 
@@ -133,7 +163,7 @@ static int receive_own(struct group_set *s, struct group_peer from, struct slice
 {
     struct group_msg m;
 
-    if (group_msg_decode(rest, &m) != 0 || m.u.FIND.group >= LIMIT_DATABASES)
+    if (group_msg_decode(rest, &m) != 0 || m.u.FIND.group >= s->options.groups)
         return -ERR_FORMAT;
     if (m.u.FIND.founding != s->founding)
         return 0;
@@ -146,11 +176,11 @@ static int receive_own(struct group_set *s, struct group_peer from, struct slice
         return 0;
     case GROUP_MSG_PONG:
         group_path_on_pong(s, from.member, NULL);
-        on_pong(s, from, m.u.PONG.running);
+        on_pong(s, from, m.u.PONG.group, m.u.PONG.running);
         return 0;
     case GROUP_MSG_TIMED_PONG:
         group_path_on_pong(s, from.member, &m.u.TIMED_PONG);
-        on_pong(s, from, m.u.TIMED_PONG.running);
+        on_pong(s, from, m.u.TIMED_PONG.group, m.u.TIMED_PONG.running);
         return 0;
     case GROUP_MSG_TIME:
         group_time_on_time(r, &m.u.TIME);
@@ -220,7 +250,7 @@ void group_set_link_down(struct group_set *s, uint16_t member, uint16_t worker)
 
     if (s->founding == 0 || member >= s->view->member_count)
         return;
-    for (uint32_t g = 0; g < LIMIT_DATABASES; g++) {
+    for (uint32_t g = 0; g < s->options.groups; g++) {
         struct group_replica *r = running(s, g);
 
         if (group_peer_equal(s->forwarders[g].peer, peer))
@@ -240,11 +270,34 @@ static uint64_t turn_forwarders(struct group_set *s)
 {
     uint64_t due_ms = GROUP_NEVER;
 
-    for (uint32_t g = 0; g < LIMIT_DATABASES; g++)
-        if (s->forwarders[g].floor < s->forwarders[g].end || s->forwarders[g].asked ||
-            s->forwarders[g].blocked.count > 0)
+    GROUP_FOR_DUE (g, &s->forwarding, 0, 0) {
+        const struct group_forwarder *f = &s->forwarders[g];
+
+        if (f->floor < f->end || f->asked || f->blocked.count > 0)
             due_ms = group_min(due_ms, group_forwarder_turn(s, g));
+        else
+            group_schedule_set(&s->forwarding, g, GROUP_NEVER);
+    }
     return due_ms;
+}
+
+/* Give the due replicas of these groups a turn. Returns false if the time is used up. */
+static bool turn_range(struct group_set *s, uint32_t from, uint32_t end, uint64_t *until_ms)
+{
+    GROUP_FOR_DUE (g, &s->turns, from, s->now_ms) {
+        if (g >= end)
+            break;
+        uint64_t now_ms = group_clock_ms(s);
+
+        if (now_ms >= *until_ms) {
+            s->first_turn = g;
+            return false;
+        }
+        *until_ms = group_min(*until_ms, now_ms + GROUP_TURN_MS);
+        group_replica_turn(&s->replicas[g]);
+        group_link_follow_role(&s->replicas[g]);
+    }
+    return true;
 }
 
 /* Busy replicas take turns, so that their slices do not add up to one long delay for the worker's other work. */
@@ -252,23 +305,11 @@ static void turn_replicas(struct group_set *s)
 {
     uint64_t until_ms = GROUP_NEVER;
 
-    for (uint32_t i = 0; i < LIMIT_DATABASES; i++) {
-        uint32_t g = (s->first_turn + i) % LIMIT_DATABASES;
-
-        if (s->replicas[g].due_ms > s->now_ms)
-            continue;
-        uint64_t now_ms = group_clock_ms(s);
-
-        if (now_ms >= until_ms) {
-            s->first_turn = g;
-            return;
-        }
-        until_ms = group_min(until_ms, now_ms + GROUP_TURN_MS);
-        group_replica_turn(&s->replicas[g]);
-    }
+    if (turn_range(s, s->first_turn, s->options.groups, &until_ms) && s->first_turn > 0)
+        turn_range(s, 0, s->first_turn, &until_ms);
 }
 
-/* Streams go before the replicas and again after them, so that a request or a reply that stays in this
+/* Forwarders go before the replicas and again after them, so that a request or a reply that stays in this
  * worker needs no second turn. */
 uint64_t group_set_turn(struct group_set *s)
 {
@@ -281,9 +322,7 @@ uint64_t group_set_turn(struct group_set *s)
         receive_from_self(s);
         turn_replicas(s);
         receive_from_self(s);
-        due_ms = group_link_ping(s);
-        for (uint32_t g = 0; g < LIMIT_DATABASES; g++)
-            due_ms = group_min(due_ms, s->replicas[g].due_ms);
+        due_ms = group_min(group_link_ping(s), group_schedule_earliest(&s->turns));
     }
     /* A reply callback of the last pass may submit to a stream that has had its turn. */
     s->due_ms = GROUP_NEVER;
@@ -295,13 +334,13 @@ uint64_t group_set_turn(struct group_set *s)
 void group_set_stopping(struct group_set *s, bool stopping)
 {
     s->stopping = stopping;
-    for (uint32_t g = 0; g < LIMIT_DATABASES; g++)
+    for (uint32_t g = 0; g < s->options.groups; g++)
         group_set_wake(s, g);
 }
 
 bool group_set_leads_others(const struct group_set *s)
 {
-    for (uint32_t g = 0; g < LIMIT_DATABASES; g++)
+    GROUP_FOR_DUE (g, &s->pinging, 0, 0)
         if (s->replicas[g].lead != NULL &&
             raft_config_voters(raft_members(s->replicas[g].raft)) > 1)
             return true;

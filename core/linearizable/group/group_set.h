@@ -12,6 +12,7 @@
 
 #include "base/resp_reply.h"
 #include "core/linearizable/group/group_disk.h"
+#include "core/linearizable/group/group_place.h"
 #include "core/linearizable/group/group_status.h"
 
 struct group_set;
@@ -99,13 +100,16 @@ struct group_set_host {
     /* Does anybody want messages of this kind (`emit` in struct data_keyspace)? If so, `emit` gets those
      * of committed transactions, on the leader and in their order. */
     bool (*wants)(void *context, uint8_t kind);
-    void (*emit)(void *context, uint32_t group, uint8_t kind, struct slice subject,
+    void (*emit)(void *context, uint32_t database, uint8_t kind, struct slice subject,
                  struct slice body);
 };
 
 #define GROUP_SUSPENDED 1
 #define GROUP_WAITS     2
 #define GROUP_CANCELLED 3
+
+/* The token of a fetch has seven bits for the group. */
+#define GROUP_SET_MOST 128
 
 struct group_set_options {
     uint16_t worker;      /* this worker's index */
@@ -114,6 +118,7 @@ struct group_set_options {
     uint32_t timeout_ms;  /* of a request */
 
     /* 0 selects the default. Small values let a test reach the bounds. */
+    uint32_t groups;      /* that can exist: LIMIT_DATABASES; at most GROUP_SET_MOST */
     uint32_t streams;     /* rows of the tag table: LIMIT_GROUP_STREAMS. Equal on all nodes */
     uint32_t batch_bytes; /* of one message or entry, unless a single request needs more */
     uint32_t slice_bytes; /* of changes that a replica logs, applies or undoes in one turn */
@@ -156,29 +161,29 @@ enum group_request_flags {
 /* What the set remembers of one connection. All zero at first. The set keeps no pointer to it. */
 struct group_order {
     uint64_t first_read, last_read, last;
-    uint32_t database;
+    uint32_t group;
     uint64_t waiter; /* after a request with GROUP_BLOCKS: for group_set_cancel() */
 };
 
 /* Send a request (core/linearizable/data/data_request.h) of at most LIMIT_GROUP_REQUEST bytes, which are copied. Requests
- * for one database take effect in the order of submission, but a read may pass those of other connections.
- * Before a connection changes its database, the
+ * for one group take effect in the order of submission, but a read may pass those of other connections.
+ * Before a connection changes its group, the
  * host waits for its replies. After an error no reply will come:
  *   -ERR_AGAIN  submit it again after this connection's earlier requests have their replies
  *   -ERR_BUSY   too many requests wait: submit it again after any reply
  *   -ERR_NOMEM */
-int group_set_submit(struct group_set *s, uint32_t database, struct group_order *order,
+int group_set_submit(struct group_set *s, struct group_id id, struct group_order *order,
                      uint64_t token, uint32_t flags, struct slice request);
 
 /* End a wait; the set keeps no timeout for it. The outcome follows within about twice the timeout of a
  * request. It is the command's reply if the leader has served the waiter first. */
-void group_set_cancel(struct group_set *s, uint32_t database, uint64_t waiter);
+void group_set_cancel(struct group_set *s, struct group_id id, uint64_t waiter);
 
 /* The number of requests without a reply. A waiter does not count. */
 uint32_t group_set_pending(const struct group_set *s);
 
 /* The leader that this worker last heard of, or RING_NO_OWNER. If it knows none, it asks. */
-uint16_t group_set_leader(struct group_set *s, uint32_t group);
+uint16_t group_set_leader(struct group_set *s, struct group_id id);
 
 /* The network. */
 
@@ -215,7 +220,7 @@ bool group_set_leads_others(const struct group_set *s);
  * -ERR_INVAL also if the number is above DATA_ERAS. */
 int group_set_force_recover(struct group_set *s, uint32_t group, uint32_t era_number);
 
-/* Any group below LIMIT_DATABASES; one that another worker owns is GROUP_ABSENT. */
+/* Any group below options.groups; one that another worker owns is GROUP_ABSENT. */
 void group_set_status(struct group_set *s, uint32_t group, struct group_status *out);
 
 #endif

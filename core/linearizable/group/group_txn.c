@@ -78,7 +78,7 @@ struct data_keyspace group_txn_keyspace(struct group_batch *b)
     const struct group_set *s = b->set;
 
     return (struct data_keyspace){b,
-                                  b->replica->group,
+                                  b->replica->database,
                                   s->view->groups.databases,
                                   get_row,
                                   put_row,

@@ -1,4 +1,5 @@
 /* A leader's speculative rows against a model, the tag table, and the codec of the group messages. */
+#include "core/linearizable/group/group_schedule.h"
 #include "core/linearizable/group/group_tags.h"
 
 #include "base/err.h"
@@ -336,9 +337,37 @@ static void a_message_has_fixed_bytes_and_no_prefix_of_it_is_valid(void **state)
     buf_free(&out);
 }
 
+static void a_schedule_finds_the_due_groups_in_order(void **state)
+{
+    enum { LEAVES = 64 };
+    uint64_t nodes[2 * LEAVES], times[LEAVES];
+    struct group_schedule schedule = {LEAVES, memset(nodes, 0xff, sizeof nodes)};
+    struct rand dice;
+
+    (void)state;
+    rand_seed(&dice, 1);
+    memset(times, 0xff, sizeof times);
+    for (int round = 0; round < 20000; round++) {
+        uint32_t group = (uint32_t)rand_below(&dice, LEAVES),
+                 from = (uint32_t)rand_below(&dice, LEAVES + 1);
+        uint32_t next = GROUP_NONE;
+        uint64_t now_ms = rand_below(&dice, 30), earliest_ms = GROUP_NEVER;
+
+        times[group] = round % 3 == 0 ? rand_below(&dice, 100) : GROUP_NEVER;
+        group_schedule_set(&schedule, group, times[group]);
+        for (uint32_t g = LEAVES; g-- > 0;) {
+            next = g >= from && times[g] <= now_ms ? g : next;
+            earliest_ms = times[g] < earliest_ms ? times[g] : earliest_ms;
+        }
+        assert_int_equal(group_schedule_next(&schedule, from, now_ms), next);
+        assert_int_equal(group_schedule_earliest(&schedule), earliest_ms);
+    }
+}
+
 int main(void)
 {
     const struct CMUnitTest tests[] = {
+        cmocka_unit_test(a_schedule_finds_the_due_groups_in_order),
         cmocka_unit_test(changes_are_seen_undone_logged_and_retired_as_in_a_model),
         cmocka_unit_test(a_reply_is_kept_until_its_stream_has_it),
         cmocka_unit_test(a_full_table_forgets_its_oldest_stream_and_remembers_its_term),

@@ -151,7 +151,7 @@ static struct group_set *start_leader(uint8_t protocol, struct memory_disk **dis
     *disk = memory_disk_new(&stored, &(struct memory_disk_options){0});
     assert_int_equal(group_set_open(&set, &options, &hooks, 0), 0);
     group_set_view(set, &view, &index);
-    while (group_set_leader(set, 1) != 0 && host.now_ms < 1000)
+    while (group_set_leader(set, group_of(1)) != 0 && host.now_ms < 1000)
         turn(set, *disk);
     return set;
 }
@@ -163,7 +163,7 @@ static void submit(struct group_set *set, uint32_t flags, uint32_t argc, const s
 
     assert_int_equal(data_request_begin(&request, DATA_REQUEST_COMMAND, 2, 0), 0);
     assert_int_equal(data_request_add_command(&request, argc, argv), 0);
-    assert_int_equal(group_set_submit(set, 1, &(struct group_order){0}, 1, flags,
+    assert_int_equal(group_set_submit(set, group_of(1), &(struct group_order){0}, 1, flags,
                                       slice_of(buf_head(&request), buf_len(&request))),
                      0);
     buf_free(&request);

@@ -152,7 +152,7 @@ static void submit(unsigned connection, uint32_t flags, const char *format, unsi
         argv[argc++] = slice_str(strsep(&rest, " "));
     assert_int_equal(data_request_begin(&request, DATA_REQUEST_COMMAND, 2, 0), 0);
     assert_int_equal(data_request_add_command(&request, argc, argv), 0);
-    assert_int_equal(group_set_submit(host.set, 1, &connections[connection], 1, flags,
+    assert_int_equal(group_set_submit(host.set, group_of(1), &connections[connection], 1, flags,
                                       slice_of(buf_head(&request), buf_len(&request))),
                      0);
     buf_free(&request);

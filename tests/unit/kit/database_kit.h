@@ -51,9 +51,10 @@ static inline void release_replies(void)
     deliver(NULL);
 }
 
-static inline int fake_submit(void *arg, uint32_t database, struct group_order *order,
+static inline int fake_submit(void *arg, struct group_id group, struct group_order *order,
                               uint64_t token, uint32_t flags, struct slice request)
 {
+    uint32_t database = group_database(group);
     struct held_reply held = {.token = token, .status = groups.status[database]};
     struct memory *m = &groups.keyspace[database];
     struct buf effects = {0};
@@ -81,7 +82,7 @@ static inline int fake_submit(void *arg, uint32_t database, struct group_order *
     return 0;
 }
 
-static inline uint16_t fake_leader(void *arg, uint32_t group)
+static inline uint16_t fake_leader(void *arg, struct group_id group)
 {
     (void)arg;
     (void)group;
