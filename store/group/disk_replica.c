@@ -26,7 +26,7 @@ enum {
     FIRST_SCRUB_US = 60000000
 };
 
-static bool is_open(const struct disk_replica *r)
+static inline bool is_open(const struct disk_replica *r)
 {
     return r != NULL && r->life == DISK_OPEN;
 }

@@ -286,6 +286,37 @@ static void the_time_does_not_step_back_while_a_member_would_refuse_that(void **
     memory_disk_free(disk);
 }
 
+static void an_empty_request_is_garbage_at_the_end_of_a_message_too(void **state)
+{
+    struct memory_disk *disk;
+    struct group_set *set = start_leader(PROTOCOL_GROUPS, &disk);
+    struct buf requests = {0}, message = {0};
+
+    (void)state;
+    *group_msg_add_item(&requests, 0, 1) = 'x';
+    for (int expected = 0, round = 0; round < 2; round++, expected = -ERR_FORMAT) {
+        const struct group_msg m = {
+            GROUP_MSG_FORWARD,
+            .u.FORWARD = {.founding = 1,
+                          .group = 1,
+                          .attempt = 1,
+                          .floor = 1,
+                          .first = 1,
+                          .requests = slice_of(buf_head(&requests), buf_len(&requests))}};
+
+        buf_clear(&message);
+        assert_int_equal(group_msg_encode(&message, &m), 0);
+        assert_int_equal(
+            group_set_receive(set, 0, 0, slice_of(buf_head(&message), buf_len(&message))),
+            expected);
+        assert_non_null(group_msg_add_item(&requests, 0, 0));
+    }
+    buf_free(&requests);
+    buf_free(&message);
+    group_set_close(set);
+    memory_disk_free(disk);
+}
+
 int main(void)
 {
     const struct CMUnitTest tests[] = {
@@ -294,6 +325,7 @@ int main(void)
         cmocka_unit_test(a_large_request_is_one_entry_while_a_member_cannot_read_parts),
         cmocka_unit_test(keys_that_a_scan_saw_expired_stay_gone_when_the_time_steps_back),
         cmocka_unit_test(the_time_does_not_step_back_while_a_member_would_refuse_that),
+        cmocka_unit_test(an_empty_request_is_garbage_at_the_end_of_a_message_too),
     };
 
     return cmocka_run_group_tests(tests, NULL, NULL);
