@@ -77,8 +77,9 @@ def the_example_means_the_same_however_it_is_saved():
 
 @case
 def free_text_stays_literal_and_draws_a_warning():
-    for value, cause in (("/a # b", "comment"), ("/a ;b", "comment"), ('/a"', "quotes"), ("/${X}/a", "environment"),
-                         ("/a\u00a0", "no-break"), ("/a/*.acl", "glob"), ("/a\rb", "carriage return")):
+    for name, cause in (("a # b", "comment"), ("a ;b", "comment"), ('a"', "quotes"), ("${X}a", "environment"),
+                        ("a\u00a0", "no-break"), ("*.acl", "glob"), ("a\rb", "carriage return")):
+        value = save(name, "user default on nopass ~* +@all\n")
         says(f"[security]\naclfile = {value}\n", 0, f"node.conf:2: warning: .*{cause}")
         assert f"aclfile = {value}\n".replace("\r", "\n") in run(f"[security]\naclfile = {value}\n")[1]
     for value, cause in ((f'"{SECRET}"', "quotes"), (f"{SECRET} # mine", "comment"), ("${PASSWORD}", "environment"),
