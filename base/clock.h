@@ -17,6 +17,10 @@ uint64_t clock_wall_us(void);
  * machine's again. */
 void clock_follow(int64_t ms);
 
+/* Most members' wall clocks are the monotonic one plus `ms`. From now on this process keeps to that time while its own
+ * is over a minute ahead, so a jump expires nothing. clock_set_by_ms() still reports the jump. 0 ends this. */
+void clock_trust(int64_t ms);
+
 /* The machine's wall clock, whatever is followed. */
 uint64_t clock_machine_ms(void);
 

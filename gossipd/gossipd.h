@@ -36,9 +36,10 @@ struct change_watch {
     uint64_t not_removed;          /* whom auto_remove_after cannot remove, hashed; 0: nobody */
     uint64_t drained_us;           /* since when it has nothing left to give; 0: it has */
     uint64_t held_said_us;         /* when to log next that it waits for its groups; 0: not set */
-    bool replaced_alive;           /* a plan replaces this node while it runs */
-    uint64_t look_us;              /* when to look next at what others have done */
-    bool waits;                    /* until the workers act by that */
+    uint64_t awaited_us; /* when a change could last have waited for this node; 0: never */
+    bool replaced_alive; /* a plan replaces this node while it runs */
+    uint64_t look_us;    /* when to look next at what others have done */
+    bool waits;          /* until the workers act by that */
     struct loop_timer timer;
 };
 
@@ -68,6 +69,7 @@ struct gossipd {
     struct buf saving;     /* what it writes */
     int64_t offset_ms;     /* of the machine's wall clock from the monotonic one */
     int64_t clock_ms;      /* what is followed instead, 0: nothing (clock_follow()) */
+    int64_t trusted_ms;    /* the last offset that most members' clocks have confirmed, or 0 */
     bool clock_doubted;    /* when it was last looked at */
     uint8_t replicas_said; /* the configured n, as last compared with the ring's */
     uint64_t balance_said; /* a hash of the last warning about too few partitions */
@@ -101,6 +103,9 @@ int gossipd_take(struct gossipd *g, const struct node_id *sender,
 void gossipd_changed(struct gossipd *g, bool ring);
 /* Create the segments with what is known. Exits on failure. */
 void gossipd_open_segments(struct gossipd *g);
+
+/* Compare this node's clock with the others', and publish a new view if the result has changed. */
+void gossipd_judge_clock(struct gossipd *g);
 
 /* Publish a new ring view at once, of a ring that has been saved. */
 void gossipd_publish_ring(struct gossipd *g);

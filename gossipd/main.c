@@ -124,6 +124,8 @@ int gossipd_take(struct gossipd *g, const struct node_id *sender,
             return rc;
         }
     }
+    if (g->trusted_ms == 0) /* a node that starts with a wrong clock should know before it serves */
+        gossipd_judge_clock(g);
     return 0;
 }
 

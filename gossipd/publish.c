@@ -139,6 +139,10 @@ static void fill_ring_view(struct gossipd *g)
 {
     member_view(&g->members, &g->view);
     groups_fill_view(g, &g->view.groups);
+    bool alone = count_members(&g->view) == 1;
+
+    g->view.trusted_ms = alone ? 0 : g->trusted_ms;
+    g->view.clock_unconfirmed = !alone && g->trusted_ms == 0;
 }
 
 /* An idle worker sleeps for a second. If a write fails, it finds the view after that. */
@@ -273,11 +277,23 @@ static void judge_clock(struct gossipd *g)
     gossipd_changed(g, false);
 }
 
+void gossipd_judge_clock(struct gossipd *g)
+{
+    judge_clock(g);
+    int64_t used_ms = g->clock_ms != 0 ? g->clock_ms : g->offset_ms;
+
+    if (llabs(used_ms - g->trusted_ms) <= HORIZON_SLACK_MS / 4 ||
+        !member_clock_is_shared(&g->members, used_ms - g->offset_ms, HORIZON_SLACK_MS))
+        return;
+    g->trusted_ms = used_ms;
+    gossipd_changed(g, false);
+}
+
 static void on_publish_timer(void *arg)
 {
     struct gossipd *g = arg;
 
-    judge_clock(g);
+    gossipd_judge_clock(g);
     say_ignored(g, MEMBER_COUNT_ahead, &g->ahead,
                 "its incarnation is more than a day ahead of this node's clock: one of the clocks "
                 "is wrong");

@@ -15,6 +15,7 @@ static const struct segment_field fields[] = {
     SEGMENT_FIELD(struct ring_view, n),
     SEGMENT_FIELD(struct ring_view, member_count),
     SEGMENT_FIELD(struct ring_view, self),
+    SEGMENT_FIELD(struct ring_view, trusted_ms),
     SEGMENT_FIELD(struct ring_view, clock_ms),
     SEGMENT_FIELD(struct ring_view, members),
     SEGMENT_FIELD(struct ring_view, owner),

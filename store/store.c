@@ -301,6 +301,11 @@ void store_set_protocol(struct store *s, uint8_t protocol)
     s->protocol = protocol;
 }
 
+void store_keep_expired(struct store *s, bool keep)
+{
+    s->keeps_expired = keep;
+}
+
 int store_make_vnodes(struct store *s, const uint32_t *partitions, uint32_t count, bool at_once)
 {
     CHECK_MAGIC(s, ENGINE_MAGIC);

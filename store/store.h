@@ -244,6 +244,10 @@ void store_set_founding(struct store *s, bool founding);
 /* The protocol version that all members speak. It decides what an expired value leaves behind (core/object/object.h). */
 void store_set_protocol(struct store *s, uint8_t protocol);
 
+/* While this is set, expired values stay on disk. Dropping one by a wrong clock cannot be undone, and repair would not
+ * notice it. */
+void store_keep_expired(struct store *s, bool keep);
+
 /* This node has been out of touch for too long: vnodes that were whole are STANDING_AWAY, those that are open and
  * those that will be. */
 void store_set_away(struct store *s);

@@ -409,7 +409,7 @@ static void look_for_expired(struct store *s)
             resume(s, v);
         if (v->frozen_lsn == 0 && s->now_us < v->retry_us)
             continue;
-        if (!v->busy && v->next_expiry != 0 && v->next_expiry <= s->now_ms)
+        if (!v->busy && !s->keeps_expired && v->next_expiry != 0 && v->next_expiry <= s->now_ms)
             engine_submit(s, v, VNODE_EXPIRE);
         if (!v->busy && v->purge && v->standing == STANDING_WHOLE && v->next_tomb != 0 &&
             v->next_tomb <= v->horizon_ms)

@@ -361,6 +361,7 @@ static void open_store(struct worker *w)
                       w->conf.node.data_dir);
     if (rc != 0)
         give_up("cannot open the store", rc, w->conf.node.data_dir);
+    store_keep_expired(w->store, true); /* until the ring view says that the clock is right */
     w->dead_fd = -1;
     look_for_absence(w);
 }

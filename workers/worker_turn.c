@@ -141,6 +141,8 @@ bool worker_turn_ring(struct worker *w)
     if (other)
         worker_files_update(w);
     store_set_protocol(w->store, ring_protocol(&w->view));
+    clock_trust(w->view.trusted_ms);
+    store_keep_expired(w->store, w->view.clock_unconfirmed != 0);
     coord_set_view(w->coord, &w->view, &w->ring_index);
     group_host_view(w);
     pubsub_view(w->engine.pubsub, &w->view);

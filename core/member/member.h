@@ -305,6 +305,9 @@ void member_set_wall(struct membership *m, uint64_t wall_ms);
  * 0. Each packet tells its sender's; one that was left lying here tells an old time, until the next has been read. */
 int64_t member_clock_behind_ms(const struct membership *m, uint64_t tolerance_ms);
 
+/* Do most known clocks, and at least two, lie within tolerance_ms of this node's clock plus behind_ms? */
+bool member_clock_is_shared(const struct membership *m, int64_t behind_ms, uint64_t tolerance_ms);
+
 /* This node's clock has been set: what was known of the others' compares them with how it was. */
 void member_forget_clocks(struct membership *m);
 

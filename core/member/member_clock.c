@@ -74,3 +74,18 @@ int64_t member_clock_behind_ms(const struct membership *m, uint64_t tolerance_ms
     int64_t behind = distance(low) < distance(high) ? low : high;
     return distance(behind) > tolerance_ms ? behind : 0;
 }
+
+bool member_clock_is_shared(const struct membership *m, int64_t behind_ms, uint64_t tolerance_ms)
+{
+    unsigned count = 1, near = distance(behind_ms) <= tolerance_ms;
+
+    for (uint16_t i = 1; i < m->count && count <= CLOCKS; i++) {
+        const struct member_row *row = &m->row[i];
+
+        if (!row->clock_known || row->m.state == MEMBER_LEFT)
+            continue;
+        count++;
+        near += distance((int64_t)((uint64_t)row->clock_ms - (uint64_t)behind_ms)) <= tolerance_ms;
+    }
+    return near > 1 && near > count / 2;
+}

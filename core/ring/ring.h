@@ -88,8 +88,10 @@ struct ring_view {
     uint8_t n;      /* replicas per key, cluster default */
     uint16_t member_count;
     uint16_t self; /* index of this node, or RING_NO_OWNER */
-    uint16_t spare;
-    int64_t clock_ms; /* for clock_follow(): this node's wall clock is wrong; 0: it is not */
+    uint16_t
+        clock_unconfirmed; /* the ring has other members, and their clocks have not confirmed this node's */
+    int64_t trusted_ms; /* for clock_trust() */
+    int64_t clock_ms;   /* for clock_follow(): this node's wall clock is wrong; 0: it is not */
     struct ring_groups groups;
     struct member members[LIMIT_MEMBERS];
     uint16_t owner[LIMIT_PARTITIONS]; /* the table in force: member index, or RING_NO_OWNER */

@@ -97,6 +97,32 @@ def what_a_node_misses_after_its_clock_was_ahead_is_not_dropped():
     cluster.all_there("key")
 
 
+@case
+def a_clock_that_is_ahead_expires_no_value_for_good():
+    cluster = Clocks(nodes=3)
+    with cluster.redis(2) as r:
+        equal(set(r.pipeline([("SET", f"timed:{i}", 100, "EX", 1800) for i in range(KEYS)])), {"OK"})
+    cluster.run("stop", 2)  # the values are now in its files
+    cluster.run("pause", 1)
+    cluster.run("pause", 3)
+    cluster.set_clock(3600)
+    cluster.start_node_2()
+    time.sleep(2)  # nobody tells it the time
+    cluster.run("resume", 1)
+    cluster.run("resume", 3)
+    cluster.says(2, "s ahead of most members")
+    cluster.set_clock(0)
+    cluster.says(2, "clock is correct again")
+    cluster.healthy()
+    with cluster.redis(2) as r:
+        cluster.set_clock(3600)
+        equal(r.pipeline([("INCR", f"timed:{i}") for i in range(10)]), [101] * 10)
+    cluster.says(2, "s ahead of most members", 2)
+    cluster.set_clock(0)
+    cluster.says(2, "clock is correct again", 2)
+    cluster.all_there("timed")
+
+
 def later_write_wins(cluster, key):
     """Of two siblings, GET returns the one with the later timestamp."""
     with cluster.redis(2) as earlier, cluster.redis(1) as later:
