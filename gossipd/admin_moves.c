@@ -22,7 +22,7 @@ static bool has_replica(const struct health *h, uint32_t group, const struct gro
 }
 
 /* A node outside the ring does not judge the groups for its health, so they are judged here. */
-static void count_group(const struct health *h, const struct ring_view *then,
+static void count_group(const struct health *h, bool founded, const struct ring_view *then,
                         const struct ring_index *index, uint32_t group, struct group_moves *out)
 {
     const struct group_reports reports = {
@@ -36,7 +36,7 @@ static void count_group(const struct health *h, const struct ring_view *then,
     admin_group_assess(&reports, group, &target, &health);
     if (health.best != NULL)
         *move = (struct group_move){.keys = health.best->keys, .bytes = health.best->bytes};
-    else if (h->view.groups.founding == 0)
+    else if (!founded)
         return;
     for (uint32_t i = 0; i < count; i++) {
         if (has_replica(h, group, health.best, &then->members[wanted[i]].id))
@@ -48,7 +48,7 @@ static void count_group(const struct health *h, const struct ring_view *then,
     out->stopped |= (uint32_t)(move->count > 0 && health.service == SERVICE_NO_MAJORITY) << group;
 }
 
-void admin_moves_count(const struct health *h, const struct ring_view *then,
+void admin_moves_count(const struct health *h, bool founded, const struct ring_view *then,
                        struct group_moves *out)
 {
     static struct ring_index index; /* too large for the stack */
@@ -57,7 +57,7 @@ void admin_moves_count(const struct health *h, const struct ring_view *then,
     ring_index_build(then, then->n, &index);
     for (uint32_t group = 0; group < LIMIT_DATABASES; group++)
         if (group_exists(&h->view.groups, group))
-            count_group(h, then, &index, group, out);
+            count_group(h, founded, then, &index, group, out);
 }
 
 void admin_moves_print(const struct group_moves *moves, FILE *out)

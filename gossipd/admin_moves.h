@@ -17,7 +17,8 @@ struct group_moves {
     uint32_t stopped; /* a bit for each group that should move, but has no majority */
 };
 
-void admin_moves_count(const struct health *h, const struct ring_view *then,
+/* `founded`: the ring says that the groups exist, or may exist. */
+void admin_moves_count(const struct health *h, bool founded, const struct ring_view *then,
                        struct group_moves *out);
 void admin_moves_print(const struct group_moves *moves, FILE *out);
 void admin_moves_json(const struct group_moves *moves, const struct ring_view *then,

@@ -399,7 +399,7 @@ void admin_show_plan(struct gossipd *g, const struct member_plan *plan, const st
 {
     static struct group_moves groups;
 
-    admin_moves_count(h, plan->then, &groups);
+    admin_moves_count(h, g->members.ring.founding.id != 0, plan->then, &groups);
     if (json)
         json_plan(g, plan, &groups, out);
     else
@@ -439,8 +439,10 @@ static void follow_missed(struct gossipd *g, const struct ring_view *v, const st
 {
     unsigned faulty = 0, gone = 0;
 
-    if (v->phase[p] != RING_MOVING && v->phase[p] != RING_FENCED)
+    if (v->phase[p] == RING_SETTLED)
         return;
+    bool fills = v->phase[p] == RING_MOVING || v->phase[p] == RING_FENCED;
+
     for (uint8_t i = 0; i < old->primaries; i++) {
         faulty += v->members[old->member[i]].state == MEMBER_FAULTY;
         gone += v->members[old->member[i]].going == MEMBER_GONE;
@@ -449,7 +451,7 @@ static void follow_missed(struct gossipd *g, const struct ring_view *v, const st
         const struct member *m = &v->members[old->member[i]];
         bool missed = ring_change_awaits(v, old, i)
                           ? faulty > ring_change_tolerance(g->members.conf.quorum)
-                          : gone == old->primaries && !m->written_off;
+                          : fills && gone == old->primaries && !m->written_off;
 
         t->member_missed[old->member[i]] += m->state == MEMBER_FAULTY && missed;
     }

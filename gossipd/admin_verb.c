@@ -253,7 +253,8 @@ static bool explain(const struct request *r, int rc, const struct ring_change *l
                     "empty data directory",
                     what, sep, joiner);
     case ERR_INVAL:
-        return fail(r, "%s%sthe node is already leaving, or the weight is out of range", what, sep);
+        return fail(r, "%s%sthe node is already leaving or removed, or the weight is out of range",
+                    what, sep);
     case ERR_LIMIT:
         return fail(r, "%s%stoo many members or staged changes", what, sep);
     case ERR_UNAVAILABLE:

@@ -18,6 +18,7 @@
 #define FOLLOW_US   20000u    /* between looks whether the workers act by what has been published */
 #define REST_US     1000000u  /* while no change is under way */
 #define DRAINED_US  5000000u  /* a node that has left has had nothing to give for so long */
+#define SPREAD_US   3000000u  /* it may be the only node that knows that the change is complete */
 #define HELD_SAY_US 60000000u /* between two log lines about groups that keep it from exiting */
 
 /* ---- what workers and antientropyd say ---- */
@@ -159,16 +160,20 @@ static void look_at_self(struct gossipd *g)
     uint64_t now = loop_now_us(g->loop);
     struct burden held = {0};
 
-    if (self < r->count && !r->left[self])
+    if (self < r->count && !r->left[self]) {
+        c->awaited_us = r->written_off[self] ? 0 : now;
         c->replaced_alive =
             r->going[self] == MEMBER_GONE && !r->written_off[self] &&
             (c->replaced_alive || ring_change_replaces(r->change, r->change_count, &r->id[self]));
+    }
     if (self == RING_NO_OWNER || self >= r->count || !r->left[self] || waits_for_groups(g)) {
         c->drained_us = 0;
         return;
     }
     bool drained = c->drained_us != 0 && now > c->drained_us + DRAINED_US;
 
+    if (c->awaited_us != 0 && now < c->awaited_us + SPREAD_US)
+        return;
     if (r->going[self] == MEMBER_GONE && (!c->replaced_alive || drained))
         refuse_spent_id(g, "was removed from the ring by an administrator");
     if (!workers_follow(g) || !still_held(g, &held) || held.hints + held.vnodes > 0)
