@@ -33,7 +33,7 @@
 
 #define PROTOCOL_SELECTORS     6 /* the first version with ACL selectors in a script's request */
 #define PROTOCOL_MUTE          6 /* the first version in which a PONG says that answers are lost */
-#define PROTOCOL_RELOAD_REPORT 6 /* the first version with REPORT_RELOAD_FAILED */
+#define PROTOCOL_RELOAD_REPORT 6 /* the first version that reports failed reloads and slow disks */
 #define PROTOCOL_FOUNDED_RING  6 /* the first version whose ring names the founding of the groups */
 
 struct protocol_range {

@@ -138,6 +138,8 @@ static void check_problems(struct health *h)
         {REPORT_STOPPING, "is shutting down", "are shutting down"},
         {REPORT_STALLED, "has a worker that does not respond", "have workers that do not respond"},
         {REPORT_DISK_FULL, "has a full disk", "have full disks"},
+        {REPORT_DISK_SLOW, "has a disk whose syncs outlast request_timeout",
+         "have disks whose syncs outlast request_timeout"},
     };
 
     for (size_t k = 0; k < sizeof kinds / sizeof kinds[0]; k++) {
@@ -245,7 +247,7 @@ static bool serves(void *arg, uint16_t member, uint32_t partition, bool write)
     /* A member answers on its own link. The workers learn of its failure only from PROTOCOL_MUTE on. */
     if (report_cannot_reach(r, h->view.self))
         return false;
-    return !write || (r->problems & REPORT_DISK_FULL) == 0;
+    return !write || (r->problems & (REPORT_DISK_FULL | REPORT_DISK_SLOW)) == 0;
 }
 
 static struct availability predict(const struct gossipd *g, struct health *h,
@@ -511,6 +513,28 @@ static void check_leader_links(struct health *h)
                     admin_group_list(cut_off, list));
 }
 
+/* A commit needs a majority of voters that sync in time. */
+static void check_slow_voters(struct health *h)
+{
+    uint32_t slow = 0;
+    char list[GROUP_LIST_TEXT];
+
+    for (uint32_t group = 0; group < LIMIT_DATABASES; group++) {
+        const struct group_health *gh = &h->groups[group];
+        uint32_t fast = gh->present;
+
+        for (const struct group_seat *s = gh->seats; s < gh->seats + gh->seat_count; s++)
+            fast -= s->present && !s->listed->learner &&
+                    (h->group_report[s->member]->problems & REPORT_DISK_SLOW) != 0;
+        slow |= (uint32_t)(fast < gh->present && 2 * fast <= gh->voters) << group;
+    }
+    slow &= groups_in_use(h) & ~h->groups_failing;
+    h->groups_failing |= slow;
+    if (slow != 0)
+        add_finding(h, HEALTH_UNAVAILABLE, UNSAFE, "writes to %s time out",
+                    admin_group_list(slow, list));
+}
+
 static void check_restore(struct health *h)
 {
     uint32_t loading = 0;
@@ -607,6 +631,7 @@ static void check_groups(const struct gossipd *g, struct report_poll *poll, stru
     check_service(h, SERVICE_CUT, "no leader, because the voters cannot reach each other");
     check_service(h, SERVICE_ELECTING, "no leader yet");
     check_leader_links(h);
+    check_slow_voters(h);
     check_restore(h);
     check_stuck(h);
     check_seats(h, SEAT_DOWN, NULL, false);

@@ -139,6 +139,8 @@ void admin_report_local(struct gossipd *g, const struct ring_view *view,
         out->problems |= REPORT_CONNECTING;
     if (sums[CTR_store_full] != 0)
         out->problems |= REPORT_DISK_FULL;
+    if (sums[CTR_store_slow] != 0)
+        out->problems |= REPORT_DISK_SLOW;
     if (admin_report_reload_error(g)[0] != 0)
         out->problems |= REPORT_RELOAD_FAILED;
     /* By subtraction, so that a replica that no worker has opened yet counts as out of sync. */
@@ -252,7 +254,7 @@ static void send_report(struct gossipd *g, const struct member *to, uint64_t seq
     admin_report_local(g, &g->view, &index, &r);
     if (to->protocol < PROTOCOL_RELOAD_REPORT ||
         g->members.row[0].m.protocol < PROTOCOL_RELOAD_REPORT)
-        r.problems &= ~(uint32_t)REPORT_RELOAD_FAILED;
+        r.problems &= ~(uint32_t)(REPORT_RELOAD_FAILED | REPORT_DISK_SLOW);
     for (uint16_t i = 0; i < g->view.member_count && len < sizeof entries; i++) {
         if (r.hints_for[i] == 0)
             continue;

@@ -19,7 +19,9 @@ enum report_problem {
     REPORT_STALLED = 1 << 2,    /* a worker's event loop does not run */
     REPORT_CONNECTING = 1 << 3, /* a link to a live member is not up */
     REPORT_DISK_FULL = 1 << 4,
-    REPORT_RELOAD_FAILED = 1 << 5 /* the last reload; from PROTOCOL_RELOAD_REPORT on */
+    /* These two are sent from PROTOCOL_RELOAD_REPORT on. */
+    REPORT_RELOAD_FAILED = 1 << 5, /* the last reload */
+    REPORT_DISK_SLOW = 1 << 6      /* a recent sync has outlasted request_timeout */
 };
 
 struct report {

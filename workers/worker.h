@@ -83,6 +83,10 @@ struct worker {
         struct roam roam;
     } cpu; /* see worker_cpu.c */
     uint64_t clock_seen;
+    struct {
+        uint64_t journal, groups; /* the numbers of syncs when they were last published */
+        uint64_t slow_until_us;
+    } syncs;
     uint64_t connects_seen;     /* of its links */
     uint64_t out_of_touch_seen; /* counted by all workers of this node */
     uint64_t slow_turn_us;      /* when housekeeping last ran */

@@ -1,8 +1,11 @@
 /* What INFO, DBSIZE and CONFIG GET say, and the copy of the worker's numbers into shared memory.
  * Runs in a worker; reads the segments of its siblings. */
+#include "base/clock.h"
 #include "base/err.h"
 #include "core/group/group_place.h"
 #include "core/ring/pairing.h"
+#include "store/group/group_store.h"
+#include "workers/group/group_host.h"
 #include "workers/replica/handoff_host.h"
 #include "workers/worker.h"
 #include "workers/worker_health.h"
@@ -12,6 +15,9 @@
 #include <string.h>
 #include <sys/resource.h>
 #include <unistd.h>
+
+#define SLOW_SYNC_MIN_US 1000000u /* a shorter sync is a hiccup, whatever request_timeout is */
+#define SLOW_DISK_US     10000000u
 
 static uint64_t seconds_and_us(struct timeval t)
 {
@@ -154,12 +160,32 @@ bool worker_info_config(void *arg, unsigned i, const char **name, char *value, s
     return true;
 }
 
+/* An idle disk makes no sync that would prove it fast again, so the verdict ends by itself. */
+static void publish_slow_syncs(struct worker *w, const struct store_stats *s)
+{
+    uint64_t limit_us = 1000ull * w->conf.cluster.request_timeout_ms, now_us = clock_mono_us();
+    struct group_store_stats groups = {0};
+
+    if (limit_us < SLOW_SYNC_MIN_US)
+        limit_us = SLOW_SYNC_MIN_US;
+    if (w->groups != NULL)
+        group_store_stats(group_host_store(w), &groups);
+    if ((w->conf.storage.durability == CONF_DURABILITY_ALWAYS &&
+         s->journal_syncs != w->syncs.journal && s->last_sync_us >= limit_us) ||
+        (groups.syncs != w->syncs.groups && groups.last_sync_us >= limit_us))
+        w->syncs.slow_until_us = now_us + SLOW_DISK_US;
+    w->syncs.journal = s->journal_syncs;
+    w->syncs.groups = groups.syncs;
+    counter_set(&w->seg.body->counters, CTR_store_slow, now_us < w->syncs.slow_until_us);
+}
+
 static void publish_store(struct worker *w)
 {
     struct store_stats s;
     struct counter_block *c = &w->seg.body->counters;
 
     store_stats(w->store, &s);
+    publish_slow_syncs(w, &s);
     counter_set(c, CTR_store_keys, s.keys);
     counter_set(c, CTR_store_vnodes, s.vnodes_open);
     counter_set(c, CTR_store_vnodes_quarantined, s.quarantined_vnodes);

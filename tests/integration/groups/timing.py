@@ -1,10 +1,11 @@
 #!/usr/bin/env python3
 """A linearizable database on three real nodes whose clocks are wrong, or whose disks are slow."""
+import contextlib
 import os
 import subprocess
 import time
 
-from lib import Cluster, case, equal, eventually, finish
+from lib import BUILD, Cluster, Error, case, equal, eventually, finish
 from lib_failover import NODES, OPTIONS, connect, healthy_leader, others
 
 DUMMIES = os.path.join(os.path.dirname(os.path.abspath(__file__)), "..", "dummy")
@@ -80,6 +81,24 @@ def the_time_steps_back_after_all_clocks_were_ahead():
         second = r("XADD", "stream", "*", "a", "b")
         equal([entry[0] for entry in r("XRANGE", "stream", "-", "+")], [first, second])
     eventually("a warning", lambda: any("has stepped back" in cluster.log(k) for k in NODES))
+
+
+@case
+def health_says_that_writes_fail_while_all_syncs_outlast_the_timeout():
+    slow = Faulty(nodes=3, workers=1, options=("partitions=8", "databases=2", "request_timeout=1s",
+                                               "node.watchdog_timeout=60s"))
+
+    def health_after_a_write():
+        with contextlib.suppress(Error), connect(slow, 1) as r:
+            r("INCR", "slow")
+        return subprocess.run([os.path.join(BUILD, "clockwise"), "-p", str(slow.port(1)), "health"],
+                              capture_output=True, text=True).stdout
+
+    eventually("a healthy cluster", lambda: health_after_a_write().startswith("OK"))
+    slow.set("sync", NODES, 1200)
+    text = eventually("the verdict", lambda: "database 1 time out" in (said := health_after_a_write()) and said)
+    assert text.startswith("UNAVAILABLE") and "syncs outlast request_timeout" in text, text
+    slow.destroy()
 
 
 @case
