@@ -57,10 +57,14 @@ PC_CFLAGS  := $(if $(PC_ALL),$(shell $(PKG_CONFIG) --cflags $(PC_ALL)))
 BASE_LIBS  := $(call libraries,$(PC_LMDB),-llmdb) $(call libraries,$(PC_MSGPACK),-lmsgpackc) \
               $(call libraries,$(PC_INIH),-linih) $(call libraries,$(PC_OPENSSL),-lssl -lcrypto)
 LUA_LIBS   := $(call libraries,$(PC_LUA),-llua5.1-cjson -llua5.1-bitop -llua5.1)
+# Only a static Lua can be made to hash whole strings (workers/script/script_string.h).
+LUA_ARCHIVES := $(foreach l,$(filter -llua%,$(LUA_LIBS)),$(shell $(CC) -print-file-name=$(l:-l%=lib%.a)))
+LUA_STATIC := $(if $(filter-out /%,$(LUA_ARCHIVES)),,-Xlinker --wrap=luaS_newlstr $(LUA_ARCHIVES))
+SCRIPT_LIBS := $(or $(LUA_STATIC),$(LUA_LIBS))
 EVENT_LIBS := $(call libraries,$(PC_EVENT),-levent)
 # $(call links,FOLDER,ARCHIVE) is not empty if the target of the running rule is made from either.
 links       = $(findstring $(1)/,$^)$(filter %/$(2),$^)
-LIBS        = $(BASE_LIBS) $(if $(call links,workers/script,libworkers.a),$(LUA_LIBS)) \
+LIBS        = $(BASE_LIBS) $(if $(call links,workers/script,libworkers.a),$(SCRIPT_LIBS)) \
               $(if $(call links,httpd,libhttpd.a),$(EVENT_LIBS)) -lm $(LDLIBS)
 TEST_LIBS  := $(call libraries,$(PC_CMOCKA),-lcmocka)
 

@@ -9,7 +9,6 @@
 #include "ipc/msg_codec.h"
 #include "ipc/wire.h"
 
-#include <errno.h>
 #include <stdio.h>
 #include <stdlib.h>
 #include <sys/socket.h>
@@ -127,7 +126,6 @@ static void on_voice(void *arg, uint32_t events)
 {
     struct voice *v = arg;
     struct slice payload;
-    size_t room;
     int rc = 0;
 
     if ((events & EPOLLOUT) && !flush(v)) {
@@ -136,16 +134,14 @@ static void on_voice(void *arg, uint32_t events)
     }
     if (!(events & (EPOLLIN | EPOLLHUP | EPOLLERR)))
         return;
-    uint8_t *at = frame_reader_space(&v->in, &room);
-    ssize_t n = at == NULL ? 0 : wire_recv(&v->wire, at, room);
+    ssize_t n = frame_reader_recv(&v->in, &v->wire, NULL);
 
-    if (n < 0 && (errno == EAGAIN || errno == EINTR))
+    if (n == 0)
         return;
-    if (n <= 0) {
+    if (n < 0) {
         hang_up(v);
         return;
     }
-    frame_reader_filled(&v->in, (size_t)n);
     while (v->wire.fd >= 0 && (rc = frame_reader_next(&v->in, &payload)) == 1)
         if ((rc = take(v->local, payload)) != 0)
             break;

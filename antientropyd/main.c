@@ -162,7 +162,7 @@ static void open_segments(struct antientropyd *a)
     if (rc != 0)
         give_up("node.seg", rc, seg.segment.why);
     a->self = node.id;
-    node_seg_close(&seg);
+    segment_close(&seg.segment);
     /* The writers of these may start later; on_second() finds them then. */
     ring_seg_attach(&a->ring, dir);
     for (uint32_t i = 0; i < a->conf.node.workers; i++)

@@ -18,7 +18,6 @@
 #include "ipc/sockaddr.h"
 #include "ipc/wire.h"
 
-#include <errno.h>
 #include <stdio.h>
 #include <stdlib.h>
 #include <sys/socket.h>
@@ -414,26 +413,22 @@ static bool connected(struct peer *p)
 static int receive(struct peer *p)
 {
     struct slice payload;
-    size_t room;
+    bool more;
     int rc = 0;
 
     for (int i = 0; i < READS; i++) {
-        uint8_t *at = frame_reader_space(&p->in, &room);
-        ssize_t n = at == NULL ? 0 : wire_recv(&p->wire, at, room);
+        ssize_t n = frame_reader_recv(&p->in, &p->wire, &more);
 
-        if (n < 0 && (errno == EAGAIN || errno == EINTR))
-            return 0;
         if (n <= 0)
-            return -ERR_CLOSED;
+            return n == 0 ? 0 : -ERR_CLOSED;
         p->bytes += (uint64_t)n;
         p->set->stats.bytes_in += (uint64_t)n;
-        frame_reader_filled(&p->in, (size_t)n);
         while (p->state != PEER_DEAD && (rc = frame_reader_next(&p->in, &payload)) == 1)
             if ((rc = take(p, payload)) != 0)
                 return rc;
         if (p->state == PEER_DEAD || rc < 0)
             return rc;
-        if ((size_t)n < room)
+        if (!more)
             return 0;
     }
     return 0;

@@ -3,6 +3,7 @@
 
 #include "base/check.h"
 #include "base/err.h"
+#include "base/varint.h"
 
 #include <stdarg.h>
 #include <stdio.h>
@@ -29,15 +30,13 @@ static size_t larger(size_t size)
     return size + (size < LARGE ? size : size / 4);
 }
 
-uint8_t *buf_reserve(struct buf *b, size_t len)
+uint8_t *buf_make_room(struct buf *b, size_t len)
 {
     size_t used = buf_len(b);
 
     ASSERT(b->start <= b->end && b->end <= b->capacity);
     if (b->limit != 0 && (len > b->limit || used > b->limit - len))
         return NULL;
-    if (b->capacity - b->end >= len)
-        return b->data + b->end;
     if (b->start > 0 && b->capacity - used >= len && b->start >= used) {
         memmove(b->data, b->data + b->start, used);
         b->start = 0;
@@ -72,12 +71,6 @@ uint8_t *buf_reserve(struct buf *b, size_t len)
     return b->data + b->end;
 }
 
-void buf_filled(struct buf *b, size_t len)
-{
-    ASSERT(b->capacity - b->end >= len);
-    b->end += len;
-}
-
 int buf_append(struct buf *b, const void *data, size_t len)
 {
     if (len == 0)
@@ -89,6 +82,20 @@ int buf_append(struct buf *b, const void *data, size_t len)
     memcpy(p, data, len);
     b->end += len;
     return 0;
+}
+
+int buf_append_varint(struct buf *b, uint64_t number)
+{
+    uint8_t bytes[VARINT_MAX];
+
+    return buf_append(b, bytes, (size_t)(varint_store(bytes, number) - bytes));
+}
+
+int buf_append_string(struct buf *b, struct slice string)
+{
+    int rc = buf_append_varint(b, string.len);
+
+    return rc != 0 ? rc : buf_append(b, string.data, string.len);
 }
 
 int buf_printf(struct buf *b, const char *format, ...)

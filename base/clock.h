@@ -7,6 +7,9 @@
 /* Microseconds of the monotonic clock: for timers and latencies; meaningless across machines. */
 uint64_t clock_mono_us(void);
 
+/* Microseconds of CPU time that all threads of this process have used. */
+uint64_t clock_cpu_us(void);
+
 /* Milliseconds since 1970 of the wall clock: for expiry and for people; may jump. */
 uint64_t clock_wall_ms(void);
 

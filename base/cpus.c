@@ -89,13 +89,6 @@ int cpus_all_stay(int cpu)
     return set_all_threads(set_of(cpu));
 }
 
-int cpus_all_like(pid_t other)
-{
-    cpu_set_t set;
-
-    return sched_getaffinity(other, sizeof set, &set) == 0 ? set_all_threads(set) : -1;
-}
-
 /* --- NUMA --- */
 
 int cpus_numa_node(const char *root, int cpu)

@@ -2,12 +2,18 @@
 #ifndef CLOCKWISE_BASE_HASH_H
 #define CLOCKWISE_BASE_HASH_H
 
+#include <stdbool.h>
 #include <stddef.h>
 #include <stdint.h>
 
 struct hash128 {
     uint64_t high, low;
 };
+
+static inline bool hash128_equal(struct hash128 a, struct hash128 b)
+{
+    return a.high == b.high && a.low == b.low;
+}
 
 uint64_t hash64(const void *data, size_t len);
 uint64_t hash64_seed(const void *data, size_t len, uint64_t seed);

@@ -85,20 +85,3 @@ void log_limited(struct log_limit *limit, enum log_level level, const char *form
     va_end(args);
     limit->suppressed = 0;
 }
-
-int log_level_parse(const char *name)
-{
-    static const struct {
-        const char *name;
-        enum log_level level;
-    } levels[] = {{"error", LOG_ERROR},
-                  {"warn", LOG_WARN},
-                  {"notice", LOG_NOTICE},
-                  {"info", LOG_INFO},
-                  {"debug", LOG_DEBUG}};
-
-    for (size_t i = 0; i < sizeof levels / sizeof levels[0]; i++)
-        if (strcmp(levels[i].name, name) == 0)
-            return (int)levels[i].level;
-    return -ERR_INVAL;
-}

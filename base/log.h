@@ -4,7 +4,9 @@
 #ifndef CLOCKWISE_BASE_LOG_H
 #define CLOCKWISE_BASE_LOG_H
 
+#include <stdarg.h>
 #include <stdint.h>
+#include <stdio.h>
 
 enum log_level { LOG_ERROR = 3, LOG_WARN = 4, LOG_NOTICE = 5, LOG_INFO = 6, LOG_DEBUG = 7 };
 
@@ -34,7 +36,14 @@ struct log_limit {
 void log_limited(struct log_limit *limit, enum log_level level, const char *format, ...)
     __attribute__((format(printf, 3, 4)));
 
-/* The level named "error", "warn", "notice", "info" or "debug", or -ERR_INVAL. */
-int log_level_parse(const char *name);
+/* For messages that are logged or returned later. Print the calling function's variable arguments into
+ * `size` bytes, cutting what does not fit. `format` is that function's last named parameter. */
+#define FORMAT_ARGUMENTS(out, size, format)                                                        \
+    do {                                                                                           \
+        va_list arguments_;                                                                        \
+        va_start(arguments_, format);                                                              \
+        vsnprintf(out, size, format, arguments_);                                                  \
+        va_end(arguments_);                                                                        \
+    } while (0)
 
 #endif

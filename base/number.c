@@ -102,3 +102,31 @@ struct slice number_format_double(double value, char buffer[NUMBER_DOUBLE_SIZE])
         return number_format_int64((int64_t)value, buffer);
     return slice_of(buffer, (size_t)snprintf(buffer, NUMBER_DOUBLE_SIZE, "%.17g", value));
 }
+
+void number_format_hex(struct slice bytes, char *text)
+{
+    for (size_t i = 0; i < 2 * bytes.len; i++)
+        *text++ = "0123456789abcdef"[bytes.data[i / 2] >> (i % 2 == 0 ? 4 : 0) & 15];
+    *text = '\0';
+}
+
+int number_hex_digit(int c)
+{
+    if (c >= '0' && c <= '9')
+        return c - '0';
+    return c >= 'a' && c <= 'f' ? c - 'a' + 10 : -1;
+}
+
+bool number_parse_hex(struct slice text, uint8_t *bytes, size_t len)
+{
+    if (text.len != 2 * len)
+        return false;
+    for (size_t i = 0; i < len; i++) {
+        int high = number_hex_digit(text.data[2 * i]), low = number_hex_digit(text.data[2 * i + 1]);
+
+        if (high < 0 || low < 0)
+            return false;
+        bytes[i] = (uint8_t)(high << 4 | low);
+    }
+    return true;
+}

@@ -1,8 +1,24 @@
-/* Numbers as text, in the forms that Redis accepts and produces. Pure. Assumes the C locale. */
+/* Minimum and maximum, and numbers as text, in the forms that Redis accepts and produces. Pure. Assumes the C locale. */
 #ifndef CLOCKWISE_BASE_NUMBER_H
 #define CLOCKWISE_BASE_NUMBER_H
 
 #include "base/slice.h"
+
+static inline uint64_t min_u64(uint64_t a, uint64_t b)
+{
+    return a < b ? a : b;
+}
+
+static inline uint64_t max_u64(uint64_t a, uint64_t b)
+{
+    return a > b ? a : b;
+}
+
+/* `high` wins if it is below `low`. */
+static inline uint64_t clamp_u64(uint64_t n, uint64_t low, uint64_t high)
+{
+    return min_u64(max_u64(n, low), high);
+}
 
 /* Buffer sizes. A float of NUMBER_FLOAT_SIZE bytes or more is invalid, as in Redis. */
 #define NUMBER_INT64_SIZE  20
@@ -33,5 +49,14 @@ bool number_parse_double_loosely(struct slice text, double *value, bool *out_of_
 /* Format with 17 significant digits, as Redis 7.0 does. The result has no final 0 and is valid as long
  * as `buffer` is. */
 struct slice number_format_double(double value, char buffer[NUMBER_DOUBLE_SIZE]);
+
+/* Bytes as lowercase hexadecimal digits. `text` receives 2 * bytes.len digits and a final 0. */
+void number_format_hex(struct slice bytes, char *text);
+
+/* The value of a lowercase hexadecimal digit, or -1. */
+int number_hex_digit(int c);
+
+/* Accepts only what number_format_hex() produces for `len` bytes. */
+bool number_parse_hex(struct slice text, uint8_t *bytes, size_t len);
 
 #endif

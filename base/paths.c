@@ -1,8 +1,9 @@
-/* Default directories. Used by the configuration and by tools; creates nothing. */
+/* Default directories, and the reader of small files. Used by every process; creates nothing. */
 #include "base/paths.h"
 
 #include "base/err.h"
 
+#include <errno.h>
 #include <stdio.h>
 #include <stdlib.h>
 #include <string.h>
@@ -66,4 +67,17 @@ int paths_state_default(char *out, size_t size)
     if (value != NULL)
         return joined(out, size, value, "/.local/state/clockwise");
     return in_tmp(out, size, "-data");
+}
+
+ssize_t paths_read_text(int dir, const char *path, char *text, size_t size)
+{
+    int fd = openat(dir, path, O_RDONLY | O_NONBLOCK | O_CLOEXEC);
+    ssize_t len = fd < 0 ? -1 : read(fd, text, size - 1);
+    int error = errno;
+
+    if (fd >= 0)
+        close(fd);
+    text[len > 0 ? len : 0] = '\0';
+    errno = error;
+    return len;
 }

@@ -1,8 +1,10 @@
-/* Where a node keeps its files when nobody says otherwise. Reads the environment only. */
+/* Where a node keeps its files when nobody says otherwise, and how it reads a small one. */
 #ifndef CLOCKWISE_BASE_PATHS_H
 #define CLOCKWISE_BASE_PATHS_H
 
+#include <fcntl.h>
 #include <stddef.h>
+#include <sys/types.h>
 
 #define PATHS_MAX 240 /* bytes of a directory, with the final 0 */
 
@@ -14,5 +16,9 @@ int paths_runtime_default(char *out, size_t size);
 /* The data directory: $STATE_DIRECTORY (likewise), else $XDG_STATE_HOME/clockwise, else
  * $HOME/.local/state/clockwise, else /tmp/clockwise-UID-data. Results as above. */
 int paths_state_default(char *out, size_t size);
+
+/* Read the first size - 1 bytes of a file, and return how many there are. The text gets a final 0.
+ * A failure returns -1, sets errno and leaves the text empty. `dir` is as for openat(). Blocks. */
+ssize_t paths_read_text(int dir, const char *path, char *text, size_t size);
 
 #endif

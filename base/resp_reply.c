@@ -1,5 +1,6 @@
 /* Writers of replies. Runs in workers; touches nothing but the buffer that it is given. */
 #include "base/resp_reply.h"
+#include "base/log.h"
 
 #include "base/number.h"
 
@@ -132,6 +133,17 @@ static size_t put_header(uint8_t *p, char type, int64_t n)
     uint64_t left = n < 0 ? -(uint64_t)n : (uint64_t)n;
 
     p[len++] = (uint8_t)type;
+    if (n >= 0 && n < 1000) { /* most lengths */
+        unsigned small = (unsigned)n;
+
+        p[len] = (uint8_t)('0' + small / 100);
+        len += small >= 100;
+        p[len] = (uint8_t)('0' + small / 10 % 10);
+        len += small >= 10;
+        p[len] = (uint8_t)('0' + small % 10);
+        memcpy(p + len + 1, "\r\n", 2);
+        return len + 3;
+    }
     if (n < 0)
         p[len++] = '-';
     do {
@@ -185,11 +197,8 @@ void resp_error(struct resp_out *out, const char *text)
 void resp_errorf(struct resp_out *out, const char *format, ...)
 {
     char text[512];
-    va_list args;
 
-    va_start(args, format);
-    vsnprintf(text, sizeof text, format, args);
-    va_end(args);
+    FORMAT_ARGUMENTS(text, sizeof text, format);
     resp_error(out, text);
 }
 
@@ -300,7 +309,7 @@ void resp_printf(struct resp_out *text, const char *format, ...)
 
 void resp_take_text(struct resp_out *out, struct resp_out *text)
 {
-    resp_verbatim(out, "txt", slice_of(buf_head(&text->buf), buf_len(&text->buf)));
+    resp_verbatim(out, "txt", buf_slice(&text->buf));
     out->failed |= text->failed;
     resp_free(text);
 }

@@ -56,7 +56,7 @@ static inline struct slice resp_head(const struct resp_out *out)
 {
     const struct buf *b = out->first != NULL ? &out->first->buf : &out->buf;
 
-    return slice_of(buf_head(b), buf_len(b));
+    return buf_slice(b);
 }
 
 void resp_consume(struct resp_out *out, size_t len);

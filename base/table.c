@@ -1,5 +1,6 @@
 /* Text tables with aligned columns, and numbers as people read them. Runs in tools and gossipd. */
 #include "base/table.h"
+#include "base/buf.h"
 
 #include "base/check.h"
 
@@ -11,14 +12,8 @@
 
 static void add_text(struct table *t, char *text)
 {
-    if (text == NULL)
+    if (text == NULL || (t->cells == t->capacity && !ARRAY_GROW(t->texts, t->capacity, 256)))
         check_panic("out of memory");
-    if (t->cells == t->capacity) {
-        t->capacity = t->capacity == 0 ? 256 : t->capacity * 2;
-        t->texts = realloc(t->texts, t->capacity * sizeof *t->texts);
-        if (t->texts == NULL)
-            check_panic("out of memory");
-    }
     t->texts[t->cells++] = text;
 }
 

@@ -1,4 +1,4 @@
-/* Little-endian integers and LEB128 numbers in byte strings. Pure, inline: these are on the path of
+/* Fixed-width integers, LEB128 numbers and strings in byte strings. Pure, inline: these are on the path of
  * every record.
  *
  * A varint is unsigned LEB128 of minimal length, at most VARINT_MAX bytes: one number has exactly
@@ -6,11 +6,9 @@
 #ifndef CLOCKWISE_BASE_VARINT_H
 #define CLOCKWISE_BASE_VARINT_H
 
+#include "base/slice.h"
+
 #include <endian.h>
-#include <stdbool.h>
-#include <stddef.h>
-#include <stdint.h>
-#include <string.h>
 
 #define VARINT_MAX 10
 
@@ -42,6 +40,32 @@ static inline uint8_t *store_le64(uint8_t *p, uint64_t x)
     x = htole64(x);
     memcpy(p, &x, sizeof x);
     return p + sizeof x;
+}
+
+/* Big-endian numbers sort as their bytes do. */
+static inline uint64_t load_be64(const uint8_t *p)
+{
+    return __builtin_bswap64(load_le64(p));
+}
+
+static inline uint8_t *store_be64(uint8_t *p, uint64_t x)
+{
+    return store_le64(p, __builtin_bswap64(x));
+}
+
+/* Numbers of 0 to 8 bytes. */
+static inline uint64_t load_le(const uint8_t *p, size_t len)
+{
+    uint64_t x = 0;
+
+    while (len > 0)
+        x = x << 8 | p[--len];
+    return x;
+}
+
+static inline uint64_t load_be(const uint8_t *p, size_t len)
+{
+    return len > 0 ? __builtin_bswap64(load_le(p, len)) >> (64 - 8 * len) : 0;
 }
 
 /* Bytes that varint_store() will write. */
@@ -83,6 +107,46 @@ static inline const uint8_t *varint_load(const uint8_t *p, const uint8_t *end, u
         }
     }
     return NULL;
+}
+
+/* Remove a number from the front of *rest. False if varint_load() would fail. */
+static inline bool varint_take(struct slice *rest, uint64_t *x)
+{
+    const uint8_t *after =
+        rest->len > 0 ? varint_load(rest->data, rest->data + rest->len, x) : NULL;
+
+    if (after != NULL)
+        slice_skip(rest, (size_t)(after - rest->data));
+    return after != NULL;
+}
+
+/* A string is its length as a varint, and then its bytes. These work like the functions for numbers. */
+static inline uint8_t *varint_store_string(uint8_t *p, struct slice string)
+{
+    p = varint_store(p, string.len);
+    if (string.len > 0)
+        memcpy(p, string.data, string.len);
+    return p + string.len;
+}
+
+static inline const uint8_t *varint_load_string(const uint8_t *p, const uint8_t *end,
+                                                struct slice *string)
+{
+    uint64_t len;
+
+    p = varint_load(p, end, &len);
+    if (p == NULL || len > (size_t)(end - p))
+        return NULL;
+    *string = slice_of(p, len);
+    return p + len;
+}
+
+/* After a failure, *rest may have lost the length. */
+static inline bool varint_take_string(struct slice *rest, struct slice *string)
+{
+    uint64_t len;
+
+    return varint_take(rest, &len) && slice_take(rest, len, string);
 }
 
 #endif

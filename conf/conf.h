@@ -49,6 +49,7 @@ struct conf_prefix {
     uint32_t mergeable_types; /* 0 or 1 */
 };
 
+enum conf_profile { CONF_PROFILE_DYNAMO, CONF_PROFILE_REDIS };
 enum conf_db0_mode { CONF_DB0_AVAILABLE, CONF_DB0_LINEARIZABLE };
 enum conf_read_repair { CONF_REPAIR_ASYNC, CONF_REPAIR_BLOCKING };
 enum conf_auth_clients { CONF_AUTH_NO, CONF_AUTH_OPTIONAL, CONF_AUTH_YES };
@@ -173,10 +174,5 @@ uint32_t conf_replicas(const struct conf *c);
 /* The quorums that a change of the ring has to keep. */
 struct ring_quorum;
 void conf_ring_quorum(const struct conf *c, struct ring_quorum *out);
-
-/* The quorums that hold for a key: the longest matching prefix section or the cluster's. The result
- * lives as long as *scratch and *c do; scratch is filled when no prefix matches. */
-const struct conf_prefix *conf_quorums(const struct conf *c, const void *key, size_t key_len,
-                                       struct conf_prefix *scratch);
 
 #endif

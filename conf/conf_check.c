@@ -2,15 +2,17 @@
  * wherever a configuration is loaded. */
 #include "conf/value.h"
 
-#include "base/cgroup.h"
 #include "base/check.h"
 #include "base/cpus.h"
 #include "base/err.h"
+#include "base/log.h"
+#include "base/number.h"
 #include "base/paths.h"
+#include "conf/cgroup.h"
 #include "core/linearizable/data/data_event.h"
+#include "core/sentinel/sentinel_names.h"
 
 #include <ctype.h>
-#include <stdarg.h>
 #include <stdio.h>
 #include <stdlib.h>
 #include <string.h>
@@ -25,19 +27,9 @@ static int blame_key(unsigned *blame, unsigned key, char reason[CONF_ERROR], con
 static int blame_key(unsigned *blame, unsigned key, char reason[CONF_ERROR], const char *format,
                      ...)
 {
-    va_list args;
-
     *blame = key;
-    va_start(args, format);
-    vsnprintf(reason, CONF_ERROR, format, args);
-    va_end(args);
+    FORMAT_ARGUMENTS(reason, CONF_ERROR, format);
     return -ERR_INVAL;
-}
-
-static uint64_t clamp(uint64_t value, uint64_t low, uint64_t high)
-{
-    value = value < low ? low : value;
-    return value > high ? high : value;
 }
 
 /* Under a CPU quota the node shares its CPUs with other containers. If each of them pinned its
@@ -50,7 +42,7 @@ static void resolve_cpus(struct conf *c)
         c->cluster.protocol_min < PROTOCOL_MANY_WORKERS ? LIMIT_WORKERS_OLD : LIMIT_WORKERS;
 
     if (c->node.workers == 0)
-        c->node.workers = (uint32_t)clamp(quota < usable ? quota : usable, 1, most);
+        c->node.workers = (uint32_t)clamp_u64(quota < usable ? quota : usable, 1, most);
     if (quota < usable && c->line[CONF_node_cpu_pin] == 0)
         c->node.cpu_pin = false;
 }
@@ -61,7 +53,7 @@ static void lower_default(struct conf *c, unsigned key, uint64_t share, uint64_t
     uint64_t *bytes = conf_field(c, key, NULL);
 
     if (c->line[key] == 0)
-        *bytes = clamp(share / MIB * MIB, least, *bytes);
+        *bytes = clamp_u64(share / MIB * MIB, least, *bytes);
 }
 
 /* The three buffer pools together default to at most half of a cgroup's memory limit. */
@@ -71,10 +63,25 @@ static void resolve_memory(struct conf *c)
 
     if (c->line[CONF_storage_segment_size] != 0 && c->storage.segment_size_bytes > least_buffer)
         least_buffer = c->storage.segment_size_bytes;
+    lower_default(c, CONF_limits_client_input, limit / 8, 9 * MIB);
+    lower_default(c, CONF_limits_request_memory, limit / 4, 64 * MIB);
+    lower_default(c, CONF_limits_script_memory, limit / 8, 64 * MIB);
     lower_default(c, CONF_limits_total_input, limit / 8, 32 * MIB);
     lower_default(c, CONF_limits_total_output, limit / 4, 32 * MIB);
     lower_default(c, CONF_storage_write_buffer_total, limit / 8, least_buffer);
     lower_default(c, CONF_storage_segment_size, limit / 32, 4 * MIB);
+}
+
+static void resolve_profile(struct conf *c)
+{
+    if (c->cluster.profile != CONF_PROFILE_REDIS)
+        return;
+    if (c->line[CONF_cluster_db0_mode] == 0)
+        c->cluster.db0_mode = CONF_DB0_LINEARIZABLE;
+    if (c->line[CONF_cluster_announce_standalone] == 0)
+        c->cluster.announce_standalone = true;
+    if (c->line[CONF_security_allow_flush] == 0)
+        c->security.allow_flush = true;
 }
 
 /* The host name up to its first dot, what a name may not contain replaced, and the front port. */
@@ -95,6 +102,7 @@ static void resolve_name(struct conf *c)
 
 int conf_resolve(struct conf *c, unsigned *blame, char reason[CONF_ERROR])
 {
+    resolve_profile(c);
     resolve_cpus(c);
     resolve_memory(c);
     if (c->node.worker_port == 0)
@@ -135,6 +143,7 @@ static int check_ports(const struct conf *c, unsigned *blame, char reason[CONF_E
                   {CONF_node_peer_port, c->node.peer_port, c->node.workers},
                   {CONF_node_gossip_port, c->node.gossip_port, 1},
                   {CONF_node_repair_port, c->node.repair_port, 1},
+                  {CONF_node_sentinel_port, c->node.sentinel_port, c->node.sentinel_port != 0},
                   {CONF_node_http_port, c->node.http_port, c->node.http_port != 0}};
 
     for (unsigned i = 0; i < sizeof ranges / sizeof ranges[0]; i++) {
@@ -226,6 +235,15 @@ static int check_tls(const struct conf *c, unsigned *blame, char reason[CONF_ERR
     return 0;
 }
 
+static int check_sentinel_names(const struct conf *c, unsigned *blame, char reason[CONF_ERROR])
+{
+    struct sentinel_names names;
+    const char *error = sentinel_names_parse(c->cluster.name, c->cluster.sentinel_names,
+                                             c->cluster.databases, &names);
+
+    return error != NULL ? blame_key(blame, CONF_cluster_sentinel_names, reason, "%s", error) : 0;
+}
+
 int conf_check(const struct conf *c, unsigned *blame, char reason[CONF_ERROR])
 {
     uint32_t events;
@@ -257,6 +275,8 @@ int conf_check(const struct conf *c, unsigned *blame, char reason[CONF_ERROR])
     if ((rc = check_ports(c, blame, reason)) != 0)
         return rc;
     if ((rc = check_quorums(c, blame, reason)) != 0)
+        return rc;
+    if ((rc = check_sentinel_names(c, blame, reason)) != 0)
         return rc;
     if ((rc = check_tls(c, blame, reason)) != 0)
         return rc;

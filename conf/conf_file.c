@@ -9,13 +9,13 @@
 #include "base/buf.h"
 #include "base/check.h"
 #include "base/err.h"
+#include "base/log.h"
 #include "conf/text.h"
 
 #include <ctype.h>
 #include <errno.h>
 #include <fcntl.h>
 #include <ini.h>
-#include <stdarg.h>
 #include <stdio.h>
 #include <stdlib.h>
 #include <string.h>
@@ -53,7 +53,6 @@ static int fail(struct loading *l, unsigned line, const char *format, ...)
 
 static int fail(struct loading *l, unsigned line, const char *format, ...)
 {
-    va_list args;
     int n;
 
     if (l->failed)
@@ -63,9 +62,7 @@ static int fail(struct loading *l, unsigned line, const char *format, ...)
         n = snprintf(l->error, CONF_ERROR, "%.200s:%u: ", l->path, line);
     else
         n = snprintf(l->error, CONF_ERROR, "%.200s: ", l->path);
-    va_start(args, format);
-    vsnprintf(l->error + n, CONF_ERROR - (size_t)n, format, args);
-    va_end(args);
+    FORMAT_ARGUMENTS(l->error + n, CONF_ERROR - (size_t)n, format);
     return -ERR_INVAL;
 }
 
@@ -376,6 +373,8 @@ static int finish_user_file(struct loading *l)
     if (l->conf->cluster.secret_alternate[0] != 0 && l->conf->cluster.secret[0] == 0)
         return fail(l, l->conf->line[CONF_cluster_secret_alternate],
                     "secret_alternate: it needs a secret; set secret or secret_file too");
+    if (load_secret(l, CONF_security_sentinel_password, CONF_security_sentinel_password_file) != 0)
+        return -ERR_INVAL;
     return load_secret(l, CONF_security_requirepass, CONF_security_requirepass_file);
 }
 

@@ -105,6 +105,7 @@ int conf_key_explain(const char *section, const char *key, bool may_be_secret,
                            near->section, near->key);
     if (may_be_secret || len == 0 || len > KEY_BYTES || strspn(key, KEY_CHARS) < len ||
         strncasecmp(key, "requirepass", strlen("requirepass")) == 0 ||
+        strncasecmp(key, "sentinel_password", strlen("sentinel_password")) == 0 ||
         strncasecmp(key, "secret", strlen("secret")) == 0)
         return conf_refuse(reason, "unknown key (not shown, as it may be part of a secret); write "
                                    "each \"key = value\" on one line");

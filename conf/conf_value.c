@@ -4,11 +4,11 @@
 
 #include "base/check.h"
 #include "base/err.h"
+#include "base/log.h"
 #include "conf/text.h"
 
 #include <ctype.h>
 #include <inttypes.h>
-#include <stdarg.h>
 #include <stdio.h>
 #include <stdlib.h>
 #include <string.h>
@@ -93,11 +93,7 @@ static const struct place {
 
 int conf_refuse(char reason[CONF_ERROR], const char *format, ...)
 {
-    va_list args;
-
-    va_start(args, format);
-    vsnprintf(reason, CONF_ERROR, format, args);
-    va_end(args);
+    FORMAT_ARGUMENTS(reason, CONF_ERROR, format);
     return -ERR_INVAL;
 }
 
@@ -237,7 +233,7 @@ int conf_value_set(struct conf *c, unsigned index, const char *text, char reason
     const struct place *p = &places[index];
     void *field = conf_field(c, index, NULL);
 
-    if (index == CONF_security_requirepass)
+    if (index == CONF_security_requirepass || index == CONF_security_sentinel_password)
         return parse_password(k, text, field, reason);
     switch (p->type) {
     case INT:

@@ -196,22 +196,3 @@ void conf_ring_quorum(const struct conf *c, struct ring_quorum *out)
     for (uint32_t i = 0; i < c->prefix_count; i++)
         add_quorum(c->prefix[i].n, c->prefix[i].r, c->prefix[i].w, out);
 }
-
-const struct conf_prefix *conf_quorums(const struct conf *c, const void *key, size_t key_len,
-                                       struct conf_prefix *scratch)
-{
-    for (uint32_t i = 0; i < c->prefix_count; i++) {
-        size_t len = strlen(c->prefix[i].prefix);
-
-        if (len <= key_len && memcmp(c->prefix[i].prefix, key, len) == 0)
-            return &c->prefix[i];
-    }
-    *scratch = (struct conf_prefix){.n = c->cluster.n,
-                                    .r = c->cluster.r,
-                                    .w = c->cluster.w,
-                                    .pr = c->cluster.pr,
-                                    .pw = c->cluster.pw,
-                                    .dw = c->cluster.dw,
-                                    .mergeable_types = c->cluster.mergeable_types};
-    return scratch;
-}

@@ -10,7 +10,7 @@
 static inline bool conf_key_is_secret(unsigned index)
 {
     return index == CONF_cluster_secret || index == CONF_cluster_secret_alternate ||
-           index == CONF_security_requirepass;
+           index == CONF_security_requirepass || index == CONF_security_sentinel_password;
 }
 
 /* Is text a spelling of the known key? Letter case does not matter, and '-' may stand for '_'. */

@@ -32,6 +32,7 @@
 /* Keys, values, versions. */
 #define LIMIT_KEY              (64u << 10)
 #define LIMIT_VALUE            (8u << 20)
+#define LIMIT_STRING           (512u << 20) /* a string of a linearizable database, as in Redis */
 #define LIMIT_SIBLINGS         64 /* a context-less write beyond it is refused; merges may pass it */
 #define LIMIT_SIBLINGS_SEEN    256  /* likewise one whose context covers none that is left */
 #define LIMIT_SIBLINGS_MERGED  1024 /* a merge keeps at most so many; see object_merge() */
@@ -41,6 +42,7 @@
 #define LIMIT_IDS_RECENT       16   /* and so many of the newest; others get receipts */
 #define LIMIT_MERGEABLE        (2u << 20)  /* a mergeable state stops growing at so many bytes, */
 #define LIMIT_MERGEABLE_CELLS  65536u      /* or at so many values and runs */
+#define LIMIT_MERGEABLE_RESET  (10u << 20) /* or while its reset runs take more bytes */
 #define LIMIT_MERGEABLE_JOINED (48u << 20) /* bytes of a state after joins */
 #define LIMIT_OBJECT           (64u << 20) /* bytes of one encoded object */
 #define LIMIT_CONTEXT_TEXT     4640        /* bytes of a context as clients send it */
@@ -49,9 +51,11 @@
 #define LIMIT_SIBLING_BYTES (12u << 20)
 
 /* One transaction of the data commands (core/linearizable/data/data.h). Beyond these it fails without effect. */
-#define LIMIT_DATA_ROWS    (1u << 18)  /* row lookups, seeks, puts and deletes */
-#define LIMIT_DATA_READ    (64u << 20) /* bytes read, plus steps of pattern matching */
-#define LIMIT_DATA_EFFECTS (32u << 20) /* bytes of effects */
+#define LIMIT_DATA_MEMORY  (1u << 30)  /* default of request_memory */
+#define LIMIT_DATA_ROW     (32u << 20) /* bytes of one row, such as a stream entry */
+#define LIMIT_DATA_EFFECTS (32u << 20) /* bytes of effects, before PROTOCOL_LARGE */
+#define LIMIT_DATA_READ                                                                            \
+    (64u << 20) /* bytes read, plus steps of pattern matching, in the available database */
 
 /* What one transaction adds to the change stream (core/linearizable/data/data_change.h). Beyond these it names only keys. */
 #define LIMIT_DATA_CHANGES (18u << 20) /* bytes */
@@ -66,13 +70,13 @@
 #define LIMIT_LOCK_VALUE  (64u << 10)
 
 /* Data commands and background steps that stop early and continue in the next call. */
-#define LIMIT_DATA_SCAN       10000      /* keys that one SCAN examines */
-#define LIMIT_DATA_SCAN_BYTES (4u << 20) /* its share of LIMIT_DATA_READ */
+#define LIMIT_DATA_SCAN_PAGE                                                                       \
+    (32u << 20) /* a page of a scan ends at so many bytes, whatever its COUNT */
+#define LIMIT_DATA_SCAN_BYTES (4u << 20) /* the same for a page of the change stream */
 #define LIMIT_DATA_STEP       256        /* keys expired, or rows reclaimed, in one step or scan */
 
 /* Messages. */
 #define LIMIT_FRAME     (LIMIT_OBJECT + (1u << 20)) /* bytes of one frame between workers */
-#define LIMIT_CONTROL   (64u << 10)                 /* bytes of one message on a Unix socket */
 #define LIMIT_DATAGRAM  1400                        /* bytes of one gossip datagram */
 #define LIMIT_MSG_DEPTH 8                           /* nesting of one message */
 
@@ -84,9 +88,10 @@
 #define LIMIT_OVERLAY (1u << 20)
 
 /* Clients. */
-#define LIMIT_CLIENTS       10000                      /* default of max_clients */
-#define LIMIT_INLINE        (64u << 10)                /* bytes of an inline command, as in Redis */
-#define LIMIT_ARGS          (1024u * 1024u)            /* arguments of one command */
+#define LIMIT_REFUSAL_KINDS 768u            /* commands whose first refusal a node logs */
+#define LIMIT_INLINE        (64u << 10)     /* bytes of an inline command, as in Redis */
+#define LIMIT_ARGS          (1024u * 1024u) /* arguments of one command */
+#define LIMIT_ARGS_LARGE    (16u << 20)     /* the same in a linearizable database */
 #define LIMIT_CLIENT_INPUT  (LIMIT_VALUE + (1u << 20)) /* unparsed bytes of one connection */
 #define LIMIT_CLIENT_OUTPUT (256u << 20)               /* unsent bytes of one connection */
 #define LIMIT_PIPELINE      1024                       /* commands of one connection in flight */
@@ -106,6 +111,12 @@
 #define LIMIT_PUBSUB_BACKLOG  (4u << 20)  /* unsent bytes of a link, beyond which PUBLISH waits */
 #define LIMIT_PUBSUB_OUTPUT   (32u << 20) /* unread bytes of a subscriber, as in Redis */
 #define LIMIT_PUBSUB_SCRIPT   (16u << 20) /* bytes that the scripts of one request publish */
+
+/* Client tracking. */
+#define LIMIT_TRACKING_KEYS         100000000 /* the highest tracking_table_max_keys */
+#define LIMIT_TRACKING_PREFIX       1024      /* bytes of a prefix */
+#define LIMIT_TRACKING_PREFIXES     1024      /* of one client */
+#define LIMIT_TRACKING_ALL_PREFIXES 65536     /* of one worker's clients */
 
 /* Clients that have to log in first and have not. */
 #define LIMIT_STRANGER_ARGS   10          /* arguments of one command, as in Redis */
@@ -131,8 +142,9 @@
 
 /* Linearizable databases (core/linearizable/group/group_set.h). */
 #define LIMIT_DATABASES     16
-#define LIMIT_GROUP_REQUEST (16u << 20) /* bytes of one command, or of all that MULTI queues */
-#define LIMIT_GROUP_REPLY   (48u << 20) /* bytes of one reply */
+#define LIMIT_GROUP_LARGE   (1u << 30)  /* bytes of a request or a reply that travels in pieces */
+#define LIMIT_GROUP_REQUEST (16u << 20) /* bytes of a request in one message */
+#define LIMIT_GROUP_REPLY   (48u << 20) /* bytes of a reply in one message */
 #define LIMIT_GROUP_LOGGED                                                                         \
     (LIMIT_VALUE + (1u << 20)) /* bytes of a reply that survives a failover */
 #define LIMIT_GROUP_MESSAGE   (LIMIT_GROUP_REPLY + (8u << 20))

@@ -13,28 +13,55 @@
 #define PROTOCOL_CHANGES 2 /* the first version that knows how a ring is changed: STEPS, STAGED */
 #define PROTOCOL_SHOW    2 /* the first version that knows SHOW and SHOWN */
 /* The first version with PUT_READ_FIRST and with object format 2 (core/object/object.h). */
-#define PROTOCOL_READ_FIRST 3
-#define PROTOCOL_FORMAT_2   3
-#define PROTOCOL_GROUPS     3 /* the first version with linearizable databases */
-#define PROTOCOL_MERGEABLE  3 /* the first version with PUT_UPDATE and object format 3 */
-#define PROTOCOL_PUBSUB     3 /* the first version with publish/subscribe */
-#define PROTOCOL_BACKUP     3 /* the first version with PUT_RESTORE and with objects in SCANNED */
+#define PROTOCOL_READ_FIRST  3
+#define PROTOCOL_FORMAT_2    3
+#define PROTOCOL_GROUPS      3 /* the first version with linearizable databases */
+#define PROTOCOL_MERGEABLE   3 /* the first version with PUT_UPDATE and object format 3 */
+#define PROTOCOL_PUBSUB      3 /* the first version with publish/subscribe */
+#define PROTOCOL_BACKUP      3 /* the first version with PUT_RESTORE and with objects in SCANNED */
+#define PROTOCOL_REPORT      3 /* the first version with REPORT_REQUEST and REPORT */
+#define PROTOCOL_SETTINGS    3 /* the first version in which members compare their settings */
+#define PROTOCOL_TLS_BINDING 3 /* the first version with TLS channel binding */
 
 #define PROTOCOL_COORDINATION 4 /* the first version with leases, locks and the change stream */
 #define PROTOCOL_MANY_WORKERS 4 /* the first version with more than 64 workers a node */
 #define PROTOCOL_EVEN_LEADERS 4 /* the first version that spreads preferred leaders over workers */
 #define PROTOCOL_IDLE_LINKS   4 /* the first version in which workers close idle links */
 #define PROTOCOL_PARTS        4 /* the first version that logs a large batch in several entries */
+#define PROTOCOL_EARLY_READS  4 /* the first version with EARLY and with reads marked for it */
+#define PROTOCOL_LOADING      4 /* the first version with REPLICA_LOADING */
 
 #define PROTOCOL_PIECES 5 /* the first version that logs and sends a large reply in pieces */
 
 /* The first version in which a group's members report their clocks and slow disks, and its time may step back. */
 #define PROTOCOL_GROUP_TIME 6
 
+/* The first version with strings above LIMIT_VALUE, with requests and replies that exceed one message, and in which a
+ * leader reports its progress. */
+#define PROTOCOL_LARGE         6
+#define PROTOCOL_SCRIPT_KILL   6 /* the first version with KILL and KILLED */
+#define PROTOCOL_TRACKING      6 /* the first version whose leaders report tracked keys */
 #define PROTOCOL_SELECTORS     6 /* the first version with ACL selectors in a script's request */
+#define PROTOCOL_COPIES        6 /* the first version whose leaders count the copies of their log */
+#define PROTOCOL_SIZES         6 /* the first version that reports the size of each database */
+#define PROTOCOL_ATTEMPTS      6 /* the first version that stores a consumer's empty attempts */
 #define PROTOCOL_MUTE          6 /* the first version in which a PONG says that answers are lost */
 #define PROTOCOL_RELOAD_REPORT 6 /* the first version that reports failed reloads and slow disks */
 #define PROTOCOL_FOUNDED_RING  6 /* the first version whose ring names the founding of the groups */
+
+/* The first version whose join of mergeable states knows that a vnode drops its reset runs. */
+#define PROTOCOL_DROPPED_RUNS 6
+#define PROTOCOL_SENTINEL     6 /* the first version that answers SENTINEL, and announces that port */
+
+#define PROTOCOL_STREAM_WATCHERS 6 /* the first version in which XREAD waits without being logged */
+
+/* The first version that lists the streams with garbage in a table. */
+#define PROTOCOL_LISTED_STREAMS 6
+/* The first version in which a group's followers report that their disks are filling up. */
+#define PROTOCOL_ROOM 6
+
+/* The first version in which a database counts its bytes, has settings in its log, and evicts keys. */
+#define PROTOCOL_CACHES 6
 
 struct protocol_range {
     uint8_t oldest, newest;

@@ -7,7 +7,6 @@
 #include "ipc/accept.h"
 #include "ipc/frame.h"
 
-#include <errno.h>
 #include <stdlib.h>
 #include <string.h>
 #include <sys/socket.h>
@@ -51,20 +50,10 @@ static void end(struct admin_call *c)
 
 static void flush(struct admin_call *c)
 {
-    while (buf_len(&c->out) > 0) {
-        ssize_t n = send(c->fd, buf_head(&c->out), buf_len(&c->out), MSG_NOSIGNAL | MSG_DONTWAIT);
-
-        if (n < 0 && errno == EINTR)
-            continue;
-        if (n < 0 && errno == EAGAIN) {
-            loop_modify(c->g->loop, &c->watch, EPOLLOUT);
-            return;
-        }
-        if (n <= 0)
-            break;
-        buf_consume(&c->out, (size_t)n);
-    }
-    end(c);
+    if (wire_flush(&(struct wire){.fd = c->fd}, &c->out, NULL) == 0)
+        loop_modify(c->g->loop, &c->watch, EPOLLOUT);
+    else
+        end(c);
 }
 
 /* An answer that waits for the disk must not say that all is well. */
@@ -192,8 +181,6 @@ static void on_ready(void *arg, uint32_t events)
 {
     struct admin_call *c = arg;
     struct slice request;
-    size_t room;
-    int rc = 0;
 
     if (events & EPOLLOUT) {
         flush(c);
@@ -203,16 +190,10 @@ static void on_ready(void *arg, uint32_t events)
         end(c);
         return;
     }
-    uint8_t *at = frame_reader_space(&c->in, &room);
-    ssize_t n = at == NULL ? 0 : recv(c->fd, at, room, MSG_DONTWAIT);
-    if (n < 0 && (errno == EINTR || errno == EAGAIN))
+    ssize_t n = frame_reader_recv(&c->in, &(struct wire){.fd = c->fd}, NULL);
+    int rc = n > 0 ? frame_reader_next(&c->in, &request) : (int)n;
+    if (rc == 0)
         return;
-    if (n > 0) {
-        frame_reader_filled(&c->in, (size_t)n);
-        rc = frame_reader_next(&c->in, &request);
-        if (rc == 0)
-            return;
-    }
     if (rc != 1) {
         end(c);
         return;

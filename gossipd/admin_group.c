@@ -13,12 +13,12 @@
 /* ---- judging ---- */
 
 const struct group_status *admin_group_replica(const struct group_reports *r, uint16_t member,
-                                               uint32_t group)
+                                               struct group_id group)
 {
     const struct report *report = member != RING_NO_OWNER ? r->report[member] : NULL;
 
-    return report != NULL && report->replicas[group].state >= GROUP_FOLLOWER
-               ? &report->replicas[group]
+    return report != NULL && report_replica(report, group)->state >= GROUP_FOLLOWER
+               ? report_replica(report, group)
                : NULL;
 }
 
@@ -40,7 +40,7 @@ static bool is_better(const struct group_status *a, const struct group_status *b
     return admin_group_is_ahead(a, b);
 }
 
-static void find_best(const struct group_reports *r, uint32_t group, struct group_health *h)
+static void find_best(const struct group_reports *r, struct group_id group, struct group_health *h)
 {
     for (uint16_t i = 0; i < r->view->member_count; i++) {
         const struct group_status *s = admin_group_replica(r, i, group);
@@ -79,7 +79,7 @@ static enum seat_state judge_replica(const struct group_health *h, const struct 
     return s->condition & RAFT_UNFIT ? SEAT_UNFIT : SEAT_OK;
 }
 
-static enum seat_state judge_seat(const struct group_reports *r, uint32_t group,
+static enum seat_state judge_seat(const struct group_reports *r, struct group_id group,
                                   const struct group_health *h, const struct group_seat *seat,
                                   uint64_t target)
 {
@@ -90,7 +90,7 @@ static enum seat_state judge_seat(const struct group_reports *r, uint32_t group,
     if (r->report[seat->member] == NULL)
         return SEAT_SILENT;
 
-    const struct group_status *s = &r->report[seat->member]->replicas[group];
+    const struct group_status *s = report_replica(r->report[seat->member], group);
 
     if (s->state == GROUP_OPENING || s->state == GROUP_BROKEN)
         return s->state == GROUP_OPENING ? SEAT_OPENING : SEAT_BROKEN;
@@ -106,7 +106,7 @@ static bool is_voter(const struct group_seat *seat)
     return seat->listed != NULL && !seat->listed->learner;
 }
 
-static void fill_seats(const struct group_reports *r, uint32_t group, uint64_t target,
+static void fill_seats(const struct group_reports *r, struct group_id group, uint64_t target,
                        struct group_health *h)
 {
     uint16_t wanted[LIMIT_REPLICAS];
@@ -212,7 +212,7 @@ static bool may_regain_majority(const struct group_reports *r, const struct grou
     return h->best != NULL ? 2 * (h->voters - lost) > h->voters : empty < h->seat_count;
 }
 
-void admin_group_assess(const struct group_reports *r, uint32_t group, uint64_t *target,
+void admin_group_assess(const struct group_reports *r, struct group_id group, uint64_t *target,
                         struct group_health *out)
 {
     *out = (struct group_health){.leader = RING_NO_OWNER};
@@ -232,12 +232,12 @@ uint32_t admin_group_all(const struct ring_view *v)
 {
     uint32_t all = 0;
 
-    for (uint32_t group = 0; group < LIMIT_DATABASES; group++)
-        all |= (uint32_t)group_exists(&v->groups, group) << group;
+    for (uint32_t db = 0; db < LIMIT_DATABASES; db++)
+        all |= (uint32_t)group_exists(&v->groups, db) << db;
     return all;
 }
 
-const char *admin_group_numbers(uint32_t groups, char out[GROUP_LIST_TEXT])
+const char *admin_group_numbers(uint32_t databases, char out[GROUP_LIST_TEXT])
 {
     size_t len = 0;
 
@@ -245,9 +245,9 @@ const char *admin_group_numbers(uint32_t groups, char out[GROUP_LIST_TEXT])
     for (uint32_t last = 0; last < LIMIT_DATABASES; last++) {
         uint32_t first = last;
 
-        if (!(groups >> first & 1))
+        if (!(databases >> first & 1))
             continue;
-        while (groups >> (last + 1) & 1)
+        while (databases >> (last + 1) & 1)
             last++;
         len +=
             (size_t)snprintf(out + len, GROUP_LIST_TEXT - len, "%s%u", len > 0 ? "," : "", first);
@@ -257,12 +257,12 @@ const char *admin_group_numbers(uint32_t groups, char out[GROUP_LIST_TEXT])
     return out;
 }
 
-const char *admin_group_list(uint32_t groups, char out[GROUP_LIST_TEXT])
+const char *admin_group_list(uint32_t databases, char out[GROUP_LIST_TEXT])
 {
     char numbers[GROUP_LIST_TEXT];
 
-    snprintf(out, GROUP_LIST_TEXT, "database%s %.48s", groups & (groups - 1) ? "s" : "",
-             admin_group_numbers(groups, numbers));
+    snprintf(out, GROUP_LIST_TEXT, "database%s %.48s", databases & (databases - 1) ? "s" : "",
+             admin_group_numbers(databases, numbers));
     return out;
 }
 
@@ -278,7 +278,7 @@ const char *admin_group_seat_text(enum seat_state state)
     return names[state];
 }
 
-static const char *state_text(const struct group_health *h)
+const char *admin_group_state_text(const struct group_health *h)
 {
     static const char *const names[SERVICE_COUNT] = {
         [SERVICE_NONE] = "none",         [SERVICE_OK] = "ok",
@@ -299,7 +299,7 @@ static bool knows_lag(const struct group_health *h)
 }
 
 struct row {
-    uint32_t groups;
+    uint32_t databases;
     const struct group_health *first;
     char members[MEMBERS_TEXT];
 };
@@ -337,17 +337,17 @@ static void add_row(struct table *t, const struct ring_view *v, const struct gro
     uint64_t least_term = UINT64_MAX, most_term = 0, lag = 0;
     char numbers[GROUP_LIST_TEXT], text[TABLE_NUMBER];
 
-    for (uint32_t group = 0; h->best != NULL && group < LIMIT_DATABASES; group++) {
-        const struct group_status *s = groups[group].best;
+    for (uint32_t db = 0; h->best != NULL && db < LIMIT_DATABASES; db++) {
+        const struct group_status *s = groups[db].best;
 
-        if (!(row->groups >> group & 1))
+        if (!(row->databases >> db & 1))
             continue;
         least_term = s->term < least_term ? s->term : least_term;
         most_term = s->term > most_term ? s->term : most_term;
         lag = group_lag(s) > lag ? group_lag(s) : lag;
     }
-    table_add(t, "%s", admin_group_numbers(row->groups, numbers));
-    table_add(t, "%s", state_text(h));
+    table_add(t, "%s", admin_group_numbers(row->databases, numbers));
+    table_add(t, "%s", admin_group_state_text(h));
     table_add(t, "%s", h->leader != RING_NO_OWNER ? v->members[h->leader].name : "-");
     if (h->best == NULL) {
         for (int column = 0; column < 3; column++)
@@ -372,17 +372,17 @@ void admin_group_print(struct gossipd *g, const struct ring_view *v,
     uint32_t count = 0;
     struct table t;
 
-    for (uint32_t group = 0; group < LIMIT_DATABASES; group++) {
+    for (uint32_t db = 0; db < LIMIT_DATABASES; db++) {
         uint32_t at = 0;
 
-        if (groups[group].service == SERVICE_NONE)
+        if (groups[db].service == SERVICE_NONE)
             continue;
-        rows[count].groups = 0;
-        rows[count].first = &groups[group];
-        members_text(g, &groups[group], rows[count].members);
+        rows[count].databases = 0;
+        rows[count].first = &groups[db];
+        members_text(g, &groups[db], rows[count].members);
         while (at < count && !shares_row(&rows[at], &rows[count]))
             at++;
-        rows[at].groups |= 1u << group;
+        rows[at].databases |= 1u << db;
         count += at == count;
     }
     table_begin(&t, "database|state|leader|>era|>term|>keys|>lag|members");
@@ -412,15 +412,15 @@ void admin_group_json(struct gossipd *g, const struct ring_view *v,
                       const struct group_health *groups, struct json *j)
 {
     json_array(j, "groups");
-    for (uint32_t group = 0; group < LIMIT_DATABASES; group++) {
-        const struct group_health *h = &groups[group];
+    for (uint32_t db = 0; db < LIMIT_DATABASES; db++) {
+        const struct group_health *h = &groups[db];
 
         if (h->service == SERVICE_NONE)
             continue;
         json_object(j, NULL);
-        json_number(j, "group", group);
-        json_number(j, "database", group);
-        json_text(j, "state", state_text(h));
+        json_number(j, "group", group_of(db).number);
+        json_number(j, "database", db);
+        json_text(j, "state", admin_group_state_text(h));
         json_text(j, "leader", h->leader != RING_NO_OWNER ? v->members[h->leader].name : "");
         json_bool(j, "written", h->written);
         if (h->best != NULL) {

@@ -1,5 +1,4 @@
-/* The linearizable databases, as the members' reports show them. Group g holds database g. Runs in
- * gossipd. */
+/* The linearizable databases, as the members' reports show them. Runs in gossipd. */
 #ifndef CLOCKWISE_GOSSIPD_ADMIN_GROUP_H
 #define CLOCKWISE_GOSSIPD_ADMIN_GROUP_H
 
@@ -68,7 +67,7 @@ struct group_reports {
 /* Judge a founded group. A member lags unless it has synced the entries that were committed when a poll
  * of this request first reached the leader. *target keeps that index, and is 0 at first. `out` points into
  * the reports. */
-void admin_group_assess(const struct group_reports *r, uint32_t group, uint64_t *target,
+void admin_group_assess(const struct group_reports *r, struct group_id group, uint64_t *target,
                         struct group_health *out);
 
 /* Do the links between two members work in both directions? A request needs both, because its answer
@@ -77,7 +76,7 @@ bool admin_group_linked(const struct group_reports *r, uint16_t a, uint16_t b);
 
 /* The replica that a member reports, if it is open. Otherwise NULL. */
 const struct group_status *admin_group_replica(const struct group_reports *r, uint16_t member,
-                                               uint32_t group);
+                                               struct group_id group);
 
 /* Compare by (era, last_term, last_index). */
 bool admin_group_is_ahead(const struct group_status *a, const struct group_status *b);
@@ -86,13 +85,14 @@ bool admin_group_is_ahead(const struct group_status *a, const struct group_statu
 uint32_t admin_group_all(const struct ring_view *v);
 
 /* "1-3,7" for a set of bits. Both return `out`. */
-const char *admin_group_numbers(uint32_t groups, char out[GROUP_LIST_TEXT]);
+const char *admin_group_numbers(uint32_t databases, char out[GROUP_LIST_TEXT]);
 /* "database 1" or "databases 1-3,7". */
-const char *admin_group_list(uint32_t groups, char out[GROUP_LIST_TEXT]);
+const char *admin_group_list(uint32_t databases, char out[GROUP_LIST_TEXT]);
 
 const char *admin_group_seat_text(enum seat_state state);
+const char *admin_group_state_text(const struct group_health *h);
 
-/* For `clockwise cluster status`. `groups` has LIMIT_DATABASES elements. */
+/* For `clockwise cluster status`. `groups` is indexed by database. */
 void admin_group_print(struct gossipd *g, const struct ring_view *v,
                        const struct group_health *groups, FILE *out);
 void admin_group_json(struct gossipd *g, const struct ring_view *v,

@@ -1,11 +1,11 @@
 /* Turns membership and the members' reports into a verdict: see admin_health.h. Runs in gossipd. */
 #include "gossipd/admin_health.h"
 
+#include "base/log.h"
 #include "conf/conf_sizing.h"
 #include "core/protocol.h"
 #include "gossipd/groups.h"
 
-#include <stdarg.h>
 #include <stdio.h>
 #include <string.h>
 
@@ -18,8 +18,6 @@ enum { SAFE = false, UNSAFE = true };
 __attribute__((format(printf, 4, 5))) static void
 add_finding(struct health *h, enum health_verdict verdict, bool unsafe, const char *format, ...)
 {
-    va_list args;
-
     if (verdict > h->verdict)
         h->verdict = verdict;
     h->safe_to_stop = h->safe_to_stop && !unsafe;
@@ -30,9 +28,7 @@ add_finding(struct health *h, enum health_verdict verdict, bool unsafe, const ch
 
     f->verdict = verdict;
     f->unsafe = unsafe;
-    va_start(args, format);
-    vsnprintf(f->text, sizeof f->text, format, args);
-    va_end(args);
+    FORMAT_ARGUMENTS(f->text, sizeof f->text, format);
 }
 
 /* ---- lists of names ---- */
@@ -83,7 +79,7 @@ static bool is_up(const struct member *m)
 
 static bool can_report(const struct gossipd *g, const struct member *m)
 {
-    return m->protocol >= REPORT_PROTOCOL && g->members.row[0].m.protocol >= REPORT_PROTOCOL;
+    return m->protocol >= PROTOCOL_REPORT && g->members.row[0].m.protocol >= PROTOCOL_REPORT;
 }
 
 static void collect_reports(struct gossipd *g, const struct report_poll *poll, struct health *h)
@@ -169,6 +165,20 @@ static void check_reloads(const struct gossipd *g, struct health *h)
         add_finding(h, HEALTH_DEGRADED, SAFE,
                     "the last reload of %s failed: clockwise health there says why",
                     names_text(&others));
+}
+
+static void check_refusals(struct health *h)
+{
+    struct names names = {0};
+
+    for (uint16_t i = 0; i < h->view.member_count; i++)
+        if (h->report[i] != NULL && (h->report[i]->problems & REPORT_REFUSED) != 0)
+            names_add(&names, h->view.members[i].name);
+    if (names.count > 0)
+        add_finding(h, HEALTH_OK, SAFE,
+                    "in the last hour, %s refused commands that Redis would run, and an "
+                    "application may hide that: the log there names the client and the remedy",
+                    names_text(&names));
 }
 
 /* Nodes that run, but refuse every request until they are joined. Each is named, for the operator's
@@ -384,7 +394,7 @@ static void check_repair(const struct gossipd *g, struct health *h)
         return;
     add_finding(h, HEALTH_OK, SAFE,
                 "the hints and replicas of %s are unknown: health reports need protocol %u",
-                names_text(&old), REPORT_PROTOCOL);
+                names_text(&old), PROTOCOL_REPORT);
     if (unrepaired.count > 0)
         add_finding(h, HEALTH_OK, UNSAFE,
                     "anti-entropy has not yet repaired all replicas of %s since the last restart; "
@@ -424,9 +434,9 @@ static void check_balance(struct health *h)
 
 /* ---- linearizable databases ---- */
 
-static bool is_several(uint32_t groups)
+static bool is_several(uint32_t databases)
 {
-    return (groups & (groups - 1)) != 0;
+    return (databases & (databases - 1)) != 0;
 }
 
 static void check_founding(const struct gossipd *g, struct health *h, uint32_t all)
@@ -462,46 +472,46 @@ static void check_founding(const struct gossipd *g, struct health *h, uint32_t a
 }
 
 /* A database of which no replica reports counts as in use if any other is, or if it has no replica left. */
-static uint32_t groups_in_use(const struct health *h)
+static uint32_t databases_in_use(const struct health *h)
 {
     uint32_t written = h->view.groups.db0_linearizable, unknown = 0;
 
-    for (uint32_t group = 0; group < LIMIT_DATABASES; group++) {
-        const struct group_health *gh = &h->groups[group];
+    for (uint32_t db = 0; db < LIMIT_DATABASES; db++) {
+        const struct group_health *gh = &h->groups[db];
 
-        written |= (uint32_t)(gh->written || (gh->best == NULL && gh->stuck)) << group;
-        unknown |= (uint32_t)(gh->service != SERVICE_NONE && gh->best == NULL) << group;
+        written |= (uint32_t)(gh->written || (gh->best == NULL && gh->stuck)) << db;
+        unknown |= (uint32_t)(gh->service != SERVICE_NONE && gh->best == NULL) << db;
     }
     return written != 0 ? written | unknown : 0;
 }
 
 static void check_service(struct health *h, enum group_service service, const char *why)
 {
-    uint32_t groups = 0, used = groups_in_use(h);
+    uint32_t databases = 0, used = databases_in_use(h);
     bool passes = service == SERVICE_ELECTING;
     char list[GROUP_LIST_TEXT];
 
-    for (uint32_t group = 0; group < LIMIT_DATABASES; group++)
-        groups |= (uint32_t)(h->groups[group].service == service) << group;
-    h->groups_failing |= groups;
-    h->settling = h->settling || (passes && groups != 0);
-    if (groups & used)
+    for (uint32_t db = 0; db < LIMIT_DATABASES; db++)
+        databases |= (uint32_t)(h->groups[db].service == service) << db;
+    h->groups_failing |= databases;
+    h->settling = h->settling || (passes && databases != 0);
+    if (databases & used)
         add_finding(h, passes ? HEALTH_DEGRADED : HEALTH_UNAVAILABLE, UNSAFE, "%s %s %s",
-                    admin_group_list(groups & used, list),
-                    is_several(groups & used) ? "have" : "has", why);
-    if (groups & ~used) /* no reason worth naming while real requests fail */
+                    admin_group_list(databases & used, list),
+                    is_several(databases & used) ? "have" : "has", why);
+    if (databases & ~used) /* no reason worth naming while real requests fail */
         add_finding(h, h->verdict == HEALTH_UNAVAILABLE ? HEALTH_OK : HEALTH_DEGRADED, UNSAFE,
-                    "%s (unused) %s %s", admin_group_list(groups & ~used, list),
-                    is_several(groups & ~used) ? "have" : "has", why);
+                    "%s (unused) %s %s", admin_group_list(databases & ~used, list),
+                    is_several(databases & ~used) ? "have" : "has", why);
 }
 
 static void check_leader_links(struct health *h)
 {
-    uint32_t cut_off = 0, used = groups_in_use(h);
+    uint32_t cut_off = 0, used = databases_in_use(h);
     char list[GROUP_LIST_TEXT];
 
-    for (uint32_t group = 0; group < LIMIT_DATABASES; group++)
-        cut_off |= (uint32_t)h->groups[group].cut_off << group;
+    for (uint32_t db = 0; db < LIMIT_DATABASES; db++)
+        cut_off |= (uint32_t)h->groups[db].cut_off << db;
     h->groups_failing |= cut_off;
     h->settling = h->settling || cut_off != 0;
     if (cut_off & used)
@@ -519,16 +529,16 @@ static void check_slow_voters(struct health *h)
     uint32_t slow = 0;
     char list[GROUP_LIST_TEXT];
 
-    for (uint32_t group = 0; group < LIMIT_DATABASES; group++) {
-        const struct group_health *gh = &h->groups[group];
+    for (uint32_t db = 0; db < LIMIT_DATABASES; db++) {
+        const struct group_health *gh = &h->groups[db];
         uint32_t fast = gh->present;
 
         for (const struct group_seat *s = gh->seats; s < gh->seats + gh->seat_count; s++)
             fast -= s->present && !s->listed->learner &&
                     (h->group_report[s->member]->problems & REPORT_DISK_SLOW) != 0;
-        slow |= (uint32_t)(fast < gh->present && 2 * fast <= gh->voters) << group;
+        slow |= (uint32_t)(fast < gh->present && 2 * fast <= gh->voters) << db;
     }
-    slow &= groups_in_use(h) & ~h->groups_failing;
+    slow &= databases_in_use(h) & ~h->groups_failing;
     h->groups_failing |= slow;
     if (slow != 0)
         add_finding(h, HEALTH_UNAVAILABLE, UNSAFE, "writes to %s time out",
@@ -540,9 +550,8 @@ static void check_restore(struct health *h)
     uint32_t loading = 0;
     char list[GROUP_LIST_TEXT];
 
-    for (uint32_t group = 0; group < LIMIT_DATABASES; group++)
-        loading |= (uint32_t)(h->groups[group].best != NULL && h->groups[group].best->loading)
-                   << group;
+    for (uint32_t db = 0; db < LIMIT_DATABASES; db++)
+        loading |= (uint32_t)(h->groups[db].best != NULL && h->groups[db].best->loading) << db;
     h->groups_failing |= loading;
     if (loading != 0)
         add_finding(
@@ -556,8 +565,8 @@ static void check_stuck(struct health *h)
     uint32_t stuck = 0;
     char list[GROUP_LIST_TEXT];
 
-    for (uint32_t group = 0; group < LIMIT_DATABASES; group++)
-        stuck |= (uint32_t)h->groups[group].stuck << group;
+    for (uint32_t db = 0; db < LIMIT_DATABASES; db++)
+        stuck |= (uint32_t)h->groups[db].stuck << db;
     if (stuck != 0)
         add_finding(h, HEALTH_DEGRADED, UNSAFE,
                     "too few intact voters remain for %s: see clockwise cluster force-recover",
@@ -571,15 +580,15 @@ static void check_seats(struct health *h, enum seat_state state, const char *wha
     const struct group_seat *seen[LIMIT_MEMBERS + 1] = {NULL};
     struct names names = {0};
     char list[GROUP_LIST_TEXT];
-    uint32_t groups = 0;
+    uint32_t databases = 0;
 
-    for (uint32_t group = 0; group < LIMIT_DATABASES; group++) {
-        const struct group_health *gh = &h->groups[group];
+    for (uint32_t db = 0; db < LIMIT_DATABASES; db++) {
+        const struct group_health *gh = &h->groups[db];
 
         for (const struct group_seat *s = gh->seats; s < gh->seats + gh->seat_count; s++) {
             if (s->state != state || (moves && gh->service != SERVICE_OK))
                 continue;
-            groups |= 1u << group;
+            databases |= 1u << db;
             seen[s->member == RING_NO_OWNER ? LIMIT_MEMBERS : s->member] = s;
         }
     }
@@ -588,14 +597,14 @@ static void check_seats(struct health *h, enum seat_state state, const char *wha
             names_add(&names, i < LIMIT_MEMBERS && h->view.members[i].name[0] != 0
                                   ? h->view.members[i].name
                                   : "a former member");
-    h->groups_degraded |= groups & ~h->groups_failing;
-    if (groups == 0)
+    h->groups_degraded |= databases & ~h->groups_failing;
+    if (databases == 0)
         return;
     h->safe_to_stop = false;
     h->settling = h->settling || passes;
     if (what != NULL)
-        add_finding(h, HEALTH_DEGRADED, UNSAFE, "%s %s %s on %s", admin_group_list(groups, list),
-                    is_several(groups) ? "are" : "is", what, names_text(&names));
+        add_finding(h, HEALTH_DEGRADED, UNSAFE, "%s %s %s on %s", admin_group_list(databases, list),
+                    is_several(databases) ? "are" : "is", what, names_text(&names));
 }
 
 static void check_voters(struct health *h)
@@ -603,10 +612,10 @@ static void check_voters(struct health *h)
     uint32_t fragile = 0;
     char list[GROUP_LIST_TEXT];
 
-    for (uint32_t group = 0; group < LIMIT_DATABASES; group++)
-        fragile |= (uint32_t)(h->groups[group].service == SERVICE_OK && h->groups[group].voters < 3)
-                   << group;
-    fragile &= groups_in_use(h);
+    for (uint32_t db = 0; db < LIMIT_DATABASES; db++)
+        fragile |= (uint32_t)(h->groups[db].service == SERVICE_OK && h->groups[db].voters < 3)
+                   << db;
+    fragile &= databases_in_use(h);
     if (fragile != 0)
         add_finding(h, HEALTH_OK, SAFE,
                     "%s %s fewer than 3 voters: requests fail while one of them is stopped",
@@ -623,9 +632,9 @@ static void check_groups(const struct gossipd *g, struct report_poll *poll, stru
         check_founding(g, h, all);
         return;
     }
-    for (uint32_t group = 0; group < LIMIT_DATABASES; group++)
-        if (all >> group & 1)
-            admin_group_assess(&reports, group, &poll->targets[group], &h->groups[group]);
+    for (uint32_t db = 0; db < LIMIT_DATABASES; db++)
+        if (all >> db & 1)
+            admin_group_assess(&reports, group_of(db), &poll->targets[db], &h->groups[db]);
     check_service(h, SERVICE_NO_MAJORITY, "no majority");
     check_service(h, SERVICE_DAMAGED, "only damaged replicas");
     check_service(h, SERVICE_CUT, "no leader, because the voters cannot reach each other");
@@ -690,6 +699,7 @@ static void check_ring(struct gossipd *g, struct report_poll *poll, struct healt
     if (h->view.self != RING_NO_OWNER)
         check_groups(g, poll, h);
     check_outsiders(g, h);
+    check_refusals(h);
 }
 
 const struct health *admin_health_assess(struct gossipd *g, struct report_poll *poll)
@@ -741,12 +751,12 @@ static void json_findings(const struct health *h, struct json *j, const char *na
     json_end(j);
 }
 
-void admin_health_json_databases(struct json *j, const char *name, uint32_t groups)
+void admin_health_json_databases(struct json *j, const char *name, uint32_t databases)
 {
     json_array(j, name);
-    for (uint32_t group = 0; group < LIMIT_DATABASES; group++)
-        if (groups >> group & 1)
-            json_number(j, NULL, group);
+    for (uint32_t db = 0; db < LIMIT_DATABASES; db++)
+        if (databases >> db & 1)
+            json_number(j, NULL, db);
     json_end(j);
 }
 

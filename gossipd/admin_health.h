@@ -40,7 +40,7 @@ struct health {
     uint8_t copies;                    /* that a key without a prefix rule really has */
     struct availability availability;
     struct ring_balance balance;
-    struct group_health groups[LIMIT_DATABASES];
+    struct group_health groups[LIMIT_DATABASES]; /* by database */
     uint32_t groups_failing, groups_degraded; /* a bit for each that does not serve, or only just */
     enum health_verdict verdict;
     bool safe_to_stop;
@@ -60,7 +60,7 @@ void admin_health_print(const struct health *h, FILE *out);
 void admin_health_json(const struct health *h, struct json *j);
 
 /* An array with the numbers of the bits that are set. */
-void admin_health_json_databases(struct json *j, const char *name, uint32_t groups);
+void admin_health_json_databases(struct json *j, const char *name, uint32_t databases);
 
 /* Why it is not safe to stop a node, without a final newline. */
 void admin_health_print_unsafe(const struct health *h, FILE *out);

@@ -7,8 +7,8 @@
 #include <string.h>
 
 /* Without a report of the group's members, assume that the replicas are where the ring wants them now. */
-static bool has_replica(const struct health *h, uint32_t group, const struct group_status *best,
-                        const struct node_id *node)
+static bool has_replica(const struct health *h, struct group_id group,
+                        const struct group_status *best, const struct node_id *node)
 {
     uint16_t wanted[LIMIT_REPLICAS];
     uint32_t count =
@@ -23,29 +23,29 @@ static bool has_replica(const struct health *h, uint32_t group, const struct gro
 
 /* A node outside the ring does not judge the groups for its health, so they are judged here. */
 static void count_group(const struct health *h, bool founded, const struct ring_view *then,
-                        const struct ring_index *index, uint32_t group, struct group_moves *out)
+                        const struct ring_index *index, uint32_t db, struct group_moves *out)
 {
     const struct group_reports reports = {
         .view = &h->view, .index = &h->index, .report = h->group_report};
-    struct group_move *move = &out->group[group];
+    struct group_move *move = &out->database[db];
     uint16_t wanted[LIMIT_REPLICAS];
-    uint32_t count = group_place(then, index, group, wanted);
+    uint32_t count = group_place(then, index, group_of(db), wanted);
     struct group_health health;
     uint64_t target = 0;
 
-    admin_group_assess(&reports, group, &target, &health);
+    admin_group_assess(&reports, group_of(db), &target, &health);
     if (health.best != NULL)
         *move = (struct group_move){.keys = health.best->keys, .bytes = health.best->bytes};
     else if (!founded)
         return;
     for (uint32_t i = 0; i < count; i++) {
-        if (has_replica(h, group, health.best, &then->members[wanted[i]].id))
+        if (has_replica(h, group_of(db), health.best, &then->members[wanted[i]].id))
             continue;
         move->to[move->count++] = wanted[i];
         out->keys[wanted[i]] += move->keys;
         out->bytes[wanted[i]] += move->bytes;
     }
-    out->stopped |= (uint32_t)(move->count > 0 && health.service == SERVICE_NO_MAJORITY) << group;
+    out->stopped |= (uint32_t)(move->count > 0 && health.service == SERVICE_NO_MAJORITY) << db;
 }
 
 void admin_moves_count(const struct health *h, bool founded, const struct ring_view *then,
@@ -55,29 +55,29 @@ void admin_moves_count(const struct health *h, bool founded, const struct ring_v
 
     memset(out, 0, sizeof *out);
     ring_index_build(then, then->n, &index);
-    for (uint32_t group = 0; group < LIMIT_DATABASES; group++)
-        if (group_exists(&h->view.groups, group))
-            count_group(h, founded, then, &index, group, out);
+    for (uint32_t db = 0; db < LIMIT_DATABASES; db++)
+        if (group_exists(&h->view.groups, db))
+            count_group(h, founded, then, &index, db, out);
 }
 
 void admin_moves_print(const struct group_moves *moves, FILE *out)
 {
     char list[GROUP_LIST_TEXT], keys_text[TABLE_NUMBER], bytes_text[TABLE_NUMBER];
-    uint32_t groups = 0, replicas = 0;
+    uint32_t databases = 0, replicas = 0;
     uint64_t keys = 0, bytes = 0;
 
-    for (uint32_t group = 0; group < LIMIT_DATABASES; group++) {
-        const struct group_move *move = &moves->group[group];
+    for (uint32_t db = 0; db < LIMIT_DATABASES; db++) {
+        const struct group_move *move = &moves->database[db];
 
-        groups |= (uint32_t)(move->count > 0) << group;
+        databases |= (uint32_t)(move->count > 0) << db;
         replicas += move->count;
         keys += move->count * move->keys;
         bytes += move->count * move->bytes;
     }
-    if (groups == 0)
+    if (databases == 0)
         return;
     fprintf(out, "linearizable %s: %u new %s with %s keys and %s, included in the estimates\n",
-            admin_group_list(groups, list), replicas, replicas == 1 ? "replica" : "replicas",
+            admin_group_list(databases, list), replicas, replicas == 1 ? "replica" : "replicas",
             number_count(keys_text, keys), number_bytes(bytes_text, bytes));
     if (moves->stopped != 0)
         fprintf(out,
@@ -89,13 +89,13 @@ void admin_moves_print(const struct group_moves *moves, FILE *out)
 void admin_moves_json(const struct group_moves *moves, const struct ring_view *then, struct json *j)
 {
     json_array(j, "database_moves");
-    for (uint32_t group = 0; group < LIMIT_DATABASES; group++) {
-        const struct group_move *move = &moves->group[group];
+    for (uint32_t db = 0; db < LIMIT_DATABASES; db++) {
+        const struct group_move *move = &moves->database[db];
 
         if (move->count == 0)
             continue;
         json_object(j, NULL);
-        json_number(j, "database", group);
+        json_number(j, "database", db);
         json_number(j, "keys", move->keys);
         json_number(j, "bytes", move->bytes);
         json_array(j, "to");

@@ -12,9 +12,9 @@ struct group_move {
 
 /* Members are indexes in the planned view. */
 struct group_moves {
-    struct group_move group[LIMIT_DATABASES];
+    struct group_move database[LIMIT_DATABASES];
     uint64_t keys[LIMIT_MEMBERS], bytes[LIMIT_MEMBERS]; /* that each member receives */
-    uint32_t stopped; /* a bit for each group that should move, but has no majority */
+    uint32_t stopped; /* a bit for each database that should move, but has no majority */
 };
 
 /* `founded`: the ring says that the groups exist, or may exist. */

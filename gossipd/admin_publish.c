@@ -5,6 +5,7 @@
 #include "base/err.h"
 #include "base/log.h"
 #include "gossipd/admin.h"
+#include "gossipd/admin_database.h"
 
 #include <ftw.h>
 #include <stdlib.h>
@@ -117,6 +118,12 @@ static void fill_numbers(struct gossipd *g, const struct health *h, struct statu
     v->members_up = h->members_up;
     v->partitions_unreadable = h->availability.unreadable;
     v->partitions_unwritable = h->availability.unwritable;
+    memcpy(v->without_quorum, h->availability.without_quorum, sizeof v->without_quorum);
+    /* Some failures reach the verdict only as a count. */
+    if (v->partitions_unreadable == h->index.partitions ||
+        v->partitions_unwritable == h->index.partitions)
+        memset(v->without_quorum, 0xff, sizeof v->without_quorum);
+    admin_database_sizes(h, v->databases);
     v->groups = admin_group_all(&h->view);
     v->groups_failing = h->groups_failing;
     v->groups_degraded = h->groups_degraded;

@@ -22,8 +22,8 @@ static const char usage[] = "usage: force-recover [DATABASES] [era NUMBER] [comm
                             "DATABASES is a list such as 1,4-6";
 
 struct arguments {
-    uint32_t groups; /* 0: all that have lost their majority */
-    uint32_t era;    /* 0: the next one */
+    uint32_t databases; /* 0: all that have lost their majority */
+    uint32_t era;       /* 0: the next one */
     bool commit;
     uint64_t id;
 };
@@ -33,7 +33,7 @@ struct plan {
     const struct member_ring *ring;
     uint64_t id;
     uint32_t era;
-    uint32_t hopeless; /* groups without a majority and without a recoverable replica */
+    uint32_t hopeless; /* databases without a majority and without a recoverable replica */
     struct recover_orders orders;
     const struct group_status *from[LIMIT_DATABASES];
     uint32_t stopped_count; /* the nodes that the administrator vouches for */
@@ -64,7 +64,7 @@ static bool parse_number(const char **text, uint32_t limit, uint32_t *out)
     return true;
 }
 
-static bool parse_groups(const char *text, uint32_t *groups)
+static bool parse_databases(const char *text, uint32_t *databases)
 {
     for (;; text++) {
         uint32_t first, last;
@@ -78,7 +78,7 @@ static bool parse_groups(const char *text, uint32_t *groups)
                 return false;
         }
         while (first <= last)
-            *groups |= 1u << first++;
+            *databases |= 1u << first++;
         if (*text != ',')
             return *text == 0;
     }
@@ -90,7 +90,7 @@ static bool parse_arguments(const struct admin_words *w, struct arguments *a, FI
 
     *a = (struct arguments){0};
     if (at < w->count && isdigit((unsigned char)w->at[at][0]) &&
-        !parse_groups(w->at[at++], &a->groups))
+        !parse_databases(w->at[at++], &a->databases))
         return fail(out, "%s", usage);
     if (at + 1 < w->count && strcasecmp(w->at[at], "era") == 0) {
         const char *text = w->at[at + 1];
@@ -120,7 +120,7 @@ static struct group_reports reports_of(const struct health *h)
 }
 
 /* Any node may hold a replica, and the plan must see them all. */
-static bool check_reports(const struct health *h, uint32_t groups, FILE *out)
+static bool check_reports(const struct health *h, uint32_t databases, FILE *out)
 {
     for (uint16_t i = 0; i < h->view.member_count; i++) {
         const struct member *m = &h->view.members[i];
@@ -130,15 +130,15 @@ static bool check_reports(const struct health *h, uint32_t groups, FILE *out)
                         "TRYAGAIN %s does not answer, but is not yet known to be down: wait until "
                         "clockwise cluster status shows it as down",
                         m->name);
-        for (uint32_t group = 0; h->group_report[i] != NULL && group < LIMIT_DATABASES; group++)
-            if ((groups >> group & 1) && h->group_report[i]->replicas[group].state == GROUP_OPENING)
+        for (uint32_t db = 0; h->group_report[i] != NULL && db < LIMIT_DATABASES; db++)
+            if ((databases >> db & 1) && h->group_report[i]->replicas[db].state == GROUP_OPENING)
                 return fail(out, "TRYAGAIN %s is still opening its replica of database %u", m->name,
-                            group);
+                            db);
     }
     return true;
 }
 
-static uint16_t find_survivor(const struct health *h, uint32_t group)
+static uint16_t find_survivor(const struct health *h, struct group_id group)
 {
     const struct group_reports r = reports_of(h);
     const struct group_status *best = NULL;
@@ -161,9 +161,9 @@ static uint32_t highest_era(const struct health *h)
     uint32_t era = 1;
 
     for (uint16_t i = 0; i < h->view.member_count; i++)
-        for (uint32_t group = 0; h->group_report[i] != NULL && group < LIMIT_DATABASES; group++)
-            if (h->group_report[i]->replicas[group].era > era)
-                era = h->group_report[i]->replicas[group].era;
+        for (uint32_t db = 0; h->group_report[i] != NULL && db < LIMIT_DATABASES; db++)
+            if (h->group_report[i]->replicas[db].era > era)
+                era = h->group_report[i]->replicas[db].era;
     return era;
 }
 
@@ -181,28 +181,28 @@ static bool is_removed_by_force(const struct plan *p, uint16_t member)
     return p->ring->going[member] == MEMBER_GONE;
 }
 
-static void add_group(struct plan *p, uint32_t group)
+static void add_group(struct plan *p, uint32_t db)
 {
     const struct health *h = p->health;
-    const struct group_health *gh = &h->groups[group];
-    uint16_t survivor = find_survivor(h, group);
+    const struct group_health *gh = &h->groups[db];
+    uint16_t survivor = find_survivor(h, group_of(db));
 
     if (survivor == RING_NO_OWNER) {
-        p->hopeless |= 1u << group;
+        p->hopeless |= 1u << db;
         return;
     }
 
-    const struct group_status *s = &h->group_report[survivor]->replicas[group];
-    const uint64_t facts[] = {group, s->voter, s->era, s->term, s->last_term, s->last_index};
+    const struct group_status *s = &h->group_report[survivor]->replicas[db];
+    const uint64_t facts[] = {db, s->voter, s->era, s->term, s->last_term, s->last_index};
 
-    p->from[group] = s;
-    p->orders.groups |= 1u << group;
-    p->orders.survivor[group] = h->view.members[survivor].id;
-    p->orders.order[group] = (struct gossip_RECOVER){.group = (uint8_t)group,
-                                                     .era = p->era,
-                                                     .voter = s->voter,
-                                                     .term = s->term,
-                                                     .last_index = s->last_index};
+    p->from[db] = s;
+    p->orders.databases |= 1u << db;
+    p->orders.survivor[db] = h->view.members[survivor].id;
+    p->orders.order[db] = (struct gossip_RECOVER){.group = (uint8_t)group_of(db).number,
+                                                  .era = p->era,
+                                                  .voter = s->voter,
+                                                  .term = s->term,
+                                                  .last_index = s->last_index};
     p->id = hash64_seed(facts, sizeof facts, p->id);
     for (const struct group_seat *seat = gh->seats; seat < gh->seats + gh->seat_count; seat++)
         if (seat->state == SEAT_DOWN || (seat->state == SEAT_REMOVED && !seat->present))
@@ -213,14 +213,14 @@ static void add_group(struct plan *p, uint32_t group)
             add_stopped(p, &h->view.members[i].id);
 }
 
-static uint32_t lost_groups(const struct health *h)
+static uint32_t lost_databases(const struct health *h)
 {
     uint32_t lost = 0;
 
-    for (uint32_t group = 0; group < LIMIT_DATABASES; group++) {
-        enum group_service service = h->groups[group].service;
+    for (uint32_t db = 0; db < LIMIT_DATABASES; db++) {
+        enum group_service service = h->groups[db].service;
 
-        lost |= (uint32_t)(service == SERVICE_NO_MAJORITY || service == SERVICE_DAMAGED) << group;
+        lost |= (uint32_t)(service == SERVICE_NO_MAJORITY || service == SERVICE_DAMAGED) << db;
     }
     return lost;
 }
@@ -228,8 +228,8 @@ static uint32_t lost_groups(const struct health *h)
 static bool make_plan(const struct gossipd *g, const struct health *h, const struct arguments *a,
                       struct plan *p, FILE *out)
 {
-    uint32_t all = admin_group_all(&h->view), lost = lost_groups(h);
-    uint32_t chosen = a->groups != 0 ? a->groups : lost, highest = highest_era(h);
+    uint32_t all = admin_group_all(&h->view), lost = lost_databases(h);
+    uint32_t chosen = a->databases != 0 ? a->databases : lost, highest = highest_era(h);
     char list[GROUP_LIST_TEXT];
 
     *p = (struct plan){
@@ -238,7 +238,7 @@ static bool make_plan(const struct gossipd *g, const struct health *h, const str
         return fail(out, "this node knows no linearizable databases: see clockwise health");
     if (chosen & ~all)
         return fail(out, "not linearizable: %s", admin_group_list(chosen & ~all, list));
-    if (!check_reports(h, a->groups != 0 ? a->groups : all, out))
+    if (!check_reports(h, a->databases != 0 ? a->databases : all, out))
         return false;
     if (chosen & ~lost)
         return fail(out, "refused: a majority of the voters is running for %s",
@@ -250,11 +250,11 @@ static bool make_plan(const struct gossipd *g, const struct health *h, const str
     if (p->era <= highest)
         return fail(out, "refused: the new era must be above %u", highest);
     p->id = hash64_seed(&p->era, sizeof p->era, h->view.groups.founding);
-    for (uint32_t group = 0; group < LIMIT_DATABASES; group++)
-        if (chosen >> group & 1)
-            add_group(p, group);
+    for (uint32_t db = 0; db < LIMIT_DATABASES; db++)
+        if (chosen >> db & 1)
+            add_group(p, db);
     p->id = hash64_seed(p->stopped, p->stopped_count * sizeof p->stopped[0], p->id);
-    if (p->orders.groups == 0 || (a->groups & p->hopeless) != 0)
+    if (p->orders.databases == 0 || (a->databases & p->hopeless) != 0)
         return fail(out, "refused: no running node has a usable replica of %s: start one that has",
                     admin_group_list(p->hopeless, list));
     return true;
@@ -269,15 +269,15 @@ static void print_survivors(struct gossipd *g, const struct plan *p, FILE *out)
 
     table_begin(
         &t, ">database|voters running|survivor|>its era|>last term|>last entry|>keys (applied)");
-    for (uint32_t group = 0; group < LIMIT_DATABASES; group++) {
-        const struct group_health *h = &p->health->groups[group];
-        const struct group_status *s = p->from[group];
+    for (uint32_t db = 0; db < LIMIT_DATABASES; db++) {
+        const struct group_health *h = &p->health->groups[db];
+        const struct group_status *s = p->from[db];
 
         if (s == NULL)
             continue;
-        table_add(&t, "%u", group);
+        table_add(&t, "%u", db);
         table_add(&t, "%u of %u", h->present, h->voters);
-        table_add(&t, "%s", admin_name(g, &p->orders.survivor[group], name, sizeof name));
+        table_add(&t, "%s", admin_name(g, &p->orders.survivor[db], name, sizeof name));
         table_add(&t, "%u", s->era);
         table_add(&t, "%llu", (unsigned long long)s->last_term);
         table_add(&t, "%llu", (unsigned long long)s->last_index);
@@ -286,12 +286,12 @@ static void print_survivors(struct gossipd *g, const struct plan *p, FILE *out)
     table_print(&t, out, NULL);
 }
 
-static uint32_t empty_groups(const struct plan *p)
+static uint32_t empty_databases(const struct plan *p)
 {
     uint32_t empty = 0;
 
-    for (uint32_t group = 0; group < LIMIT_DATABASES; group++)
-        empty |= (uint32_t)(p->from[group] != NULL && p->from[group]->era == 0) << group;
+    for (uint32_t db = 0; db < LIMIT_DATABASES; db++)
+        empty |= (uint32_t)(p->from[db] != NULL && p->from[db]->era == 0) << db;
     return empty;
 }
 
@@ -301,14 +301,14 @@ static void print_plan(struct gossipd *g, const struct plan *p, const struct arg
     char list[GROUP_LIST_TEXT], name[LIMIT_NAME];
 
     fprintf(out, "plan %016llx: start era %u of %s\n", (unsigned long long)p->id, p->era,
-            admin_group_list(p->orders.groups, list));
+            admin_group_list(p->orders.databases, list));
     print_survivors(g, p, out);
     fputs("DATA LOSS: acknowledged writes that the survivor lacks are lost, and a lock may be "
           "granted twice.\nAll other replicas are deleted and reloaded from the survivor.\n",
           out);
-    if (empty_groups(p) != 0)
+    if (empty_databases(p) != 0)
         fprintf(out, "DATA LOSS: %s will be EMPTY, because no running node has a usable replica.\n",
-                admin_group_list(empty_groups(p), list));
+                admin_group_list(empty_databases(p), list));
     if (p->stopped_count > 0)
         fputs("By committing, you vouch that these nodes are stopped. If they can return with "
               "their data, start them instead:\n",
@@ -327,8 +327,8 @@ static void print_plan(struct gossipd *g, const struct plan *p, const struct arg
             "force-recover era NUMBER\n",
             p->era);
     fputs("to apply this plan: clockwise cluster force-recover", out);
-    if (a->groups != 0)
-        fprintf(out, " %s", admin_group_numbers(a->groups, list));
+    if (a->databases != 0)
+        fprintf(out, " %s", admin_group_numbers(a->databases, list));
     if (a->era != 0)
         fprintf(out, " era %u", a->era);
     fprintf(out, " commit %016llx\n", (unsigned long long)p->id);
@@ -345,14 +345,14 @@ static void json_plan(struct gossipd *g, const struct plan *p, FILE *out)
     json_text(&j, "warning", "DATA LOSS");
     json_number(&j, "era", p->era);
     json_array(&j, "groups");
-    for (uint32_t group = 0; group < LIMIT_DATABASES; group++) {
-        const struct group_status *s = p->from[group];
+    for (uint32_t db = 0; db < LIMIT_DATABASES; db++) {
+        const struct group_status *s = p->from[db];
 
         if (s == NULL)
             continue;
         json_object(&j, NULL);
-        json_number(&j, "database", group);
-        json_text(&j, "survivor", admin_name(g, &p->orders.survivor[group], name, sizeof name));
+        json_number(&j, "database", db);
+        json_text(&j, "survivor", admin_name(g, &p->orders.survivor[db], name, sizeof name));
         json_bool(&j, "empty", s->era == 0);
         json_number(&j, "era", s->era);
         json_number(&j, "last_term", s->last_term);
@@ -373,13 +373,13 @@ static void json_plan(struct gossipd *g, const struct plan *p, FILE *out)
 
 void admin_recover_receive(struct gossipd *g, const struct gossip_RECOVER *order)
 {
-    uint16_t worker = group_worker_of(order->group, (uint16_t)g->conf.node.workers);
+    uint16_t worker = group_worker_of(group_id(order->group), (uint16_t)g->conf.node.workers);
     struct group_status s;
 
     if (!group_exists(&g->view.groups, order->group) || order->era >= DATA_ERAS)
         return;
     gossipd_map_workers(g);
-    worker_seg_group(&g->watch.workers[worker], order->group, &s);
+    worker_seg_group(&g->watch.workers[worker], group_id(order->group), &s);
     if (s.state < GROUP_FOLLOWER || s.serving || s.voter != order->voter || s.term != order->term ||
         s.last_index != order->last_index || s.era >= order->era)
         return;
@@ -389,13 +389,13 @@ void admin_recover_receive(struct gossipd *g, const struct gossip_RECOVER *order
                                                        .era = order->era});
 }
 
-static void send_order(struct gossipd *g, const struct recover_orders *o, uint32_t group)
+static void send_order(struct gossipd *g, const struct recover_orders *o, uint32_t db)
 {
-    const struct member_row *row = member_find(&g->members, &o->survivor[group]);
-    const struct gossip m = {.kind = GOSSIP_RECOVER, .u.RECOVER = o->order[group]};
+    const struct member_row *row = member_find(&g->members, &o->survivor[db]);
+    const struct gossip m = {.kind = GOSSIP_RECOVER, .u.RECOVER = o->order[db]};
 
     if (row == &g->members.row[0])
-        admin_recover_receive(g, &o->order[group]);
+        admin_recover_receive(g, &o->order[db]);
     else if (row != NULL)
         g->members.host.send(g->members.host.arg, row->m.address, row->m.gossip_port, &m, 1, 1);
 }
@@ -407,7 +407,7 @@ static void print_done(const struct admin_request *r, uint32_t era, FILE *out)
 
     snprintf(text, sizeof text,
              "recovered %s in era %u. Start or replace the missing nodes to restore redundancy",
-             admin_group_list(r->orders.groups, list), era);
+             admin_group_list(r->orders.databases, list), era);
     if (!r->words.json) {
         fprintf(out, "%s\n", text);
         return;
@@ -416,7 +416,7 @@ static void print_done(const struct admin_request *r, uint32_t era, FILE *out)
     json_object(&j, NULL);
     json_text(&j, "done", text);
     json_number(&j, "era", era);
-    admin_health_json_databases(&j, "databases", r->orders.groups);
+    admin_health_json_databases(&j, "databases", r->orders.databases);
     json_end(&j);
 }
 
@@ -426,16 +426,16 @@ static bool follow_orders(struct gossipd *g, struct admin_request *r, const stru
     uint32_t waiting = 0, era = 0;
     char list[GROUP_LIST_TEXT];
 
-    for (uint32_t group = 0; group < LIMIT_DATABASES; group++) {
-        const struct group_status *best = h->groups[group].best;
+    for (uint32_t db = 0; db < LIMIT_DATABASES; db++) {
+        const struct group_status *best = h->groups[db].best;
 
-        if (!(r->orders.groups >> group & 1))
+        if (!(r->orders.databases >> db & 1))
             continue;
-        era = r->orders.order[group].era;
+        era = r->orders.order[db].era;
         if (best != NULL && best->era >= era && best->serving)
             continue;
-        waiting |= 1u << group;
-        send_order(g, &r->orders, group);
+        waiting |= 1u << db;
+        send_order(g, &r->orders, db);
     }
     if (waiting == 0) {
         print_done(r, era, out);
@@ -493,7 +493,7 @@ bool admin_recover_run(struct gossipd *g, struct admin_request *r, FILE *out)
     char list[GROUP_LIST_TEXT];
     struct arguments a;
 
-    if (r->orders.groups != 0)
+    if (r->orders.databases != 0)
         return follow_orders(g, r, h, out);
     if (!parse_arguments(&r->words, &a, out))
         return false;
@@ -515,7 +515,7 @@ bool admin_recover_run(struct gossipd *g, struct admin_request *r, FILE *out)
                     (unsigned long long)a.id);
     log_warn("committed plan %016llx: forced recovery of %s in era %u; acknowledged writes may be "
              "lost",
-             (unsigned long long)plan.id, admin_group_list(plan.orders.groups, list), plan.era);
+             (unsigned long long)plan.id, admin_group_list(plan.orders.databases, list), plan.era);
     r->orders = plan.orders;
     return follow_orders(g, r, h, out);
 }

@@ -15,7 +15,7 @@ struct admin_request;
 
 /* The orders of a committed plan, which its request repeats until the groups serve. */
 struct recover_orders {
-    uint32_t groups; /* a bit for each */
+    uint32_t databases; /* a bit for each */
     struct node_id survivor[LIMIT_DATABASES];
     struct gossip_RECOVER order[LIMIT_DATABASES];
 };

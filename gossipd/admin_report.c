@@ -12,17 +12,22 @@
 
 #include <string.h>
 
-#define ATTEMPT_US       200000u
-#define ATTEMPTS         5
-#define STREAM_ATTEMPT   2 /* this attempt goes over TCP, */
-#define STREAMS          8 /* to at most so many members: membership needs streams too */
-#define REPAIR_SLACK_S   2 /* antientropyd publishes whole seconds, once a second */
-#define HINT_ENTRY       6
-#define HINT_ENTRIES     160 /* fit into one datagram */
-#define MEMBER_ENTRY     (NODE_ID_BYTES + 17)
-#define LOADING_PROTOCOL 4 /* the first version with REPLICA_LOADING */
+#define ATTEMPT_US     200000u
+#define ATTEMPTS       5
+#define STREAM_ATTEMPT 2 /* this attempt goes over TCP, */
+#define STREAMS        8 /* to at most so many members: membership needs streams too */
+#define REPAIR_SLACK_S 2 /* antientropyd publishes whole seconds, once a second */
+#define HINT_ENTRY     6
+#define HINT_ENTRIES   160 /* fit into one datagram */
+#define MEMBER_ENTRY   (NODE_ID_BYTES + 17)
 
-enum { REPLICA_SERVING = 1, REPLICA_RECOVERABLE = 2, REPLICA_WRITTEN = 4, REPLICA_LOADING = 8 };
+enum {
+    REPLICA_SERVING = 1,
+    REPLICA_RECOVERABLE = 2,
+    REPLICA_WRITTEN = 4,
+    REPLICA_LOADING = 8,
+    REPLICA_COUNTED = 16
+};
 
 /* The newest report of each member, by its index in the ring. gossipd has one thread. */
 static struct received {
@@ -88,17 +93,17 @@ static uint32_t repair_age_s(struct gossipd *g)
  * worker that does not yet know of the groups. */
 static void add_replicas(struct gossipd *g, const struct ring_view *view, struct report *r)
 {
-    for (uint32_t group = 0; group < LIMIT_DATABASES; group++) {
+    for (uint32_t db = 0; db < LIMIT_DATABASES; db++) {
         const struct worker_seg *w =
-            &g->watch.workers[group_worker_of(group, (uint16_t)g->conf.node.workers)];
+            &g->watch.workers[group_worker_of(group_of(db), (uint16_t)g->conf.node.workers)];
 
-        if (!group_exists(&view->groups, group))
+        if (!group_exists(&view->groups, db))
             continue;
         if (view->groups.founding != 0 && segment_mapped(&w->segment) &&
             worker_seg_silence_us(w->body, clock_mono_us()) <= WORKER_STALLED_US)
-            worker_seg_group(w, group, &r->replicas[group]);
+            worker_seg_group(w, group_of(db), &r->replicas[db]);
         else
-            r->replicas[group].state = GROUP_OPENING;
+            r->replicas[db].state = GROUP_OPENING;
     }
 }
 
@@ -141,12 +146,17 @@ void admin_report_local(struct gossipd *g, const struct ring_view *view,
         out->problems |= REPORT_DISK_FULL;
     if (sums[CTR_store_slow] != 0)
         out->problems |= REPORT_DISK_SLOW;
+    if (sums[CTR_commands_refused_recently] != 0)
+        out->problems |= REPORT_REFUSED;
     if (admin_report_reload_error(g)[0] != 0)
         out->problems |= REPORT_RELOAD_FAILED;
     /* By subtraction, so that a replica that no worker has opened yet counts as out of sync. */
     if (replicas > sums[CTR_store_whole])
         out->out_of_sync = (uint32_t)(replicas - sums[CTR_store_whole]);
     out->hints = sums[CTR_hints_pending];
+    out->in_sync = (uint32_t)sums[CTR_store_whole];
+    out->keys = sums[CTR_store_whole_keys];
+    out->bytes = sums[CTR_store_whole_bytes];
     add_replicas(g, view, out);
 }
 
@@ -164,7 +174,8 @@ static void send_to(struct gossipd *g, const struct member *to, const struct gos
         sent = host->send(host->arg, to->address, to->gossip_port, list + at, 1, count - at);
 }
 
-static struct gossip encode_replica(const struct group_status *s, uint32_t group, uint64_t sequence,
+static struct gossip encode_replica(const struct group_status *s, struct group_id group,
+                                    uint64_t sequence,
                                     uint8_t members[LIMIT_RAFT_MEMBERS * MEMBER_ENTRY])
 {
     uint8_t *at = members;
@@ -176,13 +187,14 @@ static struct gossip encode_replica(const struct group_status *s, uint32_t group
     }
     return (struct gossip){.kind = GOSSIP_REPLICA,
                            .u.REPLICA = {.sequence = sequence,
-                                         .group = (uint8_t)group,
+                                         .group = (uint8_t)group.number,
                                          .state = s->state,
                                          .condition = s->condition,
                                          .flags = (s->serving ? REPLICA_SERVING : 0) |
                                                   (s->recoverable ? REPLICA_RECOVERABLE : 0) |
                                                   (s->written ? REPLICA_WRITTEN : 0) |
-                                                  (s->loading ? REPLICA_LOADING : 0),
+                                                  (s->loading ? REPLICA_LOADING : 0) |
+                                                  (s->counting ? 0 : REPLICA_COUNTED),
                                          .era = s->era,
                                          .voter = s->voter,
                                          .term = s->term,
@@ -194,6 +206,7 @@ static struct gossip encode_replica(const struct group_status *s, uint32_t group
                                          .applied = s->applied,
                                          .keys = s->keys,
                                          .bytes = s->bytes,
+                                         .data_bytes = s->data_bytes,
                                          .members = slice_of(members, (size_t)(at - members))}};
 }
 
@@ -226,6 +239,8 @@ static void store_replica(struct gossipd *g, const struct node_id *sender,
                                .applied = m->applied,
                                .keys = m->keys,
                                .bytes = m->bytes,
+                               .data_bytes = m->data_bytes,
+                               .counting = (m->flags & REPLICA_COUNTED) == 0,
                                .member_count = (uint32_t)(m->members.len / MEMBER_ENTRY)};
     memcpy(s->leader.b, m->leader.data, NODE_ID_BYTES);
     for (size_t i = 0; i < s->member_count; i++) {
@@ -254,7 +269,7 @@ static void send_report(struct gossipd *g, const struct member *to, uint64_t seq
     admin_report_local(g, &g->view, &index, &r);
     if (to->protocol < PROTOCOL_RELOAD_REPORT ||
         g->members.row[0].m.protocol < PROTOCOL_RELOAD_REPORT)
-        r.problems &= ~(uint32_t)(REPORT_RELOAD_FAILED | REPORT_DISK_SLOW);
+        r.problems &= ~(uint32_t)(REPORT_RELOAD_FAILED | REPORT_DISK_SLOW | REPORT_REFUSED);
     for (uint16_t i = 0; i < g->view.member_count && len < sizeof entries; i++) {
         if (r.hints_for[i] == 0)
             continue;
@@ -263,12 +278,13 @@ static void send_report(struct gossipd *g, const struct member *to, uint64_t seq
         store_le32(entries + len + 2, r.hints_for[i]);
         len += HINT_ENTRY;
     }
-    for (uint32_t group = 0; group < LIMIT_DATABASES; group++) {
-        if (r.replicas[group].state == GROUP_ABSENT)
+    for (uint32_t db = 0; db < LIMIT_DATABASES; db++) {
+        if (r.replicas[db].state == GROUP_ABSENT)
             continue;
-        groups |= 1u << group;
-        r.replicas[group].loading &= to->protocol >= LOADING_PROTOCOL;
-        list[count++] = encode_replica(&r.replicas[group], group, sequence, members[group]);
+        groups |= 1u << db;
+        r.replicas[db].loading &= to->protocol >= PROTOCOL_LOADING;
+        r.replicas[db].counting |= to->protocol < PROTOCOL_SIZES;
+        list[count++] = encode_replica(&r.replicas[db], group_of(db), sequence, members[db]);
     }
     list[0] =
         (struct gossip){.kind = GOSSIP_REPORT,
@@ -281,7 +297,10 @@ static void send_report(struct gossipd *g, const struct member *to, uint64_t seq
                                      .dropped_age = r.dropped_age_s,
                                      .unreachable = slice_of(r.unreachable, sizeof r.unreachable),
                                      .hints_for = slice_of(entries, len),
-                                     .groups = groups}};
+                                     .groups = groups,
+                                     .in_sync = r.in_sync,
+                                     .keys = r.keys,
+                                     .bytes = r.bytes}};
     send_to(g, to, list, count, stream);
 }
 
@@ -303,6 +322,9 @@ static void store_report(struct gossipd *g, const struct node_id *sender,
                          .problems = m->problems,
                          .out_of_sync = m->out_of_sync,
                          .hints = m->hints,
+                         .in_sync = m->in_sync,
+                         .keys = m->keys,
+                         .bytes = m->bytes,
                          .repair_age_s = m->repair_age,
                          .dropped_age_s = m->dropped_age};
     if (m->epoch != g->view.epoch)
@@ -352,8 +374,8 @@ static bool is_awaited(const struct gossipd *g, const struct report_poll *poll, 
 {
     const struct member *m = &g->view.members[member];
 
-    return member != g->view.self && report_is_expected(m) && m->protocol >= REPORT_PROTOCOL &&
-           g->members.row[0].m.protocol >= REPORT_PROTOCOL && admin_report_of(poll, &m->id) == NULL;
+    return member != g->view.self && report_is_expected(m) && m->protocol >= PROTOCOL_REPORT &&
+           g->members.row[0].m.protocol >= PROTOCOL_REPORT && admin_report_of(poll, &m->id) == NULL;
 }
 
 void admin_report_begin(struct gossipd *g, struct report_poll *poll)

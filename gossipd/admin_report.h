@@ -9,8 +9,7 @@
 
 #include "gossipd/gossipd.h"
 
-#define REPORT_PROTOCOL 3 /* the first protocol version with REPORT_REQUEST and REPORT */
-#define REPORT_NEVER    UINT32_MAX
+#define REPORT_NEVER UINT32_MAX
 
 /* Sent between nodes: never renumber. */
 enum report_problem {
@@ -19,9 +18,10 @@ enum report_problem {
     REPORT_STALLED = 1 << 2,    /* a worker's event loop does not run */
     REPORT_CONNECTING = 1 << 3, /* a link to a live member is not up */
     REPORT_DISK_FULL = 1 << 4,
-    /* These two are sent from PROTOCOL_RELOAD_REPORT on. */
+    /* The rest are sent from PROTOCOL_RELOAD_REPORT on. */
     REPORT_RELOAD_FAILED = 1 << 5, /* the last reload */
-    REPORT_DISK_SLOW = 1 << 6      /* a recent sync has outlasted request_timeout */
+    REPORT_DISK_SLOW = 1 << 6,     /* a recent sync has outlasted request_timeout */
+    REPORT_REFUSED = 1 << 7        /* it has recently refused a command that Redis would run */
 };
 
 struct report {
@@ -29,6 +29,8 @@ struct report {
     uint32_t problems;    /* enum report_problem */
     uint32_t out_of_sync; /* replicas that are incomplete, stale or not open */
     uint64_t hints;       /* held by the member */
+    uint32_t in_sync;     /* replicas; 0 before PROTOCOL_SIZES */
+    uint64_t keys, bytes; /* in those */
     /* Seconds since every replica of the member was last repaired against every other replica.
      * REPORT_NEVER: not since its start. */
     uint32_t repair_age_s;
@@ -36,8 +38,14 @@ struct report {
     /* By index in the ring of `epoch`. */
     uint8_t unreachable[LIMIT_MEMBERS / 8];
     uint32_t hints_for[LIMIT_MEMBERS];
-    struct group_status replicas[LIMIT_DATABASES]; /* by group */
+    struct group_status replicas[LIMIT_DATABASES]; /* by database: a REPORT has one bit for each */
 };
+
+static inline const struct group_status *report_replica(const struct report *r,
+                                                        struct group_id group)
+{
+    return &r->replicas[group_database(group)];
+}
 
 static inline bool report_cannot_reach(const struct report *r, uint16_t member)
 {

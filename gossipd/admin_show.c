@@ -4,6 +4,7 @@
 #include "base/table.h"
 #include "conf/conf_sizing.h"
 #include "gossipd/admin.h"
+#include "gossipd/admin_database.h"
 #include "gossipd/admin_moves.h"
 
 #include <stdlib.h>
@@ -714,6 +715,7 @@ static void json_status(struct gossipd *g, const struct health *h, const struct 
 {
     const struct ring_view *v = &h->view;
     const struct member_staged *s = &g->change->staged;
+    struct status_database sizes[LIMIT_DATABASES];
     struct json j;
 
     json_begin(&j, out);
@@ -729,6 +731,8 @@ static void json_status(struct gossipd *g, const struct health *h, const struct 
     if (v->epoch != 0)
         json_balance(&j, v, &h->balance);
     admin_group_json(g, v, h->groups, &j);
+    admin_database_sizes(h, sizes);
+    admin_database_json(h, sizes, &j);
     json_object(&j, "phases");
     for (unsigned i = 0; i < PHASES; i++)
         json_number(&j, phase_names[i], f->phases[i]);

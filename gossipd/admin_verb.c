@@ -4,6 +4,7 @@
 #include "base/json.h"
 #include "base/log.h"
 #include "gossipd/admin.h"
+#include "gossipd/admin_database.h"
 #include "ipc/sockaddr.h"
 
 #include <ctype.h>
@@ -27,11 +28,8 @@ static bool say(const struct request *r, const char *format, ...)
 {
     char text[1024];
     struct json j;
-    va_list args;
 
-    va_start(args, format);
-    vsnprintf(text, sizeof text, format, args);
-    va_end(args);
+    FORMAT_ARGUMENTS(text, sizeof text, format);
     if (!r->words->json) {
         fprintf(r->out, "%s\n", text);
         return true;
@@ -434,6 +432,33 @@ static bool verb_status(const struct request *r)
     return true;
 }
 
+/* The reports omit buffered writes of an available database 0, so the caller may pass the result of DBSIZE. */
+static bool verb_databases(const struct request *r)
+{
+    const struct health *h = assess(r);
+    struct status_database sizes[LIMIT_DATABASES];
+    struct json j;
+
+    admin_database_sizes(h, sizes);
+    if (r->words->count > 1) {
+        char *end;
+
+        sizes[0].keys = strtoull(r->words->at[1], &end, 10);
+        if (!isdigit((unsigned char)r->words->at[1][0]) || *end != 0)
+            return fail(r, "the keys of database 0 must be a number");
+        sizes[0].knows_keys = true;
+    }
+    if (!r->words->json) {
+        admin_database_print(h, sizes, r->out);
+        return true;
+    }
+    json_begin(&j, r->out);
+    json_object(&j, NULL);
+    admin_database_json(h, sizes, &j);
+    json_end(&j);
+    return true;
+}
+
 static void show_health(const struct request *r, const struct health *h)
 {
     struct json j;
@@ -483,6 +508,7 @@ static const struct verb {
     {"clear", 1, 1, verb_clear, false},
     {"force-recover", 1, 6, verb_recover, true},
     {"status", 1, 1, verb_status, true},
+    {"databases", 1, 2, verb_databases, true},
     {"health", 1, 1, verb_health, true},
     {"safe-to-stop", 1, 1, verb_safe_to_stop, true},
 };
@@ -511,7 +537,7 @@ bool admin_run(struct gossipd *g, struct admin_request *request, FILE *out)
     if (verb == NULL)
         return fail(&r,
                     "unknown verb '%s': use join, leave, replace, force-remove, weight, plan, "
-                    "commit, clear, force-recover, status, health or safe-to-stop",
+                    "commit, clear, force-recover, status, databases, health or safe-to-stop",
                     w->at[0]);
     if (w->count < verb->least || w->count > verb->most)
         return fail(&r, "wrong number of arguments for %s", verb->name);

@@ -40,11 +40,11 @@ uint32_t groups_replicas_held(struct gossipd *g)
     if (g->view.groups.founding == 0 || !node_id_is_zero(&g->groups->founding.rival))
         return 0;
     gossipd_map_workers(g);
-    for (uint32_t group = 0; group < LIMIT_DATABASES; group++) {
-        uint16_t worker = group_worker_of(group, (uint16_t)g->conf.node.workers);
+    for (uint32_t db = 0; db < LIMIT_DATABASES; db++) {
+        uint16_t worker = group_worker_of(group_of(db), (uint16_t)g->conf.node.workers);
 
-        worker_seg_group(&g->watch.workers[worker], group, &status);
-        held += group_exists(&g->view.groups, group) && status.state != GROUP_ABSENT;
+        worker_seg_group(&g->watch.workers[worker], group_of(db), &status);
+        held += group_exists(&g->view.groups, db) && status.state != GROUP_ABSENT;
     }
     return held;
 }
@@ -81,21 +81,20 @@ static int create_replicas(const char *data_dir, const struct founding_job *job)
     /* Keys prove an earlier founding, whose record is lost. */
     if (group_store_has_keys(data_dir))
         return -ERR_EXISTS;
-    for (uint32_t group = 0; group < LIMIT_DATABASES; group++) {
+    for (uint32_t db = 0; db < LIMIT_DATABASES; db++) {
         struct raft_member members[LIMIT_REPLICAS];
         bool votes = false;
 
-        for (uint32_t i = 0; i < job->voter_count[group]; i++) {
-            const struct node_id *node = &job->voters[group][i];
+        for (uint32_t i = 0; i < job->voter_count[db]; i++) {
+            const struct node_id *node = &job->voters[db][i];
 
-            members[i] =
-                (struct raft_member){.node = *node, .voter = founding_voter(id, node, group)};
+            members[i] = (struct raft_member){.node = *node, .voter = founding_voter(id, node, db)};
             votes |= node_id_equal(node, &job->self);
         }
         if (!votes)
             continue;
-        founders[count].group = group;
-        int rc = raft_found(members, job->voter_count[group], founding_voter(id, &job->self, group),
+        founders[count].group = group_of(db);
+        int rc = raft_found(members, job->voter_count[db], founding_voter(id, &job->self, db),
                             &founders[count++].stored);
         if (rc != 0)
             return rc;
@@ -179,10 +178,10 @@ static void host_place(void *arg, struct founding_voters *out)
     member_view(&g->members, &s->view);
     groups_fill_view(g, &s->view.groups);
     ring_index_build(&s->view, s->view.n, &s->index);
-    for (uint32_t group = 0; group < LIMIT_DATABASES; group++)
-        if (group_exists(&s->view.groups, group))
-            out->count[group] =
-                (uint8_t)group_place(&s->view, &s->index, group, out->member[group]);
+    for (uint32_t db = 0; db < LIMIT_DATABASES; db++)
+        if (group_exists(&s->view.groups, db))
+            out->count[db] =
+                (uint8_t)group_place(&s->view, &s->index, group_of(db), out->member[db]);
 }
 
 static void host_refuse(void *arg, enum founding_refusal why, const struct founding_record *record)

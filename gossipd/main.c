@@ -70,7 +70,7 @@ static void host_stream(void *arg, const char *address, uint16_t port, const str
     if (rc != 0)
         return; /* like a connection that is lost */
     packet_seal(&g->box, &g->out);
-    stream_send(g->streams, address, port, slice_of(buf_head(&g->out), buf_len(&g->out)));
+    stream_send(g->streams, address, port, buf_slice(&g->out));
 }
 
 static void log_members(void *arg)
@@ -317,6 +317,7 @@ static void fill_self(struct gossipd *g, const struct node_view *node, const cha
     self->peer_port = (uint16_t)c->node.peer_port;
     self->gossip_port = (uint16_t)c->node.gossip_port;
     self->repair_port = (uint16_t)c->node.repair_port;
+    self->sentinel_port = (uint16_t)c->node.sentinel_port;
     self->workers = (uint16_t)c->node.workers;
     self->weight = (uint16_t)c->node.weight;
     self->protocol = (uint8_t)c->cluster.protocol_max;
@@ -388,7 +389,7 @@ static void open_members(struct gossipd *g, const char *address)
     member_log_init(&g->member_log, &g->members, clock_mono_us());
     seeds_configure(g);
     split_begin(g, is_first_start(node));
-    node_seg_close(&seg);
+    segment_close(&seg.segment);
     free(node);
 }
 
@@ -495,7 +496,7 @@ int main(int argc, char **argv)
     admin_close(g);
     stream_close(g->streams);
     ring_seg_close(&g->ring_seg);
-    gossip_seg_close(&g->gossip_seg);
+    segment_close(&g->gossip_seg.segment);
     settings_close(g);
     groups_close(g);
     free(g->member_memory);

@@ -86,7 +86,7 @@ void packet_seal(struct packet_box *b, struct buf *out)
     uint8_t code[MAC_BYTES];
 
     ASSERT(buf_len(out) >= PACKET_HEADER);
-    code_of(b->secret, slice_of(buf_head(out), buf_len(out)), code);
+    code_of(b->secret, buf_slice(out), code);
     memcpy(buf_head(out) + AT_CODE, code, CODE_BYTES);
 }
 

@@ -320,6 +320,6 @@ void gossipd_open_segments(struct gossipd *g)
         log_error("cannot create shared memory in %s: %s", dir, err_text(rc));
         exit(1);
     }
-    g->counters = gossip_seg_counters(&g->gossip_seg);
+    g->counters = segment_counters(&g->gossip_seg.segment);
     on_publish_timer(g);
 }

@@ -29,8 +29,7 @@ static int save(void *arg)
 {
     const struct gossipd *g = arg;
 
-    return file_replace(g->conf.node.data_dir, RING_FILE,
-                        slice_of(buf_head(&g->saving), buf_len(&g->saving)));
+    return file_replace(g->conf.node.data_dir, RING_FILE, buf_slice(&g->saving));
 }
 
 static void on_saved(void *arg, int rc)

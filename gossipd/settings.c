@@ -288,7 +288,7 @@ void settings_warnings(struct gossipd *g, warning_fn *each, void *arg)
 
         if (!is_comparable(g, row) || p->hash == s->hash || p->hash != p->text_hash || p->hash == 0)
             continue;
-        compare(slice_of(s->text, s->len), slice_of(buf_head(&p->text), buf_len(&p->text)), &d);
+        compare(slice_of(s->text, s->len), buf_slice(&p->text), &d);
         if (d.count == 0)
             continue;
         snprintf(more, sizeof more, "; and %u more", d.count - d.named);

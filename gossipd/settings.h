@@ -9,8 +9,6 @@
 #include "core/member/member.h"
 #include "gossipd/warnings.h"
 
-#define PROTOCOL_SETTINGS 3
-
 struct settings;
 
 /* Read the settings from g->conf, and set g->settings the first time. -ERR_NOMEM. */

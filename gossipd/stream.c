@@ -9,7 +9,6 @@
 #include "ipc/sockaddr.h"
 #include "ipc/wire.h"
 
-#include <errno.h>
 #include <stdio.h>
 #include <stdlib.h>
 #include <sys/socket.h>
@@ -82,7 +81,7 @@ static int tell(struct stream *s, enum member_turn turn, bool *none)
 
     *none = buf_len(&packet) == 0;
     if (rc == 0 && !*none)
-        rc = frame_append(&s->out, slice_of(buf_head(&packet), buf_len(&packet)));
+        rc = frame_append(&s->out, buf_slice(&packet));
     buf_free(&packet);
     return rc;
 }
@@ -142,19 +141,14 @@ static void on_ready(void *arg, uint32_t events)
     if ((events & EPOLLOUT) && !flush(s))
         return;
     while (events & (EPOLLIN | EPOLLHUP | EPOLLERR)) {
-        size_t room;
-        uint8_t *at = frame_reader_space(&s->in, &room);
-        ssize_t n = at == NULL ? 0 : wire_recv(&s->wire, at, room);
+        ssize_t n = frame_reader_recv(&s->in, &s->wire, NULL);
 
-        if (n < 0 && errno == EINTR)
-            continue;
-        if (n < 0 && errno == EAGAIN)
+        if (n == 0)
             return;
-        if (n <= 0) { /* the caller hangs up when it has nothing to add */
-            end(s, n == 0 && !s->ours && s->packets == 1 && buf_len(&s->out) == 0);
+        if (n < 0) { /* the caller hangs up when it has nothing to add */
+            end(s, n == -ERR_CLOSED && !s->ours && s->packets == 1 && buf_len(&s->out) == 0);
             return;
         }
-        frame_reader_filled(&s->in, (size_t)n);
         if (!s->last && !take_frame(s))
             return;
     }

@@ -9,7 +9,7 @@ static const enum worker_hist hists[HISTORY_OPERATIONS] = {WORKER_HIST_GET, WORK
 
 static uint64_t advance(uint64_t *last, uint64_t total)
 {
-    uint64_t added = total - *last;
+    uint64_t added = total >= *last ? total - *last : total; /* CONFIG RESETSTAT */
 
     *last = total;
     return added;
@@ -25,6 +25,15 @@ static void add_latency(struct hist *sum, struct hist *last, const struct hist *
     memcpy(last, &total, sizeof total);
 }
 
+static void add_traffic(struct traffic *sum, struct traffic *last, const struct traffic *live)
+{
+    struct traffic total = {0};
+
+    traffic_merge(&total, live);
+    traffic_merge_since(sum, &total, last);
+    memcpy(last, &total, sizeof total);
+}
+
 static uint64_t per_second(uint64_t count, uint64_t elapsed_us)
 {
     return (count * 1000000 + elapsed_us / 2) / elapsed_us;
@@ -33,6 +42,7 @@ static uint64_t per_second(uint64_t count, uint64_t elapsed_us)
 void history_add(struct history *h, const struct snapshot *s)
 {
     struct hist latency[HISTORY_OPERATIONS] = {0};
+    struct traffic traffic[LIMIT_DATABASES] = {0};
     uint64_t commands = 0, errors = 0;
     bool first = h->sampled_us == 0;
 
@@ -50,6 +60,8 @@ void history_add(struct history *h, const struct snapshot *s)
         errors += advance(&last->errors, counter_get(&w->counters, CTR_commands_failed));
         for (unsigned op = 0; op < HISTORY_OPERATIONS; op++)
             add_latency(&latency[op], &last->latency[op], &w->hists[hists[op]].hist);
+        for (uint32_t db = 0; db < LIMIT_DATABASES; db++)
+            add_traffic(&traffic[db], &last->traffic[db], &w->traffic[db]);
     }
     uint64_t elapsed_us = advance(&h->sampled_us, s->now_us);
     if (first || elapsed_us == 0)
@@ -65,6 +77,12 @@ void history_add(struct history *h, const struct snapshot *s)
         out->operations[op].p50_us = hist_percentile_us(&latency[op], 0.5);
         out->operations[op].p99_us = hist_percentile_us(&latency[op], 0.99);
     }
+    for (uint32_t db = 0; db < LIMIT_DATABASES; db++)
+        h->databases[db] =
+            (struct history_database){.requests = per_second(traffic[db].requests, elapsed_us),
+                                      .errors = per_second(traffic[db].errors, elapsed_us),
+                                      .p50_us = traffic_percentile_us(&traffic[db], 0.5),
+                                      .p99_us = traffic_percentile_us(&traffic[db], 0.99)};
 }
 
 void history_json(const struct history *h, struct json *j, const char *name)
@@ -84,6 +102,21 @@ void history_json(const struct history *h, struct json *j, const char *name)
         json_number(j, "writes", s->operations[HISTORY_WRITE].rate);
         json_number(j, "write_p50_us", s->operations[HISTORY_WRITE].p50_us);
         json_number(j, "write_p99_us", s->operations[HISTORY_WRITE].p99_us);
+        json_end(j);
+    }
+    json_end(j);
+}
+
+void history_json_databases(const struct history *h, struct json *j, const char *name)
+{
+    json_array(j, name);
+    for (uint32_t db = 0; db < LIMIT_DATABASES; db++) {
+        json_object(j, NULL);
+        json_number(j, "db", db);
+        json_number(j, "requests", h->databases[db].requests);
+        json_number(j, "errors", h->databases[db].errors);
+        json_number(j, "p50_us", h->databases[db].p50_us);
+        json_number(j, "p99_us", h->databases[db].p99_us);
         json_end(j);
     }
     json_end(j);

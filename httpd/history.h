@@ -22,10 +22,16 @@ struct history_sample {
 struct history {
     uint64_t count, sampled_us;
     struct history_sample samples[HISTORY_SAMPLES]; /* sample i is at i % HISTORY_SAMPLES */
+    /* Of the newest sample only. */
+    struct history_database {
+        uint64_t requests, errors; /* per second */
+        uint64_t p50_us, p99_us;
+    } databases[LIMIT_DATABASES];
     /* The totals of each worker at the last sample. A restarted worker counts from zero. */
     struct history_worker {
         uint64_t incarnation, commands, errors;
         struct hist latency[HISTORY_OPERATIONS];
+        struct traffic traffic[LIMIT_DATABASES];
     } workers[LIMIT_WORKERS];
 };
 
@@ -34,5 +40,8 @@ void history_add(struct history *h, const struct snapshot *s);
 
 /* An array of the samples, oldest first. */
 void history_json(const struct history *h, struct json *j, const char *name);
+
+/* An array, indexed by database, of the rates and latencies in the newest sample. */
+void history_json_databases(const struct history *h, struct json *j, const char *name);
 
 #endif

@@ -190,6 +190,70 @@ static void print_replicas(struct exposition *e, const struct snapshot *s)
     }
 }
 
+/* ---- each database ---- */
+
+static void print_sizes(struct exposition *e, const struct snapshot *s)
+{
+    const struct status_database *sizes = s->status_copy.databases;
+
+    gauge(e, "database_keys", "keys of the database in the whole cluster, without their copies");
+    for (uint32_t db = 0; s->status != NULL && db < LIMIT_DATABASES; db++)
+        if (sizes[db].knows_keys)
+            exposition_sample(e, LABELS("database", number(db).text), sizes[db].keys);
+    gauge(e, "database_bytes", "size of the database in the whole cluster, without its copies");
+    for (uint32_t db = 0; s->status != NULL && db < LIMIT_DATABASES; db++)
+        if (sizes[db].knows_bytes)
+            exposition_sample(e, LABELS("database", number(db).text), sizes[db].bytes);
+}
+
+static void print_requests(struct exposition *e, const char *const *labels, const struct traffic *t)
+{
+    exposition_sample(e, labels, t->requests);
+}
+
+static void print_errors(struct exposition *e, const char *const *labels, const struct traffic *t)
+{
+    exposition_sample(e, labels, t->errors);
+}
+
+/* A histogram is 23 series, and most databases are unused. */
+static void print_duration(struct exposition *e, const char *const *labels, const struct traffic *t)
+{
+    struct hist latency;
+
+    if (t->requests == 0)
+        return;
+    traffic_latency(t, &latency);
+    exposition_histogram(e, labels, &latency);
+}
+
+static void print_traffic(struct exposition *e, const struct snapshot *s)
+{
+    static const struct {
+        const char *name, *type, *help;
+        void (*print)(struct exposition *e, const char *const *labels, const struct traffic *t);
+    } families[] = {{"database_requests_total", "counter",
+                     "commands of this node's clients that used the database's data or failed",
+                     print_requests},
+                    {"database_errors_total", "counter",
+                     "requests to the database that got an error reply", print_errors},
+                    {"database_request_duration_seconds", "histogram",
+                     "time from the start of a request to its reply, without blocking commands; "
+                     "absent until the "
+                     "worker's first request to the database",
+                     print_duration}};
+
+    for (size_t f = 0; f < sizeof families / sizeof *families; f++) {
+        exposition_family(e, families[f].name, families[f].type, families[f].help);
+        for (uint32_t i = 0; i < s->node.workers; i++)
+            for (uint32_t db = 0; s->workers[i] != NULL && db < LIMIT_DATABASES; db++)
+                if (db == 0 || (s->ring != NULL && group_exists(&s->ring->groups, db)))
+                    families[f].print(e,
+                                      LABELS("worker", number(i).text, "database", number(db).text),
+                                      &s->workers[i]->traffic[db]);
+    }
+}
+
 /* ---- latencies and counters ---- */
 
 static void print_latencies(struct exposition *e, const struct snapshot *s)
@@ -261,6 +325,8 @@ void metrics_print(const struct snapshot *s, FILE *out)
     print_ring(&e, s);
     print_disk(&e, s);
     print_replicas(&e, s);
+    print_sizes(&e, s);
+    print_traffic(&e, s);
     print_latencies(&e, s);
     for (size_t i = 0; i < sizeof counters / sizeof counters[0]; i++)
         print_counter(&e, s, counters[i].counter, counters[i].name);

@@ -68,17 +68,17 @@ static void take_ring(struct snapshot *s)
 static void take_counters(struct snapshot *s)
 {
     if (segment_mapped(&s->gossip_seg.segment))
-        gossip_seg_refresh(&s->gossip_seg);
+        segment_reattach_if_replaced(&s->gossip_seg.segment);
     else
         gossip_seg_attach(&s->gossip_seg, s->dir);
     if (segment_mapped(&s->repair_seg.segment))
         repair_seg_refresh(&s->repair_seg);
     else
         repair_seg_attach(&s->repair_seg, s->dir);
-    s->supervisor = node_seg_counters(&s->node_seg);
+    s->supervisor = segment_counters(&s->node_seg.segment);
     s->gossipd = s->antientropyd = NULL;
     if (is_current(s, &s->gossip_seg.segment, "gossipd", 0))
-        s->gossipd = gossip_seg_counters(&s->gossip_seg);
+        s->gossipd = segment_counters(&s->gossip_seg.segment);
     if (is_current(s, &s->repair_seg.segment, "antientropyd", 0))
         s->antientropyd = &s->repair_seg.body->counters;
 }
@@ -158,11 +158,11 @@ bool snapshot_worker_up(const struct snapshot *s, uint32_t worker)
 
 bool snapshot_replica(const struct snapshot *s, uint32_t database, struct group_status *out)
 {
-    uint32_t worker = group_worker_of(database, (uint16_t)s->node.workers);
+    uint32_t worker = group_worker_of(group_of(database), (uint16_t)s->node.workers);
 
     if (!snapshot_worker_up(s, worker))
         return false;
-    worker_seg_group(&s->worker_segs[worker], database, out);
+    worker_seg_group(&s->worker_segs[worker], group_of(database), out);
     return out->state >= GROUP_FOLLOWER;
 }
 

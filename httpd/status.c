@@ -57,7 +57,7 @@ static void json_disk(const struct status_disk *d, struct json *j)
     json_end(j);
 }
 
-static void json_node(const struct snapshot *s, struct json *j)
+static void json_node(const struct snapshot *s, const struct history *h, struct json *j)
 {
     uint64_t sums[COUNTER_COUNT] = {0}, now_ms = clock_wall_ms();
     char id[2 * NODE_ID_BYTES + 1];
@@ -82,6 +82,7 @@ static void json_node(const struct snapshot *s, struct json *j)
     if (s->status != NULL && s->status->disk.measured_us != 0)
         json_disk(&s->status->disk, j);
     json_processes(s, j);
+    history_json_databases(h, j, "traffic");
     json_end(j);
 }
 
@@ -94,8 +95,9 @@ static void json_owners(const struct ring_view *v, const uint16_t *owners, struc
     json_end(j);
 }
 
-static void json_ring(const struct ring_view *v, struct json *j)
+static void json_ring(const struct snapshot *s, struct json *j)
 {
+    const struct ring_view *v = s->ring;
     char id[2 * NODE_ID_BYTES + 1];
 
     json_object(j, "ring");
@@ -111,6 +113,11 @@ static void json_ring(const struct ring_view *v, struct json *j)
     json_owners(v, v->owner, j, "owners");
     if (ring_is_changing(v))
         json_owners(v, v->next, j, "next_owners");
+    json_array(j, "without_quorum");
+    for (uint32_t p = 0; s->status != NULL && p < 1u << v->q_bits; p++)
+        if (s->status->without_quorum[p / 8] >> p % 8 & 1)
+            json_number(j, NULL, p);
+    json_end(j);
     json_end(j);
 }
 
@@ -124,9 +131,9 @@ void status_json(const struct snapshot *s, const struct history *h, FILE *out)
         copy_members(s->status->json, &j);
     else
         json_unknown(s, &j);
-    json_node(s, &j);
+    json_node(s, h, &j);
     if (s->ring != NULL)
-        json_ring(s->ring, &j);
+        json_ring(s, &j);
     history_json(h, &j, "history");
     json_end(&j);
 }

@@ -22,6 +22,7 @@ static unsigned senders_of(enum control_kind kind)
     case CONTROL_STATUS:
     case CONTROL_PONG:
     case CONTROL_RELOADED:
+    case CONTROL_HANDED_OVER:
         return FROM_CHILD;
     case CONTROL_PING:
     case CONTROL_RELOAD:

@@ -11,7 +11,6 @@
 #include <fcntl.h>
 #include <poll.h>
 #include <signal.h>
-#include <stdarg.h>
 #include <stdio.h>
 #include <stdlib.h>
 #include <string.h>
@@ -246,6 +245,12 @@ void child_attach(struct child *c, struct loop *loop, const struct child_ops *op
     ASSERT(rc == 0);
 }
 
+void child_handed_over(struct child *c)
+{
+    if (c->channel >= 0)
+        (void)channel_send(c->channel, &(struct channel_msg){.kind = CONTROL_HANDED_OVER});
+}
+
 void child_ready(struct child *c)
 {
     struct channel_msg msg = {.kind = CONTROL_READY};
@@ -264,24 +269,18 @@ void child_ready(struct child *c)
 void child_status(struct child *c, const char *format, ...)
 {
     struct channel_msg msg = {.kind = CONTROL_STATUS};
-    va_list args;
 
     if (c->channel < 0)
         return;
-    va_start(args, format);
-    vsnprintf(msg.text, sizeof msg.text, format, args);
-    va_end(args);
+    FORMAT_ARGUMENTS(msg.text, sizeof msg.text, format);
     channel_send(c->channel, &msg);
 }
 
 _Noreturn void child_give_up(const struct child *c, int status, const char *format, ...)
 {
     char text[512];
-    va_list args;
 
-    va_start(args, format);
-    vsnprintf(text, sizeof text, format, args);
-    va_end(args);
+    FORMAT_ARGUMENTS(text, sizeof text, format);
     log_error("%s", text);
     /* The result is ignored on purpose: the log has it. */
     int panic = child_fd(c, "panic");

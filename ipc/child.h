@@ -24,7 +24,7 @@
 /* ... and with this one that the cluster will not have it: it stops, for trying again does not help. */
 #define CHILD_EXIT_REFUSED 80
 
-#define CHILD_FDS     (LIMIT_WORKERS + 32)
+#define CHILD_FDS     (LIMIT_WORKERS + 40)
 #define CHILD_FD_NAME 16
 #define CHILD_WHY     512 /* bytes of a reason, with the final 0 */
 
@@ -82,6 +82,9 @@ void child_attach(struct child *c, struct loop *loop, const struct child_ops *op
 
 /* Say READY. Without a channel this does nothing. */
 void child_ready(struct child *c);
+
+/* Say HANDED_OVER. If that is lost, the supervisor goes on after a timeout. */
+void child_handed_over(struct child *c);
 
 /* Tell people what the process is doing; before READY it also restarts the supervisor's patience.
  * Also usable before child_attach(). Never blocks; a text that does not fit is cut. */

@@ -1,10 +1,12 @@
 /* What a worker uses descriptors for. Runs in the supervisor and in workers; makes no system call. */
 #include "ipc/fd_budget.h"
 
+#include "base/number.h"
+
 enum {
     PER_VNODE = 3,   /* LMDB: the file, the file again for synchronous writes, the lock file */
     PER_GROUP = 7,   /* LMDB's three, the lock, the log, the control file and one to spare */
-    PER_ADDRESS = 2, /* the front port and the worker's own port */
+    PER_ADDRESS = 3, /* the front port, sentinel_port and the worker's own port */
     PER_PEER = 2,    /* a connection in each direction */
     PERMANENT = 22,  /* standard streams, event loop, journal, control channel, other listeners */
     TEMPORARY = 12,  /* the next journal segment, directories being synced, files being replaced */
@@ -12,11 +14,6 @@ enum {
     OPTIONAL = 144,
     EXTRA_VNODES = 8
 };
-
-static uint64_t smaller(uint64_t a, uint64_t b)
-{
-    return a < b ? a : b;
-}
 
 static uint64_t besides_vnodes(const struct fd_budget *b)
 {
@@ -36,14 +33,14 @@ static uint64_t for_vnodes(const struct fd_budget *b, uint64_t limit)
 {
     uint64_t likely = ((uint64_t)b->vnodes + b->vnodes / 4 + EXTRA_VNODES) * PER_VNODE;
 
-    return smaller((uint64_t)b->partitions * PER_VNODE, likely > limit / 2 ? likely : limit / 2);
+    return min_u64((uint64_t)b->partitions * PER_VNODE, likely > limit / 2 ? likely : limit / 2);
 }
 
 uint64_t fd_budget_clients(const struct fd_budget *b, uint64_t limit)
 {
     uint64_t reserved = besides_vnodes(b) + for_vnodes(b, limit);
     uint64_t spare = limit > reserved ? limit - reserved : 0;
-    uint64_t clients = spare - smaller(OPTIONAL, spare / 2);
+    uint64_t clients = spare - min_u64(OPTIONAL, spare / 2);
 
     return clients > FD_BUDGET_MIN_CLIENTS ? clients : FD_BUDGET_MIN_CLIENTS;
 }

@@ -10,24 +10,15 @@
 #include "ipc/mail_codec.h"
 #include "ipc/msg_codec.h"
 
+#include <errno.h>
+
 #define READ_MIN (16u << 10) /* room offered for one read */
-
-static void put_u32(uint8_t *p, uint32_t v)
-{
-    for (int i = 0; i < 4; i++)
-        p[i] = (uint8_t)(v >> (8 * i));
-}
-
-static uint32_t get_u32(const uint8_t *p)
-{
-    return p[0] | (uint32_t)p[1] << 8 | (uint32_t)p[2] << 16 | (uint32_t)p[3] << 24;
-}
 
 /* Fill in the header in front of `len` bytes of payload. */
 static void seal(uint8_t *header, size_t len)
 {
-    put_u32(header, (uint32_t)len);
-    put_u32(header + 4, (uint32_t)hash64(header + FRAME_HEADER, len));
+    store_le32(header, (uint32_t)len);
+    store_le32(header + 4, (uint32_t)hash64(header + FRAME_HEADER, len));
 }
 
 /* Room for a frame of at most `bound` bytes with its header. */
@@ -106,14 +97,11 @@ int frame_append(struct buf *out, struct slice payload)
     size_t before = buf_len(out);
 
     ASSERT(payload.len > 0);
-    if (payload.len > LIMIT_FRAME - FRAME_HEADER)
-        return -ERR_LIMIT;
-    if (buf_reserve(out, FRAME_HEADER + payload.len) == NULL)
-        return out->limit != 0 && FRAME_HEADER + payload.len > out->limit - before ? -ERR_LIMIT
-                                                                                   : -ERR_NOMEM;
-    buf_filled(out, FRAME_HEADER);
-    int err = buf_append(out, payload.data, payload.len);
+    int err = begin(out, FRAME_HEADER + payload.len);
 
+    if (err != 0)
+        return err;
+    err = buf_append(out, payload.data, payload.len);
     ASSERT(err == 0);
     seal(buf_head(out) + before, payload.len);
     return 0;
@@ -144,18 +132,35 @@ void frame_reader_filled(struct frame_reader *r, size_t len)
     buf_filled(&r->in, len);
 }
 
+ssize_t frame_reader_recv(struct frame_reader *r, struct wire *w, bool *more)
+{
+    size_t room;
+    uint8_t *at = frame_reader_space(r, &room);
+    ssize_t n;
+
+    do
+        n = at == NULL ? 0 : wire_recv(w, at, room);
+    while (n < 0 && errno == EINTR);
+    if (n <= 0)
+        return n == 0 ? -ERR_CLOSED : errno == EAGAIN ? 0 : -ERR_IO;
+    frame_reader_filled(r, (size_t)n);
+    if (more != NULL)
+        *more = (size_t)n == room;
+    return n;
+}
+
 int frame_reader_next(struct frame_reader *r, struct slice *payload)
 {
     if (buf_len(&r->in) < FRAME_HEADER)
         return 0;
     const uint8_t *head = buf_head(&r->in);
-    uint32_t len = get_u32(head);
+    uint32_t len = load_le32(head);
 
     if (len == 0 || len > r->max)
         return -ERR_FORMAT;
     if (buf_len(&r->in) - FRAME_HEADER < len)
         return 0;
-    if ((uint32_t)hash64(head + FRAME_HEADER, len) != get_u32(head + 4))
+    if ((uint32_t)hash64(head + FRAME_HEADER, len) != load_le32(head + 4))
         return -ERR_FORMAT;
     *payload = slice_of(head + FRAME_HEADER, len);
     buf_consume(&r->in, FRAME_HEADER + len);

@@ -14,6 +14,7 @@
 #include "base/buf.h"
 #include "core/proto/msg.h"
 #include "core/proto/repair.h"
+#include "ipc/wire.h"
 
 #define FRAME_HEADER 8
 
@@ -53,6 +54,10 @@ void frame_reader_free(struct frame_reader *r);
  * it, then say how many came with frame_reader_filled(). Invalidates payloads handed out before. */
 uint8_t *frame_reader_space(struct frame_reader *r, size_t *room);
 void frame_reader_filled(struct frame_reader *r, size_t len);
+
+/* The two around one wire_recv(). Returns the number of bytes; 0 if none have arrived; -ERR_CLOSED at the end of the
+ * stream, or without memory; -ERR_IO. Unless `more` is NULL, *more says whether the bytes filled all the space. */
+ssize_t frame_reader_recv(struct frame_reader *r, struct wire *w, bool *more);
 
 /* Take the next whole frame: 1 and *payload (valid until the next frame_reader_space()), 0 if more
  * bytes are needed, -ERR_FORMAT for a frame too long, empty, or failing its checksum (the stream is

@@ -67,11 +67,6 @@ static uint64_t fail(struct reader *r)
     return 0;
 }
 
-static void skip(struct slice *in, size_t len)
-{
-    *in = slice_of(in->data + len, in->len - len);
-}
-
 /* The value of the next element if it is a number, or its length if it is a binary or an array. */
 static inline uint64_t take_head(struct reader *r, const struct family *f)
 {
@@ -85,7 +80,7 @@ static inline uint64_t take_head(struct reader *r, const struct family *f)
 
     r->left--;
     if (small < f->small_count) {
-        skip(&r->in, 1);
+        slice_skip(&r->in, 1);
         return small;
     }
     if (form >= f->count || (size_t)f->width << form >= r->in.len)
@@ -94,7 +89,7 @@ static inline uint64_t take_head(struct reader *r, const struct family *f)
 
     for (size_t i = 1; i <= width; i++)
         n = n << 8 | at[i];
-    skip(&r->in, 1 + width);
+    slice_skip(&r->in, 1 + width);
     return n;
 }
 
@@ -112,7 +107,7 @@ static struct slice take_bytes(struct reader *r)
     uint64_t len = take_head(r, &binaries);
     struct slice s = slice_of(r->in.data, len <= r->in.len ? len : fail(r));
 
-    skip(&r->in, s.len);
+    slice_skip(&r->in, s.len);
     return s;
 }
 
@@ -175,7 +170,7 @@ static int decode(const struct shape *table, size_t table_size, struct slice *in
 
     if (r.failed || len == 0)
         return -ERR_FORMAT;
-    skip(in, len);
+    slice_skip(in, len);
     return 0;
 }
 

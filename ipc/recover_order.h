@@ -1,6 +1,6 @@
 /* How gossipd orders a worker to force the recovery of a group: one FORCE_RECOVER datagram on the
- * worker's socket in the runtime directory. The worker publishes the result in its segment
- * (worker_seg_recovery()). An order that a worker does not live to read is lost. Nothing blocks. */
+ * worker's socket in the runtime directory. The replica's status shows the result.
+ * An order that a worker does not live to read is lost. Nothing blocks. */
 #ifndef CLOCKWISE_IPC_RECOVER_ORDER_H
 #define CLOCKWISE_IPC_RECOVER_ORDER_H
 

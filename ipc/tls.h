@@ -51,8 +51,6 @@ struct tls_conf {
     struct protocol_range protocol;
 };
 
-#define PROTOCOL_TLS_BINDING 3 /* the first node protocol with channel binding */
-
 struct tls_context;
 struct tls;
 

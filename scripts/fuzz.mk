@@ -30,7 +30,7 @@ build/fuzz/libfuzzed.a: $(patsubst %.c,$(FUZZ_OBJ)/%.o,$(call folder,base core i
 define fuzz_rule
 build/fuzz/$(1): $(patsubst %.c,$(FUZZ_OBJ)/%.o,tests/fuzz/$(1).c $($(1)_SRC)) build/fuzz/libfuzzed.a tests/fuzz/driver.c
 	$$(Q)$$(FUZZ_CC) $$(FUZZ_FLAGS) -fsanitize=$$(if $$(FUZZ_CLANG),fuzzer$$(,))address,undefined \
-	  -o $$@ $$(if $$(FUZZ_CLANG),,tests/fuzz/driver.c) $$(filter-out %.c,$$^) $$(LDFLAGS) $$(LUA_LIBS) $$(LIBS)
+	  -o $$@ $$(if $$(FUZZ_CLANG),,tests/fuzz/driver.c) $$(filter-out %.c,$$^) $$(LDFLAGS) $$(SCRIPT_LIBS) $$(LIBS)
 endef
 $(foreach t,$(FUZZ_TARGETS),$(eval $(call fuzz_rule,$(t))))
 -include $(shell find $(FUZZ_OBJ) -name '*.d' 2>/dev/null)

@@ -64,12 +64,6 @@ static inline void counter_set(struct counter_block *b, enum counter c, uint64_t
     atomic_store_explicit(&b->values[c], n, memory_order_relaxed);
 }
 
-/* Writer: a gauge goes down. */
-static inline void counter_sub(struct counter_block *b, enum counter c, uint64_t n)
-{
-    counter_add(b, c, 0 - n);
-}
-
 /* Anybody. */
 static inline uint64_t counter_get(const struct counter_block *b, enum counter c)
 {

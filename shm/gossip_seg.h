@@ -39,20 +39,17 @@ struct gossip_view {
 };
 
 struct gossip_seg {
-    struct segment segment;
+    struct segment
+        segment; /* for segment_counters(), segment_reattach_if_replaced() and segment_close() */
 };
 
 /* Writer: make and publish gossip.seg. Errors as of segment_create(). */
 int gossip_seg_create(struct gossip_seg *g, const char *dir, uint64_t incarnation);
 void gossip_seg_publish(struct gossip_seg *g, const struct gossip_view *v);
-struct counter_block *gossip_seg_counters(const struct gossip_seg *g);
 
 /* Reader. Errors as of segment_attach(). */
 int gossip_seg_attach(struct gossip_seg *g, const char *dir);
-int gossip_seg_refresh(struct gossip_seg *g);
 /* 0, -ERR_NOTFOUND, -ERR_CORRUPT; texts end with a 0 and member_count is within bounds. */
 int gossip_seg_read(const struct gossip_seg *g, struct gossip_view *out);
-
-void gossip_seg_close(struct gossip_seg *g);
 
 #endif

@@ -41,61 +41,28 @@ static const struct segment_field fields[] = {
     SEGMENT_FIELD(struct node_child, last_exit),
 };
 
-#define VIEW_BYTES  SLOT_BYTES(sizeof(struct node_view))
-#define COUNTERS_AT (sizeof(struct segment_header) + VIEW_BYTES)
-
-static struct segment_spec spec(void)
-{
-    return (struct segment_spec){
-        .kind = SEGMENT_NODE,
-        .fingerprint = segment_fingerprint(fields, sizeof fields / sizeof fields[0],
-                                           sizeof(struct node_view), counter_fingerprint()),
-        .length = COUNTERS_AT + sizeof(struct counter_block),
-        .counters_at = COUNTERS_AT,
-    };
-}
-
-static struct slot_pair *slots(const struct node_seg *n)
-{
-    return segment_body(&n->segment);
-}
-
-struct counter_block *node_seg_counters(const struct node_seg *n)
-{
-    return (struct counter_block *)((uint8_t *)segment_body(&n->segment) + VIEW_BYTES);
-}
+static const struct segment_view layout = {
+    .kind = SEGMENT_NODE,
+    .fields = fields,
+    .field_count = sizeof fields / sizeof fields[0],
+    .bytes = sizeof(struct node_view),
+    .counters = true,
+};
 
 int node_seg_create(struct node_seg *n, const char *dir, uint64_t incarnation,
                     const struct node_view *first)
 {
-    struct segment_spec s = spec();
-    int err = segment_create(&n->segment, dir, "node.seg", &s, incarnation);
-
-    if (err < 0)
-        return err;
-    counter_init(node_seg_counters(n));
-    node_seg_publish(n, first);
-    err = segment_publish(&n->segment);
-    if (err < 0)
-        node_seg_close(n);
-    return err;
+    return segment_view_create(&n->segment, dir, &layout, incarnation, first);
 }
 
 void node_seg_publish(struct node_seg *n, const struct node_view *v)
 {
-    slot_publish(slots(n), sizeof *v, v, sizeof *v);
+    slot_publish(segment_body(&n->segment), sizeof *v, v, sizeof *v);
 }
 
 int node_seg_attach(struct node_seg *n, const char *dir)
 {
-    struct segment_spec s = spec();
-
-    return segment_attach(&n->segment, dir, "node.seg", &s);
-}
-
-int node_seg_refresh(struct node_seg *n)
-{
-    return segment_reattach_if_replaced(&n->segment);
+    return segment_view_attach(&n->segment, dir, &layout);
 }
 
 #define END_TEXT(a) ((a)[sizeof(a) - 1] = 0)
@@ -121,21 +88,12 @@ static void end_texts(struct node_view *v)
 
 int node_seg_read(const struct node_seg *n, struct node_view *out)
 {
-    uint64_t generation;
-    size_t len;
+    int err = segment_view_read(&n->segment, out, sizeof *out);
 
-    if (!segment_mapped(&n->segment))
-        return -ERR_NOTFOUND;
-    int err = slot_read(slots(n), sizeof *out, out, &len, &generation);
     if (err < 0)
         return err;
     end_texts(out);
-    return len == sizeof *out && out->child_count <= NODE_SEG_CHILDREN ? 0 : -ERR_CORRUPT;
-}
-
-void node_seg_close(struct node_seg *n)
-{
-    segment_close(&n->segment);
+    return out->child_count <= NODE_SEG_CHILDREN ? 0 : -ERR_CORRUPT;
 }
 
 const char *node_seg_child_state_name(uint32_t state)

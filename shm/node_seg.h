@@ -67,23 +67,19 @@ struct node_view {
 };
 
 struct node_seg {
-    struct segment segment;
+    struct segment
+        segment; /* for segment_counters(), segment_reattach_if_replaced() and segment_close() */
 };
 
 /* Writer: make and publish node.seg with a first view. Errors as of segment_create(). */
 int node_seg_create(struct node_seg *n, const char *dir, uint64_t incarnation,
                     const struct node_view *first);
 void node_seg_publish(struct node_seg *n, const struct node_view *v);
-/* The writer's (or, read-only, a reader's) counters. */
-struct counter_block *node_seg_counters(const struct node_seg *n);
 
 /* Reader. Errors as of segment_attach(). */
 int node_seg_attach(struct node_seg *n, const char *dir);
-int node_seg_refresh(struct node_seg *n);
 /* 0, -ERR_NOTFOUND, -ERR_CORRUPT; all texts in *out end with a 0 and child_count is within bounds. */
 int node_seg_read(const struct node_seg *n, struct node_view *out);
-
-void node_seg_close(struct node_seg *n);
 
 /* Static text; never NULL. */
 const char *node_seg_child_state_name(uint32_t state);

@@ -4,6 +4,7 @@
 #include "base/check.h"
 #include "base/clock.h"
 #include "base/err.h"
+#include "base/varint.h"
 
 #include <stdio.h>
 
@@ -62,22 +63,13 @@ int repair_seg_create(struct repair_seg *r, const char *dir, uint64_t incarnatio
     return err;
 }
 
-static uint64_t half_of_id(const struct node_id *id, int from)
-{
-    uint64_t n = 0;
-
-    for (int i = 0; i < 8; i++)
-        n = n << 8 | id->b[from + i];
-    return n;
-}
-
 /* The row of a peer. Another peer in it begins from nothing. */
 static struct repair_row *row_of(struct repair_seg *r, uint32_t partition, uint32_t k,
                                  const struct node_id *peer)
 {
     ASSERT(partition < r->body->partitions && k < r->body->replicas);
     struct repair_row *row = &r->body->rows[(size_t)partition * r->body->replicas + k];
-    uint64_t high = half_of_id(peer, 0), low = half_of_id(peer, 8);
+    uint64_t high = load_be64(peer->b), low = load_be64(peer->b + 8);
     _Atomic uint64_t *numbers[] = {&row->keys_repaired, &row->bytes, &row->rounds,
                                    &row->last_agreement_ms};
 

@@ -36,50 +36,32 @@ static const struct segment_field fields[] = {
     SEGMENT_FIELD(struct member, repair_port),
     SEGMENT_FIELD(struct member, incarnation),
     SEGMENT_FIELD(struct member, going),
+    SEGMENT_FIELD(struct member, sentinel_port),
 };
 
-static struct segment_spec spec(void)
-{
-    return (struct segment_spec){
-        .kind = SEGMENT_RING,
-        .fingerprint = segment_fingerprint(fields, sizeof fields / sizeof fields[0],
-                                           sizeof(struct ring_view), sizeof(struct member)),
-        .length = sizeof(struct segment_header) + SLOT_BYTES(sizeof(struct ring_view)),
-    };
-}
-
-static struct slot_pair *slots(const struct ring_seg *r)
-{
-    return segment_body(&r->segment);
-}
+static const struct segment_view layout = {
+    .kind = SEGMENT_RING,
+    .fields = fields,
+    .field_count = sizeof fields / sizeof fields[0],
+    .bytes = sizeof(struct ring_view),
+    .seed = sizeof(struct member),
+};
 
 int ring_seg_create(struct ring_seg *r, const char *dir, uint64_t incarnation,
                     const struct ring_view *first)
 {
-    struct segment_spec s = spec();
-    int err = segment_create(&r->segment, dir, "ring.seg", &s, incarnation);
-
-    if (err < 0)
-        return err;
-    if (first != NULL)
-        ring_seg_publish(r, first);
-    err = segment_publish(&r->segment);
-    if (err < 0)
-        ring_seg_close(r);
-    return err;
+    return segment_view_create(&r->segment, dir, &layout, incarnation, first);
 }
 
 void ring_seg_publish(struct ring_seg *r, const struct ring_view *v)
 {
-    slot_publish(slots(r), sizeof *v, v, sizeof *v);
+    slot_publish(segment_body(&r->segment), sizeof *v, v, sizeof *v);
 }
 
 int ring_seg_attach(struct ring_seg *r, const char *dir)
 {
-    struct segment_spec s = spec();
-
     r->seen = 0;
-    return segment_attach(&r->segment, dir, "ring.seg", &s);
+    return segment_view_attach(&r->segment, dir, &layout);
 }
 
 int ring_seg_refresh(struct ring_seg *r)
@@ -98,7 +80,7 @@ int ring_seg_read(struct ring_seg *r, struct ring_view *out)
 
     if (!segment_mapped(&r->segment))
         return -ERR_NOTFOUND;
-    int err = slot_read(slots(r), sizeof *out, out, &len, &generation);
+    int err = slot_read(segment_body(&r->segment), sizeof *out, out, &len, &generation);
     if (err < 0)
         return err;
     r->seen = generation;

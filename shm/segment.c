@@ -6,10 +6,13 @@
 #include "base/clock.h"
 #include "base/err.h"
 #include "base/hash.h"
+#include "base/log.h"
+#include "base/paths.h"
+#include "shm/counter.h"
+#include "shm/slot.h"
 
 #include <errno.h>
 #include <fcntl.h>
-#include <stdarg.h>
 #include <stdio.h>
 #include <stdlib.h>
 #include <string.h>
@@ -23,6 +26,7 @@ _Static_assert(offsetof(struct segment_header, kind_name) == 104, "as documented
 _Static_assert(ATOMIC_LLONG_LOCK_FREE == 2, "shared 64-bit words must not need a lock");
 
 #define TMP_SUFFIX ".tmp"
+#define VIEW_NAME  32
 
 uint64_t segment_fingerprint(const struct segment_field *fields, size_t count, size_t size,
                              uint64_t seed)
@@ -53,11 +57,7 @@ const char *segment_kind_name(uint32_t kind)
 __attribute__((format(printf, 3, 4))) static int refuse(struct segment *s, int err,
                                                         const char *format, ...)
 {
-    va_list args;
-
-    va_start(args, format);
-    vsnprintf(s->why, sizeof s->why, format, args);
-    va_end(args);
+    FORMAT_ARGUMENTS(s->why, sizeof s->why, format);
     return err;
 }
 
@@ -75,14 +75,7 @@ static uint64_t birth_of(uint32_t pid)
 {
     char path[64], text[1024];
     snprintf(path, sizeof path, "/proc/%u/stat", pid);
-    int fd = open(path, O_RDONLY | O_CLOEXEC);
-    if (fd < 0)
-        return 0;
-    ssize_t n = read(fd, text, sizeof text - 1);
-    close(fd);
-    if (n <= 0)
-        return 0;
-    text[n] = 0;
+    paths_read_text(AT_FDCWD, path, text, sizeof text);
     char *at = strrchr(text, ')');
     if (at != NULL && (at[1] != ' ' || at[2] == 'Z' || at[2] == 'X'))
         return 0;
@@ -323,6 +316,58 @@ void segment_close(struct segment *s)
     munmap(s->header, s->length);
     s->header = NULL;
     s->length = 0;
+}
+
+static struct segment_spec view_spec(const struct segment_view *v, char name[VIEW_NAME])
+{
+    size_t end = sizeof(struct segment_header) + SLOT_BYTES(v->bytes);
+
+    snprintf(name, VIEW_NAME, "%s.seg", segment_kind_name(v->kind));
+    return (struct segment_spec){
+        .kind = v->kind,
+        .fingerprint = segment_fingerprint(v->fields, v->field_count, v->bytes,
+                                           v->counters ? counter_fingerprint() : v->seed),
+        .length = end + (v->counters ? sizeof(struct counter_block) : 0),
+        .counters_at = v->counters ? (uint32_t)end : 0,
+    };
+}
+
+int segment_view_create(struct segment *s, const char *dir, const struct segment_view *view,
+                        uint64_t incarnation, const void *first)
+{
+    char name[VIEW_NAME];
+    struct segment_spec spec = view_spec(view, name);
+    int err = segment_create(s, dir, name, &spec, incarnation);
+
+    if (err < 0)
+        return err;
+    if (view->counters)
+        counter_init(segment_counters(s));
+    if (first != NULL)
+        slot_publish(segment_body(s), view->bytes, first, view->bytes);
+    err = segment_publish(s);
+    if (err < 0)
+        segment_close(s);
+    return err;
+}
+
+int segment_view_attach(struct segment *s, const char *dir, const struct segment_view *view)
+{
+    char name[VIEW_NAME];
+    struct segment_spec spec = view_spec(view, name);
+
+    return segment_attach(s, dir, name, &spec);
+}
+
+int segment_view_read(const struct segment *s, void *out, size_t bytes)
+{
+    uint64_t generation;
+    size_t len;
+
+    if (!segment_mapped(s))
+        return -ERR_NOTFOUND;
+    int err = slot_read(segment_body(s), bytes, out, &len, &generation);
+    return err == 0 && len != bytes ? -ERR_CORRUPT : err;
 }
 
 int segment_map_common(const char *dir, const char *name, size_t length, void **out)

@@ -83,7 +83,7 @@ struct segment_spec {
     uint32_t index;
     uint64_t fingerprint; /* attach: 0 accepts any layout (tools) */
     size_t length;        /* create: exact; attach: at least */
-    uint32_t counters_at; /* create only */
+    uint32_t counters_at; /* 0: no counters */
 };
 
 /* One mapped segment. Set to all zero bytes it is "not mapped" and may be closed. Do not copy. */
@@ -144,6 +144,24 @@ int segment_reattach_if_replaced(struct segment *s);
  * tool. A file that was never published is removed. */
 void segment_close(struct segment *s);
 
+/* A kind of segment that publishes one structure. Its file is KIND.seg. The body is a slot pair (shm/slot.h)
+ * for `bytes` bytes, and then a struct counter_block if `counters` is set. */
+struct segment_view {
+    enum segment_kind kind;
+    const struct segment_field *fields;
+    size_t field_count, bytes;
+    uint64_t seed; /* of the fingerprint, if there are no counters */
+    bool counters;
+};
+
+/* Writer: create and publish it, with a first value unless that is NULL. Errors as of segment_create(). */
+int segment_view_create(struct segment *s, const char *dir, const struct segment_view *view,
+                        uint64_t incarnation, const void *first);
+int segment_view_attach(struct segment *s, const char *dir, const struct segment_view *view);
+
+/* As slot_read(), and -ERR_NOTFOUND if s is not mapped. A value that is shorter than `bytes` is -ERR_CORRUPT. */
+int segment_view_read(const struct segment *s, void *out, size_t bytes);
+
 /* Map DIR/NAME for writing, as a plain file without a header that several processes write (shm/board.h).
  * A missing file is created and filled with zeros. Errors as of segment_create(). */
 int segment_map_common(const char *dir, const char *name, size_t length, void **out);
@@ -156,6 +174,11 @@ bool segment_writer_alive(const struct segment *s);
 static inline void *segment_body(const struct segment *s)
 {
     return (uint8_t *)s->header + sizeof(struct segment_header);
+}
+
+static inline struct counter_block *segment_counters(const struct segment *s)
+{
+    return (struct counter_block *)((uint8_t *)s->header + s->spec.counters_at);
 }
 
 static inline bool segment_mapped(const struct segment *s)

@@ -19,24 +19,16 @@ static const struct segment_field fields[] = {
     SEGMENT_FIELD(struct status_view, json),
 };
 
-static struct segment_spec spec(void)
-{
-    return (struct segment_spec){
-        .kind = SEGMENT_STATUS,
-        .fingerprint = segment_fingerprint(fields, sizeof fields / sizeof fields[0],
-                                           sizeof(struct status_view), 0),
-        .length = sizeof(struct segment_header) + SLOT_BYTES(sizeof(struct status_view)),
-    };
-}
+static const struct segment_view layout = {
+    .kind = SEGMENT_STATUS,
+    .fields = fields,
+    .field_count = sizeof fields / sizeof fields[0],
+    .bytes = sizeof(struct status_view),
+};
 
 int status_seg_create(struct status_seg *s, const char *dir, uint64_t incarnation)
 {
-    struct segment_spec wanted = spec();
-    int err = segment_create(&s->segment, dir, "status.seg", &wanted, incarnation);
-
-    if (err == 0 && (err = segment_publish(&s->segment)) < 0)
-        segment_close(&s->segment);
-    return err;
+    return segment_view_create(&s->segment, dir, &layout, incarnation, NULL);
 }
 
 void status_seg_publish(struct status_seg *s, const struct status_view *v)
@@ -49,9 +41,7 @@ void status_seg_publish(struct status_seg *s, const struct status_view *v)
 
 int status_seg_attach(struct status_seg *s, const char *dir)
 {
-    struct segment_spec wanted = spec();
-
-    return segment_attach(&s->segment, dir, "status.seg", &wanted);
+    return segment_view_attach(&s->segment, dir, &layout);
 }
 
 int status_seg_read(const struct status_seg *s, struct status_view *out)

@@ -9,6 +9,7 @@
 #ifndef CLOCKWISE_SHM_STATUS_SEG_H
 #define CLOCKWISE_SHM_STATUS_SEG_H
 
+#include "core/limits.h"
 #include "shm/segment.h"
 #include "shm/slot.h"
 
@@ -34,6 +35,12 @@ struct status_disk {
     uint64_t used_bytes[STATUS_FOLDERS];
 };
 
+/* The size of a database in the whole cluster, without its copies. */
+struct status_database {
+    uint32_t knows_keys, knows_bytes;
+    uint64_t keys, bytes;
+};
+
 struct status_view {
     uint64_t published_us, expires_us; /* clock_mono_us() */
     uint32_t verdict;                  /* enum health_verdict */
@@ -43,6 +50,8 @@ struct status_view {
     uint32_t partitions_unreadable, partitions_unwritable;
     uint32_t groups, groups_failing, groups_degraded; /* a bit for each linearizable database */
     uint32_t replicas_to_copy, replicas_copied;       /* in the ring change in progress */
+    uint8_t without_quorum[LIMIT_PARTITIONS / 8];     /* a bit for each partition */
+    struct status_database databases[LIMIT_DATABASES];
     struct status_disk disk;
     char text[STATUS_TEXT]; /* the output of `clockwise health` */
     char json[STATUS_JSON]; /* the output of `clockwise --json cluster status` */

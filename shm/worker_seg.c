@@ -30,12 +30,15 @@ static const struct segment_field fields[] = {
     SEGMENT_FIELD(struct hist, sum_us),
     SEGMENT_FIELD(struct hist, max_us),
     SEGMENT_FIELD(struct hist, buckets),
+    SEGMENT_FIELD(struct worker_body, traffic),
+    SEGMENT_FIELD(struct traffic, buckets),
     SEGMENT_FIELD(struct worker_body, hint_dropped_us),
     SEGMENT_FIELD(struct worker_body, peers),
     SEGMENT_FIELD(struct worker_peer, hints),
     SEGMENT_FIELD(struct worker_peer, unreachable),
+    SEGMENT_FIELD(struct worker_body, group_count),
     SEGMENT_FIELD(struct worker_body, groups),
-    SEGMENT_FIELD(struct worker_group, recovery),
+    SEGMENT_FIELD(struct worker_group, group),
     SEGMENT_FIELD(struct group_status, members),
     SEGMENT_FIELD(struct worker_vnode, id),
     SEGMENT_FIELD(struct worker_vnode, keys),
@@ -195,46 +198,43 @@ void worker_seg_tree(struct worker_seg *w, uint32_t partition, uint64_t generati
     atomic_store_explicit(&row->merkle_root, root, memory_order_relaxed);
 }
 
-static struct worker_group *group_row(const struct worker_seg *w, uint32_t group)
+/* NULL if the segment does not list the group. */
+static struct worker_group *find_group(const struct worker_seg *w, struct group_id group)
 {
-    ASSERT(group < LIMIT_DATABASES);
-    return &w->body->groups[group];
+    uint32_t count =
+        w->body != NULL ? atomic_load_explicit(&w->body->group_count, memory_order_acquire) : 0;
+
+    for (uint32_t i = 0; i < count && i < WORKER_GROUPS; i++)
+        if (w->body->groups[i].group.number == group.number)
+            return &w->body->groups[i];
+    return NULL;
 }
 
-void worker_seg_group_publish(struct worker_seg *w, uint32_t group,
+void worker_seg_group_publish(struct worker_seg *w, struct group_id group,
                               const struct group_status *status)
 {
-    slot_publish((struct slot_pair *)group_row(w, group)->status, sizeof *status, status,
-                 sizeof *status);
+    struct worker_group *row = find_group(w, group);
+
+    if (row == NULL) {
+        ASSERT(w->body->group_count < WORKER_GROUPS);
+        row = &w->body->groups[w->body->group_count];
+        row->group = group;
+        atomic_fetch_add_explicit(&w->body->group_count, 1, memory_order_release);
+    }
+    slot_publish((struct slot_pair *)row->status, sizeof *status, status, sizeof *status);
 }
 
-void worker_seg_group(const struct worker_seg *w, uint32_t group, struct group_status *out)
+void worker_seg_group(const struct worker_seg *w, struct group_id group, struct group_status *out)
 {
+    const struct worker_group *row = find_group(w, group);
     uint64_t generation;
     size_t len;
 
-    if (w->body == NULL ||
-        slot_read((const struct slot_pair *)group_row(w, group)->status, sizeof *out, out, &len,
-                  &generation) != 0 ||
+    if (row == NULL ||
+        slot_read((const struct slot_pair *)row->status, sizeof *out, out, &len, &generation) !=
+            0 ||
         len != sizeof *out || out->state > GROUP_LEADER || out->member_count > LIMIT_RAFT_MEMBERS)
         *out = (struct group_status){.state = GROUP_OPENING};
-}
-
-void worker_seg_recovery_publish(struct worker_seg *w, uint32_t group, uint32_t id, int result)
-{
-    ASSERT(id != 0 && result <= 0);
-    atomic_store_explicit(&group_row(w, group)->recovery, (uint64_t)id << 32 | (uint32_t)-result,
-                          memory_order_release);
-}
-
-bool worker_seg_recovery(const struct worker_seg *w, uint32_t group, uint32_t id, int *result)
-{
-    if (w->body == NULL)
-        return false;
-    uint64_t word = atomic_load_explicit(&group_row(w, group)->recovery, memory_order_acquire);
-
-    *result = -(int)(word & INT32_MAX);
-    return id != 0 && word >> 32 == id;
 }
 
 const char *worker_seg_hist_name(enum worker_hist h)

@@ -17,9 +17,13 @@
  *                         shows less room than there is
  *          counters       the worker's loop; see counter.h
  *          hists[]        the worker's loop; see base/hist.h. name, then the histogram
+ *          traffic[]      the worker's loop, by database; see traffic.h
  *          hint_dropped_us, peers[]  the worker's loop, every 100 ms; gossipd reports them together with
  *                         the age of the heartbeat
- *          groups[]       the worker's loop, row g is group g. Its status is published through
+ *          refused[]      the worker, one bit for each kind of command that it has refused; a stale read
+ *                         repeats a log line
+ *          group_count -> the worker's loop, with release, after it has written the next row's `group`
+ *          groups[]       the worker's loop. A row keeps its group. Its status is published through
  *                         slot_publish(), at once when the state changes and otherwise every 100 ms
  *          vnodes[]       the worker's loop, row p is partition p. `state` is stored last with
  *                         release; a reader may see numbers of different moments in one row
@@ -38,10 +42,12 @@
 
 #include "base/hist.h"
 #include "core/limits.h"
+#include "core/linearizable/group/group_place.h"
 #include "core/linearizable/group/group_status.h"
 #include "shm/counter.h"
 #include "shm/segment.h"
 #include "shm/slot.h"
+#include "shm/traffic.h"
 
 /* The latencies that a worker keeps: X(NAME, "name"). get, put: of a client's request for one key, from when its
  * command was taken up until its answer was there, in turns of the loop. */
@@ -92,11 +98,14 @@ struct worker_peer {
     _Atomic uint32_t unreachable; /* 1: the link to at least one of its workers is down */
 };
 
-/* This worker's replica of one linearizable database. */
+/* The most groups that one worker can list. */
+#define WORKER_GROUPS LIMIT_DATABASES
+
+/* This worker's replica of one group. */
 struct worker_group {
     uint64_t status[SLOT_BYTES(sizeof(struct group_status)) / 8]; /* a struct slot_pair */
-    _Atomic uint64_t recovery; /* the last forced recovery: its id << 32 | its enum err */
-    uint64_t zero[7];
+    struct group_id group;
+    uint32_t zero[15];
 };
 
 struct worker_named_hist {
@@ -118,9 +127,12 @@ struct worker_body {
     struct worker_inbox inbox[LIMIT_WORKERS];
     struct counter_block counters __attribute__((aligned(64)));
     struct worker_named_hist hists[WORKER_HIST_COUNT];
+    struct traffic traffic[LIMIT_DATABASES];
     _Atomic uint64_t hint_dropped_us; /* clock_mono_us() when a hint was last dropped; 0: never */
     struct worker_peer peers[LIMIT_MEMBERS];
-    struct worker_group groups[LIMIT_DATABASES] __attribute__((aligned(64)));
+    _Atomic uint64_t refused[LIMIT_REFUSAL_KINDS / 64];
+    _Atomic uint32_t group_count;
+    struct worker_group groups[WORKER_GROUPS] __attribute__((aligned(64)));
     struct worker_vnode vnodes[]; /* partitions of them */
 };
 
@@ -178,20 +190,14 @@ void worker_seg_buffered(struct worker_seg *w, uint32_t partition, uint64_t keys
 /* Writer: what the newest flush left, for people. */
 void worker_seg_tree(struct worker_seg *w, uint32_t partition, uint64_t generation, uint64_t root);
 
-/* Writer: publish the status of a group below LIMIT_DATABASES. */
-void worker_seg_group_publish(struct worker_seg *w, uint32_t group,
+/* Writer: publish the status of a group. The first one adds the group to the list. */
+void worker_seg_group_publish(struct worker_seg *w, struct group_id group,
                               const struct group_status *status);
 
 /* Reader: the status of the worker's replica. Only worker group_worker_of(group, workers) can have one.
  * It is GROUP_OPENING, never GROUP_ABSENT, until that worker has looked on its disk, and also if the
  * segment is not mapped or the slots are damaged. A dead worker's segment keeps its last status. */
-void worker_seg_group(const struct worker_seg *w, uint32_t group, struct group_status *out);
-
-/* Writer: the order with this id (ipc/recover_order.h) had this result, 0 or a negated enum err. */
-void worker_seg_recovery_publish(struct worker_seg *w, uint32_t group, uint32_t id, int result);
-
-/* Reader: has the worker carried out that order? If so, *result is its result. */
-bool worker_seg_recovery(const struct worker_seg *w, uint32_t group, uint32_t id, int *result);
+void worker_seg_group(const struct worker_seg *w, struct group_id group, struct group_status *out);
 
 /* Static texts; never NULL. */
 const char *worker_seg_hist_name(enum worker_hist h);

@@ -6,7 +6,6 @@
 #include "store/lmdb/lmdb_env.h"
 #include "store/lmdb/lmdb_file.h"
 
-#include <dirent.h>
 #include <stdio.h>
 
 /* *tried: the library has already opened one file. That is enough to show which format it reads. */
@@ -36,23 +35,14 @@ static int check_vnode(const char *folder, bool *tried, char *why, size_t size)
 
 int store_format_check(const char *data_dir, char *why, size_t size)
 {
-    char path[FILE_PATH];
+    struct file_list vnodes = {.numbered = true};
     bool tried = false;
     int err = lmdb_library_check(why, size);
 
     if (err != 0)
         return err;
-    file_path(path, "%s/vnodes", data_dir);
-    DIR *dir = opendir(path);
-
-    if (dir == NULL)
-        return 0;
-    for (const struct dirent *e; err == 0 && (e = readdir(dir)) != NULL;) {
-        if (e->d_name[strspn(e->d_name, "0123456789")] != 0)
-            continue;
-        file_path(path, "%s/vnodes/%s", data_dir, e->d_name);
-        err = check_vnode(path, &tried, why, size);
-    }
-    closedir(dir);
+    file_path(vnodes.folder, "%s/vnodes", data_dir);
+    while (file_list_next(&vnodes))
+        vnodes.err = err = check_vnode(vnodes.path, &tried, why, size);
     return err;
 }

@@ -29,6 +29,8 @@ int store_vnode_state(const struct store *s, uint32_t partition, struct store_vn
         .root = v->root,
         .keys = v->keys,
         .tombstones = v->tombs,
+        .object_bytes =
+            (v->keys > 0 ? v->object_bytes : 0) + v->live.data_bytes + v->frozen.data_bytes,
         .buffered_keys =
             v->live.count + v->frozen.count + v->hints_live.count + v->hints_frozen.count,
         .buffered_bytes =

@@ -143,19 +143,14 @@ static int pick(struct picks *p, const struct wbuf *live, const struct wbuf *fro
     return 0;
 }
 
-/* The position after this one; false if there is none. */
-static bool next_position(struct position *pos)
-{
-    for (int i = POSITION_BYTES - 1; i >= 0; i--)
-        if (++pos->b[i] != 0)
-            return true;
-    return false;
-}
-
 /* The state of one call: rows of LMDB and picks, both in order, merged. */
 struct merge {
     struct store *s;
     struct vnode *v;
+    const uint8_t *target; /* whose hints are scanned; NULL: objects are */
+    void (*each_object)(void *arg, const struct position *pos, struct slice object);
+    void (*each_hint)(void *arg, const struct position *pos, uint64_t time_ms);
+    void *arg;
     struct picks picks;
     uint32_t at; /* next pick */
     uint32_t emitted;
@@ -166,9 +161,12 @@ struct merge {
     int err;
 };
 
-static void take_row(struct merge *m, int err, size_t prefix, struct slice key, struct slice value)
+static void take_row(struct merge *m, int err, struct slice key, struct slice value)
 {
-    m->row = err == 0 && key.len == prefix + POSITION_BYTES;
+    size_t prefix = m->target != NULL ? 16 : 0;
+
+    m->row = err == 0 && key.len == prefix + POSITION_BYTES &&
+             (m->target == NULL || memcmp(key.data, m->target, prefix) == 0);
     if (err != 0 && err != -ERR_NOTFOUND)
         m->err = err;
     if (m->row) {
@@ -207,9 +205,7 @@ static bool is_buffered(const struct merge *m, const struct position *pos, struc
     return false;
 }
 
-typedef void object_fn(void *arg, const struct position *pos, struct slice object);
-
-static void emit_position(struct merge *m, const struct position *pos, object_fn *each, void *arg)
+static void emit_position(struct merge *m, const struct position *pos)
 {
     if (m->row && position_compare(&m->row_pos, pos) == 0) {
         struct bucket_reader *r = &m->s->reader;
@@ -219,12 +215,12 @@ static void emit_position(struct merge *m, const struct position *pos, object_fn
 
         while ((rc = bucket_next(m->row_value, &at, r)) == 1)
             if (!is_buffered(m, pos, r->object.key)) {
-                each(arg, pos, r->object.encoded);
+                m->each_object(m->arg, pos, r->object.encoded);
                 m->emitted++;
             }
         m->damaged |= rc == -ERR_CORRUPT; /* reported at the end: the walk still reads */
         rc = lmdb_reader_step(m->v->env, LMDB_DATA, &key, &value);
-        take_row(m, rc, 0, key, value);
+        take_row(m, rc, key, value);
     }
     for (; m->at < m->picks.count; m->at++) {
         const struct wbuf_entry *e = m->picks.items[m->at].entry;
@@ -233,51 +229,12 @@ static void emit_position(struct merge *m, const struct position *pos, object_fn
             break;
         if (bucket_is_void(slice_of(e->data, e->len), pick_key(&m->picks.items[m->at])))
             continue;
-        each(arg, pos, slice_of(e->data, e->len));
+        m->each_object(m->arg, pos, slice_of(e->data, e->len));
         m->emitted++;
     }
 }
 
-int store_scan(struct store *s, uint32_t partition, struct position *cursor, uint32_t max,
-               void (*each)(void *arg, const struct position *pos, struct slice object), void *arg)
-{
-    struct merge m = {.s = s, .v = engine_vnode(s, partition)};
-    struct position pos = *cursor;
-    struct slice key, value;
-    bool more;
-
-    if (m.v == NULL)
-        return -ERR_NOTFOUND;
-    if (m.v->ruined)
-        return -ERR_CORRUPT;
-    m.err = pick(&m.picks, &m.v->live, &m.v->frozen, cursor, max, NULL);
-    if (m.err != 0)
-        return m.err;
-    engine_note_reader(s, m.v);
-    take_row(
-        &m,
-        lmdb_reader_seek(m.v->env, LMDB_DATA, slice_of(cursor->b, sizeof cursor->b), &key, &value),
-        0, key, value);
-    while ((more = merge_next(&m, &pos)) && m.emitted < max) {
-        emit_position(&m, &pos, each, arg);
-        *cursor = pos;
-        if (!next_position(cursor)) {
-            more = false;
-            break;
-        }
-    }
-    free(m.picks.items);
-    if (m.damaged)
-        engine_damaged(s, m.v, ENGINE_BAD_RECORD);
-    if (m.err != 0)
-        return engine_read_failed(s, m.v, m.err);
-    return !more && !m.picks.cut;
-}
-
-typedef void hint_fn(void *arg, const struct position *pos, uint64_t time_ms);
-
-static void emit_hint(struct merge *m, const uint8_t target[16], const struct position *pos,
-                      hint_fn *each, void *arg)
+static void emit_hint(struct merge *m, const struct position *pos)
 {
     bool row = m->row && position_compare(&m->row_pos, pos) == 0;
     bool buffered =
@@ -289,15 +246,15 @@ static void emit_hint(struct merge *m, const uint8_t target[16], const struct po
 
         memcpy(&time_ms, e->data + 16, sizeof time_ms);
         if (e->data[24] != 0) {
-            each(arg, pos, time_ms);
+            m->each_hint(m->arg, pos, time_ms);
             m->emitted++;
         }
     } else if (row) {
         uint8_t key[INDEX_HINT_KEY];
 
-        index_hint_key(target, pos, key);
+        index_hint_key(m->target, pos, key);
         if (index_hint_time(slice_of(key, sizeof key), m->row_value, &time_ms) == 0) {
-            each(arg, pos, time_ms);
+            m->each_hint(m->arg, pos, time_ms);
             m->emitted++;
         } else {
             m->damaged = true;
@@ -307,10 +264,59 @@ static void emit_hint(struct merge *m, const uint8_t target[16], const struct po
         struct slice key, value;
         int err = lmdb_reader_step(m->v->env, LMDB_HINTS, &key, &value);
 
-        if (err == 0 && (key.len != 32 || memcmp(key.data, target, 16) != 0))
-            err = -ERR_NOTFOUND;
-        take_row(m, err, 16, key, value);
+        take_row(m, err, key, value);
     }
+}
+
+static int scan(struct merge *m, uint32_t partition, struct position *cursor, uint32_t max)
+{
+    struct vnode *v = m->v = engine_vnode(m->s, partition);
+    struct position pos = *cursor;
+    struct slice from = slice_of(cursor->b, sizeof cursor->b), key, value;
+    uint8_t hint_key[INDEX_HINT_KEY];
+    bool hints = m->target != NULL, more;
+
+    if (v == NULL)
+        return -ERR_NOTFOUND;
+    if (v->ruined)
+        return -ERR_CORRUPT;
+    m->err = pick(&m->picks, hints ? &v->hints_live : &v->live,
+                  hints ? &v->hints_frozen : &v->frozen, cursor, max, m->target);
+    if (m->err != 0)
+        return m->err;
+    engine_note_reader(m->s, v);
+    if (hints) {
+        index_hint_key(m->target, cursor, hint_key);
+        from = slice_of(hint_key, sizeof hint_key);
+    }
+    int err = lmdb_reader_seek(v->env, hints ? LMDB_HINTS : LMDB_DATA, from, &key, &value);
+
+    take_row(m, err, key, value);
+    while ((more = merge_next(m, &pos)) && m->emitted < max) {
+        if (hints)
+            emit_hint(m, &pos);
+        else
+            emit_position(m, &pos);
+        *cursor = pos;
+        if (!position_next(cursor)) {
+            more = false;
+            break;
+        }
+    }
+    free(m->picks.items);
+    if (m->damaged && hints)
+        engine_mend_indexes(m->s, v);
+    else if (m->damaged)
+        engine_damaged(m->s, v, ENGINE_BAD_RECORD);
+    if (m->err != 0)
+        return engine_read_failed(m->s, v, m->err);
+    return !more && !m->picks.cut;
+}
+
+int store_scan(struct store *s, uint32_t partition, struct position *cursor, uint32_t max,
+               void (*each)(void *arg, const struct position *pos, struct slice object), void *arg)
+{
+    return scan(&(struct merge){.s = s, .each_object = each, .arg = arg}, partition, cursor, max);
 }
 
 int store_hint_scan(struct store *s, uint32_t partition, const uint8_t target[16],
@@ -318,41 +324,9 @@ int store_hint_scan(struct store *s, uint32_t partition, const uint8_t target[16
                     void (*each)(void *arg, const struct position *pos, uint64_t time_ms),
                     void *arg)
 {
-    struct merge m = {.s = s, .v = engine_vnode(s, partition)};
-    struct position pos = *cursor;
-    struct slice key, value;
-    uint8_t from[32];
-    bool more;
-    int err;
+    struct merge m = {.s = s, .target = target, .each_hint = each, .arg = arg};
 
-    if (m.v == NULL)
-        return -ERR_NOTFOUND;
-    if (m.v->ruined)
-        return -ERR_CORRUPT;
-    m.err = pick(&m.picks, &m.v->hints_live, &m.v->hints_frozen, cursor, max, target);
-    if (m.err != 0)
-        return m.err;
-    engine_note_reader(s, m.v);
-    memcpy(from, target, 16);
-    memcpy(from + 16, cursor->b, sizeof cursor->b);
-    err = lmdb_reader_seek(m.v->env, LMDB_HINTS, slice_of(from, sizeof from), &key, &value);
-    if (err == 0 && (key.len != 32 || memcmp(key.data, target, 16) != 0))
-        err = -ERR_NOTFOUND;
-    take_row(&m, err, 16, key, value);
-    while ((more = merge_next(&m, &pos)) && m.emitted < max) {
-        emit_hint(&m, target, &pos, each, arg);
-        *cursor = pos;
-        if (!next_position(cursor)) {
-            more = false;
-            break;
-        }
-    }
-    free(m.picks.items);
-    if (m.damaged)
-        engine_mend_indexes(s, m.v);
-    if (m.err != 0)
-        return engine_read_failed(s, m.v, m.err);
-    return !more && !m.picks.cut;
+    return scan(&m, partition, cursor, max);
 }
 
 /* The first target of a buffer that is not before `from`, if it is before the one found so far. */

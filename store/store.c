@@ -412,7 +412,6 @@ void store_stats(const struct store *s, struct store_stats *out)
     out->journal_segments = j.segments;
     out->journal_syncs = j.syncs;
     out->journal_records = j.records;
-    out->journal_written_bytes = j.written_bytes;
     out->last_sync_us = j.last_sync_us;
     out->max_sync_us = j.max_sync_us;
     out->vnodes_open = s->open_count;

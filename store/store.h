@@ -65,8 +65,7 @@ struct store_stats {
     uint64_t pressure_us; /* time spent with store_pressure() true */
     uint64_t disk_full;   /* writes refused with -ERR_DISKFULL */
     uint64_t expired_dropped;
-    uint64_t journal_written_bytes; /* since the start, headers included */
-    uint64_t file_bytes;            /* pages in use by all vnode files */
+    uint64_t file_bytes; /* pages in use by all vnode files */
     struct compaction_stats compaction;
     uint32_t vnodes_open;
     uint32_t last_sync_us, max_sync_us;
@@ -206,7 +205,8 @@ struct store_vnode_state {
     uint64_t last_write_ms;  /* wall time */
     uint64_t late_ms;        /* wall time: something last came late; at least that of the opening */
     uint64_t root;           /* sum of the leaves */
-    uint64_t keys, tombstones;              /* in the tree */
+    uint64_t keys, tombstones; /* in the tree */
+    uint64_t object_bytes;     /* of their pages, unless no key is live, and of buffered objects */
     uint64_t buffered_keys, buffered_bytes; /* and what is not in it yet, hints included */
     uint8_t standing;                       /* enum standing */
     bool flushing; /* what was buffered when store_flush() was called is not all in the tree */

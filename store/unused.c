@@ -6,8 +6,6 @@
 #include "store/journal/journal_read.h"
 #include "store/lmdb/lmdb_env.h"
 
-#include <dirent.h>
-#include <errno.h>
 #include <stdlib.h>
 #include <string.h>
 
@@ -16,28 +14,13 @@ typedef bool entry_test(const char *path, const char *name);
 /* Does every entry of DATA_DIR/folder pass the test? A missing folder has no entries. */
 static bool all_entries(const char *data_dir, const char *folder, entry_test *test)
 {
-    char path[FILE_PATH];
-    bool passed = true;
+    struct file_list list = {0};
 
-    file_path(path, "%s/%s", data_dir, folder);
-    DIR *dir = opendir(path);
-    if (dir == NULL)
-        return errno == ENOENT;
-    while (passed) {
-        errno = 0;
-        const struct dirent *entry = readdir(dir);
-
-        if (entry == NULL) {
-            passed = errno == 0;
-            break;
-        }
-        if (entry->d_name[0] == '.')
-            continue;
-        file_path(path, "%s/%s/%s", data_dir, folder, entry->d_name);
-        passed = test(path, entry->d_name);
-    }
-    closedir(dir);
-    return passed;
+    file_path(list.folder, "%s/%s", data_dir, folder);
+    while (file_list_next(&list))
+        if (list.name[0] != '.' && !test(list.path, list.name))
+            list.err = -ERR_EXISTS;
+    return list.err == 0;
 }
 
 static bool is_number(const char *name)

@@ -229,6 +229,7 @@ void engine_collect(struct store *s, struct vnode *v)
     v->timed = w->timed;
     v->file_bytes = w->file_bytes;
     v->free_bytes = w->free_bytes;
+    v->object_bytes = w->object_bytes;
     v->next_expiry = w->next_expiry;
     v->next_tomb = w->next_tomb;
     v->standing = w->meta.standing;

@@ -8,7 +8,7 @@
 #include <string.h>
 #include <unistd.h>
 
-static bool is_on_this_host(const char *address)
+bool addresses_is_local(const char *address)
 {
     struct sockaddr_storage a;
     socklen_t len = sockaddr_make(address, 0, &a);
@@ -48,7 +48,7 @@ static int add_bind(struct conf_hosts *listen, const char *key, const char *host
         return count == -ERR_AGAIN ? count : -ERR_INVAL;
     }
     for (int i = 0; i < count; i++) {
-        here[i] = count == 1 || is_on_this_host(found[i]);
+        here[i] = count == 1 || addresses_is_local(found[i]);
         any_here |= here[i];
     }
     for (int i = 0; i < count; i++)

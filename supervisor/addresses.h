@@ -12,4 +12,7 @@ int addresses_resolve(struct conf *c, char error[CONF_ERROR]);
 /* The same for http_bind: fills c->http_listen, which is empty if http_port is 0. */
 int addresses_resolve_http(struct conf *c, char error[CONF_ERROR]);
 
+/* Does this host have the numeric address? */
+bool addresses_is_local(const char *address);
+
 #endif

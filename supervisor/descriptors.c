@@ -7,6 +7,7 @@
 #include "core/ring/ring.h"
 #include "ipc/fd_budget.h"
 #include "ipc/sockaddr.h"
+#include "supervisor/addresses.h"
 
 #include <inttypes.h>
 #include <stdio.h>
@@ -26,25 +27,13 @@ static bool exists(const struct conf *c, const char *what)
     return access(path, F_OK) == 0;
 }
 
-static bool is_own_address(const char *address)
-{
-    struct sockaddr_storage a;
-    socklen_t len = sockaddr_make(address, 0, &a);
-    int fd = socket(a.ss_family, SOCK_DGRAM | SOCK_CLOEXEC, 0);
-    bool bound = fd >= 0 && bind(fd, (struct sockaddr *)&a, len) == 0;
-
-    if (fd >= 0)
-        close(fd);
-    return bound;
-}
-
 /* Does the node receive what is sent to this numeric address? */
 static bool listens_on(const struct conf *c, const char *address)
 {
     bool everywhere =
         strcmp(c->cluster_address, "0.0.0.0") == 0 || strcmp(c->cluster_address, "::") == 0;
 
-    return everywhere ? is_own_address(address) : strcmp(c->cluster_address, address) == 0;
+    return everywhere ? addresses_is_local(address) : strcmp(c->cluster_address, address) == 0;
 }
 
 /* Is this node one of its own seeds? Blocks while names are resolved. */
@@ -74,10 +63,10 @@ static uint32_t most_groups(const struct conf *c)
                                            c->cluster.db0_mode == CONF_DB0_LINEARIZABLE};
     uint32_t mapped[LIMIT_WORKERS] = {0}, most = 0;
 
-    for (uint32_t group = 0; group < LIMIT_DATABASES; group++) {
-        uint16_t worker = group_worker_of(group, (uint16_t)c->node.workers);
+    for (uint32_t db = 0; db < LIMIT_DATABASES; db++) {
+        uint16_t worker = group_worker_of(group_of(db), (uint16_t)c->node.workers);
 
-        if (group_exists(&groups, group) && ++mapped[worker] > most)
+        if (group_exists(&groups, db) && ++mapped[worker] > most)
             most = mapped[worker];
     }
     return most;
@@ -137,7 +126,8 @@ int descriptors_raise(const struct conf *c, char *error, size_t error_size)
     uint64_t have = limit.rlim_cur;
     struct fd_budget budget = expected_budget(c, have);
     uint64_t needed = fd_budget_minimum(&budget);
-    uint64_t own = (uint64_t)c->node.workers * (PER_WORKER + c->listen.count) + BESIDES_WORKERS;
+    uint64_t own = (uint64_t)c->node.workers * (PER_WORKER + c->listen.count) + BESIDES_WORKERS +
+                   (c->node.sentinel_port != 0 ? c->listen.count : 0);
 
     if (have >= needed && have < own) {
         snprintf(error, error_size,

@@ -135,6 +135,9 @@ static int open_client_ports(struct listeners *l, const struct conf *c, uint32_t
     int rc =
         open_inet(&c->listen, address, SOCK_STREAM, c->node.port, &l->front[at], error, error_size);
 
+    if (rc == 0 && c->node.sentinel_port != 0)
+        rc = open_inet(&c->listen, address, SOCK_STREAM, c->node.sentinel_port, &l->sentinel[at],
+                       error, error_size);
     for (uint32_t i = 0; rc == 0 && i < l->workers; i++)
         rc = open_inet(&c->listen, address, SOCK_STREAM, c->node.worker_port + i, &l->client[i][at],
                        error, error_size);
@@ -197,17 +200,24 @@ static void close_fd(int *fd)
 
 void listeners_refuse_clients(struct listeners *l)
 {
-    for (uint32_t at = 0; at < l->addresses; at++) {
-        shutdown(l->front[at], SHUT_RDWR);
+    for (uint32_t at = 0; at < l->addresses; at++)
         for (uint32_t i = 0; i < l->workers; i++)
             shutdown(l->client[i][at], SHUT_RDWR);
-    }
     for (uint32_t at = 0; at < l->http_addresses; at++)
         shutdown(l->http[at], SHUT_RDWR);
     /* A Unix listener that is shut down stays readable, and accept() says EAGAIN: workers would spin. */
     if (l->local_path[0] != 0)
         unlink(l->local_path);
     l->local_path[0] = 0;
+}
+
+void listeners_refuse_front(struct listeners *l)
+{
+    for (uint32_t at = 0; at < l->addresses; at++) {
+        shutdown(l->front[at], SHUT_RDWR);
+        if (l->sentinel[at] >= 0)
+            shutdown(l->sentinel[at], SHUT_RDWR);
+    }
 }
 
 void listeners_close(struct listeners *l)
@@ -217,6 +227,7 @@ void listeners_close(struct listeners *l)
     close_fd(&l->local);
     for (uint32_t at = 0; at < l->addresses; at++) {
         close_fd(&l->front[at]);
+        close_fd(&l->sentinel[at]);
         for (uint32_t i = 0; i < l->workers; i++)
             close_fd(&l->client[i][at]);
     }

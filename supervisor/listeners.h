@@ -8,7 +8,8 @@
 #include <stddef.h>
 
 struct listeners {
-    int front[CONF_BINDS]; /* one for each listen address */
+    int front[CONF_BINDS];    /* one for each listen address */
+    int sentinel[CONF_BINDS]; /* likewise, or -1 without sentinel_port */
     int client[LIMIT_WORKERS][CONF_BINDS];
     int local; /* the clients' Unix socket, or -1 */
     int peer[LIMIT_WORKERS];
@@ -27,6 +28,8 @@ int listeners_open(struct listeners *l, const struct conf *c, char *error, size_
 /* From now on clients are refused, in every process that has the sockets: of a node that stops they would be taken by
  * the kernel, and served by nobody. */
 void listeners_refuse_clients(struct listeners *l);
+/* The same for the front port and sentinel_port, which the first call leaves open. */
+void listeners_refuse_front(struct listeners *l);
 void listeners_close(struct listeners *l);
 
 #endif

@@ -454,7 +454,7 @@ int main(int argc, char **argv)
     loop_run(node.loop);
     moved_stop(node.conf.node.data_dir, &plan);
     report_now(&node);
-    node_seg_close(&node.seg);
+    segment_close(&node.seg.segment);
     listeners_close(&node.listeners);
     log_notice("stopped");
     return node.exit_status;

@@ -60,7 +60,8 @@ struct node {
     int exit_status;
     uint32_t process_count;
     struct process processes[NODE_SEG_CHILDREN];
-    struct loop_timer tick, stop_timer;
+    struct loop_timer tick, stop_timer, front_timer;
+    uint32_t handed_over;          /* workers that have said so since the node began to stop */
     uint64_t tick_us, notified_us; /* when the last tick and the last WATCHDOG=1 were */
     struct loop_watch signal_watch;
     int signal_fd;

@@ -3,7 +3,9 @@
 #include "supervisor/node_id.h"
 
 #include "base/err.h"
+#include "base/paths.h"
 #include "base/rand.h"
+#include "store/fs/file.h"
 
 #include <dirent.h>
 #include <errno.h>
@@ -110,48 +112,14 @@ int node_id_lock(const char *dir, const char *what, int *fd, uint64_t *started_m
     return 0;
 }
 
-/* Read a whole small file. Bytes, or -1 with errno. */
-static ssize_t read_small(const char *path, char *out, size_t size)
-{
-    int fd = open(path, O_RDONLY | O_CLOEXEC);
-
-    if (fd < 0)
-        return -1;
-    ssize_t n = read(fd, out, size - 1);
-    int saved = errno;
-    close(fd);
-    errno = saved;
-    if (n >= 0)
-        out[n] = 0;
-    return n;
-}
-
 /* Replace a small file; durable, with its name, when this returns. */
 static int write_small(const char *dir, const char *name, const char *text, char *error,
                        size_t error_size)
 {
-    char path[PATH_BYTES], temporary[PATH_BYTES + 8];
-    size_t len = strlen(text);
-    int dir_fd = -1, rc = 0;
+    int rc = file_replace(dir, name, slice_str(text));
 
-    snprintf(path, sizeof path, "%s/%s", dir, name);
-    snprintf(temporary, sizeof temporary, "%s.tmp", path);
-    int fd = open(temporary, O_WRONLY | O_CREAT | O_TRUNC | O_CLOEXEC, 0600);
-    if (fd < 0)
-        return fail(error, error_size, "create", temporary, errno);
-    errno = EIO;
-    if (write(fd, text, len) != (ssize_t)len || fsync(fd) != 0)
-        rc = fail(error, error_size, "write", temporary, errno);
-    close(fd);
-    if (rc == 0 && rename(temporary, path) != 0)
-        rc = fail(error, error_size, "rename", temporary, errno);
-    if (rc == 0) {
-        dir_fd = open(dir, O_RDONLY | O_DIRECTORY | O_CLOEXEC);
-        if (dir_fd < 0 || fsync(dir_fd) != 0)
-            rc = fail(error, error_size, "sync", dir, errno);
-        if (dir_fd >= 0)
-            close(dir_fd);
-    }
+    if (rc != 0)
+        snprintf(error, error_size, "cannot write %s/%s: %s", dir, name, err_text(rc));
     return rc;
 }
 
@@ -160,7 +128,7 @@ int node_id_load(const char *dir, struct node_id *out, char *error, size_t error
     char path[PATH_BYTES], text[64];
 
     snprintf(path, sizeof path, "%s/node-id", dir);
-    ssize_t n = read_small(path, text, sizeof text);
+    ssize_t n = paths_read_text(AT_FDCWD, path, text, sizeof text);
     if (n >= 0) {
         text[strcspn(text, "\n")] = 0;
         if (node_id_parse(out, text) == 0 && !node_id_is_zero(out))
@@ -186,7 +154,7 @@ static int read_workers(const char *dir, uint32_t *out, char *error, size_t erro
 
     *out = 0;
     snprintf(path, sizeof path, "%s/workers", dir);
-    if (read_small(path, text, sizeof text) < 0)
+    if (paths_read_text(AT_FDCWD, path, text, sizeof text) < 0)
         return errno == ENOENT ? 0 : fail(error, error_size, "read", path, errno);
     unsigned long count = strtoul(text, &end, 10);
     if (end != text && *end == '\n' && count <= LIMIT_WORKERS)

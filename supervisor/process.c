@@ -78,7 +78,7 @@ static void put_down(struct process *p, const char *why)
         return;
     log_error("%s (pid %d) %s, killing it", p->name, (int)p->pid, why);
     p->hung = true;
-    counter_add(node_seg_counters(&n->seg), CTR_children_hung, 1);
+    counter_add(segment_counters(&n->seg.segment), CTR_children_hung, 1);
     process_signal(p, SIGABRT);
     loop_arm(n->loop, &p->timer, loop_now_us(n->loop) + KILL_AFTER_US, kill_hung, p);
 }
@@ -157,6 +157,8 @@ static void on_channel(void *arg, uint32_t events)
             take_status(p, msg.text);
         if (msg.kind == CONTROL_RELOADED)
             reload_answered(p, &msg);
+        if (msg.kind == CONTROL_HANDED_OVER)
+            stages_handed_over(n);
     }
 }
 
@@ -189,6 +191,8 @@ static void collect(struct process *p, int channel, int panic, struct heirloom *
     bequeath(h, "panic", 0, false, panic);
     for (uint32_t at = 0; (fds & ROLE_FRONT) && at < l->addresses; at++)
         bequeath(h, "front", at, at > 0, l->front[at]);
+    for (uint32_t at = 0; (fds & ROLE_FRONT) && at < l->addresses && l->sentinel[at] >= 0; at++)
+        bequeath(h, "sentinel", at, at > 0, l->sentinel[at]);
     if ((fds & ROLE_FRONT) && l->local >= 0)
         bequeath(h, "unix", 0, false, l->local);
     for (uint32_t at = 0; (fds & ROLE_CLIENT) && at < l->addresses; at++)
@@ -273,7 +277,7 @@ void process_start(struct process *p)
     if (rc == 0) {
         p->channel = channel[0];
         p->panic = panic[0];
-        counter_add(node_seg_counters(&n->seg), CTR_children_started, 1);
+        counter_add(segment_counters(&n->seg.segment), CTR_children_started, 1);
         set_state(p, NODE_CHILD_STARTING);
         expect_ready(p);
         return;
@@ -293,7 +297,7 @@ static void start_again(void *arg)
     struct process *p = arg;
 
     p->restarts++;
-    counter_add(node_seg_counters(&p->node->seg), CTR_children_restarted, 1);
+    counter_add(segment_counters(&p->node->seg.segment), CTR_children_restarted, 1);
     process_start(p);
 }
 
@@ -332,7 +336,7 @@ static void schedule(struct process *p, const char *what)
             log_error("%s has failed: it died %u times in a row; trying again every %" PRIu64
                       " s; last: %s",
                       p->name, p->row + 1, pause_ms / 1000, what);
-            counter_add(node_seg_counters(&n->seg), CTR_children_failed, 1);
+            counter_add(segment_counters(&n->seg.segment), CTR_children_failed, 1);
         }
         set_state(p, NODE_CHILD_FAILED);
     } else {

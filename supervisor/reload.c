@@ -43,7 +43,7 @@ static void finish_if_answered(struct node *n)
     if (!r->failed) {
         r->error[0] = 0;
         log_notice("configuration reloaded, %d changes", r->changes);
-        counter_add(node_seg_counters(&n->seg), CTR_reloads, 1);
+        counter_add(segment_counters(&n->seg.segment), CTR_reloads, 1);
     }
     /* A caller that has the result must find it in health and in systemd too. */
     report_now(n);

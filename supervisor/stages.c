@@ -12,9 +12,10 @@
 #include <inttypes.h>
 #include <signal.h>
 
-#define LAST_STAGE 3
-#define INSIST_US  2000000u /* between DRAIN's end and SIGTERM, and from that to SIGKILL */
-#define EXIT_US    5000000u /* for killed processes to go, and the supervisor after them */
+#define LAST_STAGE   3
+#define HAND_OVER_US 500000u  /* the front port closes then, even if a worker hangs */
+#define INSIST_US    2000000u /* between DRAIN's end and SIGTERM, and from that to SIGKILL */
+#define EXIT_US      5000000u /* for killed processes to go, and the supervisor after them */
 
 void stages_start(struct node *n, bool recover)
 {
@@ -174,6 +175,19 @@ static void insist(void *arg)
     loop_arm(n->loop, &n->stop_timer, loop_now_us(n->loop) + INSIST_US, insist, n);
 }
 
+static void close_front(void *arg)
+{
+    struct node *n = arg;
+
+    listeners_refuse_front(&n->listeners);
+}
+
+void stages_handed_over(struct node *n)
+{
+    if (n->phase == NODE_STOPPING && ++n->handed_over == n->conf.node.workers)
+        close_front(n);
+}
+
 void stages_stop(struct node *n)
 {
     if (n->phase == NODE_STOPPING) {
@@ -190,6 +204,7 @@ void stages_stop(struct node *n)
     for (uint32_t i = 0; i < n->process_count; i++)
         process_drain(&n->processes[i]);
     listeners_refuse_clients(&n->listeners);
+    loop_arm(n->loop, &n->front_timer, loop_now_us(n->loop) + HAND_OVER_US, close_front, n);
     loop_arm(n->loop, &n->stop_timer, loop_now_us(n->loop) + drain_us + INSIST_US, insist, n);
     stop_if_empty(n);
 }

@@ -219,9 +219,9 @@ int dump_load(struct dump *d, const char *dir, const struct dump_wish *wish)
 
 void dump_close(struct dump *d)
 {
-    node_seg_close(&d->node);
+    segment_close(&d->node.segment);
     ring_seg_close(&d->ring);
-    gossip_seg_close(&d->gossip);
+    segment_close(&d->gossip.segment);
     repair_seg_close(&d->repair);
     segment_close(&d->status.segment);
     for (uint32_t i = 0; i < LIMIT_WORKERS; i++) {
@@ -232,7 +232,8 @@ void dump_close(struct dump *d)
         segment_close(&d->files[i].other);
 }
 
-bool dump_group(const struct dump *d, uint32_t group, uint32_t *worker, struct group_status *out)
+bool dump_group(const struct dump *d, struct group_id group, uint32_t *worker,
+                struct group_status *out)
 {
     for (uint32_t i = 0; i < LIMIT_WORKERS; i++) {
         const struct worker_body *b = d->workers[i].body;

@@ -73,7 +73,8 @@ void dump_json(const struct dump *d, const struct dump_wish *wish, FILE *out);
 /* Shared by both ways of printing. */
 
 /* This node's replica of a group, and the worker that owns it. False if there is none. */
-bool dump_group(const struct dump *d, uint32_t group, uint32_t *worker, struct group_status *out);
+bool dump_group(const struct dump *d, struct group_id group, uint32_t *worker,
+                struct group_status *out);
 /* The name of a member, or its ID if the ring does not have it. Returns `out`. */
 const char *dump_node_name(const struct dump *d, const struct node_id *id, char out[LIMIT_NAME]);
 /* All workers' histograms of one kind together. */

@@ -248,16 +248,16 @@ static void group_members(struct json *j, const struct dump *d, const struct gro
 static void groups(struct json *j, const struct dump *d)
 {
     json_array(j, "groups");
-    for (uint32_t group = 0; group < LIMIT_DATABASES; group++) {
+    for (uint32_t db = 0; db < LIMIT_DATABASES; db++) {
         char name[LIMIT_NAME];
         struct group_status s;
         uint32_t worker;
 
-        if (!dump_group(d, group, &worker, &s))
+        if (!dump_group(d, group_of(db), &worker, &s))
             continue;
         json_object(j, NULL);
-        json_number(j, "group", group);
-        json_number(j, "database", group);
+        json_number(j, "group", group_of(db).number);
+        json_number(j, "database", db);
         json_number(j, "worker", worker);
         json_text(j, "role", group_role_text(&s));
         json_text(j, "condition", group_condition_text(&s));
@@ -273,6 +273,7 @@ static void groups(struct json *j, const struct dump *d)
         json_number(j, "lag", group_lag(&s));
         json_number(j, "keys", s.keys);
         json_number(j, "expires", s.expiring);
+        json_number(j, "data_bytes", s.data_bytes);
         group_members(j, d, &s);
         json_end(j);
     }

@@ -286,12 +286,12 @@ static void groups(const struct dump *d, FILE *out)
 
     table_begin(&t, ">database|>worker|role|condition|leader|>era|>term|>voters|>learners|>last "
                     "entry|>commit|>applied|>lag|>keys");
-    for (uint32_t group = 0; group < LIMIT_DATABASES; group++) {
+    for (uint32_t db = 0; db < LIMIT_DATABASES; db++) {
         char text[TABLE_NUMBER], name[LIMIT_NAME];
         struct group_status s;
         uint32_t worker;
 
-        if (!dump_group(d, group, &worker, &s))
+        if (!dump_group(d, group_of(db), &worker, &s))
             continue;
         const uint64_t numbers[] = {s.era,
                                     s.term,
@@ -303,7 +303,7 @@ static void groups(const struct dump *d, FILE *out)
                                     group_lag(&s),
                                     s.keys};
 
-        table_add(&t, "%u", group);
+        table_add(&t, "%u", db);
         table_add(&t, "%u", worker);
         table_add(&t, "%s", group_role_text(&s));
         table_add(&t, "%s", group_condition_text(&s));

@@ -5,6 +5,7 @@
 #include "base/clock.h"
 #include "base/err.h"
 #include "base/number.h"
+#include "ipc/resp_split.h"
 
 #include <errno.h>
 #include <netinet/in.h>
@@ -45,10 +46,7 @@ const struct reply *reply_at(const struct reply *array, size_t index)
 
 bool reply_is_error(const struct reply *reply, const char *prefix)
 {
-    size_t len = strlen(prefix);
-
-    return reply->type == REPLY_ERROR && reply->text.len >= len &&
-           memcmp(reply->text.data, prefix, len) == 0;
+    return reply->type == REPLY_ERROR && slice_has_prefix(reply->text, slice_str(prefix));
 }
 
 void pipeline_init(struct pipeline *p, const struct resp_client_conf *conf)
@@ -254,28 +252,24 @@ static ssize_t parse_line(struct slice input, struct reply *value)
     static const char markers[] = "+-:$*";
     static const enum reply_type types[] = {REPLY_STATUS, REPLY_ERROR, REPLY_INTEGER, REPLY_STRING,
                                             REPLY_ARRAY};
+    struct slice rest = input;
+    struct resp_line line;
 
     if (input.len == 0)
         return 0;
     const char *marker = memchr(markers, input.data[0], sizeof markers - 1);
-    const uint8_t *end = memchr(input.data, '\n', input.len);
-    if (marker == NULL || end == NULL)
-        return marker == NULL || input.len > MAX_LINE ? -1 : 0;
-    if (end[-1] != '\r')
-        return -1;
-    *value = (struct reply){.type = types[marker - markers],
-                            .span = 1,
-                            .text = slice_of(input.data + 1, (size_t)(end - input.data) - 2)};
-    if (value->type >= REPLY_INTEGER && !number_parse_int64(value->text, &value->number))
-        return -1;
+    int rc = marker != NULL ? resp_split_line(&rest, &line) : -ERR_FORMAT;
+    if (rc != 0)
+        return rc == -ERR_AGAIN && input.len <= MAX_LINE ? 0 : -1;
+    *value = (struct reply){types[marker - markers], 1, line.number, line.text};
     if (value->type >= REPLY_STRING) {
-        if (value->number < -1 || value->number > MAX_LENGTH)
+        if (value->number > MAX_LENGTH)
             return -1;
         value->text.len = 0;
         if (value->number == -1)
             *value = (struct reply){.type = REPLY_NIL, .span = 1, .text = value->text};
     }
-    return end + 1 - input.data;
+    return rest.data - input.data;
 }
 
 /* The input buffer may move while a reply arrives, so the texts are offsets until it is complete. */

@@ -5,7 +5,6 @@
 #include "base/err.h"
 #include "ipc/frame.h"
 
-#include <errno.h>
 #include <stdio.h>
 #include <stdlib.h>
 #include <string.h>
@@ -58,18 +57,15 @@ static void on_ready(void *arg, uint32_t events)
 {
     struct admin_call *c = arg;
     struct slice answer = slice_of(NULL, 0);
-    size_t room;
 
     (void)events;
-    uint8_t *at = frame_reader_space(&c->in, &room);
-    ssize_t n = at == NULL ? 0 : recv(c->fd, at, room, MSG_DONTWAIT);
-    if (n < 0 && (errno == EINTR || errno == EAGAIN))
+    ssize_t n = frame_reader_recv(&c->in, &(struct wire){.fd = c->fd}, NULL);
+    if (n == 0)
         return;
-    if (n <= 0) {
+    if (n < 0) {
         end(c, -ERR_UNAVAILABLE, answer);
         return;
     }
-    frame_reader_filled(&c->in, (size_t)n);
     int rc = frame_reader_next(&c->in, &answer);
     if (rc != 0)
         end(c, rc == 1 ? 0 : rc, answer);

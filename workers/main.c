@@ -1,11 +1,11 @@
 /* A worker: one process per CPU, the only writer of the vnodes assigned to it. This file brings the
  * parts up in order, runs the loop, and takes them down. It holds no logic of its own. */
-#include "base/cgroup.h"
 #include "base/check.h"
 #include "base/clock.h"
 #include "base/err.h"
 #include "base/log.h"
 #include "base/rand.h"
+#include "conf/cgroup.h"
 #include "core/coord/handoff.h"
 #include "store/fs/touch.h"
 #include "workers/acl/acl_store.h"
@@ -281,6 +281,17 @@ static bool engine_ended(void *arg, uint16_t member)
     return link_set_ended(w->links, member);
 }
 
+static enum sentinel_reach engine_reach(void *arg, uint16_t member, bool probe)
+{
+    const struct worker *w = arg;
+
+    if (probe)
+        link_set_probe(w->links, member);
+    if (link_set_lost(w->links, member) || link_set_ended(w->links, member))
+        return SENTINEL_DOWN;
+    return link_set_just_heard(w->links, member) ? SENTINEL_ACTIVE : SENTINEL_UP;
+}
+
 static void engine_answered(void *arg, bool write, uint64_t us)
 {
     struct worker *w = arg;
@@ -471,14 +482,19 @@ static void open_clients(struct worker *w)
     w->engine.get = engine_get;
     w->engine.answers = engine_answers;
     w->engine.ended = engine_ended;
+    w->engine.reach = engine_reach;
     w->engine.scan = ask_scan;
     w->engine.run = ask_run;
     w->engine.workers = w->workers;
     w->engine.prefetch = prefetch;
     w->engine.pressure = engine_pressure;
     w->engine.answered = engine_answered;
+    w->engine.traffic = w->seg.body->traffic;
+    w->engine.sum_traffic = worker_info_traffic;
     w->engine.siblings_clients = worker_info_clients;
+    w->engine.first_refusal = worker_info_first_refusal;
     w->engine.show = ask_show;
+    w->engine.kill_script = ask_kill_script;
     w->engine.replicas = engine_replicas;
     w->engine.check_mergeable = engine_check_mergeable;
     w->engine.next_coordinator = engine_next_coordinator;
@@ -492,6 +508,8 @@ static void open_clients(struct worker *w)
     worker_compact_configure(w);
     worker_fill_engine_conf(w);
     int rc = clients_open(&w->clients, w->loop, &w->engine);
+    if (rc == 0)
+        rc = sentinel_set_password(w->clients, w->conf.security.sentinel_password);
     if (rc == 0)
         rc = admin_open(&w->admin, w->loop, w->conf.node.runtime_dir, on_admin_answer, w);
     int users = rc == 0 ? worker_acl_open(w, why) : 0;
@@ -508,12 +526,15 @@ static void listen_for_clients(struct worker *w)
 {
     int rc = 0, local = child_fd(&w->child, "unix");
 
-    _Static_assert(CLIENTS_LISTENERS >= 2 * CONF_BINDS + 1,
-                   "two for each address, and the Unix socket");
+    _Static_assert(CLIENTS_LISTENERS >= 3 * CONF_BINDS + 1,
+                   "three for each address, and the Unix socket");
     for (unsigned i = 0; rc == 0 && child_fd_at(&w->child, "front", i) >= 0; i++) {
         rc = clients_listen(w->clients, child_fd_at(&w->child, "front", i), CLIENTS_FRONT);
         if (rc == 0)
             rc = clients_listen(w->clients, child_fd_at(&w->child, "client", i), CLIENTS_WORKER);
+        if (rc == 0 && child_fd_at(&w->child, "sentinel", i) >= 0)
+            rc =
+                clients_listen(w->clients, child_fd_at(&w->child, "sentinel", i), CLIENTS_SENTINEL);
     }
     if (rc == 0 && local >= 0)
         rc = clients_listen(w->clients, local, CLIENTS_FRONT);

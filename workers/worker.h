@@ -80,6 +80,7 @@ struct worker {
     struct {
         int fd; /* what the kernel counts of this thread; -1: nothing */
         uint64_t seen_us, waited_ns;
+        uint64_t used_us, group_syncs;
         struct roam roam;
     } cpu; /* see worker_cpu.c */
     uint64_t clock_seen;
@@ -152,9 +153,11 @@ void worker_pubsub_receive(struct worker *w, uint16_t member, uint16_t worker,
 
 /* worker_info.c: fill what INFO and CONFIG GET want; the engine's callbacks. */
 void worker_info_fill(void *arg, struct worker_info *info);
+void worker_info_traffic(void *arg, uint32_t database, struct traffic *sum);
 bool worker_info_config(void *arg, unsigned i, const char **name, char *value, size_t size);
 /* Publish how many clients this worker has; how many have the others, by their latest word? */
 uint64_t worker_info_clients(void *arg, uint64_t mine);
+bool worker_info_first_refusal(void *arg, uint32_t kind);
 /* Copy store, link and client numbers to the counters in shared memory. */
 void worker_info_publish(struct worker *w);
 void worker_info_publish_clients(void *arg);

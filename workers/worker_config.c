@@ -72,6 +72,15 @@ static uint8_t read_quorum(const struct conf *c)
     return (uint8_t)most;
 }
 
+static uint8_t synced_copies(const struct conf *c)
+{
+    uint32_t least = c->cluster.dw;
+
+    for (uint32_t i = 0; i < c->prefix_count; i++)
+        least = c->prefix[i].dw < least ? c->prefix[i].dw : least;
+    return c->storage.durability == CONF_DURABILITY_ALWAYS ? UINT8_MAX : (uint8_t)least;
+}
+
 void worker_fill_engine_conf(struct worker *w)
 {
     const struct conf *c = &w->conf;
@@ -85,23 +94,31 @@ void worker_fill_engine_conf(struct worker *w)
         .input_total = c->limits.total_input_bytes / w->workers,
         .output_total = c->limits.total_output_bytes / w->workers,
         .acl_log = c->security.acllog_max_len,
+        .tracked_keys = c->limits.tracking_table_max_keys,
         .tls = w->client_tls,
         .handshake_ms = c->limits.handshake_timeout_ms,
         .queue_limit = c->limits.client_queue,
         .timeout_ms = c->cluster.request_timeout_ms,
         .read_quorum = read_quorum(c),
+        .write_quorum = (uint8_t)c->cluster.w,
+        .synced_copies = synced_copies(c),
         .advertise_replicas = c->cluster.advertise_replicas,
         .allow_flush = c->security.allow_flush,
         .script_timeout_ms = c->limits.script_timeout_ms,
         .script_memory = c->limits.script_memory_bytes,
         .data = {.stream_block_entries = c->limits.stream_node_max_entries,
                  .sparse_bytes = (uint32_t)c->limits.hll_sparse_max_bytes,
-                 .change_retention = c->limits.change_retention_bytes},
+                 .change_retention = c->limits.change_retention_bytes,
+                 .request_memory = c->limits.request_memory_bytes,
+                 .reply_bytes = c->limits.client_output_bytes},
         .announce_standalone = c->cluster.announce_standalone,
+        .sentinel_port = (uint16_t)c->node.sentinel_port,
         .groups = {.databases = (uint8_t)c->cluster.databases,
                    .db0_linearizable = c->cluster.db0_mode == CONF_DB0_LINEARIZABLE},
     };
-    /* conf_check() has accepted the letters. */
+    /* conf_check() has accepted the names and the letters. */
+    sentinel_names_parse(c->cluster.name, c->cluster.sentinel_names, c->cluster.databases,
+                         &w->engine.conf.sentinel_names);
     data_event_parse(c->cluster.notify_keyspace_events, &w->engine.conf.keyspace_events);
 }
 
@@ -116,6 +133,8 @@ void worker_apply_conf(struct worker *w)
     handoff_host_reload(w);
     group_host_reload(w);
     worker_compact_configure(w);
+    if (sentinel_set_password(w->clients, w->conf.security.sentinel_password) != 0)
+        log_error("cannot apply sentinel_password, the old one stays in force: out of memory");
     pubsub_set_events(w->engine.pubsub, w->engine.conf.keyspace_events);
 }
 
@@ -123,9 +142,10 @@ void worker_apply_conf(struct worker *w)
 static bool belongs_elsewhere(const char *name)
 {
     static const char *const names[] = {
-        "ready_timeout",     "watchdog_timeout", "seeds",  "probe_interval", "probe_timeout",
-        "suspicion_timeout", "tls_cert",         "tls_ca", "tls_key",        "tls_auth_clients",
-        "requirepass_file",
+        "ready_timeout",    "watchdog_timeout", "seeds",
+        "probe_interval",   "probe_timeout",    "suspicion_timeout",
+        "tls_cert",         "tls_ca",           "tls_key",
+        "tls_auth_clients", "requirepass_file", "sentinel_password_file",
     };
     const char *dot = strchr(name, '.');
     const char *key = dot != NULL ? dot + 1 : name;

@@ -6,7 +6,8 @@
 #include "base/clock.h"
 #include "base/cpus.h"
 #include "base/log.h"
-#include "workers/worker.h"
+#include "store/group/group_store.h"
+#include "workers/group/group_host.h"
 
 #include <errno.h>
 #include <fcntl.h>
@@ -17,6 +18,7 @@
 #include <unistd.h>
 
 #define AMPLE_PERCENT 30u /* of the time, waited for a CPU: it is not short any more */
+#define FULL_PERCENT  80u /* of one CPU, used by all threads together */
 
 /* The supervisor pins a worker before it executes, so the kernel's default already allocates locally. An explicit policy
  * keeps it so while the worker is unpinned, and exempts the worker from the page faults of automatic NUMA balancing. */
@@ -53,6 +55,20 @@ static bool read_waited(int fd, uint64_t *ns)
     return true;
 }
 
+/* Do the loop and the threads that sync and flush linearizable databases fill a CPU together? The loop hardly waits for
+ * it then. It waits for a flush that runs only while the loop sleeps. */
+static bool crowds_itself(struct worker *w, uint64_t past_us)
+{
+    struct group_store_stats stats;
+    uint64_t before_us = w->cpu.used_us;
+
+    group_store_stats(group_host_store(w), &stats);
+    w->cpu.used_us = stats.syncs != w->cpu.group_syncs ? clock_cpu_us() : 0;
+    w->cpu.group_syncs = stats.syncs;
+    return before_us != 0 && w->cpu.used_us != 0 &&
+           (w->cpu.used_us - before_us) * 100 >= FULL_PERCENT * past_us;
+}
+
 void worker_cpu_turn(struct worker *w)
 {
     uint64_t waited_ns, now_us = w->engine.now_us;
@@ -69,7 +85,7 @@ void worker_cpu_turn(struct worker *w)
         if (percent >= WORKER_CPU_SHORT_PERCENT || percent < AMPLE_PERCENT)
             store_set_cpu_short(w->store, percent >= WORKER_CPU_SHORT_PERCENT);
         if (w->conf.node.cpu_pin)
-            roam_look(&w->cpu.roam, getppid(), percent, now_us);
+            roam_look(&w->cpu.roam, getppid(), crowds_itself(w, past_us) ? 100 : percent, now_us);
         counter_set(&w->seg.body->counters, CTR_cpu_roaming, roam_is_away(&w->cpu.roam));
     }
     w->cpu.seen_us = now_us;

@@ -29,8 +29,9 @@ static void fill_budget(const struct worker *w, struct fd_budget *b)
                                       is_primary(&w->ring_index.other[p], v->self));
     }
     b->vnodes = assigned > open ? assigned : open;
-    for (uint32_t g = 0; g < LIMIT_DATABASES; g++)
-        b->groups += group_exists(&groups, g) && group_worker_of(g, w->workers) == w->index;
+    for (uint32_t db = 0; db < LIMIT_DATABASES; db++)
+        b->groups +=
+            group_exists(&groups, db) && group_worker_of(group_of(db), w->workers) == w->index;
     for (uint16_t i = 0; i < v->member_count; i++)
         if (i != v->self && (v->members[i].state != MEMBER_LEFT || v->members[i].lingers))
             b->peer_workers += v->members[i].workers;

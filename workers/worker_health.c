@@ -45,15 +45,16 @@ static bool is_unreachable(const struct worker *w, uint16_t member, bool mute)
 static struct availability group_availability(const struct worker *w)
 {
     uint16_t members[LIMIT_REPLICAS];
-    uint32_t count = group_place(&w->view, &w->ring_index, 0, members), reached = 0;
+    uint32_t count = group_place(&w->view, &w->ring_index, group_of(0), members), reached = 0;
 
     for (uint32_t i = 0; i < count; i++)
-        reached += reaches(w, members[i], group_worker_of(0, w->view.members[members[i]].workers));
+        reached += reaches(w, members[i],
+                           group_worker_of(group_of(0), w->view.members[members[i]].workers));
 
     /* A forced recovery, or a ring change in progress, gives the group other voters. */
     struct group_status local;
 
-    worker_seg_group(w->index == 0 ? &w->seg : &w->sibling[0], 0, &local);
+    worker_seg_group(w->index == 0 ? &w->seg : &w->sibling[0], group_of(0), &local);
 
     uint32_t failing =
         2 * reached > count || !node_id_is_zero(&local.leader) ? 0 : w->ring_index.partitions;

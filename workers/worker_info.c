@@ -2,6 +2,7 @@
  * Runs in a worker; reads the segments of its siblings. */
 #include "base/clock.h"
 #include "base/err.h"
+#include "base/paths.h"
 #include "core/linearizable/group/group_place.h"
 #include "core/ring/pairing.h"
 #include "store/group/group_store.h"
@@ -19,6 +20,8 @@
 #define SLOW_SYNC_MIN_US 1000000u /* a shorter sync is a hiccup, whatever request_timeout is */
 #define SLOW_DISK_US     10000000u
 
+#define RECENT_REFUSAL_US 3600000000u
+
 static uint64_t seconds_and_us(struct timeval t)
 {
     return (uint64_t)t.tv_sec * 1000000u + (uint64_t)t.tv_usec;
@@ -30,13 +33,11 @@ static void resident_bytes(uint64_t *all, uint64_t *own)
 {
     unsigned long resident = 0, shared = 0;
     uint64_t page = (uint64_t)sysconf(_SC_PAGESIZE);
-    FILE *f = fopen("/proc/self/statm", "re");
+    char text[160];
 
-    if (f != NULL) {
-        if (fscanf(f, "%*u %lu %lu", &resident, &shared) != 2)
-            resident = shared = 0;
-        fclose(f);
-    }
+    paths_read_text(AT_FDCWD, "/proc/self/statm", text, sizeof text);
+    if (sscanf(text, "%*u %lu %lu", &resident, &shared) != 2)
+        resident = shared = 0;
     *all = resident * page;
     *own = (resident - shared) * page;
 }
@@ -106,12 +107,12 @@ static bool ring_ready(const struct worker *w, const uint64_t *sums)
 
 static void fill_replicas(const struct worker *w, struct worker_info *info)
 {
-    for (uint32_t group = 0; w->view.groups.founding != 0 && group < LIMIT_DATABASES; group++) {
-        uint16_t owner = group_worker_of(group, w->workers);
+    for (uint32_t db = 0; w->view.groups.founding != 0 && db < LIMIT_DATABASES; db++) {
+        uint16_t owner = group_worker_of(group_of(db), w->workers);
 
-        if (group_exists(&w->view.groups, group))
-            worker_seg_group(owner == w->index ? &w->seg : &w->sibling[owner], group,
-                             &info->replicas[group]);
+        if (group_exists(&w->view.groups, db))
+            worker_seg_group(owner == w->index ? &w->seg : &w->sibling[owner], group_of(db),
+                             &info->replicas[db]);
     }
 }
 
@@ -143,6 +144,18 @@ void worker_info_fill(void *arg, struct worker_info *info)
     }
 }
 
+void worker_info_traffic(void *arg, uint32_t database, struct traffic *sum)
+{
+    const struct worker *w = arg;
+
+    for (uint16_t i = 0; i < w->workers; i++) {
+        const struct worker_seg *seg = i == w->index ? &w->seg : &w->sibling[i];
+
+        if (segment_mapped(&seg->segment))
+            traffic_merge(sum, &seg->body->traffic[database]);
+    }
+}
+
 bool worker_info_config(void *arg, unsigned i, const char **name, char *value, size_t size)
 {
     const struct worker *w = arg;
@@ -152,7 +165,7 @@ bool worker_info_config(void *arg, unsigned i, const char **name, char *value, s
         return false;
     *name = conf_key_at(i)->key;
     if (i == CONF_cluster_secret || i == CONF_cluster_secret_alternate ||
-        i == CONF_security_requirepass)
+        i == CONF_security_requirepass || i == CONF_security_sentinel_password)
         text[0] = 0; /* never shown */
     else
         conf_format(&w->conf, i, text);
@@ -246,6 +259,21 @@ uint64_t worker_info_clients(void *arg, uint64_t mine)
     return others;
 }
 
+/* Two workers that refuse a command at the same moment may both log it. */
+bool worker_info_first_refusal(void *arg, uint32_t kind)
+{
+    struct worker *w = arg;
+    uint64_t bit = UINT64_C(1) << kind % 64;
+
+    if ((atomic_fetch_or(&w->seg.body->refused[kind / 64], bit) & bit) != 0)
+        return false;
+    for (uint16_t i = 0; i < w->workers; i++)
+        if (i != w->index && segment_mapped(&w->sibling[i].segment) &&
+            (atomic_load(&w->sibling[i].body->refused[kind / 64]) & bit) != 0)
+            return false;
+    return true;
+}
+
 static void publish_clients(struct worker *w)
 {
     const struct client_stats *s = clients_stats(w->clients);
@@ -254,6 +282,10 @@ static void publish_clients(struct worker *w)
     counter_set(c, CTR_clients_accepted, s->accepted);
     counter_set(c, CTR_clients_current, s->connected);
     counter_set(c, CTR_clients_blocked, s->blocked);
+    counter_set(c, CTR_clients_tracking, w->clients->tracking.client_count);
+    counter_set(c, CTR_tracking_keys, w->clients->tracking.table.keys.count);
+    counter_set(c, CTR_tracking_items, w->clients->tracking.table.items.count);
+    counter_set(c, CTR_tracking_prefixes, w->clients->tracking.prefixes.count);
     counter_set(c, CTR_clients_paused, s->paused);
     counter_set(c, CTR_client_reads, s->reads);
     counter_set(c, CTR_client_writes, s->writes);
@@ -263,6 +295,9 @@ static void publish_clients(struct worker *w)
     counter_set(c, CTR_client_bytes_out, s->output_bytes);
     counter_set(c, CTR_client_pauses, s->pauses);
     counter_set(c, CTR_client_buffer_bytes, s->buffer_bytes);
+    counter_set(c, CTR_commands_refused, s->refused);
+    counter_set(c, CTR_commands_refused_recently,
+                s->refused_us != 0 && clock_mono_us() - s->refused_us < RECENT_REFUSAL_US);
     counter_set(c, CTR_auth_failures, s->auth_failures);
     counter_set(c, CTR_acl_denied_commands, s->denied_commands);
     counter_set(c, CTR_acl_denied_keys, s->denied_keys);
@@ -281,7 +316,7 @@ static void publish_clients(struct worker *w)
 
 static void publish_vnodes(struct worker *w)
 {
-    uint64_t whole = 0, whole_keys = 0, not_whole = 0;
+    uint64_t whole = 0, whole_keys = 0, whole_bytes = 0, not_whole = 0;
 
     for (uint32_t p = 0; p < w->ring_index.partitions; p++) {
         struct store_vnode_state s;
@@ -303,12 +338,14 @@ static void publish_vnodes(struct worker *w)
         if (s.standing == STANDING_WHOLE) {
             whole++;
             whole_keys += s.keys;
+            whole_bytes += s.object_bytes;
         } else {
             not_whole++;
         }
     }
     counter_set(&w->seg.body->counters, CTR_store_whole, whole);
     counter_set(&w->seg.body->counters, CTR_store_whole_keys, whole_keys);
+    counter_set(&w->seg.body->counters, CTR_store_whole_bytes, whole_bytes);
     counter_set(&w->seg.body->counters, CTR_store_not_whole, not_whole);
 }
 

@@ -21,7 +21,7 @@ static int read_files(const struct worker *w, enum tls_role role, enum tls_verif
 }
 
 /* Both or none. */
-static int replace(struct worker *w, char why[TLS_WHY])
+int worker_tls_open(struct worker *w, char why[TLS_WHY])
 {
     static const enum tls_verify of_clients[] = {
         [CONF_AUTH_NO] = TLS_VERIFY_NONE,
@@ -47,15 +47,10 @@ static int replace(struct worker *w, char why[TLS_WHY])
     return 0;
 }
 
-int worker_tls_open(struct worker *w, char why[TLS_WHY])
-{
-    return replace(w, why);
-}
-
 int worker_tls_reload(struct worker *w, char why[TLS_WHY])
 {
     char reason[TLS_WHY];
-    int rc = replace(w, reason);
+    int rc = worker_tls_open(w, reason);
 
     if (rc != 0)
         snprintf(why, TLS_WHY, "%s", reason);

@@ -342,7 +342,7 @@ static void refresh_segments(struct worker *w)
 
     if (ring_seg_refresh(&w->ring) == 1)
         worker_turn_ring(w);
-    node_seg_refresh(&w->node);
+    segment_reattach_if_replaced(&w->node.segment);
     repair_seg_refresh(&w->repairs);
     sibling = (uint16_t)((sibling + 1) % w->workers);
     if (sibling != w->index)
@@ -479,6 +479,20 @@ static void on_parting(void *arg)
     on_drain_look(w);
 }
 
+/* Sentinel clients are served until another node is the master. */
+static void on_handing_over(void *arg)
+{
+    struct worker *w = arg;
+    uint64_t now = loop_now_us(w->loop);
+
+    if (now < w->part_until_us && (group_host_leads(w) || !sentinel_is_settled(w->clients))) {
+        loop_arm(w->loop, &w->drain_timer, now + DRAIN_LOOK_US, on_handing_over, w);
+        return;
+    }
+    child_handed_over(&w->child);
+    on_parting(w);
+}
+
 void worker_turn_drain(struct worker *w)
 {
     uint64_t now = loop_now_us(w->loop), patience_us = w->conf.node.drain_timeout_ms * 1000ull;
@@ -491,5 +505,5 @@ void worker_turn_drain(struct worker *w)
     group_host_stop(w);
     w->drain_deadline_us = now + patience_us;
     w->part_until_us = now + (patience_us / 2 < PARTING_US ? patience_us / 2 : PARTING_US);
-    on_parting(w);
+    on_handing_over(w);
 }

@@ -3,6 +3,7 @@
 
 #include "base/check.h"
 #include "base/err.h"
+#include "base/varint.h"
 #include "core/antientropy/exchange.h"
 #include "core/coord/coord_event.h"
 #include "core/coord/coord_impl.h"
@@ -213,12 +214,9 @@ static int drop(struct job *job, const struct repair_DROP *m, struct repair_DROP
     int rc;
 
     while ((rc = next_record(job, m->drops, REPAIR_DROP_BYTES, &at, &pos)) == 1) {
-        const uint8_t *p = m->drops.data + at - 8;
-        uint64_t digest = 0;
+        uint64_t digest = load_le64(m->drops.data + at - 8);
         uint8_t took;
 
-        for (int i = 0; i < 8; i++)
-            digest |= (uint64_t)p[i] << 8 * i;
         rc = drop_one(job, &pos, digest, &took);
         if (rc == 0)
             rc = buf_append(job->out, &took, 1);

@@ -84,42 +84,20 @@ bool exchange_put(struct exchange *x, const void *bytes, size_t len)
     return rc == 0;
 }
 
-uint32_t exchange_load32(const uint8_t *p)
-{
-    return p[0] | (uint32_t)p[1] << 8 | (uint32_t)p[2] << 16 | (uint32_t)p[3] << 24;
-}
-
-void exchange_store32(uint8_t *p, uint32_t v)
-{
-    for (int i = 0; i < 4; i++)
-        p[i] = (uint8_t)(v >> 8 * i);
-}
-
-static uint64_t load64(const uint8_t *p)
-{
-    return exchange_load32(p) | (uint64_t)exchange_load32(p + 4) << 32;
-}
-
-static void store64(uint8_t *p, uint64_t v)
-{
-    exchange_store32(p, (uint32_t)v);
-    exchange_store32(p + 4, (uint32_t)(v >> 32));
-}
-
 void exchange_entry_encode(const struct exchange_entry *e, uint8_t out[REPAIR_ENTRY_BYTES])
 {
     memcpy(out, e->pos.b, POSITION_BYTES);
-    store64(out + 16, e->digest);
-    store64(out + 24, e->time_ms);
+    store_le64(out + 16, e->digest);
+    store_le64(out + 24, e->time_ms);
     out[32] = e->flags;
 }
 
 void exchange_entry_decode(const uint8_t in[REPAIR_ENTRY_BYTES], struct exchange_entry *e)
 {
     memcpy(e->pos.b, in, POSITION_BYTES);
-    e->digest = load64(in + 16);
+    e->digest = load_le64(in + 16);
     e->sum = 0;
-    e->time_ms = load64(in + 24);
+    e->time_ms = load_le64(in + 24);
     e->flags = in[32];
 }
 
@@ -221,7 +199,7 @@ static int put_drop(struct exchange *x, struct slice bytes)
         return 0;
 
     memcpy(drop, pos.b, POSITION_BYTES);
-    store64(drop + POSITION_BYTES, object_digest(&o));
+    store_le64(drop + POSITION_BYTES, object_digest(&o));
     return exchange_put(x, drop, sizeof drop) ? 0 : -ERR_NOMEM;
 }
 

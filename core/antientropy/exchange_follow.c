@@ -25,7 +25,7 @@ static bool take_nodes(struct exchange *x, struct slice bytes, size_t size, unsi
         return false;
     x->asked_count = (uint32_t)count;
     for (size_t i = 0; i < count; i++) {
-        uint32_t index = exchange_load32(bytes.data + i * size);
+        uint32_t index = load_le32(bytes.data + i * size);
 
         if (!exchange_node_valid(index, bits) || (i > 0 && index <= x->asked[i - 1].index))
             return false;
@@ -60,7 +60,7 @@ static int serve_compare(struct exchange *x, const struct repair_COMPARE *m)
             differ |= 1u << child;
             empty |= (unsigned)(sums[child] == 0) << child;
         }
-        exchange_store32(out, differ | empty << 16);
+        store_le32(out, differ | empty << 16);
         if (!exchange_put(x, out, sizeof out))
             return 0;
     }

@@ -2,6 +2,7 @@
 #ifndef CLOCKWISE_CORE_EXCHANGE_IMPL_H
 #define CLOCKWISE_CORE_EXCHANGE_IMPL_H
 
+#include "base/varint.h"
 #include "core/antientropy/exchange.h"
 
 #include "base/check.h"
@@ -98,7 +99,6 @@ struct exchange {
     uint32_t diff_count;
     bool want_whole; /* of the push under way */
     uint32_t mine_count, theirs_count;
-    bool range_push;  /* the push under way is one of the range */
     struct buf wire;  /* a message in the making */
     struct buf batch; /* the objects under way */
     struct node stack[EXCHANGE_STACK];
@@ -138,8 +138,6 @@ uint64_t exchange_count_objects(struct slice bytes);
 /* Of the objects of x->batch that took says are dead: their drops, into wire. Returns how many, counts
  * news and failures; -1 if took does not fit. */
 int exchange_collect(struct exchange *x, struct slice took, uint64_t *news);
-uint32_t exchange_load32(const uint8_t *p);
-void exchange_store32(uint8_t *p, uint32_t v);
 
 /* --- exchange_tree.c --- */
 

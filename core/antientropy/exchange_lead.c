@@ -2,6 +2,7 @@
  * one request is under way; each answer leads to go_on(). See exchange.h. */
 #include "core/antientropy/exchange_impl.h"
 
+#include "base/varint.h"
 #include "core/object/object.h"
 
 static void go_on(struct exchange *x);
@@ -69,7 +70,7 @@ static bool put_compared(struct exchange *x, const struct node *n)
 
     if (exchange_children(x, n, sums) != 0)
         return false;
-    exchange_store32(out, n->index);
+    store_le32(out, n->index);
     for (unsigned i = 0; i < EXCHANGE_CHILDREN; i++) {
         empty |= (uint16_t)((unsigned)(sums[i] == 0) << i);
         for (unsigned b = 0; b < EXCHANGE_SUM_BYTES; b++)
@@ -105,7 +106,7 @@ static void send_list(struct exchange *x)
     for (uint32_t i = 0; i < x->asked_count; i++) {
         uint8_t index[4];
 
-        exchange_store32(index, x->asked[i].index);
+        store_le32(index, x->asked[i].index);
         if (!exchange_put(x, index, sizeof index))
             return;
     }
@@ -175,11 +176,6 @@ static void ask_nodes(struct exchange *x)
         send_list(x);
 }
 
-static uint16_t load16(const uint8_t *p)
-{
-    return (uint16_t)(p[0] | p[1] << 8);
-}
-
 static void push_node(struct exchange *x, struct node n)
 {
     ASSERT(x->stack_count < EXCHANGE_STACK);
@@ -203,8 +199,8 @@ static int take_compared(struct exchange *x, const struct repair_COMPARED *m)
         return -ERR_FORMAT;
     /* Backwards, so that they leave the stack in order. */
     for (uint32_t i = x->asked_count; i-- > 0;) {
-        uint16_t differ = load16(m->differ.data + 4 * (size_t)i);
-        uint16_t empty = load16(m->differ.data + 4 * (size_t)i + 2);
+        uint16_t differ = (uint16_t)load_le(m->differ.data + 4 * (size_t)i, 2);
+        uint16_t empty = (uint16_t)load_le(m->differ.data + 4 * (size_t)i + 2, 2);
 
         if ((empty & ~differ) != 0)
             return -ERR_FORMAT;
@@ -428,8 +424,7 @@ static uint32_t gather(struct exchange *x, enum diff_kind kind, bool forget)
             continue;
         if (!put_position(x, &d->pos))
             return 0;
-        exchange_store32(digest, (uint32_t)d->digest);
-        exchange_store32(digest + 4, (uint32_t)(d->digest >> 32));
+        store_le64(digest, d->digest);
         if ((kind == DIFF_DEAD_HERE || kind == DIFF_DEAD_THERE) &&
             !exchange_put(x, digest, sizeof digest))
             return 0;

@@ -2,23 +2,6 @@
  * See exchange.h. */
 #include "core/antientropy/exchange_impl.h"
 
-/* The top 64 bits of a position are all that nodes are about. */
-static void set_high(struct position *pos, uint64_t high, uint8_t low)
-{
-    for (int i = 0; i < 8; i++)
-        pos->b[i] = (uint8_t)(high >> (56 - 8 * i));
-    memset(pos->b + 8, low, POSITION_BYTES - 8);
-}
-
-static uint64_t high_of(const struct position *pos)
-{
-    uint64_t high = 0;
-
-    for (int i = 0; i < 8; i++)
-        high = high << 8 | pos->b[i];
-    return high;
-}
-
 bool exchange_node_valid(uint32_t index, unsigned bits)
 {
     return bits <= EXCHANGE_BITS && bits % EXCHANGE_FAN == 0 && (uint64_t)index >> bits == 0;
@@ -32,8 +15,8 @@ void exchange_node_range(const struct exchange *x, const struct node *n, struct 
     uint64_t low = deep == 0 ? 0 : prefix << (64 - deep);
 
     ASSERT(exchange_node_valid(n->index, n->bits) && deep < 64);
-    set_high(first, low, 0);
-    set_high(last, low | (UINT64_MAX >> deep), 0xff);
+    *first = position_from_high(low, 0);
+    *last = position_from_high(low | (UINT64_MAX >> deep), 0xff);
 }
 
 /* The child of a node that a position in it belongs to. */
@@ -41,7 +24,7 @@ static unsigned child_of(const struct exchange *x, const struct node *n, const s
 {
     unsigned shift = 64 - (x->mine.q_bits + n->bits + EXCHANGE_FAN);
 
-    return (unsigned)(high_of(pos) >> shift) & (EXCHANGE_CHILDREN - 1);
+    return (unsigned)(position_high(pos) >> shift) & (EXCHANGE_CHILDREN - 1);
 }
 
 int exchange_leaf_bits(struct exchange *x, unsigned *leaf_bits)
@@ -63,15 +46,6 @@ int exchange_rows(struct exchange *x, const struct node *n, uint32_t max,
     return got >= 0 ? got : exchange_fail(x, got);
 }
 
-/* One past a position; false if there is none. */
-static bool step(struct position *pos)
-{
-    for (int i = POSITION_BYTES - 1; i >= 0; i--)
-        if (++pos->b[i] != 0)
-            return true;
-    return false;
-}
-
 static int sum_rows(struct exchange *x, const struct node *n, uint64_t sums[EXCHANGE_CHILDREN])
 {
     struct position first, last;
@@ -86,7 +60,8 @@ static int sum_rows(struct exchange *x, const struct node *n, uint64_t sums[EXCH
             sums[child_of(x, n, &x->chunk[i].pos)] += x->chunk[i].sum;
         if (got > 0)
             first = x->chunk[got - 1].pos;
-    } while (got == EXCHANGE_CHUNK && step(&first) && position_compare(&first, &last) <= 0);
+    } while (got == EXCHANGE_CHUNK && position_next(&first) &&
+             position_compare(&first, &last) <= 0);
     return 0;
 }
 

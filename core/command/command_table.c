@@ -13,39 +13,48 @@ static const char *const names[] = {
 
 _Static_assert(sizeof names / sizeof *names * 2 < INDEX_SIZE, "the index is too small");
 
-/* Open addressing; 0: free, else the line plus 1. */
-static uint16_t name_index[INDEX_SIZE];
+/* Open addressing. A name's word is its last eight bytes in lower case, so most lookups compare no string. */
+static struct slot {
+    uint64_t word;
+    uint16_t len; /* 0: free */
+    uint16_t line;
+} name_index[INDEX_SIZE];
 
-static uint8_t lower(uint8_t c)
-{
-    return c >= 'A' && c <= 'Z' ? c | 0x20 : c;
-}
+static uint8_t lower_case[256];
 
-static uint32_t hash_name(struct slice name)
+static uint64_t word_of(struct slice name)
 {
-    uint32_t h = 2166136261u;
+    uint64_t word = 0;
 
     for (size_t i = 0; i < name.len; i++)
-        h = (h ^ lower(name.data[i])) * 16777619u;
-    return h ^ h >> 15;
+        word = word << 8 | lower_case[name.data[i]];
+    return word;
 }
 
-static bool same_name(const char *name, struct slice given)
+static uint32_t first_slot(uint64_t word, size_t len)
 {
-    for (size_t i = 0; i < given.len; i++)
-        if ((uint8_t)name[i] != lower(given.data[i]) || name[i] == '\0')
+    return (uint32_t)((word + len) * UINT64_C(0x9e3779b97f4a7c15) >> 48) % INDEX_SIZE;
+}
+
+static bool same_start(const char *name, struct slice given)
+{
+    for (size_t i = 0; i + sizeof(uint64_t) < given.len; i++)
+        if ((uint8_t)name[i] != lower_case[given.data[i]])
             return false;
-    return name[given.len] == '\0';
+    return true;
 }
 
 __attribute__((constructor)) static void fill_index(void)
 {
+    for (unsigned c = 0; c < sizeof lower_case; c++)
+        lower_case[c] = (uint8_t)(c >= 'A' && c <= 'Z' ? c | 0x20 : c);
     for (size_t line = 0; line < sizeof names / sizeof *names; line++) {
-        uint32_t at = hash_name(slice_str(names[line])) % INDEX_SIZE;
+        struct slice name = slice_str(names[line]);
+        uint32_t at = first_slot(word_of(name), name.len);
 
-        while (name_index[at] != 0)
+        while (name_index[at].len != 0)
             at = (at + 1) % INDEX_SIZE;
-        name_index[at] = (uint16_t)(line + 1);
+        name_index[at] = (struct slot){word_of(name), (uint16_t)name.len, (uint16_t)line};
     }
 }
 
@@ -53,10 +62,15 @@ int command_table_find(struct slice name)
 {
     if (name.len >= COMMAND_NAME_SIZE)
         return -1;
-    for (uint32_t at = hash_name(name) % INDEX_SIZE; name_index[at] != 0;
-         at = (at + 1) % INDEX_SIZE)
-        if (same_name(names[name_index[at] - 1], name))
-            return name_index[at] - 1;
+    uint64_t word = word_of(name);
+
+    for (uint32_t at = first_slot(word, name.len); name_index[at].len != 0;
+         at = (at + 1) % INDEX_SIZE) {
+        const struct slot *slot = &name_index[at];
+
+        if (slot->word == word && slot->len == name.len && same_start(names[slot->line], name))
+            return slot->line;
+    }
     return -1;
 }
 

@@ -46,12 +46,14 @@ enum command_flags {
 };
 
 /* More flags that COMMAND does not show. They do not fit an enum. */
+#define CMD_SENTINEL          (1ull << 30) /* sentinel_port offers it */
+#define CMD_LARGE_VALUES      (1ull << 31) /* its arguments may be as long as a string */
 #define CMD_DATA              (1ull << 32) /* it has a data handler */
 #define CMD_LINEARIZABLE_ONLY (1ull << 33) /* the available database refuses it */
 #define CMD_MERGEABLE                                                                              \
     (1ull << 34) /* the available database runs its data handler on mergeable types */
 #define CMD_IN_UPDATE     (1ull << 35) /* there, an EXEC on one key runs its data handler too */
-#define CMD_FREES         (1ull << 36) /* it only deletes, so a nearly full disk admits it */
+#define CMD_FREES         (1ull << 36) /* it only deletes: see GROUP_FREES */
 #define CMD_FLUSHES       (1ull << 37) /* it needs allow_flush, and runs during a restore */
 #define CMD_ALL_DATABASES (1ull << 38) /* it reads or writes every database */
 #define CMD_NEEDS_DATABASE                                                                         \
@@ -79,6 +81,8 @@ enum command_flags {
 #define CMD_SCRIPT_PING    (1ull << 59) /* in a script, it replies its one argument or PONG */
 #define CMD_SCRIPT_INFO    (1ull << 60) /* in a script, it replies INFO */
 #define CMD_SCRIPT_TIME    (1ull << 61) /* in a script, it replies the transaction's time */
+#define CMD_SCRIPT_WAIT    (1ull << 62) /* in a script, it replies 0 */
+#define CMD_SETTINGS       (1ull << 63) /* it needs PROTOCOL_CACHES, and runs during a restore */
 
 #define CMD_MAY_BLOCK (CMD_BLOCKS | CMD_BLOCK_OPTION | CMD_WAIT_OPTION)
 

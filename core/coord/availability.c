@@ -1,6 +1,8 @@
 /* Which partitions can get their quorums: see availability.h. */
 #include "core/coord/availability.h"
 
+#include "base/number.h"
+
 struct request_model {
     const struct quorum_rule *rule;
     availability_serves_fn *serves;
@@ -11,11 +13,6 @@ struct request_model {
     const struct ring_walk *other; /* the second list of a write during a ring change, or NULL */
     bool write;
 };
-
-static unsigned at_most(unsigned value, unsigned limit)
-{
-    return value < limit ? value : limit;
-}
 
 static bool is_among(const struct ring_walk *walk, unsigned count, uint16_t member)
 {
@@ -40,7 +37,7 @@ static unsigned count_fallbacks(const struct request_model *r, const struct ring
 
     for (unsigned i = 0; i < r->walk->count; i++)
         count += !is_among(list, n, r->walk->member[i]) && answers(r, r->walk->member[i]);
-    for (unsigned i = 0; r->other != NULL && i < at_most(r->rule->n, r->other->count); i++) {
+    for (unsigned i = 0; r->other != NULL && i < min_u64(r->rule->n, r->other->count); i++) {
         uint16_t member = r->other->member[i];
 
         self_seen |= member == r->self;
@@ -53,12 +50,12 @@ static unsigned count_fallbacks(const struct request_model *r, const struct ring
 static bool has_quorum(const struct request_model *r, const struct ring_walk *list)
 {
     const struct quorum_rule *rule = r->rule;
-    unsigned n = at_most(rule->n, list->count), primaries = 0;
-    unsigned copies = at_most(!r->write ? rule->r : rule->w > rule->dw ? rule->w : rule->dw, n);
+    unsigned n = (unsigned)min_u64(rule->n, list->count), primaries = 0;
+    unsigned copies = (unsigned)min_u64(r->write ? max_u64(rule->w, rule->dw) : rule->r, n);
 
     for (unsigned i = 0; i < n; i++)
         primaries += answers(r, list->member[i]);
-    if (n == 0 || primaries < at_most(r->write ? rule->pw : rule->pr, n))
+    if (n == 0 || primaries < min_u64(r->write ? rule->pw : rule->pr, n))
         return false;
     if (copies == 0)
         copies = 1;
@@ -89,6 +86,7 @@ struct availability availability_count(const struct ring_view *view, const struc
         result.unreadable += !readable;
         result.unwritable += !writable;
         result.unavailable += !readable || !writable;
+        result.without_quorum[p / 8] |= (uint8_t)((!readable || !writable) << p % 8);
     }
     return result;
 }

@@ -9,7 +9,8 @@
 /* Numbers of partitions. */
 struct availability {
     uint32_t unreadable, unwritable;
-    uint32_t unavailable; /* unreadable, unwritable or both */
+    uint32_t unavailable;                         /* unreadable, unwritable or both */
+    uint8_t without_quorum[LIMIT_PARTITIONS / 8]; /* a bit for each unavailable one */
 };
 
 /* Can this member take part in a read (or a write) of the partition? */

@@ -133,8 +133,7 @@ static const struct quorum_rule *rule_for(const struct coord *c, struct slice ke
     for (uint32_t i = 1; i < c->conf.rule_count; i++) {
         const struct quorum_rule *rule = &c->conf.rules[i];
 
-        if (rule->prefix.len >= best->prefix.len && rule->prefix.len <= key.len &&
-            memcmp(rule->prefix.data, key.data, rule->prefix.len) == 0)
+        if (rule->prefix.len >= best->prefix.len && slice_has_prefix(key, rule->prefix))
             best = rule;
     }
     return best;

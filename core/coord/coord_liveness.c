@@ -2,6 +2,8 @@
  * the simulator. */
 #include "core/coord/coord_impl.h"
 
+#include "base/number.h"
+
 #define LINGER_US 400000u /* how long late answers are waited for while slots are plenty */
 
 /* A replica can answer PINGs and still fail: its disk may hang, or its answers may be blocked. It gets at least this long,
@@ -10,11 +12,6 @@
 #define GIVE_UP_ROUND_TRIPS 8
 
 #define PING_US 11000u /* just above the time in which a near worker has to answer a PING */
-
-static uint64_t max_of(uint64_t a, uint64_t b)
-{
-    return a > b ? a : b;
-}
 
 /* The longest measured round trip to one of the first `count` targets. */
 static uint64_t round_trip_us(const struct coord *c, const struct request *r, uint8_t count)
@@ -25,13 +22,13 @@ static uint64_t round_trip_us(const struct coord *c, const struct request *r, ui
         return 0;
     for (uint8_t i = 0; i < count; i++)
         if (r->member[i] != c->view->self)
-            longest = max_of(longest, c->host.round_trip_us(c->host.arg, r->member[i]));
+            longest = max_u64(longest, c->host.round_trip_us(c->host.arg, r->member[i]));
     return longest;
 }
 
 uint64_t coord_replica_us(const struct coord *c, const struct request *r, uint8_t primaries)
 {
-    return max_of(1000ull * c->conf.replica_ms, round_trip_us(c, r, primaries) * 3 / 2);
+    return max_u64(1000ull * c->conf.replica_ms, round_trip_us(c, r, primaries) * 3 / 2);
 }
 
 static bool is_crowded(const struct coord *c)
@@ -42,7 +39,7 @@ static bool is_crowded(const struct coord *c)
 uint64_t coord_linger(const struct coord *c, uint64_t replica_us)
 {
     /* A hint costs more than a slot, as long as there are slots. */
-    return max_of(2 * replica_us, is_crowded(c) ? 0 : LINGER_US);
+    return max_u64(2 * replica_us, is_crowded(c) ? 0 : LINGER_US);
 }
 
 bool coord_is_responsive(const struct coord *c, const struct request *r, uint8_t target)
@@ -56,8 +53,8 @@ static uint64_t give_up_us(const struct request *r, bool answered, uint64_t trip
 {
     uint64_t allowed_us = r->deadline_us > r->start_us ? r->deadline_us - r->start_us : 0;
 
-    return max_of(answered ? allowed_us : allowed_us / 4 * 3,
-                  GIVE_UP_US + GIVE_UP_ROUND_TRIPS * trip_us);
+    return max_u64(answered ? allowed_us : allowed_us / 4 * 3,
+                   GIVE_UP_US + GIVE_UP_ROUND_TRIPS * trip_us);
 }
 
 struct liveness coord_liveness(const struct coord *c, const struct request *r, uint8_t primaries,
@@ -65,7 +62,7 @@ struct liveness coord_liveness(const struct coord *c, const struct request *r, u
 {
     uint64_t trip_us = round_trip_us(c, r, primaries), waited_us = c->now_us - r->start_us;
     bool given_up = waited_us >= give_up_us(r, answered, trip_us) || (answered && is_crowded(c));
-    struct liveness live = {.poll_us = max_of(PING_US + trip_us * 3 / 2, waited_us / 16)};
+    struct liveness live = {.poll_us = max_u64(PING_US + trip_us * 3 / 2, waited_us / 16)};
 
     for (uint8_t i = 0; i < primaries; i++) {
         if (r->member[i] == c->view->self)

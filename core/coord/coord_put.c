@@ -176,8 +176,7 @@ static int apply_update(struct coord *c, struct job *job, int tries)
     int rc = coord_update_apply(c, job->place, job->put, job->update, &job->write);
 
     if (rc >= 0 && job->put->op == PUT_UPDATE)
-        job->context =
-            slice_of(buf_head(&job->update->reply.buf), buf_len(&job->update->reply.buf));
+        job->context = buf_slice(&job->update->reply.buf);
     job->becomes_mergeable = rc == 0 && job->write.mergeable && !object_is_mergeable(&c->mine);
     return rc;
 }
@@ -330,8 +329,7 @@ static int make(struct coord *c, struct job *job, struct coord_update *update)
     const struct causal *context = &c->reply;
 
     if (COORD_BUG(JOINED_CONTEXT)) {
-        ASSERT(object_open(&c->theirs, slice_of(buf_head(c->scratch_a), buf_len(c->scratch_a))) ==
-               0);
+        ASSERT(object_open(&c->theirs, buf_slice(c->scratch_a)) == 0);
         context = &c->theirs.causal;
     }
     rc = causal_to_text(context, put->key, c->text, sizeof c->text);
@@ -351,7 +349,7 @@ static void count_siblings(struct coord *c, const struct job *job)
     /* A write adds one at most, so that most writes need not be looked into. */
     if (job->write.seen == NULL || (c->mine.sibling_count < worth && !large))
         return;
-    ASSERT(object_open(&c->theirs, slice_of(buf_head(c->scratch_a), buf_len(c->scratch_a))) == 0);
+    ASSERT(object_open(&c->theirs, buf_slice(c->scratch_a)) == 0);
     uint32_t left = c->theirs.sibling_count;
 
     if (left > c->most_siblings) {
@@ -435,7 +433,7 @@ static void replicate(struct coord *c, const struct job *job, struct request *r,
     put_init(&r->u.put, &setup);
     c->object_of = ack->request = r->id;
     c->object_loaded = false;
-    c->object = slice_of(buf_head(c->scratch_a), buf_len(c->scratch_a));
+    c->object = buf_slice(c->scratch_a);
     coord_put_event(c, r, (struct put_event){.kind = PUT_ON_START});
     c->object_of = 0;
     /* A fallback's own copy counts only together with its hint. */
@@ -540,8 +538,7 @@ static int carry_out(struct coord *c, struct job *job, struct coord_update *upda
         rc = coord_receipt_keep(c, place->partition, &place->pos);
     }
     if (rc == 0) {
-        rc = c->host.store(c->host.arg, place->partition, &place->pos,
-                           slice_of(buf_head(c->scratch_a), buf_len(c->scratch_a)),
+        rc = c->host.store(c->host.arg, place->partition, &place->pos, buf_slice(c->scratch_a),
                            job->write.tombstone, &ack.lsn);
     }
     if (rc != 0) {

@@ -76,7 +76,7 @@ static int bury(struct coord *c, uint32_t partition, struct merged *out)
         return 0;
     uint32_t values = count_values(&c->theirs, c->wall_ms);
 
-    rc = object_open(&c->theirs, slice_of(buf_head(c->scratch_b), buf_len(c->scratch_b)));
+    rc = object_open(&c->theirs, buf_slice(c->scratch_b));
     if (rc == 0 && c->host.set_aside != NULL && count_values(&c->theirs, c->wall_ms) < values)
         c->host.set_aside(c->host.arg, came);
     return rc;
@@ -103,7 +103,7 @@ static int merge_objects(struct coord *c, struct slice own, const struct request
     rc = object_merge(&c->mine, &c->theirs, heir, c->scratch_a);
     if (rc != 0)
         return rc;
-    out->object = slice_of(buf_head(c->scratch_a), buf_len(c->scratch_a));
+    out->object = buf_slice(c->scratch_a);
     out->news = !slice_equal(own, out->object);
     return 0;
 }

@@ -4,6 +4,7 @@
 #include "base/check.h"
 #include "base/err.h"
 #include "core/object/object_mergeable.h"
+#include "core/protocol.h"
 #include "core/update/update.h"
 
 /* The conditions of a plain write have been checked, and *w says what it does. */
@@ -31,11 +32,13 @@ static int change(struct coord *c, const struct place *place, const struct msg_P
         return COORD_UNCHANGED;
     if (coord_standing(c, place->partition, &horizon_ms) != STANDING_WHOLE)
         horizon_ms = 0;
+    if (c->protocol >= PROTOCOL_DROPPED_RUNS)
+        mergeable_drop_own_runs(&key->state);
     int rc = object_mergeable_store(&key->state, horizon_ms, &update->value, w);
 
-    if (rc != -ERR_LIMIT || put->op != PUT_UPDATE)
+    if ((rc != -ERR_LIMIT && rc != -ERR_AGAIN) || put->op != PUT_UPDATE)
         return rc;
-    update_reply_too_large(&update->reply);
+    update_reply_too_large(&update->reply, rc);
     return COORD_UNCHANGED;
 }
 

@@ -4,6 +4,7 @@
 
 #include "base/check.h"
 #include "base/err.h"
+#include "base/number.h"
 #include "core/limits.h"
 #include "core/planted.h"
 
@@ -394,16 +395,6 @@ static uint64_t cost_us(const struct handoff *h)
     return cost > BURST_US ? BURST_US : cost == 0 ? 1 : cost;
 }
 
-static uint64_t earlier(uint64_t a, uint64_t b)
-{
-    return a < b ? a : b;
-}
-
-static uint64_t later(uint64_t a, uint64_t b)
-{
-    return a > b ? a : b;
-}
-
 uint64_t handoff_tick(struct handoff *h, uint64_t now_us)
 {
     uint32_t steps = STEPS;
@@ -424,7 +415,7 @@ uint64_t handoff_tick(struct handoff *h, uint64_t now_us)
         if (h->batch_at == h->batch_count && !next_batch(h, &steps, now_us))
             return now_us + PAUSE_US;
         if (h->credit_us < cost_us(h))
-            return now_us + later(cost_us(h) - h->credit_us, GATHER_US);
+            return now_us + max_u64(cost_us(h) - h->credit_us, GATHER_US);
         int rc = deliver(h, &h->batch[h->batch_at], now_us);
 
         if (rc == -ERR_BUSY)
@@ -438,7 +429,7 @@ uint64_t handoff_tick(struct handoff *h, uint64_t now_us)
         h->credit_us -= cost_us(h);
         h->batch_at++;
     }
-    return earlier(h->expire_us, now_us + BUSY_US);
+    return min_u64(h->expire_us, now_us + BUSY_US);
 }
 
 void handoff_stats(const struct handoff *h, struct handoff_stats *out)

@@ -19,9 +19,9 @@ static uint64_t random_id(struct founding *f)
     return rand_next(&f->rand) | 1;
 }
 
-uint64_t founding_voter(uint64_t id, const struct node_id *node, uint32_t group)
+uint64_t founding_voter(uint64_t id, const struct node_id *node, uint32_t db)
 {
-    return hash64_seed(node->b, NODE_ID_BYTES, id + group) | 1;
+    return hash64_seed(node->b, NODE_ID_BYTES, id + db) | 1;
 }
 
 void founding_init(struct founding *f, struct membership *members, const struct founding_host *host,
@@ -324,11 +324,11 @@ static size_t encode_voters(const struct founding_voters *v, uint8_t out[VOTERS_
 {
     size_t len = 0;
 
-    for (uint32_t group = 0; group < LIMIT_DATABASES; group++) {
-        out[len++] = v->count[group];
-        for (uint32_t i = 0; i < v->count[group]; i++) {
-            out[len++] = (uint8_t)v->member[group][i];
-            out[len++] = (uint8_t)(v->member[group][i] >> 8);
+    for (uint32_t db = 0; db < LIMIT_DATABASES; db++) {
+        out[len++] = v->count[db];
+        for (uint32_t i = 0; i < v->count[db]; i++) {
+            out[len++] = (uint8_t)v->member[db][i];
+            out[len++] = (uint8_t)(v->member[db][i] >> 8);
         }
     }
     return len;
@@ -397,19 +397,19 @@ static bool decode_voters(const struct founding *f, struct slice in, struct foun
     size_t at = 0;
 
     memset(out, 0, sizeof *out);
-    for (uint32_t group = 0; group < LIMIT_DATABASES; group++) {
+    for (uint32_t db = 0; db < LIMIT_DATABASES; db++) {
         if (at == in.len || in.data[at] > LIMIT_REPLICAS || 2u * in.data[at] >= in.len - at)
             return false;
-        out->count[group] = in.data[at++];
-        for (uint32_t i = 0; i < out->count[group]; i++, at += 2) {
+        out->count[db] = in.data[at++];
+        for (uint32_t i = 0; i < out->count[db]; i++, at += 2) {
             uint16_t member = (uint16_t)(in.data[at] | in.data[at + 1] << 8);
 
             for (uint32_t k = 0; k < i; k++)
-                if (out->member[group][k] == member)
+                if (out->member[db][k] == member)
                     return false;
             if (!takes_part(f, member))
                 return false;
-            out->member[group][i] = member;
+            out->member[db][i] = member;
         }
     }
     return at == in.len;
@@ -532,10 +532,10 @@ static void start_job(struct founding *f, enum founding_job_kind kind,
 {
     ASSERT(!f->busy);
     f->job = (struct founding_job){.kind = kind, .saved = *saved, .self = f->members->row[0].m.id};
-    for (uint32_t group = 0; kind == FOUNDING_CREATE && group < LIMIT_DATABASES; group++) {
-        f->job.voter_count[group] = f->voters.count[group];
-        for (uint32_t i = 0; i < f->voters.count[group]; i++)
-            f->job.voters[group][i] = f->members->ring.id[f->voters.member[group][i]];
+    for (uint32_t db = 0; kind == FOUNDING_CREATE && db < LIMIT_DATABASES; db++) {
+        f->job.voter_count[db] = f->voters.count[db];
+        for (uint32_t i = 0; i < f->voters.count[db]; i++)
+            f->job.voters[db][i] = f->members->ring.id[f->voters.member[db][i]];
     }
     f->busy = true;
     f->host.start_job(f->host.arg, &f->job);

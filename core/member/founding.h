@@ -54,7 +54,7 @@ struct founding_saved {
     struct member_version alone; /* this node's ring, until that has had a second member */
 };
 
-/* The first voters of each group, as indexes of ring members. A database without a group has none. */
+/* The first voters of each database's first group, as indexes of ring members. Database 0 may have none. */
 struct founding_voters {
     uint8_t count[LIMIT_DATABASES];
     uint16_t member[LIMIT_DATABASES][LIMIT_REPLICAS];
@@ -153,7 +153,7 @@ bool founding_is_lost(const struct founding *f);
 void founding_force(struct founding *f, uint64_t id);
 
 /* The id of a first voter. Never 0. */
-uint64_t founding_voter(uint64_t id, const struct node_id *node, uint32_t group);
+uint64_t founding_voter(uint64_t id, const struct node_id *node, uint32_t db);
 
 enum founding_wait {
     FOUNDING_WAITS_NOT = 0,

@@ -167,7 +167,7 @@ void member_index_update(struct membership *m, struct member_row *row)
 
 /* ---- news ---- */
 
-static void news_unlink(struct membership *m, struct member_row *row)
+void member_spread_no_more(struct membership *m, struct member_row *row)
 {
     uint8_t level = row->transmissions;
 
@@ -214,7 +214,7 @@ void member_spread(struct membership *m, struct member_row *row)
     while ((1u << log) < m->count + 1u)
         log++;
     ASSERT(3 * log < MEMBER_NEWS);
-    news_unlink(m, row);
+    member_spread_no_more(m, row);
     news_link(m, row, (uint8_t)(3 * log));
 }
 
@@ -222,13 +222,8 @@ void member_spread_less(struct membership *m, struct member_row *row)
 {
     uint8_t level = row->transmissions;
 
-    news_unlink(m, row);
+    member_spread_no_more(m, row);
     news_link(m, row, level > 0 ? (uint8_t)(level - 1) : 0);
-}
-
-void member_spread_no_more(struct membership *m, struct member_row *row)
-{
-    news_unlink(m, row);
 }
 
 unsigned member_news_list(struct membership *m, struct member_row **out, unsigned size)
@@ -268,7 +263,7 @@ void member_index_remove(struct membership *m, struct member_row *row)
     uint16_t number = member_number(m, row);
 
     remove_state(m, row);
-    news_unlink(m, row);
+    member_spread_no_more(m, row);
     m->who_hash -= row->who_sum;
     for (int by = 0; by < 3; by++) {
         uint16_t *at = chain_of(m, &row->m, by);

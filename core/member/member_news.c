@@ -62,7 +62,8 @@ struct gossip member_news_of(const struct membership *all, const struct member_r
                    .protocol_oldest = m->protocol_oldest,
                    .incarnation = m->incarnation,
                    .by = accuser_of(all, row),
-                   .repair_port = m->repair_port},
+                   .repair_port = m->repair_port,
+                   .sentinel_port = m->sentinel_port},
     };
 }
 
@@ -83,7 +84,7 @@ static int read_news(const struct gossip_NEWS *g, struct member *out)
         g->workers > LIMIT_WORKERS_OLD || g->more_workers > LIMIT_WORKERS - LIMIT_WORKERS_OLD ||
         g->port > 65535 || g->worker_port > 65535 || g->peer_port > 65535 || g->gossip_port < 1 ||
         g->gossip_port > 65535 || g->weight < 1 || g->weight > 65535 || g->address.len == 0 ||
-        g->name.len == 0 || g->protocol < 1 || g->repair_port > 65535 ||
+        g->name.len == 0 || g->protocol < 1 || g->repair_port > 65535 || g->sentinel_port > 65535 ||
         (g->by.len != 0 && g->by.len != NODE_ID_BYTES) || g->incarnation == UINT64_MAX)
         return -ERR_FORMAT;
     if (!take_text(out->name, sizeof out->name, g->name) ||
@@ -98,6 +99,7 @@ static int read_news(const struct gossip_NEWS *g, struct member *out)
     out->peer_port = (uint16_t)g->peer_port;
     out->gossip_port = (uint16_t)g->gossip_port;
     out->repair_port = (uint16_t)g->repair_port;
+    out->sentinel_port = (uint16_t)g->sentinel_port;
     out->workers = (uint16_t)(g->workers + g->more_workers);
     out->weight = (uint16_t)g->weight;
     out->state = g->state;
@@ -289,7 +291,8 @@ static void take_newer_news(struct membership *m, struct member_row *row, const 
                             uint16_t by, bool direct, uint64_t now_us)
 {
     bool moved = !member_same_place(&row->m, news) || strcmp(row->m.name, news->name) != 0 ||
-                 row->m.workers != news->workers || row->m.peer_port != news->peer_port;
+                 row->m.workers != news->workers || row->m.peer_port != news->peer_port ||
+                 row->m.sentinel_port != news->sentinel_port;
     bool upgraded =
         row->m.protocol != news->protocol || row->m.protocol_oldest != news->protocol_oldest;
     bool newer = news->incarnation > row->m.incarnation;
@@ -336,6 +339,12 @@ static void take_news_of_known(struct membership *m, struct member_row *row,
         member_suspect(m, row, by, direct, now_us);
     else if (overrides(news, &row->m))
         take_newer_news(m, row, news, by, direct, now_us);
+    /* A node older than PROTOCOL_SENTINEL passes an update on without this port. */
+    if (news->incarnation == row->m.incarnation && row->m.sentinel_port == 0 &&
+        news->sentinel_port != 0) {
+        row->m.sentinel_port = news->sentinel_port;
+        m->host.changed(m->host.arg, MEMBER_CHANGED_RING);
+    }
     /* The other side of an exchange need not be told what it has just said. */
     if (news->incarnation == row->m.incarnation && news->state == row->m.state)
         row->told_in = m->sync_round;

@@ -1,6 +1,7 @@
 /* Membership: probing, relays, suspicion timers, and the packets that carry news. */
 #include "base/check.h"
 #include "base/err.h"
+#include "base/number.h"
 #include "core/member/member_impl.h"
 #include "core/planted.h"
 
@@ -331,11 +332,6 @@ static void sync_sometimes(struct membership *m)
         m->host.sync(m->host.arg, row->m.address, row->m.gossip_port);
 }
 
-static uint64_t earliest(uint64_t a, uint64_t b)
-{
-    return a < b ? a : b;
-}
-
 uint64_t member_step(struct membership *m, uint64_t now_us)
 {
     member_notice_pause(m, now_us);
@@ -343,7 +339,7 @@ uint64_t member_step(struct membership *m, uint64_t now_us)
         probe_indirectly(m);
     if (m->probing && now_us >= m->probe_end_us)
         fail_probe(m, now_us);
-    uint64_t next = earliest(member_suspect_step(m, now_us), send_nacks(m, now_us));
+    uint64_t next = min_u64(member_suspect_step(m, now_us), send_nacks(m, now_us));
     if (now_us >= m->tick_us) {
         bool founding = m->ring.epoch == 0 || m->split.checking;
 
@@ -360,9 +356,9 @@ uint64_t member_step(struct membership *m, uint64_t now_us)
         }
     }
     member_try_founding(m);
-    next = earliest(next, m->tick_us);
+    next = min_u64(next, m->tick_us);
     if (m->probing)
-        next = earliest(next, m->indirect ? m->probe_end_us : m->probe_indirect_us);
+        next = min_u64(next, m->indirect ? m->probe_end_us : m->probe_indirect_us);
     m->promised_us = next;
     return next;
 }

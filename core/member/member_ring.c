@@ -262,10 +262,10 @@ static const char *contradiction(const struct membership *m, const struct gossip
                "[cluster] partitions";
     if (g->db0_linearizable != 0 && !m->conf.db0_linearizable)
         return "the cluster was bootstrapped with db0_mode = linearizable, which cannot change: "
-               "correct [cluster] db0_mode";
+               "correct [cluster] db0_mode or profile";
     if (g->db0_linearizable == 0 && m->conf.db0_linearizable)
         return "the cluster was bootstrapped with db0_mode = available, which cannot change: "
-               "correct [cluster] db0_mode";
+               "correct [cluster] db0_mode or profile";
     return NULL;
 }
 

@@ -46,6 +46,10 @@ static inline bool dot_equal(struct dot a, struct dot b)
 /* Order by (n, vnode): -1, 0 or 1. */
 int dot_compare(struct dot a, struct dot b);
 
+/* The order of writes: by `time`, and then by `dot`. For any structures with these two fields. */
+#define DOT_IS_NEWER(a, b)                                                                         \
+    ((a)->time != (b)->time ? (a)->time > (b)->time : dot_compare((a)->dot, (b)->dot) > 0)
+
 /* Order by (vnode, n), the order of encoded lists: -1, 0 or 1. */
 int dot_order(struct dot a, struct dot b);
 

@@ -2,6 +2,7 @@
 #include "core/object/mergeable_impl.h"
 
 #include "base/err.h"
+#include "base/number.h"
 #include "core/planted.h"
 
 #include <stdlib.h>
@@ -107,13 +108,16 @@ void mergeable_summarize(struct mergeable *s)
     uint64_t newest = s->has_base ? s->base_time : 0;
 
     s->type = s->has_base ? MERGEABLE_STRING : MERGEABLE_NONE;
+    s->reset_runs = 0;
     for (uint32_t i = 0; i < s->cell_count; i++) {
         const struct mergeable_cell *c = s->cells[i];
 
         if (c->position > s->last_position)
             s->last_position = c->position;
-        if (!mergeable_is_live(c))
+        if (!mergeable_is_live(c)) {
+            s->reset_runs++;
             continue;
+        }
         sizes[c->type] +=
             counted == NULL || !slice_equal(counted->name, c->name) || counted->type != c->type;
         counted = c;
@@ -153,13 +157,17 @@ void mergeable_join_expiry(struct mergeable *s, uint64_t time, uint64_t expiry_m
     }
 }
 
+/* For a cell that `s` lacks. */
 static bool has_removed(const struct mergeable *s, const struct mergeable_cell *c)
 {
     uint32_t at = mergeable_actor_at(s, c->dot.vnode);
+    uint64_t last_write = c->kind == MERGEABLE_VALUE ? c->dot.n : c->total.n;
     bool covered = at < s->actor_count && s->actors[at].seen.vnode == c->dot.vnode &&
-                   s->actors[at].seen.n >= c->dot.n;
+                   s->actors[at].seen.n >= last_write;
 
-    return c->kind == MERGEABLE_VALUE && covered && !COORD_BUG(JOIN_KEEPS_REMOVED);
+    if (c->kind == MERGEABLE_VALUE)
+        return covered && !COORD_BUG(JOIN_KEEPS_REMOVED);
+    return covered && !COORD_BUG(JOIN_KEEPS_DROPPED_RUN);
 }
 
 static void join_runs(struct mergeable_cell *a, const struct mergeable_cell *b)
@@ -199,11 +207,6 @@ static void join_cells(struct mergeable *a, const struct mergeable *b)
     a->cell_room = cells != NULL ? room : 0;
 }
 
-static uint64_t larger(uint64_t a, uint64_t b)
-{
-    return a > b ? a : b;
-}
-
 static void join_actors(struct mergeable *a, const struct mergeable *b)
 {
     struct mergeable_actor *actors =
@@ -216,8 +219,8 @@ static void join_actors(struct mergeable *a, const struct mergeable *b)
         struct mergeable_actor x = in_a ? a->actors[i++] : b->actors[j++];
 
         if (in_a && j < b->actor_count && b->actors[j].seen.vnode == x.seen.vnode) {
-            x.seen.n = larger(x.seen.n, b->actors[j].seen.n);
-            x.removed_ms = larger(x.removed_ms, b->actors[j++].removed_ms);
+            x.seen.n = max_u64(x.seen.n, b->actors[j].seen.n);
+            x.removed_ms = max_u64(x.removed_ms, b->actors[j++].removed_ms);
         }
         actors[count++] = x;
     }
@@ -232,7 +235,7 @@ void mergeable_join(struct mergeable *s, struct slice encoded)
     mergeable_decode(s, encoded, &other);
     if (s->error != 0)
         return;
-    s->created = larger(s->created, other.created);
+    s->created = max_u64(s->created, other.created);
     mergeable_join_expiry(s, other.expiry_time, other.expiry_ms);
     join_base(s, other.base_time, other.has_base ? &other.base : NULL);
     if (s->cell_count == 0 && s->actor_count == 0) {

@@ -9,9 +9,10 @@
  *   expiry   the key's expiry; the later change wins
  *   values   one for each write of a member. A join keeps a value that both sides have, or that the other
  *            side's actors do not cover. A removed value leaves nothing behind.
- *   actors   the version vector of the values
+ *   actors   the version vector of the values, and of the runs that have been dropped
  *   runs     the increments that one vnode has added to one number. A removal copies the run's total to its
- *            reset total, so increments that it has not seen survive.
+ *            reset total, so increments that it has not seen survive. Only the run's own vnode knows that
+ *            there are none, so only it drops a reset run. A join then treats the run like a removed value.
  *
  * Values and runs are the cells. The runs of a string have the empty name.
  *
@@ -67,7 +68,7 @@ struct mergeable_cell {
 };
 
 struct mergeable_actor {
-    struct dot seen; /* the state has seen all values of this vnode up to n */
+    struct dot seen; /* the state has seen all writes of this vnode up to n */
     uint64_t removed_ms;
 };
 
@@ -89,6 +90,7 @@ struct mergeable {
     uint32_t actor_count;
     struct mergeable_cell **cells;
     uint32_t cell_count, cell_room;
+    uint32_t reset_runs; /* cells that a removal has left behind */
 
     /* What clients see. The state may also hold concurrent members of other types. */
     enum mergeable_type type;
@@ -121,6 +123,9 @@ void mergeable_join_expiry(struct mergeable *s, uint64_t time, uint64_t expiry_m
 
 /* Append the encoded state. Returns 0 or a failure. */
 int mergeable_encode(const struct mergeable *s, struct buf *out);
+
+/* The bytes of the encoded state that belong to reset runs. */
+size_t mergeable_reset_bytes(const struct mergeable *s);
 
 /* The fields at the start of an encoded state. */
 struct mergeable_head {
@@ -170,6 +175,10 @@ void mergeable_clear(struct mergeable *s);
 void mergeable_expire(struct mergeable *s, uint64_t now_ms);
 
 void mergeable_set_expiry(struct mergeable *s, uint64_t expiry_ms);
+
+/* Drop the reset runs of the vnode that writes. Call it after the last change, and only if every node speaks
+ * PROTOCOL_DROPPED_RUNS: an older join would take such a run back from a concurrent sibling. */
+void mergeable_drop_own_runs(struct mergeable *s);
 
 /* Forget the removals that every replica knows: those up to the tombstone horizon. */
 void mergeable_prune(struct mergeable *s, uint64_t horizon_ms);

@@ -13,20 +13,28 @@ static uint64_t after(uint64_t time, uint64_t earlier)
 
 /* Removing. */
 
+static void note_removal(struct mergeable *s, uint64_t vnode, uint64_t ms)
+{
+    struct mergeable_actor *actor = &s->actors[mergeable_actor_at(s, vnode)];
+
+    if (actor->removed_ms < ms)
+        actor->removed_ms = ms;
+}
+
 /* Remove a live cell. Returns true if it stays, as a run that has been reset. */
 static bool retire(struct mergeable *s, struct mergeable_cell *c, uint64_t now_ms)
 {
     if (c->kind == MERGEABLE_VALUE) {
-        struct mergeable_actor *actor = &s->actors[mergeable_actor_at(s, c->dot.vnode)];
-
-        if (actor->removed_ms < now_ms)
-            actor->removed_ms = now_ms;
+        note_removal(s, c->dot.vnode, now_ms);
         return false;
     }
     c->reset = c->total;
     c->reset_ms = now_ms;
     /* No other replica can know a run that this write has begun. */
-    return !dot_equal(c->dot, s->write.dot) && !COORD_BUG(RESET_DROPS_RUN);
+    if (dot_equal(c->dot, s->write.dot) || COORD_BUG(RESET_DROPS_RUN))
+        return false;
+    s->reset_runs++;
+    return true;
 }
 
 /* Remove the cells of a range that are not of the type `but`. Returns where the range ends now. */
@@ -150,7 +158,7 @@ static uint64_t enter_member(struct mergeable *s, struct mergeable_range cells)
 
 static bool make_room(struct mergeable *s)
 {
-    if (s->cell_count >= LIMIT_MERGEABLE_CELLS && !s->unlimited)
+    if (s->cell_count - s->reset_runs >= LIMIT_MERGEABLE_CELLS && !s->unlimited)
         mergeable_fail(s, -ERR_LIMIT);
     if (s->error != 0 || s->cell_count < s->cell_room)
         return s->error == 0;
@@ -353,6 +361,33 @@ void mergeable_increment(struct mergeable *s, enum mergeable_type type, struct s
 
 /* Pruning. */
 
+/* A vnode has its own latest write, and never continues a reset run. So no replica has an increment of that
+ * run which the reset has not seen. */
+void mergeable_drop_own_runs(struct mergeable *s)
+{
+    uint64_t removed_ms = 0;
+    uint32_t kept = 0;
+
+    if (s->error != 0 || s->reset_runs == 0)
+        return;
+    for (uint32_t i = 0; i < s->cell_count; i++) {
+        struct mergeable_cell *c = s->cells[i];
+
+        if (mergeable_is_live(c) ||
+            (c->dot.vnode != s->write.dot.vnode && !COORD_BUG(FOREIGN_RUN_DROPPED)))
+            s->cells[kept++] = c;
+        else if (c->reset_ms > removed_ms)
+            removed_ms = c->reset_ms;
+    }
+    if (kept == s->cell_count)
+        return;
+    s->reset_runs -= s->cell_count - kept;
+    s->cell_count = kept;
+    see_own_dot(s);
+    if (s->error == 0)
+        note_removal(s, s->write.dot.vnode, removed_ms);
+}
+
 static bool is_behind(uint64_t ms, uint64_t horizon_ms)
 {
     return (horizon_ms != 0 && ms <= horizon_ms) || COORD_BUG(PRUNED_EARLY);
@@ -374,6 +409,7 @@ void mergeable_prune(struct mergeable *s, uint64_t horizon_ms)
         if (mergeable_is_live(c) || !is_behind(c->reset_ms, horizon_ms))
             s->cells[kept++] = c;
     }
+    s->reset_runs -= s->cell_count - kept;
     s->cell_count = kept;
     kept = 0;
     for (uint32_t i = 0; i < s->actor_count; i++)

@@ -24,11 +24,6 @@ static uint8_t *put_bytes(uint8_t *p, struct slice bytes)
     return p + bytes.len;
 }
 
-static uint8_t *put_string(uint8_t *p, struct slice bytes)
-{
-    return put_bytes(varint_store(p, bytes.len), bytes);
-}
-
 static uint8_t *put_total(uint8_t *p, uint8_t kind, const struct mergeable_total *t)
 {
     if (kind == MERGEABLE_INTEGER_RUN)
@@ -41,19 +36,20 @@ static uint8_t *put_total(uint8_t *p, uint8_t kind, const struct mergeable_total
 static uint8_t *put_cell(uint8_t *p, const struct mergeable *s, const struct mergeable_cell *c)
 {
     *p++ = (uint8_t)(c->type << 4 | c->kind);
-    p = varint_store(store_le64(put_string(p, c->name), c->time), c->position);
+    p = varint_store(store_le64(varint_store_string(p, c->name), c->time), c->position);
     if (c->kind == MERGEABLE_VALUE) {
         uint32_t actor = mergeable_actor_at(s, c->dot.vnode);
 
         ASSERT(actor < s->actor_count && s->actors[actor].seen.vnode == c->dot.vnode);
-        return put_string(varint_store(varint_store(p, actor), c->dot.n), c->bytes);
+        return varint_store_string(varint_store(varint_store(p, actor), c->dot.n), c->bytes);
     }
     p = varint_store(store_le64(p, c->dot.vnode), c->dot.n);
     p = put_total(varint_store(p, c->total.n), c->kind, &c->total);
     p = varint_store(p, c->reset.n);
     if (c->reset.n != 0)
         p = varint_store(put_total(p, c->kind, &c->reset), c->reset_ms);
-    return c->kind == MERGEABLE_FLOAT_RUN ? put_string(store_le64(p, c->basis), c->bytes) : p;
+    return c->kind == MERGEABLE_FLOAT_RUN ? varint_store_string(store_le64(p, c->basis), c->bytes)
+                                          : p;
 }
 
 int mergeable_encode(const struct mergeable *s, struct buf *out)
@@ -83,6 +79,25 @@ int mergeable_encode(const struct mergeable *s, struct buf *out)
         p = put_cell(p, s, s->cells[i]);
     buf_filled(out, (size_t)(p - start));
     return 0;
+}
+
+size_t mergeable_reset_bytes(const struct mergeable *s)
+{
+    uint8_t scratch[CELL_MAX];
+    size_t bytes = 0;
+
+    for (uint32_t i = 0; i < s->cell_count; i++) {
+        struct mergeable_cell c = *s->cells[i];
+
+        if (mergeable_is_live(&c))
+            continue;
+        bytes += c.name.len + c.bytes.len;
+        bytes +=
+            (size_t)(varint_store(varint_store(scratch, c.name.len), c.bytes.len) - scratch) - 2;
+        c.name.len = c.bytes.len = 0;
+        bytes += (size_t)(put_cell(scratch, s, &c) - scratch);
+    }
+    return bytes;
 }
 
 /* Reading. After the first error, every field reads as zero or empty. */

@@ -36,7 +36,7 @@ uint32_t mergeable_actor_at(const struct mergeable *s, uint64_t vnode);
 struct mergeable_range mergeable_find(const struct mergeable *s, enum mergeable_type type,
                                       struct slice name);
 
-/* Compute `type`, `size` and `last_position`. */
+/* Compute `type`, `size`, `reset_runs` and `last_position`. */
 void mergeable_summarize(struct mergeable *s);
 
 /* mergeable_codec.c */

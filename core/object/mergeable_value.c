@@ -130,11 +130,6 @@ static struct slice add_runs(struct mergeable *s, enum mergeable_type type,
                                  : number_format_float(real, text));
 }
 
-static bool is_newer(const struct mergeable_cell *a, const struct mergeable_cell *b)
-{
-    return a->time != b->time ? a->time > b->time : dot_compare(a->dot, b->dot) > 0;
-}
-
 bool mergeable_value(struct mergeable *s, enum mergeable_type type, struct mergeable_range cells,
                      struct slice *bytes)
 {
@@ -148,7 +143,7 @@ bool mergeable_value(struct mergeable *s, enum mergeable_type type, struct merge
         if (c->kind != MERGEABLE_VALUE) {
             runs |= mergeable_is_live(c);
             floats |= mergeable_is_live(c) && c->kind == MERGEABLE_FLOAT_RUN;
-        } else if (newest == NULL || is_newer(c, newest) != COORD_BUG(OLDER_VALUE_SHOWN)) {
+        } else if (newest == NULL || DOT_IS_NEWER(c, newest) != COORD_BUG(OLDER_VALUE_SHOWN)) {
             newest = c;
             value = &c->bytes;
         }

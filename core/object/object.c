@@ -328,21 +328,6 @@ static size_t write_sibling_bound(const struct object_write *w)
     return OBJECT_SIBLING_MAX + w->value.len;
 }
 
-size_t object_put_bound(const struct object *old, const struct object_write *w)
-{
-    size_t context = causal_bound(&old->causal) + CAUSAL_ENTRY_MAX;
-    uint32_t vnodes = old->causal.vector_count + 1;
-
-    if (w->seen != NULL) {
-        context += causal_bound(w->seen);
-        vnodes += w->seen->vector_count;
-    }
-    if (vnodes >= LIMIT_VECTOR) /* see object_cover() */
-        context = CAUSAL_BYTES_MAX;
-    return OBJECT_HEAD + 3 * OBJECT_COUNT_MAX + old->key.len + old->encoded.len + context +
-           OBJECT_ID_MAX + write_sibling_bound(w);
-}
-
 static int put_again(const struct object *old, const struct object_write *w, struct dot first,
                      struct buf *out, struct causal *reply)
 {

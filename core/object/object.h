@@ -163,10 +163,6 @@ struct object_write {
     size_t sibling_bytes;   /* LIMIT_SIBLING_BYTES; 0: as many as an object has room for */
 };
 
-/* Upper bound of the bytes that object_put() appends. It reserves so many, so a buffer with a limit
- * needs room for the bound. */
-size_t object_put_bound(const struct object *old, const struct object_write *w);
-
 /* Apply a write to `old` (the coordinator's own object, perhaps empty): siblings covered by w->seen
  * go, the new one comes, the context joins old's, seen, and every dot of the coordinator up to the
  * new one (it knows them all: dots must be applied in the order in which they were issued).

@@ -25,30 +25,21 @@ int object_backup_add(struct buf *out, const struct object_backup_sibling *s)
 
 bool object_backup_take(struct slice *rest, struct object_backup_sibling *s)
 {
-    uint64_t len = 0;
-
     if (rest->len == 0)
         return false;
-    const uint8_t *p = rest->data + 1, *end = rest->data + rest->len;
+    struct slice after = slice_of(rest->data + 1, rest->len - 1);
 
-    *s = (struct object_backup_sibling){.kind = rest->data[0]};
+    *s = (struct object_backup_sibling){.kind = rest->data[0], .value = slice_of(after.data, 0)};
     if (s->kind == OBJECT_BACKUP_VALUE || s->kind == OBJECT_BACKUP_COLLECTION) {
-        p = varint_load(p, end, &s->expiry_ms);
-        p = p != NULL ? varint_load(p, end, &len) : NULL;
+        if (!varint_take(&after, &s->expiry_ms) || !varint_take_string(&after, &s->value))
+            return false;
     } else if (s->kind != OBJECT_BACKUP_DELETED) {
         return false;
     }
-    if (p == NULL || s->expiry_ms > INT64_MAX || len > LIMIT_VALUE || len > (size_t)(end - p))
+    if (s->expiry_ms > INT64_MAX || s->value.len > LIMIT_VALUE)
         return false;
-    s->value = slice_of(p, len);
-    *rest = slice_of(p + len, (size_t)(end - p) - len);
+    *rest = after;
     return true;
-}
-
-/* The order of object_winner(). */
-static bool is_older(const struct sibling *a, const struct sibling *b)
-{
-    return a->time != b->time ? a->time < b->time : dot_compare(a->dot, b->dot) < 0;
 }
 
 /* The oldest live plain sibling that is newer than *s, or than nothing if `first`. */
@@ -59,9 +50,9 @@ static bool next_live(const struct object *o, uint64_t now_ms, bool first, struc
 
     for (size_t cursor = 0; object_next(o, &cursor, &candidate);) {
         if (candidate.flags & SIBLING_MERGEABLE || !sibling_is_live(&candidate, now_ms) ||
-            (!first && !is_older(&previous, &candidate)))
+            (!first && !DOT_IS_NEWER(&candidate, &previous)))
             continue;
-        if (!found || is_older(&candidate, s))
+        if (!found || DOT_IS_NEWER(s, &candidate))
             *s = candidate;
         found = true;
     }
@@ -80,11 +71,14 @@ static int add_plain(const struct object *o, uint64_t now_ms, struct buf *out, s
     return rc;
 }
 
-static int add_collection(const struct mergeable *state, struct buf *out)
+/* A restore needs only the members. */
+static int add_collection(struct mergeable *state, struct buf *out)
 {
     struct buf encoded = {0};
+
+    mergeable_prune(state, UINT64_MAX);
     int rc = mergeable_encode(state, &encoded);
-    struct slice value = slice_of(buf_head(&encoded), buf_len(&encoded));
+    struct slice value = buf_slice(&encoded);
 
     if (rc == 0 && value.len > LIMIT_VALUE)
         rc = -ERR_LIMIT;

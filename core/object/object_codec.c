@@ -158,13 +158,8 @@ static bool sibling_valid(const struct sibling *s)
 
 static const uint8_t *decode_key(struct slice *key, const uint8_t *p, const uint8_t *end)
 {
-    uint64_t len;
-
-    p = varint_load(p, end, &len);
-    if (p == NULL || len > LIMIT_KEY || len > (size_t)(end - p))
-        return NULL;
-    *key = slice_of(p, len);
-    return p + len;
+    p = varint_load_string(p, end, key);
+    return p != NULL && key->len <= LIMIT_KEY ? p : NULL;
 }
 
 static const uint8_t *decode_ids(struct object *o, const uint8_t *p, const uint8_t *end)

@@ -4,11 +4,6 @@
 #include "base/check.h"
 #include "core/planted.h"
 
-static bool is_newer(const struct request_id *x, const struct request_id *y)
-{
-    return x->time != y->time ? x->time > y->time : dot_compare(x->dot, y->dot) > 0;
-}
-
 void object_dots(const struct object *o, const struct causal *but, struct object_dots *out)
 {
     struct sibling s;
@@ -54,7 +49,7 @@ static struct request_id nth_newest(const struct request_id *ids, uint32_t count
     for (uint32_t i = 0; i < count; i++) {
         uint32_t at = found;
 
-        for (; at > 0 && is_newer(&ids[i], newest[at - 1]); at--)
+        for (; at > 0 && DOT_IS_NEWER(&ids[i], newest[at - 1]); at--)
             newest[at] = newest[at - 1];
         newest[at] = &ids[i];
         found += found < n;
@@ -69,7 +64,7 @@ static uint32_t keep_what_fits(struct request_id *ids, uint32_t count)
     uint32_t kept = 0;
 
     for (uint32_t i = 0; i < count && kept < LIMIT_IDS; i++)
-        if (!is_newer(&oldest, &ids[i]))
+        if (!DOT_IS_NEWER(&oldest, &ids[i]))
             ids[kept++] = ids[i];
     return kept;
 }
@@ -89,9 +84,9 @@ uint32_t object_ids_forget(struct request_id *ids, uint32_t count, const struct 
         bool stays = false;
 
         for (; end < count && ids[end].id == ids[first].id; end++) {
-            stays |= !is_newer(&recent, &ids[end]) ||
+            stays |= !DOT_IS_NEWER(&recent, &ids[end]) ||
                      (is_among(alive, ids[end].dot) && !COORD_BUG(RECEIPT_FOR_LIVING));
-            if (is_newer(oldest, &ids[end]))
+            if (DOT_IS_NEWER(oldest, &ids[end]))
                 oldest = &ids[end];
         }
         if (stays) {

@@ -7,11 +7,6 @@
 #include "core/object/object_codec.h"
 #include "core/planted.h"
 
-static bool is_older(const struct sibling *a, const struct sibling *b)
-{
-    return a->time != b->time ? a->time < b->time : dot_compare(a->dot, b->dot) < 0;
-}
-
 /* Step to the next sibling in the order of time. Of the plain ones only `plain` counts, if there is one.
  * Start with a sibling that is all zero. */
 static bool next_by_time(const struct object *o, const struct sibling *plain, struct sibling *at)
@@ -22,7 +17,7 @@ static bool next_by_time(const struct object *o, const struct sibling *plain, st
         bool counts =
             s.flags & SIBLING_MERGEABLE || (plain != NULL && dot_equal(s.dot, plain->dot));
 
-        if (counts && is_older(at, &s) && (next.dot.vnode == 0 || is_older(&s, &next)))
+        if (counts && DOT_IS_NEWER(&s, at) && (next.dot.vnode == 0 || DOT_IS_NEWER(&next, &s)))
             next = s;
     }
     *at = next;
@@ -125,6 +120,17 @@ bool object_mergeable_winner(const struct object *o, uint64_t now_ms, struct sib
     return head.type != MERGEABLE_NONE && !has_expired(head.expiry_ms, now_ms);
 }
 
+static int check_size(const struct mergeable *s, size_t bytes)
+{
+    if (bytes <= LIMIT_MERGEABLE)
+        return 0;
+    size_t reset_bytes = mergeable_reset_bytes(s);
+
+    if (bytes - reset_bytes > LIMIT_MERGEABLE)
+        return -ERR_LIMIT;
+    return reset_bytes > LIMIT_MERGEABLE_RESET ? -ERR_AGAIN : 0;
+}
+
 int object_mergeable_store(struct mergeable *s, uint64_t horizon_ms, struct buf *out,
                            struct object_write *w)
 {
@@ -138,6 +144,6 @@ int object_mergeable_store(struct mergeable *s, uint64_t horizon_ms, struct buf 
     w->expiry_ms = w->tombstone ? 0 : s->expiry_ms;
     int rc = w->mergeable ? mergeable_encode(s, out) : buf_append(out, s->base.data, s->base.len);
 
-    w->value = slice_of(buf_head(out), buf_len(out));
-    return rc == 0 && s->grown && buf_len(out) - s->base.len > LIMIT_MERGEABLE ? -ERR_LIMIT : rc;
+    w->value = buf_slice(out);
+    return rc == 0 && s->grown ? check_size(s, buf_len(out) - s->base.len) : rc;
 }

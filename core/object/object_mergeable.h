@@ -15,7 +15,8 @@ int object_mergeable_load_states(const struct object *o, uint64_t now_ms, struct
 
 /* Prune a changed state, and make it the value of a write that supersedes all siblings. The value lies in
  * `out`, which must be empty. A SET that leaves nothing else to remember becomes a plain sibling.
- * -ERR_LIMIT if the write has added a cell and the state exceeds LIMIT_MERGEABLE. */
+ * A write that has added a cell fails with -ERR_LIMIT if the state without its reset runs exceeds
+ * LIMIT_MERGEABLE, and with -ERR_AGAIN if those exceed LIMIT_MERGEABLE_RESET. */
 int object_mergeable_store(struct mergeable *s, uint64_t horizon_ms, struct buf *out,
                            struct object_write *w);
 

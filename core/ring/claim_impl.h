@@ -43,14 +43,13 @@ void claim_bounds(const struct ring_view *v, bool loose, uint32_t *low, uint32_t
 
 /* The table in which owners are n apart, members have from low to high partitions, or almost, and which
  * differs the least from `before`, or in no more than `enough` partitions: into t->owner. There must be more
- * members than t->n, and that more than 1. Thorough and slow: some tenths of a second, and a megabyte of
+ * members than t->n, and that more than 1. Thorough and slow: some tenths of a second, and two megabytes of
  * stack. */
 void claim_walk(struct claim_table *t, const uint16_t *before, const uint32_t *low,
                 const uint32_t *high, uint32_t enough);
 
 /* Improve t->owner, in which owners are n apart, until members have from low to high partitions and no more than
- * `enough` differ from `before`, or nothing better is found. Owners stay n apart. What holds for claim_walk holds here;
- * two megabytes of stack. */
+ * `enough` differ from `before`, or nothing better is found. Owners stay n apart. What holds for claim_walk holds here. */
 void claim_tally(struct claim_table *t, const uint16_t *before, const uint32_t *low,
                  const uint32_t *high, uint32_t enough);
 

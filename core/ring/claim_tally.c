@@ -6,20 +6,15 @@
  * A way remembers who got more and who got fewer partitions than in the table it began with, a few of each: what
  * differs by more all at once is beyond its sight, and may be reached in several laps. */
 #include "base/check.h"
-#include "core/ring/claim_impl.h"
+#include "core/ring/claim_beam.h"
 
 #include <string.h>
 
 enum {
-    WAYS = 256,   /* remembered at a partition */
-    BRANCHES = 8, /* owners tried after each of them */
-    SLOTS = 2 * WAYS * BRANCHES,
-    BUCKETS = 4096,
     LAPS = 16,
     FRESH_LAPS = 10, /* of them begin with the table that was given, the others with the best one */
     WORK = 2 << 20,  /* ways looked at in all laps, or a few more; */
-    MOST_WORK = 4 * WORK, /* where members still have too much or too little */
-    DIFFER = 4            /* partitions that a way may have given to others than the table */
+    MOST_WORK = 4 * WORK /* where members still have too much or too little */
 };
 
 /* Costs are in these units. */
@@ -32,33 +27,14 @@ enum {
 
 enum { EXCESS_WORTH = 2 * LIMIT_PARTITIONS }; /* of such a one when tables are compared */
 
-struct tally {
-    uint8_t count;
-    uint8_t more[DIFFER], fewer[DIFFER]; /* members, sorted; 0 beyond count */
-};
-
-struct way {
-    uint64_t recent; /* the last n - 1 owners, a byte for each, the last one lowest */
-    struct tally tally;
-    uint8_t from; /* the way at the partition before */
-    int32_t cost;
-};
-
 struct round {
     const struct claim_table *t;
     const uint16_t *before;
     const uint32_t *low, *high;
     const uint16_t *table;
     uint32_t has[LIMIT_MEMBERS]; /* in the table */
-    uint32_t way_count, next_count;
-    uint32_t work;
-    struct way ways[WAYS], next[WAYS * BRANCHES];
-    uint16_t slots[SLOTS]; /* hash table: recent owners and tally -> index in next */
-    uint8_t from[LIMIT_PARTITIONS][WAYS], owner[LIMIT_PARTITIONS][WAYS];
+    struct claim_beam beam;
 };
-
-_Static_assert(LIMIT_MEMBERS <= 256 && LIMIT_REPLICAS <= 8, "recent owners fit 64 bits");
-_Static_assert(WAYS <= 256, "a way's number fits a byte");
 
 /* Take m out of a sorted list, if it is there. */
 static bool strike(uint8_t *list, uint32_t count, uint8_t m)
@@ -86,7 +62,7 @@ static void enter(uint8_t *list, uint32_t count, uint8_t m)
 }
 
 /* How many partitions more than in the table m got on the way. */
-static int difference(const struct tally *y, uint8_t m)
+static int difference(const struct claim_way *y, uint8_t m)
 {
     int sum = 0;
 
@@ -102,7 +78,8 @@ static int32_t excess(const struct round *r, uint16_t m, int more)
 }
 
 /* A partition goes to `to` and not to `from`. False if that is more than a tally can hold. */
-static bool pass(const struct round *r, struct tally *y, uint16_t from, uint16_t to, int32_t *cost)
+static bool pass(const struct round *r, struct claim_way *y, uint16_t from, uint16_t to,
+                 int32_t *cost)
 {
     int had = difference(y, (uint8_t)from), got = difference(y, (uint8_t)to);
 
@@ -120,66 +97,13 @@ static bool pass(const struct round *r, struct tally *y, uint16_t from, uint16_t
     } else if (more) {
         enter(y->fewer, y->count - 1u, (uint8_t)from);
     } else {
-        if (y->count == DIFFER)
+        if (y->count == CLAIM_DIFFER)
             return false;
         enter(y->more, y->count, (uint8_t)to);
         enter(y->fewer, y->count, (uint8_t)from);
         y->count++;
     }
     return true;
-}
-
-static bool same(const struct way *a, const struct way *b)
-{
-    return a->recent == b->recent && memcmp(&a->tally, &b->tally, sizeof a->tally) == 0;
-}
-
-/* Remember a way, unless a cheaper one led to the same owners and tally. */
-static void offer(struct round *r, const struct way *way)
-{
-    uint64_t more = 0;
-
-    memcpy(&more, way->tally.more, DIFFER);
-    memcpy((char *)&more + DIFFER, way->tally.fewer, DIFFER);
-
-    uint64_t mixed = (way->recent ^ more * 0xff51afd7ed558ccdu) * 0x9e3779b97f4a7c15u;
-    uint32_t at = (uint32_t)(mixed >> 40) % SLOTS;
-
-    while (r->slots[at] != UINT16_MAX && !same(&r->next[r->slots[at]], way))
-        at = (at + 1) % SLOTS;
-    if (r->slots[at] == UINT16_MAX)
-        r->slots[at] = (uint16_t)r->next_count++;
-    else if (r->next[r->slots[at]].cost <= way->cost)
-        return;
-    r->next[r->slots[at]] = *way;
-}
-
-/* Go on with the cheapest ways. */
-static void select_ways(struct round *r)
-{
-    uint16_t bucket[BUCKETS] = {0};
-    int32_t least = INT32_MAX;
-    uint32_t below = 0, limit = 0;
-
-    for (uint32_t i = 0; i < r->next_count; i++)
-        least = r->next[i].cost < least ? r->next[i].cost : least;
-    for (uint32_t i = 0; i < r->next_count; i++) {
-        uint32_t b = (uint32_t)(r->next[i].cost - least) / 4;
-
-        bucket[b < BUCKETS ? b : BUCKETS - 1]++;
-    }
-    while (limit < BUCKETS && below + bucket[limit] <= WAYS)
-        below += bucket[limit++];
-    r->way_count = 0;
-    for (int rest = 0; rest < 2; rest++) {
-        for (uint32_t i = 0; i < r->next_count && r->way_count < WAYS; i++) {
-            struct way way = r->next[i];
-
-            way.cost -= least;
-            if (((uint32_t)way.cost / 4 >= limit) == rest)
-                r->ways[r->way_count++] = way;
-        }
-    }
 }
 
 /* Who might own partition p: all, where members are few; else its owners in both tables, and others in turn. */
@@ -190,8 +114,8 @@ static uint32_t find_candidates(const struct round *r, uint32_t p, uint16_t *mem
     member[0] = r->table[p];
     if (r->before[p] < members && r->high[r->before[p]] > 0 && r->before[p] != member[0])
         member[count++] = r->before[p];
-    for (uint32_t i = 0; i < members && count < BRANCHES; i++) {
-        uint16_t m = (uint16_t)((p * BRANCHES + i) % members);
+    for (uint32_t i = 0; i < members && count < CLAIM_BRANCHES; i++) {
+        uint16_t m = (uint16_t)((p * CLAIM_BRANCHES + i) % members);
 
         if (r->high[m] > 0 && m != member[0] && m != r->before[p])
             member[count++] = m;
@@ -199,62 +123,26 @@ static uint32_t find_candidates(const struct round *r, uint32_t p, uint16_t *mem
     return count;
 }
 
-/* From all ways to partition p. `ahead` are owners that stay and are less than n ahead. */
-static void advance(struct round *r, uint32_t p, const bool *ahead)
+static void advance(void *arg, uint32_t p, const bool *ahead)
 {
-    uint64_t mask = ((uint64_t)1 << 8 * (r->t->n - 1)) - 1;
-    uint16_t member[BRANCHES], now = r->table[p];
+    struct round *r = arg;
+    uint16_t member[CLAIM_BRANCHES], now = r->table[p];
     uint32_t count = find_candidates(r, p, member);
 
-    r->next_count = 0;
-    memset(r->slots, 0xff, sizeof r->slots);
-    for (uint32_t i = 0; i < r->way_count; i++) {
+    for (uint32_t i = 0; i < r->beam.way_count; i++) {
         for (uint32_t k = 0; k < count; k++) {
             uint16_t m = member[k];
-            struct way way = r->ways[i];
+            struct claim_way way = r->beam.ways[i];
             int32_t zones = 0;
 
             if (ahead[m] || !claim_may_follow(r->t, way.recent, m, &zones))
                 continue;
-            if (m != now && !pass(r, &way.tally, now, m, &way.cost))
+            if (m != now && !pass(r, &way, now, m, &way.cost))
                 continue;
             way.cost += ZONE * zones + MOVE * (m != r->before[p]) + TASTE * (m != now);
-            way.from = (uint8_t)i;
-            way.recent = (way.recent << 8 | m) & mask;
-            offer(r, &way);
-            r->work++;
+            claim_beam_offer(&r->beam, i, m, way);
         }
     }
-    select_ways(r);
-}
-
-/* Walk once round the ring, beginning at partition `start`, and let the table be the cheapest way. The n - 1 owners
- * before the start stay, so that the ends meet. */
-static void lap(struct round *r, uint32_t start, uint16_t *table)
-{
-    uint32_t q = r->t->q, n = r->t->n, steps = q - (n - 1), best = 0;
-
-    r->ways[0] = (struct way){0};
-    r->way_count = 1;
-    for (uint32_t d = n - 1; d > 0; d--)
-        r->ways[0].recent = r->ways[0].recent << 8 | table[(start - d) & (q - 1)];
-    for (uint32_t i = 0; i < steps; i++) {
-        bool ahead[LIMIT_MEMBERS] = {false};
-
-        for (uint32_t k = steps; k < i + n && k < q; k++)
-            ahead[table[(start + k) & (q - 1)]] = true;
-        advance(r, (start + i) & (q - 1), ahead);
-        if (r->way_count == 0)
-            return; /* the ends do not meet; another start may do */
-        for (uint32_t k = 0; k < r->way_count; k++) {
-            r->from[i][k] = r->ways[k].from;
-            r->owner[i][k] = r->ways[k].recent & 0xff;
-        }
-    }
-    for (uint32_t k = 1; k < r->way_count; k++)
-        best = r->ways[k].cost < r->ways[best].cost ? k : best;
-    for (uint32_t i = steps; i-- > 0; best = r->from[i][best])
-        table[(start + i) & (q - 1)] = r->owner[i][best];
 }
 
 /* Judge a table: partitions that somebody has too many or lacks count most, then those that move. */
@@ -275,20 +163,29 @@ static uint32_t weigh(struct round *r, const uint16_t *table)
 void claim_tally(struct claim_table *t, const uint16_t *before, const uint32_t *low,
                  const uint32_t *high, uint32_t enough)
 {
-    struct round r = {.t = t, .before = before, .low = low, .high = high};
+    struct round r = {.t = t,
+                      .before = before,
+                      .low = low,
+                      .high = high,
+                      .beam = {.t = t,
+                               .width = CLAIM_WAYS,
+                               .buckets = CLAIM_BUCKETS,
+                               .bucket_bits = 2,
+                               .advance = advance,
+                               .arg = &r}};
     uint16_t first[LIMIT_PARTITIONS], table[LIMIT_PARTITIONS];
     uint32_t least = weigh(&r, t->owner);
 
     memcpy(first, t->owner, t->q * sizeof first[0]);
     for (uint32_t i = 0; i < LAPS && least > enough; i++) {
-        if (r.work >= (least < EXCESS_WORTH ? WORK : MOST_WORK))
+        if (r.beam.work >= (least < EXCESS_WORTH ? WORK : MOST_WORK))
             break;
         const uint16_t *from = i < FRESH_LAPS ? first : t->owner;
 
         memcpy(table, from, t->q * sizeof table[0]);
         weigh(&r, from);
         r.table = from;
-        lap(&r, (uint32_t)((uint64_t)(i * 0x9e3779b1u) * t->q >> 32), table);
+        claim_beam_lap(&r.beam, (uint32_t)((uint64_t)(i * 0x9e3779b1u) * t->q >> 32), false, table);
 
         uint32_t wrong = weigh(&r, table);
 

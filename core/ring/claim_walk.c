@@ -7,16 +7,13 @@
  * member that needs almost all it may own: each time its partitions change their row it loses some. What it misses is
  * counted on the way, and ways on which it would miss too much end. */
 #include "base/check.h"
-#include "core/ring/claim_impl.h"
+#include "core/ring/claim_beam.h"
 
 #include <string.h>
 
 enum {
     TRAILS = 128, /* ways remembered at a partition; all there are, where members are few */
-    BRANCHES = 8, /* owners tried after each of them, the cheapest first */
-    SLOTS = 2 * TRAILS * BRANCHES,
-    BUCKETS = 1024,
-    TIGHT = 8, /* members whose partitions are counted on the way: */
+    TIGHT = 8,    /* members whose partitions are counted on the way: */
     LAPS = 64,
     WORK = 4 << 20 /* ways looked at in all laps, or a few more: some tenths of a second */
 };
@@ -31,14 +28,6 @@ enum {
     MOST_STEP = 16 * MOVE
 };
 
-/* A way to have come to a partition. */
-struct trail {
-    uint64_t recent; /* the last n - 1 owners, a byte for each, the last one lowest */
-    uint64_t idle; /* of each tight member, a byte: partitions it could have had and did not get */
-    int32_t cost;
-    uint8_t from; /* the trail at the partition before */
-};
-
 struct walk {
     const struct claim_table *t;
     const uint16_t *before;
@@ -48,15 +37,9 @@ struct walk {
     uint32_t tight_count;
     uint16_t tight[TIGHT];
     uint8_t spare[TIGHT]; /* how often they may be idle */
-    uint32_t trail_count, next_count;
-    uint32_t work;
-    struct trail trails[TRAILS], next[TRAILS * BRANCHES];
-    uint16_t slots[SLOTS]; /* hash table: recent owners -> index in next */
-    uint8_t from[LIMIT_PARTITIONS][TRAILS], owner[LIMIT_PARTITIONS][TRAILS];
+    struct claim_beam
+        beam; /* a state has a byte for each tight member: partitions it could have had and did not get */
 };
-
-_Static_assert(LIMIT_MEMBERS <= 256 && LIMIT_REPLICAS <= 8, "recent owners fit 64 bits");
-_Static_assert(TRAILS <= 256, "a trail's number fits a byte");
 
 static uint32_t hash(uint32_t x)
 {
@@ -113,7 +96,7 @@ static void find_tight(struct walk *w)
 }
 
 /* Count those as idle who could have partition p and are not m. False if somebody cannot get its due any more. */
-static bool count_idle(const struct walk *w, struct trail *way, uint16_t m)
+static bool count_idle(const struct walk *w, struct claim_way *way, uint16_t m)
 {
     for (uint32_t k = 0; k < w->tight_count; k++) {
         uint64_t recent = way->recent;
@@ -123,118 +106,35 @@ static bool count_idle(const struct walk *w, struct trail *way, uint16_t m)
             rests = (recent & 0xff) == w->tight[k];
         if (rests)
             continue;
-        if ((way->idle >> 8 * k & 0xff) == w->spare[k])
+        if ((way->state >> 8 * k & 0xff) == w->spare[k])
             return false;
-        way->idle += (uint64_t)1 << 8 * k;
+        way->state += (uint64_t)1 << 8 * k;
     }
     return true;
 }
 
-/* Remember a way, unless a cheaper one led to the same recent owners. */
-static void offer(struct walk *w, const struct trail *way)
+static void advance(void *arg, uint32_t p, const bool *ahead)
 {
-    uint64_t mixed = (way->recent ^ way->idle * 0xff51afd7ed558ccdu) * 0x9e3779b97f4a7c15u;
-    uint32_t at = (uint32_t)(mixed >> 40) % SLOTS;
-
-    while (w->slots[at] != UINT16_MAX &&
-           (w->next[w->slots[at]].recent != way->recent || w->next[w->slots[at]].idle != way->idle))
-        at = (at + 1) % SLOTS;
-    if (w->slots[at] == UINT16_MAX)
-        w->slots[at] = (uint16_t)w->next_count++;
-    else if (w->next[w->slots[at]].cost <= way->cost)
-        return;
-    w->next[w->slots[at]] = *way;
-}
-
-/* Go on with the cheapest ways. */
-static void select_trails(struct walk *w)
-{
-    uint16_t bucket[BUCKETS] = {0};
-    int32_t least = INT32_MAX;
-    uint32_t below = 0, limit = 0;
-
-    for (uint32_t i = 0; i < w->next_count; i++)
-        least = w->next[i].cost < least ? w->next[i].cost : least;
-    for (uint32_t i = 0; i < w->next_count; i++) {
-        uint32_t b = (uint32_t)(w->next[i].cost - least) / (MOVE / 32);
-
-        bucket[b < BUCKETS ? b : BUCKETS - 1]++;
-    }
-    while (limit < BUCKETS && below + bucket[limit] <= TRAILS)
-        below += bucket[limit++];
-    w->trail_count = 0;
-    for (int rest = 0; rest < 2; rest++) {
-        for (uint32_t i = 0; i < w->next_count && w->trail_count < TRAILS; i++) {
-            struct trail way = w->next[i];
-
-            way.cost -= least;
-            if (((uint32_t)way.cost / (MOVE / 32) >= limit) == rest)
-                w->trails[w->trail_count++] = way;
-        }
-    }
-}
-
-/* From all trails to partition p. `ahead` are owners that stay and are less than n ahead. */
-static void advance(struct walk *w, uint32_t p, const bool *ahead)
-{
+    struct walk *w = arg;
     uint16_t member[LIMIT_MEMBERS];
     int32_t price[LIMIT_MEMBERS];
     uint32_t count = sort_members(w, p, member, price);
-    uint64_t mask = ((uint64_t)1 << 8 * (w->t->n - 1)) - 1;
 
-    w->next_count = 0;
-    memset(w->slots, 0xff, sizeof w->slots);
-    for (uint32_t i = 0; i < w->trail_count; i++) {
+    for (uint32_t i = 0; i < w->beam.way_count; i++) {
         uint32_t branches = 0;
 
-        for (uint32_t k = 0; k < count && branches < BRANCHES; k++) {
-            struct trail way = {.cost = w->trails[i].cost + price[k], .from = (uint8_t)i};
-
+        for (uint32_t k = 0; k < count && branches < CLAIM_BRANCHES; k++) {
+            struct claim_way way = w->beam.ways[i];
             int32_t zones = 0;
 
-            if (ahead[member[k]] || !claim_may_follow(w->t, w->trails[i].recent, member[k], &zones))
+            if (ahead[member[k]] || !claim_may_follow(w->t, way.recent, member[k], &zones) ||
+                !count_idle(w, &way, member[k]))
                 continue;
-            way.recent = w->trails[i].recent;
-            way.idle = w->trails[i].idle;
-            if (!count_idle(w, &way, member[k]))
-                continue;
-            way.cost += ZONE * zones;
-            way.recent = (w->trails[i].recent << 8 | member[k]) & mask;
-            offer(w, &way);
+            way.cost += price[k] + ZONE * zones;
+            claim_beam_offer(&w->beam, i, member[k], way);
             branches++;
-            w->work++;
         }
     }
-    select_trails(w);
-}
-
-/* Walk once round the ring, beginning at partition `start`, and let the table be the cheapest way. Unless it
- * is the first lap, the n - 1 owners before the start stay, so that the ends meet. */
-static void lap(struct walk *w, uint32_t start, bool first, uint16_t *table)
-{
-    uint32_t q = w->t->q, n = w->t->n, steps = first ? q : q - (n - 1), best = 0;
-
-    w->trails[0] = (struct trail){0};
-    w->trail_count = 1;
-    for (uint32_t d = n - 1; d > 0; d--)
-        w->trails[0].recent = w->trails[0].recent << 8 | (table[(start - d) & (q - 1)] & 0xff);
-    for (uint32_t i = 0; i < steps; i++) {
-        bool ahead[LIMIT_MEMBERS] = {false};
-
-        for (uint32_t k = steps; k < i + n && k < q; k++)
-            ahead[table[(start + k) & (q - 1)]] = true;
-        advance(w, (start + i) & (q - 1), ahead);
-        if (w->trail_count == 0)
-            return; /* the ends do not meet; another start may do */
-        for (uint32_t k = 0; k < w->trail_count; k++) {
-            w->from[i][k] = w->trails[k].from;
-            w->owner[i][k] = w->trails[k].recent & 0xff;
-        }
-    }
-    for (uint32_t k = 1; k < w->trail_count; k++)
-        best = w->trails[k].cost < w->trails[best].cost ? k : best;
-    for (uint32_t i = steps; i-- > 0; best = w->from[i][best])
-        table[(start + i) & (q - 1)] = w->owner[i][best];
 }
 
 /* Judge a table: partitions that somebody has too many or lacks count most, then those that move. */
@@ -276,7 +176,16 @@ static void adjust_prices(struct walk *w, const uint32_t *has)
 void claim_walk(struct claim_table *t, const uint16_t *before, const uint32_t *low,
                 const uint32_t *high, uint32_t enough)
 {
-    struct walk w = {.t = t, .before = before, .low = low, .high = high};
+    struct walk w = {.t = t,
+                     .before = before,
+                     .low = low,
+                     .high = high,
+                     .beam = {.t = t,
+                              .width = TRAILS,
+                              .buckets = 1024,
+                              .bucket_bits = 5,
+                              .advance = advance,
+                              .arg = &w}};
     uint16_t table[LIMIT_PARTITIONS];
     uint32_t has[LIMIT_MEMBERS], least = UINT32_MAX;
 
@@ -285,8 +194,8 @@ void claim_walk(struct claim_table *t, const uint16_t *before, const uint32_t *l
     for (uint16_t m = 0; m < t->members; m++)
         w.step[m] = FIRST_STEP;
     find_tight(&w);
-    for (uint32_t i = 0; i < LAPS && w.work < WORK && least > enough; i++) {
-        lap(&w, i * (t->q / 2 + 1) & (t->q - 1), i == 0, table);
+    for (uint32_t i = 0; i < LAPS && w.beam.work < WORK && least > enough; i++) {
+        claim_beam_lap(&w.beam, i * (t->q / 2 + 1) & (t->q - 1), i == 0, table);
 
         uint32_t wrong = weigh(&w, table, has);
 

@@ -10,7 +10,7 @@
 #ifndef CLOCKWISE_CORE_POSITION_H
 #define CLOCKWISE_CORE_POSITION_H
 
-#include "base/slice.h"
+#include "base/varint.h"
 
 #define POSITION_BYTES 16
 
@@ -28,6 +28,30 @@ static inline struct position position_from_words(uint64_t low, uint64_t high)
 
     memcpy(p.b, words, sizeof p.b);
     return p;
+}
+
+/* The top 64 bits. */
+static inline uint64_t position_high(const struct position *p)
+{
+    return load_be64(p->b);
+}
+
+/* The position with these top 64 bits, and `low` in each other byte. */
+static inline struct position position_from_high(uint64_t high, uint8_t low)
+{
+    struct position p;
+
+    memset(store_be64(p.b, high), low, POSITION_BYTES - sizeof high);
+    return p;
+}
+
+/* Advance to the next position. False if that wraps around to 0. */
+static inline bool position_next(struct position *p)
+{
+    for (int i = POSITION_BYTES - 1; i >= 0; i--)
+        if (++p->b[i] != 0)
+            return true;
+    return false;
 }
 
 /* The slot of a key: only the part between the first '{' and the next '}' counts if not empty. */

@@ -4,6 +4,7 @@
 #include "base/check.h"
 #include "base/err.h"
 #include "base/hash.h"
+#include "base/number.h"
 
 #include <string.h>
 
@@ -212,35 +213,12 @@ void ring_count_owned(const struct ring_view *v, uint32_t *counts)
 
 void node_id_format(const struct node_id *id, char out[2 * NODE_ID_BYTES + 1])
 {
-    static const char hex[] = "0123456789abcdef";
-
-    for (int i = 0; i < NODE_ID_BYTES; i++) {
-        out[2 * i] = hex[id->b[i] >> 4];
-        out[2 * i + 1] = hex[id->b[i] & 15];
-    }
-    out[2 * NODE_ID_BYTES] = 0;
-}
-
-static int hex_digit(char c)
-{
-    if (c >= '0' && c <= '9')
-        return c - '0';
-    if (c >= 'a' && c <= 'f')
-        return c - 'a' + 10;
-    return -1;
+    number_format_hex(slice_of(id->b, NODE_ID_BYTES), out);
 }
 
 int node_id_parse(struct node_id *id, const char *text)
 {
-    for (int i = 0; i < NODE_ID_BYTES; i++) {
-        int high = hex_digit(text[2 * i]);
-        int low = high < 0 ? -1 : hex_digit(text[2 * i + 1]);
-
-        if (low < 0)
-            return -ERR_INVAL;
-        id->b[i] = (uint8_t)(high << 4 | low);
-    }
-    return text[2 * NODE_ID_BYTES] == 0 ? 0 : -ERR_INVAL;
+    return number_parse_hex(slice_str(text), id->b, NODE_ID_BYTES) ? 0 : -ERR_INVAL;
 }
 
 uint8_t ring_protocol(const struct ring_view *v)

@@ -68,7 +68,8 @@ struct member {
     uint8_t lingers; /* MEMBER_LEFT, but it is still there, to hand on what it owes to others */
     /* MEMBER_GONE, and it was faulty when that was decided: what it alone has is not waited for */
     uint8_t written_off;
-    uint8_t spare[4];
+    uint8_t spare[3];
+    uint16_t sentinel_port; /* 0: none */
 };
 
 /* The linearizable databases of a cluster. */

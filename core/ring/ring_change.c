@@ -367,30 +367,6 @@ static unsigned difference(const struct ring_walk *of, const struct ring_walk *b
     return count;
 }
 
-unsigned ring_change_new_members(const struct ring_view *v, uint32_t partition, uint16_t *out)
-{
-    struct ring_walker w;
-    struct ring_walk old, next;
-
-    ring_walker_init(&w, v, v->owner);
-    ring_walker_walk(&w, partition, v->n, &old);
-    ring_walker_init(&w, v, v->next);
-    ring_walker_walk(&w, partition, v->n, &next);
-    return difference(&next, &old, out);
-}
-
-unsigned ring_change_old_members(const struct ring_view *v, uint32_t partition, uint16_t *out)
-{
-    struct ring_walker w;
-    struct ring_walk old, next;
-
-    ring_walker_init(&w, v, v->owner);
-    ring_walker_walk(&w, partition, v->n, &old);
-    ring_walker_init(&w, v, v->next);
-    ring_walker_walk(&w, partition, v->n, &next);
-    return difference(&old, &next, out);
-}
-
 void ring_change_moves(const struct ring_view *v, struct ring_moves *out)
 {
     struct ring_walker now, then;

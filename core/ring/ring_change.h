@@ -161,11 +161,6 @@ unsigned ring_change_excused(const struct ring_view *v, const struct ring_walk *
 
 /* ---- What moves. */
 
-/* Members of a partition's next list that are not in its old one (who are to be filled), and the other
- * way round (who have it to give). v->n primaries are looked at. Both have room for LIMIT_REPLICAS. */
-unsigned ring_change_new_members(const struct ring_view *v, uint32_t partition, uint16_t *out);
-unsigned ring_change_old_members(const struct ring_view *v, uint32_t partition, uint16_t *out);
-
 struct ring_moves {
     uint32_t moving;                /* partitions whose lists differ */
     uint32_t before[LIMIT_MEMBERS]; /* partitions owned in the table in force */

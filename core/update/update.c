@@ -15,7 +15,7 @@ _Static_assert(MERGEABLE_STRING == (int)DATA_STRING && MERGEABLE_SET == (int)DAT
                "the types are converted by casts");
 
 /* What a command, and sorting the members, count against LIMIT_DATA_READ for each cell. */
-enum { COMMAND_COST = 4, SORT_COST = 64 };
+enum { COMMAND_COST = 4, SORT_COST = 64, RESET_RUNS_PER_CELL = 16 };
 
 struct host {
     struct update_key *keys;
@@ -36,6 +36,12 @@ static void check(struct data_txn *txn, const struct mergeable *s)
         data_txn_fail(txn, s->error);
 }
 
+/* Commands only skip or move the reset runs. */
+static uint64_t cost(const struct mergeable *s, uint64_t per_cell)
+{
+    return per_cell * (s->cell_count - s->reset_runs + s->reset_runs / RESET_RUNS_PER_CELL);
+}
+
 /* Keys. */
 
 static void *open_key(struct data_txn *txn, struct slice name, struct data_head *head,
@@ -49,7 +55,7 @@ static void *open_key(struct data_txn *txn, struct slice name, struct data_head 
         return NULL;
     struct mergeable *s = &key->state;
 
-    data_txn_charge(txn, (uint64_t)COMMAND_COST * s->cell_count);
+    data_txn_charge(txn, cost(s, COMMAND_COST));
     if (s->type != MERGEABLE_NONE && s->expiry_ms != 0 && s->expiry_ms <= h->now_ms)
         mergeable_expire(s, h->now_ms);
     if (s->type == MERGEABLE_NONE)
@@ -132,7 +138,7 @@ static const struct item *items(struct data_txn *txn, void *value)
     key->items = calloc(s->size + 1, sizeof *key->items);
     if (key->items == NULL)
         data_txn_fail(txn, -ERR_NOMEM);
-    if (!data_txn_charge(txn, (uint64_t)SORT_COST * s->cell_count))
+    if (!data_txn_charge(txn, cost(s, SORT_COST)))
         return NULL;
     for (uint32_t cursor = 0; mergeable_next(s, &cursor, &member); count++) {
         ASSERT(count < s->size);
@@ -209,9 +215,18 @@ static uint64_t random_bits(void *context)
     return rand_next(&((struct host *)context)->rand);
 }
 
-void update_reply_too_large(struct resp_out *reply)
+void update_reply_too_large(struct resp_out *reply, int error)
 {
     resp_clear(reply);
+    if (error == -ERR_AGAIN) {
+        resp_errorf(
+            reply,
+            "ERR value exceeds maximum allowed size (%u bytes of removed members, which the "
+            "available database keeps for hint_age after a change of coordinator or during an "
+            "upgrade); nothing was changed. Try again later, or use another key",
+            LIMIT_MERGEABLE_RESET);
+        return;
+    }
     resp_errorf(
         reply,
         "ERR value exceeds maximum allowed size (%u bytes or %u members in the available "
@@ -252,7 +267,7 @@ int update_execute(struct update_key *keys, uint32_t count, struct slice request
         keys[i].items = NULL;
         keys[i].items_valid = false;
         if (keys[i].state.error == -ERR_LIMIT) {
-            update_reply_too_large(reply);
+            update_reply_too_large(reply, -ERR_LIMIT);
         } else if (keys[i].state.error != 0) {
             resp_clear(reply);
             resp_error(reply, "OOM the server is out of memory; nothing was changed");

@@ -25,7 +25,8 @@ int update_execute(struct update_key *keys, uint32_t count, struct slice request
 /* For qsort(). */
 int update_compare_keys(const void *a, const void *b);
 
-/* Replace the reply by the error for a state that has reached its limit. */
-void update_reply_too_large(struct resp_out *reply);
+/* Replace the reply by the error for a state that has reached a limit: -ERR_LIMIT or -ERR_AGAIN, as
+ * object_mergeable_store() returns them. */
+void update_reply_too_large(struct resp_out *reply, int error);
 
 #endif

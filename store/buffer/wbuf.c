@@ -1,6 +1,7 @@
 /* The write buffer of one vnode. See wbuf.h. It knows nothing of objects, journals or files. */
 #include "store/buffer/wbuf.h"
 
+#include "base/buf.h"
 #include "base/check.h"
 #include "base/err.h"
 #include "base/prefetch.h"
@@ -162,15 +163,8 @@ static int arena_take(struct wbuf *b, uint32_t len, uint32_t *ref)
     if (b->chunk_count == 0 || b->fill + len > WBUF_CHUNK) {
         uint8_t *chunk;
 
-        if (b->chunk_count == b->chunk_capacity) {
-            uint32_t wanted = b->chunk_capacity == 0 ? 8 : b->chunk_capacity * 2;
-            uint8_t **chunks = realloc(b->chunks, wanted * sizeof *chunks);
-
-            if (chunks == NULL)
-                return -ERR_NOMEM;
-            b->chunks = chunks;
-            b->chunk_capacity = wanted;
-        }
+        if (b->chunk_count == b->chunk_capacity && !ARRAY_GROW(b->chunks, b->chunk_capacity, 8))
+            return -ERR_NOMEM;
         chunk = wbuf_pool_take(b->pool);
         if (chunk == NULL)
             return -ERR_NOMEM;

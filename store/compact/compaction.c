@@ -4,6 +4,7 @@
 #include "base/check.h"
 #include "base/err.h"
 #include "base/log.h"
+#include "base/number.h"
 
 #include <errno.h>
 #include <fcntl.h>
@@ -26,16 +27,6 @@ enum {
     CREDIT_US = 100000, /* the loop may start a job this late without lowering the rate */
     REST_US = 60000000  /* after a failure, and for a file that has grown again */
 };
-
-static uint64_t larger(uint64_t a, uint64_t b)
-{
-    return a > b ? a : b;
-}
-
-static uint64_t smaller(uint64_t a, uint64_t b)
-{
-    return a < b ? a : b;
-}
 
 /* The loop. */
 
@@ -60,7 +51,8 @@ uint64_t compaction_due(struct compaction *c, const struct compaction_conf *conf
     /* Overwrites alone can keep a small file mostly free. Copying it again and again would gain nothing. */
     bool regrown = c->done_us != 0 && file_bytes >= c->done_bytes + least;
 
-    return larger(larger(c->next_us, c->sparse_us + SETTLE_US), regrown ? c->done_us + REST_US : 0);
+    return max_u64(max_u64(c->next_us, c->sparse_us + SETTLE_US),
+                   regrown ? c->done_us + REST_US : 0);
 }
 
 void compaction_start(struct compaction *c, const struct compaction_conf *conf,
@@ -68,7 +60,7 @@ void compaction_start(struct compaction *c, const struct compaction_conf *conf,
 {
     uint64_t step = conf->step_bytes != 0 ? conf->step_bytes : STEP_BYTES;
 
-    c->job.step_bytes = conf->rate != 0 ? smaller(step, conf->rate / STEPS_A_SECOND + 1) : step;
+    c->job.step_bytes = conf->rate != 0 ? min_u64(step, conf->rate / STEPS_A_SECOND + 1) : step;
     c->job.reserve_bytes = reserve_bytes;
     c->job.cancel = cancel;
 }
@@ -101,9 +93,9 @@ bool compaction_collect(struct compaction *c, const struct compaction_conf *conf
         c->next_us = now_us;
     }
     c->running = job->status == -ERR_AGAIN;
-    c->next_us = larger(c->next_us, now_us - smaller(now_us, CREDIT_US));
+    c->next_us = max_u64(c->next_us, now_us - min_u64(now_us, CREDIT_US));
     if (conf->rate != 0)
-        c->next_us += smaller(job->copied * 1000000 / conf->rate, 1000000);
+        c->next_us += min_u64(job->copied * 1000000 / conf->rate, 1000000);
     if (job->status == 0 && !job->cancel) {
         stats->done++;
         stats->freed_bytes += job->freed;
@@ -162,9 +154,9 @@ static int check_room(struct compaction_job *job, const struct compaction_file *
 
     if (job->copy == NULL)
         job->short_of_room = room < job->reserve_bytes + size;
-    uint64_t spare = larger(smaller(size, SPARE_MAX), job->short_of_room ? 0 : job->reserve_bytes);
+    uint64_t spare = max_u64(min_u64(size, SPARE_MAX), job->short_of_room ? 0 : job->reserve_bytes);
 
-    return room >= size - smaller(size, written) + spare ? 0 : -ERR_DISKFULL;
+    return room >= size - min_u64(size, written) + spare ? 0 : -ERR_DISKFULL;
 }
 
 static int advance(struct compaction_job *job, const struct compaction_file *file)

@@ -470,7 +470,7 @@ void flush_work(struct vnode *v, const struct flush_conf *conf)
     v->work.flushed_bytes = f.bytes;
     v->work.file_bytes = lmdb_env_bytes(v->env);
     if (err != -ERR_CORRUPT) {
-        v->work.free_bytes = lmdb_env_free_bytes(v->env);
+        v->work.free_bytes = lmdb_env_measure(v->env, &v->work.object_bytes);
         note_commits(v, conf);
         preload(v);
     }

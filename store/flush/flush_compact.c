@@ -36,7 +36,7 @@ void flush_compact(struct vnode *v, const struct flush_conf *conf)
         return;
     v->work.meta = meta;
     v->work.file_bytes = lmdb_env_bytes(fresh);
-    v->work.free_bytes = lmdb_env_free_bytes(fresh);
+    v->work.free_bytes = lmdb_env_measure(fresh, &v->work.object_bytes);
     if (!atomic_load(&v->unlinked))
         commits_note(conf->vnode->commits, v->partition, meta.id, lmdb_env_commits(fresh));
 }

@@ -37,8 +37,7 @@ static int expire_row(struct flush *f, const struct position *pos)
         f->v->work.corrupt++;
         return lmdb_write_del(f->v->env, LMDB_DATA, flush_position(pos));
     }
-    return flush_replace_bucket(f, pos, before,
-                                slice_of(buf_head(&f->bucket), buf_len(&f->bucket)));
+    return flush_replace_bucket(f, pos, before, buf_slice(&f->bucket));
 }
 
 static int compare_positions(const void *a, const void *b)

@@ -2,6 +2,7 @@
  * a flush (flush_impl.h). */
 #include "store/flush/flush_impl.h"
 
+#include "base/buf.h"
 #include "base/check.h"
 #include "base/err.h"
 #include "store/row/index_row.h"
@@ -52,15 +53,9 @@ static int add_to_leaf(struct flush *f, const struct position *pos, uint64_t del
     if (delta == 0 || f->rebuild)
         return 0;
     if (f->change_count == 0 || f->changes[f->change_count - 1].index != index) {
-        if (f->change_count == f->change_capacity) {
-            uint32_t wanted = f->change_capacity == 0 ? 256 : f->change_capacity * 2;
-            struct leaf_change *changes = realloc(f->changes, wanted * sizeof *changes);
-
-            if (changes == NULL)
-                return -ERR_NOMEM;
-            f->changes = changes;
-            f->change_capacity = wanted;
-        }
+        if (f->change_count == f->change_capacity &&
+            !ARRAY_GROW(f->changes, f->change_capacity, 256))
+            return -ERR_NOMEM;
         f->changes[f->change_count++] = (struct leaf_change){index, f->v->work.leaves[index]};
     }
     change = &f->changes[f->change_count - 1];
@@ -189,13 +184,13 @@ int flush_write_entry(struct flush *f, const struct wbuf_entry *e)
         err = bucket_without(f, before, key);
         if (err != 0 && err != -ERR_CORRUPT && err != -ERR_VERSION)
             return err;
-        after = slice_of(buf_head(&f->bucket), buf_len(&f->bucket));
+        after = buf_slice(&f->bucket);
     } else if (before.len > 0 && (old.objects != 1 || !slice_equal(f->reader.object.key, key))) {
         /* This is rare: nearly always the bucket holds just an older object of this very key. */
         buf_clear(&f->bucket);
         err = bucket_replace(before, key, object, &f->reader, &f->bucket);
         if (err == 0)
-            after = slice_of(buf_head(&f->bucket), buf_len(&f->bucket));
+            after = buf_slice(&f->bucket);
         else if (err != -ERR_CORRUPT && err != -ERR_VERSION)
             return err;
     }

@@ -2,6 +2,7 @@
 #include "store/fs/boot.h"
 
 #include "base/log.h"
+#include "base/paths.h"
 #include "store/fs/file.h"
 
 #include <fcntl.h>
@@ -22,14 +23,7 @@ enum { TEXT = 2 * BOOT_ID + 96 };
 
 void boot_read_id(char out[BOOT_ID])
 {
-    size_t got = 0;
-    FILE *f = fopen(source, "re"); /* its size is said to be 0: read to the end */
-
-    if (f != NULL) {
-        got = fread(out, 1, BOOT_ID - 1, f);
-        fclose(f);
-    }
-    out[got] = 0;
+    paths_read_text(AT_FDCWD, source, out, BOOT_ID);
     out[strcspn(out, "\n")] = 0;
     if (out[0] == 0)
         log_warn("%s cannot be read: vnodes will take new ids after every unclean shutdown",

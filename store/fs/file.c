@@ -176,6 +176,29 @@ int file_load(const char *path, void *data, size_t size, size_t *got)
     return err;
 }
 
+bool file_list_next(struct file_list *l)
+{
+    const struct dirent *entry;
+
+    if (l->dir == NULL && (l->dir = opendir(l->folder)) == NULL) {
+        l->err = errno == ENOENT ? 0 : err_from_errno(errno);
+        return false;
+    }
+    for (errno = 0; l->err == 0 && (entry = readdir(l->dir)) != NULL; errno = 0) {
+        l->name = entry->d_name;
+        if (strcmp(l->name, ".") == 0 || strcmp(l->name, "..") == 0 ||
+            (l->numbered && l->name[strspn(l->name, "0123456789")] != 0))
+            continue;
+        file_path(l->path, "%s/%s", l->folder, l->name);
+        return true;
+    }
+    if (l->err == 0 && errno != 0)
+        l->err = err_from_errno(errno);
+    closedir(l->dir);
+    l->dir = NULL;
+    return false;
+}
+
 static int remove_files_and_dir(const char *path)
 {
     DIR *dir = opendir(path);

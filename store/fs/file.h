@@ -48,6 +48,18 @@ int file_sync_all(const char *path);
 /* The whole of a file of at most `size` bytes. -ERR_NOTFOUND, -ERR_LIMIT if it is longer. */
 int file_load(const char *path, void *data, size_t size, size_t *got);
 
+/* The entries of a folder, except "." and "..". A missing folder has none. Fill in `folder`, zero the rest, and call
+ * file_list_next() until it returns false; it closes the folder then. To stop early, set `err` and call it once more. */
+struct file_list {
+    char folder[FILE_PATH];
+    bool numbered;        /* only names that consist of digits */
+    int err;              /* also set if the folder cannot be read */
+    const char *name;     /* of the current entry */
+    char path[FILE_PATH]; /* likewise */
+    void *dir;
+};
+bool file_list_next(struct file_list *l);
+
 /* In the folder of an environment: its copy during a compaction (store/lmdb/lmdb_copy.h). */
 #define FILE_COPY_FOLDER "compact"
 

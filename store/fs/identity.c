@@ -7,8 +7,6 @@
 #include "base/varint.h"
 #include "store/fs/file.h"
 
-#include <dirent.h>
-#include <errno.h>
 #include <fcntl.h>
 #include <stdlib.h>
 #include <string.h>
@@ -114,29 +112,15 @@ static int append_file(struct buf *out, const char *path)
 static int append_folder(struct buf *out, const char *data_dir, const char *folder,
                          const char *name)
 {
+    struct file_list list = {.numbered = true};
     char path[FILE_PATH];
-    int err = 0;
 
-    file_path(path, "%s/%s", data_dir, folder);
-    DIR *dir = opendir(path);
-
-    if (dir == NULL)
-        return errno == ENOENT ? 0 : err_from_errno(errno);
-    while (err == 0) {
-        errno = 0;
-        const struct dirent *entry = readdir(dir);
-
-        if (entry == NULL) {
-            err = errno == 0 ? 0 : err_from_errno(errno);
-            break;
-        }
-        if (entry->d_name[strspn(entry->d_name, "0123456789")] != 0)
-            continue;
-        file_path(path, "%s/%s/%s/%s", data_dir, folder, entry->d_name, name);
-        err = append_file(out, path);
+    file_path(list.folder, "%s/%s", data_dir, folder);
+    while (file_list_next(&list)) {
+        file_path(path, "%s/%s", list.path, name);
+        list.err = append_file(out, path);
     }
-    closedir(dir);
-    return err;
+    return list.err;
 }
 
 int identity_save(const char *data_dir, enum identity_adoption adoption)
@@ -161,7 +145,7 @@ int identity_save(const char *data_dir, enum identity_adoption adoption)
         err = buf_append(&out, check, sizeof check);
     }
     if (err == 0)
-        err = file_replace(data_dir, "identity", slice_of(buf_head(&out), buf_len(&out)));
+        err = file_replace(data_dir, "identity", buf_slice(&out));
     buf_free(&out);
     return err;
 }

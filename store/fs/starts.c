@@ -8,7 +8,6 @@
 #include "base/varint.h"
 #include "store/fs/file.h"
 
-#include <dirent.h>
 #include <errno.h>
 #include <fcntl.h>
 #include <sys/file.h>
@@ -18,17 +17,13 @@ enum { STARTS_BYTES = 16 };
 
 static bool any_vnodes(const char *data_dir)
 {
-    char path[FILE_PATH];
+    struct file_list vnodes = {0};
     bool any = false;
 
-    file_path(path, "%s/vnodes", data_dir);
-    DIR *d = opendir(path);
-    if (d == NULL)
-        return errno != ENOENT; /* there may be some */
-    for (struct dirent *e; (e = readdir(d)) != NULL;)
-        any |= e->d_name[0] != '.';
-    closedir(d);
-    return any;
+    file_path(vnodes.folder, "%s/vnodes", data_dir);
+    while (file_list_next(&vnodes))
+        any |= vnodes.name[0] != '.';
+    return any || vnodes.err != 0; /* after an error, there may be some */
 }
 
 static uint64_t last_taken(const char *data_dir, const uint8_t *bytes, size_t len)

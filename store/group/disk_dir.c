@@ -15,6 +15,7 @@
 #include <fcntl.h>
 #include <inttypes.h>
 #include <stdio.h>
+#include <stdlib.h>
 #include <sys/file.h>
 #include <sys/sendfile.h>
 #include <sys/stat.h>
@@ -24,14 +25,15 @@ enum { CONTROL_BYTES = 72, CONTROL_READS = 3, SECTOR = 512, FILL_STEP = 128 << 1
 
 static const uint8_t control_magic[8] = {'C', 'W', 'G', 'R', 'O', 'U', 'P', '\n'};
 
-void disk_dir_path(char *out, const char *data_dir, uint32_t group)
+void disk_dir_path(char *out, const char *data_dir, struct group_id group)
 {
-    file_path(out, "%s/groups/%" PRIu32, data_dir, group);
+    file_path(out, "%s/groups/%" PRIu32, data_dir, group.number);
 }
 
-static void path_with_suffix(char *out, const char *data_dir, uint32_t group, const char *suffix)
+static void path_with_suffix(char *out, const char *data_dir, struct group_id group,
+                             const char *suffix)
 {
-    file_path(out, "%s/groups/%" PRIu32 ".%s", data_dir, group, suffix);
+    file_path(out, "%s/groups/%" PRIu32 ".%s", data_dir, group.number, suffix);
 }
 
 void disk_dir_segment_path(char *out, const char *dir, uint64_t number)
@@ -108,6 +110,7 @@ int disk_dir_write_control(int fd, const struct disk_control *control)
 {
     uint8_t bytes[CONTROL_BYTES], *p = bytes + 16;
 
+    ASSERT(control->founding != 0);
     memcpy(bytes + 8, control_magic, 8);
     p = store_le64(store_le64(p, DISK_VERSION), control->founding);
     p = store_le64(store_le64(p, control->inode), control->birth_ns);
@@ -123,6 +126,7 @@ int disk_dir_fill(int fd, uint64_t offset, uint64_t end)
         zeros[FILL_STEP]; /* never written; not const, to keep it out of the program file */
     int err = 0;
 
+    ASSERT(offset <= end);
     while (err == 0 && offset < end) {
         size_t len = end - offset < FILL_STEP ? end - offset : FILL_STEP;
 
@@ -136,18 +140,13 @@ int disk_dir_fill(int fd, uint64_t offset, uint64_t end)
 
 static void remove_rows(const char *dir, const char *except)
 {
-    DIR *d = opendir(dir);
-    char path[FILE_PATH];
+    struct file_list list = {0};
 
-    if (d == NULL)
-        return;
-    for (const struct dirent *e; (e = readdir(d)) != NULL;)
-        if (strncmp(e->d_name, "rows-", 5) == 0 && strlen(e->d_name) < 32 &&
-            strcmp(e->d_name, except) != 0) {
-            file_path(path, "%s/%s", dir, e->d_name);
-            file_remove_dir(path);
-        }
-    closedir(d);
+    file_path(list.folder, "%s", dir);
+    while (file_list_next(&list))
+        if (strncmp(list.name, "rows-", 5) == 0 && strlen(list.name) < 32 &&
+            strcmp(list.name, except) != 0)
+            file_remove_dir(list.path);
 }
 
 void disk_dir_remove_other_rows(const char *dir, uint64_t id)
@@ -158,7 +157,7 @@ void disk_dir_remove_other_rows(const char *dir, uint64_t id)
     remove_rows(dir, name);
 }
 
-void disk_dir_remove_leftovers(const char *data_dir, uint32_t group)
+void disk_dir_remove_leftovers(const char *data_dir, struct group_id group)
 {
     char gone[FILE_PATH];
 
@@ -167,7 +166,7 @@ void disk_dir_remove_leftovers(const char *data_dir, uint32_t group)
     file_remove_dir(gone);
 }
 
-int disk_dir_remove(const char *data_dir, uint32_t group)
+int disk_dir_remove(const char *data_dir, struct group_id group)
 {
     char dir[FILE_PATH], gone[FILE_PATH];
 
@@ -182,7 +181,7 @@ int disk_dir_remove(const char *data_dir, uint32_t group)
 }
 
 /* Create DATA_DIR/quarantine, and find an unused name in it. */
-static int quarantine_path(char *out, const char *data_dir, uint32_t group, const char *what)
+static int quarantine_path(char *out, const char *data_dir, struct group_id group, const char *what)
 {
     uint64_t stamp = clock_wall_ms();
 
@@ -190,13 +189,13 @@ static int quarantine_path(char *out, const char *data_dir, uint32_t group, cons
     int err = file_make_dir(out);
 
     do
-        file_path(out, "%s/quarantine/group-%" PRIu32 "-%s-%" PRIu64, data_dir, group, what,
+        file_path(out, "%s/quarantine/group-%" PRIu32 "-%s-%" PRIu64, data_dir, group.number, what,
                   stamp++);
     while (err == 0 && file_exists(out));
     return err;
 }
 
-int disk_dir_set_aside(const char *data_dir, uint32_t group, const char *why)
+int disk_dir_set_aside(const char *data_dir, struct group_id group, const char *why)
 {
     char dir[FILE_PATH], to[FILE_PATH];
     int err = quarantine_path(to, data_dir, group, "replica");
@@ -208,13 +207,14 @@ int disk_dir_set_aside(const char *data_dir, uint32_t group, const char *why)
         return err;
     log_warn("database %" PRIu32 ": the replica on this node %s; it was moved to %s and is no "
              "longer used",
-             group, why, to);
+             group_database(group), why, to);
     *strrchr(to, '/') = 0;
     err = file_sync_dir(to);
     return err != 0 ? err : sync_groups(data_dir);
 }
 
-int disk_dir_displace(const char *data_dir, uint32_t group, const struct disk_control *control)
+int disk_dir_displace(const char *data_dir, struct group_id group,
+                      const struct disk_control *control)
 {
     char why[FILE_PATH];
 
@@ -245,7 +245,7 @@ static bool copy_file(const char *from_dir, const char *to_dir, const char *name
     return !full;
 }
 
-void disk_dir_copy_log(const char *data_dir, uint32_t group)
+void disk_dir_copy_log(const char *data_dir, struct group_id group)
 {
     char dir[FILE_PATH], to[FILE_PATH];
     bool room = true;
@@ -262,7 +262,8 @@ void disk_dir_copy_log(const char *data_dir, uint32_t group)
             room = copy_file(dir, to, e->d_name);
     closedir(d);
     if (room)
-        log_notice("database %" PRIu32 ": a copy of the damaged log is in %s", group, to);
+        log_notice("database %" PRIu32 ": a copy of the damaged log is in %s",
+                   group_database(group), to);
     else
         file_remove_dir(to);
 }
@@ -296,6 +297,7 @@ static int write_draft(struct draft *d, uint64_t founding, const struct raft_sto
     struct disk_control control = {.founding = founding, .segment = 1, .offset = len};
     char path[FILE_PATH];
 
+    ASSERT(d->lock_fd < 0 && d->segment_fd < 0 && d->control_fd < 0);
     if (mkdir(d->dir, 0700) != 0 && errno != EEXIST)
         return err_from_errno(errno);
     int err = disk_dir_lock(d->dir, &d->lock_fd);
@@ -324,6 +326,7 @@ static int write_draft(struct draft *d, uint64_t founding, const struct raft_sto
 
 static int sync_draft(const struct draft *d)
 {
+    ASSERT(d->lock_fd >= 0 && d->segment_fd >= 0 && d->control_fd >= 0);
     int err = file_sync(d->segment_fd);
 
     if (err == 0)
@@ -373,13 +376,14 @@ int disk_dir_create(const char *data_dir, uint64_t founding,
     }
     if (err == 0)
         err = sync_groups(data_dir);
+    ASSERT(named <= begun && (err != 0 || named == count));
     for (uint32_t i = 0; i < begun; i++)
         close_draft(&drafts[i], i >= named);
     return err;
 }
 
 /* Make way for a founder's replica. -ERR_EXISTS if it is there already. */
-static int make_way(const char *data_dir, uint32_t group, uint64_t founding)
+static int make_way(const char *data_dir, struct group_id group, uint64_t founding)
 {
     struct disk_control control;
     char dir[FILE_PATH];
@@ -423,51 +427,72 @@ int group_store_found(const char *data_dir, uint64_t founding,
     return disk_dir_create(data_dir, founding, missing, missing_count);
 }
 
+static int is_replica(const struct dirent *e)
+{
+    return e->d_name[strspn(e->d_name, "0123456789")] == 0 && strlen(e->d_name) < 10;
+}
+
+/* Call `visit` for the directory of each replica, by rising number, until it returns other than 0. */
+static int visit_replicas(const char *data_dir, int (*visit)(const char *dir, void *arg), void *arg)
+{
+    char path[FILE_PATH];
+    struct dirent **names;
+
+    file_path(path, "%s/groups", data_dir);
+    int count = scandir(path, &names, is_replica, versionsort), err = 0;
+
+    if (count < 0)
+        return errno == ENOENT ? 0 : err_from_errno(errno);
+    for (int i = 0; i < count; free(names[i++])) {
+        file_path(path, "%s/groups/%s", data_dir, names[i]->d_name);
+        err = err != 0 ? err : visit(path, arg);
+    }
+    free((void *)names);
+    return err;
+}
+
+static int may_have_keys(const char *dir, void *unused)
+{
+    struct disk_control control;
+
+    (void)unused;
+    return file_find(dir) != -ERR_NOTFOUND &&
+           (disk_dir_read_control(dir, &control) != 0 || control.has_keys);
+}
+
 bool group_store_has_keys(const char *data_dir)
 {
-    for (uint32_t group = 0; group < LIMIT_DATABASES; group++) {
-        struct disk_control control;
-        char dir[FILE_PATH];
+    return visit_replicas(data_dir, may_have_keys, NULL) != 0;
+}
 
-        disk_dir_path(dir, data_dir, group);
-        if (file_find(dir) != -ERR_NOTFOUND &&
-            (disk_dir_read_control(dir, &control) != 0 || control.has_keys))
-            return true;
-    }
-    return false;
+/* Returns 1 if the replica has keys. */
+static int read_founding(const char *dir, void *founding)
+{
+    struct disk_control control;
+    int err = disk_dir_read_control(dir, &control);
+
+    if (err != 0 || !control.has_keys)
+        return err == -ERR_CORRUPT ? 0 : err;
+    *(uint64_t *)founding = control.founding;
+    return 1;
 }
 
 int group_store_founding(const char *data_dir, uint64_t *founding)
 {
-    for (uint32_t group = 0; group < LIMIT_DATABASES; group++) {
-        struct disk_control control;
-        char dir[FILE_PATH];
+    int found = visit_replicas(data_dir, read_founding, founding);
 
-        disk_dir_path(dir, data_dir, group);
-        int err = disk_dir_read_control(dir, &control);
+    return found > 0 ? 0 : found < 0 ? found : -ERR_NOTFOUND;
+}
 
-        if (err == 0 && control.has_keys) {
-            *founding = control.founding;
-            return 0;
-        }
-        if (err != 0 && err != -ERR_CORRUPT)
-            return err;
-    }
-    return -ERR_NOTFOUND;
+static int renew_voter(const char *dir, void *unused)
+{
+    int err = file_replace(dir, "renew", slice_str(""));
+
+    (void)unused;
+    return err == -ERR_NOTFOUND ? 0 : err;
 }
 
 int group_store_renew_voters(const char *data_dir)
 {
-    for (uint32_t group = 0; group < LIMIT_DATABASES; group++) {
-        char dir[FILE_PATH];
-
-        disk_dir_path(dir, data_dir, group);
-        int err = file_find(dir);
-
-        if (err == 0)
-            err = file_replace(dir, "renew", slice_str(""));
-        if (err != 0 && err != -ERR_NOTFOUND)
-            return err;
-    }
-    return 0;
+    return visit_replicas(data_dir, renew_voter, NULL);
 }

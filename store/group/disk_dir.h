@@ -12,6 +12,7 @@
 #ifndef CLOCKWISE_STORE_GROUP_DISK_DIR_H
 #define CLOCKWISE_STORE_GROUP_DISK_DIR_H
 
+#include "core/linearizable/group/group_place.h"
 #include "store/fs/file.h"
 #include "store/group/disk_record.h"
 
@@ -25,7 +26,7 @@ struct disk_control {
     bool has_keys;            /* see group_store_has_keys() */
 };
 
-void disk_dir_path(char *out, const char *data_dir, uint32_t group);
+void disk_dir_path(char *out, const char *data_dir, struct group_id group);
 void disk_dir_segment_path(char *out, const char *dir, uint64_t number);
 void disk_dir_spare_path(char *out, const char *dir, uint32_t slot);
 
@@ -49,19 +50,20 @@ int disk_dir_create(const char *data_dir, uint64_t founding,
 
 /* The caller holds the lock for the remaining functions. */
 
-int disk_dir_remove(const char *data_dir, uint32_t group);
+int disk_dir_remove(const char *data_dir, struct group_id group);
 
 /* Delete what a crash has left of a removed replica. This needs no lock. */
-void disk_dir_remove_leftovers(const char *data_dir, uint32_t group);
+void disk_dir_remove_leftovers(const char *data_dir, struct group_id group);
 
 /* Move the replica to DATA_DIR/quarantine/, and log why. */
-int disk_dir_set_aside(const char *data_dir, uint32_t group, const char *why);
+int disk_dir_set_aside(const char *data_dir, struct group_id group, const char *why);
 
 /* Get rid of a replica that has another founding id: set it aside, or remove it if it has no keys. */
-int disk_dir_displace(const char *data_dir, uint32_t group, const struct disk_control *control);
+int disk_dir_displace(const char *data_dir, struct group_id group,
+                      const struct disk_control *control);
 
 /* Copy the segments to DATA_DIR/quarantine/ if there is room. */
-void disk_dir_copy_log(const char *data_dir, uint32_t group);
+void disk_dir_copy_log(const char *data_dir, struct group_id group);
 
 /* Delete the directories of all rows but these. */
 void disk_dir_remove_other_rows(const char *dir, uint64_t id);

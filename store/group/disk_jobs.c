@@ -9,6 +9,7 @@
 
 #include <errno.h>
 #include <pthread.h>
+#include <semaphore.h>
 #include <signal.h>
 #include <stdlib.h>
 #include <string.h>
@@ -31,7 +32,8 @@ struct queue {
 
 struct lane {
     struct disk_jobs *jobs;
-    pthread_cond_t work;
+    sem_t
+        work; /* counts the waiting jobs; a condition variable would take one more system call for each */
     struct queue waiting;
     uint32_t unfinished; /* jobs that wait or run */
     uint32_t thread_count;
@@ -42,6 +44,7 @@ struct disk_jobs {
     int poll_fd, event_fd, timer_fd; /* the first watches the other two */
     uint64_t timer_us;
     struct log_limit spawn_errors;
+    _Atomic uint64_t steps;
     pthread_mutex_t lock; /* for the queues, `unfinished` and `stopping` */
     bool stopping;
     struct queue finished;
@@ -64,6 +67,23 @@ void disk_jobs_wake(struct disk_jobs *j)
     eventfd_write(j->event_fd, 1);
 }
 
+/* NULL when the threads must stop. */
+static struct disk_job *await_job(struct lane *lane)
+{
+    struct disk_jobs *j = lane->jobs;
+
+    while (sem_wait(&lane->work) != 0)
+        ASSERT(errno == EINTR);
+    pthread_mutex_lock(&j->lock);
+    struct disk_job *job = j->stopping ? NULL : lane->waiting.first;
+
+    ASSERT(j->stopping || (job != NULL && job->busy && lane->unfinished > 0));
+    if (job != NULL)
+        lane->waiting.first = job->next;
+    pthread_mutex_unlock(&j->lock);
+    return job;
+}
+
 static void *serve(void *arg)
 {
     struct lane *lane = arg;
@@ -74,25 +94,14 @@ static void *serve(void *arg)
         cpu_background();
     else if (lane == &j->lanes[DISK_LANE_SYNC])
         cpu_prompt(true); /* it may share the loop's CPU, and the disk should start at once */
-    pthread_mutex_lock(&j->lock);
-    while (!j->stopping) {
-        struct disk_job *job = lane->waiting.first;
-
-        if (job == NULL) {
-            pthread_cond_wait(&lane->work, &j->lock);
-            continue;
-        }
-        lane->waiting.first = job->next;
-        pthread_mutex_unlock(&j->lock);
+    for (struct disk_job *job; (job = await_job(lane)) != NULL;) {
         job->run(job);
         pthread_mutex_lock(&j->lock);
         lane->unfinished--;
         push(&j->finished, job);
         pthread_mutex_unlock(&j->lock);
         disk_jobs_wake(j);
-        pthread_mutex_lock(&j->lock);
     }
-    pthread_mutex_unlock(&j->lock);
     return NULL;
 }
 
@@ -129,9 +138,14 @@ void disk_jobs_start(struct disk_jobs *j, enum disk_lane which, struct disk_job 
     uint32_t unfinished = ++lane->unfinished;
 
     pthread_mutex_unlock(&j->lock);
-    pthread_cond_signal(&lane->work);
+    sem_post(&lane->work);
     if (unfinished > lane->thread_count && lane->thread_count < lane_kinds[which].threads)
         spawn(j, lane);
+}
+
+_Atomic uint64_t *disk_jobs_steps(struct disk_jobs *j)
+{
+    return &j->steps;
 }
 
 void disk_jobs_timer(struct disk_jobs *j, uint64_t at_us)
@@ -147,26 +161,25 @@ void disk_jobs_timer(struct disk_jobs *j, uint64_t at_us)
     j->timer_us = at_us;
 }
 
-static bool take_timer(struct disk_jobs *j)
+static void take_timer(struct disk_jobs *j)
 {
     uint64_t count;
 
     if (j->timer_us > clock_mono_us() || read(j->timer_fd, &count, sizeof count) < 0)
-        return false;
+        return;
     j->timer_us = DISK_NEVER;
     for (struct lane *lane = j->lanes; lane < j->lanes + DISK_LANES; lane++)
         if (lane->thread_count == 0 && lane->waiting.first != NULL)
             spawn(j, lane);
-    return true;
 }
 
-uint32_t disk_jobs_collect(struct disk_jobs *j, bool *timer)
+void disk_jobs_collect(struct disk_jobs *j, void (*finished)(void *context, struct group_id group),
+                       void *context)
 {
-    uint32_t groups = 0;
     eventfd_t count;
 
     eventfd_read(j->event_fd, &count);
-    *timer = take_timer(j);
+    take_timer(j);
     pthread_mutex_lock(&j->lock);
     struct disk_job *next = j->finished.first;
 
@@ -174,13 +187,14 @@ uint32_t disk_jobs_collect(struct disk_jobs *j, bool *timer)
     pthread_mutex_unlock(&j->lock);
     while (next != NULL) {
         struct disk_job *job = next;
+        struct group_id group = job->group;
 
         next = job->next;
-        groups |= 1u << job->group;
+        ASSERT(job->busy);
         job->busy = false;
         job->done(job);
+        finished(context, group);
     }
-    return groups;
 }
 
 int disk_jobs_fd(const struct disk_jobs *j)
@@ -218,7 +232,7 @@ int disk_jobs_open(struct disk_jobs **out)
     pthread_mutex_init(&j->lock, NULL);
     for (struct lane *lane = j->lanes; lane < j->lanes + DISK_LANES; lane++) {
         lane->jobs = j;
-        pthread_cond_init(&lane->work, NULL);
+        sem_init(&lane->work, 0, 0);
     }
     if (!open_descriptors(j)) {
         int err = err_from_errno(errno);
@@ -238,12 +252,14 @@ void disk_jobs_close(struct disk_jobs *j)
     j->stopping = true;
     pthread_mutex_unlock(&j->lock);
     for (struct lane *lane = j->lanes; lane < j->lanes + DISK_LANES; lane++) {
-        pthread_cond_broadcast(&lane->work);
+        for (uint32_t i = 0; i < lane->thread_count; i++)
+            sem_post(&lane->work);
         for (uint32_t i = 0; i < lane->thread_count; i++)
             pthread_join(lane->threads[i], NULL);
         ASSERT(lane->unfinished == 0);
-        pthread_cond_destroy(&lane->work);
+        sem_destroy(&lane->work);
     }
+    ASSERT(j->finished.first == NULL);
     for (size_t i = 0; i < sizeof fds / sizeof fds[0]; i++)
         if (fds[i] >= 0)
             close(fds[i]);

@@ -5,9 +5,7 @@
 #ifndef CLOCKWISE_STORE_GROUP_DISK_JOBS_H
 #define CLOCKWISE_STORE_GROUP_DISK_JOBS_H
 
-#include <stdbool.h>
-#include <stddef.h>
-#include <stdint.h>
+#include "core/linearizable/group/group_place.h"
 
 #define DISK_NEVER UINT64_MAX
 
@@ -28,7 +26,7 @@ struct disk_job {
     void (*run)(struct disk_job *job);
     void (*done)(struct disk_job *job); /* may free the job */
     struct disk_job *next;
-    uint32_t group;
+    struct group_id group;
     bool busy; /* from the start until just before done() */
 };
 
@@ -45,11 +43,14 @@ int disk_jobs_fd(const struct disk_jobs *j);
 void disk_jobs_start(struct disk_jobs *j, enum disk_lane lane, struct disk_job *job);
 void disk_jobs_wake(struct disk_jobs *j);
 
+/* A job that computes for long raises this counter now and then, so that the loop can tell it from one that hangs. */
+_Atomic uint64_t *disk_jobs_steps(struct disk_jobs *j);
+
 /* Set the timer to this monotonic time, unless it is set to an earlier one. */
 void disk_jobs_timer(struct disk_jobs *j, uint64_t at_us);
 
-/* Call done() of the finished jobs. Returns one bit for each of their groups. If the timer was due, it
- * is now unset and *timer is true. */
-uint32_t disk_jobs_collect(struct disk_jobs *j, bool *timer);
+/* For each finished job, call done(), and then `finished` with its group. A timer that was due is now unset. */
+void disk_jobs_collect(struct disk_jobs *j, void (*finished)(void *context, struct group_id group),
+                       void *context);
 
 #endif

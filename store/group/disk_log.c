@@ -11,7 +11,7 @@
 enum { BLOCK_MIN = 4096, OFFSET_BYTES = 4 };
 
 void disk_log_init(struct disk_log *l, struct disk_jobs *jobs, struct group_store_stats *stats,
-                   const char *dir, uint32_t group, uint64_t segment_bytes)
+                   const char *dir, struct group_id group, uint64_t segment_bytes)
 {
     *l =
         (struct disk_log){.jobs = jobs, .stats = stats, .dir = dir, .segment_bytes = segment_bytes};
@@ -122,6 +122,7 @@ static void cut(struct disk_log *l, uint64_t from, uint64_t next)
 {
     size_t terms = term_count(l), configs = DISK_ARRAY_COUNT(&l->configs, struct disk_config);
 
+    ASSERT(from <= next);
     for (size_t i = disk_log_block_count(l); i-- > 0;) {
         struct disk_block *b = disk_log_block(l, i);
 
@@ -164,6 +165,7 @@ int disk_log_index(struct disk_log *l, const struct raft_entry *entry,
                    const struct disk_state *state, bool restart, size_t len, uint64_t seed)
 {
     ASSERT((entry == NULL) != (state == NULL));
+    ASSERT(l->cached_bytes == 0 && !disk_log_busy(l));
     if (state != NULL)
         take_state(l, state, restart);
     struct disk_block *b = last_block(l);
@@ -193,6 +195,7 @@ int disk_log_index(struct disk_log *l, const struct raft_entry *entry,
 static struct disk_block *enlarge(struct disk_log *l, struct disk_block *b, size_t capacity)
 {
     ASSERT(b->bytes == 0 && b->count == 0 && !b->sealed);
+    ASSERT(capacity > b->capacity && b == last_block(l));
     uint8_t *data = malloc(capacity);
 
     if (data == NULL)
@@ -210,6 +213,7 @@ static struct disk_block *open_block(struct disk_log *l, size_t len, bool fresh)
     struct disk_block *b = last_block(l);
     size_t capacity = b->data == NULL ? BLOCK_MIN : 2 * (size_t)b->capacity;
 
+    ASSERT(b->position + b->bytes == l->end);
     if (!fresh && b->data != NULL && !b->sealed &&
         b->bytes + len + ((size_t)b->count + 1) * OFFSET_BYTES <= b->capacity)
         return b;
@@ -254,6 +258,7 @@ static struct disk_block *place_record(struct disk_log *l, size_t len)
     bool full = tail->used + len > tail->capacity && tail->used > DISK_STATE_MAX;
     int slot = full ? ready_spare(l) : DISK_NO_SLOT;
 
+    ASSERT(tail->position + tail->used == l->end);
     if (slot == DISK_NO_SLOT)
         return open_block(l, len, false);
     const struct disk_segment next = {.number = tail->number + 1,
@@ -294,6 +299,7 @@ int disk_log_append(struct disk_log *l, const struct raft_entry *entry)
     uint8_t *record = b->data + b->bytes;
     size_t len = disk_record_encode_entry(entry, record);
 
+    ASSERT(b->bytes + len + ((size_t)b->count + 1) * OFFSET_BYTES <= b->capacity);
     l->chain = disk_record_seal(record, l->chain);
     store_le32(offset_of_entry(b, b->count), b->bytes);
     count_record(l, b, len);
@@ -313,6 +319,7 @@ void disk_log_save(struct disk_log *l, const struct disk_state *state)
     else
         write_state(l, b);
     l->state_end = l->end;
+    ASSERT(l->error != 0 || l->synced < l->state_end);
 }
 
 uint64_t disk_log_term_at(const struct disk_log *l, uint64_t index)
@@ -388,6 +395,7 @@ static void drop_data(struct disk_log *l, struct disk_block *b)
     ASSERT(b->data == NULL || l->cached_bytes >= b->capacity);
     if (b->data == NULL)
         return;
+    ASSERT(b->position + b->bytes <= l->synced);
     TAILQ_REMOVE(&l->cache, b, cached);
     l->cached_bytes -= b->capacity;
     free(b->data);
@@ -399,6 +407,7 @@ void disk_log_evict(struct disk_log *l, uint64_t unneeded, size_t limit)
 {
     const struct disk_block *last = last_block(l);
 
+    ASSERT(TAILQ_EMPTY(&l->cache) == (l->cached_bytes == 0));
     for (struct disk_block *b = TAILQ_FIRST(&l->cache), *next; b != NULL; b = next) {
         bool needed = b->first + b->count > unneeded + 1;
 
@@ -425,6 +434,7 @@ void disk_log_prune(struct disk_log *l)
         if ((b->count > 0 && b->first + b->count > l->state.base.point.index + 1) ||
             disk_log_block(l, 1)->position >= l->synced)
             break;
+        ASSERT(b->position + b->bytes == disk_log_block(l, 1)->position);
         drop_data(l, b);
         free(b);
         buf_consume(&l->blocks, sizeof(void *));

@@ -115,7 +115,7 @@ struct disk_log {
     } load;
     struct {
         struct disk_job job;
-        uint64_t segment; /* to recycle or delete; 0: make a new spare */
+        uint64_t segment; /* to recycle or delete; 0: make a new spare, or delete it for 0 bytes */
         uint64_t bytes;
         int slot;
         int status;
@@ -153,7 +153,7 @@ static inline struct disk_segment *disk_log_tail(const struct disk_log *l)
 /* In memory (disk_log.c). */
 
 void disk_log_init(struct disk_log *l, struct disk_jobs *jobs, struct group_store_stats *stats,
-                   const char *dir, uint32_t group, uint64_t segment_bytes);
+                   const char *dir, struct group_id group, uint64_t segment_bytes);
 void disk_log_free(struct disk_log *l);
 
 /* 0, or -ERR_NOMEM with the log unchanged. It allocates nothing after disk_log_reserve() for its size. */
@@ -184,8 +184,8 @@ int disk_log_index(struct disk_log *l, const struct raft_entry *entry,
 /* Start a sync of all writes so far, or let it follow the one in flight. */
 void disk_log_sync(struct disk_log *l);
 
-/* Start the jobs that are due. Returns when to call it again. */
-uint64_t disk_log_advance(struct disk_log *l, uint64_t now_us, uint64_t free_bytes);
+/* Start the jobs that are due. Returns when to call it again. A log that is `resting` expects no writes. */
+uint64_t disk_log_advance(struct disk_log *l, uint64_t now_us, uint64_t free_bytes, bool resting);
 
 void disk_log_load(struct disk_log *l, struct disk_block *block);
 

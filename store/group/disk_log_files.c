@@ -17,6 +17,7 @@
 enum {
     GROWTH = 8,     /* from one segment to the next */
     FREE_SHARE = 8, /* a new segment takes at most this fraction of the free space */
+    OVERSIZED_MIN = 4 << 20,
     RETRY_US = 250000
 };
 
@@ -57,6 +58,7 @@ static void prepare_sync(struct disk_log *l)
             break;
         if (done == b->bytes)
             continue;
+        ASSERT(b->data != NULL && done < b->bytes && b->segment == segment->number);
         l->sync.parts[l->sync.part_count++] = slice_of(b->data + done, b->bytes - done);
         l->sync.end = b->position + b->bytes;
     }
@@ -112,6 +114,7 @@ static int write_and_sync(struct disk_log *l)
     uint64_t offset = l->sync.offset;
     int err = 0;
 
+    ASSERT(l->sync.control_fd >= 0 && (l->sync.slot != DISK_NO_SLOT || l->sync.fd >= 0));
     if (l->sync.has_keys && !control->has_keys) {
         control->has_keys = true;
         err = disk_dir_write_control(l->sync.control_fd, control);
@@ -137,6 +140,7 @@ static void run_sync(struct disk_job *job)
     struct disk_log *l = DISK_OWNER(job, struct disk_log, sync.job);
     uint64_t started_us = clock_mono_us();
 
+    ASSERT(!l->sync.failed);
     l->sync.status = write_and_sync(l);
     l->sync.took_us = clock_mono_us() - started_us;
     if (l->sync.failed)
@@ -149,14 +153,14 @@ static void finish_sync(struct disk_log *l)
 
     ASSERT(l->synced <= l->sync.end && l->sync.end <= l->end);
     if (l->sync.failed || (err != 0 && !err_is_shortage(err))) {
-        log_error("database %" PRIu32 ": cannot write the log in %s: %s", l->sync.job.group, l->dir,
-                  err_text(err));
+        log_error("database %" PRIu32 ": cannot write the log in %s: %s",
+                  group_database(l->sync.job.group), l->dir, err_text(err));
         l->error = err;
         return;
     }
     if (err != 0 && !l->no_room)
         log_warn("database %" PRIu32 ": cannot write the log in %s: %s; trying again",
-                 l->sync.job.group, l->dir, err_text(err));
+                 group_database(l->sync.job.group), l->dir, err_text(err));
     l->no_room = err != 0;
     if (err != 0) {
         l->retry_us = clock_mono_us() + RETRY_US;
@@ -166,6 +170,7 @@ static void finish_sync(struct disk_log *l)
     l->synced_has_keys = l->sync.has_keys;
     if (l->sync.slot == DISK_NO_SLOT)
         return;
+    ASSERT(l->spares[l->sync.slot].taken);
     l->spares[l->sync.slot] = (struct disk_spare){0};
     for (size_t i = 0; i < disk_log_segment_count(l); i++)
         if (disk_log_segment(l, i)->number == l->sync.segment)
@@ -214,6 +219,7 @@ int disk_log_sync_now(struct disk_log *l)
         if (l->sync.status != 0)
             return l->sync.status;
     }
+    ASSERT(l->error != 0 || l->synced == l->end);
     return l->error != 0 ? l->error : file_sync(l->sync.control_fd);
 }
 
@@ -256,6 +262,7 @@ static void run_load(struct disk_job *job)
     struct disk_log *l = DISK_OWNER(job, struct disk_log, load.job);
     struct disk_block *b = &l->load.copy;
 
+    ASSERT(b->data == NULL && b->count > 0);
     b->capacity = b->bytes + b->count * (uint32_t)sizeof(uint32_t);
     b->data = malloc(b->capacity);
     l->load.status = b->data == NULL ? -ERR_NOMEM : read_block(l, b);
@@ -271,9 +278,10 @@ static void end_load(struct disk_job *job)
     int err = l->load.status;
 
     ASSERT(b->data == NULL);
+    ASSERT(b->position == l->load.copy.position && b->count <= l->load.copy.count);
     if (err != 0) {
         log_error("database %" PRIu32 ": cannot read segment %" PRIu64 " of the log in %s: %s",
-                  job->group, b->segment, l->dir, err_text(err));
+                  group_database(job->group), b->segment, l->dir, err_text(err));
         free(l->load.copy.data);
         if (!err_is_shortage(err))
             l->error = err;
@@ -289,6 +297,7 @@ static void end_load(struct disk_job *job)
 void disk_log_load(struct disk_log *l, struct disk_block *block)
 {
     ASSERT(!l->load.job.busy && block->data == NULL);
+    ASSERT(block->position + block->bytes <= l->synced);
     l->load.block = block;
     l->load.copy = *block;
     l->load.job.run = run_load;
@@ -301,6 +310,7 @@ void disk_log_load(struct disk_log *l, struct disk_block *block)
 
 static int make_spare(const char *path, uint64_t bytes)
 {
+    ASSERT(bytes > 0 && bytes % FILE_PAGE == 0);
     int fd = open(path, O_WRONLY | O_CREAT | O_TRUNC | O_CLOEXEC, 0600);
 
     if (fd < 0)
@@ -328,7 +338,9 @@ static void run_upkeep(struct disk_job *job)
         return;
     }
     disk_dir_spare_path(spare, l->dir, (uint32_t)l->upkeep.slot);
-    if (l->upkeep.segment == 0)
+    if (l->upkeep.segment == 0 && l->upkeep.bytes == 0)
+        *status = unlink(spare) == 0 ? 0 : err_from_errno(errno);
+    else if (l->upkeep.segment == 0)
         *status = make_spare(spare, l->upkeep.bytes);
     else /* the old name must be gone for good before the content changes */
         *status = rename(path, spare) == 0 ? file_sync_dir(l->dir) : err_from_errno(errno);
@@ -340,10 +352,12 @@ static void end_upkeep(struct disk_job *job)
     int err = l->upkeep.status;
 
     ASSERT(l->upkeep.segment == 0 || l->upkeep.segment == disk_log_segment(l, 0)->number);
+    ASSERT(l->upkeep.slot == DISK_NO_SLOT || l->spares[l->upkeep.slot].bytes == 0);
     if (err != 0 && err != -ERR_NOTFOUND) {
         if (l->upkeep_us == 0)
-            log_warn("database %" PRIu32 ": cannot %s a log segment in %s: %s", job->group,
-                     l->upkeep.segment == 0 ? "prepare" : "remove", l->dir, err_text(err));
+            log_warn("database %" PRIu32 ": cannot %s a log segment in %s: %s",
+                     group_database(job->group), l->upkeep.segment == 0 ? "prepare" : "remove",
+                     l->dir, err_text(err));
         l->upkeep_us = clock_mono_us() + 4 * (uint64_t)RETRY_US;
         return;
     }
@@ -359,8 +373,31 @@ static uint64_t segment_file_bytes(const struct disk_segment *segment)
     return segment->used > segment->capacity ? segment->used : segment->capacity;
 }
 
+static bool has_room_for_deletes(const struct disk_log *l)
+{
+    return disk_log_tail(l)->used <= disk_log_tail(l)->capacity / 4 * 3;
+}
+
+/* A spare from before the disk filled may hold more than all the free space. It goes while the last segment has room
+ * for deletes, and a smaller one follows. A resting log keeps a large spare only if it has no other such room. */
+static int oversized_spare(const struct disk_log *l, uint64_t free_bytes, bool resting)
+{
+    bool has_room = has_room_for_deletes(l);
+
+    for (int slot = 0; slot < DISK_SPARES; slot++) {
+        const struct disk_spare *spare = &l->spares[slot];
+
+        if (spare->taken || spare->bytes < OVERSIZED_MIN)
+            continue;
+        if (has_room && (resting || spare->bytes > free_bytes))
+            return slot;
+        has_room |= resting;
+    }
+    return DISK_NO_SLOT;
+}
+
 /* Choose the next piece of upkeep, if any. */
-static bool plan_upkeep(struct disk_log *l, uint64_t free_bytes)
+static bool plan_upkeep(struct disk_log *l, uint64_t free_bytes, bool resting)
 {
     const struct disk_segment *oldest = disk_log_segment(l, 0), *tail = disk_log_tail(l);
     uint64_t bytes = GROWTH * tail->capacity;
@@ -380,6 +417,7 @@ static bool plan_upkeep(struct disk_log *l, uint64_t free_bytes)
     bool scarce = bytes < tail->capacity && bytes < l->segment_bytes;
 
     if (oldest->number < disk_log_block(l, 0)->segment) {
+        ASSERT(oldest != tail && oldest->slot == DISK_NO_SLOT);
         l->upkeep.segment = oldest->number;
         l->upkeep.bytes = segment_file_bytes(oldest);
         if (scarce ? ready : l->upkeep.bytes < bytes || l->upkeep.bytes > 2 * l->segment_bytes)
@@ -387,15 +425,21 @@ static bool plan_upkeep(struct disk_log *l, uint64_t free_bytes)
         return true;
     }
     l->upkeep.segment = 0;
+    if (oversized_spare(l, free_bytes, resting) != DISK_NO_SLOT) {
+        l->upkeep.slot = oversized_spare(l, free_bytes, resting);
+        l->upkeep.bytes = 0;
+        return true;
+    }
     l->upkeep.bytes = bytes / FILE_PAGE * FILE_PAGE;
     return !ready && l->upkeep.slot != DISK_NO_SLOT && tail->used >= tail->capacity / 2 &&
-           bytes >= 4 * (uint64_t)FILE_PAGE;
+           bytes >= 4 * (uint64_t)FILE_PAGE && !(resting && has_room_for_deletes(l));
 }
 
-uint64_t disk_log_advance(struct disk_log *l, uint64_t now_us, uint64_t free_bytes)
+uint64_t disk_log_advance(struct disk_log *l, uint64_t now_us, uint64_t free_bytes, bool resting)
 {
     uint64_t due_us = DISK_NEVER;
 
+    ASSERT(l->synced <= l->end && l->sync_wanted <= l->end);
     if (l->error != 0)
         return due_us;
     if (l->no_room && now_us < l->retry_us)
@@ -403,10 +447,12 @@ uint64_t disk_log_advance(struct disk_log *l, uint64_t now_us, uint64_t free_byt
     else
         start_sync(l);
     disk_log_prune(l);
-    if (l->upkeep.job.busy || !plan_upkeep(l, free_bytes))
+    if (l->upkeep.job.busy || !plan_upkeep(l, free_bytes, resting))
         return due_us;
     if (now_us < l->upkeep_us)
         return l->upkeep_us < due_us ? l->upkeep_us : due_us;
+    if (l->upkeep.slot != DISK_NO_SLOT)
+        l->spares[l->upkeep.slot].bytes = 0;
     l->upkeep.job.run = run_upkeep;
     l->upkeep.job.done = end_upkeep;
     disk_jobs_start(l->jobs, DISK_LANE_BULK, &l->upkeep.job);

@@ -49,7 +49,7 @@ static int next_record(struct reader *r, uint64_t *chain)
 
     if (err == 0)
         err = fill(r, disk_record_length(buf_head(&r->bytes)));
-    if (err == 0 && !disk_record_verify(slice_of(buf_head(&r->bytes), buf_len(&r->bytes)), chain))
+    if (err == 0 && !disk_record_verify(buf_slice(&r->bytes), chain))
         return -ERR_NOTFOUND;
     return err;
 }
@@ -84,6 +84,7 @@ static int replay_records(struct disk_log *l, struct reader *r, uint64_t number,
 {
     uint64_t chain = 0;
 
+    ASSERT(r->offset == 0 && buf_len(&r->bytes) == 0);
     for (bool first = true;; first = false) {
         struct raft_entry entry;
         int err = next_record(r, &chain);
@@ -108,6 +109,7 @@ static int replay_segment(struct disk_log *l, uint64_t number, struct disk_repla
 {
     char path[FILE_PATH];
 
+    ASSERT(l->synced == 0 && l->sync.fd < 0);
     disk_dir_segment_path(path, l->dir, number);
     struct reader r = {.fd = open(path, O_RDONLY | O_CLOEXEC)};
 

@@ -32,6 +32,7 @@ size_t disk_record_length(const uint8_t *record)
 
 uint64_t disk_record_seal(uint8_t *record, uint64_t seed)
 {
+    ASSERT(disk_record_length(record) <= DISK_RECORD_MAX);
     uint64_t checksum = hash64_seed(record + 8, disk_record_length(record) - 8, seed);
 
     store_le64(record, checksum);
@@ -52,6 +53,7 @@ bool disk_record_verify(struct slice bytes, uint64_t *chain)
 
 size_t disk_record_encode_entry(const struct raft_entry *entry, uint8_t *out)
 {
+    ASSERT(entry->data.len <= LIMIT_RAFT_ENTRY);
     uint8_t *p = store_le64(out + DISK_RECORD_HEAD, entry->index);
 
     p = store_le64(store_le64(p, entry->term), entry->time_ms);
@@ -78,6 +80,7 @@ bool disk_record_decode_entry(const uint8_t *record, struct raft_entry *out)
 
 size_t disk_record_encode_base(const struct raft_base *base, uint8_t out[DISK_BASE_MAX])
 {
+    ASSERT(base->config.count <= LIMIT_RAFT_MEMBERS);
     uint8_t *p = store_le64(out, base->point.index);
 
     p = store_le64(store_le64(p, base->point.term), base->point.time_ms);

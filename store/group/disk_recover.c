@@ -26,6 +26,7 @@ static bool has_marker(const struct disk_replica *r, const char *name)
 {
     char path[FILE_PATH];
 
+    ASSERT(r->lock_fd >= 0);
     file_path(path, "%s/%s", r->dir, name);
     return file_exists(path);
 }
@@ -34,6 +35,7 @@ static bool remove_marker(const struct disk_replica *r, const char *name)
 {
     char path[FILE_PATH];
 
+    ASSERT(r->lock_fd >= 0 && r->log.synced == r->log.end);
     file_path(path, "%s/%s", r->dir, name);
     return unlink(path) == 0;
 }
@@ -46,7 +48,7 @@ static void set_guard(struct disk_replica *r, uint64_t voter)
     journal_guard_init(guard, r->dir, NULL, 0);
     if (r->store->conf.runtime_dir != NULL)
         file_path(guard->token, "%s/group-%" PRIu32 "-%016" PRIx64 ".failed",
-                  r->store->conf.runtime_dir, r->group, voter);
+                  r->store->conf.runtime_dir, r->group.number, voter);
 }
 
 static void init_log(struct disk_replica *r)
@@ -109,6 +111,7 @@ static int read_log(struct disk_replica *r, struct findings *f)
 
 static int read_or_create_log(struct disk_replica *r, struct findings *f)
 {
+    ASSERT(r->rows == NULL && r->log.end == 0);
     int err = read_log(r, f);
 
     if (err != -ERR_NOTFOUND || !r->create)
@@ -149,6 +152,7 @@ static void judge_log(struct disk_replica *r, struct findings *f)
 
 static int new_rows(struct disk_replica *r, uint64_t id)
 {
+    ASSERT(r->life == DISK_OPENING);
     disk_rows_free(r->rows);
     r->rows = disk_rows_new(r->store->jobs, &r->store->stats, r->dir, r->group, id);
     return r->rows == NULL ? -ERR_NOMEM : 0;
@@ -169,7 +173,7 @@ static int open_rows(struct disk_replica *r, struct disk_state *state)
         if (err == -ERR_CORRUPT) {
             log_warn("database %" PRIu32
                      ": the rows in %s are damaged; they are rebuilt from the log",
-                     r->group, r->dir);
+                     group_database(r->group), r->dir);
             state->rows = rand_id();
             state->rows_damaged = false;
         }
@@ -186,7 +190,7 @@ static int open_rows(struct disk_replica *r, struct disk_state *state)
     if (r->damaged) {
         log_error("database %" PRIu32 ": the rows in %s are %s; this replica needs a snapshot from "
                   "another node",
-                  r->group, r->dir,
+                  group_database(r->group), r->dir,
                   err == -ERR_NOTFOUND ? "missing"
                   : err != 0           ? "damaged"
                                        : "older than the log");
@@ -214,11 +218,12 @@ static void join_log_and_rows(struct disk_replica *r, struct findings *f)
         f->renew = "its log is older than its rows";
     if (!continues)
         state->last_index = index;
-    if (disk_config_newer(&at->config, &state->base.config))
+    if (raft_config_newer(&at->config, &state->base.config))
         state->base.config = at->config;
     state->base.point = at->point;
     state->vote.term = disk_max(state->vote.term, at->point.term);
     state->vote.era = disk_max(state->vote.era, state->base.config.era);
+    ASSERT(state->base.point.index <= state->last_index && f->renew != NULL);
 }
 
 static int remove_unusable_segments(const struct disk_replica *r, const struct findings *f)
@@ -226,6 +231,7 @@ static int remove_unusable_segments(const struct disk_replica *r, const struct f
     const struct buf *numbers = &f->replay.unusable;
     char path[FILE_PATH];
 
+    ASSERT(r->log.synced == r->log.end);
     for (size_t i = 0; i < DISK_ARRAY_COUNT(numbers, uint64_t); i++) {
         uint64_t number = DISK_ARRAY(numbers, uint64_t)[i];
 
@@ -253,7 +259,7 @@ static void choose_voter(struct disk_replica *r, struct findings *f)
         log_notice("database %" PRIu32
                    ": the replica in %s takes its former voter id back, because "
                    "the directory was moved",
-                   r->group, r->dir);
+                   group_database(r->group), r->dir);
         set_guard(r, f->state.vote.voter);
     }
 }
@@ -275,7 +281,8 @@ static int store_state(struct disk_replica *r, struct findings *f)
         return err;
     log_warn("database %" PRIu32 ": the replica in %s takes a new voter id, because %s; it votes "
              "again once a leader has added it, or after clockwise cluster force-recover",
-             r->group, r->dir, f->renew);
+             group_database(r->group), r->dir, f->renew);
+    ASSERT(r->log.synced == r->log.end && r->log.state.vote.voter == f->state.vote.voter);
     r->renewed = true;
     journal_guard_clear(&r->log.guard);
     remove_marker(r, "renew");
@@ -285,6 +292,7 @@ static int store_state(struct disk_replica *r, struct findings *f)
 
 void disk_recover_measure(const struct disk_replica *r, struct disk_space *space)
 {
+    ASSERT(r->lock_fd >= 0);
     struct statvfs fs;
     bool known = fstatvfs(r->lock_fd, &fs) == 0 && fs.f_blocks > 0;
 
@@ -313,8 +321,10 @@ static int recover(struct disk_replica *r, struct findings *f)
     if (err != 0)
         return err;
     remove_marker(r, "suspect");
+    ASSERT(r->rows->tree.id == f->state.rows);
     disk_dir_remove_other_rows(r->dir, f->state.rows);
-    r->space = (struct disk_space){.position = r->log.end, .file_bytes = r->rows->file_bytes};
+    r->space =
+        (struct disk_space){.position = r->log.end, .file_bytes = disk_rows_disk_bytes(r->rows)};
     disk_recover_measure(r, &r->space);
     return 0;
 }
@@ -335,6 +345,7 @@ int disk_recover_open(struct disk_replica *r)
         release(r);
         unlock(r);
     }
+    ASSERT((err == 0) == (r->lock_fd >= 0));
     return err;
 }
 
@@ -347,7 +358,7 @@ void disk_recover_close(struct disk_replica *r)
     if (r->remove)
         err = disk_dir_remove(r->store->data_dir, r->group);
     if (err != 0)
-        log_error("database %" PRIu32 ": cannot %s %s: %s", r->group,
+        log_error("database %" PRIu32 ": cannot %s %s: %s", group_database(r->group),
                   r->remove ? "remove" : "sync the log in", r->dir, err_text(err));
     unlock(r);
 }

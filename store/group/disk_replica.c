@@ -11,88 +11,29 @@
 #include <inttypes.h>
 
 enum {
-    CACHE_SHARE = 4,        /* of the memory is for the log caches; the rest is for the tables */
-    FLOOR_SHARE = 32,       /* of a budget is open to each replica, whatever the others use */
-    TXN_SHARE = 8,          /* of the memory bounds a transaction of a flush */
     KEEP_SHARE = 32,        /* of keep_log_bytes is kept even if no reachable follower needs it */
     SMALL_BYTES = 64 << 10, /* less log than this is not worth creating an LMDB file for */
     VOTE_RESERVE = 8 << 10,
     DELETE_RESERVE_MAX = 4 << 20,
     MARGIN_MAX = 64 << 20, /* of free space, for log segments and for LMDB's copies of pages */
     FLUSH_GROWTH = 3,      /* bytes of file that one byte of a table may become */
+    SHORT_MARGINS = 2,     /* with less free space it frees what it can, until it has one more */
+    KEPT_SHARE = 8, /* of the margin stays in the file as free pages, for the flush of deletes */
+    TXN_FULL_MIN = 512 << 10, /* a transaction of a flush shrinks to this with the free space */
+    WATCHED_BYTES = 8 << 20,  /* an idle replica of this size goes on measuring the free space */
+    IDLE_FLUSH_ROWS = 256,    /* so many changed rows are worth a flush once the replica is idle */
     STALL_US = 2000000,
     PROBE_US = 1000000,
+    IDLE_PROBE_US = 5000000,
+    SOON_US = 2000000,
     IDLE_US = 1000000,
+    RESTING_US = 10000000, /* after so long without writes it gives spare segments back */
     FIRST_SCRUB_US = 60000000
 };
 
 static inline bool is_open(const struct disk_replica *r)
 {
-    return r != NULL && r->life == DISK_OPEN;
-}
-
-/* Memory. */
-
-static uint64_t table_bytes(const struct disk_replica *r)
-{
-    return disk_rows_memory(r->rows) + disk_rows_memory(r->stage.rows);
-}
-
-uint64_t disk_replica_memory(const struct disk_replica *r)
-{
-    return table_bytes(r) + r->log.cached_bytes;
-}
-
-struct usage {
-    uint64_t tables, caches;
-    uint64_t largest_live;
-};
-
-static struct usage usage_of(const struct group_store *s)
-{
-    struct usage u = {0};
-
-    for (uint32_t group = 0; group < LIMIT_DATABASES; group++) {
-        const struct disk_replica *r = s->replicas[group];
-
-        if (!is_open(r))
-            continue;
-        u.tables += table_bytes(r);
-        u.caches += r->log.cached_bytes;
-        u.largest_live = disk_max(u.largest_live, r->rows->live.bytes);
-    }
-    return u;
-}
-
-static uint64_t cache_budget(const struct group_store *s)
-{
-    return s->conf.memory_bytes / CACHE_SHARE;
-}
-
-static uint64_t table_budget(const struct group_store *s)
-{
-    return s->conf.memory_bytes - cache_budget(s);
-}
-
-/* A long flush releases the free part of the budget step by step. Otherwise writers would fill it at
- * once, and then wait for the rest of the flush. */
-static uint64_t held_back(const struct disk_rows *rows, uint64_t budget)
-{
-    const struct disk_table *frozen = &rows->frozen;
-
-    if (frozen->bytes < budget / 4 || frozen->bytes >= budget ||
-        rows->frozen_written >= frozen->count)
-        return 0;
-    return (budget - frozen->bytes) * 3 / 4 * (frozen->count - rows->frozen_written) /
-           frozen->count;
-}
-
-bool disk_replica_tables_full(const struct disk_replica *r, const struct disk_rows *rows)
-{
-    uint64_t budget = table_budget(r->store);
-
-    return disk_rows_memory(rows) > budget / FLOOR_SHARE &&
-           usage_of(r->store).tables + held_back(rows, budget) >= budget;
+    return r->life == DISK_OPEN;
 }
 
 /* Disk space. */
@@ -100,9 +41,10 @@ bool disk_replica_tables_full(const struct disk_replica *r, const struct disk_ro
 static uint64_t free_bytes(const struct disk_replica *r)
 {
     const struct disk_space *space = &r->space;
-    uint64_t since = r->log.end - space->position +
-                     (r->rows->file_bytes - disk_min(r->rows->file_bytes, space->file_bytes));
+    uint64_t rows = disk_rows_disk_bytes(r->rows);
+    uint64_t since = r->log.end - space->position + (rows - disk_min(rows, space->file_bytes));
 
+    ASSERT(space->position <= r->log.end);
     return space->free_bytes - disk_min(space->free_bytes, since);
 }
 
@@ -111,12 +53,17 @@ static uint64_t margin_bytes(const struct disk_replica *r)
     return disk_min(MARGIN_MAX, r->space.total_bytes / 16);
 }
 
+/* The free pages that take disk space. */
+static uint64_t slack_bytes(const struct disk_replica *r)
+{
+    return r->rows->reusable_bytes - r->rows->hole_bytes;
+}
+
 /* Free pages in the file count, so that deleting keys lets writes through again. */
 static bool lacks_space(const struct disk_replica *r, uint64_t margin)
 {
     return r->log.no_room || r->rows->error == -ERR_DISKFULL ||
-           free_bytes(r) + r->rows->reusable_bytes <
-               margin + FLUSH_GROWTH * usage_of(r->store).tables;
+           free_bytes(r) + slack_bytes(r) < margin + FLUSH_GROWTH * disk_memory_usage(r).tables;
 }
 
 /* Can the log take an entry, and still have `reserve` bytes? */
@@ -146,7 +93,7 @@ static int admits(void *context, size_t bytes, bool frees)
     ASSERT(is_open(r));
     if (log_has_room(r, bytes, reserve_bytes(r, frees)) &&
         (frees || !lacks_space(r, margin_bytes(r) + FLUSH_GROWTH * bytes)))
-        return disk_log_reserve(&r->log, bytes);
+        return bytes <= LIMIT_RAFT_ENTRY ? disk_log_reserve(&r->log, bytes) : 0; /* in parts */
     r->store->stats.disk_full++;
     r->low_on_space = true;
     return -ERR_DISKFULL;
@@ -164,6 +111,8 @@ static void end_probe(struct disk_job *job)
 {
     struct disk_replica *r = DISK_OWNER(job, struct disk_replica, probe.job);
 
+    ASSERT(r->space.position <= r->probe.space.position &&
+           r->probe.space.position <= r->log.synced);
     r->space = r->probe.space;
 }
 
@@ -171,15 +120,24 @@ static uint64_t advance_probe(struct disk_replica *r, uint64_t now_us)
 {
     uint64_t used = r->space.free_bytes - free_bytes(r);
 
-    if (r->probe.job.busy || (!r->low_on_space && r->space.position == r->log.synced &&
-                              r->space.file_bytes == r->rows->file_bytes))
+    ASSERT(r->space.position <= r->log.synced);
+    if (r->probe.job.busy)
         return DISK_NEVER;
+    if (!r->low_on_space && !r->warned && !r->short_of_space &&
+        r->space.position == r->log.synced &&
+        r->space.file_bytes == disk_rows_disk_bytes(r->rows)) {
+        /* Others may fill the disk, and this replica may have space to give back. */
+        if (r->space.file_bytes + disk_log_file_bytes(&r->log) < WATCHED_BYTES)
+            return DISK_NEVER;
+        if (now_us < r->probe.at_us + IDLE_PROBE_US)
+            return r->probe.at_us + IDLE_PROBE_US;
+    }
     if (now_us < r->probe.at_us &&
         (used <= r->space.free_bytes / 8 || r->space.position == r->log.synced))
         return r->probe.at_us;
     r->probe.at_us = now_us + PROBE_US;
     r->probe.space.position = r->log.synced;
-    r->probe.space.file_bytes = r->rows->file_bytes;
+    r->probe.space.file_bytes = disk_rows_disk_bytes(r->rows);
     r->probe.job.run = run_probe;
     r->probe.job.done = end_probe;
     disk_jobs_start(r->store->jobs, DISK_LANE_BULK, &r->probe.job);
@@ -214,10 +172,15 @@ static int append(void *context, const struct raft_entry *entry)
     struct disk_replica *r = context;
 
     ASSERT(is_open(r) && entry->index == r->log.state.last_index + 1);
+    /* The old entries would take the room of the snapshot that replaces them. */
+    if (r->dropped)
+        return -ERR_DISKFULL;
     if (!log_has_room(r, entry->data.len, VOTE_RESERVE)) {
         r->low_on_space = true;
+        r->refused_us = clock_mono_us();
         return -ERR_DISKFULL;
     }
+    r->refused_us = 0;
     if (!r->log.has_keys && entry->kind == RAFT_ENTRY_DATA)
         r->log.has_keys = puts_key(group_part_effects(entry));
     return disk_log_append(&r->log, entry);
@@ -229,6 +192,7 @@ static void truncate_log(void *context, uint64_t from)
     struct disk_state state = r->log.state;
 
     ASSERT(from > state.base.point.index && from <= state.last_index);
+    ASSERT(r->damaged || from > r->rows->applied.point.index);
     state.last_index = from - 1;
     disk_log_save(&r->log, &state);
 }
@@ -239,22 +203,26 @@ static void compact(void *context, const struct raft_base *base)
     struct disk_state state = r->log.state;
 
     ASSERT(base->point.index <= r->rows->flushed.applied.point.index);
+    ASSERT(base->point.index > state.base.point.index && base->point.index <= state.last_index);
     state.base = *base;
     disk_log_save(&r->log, &state);
 }
 
 static uint64_t term_at(void *context, uint64_t index)
 {
+    ASSERT(is_open(context));
     return disk_log_term_at(&((struct disk_replica *)context)->log, index);
 }
 
 static int entry_at(void *context, uint64_t index, struct raft_entry *out)
 {
+    ASSERT(is_open(context));
     return disk_log_entry_at(&((struct disk_replica *)context)->log, index, out);
 }
 
 static void describe(void *context, uint64_t index, struct raft_entry *out)
 {
+    ASSERT(is_open(context));
     disk_log_describe(&((struct disk_replica *)context)->log, index, out);
 }
 
@@ -270,7 +238,9 @@ static void settle_marks(struct disk_replica *r)
 
 static void set_timer(struct disk_replica *r, uint64_t at_us)
 {
+    ASSERT(is_open(r));
     r->due_us = disk_min(r->due_us, at_us);
+    disk_replica_account(r);
     disk_jobs_timer(r->store->jobs, at_us);
 }
 
@@ -285,9 +255,17 @@ static void sync_log(void *context, struct raft_mark mark)
     if (r->log.sync.job.busy && !r->stalled)
         set_timer(r, r->log.sync.started_us + STALL_US);
     if (r->log.synced == r->log.end || r->log.error != 0) {
-        r->store->news |= 1u << r->group;
+        r->has_news = true;
+        disk_replica_account(r);
         disk_jobs_wake(r->store->jobs);
     }
+}
+
+/* The only member has no follower to keep the log for. But while the log reaches back to the founding, it can rebuild
+ * damaged rows. */
+static bool needs_no_old_log(const struct disk_replica *r)
+{
+    return r->rows->applied.config.count == 1 && r->log.state.base.point.index > 1;
 }
 
 /* The newest flushed entry that begins a segment, and after which enough log remains. */
@@ -296,7 +274,8 @@ static struct raft_point discard_point(const struct disk_replica *r)
     ASSERT(disk_log_segment_count(&r->log) > 0);
     /* A snapshot takes longer the more rows there are, and needs the log that is written meanwhile. */
     uint64_t most = disk_max(r->store->conf.keep_log_bytes, r->rows->file_bytes);
-    uint64_t least = r->store->conf.keep_log_bytes / KEEP_SHARE;
+    uint64_t least =
+        r->short_of_space || needs_no_old_log(r) ? 0 : r->store->conf.keep_log_bytes / KEEP_SHARE;
 
     most = r->low_on_space ? 0 : disk_min(most, free_bytes(r));
     for (size_t i = disk_log_segment_count(&r->log) - 1; i > 0 && !r->damaged; i--) {
@@ -318,7 +297,8 @@ void disk_replica_fail(struct disk_replica *r, const char *what, int err)
     ASSERT(err < 0);
     if (r->log.error != 0)
         return;
-    log_error("database %" PRIu32 ": cannot %s in %s: %s", r->group, what, r->dir, err_text(err));
+    log_error("database %" PRIu32 ": cannot %s in %s: %s", group_database(r->group), what, r->dir,
+              err_text(err));
     r->log.error = err;
 }
 
@@ -327,11 +307,12 @@ static void mark_damaged(void *context)
     struct disk_replica *r = context;
     struct disk_state state = r->log.state;
 
+    ASSERT(is_open(r));
     if (r->damaged)
         return;
     log_error("database %" PRIu32 ": the rows in %s are damaged; this replica needs a snapshot "
               "from another node",
-              r->group, r->dir);
+              group_database(r->group), r->dir);
     r->damaged = true;
     r->rows->error = -ERR_CORRUPT;
     r->store->stats.damaged++;
@@ -342,12 +323,16 @@ static void mark_damaged(void *context)
 
 uint64_t disk_replica_flush(const struct disk_replica *r, struct disk_rows *rows, uint64_t now_us)
 {
+    ASSERT((rows == r->rows || rows == r->stage.rows) && rows->after_position <= r->log.end);
     if (!rows->flushing || rows->job.busy || rows->after_position > r->log.synced ||
         (rows->error != 0 && !err_is_shortage(rows->error)))
         return DISK_NEVER;
     if (rows->error != 0 && now_us < rows->retry_us)
         return rows->retry_us;
-    disk_rows_flush(rows, r->store->conf.memory_bytes / TXN_SHARE + 1);
+    /* LMDB uses the pages that a transaction frees only after two more. But tiny transactions would use up the last
+     * block, whereas a larger one that fails leaves its blocks to the flush of deletes. */
+    disk_rows_flush(rows, disk_min(disk_memory_txn_bytes(r),
+                                   disk_max((free_bytes(r) + slack_bytes(r)) / 4, TXN_FULL_MIN)));
     return DISK_NEVER;
 }
 
@@ -355,7 +340,7 @@ static uint64_t flush_due_us(const struct disk_replica *r)
 {
     const struct group_store *s = r->store;
     const struct disk_progress *flushed = &r->rows->flushed;
-    uint64_t live = r->rows->live.bytes, budget = table_budget(s);
+    uint64_t budget = disk_memory_table_budget(s);
 
     ASSERT(!r->rows->flushing && !r->damaged);
     if (r->unflushed_bytes == 0 || r->between_parts)
@@ -367,15 +352,15 @@ static uint64_t flush_due_us(const struct disk_replica *r)
     if (flushed->applied.point.index < flushed->complete &&
         flushed->complete <= r->rows->applied.point.index)
         return 0;
-    if (live > budget / FLOOR_SHARE) {
-        struct usage u = usage_of(s);
-
-        if (u.tables >= budget / 2 && live >= u.largest_live / 2)
-            return 0;
-    }
+    if (disk_memory_needs_flush(r))
+        return 0;
     if (r->rows->tree.env == NULL && r->unflushed_bytes < SMALL_BYTES)
         return DISK_NEVER;
-    return r->first_applied_us + (r->low_on_space ? 0 : s->conf.flush_age_ms * UINT64_C(1000));
+    uint64_t age_us = s->conf.flush_age_ms * UINT64_C(1000);
+
+    if (r->short_of_space || r->flush_soon)
+        age_us = disk_min(age_us, SOON_US);
+    return r->first_applied_us + (r->low_on_space ? 0 : age_us);
 }
 
 static uint64_t advance_flush(struct disk_replica *r, uint64_t now_us)
@@ -384,14 +369,20 @@ static uint64_t advance_flush(struct disk_replica *r, uint64_t now_us)
 
     if (r->damaged || r->log.error != 0)
         return DISK_NEVER;
+    /* The rows for which a flush has found no room may have been deleted since. It starts again without them. */
+    if (rows->flushing && rows->error == -ERR_DISKFULL && !rows->job.busy &&
+        now_us >= rows->retry_us && rows->live.tombstones > 0 && !r->between_parts &&
+        disk_rows_thaw(rows))
+        r->flush_wanted = true;
     if (!rows->flushing) {
         uint64_t due_us = flush_due_us(r);
 
         if (due_us > now_us)
             return due_us;
+        ASSERT(!r->between_parts && r->unflushed_bytes > 0);
         disk_rows_freeze(rows);
         r->unflushed_bytes = 0;
-        r->flush_wanted = false;
+        r->flush_wanted = r->flush_soon = false;
         /* No effect may reach the disk before its entry. */
         rows->after_position = r->log.end;
         disk_log_sync(&r->log);
@@ -408,6 +399,10 @@ static int apply(void *context, const struct raft_entry *entry)
     int err = 0;
 
     ASSERT(!r->damaged && entry->index == applied->point.index + 1);
+    if (entry->kind == RAFT_ENTRY_DATA && !r->between_parts && disk_memory_must_yield(r, entry)) {
+        r->starved = r->store->has_starved = true;
+        return -ERR_AGAIN;
+    }
     if (entry->kind == RAFT_ENTRY_DATA)
         err = !r->between_parts && disk_replica_tables_full(r, r->rows)
                   ? -ERR_AGAIN
@@ -415,10 +410,11 @@ static int apply(void *context, const struct raft_entry *entry)
     if (err == -ERR_FORMAT)
         return err;
     if (err == 0) {
+        ASSERT(is_open(r) && entry->index <= r->log.state.last_index);
         if (entry->kind == RAFT_ENTRY_DATA)
             r->between_parts = group_part_continues(entry);
         if (entry->kind == RAFT_ENTRY_CONFIG && raft_config_decode(entry->data, &config) == 0 &&
-            disk_config_newer(&config, &applied->config))
+            raft_config_newer(&config, &applied->config))
             applied->config = config;
         applied->point = (struct raft_point){entry->index, entry->term, entry->time_ms};
         if (r->unflushed_bytes == 0)
@@ -435,17 +431,27 @@ static int apply(void *context, const struct raft_entry *entry)
 
 static int get(void *context, struct slice key, struct slice *value)
 {
+    ASSERT(is_open(context));
     return disk_rows_get(((struct disk_replica *)context)->rows, key, value);
 }
 
 static int seek(void *context, struct slice key, struct data_row *row)
 {
-    return disk_rows_seek(((struct disk_replica *)context)->rows, key, row);
+    struct disk_replica *r = context;
+
+    ASSERT(is_open(context));
+    return disk_rows_seek(r->rows, &r->store->conf, key, row);
 }
 
 static int next(void *context, struct data_row *row)
 {
     return disk_rows_next(((struct disk_replica *)context)->rows, row);
+}
+
+static void prefetch(void *context, const struct slice *keys, uint32_t count)
+{
+    ASSERT(is_open(context));
+    disk_rows_prefetch(((struct disk_replica *)context)->rows, keys, count);
 }
 
 void disk_replica_retire(struct disk_replica *r, struct disk_rows *rows)
@@ -464,6 +470,7 @@ static void advance_retired(struct disk_replica *r)
     for (struct disk_rows **link = &r->retired, *rows; (rows = *link) != NULL;) {
         bool ready = !rows->job.busy && rows->after_position <= r->log.synced;
 
+        ASSERT(rows != r->rows && rows != r->stage.rows);
         if (ready && rows->tree.id == 0) {
             *link = rows->next_retired;
             disk_rows_free(rows);
@@ -499,6 +506,22 @@ static uint64_t advance_scrub(struct disk_replica *r, uint64_t now_us)
     return DISK_NEVER;
 }
 
+/* A compaction needs room for a copy. Holes return the free pages to the file system without one. */
+static uint64_t advance_punch(struct disk_replica *r, uint64_t now_us)
+{
+    struct disk_rows *rows = r->rows;
+    uint64_t keep = margin_bytes(r) / KEPT_SHARE;
+
+    if (!r->short_of_space || rows->punched || slack_bytes(r) <= 2 * keep || rows->job.busy ||
+        rows->compaction.running || r->damaged)
+        return DISK_NEVER;
+    if (now_us < r->punch_us)
+        return r->punch_us;
+    r->punch_us = now_us + PROBE_US;
+    disk_rows_punch(rows, keep);
+    return DISK_NEVER;
+}
+
 /* Jobs of a compaction and of a flush take turns. */
 static uint64_t advance_compaction(struct disk_replica *r, uint64_t now_us)
 {
@@ -506,6 +529,7 @@ static uint64_t advance_compaction(struct disk_replica *r, uint64_t now_us)
     struct disk_rows *rows = r->rows;
     struct compaction *c = &rows->compaction;
 
+    ASSERT(rows->compact_after <= rows->applied.point.index);
     if (rows->job.busy)
         return DISK_NEVER;
     if (r->damaged && !c->running)
@@ -521,8 +545,8 @@ static uint64_t advance_compaction(struct disk_replica *r, uint64_t now_us)
         return DISK_NEVER;
     if (due_us > now_us)
         return due_us;
-    compaction_start(c, &s->compaction, margin_bytes(r) + FLUSH_GROWTH * usage_of(s).tables,
-                     r->damaged);
+    compaction_start(c, &s->compaction,
+                     margin_bytes(r) + FLUSH_GROWTH * disk_memory_usage(r).tables, r->damaged);
     disk_rows_compact(rows, &s->compaction, s->data_dir);
     return DISK_NEVER;
 }
@@ -543,6 +567,25 @@ void disk_replica_compact(struct disk_replica *r)
 void disk_replica_wake(struct disk_replica *r)
 {
     set_timer(r, clock_mono_us());
+}
+
+/* A replica with large spares measures the free space now and then, so this needs no timer. */
+static bool is_resting(const struct disk_replica *r, uint64_t now_us)
+{
+    return r->keys_counted && now_us >= r->last_applied_us + RESTING_US;
+}
+
+/* A flush lets deletes free their pages, and the log shrink. But other rows are faster to read in the table, so they stay
+ * there during a short pause. */
+static uint64_t plan_idle_flush(struct disk_replica *r, uint64_t now_us)
+{
+    const struct disk_table *live = &r->rows->live;
+
+    ASSERT(live->tombstones <= live->count);
+    if (!r->keys_counted || live->count < IDLE_FLUSH_ROWS)
+        return DISK_NEVER;
+    r->flush_soon |= live->tombstones >= live->count / 4 || is_resting(r, now_us);
+    return r->flush_soon ? DISK_NEVER : r->last_applied_us + RESTING_US;
 }
 
 /* An idle replica gives its cache back, and notes whether its last key is gone. */
@@ -567,19 +610,32 @@ static uint64_t advance_idle(struct disk_replica *r, uint64_t now_us)
     return DISK_NEVER;
 }
 
-static void trim_cache(struct disk_replica *r)
+/* A leader sends refused entries again several times a second. */
+static void note_stuck(struct disk_replica *r, uint64_t now_us)
 {
-    uint64_t budget = cache_budget(r->store);
+    bool stuck = r->log.no_room || r->rows->error == -ERR_DISKFULL ||
+                 (r->stage.rows != NULL && r->stage.rows->error == -ERR_DISKFULL) ||
+                 (r->refused_us != 0 && now_us < r->refused_us + SOON_US);
 
-    if (r->log.cached_bytes <= DISK_BLOCK_BYTES)
-        return;
-    uint64_t others = usage_of(r->store).caches - r->log.cached_bytes;
-
-    disk_log_evict(&r->log, disk_min(r->log_needed, r->rows->applied.point.index),
-                   disk_max(budget - disk_min(budget, others), budget / FLOOR_SHARE + 1));
+    r->stuck_us = !stuck ? 0 : r->stuck_us != 0 ? r->stuck_us : now_us;
 }
 
-static void note_space(struct disk_replica *r)
+/* Free pages do not count here, because the log and the other databases cannot use them. */
+static void note_shortage(struct disk_replica *r)
+{
+    bool is_short = r->store->vnodes_full || r->stuck_us != 0 ||
+                    r->space.free_bytes < (SHORT_MARGINS + r->short_of_space) * margin_bytes(r);
+
+    if (is_short && !r->short_of_space && r->log.has_keys)
+        log_limited(&r->store->shortage_log, LOG_WARN,
+                    "database %" PRIu32
+                    ": the disk of %s is filling up; the database keeps at most "
+                    "1 MiB of its change stream until there is room",
+                    group_database(r->group), r->dir);
+    r->short_of_space = is_short;
+}
+
+static void note_space(struct disk_replica *r, uint64_t now_us)
 {
     /* The wider margin keeps leadership from moving back and forth. */
     uint64_t margin = r->low_on_space ? margin_bytes(r) * 3 / 2 : margin_bytes(r);
@@ -588,10 +644,15 @@ static void note_space(struct disk_replica *r)
     if (low && !r->warned)
         log_warn("database %" PRIu32 ": the disk of %s is nearly full; free some space, or delete "
                  "keys",
-                 r->group, r->dir);
-    if (!low && r->warned)
-        log_notice("database %" PRIu32 ": the disk of %s has room again", r->group, r->dir);
-    r->low_on_space = r->warned = low;
+                 group_database(r->group), r->dir);
+    if (low)
+        r->warned_until_us = now_us + PROBE_US;
+    /* On a disk that fills, each flush makes room for a moment. */
+    if (r->warned && now_us >= r->warned_until_us)
+        log_notice("database %" PRIu32 ": the disk of %s has room again", group_database(r->group),
+                   r->dir);
+    r->low_on_space = low;
+    r->warned = now_us < r->warned_until_us;
 }
 
 void disk_replica_advance(struct disk_replica *r)
@@ -606,20 +667,27 @@ void disk_replica_advance(struct disk_replica *r)
         disk_replica_fail(r, "write the rows", r->rows->error);
     if (r->log.error != 0)
         return;
+    ASSERT(r->rows->flushed.applied.point.index <= r->rows->applied.point.index);
+    ASSERT(r->damaged || r->rows->applied.point.index <= r->log.state.last_index);
     settle_marks(r);
     /* A refusal may rest on an old measurement, so this comes before note_space() forgets it. */
     uint64_t due_us = advance_probe(r, now_us);
 
-    note_space(r);
+    note_stuck(r, now_us);
+    note_shortage(r);
+    note_space(r, now_us);
     due_us = disk_min(due_us, advance_idle(r, now_us));
-    due_us = disk_min(due_us, disk_log_advance(&r->log, now_us, free_bytes(r)));
+    due_us = disk_min(due_us, plan_idle_flush(r, now_us));
+    due_us =
+        disk_min(due_us, disk_log_advance(&r->log, now_us, free_bytes(r), is_resting(r, now_us)));
     /* Snapshots and the scrub are throttled, so they go first and leave the rest to a flush. */
     due_us = disk_min(due_us, disk_snapshot_advance(r, now_us));
     due_us = disk_min(due_us, advance_scrub(r, now_us));
+    due_us = disk_min(due_us, advance_punch(r, now_us));
     due_us = disk_min(due_us, advance_compaction(r, now_us));
     due_us = disk_min(due_us, advance_flush(r, now_us));
     advance_retired(r);
-    trim_cache(r);
+    disk_memory_trim_cache(r);
     r->stalled = r->log.sync.job.busy && now_us >= r->log.sync.started_us + STALL_US;
     if (r->log.sync.job.busy && !r->stalled)
         due_us = disk_min(due_us, r->log.sync.started_us + STALL_US);
@@ -637,13 +705,18 @@ static void turn(void *context, uint64_t log_needed, bool receiving, struct grou
     disk_replica_advance(r);
     *news = (struct group_disk_news){.synced = r->synced,
                                      .discard = discard_point(r),
+                                     .flushed_rows = 1 + r->store->stats.flushed_rows +
+                                                     *disk_jobs_steps(r->store->jobs),
                                      .damaged = r->damaged,
-                                     .unfit = r->low_on_space || r->stalled,
+                                     .unfit = r->warned || r->stuck_us != 0 || r->stalled,
+                                     .short_of_space = r->short_of_space,
+                                     .out_of_space = r->rows->error == -ERR_DISKFULL,
                                      .failed = r->log.error != 0};
 }
 
 bool disk_replica_busy(const struct disk_replica *r)
 {
+    ASSERT(r->life == DISK_DRAINING || r->life == DISK_CLOSING);
     for (const struct disk_rows *rows = r->retired; rows != NULL; rows = rows->next_retired)
         if (rows->job.busy)
             return true;
@@ -657,6 +730,7 @@ void disk_replica_start(struct disk_replica *r)
     uint64_t now_us = clock_mono_us();
 
     ASSERT(is_open(r) && r->rows != NULL);
+    ASSERT(r->log.synced == r->log.end && !disk_log_busy(&r->log));
     r->disk = (struct group_disk){
         .log = {.context = r,
                 .save_vote = save_vote,
@@ -680,7 +754,10 @@ void disk_replica_start(struct disk_replica *r)
         .get = get,
         .seek = seek,
         .next = next,
+        .prefetch = prefetch,
         .mark_damaged = mark_damaged,
+        .snapshot_bytes = disk_snapshot_watch_bytes,
+        .drop_rows = disk_snapshot_make_room,
         .turn = turn,
     };
     disk_snapshot_callbacks(&r->disk.log);

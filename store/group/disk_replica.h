@@ -2,15 +2,18 @@
  *
  *   disk_recover.c   opens and closes it, in a background thread
  *   disk_replica.c   the callbacks of struct group_disk, and the choice of background work
+ *   disk_memory.c    the memory that the replicas share
  *   disk_snapshot.c  sends and receives snapshots */
 #ifndef CLOCKWISE_STORE_GROUP_DISK_REPLICA_H
 #define CLOCKWISE_STORE_GROUP_DISK_REPLICA_H
 
+#include "base/log.h"
+#include "core/linearizable/group/group_table.h"
 #include "store/group/disk_log.h"
 #include "store/group/disk_rows.h"
 
-/* Opening and closing belong to a background thread. The loop reads only `life`, `group` and `job` then. */
-enum disk_life { DISK_OPENING, DISK_OPEN, DISK_DRAINING, DISK_CLOSING };
+/* Opening and closing belong to a background thread. The loop uses only the fields up to `job` then. */
+enum disk_life { DISK_CLOSED, DISK_OPENING, DISK_OPEN, DISK_DRAINING, DISK_CLOSING };
 
 struct disk_sender;
 
@@ -20,12 +23,22 @@ struct disk_mark {
     uint64_t position;
 };
 
+/* Bytes of memory, of one replica or of all that are open. */
+struct disk_usage {
+    uint64_t tables, caches;
+    uint64_t large_bytes, large_count; /* of the live tables that exceed a replica's floor */
+    uint64_t files;                    /* LMDB environments */
+    uint64_t flushes, batches;         /* in progress; a batch has been applied in part */
+};
+
 struct disk_replica {
     struct group_store *store;
-    uint32_t group;
+    struct group_id group;
     enum disk_life life;
-    char dir[FILE_PATH];
-    int lock_fd;
+    uint64_t due_us; /* for disk_replica_advance() */
+    bool has_news;   /* it is due at once, for the next event */
+    enum group_store_event_kind event;
+    int logged_status; /* of the last attempt to open it */
 
     /* The job that opens or closes it. */
     struct disk_job job;
@@ -34,6 +47,8 @@ struct disk_replica {
     int status;
     bool renewed; /* opening gave it a new voter id */
 
+    char dir[FILE_PATH];
+    int lock_fd;
     struct group_disk disk;
     struct disk_log log;
     struct disk_rows *rows;
@@ -42,13 +57,20 @@ struct disk_replica {
     struct raft_mark synced;
     struct disk_mark in_flight, newest;
     uint64_t log_needed;
-    uint64_t due_us; /* for disk_replica_advance() */
+    struct disk_usage counted; /* its part of the store's sum */
     bool damaged, stalled;
-    bool low_on_space, warned;
+    bool low_on_space, warned; /* it admits no new data */
+    uint64_t warned_until_us;
+    bool short_of_space; /* it or database 0 is close to that, so it frees what it can */
+    bool dropped;        /* its rows were deleted, to make room for a snapshot */
+    uint64_t refused_us; /* when append() last found no room; 0 after a success */
+    uint64_t stuck_us;   /* since when it has had no room to go on; 0: it has room */
+    uint64_t punch_us;   /* no pass over the free pages begins before this */
 
     /* What was applied since the last flush began. */
     uint64_t unflushed_bytes, first_applied_us;
-    bool flush_wanted;
+    bool flush_wanted, flush_soon;
+    bool starved;       /* apply() waits for the flushes of other replicas */
     bool between_parts; /* the rows hold only some parts of a batch, so no flush may begin */
     uint64_t last_applied_us;
     bool keys_counted; /* since then */
@@ -56,7 +78,7 @@ struct disk_replica {
     /* The file system, as the probe job last saw it. That job also syncs the control file. */
     struct disk_space {
         uint64_t free_bytes, total_bytes;
-        uint64_t position, file_bytes; /* of the log and the rows at that time */
+        uint64_t position, file_bytes; /* of the log, and of the rows on disk, at that time */
     } space;
     struct {
         struct disk_job job;
@@ -84,13 +106,16 @@ struct group_store {
     struct disk_jobs *jobs;
     struct group_store_stats stats;
     struct compaction_conf compaction;
-    struct disk_replica *replicas[LIMIT_DATABASES];
+    bool vnodes_full; /* see group_store_set_vnodes_full() */
+    struct log_limit shortage_log;
+    struct group_table replicas; /* of struct disk_replica; its times are in microseconds */
+    struct disk_usage usage;
+    bool has_starved;     /* a replica may be */
     uint64_t snapshot_us; /* no piece is read before this */
 
-    /* Events that wait, one bit for each group. */
-    uint32_t opened, closed, news;
-    int open_status[LIMIT_DATABASES];
-    bool collected; /* group_store_next() has looked for new ones */
+    /* group_store_next() passes once over the due replicas. */
+    uint64_t pass_us; /* when that began; 0 between two passes */
+    uint32_t pass_from;
 };
 
 /* disk_recover.c. Both block. */
@@ -115,10 +140,6 @@ void disk_replica_wake(struct disk_replica *r);
 void disk_replica_compact(struct disk_replica *r);
 
 bool disk_replica_busy(const struct disk_replica *r);
-uint64_t disk_replica_memory(const struct disk_replica *r);
-
-/* Is there no room for more rows in memory? */
-bool disk_replica_tables_full(const struct disk_replica *r, const struct disk_rows *rows);
 
 /* Start the next job of a flush, if it can start. Returns when to try again. */
 uint64_t disk_replica_flush(const struct disk_replica *r, struct disk_rows *rows, uint64_t now_us);
@@ -129,11 +150,37 @@ void disk_replica_retire(struct disk_replica *r, struct disk_rows *rows);
 /* Close the replica and open it again, for this reason. */
 void disk_replica_fail(struct disk_replica *r, const char *what, int err);
 
+/* disk_memory.c */
+
+/* Bring the store's schedule and its sum of memory up to date with the replica. */
+void disk_replica_account(struct disk_replica *r);
+
+uint64_t disk_replica_memory(const struct disk_replica *r);
+
+/* Is there no room for more rows in memory? */
+bool disk_replica_tables_full(const struct disk_replica *r, const struct disk_rows *rows);
+
+/* The memory of all replicas, with this one's as it is now. */
+struct disk_usage disk_memory_usage(const struct disk_replica *r);
+uint64_t disk_memory_table_budget(const struct group_store *s);
+
+/* Must this entry, which continues no batch, wait for other replicas? */
+bool disk_memory_must_yield(const struct disk_replica *r, const struct raft_entry *entry);
+bool disk_memory_needs_flush(const struct disk_replica *r);
+
+/* The limit of a flush's transaction. */
+size_t disk_memory_txn_bytes(const struct disk_replica *r);
+void disk_memory_trim_cache(struct disk_replica *r);
+
 /* disk_snapshot.c */
 
 void disk_snapshot_callbacks(struct raft_host *host);
 uint64_t disk_snapshot_advance(struct disk_replica *r, uint64_t now_us);
 void disk_snapshot_unstage(struct disk_replica *r);
+uint64_t disk_snapshot_bytes(const struct disk_replica *r);
+/* The `snapshot_bytes` and `drop_rows` of struct group_disk. */
+uint64_t disk_snapshot_watch_bytes(void *context);
+bool disk_snapshot_make_room(void *context, uint64_t snapshot_bytes);
 void disk_snapshot_free(struct disk_replica *r);
 
 static inline uint64_t disk_min(uint64_t a, uint64_t b)
@@ -144,11 +191,6 @@ static inline uint64_t disk_min(uint64_t a, uint64_t b)
 static inline uint64_t disk_max(uint64_t a, uint64_t b)
 {
     return a > b ? a : b;
-}
-
-static inline bool disk_config_newer(const struct raft_config *a, const struct raft_config *b)
-{
-    return a->era != b->era ? a->era > b->era : a->index > b->index;
 }
 
 #endif

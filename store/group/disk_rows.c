@@ -11,13 +11,12 @@
 #include <stdlib.h>
 
 enum {
-    GAP_MIN = 16,           /* deleted rows in a run that is worth remembering */
     READ_BYTES = 256 << 10, /* of one step of a scan */
     RETRY_US = 500000
 };
 
 struct disk_rows *disk_rows_new(struct disk_jobs *jobs, struct group_store_stats *stats,
-                                const char *dir, uint32_t group, uint64_t id)
+                                const char *dir, struct group_id group, uint64_t id)
 {
     struct disk_rows *r = calloc(1, sizeof *r);
 
@@ -31,15 +30,30 @@ struct disk_rows *disk_rows_new(struct disk_jobs *jobs, struct group_store_stats
     return r;
 }
 
+/* In the thread that uses the file. */
+static void measure_file(struct disk_rows *r, const struct disk_tree *tree)
+{
+    r->work.reusable_bytes = lmdb_env_free_bytes(tree->env);
+    r->work.hole_bytes = disk_tree_holes(tree, r->work.reusable_bytes);
+}
+
+static void take_measures(struct disk_rows *r)
+{
+    r->file_bytes = lmdb_env_bytes(r->tree.env);
+    r->reusable_bytes = r->work.reusable_bytes;
+    r->hole_bytes = r->work.hole_bytes;
+    ASSERT(r->hole_bytes <= r->reusable_bytes);
+}
+
 int disk_rows_open(struct disk_rows *r, bool verify)
 {
     ASSERT(!r->job.busy && r->tree.env == NULL);
-    suspect_working(SUSPECT_GROUP + r->job.group);
+    suspect_working(SUSPECT_GROUP + r->job.group.number);
     int err = disk_tree_open(&r->tree, r->dir, verify, &r->flushed);
 
     if (err == 0) {
-        r->file_bytes = lmdb_env_bytes(r->tree.env);
-        r->reusable_bytes = lmdb_env_free_bytes(r->tree.env);
+        measure_file(r, &r->tree);
+        take_measures(r);
     }
     suspect_working(SUSPECT_NONE);
     return err;
@@ -54,71 +68,8 @@ void disk_rows_free(struct disk_rows *r)
     lmdb_env_close(r->tree.env);
     disk_table_free(&r->live);
     disk_table_free(&r->frozen);
-    free(r->gaps);
+    free(r->work.walk_memory);
     free(r);
-}
-
-/* Gaps. A background step deletes a range from the front, and seeks to its start each time. Without
- * them, each seek would pass all the tombstones of the steps before it. */
-
-static bool gap_holds(const struct disk_gap *gap, struct slice key)
-{
-    return disk_key_compare(key, disk_key_slice(&gap->to)) < 0 &&
-           disk_key_compare(key, disk_key_slice(&gap->from)) >= 0;
-}
-
-static struct disk_gap *find_gap(struct disk_rows *r, struct slice key)
-{
-    for (uint32_t i = 0; i < r->gap_count; i++)
-        if (gap_holds(&r->gaps[i], key))
-            return &r->gaps[i];
-    return NULL;
-}
-
-/* The new gap replaces those that it overlaps, so a key is in at most one. */
-static void add_gap(struct disk_rows *r, struct slice from, struct slice to)
-{
-    struct disk_gap gap = {.used = ++r->gap_clock};
-    uint32_t oldest = 0;
-
-    ASSERT(r->gap_count <= DISK_ROWS_GAPS);
-    if (r->gaps == NULL)
-        r->gaps = calloc(DISK_ROWS_GAPS, sizeof *r->gaps);
-    if (r->gaps == NULL || disk_key_compare(from, to) >= 0)
-        return;
-    disk_key_set(&gap.from, from);
-    disk_key_set(&gap.to, to);
-    for (uint32_t i = r->gap_count; i-- > 0;) {
-        const struct disk_gap *old = &r->gaps[i];
-
-        if (gap_holds(old, disk_key_slice(&gap.from)))
-            gap.from = old->from;
-        if (gap_holds(&gap, disk_key_slice(&old->from)))
-            r->gaps[i] = r->gaps[--r->gap_count];
-    }
-    for (uint32_t i = 1; i < r->gap_count; i++)
-        if (r->gaps[i].used < r->gaps[oldest].used)
-            oldest = i;
-    r->gaps[r->gap_count < DISK_ROWS_GAPS ? r->gap_count++ : oldest] = gap;
-}
-
-/* A row with this key now exists. */
-static void split_gap(struct disk_rows *r, struct slice key)
-{
-    struct disk_gap *gap = find_gap(r, key);
-    struct disk_key from, to;
-
-    if (gap == NULL)
-        return;
-    to = gap->to;
-    disk_key_set(&gap->to, key);
-    if (gap->from.len == key.len && slice_equal(disk_key_slice(&gap->from), key))
-        *gap = r->gaps[--r->gap_count];
-    if (key.len == DATA_ROW_KEY_MAX || r->gap_count == DISK_ROWS_GAPS)
-        return;
-    disk_key_set(&from, key);
-    from.bytes[from.len++] = 0;
-    add_gap(r, disk_key_slice(&from), disk_key_slice(&to));
 }
 
 static uint64_t hash_key(const struct disk_rows *r, struct slice key)
@@ -126,27 +77,46 @@ static uint64_t hash_key(const struct disk_rows *r, struct slice key)
     return hash64_seed(key.data, key.len, r->tree.id);
 }
 
+/* Store the first effects. They are well-formed. */
+static void store_some(struct disk_rows *r, struct slice *effects,
+                       struct group_overlay_queue *queue)
+{
+    struct data_effect some[LIMIT_PREFETCH];
+    uint64_t hashes[LIMIT_PREFETCH];
+    size_t count = 0;
+
+    for (; count < LIMIT_PREFETCH && data_effects_next(effects, &some[count]) == 0; count++) {
+        hashes[count] = hash_key(r, some[count].row.key);
+        disk_table_prefetch_slot(&r->live, hashes[count]);
+    }
+    ASSERT(count > 0);
+    for (size_t i = 0; i < count; i++)
+        disk_table_prefetch_node(&r->live, hashes[i]);
+    for (size_t i = 0; i < count; i++) {
+        disk_table_store(&r->live, &some[i], hashes[i], queue);
+        if (some[i].row.value.len > r->largest)
+            r->largest = some[i].row.value.len;
+    }
+}
+
 int disk_rows_apply(struct disk_rows *r, struct slice effects)
 {
     struct slice rest = effects;
     struct data_effect effect;
     struct disk_room room = {0};
+    struct group_overlay_queue queue = {0};
     int err;
 
     while ((err = data_effects_next(&rest, &effect)) == 0) {
         if (slice_equal(effect.row.key, disk_tree_end()))
             return -ERR_FORMAT;
-        disk_table_plan(&r->live, &effect, hash_key(r, effect.row.key), &room);
+        disk_table_plan(&effect, hash_key(r, effect.row.key), &room);
     }
     if (err == -ERR_NOTFOUND)
         err = disk_table_reserve(&r->live, &room);
-    while (err == 0 && data_effects_next(&effects, &effect) == 0) {
-        if (disk_table_store(&r->live, &effect, hash_key(r, effect.row.key)) &&
-            effect.kind == DATA_EFFECT_PUT)
-            split_gap(r, effect.row.key);
-        if (effect.row.value.len > r->largest)
-            r->largest = effect.row.value.len;
-    }
+    while (err == 0 && effects.len > 0)
+        store_some(r, &effects, &queue);
+    group_overlay_drain(&r->live.overlay, &queue);
     return err;
 }
 
@@ -160,7 +130,10 @@ static int note_read(struct disk_rows *r, int err)
 int disk_rows_get(struct disk_rows *r, struct slice key, struct slice *value)
 {
     uint64_t hash = hash_key(r, key);
-    const struct disk_node *n = disk_table_find(&r->live, key, hash);
+
+    disk_table_prefetch_slot(&r->frozen, hash);
+    const struct disk_node *n =
+        disk_table_prefetch_node(&r->live, hash) ? disk_table_find(&r->live, key, hash) : NULL;
 
     ASSERT(key.len > 0 && key.len <= DATA_ROW_KEY_MAX);
     if (r->error == -ERR_CORRUPT)
@@ -170,82 +143,137 @@ int disk_rows_get(struct disk_rows *r, struct slice key, struct slice *value)
     if (n == NULL)
         return note_read(r, disk_tree_get(&r->tree, key, value));
     *value = disk_node_value(n);
-    return n->deleted ? -ERR_NOTFOUND : 0;
+    return n->key.listed ? 0 : -ERR_NOTFOUND;
 }
 
-/* Place the cursor at the key, or at the end of the gap that the key is in. */
-static int place(struct disk_rows *r, struct slice key)
+void disk_rows_prefetch(struct disk_rows *r, const struct slice *keys, uint32_t count)
 {
-    struct disk_gap *gap = find_gap(r, key);
+    uint64_t hashes[LIMIT_PREFETCH];
+    struct slice flushed[LIMIT_PREFETCH];
+    uint32_t flushed_count = 0;
 
-    if (gap != NULL) {
-        gap->used = ++r->gap_clock;
-        key = disk_key_slice(&gap->to);
+    ASSERT(count <= LIMIT_PREFETCH);
+    for (uint32_t i = 0; i < count; i++) {
+        hashes[i] = hash_key(r, keys[i]);
+        disk_table_prefetch_slot(&r->live, hashes[i]);
+        disk_table_prefetch_slot(&r->frozen, hashes[i]);
     }
-    r->in_live = disk_table_seek(&r->live, key);
-    r->in_frozen = disk_table_seek(&r->frozen, key);
-    return disk_tree_seek(&r->tree, key, &r->in_tree);
+    for (uint32_t i = 0; i < count; i++)
+        if (!disk_table_prefetch_node(&r->live, hashes[i]) &&
+            !disk_table_prefetch_node(&r->frozen, hashes[i]))
+            flushed[flushed_count++] = keys[i];
+    if (flushed_count > 0 && r->error != -ERR_CORRUPT)
+        disk_tree_prefetch(&r->tree, flushed, flushed_count);
 }
 
-/* Take the least key from all layers. The newest layer that has it supplies the row. */
-static int pop(struct disk_rows *r, struct data_row *row, bool *deleted)
-{
-    const struct disk_node **layers[] = {&r->in_frozen, &r->in_live}, *newest = NULL;
-    int err = 0;
+/* The cursor. The live table is an overlay of the frozen one, and that of the tree. A flush changes the tree only at
+ * keys of the frozen table. So the runs of tombstones stay valid during a flush, and when the live table is frozen. */
 
-    row->key = r->in_tree.key;
-    for (size_t i = 0; i < 2; i++)
-        if (*layers[i] != NULL && disk_key_compare(disk_node_key(*layers[i]), row->key) <= 0) {
-            newest = *layers[i];
-            row->key = disk_node_key(newest);
-        }
-    *deleted = newest != NULL && newest->deleted;
-    if (newest != NULL)
-        row->value = disk_node_value(newest);
-    else if (slice_equal(row->key, disk_tree_end()))
-        return -ERR_NOTFOUND;
-    else
-        err = disk_tree_value(&r->tree, &r->in_tree, &row->value);
-    for (size_t i = 0; i < 2; i++)
-        if (*layers[i] != NULL && slice_equal(disk_node_key(*layers[i]), row->key))
-            *layers[i] = (*layers[i])->next[0];
-    if (err == 0 && slice_equal(r->in_tree.key, row->key))
-        err = disk_tree_next(&r->tree, &r->in_tree);
-    return err;
+static struct group_overlay_row *find_in(const struct disk_rows *r, const struct disk_table *table,
+                                         struct slice key)
+{
+    struct disk_node *n =
+        table->tombstones > 0 ? disk_table_find(table, key, hash_key(r, key)) : NULL;
+
+    return n != NULL ? &n->key : NULL;
 }
 
-/* Pop until a row exists. `from` is the key that was sought, or NULL. */
-static int pop_existing(struct disk_rows *r, const struct slice *from, struct data_row *row)
+static struct group_overlay_row *find_frozen(void *context, struct slice key)
 {
-    struct slice first = {0};
-    size_t skipped = 0;
-    bool deleted;
-    int err;
+    struct disk_rows *r = context;
 
-    while ((err = pop(r, row, &deleted)) == 0 && deleted) {
-        if (skipped++ == 0)
-            first = row->key;
-        if (skipped % GAP_MIN == 0 && find_gap(r, row->key) != NULL)
-            err = place(r, row->key);
-        if (err != 0)
-            return note_read(r, err);
-    }
-    if (skipped >= GAP_MIN && (err == 0 || err == -ERR_NOTFOUND))
-        add_gap(r, from != NULL ? *from : first, row->key);
+    return find_in(r, &r->frozen, key);
+}
+
+static struct group_overlay_row *find_live(void *context, struct slice key)
+{
+    struct disk_rows *r = context;
+
+    return find_in(r, &r->live, key);
+}
+
+#define LONG_READ_MOVES 8192
+
+static void count_move(struct disk_rows *r)
+{
+    r->stats->cursor_moves++;
+    if (++r->moves % LONG_READ_MOVES == 0 && r->conf->long_read != NULL)
+        r->conf->long_read(r->conf->context);
+}
+
+static int note_tree_move(struct disk_rows *r, int err, struct slice *found)
+{
+    *found = r->in_tree.key;
+    return err == 0 && slice_equal(*found, disk_tree_end()) ? -ERR_NOTFOUND : err;
+}
+
+static int seek_tree(void *context, struct slice key, struct slice *found)
+{
+    struct disk_rows *r = context;
+
+    count_move(r);
+    return note_tree_move(r, disk_tree_seek(&r->tree, key, &r->in_tree), found);
+}
+
+static int next_tree(void *context, struct slice *found)
+{
+    struct disk_rows *r = context;
+
+    count_move(r);
+    return note_tree_move(r, disk_tree_next(&r->tree, &r->in_tree), found);
+}
+
+static int seek_frozen(void *context, struct slice key, struct slice *found)
+{
+    static const struct group_overlay_owner owner = {find_frozen, seek_tree, next_tree};
+    struct disk_rows *r = context;
+
+    count_move(r);
+    r->in_frozen =
+        (struct group_overlay_cursor){.overlay = &r->frozen.overlay, .owner = &owner, .context = r};
+    return group_overlay_seek(&r->in_frozen, key, found);
+}
+
+static int next_frozen(void *context, struct slice *found)
+{
+    struct disk_rows *r = context;
+
+    count_move(r);
+    return group_overlay_next(&r->in_frozen, found);
+}
+
+/* Complete a move of the cursor that has returned `err`. */
+static int read_value(struct disk_rows *r, int err, struct slice *value)
+{
+    const struct group_overlay_row *row =
+        r->in_live.row != NULL ? r->in_live.row : r->in_frozen.row;
+
+    if (err == 0 && row != NULL)
+        *value = disk_node_value(disk_node_of(row));
+    else if (err == 0)
+        err = disk_tree_value(&r->tree, &r->in_tree, value);
     return note_read(r, err);
 }
 
-int disk_rows_seek(struct disk_rows *r, struct slice key, struct data_row *row)
+int disk_rows_seek(struct disk_rows *r, const struct group_store_conf *conf, struct slice key,
+                   struct data_row *row)
 {
-    ASSERT(key.len <= DATA_ROW_KEY_MAX);
-    int err = r->error == -ERR_CORRUPT ? r->error : place(r, key);
+    static const struct group_overlay_owner owner = {find_live, seek_frozen, next_frozen};
 
-    return err != 0 ? note_read(r, err) : pop_existing(r, &key, row);
+    ASSERT(key.len <= DATA_ROW_KEY_MAX && (r->flushing || r->frozen.count == 0));
+    r->conf = conf;
+    r->moves = 0;
+    if (r->error == -ERR_CORRUPT)
+        return r->error;
+    r->in_live =
+        (struct group_overlay_cursor){.overlay = &r->live.overlay, .owner = &owner, .context = r};
+    return read_value(r, group_overlay_seek(&r->in_live, key, &row->key), &row->value);
 }
 
 int disk_rows_next(struct disk_rows *r, struct data_row *row)
 {
-    return pop_existing(r, NULL, row);
+    r->moves = 0;
+    return read_value(r, group_overlay_next(&r->in_live, &row->key), &row->value);
 }
 
 /* Background jobs. */
@@ -267,6 +295,7 @@ static void start(struct disk_rows *r, void (*run)(struct disk_job *),
 
 static void note_job(struct disk_rows *r, int err)
 {
+    ASSERT(err <= 0 && !r->job.busy);
     if (r->error == 0 || err_is_shortage(r->error) || err == -ERR_CORRUPT)
         r->error = err;
     if (err != 0)
@@ -276,11 +305,11 @@ static void note_job(struct disk_rows *r, int err)
 void disk_rows_freeze(struct disk_rows *r)
 {
     ASSERT(!r->flushing);
+    ASSERT(r->frozen.bytes == 0 && r->flushed.applied.point.index <= r->applied.point.index);
     r->frozen_written = 0;
     r->flushing = true;
     r->frozen = r->live;
     r->live = (struct disk_table){0};
-    r->work.next = r->frozen.first[0];
     r->work.largest = r->largest;
     r->largest = 0;
     if (r->applied.point.index > r->flushed.complete)
@@ -289,23 +318,48 @@ void disk_rows_freeze(struct disk_rows *r)
     r->work.after = (struct disk_progress){r->applied, r->flushed.complete};
 }
 
+bool disk_rows_thaw(struct disk_rows *r)
+{
+    ASSERT(r->flushing && !r->job.busy);
+    if (disk_table_merge(&r->frozen, &r->live) != 0)
+        return false;
+    disk_table_free(&r->live);
+    r->live = r->frozen;
+    r->frozen = (struct disk_table){0};
+    r->flushing = false;
+    free(r->work.walk_memory);
+    r->work.walk_memory = NULL;
+    if (r->work.largest > r->largest)
+        r->largest = r->work.largest;
+    return true;
+}
+
+static int write_frozen(struct disk_rows *r)
+{
+    int err = r->work.walk_memory != NULL
+                  ? 0
+                  : disk_table_begin_walk(&r->frozen, &r->work.next, &r->work.walk_memory,
+                                          disk_jobs_steps(r->jobs));
+
+    return err != 0 ? err
+                    : disk_tree_write(&r->work.tree, r->work.limit, &r->work.next, &r->work.written,
+                                      &r->work.during, &r->work.after);
+}
+
 static void run_flush(struct disk_job *job)
 {
     struct disk_rows *r = rows_of(job);
     struct disk_tree *tree = &r->work.tree;
 
-    suspect_working(SUSPECT_GROUP + job->group);
+    suspect_working(SUSPECT_GROUP + job->group.number);
     r->work.written = 0;
-    r->work.status = tree->env == NULL
-                         ? disk_tree_create(tree, r->dir)
-                         : disk_tree_write(tree, r->work.limit, &r->work.next, &r->work.written,
-                                           &r->work.during, &r->work.after);
+    r->work.status = tree->env == NULL ? disk_tree_create(tree, r->dir) : write_frozen(r);
     /* A damaged list of free pages makes LMDB ask for too much memory. */
     if (r->work.status == -ERR_NOMEM && tree->env != NULL &&
         lmdb_write_check(tree->env) == -ERR_CORRUPT)
         r->work.status = -ERR_CORRUPT;
     if (r->work.status == 0)
-        r->work.reusable_bytes = lmdb_env_free_bytes(tree->env);
+        measure_file(r, tree);
     suspect_working(SUSPECT_NONE);
 }
 
@@ -321,12 +375,16 @@ static void end_flush(struct disk_job *job)
     r->tree = r->work.tree;
     /* An old snapshot would lack the flushed rows, and keep LMDB from reusing pages. */
     lmdb_reader_reset(r->tree.env);
-    r->file_bytes = lmdb_env_bytes(r->tree.env);
-    r->reusable_bytes = r->work.reusable_bytes;
+    take_measures(r);
+    r->punched = false;
     r->stats->flushed_rows += r->work.written;
     r->frozen_written += r->work.written;
-    if (created || r->work.next != NULL)
+    ASSERT(r->frozen_written <= r->frozen.count);
+    if (created || !disk_table_walk_ended(&r->work.next))
         return;
+    ASSERT(r->frozen_written == r->frozen.count);
+    free(r->work.walk_memory);
+    r->work.walk_memory = NULL;
     disk_table_free(&r->frozen);
     r->flushed = r->work.after;
     r->flushing = false;
@@ -336,6 +394,7 @@ static void end_flush(struct disk_job *job)
 void disk_rows_flush(struct disk_rows *r, size_t limit)
 {
     ASSERT(r->flushing);
+    ASSERT(!r->job.busy && limit > 0);
     r->work.limit = limit < DISK_TREE_TXN ? limit : DISK_TREE_TXN;
     /* The map can move only now, while neither thread uses it. A relinked row may be of any size. */
     if (r->tree.env != NULL)
@@ -349,7 +408,7 @@ static void run_read(struct disk_job *job)
 {
     struct disk_rows *r = rows_of(job);
 
-    suspect_working(SUSPECT_GROUP + job->group);
+    suspect_working(SUSPECT_GROUP + job->group.number);
     r->work.status =
         disk_tree_scan(&r->work.tree, &r->work.read->scan, READ_BYTES, r->work.read->out);
     suspect_working(SUSPECT_NONE);
@@ -380,13 +439,13 @@ static void run_compact(struct disk_job *job)
     char path[FILE_PATH];
 
     disk_tree_path(path, r->dir, r->work.tree.id);
-    suspect_working(SUSPECT_GROUP + job->group);
+    suspect_working(SUSPECT_GROUP + job->group.number);
     struct lmdb_env *fresh = compaction_run(
         &r->compaction, &(struct compaction_file){
                             .env = r->work.tree.env, .folder = path, .data_dir = r->work.data_dir});
 
     if (fresh != NULL)
-        r->work.reusable_bytes = lmdb_env_free_bytes(fresh);
+        measure_file(r, &(struct disk_tree){.env = fresh});
     suspect_working(SUSPECT_NONE);
 }
 
@@ -394,11 +453,11 @@ static void end_compact(struct disk_job *job)
 {
     struct disk_rows *r = rows_of(job);
 
+    ASSERT(r->compacted_last && r->tree.env == r->work.tree.env);
     if (!compaction_collect(&r->compaction, r->work.compaction, clock_mono_us(), &r->tree.env,
-                            &r->stats->compaction, "database", job->group))
+                            &r->stats->compaction, "database", group_database(job->group)))
         return;
-    r->file_bytes = lmdb_env_bytes(r->tree.env);
-    r->reusable_bytes = r->work.reusable_bytes;
+    take_measures(r);
 }
 
 void disk_rows_compact(struct disk_rows *r, const struct compaction_conf *conf,
@@ -409,6 +468,38 @@ void disk_rows_compact(struct disk_rows *r, const struct compaction_conf *conf,
     r->work.data_dir = data_dir;
     r->compacted_last = true;
     start(r, run_compact, end_compact);
+}
+
+static void run_punch(struct disk_job *job)
+{
+    struct disk_rows *r = rows_of(job);
+
+    suspect_working(SUSPECT_GROUP + job->group.number);
+    r->work.status = disk_tree_punch(&r->work.tree, r->work.keep_bytes, &r->work.punch_page);
+    if (r->work.status == 0)
+        measure_file(r, &r->work.tree);
+    suspect_working(SUSPECT_NONE);
+}
+
+static void end_punch(struct disk_job *job)
+{
+    struct disk_rows *r = rows_of(job);
+
+    if (r->work.status != 0) {
+        note_job(r, r->work.status);
+        return;
+    }
+    lmdb_reader_reset(r->tree.env);
+    take_measures(r);
+    r->punched = r->work.punch_page == 0;
+}
+
+void disk_rows_punch(struct disk_rows *r, uint64_t keep_bytes)
+{
+    ASSERT(r->tree.env != NULL && !r->compaction.running);
+    lmdb_env_make_room(r->tree.env, r->file_bytes + DISK_TREE_GROWTH);
+    r->work.keep_bytes = keep_bytes;
+    start(r, run_punch, end_punch);
 }
 
 static void run_delete(struct disk_job *job)
@@ -429,5 +520,6 @@ static void end_delete(struct disk_job *job)
 
 void disk_rows_delete(struct disk_rows *r)
 {
+    ASSERT(r->tree.id != 0);
     start(r, run_delete, end_delete);
 }

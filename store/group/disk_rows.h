@@ -11,14 +11,6 @@
 #include "store/group/disk_tree.h"
 #include "store/group/group_store.h"
 
-#define DISK_ROWS_GAPS 8
-
-/* A range of keys, without its end, that is known to hold no row. */
-struct disk_gap {
-    struct disk_key from, to;
-    uint64_t used; /* for replacing the least recently used */
-};
-
 /* A step of a scan for a background job. `pending` is true until the result is there. */
 struct disk_read {
     struct disk_scan scan;
@@ -39,6 +31,8 @@ struct disk_rows {
     bool flushing;                /* `frozen` waits for its flush, even if it is empty */
     uint64_t frozen_written;      /* its rows that are in the file */
     uint64_t file_bytes, reusable_bytes;
+    uint64_t hole_bytes; /* the part of the reusable ones that takes no disk space */
+    bool punched;        /* no flush has freed pages since disk_rows_punch() has ended */
 
     /* The first error of a read or a job. A shortage is cleared by the next job that succeeds. */
     int error;
@@ -52,25 +46,26 @@ struct disk_rows {
     uint64_t after_position; /* the log must be synced this far before the next flush or deletion */
     struct disk_rows *next_retired;
 
-    /* The cursor: the next candidates in each layer. */
-    const struct disk_node *in_live, *in_frozen;
+    /* The cursor of each layer. */
+    struct group_overlay_cursor in_live, in_frozen;
     struct data_row in_tree;
-    struct disk_gap *gaps; /* allocated with the first */
-    uint32_t gap_count;
-    uint64_t gap_clock;
+    const struct group_store_conf *conf; /* of the last seek */
+    uint64_t moves;                      /* of the lower cursors in this seek or step */
 
     /* The job, with its input and output. */
     struct disk_job job;
     struct {
         struct disk_tree tree;
-        const struct disk_node *next;
+        struct disk_walk next;
+        void *walk_memory; /* NULL until a job of this flush has begun the walk */
         struct disk_progress during, after;
         size_t largest; /* the longest value of `frozen` */
         size_t limit;
         struct disk_read *read;
         const struct compaction_conf *compaction;
         const char *data_dir;
-        uint64_t written, reusable_bytes;
+        uint64_t written, reusable_bytes, hole_bytes;
+        uint64_t keep_bytes, punch_page;
         int status;
     } work;
     size_t largest; /* the longest value of `live` */
@@ -78,7 +73,7 @@ struct disk_rows {
 
 /* Empty rows without a file. `dir` and the others are borrowed. NULL without memory. */
 struct disk_rows *disk_rows_new(struct disk_jobs *jobs, struct group_store_stats *stats,
-                                const char *dir, uint32_t group, uint64_t id);
+                                const char *dir, struct group_id group, uint64_t id);
 
 /* Open the file, as disk_tree_open() does. It blocks. */
 int disk_rows_open(struct disk_rows *r, bool verify);
@@ -91,18 +86,28 @@ static inline size_t disk_rows_memory(const struct disk_rows *r)
     return r == NULL ? 0 : r->live.bytes + r->frozen.bytes;
 }
 
+static inline uint64_t disk_rows_disk_bytes(const struct disk_rows *r)
+{
+    return r == NULL ? 0 : r->file_bytes - r->hole_bytes;
+}
+
 /* All effects or none. -ERR_FORMAT, -ERR_NOMEM. */
 int disk_rows_apply(struct disk_rows *r, struct slice effects);
 
 /* As in struct group_disk. */
 int disk_rows_get(struct disk_rows *r, struct slice key, struct slice *value);
-int disk_rows_seek(struct disk_rows *r, struct slice key, struct data_row *row);
+int disk_rows_seek(struct disk_rows *r, const struct group_store_conf *conf, struct slice key,
+                   struct data_row *row);
 int disk_rows_next(struct disk_rows *r, struct data_row *row);
+void disk_rows_prefetch(struct disk_rows *r, const struct slice *keys, uint32_t count);
 
 /* Begin a flush of all that is applied. disk_rows_flush() then starts its jobs, one per call, until
  * `flushing` is false. `limit` bounds the pages that a job changes, which LMDB keeps in memory. */
 void disk_rows_freeze(struct disk_rows *r);
 void disk_rows_flush(struct disk_rows *r, size_t limit);
+
+/* Give up a flush between its jobs. Its rows and the newer ones become the live table. False without memory. */
+bool disk_rows_thaw(struct disk_rows *r);
 
 /* Start a job for one step of a scan. The file must exist. */
 void disk_rows_read(struct disk_rows *r, struct disk_read *read);
@@ -110,6 +115,9 @@ void disk_rows_read(struct disk_rows *r, struct disk_read *read);
 /* Start the job that compaction_start() has prepared. The file must exist. The arguments are borrowed. */
 void disk_rows_compact(struct disk_rows *r, const struct compaction_conf *conf,
                        const char *data_dir);
+
+/* Start a job that turns free pages into holes, but for `keep_bytes` of them. Call it until `punched` is true. */
+void disk_rows_punch(struct disk_rows *r, uint64_t keep_bytes);
 
 /* Start a job that deletes the file. When it is no longer busy, the caller frees the rows. */
 void disk_rows_delete(struct disk_rows *r);

@@ -10,11 +10,19 @@
 #include "base/clock.h"
 #include "base/err.h"
 #include "base/hash.h"
+#include "base/log.h"
 #include "base/varint.h"
 
+#include <inttypes.h>
 #include <stdlib.h>
 
-enum { PIECE_HEAD = 18, BURST_US = 50000 };
+enum {
+    PIECE_HEAD = 18,
+    BURST_US = 50000,
+    STUCK_US = 3000000,   /* a replica that lacks room for so long does not get it by itself */
+    SLACK_SHARE = 8,      /* a snapshot may exceed its estimate by this part, */
+    SLACK_BYTES = 1 << 20 /* ... and by so much */
+};
 
 struct disk_sender {
     struct node_id to;
@@ -26,6 +34,25 @@ struct disk_sender {
 };
 
 /* Sending. */
+
+uint64_t disk_snapshot_bytes(const struct disk_replica *r)
+{
+    const struct disk_rows *rows = r->rows;
+    uint64_t unused = rows->reusable_bytes < rows->file_bytes ? rows->reusable_bytes : 0;
+
+    return rows->file_bytes - unused + disk_rows_memory(rows);
+}
+
+uint64_t disk_snapshot_watch_bytes(void *context)
+{
+    struct disk_replica *r = context;
+
+    if (!r->flush_soon && r->unflushed_bytes > 0) {
+        r->flush_soon = true;
+        disk_replica_wake(r);
+    }
+    return disk_snapshot_bytes(r) + 1;
+}
 
 static struct disk_sender *find_sender(const struct disk_replica *r, const struct node_id *to)
 {
@@ -76,12 +103,12 @@ static void seal_piece(struct disk_replica *r, struct disk_sender *s, uint64_t n
     size_t len = buf_len(&s->bytes);
 
     ASSERT(len >= PIECE_HEAD && !s->read.pending);
+    ASSERT(s->step == SENDER_WANTED || s->step == SENDER_READING);
     p[8] = DISK_VERSION;
     p[9] = s->read.scan.ended;
     store_le64(p + 10, s->stream);
     store_le64(p, hash64_seed(p + 8, len - 8, s->piece));
     s->step = SENDER_READY;
-    store->stats.snapshot_bytes_sent += len;
     store->snapshot_us = disk_max(store->snapshot_us, now_us - disk_min(now_us, BURST_US)) +
                          len * 1000000 / store->conf.snapshot_rate;
 }
@@ -89,6 +116,7 @@ static void seal_piece(struct disk_replica *r, struct disk_sender *s, uint64_t n
 static uint64_t advance_sender(struct disk_replica *r, struct disk_sender *s, uint64_t now_us)
 {
     ASSERT(!s->closed);
+    ASSERT(!s->read.pending || s->step == SENDER_READING);
     if (s->step == SENDER_READING && !s->read.pending)
         seal_piece(r, s, now_us);
     if (s->step != SENDER_WANTED || r->rows->job.busy)
@@ -131,7 +159,8 @@ static int snapshot_read(void *context, const struct node_id *to, uint64_t piece
     }
     if (s->step != SENDER_READY)
         return -ERR_AGAIN;
-    *data = slice_of(buf_head(&s->bytes), buf_len(&s->bytes));
+    ASSERT(!s->read.pending && s->piece == piece);
+    *data = buf_slice(&s->bytes);
     *last = s->read.scan.ended;
     return s->read.status;
 }
@@ -153,12 +182,14 @@ static struct disk_rows *new_rows(struct disk_replica *r)
 
 void disk_snapshot_unstage(struct disk_replica *r)
 {
+    ASSERT(r->stage.rows != r->rows);
     disk_replica_retire(r, r->stage.rows);
     r->stage = (struct disk_stage){0};
 }
 
 static bool stage_is_on_disk(const struct disk_stage *stage)
 {
+    ASSERT(!stage->ended || stage->pieces > 0);
     return stage->ended &&
            (stage->rows == NULL || (!stage->rows->flushing && stage->rows->live.count == 0));
 }
@@ -169,6 +200,7 @@ static uint64_t advance_stage(struct disk_replica *r, uint64_t now_us)
 
     if (rows == NULL)
         return DISK_NEVER;
+    ASSERT(rows != r->rows && rows->applied.point.index == 0);
     if (rows->error != 0 && !err_is_shortage(rows->error))
         disk_replica_fail(r, "store a snapshot", rows->error);
     if (!rows->flushing && rows->live.count > 0)
@@ -203,6 +235,7 @@ static int snapshot_write(void *context, uint64_t piece, struct slice data)
     struct disk_stage *stage = &r->stage;
     const uint8_t *p = data.data;
 
+    ASSERT(r->life == DISK_OPEN);
     if (data.len < PIECE_HEAD || data.len > LIMIT_GROUP_MESSAGE ||
         load_le64(p) != hash64_seed(p + 8, data.len - 8, piece) || p[8] != DISK_VERSION || p[9] > 1)
         return -ERR_FORMAT;
@@ -221,7 +254,6 @@ static int snapshot_write(void *context, uint64_t piece, struct slice data)
     if (err == 0) {
         stage->pieces++;
         stage->ended = p[9];
-        r->store->stats.snapshot_bytes_received += data.len;
     }
     disk_replica_advance(r);
     return err == 0 && stage->ended && !stage_is_on_disk(stage) ? -ERR_AGAIN : err;
@@ -245,6 +277,7 @@ static void install(void *context, const struct raft_base *base, uint64_t comple
         rows = r->rows;
         whole = false;
     }
+    ASSERT(rows == r->rows || (!rows->flushing && rows->live.count == 0));
     state.base = *base;
     if (!keep_log)
         state.last_index = base->point.index;
@@ -262,7 +295,50 @@ static void install(void *context, const struct raft_base *base, uint64_t comple
     rows->error = whole ? 0 : -ERR_CORRUPT;
     r->rows = rows;
     r->damaged = r->flush_wanted = r->between_parts = r->keys_counted = false;
-    r->unflushed_bytes = 0;
+    r->dropped = false;
+    r->unflushed_bytes = r->refused_us = 0;
+}
+
+/* A restart finds the rows missing or marked as damaged, so their deletion need not wait for a sync of the log. */
+static bool drop_rows(struct disk_replica *r)
+{
+    struct disk_rows *old = r->rows, *none = new_rows(r);
+    struct disk_state state = r->log.state;
+
+    if (none == NULL)
+        return false;
+    log_warn("database %" PRIu32
+             ": the disk of %s has no room to catch up; this replica deletes its "
+             "rows, and gets a snapshot of the leader's, which now fit",
+             group_database(r->group), r->dir);
+    none->applied = old->applied;
+    none->flushed = old->flushed;
+    none->error = -ERR_CORRUPT;
+    r->rows = none;
+    r->damaged = r->dropped = true;
+    r->between_parts = false;
+    state.rows_damaged = true;
+    disk_log_save(&r->log, &state);
+    disk_replica_retire(r, old);
+    old->after_position = 0;
+    return true;
+}
+
+bool disk_snapshot_make_room(void *context, uint64_t snapshot_bytes)
+{
+    struct disk_replica *r = context;
+    uint64_t room =
+        r->space.free_bytes + disk_rows_disk_bytes(r->rows) + disk_rows_disk_bytes(r->stage.rows);
+
+    ASSERT(r->life == DISK_OPEN);
+    if (r->stuck_us == 0 || clock_mono_us() < r->stuck_us + STUCK_US || snapshot_bytes > room ||
+        snapshot_bytes / SLACK_SHARE + SLACK_BYTES > room - snapshot_bytes ||
+        (!r->dropped && !drop_rows(r)))
+        return false;
+    disk_snapshot_unstage(r);
+    r->stuck_us = r->refused_us = 0;
+    disk_replica_wake(r);
+    return true;
 }
 
 uint64_t disk_snapshot_advance(struct disk_replica *r, uint64_t now_us)
@@ -282,6 +358,7 @@ uint64_t disk_snapshot_advance(struct disk_replica *r, uint64_t now_us)
 
 void disk_snapshot_free(struct disk_replica *r)
 {
+    ASSERT(r->life == DISK_OPENING || r->life == DISK_CLOSING);
     for (size_t i = 0; i < LIMIT_RAFT_MEMBERS; i++)
         free_sender(&r->senders[i]);
     disk_rows_free(r->stage.rows);

@@ -2,16 +2,23 @@
 #include "store/group/disk_table.h"
 
 #include "base/check.h"
+#include "base/cpu.h"
 #include "base/err.h"
+#include "base/prefetch.h"
 
 #include <stdlib.h>
+#include <sys/mman.h>
 
 enum {
     ARENA_MIN = 2048,
     ARENA_MAX = 1 << 20, /* unless one reservation needs more */
+    HUGE_PAGE = 2 << 20,
+    HUGE_FROM = 4 * HUGE_PAGE, /* bytes of a table */
+    PREFETCH_BYTES = 192,      /* of a node, whose first value follows its key */
     SLOTS_MIN = 4,
+    YIELD_COMPARISONS = 1024,
     VALUE_STEP = 16, /* so that a counter that gains a digit mostly stays in place */
-    NODE_MAX = sizeof(struct disk_node) + (DISK_TABLE_LEVELS + 1) * sizeof(void *) + VALUE_STEP
+    NODE_MAX = sizeof(struct disk_node) + (GROUP_OVERLAY_LEVELS + 1) * sizeof(void *) + VALUE_STEP
 };
 
 struct disk_slot {
@@ -27,6 +34,7 @@ struct disk_arena {
 
 void disk_table_free(struct disk_table *t)
 {
+    ASSERT(t->count == 0 || t->arena != NULL);
     while (t->arena != NULL) {
         struct disk_arena *arena = t->arena;
 
@@ -60,6 +68,7 @@ static int grow_shard(struct disk_table *t, size_t number, size_t rows)
         count *= 2;
     struct disk_slot *slots = calloc(count, sizeof *slots);
 
+    ASSERT(count > shard->slot_count);
     if (slots == NULL)
         return -ERR_NOMEM;
     for (size_t i = 0; i < shard->slot_count; i++) {
@@ -78,16 +87,21 @@ static int grow_shard(struct disk_table *t, size_t number, size_t rows)
     return 0;
 }
 
-void disk_table_plan(const struct disk_table *t, const struct data_effect *effect, uint64_t hash,
-                     struct disk_room *room)
+void disk_table_plan(const struct data_effect *effect, uint64_t hash, struct disk_room *room)
 {
-    const struct disk_shard *shard = &t->shards[shard_number(hash)];
-
     room->count++;
     room->bytes += effect->row.key.len + effect->row.value.len;
     room->in_shard[shard_number(hash)]++;
-    if (shard->slots != NULL)
-        __builtin_prefetch(&shard->slots[hash & (shard->slot_count - 1)]);
+}
+
+/* Lookups in a large table would otherwise miss the TLB as often as the cache. */
+static struct disk_arena *new_huge_arena(void)
+{
+    struct disk_arena *arena = aligned_alloc(HUGE_PAGE, HUGE_PAGE);
+
+    if (arena != NULL)
+        madvise(arena, HUGE_PAGE, MADV_HUGEPAGE); /* small pages do where there are none */
+    return arena;
 }
 
 int disk_table_reserve(struct disk_table *t, const struct disk_room *room)
@@ -105,8 +119,10 @@ int disk_table_reserve(struct disk_table *t, const struct disk_room *room)
     if (t->arena != NULL && t->arena->capacity - t->arena->used >= needed)
         return 0;
     size_t extra = t->bytes / 4 < ARENA_MAX ? t->bytes / 4 : ARENA_MAX;
-    size_t capacity = needed + (extra > ARENA_MIN ? extra : ARENA_MIN);
-    struct disk_arena *arena = malloc(sizeof *arena + capacity);
+    bool huge = t->bytes >= HUGE_FROM && needed <= HUGE_PAGE / 2;
+    size_t capacity = huge ? HUGE_PAGE - sizeof(struct disk_arena)
+                           : needed + (extra > ARENA_MIN ? extra : ARENA_MIN);
+    struct disk_arena *arena = huge ? new_huge_arena() : malloc(sizeof *arena + capacity);
 
     if (arena == NULL)
         return -ERR_NOMEM;
@@ -143,37 +159,23 @@ static struct disk_slot *slot_of(const struct disk_table *t, struct slice key, u
 
 static struct disk_node *insert(struct disk_table *t, struct slice key, uint64_t hash)
 {
-    /* Each level has a quarter of the nodes of the level below. */
-    int levels = 1 + __builtin_clzll(hash | UINT64_C(1) << (65 - 2 * DISK_TABLE_LEVELS)) / 2;
-    struct disk_node *n = take(t, sizeof *n + (size_t)levels * sizeof(void *) + key.len);
-    struct disk_node **links = t->first;
-    const struct disk_node *greater = NULL;
+    unsigned levels = group_overlay_levels(hash);
+    struct disk_node *n = take(t, sizeof *n + group_overlay_tail(levels, key.len));
 
-    ASSERT(levels <= DISK_TABLE_LEVELS);
-    *n = (struct disk_node){
-        .key_len = (uint16_t)key.len, .levels = (uint8_t)levels, .deleted = true};
-    memcpy((void *)(n->next + levels), key.data, key.len);
-    for (int level = DISK_TABLE_LEVELS - 1; level >= 0; level--) {
-        while (links[level] != NULL && links[level] != greater &&
-               disk_key_compare(disk_node_key(links[level]), key) < 0)
-            links = links[level]->next;
-        greater = links[level];
-        if (level < levels) {
-            n->next[level] = links[level];
-            links[level] = n;
-        }
-    }
+    *n = (struct disk_node){0};
+    group_overlay_init_row(&n->key, levels, key);
+    t->tombstones++;
     t->count++;
     t->shards[shard_number(hash)].count++;
     return n;
 }
 
-bool disk_table_store(struct disk_table *t, const struct data_effect *effect, uint64_t hash)
+void disk_table_store(struct disk_table *t, const struct data_effect *effect, uint64_t hash,
+                      struct group_overlay_queue *queue)
 {
     struct disk_slot *slot = slot_of(t, effect->row.key, hash);
     struct slice value = effect->row.value;
     struct disk_node *n = slot->node != NULL ? slot->node : insert(t, effect->row.key, hash);
-    bool was_absent = n->deleted;
 
     slot->hash = hash;
     slot->node = n;
@@ -184,21 +186,129 @@ bool disk_table_store(struct disk_table *t, const struct data_effect *effect, ui
     if (value.len > 0)
         memcpy(n->value, value.data, value.len);
     n->value_len = (uint32_t)value.len;
-    n->deleted = effect->kind == DATA_EFFECT_DELETE;
-    return was_absent;
+    if (n->key.listed != (effect->kind == DATA_EFFECT_DELETE))
+        return;
+    t->tombstones = n->key.listed ? t->tombstones + 1 : t->tombstones - 1;
+    group_overlay_enqueue(&t->overlay, queue, &n->key);
 }
 
-const struct disk_node *disk_table_find(const struct disk_table *t, struct slice key, uint64_t hash)
+/* Plan the nodes of `newer`, or without `room` store them. */
+static void merge_pass(struct disk_table *t, const struct disk_table *newer, struct disk_room *room)
+{
+    struct group_overlay_queue queue = {0};
+
+    for (const struct disk_shard *s = newer->shards; s < newer->shards + DISK_TABLE_SHARDS; s++) {
+        for (size_t i = 0; i < s->slot_count; i++) {
+            const struct disk_node *n = s->slots[i].node;
+
+            if (n == NULL)
+                continue;
+            struct data_effect effect = {.kind =
+                                             n->key.listed ? DATA_EFFECT_PUT : DATA_EFFECT_DELETE,
+                                         .row = {disk_node_key(n), disk_node_value(n)}};
+
+            if (room != NULL)
+                disk_table_plan(&effect, s->slots[i].hash, room);
+            else
+                disk_table_store(t, &effect, s->slots[i].hash, &queue);
+        }
+    }
+    group_overlay_drain(&t->overlay, &queue);
+}
+
+int disk_table_merge(struct disk_table *t, const struct disk_table *newer)
+{
+    struct disk_room room = {0};
+
+    merge_pass(t, newer, &room);
+    int err = disk_table_reserve(t, &room);
+
+    if (err == 0)
+        merge_pass(t, newer, NULL);
+    return err;
+}
+
+struct disk_node *disk_table_find(const struct disk_table *t, struct slice key, uint64_t hash)
 {
     return t->shards[shard_number(hash)].count == 0 ? NULL : slot_of(t, key, hash)->node;
 }
 
-const struct disk_node *disk_table_seek(const struct disk_table *t, struct slice key)
+void disk_table_prefetch_slot(const struct disk_table *t, uint64_t hash)
 {
-    struct disk_node *const *links = t->first;
+    const struct disk_shard *shard = &t->shards[shard_number(hash)];
 
-    for (int level = DISK_TABLE_LEVELS - 1; level >= 0; level--)
-        while (links[level] != NULL && disk_key_compare(disk_node_key(links[level]), key) < 0)
-            links = links[level]->next;
-    return links[0];
+    if (shard->slots != NULL)
+        __builtin_prefetch(&shard->slots[hash & (shard->slot_count - 1)]);
+}
+
+bool disk_table_prefetch_node(const struct disk_table *t, uint64_t hash)
+{
+    const struct disk_shard *shard = &t->shards[shard_number(hash)];
+
+    for (size_t at = hash; shard->count > 0; at++) {
+        const struct disk_slot *slot = &shard->slots[at & (shard->slot_count - 1)];
+
+        if (slot->node == NULL)
+            break;
+        if (slot->hash == hash) {
+            prefetch_bytes(slot->node, PREFETCH_BYTES);
+            return true;
+        }
+    }
+    return false;
+}
+
+struct sorting {
+    size_t comparisons;
+    _Atomic uint64_t *steps;
+};
+
+static int compare_nodes(const void *a, const void *b, void *context)
+{
+    struct sorting *sorting = context;
+
+    if (++sorting->comparisons % YIELD_COMPARISONS == 0) {
+        ++*sorting->steps;
+        cpu_give_way();
+    }
+    return slice_compare_short(disk_node_key(*(const struct disk_node *const *)a),
+                               disk_node_key(*(const struct disk_node *const *)b));
+}
+
+int disk_table_begin_walk(const struct disk_table *t, struct disk_walk *walk, void **memory,
+                          _Atomic uint64_t *steps)
+{
+    const struct disk_node **sorted = (void *)calloc(t->tombstones + 1, sizeof(void *));
+    size_t count = 0;
+
+    if (sorted == NULL)
+        return -ERR_NOMEM;
+    for (const struct disk_shard *shard = t->shards; shard < t->shards + DISK_TABLE_SHARDS; shard++)
+        for (size_t i = 0; i < shard->slot_count && count < t->tombstones; i++)
+            if (shard->slots[i].node != NULL && !shard->slots[i].node->key.listed)
+                sorted[count++] = shard->slots[i].node;
+    ASSERT(count == t->tombstones);
+    qsort_r((void *)sorted, count, sizeof(void *), compare_nodes,
+            &(struct sorting){.steps = steps});
+    *walk = (struct disk_walk){t->overlay.heads[0], sorted, count};
+    *memory = (void *)sorted;
+    return 0;
+}
+
+const struct disk_node *disk_table_walk(struct disk_walk *walk)
+{
+    const struct group_overlay_row *listed = walk->listed;
+
+    ASSERT(!disk_table_walk_ended(walk));
+    if (listed != NULL &&
+        (walk->tombstones_left == 0 ||
+         slice_compare_short(group_overlay_key(listed), disk_node_key(*walk->tombstones)) < 0)) {
+        walk->listed = listed->next[0];
+        if (walk->listed != NULL)
+            prefetch_bytes(disk_node_of(walk->listed), PREFETCH_BYTES);
+        return disk_node_of(listed);
+    }
+    if (--walk->tombstones_left > 0)
+        __builtin_prefetch(walk->tombstones[1]);
+    return *walk->tombstones++;
 }

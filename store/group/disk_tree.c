@@ -9,12 +9,18 @@
 #include "core/linearizable/data/data_change.h"
 #include "store/fs/file.h"
 #include "store/lmdb/lmdb_copy.h"
+#include "store/lmdb/lmdb_cursor.h"
+#include "store/lmdb/lmdb_tree.h"
 
 #include <errno.h>
 #include <inttypes.h>
 #include <stdio.h>
+#include <sys/stat.h>
 
 enum { ROW_HEAD = 16, PROGRESS_HEAD = 24, YIELD_ROWS = 64, VERIFY_BYTES = 16 << 20 };
+
+/* LMDB stores a value of this size beside its key, and not in pages of its own. */
+#define IN_PAGE_BYTES (FILE_PAGE / 4)
 
 static const char progress_key[] = "progress";
 
@@ -66,6 +72,7 @@ static int find(const struct disk_tree *t, const struct cursor *c, struct slice 
 static int prove_first(const struct disk_tree *t, const struct cursor *c, struct slice key,
                        const struct data_row *row, struct slice *before)
 {
+    ASSERT(row->value.len >= ROW_HEAD);
     struct slice value;
     int err = c->back(t->env, LMDB_DATA, before, &value);
 
@@ -73,9 +80,9 @@ static int prove_first(const struct disk_tree *t, const struct cursor *c, struct
         *before = slice_str("");
     else if (err != 0)
         return err;
-    else if (before->len > DATA_ROW_KEY_MAX || disk_key_compare(*before, key) >= 0)
+    else if (before->len > DATA_ROW_KEY_MAX || slice_compare_short(*before, key) >= 0)
         return -ERR_CORRUPT;
-    if (disk_key_compare(row->key, key) < 0 ||
+    if (slice_compare_short(row->key, key) < 0 ||
         load_le32(row->value.data) != link_of(t, *before, row->key))
         return -ERR_CORRUPT;
     return 0;
@@ -118,13 +125,24 @@ int disk_tree_get(const struct disk_tree *t, struct slice key, struct slice *val
 
     if (t->env == NULL || slice_equal(key, disk_tree_end()))
         return -ERR_NOTFOUND;
-    int err = find(t, &reader, key, &row);
+    struct lmdb_cursor *cursor = lmdb_reader_cursor(t->env);
+    int err = cursor != NULL && lmdb_cursor_recall(cursor, key, &row.key, &row.value)
+                  ? check_found(0, &row)
+                  : find(t, &reader, key, &row);
 
     if (err == 0 && slice_equal(row.key, key))
         return disk_tree_value(t, &row, value);
     if (err == 0)
         err = prove_first(t, &reader, key, &row, &before);
     return err != 0 ? err : -ERR_NOTFOUND;
+}
+
+void disk_tree_prefetch(const struct disk_tree *t, const struct slice *keys, uint32_t count)
+{
+    struct lmdb_cursor *cursor = t->env != NULL ? lmdb_reader_cursor(t->env) : NULL;
+
+    if (cursor != NULL)
+        lmdb_cursor_foresee(cursor, keys, count);
 }
 
 int disk_tree_seek(const struct disk_tree *t, struct slice key, struct data_row *row)
@@ -144,7 +162,7 @@ int disk_tree_next(const struct disk_tree *t, struct data_row *row)
 }
 
 static int put_row(const struct disk_tree *t, struct slice before, struct slice key,
-                   struct slice value)
+                   struct slice value, const uint8_t **stored)
 {
     ASSERT(key.len > 0 && key.len <= DATA_ROW_KEY_MAX);
     uint8_t *p;
@@ -152,6 +170,7 @@ static int put_row(const struct disk_tree *t, struct slice before, struct slice 
 
     if (err != 0)
         return err;
+    *stored = p;
     p = store_le32(store_le32(p, link_of(t, before, key)), (uint32_t)value.len);
     p = store_le64(p, hash_pair(t, key, value));
     if (value.len > 0)
@@ -161,6 +180,7 @@ static int put_row(const struct disk_tree *t, struct slice before, struct slice 
 
 static int put_progress(const struct disk_tree *t, const struct disk_progress *progress)
 {
+    ASSERT(progress->applied.point.index <= progress->complete);
     uint8_t bytes[PROGRESS_HEAD + DISK_BASE_MAX];
     uint8_t *p = store_le64(store_le64(bytes + 8, DISK_VERSION), progress->complete);
     size_t len = PROGRESS_HEAD + disk_record_encode_base(&progress->applied, p);
@@ -198,12 +218,14 @@ struct merge {
 
 static void set_after(struct merge *m, const struct data_row *row)
 {
+    ASSERT(row->key.len > 0 && row->value.len >= ROW_HEAD);
     disk_key_set(&m->after, row->key);
     m->link = load_le32(row->value.data);
 }
 
 static int find_after(struct merge *m, struct data_row *row)
 {
+    ASSERT(m->after.len > 0);
     int err = find(m->tree, &writer, disk_key_slice(&m->after), row);
 
     return err == 0 && !slice_equal(row->key, disk_key_slice(&m->after)) ? -ERR_CORRUPT : err;
@@ -226,8 +248,7 @@ static int end_run(struct merge *m)
         return err;
     store_le32(buf_head(&m->copy), link);
     m->bytes += row.value.len;
-    return lmdb_write_put(m->tree->env, LMDB_DATA, key,
-                          slice_of(buf_head(&m->copy), buf_len(&m->copy)));
+    return lmdb_write_put(m->tree->env, LMDB_DATA, key, buf_slice(&m->copy));
 }
 
 static int begin_run(struct merge *m, struct slice key)
@@ -246,10 +267,10 @@ static int begin_run(struct merge *m, struct slice key)
 }
 
 /* Count the page that the last write went to. Its copy in memory keeps its address in a transaction. */
-static int count_page(struct merge *m, struct slice key)
+static int count_page(struct merge *m, struct slice key, const uint8_t *in_page)
 {
-    struct data_row row;
-    int err = find(m->tree, &writer, key, &row);
+    struct data_row row = {.key.data = in_page};
+    int err = in_page != NULL ? 0 : find(m->tree, &writer, key, &row);
 
     if (err != 0)
         return err;
@@ -265,10 +286,12 @@ static int count_page(struct merge *m, struct slice key)
 static int merge_node(struct merge *m, const struct disk_node *n)
 {
     struct slice key = disk_node_key(n);
+    const uint8_t *stored = NULL;
     struct data_row row;
     int err = 0;
 
-    if (disk_key_compare(key, disk_key_slice(&m->after)) > 0) {
+    ASSERT(key.len > 0 && slice_compare_short(key, disk_tree_end()) < 0);
+    if (slice_compare_short(key, disk_key_slice(&m->after)) > 0) {
         err = end_run(m);
         if (err == 0)
             err = begin_run(m, key);
@@ -286,54 +309,106 @@ static int merge_node(struct merge *m, const struct disk_node *n)
         set_after(m, &row);
     }
     m->bytes += ROW_HEAD + key.len + n->value_len;
-    if (!n->deleted) {
-        err = put_row(m->tree, disk_key_slice(&m->before), key, disk_node_value(n));
+    if (n->key.listed) {
+        err = put_row(m->tree, disk_key_slice(&m->before), key, disk_node_value(n), &stored);
         disk_key_set(&m->before, key);
     } else if (exists) {
         err = lmdb_write_del(m->tree->env, LMDB_DATA, key);
     }
     if (err == 0)
-        err = count_page(m, key);
+        err = count_page(m, key, n->value_len <= IN_PAGE_BYTES ? stored : NULL);
     return err == -ERR_NOTFOUND ? -ERR_CORRUPT : err;
 }
 
-int disk_tree_write(const struct disk_tree *t, size_t limit, const struct disk_node **next,
+int disk_tree_write(const struct disk_tree *t, size_t limit, struct disk_walk *next,
                     uint64_t *count, const struct disk_progress *during,
                     const struct disk_progress *after)
 {
     ASSERT(t->env != NULL && limit > 0);
+    ASSERT(during->complete == after->complete &&
+           during->applied.point.index <= after->applied.point.index);
     struct merge m = {.tree = t};
-    const struct disk_node *n = *next;
+    struct disk_walk walk = *next;
     uint64_t merged = 0;
     int err = lmdb_write_begin(t->env);
 
     if (err != 0)
         return err;
-    for (; err == 0 && n != NULL && m.bytes < limit; n = n->next[0]) {
-        err = merge_node(&m, n);
+    while (err == 0 && !disk_table_walk_ended(&walk) && m.bytes < limit) {
+        err = merge_node(&m, disk_table_walk(&walk));
         if (++merged % YIELD_ROWS == 0)
             cpu_give_way();
     }
     if (err == 0)
         err = end_run(&m);
     buf_free(&m.copy);
+    bool last = disk_table_walk_ended(&walk);
+
     if (err == 0)
-        err = put_progress(t, n == NULL ? after : during);
+        err = put_progress(t, last ? after : during);
     if (err != 0) {
         lmdb_write_abort(t->env);
         return err;
     }
-    err = n == NULL ? lmdb_write_commit(t->env) : lmdb_write_commit_early(t->env);
+    err = last ? lmdb_write_commit(t->env) : lmdb_write_commit_early(t->env);
     if (err == 0) {
-        *next = n;
+        *next = walk;
         *count += merged;
     }
     return err;
 }
 
+/* LMDB frees the pages of a transaction only with the next one. */
+static int commit_nothing(const struct disk_tree *t)
+{
+    uint8_t copy[PROGRESS_HEAD + DISK_BASE_MAX];
+    struct slice value;
+    int err = lmdb_write_begin(t->env);
+
+    if (err != 0)
+        return err;
+    err = lmdb_write_find(t->env, LMDB_META, slice_str(progress_key), &value);
+    if (err == -ERR_NOTFOUND || (err == 0 && value.len > sizeof copy))
+        err = -ERR_CORRUPT;
+    if (err == 0) {
+        memcpy(copy, value.data, value.len);
+        err = lmdb_write_put(t->env, LMDB_META, slice_str(progress_key), slice_of(copy, value.len));
+    }
+    if (err == 0)
+        return lmdb_write_commit(t->env);
+    lmdb_write_abort(t->env);
+    return err;
+}
+
+int disk_tree_punch(const struct disk_tree *t, uint64_t keep_bytes, uint64_t *page)
+{
+    ASSERT(t->env != NULL);
+    int err = *page == 0 ? commit_nothing(t) : 0;
+
+    if (err != 0 && !err_is_shortage(err))
+        return err;
+    err = lmdb_tree_punch(lmdb_env_fd(t->env), keep_bytes, page);
+    if (err != -ERR_AGAIN)
+        *page = 0;
+    return err == -ERR_CORRUPT ? err : 0;
+}
+
+uint64_t disk_tree_holes(const struct disk_tree *t, uint64_t free_bytes)
+{
+    uint64_t all = lmdb_env_bytes(t->env);
+    struct stat st;
+
+    if (fstat(lmdb_env_fd(t->env), &st) != 0 || (uint64_t)st.st_blocks * 512 >= all)
+        return 0;
+    uint64_t holes = all - (uint64_t)st.st_blocks * 512;
+
+    return holes < free_bytes ? holes : free_bytes; /* the file system may also compress */
+}
+
 int disk_tree_scan(const struct disk_tree *t, struct disk_scan *scan, size_t limit, struct buf *out)
 {
     ASSERT(t->env != NULL && limit > 0);
+    ASSERT(!scan->ended);
     struct data_effect added;
     struct slice before, value;
     struct data_row row;
@@ -377,7 +452,7 @@ static int write_empty(const struct disk_tree *t)
 
     if (err != 0)
         return err;
-    err = put_row(t, slice_str(""), disk_tree_end(), slice_str(""));
+    err = put_row(t, slice_str(""), disk_tree_end(), slice_str(""), &(const uint8_t *){NULL});
     if (err == 0)
         err = put_progress(t, &(struct disk_progress){0});
     if (err == 0)
@@ -413,6 +488,7 @@ int disk_tree_create(struct disk_tree *t, const char *dir)
         t->env = NULL;
         file_remove_dir(fresh);
     }
+    ASSERT((err == 0) == (t->env != NULL));
     return err;
 }
 
@@ -447,5 +523,6 @@ int disk_tree_open(struct disk_tree *t, const char *dir, bool verify, struct dis
         lmdb_env_close(t->env);
         t->env = NULL;
     }
+    ASSERT((err == 0) == (t->env != NULL));
     return err;
 }

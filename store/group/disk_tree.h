@@ -51,6 +51,9 @@ struct slice disk_tree_end(void);
 /* -ERR_NOTFOUND, -ERR_CORRUPT. */
 int disk_tree_get(const struct disk_tree *t, struct slice key, struct slice *value);
 
+/* Have the CPU fetch what disk_tree_get() will read for up to LIMIT_PREFETCH keys. */
+void disk_tree_prefetch(const struct disk_tree *t, const struct slice *keys, uint32_t count);
+
 /* Move to the first row at or after the key, or to the row after *row. At the end that is the sentinel.
  * The value is as stored, and disk_tree_value() verifies and unwraps it. */
 int disk_tree_seek(const struct disk_tree *t, struct slice key, struct data_row *row);
@@ -74,9 +77,16 @@ int disk_tree_open(struct disk_tree *t, const char *dir, bool verify, struct dis
 /* Write nodes from *next on in one transaction that changes about `limit` bytes of pages, and advance
  * *next and *count. The transaction that writes the last node stores `after` and is synced. Others store
  * `during`. */
-int disk_tree_write(const struct disk_tree *t, size_t limit, const struct disk_node **next,
+int disk_tree_write(const struct disk_tree *t, size_t limit, struct disk_walk *next,
                     uint64_t *count, const struct disk_progress *during,
                     const struct disk_progress *after);
+
+/* One step of lmdb_tree_punch(). *page is 0 before the first step and after the last. The first step commits, so the
+ * reader must have the newest snapshot or none. A file system without holes is no error. */
+int disk_tree_punch(const struct disk_tree *t, uint64_t keep_bytes, uint64_t *page);
+
+/* How many of the `free_bytes` in free pages take no disk space. */
+uint64_t disk_tree_holes(const struct disk_tree *t, uint64_t free_bytes);
 
 /* A pass over all rows, in steps that hold no transaction between them. All zero at the start. */
 struct disk_scan {

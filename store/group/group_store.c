@@ -71,51 +71,43 @@ static void run_open(struct disk_job *job)
     replica_of(job)->status = disk_recover_open(replica_of(job));
 }
 
-static void report_opened(struct group_store *s, uint32_t group, int status)
-{
-    /* The host tries again every second. */
-    if (status != 0 && status != -ERR_NOTFOUND && status != s->open_status[group])
-        log_error("database %" PRIu32 ": cannot open the replica in %s/groups/%" PRIu32 ": %s",
-                  group, s->data_dir, group,
-                  status == -ERR_BUSY      ? "another process has it open"
-                  : status == -ERR_VERSION ? "another release has written it"
-                                           : err_text(status));
-    s->open_status[group] = status;
-    s->opened |= 1u << group;
-}
-
 static void end_open(struct disk_job *job)
 {
     ASSERT(replica_of(job)->life == DISK_OPENING);
     struct disk_replica *r = replica_of(job);
 
-    report_opened(r->store, r->group, r->status);
-    if (r->status == 0) {
-        r->life = DISK_OPEN;
+    ASSERT((r->status == 0) == (r->rows != NULL));
+    /* The host tries again every second. */
+    if (r->status != 0 && r->status != -ERR_NOTFOUND && r->status != r->logged_status)
+        log_error("database %" PRIu32 ": cannot open the replica in %s: %s",
+                  group_database(r->group), r->dir,
+                  r->status == -ERR_BUSY      ? "another process has it open"
+                  : r->status == -ERR_VERSION ? "another release has written it"
+                                              : err_text(r->status));
+    r->logged_status = r->status;
+    r->event = GROUP_STORE_OPENED;
+    r->life = r->status == 0 ? DISK_OPEN : DISK_CLOSED;
+    if (r->status == 0)
         disk_replica_start(r);
-    } else {
-        r->store->replicas[r->group] = NULL;
-        free(r);
-    }
 }
 
-void group_store_open_replica(struct group_store *s, uint32_t group, uint64_t founding, bool create)
+int group_store_open_replica(struct group_store *s, struct group_id group, uint64_t founding,
+                             bool create)
 {
-    ASSERT(group < LIMIT_DATABASES && s->replicas[group] == NULL && founding != 0);
-    struct disk_replica *r = calloc(1, sizeof *r);
+    struct disk_replica *r = group_table_add(&s->replicas, group, sizeof *r);
 
-    if (r == NULL) {
-        report_opened(s, group, -ERR_NOMEM);
-        disk_jobs_wake(s->jobs);
-        return;
-    }
-    r->store = s;
-    r->group = group;
-    r->founding = founding;
-    r->create = create;
-    r->job = (struct disk_job){.run = run_open, .done = end_open, .group = group};
-    s->replicas[group] = r;
+    if (r == NULL)
+        return -ERR_NOMEM;
+    ASSERT(r->life == DISK_CLOSED && !r->has_news && r->counted.tables == 0 && founding != 0);
+    *r = (struct disk_replica){.store = s,
+                               .group = group,
+                               .life = DISK_OPENING,
+                               .logged_status = r->logged_status,
+                               .job = {.run = run_open, .done = end_open, .group = group},
+                               .founding = founding,
+                               .create = create};
     disk_jobs_start(s->jobs, DISK_LANE_OPEN, &r->job);
+    return 0;
 }
 
 static void run_close(struct disk_job *job)
@@ -126,16 +118,15 @@ static void run_close(struct disk_job *job)
 static void end_close(struct disk_job *job)
 {
     ASSERT(replica_of(job)->life == DISK_CLOSING);
-    struct disk_replica *r = replica_of(job);
-
-    r->store->closed |= 1u << r->group;
-    r->store->replicas[r->group] = NULL;
-    free(r);
+    ASSERT(replica_of(job)->lock_fd < 0 && replica_of(job)->rows == NULL);
+    replica_of(job)->event = GROUP_STORE_CLOSED;
+    replica_of(job)->life = DISK_CLOSED;
 }
 
 static void drain(struct disk_replica *r)
 {
     ASSERT(r->life == DISK_DRAINING && !r->job.busy);
+    ASSERT(r->counted.tables == 0 && r->counted.caches == 0);
     if (disk_replica_busy(r))
         return;
     r->life = DISK_CLOSING;
@@ -144,66 +135,59 @@ static void drain(struct disk_replica *r)
     disk_jobs_start(r->store->jobs, DISK_LANE_OPEN, &r->job);
 }
 
-void group_store_close_replica(struct group_store *s, uint32_t group, bool remove)
+void group_store_close_replica(struct group_store *s, struct group_id group, bool remove)
 {
-    ASSERT(group < LIMIT_DATABASES && s->replicas[group] != NULL);
-    struct disk_replica *r = s->replicas[group];
+    struct disk_replica *r = group_table_get(&s->replicas, group);
 
-    ASSERT(r->life == DISK_OPEN);
-    s->news &= ~(1u << group);
+    ASSERT(r != NULL && r->life == DISK_OPEN);
+    r->has_news = false;
     r->life = DISK_DRAINING;
     r->remove = remove;
+    disk_replica_account(r);
     drain(r);
 }
 
-static void collect(struct group_store *s)
+static void note_finished(void *store, struct group_id group)
 {
-    bool timer;
-    uint32_t finished = disk_jobs_collect(s->jobs, &timer);
-    uint64_t now_us = timer ? clock_mono_us() : 0;
+    struct disk_replica *r = group_table_get(&((struct group_store *)store)->replicas, group);
 
-    /* Only the timer concerns replicas without a finished job. */
-    for (uint32_t left = timer ? (1u << LIMIT_DATABASES) - 1 : finished; left != 0;
-         left &= left - 1) {
-        uint32_t group = (uint32_t)__builtin_ctz(left), bit = 1u << group;
-        struct disk_replica *r = s->replicas[group];
-
-        if (r != NULL && r->life == DISK_DRAINING)
-            drain(r);
-        if (r == NULL || r->life != DISK_OPEN || (s->opened & bit))
-            continue;
-        if ((finished & bit) || r->due_us <= now_us) {
-            disk_replica_advance(r);
-            s->news |= bit;
-        } else if (timer) {
-            disk_jobs_timer(s->jobs, r->due_us);
-        }
-    }
+    ASSERT(r->life != DISK_OPENING && r->life != DISK_CLOSING);
+    r->has_news = true;
+    disk_replica_account(r);
 }
 
-static bool take_event(uint32_t *groups, enum group_store_event_kind kind,
-                       struct group_store_event *out)
+/* Attend to a due replica. Returns false if the host need not know. */
+static bool take_event(struct disk_replica *r, struct group_store_event *out)
 {
-    if (*groups == 0)
-        return false;
-    *out = (struct group_store_event){.kind = kind, .group = (uint32_t)__builtin_ctz(*groups)};
-    *groups &= *groups - 1;
-    return true;
+    ASSERT(r->life == DISK_OPEN || r->has_news);
+    *out = (struct group_store_event){r->event, r->group, r->status,
+                                      r->life == DISK_OPEN ? &r->disk : NULL};
+    r->event = GROUP_STORE_NEWS;
+    r->has_news = false;
+    if (r->life == DISK_OPEN && out->kind == GROUP_STORE_NEWS)
+        disk_replica_advance(r);
+    disk_replica_account(r);
+    if (r->life != DISK_DRAINING)
+        return true;
+    drain(r);
+    return false;
 }
 
 bool group_store_next(struct group_store *s, struct group_store_event *out)
 {
-    if (!s->collected)
-        collect(s);
-    s->collected = true;
-    if (take_event(&s->opened, GROUP_STORE_OPENED, out)) {
-        out->status = s->open_status[out->group];
-        out->disk = out->status == 0 ? &s->replicas[out->group]->disk : NULL;
-        return true;
+    ASSERT(s->pass_us != 0 || s->pass_from == 0);
+    if (s->pass_us == 0) {
+        disk_jobs_collect(s->jobs, note_finished, s);
+        s->pass_us = clock_mono_us();
     }
-    s->collected = take_event(&s->closed, GROUP_STORE_CLOSED, out) ||
-                   take_event(&s->news, GROUP_STORE_NEWS, out);
-    return s->collected;
+    GROUP_FOR_DUE (g, &s->replicas.schedule, s->pass_from, s->pass_us) {
+        s->pass_from = g.number + 1;
+        if (take_event(group_table_get(&s->replicas, g), out))
+            return true;
+    }
+    s->pass_us = s->pass_from = 0;
+    disk_jobs_timer(s->jobs, group_schedule_earliest(&s->replicas.schedule));
+    return false;
 }
 
 void group_store_close(struct group_store *s)
@@ -211,65 +195,69 @@ void group_store_close(struct group_store *s)
     if (s == NULL)
         return;
     for (;;) {
-        struct pollfd events = {.fd = group_store_event_fd(s), .events = POLLIN};
         bool any = false;
 
-        for (uint32_t group = 0; group < LIMIT_DATABASES; group++) {
-            if (s->replicas[group] != NULL && s->replicas[group]->life == DISK_OPEN)
-                group_store_close_replica(s, group, false);
-            any |= s->replicas[group] != NULL;
+        GROUP_FOR_ROWS (struct disk_replica, r, &s->replicas) {
+            if (r->life == DISK_OPEN)
+                group_store_close_replica(s, r->group, false);
+            any |= r->life != DISK_CLOSED;
         }
         if (!any)
             break;
-        poll(&events, 1, -1);
-        collect(s);
+        poll(&(struct pollfd){.fd = group_store_event_fd(s), .events = POLLIN}, 1, -1);
+        while (group_store_next(s, &(struct group_store_event){0}))
+            continue;
     }
+    ASSERT(s->usage.tables == 0 && s->usage.caches == 0 && s->usage.large_bytes == 0);
     disk_jobs_close(s->jobs);
+    group_table_free(&s->replicas);
     free(s);
 }
 
 void group_store_set_compaction(struct group_store *s, const struct compaction_conf *conf)
 {
     s->compaction = *conf;
-    for (uint32_t group = 0; group < LIMIT_DATABASES; group++)
-        if (s->replicas[group] != NULL && s->replicas[group]->life == DISK_OPEN)
-            disk_replica_wake(s->replicas[group]);
+    GROUP_FOR_ROWS (struct disk_replica, r, &s->replicas)
+        if (r->life == DISK_OPEN)
+            disk_replica_wake(r);
+}
+
+void group_store_set_vnodes_full(struct group_store *s, bool full)
+{
+    if (s->vnodes_full == full)
+        return;
+    s->vnodes_full = full;
+    GROUP_FOR_ROWS (struct disk_replica, r, &s->replicas)
+        if (r->life == DISK_OPEN)
+            disk_replica_wake(r);
 }
 
 void group_store_compact(struct group_store *s)
 {
-    for (uint32_t group = 0; group < LIMIT_DATABASES; group++)
-        if (s->replicas[group] != NULL && s->replicas[group]->life == DISK_OPEN)
-            disk_replica_compact(s->replicas[group]);
+    GROUP_FOR_ROWS (struct disk_replica, r, &s->replicas)
+        if (r->life == DISK_OPEN)
+            disk_replica_compact(r);
 }
 
 void group_store_stats(const struct group_store *s, struct group_store_stats *out)
 {
     *out = s->stats;
     out->memory_limit = s->conf.memory_bytes;
-    for (uint32_t group = 0; group < LIMIT_DATABASES; group++) {
-        const struct disk_replica *r = s->replicas[group];
-
-        if (r == NULL || r->life != DISK_OPEN)
+    GROUP_FOR_ROWS (const struct disk_replica, r, &s->replicas) {
+        if (r->life != DISK_OPEN)
             continue;
         out->replicas++;
         out->memory_bytes += disk_replica_memory(r);
         out->log_bytes += disk_log_file_bytes(&r->log);
-        out->rows_bytes += r->rows->file_bytes;
-        out->compaction.reclaimable_bytes += r->rows->reusable_bytes;
+        out->rows_bytes += disk_rows_disk_bytes(r->rows);
+        out->compaction.reclaimable_bytes += r->rows->reusable_bytes - r->rows->hole_bytes;
         out->compaction.pending += r->rows->compaction.asked || r->rows->compaction.running;
     }
 }
 
-uint64_t group_store_bytes(const struct group_store *s, uint32_t group)
+uint64_t group_store_bytes(const struct group_store *s, struct group_id group)
 {
-    ASSERT(group < LIMIT_DATABASES);
-    const struct disk_replica *r = s->replicas[group];
+    const struct disk_replica *r = group_table_get(&s->replicas, group);
 
-    if (r == NULL || r->life != DISK_OPEN)
-        return 0;
-    const struct disk_rows *rows = r->rows;
-    uint64_t unused = rows->reusable_bytes < rows->file_bytes ? rows->reusable_bytes : 0;
-
-    return rows->file_bytes - unused + disk_rows_memory(rows);
+    return r != NULL && r->life == DISK_OPEN ? disk_snapshot_bytes(r) : 0;
 }

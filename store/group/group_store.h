@@ -7,6 +7,7 @@
 #define CLOCKWISE_STORE_GROUP_GROUP_STORE_H
 
 #include "core/linearizable/group/group_disk.h"
+#include "core/linearizable/group/group_place.h"
 #include "store/compact/compaction_conf.h"
 
 /* For a worker. One thread calls these functions and the disks' callbacks. */
@@ -25,6 +26,10 @@ struct group_store_conf {
     uint64_t snapshot_rate;  /* bytes per second, for all snapshots that it sends */
     uint64_t scrub_rate;     /* bytes per second */
     uint32_t scrub_pause_ms; /* between two passes over a replica's rows */
+
+    /* Called again and again while one seek or step passes many deleted rows. It must not read rows. May be NULL. */
+    void (*long_read)(void *context);
+    void *context;
 };
 
 /* The arguments are copied. It touches no file and starts no thread. -ERR_NOMEM, -ERR_NOFILES;
@@ -38,11 +43,11 @@ void group_store_close(struct group_store *s);
  * timer, and no call in other iterations of the event loop. */
 int group_store_event_fd(const struct group_store *s);
 
-/* The `open` and `close` of struct group_set_host. They do not block. Each leads to one event, and the
- * group takes no other of these calls before that event. Only an open replica can be closed. */
-void group_store_open_replica(struct group_store *s, uint32_t group, uint64_t founding,
-                              bool create);
-void group_store_close_replica(struct group_store *s, uint32_t group, bool remove);
+/* The `open` and `close` of struct group_set_host. They do not block. Unless it returns -ERR_NOMEM,
+ * each leads to one event, and the group takes no other of these calls before that event. Only an open replica can be closed. */
+int group_store_open_replica(struct group_store *s, struct group_id group, uint64_t founding,
+                             bool create);
+void group_store_close_replica(struct group_store *s, struct group_id group, bool remove);
 
 enum group_store_event_kind {
     GROUP_STORE_OPENED, /* call group_set_opened() */
@@ -52,7 +57,7 @@ enum group_store_event_kind {
 
 struct group_store_event {
     enum group_store_event_kind kind;
-    uint32_t group;
+    struct group_id group;
 
     /* Of GROUP_STORE_OPENED. The store has logged any error but -ERR_NOTFOUND. -ERR_BUSY: another process
      * has the replica open. -ERR_VERSION: a later release wrote it. */
@@ -66,6 +71,9 @@ bool group_store_next(struct group_store *s, struct group_store_event *out);
 /* Compact the files of the rows in the background by these settings, which are copied. At first all are zero. */
 void group_store_set_compaction(struct group_store *s, const struct compaction_conf *conf);
 
+/* Does database 0 refuse writes for lack of disk space? The replicas then free what they can. */
+void group_store_set_vnodes_full(struct group_store *s, bool full);
+
 /* Flush all open replicas, then compact each file that has enough free pages. */
 void group_store_compact(struct group_store *s);
 
@@ -78,8 +86,8 @@ struct group_store_stats {
     /* Since the store was opened. */
     uint64_t syncs, entries, written_bytes; /* of the logs */
     uint64_t flushes, flushed_rows;
-    uint64_t snapshot_bytes_sent, snapshot_bytes_received;
     uint64_t scrubbed_rows;
+    uint64_t cursor_moves;  /* seeks and steps of reads in the frozen tables and the files */
     uint64_t damaged;       /* times that a replica's rows were found damaged */
     uint64_t new_voter_ids; /* replicas that may have lost a synced write */
     uint64_t disk_full;     /* entries that admits() refused */
@@ -91,16 +99,16 @@ struct group_store_stats {
 void group_store_stats(const struct group_store *s, struct group_store_stats *out);
 
 /* An estimate of the bytes that a snapshot of this replica would have. 0 unless it is open. */
-uint64_t group_store_bytes(const struct group_store *s, uint32_t group);
+uint64_t group_store_bytes(const struct group_store *s, struct group_id group);
 
 /* For any process. These functions block. */
 
 struct group_store_founder {
-    uint32_t group;
+    struct group_id group;
     struct raft_stored stored; /* from raft_found() */
 };
 
-/* Create the replicas of a founding member. After a crash each exists whole or not at all, and after 0
+/* Create the replicas of a founding member, at most one for each database. After a crash each exists whole or not at all, and after 0
  * all are on disk. A replica with this founding id stays as it is, so the call can be repeated. Never
  * repeat it once a worker may have used the replicas: a lost one would return with its old voter id.
  *

@@ -229,7 +229,6 @@ bool journal_write_batch(struct journal *j)
         j->current.offset += run;
         j->current.last_lsn = last_lsn;
         j->stats.records += last_lsn - j->written_lsn;
-        j->stats.written_bytes += run;
         j->written_lsn = last_lsn;
         b->len -= run;
         memmove(b->data, b->data + run, b->len);

@@ -1,6 +1,7 @@
 /* Reading a journal back. See journal_format.h for what a gap between LSNs means. */
 #include "store/journal/journal_walk.h"
 
+#include "base/buf.h"
 #include "base/check.h"
 #include "base/err.h"
 #include "base/log.h"
@@ -8,7 +9,6 @@
 #include "store/journal/journal_file.h"
 #include "store/journal/journal_guard.h"
 
-#include <dirent.h>
 #include <errno.h>
 #include <fcntl.h>
 #include <inttypes.h>
@@ -90,46 +90,34 @@ static int compare_segments(const void *a, const void *b)
 
 static int list_segments(const char *dir, struct journal_replay *r)
 {
-    DIR *d = opendir(dir);
-    struct dirent *entry;
+    struct file_list list = {0};
     uint32_t capacity = 0;
-    int err = 0;
 
-    if (d == NULL)
-        return errno == ENOENT ? 0 : err_from_errno(errno);
-    while (errno = 0, err == 0 && (entry = readdir(d)) != NULL) {
+    file_path(list.folder, "%s", dir);
+    while (file_list_next(&list)) {
         uint64_t sequence;
         struct stat st;
         int end = 0;
 
-        if (sscanf(entry->d_name, "%12" SCNu64 ".wal%n", &sequence, &end) != 1 || end == 0 ||
-            entry->d_name[end] != 0)
+        if (sscanf(list.name, "%12" SCNu64 ".wal%n", &sequence, &end) != 1 || end == 0 ||
+            list.name[end] != 0)
             continue;
-        if (fstatat(dirfd(d), entry->d_name, &st, 0) != 0) {
-            err = err_from_errno(errno);
-            break;
+        if (stat(list.path, &st) != 0) {
+            list.err = err_from_errno(errno);
+            continue;
         }
-        if (r->segment_count == capacity) {
-            capacity = capacity == 0 ? 16 : capacity * 2;
-            struct journal_segment *grown = realloc(r->segments, capacity * sizeof *grown);
-
-            if (grown == NULL) {
-                err = -ERR_NOMEM;
-                break;
-            }
-            r->segments = grown;
+        if (r->segment_count == capacity && !ARRAY_GROW(r->segments, capacity, 16)) {
+            list.err = -ERR_NOMEM;
+            continue;
         }
         r->segments[r->segment_count++] =
             (struct journal_segment){.sequence = sequence, .bytes = (uint64_t)st.st_size};
     }
-    if (err == 0 && errno != 0) /* there may be more */
-        err = err_from_errno(errno);
-    closedir(d);
-    if (err != 0)
-        log_error("journal %s cannot be listed: %s", dir, err_text(err));
+    if (list.err != 0)
+        log_error("journal %s cannot be listed: %s", dir, err_text(list.err));
     if (r->segment_count > 0)
         qsort(r->segments, r->segment_count, sizeof *r->segments, compare_segments);
-    return err;
+    return list.err;
 }
 
 /* A segment's header is durable before the segment has its name: a bad one is damage. */

@@ -2,9 +2,11 @@
  * in the loop (releasing). */
 #include "store/journal/journal_impl.h"
 
+#include "base/buf.h"
 #include "base/check.h"
 #include "base/err.h"
 #include "base/log.h"
+#include "base/number.h"
 
 #include <errno.h>
 #include <stdio.h>
@@ -15,15 +17,8 @@ enum { SPARE_SEGMENTS = 2 /* released segments kept to be recycled */ };
 
 static int list_push(struct retired_list *list, struct retired item)
 {
-    if (list->count == list->capacity) {
-        uint32_t wanted = list->capacity == 0 ? 16 : list->capacity * 2;
-        struct retired *items = realloc(list->items, wanted * sizeof *items);
-
-        if (items == NULL)
-            return -ERR_NOMEM;
-        list->items = items;
-        list->capacity = wanted;
-    }
+    if (list->count == list->capacity && !ARRAY_GROW(list->items, list->capacity, 16))
+        return -ERR_NOMEM;
     list->items[list->count++] = item;
     return 0;
 }
@@ -68,29 +63,24 @@ static void remove_released(struct journal *j, const struct journal_leisure *lei
     pthread_mutex_unlock(&j->lock);
 }
 
-static uint64_t smaller(uint64_t a, uint64_t b)
-{
-    return a < b ? a : b;
-}
-
 uint64_t journal_first_size(const struct journal_conf *conf)
 {
     uint64_t size = JOURNAL_FIRST;
 
     while (size > JOURNAL_SHARE_MIN && size * conf->workers > JOURNAL_NODE)
         size /= 2;
-    return smaller(size, conf->segment_bytes);
+    return min_u64(size, conf->segment_bytes);
 }
 
 uint64_t journal_grown_size(const struct journal_conf *conf, uint64_t bytes)
 {
-    return smaller(2 * bytes, conf->segment_bytes);
+    return min_u64(2 * bytes, conf->segment_bytes);
 }
 
 uint64_t journal_reserve_size(const struct journal_conf *conf)
 {
     uint64_t size =
-        smaller(smaller(conf->segment_bytes / 4, JOURNAL_RESERVE_MAX), journal_first_size(conf));
+        min_u64(min_u64(conf->segment_bytes / 4, JOURNAL_RESERVE_MAX), journal_first_size(conf));
 
     return size < JOURNAL_RESERVE_MIN ? JOURNAL_RESERVE_MIN : size;
 }

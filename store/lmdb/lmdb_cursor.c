@@ -1,10 +1,11 @@
 /* Reading LMDB's trees page by page. See lmdb_cursor.h, and lmdb_page.h for the layout. */
 #include "store/lmdb/lmdb_cursor.h"
 
+#include "base/check.h"
 #include "base/err.h"
+#include "base/prefetch.h"
 #include "store/lmdb/lmdb_page.h"
 
-#include <endian.h>
 #include <unistd.h>
 
 #define NO_ROOT    UINT64_MAX
@@ -36,7 +37,7 @@ int lmdb_cursor_open(struct lmdb_cursor *c, struct slice tree, uint32_t page_byt
 {
     c->pages = pages < map_bytes / page_bytes ? pages : map_bytes / page_bytes;
     c->page_bytes = page_bytes;
-    c->depth = 0;
+    c->depth = c->foreseen_count = 0;
     const uint8_t *map = tree.len == TREE_BYTES ? map_of(tree, page_bytes, c->pages) : NULL;
 
     if (map == NULL)
@@ -53,11 +54,6 @@ int lmdb_cursor_open(struct lmdb_cursor *c, struct slice tree, uint32_t page_byt
 static struct lmdb_cursor_level *top(struct lmdb_cursor *c)
 {
     return &c->levels[c->depth - 1];
-}
-
-static bool is_branch(const uint8_t *page)
-{
-    return load16(page + 10) & BRANCH;
 }
 
 static uint32_t place_of(const uint8_t *page, int32_t index)
@@ -77,6 +73,11 @@ static inline const uint8_t *entry_at(const struct lmdb_cursor *c, const uint8_t
 static struct slice key_of(const uint8_t *entry)
 {
     return slice_of(entry + ENTRY, load16(entry + 6));
+}
+
+static uint64_t child_of(const uint8_t *entry)
+{
+    return load64(entry) & 0xffffffffffffu;
 }
 
 /* Add a page to the path. */
@@ -103,28 +104,13 @@ static inline int enter_child(struct lmdb_cursor *c)
 {
     const uint8_t *entry = entry_at(c, top(c)->page, top(c)->index);
 
-    return entry == NULL ? -ERR_CORRUPT : enter(c, load64(entry) & 0xffffffffffffu);
-}
-
-static inline int compare(struct slice a, struct slice b)
-{
-    size_t common = a.len < b.len ? a.len : b.len, at = 0;
-
-    for (; at + 8 <= common; at += 8) {
-        uint64_t x = load64(a.data + at), y = load64(b.data + at);
-
-        if (x != y)
-            return be64toh(x) < be64toh(y) ? -1 : 1;
-    }
-    for (; at < common; at++)
-        if (a.data[at] != b.data[at])
-            return a.data[at] - b.data[at];
-    return (a.len > common) - (b.len > common);
+    return entry == NULL ? -ERR_CORRUPT : enter(c, child_of(entry));
 }
 
 /* Point the last level at its first entry that is not below the key. Returns 1 if they are equal, else 0
  * or -ERR_CORRUPT. The first entry of a branch has no key. */
-static inline int search_page(struct lmdb_cursor *c, struct slice key)
+static inline __attribute__((always_inline)) int search_page(struct lmdb_cursor *c,
+                                                             struct slice key)
 {
     struct lmdb_cursor_level *level = top(c);
     const uint8_t *page = level->page;
@@ -139,7 +125,7 @@ static inline int search_page(struct lmdb_cursor *c, struct slice key)
 
         if (entry == NULL)
             return -ERR_CORRUPT;
-        int order = compare(key, key_of(entry));
+        int order = slice_compare_short(key, key_of(entry));
 
         if (order == 0) {
             level->index = middle;
@@ -291,4 +277,156 @@ int lmdb_cursor_back(struct lmdb_cursor *c, struct slice *key, struct slice *val
     int rc = move(c, -1);
 
     return end_read(c, rc != 0 ? rc : read_row(c, key, value));
+}
+
+/* Lookups without a search. */
+
+/* A search that lmdb_cursor_foresee() takes forward in turn with others. */
+struct search {
+    struct slice key;
+    uint64_t number;       /* of its next page */
+    const uint8_t *wanted; /* what its next step reads */
+    struct lmdb_cursor_level leaf;
+    int32_t low, high; /* the entries of the leaf that are still in question */
+    bool found;
+};
+
+static bool is_resident(const struct lmdb_cursor *c, uint64_t number)
+{
+    return number < c->pages && residency_has(&c->residency, number * c->page_bytes);
+}
+
+/* Go to the middle entry of those in question. */
+static bool aim(struct search *s)
+{
+    if (s->low > s->high)
+        return false;
+    s->leaf.index = (s->low + s->high) >> 1;
+    s->wanted = s->leaf.page + place_of(s->leaf.page, s->leaf.index);
+    return true;
+}
+
+/* Search a branch, or begin with the leaf. Returns false if the search has ended. */
+static bool search_next_page(struct lmdb_cursor *c, struct search *s)
+{
+    c->depth = 0;
+    if (!is_resident(c, s->number) || enter(c, s->number) != 0)
+        return false;
+    if (!is_branch(top(c)->page)) {
+        s->leaf = *top(c);
+        s->high = s->leaf.count - 1;
+        return aim(s);
+    }
+    int rc = search_page(c, s->key);
+    const uint8_t *entry = rc < 0 ? NULL : entry_at(c, top(c)->page, top(c)->index - (rc == 0));
+
+    if (entry == NULL)
+        return false;
+    s->number = child_of(entry);
+    s->wanted = s->number < c->pages ? c->residency.map + s->number * c->page_bytes : entry;
+    return true;
+}
+
+static bool search_next_entry(const struct lmdb_cursor *c, struct search *s)
+{
+    const uint8_t *entry = entry_at(c, s->leaf.page, s->leaf.index);
+
+    if (entry == NULL)
+        return false;
+    int order = slice_compare_short(s->key, key_of(entry));
+
+    s->found = order == 0;
+    if (s->found) {
+        prefetch_bytes(entry + (size_t)2 * LINE, (size_t)2 * LINE);
+        return false;
+    }
+    s->low = order > 0 ? s->leaf.index + 1 : s->low;
+    s->high = order > 0 ? s->high : s->leaf.index - 1;
+    return aim(s);
+}
+
+void lmdb_cursor_foresee(struct lmdb_cursor *c, const struct slice *keys, uint32_t count)
+{
+    struct search searches[LIMIT_PREFETCH], *going[LIMIT_PREFETCH];
+    uint32_t left = count;
+
+    ASSERT(count <= LIMIT_PREFETCH);
+    for (uint32_t i = 0; i < count; i++) {
+        searches[i] = (struct search){.key = keys[i], .number = c->root};
+        going[i] = &searches[i];
+    }
+    /* Damaged pages may form a cycle. */
+    for (uint32_t round = 0; left > 0 && round < LMDB_CURSOR_DEPTH; round++) {
+        uint32_t kept = 0;
+
+        for (uint32_t i = 0; i < left; i++)
+            if (going[i]->leaf.page == NULL ? search_next_page(c, going[i])
+                                            : search_next_entry(c, going[i]))
+                going[kept++] = going[i];
+        left = kept;
+        /* The walks of the page table overlap only if nothing lies between the prefetches. */
+        for (uint32_t i = 0; i < left; i++) {
+            __builtin_prefetch(going[i]->wanted);
+            __builtin_prefetch(going[i]->wanted + LINE / 2);
+        }
+    }
+    c->depth = c->foreseen_count = 0;
+    while (count-- > 0) {
+        if (!searches[count].found || keys[count].len == 0)
+            continue;
+        c->foreseen_ends[c->foreseen_count] = keys[count].data[keys[count].len - 1];
+        c->foreseen[c->foreseen_count++] = searches[count].leaf;
+    }
+}
+
+/* A value in pages of its own may be cold, so it is left to a seek. Keys mostly differ at their ends. */
+static bool is_at(const struct lmdb_cursor *c, const struct lmdb_cursor_level *leaf, int32_t index,
+                  struct slice key)
+{
+    if (index < 0 || index >= leaf->count ||
+        !residency_has(&c->residency, (uint64_t)(leaf->page - c->residency.map)))
+        return false;
+    const uint8_t *entry = entry_at(c, leaf->page, index);
+
+    return entry != NULL && key_of(entry).len == key.len &&
+           key_of(entry).data[key.len - 1] == key.data[key.len - 1] && load16(entry + 4) == 0 &&
+           slice_compare_short(key_of(entry), key) == 0 && !is_branch(leaf->page);
+}
+
+static bool move_to_foreseen(struct lmdb_cursor *c, struct slice key)
+{
+    for (uint32_t i = c->foreseen_count; i-- > 0;) {
+        if (c->foreseen_ends[i] != key.data[key.len - 1] ||
+            !is_at(c, &c->foreseen[i], c->foreseen[i].index, key))
+            continue;
+        c->foreseen_count = i;
+        c->levels[0] = c->foreseen[i];
+        c->depth = 1;
+        return true;
+    }
+    return false;
+}
+
+/* The items of a list or a stream are mostly read in the order of their keys, or the reverse. */
+static bool move_to_neighbour(struct lmdb_cursor *c, struct slice key)
+{
+    for (int32_t direction = 1; c->depth > 0 && direction >= -1; direction -= 2) {
+        struct lmdb_cursor_level *leaf = top(c);
+        int32_t beyond = leaf->index + 2 * direction;
+
+        if (!is_at(c, leaf, leaf->index + direction, key))
+            continue;
+        leaf->index += direction;
+        if (beyond >= 0 && beyond < leaf->count)
+            prefetch_bytes(leaf->page + place_of(leaf->page, beyond), (size_t)VALUE_LINES * LINE);
+        return true;
+    }
+    return false;
+}
+
+bool lmdb_cursor_recall(struct lmdb_cursor *c, struct slice wanted, struct slice *key,
+                        struct slice *value)
+{
+    return wanted.len > 0 && (move_to_foreseen(c, wanted) || move_to_neighbour(c, wanted)) &&
+           read_row(c, key, value) == 0;
 }

@@ -23,6 +23,11 @@ struct lmdb_cursor {
         const uint8_t *page;
         int32_t index, count;
     } levels[LMDB_CURSOR_DEPTH];
+
+    /* Places in leaves, and the last bytes of their keys. The last place is expected first. */
+    uint32_t foreseen_count;
+    uint8_t foreseen_ends[LIMIT_PREFETCH];
+    struct lmdb_cursor_level foreseen[LIMIT_PREFETCH];
 };
 
 /* Use another snapshot, which the caller holds. `tree` is the row that describes the tree in LMDB's main
@@ -36,6 +41,15 @@ int lmdb_cursor_get(struct lmdb_cursor *c, struct slice key, struct slice *value
 /* Move to the first row at or after `from`. */
 int lmdb_cursor_seek(struct lmdb_cursor *c, struct slice from, struct slice *key,
                      struct slice *value);
+
+/* Search for up to LIMIT_PREFETCH keys together, so that their cache misses overlap, and remember the places of the
+ * rows. It skips pages that are not in memory. Only a seek, a get or a recall may follow. */
+void lmdb_cursor_foresee(struct lmdb_cursor *c, const struct slice *keys, uint32_t count);
+
+/* Find the row with this key if that needs no search: it was foreseen, and those after it have not been recalled yet,
+ * or it lies beside the current row. Only a seek, a get or a recall may follow. */
+bool lmdb_cursor_recall(struct lmdb_cursor *c, struct slice wanted, struct slice *key,
+                        struct slice *value);
 
 /* Move to the next row, or to the previous one. */
 int lmdb_cursor_step(struct lmdb_cursor *c, struct slice *key, struct slice *value);

@@ -28,11 +28,6 @@ static const uint8_t *entry_at(const uint8_t *page, int32_t index)
     return page + (place <= FILE_PAGE - ENTRY ? place : 0);
 }
 
-static bool is_branch(const uint8_t *page)
-{
-    return load16(page + 10) & BRANCH;
-}
-
 static bool enter(struct lmdb_descent *d, uint64_t number)
 {
     if (number >= d->root.pages || !residency_has(d->root.residency, number * FILE_PAGE))

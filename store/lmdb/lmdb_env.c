@@ -449,7 +449,7 @@ uint64_t lmdb_env_bytes(struct lmdb_env *e)
     return (uint64_t)(info.me_last_pgno + 1) * stat_.ms_psize;
 }
 
-uint64_t lmdb_env_free_bytes(struct lmdb_env *e)
+uint64_t lmdb_env_measure(struct lmdb_env *e, uint64_t *data_bytes)
 {
     enum { FREE_PAGES, MAIN, FIXED, METAS = 2 }; /* LMDB's own databases */
     uint64_t all = lmdb_env_bytes(e), used = 0;
@@ -462,6 +462,8 @@ uint64_t lmdb_env_free_bytes(struct lmdb_env *e)
     for (int i = 0; i < FIXED + LMDB_DBS && rc == 0; i++) {
         rc = mdb_stat(txn, i < FIXED ? (MDB_dbi)i : e->dbi[i - FIXED], &stat_);
         used += stat_.ms_branch_pages + stat_.ms_leaf_pages + stat_.ms_overflow_pages;
+        if (i == FIXED + LMDB_DATA && rc == 0)
+            *data_bytes = (stat_.ms_leaf_pages + stat_.ms_overflow_pages) * stat_.ms_psize;
     }
     mdb_txn_abort(txn);
     used = (used + METAS) * stat_.ms_psize;
@@ -613,6 +615,12 @@ bool lmdb_reader_root(const struct lmdb_env *e, struct lmdb_root *out)
     return e->has_root && c->root < c->pages && c->page_bytes == FILE_PAGE;
 }
 
+struct lmdb_cursor *lmdb_reader_cursor(struct lmdb_env *e)
+{
+    suspect_reading(e->partition);
+    return e->has_root ? &e->data : NULL;
+}
+
 int lmdb_reader_seek(struct lmdb_env *e, enum lmdb_db db, struct slice from, struct slice *key,
                      struct slice *value)
 {
@@ -666,6 +674,13 @@ int lmdb_write_check(struct lmdb_env *e)
     CHECK_MAGIC(e, MAGIC);
     ASSERT(e->writer.txn == NULL);
     return check_trees(e, lmdb_env_commits(e));
+}
+
+int lmdb_env_fd(const struct lmdb_env *e)
+{
+    mdb_filehandle_t fd;
+
+    return mdb_env_get_fd(e->env, &fd) == 0 ? fd : -1;
 }
 
 static void prepare_growth(struct lmdb_env *e)

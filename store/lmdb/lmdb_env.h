@@ -83,8 +83,17 @@ int lmdb_env_identity(const struct lmdb_env *e, uint64_t *inode, uint64_t *birth
 
 /* Bytes of the data file in use, rows in `data` as of the newest snapshot. */
 uint64_t lmdb_env_bytes(struct lmdb_env *e);
-/* Bytes of pages in the data file that hold nothing, and will be used again. Takes a snapshot for a moment. */
-uint64_t lmdb_env_free_bytes(struct lmdb_env *e);
+/* Bytes of pages in the data file that hold nothing, and will be used again. Sets *data_bytes to those of the
+ * pages that hold the rows of LMDB_DATA, unless it cannot read them. Takes a snapshot for a moment. */
+uint64_t lmdb_env_measure(struct lmdb_env *e, uint64_t *data_bytes);
+
+static inline uint64_t lmdb_env_free_bytes(struct lmdb_env *e)
+{
+    return lmdb_env_measure(e, &(uint64_t){0});
+}
+
+/* The descriptor of the data file. */
+int lmdb_env_fd(const struct lmdb_env *e);
 /* Free reader slots that dead processes left. */
 void lmdb_env_check_readers(struct lmdb_env *e);
 
@@ -94,6 +103,8 @@ int lmdb_reader_get(struct lmdb_env *e, enum lmdb_db db, struct slice key, struc
 /* Where the tree of the data is, until the next reset. false: nothing was read there since the last, or it is
  * empty. */
 bool lmdb_reader_root(const struct lmdb_env *e, struct lmdb_root *out);
+/* The cursor on the data (lmdb_cursor.h), for immediate use. NULL if nothing was read there since the last reset. */
+struct lmdb_cursor *lmdb_reader_cursor(struct lmdb_env *e);
 /* The first row with a key >= `from`; *key and *value are then its own. */
 int lmdb_reader_seek(struct lmdb_env *e, enum lmdb_db db, struct slice from, struct slice *key,
                      struct slice *value);

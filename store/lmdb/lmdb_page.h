@@ -7,6 +7,7 @@
 #ifndef CLOCKWISE_STORE_LMDB_PAGE_H
 #define CLOCKWISE_STORE_LMDB_PAGE_H
 
+#include <stdbool.h>
 #include <stdint.h>
 #include <string.h>
 
@@ -41,6 +42,11 @@ static inline uint64_t load64(const uint8_t *p)
 
     memcpy(&n, p, sizeof n);
     return n;
+}
+
+static inline bool is_branch(const uint8_t *page)
+{
+    return load16(page + 10) & BRANCH;
 }
 
 #endif

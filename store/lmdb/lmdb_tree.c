@@ -5,14 +5,17 @@
  *            32  8 entries   40  8 root (all ones: none) */
 #include "store/lmdb/lmdb_tree.h"
 
+#include "base/buf.h"
 #include "base/err.h"
 #include "store/fs/file.h"
 #include "store/lmdb/lmdb_page.h"
 
+#include <fcntl.h>
 #include <stdbool.h>
 #include <stdlib.h>
 #include <string.h>
 #include <sys/stat.h>
+#include <unistd.h>
 
 enum {
     BIG_VALUE = 1, /* flags of an entry: its value is the number of a page */
@@ -23,6 +26,7 @@ enum {
     METAS = 2, /* pages at the beginning of the file */
     PAGE_MOST = 1 << 16,
     TREES = 16,
+    PUNCHES_MOST = 8192, /* in one call */
 };
 
 struct tree {
@@ -60,6 +64,12 @@ struct check {
     uint32_t tree_count;
     struct tree found; /* what has been counted of the present one */
     bool free_list;    /* the present one is that of the free pages */
+
+    /* For lmdb_tree_punch(). */
+    uint8_t *spare;  /* a bit for each page that may become a hole; NULL in a mere check */
+    uint64_t keep;   /* so many further free pages may not */
+    uint64_t newest; /* the last transaction, */
+    uint64_t freer;  /* and the one that has freed the pages of the present row */
 };
 
 /* A tree that is looked for by its name. */
@@ -95,15 +105,8 @@ static int add(struct check *c, uint64_t number, uint32_t depth)
 {
     int err = take(c, number, 1);
 
-    if (err == 0 && c->count == c->capacity) {
-        size_t wanted = c->capacity == 0 ? 1024 : 2 * c->capacity;
-        struct todo *todo = realloc(c->todo, wanted * sizeof *todo);
-
-        if (todo == NULL)
-            return -ERR_NOMEM;
-        c->todo = todo;
-        c->capacity = wanted;
-    }
+    if (err == 0 && c->count == c->capacity && !ARRAY_GROW(c->todo, c->capacity, 1024))
+        return -ERR_NOMEM;
     if (err == 0)
         c->todo[c->count++] = (struct todo){number, depth};
     return err;
@@ -157,6 +160,15 @@ static int check_free(struct check *c, const uint8_t *value, uint64_t bytes)
 
     for (uint64_t i = 1; err == 0 && i <= count; i++)
         err = take(c, load64(value + 8 * i), 1);
+    /* LMDB uses the oldest row first, and a row from its end. The older meta page needs what the newest has freed. */
+    for (uint64_t i = count; err == 0 && c->spare != NULL && c->freer < c->newest && i > 0; i--) {
+        uint64_t page = load64(value + 8 * i);
+
+        if (c->keep > 0)
+            c->keep--;
+        else
+            c->spare[page / 8] |= (uint8_t)(1 << page % 8);
+    }
     return err;
 }
 
@@ -177,6 +189,7 @@ static int check_free_large(struct check *c, uint64_t number, uint64_t bytes)
 
 static int check_value(struct check *c, const struct entry *e)
 {
+    c->freer = e->key.len == 8 ? load64(e->key.data) : UINT64_MAX;
     if (e->flags == BIG_VALUE) {
         uint64_t number = load64(e->value);
         int err = check_large(c, number, e->bytes);
@@ -205,7 +218,8 @@ static int check_page(struct check *c, struct todo t)
         end <= HEADER || end % 2 != 0 || end > begin || begin > c->page_bytes)
         return -ERR_CORRUPT;
     for (uint32_t place = HEADER; err == 0 && place < end; place += 2) {
-        uint32_t at = load16(c->page + place);
+        /* The pages below a branch go onto a stack, so this visits the rows in their order. */
+        uint32_t at = load16(c->page + (leaf ? place : HEADER + end - 2 - place));
         struct entry e = {0};
 
         err = at < begin ? -ERR_CORRUPT : entry_at(c, at, leaf, &e);
@@ -281,6 +295,7 @@ static void end(struct check *c)
 {
     free(c->page);
     free(c->used);
+    free(c->spare);
     free(c->todo);
 }
 
@@ -293,6 +308,52 @@ int lmdb_tree_check(int fd, uint64_t txn)
         c.free_list = i == 0;
         err = check_tree(&c, &c.trees[i]);
     }
+    end(&c);
+    return err;
+}
+
+/* ---- holes in place of free pages ---- */
+
+static bool is_spare(const struct check *c, uint64_t page)
+{
+    return page < c->pages && (c->spare[page / 8] >> page % 8 & 1);
+}
+
+static int punch_runs(const struct check *c, uint64_t *page)
+{
+    for (unsigned punches = 0; *page < c->pages;) {
+        uint64_t first = *page;
+
+        while (is_spare(c, *page))
+            ++*page;
+        off_t from = (off_t)(first * c->page_bytes), to = (off_t)(*page * c->page_bytes);
+        off_t data = from < to ? lseek(c->fd, from, SEEK_DATA) : -1;
+
+        ++*page;
+        if (data < 0 || data >= to)
+            continue;
+        if (fallocate(c->fd, FALLOC_FL_PUNCH_HOLE | FALLOC_FL_KEEP_SIZE, from, to - from) != 0)
+            return -ERR_IO;
+        if (++punches == PUNCHES_MOST)
+            return -ERR_AGAIN;
+    }
+    return 0;
+}
+
+int lmdb_tree_punch(int fd, uint64_t keep_bytes, uint64_t *page)
+{
+    struct check c = {.fd = fd, .free_list = true};
+    int err = begin(&c, LMDB_TREE_NEWEST);
+
+    if (err == 0 && (c.spare = calloc(1, c.pages / 8 + 1)) == NULL)
+        err = -ERR_NOMEM;
+    if (err == 0) {
+        c.keep = keep_bytes / c.page_bytes;
+        c.newest = newest_txn(&c);
+        err = check_tree(&c, &c.trees[0]);
+    }
+    if (err == 0)
+        err = punch_runs(&c, page);
     end(&c);
     return err;
 }

@@ -1,6 +1,6 @@
 /* Is the file of an LMDB environment sound between its rows? LMDB has no checksums and believes every page: a
  * bit that flips in the header of one, or in the list of free pages, makes the next writes destroy pages that
- * are in use. Used by lmdb_env.c alone. */
+ * are in use. It also turns free pages into holes. */
 #ifndef CLOCKWISE_STORE_LMDB_TREE_H
 #define CLOCKWISE_STORE_LMDB_TREE_H
 
@@ -16,6 +16,12 @@ enum { LMDB_TREE_UNWRITTEN = 1024 }; /* free pages that the end of a sound file 
  * meanwhile. -ERR_CORRUPT; -ERR_AGAIN: the snapshot is not one of the two newest any more; -ERR_NOMEM, -ERR_IO.
  * Blocks for reading all pages but those of large values. */
 int lmdb_tree_check(int fd, uint64_t txn);
+
+/* Return the blocks of free pages to the file system, from *page on, and advance *page. It leaves the `keep_bytes` that
+ * LMDB will use next, and the pages that the last transaction has freed. Nobody may write meanwhile, or read a snapshot
+ * before the last two. -ERR_AGAIN: call again; -ERR_IO: also if the file system has no holes; -ERR_CORRUPT, -ERR_NOMEM.
+ * Blocks for reading the list of free pages. */
+int lmdb_tree_punch(int fd, uint64_t keep_bytes, uint64_t *page);
 
 /* Tell the rows of a database that can still be reached in a damaged file, in the order of its tree. They may be
  * damaged themselves, and some of them older than the snapshot. Anything but 0 from `each` ends it and is

@@ -3,6 +3,7 @@
 
 #include "base/check.h"
 #include "base/clock.h"
+#include "base/number.h"
 #include "base/varint.h"
 
 #include <stdlib.h>
@@ -87,11 +88,6 @@ void residency_note_miss(const struct residency *r, uint64_t offset, uint64_t le
         t->misses[t->miss_count++] = (struct residency_miss){r->map + start, offset + len - start};
 }
 
-static uint64_t clamp(uint64_t n, uint64_t least, uint64_t most)
-{
-    return n < least ? least : n > most ? most : n;
-}
-
 void residency_check_faults(void)
 {
     struct residency_thread *t = &residency_thread;
@@ -107,10 +103,10 @@ void residency_check_faults(void)
     if (t->trust_us == 0) {
         t->trust_us = TRUST_MOST_US;
     } else if (faulted) {
-        t->trust_us = clamp(t->trust_us / 4, TRUST_LEAST_US, TRUST_AFTER_FAULT_US);
+        t->trust_us = clamp_u64(t->trust_us / 4, TRUST_LEAST_US, TRUST_AFTER_FAULT_US);
         t->longer_us = now_us + CALM_US;
     } else if (now_us >= t->longer_us) {
-        t->trust_us = clamp(t->trust_us * 2, TRUST_LEAST_US, TRUST_MOST_US);
+        t->trust_us = clamp_u64(t->trust_us * 2, TRUST_LEAST_US, TRUST_MOST_US);
         t->longer_us = now_us + CALM_US;
     }
     if (faulted || now_us >= t->expires_us) {

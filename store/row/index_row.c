@@ -3,6 +3,7 @@
 
 #include "base/err.h"
 #include "base/hash.h"
+#include "base/varint.h"
 #include "core/object/horizon.h"
 
 void index_times_add(struct index_times *t, const struct object *o)
@@ -28,18 +29,12 @@ void index_times_end(struct index_times *t)
 
 void index_time_key(uint64_t ms, const struct position *pos, uint8_t key[INDEX_TIME_KEY])
 {
-    for (int i = 0; i < 8; i++)
-        key[i] = (uint8_t)(ms >> (56 - 8 * i));
-    memcpy(key + 8, pos->b, POSITION_BYTES);
+    memcpy(store_be64(key, ms), pos->b, POSITION_BYTES);
 }
 
 uint64_t index_time_of(struct slice key)
 {
-    uint64_t ms = 0;
-
-    for (int i = 0; i < 8 && key.len == INDEX_TIME_KEY; i++)
-        ms = ms << 8 | key.data[i];
-    return ms;
+    return key.len == INDEX_TIME_KEY ? load_be64(key.data) : 0;
 }
 
 void index_hint_key(const uint8_t target[16], const struct position *pos,

@@ -135,11 +135,6 @@ const struct position *snapshot_bad(const struct snapshot *s)
 
 /* ---- leaves ---- */
 
-static uint32_t load_be32(const uint8_t *p)
-{
-    return (uint32_t)p[0] << 24 | (uint32_t)p[1] << 16 | (uint32_t)p[2] << 8 | p[3];
-}
-
 static int take_leaf(struct snapshot *s, struct slice key, struct slice row)
 {
     uint64_t pair[2];
@@ -147,7 +142,7 @@ static int take_leaf(struct snapshot *s, struct slice key, struct slice row)
     if (key.len != 4 || row.len != sizeof pair)
         return -ERR_CORRUPT;
     memcpy(pair, row.data, sizeof pair);
-    uint32_t index = load_be32(key.data);
+    uint32_t index = (uint32_t)load_be(key.data, 4);
     if (index >> s->leaf_bits != 0 || pair[1] != merkle_leaf_check(index, pair[0])) {
         s->bad = merkle_leaf_start(s->partition, s->q_bits, index & ((1u << s->leaf_bits) - 1),
                                    s->leaf_bits);
@@ -342,10 +337,8 @@ static int copy_row(struct snapshot *s, const struct position *pos, struct slice
 /* The position after this one; the last of all stays. */
 static void step_position(struct position *pos)
 {
-    for (int i = POSITION_BYTES - 1; i >= 0; i--)
-        if (++pos->b[i] != 0)
-            return;
-    memset(pos->b, 0xff, sizeof pos->b);
+    if (!position_next(pos))
+        memset(pos->b, 0xff, sizeof pos->b);
 }
 
 int snapshot_objects(struct snapshot *s, const struct overlay *over, struct position *cursor,

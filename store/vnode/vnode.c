@@ -78,8 +78,7 @@ static int load_leaves(struct vnode *v)
 
         if (key.len != 4 || row.len != sizeof pair)
             return -ERR_CORRUPT;
-        index = (uint32_t)key.data[0] << 24 | (uint32_t)key.data[1] << 16 |
-                (uint32_t)key.data[2] << 8 | key.data[3];
+        index = (uint32_t)load_be(key.data, 4);
         memcpy(pair, row.data, sizeof pair);
         if (index >= count || pair[1] != merkle_leaf_check(index, pair[0]))
             return -ERR_CORRUPT;
@@ -119,7 +118,8 @@ static void load_numbers(struct vnode *v)
     v->work.next_expiry = v->next_expiry;
     v->work.keys = v->keys;
     v->work.file_bytes = v->file_bytes;
-    v->free_bytes = v->work.free_bytes = lmdb_env_free_bytes(v->env);
+    v->free_bytes = v->work.free_bytes = lmdb_env_measure(v->env, &v->work.object_bytes);
+    v->object_bytes = v->work.object_bytes;
 }
 
 static int quarantine(struct vnode *v, const struct vnode_conf *conf)
@@ -157,7 +157,7 @@ int vnode_replace(struct vnode *v, const struct vnode_conf *conf)
     w->leaves = leaves;
     w->keys = w->tombs = w->timed = w->next_expiry = w->next_tomb = 0;
     w->file_bytes = lmdb_env_bytes(v->env);
-    w->free_bytes = 0;
+    w->free_bytes = w->object_bytes = 0;
     w->renewed = true;
     return 0;
 }

@@ -87,6 +87,7 @@ struct vnode_work {
     uint64_t next_expiry; /* earliest in the environment, 0: none */
     uint64_t next_tomb;   /* oldest tombstone in the environment, 0: none */
     uint64_t keys, tombs, timed, file_bytes, free_bytes; /* timed: keys that expire */
+    uint64_t object_bytes;
     uint64_t purged;
     uint64_t preload_bytes; /* a larger file is not preloaded */
     bool preloaded;         /* nothing is left of that */
@@ -138,9 +139,10 @@ struct vnode {
     uint64_t generation;
     uint64_t root; /* sum of leaves */
     uint64_t keys, tombs, timed, file_bytes, next_expiry, next_tomb;
-    uint64_t free_bytes; /* of file_bytes, in pages that hold nothing */
-    uint64_t late_ms;    /* wall time when something last came late; at first, of the opening */
-    bool purge;          /* the horizon has been confirmed since */
+    uint64_t free_bytes;   /* of file_bytes, in pages that hold nothing */
+    uint64_t object_bytes; /* of file_bytes, in pages that hold objects */
+    uint64_t late_ms;      /* wall time when something last came late; at first, of the opening */
+    bool purge;            /* the horizon has been confirmed since */
     uint64_t mark_id, mark_horizon_ms; /* asked for by VNODE_MARK */
     uint32_t mark_standing;
     struct vnode *reading_next;

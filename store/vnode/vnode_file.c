@@ -7,7 +7,6 @@
 #include "base/log.h"
 #include "store/fs/file.h"
 
-#include <dirent.h>
 #include <errno.h>
 #include <inttypes.h>
 #include <stdio.h>
@@ -156,22 +155,15 @@ int vnode_unlink(struct vnode *v, const char *data_dir)
 
 void vnode_sweep(const char *data_dir)
 {
-    char path[FILE_PATH];
-    struct dirent *e;
+    struct file_list vnodes = {0};
 
-    file_path(path, "%s/vnodes", data_dir);
-    DIR *dir = opendir(path);
-    while (dir != NULL && (e = readdir(dir)) != NULL) {
-        size_t len = strlen(e->d_name);
+    file_path(vnodes.folder, "%s/vnodes", data_dir);
+    while (file_list_next(&vnodes)) {
+        const char *suffix = strrchr(vnodes.name, '.');
 
-        if (len < 4 || strcmp(e->d_name + len - 4, ".old") != 0)
-            continue;
-        file_path(path, "%s/vnodes/%s", data_dir, e->d_name);
-        if (file_remove_dir(path) != 0)
-            log_warn("cannot remove %s", path);
+        if (suffix != NULL && strcmp(suffix, ".old") == 0 && file_remove_dir(vnodes.path) != 0)
+            log_warn("cannot remove %s", vnodes.path);
     }
-    if (dir != NULL)
-        closedir(dir);
 }
 
 void vnode_remove_files(struct vnode *v, const struct vnode_conf *conf)

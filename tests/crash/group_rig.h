@@ -108,7 +108,7 @@ static inline struct raft_entry rig_entry(struct rig *r, uint64_t index, uint64_
 static inline struct group_store_founder rig_founder(uint32_t group)
 {
     const struct raft_member self = {.node = {{1}}, .voter = 1000 + group};
-    struct group_store_founder founder = {.group = group};
+    struct group_store_founder founder = {.group = {group}};
 
     ASSERT(raft_found(&self, 1, self.voter, &founder.stored) == 0);
     return founder;
@@ -138,9 +138,9 @@ static inline struct group_store_event rig_await(struct group_store *s,
                                                  enum group_store_event_kind kind)
 {
     struct pollfd fd = {.fd = group_store_event_fd(s), .events = POLLIN};
-    struct group_store_event event, found = {.group = UINT32_MAX};
+    struct group_store_event event, found = {.group = {UINT32_MAX}};
 
-    while (found.group == UINT32_MAX) {
+    while (found.group.number == UINT32_MAX) {
         ASSERT(poll(&fd, 1, RIG_PATIENCE_MS) == 1);
         while (group_store_next(s, &event))
             if (event.kind == kind)
@@ -163,7 +163,7 @@ static inline int rig_open_as(struct rig *r, uint64_t founding, bool create)
     struct raft_entry entry;
 
     ASSERT(group_store_open(&r->store, &r->conf) == 0);
-    group_store_open_replica(r->store, RIG_GROUP, founding, create);
+    group_store_open_replica(r->store, group_id(RIG_GROUP), founding, create);
     struct group_store_event event = rig_await(r->store, GROUP_STORE_OPENED);
 
     if (event.status != 0) {

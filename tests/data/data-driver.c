@@ -5,7 +5,9 @@
  * The input is a sequence of RESP arrays. The clock stands still at NOW_MS. Besides the data commands,
  * the driver knows "WATCH key" and "CHECK", which stands for an empty MULTI and EXEC. "EVENTS" replies
  * the name and key of each keyspace event of the previous command. Background steps run between
- * commands. The exit status is 1 if a replay of the effects gives other rows. */
+ * commands. The exit status is 1 if a replay of the effects gives other rows, or if the count
+ * of bytes is wrong. That count starts late, as after an upgrade. */
+#include "core/linearizable/data/data_count.h"
 #include "tests/unit/kit/data_kit.h"
 
 #include <stdio.h>
@@ -15,6 +17,7 @@
 #define SWEEP_EVERY    7
 #define COMPARE_EVERY  64
 #define ROWS_PER_SWEEP 100
+#define COUNT_FROM     500
 
 struct driver {
     struct database db;
@@ -125,12 +128,29 @@ static void sweep(struct database *db)
     data_expire_step(database_begin(db), 1);
     ASSERT(database_end(db) == 0);
     data_reclaim_step(database_begin(db), ROWS_PER_SWEEP);
+    data_count_step(&db->txn, 3);
     ASSERT(database_end(db) == 0);
+}
+
+static bool is_consistent(const struct database *db)
+{
+    const struct data_state *state = &db->txn.state;
+
+    if (!memory_equal(&db->leader, &db->follower))
+        fprintf(stderr, "data-driver: replaying the effects gave different rows\n");
+    else if (db->txn.error == 0 && data_count_is_exact(state) &&
+             state->bytes != memory_key_bytes(&db->leader, state->epoch))
+        fprintf(stderr, "data-driver: the count of bytes is wrong\n");
+    else
+        return true;
+    return false;
 }
 
 int main(int argc, char **argv)
 {
     static struct driver d;
+    struct data_leader leader = {.upgraded = true, .clock = 1};
+    struct data_settings settings = DATA_SETTINGS_DEFAULT;
     struct slice words[MAX_ARGS];
     size_t count;
     bool same = true;
@@ -142,23 +162,25 @@ int main(int argc, char **argv)
     database_init(&d.db, strtoull(argv[1], NULL, 10));
     d.db.leader.keyspace.emit = record_event;
     d.db.leader.keyspace.pause = memory_pause;
+    d.db.leader.keyspace.leader = &leader;
+    d.db.leader.keyspace.settings = &settings;
+    settings.change_retention = 0;
     resp_init(&d.reply);
     d.reply.protocol = argv[2][0] == '3' ? 3 : 2;
     for (size_t done = 1; same && read_length('*', &count); done++) {
         ASSERT(count > 0 && count <= MAX_ARGS);
         for (size_t i = 0; i < count; i++)
             words[i] = read_argument();
+        leader.counts = done >= COUNT_FROM;
         run(&d, (uint32_t)count, words);
         for (size_t i = 0; i < count; i++)
             free((void *)words[i].data);
         if (done % SWEEP_EVERY == 0)
             sweep(&d.db);
         if (done % COMPARE_EVERY == 0)
-            same = memory_equal(&d.db.leader, &d.db.follower);
+            same = is_consistent(&d.db);
     }
-    same = same && memory_equal(&d.db.leader, &d.db.follower);
-    if (!same)
-        fprintf(stderr, "data-driver: replaying the effects gave different rows\n");
+    same = same && is_consistent(&d.db);
     database_free(&d.db);
     resp_free(&d.reply);
     resp_free(&events);

@@ -1,6 +1,7 @@
 /* Fuzz target: data commands with arbitrary arguments. Each line of the input is one command, and spaces
  * separate its arguments. A backslash quotes the next byte. The clock advances with each command. */
 #include "core/linearizable/data/data_change.h"
+#include "core/linearizable/data/data_evict.h"
 #include "tests/fuzz/fuzz_database.h"
 
 #define MAX_WORDS    32
@@ -60,6 +61,7 @@ static void sweep(struct database *db)
     data_expire_step(database_begin(db), 1);
     ASSERT(database_end(db) == 0);
     data_reclaim_step(database_begin(db), 10);
+    data_evict_step(&db->txn, 2);
     ASSERT(database_end(db) == 0);
 }
 
@@ -69,7 +71,8 @@ int LLVMFuzzerTestOneInput(const uint8_t *data, size_t size)
     struct database db;
     struct resp_out reply;
     struct buf changes = {0};
-    struct data_leader leader = {.upgraded = true, .clock = 1, .changes = &changes};
+    struct data_leader leader = {
+        .upgraded = true, .counts = size % 3 != 0, .clock = 1, .changes = &changes};
     struct data_settings settings = DATA_SETTINGS_DEFAULT;
 
     settings.change_retention = 300;
@@ -85,6 +88,7 @@ int LLVMFuzzerTestOneInput(const uint8_t *data, size_t size)
         if (done % SWEEP_EVERY == 0)
             sweep(&db);
     }
+    data_evict_close(&leader);
     buf_free(&changes);
     resp_free(&reply);
     fuzz_close(&db);

@@ -2,13 +2,14 @@
 #ifndef CLOCKWISE_TESTS_FUZZ_DATABASE_H
 #define CLOCKWISE_TESTS_FUZZ_DATABASE_H
 
+#include "core/limits.h"
 #include "tests/unit/kit/data_kit.h"
 
 #define FUZZ_NOW_MS 1700000000000u
 
 /* Lower limits of a transaction keep each input fast, and make the limits easy to reach. */
-#define FUZZ_ROWS  4000u
-#define FUZZ_BYTES (1u << 20)
+#define FUZZ_MEMORY (2u << 20)
+#define FUZZ_BYTES  (1u << 20)
 
 /* Run one command, and leave its reply in `reply`. Returns false if that is an error. Only a limit may fail
  * the transaction: any other failure means that a command has damaged the rows. */
@@ -21,8 +22,8 @@ static inline bool fuzz_execute(struct database *db, uint32_t argc, const struct
     struct data_txn *txn = database_begin(db);
 
     resp_clear(reply);
-    txn->rows_left = FUZZ_ROWS;
-    txn->bytes_left = FUZZ_BYTES;
+    txn->request_bytes = LIMIT_DATA_MEMORY - FUZZ_MEMORY;
+    txn->read_limit = FUZZ_BYTES;
     if (command != NULL)
         data_execute(txn, command, argc, argv, reply);
     int rc = database_end(db);

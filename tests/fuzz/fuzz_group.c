@@ -75,21 +75,22 @@ static void take_reply(void *context, uint64_t token, int status, struct slice r
     world.answered[token] = true;
 }
 
-static void open_disk(void *context, uint32_t group, uint64_t founding, bool create)
+static int open_disk(void *context, struct group_id group, uint64_t founding, bool create)
 {
     struct node *n = context;
 
     (void)founding;
-    ASSERT(group == DATABASE && !n->opening && !n->closing);
+    ASSERT(group.number == DATABASE && !n->opening && !n->closing);
     n->opening = true;
     n->create = create;
+    return 0;
 }
 
-static void close_disk(void *context, uint32_t group, bool remove)
+static void close_disk(void *context, struct group_id group, bool remove)
 {
     struct node *n = context;
 
-    ASSERT(group == DATABASE && !n->opening && !n->closing);
+    ASSERT(group.number == DATABASE && !n->opening && !n->closing);
     n->closing = true;
     if (remove) {
         memory_disk_free(n->disk);
@@ -103,7 +104,7 @@ static uint64_t random_bits(void *context)
     return rand_next(&world.random);
 }
 
-static void ignore_event(void *context, uint32_t group, enum group_event event)
+static void ignore_event(void *context, struct group_id group, enum group_event event)
 {
     (void)context;
     (void)group;
@@ -121,17 +122,17 @@ static void run_node(struct node *n)
 {
     if (n->closing) {
         n->closing = false;
-        group_set_closed(n->set, DATABASE);
+        group_set_closed(n->set, group_id(DATABASE));
     }
     if (n->opening) {
         n->opening = false;
         if (n->disk == NULL && n->create)
             n->disk = new_disk(&(struct raft_stored){.vote.voter = random_bits(NULL) | 1});
-        group_set_opened(n->set, DATABASE, n->disk != NULL ? 0 : -ERR_NOTFOUND,
+        group_set_opened(n->set, group_id(DATABASE), n->disk != NULL ? 0 : -ERR_NOTFOUND,
                          n->disk != NULL ? memory_disk_open(n->disk) : NULL);
     }
     while (n->disk != NULL && memory_disk_work(n->disk))
-        group_set_wake(n->set, DATABASE);
+        group_set_wake(n->set, group_id(DATABASE));
     group_set_turn(n->set);
 }
 
@@ -244,7 +245,7 @@ static void take_step(struct slice line)
     default:
         if (n->disk != NULL && memory_disk_damage(n->disk))
             memory_disk_scrub(n->disk);
-        group_set_wake(n->set, DATABASE);
+        group_set_wake(n->set, group_id(DATABASE));
     }
     run(1);
 }

@@ -61,7 +61,7 @@ static void receive(struct pubsub *ps, const uint8_t *record)
 
     ASSERT(rc == 0 || rc == -ERR_FORMAT);
     ASSERT(pubsub_count(ps, PUBSUB_CHANNEL, m.channel) >= 1);
-    pubsub_emit(ps, 1, 'g', m.channel, m.body);
+    pubsub_emit(ps, 1, 'g', 0, m.channel, m.body);
 }
 
 int LLVMFuzzerTestOneInput(const uint8_t *data, size_t size);

@@ -60,7 +60,7 @@ int LLVMFuzzerTestOneInput(const uint8_t *data, size_t size)
     database_init(&db, FUZZ_NOW_MS);
     resp_init(&reply);
     ASSERT(buf_append(&payload, data, size) == 0 &&
-           rdb_write_footer(&payload, 0, RDB_VERSION) == 0);
+           rdb_write_footer(NULL, &payload, RDB_VERSION) == 0);
     if (restore(&db, "k", slice_of(buf_head(&payload), buf_len(&payload)), &reply)) {
         restore_own_dump(&db, &reply);
         use_value(&db, &reply);

@@ -30,7 +30,9 @@ static const char *const scripts[] = {
 /* Each input gets its own, because the leak checker cannot read the guard page of a runner's stack. */
 static struct script_runner *new_runner(void)
 {
-    static struct engine engine = {.conf = {.script_timeout_ms = 20, .script_memory = 4 << 20}};
+    static struct engine engine = {.conf = {.script_timeout_ms = 20,
+                                            .script_memory = 4 << 20,
+                                            .data.request_memory = 16u << 20}};
 
     if (engine.pubsub == NULL) {
         command_setup();

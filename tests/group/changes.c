@@ -50,7 +50,7 @@ static void on_page(struct request *r)
 
     reader->compacted = replied(r, "-COMPACTED");
     if (reader->compacted && world.profile.settings.change_retention > 1u << 20 &&
-        world.era[COORDINATION_GROUP] == 1)
+        !world.ran_short && world.era[COORDINATION_GROUP] == 1)
         world_fail("change stream: a revision is refused although it is retained");
     if (!replied(r, "*"))
         return;

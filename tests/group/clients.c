@@ -56,7 +56,7 @@ static void add_command(struct op *op, bool writes)
         c->kind = chance(60) ? COMMAND_LOCK : COMMAND_SET_PX;
     else
         c->kind = chance(2) ? COMMAND_FLUSHDB : writers[below(sizeof writers / sizeof *writers)];
-    if (c->kind == COMMAND_FLUSHDB && p->queues)
+    if (c->kind == COMMAND_FLUSHDB && !p->flushes)
         c->kind = COMMAND_DEL;
     c->ttl_ms = 1 + below(chance(50) ? 20 : 300);
     if (writes)
@@ -102,11 +102,11 @@ static void encode(const struct op *op, struct buf *out)
     ASSERT(err == 0);
 }
 
-static void submit(struct client *c, struct op *op)
+static void submit_as(struct client *c, struct op *op, bool script)
 {
     enum command_kind first = op->commands[0].kind;
     bool frees = op->count == 1 && (first == COMMAND_DEL || first == COMMAND_FLUSHDB);
-    bool script = world.profile.queues && chance(10);
+
     struct buf request = {0};
 
     op->connection = c->connection;
@@ -136,6 +136,11 @@ static void submit(struct client *c, struct op *op)
         c->watch = op->watch != NULL ? NULL : op;
 }
 
+static void submit(struct client *c, struct op *op)
+{
+    submit_as(c, op, world.profile.queues && chance(10));
+}
+
 static void send_requests(struct client *c, uint32_t count)
 {
     for (; count > 0 && world.clients_run && !c->blocked && c->pending < world.profile.depth;
@@ -153,10 +158,10 @@ static void select_database(struct client *c)
     uint32_t first = !world.groups.db0_linearizable;
 
     c->connection = ++connections;
-    c->database = first + below(world.groups.databases - first);
+    c->database = first + below(world.group_count - first);
     c->watch = NULL;
     c->writes = chance(world.profile.readers) ? 2 : world.profile.writes;
-    if (world.groups.databases < GROUPS || world.chaos)
+    if (world.group_count < GROUPS || world.chaos)
         return;
     /* By chance alone, the clients would take too long to show that each of many groups serves. */
     c->writes = 50;
@@ -222,6 +227,19 @@ void clients_read_all(struct worker *w, uint32_t group)
     worker_leave(w);
 }
 
+void clients_run_script(struct worker *w, uint32_t group)
+{
+    struct client *c = &clients[CLIENTS];
+    struct op *op = history_draft();
+
+    *c = (struct client){.worker = w, .connection = ++connections, .database = group};
+    op->kind = DATA_REQUEST_COMMAND;
+    add_command(op, true);
+    worker_enter(w);
+    submit_as(c, op, true);
+    worker_leave(w);
+}
+
 void clients_flood(struct worker *w, uint32_t group)
 {
     struct client *c = &clients[CLIENTS];
@@ -256,12 +274,13 @@ static enum outcome outcome_of(const struct op *op, int status, struct slice rep
 }
 
 /* A leader that has forgotten a stream, or had no room or memory to log a reply, reports an unknown outcome at
- * once. Nothing else may end a request before its timeout. */
+ * once. Nothing else may end a request before its timeout, and only a leader's progress may extend that. */
 static void check_timing(const struct worker *w, const struct op *op, int status)
 {
     uint64_t waited_ms = world.now_ms - op->submitted_ms;
 
-    if (waited_ms > op->timeout_ms + LATE_MS && world.now_ms > w->frozen_until_ms + LATE_MS)
+    if (waited_ms > op->timeout_ms + LATE_MS && world.now_ms > w->frozen_until_ms + LATE_MS &&
+        world.now_ms > w->progress_ms + world.timeout_ms + LATE_MS)
         world_fail("timeout: %s waited %lu ms", history_describe(op), waited_ms);
     if (status != 0 && waited_ms < op->timeout_ms && world.profile.streams == 0 && !world.ran_short)
         world_fail("timeout: %s fails with %s after only %lu ms", history_describe(op),

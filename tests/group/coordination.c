@@ -1,4 +1,4 @@
-/* Sends the commands of locks.c and changes.c, and runs those clients. */
+/* Sends the commands of locks.c, changes.c and streams.c, and runs those clients. */
 #include "tests/group/coordination.h"
 
 #include "base/number.h"
@@ -51,7 +51,7 @@ static void encode(struct buf *out, const char *line, bool tagged)
         at += argv[argc++].len;
         /* What a worker inserts for a user who may read all keys. */
         if (argc == 1 && slice_equal(argv[0], slice_str("CW.CHANGES"))) {
-            ASSERT(data_wait_add_pattern(&readable, slice_str("*")) == 0);
+            ASSERT(buf_append_string(&readable, slice_str("*")) == 0);
             argv[argc++] = slice_of(buf_head(&readable), buf_len(&readable));
         }
     }
@@ -165,10 +165,12 @@ void coordination_reply(struct worker *w, uint64_t token, int status, struct sli
         history_printable(reply));
     if (!r->pending || r->worker != w || (status == GROUP_WAITS && r->waits))
         world_fail("protocol: &%ld gets a reply that it does not wait for", r - requests);
-    if (status == GROUP_WAITS)
-        r->waits = true;
-    else
+    if (status != GROUP_WAITS) {
         end(r, status == 0 ? reply : slice_of(NULL, 0));
+        return;
+    }
+    r->waits = true;
+    r->waits_ms = world.now_ms;
 }
 
 void coordination_disconnect(const struct worker *w)
@@ -184,6 +186,8 @@ void coordination_step(void)
         return;
     world_schedule(EVENT_COORDINATION, NULL, 1 + below(world.profile.client_ms / 2), 0);
     (chance(70) ? locks_step : changes_step)();
+    if (world.profile.stream_clients && world.chaos)
+        streams_step();
 }
 
 void coordination_check(struct node *leader, bool may_kill)
@@ -193,9 +197,13 @@ void coordination_check(struct node *leader, bool may_kill)
     world_run(QUIET_MS);
     locks_check();
     changes_check();
+    if (world.profile.stream_clients)
+        streams_check();
     FOR_REQUESTS (r)
         coordination_cancel(r);
     await_replies();
+    if (world.profile.streams == 0 && world.profile.stream_clients)
+        streams_drill(leader);
     if (world.profile.streams == 0)
         locks_drill(leader, may_kill);
 }

@@ -12,7 +12,7 @@ struct request {
     void (*done)(struct request *r); /* may be NULL; it must send nothing */
     void *owner;
     uint64_t argument;
-    uint64_t sent_ms, ended_ms, waiter;
+    uint64_t sent_ms, waits_ms, ended_ms, waiter;
     uint32_t era; /* when it was sent */
     bool pending, blocks, waits, cancelled;
     struct slice reply; /* empty if there was none */
@@ -41,11 +41,14 @@ static inline bool replied(const struct request *r, const char *prefix)
 int64_t reply_number(struct slice *rest);
 struct slice reply_string(struct slice *rest);
 
-/* locks.c and changes.c: one step of their clients, and the checks after the faults. */
+/* locks.c, changes.c and streams.c: one step of their clients, and the checks after the faults. */
 void locks_step(void);
 void locks_check(void);
 void locks_drill(struct node *leader, bool may_kill);
 void changes_step(void);
 void changes_check(void);
+void streams_step(void);
+void streams_check(void);
+void streams_drill(const struct node *leader);
 
 #endif

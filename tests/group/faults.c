@@ -134,6 +134,38 @@ static void stall_disk(struct worker *w)
     world_later(mend_disk, w, duration_ms());
 }
 
+static bool can_lose(const struct node *victim, uint32_t group);
+
+/* The loss of the rows counts like damage. A group that can lose them has three voters or more. */
+static bool drops_rows(const struct memory_disk *disk)
+{
+    struct memory_disk_facts own, other;
+
+    memory_disk_inspect(disk, false, &own);
+    FOR_NODES (n) {
+        FOR_GROUPS (g) {
+            uint32_t ahead = 0;
+
+            if (n->replicas[g].disk != disk || !can_lose(n, g) ||
+                raft_config_voters(&own.config) < 3)
+                continue;
+            for (int i = 0; i < NODES; i++) {
+                if (world.nodes[i].replicas[g].disk == NULL)
+                    continue;
+                memory_disk_inspect(world.nodes[i].replicas[g].disk, true, &other);
+                ahead += other.last_index > own.last_index || other.vote.era > own.vote.era;
+            }
+            if (ahead < 2)
+                world_fail("full disk: node %d deletes rows of group %u that no majority has "
+                           "without it",
+                           n->number, g);
+            LOG("node %d deletes the rows of group %u", n->number, g);
+            return true;
+        }
+    }
+    return false;
+}
+
 static void fill_disks(struct worker *w)
 {
     bool all = chance(30), full = chance(50);
@@ -144,6 +176,7 @@ static void fill_disks(struct worker *w)
             continue;
         n->disk_faults.nearly_full = true;
         n->disk_faults.full = full;
+        n->disk_faults.drops_rows = drops_rows;
         worker_disks_changed(n);
         world_later(mend_disk, n->workers, duration_ms());
     }
@@ -430,7 +463,7 @@ static void inject(uint32_t among, struct worker *w)
 static struct worker *choose_victim(void)
 {
     struct node *victim = &world.nodes[below(NODES)];
-    uint32_t group = below(world.groups.databases);
+    uint32_t group = below(world.group_count);
     struct group_status status;
 
     if (chance(50)) {

@@ -19,6 +19,11 @@ static struct {
     struct node *nodes[LIMIT_REPLICAS];
 } wishes[GROUPS];
 
+static bool has_tracking(void)
+{
+    return world.seed % 9 == 3;
+}
+
 static void take_wishes(void)
 {
     FOR_GROUPS (g)
@@ -115,14 +120,22 @@ static void pause_clients(void)
     await(clients_idle, "a request gets no reply");
 }
 
+/* With tiny batches, a replica needs a sync for each entry, so it may catch up only after the writes. */
+static void converge_under_load(const char *failure)
+{
+    if (world.profile.batch_bytes == 1 && !world_run_until(converged, HEALING_MS))
+        world.clients_run = world.coordinating = false;
+    await(converged, failure);
+    pause_clients();
+}
+
 /* Afterwards nothing of the chaos is left: no message, no frozen worker and no request. */
 static void heal(void)
 {
     faults_heal();
     take_wishes();
     world_run(300);
-    await(converged, "the groups have not reached the wanted members after healing");
-    pause_clients();
+    converge_under_load("the groups have not reached the wanted members after healing");
     world_run(DELAY_MAX_MS);
     await(converged, "the groups have left the wanted members again");
     world.clients_run = true;
@@ -132,7 +145,7 @@ static uint32_t any_group(void)
 {
     uint32_t first = !world.groups.db0_linearizable;
 
-    return first + below(world.groups.databases - first);
+    return first + below(world.group_count - first);
 }
 
 static void force_recover(uint32_t group, struct node *survivor)
@@ -145,7 +158,7 @@ static void force_recover(uint32_t group, struct node *survivor)
     LOG("group %u is recovered by force on node %d, which has applied %lu of %lu", group,
         survivor->number, s.applied, s.last_index);
     history_recovered(group, s.applied);
-    int err = group_set_force_recover(w->set, group, world.era[group]);
+    int err = group_set_force_recover(w->set, group_id(group), world.era[group]);
 
     if (err != 0)
         world_fail("progress: the forced recovery of group %u fails: %s", group, err_text(err));
@@ -242,11 +255,7 @@ static void fail_over(void)
 
     leaving = wishes[group].nodes[0];
     world.excused = kind == CUT_OFF ? leaving : NULL;
-    world.timeout_ms = LONG_TIMEOUT_MS;
-    FOR_NODES (n)
-        FOR_WORKERS (w, n)
-            if (w->set != NULL)
-                group_set_timeout(w->set, world.timeout_ms);
+    worker_set_timeouts(LONG_TIMEOUT_MS);
     /* With a tiny tag table, a leader forgets streams and reports unknown outcomes. */
     world.errors_forbidden = world.profile.streams == 0;
     world_run(100);
@@ -272,8 +281,7 @@ static void fail_over(void)
     await_service();
     memset(world.cut, 0, sizeof world.cut);
     faults_start_node(leaving);
-    await(converged, "the groups have not reached the wanted members after a failover");
-    pause_clients();
+    converge_under_load("the groups have not reached the wanted members after a failover");
 }
 
 static void check_queues(void)
@@ -349,6 +357,19 @@ static void check_replicas(void)
     }
 }
 
+static void check_cache(void)
+{
+    world.errors_forbidden = false;
+    cache_start();
+    faults_start();
+    for (uint64_t end_ms = world.now_ms + CHAOS_MS / 3; world.now_ms < end_ms;
+         world_run(1 + below(20)))
+        cache_step();
+    heal();
+    pause_clients();
+    cache_check();
+}
+
 static uint32_t one_of(uint32_t a, uint32_t b, uint32_t c)
 {
     return (uint32_t[]){a, b, c}[below(3)];
@@ -377,6 +398,8 @@ static void choose_profile(struct profile *p, uint32_t nodes)
     p->batch_bytes = one_of(0, 1, 200);
     /* Small slices split most batches into parts. Tiny batches would need a round trip for each part. */
     p->slice_bytes = world.seed % 4 == 3 && p->batch_bytes != 1 ? 100 + world.seed % 5 * 150 : 0;
+    /* A worker's leaders then wait for each other after a few requests. */
+    p->budget_bytes = world.seed % 7 == 5 ? 2048 << world.seed % 3 : 0;
     p->faults = faults_choose();
     p->replicas = (uint8_t)(chance(80) ? 3 : one_of(1, 2, 5));
     p->destructive = nodes >= 3 && p->replicas >= 3 && chance(60);
@@ -385,6 +408,9 @@ static void choose_profile(struct profile *p, uint32_t nodes)
     p->queues = world.seed % 3 == 2;
     p->disaster &= !p->queues;
     p->coordination = world.seed % 3 == 1;
+    p->stream_clients = p->coordination && world.seed % 2 == 0;
+    p->flushes = !p->queues && !(p->stream_clients && world.seed % 8 != 0);
+    p->flushes &= world.seed % 18 != 12; /* half of the runs with tracking.c */
     p->settings = DATA_SETTINGS_DEFAULT;
     if (world.seed % 5 < 2)
         p->settings.change_retention = world.seed % 5 == 0 ? 200 : 5000;
@@ -450,14 +476,16 @@ static void create(uint64_t seed, bool log)
     choose_profile(&world.profile, nodes);
     world.timeout_ms = p->timeout_ms;
     world.groups.founding = rand_next(&world.rand) | 1;
-    world.groups.databases = (uint8_t)one_of(2, 2, 4);
+    world.group_count = (uint32_t)one_of(2, 2, 4);
     if (seed % MANY_GROUPS_EVERY == 0) {
-        world.groups.databases = GROUPS;
+        world.group_count = GROUPS;
         world.profile.clients = CLIENTS;
     }
-    world.groups.db0_linearizable = chance(25);
-    LOG("groups: %u nodes, N %u, %u databases, timeout %u ms, streams %u, batch %u bytes", nodes,
-        p->replicas, world.groups.databases, p->timeout_ms, p->streams, p->batch_bytes);
+    world.groups.databases =
+        (uint8_t)(world.group_count == GROUPS ? LIMIT_DATABASES : world.group_count);
+    world.groups.db0_linearizable = chance(25) || world.group_count == GROUPS;
+    LOG("groups: %u nodes, N %u, %u groups, timeout %u ms, streams %u, batch %u bytes", nodes,
+        p->replicas, world.group_count, p->timeout_ms, p->streams, p->batch_bytes);
     FOR_NODES (n) {
         n->number = (int)(n - world.nodes);
         n->id.b[0] = (uint8_t)(n->number + 1);
@@ -474,6 +502,8 @@ static void create(uint64_t seed, bool log)
         world_schedule(EVENT_QUEUES, NULL, 1, 0);
     if (p->coordination)
         world_schedule(EVENT_COORDINATION, NULL, 1, 0);
+    if (has_tracking())
+        world_schedule(EVENT_TRACKING, NULL, 1, 0);
     world.coordinating = true;
 }
 
@@ -512,13 +542,21 @@ uint64_t group_sim_run(uint64_t seed, bool log)
     else
         await_service();
     pause_clients();
+    if (has_tracking()) {
+        tracking_drill();
+        await(converged, "the groups have not reached the wanted members after a drill");
+    }
     if (seed % 2 == 0)
         check_timing(timing_drill_clocks);
     else if (seed % 4 == 1)
         check_timing(timing_drill_slow);
+    else
+        check_timing(timing_drill_long);
     check_replicas();
     FOR_GROUPS (g)
         history_check(g);
+    if (seed % 6 == 3 && !world.profile.disaster)
+        check_cache();
     destroy();
     if (world_allocations() != allocations)
         world_fail("memory: %ld blocks are not freed", world_allocations() - allocations);

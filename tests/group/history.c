@@ -4,6 +4,7 @@
 #include "tests/group/world.h"
 
 #include "core/linearizable/data/data_effects.h"
+#include "core/linearizable/group/group_batch.h"
 
 #include <stdio.h>
 
@@ -116,7 +117,7 @@ int __wrap_data_request_execute_with(const struct data_keyspace *keyspace, struc
     if (tag == 0)
         return __real_data_request_execute_with(keyspace, effects, request, may_write, reply,
                                                 extension);
-    if (op == NULL || op->database != keyspace->database || op->writes != may_write)
+    if (op == NULL || op->database != history_group(keyspace) || op->writes != may_write)
         world_fail("protocol: a leader executes a request that no client sent to its database");
     int err =
         __real_data_request_execute_with(keyspace, effects, request, may_write, reply, extension);
@@ -355,4 +356,9 @@ void history_check(uint32_t database)
     check.database = database;
     for (check.era = 1; check.era <= world.era[database]; check.era++)
         check_era();
+}
+
+uint32_t history_group(const struct data_keyspace *keyspace)
+{
+    return ((const struct group_batch *)keyspace->context)->replica->group.number;
 }

@@ -124,4 +124,8 @@ bool model_equal(const struct model *a, const struct model *b);
 uint32_t model_arguments(const struct command *c, struct slice argv[6]);
 struct slice model_key_name(uint32_t key);
 
+/* The number of the group whose leader has made this keyspace. */
+struct data_keyspace;
+uint32_t history_group(const struct data_keyspace *keyspace);
+
 #endif

@@ -74,6 +74,7 @@ struct memory_disk {
     uint8_t *lent;
     size_t lent_len;
     struct snapshot snapshots[SNAPSHOTS];
+    uint64_t sent_at; /* the applied index when a piece was last read */
     struct items staged;
     uint64_t staged_pieces;
 };
@@ -345,6 +346,7 @@ static int read_piece(struct memory_disk *d, struct snapshot *s)
     }
     s->last = at == rows->count;
     s->pieces++;
+    d->sent_at = d->live.applied.index;
     return err;
 }
 
@@ -541,12 +543,33 @@ static void disk_mark_damaged(void *context)
     notice_damage(expire(context));
 }
 
+static uint64_t disk_count_rows(void *context)
+{
+    return 1 + expire(context)->live.rows.count;
+}
+
+static bool disk_drop_rows(void *context, uint64_t snapshot_bytes)
+{
+    struct memory_disk *d = expire(context);
+
+    (void)snapshot_bytes;
+    if (!d->faults.full || d->faults.drops_rows == NULL || !d->faults.drops_rows(d))
+        return false;
+    d->faults.full = d->faults.nearly_full = false;
+    notice_damage(d);
+    return true;
+}
+
 static struct raft_point discardable(const struct memory_disk *d, uint64_t log_needed)
 {
     const struct memory_disk_options *o = &d->options;
     uint64_t index = d->flushed.index > o->kept_entries ? d->flushed.index - o->kept_entries : 0;
+    uint64_t most = FLUSHES_KEPT * (uint64_t)o->flush_entries;
 
-    if (log_needed < index && index - log_needed < FLUSHES_KEPT * (uint64_t)o->flush_entries)
+    /* As in the store, a snapshot of more rows may keep more of the log, until its receiver has replayed that. */
+    if (log_needed < d->sent_at)
+        most += d->live.rows.count;
+    if (log_needed < index && index - log_needed < most)
         index = log_needed;
     if (d->live.damaged || index <= d->live.base.point.index)
         return (struct raft_point){0};
@@ -567,6 +590,7 @@ static void disk_turn(void *context, uint64_t log_needed, bool receiving,
                                      .discard = discardable(d, log_needed),
                                      .damaged = d->live.damaged,
                                      .unfit = f->nearly_full || f->full || f->stalled,
+                                     .short_of_space = f->nearly_full || f->full,
                                      .failed = f->failed};
 }
 
@@ -590,6 +614,8 @@ static const struct group_disk callbacks = {
     .seek = disk_seek,
     .next = disk_next,
     .mark_damaged = disk_mark_damaged,
+    .snapshot_bytes = disk_count_rows,
+    .drop_rows = disk_drop_rows,
     .turn = disk_turn,
 };
 

@@ -32,6 +32,9 @@ struct memory_disk_faults {
     bool full;        /* the reserve is used up too */
     bool stalled;     /* the disk reports that, and finishes no background work */
     bool failed;      /* likewise, until it is opened again with a new voter id */
+
+    /* While it is full: does drop_rows() delete the rows, which ends this fault? NULL: never. */
+    bool (*drops_rows)(const struct memory_disk *d);
 };
 
 /* `stored` comes from raft_found(), or is all zero but for a voter id. */

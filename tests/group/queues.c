@@ -127,7 +127,7 @@ void queues_step(void)
         return;
     world_schedule(EVENT_QUEUES, NULL, 1 + below(world.profile.client_ms), 0);
     if (chance(20))
-        group += below(world.groups.databases - first);
+        group += below(world.group_count - first);
     if (chance(30)) {
         submit(world_any_worker(), group, CALL_PUSH, 1u << below(QUEUES));
     } else if (*consumer == 0 || calls[*consumer].end != END_NONE) {
@@ -215,7 +215,7 @@ int __wrap_data_request_execute_waiting(const struct data_keyspace *keyspace, st
 
     if (chance(3))
         faults_aim(w);
-    if (err != 0 || wait->type != DATA_NONE || !world.profile.queues)
+    if (err != 0 || !world.profile.queues || (wait != NULL && wait->type != DATA_NONE))
         return err;
     ASSERT(pop_count < POPS);
     pops[pop_count].wait = last_number(request);

@@ -140,7 +140,7 @@ uint32_t rings_wish(uint32_t group, struct node *nodes[LIMIT_REPLICAS])
 {
     struct publication *p = rings_publish(&world.nodes[world.rings[0].members[0]]);
     uint16_t members[LIMIT_REPLICAS];
-    uint32_t count = group_place_leader_first(&p->view, &p->index, group, members);
+    uint32_t count = group_place_leader_first(&p->view, &p->index, group_id(group), members);
 
     ASSERT(!world.split);
     for (uint32_t i = 0; i < count; i++)

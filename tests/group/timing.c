@@ -1,8 +1,9 @@
-/* Drills with wrong clocks, slow disks and far nodes, and the checker of the databases' time. The linker sends every
+/* Drills with wrong clocks, slow disks, far nodes and long requests, and the checker of the databases' time. The linker sends every
  * data_begin() through this file (scripts/sim.mk). */
 #include "tests/group/world.h"
 
 #include "core/linearizable/data/data.h"
+#include "core/linearizable/group/group_forwarder.h"
 
 #define HOUR_MS      3600000
 #define TOLERANCE_MS 60
@@ -18,6 +19,15 @@ static struct {
 
 /* NOLINTBEGIN(bugprone-reserved-identifier): the linker chooses these names. */
 typeof(data_begin) __real_data_begin, __wrap_data_begin;
+typeof(group_forwarder_on_progress) __real_group_forwarder_on_progress,
+    __wrap_group_forwarder_on_progress;
+
+/* A leader's report to its own worker does not pass the network. */
+void __wrap_group_forwarder_on_progress(struct group_set *s, const struct group_msg_PROGRESS *m)
+{
+    world.running->progress_ms = world.now_ms;
+    __real_group_forwarder_on_progress(s, m);
+}
 
 /* Keys expire by the times of transactions. While those are right, no key expires early or late. */
 void __wrap_data_begin(struct data_txn *txn, const struct data_keyspace *keyspace,
@@ -28,10 +38,11 @@ void __wrap_data_begin(struct data_txn *txn, const struct data_keyspace *keyspac
         return;
     int64_t ahead_ms = (int64_t)(txn->state.time_ms - world.now_ms) - WALL_START_MS;
 
+    world.running->progress_ms = world.now_ms;
     world.time_ms = txn->state.time_ms;
     if (world.time_ms > world.latest_time_ms)
         world.latest_time_ms = world.time_ms;
-    if (!drill.checks_time || keyspace->database != drill.group)
+    if (!drill.checks_time || history_group(keyspace) != drill.group)
         return;
     drill.transactions++;
     if (ahead_ms > TOLERANCE_MS || ahead_ms < -TOLERANCE_MS)
@@ -197,4 +208,98 @@ void timing_drill_slow(uint32_t group, struct node *const *nodes, uint32_t count
     faults_kill_node(nodes[0], false);
     await(has_leader, 3 * (uint64_t)ELECTION_MS,
           "replaces a silent leader late after a slow spell");
+}
+
+/* Long requests. */
+
+#define TIMEOUT_MS 700
+#define PAUSE_MS                                                                                   \
+    330 /* longer than most election timeouts, and shorter than the leader's check of its quorum */
+#define SLACK_MS 150
+
+static void start_long_script(struct node *client)
+{
+    world.script_ms = 3 * (uint64_t)TIMEOUT_MS;
+    clients_run_script(worker_owning(client, drill.group), drill.group);
+}
+
+/* The script and the requests behind it get their replies, although the leader also pauses once. */
+static void outlast_timeout(void)
+{
+    struct worker *w = worker_owning(drill.nodes[0], drill.group);
+    uint64_t term = term_of(drill.nodes[0]);
+
+    /* With a tiny tag table, a leader forgets streams and reports unknown outcomes. */
+    world.errors_forbidden = world.profile.streams == 0;
+    start_long_script(drill.nodes[below(drill.count)]);
+    world.clients_run = true;
+    world_run(TIMEOUT_MS);
+    worker_enter(w);
+    group_set_expect_pause(w->set);
+    worker_leave_for_later(w);
+    world_run(5);
+    w->frozen_until_ms = world.now_ms + PAUSE_MS;
+    world_run(TIMEOUT_MS);
+    world.clients_run = false;
+    await(clients_idle, LIMIT_MS, "does not answer after a long request");
+    world.errors_forbidden = false;
+    if (term_of(drill.nodes[0]) != term)
+        world_fail("stability: a long request deposes the leader of group %u", drill.group);
+}
+
+/* Without disks, a leader still executes requests and appends entries. A lost message can delay that. */
+static void outlast_last_entry(struct node *n)
+{
+    struct group_status s;
+    uint64_t last_index = 0, end_ms = world.now_ms + TIMEOUT_MS + SLACK_MS;
+
+    for (; world.now_ms < end_ms; world_run(1)) {
+        worker_status(n, drill.group, &s);
+        if (s.last_index > last_index)
+            end_ms = world.now_ms + TIMEOUT_MS + SLACK_MS;
+        last_index = s.last_index;
+    }
+}
+
+/* The leader freezes and has no successor, or it loses its majority, or nothing can be committed. */
+static void stop_working(void)
+{
+    enum { FREEZE, LOSE_MAJORITY, STALL_DISKS } kind = below(3);
+    struct node *client = drill.nodes[kind == FREEZE ? 1 : 0];
+
+    LOG("the leader stops working, in way %u", kind);
+    if (kind != STALL_DISKS) {
+        start_long_script(client);
+        world_run(TIMEOUT_MS + below(TIMEOUT_MS));
+    }
+    for (uint32_t i = 0; i < drill.count; i++) {
+        if (kind == STALL_DISKS) {
+            drill.nodes[i]->disk_faults.stalled = true;
+            worker_disks_changed(drill.nodes[i]);
+        } else if (drill.nodes[i] != client && i > 0) {
+            faults_kill_node(drill.nodes[i], false);
+        }
+    }
+    if (kind == FREEZE)
+        worker_owning(drill.nodes[0], drill.group)->frozen_until_ms =
+            world.now_ms + TIMEOUT_MS + SLACK_MS;
+    if (kind == STALL_DISKS) {
+        clients_run_script(worker_owning(client, drill.group), drill.group);
+        outlast_last_entry(client);
+    } else {
+        world_run(TIMEOUT_MS + SLACK_MS);
+    }
+    if (!clients_idle())
+        world_fail("timeout: a request outlasts the work of the leader of group %u", drill.group);
+}
+
+void timing_drill_long(uint32_t group, struct node *const *nodes, uint32_t count)
+{
+    drill = (typeof(drill)){group, nodes, count, .checks_time = false};
+    worker_set_timeouts(TIMEOUT_MS);
+    world_run(ELECTION_MS);
+    outlast_timeout();
+    if (count >= 3)
+        stop_working();
+    world.script_ms = 0;
 }

@@ -14,7 +14,7 @@
 
 struct worker *worker_owning(struct node *n, uint32_t group)
 {
-    return &n->workers[group_worker_of(group, n->worker_count)];
+    return &n->workers[group_worker_of(group_id(group), n->worker_count)];
 }
 
 void worker_report_down(struct worker *about, struct worker *at)
@@ -46,6 +46,17 @@ void worker_revive_lost(struct node *n, bool deliver)
     }
 }
 
+static void note_progress(struct worker *w, struct slice message)
+{
+    struct group_msg m;
+
+    if (!group_msg_is_raft(message) && group_msg_decode(&message, &m) == 0 &&
+        (m.kind == GROUP_MSG_PROGRESS || m.kind == GROUP_MSG_PIECE ||
+         m.kind == GROUP_MSG_UPLOADED ||
+         (m.kind == GROUP_MSG_ANSWER && m.u.ANSWER.replies.len > 0)))
+        w->progress_ms = world.now_ms;
+}
+
 static void host_send(void *context, uint16_t member, uint16_t worker, struct slice message)
 {
     struct worker *w = context;
@@ -57,6 +68,7 @@ static void host_send(void *context, uint16_t member, uint16_t worker, struct sl
                    w->index);
     struct worker *to = &node_of(&view->members[member].id)->workers[worker];
 
+    note_progress(w, message);
     /* The view may not show yet that a node has more workers. There is no link to them. */
     if (worker >= view->members[member].workers)
         return;
@@ -85,22 +97,27 @@ static void host_send(void *context, uint16_t member, uint16_t worker, struct sl
 
 static void host_reply(void *context, uint64_t token, int status, struct slice reply)
 {
-    if (token & COORDINATION_TOKEN)
+    if (status != -ERR_UNKNOWN && status != -ERR_UNAVAILABLE)
+        ((struct worker *)context)->progress_ms = world.now_ms;
+    if (token & TRACKING_TOKEN)
+        tracking_reply(context, token, status, reply);
+    else if (token & COORDINATION_TOKEN)
         coordination_reply(context, token, status, reply);
     else
         (token & QUEUES_TOKEN ? queues_reply : clients_reply)(context, token, status, reply);
 }
 
-static int host_resume(void *context, uint32_t group, bool cancel)
+static int host_resume(void *context, struct group_id id, bool cancel)
 {
+    uint32_t group = id.number;
     struct worker *w = context;
 
     if (!w->scripts[group].suspended)
         world_fail("contract: %d.%u resumes a script that has ended", w->node->number, w->index);
+    w->progress_ms = world.now_ms;
     if (!cancel && world.now_ms < w->scripts[group].until_ms) {
-        /* Each time slice of a script takes a millisecond. */
-        if (w->frozen_until_ms <= world.now_ms)
-            w->frozen_until_ms = world.now_ms + 1;
+        w->slice_ends_ms = world.now_ms + 1;
+        w->spins = 0;
         return GROUP_SUSPENDED;
     }
     LOG("%d.%u, group %u: a script %s", w->node->number, w->index, group,
@@ -111,22 +128,32 @@ static int host_resume(void *context, uint32_t group, bool cancel)
 
 /* A script is an ordinary request, which stays suspended for a while after its changes. Faults aim at its
  * leader, so that some scripts are cancelled. */
-static int host_script(void *context, uint32_t group, const struct data_keyspace *keyspace,
+static int host_script(void *context, struct group_id id, const struct data_keyspace *keyspace,
                        struct buf *effects, struct slice request, uint32_t flags,
                        struct resp_out *reply)
 {
+    uint32_t group = id.number;
     struct worker *w = context;
 
     if (w->scripts[group].suspended)
         world_fail("contract: %d.%u starts a script during another", w->node->number, w->index);
-    int result =
-        data_request_execute_with(keyspace, effects, request, flags & GROUP_WRITE, reply, NULL);
+    bool writes = flags & GROUP_WRITE;
+    /* A blocking command that has proved long carries no tag of the history. */
+    int result = flags & GROUP_BLOCKS
+                     ? data_request_execute_waiting(keyspace, effects, request, writes, reply, NULL)
+                     : data_request_execute_with(keyspace, effects, request, writes, reply, NULL);
 
-    if (!world.chaos || chance(30))
+    uint64_t long_ms = flags & GROUP_SCRIPT ? world.script_ms : 0;
+
+    if (long_ms == 0 && (!world.chaos || chance(30)))
         return result;
     w->scripts[group].suspended = true;
     w->scripts[group].result = result;
     w->scripts[group].until_ms = world.now_ms + below(chance(5) ? 2 * ELECTION_MS : 10);
+    if (long_ms > 0) {
+        w->scripts[group].until_ms = world.now_ms + long_ms;
+        world.script_ms = 0;
+    }
     if (chance(10))
         faults_aim(w);
     return GROUP_SUSPENDED;
@@ -147,15 +174,16 @@ static void use_disk(struct worker *w, uint32_t group, enum event_kind kind, boo
     r->use = kind == EVENT_OPENED ? REPLICA_OPENING : REPLICA_CLOSING;
 }
 
-static void host_open(void *context, uint32_t group, uint64_t founding, bool create)
+static int host_open(void *context, struct group_id group, uint64_t founding, bool create)
 {
     ASSERT(founding == world.groups.founding);
-    use_disk(context, group, EVENT_OPENED, create);
+    use_disk(context, group.number, EVENT_OPENED, create);
+    return 0;
 }
 
-static void host_close(void *context, uint32_t group, bool remove)
+static void host_close(void *context, struct group_id group, bool remove)
 {
-    use_disk(context, group, EVENT_CLOSED, remove);
+    use_disk(context, group.number, EVENT_CLOSED, remove);
 }
 
 static uint64_t host_random_bits(void *context)
@@ -164,14 +192,16 @@ static uint64_t host_random_bits(void *context)
     return rand_next(&world.rand);
 }
 
-static void host_event(void *context, uint32_t group, enum group_event event)
+static void host_event(void *context, struct group_id group, enum group_event event)
 {
     static const char *const names[] = {
-        "leads",       "steps down",    "changes the members",  "is damaged",         "is reloaded",
-        "is released", "is superseded", "sends requests again", "steps its time back"};
+        "leads",           "steps down",           "changes the members",
+        "is damaged",      "is reloaded",          "is released",
+        "is superseded",   "sends requests again", "steps its time back",
+        "retries a waiter"};
     struct worker *w = context;
 
-    LOG("%d.%u, group %u: %s", w->node->number, w->index, group,
+    LOG("%d.%u, group %u: %s", w->node->number, w->index, group.number,
         event < sizeof names / sizeof *names ? names[event] : "reports an event");
     if (event == GROUP_EVENT_LEADS && chance(world.profile.revivals))
         worker_revive_lost(w->node, true);
@@ -244,6 +274,7 @@ static int apply_and_note(void *context, const struct raft_entry *entry)
         memory_disk_inspect(context, false, &facts);
         era = raft_era_number(facts.vote.era);
     }
+    world.running->progress_ms = world.now_ms;
     int err = disk_apply(context, entry);
 
     if (err == -ERR_FORMAT)
@@ -285,7 +316,7 @@ static void finish_open(struct worker *w, uint32_t group, bool create)
 
     r->use = err == 0 ? REPLICA_OPEN : REPLICA_CLOSED;
     if (err != 0) {
-        group_set_opened(w->set, group, err, NULL);
+        group_set_opened(w->set, group_id(group), err, NULL);
         return;
     }
     if (r->disk == NULL)
@@ -301,7 +332,7 @@ static void finish_open(struct worker *w, uint32_t group, bool create)
     LOG("%d.%u, group %u: opens voter %lx, log %lu to %lu", w->node->number, w->index, group,
         r->interface.stored.vote.voter, r->interface.stored.base.point.index,
         r->interface.last_index);
-    group_set_opened(w->set, group, 0, &r->interface);
+    group_set_opened(w->set, group_id(group), 0, &r->interface);
 }
 
 static void finish_close(struct worker *w, uint32_t group, bool remove)
@@ -314,7 +345,7 @@ static void finish_close(struct worker *w, uint32_t group, bool remove)
         memory_disk_free(r->disk);
         r->disk = NULL;
     }
-    group_set_closed(w->set, group);
+    group_set_closed(w->set, group_id(group));
 }
 
 static void finish_disk_work(struct worker *w, uint32_t group)
@@ -324,7 +355,7 @@ static void finish_disk_work(struct worker *w, uint32_t group)
     r->working = false;
     if (r->use == REPLICA_OPEN) {
         memory_disk_work(r->disk);
-        group_set_wake(w->set, group);
+        group_set_wake(w->set, group_id(group));
     }
 }
 
@@ -394,7 +425,7 @@ static void turn(struct worker *w)
     /* With tiny slices, one large reply takes about a hundred turns. */
     if (w->spins > (world.profile.slice_bytes > 0 ? 20 * SPINS_MAX : SPINS_MAX))
         world_fail("progress: %d.%u is in a busy loop", w->node->number, w->index);
-    wake_at(w, due_ms);
+    wake_at(w, due_ms > w->slice_ends_ms ? due_ms : w->slice_ends_ms);
     FOR_GROUPS (g) {
         struct replica *r = &w->node->replicas[g];
 
@@ -412,6 +443,15 @@ void worker_leave(struct worker *w)
         turn(w);
 }
 
+void worker_set_timeouts(uint32_t timeout_ms)
+{
+    world.timeout_ms = timeout_ms;
+    FOR_NODES (n)
+        FOR_WORKERS (w, n)
+            if (w->set != NULL)
+                group_set_timeout(w->set, timeout_ms);
+}
+
 void worker_leave_for_later(struct worker *w)
 {
     wake_at(w, world.now_ms);
@@ -423,11 +463,12 @@ void worker_launch(struct worker *w)
     struct group_set_options options = {.worker = w->index,
                                         .election_ms = ELECTION_MS,
                                         .timeout_ms = world.timeout_ms,
-                                        .groups =
-                                            world.groups.databases > LIMIT_DATABASES ? GROUPS : 0,
+                                        .groups = world.group_count > LIMIT_DATABASES ? GROUPS : 0,
                                         .streams = p->streams,
                                         .batch_bytes = p->batch_bytes,
+                                        .budget_bytes = p->budget_bytes,
                                         .slice_bytes = p->slice_bytes,
+                                        .large_bytes = p->slice_bytes * 3 / 2,
                                         .settings = &p->settings};
     struct group_set_host host = {.context = w,
                                   .send = host_send,
@@ -439,6 +480,7 @@ void worker_launch(struct worker *w)
                                   .defer = host_defer,
                                   .block = host_block,
                                   .fetch = host_fetch,
+                                  .track = tracking_access,
                                   .script = host_script,
                                   .resume = host_resume};
 
@@ -461,6 +503,7 @@ void worker_kill(struct worker *w, bool noticed)
     clients_disconnect(w);
     queues_disconnect(w);
     coordination_disconnect(w);
+    tracking_disconnect(w);
     group_set_close(w->set);
     FOR_GROUPS (g)
         if (w->scripts[g].suspended)
@@ -494,6 +537,7 @@ static void receive(struct worker *w, const struct event *e)
         group_set_link_down(w->set, member, e->from->index);
         return;
     }
+    note_progress(w, slice_of(e->bytes, e->len));
     int err = group_set_receive(w->set, member, e->from->index, slice_of(e->bytes, e->len));
 
     if (err != 0)
@@ -546,7 +590,7 @@ void worker_status(struct node *n, uint32_t group, struct group_status *out)
     struct worker *w = worker_owning(n, group);
 
     if (w->set != NULL)
-        group_set_status(w->set, group, out);
+        group_set_status(w->set, group_id(group), out);
     else
         *out = (struct group_status){.state = GROUP_ABSENT};
 }

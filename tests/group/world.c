@@ -63,6 +63,8 @@ void world_run(uint64_t ms)
             queues_step();
         else if (e->kind == EVENT_COORDINATION)
             coordination_step();
+        else if (e->kind == EVENT_TRACKING)
+            tracking_step();
         else if (e->kind == EVENT_CALL && world.chaos)
             e->call(e->worker);
         else if (e->kind != EVENT_CALL && !worker_handle(e))

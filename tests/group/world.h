@@ -41,6 +41,9 @@ struct worker {
     struct publication *ring;
     uint64_t life; /* rises when the process ends; its local events are then dropped */
     uint64_t frozen_until_ms, wake_ms;
+    uint64_t
+        slice_ends_ms; /* a script's time slice takes a millisecond; messages arrive between slices */
+    uint64_t progress_ms;           /* when it last saw a sign that a leader works */
     uint32_t spins;                 /* turns in a row that left work */
     uint32_t last_answered[GROUPS]; /* not counting reads that may pass others */
     bool deferring;                 /* row reads may miss */
@@ -91,7 +94,8 @@ enum event_kind {
     EVENT_CLIENT,
     EVENT_CALL,
     EVENT_QUEUES,
-    EVENT_COORDINATION
+    EVENT_COORDINATION,
+    EVENT_TRACKING
 };
 
 struct event {
@@ -112,12 +116,14 @@ struct profile {
     uint32_t readers;  /* connections that hardly write */
     uint32_t loss, duplicates, delays, aimed, again, writes, expiries;
     uint32_t jitter_ms, sync_ms, fault_ms, client_ms, timeout_ms;
-    uint32_t clients, depth, keys, streams, batch_bytes, slice_bytes;
-    uint32_t cold;    /* row reads that find their page missing */
-    uint32_t faults;  /* a bit for each kind in use */
-    bool destructive; /* faults may destroy one replica of a group at a time */
-    bool disaster;    /* the run includes a lost majority */
-    bool queues;      /* it has the clients of queues.c, and scripts */
+    uint32_t clients, depth, keys, streams, batch_bytes, slice_bytes, budget_bytes;
+    uint32_t cold;       /* row reads that find their page missing */
+    uint32_t faults;     /* a bit for each kind in use */
+    bool destructive;    /* faults may destroy one replica of a group at a time */
+    bool disaster;       /* the run includes a lost majority */
+    bool stream_clients; /* with `coordination`: it has those of streams.c too */
+    bool flushes;        /* clients send FLUSHDB */
+    bool queues;         /* it has the clients of queues.c, and scripts */
     bool
         coordination; /* it has those of coordination.h, and each node has a monotonic clock of its own */
     struct data_settings settings;
@@ -131,6 +137,7 @@ struct world {
     uint64_t seed, now_ms, hash;
     uint64_t round_trip_ms;           /* between any two nodes, besides the usual delays */
     uint64_t clocks_lost_until_ms;    /* the network loses the messages that report a clock */
+    uint64_t script_ms;               /* not 0: the next script takes this long */
     uint64_t time_ms, latest_time_ms; /* of the last transaction, and the latest of any */
     bool logging, chaos, founded, split;
     bool clients_run, coordinating, errors_forbidden;
@@ -138,6 +145,7 @@ struct world {
     bool starving;  /* allocations of the running worker may fail */
     uint32_t timeout_ms;
     struct ring_groups groups;
+    uint32_t group_count; /* beyond LIMIT_DATABASES, they are further shards of the databases */
     struct ring rings[2];
     struct node nodes[NODES];
     bool cut[NODES][NODES]; /* from, to */
@@ -151,8 +159,7 @@ extern struct world world;
 #define FOR_NODES(n) for (struct node *n = world.nodes; n < world.nodes + NODES; n++)
 #define FOR_WORKERS(w, n)                                                                          \
     for (struct worker *w = (n)->workers; w < (n)->workers + (n)->worker_count; w++)
-#define FOR_GROUPS(g)                                                                              \
-    for (uint32_t g = !world.groups.db0_linearizable; g < world.groups.databases; g++)
+#define FOR_GROUPS(g) for (uint32_t g = !world.groups.db0_linearizable; g < world.group_count; g++)
 
 #define LOG(...) (world.logging ? world_log(__VA_ARGS__) : (void)0)
 
@@ -197,6 +204,7 @@ void worker_kill(struct worker *w, bool noticed);
 void worker_report_down(struct worker *about, struct worker *at);
 /* Deliver the messages to a node that were taken for lost, or forget them. */
 void worker_revive_lost(struct node *n, bool deliver);
+void worker_set_timeouts(uint32_t timeout_ms);
 /* Begin and end an iteration of the worker's event loop. */
 void worker_enter(struct worker *w);
 void worker_leave(struct worker *w);
@@ -229,6 +237,7 @@ void clients_step(uint32_t client);
 void clients_reply(struct worker *w, uint64_t token, int status, struct slice reply);
 void clients_disconnect(const struct worker *w);
 void clients_read_all(struct worker *w, uint32_t group);
+void clients_run_script(struct worker *w, uint32_t group);
 /* More requests, and more bytes of replies, than a stream may have in flight. */
 void clients_flood(struct worker *w, uint32_t group);
 bool clients_idle(void);
@@ -253,9 +262,26 @@ void coordination_disconnect(const struct worker *w);
 void changes_applied(const struct raft_entry *entry);
 void coordination_check(struct node *leader, bool may_kill);
 
+/* cache.c: the first and the last need a healthy cluster. */
+void cache_start(void);
+void cache_step(void);
+void cache_check(void);
+
+/* tracking.c, like queues.c */
+#define TRACKING_TOKEN ((uint64_t)1 << 36)
+void tracking_step(void);
+void tracking_reply(struct worker *w, uint64_t token, int status, struct slice reply);
+void tracking_access(void *worker, struct group_id group, enum data_access kind, uint64_t token,
+                     struct slice key);
+void tracking_disconnect(const struct worker *w);
+/* Cut the cache off while its keys are written, and then start no further round. The other clients are paused. */
+void tracking_drill(void);
+
 /* timing.c: drills on a healthy cluster, for a group on these nodes. The caller heals the faults that they leave. */
 void timing_drill_clocks(uint32_t group, struct node *const *nodes, uint32_t count);
 void timing_drill_slow(uint32_t group, struct node *const *nodes, uint32_t count);
+
+void timing_drill_long(uint32_t group, struct node *const *nodes, uint32_t count);
 
 /* faults.c */
 uint32_t faults_choose(void);

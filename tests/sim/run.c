@@ -149,6 +149,8 @@ static void set_up(struct sim *s)
     s->block = (unsigned)(s->amnesia ? sim_range(s, 2, 4) : sim_range(s, 4, 32));
     s->handoff_always = sim_percent(s, 70);
     s->protocol = sim_percent(s, 80) || s->mergeable ? PROTOCOL_NEWEST : PROTOCOL_READ_FIRST - 1;
+    if (s->mergeable && s->options.seed % 7 == 0)
+        s->protocol = PROTOCOL_DROPPED_RUNS - 1;
     set_up_repair(s);
     s->wrong_clocks &= n > 1; /* a single replica has nobody to compare its clock with */
     make_quorums(s, n);

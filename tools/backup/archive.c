@@ -2,6 +2,8 @@
 #include "tools/backup/archive.h"
 
 #include "base/hash.h"
+#include "base/log.h"
+#include "base/paths.h"
 
 #include <ctype.h>
 #include <dirent.h>
@@ -9,7 +11,6 @@
 #include <fcntl.h>
 #include <fnmatch.h>
 #include <inttypes.h>
-#include <stdarg.h>
 #include <stdio.h>
 #include <stdlib.h>
 #include <sys/file.h>
@@ -25,11 +26,8 @@
 bool archive_fail(struct archive *a, const char *name, const char *format, ...)
 {
     char text[384];
-    va_list arguments;
 
-    va_start(arguments, format);
-    vsnprintf(text, sizeof text, format, arguments);
-    va_end(arguments);
+    FORMAT_ARGUMENTS(text, sizeof text, format);
     snprintf(a->why, sizeof a->why, "%.4096s%s%s: %s", a->path, name != NULL ? "/" : "",
              name != NULL ? name : "", text);
     return false;
@@ -187,7 +185,7 @@ static int write_text(const struct archive *a, const char *name,
     int fd = openat(a->dir, name, O_WRONLY | O_CREAT | O_EXCL | O_CLOEXEC, 0600);
     int error = fd < 0 ? errno : format(a, &text) != 0 ? ENOMEM : 0;
 
-    error = error != 0 ? error : archive_write_all(fd, slice_of(buf_head(&text), buf_len(&text)));
+    error = error != 0 ? error : archive_write_all(fd, buf_slice(&text));
     if (error == 0 && fsync(fd) != 0)
         error = errno;
     if (fd >= 0)
@@ -291,7 +289,7 @@ static bool check_manifest(struct archive *a, const char *text, size_t len)
             ARCHIVE_VERSION);
     parse_manifest(a, text);
     bool valid = files_are_consistent(a) && format_manifest(a, &again) == 0 &&
-                 slice_equal(slice_of(buf_head(&again), buf_len(&again)), slice_of(text, len));
+                 slice_equal(buf_slice(&again), slice_of(text, len));
 
     buf_free(&again);
     return valid || archive_fail(a, ARCHIVE_MANIFEST, "the file is malformed");
@@ -316,26 +314,12 @@ static bool check_lacking(struct archive *a, const char *text, size_t len)
 
     for (after(&at, "\ndatabases"); at[0] == ' ' && isdigit((uint8_t)at[1]); at = end)
         a->lacking |= 1u << strtoul(at, &end, 10) % LIMIT_DATABASES;
-    bool valid = format_lacking(a, &again) == 0 &&
-                 slice_equal(slice_of(buf_head(&again), buf_len(&again)), slice_of(text, len));
+    bool valid =
+        format_lacking(a, &again) == 0 && slice_equal(buf_slice(&again), slice_of(text, len));
 
     buf_free(&again);
     return valid ||
            archive_fail(a, LACKING, "the file is truncated, altered or part of another backup");
-}
-
-/* Returns the length, or -1 with errno set. The text gets a final 0. */
-static ssize_t read_text(const struct archive *a, const char *name, char text[MANIFEST_BYTES + 1])
-{
-    int fd = openat(a->dir, name, O_RDONLY | O_NONBLOCK | O_CLOEXEC);
-    ssize_t len = fd < 0 ? -1 : read(fd, text, MANIFEST_BYTES);
-    int error = errno;
-
-    if (fd >= 0)
-        close(fd);
-    text[len > 0 ? len : 0] = '\0';
-    errno = error;
-    return len;
 }
 
 bool archive_open(struct archive *a, const char *path)
@@ -345,7 +329,7 @@ bool archive_open(struct archive *a, const char *path)
     *a = (struct archive){.path = path};
     if (!open_directory(a))
         return false;
-    ssize_t len = read_text(a, ARCHIVE_MANIFEST, text);
+    ssize_t len = paths_read_text(a->dir, ARCHIVE_MANIFEST, text, sizeof text);
 
     if (len < 0 && errno == ENOENT)
         return archive_fail(
@@ -357,7 +341,7 @@ bool archive_open(struct archive *a, const char *path)
         return false;
     if (!a->partial)
         return true;
-    len = read_text(a, LACKING, text);
+    len = paths_read_text(a->dir, LACKING, text, sizeof text);
     if (len >= 0)
         return check_lacking(a, text, (size_t)len);
     if (errno != ENOENT)

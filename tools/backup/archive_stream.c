@@ -49,44 +49,25 @@ void archive_stream_close(struct archive_stream *s)
 
 /* Records. */
 
-static int add_string(struct buf *out, struct slice string)
-{
-    uint8_t len[VARINT_MAX];
-    int rc = buf_append(out, len, (size_t)(varint_store(len, string.len) - len));
-
-    return rc != 0 ? rc : buf_append(out, string.data, string.len);
-}
-
 int archive_add_object(struct buf *records, const struct archive_object *object)
 {
     int rc = buf_append(records, &object->type, 1);
 
-    rc = rc != 0 ? rc : add_string(records, object->key);
-    return rc != 0 ? rc : add_string(records, object->body);
-}
-
-static const uint8_t *load_string(const uint8_t *p, const uint8_t *end, struct slice *string)
-{
-    uint64_t len;
-
-    if (p == NULL || (p = varint_load(p, end, &len)) == NULL || len > (size_t)(end - p))
-        return NULL;
-    *string = slice_of(p, len);
-    return p + len;
+    rc = rc != 0 ? rc : buf_append_string(records, object->key);
+    return rc != 0 ? rc : buf_append_string(records, object->body);
 }
 
 bool archive_take_object(struct slice *records, struct archive_object *object)
 {
     if (records->len == 0)
         return false;
-    const uint8_t *end = records->data + records->len;
-    const uint8_t *p =
-        load_string(load_string(records->data + 1, end, &object->key), end, &object->body);
+    struct slice rest = slice_of(records->data + 1, records->len - 1);
 
-    if (p == NULL || object->key.len > LIMIT_KEY)
+    if (!varint_take_string(&rest, &object->key) || !varint_take_string(&rest, &object->body) ||
+        object->key.len > LIMIT_KEY)
         return false;
     object->type = records->data[0];
-    *records = slice_of(p, (size_t)(end - p));
+    *records = rest;
     return true;
 }
 

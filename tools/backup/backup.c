@@ -26,7 +26,7 @@ struct objects {
 
 static bool write_block(struct objects *o)
 {
-    struct slice records = slice_of(buf_head(&o->block), buf_len(&o->block));
+    struct slice records = buf_slice(&o->block);
 
     buf_clear(&o->block);
     if (!job_archive_ok(&job, archive_write(&o->stream, records)))
@@ -51,10 +51,8 @@ static bool add_object(void *arg, const struct object *object)
         return job_fail(&job, "cannot save a key of database 0: %s", err_text(rc));
     if (buf_len(&o->siblings) == 0) /* its mergeable siblings add up to nothing */
         return true;
-    if (archive_add_object(
-            &o->block,
-            &(struct archive_object){ARCHIVE_TYPE_SIBLINGS, object->key,
-                                     slice_of(buf_head(&o->siblings), buf_len(&o->siblings))}) != 0)
+    if (archive_add_object(&o->block, &(struct archive_object){ARCHIVE_TYPE_SIBLINGS, object->key,
+                                                               buf_slice(&o->siblings)}) != 0)
         return job_fail(&job, "out of memory");
     o->stream.file.keys++;
     job.progress.keys++;

@@ -235,11 +235,6 @@ static bool is_current(const struct source *s)
     return s->role == ROLE_PRIMARY && s->page.standing != STANDING_AWAY;
 }
 
-static struct slice bytes_of(const struct buf *b)
-{
-    return slice_of(buf_head(b), buf_len(b));
-}
-
 /* Merge an object into scan->merged, without the siblings that the watermark shows to be deleted. */
 static int merge_object(struct key_scan *scan, struct slice object, uint64_t horizon_ms)
 {
@@ -254,14 +249,14 @@ static int merge_object(struct key_scan *scan, struct slice object, uint64_t hor
     if (rc == 2)
         return 0;
     if (rc == 1)
-        rc = object_open(&scan->other, bytes_of(&scan->buried));
+        rc = object_open(&scan->other, buf_slice(&scan->buried));
     buf_clear(&scan->spare);
     rc = rc != 0 ? rc : object_merge(&scan->merged, &scan->other, NULL, &scan->spare);
     struct buf previous = scan->result;
 
     scan->result = scan->spare;
     scan->spare = previous;
-    return rc != 0 ? rc : object_open(&scan->merged, bytes_of(&scan->result));
+    return rc != 0 ? rc : object_open(&scan->merged, buf_slice(&scan->result));
 }
 
 /* Merge the key's objects of the current sources, or of the others, and move past them. */

@@ -122,7 +122,7 @@ static bool send_large_row(struct loader *l, const struct data_row *row)
     struct data_effect added;
     struct buf record = {0};
     bool ok = data_effects_add(&record, DATA_EFFECT_PUT, row->key, &piece, 1, &added) == 0
-                  ? send_bytes(l, NULL, slice_of(buf_head(&record), buf_len(&record)))
+                  ? send_bytes(l, NULL, buf_slice(&record))
                   : job_fail(l->job, "out of memory");
 
     buf_free(&record);

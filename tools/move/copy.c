@@ -3,10 +3,10 @@
 
 #include "base/clock.h"
 #include "base/err.h"
+#include "base/log.h"
 #include "core/limits.h"
 
 #include <inttypes.h>
-#include <stdarg.h>
 #include <stdio.h>
 #include <unistd.h>
 
@@ -26,17 +26,13 @@ const struct key_commands copy_commands[KEY_TYPES] = {
 
 enum copy_result copy_fail(struct copy *c, enum copy_result result, const char *format, ...)
 {
-    va_list arguments;
-
     if (result == COPY_STOP && c->stop[0] != 0)
         return result;
     c->why_closed = false;
-    va_start(arguments, format);
     if (result == COPY_STOP)
-        vsnprintf(c->stop, sizeof c->stop, format, arguments);
+        FORMAT_ARGUMENTS(c->stop, sizeof c->stop, format);
     else
-        vsnprintf(c->why, sizeof c->why, format, arguments);
-    va_end(arguments);
+        FORMAT_ARGUMENTS(c->why, sizeof c->why, format);
     return result;
 }
 
@@ -160,8 +156,10 @@ enum copy_result copy_read_length(struct copy *c, const struct key *key, uint64_
     enum copy_result result = copy_read(c, &c->source.pipe, &reply);
 
     *length = (uint64_t)reply->number;
-    if (key->type == KEY_STRING && *length > LIMIT_VALUE && c->target.clockwise)
-        return copy_fail(c, COPY_REJECTED, "the value has %" PRIu64 " bytes; the limit is %u",
+    if (key->type == KEY_STRING && *length > LIMIT_VALUE && c->target.available)
+        return copy_fail(c, COPY_REJECTED,
+                         "the value has %" PRIu64
+                         " bytes; the limit is %u in database 0; use --db 1 or higher",
                          *length, LIMIT_VALUE);
     if (key->type != KEY_STRING && *length > LIMIT_MERGEABLE_CELLS && c->target.available)
         return copy_fail(c, COPY_REJECTED,

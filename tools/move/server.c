@@ -3,8 +3,8 @@
 
 #include "base/clock.h"
 #include "base/err.h"
+#include "base/log.h"
 
-#include <stdarg.h>
 #include <stdio.h>
 #include <unistd.h>
 
@@ -15,11 +15,7 @@
 
 int server_fail(struct server *s, int rc, const char *format, ...)
 {
-    va_list arguments;
-
-    va_start(arguments, format);
-    vsnprintf(s->pipe.client.why, sizeof s->pipe.client.why, format, arguments);
-    va_end(arguments);
+    FORMAT_ARGUMENTS(s->pipe.client.why, sizeof s->pipe.client.why, format);
     return rc;
 }
 

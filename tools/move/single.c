@@ -1,4 +1,5 @@
 /* Copies one key alone, in pieces, and retries it after passing failures. */
+#include "core/limits.h"
 #include "tools/move/copy.h"
 
 #include "base/err.h"
@@ -47,10 +48,13 @@ static enum copy_result queue_string(struct copy *c, struct key *key, bool *sibl
     if (result != COPY_OK)
         return result;
     copy_ask(&c->source.pipe, "GET", key->name);
+    c->source.pipe.max_reply = LIMIT_STRING + PIPELINE_MAX_REPLY;
     result = copy_read(c, &c->source.pipe, &reply);
+    c->source.pipe.max_reply = PIPELINE_MAX_REPLY;
     if (result != COPY_OK || reply->type != REPLY_STRING)
         return result != COPY_OK ? result : COPY_GONE;
-    result = write_check_size(c, reply, 1);
+    if (c->target.available)
+        result = write_check_size(c, reply, 1);
     if (result == COPY_OK) {
         write_string(c, key, reply->text);
         c->progress.bytes += key->bytes;

@@ -189,10 +189,11 @@ const struct subcommand subcommand_top = {
     .help =
         "usage: clockwise top [DIR] [--batch] [--interval T] [--count N]\n"
         "\n"
-        "Shows the rates, latencies, buffers and hints of each worker of a node on this host. It\n"
-        "reads shared memory and uses no connection, so it works while workers hang. A worker\n"
-        "whose event loop has not run for a second is STALLED. Rates and latencies cover the\n"
-        "last interval. Run it as root or as the node's user. Press q to quit.\n"
+        "Shows a node on this host: the keys, bytes, rates and latencies of each database in use,\n"
+        "and the rates, latencies, buffers and hints of each worker. It reads shared memory and\n"
+        "uses no connection, so it works while workers hang. A worker whose event loop has not\n"
+        "run for a second is STALLED. Rates and latencies cover the last interval. Run it as root\n"
+        "or as the node's user. Press q to quit.\n"
         "\n"
         "  DIR               the node's runtime directory. Default: the default runtime_dir, or\n"
         "                    else that of the one node that systemd runs (" SYSTEMD_RUNTIME

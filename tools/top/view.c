@@ -3,6 +3,7 @@
 #include "tools/top/view.h"
 
 #include "base/table.h"
+#include "shm/group_text.h"
 
 #include <inttypes.h>
 
@@ -39,6 +40,8 @@ void view_take_sample(const struct dump *d, struct view_sample *sample)
         counter_sum(&body->counters, w->counters);
         for (uint32_t h = 0; h < WORKER_HIST_COUNT; h++)
             hist_merge(&w->hists[h], &body->hists[h].hist);
+        for (uint32_t db = 0; db < LIMIT_DATABASES; db++)
+            traffic_merge(&w->traffic[db], &body->traffic[db]);
     }
 }
 
@@ -89,6 +92,8 @@ static void add_worker(const struct frame *f, uint32_t worker, struct row *row)
         hist_difference(&difference, &now->hists[h], &before->hists[h]);
         hist_merge(&row->values.hists[h], &difference);
     }
+    for (uint32_t db = 0; db < LIMIT_DATABASES; db++)
+        traffic_merge_since(&row->values.traffic[db], &now->traffic[db], &before->traffic[db]);
     row->workers++;
 }
 
@@ -108,9 +113,14 @@ static void fill_row(const struct frame *f, uint32_t index, struct row *row)
         add_worker(f, i, row);
 }
 
+static uint64_t per_second(const struct frame *f, uint64_t count)
+{
+    return (uint64_t)((double)count * 1e6 / (double)f->interval_us + 0.5);
+}
+
 static uint64_t rate(const struct frame *f, const struct row *row, enum counter c)
 {
-    return (uint64_t)((double)row->values.counters[c] * 1e6 / (double)f->interval_us + 0.5);
+    return per_second(f, row->values.counters[c]);
 }
 
 static void add_count(struct table *t, uint64_t count)
@@ -191,6 +201,61 @@ static void print_table(const struct frame *f, const char *heading,
     table_print(&t, f->out, NULL);
 }
 
+static bool has_had_requests(const struct frame *f, uint32_t db)
+{
+    for (uint32_t i = 0; i < f->workers; i++)
+        if (f->now->workers[i].traffic[db].requests > 0)
+            return true;
+    return false;
+}
+
+static void add_database(const struct frame *f, const struct row *all, uint32_t db, struct table *t)
+{
+    const struct traffic *traffic = &all->values.traffic[db];
+    bool linearizable = f->dump->ring_err == 0 && group_exists(&f->dump->ring_view.groups, db);
+    struct group_status replica;
+    struct hist latency;
+    uint32_t worker;
+    bool is_open = linearizable && dump_group(f->dump, group_of(db), &worker, &replica) &&
+                   replica.state >= GROUP_FOLLOWER;
+
+    if (db != 0 && !(is_open && replica.written) && !has_had_requests(f, db))
+        return;
+    table_add(t, "db%u", db);
+    if (db == 0 && !linearizable) {
+        table_add(t, "ring");
+        add_count(t, all->values.counters[CTR_store_whole_keys]);
+        add_bytes(t, all->values.counters[CTR_store_whole_bytes]);
+    } else if (is_open) {
+        table_add(t, "%s", group_role_text(&replica));
+        add_count(t, replica.keys);
+        add_bytes(t, replica.data_bytes);
+    } else {
+        table_add(t, "none");
+        table_add(t, "-");
+        table_add(t, "-");
+    }
+    add_count(t, per_second(f, traffic->requests));
+    add_count(t, per_second(f, traffic->errors));
+    traffic_latency(traffic, &latency);
+    add_percentile(t, &latency, 0.5);
+    add_percentile(t, &latency, 0.99);
+}
+
+/* Unused databases get no row. */
+static void print_databases(const struct frame *f)
+{
+    struct table t;
+    struct row all;
+
+    fill_row(f, f->workers, &all);
+    table_begin(&t, "db|replica|>keys|>bytes|>requests/s|>errors/s|>p50|>p99");
+    for (uint32_t db = 0; db < LIMIT_DATABASES; db++)
+        add_database(f, &all, db, &t);
+    fputc('\n', f->out);
+    table_print(&t, f->out, NULL);
+}
+
 static bool node_runs(const struct dump *d)
 {
     for (uint32_t i = 0; i < d->file_count; i++) {
@@ -217,11 +282,11 @@ static void print_heading(const struct frame *f)
         members += d->ring_view.members[i].state != MEMBER_LEFT;
         alive += d->ring_view.members[i].state == MEMBER_ALIVE;
     }
-    for (uint32_t group = 0; group < LIMIT_DATABASES; group++) {
+    for (uint32_t db = 0; db < LIMIT_DATABASES; db++) {
         struct group_status status;
         uint32_t worker;
 
-        if (dump_group(d, group, &worker, &status)) {
+        if (dump_group(d, group_of(db), &worker, &status)) {
             replicas++;
             led += status.state == GROUP_LEADER;
         }
@@ -303,6 +368,7 @@ void view_print(const struct dump *d, const struct view_sample *before,
     }
     print_heading(&f);
     print_problems(&f);
+    print_databases(&f);
     print_table(&f, ">worker|state|>busy|>clients|>commands/s|>errors/s|>in/s|>out/s", add_load);
     print_table(&f, ">worker|>read p50|>read p99|>write p50|>write p99|>loop p99|>in flight",
                 add_latency);

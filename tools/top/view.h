@@ -11,6 +11,7 @@ struct view_worker {
     uint64_t incarnation; /* 0: the worker has no segment */
     uint64_t counters[COUNTER_COUNT];
     struct hist hists[WORKER_HIST_COUNT];
+    struct traffic traffic[LIMIT_DATABASES];
 };
 
 struct view_sample {

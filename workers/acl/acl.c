@@ -185,9 +185,8 @@ static bool parse_birth(struct slice word, uint64_t *out)
 static bool same_rights(const struct acl_user *x, const struct acl_user *y)
 {
     struct buf a = {0}, b = {0};
-    bool same =
-        acl_user_describe(x, &a) == 0 && acl_user_describe(y, &b) == 0 &&
-        slice_equal(slice_of(buf_head(&a), buf_len(&a)), slice_of(buf_head(&b), buf_len(&b)));
+    bool same = acl_user_describe(x, &a) == 0 && acl_user_describe(y, &b) == 0 &&
+                slice_equal(buf_slice(&a), buf_slice(&b));
 
     buf_free(&a);
     buf_free(&b);
@@ -265,22 +264,18 @@ static struct slice next_line(struct slice *text)
     return line;
 }
 
-static bool begins_with(struct slice text, const char *prefix)
-{
-    return text.len >= strlen(prefix) && memcmp(text.data, prefix, strlen(prefix)) == 0;
-}
-
 int acl_parse(struct acl *a, struct slice text, const char *name, bool births, char why[ACL_WHY])
 {
     struct acl fresh = {0};
     unsigned number = 0;
     int rc = 0;
 
-    if (begins_with(text, "\xff\xfe") || begins_with(text, "\xfe\xff")) {
+    if (slice_has_prefix(text, slice_str("\xff\xfe")) ||
+        slice_has_prefix(text, slice_str("\xfe\xff"))) {
         snprintf(why, ACL_WHY, "%s:1: the file is UTF-16: save it as UTF-8", name);
         return -ERR_INVAL;
     }
-    if (begins_with(text, UTF8_BOM))
+    if (slice_has_prefix(text, slice_str(UTF8_BOM)))
         text = slice_of(text.data + strlen(UTF8_BOM), text.len - strlen(UTF8_BOM));
     while (text.len > 0) {
         struct slice line = next_line(&text), bad = {0};

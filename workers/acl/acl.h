@@ -69,4 +69,7 @@ enum acl_verdict acl_check_rule_set(const struct acl_user *u, uint32_t database,
 /* May a user publish or subscribe to this? As in Redis, a pattern must equal one of the user's. */
 bool acl_check_channel(const struct acl_user *u, struct slice name, bool is_pattern);
 
+/* Do the key patterns and databases of the user or of a selector allow reading this key? */
+bool acl_check_read(const struct acl_user *u, uint32_t database, struct slice key);
+
 #endif

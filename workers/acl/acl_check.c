@@ -98,6 +98,18 @@ bool acl_check_channel(const struct acl_user *u, struct slice name, bool is_patt
     return false;
 }
 
+bool acl_check_read(const struct acl_user *u, uint32_t database, struct slice key)
+{
+    for (uint32_t i = 0; i <= u->selector_count; i++) {
+        const struct acl_user *rules = acl_user_rule_set(u, i);
+
+        if (acl_user_may_use(rules, database) &&
+            (rules->all_keys || may_touch(rules, key, ACL_ACCESS_READ)))
+            return true;
+    }
+    return false;
+}
+
 /* The first argument that names a forbidden channel, or 0. Any user may unsubscribe. */
 static uint32_t forbidden_channel(const struct acl_user *u, const struct command *c, uint32_t argc,
                                   const struct slice *argv)

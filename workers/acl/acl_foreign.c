@@ -10,7 +10,7 @@ static const char *const commands[] = {
 #include "workers/client/command_refused.def"
 #undef REFUSED
     /* Redis 6 */
-    "stralgo post host: sentinel",
+    "stralgo post host: sentinel|debug sentinel|info-cache sentinel|simulate-failure",
     "function|delete function|dump function|flush function|help function|kill function|list",
     "function|load function|restore function|stats",
     /* Redis 7.4 and Valkey 9 */

@@ -16,11 +16,6 @@ static bool is_among(uint8_t c, const char *set)
     return c != 0 && strchr(set, c) != NULL;
 }
 
-static bool equals(struct slice word, const char *text)
-{
-    return word.len == strlen(text) && strncasecmp((const char *)word.data, text, word.len) == 0;
-}
-
 /* Do the two differ by one wrong, missing or extra letter, or by two swapped ones? */
 static bool is_typo_of(struct slice word, const char *keyword)
 {
@@ -61,7 +56,7 @@ static bool resembles_keyword(struct slice word)
     for (size_t i = 0; i < sizeof keywords / sizeof *keywords; i++)
         if (is_typo_of(word, keywords[i]))
             return true;
-    return word.len >= 3 && equals(slice_of(word.data, 3), "db=");
+    return word.len >= 3 && slice_is_word(slice_of(word.data, 3), "db=");
 }
 
 /* What the rest of the line says about a word. */
@@ -82,7 +77,7 @@ static struct context context_of(struct slice line, struct slice word)
             c.after_password = previous_is_password;
         }
         previous_is_password = is_among(w.data[0], "><");
-        c.has_password |= is_among(w.data[0], PASSWORD_SIGNS) || equals(w, "nopass");
+        c.has_password |= is_among(w.data[0], PASSWORD_SIGNS) || slice_is_word(w, "nopass");
     }
     return c;
 }

@@ -1,5 +1,6 @@
 /* The rules that make a user: parsed and applied. Runs in workers; makes no system call. */
 #include "base/check.h"
+#include "base/number.h"
 #include "workers/acl/acl_category.h"
 #include "workers/acl/acl_foreign.h"
 #include "workers/acl/acl_user_impl.h"
@@ -24,27 +25,6 @@
 
 /* ---- passwords and patterns ---- */
 
-static int hex_value(uint8_t c)
-{
-    if (c >= '0' && c <= '9')
-        return c - '0';
-    return c >= 'a' && c <= 'f' ? c - 'a' + 10 : -1;
-}
-
-static bool parse_hash(struct slice text, uint8_t out[MAC_BYTES])
-{
-    if (text.len != 2 * MAC_BYTES)
-        return false;
-    for (size_t i = 0; i < MAC_BYTES; i++) {
-        int high = hex_value(text.data[2 * i]), low = hex_value(text.data[2 * i + 1]);
-
-        if (high < 0 || low < 0)
-            return false;
-        out[i] = (uint8_t)(high << 4 | low);
-    }
-    return true;
-}
-
 static const char *password_rule(struct acl_user *u, struct slice rule)
 {
     uint8_t hash[MAC_BYTES];
@@ -52,7 +32,7 @@ static const char *password_rule(struct acl_user *u, struct slice rule)
 
     if (rule.data[0] == '>' || rule.data[0] == '<')
         mac_sha256(value, hash);
-    else if (!parse_hash(value, hash))
+    else if (!number_parse_hex(value, hash, MAC_BYTES))
         return BAD_HASH;
     return rule.data[0] == '>' || rule.data[0] == '#' ? acl_user_add_password(u, hash)
                                                       : acl_user_remove_password(u, hash);
@@ -261,22 +241,17 @@ static void reset(struct acl_user *u)
     u->databases = ACL_ALL_DATABASES;
 }
 
-static bool is_word(struct slice rule, const char *word)
-{
-    return rule.len == strlen(word) && strncasecmp((const char *)rule.data, word, rule.len) == 0;
-}
-
 static const char *word_rule(struct acl_user *u, struct slice rule)
 {
-    if (is_word(rule, "allkeys") || is_word(rule, "resetkeys"))
-        set_all_keys(u, is_word(rule, "allkeys"));
-    else if (is_word(rule, "allchannels") || is_word(rule, "resetchannels"))
-        set_all_channels(u, is_word(rule, "allchannels"));
-    else if (is_word(rule, "allcommands") || is_word(rule, "nocommands"))
-        acl_user_reset_commands(u, is_word(rule, "allcommands"));
-    else if (is_word(rule, "alldbs") || is_word(rule, "resetdbs"))
-        u->databases = is_word(rule, "alldbs") ? ACL_ALL_DATABASES : 0;
-    else if (rule.len >= 3 && is_word(slice_of(rule.data, 3), "db="))
+    if (slice_is_word(rule, "allkeys") || slice_is_word(rule, "resetkeys"))
+        set_all_keys(u, slice_is_word(rule, "allkeys"));
+    else if (slice_is_word(rule, "allchannels") || slice_is_word(rule, "resetchannels"))
+        set_all_channels(u, slice_is_word(rule, "allchannels"));
+    else if (slice_is_word(rule, "allcommands") || slice_is_word(rule, "nocommands"))
+        acl_user_reset_commands(u, slice_is_word(rule, "allcommands"));
+    else if (slice_is_word(rule, "alldbs") || slice_is_word(rule, "resetdbs"))
+        u->databases = slice_is_word(rule, "alldbs") ? ACL_ALL_DATABASES : 0;
+    else if (rule.len >= 3 && slice_is_word(slice_of(rule.data, 3), "db="))
         return database_rule(u, slice_of(rule.data + 3, rule.len - 3));
     else
         return ACL_UNKNOWN_RULE;
@@ -346,16 +321,17 @@ static const char *apply(struct acl_user *u, struct slice rule, struct slice *ba
         return selector_rule(u, rule, bad);
     if (rule.data[0] == '>' || rule.data[0] == '<' || rule.data[0] == '#' || rule.data[0] == '!')
         return password_rule(u, rule);
-    if (is_word(rule, "on") || is_word(rule, "off")) {
+    if (slice_is_word(rule, "on") || slice_is_word(rule, "off")) {
         u->on = rule.len == 2;
-    } else if (is_word(rule, "nopass") || is_word(rule, "resetpass")) {
+    } else if (slice_is_word(rule, "nopass") || slice_is_word(rule, "resetpass")) {
         acl_user_reset_passwords(u);
-        u->nopass = is_word(rule, "nopass");
-    } else if (is_word(rule, "reset")) {
+        u->nopass = slice_is_word(rule, "nopass");
+    } else if (slice_is_word(rule, "reset")) {
         reset(u);
-    } else if (is_word(rule, "clearselectors")) {
+    } else if (slice_is_word(rule, "clearselectors")) {
         acl_user_reset_selectors(u);
-    } else if (!is_word(rule, "sanitize-payload") && !is_word(rule, "skip-sanitize-payload")) {
+    } else if (!slice_is_word(rule, "sanitize-payload") &&
+               !slice_is_word(rule, "skip-sanitize-payload")) {
         return permission_rule(u, rule);
     }
     return NULL;

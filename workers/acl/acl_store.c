@@ -94,7 +94,7 @@ static int write_shared(struct acl_store *s, uint64_t generation)
     if (rc == 0)
         rc = acl_print(s->acl, true, &text);
     if (rc == 0)
-        rc = write_whole(fresh, slice_of(buf_head(&text), buf_len(&text)));
+        rc = write_whole(fresh, buf_slice(&text));
     if (rc == 0 && rename(fresh, path) != 0)
         rc = err_from_errno(errno);
     buf_free(&text);
@@ -211,8 +211,7 @@ static int save(void *arg)
     snprintf(dir, sizeof dir, "%s", s->file);
     slash = strrchr(dir, '/'); /* the path is absolute: there is one */
     *slash = 0;
-    return file_replace(dir[0] != 0 ? dir : "/", slash + 1,
-                        slice_of(buf_head(&s->text), buf_len(&s->text)));
+    return file_replace(dir[0] != 0 ? dir : "/", slash + 1, buf_slice(&s->text));
 }
 
 static void on_saved(void *arg, int rc)

@@ -3,12 +3,11 @@
 
 #include "base/check.h"
 #include "base/err.h"
+#include "base/log.h"
 #include "base/number.h"
 #include "core/linearizable/data/data_call.h"
 #include "core/object/object_mergeable.h"
 
-#include <stdarg.h>
-#include <stdio.h>
 #include <strings.h>
 
 #define COUNTER_KEEP 4096
@@ -29,12 +28,37 @@ enum call_result call_error(struct call *call, const char *text)
 enum call_result call_errorf(struct call *call, const char *format, ...)
 {
     char text[CALL_ERROR_SIZE];
-    va_list args;
 
-    va_start(args, format);
-    vsnprintf(text, sizeof text, format, args);
-    va_end(args);
+    FORMAT_ARGUMENTS(text, sizeof text, format);
     return call_error(call, text);
+}
+
+void call_note_unsupported(const struct conn *conn, uint32_t kind, const char *text)
+{
+    struct clients *c = conn->clients;
+    const struct engine *e = c->engine;
+
+    ASSERT(kind < LIMIT_REFUSAL_KINDS);
+    c->stats.refused++;
+    c->stats.refused_us = e->now_us;
+    if (e->first_refusal != NULL && e->first_refusal(e->arg, kind))
+        log_warn("refused a command of client %s in database %u, and logs no more of this "
+                 "command (see refused_commands in INFO): %s",
+                 conn->peer, conn->database, text);
+}
+
+enum call_result call_refuse(struct call *call, const char *text)
+{
+    call_note_unsupported(call->conn, (uint32_t)(call->command - command_at(0)), text);
+    return call_error(call, text);
+}
+
+enum call_result call_refusef(struct call *call, const char *format, ...)
+{
+    char text[CALL_ERROR_SIZE];
+
+    FORMAT_ARGUMENTS(text, sizeof text, format);
+    return call_refuse(call, text);
 }
 
 int call_shown(struct slice argument)
@@ -279,11 +303,8 @@ bool call_part_failed(struct pending *p, const struct coord_reply *answer)
 void call_fail(struct pending *p, struct resp_out *out, const char *format, ...)
 {
     char text[CALL_ERROR_SIZE];
-    va_list args;
 
-    va_start(args, format);
-    vsnprintf(text, sizeof text, format, args);
-    va_end(args);
+    FORMAT_ARGUMENTS(text, sizeof text, format);
     clients_count_error(p->conn->clients, text);
     resp_error(out, text);
 }
@@ -367,8 +388,7 @@ int call_counter(struct clients *c, struct mergeable *state, struct slice *value
                  ? buf_append(&c->counter, text.data, text.len)
                  : state->error;
 
-    *value = buf_len(&c->counter) > 0 ? slice_of(buf_head(&c->counter), buf_len(&c->counter))
-                                      : slice_str("");
+    *value = buf_len(&c->counter) > 0 ? buf_slice(&c->counter) : slice_str("");
     return rc;
 }
 
@@ -388,6 +408,16 @@ bool call_string(struct pending *p, const struct coord_reply *answer, struct sib
         mergeable_free(&state);
     }
     return *status == 0;
+}
+
+void call_ok(struct pending *p, uint32_t part, const struct coord_reply *answer,
+             struct resp_out *out)
+{
+    (void)part;
+    if (answer->status != 0)
+        call_status(p, answer, out);
+    else
+        resp_ok(out);
 }
 
 void call_value(struct pending *p, uint32_t part, const struct coord_reply *answer,
@@ -414,10 +444,7 @@ void call_value(struct pending *p, uint32_t part, const struct coord_reply *answ
 
 bool call_is(const struct call *call, uint32_t i, const char *option)
 {
-    size_t len = strlen(option);
-
-    return i < call->argc && call->argv[i].len == len &&
-           strncasecmp((const char *)call->argv[i].data, option, len) == 0;
+    return i < call->argc && slice_is_word(call->argv[i], option);
 }
 
 bool call_int64(const struct call *call, uint32_t i, int64_t *out)

@@ -2,14 +2,13 @@
 #ifndef CLOCKWISE_WORKERS_CALL_H
 #define CLOCKWISE_WORKERS_CALL_H
 
+#include "core/linearizable/data/data_config.h"
 #include "workers/client/command.h"
 
 /* Bytes of an error text, with its final 0. */
 #define CALL_ERROR_SIZE 512
 
-#define CALL_FLUSH_DISABLED                                                                        \
-    "ERR FLUSHALL and FLUSHDB are disabled because they delete every key in the cluster: set "     \
-    "allow_flush = yes in [security] to enable them"
+#define CALL_FLUSH_DISABLED DATA_FLUSH_DISABLED
 
 /* Where an immediate reply goes. */
 struct resp_out *call_out(struct call *call);
@@ -18,6 +17,15 @@ struct resp_out *call_out(struct call *call);
 enum call_result call_error(struct call *call, const char *text);
 enum call_result call_errorf(struct call *call, const char *format, ...)
     __attribute__((format(printf, 2, 3)));
+
+/* Refuse a command that Redis would run. Many applications turn such an error into `false` and log nothing, so the node
+ * logs the first one of each command, and counts all. The text gives the reason and the remedy, and must hold no key or value. */
+enum call_result call_refuse(struct call *call, const char *text);
+enum call_result call_refusef(struct call *call, const char *format, ...)
+    __attribute__((format(printf, 2, 3)));
+
+/* Only note it. `kind` is the command's line in command.def, or ACTIVITY_COMMANDS + command_refused_index(). */
+void call_note_unsupported(const struct conn *conn, uint32_t kind, const char *text);
 
 /* How many bytes of an argument an error shows, for "%.*s". */
 int call_shown(struct slice argument);
@@ -79,6 +87,10 @@ bool call_string(struct pending *p, const struct coord_reply *answer, struct sib
 /* Copy the string of a mergeable state. It is valid until the next call. Returns 0 or the state's failure. */
 struct mergeable;
 int call_counter(struct clients *c, struct mergeable *state, struct slice *value);
+
+/* Reply +OK for a write, or its error. */
+void call_ok(struct pending *p, uint32_t part, const struct coord_reply *answer,
+             struct resp_out *out);
 
 /* Reply the winner's value, or null. Counts a hit or a miss. */
 void call_value(struct pending *p, uint32_t part, const struct coord_reply *answer,

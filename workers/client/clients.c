@@ -2,6 +2,7 @@
 #include "workers/client/clients.h"
 
 #include "base/check.h"
+#include "base/clock.h"
 #include "base/err.h"
 #include "base/log.h"
 #include "ipc/accept.h"
@@ -50,26 +51,30 @@ int clients_open(struct clients **out, struct loop *loop, struct engine *engine)
     *out = NULL;
     if (c == NULL)
         return -ERR_NOMEM;
+    c->loop = loop;
+    c->engine = engine;
     command_setup();
+    c->started_s = clock_wall_us() / 1000000;
     if (acl_open(&c->acl, NULL) != 0) {
         free(c);
         return -ERR_NOMEM;
     }
     if (pending_open(&c->pending, LIMIT_CLIENT_REQUESTS) != 0 ||
+        sentinel_open(c, cmd_pubsub_open(c)) != 0 ||
         (engine->pubsub = cmd_pubsub_open(c)) == NULL) {
+        sentinel_close(c);
         pending_close(&c->pending);
         acl_close(&c->acl);
         free(c);
         return -ERR_NOMEM;
     }
-    c->loop = loop;
-    c->engine = engine;
     c->limits = (struct resp_limits){
         .max_args = LIMIT_ARGS, .max_bulk = LIMIT_VALUE, .max_command = LIMIT_CLIENT_INPUT};
     resp_init(&c->discard);
-    buf_init(&c->request, LIMIT_GROUP_REQUEST);
+    buf_init(&c->request, LIMIT_GROUP_LARGE);
     activity_init(&c->activity);
     monitor_open(&c->monitor);
+    tracking_open(c);
     c->capacity = UINT64_MAX;
     c->hook.before_sleep = before_sleep;
     c->hook.arg = c;
@@ -86,6 +91,7 @@ void clients_close(struct clients *c)
     while (c->idle.first != NULL)
         conn_close(c->idle.first);
     key_order_close(c);
+    sentinel_close(c);
     pubsub_free(c->engine->pubsub);
     c->engine->pubsub = NULL;
     loop_cancel(c->loop, &c->flush);
@@ -93,10 +99,12 @@ void clients_close(struct clients *c)
     loop_disarm(c->loop, &c->tick);
     loop_disarm(c->loop, &c->pause_timer);
     pending_close(&c->pending);
+    group_table_free(&c->groups);
     resp_free(&c->discard);
     buf_free(&c->request);
     buf_free(&c->counter);
     monitor_close(c);
+    tracking_close(c);
     acl_log_clear(&c->acl_log);
     acl_close(&c->acl);
     free(c);
@@ -212,7 +220,7 @@ static void accept_ready(void *arg, uint32_t events)
 
     (void)events;
     /* On the shared port one at a time, so that the workers get equal shares of a crowd. */
-    for (int i = l->port == CLIENTS_FRONT ? ACCEPT_BATCH - 1 : 0; i < ACCEPT_BATCH; i++) {
+    for (int i = l->port != CLIENTS_WORKER ? ACCEPT_BATCH - 1 : 0; i < ACCEPT_BATCH; i++) {
         int fd = accept_next(c->loop, &l->watch, NULL);
 
         if (fd < 0)
@@ -221,7 +229,7 @@ static void accept_ready(void *arg, uint32_t events)
     }
     /* The kernel wakes the first idle worker among those that watch a listener. Watching anew puts this one
      * last, or it would get every connection while it has time to sleep. */
-    if (l->port == CLIENTS_FRONT && c->engine->workers > 1) {
+    if (l->port != CLIENTS_WORKER && c->engine->workers > 1) {
         loop_remove(c->loop, &l->watch);
         update_listeners(c);
     }
@@ -236,7 +244,7 @@ static void update_listeners(struct clients *c)
     for (uint32_t i = 0; i < c->listener_count; i++) {
         struct clients_listener *l = &c->listeners[i];
 
-        if (c->draining || (c->yielding && l->port == CLIENTS_FRONT))
+        if (c->draining || (c->yielding && l->port != CLIENTS_WORKER))
             loop_remove(c->loop, &l->watch);
         else if (l->watch.events == 0) /* after a failure the next tick tries again */
             (void)loop_add(c->loop, &l->watch, l->fd, EPOLLIN | EPOLLEXCLUSIVE, accept_ready, l);
@@ -287,7 +295,7 @@ int clients_listen(struct clients *c, int fd, enum clients_port port)
 static bool somebody_waits(const struct clients *c)
 {
     return c->stalled.first != NULL || c->walkers[0].line.first != NULL ||
-           c->walkers[1].line.first != NULL || c->groups_waiting != 0;
+           c->walkers[1].line.first != NULL || group_schedule_earliest(&c->groups.schedule) == 0;
 }
 
 void clients_reply(struct clients *c, uint64_t token, const struct coord_reply *answer)
@@ -304,11 +312,16 @@ void clients_reply(struct clients *c, uint64_t token, const struct coord_reply *
     if (somebody_waits(c))
         clients_finish_turn(c);
     if (conn == NULL) {
+        if (p->owner != NULL)
+            p->answer(p, part, answer, NULL);
         if (p->waiting == 0)
             pending_release(&c->pending, p);
         return;
     }
     conn_answered(conn, p);
+    if (p->write && answer->status == 0 && answer->got != 0 &&
+        (conn->written.copies == 0 || answer->got < conn->written.copies))
+        conn->written.copies = answer->got;
     if (conn->stall == CONN_PIPELINE || conn->stall == CONN_ORDER || conn->stall == CONN_OUTPUT ||
         conn->waits.first != NULL)
         clients_dirty(c, conn);
@@ -397,9 +410,9 @@ static void resume_walkers(struct clients *c, struct walkers *w)
 }
 
 /* Resume the connections that wait for one group, until one of them has to wait again. */
-static void resume_group(struct clients *c, uint32_t group)
+static void resume_group(struct clients *c, struct group_id group)
 {
-    struct clients_group *g = &c->groups[group];
+    struct clients_group *g = clients_group(c, group);
     struct conn *conn;
 
     while (!c->pressure && !c->turn_over && !clients_group_is_full(g) &&
@@ -410,7 +423,7 @@ static void resume_group(struct clients *c, uint32_t group)
             break;
     }
     if (g->line.first == NULL)
-        c->groups_waiting &= ~(1u << group);
+        group_schedule_set(&c->groups.schedule, group, GROUP_NEVER);
 }
 
 /* Give stalled connections another chance, the one that waits longest first, until the engine has
@@ -423,8 +436,8 @@ static void resume_stalled(struct clients *c)
     /* Walks come first, for they are few: the others could leave them no room for ever. */
     resume_walkers(c, &c->walkers[0]);
     resume_walkers(c, &c->walkers[1]);
-    for (uint32_t left = c->groups_waiting; left != 0; left &= left - 1)
-        resume_group(c, (uint32_t)__builtin_ctz(left));
+    GROUP_FOR_DUE (group, &c->groups.schedule, 0, 0)
+        resume_group(c, group);
     while (!c->pressure && !c->turn_over && (conn = c->stalled.first) != NULL) {
         unstall(conn);
         if (!conn_try_again(conn))
@@ -496,7 +509,9 @@ static struct conn *largest_read_ahead(const struct clients *c, size_t *total)
 void clients_limit_read_ahead(struct clients *c)
 {
     uint64_t share = c->engine->conf.input_total;
-    uint64_t most = share > c->limits.max_command ? share : c->limits.max_command;
+    uint64_t least =
+        c->limits.max_command < LIMIT_CLIENT_INPUT ? c->limits.max_command : LIMIT_CLIENT_INPUT;
+    uint64_t most = share > least ? share : least;
     struct conn *largest;
     size_t total;
 
@@ -553,7 +568,9 @@ void clients_forget(struct clients *c, struct conn *conn)
     list_remove(conn);
     unstall(conn);
     monitor_leave(c, conn);
-    pubsub_leave(c->engine->pubsub, &conn->subscriber);
+    tracking_stop(conn);
+    pubsub_leave(conn_broker(conn), &conn->subscriber);
+    sentinel_forget(conn);
     if (conn->is_dirty) {
         struct conn **at = &c->dirty;
         while (*at != conn)
@@ -584,7 +601,8 @@ struct conn *clients_find(const struct clients *c, uint64_t id)
 
 static void follow_user(struct conn *conn, struct conn *running)
 {
-    struct acl_user *now = acl_find(&conn->clients->acl, slice_str(conn->user->name));
+    struct slice name = slice_str(conn->user->name);
+    struct acl_user *now = acl_find(conn_users(conn, name), name);
 
     if (now == conn->user)
         return;
@@ -622,6 +640,7 @@ static void tick_due(void *arg)
 
     update_listeners(c);
     monitor_tick(c);
+    tracking_tick(c);
     if (c->output_bytes > c->engine->conf.output_total)
         clients_finish_turn(c); /* other workers may need what this one has borrowed */
     while ((conn = c->active.first) != NULL && now > conn->active_us + TRIM_US && budget-- > 0) {

@@ -4,6 +4,7 @@
 #define CLOCKWISE_WORKERS_CLIENTS_H
 
 #include "base/log.h"
+#include "core/linearizable/group/group_table.h"
 #include "core/object/object.h"
 #include "ipc/loop.h"
 #include "ipc/wire.h"
@@ -15,18 +16,21 @@
 #include "workers/client/lookahead.h"
 #include "workers/client/monitor.h"
 #include "workers/client/pending.h"
+#include "workers/client/sentinel.h"
 #include "workers/resp/resp_parse.h"
+#include "workers/tracking/tracking.h"
 
 #define CLIENTS_SCRATCH      (64u << 10) /* bytes of one read */
 #define CLIENTS_ARRIVED      (16u << 10) /* bytes of earlier reads that may wait for it */
 #define CLIENTS_BUCKETS      4096        /* of the index by id */
-#define CLIENTS_LISTENERS    17
+#define CLIENTS_LISTENERS    25
 #define CLIENTS_HANDSHAKE_MS 10000u
 
 /* Which listening socket a connection came through. */
 enum clients_port {
-    CLIENTS_FRONT, /* any key is served */
-    CLIENTS_WORKER /* keys of other workers are answered with MOVED, a few times */
+    CLIENTS_FRONT,   /* any key is served */
+    CLIENTS_WORKER,  /* keys of other workers are answered with MOVED, a few times */
+    CLIENTS_SENTINEL /* only the commands with CMD_SENTINEL */
 };
 
 struct acl_store;
@@ -42,7 +46,7 @@ struct walkers {
     uint32_t lanes;        /* partitions that are looked through just now */
 };
 
-/* This worker's requests for one linearizable database. */
+/* This worker's requests for one group. */
 struct clients_group {
     uint32_t requests;     /* without a reply */
     bool busy;             /* the group takes no request until it has answered one */
@@ -52,7 +56,7 @@ struct clients_group {
 
 static inline bool clients_group_is_full(const struct clients_group *g)
 {
-    return g->busy || g->requests >= PENDING_PER_DATABASE;
+    return g->busy || g->requests >= PENDING_PER_GROUP;
 }
 
 struct clients_listener {
@@ -83,6 +87,7 @@ struct clients {
     struct loop *loop;
     struct engine *engine;
     struct client_stats stats;
+    uint64_t started_s; /* on the wall clock */
     struct resp_limits limits;
     struct pending_table pending;
     struct key_order order;
@@ -92,6 +97,8 @@ struct clients {
     struct acl_log acl_log;
     struct activity activity;
     struct monitor monitor;
+    struct tracking tracking;
+    struct sentinel sentinel;
 
     bool pausing, pause_all; /* CLIENT PAUSE: writes, or all commands, wait */
     uint64_t pause_until_us;
@@ -117,9 +124,8 @@ struct clients {
     struct walkers walkers[2]; /* short walks, and long ones */
     struct conn *called;       /* the first of their line, whose turn it is now, or NULL */
 
-    struct clients_group groups[LIMIT_DATABASES];
-    uint32_t groups_waiting; /* a bit for each group whose line may not be empty */
-    struct buf request;      /* scratch for encoding a request to a group */
+    struct group_table groups; /* of struct clients_group; one whose line may not be empty is due */
+    struct buf request;        /* scratch for encoding a request to a group */
 
     size_t input_bytes;  /* memory that the connections hold for commands */
     size_t output_bytes; /* and for replies */
@@ -164,6 +170,12 @@ struct conn *clients_adopt(struct clients *c, int fd, enum clients_port port);
 /* The engine's answer to a token. Unknown tokens are ignored. May be called from within
  * engine->put() and get(). */
 void clients_reply(struct clients *c, uint64_t token, const struct coord_reply *answer);
+
+/* NULL until the group has had a request. */
+static inline struct clients_group *clients_group(const struct clients *c, struct group_id group)
+{
+    return group_table_get(&c->groups, group);
+}
 
 /* The outcome of engine->submit(), as group_set_host.reply reports it. It runs no command and submits
  * nothing: commands that waited for it run in a deferred task of the loop. */

@@ -41,7 +41,7 @@ bool clients_paused(const struct clients *c, const struct call *call)
 {
     const struct command *command = call->command;
 
-    if (!c->pausing)
+    if (!c->pausing || call->conn->port == CLIENTS_SENTINEL)
         return false;
     if (!c->pause_all)
         return command_may_write(command) || command->flags & CMD_PUBLISHES ||

@@ -19,8 +19,8 @@ void cmd_write_latencystats(const struct pending *p, struct resp_out *text);
 void cmd_get_info(struct call *call, struct worker_info *info);
 
 /* The reply to INFO for a script, which cannot wait: it lacks the sections that ask other workers. */
-void cmd_info_in_script(const struct engine *engine, uint32_t argc, const struct slice *argv,
-                        struct resp_out *reply);
+void cmd_info_in_script(const struct engine *engine, uint32_t database, uint32_t argc,
+                        const struct slice *argv, struct resp_out *reply);
 
 /* Is this a name that a connection may have? */
 bool cmd_name_ok(struct slice name);
@@ -39,6 +39,9 @@ const char *cmd_publish_refusal(const struct slice *argv);
 
 #define CMD_PUBLISH_TOO_SLOW                                                                       \
     "ERR matching this channel against the subscribed patterns takes too long"
+
+/* cmd_sentinel.c: INFO and ROLE on sentinel_port. */
+command_fn cmd_sentinel_info, cmd_sentinel_role;
 
 /* cmd_mergeable.c */
 
@@ -59,5 +62,8 @@ bool cmd_mergeable_runs(const struct call *call);
  * that buffer. `encoded` is the result of the encoding. The answer's context is the reply. */
 enum call_result cmd_mergeable_send(struct call *call, struct slice key, int encoded,
                                     pending_answer_fn *answer, int64_t arg0, struct buf *index);
+
+/* What CLIENT GETREDIR replies. */
+int64_t cmd_tracking_redirect(const struct conn *conn);
 
 #endif

@@ -26,6 +26,7 @@ static const struct command commands[] = {
 _Static_assert(sizeof commands / sizeof *commands <= 64 * ACL_COMMAND_WORDS,
                "users have too few bits for commands");
 _Static_assert(sizeof commands / sizeof *commands <= ACTIVITY_COMMANDS, "too many commands");
+_Static_assert(ACTIVITY_COMMANDS + COMMAND_REFUSED_MOST <= LIMIT_REFUSAL_KINDS, "too few bits");
 _Static_assert(PENDING_TEXT == ACTIVITY_TEXT, "both hold the beginning of an argument");
 
 void command_setup(void)
@@ -108,9 +109,15 @@ static enum call_result unknown_command(struct call *call)
     const char *why = command_refused_why(call->argv[0]);
     if (why != NULL && conn_is_stranger(call->conn))
         return call_error(call, NOT_LOGGED_IN);
-    if (why != NULL)
-        return call_errorf(call, "ERR %.*s is not supported: %s", printable(call->argv[0], 32),
-                           call->argv[0].data, why);
+    if (why != NULL) {
+        char text[CALL_ERROR_SIZE];
+
+        snprintf(text, sizeof text, "ERR %.*s is not supported: %s", printable(call->argv[0], 32),
+                 call->argv[0].data, why);
+        call_note_unsupported(call->conn, ACTIVITY_COMMANDS + command_refused_index(call->argv[0]),
+                              text);
+        return call_error(call, text);
+    }
     /* Browsers that are tricked into sending requests here must not get far. */
     if (call_is(call, 0, "post") || call_is(call, 0, "host:")) {
         log_warn("disconnecting a client that sent an HTTP request");
@@ -126,9 +133,9 @@ static enum call_result unknown_command(struct call *call)
 
 enum call_result cmd_linearizable_only(struct call *call)
 {
-    return call_errorf(call, "ERR %.*s is not supported: database 0 is not linearizable; %s",
-                       printable(call->argv[0], 32), call->argv[0].data,
-                       database_advice(call->engine));
+    return call_refusef(call, "ERR %.*s is not supported: database 0 is not linearizable; %s",
+                        printable(call->argv[0], 32), call->argv[0].data,
+                        database_advice(call->engine));
 }
 
 /* By the first word of a command line: "CONFIG", and no "CONFIG|GET". */
@@ -201,10 +208,13 @@ enum call_result command_container(struct call *call)
 
 /* --- what is remembered of commands --- */
 
+#define USES_DATA (CMD_READONLY | CMD_WRITE | CMD_DATA | CMD_SCRIPT | CMD_ENDS_MULTI)
+
 static void remember(const struct call *call, struct pending *p)
 {
     p->command = (uint16_t)(call->command - commands);
     p->started_us = call->engine->now_us;
+    p->database = (uint8_t)call->conn->database;
     p->argc = call->argc;
     p->text_size = 0;
     p->cut = 0;
@@ -233,6 +243,23 @@ static void note_slow(struct conn *conn, const struct pending *p, uint64_t usec)
     snprintf(s->name, sizeof s->name, "%.63s", conn->name);
 }
 
+/* The wait of a blocking command says nothing about the database's speed. */
+static void note_traffic(struct traffic *t, const struct pending *p, uint64_t usec, bool failed)
+{
+    bool uses_data = (commands[p->command].flags & USES_DATA) != 0;
+
+    if (uses_data || failed)
+        traffic_count(t, failed);
+    if (uses_data && !p->blocks)
+        traffic_time(t, usec);
+}
+
+static void note_rejection(const struct call *call)
+{
+    if (call->engine->traffic != NULL)
+        traffic_count(&call->engine->traffic[call->conn->database], true);
+}
+
 static void note_end(struct conn *conn, const struct pending *p, bool failed)
 {
     struct clients *c = conn->clients;
@@ -241,6 +268,8 @@ static void note_end(struct conn *conn, const struct pending *p, bool failed)
 
     activity_note(a, p->command, usec);
     a->commands[p->command].failed += failed;
+    if (c->engine->traffic != NULL)
+        note_traffic(&c->engine->traffic[p->database], p, usec, failed);
     if (activity_is_slow(a, usec))
         note_slow(conn, p, usec);
     if (a->spike_ms > 0)
@@ -263,6 +292,7 @@ void command_ended(struct conn *conn, const struct pending *p, bool failed)
 static enum call_result rejected(struct call *call)
 {
     call->clients->activity.commands[call->command - commands].rejected++;
+    note_rejection(call);
     transaction_abort(&call->conn->transaction);
     return CALL_DONE;
 }
@@ -326,11 +356,14 @@ enum call_result command_execute(struct call *call)
     call->begun = call->conn->gather != NULL;
     enum call_result result =
         database_is_linearizable(call->conn) ? database_run(call) : call->command->run(call);
+    if (result == CALL_DONE && conn_tracks(call->conn))
+        tracking_note_command(call);
     if (result == CALL_DONE && monitor_wanted(&c->monitor, c->engine->now_us))
         monitor_note(call);
     if (result == CALL_DONE && !call->begun) {
         struct pending now;
 
+        now.blocks = false;
         remember(call, &now);
         note_end(call->conn, &now, c->stats.command_errors != errors);
     }
@@ -341,6 +374,8 @@ static enum call_result execute_or_queue(struct call *call)
 {
     if (call->conn->transaction.state == TRANSACTION_NONE || call->command->flags & CMD_AT_ONCE)
         return command_execute(call);
+    if (transaction_prepare(call) == CALL_AGAIN)
+        return CALL_AGAIN;
     return transaction_queue(call) ? CALL_DONE : rejected(call);
 }
 
@@ -349,6 +384,11 @@ static bool may_redirect(const struct call *call)
 {
     return call->command->first > 0 && call->conn->transaction.state == TRANSACTION_NONE &&
            !(call->command->flags & CMD_NOT_MOVED) && !database_is_linearizable(call->conn);
+}
+
+static bool is_offered(const struct conn *conn, const struct command *c)
+{
+    return c != NULL && (conn->port != CLIENTS_SENTINEL || c->flags & CMD_SENTINEL);
 }
 
 enum call_result command_run(struct conn *conn, uint32_t argc, const struct slice *argv)
@@ -366,8 +406,9 @@ enum call_result command_run(struct conn *conn, uint32_t argc, const struct slic
     conn->skip_next = false;
     c->stats.commands++;
     call.command = find_first(argv[0]);
-    if (call.command == NULL) {
+    if (!is_offered(conn, call.command)) {
         transaction_abort(&conn->transaction);
+        note_rejection(&call);
         return unknown_command(&call);
     }
     conn->last_command = call.command;
@@ -378,8 +419,9 @@ enum call_result command_run(struct conn *conn, uint32_t argc, const struct slic
     if (command_is_container(call.command) && argc > 1) {
         const struct command *sub = command_lookup(argc, argv);
 
-        if (sub == NULL) {
+        if (!is_offered(conn, sub)) {
             transaction_abort(&conn->transaction);
+            note_rejection(&call);
             return command_container(&call);
         }
         conn->last_command = call.command = sub;

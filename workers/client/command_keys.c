@@ -5,12 +5,6 @@
 
 #include <strings.h>
 
-static bool is_word(struct slice argument, const char *word)
-{
-    return argument.len == strlen(word) &&
-           strncasecmp((const char *)argument.data, word, argument.len) == 0;
-}
-
 struct sort_keys {
     uint32_t store, pattern;
 };
@@ -21,11 +15,11 @@ static struct sort_keys find_sort_keys(uint32_t argc, const struct slice *argv)
     struct sort_keys keys = {0};
 
     for (uint32_t i = 2; i + 1 < argc; i++) {
-        if (is_word(argv[i], "limit")) {
+        if (slice_is_word(argv[i], "limit")) {
             i += 2;
-        } else if (is_word(argv[i], "store")) {
+        } else if (slice_is_word(argv[i], "store")) {
             keys.store = ++i;
-        } else if (is_word(argv[i], "by") || is_word(argv[i], "get")) {
+        } else if (slice_is_word(argv[i], "by") || slice_is_word(argv[i], "get")) {
             i++;
             if (keys.pattern == 0 && argv[i].len > 0 &&
                 memchr(argv[i].data, '*', argv[i].len) != NULL)
@@ -41,7 +35,7 @@ static uint32_t find_geo_store(const struct command *c, uint32_t argc, const str
     uint32_t store = 0;
 
     for (uint32_t i = (uint32_t)-c->arity; i + 1 < argc; i++) {
-        if (is_word(argv[i], "store") || is_word(argv[i], "storedist"))
+        if (slice_is_word(argv[i], "store") || slice_is_word(argv[i], "storedist"))
             store = ++i;
     }
     return store;
@@ -52,8 +46,8 @@ static uint32_t next_stream_key(uint32_t argc, const struct slice *argv, uint32_
 {
     uint32_t i = 1;
 
-    while (i < argc && !is_word(argv[i], "streams"))
-        i += is_word(argv[i], "group") ? 3 : is_word(argv[i], "noack") ? 1 : 2;
+    while (i < argc && !slice_is_word(argv[i], "streams"))
+        i += slice_is_word(argv[i], "group") ? 3 : slice_is_word(argv[i], "noack") ? 1 : 2;
     if (i >= argc || (argc - i) % 2 == 0)
         return 0;
     key = (key > i ? key : i) + 1;
@@ -107,7 +101,7 @@ uint64_t command_spec_flags(const struct command *c, bool rest)
 static uint64_t flags_of_set(uint32_t argc, const struct slice *argv)
 {
     for (uint32_t i = 3; i < argc; i++)
-        if (is_word(argv[i], "get"))
+        if (slice_is_word(argv[i], "get"))
             return KEY_RW | KEY_ACCESS | KEY_UPDATE;
     return KEY_OW | KEY_UPDATE;
 }
@@ -116,8 +110,8 @@ static uint64_t flags_of_bitfield(uint32_t argc, const struct slice *argv)
 {
     uint32_t i = 2;
 
-    while (i < argc && (is_word(argv[i], "get") || is_word(argv[i], "overflow")))
-        i += is_word(argv[i], "get") ? 3 : 2;
+    while (i < argc && (slice_is_word(argv[i], "get") || slice_is_word(argv[i], "overflow")))
+        i += slice_is_word(argv[i], "get") ? 3 : 2;
     return i == argc ? KEY_RO | KEY_ACCESS : KEY_RW | KEY_ACCESS | KEY_UPDATE;
 }
 

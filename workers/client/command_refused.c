@@ -6,8 +6,6 @@
 #include <stdlib.h>
 #include <strings.h>
 
-#define MOST 256
-
 struct refused {
     struct slice name;
     const char *why;
@@ -21,7 +19,7 @@ static const struct {
 #undef REFUSED
 };
 
-static struct refused refused[MOST]; /* sorted by name */
+static struct refused refused[COMMAND_REFUSED_MOST]; /* sorted by name */
 static size_t refused_count;
 
 static int by_name(const void *a, const void *b)
@@ -43,7 +41,7 @@ void command_refused_setup(void)
         while (*at != '\0') {
             size_t len = strcspn(at, " ");
 
-            ASSERT(refused_count < MOST);
+            ASSERT(refused_count < COMMAND_REFUSED_MOST);
             refused[refused_count++] = (struct refused){slice_of(at, len), groups[i].why};
             at += len + strspn(at + len, " ");
         }
@@ -51,11 +49,20 @@ void command_refused_setup(void)
     qsort(refused, refused_count, sizeof *refused, by_name);
 }
 
-const char *command_refused_why(struct slice name)
+static const struct refused *find(struct slice name)
 {
     struct refused wanted = {.name = name};
-    const struct refused *found =
-        bsearch(&wanted, refused, refused_count, sizeof *refused, by_name);
 
-    return found != NULL ? found->why : NULL;
+    return bsearch(&wanted, refused, refused_count, sizeof *refused, by_name);
+}
+
+const char *command_refused_why(struct slice name)
+{
+    return find(name) != NULL ? find(name)->why : NULL;
+}
+
+uint32_t command_refused_index(struct slice name)
+{
+    ASSERT(find(name) != NULL);
+    return (uint32_t)(find(name) - refused);
 }

@@ -11,4 +11,8 @@ void command_refused_setup(void);
  * refused. */
 const char *command_refused_why(struct slice name);
 
+/* The position of a refused command among them, below COMMAND_REFUSED_MOST. */
+#define COMMAND_REFUSED_MOST 256
+uint32_t command_refused_index(struct slice name);
+
 #endif

@@ -26,9 +26,17 @@ uint32_t conn_queue_limit(const struct conn *conn)
     return limit != 0 ? limit : LIMIT_PIPELINE;
 }
 
+const struct acl *conn_users(const struct conn *conn, struct slice name)
+{
+    const struct acl *own = &conn->clients->sentinel.acl;
+
+    return conn->port == CLIENTS_SENTINEL && acl_find(own, name) != NULL ? own
+                                                                         : &conn->clients->acl;
+}
+
 bool conn_is_stranger(const struct conn *conn)
 {
-    return !conn->authenticated && acl_closed(&conn->clients->acl);
+    return !conn->authenticated && acl_closed(conn_users(conn, slice_str("default")));
 }
 
 void conn_login(struct conn *conn, struct acl_user *user)
@@ -42,7 +50,7 @@ void conn_login(struct conn *conn, struct acl_user *user)
 
 void conn_logout(struct conn *conn)
 {
-    const struct acl *a = &conn->clients->acl;
+    const struct acl *a = conn_users(conn, slice_str("default"));
 
     conn_login(conn, a->standard);
     conn->authenticated = !acl_closed(a);
@@ -61,7 +69,7 @@ void conn_account(struct conn *conn)
     c->stats.buffer_bytes = c->input_bytes + c->output_bytes;
     conn->counted_in = in;
     conn->counted_out = out;
-    if (c->favoured == conn && buf_len(&conn->in) == 0)
+    if (c->favoured == conn && buf_len(&conn->in) == 0 && buf_len(&conn->transaction.queue) == 0)
         c->favoured = NULL;
 }
 
@@ -153,6 +161,8 @@ bool conn_flush(struct conn *conn)
     CHECK_MAGIC(conn, CONN_MAGIC);
     if (!conn->doomed)
         conn_go_on(conn);
+    if (conn_tracks(conn))
+        tracking_flush(conn, false);
     size_t unsent = conn_unsent(conn);
     bool alive = !conn->doomed && !conn->out.failed && conn_send(conn);
 
@@ -163,6 +173,8 @@ bool conn_flush(struct conn *conn)
         conn_resume(conn);
         alive = !conn->doomed && !conn->out.failed && conn_send(conn);
     }
+    if (alive && conn_tracks(conn))
+        tracking_flush(conn, true);
     if (alive && conn_reads_too_slowly(conn)) {
         conn->clients->stats.slow_readers++;
         log_info("disconnecting client %llu (%s): its unread replies exceed limits.client_output",

@@ -8,6 +8,7 @@
 #define CLOCKWISE_WORKERS_CONN_H
 
 #include "workers/client/clients.h"
+#include "workers/client/info.h"
 #include "workers/client/route.h"
 #include "workers/client/transaction.h"
 
@@ -26,18 +27,42 @@ enum conn_stall {
                 /* (or one that should wait by itself, for which there is no room) */
     CONN_WALK,  /* a command over all keys: enough of them are at work */
     CONN_PAUSED, /* CLIENT PAUSE */
-    CONN_GROUP,  /* a linearizable database takes no more requests */
+    CONN_GROUP,  /* a group takes no more requests */
+    CONN_TIMER,  /* WAIT pauses until block.timer is due */
     CONN_MEMORY  /* all connections together hold too many bytes of unfinished commands */
 };
 
 struct command;
 
-/* The progress of FLUSHALL through the linearizable databases. */
-struct conn_flush_all {
+/* The progress of a command that first sends requests to linearizable databases (database_run_steps()). */
+struct conn_steps {
     bool running;
-    uint8_t next;   /* the next database to flush */
+    uint8_t next;   /* the next database */
     uint8_t failed; /* the database that `status` belongs to */
     int status;     /* the first failure, or 0 */
+};
+
+/* What WAIT needs to know of the connection's writes. */
+struct conn_written {
+    uint32_t databases; /* bit d: it has written in the linearizable database d */
+    uint8_t copies; /* the fewest acknowledgements of a write in the available one; 0: no write */
+};
+
+/* The progress of WAIT through the linearizable databases, lowest first. */
+struct conn_wait {
+    enum { WAIT_NONE, WAIT_TO_ASK, WAIT_ASKED } phase;
+    uint32_t databases; /* bit d: database d is left */
+    uint8_t least;      /* the copies in those that are done */
+    uint8_t copies;     /* in the current one, of its log up to `index` */
+    uint32_t pause_us;
+    uint64_t index, deadline_us;
+};
+
+/* What a leader has answered to the connection's last database_info_fetch(). */
+struct conn_info {
+    bool valid;
+    uint8_t database;
+    struct database_info database_info;
 };
 
 /* Why a client stops waiting in a blocking command. */
@@ -85,6 +110,7 @@ struct conn {
     struct resp_out out;         /* bytes to send now */
     struct pending *head, *tail; /* replies owed, oldest first */
     uint32_t owed;               /* commands in that list */
+    uint64_t replied;            /* commands that have left it */
     uint32_t in_flight;          /* requests at the engine */
     uint32_t reads;              /* of these, such as may be answered with a whole value */
     size_t held;                 /* bytes of ready replies that wait for earlier ones */
@@ -111,12 +137,18 @@ struct conn {
     uint8_t database; /* as selected; it changes only while no request is in flight */
     /* Bit d: a request to database d has timed out while the unread commands waited behind it. */
     uint16_t timed_out;
+    _Static_assert(LIMIT_DATABASES <= 16, "timed_out has a bit for each database");
     struct group_order order;
     struct transaction transaction;
-    struct conn_flush_all flush;
+    struct conn_steps steps;
+    struct conn_info info;
     struct conn_block block;
+    struct conn_written written;
+    struct conn_wait wait;
 
     struct pubsub_subscriber subscriber;
+    struct tracking_client tracking;
+    bool sentinel_listener; /* it has subscribed to one of Sentinel's events */
     struct resp_out pushes; /* messages that wait until EXEC has written its whole reply */
 
     struct route_told told;
@@ -146,6 +178,18 @@ void conn_end_push(struct conn *conn);
 static inline bool conn_is_subscribed_mode(const struct conn *conn)
 {
     return conn->subscriber.total > 0 && conn->out.protocol == 2;
+}
+
+/* Has EXEC written only a part of its reply? */
+static inline bool conn_is_inside_exec(const struct conn *conn)
+{
+    return conn->transaction.state == TRANSACTION_SUBMITTED ||
+           conn->transaction.state == TRANSACTION_REPLYING;
+}
+
+static inline bool conn_tracks(const struct conn *conn)
+{
+    return conn->tracking.mode != TRACKING_OFF;
 }
 
 /* Put a reply that must be waited for into the list. */
@@ -198,6 +242,17 @@ bool conn_output_full(const struct conn *conn, const struct pending *p);
 
 /* How many of its commands may wait for their replies. */
 uint32_t conn_queue_limit(const struct conn *conn);
+
+/* The set that has this user for the connection. sentinel_port has a default user of its own. */
+const struct acl *conn_users(const struct conn *conn, struct slice name);
+
+/* The broker that has the connection's subscriptions. */
+static inline struct pubsub *conn_broker(const struct conn *conn)
+{
+    const struct clients *c = conn->clients;
+
+    return conn->port == CLIENTS_SENTINEL ? c->sentinel.pubsub : c->engine->pubsub;
+}
 
 /* Must it log in before anything else? */
 bool conn_is_stranger(const struct conn *conn);

@@ -105,7 +105,7 @@ static void refuse(struct conn *conn, enum resp_status status)
                      c->limits.max_command);
         else
             snprintf(text, sizeof text, "ERR string exceeds maximum allowed size (%u bytes)",
-                     LIMIT_VALUE);
+                     c->limits.max_bulk);
         break;
     case RESP_INVALID:
         c->stats.protocol_errors++;
@@ -166,9 +166,13 @@ static void run_one(struct conn *conn, struct slice unread)
     struct resp_parser *parser = &conn->parser;
     size_t before = conn_unsent(conn);
 
+    if (parser->consumed > LIMIT_GROUP_REQUEST)
+        database_expect_pause(conn->clients->engine);
     conn->unread = unread;
     conn->redo = command_run(conn, parser->argc, parser->argv) == CALL_AGAIN;
     conn->unread = slice_of(NULL, 0);
+    if (conn_tracks(conn) && !conn->redo)
+        tracking_end_command(conn);
     if (resp_has_memory(&conn->pushes))
         conn_release_pushes(conn);
     conn_command_ran(conn, before);
@@ -216,7 +220,12 @@ static size_t run_commands(struct conn *conn, uint8_t *data, size_t len, size_t 
         if (!conn->redo) {
             if (at >= foreseen)
                 foreseen = at + look_ahead(conn, data + at, len - at);
-            c->limits.unauthenticated = conn_is_stranger(conn);
+            bool linearizable = database_is_linearizable(conn);
+
+            c->limits.max_args = linearizable ? LIMIT_ARGS_LARGE : LIMIT_ARGS;
+            c->limits.max_bulk = linearizable ? LIMIT_STRING : LIMIT_VALUE;
+            c->limits.unauthenticated =
+                conn_is_stranger(conn) || (conn->port == CLIENTS_SENTINEL && conn->user->nopass);
             enum resp_status status = resp_parse(parser, data + at, len - at, &c->limits);
             if (status == RESP_MORE) {
                 at += parser->consumed;
@@ -401,7 +410,8 @@ bool conn_reads_ahead(const struct conn *conn)
     if (conn->stall == CONN_RUNS || conn->closing || conn->doomed || conn->ended)
         return false;
     /* A client that is not blocked can be slowed down instead, so it only uses spare memory. */
-    return conn->block.waiting || (conn->long_stall && (most == 0 || c->input_bytes < most / 2));
+    return conn->block.waiting || ((conn->long_stall || conn->stall == CONN_TIMER) &&
+                                   (most == 0 || c->input_bytes < most / 2));
 }
 
 void conn_read_ahead(struct conn *conn)
@@ -449,6 +459,8 @@ bool conn_stall_is_over(const struct conn *conn)
                conn->in_flight <= conn_queue_limit(conn) / 2;
     if (conn->stall == CONN_ORDER)
         return conn->in_flight == 0;
+    if (conn->stall == CONN_TIMER)
+        return !conn->block.timer.armed;
     if (conn->stall == CONN_PAUSED)
         return !conn->clients->pausing;
     return conn->stall == CONN_OUTPUT &&

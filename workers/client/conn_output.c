@@ -32,9 +32,9 @@ uint64_t conn_output_limit(const struct conn *conn)
 
 /* What a client that reads is kept below: its own limit, or three quarters of what all connections of
  * the worker may hold, since buffers take up to a quarter more than is in them. */
-static uint64_t output_bound(const struct conn *conn)
+static uint64_t output_bound(const struct conn *conn, uint64_t limit)
 {
-    uint64_t limit = conn_output_limit(conn), total = conn->clients->engine->conf.output_total;
+    uint64_t total = conn->clients->engine->conf.output_total;
 
     return total == 0 || limit < total / 4 * 3 ? limit : total / 4 * 3;
 }
@@ -62,11 +62,11 @@ bool conn_output_high(const struct conn *conn)
     if (conn_is_stranger(conn))
         return false;
 
-    uint64_t most = conn_output_limit(conn) / 4;
+    uint64_t limit = conn_output_limit(conn), most = limit / 4;
     uint64_t expected = conn->expected != 0 ? conn->expected : most / CONN_FIRST_REQUESTS;
 
     return conn_unsent(conn) + conn->in_flight * expected > most ||
-           most_unsent(conn) > output_bound(conn);
+           most_unsent(conn) > output_bound(conn, limit);
 }
 
 /* The sizes of values are unknown until they arrive, and a link drops answers when its queue is full. */
@@ -84,7 +84,8 @@ bool conn_output_full(const struct conn *conn, const struct pending *p)
 
     if (p == conn->gather && window_full(conn, p))
         return true;
-    return conn->held > most_kept(conn) || (!next && most_unsent(conn) > output_bound(conn));
+    return conn->held > most_kept(conn) ||
+           (!next && most_unsent(conn) > output_bound(conn, conn_output_limit(conn)));
 }
 
 void conn_ask(struct conn *conn, const struct pending *p)
@@ -199,12 +200,6 @@ struct resp_out *conn_out(struct conn *conn)
     return &p->out;
 }
 
-static bool is_inside_exec(const struct conn *conn)
-{
-    return conn->transaction.state == TRANSACTION_SUBMITTED ||
-           conn->transaction.state == TRANSACTION_REPLYING;
-}
-
 /* Like conn_out(), but a push is no command and is never silent. NULL if there is no room. */
 static struct resp_out *push_out(struct conn *conn)
 {
@@ -245,7 +240,7 @@ struct resp_out *conn_begin_push(struct conn *conn, size_t len)
     if (conn->closing || conn->doomed)
         return NULL;
     if (has_room_for_push(conn, len))
-        out = is_inside_exec(conn) ? &conn->pushes : push_out(conn);
+        out = conn_is_inside_exec(conn) ? &conn->pushes : push_out(conn);
     if (out == NULL) {
         conn->clients->stats.slow_readers++;
         log_limited(&conn->clients->subscriber_log, LOG_WARN,
@@ -271,7 +266,7 @@ void conn_end_push(struct conn *conn)
 
 void conn_release_pushes(struct conn *conn)
 {
-    if (is_inside_exec(conn))
+    if (conn_is_inside_exec(conn))
         return;
     struct resp_out *out = push_out(conn);
 
@@ -339,6 +334,7 @@ static void send_ready(struct conn *conn)
         if (conn->head == NULL)
             conn->tail = NULL;
         conn->owed -= p->commands;
+        conn->replied += p->commands;
         conn->held -= p->held;
         if (resp_len(&p->out) > 0 || p->out.failed)
             resp_move(&conn->out, &p->out);

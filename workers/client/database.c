@@ -7,8 +7,8 @@
 #include "core/linearizable/data/data_wait.h"
 #include "core/linearizable/group/group_place.h"
 #include "core/protocol.h"
+#include "ipc/resp_split.h"
 #include "workers/client/conn_impl.h"
-#include "workers/resp/resp_split.h"
 
 #include <stdio.h>
 
@@ -50,6 +50,34 @@ static bool has_ring(const struct engine *e)
     return e->view != NULL && e->view->epoch != 0 && e->view->self < e->view->member_count;
 }
 
+static bool allows_large(const struct engine *e)
+{
+    return !has_ring(e) || member_below(e->view, PROTOCOL_LARGE) == NULL;
+}
+
+uint32_t database_request_limit(const struct engine *e)
+{
+    return allows_large(e) ? LIMIT_GROUP_LARGE : LIMIT_GROUP_REQUEST;
+}
+
+void database_expect_pause(const struct engine *e)
+{
+    if (e->expect_pause != NULL)
+        e->expect_pause(e->arg);
+}
+
+bool database_has_settings(const struct engine *e)
+{
+    return has_ring(e) && ring_protocol(e->view) >= PROTOCOL_CACHES;
+}
+
+uint8_t database_request_protocol(const struct call *call)
+{
+    bool no_touch = call->conn->no_touch && database_has_settings(call->engine);
+
+    return call->conn->out.protocol | (no_touch ? DATA_REQUEST_NO_TOUCH : 0);
+}
+
 static void unavailable(const struct engine *e, uint32_t database, const char *end, char *text)
 {
     const struct member *old = has_ring(e) ? old_member(e->view) : NULL;
@@ -85,17 +113,19 @@ void database_error(const struct engine *e, uint32_t database, bool write, int s
         break;
     case ERR_DISKFULL:
         snprintf(text, CALL_ERROR_SIZE,
-                 "DISKFULL the disk of database %u's leader is full (see its log), and only reads "
-                 "and deletes work%s",
+                 "DISKFULL the disk of database %u's leader, or of most replicas, is full: only "
+                 "requests that add no data work%s",
                  database, end);
         break;
     case ERR_NOMEM:
         snprintf(text, CALL_ERROR_SIZE, "ERR out of memory%s", end);
         break;
     case ERR_LIMIT:
-        snprintf(text, CALL_ERROR_SIZE,
-                 "ERR command exceeds maximum allowed size (%u bytes in a linearizable database)%s",
-                 LIMIT_GROUP_REQUEST, end);
+        snprintf(
+            text, CALL_ERROR_SIZE,
+            "ERR command exceeds maximum allowed size (%u bytes in a linearizable database%s)%s",
+            database_request_limit(e),
+            allows_large(e) ? "" : ", until every member speaks protocol 6", end);
         break;
     case ERR_NOTFOUND:
         snprintf(text, CALL_ERROR_SIZE, "ERR DB index is out of range");
@@ -110,6 +140,20 @@ void database_error(const struct engine *e, uint32_t database, bool write, int s
     }
 }
 
+bool database_needs_upgrade(const struct call *call, uint8_t protocol, char text[CALL_ERROR_SIZE])
+{
+    const struct member *old =
+        has_ring(call->engine) ? member_below(call->engine->view, protocol) : NULL;
+    char name[COMMAND_NAME_SIZE];
+
+    if (old != NULL)
+        snprintf(text, CALL_ERROR_SIZE,
+                 "CLUSTERDOWN %s is not available until every member speaks protocol %d: upgrade "
+                 "%s or remove its protocol_max",
+                 command_title(call->command, name), protocol, old->name);
+    return old != NULL;
+}
+
 static const char *quorum_option(const struct call *call)
 {
     for (uint32_t i = 3; i + 1 < call->argc; i++) {
@@ -121,11 +165,34 @@ static const char *quorum_option(const struct call *call)
     return NULL;
 }
 
+/* The parser admits longer strings and more arguments here than in the available database. */
+static bool exceeds_size(const struct call *call, char text[CALL_ERROR_SIZE])
+{
+    if (call->argc > LIMIT_ARGS &&
+        (!command_runs_at_leader(call->command) || !allows_large(call->engine))) {
+        snprintf(text, CALL_ERROR_SIZE, "ERR command exceeds maximum allowed size (%u arguments%s)",
+                 LIMIT_ARGS,
+                 allows_large(call->engine) ? "" : ", until every member speaks protocol 6");
+        return true;
+    }
+    for (uint32_t i = 0; i < call->argc; i++) {
+        if (call->argv[i].len <= LIMIT_VALUE ||
+            (call->command->flags & (CMD_LARGE_VALUES | CMD_SCRIPT) && allows_large(call->engine)))
+            continue;
+        snprintf(text, CALL_ERROR_SIZE, "ERR string exceeds maximum allowed size (%u bytes)",
+                 LIMIT_VALUE);
+        return true;
+    }
+    return false;
+}
+
 const char *database_refusal(const struct call *call, char text[CALL_ERROR_SIZE])
 {
     const struct command *c = call->command;
     const char *option = c->flags & CMD_SET_OPTIONS ? quorum_option(call) : NULL;
 
+    if (exceeds_size(call, text))
+        return text;
     if (option != NULL) {
         snprintf(text, CALL_ERROR_SIZE,
                  "ERR SET with %s is not supported: a linearizable database has no siblings, and "
@@ -133,20 +200,11 @@ const char *database_refusal(const struct call *call, char text[CALL_ERROR_SIZE]
                  option);
         return text;
     }
-    const struct member *old = c->flags & CMD_COORDINATION && has_ring(call->engine)
-                                   ? member_below(call->engine->view, PROTOCOL_COORDINATION)
-                                   : NULL;
-
-    if (old != NULL) {
-        char name[COMMAND_NAME_SIZE];
-
-        snprintf(text, CALL_ERROR_SIZE,
-                 "CLUSTERDOWN %s is not available until every member speaks protocol %d: upgrade "
-                 "%s or remove its protocol_max",
-                 command_title(c, name), PROTOCOL_COORDINATION, old->name);
+    if (c->flags & CMD_COORDINATION && database_needs_upgrade(call, PROTOCOL_COORDINATION, text))
         return text;
-    }
-    if (c->flags & CMD_FLUSHES && !call->engine->conf.allow_flush)
+    if (c->flags & CMD_SETTINGS && database_needs_upgrade(call, PROTOCOL_CACHES, text))
+        return text;
+    if (database_flushes_only_cache(call) && !database_has_settings(call->engine))
         return CALL_FLUSH_DISABLED;
     if (command_uses_keys(c) && !command_runs_at_leader(c) && !(c->flags & CMD_ANY_MODE)) {
         char name[COMMAND_NAME_SIZE];
@@ -286,26 +344,25 @@ static void reply_to_cancelled(struct pending *p, struct resp_out *out)
 
 /* Requests. */
 
-static struct clients_group *group_for(struct clients *c, uint32_t database)
-{
-    return &c->groups[group_of(database).number];
-}
-
-static void wait_for_room(struct conn *conn, uint32_t database)
+static void wait_for_room(struct conn *conn, struct group_id group)
 {
     struct clients *c = conn->clients;
 
     conn_stall(conn, CONN_GROUP);
-    clients_stall(c, conn, &group_for(c, database)->line);
-    c->groups_waiting |= 1u << group_of(database).number;
+    clients_stall(c, conn, &clients_group(c, group)->line);
+    group_schedule_set(&c->groups.schedule, group, 0);
 }
 
 struct pending *database_request(struct call *call, uint32_t database, pending_answer_fn *answer)
 {
     struct clients *c = call->clients;
+    const struct clients_group *g = group_table_add(&c->groups, group_of(database), sizeof *g);
 
-    if (clients_group_is_full(group_for(c, database))) {
-        wait_for_room(call->conn, database);
+    if (g == NULL || clients_group_is_full(g)) {
+        if (g == NULL)
+            conn_stall(call->conn, CONN_BUSY);
+        else
+            wait_for_room(call->conn, group_of(database));
         return NULL;
     }
     struct pending *p = pending_take(&c->pending);
@@ -324,11 +381,13 @@ static int submit(struct call *call, uint32_t database, uint64_t token, uint32_t
 
     if (!has_ring(e) || old_member(e->view) != NULL)
         return -ERR_UNAVAILABLE;
+    if (buf_len(request) > LIMIT_GROUP_REQUEST && !allows_large(e))
+        return -ERR_LIMIT;
     /* The database was selected before this node joined a cluster with fewer of them. */
     if (!group_exists(&groups, database))
         return -ERR_NOTFOUND;
     /* A command that has waited for room behind requests that timed out has had its wait. */
-    uint64_t timed_out_us = group_for(call->clients, database)->timed_out_us;
+    uint64_t timed_out_us = clients_group(call->clients, group_of(database))->timed_out_us;
 
     if (call->conn->redo && timed_out_us != 0 &&
         e->now_us - timed_out_us < e->conf.timeout_ms * UINT64_C(1000))
@@ -347,27 +406,32 @@ enum call_result database_send(struct call *call, struct pending *p, uint32_t da
 {
     struct clients *c = call->clients;
     struct conn *conn = call->conn;
-    uint64_t token = pending_request(&c->pending, p, database);
+    struct group_id group = group_of(database);
+    struct clients_group *g = clients_group(c, group);
+    uint64_t token = pending_request(&c->pending, p, group.number);
     int rc = encoded != 0 ? encoded : submit(call, database, token, flags);
 
     buf_clear(&c->request);
     buf_shrink(&c->request, REQUEST_KEEP);
     if (rc == -ERR_AGAIN || rc == -ERR_BUSY) {
-        pending_answered(&c->pending, token, &database);
+        pending_answered(&c->pending, token, &group.number);
         pending_release(&c->pending, p);
-        group_for(c, database)->busy = rc == -ERR_BUSY && group_for(c, database)->requests > 0;
+        g->busy = rc == -ERR_BUSY && g->requests > 0;
         if (rc == -ERR_AGAIN && conn->in_flight > 0)
             conn_stall(conn, CONN_ORDER);
         else
-            wait_for_room(conn, database);
+            wait_for_room(conn, group);
         return CALL_AGAIN;
     }
     p->blocks = (flags & GROUP_BLOCKS) != 0;
-    *(p->blocks ? &c->pending.blocking : &group_for(c, database)->requests) += 1;
+    *(p->blocks ? &c->pending.blocking : &g->requests) += 1;
     if (p->blocks)
-        conn->block = (struct conn_block){.active = true, .watches = flags & GROUP_WATCHES};
+        conn->block = (struct conn_block){.active = true,
+                                          .watches = flags & GROUP_WATCHES &&
+                                                     call->command->flags & CMD_COORDINATION};
     c->pending.group_requests++;
     p->write = (flags & GROUP_WRITE) != 0;
+    conn->written.databases |= (uint32_t)p->write << database;
     command_begun(call, p);
     conn_owe(conn, p);
     conn_ask(conn, p);
@@ -378,16 +442,16 @@ enum call_result database_send(struct call *call, struct pending *p, uint32_t da
 
 void clients_group_reply(struct clients *c, uint64_t token, int status, struct slice reply)
 {
-    uint32_t database;
+    struct group_id group;
 
-    if (!pending_part(&c->pending, token, &database))
+    if (!pending_part(&c->pending, token, &group.number))
         return;
-    ASSERT(database < LIMIT_DATABASES);
+    struct clients_group *g = clients_group(c, group);
     struct pending *p = pending_of(&c->pending, token);
-    uint32_t *requests = p->blocks ? &c->pending.blocking : &group_for(c, database)->requests;
+    uint32_t *requests = p->blocks ? &c->pending.blocking : &g->requests;
 
     ASSERT(*requests > 0);
-    group_for(c, database)->busy = false;
+    g->busy = false;
     if (status == GROUP_WAITS) {
         if (p->conn != NULL)
             begin_wait(p->conn, p, reply);
@@ -404,9 +468,9 @@ void clients_group_reply(struct clients *c, uint64_t token, int status, struct s
     if (status == -ERR_UNAVAILABLE || status == -ERR_UNKNOWN) {
         struct conn *conn = c->pending.requests[(uint32_t)token].pending->conn;
 
-        group_for(c, database)->timed_out_us = c->engine->now_us;
+        g->timed_out_us = c->engine->now_us;
         if (conn != NULL && conn->stall != CONN_RUNS)
-            conn->timed_out |= (uint16_t)(1u << database);
+            conn->timed_out |= (uint16_t)(1u << group_database(group));
     }
     clients_reply(c, token, &(struct coord_reply){.status = status, .object = reply});
 }
@@ -415,7 +479,6 @@ int database_add_rules(const struct call *call)
 {
     const struct acl_user *user = call->conn->user;
     struct buf *request = &call->clients->request, rules = {0};
-    uint8_t len[VARINT_MAX];
     int rc = 0;
 
     if (!acl_user_unlimited(user)) {
@@ -424,9 +487,7 @@ int database_add_rules(const struct call *call)
 
         rc = acl_user_describe_in(user, call->conn->database, selectors, &rules);
     }
-    rc =
-        rc != 0 ? rc : buf_append(request, len, (size_t)(varint_store(len, buf_len(&rules)) - len));
-    rc = rc != 0 ? rc : buf_append(request, rules.data, buf_len(&rules));
+    rc = rc != 0 ? rc : buf_append_string(request, buf_slice(&rules));
     buf_free(&rules);
     return rc;
 }
@@ -484,6 +545,12 @@ bool database_count_reply(struct clients *c, const struct command *command, uint
     return false;
 }
 
+void database_note_refusal(const struct pending *p, struct slice reply)
+{
+    if (slice_equal(reply, slice_str("-" CALL_FLUSH_DISABLED "\r\n")))
+        call_note_unsupported(p->conn, p->command, CALL_FLUSH_DISABLED);
+}
+
 static void answer_command(struct pending *p, uint32_t database, const struct coord_reply *answer,
                            struct resp_out *out)
 {
@@ -502,17 +569,18 @@ static void answer_command(struct pending *p, uint32_t database, const struct co
         call_fail(p, out, "%s", text);
         return;
     }
-    database_count_reply(c, command_at(p->command), p->argc, answer->object);
+    if (database_count_reply(c, command_at(p->command), p->argc, answer->object))
+        database_note_refusal(p, answer->object);
     database_pass_reply(p->conn, answer->object, out);
 }
 
 static int add_readable_patterns(const struct acl_user *rules, struct buf *patterns)
 {
-    int rc = rules->all_keys ? data_wait_add_pattern(patterns, slice_str("*")) : 0;
+    int rc = rules->all_keys ? buf_append_string(patterns, slice_str("*")) : 0;
 
     for (uint32_t i = 0; !rules->all_keys && rc == 0 && i < rules->pattern_count; i++)
         if (rules->patterns[i].access & ACL_ACCESS_READ)
-            rc = data_wait_add_pattern(patterns, slice_str(rules->patterns[i].text));
+            rc = buf_append_string(patterns, slice_str(rules->patterns[i].text));
     return rc;
 }
 
@@ -539,25 +607,41 @@ static int add_filtered_command(const struct call *call, struct buf *request)
     return rc;
 }
 
+int database_add_cache_flush(const struct call *call, struct buf *request)
+{
+    struct slice argv[4];
+    uint32_t argc = call->argc < 3 ? call->argc : 3; /* three are a syntax error already */
+
+    memcpy(argv, call->argv, argc * sizeof *argv);
+    argv[argc] = slice_str(DATA_FLUSH_IF_CACHE);
+    return data_request_add_command(request, argc + 1, argv);
+}
+
 static int encode_command(struct call *call, uint32_t argc, const struct slice *argv)
 {
     struct buf *request = &call->clients->request;
     int rc = call->command->flags & CMD_SCRIPT ? database_add_rules(call) : 0;
 
     rc = rc != 0 ? rc
-                 : data_request_begin(request, DATA_REQUEST_COMMAND, call->conn->out.protocol, 0);
+                 : data_request_begin(request, DATA_REQUEST_COMMAND,
+                                      database_request_protocol(call), 0);
     if (rc == 0 && call->command->flags & CMD_FILTERS_KEYS)
         return add_filtered_command(call, request);
+    if (rc == 0 && database_flushes_only_cache(call))
+        return database_add_cache_flush(call, request);
     return rc != 0 ? rc : data_request_add_command(request, argc, argv);
 }
 
-/* XREAD is a write here, because the leader logs each waiter. It does not log the reads of coordination. */
-static uint32_t blocking_flags(const struct command *c)
+/* An older leader can only log XREAD like a write. */
+static uint32_t blocking_flags(const struct engine *e, const struct command *c)
 {
     uint32_t flags = database_flags(c);
 
     if (flags == 0)
-        flags = c->flags & CMD_COORDINATION ? GROUP_WATCHES : GROUP_WRITE | GROUP_FREES;
+        flags = c->flags & CMD_COORDINATION ||
+                        (has_ring(e) && ring_protocol(e->view) >= PROTOCOL_STREAM_WATCHERS)
+                    ? GROUP_WATCHES
+                    : GROUP_WRITE | GROUP_FREES;
     return flags | GROUP_BLOCKS;
 }
 
@@ -586,7 +670,7 @@ static enum call_result run_blocking(struct call *call, uint32_t database)
                            LIMIT_GROUP_BLOCKING);
     }
     p->read = true;
-    return database_send(call, p, database, blocking_flags(call->command), rc);
+    return database_send(call, p, database, blocking_flags(call->engine, call->command), rc);
 }
 
 enum call_result database_run(struct call *call)
@@ -600,7 +684,7 @@ enum call_result database_run(struct call *call)
         return CALL_AGAIN;
     }
     if (refusal != NULL)
-        return call_error(call, refusal);
+        return call_refuse(call, refusal);
     if (!command_runs_at_leader(call->command))
         return call->command->run(call);
     if (may_wait(call))
@@ -609,54 +693,94 @@ enum call_result database_run(struct call *call)
     if (p == NULL)
         return CALL_AGAIN;
     p->read = database_reply_is_large(call);
-    return database_send(call, p, database, database_flags(call->command),
-                         encode_command(call, call->argc, call->argv));
+    uint32_t flags = database_flags(call->command);
+
+    if (conn_tracks(call->conn) && call->command->flags & (CMD_READONLY | CMD_SCRIPT))
+        flags |= tracking_request_flags(call->conn);
+    return database_send(call, p, database, flags, encode_command(call, call->argc, call->argv));
 }
 
-/* FLUSHALL. */
-
-static void answer_flushed(struct pending *p, uint32_t database, const struct coord_reply *answer,
-                           struct resp_out *out)
+enum call_result database_send_step(const struct call *call, uint32_t database, uint32_t flags,
+                                    pending_answer_fn *answer, uint32_t argc,
+                                    const struct slice *argv)
 {
-    struct conn_flush_all *flush = &p->conn->flush;
-    bool ok = answer->status == 0 && slice_equal(answer->object, slice_str("+OK\r\n"));
+    struct call step = *call;
+
+    if (!pending_room(&call->clients->pending)) {
+        conn_stall(call->conn, CONN_BUSY);
+        return CALL_AGAIN;
+    }
+    struct pending *p = database_request(&step, database, answer);
+    if (p == NULL)
+        return CALL_AGAIN;
+    p->step = true;
+    struct buf *request = &call->clients->request;
+    int rc = data_request_begin(request, DATA_REQUEST_COMMAND, 2, 0);
+
+    return database_send(&step, p, database, flags,
+                         rc != 0 ? rc : data_request_add_command(request, argc, argv));
+}
+
+/* Commands that first send requests to one or several databases. */
+
+void database_answer_step(struct pending *p, uint32_t database, const struct coord_reply *answer,
+                          struct resp_out *out)
+{
+    struct conn_steps *steps = &p->conn->steps;
+    struct slice reply = answer->object;
 
     (void)out;
-    if (!ok && flush->status == 0) {
-        flush->status = answer->status != 0 ? answer->status : -ERR_IO;
-        flush->failed = (uint8_t)database;
-    }
+    if (steps->status != 0 || (answer->status == 0 && slice_equal(reply, slice_str("+OK\r\n"))))
+        return;
+    /* A leader may not know yet that all members have been upgraded. */
+    bool down = reply.len > 12 && memcmp(reply.data, "-CLUSTERDOWN", 12) == 0;
+
+    steps->status = answer->status != 0 ? answer->status : down ? -ERR_UNAVAILABLE : -ERR_IO;
+    steps->failed = (uint8_t)database;
 }
 
-enum call_result database_flush_all(struct call *call)
+static enum call_result send_step(struct call *call, const struct database_steps *steps,
+                                  uint32_t database)
+{
+    struct slice argv[DATABASE_STEP_ARGS];
+    uint32_t argc = steps->command(call, steps->arg, database, argv);
+
+    return argc == 0 ? CALL_DONE
+                     : database_send_step(call, database, steps->flags, steps->answer, argc, argv);
+}
+
+enum call_result database_run_steps(struct call *call, const struct database_steps *steps)
 {
     struct conn *conn = call->conn;
-    struct conn_flush_all *flush = &conn->flush;
-    const struct engine *e = call->engine;
-    struct ring_groups groups = engine_groups(e);
-    const struct slice flushdb = slice_str("flushdb");
+    struct ring_groups groups = engine_groups(call->engine);
 
-    /* Groups that are not bootstrapped hold no keys, and must not keep database 0 from being flushed. */
-    if (groups.founding == 0 && !groups.db0_linearizable)
-        flush->next = groups.databases;
-    for (; flush->next < groups.databases; flush->next++) {
-        if (!group_exists(&groups, flush->next))
-            continue;
-        if (!pending_room(&call->clients->pending)) {
-            conn_stall(conn, CONN_BUSY);
+    if (!conn->steps.running && conn->in_flight == 0)
+        conn->steps = (struct conn_steps){.running = true};
+    for (; conn->steps.running && conn->steps.next < groups.databases; conn->steps.next++)
+        if (group_exists(&groups, conn->steps.next) &&
+            send_step(call, steps, conn->steps.next) == CALL_AGAIN)
             return CALL_AGAIN;
-        }
-        struct call step = *call;
-        struct pending *p = database_request(&step, flush->next, answer_flushed);
-        if (p == NULL)
-            return CALL_AGAIN;
-        p->step = true;
-        if (database_send(&step, p, flush->next, GROUP_WRITE | GROUP_FREES,
-                          encode_command(call, 1, &flushdb)) == CALL_AGAIN)
-            return CALL_AGAIN;
-    }
     if (conn->in_flight == 0)
         return CALL_DONE;
     conn_stall(conn, CONN_ORDER);
     return CALL_AGAIN;
+}
+
+static uint32_t flush_step(const struct call *call, const void *arg, uint32_t database,
+                           struct slice *argv)
+{
+    struct ring_groups groups = engine_groups(call->engine);
+
+    (void)arg;
+    (void)database;
+    argv[0] = slice_str("flushdb");
+    /* Groups that are not bootstrapped hold no keys, and must not keep database 0 from being flushed. */
+    return groups.founding != 0 || groups.db0_linearizable;
+}
+
+enum call_result database_flush_all(struct call *call)
+{
+    return database_run_steps(call,
+                              &(struct database_steps){flush_step, NULL, GROUP_WRITE | GROUP_FREES,
+                                                       database_answer_step});
 }

@@ -70,9 +70,58 @@ bool database_cancel_wait(struct conn *conn, enum blocking_end end);
 /* The connection's user is about to become `now`. A blocked read of coordination must not go on under the old rules. */
 void database_follow_user(struct conn *conn, const struct acl_user *now);
 
-/* The first step of FLUSHALL: flush every linearizable database, with no other request in flight.
- * Call it again after CALL_AGAIN.
- * CALL_DONE: all have answered, nothing was replied, and conn->flush has the first failure. */
+/* Does every member speak PROTOCOL_CACHES? */
+bool database_has_settings(const struct engine *e);
+
+/* The `protocol` of data_request_begin() for the commands of a client. */
+uint8_t database_request_protocol(const struct call *call);
+
+/* Is it a FLUSHDB without allow_flush? The leader allows that in a database that evicts. */
+static inline bool database_flushes_only_cache(const struct call *call)
+{
+    return call->command->flags & CMD_FLUSHES && !call->engine->conf.allow_flush;
+}
+
+/* Like data_request_add_command(), for such a command. */
+int database_add_cache_flush(const struct call *call, struct buf *request);
+
+/* Log and count the leader's reply if it refuses such a command (call.h). */
+void database_note_refusal(const struct pending *p, struct slice reply);
+
+/* A command such as FLUSHALL first sends *steps*: at most one request to each linearizable database. */
+#define DATABASE_STEP_ARGS 8
+
+struct database_steps {
+    /* Write the command for a database, and return its argc. 0 skips the database. */
+    uint32_t (*command)(const struct call *call, const void *arg, uint32_t database,
+                        struct slice *argv);
+    const void *arg;
+    uint32_t flags;            /* enum group_request_flags */
+    pending_answer_fn *answer; /* it gets RESP2, and replies nothing */
+};
+
+/* Send the steps, with no other request in flight. Call it again after CALL_AGAIN. CALL_DONE: all have answered, and
+ * nothing was replied. The command must clear conn->steps.running when it ends. */
+enum call_result database_run_steps(struct call *call, const struct database_steps *steps);
+
+/* An `answer` that expects OK, and keeps the first failure in conn->steps. */
+pending_answer_fn database_answer_step;
+
+/* The steps of FLUSHALL. */
 enum call_result database_flush_all(struct call *call);
+
+/* The most bytes of a command or transaction. It is lower until all members speak PROTOCOL_LARGE. */
+uint32_t database_request_limit(const struct engine *e);
+
+/* Call this before work on a request of many megabytes. */
+void database_expect_pause(const struct engine *e);
+
+/* Send a command as one step of the call, which must stall until `answer` has run. That writes no reply. */
+enum call_result database_send_step(const struct call *call, uint32_t database, uint32_t flags,
+                                    pending_answer_fn *answer, uint32_t argc,
+                                    const struct slice *argv);
+
+/* Does a member lack the protocol version that the command needs? Then `text` is the error. */
+bool database_needs_upgrade(const struct call *call, uint8_t protocol, char text[CALL_ERROR_SIZE]);
 
 #endif

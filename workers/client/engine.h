@@ -8,7 +8,10 @@
 #include "core/linearizable/group/group_set.h"
 #include "core/proto/msg.h"
 #include "core/ring/ring.h"
+#include "core/sentinel/sentinel_choice.h"
+#include "core/sentinel/sentinel_names.h"
 #include "ipc/tls.h"
+#include "shm/traffic.h"
 #include "workers/client/info.h"
 #include "workers/pubsub/pubsub.h"
 
@@ -26,8 +29,12 @@ struct engine_conf {
     uint32_t handshake_ms;   /* it may take so long; 0: CLIENTS_HANDSHAKE_MS */
     uint32_t queue_limit;    /* commands of one connection that wait; 0: LIMIT_PIPELINE */
     uint32_t acl_log;        /* refusals remembered */
+    uint32_t tracked_keys;   /* of all workers of the node; 0: LIMIT_TRACKING_KEYS */
     uint32_t timeout_ms;     /* of a request that names none; for messages only */
     uint8_t read_quorum;     /* replicas that a read waits for, at most; 0 means 1 */
+    uint8_t write_quorum;    /* replicas that an ordinary write waits for */
+    uint8_t
+        synced_copies; /* of a write's acknowledgements, at most so many are sure to be synced */
     bool advertise_replicas; /* CLUSTER tells replicas, and they serve reads */
     bool allow_flush;        /* may clients delete everything? */
     uint32_t script_timeout_ms;
@@ -37,6 +44,9 @@ struct engine_conf {
 
     bool announce_standalone;  /* front ports report that cluster mode is off */
     struct ring_groups groups; /* as configured; they apply until the ring view has its own */
+
+    uint16_t sentinel_port;
+    struct sentinel_names sentinel_names;
 };
 
 /* A configuration key and its new value. */
@@ -125,8 +135,17 @@ struct engine {
     /* group_set_cancel(), for a request that `submit` has accepted. */
     void (*cancel)(void *arg, struct group_id group, uint64_t waiter);
 
+    /* group_set_track(). The accesses come through tracking_on_access(). May be NULL: no leader reports them. */
+    void (*track)(void *arg, struct group_id group, enum group_track mode);
+
+    /* group_set_expect_pause(). May be NULL. */
+    void (*expect_pause)(void *arg);
+
     /* group_set_leader(): the member that leads a group, or RING_NO_OWNER. May be NULL: unknown. */
     uint16_t (*leader)(void *arg, struct group_id group);
+
+    /* group_set_probe_leader(). Called only while this node is a member of a ring. May be NULL: there are no groups. */
+    struct group_leader (*probe_leader)(void *arg, struct group_id group);
 
     /* As coord_next_coordinator() and coord_last_coordinator(). Both may be NULL: it is always the same. */
     uint32_t (*next_coordinator)(void *arg, const struct msg_PUT *put);
@@ -145,8 +164,14 @@ struct engine {
     /* Has this member ended, for all to see? May be NULL: none has. */
     bool (*ended)(void *arg, uint16_t member);
 
+    /* What the links show of another node. `probe` asks it for a sign of life. May be NULL: all are active. */
+    enum sentinel_reach (*reach)(void *arg, uint16_t member, bool probe);
+
     /* This worker has so many clients now; returns how many its siblings have. May be NULL: none. */
     uint64_t (*siblings_clients)(void *arg, uint64_t mine);
+
+    /* Is this the node's first refusal of this kind (call.h)? May be NULL: none is. */
+    bool (*first_refusal)(void *arg, uint32_t kind);
 
     /* Ask a replica of a partition for its keys. The answer comes later, never before the call
      * returns: object: the keys (packed.h); context: the position to go on from (16 bytes), empty if
@@ -161,6 +186,11 @@ struct engine {
 
     /* A request for a key has been answered so long after its command was taken up. May be NULL. */
     void (*answered)(void *arg, bool write, uint64_t us);
+
+    /* This worker's requests by database, and a function that adds those of all workers to *sum. Both may be
+     * NULL. */
+    struct traffic *traffic;
+    void (*sum_traffic)(void *arg, uint32_t database, struct traffic *sum);
 
     /* True while clients must not be read from (store_pressure). Asked once per turn. */
     bool (*pressure)(void *arg);
@@ -178,6 +208,13 @@ struct engine {
      * a struct engine_shown, unaligned; context: its context as text. -ERR_UNAVAILABLE: it cannot be
      * reached; -ERR_BUSY. May be NULL. */
     int (*show)(void *arg, uint64_t token, uint16_t member, struct slice key);
+
+    /* Have a member's worker call stop_script() for the group. The answer may come before the call returns. Its status
+     * is -ERR_NOTFOUND if no script was running. Errors as of `show`. May be NULL. */
+    int (*kill_script)(void *arg, uint64_t token, uint16_t member, struct group_id group);
+
+    /* Stop and undo the script that this worker runs for the group. False if there is none. */
+    bool (*stop_script)(void *arg, struct group_id group);
 
     /* Ask gossipd on behalf of an administrator (workers/admin.h). The answer comes through
      * clients_reply(), in a later turn, as `object`. Errors as of admin_ask(). May be NULL. */

@@ -21,15 +21,22 @@ struct client_stats {
     uint64_t protocol_errors; /* connections closed for garbage */
     uint64_t auth_failures;
     uint64_t denied_commands, denied_keys, denied_channels; /* refused by the ACL */
-    uint64_t tls_handshakes, tls_failures;                  /* finished; given up or refused */
-    uint64_t slow_readers;        /* connections closed for unread output */
-    uint64_t subscribers_dropped; /* closed because they may have missed messages */
+    uint64_t refused, refused_us;          /* see call.h; when the last one was, or 0 */
+    uint64_t tls_handshakes, tls_failures; /* finished; given up or refused */
+    uint64_t slow_readers;                 /* connections closed for unread output */
+    uint64_t subscribers_dropped;          /* closed because they may have missed messages */
     uint64_t input_bytes, output_bytes;
     uint64_t reads, writes; /* system calls on sockets */
     uint64_t pauses;        /* times a connection was stopped for back-pressure */
     uint64_t hits, misses;  /* keys found and not found by reads */
     uint64_t moved;         /* MOVED answers */
     uint64_t buffer_bytes;  /* now: memory in client buffers */
+};
+
+/* A linearizable database as a cache. */
+struct database_info {
+    struct data_config config;
+    uint64_t bytes, evicted;
 };
 
 struct worker_info {
@@ -44,7 +51,8 @@ struct worker_info {
     const char *durability; /* "always", "everysec" or "never" */
     /* The ring is known, and every worker serves and reaches all workers of the live members. */
     bool ring_ready;
-    struct group_status replicas[LIMIT_DATABASES]; /* of this node, by group */
+    struct group_status replicas[LIMIT_DATABASES]; /* of this node, by database */
+    struct database_info selected;                 /* set by INFO */
 
     /* Of this worker alone. */
     uint32_t worker;

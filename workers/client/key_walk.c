@@ -12,7 +12,7 @@
 #define MOST_ROWS    256u            /* asked for at once */
 #define MOST_STEPS   512u            /* of a resumable walk that finds nothing */
 #define MOST_PATTERN (2 * LIMIT_KEY) /* each byte of a key may stand behind a backslash */
-#define MOST_BYTES   ((size_t)1 << 20)
+#define MOST_BYTES   ((size_t)64 << 20)
 #define READS        16 /* of a lane, at once */
 
 /* Requests of a lane, as numbers of parts. */
@@ -70,21 +70,12 @@ static struct engine *engine_of(const struct pending *p)
 
 static struct position at_cursor(uint64_t cursor)
 {
-    struct position pos = {{0}};
-
-    cursor <<= 64 - KEY_WALK_CURSOR_BITS;
-    for (int i = 0; i < 8; i++)
-        pos.b[i] = (uint8_t)(cursor >> (56 - 8 * i));
-    return pos;
+    return position_from_high(cursor << (64 - KEY_WALK_CURSOR_BITS), 0);
 }
 
 static uint64_t cursor_at(const struct position *pos)
 {
-    uint64_t n = 0;
-
-    for (int i = 0; i < 8; i++)
-        n = n << 8 | pos->b[i];
-    return n >> (64 - KEY_WALK_CURSOR_BITS);
+    return position_high(pos) >> (64 - KEY_WALK_CURSOR_BITS);
 }
 
 static uint64_t partition_cursor(const struct key_walk *walk, uint32_t partition)
@@ -330,6 +321,7 @@ static void begin_telling(struct key_walk *walk, struct lane *lane)
     lane->phase = TELLING;
     lane->open = !lane->told.ended;
     lane->at = lane->told.end;
+    walk->steps += rows < MOST_ROWS;
     walk->setup.rows -= rows < walk->setup.rows ? rows : walk->setup.rows;
 }
 
@@ -351,7 +343,6 @@ static void go_on(struct pending *p, struct key_walk *walk, struct lane *lane)
             lane->replica = 0;
             lane->late = false;
             lane->phase = ASKING;
-            walk->steps++;
         }
     }
 }

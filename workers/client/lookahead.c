@@ -6,6 +6,8 @@
 
 size_t lookahead_add(struct lookahead *l, struct slice input)
 {
+    const struct command *command = NULL;
+    struct slice name = {0};
     size_t at = 0;
 
     while (at < input.len && !lookahead_is_full(l)) {
@@ -14,8 +16,9 @@ size_t lookahead_add(struct lookahead *l, struct slice input)
 
         if (len == 0)
             break;
-        const struct command *command = command_find(words[0]);
-
+        if (slice_compare_short(words[0], name) != 0) /* a pipeline mostly repeats one command */
+            command = command_find(words[0]);
+        name = words[0];
         if (command != NULL && command->first == 1)
             l->keys[l->count++] = words[1];
         l->commands++;

@@ -192,7 +192,7 @@ static void tell(struct clients *c, uint16_t worker, const char *op, uint64_t id
     buf_init(&list, 2 * LINES_MAX);
     if (packed_add(&list, slice_str(op)) == 0 && packed_add(&list, slice_str(text)) == 0 &&
         packed_add(&list, words) == 0 &&
-        e->run(e->arg, PENDING_NOBODY, worker, slice_of(buf_head(&list), buf_len(&list))) != 0)
+        e->run(e->arg, PENDING_NOBODY, worker, buf_slice(&list)) != 0)
         c->monitor.missed += count_lines(words);
     buf_free(&list);
 }
@@ -216,7 +216,7 @@ static void send_due(void *arg)
     }
     if (buf_len(&m->lines) == 0)
         return;
-    struct slice lines = slice_of(buf_head(&m->lines), buf_len(&m->lines));
+    struct slice lines = buf_slice(&m->lines);
     show_all(c, lines);
     for (uint16_t i = 0; i < c->engine->workers; i++)
         if (m->wanted_us[i] > c->engine->now_us)

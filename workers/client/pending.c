@@ -61,6 +61,7 @@ struct pending *pending_take(struct pending_table *t)
     t->taken_slots++;
     p->next = NULL;
     p->conn = NULL;
+    p->owner = NULL;
     p->answer = NULL;
     p->finish = NULL;
     p->waiting = 0;

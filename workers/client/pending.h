@@ -13,11 +13,12 @@
 #define PENDING_TEXT   64
 #define PENDING_NOBODY UINT64_MAX /* the token of a request whose answer nobody waits for */
 
-/* Each linearizable database has entries of its own, so one without a majority starves no other. So
+/* The group of each database has entries of its own, so one without a majority starves no other. So
  * have the blocking commands, which would otherwise keep out the writes that they wait for. */
-#define PENDING_PER_DATABASE 1024
-#define PENDING_FOR_GROUPS   (LIMIT_DATABASES * PENDING_PER_DATABASE + LIMIT_GROUP_WAITERS)
+#define PENDING_PER_GROUP  1024
+#define PENDING_FOR_GROUPS (LIMIT_DATABASES * PENDING_PER_GROUP + LIMIT_GROUP_WAITERS)
 
+struct clients;
 struct conn;
 struct pending;
 
@@ -30,21 +31,23 @@ typedef void pending_answer_fn(struct pending *p, uint32_t part, const struct co
 typedef void pending_finish_fn(struct pending *p, struct resp_out *out);
 
 struct pending {
-    struct pending *next; /* in the connection's list, or the free list */
-    struct conn *conn;    /* NULL once the connection is gone: answers are dropped */
+    struct pending *next;  /* in the connection's list, or the free list */
+    struct conn *conn;     /* NULL once the connection is gone: answers are dropped */
+    struct clients *owner; /* not NULL: it never had a connection, and `answer` gets no output */
     pending_answer_fn *answer;
     pending_finish_fn *finish; /* commands of many keys; else NULL */
     uint32_t waiting;          /* answers to come, plus one while requests are being issued */
     uint32_t commands;         /* of the pipeline that this stands for */
     size_t held;               /* bytes of `out` that the connection has counted */
     bool ready;
-    bool silent;    /* CLIENT REPLY OFF or SKIP: run, but say nothing */
-    bool failed;    /* a key of many failed; `error` says how */
-    bool too_large; /* the reply has outgrown client_output: an error replaces it */
-    bool write;     /* the request may change something: how errors are worded */
-    bool read;      /* each of its answers may be as large as a value */
-    bool blocks;    /* its request has GROUP_BLOCKS */
-    bool step;      /* one request of a longer command: it is not counted as a command */
+    bool silent;      /* CLIENT REPLY OFF or SKIP: run, but say nothing */
+    bool failed;      /* a key of many failed; `error` says how */
+    bool too_large;   /* the reply has outgrown client_output: an error replaces it */
+    bool write;       /* the request may change something: how errors are worded */
+    bool read;        /* each of its answers may be as large as a value */
+    bool blocks;      /* its request has GROUP_BLOCKS */
+    bool step;        /* one request of a longer command: it is not counted as a command */
+    uint8_t database; /* that the connection had selected when the command began */
     /* For the log of slow commands. */
     uint16_t command; /* index into the command table */
     uint16_t text_size;

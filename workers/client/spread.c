@@ -101,7 +101,7 @@ enum call_result spread_begin(struct call *call, enum spread_op op, const struct
     rc = rc != 0 ? rc : packed_add(&list, slice_str(id));
     for (uint32_t i = 0; i < count && rc == 0; i++)
         rc = packed_add(&list, words[i]);
-    struct slice all = slice_of(buf_head(&list), buf_len(&list));
+    struct slice all = buf_slice(&list);
     if (rc == 0)
         rc = clients_run(call->clients, all, &p->parts.buf);
     if (rc == 0)
@@ -149,6 +149,6 @@ void spread_finish_text(struct pending *p, struct resp_out *out)
     if (p->failed)
         call_status(p, &p->error, out);
     else
-        resp_verbatim(out, "txt", slice_of(buf_head(&p->parts.buf), buf_len(&p->parts.buf)));
+        resp_verbatim(out, "txt", buf_slice(&p->parts.buf));
     out->failed |= p->parts.failed;
 }

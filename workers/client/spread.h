@@ -27,6 +27,7 @@ typedef void spread_fn(struct clients *c, uint64_t asker, struct slice words,
     X(acl_log_get)                                                                                 \
     X(acl_log_reset)                                                                               \
     X(commandstats)                                                                                \
+    X(invalidate)                                                                                  \
     X(monitor_watch)                                                                               \
     X(monitor_lines)
 

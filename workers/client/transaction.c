@@ -4,10 +4,11 @@
 #include "base/check.h"
 #include "base/err.h"
 #include "core/linearizable/data/data_request.h"
+#include "ipc/resp_split.h"
 #include "workers/client/cmd.h"
 #include "workers/client/conn_impl.h"
 #include "workers/client/database.h"
-#include "workers/resp/resp_split.h"
+#include "workers/client/database_info.h"
 
 #include <stdio.h>
 
@@ -110,8 +111,10 @@ static const char *size_refusal(const struct call *call, int rc, char text[CALL_
     const struct transaction *t = &call->conn->transaction;
     size_t size = buf_len(&t->queue) + buf_len(&t->watches);
     uint64_t total = call->engine->conf.input_total;
-    uint32_t most =
-        c->limits.max_command < LIMIT_GROUP_REQUEST ? c->limits.max_command : LIMIT_GROUP_REQUEST;
+    uint32_t longest = size + REQUEST_HEADER <= LIMIT_GROUP_REQUEST ? LIMIT_GROUP_LARGE
+                       : database_is_linearizable(call->conn) ? database_request_limit(call->engine)
+                                                              : LIMIT_GROUP_REQUEST;
+    uint32_t most = c->limits.max_command < longest ? c->limits.max_command : longest;
 
     if (rc != 0)
         return "ERR out of memory";
@@ -119,9 +122,12 @@ static const char *size_refusal(const struct call *call, int rc, char text[CALL_
         snprintf(text, CALL_ERROR_SIZE,
                  "ERR transaction exceeds maximum allowed size (%u bytes of commands and watched "
                  "keys%s): split it up",
-                 most, most < LIMIT_GROUP_REQUEST ? ", limits.client_input" : "");
+                 most, most == c->limits.max_command ? ", limits.client_input" : "");
         return text;
     }
+    /* The one connection that is read beyond the limit may complete its transaction. */
+    if (total != 0 && c->favoured == call->conn)
+        total += c->limits.max_command;
     if (total != 0 && size > ALWAYS_ALLOWED && c->input_bytes - call->conn->counted_in > total)
         return "BUSY the transactions and commands of other clients fill limits.total_input, try "
                "again";
@@ -134,6 +140,26 @@ static bool selects_other_database(const struct call *call)
 
     return call->command->flags & CMD_SELECTS && call_int64(call, 1, &n) && n >= 0 &&
            n < engine_groups(call->engine).databases && n != call->conn->database;
+}
+
+static bool flush_needs_cache(const struct call *call)
+{
+    return database_flushes_only_cache(call) && database_is_linearizable(call->conn);
+}
+
+enum call_result transaction_prepare(struct call *call)
+{
+    return flush_needs_cache(call) ? database_info_fetch(call, call->conn->database, true)
+                                   : CALL_DONE;
+}
+
+/* If the leader has not answered, or the settings change, it decides at EXEC. */
+static bool is_no_cache(const struct call *call)
+{
+    const struct conn_info *info = &call->conn->info;
+
+    return info->valid ? !data_config_evicts(&info->database_info.config)
+                       : engine_groups(call->engine).founding == 0;
 }
 
 static const char *queue_refusal(const struct call *call, char text[CALL_ERROR_SIZE])
@@ -149,6 +175,8 @@ static const char *queue_refusal(const struct call *call, char text[CALL_ERROR_S
                "database";
     if (c->flags & CMD_NOT_QUEUED)
         return "ERR Command not allowed inside a transaction";
+    if (flush_needs_cache(call) && is_no_cache(call))
+        return CALL_FLUSH_DISABLED;
     if (database_is_linearizable(call->conn))
         return database_refusal(call, text);
     return c->flags & CMD_MERGEABLE ? cmd_mergeable_refusal(call, text) : NULL;
@@ -176,7 +204,11 @@ bool transaction_queue(struct call *call)
     if (!keys_fit(call))
         return false;
     const char *refusal = queue_refusal(call, text);
-    if (refusal == NULL && !t->aborted) {
+    if (refusal != NULL) {
+        call_refuse(call, refusal);
+        return false;
+    }
+    if (!t->aborted) {
         int rc = buf_append(&t->queue, &(uint8_t){PLACE_LOCAL}, 1);
 
         rc = rc != 0 ? rc : data_request_add_command(&t->queue, call->argc, call->argv);
@@ -199,6 +231,9 @@ enum call_result cmd_multi(struct call *call)
 
     if (t->state != TRANSACTION_NONE)
         return call_error(call, "ERR MULTI calls can not be nested");
+    /* Beyond total_input, a connection is read for one transaction at a time. */
+    if (call->clients->favoured == call->conn)
+        call->clients->favoured = NULL;
     t->state = TRANSACTION_QUEUEING;
     return cmd_ok(call);
 }
@@ -447,6 +482,7 @@ static void answer_exec(struct pending *p, uint32_t database, const struct coord
         call_fail(p, out, "%s", text);
     } else if (!resp_split_array(&elements, &count)) {
         database_count_reply(conn->clients, command_at(p->command), p->argc, answer->object);
+        database_note_refusal(p, answer->object);
         resp_raw(out, answer->object.data, answer->object.len);
     } else if (buf_len(&p->index) > 0 && !count_replies(p, elements)) {
         call_fail(p, out, "UNKNOWN outcome unknown: the leader's reply to EXEC is malformed");
@@ -470,7 +506,7 @@ static int encode_exec(struct call *call, struct pending *p, uint32_t *flags)
     int rc = t->scripts ? database_add_rules(call) : 0;
 
     if (rc == 0)
-        rc = data_request_begin(request, DATA_REQUEST_EXEC, call->conn->out.protocol,
+        rc = data_request_begin(request, DATA_REQUEST_EXEC, database_request_protocol(call),
                                 t->watch_count);
     if (rc == 0 && t->watch_count > 0)
         rc = buf_append(request, buf_head(&t->watches), buf_len(&t->watches));
@@ -483,7 +519,9 @@ static int encode_exec(struct call *call, struct pending *p, uint32_t *flags)
         *flags |= own & GROUP_WRITE;
         only_frees &= !(own & GROUP_WRITE) || own & GROUP_FREES;
         p->read |= database_reply_is_large(&at.call);
-        rc = buf_append(request, at.encoded.data, at.encoded.len);
+        rc = database_flushes_only_cache(&at.call)
+                 ? database_add_cache_flush(&at.call, request)
+                 : buf_append(request, at.encoded.data, at.encoded.len);
         rc = rc != 0 ? rc : buf_append(&p->index, &sent, sizeof sent);
     }
     if (*flags != 0 && only_frees)
@@ -493,14 +531,24 @@ static int encode_exec(struct call *call, struct pending *p, uint32_t *flags)
     return cursor_close(&at) ? rc : -ERR_NOMEM;
 }
 
-static void show_to_monitors(struct call *call)
+/* For a command that has run at the leader or the coordinator. */
+static void note_remote(const struct call *call)
 {
-    if (!monitor_wanted(&call->clients->monitor, call->engine->now_us))
+    if (monitor_wanted(&call->clients->monitor, call->engine->now_us))
+        monitor_note(call);
+    if (conn_tracks(call->conn))
+        tracking_note_command(call);
+}
+
+static void note_all_remote(struct call *call)
+{
+    if (!monitor_wanted(&call->clients->monitor, call->engine->now_us) && !conn_tracks(call->conn))
         return;
     struct cursor at = cursor_open(call);
     while (cursor_next(&at))
-        monitor_note(&at.call);
-    cursor_close(&at);
+        note_remote(&at.call);
+    if (!cursor_close(&at) && conn_tracks(call->conn))
+        conn_doom(call->conn);
 }
 
 static enum call_result submit(struct call *call)
@@ -513,10 +561,12 @@ static enum call_result submit(struct call *call)
         return CALL_AGAIN;
     p->arg[0] = t->local > 0;
     int rc = encode_exec(call, p, &flags);
+    if (conn_tracks(call->conn))
+        flags |= tracking_request_flags(call->conn);
     if (database_send(call, p, call->conn->database, flags, rc) == CALL_AGAIN)
         return CALL_AGAIN;
     if (t->local == 0)
-        show_to_monitors(call);
+        note_all_remote(call);
     t->state = TRANSACTION_SUBMITTED;
     t->submitted = true;
     return CALL_DONE;
@@ -564,7 +614,7 @@ static enum call_result submit_update(struct call *call)
         return CALL_AGAIN;
     }
     if (t->local == 0)
-        show_to_monitors(call);
+        note_all_remote(call);
     t->submitted = call->begun;
     return CALL_DONE;
 }
@@ -593,8 +643,7 @@ static enum call_result reply_one(struct cursor *at)
     ASSERT(complete);
     resp_raw(call_out(call), reply.data, reply.len);
     buf_consume(replies, reply.len);
-    if (monitor_wanted(&call->clients->monitor, call->engine->now_us))
-        monitor_note(call);
+    note_remote(call);
     return CALL_DONE;
 }
 
@@ -645,10 +694,14 @@ enum call_result cmd_exec(struct call *call)
 
     if (t->state == TRANSACTION_NONE)
         return call_error(call, "ERR EXEC without MULTI");
+    if (buf_len(&t->queue) > LIMIT_GROUP_WINDOW)
+        database_expect_pause(call->engine);
     if (t->state == TRANSACTION_QUEUEING) {
         if (t->watches_pending > 0)
             return wait_for_replies(conn);
         const char *refusal = check(call, text);
+        if (refusal != NULL && !t->aborted)
+            call_note_unsupported(conn, (uint32_t)(call->command - command_at(0)), refusal);
         if (refusal != NULL)
             return discard_with(call, refusal);
         if (t->watch == WATCH_FAILED) {

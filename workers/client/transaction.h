@@ -54,6 +54,9 @@ struct transaction {
     uint8_t watch; /* enum transaction_watch */
 };
 
+/* Fetch what transaction_queue() needs to know from the leader. Call it again after CALL_AGAIN. */
+enum call_result transaction_prepare(struct call *call);
+
 /* Queue a command that has passed its checks, or reply why not. Returns false if it was refused. */
 bool transaction_queue(struct call *call);
 

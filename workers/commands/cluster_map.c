@@ -52,7 +52,7 @@ static void add_if_up(const struct engine *e, struct cluster_shard *shard, uint1
 {
     if (member < e->view->member_count && e->view->members[member].workers > 0 &&
         route_is_up(e, member))
-        add_node(shard, member, group_worker_of(0, e->view->members[member].workers));
+        add_node(shard, member, group_worker_of(group_of(0), e->view->members[member].workers));
 }
 
 /* Every worker forwards to the leader, so during an election any of them can stand in as the master. */
@@ -66,7 +66,7 @@ bool cluster_map_shard(const struct engine *e, bool with_self, struct cluster_sh
     shard->count = 0;
     if (e->leader != NULL)
         add_if_up(e, shard, e->leader(e->arg, group_of(0)));
-    uint32_t count = group_place_leader_first(e->view, e->index, 0, members);
+    uint32_t count = group_place_leader_first(e->view, e->index, group_of(0), members);
     for (uint32_t i = 0; i < count; i++)
         add_if_up(e, shard, members[i]);
     if (with_self || shard->count == 0)

@@ -1,5 +1,6 @@
 /* ACL: the users of the node, shown and changed. Runs in workers. */
 #include "base/err.h"
+#include "base/number.h"
 #include "base/rand.h"
 #include "workers/acl/acl_category.h"
 #include "workers/acl/acl_store.h"
@@ -60,7 +61,7 @@ static bool next_rule(const struct call *call, uint32_t *at, struct buf *joined,
         if ((rc = buf_append(joined, " ", 1)) == 0)
             rc = buf_append(joined, call->argv[*at].data, call->argv[*at].len);
     if (rc == 0)
-        *rule = slice_of(buf_head(joined), buf_len(joined));
+        *rule = buf_slice(joined);
     return rc == 0;
 }
 
@@ -196,7 +197,7 @@ enum call_result cmd_acl_save(struct call *call)
 
 static void reply_buf(struct resp_out *out, struct buf *text)
 {
-    resp_bulk(out, slice_of(buf_head(text), buf_len(text)));
+    resp_bulk(out, buf_slice(text));
     buf_free(text);
 }
 
@@ -214,8 +215,7 @@ static void reply_passwords(const struct acl_user *u, struct resp_out *out)
     for (uint32_t i = 0; i < u->password_count; i++) {
         char text[2 * MAC_BYTES + 1];
 
-        for (size_t k = 0; k < MAC_BYTES; k++)
-            snprintf(text + 2 * k, 3, "%02x", u->passwords[i][k]);
+        number_format_hex(slice_of(u->passwords[i], MAC_BYTES), text);
         resp_text(out, text);
     }
 }
@@ -336,9 +336,8 @@ enum call_result cmd_acl_cat(struct call *call)
 
 enum call_result cmd_acl_genpass(struct call *call)
 {
-    static const char digits[] = "0123456789abcdef";
     uint8_t bytes[512];
-    char text[1024];
+    char text[2 * sizeof bytes + 1];
     int64_t bits = 256;
 
     if (call->argc > 3)
@@ -350,8 +349,7 @@ enum call_result cmd_acl_genpass(struct call *call)
                                 "output password, a positive number up to 4096");
     size_t len = ((size_t)bits + 3) / 4;
     rand_bytes(bytes, (len + 1) / 2);
-    for (size_t i = 0; i < len; i++)
-        text[i] = digits[bytes[i / 2] >> (i % 2 * 4) & 15];
+    number_format_hex(slice_of(bytes, (len + 1) / 2), text);
     resp_bulk(call_out(call), slice_of(text, len));
     return CALL_DONE;
 }
@@ -386,7 +384,7 @@ enum call_result cmd_acl_dryrun(struct call *call)
                     verdict == ACL_NO_KEY ? "key" : "channel");
     }
     if (verdict != ACL_ALLOWED)
-        resp_bulk(call_out(call), slice_of(buf_head(&text.buf), buf_len(&text.buf)));
+        resp_bulk(call_out(call), buf_slice(&text.buf));
     resp_free(&text);
     return CALL_DONE;
 }

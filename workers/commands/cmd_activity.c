@@ -12,11 +12,6 @@
 
 typedef unsigned long long ull;
 
-static bool is_word(struct slice s, const char *word)
-{
-    return s.len == strlen(word) && strncasecmp((const char *)s.data, word, s.len) == 0;
-}
-
 /* --- SLOWLOG --- */
 
 /* The entries as they lie in memory: workers of a node are of one build. */
@@ -152,7 +147,7 @@ void spread_latency_reset(struct clients *c, uint64_t asker, struct slice words,
     (void)asker;
     while (packed_take(&words, &name))
         for (int e = 0; e < ACTIVITY_EVENTS; e++)
-            wanted[e] |= is_word(name, activity_event_name((enum activity_event)e));
+            wanted[e] |= slice_is_word(name, activity_event_name((enum activity_event)e));
     for (int e = 0; e < ACTIVITY_EVENTS; e++) {
         struct activity_spikes *s = &c->activity.spikes[e];
 
@@ -183,7 +178,7 @@ static bool next_sample(struct slice *text, struct latency_sample *out)
 
 static struct slice all_text(const struct pending *p)
 {
-    return slice_of(buf_head(&p->parts.buf), buf_len(&p->parts.buf));
+    return buf_slice(&p->parts.buf);
 }
 
 static int older_first(const void *a, const void *b)

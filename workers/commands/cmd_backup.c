@@ -220,9 +220,7 @@ static enum call_result put_siblings(struct call *call)
                                                          : OBJECT_BACKUP_VALUE,
                                        expiry_ms < 0 ? 0 : (uint64_t)expiry_ms, call->argv[i + 1]});
     }
-    struct msg_PUT put = {.key = call->argv[2],
-                          .value = slice_of(buf_head(&siblings), buf_len(&siblings)),
-                          .op = PUT_RESTORE};
+    struct msg_PUT put = {.key = call->argv[2], .value = buf_slice(&siblings), .op = PUT_RESTORE};
     enum call_result result = rc == 0 ? call_put(call, &put, answer_written, 0, 0)
                                       : call_errorf(call, "ERR %s", err_text(rc));
 

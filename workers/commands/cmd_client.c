@@ -82,29 +82,38 @@ enum call_result cmd_client_no_touch(struct call *call)
 
 /* --- lists --- */
 
-static const char *flags_of(const struct conn *conn)
-{
-    bool local = conn->unix_socket;
+#define FLAGS_SIZE 12
 
-    if (conn->closing)
-        return local ? "cU" : "c";
-    if (monitor_is_watcher(conn->clients, conn))
-        return local ? "OU" : "O";
-    if (conn->subscriber.total > 0)
-        return local ? "PU" : "P";
-    if (conn->transaction.state != TRANSACTION_NONE)
-        return local ? "xU" : "x";
-    if (conn->block.waiting)
-        return local ? "bU" : "b";
-    if (conn->no_evict)
-        return local ? "Ue" : "e";
-    return local ? "U" : "N";
+/* In Redis's order. */
+static const char *flags_of(const struct conn *conn, char text[FLAGS_SIZE])
+{
+    const struct {
+        char letter;
+        bool set;
+    } flags[FLAGS_SIZE - 1] = {{'O', monitor_is_watcher(conn->clients, conn)},
+                               {'P', conn->subscriber.total > 0},
+                               {'x', conn->transaction.state != TRANSACTION_NONE},
+                               {'b', conn->block.waiting},
+                               {'t', conn_tracks(conn)},
+                               {'R', conn_tracks(conn) && conn->tracking.broken},
+                               {'B', conn->tracking.mode == TRACKING_BCAST},
+                               {'c', conn->closing},
+                               {'U', conn->unix_socket},
+                               {'e', conn->no_evict},
+                               {'T', conn->no_touch}};
+    size_t len = 0;
+
+    for (size_t i = 0; i < FLAGS_SIZE - 1; i++)
+        if (flags[i].set)
+            text[len++] = flags[i].letter;
+    text[len] = '\0';
+    return len > 0 ? text : "N";
 }
 
 void cmd_client_describe(const struct conn *conn, struct resp_out *to)
 {
     const struct transaction *t = &conn->transaction;
-    char local[CONN_ADDRESS];
+    char local[CONN_ADDRESS], flags[FLAGS_SIZE];
     uint64_t now = conn->clients->engine->now_us;
 
     conn_local_address(conn, local);
@@ -113,12 +122,12 @@ void cmd_client_describe(const struct conn *conn, struct resp_out *to)
         "id=%llu addr=%s laddr=%s fd=%d name=%s age=%llu idle=%llu flags=%s db=%u sub=%u "
         "psub=%u ssub=%u multi=%lld qbuf=%zu qbuf-free=%zu argv-mem=%zu multi-mem=%zu rbs=%zu "
         "rbp=%zu obl=%zu oll=%u omem=%zu tot-mem=%zu events=%s%s cmd=%s user=%s "
-        "redir=-1 resp=%u lib-name=%s lib-ver=%s\n",
+        "redir=%lld resp=%u lib-name=%s lib-ver=%s\n",
         (unsigned long long)conn->id, conn->peer, local, conn->wire.fd, conn->name,
         (unsigned long long)((now - conn->created_us) / 1000000u),
-        (unsigned long long)((now - conn->active_us) / 1000000u), flags_of(conn), conn->database,
-        conn->subscriber.count[PUBSUB_CHANNEL], conn->subscriber.count[PUBSUB_PATTERN],
-        conn->subscriber.count[PUBSUB_SHARD],
+        (unsigned long long)((now - conn->active_us) / 1000000u), flags_of(conn, flags),
+        conn->database, conn->subscriber.count[PUBSUB_CHANNEL],
+        conn->subscriber.count[PUBSUB_PATTERN], conn->subscriber.count[PUBSUB_SHARD],
         t->state != TRANSACTION_NONE ? (long long)t->count : -1,
         conn->unread.len > 0 ? conn->unread.len : buf_len(&conn->in),
         conn->in.capacity - buf_len(&conn->in), resp_parse_memory(&conn->parser),
@@ -127,7 +136,8 @@ void cmd_client_describe(const struct conn *conn, struct resp_out *to)
         conn->held, sizeof *conn + conn->counted_in + conn->counted_out,
         conn->stall == CONN_RUNS ? "r" : "", conn->blocked ? "w" : "",
         conn->last_command != NULL ? conn->last_command->name : "NULL", conn->user->name,
-        conn->out.protocol, conn->lib_name, conn->lib_version);
+        (long long)cmd_tracking_redirect(conn), conn->out.protocol, conn->lib_name,
+        conn->lib_version);
 }
 
 enum call_result cmd_client_info(struct call *call)
@@ -138,57 +148,4 @@ enum call_result cmd_client_info(struct call *call)
     cmd_client_describe(call->conn, &text);
     resp_take_text(call_out(call), &text);
     return CALL_DONE;
-}
-
-/* --- what Redis's clients ask about and is not there --- */
-
-enum call_result cmd_client_getredir(struct call *call)
-{
-    resp_integer(call_out(call), -1);
-    return CALL_DONE;
-}
-
-enum call_result cmd_client_trackinginfo(struct call *call)
-{
-    struct resp_out *out = call_out(call);
-
-    resp_map(out, 3);
-    resp_text(out, "flags");
-    resp_set(out, 1);
-    resp_text(out, "off");
-    resp_text(out, "redirect");
-    resp_integer(out, -1);
-    resp_text(out, "prefixes");
-    resp_array(out, 0);
-    return CALL_DONE;
-}
-
-static bool tracking_options_ok(const struct call *call)
-{
-    for (uint32_t i = 3; i < call->argc; i++) {
-        bool more = i + 1 < call->argc;
-
-        if (more && (call_is(call, i, "redirect") || call_is(call, i, "prefix")))
-            i++;
-        else if (!call_is(call, i, "bcast") && !call_is(call, i, "optin") &&
-                 !call_is(call, i, "optout") && !call_is(call, i, "noloop"))
-            return false;
-    }
-    return true;
-}
-
-enum call_result cmd_client_tracking(struct call *call)
-{
-    if ((!call_is(call, 2, "on") && !call_is(call, 2, "off")) || !tracking_options_ok(call))
-        return call_syntax_error(call);
-    if (call_is(call, 2, "off"))
-        return cmd_ok(call);
-    return call_error(call, "ERR CLIENT TRACKING is not supported: a key can be written through "
-                            "any node, so no node sees every change");
-}
-
-enum call_result cmd_client_caching(struct call *call)
-{
-    return call_error(call, "ERR CLIENT CACHING can be called only when the client is in tracking "
-                            "mode with OPTIN or OPTOUT mode enabled");
 }

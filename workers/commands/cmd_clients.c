@@ -11,24 +11,19 @@
 #include <stdio.h>
 #include <strings.h>
 
-static bool is_word(struct slice s, const char *word)
-{
-    return s.len == strlen(word) && strncasecmp((const char *)s.data, word, s.len) == 0;
-}
-
 static bool known_type(struct slice type)
 {
     static const char *const names[] = {"normal", "master", "replica", "slave", "pubsub"};
 
     for (size_t i = 0; i < sizeof names / sizeof *names; i++)
-        if (is_word(type, names[i]))
+        if (slice_is_word(type, names[i]))
             return true;
     return false;
 }
 
 static bool has_type(const struct conn *conn, struct slice type)
 {
-    return is_word(type, conn->subscriber.total > 0 ? "pubsub" : "normal");
+    return slice_is_word(type, conn->subscriber.total > 0 ? "pubsub" : "normal");
 }
 
 static enum call_result unknown_type(struct call *call, uint32_t i)
@@ -59,7 +54,7 @@ void spread_client_list(struct clients *c, uint64_t asker, struct slice words,
     uint64_t id;
 
     (void)asker;
-    if (filtered && is_word(word, "id")) {
+    if (filtered && slice_is_word(word, "id")) {
         while (packed_take(&words, &word)) {
             struct conn *found = read_id(word, &id) ? clients_find(c, id) : NULL;
 
@@ -125,18 +120,19 @@ static bool matches(const struct kill_filter *f, uint64_t asker, const struct co
 /* One option and its value. Returns the error, or NULL. */
 static const char *kill_option(struct kill_filter *f, struct slice option, struct slice value)
 {
-    if (is_word(option, "id")) {
+    if (slice_is_word(option, "id")) {
         if (!read_id(value, &f->id))
             return "ERR client-id should be greater than 0";
-    } else if (is_word(option, "addr")) {
+    } else if (slice_is_word(option, "addr")) {
         f->addr = value;
-    } else if (is_word(option, "laddr")) {
+    } else if (slice_is_word(option, "laddr")) {
         f->laddr = value;
-    } else if (is_word(option, "skipme") && (is_word(value, "no") || is_word(value, "yes"))) {
-        f->skip_me = is_word(value, "yes");
-    } else if (is_word(option, "user")) {
+    } else if (slice_is_word(option, "skipme") &&
+               (slice_is_word(value, "no") || slice_is_word(value, "yes"))) {
+        f->skip_me = slice_is_word(value, "yes");
+    } else if (slice_is_word(option, "user")) {
         f->user = value;
-    } else if (is_word(option, "type")) {
+    } else if (slice_is_word(option, "type")) {
         f->type = value;
     } else {
         return "ERR syntax error";
@@ -232,7 +228,7 @@ void spread_client_unblock(struct clients *c, uint64_t asker, struct slice words
     (void)asker;
     struct conn *conn =
         packed_take(&words, &word) && read_id(word, &id) ? clients_find(c, id) : NULL;
-    bool error = packed_take(&words, &word) && is_word(word, "error");
+    bool error = packed_take(&words, &word) && slice_is_word(word, "error");
 
     if (conn != NULL && database_cancel_wait(conn, error ? BLOCKING_ERROR : BLOCKING_TIMEOUT))
         resp_printf(text, "1\n");
@@ -265,7 +261,7 @@ void spread_client_pause(struct clients *c, uint64_t asker, struct slice words,
     (void)text;
     if (packed_take(&words, &ms) && number_parse_int64(ms, &n) && n >= 0 &&
         packed_take(&words, &mode))
-        clients_pause(c, (uint64_t)n, is_word(mode, "write"));
+        clients_pause(c, (uint64_t)n, slice_is_word(mode, "write"));
 }
 
 void spread_client_unpause(struct clients *c, uint64_t asker, struct slice words,

@@ -375,12 +375,6 @@ enum call_result cmd_cluster_keyslot(struct call *call)
     return CALL_DONE;
 }
 
-enum call_result cmd_cluster_none(struct call *call)
-{
-    resp_array(call_out(call), 0);
-    return CALL_DONE;
-}
-
 enum call_result cmd_cluster_managed(struct call *call)
 {
     return call_error(call,
@@ -420,7 +414,7 @@ static void list_replica(void *arg, const struct cluster_map *map, uint32_t p, u
 
     resp_init(&text);
     describe_replica(&text, map, p, member, worker);
-    resp_bulk(&list->out, slice_of(buf_head(&text.buf), buf_len(&text.buf)));
+    resp_bulk(&list->out, buf_slice(&text.buf));
     list->out.failed |= text.failed;
     resp_free(&text);
     list->count++;
@@ -438,7 +432,7 @@ static enum call_result reply_replicas_of_shard(struct call *call,
     for (uint32_t i = 1; i < shard->count; i++) {
         resp_init(&text);
         describe_shard_node(&text, call->engine, shard, i);
-        resp_bulk(out, slice_of(buf_head(&text.buf), buf_len(&text.buf)));
+        resp_bulk(out, buf_slice(&text.buf));
         out->failed |= text.failed;
         resp_free(&text);
     }

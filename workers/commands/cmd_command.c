@@ -469,7 +469,7 @@ static enum call_result reply_keys(struct call *call, bool with_flags)
     uint32_t count = 0;
     for (uint32_t i = 0; (i = command_next_key(c, argc, argv, i)) != 0;)
         count++;
-    if (count == 0)
+    if (count == 0 && !(c->flags & CMD_SCRIPT))
         return call_error(call, "ERR Invalid arguments specified for command");
     struct resp_out *out = call_out(call);
     resp_array(out, count);

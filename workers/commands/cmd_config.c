@@ -1,10 +1,13 @@
-/* CONFIG GET and SET: the node's own keys, and those of Redis's that mean the same. Runs in workers. */
+/* CONFIG GET and SET: the node's own keys, those of Redis's that mean the same, and the settings that linearizable
+ * databases keep in their logs. Runs in workers. */
 #include "workers/client/cmd.h"
 
 #include "base/err.h"
 #include "base/glob.h"
 #include "base/mac.h"
-#include "core/linearizable/data/data_event.h"
+#include "base/number.h"
+#include "workers/client/database.h"
+#include "workers/client/database_info.h"
 #include "workers/client/spread.h"
 #include "workers/resp/packed.h"
 
@@ -30,9 +33,7 @@ static const struct fixed {
     {"hz", "10"},
     {"latency-tracking", "yes"},
     {"latency-tracking-info-percentiles", "50 99 99.9"},
-    {"maxmemory", "0"},
-    {"maxmemory-policy", "noeviction"},
-    {"proto-max-bulk-len", "8388608"},
+    {"proto-max-bulk-len", "536870912"},
     {"replica-read-only", "no"},
     {"replicaof", ""},
     {"save", ""},
@@ -40,16 +41,26 @@ static const struct fixed {
     {"slaveof", ""},
 };
 
-/* How Redis keeps other types than strings: numbers that may be set, and change nothing. */
+/* How Redis keeps other types than strings, and how it samples keys: numbers that may be set, and change nothing. */
 static const struct fixed idle_keys[] = {
-    {"hash-max-listpack-entries", "128"}, {"hash-max-listpack-value", "64"},
-    {"hash-max-ziplist-entries", "128"},  {"hash-max-ziplist-value", "64"},
-    {"list-compress-depth", "0"},         {"list-max-listpack-size", "-2"},
-    {"list-max-ziplist-size", "-2"},      {"set-max-intset-entries", "512"},
-    {"set-max-listpack-entries", "128"},  {"set-max-listpack-value", "64"},
-    {"zset-max-listpack-entries", "128"}, {"zset-max-listpack-value", "64"},
-    {"zset-max-ziplist-entries", "128"},  {"zset-max-ziplist-value", "64"},
+    {"hash-max-listpack-entries", "128"},
+    {"hash-max-listpack-value", "64"},
+    {"hash-max-ziplist-entries", "128"},
+    {"hash-max-ziplist-value", "64"},
+    {"list-compress-depth", "0"},
+    {"list-max-listpack-size", "-2"},
+    {"list-max-ziplist-size", "-2"},
+    {"set-max-intset-entries", "512"},
+    {"set-max-listpack-entries", "128"},
+    {"set-max-listpack-value", "64"},
+    {"zset-max-listpack-entries", "128"},
+    {"zset-max-listpack-value", "64"},
+    {"zset-max-ziplist-entries", "128"},
+    {"zset-max-ziplist-value", "64"},
     {"stream-node-max-bytes", "0"},
+    {"maxmemory-samples", "5"},
+    {"lfu-log-factor", "10"},
+    {"lfu-decay-time", "1"},
 };
 
 struct config_reply {
@@ -58,16 +69,21 @@ struct config_reply {
     size_t pairs;
 };
 
+static bool is_wanted(const struct call *call, const char *name)
+{
+    for (uint32_t i = 2; i < call->argc; i++)
+        if (glob_match(call->argv[i], slice_str(name), true))
+            return true;
+    return false;
+}
+
 static void offer(struct config_reply *r, const char *name, const char *value)
 {
-    for (uint32_t i = 2; i < r->call->argc; i++) {
-        if (glob_match(r->call->argv[i], slice_str(name), true)) {
-            resp_text(&r->list, name);
-            resp_text(&r->list, value);
-            r->pairs++;
-            return;
-        }
-    }
+    if (!is_wanted(r->call, name))
+        return;
+    resp_text(&r->list, name);
+    resp_text(&r->list, value);
+    r->pairs++;
 }
 
 static void offer_number(struct config_reply *r, const char *name, long long n)
@@ -87,6 +103,8 @@ static void offer_alias(struct config_reply *r, const char *name, const char *va
         offer(r, "dir", value);
     else if (strcmp(name, "max_clients") == 0)
         offer(r, "maxclients", value);
+    else if (strcmp(name, "tracking_table_max_keys") == 0)
+        offer(r, "tracking-table-max-keys", value);
     else if (strcmp(name, "acllog_max_len") == 0)
         offer(r, "acllog-max-len", value);
     else if (strcmp(name, "log_level") == 0)
@@ -94,6 +112,40 @@ static void offer_alias(struct config_reply *r, const char *name, const char *va
               strcmp(value, "info") == 0                                  ? "verbose"
               : strcmp(value, "warn") == 0 || strcmp(value, "error") == 0 ? "warning"
                                                                           : value);
+}
+
+/* An available database 0 emits no events, and shows the setting of database 1. */
+static uint32_t shown_database(const struct call *call)
+{
+    return database_is_linearizable(call->conn) ? call->conn->database : 1;
+}
+
+/* A pattern does not make a client of an available database 0 wait for a group. */
+static bool asks_leader(const struct call *call)
+{
+    bool asks = false;
+
+    for (uint32_t i = 2; i < call->argc; i++)
+        asks |= data_config_find(call->argv[i]) == DATA_CONFIG_EVENTS;
+    for (enum data_config_key key = 0; key < DATA_CONFIG_KEYS; key++)
+        asks |= database_is_linearizable(call->conn) && is_wanted(call, data_config_name(key));
+    return asks;
+}
+
+static void offer_database(struct config_reply *r)
+{
+    struct worker_info local;
+    char text[DATA_CONFIG_TEXT];
+
+    cmd_get_info(r->call, &local);
+    struct data_config config =
+        database_info_get(r->call->conn, &local, shown_database(r->call)).config;
+
+    if (!database_is_linearizable(r->call->conn))
+        config = (struct data_config){.events = config.events};
+    config.events |= r->call->engine->conf.keyspace_events;
+    for (enum data_config_key key = 0; key < DATA_CONFIG_KEYS; key++)
+        offer(r, data_config_name(key), data_config_format(&config, key, text));
 }
 
 enum call_result cmd_config_get(struct call *call)
@@ -104,6 +156,8 @@ enum call_result cmd_config_get(struct call *call)
     const char *name;
     char value[4096];
 
+    if (database_info_fetch(call, shown_database(call), asks_leader(call)) == CALL_AGAIN)
+        return CALL_AGAIN;
     resp_init(&r.list);
     for (size_t i = 0; i < sizeof fixed_keys / sizeof *fixed_keys; i++) {
         bool off = strcmp(fixed_keys[i].name, "cluster-enabled") == 0 &&
@@ -113,7 +167,7 @@ enum call_result cmd_config_get(struct call *call)
     }
     for (size_t i = 0; i < sizeof idle_keys / sizeof *idle_keys; i++)
         offer(&r, idle_keys[i].name, idle_keys[i].value);
-    offer(&r, "notify-keyspace-events", data_event_format(e->conf.keyspace_events, value));
+    offer_database(&r);
     offer_number(&r, "databases", engine_groups(e).databases);
     offer_number(&r, "stream-node-max-entries", e->conf.data.stream_block_entries);
     offer_number(&r, "hll-sparse-max-bytes", e->conf.data.sparse_bytes);
@@ -161,6 +215,8 @@ static void translate(struct setting *s)
 {
     if (is_name(s, "maxclients")) {
         rename_to(s, "max_clients", "");
+    } else if (is_name(s, "tracking-table-max-keys")) {
+        rename_to(s, "tracking_table_max_keys", "");
     } else if (is_name(s, "acllog-max-len")) {
         rename_to(s, "acllog_max_len", "");
     } else if (is_name(s, "notify-keyspace-events")) {
@@ -279,12 +335,10 @@ static bool is_password(struct slice name)
 static void hash_password(struct setting *s, struct slice password)
 {
     uint8_t hash[MAC_BYTES];
-    char *at = s->value;
 
     mac_sha256(password, hash);
-    *at++ = '#';
-    for (size_t i = 0; i < MAC_BYTES; i++, at += 2)
-        snprintf(at, 3, "%02x", hash[i]);
+    s->value[0] = '#';
+    number_format_hex(slice_of(hash, sizeof hash), s->value + 1);
 }
 
 /* A zero byte would end the value early. translate() may add a unit. */
@@ -330,49 +384,155 @@ void spread_config_set(struct clients *c, uint64_t asker, struct slice words, st
         resp_printf(text, "%s: %s\n", pairs[bad].name, why);
 }
 
+/* The arguments of one CONFIG SET, by where they are kept. */
+struct request {
+    struct setting pairs[MOST_PAIRS];   /* for this node's workers */
+    struct slice words[2 * MOST_PAIRS]; /* their names and values, as given */
+    uint32_t count;
+    const struct slice
+        *logged[DATA_CONFIG_KEYS]; /* the name and the value, for the databases; or NULL */
+};
+
+static bool refuse_pair(struct call *call, struct slice name, const char *why)
+{
+    if (why == NULL)
+        call_errorf(call, "ERR Unknown option or number of arguments for CONFIG SET - '%.*s'",
+                    call_shown(name), name.data);
+    else
+        call_errorf(call, "ERR CONFIG SET failed (possibly related to argument '%.*s') - %s",
+                    call_shown(name), name.data, why);
+    return false;
+}
+
+static bool add_node_pair(struct call *call, struct request *r, struct slice name,
+                          struct slice value)
+{
+    const char *fault = is_password(name) ? NULL : value_fault(value);
+
+    if (fault != NULL || !read_pair(&r->pairs[r->count], name, value))
+        return refuse_pair(call, name, fault);
+    r->words[2 * r->count] = name;
+    r->words[2 * r->count++ + 1] = value;
+    return true;
+}
+
+static bool add_database_pair(struct call *call, struct request *r, enum data_config_key key,
+                              const struct slice *pair)
+{
+    struct ring_groups groups = engine_groups(call->engine);
+    bool logs =
+        database_has_settings(call->engine) && (groups.databases > 1 || groups.db0_linearizable);
+    struct data_config config = {0};
+    const char *why = data_config_parse(&config, key, pair[1]);
+    char text[CALL_ERROR_SIZE];
+
+    if (why != NULL)
+        return refuse_pair(call, pair[0], why);
+    if (key == DATA_CONFIG_EVENTS) {
+        r->logged[key] = logs ? pair : NULL;
+        /* This node's own setting would add to that of the databases. */
+        return add_node_pair(call, r, pair[0], logs ? slice_str("") : pair[1]);
+    }
+    if (logs && database_is_linearizable(call->conn))
+        r->logged[key] = pair;
+    if (r->logged[key] != NULL || (config.maxmemory == 0 && config.policy == DATA_NOEVICTION))
+        return true;
+    if (database_is_linearizable(call->conn))
+        return refuse_pair(call, pair[0],
+                           "a database can be a cache once every member speaks protocol 6: run "
+                           "clockwise cluster status");
+    snprintf(text, sizeof text,
+             "only a linearizable database can be a cache, and database 0 is not: %s",
+             database_advice(call->engine));
+    return refuse_pair(call, pair[0], text);
+}
+
+/* Check all pairs, and change nothing. False after an error reply. */
+static bool read_request(struct call *call, struct request *r)
+{
+    char why[ENGINE_WHY];
+    uint32_t bad;
+
+    r->count = 0;
+    memset(r->logged, 0, sizeof r->logged);
+    for (const struct slice *pair = call->argv + 2; pair < call->argv + call->argc; pair += 2) {
+        enum data_config_key key = data_config_find(*pair);
+
+        for (const struct slice *other = call->argv + 2; other < pair; other += 2)
+            if (pair->len == other->len &&
+                strncasecmp((const char *)pair->data, (const char *)other->data, pair->len) == 0)
+                return refuse_pair(call, *pair, "duplicate parameter");
+        if (!(key < DATA_CONFIG_KEYS ? add_database_pair(call, r, key, pair)
+                                     : add_node_pair(call, r, pair[0], pair[1])))
+            return false;
+    }
+    int rc = apply(call->clients, r->pairs, r->count, true, &bad, why);
+
+    return rc == 0 || refuse_pair(call, r->words[2 * bad],
+                                  rc == -ERR_NOTFOUND ? NULL
+                                  : rc == -ERR_DENIED ? "can't set immutable config"
+                                                      : why);
+}
+
+static uint32_t set_step(const struct call *call, const void *request, uint32_t database,
+                         struct slice *argv)
+{
+    const struct request *r = request;
+    uint32_t argc = 2;
+
+    _Static_assert(2 + 2 * DATA_CONFIG_KEYS <= DATABASE_STEP_ARGS, "all settings fit");
+    argv[0] = slice_str("cw.database");
+    argv[1] = slice_str("set");
+    for (enum data_config_key key = 0; key < DATA_CONFIG_KEYS; key++) {
+        if (r->logged[key] != NULL &&
+            (key == DATA_CONFIG_EVENTS || database == call->conn->database)) {
+            argv[argc++] = r->logged[key][0];
+            argv[argc++] = r->logged[key][1];
+        }
+    }
+    return argc > 2 ? argc : 0;
+}
+
+static enum call_result set_in_node(struct call *call, const struct request *r)
+{
+    if (r->count == 0)
+        return cmd_ok(call);
+    return spread_begin(call, SPREAD_config_set, r->words, 2 * r->count, 0, 0, spread_finish_ok);
+}
+
+static enum call_result set_in_databases(struct call *call, const struct request *r)
+{
+    const struct conn_steps *steps = &call->conn->steps;
+    char text[CALL_ERROR_SIZE];
+
+    if (database_run_steps(call, &(struct database_steps){set_step, r, GROUP_WRITE | GROUP_FREES,
+                                                          database_answer_step}) == CALL_AGAIN)
+        return CALL_AGAIN;
+    if (steps->status == 0)
+        return set_in_node(call, r);
+    database_error(call->engine, steps->failed, steps->status == -ERR_UNKNOWN, steps->status, text);
+    return call_errorf(
+        call, "%s%s", text,
+        r->logged[DATA_CONFIG_EVENTS] != NULL ? "; other databases may have the new setting" : "");
+}
+
 enum call_result cmd_config_set(struct call *call)
 {
-    static struct setting pairs[MOST_PAIRS];
-    char why[ENGINE_WHY];
-    uint32_t count = (call->argc - 2) / 2, bad;
+    static struct request r;
+    enum call_result result = CALL_DONE;
+    bool logs = false;
 
     if (call->argc % 2 != 0)
         return call_syntax_error(call);
-    if (count > MOST_PAIRS)
+    if ((call->argc - 2) / 2 > MOST_PAIRS)
         return call_errorf(call, "ERR at most %d parameters in one CONFIG SET", MOST_PAIRS);
-    for (uint32_t i = 0; i < count; i++) {
-        const struct slice *pair = &call->argv[2 + 2 * i];
-        int shown = call_shown(*pair);
-
-        for (uint32_t j = 0; j < i; j++)
-            if (pair->len == call->argv[2 + 2 * j].len &&
-                strncasecmp((const char *)pair->data, (const char *)call->argv[2 + 2 * j].data,
-                            pair->len) == 0)
-                return call_errorf(call,
-                                   "ERR CONFIG SET failed (possibly related to argument '%.*s') - "
-                                   "duplicate parameter",
-                                   shown, pair->data);
-        const char *fault = is_password(pair[0]) ? NULL : value_fault(pair[1]);
-        if (fault != NULL)
-            return call_errorf(call,
-                               "ERR CONFIG SET failed (possibly related to argument '%.*s') - %s",
-                               shown, pair->data, fault);
-        if (!read_pair(&pairs[i], pair[0], pair[1]))
-            return call_errorf(call,
-                               "ERR Unknown option or number of arguments for CONFIG SET - '%.*s'",
-                               shown, pair->data);
+    if (read_request(call, &r)) {
+        for (enum data_config_key key = 0; key < DATA_CONFIG_KEYS; key++)
+            logs |= r.logged[key] != NULL;
+        result = logs ? set_in_databases(call, &r) : set_in_node(call, &r);
     }
-    int rc = apply(call->clients, pairs, count, true, &bad, why);
-    const struct slice *at = &call->argv[2 + 2 * bad];
-    int shown = call_shown(*at);
-    if (rc == -ERR_NOTFOUND)
-        return call_errorf(call,
-                           "ERR Unknown option or number of arguments for CONFIG SET - '%.*s'",
-                           shown, at->data);
-    if (rc != 0)
-        return call_errorf(call, "ERR CONFIG SET failed (possibly related to argument '%.*s') - %s",
-                           shown, at->data, rc == -ERR_DENIED ? "can't set immutable config" : why);
-    return spread_begin(call, SPREAD_config_set, call->argv + 2, 2 * count, 0, 0, spread_finish_ok);
+    call->conn->steps.running &= result == CALL_AGAIN;
+    return result;
 }
 
 enum call_result cmd_config_rewrite(struct call *call)

@@ -10,23 +10,11 @@ enum call_result cmd_ok(struct call *call)
 }
 
 /* Whoever wants to begin with an empty server says FUNCTION FLUSH and SCRIPT FLUSH beside FLUSHALL. */
-enum call_result cmd_function(struct call *call)
-{
-    if (call_is(call, 1, "flush"))
-        return cmd_ok(call);
-    return call_error(call, "ERR FUNCTION is not supported: use EVAL or SCRIPT LOAD instead");
-}
-
 enum call_result cmd_script_debug(struct call *call)
 {
     return call_is(call, 2, "no")
                ? cmd_ok(call)
                : call_error(call, "ERR SCRIPT DEBUG is not supported: there is no debugger");
-}
-
-enum call_result cmd_script_kill(struct call *call)
-{
-    return call_error(call, "NOTBUSY No scripts in execution right now.");
 }
 
 enum call_result cmd_ping(struct call *call)
@@ -82,13 +70,16 @@ enum call_result cmd_select(struct call *call)
                            INT32_MIN, INT32_MAX);
     if (n < 0 || n >= engine_groups(call->engine).databases)
         return call_error(call, "ERR DB index is out of range");
-    return change_database(call->conn, (uint8_t)n) ? cmd_ok(call) : CALL_AGAIN;
+    if (!change_database(call->conn, (uint8_t)n) ||
+        (call->conn->tracking.mode == TRACKING_BCAST && !tracking_listen(call, (uint32_t)n)))
+        return CALL_AGAIN;
+    return cmd_ok(call);
 }
 
 /* Check a user name and password; replies the error and returns false if they are wrong. */
 static bool authenticate(struct call *call, struct slice user, struct slice password)
 {
-    struct acl_user *found = acl_login(&call->clients->acl, user, password);
+    struct acl_user *found = acl_login(conn_users(call->conn, user), user, password);
 
     if (found != NULL) {
         conn_login(call->conn, found);
@@ -104,11 +95,11 @@ enum call_result cmd_auth(struct call *call)
 {
     if (call->argc > 3)
         return call_syntax_error(call);
-    if (call->argc == 2 && call->clients->acl.standard->nopass)
+    struct slice user = call->argc == 3 ? call->argv[1] : slice_str("default");
+    if (call->argc == 2 && conn_users(call->conn, user)->standard->nopass)
         return call_error(call,
                           "ERR AUTH <password> called without any password configured for the "
                           "default user. Are you sure your configuration is correct?");
-    struct slice user = call->argc == 3 ? call->argv[1] : slice_str("default");
     if (authenticate(call, user, call->argv[call->argc - 1]))
         resp_ok(call_out(call));
     return CALL_DONE;
@@ -141,9 +132,10 @@ bool cmd_set_name(struct call *call, struct slice name)
 
 static void introduce(struct call *call)
 {
+    bool sentinel = call->conn->port == CLIENTS_SENTINEL;
     struct resp_out *out = call_out(call);
 
-    resp_map(out, 7);
+    resp_map(out, sentinel ? 6 : 7);
     resp_text(out, "server");
     resp_text(out, "redis");
     resp_text(out, "version");
@@ -153,9 +145,13 @@ static void introduce(struct call *call)
     resp_text(out, "id");
     resp_integer(out, (int64_t)call->conn->id);
     resp_text(out, "mode");
-    resp_text(out, conn_announces_standalone(call->conn) ? "standalone" : "cluster");
-    resp_text(out, "role");
-    resp_text(out, "master");
+    if (sentinel) {
+        resp_text(out, "sentinel");
+    } else {
+        resp_text(out, conn_announces_standalone(call->conn) ? "standalone" : "cluster");
+        resp_text(out, "role");
+        resp_text(out, "master");
+    }
     resp_text(out, "modules");
     resp_array(out, 0);
 }
@@ -211,7 +207,8 @@ enum call_result cmd_reset(struct call *call)
     conn->name[0] = '\0';
     conn->no_evict = conn->no_touch = conn->knows_nodes = false;
     monitor_leave(call->clients, conn);
-    pubsub_leave(call->engine->pubsub, &conn->subscriber);
+    tracking_stop(conn);
+    pubsub_leave(conn_broker(conn), &conn->subscriber);
     conn_logout(conn);
     resp_simple(call_out(call), "RESET");
     return CALL_DONE;

@@ -2,6 +2,8 @@
  * workers. */
 #include "shm/group_text.h"
 #include "workers/client/cmd.h"
+#include "workers/client/database.h"
+#include "workers/client/database_info.h"
 #include "workers/client/spread.h"
 
 #include <stdio.h>
@@ -27,18 +29,34 @@ static const char *human(uint64_t bytes, char out[HUMAN_BYTES])
     return out;
 }
 
-/* The node's rate since an earlier INFO that is at least a second old. */
+struct rate {
+    uint64_t since_us, before, per_second;
+};
+
+/* The growth of a total since an earlier INFO that is at least a second old. */
+static uint64_t rate_update(struct rate *r, uint64_t now_us, uint64_t total)
+{
+    if (now_us < r->since_us + 1000000)
+        return r->per_second;
+    if (r->since_us != 0 && total >= r->before)
+        r->per_second =
+            (uint64_t)((double)(total - r->before) * 1e6 / (double)(now_us - r->since_us));
+    r->since_us = now_us;
+    r->before = total;
+    return r->per_second;
+}
+
 static uint64_t operations_per_second(uint64_t now_us, uint64_t commands)
 {
-    static uint64_t since_us, before, rate;
+    static struct rate rate;
 
-    if (now_us < since_us + 1000000)
-        return rate;
-    if (since_us != 0 && commands >= before)
-        rate = (uint64_t)((double)(commands - before) * 1e6 / (double)(now_us - since_us));
-    since_us = now_us;
-    before = commands;
-    return rate;
+    return rate_update(&rate, now_us, commands);
+}
+
+/* Clients compare it with maxmemory. */
+static uint64_t used_memory(const struct worker_info *info)
+{
+    return info->selected.config.maxmemory != 0 ? info->selected.bytes : info->memory_bytes;
 }
 
 static double share(uint64_t part, uint64_t of)
@@ -60,8 +78,8 @@ static unsigned count_replicas(const struct worker_info *info, enum group_state 
 {
     unsigned count = 0;
 
-    for (unsigned group = 0; group < LIMIT_DATABASES; group++)
-        count += info->replicas[group].state >= least;
+    for (unsigned db = 0; db < LIMIT_DATABASES; db++)
+        count += info->replicas[db].state >= least;
     return count;
 }
 
@@ -69,9 +87,9 @@ static unsigned count_leaderless(const struct worker_info *info)
 {
     unsigned count = 0;
 
-    for (unsigned group = 0; group < LIMIT_DATABASES; group++)
-        count += info->replicas[group].state != GROUP_ABSENT &&
-                 node_id_is_zero(&info->replicas[group].leader);
+    for (unsigned db = 0; db < LIMIT_DATABASES; db++)
+        count +=
+            info->replicas[db].state != GROUP_ABSENT && node_id_is_zero(&info->replicas[db].leader);
     return count;
 }
 
@@ -79,11 +97,11 @@ static void write_group_keys(struct resp_out *out, const struct engine *e,
                              const struct worker_info *info)
 {
     (void)e;
-    for (unsigned group = 0; group < LIMIT_DATABASES; group++) {
-        const struct group_status *s = &info->replicas[group];
+    for (unsigned db = 0; db < LIMIT_DATABASES; db++) {
+        const struct group_status *s = &info->replicas[db];
 
         if (s->keys > 0)
-            resp_printf(out, "db%u:keys=%llu,expires=%llu,avg_ttl=0\r\n", group, (ull)s->keys,
+            resp_printf(out, "db%u:keys=%llu,expires=%llu,avg_ttl=0\r\n", db, (ull)s->keys,
                         (ull)s->expiring);
     }
 }
@@ -91,20 +109,58 @@ static void write_group_keys(struct resp_out *out, const struct engine *e,
 static void write_group_replicas(struct resp_out *out, const struct engine *e,
                                  const struct worker_info *info)
 {
-    for (unsigned group = 0; e->view != NULL && group < LIMIT_DATABASES; group++) {
-        const struct group_status *s = &info->replicas[group];
+    for (unsigned db = 0; e->view != NULL && db < LIMIT_DATABASES; db++) {
+        const struct group_status *s = &info->replicas[db];
         uint16_t leader = ring_find(e->view, &s->leader);
         uint32_t voters = group_voter_count(s);
 
         if (s->state == GROUP_ABSENT)
             continue;
-        resp_printf(out, "group%u:db=%u,role=%s,condition=%s,leader=%s,", group, group,
+        resp_printf(out, "group%u:db=%u,role=%s,condition=%s,leader=%s,", group_of(db).number, db,
                     group_role_text(s), group_condition_text(s),
                     leader != RING_NO_OWNER ? e->view->members[leader].name : "");
         resp_printf(out, "era=%u,term=%llu,voters=%u,learners=%u,", s->era, (ull)s->term, voters,
                     s->member_count - voters);
         resp_printf(out, "commit=%llu,applied=%llu,lag=%llu\r\n", (ull)s->commit, (ull)s->applied,
                     (ull)group_lag(s));
+    }
+}
+
+static void write_database_size(struct resp_out *out, const struct worker_info *info, uint32_t db,
+                                bool linearizable)
+{
+    const struct group_status *s = &info->replicas[db];
+
+    resp_printf(out, "mode=%s,", linearizable ? "linearizable" : "available");
+    if (!linearizable)
+        resp_printf(out, "replicas=%llu,keys=%llu,bytes=%llu,",
+                    (ull)info->counters[CTR_store_whole], (ull)info->counters[CTR_store_whole_keys],
+                    (ull)info->counters[CTR_store_whole_bytes]);
+    else if (s->state >= GROUP_FOLLOWER)
+        resp_printf(out, "replicas=1,keys=%llu,bytes=%llu,", (ull)s->keys, (ull)s->data_bytes);
+    else
+        resp_printf(out, "replicas=0,");
+}
+
+static void write_database_lines(struct resp_out *out, const struct engine *e,
+                                 const struct worker_info *info)
+{
+    static struct rate rates[LIMIT_DATABASES];
+
+    for (uint32_t db = 0; db < LIMIT_DATABASES; db++) {
+        bool linearizable = e->view != NULL && group_exists(&e->view->groups, db);
+        struct traffic t = {0};
+
+        if (db != 0 && !linearizable)
+            continue;
+        if (e->sum_traffic != NULL)
+            e->sum_traffic(e->arg, db, &t);
+        resp_printf(out, "database%u:", db);
+        write_database_size(out, info, db, linearizable);
+        resp_printf(out, "requests=%llu,requests_per_sec=%llu,errors=%llu,", (ull)t.requests,
+                    (ull)rate_update(&rates[db], e->now_us, t.requests), (ull)t.errors);
+        resp_printf(out, "p50_usec=%llu,p99_usec=%llu\r\n", (ull)traffic_percentile_us(&t, 0.5),
+                    (ull)traffic_percentile_us(&t, 0.99));
     }
 }
 
@@ -205,11 +261,16 @@ static void write_title(struct resp_out *text, const char *title)
     resp_printf(text, "%s# %s\r\n", buf_len(&text->buf) > 0 ? "\r\n" : "", title);
 }
 
-static void write_sections(struct call *call, uint64_t wanted, struct resp_out *text)
+static void write_sections(struct call *call, uint32_t database, uint64_t wanted,
+                           struct resp_out *text)
 {
     struct worker_info info;
 
     cmd_get_info(call, &info);
+    info.selected = database_info_get(call->conn, &info, database);
+    if (database == 0 && !engine_groups(call->engine).db0_linearizable)
+        for (unsigned other = 1; other < LIMIT_DATABASES; other++)
+            info.selected.evicted += info.replicas[other].evicted;
     info.standalone = (call->conn == NULL || call->conn->port == CLIENTS_FRONT) &&
                       call->engine->conf.announce_standalone;
     for (size_t i = 0; i < sizeof info_sections / sizeof *info_sections; i++) {
@@ -220,7 +281,7 @@ static void write_sections(struct call *call, uint64_t wanted, struct resp_out *
     }
 }
 
-/* p->arg[0]: the sections. */
+/* p->arg: the sections, and the database. */
 static void finish_info(struct pending *p, struct resp_out *out)
 {
     uint64_t wanted = (uint64_t)p->arg[0];
@@ -230,7 +291,7 @@ static void finish_info(struct pending *p, struct resp_out *out)
 
     /* A worker that has not answered is left out: the rest is worth knowing all the more. */
     resp_init(&text);
-    write_sections(&call, wanted, &text);
+    write_sections(&call, (uint32_t)p->arg[1], wanted, &text);
     for (size_t i = 0; i < NODE_SECTIONS; i++) {
         if (!(wanted & 1ull << (NODE_SECTION + i)))
             continue;
@@ -240,26 +301,45 @@ static void finish_info(struct pending *p, struct resp_out *out)
     resp_take_text(out, &text);
 }
 
-void cmd_info_in_script(const struct engine *engine, uint32_t argc, const struct slice *argv,
-                        struct resp_out *reply)
+void cmd_info_in_script(const struct engine *engine, uint32_t database, uint32_t argc,
+                        const struct slice *argv, struct resp_out *reply)
 {
     struct call call = {.engine = (struct engine *)engine, .argc = argc, .argv = argv};
     struct resp_out text;
 
     resp_init(&text);
-    write_sections(&call, sections_wanted(&call), &text);
+    write_sections(&call, database, sections_wanted(&call), &text);
     resp_take_text(reply, &text);
+}
+
+/* INFO does not wait for an election. */
+static bool asks_leader(const struct call *call, uint64_t wanted)
+{
+    const struct engine *e = call->engine;
+    bool shows_database = false;
+
+    for (size_t s = 0; s < sizeof info_sections / sizeof *info_sections; s++)
+        shows_database |= wanted >> s & 1 && (info_sections[s].write == write_memory ||
+                                              info_sections[s].write == write_stats);
+    return shows_database && database_is_linearizable(call->conn) && e->leader != NULL &&
+           e->leader(e->arg, group_of(call->conn->database)) != RING_NO_OWNER;
 }
 
 enum call_result cmd_info(struct call *call)
 {
     uint64_t wanted = sections_wanted(call);
+    uint32_t database = call->conn->database;
     struct resp_out text;
 
+    if (call->conn->port == CLIENTS_SENTINEL)
+        return cmd_sentinel_info(call);
+    if (database_info_fetch(call, database, asks_leader(call, wanted)) == CALL_AGAIN)
+        return CALL_AGAIN;
     if (wanted >> NODE_SECTION)
-        return spread_begin(call, SPREAD_commandstats, NULL, 0, (int64_t)wanted, 0, finish_info);
+        return spread_begin(call, SPREAD_commandstats, NULL, 0, (int64_t)wanted, database,
+                            finish_info);
     resp_init(&text);
-    write_sections(call, wanted, &text);
+    write_sections(call, database, wanted, &text);
     resp_take_text(call_out(call), &text);
     return CALL_DONE;
 }

@@ -102,8 +102,7 @@ enum call_result cmd_mergeable_send(struct call *call, struct slice key, int enc
                                     pending_answer_fn *answer, int64_t arg0, struct buf *index)
 {
     struct buf *request = &call->clients->request;
-    struct msg_PUT put = {
-        .key = key, .value = slice_of(buf_head(request), buf_len(request)), .op = PUT_UPDATE};
+    struct msg_PUT put = {.key = key, .value = buf_slice(request), .op = PUT_UPDATE};
     enum call_result result;
 
     if (encoded == -ERR_NOMEM)
@@ -125,7 +124,7 @@ enum call_result cmd_mergeable_write(struct call *call)
     const char *refusal = cmd_mergeable_refusal(call, text);
 
     if (refusal != NULL)
-        return call_error(call, refusal);
+        return call_refuse(call, refusal);
     if (!call_key_ok(call, call->argv[1]))
         return CALL_DONE;
     return cmd_mergeable_send(call, call->argv[1], encode(call, &call->clients->request),
@@ -171,7 +170,7 @@ static int name_keys(const struct pending *p, struct slice request, struct updat
 static int load_keys(const struct pending *p, struct update_key *keys)
 {
     struct clients *c = p->conn->clients;
-    struct slice rest = slice_of(buf_head(&p->parts.buf), buf_len(&p->parts.buf)), encoded;
+    struct slice rest = buf_slice(&p->parts.buf), encoded;
     uint64_t cells = 0;
     int rc = 0;
 
@@ -193,7 +192,7 @@ static int load_keys(const struct pending *p, struct update_key *keys)
 static int evaluate(struct pending *p, struct resp_out *reply)
 {
     const struct engine *e = p->conn->clients->engine;
-    struct slice request = slice_of(buf_head(&p->index), buf_len(&p->index));
+    struct slice request = buf_slice(&p->index);
     struct update_key *keys = calloc(p->count + 1, sizeof *keys);
 
     if (keys == NULL)
@@ -225,7 +224,7 @@ static void finish_read(struct pending *p, struct resp_out *out)
     else if (p->failed)
         call_status(p, &p->error, out);
     else
-        pass_reply(p, slice_of(buf_head(&reply.buf), buf_len(&reply.buf)), out);
+        pass_reply(p, buf_slice(&reply.buf), out);
     resp_free(&reply);
     resp_clear(&p->parts);
 }
@@ -262,5 +261,5 @@ enum call_result cmd_data(struct call *call)
         return cmd_mergeable_write(call);
     const char *refusal = call->conn->gather == NULL ? cmd_mergeable_refusal(call, text) : NULL;
 
-    return refusal != NULL ? call_error(call, refusal) : cmd_mergeable_read(call);
+    return refusal != NULL ? call_refuse(call, refusal) : cmd_mergeable_read(call);
 }

@@ -168,16 +168,6 @@ enum call_result cmd_dump(struct call *call)
     return cmd_mergeable_read(call);
 }
 
-static void answer_restored(struct pending *p, uint32_t part, const struct coord_reply *answer,
-                            struct resp_out *out)
-{
-    (void)part;
-    if (answer->status != 0)
-        call_status(p, answer, out);
-    else
-        resp_ok(out);
-}
-
 /* By the RDB type in a payload's first byte. */
 static bool is_list_or_stream(struct slice payload)
 {
@@ -197,35 +187,35 @@ enum call_result cmd_restore(struct call *call)
     if (error != NULL)
         return call_error(call, error);
     if (!options.replace)
-        return call_errorf(call,
-                           "ERR RESTORE without REPLACE is not supported: in database 0 it could "
-                           "succeed on both sides of a network partition; %s",
-                           database_advice(call->engine));
+        return call_refusef(call,
+                            "ERR RESTORE without REPLACE is not supported: in database 0 it could "
+                            "succeed on both sides of a network partition; %s",
+                            database_advice(call->engine));
     if (!call_int64(call, 2, &ttl))
         return call_not_integer(call);
     if (ttl < 0)
         return call_error(call, "ERR Invalid TTL value, must be >= 0");
-    if (!rdb_string_intact(call->argv[3]))
+    if (!rdb_string_intact(NULL, call->argv[3]))
         return call_error(call, "ERR DUMP payload version or checksum are wrong");
     if (ttl > 0 && !expiry_read(call, 2, options.absolute ? DATA_PXAT : DATA_PX, true, &put.expiry))
         return CALL_DONE;
     if (!call_key_ok(call, put.key))
         return CALL_DONE;
     buf_init(&value, LIMIT_VALUE + 1);
-    int rc = rdb_string_read(call->argv[3], &value);
-    put.value = slice_of(buf_head(&value), buf_len(&value));
+    int rc = rdb_string_read(call->argv[3], LIMIT_VALUE, &value);
+    put.value = buf_slice(&value);
     enum call_result result;
     if (rc == -ERR_VERSION && is_list_or_stream(call->argv[3]))
-        result = call_errorf(call,
-                             "ERR RESTORE of a list or stream is not supported: database 0 is not "
-                             "linearizable; %s",
-                             database_advice(call->engine));
+        result = call_refusef(call,
+                              "ERR RESTORE of a list or stream is not supported: database 0 is not "
+                              "linearizable; %s",
+                              database_advice(call->engine));
     else if (rc == -ERR_VERSION)
         result = cmd_mergeable_write(call);
     else if (rc != 0)
         result = call_error(call, "ERR Bad data format");
     else
-        result = call_put(call, &put, answer_restored, 0, 0);
+        result = call_put(call, &put, call_ok, 0, 0);
     buf_free(&value);
     return result;
 }

@@ -110,7 +110,7 @@ static enum call_result await_workers(struct call *call, struct pending *p)
 {
     conn_hold(call->conn, p);
     conn_note_work(call->clients, resp_len(&p->parts));
-    pubsub_await(call->engine->pubsub, pending_request(&call->clients->pending, p, 0));
+    pubsub_await(conn_broker(call->conn), pending_request(&call->clients->pending, p, 0));
     return CALL_DONE;
 }
 
@@ -144,7 +144,7 @@ static enum pubsub_kind kind_of(const struct command *c)
 
 enum call_result cmd_subscribe(struct call *call)
 {
-    struct pubsub *ps = call->engine->pubsub;
+    struct pubsub *ps = conn_broker(call->conn);
     struct pubsub_subscriber *s = &call->conn->subscriber;
     enum pubsub_kind kind = kind_of(call->command);
 
@@ -161,6 +161,7 @@ enum call_result cmd_subscribe(struct call *call)
     for (uint32_t i = 1; i < call->argc; i++) {
         if (pubsub_subscribe(ps, s, kind, call->argv[i]) != 0)
             conn_doom(call->conn); /* no memory */
+        sentinel_subscribed(call->conn, kind, call->argv[i]);
         begin_confirmation(call, &call->argv[i], &p->parts);
         end_confirmation(call, kind, &p->parts);
     }
@@ -178,7 +179,7 @@ static void unsubscribe_one(struct call *call, const struct slice *name, struct 
 
     begin_confirmation(call, name, out);
     if (name != NULL)
-        pubsub_unsubscribe(call->engine->pubsub, &call->conn->subscriber, kind, *name);
+        pubsub_unsubscribe(conn_broker(call->conn), &call->conn->subscriber, kind, *name);
     end_confirmation(call, kind, out);
 }
 

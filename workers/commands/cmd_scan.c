@@ -14,7 +14,7 @@
 #include <stdio.h>
 #include <stdlib.h>
 
-#define SCAN_MOST_ROWS  10000
+#define SCAN_MOST_ROWS  1000000
 #define KEYS_MOST       1000000u
 #define KEYS_MOST_BYTES (LIMIT_CLIENT_OUTPUT / 4)
 #define DBSIZE_COUNTED  100000u /* with more records on this node they are not counted one by one */
@@ -314,7 +314,7 @@ static bool may_flush(struct call *call)
         return false;
     }
     if (!call->engine->conf.allow_flush)
-        call_error(call, CALL_FLUSH_DISABLED);
+        call_refuse(call, CALL_FLUSH_DISABLED);
     return call->engine->conf.allow_flush;
 }
 
@@ -336,12 +336,12 @@ static void reply_flush_all(struct conn *conn, struct resp_out *out)
 {
     char text[CALL_ERROR_SIZE];
 
-    if (conn->flush.status == 0) {
+    if (conn->steps.status == 0) {
         resp_ok(out);
         return;
     }
-    database_error(conn->clients->engine, conn->flush.failed, conn->flush.status == -ERR_UNKNOWN,
-                   conn->flush.status, text);
+    database_error(conn->clients->engine, conn->steps.failed, conn->steps.status == -ERR_UNKNOWN,
+                   conn->steps.status, text);
     clients_count_error(conn->clients, text);
     resp_errorf(out, "%s; other databases may have been flushed", text);
 }
@@ -357,21 +357,14 @@ enum call_result cmd_flushall(struct call *call)
     struct conn *conn = call->conn;
     enum call_result result = CALL_DONE;
 
-    if (!conn->flush.running) {
-        if (!may_flush(call))
-            return CALL_DONE;
-        if (conn->in_flight > 0) {
-            conn_stall(conn, CONN_ORDER);
-            return CALL_AGAIN;
-        }
-        conn->flush = (struct conn_flush_all){.running = true};
-    }
+    if (!conn->steps.running && !may_flush(call))
+        return CALL_DONE;
     if (database_flush_all(call) == CALL_AGAIN)
         return CALL_AGAIN;
     if (engine_groups(call->engine).db0_linearizable)
         reply_flush_all(conn, call_out(call));
     else
         result = flush_database_0(call, finish_flush_all);
-    conn->flush.running = result == CALL_AGAIN;
+    conn->steps.running = result == CALL_AGAIN;
     return result;
 }

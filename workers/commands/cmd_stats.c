@@ -55,6 +55,8 @@ void spread_stats_reset(struct clients *c, uint64_t asker, struct slice words,
     (void)text;
     c->stats = fresh;
     activity_reset_commands(&c->activity);
+    for (uint32_t db = 0; c->engine->traffic != NULL && db < LIMIT_DATABASES; db++)
+        traffic_reset(&c->engine->traffic[db]);
 }
 
 enum call_result cmd_config_resetstat(struct call *call)

@@ -2,6 +2,7 @@
 #include "base/err.h"
 #include "core/linearizable/data/data_call.h"
 #include "workers/client/database.h"
+#include "workers/client/spread.h"
 #include "workers/commands/expiry.h"
 
 #include <stdio.h>
@@ -13,17 +14,6 @@ enum call_result cmd_get(struct call *call)
     if (!call_key_ok(call, get.key))
         return CALL_DONE;
     return call_get(call, &get, call_value, 0, 0);
-}
-
-/* +OK for a write. */
-static void answer_ok(struct pending *p, uint32_t part, const struct coord_reply *answer,
-                      struct resp_out *out)
-{
-    (void)part;
-    if (answer->status != 0)
-        call_status(p, answer, out);
-    else
-        resp_ok(out);
 }
 
 /* A number of replicas for an option. */
@@ -58,10 +48,11 @@ static bool set_options(struct call *call, struct msg_PUT *put)
                 return false;
             }
         } else if (call_is(call, i, "nx") || call_is(call, i, "xx")) {
-            call_errorf(call,
-                        "ERR SET with NX or XX is not supported: in database 0 it could succeed on "
-                        "both sides of a network partition; %s",
-                        database_advice(call->engine));
+            call_refusef(
+                call,
+                "ERR SET with NX or XX is not supported: in database 0 it could succeed on "
+                "both sides of a network partition; %s",
+                database_advice(call->engine));
             return false;
         } else if (call_is(call, i, "ifrev") || call_is(call, i, "lease")) {
             call_errorf(
@@ -87,7 +78,7 @@ enum call_result cmd_set(struct call *call)
         return CALL_DONE;
     if (!call_key_ok(call, put.key) || !call_value_ok(call, put.value))
         return CALL_DONE;
-    return call_put(call, &put, put.flags & PUT_RETURN_OLD ? call_value : answer_ok, 0, 0);
+    return call_put(call, &put, put.flags & PUT_RETURN_OLD ? call_value : call_ok, 0, 0);
 }
 
 enum call_result cmd_getset(struct call *call)
@@ -107,7 +98,7 @@ static enum call_result set_expiring(struct call *call, enum data_time_unit unit
     if (!expiry_read(call, 2, unit, true, &put.expiry) || !call_key_ok(call, put.key) ||
         !call_value_ok(call, put.value))
         return CALL_DONE;
-    return call_put(call, &put, answer_ok, 0, 0);
+    return call_put(call, &put, call_ok, 0, 0);
 }
 
 enum call_result cmd_setex(struct call *call)
@@ -249,14 +240,6 @@ static void part_done(struct pending *p, uint32_t part, const struct coord_reply
     call_part_failed(p, answer);
 }
 
-static void finish_ok(struct pending *p, struct resp_out *out)
-{
-    if (p->failed)
-        call_status(p, &p->error, out);
-    else
-        resp_ok(out);
-}
-
 enum call_result cmd_mset(struct call *call)
 {
     uint32_t count = (call->argc - 1) / 2;
@@ -267,7 +250,7 @@ enum call_result cmd_mset(struct call *call)
         for (uint32_t i = 1; i < call->argc; i += 2)
             if (!call_key_ok(call, call->argv[i]) || !call_value_ok(call, call->argv[i + 1]))
                 return CALL_DONE;
-    struct pending *p = call_many(call, count, true, part_done, finish_ok);
+    struct pending *p = call_many(call, count, true, part_done, spread_finish_ok);
     while (p->issued < count) {
         const struct slice *pair = &call->argv[1 + 2 * p->issued];
         struct msg_PUT put = {.key = pair[0], .value = pair[1], .op = PUT_SET};

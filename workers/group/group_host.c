@@ -17,15 +17,29 @@
 #include "workers/script/script_runner.h"
 
 #include <errno.h>
+#include <malloc.h>
 #include <stdlib.h>
 #include <sys/eventfd.h>
 #include <unistd.h>
 
 #define HAND_OVER_US 1000000u /* the other voters may be down, or stopping too */
 #define RANDOM_WORDS 32
+#define BUDGET_MIN   (4u << 20) /* so that one database can fill its window of entries in flight */
 
 /* A leader outlasts its own long request, and its followers' work on the resulting entry. */
 #define QUORUM_ELECTIONS 5
+
+/* The pool has as many runners as requests have ever been unfinished at once. Each has two stacks and a thread. */
+struct pooled_runner {
+    struct pooled_runner *next;
+    struct script_runner *runner;
+    struct group_id group; /* that uses it, or has used it last */
+};
+
+/* Free memory goes back to the kernel when a burst of this many logged bytes has ended. */
+#define BURST_BYTES (64u << 20)
+#define QUIET_BYTES (1u << 20) /* in QUIET_US */
+#define QUIET_US    2000000u
 
 struct group_host {
     struct worker *w;
@@ -40,13 +54,16 @@ struct group_host {
     int script_fd;   /* the scripts' threads write it */
     uint64_t due_ms; /* what the timer is armed for */
     uint64_t hand_over_until_us;
-    bool publish_all; /* at the end of this iteration */
+    uint64_t trimmed_busy_ms;
+
+    /* The store's written_bytes when the heap was last trimmed, and when that was last considered. */
+    uint64_t trimmed_bytes, checked_bytes, checked_us;
 
     uint64_t random[RANDOM_WORDS];
     uint32_t random_left;
     struct log_limit garbage_log;
     struct group_report report;
-    struct script_runner *scripts[LIMIT_DATABASES]; /* each is made when it is first needed */
+    struct pooled_runner *runners;
 };
 
 /* The set's callbacks. */
@@ -86,15 +103,15 @@ static void large_reply_to_client(void *context, uint64_t token, struct buf *rep
     clients_group_large_reply(((struct group_host *)context)->w->clients, token, reply);
 }
 
-static void open_replica(void *context, uint32_t group, uint64_t founding, bool create)
+static int open_replica(void *context, struct group_id group, uint64_t founding, bool create)
 {
     struct group_host *h = context;
 
     group_report_changed(&h->report, group);
-    group_store_open_replica(h->store, group, founding, create);
+    return group_store_open_replica(h->store, group, founding, create);
 }
 
-static void close_replica(void *context, uint32_t group, bool remove)
+static void close_replica(void *context, struct group_id group, bool remove)
 {
     struct group_host *h = context;
 
@@ -113,7 +130,7 @@ static uint64_t random_bits(void *context)
     return h->random[--h->random_left];
 }
 
-static void note_event(void *context, uint32_t group, enum group_event event)
+static void note_event(void *context, struct group_id group, enum group_event event)
 {
     group_report_event(&((struct group_host *)context)->report, group, event);
 }
@@ -129,33 +146,62 @@ static void flush_messages(void *context)
     link_set_write_groups(((struct group_host *)context)->w->links);
 }
 
-static int start_script(void *context, uint32_t group, const struct data_keyspace *keyspace,
+/* NULL if another group has taken the group's runner, or if it has had none. */
+static struct script_runner *runner_of(const struct group_host *h, struct group_id group)
+{
+    const struct pooled_runner *p = h->runners;
+
+    while (p != NULL && p->group.number != group.number)
+        p = p->next;
+    return p != NULL ? p->runner : NULL;
+}
+
+/* A group never waits for a thread that still works for another group. NULL without memory. */
+static struct script_runner *take_runner(struct group_host *h, struct group_id group)
+{
+    struct pooled_runner *p = h->runners;
+
+    while (p != NULL && !script_runner_is_idle(p->runner))
+        p = p->next;
+    if (p == NULL) {
+        if ((p = malloc(sizeof *p)) == NULL ||
+            (p->runner = script_runner_new(&h->w->engine, h->script_fd)) == NULL) {
+            free(p);
+            return NULL;
+        }
+        p->next = h->runners;
+        h->runners = p;
+    }
+    p->group = group;
+    return p->runner;
+}
+
+static int start_script(void *context, struct group_id group, const struct data_keyspace *keyspace,
                         struct buf *effects, struct slice request, uint32_t flags,
                         struct resp_out *reply)
 {
-    struct group_host *h = context;
+    struct script_runner *runner = runner_of(context, group);
 
-    if (h->scripts[group] == NULL &&
-        (h->scripts[group] = script_runner_new(&h->w->engine, h->script_fd)) == NULL) {
+    if (runner == NULL && (runner = take_runner(context, group)) == NULL) {
         resp_error(reply, "OOM the server is out of memory; nothing was changed");
         return -ERR_NOMEM;
     }
-    return script_runner_start(h->scripts[group], keyspace, effects, request, flags, reply);
+    return script_runner_start(runner, keyspace, effects, request, flags, reply);
 }
 
-static int resume_script(void *context, uint32_t group, bool cancel)
+static int resume_script(void *context, struct group_id group, bool cancel)
 {
-    return script_runner_resume(((struct group_host *)context)->scripts[group], cancel);
+    return script_runner_resume(runner_of(context, group), cancel);
 }
 
-static int pause_script(void *context, uint32_t group)
+static int pause_script(void *context, struct group_id group)
 {
-    return script_runner_pause(((struct group_host *)context)->scripts[group]);
+    return script_runner_pause(runner_of(context, group));
 }
 
-static uint64_t resume_script_ms(void *context, uint32_t group)
+static uint64_t resume_script_ms(void *context, struct group_id group)
 {
-    return script_runner_due_ms(((struct group_host *)context)->scripts[group]);
+    return script_runner_due_ms(runner_of(context, group));
 }
 
 static void defer_reads(void *context, bool first, uint32_t ahead)
@@ -194,10 +240,18 @@ static bool wants_messages(void *context, uint8_t kind)
     return pubsub_wants(((struct group_host *)context)->w->engine.pubsub, kind);
 }
 
-static void emit_message(void *context, uint32_t database, uint8_t kind, struct slice subject,
-                         struct slice body)
+static void emit_message(void *context, uint32_t database, uint8_t kind, uint8_t channels,
+                         struct slice subject, struct slice body)
 {
-    pubsub_emit(((struct group_host *)context)->w->engine.pubsub, database, kind, subject, body);
+    pubsub_emit(((struct group_host *)context)->w->engine.pubsub, database, kind, channels, subject,
+                body);
+}
+
+static void track_key(void *context, struct group_id group, enum data_access kind, uint64_t token,
+                      struct slice key)
+{
+    tracking_on_access(((struct group_host *)context)->w->clients, group_database(group), kind,
+                       token, key);
 }
 
 /* The engine's callbacks. */
@@ -221,11 +275,40 @@ static void engine_cancel(void *arg, struct group_id group, uint64_t waiter)
     group_set_cancel(((struct worker *)arg)->groups->set, group, waiter);
 }
 
+/* Connections may be closed after the set. */
+static void engine_track(void *arg, struct group_id group, enum group_track mode)
+{
+    struct group_host *h = ((struct worker *)arg)->groups;
+
+    if (h != NULL)
+        group_set_track(h->set, group, mode);
+}
+
+static void engine_expect_pause(void *arg)
+{
+    group_set_expect_pause(((struct worker *)arg)->groups->set);
+}
+
 static uint16_t engine_leader(void *arg, struct group_id group)
 {
     struct group_host *h = ((struct worker *)arg)->groups;
 
     return h->has_view ? group_set_leader(h->set, group) : RING_NO_OWNER;
+}
+
+static struct group_leader engine_probe_leader(void *arg, struct group_id group)
+{
+    return group_set_probe_leader(((struct worker *)arg)->groups->set, group);
+}
+
+static bool engine_stop_script(void *arg, struct group_id group)
+{
+    struct script_runner *runner = runner_of(((struct worker *)arg)->groups, group);
+
+    if (runner == NULL || !script_runner_kill(runner))
+        return false;
+    log_warn("database %u: SCRIPT KILL has stopped a script", group_database(group));
+    return true;
 }
 
 /* The event loop. */
@@ -260,17 +343,17 @@ static void on_order(void *arg, uint32_t events)
     (void)events;
     if (!recover_order_receive(h->order_fd, &order))
         return;
-    int rc = group_set_force_recover(h->set, order.group, order.era);
+    struct group_id group = group_id(order.group);
+    int rc = group_set_force_recover(h->set, group, order.era);
 
     if (rc == 0)
         log_warn("database %u: force-recover starts era %u from this node's replica; writes that "
                  "only other members had are lost",
-                 order.group, order.era);
+                 group_database(group), order.era);
     else
         log_error("database %u: force-recover cannot start era %u from this node's replica: %s",
-                  order.group, order.era, err_text(rc));
-    group_report_changed(&h->report, order.group);
-    worker_seg_recovery_publish(&h->w->seg, order.group, order.id, rc);
+                  group_database(group), order.era, err_text(rc));
+    group_report_changed(&h->report, group);
 }
 
 static void on_script(void *arg, uint32_t events)
@@ -281,9 +364,8 @@ static void on_script(void *arg, uint32_t events)
     (void)events;
     if (eventfd_read(h->script_fd, &count) != 0)
         return;
-    for (uint32_t group = 0; group < LIMIT_DATABASES; group++)
-        if (h->scripts[group] != NULL)
-            group_set_wake(h->set, group);
+    for (const struct pooled_runner *p = h->runners; p != NULL; p = p->next)
+        group_set_wake(h->set, p->group);
 }
 
 /* The timer only ends the sleep. */
@@ -300,6 +382,30 @@ static void wake_at(struct group_host *h, uint64_t due_ms)
     loop_arm(h->w->loop, &h->timer, due_ms * 1000, on_timer, h);
 }
 
+/* By itself the allocator returns only the end of its heap. It holds its lock meanwhile, so another thread would stop the
+ * loop for just as long. */
+static void trim_heap(struct group_host *h, uint64_t now_us)
+{
+    struct group_store_stats stats;
+
+    if (now_us < h->checked_us + QUIET_US)
+        return;
+    group_store_stats(h->store, &stats);
+    uint64_t busy_ms = group_set_busy_until_ms(h->set);
+    bool after_large_request = busy_ms > h->trimmed_busy_ms && busy_ms < now_us / 1000;
+
+    if ((after_large_request || stats.written_bytes >= h->trimmed_bytes + BURST_BYTES) &&
+        stats.written_bytes < h->checked_bytes + QUIET_BYTES) {
+        /* Returning a gigabyte takes longer than an election timeout. */
+        group_set_expect_pause(h->set);
+        h->trimmed_busy_ms = group_set_busy_until_ms(h->set);
+        h->trimmed_bytes = stats.written_bytes;
+        malloc_trim(0);
+    }
+    h->checked_bytes = stats.written_bytes;
+    h->checked_us = now_us;
+}
+
 static bool before_sleep(void *arg)
 {
     struct group_host *h = arg;
@@ -307,14 +413,14 @@ static bool before_sleep(void *arg)
 
     if (!h->has_view)
         return false;
+    trim_heap(h, now_us);
     /* Read before the replies are out: a client may have more commands that wait for them. */
     counter_set(&h->w->seg.body->counters, CTR_group_pending, group_set_pending(h->set));
 
     uint64_t due_ms = group_set_turn(h->set);
 
-    if (h->publish_all || h->report.due != 0)
-        group_report_flush(&h->report, h->publish_all);
-    h->publish_all = false;
+    if (group_schedule_earliest(&h->report.rows.schedule) == 0)
+        group_report_flush(&h->report);
     if (due_ms <= now_us / 1000)
         return true;
     wake_at(h, due_ms);
@@ -328,6 +434,17 @@ static void after_sleep(void *arg)
     group_set_clock(h->set, h->w->engine.now_us / 1000, h->w->engine.wall_ms);
 }
 
+/* One worker's part of a budget of the node. At most one worker for each database has replicas. */
+static uint64_t share_of(const struct worker *w, uint64_t bytes)
+{
+    return bytes / (w->workers < LIMIT_DATABASES ? w->workers : LIMIT_DATABASES);
+}
+
+static void on_long_read(void *context)
+{
+    group_set_expect_pause(((struct group_host *)context)->set);
+}
+
 /* The limits follow those of database 0, so they shrink with them on a small machine. */
 static int open_store(struct group_host *h)
 {
@@ -335,10 +452,12 @@ static int open_store(struct group_host *h)
     const struct group_store_conf conf = {
         .data_dir = c->node.data_dir,
         .runtime_dir = c->node.runtime_dir,
-        .memory_bytes = c->storage.write_buffer_total_bytes / 2 / h->w->workers,
+        .memory_bytes = share_of(h->w, c->storage.write_buffer_total_bytes / 2),
         .flush_age_ms = c->storage.flush_age_ms * 6,
         .segment_bytes = c->storage.segment_size_bytes / 4,
         .keep_log_bytes = c->storage.segment_size_bytes * 16,
+        .long_read = on_long_read,
+        .context = h,
     };
     int rc = group_store_open(&h->store, &conf);
 
@@ -351,11 +470,13 @@ static int open_store(struct group_host *h)
 static int open_set(struct group_host *h)
 {
     const struct worker *w = h->w;
+    uint64_t budget = share_of(w, w->conf.storage.write_buffer_total_bytes / 8);
     const struct group_set_options options = {
         .worker = w->index,
         .election_ms = w->conf.cluster.election_timeout_ms,
         .quorum_ms = QUORUM_ELECTIONS * w->conf.cluster.election_timeout_ms,
         .timeout_ms = w->conf.cluster.request_timeout_ms,
+        .budget_bytes = budget > BUDGET_MIN ? budget : BUDGET_MIN,
         .settings = &w->engine.conf.data,
     };
     const struct group_set_host host = {
@@ -379,6 +500,7 @@ static int open_set(struct group_host *h)
         .fetch = fetch_pages,
         .wants = wants_messages,
         .emit = emit_message,
+        .track = track_key,
     };
 
     return group_set_open(&h->set, &options, &host, w->engine.now_us / 1000);
@@ -431,7 +553,11 @@ int group_host_open(struct worker *w)
     after_sleep(h);
     w->engine.submit = engine_submit;
     w->engine.cancel = engine_cancel;
+    w->engine.track = engine_track;
     w->engine.leader = engine_leader;
+    w->engine.stop_script = engine_stop_script;
+    w->engine.expect_pause = engine_expect_pause;
+    w->engine.probe_leader = engine_probe_leader;
     return 0;
 }
 
@@ -447,9 +573,11 @@ void group_host_close(struct worker *w)
         close(h->order_fd);
     if (h->set != NULL)
         group_set_close(h->set);
-    for (uint32_t group = 0; group < LIMIT_DATABASES; group++)
-        if (h->scripts[group] != NULL)
-            script_runner_free(h->scripts[group]);
+    for (struct pooled_runner *p; (p = h->runners) != NULL; free(p)) {
+        h->runners = p->next;
+        script_runner_free(p->runner);
+    }
+    group_table_free(&h->report.rows);
     if (h->script_fd >= 0)
         close(h->script_fd);
     group_store_close(h->store);
@@ -467,14 +595,17 @@ void group_host_view(struct worker *w)
     struct group_host *h = w->groups;
 
     h->has_view = true;
-    h->publish_all = true;
+    group_host_publish(w);
     group_set_view(h->set, &w->view, &w->ring_index);
 }
 
 void group_host_publish(struct worker *w)
 {
     if (w->groups != NULL)
-        w->groups->publish_all = true;
+        group_store_set_vnodes_full(w->groups->store, !store_has_room(w->store));
+    for (uint32_t database = 0; w->groups != NULL && database < LIMIT_DATABASES; database++)
+        if (group_worker_of(group_of(database), w->workers) == w->index)
+            group_report_changed(&w->groups->report, group_of(database));
 }
 
 void group_host_reload(struct worker *w)
@@ -503,6 +634,11 @@ void group_host_stop(struct worker *w)
 {
     w->groups->hand_over_until_us = loop_now_us(w->loop) + HAND_OVER_US;
     group_set_stopping(w->groups->set, true);
+}
+
+bool group_host_leads(const struct worker *w)
+{
+    return group_set_leads_others(w->groups->set);
 }
 
 bool group_host_drained(const struct worker *w)

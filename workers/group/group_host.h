@@ -33,6 +33,9 @@ void group_host_link_down(struct worker *w, uint16_t member, uint16_t worker);
 /* A planned stop begins: hand over the groups that this worker leads. */
 void group_host_stop(struct worker *w);
 
+/* Does this worker lead a group that it could hand over? */
+bool group_host_leads(const struct worker *w);
+
 /* After group_host_stop(): may the worker exit? Not while requests lack a reply, and for a moment not while
  * it still leads other voters. */
 bool group_host_drained(const struct worker *w);

@@ -7,6 +7,14 @@
 
 #define MEMBERS_TEXT ((size_t)LIMIT_RAFT_MEMBERS * (LIMIT_NAME + 16))
 
+struct group_report_row {
+    uint32_t events; /* a bit for each enum group_event that is to be logged */
+    bool published;
+    bool written;               /* a client has written to the database */
+    struct group_status status; /* as last published */
+    struct log_limit leader_log, replica_log;
+};
+
 static void count(struct group_report *r, enum group_event event)
 {
     switch (event) {
@@ -25,6 +33,9 @@ static void count(struct group_report *r, enum group_event event)
     case GROUP_EVENT_RELOADED:
         worker_seg_count(r->seg, CTR_group_snapshots, 1);
         break;
+    case GROUP_EVENT_RETRIED:
+        worker_seg_count(r->seg, CTR_group_waiter_retries, 1);
+        break;
     case GROUP_EVENT_RESENT:
         worker_seg_count(r->seg, CTR_group_resends, 1);
         break;
@@ -33,11 +44,22 @@ static void count(struct group_report *r, enum group_event event)
     }
 }
 
-void group_report_event(struct group_report *r, uint32_t group, enum group_event event)
+void group_report_changed(struct group_report *r, struct group_id group)
+{
+    if (group_table_add(&r->rows, group, sizeof(struct group_report_row)) != NULL)
+        group_schedule_set(&r->rows.schedule, group, 0);
+}
+
+void group_report_event(struct group_report *r, struct group_id group, enum group_event event)
 {
     count(r, event);
-    r->rows[group].events |= 1u << event;
+    if (event == GROUP_EVENT_RETRIED)
+        return;
     group_report_changed(r, group);
+    struct group_report_row *row = group_table_get(&r->rows, group);
+
+    if (row != NULL)
+        row->events |= 1u << event;
 }
 
 static void format_members(const struct ring_view *view, const struct group_status *status,
@@ -69,18 +91,19 @@ static enum log_level routine_level(const struct group_report_row *row)
     return row->written ? LOG_INFO : LOG_DEBUG;
 }
 
-static void log_leadership(struct group_report_row *row, uint32_t group)
+static void log_leadership(struct group_report_row *row, uint32_t database)
 {
     if (happened(row, GROUP_EVENT_STEPS_DOWN))
         log_limited(&row->leader_log, routine_level(row),
-                    "database %u: this node is no longer the leader", group);
+                    "database %u: this node is no longer the leader", database);
     if (happened(row, GROUP_EVENT_LEADS) && row->status.state == GROUP_LEADER)
         log_limited(&row->leader_log, routine_level(row),
-                    "database %u: this node is the leader in term %" PRIu64, group,
+                    "database %u: this node is the leader in term %" PRIu64, database,
                     row->status.term);
 }
 
-static void log_replica(const struct ring_view *view, struct group_report_row *row, uint32_t group)
+static void log_replica(const struct ring_view *view, struct group_report_row *row,
+                        uint32_t database)
 {
     struct log_limit *limit = &row->replica_log;
 
@@ -88,35 +111,36 @@ static void log_replica(const struct ring_view *view, struct group_report_row *r
         char members[MEMBERS_TEXT];
 
         format_members(view, &row->status, members);
-        log_limited(limit, routine_level(row), "database %u: the members are now %s", group,
+        log_limited(limit, routine_level(row), "database %u: the members are now %s", database,
                     members);
     }
     if (happened(row, GROUP_EVENT_DAMAGED))
         log_limited(limit, LOG_ERROR,
                     "database %u: this node's replica is damaged, and executes no commands until "
                     "another member has sent a snapshot: check the disk",
-                    group);
+                    database);
     if (happened(row, GROUP_EVENT_RELOADED))
         log_limited(limit, routine_level(row), "database %u: installed a snapshot from the leader",
-                    group);
+                    database);
     if (happened(row, GROUP_EVENT_REWOUND))
         log_limited(limit, LOG_WARN,
                     "database %u: its time was ahead of the members' clocks, and has stepped back; "
                     "keys may have expired early: check the clocks",
-                    group);
+                    database);
     if (happened(row, GROUP_EVENT_RELEASED))
         log_limited(limit, routine_level(row),
-                    "database %u: deleting this node's replica, which is no longer needed", group);
+                    "database %u: deleting this node's replica, which is no longer needed",
+                    database);
     if (happened(row, GROUP_EVENT_SUPERSEDED))
         log_limited(limit, LOG_WARN,
                     "database %u: deleting this node's replica, because force-recover has "
                     "restarted the database without it",
-                    group);
+                    database);
 }
 
-static void flush_row(struct group_report *r, uint32_t group)
+static void flush_row(struct group_report *r, struct group_id group)
 {
-    struct group_report_row *row = &r->rows[group];
+    struct group_report_row *row = group_table_get(&r->rows, group);
     struct group_status status = {0};
 
     group_set_status(r->set, group, &status);
@@ -130,17 +154,15 @@ static void flush_row(struct group_report *r, uint32_t group)
     }
     if (row->events == 0)
         return;
-    log_leadership(row, group);
-    log_replica(r->view, row, group);
+    log_leadership(row, group_database(group));
+    log_replica(r->view, row, group_database(group));
     row->events = 0;
 }
 
-void group_report_flush(struct group_report *r, bool all)
+void group_report_flush(struct group_report *r)
 {
-    uint32_t due = all ? UINT32_MAX : r->due;
-
-    r->due = 0;
-    for (uint32_t group = 0; group < LIMIT_DATABASES; group++)
-        if (due >> group & 1)
-            flush_row(r, group);
+    GROUP_FOR_DUE (group, &r->rows.schedule, 0, 0) {
+        group_schedule_set(&r->rows.schedule, group, GROUP_NEVER);
+        flush_row(r, group);
+    }
 }

@@ -12,6 +12,8 @@
 #include "workers/link/link_round_trip.h"
 #include "workers/link/link_set.h"
 
+#include <sys/queue.h>
+
 #define LINK_NONCE      16
 #define LINK_RETRY_MIN  10000u /* microseconds; doubles up to the next */
 #define LINK_RETRY_MAX  1000000u
@@ -112,7 +114,7 @@ struct inlink {
     bool greeted;
     uint8_t protocol;        /* that both speak */
     struct loop_timer timer; /* of the handshake */
-    struct inlink *next, *previous;
+    LIST_ENTRY(inlink) in_set;
 };
 
 /* ---- a sibling of this node ---- */
@@ -144,7 +146,7 @@ struct link_set {
     bool held; /* the last answer of events.may_leave was false */
 
     struct loop_watch listener;
-    struct inlink *inlinks; /* list */
+    LIST_HEAD(, inlink) inlinks;
     uint32_t strangers;
     bool leaving; /* this worker is about to end */
 
@@ -211,7 +213,6 @@ bool link_mail_flushed(const struct link_set *s);
 bool link_mail_before_sleep(struct link_set *s, bool may_leave);
 void link_mail_after_sleep(struct link_set *s);
 void link_mail_refresh(struct link_set *s, uint16_t worker);
-void link_mail_down(struct link_set *s, uint16_t worker);
 
 /* link_batch.c */
 struct link_batch {

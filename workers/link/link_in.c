@@ -7,7 +7,6 @@
 #include "ipc/sockaddr.h"
 #include "workers/link/link_impl.h"
 
-#include <errno.h>
 #include <stdlib.h>
 #include <string.h>
 #include <sys/socket.h>
@@ -30,12 +29,7 @@ static void drop(struct inlink *i)
     buf_free(&i->out);
     if (!i->known)
         s->strangers--;
-    if (i->previous != NULL)
-        i->previous->next = i->next;
-    else
-        s->inlinks = i->next;
-    if (i->next != NULL)
-        i->next->previous = i->previous;
+    LIST_REMOVE(i, in_set);
     free(i);
 }
 
@@ -56,8 +50,8 @@ static void drop_older(struct inlink *newest)
 {
     struct inlink *next;
 
-    for (struct inlink *i = newest->set->inlinks; i != NULL; i = next) {
-        next = i->next;
+    for (struct inlink *i = LIST_FIRST(&newest->set->inlinks); i != NULL; i = next) {
+        next = LIST_NEXT(i, in_set);
         if (i != newest && i->known && i->worker == newest->worker &&
             node_id_equal(&i->node, &newest->node))
             lose(i);
@@ -252,14 +246,13 @@ static bool hear(struct inlink *i, bool all)
     size_t taken = 0;
 
     for (int reads = 0; reads < (all ? LAST_READS : READS_PER_TURN); reads++) {
-        size_t room;
-        uint8_t *at = frame_reader_space(&i->in, &room);
-        ssize_t n = at == NULL ? 0 : wire_recv(&i->wire, at, room);
+        bool more;
+        ssize_t n = frame_reader_recv(&i->in, &i->wire, &more);
         int rc;
 
-        if (n < 0 && (errno == EAGAIN || errno == EINTR))
+        if (n == 0)
             break;
-        if (n <= 0) {
+        if (n < 0) {
             /* The caller checks our proof first, and hangs up if it is wrong. */
             if (i->greeted && !i->known && i->set->conf.secret[0] != 0)
                 log_refusal(i, "authentication", WIRE_WHY_HUNG_UP);
@@ -267,7 +260,6 @@ static bool hear(struct inlink *i, bool all)
             return false;
         }
         i->set->stats.bytes_in += (uint64_t)n;
-        frame_reader_filled(&i->in, (size_t)n);
         rc = take_frames(i);
         if (rc < 0) {
             count_drop(i->set, rc);
@@ -275,7 +267,7 @@ static bool hear(struct inlink *i, bool all)
             return false;
         }
         taken += (size_t)n;
-        if (((size_t)n < room || taken >= BYTES_PER_TURN) && !all)
+        if ((!more || taken >= BYTES_PER_TURN) && !all)
             break;
     }
     return true;
@@ -284,10 +276,10 @@ static bool hear(struct inlink *i, bool all)
 /* The connection may be so new that its proof is still unread. */
 void link_in_last_words(struct link_set *s, const struct node_id *node, uint16_t worker)
 {
-    struct inlink *i = s->inlinks;
+    struct inlink *i = LIST_FIRST(&s->inlinks);
 
     while (i != NULL && !(i->greeted && i->worker == worker && node_id_equal(&i->node, node)))
-        i = i->next;
+        i = LIST_NEXT(i, in_set);
     if (i != NULL && hear(i, true) && buf_len(&i->out) > 0)
         loop_modify(s->loop, &i->watch, EPOLLIN | EPOLLOUT);
 }
@@ -347,10 +339,7 @@ static void on_accept(void *arg, uint32_t events)
             free(i);
             continue;
         }
-        i->next = s->inlinks;
-        if (i->next != NULL)
-            i->next->previous = i;
-        s->inlinks = i;
+        LIST_INSERT_HEAD(&s->inlinks, i, in_set);
         s->strangers++;
         loop_arm(s->loop, &i->timer, clock_mono_us() + LINK_HELLO_TIME, on_late, i);
     }
@@ -368,8 +357,8 @@ void link_set_leave(struct link_set *s)
     struct inlink *next;
 
     s->leaving = true;
-    for (struct inlink *i = s->inlinks; i != NULL; i = next) {
-        next = i->next;
+    for (struct inlink *i = LIST_FIRST(&s->inlinks); i != NULL; i = next) {
+        next = LIST_NEXT(i, in_set);
         if (i->known && (tell_leaving(i) != 0 || !flush(i)))
             lose(i);
     }
@@ -380,7 +369,7 @@ bool link_set_left(const struct link_set *s)
     bool all = true;
 
     /* A caller that has been greeted sends its queued writes right behind its proof. */
-    for (const struct inlink *i = s->inlinks; i != NULL; i = i->next)
+    for (const struct inlink *i = LIST_FIRST(&s->inlinks); i != NULL; i = LIST_NEXT(i, in_set))
         all &= !i->greeted || i->heard;
     return all;
 }
@@ -388,6 +377,6 @@ bool link_set_left(const struct link_set *s)
 void link_in_close_all(struct link_set *s)
 {
     loop_remove(s->loop, &s->listener);
-    while (s->inlinks != NULL)
-        drop(s->inlinks);
+    while (LIST_FIRST(&s->inlinks) != NULL)
+        drop(LIST_FIRST(&s->inlinks));
 }

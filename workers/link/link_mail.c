@@ -298,13 +298,12 @@ static inline void add_frame(struct link_set *s, struct mail_batch *b, uint16_t 
 static size_t collect(struct link_set *s, struct mail_batch *b, uint16_t worker, struct slice bytes)
 {
     struct buf *partial = &s->sibling[worker].partial;
-    size_t lacking =
-        frame_size(worker, slice_of(buf_head(partial), buf_len(partial))) - buf_len(partial);
+    size_t lacking = frame_size(worker, buf_slice(partial)) - buf_len(partial);
     size_t taken = lacking < bytes.len ? lacking : bytes.len;
 
     if (buf_append(partial, bytes.data, taken) != 0)
         check_panic("out of memory for mail from worker %u", worker);
-    if (buf_len(partial) == frame_size(worker, slice_of(buf_head(partial), buf_len(partial)))) {
+    if (buf_len(partial) == frame_size(worker, buf_slice(partial))) {
         add_frame(s, b, worker, buf_head(partial), buf_len(partial));
         deliver(s, b);
         buf_clear(partial);
@@ -439,7 +438,7 @@ void link_mail_refresh(struct link_set *s, uint16_t worker)
         loop_arm(s->loop, &s->mail_retry, loop_now_us(s->loop) + RETRY_US, on_retry, s);
 }
 
-void link_mail_down(struct link_set *s, uint16_t worker)
+void link_set_sibling_down(struct link_set *s, uint16_t worker)
 {
     if (s->mail_in == NULL || worker == s->conf.worker || worker >= s->conf.workers)
         return;

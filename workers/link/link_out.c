@@ -4,6 +4,7 @@
 #include "base/clock.h"
 #include "base/err.h"
 #include "base/log.h"
+#include "base/number.h"
 #include "base/rand.h"
 #include "base/varint.h"
 #include "core/ring/pairing.h"
@@ -474,6 +475,8 @@ void link_out_flush(struct link *l)
 /* The first protocol version that knows a message; whoever gets one that it does not know hangs up. */
 static uint8_t known_since(const struct msg *m)
 {
+    if (m->kind == MSG_KILL || m->kind == MSG_KILLED)
+        return PROTOCOL_SCRIPT_KILL;
     return m->kind == MSG_SHOW || m->kind == MSG_SHOWN ? PROTOCOL_SHOW : 0;
 }
 
@@ -487,7 +490,7 @@ static bool is_answer(const struct msg *m)
 static bool is_request(const struct msg *m)
 {
     return !is_answer(m) && m->kind != MSG_SCANNED && m->kind != MSG_SHOWN &&
-           (m->kind != MSG_MERGE || m->u.MERGE.request != 0);
+           m->kind != MSG_KILLED && (m->kind != MSG_MERGE || m->u.MERGE.request != 0);
 }
 
 static int append(struct link *l, enum link_lane lane, const struct msg *m)
@@ -597,21 +600,16 @@ static int take(struct link *l, struct slice payload)
 static void on_input(struct link *l)
 {
     for (;;) {
-        size_t room;
         struct slice payload;
-        uint8_t *at = frame_reader_space(&l->in, &room);
-        ssize_t n = at == NULL ? 0 : wire_recv(&l->wire, at, room);
+        ssize_t n = frame_reader_recv(&l->in, &l->wire, NULL);
         int rc = 0;
 
-        if (n < 0 && errno == EINTR)
-            continue;
-        if (n < 0 && errno == EAGAIN)
+        if (n == 0)
             return;
-        if (n <= 0) {
+        if (n < 0) {
             link_out_fail(l);
             return;
         }
-        frame_reader_filled(&l->in, (size_t)n);
         while (l->state >= LINK_GREETING && (rc = frame_reader_next(&l->in, &payload)) == 1)
             if ((rc = take(l, payload)) != 0)
                 break;
@@ -827,11 +825,6 @@ static void on_timer(void *arg)
     schedule(l);
 }
 
-static uint64_t earlier(uint64_t a, uint64_t b)
-{
-    return a < b ? a : b;
-}
-
 /* The timer may run early, so a message that only postpones a deadline need not move it. */
 static void schedule(struct link *l)
 {
@@ -842,9 +835,9 @@ static void schedule(struct link *l)
     if (l->parked)
         due_us = now_us;
     else if (l->state == LINK_WAITING)
-        due_us = l->waiting_us != 0 ? earlier(due_us, l->retry_at_us) : l->retry_at_us;
+        due_us = l->waiting_us != 0 ? min_u64(due_us, l->retry_at_us) : l->retry_at_us;
     else if (l->state == LINK_UP)
-        due_us = earlier(l->waiting_us != 0 ? due_us : heartbeat_at(l), close_at(l));
+        due_us = min_u64(l->waiting_us != 0 ? due_us : heartbeat_at(l), close_at(l));
     if (due_us <= now_us)
         due_us = now_us + 1;
     loop_arm(l->set->loop, &l->timer, (due_us + LINK_TICK - 1) / LINK_TICK * LINK_TICK, on_timer,

@@ -128,6 +128,36 @@ bool link_set_ended(const struct link_set *s, uint16_t member)
     return link_member_ended(&s->member[member]);
 }
 
+bool link_set_lost(const struct link_set *s, uint16_t member)
+{
+    return s->member[member].workers == 0 || s->member[member].lost;
+}
+
+/* The scout stands in for a partner that has failed. */
+static struct link *watched_link(const struct link_set *s, uint16_t member)
+{
+    const struct link_member *m = &s->member[member];
+    struct link *partner = link_set_find(s, member, m->partner);
+
+    return partner != NULL && partner->failed ? link_set_find(s, member, m->scout) : partner;
+}
+
+void link_set_probe(struct link_set *s, uint16_t member)
+{
+    struct link *l = watched_link(s, member);
+
+    if (l != NULL)
+        link_out_probe(l);
+}
+
+bool link_set_just_heard(const struct link_set *s, uint16_t member)
+{
+    const struct link *l = watched_link(s, member);
+
+    return l != NULL && !l->mute &&
+           loop_now_us(s->loop) < l->heard_us + s->conf.peer_timeout_ms * 500ull;
+}
+
 bool link_set_awaits(const struct link_set *s, uint16_t worker)
 {
     return worker < s->conf.workers && s->sibling[worker].down;
@@ -149,11 +179,6 @@ void link_set_sibling_up(struct link_set *s, uint16_t worker, uint64_t incarnati
     link_mail_refresh(s, worker);
     if (worker < s->conf.workers)
         s->sibling[worker].down = false;
-}
-
-void link_set_sibling_down(struct link_set *s, uint16_t worker)
-{
-    link_mail_down(s, worker);
 }
 
 void link_set_set_tls(struct link_set *s, struct tls_context *tls)

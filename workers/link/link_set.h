@@ -145,6 +145,14 @@ uint32_t link_set_round_trip_us(const struct link_set *s, uint16_t member);
  * long as it runs. So all who can reach its machine know at once; of a machine that has gone nobody does. */
 bool link_set_ended(const struct link_set *s, uint16_t member);
 
+/* Are all workers of another node unreachable? */
+bool link_set_lost(const struct link_set *s, uint16_t member);
+
+/* Send a PING to another node, unless one went out a moment ago. Its failure then shows without the wait for a
+ * heartbeat. While a caller does that often, link_set_just_heard() is true of a node that runs. */
+void link_set_probe(struct link_set *s, uint16_t member);
+bool link_set_just_heard(const struct link_set *s, uint16_t member);
+
 /* Has this sibling ended, or not begun yet? What is sent to it waits for its successor. */
 bool link_set_awaits(const struct link_set *s, uint16_t worker);
 

@@ -23,8 +23,8 @@ void pubsub_free(struct pubsub *ps)
 {
     pubsub_peer_close_all(ps);
     ASSERT(ps->topic_index.count == 0 && ps->bytes == 0);
-    free(ps->topic_index.buckets);
-    free(ps->subscription_index.buckets);
+    hashmap_free(&ps->topic_index);
+    hashmap_free(&ps->subscription_index);
     buf_free(&ps->changes);
     buf_free(&ps->waiters);
     buf_free(&ps->channel);

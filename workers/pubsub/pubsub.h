@@ -89,14 +89,18 @@ void pubsub_await(struct pubsub *ps, uint64_t token);
 int64_t pubsub_publish(struct pubsub *ps, enum pubsub_kind kind, struct slice channel,
                        struct slice body, size_t *work);
 
+/* Deliver a message to this worker's subscribers only. */
+void pubsub_publish_here(struct pubsub *ps, enum pubsub_kind kind, struct slice channel,
+                         struct slice body);
+
 /* What pubsub_publish() would return, apart from -ERR_BUSY. */
 int64_t pubsub_count(struct pubsub *ps, enum pubsub_kind kind, struct slice channel);
 
 /* The callbacks `wants` and `emit` of struct group_set_host. A committed message cannot wait or fail, so
- * subscribers that cannot get it are disconnected. */
+ * subscribers that cannot get it are disconnected. An event also goes to the data_event_channels() in `channels`. */
 bool pubsub_wants(const struct pubsub *ps, uint8_t kind);
-void pubsub_emit(struct pubsub *ps, uint32_t database, uint8_t kind, struct slice subject,
-                 struct slice body);
+void pubsub_emit(struct pubsub *ps, uint32_t database, uint8_t kind, uint8_t channels,
+                 struct slice subject, struct slice body);
 
 /* This worker's notify-keyspace-events (core/linearizable/data/data_event.h). An event is published if the setting of any
  * worker selects it. */

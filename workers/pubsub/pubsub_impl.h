@@ -3,6 +3,7 @@
 #ifndef CLOCKWISE_WORKERS_PUBSUB_PUBSUB_IMPL_H
 #define CLOCKWISE_WORKERS_PUBSUB_PUBSUB_IMPL_H
 
+#include "base/hashmap.h"
 #include "core/limits.h"
 #include "workers/pubsub/pubsub.h"
 
@@ -18,20 +19,9 @@ enum pubsub_type {
 /* What a subscription counts against LIMIT_PUBSUB_BYTES, besides its name. */
 #define PUBSUB_OVERHEAD 192
 
-struct pubsub_node {
-    struct pubsub_node *next;
-    uint64_t hash;
-};
-
-/* A chained hash table. */
-struct pubsub_index {
-    struct pubsub_node **buckets;
-    size_t size, count;
-};
-
 /* A channel or pattern that has a subscription. */
 struct pubsub_topic {
-    struct pubsub_node node;
+    struct hashmap_node node;
     LIST_ENTRY(pubsub_topic) link; /* among those of its kind */
     LIST_HEAD(, pubsub_subscription) local, remote;
     uint32_t local_count;
@@ -44,7 +34,7 @@ struct pubsub_topic {
 
 /* One local client's subscription, or all that another worker has for the topic. */
 struct pubsub_subscription {
-    struct pubsub_node node;
+    struct hashmap_node node;
     LIST_ENTRY(pubsub_subscription) by_topic, by_subscriber;
     struct pubsub_topic *topic;
     struct pubsub_subscriber *subscriber;
@@ -94,7 +84,7 @@ struct pubsub {
     struct pubsub_clients clients;
     uint64_t seed, sessions;
 
-    struct pubsub_index topic_index, subscription_index;
+    struct hashmap topic_index, subscription_index;
     LIST_HEAD(, pubsub_topic) topics[PUBSUB_KINDS];
     uint32_t topic_count[PUBSUB_KINDS];
 
@@ -174,10 +164,6 @@ bool pubsub_peer_forward(struct pubsub *ps, struct pubsub_peer *peer, enum pubsu
 void pubsub_peer_close_all(struct pubsub *ps);
 
 /* pubsub_publish.c */
-
-/* Deliver another worker's message to the local subscribers. */
-void pubsub_publish_here(struct pubsub *ps, enum pubsub_kind kind, struct slice channel,
-                         struct slice body);
 
 /* Some worker's `events` have changed. */
 void pubsub_publish_merge_events(struct pubsub *ps);

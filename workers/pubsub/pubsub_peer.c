@@ -24,11 +24,6 @@
 #define PROBE_US     1000000u /* between other probes */
 #define CHANGES_KEEP ((size_t)64 << 10)
 
-static struct slice bytes_of(const struct buf *b)
-{
-    return slice_of(buf_head(b), buf_len(b));
-}
-
 /* Peers. */
 
 /* The peer for a worker of the view, which is added if it is new. NULL for this worker, and without memory. */
@@ -164,7 +159,7 @@ static void flush_changes(struct pubsub *ps)
     LIST_FOREACH (peer, &ps->peers, link) {
         peer->needs_snapshot |= ps->changes_lost;
         if (!peer->needs_snapshot)
-            send_changes(ps, peer, ps->flushed, bytes_of(&ps->changes));
+            send_changes(ps, peer, ps->flushed, buf_slice(&ps->changes));
     }
     if (ps->changes_lost)
         ps->tick_us = 0;
@@ -223,7 +218,7 @@ static void tick(struct pubsub *ps)
             (buf_len(&snapshot) > 0 || encode_snapshot(ps, &snapshot))) {
             peer->needs_snapshot = false;
             peer->snapshot_us = ps->now_us + RETRY_US;
-            send_changes(ps, peer, 0, bytes_of(&snapshot));
+            send_changes(ps, peer, 0, buf_slice(&snapshot));
         } else if (!peer->needs_snapshot && needs_probe(ps, peer, retry)) {
             send_changes(ps, peer, ps->version, slice_of(NULL, 0));
         }
@@ -350,18 +345,16 @@ static void check_for_loss(struct pubsub *ps, struct pubsub_peer *peer, const st
 
 static int apply_entry(struct pubsub *ps, struct pubsub_peer *peer, struct slice *rest)
 {
-    const uint8_t *end = rest->data + rest->len;
     enum pubsub_kind kind = rest->data[0];
-    uint64_t count, len;
-    const uint8_t *at = varint_load(rest->data + 1, end, &count);
+    struct slice name;
+    uint64_t count;
 
-    if (at == NULL || (at = varint_load(at, end, &len)) == NULL || len > (size_t)(end - at) ||
-        kind >= PUBSUB_KINDS || count > UINT32_MAX || len > pubsub_name_limit(kind))
+    slice_skip(rest, 1);
+    if (!varint_take(rest, &count) || !varint_take_string(rest, &name) || kind >= PUBSUB_KINDS ||
+        count > UINT32_MAX || name.len > pubsub_name_limit(kind))
         return -ERR_FORMAT;
-    struct slice name = slice_of(at, len);
     struct pubsub_subscription *sub = pubsub_table_find(ps, &peer->subscriber, kind, name);
 
-    *rest = slice_of(at + len, (size_t)(end - at) - len);
     if (count == 0) {
         if (sub != NULL)
             pubsub_table_remove(ps, sub);

@@ -172,7 +172,7 @@ static void publish_event(struct pubsub *ps, const char *prefix, uint32_t databa
     buf_clear(channel);
     if (buf_printf(channel, "__%s@%u__:", prefix, database) == 0 &&
         buf_append(channel, suffix.data, suffix.len) == 0)
-        publish_committed(ps, PUBSUB_CHANNEL, slice_of(buf_head(channel), buf_len(channel)), body);
+        publish_committed(ps, PUBSUB_CHANNEL, buf_slice(channel), body);
 }
 
 bool pubsub_wants(const struct pubsub *ps, uint8_t kind)
@@ -183,16 +183,16 @@ bool pubsub_wants(const struct pubsub *ps, uint8_t kind)
            (classes != 0 && (classes & data_event_bit((char)kind)) != 0);
 }
 
-void pubsub_emit(struct pubsub *ps, uint32_t database, uint8_t kind, struct slice subject,
-                 struct slice body)
+void pubsub_emit(struct pubsub *ps, uint32_t database, uint8_t kind, uint8_t channels,
+                 struct slice subject, struct slice body)
 {
     if (kind == DATA_PUBLISH || kind == DATA_SPUBLISH) {
         publish_committed(ps, kind == DATA_PUBLISH ? PUBSUB_CHANNEL : PUBSUB_SHARD, subject, body);
         return;
     }
-    if (ps->keyspace_classes & data_event_bit((char)kind))
+    if (channels & DATA_EVENT_KEYSPACE || ps->keyspace_classes & data_event_bit((char)kind))
         publish_event(ps, "keyspace", database, body, subject);
-    if (ps->keyevent_classes & data_event_bit((char)kind))
+    if (channels & DATA_EVENT_KEYEVENT || ps->keyevent_classes & data_event_bit((char)kind))
         publish_event(ps, "keyevent", database, subject, body);
 }
 

@@ -241,6 +241,33 @@ int ask_show(void *arg, uint64_t token, uint16_t member, struct slice key)
     return rc == -ERR_LIMIT ? -ERR_UNAVAILABLE : rc;
 }
 
+static int stop_own_script(struct worker *w, struct group_id group)
+{
+    return w->engine.stop_script(w, group) ? 0 : -ERR_NOTFOUND;
+}
+
+int ask_kill_script(void *arg, uint64_t token, uint16_t member, struct group_id group)
+{
+    struct worker *w = arg;
+    uint16_t worker = group_worker_of(group, w->view.members[member].workers);
+
+    if (member == w->view.self && worker == w->index) {
+        clients_reply(w->clients, token,
+                      &(struct coord_reply){.status = stop_own_script(w, group)});
+        return 0;
+    }
+    if (!link_set_reachable(w->links, member, worker))
+        return -ERR_UNAVAILABLE;
+    struct ask *a = take(w->asks, ASK_OTHERS, token, member, worker);
+    if (a == NULL)
+        return -ERR_BUSY;
+    struct msg m = {.kind = MSG_KILL, .u.KILL = {.request = a->id, .group = group.number}};
+    int rc = link_set_send(w->links, member, worker, &m);
+    if (rc != 0)
+        give(w->asks, a);
+    return rc;
+}
+
 static void look_due(void *arg)
 {
     struct ask_table *t = arg;
@@ -370,7 +397,7 @@ static void own_due(void *arg)
         if (t->first_own == 0)
             t->last_own = 0;
         reply.status = look_into(t, &a->scan, &next, &ended, &reply.flags);
-        reply.object = slice_of(buf_head(&t->keys), buf_len(&t->keys));
+        reply.object = buf_slice(&t->keys);
         if (!ended)
             reply.context = slice_of(next.b, POSITION_BYTES);
         answer(t, a, &reply);
@@ -401,7 +428,7 @@ static void serve_scan(struct worker *w, uint16_t member, uint16_t worker, const
     }
     done->status = (uint32_t)-rc;
     if (rc == 0) {
-        done->keys = slice_of(buf_head(&w->asks->keys), buf_len(&w->asks->keys));
+        done->keys = buf_slice(&w->asks->keys);
         if (!ended)
             done->next = slice_of(next.b, POSITION_BYTES);
     }
@@ -420,7 +447,7 @@ static void serve_run(struct worker *w, uint16_t member, uint16_t worker, const 
         out.u.RAN.status = ERR_DENIED;
     } else {
         out.u.RAN.status = (uint32_t)-clients_run(w->clients, m->words, text);
-        out.u.RAN.text = slice_of(buf_head(text), buf_len(text));
+        out.u.RAN.text = buf_slice(text);
     }
     link_set_send(w->links, member, worker, &out);
     forget_answer(w->asks);
@@ -443,6 +470,15 @@ static void serve_show(struct worker *w, uint16_t member, uint16_t worker, const
                     .owed = slice_of(shown.owed_to, shown.owed * sizeof shown.owed_to[0])}};
 
     link_set_send(w->links, member, worker, &out);
+}
+
+static void serve_kill(struct worker *w, uint16_t member, uint16_t worker, const struct msg_KILL *m)
+{
+    int rc = stop_own_script(w, group_id(m->group));
+
+    link_set_send(w->links, member, worker,
+                  &(struct msg){.kind = MSG_KILLED,
+                                .u.KILLED = {.request = m->request, .status = (uint32_t)-rc}});
 }
 
 static void take_shown(struct worker *w, struct ask *a, const struct msg_SHOWN *m)
@@ -493,6 +529,14 @@ bool ask_receive(struct worker *w, uint16_t member, uint16_t worker, const struc
         a = find(w->asks, m->u.SHOWN.request, member, worker);
         if (a != NULL)
             take_shown(w, a, &m->u.SHOWN);
+        return true;
+    case MSG_KILL:
+        serve_kill(w, member, worker, &m->u.KILL);
+        return true;
+    case MSG_KILLED:
+        a = find(w->asks, m->u.KILLED.request, member, worker);
+        if (a != NULL)
+            answer(w->asks, a, &(struct coord_reply){.status = -(int)m->u.KILLED.status});
         return true;
     case MSG_RUN:
         serve_run(w, member, worker, &m->u.RUN);

@@ -147,7 +147,7 @@ static void add_buffered(struct repair_host *h, uint32_t partition,
 {
     buf_clear(&h->scratch);
     if (answer->full == 0 && store_buffered(h->w->store, partition, &h->scratch, lsn) == 0)
-        answer->buffered = slice_of(buf_head(&h->scratch), buf_len(&h->scratch));
+        answer->buffered = buf_slice(&h->scratch);
 }
 
 /* A surplus vnode that nobody has written to since, and that owes nobody anything. */
@@ -257,8 +257,8 @@ static int merge_portion(struct caller *c)
     if (a->status == 0 && g->rest.objects.len > 0)
         return 0;
     if (a->status == 0) {
-        a->took = slice_of(buf_head(&g->took), buf_len(&g->took));
-        a->objects = slice_of(buf_head(&g->objects), buf_len(&g->objects));
+        a->took = buf_slice(&g->took);
+        a->objects = buf_slice(&g->objects);
     }
     g->rest.request = 0;
     return hold(c, &answer, g->lsn);
@@ -377,20 +377,6 @@ static bool take(struct caller *c)
     return rc >= 0;
 }
 
-static bool receive(struct caller *c)
-{
-    size_t room;
-    uint8_t *at = frame_reader_space(&c->in, &room);
-    ssize_t n = at == NULL ? 0 : wire_recv(&c->wire, at, room);
-
-    if (n < 0 && (errno == EAGAIN || errno == EINTR))
-        return true;
-    if (n <= 0)
-        return false;
-    frame_reader_filled(&c->in, (size_t)n);
-    return true;
-}
-
 static void on_caller(void *arg, uint32_t events)
 {
     struct caller *c = arg;
@@ -400,7 +386,7 @@ static void on_caller(void *arg, uint32_t events)
         lives = false;
     /* What has been received is worked off before more is: a merge under way borrows from it. */
     if (lives && (events & EPOLLIN) && !c->again.armed && c->merging.rest.request == 0)
-        lives = receive(c);
+        lives = frame_reader_recv(&c->in, &c->wire, NULL) >= 0;
     if (lives && !c->again.armed)
         lives = take(c);
     if (lives)

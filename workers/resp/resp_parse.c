@@ -2,6 +2,7 @@
 #include "workers/resp/resp_parse.h"
 
 #include "base/check.h"
+#include "base/number.h"
 #include "core/limits.h"
 
 #include <stdio.h>
@@ -264,10 +265,7 @@ static bool ends_word(uint8_t c)
 
 static int hex_value(uint8_t c)
 {
-    if (c >= '0' && c <= '9')
-        return c - '0';
-    c |= 0x20;
-    return c >= 'a' && c <= 'f' ? c - 'a' + 10 : -1;
+    return number_hex_digit(c >= 'A' ? c | 0x20 : c);
 }
 
 /* The byte that a backslash at line[*i] stands for within double quotes; *i moves to its last

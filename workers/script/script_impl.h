@@ -30,9 +30,10 @@ struct script_vm {
     struct script_run run;
     struct buf input; /* what `run` points to */
     struct resp_out output;
-    bool running; /* the limits apply */
-    bool ended;   /* `end` and `output` are final */
-    bool called;  /* it has run a command in this time slice */
+    bool running;      /* the limits apply */
+    bool ended;        /* `end` and `output` are final */
+    bool called;       /* it has run a command in this time slice */
+    uint32_t switches; /* how often it has left the thread for a command */
     enum script_end end;
 
     size_t used, collected; /* bytes now, and after the last full collection */

@@ -2,6 +2,8 @@
  * announces, past the script's memory limit, so values are read here, straight into Lua's. */
 #include "workers/script/script_impl.h"
 
+#include "base/varint.h"
+
 #include <msgpack.h>
 
 #define PACK_DEPTH   16 /* a deeper table becomes nil, which ends cycles */
@@ -98,7 +100,7 @@ static int pack(lua_State *lua)
         lua_pushvalue(lua, i);
         pack_value(lua, &packer, 0);
     }
-    script_push_slice(lua, slice_of(buf_head(bytes), buf_len(bytes)));
+    script_push_slice(lua, buf_slice(bytes));
     return 1;
 }
 
@@ -116,12 +118,7 @@ static struct slice take(lua_State *lua, struct slice *rest, uint64_t len)
 
 static uint64_t take_number(lua_State *lua, struct slice *rest, unsigned size)
 {
-    struct slice bytes = take(lua, rest, size);
-    uint64_t number = 0;
-
-    for (unsigned i = 0; i < size; i++)
-        number = number << 8 | bytes.data[i];
-    return number;
+    return load_be(take(lua, rest, size).data, size);
 }
 
 static void unpack_value(lua_State *lua, struct slice *rest, unsigned depth);

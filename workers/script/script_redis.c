@@ -70,7 +70,7 @@ static struct slice whole_reply(lua_State *lua, struct script_vm *vm)
             script_vm_no_memory(lua);
         resp_consume(&vm->reply, piece.len);
     }
-    return slice_of(buf_head(&vm->bytes), buf_len(&vm->bytes));
+    return buf_slice(&vm->bytes);
 }
 
 /* Pushes the reply, and returns whether it is an error. */
@@ -262,7 +262,7 @@ void script_redis_open(lua_State *lua)
         {"LOG_NOTICE", 2},   {"LOG_WARNING", 3},
         {"REPL_NONE", 0},    {"REPL_AOF", 1},
         {"REPL_REPLICA", 2}, {"REPL_SLAVE", 2},
-        {"REPL_ALL", 3},     {"REDIS_VERSION_NUM", 0x070000},
+        {"REPL_ALL", 3},     {"REDIS_VERSION_NUM", 0x070200},
     };
 
     luaL_register(lua, NULL, functions);
@@ -270,6 +270,6 @@ void script_redis_open(lua_State *lua)
         lua_pushinteger(lua, numbers[i].value);
         lua_setfield(lua, -2, numbers[i].name);
     }
-    lua_pushliteral(lua, "7.0.0");
+    lua_pushliteral(lua, "7.2.0");
     lua_setfield(lua, -2, "REDIS_VERSION");
 }

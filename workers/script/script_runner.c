@@ -6,6 +6,7 @@
 #include "base/err.h"
 #include "base/number.h"
 #include "core/linearizable/data/data_call.h"
+#include "core/linearizable/data/data_evict.h"
 #include "core/linearizable/data/data_script.h"
 #include "core/linearizable/group/group_set.h"
 #include "workers/acl/acl.h"
@@ -23,6 +24,7 @@
 #define AWAY_CHECK_MS 10
 
 #define TOO_LONG "ERR the script ran longer than limits.script_timeout; nothing was changed"
+#define KILLED   "ERR Script killed by user with SCRIPT KILL; nothing was changed"
 #define TOO_BIG                                                                                    \
     "ERR the script needs more memory than limits.script_memory, or its reply is too large; "      \
     "nothing was changed"
@@ -44,7 +46,7 @@ struct script_runner {
     struct buf *effects;
     struct slice request;
     uint32_t flags;
-    bool cancelled;
+    bool suspended, cancelled;
     struct resp_out *reply;
     int result;
     uint64_t slice_started_us, used_us;
@@ -53,6 +55,7 @@ struct script_runner {
     /* The current script. */
     struct data_txn *txn; /* NULL outside EVAL, EVALSHA and SCRIPT */
     bool read_only;
+    bool has_shebang, allows_oom;
 };
 
 /* Time. */
@@ -92,6 +95,8 @@ static bool pause_script(void *arg)
         data_script_fail(r->txn, -ERR_TIMEOUT, TOO_LONG);
     if (r->txn->error != 0)
         return false;
+    if (script_vm_stays_on_loop(r->vm) && r->engine->expect_pause != NULL)
+        r->engine->expect_pause(r->engine->arg);
     suspend(r);
     if (away)
         charge(r, r->slice_started_us - paused_us);
@@ -168,7 +173,10 @@ static const char *refusal(const struct script_runner *r, const struct command *
                    : "ERR xreadgroup command is not allowed with BLOCK option from scripts";
     if (c->flags & (CMD_WRITE | CMD_PUBLISHES) && r->read_only)
         return "ERR Write commands are not allowed from read-only scripts.";
-    return c->flags & CMD_FLUSHES && !r->engine->conf.allow_flush ? CALL_FLUSH_DISABLED : NULL;
+    bool may_flush = r->engine->conf.allow_flush ||
+                     (data_config_evicts(&r->txn->state.config) && !r->txn->state.loading);
+
+    return c->flags & CMD_FLUSHES && !may_flush ? CALL_FLUSH_DISABLED : NULL;
 }
 
 static void reply_time(uint64_t ms, struct resp_out *reply)
@@ -237,16 +245,14 @@ static void call_command(void *arg, uint32_t argc, const struct slice *argv, str
     /* A script can pass one long string thousands of times. */
     for (uint32_t i = 0; i < argc; i++)
         bytes += argv[i].len;
-    if (bytes > LIMIT_DATA_EFFECTS) {
-        data_script_fail(r->txn, -ERR_LIMIT, DATA_TOO_MUCH);
+    if (!data_admit(r->txn, bytes))
         return;
-    }
     const char *error = refusal(r, c, argc, argv);
 
-    /* The time limit bounds the script's work, and these bound each command's. */
-    r->txn->rows_left = LIMIT_DATA_ROWS;
-    r->txn->bytes_left = LIMIT_DATA_READ;
     r->txn->in_script = true;
+    /* As in Redis, maxmemory does not stop a script that has begun to write. */
+    if (error == NULL && (c->flags & (CMD_WRITE | CMD_DENYOOM)) == CMD_WRITE)
+        r->txn->full = false;
     if (error != NULL)
         resp_error(reply, error);
     else if (c->flags & CMD_DATA)
@@ -260,9 +266,11 @@ static void call_command(void *arg, uint32_t argc, const struct slice *argv, str
     else if (c->flags & CMD_PUBSUB)
         inspect_subscriptions(r, c, argc, argv, reply);
     else if (c->flags & CMD_SCRIPT_INFO)
-        cmd_info_in_script(r->engine, argc, argv, reply);
+        cmd_info_in_script(r->engine, r->keyspace->database, argc, argv, reply);
     else if (c->flags & CMD_SCRIPT_TIME)
         reply_time(r->txn->state.time_ms, reply);
+    else if (c->flags & CMD_SCRIPT_WAIT)
+        resp_integer(reply, 0);
     else if (c->flags & CMD_SELECTS)
         reply_select(r->keyspace, argv[1], reply);
     else
@@ -302,8 +310,10 @@ static bool read_flags(struct script_runner *r, struct slice flags, struct resp_
 
         if (data_call_is(flag, "no-writes"))
             r->read_only = true;
-        else if (!data_call_is(flag, "allow-oom") && !data_call_is(flag, "allow-stale") &&
-                 !data_call_is(flag, "no-cluster") && !data_call_is(flag, "allow-cross-slot-keys"))
+        else if (data_call_is(flag, "allow-oom"))
+            r->allows_oom = true;
+        else if (!data_call_is(flag, "allow-stale") && !data_call_is(flag, "no-cluster") &&
+                 !data_call_is(flag, "allow-cross-slot-keys"))
             return bad_shebang(reply, "Unexpected flag in script shebang", flag);
     }
     return true;
@@ -314,6 +324,7 @@ static bool take_shebang(struct script_runner *r, struct slice *text, struct res
 {
     if (text->len < 2 || memcmp(text->data, "#!", 2) != 0)
         return true;
+    r->has_shebang = true;
     const uint8_t *end = memchr(text->data, '\n', text->len);
 
     if (end == NULL) {
@@ -349,7 +360,8 @@ static void run_in_vm(struct script_runner *r, const struct script_run *run, str
                                    must_pause,
                                    pause_script,
                                    r->keyspace->random_bits(r->keyspace->context),
-                                   r->engine->conf.script_memory};
+                                   r->engine->conf.script_memory,
+                                   data_reply_limit(r->txn)};
 
     if (await_vm(r) && script_vm_run(r->vm, &env, run, reply) == SCRIPT_NO_MEMORY)
         data_script_fail(r->txn, -ERR_LIMIT, TOO_BIG);
@@ -405,8 +417,23 @@ static bool load_by_name(struct script_runner *r, struct slice name, char sha[SC
     /* The row can move during a pause. */
     if (buf_append(&r->text, run->body.data, run->body.len) != 0)
         data_script_fail(r->txn, -ERR_NOMEM, TOO_BIG);
-    run->body = slice_of(buf_head(&r->text), buf_len(&r->text));
+    run->body = buf_slice(&r->text);
     return true;
+}
+
+/* A script with a shebang is admitted or refused as a whole. */
+static void run_admitted(struct script_runner *r, const struct script_run *run,
+                         struct resp_out *reply)
+{
+    bool full = r->txn->full;
+
+    if (full && r->has_shebang && !r->allows_oom && !r->read_only) {
+        resp_error(reply, DATA_OOM);
+        return;
+    }
+    r->txn->full &= !r->allows_oom;
+    run_in_vm(r, run, reply);
+    r->txn->full = full;
 }
 
 static void eval(struct script_runner *r, bool by_name, uint32_t argc, const struct slice *argv,
@@ -429,7 +456,7 @@ static void eval(struct script_runner *r, bool by_name, uint32_t argc, const str
     if (!by_name)
         script_vm_sha(argv[1], pause_if_due, r, sha);
     if (by_name ? load_by_name(r, argv[1], sha, &run, reply) : load(r, argv[1], &run, reply))
-        run_in_vm(r, &run, reply);
+        run_admitted(r, &run, reply);
     buf_free(&r->text);
 }
 
@@ -466,6 +493,7 @@ static bool run_command(void *arg, struct data_txn *txn, uint32_t argc, const st
         return false;
     r->txn = txn;
     r->read_only = !(r->flags & GROUP_WRITE) || c->flags & CMD_READONLY;
+    r->has_shebang = r->allows_oom = false;
     if (command_is_sub(c))
         script(r, argc, argv, reply);
     else
@@ -478,7 +506,7 @@ static bool run_command(void *arg, struct data_txn *txn, uint32_t argc, const st
 
 static bool take_user(struct script_runner *r, struct slice rules)
 {
-    if (slice_equal(rules, slice_of(buf_head(&r->rules), buf_len(&r->rules))))
+    if (slice_equal(rules, buf_slice(&r->rules)))
         return true;
     acl_user_unref(r->user);
     buf_clear(&r->rules);
@@ -498,14 +526,9 @@ static bool take_user(struct script_runner *r, struct slice rules)
 
 static bool take_rules(struct script_runner *r, struct slice *request)
 {
-    const uint8_t *end = request->data + request->len;
-    uint64_t len;
-    const uint8_t *rules = varint_load(request->data, end, &len);
+    struct slice rules;
 
-    if (rules == NULL || len > (size_t)(end - rules))
-        return false;
-    *request = slice_of(rules + len, (size_t)(end - rules) - len);
-    return take_user(r, slice_of(rules, len));
+    return varint_take_string(request, &rules) && take_user(r, rules);
 }
 
 static void run_request(void *arg)
@@ -568,7 +591,21 @@ int script_runner_resume(struct script_runner *r, bool cancel)
     r->cancelled = cancel;
     if (cancel && r->txn != NULL)
         data_script_fail(r->txn, -ERR_CLOSED, TOO_LONG);
-    return script_stack_enter(r->stack) ? r->result : GROUP_SUSPENDED;
+    r->suspended = !script_stack_enter(r->stack);
+    return r->suspended ? GROUP_SUSPENDED : r->result;
+}
+
+bool script_runner_kill(struct script_runner *r)
+{
+    if (r->txn == NULL)
+        return false;
+    data_script_fail(r->txn, -ERR_TIMEOUT, KILLED);
+    return true;
+}
+
+bool script_runner_is_idle(const struct script_runner *r)
+{
+    return !r->suspended && !script_vm_is_away(r->vm);
 }
 
 int script_runner_pause(struct script_runner *r)

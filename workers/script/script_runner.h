@@ -1,4 +1,4 @@
-/* Executes the requests of one database that contain EVAL, EVALSHA or SCRIPT, or that are long, at its leader.
+/* Executes the requests that contain EVAL, EVALSHA or SCRIPT, or that are long, at a leader, one at a time.
  * A request runs for about a millisecond at a time, or on a background thread, so that the worker goes on
  * serving everything else. With GROUP_SCRIPT it has this form:
  *
@@ -18,6 +18,12 @@ struct script_runner *script_runner_new(const struct engine *engine, int wake_fd
 
 /* No request may be suspended. Waits until the thread has stopped a cancelled script. */
 void script_runner_free(struct script_runner *r);
+
+/* Is no request suspended, and its thread free? It keeps nothing of a database then, and can serve any. */
+bool script_runner_is_idle(const struct script_runner *r);
+
+/* Fail the suspended script, which ends when it is resumed. False if there is none. */
+bool script_runner_kill(struct script_runner *r);
 
 /* The callbacks `script`, `resume`, `pause` and `resume_ms` of struct group_set_host. */
 int script_runner_start(struct script_runner *r, const struct data_keyspace *keyspace,

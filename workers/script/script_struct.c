@@ -137,7 +137,7 @@ static int pack(lua_State *lua)
         }
         at += f.kind != KIND_PAD;
     }
-    script_push_slice(lua, slice_of(buf_head(bytes), buf_len(bytes)));
+    script_push_slice(lua, buf_slice(bytes));
     return 1;
 }
 

@@ -3,6 +3,7 @@
 
 #include "base/check.h"
 #include "core/limits.h"
+#include "ipc/resp_split.h"
 
 #include <stdlib.h>
 
@@ -73,15 +74,15 @@ static void push_verbatim(lua_State *lua, struct slice text)
 
 void script_value_push(lua_State *lua, struct slice *rest)
 {
-    const uint8_t *end = memchr(rest->data, '\r', rest->len);
+    struct resp_line line;
+    int rc = resp_split_line(rest, &line);
 
-    ASSERT(end != NULL && end > rest->data);
+    ASSERT(rc == 0);
     script_vm_step(lua, script_vm_of(lua));
     luaL_checkstack(lua, 4, "reply");
-    struct slice line = take(rest, (size_t)(end - rest->data));
-    struct slice text = slice_of(line.data + 1, line.len - 1);
-    uint8_t type = line.data[0];
-    long long number = strchr(":$*%~=", type) ? strtoll((const char *)text.data, NULL, 10) : 0;
+    struct slice text = line.text;
+    uint8_t type = line.type;
+    int64_t number = line.number;
 
     if (type == ':') {
         lua_pushnumber(lua, (lua_Number)number);
@@ -209,7 +210,7 @@ static void reply_value(lua_State *lua, struct resp_out *reply, unsigned depth)
         script_vm_leave_loop(vm);
     script_vm_step(lua, vm);
     resp_seal_if_large(reply);
-    if (resp_len(reply) > LIMIT_GROUP_REPLY)
+    if (resp_len(reply) > vm->env.reply_bytes)
         script_vm_no_memory(lua);
     if (depth > REPLY_DEPTH || !lua_checkstack(lua, LUA_MINSTACK))
         resp_error(reply, "ERR reached lua stack limit");

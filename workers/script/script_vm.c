@@ -8,6 +8,8 @@
 
 #include "base/check.h"
 #include "base/mac.h"
+#include "base/number.h"
+#include "workers/script/script_string.h"
 
 #include <stdlib.h>
 
@@ -24,6 +26,10 @@
 #define LARGE_STRING_BYTES ((size_t)128 << 10)
 #define LARGE_TABLE_BYTES  ((size_t)2 << 20)
 #define LARGE_HEAP_BYTES   ((size_t)16 << 20)
+
+/* Two thread switches cost as much as 30 short commands. After so many, such a script stays on the loop between its
+ * commands, where one step may then take tens of milliseconds. */
+#define SWITCHES_MAX 10000
 /* An interpreter that holds more after a script is collected, and replaced if that does not help. */
 #define IDLE_BYTES   ((size_t)4 << 20)
 #define KEEP_BYTES   ((size_t)64 << 10)
@@ -33,18 +39,10 @@
 /* Long strings. Lua keeps one copy of equal strings, so a script can get the garbage of an earlier one without
  * allocating it. Tables have a higher limit, because scripts that run a command for each element are common. */
 
-/* A string's block has this header, then its bytes and a zero (Lua 5.1's lobject.h). */
-struct string_header {
-    void *next;
-    uint8_t type, marked, reserved;
-    unsigned hash;
-    size_t len;
-};
-
 /* Lua does not tell the allocator what a block is for. A table that imitates a string only skews the counts. */
 static void count_string(struct script_vm *vm, const void *block, size_t size, bool live)
 {
-    const struct string_header *header = block;
+    const struct script_string *header = block;
 
     if (size <= LONG_STRING_BYTES || sizeof *header + header->len + 1 != size)
         return;
@@ -107,15 +105,22 @@ void script_vm_enter_loop(lua_State *lua)
 {
     struct script_vm *vm = script_vm_of(lua);
 
+    vm->switches += script_task_on_thread(vm->task);
     if (!script_task_move_to_loop(vm->task) || vm->end != SCRIPT_REPLIED)
         script_vm_check(lua);
     ASSERT(!script_task_on_thread(vm->task));
     vm->called = true;
 }
 
+bool script_vm_stays_on_loop(const struct script_vm *vm)
+{
+    return !script_vm_is_away(vm) && vm->switches > SWITCHES_MAX;
+}
+
 static void yield_to_loop(struct script_vm *vm)
 {
-    bool large = has_large_values(vm) || vm->used > LARGE_HEAP_BYTES;
+    bool large =
+        (has_large_values(vm) || vm->used > LARGE_HEAP_BYTES) && vm->switches <= SWITCHES_MAX;
 
     if (!large && !vm->env.must_pause(vm->env.arg))
         return;
@@ -184,7 +189,7 @@ static void *allocate(void *arg, void *old, size_t old_size, size_t size)
     vm->large_blocks += size > LARGE_TABLE_BYTES;
     vm->large_blocks -= old_size > LARGE_TABLE_BYTES;
     if (old == NULL && size > LONG_STRING_BYTES) {
-        vm->new_block = memset(memory, 0, sizeof(struct string_header));
+        vm->new_block = memset(memory, 0, sizeof(struct script_string));
         vm->new_block_size = size;
     }
     if (vm->running && vm->steps == 0)
@@ -238,9 +243,7 @@ void script_vm_sha(struct slice body, void (*step)(void *arg), void *arg,
     uint8_t digest[MAC_SHA1_BYTES];
 
     mac_sha1(body, step, arg, digest);
-    for (size_t i = 0; i < SCRIPT_SHA_TEXT; i++)
-        sha[i] = "0123456789abcdef"[digest[i / 2] >> (i % 2 == 0 ? 4 : 0) & 15];
-    sha[SCRIPT_SHA_TEXT] = '\0';
+    number_format_hex(slice_of(digest, sizeof digest), sha);
 }
 
 /* Pushes the compiled script, or nil. */
@@ -277,6 +280,7 @@ bool script_vm_has(struct script_vm *vm, const char *sha)
 
 static int open_libraries(lua_State *lua)
 {
+    script_string_check_layout(lua);
     script_sandbox_open(lua);
     lua_newtable(lua);
     script_vm_of(lua)->scripts = luaL_ref(lua, LUA_REGISTRYINDEX);
@@ -573,6 +577,7 @@ enum script_end script_vm_run(struct script_vm *vm, const struct script_env *env
 {
     ASSERT(script_task_is_finished(vm->task));
     vm->env = *env;
+    vm->switches = 0;
     enum script_end end = copy_run(vm, run);
 
     if (end != SCRIPT_REPLIED)

@@ -30,8 +30,9 @@ struct script_env {
      * become false. If it returns false, the script is stopped. */
     bool (*pause)(void *arg);
 
-    uint64_t seed;   /* of math.random */
-    uint64_t memory; /* the most bytes of the interpreter */
+    uint64_t seed;        /* of math.random */
+    uint64_t memory;      /* the most bytes of the interpreter */
+    uint64_t reply_bytes; /* the longest reply of a script */
 };
 
 enum script_end {
@@ -58,6 +59,9 @@ void script_vm_free(struct script_vm *vm);
 /* Does the background thread have the interpreter? It may still stop a script or free its memory after
  * script_vm_run() has returned. The next two functions must not be called until it is done. */
 bool script_vm_is_away(const struct script_vm *vm);
+
+/* Does a script with large values run on the event loop, because it calls many commands? */
+bool script_vm_stays_on_loop(const struct script_vm *vm);
 
 /* Is the script compiled? The answer holds until the next script_vm_run(). */
 bool script_vm_has(struct script_vm *vm, const char *sha);

@@ -62,24 +62,22 @@ static void record_value(struct collection *c)
 
 void data_change_value(struct data_txn *txn, struct slice name, bool bounded)
 {
-    uint64_t rows_left = txn->rows_left, bytes_left = txn->bytes_left;
+
     struct collection c;
 
     if (!data_change_is_on(txn))
         return;
-    /* The stream has bounds of its own. It must not make a command fail that works without it. */
-    txn->rows_left = txn->bytes_left = UINT64_MAX;
+
     enum data_type type = collection_open_any(txn, name, &c);
     uint64_t elements = bounded && type != DATA_STRING ? c.key.head.size : 0;
 
     /* No Redis command creates an empty stream. */
-    if (elements > txn->changes.renamed_left || !goes_on(txn) ||
+    if (elements > txn->changes.renamed_left ||
+        (type == DATA_STRING && c.key.head.size > LIMIT_DATA_CHANGES) || !goes_on(txn) ||
         (type != DATA_STRING && c.key.head.size == 0)) {
         data_change_begin(txn, &c.key, DATA_OP_RELOAD);
     } else {
         txn->changes.renamed_left -= elements;
         record_value(&c);
     }
-    txn->rows_left = rows_left;
-    txn->bytes_left = bytes_left;
 }

@@ -12,6 +12,7 @@
 #include "core/planted.h"
 
 #define DEFAULT_COUNT 1000
+#define PAGE_HEADER   64 /* bytes of a reply before its changes, at most */
 
 /* What a segment counts against LIMIT_DATA_SCAN_BYTES besides its bytes: it needs a seek. */
 #define SEGMENT_COST 1024
@@ -28,6 +29,22 @@ void data_cmd_revision(struct data_call *call)
         data_key_lookup(call->txn, call->argv[1], &key);
         resp_integer(call->reply, (int64_t)key.head.revision);
     }
+}
+
+void data_cmd_copies(struct data_call *call)
+{
+    const struct data_leader *leader = call->txn->keyspace->leader;
+    int64_t argument;
+
+    if (!data_call_integer_in(call, 1, 0, INT64_MAX, DATA_NOT_POSITIVE, &argument))
+        return;
+    uint64_t index = (uint64_t)argument;
+    uint32_t copies =
+        leader != NULL && leader->copies != NULL ? leader->copies(leader->replica, &index) : 0;
+
+    resp_array(call->reply, 2);
+    resp_integer(call->reply, (int64_t)index);
+    resp_integer(call->reply, copies);
 }
 
 struct page {
@@ -104,10 +121,10 @@ static void add_change(struct page *p, const struct data_token *change, struct s
     p->count++;
 }
 
-/* Has the call done its share of work since it had `bytes_left`? */
-static bool has_done_enough(const struct page *p, uint64_t bytes_left)
+/* Has the call done its share of work since it had read so many bytes? */
+static bool has_done_enough(const struct page *p, uint64_t bytes_before)
 {
-    return bytes_left - p->txn->bytes_left > LIMIT_DATA_SCAN_BYTES;
+    return p->txn->bytes_read - bytes_before > LIMIT_DATA_SCAN_BYTES;
 }
 
 static bool is_full(const struct page *p)
@@ -120,9 +137,9 @@ static bool is_full(const struct page *p)
 static bool add_segment(struct page *p, struct slice rest)
 {
     struct data_token token = {.kind = DATA_TOKEN_END};
-    uint64_t bytes_left = p->txn->bytes_left;
+    uint64_t bytes_before = p->txn->bytes_read;
 
-    while (p->txn->error == 0 && data_change_take(&rest, &token)) {
+    while (data_txn_pause(p->txn) && data_change_take(&rest, &token)) {
         if (token.kind == DATA_TOKEN_CHANGE && is_wanted(p, &token)) {
             add_change(p, &token, rest);
             if (is_full(p) && COORD_BUG(GROUP_PAGE_SPLITS_TRANSACTION)) {
@@ -131,13 +148,13 @@ static bool add_segment(struct page *p, struct slice rest)
             }
         } else if (token.kind == DATA_TOKEN_END && token.revision > p->revision) {
             p->revision = token.revision;
-            if (is_full(p) || has_done_enough(p, bytes_left))
+            if (is_full(p) || has_done_enough(p, bytes_before))
                 return false;
         }
     }
     if (rest.len > 0 || token.kind != DATA_TOKEN_END)
         data_txn_fail(p->txn, -ERR_CORRUPT);
-    return p->txn->error == 0 && !has_done_enough(p, LIMIT_DATA_READ);
+    return p->txn->error == 0 && !has_done_enough(p, 0);
 }
 
 /* Returns true if the page reaches the end of the stream. */
@@ -149,8 +166,7 @@ static bool fill(struct page *p)
 
     while (room && p->revision < p->txn->state.revision &&
            data_change_load(p->txn, p->revision, &segment))
-        room = data_txn_charge(p->txn, SEGMENT_COST) &&
-               add_segment(p, slice_of(buf_head(&segment), buf_len(&segment)));
+        room = data_txn_charge(p->txn, SEGMENT_COST) && add_segment(p, buf_slice(&segment));
     buf_free(&segment);
     /* The host has not stored the changes of the current log entry yet. */
     if (room && recent->start > 0 && !COORD_BUG(GROUP_CHANGES_SKIP_BATCH))
@@ -215,7 +231,17 @@ void data_cmd_changes(struct data_call *call)
     if (!is_retained(call, p.revision))
         return;
     resp_init(&p.changes);
+    uint64_t start = p.revision;
     bool at_end = fill(&p);
+
+    /* A client that has waited cannot get so large a page. It asks again, and then needs no wait. */
+    if (data_call_is_woken(call) &&
+        resp_len(&p.changes) + PAGE_HEADER > data_reply_limit(call->txn)) {
+        resp_clear(&p.changes);
+        p.revision = start;
+        p.count = 0;
+        at_end = false;
+    }
 
     resp_array(call->reply, 2);
     resp_integer(call->reply, (int64_t)p.revision);

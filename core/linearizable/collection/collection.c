@@ -1,37 +1,22 @@
-/* Keeps the items, the index and the tree of a collection consistent, and moves a collection that outgrows
- * its head row into element rows. Pure. */
-#include "core/linearizable/collection/collection.h"
-
-#include "base/check.h"
-#include "base/err.h"
+/* Keeps the items, the index and the tree of a collection consistent, and moves a collection between its head
+ * row and element rows. Pure. */
+#include "base/number.h"
+#include "core/linearizable/collection/collection_impl.h"
 #include "core/linearizable/collection/collection_row.h"
+#include "core/linearizable/data/data_count.h"
 #include "core/linearizable/data/data_lender.h"
+#include "core/linearizable/data/data_request.h"
 #include "core/linearizable/data/data_scan.h"
 
-/* What reading an inline item counts against LIMIT_DATA_READ besides its bytes, like a row's key. */
+#include <stdlib.h>
+
+/* What reading an inline item counts as read besides its bytes, like a row's key. */
 #define INLINE_READ_COST 24
 
-static bool is_inline(const struct collection *c)
-{
-    return c->key.head.generation == 0;
-}
-
-static bool has_type(const struct collection *c, enum data_type type)
-{
-    return c->key.head.type == type;
-}
-
-static void fail_corrupt(struct collection *c)
-{
-    data_txn_fail(c->txn, -ERR_CORRUPT);
-}
+#define UNINDEXED_PAGES 256
+#define FEW_TIES        8
 
 /* Collections that the host lends. */
-
-static bool is_lent(const struct collection *c)
-{
-    return c->key.lent != NULL;
-}
 
 static const struct data_lender *lender(const struct collection *c)
 {
@@ -47,22 +32,6 @@ static struct item lent_at(struct collection *c, uint64_t rank)
         return (struct item){0};
     data_txn_charge(c->txn, INLINE_READ_COST + items[rank].member.len + items[rank].value.len);
     return items[rank];
-}
-
-static uint64_t lent_search(struct collection *c, collection_before_fn *before, const void *context)
-{
-    uint64_t low = 0, high = collection_size(c);
-
-    while (low < high && collection_ok(c)) {
-        uint64_t middle = (low + high) / 2;
-        struct item item = lent_at(c, middle);
-
-        if (before(context, &item))
-            low = middle + 1;
-        else
-            high = middle;
-    }
-    return low;
 }
 
 /* Each of these returns whether the member existed. */
@@ -87,105 +56,6 @@ static bool lent_delete(struct collection *c, struct slice member)
     return collection_size(c) < size;
 }
 
-/* Items as bytes. */
-
-struct encoded {
-    uint8_t member_len[VARINT_MAX], tail[VARINT_MAX];
-    struct slice parts[4];
-    size_t len;
-};
-
-static void encode(const struct collection *c, struct item item, struct encoded *out)
-{
-    uint8_t *tail_end = out->tail;
-    uint64_t bits;
-
-    if (has_type(c, DATA_HASH)) {
-        tail_end = varint_store(out->tail, item.value.len);
-    } else if (has_type(c, DATA_ZSET)) {
-        ASSERT(!__builtin_isnan(item.score));
-        memcpy(&bits, &item.score, sizeof bits);
-        tail_end = store_le64(out->tail, bits);
-    }
-    varint_store(out->member_len, item.member.len);
-    out->parts[0] = slice_of(out->member_len, varint_size(item.member.len));
-    out->parts[1] = item.member;
-    out->parts[2] = slice_of(out->tail, (size_t)(tail_end - out->tail));
-    out->parts[3] = slice_of(item.value.data, has_type(c, DATA_HASH) ? item.value.len : 0);
-    out->len = out->parts[0].len + out->parts[1].len + out->parts[2].len + out->parts[3].len;
-}
-
-static bool take_string(struct slice *rest, struct slice *string)
-{
-    uint64_t len;
-
-    if (rest->len == 0)
-        return false;
-    const uint8_t *end = rest->data + rest->len, *p = varint_load(rest->data, end, &len);
-    if (p == NULL || len > (size_t)(end - p))
-        return false;
-    *string = slice_of(p, len);
-    *rest = slice_of(p + len, (size_t)(end - p) - len);
-    return true;
-}
-
-/* Decode the first item of *rest and advance *rest. False if there is none or it is malformed. */
-static bool take_item(const struct collection *c, struct slice *rest, struct item *item)
-{
-    *item = (struct item){0};
-    if (!take_string(rest, &item->member))
-        return false;
-    if (has_type(c, DATA_HASH))
-        return take_string(rest, &item->value);
-    if (!has_type(c, DATA_ZSET))
-        return true;
-    if (rest->len < sizeof item->score)
-        return false;
-    uint64_t bits = load_le64(rest->data);
-    memcpy(&item->score, &bits, sizeof bits);
-    *rest = slice_of(rest->data + sizeof bits, rest->len - sizeof bits);
-    return !__builtin_isnan(item->score);
-}
-
-/* Inline collections. Opening one verifies all its items. */
-
-/* The inline items from a rank on. */
-static struct slice inline_from(const struct collection *c, uint64_t rank)
-{
-    struct slice rest = slice_of(c->key.inline_value, c->key.inline_len);
-    struct item item;
-
-    while (rank-- > 0)
-        ASSERT(take_item(c, &rest, &item));
-    return rest;
-}
-
-/* Replace `count` inline items by one item, or by none. False if the result would be too large. */
-static bool splice_inline(struct collection *c, uint64_t rank, uint64_t count,
-                          const struct item *item)
-{
-    struct slice tail = inline_from(c, rank + count);
-    size_t at = c->key.inline_len - inline_from(c, rank).len;
-    uint64_t size = collection_size(c) - count + (item != NULL);
-    struct encoded encoded = {0};
-
-    if (item != NULL) {
-        encode(c, *item, &encoded);
-        if (at + encoded.len + tail.len > COLLECTION_INLINE_BYTES || size > COLLECTION_INLINE_ITEMS)
-            return false;
-    }
-    memmove(c->key.inline_value + at + encoded.len, tail.data, tail.len);
-    for (size_t i = 0; i < 4; i++) {
-        if (encoded.parts[i].len > 0)
-            memcpy(c->key.inline_value + at, encoded.parts[i].data, encoded.parts[i].len);
-        at += encoded.parts[i].len;
-    }
-    c->key.inline_len = at + tail.len;
-    c->key.head.size = size;
-    c->changed = true;
-    return true;
-}
-
 /* Item rows and index rows. */
 
 static struct slice item_key(struct data_row_key *key, const struct collection *c, uint64_t id)
@@ -198,14 +68,27 @@ static struct slice index_prefix(struct data_row_key *key, const struct collecti
     return collection_row_key(key, c->txn, c->key.head.generation, COLLECTION_INDEX, 0);
 }
 
+struct slice data_member_index_row(struct data_row_key *key, const struct data_state *state,
+                                   const struct data_head *head, struct slice member)
+{
+    collection_row_key_in(key, state->epoch, head->generation, COLLECTION_INDEX, 0);
+    return data_row_add_id(key, hash128_seed(member.data, member.len, state->seed));
+}
+
+struct slice data_member_item_row(struct data_row_key *key, const struct data_state *state,
+                                  const struct data_head *head, struct slice index_value)
+{
+    uint64_t id;
+
+    return varint_take(&index_value, &id)
+               ? collection_row_key_in(key, state->epoch, head->generation, COLLECTION_ITEM, id)
+               : slice_of(NULL, 0);
+}
+
 static struct slice index_key(struct data_row_key *key, const struct collection *c,
                               struct slice member)
 {
-    struct hash128 hash = hash128_seed(member.data, member.len, c->txn->state.seed);
-
-    index_prefix(key, c);
-    data_row_add_number(key, hash.high, 8);
-    return data_row_add_number(key, hash.low, 8);
+    return data_member_index_row(key, &c->txn->state, &c->key.head, member);
 }
 
 static struct item read_item(struct collection *c, uint64_t id)
@@ -214,11 +97,26 @@ static struct item read_item(struct collection *c, uint64_t id)
     struct slice value;
     struct item item;
 
-    if (data_txn_read(c->txn, item_key(&key, c, id), &value) && take_item(c, &value, &item) &&
-        value.len == 0)
-        return item;
+    if (data_txn_read(c->txn, item_key(&key, c, id), &value)) {
+        c->read_id = id;
+        c->read_bytes = value.len;
+        if (take_item(c, &value, &item) && value.len == 0)
+            return item;
+    }
     fail_corrupt(c);
     return (struct item){0};
+}
+
+/* Before an item row is deleted or replaced. */
+static void uncount_item(struct collection *c, uint64_t id)
+{
+    struct data_row_key key;
+
+    if (data_count_has_item(&c->key.head, id))
+        data_count_adjust(
+            &c->key.head.bytes,
+            id == c->read_id ? c->read_bytes : data_txn_row_size(c->txn, item_key(&key, c, id)), 0);
+    c->read_id = 0;
 }
 
 static void write_item(struct collection *c, uint64_t id, struct item item)
@@ -228,6 +126,8 @@ static void write_item(struct collection *c, uint64_t id, struct item item)
 
     encode(c, item, &encoded);
     data_txn_put(c->txn, item_key(&key, c, id), encoded.parts, 4);
+    if (data_count_has_item(&c->key.head, id))
+        c->key.head.bytes += encoded.len;
     c->changed = true;
 }
 
@@ -254,32 +154,40 @@ static void insert_row(struct collection *c, uint64_t rank, struct item item)
 
         data_txn_put(c->txn, index_key(&key, c, item.member), &value, 1);
     }
-    rank_tree_insert(&c->tree, rank, id);
+    rank_tree_insert(&c->tree, rank, id, item.score);
     c->key.head.size++;
 }
 
-static void remove_row(struct collection *c, uint64_t rank)
+static void delete_item(struct collection *c, uint64_t id)
 {
-    uint64_t id = rank_tree_at(&c->tree, rank);
     struct data_row_key key;
 
     if (!has_type(c, DATA_LIST))
         data_txn_delete(c->txn, index_key(&key, c, read_item(c, id).member));
+    uncount_item(c, id);
     data_txn_delete(c->txn, item_key(&key, c, id));
-    rank_tree_remove(&c->tree, rank);
-    c->key.head.size--;
+}
+
+static void remove_rows(struct collection *c, uint64_t rank, uint64_t count)
+{
+    for (uint64_t i = 0; i < count && collection_ok(c); i++)
+        delete_item(c, rank_tree_at(&c->tree, rank + i));
+    rank_tree_remove(&c->tree, rank, count);
+    c->key.head.size -= count;
     c->changed = true;
 }
 
 static void open_tree(struct collection *c, struct rank_root root)
 {
     rank_tree_open(&c->tree, c->txn, c->key.head.generation, !has_type(c, DATA_LIST), root);
+    c->read_id = 0;
+    c->tree.scored = has_type(c, DATA_ZSET) && c->txn->state.counts;
 }
 
 /* Move the inline items to rows. The item of rank r gets the id r + 1. */
 static void spill(struct collection *c)
 {
-    struct slice rest = inline_from(c, 0);
+    struct slice rest = slice_of(c->key.inline_value, c->key.inline_len);
     struct item item;
 
     data_key_new_generation(c->txn, &c->key);
@@ -289,93 +197,42 @@ static void spill(struct collection *c)
         insert_row(c, collection_size(c), item);
 }
 
-/* The change stream. */
-
-static bool is_recorded(const struct collection *c)
+static void insert_item(struct collection *c, uint64_t rank, struct item item)
 {
-    return data_change_is_on(c->txn) && !c->unrecorded;
-}
-
-void collection_record(struct collection *c, struct item item)
-{
-    static const enum data_op ops[] = {[DATA_LIST] = DATA_OP_RPUSH,
-                                       [DATA_SET] = DATA_OP_SADD,
-                                       [DATA_ZSET] = DATA_OP_ZADD,
-                                       [DATA_HASH] = DATA_OP_HSET};
-
-    data_change_begin(c->txn, &c->key, ops[c->key.head.type]);
-    if (has_type(c, DATA_ZSET))
-        data_change_add_score(c->txn, item.score);
-    data_change_add(c->txn, item.member);
-    if (has_type(c, DATA_HASH))
-        data_change_add(c->txn, item.value);
-}
-
-static void record_insertion(struct collection *c, uint64_t rank, struct item item)
-{
-    if (!has_type(c, DATA_LIST) || rank == collection_size(c)) {
-        collection_record(c, item);
+    if (is_lent(c)) {
+        lent_put(c, item);
         return;
     }
-    ASSERT(rank == 0);
-    data_change_begin(c->txn, &c->key, DATA_OP_LPUSH);
-    data_change_add(c->txn, item.member);
+    if (!collection_ok(c) || (is_inline(c) && collection_inline_splice(c, rank, 0, &item)))
+        return;
+    if (is_inline(c))
+        spill(c);
+    insert_row(c, rank, item);
 }
 
-static void record_deletion(struct collection *c, struct slice member)
+/* Start over with `count` items from `rank` on and the last `tail` items. The old rows are reclaimed in the background. */
+static void rebuild(struct collection *c, uint64_t rank, uint64_t count, uint64_t tail)
 {
-    data_change_begin(c->txn, &c->key,
-                      has_type(c, DATA_SET)    ? DATA_OP_SREM
-                      : has_type(c, DATA_ZSET) ? DATA_OP_ZREM
-                                               : DATA_OP_HDEL);
-    data_change_add(c->txn, member);
-}
+    struct item_batch kept = {0};
 
-static void record_ranks(struct collection *c, enum data_op op, uint64_t rank, uint64_t count)
-{
-    data_change_begin(c->txn, &c->key, op);
-    data_change_add_integer(c->txn, (int64_t)rank);
-    data_change_add_integer(c->txn, (int64_t)(rank + count - 1));
-}
-
-static void record_removal(struct collection *c, uint64_t rank, uint64_t count)
-{
-    bool all = count == collection_size(c);
-
-    if (has_type(c, DATA_LIST)) {
-        ASSERT(rank == 0 || rank + count == collection_size(c));
-        data_change_begin(c->txn, &c->key, rank == 0 ? DATA_OP_LPOP : DATA_OP_RPOP);
-        data_change_add_integer(c->txn, (int64_t)count);
-    } else if (has_type(c, DATA_ZSET) && count > COLLECTION_INLINE_ITEMS) {
-        record_ranks(c, DATA_OP_ZREMRANGEBYRANK, rank, count);
-    } else if (!all || count <= COLLECTION_INLINE_ITEMS) { /* otherwise DEL says it all */
-        for (uint64_t i = 0; i < count && collection_ok(c); i++)
-            record_deletion(c, collection_at(c, rank + i).member);
-    }
-    /* LMOVE may refill the list, but a replay has deleted the key by then. */
-    if (all)
-        c->key.recorded_ms = 0;
+    collection_copy(c, rank, count, &kept);
+    collection_copy(c, collection_size(c) - tail, tail, &kept);
+    data_key_reset(c->txn, &c->key, c->key.head.type);
+    c->changed = true;
+    for (size_t i = 0; i < kept.len && collection_ok(c); i++)
+        insert_item(c, i, kept.items[i]);
+    item_batch_free(&kept);
 }
 
 /* Opening and saving. */
 
 static bool load(struct collection *c)
 {
-    struct slice rest = inline_from(c, 0);
+    if (is_inline(c))
+        return collection_inline_load(c);
     struct rank_root root = {.size = collection_size(c)};
-
-    if (is_inline(c)) {
-        struct item item;
-        uint64_t count = 0;
-
-        for (; rest.len > 0; count++) {
-            if (!take_item(c, &rest, &item))
-                return false;
-        }
-        return count == root.size && count > 0;
-    }
     uint64_t *const fields[] = {&c->last_item, &root.last_node, &root.node, &root.height};
-    const uint8_t *p = rest.data, *end = rest.data + rest.len;
+    const uint8_t *p = c->key.inline_value, *end = p + c->key.inline_len;
 
     for (size_t i = 0; i < sizeof fields / sizeof *fields && p != NULL; i++)
         p = varint_load(p, end, fields[i]);
@@ -387,6 +244,7 @@ enum data_type collection_open_any(struct data_txn *txn, struct slice name, stru
 {
     c->txn = txn;
     c->changed = c->unrecorded = false;
+    c->offsets[0] = 0;
     data_key_lookup(txn, name, &c->key);
     enum data_type type = c->key.head.type;
     if (collection_is_type(type) && !is_lent(c) && !load(c)) {
@@ -420,6 +278,7 @@ void collection_create(struct data_txn *txn, struct slice name, enum data_type t
     c->txn = txn;
     c->changed = true;
     c->unrecorded = false;
+    c->offsets[0] = 0;
     if (data_key_lookup(txn, name, &c->key))
         data_change_begin(txn, &c->key, DATA_OP_DEL);
     data_key_reset(txn, &c->key, type);
@@ -438,6 +297,8 @@ static void notify(const struct collection *c, const char *event)
 
 void collection_save(struct collection *c, const char *event)
 {
+    if (c->changed && !is_inline(c) && collection_inline_has_room(c))
+        rebuild(c, 0, collection_size(c), 0);
     if (!c->changed || !collection_ok(c))
         return;
     c->changed = false;
@@ -483,6 +344,11 @@ void collection_store(struct data_txn *txn, struct slice name, enum data_type ty
 
 /* Access by rank. */
 
+static bool is_recorded(const struct collection *c)
+{
+    return data_change_is_on(c->txn) && !c->unrecorded;
+}
+
 struct item collection_at(struct collection *c, uint64_t rank)
 {
     struct item item = {0};
@@ -493,8 +359,7 @@ struct item collection_at(struct collection *c, uint64_t rank)
         return lent_at(c, rank);
     if (!is_inline(c))
         return read_item(c, rank_tree_at(&c->tree, rank));
-    struct slice rest = inline_from(c, rank);
-    ASSERT(take_item(c, &rest, &item));
+    item = collection_inline_at(c, rank);
     data_txn_charge(c->txn, INLINE_READ_COST + item.member.len + item.value.len);
     data_txn_pause(c->txn);
     return item;
@@ -514,34 +379,12 @@ void collection_reply(struct collection *c, uint64_t rank, uint64_t count, bool 
         item_reply(reply, form, collection_at(c, reverse ? rank + count - 1 - i : rank + i));
 }
 
-static void insert_item(struct collection *c, uint64_t rank, struct item item)
-{
-    if (is_lent(c)) {
-        lent_put(c, item);
-        return;
-    }
-    if (!collection_ok(c) || (is_inline(c) && splice_inline(c, rank, 0, &item)))
-        return;
-    if (is_inline(c))
-        spill(c);
-    insert_row(c, rank, item);
-}
-
 void collection_insert(struct collection *c, uint64_t rank, struct item item)
 {
+    collection_count_stored(c, item);
     if (is_recorded(c))
-        record_insertion(c, rank, item);
+        collection_record_insertion(c, rank, item);
     insert_item(c, rank, item);
-}
-
-/* Start over with the items of a batch, and free it. The old rows are reclaimed in the background. */
-static void rebuild(struct collection *c, struct item_batch *batch)
-{
-    data_key_reset(c->txn, &c->key, c->key.head.type);
-    c->changed = true;
-    for (size_t i = 0; i < batch->len && collection_ok(c); i++)
-        insert_item(c, i, batch->items[i]);
-    item_batch_free(batch);
 }
 
 static void remove_items(struct collection *c, uint64_t rank, uint64_t count)
@@ -558,23 +401,19 @@ static void remove_items(struct collection *c, uint64_t rank, uint64_t count)
         for (uint64_t i = 0; items != NULL && i < count; i++)
             lent_delete(c, items[rank + i].member);
     } else if (is_inline(c)) {
-        splice_inline(c, rank, count, NULL);
-    } else if (count > size - count) {
-        struct item_batch kept = {0};
-
-        collection_copy(c, 0, rank, &kept);
-        collection_copy(c, rank + count, size - rank - count, &kept);
-        rebuild(c, &kept);
+        collection_inline_splice(c, rank, count, NULL);
+    } else if (collection_prefers_copy(c, rank > 0 ? 0 : count, size - count)) {
+        rebuild(c, 0, rank, size - rank - count);
     } else {
-        for (uint64_t i = 0; i < count && collection_ok(c); i++)
-            remove_row(c, rank);
+        remove_rows(c, rank, count);
     }
 }
 
 void collection_remove(struct collection *c, uint64_t rank, uint64_t count)
 {
     if (count > 0 && is_recorded(c))
-        record_removal(c, rank, count);
+        collection_record_removal(c, rank, count);
+    data_txn_count_removed(c->txn, count);
     remove_items(c, rank, count);
 }
 
@@ -583,12 +422,10 @@ void collection_trim(struct collection *c, uint64_t rank, uint64_t count)
     uint64_t size = collection_size(c);
 
     if (count > 0)
-        record_ranks(c, DATA_OP_LTRIM, rank, count);
-    if (count < size - count) {
-        struct item_batch kept = {0};
-
-        collection_copy(c, rank, count, &kept);
-        rebuild(c, &kept);
+        collection_record_ranks(c, DATA_OP_LTRIM, rank, count);
+    data_txn_count_removed(c->txn, size - count);
+    if (collection_prefers_copy(c, rank, count)) {
+        rebuild(c, rank, count, 0);
     } else {
         remove_items(c, rank + count, size - rank - count);
         remove_items(c, 0, rank);
@@ -604,10 +441,11 @@ static uint64_t id_at(struct collection *c, uint64_t rank)
 /* The item keeps its rank. */
 static void overwrite(struct collection *c, uint64_t id, struct item item)
 {
-    if (!collection_ok(c) || (is_inline(c) && splice_inline(c, id - 1, 1, &item)))
+    if (!collection_ok(c) || (is_inline(c) && collection_inline_splice(c, id - 1, 1, &item)))
         return;
     if (is_inline(c))
         spill(c);
+    uncount_item(c, id);
     write_item(c, id, item);
 }
 
@@ -617,36 +455,84 @@ void collection_replace(struct collection *c, uint64_t rank, struct slice member
     data_change_begin(c->txn, &c->key, DATA_OP_LSET);
     data_change_add_integer(c->txn, (int64_t)rank);
     data_change_add(c->txn, member);
+    data_txn_count_stored(c->txn, member.len);
     overwrite(c, id_at(c, rank), (struct item){.member = member});
 }
 
+/* Searches in a sorted set. */
+
 struct search {
     struct collection *c;
-    collection_before_fn *before;
+    double score; /* lower scores come before the boundary, and higher ones after it; or NaN */
+    collection_before_fn *before; /* decides for the other items; NULL: `or_equal` does */
     const void *context;
+    bool or_equal;
+    uint64_t last_id; /* of the last item before the boundary, or 0 if that is not known */
 };
 
-static bool row_is_before(void *context, uint64_t id)
+static bool item_is_before(const struct search *search, const struct item *item)
 {
-    struct search *search = context;
-    struct item item = read_item(search->c, id);
+    if (item->score < search->score || item->score > search->score)
+        return item->score < search->score;
+    return search->before != NULL ? search->before(search->context, item) : search->or_equal;
+}
 
-    return search->before(search->context, &item);
+static bool entry_is_before(void *context, struct rank_entry *entry)
+{
+    const struct search *search = context;
+    struct item item = {.score = entry->score};
+
+    if (entry->first == search->last_id)
+        return true;
+    if (__builtin_isnan(item.score) ||
+        (search->before != NULL && !__builtin_islessgreater(item.score, search->score))) {
+        item = read_item(search->c, entry->first);
+        entry->score = item.score;
+    }
+    return item_is_before(search, &item);
+}
+
+static uint64_t run_search(struct search *search)
+{
+    struct collection *c = search->c;
+    uint64_t low = 0, high = collection_size(c);
+
+    if (!is_inline(c))
+        return rank_tree_search(&c->tree, entry_is_before, search);
+    /* Like Redis, search a few items from the start. That shows in a range of members whose scores differ. */
+    bool linear = !is_lent(c) && high <= COLLECTION_TINY_ITEMS;
+
+    while (low < high && collection_ok(c)) {
+        uint64_t probe = linear ? low : (low + high) / 2;
+        struct item item = is_lent(c) ? lent_at(c, probe) : collection_inline_at(c, probe);
+
+        if (item_is_before(search, &item))
+            low = probe + 1;
+        else
+            high = probe;
+    }
+    return low;
 }
 
 uint64_t collection_search(struct collection *c, collection_before_fn *before, const void *context)
 {
-    struct slice rest = inline_from(c, 0);
-    struct item item;
-    uint64_t rank = 0;
+    return run_search(&(struct search){c, RANK_NO_SCORE, before, .context = context});
+}
 
-    if (is_lent(c))
-        return lent_search(c, before, context);
-    if (!is_inline(c))
-        return rank_tree_search(&c->tree, row_is_before, &(struct search){c, before, context});
-    while (take_item(c, &rest, &item) && before(context, &item))
-        rank++;
-    return rank;
+uint64_t collection_count_below(struct collection *c, double score, bool or_equal)
+{
+    return run_search(&(struct search){c, score, .or_equal = or_equal});
+}
+
+static bool sorts_before(const void *context, const struct item *item)
+{
+    return item_compare(item, context) < 0;
+}
+
+/* Count the items before this one. If it is in element rows and its id is given, it counts too. */
+static uint64_t place_of(struct collection *c, struct item item, uint64_t id)
+{
+    return run_search(&(struct search){c, item.score, sorts_before, &item, .last_id = id});
 }
 
 /* Access by member. */
@@ -658,16 +544,10 @@ static uint64_t find_id(struct collection *c, struct slice member, struct item *
     struct slice value;
 
     ASSERT(!has_type(c, DATA_LIST));
-    if (is_inline(c)) {
-        value = inline_from(c, 0);
-        if (!data_txn_charge(c->txn, value.len) || !data_txn_pause(c->txn))
-            return 0;
-        for (uint64_t id = 1; take_item(c, &value, item); id++) {
-            if (slice_equal(item->member, member))
-                return id;
-        }
-        return 0;
-    }
+    if (is_inline(c))
+        return data_txn_charge(c->txn, c->key.inline_len) && data_txn_pause(c->txn)
+                   ? collection_inline_find(c, member, item)
+                   : 0;
     /* Hashing the member is work, even if no row is found. */
     if (!data_txn_charge(c->txn, member.len) ||
         !data_txn_read(c->txn, index_key(&key, c, member), &value))
@@ -688,17 +568,13 @@ bool collection_find(struct collection *c, struct slice member, struct item *ite
         return data_txn_charge(c->txn, INLINE_READ_COST + member.len) &&
                lender(c)->find(c->key.lent, member, item) &&
                data_txn_charge(c->txn, item->value.len);
-    return find_id(c, member, item) != 0;
+    c->found = find_id(c, member, item);
+    return c->found != 0;
 }
 
-static bool sorts_before(const void *context, const struct item *item)
+static bool id_is_at_most(void *context, struct rank_entry *entry)
 {
-    return item_compare(item, context) < 0;
-}
-
-static bool id_is_lower(void *context, uint64_t id)
-{
-    return id < *(const uint64_t *)context;
+    return entry->first <= *(const uint64_t *)context;
 }
 
 /* The rank of an item that find_id() has found. */
@@ -706,10 +582,20 @@ static uint64_t rank_of(struct collection *c, uint64_t id, struct slice member, 
 {
     if (is_inline(c))
         return id - 1;
-    uint64_t rank =
-        has_type(c, DATA_ZSET)
-            ? collection_search(c, sorts_before, &(struct item){.member = member, .score = score})
-            : rank_tree_search(&c->tree, id_is_lower, &id);
+    /* Among a few equal scores, the ids in the leaf tell the rank, so no member is read. */
+    if (c->tree.scored) {
+        uint64_t rank = collection_count_below(c, score, false);
+
+        for (uint64_t end = min_u64(rank + FEW_TIES, collection_size(c)); rank < end; rank++)
+            if (rank_tree_at(&c->tree, rank) == id)
+                return rank;
+    }
+    /* A search for the boundary after the item ends in the item's leaf. */
+    uint64_t through = has_type(c, DATA_ZSET)
+                           ? place_of(c, (struct item){.member = member, .score = score}, id)
+                           : rank_tree_search(&c->tree, id_is_at_most, &id);
+    uint64_t rank = through - 1;
+
     if (rank >= collection_size(c) || rank_tree_at(&c->tree, rank) != id)
         fail_corrupt(c);
     return rank;
@@ -722,7 +608,7 @@ bool collection_rank(struct collection *c, struct slice member, uint64_t *rank)
     if (is_lent(c)) {
         if (!collection_find(c, member, &item))
             return false;
-        *rank = lent_search(c, sorts_before, &item);
+        *rank = place_of(c, item, 0);
         return true;
     }
     uint64_t id = find_id(c, member, &item);
@@ -740,28 +626,35 @@ bool collection_delete(struct collection *c, struct slice member)
         return lent_delete(c, member);
     if (!collection_rank(c, member, &rank))
         return false;
-    record_deletion(c, member);
+    collection_record_deletion(c, member);
+    data_txn_count_removed(c->txn, 1);
     remove_items(c, rank, 1);
     return true;
 }
 
-/* Give a member of a sorted set a new score. It keeps its id, so its index row stays. */
-static void move(struct collection *c, uint64_t id, double old_score, struct item item)
+/* The item keeps its id, so its index row stays. */
+void collection_rescore(struct collection *c, double old_score, struct item item)
 {
-    uint64_t from = rank_of(c, id, item.member, old_score);
-    uint64_t to = collection_search(c, sorts_before, &item);
-
-    to -= to > from;
-    if (to == from) {
-        overwrite(c, id, item);
-    } else if (is_inline(c)) {
-        remove_items(c, from, 1);
-        insert_item(c, to, item);
-    } else {
-        rank_tree_remove(&c->tree, from);
-        rank_tree_insert(&c->tree, to, id);
-        write_item(c, id, item);
+    if (is_lent(c)) {
+        lent_put(c, item);
+        return;
     }
+    uint64_t id = c->found;
+
+    /* The searches read other items. */
+    if (!is_inline(c))
+        uncount_item(c, id);
+    uint64_t from = rank_of(c, id, item.member, old_score);
+
+    collection_record(c, item);
+    if (is_inline(c)) {
+        remove_items(c, from, 1);
+        insert_item(c, place_of(c, item, 0), item);
+        return;
+    }
+    rank_tree_remove(&c->tree, from, 1);
+    rank_tree_insert(&c->tree, place_of(c, item, 0), id, item.score);
+    write_item(c, id, item);
 }
 
 void collection_add(struct collection *c, struct item item)
@@ -773,9 +666,8 @@ void collection_add(struct collection *c, struct item item)
         return;
     }
     collection_record(c, item);
-    insert_item(
-        c, has_type(c, DATA_ZSET) ? collection_search(c, sorts_before, &item) : collection_size(c),
-        item);
+    collection_count_stored(c, item);
+    insert_item(c, has_type(c, DATA_ZSET) ? place_of(c, item, 0) : collection_size(c), item);
 }
 
 bool collection_put(struct collection *c, struct item item)
@@ -784,31 +676,77 @@ bool collection_put(struct collection *c, struct item item)
 
     if (is_lent(c))
         return lent_put(c, item);
-    uint64_t id = find_id(c, item.member, &old);
+    uint64_t id = c->found = find_id(c, item.member, &old);
 
     if (id == 0) {
         collection_add(c, item);
     } else if (has_type(c, DATA_HASH)) {
         collection_record(c, item);
+        collection_count_stored(c, item);
         overwrite(c, id, item);
     } else if (has_type(c, DATA_ZSET) && old.score != item.score) {
-        collection_record(c, item);
-        move(c, id, old.score, item);
+        collection_rescore(c, old.score, item);
     }
     return id != 0;
+}
+
+/* Scans. */
+
+/* An inline item has the position of its index row, so a cursor stays valid when the collection moves. */
+static uint64_t position_at(struct collection *c, uint64_t rank)
+{
+    struct slice member = collection_at(c, rank).member;
+    struct hash128 hash = is_lent(c) ? hash128(member.data, member.len)
+                                     : hash128_seed(member.data, member.len, c->txn->state.seed);
+
+    return hash.high >> DATA_SCAN_SHIFT;
+}
+
+static int by_position(const void *a, const void *b)
+{
+    return (*(const uint64_t *)a > *(const uint64_t *)b) -
+           (*(const uint64_t *)a < *(const uint64_t *)b);
+}
+
+/* A lent or inline collection has no index. Each page reads all of it, so a scan has at most UNINDEXED_PAGES. */
+static uint64_t scan_unindexed(struct collection *c, uint64_t cursor, uint64_t count,
+                               struct item_batch *batch)
+{
+    uint64_t size = collection_size(c), left = 0, end = DATA_SCAN_END;
+    uint64_t *positions = (void *)data_txn_scratch(c->txn, size * sizeof *positions);
+
+    count = count > size / UNINDEXED_PAGES ? count : size / UNINDEXED_PAGES;
+    for (uint64_t rank = 0; rank < size && collection_ok(c); rank++) {
+        positions[left] = position_at(c, rank);
+        left += positions[left] >= cursor;
+    }
+    if (left > count) {
+        qsort(positions, left, sizeof *positions, by_position);
+        end = positions[count - 1] + 1;
+    }
+    for (uint64_t rank = 0; rank < size && collection_ok(c); rank++) {
+        uint64_t position = position_at(c, rank);
+
+        if (position >= cursor && position < end)
+            item_batch_add(c->txn, batch, collection_at(c, rank));
+    }
+    return end % DATA_SCAN_END;
 }
 
 uint64_t collection_scan(struct collection *c, uint64_t cursor, uint64_t count,
                          struct item_batch *batch)
 {
-    uint64_t bytes_before = c->txn->bytes_left;
+    uint64_t bytes_before = c->txn->bytes_read;
     struct data_row_key table, from;
     struct data_row row;
 
-    if (is_inline(c)) {
-        collection_copy(c, 0, collection_size(c), batch);
+    if (collection_size(c) == 0)
         return 0;
-    }
+    if (!is_lent(c) && is_inline(c) && collection_size(c) <= COLLECTION_TINY_ITEMS &&
+        c->key.inline_len <= COLLECTION_TINY_BYTES)
+        return scan_unindexed(c, cursor < DATA_SCAN_END ? cursor : 0, COLLECTION_TINY_ITEMS, batch);
+    if (is_inline(c))
+        return scan_unindexed(c, cursor, count, batch);
     if (cursor >= DATA_SCAN_END)
         return 0;
     struct slice prefix = index_prefix(&table, c);

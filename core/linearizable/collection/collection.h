@@ -14,9 +14,13 @@
 #include "core/linearizable/data/data_call.h"
 #include "core/linearizable/data/data_change.h"
 
-/* Bounds of an inline collection. Each change logs all of it. */
-#define COLLECTION_INLINE_BYTES 512u
-#define COLLECTION_INLINE_ITEMS 64u
+/* Bounds of an inline collection. Each change logs all of it. With a name of 150 bytes, its row fits one page. */
+#define COLLECTION_INLINE_BYTES 3840u
+#define COLLECTION_INLINE_ITEMS 256u
+
+/* The bounds until all members speak PROTOCOL_CACHES. A scan returns so small a collection in one page. */
+#define COLLECTION_TINY_BYTES 512u
+#define COLLECTION_TINY_ITEMS 64u
 
 /* Like its key, it is stale once another struct for the same name is saved. It owns no memory. */
 struct collection {
@@ -25,7 +29,10 @@ struct collection {
     bool changed;    /* collection_save() will write the key, which breaks a WATCH */
     bool unrecorded; /* the caller records its changes in the change stream itself */
     uint64_t last_item;
+    uint64_t found;               /* the id of the item that collection_find() has found last */
+    uint64_t read_id, read_bytes; /* of the item row that was read last, or 0 */
     struct rank_tree tree;
+    uint16_t offsets[COLLECTION_INLINE_ITEMS + 1]; /* of the inline items, and of their end */
 };
 
 /* Open the key in argument i. If it has another type, reply WRONGTYPE and return false. */
@@ -42,7 +49,7 @@ void collection_create(struct data_txn *txn, struct slice name, enum data_type t
                        struct collection *c);
 
 /* Write the changes, if any, and emit the keyspace event unless it is NULL. An empty collection is deleted,
- * and "del" follows the event. */
+ * and "del" follows the event. One that has become small moves into its head row. */
 void collection_save(struct collection *c, const char *event);
 
 /* Replace a key by a batch whose items are in the order of `type`. Only a list may repeat members. An
@@ -97,6 +104,9 @@ void collection_replace(struct collection *c, uint64_t rank, struct slice member
 typedef bool collection_before_fn(const void *context, const struct item *item);
 uint64_t collection_search(struct collection *c, collection_before_fn *before, const void *context);
 
+/* Count the items of a sorted set with a lower score, and perhaps those with this one. It reads no item rows. */
+uint64_t collection_count_below(struct collection *c, double score, bool or_equal);
+
 /* By member, for all types but lists. Each returns whether the member existed. */
 
 bool collection_find(struct collection *c, struct slice member, struct item *item);
@@ -109,9 +119,34 @@ bool collection_put(struct collection *c, struct item item);
 /* Add a member that collection_find() has not found. It saves the second lookup. */
 void collection_add(struct collection *c, struct item item);
 
+/* Change the score of the member that collection_find() has just found. It saves the second lookup too. */
+void collection_rescore(struct collection *c, double old_score, struct item item);
+
 /* Append about `count` items to a batch, in an order in which no member ever moves. Start with cursor 0.
  * Returns the next cursor, or 0 at the end. Not for lists. */
 uint64_t collection_scan(struct collection *c, uint64_t cursor, uint64_t count,
                          struct item_batch *batch);
+
+static inline void collection_count_stored(const struct collection *c, struct item item)
+{
+    data_txn_count_stored(c->txn, item.member.len + item.value.len);
+}
+
+/* About what the deletion of an item logs. */
+#define COLLECTION_DELETE_BYTES 32
+
+/* Is it cheaper to copy the `kept` items from `rank` on than to delete the others? A disk that is filling up may have
+ * no room for a copy, so then their bytes count too. */
+static inline bool collection_prefers_copy(struct collection *c, uint64_t rank, uint64_t kept)
+{
+    const struct data_leader *leader = c->txn->keyspace->leader;
+    uint64_t removed = collection_size(c) - kept;
+
+    if (kept >= removed || kept == 0 || leader == NULL || !leader->short_of_space)
+        return kept < removed;
+    struct item sample = collection_at(c, rank);
+
+    return kept * (1 + (sample.member.len + sample.value.len) / COLLECTION_DELETE_BYTES) < removed;
+}
 
 #endif

@@ -8,7 +8,7 @@
 
 #include <stdlib.h>
 
-/* What one random choice counts against LIMIT_DATA_READ in advance, so that a huge count fails at once. */
+/* What one random choice counts as memory and work in advance, so that a huge count fails at once. */
 #define CHOICE_COST 64
 
 struct span collection_call_span(const struct collection *c, int64_t start, int64_t end)
@@ -61,7 +61,8 @@ void collection_call_copy_all(struct collection *c, struct item_batch *batch)
 static bool start_choosing(struct data_txn *txn, uint64_t count, struct rand *rand)
 {
     rand_seed(rand, txn->keyspace->random_bits(txn->keyspace->context));
-    return data_txn_charge(txn, count < UINT32_MAX ? count * CHOICE_COST : UINT64_MAX);
+    return data_admit(txn, count < UINT32_MAX ? count * CHOICE_COST : UINT64_MAX) &&
+           data_txn_charge(txn, count * CHOICE_COST);
 }
 
 static int compare_ranks(const void *a, const void *b)
@@ -173,7 +174,7 @@ void collection_call_random(struct data_call *call, enum data_type type)
 /* Copy a collection that Redis would return in one page, whatever the COUNT. False if it is not one, or is too large. */
 static bool copy_small(struct collection *c, struct item_batch *page)
 {
-    uint64_t size = collection_size(c), bytes_before = c->txn->bytes_left;
+    uint64_t size = collection_size(c), bytes_before = c->txn->bytes_read;
     uint64_t most =
         c->key.head.type == DATA_HASH ? COLLECTION_LISTPACK_FIELDS : COLLECTION_LISTPACK_MEMBERS;
     bool is_set = c->key.head.type == DATA_SET;
@@ -185,6 +186,8 @@ static bool copy_small(struct collection *c, struct item_batch *page)
         struct item item = collection_at(c, rank);
 
         if (data_scan_is_full(c->txn, rank, size, bytes_before) ||
+            item.member.len > COLLECTION_LISTPACK_BYTES ||
+            item.value.len > COLLECTION_LISTPACK_BYTES ||
             (size > most && !number_parse_int64(item.member, &number))) {
             item_batch_free(page);
             return false;

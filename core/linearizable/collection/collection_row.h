@@ -27,7 +27,15 @@
  *   branch   child node id, first item id below it (not in lists), items below it (not in the last entry)
  *
  * Each id is stored as the zigzag-encoded difference from the same field of the previous entry. The last
- * count follows from the parent's, so an append usually changes no branch. */
+ * count follows from the parent's, so an append usually changes no branch.
+ *
+ * Once all members speak PROTOCOL_CACHES, a node of a sorted set may have scores. Then 0x80 is added to its number of
+ * entries, and the entries are followed by
+ *
+ *   base(8), a difference(width) for each entry, shift(1), width(1)
+ *
+ * These are little-endian. The score of an entry's first item has the bits base ^ difference << shift. NaN means that
+ * only the item row has it. Backups have no scores in nodes, so that earlier releases can restore them. */
 #ifndef CLOCKWISE_CORE_COLLECTION_COLLECTION_ROW_H
 #define CLOCKWISE_CORE_COLLECTION_COLLECTION_ROW_H
 
@@ -36,15 +44,22 @@
 enum collection_row { COLLECTION_NODE = 0x10, COLLECTION_ITEM = 0x20, COLLECTION_INDEX = 0x30 };
 
 /* The key of a node or an item. With COLLECTION_INDEX and id 0, the prefix of the index rows. */
+static inline struct slice collection_row_key_in(struct data_row_key *key, uint64_t epoch,
+                                                 uint64_t generation, enum collection_row kind,
+                                                 uint64_t id)
+{
+    unsigned bytes = id == 0 ? 0 : 8 - (unsigned)__builtin_clzll(id) / 8;
+
+    data_row_elements(key, epoch, generation);
+    key->bytes[key->len++] = (uint8_t)(kind + bytes);
+    return data_row_add_number(key, id, bytes);
+}
+
 static inline struct slice collection_row_key(struct data_row_key *key, const struct data_txn *txn,
                                               uint64_t generation, enum collection_row kind,
                                               uint64_t id)
 {
-    unsigned bytes = id == 0 ? 0 : 8 - (unsigned)__builtin_clzll(id) / 8;
-
-    data_row_elements(key, txn->state.epoch, generation);
-    key->bytes[key->len++] = (uint8_t)(kind + bytes);
-    return data_row_add_number(key, id, bytes);
+    return collection_row_key_in(key, txn->state.epoch, generation, kind, id);
 }
 
 #endif

@@ -60,13 +60,6 @@ static bool parse_bounds(struct data_call *call, uint32_t i, struct range *range
            data_call_error(call, "ERR min or max not valid string range item");
 }
 
-static bool score_is_before(const void *context, const struct item *item)
-{
-    const struct bound *bound = context;
-
-    return bound->after_equal ? item->score <= bound->score : item->score < bound->score;
-}
-
 static bool member_is_before(const void *context, const struct item *item)
 {
     const struct bound *bound = context;
@@ -74,6 +67,13 @@ static bool member_is_before(const void *context, const struct item *item)
     if (bound->infinite != 0)
         return bound->infinite > 0;
     return slice_compare(item->member, bound->member) < (bound->after_equal ? 1 : 0);
+}
+
+static uint64_t count_before(struct collection *zset, enum range_kind kind,
+                             const struct bound *bound)
+{
+    return kind == BY_SCORE ? collection_count_below(zset, bound->score, bound->after_equal)
+                            : collection_search(zset, member_is_before, bound);
 }
 
 static struct span resolve(struct collection *zset, const struct range *range)
@@ -85,9 +85,8 @@ static struct span resolve(struct collection *zset, const struct range *range)
             span.rank = collection_size(zset) - span.rank - span.count;
         return span;
     }
-    collection_before_fn *before = range->kind == BY_SCORE ? score_is_before : member_is_before;
-    uint64_t start = collection_search(zset, before, &range->min);
-    uint64_t end = collection_search(zset, before, &range->max);
+    uint64_t start = count_before(zset, range->kind, &range->min);
+    uint64_t end = count_before(zset, range->kind, &range->max);
 
     return (struct span){start, end > start ? end - start : 0};
 }

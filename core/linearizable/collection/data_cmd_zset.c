@@ -92,7 +92,7 @@ static bool add_member(struct collection *zset, struct zadd *zadd, struct item *
     if ((zadd->gt && item->score <= old.score) || (zadd->lt && item->score >= old.score))
         return false;
     if (item->score != old.score && !__builtin_isnan(item->score)) {
-        collection_put(zset, without_negative_zero(*item));
+        collection_rescore(zset, old.score, without_negative_zero(*item));
         zadd->updated++;
     } else if (item->score == old.score && zset->key.lent != NULL) {
         collection_put(zset, old); /* it wins over a concurrent removal */
@@ -170,15 +170,29 @@ void data_cmd_zmscore(struct data_call *call)
 
 static void reply_rank(struct data_call *call, bool reverse)
 {
+    bool with_score = call->argc == 4;
     struct collection zset;
     uint64_t rank;
 
+    if (call->argc > 4) {
+        data_call_wrong_arity(call);
+        return;
+    }
+    if (with_score && !data_call_is(call->argv[3], "withscore")) {
+        data_call_error(call, DATA_SYNTAX_ERROR);
+        return;
+    }
     if (!open_zset(call, &zset))
         return;
-    if (collection_rank(&zset, call->argv[2], &rank))
-        resp_integer(call->reply, (int64_t)(reverse ? collection_size(&zset) - 1 - rank : rank));
-    else
-        resp_null(call->reply);
+    if (!collection_rank(&zset, call->argv[2], &rank)) {
+        (with_score ? resp_null_array : resp_null)(call->reply);
+        return;
+    }
+    if (with_score)
+        resp_array(call->reply, 2);
+    resp_integer(call->reply, (int64_t)(reverse ? collection_size(&zset) - 1 - rank : rank));
+    if (with_score)
+        reply_score(call, &zset, call->argv[2]);
 }
 
 void data_cmd_zrank(struct data_call *call)

@@ -1,6 +1,7 @@
 /* Compares, copies, sorts and replies items. Pure. */
 #include "core/linearizable/collection/item.h"
 
+#include "base/buf.h"
 #include "base/err.h"
 #include "base/number.h"
 
@@ -30,15 +31,8 @@ int item_compare_members(const struct item *a, const struct item *b)
 /* Room for one more item with `len` bytes. */
 static bool reserve(struct item_batch *batch, size_t len)
 {
-    if (batch->len == batch->capacity) {
-        size_t capacity = batch->capacity * 2 + 16;
-        struct item *items = realloc(batch->items, capacity * sizeof *items);
-
-        if (items == NULL)
-            return false;
-        batch->items = items;
-        batch->capacity = capacity;
-    }
+    if (batch->len == batch->capacity && !ARRAY_GROW(batch->items, batch->capacity, 16))
+        return false;
     if (batch->blocks != NULL && len <= batch->blocks->capacity - batch->blocks->used)
         return true;
     size_t capacity = len > BLOCK_BYTES ? len : BLOCK_BYTES;
@@ -64,7 +58,9 @@ void item_batch_add(struct data_txn *txn, struct item_batch *batch, struct item 
 {
     size_t len = item.member.len + item.value.len;
 
-    if (!data_txn_charge(txn, sizeof item + len))
+    batch->txn = txn;
+    batch->held += sizeof item + len;
+    if (!data_txn_hold(txn, sizeof item + len) || !data_txn_charge(txn, sizeof item + len))
         return;
     if (!reserve(batch, len)) {
         data_txn_fail(txn, -ERR_NOMEM);
@@ -84,6 +80,8 @@ void item_batch_free(struct item_batch *batch)
         free(block);
     }
     free(batch->items);
+    if (batch->txn != NULL)
+        data_txn_release(batch->txn, batch->held);
     *batch = (struct item_batch){0};
 }
 

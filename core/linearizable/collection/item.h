@@ -17,12 +17,14 @@ struct item {
 int item_compare(const struct item *a, const struct item *b);
 int item_compare_members(const struct item *a, const struct item *b);
 
-/* Copies of items that outlive row accesses. Their memory counts against LIMIT_DATA_READ. A batch that is
+/* Copies of items that outlive row accesses. Their memory counts toward request_memory. A batch that is
  * all zero is empty. The owner may reorder the items and lower `len`. */
 struct item_batch {
     struct item *items;
     size_t len, capacity;
     struct item_block *blocks;
+    struct data_txn *txn; /* that counts its memory, */
+    size_t held;          /* and how much that is */
 };
 
 /* Append a copy. Does nothing after a failure of the transaction. */

@@ -1,175 +1,20 @@
-/* The counted B+ tree: its nodes as rows, descent, splitting and merging. Pure. Level 0 is the leaves. */
+/* The counted B+ tree: descent, splitting and merging. Pure. Level 0 is the leaves. */
 #include "core/linearizable/collection/rank_tree.h"
 
 #include "base/check.h"
 #include "base/err.h"
-#include "core/linearizable/collection/collection_row.h"
-
-#define NODE_BYTES_MAX (1 + RANK_TREE_BRANCH * 3 * VARINT_MAX)
-
-_Static_assert(RANK_TREE_LEAF <= 3 * RANK_TREE_BRANCH, "a leaf fits NODE_BYTES_MAX");
-
-static uint32_t most_entries(uint64_t level)
-{
-    return level == 0 ? RANK_TREE_LEAF : RANK_TREE_BRANCH;
-}
+#include "base/number.h"
+#include "core/linearizable/collection/rank_node.h"
 
 static uint32_t fewest_entries(uint64_t level)
 {
-    return most_entries(level) / 4;
-}
-
-static struct slice node_key(struct data_row_key *key, const struct rank_tree *tree, uint64_t id)
-{
-    return collection_row_key(key, tree->txn, tree->generation, COLLECTION_NODE, id);
-}
-
-static uint8_t *store_id(uint8_t *p, uint64_t id, uint64_t previous)
-{
-    uint64_t difference = id - previous;
-
-    return varint_store(p, difference << 1 ^ -(difference >> 63));
-}
-
-/* Every command decodes a node per level. It reads a copy that is padded with zeros, so that it checks the
- * length only once. */
-struct reader {
-    const uint8_t *p;
-    bool malformed;
-};
-
-static uint64_t take_long_number(struct reader *in)
-{
-    uint64_t number = 0;
-    const uint8_t *after = varint_load(in->p, in->p + VARINT_MAX, &number);
-
-    in->malformed |= after == NULL;
-    if (after != NULL)
-        in->p = after;
-    return number;
-}
-
-__attribute__((always_inline)) static inline uint64_t take_number(struct reader *in)
-{
-    const uint8_t *p = in->p;
-
-    if (p[0] < 0x80) {
-        in->p += 1;
-        return p[0];
-    }
-    if (p[1] > 0 && p[1] < 0x80) {
-        in->p += 2;
-        return (p[0] & 0x7fu) | (uint64_t)p[1] << 7;
-    }
-    if (p[1] >= 0x80 && p[2] > 0 && p[2] < 0x80) {
-        in->p += 3;
-        return (p[0] & 0x7fu) | (p[1] & 0x7fu) << 7 | (uint64_t)p[2] << 14;
-    }
-    struct reader copy = *in; /* so that *in can stay in registers */
-    uint64_t number = take_long_number(&copy);
-
-    *in = copy;
-    return number;
-}
-
-__attribute__((always_inline)) static inline uint64_t take_id(struct reader *in, uint64_t previous)
-{
-    uint64_t zigzag = take_number(in), id = previous + (zigzag >> 1 ^ -(zigzag & 1));
-
-    in->malformed |= id == 0;
-    return id;
-}
-
-static void write_node(struct rank_tree *tree, uint64_t level, struct rank_node *node)
-{
-    uint8_t bytes[NODE_BYTES_MAX], *p = bytes;
-    struct rank_entry previous = {0};
-    struct data_row_key key;
-
-    node->dirty = false;
-    if (tree->txn->error != 0)
-        return;
-    ASSERT(node->len > 0 && node->len <= most_entries(level));
-    p = varint_store(p, node->len);
-    for (uint32_t i = 0; i < node->len; i++) {
-        struct rank_entry entry = node->entries[i];
-
-        p = store_id(p, entry.id, previous.id);
-        if (level > 0 && tree->searchable)
-            p = store_id(p, entry.first, previous.first);
-        if (level > 0 && i + 1 < node->len)
-            p = varint_store(p, entry.count);
-        previous = entry;
-    }
-    struct slice value = slice_of(bytes, (size_t)(p - bytes));
-    data_txn_put(tree->txn, node_key(&key, tree, node->id), &value, 1);
-}
-
-/* `count` is the number of items below the node, according to its parent. */
-static bool decode_node(const struct rank_tree *tree, uint64_t level, struct slice value,
-                        uint64_t count, struct rank_node *node)
-{
-    uint8_t bytes[NODE_BYTES_MAX];
-    struct reader in = {bytes + 1, false};
-    struct rank_entry entry = {.count = 1};
-    bool searchable = tree->searchable;
-
-    if (value.len == 0 || value.len > sizeof bytes || value.data[0] < (level == 0 ? 1 : 2) ||
-        value.data[0] > most_entries(level))
-        return false;
-    memcpy(bytes, value.data, value.len);
-    memset(bytes + value.len, 0, sizeof bytes - value.len);
-    uint32_t len = node->len = bytes[0];
-
-    if (level == 0) {
-        for (uint32_t i = 0; i < len; i++) {
-            entry.id = take_id(&in, entry.id);
-            entry.first = searchable ? entry.id : 0;
-            node->entries[i] = entry;
-        }
-        return !in.malformed && in.p == bytes + value.len && count == len;
-    }
-    for (uint32_t i = 0; i < len; i++) {
-        entry.id = take_id(&in, entry.id);
-        if (searchable)
-            entry.first = take_id(&in, entry.first);
-        entry.count = i + 1 < len ? take_number(&in) : count;
-        if (entry.count == 0 || entry.count > count)
-            return false;
-        count -= entry.count;
-        node->entries[i] = entry;
-    }
-    return !in.malformed && in.p == bytes + value.len;
-}
-
-static bool read_node(struct rank_tree *tree, uint64_t level, struct rank_entry entry,
-                      struct rank_node *node)
-{
-    struct data_row_key key;
-    struct slice value;
-
-    node->id = entry.id;
-    node->dirty = false;
-    if (data_txn_read(tree->txn, node_key(&key, tree, entry.id), &value) &&
-        decode_node(tree, level, value, entry.count, node))
-        return true;
-    data_txn_fail(tree->txn, -ERR_CORRUPT);
-    return false;
-}
-
-static void delete_node(struct rank_tree *tree, struct rank_node *node)
-{
-    struct data_row_key key;
-
-    data_txn_delete(tree->txn, node_key(&key, tree, node->id));
-    node->id = 0;
-    node->dirty = false;
+    return rank_node_most(level) / 4;
 }
 
 /* The entry that a parent must hold for this node. */
 static struct rank_entry entry_for(const struct rank_node *node)
 {
-    struct rank_entry entry = {.id = node->id, .first = node->entries[0].first};
+    struct rank_entry entry = {node->id, node->entries[0].first, 0, node->entries[0].score};
 
     for (uint32_t i = 0; i < node->len; i++)
         entry.count += node->entries[i].count;
@@ -183,8 +28,8 @@ static struct rank_node *visit(struct rank_tree *tree, uint64_t level, struct ra
 
     if (node->id != entry.id) {
         if (node->dirty)
-            write_node(tree, level, node);
-        read_node(tree, level, entry, node);
+            rank_node_write(tree, level, node);
+        rank_node_read(tree, level, entry, node);
     }
     return tree->txn->error == 0 ? node : NULL;
 }
@@ -199,6 +44,7 @@ static bool descend(struct rank_tree *tree, uint64_t rank, bool inserting)
 {
     struct rank_entry entry = root_entry(tree);
 
+    tree->leaf_len = 0;
     if (tree->txn->error != 0)
         return false;
     ASSERT(rank < tree->root.size + inserting);
@@ -232,11 +78,12 @@ static void insert_entry(struct rank_node *node, uint32_t at, struct rank_entry 
     node->dirty = true;
 }
 
-static void remove_entry(struct rank_node *node, uint32_t at)
+static void remove_entries(struct rank_node *node, uint32_t at, uint32_t count)
 {
-    ASSERT(at < node->len);
-    node->len--;
-    memmove(node->entries + at, node->entries + at + 1, (node->len - at) * sizeof *node->entries);
+    ASSERT(at + count <= node->len);
+    node->len -= count;
+    memmove(node->entries + at, node->entries + at + count,
+            (node->len - at) * sizeof *node->entries);
     node->dirty = true;
 }
 
@@ -245,6 +92,8 @@ static void set_entry(struct rank_node *parent, uint32_t at, struct rank_entry e
 {
     struct rank_entry old = parent->entries[at];
 
+    if (entry.first == old.first && __builtin_isnan(entry.score))
+        entry.score = old.score;
     parent->entries[at] = entry;
     parent->dirty |= entry.first != old.first || (entry.count != old.count && at + 1 < parent->len);
 }
@@ -257,14 +106,21 @@ static void update_entry(struct rank_node *parent, uint32_t at, const struct ran
 /* Move entries between two neighbours until the left one has `left_len`. */
 static void shift_entries(struct rank_node *left, struct rank_node *right, uint32_t left_len)
 {
-    while (left->len > left_len) {
-        insert_entry(right, 0, left->entries[left->len - 1]);
-        remove_entry(left, left->len - 1);
+    size_t size = sizeof *left->entries;
+
+    ASSERT(left_len <= RANK_TREE_LEAF && left->len + right->len - left_len <= RANK_TREE_LEAF);
+    if (left->len > left_len) {
+        uint32_t count = left->len - left_len;
+
+        memmove(right->entries + count, right->entries, right->len * size);
+        memcpy(right->entries, left->entries + left_len, count * size);
+        right->len += count;
+    } else {
+        memcpy(left->entries + left->len, right->entries, (left_len - left->len) * size);
+        remove_entries(right, 0, left_len - left->len);
     }
-    while (left->len < left_len) {
-        insert_entry(left, left->len, right->entries[0]);
-        remove_entry(right, 0);
-    }
+    left->len = left_len;
+    left->dirty = right->dirty = true;
 }
 
 /* Put a new, empty root on the path. */
@@ -301,7 +157,7 @@ static void split(struct rank_tree *tree, uint64_t level)
     shift_entries(node, &right, left_len);
     struct rank_node *parent = &tree->path[level + 1];
     insert_entry(parent, parent->at + 1, entry_for(&right));
-    write_node(tree, level, &right);
+    rank_node_write(tree, level, &right);
 }
 
 /* Merge the underfull node on the path with a neighbour, or share the neighbour's entries. */
@@ -311,20 +167,20 @@ static void rebalance(struct rank_tree *tree, uint64_t level)
     bool on_left = parent->at == 0;
     uint32_t other_at = on_left ? 1 : parent->at - 1;
 
-    if (!read_node(tree, level, parent->entries[other_at], &other))
+    if (!rank_node_read(tree, level, parent->entries[other_at], &other))
         return;
     struct rank_node *left = on_left ? node : &other, *right = on_left ? &other : node;
     uint32_t total = node->len + other.len;
 
-    if (total > most_entries(level)) {
+    if (total > rank_node_most(level)) {
         shift_entries(left, right, total / 2);
         update_entry(parent, other_at, &other);
-        write_node(tree, level, &other);
+        rank_node_write(tree, level, &other);
         return;
     }
     shift_entries(left, right, on_left ? total : 0);
-    delete_node(tree, &other);
-    remove_entry(parent, other_at);
+    rank_node_delete(tree, level, &other);
+    remove_entries(parent, other_at, 1);
     parent->at -= !on_left;
 }
 
@@ -334,7 +190,9 @@ void rank_tree_open(struct rank_tree *tree, struct data_txn *txn, uint64_t gener
     tree->txn = txn;
     tree->generation = generation;
     tree->searchable = searchable;
+    tree->scored = false;
     tree->root = root;
+    tree->leaf_rank = tree->leaf_len = 0;
     for (uint32_t level = 0; level < RANK_TREE_HEIGHT; level++) {
         tree->path[level].id = 0;
         tree->path[level].dirty = false;
@@ -349,16 +207,22 @@ void rank_tree_flush(struct rank_tree *tree)
 {
     for (uint32_t level = 0; level < RANK_TREE_HEIGHT; level++) {
         if (tree->path[level].dirty)
-            write_node(tree, level, &tree->path[level]);
+            rank_node_write(tree, level, &tree->path[level]);
     }
 }
 
 uint64_t rank_tree_at(struct rank_tree *tree, uint64_t rank)
 {
-    return descend(tree, rank, false) ? tree->path[0].entries[tree->path[0].at].id : 0;
+    const struct rank_node *leaf = &tree->path[0];
+
+    if (rank - tree->leaf_rank >= tree->leaf_len && descend(tree, rank, false)) {
+        tree->leaf_rank = rank - leaf->at;
+        tree->leaf_len = leaf->len;
+    }
+    return tree->txn->error == 0 ? leaf->entries[rank - tree->leaf_rank].id : 0;
 }
 
-void rank_tree_insert(struct rank_tree *tree, uint64_t rank, uint64_t item)
+void rank_tree_insert(struct rank_tree *tree, uint64_t rank, uint64_t item, double score)
 {
     struct rank_node *path = tree->path;
 
@@ -366,10 +230,11 @@ void rank_tree_insert(struct rank_tree *tree, uint64_t rank, uint64_t item)
         add_level(tree);
     if (!descend(tree, rank, true))
         return;
-    insert_entry(&path[0], path[0].at, (struct rank_entry){item, tree->searchable ? item : 0, 1});
+    insert_entry(&path[0], path[0].at,
+                 (struct rank_entry){item, tree->searchable ? item : 0, 1, score});
     tree->root.size++;
     for (uint64_t level = 0; level < tree->root.height; level++) {
-        bool splits = path[level].len > most_entries(level);
+        bool splits = path[level].len > rank_node_most(level);
 
         if (splits)
             split(tree, level);
@@ -382,23 +247,23 @@ void rank_tree_insert(struct rank_tree *tree, uint64_t rank, uint64_t item)
         else
             set_entry(parent, parent->at,
                       (struct rank_entry){path[level].id, path[level].entries[0].first,
-                                          parent->entries[parent->at].count + 1});
+                                          parent->entries[parent->at].count + 1,
+                                          path[level].entries[0].score});
     }
 }
 
-void rank_tree_remove(struct rank_tree *tree, uint64_t rank)
+/* Remove `count` items of the leaf on the path. */
+static void remove_from_leaf(struct rank_tree *tree, uint32_t count)
 {
     struct rank_node *path = tree->path;
 
-    if (!descend(tree, rank, false))
-        return;
-    if (tree->root.size == 1) {
-        delete_node(tree, &path[0]);
+    if (tree->root.size == count) {
+        rank_node_delete(tree, 0, &path[0]);
         tree->root = (struct rank_root){.last_node = tree->root.last_node};
         return;
     }
-    remove_entry(&path[0], path[0].at);
-    tree->root.size--;
+    remove_entries(&path[0], path[0].at, count);
+    tree->root.size -= count;
     for (uint64_t level = 0; level + 1 < tree->root.height; level++) {
         if (path[level].len < fewest_entries(level))
             rebalance(tree, level);
@@ -408,19 +273,29 @@ void rank_tree_remove(struct rank_tree *tree, uint64_t rank)
     if (tree->root.height > 1 && root->len == 1) {
         tree->root.node = root->entries[0].id;
         tree->root.height--;
-        delete_node(tree, root);
+        rank_node_delete(tree, tree->root.height, root);
     }
 }
 
-uint64_t rank_tree_search(struct rank_tree *tree, bool (*before)(void *context, uint64_t item),
-                          void *context)
+void rank_tree_remove(struct rank_tree *tree, uint64_t rank, uint64_t count)
+{
+    while (count > 0 && descend(tree, rank, false)) {
+        uint32_t step = (uint32_t)min_u64(count, tree->path[0].len - tree->path[0].at);
+
+        remove_from_leaf(tree, step);
+        count -= step;
+    }
+}
+
+uint64_t rank_tree_search(struct rank_tree *tree, rank_before_fn *before, void *context)
 {
     struct rank_entry entry = root_entry(tree);
     uint64_t rank = 0;
 
     ASSERT(tree->searchable);
+    tree->leaf_len = 0;
     for (uint64_t level = tree->root.height; tree->txn->error == 0 && level-- > 0;) {
-        const struct rank_node *node = visit(tree, level, entry);
+        struct rank_node *node = visit(tree, level, entry);
 
         if (node == NULL)
             break;
@@ -429,7 +304,7 @@ uint64_t rank_tree_search(struct rank_tree *tree, bool (*before)(void *context, 
         while (low < high) {
             uint32_t middle = (low + high) / 2;
 
-            if (before(context, node->entries[middle].first))
+            if (before(context, &node->entries[middle]))
                 low = middle + 1;
             else
                 high = middle;

@@ -17,10 +17,13 @@
 /* The smallest tree that needs another level has more than four billion items. */
 #define RANK_TREE_HEIGHT 15u
 
+#define RANK_NO_SCORE __builtin_nan("")
+
 struct rank_entry {
     uint64_t id;    /* of the child; in a leaf, of the item */
     uint64_t first; /* the first item id below this entry, if the tree is searchable */
     uint64_t count; /* items below this entry */
+    double score;   /* of that first item, or NaN if it is not known */
 };
 
 struct rank_node {
@@ -40,7 +43,9 @@ struct rank_tree {
     struct data_txn *txn;
     uint64_t generation;
     bool searchable;
+    bool scored; /* nodes are written with their scores; the owner may set it after opening */
     struct rank_root root;
+    uint64_t leaf_rank, leaf_len; /* the ranks of the cached leaf; none if they are not known */
     struct rank_node path[RANK_TREE_HEIGHT]; /* the leaf comes first */
 };
 
@@ -52,12 +57,17 @@ void rank_tree_open(struct rank_tree *tree, struct data_txn *txn, uint64_t gener
 void rank_tree_flush(struct rank_tree *tree);
 
 uint64_t rank_tree_at(struct rank_tree *tree, uint64_t rank);
-void rank_tree_insert(struct rank_tree *tree, uint64_t rank, uint64_t item);
-void rank_tree_remove(struct rank_tree *tree, uint64_t rank);
+void rank_tree_remove(struct rank_tree *tree, uint64_t rank, uint64_t count);
 
-/* Count the items for which before() is true, by binary search. They must precede all others. The
- * callback may read rows. The tree must be searchable. */
-uint64_t rank_tree_search(struct rank_tree *tree, bool (*before)(void *context, uint64_t item),
-                          void *context);
+/* The item's score must not change until the item is removed. */
+void rank_tree_insert(struct rank_tree *tree, uint64_t rank, uint64_t item, double score);
+
+/* Count the items for which before() is true, by binary search. They must precede all others. The callback is
+ * asked about the entry's first item. It may read rows, and may fill in the score. The tree must be searchable. */
+typedef bool rank_before_fn(void *context, struct rank_entry *entry);
+uint64_t rank_tree_search(struct rank_tree *tree, rank_before_fn *before, void *context);
+
+/* The row of a node without its scores: the byte *first, and then the result. A malformed row stays as it is. */
+struct slice rank_tree_strip_scores(struct slice node, uint8_t *first);
 
 #endif

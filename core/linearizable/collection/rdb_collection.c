@@ -47,6 +47,7 @@ int rdb_collection_write(struct buf *out, struct collection *c)
         struct item item = collection_at(c, rank);
         uint64_t bits;
 
+        data_txn_hold(c->txn, item.member.len + item.value.len + sizeof score);
         rc = rdb_write_string(out, item.member);
         if (rc == 0 && type == DATA_HASH) {
             rc = rdb_write_string(out, item.value);
@@ -56,7 +57,7 @@ int rdb_collection_write(struct buf *out, struct collection *c)
             rc = buf_append(out, score, sizeof score);
         }
     }
-    return rc != 0 ? rc : rdb_write_footer(out, 0, RDB_VERSION);
+    return rc != 0 ? rc : rdb_write_footer(c->txn, out, RDB_VERSION);
 }
 
 /* Reading. The first error is kept, and later reads give zeros and empty strings. */
@@ -84,11 +85,6 @@ static bool reading(struct reader *r)
     return r->error == 0;
 }
 
-static struct slice contents(const struct buf *buf)
-{
-    return slice_of(buf_head(buf), buf_len(buf));
-}
-
 static struct slice take_bytes(struct reader *r, struct slice *rest, uint64_t len)
 {
     require(r, len <= rest->len);
@@ -102,11 +98,8 @@ static struct slice take_bytes(struct reader *r, struct slice *rest, uint64_t le
 static uint64_t take_little_endian(struct reader *r, struct slice *rest, size_t len)
 {
     struct slice bytes = take_bytes(r, rest, len);
-    uint64_t number = 0;
 
-    for (size_t i = bytes.len; i > 0; i--)
-        number = number << 8 | bytes.data[i - 1];
-    return number;
+    return load_le(bytes.data, bytes.len);
 }
 
 static uint8_t take_byte(struct reader *r, struct slice *rest)
@@ -129,13 +122,13 @@ static struct slice take_string(struct reader *r, struct slice *rest)
         r->error = rdb_read_string(rest, &r->string);
     /* A small payload can unpack to megabytes. */
     data_txn_charge(r->txn, buf_len(&r->string));
-    return reading(r) && buf_len(&r->string) > 0 ? contents(&r->string) : slice_str("");
+    return reading(r) && buf_len(&r->string) > 0 ? buf_slice(&r->string) : slice_str("");
 }
 
 static void complete_item(struct reader *r, struct slice value, double score)
 {
     require(r, !__builtin_isnan(score));
-    item_batch_add(r->txn, r->batch, (struct item){contents(&r->member), value, score});
+    item_batch_add(r->txn, r->batch, (struct item){buf_slice(&r->member), value, score});
     r->has_member = false;
 }
 

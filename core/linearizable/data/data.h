@@ -23,8 +23,9 @@
  *
  *   -ERR_CORRUPT   a row is damaged or missing; the replica must be reloaded
  *   -ERR_VERSION   the rows have a newer format
- *   -ERR_LIMIT     the transaction exceeds a LIMIT_DATA_* bound, or the era has no revision left
+ *   -ERR_LIMIT     the transaction exceeds request_memory or another limit, or the era has no revision left
  *   -ERR_EXISTS    another key has the same 128-bit id (data_row.h)
+ *   -ERR_DENIED    maxmemory or allow_flush refuses a command
  *   -ERR_NOMEM     a buffer could not grow
  *   other          the error of a keyspace callback
  *
@@ -44,11 +45,16 @@ struct data_wait {
     uint64_t timeout_ms;  /* 0: none */
     struct buf keys;      /* their ids: the high half and the low half, little-endian */
     struct buf request;   /* to execute instead of the original (data_request.h), or empty */
+    bool blocks_queue; /* the waiters behind it with the same condition on `ready` would wait too */
+
+    /* Streams. Each key has a condition, in the form of an id. With `needs_keys` it is a hash of the consumer group's
+     * name. Otherwise its halves are the entry ID after which the command reads. */
+    struct buf conditions;
+    bool describes; /* set by the host: read no key, and only say what the command waits for */
 
     /* Locks. */
     bool others_resume; /* set by the host: older waiters may not have been served yet */
     bool recheck;       /* execute the command again in its turn, even without a change */
-    bool blocks_queue;  /* the waiters behind it for `ready` would wait too */
 
     /* Reads that wait without being logged. The host passes `since` and `mark` on to the next execution, and may
      * raise `since` to a revision up to which no pattern has matched. Both are 0 at first. */
@@ -72,21 +78,43 @@ struct data_changes {
     uint64_t revision;
 };
 
+/* The values that a transaction's commands have stored and removed. A value is a string, an element or a stream entry. */
+struct data_growth {
+    uint64_t stored, removed;
+    uint64_t stored_bytes;
+    uint64_t deleted_bytes; /* of deleted keys; an element counts as one */
+};
+
 struct data_txn {
     /* The host may read these, also after data_end(). After a failure, `state` has no meaning. */
     struct data_state state; /* with this transaction's changes; time_ms is its time */
     int error;               /* 0, or the first failure */
     const char *failure;     /* the error reply for that failure; static */
 
-    /* The remaining work. A host that yields between commands, as for a script, may raise these. */
-    uint64_t rows_left;  /* row accesses but those of data_txn_read(); starts at LIMIT_DATA_ROWS */
-    uint64_t bytes_left; /* bytes read and pattern steps; starts at LIMIT_DATA_READ */
+    /* The bytes of the rows that background steps have deleted. It counts only rows whose size they know. */
+    uint64_t reclaimed_bytes;
+
+    /* The work so far. A command or step that can continue later stops by these. */
+    uint64_t accesses;   /* of rows, but for those of data_txn_read() and data_txn_next() */
+    uint64_t bytes_read; /* and steps of pattern matching */
+
+    /* The host may set these after data_begin(), so that they count toward request_memory. */
+    size_t request_bytes;
+    const struct resp_out *reply; /* to the whole request */
 
     /* The host sets this if the command may wait. It is NULL in EXEC and in scripts. */
     struct data_wait *wait;
 
     /* The host sets this while a script calls a command. */
     bool in_script;
+
+    /* The database had reached maxmemory at data_begin(), and nothing could be evicted. Commands with CMD_DENYOOM are
+     * refused. The host may clear this for a script. */
+    bool full;
+
+    /* The current command only inspects its keys, so eviction does not count them as used. */
+    bool inspects;
+    bool no_touch; /* every command starts as one that inspects */
 
     /* The current command adds to a number. A lender may read this. */
     bool increments;
@@ -96,12 +124,53 @@ struct data_txn {
     struct buf *effects;
     size_t effects_start;    /* the length of *effects at data_begin() */
     uint64_t first_revision; /* the revision at data_begin() */
+    uint64_t first_bytes;    /* likewise state.bytes */
     bool has_revision;       /* the current command has taken a revision */
+    bool reads;              /* the current command is read-only */
     uint64_t work;           /* since the last call of the keyspace's `pause` */
     struct slice cursor;     /* the key of the row that a seek or next has found last */
     struct buf scratch;
+    uint64_t read_limit;                  /* for bytes_read */
+    uint64_t row_memory;                  /* of the changed rows */
+    uint64_t held;                        /* other memory of the current command */
+    const struct resp_out *command_reply; /* NULL between commands */
     struct data_changes changes;
+    struct data_growth growth;
 };
+
+/* One bit for each slot of data_leader.slots, which hold decoded nodes of trees (rank_node.c). */
+struct data_shared_nodes {
+    uint64_t used;
+    uint64_t changed; /* the node is newer than its row */
+    uint64_t sides;   /* which side of the slot has the node */
+    uint64_t flipped; /* the other side is as it was at the savepoint */
+};
+
+/* The state row and some nodes of trees, decoded, so that a run of transactions reads each once and writes it once or
+ * twice. It is all zero at the start of the run. The effects then lack most changes of those rows, so such a host must
+ * log its own rows. */
+struct data_shared_state {
+    enum {
+        DATA_STATE_UNKNOWN,
+        DATA_STATE_READ,
+        DATA_STATE_WRITTEN, /* the effects of one transaction have the row, with this epoch */
+        DATA_STATE_CHANGED  /* and `state` is newer than the row */
+    } phase;
+    uint32_t row_bytes;
+    struct data_state state;
+    struct data_shared_nodes nodes;
+};
+
+/* Call this before each transaction. To undo the transaction, the host also restores the result. */
+static inline struct data_shared_state data_shared_savepoint(struct data_shared_state *shared)
+{
+    shared->nodes.flipped = 0;
+    return *shared;
+}
+
+/* Bring the shared rows up to date, and forget the nodes. The host calls this at the end of the run, and before it
+ * reads or writes rows of trees by their keys. A seek needs no call. 0 or the keyspace's error. */
+int data_store_shared_state(const struct data_keyspace *keyspace);
 
 /* Start a transaction. Its time is the later of the host's clock and the time of the last
  * transaction with effects, and it stands still until the end. `effects` may hold the effects of
@@ -114,8 +183,19 @@ void data_begin(struct data_txn *txn, const struct data_keyspace *keyspace, stru
  * host must then undo the transaction's puts and deletes. */
 int data_end(struct data_txn *txn) __attribute__((warn_unused_result));
 
+/* The longest reply that the transaction's request may have. */
+uint64_t data_reply_limit(const struct data_txn *txn);
+
+/* Fail the transaction unless it has room for so many more bytes. Returns false after a failure. */
+bool data_admit(struct data_txn *txn, uint64_t bytes);
+
 /* Abandon a transaction and remove its effects. The host must undo its puts and deletes. */
 void data_abort(struct data_txn *txn);
+
+/* Has the transaction added data? A nearly full disk admits only one that has not: it has stored no value, or it has
+ * moved values. A move stores a few values for each that it removes, and no more bytes than it has read or deleted.
+ * Expiries, pending entries, leases, locks and the text of scripts are no values. */
+bool data_adds(const struct data_txn *txn);
 
 /* Commands. */
 
@@ -136,11 +216,6 @@ const struct data_command *data_command_lookup(uint32_t argc, const struct slice
 /* The command in this line of core/command/command.def. NULL if that is not a data command, or past the end. */
 const struct data_command *data_command_at(size_t line);
 
-/* Check the number of arguments and the lengths of keys and values, without a keyspace. On an error
- * it appends the reply and returns false. MULTI calls this before it queues a command. */
-bool data_command_check(const struct data_command *command, uint32_t argc, const struct slice *argv,
-                        struct resp_out *reply);
-
 /* Check and run one command; argv[0] is its name. Appends exactly one reply, in reply->protocol,
  * and returns 0. After a failure it appends nothing and returns the failure. A command that changes
  * keys takes one new revision. command.def states each command's work. */
@@ -160,8 +235,8 @@ struct data_watch data_watch_start(struct data_txn *txn, struct slice key);
  * key was written, deleted, expired or flushed since data_watch_start(), in a new era, and after a
  * failure. It never misses a change. For a key that was absent both times, it also returns false
  *
- *   - if another key of the same slot (1 in DATA_SLOTS) was deleted or expired, or
- *   - if any key changed and a FLUSHDB followed. */
+ *   - if another key of the same slot (1 in DATA_SLOTS) was deleted, expired or evicted, or
+ *   - if any key changed and a FLUSHDB followed, or its eviction over DATA_SLOTS revisions later. */
 bool data_watch_holds(struct data_txn *txn, struct slice key, struct data_watch watch);
 
 /* Start a new era, after force-recover or a restore. Later revisions exceed all revisions of
@@ -188,5 +263,13 @@ uint64_t data_lease_step(struct data_txn *txn, uint32_t most);
 /* Delete up to `most` rows that FLUSHDB or a deleted value left behind. Returns false once none
  * remain. It takes no revision, and clients see no change. */
 bool data_reclaim_step(struct data_txn *txn, uint32_t most);
+
+/* The same for the trimmed entries and destroyed groups of streams. core/linearizable/stream/ implements this step
+ * and the next. Both do nothing unless the leader `lists_streams`. */
+bool data_stream_reclaim_step(struct data_txn *txn, uint32_t most);
+
+/* Search up to `most` keys for streams whose garbage is not listed: an earlier release or a restore has written them.
+ * Returns false once it has seen all keys of the epoch. */
+bool data_stream_search_step(struct data_txn *txn, uint32_t most);
 
 #endif

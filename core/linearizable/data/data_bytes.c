@@ -4,14 +4,10 @@
 
 #include "base/check.h"
 #include "base/err.h"
+#include "base/number.h"
 #include "core/limits.h"
 #include "core/linearizable/data/data_change.h"
 #include "core/linearizable/data/data_lender.h"
-
-static size_t min_size(size_t a, size_t b)
-{
-    return a < b ? a : b;
-}
 
 static size_t chunks_in(size_t size)
 {
@@ -34,11 +30,11 @@ static struct slice get_chunk(struct data_txn *txn, const struct data_key *key, 
     ASSERT(index < chunks_in(key->head.size));
     if (key->lent != NULL)
         return slice_of(key->lent_string.data + index * DATA_CHUNK,
-                        min_size(DATA_CHUNK, key->head.size - index * DATA_CHUNK));
+                        min_u64(DATA_CHUNK, key->head.size - index * DATA_CHUNK));
     if (key->head.generation == 0)
         return slice_of(key->inline_value, key->inline_len);
     if (data_txn_get(txn, chunk_key(&row_key, txn, key, index), &chunk) &&
-        chunk.len <= min_size(DATA_CHUNK, key->head.size - index * DATA_CHUNK))
+        chunk.len <= min_u64(DATA_CHUNK, key->head.size - index * DATA_CHUNK))
         return chunk;
     data_txn_fail(txn, -ERR_CORRUPT);
     return slice_of(NULL, 0);
@@ -57,13 +53,13 @@ void data_bytes_read(struct data_txn *txn, const struct data_key *key, size_t of
 {
     ASSERT(key->head.type == DATA_STRING || key->head.type == DATA_NONE);
     while (len > 0) {
-        size_t skip = offset % DATA_CHUNK, take = min_size(len, DATA_CHUNK - skip), stored = 0;
+        size_t skip = offset % DATA_CHUNK, take = min_u64(len, DATA_CHUNK - skip), stored = 0;
 
         if (offset < key->head.size) {
             struct slice chunk = get_chunk(txn, key, offset / DATA_CHUNK);
 
             if (chunk.len > skip) {
-                stored = min_size(take, chunk.len - skip);
+                stored = min_u64(take, chunk.len - skip);
                 memcpy(out, chunk.data + skip, stored);
             }
         }
@@ -98,7 +94,7 @@ void data_bytes_reply(struct data_txn *txn, const struct data_key *key, size_t o
 
     if (key->lent != NULL || key->head.generation == 0)
         resp_bulk(reply, data_bytes_view(txn, key, offset, len));
-    else if ((to = resp_bulk_space(reply, len)) != NULL)
+    else if (data_admit(txn, len) && (to = resp_bulk_space(reply, len)) != NULL)
         data_bytes_read(txn, key, offset, len, to);
 }
 
@@ -131,11 +127,12 @@ static void write_range(struct data_txn *txn, struct data_key *key, size_t offse
     size_t end = offset + bytes.len, existing = chunks_in(key->head.size);
 
     ASSERT(key->head.type == DATA_STRING || key->head.type == DATA_NONE);
-    ASSERT(offset <= LIMIT_VALUE && end <= LIMIT_VALUE);
+    ASSERT(offset <= end && end <= data_txn_string_limit(txn));
     if (key->lent != NULL) {
         data_txn_fail(txn, -ERR_INVAL);
         return;
     }
+    data_txn_count_stored(txn, bytes.len + (offset > key->head.size ? offset - key->head.size : 0));
     key->head.type = DATA_STRING;
     if (key->head.generation == 0 && end <= DATA_CHUNK) {
         key->head.size = key->inline_len = patch(key->inline_value, key->inline_len, offset, bytes);
@@ -154,7 +151,7 @@ static void write_range(struct data_txn *txn, struct data_key *key, size_t offse
         put_chunk(txn, key, index, slice_of(NULL, 0));
     for (size_t at = offset; at < end && txn->error == 0;) {
         size_t index = at / DATA_CHUNK, skip = at % DATA_CHUNK;
-        size_t take = min_size(end - at, DATA_CHUNK - skip);
+        size_t take = min_u64(end - at, DATA_CHUNK - skip);
 
         patch_chunk(txn, key, index, index < existing, skip,
                     slice_of(bytes.data + (at - offset), take));

@@ -18,7 +18,7 @@ void data_bytes_reply(struct data_txn *txn, const struct data_key *key, size_t o
                       struct resp_out *reply);
 
 /* Overwrite a range. An absent key becomes a string. A shorter string is first padded with zero
- * bytes, even if `bytes` is empty. The range must end within LIMIT_VALUE. */
+ * bytes, even if `bytes` is empty. The range must end within data_txn_string_limit(). */
 void data_bytes_write(struct data_txn *txn, struct data_key *key, size_t offset,
                       struct slice bytes);
 

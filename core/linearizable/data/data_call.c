@@ -6,6 +6,7 @@
 #include "base/number.h"
 #include "core/command/command_table.h"
 #include "core/limits.h"
+#include "core/linearizable/data/data_evict.h"
 #include "core/linearizable/data/data_script.h"
 
 /* By line of the table. The leader's argument of CMD_FILTERS_KEYS counts toward the arity. */
@@ -49,9 +50,10 @@ static bool is_key(const struct data_command *command, uint32_t i)
            (position - command->first_key) % command->key_step == 0;
 }
 
-bool data_command_check(const struct data_command *command, uint32_t argc, const struct slice *argv,
-                        struct resp_out *reply)
+static bool check(const struct data_command *command, uint32_t argc, const struct slice *argv,
+                  uint32_t string_limit, struct resp_out *reply)
 {
+    uint32_t most = command->flags & CMD_LARGE_VALUES ? string_limit : LIMIT_VALUE;
     struct data_call call = {NULL, command, argc, argv, reply};
 
     if (command->arity > 0 ? argc != (uint32_t)command->arity : argc < (uint32_t)-command->arity)
@@ -59,12 +61,24 @@ bool data_command_check(const struct data_command *command, uint32_t argc, const
     for (uint32_t i = 1; i < argc; i++) {
         if (argv[i].len > LIMIT_KEY && is_key(command, i))
             return data_call_check_key(&call, i);
-        if (argv[i].len > LIMIT_VALUE) {
-            resp_errorf(reply, "ERR string exceeds maximum allowed size (%u bytes)", LIMIT_VALUE);
+        if (argv[i].len > most) {
+            resp_errorf(reply, "ERR string exceeds maximum allowed size (%u bytes)", most);
             return false;
         }
     }
     return true;
+}
+
+/* Locks and leases do not count toward maxmemory. A waiter was admitted when it began to wait. */
+static bool has_room(struct data_call *call)
+{
+    if ((call->command->flags & (CMD_DENYOOM | CMD_COORDINATION)) != CMD_DENYOOM ||
+        data_call_is_woken(call))
+        return true;
+    /* As in Redis, a transaction is refused as a whole, and a script may catch the error. */
+    if (!call->txn->in_script)
+        data_script_fail(call->txn, -ERR_DENIED, DATA_OOM);
+    return data_call_error(call, DATA_OOM);
 }
 
 int data_execute(struct data_txn *txn, const struct data_command *command, uint32_t argc,
@@ -74,13 +88,26 @@ int data_execute(struct data_txn *txn, const struct data_command *command, uint3
     size_t reply_start = buf_len(&reply->buf);
 
     ASSERT(txn->keyspace != NULL && argc > 0);
-    if (txn->state.loading && !(command->flags & CMD_FLUSHES))
+    if (txn->state.loading && !(command->flags & (CMD_FLUSHES | CMD_SETTINGS)))
         data_script_fail(txn, -ERR_BUSY, DATA_LOADING);
     if (txn->error != 0)
         return txn->error;
+    struct data_growth before = txn->growth;
+
     data_txn_start_command(txn);
-    if (data_command_check(command, argc, argv, reply))
+    txn->command_reply = reply;
+    txn->reads = command->flags & CMD_READONLY;
+    if (check(command, argc, argv, data_txn_string_limit(txn), reply) &&
+        (!txn->full || has_room(&call)))
         command->run(&call);
+    txn->command_reply = NULL;
+    txn->reads = false;
+    txn->held = 0;
+    /* PFCOUNT stores its result in the string, and is still a read. */
+    if (!command->writes) {
+        txn->growth.stored = before.stored;
+        txn->growth.stored_bytes = before.stored_bytes;
+    }
     if (reply->failed)
         data_txn_fail(txn, -ERR_NOMEM);
     if (txn->error != 0)

@@ -80,6 +80,9 @@ void data_call_wait_for(struct data_call *call, const struct hash128 *ids, size_
 /* After data_call_wait_for(), in a read: also wait for the change stream to name a matching key. */
 void data_call_wait_pattern(struct data_call *call, struct slice pattern);
 
+/* After data_call_wait() for streams: add the condition of the next key (struct data_wait). */
+void data_call_wait_condition(struct data_call *call, struct hash128 condition);
+
 /* After data_call_wait(): later executions get these call->argc arguments, which are copied. */
 void data_call_wait_as(struct data_call *call, const struct slice *argv);
 
@@ -124,8 +127,7 @@ void data_call_set_expiry(struct data_call *call, struct data_key *key, int64_t 
 /* data_txn_pause() for a loop that is about to parse or hash argument i. */
 static inline bool data_call_pause_for(struct data_call *call, uint32_t i)
 {
-    call->txn->work += call->argv[i].len;
-    return data_txn_pause(call->txn);
+    return data_txn_pause_after(call->txn, call->argv[i].len);
 }
 
 #endif

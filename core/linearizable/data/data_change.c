@@ -4,15 +4,25 @@
 #include "base/check.h"
 #include "base/err.h"
 #include "core/limits.h"
+#include "core/linearizable/data/data_script.h"
 #include "core/linearizable/data/data_wait.h"
 #include "core/planted.h"
 
 #define SEGMENT_KEY_BYTES  13
-#define SEGMENT_PARTS_MAX  (1u << 16) /* far more than one entry can hold */
+#define SEGMENT_PARTS_MAX  (1u << 16) /* more than one batch can have */
 #define SEGMENT_PARTS_READ 16         /* the length of a longer segment is found by a search */
 
+/* While a replica is short of space, the stream keeps this part of its retention, and at most so much. */
+#define SHORT_SHARE 64
+#define SHORT_BYTES (1u << 20)
+
 /* Beyond LIMIT_DATA_CHANGES there is this much room for the names of keys. */
-#define NAMES_BYTES (4u << 20)
+#define NAMES_BYTES     (110u << 20)
+#define OLD_NAMES_BYTES (4u << 20) /* before PROTOCOL_LARGE */
+
+#define TOO_MANY_NAMES                                                                             \
+    "ERR the transaction changes too many keys for the change stream; nothing was changed. "       \
+    "Split it up, or set limits.change_retention to 0"
 
 /* Of one transaction. A short argument is up to 6 times larger in a reply, which must fit LIMIT_GROUP_REPLY. */
 #define ARGUMENTS_MAX LIMIT_ARGS
@@ -60,7 +70,7 @@ static void add_token(struct data_txn *txn, enum data_token_kind kind, uint64_t 
 static bool is_last(const struct data_txn *txn, struct hash128 id, enum data_op op)
 {
     return txn->changes.revision == txn->state.revision && txn->changes.op == op &&
-           data_wait_same_key(txn->changes.id, id);
+           hash128_equal(txn->changes.id, id);
 }
 
 void data_change_begin_named(struct data_txn *txn, struct hash128 id, struct slice name,
@@ -72,9 +82,11 @@ void data_change_begin_named(struct data_txn *txn, struct hash128 id, struct sli
         return;
     uint64_t revision = data_txn_revision(txn);
 
-    if (c->overflowed && op > DATA_OP_FLUSHDB)
+    if (c->overflowed && op > DATA_OP_FLUSHDB && op != DATA_OP_EVICTED)
         op = DATA_OP_RELOAD;
     if (ops[op].merges && is_last(txn, id, op))
+        return;
+    if (op == DATA_OP_RELOAD && c->overflowed && c->op == op && hash128_equal(c->id, id))
         return;
     uint8_t tail[1 + VARINT_MAX] = {(uint8_t)op};
 
@@ -82,8 +94,9 @@ void data_change_begin_named(struct data_txn *txn, struct hash128 id, struct sli
     c->op_at = buf_len(c->out);
     if (buf_append(c->out, tail, (size_t)(varint_store(tail + 1, revision) - tail)) != 0)
         data_txn_fail(txn, -ERR_NOMEM);
-    if (recorded_bytes(txn) > LIMIT_DATA_CHANGES + NAMES_BYTES)
-        data_txn_fail(txn, -ERR_LIMIT);
+    if (recorded_bytes(txn) >
+        LIMIT_DATA_CHANGES + (data_txn_allows_large(txn) ? NAMES_BYTES : OLD_NAMES_BYTES))
+        data_script_fail(txn, -ERR_LIMIT, TOO_MANY_NAMES);
     c->id = id;
     c->op = (uint8_t)op;
     c->revision = revision;
@@ -349,6 +362,7 @@ bool data_change_load(struct data_txn *txn, uint64_t revision, struct buf *out)
 
 bool data_change_trim(struct data_txn *txn, uint32_t most)
 {
+    bool is_short = txn->keyspace->leader != NULL && txn->keyspace->leader->short_of_space;
     uint64_t retention = data_txn_settings(txn).change_retention, rows = 0;
     struct data_state *state = &txn->state;
     struct segment old[LIMIT_DATA_STEP];
@@ -357,6 +371,10 @@ bool data_change_trim(struct data_txn *txn, uint32_t most)
     size_t count = 0;
 
     ASSERT(most <= LIMIT_DATA_STEP);
+    if (is_short)
+        retention = retention / SHORT_SHARE < SHORT_BYTES ? retention / SHORT_SHARE : SHORT_BYTES;
+    if (is_short && txn->keyspace->leader->out_of_space)
+        retention = 0;
     if (state->changes_bytes <= retention)
         return false;
     struct slice prefix = data_row_space(&key, DATA_SPACE_CHANGES);
@@ -366,9 +384,12 @@ bool data_change_trim(struct data_txn *txn, uint32_t most)
         more = pass_segment(txn, &row, &old[count], NULL);
         if (old[count].bytes > state->changes_bytes)
             data_txn_fail(txn, -ERR_CORRUPT);
-        if (txn->error != 0 || state->changes_bytes - old[count].bytes < retention)
+        /* The retention is a minimum. While space is short, it is a maximum. */
+        if (txn->error != 0 || (is_short ? state->changes_bytes <= retention
+                                         : state->changes_bytes - old[count].bytes < retention))
             break;
         state->changes_bytes -= old[count].bytes;
+        txn->reclaimed_bytes += old[count].bytes;
         rows += old[count].parts;
     }
     for (size_t i = 0; i < count; i++) {

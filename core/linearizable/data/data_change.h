@@ -51,7 +51,8 @@
     X(XTRIM, "xtrim", false)                                                                       \
     X(XSETID, "xsetid", false)                                                                     \
     X(XGROUP_CREATE, "xgroup-create", false)                                                       \
-    X(XGROUP_DESTROY, "xgroup-destroy", false)
+    X(XGROUP_DESTROY, "xgroup-destroy", false)                                                     \
+    X(EVICTED, "evicted", false)
 
 enum data_op {
 #define X(name, text, merges) DATA_OP_##name,

@@ -5,7 +5,6 @@
 #include "core/linearizable/data/data_bytes.h"
 #include "core/linearizable/data/data_call.h"
 
-#define MAX_BITS   ((int64_t)LIMIT_VALUE * 8)
 #define BAD_OFFSET "ERR bit offset is not an integer or out of range"
 
 /* Parse a bit offset. For BITFIELD, `width` is not 0 and "#n" means n * width. */
@@ -14,13 +13,15 @@ static bool parse_offset(struct data_call *call, uint32_t i, unsigned width, int
     struct slice text = call->argv[i];
     bool scaled = width > 0 && text.len > 0 && text.data[0] == '#';
 
+    int64_t max_bits = (int64_t)data_txn_string_limit(call->txn) * 8;
+
     if (scaled)
         text = slice_of(text.data + 1, text.len - 1);
-    if (!number_parse_int64(text, offset) || *offset < 0 || *offset >= MAX_BITS)
+    if (!number_parse_int64(text, offset) || *offset < 0 || *offset >= max_bits)
         return data_call_error(call, BAD_OFFSET);
     if (scaled)
         *offset *= width;
-    return *offset < MAX_BITS || data_call_error(call, BAD_OFFSET);
+    return *offset < max_bits || data_call_error(call, BAD_OFFSET);
 }
 
 /* Read `width` bits, 1 to 64, as an unsigned number. */
@@ -442,7 +443,7 @@ static bool check_fields(struct data_call *call, size_t *replies, size_t *size)
     }
     if (*size > 0 && !call->command->writes)
         return data_call_error(call, "ERR BITFIELD_RO only supports the GET subcommand");
-    return *size <= LIMIT_VALUE || data_call_error(call, BAD_OFFSET);
+    return *size <= data_txn_string_limit(call->txn) || data_call_error(call, BAD_OFFSET);
 }
 
 void data_cmd_bitfield(struct data_call *call)

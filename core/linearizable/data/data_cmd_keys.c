@@ -2,7 +2,9 @@
 #include "base/err.h"
 #include "core/linearizable/data/data_call.h"
 #include "core/linearizable/data/data_change.h"
+#include "core/linearizable/data/data_config.h"
 #include "core/linearizable/data/data_effects.h"
+#include "core/linearizable/data/data_script.h"
 
 #define COPY_BATCH_BYTES (16u << 10)
 
@@ -21,20 +23,32 @@ void data_cmd_del(struct data_call *call)
     resp_integer(call->reply, count);
 }
 
-void data_cmd_exists(struct data_call *call)
+static void count_keys(struct data_call *call, bool inspects)
 {
     struct data_key key;
     int64_t count = 0;
 
+    call->txn->inspects = inspects;
     for (uint32_t i = 1; i < call->argc; i++)
         count += data_key_read(call->txn, call->argv[i], &key);
     resp_integer(call->reply, count);
+}
+
+void data_cmd_touch(struct data_call *call)
+{
+    count_keys(call, false);
+}
+
+void data_cmd_exists(struct data_call *call)
+{
+    count_keys(call, true);
 }
 
 void data_cmd_type(struct data_call *call)
 {
     struct data_key key;
 
+    call->txn->inspects = true;
     data_key_read(call->txn, call->argv[1], &key);
     resp_simple(call->reply, data_key_type_name(key.head.type));
 }
@@ -48,6 +62,8 @@ static void copy_head(struct data_txn *txn, const struct data_key *from, struct 
     to->inline_len = from->inline_len;
     memcpy(to->inline_value, from->inline_value, from->inline_len);
     data_change_defer(to);
+    if (from->head.type == DATA_STREAM)
+        data_key_list_stream(txn, to->id);
 }
 
 static void rename_key(struct data_call *call, bool replace)
@@ -62,7 +78,7 @@ static void rename_key(struct data_call *call, bool replace)
                  (!data_key_lookup(call->txn, call->argv[2], &to) || replace);
     if (moves) {
         copy_head(call->txn, &from, &to);
-        from.head.generation = 0; /* the elements now belong to the new key */
+        from.head.generation = from.head.size = 0; /* the elements now belong to the new key */
         /* In this order, a lease never counts both names. */
         data_key_delete(call->txn, &from);
         data_key_save(call->txn, &to);
@@ -121,10 +137,13 @@ static uint64_t copy_elements(struct data_txn *txn, uint64_t from, uint64_t to)
 
 static void copy_key(struct data_txn *txn, const struct data_key *from, struct data_key *to)
 {
+    data_txn_count_stored(txn, DATA_NEW_BYTES);
     copy_head(txn, from, to);
     if (from->head.generation != 0) {
         to->head.generation = 0;
         data_key_new_generation(txn, to);
+        to->head.bytes = from->head.bytes;
+        to->head.uncounted_item = from->head.uncounted_item;
         uint64_t rows = copy_elements(txn, from->head.generation, to->head.generation);
         if (from->head.type == DATA_STRING &&
             rows != (from->head.size + DATA_CHUNK - 1) / DATA_CHUNK)
@@ -182,13 +201,22 @@ void data_cmd_dbsize(struct data_call *call)
 void data_cmd_flushdb(struct data_call *call)
 {
     struct data_state *state = &call->txn->state;
+    bool only_cache =
+        call->argc > 1 && data_call_is(call->argv[call->argc - 1], DATA_FLUSH_IF_CACHE);
+    uint32_t argc = call->argc - only_cache;
 
-    if (call->argc > 2 || (call->argc == 2 && !data_call_is(call->argv[1], "sync") &&
-                           !data_call_is(call->argv[1], "async"))) {
+    if (only_cache && (!data_config_evicts(&state->config) || state->loading)) {
+        data_script_fail(call->txn, -ERR_DENIED, DATA_FLUSH_DISABLED);
+        return;
+    }
+    if (argc > 2 || (argc == 2 && !data_call_is(call->argv[1], "sync") &&
+                     !data_call_is(call->argv[1], "async"))) {
         data_call_error(call, DATA_SYNTAX_ERROR);
         return;
     }
     if (state->keys > 0 || state->loading)
         data_key_flush(call->txn);
+    else
+        data_key_track(call->txn, DATA_FLUSHED, slice_str(""));
     resp_ok(call->reply);
 }

@@ -40,7 +40,7 @@ static uint32_t *cell(const struct lcs *lcs, size_t i, size_t j)
 static void fill_table(struct data_txn *txn, const struct lcs *lcs)
 {
     memset(lcs->lengths, 0, (lcs->b_len + 1) * sizeof *lcs->lengths);
-    for (size_t i = 1; i <= lcs->a_len && data_txn_pause(txn); i++) {
+    for (size_t i = 1; i <= lcs->a_len && data_txn_pause_after(txn, lcs->b_len); i++) {
         const uint32_t *above = cell(lcs, i - 1, 0);
         uint32_t *row = cell(lcs, i, 0);
 
@@ -136,7 +136,7 @@ void data_cmd_lcs(struct data_call *call)
     lcs.a_len = a.head.size;
     lcs.b_len = b.head.size;
     uint64_t table_bytes = (a.head.size + 1) * (b.head.size + 1) * sizeof *lcs.lengths;
-    if (table_bytes > LIMIT_VALUE) {
+    if (table_bytes > data_txn_string_limit(txn)) {
         data_call_error(
             call, "ERR Insufficient memory, transient memory for LCS exceeds proto-max-bulk-len");
         return;

@@ -13,6 +13,9 @@
  * keys that follow a large gap between hashes. */
 #define RANDOM_CHOICES 16
 
+/* The bytes around a name in a reply, about. */
+#define NAME_OVERHEAD 8
+
 struct iterator {
     struct data_txn *txn;
     struct data_row_key table;
@@ -31,17 +34,8 @@ struct filter {
 
 static void load(struct iterator *it, bool found, const struct data_row *row)
 {
-    uint64_t halves[2];
-
-    it->valid = false;
-    if (!found)
-        return;
-    if (!data_row_numbers(row->key, 2, halves)) {
-        data_txn_fail(it->txn, -ERR_CORRUPT);
-        return;
-    }
-    it->id = (struct hash128){halves[0], halves[1]};
-    it->valid = data_key_decode(it->txn, it->id, row->value, &it->head, &it->name);
+    it->valid = found && data_txn_row_id(it->txn, row->key, &it->id) &&
+                data_key_decode(it->txn, it->id, row->value, &it->head, &it->name);
 }
 
 static void seek(struct iterator *it, struct hash128 id)
@@ -77,7 +71,7 @@ static void advance(struct iterator *it)
         load(it, data_txn_next(it->txn, data_row_slice(&it->table), &row), &row);
         return;
     }
-    data_key_remove(it->txn, it->id, &it->head, it->name, true);
+    data_key_remove(it->txn, it->id, &it->head, it->name, DATA_KEY_EXPIRED);
     it->deleted++;
     seek(it, it->id);
 }
@@ -102,6 +96,7 @@ static void collect(struct filter *filter, const struct iterator *it)
     if (!is_live(it) || (type != NULL && !data_call_is(*type, data_key_type_name(it->head.type))) ||
         (pattern != NULL && !data_scan_matches(it->txn, *pattern, it->name)))
         return;
+    data_txn_hold(it->txn, it->name.len + NAME_OVERHEAD);
     resp_bulk(&filter->names, it->name);
     filter->count++;
 }
@@ -156,8 +151,7 @@ bool data_scan_parse_options(struct data_call *call, uint32_t i, bool allow_type
 bool data_scan_is_full(const struct data_txn *txn, uint64_t seen, uint64_t count,
                        uint64_t bytes_before)
 {
-    return seen >= count || seen >= LIMIT_DATA_SCAN ||
-           bytes_before - txn->bytes_left >= LIMIT_DATA_SCAN_BYTES;
+    return seen >= count || txn->bytes_read - bytes_before >= LIMIT_DATA_SCAN_PAGE;
 }
 
 void data_scan_reply_cursor(struct resp_out *reply, uint64_t cursor)
@@ -171,14 +165,15 @@ void data_scan_reply_cursor(struct resp_out *reply, uint64_t cursor)
 /* Collect one page. Returns the next cursor. */
 static uint64_t scan_page(struct data_txn *txn, uint64_t cursor, struct filter *filter)
 {
-    uint64_t bytes_before = txn->bytes_left, count = (uint64_t)filter->options.count, seen = 0;
+    uint64_t count = (uint64_t)filter->options.count, seen = 0;
     struct iterator it;
 
     for (start(&it, txn, cursor << DATA_SCAN_SHIFT); it.valid; advance(&it), seen++) {
         uint64_t position = it.id.high >> DATA_SCAN_SHIFT;
 
         /* A cursor cannot point between two keys with the same position. */
-        if (data_scan_is_full(txn, seen, count, bytes_before) && position > cursor)
+        if ((seen >= count || resp_len(&filter->names) >= LIMIT_DATA_SCAN_PAGE) &&
+            position > cursor)
             return position;
         cursor = position;
         collect(filter, &it);

@@ -243,7 +243,7 @@ void data_cmd_getrange(struct data_call *call)
 static void write_range(struct data_call *call, struct data_key *key, uint64_t offset,
                         struct slice bytes)
 {
-    if (offset + bytes.len > LIMIT_VALUE) {
+    if (offset + bytes.len > data_txn_string_limit(call->txn)) {
         data_call_error(call, "ERR string exceeds maximum allowed size (proto-max-bulk-len)");
         return;
     }

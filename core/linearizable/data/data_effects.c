@@ -35,18 +35,6 @@ int data_effects_add(struct buf *effects, enum data_effect_kind kind, struct sli
     return 0;
 }
 
-/* Read a length and that many bytes. Returns the position after them, or NULL. */
-static const uint8_t *load_bytes(const uint8_t *p, const uint8_t *end, struct slice *bytes)
-{
-    uint64_t len;
-
-    p = varint_load(p, end, &len);
-    if (p == NULL || len > (size_t)(end - p))
-        return NULL;
-    *bytes = slice_of(p, len);
-    return p + len;
-}
-
 int data_effects_next(struct slice *rest, struct data_effect *effect)
 {
     if (rest->len == 0)
@@ -57,9 +45,9 @@ int data_effects_next(struct slice *rest, struct data_effect *effect)
     if (kind != DATA_EFFECT_PUT && kind != DATA_EFFECT_DELETE)
         return -ERR_FORMAT;
     *effect = (struct data_effect){.kind = kind};
-    const uint8_t *p = load_bytes(rest->data + 1, end, &effect->row.key);
+    const uint8_t *p = varint_load_string(rest->data + 1, end, &effect->row.key);
     if (p != NULL && kind == DATA_EFFECT_PUT)
-        p = load_bytes(p, end, &effect->row.value);
+        p = varint_load_string(p, end, &effect->row.value);
     if (p == NULL || effect->row.key.len == 0 || effect->row.key.len > DATA_ROW_KEY_MAX)
         return -ERR_FORMAT;
     *rest = slice_of(p, (size_t)(end - p));

@@ -16,6 +16,14 @@ uint32_t data_event_bit(char letter)
     return at != NULL ? 1u << (at - letters) : 0;
 }
 
+uint8_t data_event_channels(uint32_t events, uint8_t event_class)
+{
+    if (!(events & data_event_bit((char)event_class)))
+        return 0;
+    return (events & data_event_bit('K') ? DATA_EVENT_KEYSPACE : 0) |
+           (events & data_event_bit('E') ? DATA_EVENT_KEYEVENT : 0);
+}
+
 bool data_event_parse(const char *text, uint32_t *events)
 {
     for (*events = 0; *text != '\0'; text++) {

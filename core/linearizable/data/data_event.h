@@ -10,6 +10,11 @@
 /* The bit of a class, or of K or E. 0 for any other letter. */
 uint32_t data_event_bit(char letter);
 
+enum { DATA_EVENT_KEYSPACE = 1, DATA_EVENT_KEYEVENT = 2 };
+
+/* The channels above on which a setting publishes the events of a class. */
+uint8_t data_event_channels(uint32_t events, uint8_t event_class);
+
 /* False if the text has an unknown letter. */
 bool data_event_parse(const char *text, uint32_t *events);
 

@@ -3,14 +3,21 @@
 
 #include "base/check.h"
 #include "base/err.h"
+#include "base/number.h"
+#include "core/limits.h"
 #include "core/linearizable/data/data_change.h"
+#include "core/linearizable/data/data_count.h"
+#include "core/linearizable/data/data_evict.h"
 #include "core/linearizable/data/data_lease.h"
 #include "core/linearizable/data/data_lender.h"
+#include "core/linearizable/data/data_script.h"
 #include "core/planted.h"
+
+#define TOO_LARGE DATA_OOM " This key alone would exceed it; nothing was changed"
 
 static struct hash128 id_of(const struct data_txn *txn, struct slice name)
 {
-    return hash128_seed(name.data, name.len, txn->state.seed);
+    return data_row_id(&txn->state, name);
 }
 
 /* A valid head can still contradict the state row. */
@@ -49,7 +56,7 @@ static void set_absent(struct data_key *key)
 {
     key->head = (struct data_head){.type = DATA_NONE};
     key->stored = false;
-    key->indexed_ms = key->indexed_lease = key->recorded_ms = 0;
+    key->indexed_ms = key->indexed_lease = key->recorded_ms = key->stored_bytes = 0;
     key->recorded = key->inline_changed = false;
     key->inline_len = 0;
 }
@@ -60,6 +67,12 @@ void data_key_notify(struct data_txn *txn, char event_class, const char *event, 
 
     if (keyspace->emit != NULL && txn->error == 0)
         keyspace->emit(keyspace->context, (uint8_t)event_class, slice_str(event), name);
+}
+
+void data_key_track(struct data_txn *txn, enum data_access kind, struct slice name)
+{
+    if (txn->keyspace->track != NULL && txn->error == 0 && name.len <= LIMIT_KEY)
+        txn->keyspace->track(txn->keyspace->context, kind, name);
 }
 
 static bool borrow(struct data_txn *txn, struct data_key *key)
@@ -85,6 +98,8 @@ bool data_key_lookup(struct data_txn *txn, struct slice name, struct data_key *k
     set_absent(key);
     if (txn->keyspace->lender != NULL)
         return borrow(txn, key);
+    if (txn->reads)
+        data_key_track(txn, DATA_READ, name);
     if (!data_txn_get(txn, data_row_head(&row_key, txn->state.epoch, key->id), &value) ||
         !decode(txn, value, &head, &stored_name, &inline_value))
         return false;
@@ -93,15 +108,18 @@ bool data_key_lookup(struct data_txn *txn, struct slice name, struct data_key *k
         return false;
     }
     if (data_key_is_expired(txn, head.expiry_ms)) {
-        data_key_remove(txn, key->id, &head, name, true);
+        data_key_remove(txn, key->id, &head, name, DATA_KEY_EXPIRED);
         return false;
     }
     key->head = head;
     key->stored = true;
     key->indexed_ms = key->recorded_ms = head.expiry_ms;
     key->indexed_lease = head.lease;
+    key->stored_bytes = head.bytes;
     key->inline_len = inline_value.len;
     memcpy(key->inline_value, inline_value.data, inline_value.len);
+    if (txn->state.config.policy != DATA_NOEVICTION && !txn->inspects)
+        data_evict_note_use(txn, key->id);
     return true;
 }
 
@@ -128,10 +146,65 @@ static void move_expiry(struct data_txn *txn, struct hash128 id, uint64_t old_ms
     }
 }
 
-void data_key_save(struct data_txn *txn, struct data_key *key)
+void data_key_list_stream(struct data_txn *txn, struct hash128 id)
+{
+    struct data_row_key row_key;
+
+    if (txn->keyspace->leader == NULL || !txn->keyspace->leader->lists_streams)
+        return;
+    data_row_table(&row_key, txn->state.epoch, DATA_TABLE_LISTED);
+    data_txn_put(txn, data_row_add_id(&row_key, id), NULL, 0);
+}
+
+void data_key_note_uncounted(struct data_txn *txn, struct hash128 id)
+{
+    struct data_row_key row_key;
+
+    data_row_table(&row_key, txn->state.epoch, DATA_TABLE_UNCOUNTED);
+    data_txn_put(txn, data_row_add_id(&row_key, id), NULL, 0);
+    if (txn->state.count_phase == DATA_COUNT_DONE)
+        txn->state.count_phase = DATA_COUNT_ITEMS;
+}
+
+void data_key_rewrite(struct data_txn *txn, struct data_key *key)
 {
     uint8_t fields[DATA_HEAD_MAX];
+    struct data_head *head = &key->head;
     struct data_row_key row_key;
+
+    ASSERT(key->inline_len <= DATA_CHUNK);
+    if (!data_head_has_items(head))
+        head->bytes = head->type == DATA_STRING ? head->size : key->inline_len;
+    struct slice parts[] = {slice_of(fields, data_row_encode_head(head, key->name.len, fields)),
+                            key->name, slice_of(key->inline_value, key->inline_len)};
+
+    data_txn_put(txn, data_row_head(&row_key, txn->state.epoch, key->id), parts, 3);
+    if (data_count_has_key(&txn->state, key->id)) {
+        data_count_adjust(&txn->state.bytes, key->stored_bytes,
+                          head->bytes + (key->stored ? 0 : key->name.len));
+        if (head->uncounted_item != 0)
+            data_key_note_uncounted(txn, key->id);
+    }
+    key->stored_bytes = head->bytes;
+}
+
+/* A cache would evict all other keys for a value that cannot fit, and then that one too. Without eviction, Redis refuses
+ * only a command whose arguments do not fit. */
+static bool fits_maxmemory(const struct data_txn *txn, const struct data_key *key,
+                           uint64_t bytes_before)
+{
+    const struct data_config *config = &txn->state.config;
+
+    if (key->stored && key->head.bytes <= bytes_before)
+        return true;
+    if (config->policy != DATA_NOEVICTION)
+        return key->name.len + key->head.bytes <= config->maxmemory;
+    return txn->full || txn->in_script || key->head.bytes - bytes_before <= config->maxmemory;
+}
+
+void data_key_save(struct data_txn *txn, struct data_key *key)
+{
+    uint64_t bytes_before = key->stored_bytes;
 
     if (txn->error != 0)
         return;
@@ -140,15 +213,16 @@ void data_key_save(struct data_txn *txn, struct data_key *key)
         key->stored = true;
         return;
     }
-    ASSERT(key->inline_len <= DATA_CHUNK);
     key->head.revision = data_txn_revision(txn);
-    struct slice parts[] = {
-        slice_of(fields, data_row_encode_head(&key->head, key->name.len, fields)), key->name,
-        slice_of(key->inline_value, key->inline_len)};
-    data_txn_put(txn, data_row_head(&row_key, txn->state.epoch, key->id), parts, 3);
+    data_key_rewrite(txn, key);
+    if (txn->state.config.maxmemory != 0 && !fits_maxmemory(txn, key, bytes_before))
+        data_script_fail(txn, -ERR_DENIED, TOO_LARGE);
+    else if (txn->state.config.policy != DATA_NOEVICTION)
+        data_evict_note_save(txn, key->id, &key->head, !key->stored);
     move_expiry(txn, key->id, key->indexed_ms, key->head.expiry_ms);
     data_lease_move_key(txn, key->id, key->name.len, key->indexed_lease, key->head.lease);
     data_change_saved(txn, key);
+    data_key_track(txn, DATA_CHANGED, key->name);
     if (!key->stored)
         data_key_notify(txn, 'n', "new", key->name);
     txn->state.keys += !key->stored;
@@ -165,39 +239,70 @@ static void discard_generation(struct data_txn *txn, uint64_t generation)
         data_txn_put(txn, data_row_garbage(&row_key, txn->state.epoch, generation), NULL, 0);
 }
 
+/* A WATCH of an absent key must notice that the key was created and removed again. Only a WATCH from before the key's
+ * last write is concerned. If that is long ago, a cache breaks all of those, and saves a row. */
+static void note_deletion(struct data_txn *txn, struct hash128 id, const struct data_head *head,
+                          bool evicts)
+{
+    uint64_t revision = data_txn_revision(txn);
+    uint8_t bytes[VARINT_MAX];
+    struct data_row_key row_key;
+
+    if (evicts && head->revision + DATA_SLOTS < revision) {
+        txn->state.flushed_revision = max_u64(txn->state.flushed_revision, head->revision);
+        return;
+    }
+    struct slice value = slice_of(bytes, (size_t)(varint_store(bytes, revision) - bytes));
+
+    data_txn_put(txn, data_row_deletion(&row_key, id), &value, 1);
+}
+
 static void delete_head(struct data_txn *txn, struct hash128 id, const struct data_head *head,
                         struct slice name, enum data_op op)
 {
-    uint8_t bytes[VARINT_MAX];
     struct data_row_key row_key;
 
     if (txn->error != 0)
         return;
     /* The name may point into a row, so this comes before any row access. */
-    if (op != DATA_OP_EXPIRED || !COORD_BUG(GROUP_EXPIRY_NOT_RECORDED))
+    data_key_track(txn, op == DATA_OP_DEL ? DATA_CHANGED : DATA_EXPIRED, name);
+    if ((op != DATA_OP_EXPIRED || !COORD_BUG(GROUP_EXPIRY_NOT_RECORDED)) &&
+        (op != DATA_OP_EVICTED || !COORD_BUG(GROUP_EVICTION_NOT_RECORDED)))
         data_change_begin_named(txn, id, name, op);
-    struct slice revision =
-        slice_of(bytes, (size_t)(varint_store(bytes, data_txn_revision(txn)) - bytes));
     data_txn_delete(txn, data_row_head(&row_key, txn->state.epoch, id));
-    data_txn_put(txn, data_row_deletion(&row_key, id), &revision, 1);
+    note_deletion(txn, id, head, op == DATA_OP_EVICTED);
     move_expiry(txn, id, head->expiry_ms, 0);
     data_lease_move_key(txn, id, name.len, head->lease, 0);
     discard_generation(txn, head->generation);
     txn->state.keys--;
+    if (data_count_has_key(&txn->state, id))
+        data_count_adjust(&txn->state.bytes, name.len + head->bytes, 0);
+    if (txn->state.config.policy != DATA_NOEVICTION && txn->error == 0)
+        data_evict_note_delete(txn, id);
 }
 
 void data_key_remove(struct data_txn *txn, struct hash128 id, const struct data_head *head,
-                     struct slice name, bool expired)
+                     struct slice name, enum data_key_end end)
 {
-    data_key_notify(txn, expired ? 'x' : 'g', expired ? "expired" : "del", name);
-    delete_head(txn, id, head, name, expired ? DATA_OP_EXPIRED : DATA_OP_DEL);
+    static const struct {
+        char event_class;
+        enum data_op op; /* its name is the event's too */
+    } ends[] = {[DATA_KEY_DELETED] = {'g', DATA_OP_DEL},
+                [DATA_KEY_EXPIRED] = {'x', DATA_OP_EXPIRED},
+                [DATA_KEY_EVICTED] = {'e', DATA_OP_EVICTED}};
+
+    data_key_notify(txn, ends[end].event_class, data_change_name(ends[end].op), name);
+    delete_head(txn, id, head, name, ends[end].op);
 }
 
 void data_key_delete(struct data_txn *txn, struct data_key *key)
 {
     ASSERT(key->stored);
+    data_txn_count_removed(txn, 1);
+    txn->growth.deleted_bytes += key->head.size;
     key->head.expiry_ms = key->indexed_ms;
     key->head.lease = key->indexed_lease;
+    key->head.bytes = key->stored_bytes;
     if (key->lent != NULL)
         txn->keyspace->lender->clear(key->lent);
     else
@@ -217,7 +322,10 @@ void data_key_flush(struct data_txn *txn)
         state->epoch++;
     }
     state->keys = state->expiring = state->loading = 0;
+    data_count_restart(state);
+    txn->first_bytes = 0;
     data_change_begin_named(txn, (struct hash128){0}, slice_str(""), DATA_OP_FLUSHDB);
+    data_key_track(txn, DATA_FLUSHED, slice_str(""));
 }
 
 void data_key_reset(struct data_txn *txn, struct data_key *key, enum data_type type)
@@ -234,6 +342,10 @@ void data_key_new_generation(struct data_txn *txn, struct data_key *key)
 {
     ASSERT(key->head.generation == 0);
     key->head.generation = ++txn->state.generation;
+    if (txn->state.counts || key->head.type == DATA_STRING)
+        key->head.bytes = key->head.uncounted_item = 0;
+    else
+        data_head_forget_bytes(&key->head);
 }
 
 const char *data_key_type_name(enum data_type type)

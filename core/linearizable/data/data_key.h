@@ -16,6 +16,7 @@ struct data_key {
     bool stored;            /* a head row exists */
     uint64_t indexed_ms;    /* the time in its expiry row, or 0 */
     uint64_t indexed_lease; /* the lease that counts it, or 0 */
+    uint64_t stored_bytes;  /* of the value in the head row */
     uint64_t recorded_ms;   /* the expiry that the recorded changes leave it with (data_change.h) */
     bool recorded;          /* a change of it has been recorded */
     bool inline_changed;    /* its inline string has changed since */
@@ -43,12 +44,23 @@ bool data_key_decode(struct data_txn *txn, struct hash128 id, struct slice value
 /* Create or update the key, under the current command's revision. */
 void data_key_save(struct data_txn *txn, struct data_key *key);
 
+/* Store a new inline value or count of bytes, which clients cannot see. The key keeps its revision. */
+void data_key_rewrite(struct data_txn *txn, struct data_key *key);
+
+/* Have data_stream_reclaim_step() look at the key with this id. */
+void data_key_list_stream(struct data_txn *txn, struct hash128 id);
+
+/* Have data_count_step() count the items of this key. */
+void data_key_note_uncounted(struct data_txn *txn, struct hash128 id);
+
 /* Delete a key that exists, with its value. */
 void data_key_delete(struct data_txn *txn, struct data_key *key);
 
-/* The same for a head row that has just been decoded. It emits "expired" or "del". */
+enum data_key_end { DATA_KEY_DELETED, DATA_KEY_EXPIRED, DATA_KEY_EVICTED };
+
+/* The same for a head row that has just been decoded. It emits "del", "expired" or "evicted". */
 void data_key_remove(struct data_txn *txn, struct hash128 id, const struct data_head *head,
-                     struct slice name, bool expired);
+                     struct slice name, enum data_key_end end);
 
 /* Delete all keys, and the rows of an unfinished restore, by starting a new epoch. */
 void data_key_flush(struct data_txn *txn);
@@ -73,5 +85,8 @@ void data_key_notify(struct data_txn *txn, char event_class, const char *event, 
 
 /* The name that TYPE replies. */
 const char *data_key_type_name(enum data_type type);
+
+/* Tell the host's client tracking. Looking up, saving, deleting and flushing keys do this themselves. */
+void data_key_track(struct data_txn *txn, enum data_access kind, struct slice name);
 
 #endif

@@ -3,7 +3,7 @@
  *
  * Rows are ordered by memcmp() of their keys, and a prefix sorts before its extensions. A row key
  * has 1 to DATA_ROW_KEY_MAX bytes. A row value may be empty, or almost as large as
- * LIMIT_DATA_EFFECTS.
+ * LIMIT_DATA_ROW.
  *
  * The host must keep these rules:
  *
@@ -35,18 +35,41 @@ struct data_row {
 
 enum data_message_kind { DATA_PUBLISH = 1, DATA_SPUBLISH = 2 };
 
+/* What client tracking learns of a key. The numbers are on the wire. */
+enum data_access {
+    DATA_READ,    /* a read-only command has looked it up */
+    DATA_CHANGED, /* it is written or deleted */
+    DATA_EXPIRED, /* it is deleted, but not at a client's request */
+    DATA_FLUSHED  /* no key is named, and any may have changed */
+};
+
 /* Configuration that decides how values are stored. The leader's applies, so nodes may differ. */
 struct data_settings {
     uint32_t stream_block_entries; /* 0, or more than a block can hold: as many as it can */
     uint32_t sparse_bytes;         /* a HyperLogLog becomes dense instead of growing beyond this */
     uint64_t change_retention;     /* bytes of the change stream; 0 turns it off */
+    uint64_t request_memory; /* the most that one transaction may hold; 0: LIMIT_DATA_MEMORY */
+    uint64_t reply_bytes; /* the longest reply to a request, if that is above LIMIT_GROUP_REPLY */
 };
 
-#define DATA_SETTINGS_DEFAULT ((struct data_settings){100, 3000, 64u << 20})
+#define DATA_SETTINGS_DEFAULT                                                                      \
+    ((struct data_settings){                                                                       \
+        .stream_block_entries = 100, .sparse_bytes = 3000, .change_retention = 64u << 20})
 
-/* What leases and the change stream need from the host. */
+/* What leases, the change stream and a few other commands need from the host. */
 struct data_leader {
-    bool upgraded; /* every replica understands their rows */
+    bool upgraded;        /* every replica understands their rows */
+    bool old_limits;      /* a member does not speak PROTOCOL_LARGE */
+    bool stores_attempts; /* all members speak PROTOCOL_ATTEMPTS */
+    bool counts;          /* all members speak PROTOCOL_CACHES */
+    bool lists_streams;   /* every replica knows the table of streams with garbage (data_row.h) */
+    bool short_of_space;  /* a replica's disk is filling up, so the change stream is kept short */
+    bool out_of_space;    /* the leader's own has no room left, so the stream is emptied */
+    bool added;           /* data_adds() of the last transaction */
+
+    /* How many replicas have synced the log up to *index. 0 is replaced by the commit index. May be NULL. */
+    uint32_t (*copies)(void *replica, uint64_t *index);
+    void *replica;
 
     /* `clock` names a monotonic clock. It is not 0, and higher than that of any earlier leader. `since_ms` is its
      * time after the election. `now_ms` was read after the current request had arrived. */
@@ -55,7 +78,13 @@ struct data_leader {
     /* The changes that are not stored yet (data_change.h). A host that undoes a transaction truncates this. */
     struct buf *changes;
 
-    uint64_t bytes_read; /* each transaction adds what it has counted against LIMIT_DATA_READ */
+    uint64_t bytes_read; /* each transaction adds its own */
+    uint64_t memory;     /* of the current transaction, as of its last call of `pause` */
+
+    uint32_t events; /* data_begin() sets the database's notify-keyspace-events, for `emit` */
+
+    struct data_evictor *evictor; /* NULL at first; the host calls data_evict_close() at the end */
+    struct rank_slots *slots;     /* NULL at first; the host frees it at the end */
 };
 
 /* Each callback that returns int returns 0 or a negated enum err. An error other than the
@@ -107,6 +136,17 @@ struct data_keyspace {
      * the rows must read as before. May be NULL. */
     int (*pause)(void *context, uint64_t work);
     uint32_t pause_work;
+
+    /* Replace the value of a row that the current transaction has put, if that needs no more memory. Returns whether
+     * it has. The effects then keep the earlier value, so a host with this callback must log its own rows. May be NULL. */
+    bool (*rewrite)(void *context, struct slice key, struct slice value);
+
+    /* Client tracking. A host that undoes the transaction forgets these calls. Slices from the host stay valid. May be
+     * NULL. */
+    void (*track)(void *context, enum data_access kind, struct slice key);
+
+    /* Lets consecutive transactions share decoded rows. See data.h. May be NULL. */
+    struct data_shared_state *shared;
 };
 
 #endif

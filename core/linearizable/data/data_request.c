@@ -4,33 +4,25 @@
 #include "base/check.h"
 #include "base/err.h"
 #include "core/limits.h"
-#include "core/linearizable/data/data_txn.h"
+#include "core/linearizable/data/data_evict.h"
 
 #include <stdlib.h>
 
 #define PAUSE_ARGUMENTS 512 /* decoding this many counts as one row access */
 #define FEW_ARGUMENTS   16
 
-static int add_number(struct buf *out, uint64_t number)
-{
-    uint8_t bytes[VARINT_MAX];
-
-    return buf_append(out, bytes, (size_t)(varint_store(bytes, number) - bytes));
-}
-
 int data_request_begin(struct buf *out, enum data_request_kind kind, uint8_t protocol,
                        uint32_t watches)
 {
     int rc = buf_append(out, (uint8_t[]){(uint8_t)kind, protocol}, 2);
 
-    return rc == 0 && kind == DATA_REQUEST_EXEC ? add_number(out, watches) : rc;
+    return rc == 0 && kind == DATA_REQUEST_EXEC ? buf_append_varint(out, watches) : rc;
 }
 
 int data_request_add_watch(struct buf *out, struct slice key, const uint8_t watch[DATA_WATCH_BYTES])
 {
-    int rc = add_number(out, key.len);
+    int rc = buf_append_string(out, key);
 
-    rc = rc != 0 ? rc : buf_append(out, key.data, key.len);
     return rc != 0 ? rc : buf_append(out, watch, DATA_WATCH_BYTES);
 }
 
@@ -46,44 +38,15 @@ int data_request_add_command(struct buf *out, uint32_t argc, const struct slice 
     if (p == NULL)
         return -ERR_NOMEM;
     p = varint_store(p, argc);
-    for (uint32_t i = 0; i < argc; i++) {
-        p = varint_store(p, argv[i].len);
-        if (argv[i].len > 0)
-            memcpy(p, argv[i].data, argv[i].len);
-        p += argv[i].len;
-    }
+    for (uint32_t i = 0; i < argc; i++)
+        p = varint_store_string(p, argv[i]);
     buf_filled(out, size);
     return 0;
 }
 
-static bool take_number(struct slice *rest, uint64_t *number)
-{
-    const uint8_t *after = varint_load(rest->data, rest->data + rest->len, number);
-
-    if (after != NULL)
-        *rest = slice_of(after, rest->len - (size_t)(after - rest->data));
-    return after != NULL;
-}
-
-static bool take_bytes(struct slice *rest, uint64_t len, struct slice *bytes)
-{
-    if (len > rest->len)
-        return false;
-    *bytes = slice_of(rest->data, len);
-    *rest = slice_of(rest->data + len, rest->len - len);
-    return true;
-}
-
-static bool take_string(struct slice *rest, struct slice *string)
-{
-    uint64_t len;
-
-    return take_number(rest, &len) && take_bytes(rest, len, string);
-}
-
 static bool take_count(struct slice *rest, uint64_t *argc)
 {
-    return take_number(rest, argc) && *argc > 0 && *argc <= LIMIT_ARGS && *argc <= rest->len;
+    return varint_take(rest, argc) && *argc > 0 && *argc <= LIMIT_ARGS_LARGE && *argc <= rest->len;
 }
 
 int data_request_take_command(struct slice *rest, struct buf *argv, uint32_t *argc)
@@ -96,12 +59,55 @@ int data_request_take_command(struct slice *rest, struct buf *argv, uint32_t *ar
     for (*argc = 0; *argc < count; ++*argc) {
         struct slice argument;
 
-        if (!take_string(rest, &argument))
+        if (!varint_take_string(rest, &argument))
             return -ERR_FORMAT;
         if (buf_append(argv, &argument, sizeof argument) != 0)
             return -ERR_NOMEM;
     }
     return 0;
+}
+
+static bool take_name_and_key(struct slice *request, uint64_t *argc, struct slice *name,
+                              struct slice *key)
+{
+    struct slice head;
+
+    return slice_take(request, 2, &head) && head.data[0] == DATA_REQUEST_COMMAND &&
+           take_count(request, argc) && varint_take_string(request, name) &&
+           varint_take_string(request, key) && key->len <= DATA_CHUNK;
+}
+
+bool data_request_guess_member(struct slice request, bool scored, struct slice *member)
+{
+    struct slice name, key;
+    uint64_t argc;
+
+    return take_name_and_key(&request, &argc, &name, &key) &&
+           varint_take_string(&request, member) &&
+           (!scored || argc != 4 || varint_take_string(&request, member)) &&
+           member->len <= DATA_CHUNK;
+}
+
+uint32_t data_request_guess_keys(struct slice request, struct slice *keys, uint32_t most)
+{
+    struct slice name, argument;
+    uint32_t count = 1;
+    uint64_t argc;
+
+    if (most == 0 || !take_name_and_key(&request, &argc, &name, &keys[0]))
+        return 0;
+    /* Few arguments are not worth a look at the table. */
+    const struct data_command *command = argc > 4 ? data_command_lookup(1, &name) : NULL;
+
+    if (command == NULL || command->first_key != 1 || command->last_key >= 0)
+        return count;
+    for (int i = 1; count < most && varint_take_string(&request, &argument); i++) {
+        if (argument.len > DATA_CHUNK)
+            break;
+        if (i % command->key_step == 0)
+            keys[count++] = argument;
+    }
+    return count;
 }
 
 bool data_request_fill_watches(struct buf *watches, size_t offset, uint32_t count,
@@ -113,7 +119,7 @@ bool data_request_fill_watches(struct buf *watches, size_t offset, uint32_t coun
     if (reply.len != 1 + (size_t)count * DATA_WATCH_BYTES || reply.data[0] != '+')
         return false;
     for (size_t i = 0; i < count; i++) {
-        if (!take_string(&rest, &key) || !take_bytes(&rest, DATA_WATCH_BYTES, &old))
+        if (!varint_take_string(&rest, &key) || !slice_take(&rest, DATA_WATCH_BYTES, &old))
             return false;
         memcpy(buf_head(watches) + (old.data - buf_head(watches)),
                reply.data + 1 + i * DATA_WATCH_BYTES, DATA_WATCH_BYTES);
@@ -131,12 +137,16 @@ static void run_command(struct data_txn *txn, struct slice *rest, bool may_write
         data_txn_fail(txn, -ERR_FORMAT);
         return;
     }
-    struct slice *argv = argc <= FEW_ARGUMENTS ? few : malloc(argc * sizeof *argv);
+    size_t argv_bytes = argc <= FEW_ARGUMENTS ? 0 : argc * sizeof *few;
+    struct slice *argv = argv_bytes == 0               ? few
+                         : data_admit(txn, argv_bytes) ? malloc(argv_bytes)
+                                                       : NULL;
     if (argv == NULL) {
         data_txn_fail(txn, -ERR_NOMEM);
         return;
     }
-    while (taken < argc && take_string(rest, &argv[taken]))
+    txn->request_bytes += argv_bytes;
+    while (taken < argc && varint_take_string(rest, &argv[taken]))
         if (++taken % PAUSE_ARGUMENTS == 0)
             data_txn_pause(txn);
     const struct data_command *command =
@@ -148,6 +158,7 @@ static void run_command(struct data_txn *txn, struct slice *rest, bool may_write
         data_txn_fail(txn, -ERR_FORMAT);
     if (argv != few)
         free(argv);
+    txn->request_bytes -= argv_bytes;
 }
 
 static void run_watch(struct data_txn *txn, struct slice *rest, struct resp_out *reply)
@@ -161,7 +172,7 @@ static void run_watch(struct data_txn *txn, struct slice *rest, struct resp_out 
         uint8_t bytes[DATA_WATCH_BYTES];
         struct slice key;
 
-        if (!take_string(rest, &key)) {
+        if (!varint_take_string(rest, &key)) {
             data_txn_fail(txn, -ERR_FORMAT);
             return;
         }
@@ -174,12 +185,12 @@ static void run_watch(struct data_txn *txn, struct slice *rest, struct resp_out 
 static bool watches_hold(struct data_txn *txn, struct slice *rest)
 {
     uint64_t count;
-    bool valid = take_number(rest, &count), hold = true;
+    bool valid = varint_take(rest, &count), hold = true;
 
     for (uint64_t i = 0; valid && i < count; i++) {
         struct slice key, bytes;
 
-        valid = take_string(rest, &key) && take_bytes(rest, DATA_WATCH_BYTES, &bytes);
+        valid = varint_take_string(rest, &key) && slice_take(rest, DATA_WATCH_BYTES, &bytes);
         if (valid && hold) {
             struct data_watch watch = {load_le64(bytes.data), bytes.data[8] != 0};
 
@@ -199,7 +210,7 @@ static size_t count_commands(struct slice rest)
 
     for (uint64_t argc; take_count(&rest, &argc); count++)
         for (; argc > 0; argc--)
-            if (!take_string(&rest, &argument))
+            if (!varint_take_string(&rest, &argument))
                 return count;
     return count;
 }
@@ -213,11 +224,10 @@ static void run_exec(struct data_txn *txn, struct slice *rest, bool may_write,
         return;
     }
     resp_array(reply, count_commands(*rest));
-    while (rest->len > 0 && txn->error == 0) {
+    while (rest->len > 0 && data_txn_pause(txn))
         run_command(txn, rest, may_write, reply, extension);
-        if (resp_len(reply) > LIMIT_GROUP_REPLY)
-            break;
-    }
+    if (txn->error == -ERR_DENIED && strcmp(txn->failure, DATA_OOM) == 0)
+        txn->failure = "EXECABORT Transaction discarded because of: " DATA_OOM;
 }
 
 static int execute(const struct data_keyspace *keyspace, struct buf *effects, struct slice request,
@@ -229,8 +239,14 @@ static int execute(const struct data_keyspace *keyspace, struct buf *effects, st
 
     ASSERT(resp_len(reply) == 0);
     data_begin(&txn, keyspace, effects);
-    bool valid = take_bytes(&request, 2, &head) && (head.data[1] == 2 || head.data[1] == 3);
-    reply->protocol = valid ? head.data[1] : 2;
+    txn.request_bytes = request.len;
+    txn.reply = reply;
+    uint8_t options = slice_take(&request, 2, &head) ? head.data[1] : 0;
+    uint8_t protocol = options & (uint8_t)~DATA_REQUEST_NO_TOUCH;
+    bool valid = protocol == 2 || protocol == 3;
+
+    reply->protocol = valid ? protocol : 2;
+    txn.no_touch = options & DATA_REQUEST_NO_TOUCH;
     txn.wait = valid && head.data[0] == DATA_REQUEST_COMMAND ? wait : NULL;
     if (valid && head.data[0] == DATA_REQUEST_COMMAND)
         run_command(&txn, &request, may_write, reply, extension);
@@ -243,8 +259,7 @@ static int execute(const struct data_keyspace *keyspace, struct buf *effects, st
 
     if (reply->failed)
         data_txn_fail(&txn, -ERR_NOMEM);
-    if (resp_len(reply) > LIMIT_GROUP_REPLY)
-        data_txn_fail(&txn, -ERR_LIMIT);
+    data_admit(&txn, 0);
     if (request.len > 0)
         data_txn_fail(&txn, -ERR_FORMAT);
     int rc = data_end(&txn);

@@ -20,6 +20,9 @@ enum data_request_kind { DATA_REQUEST_COMMAND = 1, DATA_REQUEST_WATCH = 2, DATA_
 
 #define DATA_WATCH_BYTES 9
 
+/* Added to the protocol: only TOUCH counts as a use of a key. It needs PROTOCOL_CACHES. */
+#define DATA_REQUEST_NO_TOUCH 0x80
+
 /* Each of these appends a part of a request, and returns 0 or the error of buf_append().
  * `watches` is ignored unless the kind is EXEC. */
 int data_request_begin(struct buf *out, enum data_request_kind kind, uint8_t protocol,
@@ -31,6 +34,20 @@ int data_request_add_command(struct buf *out, uint32_t argc, const struct slice 
 /* Remove what data_request_add_command() appended from *rest. `argv` is cleared, and receives *argc of
  * struct slice that point into the old *rest. 0, -ERR_FORMAT or -ERR_NOMEM. */
 int data_request_take_command(struct slice *rest, struct buf *argv, uint32_t *argc);
+
+/* Up to `most` arguments of a request that are probably keys, for prefetching. The request may be garbage. Returns
+ * their number. */
+uint32_t data_request_guess_keys(struct slice request, struct slice *keys, uint32_t most);
+
+/* Likewise the argument that is probably a member of the request's collection. With `scored`, a score may precede it. */
+bool data_request_guess_member(struct slice request, bool scored, struct slice *member);
+
+/* The keys of the two rows that a lookup of a member reads, in a collection with this head. The second follows from the
+ * value of the first, and is empty if that is malformed. collection.c implements these. */
+struct slice data_member_index_row(struct data_row_key *key, const struct data_state *state,
+                                   const struct data_head *head, struct slice member);
+struct slice data_member_item_row(struct data_row_key *key, const struct data_state *state,
+                                  const struct data_head *head, struct slice index_value);
 
 /* Copy the reply to a WATCH into the `count` watches at `offset`, which were added before that reply was
  * known. False if the reply does not fit them. */

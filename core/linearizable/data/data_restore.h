@@ -15,13 +15,17 @@
  * late command cannot leave a gap.
  *
  * A key in a backup is the row key of data_row.h from the table byte on, or DATA_RESTORE_SCRIPT and a script's
- * name. Expiry rows and counts are derived from the heads. */
+ * name. Expiry rows and counts are derived from the heads.
+ *
+ * The database's settings (data_config.h) are a put of DATA_RESTORE_CONFIG, followed by its delete. That key is an
+ * element of generation 0, which no value has. So a release without settings loads the backup, and keeps nothing. */
 #ifndef CLOCKWISE_CORE_DATA_DATA_RESTORE_H
 #define CLOCKWISE_CORE_DATA_DATA_RESTORE_H
 
 #include "core/linearizable/data/data.h"
 
 #define DATA_RESTORE_SCRIPT 5
+#define DATA_RESTORE_CONFIG slice_of("\3\0\0\0\0\0\0\0\0", 9)
 
 enum data_restore_phase { DATA_RESTORE_NONE, DATA_RESTORE_LOADING, DATA_RESTORE_COMMITTED };
 
@@ -29,5 +33,9 @@ enum data_restore_phase { DATA_RESTORE_NONE, DATA_RESTORE_LOADING, DATA_RESTORE_
  * argument makes it fail with -ERR_CORRUPT. */
 void data_restore_execute(struct data_txn *txn, uint32_t argc, const struct slice *argv,
                           struct resp_out *reply);
+
+/* Replace the value of an element row, in parts[0], by the form that a backup holds. Returns the number of parts. They
+ * may point to *byte. */
+size_t data_restore_convert_element(struct slice row_key, struct slice parts[2], uint8_t *byte);
 
 #endif

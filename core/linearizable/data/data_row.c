@@ -8,20 +8,30 @@
 #define FORMAT             1
 #define FORMAT_RESTORED    0x81
 #define FORMAT_COORDINATES 0x82
+#define FORMAT_COUNTS      0x83
 
 #define HEAD_HAS_LEASE 0x80
+#define HEAD_HAS_BYTES 0x40
 
 #define STATE_FIELDS(s)                                                                            \
     {                                                                                              \
         &(s)->time_ms, &(s)->revision, &(s)->flushed_revision, &(s)->epoch, &(s)->generation,      \
             &(s)->keys, &(s)->expiring, &(s)->loading, &(s)->restore_eras, &(s)->leases,           \
-            &(s)->changes_floor, &(s)->changes_bytes                                               \
+            &(s)->changes_floor, &(s)->changes_bytes, &(s)->bytes                                  \
+    }
+
+/* Most databases have none of these, and every request decodes the state. */
+#define OPTIONAL_FIELDS(s)                                                                         \
+    {                                                                                              \
+        &(s)->config.maxmemory, &(s)->config.policy, &(s)->config.events, &(s)->evicted,           \
+            &(s)->count_phase, &(s)->count_position                                                \
     }
 
 /* How many of those a format has. 0 for an unknown one. */
 static size_t state_fields(uint8_t format)
 {
-    return format == FORMAT               ? 7
+    return format == FORMAT_COUNTS        ? 13
+           : format == FORMAT             ? 7
            : format == FORMAT_RESTORED    ? 9
            : format == FORMAT_COORDINATES ? 12
                                           : 0;
@@ -57,7 +67,7 @@ struct slice data_row_add_id(struct data_row_key *key, struct hash128 id)
     return data_row_add_number(key, id.low, 8);
 }
 
-struct slice data_row_space(struct data_row_key *key, enum data_space space)
+struct slice data_row_space(struct data_row_key *key, uint8_t space)
 {
     key->len = 0;
     return data_row_add_number(key, space, 1);
@@ -129,7 +139,8 @@ static bool state_is_valid(const struct data_state *state)
            state->flushed_revision <= state->revision && state->epoch <= state->revision &&
            state->generation <= INT64_MAX && state->keys <= INT64_MAX &&
            state->expiring <= state->keys && state->loading <= 1 &&
-           state->restore_eras < DATA_ERAS && state->changes_floor <= state->revision;
+           state->restore_eras < DATA_ERAS && state->changes_floor <= state->revision &&
+           state->config.policy < DATA_POLICY_COUNT && state->count_phase <= DATA_COUNT_HEADS;
 }
 
 size_t data_row_encode_state(const struct data_state *state, uint8_t out[DATA_STATE_MAX])
@@ -137,10 +148,22 @@ size_t data_row_encode_state(const struct data_state *state, uint8_t out[DATA_ST
     const uint64_t *const fields[] = STATE_FIELDS(state);
     bool restored = state->loading != 0 || state->restore_eras != 0;
 
-    out[0] = state->coordinates ? FORMAT_COORDINATES : restored ? FORMAT_RESTORED : FORMAT;
+    ASSERT(state->coordinates || !state->counts);
+    out[0] = state->counts        ? FORMAT_COUNTS
+             : state->coordinates ? FORMAT_COORDINATES
+             : restored           ? FORMAT_RESTORED
+                                  : FORMAT;
     uint8_t *p = store_le64(out + 1, state->seed);
     for (size_t i = 0, count = state_fields(out[0]); i < count; i++)
         p = varint_store(p, *fields[i]);
+    if ((state->config.maxmemory | state->config.policy | state->config.events | state->evicted |
+         state->count_phase) != 0) {
+        const uint64_t *const optional[] = OPTIONAL_FIELDS(state);
+
+        ASSERT(state->counts);
+        for (size_t i = 0; i < sizeof optional / sizeof *optional; i++)
+            p = varint_store(p, *optional[i]);
+    }
     return (size_t)(p - out);
 }
 
@@ -154,10 +177,16 @@ int data_row_decode_state(struct slice value, struct data_state *state)
         return -ERR_CORRUPT;
     const uint8_t *end = value.data + value.len;
     *state = (struct data_state){.seed = load_le64(value.data + 1),
-                                 .coordinates = value.data[0] == FORMAT_COORDINATES};
-    if (load_varints(value.data + 9, end, fields, state_fields(value.data[0])) != end)
-        return -ERR_CORRUPT;
-    return state_is_valid(state) ? 0 : -ERR_CORRUPT;
+                                 .coordinates = value.data[0] >= FORMAT_COORDINATES,
+                                 .counts = value.data[0] == FORMAT_COUNTS};
+    const uint8_t *p = load_varints(value.data + 9, end, fields, state_fields(value.data[0]));
+
+    if (p != end && state->counts) {
+        uint64_t *const optional[] = OPTIONAL_FIELDS(state);
+
+        p = load_varints(p, end, optional, sizeof optional / sizeof *optional);
+    }
+    return p == end && state_is_valid(state) ? 0 : -ERR_CORRUPT;
 }
 
 static bool head_is_valid(const struct data_head *head)
@@ -166,7 +195,7 @@ static bool head_is_valid(const struct data_head *head)
         head->expiry_ms > INT64_MAX)
         return false;
     return head->type != DATA_STRING ||
-           (head->size <= LIMIT_VALUE && (head->size > DATA_CHUNK) == (head->generation != 0));
+           (head->size <= LIMIT_STRING && (head->size > DATA_CHUNK) == (head->generation != 0));
 }
 
 size_t data_row_encode_head(const struct data_head *head, size_t name_len,
@@ -183,6 +212,10 @@ size_t data_row_encode_head(const struct data_head *head, size_t name_len,
     if (head->lease != 0) {
         out[0] |= HEAD_HAS_LEASE;
         p = varint_store(p, head->lease);
+    }
+    if (data_head_has_items(head) && head->uncounted_item != 1) {
+        out[0] |= HEAD_HAS_BYTES;
+        p = varint_store(varint_store(p, head->bytes), head->uncounted_item);
     }
     return (size_t)(p - out);
 }
@@ -202,7 +235,13 @@ int data_row_decode_head(struct slice value, struct data_head *head, struct slic
     head->lease = 0;
     const uint8_t *p =
         load_varints(value.data + 1, end, fields, sizeof fields / sizeof *fields - !has_lease);
-    head->type = value.data[0] & ~HEAD_HAS_LEASE;
+    head->type = value.data[0] & ~(HEAD_HAS_LEASE | HEAD_HAS_BYTES);
+    head->bytes = 0;
+    head->uncounted_item = p != NULL && data_head_has_items(head);
+    if (value.data[0] & HEAD_HAS_BYTES)
+        p = head->uncounted_item
+                ? load_varints(p, end, (uint64_t *const[]){&head->bytes, &head->uncounted_item}, 2)
+                : NULL;
     if (p == NULL || has_lease != (head->lease != 0) || !head_is_valid(head) ||
         name_len > LIMIT_KEY || name_len > (size_t)(end - p))
         return -ERR_CORRUPT;
@@ -210,5 +249,7 @@ int data_row_decode_head(struct slice value, struct data_head *head, struct slic
     *inline_value = slice_of(p + name_len, (size_t)(end - p) - name_len);
     if (head->type == DATA_STRING && inline_value->len != (head->generation == 0 ? head->size : 0))
         return -ERR_CORRUPT;
+    if (!data_head_has_items(head))
+        head->bytes = head->type == DATA_STRING ? head->size : inline_value->len;
     return inline_value->len <= DATA_CHUNK ? 0 : -ERR_CORRUPT;
 }

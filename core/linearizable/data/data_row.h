@@ -10,23 +10,30 @@
  *   expiry     0x03 epoch(8) 0x02 expiry_ms(8) id(16)        empty
  *   element    0x03 epoch(8) 0x03 generation(8) suffix       depends on the type
  *   garbage    0x03 epoch(8) 0x04 generation(8)              empty
+ *   search     0x03 epoch(8) 0x06                            id(16), or empty
+ *   listed     0x03 epoch(8) 0x06 id(16)                     empty
+ *   uncounted  0x03 epoch(8) 0x07 id(16)                     empty
  *
  * First bytes 0x04 to 0x7f are reserved: data_script.c uses 0x04 and 0x05, a restore 0x06, data_lease.h 0x07
  * and table 0x05, and data_change.h 0x08.
  * First bytes from 0x80 belong to the host.
  *
- * STATE. The first write creates this row, and every transaction with effects rewrites it.
+ * STATE. The first write creates this row, and every log entry with changes rewrites it.
  *
  *   format(1) = 0x01, seed(8, little-endian), then the varints time_ms, revision, flushed_revision,
  *   epoch, generation, keys, expiring. See struct data_state. Once a restore has begun, the format is
  *   0x81 and the varints loading and restore_eras follow. Once all nodes speak PROTOCOL_COORDINATION, the
- *   format is 0x82, and leases, changes_floor and changes_bytes follow those.
+ *   format is 0x82, and leases, changes_floor and changes_bytes follow those. Once all speak PROTOCOL_CACHES,
+ *   the format is 0x83, and bytes follows. Then come maxmemory, policy, events, evicted, count_phase and
+ *   count_position, unless all six are 0.
  *
  * HEAD. One row per user key.
  *
  *   type(1), then the varints revision, expiry_ms, generation, size, name length,
  *   then the name (the user key), then the inline value up to the end of the row.
  *   For a key with a lease, 0x80 is added to the type, and the varint lease follows the name length.
+ *   For a collection or stream with a generation, 0x40 is added to the type, and the varints bytes and
+ *   uncounted_item follow. Without that flag, none of its items is counted yet.
  *
  * The id is XXH3-128 of the name with the database's seed: the high half, then the low half. The
  * name is in the value, so LMDB's limit on row keys does not apply to it. Every lookup compares the
@@ -46,6 +53,12 @@
  *
  * GARBAGE. Deleting or replacing a value with a generation writes this one row. data_reclaim_step()
  * later deletes the generation's elements and then this row.
+ *
+ * LISTED. The key with this id may be a stream with garbage among its own elements. Backups and releases before
+ * PROTOCOL_LISTED_STREAMS lack these rows, so the leader searches the heads of each epoch once. The search row holds
+ * the id at which the search goes on, and is empty when it has ended.
+ *
+ * UNCOUNTED. The head with this id may have items that are not counted yet (data_count.h).
  *
  * EPOCH. FLUSHDB increments the epoch in the state row. Commands never read rows of an older epoch,
  * and data_reclaim_step() deletes them.
@@ -73,8 +86,8 @@
 #define DATA_TABLE_PREFIX 10u
 
 /* Bytes of an encoded state, and of an encoded head before its name. */
-#define DATA_STATE_MAX (9 + 12 * VARINT_MAX)
-#define DATA_HEAD_MAX  (1 + 6 * VARINT_MAX)
+#define DATA_STATE_MAX (9 + 19 * VARINT_MAX)
+#define DATA_HEAD_MAX  (1 + 8 * VARINT_MAX)
 
 enum data_space {
     DATA_SPACE_STATE = 1,
@@ -89,7 +102,9 @@ enum data_table {
     DATA_TABLE_EXPIRY = 2,
     DATA_TABLE_ELEMENT = 3,
     DATA_TABLE_GARBAGE = 4,
-    DATA_TABLE_ATTACHED = 5
+    DATA_TABLE_ATTACHED = 5,
+    DATA_TABLE_LISTED = 6,
+    DATA_TABLE_UNCOUNTED = 7
 };
 
 /* The commands on keys handle every type: they treat its inline value and its element suffixes as opaque
@@ -104,11 +119,39 @@ enum data_type {
     DATA_STREAM = 6
 };
 
+/* Redis's maxmemory-policy. The order is a stored format. */
+enum data_policy {
+    DATA_NOEVICTION,
+    DATA_ALLKEYS_LRU,
+    DATA_ALLKEYS_LFU,
+    DATA_ALLKEYS_RANDOM,
+    DATA_VOLATILE_LRU,
+    DATA_VOLATILE_LFU,
+    DATA_VOLATILE_RANDOM,
+    DATA_VOLATILE_TTL,
+    DATA_POLICY_COUNT
+};
+
+/* The settings that a database keeps in its log. All zero is the default. */
+struct data_config {
+    uint64_t maxmemory; /* bounds data_state.bytes; 0: no bound */
+    uint64_t policy;    /* enum data_policy */
+    uint64_t events;    /* notify-keyspace-events (data_event.h) */
+};
+
+/* What data_state.bytes still lacks. */
+enum data_count_phase {
+    DATA_COUNT_DONE,
+    DATA_COUNT_ITEMS, /* items of the keys in the table of uncounted keys */
+    DATA_COUNT_HEADS  /* those, and all keys whose id's high half is count_position or more */
+};
+
 struct data_state {
-    uint64_t seed;             /* of the key hash; random, and fixed by the first write */
-    uint64_t time_ms;          /* the time of the last transaction with effects */
-    uint64_t revision;         /* of the last change; 0 in a new database */
-    uint64_t flushed_revision; /* the revision just before the last FLUSHDB */
+    uint64_t seed;     /* of the key hash; random, and fixed by the first write */
+    uint64_t time_ms;  /* the time of the last transaction with effects */
+    uint64_t revision; /* of the last change; 0 in a new database */
+    uint64_t
+        flushed_revision; /* just before the last FLUSHDB, or of an old key that was evicted since */
     uint64_t epoch;
     uint64_t generation;   /* the last one issued */
     uint64_t keys;         /* head rows in this epoch */
@@ -120,6 +163,13 @@ struct data_state {
     uint64_t leases;
     uint64_t changes_floor; /* the change stream is complete after this revision */
     uint64_t changes_bytes; /* of its segments */
+
+    bool counts;    /* the format is 0x83; otherwise the fields below are 0 */
+    uint64_t bytes; /* of the names and values of all keys (data_count.h) */
+    struct data_config config;
+    uint64_t evicted;     /* keys, since the database was created */
+    uint64_t count_phase; /* enum data_count_phase */
+    uint64_t count_position;
 };
 
 struct data_head {
@@ -129,7 +179,29 @@ struct data_head {
     uint64_t generation; /* 0: the value has no element rows */
     uint64_t size;       /* bytes of a string; elements of a collection */
     uint64_t lease;      /* 0: none */
+
+    /* The bytes of the value. They lack the items from this id on, unless it is 0. */
+    uint64_t bytes, uncounted_item;
 };
+
+/* Is the value's size the sum of item rows? Otherwise the head row alone gives it. */
+static inline bool data_head_has_items(const struct data_head *head)
+{
+    return head->generation != 0 && head->type != DATA_STRING;
+}
+
+/* Such a head has the form that formats before 0x83 know. */
+static inline void data_head_forget_bytes(struct data_head *head)
+{
+    head->bytes = 0;
+    head->uncounted_item = 1;
+}
+
+/* The id of the user key with this name. */
+static inline struct hash128 data_row_id(const struct data_state *state, struct slice name)
+{
+    return hash128_seed(name.data, name.len, state->seed);
+}
 
 /* A row key under construction. */
 struct data_row_key {
@@ -143,7 +215,7 @@ static inline struct slice data_row_slice(const struct data_row_key *key)
 }
 
 /* Each of these overwrites *key with the row key or prefix of the table above and returns it. */
-struct slice data_row_space(struct data_row_key *key, enum data_space space);
+struct slice data_row_space(struct data_row_key *key, uint8_t space);
 struct slice data_row_table(struct data_row_key *key, uint64_t epoch, enum data_table table);
 struct slice data_row_deletion(struct data_row_key *key, struct hash128 id);
 struct slice data_row_head(struct data_row_key *key, uint64_t epoch, struct hash128 id);

@@ -16,7 +16,7 @@ bool data_scan_parse_options(struct data_call *call, uint32_t i, bool allow_type
 /* Does the name match the pattern? Too slow a pattern fails the transaction. */
 bool data_scan_matches(struct data_txn *txn, struct slice pattern, struct slice name);
 
-/* Should a page end after `seen` names? `bytes_before` is txn->bytes_left at its start. */
+/* Should a page end after `seen` names? `bytes_before` is txn->bytes_read at its start. */
 bool data_scan_is_full(const struct data_txn *txn, uint64_t seen, uint64_t count,
                        uint64_t bytes_before);
 

@@ -10,18 +10,12 @@
 
 enum { SPACE_EPOCH = 4, SPACE_SCRIPT = 5 };
 
-static struct slice space(struct data_row_key *key, uint8_t first)
-{
-    key->len = 0;
-    return data_row_add_number(key, first, 1);
-}
-
 static uint64_t load_epoch(struct data_txn *txn)
 {
     struct data_row_key key;
     struct slice value;
 
-    if (!data_txn_get(txn, space(&key, SPACE_EPOCH), &value))
+    if (!data_txn_get(txn, data_row_space(&key, SPACE_EPOCH), &value))
         return 0;
     if (value.len == 8)
         return load_le64(value.data);
@@ -31,7 +25,7 @@ static uint64_t load_epoch(struct data_txn *txn)
 
 static struct slice script_key(struct data_txn *txn, struct data_row_key *key, struct slice name)
 {
-    space(key, SPACE_SCRIPT);
+    data_row_space(key, SPACE_SCRIPT);
     data_row_add_number(key, load_epoch(txn), 8);
     return data_row_add_bytes(key, name);
 }
@@ -60,19 +54,20 @@ void data_script_flush(struct data_txn *txn)
     struct data_row_key key;
     struct data_row row;
     uint8_t epoch[8];
-    struct slice value = slice_of(epoch, sizeof epoch), all = space(&key, SPACE_SCRIPT);
+    struct slice value = slice_of(epoch, sizeof epoch), all = data_row_space(&key, SPACE_SCRIPT);
 
     /* An unused database stays unwritten. */
     if (!data_txn_seek(txn, all, all, &row))
         return;
     store_le64(epoch, load_epoch(txn) + 1);
-    data_txn_put(txn, space(&key, SPACE_EPOCH), &value, 1);
+    data_txn_put(txn, data_row_space(&key, SPACE_EPOCH), &value, 1);
 }
 
 bool data_script_reclaim(struct data_txn *txn, uint32_t most)
 {
     struct data_row_key key, current;
-    struct slice all = space(&key, SPACE_SCRIPT), kept = script_key(txn, &current, slice_str(""));
+    struct slice all = data_row_space(&key, SPACE_SCRIPT),
+                 kept = script_key(txn, &current, slice_str(""));
     struct data_row row;
 
     for (uint32_t done = 0; data_txn_seek(txn, all, all, &row); done++) {

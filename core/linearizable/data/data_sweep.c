@@ -13,10 +13,12 @@ static void expire_key(struct data_txn *txn, struct hash128 id, uint64_t expiry_
     struct slice value, name;
 
     if (data_txn_get(txn, data_row_head(&row_key, txn->state.epoch, id), &value) &&
-        data_key_decode(txn, id, value, &head, &name) && head.expiry_ms == expiry_ms)
-        data_key_remove(txn, id, &head, name, true);
-    else
+        data_key_decode(txn, id, value, &head, &name) && head.expiry_ms == expiry_ms) {
+        txn->reclaimed_bytes += value.len;
+        data_key_remove(txn, id, &head, name, DATA_KEY_EXPIRED);
+    } else {
         data_txn_fail(txn, -ERR_CORRUPT);
+    }
 }
 
 uint64_t data_expire_step(struct data_txn *txn, uint32_t most)
@@ -40,68 +42,78 @@ uint64_t data_expire_step(struct data_txn *txn, uint32_t most)
     return 0;
 }
 
-/* Consecutive rows to reclaim. They have the prefix, and sort before `end` unless that is empty. */
-struct garbage {
-    struct data_row first; /* the cursor is at it */
-    struct data_row_key prefix, end;
+/* Reclaiming. A delete would move the cursor, so rows are listed before they are deleted. No seek starts before a row
+ * that the step has deleted, because it would have to pass that row again. */
+
+struct reclaim {
+    struct data_txn *txn;
+    uint32_t rows_left;
+    uint64_t bytes;
 };
 
-static bool has_read_enough(const struct data_txn *txn)
+static bool has_done_enough(const struct reclaim *r)
 {
-    return txn->bytes_left < LIMIT_DATA_READ - RECLAIM_BYTES;
+    return r->rows_left == 0 || r->bytes >= RECLAIM_BYTES || r->txn->error != 0;
 }
 
-/* Returns how many rows it has deleted. */
-static uint32_t delete_garbage(struct data_txn *txn, struct garbage *g, uint32_t most)
+/* Delete rows that have the prefix, and sort before `end` unless that is empty. Returns true if none is left. */
+static bool delete_range(struct reclaim *r, struct slice prefix, struct slice end)
 {
-    struct data_row_key *keys = (void *)data_txn_scratch(txn, most * sizeof *keys);
-    struct slice prefix = data_row_slice(&g->prefix), end = data_row_slice(&g->end);
-    struct data_row row = g->first;
+    struct data_txn *txn = r->txn;
+    struct data_row_key *keys = (void *)data_txn_scratch(txn, r->rows_left * sizeof *keys);
+    struct data_row row;
     uint32_t count = 0;
+    bool ended = false;
 
-    /* A delete would move the cursor, so the keys are listed first. */
-    for (bool more = keys != NULL; more && (end.len == 0 || slice_compare(row.key, end) < 0);) {
+    while (!ended && !has_done_enough(r)) {
+        ended = !(count == 0 ? data_txn_seek(txn, prefix, prefix, &row)
+                             : data_txn_next(txn, prefix, &row)) ||
+                (end.len > 0 && slice_compare(row.key, end) >= 0);
+        if (ended)
+            break;
         keys[count].len = 0;
         data_row_add_bytes(&keys[count++], row.key);
-        more = count < most && !has_read_enough(txn) && data_txn_next(txn, prefix, &row);
+        r->rows_left--;
+        r->bytes += row.key.len + row.value.len;
     }
     for (uint32_t i = 0; i < count; i++)
         data_txn_delete(txn, data_row_slice(&keys[i]));
-    return count;
+    return ended;
 }
 
-static bool find_garbage(struct data_txn *txn, struct garbage *g)
+/* Returns true if no garbage row is left. */
+static bool delete_generations(struct reclaim *r)
 {
-    uint64_t epoch = txn->state.epoch, generation;
-    struct slice prefix = data_row_space(&g->prefix, DATA_SPACE_EPOCH);
+    struct data_txn *txn = r->txn;
+    struct data_row_key table, key;
+    struct slice prefix = data_row_table(&table, txn->state.epoch, DATA_TABLE_GARBAGE);
+    struct data_row row;
+    uint64_t generation;
 
-    if (!data_txn_seek(txn, prefix, prefix, &g->first))
-        return false;
-    if (slice_compare(g->first.key, data_row_table(&g->end, epoch, DATA_TABLE_HEAD)) < 0)
-        return true;
-    g->end.len = 0;
-
-    prefix = data_row_table(&g->prefix, epoch, DATA_TABLE_GARBAGE);
-    if (!data_txn_seek(txn, prefix, prefix, &g->first))
-        return false;
-    if (!data_row_numbers(g->first.key, 1, &generation)) {
-        data_txn_fail(txn, -ERR_CORRUPT);
-        return false;
+    for (struct slice from = prefix; data_txn_seek(txn, prefix, from, &row);) {
+        if (!data_row_numbers(row.key, 1, &generation))
+            data_txn_fail(txn, -ERR_CORRUPT);
+        else if (!delete_range(r, data_row_elements(&key, txn->state.epoch, generation),
+                               slice_of(NULL, 0)))
+            return false;
+        if (has_done_enough(r))
+            return false;
+        from = data_row_garbage(&key, txn->state.epoch, generation);
+        data_txn_delete(txn, from);
+        r->rows_left--;
     }
-    prefix = data_row_elements(&g->prefix, epoch, generation);
-    if (data_txn_seek(txn, prefix, prefix, &g->first))
-        return true;
-    prefix = data_row_garbage(&g->prefix, epoch, generation);
-    return data_txn_seek(txn, prefix, prefix, &g->first);
+    return true;
 }
 
 bool data_reclaim_step(struct data_txn *txn, uint32_t most)
 {
-    struct garbage g;
+    struct reclaim r = {txn, most < LIMIT_DATA_STEP ? most : LIMIT_DATA_STEP, 0};
+    struct data_row_key space, end;
+    bool done = (txn->state.epoch == 0 ||
+                 delete_range(&r, data_row_space(&space, DATA_SPACE_EPOCH),
+                              data_row_table(&end, txn->state.epoch, DATA_TABLE_HEAD))) &&
+                delete_generations(&r);
 
-    most = most < LIMIT_DATA_STEP ? most : LIMIT_DATA_STEP;
-    for (uint32_t done = 0; find_garbage(txn, &g); done += delete_garbage(txn, &g, most - done))
-        if (done == most || (done > 0 && has_read_enough(txn)))
-            return true;
-    return false;
+    txn->reclaimed_bytes += r.bytes;
+    return !done && txn->error == 0;
 }

@@ -7,11 +7,34 @@
 #include "core/limits.h"
 #include "core/linearizable/data/data_call.h"
 #include "core/linearizable/data/data_change.h"
+#include "core/linearizable/data/data_count.h"
 #include "core/linearizable/data/data_effects.h"
+#include "core/linearizable/data/data_evict.h"
 
 #define COUNTER_MAX (((uint64_t)1 << DATA_COUNTER_BITS) - 1)
 
 #define GROW_ONCE_BYTES ((size_t)1 << 20)
+
+/* A changed row is in the effects and in the host's memory, where it takes this much besides its bytes. */
+#define ROW_OVERHEAD 128
+
+/* A transaction tries to rewrite rows once its rows take this many times pause_work. */
+#define REWRITE_PAUSES 16
+
+#define TOO_MUCH_MEMORY                                                                            \
+    "ERR the command or transaction needs more memory than limits.request_memory; nothing was "    \
+    "changed. Split it up, or raise the limit"
+#define REPLY_TOO_LONG                                                                             \
+    "ERR reply exceeds maximum allowed size (limits.client_output); nothing was changed. Ask for " \
+    "less at a time, or raise the limit"
+#define NOT_UPGRADED                                                                               \
+    "ERR the command or transaction reads or writes too much until every member speaks "           \
+    "protocol 6; nothing was changed. Split it up, or finish the upgrade"
+#define ROW_TOO_LONG                                                                               \
+    "ERR an element exceeds maximum allowed size (33554432 bytes); nothing was changed"
+
+/* A job queue that moves a job also writes its lock, some fields and an event. */
+#define STORED_PER_MOVE 8
 
 static void fail_with(struct data_txn *txn, int error, const char *text)
 {
@@ -45,33 +68,96 @@ void data_txn_fail(struct data_txn *txn, int error)
     fail_with(txn, error, failure_text(error));
 }
 
-static bool spend(struct data_txn *txn, uint64_t *left, uint64_t amount)
-{
-    if (amount > *left)
-        data_txn_fail(txn, -ERR_LIMIT);
-    else
-        *left -= amount;
-    return txn->error == 0;
-}
-
 bool data_txn_charge(struct data_txn *txn, uint64_t bytes)
 {
     txn->work += bytes;
-    return spend(txn, &txn->bytes_left, bytes);
+    txn->bytes_read += bytes;
+    if (txn->bytes_read > txn->read_limit)
+        data_txn_fail(txn, -ERR_LIMIT);
+    return txn->error == 0;
 }
+
+/* Memory. */
+
+static uint64_t memory_of(const struct data_txn *txn)
+{
+    uint64_t bytes = txn->request_bytes + txn->row_memory + txn->held + txn->scratch.capacity;
+
+    /* The host copies the changes into rows. */
+    if (data_change_is_on(txn))
+        bytes += 2 * (buf_len(txn->changes.out) - txn->changes.start);
+    if (txn->reply != NULL)
+        bytes += resp_len(txn->reply);
+    if (txn->command_reply != NULL && txn->command_reply != txn->reply)
+        bytes += resp_len(txn->command_reply);
+    return bytes;
+}
+
+/* The reply to a client that has waited travels in one message. */
+static bool reply_has_pieces(const struct data_txn *txn)
+{
+    return data_txn_allows_large(txn) && (txn->wait == NULL || !txn->wait->woken);
+}
+
+uint64_t data_reply_limit(const struct data_txn *txn)
+{
+    uint64_t bytes = reply_has_pieces(txn) ? data_txn_settings(txn).reply_bytes : 0;
+
+    ASSERT(bytes <= LIMIT_GROUP_LARGE);
+    return bytes > LIMIT_GROUP_REPLY ? bytes : LIMIT_GROUP_REPLY;
+}
+
+static const char *long_reply_text(const struct data_txn *txn)
+{
+    if (reply_has_pieces(txn))
+        return REPLY_TOO_LONG;
+    return txn->keyspace->lender != NULL || data_txn_allows_large(txn) ? DATA_TOO_MUCH
+                                                                       : NOT_UPGRADED;
+}
+
+bool data_admit(struct data_txn *txn, uint64_t bytes)
+{
+    uint64_t most = data_txn_settings(txn).request_memory;
+
+    most = most != 0 ? most : LIMIT_DATA_MEMORY;
+    if (bytes > most || memory_of(txn) > most - bytes)
+        fail_with(txn, -ERR_LIMIT, txn->keyspace->lender != NULL ? DATA_TOO_MUCH : TOO_MUCH_MEMORY);
+    if (txn->reply != NULL && resp_len(txn->reply) > data_reply_limit(txn))
+        fail_with(txn, -ERR_LIMIT, long_reply_text(txn));
+    return txn->error == 0;
+}
+
+bool data_txn_hold(struct data_txn *txn, uint64_t bytes)
+{
+    txn->held += bytes;
+    return bytes < DATA_CHUNK ? txn->error == 0 : data_admit(txn, 0);
+}
+
+void data_txn_release(struct data_txn *txn, uint64_t bytes)
+{
+    ASSERT(bytes <= txn->held);
+    txn->held -= bytes;
+}
+
+/* Pauses. Memory only grows by work, so each pause checks it. */
 
 /* Counts one access. */
 static bool pause_is_due(struct data_txn *txn)
 {
     txn->work += DATA_ACCESS_WORK;
-    return txn->work >= txn->keyspace->pause_work && txn->keyspace->pause != NULL &&
-           txn->error == 0;
+    return txn->work >= txn->keyspace->pause_work && txn->error == 0;
 }
 
 /* Returns whether the host's slices and cursor have become invalid. */
 static bool pause_now(struct data_txn *txn)
 {
-    int rc = txn->keyspace->pause(txn->keyspace->context, txn->work);
+    const struct data_keyspace *keyspace = txn->keyspace;
+
+    if (keyspace->leader != NULL)
+        keyspace->leader->memory = memory_of(txn);
+    int rc = data_admit(txn, 0) && keyspace->pause != NULL
+                 ? keyspace->pause(keyspace->context, txn->work)
+                 : 0;
 
     txn->work = 0;
     if (rc < 0)
@@ -116,7 +202,17 @@ bool data_txn_read(struct data_txn *txn, struct slice key, struct slice *value)
 
 bool data_txn_get(struct data_txn *txn, struct slice key, struct slice *value)
 {
-    return spend(txn, &txn->rows_left, 1) && data_txn_read(txn, key, value);
+    txn->accesses++;
+    return txn->error == 0 && data_txn_read(txn, key, value);
+}
+
+size_t data_txn_row_size(struct data_txn *txn, struct slice key)
+{
+    struct slice value = {0};
+
+    if (!data_txn_read(txn, key, &value))
+        data_txn_fail(txn, -ERR_CORRUPT);
+    return txn->error == 0 ? value.len : 0;
 }
 
 static bool accept_row(struct data_txn *txn, struct slice prefix, const struct data_row *row)
@@ -130,11 +226,17 @@ bool data_txn_seek(struct data_txn *txn, struct slice prefix, struct slice from,
                    struct data_row *row)
 {
     const struct data_keyspace *keyspace = txn->keyspace;
-    struct data_row_key copy;
+    struct data_row_key copy, kept;
 
     pause_with_key(txn, &from, &copy);
-    return spend(txn, &txn->rows_left, 1) &&
-           found(txn, keyspace->seek(keyspace->context, from, row)) && accept_row(txn, prefix, row);
+    if (keyspace->shared != NULL && keyspace->shared->nodes.changed != 0 && txn->error == 0) {
+        kept.len = 0;
+        from = data_row_add_bytes(&kept, from);
+        found(txn, data_store_shared_nodes(keyspace));
+    }
+    txn->accesses++;
+    return txn->error == 0 && found(txn, keyspace->seek(keyspace->context, from, row)) &&
+           accept_row(txn, prefix, row);
 }
 
 bool data_txn_next(struct data_txn *txn, struct slice prefix, struct data_row *row)
@@ -157,25 +259,47 @@ void data_txn_grow(struct buf *b, size_t len)
         (void)buf_reserve(b, LIMIT_DATA_EFFECTS);
 }
 
+/* A large command changes the nodes of a tree again and again. Keeping each version would multiply its memory. */
+static bool rewrite_row(struct data_txn *txn, const struct data_effect *effect)
+{
+    const struct data_keyspace *keyspace = txn->keyspace;
+
+    return keyspace->rewrite != NULL && effect->kind == DATA_EFFECT_PUT &&
+           data_txn_allows_large(txn) &&
+           txn->row_memory > REWRITE_PAUSES * (uint64_t)keyspace->pause_work &&
+           keyspace->rewrite(keyspace->context, effect->row.key, effect->row.value);
+}
+
 static void change_row(struct data_txn *txn, enum data_effect_kind kind, struct slice key,
                        const struct slice *parts, size_t count)
 {
     const struct data_keyspace *keyspace = txn->keyspace;
     struct data_effect effect;
-    size_t len = 0;
+    size_t len = 0, before = buf_len(txn->effects);
 
-    if (!spend(txn, &txn->rows_left, 1))
+    if (txn->error != 0)
         return;
+    txn->accesses++;
     for (size_t i = 0; i < count; i++)
         len += parts[i].len;
+    if (len > LIMIT_DATA_ROW) {
+        fail_with(txn, -ERR_LIMIT, ROW_TOO_LONG);
+        return;
+    }
     txn->work += len;
     data_txn_grow(txn->effects, len);
     /* The host gets the copy in the effects, so both always hold the same bytes. */
     int rc = data_effects_add(txn->effects, kind, key, parts, count, &effect);
-    if (rc == 0 && buf_len(txn->effects) - txn->effects_start > LIMIT_DATA_EFFECTS)
-        rc = -ERR_LIMIT;
+    if (buf_len(txn->effects) - txn->effects_start > LIMIT_DATA_EFFECTS &&
+        !data_txn_allows_large(txn))
+        fail_with(txn, -ERR_LIMIT, NOT_UPGRADED);
     if (rc == 0 && !data_txn_pause(txn))
         return;
+    if (rc == 0 && rewrite_row(txn, &effect)) {
+        buf_truncate(txn->effects, before);
+        return;
+    }
+    txn->row_memory += 2 * (key.len + len) + ROW_OVERHEAD;
     if (rc == 0 && kind == DATA_EFFECT_PUT)
         rc = keyspace->put(keyspace->context, effect.row.key, effect.row.value);
     else if (rc == 0)
@@ -208,7 +332,8 @@ uint64_t data_txn_revision(struct data_txn *txn)
 
 uint8_t *data_txn_scratch(struct data_txn *txn, size_t len)
 {
-    uint8_t *memory = txn->error == 0 ? buf_reserve(&txn->scratch, len > 0 ? len : 1) : NULL;
+    bool fits = len <= txn->scratch.capacity ? txn->error == 0 : data_admit(txn, len);
+    uint8_t *memory = fits ? buf_reserve(&txn->scratch, len > 0 ? len : 1) : NULL;
 
     if (memory == NULL)
         data_txn_fail(txn, -ERR_NOMEM);
@@ -217,16 +342,25 @@ uint8_t *data_txn_scratch(struct data_txn *txn, size_t len)
 
 static void load_state(struct data_txn *txn)
 {
+    struct data_shared_state *shared = txn->keyspace->shared;
     struct data_row_key key;
     struct data_row row;
     struct slice value;
 
+    if (shared != NULL && shared->phase != DATA_STATE_UNKNOWN) {
+        txn->state = shared->state;
+        data_txn_charge(txn, shared->row_bytes);
+        return;
+    }
     if (data_txn_get(txn, data_row_space(&key, DATA_SPACE_STATE), &value)) {
         int rc = data_row_decode_state(value, &txn->state);
 
         if (rc != 0) {
             txn->state = (struct data_state){0};
             data_txn_fail(txn, rc);
+        } else if (shared != NULL) {
+            *shared = (struct data_shared_state){DATA_STATE_READ, (uint32_t)(key.len + value.len),
+                                                 txn->state, shared->nodes};
         }
         return;
     }
@@ -237,13 +371,51 @@ static void load_state(struct data_txn *txn)
     txn->state.seed = txn->keyspace->random_bits(txn->keyspace->context);
 }
 
-static void save_state(struct data_txn *txn)
+void data_txn_save_state(struct data_txn *txn)
 {
     uint8_t bytes[DATA_STATE_MAX];
     struct slice value = slice_of(bytes, data_row_encode_state(&txn->state, bytes));
+    struct data_shared_state *shared = txn->keyspace->shared;
     struct data_row_key key;
 
     data_txn_put(txn, data_row_space(&key, DATA_SPACE_STATE), &value, 1);
+    /* An older format drops some fields, so the next transaction must decode it. */
+    if (shared != NULL)
+        *shared =
+            (struct data_shared_state){txn->state.counts ? DATA_STATE_WRITTEN : DATA_STATE_UNKNOWN,
+                                       (uint32_t)(key.len + value.len), txn->state, shared->nodes};
+}
+
+/* The host learns from the effects that a transaction has changed something, and from their state row that it has
+ * changed the epoch. */
+static void save_or_share_state(struct data_txn *txn)
+{
+    struct data_shared_state *shared = txn->keyspace->shared;
+
+    if (shared == NULL || shared->phase < DATA_STATE_WRITTEN ||
+        shared->state.epoch != txn->state.epoch || buf_len(txn->effects) == txn->effects_start) {
+        data_txn_save_state(txn);
+    } else if (txn->error == 0) {
+        ASSERT(txn->state.counts);
+        shared->phase = DATA_STATE_CHANGED;
+        shared->state = txn->state;
+    }
+}
+
+int data_store_shared_state(const struct data_keyspace *keyspace)
+{
+    struct data_shared_state *shared = keyspace->shared;
+    uint8_t bytes[DATA_STATE_MAX];
+    struct data_row_key key;
+    int rc = data_store_shared_nodes(keyspace);
+
+    shared->nodes =
+        (struct data_shared_nodes){.sides = shared->nodes.sides, .flipped = shared->nodes.flipped};
+    if (rc != 0 || shared->phase != DATA_STATE_CHANGED)
+        return rc;
+    shared->phase = DATA_STATE_WRITTEN;
+    return keyspace->put(keyspace->context, data_row_space(&key, DATA_SPACE_STATE),
+                         slice_of(bytes, data_row_encode_state(&shared->state, bytes)));
 }
 
 void data_begin(struct data_txn *txn, const struct data_keyspace *keyspace, struct buf *effects)
@@ -251,23 +423,41 @@ void data_begin(struct data_txn *txn, const struct data_keyspace *keyspace, stru
     uint64_t now_ms = keyspace->now_ms(keyspace->context);
 
     ASSERT(now_ms <= INT64_MAX);
-    *txn = (struct data_txn){.rows_left = LIMIT_DATA_ROWS,
-                             .bytes_left = LIMIT_DATA_READ,
+    *txn = (struct data_txn){.read_limit = keyspace->lender != NULL ? LIMIT_DATA_READ : UINT64_MAX,
                              .keyspace = keyspace,
                              .effects = effects,
                              .effects_start = buf_len(effects)};
     load_state(txn);
     txn->first_revision = txn->state.revision;
     data_change_open(txn);
+    if (!txn->state.counts && txn->state.coordinates && keyspace->leader != NULL &&
+        keyspace->leader->counts) {
+        txn->state.counts = true;
+        data_count_restart(&txn->state);
+    }
     if (now_ms > txn->state.time_ms)
         txn->state.time_ms = now_ms;
+    if (keyspace->leader != NULL)
+        keyspace->leader->events = (uint32_t)txn->state.config.events;
+    txn->first_bytes = txn->state.bytes;
+    txn->full = data_evict_lacks_room(&txn->state) && !data_evict_is_possible(txn);
+}
+
+bool data_adds(const struct data_txn *txn)
+{
+    const struct data_growth *g = &txn->growth;
+
+    return g->stored > STORED_PER_MOVE * g->removed ||
+           g->stored_bytes > txn->bytes_read + g->deleted_bytes;
 }
 
 static void release(struct data_txn *txn)
 {
     ASSERT(txn->keyspace != NULL);
-    if (txn->keyspace->leader != NULL && txn->bytes_left < LIMIT_DATA_READ)
-        txn->keyspace->leader->bytes_read += LIMIT_DATA_READ - txn->bytes_left;
+    if (txn->keyspace->leader != NULL) {
+        txn->keyspace->leader->bytes_read += txn->bytes_read;
+        txn->keyspace->leader->added = txn->error == 0 && data_adds(txn);
+    }
     buf_free(&txn->scratch);
     txn->keyspace = NULL;
 }
@@ -282,9 +472,11 @@ void data_abort(struct data_txn *txn)
 
 int data_end(struct data_txn *txn)
 {
+    if (data_evict_is_over(&txn->state) && txn->state.bytes > txn->first_bytes)
+        data_evict_growth(txn, txn->first_bytes);
     if (buf_len(txn->effects) > txn->effects_start || txn->state.revision != txn->first_revision) {
         data_change_close(txn);
-        save_state(txn);
+        save_or_share_state(txn);
     }
     if (txn->error != 0)
         data_abort(txn);
@@ -307,5 +499,15 @@ void data_rewind_time(struct data_txn *txn)
 
     ASSERT(now_ms <= txn->state.time_ms);
     txn->state.time_ms = now_ms;
-    save_state(txn);
+    data_txn_save_state(txn);
+}
+
+bool data_txn_row_id(struct data_txn *txn, struct slice row_key, struct hash128 *id)
+{
+    uint64_t halves[2] = {0};
+
+    if (!data_row_numbers(row_key, 2, halves))
+        data_txn_fail(txn, -ERR_CORRUPT);
+    *id = (struct hash128){halves[0], halves[1]};
+    return txn->error == 0;
 }

@@ -5,18 +5,44 @@
 #ifndef CLOCKWISE_CORE_DATA_DATA_TXN_H
 #define CLOCKWISE_CORE_DATA_DATA_TXN_H
 
+#include "core/limits.h"
 #include "core/linearizable/data/data.h"
 #include "core/linearizable/data/data_keyspace.h"
 
 /* Fail the transaction with a negated enum err. The first failure is kept. */
 void data_txn_fail(struct data_txn *txn, int error);
 
-/* Count `bytes` against LIMIT_DATA_READ. False if the transaction has failed. */
+/* Count work that is like reading so many bytes. False if the transaction has failed. */
 bool data_txn_charge(struct data_txn *txn, uint64_t bytes);
+
+/* Count memory toward request_memory, until the command ends or releases it. Changed rows, scratch memory and the reply
+ * count by themselves. False if the transaction has failed. */
+bool data_txn_hold(struct data_txn *txn, uint64_t bytes);
+void data_txn_release(struct data_txn *txn, uint64_t bytes);
+
+/* Do the limits of PROTOCOL_LARGE apply? They never do in the available database. */
+static inline bool data_txn_allows_large(const struct data_txn *txn)
+{
+    const struct data_keyspace *keyspace = txn->keyspace;
+
+    return keyspace->lender == NULL && (keyspace->leader == NULL || !keyspace->leader->old_limits);
+}
+
+static inline uint32_t data_txn_string_limit(const struct data_txn *txn)
+{
+    return data_txn_allows_large(txn) ? LIMIT_STRING : LIMIT_VALUE;
+}
 
 /* Call this regularly in a long computation, so that the host can do other work. Like a row access, it invalidates
  * earlier results and the cursor. False if the transaction has failed. */
 bool data_txn_pause(struct data_txn *txn);
+
+/* The same after work on so many bytes of the command's own. */
+static inline bool data_txn_pause_after(struct data_txn *txn, size_t bytes)
+{
+    txn->work += bytes;
+    return data_txn_pause(txn);
+}
 
 /* Make room for `len` more bytes in the effects or the changes, without copying much. */
 void data_txn_grow(struct buf *b, size_t len);
@@ -28,14 +54,23 @@ bool data_txn_seek(struct data_txn *txn, struct slice prefix, struct slice from,
                    struct data_row *row);
 bool data_txn_next(struct data_txn *txn, struct slice prefix, struct data_row *row);
 
-/* Like data_txn_get(), but it counts only against LIMIT_DATA_READ, as data_txn_next() does. For the small
+/* Like data_txn_get(), but only its bytes count, as with data_txn_next(). For the small
  * rows of a collection, of which one command reads many. */
 bool data_txn_read(struct data_txn *txn, struct slice key, struct slice *value);
+
+/* The length of a row that must exist. */
+size_t data_txn_row_size(struct data_txn *txn, struct slice key);
 
 /* Write a row whose value is the concatenation of `count` parts, or delete a row. The arguments may
  * point into the row that was read last. */
 void data_txn_put(struct data_txn *txn, struct slice key, const struct slice *parts, size_t count);
 void data_txn_delete(struct data_txn *txn, struct slice key);
+
+/* Bring the rows of the shared nodes (data.h) up to date. 0 or the keyspace's error. rank_node.c implements it. */
+int data_store_shared_nodes(const struct data_keyspace *keyspace);
+
+/* Call this after a change of txn->state alone. data_end() saves the state only after other changes. */
+void data_txn_save_state(struct data_txn *txn);
 
 static inline struct data_settings data_txn_settings(const struct data_txn *txn)
 {
@@ -46,7 +81,26 @@ static inline struct data_settings data_txn_settings(const struct data_txn *txn)
 static inline void data_txn_start_command(struct data_txn *txn)
 {
     txn->has_revision = txn->increments = false;
+    txn->inspects = txn->no_touch;
+    txn->held = 0;
 }
+
+/* Count values for data_adds(). A write that is never part of a move stores DATA_NEW_BYTES. */
+#define DATA_NEW_BYTES ((uint64_t)1 << 40)
+
+static inline void data_txn_count_stored(struct data_txn *txn, uint64_t bytes)
+{
+    txn->growth.stored++;
+    txn->growth.stored_bytes += bytes;
+}
+
+static inline void data_txn_count_removed(struct data_txn *txn, uint64_t values)
+{
+    txn->growth.removed += values;
+}
+
+/* The hash that a row's key ends in. Fails the transaction if there is none. False if it has failed. */
+bool data_txn_row_id(struct data_txn *txn, struct slice row_key, struct hash128 *id);
 
 /* The revision of the current command's changes. */
 uint64_t data_txn_revision(struct data_txn *txn);

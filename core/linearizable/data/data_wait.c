@@ -11,12 +11,12 @@ static struct hash128 id_of_argument(const struct data_call *call, uint32_t i)
     return hash128_seed(call->argv[i].data, call->argv[i].len, call->txn->state.seed);
 }
 
-static void add_id(struct data_txn *txn, struct hash128 id)
+static void add_id(struct data_txn *txn, struct buf *ids, struct hash128 id)
 {
     uint8_t bytes[sizeof id];
 
     store_le64(store_le64(bytes, id.high), id.low);
-    if (buf_append(&txn->wait->keys, bytes, sizeof bytes) != 0)
+    if (buf_append(ids, bytes, sizeof bytes) != 0)
         data_txn_fail(txn, -ERR_NOMEM);
 }
 
@@ -35,7 +35,7 @@ void data_call_wait(struct data_call *call, enum data_type type, uint32_t first_
     if (txn->state.revision == 0)
         data_txn_revision(txn);
     for (uint32_t i = first_key; i < first_key + keys; i++)
-        add_id(txn, id_of_argument(call, i));
+        add_id(txn, &wait->keys, id_of_argument(call, i));
 }
 
 void data_call_wait_for(struct data_call *call, const struct hash128 *ids, size_t count,
@@ -48,32 +48,22 @@ void data_call_wait_for(struct data_call *call, const struct hash128 *ids, size_
     wait->type = DATA_STRING; /* with needs_keys, any type will do */
     wait->timeout_ms = (uint64_t)timeout_ms;
     for (size_t i = 0; i < count; i++)
-        add_id(call->txn, ids[i]);
+        add_id(call->txn, &wait->keys, ids[i]);
 }
 
-int data_wait_add_pattern(struct buf *list, struct slice pattern)
+void data_call_wait_condition(struct data_call *call, struct hash128 condition)
 {
-    uint8_t len[VARINT_MAX];
-    int rc = buf_append(list, len, (size_t)(varint_store(len, pattern.len) - len));
-
-    return rc != 0 ? rc : buf_append(list, pattern.data, pattern.len);
+    add_id(call->txn, &call->txn->wait->conditions, condition);
 }
 
 bool data_wait_take_pattern(struct slice *rest, struct slice *pattern)
 {
-    uint64_t len;
-    const uint8_t *p = rest->len > 0 ? varint_load(rest->data, rest->data + rest->len, &len) : NULL;
-
-    if (p == NULL || len > rest->len - (size_t)(p - rest->data))
-        return false;
-    *pattern = slice_of(p, len);
-    *rest = slice_of(p + len, rest->len - (size_t)(p - rest->data) - len);
-    return true;
+    return varint_take_string(rest, pattern);
 }
 
 void data_call_wait_pattern(struct data_call *call, struct slice pattern)
 {
-    if (data_wait_add_pattern(&call->txn->wait->patterns, pattern) != 0)
+    if (buf_append_string(&call->txn->wait->patterns, pattern) != 0)
         data_txn_fail(call->txn, -ERR_NOMEM);
 }
 
@@ -96,7 +86,7 @@ void data_call_wait_needs_keys(struct data_call *call)
 bool data_call_skips_key(const struct data_call *call, uint32_t i)
 {
     return data_call_is_woken(call) &&
-           !data_wait_same_key(id_of_argument(call, i), call->txn->wait->ready);
+           !hash128_equal(id_of_argument(call, i), call->txn->wait->ready);
 }
 
 bool data_wait_row_is_key(const struct data_row *row, struct hash128 *id)
@@ -129,18 +119,19 @@ bool data_wait_row_is_state(const struct data_row *row, uint64_t *epoch)
     return true;
 }
 
-int data_wait_key_type(const struct data_keyspace *keyspace, struct hash128 id,
-                       enum data_type *type)
+bool data_wait_peek_key(struct data_txn *txn, struct hash128 id, struct data_key *key)
 {
-    struct data_head head = {.type = DATA_NONE};
-    struct buf no_effects = {0};
-    struct data_row_key key;
-    struct slice value, name;
-    struct data_txn txn;
+    struct slice value, name, inline_value;
+    struct data_row_key row;
 
-    data_begin(&txn, keyspace, &no_effects);
-    if (data_txn_get(&txn, data_row_head(&key, txn.state.epoch, id), &value))
-        data_key_decode(&txn, id, value, &head, &name);
-    *type = head.type;
-    return data_end(&txn);
+    if (!data_txn_get(txn, data_row_head(&row, txn->state.epoch, id), &value))
+        return false;
+    if (data_row_decode_head(value, &key->head, &name, &inline_value) != 0) {
+        data_txn_fail(txn, -ERR_CORRUPT);
+        return false;
+    }
+    key->stored = true;
+    key->inline_len = inline_value.len;
+    memcpy(key->inline_value, inline_value.data, inline_value.len);
+    return true;
 }

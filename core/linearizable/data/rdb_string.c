@@ -3,7 +3,10 @@
 
 #include "base/err.h"
 #include "base/number.h"
+#include "base/varint.h"
 #include "core/limits.h"
+#include "core/linearizable/data/data_bytes.h"
+#include "core/linearizable/data/data_txn.h"
 
 #define TYPE_BYTES 1
 #define TYPE       0 /* RDB's number for strings */
@@ -24,7 +27,8 @@ const char *rdb_string_encoding(size_t size, struct slice value)
 
 #define POLYNOMIAL 0x95ac9329ac4bc9b5ull /* 0xad93d23594c935a9, reflected */
 
-uint64_t rdb_crc64(struct slice bytes)
+/* A transaction, if there is one, pauses meanwhile. */
+static uint64_t checksum(struct data_txn *txn, struct slice bytes)
 {
     static uint64_t table[256];
     static bool ready;
@@ -38,18 +42,18 @@ uint64_t rdb_crc64(struct slice bytes)
         table[byte] = c;
     }
     ready = true;
-    for (size_t i = 0; i < bytes.len; i++)
+    for (size_t i = 0; i < bytes.len; i++) {
+        if (i % DATA_CHUNK == DATA_CHUNK - 1 && txn != NULL &&
+            !data_txn_pause_after(txn, DATA_CHUNK))
+            break;
         crc = table[(crc ^ bytes.data[i]) & 0xff] ^ crc >> 8;
+    }
     return crc;
 }
 
-static uint64_t little(const uint8_t *at, int bytes)
+uint64_t rdb_crc64(struct slice bytes)
 {
-    uint64_t n = 0;
-
-    for (int i = bytes; i > 0; i--)
-        n = n << 8 | at[i - 1];
-    return n;
+    return checksum(NULL, bytes);
 }
 
 /* --- writing --- */
@@ -93,40 +97,45 @@ size_t rdb_listpack_trailer(size_t size, bool as_redis_7, uint8_t out[RDB_LISTPA
     return groups;
 }
 
-int rdb_write_footer(struct buf *out, size_t start, uint8_t rdb_version)
+int rdb_write_footer(struct data_txn *txn, struct buf *out, uint8_t rdb_version)
 {
     uint8_t version[2] = {rdb_version, 0}, sum[8];
     int rc = buf_append(out, version, sizeof version);
 
     if (rc != 0)
         return rc;
-    uint64_t crc = rdb_crc64(slice_of(buf_head(out) + start, buf_len(out) - start));
+    uint64_t crc = checksum(txn, buf_slice(out));
     for (int i = 0; i < 8; i++)
         sum[i] = (uint8_t)(crc >> 8 * i);
     return buf_append(out, sum, sizeof sum);
 }
 
-int rdb_string_write(struct buf *out, struct slice value)
+int rdb_string_write(struct data_txn *txn, const struct data_key *key, struct buf *out)
 {
-    size_t start = buf_len(out);
-    uint8_t type = TYPE;
-    int rc = buf_append(out, &type, TYPE_BYTES);
+    size_t len = key->head.size;
+    int rc = buf_append(out, &(uint8_t){TYPE}, TYPE_BYTES);
 
-    rc = rc != 0 ? rc : rdb_write_string(out, value);
-    return rc != 0 ? rc : rdb_write_footer(out, start, RDB_VERSION);
+    rc = rc != 0 ? rc : rdb_write_length(out, len);
+    uint8_t *to = rc == 0 && data_txn_hold(txn, len) ? buf_reserve(out, len + RDB_FOOTER) : NULL;
+
+    if (to == NULL)
+        return -ERR_NOMEM;
+    data_bytes_read(txn, key, 0, len, to);
+    buf_filled(out, len);
+    return rdb_write_footer(txn, out, RDB_VERSION);
 }
 
 /* --- reading --- */
 
-bool rdb_string_intact(struct slice p)
+bool rdb_string_intact(struct data_txn *txn, struct slice p)
 {
     if (p.len < RDB_FOOTER)
         return false;
     const uint8_t *footer = p.data + p.len - RDB_FOOTER;
-    uint64_t version = little(footer, 2), sum = little(footer + 2, 8);
+    uint64_t version = load_le(footer, 2), sum = load_le(footer + 2, 8);
 
     return (version <= RDB_VERSION_NEWEST || version == RDB_VERSION_VALKEY) &&
-           (sum == 0 || sum == rdb_crc64(slice_of(p.data, p.len - 8)));
+           (sum == 0 || sum == checksum(txn, slice_of(p.data, p.len - 8)));
 }
 
 /* A length, or with *special set the number of an encoding. */
@@ -154,7 +163,7 @@ static int read_integer(struct slice *p, int bytes, struct buf *out)
 
     if (p->len < (size_t)bytes)
         return -ERR_FORMAT;
-    uint64_t raw = little(p->data, bytes);
+    uint64_t raw = load_le(p->data, bytes);
     n = bytes == 1 ? (int8_t)raw : bytes == 2 ? (int16_t)raw : (int32_t)raw;
     *p = slice_of(p->data + bytes, p->len - (size_t)bytes);
     return buf_printf(out, "%lld", (long long)n);
@@ -195,7 +204,7 @@ static int unpack(struct slice in, uint8_t *out, size_t size)
     return at == size ? 0 : -ERR_FORMAT;
 }
 
-static int read_packed(struct slice *p, struct buf *out)
+static int read_packed(struct slice *p, size_t most, struct buf *out)
 {
     uint64_t packed, size;
     bool special;
@@ -205,7 +214,7 @@ static int read_packed(struct slice *p, struct buf *out)
         rc = read_length(p, &size, &special);
     if (rc != 0 || special || packed > p->len)
         return -ERR_FORMAT;
-    if (size > LIMIT_VALUE)
+    if (size > most)
         return -ERR_LIMIT;
     uint8_t *to = buf_reserve(out, size > 0 ? size : 1);
     if (to == NULL)
@@ -225,7 +234,7 @@ int rdb_read_length(struct slice *p, uint64_t *len)
     return rc == 0 && special ? -ERR_FORMAT : rc;
 }
 
-int rdb_read_string(struct slice *p, struct buf *out)
+static int read_string(struct slice *p, size_t most, struct buf *out)
 {
     uint64_t len;
     bool special;
@@ -236,17 +245,22 @@ int rdb_read_string(struct slice *p, struct buf *out)
     if (special && len <= 2)
         return read_integer(p, 1 << len, out);
     if (special && len == 3)
-        return read_packed(p, out);
+        return read_packed(p, most, out);
     if (special || len > p->len)
         return -ERR_FORMAT;
-    if (len > LIMIT_VALUE)
+    if (len > most)
         return -ERR_LIMIT;
     rc = buf_append(out, p->data, len);
     *p = slice_of(p->data + len, p->len - len);
     return rc;
 }
 
-int rdb_string_read(struct slice payload, struct buf *out)
+int rdb_read_string(struct slice *p, struct buf *out)
+{
+    return read_string(p, LIMIT_VALUE, out);
+}
+
+int rdb_string_read(struct slice payload, size_t most, struct buf *out)
 {
     struct slice p = slice_of(payload.data, payload.len - RDB_FOOTER);
 
@@ -255,6 +269,6 @@ int rdb_string_read(struct slice payload, struct buf *out)
     if (p.data[0] != TYPE)
         return -ERR_VERSION;
     p = slice_of(p.data + 1, p.len - 1);
-    int rc = rdb_read_string(&p, out);
+    int rc = read_string(&p, most, out);
     return rc != 0 ? rc : p.len == 0 ? 0 : -ERR_FORMAT;
 }

@@ -26,21 +26,24 @@
  * for an integer. */
 const char *rdb_string_encoding(size_t size, struct slice value);
 
-/* Append the payload of a string. -ERR_NOMEM, -ERR_LIMIT. */
-int rdb_string_write(struct buf *out, struct slice value);
+struct data_key;
+struct data_txn;
 
-/* Is the version known and the checksum right? */
-bool rdb_string_intact(struct slice payload);
+/* Write the payload of a string into an empty buffer. 0 or -ERR_NOMEM. */
+int rdb_string_write(struct data_txn *txn, const struct data_key *key, struct buf *out);
+
+/* Is the version known and the checksum right? `txn` may be NULL, here and for rdb_write_footer(). */
+bool rdb_string_intact(struct data_txn *txn, struct slice payload);
 
 /* Append the string of an intact payload. -ERR_FORMAT: it is malformed; -ERR_VERSION: it is of another
- * type; -ERR_LIMIT: longer than a value may be; -ERR_NOMEM. */
-int rdb_string_read(struct slice payload, struct buf *out);
+ * type; -ERR_LIMIT: longer than `most` bytes; -ERR_NOMEM. */
+int rdb_string_read(struct slice payload, size_t most, struct buf *out);
 
 /* The parts of a payload, for other types. The footer covers the bytes of `out` from `start` on. A reader
  * advances *p, and rdb_read_string() appends to `out`. The errors are those above. */
 int rdb_write_length(struct buf *out, uint64_t len);
 int rdb_write_string(struct buf *out, struct slice value);
-int rdb_write_footer(struct buf *out, size_t start, uint8_t rdb_version);
+int rdb_write_footer(struct data_txn *txn, struct buf *out, uint8_t rdb_version);
 int rdb_read_length(struct slice *p, uint64_t *len);
 int rdb_read_string(struct slice *p, struct buf *out);
 

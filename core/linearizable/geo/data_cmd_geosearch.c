@@ -2,7 +2,7 @@
 #include "base/number.h"
 #include "core/linearizable/geo/geo_call.h"
 
-/* What the trigonometry for one candidate counts against LIMIT_DATA_READ. */
+/* What the trigonometry for one candidate counts as bytes read. */
 #define CANDIDATE_COST 64
 
 enum form { RADIUS, RADIUS_BY_MEMBER, SEARCH };
@@ -188,11 +188,6 @@ static double real_score(const struct item *match)
     return score;
 }
 
-static bool score_is_below(const void *context, const struct item *item)
-{
-    return item->score < *(const double *)context;
-}
-
 static void find_matches(struct search *s, struct item_batch *matches)
 {
     uint64_t most = s->any ? (uint64_t)s->count : UINT64_MAX;
@@ -201,7 +196,7 @@ static void find_matches(struct search *s, struct item_batch *matches)
     double distance_m;
 
     for (size_t i = 0; i < count && matches->len < most; i++) {
-        for (uint64_t rank = collection_search(&s->zset, score_is_below, &ranges[i].start);
+        for (uint64_t rank = collection_count_below(&s->zset, ranges[i].start, false);
              rank < collection_size(&s->zset) && matches->len < most &&
              data_txn_charge(s->call->txn, CANDIDATE_COST);
              rank++) {

@@ -69,6 +69,6 @@ void geo_reply_distance(struct resp_out *reply, double distance)
     struct buf text = {0};
 
     reply->failed |= buf_printf(&text, "%lld.%04lld", scaled / 10000, scaled % 10000) != 0;
-    resp_bulk(reply, slice_of(buf_head(&text), buf_len(&text)));
+    resp_bulk(reply, buf_slice(&text));
     buf_free(&text);
 }

@@ -15,6 +15,7 @@ static int find_end_of_parts(struct group_replica *r)
     ASSERT(r->applied < raft_committed(r->raft) && r->parts.last <= r->applied);
     if (p->first != r->applied + 1)
         *p = (struct group_parts){.first = r->applied + 1, .next = r->applied + 1};
+    ASSERT(p->last == 0 && p->first <= p->next);
     for (; p->last == 0 && p->next <= raft_committed(r->raft); p->next++) {
         int rc = log->entry_at(log->context, p->next, &entry);
 
@@ -49,6 +50,7 @@ static int apply_next(struct group_replica *r, size_t *bytes)
             return rc;
         if (index > r->parts.last)
             return -ERR_AGAIN;
+        ASSERT(r->parts.first <= index && r->parts.last <= raft_committed(r->raft));
         /* The search has invalidated the entry's data. */
         if ((rc = disk->log.entry_at(disk->log.context, index, &entry)) != 0)
             return rc;
@@ -56,6 +58,7 @@ static int apply_next(struct group_replica *r, size_t *bytes)
             entry = (struct raft_entry){index, entry.term, entry.time_ms, RAFT_ENTRY_EMPTY, {0}};
         *bytes += r->set->options.slice_bytes;
     }
+    ASSERT(entry.index == index);
     *bytes += entry.data.len + RAFT_ENTRY_OVERHEAD;
     /* Before PROTOCOL_PARTS, one entry can take longer than an election. */
     if (entry.data.len > r->set->options.slice_bytes)
@@ -76,6 +79,7 @@ bool group_apply_committed(struct group_replica *r)
         return false;
     while (rc == 0 && r->applied < commit && bytes < r->set->options.slice_bytes)
         rc = apply_next(r, &bytes);
+    ASSERT(r->applied <= commit);
     raft_applied(r->raft, r->applied);
     if (rc == -ERR_FORMAT)
         group_replica_damaged(r);

@@ -12,6 +12,7 @@
 
 #include "base/number.h"
 #include "core/linearizable/data/data_call.h"
+#include "core/linearizable/data/data_config.h"
 #include "core/linearizable/data/data_effects.h"
 #include "core/linearizable/data/data_restore.h"
 #include "core/linearizable/data/data_script.h"
@@ -56,22 +57,19 @@ void group_backup_end_all(struct group_lead *l)
         end_backup(&l->backups[i]);
 }
 
-static bool starts_with(struct slice key, struct slice prefix)
-{
-    return key.len >= prefix.len && memcmp(key.data, prefix.data, prefix.len) == 0;
-}
-
 /* The first byte of the row's key in a backup, or 0 if a backup does not hold the row. */
 static uint8_t table_of(struct group_backup *backup, struct slice key)
 {
-    if (starts_with(key, data_row_slice(&backup->scripts)))
+    if (slice_has_prefix(key, data_row_slice(&backup->scripts)))
         return DATA_RESTORE_SCRIPT;
     if (key.len <= DATA_TABLE_PREFIX || key.data[0] != DATA_SPACE_EPOCH ||
         __builtin_bswap64(load_le64(key.data + 1)) != backup->epoch)
         return 0;
     uint8_t table = key.data[DATA_TABLE_PREFIX - 1];
 
-    return table == DATA_TABLE_EXPIRY || table == DATA_TABLE_ATTACHED ? 0 : table;
+    return table == DATA_TABLE_HEAD || table == DATA_TABLE_ELEMENT || table == DATA_TABLE_GARBAGE
+               ? table
+               : 0;
 }
 
 static struct slice changed_key(const struct group_backup *backup, size_t end)
@@ -92,6 +90,7 @@ static void note_change(struct group_backup *backup, struct slice key, size_t va
         backup->written_ahead += key.len + value_len;
         return;
     }
+    ASSERT(buf_len(&backup->changed) <= CHANGED_BYTES);
     uint32_t *recent = &backup->recent[hash64(key.data, key.len) % RECENT_SLOTS];
 
     if (*recent != 0 && slice_equal(changed_key(backup, *recent), key))
@@ -107,9 +106,12 @@ static void note_change(struct group_backup *backup, struct slice key, size_t va
 /* A change that is undone later only costs a needless record. */
 void group_backup_note(struct group_batch *b, struct slice key, size_t value_len)
 {
-    for (size_t i = 0; i < GROUP_BACKUPS; i++) {
-        struct group_backup **slot = &b->lead->backups[i];
+    struct group_backup **slots = b->lead->backups;
 
+    if (memcmp((const void *)slots, (const void *)(struct group_backup *[GROUP_BACKUPS]){0},
+               sizeof b->lead->backups) == 0)
+        return;
+    for (struct group_backup **slot = slots; slot < slots + GROUP_BACKUPS; slot++) {
         if (*slot != NULL && b->set->now_ms > (*slot)->used_ms + IDLE_MS)
             end_backup(slot);
         if (*slot != NULL)
@@ -125,15 +127,19 @@ struct page {
     struct buf records;
 };
 
-/* A backup has no leases, so a key with one is saved as expired. Returns the number of parts. */
-static size_t drop_lease(struct slice parts[3], uint8_t fields[DATA_HEAD_MAX])
+/* A backup has no counts of bytes. It has no leases either, so a key with one is saved as expired. Returns the
+ * number of parts. */
+static size_t convert_head(struct slice parts[3], uint8_t fields[DATA_HEAD_MAX])
 {
     struct data_head head;
 
-    if (data_row_decode_head(parts[0], &head, &parts[1], &parts[2]) != 0 || head.lease == 0)
+    if (data_row_decode_head(parts[0], &head, &parts[1], &parts[2]) != 0 ||
+        (head.lease == 0 && !data_head_has_items(&head)))
         return 1;
+    if (head.lease != 0)
+        head.expiry_ms = 1;
     head.lease = 0;
-    head.expiry_ms = 1;
+    data_head_forget_bytes(&head);
     parts[0] = slice_of(fields, data_row_encode_head(&head, parts[1].len, fields));
     return 3;
 }
@@ -147,7 +153,11 @@ static void add_record(struct page *p, struct slice row_key, const struct slice 
     struct data_effect added;
     struct slice parts[3] = {value != NULL ? *value : slice_of(NULL, 0)};
     uint8_t fields[DATA_HEAD_MAX];
-    size_t count = value == NULL ? 0 : table == DATA_TABLE_HEAD ? drop_lease(parts, fields) : 1;
+    size_t count = value == NULL              ? 0
+                   : table == DATA_TABLE_HEAD ? convert_head(parts, fields)
+                   : table == DATA_TABLE_ELEMENT
+                       ? data_restore_convert_element(row_key, parts, fields)
+                       : 1;
 
     ASSERT(row_key.len >= prefix);
     key.len = 0;
@@ -213,6 +223,24 @@ static bool add_next_rows(struct page *p)
     return add_rows(p, data_row_slice(&backup->scripts), most);
 }
 
+/* A database that was never written has no records, so that its backup has no file. */
+static void add_config(struct page *p)
+{
+    const struct data_state *state = &p->txn->state;
+    uint8_t bytes[DATA_CONFIG_BYTES];
+    struct slice value = data_config_encode(&state->config, bytes);
+    struct data_effect added;
+
+    if (!state->counts || (state->revision == 0 && memcmp(&state->config, &(struct data_config){0},
+                                                          sizeof state->config) == 0))
+        return;
+    if (data_effects_add(&p->records, DATA_EFFECT_PUT, DATA_RESTORE_CONFIG, &value, 1, &added) !=
+            0 ||
+        data_effects_add(&p->records, DATA_EFFECT_DELETE, DATA_RESTORE_CONFIG, NULL, 0, &added) !=
+            0)
+        data_txn_fail(p->txn, -ERR_NOMEM);
+}
+
 /* The slot of this backup, else a free one, else the one that was used longest ago. */
 static struct group_backup **find_slot(struct group_lead *l, uint64_t id)
 {
@@ -231,6 +259,7 @@ static struct group_backup **find_slot(struct group_lead *l, uint64_t id)
 
 static void start_backup(struct data_txn *txn, struct group_backup **slot, uint64_t id)
 {
+    ASSERT(!txn->state.loading);
     end_backup(slot);
     if ((*slot = calloc(1, sizeof **slot)) == NULL) {
         data_txn_fail(txn, -ERR_NOMEM);
@@ -274,12 +303,15 @@ static void reply_page(struct group_batch *b, struct data_txn *txn, uint64_t id,
     }
     struct page p = {.txn = txn, .backup = *slot};
 
+    ASSERT(p.backup->id == id && p.backup->page == number && p.backup->epoch == txn->state.epoch);
     p.backup->page++;
     p.backup->used_ms = b->set->now_ms;
     add_changes(&p);
     size_t changes = buf_len(&p.records);
     bool last = buf_len(&p.backup->changed) == 0 && add_next_rows(&p);
 
+    if (last)
+        add_config(&p);
     resp_array(reply, 6);
     resp_bulk(reply, group_bytes(&p.records));
     resp_integer(reply, (int64_t)changes);
@@ -298,6 +330,11 @@ bool group_backup_run(void *batch, struct data_txn *txn, uint32_t argc, const st
     struct group_batch *b = batch;
     int64_t id, page;
 
+    ASSERT(!b->cold.deferring && b->cold.misses == 0);
+    int rc = data_store_shared_state(&b->keyspace);
+
+    if (rc != 0)
+        data_txn_fail(txn, rc);
     if (argc == 3 && data_call_is(argv[0], "cw.backup")) {
         if (number_parse_int64(argv[1], &id) && number_parse_int64(argv[2], &page))
             reply_page(b, txn, (uint64_t)id, (uint64_t)page, reply);

@@ -3,6 +3,7 @@
 #include "core/linearizable/group/group_batch.h"
 
 #include "core/linearizable/data/data_change.h"
+#include "core/protocol.h"
 
 #include <stdlib.h>
 
@@ -12,8 +13,11 @@
 #define BATCH_READ_BYTES ((uint64_t)1 << 20)
 /* A request calls pause_request() after about 30 row accesses. */
 #define PAUSE_WORK (8u << 10)
-/* No batch starts while the rows of entries that are not applied take this much memory. */
-#define SPECULATION_BYTES ((size_t)16 << 20)
+/* Only one request of a worker at a time takes more than this share of request_memory. */
+#define GROWTH_SHARE 16
+/* No batch starts while the held outcomes of waiters take this much memory. Those of watchers are not logged, so Raft
+ * does not limit them. */
+#define HELD_OUTCOME_BYTES ((size_t)2 << 20)
 
 /*     ┌──► IDLE ──► EXECUTING ──► STORING ──► LOGGING ──┐
  *     │              ▲     ▲         │                  │
@@ -65,6 +69,8 @@ static void enter(struct machine *m, enum batch_phase next)
     ASSERT(next == BATCH_ENDING || next == BATCH_IDLE ||
            (!b->rows->undoing && b->unnoted.len == 0));
     ASSERT(next != BATCH_IDLE || b->first_held == NULL);
+    ASSERT(next != BATCH_LOGGING ||
+           (b->shared.phase != DATA_STATE_CHANGED && b->shared.nodes.changed == 0));
     m->phase = next;
 }
 
@@ -94,15 +100,56 @@ struct group_held *group_batch_hold(struct group_batch *b, struct group_session 
     return b->last_held = held;
 }
 
+struct group_held *group_batch_hold_first(struct group_batch *b, struct group_session *session)
+{
+    struct group_held *first = b->first_held, *last = b->last_held;
+
+    b->first_held = NULL;
+    struct group_held *held = group_batch_hold(b, session);
+
+    if (held == NULL) {
+        b->first_held = first;
+        return NULL;
+    }
+    held->next = first;
+    if (first != NULL)
+        b->last_held = last;
+    return held;
+}
+
 /* BATCH_IN_HOST. */
+
+static uint64_t growth_bytes(const struct group_set *s)
+{
+    const struct data_settings *settings = s->options.settings;
+
+    return settings != NULL && settings->request_memory != 0
+               ? settings->request_memory / GROWTH_SHARE
+               : s->options.large_bytes;
+}
+
+/* Returns false if the request must stay suspended. The host suspends it within a time slice. */
+static bool may_grow(struct group_replica *r)
+{
+    if (r->lead->wants_to_grow && r->set->grower == NULL)
+        r->set->grower = r;
+    r->lead->wants_to_grow &= r->set->grower != r;
+    return !r->lead->wants_to_grow;
+}
 
 static int pause_request(void *batch, uint64_t work)
 {
     struct group_batch *b = batch;
     const struct group_set_host *host = &b->set->host;
 
-    if (machine_of(b)->phase == BATCH_IN_HOST)
+    ASSERT(machine_of(b)->phase != BATCH_IDLE && machine_of(b)->phase != BATCH_LOGGING);
+    if (b->lead->data.memory > LIMIT_GROUP_REQUEST)
+        group_set_expect_pause(b->set);
+    if (machine_of(b)->phase == BATCH_IN_HOST) {
+        b->lead->wants_to_grow |= b->lead->data.memory > growth_bytes(b->set);
+        may_grow(b->replica);
         return host->pause != NULL ? host->pause(host->context, b->replica->group) : 0;
+    }
     group_link_keep_alive(b->set);
     return group_txn_work(b, work);
 }
@@ -112,25 +159,31 @@ static void host_returned(struct machine *m, int rc)
     ASSERT(m->phase == BATCH_IN_HOST);
     if (rc == GROUP_SUSPENDED)
         return;
+    m->batch.lead->wants_to_grow = false;
     enter(m, BATCH_EXECUTING);
     group_execute_end(&m->batch, rc);
 }
 
-static void execute_in_host(struct machine *m, struct slice request)
+/* Unless the caller `keeps` the request in place, it is copied: the session's buffer can change during a pause. */
+static void execute_in_host(struct machine *m, struct slice request, bool keeps)
 {
     struct group_batch *b = &m->batch;
     const struct group_set_host *host = &b->set->host;
     struct group_lead *l = b->lead;
 
+    ASSERT(m->phase == BATCH_EXECUTING && b->cold.misses == 0 && b->trial_work == 0);
     group_txn_begin(b);
-    /* The session's buffer can change while the request is suspended. */
+    b->in_request = true;
     buf_clear(&l->script);
-    group_note_error(b, buf_append(&l->script, request.data, request.len));
+    if (!keeps) {
+        group_note_error(b, buf_append(&l->script, request.data, request.len));
+        request = group_bytes(&l->script);
+    }
     if (b->error != 0)
         return;
     enter(m, BATCH_IN_HOST);
     host_returned(m, host->script(host->context, b->replica->group, &b->keyspace, &l->effects,
-                                  group_bytes(&l->script), b->flags, &l->reply));
+                                  request, b->flags, &l->reply));
     b->overtime = m->phase == BATCH_EXECUTING && !group_execute_has_rest(b) &&
                   group_clock_ms(b->set) >= l->data.now_ms + GROUP_TURN_MS;
 }
@@ -143,6 +196,7 @@ static void cancel_in_host(struct machine *m)
     int rc = host->resume(host->context, m->batch.replica->group, true);
 
     ASSERT(rc != GROUP_SUSPENDED);
+    m->batch.lead->wants_to_grow = false;
 }
 
 /* BATCH_EXECUTING. */
@@ -150,12 +204,14 @@ static void cancel_in_host(struct machine *m)
 /* After a request or a slice of it: has it ended? Otherwise the batch pauses. */
 static bool settle_request(struct machine *m)
 {
+    ASSERT(m->phase == BATCH_EXECUTING || m->phase == BATCH_IN_HOST || m->phase == BATCH_ENDING);
     if (m->phase == BATCH_EXECUTING && group_execute_has_rest(&m->batch))
         enter(m, BATCH_ENDING);
     return m->phase == BATCH_EXECUTING;
 }
 
-/* Returns false if the request has paused the batch, or waits for the disk. It is consumed unless it waits. */
+/* Returns false if the request has paused the batch, or waits for the disk or the next batch. It is consumed unless it
+ * waits. */
 static bool execute_request(struct machine *m, struct slice *items)
 {
     struct group_batch *b = &m->batch;
@@ -165,12 +221,18 @@ static bool execute_request(struct machine *m, struct slice *items)
 
     ASSERT(m->phase == BATCH_EXECUTING);
     ASSERT(group_msg_take_item(&rest, &request));
+    if (request.bytes.len > b->replica->share.request_bytes) {
+        b->overtime = true;
+        return false;
+    }
     enum group_cold_turn turn = group_cold_begin(b, session, request.tag);
 
     if (turn == GROUP_COLD_WAIT)
         return false;
-    if (!group_execute(b, request, turn == GROUP_COLD_ANSWERED))
-        execute_in_host(m, request.bytes);
+    bool keeps = rest.len == 0 && request.bytes.len > b->set->options.large_bytes;
+
+    if (!group_execute(b, &request, turn == GROUP_COLD_ANSWERED))
+        execute_in_host(m, request.bytes, keeps);
     if (m->phase == BATCH_IN_HOST && b->cold.misses > 0) {
         cancel_in_host(m);
         enter(m, BATCH_EXECUTING);
@@ -179,6 +241,11 @@ static bool execute_request(struct machine *m, struct slice *items)
 
     if (executed)
         *items = rest;
+    if (keeps && m->phase == BATCH_IN_HOST) {
+        buf_free(&b->lead->script);
+        b->lead->script = session->items;
+        session->items = (struct buf){0};
+    }
     return settle_request(m) && executed;
 }
 
@@ -193,6 +260,8 @@ static void end_session(struct group_batch *b)
     if (held->attempt == session->attempt)
         session->produced += buf_len(&held->replies);
     buf_shrink(&session->items, GROUP_BUFFER_KEEP / 16);
+    if (session->upload.total > 0 && session->first > session->upload.number)
+        group_upload_end(b->set, session);
     group_lead_wait(b->lead, session);
     if (b->error == 0 && buf_len(&b->lead->run) > 0)
         group_note_error(b, group_execute_store_run(b));
@@ -202,15 +271,21 @@ static void execute_session(struct machine *m, struct group_session *session)
 {
     struct group_batch *b = &m->batch;
     struct slice items = group_bytes(&session->items);
+    size_t unforeseen = items.len; /* the bytes at their end for which nothing is prefetched */
 
     ASSERT(items.len > 0 && buf_len(&b->lead->run) == 0);
+    ASSERT(session->first < session->end && !session->broken && !session->waiting);
     b->has_tags = false;
     if ((b->answers = group_batch_hold(b, session)) == NULL)
         return;
     while (items.len > 0 && group_batch_has_room(b) &&
-           buf_len(&b->answers->replies) < b->set->options.batch_bytes &&
-           execute_request(m, &items))
+           buf_len(&b->answers->replies) < b->set->options.batch_bytes) {
+        if (items.len <= unforeseen)
+            unforeseen = items.len - group_prefetch(b, items);
+        if (!execute_request(m, &items))
+            break;
         group_block_serve(b);
+    }
     b->number = session->first - 1;
     buf_consume(&session->items, buf_len(&session->items) - items.len);
     if (m->phase != BATCH_EXECUTING)
@@ -224,6 +299,20 @@ static bool sweep_ready(const struct group_replica *r)
     return r->applied >= r->lead->sweep_index;
 }
 
+static uint32_t count_copies(void *replica, uint64_t *index)
+{
+    const struct group_replica *r = replica;
+    const struct raft_config *config = raft_members(r->raft);
+    struct raft_status status;
+    uint32_t copies = 0;
+
+    raft_status(r->raft, &status);
+    *index = *index != 0 ? *index : status.commit;
+    for (uint32_t i = 0; i < config->count; i++)
+        copies += raft_member_synced(r->raft, &config->members[i].node) >= *index;
+    return copies;
+}
+
 /* The set's time was read before this turn's requests, so a lease that counted from it could end early. */
 static void prepare_coordination(struct group_batch *b)
 {
@@ -231,13 +320,22 @@ static void prepare_coordination(struct group_batch *b)
     struct group_lead *l = b->lead;
     bool stream_is_off = s->options.settings != NULL && s->options.settings->change_retention == 0;
 
+    ASSERT(buf_len(&l->changes) == 0 && buf_len(&l->messages) == 0);
     l->data.now_ms = group_clock_ms(s);
     l->data.bytes_read = 0;
-    l->data.upgraded = s->coordinates;
+    l->data.upgraded = s->protocol >= PROTOCOL_COORDINATION;
+    l->data.old_limits = s->protocol < PROTOCOL_LARGE;
+    l->data.stores_attempts = s->protocol >= PROTOCOL_ATTEMPTS;
+    l->data.lists_streams = s->protocol >= PROTOCOL_LISTED_STREAMS;
+    if (l->data.counts != (s->protocol >= PROTOCOL_CACHES))
+        l->sweep_due_ms = 0;
+    l->data.counts = s->protocol >= PROTOCOL_CACHES;
     if (l->data.clock == 0) {
         l->data.clock = (uint64_t)raft_era_number(l->era) << 48 | l->term;
         l->data.since_ms = l->data.now_ms;
         l->data.changes = &l->changes;
+        l->data.copies = count_copies;
+        l->data.replica = b->replica;
     }
     /* Watchers must get their error, because they would miss the changes from now on. */
     if (stream_is_off && !l->stream_was_off)
@@ -260,7 +358,8 @@ static bool run_background_steps(struct group_batch *b)
 
         l->sweep_due_ms = delay_ms == GROUP_NEVER ? GROUP_NEVER : b->set->now_ms + delay_ms;
     }
-    return true;
+    b->written = 0; /* the steps' own rows are no debt */
+    return !group_sweep_is_behind(b->replica);
 }
 
 static void execute_sessions(struct machine *m)
@@ -268,6 +367,7 @@ static void execute_sessions(struct machine *m)
     struct group_batch *b = &m->batch;
     struct group_lead *l = b->lead;
 
+    ASSERT(m->phase == BATCH_EXECUTING && b->answers == NULL);
     group_lead_refuse_silent(b->replica);
     group_block_serve(b);
     while (m->phase == BATCH_EXECUTING && group_batch_has_room(b) && l->first_waiting != NULL) {
@@ -303,9 +403,11 @@ static void start(struct machine *m, struct group_replica *r)
     enter(m, BATCH_EXECUTING);
     raft_status(r->raft, &status);
     r->rows.index = status.last_index + 1;
+    ASSERT(r->rows.index > r->applied && status.vote.term == r->lead->term);
     prepare_coordination(b);
     bool serves = run_background_steps(b);
 
+    group_note_error(b, data_store_shared_state(&b->keyspace));
     m->after_sweep = group_rows_savepoint(b->rows);
     if (serves)
         execute_sessions(m);
@@ -316,7 +418,10 @@ static void continue_request(struct machine *m)
     struct group_batch *b = &m->batch;
     const struct group_set_host *host = &b->set->host;
 
+    ASSERT(b->answers->session->held > 0 && b->cold.misses == 0);
     if (m->phase == BATCH_IN_HOST) {
+        if (!may_grow(b->replica))
+            return;
         host_returned(m, host->resume(host->context, b->replica->group, false));
     } else {
         group_execute_continue(b);
@@ -334,11 +439,14 @@ static void end_execution(struct machine *m)
 {
     struct group_batch *b = &m->batch;
 
+    ASSERT(b->error != 0 || buf_len(&b->lead->run) == 0);
     if (b->error == 0 && buf_len(&b->lead->changes) > 0) {
         group_watch_note(b);
         group_block_serve(b);
         group_watch_note(b);
     }
+    if (b->error == 0)
+        b->error = data_store_shared_state(&b->keyspace);
     enter(m, BATCH_STORING);
 }
 
@@ -348,6 +456,7 @@ static void drop(struct machine *m)
 {
     struct group_batch *b = &m->batch;
 
+    ASSERT(b->first_held == NULL || b->last_held->next == NULL);
     group_rows_start_undo(b->rows, b->start);
     for (struct group_held *held; (held = b->first_held) != NULL;) {
         b->first_held = held->next;
@@ -376,12 +485,17 @@ static void hand_over(struct machine *m)
     struct group_lead *l = b->lead;
 
     ASSERT(m->phase == BATCH_LOGGING && b->error == 0);
+    ASSERT(m->proposal.logged_to == group_rows_savepoint(b->rows));
     group_watch_settle(b);
     l->era_checked = true;
     if (m->after_sweep != b->start)
         l->sweep_index = b->rows->index;
-    for (struct group_held *held = b->first_held; held != NULL; held = held->next)
+    for (struct group_held *held = b->first_held; held != NULL; held = held->next) {
         held->ticket = m->proposal.ticket;
+        held->bytes = held->replies.capacity;
+        l->held_bytes += held->bytes;
+        l->held_outcome_bytes += held->waiter != 0 ? buf_len(&held->replies) : 0;
+    }
     if (b->first_held != NULL) {
         *(l->first_held != NULL ? &l->last_held->next : &l->first_held) = b->first_held;
         l->last_held = b->last_held;
@@ -395,10 +509,13 @@ static void finish(struct machine *m)
     struct group_batch *b = &m->batch;
     struct group_lead *l = b->lead;
 
+    ASSERT(m->phase == BATCH_LOGGING || (m->phase == BATCH_STORING && b->error != 0));
     if (b->error != 0 || l->open_parts || group_rows_savepoint(b->rows) != m->after_sweep)
         l->sweep_due_ms = group_min(l->sweep_due_ms, b->set->now_ms + GROUP_SWEEP_SOON_MS);
+    group_sweep_charge(b);
     (b->error == 0 ? hand_over : abandon)(m);
     group_buffer_reset(&l->changes);
+    group_buffer_reset(&l->accesses);
     group_buffer_reset(&l->effects);
     group_buffer_reset(&l->run);
     group_buffer_reset(&l->messages);
@@ -412,17 +529,13 @@ static void finish(struct machine *m)
 /* They go before the replies, so that what a client publishes next cannot overtake them. */
 static void hold_messages(struct group_batch *b)
 {
-    struct group_held *first = b->first_held, *last = b->last_held;
+    ASSERT(b->error == 0 && buf_len(&b->lead->messages) > 0);
+    struct group_held *held = group_batch_hold_first(b, NULL);
 
-    b->first_held = NULL;
-    if (group_batch_hold(b, NULL) == NULL) {
-        b->first_held = first;
+    if (held == NULL)
         return;
-    }
-    *b->first_held = (struct group_held){.next = first, .replies = b->lead->messages};
+    held->replies = b->lead->messages;
     b->lead->messages = (struct buf){0};
-    if (first != NULL)
-        b->last_held = last;
 }
 
 static void store_changes(struct machine *m)
@@ -438,6 +551,8 @@ static void store_changes(struct machine *m)
         return;
     if (b->error == 0 && buf_len(&b->lead->messages) > 0)
         hold_messages(b);
+    if (b->error == 0 && (buf_len(&b->lead->accesses) > 0 || b->accesses_lost))
+        group_track_report(b);
     if (b->error != 0) {
         finish(m);
         return;
@@ -451,6 +566,7 @@ static void store_changes(struct machine *m)
 /* Each step does a bounded amount of work. If it leaves its phase, the next step follows in the same turn. */
 static void resume(struct machine *m, struct group_replica *r)
 {
+    ASSERT(m->phase == BATCH_IDLE || (m->batch.lead == r->lead && m->phase != BATCH_EXECUTING));
     if (m->phase == BATCH_IDLE)
         start(m, r);
     else if (m->phase == BATCH_IN_HOST || m->phase == BATCH_ENDING)
@@ -467,26 +583,33 @@ static uint64_t start_due_ms(const struct group_replica *r)
 {
     const struct group_lead *l = r->lead;
 
-    if (!l->time_agreed || raft_ready(r->raft) != 0 || r->rows.bytes >= SPECULATION_BYTES ||
-        group_rows_busy(&r->rows))
+    ASSERT(l->time_agreed || (!l->era_checked && l->first_waiting == NULL));
+    if (!l->time_agreed || raft_ready(r->raft) != 0 || group_budget_exceeded(r) ||
+        l->held_outcome_bytes >= HELD_OUTCOME_BYTES || group_rows_busy(&r->rows))
         return GROUP_NEVER;
-    if (l->first_waiting != NULL)
+    bool serves = !group_sweep_is_behind(r);
+
+    /* After an upgrade, an idle database begins to count its bytes. */
+    if ((serves && l->first_waiting != NULL) ||
+        l->data.counts != (r->set->protocol >= PROTOCOL_CACHES))
         return l->retry_ms;
-    uint64_t wake_ms = l->waiters.first_ready != NULL ? l->wake_ms : GROUP_NEVER;
+    uint64_t wake_ms = serves && l->waiters.first_ready != NULL ? l->wake_ms : GROUP_NEVER;
 
     return group_max(l->retry_ms,
                      group_min(wake_ms, sweep_ready(r) ? l->sweep_due_ms : GROUP_NEVER));
 }
 
-/* When Raft or the memory stops the leader, a commit or the disk gives the replica its next turn. */
+/* When Raft or the memory stops the leader, a commit, the disk or the budget gives the replica its next turn. */
 uint64_t group_batch_due_ms(const struct group_replica *r)
 {
     const struct group_set_host *host = &r->set->host;
 
     switch (machine_of(r->lead->batch)->phase) {
     case BATCH_IDLE:
-        return start_due_ms(r);
+        return group_budget_waits(r) ? GROUP_NEVER : start_due_ms(r);
     case BATCH_IN_HOST:
+        if (r->lead->wants_to_grow && r->set->grower != NULL)
+            return GROUP_NEVER;
         return host->resume_ms != NULL ? host->resume_ms(host->context, r->group) : 0;
     case BATCH_ENDING:
     case BATCH_STORING:
@@ -499,14 +622,26 @@ uint64_t group_batch_due_ms(const struct group_replica *r)
     UNREACHABLE();
 }
 
+static bool may_start(struct group_replica *r)
+{
+    if (start_due_ms(r) <= r->set->now_ms)
+        return group_budget_take(r);
+    group_budget_leave(r);
+    return false;
+}
+
 void group_batch_turn(struct group_replica *r)
 {
     ASSERT(r->life == LIFE_RUNNING && r->lead != NULL);
     if (!r->lead->serving && r->lead->time_agreed && raft_ready(r->raft) == 0 &&
         !group_rows_busy(&r->rows))
         group_lead_announce(r);
-    if (group_batch_due_ms(r) <= r->set->now_ms)
-        resume(machine_of(r->lead->batch), r);
+    if (group_batch_is_open(r) ? group_batch_due_ms(r) > r->set->now_ms : !may_start(r))
+        return;
+    /* While earlier replies wait for a commit, only that commit is progress. */
+    if (group_batch_is_open(r) && r->lead->first_held == NULL)
+        group_progress_note(r);
+    resume(machine_of(r->lead->batch), r);
 }
 
 bool group_batch_is_open(const struct group_replica *r)
@@ -523,6 +658,7 @@ void group_batch_cancel(struct group_batch *b)
 {
     struct machine *m = machine_of(b);
 
+    ASSERT(m->phase != BATCH_EXECUTING);
     if (m->phase == BATCH_IN_HOST)
         cancel_in_host(m);
     if (m->phase != BATCH_IDLE)

@@ -14,14 +14,17 @@ struct group_batch {
     struct group_lead *lead;
     struct group_rows *rows;
     struct data_keyspace keyspace;
+    struct data_shared_state shared;
     const struct group_change *start; /* the savepoint before the batch */
     uint64_t time_ms;
     uint64_t accesses;
-    bool overtime; /* the host's executions have used up the turn */
+    uint64_t written, deleted; /* rows, as in struct group_debt; deletes count no bytes */
+    bool overtime;             /* the turn is used up, or the next request is too long */
     size_t
         logged; /* an upper bound on the entry's bytes, but for the small rows of the tag table */
     size_t woken_bytes;   /* of the replies for waiters, and of early ones */
     size_t changes_noted; /* bytes of lead->changes that the patterns have been matched with */
+    bool accesses_lost;   /* lead->accesses lacks some */
     struct group_held *first_held, *last_held;
     int error;
 
@@ -40,7 +43,10 @@ struct group_batch {
 
     /* The current transaction. */
     const struct group_change *savepoint;
-    size_t messages_before, changes_before;
+    struct data_shared_state shared_before;
+    size_t messages_before, changes_before, accesses_before;
+    bool in_request;     /* it executes the current request */
+    bool rewrote;        /* some rows have outgrown their effects */
     uint64_t trial_work; /* not 0: it fails as `too_long` after this much more work */
     bool too_long;
 };
@@ -65,6 +71,8 @@ bool group_batch_is_open(const struct group_replica *r);
 bool group_batch_has_room(const struct group_batch *b);
 /* Add empty replies to the batch. NULL without memory, which is then the batch's error. */
 struct group_held *group_batch_hold(struct group_batch *b, struct group_session *session);
+/* The same, but before all that the batch holds so far. */
+struct group_held *group_batch_hold_first(struct group_batch *b, struct group_session *session);
 
 /* group_txn.c: a transaction within a batch. It is a request, a waiter's retry or a background step. */
 /* It lacks `pause`. */
@@ -83,9 +91,12 @@ void group_txn_add_item(struct group_batch *b, struct buf *out, struct group_ite
 /* Move lead->reply to the end of `replies`, and return it there. */
 struct slice group_txn_take_reply(struct group_batch *b, struct buf *replies);
 
+/* group_prefetch.c: have the CPU fetch the rows of the first requests in `items`. Returns the bytes of those requests. */
+size_t group_prefetch(struct group_batch *b, struct slice items);
+
 /* group_execute.c: one request. */
-/* Execute or answer the oldest request of the batch's session. Returns false if the host must execute it. */
-bool group_execute(struct group_batch *b, struct group_item request, bool answered_early);
+/* Execute or answer the oldest request of the batch's session. Returns false if the host must execute *request. */
+bool group_execute(struct group_batch *b, struct group_item *request, bool answered_early);
 /* Log and hold the reply of an execution that has returned `rc`. */
 void group_execute_end(struct group_batch *b, int rc);
 /* Is a part of the request's undo, of its changes for the waiters, or of its reply left for later turns? */
@@ -122,9 +133,14 @@ void group_block_serve(struct group_batch *b);
 /* The result of an execution that returned `rc`. It frees *wait. */
 enum group_retry group_block_end_retry(struct group_batch *b, int rc, struct data_wait *wait);
 void group_block_free_wait(struct data_wait *wait);
+static inline struct group_wait_for group_block_wait_for(const struct data_wait *wait)
+{
+    return (struct group_wait_for){group_bytes(&wait->keys), group_bytes(&wait->conditions),
+                                   group_bytes(&wait->patterns)};
+}
 /* Add a waiter to the index and to its session. NULL without memory. */
 struct group_waiter *group_block_enroll(struct group_lead *l, const struct group_waiter *fields,
-                                        struct slice ids, struct slice patterns);
+                                        const struct group_wait_for *what);
 /* Remove it again. Returns whether it was there. */
 bool group_block_forget_number(struct group_lead *l, struct group_session *session,
                                uint64_t number);
@@ -141,6 +157,14 @@ void group_watch_settle(struct group_batch *b);
 /* Now and then, tell a session with watchers the leader's `progress`. */
 void group_watch_report(struct group_replica *r, struct group_session *session);
 
+/* ../tracking/group_track_lead.c: client tracking. */
+/* Before a request with GROUP_TRACKED. Returns true if it is a heartbeat, whose reply is then in lead->reply. */
+bool group_track_begin(struct group_batch *b, struct group_session *session, struct slice request);
+/* The `track` of the batch's keyspace. */
+void group_track_access(void *batch, enum data_access kind, struct slice key);
+/* Hold a report of the batch's accesses for each session that they concern. */
+void group_track_report(struct group_batch *b);
+
 /* group_piece.c: a leader's large replies. */
 /* Is lead->reply to be handled in pieces? Then the current request is the last of its batch. */
 bool group_piece_start(struct group_batch *b, bool logged);
@@ -155,6 +179,10 @@ void group_sweep_era(struct group_batch *b);
 bool group_sweep_rewind(struct group_batch *b);
 /* Delete expired keys and leases, the rows of deleted values, and old changes. Returns the delay until the next sweep. */
 uint64_t group_sweep(struct group_batch *b);
+/* A batch has ended. Have later sweeps delete as much as it has written, if there is that much garbage. */
+void group_sweep_charge(struct group_batch *b);
+/* Must requests wait, because the sweeps have fallen too far behind them? */
+bool group_sweep_is_behind(const struct group_replica *r);
 
 /* group_backup.c: backup and restore. */
 /* The `run` of a struct data_request_extension. */

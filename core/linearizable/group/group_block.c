@@ -10,6 +10,7 @@
 
 #include "core/linearizable/data/data_effects.h"
 #include "core/linearizable/data/data_request.h"
+#include "core/linearizable/stream/stream.h"
 
 enum { ROW_WAITING = 1, ROW_SERVED = 2, ROW_NUMBERS = 5 };
 
@@ -41,6 +42,7 @@ bool group_block_forget_number(struct group_lead *l, struct group_session *sessi
         return false;
     bool same = slots[slot]->number == number;
 
+    ASSERT(slots[slot]->session == session && session->waiter_count > 0);
     group_waiters_remove(&l->waiters, slots[slot]);
     slots[slot] = NULL;
     session->waiter_count--;
@@ -66,7 +68,7 @@ static bool has_room_for(const struct group_lead *l, struct slice ids)
 }
 
 struct group_waiter *group_block_enroll(struct group_lead *l, const struct group_waiter *fields,
-                                        struct slice ids, struct slice patterns)
+                                        const struct group_wait_for *what)
 {
     struct group_session *session = fields->session;
     size_t count, slot = fields->number % LIMIT_GROUP_WAITERS;
@@ -77,9 +79,9 @@ struct group_waiter *group_block_enroll(struct group_lead *l, const struct group
     for (slots = slots_of(session, &count); count <= slot; slots = slots_of(session, &count))
         if (buf_append(&session->waiters, &none, sizeof(struct group_waiter *)) != 0)
             return NULL;
-    if (slots[slot] != NULL ||
-        (slots[slot] = group_waiters_add(&l->waiters, fields, ids, patterns)) == NULL)
+    if (slots[slot] != NULL || (slots[slot] = group_waiters_add(&l->waiters, fields, what)) == NULL)
         return NULL;
+    ASSERT(session->waiter_count < count);
     session->waiter_count++;
     return slots[slot];
 }
@@ -106,7 +108,7 @@ static int load_row(struct group_batch *b, struct group_session *session, uint64
     if (!row->waiting)
         return 0;
     for (unsigned i = 0; i < ROW_NUMBERS; i++)
-        if (!group_msg_take_number(&rest, &n[i]))
+        if (!varint_take(&rest, &n[i]))
             return -ERR_CORRUPT;
     if (n[2] > DATA_STREAM || n[4] >= rest.len)
         return -ERR_CORRUPT;
@@ -157,6 +159,7 @@ static int write_waiting(struct group_batch *b, const struct group_waiter *w, st
 
 static void reply_with(struct group_batch *b, uint8_t outcome)
 {
+    ASSERT(outcome <= GROUP_OUTCOME_LAST && resp_len(&b->lead->reply) == 0);
     resp_raw(&b->lead->reply, &outcome, 1);
 }
 
@@ -170,12 +173,12 @@ static int start_waiting(struct group_batch *b, struct group_session *session, u
                                   .serial = ++l->waiter_serial,
                                   .type = wait->type,
                                   .needs_keys = wait->needs_keys};
-    struct slice ids = group_bytes(&wait->keys);
+    struct group_wait_for what = group_block_wait_for(wait);
     uint8_t timeout[8];
 
     ASSERT(b->flags & GROUP_WRITE && wait->type != DATA_NONE);
     resp_clear(&l->reply);
-    if (!has_room_for(l, ids)) {
+    if (!has_room_for(l, what.ids)) {
         resp_errorf(&l->reply, "ERR blocked clients already wait for too many keys (at most %u)",
                     LIMIT_GROUP_WAIT_KEYS);
         return 0;
@@ -183,32 +186,57 @@ static int start_waiting(struct group_batch *b, struct group_session *session, u
     reply_with(b, GROUP_OUTCOME_WAITS);
     store_le64(timeout, wait->timeout_ms);
     resp_raw(&l->reply, timeout, sizeof timeout);
-    int rc = write_waiting(b, &fields, ids,
+    int rc = write_waiting(b, &fields, what.ids,
                            buf_len(&wait->request) > 0 ? group_bytes(&wait->request) : request);
 
     if (rc != 0)
         return rc;
-    struct group_waiter *waiter = group_block_enroll(l, &fields, ids, slice_of(NULL, 0));
+    struct group_waiter *waiter = group_block_enroll(l, &fields, &what);
 
     if (waiter != NULL && wait->recheck)
         group_waiters_recheck(&l->waiters, waiter);
     return waiter != NULL ? 0 : -ERR_NOMEM;
 }
 
-static void resume(struct group_batch *b, struct waiter_row *row)
+/* A row does not hold the conditions of a stream's waiter, so its command is asked for them. If that fails, the waiter
+ * has none, and is executed after every change. */
+static int describe(struct group_batch *b, struct waiter_row *row, struct data_wait *wait)
 {
     struct group_lead *l = b->lead;
+
+    buf_clear(&l->script);
+    int rc = buf_append(&l->script, row->ids.data, row->ids.len + row->request.len);
+
+    if (rc != 0)
+        return rc;
+    row->ids.data = buf_head(&l->script);
+    row->request.data = row->ids.data + row->ids.len;
+    if (data_request_execute_waiting(&b->keyspace, &l->effects, row->request, true, &l->reply,
+                                     wait) != 0)
+        buf_clear(&wait->conditions);
+    resp_clear(&l->reply);
+    return 0;
+}
+
+static int resume(struct group_batch *b, struct waiter_row *row)
+{
+    struct group_lead *l = b->lead;
+    struct data_wait wait = {.woken = true, .describes = true};
+    struct group_waiter *waiter = NULL;
 
     ASSERT(row->waiting && row->request.len > 0);
     if (GROUP_BUG(WAITER_LOSES_PLACE))
         row->fields.index = b->rows->index;
-    struct group_waiter *waiter =
-        has_room_for(l, row->ids) ? group_block_enroll(l, &row->fields, row->ids, slice_of(NULL, 0))
-                                  : NULL;
+    int rc = row->fields.type == DATA_STREAM ? describe(b, row, &wait) : 0;
+    struct group_wait_for what = {.ids = row->ids, .conditions = group_bytes(&wait.conditions)};
 
+    if (rc == 0 && b->cold.misses == 0 && has_room_for(l, row->ids))
+        waiter = group_block_enroll(l, &row->fields, &what);
+    group_block_free_wait(&wait);
     reply_with(b, waiter != NULL ? GROUP_OUTCOME_WAITS : GROUP_OUTCOME_NO_ROOM);
     if (waiter != NULL && !GROUP_BUG(RESUME_NOT_CHECKED))
         group_waiters_recheck(&l->waiters, waiter);
+    return rc;
 }
 
 static int follow_up(struct group_batch *b, struct group_session *session, uint8_t step,
@@ -225,10 +253,8 @@ static int follow_up(struct group_batch *b, struct group_session *session, uint8
         return 0;
     }
     group_block_forget_number(b->lead, session, number);
-    if (step == GROUP_STEP_RESUME && row.waiting) {
-        resume(b, &row);
-        return 0;
-    }
+    if (step == GROUP_STEP_RESUME && row.waiting)
+        return resume(b, &row);
     if (step == GROUP_STEP_RELEASE || row.waiting ||
         (step == GROUP_STEP_CANCEL && GROUP_BUG(CANCEL_DROPS_REPLY))) {
         reply_with(b, GROUP_OUTCOME_GONE);
@@ -241,6 +267,7 @@ static int follow_up(struct group_batch *b, struct group_session *session, uint8
 void group_block_free_wait(struct data_wait *wait)
 {
     buf_free(&wait->keys);
+    buf_free(&wait->conditions);
     buf_free(&wait->request);
     buf_free(&wait->patterns);
 }
@@ -253,6 +280,7 @@ int group_block_execute(struct group_batch *b, struct group_session *session, st
     uint8_t step = request.data[0];
     int rc = 0, failure = 0;
 
+    ASSERT(!(b->flags & GROUP_WATCHES) && buf_len(&l->effects) == 0);
     if (request.len < GROUP_STEP_BYTES || request.len > GROUP_STEP_BYTES + LIMIT_GROUP_BLOCKING ||
         step > GROUP_STEP_RELEASE || (step != GROUP_STEP_RESUME && !(b->flags & GROUP_WRITE))) {
         reply_with(b, GROUP_OUTCOME_UNKNOWN);
@@ -285,6 +313,7 @@ static enum group_retry retry(struct group_batch *b, const struct group_waiter *
     struct waiter_row row;
 
     ASSERT(b->error == 0 && waiter->request.len == 0);
+    ASSERT(buf_len(&l->effects) == 0 && resp_len(&l->reply) == 0);
     if ((b->error = load_row(b, waiter->session, waiter->number, &row)) != 0)
         return GROUP_RETRY_WAITS;
     if (!row.waiting) {
@@ -326,14 +355,17 @@ static int store_outcome(struct group_batch *b, const struct group_waiter *waite
 
 /* Returns false if the disk has no room for the waiter's reply. */
 static bool serve_waiter(struct group_batch *b, struct group_waiter *waiter,
-                         struct group_wait_key *key)
+                         struct group_wait_key *queue)
 {
+    const struct group_wait_key *key = group_wait_key_of(queue);
     struct group_lead *l = b->lead;
     struct group_held *held = NULL;
     struct buf replies = {0};
     bool watches = waiter->request.len > 0;
 
     ASSERT(b->error == 0 && !waiter->session->broken);
+    ASSERT(queue->ready && waiter->session->waiter_count > 0);
+    b->set->host.event(b->set->host.context, b->replica->group, GROUP_EVENT_RETRIED);
     group_txn_begin(b);
     enum group_retry result = watches ? group_watch_retry(b, waiter) : retry(b, waiter, key->id);
 
@@ -342,8 +374,8 @@ static bool serve_waiter(struct group_batch *b, struct group_waiter *waiter,
     l->reply.failed = false;
     if (result != GROUP_RETRY_SERVED)
         group_txn_undo(b, false);
-    if (result == GROUP_RETRY_QUEUE_WAITS)
-        key->cursor = NULL;
+    if (result == GROUP_RETRY_QUEUE_WAITS && (queue != key || waiter->type != DATA_STREAM))
+        queue->cursor = NULL; /* consumers without a condition may be of different groups */
     if (result == GROUP_RETRY_WAITS || result == GROUP_RETRY_QUEUE_WAITS || b->error != 0)
         return true;
     struct slice reply = group_txn_take_reply(b, &replies);
@@ -366,6 +398,33 @@ static bool serve_waiter(struct group_batch *b, struct group_waiter *waiter,
     return true;
 }
 
+static void view_stream(struct data_txn *txn, struct stream *s, struct group_wait_view *view)
+{
+    if (!stream_open_head(txn, s))
+        return;
+    const uint64_t version[] = {s->key.head.generation, s->last_item, s->last_group - s->groups};
+    struct stream_id newest =
+        stream_length(s) > 0 ? stream_id_at(s, stream_length(s) - 1) : STREAM_ID_MIN;
+
+    view->newest = (struct hash128){.high = newest.ms, .low = newest.sequence};
+    view->version = hash128(version, sizeof version);
+}
+
+static int view_key(struct group_batch *b, struct hash128 id, struct group_wait_view *view)
+{
+    struct buf no_effects = {0};
+    struct data_txn txn;
+    struct stream s;
+
+    data_begin(&txn, &b->keyspace, &no_effects);
+    view->loading = txn.state.loading != 0;
+    if (!view->loading && data_wait_peek_key(&txn, id, &s.key))
+        view->type = s.key.head.type;
+    if (view->type == DATA_STREAM)
+        view_stream(&txn, &s, view);
+    return data_end(&txn);
+}
+
 void group_block_serve(struct group_batch *b)
 {
     struct group_lead *l = b->lead;
@@ -374,10 +433,12 @@ void group_block_serve(struct group_batch *b)
     ASSERT(!b->cold.deferring && !b->rows->undoing);
     while (l->waiters.first_ready != NULL && group_batch_has_room(b) &&
            b->set->now_ms >= l->wake_ms && (key = group_waiters_ready(&l->waiters)) != NULL) {
-        enum data_type type;
+        struct group_wait_view view = {0};
 
-        group_note_error(b, data_wait_key_type(&b->keyspace, key->id, &type));
-        struct group_waiter *waiter = b->error == 0 ? group_waiters_next(key, type) : NULL;
+        if (group_waiters_need_view(key))
+            group_note_error(b, view_key(b, group_wait_key_of(key)->id, &view));
+        struct group_waiter *waiter =
+            b->error == 0 ? group_waiters_next(&l->waiters, key, &view) : NULL;
 
         if (waiter != NULL && !serve_waiter(b, waiter, key)) {
             group_waiters_recheck(&l->waiters, waiter);

@@ -47,11 +47,13 @@ static struct group_blocked_client *find(const struct group_blocked_clients *all
     size_t slot = number % LIMIT_GROUP_WAITERS;
     struct group_blocked_client *w = slot < slot_count(all) ? slot_at(all, slot) : NULL;
 
+    ASSERT(w == NULL || w->number % LIMIT_GROUP_WAITERS == slot);
     return w != NULL && w->used && w->number == number ? w : NULL;
 }
 
 void group_blocked_client_free(struct group_blocked_clients *all)
 {
+    ASSERT(all->count <= slot_count(all));
     for (size_t slot = 0; slot < slot_count(all); slot++) {
         buf_free(&slot_at(all, slot)->request);
         free(slot_at(all, slot));
@@ -92,7 +94,7 @@ static void free_slot(struct group_blocked_clients *all, struct group_blocked_cl
     all->count--;
 }
 
-static int submit(struct group_set *s, uint32_t group, struct group_order *order,
+static int submit(struct group_set *s, struct group_id group, struct group_order *order,
                   struct group_blocked_client *w, uint32_t flags, struct slice request)
 {
     uint8_t head[GROUP_WATCH_STEP_BYTES] = {(uint8_t)w->step};
@@ -106,10 +108,11 @@ static int submit(struct group_set *s, uint32_t group, struct group_order *order
                                   slice_of(head, GROUP_STEP_BYTES), request);
 }
 
-int group_blocked_client_start(struct group_set *s, uint32_t group, struct group_order *order,
-                               uint64_t token, uint32_t flags, struct slice request)
+int group_blocked_client_start(struct group_set *s, struct group_id group,
+                               struct group_order *order, uint64_t token, uint32_t flags,
+                               struct slice request)
 {
-    struct group_blocked_clients *all = &s->forwarders[group].blocked;
+    struct group_blocked_clients *all = &s->forwarders[group.number].blocked;
     struct group_blocked_client *w;
 
     ASSERT(!(flags & GROUP_WRITE) != !(flags & GROUP_WATCHES) && !(flags & GROUP_SCRIPT) &&
@@ -125,6 +128,7 @@ int group_blocked_client_start(struct group_set *s, uint32_t group, struct group
         free_slot(all, w);
         return rc;
     }
+    ASSERT(order->last + 1 == s->forwarders[group.number].end);
     order->waiter = w->number;
     w->block = order->last;
     return 0;
@@ -135,6 +139,7 @@ static void schedule(struct group_set *s, struct group_blocked_clients *all,
                      struct group_blocked_client *w, uint32_t delay_ms)
 {
     ASSERT(w->used && (all->first_due == NULL || all->last_due != w));
+    ASSERT(w->busy || !w->ended);
     all->due_ms =
         group_min(all->first_due != NULL ? all->due_ms : GROUP_NEVER, s->now_ms + delay_ms);
     if (!w->busy) /* so the leader has had it until now */
@@ -156,6 +161,7 @@ void group_set_cancel(struct group_set *s, struct group_id id, uint64_t waiter)
         return;
     uint8_t *block = group_forwarder_request(&s->forwarders[id.number], w->block);
 
+    ASSERT(block == NULL || w->busy);
     if (block != NULL && !w->watches && !GROUP_BUG(CANCELLED_BLOCK_RESENT))
         block[0] = GROUP_STEP_CANCEL;
     w->cancelled = true;
@@ -166,6 +172,7 @@ void group_set_cancel(struct group_set *s, struct group_id id, uint64_t waiter)
 
 void group_blocked_client_resume_all(struct group_set *s, struct group_blocked_clients *all)
 {
+    ASSERT(all->count > 0 || all->first_due == NULL);
     for (size_t slot = 0; slot < slot_count(all); slot++) {
         struct group_blocked_client *w = slot_at(all, slot);
 
@@ -177,6 +184,7 @@ void group_blocked_client_resume_all(struct group_set *s, struct group_blocked_c
 
 static void end(struct group_set *s, struct group_blocked_client *w, int status, struct slice reply)
 {
+    ASSERT(w->used && w->busy);
     if (w->ended)
         return;
     w->ended = true;
@@ -210,6 +218,7 @@ void group_blocked_client_on_woken(struct group_set *s, struct group_blocked_cli
         return;
     bool idle = !w->busy;
 
+    ASSERT(!idle || (!w->ended && !w->cancelled));
     w->busy = true;
     end_with_outcome(s, w, outcome);
     if (idle)
@@ -255,12 +264,18 @@ static void on_watch_answer(struct group_set *s, struct group_blocked_clients *a
                             struct group_blocked_client *w, int status, struct slice outcome)
 {
     bool waits =
-        status == 0 && outcome.data[0] == GROUP_OUTCOME_WAITS && outcome.len == GROUP_WATCHES_BYTES;
+        status == 0 && outcome.data[0] == GROUP_OUTCOME_WAITS && outcome.len >= GROUP_WATCHES_BYTES;
 
     ASSERT(w->watches && w->busy);
     if (waits) {
         w->since = load_le64(outcome.data + 9);
         w->mark = load_le64(outcome.data + 17);
+    }
+    if (waits && outcome.len > GROUP_WATCHES_BYTES && !GROUP_BUG(FIXED_REQUEST_IGNORED)) {
+        buf_clear(&w->request);
+        if (buf_append(&w->request, outcome.data + GROUP_WATCHES_BYTES,
+                       outcome.len - GROUP_WATCHES_BYTES) != 0)
+            end(s, w, -ERR_NOMEM, outcome);
     }
     if (waits && w->step == GROUP_STEP_BLOCK && !w->ended)
         s->host.reply(s->host.context, w->token, GROUP_WAITS, slice_of(outcome.data + 1, 8));
@@ -282,6 +297,7 @@ void group_blocked_client_on_answer(struct group_set *s, struct group_forwarder 
     struct group_blocked_client *w = find(&f->blocked, number);
 
     ASSERT(w != NULL && w->busy);
+    ASSERT(status < 0 || outcome.len > 0);
     if (w->watches) {
         on_watch_answer(s, &f->blocked, w, status, outcome);
     } else if (status != 0 || outcome.data[0] == GROUP_OUTCOME_NO_ROOM) {
@@ -303,9 +319,9 @@ void group_blocked_client_on_answer(struct group_set *s, struct group_forwarder 
     }
 }
 
-uint64_t group_blocked_client_turn(struct group_set *s, uint32_t group)
+uint64_t group_blocked_client_turn(struct group_set *s, struct group_id group)
 {
-    struct group_forwarder *f = &s->forwarders[group];
+    struct group_forwarder *f = &s->forwarders[group.number];
     struct group_blocked_clients *all = &f->blocked;
 
     ASSERT(all->first_due == NULL || all->first_due->busy);
@@ -314,6 +330,7 @@ uint64_t group_blocked_client_turn(struct group_set *s, uint32_t group)
     /* Half of the stream's window is left to the clients. An answer brings the next turn. */
     for (struct group_blocked_client *w;
          (w = all->first_due) != NULL && f->end - f->floor < LIMIT_GROUP_PENDING / 2;) {
+        ASSERT(w->used && w->busy);
         if (w->watches && w->ended) {
             all->first_due = w->next;
             free_slot(all, w);

@@ -26,10 +26,12 @@
 #define SWEEP_HALVINGS 5
 #define SWEEP_FETCHES  128
 
-/* A token is group(7 bits) stream(32) number(24), or has this bit. A token that outlives its request
+/* A token is group(12 bits) stream(32) number(19), or has this bit. A token that outlives its request
  * may wake another, which then only misses again. */
 #define TOKEN_SWEEP  ((uint64_t)1 << 63)
-#define TOKEN_NUMBER 0xffffffu
+#define TOKEN_NUMBER 0x7ffffu
+
+_Static_assert(GROUP_NUMBERS <= 1 << 12 && LIMIT_GROUP_PENDING < TOKEN_NUMBER, "a token has room");
 
 enum probe_state { PROBE_SEEN, PROBE_READING, PROBE_READY, PROBE_ANSWERED };
 
@@ -41,12 +43,18 @@ struct group_probe {
 
 /* Reading rows. */
 
+static bool probe_is_over(const struct group_batch *b)
+{
+    return b->cold.probing && b->accesses - b->cold.accesses_before > PROBE_ROWS;
+}
+
 /* False if the read must fail. */
 static bool begin_read(const struct group_batch *b)
 {
     const struct group_cold *c = &b->cold;
 
-    if (c->probing && b->accesses - c->accesses_before > PROBE_ROWS)
+    ASSERT(!c->probing || c->deferring);
+    if (probe_is_over(b))
         return false;
     if (c->deferring)
         b->set->host.defer(b->set->host.context, c->misses == 0,
@@ -56,6 +64,7 @@ static bool begin_read(const struct group_batch *b)
 
 static void reach_further(struct group_reach *reach, bool rising)
 {
+    ASSERT(reach->pages <= LIMIT_COLD_MISSES);
     reach->pages =
         rising ? (uint32_t)group_min(2 * reach->pages + 1, LIMIT_COLD_MISSES) : reach->pages / 4;
 }
@@ -92,7 +101,13 @@ static int end_read(struct group_batch *b, int rc, const struct slice *key)
 
 int group_cold_get(struct group_batch *b, struct slice key, struct slice *value)
 {
-    return begin_read(b) ? end_read(b, group_rows_get(b->rows, key, value), &key) : -ERR_AGAIN;
+    uint32_t hash;
+    int rc = group_rows_get_in_memory(b->rows, key, &hash, value);
+
+    if (rc != GROUP_ROWS_ASK_DISK)
+        return probe_is_over(b) ? -ERR_AGAIN : rc;
+    return begin_read(b) ? end_read(b, group_rows_get_stored(b->rows, key, hash, value), &key)
+                         : -ERR_AGAIN;
 }
 
 int group_cold_seek(struct group_batch *b, struct slice key, struct data_row *row)
@@ -103,6 +118,16 @@ int group_cold_seek(struct group_batch *b, struct slice key, struct data_row *ro
 int group_cold_next(struct group_batch *b, struct data_row *row)
 {
     return begin_read(b) ? end_read(b, group_rows_next(b->rows, row), NULL) : -ERR_AGAIN;
+}
+
+bool group_cold_peek(struct group_batch *b, struct slice key, struct slice *value)
+{
+    ASSERT(b->cold.misses == 0 && !b->cold.deferring);
+    b->cold = (struct group_cold){.deferring = b->set->host.defer != NULL};
+    int rc = group_cold_get(b, key, value);
+
+    b->cold = (struct group_cold){0};
+    return rc == 0;
 }
 
 /* A session's probes. */
@@ -126,6 +151,7 @@ static uint32_t offset_of(const struct group_probes *ps, size_t index)
 static void set_state(struct group_probes *ps, struct group_probe *p, enum probe_state state)
 {
     ASSERT(p->state != PROBE_READING || ps->reading >= p->misses);
+    ASSERT(p->state != PROBE_READY || ps->ready > 0);
     ps->reading -= p->state == PROBE_READING ? p->misses : 0;
     ps->ready -= p->state == PROBE_READY;
     p->state = state;
@@ -149,6 +175,7 @@ static struct group_probe *oldest_probe(struct group_session *session)
         ps->reach.pages = ps->reach.missed.len = 0;
         buf_consume(&ps->all, sizeof *p);
     }
+    ASSERT(ps->reading == 0 && ps->ready == 0);
     return NULL;
 }
 
@@ -159,6 +186,7 @@ static struct group_probe *add_probe(struct group_session *session, size_t item_
     size_t index = probe_count(ps);
     struct group_probe p = {.end = offset_of(ps, index) + (uint32_t)item_bytes};
 
+    ASSERT(index < session->end - session->first);
     if (index == 0) {
         ASSERT(ps->reading == 0 && ps->ready == 0);
         ps->attempt = session->attempt;
@@ -173,11 +201,13 @@ static void fetch(struct group_batch *b, struct group_session *session, size_t i
     const struct group_set_host *host = &b->set->host;
     struct group_probes *ps = &session->probes;
     struct group_probe *p = probe_at(ps, index);
-    uint64_t token = (uint64_t)b->replica->group << 56 | (uint64_t)(uint32_t)session->stream << 24 |
+    uint64_t token = (uint64_t)b->replica->group.number << 51 |
+                     (uint64_t)(uint32_t)session->stream << 19 |
                      ((ps->first + index) & TOKEN_NUMBER);
     uint64_t cost = p->cost + 1 + (b->accesses - b->cold.accesses_before) / COST_ROWS;
 
     ASSERT(b->cold.misses > 0);
+    ASSERT(p->state != PROBE_READING && p->state != PROBE_ANSWERED);
     set_state(ps, p, PROBE_SEEN);
     p->cost = (uint16_t)group_min(cost, COST_MOST);
     p->misses = (uint16_t)group_min(b->cold.misses, LIMIT_COLD_MISSES);
@@ -197,14 +227,12 @@ enum group_cold_turn group_cold_begin(struct group_batch *b, struct group_sessio
 
     if (p != NULL && (p->state == PROBE_READING || p->state == PROBE_ANSWERED))
         return p->state == PROBE_READING ? GROUP_COLD_WAIT : GROUP_COLD_ANSWERED;
-    /* A watcher's step changes the index of waiters before it reads. A blocking command does so if it
-     * finds its keys absent, and a script may then do anything. */
-    b->cold =
-        (struct group_cold){.deferring = b->set->host.defer != NULL && !(flags & GROUP_WATCHES) &&
-                                         (p == NULL || p->cost < COST_MOST),
-                            .speculates = !(flags & (GROUP_BLOCKS | GROUP_SCRIPT)),
-                            .accesses_before = b->accesses,
-                            .reach = p != NULL ? &session->probes.reach : NULL};
+    /* A blocking command changes the index of waiters if it finds its keys absent, and a script may then do anything. */
+    b->cold = (struct group_cold){.deferring = b->set->host.defer != NULL &&
+                                               (p == NULL || p->cost < COST_MOST),
+                                  .speculates = !(flags & (GROUP_BLOCKS | GROUP_SCRIPT)),
+                                  .accesses_before = b->accesses,
+                                  .reach = p != NULL ? &session->probes.reach : NULL};
     return GROUP_COLD_EXECUTE;
 }
 
@@ -217,6 +245,7 @@ bool group_cold_end(struct group_batch *b, struct group_session *session, size_t
     if (!GROUP_BUG(COLD_NOT_UNDONE))
         group_txn_undo(b, true);
     b->lead->reply.failed = false;
+    ASSERT(session->first == b->number + 1);
     session->first--;
     if (oldest_probe(session) != NULL || add_probe(session, item_bytes) != NULL)
         fetch(b, session, 0);
@@ -237,7 +266,8 @@ static void probe_script(struct group_batch *b, struct slice request)
     uint32_t argc;
     int64_t keys;
 
-    if (!group_msg_take_number(&request, &rules) || request.len < 2 || rules > request.len - 2 ||
+    ASSERT(b->cold.deferring && b->cold.speculates);
+    if (!varint_take(&request, &rules) || request.len < 2 || rules > request.len - 2 ||
         request.data[rules] != DATA_REQUEST_COMMAND)
         return;
     request = slice_of(request.data + rules + 2, request.len - rules - 2);
@@ -287,7 +317,8 @@ static struct group_held *probe(struct group_batch *b, struct group_session *ses
 
     ASSERT(index > 0 && p->state != PROBE_READING && p->state != PROBE_ANSWERED);
     set_state(ps, p, PROBE_SEEN);
-    if (request.tag & GROUP_BLOCKS || request.bytes.len > PROBE_BYTES || p->cost >= COST_MOST)
+    if (request.tag & GROUP_BLOCKS || request.bytes.len == GROUP_HEARTBEAT_BYTES ||
+        request.bytes.len > PROBE_BYTES || p->cost >= COST_MOST)
         return NULL;
     b->cold = (struct group_cold){true, true, true, .accesses_before = b->accesses++};
     group_txn_begin(b);
@@ -344,6 +375,7 @@ void group_cold_probe(struct group_batch *b, struct group_session *session)
 
     if (!group_cold_waits(session))
         return;
+    ASSERT(!b->cold.deferring && probe_count(ps) <= session->end - session->first);
     /* New requests go first, because some are reads that need not wait at all. */
     for (struct slice rest = items_from(session, probe_count(ps));
          rest.len > 0 && group_batch_has_room(b);) {
@@ -372,6 +404,7 @@ bool group_cold_is_idle(struct group_session *session)
 {
     const struct group_probes *ps = &session->probes;
 
+    ASSERT(ps->ready <= probe_count(ps));
     return group_cold_waits(session) && probe_count(ps) == session->end - session->first &&
            (ps->ready == 0 || ps->reading >= READING_MOST);
 }
@@ -395,13 +428,15 @@ void group_cold_end_step(struct group_batch *b)
     struct group_cold_sweep *sweep = &b->lead->cold_sweep;
 
     ASSERT(b->cold.reach == &sweep->reach);
+    ASSERT(b->cold.misses == 0 || b->cold.deferring);
     if (b->cold.misses == 0) {
         sweep->halvings -= sweep->halvings > 0;
         sweep->fetches = 0;
     } else {
         sweep->halvings += sweep->halvings < SWEEP_HALVINGS;
         sweep->fetches++;
-        if (host->fetch(host->context, TOKEN_SWEEP | (uint64_t)b->replica->group << 56, false) != 0)
+        if (host->fetch(host->context, TOKEN_SWEEP | (uint64_t)b->replica->group.number << 51,
+                        false) != 0)
             sweep->fetches = SWEEP_FETCHES;
     }
     b->cold = (struct group_cold){0};
@@ -428,7 +463,7 @@ static void wake_request(struct group_lead *l, struct group_session *session, ui
 
 void group_set_fetched(struct group_set *s, uint64_t token, bool failed)
 {
-    uint32_t group = (uint32_t)((token & ~TOKEN_SWEEP) >> 56), stream = (uint32_t)(token >> 24);
+    uint32_t group = (uint32_t)((token & ~TOKEN_SWEEP) >> 51), stream = (uint32_t)(token >> 19);
 
     ASSERT(group < s->options.groups);
     struct group_lead *l = s->replicas[group].lead;
@@ -442,8 +477,11 @@ void group_set_fetched(struct group_set *s, uint64_t token, bool failed)
             l->cold_sweep.fetches = SWEEP_FETCHES;
         return;
     }
-    for (struct group_session *session = l->buckets[stream % GROUP_SESSION_BUCKETS];
-         session != NULL; session = session->next_in_bucket)
-        if ((uint32_t)session->stream == stream)
-            wake_request(l, session, token, failed);
+    for (struct group_session *session = hashmap_find(&l->sessions, stream); session != NULL;
+         session = hashmap_find_next(&session->node)) {
+        session->fetched_ms = s->now_ms;
+        if (l->first_held == NULL)
+            l->progress_ms = s->now_ms;
+        wake_request(l, session, token, failed);
+    }
 }

@@ -53,6 +53,9 @@ int group_cold_get(struct group_batch *b, struct slice key, struct slice *value)
 int group_cold_seek(struct group_batch *b, struct slice key, struct data_row *row);
 int group_cold_next(struct group_batch *b, struct data_row *row);
 
+/* Between two requests: read a row if that needs no disk. */
+bool group_cold_peek(struct group_batch *b, struct slice key, struct slice *value);
+
 enum group_cold_turn {
     GROUP_COLD_EXECUTE,
     GROUP_COLD_WAIT,    /* its pages are on their way */

@@ -15,9 +15,13 @@ struct group_disk_news {
     /* The replica should discard the log up to this applied entry, whose effects are flushed. All
      * zero if it should not. The disk decides how much log to keep. */
     struct raft_point discard;
+    uint64_t flushed_rows; /* rises while a flush makes room for apply(); 0: not counted */
+
     bool damaged; /* a row or the rows' file is damaged; true until install() */
     bool unfit;   /* the disk is nearly full, or a sync has stalled: another member should lead */
-    bool failed;  /* a write or sync has failed, or the log is damaged: close and open it again */
+    bool short_of_space; /* the disk is filling up: the group should free what it can */
+    bool out_of_space;   /* even its flush has no room */
+    bool failed; /* a write or sync has failed, or the log is damaged: close and open it again */
 };
 
 struct group_disk {
@@ -37,7 +41,7 @@ struct group_disk {
     void (*describe)(void *context, uint64_t index, struct raft_entry *out);
 
     /* Is there room for an entry with this many bytes of data? After 0, an append of at most this size
-     * succeeds if it is the next write. `frees`: the entry mostly deletes, and may use the reserve.
+     * succeeds if it is the next write. `frees`: the entry adds no data, and may use the reserve.
      * -ERR_DISKFULL, or -ERR_NOMEM. append() itself always may use the reserve. */
     int (*admits)(void *context, size_t bytes, bool frees);
 
@@ -57,8 +61,18 @@ struct group_disk {
     int (*seek)(void *context, struct slice key, struct data_row *row);
     int (*next)(void *context, struct data_row *row);
 
+    /* Have the CPU fetch up to LIMIT_PREFETCH rows together, because they will be read soon. May be NULL. */
+    void (*prefetch)(void *context, const struct slice *keys, uint32_t count);
+
     /* The replica has found rows that contradict each other. Treat it like a wrong checksum. */
     void (*mark_damaged)(void *context);
+
+    /* About how many bytes a snapshot would take. The disk then flushes soon, so that the figure follows deletes. */
+    uint64_t (*snapshot_bytes)(void *context);
+
+    /* The group can do without this replica's rows, and a snapshot of this size could replace them. Delete them if the
+     * disk has been too full to go on, and the snapshot would then fit. After true, the rows count as damaged. */
+    bool (*drop_rows)(void *context, uint64_t snapshot_bytes);
 
     /* Collect the results of background work and start more. `log_needed` is raft_log_needed().
      * Without `receiving`, staged snapshot pieces may be deleted. It is called often, and must be cheap.

@@ -8,6 +8,9 @@
 #define TRIAL_SLICES      4
 #define COLD_TRIAL_SLICES 128
 
+/* A blocking command gets this much work for each of its bytes, which is more than it needs to find its keys empty. */
+#define BLOCKING_WORK 2048
+
 /* Show the waiters the next slice of a request's changes. */
 static void note_changes(struct group_batch *b, struct slice effects)
 {
@@ -23,6 +26,7 @@ void group_execute_end(struct group_batch *b, int rc)
     bool writes = b->flags & GROUP_WRITE, tagged = writes || b->flags & GROUP_KEEP;
 
     ASSERT(rc != GROUP_SUSPENDED && b->piece_total == 0);
+    ASSERT(!b->cold.probing && b->unnoted.len == 0);
     if (b->cold.misses > 0)
         return;
     if (rc == -ERR_CORRUPT || l->reply.failed) {
@@ -37,7 +41,7 @@ void group_execute_end(struct group_batch *b, int rc)
     bool whole = resp_len(&l->reply) <= LIMIT_GROUP_LOGGED;
     size_t tag_bytes = tagged ? 1 + 2 * VARINT_MAX + (whole ? resp_len(&l->reply) : 0) : 0;
 
-    rc = group_txn_reserve(b, tag_bytes, !writes || b->flags & GROUP_FREES);
+    rc = group_txn_reserve(b, tag_bytes, !l->data.added);
     if (rc != 0) {
         group_txn_undo(b, true);
         group_txn_add_item(b, replies, (struct group_item){.tag = (uint8_t)-rc});
@@ -48,6 +52,7 @@ void group_execute_end(struct group_batch *b, int rc)
     struct group_item outcome = {0,
                                  in_pieces ? slice_of(NULL, 0) : group_txn_take_reply(b, replies)};
 
+    ASSERT(!logged || b->has_tags);
     note_changes(b, group_bytes(&l->effects));
     if (logged && b->error == 0 && !(in_pieces && whole))
         group_note_error(b,
@@ -75,6 +80,7 @@ static bool run_backup(void *batch, struct data_txn *txn, uint32_t argc, const s
 {
     struct group_batch *b = batch;
 
+    ASSERT(!b->cold.probing);
     b->cold.deferring = false;
     b->trial_work = 0;
     return b->cold.misses == 0 && group_backup_run(b, txn, argc, argv, reply);
@@ -102,6 +108,32 @@ static bool execute_directly(struct group_batch *b, struct slice request)
     return !again;
 }
 
+/* A blocking command that proves long has something to return. Then this function undoes it, takes the step off
+ * *request and returns false, and the host executes it like a command that cannot wait. */
+static bool execute_step(struct group_batch *b, struct group_session *session,
+                         struct slice *request)
+{
+    bool watches = b->flags & GROUP_WATCHES;
+    size_t step_bytes = watches ? GROUP_WATCH_STEP_BYTES : GROUP_STEP_BYTES;
+
+    ASSERT(b->flags & GROUP_BLOCKS && request->len > 0);
+    if (request->data[0] == GROUP_STEP_BLOCK && b->set->host.script != NULL)
+        group_txn_limit(b, COLD_TRIAL_SLICES + (uint32_t)(request->len * BLOCKING_WORK /
+                                                          b->set->options.slice_bytes));
+    int rc = (watches ? group_watch_execute : group_block_execute)(b, session, *request);
+    bool again = b->too_long && b->cold.misses == 0 && b->error == 0;
+
+    group_txn_limit(b, 0);
+    if (!again) {
+        group_execute_end(b, rc);
+        return true;
+    }
+    ASSERT(rc != 0 && request->len > step_bytes);
+    group_txn_undo(b, false);
+    *request = slice_of(request->data + step_bytes, request->len - step_bytes);
+    return false;
+}
+
 /* Answer a request that an earlier attempt has executed, or may have. False if none has. */
 static bool answer_again(struct group_batch *b, struct group_session *session)
 {
@@ -111,6 +143,7 @@ static bool answer_again(struct group_batch *b, struct group_session *session)
     uint64_t horizon;
 
     ASSERT(b->has_tags && tags->stream == session->stream);
+    ASSERT(number + 1 == session->first);
     if (number <= tags->done) {
         int rc = group_tags_find(b->rows, tags, &session->cursor, number, &logged);
 
@@ -132,14 +165,15 @@ static bool answer_again(struct group_batch *b, struct group_session *session)
     return true;
 }
 
-bool group_execute(struct group_batch *b, struct group_item request, bool answered_early)
+bool group_execute(struct group_batch *b, struct group_item *request, bool answered_early)
 {
     struct group_session *session = b->answers->session;
-    bool tagged = request.tag & (GROUP_WRITE | GROUP_KEEP);
+    bool tagged = request->tag & (GROUP_WRITE | GROUP_KEEP);
 
     ASSERT(session->first < session->end && !session->broken && b->error == 0);
+    ASSERT(b->has_tags || buf_len(&b->lead->run) == 0);
     b->number = session->first++;
-    b->flags = request.tag;
+    b->flags = request->tag;
     if (tagged && !b->has_tags)
         group_note_error(b, group_tags_load(b->rows, session->stream, &b->tags));
     b->has_tags |= tagged;
@@ -149,14 +183,16 @@ bool group_execute(struct group_batch *b, struct group_item request, bool answer
         (tagged && !GROUP_BUG(EXECUTES_TWICE) && answer_again(b, session)))
         return true;
     group_txn_begin(b);
-    if (b->flags & GROUP_BLOCKS) {
-        group_execute_end(b, (b->flags & GROUP_WATCHES ? group_watch_execute : group_block_execute)(
-                                 b, session, request.bytes));
+    b->in_request = true;
+    if (group_is_tracked(b->flags) && group_track_begin(b, session, request->bytes)) {
+        group_execute_end(b, 0);
         return true;
     }
+    if (b->flags & GROUP_BLOCKS)
+        return execute_step(b, session, &request->bytes);
     if (b->flags & GROUP_SCRIPT && b->set->host.script != NULL)
-        return group_cold_script_misses(b, request.bytes);
-    return execute_directly(b, request.bytes);
+        return group_cold_script_misses(b, request->bytes);
+    return execute_directly(b, request->bytes);
 }
 
 int group_execute_store_run(struct group_batch *b)

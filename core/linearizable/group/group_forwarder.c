@@ -3,14 +3,20 @@
  * An attempt sends the unanswered requests from the oldest on, to one leader in one term. Replies are
  * accepted only from the current attempt, and but for EARLY ones only in order.
  * After any loss a new attempt begins. */
+#include "base/varint.h"
 #include "core/linearizable/group/group_impl.h"
+#include "core/protocol.h"
 
-#include <stdlib.h>
+/* Progress keeps a request alive for only so many attempts, because it may be what makes each of them fail. */
+#define PATIENT_ATTEMPTS 8
+
+/* A worker's streams share one window. This much is open to each, so that a database without a leader stops no other. */
+#define WINDOW_FLOOR (LIMIT_GROUP_WINDOW / 16)
 
 static struct group_pending *pending_at(const struct group_forwarder *f, uint64_t number)
 {
     ASSERT(number >= f->floor && number < f->end);
-    return &f->pending[number % LIMIT_GROUP_PENDING];
+    return (struct group_pending *)(void *)buf_head(&f->pending) + (number - f->floor);
 }
 
 /* The position in f->items at which a request begins, or would. */
@@ -29,8 +35,26 @@ static bool knows_leader(const struct group_forwarder *f)
     return f->peer.member != RING_NO_OWNER;
 }
 
-static void activate(struct group_set *s, uint32_t group)
+static void note_progress(struct group_set *s, struct group_forwarder *f, uint64_t idle_ms)
 {
+    uint64_t now_ms = group_max(group_clock_ms(s), s->now_ms);
+
+    if (f->floor_attempts <= PATIENT_ATTEMPTS && idle_ms < now_ms && !GROUP_BUG(PROGRESS_IGNORED))
+        f->progress_ms = group_max(f->progress_ms, now_ms - idle_ms);
+}
+
+/* Of the oldest request. */
+static uint64_t deadline_ms(const struct group_set *s, const struct group_forwarder *f)
+{
+    uint64_t own_ms = pending_at(f, f->floor)->deadline_ms;
+
+    return own_ms == 0 ? 0 : group_max(own_ms, f->progress_ms + s->options.timeout_ms);
+}
+
+static void activate(struct group_set *s, struct group_id group)
+{
+    ASSERT(s->forwarders[group.number].floor < s->forwarders[group.number].end ||
+           s->forwarders[group.number].asked);
     group_schedule_set(&s->forwarding, group, 0);
     s->due_ms = 0;
 }
@@ -47,7 +71,8 @@ void group_forwarder_init(struct group_set *s, struct group_forwarder *f)
 
 void group_forwarder_free(struct group_forwarder *f)
 {
-    free(f->pending);
+    ASSERT(f->end - f->floor <= LIMIT_GROUP_PENDING);
+    buf_free(&f->pending);
     group_blocked_client_free(&f->blocked);
     buf_free(&f->items);
     buf_free(&f->pieces);
@@ -69,18 +94,22 @@ void group_forwarder_refound(struct group_forwarder *f)
         pending_at(f, number)->deadline_ms = 0;
 }
 
-static void start_attempt(struct group_set *s, uint32_t group)
+static void start_attempt(struct group_set *s, struct group_id group)
 {
-    struct group_forwarder *f = &s->forwarders[group];
+    struct group_forwarder *f = &s->forwarders[group.number];
 
     ASSERT(knows_leader(f));
+    ASSERT(f->repeated <= f->fresh && f->floor <= f->fresh);
     f->attempt++;
     f->unsent = f->floor;
     f->repeated = f->fresh;
     f->received = f->reported = f->woken = 0;
     f->restart = false;
+    f->floor_attempts += f->floor < f->end;
+    f->upload = (struct group_sending){0};
     buf_free(&f->pieces);
     group_blocked_client_resume_all(s, &f->blocked);
+    group_track_on_attempt(f);
     s->due_ms = 0;
     if (f->floor < f->fresh)
         s->host.event(s->host.context, group, GROUP_EVENT_RESENT);
@@ -100,27 +129,27 @@ static bool keep_reads(struct group_forwarder *f, const struct group_order *orde
     return true;
 }
 
-int group_forwarder_submit(struct group_set *s, uint32_t group, struct group_order *order,
+int group_forwarder_submit(struct group_set *s, struct group_id group, struct group_order *order,
                            uint64_t token, uint32_t flags, struct slice head, struct slice request)
 {
-    struct group_forwarder *f = &s->forwarders[group];
+    struct group_forwarder *f = &s->forwarders[group.number];
     uint64_t offset = f->items_offset + buf_len(&f->items);
 
     ASSERT(head.len > 0 && f->end - f->floor <= LIMIT_GROUP_PENDING);
-    if (f->end - f->floor == LIMIT_GROUP_PENDING || buf_len(&f->items) >= LIMIT_GROUP_WINDOW)
+    if (f->end - f->floor == LIMIT_GROUP_PENDING ||
+        (s->pending_bytes >= LIMIT_GROUP_WINDOW && buf_len(&f->items) >= WINDOW_FLOOR))
         return -ERR_BUSY;
-    if (order->group != group)
+    if (order->group.number != group.number)
         *order = (struct group_order){.group = group};
     if (is_answered(f, order->last_read))
         order->first_read = order->last_read = 0;
-    if (flags == 0 && s->early_reads)
+    if (flags == 0 && s->protocol >= PROTOCOL_EARLY_READS)
         flags = is_answered(f, order->last) ? GROUP_FIRST
                 : order->last == f->end - 1 ? GROUP_NEXT
                                             : 0;
     if (flags & GROUP_WRITE && !keep_reads(f, order))
         return -ERR_AGAIN;
-    if (f->pending == NULL &&
-        (f->pending = malloc(LIMIT_GROUP_PENDING * sizeof *f->pending)) == NULL)
+    if (buf_reserve(&f->pending, sizeof(struct group_pending)) == NULL)
         return -ERR_NOMEM;
     uint8_t *to = group_msg_add_item(&f->items, (uint8_t)flags, head.len + request.len);
 
@@ -131,6 +160,7 @@ int group_forwarder_submit(struct group_set *s, uint32_t group, struct group_ord
         memcpy(to + head.len, request.data, request.len);
     uint64_t number = f->end++;
 
+    buf_filled(&f->pending, sizeof(struct group_pending));
     *pending_at(f, number) = (struct group_pending){
         token, s->now_ms + s->options.timeout_ms, offset, order->last_read, 0, false};
     if (flags & GROUP_WRITE)
@@ -139,6 +169,8 @@ int group_forwarder_submit(struct group_set *s, uint32_t group, struct group_ord
         *order = (struct group_order){order->first_read != 0 ? order->first_read : number, number,
                                       number, group, 0};
     s->pending++;
+    s->pending_bytes += f->items_offset + buf_len(&f->items) - offset;
+    ASSERT(s->pending >= f->end - f->floor);
     activate(s, group);
     return 0;
 }
@@ -157,15 +189,30 @@ uint8_t *group_forwarder_request(struct group_forwarder *f, uint64_t number)
     return first + (item.bytes.data - first);
 }
 
+uint64_t group_forwarder_token(const struct group_forwarder *f, uint64_t number)
+{
+    if (number < f->floor || number >= f->end ||
+        buf_head(&f->items)[position_of(f, number)] & GROUP_BLOCKS)
+        return GROUP_NO_TOKEN;
+    return pending_at(f, number)->token;
+}
+
 int group_set_submit(struct group_set *s, struct group_id id, struct group_order *order,
                      uint64_t token, uint32_t flags, struct slice request)
 {
     ASSERT(id.number < s->options.groups && (flags & ~(GROUP_WRITE | GROUP_FREES | GROUP_SCRIPT |
                                                        GROUP_BLOCKS | GROUP_WATCHES)) == 0);
-    ASSERT(request.len > 0 && request.len <= LIMIT_GROUP_REQUEST);
+    ASSERT(request.len > 0 && request.len <= LIMIT_GROUP_LARGE);
+    if (request.len > LIMIT_GROUP_REQUEST)
+        group_set_expect_pause(s);
     if (flags & GROUP_BLOCKS)
-        return group_blocked_client_start(s, id.number, order, token, flags, request);
-    return group_forwarder_submit(s, id.number, order, token, flags, request, slice_of(NULL, 0));
+        return group_blocked_client_start(s, id, order, token, flags, request);
+    int rc = group_forwarder_submit(s, id, order, token, flags, request, slice_of(NULL, 0));
+
+    /* The time that this worker has spent copying the request is no silence of the leader. */
+    if (rc == 0 && request.len > LIMIT_GROUP_REQUEST)
+        note_progress(s, &s->forwarders[id.number], 0);
+    return rc;
 }
 
 uint32_t group_set_pending(const struct group_set *s)
@@ -178,11 +225,23 @@ uint16_t group_set_leader(struct group_set *s, struct group_id id)
     ASSERT(id.number < s->options.groups);
     struct group_forwarder *f = &s->forwarders[id.number];
 
+    ASSERT(!knows_leader(f) || f->attempt > 0);
     if (!knows_leader(f) && !f->asked) {
         f->asked = true;
-        activate(s, id.number);
+        activate(s, id);
     }
     return f->peer.member;
+}
+
+struct group_leader group_set_probe_leader(struct group_set *s, struct group_id id)
+{
+    ASSERT(id.number < s->options.groups);
+    struct group_forwarder *f = &s->forwarders[id.number];
+    bool active = knows_leader(f) && s->now_ms < f->heard_ms + s->options.election_ms;
+
+    f->asked = true;
+    activate(s, id);
+    return (struct group_leader){f->peer.member, active, f->term};
 }
 
 /* End the oldest request. Only a write can have an unknown outcome. */
@@ -195,17 +254,26 @@ static void finish(struct group_set *s, struct group_forwarder *f, int status, s
     bool in_pieces = reply.len > 0 && reply.data == f->pieces.data;
 
     ASSERT(status <= 0 && len <= buf_len(&f->items));
+    if (len > LIMIT_GROUP_WINDOW || reply.len > LIMIT_GROUP_WINDOW)
+        group_set_expect_pause(s);
     if (status == -ERR_UNKNOWN && !(buf_head(&f->items)[0] & GROUP_WRITE))
         status = -ERR_UNAVAILABLE;
     buf_consume(&f->items, len);
     buf_shrink(&f->items, GROUP_BUFFER_KEEP);
     f->items_offset += len;
+    buf_consume(&f->pending, sizeof(struct group_pending));
     f->floor++;
+    ASSERT(buf_len(&f->pending) == (f->end - f->floor) * sizeof(struct group_pending));
     s->pending--;
+    s->pending_bytes -= len;
+    f->floor_attempts = 0;
+    f->upload = (struct group_sending){0};
     f->unsent = group_max(f->unsent, f->floor);
     f->fresh = group_max(f->fresh, f->floor);
     if (blocks)
         group_blocked_client_on_answer(s, f, token, status, reply, repeated);
+    else if (token == GROUP_NO_TOKEN)
+        group_track_on_heartbeat(s, f, status == 0 && reply.data[0] == '+');
     else if (!answered && in_pieces && s->host.large_reply != NULL)
         s->host.large_reply(s->host.context, token, &f->pieces);
     else if (!answered)
@@ -227,8 +295,9 @@ void group_forwarder_on_leader(struct group_set *s, struct group_peer from,
     f->term = m->term;
     f->peer = from;
     f->leader = s->view->members[from.member].id;
+    f->heard_ms = s->now_ms;
     f->asked = false;
-    start_attempt(s, m->group);
+    start_attempt(s, group_id(m->group));
 }
 
 static bool outcome_valid(struct group_item reply)
@@ -245,13 +314,16 @@ int group_forwarder_on_answer(struct group_set *s, const struct group_msg_ANSWER
     struct slice rest = m->replies;
     struct group_item reply;
 
+    ASSERT(f->reported <= f->received && f->fresh <= f->end);
     if (m->stream != f->id || (m->attempt != f->attempt && !GROUP_BUG(OLD_ANSWER)))
         return 0;
     if (m->first > f->floor) {
         if (knows_leader(f))
-            start_attempt(s, m->group);
+            start_attempt(s, group_id(m->group));
         return 0;
     }
+    uint64_t floor = f->floor;
+
     for (uint64_t number = m->first; group_msg_take_item(&rest, &reply); number++) {
         if (number >= f->fresh || !outcome_valid(reply))
             return -ERR_FORMAT;
@@ -259,13 +331,16 @@ int group_forwarder_on_answer(struct group_set *s, const struct group_msg_ANSWER
             continue;
         if (reply.tag == ERR_COLD && !is_answered(f, number)) { /* its EARLY message is lost */
             if (knows_leader(f))
-                start_attempt(s, m->group);
+                start_attempt(s, group_id(m->group));
             return 0;
         }
         f->probe_due_ms = s->now_ms + 2 * (uint64_t)group_retry_ms(s);
         finish(s, f, -reply.tag, reply.bytes);
     }
+    if (f->floor > floor && f->floor < f->end)
+        note_progress(s, f, 0);
     f->received += m->replies.len;
+    f->heard_ms = s->now_ms;
     f->probing = false;
     f->restart |= m->woken > f->woken && !GROUP_BUG(WOKEN_NOT_COUNTED);
     s->due_ms = 0;
@@ -277,12 +352,14 @@ int group_forwarder_on_piece(struct group_set *s, const struct group_msg_PIECE *
     struct group_forwarder *f = &s->forwarders[m->group];
     size_t have = buf_len(&f->pieces);
 
+    ASSERT(have == 0 || f->floor < f->fresh);
     if (m->stream != f->id || m->attempt != f->attempt)
         return 0;
-    if (m->number >= f->fresh || m->total > LIMIT_GROUP_REPLY || m->offset >= m->total ||
+    if (m->number >= f->fresh || m->total > LIMIT_GROUP_LARGE || m->offset >= m->total ||
         m->bytes.len > m->total - m->offset)
         return -ERR_FORMAT;
     f->received += m->bytes.len;
+    f->heard_ms = s->now_ms;
     f->probing = false;
     s->due_ms = 0;
     if (m->number < f->floor || (m->number == f->floor && m->offset < have))
@@ -291,10 +368,11 @@ int group_forwarder_on_piece(struct group_set *s, const struct group_msg_PIECE *
     if (m->number > f->floor || (m->offset > have && !GROUP_BUG(PIECE_SKIPPED)) ||
         buf_reserve(&f->pieces, m->total - have) == NULL) {
         if (knows_leader(f))
-            start_attempt(s, m->group);
+            start_attempt(s, group_id(m->group));
         return 0;
     }
     (void)buf_append(&f->pieces, m->bytes.data, m->bytes.len);
+    note_progress(s, f, 0);
     f->probe_due_ms = s->now_ms + 2 * (uint64_t)group_retry_ms(s);
     if (m->offset + m->bytes.len == m->total)
         finish(s, f, 0, group_bytes(&f->pieces));
@@ -307,6 +385,7 @@ int group_forwarder_on_early(struct group_set *s, const struct group_msg_EARLY *
     struct slice rest = m->replies;
     struct group_item reply;
 
+    ASSERT(f->floor <= f->fresh && f->fresh <= f->end);
     if (m->stream != f->id || m->attempt != f->attempt)
         return 0;
     for (uint64_t number = m->first; group_msg_take_item(&rest, &reply); number++) {
@@ -330,13 +409,43 @@ int group_forwarder_on_woken(struct group_set *s, const struct group_msg_WOKEN *
         return -ERR_FORMAT;
     if (m->stream != f->id || m->attempt != f->attempt)
         return 0;
-    f->woken += m->count == f->woken + 1;
+    bool is_next = m->count == f->woken + 1;
+
+    f->woken += is_next;
     f->restart |= m->count > f->woken && !GROUP_BUG(WOKEN_NOT_COUNTED);
     s->due_ms = 0;
+    if (m->waiter == GROUP_TRACK_WAITER)
+        return is_next ? group_track_on_report(s, group_id(m->group), m->outcome) : 0;
     if (m->waiter != 0)
         group_blocked_client_on_woken(s, &f->blocked, m->waiter, m->outcome);
     else if (m->count == f->woken && m->outcome.len == 8)
         f->blocked.progress = load_le64(m->outcome.data);
+    return 0;
+}
+
+/* A leader that does not serve yet is not known, but its term is the latest. */
+void group_forwarder_on_progress(struct group_set *s, const struct group_msg_PROGRESS *m)
+{
+    struct group_forwarder *f = &s->forwarders[m->group];
+
+    if (m->era == f->era ? m->term > f->term || (m->term == f->term && knows_leader(f))
+                         : m->era > f->era)
+        note_progress(s, f, m->idle_ms);
+}
+
+int group_forwarder_on_uploaded(struct group_set *s, const struct group_msg_UPLOADED *m)
+{
+    struct group_forwarder *f = &s->forwarders[m->group];
+
+    if (m->stream != f->id || m->attempt != f->attempt || m->number != f->floor || !f->upload.asked)
+        return 0;
+    if (m->received > f->upload.sent)
+        return -ERR_FORMAT;
+    if (m->received > f->upload.received || !f->upload.admitted)
+        note_progress(s, f, 0);
+    f->upload.admitted = true;
+    f->upload.received = group_max(f->upload.received, m->received);
+    s->due_ms = 0;
     return 0;
 }
 
@@ -347,21 +456,22 @@ void group_forwarder_on_refused(struct group_set *s, const struct group_msg_REFU
     if (m->stream != f->id || m->attempt != f->attempt || !knows_leader(f))
         return;
     if (m->gap)
-        start_attempt(s, m->group);
+        start_attempt(s, group_id(m->group));
     else
         group_forwarder_lose_leader(f);
     s->due_ms = 0;
 }
 
 /* Send the requests from f->unsent up to `end`. */
-static void forward(struct group_set *s, uint32_t group, uint64_t end)
+static void forward(struct group_set *s, struct group_id group, uint64_t end)
 {
-    struct group_forwarder *f = &s->forwarders[group];
+    struct group_forwarder *f = &s->forwarders[group.number];
     size_t from = position_of(f, f->unsent), to = position_of(f, end);
 
     ASSERT(knows_leader(f) && f->floor <= f->unsent && f->unsent <= end && end <= f->end);
     for (; f->fresh < end; f->fresh++)
         pending_at(f, f->fresh)->first_term = f->term;
+    ASSERT(f->attempt > 0 && from <= to && to <= buf_len(&f->items));
     struct group_msg m = {
         GROUP_MSG_FORWARD,
         .u.FORWARD = {
@@ -384,25 +494,93 @@ static void forward(struct group_set *s, uint32_t group, uint64_t end)
     group_link_send(s, f->peer, group, &m);
 }
 
-static void forward_unsent(struct group_set *s, uint32_t group)
+static size_t item_bytes(const struct group_forwarder *f, uint64_t number)
 {
-    struct group_forwarder *f = &s->forwarders[group];
+    return position_of(f, number + 1) - position_of(f, number);
+}
+
+/* A blocking command is changed in place while it waits, and always fits a message. */
+static bool is_large(const struct group_set *s, const struct group_forwarder *f, uint64_t number)
+{
+    return item_bytes(f, number) > s->options.large_bytes &&
+           !(buf_head(&f->items)[position_of(f, number)] & GROUP_BLOCKS);
+}
+
+/* Send up to so many more bytes of the oldest request (group_upload.c). Only its last piece can make it take effect. */
+static void upload(struct group_set *s, struct group_id group, size_t most)
+{
+    struct group_forwarder *f = &s->forwarders[group.number];
+    struct slice rest = group_bytes(&f->items);
+    struct group_item request;
+
+    ASSERT(f->unsent == f->floor && f->upload.asked);
+    ASSERT(group_msg_take_item(&rest, &request));
+    struct slice piece = slice_of(request.bytes.data + f->upload.sent,
+                                  group_min(most, request.bytes.len - f->upload.sent));
+
+    group_link_send(s, f->peer, group,
+                    &(struct group_msg){GROUP_MSG_UPLOAD, .u.UPLOAD = {.stream = f->id,
+                                                                       .attempt = f->attempt,
+                                                                       .number = f->floor,
+                                                                       .flags = request.tag,
+                                                                       .offset = f->upload.sent,
+                                                                       .total = request.bytes.len,
+                                                                       .bytes = piece}});
+    f->upload.sent += piece.len;
+    if (f->upload.sent < request.bytes.len)
+        return;
+    if (f->fresh == f->unsent++)
+        pending_at(f, f->fresh++)->first_term = f->term;
+}
+
+/* Returns false if the request must wait: for those before it, or for the leader's answer. */
+static bool forward_large(struct group_set *s, struct group_id group)
+{
+    struct group_forwarder *f = &s->forwarders[group.number];
+
+    if (!group_link_speaks(s, f->peer.member, PROTOCOL_LARGE)) {
+        if (item_bytes(f, f->unsent) > LIMIT_GROUP_REQUEST + 1 + varint_size(LIMIT_GROUP_REQUEST))
+            return false;
+        forward(s, group, f->unsent + 1);
+        return true;
+    }
+    if (f->unsent > f->floor)
+        return false;
+    if (!f->upload.asked) {
+        f->upload.asked = true;
+        forward(s, group, f->unsent);
+        upload(s, group, 0);
+    }
+    while (f->unsent == f->floor && f->upload.admitted &&
+           f->upload.sent < f->upload.received + s->options.large_bytes)
+        upload(s, group, s->options.slice_bytes);
+    return f->unsent > f->floor;
+}
+
+static void forward_unsent(struct group_set *s, struct group_id group)
+{
+    struct group_forwarder *f = &s->forwarders[group.number];
 
     ASSERT(f->unsent <= f->fresh);
     while (f->unsent < f->end) {
-        size_t full = position_of(f, f->unsent) + s->options.batch_bytes;
-        uint64_t end = buf_len(&f->items) <= full ? f->end : f->unsent + 1;
+        size_t from = position_of(f, f->unsent), full = from + s->options.batch_bytes;
+        uint64_t end = buf_len(&f->items) <= group_min(full, from + s->options.large_bytes)
+                           ? f->end
+                           : f->unsent + 1;
 
-        while (end < f->end && position_of(f, end) < full)
+        while (end < f->end && position_of(f, end) < full && !is_large(s, f, end))
             end++;
-        forward(s, group, end);
+        if (!is_large(s, f, f->unsent))
+            forward(s, group, end);
+        else if (!forward_large(s, group))
+            return;
     }
 }
 
 /* Every node is asked, because a group can lag behind the ring by any number of changes. */
-static uint64_t find_leader(struct group_set *s, uint32_t group)
+static uint64_t find_leader(struct group_set *s, struct group_id group)
 {
-    struct group_forwarder *f = &s->forwarders[group];
+    struct group_forwarder *f = &s->forwarders[group.number];
 
     ASSERT(s->founding != 0);
     if (s->now_ms < f->find_due_ms)
@@ -415,12 +593,13 @@ static uint64_t find_leader(struct group_set *s, uint32_t group)
     return f->find_due_ms = s->now_ms + group_retry_ms(s);
 }
 
-uint64_t group_forwarder_turn(struct group_set *s, uint32_t group)
+uint64_t group_forwarder_turn(struct group_set *s, struct group_id group)
 {
-    struct group_forwarder *f = &s->forwarders[group];
+    struct group_forwarder *f = &s->forwarders[group.number];
 
     ASSERT(f->floor <= f->unsent && f->unsent <= f->fresh && f->fresh <= f->end);
-    while (f->floor < f->end && pending_at(f, f->floor)->deadline_ms <= s->now_ms) {
+    ASSERT((f->floor == f->end) == (buf_len(&f->items) == 0));
+    while (f->floor < f->end && deadline_ms(s, f) <= s->now_ms) {
         bool sent = f->floor < f->fresh && !GROUP_BUG(UNKNOWN_AS_REFUSED);
 
         finish(s, f, sent ? -ERR_UNKNOWN : -ERR_UNAVAILABLE, slice_of(NULL, 0));
@@ -430,21 +609,27 @@ uint64_t group_forwarder_turn(struct group_set *s, uint32_t group)
     uint64_t due_ms =
         f->blocked.first_due != NULL ? group_blocked_client_turn(s, group) : GROUP_NEVER;
 
+    if (f->tracking.mode != GROUP_TRACK_OFF)
+        due_ms = group_min(due_ms, group_track_turn(s, group));
     if (f->floor < f->end)
-        due_ms = group_min(due_ms, pending_at(f, f->floor)->deadline_ms);
+        due_ms = group_min(due_ms, deadline_ms(s, f));
     if (s->founding == 0 || (f->floor == f->end && !f->asked && f->blocked.count == 0))
         return due_ms;
     if (!knows_leader(f))
         return group_min(due_ms, find_leader(s, group));
+    f->asked = false;
     forward_unsent(s, group);
     if (s->now_ms >= f->probe_due_ms) {
         /* A message may be lost, or the announcement of another leader. */
         forward(s, group, f->unsent);
+        if (f->upload.asked && f->unsent == f->floor &&
+            group_link_speaks(s, f->peer.member, PROTOCOL_LARGE))
+            upload(s, group, 0);
         if (f->floor < f->end || f->probing)
             find_leader(s, group);
         f->probing = true;
         f->probe_due_ms = s->now_ms + 2 * (uint64_t)group_retry_ms(s);
-    } else if (f->received - f->reported >= LIMIT_GROUP_WINDOW / 4) {
+    } else if (f->received - f->reported >= s->options.large_bytes / 4) {
         forward(s, group, f->unsent);
     }
     return group_min(due_ms, f->probe_due_ms);

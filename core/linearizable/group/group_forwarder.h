@@ -13,12 +13,9 @@ struct group_peer {
  * logged, because a second execution would see that write. */
 #define GROUP_KEEP 4
 
-/* More flags, for plain reads (group_cold.h). */
+/* More flags, for plain reads (group_cold.h), from PROTOCOL_EARLY_READS on. */
 #define GROUP_FIRST 64  /* every earlier request of its connection has its reply */
 #define GROUP_NEXT  128 /* the previous request of the stream is its connection's previous one */
-
-/* The first protocol version with them and with EARLY. */
-#define PROTOCOL_EARLY_READS 4
 
 /* A request with GROUP_BLOCKS is a step(1) and a waiter's number(8, little-endian). BLOCK has the command's
  * request after them. group_blocked_client.c describes the steps. */
@@ -29,7 +26,8 @@ enum group_step { GROUP_STEP_BLOCK, GROUP_STEP_RESUME, GROUP_STEP_CANCEL, GROUP_
 /* With GROUP_WATCHES, `since`(8) and `mark`(8) of struct data_wait follow, and every step has the request. */
 #define GROUP_WATCH_STEP_BYTES (GROUP_STEP_BYTES + 16)
 
-/* The reply to a watcher that waits: GROUP_OUTCOME_WAITS, the timeout(8), `since`(8) and `mark`(8). */
+/* The reply to a watcher that waits: GROUP_OUTCOME_WAITS, the timeout(8), `since`(8) and `mark`(8). After XREAD, the
+ * request for its later steps follows. */
 #define GROUP_WATCHES_BYTES 25
 
 /* The reply to a step is the command's reply, or begins with one of these bytes. */
@@ -52,6 +50,27 @@ struct group_blocked_clients {
         progress; /* up to this revision, the watchers that wait at the leader have missed nothing */
 };
 
+/* Client tracking. A heartbeat is a request with GROUP_TRACKED that is only an enum group_track. A report is the outcome
+ * of a WOKEN message for GROUP_TRACK_WAITER. It has an item for each access, tagged with its enum data_access: the
+ * number of the stream's request (a varint) or 0, and the key. */
+#define GROUP_HEARTBEAT_BYTES 1
+#define GROUP_TRACK_WAITER    UINT64_MAX
+
+static inline bool group_is_tracked(uint32_t flags)
+{
+    return (flags & (GROUP_TRACKED | GROUP_BLOCKS)) == GROUP_TRACKED;
+}
+
+struct group_tracking {
+    enum group_track mode;
+    bool confirmed;           /* a leader has answered a heartbeat with this mode */
+    bool interrupted;         /* changes may have been missed, and the host does not know yet */
+    uint64_t first;           /* the first request since the mode was GROUP_TRACK_OFF */
+    uint64_t heartbeat;       /* the latest, or 0 if it has ended */
+    uint64_t sent_ms, due_ms; /* of that one, and of the next */
+    uint64_t deadline_ms;     /* for an answer */
+};
+
 /* A request without a reply. */
 struct group_pending {
     uint64_t token, deadline_ms;
@@ -64,24 +83,36 @@ struct group_pending {
 /* It sends this worker's requests for one group to the leader. Its requests form a stream, and are numbered from 1. */
 struct group_forwarder {
     uint64_t id, attempt;
-    uint64_t floor;                /* the oldest request without a reply */
-    uint64_t unsent;               /* the next to send in this attempt */
-    uint64_t fresh;                /* the first that was never sent */
-    uint64_t repeated;             /* `fresh` at the start of this attempt */
-    uint64_t end;                  /* the next to be submitted */
-    struct group_pending *pending; /* LIMIT_GROUP_PENDING of them, by number; NULL until used */
+    uint64_t floor;     /* the oldest request without a reply */
+    uint64_t unsent;    /* the next to send in this attempt */
+    uint64_t fresh;     /* the first that was never sent */
+    uint64_t repeated;  /* `fresh` at the start of this attempt */
+    uint64_t end;       /* the next to be submitted */
+    struct buf pending; /* of struct group_pending, from `floor` on */
     struct buf items;
     uint64_t items_offset;       /* of the first byte in `items` */
     uint64_t received, reported; /* bytes of answers in this attempt */
     struct buf pieces;           /* the start of the reply to request `floor` */
 
+    /* Request `floor`, if it leaves in pieces. All zero at the start of an attempt. */
+    struct group_sending {
+        bool asked, admitted;
+        uint64_t sent, received; /* bytes */
+    } upload;
+
+    uint64_t
+        progress_ms; /* no request times out until a timeout after the leader's last progress */
+    uint32_t floor_attempts; /* that have begun since a request has ended */
+
     uint64_t era, term; /* of the latest leader that it has heard of */
     struct node_id leader;
     struct group_peer peer; /* member is RING_NO_OWNER while that leader is not known to serve */
-    bool asked;             /* group_set_leader() found none */
+    bool asked;             /* the next turn looks for the leader, or probes it */
+    uint64_t heard_ms;      /* the last answer of `peer` */
     uint64_t probe_due_ms, find_due_ms;
 
     struct group_blocked_clients blocked;
+    struct group_tracking tracking;
     uint64_t woken; /* WOKEN messages of this attempt */
     bool restart;   /* a new attempt must make the leader drop a waiter */
     bool probing;   /* the last probe has no answer yet */
@@ -98,18 +129,33 @@ void group_forwarder_on_leader(struct group_set *s, struct group_peer from,
 int group_forwarder_on_answer(struct group_set *s, const struct group_msg_ANSWER *m);
 int group_forwarder_on_early(struct group_set *s, const struct group_msg_EARLY *m);
 int group_forwarder_on_piece(struct group_set *s, const struct group_msg_PIECE *m);
+int group_forwarder_on_uploaded(struct group_set *s, const struct group_msg_UPLOADED *m);
+void group_forwarder_on_progress(struct group_set *s, const struct group_msg_PROGRESS *m);
 void group_forwarder_on_refused(struct group_set *s, const struct group_msg_REFUSED *m);
 int group_forwarder_on_woken(struct group_set *s, const struct group_msg_WOKEN *m);
 /* As group_set_submit(), for a request of two parts. */
-int group_forwarder_submit(struct group_set *s, uint32_t group, struct group_order *order,
+int group_forwarder_submit(struct group_set *s, struct group_id group, struct group_order *order,
                            uint64_t token, uint32_t flags, struct slice head, struct slice request);
 /* The bytes that the next attempt sends for a request. NULL if the request has ended. */
 uint8_t *group_forwarder_request(struct group_forwarder *f, uint64_t number);
-uint64_t group_forwarder_turn(struct group_set *s, uint32_t group);
+uint64_t group_forwarder_turn(struct group_set *s, struct group_id group);
+/* The host's token for any number. GROUP_NO_TOKEN if that request has ended, or has GROUP_BLOCKS. */
+uint64_t group_forwarder_token(const struct group_forwarder *f, uint64_t number);
+
+/* ../tracking/group_track_stream.c: client tracking. */
+/* Call it before a new attempt sends anything. */
+void group_track_on_attempt(struct group_forwarder *f);
+/* The request below f->floor has ended, and was a heartbeat. */
+void group_track_on_heartbeat(struct group_set *s, struct group_forwarder *f, bool answered);
+/* 0 or -ERR_FORMAT. */
+int group_track_on_report(struct group_set *s, struct group_id group, struct slice report);
+/* Returns when to call it again. */
+uint64_t group_track_turn(struct group_set *s, struct group_id group);
 
 /* group_blocked_client.c: a stream's waiters. */
-int group_blocked_client_start(struct group_set *s, uint32_t group, struct group_order *order,
-                               uint64_t token, uint32_t flags, struct slice request);
+int group_blocked_client_start(struct group_set *s, struct group_id group,
+                               struct group_order *order, uint64_t token, uint32_t flags,
+                               struct slice request);
 void group_blocked_client_free(struct group_blocked_clients *all);
 /* A new attempt has begun. */
 void group_blocked_client_resume_all(struct group_set *s, struct group_blocked_clients *all);
@@ -119,6 +165,6 @@ void group_blocked_client_on_answer(struct group_set *s, struct group_forwarder 
 void group_blocked_client_on_woken(struct group_set *s, struct group_blocked_clients *all,
                                    uint64_t number, struct slice outcome);
 /* Submit the requests that are due. Returns when to call it again. */
-uint64_t group_blocked_client_turn(struct group_set *s, uint32_t group);
+uint64_t group_blocked_client_turn(struct group_set *s, struct group_id group);
 
 #endif

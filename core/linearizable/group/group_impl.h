@@ -9,7 +9,7 @@
 #include "core/linearizable/group/group_msg.h"
 #include "core/linearizable/group/group_place.h"
 #include "core/linearizable/group/group_rows.h"
-#include "core/linearizable/group/group_schedule.h"
+#include "core/linearizable/group/group_table.h"
 #include "core/planted.h"
 
 #define GROUP_BUG(name) COORD_BUG(GROUP_##name)
@@ -29,6 +29,9 @@
 /* A ping or its answer has one bit for each of this many groups, from the one in its header on. */
 #define GROUP_PING_BITS 32
 
+/* A worker that handles a large request may miss its pings for this many times election_ms. */
+#define GROUP_PAUSE_ELECTIONS 5
+
 /* What pings have measured of another node (group_path.c). A clock's offset is its wall time minus this worker's
  * monotonic time. */
 struct group_path {
@@ -43,6 +46,10 @@ struct group_path {
     uint64_t asked_ms, answered_ms; /* 0: none has come */
     bool has_clock;                 /* false before PROTOCOL_GROUP_TIME */
     int64_t offset_ms;
+
+    /* From the latest BUSY message. */
+    uint32_t pause_ms;
+    uint64_t busy_until_ms;
 };
 
 enum group_life {
@@ -61,9 +68,18 @@ struct group_parts {
     bool aborted;
 };
 
+/* A replica's part of its set's budget (group_budget.c). */
+struct group_share {
+    size_t counted;
+    size_t request_bytes; /* a longer request waits for the next batch */
+    bool queued;          /* only the budget keeps its next batch from starting */
+    struct group_replica *next;
+};
+
 struct group_replica {
     struct group_set *set;
-    uint32_t group, database;
+    struct group_id group;
+    uint32_t database;
     enum group_life life, life_after_close;
     uint64_t founding; /* that it was opened with */
     struct node_id wanted[LIMIT_REPLICAS];
@@ -81,6 +97,7 @@ struct group_replica {
     struct group_parts parts;
     struct group_rows rows;  /* empty, or being undone, unless it leads */
     struct group_lead *lead; /* NULL unless it leads */
+    struct group_share share;
 };
 
 struct group_set {
@@ -93,10 +110,7 @@ struct group_set {
     uint64_t ping_due_ms, pings;
     uint32_t first_turn; /* the replica with which the next turn begins */
     bool stopping;
-    bool early_reads;                       /* all members speak PROTOCOL_EARLY_READS */
-    bool reply_pieces;                      /* all members speak PROTOCOL_PIECES */
-    bool coordinates;                       /* all members speak PROTOCOL_COORDINATION */
-    bool rewinds;                           /* all members speak PROTOCOL_GROUP_TIME */
+    uint32_t protocol;                      /* the newest that all members speak */
     struct group_path paths[LIMIT_MEMBERS]; /* by member */
 
     /* By group, options.groups of each. They are in the set's allocation. */
@@ -106,8 +120,21 @@ struct group_set {
     struct group_schedule
         forwarding; /* 0: the forwarder may have requests, blocked clients or a question */
     struct group_schedule
-        pinging;      /* 0: the replica has led or stood for election in its last turn */
-    uint32_t pending; /* requests without a reply */
+        pinging;          /* 0: the replica has led or stood for election in its last turn */
+    uint32_t pending;     /* requests without a reply */
+    size_t pending_bytes; /* of those */
+
+    struct {
+        size_t used;
+        struct group_replica *first; /* of the leaders that wait for it */
+        uint64_t progress_ms;        /* of those that they wait for */
+    } budget;
+
+    /* Large requests. */
+    uint64_t busy_until_ms;       /* pings come with a BUSY message until then */
+    uint64_t announced_ms;        /* of the last group_progress_announce() */
+    uint64_t upload_bytes;        /* that the leaders have admitted, and not executed yet */
+    struct group_replica *grower; /* the one leader whose request may take much memory, or NULL */
 
     struct buf out;       /* the payload that is being built */
     struct buf to_self;   /* messages for this worker */
@@ -152,6 +179,19 @@ static inline uint32_t group_retry_ms(const struct group_set *s)
     return s->options.election_ms / 4;
 }
 
+/* Tracked keys are trusted for this long after a heartbeat was sent. */
+static inline uint64_t group_track_timeout_ms(const struct group_set *s)
+{
+    return group_max(s->options.timeout_ms,
+                     GROUP_PAUSE_ELECTIONS * (uint64_t)s->options.election_ms);
+}
+
+/* How long a worker that handles a large request may be silent. */
+static inline uint32_t group_pause_ms(const struct group_set *s)
+{
+    return GROUP_PAUSE_ELECTIONS * s->options.election_ms;
+}
+
 static inline void group_replica_set_due(struct group_replica *r, uint64_t due_ms)
 {
     group_schedule_set(&r->set->turns, r->group, due_ms);
@@ -166,9 +206,10 @@ static inline void group_replica_touch(struct group_replica *r)
 /* group_link.c: addresses, sending and pings. */
 bool group_link_present(const struct group_set *s, uint16_t member);
 /* The worker of a member that owns a group's replica. */
-struct group_peer group_link_owner(const struct group_set *s, uint16_t member, uint32_t group);
+struct group_peer group_link_owner(const struct group_set *s, uint16_t member,
+                                   struct group_id group);
 /* Fills in the header of *m. */
-void group_link_send(struct group_set *s, struct group_peer to, uint32_t group,
+void group_link_send(struct group_set *s, struct group_peer to, struct group_id group,
                      struct group_msg *m);
 void group_link_send_raft(void *replica, const struct node_id *to, const struct raft_msg *m);
 /* Note whether a replica needs pings. */
@@ -178,6 +219,8 @@ uint64_t group_link_ping(struct group_set *s);
 /* Ping in the middle of long work, if that is due by the host's clock. */
 void group_link_keep_alive(struct group_set *s);
 
+/* Do that member and this node speak this protocol version? */
+bool group_link_speaks(const struct group_set *s, uint16_t member, uint8_t protocol);
 /* Answer a PING or TIMED_PING. */
 void group_link_on_ping(struct group_set *s, struct group_peer from, const struct group_msg *m);
 
@@ -186,6 +229,9 @@ void group_link_on_ping(struct group_set *s, struct group_peer from, const struc
 void group_path_add_round_trip(struct group_set *s, uint16_t member, uint64_t round_trip_ms);
 /* `m` is NULL for a PONG. */
 void group_path_on_pong(struct group_set *s, uint16_t member, const struct group_msg_TIMED_PONG *m);
+/* The member has announced pauses of this length. 0 withdraws that. */
+void group_path_on_busy(struct group_set *s, uint16_t member, uint32_t pause_ms);
+uint32_t group_path_pause_ms(const struct group_set *s, uint16_t member);
 /* NULL unless the member has answered a ping recently. */
 const struct group_path *group_path_answered(const struct group_set *s, uint16_t member);
 /* Both are 0 without a recent measurement. */
@@ -206,6 +252,31 @@ void group_replica_place(struct group_replica *r, const struct ring_index *index
 void group_replica_free(struct group_replica *r);
 void group_replica_damaged(struct group_replica *r);
 void group_replica_turn(struct group_replica *r);
+/* Add a RELOAD message to the set's `out`, if the replica leads and that member is full. */
+void group_replica_offer_reload(struct group_replica *r, const struct node_id *to);
+void group_replica_on_reload(struct group_replica *r, const struct group_msg_RELOAD *m);
+
+/* group_progress.c: a leader shows its streams that it works. All but the last need r->lead. */
+void group_progress_note(struct group_replica *r);
+/* Once per turn, after entries have been applied. `flushed_rows` is 0 unless the leader waits for memory. */
+void group_progress_update(struct group_replica *r, uint64_t flushed_rows);
+/* `queued`: the stream waits for the worker's other leaders, so only the majority counts. */
+void group_progress_report(struct group_replica *r, struct group_peer to, bool queued);
+/* The worker is in the middle of long work, and reads no messages. */
+void group_progress_announce(struct group_set *s);
+
+/* group_budget.c: the memory that a worker's leaders share. */
+/* Count the replica's memory as it is now. An open batch stays counted as it was at its start. */
+void group_budget_count(struct group_replica *r);
+/* Must the leader wait for its own commits or disk? */
+bool group_budget_exceeded(const struct group_replica *r);
+/* May the leader start a batch? If not, it is queued, and is woken in its turn. */
+bool group_budget_take(struct group_replica *r);
+bool group_budget_waits(const struct group_replica *r);
+/* Can others be waiting for the memory that this leader has? */
+bool group_budget_is_holder(const struct group_replica *r);
+/* The replica has no batch to start any more. */
+void group_budget_leave(struct group_replica *r);
 
 /* group_apply.c. Returns true if the next entry waits for the disk or for a commit, which wake the replica. */
 bool group_apply_committed(struct group_replica *r);

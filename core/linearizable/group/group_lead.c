@@ -2,6 +2,8 @@
  * Raft has settled their tickets. All of it ends with the term. */
 #include "core/linearizable/group/group_batch.h"
 
+#include "core/linearizable/data/data_evict.h"
+
 #include <stdlib.h>
 
 /* A correct stream never has more bytes of requests without a reply. */
@@ -11,9 +13,8 @@
 #define MESSAGE_WORK 128
 
 #define FOR_SESSIONS(l, session)                                                                   \
-    for (uint32_t bucket = 0; bucket < GROUP_SESSION_BUCKETS; bucket++)                            \
-        for (struct group_session *session = (l)->buckets[bucket]; session != NULL;                \
-             session = session->next_in_bucket)
+    for (struct group_session *session = hashmap_next(&(l)->sessions, NULL); session != NULL;      \
+         session = hashmap_next(&(l)->sessions, &session->node))
 
 static void send_refusal(struct group_replica *r, struct group_peer to, uint64_t stream,
                          uint64_t attempt, bool gap)
@@ -24,6 +25,15 @@ static void send_refusal(struct group_replica *r, struct group_peer to, uint64_t
                             .u.REFUSED = {.stream = stream, .attempt = attempt, .gap = gap}});
 }
 
+static void end_transfers(struct group_set *s, struct group_session *session)
+{
+    group_upload_end(s, session);
+    for (struct group_held *held; (held = session->first_unsent) != NULL;) {
+        session->first_unsent = held->next;
+        group_lead_drop_held(held);
+    }
+}
+
 static void refuse(struct group_replica *r, struct group_session *session, bool gap)
 {
     ASSERT(!session->broken);
@@ -31,11 +41,39 @@ static void refuse(struct group_replica *r, struct group_session *session, bool 
     session->first = session->end;
     buf_free(&session->items);
     group_block_drop(r->lead, session);
+    group_track_stop(r->lead, session);
+    end_transfers(r->set, session);
     send_refusal(r, session->peer, session->stream, session->attempt, gap);
+}
+
+void group_lead_refuse_session(struct group_replica *r, struct group_session *session, bool gap)
+{
+    refuse(r, session, gap);
+}
+
+/* A stream that has given up its request sends nothing more, so its transfer would keep its memory. */
+static void refuse_abandoned(struct group_replica *r)
+{
+    const struct group_set *s = r->set;
+    struct group_lead *l = r->lead;
+
+    if (!l->has_transfers || s->now_ms < l->transfers_due_ms)
+        return;
+    l->transfers_due_ms = s->now_ms + s->options.election_ms;
+    l->has_transfers = false;
+    FOR_SESSIONS (l, session) {
+        if (session->upload.total == 0 && session->first_unsent == NULL)
+            continue;
+        if (s->now_ms > session->used_ms + s->options.timeout_ms + group_pause_ms(s))
+            refuse(r, session, false);
+        else
+            l->has_transfers = true;
+    }
 }
 
 void group_lead_refuse(struct group_replica *r, const struct group_peer *peer)
 {
+    ASSERT(r->lead->serving || r->lead->sessions.count == 0);
     FOR_SESSIONS (r->lead, session)
         if (!session->broken && (peer == NULL || group_peer_equal(*peer, session->peer)))
             refuse(r, session, false);
@@ -45,6 +83,7 @@ void group_lead_refuse_silent(struct group_replica *r)
 {
     const struct group_set *s = r->set;
 
+    ASSERT(r->lead->sessions.count > 0 || r->lead->waiters.links == 0);
     if (r->lead->waiters.links == 0 || s->now_ms < r->lead->silence_due_ms)
         return;
     r->lead->silence_due_ms = s->now_ms + group_retry_ms(s);
@@ -64,17 +103,30 @@ void group_lead_drop_held(struct group_held *held)
     free(held);
 }
 
-static void free_session(struct group_lead *l, struct group_session **link)
+static void free_session(struct group_lead *l, struct group_session *session)
 {
-    struct group_session *session = *link;
-
     ASSERT(session->held == 0);
-    *link = session->next_in_bucket;
-    l->sessions--;
+    ASSERT(l->sessions.count > 0);
+    hashmap_remove(&l->sessions, &session->node);
     group_block_drop(l, session);
+    group_track_stop(l, session);
     buf_free(&session->items);
     buf_free(&session->probes.all);
     free(session);
+}
+
+static void wake_growers(struct group_set *s)
+{
+    s->grower = NULL;
+    GROUP_FOR_DUE (g, &s->pinging, 0, 0)
+        if (s->replicas[g.number].lead != NULL && s->replicas[g.number].lead->wants_to_grow)
+            group_replica_touch(&s->replicas[g.number]);
+}
+
+void group_lead_end_growth(struct group_replica *r)
+{
+    if (r->set->grower == r && !group_batch_is_open(r) && r->rows.bytes < GROUP_LARGE_ROWS_BYTES)
+        wake_growers(r->set);
 }
 
 void group_lead_end(struct group_replica *r, bool tell)
@@ -83,21 +135,32 @@ void group_lead_end(struct group_replica *r, bool tell)
 
     group_batch_cancel(l->batch);
     group_backup_end_all(l);
+    if (r->set->grower == r)
+        wake_growers(r->set);
+    FOR_SESSIONS (l, session)
+        end_transfers(r->set, session);
+    data_evict_close(&l->data);
+    free(l->data.slots);
     if (tell)
         group_lead_refuse(r, NULL);
     for (struct group_held *held = l->first_held, *next; held != NULL; held = next) {
         next = held->next;
         group_lead_drop_held(held);
     }
-    for (uint32_t bucket = 0; bucket < GROUP_SESSION_BUCKETS; bucket++)
-        while (l->buckets[bucket] != NULL)
-            free_session(l, &l->buckets[bucket]);
+    for (struct group_session *session = hashmap_next(&l->sessions, NULL), *next; session != NULL;
+         session = next) {
+        next = hashmap_next(&l->sessions, &session->node);
+        free_session(l, session);
+    }
+    ASSERT(l->sessions.count == 0);
+    hashmap_free(&l->sessions);
     group_waiters_free(&l->waiters);
     if (tell && l->serving)
         r->set->host.event(r->set->host.context, r->group, GROUP_EVENT_STEPS_DOWN);
     if (!GROUP_BUG(SPECULATION_KEPT) || !tell)
         group_rows_step_down(&r->rows);
     buf_free(&l->changes);
+    buf_free(&l->accesses);
     buf_free(&l->effects);
     buf_free(&l->run);
     buf_free(&l->messages);
@@ -105,6 +168,8 @@ void group_lead_end(struct group_replica *r, bool tell)
     resp_free(&l->reply);
     free(l);
     r->lead = NULL;
+    group_budget_leave(r);
+    group_budget_count(r);
 }
 
 void group_lead_follow_role(struct group_replica *r)
@@ -120,6 +185,7 @@ void group_lead_follow_role(struct group_replica *r)
     struct raft_status status;
 
     raft_status(r->raft, &status);
+    ASSERT(status.role == RAFT_LEADER && status.vote.term == term);
     r->lead->batch = (struct group_batch *)(r->lead + 1);
     r->lead->era = status.vote.era;
     r->lead->term = term;
@@ -137,6 +203,7 @@ void group_lead_follow_role(struct group_replica *r)
 
 bool group_lead_serves(const struct group_replica *r)
 {
+    ASSERT(r->lead == NULL || r->life == LIFE_RUNNING);
     return r->lead != NULL && r->lead->serving && r->lead->term == raft_leading_term(r->raft) &&
            !r->damaged && r->founding == r->set->founding;
 }
@@ -147,6 +214,8 @@ void group_lead_on_find(struct group_replica *r, struct group_peer from)
         group_link_send(r->set, from, r->group,
                         &(struct group_msg){GROUP_MSG_LEADER, .u.LEADER = {.era = r->lead->era,
                                                                            .term = r->lead->term}});
+    else if (r->lead != NULL && !r->lead->serving) /* it may have a large batch to apply first */
+        group_progress_report(r, from, false);
 }
 
 /* A worker that waits for the leader asks every node, so it has a link. Connecting to all others would hold up the
@@ -164,9 +233,12 @@ void group_lead_announce(struct group_replica *r)
     struct group_set *s = r->set;
 
     ASSERT(!r->lead->serving && r->lead->time_agreed);
+    ASSERT(r->lead->term == raft_leading_term(r->raft) && r->lead->sessions.count == 0);
     r->lead->serving = true;
-    /* The waiters of all streams get a moment to resume, so that the oldest is served first. */
-    r->lead->wake_ms = s->now_ms + group_retry_ms(s) + group_path_farthest_ms(s);
+    /* The waiters of all streams get a moment to resume, so that the oldest is served first. A round trip that was
+     * measured only once may be that of a frozen node. */
+    r->lead->wake_ms = s->now_ms + group_retry_ms(s) +
+                       group_min(group_path_farthest_ms(s), 2 * (uint64_t)s->options.election_ms);
     s->host.event(s->host.context, r->group, GROUP_EVENT_LEADS);
     for (uint16_t member = 0; member < s->view->member_count; member++)
         for (uint16_t w = 0; group_link_present(s, member) && w < s->view->members[member].workers;
@@ -175,43 +247,52 @@ void group_lead_announce(struct group_replica *r)
                 group_lead_on_find(r, (struct group_peer){member, w});
 }
 
-static struct group_session **session_link(struct group_lead *l, uint64_t stream)
+static struct group_session *find_session(const struct group_lead *l, uint64_t stream)
 {
-    struct group_session **link = &l->buckets[stream % GROUP_SESSION_BUCKETS];
+    struct group_session *session = hashmap_find(&l->sessions, (uint32_t)stream);
 
-    while (*link != NULL && (*link)->stream != stream)
-        link = &(*link)->next_in_bucket;
-    return link;
+    while (session != NULL && session->stream != stream)
+        session = hashmap_find_next(&session->node);
+    return session;
+}
+
+struct group_session *group_lead_find_session(struct group_replica *r, uint64_t stream,
+                                              uint64_t attempt)
+{
+    struct group_session *session = group_lead_serves(r) ? find_session(r->lead, stream) : NULL;
+
+    return session != NULL && session->attempt == attempt && !session->broken ? session : NULL;
 }
 
 static bool forget_idle_session(struct group_lead *l)
 {
-    const struct group_session *oldest = NULL;
+    struct group_session *oldest = NULL;
 
+    ASSERT(l->sessions.count == LIMIT_GROUP_STREAMS);
     FOR_SESSIONS (l, session)
-        if (!session->waiting && session->held == 0 &&
+        if (!session->waiting && session->held == 0 && session->upload.total == 0 &&
             (oldest == NULL || session->used_ms < oldest->used_ms))
             oldest = session;
     if (oldest != NULL)
-        free_session(l, session_link(l, oldest->stream));
+        free_session(l, oldest);
     return oldest != NULL;
 }
 
 /* NULL if there is no room. */
 static struct group_session *session_of(struct group_lead *l, uint64_t stream)
 {
-    struct group_session *session = *session_link(l, stream);
+    struct group_session *session = find_session(l, stream);
 
-    ASSERT(l->sessions <= LIMIT_GROUP_STREAMS);
+    ASSERT(l->sessions.count <= LIMIT_GROUP_STREAMS);
     if (session != NULL)
         return session;
-    if (l->sessions == LIMIT_GROUP_STREAMS && !forget_idle_session(l))
+    if (l->sessions.count == LIMIT_GROUP_STREAMS && !forget_idle_session(l))
         return NULL;
     if ((session = calloc(1, sizeof *session)) == NULL)
         return NULL;
     session->stream = stream;
-    l->sessions++;
-    return *session_link(l, stream) = session;
+    hashmap_add(&l->sessions, &session->node, (uint32_t)stream);
+    return session;
 }
 
 void group_lead_wait(struct group_lead *l, struct group_session *session)
@@ -220,6 +301,7 @@ void group_lead_wait(struct group_lead *l, struct group_session *session)
     if (session->waiting || session->first == session->end ||
         session->produced >= session->received + LIMIT_GROUP_WINDOW || group_cold_is_idle(session))
         return;
+    ASSERT(!session->broken && (l->first_waiting == NULL || l->last_waiting->next_waiting == NULL));
     session->waiting = true;
     session->next_waiting = NULL;
     *(l->first_waiting != NULL ? &l->last_waiting->next_waiting : &l->first_waiting) = session;
@@ -236,8 +318,9 @@ static void start_attempt(struct group_lead *l, struct group_session *session,
     session->repeated = m->repeated;
     session->first_term = m->first_term;
     session->floor = session->released = session->first = session->end = m->floor;
-    session->produced = session->received = session->woken = 0;
+    session->sent = session->produced = session->received = session->woken = 0;
     group_block_drop(l, session);
+    group_track_stop(l, session);
     session->cursor = (struct group_tags_cursor){0};
     buf_clear(&session->items);
 }
@@ -255,6 +338,7 @@ static void raise_floor(struct group_session *session, uint64_t floor)
     buf_consume(&session->items, buf_len(&session->items) - rest.len);
     session->first = group_max(session->first, floor);
     session->end = group_max(session->end, floor);
+    ASSERT(session->floor <= session->first && session->first <= session->end);
 }
 
 /* The number of requests in a message, or -1 if no correct stream sends it. */
@@ -279,6 +363,7 @@ static void send_answer(struct group_replica *r, const struct group_session *ses
                         uint64_t first, struct slice replies)
 {
     ASSERT(!session->broken);
+    ASSERT(first <= session->end);
     group_link_send(r->set, session->peer, r->group,
                     &(struct group_msg){GROUP_MSG_ANSWER, .u.ANSWER = {.stream = session->stream,
                                                                        .attempt = session->attempt,
@@ -291,6 +376,7 @@ void group_lead_send_outcome(struct group_replica *r, struct group_session *sess
                              uint64_t waiter, struct slice outcome)
 {
     ASSERT(outcome.len > 0);
+    ASSERT(!session->broken);
     group_link_send(r->set, session->peer, r->group,
                     &(struct group_msg){GROUP_MSG_WOKEN, .u.WOKEN = {.stream = session->stream,
                                                                      .attempt = session->attempt,
@@ -309,6 +395,76 @@ void group_lead_send_woken(struct group_replica *r, const struct group_held *hel
     group_lead_send_outcome(r, held->session, held->waiter, outcome.bytes);
 }
 
+static void send_early(struct group_replica *r, const struct group_held *held)
+{
+    ASSERT(held->early && held->attempt == held->session->attempt);
+    group_link_send(
+        r->set, held->session->peer, r->group,
+        &(struct group_msg){GROUP_MSG_EARLY, .u.EARLY = {.stream = held->session->stream,
+                                                         .attempt = held->attempt,
+                                                         .first = held->first,
+                                                         .replies = group_bytes(&held->replies)}});
+}
+
+static void send_replies(struct group_replica *r, const struct group_held *held)
+{
+    struct group_session *session = held->session;
+
+    ASSERT(held->attempt == session->attempt && held->waiter == 0);
+    if (held->early) {
+        send_early(r, held);
+        return;
+    }
+    session->sent += buf_len(&held->replies);
+    if (held->piece_total > 0) {
+        group_piece_send(r, held);
+        return;
+    }
+    ASSERT(session->released <= held->end && held->first <= held->end);
+    session->released = held->end;
+    send_answer(r, session, held->first, group_bytes(&held->replies));
+    group_watch_report(r, session);
+}
+
+/* A link drops what exceeds its queue, so pieces wait until the stream has taken the earlier ones. */
+static bool is_congested(const struct group_set *s, const struct group_held *held)
+{
+    return held->piece_total > 0 &&
+           held->session->sent >= held->session->received + s->options.large_bytes;
+}
+
+/* The stream's replies wait apart, so that a slow stream does not delay the others. */
+static void add_unsent(struct group_lead *l, struct group_held *held)
+{
+    struct group_session *session = held->session;
+
+    held->next = NULL;
+    *(session->first_unsent != NULL ? &session->last_unsent->next : &session->first_unsent) = held;
+    session->last_unsent = held;
+    l->has_transfers = true;
+}
+
+/* One piece leaves in any case. It shows the stream whether those before it are lost. */
+static void send_unsent(struct group_replica *r, struct group_session *session)
+{
+    for (struct group_held *held = session->first_unsent; held != NULL;) {
+        session->first_unsent = held->next;
+        send_replies(r, held);
+        group_lead_drop_held(held);
+        if ((held = session->first_unsent) != NULL && is_congested(r->set, held))
+            return;
+    }
+}
+
+/* Does the stream wait for the leader's work, and not for the network or a read that hangs? */
+static bool awaits_work(const struct group_set *s, struct group_session *session)
+{
+    if (session->first_unsent != NULL || session->held > 0)
+        return session->first_unsent == NULL;
+    return session->waiting ||
+           (group_cold_waits(session) && s->now_ms < session->fetched_ms + s->options.election_ms);
+}
+
 int group_lead_on_forward(struct group_replica *r, struct group_peer from,
                           const struct group_msg_FORWARD *m)
 {
@@ -323,6 +479,7 @@ int group_lead_on_forward(struct group_replica *r, struct group_peer from,
         session = session_of(r->lead, m->stream);
     /* An attempt that has had answers is new only if its session was forgotten, with its waiters. */
     if (session != NULL && m->attempt > session->attempt) {
+        end_transfers(r->set, session);
         start_attempt(r->lead, session, from, m);
         session->broken = m->received > 0;
     }
@@ -334,9 +491,13 @@ int group_lead_on_forward(struct group_replica *r, struct group_peer from,
     session->used_ms = r->set->now_ms;
     session->received = group_max(session->received, m->received);
     raise_floor(session, GROUP_BUG(GAP_ACCEPTED) && m->first > session->end ? m->first : m->floor);
+    if (session->upload.total > 0 && session->floor > session->upload.number)
+        group_upload_end(r->set, session);
     if (m->first > session->end) {
         refuse(r, session, true);
     } else if (count == 0) {
+        if (awaits_work(r->set, session))
+            group_progress_report(r, from, false);
         send_answer(r, session, session->released, slice_of(NULL, 0));
         group_watch_report(r, session);
     } else if (m->first == session->end) {
@@ -347,20 +508,11 @@ int group_lead_on_forward(struct group_replica *r, struct group_peer from,
         else
             refuse(r, session, false);
     }
+    ASSERT((session->first == session->end) == (buf_len(&session->items) == 0));
+    send_unsent(r, session);
     group_lead_wait(r->lead, session);
     group_replica_touch(r);
     return 0;
-}
-
-static void send_early(struct group_replica *r, const struct group_held *held)
-{
-    ASSERT(held->early && held->attempt == held->session->attempt);
-    group_link_send(
-        r->set, held->session->peer, r->group,
-        &(struct group_msg){GROUP_MSG_EARLY, .u.EARLY = {.stream = held->session->stream,
-                                                         .attempt = held->attempt,
-                                                         .first = held->first,
-                                                         .replies = group_bytes(&held->replies)}});
 }
 
 /* Emit and drop messages until *work reaches a slice. */
@@ -372,7 +524,7 @@ static void emit_messages(struct group_replica *r, struct buf *messages, size_t 
     ASSERT(r->set->host.emit != NULL);
     while (rest.len > 0 && *work < r->set->options.slice_bytes) {
         ASSERT(group_msg_take_item(&rest, &subject) && group_msg_take_item(&rest, &body));
-        r->set->host.emit(r->set->host.context, r->database, subject.tag, subject.bytes,
+        r->set->host.emit(r->set->host.context, r->database, subject.tag, body.tag, subject.bytes,
                           body.bytes);
         *work += MESSAGE_WORK + subject.bytes.len + body.bytes.len;
     }
@@ -385,32 +537,35 @@ bool group_lead_release(struct group_replica *r)
     size_t work = 0;
 
     ASSERT(l->first_held == NULL || l->last_held->next == NULL);
+    refuse_abandoned(r);
     for (struct group_held *held; (held = l->first_held) != NULL;) {
         struct group_session *session = held->session;
         bool current = session != NULL && held->attempt == session->attempt && !session->broken;
 
+        ASSERT(session == NULL || (session->held > 0 && held->attempt <= session->attempt));
         if (raft_ticket_state(r->raft, &held->ticket) != 0)
             return false;
+        group_progress_note(r);
         if (work >= r->set->options.slice_bytes)
             return true;
         if (session == NULL) {
             emit_messages(r, &held->replies, &work);
             if (buf_len(&held->replies) > 0)
                 return true;
-        } else if (current && held->piece_total > 0) {
-            group_piece_send(r, held);
-            work += buf_len(&held->replies);
-        } else if (current && held->waiter != 0) {
-            group_lead_send_woken(r, held);
-        } else if (current && held->early) {
-            send_early(r, held);
-        } else if (current) {
-            session->released = held->end;
-            send_answer(r, session, held->first, group_bytes(&held->replies));
-            group_watch_report(r, session);
         }
         l->first_held = held->next;
+        l->held_bytes -= held->bytes;
+        l->held_outcome_bytes -= held->waiter != 0 ? buf_len(&held->replies) : 0;
         l->progress = group_max(l->progress, held->quiet_revision);
+        if (current && held->waiter != 0) {
+            group_lead_send_woken(r, held);
+        } else if (current && (session->first_unsent != NULL || is_congested(r->set, held))) {
+            add_unsent(l, held);
+            continue;
+        } else if (current) {
+            send_replies(r, held);
+            work += held->piece_total > 0 ? buf_len(&held->replies) : 0;
+        }
         group_lead_drop_held(held);
     }
     return false;

@@ -2,19 +2,28 @@
 #ifndef CLOCKWISE_CORE_GROUP_GROUP_LEAD_H
 #define CLOCKWISE_CORE_GROUP_GROUP_LEAD_H
 
+#include "base/hashmap.h"
 #include "core/linearizable/group/group_cold.h"
 #include "core/linearizable/group/group_impl.h"
 #include "core/linearizable/group/group_tags.h"
-#include "core/linearizable/group/group_waiters.h"
+#include "core/linearizable/waiters/group_waiters.h"
 
-#define GROUP_SESSION_BUCKETS 128
+/* Rows that are not applied and take this much memory are those of a large batch. */
+#define GROUP_LARGE_ROWS_BYTES ((size_t)16 << 20)
 
 /* Backups of one database at a time. Another one ends the one that has been idle longest. */
 #define GROUP_BACKUPS 4
 
+/* A request that arrives in pieces (group_upload.c). All zero if there is none. */
+struct group_upload {
+    uint64_t number, total, received;
+    struct buf item; /* it has its final length from the start */
+};
+
 /* What a leader keeps of a stream during its term. */
 struct group_session {
-    struct group_session *next_in_bucket, *next_waiting;
+    struct hashmap_node node; /* its hash is the low half of `stream`, which a fetch's token has */
+    struct group_session *next_waiting;
     bool waiting; /* it is in the list of those with requests to execute */
     bool broken;  /* its attempt was refused */
     struct group_peer peer;
@@ -25,6 +34,11 @@ struct group_session {
     struct buf items;
     uint64_t produced, received; /* bytes of answers in this attempt */
     uint32_t held;               /* answers that refer to it */
+    uint64_t sent;               /* of `produced` */
+    uint64_t fetched_ms;         /* when pages for its requests last arrived */
+    struct group_held *first_unsent,
+        *last_unsent; /* settled, but the stream has not taken the pieces before them */
+    struct group_upload upload;
     struct group_tags_cursor cursor;
     struct group_probes probes;
 
@@ -33,10 +47,15 @@ struct group_session {
     uint64_t woken;                     /* WOKEN messages of this attempt */
     bool watches;                       /* it has had a watcher */
     uint64_t progress, progress_due_ms; /* what it was last told, and when to tell it again */
+
+    enum group_track tracking; /* it ends with the attempt */
+    uint8_t *filter;           /* of the keys that it has read, while it tracks */
+    struct group_session *next_tracking;
 };
 
 /* Replies that wait for their ticket. Without a session they are messages for subscribers: for each, one
- * item with its kind and subject and one with its body. */
+ * item with its kind and subject and one with its
+ * data_event_channels() and body. */
 struct group_held {
     struct group_held *next;
     struct group_session *session;
@@ -47,7 +66,15 @@ struct group_held {
     /* If the total is not 0, `replies` is no item but a piece of the reply to request `first`. */
     size_t piece_offset, piece_total;
     struct raft_ticket ticket;
+    size_t bytes; /* its part of the leader's held_bytes */
     struct buf replies;
+};
+
+/* What the background steps owe for the rows that requests have written (group_sweep.c). It is counted like a
+ * transaction's work: in bytes, and DATA_ACCESS_WORK more for each row. */
+struct group_debt {
+    uint64_t work;
+    uint64_t largest; /* the share of one batch */
 };
 
 /* A replica's state as the leader of one term. */
@@ -57,16 +84,24 @@ struct group_lead {
     bool era_checked; /* the revisions are of this era */
     bool time_agreed; /* a majority has reported its clocks in this term */
     bool open_parts;  /* the log ends with parts, but not with the last one */
-    struct group_session *buckets[GROUP_SESSION_BUCKETS];
-    uint32_t sessions;
+    struct hashmap sessions;
     struct group_session *first_waiting, *last_waiting;
     struct group_held *first_held, *last_held;
+    size_t held_bytes;
+    size_t held_outcome_bytes;          /* of the waiters among them */
     uint64_t retry_ms;                  /* no batch starts before this time */
     uint64_t sweep_due_ms, sweep_index; /* the next sweep also waits for this entry to be applied */
+    struct group_debt debt;
+    uint64_t snapshot_bytes; /* known while a member is short of space, and otherwise 0 */
     uint64_t config_index;
     uint64_t elected_ms;
     uint64_t
         latest_time_ms; /* the database's time is no later than this; GROUP_NEVER if that is unknown */
+    uint64_t progress_ms, position, moved_ms; /* see group_link.c */
+    bool wants_to_grow; /* its request has grown large, and waits until it is the set's `grower` */
+    bool has_transfers; /* a session may have an upload, or unsent replies */
+    uint64_t transfers_due_ms;
+
     struct group_waiters waiters;
     uint64_t waiter_serial;
     uint64_t wake_ms;        /* no waiter is served before this time */
@@ -76,6 +111,8 @@ struct group_lead {
     uint64_t noted_revision, quiet_revision; /* see group_watch.c */
     uint64_t progress; /* the quiet_revision whose replies have all been sent */
     bool stream_was_off;
+    struct group_session *first_tracking;
+    struct buf accesses; /* of this batch, while a session tracks */
     struct group_backup *backups[GROUP_BACKUPS];
     struct group_cold_sweep cold_sweep;
     uint64_t wary_until_ms;                    /* a row read has missed recently */
@@ -95,6 +132,10 @@ int group_lead_on_forward(struct group_replica *r, struct group_peer from,
                           const struct group_msg_FORWARD *m);
 /* Refuse the attempts of one worker, or of all if `peer` is NULL. */
 void group_lead_refuse(struct group_replica *r, const struct group_peer *peer);
+/* NULL unless the replica serves, and this is the stream's current attempt. */
+struct group_session *group_lead_find_session(struct group_replica *r, uint64_t stream,
+                                              uint64_t attempt);
+void group_lead_refuse_session(struct group_replica *r, struct group_session *session, bool gap);
 void group_lead_wait(struct group_lead *l, struct group_session *session);
 void group_lead_drop_held(struct group_held *held);
 void group_lead_send_woken(struct group_replica *r, const struct group_held *held);
@@ -105,5 +146,15 @@ void group_lead_send_outcome(struct group_replica *r, struct group_session *sess
 bool group_lead_release(struct group_replica *r);
 /* Refuse the sessions with waiters that have stopped probing, so that they get no more elements. */
 void group_lead_refuse_silent(struct group_replica *r);
+
+/* Let another leader of the worker grow its request, if this one has given its memory back. */
+void group_lead_end_growth(struct group_replica *r);
+
+/* ../tracking/group_track_lead.c. The session may not be tracking. */
+void group_track_stop(struct group_lead *l, struct group_session *session);
+
+/* group_upload.c. 0 or -ERR_FORMAT. */
+int group_upload_receive(struct group_replica *r, const struct group_msg_UPLOAD *m);
+void group_upload_end(struct group_set *s, struct group_session *session);
 
 #endif

@@ -1,7 +1,7 @@
 /* How a group set reaches other workers and itself, and the pings that carry its leaders' claims. A candidate pings
  * too, which measures the round trips that its election needs. */
-#include "core/linearizable/group/group_impl.h"
-
+#include "base/check.h"
+#include "core/linearizable/group/group_lead.h"
 #include "core/protocol.h"
 
 /* Nodes outside a group get its claim with every so many pings. It lets a removed replica leave. */
@@ -15,8 +15,10 @@ bool group_link_present(const struct group_set *s, uint16_t member)
     return m->workers > 0 && (m->state != MEMBER_LEFT || m->lingers || member == s->view->self);
 }
 
-struct group_peer group_link_owner(const struct group_set *s, uint16_t member, uint32_t group)
+struct group_peer group_link_owner(const struct group_set *s, uint16_t member,
+                                   struct group_id group)
 {
+    ASSERT(member < s->view->member_count);
     return (struct group_peer){member, group_worker_of(group, s->view->members[member].workers)};
 }
 
@@ -29,10 +31,12 @@ static void send_payload(struct group_set *s, struct group_peer to)
 }
 
 /* Without memory a message is lost, which every protocol here survives. */
-void group_link_send(struct group_set *s, struct group_peer to, uint32_t group, struct group_msg *m)
+void group_link_send(struct group_set *s, struct group_peer to, struct group_id group,
+                     struct group_msg *m)
 {
+    ASSERT(group.number < s->options.groups);
     m->u.FIND.founding = s->founding;
-    m->u.FIND.group = group;
+    m->u.FIND.group = group.number;
     if (group_peer_equal(to, (struct group_peer){s->view->self, s->options.worker})) {
         (void)group_msg_encode(&s->to_self, m);
         return;
@@ -50,6 +54,7 @@ void group_link_send_raft(void *replica, const struct node_id *to, const struct 
     ASSERT(s->view != NULL);
     if (member == RING_NO_OWNER || member == s->view->self)
         return;
+    ASSERT(buf_len(&s->out) == 0);
     (void)group_msg_encode_raft(&s->out, m);
     send_payload(s, group_link_owner(s, member, r->group));
 }
@@ -63,10 +68,25 @@ static bool concerns(const struct group_replica *r, const struct node_id *node)
     return raft_config_find(raft_members(r->raft), node) != NULL;
 }
 
+bool group_link_speaks(const struct group_set *s, uint16_t member, uint8_t protocol)
+{
+    return s->view->members[member].protocol >= protocol &&
+           s->view->members[s->view->self].protocol >= protocol;
+}
+
 static bool measures(const struct group_set *s, uint16_t member)
 {
-    return s->view->members[member].protocol >= PROTOCOL_GROUP_TIME &&
-           s->view->members[s->view->self].protocol >= PROTOCOL_GROUP_TIME;
+    return group_link_speaks(s, member, PROTOCOL_GROUP_TIME);
+}
+
+/* It goes before the claims, which start the followers' timers. */
+static void encode_busy(struct group_set *s, uint16_t member)
+{
+    if (s->now_ms < s->busy_until_ms && group_link_speaks(s, member, PROTOCOL_LARGE))
+        (void)group_msg_encode(
+            &s->out,
+            &(struct group_msg){GROUP_MSG_BUSY, .u.BUSY = {.founding = s->founding,
+                                                           .pause_ms = group_pause_ms(s)}});
 }
 
 static void send_ping(struct group_set *s, struct group_peer to, uint32_t first, uint32_t untimed)
@@ -81,7 +101,7 @@ static void send_ping(struct group_set *s, struct group_peer to, uint32_t first,
     if (measures(s, to.member) && path != NULL && path->has_clock)
         m.u.TIMED_PING.round_trip_ms =
             (uint32_t)group_min(path->answered_ms - path->asked_ms + 1, UINT32_MAX);
-    group_link_send(s, to, first, &m);
+    group_link_send(s, to, group_id(first), &m);
 }
 
 void group_link_on_ping(struct group_set *s, struct group_peer from, const struct group_msg *m)
@@ -93,7 +113,7 @@ void group_link_on_ping(struct group_set *s, struct group_peer from, const struc
     for (uint32_t i = 0; i < GROUP_PING_BITS && first + i < s->options.groups; i++)
         running |= (uint32_t)(s->replicas[first + i].life == LIFE_RUNNING) << i;
     if (m->kind == GROUP_MSG_PING) {
-        group_link_send(s, from, first,
+        group_link_send(s, from, group_id(first),
                         &(struct group_msg){GROUP_MSG_PONG, .u.PONG.running = running});
         return;
     }
@@ -107,7 +127,7 @@ void group_link_on_ping(struct group_set *s, struct group_peer from, const struc
     uint64_t wall_ms = s->wall_ms + (group_max(group_clock_ms(s), s->now_ms) - s->now_ms);
 
     group_link_send(
-        s, from, first,
+        s, from, group_id(first),
         &(struct group_msg){
             GROUP_MSG_TIMED_PONG,
             .u.TIMED_PONG = {.running = running, .sent_ms = ping->sent_ms, .wall_ms = wall_ms}});
@@ -118,9 +138,13 @@ static void ping_groups(struct group_set *s, uint16_t member, uint32_t first, ui
 {
     struct raft_msg claim;
 
+    ASSERT(first % GROUP_PING_BITS == 0 && buf_len(&s->out) == 0);
     while (groups != 0) {
-        struct group_peer to = group_link_owner(s, member, first + (uint32_t)__builtin_ctz(groups));
+        struct group_peer to =
+            group_link_owner(s, member, group_id(first + (uint32_t)__builtin_ctz(groups)));
         uint32_t untimed = 0;
+
+        encode_busy(s, member);
 
         for (uint32_t left = groups; left != 0; left &= left - 1) {
             uint32_t i = (uint32_t)__builtin_ctz(left);
@@ -128,6 +152,7 @@ static void ping_groups(struct group_set *s, uint16_t member, uint32_t first, ui
 
             if (group_link_owner(s, member, r->group).worker != to.worker)
                 continue;
+            ASSERT(r->life == LIFE_RUNNING);
             groups &= ~(1u << i);
             untimed |= (uint32_t)!r->has_time << i;
             if (!raft_claim(r->raft, &s->view->members[member].id, &claim))
@@ -135,6 +160,7 @@ static void ping_groups(struct group_set *s, uint16_t member, uint32_t first, ui
             (void)group_msg_encode_raft(&s->out, &claim);
             if (claim.u.CLAIM.to != 0 && measures(s, member))
                 group_time_encode(r);
+            group_replica_offer_reload(r, &s->view->members[member].id);
         }
         send_ping(s, to, first, untimed);
     }
@@ -154,17 +180,18 @@ static void ping_member(struct group_set *s, uint16_t member, bool outsiders)
 {
     uint32_t first = 0, groups = 0;
 
+    ASSERT(member != s->view->self);
     GROUP_FOR_DUE (g, &s->pinging, 0, 0) {
-        const struct group_replica *r = &s->replicas[g];
+        const struct group_replica *r = &s->replicas[g.number];
 
-        if (g >= first + GROUP_PING_BITS) {
+        if (g.number >= first + GROUP_PING_BITS) {
             ping_groups(s, member, first, groups);
-            first = g - g % GROUP_PING_BITS;
+            first = g.number - g.number % GROUP_PING_BITS;
             groups = 0;
         }
         if (needs_pings(r) &&
             ((outsiders && r->lead != NULL) || concerns(r, &s->view->members[member].id)))
-            groups |= 1u << (g - first);
+            groups |= 1u << (g.number - first);
     }
     ping_groups(s, member, first, groups);
 }
@@ -192,8 +219,31 @@ void group_link_keep_alive(struct group_set *s)
 {
     uint64_t pings = s->pings;
 
-    if (s->host.now_ms != NULL)
-        ping_at(s, s->host.now_ms(s->host.context));
-    if (s->pings != pings)
+    if (s->host.now_ms == NULL)
+        return;
+    uint64_t now_ms = group_clock_ms(s);
+    bool announces = now_ms >= group_max(s->now_ms, s->announced_ms) + s->options.election_ms;
+
+    ping_at(s, now_ms);
+    if (announces) {
+        s->announced_ms = now_ms;
+        group_progress_announce(s);
+    }
+    if (announces || s->pings != pings)
         s->host.flush(s->host.context);
+}
+
+uint64_t group_set_busy_until_ms(const struct group_set *s)
+{
+    return s->busy_until_ms;
+}
+
+void group_set_expect_pause(struct group_set *s)
+{
+    if (s->view == NULL)
+        return;
+    if (s->now_ms >= s->busy_until_ms)
+        s->ping_due_ms = s->due_ms = 0;
+    s->busy_until_ms = group_clock_ms(s) + group_pause_ms(s);
+    group_link_keep_alive(s);
 }

@@ -82,6 +82,7 @@ static int encode(struct buf *out, uint8_t kind, const struct field *fields, uns
             p += number;
         }
     }
+    ASSERT((size_t)(p - start) <= room);
     buf_filled(out, (size_t)(p - start));
     return 0;
 }
@@ -102,26 +103,11 @@ int group_msg_encode_raft(struct buf *out, const struct raft_msg *m)
     return encode(out, (uint8_t)m->kind, fields, raft_fields(&copy, fields));
 }
 
-static void skip(struct slice *rest, size_t len)
-{
-    *rest = slice_of(rest->data + len, rest->len - len);
-}
-
-bool group_msg_take_number(struct slice *rest, uint64_t *number)
-{
-    const uint8_t *after =
-        rest->len > 0 ? varint_load(rest->data, rest->data + rest->len, number) : NULL;
-
-    if (after != NULL)
-        skip(rest, (size_t)(after - rest->data));
-    return after != NULL;
-}
-
 static bool take_field(struct slice *rest, const struct field *f)
 {
     uint64_t number;
 
-    if (!group_msg_take_number(rest, &number))
+    if (!varint_take(rest, &number))
         return false;
     switch (f->type) {
     case FIELD_U8:
@@ -134,21 +120,18 @@ static bool take_field(struct slice *rest, const struct field *f)
         *(uint64_t *)f->at = number;
         return true;
     default:
-        if (number > rest->len)
-            return false;
-        *(struct slice *)f->at = slice_of(rest->data, number);
-        skip(rest, number);
-        return true;
+        return slice_take(rest, number, f->at);
     }
 }
 
 static int decode(struct slice *rest, const struct field *fields, unsigned known)
 {
+    ASSERT(known <= FIELDS_MAX);
     if (known == 0 || rest->len < 2 || rest->data[1] > known)
         return -ERR_FORMAT;
     unsigned count = rest->data[1];
 
-    skip(rest, 2);
+    slice_skip(rest, 2);
     for (unsigned i = 0; i < count; i++)
         if (!take_field(rest, &fields[i]))
             return -ERR_FORMAT;
@@ -191,7 +174,7 @@ bool group_msg_take_item(struct slice *rest, struct group_item *item)
         return false;
     struct slice after = slice_of(rest->data + 1, rest->len - 1);
 
-    if (!take_field(&after, &(struct field){FIELD_BYTES, &item->bytes}))
+    if (!varint_take_string(&after, &item->bytes))
         return false;
     item->tag = rest->data[0];
     *rest = after;

@@ -44,7 +44,4 @@ uint8_t *group_msg_add_item(struct buf *out, uint8_t tag, size_t len);
 /* Decode the first item of *rest and advance *rest. False if there is no whole item. */
 bool group_msg_take_item(struct slice *rest, struct group_item *item);
 
-/* The same for a varint. */
-bool group_msg_take_number(struct slice *rest, uint64_t *number);
-
 #endif

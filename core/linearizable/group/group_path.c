@@ -56,12 +56,29 @@ uint32_t group_path_round_trip_ms(const struct group_set *s, uint16_t member)
     return (uint32_t)group_min(s->paths[member].shortest_ms, s->paths[member].earlier_shortest_ms);
 }
 
+void group_path_on_busy(struct group_set *s, uint16_t member, uint32_t pause_ms)
+{
+    struct group_path *p = path_to(s, member);
+
+    p->pause_ms = (uint32_t)group_min(pause_ms, group_pause_ms(s));
+    p->busy_until_ms = s->now_ms + p->pause_ms;
+}
+
+uint32_t group_path_pause_ms(const struct group_set *s, uint16_t member)
+{
+    return is_current(s, member) && s->now_ms < s->paths[member].busy_until_ms &&
+                   !GROUP_BUG(BUSY_IGNORED)
+               ? s->paths[member].pause_ms
+               : 0;
+}
+
 uint32_t group_path_farthest_ms(const struct group_set *s)
 {
     uint64_t farthest_ms = 0;
 
     for (uint16_t member = 0; member < s->view->member_count; member++)
         farthest_ms = group_max(farthest_ms, group_path_round_trip_ms(s, member));
+    ASSERT(farthest_ms <= ROUND_TRIP_MAX_MS);
     return (uint32_t)farthest_ms;
 }
 
@@ -86,6 +103,7 @@ void group_path_on_pong(struct group_set *s, uint16_t member, const struct group
     struct group_path *p = path_to(s, member);
     uint64_t now_ms = group_max(group_clock_ms(s), s->now_ms);
 
+    ASSERT(p->asked_ms <= p->answered_ms);
     if (m == NULL) {
         p->answered_ms = now_ms;
         p->has_clock = false;

@@ -1,15 +1,22 @@
-/* A large reply is copied, logged and sent in pieces, one in each turn. Each piece is a slice long. */
-#include "core/linearizable/group/group_batch.h"
+/* A leader logs and sends a large reply in pieces, each a slice long. */
+#include <string.h>
 
-/* The leader's side. */
+#include "base/check.h"
+#include "base/err.h"
+#include "core/linearizable/group/group_batch.h"
+#include "core/protocol.h"
+
+/* A large reply is copied, logged and sent in pieces, one in each turn. */
 
 bool group_piece_start(struct group_batch *b, bool logged)
 {
     size_t total = resp_len(&b->lead->reply);
 
     ASSERT(b->piece_total == 0);
-    if (!b->set->reply_pieces || b->flags & GROUP_BLOCKS ||
-        total <= 2 * (size_t)b->set->options.slice_bytes)
+    if (b->flags & GROUP_BLOCKS &&
+        (b->set->protocol < PROTOCOL_LARGE || total <= b->set->options.large_bytes))
+        return false;
+    if (b->set->protocol < PROTOCOL_PIECES || total <= 2 * (size_t)b->set->options.slice_bytes)
         return false;
     b->piece_total = total;
     b->logs_pieces = logged;
@@ -30,6 +37,7 @@ int group_piece_next(struct group_batch *b)
     size_t left = resp_len(&l->reply), len = group_min(left, b->set->options.slice_bytes);
     uint8_t *to = held != NULL ? buf_reserve(&held->replies, len) : NULL;
 
+    ASSERT(!b->logs_pieces || b->has_tags);
     if (to == NULL)
         return -ERR_NOMEM;
     resp_read(&l->reply, to, len);
@@ -54,6 +62,7 @@ void group_piece_send(struct group_replica *r, const struct group_held *held)
     struct group_session *session = held->session;
 
     ASSERT(held->piece_offset + buf_len(&held->replies) <= held->piece_total);
+    ASSERT(!session->broken && held->attempt == session->attempt);
     if (held->piece_offset + buf_len(&held->replies) == held->piece_total)
         session->released = held->first + 1;
     group_link_send(

@@ -4,21 +4,35 @@
 
 #include "core/ring/ring.h"
 
-/* A client names a database, and its request goes to a group. The type keeps the two numbers apart. Messages, files and
- * the callbacks of a host name a group by its `number`. */
+/* A client names a database, which is a plain number. Its request goes to a group, which has this type. Messages and
+ * files name a group by its `number`: its database + LIMIT_DATABASES * its shard. */
 struct group_id {
     uint32_t number;
 };
 
-/* The mapping, in both directions. Group g holds all of database g. */
+/* Every group's number is below this. */
+#define GROUP_NUMBERS (LIMIT_DATABASES * 256)
+
+static inline struct group_id group_id(uint32_t number)
+{
+    return (struct group_id){number};
+}
+
+/* The group that holds a database's keys. No database has more than shard 0. */
 static inline struct group_id group_of(uint32_t database)
 {
-    return (struct group_id){database};
+    return group_id(database);
 }
 
 static inline uint32_t group_database(struct group_id group)
 {
-    return group.number;
+    return group.number % LIMIT_DATABASES;
+}
+
+/* Placement uses database + shard. By their numbers, all shards of a database would share a worker. */
+static inline uint32_t group_position(struct group_id group)
+{
+    return group_database(group) + group.number / LIMIT_DATABASES;
 }
 
 /* Is this database linearizable? The answer does not depend on whether the groups are founded. */
@@ -29,17 +43,19 @@ static inline bool group_exists(const struct ring_groups *groups, uint32_t datab
 
 /* The worker that owns a node's replica of a group. The second term spreads the groups that one node
  * leads, which are often `workers` apart. A member that has not been heard of shows 0 workers. */
-static inline uint16_t group_worker_of(uint32_t group, uint16_t workers)
+static inline uint16_t group_worker_of(struct group_id group, uint16_t workers)
 {
-    return workers > 0 ? (uint16_t)((group + group / workers) % workers) : 0;
+    uint32_t position = group_position(group);
+
+    return workers > 0 ? (uint16_t)((position + position / workers) % workers) : 0;
 }
 
 /* The members that should hold a group: the primaries of a fixed partition, in the table that the ring
  * moves to. Returns their number. */
 static inline uint32_t group_place(const struct ring_view *view, const struct ring_index *index,
-                                   uint32_t group, uint16_t members[LIMIT_REPLICAS])
+                                   struct group_id group, uint16_t members[LIMIT_REPLICAS])
 {
-    uint32_t partition = group % index->partitions;
+    uint32_t partition = group_position(group) % index->partitions;
     bool next_is_other =
         index->other[partition].count > 0 && view->phase[partition] < RING_SWITCHED;
     const struct ring_walk *walk =
@@ -52,8 +68,9 @@ static inline uint32_t group_place(const struct ring_view *view, const struct ri
 
 /* The same members, the preferred leader first. That is the first primary, unless another member leads fewer groups on
  * the group's worker, or as many there and fewer in all. Older nodes always prefer the first primary, so this does too
- * until every member speaks PROTOCOL_EVEN_LEADERS. It does not depend on which members are up. */
+ * until every member speaks PROTOCOL_EVEN_LEADERS. It does not depend on which members are up.
+ * Only groups with the same shard number are compared, so a new shard moves no other leader. */
 uint32_t group_place_leader_first(const struct ring_view *view, const struct ring_index *index,
-                                  uint32_t group, uint16_t members[LIMIT_REPLICAS]);
+                                  struct group_id group, uint16_t members[LIMIT_REPLICAS]);
 
 #endif

@@ -33,12 +33,14 @@ static int propose_changes(struct group_batch *b, struct group_proposal *p)
         return 0;
     raft_status(raft, &status);
     b->rows->index = status.last_index + 1;
+    ASSERT(b->rows->index > b->replica->applied);
     buf_clear(data);
     int rc = buf_append(data, "", 1); /* room for the mark of a part */
 
     rc = rc != 0 ? rc : group_rows_log(b->rows, &p->logged_to, b->rows->index, p->sliced, data);
     bool last = is_logged(b, p);
 
+    ASSERT(rc != 0 || last || p->sliced);
     if (rc != 0 || buf_len(data) == 1)
         return rc;
     if (p->has_parts)
@@ -58,6 +60,7 @@ static int confirm_reads(struct group_batch *b, struct raft_ticket *ticket)
 {
     struct raft *raft = b->replica->raft;
 
+    ASSERT(raft_leading_term(raft) == 0 || raft_leading_term(raft) == b->lead->term);
     /* The replicas apply nothing after the parts of an abandoned batch until another entry follows. */
     if (b->lead->open_parts && raft_propose(raft, slice_of(NULL, 0), ticket) == 0)
         b->lead->open_parts = false;

@@ -1,10 +1,17 @@
 /* A replica's life, and its turn of the event loop in the order that core/linearizable/raft/raft.h prescribes. */
 #include "core/linearizable/group/group_batch.h"
 
+#include "core/linearizable/data/data_count.h"
+#include "core/protocol.h"
+
 #include <stdlib.h>
+
+#define PAUSING_PARTS 64 /* a batch with more is large enough to delay pings */
 
 #define REOPEN_MS 1000
 #define ALONE_MS  1000
+
+#define COMMIT_DELAY_MS 5
 
 #define BATCH_MAX   ((size_t)1 << 20)
 #define ENTRY_BYTES (2 * BATCH_MAX + LIMIT_DATA_EFFECTS + LIMIT_GROUP_LOGGED)
@@ -52,6 +59,7 @@ static void want_members(struct group_replica *r)
     for (uint32_t i = 0; i < r->wanted_count; i++) {
         const struct raft_member *m = raft_config_find(config, &r->wanted[i]);
 
+        ASSERT(ring_find(view, &r->wanted[i]) != RING_NO_OWNER);
         if ((m != NULL && !m->learner) ||
             view->members[ring_find(view, &r->wanted[i])].state != MEMBER_FAULTY)
             present[count++] = r->wanted[i];
@@ -71,6 +79,7 @@ void group_replica_place(struct group_replica *r, const struct ring_index *index
     r->wanted_count = group_place_leader_first(view, index, r->group, members);
     r->wanted_here = false;
     for (uint32_t i = 0; i < r->wanted_count; i++) {
+        ASSERT(members[i] < view->member_count);
         r->wanted[i] = view->members[members[i]].id;
         r->wanted_here |= members[i] == view->self;
     }
@@ -82,9 +91,11 @@ void group_replica_place(struct group_replica *r, const struct ring_index *index
 
 void group_replica_free(struct group_replica *r)
 {
+    ASSERT(r->lead == NULL || r->life == LIFE_RUNNING);
     if (r->lead != NULL)
         group_lead_end(r, false);
     group_rows_free(&r->rows);
+    group_budget_count(r);
     free(r->raft);
     r->raft = NULL;
     r->disk = NULL;
@@ -93,6 +104,7 @@ void group_replica_free(struct group_replica *r)
 static void close_disk(struct group_replica *r, bool remove, enum group_life then)
 {
     ASSERT(r->disk != NULL && (r->life == LIFE_OPENING || r->life == LIFE_RUNNING));
+    ASSERT(!remove || then == LIFE_ABSENT);
     if (r->lead != NULL)
         group_lead_end(r, true);
     group_replica_free(r);
@@ -112,17 +124,21 @@ static void rest(struct group_replica *r, enum group_life life)
         group_replica_set_due(r, r->set->now_ms + REOPEN_MS);
 }
 
-void group_set_closed(struct group_set *s, uint32_t group)
+void group_set_closed(struct group_set *s, struct group_id group)
 {
-    ASSERT(group < s->options.groups && s->replicas[group].life == LIFE_CLOSING);
-    rest(&s->replicas[group], s->replicas[group].life_after_close);
+    ASSERT(group.number < s->options.groups && s->replicas[group.number].life == LIFE_CLOSING);
+    ASSERT(s->replicas[group.number].life_after_close != LIFE_RUNNING);
+    rest(&s->replicas[group.number], s->replicas[group.number].life_after_close);
 }
 
 static uint32_t round_trip_ms(void *replica, const struct node_id *node)
 {
-    const struct group_set *s = ((struct group_replica *)replica)->set;
+    const struct group_replica *r = replica;
+    uint16_t member = ring_find(r->set->view, node);
 
-    return group_path_round_trip_ms(s, ring_find(s->view, node));
+    /* A follower waits three round trips for its leader, so a pause counts as a third of its length. */
+    return (uint32_t)group_max(group_path_round_trip_ms(r->set, member),
+                               r->lead == NULL ? group_path_pause_ms(r->set, member) / 3 : 0);
 }
 
 static int start_raft(struct group_replica *r)
@@ -133,7 +149,7 @@ static int start_raft(struct group_replica *r)
     struct raft_entry entry;
     struct raft_options options = {
         .node = s->view->members[s->view->self].id,
-        .group = r->group,
+        .group = r->group.number,
         .database = r->database,
         .founding = r->founding,
         .seed = s->host.random_bits(s->host.context),
@@ -145,11 +161,13 @@ static int start_raft(struct group_replica *r)
         .entry_bytes = ENTRY_BYTES,
         .scratch = scratch,
         .quorum_ms = s->options.quorum_ms,
+        .commit_delay_ms = COMMIT_DELAY_MS,
         .round_trip_ms = round_trip_ms,
         .send_context = r,
     };
 
     ASSERT(s->options.batch_bytes <= BATCH_MAX);
+    ASSERT(r->life == LIFE_OPENING && r->raft == NULL);
     host.send = group_link_send_raft;
     if ((r->raft = malloc(raft_size())) == NULL)
         return -ERR_NOMEM;
@@ -164,22 +182,31 @@ static int start_raft(struct group_replica *r)
     return rc;
 }
 
-void group_set_opened(struct group_set *s, uint32_t group, int status,
+static void on_long_read(void *set)
+{
+    group_set_expect_pause(set);
+}
+
+void group_set_opened(struct group_set *s, struct group_id group, int status,
                       const struct group_disk *disk)
 {
-    ASSERT(group < s->options.groups && s->replicas[group].life == LIFE_OPENING);
-    struct group_replica *r = &s->replicas[group];
+    ASSERT(group.number < s->options.groups && s->replicas[group.number].life == LIFE_OPENING);
+    struct group_replica *r = &s->replicas[group.number];
 
     if (status != 0) {
         rest(r, status == -ERR_NOTFOUND ? LIFE_ABSENT : LIFE_BROKEN);
         return;
     }
+    ASSERT(r->disk == NULL && r->lead == NULL && r->rows.bytes == 0);
     r->disk = disk;
     if (start_raft(r) != 0) {
         close_disk(r, false, LIFE_BROKEN);
         return;
     }
-    r->rows = (struct group_rows){.disk = disk, .slice_bytes = s->options.slice_bytes};
+    r->rows = (struct group_rows){.disk = disk,
+                                  .slice_bytes = s->options.slice_bytes,
+                                  .long_read = on_long_read,
+                                  .context = s};
     r->parts = (struct group_parts){0};
     r->has_time = false;
     rand_seed(&r->rows.rand, s->host.random_bits(s->host.context));
@@ -191,11 +218,11 @@ void group_set_opened(struct group_set *s, uint32_t group, int status,
         tell(r, GROUP_EVENT_DAMAGED);
 }
 
-void group_set_wake(struct group_set *s, uint32_t group)
+void group_set_wake(struct group_set *s, struct group_id group)
 {
-    ASSERT(group < s->options.groups);
-    if (s->replicas[group].life == LIFE_RUNNING)
-        group_replica_touch(&s->replicas[group]);
+    ASSERT(group.number < s->options.groups);
+    if (s->replicas[group.number].life == LIFE_RUNNING)
+        group_replica_touch(&s->replicas[group.number]);
 }
 
 void group_replica_damaged(struct group_replica *r)
@@ -211,8 +238,63 @@ void group_replica_damaged(struct group_replica *r)
     tell(r, GROUP_EVENT_DAMAGED);
 }
 
+/* Full disks.
+ *
+ * A full follower cannot catch up by the log, even after clients have deleted all keys: it would have to store those
+ * keys first. It has no room for a snapshot beside its rows either. So it deletes its rows once a snapshot would fit in
+ * their place. It does so only while a majority without it holds all that it holds. */
+
+static void update_room(struct group_replica *r, const struct group_disk_news *news)
+{
+    raft_room_set_short(r->raft, news->short_of_space);
+    if (r->lead == NULL)
+        return;
+    bool is_short = raft_room_is_short(r->raft);
+
+    if (is_short > r->lead->data.short_of_space || news->out_of_space > r->lead->data.out_of_space)
+        r->lead->sweep_due_ms = 0;
+    r->lead->data.short_of_space = is_short;
+    r->lead->data.out_of_space = news->out_of_space;
+    r->lead->snapshot_bytes = is_short ? r->disk->snapshot_bytes(r->disk->log.context) : 0;
+}
+
+void group_replica_offer_reload(struct group_replica *r, const struct node_id *to)
+{
+    struct group_set *s = r->set;
+
+    if (r->lead == NULL || !raft_room_can_reload(r->raft, to))
+        return;
+    struct group_msg_RELOAD offer = {.founding = s->founding,
+                                     .group = r->group.number,
+                                     .era = r->lead->era,
+                                     .term = r->lead->term,
+                                     .commit = raft_committed(r->raft),
+                                     .bytes = r->lead->snapshot_bytes};
+
+    if (offer.bytes > 0)
+        (void)group_msg_encode(&s->out, &(struct group_msg){GROUP_MSG_RELOAD, .u.RELOAD = offer});
+}
+
+void group_replica_on_reload(struct group_replica *r, const struct group_msg_RELOAD *m)
+{
+    struct raft_status status;
+
+    if (r->life != LIFE_RUNNING || r->lead != NULL)
+        return;
+    raft_status(r->raft, &status);
+    /* Others have committed an entry that this replica lacks, so they have all of its committed entries too. */
+    bool is_spare = m->commit > status.last_index || GROUP_BUG(NEEDED_ROWS_DROPPED);
+
+    if (status.role != RAFT_FOLLOWER || m->era != status.vote.era || m->term != status.vote.term ||
+        !is_spare || !r->disk->drop_rows(r->disk->log.context, m->bytes))
+        return;
+    r->damaged = true;
+    raft_room_state_dropped(r->raft);
+    group_replica_touch(r);
+}
+
 /* Returns false if the disk has failed. */
-static bool collect_news(struct group_replica *r)
+static bool collect_news(struct group_replica *r, uint64_t *flushed_rows)
 {
     struct group_set *s = r->set;
     struct group_disk_news news = {0};
@@ -229,13 +311,15 @@ static bool collect_news(struct group_replica *r)
     r->disk->turn(r->disk->log.context, raft_log_needed(r->raft), status.receiving, &news);
     if (news.failed)
         return false;
+    *flushed_rows = news.flushed_rows;
     raft_synced(r->raft, news.synced);
     if (news.damaged)
         group_replica_damaged(r);
     if (!r->damaged)
         raft_compact(r->raft, &news.discard);
-    raft_set_upgraded(r->raft, s->rewinds);
+    raft_set_upgraded(r->raft, s->protocol >= PROTOCOL_GROUP_TIME && s->protocol >= PROTOCOL_ROOM);
     raft_set_unfit(r->raft, news.unfit || s->stopping || s->view->clock_ms != 0);
+    update_room(r, &news);
     return true;
 }
 
@@ -246,6 +330,8 @@ static uint64_t lead_turn(struct group_replica *r, uint64_t raft_due_ms)
     uint64_t config_index = raft_members(r->raft)->index;
     bool has_more = group_lead_release(r);
 
+    if (!group_batch_is_open(r))
+        group_budget_count(r);
     if (config_index != r->lead->config_index)
         tell(r, GROUP_EVENT_MEMBERS);
     r->lead->config_index = config_index;
@@ -258,22 +344,41 @@ static uint64_t lead_turn(struct group_replica *r, uint64_t raft_due_ms)
     return has_more ? 0 : group_min(raft_due_ms, group_batch_due_ms(r));
 }
 
+static bool awaits_last_part(const struct group_replica *r)
+{
+    return r->parts.first == r->applied + 1 && r->parts.last == 0;
+}
+
 static void run(struct group_replica *r)
 {
     ASSERT(r->life == LIFE_RUNNING && r->founding == r->set->founding);
+    uint64_t flushed_rows;
+
     group_time_update(r);
-    if (!collect_news(r)) {
+    if (!collect_news(r, &flushed_rows)) {
         close_disk(r, false, LIFE_BROKEN);
         return;
     }
     group_lead_follow_role(r);
     bool blocked = group_apply_committed(r);
 
-    if (!group_batch_is_open(r))
+    if (!group_batch_is_open(r)) {
         group_rows_retire(&r->rows,
                           GROUP_BUG(SPECULATION_KEPT) && !group_lead_serves(r) ? 0 : r->applied);
-    if (r->lead != NULL)
+        group_budget_count(r);
+    }
+    ASSERT(r->damaged || r->applied <= raft_committed(r->raft));
+    /* Freeing the memory of a large batch takes a while. */
+    if (r->rows.bytes > GROUP_LARGE_ROWS_BYTES || r->applied + PAUSING_PARTS < r->parts.last)
+        group_set_expect_pause(r->set);
+    if (r->lead != NULL) {
+        bool needs_flush = r->share.queued || (blocked && r->applied < raft_committed(r->raft) &&
+                                               !awaits_last_part(r));
+
+        group_progress_update(r, needs_flush ? flushed_rows : 0);
+        group_lead_end_growth(r);
         group_batch_turn(r);
+    }
     group_replica_set_due(r, raft_flush(r->raft));
     if (raft_ended(r->raft) != RAFT_RUNNING) {
         tell(r,
@@ -309,17 +414,18 @@ void group_replica_turn(struct group_replica *r)
     } else if (r->life != LIFE_ABSENT || r->wanted_here || !same) {
         r->life = LIFE_OPENING;
         r->founding = s->founding;
-        s->host.open(s->host.context, r->group, s->founding, r->wanted_here);
+        if (s->host.open(s->host.context, r->group, s->founding, r->wanted_here) != 0)
+            rest(r, LIFE_BROKEN);
     }
 }
 
-int group_set_force_recover(struct group_set *s, uint32_t group, uint32_t era_number)
+int group_set_force_recover(struct group_set *s, struct group_id group, uint32_t era_number)
 {
-    if (group >= s->options.groups || s->replicas[group].life != LIFE_RUNNING)
+    if (group.number >= s->options.groups || s->replicas[group.number].life != LIFE_RUNNING)
         return -ERR_NOTFOUND;
     if (era_number > DATA_ERAS)
         return -ERR_INVAL;
-    struct group_replica *r = &s->replicas[group];
+    struct group_replica *r = &s->replicas[group.number];
 
     raft_set_clock(r->raft, s->now_ms, group_time_ms(r));
     group_replica_touch(r);
@@ -340,6 +446,10 @@ static void count_keys(struct group_replica *r, struct group_status *out)
     if (rc == 0 && raft_state_usable(r->raft) && data_row_decode_state(value, &state) == 0) {
         out->keys = state.keys;
         out->expiring = state.expiring;
+        out->data_bytes = state.bytes;
+        out->counting = !data_count_is_exact(&state);
+        out->evicted = state.evicted;
+        out->config = state.config;
         out->loading = state.loading != 0;
     }
 }
@@ -354,10 +464,10 @@ static enum group_state resting_state(const struct group_replica *r)
     return r->broken ? GROUP_BROKEN : GROUP_OPENING;
 }
 
-void group_set_status(struct group_set *s, uint32_t group, struct group_status *out)
+void group_set_status(struct group_set *s, struct group_id group, struct group_status *out)
 {
-    ASSERT(group < s->options.groups);
-    struct group_replica *r = &s->replicas[group];
+    ASSERT(group.number < s->options.groups);
+    struct group_replica *r = &s->replicas[group.number];
     struct raft_status status;
 
     memset(out, 0, sizeof *out);
@@ -385,6 +495,7 @@ void group_set_status(struct group_set *s, uint32_t group, struct group_status *
     out->commit = status.commit;
     out->applied = status.applied;
     count_keys(r, out);
+    ASSERT(config->count <= LIMIT_RAFT_MEMBERS);
     out->member_count = config->count;
     for (uint32_t i = 0; i < config->count; i++) {
         const struct raft_member *m = &config->members[i];

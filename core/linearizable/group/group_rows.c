@@ -1,6 +1,6 @@
 /* A leader's speculative rows. Each change is in one list by age, from whose ends it is undone or retired.
- * A hash index finds the newest change of a row. A skip list (Pugh, 1990) orders the rows for seeks. Most
- * rows are retired before any seek, so they enter the skip list late or never. */
+ * A hash index finds the newest change of a row. An overlay (group_overlay.h) orders the rows for seeks. Most
+ * rows are retired before any seek reaches them, so they enter its skip list late or never. */
 #include "core/linearizable/group/group_rows.h"
 
 #include "base/check.h"
@@ -12,16 +12,29 @@
 
 #define CHUNK_BYTES ((size_t)64 << 10)
 
-/* The index has only two sizes, so that it never moves many rows. */
+/* The index has only four sizes, so that it seldom moves many rows. */
 #define FEW_BUCKETS  ((size_t)1 << 11)
+#define SOME_BUCKETS ((size_t)1 << 14)
 #define MANY_BUCKETS ((size_t)1 << 17)
+#define MOST_BUCKETS ((size_t)1 << 22)
 
-/* A seek sorts the rows of at most this many changes. */
-#define UNSORTED_MAX 1024
+/* A seek sorts at most about this many rows, and passes at most about this many changes. */
+#define UNSORTED_ROWS    16384
+#define UNSORTED_CHANGES 32768
+
+/* Most rows fit this size. Some of those are kept for reuse, because a batch frees more at once than the allocator has
+ * a fast path for. */
+#define SMALL_ROW_BYTES 88
+#define SPARE_ROWS      4096
+
+/* With more rows, a look at the index misses the CPU's cache. */
+#define CACHED_ROWS 1024
 
 /* What counts toward a slice: passing a change, and a search for its row here or in a replica's table. */
 #define CHANGE_COST 32
 #define SEARCH_COST 1200
+
+#define LONG_READ_MOVES 8192
 
 #define NOT_LOGGED UINT64_MAX
 
@@ -29,10 +42,7 @@ struct group_row {
     struct group_change *change; /* the newest */
     struct group_row *next_in_bucket;
     uint32_t hash;
-    uint16_t key_len;
-    uint8_t levels;
-    bool sorted;              /* it is in the skip list */
-    struct group_row *next[]; /* `levels` of them, then the key */
+    struct group_overlay_row key;
 };
 
 struct group_change {
@@ -40,7 +50,8 @@ struct group_change {
     struct group_change *replaced, *successor; /* of this row */
     struct group_row *row;
     uint64_t index;
-    uint32_t len;
+    uint32_t len, capacity;
+    uint32_t transaction;
     bool deleted;
     uint8_t value[];
 };
@@ -54,71 +65,77 @@ struct group_chunk {
 
 static struct slice key_of(const struct group_row *row)
 {
-    return slice_of(&row->next[row->levels], row->key_len);
+    return group_overlay_key(&row->key);
 }
 
 static size_t row_size(unsigned levels, size_t key_len)
 {
-    return sizeof(struct group_row) + levels * sizeof(struct group_row *) + key_len;
+    return sizeof(struct group_row) + group_overlay_tail(levels, key_len);
 }
 
-static int compare(struct slice a, struct slice b)
+/* Make the skip list agree with the row's newest change. Returns the cost. */
+static size_t sort_row(struct group_rows *rows, struct group_row *row)
 {
-    int order = memcmp(a.data, b.data, a.len < b.len ? a.len : b.len);
-
-    return order != 0 ? order : (a.len > b.len) - (a.len < b.len);
+    if (row->key.listed != row->change->deleted)
+        return 0;
+    (row->key.listed ? group_overlay_unlist : group_overlay_list)(&rows->overlay, &row->key);
+    return SEARCH_COST;
 }
 
-/* The first row at or after the key. links[i] is the pointer to it, or past it, on level i. */
-static struct group_row *search(struct group_rows *rows, struct slice key,
-                                struct group_row **links[GROUP_ROWS_LEVELS])
+/* Prepare the searches for the rows of the next changes: those that are `listed`, or those that will be. */
+static void prefetch_rows(struct group_rows *rows, const struct group_change *change, bool backward,
+                          bool listed)
 {
-    struct group_row **next = rows->heads, *bound = NULL;
+    struct slice keys[GROUP_OVERLAY_PREFETCH];
+    size_t count = 0;
 
-    for (unsigned level = rows->levels; level-- > 0;) {
-        while (next[level] != bound && compare(key_of(next[level]), key) < 0)
-            next = next[level]->next;
-        bound = next[level];
-        links[level] = &next[level];
+    if (!group_overlay_is_large(&rows->overlay))
+        return;
+    for (unsigned i = 0; i < GROUP_OVERLAY_PREFETCH && change != NULL; i++) {
+        const struct group_row *row = change->row;
+
+        if (listed)
+            __builtin_prefetch(&rows->buckets[row->hash & (rows->bucket_count - 1)]);
+        if (row->key.listed == listed && !change->deleted)
+            keys[count++] = key_of(row);
+        change = backward ? change->older : change->newer;
     }
-    return bound;
-}
-
-static void sort_row(struct group_rows *rows, struct group_row *row)
-{
-    struct group_row **links[GROUP_ROWS_LEVELS];
-
-    ASSERT(!row->sorted && row->levels <= GROUP_ROWS_LEVELS);
-    search(rows, key_of(row), links);
-    for (; rows->levels < row->levels; rows->levels++)
-        links[rows->levels] = &rows->heads[rows->levels];
-    for (unsigned i = 0; i < row->levels; i++) {
-        row->next[i] = *links[i];
-        *links[i] = row;
-    }
-    row->sorted = true;
-}
-
-static void unsort_row(struct group_rows *rows, const struct group_row *row)
-{
-    struct group_row **links[GROUP_ROWS_LEVELS];
-    const struct group_row *found = search(rows, key_of(row), links);
-
-    ASSERT(found == row && row->levels <= rows->levels);
-    for (unsigned i = 0; i < row->levels; i++)
-        *links[i] = row->next[i];
-    while (rows->levels > 0 && rows->heads[rows->levels - 1] == NULL)
-        rows->levels--;
+    group_overlay_prefetch(&rows->overlay, keys, count);
 }
 
 static void sort_all_but(struct group_rows *rows, size_t changes)
 {
     ASSERT((rows->unsorted_count == 0) || rows->unsorted != NULL);
-    for (; rows->unsorted_count > changes; rows->unsorted_count--) {
-        if (!rows->unsorted->row->sorted)
-            sort_row(rows, rows->unsorted->row);
+    for (size_t done = 0; rows->unsorted_count > changes; rows->unsorted_count--) {
+        if (done++ % GROUP_OVERLAY_PREFETCH == 0)
+            prefetch_rows(rows, rows->unsorted, false, false);
+        sort_row(rows, rows->unsorted->row);
         rows->unsorted = rows->unsorted->newer;
     }
+}
+
+/* The rows that clients write sort before those in which the background steps seek. Only the former stay unsorted, so
+ * that those seeks sort nothing. */
+
+static uint64_t epoch_of(struct slice key)
+{
+    return key.data[0] == DATA_SPACE_EPOCH && key.len >= DATA_TABLE_PREFIX
+               ? __builtin_bswap64(load_le64(key.data + 1))
+               : 0;
+}
+
+static bool is_of_clients(struct slice key)
+{
+    return key.data[0] < DATA_SPACE_EPOCH ||
+           (key.data[0] == DATA_SPACE_EPOCH && key.len >= DATA_TABLE_PREFIX &&
+            key.data[DATA_TABLE_PREFIX - 1] <= DATA_TABLE_ELEMENT);
+}
+
+static bool follows_unsorted_rows(const struct group_rows *rows, struct slice key)
+{
+    return key.data[0] > DATA_SPACE_EPOCH ||
+           (key.data[0] == DATA_SPACE_EPOCH && key.len >= DATA_TABLE_PREFIX &&
+            !is_of_clients(key) && epoch_of(key) >= rows->last_epoch);
 }
 
 /* The hash index. */
@@ -130,7 +147,7 @@ static uint32_t hash_of(const struct group_rows *rows, struct slice key)
 
 static struct group_row **bucket_of(const struct group_rows *rows, uint32_t hash)
 {
-    ASSERT(rows->bucket_count == FEW_BUCKETS || rows->bucket_count == MANY_BUCKETS);
+    ASSERT(rows->bucket_count >= FEW_BUCKETS);
     return &rows->buckets[hash & (rows->bucket_count - 1)];
 }
 
@@ -152,6 +169,7 @@ static void index_row(struct group_rows *rows, struct group_row *row)
 /* Without memory the index keeps its size. */
 static void resize_index(struct group_rows *rows, size_t count)
 {
+    ASSERT(count >= FEW_BUCKETS && count != rows->bucket_count);
     struct group_row **old = rows->buckets, **buckets = calloc(count, sizeof(struct group_row *));
     size_t old_count = rows->bucket_count;
 
@@ -168,24 +186,50 @@ static void resize_index(struct group_rows *rows, size_t count)
     free(old);
 }
 
+static struct group_row *allocate_row(struct group_rows *rows, size_t size)
+{
+    struct group_row *row = rows->spare_rows;
+
+    if (size > SMALL_ROW_BYTES || row == NULL)
+        return malloc(size > SMALL_ROW_BYTES ? size : SMALL_ROW_BYTES);
+    rows->spare_rows = row->next_in_bucket;
+    rows->spare_count--;
+    return row;
+}
+
+static void free_row(struct group_rows *rows, struct group_row *row)
+{
+    if (row_size(row->key.levels, row->key.key_len) > SMALL_ROW_BYTES ||
+        rows->spare_count == SPARE_ROWS) {
+        free(row);
+        return;
+    }
+    row->next_in_bucket = rows->spare_rows;
+    rows->spare_rows = row;
+    rows->spare_count++;
+}
+
 static struct group_row *add_row(struct group_rows *rows, struct slice key, uint32_t hash)
 {
-    uint64_t bits = rand_next(&rows->rand) | UINT64_C(1) << (2 * GROUP_ROWS_LEVELS - 2);
-    unsigned levels = 1 + (unsigned)__builtin_ctzll(bits) / 2;
-    struct group_row *row = malloc(row_size(levels, key.len));
+    unsigned levels = group_overlay_levels(rand_next(&rows->rand));
+    struct group_row *row = allocate_row(rows, row_size(levels, key.len));
 
+    ASSERT(rows->row_count <= rows->most_rows);
     if (row == NULL)
         return NULL;
-    *row =
-        (struct group_row){.hash = hash, .key_len = (uint16_t)key.len, .levels = (uint8_t)levels};
-    memcpy(&row->next[levels], key.data, key.len);
+    *row = (struct group_row){.hash = hash};
+    group_overlay_init_row(&row->key, levels, key);
     index_row(rows, row);
     group_cache_drop(&rows->cache, hash);
     rows->bytes += row_size(levels, key.len);
     if (++rows->row_count > rows->most_rows)
         rows->most_rows = rows->row_count;
-    if (rows->row_count > 2 * FEW_BUCKETS && rows->bucket_count == FEW_BUCKETS)
+    if (rows->row_count > FEW_BUCKETS && rows->bucket_count == FEW_BUCKETS)
+        resize_index(rows, SOME_BUCKETS);
+    if (rows->row_count > SOME_BUCKETS && rows->bucket_count == SOME_BUCKETS)
         resize_index(rows, MANY_BUCKETS);
+    if (rows->row_count > MANY_BUCKETS && rows->bucket_count == MANY_BUCKETS)
+        resize_index(rows, MOST_BUCKETS);
     return row;
 }
 
@@ -193,20 +237,26 @@ static void remove_row(struct group_rows *rows, struct group_row *row)
 {
     struct group_row **link = bucket_of(rows, row->hash);
 
-    ASSERT(rows->row_count > 0 && rows->bytes >= row_size(row->levels, row->key_len));
+    ASSERT(rows->row_count > 0 && rows->bytes >= row_size(row->key.levels, row->key.key_len));
     while (*link != row)
         link = &(*link)->next_in_bucket;
     *link = row->next_in_bucket;
-    if (row->sorted)
-        unsort_row(rows, row);
-    rows->bytes -= row_size(row->levels, row->key_len);
-    free(row);
-    if (--rows->row_count > 0)
+    group_overlay_remove(&rows->overlay, &row->key);
+    rows->bytes -= row_size(row->key.levels, row->key.key_len);
+    free_row(rows, row);
+    rows->row_count--;
+    if (rows->bucket_count == MOST_BUCKETS ? rows->row_count > 0 : ++rows->removed < MANY_BUCKETS)
         return;
-    /* A load that needs the large index keeps it from one batch to the next. */
-    if (rows->bucket_count == MANY_BUCKETS && rows->most_rows < FEW_BUCKETS / 2)
-        resize_index(rows, FEW_BUCKETS);
-    rows->most_rows = 0;
+    /* A load that needs a large index keeps it from one batch to the next. */
+    size_t needed = rows->bucket_count == MOST_BUCKETS || rows->most_rows <= FEW_BUCKETS
+                        ? FEW_BUCKETS
+                    : rows->most_rows <= SOME_BUCKETS ? SOME_BUCKETS
+                                                      : MANY_BUCKETS;
+
+    if (needed < rows->bucket_count)
+        resize_index(rows, needed);
+    rows->most_rows = rows->row_count;
+    rows->removed = 0;
 }
 
 /* Changes. */
@@ -231,6 +281,7 @@ static struct group_change *take_memory(struct group_rows *rows, size_t size)
 {
     struct group_chunk *chunk = rows->last_chunk;
 
+    ASSERT(chunk == NULL || chunk->used <= chunk->capacity);
     if (chunk == NULL || chunk->capacity - chunk->used < size) {
         size_t capacity = size > CHUNK_BYTES / 4 ? size : CHUNK_BYTES;
 
@@ -264,10 +315,10 @@ static void release_memory(struct group_rows *rows, size_t size, bool newest)
         free_chunk(rows, chunk);
 }
 
-static bool in_hole(struct group_rows *rows, struct slice key)
+static bool is_rewritable(const struct group_rows *rows, const struct group_row *row)
 {
-    return rows->hole_end.len > 0 && compare(data_row_slice(&rows->hole_start), key) <= 0 &&
-           compare(key, data_row_slice(&rows->hole_end)) < 0;
+    return row != NULL && row->change->transaction == rows->transaction &&
+           row->change->index == NOT_LOGGED && !row->change->deleted;
 }
 
 static int add_change(struct group_rows *rows, struct slice key, struct slice value, bool deleted)
@@ -276,16 +327,20 @@ static int add_change(struct group_rows *rows, struct slice key, struct slice va
     ASSERT(!rows->undoing);
     if (rows->buckets == NULL)
         resize_index(rows, FEW_BUCKETS);
-    struct group_change *change =
-        rows->buckets != NULL ? take_memory(rows, change_size(value.len)) : NULL;
-
-    if (change == NULL)
+    if (rows->buckets == NULL)
         return -ERR_NOMEM;
     uint32_t hash = hash_of(rows, key);
     struct group_row *row = find(rows, key, hash);
 
+    /* A small row that grows within a transaction will probably grow again. */
+    size_t capacity =
+        value.len + (is_rewritable(rows, row) && value.len <= DATA_CHUNK ? value.len / 2 : 0);
+    struct group_change *change = take_memory(rows, change_size(capacity));
+
+    if (change == NULL)
+        return -ERR_NOMEM;
     if (row == NULL && (row = add_row(rows, key, hash)) == NULL) {
-        release_memory(rows, change_size(value.len), true);
+        release_memory(rows, change_size(capacity), true);
         return -ERR_NOMEM;
     }
     *change = (struct group_change){.older = rows->newest,
@@ -293,6 +348,8 @@ static int add_change(struct group_rows *rows, struct slice key, struct slice va
                                     .row = row,
                                     .index = NOT_LOGGED,
                                     .len = (uint32_t)value.len,
+                                    .capacity = (uint32_t)capacity,
+                                    .transaction = rows->transaction,
                                     .deleted = deleted};
     if (value.len > 0)
         memcpy(change->value, value.data, value.len);
@@ -302,7 +359,14 @@ static int add_change(struct group_rows *rows, struct slice key, struct slice va
     rows->newest = row->change = change;
     if (rows->unsorted_count++ == 0)
         rows->unsorted = change;
-    sort_all_but(rows, UNSORTED_MAX);
+    if (!is_of_clients(key))
+        sort_row(rows, row);
+    else if (epoch_of(key) > rows->last_epoch)
+        rows->last_epoch = epoch_of(key);
+    size_t most = rows->row_count <= UNSORTED_ROWS ? UNSORTED_CHANGES : UNSORTED_ROWS;
+
+    if (rows->unsorted_count >= most + GROUP_OVERLAY_PREFETCH)
+        sort_all_but(rows, most);
     return 0;
 }
 
@@ -313,6 +377,7 @@ static size_t drop_change(struct group_rows *rows, struct group_change *change)
     size_t cost = CHANGE_COST + change->len / 16;
 
     ASSERT(newest || change->older == NULL);
+    ASSERT(change->successor == NULL ? change->row->change == change : change->replaced == NULL);
     if (rows->unsorted_count > 0 && (newest || change == rows->unsorted)) {
         rows->unsorted_count--;
         if (change == rows->unsorted)
@@ -325,20 +390,34 @@ static size_t drop_change(struct group_rows *rows, struct group_change *change)
     } else if (change->replaced != NULL) {
         change->replaced->successor = NULL;
         change->row->change = change->replaced;
+        cost += sort_row(rows, change->row);
     } else {
         /* NOLINTNEXTLINE(clang-analyzer-unix.Malloc): only its last change frees a row */
-        cost += change->row->sorted ? SEARCH_COST : 0;
+        cost += change->row->key.listed || rows->row_count > CACHED_ROWS ? SEARCH_COST : 0;
         remove_row(rows, change->row);
     }
-    release_memory(rows, change_size(change->len), newest);
+    release_memory(rows, change_size(change->capacity), newest);
     return cost;
 }
 
 int group_rows_put(struct group_rows *rows, struct slice key, struct slice value)
 {
-    if (in_hole(rows, key))
-        rows->hole_end.len = 0;
     return add_change(rows, key, value, false);
+}
+
+bool group_rows_rewrite(struct group_rows *rows, struct slice key, struct slice value)
+{
+    const struct group_row *row = rows->row_count > 0 ? find(rows, key, hash_of(rows, key)) : NULL;
+
+    ASSERT(!rows->undoing);
+    if (!is_rewritable(rows, row) || value.len > row->change->capacity)
+        return false;
+    struct group_change *change = row->change;
+
+    change->len = (uint32_t)value.len;
+    if (value.len > 0)
+        memcpy(change->value, value.data, value.len);
+    return true;
 }
 
 int group_rows_delete(struct group_rows *rows, struct slice key)
@@ -346,18 +425,23 @@ int group_rows_delete(struct group_rows *rows, struct slice key)
     return add_change(rows, key, slice_of(NULL, 0), true);
 }
 
-int group_rows_get(struct group_rows *rows, struct slice key, struct slice *value)
+int group_rows_get_in_memory(struct group_rows *rows, struct slice key, uint32_t *hash,
+                             struct slice *value)
 {
-    uint32_t hash = hash_of(rows, key);
-    const struct group_row *row = rows->row_count > 0 ? find(rows, key, hash) : NULL;
+    *hash = hash_of(rows, key);
+    const struct group_row *row = rows->row_count > 0 ? find(rows, key, *hash) : NULL;
 
     ASSERT(!rows->undoing);
     if (row != NULL) {
         *value = slice_of(row->change->value, row->change->len);
         return row->change->deleted ? -ERR_NOTFOUND : 0;
     }
-    if (group_cache_get(&rows->cache, key, hash, value))
-        return 0;
+    return group_cache_get(&rows->cache, key, *hash, value) ? 0 : GROUP_ROWS_ASK_DISK;
+}
+
+int group_rows_get_stored(struct group_rows *rows, struct slice key, uint32_t hash,
+                          struct slice *value)
+{
     int rc = rows->disk->get(rows->disk->log.context, key, value);
 
     if (rc == 0)
@@ -365,91 +449,81 @@ int group_rows_get(struct group_rows *rows, struct slice key, struct slice *valu
     return rc == -ERR_CORRUPT && COORD_BUG(GROUP_DAMAGE_AS_ABSENT) ? -ERR_NOTFOUND : rc;
 }
 
-static int note_below(struct group_rows *rows, int rc)
+int group_rows_get(struct group_rows *rows, struct slice key, struct slice *value)
 {
-    rows->has_below = rc == 0;
-    return rc == -ERR_NOTFOUND ? 0 : rc;
+    uint32_t hash;
+    int rc = group_rows_get_in_memory(rows, key, &hash, value);
+
+    return rc == GROUP_ROWS_ASK_DISK ? group_rows_get_stored(rows, key, hash, value) : rc;
 }
 
-/* Negative if the changed row comes first, 0 if it hides the disk's row. One of them exists. */
-static int cursor_order(const struct group_rows *rows)
+/* The cursor. */
+
+static struct group_overlay_row *find_changed(void *context, struct slice key)
 {
-    ASSERT(rows->at != NULL || rows->has_below);
-    if (rows->at == NULL || !rows->has_below)
-        return rows->at == NULL ? 1 : -1;
-    return compare(key_of(rows->at), rows->below.key);
+    struct group_rows *rows = context;
+    struct group_row *row = rows->row_count > 0 ? find(rows, key, hash_of(rows, key)) : NULL;
+
+    return row != NULL ? &row->key : NULL;
 }
 
-static int advance(struct group_rows *rows)
+static int seek_disk(void *context, struct slice key, struct slice *found)
 {
-    int order = cursor_order(rows);
+    struct group_rows *rows = context;
+    int rc = rows->disk->seek(rows->disk->log.context, key, &rows->below);
 
-    if (order <= 0)
-        rows->at = rows->at->next[0];
-    return order < 0 ? 0
-                     : note_below(rows, rows->disk->next(rows->disk->log.context, &rows->below));
+    *found = rows->below.key;
+    return rc;
 }
 
-/* Move the cursor past deleted rows, and count them. */
-static int settle(struct group_rows *rows, struct data_row *row, uint64_t *skipped)
+static int next_disk(void *context, struct slice *found)
 {
-    for (;; ++*skipped) {
-        if (rows->at == NULL && !rows->has_below)
-            return -ERR_NOTFOUND;
-        if (cursor_order(rows) > 0) {
-            *row = rows->below;
-            return 0;
-        }
-        const struct group_change *change = rows->at->change;
+    struct group_rows *rows = context;
 
-        if (!change->deleted) {
-            *row = (struct data_row){key_of(rows->at), slice_of(change->value, change->len)};
-            return 0;
-        }
-        int rc = advance(rows);
+    if (++rows->moves % LONG_READ_MOVES == 0 && rows->long_read != NULL)
+        rows->long_read(rows->context);
+    int rc = rows->disk->next(rows->disk->log.context, &rows->below);
 
-        if (rc != 0)
-            return rc;
+    *found = rows->below.key;
+    return rc;
+}
+
+/* Complete a move of the cursor that has returned `rc`. */
+static int read_value(const struct group_rows *rows, int rc, struct slice *value)
+{
+    if (rc == 0 && rows->cursor.row == NULL) {
+        *value = rows->below.value;
+    } else if (rc == 0) {
+        const struct group_row *row =
+            (const void *)((const char *)rows->cursor.row - offsetof(struct group_row, key));
+
+        ASSERT(!row->change->deleted);
+        *value = slice_of(row->change->value, row->change->len);
     }
-}
-
-static void copy_key(struct data_row_key *to, struct slice key)
-{
-    ASSERT(key.len <= sizeof to->bytes);
-    to->len = key.len;
-    memmove(to->bytes, key.data, key.len);
+    return rc;
 }
 
 int group_rows_seek(struct group_rows *rows, struct slice key, struct data_row *row)
 {
-    struct group_row **links[GROUP_ROWS_LEVELS];
+    static const struct group_overlay_owner owner = {find_changed, seek_disk, next_disk};
     struct data_row_key from;
-    uint64_t skipped = 0;
 
     ASSERT(!rows->undoing);
-    sort_all_but(rows, 0);
-    copy_key(&from, key); /* the key may point into the disk's previous row */
-    key = data_row_slice(&from);
-    struct slice start = in_hole(rows, key) ? data_row_slice(&rows->hole_end) : key;
-
-    rows->at = search(rows, start, links);
-    int rc = note_below(rows, rows->disk->seek(rows->disk->log.context, start, &rows->below));
-
-    rc = rc != 0 ? rc : settle(rows, row, &skipped);
-    if (rc == 0 && skipped > 0) {
-        copy_key(&rows->hole_start, key);
-        copy_key(&rows->hole_end, row->key);
-    }
-    return rc;
+    if (!follows_unsorted_rows(rows, key))
+        sort_all_but(rows, 0);
+    rows->moves = 0;
+    from.len = 0;
+    key = data_row_add_bytes(&from, key); /* the key may point into the disk's previous row */
+    rows->cursor =
+        (struct group_overlay_cursor){.overlay = &rows->overlay, .owner = &owner, .context = rows};
+    return read_value(rows, group_overlay_seek(&rows->cursor, key, &row->key), &row->value);
 }
 
 int group_rows_next(struct group_rows *rows, struct data_row *row)
 {
     ASSERT(!rows->undoing);
-    uint64_t skipped = 0;
-    int rc = advance(rows);
-
-    return rc != 0 ? rc : settle(rows, row, &skipped);
+    rows->moves = 0;
+    return read_value(rows, group_overlay_next(&rows->cursor, &row->key), &row->value);
 }
 
 /* Undoing, logging and retiring. */
@@ -466,11 +540,14 @@ static bool can_retire(const struct group_rows *rows)
 
 static void undo(struct group_rows *rows, const struct group_change *savepoint, size_t limit)
 {
-    for (size_t cost = 0; rows->newest != savepoint && cost < limit;)
+    ASSERT(savepoint == NULL || rows->newest != NULL);
+    for (size_t cost = 0, done = 0; rows->newest != savepoint && cost < limit; done++) {
+        if (done % GROUP_OVERLAY_PREFETCH == 0)
+            prefetch_rows(rows, rows->newest, true, true);
         cost += drop_change(rows, rows->newest);
+    }
     rows->undoing = rows->newest != savepoint;
     rows->undo_to = savepoint;
-    rows->hole_end.len = 0;
 }
 
 void group_rows_undo(struct group_rows *rows, const struct group_change *savepoint)
@@ -501,6 +578,8 @@ int group_rows_log(struct group_rows *rows, const struct group_change **logged, 
         struct slice key = key_of(change->row), value = slice_of(change->value, change->len);
         struct data_effect added;
 
+        ASSERT(change->index == NOT_LOGGED &&
+               (change->older == NULL || change->older->index <= index));
         change->index = index;
         *logged = change;
         cost += CHANGE_COST;
@@ -521,19 +600,36 @@ bool group_rows_busy(const struct group_rows *rows)
 /* An undo goes first, because a retirement could free its savepoint. */
 void group_rows_work(struct group_rows *rows)
 {
+    ASSERT((rows->oldest == NULL) == (rows->row_count == 0));
     if (rows->undoing) {
         undo(rows, rows->undo_to, slice_limit(rows));
         return;
     }
-    for (size_t cost = 0; can_retire(rows) && cost < slice_limit(rows);)
+    for (size_t cost = 0, done = 0; can_retire(rows) && cost < slice_limit(rows); done++) {
+        if (done % GROUP_OVERLAY_PREFETCH == 0)
+            prefetch_rows(rows, rows->oldest, false, true);
         cost += drop_change(rows, rows->oldest);
-    rows->hole_end.len = 0;
+    }
+}
+
+/* Retiring one row dissolves all runs of tombstones. If that happened at each entry, reads between the entries would pass
+ * the remaining tombstones again and again. */
+static void hold_runs(struct group_rows *rows)
+{
+    if (rows->overlay.joins <= slice_limit(rows) / SEARCH_COST || rows->undoing)
+        rows->held_index = 0;
+    else if (rows->held_index == 0 && rows->newest->index != NOT_LOGGED)
+        rows->held_index = rows->newest->index;
 }
 
 void group_rows_retire(struct group_rows *rows, uint64_t index)
 {
     ASSERT(index < NOT_LOGGED);
-    rows->retired = index;
+    hold_runs(rows);
+    if (index >= rows->held_index) {
+        rows->retired = index;
+        rows->held_index = 0;
+    }
     group_rows_work(rows);
 }
 
@@ -541,9 +637,12 @@ void group_rows_free(struct group_rows *rows)
 {
     undo(rows, NULL, SIZE_MAX);
     ASSERT(rows->bytes == 0 && rows->first_chunk == rows->last_chunk);
+    ASSERT(rows->row_count == 0 && rows->unsorted_count == 0 && rows->overlay.levels == 0);
     if (rows->first_chunk != NULL)
         free_chunk(rows, rows->first_chunk);
     group_cache_free(&rows->cache);
+    while (rows->spare_count > 0)
+        free(allocate_row(rows, SMALL_ROW_BYTES));
     free(rows->buckets);
     rows->buckets = NULL;
     rows->bucket_count = 0;

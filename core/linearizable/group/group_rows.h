@@ -6,10 +6,9 @@
 #include "base/buf.h"
 #include "base/rand.h"
 #include "core/linearizable/data/data_row.h"
-#include "core/linearizable/group/group_cache.h"
 #include "core/linearizable/group/group_disk.h"
-
-#define GROUP_ROWS_LEVELS 10
+#include "core/linearizable/rows/group_cache.h"
+#include "core/linearizable/rows/group_overlay.h"
 
 struct group_row;
 struct group_change;
@@ -23,6 +22,8 @@ struct group_rows {
     uint64_t index; /* of the first entry that new changes can belong to; the caller keeps it */
     size_t bytes;   /* of memory */
 
+    uint32_t transaction;
+
     /* The work of one slice, in bytes; a row counts as some more. 0: no limit. */
     size_t slice_bytes;
 
@@ -30,13 +31,16 @@ struct group_rows {
     struct group_chunk *first_chunk, *last_chunk; /* their memory */
 
     struct group_row **buckets; /* a hash index of the changed rows */
-    size_t bucket_count, row_count, most_rows;
+    size_t bucket_count, row_count;
+    size_t most_rows, removed; /* since the size of the index was last checked */
+    struct group_row *spare_rows;
+    size_t spare_count;
 
-    /* A skip list of them. It may lack the rows of the changes from `unsorted` on. */
-    struct group_row *heads[GROUP_ROWS_LEVELS];
-    unsigned levels;
+    /* Their order. Its skip list may lack the rows of the changes from `unsorted` on. */
+    struct group_overlay overlay;
     struct group_change *unsorted;
     size_t unsorted_count;
+    uint64_t last_epoch; /* no unsorted row has a later one */
 
     struct group_cache cache; /* of the disk's rows that have no change here */
 
@@ -44,15 +48,15 @@ struct group_rows {
     bool undoing;
     const struct group_change *undo_to;
     uint64_t retired;
+    uint64_t held_index; /* not 0: nothing is retired before this entry is applied */
 
-    /* The cursor: the next changed row and the next row of the disk. */
-    struct group_row *at;
-    struct data_row below;
-    bool has_below;
+    struct group_overlay_cursor cursor;
+    struct data_row below; /* at the disk's cursor */
+    uint64_t moves;        /* of that cursor in this seek or step */
 
-    /* No row exists from the first key up to the second. This makes repeated seeks over a run of deleted
-     * rows cheap. Empty if hole_end.len is 0. */
-    struct data_row_key hole_start, hole_end;
+    /* Called again and again while one seek or step passes many deleted rows. It must not read rows. May be NULL. */
+    void (*long_read)(void *context);
+    void *context;
 };
 
 /* As the callbacks of struct data_keyspace. */
@@ -61,6 +65,22 @@ int group_rows_put(struct group_rows *rows, struct slice key, struct slice value
 int group_rows_delete(struct group_rows *rows, struct slice key);
 int group_rows_seek(struct group_rows *rows, struct slice key, struct data_row *row);
 int group_rows_next(struct group_rows *rows, struct data_row *row);
+
+/* The two steps of group_rows_get(). The first reads only the leader's memory, and may return GROUP_ROWS_ASK_DISK. */
+#define GROUP_ROWS_ASK_DISK 1
+int group_rows_get_in_memory(struct group_rows *rows, struct slice key, uint32_t *hash,
+                             struct slice *value);
+int group_rows_get_stored(struct group_rows *rows, struct slice key, uint32_t hash,
+                          struct slice *value);
+
+/* As `rewrite` of struct data_keyspace, for a row that was put since group_rows_begin().  */
+bool group_rows_rewrite(struct group_rows *rows, struct slice key, struct slice value);
+
+/* Start a transaction. No savepoint lies within it. */
+static inline void group_rows_begin(struct group_rows *rows)
+{
+    rows->transaction++;
+}
 
 /* A savepoint is the newest change, or NULL. It is valid until group_rows_retire(). */
 static inline const struct group_change *group_rows_savepoint(const struct group_rows *rows)
@@ -84,7 +104,7 @@ int group_rows_log(struct group_rows *rows, const struct group_change **logged, 
                    bool sliced, struct buf *effects);
 
 /* Forget the changes of entries up to this index, which the disk has applied. It does one slice of that,
- * or of an undo that has been started. */
+ * or of an undo that has been started. After long seeks it waits until all present changes are applied. */
 void group_rows_retire(struct group_rows *rows, uint64_t index);
 
 /* Is a part of an undo or a retirement left? group_rows_work() does the next slice. */

@@ -5,17 +5,16 @@
 
 #include <stdlib.h>
 
-#define BATCH_BYTES (256u << 10)
-#define SLICE_BYTES (256u << 10)
-
-_Static_assert(LIMIT_DATABASES <= GROUP_SET_MOST, "each database has a group");
+#define BATCH_BYTES  (256u << 10)
+#define BUDGET_BYTES (32u << 20)
+#define SLICE_BYTES  (256u << 10)
 
 /* One allocation holds the set and its tables. */
 static struct group_set *allocate(uint32_t groups)
 {
     uint32_t leaves = 1;
 
-    ASSERT(groups <= GROUP_SET_MOST);
+    ASSERT(groups <= GROUP_NUMBERS);
     while (leaves < groups)
         leaves *= 2;
     size_t nodes = 2 * (size_t)leaves;
@@ -52,13 +51,17 @@ int group_set_open(struct group_set **out, const struct group_set_options *optio
         s->options.batch_bytes = BATCH_BYTES;
     if (s->options.slice_bytes == 0)
         s->options.slice_bytes = SLICE_BYTES;
+    if (s->options.large_bytes == 0)
+        s->options.large_bytes = LIMIT_GROUP_WINDOW;
+    if (s->options.budget_bytes == 0)
+        s->options.budget_bytes = BUDGET_BYTES;
     s->host = *host;
     s->now_ms = now_ms;
     for (uint32_t g = 0; g < s->options.groups; g++) {
         group_forwarder_init(s, &s->forwarders[g]);
         s->replicas[g].set = s;
-        s->replicas[g].group = g;
-        s->replicas[g].database = group_database((struct group_id){g});
+        s->replicas[g].group = group_id(g);
+        s->replicas[g].database = group_database(group_id(g));
         group_replica_touch(&s->replicas[g]);
     }
     *out = s;
@@ -95,10 +98,7 @@ void group_set_view(struct group_set *s, const struct ring_view *view,
 
     ASSERT(view->self < view->member_count);
     s->view = view;
-    s->early_reads = ring_protocol(view) >= PROTOCOL_EARLY_READS;
-    s->reply_pieces = ring_protocol(view) >= PROTOCOL_PIECES;
-    s->coordinates = ring_protocol(view) >= PROTOCOL_COORDINATION;
-    s->rewinds = ring_protocol(view) >= PROTOCOL_GROUP_TIME;
+    s->protocol = ring_protocol(view);
     s->founding = view->groups.founding;
     for (uint32_t g = 0; g < s->options.groups; g++) {
         struct group_forwarder *f = &s->forwarders[g];
@@ -114,12 +114,12 @@ void group_set_view(struct group_set *s, const struct ring_view *view,
     s->due_ms = 0;
 }
 
-/* The running replica of a group, with its clock set, or NULL. */
-static struct group_replica *running(struct group_set *s, uint32_t group)
+/* The running replica of the group with this number, with its clock set, or NULL. */
+static struct group_replica *running(struct group_set *s, uint32_t number)
 {
-    struct group_replica *r = &s->replicas[group];
+    struct group_replica *r = &s->replicas[number];
 
-    ASSERT(group < s->options.groups);
+    ASSERT(number < s->options.groups);
     if (r->life != LIFE_RUNNING || r->founding != s->founding)
         return NULL;
     raft_set_clock(r->raft, s->now_ms, group_time_ms(r));
@@ -128,6 +128,7 @@ static struct group_replica *running(struct group_set *s, uint32_t group)
 
 static void on_pong(struct group_set *s, struct group_peer from, uint32_t first, uint32_t groups)
 {
+    ASSERT(from.member < s->view->member_count);
     for (first -= first % GROUP_PING_BITS; groups != 0; groups &= groups - 1) {
         uint32_t g = first + (uint32_t)__builtin_ctz(groups);
         struct group_replica *r =
@@ -185,6 +186,19 @@ static int receive_own(struct group_set *s, struct group_peer from, struct slice
     case GROUP_MSG_TIME:
         group_time_on_time(r, &m.u.TIME);
         return 0;
+    case GROUP_MSG_BUSY:
+        group_path_on_busy(s, from.member, m.u.BUSY.pause_ms);
+        return 0;
+    case GROUP_MSG_PROGRESS:
+        group_forwarder_on_progress(s, &m.u.PROGRESS);
+        return 0;
+    case GROUP_MSG_UPLOAD:
+        return group_upload_receive(r, &m.u.UPLOAD);
+    case GROUP_MSG_UPLOADED:
+        return group_forwarder_on_uploaded(s, &m.u.UPLOADED);
+    case GROUP_MSG_RELOAD:
+        group_replica_on_reload(r, &m.u.RELOAD);
+        return 0;
     case GROUP_MSG_FIND:
         group_lead_on_find(r, from);
         return 0;
@@ -239,6 +253,7 @@ int group_set_receive(struct group_set *s, uint16_t member, uint16_t worker, str
         return 0;
     int rc = receive(s, (struct group_peer){member, worker}, message);
 
+    ASSERT(buf_len(&s->out) == 0);
     if (buf_len(&s->to_self) > 0)
         s->due_ms = 0;
     return rc;
@@ -250,6 +265,7 @@ void group_set_link_down(struct group_set *s, uint16_t member, uint16_t worker)
 
     if (s->founding == 0 || member >= s->view->member_count)
         return;
+    group_path_on_busy(s, member, 0);
     for (uint32_t g = 0; g < s->options.groups; g++) {
         struct group_replica *r = running(s, g);
 
@@ -259,7 +275,8 @@ void group_set_link_down(struct group_set *s, uint16_t member, uint16_t worker)
             continue;
         if (r->lead != NULL)
             group_lead_refuse(r, &peer);
-        if (member != s->view->self && group_peer_equal(group_link_owner(s, member, g), peer))
+        if (member != s->view->self &&
+            group_peer_equal(group_link_owner(s, member, r->group), peer))
             raft_link_down(r->raft, &s->view->members[member].id);
         group_replica_touch(r);
     }
@@ -271,9 +288,11 @@ static uint64_t turn_forwarders(struct group_set *s)
     uint64_t due_ms = GROUP_NEVER;
 
     GROUP_FOR_DUE (g, &s->forwarding, 0, 0) {
-        const struct group_forwarder *f = &s->forwarders[g];
+        const struct group_forwarder *f = &s->forwarders[g.number];
 
-        if (f->floor < f->end || f->asked || f->blocked.count > 0)
+        ASSERT(f->blocked.count > 0 || f->blocked.first_due == NULL);
+        if (f->floor < f->end || f->asked || f->blocked.count > 0 ||
+            f->tracking.mode != GROUP_TRACK_OFF)
             due_ms = group_min(due_ms, group_forwarder_turn(s, g));
         else
             group_schedule_set(&s->forwarding, g, GROUP_NEVER);
@@ -284,18 +303,19 @@ static uint64_t turn_forwarders(struct group_set *s)
 /* Give the due replicas of these groups a turn. Returns false if the time is used up. */
 static bool turn_range(struct group_set *s, uint32_t from, uint32_t end, uint64_t *until_ms)
 {
+    ASSERT(from <= end && end <= s->options.groups);
     GROUP_FOR_DUE (g, &s->turns, from, s->now_ms) {
-        if (g >= end)
+        if (g.number >= end)
             break;
         uint64_t now_ms = group_clock_ms(s);
 
         if (now_ms >= *until_ms) {
-            s->first_turn = g;
+            s->first_turn = g.number;
             return false;
         }
         *until_ms = group_min(*until_ms, now_ms + GROUP_TURN_MS);
-        group_replica_turn(&s->replicas[g]);
-        group_link_follow_role(&s->replicas[g]);
+        group_replica_turn(&s->replicas[g.number]);
+        group_link_follow_role(&s->replicas[g.number]);
     }
     return true;
 }
@@ -305,6 +325,7 @@ static void turn_replicas(struct group_set *s)
 {
     uint64_t until_ms = GROUP_NEVER;
 
+    ASSERT(s->first_turn < s->options.groups);
     if (turn_range(s, s->first_turn, s->options.groups, &until_ms) && s->first_turn > 0)
         turn_range(s, 0, s->first_turn, &until_ms);
 }
@@ -317,6 +338,7 @@ uint64_t group_set_turn(struct group_set *s)
         return s->due_ms;
     uint64_t due_ms = GROUP_NEVER;
 
+    ASSERT(buf_len(&s->out) == 0);
     if (s->view != NULL) {
         turn_forwarders(s);
         receive_from_self(s);
@@ -335,14 +357,14 @@ void group_set_stopping(struct group_set *s, bool stopping)
 {
     s->stopping = stopping;
     for (uint32_t g = 0; g < s->options.groups; g++)
-        group_set_wake(s, g);
+        group_set_wake(s, group_id(g));
 }
 
 bool group_set_leads_others(const struct group_set *s)
 {
     GROUP_FOR_DUE (g, &s->pinging, 0, 0)
-        if (s->replicas[g].lead != NULL &&
-            raft_config_voters(raft_members(s->replicas[g].raft)) > 1)
+        if (s->replicas[g.number].lead != NULL &&
+            raft_config_voters(raft_members(s->replicas[g.number].raft)) > 1)
             return true;
     return false;
 }

@@ -26,7 +26,8 @@ enum group_event {
     GROUP_EVENT_RELEASED,   /* it is deleted, because no configuration needs it */
     GROUP_EVENT_SUPERSEDED, /* it is deleted, because a forced recovery began a later era */
     GROUP_EVENT_RESENT,     /* this worker sends unanswered requests again */
-    GROUP_EVENT_REWOUND     /* as the leader, it steps the database's time back */
+    GROUP_EVENT_REWOUND,    /* as the leader, it steps the database's time back */
+    GROUP_EVENT_RETRIED     /* as the leader, it executes a waiter's command again */
 };
 
 /* Arguments are borrowed until a callback returns. Only `reply` may call a function of the set, and only
@@ -53,14 +54,14 @@ struct group_set_host {
 
     /* Open a replica's disk, and call group_set_opened() later. If there is none, `create` asks for an empty
      * one with a new voter id. The set never founds a group: the first members' disks exist before the
-     * view has a founding id. */
-    void (*open)(void *context, uint32_t group, uint64_t founding, bool create);
+     * view has a founding id. After -ERR_NOMEM no call follows, and the set tries again. */
+    int (*open)(void *context, struct group_id group, uint64_t founding, bool create);
 
     /* Close a disk that was opened, and call group_set_closed() later. `remove` deletes it. */
-    void (*close)(void *context, uint32_t group, bool remove);
+    void (*close)(void *context, struct group_id group, bool remove);
 
     uint64_t (*random_bits)(void *context); /* unpredictable, and different in every process */
-    void (*event)(void *context, uint32_t group, enum group_event event);
+    void (*event)(void *context, struct group_id group, enum group_event event);
 
     /* Both may be NULL. With them a leader goes on pinging during a long request, which would otherwise
      * depose one leader after another. `flush` writes what `send` has queued. */
@@ -79,15 +80,15 @@ struct group_set_host {
      * and each turn calls `resume`, which returns the same values. The arguments stay valid until then. With
      * `cancel` the request must end at once, without using the keyspace again. The set calls this for requests
      * with GROUP_SCRIPT, and for others that prove to be long. Meanwhile `pause` is the keyspace's. */
-    int (*script)(void *context, uint32_t group, const struct data_keyspace *keyspace,
+    int (*script)(void *context, struct group_id group, const struct data_keyspace *keyspace,
                   struct buf *effects, struct slice request, uint32_t flags,
                   struct resp_out *reply);
-    int (*resume)(void *context, uint32_t group, bool cancel);
-    int (*pause)(void *context, uint32_t group);
+    int (*resume)(void *context, struct group_id group, bool cancel);
+    int (*pause)(void *context, struct group_id group);
 
     /* The monotonic time at which a suspended script needs `resume` at the latest; without this callback, at
      * once. The host calls group_set_wake() if the script can go on earlier. */
-    uint64_t (*resume_ms)(void *context, uint32_t group);
+    uint64_t (*resume_ms)(void *context, struct group_id group);
 
     /* From `defer` until `block`, the disks' row reads return -ERR_COLD instead of waiting, and the host
      * notes the missing pages: with `first`, in place of those noted before. It also notes what is missing
@@ -98,30 +99,41 @@ struct group_set_host {
     int (*fetch)(void *context, uint64_t token, bool optional);
 
     /* Does anybody want messages of this kind (`emit` in struct data_keyspace)? If so, `emit` gets those
-     * of committed transactions, on the leader and in their order. */
+     * of committed transactions, on the leader and in their order. It also gets the events that the database's
+     * own setting selects, with their data_event_channels(). */
     bool (*wants)(void *context, uint8_t kind);
-    void (*emit)(void *context, uint32_t database, uint8_t kind, struct slice subject,
-                 struct slice body);
+    void (*emit)(void *context, uint32_t database, uint8_t kind, uint8_t channels,
+                 struct slice subject, struct slice body);
+
+    /* Client tracking, for a group whose mode is not GROUP_TRACK_OFF. Committed accesses come in their order, each
+     * before the reply to its request. `token` names that request if it is this worker's, or is GROUP_NO_TOKEN.
+     * DATA_FLUSHED also says that changes may have been missed. It then covers the replies to all requests so far,
+     * including those still to come. The callback may call group_set_track(). */
+    void (*track)(void *context, struct group_id group, enum data_access kind, uint64_t token,
+                  struct slice key);
 };
+
+#define GROUP_NO_TOKEN UINT64_MAX /* no request of the host may have it */
 
 #define GROUP_SUSPENDED 1
 #define GROUP_WAITS     2
 #define GROUP_CANCELLED 3
 
-/* The token of a fetch has seven bits for the group. */
-#define GROUP_SET_MOST 128
-
 struct group_set_options {
     uint16_t worker;      /* this worker's index */
     uint32_t election_ms; /* see struct raft_options; a leader pings four times as often */
     uint32_t quorum_ms;   /* see struct raft_options */
-    uint32_t timeout_ms;  /* of a request */
+    uint32_t timeout_ms;  /* of a request; it starts again whenever the leader makes progress */
 
     /* 0 selects the default. Small values let a test reach the bounds. */
-    uint32_t groups;      /* that can exist: LIMIT_DATABASES; at most GROUP_SET_MOST */
+    uint32_t groups;      /* that can exist: LIMIT_DATABASES; at most GROUP_NUMBERS */
     uint32_t streams;     /* rows of the tag table: LIMIT_GROUP_STREAMS. Equal on all nodes */
     uint32_t batch_bytes; /* of one message or entry, unless a single request needs more */
     uint32_t slice_bytes; /* of changes that a replica logs, applies or undoes in one turn */
+    size_t budget_bytes;  /* for the unapplied rows and held replies of all its leaders */
+
+    uint32_t
+        large_bytes; /* a longer request travels in pieces, and so many bytes of pieces are in flight */
 
     const struct data_settings *settings; /* borrowed, and may change between turns; may be NULL */
 };
@@ -148,24 +160,29 @@ uint64_t group_set_turn(struct group_set *s);
 /* Requests. */
 
 enum group_request_flags {
-    GROUP_WRITE = 1,  /* it may change keys, so it must be executed at most once */
-    GROUP_FREES = 2,  /* with GROUP_WRITE: it only deletes, so a nearly full disk admits it */
+    GROUP_WRITE = 1, /* it may change keys, so it must be executed at most once */
+    GROUP_FREES =
+        2, /* with GROUP_WRITE: it only deletes; a leader before PROTOCOL_ROOM needs this */
     GROUP_SCRIPT = 8, /* the host executes it */
     GROUP_BLOCKS =
         16, /* with GROUP_WRITE: one command of LIMIT_GROUP_BLOCKING bytes that may wait */
     /* With GROUP_BLOCKS, instead of GROUP_WRITE: a read that may wait. After group_set_cancel() it has a reply too.
-     * It needs PROTOCOL_COORDINATION. */
-    GROUP_WATCHES = 32
+     * It needs PROTOCOL_COORDINATION, and for XREAD PROTOCOL_STREAM_WATCHERS. */
+    GROUP_WATCHES = 32,
+    /* Without GROUP_BLOCKS: host.track gets the keys that it reads, and their later changes. It needs
+     * PROTOCOL_TRACKING, and a mode other than GROUP_TRACK_OFF. */
+    GROUP_TRACKED = 32
 };
 
 /* What the set remembers of one connection. All zero at first. The set keeps no pointer to it. */
 struct group_order {
     uint64_t first_read, last_read, last;
-    uint32_t group;
+    struct group_id group;
     uint64_t waiter; /* after a request with GROUP_BLOCKS: for group_set_cancel() */
 };
 
-/* Send a request (core/linearizable/data/data_request.h) of at most LIMIT_GROUP_REQUEST bytes, which are copied. Requests
+/* Send a request (core/linearizable/data/data_request.h) of at most LIMIT_GROUP_LARGE bytes, which are copied.
+ * Before PROTOCOL_LARGE the limit is LIMIT_GROUP_REQUEST. Requests
  * for one group take effect in the order of submission, but a read may pass those of other connections.
  * Before a connection changes its group, the
  * host waits for its replies. After an error no reply will come:
@@ -179,11 +196,39 @@ int group_set_submit(struct group_set *s, struct group_id id, struct group_order
  * request. It is the command's reply if the leader has served the waiter first. */
 void group_set_cancel(struct group_set *s, struct group_id id, uint64_t waiter);
 
+/* Which changes host.track gets. It may get others too. The numbers are on the wire. */
+enum group_track {
+    GROUP_TRACK_OFF,
+    GROUP_TRACK_READS, /* those of keys that a request with GROUP_TRACKED has read */
+    GROUP_TRACK_ALL    /* all that follow the next request with GROUP_TRACKED */
+};
+
+/* Unless the mode is GROUP_TRACK_OFF, the set asks the leader once per election_ms whether it still reports. If that
+ * is not confirmed for timeout_ms, or five times election_ms if that is longer, host.track gets DATA_FLUSHED. */
+void group_set_track(struct group_set *s, struct group_id id, enum group_track mode);
+
+/* Call this before the host copies or parses many megabytes. The followers of this worker's groups then wait longer
+ * for its pings. */
+void group_set_expect_pause(struct group_set *s);
+
+/* When the latest such period ends, also one that the set has begun itself. 0 before the first. */
+uint64_t group_set_busy_until_ms(const struct group_set *s);
+
 /* The number of requests without a reply. A waiter does not count. */
 uint32_t group_set_pending(const struct group_set *s);
 
 /* The leader that this worker last heard of, or RING_NO_OWNER. If it knows none, it asks. */
 uint16_t group_set_leader(struct group_set *s, struct group_id id);
+
+struct group_leader {
+    uint16_t member; /* as group_set_leader() returns it */
+    bool active;     /* it has answered as the leader within election_ms */
+    uint64_t term;
+};
+
+/* The same, but it also probes a known leader, at the rate of a stream that waits. A caller that repeats this learns of
+ * every change, although this worker sends no request. */
+struct group_leader group_set_probe_leader(struct group_set *s, struct group_id id);
 
 /* The network. */
 
@@ -197,12 +242,12 @@ void group_set_link_down(struct group_set *s, uint16_t member, uint16_t worker);
 
 /* The result of host.open: 0 and a disk that is valid until host.close; -ERR_NOTFOUND if there is none and
  * `create` was not set; or another error, after which the set tries again every second. */
-void group_set_opened(struct group_set *s, uint32_t group, int status,
+void group_set_opened(struct group_set *s, struct group_id group, int status,
                       const struct group_disk *disk);
-void group_set_closed(struct group_set *s, uint32_t group);
+void group_set_closed(struct group_set *s, struct group_id group);
 
 /* A disk has news, or has finished what a callback waited for. */
-void group_set_wake(struct group_set *s, uint32_t group);
+void group_set_wake(struct group_set *s, struct group_id group);
 
 /* A host.fetch has ended. `failed`: another will not help. */
 void group_set_fetched(struct group_set *s, uint64_t token, bool failed);
@@ -218,9 +263,9 @@ bool group_set_leads_others(const struct group_set *s);
 
 /* raft_force_recover() on this worker's replica. -ERR_NOTFOUND if it has none that is open.
  * -ERR_INVAL also if the number is above DATA_ERAS. */
-int group_set_force_recover(struct group_set *s, uint32_t group, uint32_t era_number);
+int group_set_force_recover(struct group_set *s, struct group_id group, uint32_t era_number);
 
 /* Any group below options.groups; one that another worker owns is GROUP_ABSENT. */
-void group_set_status(struct group_set *s, uint32_t group, struct group_status *out);
+void group_set_status(struct group_set *s, struct group_id group, struct group_status *out);
 
 #endif

@@ -3,6 +3,7 @@
 #ifndef CLOCKWISE_CORE_GROUP_GROUP_STATUS_H
 #define CLOCKWISE_CORE_GROUP_GROUP_STATUS_H
 
+#include "core/linearizable/data/data_row.h"
 #include "core/ring/ring.h"
 
 enum group_state {
@@ -31,12 +32,17 @@ struct group_status {
     uint64_t voter, term;
     struct node_id leader; /* zero if none is known */
     uint64_t last_index, last_term, synced, commit, applied;
-    uint64_t keys, expiring; /* as of `applied`; 0 while the rows are unusable */
-    uint64_t bytes;          /* an estimate of the rows' size; the host fills it in */
-    uint32_t member_count;   /* 0 in an empty replica */
+    uint64_t keys, expiring;   /* as of `applied`; 0 while the rows are unusable */
+    uint64_t data_bytes;       /* of the keys' names and values (data_count.h); likewise */
+    uint64_t evicted;          /* keys; likewise */
+    struct data_config config; /* likewise */
+    uint64_t bytes;            /* an estimate of the rows' size; the host fills it in */
+    uint32_t member_count;     /* 0 in an empty replica */
     uint8_t written; /* the applied entries have changed the database, or its rows are damaged */
     uint8_t loading; /* a restore is unfinished, as of `applied` */
-    uint8_t spare[2];
+    uint8_t
+        counting; /* data_bytes is too low: the leader is still counting, or a member is too old */
+    uint8_t spare[1];
     struct group_member_status members[LIMIT_RAFT_MEMBERS];
 };
 

@@ -1,13 +1,26 @@
-/* The background steps that a leader runs at the start of a batch. */
+/* The background steps that a leader runs at the start of a batch.
+ *
+ * A request makes any amount of garbage in O(1), but that garbage was written first. So each written row adds to a
+ * debt, which the steps pay by deleting rows, and which ends when they find nothing more to delete. Requests wait
+ * while the debt is high. The rows therefore grow by at most that debt while any garbage is left. */
 #include "core/linearizable/group/group_batch.h"
 
 #include "core/linearizable/data/data_change.h"
+#include "core/linearizable/data/data_count.h"
+#include "core/linearizable/data/data_evict.h"
 #include "core/linearizable/data/data_script.h"
+#include "core/protocol.h"
 
 #define SWEEP_AT_LEAST_MS 1000 /* while keys can expire, because the wall clock may jump */
 #define SWEEP_LEASES_MS   20   /* leases that end within this time share an entry */
 #define SWEEP_STEPS       4
 #define REWIND_FETCH_MS   2 /* between two attempts to read pages that are not in memory */
+
+/* From a debt of this many full batches on, a sweep is due at once and has more steps. */
+#define DEBT_URGENT  4
+#define URGENT_STEPS 16
+/* Requests wait beyond this. The largest batch does not count, so that one large request delays no other. */
+#define DEBT_MOST 64
 
 static void begin_step(struct group_batch *b, struct data_txn *txn)
 {
@@ -19,6 +32,7 @@ static void begin_step(struct group_batch *b, struct data_txn *txn)
 /* Returns false, with the step undone, if it failed or the disk has no room for it. */
 static bool end_step(struct group_batch *b, struct data_txn *txn)
 {
+    ASSERT(b->answers == NULL && !b->cold.deferring);
     int rc = data_end(txn);
 
     if (rc == -ERR_CORRUPT)
@@ -57,6 +71,7 @@ enum rewind_step { REWIND_DONE, REWIND_MORE, REWIND_FETCHING, REWIND_FAILED };
 /* The keys that have expired by the database's time are deleted first, because a client may have seen them as gone. */
 static enum rewind_step rewind_step(struct group_batch *b)
 {
+    ASSERT(b->set->protocol >= PROTOCOL_GROUP_TIME && is_ahead(b, b->lead->latest_time_ms));
     uint32_t most = group_cold_begin_step(b);
     struct data_txn txn;
 
@@ -87,7 +102,8 @@ bool group_sweep_rewind(struct group_batch *b)
 
     ASSERT(b->error == 0 && l->time_agreed);
     l->latest_time_ms = group_max(l->latest_time_ms, b->time_ms);
-    if (!is_ahead(b, l->latest_time_ms) || !b->set->rewinds || GROUP_BUG(TIME_NEVER_REWINDS))
+    if (!is_ahead(b, l->latest_time_ms) || b->set->protocol < PROTOCOL_GROUP_TIME ||
+        GROUP_BUG(TIME_NEVER_REWINDS))
         return true;
     for (unsigned step = 0;
          result == REWIND_MORE && step < SWEEP_STEPS && b->logged < b->set->options.batch_bytes;
@@ -107,31 +123,82 @@ static uint64_t sweep_leases(struct group_batch *b, uint32_t most)
 {
     struct data_txn txn;
 
+    ASSERT(most > 0 && most <= LIMIT_DATA_STEP);
     begin_step(b, &txn);
     uint64_t delay_ms = data_lease_step(&txn, most);
 
     return end_step(b, &txn) ? delay_ms : SWEEP_AT_LEAST_MS;
 }
 
+static uint64_t full_batch(const struct group_set *s)
+{
+    return s->options.batch_bytes + DATA_ACCESS_WORK;
+}
+
+static bool is_urgent(const struct group_batch *b)
+{
+    return b->lead->debt.work >= DEBT_URGENT * full_batch(b->set);
+}
+
+void group_sweep_charge(struct group_batch *b)
+{
+    struct group_lead *l = b->lead;
+
+    l->debt.work += b->written;
+    l->debt.largest = group_max(l->debt.largest, b->written);
+    if (b->written > 0 && is_urgent(b))
+        l->sweep_due_ms = 0;
+}
+
+bool group_sweep_is_behind(const struct group_replica *r)
+{
+    const struct group_debt *debt = &r->lead->debt;
+
+    return debt->work > debt->largest + DEBT_MOST * full_batch(r->set);
+}
+
+/* Returns true if garbage is left. */
+static bool delete_garbage(struct data_txn *txn, uint32_t most)
+{
+    bool left = data_change_trim(txn, most);
+
+    left |= data_reclaim_step(txn, most) || data_script_reclaim(txn, most);
+    return data_stream_reclaim_step(txn, most) || left;
+}
+
 uint64_t group_sweep(struct group_batch *b)
 {
+    struct group_debt *debt = &b->lead->debt;
+    unsigned steps = is_urgent(b) ? URGENT_STEPS : SWEEP_STEPS;
+
     ASSERT(b->replica->applied >= b->lead->sweep_index);
-    for (unsigned step = 0; step < SWEEP_STEPS && b->logged < b->set->options.batch_bytes; step++) {
+    for (unsigned step = 0; step < steps && b->logged < b->set->options.batch_bytes; step++) {
         uint32_t most = group_cold_begin_step(b);
+        uint64_t deleted_before = b->deleted;
         struct data_txn txn;
 
         begin_step(b, &txn);
         uint64_t expiry_ms = data_expire_step(&txn, most);
-        bool garbage = data_change_trim(&txn, most);
-
-        garbage |= data_reclaim_step(&txn, most) || data_script_reclaim(&txn, most);
+        bool counts = data_count_step(&txn, most);
+        bool evicts = data_evict_step(&txn, most);
+        bool garbage =
+            delete_garbage(&txn, most) || (expiry_ms != 0 && expiry_ms <= txn.state.time_ms);
+        bool searches = !garbage && data_stream_search_step(&txn, most);
+        bool fetches = b->cold.misses > 0;
 
         group_cold_end_step(b);
-        if (!end_step(b, &txn))
+        if (!end_step(b, &txn)) {
+            /* A disk that has no room for the step must not stop the reads. */
+            if (!fetches)
+                *debt = (struct group_debt){0};
             return SWEEP_AT_LEAST_MS;
+        }
         uint64_t lease_ms = txn.state.leases > 0 ? sweep_leases(b, most) : GROUP_NEVER;
 
-        if (garbage || lease_ms == 0 || (expiry_ms != 0 && expiry_ms <= txn.state.time_ms))
+        debt->work -= group_min(debt->work, b->deleted - deleted_before + txn.reclaimed_bytes);
+        if (debt->work == 0 || (!garbage && lease_ms != 0))
+            *debt = (struct group_debt){0};
+        if (garbage || searches || counts || evicts || lease_ms == 0)
             continue;
         lease_ms = group_max(lease_ms, SWEEP_LEASES_MS);
         if (expiry_ms == 0)

@@ -16,15 +16,9 @@ struct table {
     uint64_t streams, horizon;
 };
 
-static struct slice table_key(struct data_row_key *key, uint8_t kind)
-{
-    key->len = 0;
-    return data_row_add_number(key, kind, 1);
-}
-
 static struct slice stream_key(struct data_row_key *key, uint8_t kind, uint64_t stream)
 {
-    table_key(key, kind);
+    data_row_space(key, kind);
     return data_row_add_number(key, stream, 8);
 }
 
@@ -43,7 +37,7 @@ struct slice group_tags_waiter_key(struct data_row_key *key, uint64_t stream, ui
 static int decode_numbers(struct slice value, uint64_t *numbers, unsigned count)
 {
     for (unsigned i = 0; i < count; i++)
-        if (!group_msg_take_number(&value, &numbers[i]))
+        if (!varint_take(&value, &numbers[i]))
             return -ERR_CORRUPT;
     return 0;
 }
@@ -86,7 +80,7 @@ static int load_table(struct group_rows *rows, struct table *table)
     struct data_row_key key;
     struct slice value;
     uint64_t n[2] = {0};
-    int rc = group_rows_get(rows, table_key(&key, ROW_TABLE), &value);
+    int rc = group_rows_get(rows, data_row_space(&key, ROW_TABLE), &value);
 
     if (rc == 0)
         rc = decode_numbers(value, n, 2);
@@ -131,7 +125,7 @@ int group_tags_find(struct group_rows *rows, const struct group_tags *tags,
                 return -ERR_CORRUPT;
             struct slice rest = slice_of(run.data + at, run.len - at);
 
-            if (!group_msg_take_number(&rest, &found) || !group_msg_take_item(&rest, reply))
+            if (!varint_take(&rest, &found) || !group_msg_take_item(&rest, reply))
                 return -ERR_CORRUPT;
             if (found >= number)
                 return found == number ? 0 : -ERR_NOTFOUND;
@@ -144,6 +138,7 @@ int group_tags_find(struct group_rows *rows, const struct group_tags *tags,
 int group_tags_join(struct group_rows *rows, const struct group_tags *tags,
                     struct group_tags_cursor cursor, struct group_item *reply, struct buf *out)
 {
+    ASSERT(tags->first_run <= cursor.run && cursor.run < tags->next_run);
     if (reply->tag != GROUP_TAGS_MORE || reply->bytes.len == 0)
         return 0;
     buf_clear(out);
@@ -152,7 +147,7 @@ int group_tags_join(struct group_rows *rows, const struct group_tags *tags,
         uint64_t number;
 
         if (reply->tag != GROUP_TAGS_MORE || COORD_BUG(GROUP_PIECES_NOT_JOINED)) {
-            *reply = (struct group_item){0, slice_of(buf_head(out), buf_len(out))};
+            *reply = (struct group_item){0, buf_slice(out)};
             return 0;
         }
         int rc = get_run(rows, tags->stream, ++cursor.run, &run);
@@ -160,7 +155,7 @@ int group_tags_join(struct group_rows *rows, const struct group_tags *tags,
         if (rc != 0)
             return rc;
         run = slice_of(run.data + RUN_HEADER, run.len - RUN_HEADER);
-        if (!group_msg_take_number(&run, &number) || !group_msg_take_item(&run, reply))
+        if (!varint_take(&run, &number) || !group_msg_take_item(&run, reply))
             return -ERR_CORRUPT;
     }
     return -ERR_NOMEM;
@@ -174,6 +169,7 @@ int group_tags_add(struct group_tags *tags, struct buf *run, uint64_t number,
     const uint8_t *end = varint_store(head + RUN_HEADER, number);
 
     ASSERT(number >= tags->done);
+    ASSERT(buf_len(run) == 0 || buf_len(run) > RUN_HEADER);
     if (buf_append(run, start, (size_t)(end - start)) != 0)
         return -ERR_NOMEM;
     uint8_t *to = group_msg_add_item(run, reply.tag, reply.bytes.len);
@@ -192,7 +188,7 @@ static int find_oldest(struct group_rows *rows, struct group_tags *oldest)
     struct data_row_key key;
     struct data_row row;
     struct group_tags tags;
-    int rc = group_rows_seek(rows, table_key(&key, ROW_STREAM), &row);
+    int rc = group_rows_seek(rows, data_row_space(&key, ROW_STREAM), &row);
 
     *oldest = (struct group_tags){0};
     for (; rc == 0 && row.key.data[0] == ROW_STREAM; rc = group_rows_next(rows, &row)) {
@@ -251,7 +247,7 @@ static int admit_stream(struct group_rows *rows, uint32_t most)
         rc = forget_oldest(rows, &table);
     if (rc != 0)
         return rc;
-    return put_numbers(rows, table_key(&key, ROW_TABLE),
+    return put_numbers(rows, data_row_space(&key, ROW_TABLE),
                        (uint64_t[]){table.streams + 1, table.horizon}, 2);
 }
 
@@ -275,14 +271,14 @@ static int delete_runs(struct group_rows *rows, struct group_tags *tags, uint64_
 int group_tags_store(struct group_rows *rows, struct group_tags *tags, struct buf *run,
                      uint64_t floor, uint32_t most)
 {
+    ASSERT(tags->exists ? tags->first_run <= tags->next_run : tags->next_run == 0);
     struct data_row_key key;
     int rc = tags->exists ? delete_runs(rows, tags, floor) : admit_stream(rows, most);
 
     ASSERT(buf_len(run) > RUN_HEADER);
     store_le64(buf_head(run), tags->done);
     if (rc == 0)
-        rc = group_rows_put(rows, run_key(&key, tags->stream, tags->next_run++),
-                            slice_of(buf_head(run), buf_len(run)));
+        rc = group_rows_put(rows, run_key(&key, tags->stream, tags->next_run++), buf_slice(run));
     buf_clear(run);
     if (rc != 0)
         return rc;

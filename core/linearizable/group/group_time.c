@@ -28,6 +28,7 @@ uint64_t group_time_ms(const struct group_replica *r)
 {
     int64_t time_ms = (int64_t)r->set->now_ms + r->time_offset_ms;
 
+    ASSERT(r->has_time || r->lead == NULL || !r->lead->time_agreed);
     return r->has_time && time_ms > 0 ? (uint64_t)time_ms : 0;
 }
 
@@ -92,6 +93,7 @@ static void agree(struct group_replica *r)
         distance_ms(low_ms, known_ms) <= distance_ms(high_ms, known_ms) ? low_ms : high_ms;
     int64_t own_ms = offset_of(s, s->wall_ms);
 
+    ASSERT(low_ms <= high_ms);
     /* The answer that would decide may be on its way. */
     if (!l->time_agreed && c.answered < c.voters && !is_confirmed(r, &c, median_ms) &&
         s->now_ms < l->elected_ms + s->options.election_ms && !GROUP_BUG(TIME_BEFORE_MAJORITY))
@@ -102,6 +104,7 @@ static void agree(struct group_replica *r)
 
 void group_time_update(struct group_replica *r)
 {
+    ASSERT(r->life == LIFE_RUNNING);
     if (r->lead != NULL)
         agree(r);
     raft_set_clock(r->raft, r->set->now_ms, group_time_ms(r));
@@ -112,12 +115,14 @@ void group_time_encode(struct group_replica *r)
     struct group_set *s = r->set;
     uint64_t time_ms = group_time_ms(r);
 
+    ASSERT(r->life == LIFE_RUNNING);
     if (time_ms == 0)
         return;
     /* A leader also pings in the middle of a long turn. */
     time_ms += group_max(group_clock_ms(s), s->now_ms) - s->now_ms;
     (void)group_msg_encode(
-        &s->out, &(struct group_msg){GROUP_MSG_TIME, .u.TIME = {s->founding, r->group, time_ms}});
+        &s->out,
+        &(struct group_msg){GROUP_MSG_TIME, .u.TIME = {s->founding, r->group.number, time_ms}});
 }
 
 void group_time_on_time(struct group_replica *r, const struct group_msg_TIME *m)

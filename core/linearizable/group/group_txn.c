@@ -1,6 +1,8 @@
 /* The transactions of a batch: the keyspace that commands see, and how a transaction is counted or undone. */
 #include "core/linearizable/group/group_batch.h"
 
+#include "core/linearizable/data/data_event.h"
+
 /* A batch drops its messages for subscribers beyond this many bytes. */
 #define MESSAGE_BYTES LIMIT_DATA_EFFECTS
 
@@ -17,12 +19,27 @@ static int get_row(void *batch, struct slice key, struct slice *value)
 
 static int put_row(void *batch, struct slice key, struct slice value)
 {
+    struct group_batch *b = batch;
+
+    /* Every batch rewrites the state row, which is never garbage. */
+    if (key.data[0] != DATA_SPACE_STATE)
+        b->written += DATA_ACCESS_WORK + key.len + value.len;
     group_backup_note(batch, key, value.len);
     return group_rows_put(accessed(batch)->rows, key, value);
 }
 
+static bool rewrite_row(void *batch, struct slice key, struct slice value)
+{
+    struct group_batch *b = batch;
+    bool done = group_rows_rewrite(b->rows, key, value);
+
+    b->rewrote |= done;
+    return done;
+}
+
 static int delete_row(void *batch, struct slice key)
 {
+    ((struct group_batch *)batch)->deleted += DATA_ACCESS_WORK;
     group_backup_note(batch, key, 0);
     return group_rows_delete(accessed(batch)->rows, key);
 }
@@ -65,12 +82,14 @@ static void emit(void *batch, uint8_t kind, struct slice subject, struct slice b
     const struct group_set_host *host = &b->set->host;
     struct buf *messages = &b->lead->messages;
     size_t size = subject.len + body.len + (size_t)2 * (1 + VARINT_MAX);
+    uint8_t channels =
+        b->lead->data.events != 0 ? data_event_channels(b->lead->data.events, kind) : 0;
 
-    if (host->wants == NULL || !host->wants(host->context, kind) ||
+    if (host->wants == NULL || (channels == 0 && !host->wants(host->context, kind)) ||
         buf_len(messages) + size > MESSAGE_BYTES || buf_reserve(messages, size) == NULL)
         return;
     group_txn_add_item(b, messages, (struct group_item){kind, subject});
-    group_txn_add_item(b, messages, (struct group_item){0, body});
+    group_txn_add_item(b, messages, (struct group_item){channels, body});
 }
 
 struct data_keyspace group_txn_keyspace(struct group_batch *b)
@@ -89,15 +108,25 @@ struct data_keyspace group_txn_keyspace(struct group_batch *b)
                                   random_bits,
                                   emit,
                                   s->options.settings,
-                                  .leader = &b->lead->data};
+                                  .leader = &b->lead->data,
+                                  .rewrite = rewrite_row,
+                                  .track =
+                                      b->lead->first_tracking != NULL ? group_track_access : NULL,
+                                  .shared = &b->shared};
 }
 
 void group_txn_begin(struct group_batch *b)
 {
     ASSERT(!b->rows->undoing && b->unnoted.len == 0);
     b->savepoint = group_rows_savepoint(b->rows);
+    b->shared_before = data_shared_savepoint(&b->shared);
+    b->rewrote = false;
+    group_rows_begin(b->rows);
     b->messages_before = buf_len(&b->lead->messages);
     b->changes_before = buf_len(&b->lead->changes);
+    b->accesses_before = buf_len(&b->lead->accesses);
+    b->in_request = false;
+    b->lead->data.added = false;
     buf_clear(&b->lead->effects);
     resp_clear(&b->lead->reply);
 }
@@ -105,8 +134,12 @@ void group_txn_begin(struct group_batch *b)
 void group_txn_undo(struct group_batch *b, bool sliced)
 {
     ASSERT(b->messages_before <= buf_len(&b->lead->messages));
+    ASSERT(b->changes_before <= buf_len(&b->lead->changes));
     (sliced ? group_rows_start_undo : group_rows_undo)(b->rows, b->savepoint);
+    if (!GROUP_BUG(STATE_NOT_UNDONE))
+        b->shared = b->shared_before;
     buf_truncate(&b->lead->messages, b->messages_before);
+    buf_truncate(&b->lead->accesses, b->accesses_before);
     if (!GROUP_BUG(CHANGES_NOT_UNDONE))
         buf_truncate(&b->lead->changes, b->changes_before);
 }
@@ -132,7 +165,15 @@ int group_txn_reserve(struct group_batch *b, size_t extra_bytes, bool frees)
     const struct group_lead *l = b->lead;
 
     ASSERT(b->changes_before <= buf_len(&l->changes));
+    ASSERT(b->cold.misses == 0 && !b->cold.probing);
+    /* Entries that no majority can store would keep the deletes behind them from being committed. */
+    if (!frees && l->data.short_of_space && raft_room_lacks_majority(b->replica->raft))
+        return -ERR_DISKFULL;
     size_t bytes = buf_len(&l->effects) + buf_len(&l->changes) - b->changes_before + extra_bytes;
+
+    /* A rewritten row is at most half as long again as its last effect. */
+    if (b->rewrote)
+        bytes += buf_len(&l->effects) / 2;
     int rc = bytes == 0 ? 0 : disk->admits(disk->log.context, b->logged + bytes, frees);
 
     if (rc == 0)
@@ -142,6 +183,7 @@ int group_txn_reserve(struct group_batch *b, size_t extra_bytes, bool frees)
 
 struct slice group_txn_take_reply(struct group_batch *b, struct buf *replies)
 {
+    ASSERT(b->cold.misses == 0);
     struct resp_out *reply = &b->lead->reply;
     size_t len = resp_len(reply);
     uint8_t *to = group_msg_add_item(replies, 0, len);

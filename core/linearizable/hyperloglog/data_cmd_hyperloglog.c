@@ -4,7 +4,7 @@
 #include "core/linearizable/data/data_call.h"
 #include "core/linearizable/hyperloglog/hyperloglog.h"
 
-/* What PFSELFTEST counts against LIMIT_DATA_READ, so that a transaction cannot repeat it for long. */
+/* What PFSELFTEST counts as bytes read. */
 #define SELF_TEST_COST (8u << 20)
 
 struct counter {

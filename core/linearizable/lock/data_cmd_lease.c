@@ -71,7 +71,7 @@ static void delete_key(struct data_txn *txn, uint64_t lease, struct hash128 id, 
         return;
     }
     head.lease = 0; /* the caller has detached it */
-    data_key_remove(txn, id, &head, name, expired);
+    data_key_remove(txn, id, &head, name, expired ? DATA_KEY_EXPIRED : DATA_KEY_DELETED);
 }
 
 static void end_lease(struct data_txn *txn, const struct data_lease *lease, bool expired)

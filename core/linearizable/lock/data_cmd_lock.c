@@ -122,9 +122,9 @@ void data_cmd_lock(struct data_call *call)
         return;
     }
     bool waits = wait != NULL && options.wait_ms >= 0;
-    bool is_next = waits && wait->woken &&
-                   data_wait_same_key(wait->ready,
-                                      data_wait_row_id(data_row_slice(&lock.key), DATA_WAIT_QUEUE));
+    bool is_next =
+        waits && wait->woken &&
+        hash128_equal(wait->ready, data_wait_row_id(data_row_slice(&lock.key), DATA_WAIT_QUEUE));
     bool has_turn = !waits || (wait->woken ? is_next : !wait->others_resume);
 
     if ((lock.lease == 0 && has_turn) || (is_next && COORD_BUG(GROUP_LOCK_SHARED))) {
@@ -134,7 +134,7 @@ void data_cmd_lock(struct data_call *call)
     resp_null(call->reply);
     if (waits) {
         wait_for_lock(call, &lock, lease.id, options.wait_ms);
-        wait->blocks_queue = is_next;
+        wait->blocks_queue = true;
         wait->recheck = lock.lease == 0;
     }
 }

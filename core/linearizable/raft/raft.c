@@ -87,7 +87,7 @@ int raft_replay_end(struct raft *r)
         return -ERR_CORRUPT;
     r->replaying = false;
     /* A forced recovery takes effect through its configuration entry alone. */
-    r->vote.era = raft_max(r->vote.era, r->config.era);
+    r->vote.era = max_u64(r->vote.era, r->config.era);
     raft_log_commit(r, r->applied);
     if (RAFT_BUG(REPLAY_NOT_SYNCED)) {
         r->synced = r->last.index;
@@ -179,7 +179,7 @@ uint64_t raft_flush(struct raft *r)
     if (r->role == RAFT_LEADER)
         due_ms = raft_lead_flush(r);
     if (r->role != RAFT_LEADER)
-        due_ms = raft_min(r->election_due_ms, raft_timing_probe_disk(r));
+        due_ms = min_u64(r->election_due_ms, raft_timing_probe_disk(r));
     raft_check(r);
     ASSERT(due_ms > r->now_ms);
     return due_ms;
@@ -218,7 +218,7 @@ uint8_t raft_condition(const struct raft *r)
     bool replaying = !r->damaged && !raft_state_usable(r);
 
     return (r->damaged ? RAFT_DAMAGED : 0) | (replaying ? RAFT_REPLAYING : 0) |
-           (r->unfit ? RAFT_UNFIT : 0) |
+           (r->unfit ? RAFT_UNFIT : 0) | (r->upgraded && r->short_of_space ? RAFT_SHORT : 0) |
            (r->upgraded && raft_timing_disk_is_slow(r) ? RAFT_SLOW : 0);
 }
 
@@ -234,7 +234,7 @@ void raft_status(const struct raft *r, struct raft_status *out)
         .synced = r->synced,
         .commit = r->commit,
         .applied = r->applied,
-        .condition = raft_condition(r) & ~RAFT_SLOW,
+        .condition = raft_condition(r) & ~(RAFT_SLOW | RAFT_SHORT),
         .recoverable = raft_change_recoverable(r),
         .receiving = r->follower.receiving,
     };

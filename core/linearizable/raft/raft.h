@@ -61,7 +61,8 @@ int raft_replay_end(struct raft *r);
  * know the time. */
 void raft_set_clock(struct raft *r, uint64_t now_ms, uint64_t wall_ms);
 
-/* Set while every node speaks PROTOCOL_GROUP_TIME. Only then does a replica report RAFT_SLOW. */
+/* Set while every node speaks PROTOCOL_GROUP_TIME and PROTOCOL_ROOM. Only then does a replica report RAFT_SLOW
+ * and RAFT_SHORT. */
 void raft_set_upgraded(struct raft *r, bool upgraded);
 
 /* Handle a message, or a claim from a ping. `from` is the authenticated sender.
@@ -193,6 +194,22 @@ enum raft_end {
  * if the node is wanted. Nothing else permits deleting a replica. */
 enum raft_end raft_ended(const struct raft *r);
 
+/* Disk space. A member that is both short of space and unfit counts as full. */
+
+void raft_room_set_short(struct raft *r, bool short_of_space);
+
+/* Is this replica short of space, or a member that it leads and can reach? */
+bool raft_room_is_short(const struct raft *r);
+
+/* On the leader: is a voter full, and do the others that it can reach lack a majority? */
+bool raft_room_lacks_majority(const struct raft *r);
+
+/* On the leader: is the member on this node full, while the other voters have an intact majority? */
+bool raft_room_can_reload(const struct raft *r, const struct node_id *node);
+
+/* The host has deleted the state and the staged pieces. The leader will send a new snapshot. */
+void raft_room_state_dropped(struct raft *r);
+
 /* Inspection. */
 
 enum raft_role { RAFT_FOLLOWER, RAFT_PRE_CANDIDATE, RAFT_CANDIDATE, RAFT_LEADER };
@@ -202,7 +219,7 @@ struct raft_status {
     struct raft_vote vote;
     struct node_id leader; /* zero if none is known */
     uint64_t base_index, last_index, last_term, synced, commit, applied;
-    uint8_t condition; /* enum raft_condition, without RAFT_SLOW */
+    uint8_t condition; /* enum raft_condition, without RAFT_SLOW and RAFT_SHORT */
     bool recoverable;  /* raft_force_recover() would accept this replica */
     bool receiving;    /* false: staged snapshot pieces may be deleted */
 };
@@ -212,6 +229,12 @@ void raft_status(const struct raft *r, struct raft_status *out);
 /* The configuration in force, committed or not. It has no members in an empty replica. The pointer is
  * valid as long as the replica. */
 const struct raft_config *raft_members(const struct raft *r);
+
+/* The host reads no messages for a while. A leader does not step down for lack of answers before this time. */
+void raft_defer_quorum_check(struct raft *r, uint64_t until_ms);
+
+/* On the leader, the time since which it has heard from a majority of the voters. */
+uint64_t raft_majority_heard_ms(const struct raft *r);
 
 /* On the leader, the index up to which the member on this node has synced the log. Otherwise 0. */
 uint64_t raft_member_synced(const struct raft *r, const struct node_id *node);

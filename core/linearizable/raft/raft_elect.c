@@ -33,7 +33,7 @@ static void set_timer(struct raft *r, uint64_t least_ms, uint64_t spread_ms)
 
 static void postpone(struct raft *r, uint64_t least_ms)
 {
-    r->election_due_ms = raft_max(r->election_due_ms, r->now_ms + least_ms);
+    r->election_due_ms = max_u64(r->election_due_ms, r->now_ms + least_ms);
 }
 
 /* A member that should not lead gives the others a head start. */
@@ -138,15 +138,15 @@ static void stand(struct raft *r, enum raft_role role)
     r->role = role;
     r->requests_due = true;
     r->follower.alive_until_ms = 0;
-    uint64_t wait_ms = raft_max(raft_min((uint64_t)r->options.retry_ms << r->attempts, longest_ms),
-                                raft_timing_retry_ms(r, round_trip_ms));
+    uint64_t wait_ms = max_u64(min_u64((uint64_t)r->options.retry_ms << r->attempts, longest_ms),
+                               raft_timing_retry_ms(r, round_trip_ms));
 
     set_timer(r, wait_ms, wait_ms);
 }
 
 static void start_election(struct raft *r)
 {
-    r->attempts = (uint32_t)raft_min(r->attempts + 1, 16);
+    r->attempts = (uint32_t)min_u64(r->attempts + 1, 16);
     stand(r, RAFT_BUG(NO_PRE_VOTE) ? RAFT_CANDIDATE : RAFT_PRE_CANDIDATE);
 }
 
@@ -260,7 +260,7 @@ static void send_vote(struct raft *r)
     answer(r, &f->grant_due, false, r->vote.term, true);
     f->grant_due.voter = 0;
     f->alive_until_ms =
-        raft_max(f->alive_until_ms, r->now_ms + raft_timing_retry_ms(r, round_trip_ms));
+        max_u64(f->alive_until_ms, r->now_ms + raft_timing_retry_ms(r, round_trip_ms));
     postpone(r, raft_timing_election_ms(r, round_trip_ms));
 }
 

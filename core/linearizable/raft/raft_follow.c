@@ -25,7 +25,7 @@ int raft_follow_on_claim(struct raft *r, const struct raft_msg_CLAIM *m)
         return 0;
     if (m->commit > r->last.index)
         return -ERR_FORMAT;
-    f->received = raft_max(f->received, m->commit);
+    f->received = max_u64(f->received, m->commit);
     raft_log_commit(r, m->commit);
     f->answer_due |= m->condition != raft_condition(r);
     return 0;
@@ -39,7 +39,7 @@ static bool has_entry(const struct raft *r, uint64_t index, uint64_t term)
 
 static bool is_settled(const struct raft *r, uint64_t index)
 {
-    return index <= raft_max(r->commit, r->follower.received);
+    return index <= max_u64(r->commit, r->follower.received);
 }
 
 /* The hint skips all entries with a term above prev_term: the leader has none before prev_index. */
@@ -49,7 +49,7 @@ static void reject(struct raft *r, const struct raft_msg_APPEND *m)
 
     ASSERT(m->prev_index > r->base.index);
     f->rejected = m->prev_index;
-    f->hint_index = raft_max(raft_log_search(r, m->prev_index - 1, m->prev_term), r->base.index);
+    f->hint_index = max_u64(raft_log_search(r, m->prev_index - 1, m->prev_term), r->base.index);
     f->hint_term = raft_log_term(r, f->hint_index);
     f->answer_due = true;
     ASSERT(f->hint_index < f->rejected);
@@ -77,7 +77,7 @@ int raft_follow_on_append(struct raft *r, const struct raft_msg_APPEND *m)
 
     ASSERT(m->term == r->vote.term && m->from == f->leader.voter);
     f->answer_due |= m->urgent || m->round > f->round;
-    f->round = raft_max(f->round, m->round);
+    f->round = max_u64(f->round, m->round);
     if (!has_entry(r, index, m->prev_term) &&
         !(RAFT_BUG(PREVIOUS_TERM_UNCHECKED) && index <= r->last.index)) {
         if (is_settled(r, index))
@@ -97,19 +97,19 @@ int raft_follow_on_append(struct raft *r, const struct raft_msg_APPEND *m)
             break;
         }
     }
-    f->received = raft_max(f->received, raft_max(index, r->base.index));
+    f->received = max_u64(f->received, max_u64(index, r->base.index));
     if (f->rejected <= f->received)
         f->rejected = 0;
     /* Entries after `received` may be left over from another leader. */
     raft_log_commit(r,
-                    raft_min(m->commit, RAFT_BUG(COMMITS_UNCHECKED) ? r->last.index : f->received));
+                    min_u64(m->commit, RAFT_BUG(COMMITS_UNCHECKED) ? r->last.index : f->received));
     return 0;
 }
 
 void raft_follow_flush(struct raft *r)
 {
     struct raft_follower *f = &r->follower;
-    uint64_t synced = RAFT_BUG(ACK_BEFORE_SYNC) ? f->received : raft_min(f->received, r->synced);
+    uint64_t synced = RAFT_BUG(ACK_BEFORE_SYNC) ? f->received : min_u64(f->received, r->synced);
 
     if (f->leader.voter == 0 || !raft_log_vote_synced(r))
         return;

@@ -47,6 +47,11 @@ struct raft_config {
     struct raft_member members[LIMIT_RAFT_MEMBERS];
 };
 
+static inline bool raft_config_newer(const struct raft_config *a, const struct raft_config *b)
+{
+    return a->era != b->era ? a->era > b->era : a->index > b->index;
+}
+
 /* An era is a number in the upper 32 bits and random bits in the lower 32. The random bits keep two
  * forced recoveries apart that were given the same number. A group is founded in era number 1. */
 static inline uint32_t raft_era_number(uint64_t era)

@@ -119,6 +119,9 @@ struct raft_options {
     /* If this is more than twice election_ms, a leader waits this long for a majority instead. */
     uint32_t quorum_ms;
 
+    /* How long a leader waits for new entries that can carry its commit index to a follower. */
+    uint32_t commit_delay_ms;
+
     /* The round trip to a node, without passing delays; 0 if it is not known. A host measures it while its replica
      * leads or stands, and lets the other node know. May be NULL. */
     uint32_t (*round_trip_ms)(void *context, const struct node_id *node);

@@ -4,6 +4,7 @@
 
 #include "base/check.h"
 #include "base/err.h"
+#include "base/number.h"
 #include "base/rand.h"
 #include "core/linearizable/raft/raft.h"
 #include "core/planted.h"
@@ -46,6 +47,7 @@ struct raft_peer {
     uint64_t heard_ms, round_trip_ms;
     struct raft_stopwatch ack; /* from sending an entry until it is known to be synced there */
     uint64_t retry_due_ms;
+    uint64_t commit_due_ms;         /* not 0: when to send the commit index without entries */
     uint64_t paused_until_ms;       /* its disk is full: no entries before this time */
     uint64_t goal, goal_started_ms; /* a learner's current catch-up round (4.2.1) */
     uint8_t condition;
@@ -69,6 +71,7 @@ struct raft_leader {
     uint64_t successor;        /* the voter id that a transfer aims at, or 0 */
     uint64_t transfer_until_ms, take_over_due_ms;
     uint64_t handover_after_ms, drift_after_ms;
+    uint64_t quorum_deferred_ms; /* see raft_defer_quorum_check() */
     uint32_t peer_count;
     struct raft_peer peers[LIMIT_RAFT_MEMBERS - 1];
 };
@@ -103,7 +106,7 @@ struct raft {
     struct raft_point base, last;
     uint64_t synced, commit, applied, complete;
     bool complete_flushed; /* as in struct raft_stored */
-    bool damaged, unfit, upgraded;
+    bool damaged, unfit, short_of_space, upgraded;
 
     /* Writes are numbered from 1. Number 1 stands for all that raft_open() was given. */
     uint64_t writes, marked_writes, synced_writes;
@@ -125,16 +128,6 @@ struct raft {
 };
 
 _Static_assert(LIMIT_RAFT_MEMBERS <= 32, "a member has a bit in `grants`");
-
-static inline uint64_t raft_min(uint64_t a, uint64_t b)
-{
-    return a < b ? a : b;
-}
-
-static inline uint64_t raft_max(uint64_t a, uint64_t b)
-{
-    return a > b ? a : b;
-}
 
 static inline void *raft_send_context(const struct raft *r)
 {

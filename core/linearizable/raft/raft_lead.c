@@ -121,9 +121,9 @@ void raft_lead_advance(struct raft *r)
     /* A majority commits only an entry of this term; earlier ones commit with it (3.6.2). */
     if (stored >= l->first_index || RAFT_BUG(OLD_TERM_COMMITTED))
         raft_log_commit(r, stored);
-    raft_window_release(&l->backlog, raft_min(r->commit, r->synced));
+    raft_window_release(&l->backlog, min_u64(r->commit, r->synced));
     if (l->confirmed_round < l->round)
-        l->confirmed_round = raft_max(
+        l->confirmed_round = max_u64(
             l->confirmed_round, majority_value(r, l->round, offsetof(struct raft_peer, round)));
     ASSERT(l->confirmed_round <= l->round);
 }
@@ -133,15 +133,28 @@ static uint64_t quorum_ms(const struct raft *r)
     uint64_t farthest_ms = 0;
 
     for (uint32_t i = 0; i < r->leader.peer_count; i++)
-        farthest_ms = raft_max(farthest_ms, r->leader.peers[i].round_trip_ms);
-    return raft_max(r->options.quorum_ms, 2 * raft_timing_election_ms(r, farthest_ms));
+        farthest_ms = max_u64(farthest_ms, r->leader.peers[i].round_trip_ms);
+    return max_u64(r->options.quorum_ms, 2 * raft_timing_election_ms(r, farthest_ms));
+}
+
+uint64_t raft_majority_heard_ms(const struct raft *r)
+{
+    CHECK_MAGIC(r, RAFT_MAGIC);
+    return majority_value(r, r->now_ms, offsetof(struct raft_peer, heard_ms));
+}
+
+void raft_defer_quorum_check(struct raft *r, uint64_t until_ms)
+{
+    CHECK_MAGIC(r, RAFT_MAGIC);
+    if (r->role == RAFT_LEADER)
+        r->leader.quorum_deferred_ms = until_ms;
 }
 
 uint64_t raft_lead_flush(struct raft *r)
 {
     struct raft_leader *l = &r->leader;
-    uint64_t heard_ms = majority_value(r, r->now_ms, offsetof(struct raft_peer, heard_ms));
-    uint64_t quorum_until_ms = heard_ms + quorum_ms(r);
+    uint64_t quorum_until_ms =
+        max_u64(raft_majority_heard_ms(r) + quorum_ms(r), l->quorum_deferred_ms);
 
     /* Check-quorum (6.2). A leader that cannot hear would keep its followers from replacing it. */
     if (r->now_ms >= quorum_until_ms && !RAFT_BUG(NO_CHECK_QUORUM)) {
@@ -152,14 +165,14 @@ uint64_t raft_lead_flush(struct raft *r)
     l->round_wanted = false;
     raft_change_flush(r);
     raft_lead_advance(r);
-    uint64_t due_ms = raft_min(raft_transfer_flush(r), r->now_ms + r->options.election_ms);
+    uint64_t due_ms = min_u64(raft_transfer_flush(r), r->now_ms + r->options.election_ms);
 
     for (uint32_t i = 0; i < l->peer_count; i++) {
-        due_ms = raft_min(due_ms, raft_replicate_flush(r, &l->peers[i]));
-        due_ms = raft_min(due_ms, raft_snapshot_flush(r, &l->peers[i]));
+        due_ms = min_u64(due_ms, raft_replicate_flush(r, &l->peers[i]));
+        due_ms = min_u64(due_ms, raft_snapshot_flush(r, &l->peers[i]));
     }
     ASSERT(r->role == RAFT_LEADER);
-    return quorum_until_ms > r->now_ms ? raft_min(due_ms, quorum_until_ms) : due_ms;
+    return quorum_until_ms > r->now_ms ? min_u64(due_ms, quorum_until_ms) : due_ms;
 }
 
 bool raft_claim(const struct raft *r, const struct node_id *to, struct raft_msg *out)
@@ -178,7 +191,7 @@ bool raft_claim(const struct raft *r, const struct node_id *to, struct raft_msg 
     }
     const struct raft_peer *p = &r->leader.peers[at];
 
-    out->u.CLAIM.commit = raft_min(r->commit, p->match);
+    out->u.CLAIM.commit = min_u64(r->commit, p->match);
     out->u.CLAIM.condition = p->condition;
     raft_address(r, p->member.voter, out);
     return true;
@@ -193,11 +206,11 @@ uint64_t raft_log_needed(const struct raft *r)
         const struct raft_peer *p = &r->leader.peers[i];
 
         if (p->stream.id != 0)
-            needed = raft_min(needed, p->stream.start.index);
+            needed = min_u64(needed, p->stream.start.index);
         else if (!p->down && !p->replaced)
-            needed = raft_min(needed, p->match);
+            needed = min_u64(needed, p->match);
     }
-    return raft_max(needed, r->base.index);
+    return max_u64(needed, r->base.index);
 }
 
 uint64_t raft_leading_term(const struct raft *r)

@@ -17,7 +17,7 @@ uint64_t raft_log_term(const struct raft *r, uint64_t index)
 
 uint64_t raft_log_search(const struct raft *r, uint64_t index, uint64_t term)
 {
-    uint64_t low = r->base.index, high = raft_min(index, r->last.index);
+    uint64_t low = r->base.index, high = min_u64(index, r->last.index);
 
     if (high < low)
         return high;
@@ -43,11 +43,6 @@ int raft_log_compare(const struct raft *r, uint64_t last_index, uint64_t last_te
     return (r->last.index > last_index) - (r->last.index < last_index);
 }
 
-static bool config_newer(const struct raft_config *a, const struct raft_config *b)
-{
-    return a->era != b->era ? a->era > b->era : a->index > b->index;
-}
-
 static int note_entry(struct raft *r, const struct raft_entry *entry)
 {
     struct raft_config config;
@@ -59,7 +54,7 @@ static int note_entry(struct raft *r, const struct raft_entry *entry)
     if (raft_config_decode(entry->data, &config) != 0 || config.index != entry->index)
         return -ERR_CORRUPT;
     /* A snapshot can bring a configuration from further ahead in the log. */
-    if (config_newer(&config, &r->config)) {
+    if (raft_config_newer(&config, &r->config)) {
         /* A leader appends a configuration only when the previous one is committed. */
         r->committed_config = r->config;
         r->config = config;
@@ -96,14 +91,14 @@ int raft_log_append(struct raft *r, const struct raft_entry *entry)
 uint64_t raft_entry_time(const struct raft *r)
 {
     CHECK_MAGIC(r, RAFT_MAGIC);
-    return RAFT_BUG(TIME_RUNS_BACK) ? r->wall_ms : raft_max(r->wall_ms, r->last.time_ms);
+    return RAFT_BUG(TIME_RUNS_BACK) ? r->wall_ms : max_u64(r->wall_ms, r->last.time_ms);
 }
 
 void raft_rewind_time(struct raft *r)
 {
     CHECK_MAGIC(r, RAFT_MAGIC);
     ASSERT(r->role == RAFT_LEADER && r->upgraded);
-    r->last.time_ms = raft_min(r->last.time_ms, r->wall_ms);
+    r->last.time_ms = min_u64(r->last.time_ms, r->wall_ms);
 }
 
 int raft_log_append_own(struct raft *r, enum raft_entry_kind kind, struct slice data)
@@ -123,7 +118,7 @@ void raft_log_truncate(struct raft *r, uint64_t from)
     r->last.index = from - 1;
     r->host.truncate(r->host.context, from);
     r->cut_write = ++r->writes;
-    r->synced = raft_min(r->synced, r->last.index);
+    r->synced = min_u64(r->synced, r->last.index);
     if (r->config.index >= from && !RAFT_BUG(TRUNCATED_CONFIG_STAYS))
         r->config = r->committed_config;
 }
@@ -131,8 +126,8 @@ void raft_log_truncate(struct raft *r, uint64_t from)
 void raft_log_commit(struct raft *r, uint64_t index)
 {
     ASSERT(index <= r->last.index);
-    r->commit = raft_max(r->commit, index);
-    if (r->config.index <= r->commit && config_newer(&r->config, &r->committed_config))
+    r->commit = max_u64(r->commit, index);
+    if (r->config.index <= r->commit && raft_config_newer(&r->config, &r->committed_config))
         r->committed_config = r->config;
 }
 
@@ -150,9 +145,9 @@ void raft_log_install(struct raft *r, const struct raft_base *snapshot, uint64_t
         keep = false;
         r->follower.received = 0;
     }
-    if (config_newer(&snapshot->config, &r->committed_config) || r->base.index == 0)
+    if (raft_config_newer(&snapshot->config, &r->committed_config) || r->base.index == 0)
         r->committed_config = snapshot->config;
-    if (!keep || config_newer(&r->committed_config, &r->config))
+    if (!keep || raft_config_newer(&r->committed_config, &r->config))
         r->config = r->committed_config;
     r->host.install(r->host.context, &(struct raft_base){*point, r->committed_config}, complete,
                     keep);
@@ -160,7 +155,7 @@ void raft_log_install(struct raft *r, const struct raft_base *snapshot, uint64_t
     if (!keep) {
         ASSERT(point->index >= r->commit);
         r->last = *point;
-        r->synced = raft_min(r->synced, r->commit);
+        r->synced = min_u64(r->synced, r->commit);
         r->cut_write = r->writes;
     }
     r->base = *point;
@@ -193,7 +188,7 @@ void raft_log_save_vote(struct raft *r)
 
 bool raft_log_vote_synced(const struct raft *r)
 {
-    return r->synced_writes >= raft_max(r->vote_write, r->era_write);
+    return r->synced_writes >= max_u64(r->vote_write, r->era_write);
 }
 
 bool raft_sync_needed(const struct raft *r)
@@ -215,13 +210,13 @@ void raft_synced(struct raft *r, struct raft_mark mark)
 {
     raft_check(r);
     ASSERT(mark.writes <= r->marked_writes);
-    r->synced_writes = raft_max(r->synced_writes, mark.writes);
+    r->synced_writes = max_u64(r->synced_writes, mark.writes);
     raft_timing_stop(r, &r->sync, r->synced_writes);
     /* A mark from before a truncation describes entries that have been replaced since. */
     if (mark.writes >= r->cut_write)
-        r->synced = raft_max(r->synced, mark.index);
+        r->synced = max_u64(r->synced, mark.index);
     else if (RAFT_BUG(SYNC_OUTLIVES_TRUNCATION))
-        r->synced = raft_min(mark.index, r->last.index);
+        r->synced = min_u64(mark.index, r->last.index);
     ASSERT(r->synced <= r->last.index);
     if (r->role == RAFT_LEADER)
         raft_lead_advance(r);

@@ -21,7 +21,9 @@ enum raft_condition {
     RAFT_REPLAYING = 2, /* its state is not usable until it has applied more of the log */
     RAFT_UNFIT = 4,     /* its host says so: raft_set_unfit() */
     RAFT_SLOW = 8,      /* its latest sync took longer than election_ms; see raft_set_upgraded() */
-    RAFT_CONDITIONS = 15
+    RAFT_SHORT =
+        16, /* its disk is filling up: raft_room_set_short(); alone, this is no such reason */
+    RAFT_CONDITIONS = 31
 };
 
 /* The host routes a message by the group in its header. */

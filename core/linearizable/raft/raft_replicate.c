@@ -54,7 +54,7 @@ static void probe_from(struct raft *r, struct raft_peer *p, uint64_t index)
 {
     ASSERT(index >= p->match && index <= r->last.index);
     raft_window_release(&p->window, RAFT_NEVER);
-    p->next = raft_max(index, r->base.index) + 1;
+    p->next = max_u64(index, r->base.index) + 1;
     p->probing = true;
     p->ack.goal = 0;
 }
@@ -64,7 +64,7 @@ static void on_rejection(struct raft *r, struct raft_peer *p, const struct raft_
     ASSERT(m->rejected > 0);
     if (m->rejected <= p->match || (p->probing && m->rejected != p->next - 1))
         return;
-    uint64_t common = raft_max(raft_log_search(r, m->hint_index, m->hint_term), p->match);
+    uint64_t common = max_u64(raft_log_search(r, m->hint_index, m->hint_term), p->match);
 
     ASSERT(common < m->rejected);
     probe_from(r, p, common);
@@ -84,8 +84,8 @@ int raft_replicate_on_done(struct raft *r, struct raft_peer *p,
     p->heard_ms = r->now_ms;
     p->condition = m->condition;
     p->base_index = m->base_index;
-    p->round = raft_max(p->round, m->round);
-    p->match = raft_max(p->match, m->synced);
+    p->round = max_u64(p->round, m->round);
+    p->match = max_u64(p->match, m->synced);
     raft_window_release(&p->window, p->match);
     raft_timing_stop(r, &p->ack, p->match);
     if (m->received + 1 >= p->next) {
@@ -93,7 +93,7 @@ int raft_replicate_on_done(struct raft *r, struct raft_peer *p,
         p->probing = p->behind = false;
     }
     if (m->full) {
-        probe_from(r, p, raft_max(p->match, m->received));
+        probe_from(r, p, max_u64(p->match, m->received));
         p->paused_until_ms = p->retry_due_ms = r->now_ms + r->options.retry_ms;
     } else if (m->rejected != 0) {
         on_rejection(r, p, m);
@@ -118,6 +118,7 @@ static void send_append(struct raft *r, struct raft_peer *p, struct slice entrie
                                                   }});
     p->round_sent = r->leader.round;
     p->commit_sent = r->commit;
+    p->commit_due_ms = 0;
     if (urgent || entries.len > 0)
         p->retry_due_ms = r->now_ms + r->options.retry_ms;
 }
@@ -155,6 +156,19 @@ static bool may_send_entries(const struct raft *r, const struct raft_peer *p)
            p->window.count < LIMIT_RAFT_IN_FLIGHT && p->window.bytes < r->options.window_bytes;
 }
 
+/* No reply waits until a follower knows of a commit. So the leader gives the next entries a moment to carry it. */
+static uint64_t announce_commit(struct raft *r, struct raft_peer *p)
+{
+    if (p->probing || p->commit_sent >= min_u64(r->commit, p->next - 1))
+        return RAFT_NEVER;
+    if (p->commit_due_ms == 0)
+        p->commit_due_ms = r->now_ms + r->options.commit_delay_ms;
+    if (r->now_ms < p->commit_due_ms)
+        return p->commit_due_ms;
+    send_append(r, p, slice_of(NULL, 0), false);
+    return RAFT_NEVER;
+}
+
 uint64_t raft_replicate_flush(struct raft *r, struct raft_peer *p)
 {
     ASSERT(r->role == RAFT_LEADER);
@@ -173,7 +187,7 @@ uint64_t raft_replicate_flush(struct raft *r, struct raft_peer *p)
     if ((waiting && r->now_ms >= p->retry_due_ms) ||
         (owes_round(r, p) && p->round_sent < r->leader.round))
         send_append(r, p, slice_of(NULL, 0), true);
-    else if (!p->probing && p->commit_sent < raft_min(r->commit, p->next - 1))
-        send_append(r, p, slice_of(NULL, 0), false);
-    return waiting ? p->retry_due_ms : RAFT_NEVER;
+    uint64_t due_ms = announce_commit(r, p);
+
+    return waiting ? min_u64(due_ms, p->retry_due_ms) : due_ms;
 }

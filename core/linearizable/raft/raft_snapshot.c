@@ -14,7 +14,7 @@ void raft_snapshot_close(struct raft *r, struct raft_peer *p)
 /* The receiver replays its log from the snapshot's start, so neither log may begin after it. */
 static uint64_t least_start(const struct raft *r, const struct raft_peer *p)
 {
-    return raft_max(r->base.index, p->base_index);
+    return max_u64(r->base.index, p->base_index);
 }
 
 static bool open_stream(struct raft *r, struct raft_peer *p)
@@ -53,7 +53,7 @@ static void send_piece(struct raft *r, struct raft_peer *p)
         return;
     }
     if (last) {
-        m.u.SNAPSHOT.end_index = raft_max(r->applied, r->complete);
+        m.u.SNAPSHOT.end_index = max_u64(r->applied, r->complete);
         m.u.SNAPSHOT.config = slice_of(config, raft_config_encode(&r->committed_config, config));
     }
     raft_send(r, &p->member, &m);
@@ -115,7 +115,7 @@ static void install(struct raft *r, const struct raft_msg_SNAPSHOT *m)
     ASSERT(err == 0);
     ASSERT(f->receiving && f->next_piece == m->piece + 1);
     raft_log_install(r, &base, m->end_index);
-    f->received = raft_max(f->received, m->index);
+    f->received = max_u64(f->received, m->index);
     f->rejected = 0;
     f->receiving = false;
     f->answer_due = true;
@@ -126,7 +126,7 @@ int raft_snapshot_on_piece(struct raft *r, const struct raft_msg_SNAPSHOT *m)
     struct raft_follower *f = &r->follower;
 
     ASSERT(m->term == r->vote.term && m->from == f->leader.voter);
-    if (m->index >= r->base.index && m->index <= raft_max(r->commit, f->received) &&
+    if (m->index >= r->base.index && m->index <= max_u64(r->commit, f->received) &&
         raft_log_term(r, m->index) != m->index_term)
         return -ERR_FORMAT;
     if (m->stream < f->stream)

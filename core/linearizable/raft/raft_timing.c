@@ -25,26 +25,25 @@ uint64_t raft_timing_farthest_ms(const struct raft *r)
         const struct raft_member *m = &r->config.members[i];
 
         if (!m->learner && m->voter != r->vote.voter)
-            farthest_ms = raft_max(farthest_ms, raft_timing_round_trip_ms(r, &m->node));
+            farthest_ms = max_u64(farthest_ms, raft_timing_round_trip_ms(r, &m->node));
     }
     return farthest_ms;
 }
 
 uint64_t raft_timing_election_ms(const struct raft *r, uint64_t round_trip_ms)
 {
-    return raft_max(r->options.election_ms, ELECTION_ROUND_TRIPS * round_trip_ms);
+    return max_u64(r->options.election_ms, ELECTION_ROUND_TRIPS * round_trip_ms);
 }
 
 uint64_t raft_timing_retry_ms(const struct raft *r, uint64_t round_trip_ms)
 {
-    return raft_max(r->options.retry_ms, round_trip_ms + round_trip_ms / 2);
+    return max_u64(r->options.retry_ms, round_trip_ms + round_trip_ms / 2);
 }
 
 /* An entry may have to wait for a sync that has just begun, and then for its own. */
 uint64_t raft_timing_catch_up_ms(const struct raft *r, const struct raft_peer *p)
 {
-    uint64_t slowest_ms =
-        RAFT_BUG(ACK_TIME_IGNORED) ? 0 : raft_max(p->ack.last_ms, r->sync.last_ms);
+    uint64_t slowest_ms = RAFT_BUG(ACK_TIME_IGNORED) ? 0 : max_u64(p->ack.last_ms, r->sync.last_ms);
 
     return raft_timing_election_ms(r, p->round_trip_ms) + 2 * slowest_ms;
 }

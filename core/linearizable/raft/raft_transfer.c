@@ -50,7 +50,7 @@ int raft_transfer(struct raft *r, const struct node_id *to)
 /* An unfit successor is still better than a damaged leader, which serves nothing. */
 static bool can_succeed(const struct raft *r, const struct raft_peer *p, uint8_t tolerated)
 {
-    uint8_t obstacles = r->damaged ? RAFT_DAMAGED : RAFT_CONDITIONS & ~tolerated;
+    uint8_t obstacles = r->damaged ? RAFT_DAMAGED : RAFT_CONDITIONS & ~(RAFT_SHORT | tolerated);
 
     return !p->member.learner && !(p->condition & obstacles) && !p->probing &&
            p->next > r->commit && p->match >= r->leader.first_index && raft_lead_peer_active(r, p);
@@ -108,10 +108,10 @@ uint64_t raft_transfer_flush(struct raft *r)
     }
     if (p->match < r->last.index || r->commit < r->last.index || l->confirmed_round < l->round)
         return l->transfer_until_ms;
-    l->transfer_until_ms = raft_min(l->transfer_until_ms, r->now_ms + election_ms);
+    l->transfer_until_ms = min_u64(l->transfer_until_ms, r->now_ms + election_ms);
     if (r->now_ms >= l->take_over_due_ms) {
         raft_send(r, &p->member, &(struct raft_msg){.kind = RAFT_MSG_TAKE_OVER});
         l->take_over_due_ms = r->now_ms + r->options.retry_ms;
     }
-    return raft_min(l->take_over_due_ms, l->transfer_until_ms);
+    return min_u64(l->take_over_due_ms, l->transfer_until_ms);
 }

@@ -44,20 +44,25 @@ void data_cmd_xack(struct data_call *call)
 
 /* An array whose length is known only after its elements. */
 struct listing {
+    struct data_txn *txn;
     struct resp_out elements;
     uint64_t count;
+    size_t held; /* bytes of `elements` that count toward request_memory */
 };
 
 static void listing_init(struct listing *listing, const struct data_call *call)
 {
     resp_init(&listing->elements);
     listing->elements.protocol = call->reply->protocol;
-    listing->count = 0;
+    listing->txn = call->txn;
+    listing->count = listing->held = 0;
 }
 
 /* Where the next element goes. */
 static struct resp_out *listing_add(struct listing *listing)
 {
+    data_txn_hold(listing->txn, resp_len(&listing->elements) - listing->held);
+    listing->held = resp_len(&listing->elements);
     listing->count++;
     return &listing->elements;
 }
@@ -220,6 +225,8 @@ static void finish_claim(struct claim *c)
 {
     if (c->claimed.count > 0)
         stream_consumer_save(&c->group, &c->consumer);
+    else
+        stream_consumer_note_attempt(&c->group, c->call->argv[3]);
     stream_group_save(&c->group);
     listing_reply(&c->claimed, c->call->reply);
 }

@@ -93,6 +93,7 @@ static void create_consumer(struct xgroup *x)
 
     if (!exists) {
         stream_consumer_open(&x->group, x->call->argv[4], &consumer);
+        stream_consumer_set_active(&x->group, &consumer, 0);
         stream_consumer_save(&x->group, &consumer);
         stream_group_save(&x->group);
     }

@@ -81,13 +81,19 @@ static void reply_consumers(struct resp_out *reply, struct stream_group *group, 
     for (size_t i = 0; i < names.len && stream_ok(group->stream); i++) {
         if (!stream_consumer_find(group, names.items[i].member, &consumer))
             data_txn_fail(group->stream->txn, -ERR_CORRUPT);
-        reply_name(reply, full > 0 ? 4 : 3, consumer.name);
+        uint64_t active_ms = stream_consumer_active_ms(group, &consumer);
+
+        reply_name(reply, full > 0 ? 5 : 4, consumer.name);
         if (full > 0) {
             reply_number(reply, "seen-time", consumer.seen_ms);
+            resp_text(reply, "active-time");
+            resp_integer(reply, active_ms != 0 ? (int64_t)active_ms : -1);
             reply_pending(reply, group, &consumer, full);
         } else {
             reply_number(reply, "pending", consumer.pending);
             reply_number(reply, "idle", (uint64_t)stream_idle_ms(group, consumer.seen_ms));
+            resp_text(reply, "inactive");
+            resp_integer(reply, active_ms != 0 ? stream_idle_ms(group, active_ms) : -1);
         }
     }
     item_batch_free(&names);

@@ -161,7 +161,6 @@ static void serve_entries(struct xread *x, struct source *source)
         stream_reply_range(&source->stream, rank, count, false, begin_stream(x, &source->stream));
 }
 
-/* Without new entries this writes nothing, so an idle consumer adds nothing to the log. */
 static void deliver_new(struct xread *x, struct stream_group *group)
 {
     struct stream *s = group->stream;
@@ -169,8 +168,12 @@ static void deliver_new(struct xread *x, struct stream_group *group)
     struct stream_consumer consumer;
     struct stream_pending pending;
 
-    if (count == 0)
+    if (count == 0) {
+        if (!data_call_is_woken(x->call))
+            stream_consumer_note_attempt(group, x->call->argv[x->group + 1]);
+        stream_group_save(group);
         return;
+    }
     struct stream_id first_id = stream_first_id(s);
     stream_consumer_open(group, x->call->argv[x->group + 1], &consumer);
     resp_array(begin_stream(x, s), count);
@@ -193,6 +196,7 @@ static void deliver_new(struct xread *x, struct stream_group *group)
 /* Deliver the consumer's pending entries again. One that has left the stream has no fields. */
 static void deliver_history(struct xread *x, struct stream_group *group, struct stream_id after)
 {
+    struct slice name = x->call->argv[x->group + 1];
     struct stream_pending pending = {.id = after};
     struct stream_consumer consumer;
     struct resp_out entries;
@@ -200,7 +204,11 @@ static void deliver_history(struct xread *x, struct stream_group *group, struct 
 
     resp_init(&entries);
     entries.protocol = x->served.protocol;
-    stream_consumer_open(group, x->call->argv[x->group + 1], &consumer);
+    /* As in Redis, the history does not make a consumer active. */
+    if (stream_consumer_note_attempt(group, name))
+        stream_consumer_find(group, name, &consumer);
+    else
+        stream_consumer_open(group, name, &consumer);
     for (; count < x->most && stream_pending_next(group, &consumer, &pending); count++) {
         if (stream_find(group->stream, pending.id, &rank)) {
             stream_reply_entry(group->stream, rank, &entries);
@@ -219,6 +227,15 @@ static void deliver_history(struct xread *x, struct stream_group *group, struct 
     resp_take(&x->served, &entries);
 }
 
+/* The ID after which XREAD reads a stream. Only "$" needs the stream. */
+static bool awaited_id(struct xread *x, uint32_t index, struct source *source)
+{
+    uint32_t id = x->first_key + x->keys + index;
+
+    return data_call_is(x->call->argv[id], "$") ? open_source(x, index, source)
+                                                : stream_id_argument(x->call, id, &source->after);
+}
+
 /* Later executions must not resolve "$" again, or they would skip the entries that they wait for. */
 static void wait_with_fixed_ids(struct xread *x)
 {
@@ -231,18 +248,33 @@ static void wait_with_fixed_ids(struct xread *x)
         return;
     struct slice *argv = memcpy(memory, call->argv, argv_bytes);
     char(*texts)[STREAM_ID_SIZE] = (void *)(memory + argv_bytes);
-    for (uint32_t i = 0; i < x->keys && open_source(x, i, &source); i++)
+    for (uint32_t i = 0; i < x->keys && awaited_id(x, i, &source); i++) {
         argv[x->first_key + x->keys + i] = stream_id_format(source.after, texts[i]);
-    data_call_wait_as(call, argv);
+        data_call_wait_condition(
+            call, (struct hash128){.high = source.after.ms, .low = source.after.sequence});
+    }
+    if (!data_call_is_woken(call))
+        data_call_wait_as(call, argv);
+}
+
+/* What one consumer does not find, no other consumer of its group would. */
+static void wait_in_group(struct xread *x)
+{
+    struct data_call *call = x->call;
+    struct slice name = call->argv[x->group];
+    struct hash128 group = hash128_seed(name.data, name.len, call->txn->state.seed);
+
+    data_call_wait_needs_keys(call);
+    for (uint32_t i = 0; i < x->keys; i++)
+        data_call_wait_condition(call, group);
+    call->txn->wait->blocks_queue = true;
 }
 
 static void wait_for_entries(struct xread *x)
 {
     data_call_wait(x->call, DATA_STREAM, x->first_key, x->keys, x->timeout_ms);
-    if (x->in_group)
-        data_call_wait_needs_keys(x->call);
-    else if (!data_call_is_woken(x->call))
-        wait_with_fixed_ids(x);
+    if (x->call->txn->wait != NULL)
+        (x->in_group ? wait_in_group : wait_with_fixed_ids)(x);
 }
 
 static void read_streams(struct data_call *call, bool in_group)
@@ -252,6 +284,11 @@ static void read_streams(struct data_call *call, bool in_group)
 
     if (!parse_options(&x))
         return;
+    if (call->txn->wait != NULL && call->txn->wait->describes) {
+        resp_null_array(call->reply);
+        wait_for_entries(&x);
+        return;
+    }
     /* An error in any stream must come before the first delivery. */
     for (uint32_t i = 0; x.keys > 1 && i < x.keys; i++) {
         if (!open_source(&x, i, &source))

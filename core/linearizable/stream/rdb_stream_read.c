@@ -84,7 +84,7 @@ static struct slice take_string(struct reader *r)
         r->error = rdb_read_string(&r->rest, &r->string);
     /* A small payload can unpack to megabytes. */
     data_txn_charge(r->txn, buf_len(&r->string));
-    return reading(r) ? slice_of(buf_head(&r->string), buf_len(&r->string)) : slice_str("");
+    return reading(r) ? buf_slice(&r->string) : slice_str("");
 }
 
 /* Blocks. */
@@ -259,8 +259,12 @@ static uint64_t read_consumer(struct reader *r, struct stream_group *group, stru
     if (loading(r))
         stream_consumer_create(group, name, &consumer);
     consumer.seen_ms = take_time(r);
-    if (r->type >= RDB_STREAM_7_2)
-        take_time(r);
+    if (r->type >= RDB_STREAM_7_2) {
+        uint64_t active_ms = take_time(r);
+
+        if (loading(r))
+            stream_consumer_set_active(group, &consumer, active_ms <= INT64_MAX ? active_ms : 0);
+    }
     return read_owned(r, group, &consumer, unowned);
 }
 

@@ -178,6 +178,7 @@ static void write_block(struct writer *w, uint64_t from, uint64_t to)
     write_raw_id(w, base);
     write_number(w, size);
     store_le64(header, size | (w->elements < UINT16_MAX ? w->elements : UINT16_MAX) << 32);
+    data_txn_hold(w->s->txn, size);
     check(w, buf_append(w->out, header, LISTPACK_HEADER));
     check(w, buf_append(w->out, buf_head(&w->pack), buf_len(&w->pack)));
     check(w, buf_append(w->out, &end, sizeof end));
@@ -257,7 +258,7 @@ void rdb_stream_write(struct buf *out, struct stream *s)
     write_number(&w, names.len);
     for (size_t i = 0; i < names.len && stream_group_find(s, names.items[i].member, &group); i++)
         write_group(&w, &group);
-    check(&w, rdb_write_footer(out, 0, VERSION));
+    check(&w, rdb_write_footer(s->txn, out, VERSION));
     item_batch_free(&names);
     buf_free(&w.pack);
 }

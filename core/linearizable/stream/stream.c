@@ -3,6 +3,7 @@
 
 #include "base/check.h"
 #include "base/err.h"
+#include "core/linearizable/data/data_count.h"
 #include "core/linearizable/stream/stream_row.h"
 
 #define HEAD_NUMBERS 13
@@ -90,6 +91,9 @@ struct stream_id stream_reply_entry(struct stream *s, uint64_t rank, struct resp
     struct stream_id id = stream_read_entry(s, rank, &body);
     uint64_t count, len;
 
+    /* The reply to the command counts by itself, but XREAD and others collect their entries elsewhere. */
+    if (reply != s->txn->command_reply)
+        data_txn_hold(s->txn, body.len);
     stream_row_take(s->txn, &body, &count, 1);
     resp_array(reply, 2);
     stream_id_reply(reply, id);
@@ -120,16 +124,16 @@ struct search {
 };
 
 /* XSETID can lower the last ID of an emptied stream, so the IDs of trimmed items may be out of order. */
-static bool id_is_below(void *context, uint64_t item)
+static bool id_is_below(void *context, struct rank_entry *entry)
 {
     struct search *search = context;
     struct slice body;
 
-    return item < search->first_item ||
-           stream_id_compare(read_entry(search->s, item, &body), search->id) < 0;
+    return entry->first < search->first_item ||
+           stream_id_compare(read_entry(search->s, entry->first, &body), search->id) < 0;
 }
 
-static uint64_t search_rank(struct stream *s, bool (*before)(void *, uint64_t), void *context)
+static uint64_t search_rank(struct stream *s, rank_before_fn *before, void *context)
 {
     uint64_t rank = rank_tree_search(&s->tree, before, context);
 
@@ -164,9 +168,9 @@ static uint64_t block_of(uint64_t item)
     return (item - 1) / STREAM_BLOCK;
 }
 
-static bool block_is_lower(void *context, uint64_t item)
+static bool block_is_lower(void *context, struct rank_entry *entry)
 {
-    return block_of(item) < *(const uint64_t *)context;
+    return block_of(entry->first) < *(const uint64_t *)context;
 }
 
 uint64_t stream_block_start(struct stream *s, uint64_t rank)
@@ -217,6 +221,51 @@ static uint64_t next_item(struct stream *s)
     return ++s->last_item;
 }
 
+/* The count of bytes. Trimmed entries are garbage, and do not count. */
+
+static uint64_t item_bytes(struct stream *s, uint64_t item)
+{
+    struct data_row_key key;
+    struct slice body;
+    struct stream_id id = read_entry(s, item, &body);
+
+    return varint_size(id.ms) + varint_size(id.sequence) +
+           (body.len > 0
+                ? body.len
+                : data_txn_row_size(s->txn, stream_row_key(&key, s, STREAM_ROW_BODY, item)));
+}
+
+static void uncount_entries(struct stream *s, uint64_t rank, uint64_t count)
+{
+    struct data_head *head = &s->key.head;
+
+    for (uint64_t i = 0; i < count && head->bytes > 0 && stream_ok(s); i++) {
+        uint64_t item = item_at(s, rank + i);
+
+        if (!data_count_has_item(head, item))
+            break;
+        data_count_adjust(&head->bytes, item_bytes(s, item), 0);
+    }
+}
+
+static bool item_is_lower(void *context, struct rank_entry *entry)
+{
+    return entry->first < *(const uint64_t *)context;
+}
+
+void stream_count_entries(struct stream *s, uint64_t most)
+{
+    struct data_head *head = &s->key.head;
+    uint64_t rank = search_rank(s, item_is_lower, &head->uncounted_item);
+    uint64_t end_bytes = head->bytes + DATA_COUNT_STEP_BYTES;
+
+    ASSERT(head->uncounted_item != 0);
+    for (; rank < stream_length(s) && most > 0 && head->bytes < end_bytes && stream_ok(s);
+         rank++, most--)
+        head->bytes += item_bytes(s, item_at(s, rank));
+    head->uncounted_item = rank < stream_length(s) ? item_at(s, rank) : 0;
+}
+
 /* Changes. */
 
 static struct slice encode_body(struct stream *s, const struct slice *strings, uint32_t count)
@@ -229,12 +278,8 @@ static struct slice encode_body(struct stream *s, const struct slice *strings, u
     if (body == NULL)
         return slice_of(NULL, 0);
     uint8_t *p = varint_store(body, count);
-    for (uint32_t i = 0; i < count; i++) {
-        p = varint_store(p, strings[i].len);
-        if (strings[i].len > 0)
-            memcpy(p, strings[i].data, strings[i].len);
-        p += strings[i].len;
-    }
+    for (uint32_t i = 0; i < count; i++)
+        p = varint_store_string(p, strings[i]);
     return slice_of(body, (size_t)(p - body));
 }
 
@@ -252,7 +297,10 @@ void stream_append(struct stream *s, struct stream_id id, const struct slice *st
     data_txn_put(s->txn, stream_row_key(&key, s, STREAM_ROW_ENTRY, item), parts, is_long ? 1 : 2);
     if (is_long)
         data_txn_put(s->txn, stream_row_key(&key, s, STREAM_ROW_BODY, item), &parts[1], 1);
-    rank_tree_insert(&s->tree, s->tree.root.size, item);
+    rank_tree_insert(&s->tree, s->tree.root.size, item, RANK_NO_SCORE);
+    data_txn_count_stored(s->txn, parts[1].len);
+    if (data_count_has_item(&s->key.head, item))
+        s->key.head.bytes += parts[0].len + parts[1].len;
     s->key.head.size++;
     s->entries_added++;
     s->last_id = id;
@@ -269,19 +317,27 @@ static void delete_item(struct stream *s, uint64_t position)
     if (body.len == 0)
         data_txn_delete(s->txn, stream_row_key(&key, s, STREAM_ROW_BODY, item));
     data_txn_delete(s->txn, stream_row_key(&key, s, STREAM_ROW_ENTRY, item));
-    rank_tree_remove(&s->tree, position);
+    rank_tree_remove(&s->tree, position, 1);
 }
 
 void stream_remove(struct stream *s, uint64_t rank)
 {
     ASSERT(rank < stream_length(s));
+    uncount_entries(s, rank, 1);
     delete_item(s, s->trimmed + rank);
+    data_txn_count_removed(s->txn, 1);
     s->key.head.size--;
 }
 
 void stream_trim(struct stream *s, uint64_t count)
 {
     ASSERT(count <= stream_length(s));
+    data_txn_count_removed(s->txn, count);
+    /* Reading all that a large trim removes would take too long. A background step counts the rest instead. */
+    if (count > STREAM_RECLAIM_AT_ONCE)
+        data_head_forget_bytes(&s->key.head);
+    else
+        uncount_entries(s, 0, count);
     s->trimmed += count;
     s->key.head.size -= count;
     s->reclaim += count < STREAM_RECLAIM_AT_ONCE ? count : STREAM_RECLAIM_AT_ONCE;
@@ -350,14 +406,18 @@ static void list_fields(struct stream *s, struct rank_root *root, uint64_t *fiel
 
 bool stream_open(struct data_call *call, uint32_t i, struct stream *s)
 {
+    s->txn = call->txn;
+    return data_call_lookup(call, i, DATA_STREAM, &s->key) && stream_open_head(call->txn, s);
+}
+
+bool stream_open_head(struct data_txn *txn, struct stream *s)
+{
     uint64_t numbers[HEAD_NUMBERS] = {0}, *fields[HEAD_NUMBERS];
+    struct slice rest = slice_of(s->key.inline_value, s->key.inline_len);
     struct rank_root root;
 
-    s->txn = call->txn;
+    s->txn = txn;
     s->reclaim = STREAM_RECLAIM_LATER;
-    if (!data_call_lookup(call, i, DATA_STREAM, &s->key))
-        return false;
-    struct slice rest = slice_of(s->key.inline_value, s->key.inline_len);
     if (s->key.stored)
         stream_row_take(s->txn, &rest, numbers, HEAD_NUMBERS);
     list_fields(s, &root, fields);
@@ -375,25 +435,56 @@ void stream_create(struct stream *s)
 {
     if (s->key.stored)
         return;
+    data_txn_count_stored(s->txn, 0);
     s->key.head.type = DATA_STREAM;
     data_key_new_generation(s->txn, &s->key);
     rank_tree_open(&s->tree, s->txn, s->key.head.generation, true, (struct rank_root){0});
 }
 
-void stream_save(struct stream *s)
+/* Delete the share of garbage, and encode the inline value. Returns false if the transaction has failed. */
+static bool prepare_head(struct stream *s)
 {
     uint64_t numbers[HEAD_NUMBERS], *fields[HEAD_NUMBERS];
 
     reclaim(s);
     if (!stream_ok(s))
-        return;
+        return false;
     ASSERT(s->tree.root.size == s->trimmed + stream_length(s));
     rank_tree_flush(&s->tree);
     list_fields(s, &s->tree.root, fields);
     for (size_t n = 0; n < HEAD_NUMBERS; n++)
         numbers[n] = *fields[n];
     s->key.inline_len = stream_row_store(s->key.inline_value, numbers, HEAD_NUMBERS).len;
+    return true;
+}
+
+static bool has_garbage(const struct stream *s)
+{
+    return s->trimmed > 0 || s->destroyed_groups > 0;
+}
+
+void stream_save(struct stream *s)
+{
+    if (!prepare_head(s))
+        return;
     data_key_save(s->txn, &s->key);
+    if (has_garbage(s))
+        data_key_list_stream(s->txn, s->key.id);
+}
+
+bool stream_reclaim(struct data_txn *txn, struct slice name, uint64_t *most)
+{
+    struct stream s;
+
+    if (!data_key_lookup(txn, name, &s.key) || s.key.head.type != DATA_STREAM ||
+        !stream_open_head(txn, &s) || !has_garbage(&s))
+        return false;
+    s.reclaim = *most;
+    if (!prepare_head(&s))
+        return false;
+    data_key_rewrite(txn, &s.key);
+    *most = s.reclaim;
+    return has_garbage(&s);
 }
 
 void stream_record(struct stream *s, enum data_op op, struct stream_id id)
@@ -407,10 +498,14 @@ void stream_record(struct stream *s, enum data_op op, struct stream_id id)
 void stream_record_ids(struct stream *s)
 {
     char text[STREAM_ID_SIZE];
+    /* XSETID can lower the last ID below the largest deleted one, but refuses to set both that way at once. */
+    bool lowered = stream_id_compare(s->last_id, s->max_deleted_id) < 0;
 
-    stream_record(s, DATA_OP_XSETID, s->last_id);
+    stream_record(s, DATA_OP_XSETID, lowered ? s->max_deleted_id : s->last_id);
     data_change_add(s->txn, slice_str("entriesadded"));
     data_change_add_integer(s->txn, (int64_t)s->entries_added);
     data_change_add(s->txn, slice_str("maxdeletedid"));
     data_change_add(s->txn, stream_id_format(s->max_deleted_id, text));
+    if (lowered)
+        stream_record(s, DATA_OP_XSETID, s->last_id);
 }

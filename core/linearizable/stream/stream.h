@@ -16,7 +16,7 @@
 #define STREAM_BLOCK 100u
 
 /* Trimming and XGROUP DESTROY delete up to STREAM_RECLAIM_AT_ONCE entries or rows themselves. The rest is
- * invisible garbage, of which each later stream_save() deletes STREAM_RECLAIM_LATER. */
+ * invisible garbage, of which each later stream_save() deletes STREAM_RECLAIM_LATER, and background steps the rest. */
 #define STREAM_RECLAIM_AT_ONCE 10000u
 #define STREAM_RECLAIM_LATER   32u
 
@@ -37,8 +37,15 @@ struct stream {
 bool stream_open(struct data_call *call, uint32_t i, struct stream *s);
 void stream_create(struct stream *s);
 
+/* Open the stream whose head the caller has put in s->key. */
+bool stream_open_head(struct data_txn *txn, struct stream *s);
+
 /* Write the head, which breaks a WATCH. An empty stream continues to exist. */
 void stream_save(struct stream *s);
+
+/* Delete garbage of the key with this name, and subtract the entries or rows from *most. Clients see no change.
+ * Returns true if the key is a stream that has garbage left. */
+bool stream_reclaim(struct data_txn *txn, struct slice name, uint64_t *most);
 
 /* For the change stream: begin a change whose first argument is an ID; record the stream's counters. */
 void stream_record(struct stream *s, enum data_op op, struct stream_id id);
@@ -96,6 +103,9 @@ void stream_close_block(struct stream *s);
 
 /* The number of blocks from the first entry to the last, including any that XDEL has emptied. */
 uint64_t stream_blocks(struct stream *s);
+
+/* Add up to `most` uncounted entries to the bytes in the head (core/linearizable/data/data_count.h). */
+void stream_count_entries(struct stream *s, uint64_t most);
 
 /* The bytes in the rows of one entry. */
 uint64_t stream_entry_bytes(struct stream *s, uint64_t rank);

@@ -31,17 +31,13 @@ static struct hash128 hash_name(struct data_txn *txn, struct slice name)
     return hash128_seed(name.data, name.len, txn->state.seed);
 }
 
-static bool same_hash(struct hash128 a, struct hash128 b)
-{
-    return a.high == b.high && a.low == b.low;
-}
-
 /* Does the row that was found under the hash of `name` hold that name? */
 static bool check_name(struct data_txn *txn, struct slice stored, struct slice name)
 {
     if (!slice_equal(stored, name))
-        data_txn_fail(txn, same_hash(hash_name(txn, stored), hash_name(txn, name)) ? -ERR_EXISTS
-                                                                                   : -ERR_CORRUPT);
+        data_txn_fail(txn, hash128_equal(hash_name(txn, stored), hash_name(txn, name))
+                               ? -ERR_EXISTS
+                               : -ERR_CORRUPT);
     return txn->error == 0;
 }
 
@@ -315,14 +311,76 @@ void stream_consumer_create(struct stream_group *group, struct slice name,
     group->changed = true;
 }
 
+static bool stores_attempts(const struct stream_group *group)
+{
+    const struct data_leader *leader = txn_of(group)->keyspace->leader;
+
+    return leader != NULL && leader->stores_attempts;
+}
+
+uint64_t stream_consumer_active_ms(struct stream_group *group,
+                                   const struct stream_consumer *consumer)
+{
+    uint64_t active_ms = consumer->seen_ms;
+    struct data_row_key key;
+    struct slice value;
+
+    if (data_txn_read(txn_of(group), hashed_key(&key, group, STREAM_ROW_INACTIVE, consumer->hash),
+                      &value))
+        stream_row_take(txn_of(group), &value, &active_ms, 1);
+    return active_ms;
+}
+
+void stream_consumer_set_active(struct stream_group *group, const struct stream_consumer *consumer,
+                                uint64_t active_ms)
+{
+    struct data_row_key key;
+    struct slice row = hashed_key(&key, group, STREAM_ROW_INACTIVE, consumer->hash), value;
+    uint8_t bytes[VARINT_MAX];
+
+    if (active_ms != consumer->seen_ms && stores_attempts(group)) {
+        value = stream_row_store(bytes, &active_ms, 1);
+        data_txn_put(txn_of(group), row, &value, 1);
+    } else if (data_txn_read(txn_of(group), row, &value)) {
+        data_txn_delete(txn_of(group), row);
+    }
+}
+
+/* Returns whether it existed. */
+static bool find_or_create(struct stream_group *group, struct slice name,
+                           struct stream_consumer *consumer)
+{
+    if (stream_consumer_find(group, name, consumer))
+        return true;
+    stream_consumer_create(group, name, consumer);
+    data_key_notify(txn_of(group), 't', "xgroup-createconsumer", group->stream->key.name);
+    return false;
+}
+
 void stream_consumer_open(struct stream_group *group, struct slice name,
                           struct stream_consumer *consumer)
 {
-    if (!stream_consumer_find(group, name, consumer)) {
-        stream_consumer_create(group, name, consumer);
-        data_key_notify(txn_of(group), 't', "xgroup-createconsumer", group->stream->key.name);
-    }
+    find_or_create(group, name, consumer);
     consumer->seen_ms = txn_of(group)->state.time_ms;
+    stream_consumer_set_active(group, consumer, consumer->seen_ms);
+}
+
+bool stream_consumer_note_attempt(struct stream_group *group, struct slice name)
+{
+    struct stream_consumer consumer;
+
+    if (!stores_attempts(group))
+        return false;
+    bool existed = find_or_create(group, name, &consumer);
+
+    if (existed && stream_idle_ms(group, consumer.seen_ms) < STREAM_SEEN_STEP_MS)
+        return true;
+    uint64_t active_ms = existed ? stream_consumer_active_ms(group, &consumer) : 0;
+
+    consumer.seen_ms = txn_of(group)->state.time_ms;
+    stream_consumer_set_active(group, &consumer, active_ms);
+    stream_consumer_save(group, &consumer);
+    return true;
 }
 
 void stream_consumer_save(struct stream_group *group, const struct stream_consumer *consumer)
@@ -346,6 +404,7 @@ void stream_consumer_delete(struct stream_group *group, const struct stream_cons
          more = stream_pending_next(group, consumer, &pending))
         stream_pending_delete(group, &emptied, &pending);
     require(txn_of(group), emptied.pending == 0 && group->consumers > 0);
+    stream_consumer_set_active(group, consumer, consumer->seen_ms);
     data_txn_delete(txn_of(group), hashed_key(&key, group, STREAM_ROW_CONSUMER, consumer->hash));
     group->consumers--;
     group->changed = true;
@@ -399,7 +458,7 @@ bool stream_pending_seek(struct stream_group *group, const struct stream_consume
     if (consumer == NULL)
         return decode_pending(txn, row.value, pending);
     return require(txn, stream_pending_find(group, pending->id, pending) &&
-                            same_hash(pending->owner, consumer->hash));
+                            hash128_equal(pending->owner, consumer->hash));
 }
 
 bool stream_pending_next(struct stream_group *group, const struct stream_consumer *consumer,
@@ -449,7 +508,7 @@ struct slice stream_pending_owner(struct stream_group *group, const struct strea
 static void release(struct stream_group *group, struct stream_consumer *open,
                     const struct stream_pending *pending)
 {
-    bool is_open = open != NULL && same_hash(open->hash, pending->owner);
+    bool is_open = open != NULL && hash128_equal(open->hash, pending->owner);
     struct stream_consumer other, *owner = is_open ? open : &other;
     struct data_row_key key;
 
@@ -471,7 +530,7 @@ void stream_pending_assign(struct stream_group *group, struct stream_consumer *o
         stream_row_store(bytes, (uint64_t[]){pending->delivered_ms, pending->deliveries}, 2)};
     struct data_row_key key;
 
-    if (!existed || !same_hash(pending->owner, open->hash)) {
+    if (!existed || !hash128_equal(pending->owner, open->hash)) {
         if (existed)
             release(group, open, pending);
         pending->owner = open->hash;
@@ -490,6 +549,7 @@ void stream_pending_delete(struct stream_group *group, struct stream_consumer *o
     struct data_row_key key;
 
     require(txn_of(group), group->pending > 0);
+    data_txn_count_removed(txn_of(group), 1);
     release(group, open, pending);
     data_txn_delete(txn_of(group), pending_key(&key, group, pending->id));
     group->pending--;

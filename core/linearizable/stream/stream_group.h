@@ -79,9 +79,22 @@ bool stream_consumer_find(struct stream_group *group, struct slice name,
 void stream_consumer_create(struct stream_group *group, struct slice name,
                             struct stream_consumer *consumer);
 
-/* Find or create a consumer, and mark it as seen now. The caller must save it and the group. */
+/* Find or create a consumer, and mark it as seen and active now. The caller must save it and the group. */
 void stream_consumer_open(struct stream_group *group, struct slice name,
                           struct stream_consumer *consumer);
+
+/* After an attempt that has got no entry: find or create the consumer, mark it as seen now, and save it. The caller
+ * must save the group. A consumer that was seen within STREAM_SEEN_STEP_MS stays as it is, so that fast polls
+ * do not fill the log. Before PROTOCOL_ATTEMPTS this does nothing, and returns false. */
+#define STREAM_SEEN_STEP_MS 100
+bool stream_consumer_note_attempt(struct stream_group *group, struct slice name);
+
+/* When the consumer last got an entry, or 0 for never. Set it after seen_ms. */
+uint64_t stream_consumer_active_ms(struct stream_group *group,
+                                   const struct stream_consumer *consumer);
+void stream_consumer_set_active(struct stream_group *group, const struct stream_consumer *consumer,
+                                uint64_t active_ms);
+
 void stream_consumer_save(struct stream_group *group, const struct stream_consumer *consumer);
 
 /* Delete a consumer and its M pending entries, in O(M). */

@@ -15,11 +15,15 @@
  *   consumer   0x50 + n, number(n), 1, name hash(16)       seen_ms, pending, name up to the end
  *   pending    0x50 + n, number(n), 2, ID(16)              consumer's hash(16), delivered_ms, deliveries
  *   owned      0x50 + n, number(n), 3, hash(16), ID(16)    empty; a consumer's pending entries
+ *   inactive   0x50 + n, number(n), 4, name hash(16)       active_ms, or 0 for never
  *   destroyed  0x60 + n, number(n)                         empty; the rows of this group are garbage
  *
  * Each entry has an item number, and the numbers rise with the IDs. The nodes form a counted B+ tree of
  * them. Its first `trimmed` items are garbage. A long body has its own row, so that a search by ID reads
- * only short rows. Names are hashed as the members of a collection are, and every lookup compares them. */
+ * only short rows. Names are hashed as the members of a collection are, and every lookup compares them.
+ *
+ * A consumer has an inactive row while its last attempt to read or claim has got nothing. Otherwise it was active when
+ * it was last seen. That row needs PROTOCOL_ATTEMPTS. */
 #ifndef CLOCKWISE_CORE_STREAM_STREAM_ROW_H
 #define CLOCKWISE_CORE_STREAM_STREAM_ROW_H
 
@@ -34,7 +38,12 @@ enum stream_row {
     STREAM_ROW_DESTROYED = 0x60
 };
 
-enum stream_group_row { STREAM_ROW_CONSUMER = 1, STREAM_ROW_PENDING = 2, STREAM_ROW_OWNED = 3 };
+enum stream_group_row {
+    STREAM_ROW_CONSUMER = 1,
+    STREAM_ROW_PENDING = 2,
+    STREAM_ROW_OWNED = 3,
+    STREAM_ROW_INACTIVE = 4
+};
 
 /* Number 0 adds no bytes after the kind. */
 static inline struct slice stream_row_key(struct data_row_key *key, const struct stream *s,

@@ -5,6 +5,7 @@
 #include "core/linearizable/collection/collection_call.h"
 #include "core/linearizable/collection/rdb_collection.h"
 #include "core/linearizable/data/data_bytes.h"
+#include "core/linearizable/data/data_evict.h"
 #include "core/linearizable/data/rdb_string.h"
 #include "core/linearizable/stream/rdb_stream.h"
 
@@ -56,13 +57,19 @@ static const char *encoding_of(struct collection *c)
 void data_cmd_object(struct data_call *call)
 {
     struct slice subcommand = call->argv[1];
+    uint64_t policy = call->txn->state.config.policy;
     struct collection c;
 
+    call->txn->inspects = true;
     collection_open_any(call->txn, call->argv[2], &c);
     if (!c.key.stored)
         resp_null(call->reply);
     else if (data_call_is(subcommand, "refcount"))
         resp_integer(call->reply, 1);
+    else if (data_call_is(subcommand, "freq") && data_evict_uses_frequency(policy))
+        resp_integer(call->reply, data_evict_use_of(call->txn, c.key.id).frequency);
+    else if (data_call_is(subcommand, "idletime") && data_evict_uses_recency(policy))
+        resp_integer(call->reply, (int64_t)(data_evict_use_of(call->txn, c.key.id).idle_ms / 1000));
     else if (data_call_is(subcommand, "freq"))
         data_call_error(call, RDB_NO_FREQUENCY);
     else if (data_call_is(subcommand, "idletime"))
@@ -114,6 +121,7 @@ void data_cmd_memory(struct data_call *call)
 
     if (!parse_samples(call))
         return;
+    call->txn->inspects = true;
     collection_open_any(call->txn, call->argv[2], &c);
     if (!c.key.stored) {
         resp_null(call->reply);
@@ -129,6 +137,18 @@ void data_cmd_memory(struct data_call *call)
     resp_integer(call->reply, (int64_t)bytes);
 }
 
+static void reply_payload(struct data_call *call, struct buf *payload)
+{
+    uint8_t *to = resp_bulk_space(call->reply, buf_len(payload));
+
+    for (size_t len; to != NULL && buf_len(payload) > 0; to += len) {
+        len = buf_len(payload) < DATA_CHUNK ? buf_len(payload) : DATA_CHUNK;
+        memcpy(to, buf_head(payload), len);
+        buf_consume(payload, len);
+        data_txn_pause_after(call->txn, len);
+    }
+}
+
 void data_cmd_dump(struct data_call *call)
 {
     struct buf payload = {0};
@@ -142,13 +162,13 @@ void data_cmd_dump(struct data_call *call)
         return;
     }
     if (c.key.head.type == DATA_STRING)
-        rc = rdb_string_write(&payload, data_bytes_view(call->txn, &c.key, 0, c.key.head.size));
-    else if (c.key.head.type != DATA_STREAM)
+        rc = rdb_string_write(call->txn, &c.key, &payload);
+    else if (collection_is_type(c.key.head.type))
         rc = rdb_collection_write(&payload, &c);
-    else if (stream_open(call, 1, &s))
+    else if (c.key.head.type == DATA_STREAM && stream_open(call, 1, &s))
         rdb_stream_write(&payload, &s);
-    if (rc == 0)
-        resp_bulk(call->reply, slice_of(buf_head(&payload), buf_len(&payload)));
+    if (rc == 0 && data_admit(call->txn, buf_len(&payload)))
+        reply_payload(call, &payload);
     else
         data_txn_fail(call->txn, -ERR_NOMEM);
     buf_free(&payload);
@@ -175,11 +195,11 @@ struct value {
 
 static int parse_payload(struct data_txn *txn, struct slice payload, struct value *value)
 {
-    int rc = rdb_string_read(payload, &value->string);
+    int rc = rdb_string_read(payload, data_txn_string_limit(txn), &value->string);
 
     value->type = DATA_STRING;
     /* A small payload can unpack to megabytes. */
-    data_txn_charge(txn, buf_len(&value->string));
+    data_txn_hold(txn, buf_len(&value->string));
     if (rc == -ERR_VERSION)
         rc = rdb_collection_read(txn, payload, &value->type, &value->items);
     if (rc != -ERR_VERSION)
@@ -216,7 +236,7 @@ static void restore_value(struct data_call *call, struct data_key *key, const st
         stream_save(&s);
         data_change_value(txn, key->name, false);
     } else if (value->type == DATA_STRING) {
-        data_bytes_replace(txn, key, slice_of(buf_head(&value->string), buf_len(&value->string)));
+        data_bytes_replace(txn, key, buf_slice(&value->string));
         key->head.expiry_ms = (uint64_t)expiry_ms;
         data_key_save(txn, key);
     } else {
@@ -243,7 +263,7 @@ void data_cmd_restore(struct data_call *call)
     }
     if (!parse_ttl(call, options.absolute, &expiry_ms))
         return;
-    if (!rdb_string_intact(call->argv[3])) {
+    if (!rdb_string_intact(call->txn, call->argv[3])) {
         data_call_error(call, "ERR DUMP payload version or checksum are wrong");
         return;
     }

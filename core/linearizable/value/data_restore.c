@@ -8,7 +8,10 @@
 #include "base/number.h"
 #include "core/limits.h"
 #include "core/linearizable/collection/collection.h"
+#include "core/linearizable/collection/collection_row.h"
 #include "core/linearizable/data/data_bytes.h"
+#include "core/linearizable/data/data_config.h"
+#include "core/linearizable/data/data_count.h"
 #include "core/linearizable/data/data_effects.h"
 #include "core/linearizable/data/data_script.h"
 #include "core/linearizable/stream/stream.h"
@@ -114,6 +117,19 @@ static void begin(struct data_txn *txn, const int64_t n[4], struct resp_out *rep
     resp_integer(reply, (int64_t)staged_epoch(txn));
 }
 
+/* The suffix of a string's chunk starts with 0, so only a node has this one. */
+size_t data_restore_convert_element(struct slice row_key, struct slice parts[2], uint8_t *byte)
+{
+    size_t suffix = DATA_TABLE_PREFIX + sizeof(uint64_t);
+
+    if (row_key.len <= suffix || (row_key.data[suffix] & 0xf0) != COLLECTION_NODE ||
+        parts[0].len == 0)
+        return 1;
+    parts[1] = rank_tree_strip_scores(parts[0], byte);
+    parts[0] = slice_of(byte, 1);
+    return 2;
+}
+
 /* LOAD and EXTEND. */
 
 static bool note_generation(struct data_txn *txn, uint64_t generation)
@@ -158,6 +174,7 @@ static bool put_head(struct data_txn *txn, struct restore *r, struct hash128 id,
     if (actual.high != id.high || actual.low != id.low)
         return false;
     head.revision = r->revision;
+    data_head_forget_bytes(&head);
     parts[0] = slice_of(fields, data_row_encode_head(&head, parts[1].len, fields));
     data_txn_put(txn, data_row_head(&key, staged_epoch(txn), id), parts, 3);
     if (head.expiry_ms != 0)
@@ -189,6 +206,17 @@ static bool staged_key(struct data_txn *txn, struct slice from, struct data_row_
     return true;
 }
 
+static bool load_config(struct data_txn *txn, struct slice bytes)
+{
+    struct data_config config;
+
+    if (!data_config_decode(bytes, &config))
+        return false;
+    if (txn->state.counts)
+        txn->state.config = config;
+    return true;
+}
+
 static bool load_record(struct data_txn *txn, struct restore *r, const struct data_effect *record)
 {
     bool deletes = record->kind == DATA_EFFECT_DELETE;
@@ -201,6 +229,8 @@ static bool load_record(struct data_txn *txn, struct restore *r, const struct da
         remove_head(txn, r, id, deletes);
         return deletes || put_head(txn, r, id, record->row.value);
     }
+    if (slice_equal(from, DATA_RESTORE_CONFIG))
+        return deletes || load_config(txn, record->row.value);
     if (!staged_key(txn, from, &key))
         return false;
     if (deletes)
@@ -235,11 +265,24 @@ static void extend(struct data_txn *txn, struct slice from, struct slice bytes)
 
 static bool step_is_over(const struct data_txn *txn)
 {
-    return txn->error != 0 || txn->bytes_left < LIMIT_DATA_READ - CHECK_BYTES ||
-           txn->rows_left < LIMIT_DATA_ROWS - CHECK_ROWS;
+    return txn->error != 0 || txn->bytes_read > CHECK_BYTES || txn->accesses > CHECK_ROWS;
 }
 
-/* These two check at least one item from *rank on, and return whether any is left. */
+/* These three check at least one item or chunk from *rank on, and return whether any is left. */
+
+static bool check_string(struct data_txn *txn, const struct data_key *key, uint64_t *rank)
+{
+    uint8_t chunk[DATA_CHUNK];
+
+    if (key->head.size > data_txn_string_limit(txn))
+        data_script_fail(txn, -ERR_LIMIT,
+                         "ERR the backup has a string above 8 MiB, which needs protocol 6 on every "
+                         "member: finish the upgrade");
+    do
+        data_bytes_read(txn, key, *rank * DATA_CHUNK, sizeof chunk, chunk);
+    while (++*rank * DATA_CHUNK < key->head.size && !step_is_over(txn));
+    return *rank * DATA_CHUNK < key->head.size;
+}
 
 static bool check_collection(struct collection *c, uint64_t *rank)
 {
@@ -299,7 +342,7 @@ static bool check_value(struct data_txn *txn, struct slice row_name, uint64_t *r
                      &garbage))
         data_txn_fail(txn, -ERR_CORRUPT);
     if (txn->error == 0 && type == DATA_STRING)
-        data_bytes_view(txn, &c.key, 0, c.key.head.size);
+        more = check_string(txn, &c.key, rank);
     else if (txn->error == 0 && type == DATA_STREAM)
         more = check_stream(txn, name, rank);
     else if (txn->error == 0 && *rank < collection_size(&c))
@@ -356,10 +399,13 @@ static void commit(struct data_txn *txn, struct restore *r, uint64_t keys, struc
     state->epoch++;
     state->keys = r->keys;
     state->expiring = r->expiring;
+    data_count_restart(state);
     state->time_ms = 0; /* so that a lookup expires no key */
     r->committed = check_heads(txn, r);
     state->time_ms = loading.time_ms;
-    if (!r->committed)
+    if (r->committed)
+        data_key_track(txn, DATA_FLUSHED, slice_str(""));
+    else
         *state = loading;
     if (txn->error == -ERR_CORRUPT) {
         txn->error = 0;
@@ -417,6 +463,7 @@ void data_restore_execute(struct data_txn *txn, uint32_t argc, const struct slic
             commit(txn, &r, (uint64_t)n[2], reply);
         save_restore(txn, &r);
     } else if (matches(argc, argv, "load", 2, 1, n) || matches(argc, argv, "extend", 2, 2, n)) {
+        data_txn_count_stored(txn, DATA_NEW_BYTES);
         if (take_step(txn, &r, n) && argc == 4)
             load(txn, &r, argv[3]);
         else if (argc == 5)

@@ -6,7 +6,7 @@
 
 #define BYTES(literal) slice_of(literal, sizeof(literal) - 1)
 #define GENERATION_1   "\3\0\0\0\0\0\0\0\0\3\0\0\0\0\0\0\0\1"
-#define TOO_MUCH       "-ERR the command or transaction reads or writes too much"
+#define TOO_MUCH       "-ERR the command or transaction needs more memory than limits.request_memory"
 
 /* Keys l, s, z and h with the members m0, m1 and so on. */
 static void fill(unsigned count)
@@ -57,7 +57,7 @@ static void rows_have_the_documented_bytes(void **state)
     assert_inline("z", BYTES("\1b\0\0\0\0\0\0\xf0\x3f\1a\0\0\0\0\0\0\0\x40"));
     assert_int_equal(rows_in(DATA_TABLE_ELEMENT), 0);
 
-    for (unsigned i = 0; i <= COLLECTION_INLINE_ITEMS; i++)
+    for (unsigned i = 0; i <= COLLECTION_TINY_ITEMS; i++)
         run("SADD s %u", i);
     assert_inline("s", BYTES("\x41\4\3\2"));
     assert_row(BYTES(GENERATION_1 "\x11\3"), BYTES("\3\2\2\x18\2\x30\x18\4\x30"));
@@ -176,19 +176,19 @@ static void a_small_hash_with_large_values_is_scanned_in_pages(void **state)
     static uint8_t value[3u << 20];
 
     (void)state;
-    for (unsigned field = 0; field < 4; field++)
+    for (unsigned field = 0; field < LIMIT_DATA_SCAN_PAGE / sizeof value + 3; field++)
         run_argv(4, (struct slice[]){BYTES("HSET"), BYTES("h"), slice_of(&field, sizeof field),
                                      slice_of(value, sizeof value)});
-    const char *page = run("HSCAN h 0");
+    const char *page = run("HSCAN h 0 COUNT 100");
     assert_int_not_equal(strtoull(strchr(page + 4, '\n') + 1, NULL, 10), 0);
-    assert_in_range(resp_len(&reply), sizeof value, 2 * sizeof value);
+    assert_in_range(resp_len(&reply), sizeof value, LIMIT_DATA_SCAN_PAGE + sizeof value);
 }
 
 static void a_huge_random_count_fails_before_it_does_any_work(void **state)
 {
     static const char *const lines[] = {
         "SRANDMEMBER s -9999999999", "SRANDMEMBER s -9223372036854775807",
-        "HRANDFIELD h -9999999 WITHVALUES", "ZRANDMEMBER z -9999999999"};
+        "HRANDFIELD h -99999999 WITHVALUES", "ZRANDMEMBER z -9999999999"};
 
     (void)state;
     fill(100);
@@ -200,14 +200,16 @@ static void a_huge_random_count_fails_before_it_does_any_work(void **state)
     }
 }
 
-static void repeating_a_long_member_stops_at_the_read_limit(void **state)
+static void repeating_a_long_member_stops_at_request_memory(void **state)
 {
+    static const struct data_settings settings = {.request_memory = 16u << 20};
     static uint8_t member[1u << 20];
 
     (void)state;
     run_argv(3, (struct slice[]){BYTES("SADD"), BYTES("s"), slice_of(member, sizeof member)});
+    db.leader.keyspace.settings = &settings;
     assert_starts(run("SRANDMEMBER s -100000"), TOO_MUCH);
-    assert_in_range(reply.buf.capacity, 1, 2 * (size_t)LIMIT_DATA_READ + sizeof member);
+    assert_in_range(reply.buf.capacity, 1, 2 * settings.request_memory);
 }
 
 static void sort_refuses_a_destination_that_is_too_long(void **state)
@@ -377,7 +379,7 @@ static const char *restore_with_trailer(size_t size, struct slice trailer)
     memcpy(pack + 9 + size, trailer.data, trailer.len);
     memcpy(pack + total - rest.len, rest.data, rest.len);
     buf_filled(&payload, total);
-    assert_int_equal(rdb_write_footer(&payload, 0, RDB_VERSION), 0);
+    assert_int_equal(rdb_write_footer(NULL, &payload, RDB_VERSION), 0);
     const char *text = run_argv(5, (struct slice[]){BYTES("RESTORE"), BYTES("r"), BYTES("0"),
                                                     slice_of(buf_head(&payload), buf_len(&payload)),
                                                     BYTES("REPLACE")});
@@ -417,7 +419,7 @@ int main(void)
         DATA_TEST(a_scan_returns_each_lasting_member_once_while_others_change),
         DATA_TEST(a_small_hash_with_large_values_is_scanned_in_pages),
         DATA_TEST(a_huge_random_count_fails_before_it_does_any_work),
-        DATA_TEST(repeating_a_long_member_stops_at_the_read_limit),
+        DATA_TEST(repeating_a_long_member_stops_at_request_memory),
         DATA_TEST(sort_refuses_a_destination_that_is_too_long),
         DATA_TEST(a_timeout_beyond_the_clock_is_refused),
         DATA_TEST(an_error_of_any_callback_fails_the_command),

@@ -14,6 +14,10 @@
 #define MOST_GROWTH 5
 #define MOST_BYTES  1000
 
+/* A change of a score rewrites two paths, whose nodes hold scores so that a search reads no item. */
+#define MOST_ZSET_BYTES 1300
+#define MOST_ZSET_ROWS  30
+
 /* The sanitizer makes filling several times slower, and adds nothing to the counts. */
 #ifdef __SANITIZE_ADDRESS__
 #define LARGE 100000u
@@ -91,10 +95,15 @@ static int table_del(void *context, struct slice key)
 
 static void use_table(void)
 {
+    static struct data_leader leader = {.upgraded = true, .counts = true, .clock = 1};
+    static const struct data_settings settings = {.stream_block_entries = 100};
+
     slots = mmap(NULL, MAPPED, PROT_READ | PROT_WRITE, MAP_PRIVATE | MAP_ANONYMOUS, -1, 0);
     ASSERT(slots != MAP_FAILED);
     madvise(slots, MAPPED, MADV_HUGEPAGE);
     used = SLOTS * sizeof(struct row *);
+    db.leader.keyspace.leader = &leader;
+    db.leader.keyspace.settings = &settings;
     db.leader.keyspace.get = table_get;
     db.leader.keyspace.put = table_put;
     db.leader.keyspace.del = table_del;
@@ -195,7 +204,9 @@ static void compare_costs(enum data_type type, const char *const *commands)
                       (unsigned)small.accesses, (unsigned)large.accesses, (unsigned)small.bytes,
                       (unsigned)large.bytes);
         assert_in_range(large.accesses, 1, MOST_GROWTH * small.accesses);
-        assert_in_range(large.bytes, 0, MOST_BYTES);
+        assert_in_range(large.bytes, 0, type == DATA_ZSET ? MOST_ZSET_BYTES : MOST_BYTES);
+        if (type == DATA_ZSET)
+            assert_in_range(large.accesses, 1, MOST_ZSET_ROWS);
     }
     assert_in_range(measure("del K", "large", LARGE, 1).accesses, 1, 6);
     free_table();

@@ -2,7 +2,7 @@
  * covers waiting and failover, and differential_changes.py the changes of every type. */
 #include "base/glob.h"
 #include "core/linearizable/data/data_change.h"
-#include "core/linearizable/group/group_patterns.h"
+#include "core/linearizable/waiters/group_patterns.h"
 #include "tests/unit/kit/data_test_kit.h"
 
 static struct buf changes;

@@ -3,6 +3,7 @@
 #include "core/linearizable/data/rdb_string.h"
 #include "core/linearizable/hyperloglog/hyperloglog.h"
 #include "core/linearizable/stream/rdb_stream.h"
+#include "core/linearizable/stream/stream_group.h"
 #include "tests/unit/kit/data_test_kit.h"
 
 #define BYTES(literal) slice_of(literal, sizeof(literal) - 1)
@@ -96,12 +97,41 @@ static void an_entry_is_claimed_once_it_has_been_idle_long_enough(void **state)
     expect("XPENDING x g - + 1", "*1\r\n*4\r\n$3\r\n1-0\r\n$1\r\nb\r\n:0\r\n:1");
 }
 
-static void a_poll_without_new_entries_logs_nothing(void **state)
+static void a_poll_logs_nothing_until_all_members_store_attempts(void **state)
 {
     (void)state;
     run("XGROUP CREATE x g $ MKSTREAM");
     expect("XREADGROUP GROUP g a STREAMS x >", "*-1");
     assert_int_equal(buf_len(&db.effects), 0);
+}
+
+static void a_consumer_is_seen_when_it_tries_and_active_when_it_gets_an_entry(void **state)
+{
+    static struct buf changes;
+    static struct data_leader leader = {.stores_attempts = true, .changes = &changes};
+
+    (void)state;
+    db.leader.keyspace.leader = &leader;
+    run("XGROUP CREATE x g $ MKSTREAM");
+    size_t rows = rows_in(DATA_TABLE_ELEMENT);
+
+    expect("XREADGROUP GROUP g a STREAMS x >", "*-1");
+    db.leader.now_ms += STREAM_SEEN_STEP_MS - 1;
+    expect("XREADGROUP GROUP g a STREAMS x >", "*-1");
+    assert_int_equal(buf_len(&db.effects), 0);
+    assert_has(run("XINFO CONSUMERS x g"), "idle\r\n:99\r\n$8\r\ninactive\r\n:-1\r\n");
+    expect("XGROUP DELCONSUMER x g a", ":0");
+    assert_int_equal(rows_in(DATA_TABLE_ELEMENT), rows);
+    run("XADD x 1 f v");
+    run("XREADGROUP GROUP g a STREAMS x >");
+    db.leader.now_ms += 500;
+    assert_has(run("XINFO CONSUMERS x g"), "idle\r\n:500\r\n$8\r\ninactive\r\n:500\r\n");
+    expect("XCLAIM x g a 9999 1", "*0");
+    db.leader.now_ms += 200;
+    run("XREADGROUP GROUP g a STREAMS x 0");
+    assert_has(run("XINFO CONSUMERS x g"), "idle\r\n:0\r\n$8\r\ninactive\r\n:700\r\n");
+    run("XCLAIM x g a 0 1");
+    assert_has(run("XINFO CONSUMERS x g"), "idle\r\n:0\r\n$8\r\ninactive\r\n:0\r\n");
 }
 
 static void later_writes_delete_what_a_large_trim_leaves(void **state)
@@ -137,6 +167,64 @@ static void later_writes_delete_what_a_large_group_leaves(void **state)
     assert_int_equal(rows_in(DATA_TABLE_ELEMENT), rows + 1);
 }
 
+static struct data_leader leader;
+
+static void sweep_streams(void)
+{
+    for (bool more = true; more;) {
+        more = data_stream_reclaim_step(database_begin(&db), 50) ||
+               data_stream_search_step(&db.txn, 50);
+        assert_int_equal(database_end(&db), 0);
+    }
+    assert_int_equal(rows_in(DATA_TABLE_LISTED), 1);
+}
+
+/* Leaves 200 trimmed entries and the rows of a destroyed group in the stream x, beside one entry. */
+static void make_garbage(void)
+{
+    fill(STREAM_RECLAIM_AT_ONCE + 300);
+    run("XGROUP CREATE x g 0");
+    run("XREADGROUP GROUP g a COUNT 5100 STREAMS x >");
+    expect("XGROUP DESTROY x g", ":1");
+    expect("XTRIM x MAXLEN 1", ":10299");
+    assert_true(rows_in(DATA_TABLE_ELEMENT) > 400);
+}
+
+static void background_steps_delete_the_garbage_of_a_stream_under_any_name(void **state)
+{
+    (void)state;
+    leader = (struct data_leader){.lists_streams = true};
+    db.leader.keyspace.leader = &leader;
+    run("SET other v");
+    sweep_streams();
+    make_garbage();
+    expect("COPY x y", ":1");
+    expect("RENAME x z", "+OK");
+    expect("SET x v", "+OK");
+    uint64_t revision = db.txn.state.revision;
+
+    sweep_streams();
+    assert_int_equal(rows_in(DATA_TABLE_ELEMENT), 4);
+    assert_int_equal(db.txn.state.revision, revision);
+    assert_has(run("XRANGE y - +"), "*1\r\n*2\r\n$7\r\n10300-0");
+    assert_has(run("XRANGE z - +"), "*1\r\n*2\r\n$7\r\n10300-0");
+}
+
+static void a_search_finds_the_garbage_that_an_earlier_release_has_left(void **state)
+{
+    (void)state;
+    make_garbage();
+    for (unsigned i = 0; i < 300; i++)
+        run("SET key:%u v", i);
+    assert_int_equal(rows_in(DATA_TABLE_LISTED), 0);
+    leader = (struct data_leader){.lists_streams = true};
+    db.leader.keyspace.leader = &leader;
+    sweep_streams();
+    assert_int_equal(rows_in(DATA_TABLE_ELEMENT), 2);
+    sweep_streams();
+    assert_int_equal(buf_len(&db.effects), 0);
+}
+
 static void no_row_outlives_its_entry_or_stream(void **state)
 {
     static const char value[2000];
@@ -165,6 +253,7 @@ static const char *run_waiting(struct data_wait *wait, bool woken, const char *l
 {
     buf_free(&wait->keys);
     buf_free(&wait->request);
+    buf_free(&wait->conditions);
     *wait = (struct data_wait){.woken = woken};
     begin();
     db.txn.wait = wait;
@@ -360,7 +449,7 @@ static bool restore(const char *key, const struct buf *payload, size_t len)
     struct buf sealed = {0};
 
     assert_int_equal(buf_append(&sealed, buf_head(payload), len), 0);
-    assert_int_equal(rdb_write_footer(&sealed, 0, RDB_VERSION), 0);
+    assert_int_equal(rdb_write_footer(NULL, &sealed, RDB_VERSION), 0);
     struct slice argv[] = {slice_str("RESTORE"), slice_str(key), slice_str("0"),
                            slice_of(buf_head(&sealed), buf_len(&sealed))};
     const char *answer = run_argv(4, argv);
@@ -456,9 +545,12 @@ int main(void)
         DATA_TEST(rows_have_the_documented_bytes),
         DATA_TEST(generated_ids_rise_even_if_the_clock_falls),
         DATA_TEST(an_entry_is_claimed_once_it_has_been_idle_long_enough),
-        DATA_TEST(a_poll_without_new_entries_logs_nothing),
+        DATA_TEST(a_poll_logs_nothing_until_all_members_store_attempts),
+        DATA_TEST(a_consumer_is_seen_when_it_tries_and_active_when_it_gets_an_entry),
         DATA_TEST(later_writes_delete_what_a_large_trim_leaves),
         DATA_TEST(later_writes_delete_what_a_large_group_leaves),
+        DATA_TEST(background_steps_delete_the_garbage_of_a_stream_under_any_name),
+        DATA_TEST(a_search_finds_the_garbage_that_an_earlier_release_has_left),
         DATA_TEST(no_row_outlives_its_entry_or_stream),
         DATA_TEST(a_waiting_xread_fixes_the_ids_of_that_moment),
         DATA_TEST(a_waiting_xreadgroup_ends_with_its_group_or_key),

@@ -1,9 +1,9 @@
 /* Defaults under cgroup limits. This file defines the two limit functions, so the linker leaves out the
- * real ones, which base_cgroup.c tests. */
+ * real ones, which conf_cgroup_files.c tests. */
 #include "conf/conf.h"
 
-#include "base/cgroup.h"
 #include "base/cpus.h"
+#include "conf/cgroup.h"
 
 #include <setjmp.h>
 #include <stdarg.h>

@@ -195,6 +195,19 @@ static void impossible_addresses_are_refused(void **state)
     refused("[node]\nname = a b\n", 2, "name: only letters, digits, '.', '_' and '-' are allowed");
 }
 
+static void a_profile_sets_defaults_and_explicit_keys_win(void **state)
+{
+    (void)state;
+    assert_int_equal(load("[cluster]\nprofile = redis\n"), 0);
+    assert_int_equal(conf.cluster.db0_mode, CONF_DB0_LINEARIZABLE);
+    assert_true(conf.cluster.announce_standalone && conf.security.allow_flush);
+    assert_int_equal(
+        load("[security]\nallow_flush = no\n[cluster]\ndb0_mode = available\nprofile = redis\n"),
+        0);
+    assert_int_equal(conf.cluster.db0_mode, CONF_DB0_AVAILABLE);
+    assert_true(conf.cluster.announce_standalone && !conf.security.allow_flush);
+}
+
 static void keys_that_contradict_each_other_are_refused(void **state)
 {
     (void)state;
@@ -354,18 +367,14 @@ static void a_change_of_the_ring_keeps_the_strict_quorums_of_all_prefixes(void *
         assert_int_equal(q.of[n].r, 0);
 }
 
-static void the_longest_prefix_decides_quorums(void **state)
+static void longer_prefixes_come_first_and_inherit_from_the_cluster(void **state)
 {
-    struct conf_prefix scratch;
-
     (void)state;
     assert_int_equal(load("[cluster]\nw=3\n[prefix \"c\"]\nr=1\n[prefix \"cart:\"]\nw=1\n"), 0);
-    assert_int_equal(conf_quorums(&conf, "cart:7", 6, &scratch)->w, 1);
-    assert_int_equal(conf_quorums(&conf, "cart:7", 6, &scratch)->r, 2);
-    assert_int_equal(conf_quorums(&conf, "cart", 4, &scratch)->r, 1);
-    assert_int_equal(conf_quorums(&conf, "cart", 4, &scratch)->w, 3);
-    assert_int_equal(conf_quorums(&conf, "x", 1, &scratch)->r, 2);
-    assert_int_equal(conf_quorums(&conf, "", 0, &scratch)->w, 3);
+    assert_int_equal(conf.prefix_count, 2);
+    assert_string_equal(conf.prefix[0].prefix, "cart:");
+    assert_true(conf.prefix[0].r == 2 && conf.prefix[0].w == 1);
+    assert_true(conf.prefix[1].r == 1 && conf.prefix[1].w == 3);
 }
 
 static void the_effective_file_loads_to_the_same_values(void **state)
@@ -433,6 +442,7 @@ int main(void)
         cmocka_unit_test(unknown_names_are_refused_with_their_line),
         cmocka_unit_test(bad_numbers_are_refused),
         cmocka_unit_test(impossible_addresses_are_refused),
+        cmocka_unit_test(a_profile_sets_defaults_and_explicit_keys_win),
         cmocka_unit_test(keys_that_contradict_each_other_are_refused),
         cmocka_unit_test(an_open_address_needs_password_and_secret),
         cmocka_unit_test(every_kind_of_address_is_judged),
@@ -442,7 +452,7 @@ int main(void)
         cmocka_unit_test(a_secret_is_never_repeated_in_an_error),
         cmocka_unit_test(a_missing_file_is_named),
         cmocka_unit_test(a_change_of_the_ring_keeps_the_strict_quorums_of_all_prefixes),
-        cmocka_unit_test(the_longest_prefix_decides_quorums),
+        cmocka_unit_test(longer_prefixes_come_first_and_inherit_from_the_cluster),
         cmocka_unit_test(the_effective_file_loads_to_the_same_values),
         cmocka_unit_test(reloading_takes_over_what_may_change),
     };

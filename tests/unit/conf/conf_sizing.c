@@ -137,21 +137,22 @@ static void a_ring_stays_even_while_it_grows_and_shrinks(void **state)
     assert_int_equal(judge().workers, 4 * 12 + 6 * 16 + 5 * 8);
 }
 
-static uint32_t most_leaders_of_a_worker(void)
+static uint32_t most_leaders_of_a_worker(uint32_t shard)
 {
     static uint8_t count[LIMIT_MEMBERS][LIMIT_WORKERS];
     uint32_t most = 0;
 
     memset(count, 0, sizeof count);
-    for (uint32_t group = 1; group < 16; group++) {
+    for (uint32_t group = 16 * shard + 1; group < 16 * shard + 16; group++) {
         uint16_t ring[LIMIT_REPLICAS], members[LIMIT_REPLICAS];
-        uint32_t n = group_place(&v, &walks, group, ring), seen = 0;
+        uint32_t n = group_place(&v, &walks, group_id(group), ring), seen = 0;
 
-        assert_int_equal(group_place_leader_first(&v, &walks, group, members), n);
+        assert_int_equal(group_place_leader_first(&v, &walks, group_id(group), members), n);
         for (uint32_t i = 0; i < n * n; i++)
             seen |= (uint32_t)(members[i / n] == ring[i % n]) << i % n;
         assert_int_equal(seen, (1u << n) - 1);
-        uint32_t led = ++count[members[0]][group_worker_of(group, v.members[members[0]].workers)];
+        uint32_t led =
+            ++count[members[0]][group_worker_of(group_id(group), v.members[members[0]].workers)];
 
         most = led > most ? led : most;
     }
@@ -166,23 +167,42 @@ static void leaders_are_spread_over_workers(void **state)
             uint32_t all = (uint32_t)nodes * workers, least = (15 + all - 1) / all;
 
             found(nodes, workers, 128);
-            assert_in_range(most_leaders_of_a_worker(), least, all >= 30 ? 1 : least + 1);
+            assert_in_range(most_leaders_of_a_worker(0), least, all >= 30 ? 1 : least + 1);
+            assert_in_range(most_leaders_of_a_worker(3), least, least + 1);
         }
+}
+
+static void the_shards_of_a_database_are_spread_over_workers(void **state)
+{
+    uint32_t count[4][2] = {{0}};
+
+    (void)state;
+    found(4, 2, 128);
+    for (struct group_id group = group_of(1); group.number < GROUP_NUMBERS;
+         group.number += LIMIT_DATABASES) {
+        uint16_t members[LIMIT_REPLICAS];
+
+        assert_int_equal(group_database(group), 1);
+        group_place_leader_first(&v, &walks, group, members);
+        count[members[0]][group_worker_of(group, 2)]++;
+    }
+    for (uint32_t i = 0; i < 8; i++)
+        assert_in_range(count[i / 2][i % 2], 256 / 8 / 2, 256 / 8 * 2);
 }
 
 static void the_first_primary_leads_while_a_member_is_older(void **state)
 {
     (void)state;
     found(3, 4, 128);
-    assert_int_equal(most_leaders_of_a_worker(), 2);
+    assert_int_equal(most_leaders_of_a_worker(0), 2);
     v.members[2].state = MEMBER_FAULTY;
-    assert_int_equal(most_leaders_of_a_worker(), 2);
+    assert_int_equal(most_leaders_of_a_worker(0), 2);
     v.members[2].protocol = PROTOCOL_EVEN_LEADERS - 1;
-    assert_int_equal(most_leaders_of_a_worker(), 4);
+    assert_int_equal(most_leaders_of_a_worker(0), 4);
     for (uint32_t group = 1; group < 16; group++) {
         uint16_t members[LIMIT_REPLICAS];
 
-        group_place_leader_first(&v, &walks, group, members);
+        group_place_leader_first(&v, &walks, group_id(group), members);
         assert_memory_equal(members, walks.walk[group].member, 3 * sizeof members[0]);
     }
 }
@@ -195,6 +215,7 @@ int main(void)
         cmocka_unit_test(workers_without_vnodes_are_counted),
         cmocka_unit_test(a_ring_stays_even_while_it_grows_and_shrinks),
         cmocka_unit_test(leaders_are_spread_over_workers),
+        cmocka_unit_test(the_shards_of_a_database_are_spread_over_workers),
         cmocka_unit_test(the_first_primary_leads_while_a_member_is_older),
     };
 

@@ -39,6 +39,7 @@ static const char *works(unsigned up)
     struct availability a = availability_count(&view, &ring, &rule, serves, &up);
 
     assert_int_equal(a.unavailable, a.unreadable | a.unwritable);
+    assert_int_equal(a.without_quorum[0], a.unavailable);
     if (a.unreadable != 0)
         return a.unwritable != 0 ? "nothing" : "writes";
     return a.unwritable != 0 ? "reads" : "both";

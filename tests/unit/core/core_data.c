@@ -220,7 +220,7 @@ static void a_saturating_set_far_below_the_minimum_stores_the_minimum(void **sta
 {
     (void)state;
     expect("BITFIELD k OVERFLOW SAT SET i8 0 -9223372036854775808 GET i8 0", "*2\r\n:0\r\n:-128");
-    expect("BITFIELD k SET u8 67108863 1", "-ERR bit offset is not an integer or out of range");
+    expect("BITFIELD k SET u8 4294967295 1", "-ERR bit offset is not an integer or out of range");
 }
 
 static void each_changing_command_takes_one_revision(void **state)
@@ -338,17 +338,17 @@ static void a_scan_returns_each_lasting_key_once_while_others_change(void **stat
     expect("SCAN -1", "*2\r\n$1\r\n0\r\n*0");
 }
 
-static void a_scan_stops_at_its_bounds_whatever_the_count(void **state)
+static void a_scan_honours_a_large_count_whatever_the_values(void **state)
 {
     (void)state;
-    fill(LIMIT_DATA_SCAN + 1, "");
-    uint64_t cursor = cursor_of(run("SCAN 0 COUNT 999999 MATCH x"));
+    fill(12001, "");
+    uint64_t cursor = cursor_of(run("SCAN 0 COUNT 12000 MATCH x"));
     assert_int_not_equal(cursor, 0);
     assert_non_null(strstr(run("SCAN %llu", (unsigned long long)cursor), "$1\r\n0\r\n*1\r\n"));
     expect("FLUSHDB", "+OK");
     for (unsigned i = 0; i < LIMIT_DATA_SCAN_BYTES / 4000 + 1; i++)
         run("SETRANGE k%u 4000 x", i);
-    assert_int_not_equal(cursor_of(run("SCAN 0 COUNT 999999 MATCH x")), 0);
+    assert_int_equal(cursor_of(run("SCAN 0 COUNT 999999 MATCH x")), 0);
 }
 
 static void randomkey_returns_every_live_key_and_no_other(void **state)
@@ -367,36 +367,58 @@ static void randomkey_returns_every_live_key_and_no_other(void **state)
         assert_in_range(seen[i], 150, 250);
 }
 
-static void a_transaction_beyond_a_limit_is_refused_whole(void **state)
+static uint8_t large[LIMIT_VALUE + 1];
+
+static void a_transaction_beyond_request_memory_is_refused_whole(void **state)
 {
-    static uint8_t large[LIMIT_VALUE + 1];
+    static const struct data_settings settings = {.request_memory = 5 * LIMIT_VALUE};
+    unsigned done = 0;
+
+    (void)state;
+    db.leader.keyspace.settings = &settings;
+    assert_string_equal(run_argv(3, (struct slice[]){slice_str("SET"), slice_str("large"),
+                                                     slice_of(large, sizeof large)}),
+                        "+OK\r\n");
+    begin();
+    execute("SET first v");
+    while (execute("COPY large copy REPLACE") == 0)
+        done++;
+    assert_int_equal(done, 2);
+    assert_non_null(strstr(finish(), "limits.request_memory"));
+    assert_int_equal(db.txn.error, -ERR_LIMIT);
+    expect("EXISTS first copy", ":0");
+}
+
+static void reading_takes_no_memory(void **state)
+{
+    static const struct data_settings settings = {.request_memory = 1u << 20};
+
+    (void)state;
+    db.leader.keyspace.settings = &settings;
+    expect("SETBIT sparse 8000000 1", ":0");
+    begin();
+    for (unsigned i = 0; i < 100; i++)
+        assert_int_equal(execute("BITPOS sparse 1"), 0);
+    finish();
+    assert_int_equal(db.txn.error, 0);
+}
+
+static void the_old_limits_hold_until_all_members_are_upgraded(void **state)
+{
+    static struct data_leader leader = {.old_limits = true};
     struct slice set[] = {slice_str("SET"), slice_str("large"), slice_of(large, sizeof large)};
 
     (void)state;
+    db.leader.keyspace.leader = &leader;
     assert_string_equal(run_argv(3, set),
                         "-ERR string exceeds maximum allowed size (8388608 bytes)\r\n");
+    expect("SETBIT sparse 67108864 1", "-ERR bit offset is not an integer or out of range");
     set[2].len--;
     assert_string_equal(run_argv(3, set), "+OK\r\n");
-    expect("SETBIT sparse 67108863 1", ":0");
-
-    static const struct {
-        const char *line;
-        unsigned allowed;
-    } cases[] = {{"COPY large copy REPLACE", LIMIT_DATA_EFFECTS / LIMIT_VALUE},
-                 {"BITPOS sparse 1", LIMIT_DATA_READ / LIMIT_VALUE},
-                 {"EXISTS absent", LIMIT_DATA_ROWS}};
-    for (size_t i = 0; i < sizeof cases / sizeof *cases; i++) {
-        unsigned done = 0;
-
-        begin();
-        execute("SET first v");
-        while (execute(cases[i].line) == 0)
-            done++;
-        assert_in_range(done, cases[i].allowed - 1 - cases[i].allowed / 1000, cases[i].allowed);
-        assert_non_null(strstr(finish(), "reads or writes too much"));
-        assert_int_equal(db.txn.error, -ERR_LIMIT);
-        expect("EXISTS first copy", ":0");
-    }
+    begin();
+    while (execute("COPY large copy REPLACE") == 0)
+        continue;
+    assert_non_null(strstr(finish(), "until every member speaks protocol 6"));
 }
 
 static void a_slow_pattern_is_refused_and_not_taken_as_a_mismatch(void **state)
@@ -433,9 +455,11 @@ int main(void)
         DATA_TEST(a_watch_sees_a_key_that_came_and_went),
         DATA_TEST(a_watch_breaks_on_expiry_flush_and_a_new_era),
         DATA_TEST(a_scan_returns_each_lasting_key_once_while_others_change),
-        DATA_TEST(a_scan_stops_at_its_bounds_whatever_the_count),
+        DATA_TEST(a_scan_honours_a_large_count_whatever_the_values),
         DATA_TEST(randomkey_returns_every_live_key_and_no_other),
-        DATA_TEST(a_transaction_beyond_a_limit_is_refused_whole),
+        DATA_TEST(a_transaction_beyond_request_memory_is_refused_whole),
+        DATA_TEST(reading_takes_no_memory),
+        DATA_TEST(the_old_limits_hold_until_all_members_are_upgraded),
         DATA_TEST(a_slow_pattern_is_refused_and_not_taken_as_a_mismatch),
     };
 

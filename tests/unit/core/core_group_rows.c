@@ -1,9 +1,10 @@
 /* A leader's speculative rows against a model, the tag table, and the codec of the group messages. */
-#include "core/linearizable/group/group_schedule.h"
+#include "core/linearizable/group/group_table.h"
 #include "core/linearizable/group/group_tags.h"
 
 #include "base/err.h"
 #include "core/linearizable/data/data_effects.h"
+#include "core/linearizable/data/data_request.h"
 
 #include <setjmp.h>
 #include <stdarg.h>
@@ -13,7 +14,7 @@
 #define KEYS    40
 #define ENTRIES 4
 
-/* A row's key is one byte, its number. Its value is one byte; 0 means that the row does not exist. */
+/* A row's value is one byte; 0 means that the row does not exist. */
 struct model {
     uint8_t value[KEYS];
 };
@@ -21,28 +22,57 @@ struct model {
 static struct model applied;
 static uint8_t cursor;
 
+/* In order: two spaces, eight tables in each of four epochs, and later spaces. */
+static struct slice key_of(uint8_t number)
+{
+    static struct data_row_key keys[KEYS];
+
+    if (number < 2 || number >= 34)
+        return data_row_space(&keys[number], number < 2 ? number + 1 : number);
+    return data_row_table(&keys[number], (number - 2u) / 8, (number - 2u) % 8);
+}
+
+/* Of the first key at or after this one. */
+static uint8_t place_of(struct slice key)
+{
+    uint8_t number = 0;
+
+    while (number < KEYS && slice_compare(key_of(number), key) < 0)
+        number++;
+    return number;
+}
+
 static int disk_get(void *context, struct slice key, struct slice *value)
 {
+    uint8_t number = place_of(key);
+
     (void)context;
-    if (key.data[0] >= KEYS || applied.value[key.data[0]] == 0)
+    if (number == KEYS || !slice_equal(key, key_of(number)) || applied.value[number] == 0)
         return -ERR_NOTFOUND;
-    *value = slice_of(&applied.value[key.data[0]], 1);
+    *value = slice_of(&applied.value[number], 1);
     return 0;
 }
 
-static int disk_seek(void *context, struct slice key, struct data_row *row)
+static int disk_move(uint8_t number, struct data_row *row)
 {
-    for (cursor = key.data[0]; cursor < KEYS; cursor++) {
-        row->key = slice_of(&cursor, 1);
-        if (disk_get(context, row->key, &row->value) == 0)
+    for (cursor = number; cursor < KEYS; cursor++) {
+        row->key = key_of(cursor);
+        if (disk_get(NULL, row->key, &row->value) == 0)
             return 0;
     }
     return -ERR_NOTFOUND;
 }
 
+static int disk_seek(void *context, struct slice key, struct data_row *row)
+{
+    (void)context;
+    return disk_move(place_of(key), row);
+}
+
 static int disk_next(void *context, struct data_row *row)
 {
-    return disk_seek(context, slice_of(&(uint8_t){cursor + 1}, 1), row);
+    (void)context;
+    return disk_move(cursor + 1, row);
 }
 
 static const struct group_disk disk = {.get = disk_get, .seek = disk_seek, .next = disk_next};
@@ -61,17 +91,17 @@ static void expect_rows_from(struct group_rows *rows, const struct model *model,
     struct data_row row;
     struct slice value;
 
-    assert_int_equal(group_rows_get(rows, slice_of(&key, 1), &value),
+    assert_int_equal(group_rows_get(rows, key_of(key), &value),
                      model->value[key] != 0 ? 0 : -ERR_NOTFOUND);
     if (model->value[key] != 0)
         assert_int_equal(value.data[0], model->value[key]);
-    int rc = group_rows_seek(rows, slice_of(&key, 1), &row);
+    int rc = group_rows_seek(rows, key_of(key), &row);
 
     for (; key < KEYS; key++) {
         if (model->value[key] == 0)
             continue;
         assert_int_equal(rc, 0);
-        assert_int_equal(row.key.data[0], key);
+        assert_true(slice_equal(row.key, key_of(key)));
         assert_int_equal(row.value.data[0], model->value[key]);
         rc = group_rows_next(rows, &row);
     }
@@ -85,8 +115,8 @@ static void change_rows(struct group_rows *rows, struct model *model, struct ran
         uint8_t value = rand_below(r, 3) != 0 ? 0 : (uint8_t)(1 + rand_below(r, 255));
 
         model->value[key] = value;
-        assert_int_equal(value == 0 ? group_rows_delete(rows, slice_of(&key, 1))
-                                    : group_rows_put(rows, slice_of(&key, 1), slice_of(&value, 1)),
+        assert_int_equal(value == 0 ? group_rows_delete(rows, key_of(key))
+                                    : group_rows_put(rows, key_of(key), slice_of(&value, 1)),
                          0);
         /* A seek sorts the rows, and some should stay unsorted. */
         if (rand_below(r, 8) == 0)
@@ -101,7 +131,7 @@ static void apply(struct buf *effects)
     bool seen[KEYS] = {false};
 
     while (data_effects_next(&rest, &effect) == 0) {
-        uint8_t key = effect.row.key.data[0];
+        uint8_t key = place_of(effect.row.key);
 
         assert_false(seen[key]);
         seen[key] = true;
@@ -158,6 +188,67 @@ static void changes_are_seen_undone_logged_and_retired_as_in_a_model(void **stat
     (void)state;
     compare_with_model(0);
     compare_with_model(100);
+}
+
+static void the_seeks_of_background_steps_sort_no_rows_of_clients(void **state)
+{
+    struct group_rows rows = empty_rows();
+    struct data_row_key key;
+    struct data_row row;
+
+    (void)state;
+    assert_int_equal(group_rows_put(&rows, data_row_elements(&key, 1, 7), slice_str("v")), 0);
+    assert_int_equal(group_rows_put(&rows, data_row_garbage(&key, 1, 6), slice_str("")), 0);
+    assert_int_equal(group_rows_seek(&rows, data_row_table(&key, 1, DATA_TABLE_GARBAGE), &row), 0);
+    assert_int_equal(group_rows_next(&rows, &row), -ERR_NOTFOUND);
+    assert_int_equal(rows.unsorted_count, 2);
+    assert_int_equal(group_rows_seek(&rows, data_row_table(&key, 0, DATA_TABLE_GARBAGE), &row), 0);
+    assert_true(slice_equal(row.value, slice_str("v")));
+    group_rows_free(&rows);
+}
+
+static void a_row_is_rewritten_in_place_only_within_its_transaction(void **state)
+{
+    struct group_rows rows = empty_rows();
+    struct slice key = slice_str("k"), value;
+
+    (void)state;
+    assert_int_equal(group_rows_put(&rows, key, slice_str("old")), 0);
+    const struct group_change *savepoint = group_rows_savepoint(&rows);
+
+    group_rows_begin(&rows);
+    assert_false(group_rows_rewrite(&rows, key, slice_str("new")));
+    assert_int_equal(group_rows_put(&rows, key, slice_str("1")), 0);
+    assert_false(group_rows_rewrite(&rows, key, slice_str("1234")));
+    assert_int_equal(group_rows_put(&rows, key, slice_str("1234")), 0);
+    size_t bytes = rows.bytes;
+
+    assert_true(group_rows_rewrite(&rows, key, slice_str("123456")));
+    assert_int_equal(rows.bytes, bytes);
+    assert_int_equal(group_rows_get(&rows, key, &value), 0);
+    assert_true(slice_equal(value, slice_str("123456")));
+    assert_int_equal(group_rows_delete(&rows, key), 0);
+    assert_false(group_rows_rewrite(&rows, key, slice_str("")));
+    group_rows_undo(&rows, savepoint);
+    assert_int_equal(group_rows_get(&rows, key, &value), 0);
+    assert_true(slice_equal(value, slice_str("old")));
+    group_rows_free(&rows);
+}
+
+static void the_index_grows_for_a_large_transaction_and_shrinks_after_it(void **state)
+{
+    struct group_rows rows = empty_rows();
+    uint8_t key[4];
+
+    (void)state;
+    for (uint32_t i = 0; i < 140000; i++) {
+        store_le32(key, i);
+        assert_int_equal(group_rows_delete(&rows, slice_of(key, sizeof key)), 0);
+    }
+    assert_true(rows.bucket_count > rows.row_count);
+    group_rows_undo(&rows, NULL);
+    assert_true(rows.bucket_count < 10000);
+    group_rows_free(&rows);
 }
 
 /* Log the replies of the requests from `first` to `last`, in steps of two. Each is its number. */
@@ -269,6 +360,156 @@ static void many_rows_stay_in_order_and_go_in_slices(void **state)
     group_rows_free(&rows);
 }
 
+/* A disk with the rows many_key(long_deleted) to many_key(LONG_ROWS - 1). It misses a page when `moves_left` ends. */
+enum { LONG_ROWS = 30000 };
+static uint8_t long_key[4];
+static uint32_t long_deleted, long_at, long_moves, moves_left;
+
+static int move_long(uint32_t to, struct data_row *row)
+{
+    long_moves++;
+    if (moves_left > 0 && --moves_left == 0)
+        return -ERR_COLD;
+    to = to < long_deleted ? long_deleted : to;
+    *row = (struct data_row){many_key(long_key, long_at = to), slice_str("disk")};
+    return to < LONG_ROWS ? 0 : -ERR_NOTFOUND;
+}
+
+static uint32_t number_of(struct slice key)
+{
+    return __builtin_bswap32(load_le32(key.data)) & INT32_MAX;
+}
+
+static int seek_long(void *context, struct slice key, struct data_row *row)
+{
+    (void)context;
+    return move_long(number_of(key) + (key.len > sizeof long_key), row);
+}
+
+static int next_long(void *context, struct data_row *row)
+{
+    (void)context;
+    return move_long(long_at + 1, row);
+}
+
+static struct group_rows long_rows(void)
+{
+    static const struct group_disk long_disk = {.seek = seek_long, .next = next_long};
+    struct group_rows rows = {.disk = &long_disk};
+
+    rand_seed(&rows.rand, 1);
+    long_deleted = long_moves = moves_left = 0;
+    return rows;
+}
+
+static uint32_t first_from(struct group_rows *rows, uint32_t from)
+{
+    struct data_row row;
+    uint8_t key[4];
+
+    assert_int_equal(group_rows_seek(rows, many_key(key, from), &row), 0);
+    return number_of(row.key);
+}
+
+static void a_request_that_empties_many_queues_passes_each_row_once(void **state)
+{
+    enum { QUEUES = 100, LENGTH = LONG_ROWS / QUEUES };
+    struct group_rows rows = long_rows();
+    uint8_t key[4];
+
+    (void)state;
+    for (uint32_t popped = 0; popped < LENGTH - 1; popped++)
+        for (uint32_t start = 0; start < LONG_ROWS; start += LENGTH) {
+            assert_int_equal(first_from(&rows, start), start + popped);
+            assert_int_equal(group_rows_delete(&rows, many_key(key, start + popped)), 0);
+        }
+    assert_in_range(long_moves, LONG_ROWS, 4 * LONG_ROWS);
+    group_rows_undo(&rows, NULL);
+    assert_int_equal(first_from(&rows, 0), 0);
+    group_rows_free(&rows);
+}
+
+static void count_call(void *calls)
+{
+    ++*(unsigned *)calls;
+}
+
+static void only_a_seek_over_many_deleted_rows_reports_that_it_is_long(void **state)
+{
+    struct group_rows rows = long_rows();
+    unsigned calls = 0;
+    uint8_t key[4];
+
+    (void)state;
+    rows.long_read = count_call;
+    rows.context = &calls;
+    for (uint32_t i = 0; i < LONG_ROWS - 1; i++)
+        assert_int_equal(group_rows_delete(&rows, many_key(key, i)), 0);
+    for (unsigned i = 0; i < LONG_ROWS; i++)
+        assert_int_equal(first_from(&rows, 0), LONG_ROWS - 1);
+    assert_int_equal(calls, 3);
+    group_rows_free(&rows);
+}
+
+static void reads_between_commits_do_not_pass_the_deletes_in_flight_again(void **state)
+{
+    enum { PER_ENTRY = 100, IN_FLIGHT = 50 };
+    struct group_rows rows = long_rows();
+    struct buf effects = {0};
+    uint8_t key[4];
+
+    (void)state;
+    rows.slice_bytes = 256 << 10;
+    for (uint32_t index = 1, deleted = 0; deleted + PER_ENTRY < LONG_ROWS; index++) {
+        const struct group_change *logged = group_rows_savepoint(&rows);
+
+        while (deleted < index * PER_ENTRY)
+            assert_int_equal(group_rows_delete(&rows, many_key(key, deleted++)), 0);
+        assert_int_equal(group_rows_log(&rows, &logged, index, false, &effects), 0);
+        assert_int_equal(first_from(&rows, 0), deleted);
+        if (index <= IN_FLIGHT)
+            continue;
+        long_deleted += PER_ENTRY;
+        group_rows_retire(&rows, index - IN_FLIGHT);
+        finish_work(&rows);
+        assert_in_range(rows.row_count, 1, (2 * IN_FLIGHT + 1) * PER_ENTRY);
+    }
+    assert_in_range(long_moves, LONG_ROWS, 3 * LONG_ROWS);
+    buf_free(&effects);
+    group_rows_free(&rows);
+}
+
+static void seeks_from_anywhere_jump_over_deleted_rows(void **state)
+{
+    enum { STRIDE = 7919, SEEKS = 1000, MIDDLE = LONG_ROWS / 2 };
+    struct group_rows rows = long_rows();
+    struct data_row row;
+    uint8_t key[4];
+
+    (void)state;
+    for (uint32_t i = 0; i < LONG_ROWS - 1; i++)
+        assert_int_equal(group_rows_delete(&rows, many_key(key, i * STRIDE % (LONG_ROWS - 1))), 0);
+    /* A seek that has missed a page goes on where it stopped. */
+    do
+        moves_left = 100;
+    while (group_rows_seek(&rows, many_key(key, 0), &row) == -ERR_COLD &&
+           long_moves < 2 * LONG_ROWS);
+    assert_in_range(long_moves, LONG_ROWS, LONG_ROWS + LONG_ROWS / 10);
+    long_moves = moves_left = 0;
+    const struct group_change *savepoint = group_rows_savepoint(&rows);
+
+    assert_int_equal(group_rows_put(&rows, many_key(key, MIDDLE), slice_str("back")), 0);
+    for (uint32_t i = 0; i < SEEKS; i++) {
+        uint32_t from = i * STRIDE % LONG_ROWS;
+
+        assert_int_equal(first_from(&rows, from), from <= MIDDLE ? MIDDLE : LONG_ROWS - 1);
+    }
+    group_rows_undo(&rows, savepoint);
+    assert_int_equal(first_from(&rows, 0), LONG_ROWS - 1);
+    assert_in_range(long_moves, SEEKS, 3 * (SEEKS + 1));
+    group_rows_free(&rows);
+}
+
 static uint8_t element; /* the value of every row of this disk */
 static unsigned element_reads;
 
@@ -316,6 +557,102 @@ static void a_cached_row_outlasts_a_scan_but_not_a_change_or_a_step_down(void **
     group_rows_free(&rows);
 }
 
+static void a_longer_row_is_cached_when_it_is_read_again(void **state)
+{
+    static const uint8_t bytes[200] = {7};
+    struct group_cache cache = {0};
+    struct data_row_key row_key;
+    struct slice key = data_row_elements(&row_key, 0, 1), value;
+
+    (void)state;
+    group_cache_offer(&cache, key, 12345, slice_of(bytes, 100));
+    assert_false(group_cache_get(&cache, key, 12345, &value));
+    group_cache_offer(&cache, key, 12345, slice_of(bytes, 100));
+    assert_true(group_cache_get(&cache, key, 12345, &value));
+    assert_true(slice_equal(value, slice_of(bytes, 100)));
+    group_cache_drop(&cache, 12345);
+    for (int i = 0; i < 2; i++)
+        group_cache_offer(&cache, key, 12345, slice_of(bytes, sizeof bytes));
+    assert_false(group_cache_get(&cache, key, 12345, &value));
+    group_cache_free(&cache);
+}
+
+static void queued_rows_come_and_go_in_any_order(void **state)
+{
+    enum { ROWS = 200 };
+    struct group_overlay overlay = {0};
+    struct group_overlay_queue queue = {0};
+    struct group_overlay_row *rows[ROWS];
+    bool listed[ROWS] = {false};
+    struct rand r;
+
+    (void)state;
+    rand_seed(&r, 1);
+    for (unsigned i = 0; i < ROWS; i++) {
+        const uint8_t key[12] = {[9] = (uint8_t)(i / 3)}; /* some are prefixes of others */
+        unsigned levels = group_overlay_levels(rand_next(&r));
+
+        rows[i] = malloc(sizeof *rows[i] + group_overlay_tail(levels, sizeof key));
+        assert_non_null(rows[i]);
+        group_overlay_init_row(rows[i], levels, slice_of(key, 10 + i % 3));
+    }
+    for (unsigned round = 0; round < 1000; round++) {
+        for (uint64_t changes = rand_below(&r, 50); changes > 0; changes--) {
+            uint64_t i = rand_below(&r, round % 2 ? ROWS : 20);
+
+            group_overlay_enqueue(&overlay, &queue, rows[i]);
+            listed[i] = !listed[i];
+        }
+        group_overlay_drain(&overlay, &queue);
+        for (unsigned level = 0; level < GROUP_OVERLAY_LEVELS; level++) {
+            const struct group_overlay_row *row = overlay.heads[level];
+
+            assert_int_equal(row != NULL, level < overlay.levels);
+            for (unsigned i = 0; i < ROWS; i++) {
+                if (!listed[i] || rows[i]->levels <= level)
+                    continue;
+                assert_ptr_equal(row, rows[i]);
+                row = rows[i]->next[level];
+            }
+            assert_null(row);
+        }
+    }
+    for (unsigned i = 0; i < ROWS; i++)
+        free(rows[i]);
+}
+
+static void the_keys_of_a_request_are_guessed_from_any_prefix_of_it(void **state)
+{
+    struct slice argv[] = {slice_str("MSET"), slice_str("a"), slice_str("1"), slice_str("b"),
+                           slice_str("2"),    slice_str("c"), slice_str("3")};
+    struct slice keys[4];
+    struct buf request = {0};
+
+    (void)state;
+    assert_int_equal(data_request_begin(&request, DATA_REQUEST_COMMAND, 2, 0), 0);
+    assert_int_equal(data_request_add_command(&request, 7, argv), 0);
+    for (size_t len = 0; len <= buf_len(&request); len++) {
+        uint32_t count = data_request_guess_keys(slice_of(buf_head(&request), len), keys, 4);
+
+        assert_true(len < buf_len(&request) ? count <= 3 : count == 3);
+        for (uint32_t i = 0; i < count; i++)
+            assert_true(slice_equal(keys[i], argv[1 + 2 * i]));
+    }
+    assert_int_equal(data_request_guess_keys(buf_slice(&request), keys, 2), 2);
+    memcpy(buf_head(&request) + 4, "SADD", 4);
+    assert_int_equal(data_request_guess_keys(buf_slice(&request), keys, 4), 1);
+    assert_true(data_request_guess_member(buf_slice(&request), true, keys));
+    assert_true(slice_equal(keys[0], argv[2]));
+    buf_clear(&request);
+    assert_int_equal(data_request_begin(&request, DATA_REQUEST_COMMAND, 2, 0), 0);
+    assert_int_equal(data_request_add_command(&request, 4, argv), 0);
+    for (size_t len = 0; len <= buf_len(&request); len++)
+        assert_int_equal(data_request_guess_member(slice_of(buf_head(&request), len), true, keys),
+                         len == buf_len(&request));
+    assert_true(slice_equal(keys[0], argv[3]));
+    buf_free(&request);
+}
+
 /* Nodes of different versions exchange these bytes. */
 static void a_message_has_fixed_bytes_and_no_prefix_of_it_is_valid(void **state)
 {
@@ -354,7 +691,7 @@ static void a_schedule_finds_the_due_groups_in_order(void **state)
         uint64_t now_ms = rand_below(&dice, 30), earliest_ms = GROUP_NEVER;
 
         times[group] = round % 3 == 0 ? rand_below(&dice, 100) : GROUP_NEVER;
-        group_schedule_set(&schedule, group, times[group]);
+        group_schedule_set(&schedule, group_id(group), times[group]);
         for (uint32_t g = LEAVES; g-- > 0;) {
             next = g >= from && times[g] <= now_ms ? g : next;
             earliest_ms = times[g] < earliest_ms ? times[g] : earliest_ms;
@@ -369,10 +706,20 @@ int main(void)
     const struct CMUnitTest tests[] = {
         cmocka_unit_test(a_schedule_finds_the_due_groups_in_order),
         cmocka_unit_test(changes_are_seen_undone_logged_and_retired_as_in_a_model),
+        cmocka_unit_test(the_seeks_of_background_steps_sort_no_rows_of_clients),
+        cmocka_unit_test(a_row_is_rewritten_in_place_only_within_its_transaction),
+        cmocka_unit_test(the_index_grows_for_a_large_transaction_and_shrinks_after_it),
         cmocka_unit_test(a_reply_is_kept_until_its_stream_has_it),
         cmocka_unit_test(a_full_table_forgets_its_oldest_stream_and_remembers_its_term),
         cmocka_unit_test(many_rows_stay_in_order_and_go_in_slices),
+        cmocka_unit_test(a_request_that_empties_many_queues_passes_each_row_once),
+        cmocka_unit_test(only_a_seek_over_many_deleted_rows_reports_that_it_is_long),
+        cmocka_unit_test(reads_between_commits_do_not_pass_the_deletes_in_flight_again),
+        cmocka_unit_test(seeks_from_anywhere_jump_over_deleted_rows),
+        cmocka_unit_test(a_longer_row_is_cached_when_it_is_read_again),
         cmocka_unit_test(a_cached_row_outlasts_a_scan_but_not_a_change_or_a_step_down),
+        cmocka_unit_test(queued_rows_come_and_go_in_any_order),
+        cmocka_unit_test(the_keys_of_a_request_are_guessed_from_any_prefix_of_it),
         cmocka_unit_test(a_message_has_fixed_bytes_and_no_prefix_of_it_is_valid),
     };
 

@@ -80,10 +80,11 @@ static void on_reply(void *context, uint64_t token, int status, struct slice rep
     host.replied = slice_equal(reply, host.expected_reply);
 }
 
-static void on_open(void *context, uint32_t group, uint64_t founding, bool create)
+static int on_open(void *context, struct group_id group, uint64_t founding, bool create)
 {
     (void)context, (void)group, (void)founding, (void)create;
     host.opening = true;
+    return 0;
 }
 
 static uint64_t on_random(void *context)
@@ -92,7 +93,7 @@ static uint64_t on_random(void *context)
     return ++host.random;
 }
 
-static void on_event(void *context, uint32_t group, enum group_event event)
+static void on_event(void *context, struct group_id group, enum group_event event)
 {
     (void)context, (void)group, (void)event;
 }
@@ -112,11 +113,11 @@ static void turn(struct group_set *set, struct memory_disk *disk)
         host.disk = *memory_disk_open(disk);
         host.disk.log.append = count_append;
         host.disk.apply = count_apply;
-        group_set_opened(set, 1, 0, &host.disk);
+        group_set_opened(set, group_id(1), 0, &host.disk);
     }
     host.opening = false;
     while (memory_disk_work(disk))
-        group_set_wake(set, 1);
+        group_set_wake(set, group_id(1));
 }
 
 /* The only voter of database 1, in a cluster of two nodes that speak this protocol. */
@@ -211,7 +212,7 @@ static void push_many(uint8_t protocol)
     submit(set, 0, 2, argv, ":20000\r\n");
     for (int i = 0; i < 1000; i++)
         turn(set, disk);
-    group_set_status(set, 1, &status);
+    group_set_status(set, group_id(1), &status);
     assert_true(host.replied && status.applied == status.last_index && status.keys == 1);
     group_set_close(set);
     memory_disk_free(disk);
@@ -261,7 +262,7 @@ static void keys_that_a_scan_saw_expired_stay_gone_when_the_time_steps_back(void
     }
     host.ahead_ms = 200000000;
     call(set, disk, 0, (char[]){"keys *"}, "*0\r\n");
-    group_set_status(set, 1, &status);
+    group_set_status(set, group_id(1), &status);
     assert_true(status.keys > 2000);
     host.ahead_ms = 0;
     call(set, disk, GROUP_WRITE, (char[]){"set lock x ex 100"}, "+OK\r\n");
@@ -282,6 +283,50 @@ static void the_time_does_not_step_back_while_a_member_would_refuse_that(void **
     call(set, disk, GROUP_WRITE, (char[]){"set lock x ex 100"}, "+OK\r\n");
     host.ahead_ms = 0;
     call(set, disk, 0, (char[]){"ttl lock"}, ":100\r\n");
+    group_set_close(set);
+    memory_disk_free(disk);
+}
+
+/* A sweep that is not urgent frees 1 MiB. PROTOCOL_GROUPS has no change stream, which would keep the old values. */
+static void overwritten_values_are_freed_as_fast_as_they_are_written(void **state)
+{
+    static const char value[6 << 20];
+    const struct slice set_key[] = {slice_str("set"), slice_str("key"),
+                                    slice_of(value, sizeof value)};
+    struct memory_disk *disk;
+    struct group_set *set = start_leader(PROTOCOL_GROUPS, &disk);
+
+    (void)state;
+    for (unsigned i = 0; i < 16; i++) {
+        submit(set, GROUP_WRITE, 3, set_key, "+OK\r\n");
+        for (unsigned turns = 0; !host.replied; turns++) {
+            assert_true(turns < 10000);
+            turn(set, disk);
+        }
+        assert_true(disk->live.rows.count * DATA_CHUNK < 7 * sizeof value);
+    }
+    for (unsigned turns = 0; turns < 1000; turns++)
+        turn(set, disk);
+    assert_true(disk->live.rows.count < sizeof value / DATA_CHUNK + 10);
+    group_set_close(set);
+    memory_disk_free(disk);
+}
+
+static void the_timeout_of_a_large_request_starts_when_it_has_been_copied(void **state)
+{
+    static const char value[LIMIT_GROUP_REQUEST];
+    const struct slice set_key[] = {slice_str("set"), slice_str("key"),
+                                    slice_of(value, sizeof value)};
+    struct memory_disk *disk;
+    struct group_set *set = start_leader(PROTOCOL_LARGE, &disk);
+
+    (void)state;
+    host.now_ms += 100000;
+    submit(set, GROUP_WRITE, 3, set_key, "+OK\r\n");
+    for (unsigned turns = 0; !host.replied; turns++) {
+        assert_true(turns < 10000);
+        turn(set, disk);
+    }
     group_set_close(set);
     memory_disk_free(disk);
 }
@@ -325,6 +370,8 @@ int main(void)
         cmocka_unit_test(a_large_request_is_one_entry_while_a_member_cannot_read_parts),
         cmocka_unit_test(keys_that_a_scan_saw_expired_stay_gone_when_the_time_steps_back),
         cmocka_unit_test(the_time_does_not_step_back_while_a_member_would_refuse_that),
+        cmocka_unit_test(overwritten_values_are_freed_as_fast_as_they_are_written),
+        cmocka_unit_test(the_timeout_of_a_large_request_starts_when_it_has_been_copied),
         cmocka_unit_test(an_empty_request_is_garbage_at_the_end_of_a_message_too),
     };
 

@@ -24,6 +24,7 @@ enum { REPLICAS = 4, OPS = 64, NAMES = 3, HISTORIES = 300, WORDS = 8 };
 static struct replica replicas[REPLICAS];
 static struct replica *const a = &replicas[0], *const b = &replicas[1], *const c = &replicas[2];
 static uint64_t now_ms, horizon_ms, dots;
+static bool upgraded; /* every node speaks PROTOCOL_DROPPED_RUNS */
 static char answer[4096];
 
 static int setup(void **state)
@@ -31,6 +32,7 @@ static int setup(void **state)
     (void)state;
     now_ms = 1000;
     horizon_ms = 0;
+    upgraded = true;
     for (uint64_t i = 0; i < REPLICAS; i++)
         replica_init(&replicas[i], 10 + i, "k");
     return 0;
@@ -74,10 +76,12 @@ static const char *run(struct replica *r, const char *line)
     int rc = update_execute(&key, 1, slice_of(buf_head(&request), buf_len(&request)), true, now_ms,
                             1, &reply);
 
+    if (rc == 0 && key.state.changed && upgraded)
+        mergeable_drop_own_runs(&key.state);
     if (rc == 0 && key.state.changed)
         rc = object_mergeable_store(&key.state, horizon_ms, &value, &w);
-    if (rc == -ERR_LIMIT)
-        update_reply_too_large(&reply);
+    if (rc == -ERR_LIMIT || rc == -ERR_AGAIN)
+        update_reply_too_large(&reply, rc);
     for (size_t i = 0; i < buf_len(&reply.buf) && len + 1 < sizeof answer; i++)
         if (buf_head(&reply.buf)[i] != '\r')
             answer[len++] = (char)(buf_head(&reply.buf)[i] == '\n' ? '|' : buf_head(&reply.buf)[i]);
@@ -259,6 +263,7 @@ static void random_history(uint64_t seed, struct buf *states)
         uint64_t i = rand_next(&rand) % REPLICAS, j = rand_next(&rand) % REPLICAS;
         int before = op_count;
 
+        upgraded = (uint64_t)op_count >= seed % 5 * OPS / 4;
         if (rand_next(&rand) % 20 == 0)
             replicas[i].vnode += REPLICAS;
         if (rand_next(&rand) % 3 == 0 && i != j && known[j] != 0) {
@@ -551,6 +556,94 @@ static void a_full_state_refuses_to_grow_but_merges_and_shrinks(void **state)
     EXPECT(a, "HSET k z 1", ":1|");
 }
 
+static void a_key_that_is_reset_in_rounds_keeps_its_size(void **state)
+{
+    static const char *const resets[] = {"DEL k", "PEXPIRE k 1", "ZREMRANGEBYRANK k 0 -1",
+                                         "ZPOPMIN k 3"};
+    char line[64];
+
+    (void)state;
+    for (int round = 0; round < 400; round++) {
+        for (int i = 0; i < 3; i++) {
+            snprintf(line, sizeof line, "ZINCRBY k 1 %d-%d", round % 8 < 4 ? round : 0, i);
+            EXPECT(a, line, "$1|1|");
+        }
+        assert_in_range(state_bytes(a), 1, 300);
+        run(a, resets[round % 4]);
+    }
+}
+
+static void a_dropped_run_does_not_return_from_a_concurrent_sibling(void **state)
+{
+    (void)state;
+    EXPECT(a, "HINCRBY k f 10", ":10|");
+    assert_int_equal(replica_merge(b, &a->o), 0);
+    EXPECT(b, "HINCRBY k f 1", ":11|");
+    EXPECT(a, "DEL k", ":1|");
+    EXPECT(a, "HINCRBY k f 100", ":100|");
+    meet(a, b);
+    EXPECT(b, "HGET k f", "$3|101|");
+}
+
+static const char *increment_long_field(struct replica *r)
+{
+    size_t len = LIMIT_MERGEABLE * 9 / 10;
+    char *line = malloc(len + 1);
+
+    memset(line, 'f', len);
+    memcpy(line, (char[]){'H', 'I', 'N', 'C', 'R', 'B', 'Y', ' ', 'k', ' '}, 10);
+    memcpy(line + len - 2, " 1", 3);
+    run(r, line);
+    free(line);
+    return answer;
+}
+
+static void reset_runs_of_other_vnodes_have_a_limit_of_their_own(void **state)
+{
+    uint64_t first = a->vnode;
+
+    (void)state;
+    for (int i = 0; i < 6; i++) {
+        assert_string_equal(increment_long_field(a), ":1|");
+        a->vnode += REPLICAS;
+        EXPECT(a, "DEL k", ":1|");
+    }
+    assert_non_null(strstr(run(a, "HSET k f 1"), "removed members"));
+    a->vnode = first;
+    EXPECT(a, "HSET k f 1", ":1|");
+    horizon_ms = now_ms;
+    EXPECT(a, "HSET k g 1", ":1|");
+    assert_in_range(state_bytes(a), 1, 100);
+}
+
+static void reset_runs_do_not_count_as_members(void **state)
+{
+    struct mergeable s = {.write = {{a->vnode, 1}, 5000, now_ms}};
+    struct buf with = {0}, without = {0};
+    char name[16];
+
+    (void)state;
+    for (uint32_t i = 0; i < 2 * LIMIT_MERGEABLE_CELLS; i++) {
+        if (i == LIMIT_MERGEABLE_CELLS) {
+            s.write.dot.n++;
+            mergeable_clear(&s);
+        }
+        snprintf(name, sizeof name, "%06u", i);
+        mergeable_increment(&s, MERGEABLE_HASH, slice_str(name), slice_str(i % 2 ? "1" : "0.5"));
+    }
+    size_t reset_bytes = mergeable_reset_bytes(&s);
+
+    assert_int_equal(mergeable_encode(&s, &with), 0);
+    mergeable_prune(&s, now_ms);
+    assert_int_equal(mergeable_encode(&s, &without), 0);
+    assert_int_equal(buf_len(&with) - buf_len(&without), reset_bytes);
+    mergeable_increment(&s, MERGEABLE_HASH, slice_str("more"), slice_str("1"));
+    assert_int_equal(s.error, -ERR_LIMIT);
+    mergeable_free(&s);
+    buf_free(&with);
+    buf_free(&without);
+}
+
 static void commands_that_need_rows_fail_without_a_change(void **state)
 {
     static const char *const lines[] = {"LPUSH k a",    "APPEND k a",  "SETBIT k 1 1",
@@ -610,6 +703,10 @@ int main(void)
         TEST(metadata_stays_bounded_through_a_thousand_vnode_ids),
         TEST(a_counter_takes_one_run_for_each_vnode_id),
         TEST(a_full_state_refuses_to_grow_but_merges_and_shrinks),
+        TEST(a_key_that_is_reset_in_rounds_keeps_its_size),
+        TEST(a_dropped_run_does_not_return_from_a_concurrent_sibling),
+        TEST(reset_runs_of_other_vnodes_have_a_limit_of_their_own),
+        TEST(reset_runs_do_not_count_as_members),
         TEST(commands_that_need_rows_fail_without_a_change),
         TEST(a_damaged_state_is_refused_or_stays_usable),
     };

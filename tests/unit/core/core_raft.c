@@ -26,6 +26,31 @@ static void proposals_of_one_iteration_share_a_message(void **state)
     assert_int_equal(kit_status(B).last_index, 12);
 }
 
+static int start_with_commit_delay(void **state)
+{
+    kit.commit_delay_ms = 2;
+    int rc = kit_start(state);
+
+    kit.commit_delay_ms = 0;
+    return rc;
+}
+
+static void a_commit_travels_with_the_next_entries_or_after_a_delay(void **state)
+{
+    (void)state;
+    for (uint64_t index = 3; index <= 4; index++) {
+        propose(A, 10);
+        kit_exchange(5);
+        assert_int_equal(raft_committed(A->raft), index);
+        assert_int_equal(raft_committed(B->raft), index - 1);
+    }
+    assert_int_equal(raft_flush(A->raft), kit.now_ms + 2);
+    kit.now_ms += 2;
+    kit_exchange(1);
+    assert_int_equal(raft_committed(B->raft), 4);
+    assert_int_equal(raft_committed(C->raft), 4);
+}
+
 /* A follower that has been rolled back refuses a message within which the time steps back. */
 static void a_step_back_in_time_begins_a_new_message(void **state)
 {
@@ -229,6 +254,8 @@ int main(void)
 {
     const struct CMUnitTest tests[] = {
         TEST(proposals_of_one_iteration_share_a_message),
+        cmocka_unit_test_setup_teardown(a_commit_travels_with_the_next_entries_or_after_a_delay,
+                                        start_with_commit_delay, kit_stop),
         TEST(a_step_back_in_time_begins_a_new_message),
         TEST(reads_of_one_iteration_share_a_round),
         TEST(two_followers_commit_without_the_disk_of_the_leader),

@@ -1,4 +1,5 @@
 /* Which RDB versions RESTORE accepts. */
+#include "core/limits.h"
 #include "core/linearizable/data/rdb_string.h"
 
 #include "base/varint.h"
@@ -17,15 +18,15 @@ static void strings_of_redis_8_and_valkey_9_are_read(void **state)
         struct buf value = {0};
 
         store_le64(bytes + 6, rdb_crc64(slice_of(bytes, 6)));
-        assert_int_equal(rdb_string_intact(payload), version <= 14 || version == 80);
-        if (!rdb_string_intact(payload))
+        assert_int_equal(rdb_string_intact(NULL, payload), version <= 14 || version == 80);
+        if (!rdb_string_intact(NULL, payload))
             continue;
-        assert_int_equal(rdb_string_read(payload, &value), 0);
+        assert_int_equal(rdb_string_read(payload, LIMIT_VALUE, &value), 0);
         assert_int_equal(buf_len(&value), 2);
         assert_memory_equal(buf_head(&value), "hi", 2);
         buf_free(&value);
         bytes[2] ^= 1;
-        assert_false(rdb_string_intact(payload));
+        assert_false(rdb_string_intact(NULL, payload));
     }
 }
 

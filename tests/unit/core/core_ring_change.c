@@ -12,6 +12,24 @@
 
 #include <cmocka.h>
 
+/* The primaries of a partition that one table has and the other lacks. */
+static unsigned only_in(const struct ring_view *v, const uint16_t *table, const uint16_t *other,
+                        uint32_t partition, uint16_t *out)
+{
+    struct ring_walker w;
+    struct ring_walk of, but;
+    unsigned count = 0;
+
+    ring_walker_init(&w, v, table);
+    ring_walker_walk(&w, partition, v->n, &of);
+    ring_walker_init(&w, v, other);
+    ring_walker_walk(&w, partition, v->n, &but);
+    for (uint8_t i = 0; i < of.primaries; i++)
+        if (ring_walk_primary(&but, of.member[i]) < 0)
+            out[count++] = of.member[i];
+    return count;
+}
+
 static struct ring_view now, then, other;
 static struct ring_progress progress[LIMIT_MEMBERS];
 static struct member known[LIMIT_MEMBERS];
@@ -320,7 +338,7 @@ static uint32_t moving_partition(uint16_t *member)
     uint16_t list[LIMIT_REPLICAS];
 
     for (uint32_t p = 0; p < (1u << then.q_bits); p++) {
-        if (ring_change_new_members(&then, p, list) == 0)
+        if (only_in(&then, then.next, then.owner, p, list) == 0)
             continue;
         *member = list[0];
         return p;
@@ -396,9 +414,9 @@ static void test_partitions_whose_lists_stay_are_settled(void **state)
     found(12, 6, 3, 0);
     plan_one(change(RING_JOIN, 12));
     for (uint32_t p = 0; p < 64; p++) {
-        bool stays = ring_change_new_members(&then, p, list) == 0;
+        bool stays = only_in(&then, then.next, then.owner, p, list) == 0;
 
-        assert_int_equal(stays, ring_change_old_members(&then, p, list) == 0);
+        assert_int_equal(stays, only_in(&then, then.owner, then.next, p, list) == 0);
         assert_int_equal(then.phase[p], stays ? RING_SETTLED : RING_MOVING);
         settled += stays;
     }
@@ -650,7 +668,7 @@ static void check_order(unsigned members)
 
     for (uint32_t p = 0; p < (1u << views[0].q_bits); p++) {
         uint8_t least = RING_CLOSED, most = RING_SETTLED;
-        unsigned count = ring_change_new_members(&views[0], p, fresh);
+        unsigned count = only_in(&views[0], views[0].next, views[0].owner, p, fresh);
 
         for (unsigned m = 0; m < members; m++) {
             least = views[m].phase[p] < least ? views[m].phase[p] : least;

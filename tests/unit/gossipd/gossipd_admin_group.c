@@ -61,7 +61,7 @@ static enum group_service assess(void)
 {
     const struct group_reports r = {.view = &view, .index = &ring_index, .report = arrived};
 
-    admin_group_assess(&r, GROUP, &target, &health);
+    admin_group_assess(&r, group_of(GROUP), &target, &health);
     return health.service;
 }
 

@@ -96,10 +96,11 @@ static void on_reply(void *context, uint64_t token, int status, struct slice rep
     host.replies[at] = 0;
 }
 
-static void on_open(void *context, uint32_t group, uint64_t founding, bool create)
+static int on_open(void *context, struct group_id group, uint64_t founding, bool create)
 {
     (void)context, (void)group, (void)founding, (void)create;
     host.opening = true;
+    return 0;
 }
 
 static uint64_t on_random(void *context)
@@ -108,7 +109,7 @@ static uint64_t on_random(void *context)
     return ++host.random;
 }
 
-static void on_event(void *context, uint32_t group, enum group_event event)
+static void on_event(void *context, struct group_id group, enum group_event event)
 {
     (void)context, (void)group;
     assert_int_not_equal(event, GROUP_EVENT_RESENT);
@@ -124,11 +125,11 @@ static void run(unsigned ms)
             host.disk = *memory_disk_open(host.memory);
             host.get = host.disk.get;
             host.disk.get = cold_get;
-            group_set_opened(host.set, 1, 0, &host.disk);
+            group_set_opened(host.set, group_id(1), 0, &host.disk);
         }
         host.opening = false;
         while (memory_disk_work(host.memory))
-            group_set_wake(host.set, 1);
+            group_set_wake(host.set, group_id(1));
     }
 }
 

@@ -243,6 +243,45 @@ static inline bool memory_equal(const struct memory *a, const struct memory *b)
     return a->count == b->count;
 }
 
+/* The bytes of a value's item rows. Streams also have rows for long bodies. */
+static inline uint64_t memory_item_bytes(const struct memory *m, uint64_t epoch,
+                                         const struct data_head *head)
+{
+    struct data_row_key from, to;
+    uint64_t bytes = 0;
+    bool exact;
+
+    data_row_elements(&from, epoch, head->generation);
+    to = from;
+    size_t end = memory_find(
+        m, data_row_add_number(&to, head->type == DATA_STREAM ? 0x40 : 0x30, 1), &exact);
+
+    for (size_t i = memory_find(m, data_row_add_number(&from, 0x20, 1), &exact); i < end; i++)
+        bytes += m->rows[i].value.len;
+    return bytes;
+}
+
+/* What state.bytes must be, from the rows alone. No stream may have trimmed entries left. */
+static inline uint64_t memory_key_bytes(const struct memory *m, uint64_t epoch)
+{
+    struct data_row_key key;
+    uint64_t bytes = 0;
+    bool exact;
+    size_t end = memory_find(m, data_row_table(&key, epoch, DATA_TABLE_EXPIRY), &exact);
+
+    for (size_t i = memory_find(m, data_row_table(&key, epoch, DATA_TABLE_HEAD), &exact); i < end;
+         i++) {
+        struct slice name, value;
+        struct data_head head;
+
+        ASSERT(data_row_decode_head(m->rows[i].value, &head, &name, &value) == 0);
+        bytes += name.len + (head.type == DATA_STRING ? head.size
+                             : head.generation == 0   ? value.len
+                                                      : memory_item_bytes(m, epoch, &head));
+    }
+    return bytes;
+}
+
 static inline void database_init(struct database *db, uint64_t now_ms)
 {
     memory_init(&db->leader, now_ms);

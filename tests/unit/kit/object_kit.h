@@ -41,10 +41,9 @@ static inline int replica_write(struct replica *r, struct object_write w, struct
     w.dot = (struct dot){r->vnode, ++r->n};
     if (w.sibling_limit == 0)
         w.sibling_limit = LIMIT_SIBLINGS;
-    size_t bound = object_put_bound(&r->o, &w);
     int rc = object_put(&r->o, &w, &fresh, reply);
 
-    ASSERT(buf_len(&fresh) <= bound && (rc >= 0) == (buf_len(&fresh) > 0));
+    ASSERT((rc >= 0) == (buf_len(&fresh) > 0));
     if (rc >= 0)
         replica_adopt(r, &fresh);
     return rc;

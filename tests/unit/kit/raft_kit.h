@@ -45,6 +45,7 @@ static struct {
     uint64_t now_ms;
     uint8_t scratch[KIT_SCRATCH];
     void (*intercept)(struct kit_letter *letter); /* sees each message before it arrives */
+    uint32_t commit_delay_ms;
 } kit;
 
 /* The BYTES field that Raft itself fills, or NULL. */
@@ -175,6 +176,7 @@ static inline struct raft_options kit_options(const struct kit_node *n)
                                  .seed = n->id.b[0],
                                  .election_ms = KIT_ELECTION_MS,
                                  .retry_ms = KIT_RETRY_MS,
+                                 .commit_delay_ms = kit.commit_delay_ms,
                                  .batch_bytes = KIT_BATCH,
                                  .window_bytes = KIT_WINDOW,
                                  .backlog_bytes = KIT_BACKLOG,

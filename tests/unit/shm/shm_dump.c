@@ -68,7 +68,7 @@ static void make_node(void)
         text(c->last_exit, i == 1 ? "killed by signal 9" : "");
     }
     assert_int_equal(node_seg_create(&node, kit_dir, rand_id(), &v), 0);
-    counter_add(node_seg_counters(&node), CTR_children_restarted, 4);
+    counter_add(segment_counters(&node.segment), CTR_children_restarted, 4);
 }
 
 static void make_ring(void)
@@ -112,7 +112,7 @@ static void make_ring(void)
     assert_int_equal(ring_seg_create(&ring, kit_dir, rand_id(), &v), 0);
     assert_int_equal(gossip_seg_create(&gossip, kit_dir, rand_id()), 0);
     gossip_seg_publish(&gossip, &g);
-    counter_add(gossip_seg_counters(&gossip), CTR_gossip_sent, 12345);
+    counter_add(segment_counters(&gossip.segment), CTR_gossip_sent, 12345);
     assert_int_equal(repair_seg_create(&repair, kit_dir, rand_id(), 128), 0);
     repair_seg_update(&repair, 5, 0, &v.members[1].id, REPAIR_ROW_IDLE, 12, 3456, clock_wall_ms());
 }
@@ -155,9 +155,9 @@ static int teardown(void **state)
         mailbox_in_close(in[i]);
         worker_seg_close(&worker[i]);
     }
-    node_seg_close(&node);
+    segment_close(&node.segment);
     ring_seg_close(&ring);
-    gossip_seg_close(&gossip);
+    segment_close(&gossip.segment);
     repair_seg_close(&repair);
     return kit_teardown(state);
 }

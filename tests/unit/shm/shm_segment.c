@@ -317,6 +317,51 @@ static void a_worker_segment_carries_heartbeat_counters_and_latencies(void **sta
     worker_seg_close(&r);
 }
 
+static void traffic_gives_percentiles_of_an_interval_also_across_a_reset(void **state)
+{
+    (void)state;
+    for (uint64_t us = 32; us < 100000000; us += us / 7) {
+        struct traffic live = {0}, before = {0}, interval = {0}, after_reset = {0};
+
+        for (int i = 0; i < 5; i++) {
+            traffic_count(&live, true);
+            traffic_time(&live, 1);
+        }
+        traffic_merge(&before, &live);
+        traffic_count(&live, false);
+        traffic_time(&live, us);
+        traffic_merge_since(&interval, &live, &before);
+        assert_true(interval.requests == 1 && interval.errors == 0 && interval.sum_us == us);
+        assert_in_range(traffic_percentile_us(&interval, 0.5), us * 85 / 100, us * 115 / 100);
+
+        traffic_reset(&live);
+        traffic_count(&live, true);
+        traffic_merge_since(&after_reset, &live, &before);
+        assert_true(after_reset.requests == 1 && after_reset.errors == 1);
+        assert_int_equal(traffic_percentile_us(&after_reset, 0.5), 0);
+    }
+}
+
+static void a_worker_segment_lists_groups_of_any_number(void **state)
+{
+    struct worker_seg w = {0}, r = {0};
+    struct group_status got;
+
+    (void)state;
+    assert_int_equal(worker_seg_create(&w, kit_dir, 3, 4, 128, 2, 99), 0);
+    assert_int_equal(worker_seg_attach(&r, kit_dir, 3), 0);
+    for (uint32_t i = 0; i < 2 * WORKER_GROUPS; i++)
+        worker_seg_group_publish(&w, group_id(GROUP_NUMBERS - 1 - i % WORKER_GROUPS),
+                                 &(struct group_status){.state = GROUP_LEADER, .term = i});
+    assert_int_equal(r.body->group_count, WORKER_GROUPS);
+    worker_seg_group(&r, group_id(GROUP_NUMBERS - 2), &got);
+    assert_int_equal(got.term, WORKER_GROUPS + 1);
+    worker_seg_group(&r, group_of(0), &got);
+    assert_int_equal(got.state, GROUP_OPENING);
+    worker_seg_close(&w);
+    worker_seg_close(&r);
+}
+
 static void a_block_of_counters_describes_itself(void **state)
 {
     static struct counter_block b;
@@ -327,8 +372,7 @@ static void a_block_of_counters_describes_itself(void **state)
     assert_null(counter_check(&b, sizeof b));
     assert_non_null(counter_check(&b, sizeof b - 1));
     counter_add(&b, CTR_siblings_max, 5);
-    counter_add(&b, CTR_loop_busy, 5);
-    counter_sub(&b, CTR_loop_busy, 1);
+    counter_add(&b, CTR_loop_busy, 4);
     counter_sum(&b, sums);
     counter_set(&b, CTR_siblings_max, 3);
     counter_sum(&b, sums);
@@ -373,8 +417,8 @@ static void node_gossip_and_repair_segments_come_back_as_published(void **state)
     gossip_seg_publish(&g, &gv);
     assert_int_equal(gossip_seg_read(&gr, &gv_got), 0);
     assert_int_equal(strlen(gv_got.members[0].name), LIMIT_NAME - 1);
-    counter_add(gossip_seg_counters(&g), CTR_gossip_acks, 2);
-    assert_int_equal(counter_get(gossip_seg_counters(&gr), CTR_gossip_acks), 2);
+    counter_add(segment_counters(&g.segment), CTR_gossip_acks, 2);
+    assert_int_equal(counter_get(segment_counters(&gr.segment), CTR_gossip_acks), 2);
 
     assert_int_equal(repair_seg_create(&p, kit_dir, 1, 128), 0);
     assert_int_equal(repair_seg_attach(&pr, kit_dir), 0);
@@ -397,10 +441,10 @@ static void node_gossip_and_repair_segments_come_back_as_published(void **state)
     repair_seg_publish_copied(&p, &copied);
     assert_int_equal(repair_seg_read_copied(&pr, &copied_got), 0);
     assert_memory_equal(&copied_got, &copied, sizeof copied);
-    node_seg_close(&n);
-    node_seg_close(&nr);
-    gossip_seg_close(&g);
-    gossip_seg_close(&gr);
+    segment_close(&n.segment);
+    segment_close(&nr.segment);
+    segment_close(&g.segment);
+    segment_close(&gr.segment);
     repair_seg_close(&p);
     repair_seg_close(&pr);
 }
@@ -444,6 +488,8 @@ int main(void)
     const struct CMUnitTest kinds[] = {
         CASE(a_ring_view_is_seen_once_and_again_after_a_restart),
         CASE(a_worker_segment_carries_heartbeat_counters_and_latencies),
+        CASE(traffic_gives_percentiles_of_an_interval_also_across_a_reset),
+        CASE(a_worker_segment_lists_groups_of_any_number),
         CASE(a_block_of_counters_describes_itself),
         CASE(node_gossip_and_repair_segments_come_back_as_published),
     };

@@ -195,6 +195,78 @@ static void the_cursor_goes_where_that_of_lmdb_goes(void **state)
     lmdb_write_abort(env);
 }
 
+static bool recall(unsigned n)
+{
+    struct slice key, value;
+
+    if (!lmdb_cursor_recall(lmdb_reader_cursor(env), key_of(n), &key, &value))
+        return false;
+    assert_true(n % 2 == 0 && slice_equal(key, key_of(n)));
+    check_value(n, value);
+    return true;
+}
+
+static void foresee(const unsigned numbers[LIMIT_PREFETCH])
+{
+    uint8_t bytes[LIMIT_PREFETCH][32];
+    struct slice keys[LIMIT_PREFETCH];
+
+    for (unsigned i = 0; i < LIMIT_PREFETCH; i++) {
+        struct slice key = key_of(numbers[i]);
+
+        keys[i] = slice_of(memcpy(bytes[i], key.data, key.len), key.len);
+    }
+    lmdb_cursor_foresee(lmdb_reader_cursor(env), keys, LIMIT_PREFETCH);
+}
+
+static void foreseen_rows_and_neighbours_need_no_search(void **state)
+{
+    unsigned numbers[LIMIT_PREFETCH], neighbours = 0;
+    struct slice key, value;
+    struct rand r;
+
+    (void)state;
+    get(2, 0);
+    for (unsigned n = 2; n < ROWS; n += 2) {
+        if (recall(n))
+            neighbours++;
+        else
+            assert_int_equal(lmdb_reader_seek(env, LMDB_DATA, key_of(n), &key, &value), 0);
+        assert_false(recall(n + 1));
+    }
+    assert_true(neighbours > ROWS / 4);
+    rand_seed(&r, 1);
+    for (unsigned round = 0; round < 100; round++) {
+        for (unsigned i = 0; i < LIMIT_PREFETCH; i++)
+            numbers[i] = 1 + i * (ROWS / LIMIT_PREFETCH) + (unsigned)rand_below(&r, 100);
+        foresee(numbers);
+        for (unsigned i = 0; i < LIMIT_PREFETCH; i += 1 + round % 2)
+            assert_int_equal(recall(numbers[i]),
+                             numbers[i] % 2 == 0 && size_of(numbers[i]) != LARGE);
+    }
+    foresee(numbers);
+    lmdb_reader_reset(env);
+    assert_int_equal(lmdb_reader_seek(env, LMDB_DATA, key_of(ROWS - 2), &key, &value), 0);
+    for (unsigned i = 0; i < LIMIT_PREFETCH - 1; i++)
+        assert_false(recall(numbers[i]));
+}
+
+static void foreseeing_takes_no_fault(void **state)
+{
+    unsigned numbers[LIMIT_PREFETCH];
+
+    (void)state;
+    get(2, 0);
+    long before = major_faults();
+
+    for (unsigned i = 0; i < LIMIT_PREFETCH; i++)
+        numbers[i] = 2 + 2 * i * (ROWS / 2 / LIMIT_PREFETCH);
+    foresee(numbers);
+    for (unsigned i = 0; i < LIMIT_PREFETCH; i++)
+        recall(numbers[i]);
+    assert_int_equal(major_faults(), before);
+}
+
 static void cold_reads_take_no_fault_and_cached_reads_no_fetch(void **state)
 {
     long before = major_faults();
@@ -328,7 +400,12 @@ static void garbage_leads_neither_out_of_the_file_nor_round_for_ever(void **stat
             words[page * PAGE / 2 + 5] = (uint16_t)(1 + rand_below(&r, 2));
             words[page * PAGE / 2 + 6] = (uint16_t)(18 + rand_below(&r, 10));
         }
-        int rc = lmdb_cursor_seek(&c, slice_of(map + 2 * PAGE + 100, round % 20), &key, &value);
+        struct slice wanted = slice_of(map + 2 * PAGE + 100, round % 20);
+
+        lmdb_cursor_foresee(&c, &wanted, 1);
+        if (lmdb_cursor_recall(&c, wanted, &key, &value))
+            assert_true(value.data >= map && value.data + value.len <= map + BYTES);
+        int rc = lmdb_cursor_seek(&c, wanted, &key, &value);
 
         for (unsigned moves = 0; rc == 0 && moves < 100; moves++, found++) {
             assert_true(key.data >= map && key.data + key.len <= map + BYTES);
@@ -345,6 +422,8 @@ int main(void)
     const struct CMUnitTest tests[] = {
         cmocka_unit_test(the_pool_has_no_thread_before_its_first_read),
         cmocka_unit_test(the_cursor_goes_where_that_of_lmdb_goes),
+        cmocka_unit_test(foreseen_rows_and_neighbours_need_no_search),
+        cmocka_unit_test_setup(foreseeing_takes_no_fault, start_cold),
         cmocka_unit_test_setup(cold_reads_take_no_fault_and_cached_reads_no_fetch, start_cold),
         cmocka_unit_test_setup(a_scan_takes_no_fault, start_cold),
         cmocka_unit_test(reading_ahead_saves_most_fetches),

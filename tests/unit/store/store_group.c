@@ -2,6 +2,7 @@
 #include "tests/unit/store/store_group_fixture.h"
 
 #include "core/linearizable/group/group_part.h"
+#include "store/group/disk_replica.h"
 
 static void random_writes_match_the_model_across_restarts(void **state)
 {
@@ -58,6 +59,43 @@ static void the_log_is_kept_for_a_follower_that_needs_it(void **state)
     a->log_needed = a->image.last;
     rig_turn(a);
     assert_true(a->image.base > 1);
+}
+
+/* A spare that is late lets the last segment grow, and the test would run out of entries. */
+static void write_and_await_spare(struct rig *a)
+{
+    const struct disk_replica *replica = a->context;
+
+    write_slowly(a, 100);
+    for (rig_turn(a); replica->log.upkeep.job.busy;)
+        rig_wait(a);
+}
+
+static void the_only_member_keeps_one_segment_while_it_is_idle(void **state)
+{
+    struct rig *a = &((struct fixture *)*state)->a;
+
+    a->conf.segment_bytes = 4 << 20;
+    a->conf.keep_log_bytes = 256 << 20;
+    a->conf.memory_bytes = 16 << 20;
+    start(a);
+    struct disk_replica *replica = a->context;
+
+    /* The log stays while it can rebuild the rows, up to a 32nd of keep_log_bytes. */
+    while (a->image.base == 1)
+        write_and_await_spare(a);
+    assert_true(stats_of(a).written_bytes > 8 << 20);
+    while (disk_log_tail(&replica->log)->used > 2 << 20)
+        write_and_await_spare(a);
+    rig_flush(a);
+    rig_turn(a);
+    rig_sync(a);
+    replica->last_applied_us = 0;
+    for (rig_turn(a); stats_of(a).log_bytes > 4 << 20;)
+        rig_wait(a);
+    write_slowly(a, 500);
+    reopen_unchanged(a);
+    rig_check_log(a);
 }
 
 static void configuration_entries_are_described_after_a_restart(void **state)
@@ -214,6 +252,94 @@ static void seeks_are_right_after_runs_of_deletes(void **state)
     }
 }
 
+enum { SPARSE_KEYS = 20000, SPARSE_STEP = 500 };
+
+/* Put all keys, or delete all but one in SPARSE_STEP. */
+static void write_sparse(struct rig *r, bool put)
+{
+    char key[RIG_KEY_BYTES];
+
+    for (uint32_t k = 0; k < SPARSE_KEYS; k++) {
+        rig_key(k, key);
+        if (put || k % SPARSE_STEP != SPARSE_STEP - 1)
+            add_effect(r, key, put ? &(struct slice){0} : NULL);
+    }
+    commit_effects(r);
+}
+
+/* Scan the remaining rows, and seek each from the middle of the deleted ones. Returns the cursors' moves per row. */
+static uint64_t read_sparse(struct rig *r)
+{
+    uint64_t before = stats_of(r).cursor_moves;
+    char key[RIG_KEY_BYTES];
+    struct data_row row;
+    int err = r->disk->seek(r->context, rig_key(0, key), &row);
+
+    for (uint32_t k = SPARSE_STEP - 1; k < SPARSE_KEYS; k += SPARSE_STEP) {
+        assert_true(err == 0 && slice_equal(row.key, rig_key(k, key)));
+        err = r->disk->next(r->context, &row);
+    }
+    assert_int_equal(err, -ERR_NOTFOUND);
+    for (uint32_t k = SPARSE_STEP - 1; k < SPARSE_KEYS; k += SPARSE_STEP) {
+        assert_int_equal(r->disk->seek(r->context, rig_key(k - SPARSE_STEP / 2, key), &row), 0);
+        assert_true(slice_equal(row.key, rig_key(k, key)));
+    }
+    return (stats_of(r).cursor_moves - before) / (2 * SPARSE_KEYS / SPARSE_STEP);
+}
+
+/* The flush makes no progress until the rig takes the store's events again. */
+static void freeze(struct rig *r)
+{
+    struct raft_point from;
+
+    assert_int_equal(
+        r->disk->log.snapshot_open(r->context, &(struct node_id){{9}}, r->applied, &from),
+        -ERR_AGAIN);
+    r->disk->turn(r->context, r->log_needed, false, &r->news);
+}
+
+static void reads_pass_a_deleted_row_at_most_once_in_any_layer(void **state)
+{
+    enum { FEW = 6, ONCE = SPARSE_STEP + FEW };
+    struct rig *a = &((struct fixture *)*state)->a;
+
+    a->conf.memory_bytes = 32 << 20;
+    start(a);
+    write_sparse(a, true);
+    write_sparse(a, false);
+    assert_in_range(read_sparse(a), 0, FEW);
+    freeze(a);
+    assert_in_range(read_sparse(a), 0, FEW);
+    rig_flush(a);
+    for (int read_before_flush = 0; read_before_flush < 2; read_before_flush++) {
+        write_sparse(a, true);
+        rig_flush(a);
+        write_sparse(a, false);
+        if (!read_before_flush)
+            freeze(a);
+        assert_in_range(read_sparse(a), FEW, ONCE);
+        assert_in_range(read_sparse(a), 0, FEW);
+        freeze(a);
+        for (uint64_t flushes = stats_of(a).flushes; stats_of(a).flushes == flushes; rig_wait(a))
+            assert_in_range(read_sparse(a), 0, FEW);
+        assert_in_range(read_sparse(a), 0, FEW);
+    }
+}
+
+static void a_flush_shows_progress_while_it_sorts_deleted_rows(void **state)
+{
+    struct rig *a = &((struct fixture *)*state)->a;
+
+    a->conf.memory_bytes = 32 << 20;
+    start(a);
+    write_sparse(a, true);
+    rig_flush(a);
+    write_sparse(a, false);
+    rig_flush(a);
+    a->disk->turn(a->context, a->log_needed, false, &a->news);
+    assert_true(a->news.flushed_rows > 1 + stats_of(a).flushed_rows);
+}
+
 static void rows_from_a_snapshot_are_flushed_once_they_are_complete(void **state)
 {
     struct fixture *f = *state;
@@ -317,7 +443,7 @@ static void unused_databases_are_small(void **state)
     assert_int_equal(group_store_found(f->dir_a, RIG_FOUNDING, founders, LIMIT_DATABASES - 1), 0);
     assert_int_equal(group_store_open(&f->a.store, &f->a.conf), 0);
     for (uint32_t group = 1; group < LIMIT_DATABASES; group++) {
-        group_store_open_replica(f->a.store, group, RIG_FOUNDING, false);
+        group_store_open_replica(f->a.store, group_id(group), RIG_FOUNDING, false);
         struct group_store_event event = rig_await(f->a.store, GROUP_STORE_OPENED);
 
         assert_int_equal(event.status, 0);
@@ -329,6 +455,118 @@ static void unused_databases_are_small(void **state)
     assert_in_range(stats.log_bytes, 0, 1 << 20);
     assert_int_equal(count_files(f->dir_a, "groups/*/*"), 2 * (LIMIT_DATABASES - 1));
     assert_false(group_store_has_keys(f->dir_a));
+}
+
+/* The table grows while earlier replicas are being opened. */
+static void a_store_holds_groups_of_any_number(void **state)
+{
+    struct rig *a = &((struct fixture *)*state)->a;
+    struct group_store_stats stats;
+    struct group_store_event event;
+    uint32_t asked = 0, opened = 0;
+    char dir[512];
+
+    assert_int_equal(group_store_open(&a->store, &a->conf), 0);
+    for (uint32_t number = 0; number < GROUP_NUMBERS; number = 2 * number + 1, asked++)
+        assert_int_equal(group_store_open_replica(a->store, group_id(number), RIG_FOUNDING, true),
+                         0);
+    while (opened < asked) {
+        assert_int_equal(
+            poll(&(struct pollfd){group_store_event_fd(a->store), POLLIN, 0}, 1, RIG_PATIENCE_MS),
+            1);
+        while (group_store_next(a->store, &event))
+            opened += event.kind == GROUP_STORE_OPENED && event.status == 0;
+    }
+    group_store_close_replica(a->store, group_id(63), true);
+    assert_int_equal(rig_await(a->store, GROUP_STORE_CLOSED).group.number, 63);
+    group_store_stats(a->store, &stats);
+    assert_int_equal(stats.replicas, asked - 1);
+    assert_int_equal(group_store_renew_voters(a->conf.data_dir), 0);
+    snprintf(dir, sizeof dir, "%s/groups", a->conf.data_dir);
+    assert_int_equal(count_files(dir, "*/renew"), asked - 1);
+}
+
+struct writer {
+    const struct group_disk *disk;
+    uint64_t applied;
+    bool waits; /* for an event of its group */
+};
+
+/* Each replica applies `entries` entries of this size, as one batch if `in_parts`. Returns the peak of the memory. */
+static uint64_t apply_everywhere(struct fixture *f, size_t bytes, uint64_t entries, bool in_parts)
+{
+    enum { WRITERS = LIMIT_DATABASES - 1 };
+    struct group_store_founder founders[WRITERS];
+    struct writer writers[LIMIT_DATABASES] = {0};
+    const struct slice value = slice_of(calloc(1, bytes), bytes);
+    struct group_store_event event;
+    uint64_t peak = 0, done = 0;
+
+    for (uint32_t i = 0; i < WRITERS; i++)
+        founders[i] = rig_founder(i + 1);
+    assert_int_equal(group_store_found(f->dir_a, RIG_FOUNDING, founders, WRITERS), 0);
+    assert_int_equal(group_store_open(&f->a.store, &f->a.conf), 0);
+    for (uint32_t group = 1; group <= WRITERS; group++) {
+        assert_int_equal(group_store_open_replica(f->a.store, group_id(group), RIG_FOUNDING, false),
+                         0);
+        const struct group_disk *disk = rig_await(f->a.store, GROUP_STORE_OPENED).disk;
+
+        /* The log gets empty entries, so that only the tables take memory. */
+        for (uint64_t i = 0; i < entries; i++)
+            assert_int_equal(
+                disk->log.append(disk->log.context,
+                                 &(struct raft_entry){i + 2, 1, 1000, RAFT_ENTRY_EMPTY, {0}}),
+                0);
+        writers[group].disk = disk;
+    }
+    while (done < WRITERS * entries) {
+        bool all_wait = true;
+
+        for (struct writer *w = writers + 1; w <= writers + WRITERS; w++) {
+            const uint8_t mark = w->applied == 0            ? GROUP_PART_FIRST
+                                 : w->applied + 1 < entries ? GROUP_PART_MIDDLE
+                                                            : GROUP_PART_LAST;
+
+            if (w->waits || w->applied == entries)
+                continue;
+            buf_clear(&f->a.effects);
+            assert_int_equal(buf_append(&f->a.effects, &mark, in_parts), 0);
+            add_effect(&f->a, (char[]){3, (char)('a' + w->applied), 0}, &value);
+            const struct raft_entry entry = {
+                w->applied + 2, 1, 1000, RAFT_ENTRY_DATA,
+                slice_of(buf_head(&f->a.effects), buf_len(&f->a.effects))};
+
+            w->waits = w->disk->apply(w->disk->log.context, &entry) != 0;
+            w->applied += !w->waits;
+            done += !w->waits;
+            all_wait &= w->waits;
+            peak = stats_of(&f->a).memory_bytes > peak ? stats_of(&f->a).memory_bytes : peak;
+        }
+        if (all_wait)
+            assert_int_equal(
+                poll(&(struct pollfd){.fd = group_store_event_fd(f->a.store), .events = POLLIN}, 1,
+                     RIG_PATIENCE_MS),
+                1);
+        while (group_store_next(f->a.store, &event))
+            writers[event.group.number].waits = false;
+    }
+    free((void *)value.data);
+    return peak;
+}
+
+static void entries_above_the_floor_share_the_memory_of_all_replicas(void **state)
+{
+    struct fixture *f = *state;
+
+    f->a.conf.memory_bytes = 1 << 20;
+    assert_in_range(apply_everywhere(f, 400 << 10, 2, false), 1, 2 << 20);
+}
+
+static void batches_above_the_memory_are_applied_one_at_a_time(void **state)
+{
+    struct fixture *f = *state;
+
+    assert_in_range(apply_everywhere(f, 100 << 10, 6, true), 600 << 10, 1200 << 10);
 }
 
 static void founding_again_changes_nothing(void **state)
@@ -350,7 +588,7 @@ static void a_replica_is_open_only_once(void **state)
     f->b.conf.data_dir = f->dir_a;
     assert_int_equal(rig_open_as(&f->b, RIG_FOUNDING, true), -ERR_BUSY);
     assert_int_equal(group_store_found(f->dir_a, RIG_FOUNDING + 1, &founder, 1), -ERR_BUSY);
-    group_store_close_replica(f->a.store, RIG_GROUP, false);
+    group_store_close_replica(f->a.store, group_id(RIG_GROUP), false);
     rig_await(f->a.store, GROUP_STORE_CLOSED);
     rig_open(&f->b);
 }
@@ -361,7 +599,7 @@ static void a_removed_replica_is_gone(void **state)
 
     start(&f->a);
     rig_write(&f->a, 200);
-    group_store_close_replica(f->a.store, RIG_GROUP, true);
+    group_store_close_replica(f->a.store, group_id(RIG_GROUP), true);
     rig_await(f->a.store, GROUP_STORE_CLOSED);
     assert_int_equal(count_files(f->dir_a, "groups/*"), 0);
 }
@@ -410,16 +648,22 @@ int main(void)
         TEST(random_writes_match_the_model_across_restarts),
         TEST(memory_and_log_stay_within_their_bounds),
         TEST(the_log_is_kept_for_a_follower_that_needs_it),
+        TEST(the_only_member_keeps_one_segment_while_it_is_idle),
         TEST(configuration_entries_are_described_after_a_restart),
         TEST(a_row_larger_than_all_bounds_survives),
         TEST(malformed_effects_change_nothing),
         TEST(no_flush_holds_only_some_parts_of_a_batch),
         TEST(seeks_are_right_after_runs_of_deletes),
+        TEST(reads_pass_a_deleted_row_at_most_once_in_any_layer),
+        TEST(a_flush_shows_progress_while_it_sorts_deleted_rows),
         TEST(rows_from_a_snapshot_are_flushed_once_they_are_complete),
         TEST(a_snapshot_in_pieces_fills_an_empty_replica),
         TEST(an_empty_snapshot_creates_no_file),
         TEST(a_damaged_or_abandoned_snapshot_leaves_the_rows_alone),
         TEST(unused_databases_are_small),
+        TEST(a_store_holds_groups_of_any_number),
+        TEST(entries_above_the_floor_share_the_memory_of_all_replicas),
+        TEST(batches_above_the_memory_are_applied_one_at_a_time),
         TEST(founding_again_changes_nothing),
         TEST(a_replica_is_open_only_once),
         TEST(a_removed_replica_is_gone),

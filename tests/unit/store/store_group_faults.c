@@ -3,6 +3,7 @@
 
 #include "store/fs/suspect.h"
 #include "store/group/disk_dir.h"
+#include "store/group/disk_replica.h"
 
 #include <errno.h>
 #include <stdatomic.h>
@@ -14,6 +15,7 @@ enum { DISK_BYTES = 1 << 30 };
 
 static _Atomic uint64_t free_bytes = DISK_BYTES; /* what the file system reports */
 static _Atomic bool no_growth;                   /* writes beyond the end of a file fail */
+static _Atomic bool rows_full;                   /* only those to the rows fail */
 static _Atomic bool hold;
 static _Atomic int held, rows_syncs_left;
 
@@ -39,8 +41,9 @@ ssize_t pwrite(int fd, const void *data, size_t len, off_t offset)
 {
     struct stat st;
 
-    if (no_growth &&
-        (fd_is(fd, "data.mdb") || (fstat(fd, &st) == 0 && offset + (off_t)len > st.st_size))) {
+    if ((rows_full && fd_is(fd, "data.mdb")) ||
+        (no_growth &&
+         (fd_is(fd, "data.mdb") || (fstat(fd, &st) == 0 && offset + (off_t)len > st.st_size)))) {
         errno = ENOSPC;
         return -1;
     }
@@ -81,7 +84,7 @@ static struct disk_control control_of(const struct rig *r)
     struct disk_control control;
     char dir[FILE_PATH];
 
-    disk_dir_path(dir, r->conf.data_dir, RIG_GROUP);
+    disk_dir_path(dir, r->conf.data_dir, group_id(RIG_GROUP));
     assert_int_equal(disk_dir_read_control(dir, &control), 0);
     return control;
 }
@@ -140,7 +143,7 @@ static void damage_anywhere_in_the_log_gives_a_new_voter_id(void **state)
         else
             flip(path, i % 3 == 1 ? 20 : 250, 3);
         expect_new_voter(&f->a);
-        group_store_close_replica(f->a.store, RIG_GROUP, true);
+        group_store_close_replica(f->a.store, group_id(RIG_GROUP), true);
         rig_close(&f->a);
         f->history.last = 1;
     }
@@ -585,6 +588,34 @@ static void a_full_disk_keeps_room_for_votes_and_recovers(void **state)
     rig_catch_up(a);
 }
 
+static void a_flush_without_room_starts_over_with_the_newer_rows(void **state)
+{
+    struct rig *a = &((struct fixture *)*state)->a;
+    const struct disk_replica *replica;
+    char path[FILE_PATH];
+
+    start_with_rows(a, path);
+    rig_open(a);
+    rig_catch_up(a);
+    replica = a->context;
+    rows_full = true;
+    rig_write(a, 3);
+    group_store_compact(a->store);
+    while (replica->rows->error != -ERR_DISKFULL)
+        rig_wait(a);
+    while (replica->rows->live.tombstones == 0)
+        rig_write(a, 1);
+    while (replica->rows->live.count > 0)
+        rig_wait(a);
+    rig_check_rows(a, a->applied);
+    rows_full = false;
+    while (replica->rows->flushing)
+        rig_wait(a);
+    assert_int_equal(replica->rows->flushed.applied.point.index, a->applied);
+    reopen_unchanged(a);
+    rig_catch_up(a);
+}
+
 static void a_disk_that_fills_without_warning_delays_the_sync(void **state)
 {
     struct rig *a = &((struct fixture *)*state)->a;
@@ -624,6 +655,7 @@ int main(void)
         TEST(damaged_page_headers_give_no_wrong_answer_and_no_crash_loop),
         TEST(a_nearly_full_disk_admits_only_deletes),
         TEST(a_full_disk_keeps_room_for_votes_and_recovers),
+        TEST(a_flush_without_room_starts_over_with_the_newer_rows),
         TEST(a_disk_that_fills_without_warning_delays_the_sync),
     };
 

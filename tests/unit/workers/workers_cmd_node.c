@@ -125,7 +125,8 @@ static void there_are_no_functions_to_flush(void **state)
     EXPECT("SCRIPT FLUSH", "+OK\r\n");
     put_text(fd, "SCRIPT LOAD x\r\n");
     assert_memory_equal(got(fd), "-ERR SCRIPT is not supported: ", 30);
-    put_text(fd, "FUNCTION LIST\r\n");
+    EXPECT("FUNCTION LIST", "*0\r\n");
+    put_text(fd, "FUNCTION LOAD x\r\n");
     assert_memory_equal(got(fd), "-ERR FUNCTION is not supported: ", 32);
 }
 

@@ -1,7 +1,7 @@
 /* Commands in linearizable databases: routing, order, errors and statistics. */
 #include "tests/unit/kit/database_kit.h"
 
-#include "workers/resp/resp_split.h"
+#include "ipc/resp_split.h"
 
 #define OK "+OK\r\n"
 
@@ -125,13 +125,13 @@ static void a_database_that_does_not_answer_starves_no_other(void **state)
         release_replies();
         groups.hold = true;
     }
-    for (int i = 0; i < 3 * PENDING_PER_DATABASE / 2; i++) {
+    for (int i = 0; i < 3 * PENDING_PER_GROUP / 2; i++) {
         put_text(stuck[i % 3], "INCR k\r\n");
         turn();
     }
-    assert_int_equal(fake->clients->groups[1].requests, PENDING_PER_DATABASE);
+    assert_int_equal(clients_group(fake->clients, group_of(1))->requests, PENDING_PER_GROUP);
     assert_string_equal(ask(other, "SET a b\r\nSELECT 2\r\nSET a b"), OK OK);
-    assert_int_equal(fake->clients->groups[2].requests, 1);
+    assert_int_equal(clients_group(fake->clients, group_of(2))->requests, 1);
     release_replies();
     ASK("PING", "+PONG\r\n");
     ASK("GET k", "$4\r\n1536\r\n");
@@ -153,14 +153,14 @@ static void commands_that_waited_behind_a_timeout_do_not_wait_again(void **state
     groups.hold = true;
     groups.status[1] = -ERR_UNAVAILABLE;
     groups.requests = 0;
-    for (int i = 0; i < PENDING_PER_DATABASE; i++) {
+    for (int i = 0; i < PENDING_PER_GROUP; i++) {
         put_text(stuck[i % 2], "INCR k\r\n");
         turn();
     }
     assert_string_equal(ask(stuck[2], "INCR k\r\nINCR k"), "");
     release_replies();
     assert_has(ask(stuck[2], "PING"), "-CLUSTERDOWN ");
-    assert_int_equal(groups.requests, PENDING_PER_DATABASE);
+    assert_int_equal(groups.requests, PENDING_PER_GROUP);
     for (int i = 0; i < 3; i++)
         close(stuck[i]);
 }

@@ -337,7 +337,7 @@ static void the_setting_of_any_worker_enables_keyspace_events(void **state)
     pubsub_set_events(nodes[2].broker, events);
     settle();
     assert_true(pubsub_wants(nodes[0].broker, 'x') && !pubsub_wants(nodes[0].broker, 'g'));
-    pubsub_emit(nodes[0].broker, 3, 'x', slice_str("expired"), slice_str("key"));
+    pubsub_emit(nodes[0].broker, 3, 'x', 0, slice_str("expired"), slice_str("key"));
     settle();
     assert_int_equal(a.messages, 1);
     assert_string_equal(a.channel, "__keyevent@3__:expired");

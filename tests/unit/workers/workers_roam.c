@@ -45,7 +45,7 @@ static int pin(void **state)
 {
     (void)state;
     roam = (struct roam){0};
-    if (cpus_all_like(getppid()) != 0 || cpus_all_stay(cpus_share(-1, 1)) != 0)
+    if (cpus_all_near(getppid(), -1) != 0 || cpus_all_stay(cpus_share(-1, 1)) != 0)
         return -1;
     return sched_getaffinity(0, sizeof home, &home);
 }
@@ -97,7 +97,7 @@ static void all_threads_are_away_while_it_is_crowded_and_come_back_after_a_calm(
 static void who_was_not_pinned_does_not_become_so(void **state)
 {
     (void)state;
-    assert_int_equal(cpus_all_like(getppid()), 0);
+    assert_int_equal(cpus_all_near(getppid(), -1), 0);
     look_for(2 * LOOK_US, CROWDED);
     assert_false(roam_is_away(&roam));
     look_for(2 * ROAM_CALM_US, CALM);

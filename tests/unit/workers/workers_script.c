@@ -1,5 +1,6 @@
 /* Where a script runs, and how often it lets the event loop run. The test plays the loop and decides when a
  * time slice is over, so nothing depends on elapsed time. */
+#include "core/limits.h"
 #include "workers/script/script_vm.h"
 
 #include <poll.h>
@@ -76,7 +77,8 @@ static bool pause_script(void *arg)
 /* The arguments are freed before the thread is done, as those of a cancelled request are. */
 static enum script_end run_with(const char *text, struct slice argument)
 {
-    const struct script_env env = {NULL, call, allows, must_pause, pause_script, 1, loop.memory};
+    const struct script_env env = {NULL,         call, allows,      must_pause,
+                                   pause_script, 1,    loop.memory, LIMIT_GROUP_REPLY};
     char sha[SCRIPT_SHA_TEXT + 1], *body = strdup(text);
     struct resp_out reply;
 
@@ -312,6 +314,34 @@ static void garbage_does_not_count_against_a_script_with_large_values(void **sta
             ":1\r\n");
 }
 
+/* The order is that of redis-server 7.0. Lua's own hash skips the digit, and gives another. */
+static void keys_that_differ_in_one_byte_have_the_order_of_redis(void **state)
+{
+    (void)state;
+    replies("local t, order = {}, '' for i = 1, 9 do t[('k'):rep(38) .. i .. 'k'] = i end "
+            "for _, i in pairs(t) do order = order .. i end return order",
+            "$9\r\n549328761\r\n");
+}
+
+/* With Lua's own hash, this takes billions of comparisons. The second half makes strings again that the collector may
+ * be about to free. */
+static void similar_strings_are_found_again_while_the_collector_runs(void **state)
+{
+    (void)state;
+    loop.memory = 64 * MIB;
+    replies("local head, tail = ('h'):rep(2000), ('t'):rep(3) local kept, ring = {}, {} "
+            "local function job(i, len) return head:sub(1, len) .. 100000 + i .. tail end "
+            "for i = 1, 60000 do kept[job(i, 350)] = i end "
+            "for i = 1, 60000 do assert(kept[job(i, 350)] == i) end "
+            "kept = nil collectgarbage() "
+            "for i = 1, 100000 do "
+            "  local at, len = i % 97, 20 + i % 97 * 4 "
+            "  assert(ring[at] == nil or ring[at] == job(i - 97, len)) "
+            "  ring[at] = job(i, len) job(i + 97, len) "
+            "end return 1",
+            ":1\r\n");
+}
+
 #define CASE(name) cmocka_unit_test_setup_teardown(name, set_up, tear_down)
 
 int main(void)
@@ -328,6 +358,8 @@ int main(void)
         CASE(a_stopped_script_ends_wherever_it_is_and_runs_no_further_command),
         CASE(a_command_without_a_reply_stops_the_script),
         CASE(garbage_does_not_count_against_a_script_with_large_values),
+        CASE(keys_that_differ_in_one_byte_have_the_order_of_redis),
+        CASE(similar_strings_are_found_again_while_the_collector_runs),
     };
 
     return cmocka_run_group_tests(tests, NULL, NULL);

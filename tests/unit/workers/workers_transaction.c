@@ -61,8 +61,8 @@ static void misplaced_commands_get_the_errors_of_redis(void **state)
 static void a_rejected_command_aborts_the_transaction(void **state)
 {
     static const char *const rejected[] = {"NOSUCH",   "GET",     "CLIENT NOSUCH",    "CLIENT ID 1",
-                                           "SELECT 2", "FLUSHDB", "FLUSHALL",         "CW.GET k",
-                                           "HELLO 3",  "MONITOR", "CLIENT REPLY OFF", "WAIT 1 1"};
+                                           "SELECT 2", "LPUSH",   "FLUSHALL",         "CW.GET k",
+                                           "HELLO 3",  "MONITOR", "CLIENT REPLY OFF", "MOVE k 1"};
 
     (void)state;
     for (size_t i = 0; i < sizeof rejected / sizeof *rejected; i++) {
@@ -208,6 +208,20 @@ static void queued_commands_count_against_the_input_of_all_clients(void **state)
     assert_string_equal(ask(other, "SELECT 1\r\nMULTI"), OK OK);
     assert_string_equal(set_long_value(other, 80 << 10), QUEUED);
     ASK("MULTI\r\nSET a b\r\nEXEC\r\nMULTI", OK QUEUED "*1\r\n" OK OK);
+
+    /* Beyond the limit, transactions take turns. */
+    assert_string_equal(set_long_value(fd, 32 << 10), "");
+    assert_string_equal(ask(other, "DISCARD\r\nMULTI"), OK OK);
+    usleep(3000); /* until stalled connections are tried again */
+    ASK("DISCARD\r\nMULTI", QUEUED OK OK);
+    ASK("DISCARD", OK);
+
+    /* One that has fallen silent loses its turn, but its memory still counts. */
+    assert_string_equal(set_long_value(other, 80 << 10), QUEUED);
+    assert_string_equal(set_long_value(other, 80 << 10), QUEUED);
+    fake->engine.conf.input_limit = 64 << 10;
+    fake->engine.now_us += 2000000;
+    ASK("MULTI", OK);
     assert_has(set_long_value(fd, 32 << 10), "-BUSY ");
     ASK("EXEC", ABORTED);
     close(other);

@@ -1,0 +1,82 @@
+/* CW.DATABASE: the settings and the size of a database. Pure. */
+#include "core/limits.h"
+#include "core/linearizable/data/data_call.h"
+#include "core/linearizable/data/data_config.h"
+#include "core/linearizable/data/data_count.h"
+#include "core/linearizable/data/data_evict.h"
+
+#define QUOTED_MAX 64
+
+static bool has_config(struct data_call *call)
+{
+    return call->txn->state.counts ||
+           data_call_error(
+               call,
+               "CLUSTERDOWN CW.DATABASE is not available until every member speaks protocol 6: "
+               "run clockwise cluster status");
+}
+
+/* workers/commands/database_info.c reads the fields by position, so new ones go at the end. */
+void data_cmd_database_info(struct data_call *call)
+{
+    const struct data_state *state = &call->txn->state;
+    const struct {
+        const char *name;
+        uint64_t value;
+    } numbers[] = {{"bytes", state->bytes},
+                   {"evicted_keys", state->evicted},
+                   {"counting", !data_count_is_exact(state)},
+                   {"keys", state->keys},
+                   {"expires", state->expiring}};
+    char text[DATA_CONFIG_TEXT];
+
+    if (!has_config(call))
+        return;
+    resp_map(call->reply, DATA_CONFIG_KEYS + sizeof numbers / sizeof *numbers);
+    for (enum data_config_key key = 0; key < DATA_CONFIG_KEYS; key++) {
+        resp_text(call->reply, data_config_name(key));
+        resp_text(call->reply, data_config_format(&state->config, key, text));
+    }
+    for (size_t i = 0; i < sizeof numbers / sizeof *numbers; i++) {
+        resp_text(call->reply, numbers[i].name);
+        resp_integer(call->reply, (int64_t)numbers[i].value);
+    }
+}
+
+static bool parse_pairs(struct data_call *call, struct data_config *config)
+{
+    if (call->argc % 2 != 0)
+        return data_call_wrong_arity(call);
+    for (uint32_t i = 2; i < call->argc; i += 2) {
+        struct slice name = call->argv[i];
+        enum data_config_key key = data_config_find(name);
+        const char *why = key == DATA_CONFIG_KEYS
+                              ? "a database has the settings maxmemory, maxmemory-policy and "
+                                "notify-keyspace-events"
+                              : data_config_parse(config, key, call->argv[i + 1]);
+
+        if (why != NULL) {
+            resp_errorf(call->reply, "ERR cannot set '%.*s': %s",
+                        (int)(name.len < QUOTED_MAX ? name.len : QUOTED_MAX),
+                        name.len > 0 ? (const char *)name.data : "", why);
+            return false;
+        }
+    }
+    return true;
+}
+
+/* Settings take no revision, because no key changes. A database that gets its defaults again stays unwritten. */
+void data_cmd_database_set(struct data_call *call)
+{
+    struct data_txn *txn = call->txn;
+    struct data_config config = txn->state.config;
+
+    if (!has_config(call) || !parse_pairs(call, &config))
+        return;
+    if (memcmp(&config, &txn->state.config, sizeof config) != 0) {
+        txn->state.config = config;
+        data_txn_save_state(txn);
+        data_evict_step(txn, LIMIT_DATA_STEP);
+    }
+    resp_ok(call->reply);
+}

@@ -1,0 +1,404 @@
+/* Chooses and evicts keys. Pure. */
+#include "core/linearizable/data/data_evict.h"
+
+#include "base/check.h"
+#include "base/err.h"
+#include "core/linearizable/cache/data_recency.h"
+#include "core/linearizable/data/data_config.h"
+#include "core/linearizable/data/data_key.h"
+#include "core/planted.h"
+
+#include <stdlib.h>
+
+/* One in so many keys of a window becomes a candidate, as with Redis's maxmemory-samples. */
+#define SAMPLES 5
+
+/* The rows of a window. Neighbours in the expiry table were often written together, so a fair window is longer. */
+#define HEAD_WINDOW   100
+#define EXPIRY_WINDOW 1020
+#define TTL_WINDOW    4
+#define WINDOW_BYTES  (256u << 10)
+
+#define CANDIDATES (EXPIRY_WINDOW / SAMPLES)
+
+/* A volatile policy samples the expiry table if less than one in so many keys has a TTL. */
+#define SPARSE 4
+
+/* One call ends after so many evictions, bytes of their names, or rows without an eviction. */
+#define WRITE_EVICTIONS 16384
+#define NAME_BYTES      (1u << 20)
+#define IDLE_ROWS       4096
+
+/* A key that has been used in this term outranks all others, which are ordered by their last write. */
+#define RANK_USED ((uint64_t)1 << 63)
+
+struct candidate {
+    struct hash128 id;
+    uint64_t rank; /* the lowest is evicted first */
+};
+
+/* A place in the head table or in the expiry table. */
+struct cursor {
+    enum data_table table;
+    uint64_t expiry_ms;
+    struct hash128 id;
+};
+
+struct data_evictor {
+    uint64_t policy;
+    struct rand rand;
+    struct data_recency recency;
+    struct cursor cursor;
+    /* How often the cursor has started over since it has met an evictable key, or one was saved. */
+    uint32_t barren_laps;
+    uint32_t next, count; /* of the candidates, which are sorted by rank */
+    struct candidate candidates[CANDIDATES];
+};
+
+/* One pass of the cursor over a window. It takes effect only if every row could be read. */
+struct window {
+    struct cursor cursor;
+    uint32_t barren_laps;
+    uint32_t rows, evictable, kept, room;
+    size_t bytes;
+};
+
+static bool is_volatile(uint64_t policy)
+{
+    return policy >= DATA_VOLATILE_LRU;
+}
+
+static bool tracks_use(uint64_t policy)
+{
+    return data_evict_uses_recency(policy) || data_evict_uses_frequency(policy);
+}
+
+/* The second lap has passed every key. */
+static bool is_exhausted(const struct data_evictor *e)
+{
+    return e->barren_laps >= 2;
+}
+
+void data_evict_close(struct data_leader *leader)
+{
+    if (leader->evictor != NULL)
+        data_recency_free(&leader->evictor->recency);
+    free(leader->evictor);
+    leader->evictor = NULL;
+}
+
+static void follow_policy(struct data_evictor *e, uint64_t policy)
+{
+    e->policy = policy;
+    e->cursor = (struct cursor){0};
+    e->barren_laps = e->next = e->count = 0;
+    e->recency.by_frequency = data_evict_uses_frequency(policy);
+    if (!tracks_use(policy))
+        data_recency_free(&e->recency);
+}
+
+/* NULL without a leader or without memory. */
+static struct data_evictor *evictor_of(struct data_txn *txn)
+{
+    const struct data_keyspace *keyspace = txn->keyspace;
+    struct data_leader *leader = keyspace->leader;
+
+    if (leader == NULL)
+        return NULL;
+    if (leader->evictor == NULL) {
+        if ((leader->evictor = calloc(1, sizeof *leader->evictor)) == NULL)
+            return NULL;
+        rand_seed(&leader->evictor->rand, keyspace->random_bits(keyspace->context));
+    }
+    if (leader->evictor->policy != txn->state.config.policy)
+        follow_policy(leader->evictor, txn->state.config.policy);
+    return leader->evictor;
+}
+
+/* Uses of keys. */
+
+static bool is_evictable(uint64_t policy, const struct data_head *head)
+{
+    return (head->lease == 0 || COORD_BUG(GROUP_EVICTS_LEASED_KEY)) &&
+           (head->expiry_ms != 0 || !is_volatile(policy));
+}
+
+/* A transaction does not evict what it has written. */
+static bool is_new(const struct data_txn *txn, const struct data_head *head)
+{
+    return head->revision > txn->first_revision;
+}
+
+static void touch(struct data_txn *txn, struct data_evictor *e, struct hash128 id, bool created)
+{
+    if (tracks_use(e->policy))
+        data_recency_touch(&e->recency, id, created, txn->state.keys, txn->keyspace->leader->now_ms,
+                           &e->rand);
+}
+
+void data_evict_note_use(struct data_txn *txn, struct hash128 id)
+{
+    struct data_evictor *e = evictor_of(txn);
+
+    if (e != NULL)
+        touch(txn, e, id, false);
+}
+
+void data_evict_note_save(struct data_txn *txn, struct hash128 id, const struct data_head *head,
+                          bool created)
+{
+    struct data_evictor *e = evictor_of(txn);
+
+    if (e != NULL && is_evictable(e->policy, head))
+        e->barren_laps = 0;
+    if (e != NULL && created)
+        touch(txn, e, id, true);
+}
+
+void data_evict_note_delete(struct data_txn *txn, struct hash128 id)
+{
+    struct data_evictor *e = evictor_of(txn);
+
+    if (e != NULL)
+        data_recency_forget(&e->recency, id);
+}
+
+struct data_use data_evict_use_of(struct data_txn *txn, struct hash128 id)
+{
+    const struct data_evictor *e = evictor_of(txn);
+
+    return e != NULL ? data_recency_get(&e->recency, id, txn->keyspace->leader->now_ms)
+                     : (struct data_use){0};
+}
+
+/* Sampling. */
+
+/* The rows of the table that the policy samples. */
+static uint64_t population(const struct data_state *state, enum data_table *table)
+{
+    bool by_expiry = state->config.policy == DATA_VOLATILE_TTL ||
+                     (is_volatile(state->config.policy) && state->expiring < state->keys / SPARSE);
+
+    *table = by_expiry ? DATA_TABLE_EXPIRY : DATA_TABLE_HEAD;
+    return by_expiry ? state->expiring : state->keys;
+}
+
+static bool read_head(struct data_txn *txn, struct hash128 id, struct data_head *head,
+                      struct slice *name)
+{
+    struct data_row_key key;
+    struct slice value;
+
+    return data_txn_get(txn, data_row_head(&key, txn->state.epoch, id), &value) &&
+           data_key_decode(txn, id, value, head, name);
+}
+
+static uint64_t rank_by_use(struct data_txn *txn, const struct data_evictor *e, struct hash128 id)
+{
+    uint64_t rank = data_recency_get(&e->recency, id, txn->keyspace->leader->now_ms).rank;
+
+    return rank != 0 ? RANK_USED | rank : 0;
+}
+
+static uint64_t rank_of(struct data_txn *txn, struct data_evictor *e, struct hash128 id,
+                        const struct data_head *head)
+{
+    /* Evicting other keys for such a value would not help. */
+    if (head->bytes > txn->state.config.maxmemory || data_key_is_expired(txn, head->expiry_ms))
+        return 0;
+    if (e->policy == DATA_VOLATILE_TTL)
+        return head->expiry_ms;
+    if (!tracks_use(e->policy))
+        return rand_next(&e->rand);
+    uint64_t rank = rank_by_use(txn, e, id);
+
+    /* In the expiry table, the expiry stands in for the last write. */
+    return rank != 0                              ? rank
+           : e->cursor.table == DATA_TABLE_EXPIRY ? head->expiry_ms
+                                                  : head->revision;
+}
+
+static void keep_candidate(struct data_evictor *e, struct window *w, struct candidate c)
+{
+    if (w->kept == w->room && c.rank >= e->candidates[w->kept - 1].rank)
+        return;
+    w->kept += w->kept < w->room;
+    uint32_t at = w->kept - 1;
+
+    for (; at > 0 && e->candidates[at - 1].rank > c.rank; at--)
+        e->candidates[at] = e->candidates[at - 1];
+    e->candidates[at] = c;
+}
+
+/* Move the cursor to a row, and rank its key. Returns false if the keyspace's cursor has become invalid. */
+static bool sample_row(struct data_txn *txn, struct data_evictor *e, struct window *w,
+                       const struct data_row *row)
+{
+    bool by_expiry = w->cursor.table == DATA_TABLE_EXPIRY, has_leases = txn->state.leases > 0;
+    uint64_t numbers[3] = {0};
+    struct slice name;
+
+    if (!data_row_numbers(row->key, by_expiry ? 3 : 2, by_expiry ? numbers : numbers + 1))
+        data_txn_fail(txn, -ERR_CORRUPT);
+    struct hash128 id = {numbers[1], numbers[2]};
+    struct data_head head = {.expiry_ms = numbers[0]};
+
+    w->cursor.expiry_ms = numbers[0];
+    w->cursor.id = id;
+    w->rows++;
+    w->bytes += row->value.len;
+    bool known = by_expiry
+                     ? !has_leases || read_head(txn, id, &head, &name)
+                     : data_row_decode_head(row->value, &head, &name, &(struct slice){0}) == 0;
+
+    if (known && is_evictable(e->policy, &head)) {
+        w->barren_laps = 0;
+        if (!is_new(txn, &head)) {
+            w->evictable++;
+            keep_candidate(e, w, (struct candidate){id, rank_of(txn, e, id, &head)});
+        }
+    }
+    return !(by_expiry && has_leases);
+}
+
+/* The first row after the cursor. */
+static bool seek_after(struct data_txn *txn, const struct cursor *at, struct slice prefix,
+                       struct data_row *row)
+{
+    struct data_row_key key;
+
+    if (at->table == DATA_TABLE_EXPIRY)
+        data_row_expiry(&key, txn->state.epoch, at->expiry_ms, at->id);
+    else
+        data_row_head(&key, txn->state.epoch, at->id);
+    return data_txn_seek(txn, prefix, data_row_add_number(&key, 0, 1), row);
+}
+
+/* Replace the candidates by those of the next window. Returns its rows, at least 1. */
+static uint32_t sample_window(struct data_txn *txn, struct data_evictor *e)
+{
+    enum data_table table;
+    uint64_t rows = population(&txn->state, &table);
+    bool by_ttl = e->policy == DATA_VOLATILE_TTL, follows = false;
+    uint32_t most = by_ttl ? TTL_WINDOW : table == DATA_TABLE_EXPIRY ? EXPIRY_WINDOW : HEAD_WINDOW;
+    struct data_row_key table_key;
+    struct slice prefix = data_row_table(&table_key, txn->state.epoch, table);
+    struct data_row row;
+
+    if (e->cursor.table != table) {
+        e->cursor = (struct cursor){.table = table};
+        e->barren_laps = 0;
+    }
+    struct window w = {e->cursor, e->barren_laps, .room = by_ttl ? most : most / SAMPLES};
+
+    e->next = e->count = 0;
+    for (uint32_t laps = 0; laps < 2 && w.rows < most && w.rows < rows && w.bytes < WINDOW_BYTES;) {
+        if (follows ? data_txn_next(txn, prefix, &row) : seek_after(txn, &w.cursor, prefix, &row)) {
+            follows = sample_row(txn, e, &w, &row);
+            continue;
+        }
+        w.cursor = (struct cursor){.table = table};
+        w.barren_laps += w.barren_laps < 2;
+        follows = false;
+        laps++;
+    }
+    /* A transaction that has met a page that is not in memory is executed again, and must then read the same rows. */
+    if (txn->error == 0) {
+        uint32_t share = by_ttl ? w.kept : (w.evictable + SAMPLES - 1) / SAMPLES;
+
+        ASSERT(share <= w.kept);
+        e->count = share;
+        e->cursor = w.cursor;
+        e->barren_laps = w.barren_laps;
+    }
+    return w.rows > 0 ? w.rows : 1;
+}
+
+/* Evicting. */
+
+static bool has_population(const struct data_state *state)
+{
+    return data_config_evicts(&state->config) &&
+           (is_volatile(state->config.policy) ? state->expiring : state->keys) > 0;
+}
+
+bool data_evict_is_possible(struct data_txn *txn)
+{
+    const struct data_evictor *e = has_population(&txn->state) ? evictor_of(txn) : NULL;
+
+    return e != NULL && !is_exhausted(e);
+}
+
+/* Evict the next candidate, unless it has been used since. Adds the length of its name to *name_bytes. */
+static bool evict_candidate(struct data_txn *txn, struct data_evictor *e, size_t *name_bytes)
+{
+    const struct candidate *c = &e->candidates[e->next++];
+    struct data_head head;
+    struct slice name;
+
+    if (tracks_use(e->policy) && c->rank != 0 && rank_by_use(txn, e, c->id) > c->rank)
+        return false;
+    if (!read_head(txn, c->id, &head, &name) || !is_evictable(e->policy, &head) ||
+        is_new(txn, &head))
+        return false;
+    bool expired = data_key_is_expired(txn, head.expiry_ms);
+
+    *name_bytes += name.len;
+    txn->state.evicted += !expired;
+    data_key_remove(txn, c->id, &head, name, expired ? DATA_KEY_EXPIRED : DATA_KEY_EVICTED);
+    return true;
+}
+
+static void evict(struct data_txn *txn, uint64_t target_bytes, uint32_t most)
+{
+    uint64_t idle_rows = 0;
+    size_t name_bytes = 0;
+
+    if (!has_population(&txn->state))
+        return;
+    struct data_evictor *e = evictor_of(txn);
+
+    if (e == NULL) {
+        data_txn_fail(txn, -ERR_NOMEM);
+        return;
+    }
+    /* Any write may have added the key that expires first. */
+    if (e->policy == DATA_VOLATILE_TTL && e->barren_laps == 0 && e->count > 0) {
+        e->cursor = (struct cursor){.table = DATA_TABLE_EXPIRY};
+        e->next = e->count = 0;
+    }
+    data_txn_start_command(txn);
+    while (txn->state.bytes > target_bytes && most > 0 && name_bytes < NAME_BYTES &&
+           has_population(&txn->state) && txn->error == 0) {
+        if (e->next < e->count) {
+            bool evicted = evict_candidate(txn, e, &name_bytes);
+
+            most -= evicted;
+            idle_rows = evicted ? 0 : idle_rows;
+            continue;
+        }
+        /* Even if no evictable key is known, one window is read: an undone transaction may have brought one back. */
+        if (idle_rows >= IDLE_ROWS || idle_rows > 2 * txn->state.keys ||
+            (idle_rows > 0 && is_exhausted(e)))
+            break;
+        idle_rows += sample_window(txn, e);
+    }
+}
+
+void data_evict_growth(struct data_txn *txn, uint64_t bytes_before)
+{
+    uint64_t maxmemory = txn->state.config.maxmemory;
+
+    if (!COORD_BUG(GROUP_WRITE_EVICTS_NOTHING))
+        evict(txn, bytes_before > maxmemory ? bytes_before : maxmemory, WRITE_EVICTIONS);
+}
+
+bool data_evict_step(struct data_txn *txn, uint32_t most)
+{
+    if (txn->state.config.policy == DATA_NOEVICTION && txn->keyspace->leader != NULL)
+        data_evict_close(txn->keyspace->leader);
+    if (!data_evict_is_over(&txn->state))
+        return false;
+    evict(txn, txn->state.config.maxmemory, most);
+    return data_evict_is_over(&txn->state) && data_evict_is_possible(txn);
+}

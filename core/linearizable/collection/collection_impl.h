@@ -1,0 +1,99 @@
+/* What the files behind collection.h share. Private to them. */
+#ifndef CLOCKWISE_CORE_COLLECTION_COLLECTION_IMPL_H
+#define CLOCKWISE_CORE_COLLECTION_COLLECTION_IMPL_H
+
+#include "base/check.h"
+#include "base/err.h"
+#include "core/linearizable/collection/collection.h"
+
+static inline bool is_inline(const struct collection *c)
+{
+    return c->key.head.generation == 0;
+}
+
+static inline bool has_type(const struct collection *c, enum data_type type)
+{
+    return c->key.head.type == type;
+}
+
+static inline void fail_corrupt(struct collection *c)
+{
+    data_txn_fail(c->txn, -ERR_CORRUPT);
+}
+
+static inline bool is_lent(const struct collection *c)
+{
+    return c->key.lent != NULL;
+}
+
+/* Items as bytes. */
+
+struct encoded {
+    uint8_t member_len[VARINT_MAX], tail[VARINT_MAX];
+    struct slice parts[4];
+    size_t len;
+};
+
+static inline void encode(const struct collection *c, struct item item, struct encoded *out)
+{
+    uint8_t *tail_end = out->tail;
+    uint64_t bits;
+
+    if (has_type(c, DATA_HASH)) {
+        tail_end = varint_store(out->tail, item.value.len);
+    } else if (has_type(c, DATA_ZSET)) {
+        ASSERT(!__builtin_isnan(item.score));
+        memcpy(&bits, &item.score, sizeof bits);
+        tail_end = store_le64(out->tail, bits);
+    }
+    varint_store(out->member_len, item.member.len);
+    out->parts[0] = slice_of(out->member_len, varint_size(item.member.len));
+    out->parts[1] = item.member;
+    out->parts[2] = slice_of(out->tail, (size_t)(tail_end - out->tail));
+    out->parts[3] = slice_of(item.value.data, has_type(c, DATA_HASH) ? item.value.len : 0);
+    out->len = out->parts[0].len + out->parts[1].len + out->parts[2].len + out->parts[3].len;
+}
+
+/* Decode the first item of *rest and advance *rest. False if there is none or it is malformed. */
+static inline bool take_item(const struct collection *c, struct slice *rest, struct item *item)
+{
+    *item = (struct item){0};
+    if (!varint_take_string(rest, &item->member))
+        return false;
+    if (has_type(c, DATA_HASH))
+        return varint_take_string(rest, &item->value);
+    if (!has_type(c, DATA_ZSET))
+        return true;
+    if (rest->len < sizeof item->score)
+        return false;
+    uint64_t bits = load_le64(rest->data);
+    memcpy(&item->score, &bits, sizeof bits);
+    *rest = slice_of(rest->data + sizeof bits, rest->len - sizeof bits);
+    return !__builtin_isnan(item->score);
+}
+
+/* collection_inline.c: the items in the head row. */
+
+/* Verify the items, and note where each starts. False if they are malformed. */
+bool collection_inline_load(struct collection *c);
+
+struct item collection_inline_at(const struct collection *c, uint64_t rank);
+
+/* Returns the rank + 1, or 0 if the member is absent. */
+uint64_t collection_inline_find(const struct collection *c, struct slice member, struct item *item);
+
+/* Replace `count` items by one item, or by none. False if the result would be too large. */
+bool collection_inline_splice(struct collection *c, uint64_t rank, uint64_t count,
+                              const struct item *item);
+
+/* Should a collection in element rows move into its head row? */
+bool collection_inline_has_room(const struct collection *c);
+
+/* collection_record.c: the change stream. Call each before the change. */
+
+void collection_record_insertion(struct collection *c, uint64_t rank, struct item item);
+void collection_record_deletion(struct collection *c, struct slice member);
+void collection_record_removal(struct collection *c, uint64_t rank, uint64_t count);
+void collection_record_ranks(struct collection *c, enum data_op op, uint64_t rank, uint64_t count);
+
+#endif

@@ -1,0 +1,64 @@
+/* What a leader knows of its members' disk space. They report it in their conditions. */
+#include "core/linearizable/raft/raft_impl.h"
+
+static bool is_full(const struct raft_peer *p)
+{
+    return (p->condition & RAFT_SHORT) && (p->condition & RAFT_UNFIT);
+}
+
+static bool is_reachable(const struct raft_peer *p)
+{
+    return !p->down && !p->replaced;
+}
+
+void raft_room_set_short(struct raft *r, bool short_of_space)
+{
+    CHECK_MAGIC(r, RAFT_MAGIC);
+    r->short_of_space = short_of_space;
+}
+
+bool raft_room_is_short(const struct raft *r)
+{
+    CHECK_MAGIC(r, RAFT_MAGIC);
+    for (uint32_t i = 0; i < r->leader.peer_count; i++)
+        if ((r->leader.peers[i].condition & RAFT_SHORT) && is_reachable(&r->leader.peers[i]))
+            return true;
+    return r->short_of_space;
+}
+
+bool raft_room_lacks_majority(const struct raft *r)
+{
+    uint32_t with_room = 1, full = 0;
+
+    CHECK_MAGIC(r, RAFT_MAGIC);
+    for (uint32_t i = 0; i < r->leader.peer_count; i++) {
+        const struct raft_peer *p = &r->leader.peers[i];
+
+        if (!p->member.learner && is_reachable(p))
+            ++*(is_full(p) ? &full : &with_room);
+    }
+    return full > 0 && with_room <= raft_config_voters(&r->config) / 2;
+}
+
+bool raft_room_can_reload(const struct raft *r, const struct node_id *node)
+{
+    int at = raft_lead_peer_at(r, node);
+    uint32_t intact = 1;
+
+    if (at < 0 || !is_full(&r->leader.peers[at]) || r->damaged)
+        return false;
+    for (uint32_t i = 0; i < r->leader.peer_count; i++) {
+        const struct raft_peer *p = &r->leader.peers[i];
+
+        intact += i != (uint32_t)at && !p->member.learner && raft_lead_peer_active(r, p) &&
+                  !(p->condition & (RAFT_DAMAGED | RAFT_REPLAYING));
+    }
+    return intact > raft_config_voters(&r->config) / 2;
+}
+
+void raft_room_state_dropped(struct raft *r)
+{
+    ASSERT(r->role != RAFT_LEADER);
+    raft_state_damaged(r);
+    r->follower.receiving = false;
+}

@@ -1,0 +1,315 @@
+/* The order of an overlay's rows, its runs of tombstones, and its cursor. See group_overlay.h. */
+#include "core/linearizable/rows/group_overlay.h"
+
+#include "base/check.h"
+#include "base/err.h"
+#include "core/linearizable/data/data_keyspace.h"
+
+/* The bytes of a key that decide a comparison mostly end this far into its row. */
+#define KEY_REACH 48
+
+/* The skip list. */
+
+static inline bool is_before(const struct group_overlay_row *row, struct slice key)
+{
+    return slice_compare_short(group_overlay_key(row), key) < 0;
+}
+
+/* The first listed row at or after the key. links[i] is the pointer to it, or past it, on level i. */
+static struct group_overlay_row *search(struct group_overlay *o, struct slice key,
+                                        struct group_overlay_row **links[GROUP_OVERLAY_LEVELS])
+{
+    struct group_overlay_row **next = o->heads, *bound = NULL;
+
+    for (unsigned level = o->levels; level-- > 0;) {
+        while (next[level] != bound && is_before(next[level], key))
+            next = next[level]->next;
+        bound = next[level];
+        links[level] = &next[level];
+    }
+    return bound;
+}
+
+static void link_row(struct group_overlay_row *row, struct group_overlay_row **const links[])
+{
+    for (unsigned i = 0; i < row->levels; i++) {
+        row->next[i] = *links[i];
+        *links[i] = row;
+    }
+}
+
+static void unlink_row(struct group_overlay_row *row, struct group_overlay_row **const links[])
+{
+    ASSERT(*links[0] == row);
+    for (unsigned i = 0; i < row->levels; i++)
+        *links[i] = row->next[i];
+    row->next[0] = NULL;
+}
+
+static void drop_empty_levels(struct group_overlay *o)
+{
+    while (o->levels > 0 && o->heads[o->levels - 1] == NULL)
+        o->levels--;
+}
+
+void group_overlay_init_row(struct group_overlay_row *row, unsigned levels, struct slice key)
+{
+    ASSERT(levels > 0 && levels <= GROUP_OVERLAY_LEVELS && key.len > 0 && key.len <= UINT16_MAX);
+    *row = (struct group_overlay_row){.key_len = (uint16_t)key.len, .levels = (uint8_t)levels};
+    row->next[0] = NULL;
+    memcpy((void *)(row->next + levels), key.data, key.len);
+}
+
+void group_overlay_list(struct group_overlay *o, struct group_overlay_row *row)
+{
+    struct group_overlay_row **links[GROUP_OVERLAY_LEVELS];
+
+    ASSERT(!row->listed && row->levels <= GROUP_OVERLAY_LEVELS);
+    search(o, group_overlay_key(row), links);
+    for (; o->levels < row->levels; o->levels++)
+        links[o->levels] = &o->heads[o->levels];
+    link_row(row, links);
+    row->listed = true;
+}
+
+/* search(), taken one comparison at a time. */
+struct descent {
+    struct slice key;
+    struct group_overlay_row **next, *bound;
+    unsigned levels; /* that are not finished */
+    struct group_overlay_row **links[GROUP_OVERLAY_LEVELS];
+};
+
+/* Prefetch the row that the descent compares next. Returns false if there is none. */
+static inline bool aim(struct descent *d)
+{
+    for (; d->levels > 0 && d->next[d->levels - 1] == d->bound; d->levels--)
+        d->links[d->levels - 1] = &d->next[d->levels - 1];
+    if (d->levels == 0)
+        return false;
+    __builtin_prefetch(d->next[d->levels - 1]);
+    __builtin_prefetch((const char *)d->next[d->levels - 1] + KEY_REACH);
+    return true;
+}
+
+static inline bool advance(struct descent *d)
+{
+    struct group_overlay_row *row = d->next[d->levels - 1];
+
+    if (is_before(row, d->key))
+        d->next = row->next;
+    else
+        d->bound = row;
+    return aim(d);
+}
+
+/* The caller sets the keys. */
+static void descend_together(struct group_overlay *o, struct descent *descents, size_t count)
+{
+    struct descent *going[GROUP_OVERLAY_PREFETCH];
+    size_t left = 0;
+
+    for (struct descent *d = descents; d < descents + count; d++) {
+        d->next = o->heads;
+        d->bound = NULL;
+        d->levels = o->levels;
+        if (aim(d))
+            going[left++] = d;
+    }
+    while ((count = left) > 0) {
+        left = 0;
+        for (size_t i = 0; i < count; i++)
+            if (advance(going[i]))
+                going[left++] = going[i];
+    }
+}
+
+void group_overlay_prefetch(struct group_overlay *o, const struct slice *keys, size_t count)
+{
+    struct descent descents[GROUP_OVERLAY_PREFETCH];
+
+    ASSERT(count <= GROUP_OVERLAY_PREFETCH);
+    for (size_t i = 0; i < count; i++)
+        descents[i].key = keys[i];
+    if (count > 1)
+        descend_together(o, descents, count);
+}
+
+/* In key order. Rows often arrive in that order. */
+static void sort_queue(struct group_overlay_queue *q)
+{
+    for (unsigned i = 1; i < q->count; i++) {
+        struct group_overlay_row *row = q->rows[i];
+        unsigned at = i;
+
+        for (; at > 0 && is_before(row, group_overlay_key(q->rows[at - 1])); at--)
+            q->rows[at] = q->rows[at - 1];
+        q->rows[at] = row;
+    }
+}
+
+void group_overlay_drain(struct group_overlay *o, struct group_overlay_queue *q)
+{
+    struct descent descents[GROUP_OVERLAY_PREFETCH];
+
+    ASSERT(q->count <= GROUP_OVERLAY_PREFETCH);
+    sort_queue(q);
+    for (unsigned i = 0; i < q->count; i++) {
+        descents[i].key = group_overlay_key(q->rows[i]);
+        if (q->rows[i]->levels > o->levels)
+            o->levels = q->rows[i]->levels;
+    }
+    descend_together(o, descents, q->count);
+    /* The links of a descent belong to earlier rows. So they stay valid while later rows come and go. */
+    for (; q->count > 0; q->count--) {
+        struct group_overlay_row *row = q->rows[q->count - 1];
+
+        (row->listed ? link_row : unlink_row)(row, descents[q->count - 1].links);
+    }
+    drop_empty_levels(o);
+}
+
+void group_overlay_enqueue(struct group_overlay *o, struct group_overlay_queue *q,
+                           struct group_overlay_row *row)
+{
+    for (unsigned i = 0; i < q->count; i++)
+        if (q->rows[i] == row)
+            group_overlay_drain(o, q);
+    row->listed = !row->listed;
+    q->rows[q->count++] = row;
+    if (q->count == GROUP_OVERLAY_PREFETCH)
+        group_overlay_drain(o, q);
+}
+
+void group_overlay_unlist(struct group_overlay *o, struct group_overlay_row *row)
+{
+    struct group_overlay_row **links[GROUP_OVERLAY_LEVELS];
+    const struct group_overlay_row *found = search(o, group_overlay_key(row), links);
+
+    ASSERT(found == row && row->listed && row->levels <= o->levels);
+    unlink_row(row, links);
+    drop_empty_levels(o);
+    row->listed = false;
+}
+
+void group_overlay_remove(struct group_overlay *o, struct group_overlay_row *row)
+{
+    if (row->listed)
+        group_overlay_unlist(o, row);
+    o->epoch++;
+    o->joins = 0;
+}
+
+/* Runs. A link from one row to another says that the overlay hides all rows of the lower layer from the first key to
+ * the second. A put therefore breaks no link: its row hides the lower one too, and the skip list finds it. */
+
+static struct group_overlay_row *later_in_run(const struct group_overlay *o,
+                                              const struct group_overlay_row *row)
+{
+    return !row->listed && row->epoch == o->epoch ? row->next[0] : NULL;
+}
+
+/* The last row of a run. It compresses the path. */
+static struct group_overlay_row *end_of_run(const struct group_overlay *o,
+                                            struct group_overlay_row *row)
+{
+    struct group_overlay_row *end = row;
+
+    for (struct group_overlay_row *later; (later = later_in_run(o, end)) != NULL;)
+        end = later;
+    while (row != end) {
+        struct group_overlay_row *later = row->next[0];
+
+        row->next[0] = end;
+        row = later;
+    }
+    return end;
+}
+
+static void join_runs(struct group_overlay *o, struct group_overlay_row *end,
+                      struct group_overlay_row *next_end)
+{
+    ASSERT(!end->listed && later_in_run(o, end) == NULL && end != next_end);
+    end->next[0] = next_end;
+    end->epoch = o->epoch;
+    o->joins++;
+}
+
+/* The cursor. */
+
+static int note_lower(struct group_overlay_cursor *c, int rc)
+{
+    c->has_lower = rc == 0;
+    return rc == -ERR_NOTFOUND ? 0 : rc;
+}
+
+/* Negative if the lower layer's candidate comes first, 0 if the overlay's hides it. */
+static int candidate_order(const struct group_overlay_cursor *c)
+{
+    if (!c->has_lower || c->upper == NULL)
+        return c->has_lower ? -1 : 1;
+    return slice_compare_short(c->lower, group_overlay_key(c->upper));
+}
+
+/* Move the lower cursor to the first row after this one. If no longer key exists, it may stop at the row itself. */
+static int seek_past(struct group_overlay_cursor *c, const struct group_overlay_row *row)
+{
+    struct slice key = group_overlay_key(row);
+    uint8_t bytes[DATA_ROW_KEY_MAX];
+
+    if (key.len < sizeof bytes) {
+        memcpy(bytes, key.data, key.len);
+        bytes[key.len] = 0;
+        key = slice_of(bytes, key.len + 1);
+    }
+    return c->owner->seek(c->context, key, &c->lower);
+}
+
+/* Move the lower cursor past deleted rows, and choose between the candidates. */
+static int settle(struct group_overlay_cursor *c, struct slice *found)
+{
+    struct group_overlay_row *first = NULL, *last = NULL, *tombstone;
+    int rc = 0, order;
+
+    while ((order = candidate_order(c)) < 0 &&
+           (tombstone = c->owner->find(c->context, c->lower)) != NULL) {
+        struct group_overlay_row *end = end_of_run(c->overlay, tombstone);
+
+        ASSERT(!tombstone->listed);
+        if (last == NULL)
+            first = tombstone;
+        else if (last != tombstone)
+            join_runs(c->overlay, last, end);
+        last = end;
+        rc = note_lower(c, end == tombstone ? c->owner->next(c->context, &c->lower)
+                                            : seek_past(c, end));
+    }
+    if (first != NULL)
+        end_of_run(c->overlay, first);
+    if (rc != 0 || (!c->has_lower && c->upper == NULL))
+        return rc != 0 ? rc : -ERR_NOTFOUND;
+    c->row = order >= 0 ? c->upper : NULL;
+    c->lower_taken = order <= 0;
+    *found = c->row != NULL ? group_overlay_key(c->row) : c->lower;
+    return 0;
+}
+
+int group_overlay_seek(struct group_overlay_cursor *c, struct slice key, struct slice *found)
+{
+    struct group_overlay_row **links[GROUP_OVERLAY_LEVELS];
+
+    c->upper = search(c->overlay, key, links);
+    int rc = note_lower(c, c->owner->seek(c->context, key, &c->lower));
+
+    return rc != 0 ? rc : settle(c, found);
+}
+
+int group_overlay_next(struct group_overlay_cursor *c, struct slice *found)
+{
+    ASSERT(c->row != NULL || c->lower_taken);
+    if (c->row != NULL)
+        c->upper = c->row->next[0];
+    int rc = c->lower_taken ? note_lower(c, c->owner->next(c->context, &c->lower)) : 0;
+
+    return rc != 0 ? rc : settle(c, found);
+}

@@ -1,0 +1,102 @@
+/* The background steps that find and delete the garbage of streams. data_row.h describes their rows. Pure. */
+#include "base/check.h"
+#include "base/err.h"
+#include "core/limits.h"
+#include "core/linearizable/stream/stream.h"
+
+#define SEARCH_BYTES (256u << 10) /* that one step reads */
+
+/* Opening a stream costs about as much as deleting this many entries. */
+#define OPEN_COST 4
+
+static bool is_enabled(const struct data_txn *txn)
+{
+    const struct data_leader *leader = txn->keyspace->leader;
+
+    return leader != NULL && leader->lists_streams;
+}
+
+/* Returns true if garbage is left. The key may have been deleted or replaced since it was listed. */
+static bool reclaim_key(struct data_txn *txn, struct hash128 id, uint64_t *most)
+{
+    struct data_row_key row_key;
+    struct data_head head;
+    struct slice value, name;
+    struct buf copy = {0};
+
+    if (!data_txn_get(txn, data_row_head(&row_key, txn->state.epoch, id), &value) ||
+        !data_key_decode(txn, id, value, &head, &name))
+        return false;
+    if (buf_append(&copy, name.data, name.len) != 0)
+        data_txn_fail(txn, -ERR_NOMEM);
+    name = buf_len(&copy) > 0 ? buf_slice(&copy) : slice_str("");
+    bool left = stream_reclaim(txn, name, most);
+
+    buf_free(&copy);
+    return left;
+}
+
+bool data_stream_reclaim_step(struct data_txn *txn, uint32_t most)
+{
+    struct data_row_key table, key;
+    struct slice prefix = data_row_table(&table, txn->state.epoch, DATA_TABLE_LISTED);
+    struct hash128 id = {0};
+    struct data_row row;
+
+    if (!is_enabled(txn) || txn->state.generation == 0)
+        return false;
+    data_txn_start_command(txn);
+    for (uint64_t left = most;; left -= left < OPEN_COST ? left : OPEN_COST) {
+        key = table;
+        if (!data_txn_seek(txn, prefix, data_row_add_id(&key, id), &row) ||
+            !data_txn_row_id(txn, row.key, &id))
+            return false;
+        if (left == 0 || reclaim_key(txn, id, &left))
+            return true;
+        key = table;
+        data_txn_delete(txn, data_row_add_id(&key, id));
+    }
+}
+
+bool data_stream_search_step(struct data_txn *txn, uint32_t most)
+{
+    struct data_row_key search, table, from;
+    struct slice search_key = data_row_table(&search, txn->state.epoch, DATA_TABLE_LISTED);
+    struct slice prefix = data_row_table(&table, txn->state.epoch, DATA_TABLE_HEAD), value;
+    struct hash128 streams[LIMIT_DATA_STEP], id;
+    struct data_row row;
+    size_t count = 0, bytes = 0;
+
+    ASSERT(most <= LIMIT_DATA_STEP);
+    if (!is_enabled(txn) || txn->state.keys == 0)
+        return false;
+    from = table;
+    if (data_txn_get(txn, search_key, &value)) {
+        if (value.len != 0 && value.len != sizeof id)
+            data_txn_fail(txn, -ERR_CORRUPT);
+        if (value.len != sizeof id)
+            return false;
+        data_row_add_bytes(&from, value);
+    }
+    /* Every stream has a generation. A put would move the cursor, so the streams are listed afterwards. */
+    bool more =
+        txn->state.generation > 0 && data_txn_seek(txn, prefix, data_row_slice(&from), &row);
+
+    for (uint32_t seen = 0; more && data_txn_row_id(txn, row.key, &id); seen++) {
+        struct data_head head;
+        struct slice name;
+
+        if (seen == most || bytes >= SEARCH_BYTES)
+            break;
+        if (data_key_decode(txn, id, row.value, &head, &name) && head.type == DATA_STREAM)
+            streams[count++] = id;
+        bytes += row.value.len;
+        more = data_txn_next(txn, prefix, &row);
+    }
+    for (size_t i = 0; i < count; i++)
+        data_key_list_stream(txn, streams[i]);
+    from.len = 0;
+    value = more ? data_row_add_id(&from, id) : slice_of(NULL, 0);
+    data_txn_put(txn, search_key, &value, 1);
+    return txn->error == 0 && (more || count > 0);
+}

@@ -1,0 +1,168 @@
+/* Client tracking at the leader. It notes which keys a batch reads and changes, and makes a report of that for each
+ * session that tracks. A report is held like a reply, and leaves before the replies of its batch.
+ *
+ * The leader keeps no key between batches. A session has a Bloom filter of the keys that its tracked requests have
+ * read, and its worker has the exact table. */
+#include "core/linearizable/group/group_batch.h"
+
+#include "base/hash.h"
+#include "base/varint.h"
+
+#include <stdlib.h>
+
+#define FILTER_BITS (1u << 20)
+
+/* A batch with more bytes of accesses reports that all keys have changed. */
+#define ACCESS_BYTES ((size_t)4 << 20)
+
+/* In lead->accesses, the key follows it. */
+struct access {
+    uint64_t stream, number; /* of the request; number 0: none */
+    uint64_t hash;
+    uint32_t kind, len; /* enum data_access, and the key's bytes */
+};
+
+void group_track_stop(struct group_lead *l, struct group_session *session)
+{
+    struct group_session **link = &l->first_tracking;
+
+    if (session->tracking == GROUP_TRACK_OFF)
+        return;
+    while (*link != session)
+        link = &(*link)->next_tracking;
+    *link = session->next_tracking;
+    free(session->filter);
+    session->filter = NULL;
+    session->tracking = GROUP_TRACK_OFF;
+}
+
+void group_track_access(void *batch, enum data_access kind, struct slice key)
+{
+    struct group_batch *b = batch;
+    struct buf *accesses = &b->lead->accesses;
+    struct access a = {.kind = kind, .len = (uint32_t)key.len};
+
+    ASSERT(!b->in_request || b->answers != NULL);
+    if (b->accesses_lost || (kind == DATA_READ && !(b->in_request && group_is_tracked(b->flags))))
+        return;
+    if (b->in_request && kind != DATA_EXPIRED) {
+        a.stream = b->answers->session->stream;
+        a.number = b->number;
+    }
+    uint8_t *to =
+        buf_len(accesses) < ACCESS_BYTES ? buf_reserve(accesses, sizeof a + key.len) : NULL;
+
+    b->accesses_lost = to == NULL;
+    if (to == NULL)
+        return;
+    a.hash = hash64(key.data, key.len);
+    memcpy(to, &a, sizeof a);
+    if (key.len > 0)
+        memcpy(to + sizeof a, key.data, key.len);
+    buf_filled(accesses, sizeof a + key.len);
+}
+
+static void set_mode(struct group_batch *b, struct group_session *session, enum group_track mode)
+{
+    ASSERT(!session->broken && (session->filter == NULL) == (session->tracking == GROUP_TRACK_OFF));
+    if (mode == GROUP_TRACK_OFF) {
+        group_track_stop(b->lead, session);
+        return;
+    }
+    if (session->tracking == GROUP_TRACK_OFF) {
+        if ((session->filter = calloc(FILTER_BITS / 8, 1)) == NULL) {
+            group_note_error(b, -ERR_NOMEM);
+            return;
+        }
+        session->next_tracking = b->lead->first_tracking;
+        b->lead->first_tracking = session;
+    }
+    session->tracking = mode;
+    b->keyspace.track = group_track_access;
+}
+
+bool group_track_begin(struct group_batch *b, struct group_session *session, struct slice request)
+{
+    ASSERT(group_is_tracked(b->flags) && b->in_request);
+    if (request.len == GROUP_HEARTBEAT_BYTES && request.data[0] <= GROUP_TRACK_ALL) {
+        set_mode(b, session, (enum group_track)request.data[0]);
+        resp_raw(&b->lead->reply, "+", 1);
+        return true;
+    }
+    if (session->tracking == GROUP_TRACK_OFF)
+        set_mode(b, session, GROUP_TRACK_READS);
+    return false;
+}
+
+/* Does the session need to know of this access? One of its own reads enters its filter. */
+static bool concerns(struct group_session *session, const struct access *a)
+{
+    uint8_t *byte = &session->filter[a->hash % FILTER_BITS / 8], bit = (uint8_t)(1u << a->hash % 8);
+
+    if (a->kind != DATA_READ)
+        return a->kind == DATA_FLUSHED || session->tracking == GROUP_TRACK_ALL || *byte & bit;
+    if (a->stream == session->stream)
+        *byte |= bit;
+    return a->stream == session->stream;
+}
+
+static int add_to_report(struct buf *report, uint32_t kind, uint64_t number, struct slice key)
+{
+    uint8_t *to = group_msg_add_item(report, (uint8_t)kind, varint_size(number) + key.len);
+
+    if (to != NULL && key.len > 0)
+        memcpy(varint_store(to, number), key.data, key.len);
+    else if (to != NULL)
+        varint_store(to, number);
+    return to != NULL ? 0 : -ERR_NOMEM;
+}
+
+static int write_report(const struct group_batch *b, struct group_session *session,
+                        struct buf *report)
+{
+    struct slice rest = group_bytes(&b->lead->accesses);
+    struct access a;
+    int rc = 0;
+
+    if (b->accesses_lost)
+        return add_to_report(report, DATA_FLUSHED, 0, slice_of(NULL, 0));
+    for (size_t at = 0; rc == 0 && at < rest.len; at += sizeof a + a.len) {
+        memcpy(&a, rest.data + at, sizeof a);
+        ASSERT(at + sizeof a + a.len <= rest.len);
+        if (concerns(session, &a))
+            rc = add_to_report(report, a.kind, a.stream == session->stream ? a.number : 0,
+                               slice_of(rest.data + at + sizeof a, a.len));
+    }
+    return rc;
+}
+
+/* A stream that tracks sends heartbeats, so its worker has ended or is cut off. */
+static bool is_silent(const struct group_set *s, const struct group_session *session)
+{
+    return s->now_ms > session->used_ms + 2 * group_track_timeout_ms(s);
+}
+
+void group_track_report(struct group_batch *b)
+{
+    struct buf report = {0};
+
+    ASSERT(b->error == 0);
+    for (struct group_session *session = b->lead->first_tracking, *next;
+         session != NULL && b->error == 0; session = next) {
+        next = session->next_tracking;
+        if (is_silent(b->set, session)) {
+            group_lead_refuse_session(b->replica, session, false);
+            continue;
+        }
+        buf_clear(&report);
+        group_note_error(b, write_report(b, session, &report));
+        struct group_held *held =
+            b->error == 0 && buf_len(&report) > 0 ? group_batch_hold_first(b, session) : NULL;
+
+        if (held == NULL)
+            continue;
+        held->waiter = GROUP_TRACK_WAITER;
+        group_txn_add_item(b, &held->replies, (struct group_item){0, group_bytes(&report)});
+    }
+    buf_free(&report);
+}

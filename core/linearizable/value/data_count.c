@@ -1,0 +1,140 @@
+/* The background step that counts the bytes of keys and items (core/linearizable/data/data_count.h). Pure. */
+#include "core/linearizable/data/data_count.h"
+
+#include "base/err.h"
+#include "core/linearizable/collection/collection_row.h"
+#include "core/linearizable/stream/stream.h"
+
+/* A step that may delete one row may read this many. */
+#define READS_PER_DELETE 4
+
+/* What one step may still do. */
+struct budget {
+    uint64_t rows, bytes;
+};
+
+static bool take_row(struct budget *b, const struct data_row *row)
+{
+    if (b->rows == 0 || b->bytes == 0)
+        return false;
+    b->rows--;
+    data_count_adjust(&b->bytes, row->value.len, 0);
+    return true;
+}
+
+static void count_heads(struct data_txn *txn, struct budget *budget)
+{
+    struct data_state *state = &txn->state;
+    struct data_row_key table, from;
+    struct slice prefix = data_row_table(&table, state->epoch, DATA_TABLE_HEAD), name;
+    struct hash128 id = {.high = state->count_position};
+    struct data_head head;
+    struct data_row row;
+    bool found = data_txn_seek(txn, prefix, data_row_head(&from, state->epoch, id), &row);
+
+    while (found && data_txn_row_id(txn, row.key, &id) &&
+           data_key_decode(txn, id, row.value, &head, &name)) {
+        /* The position cannot lie between two keys with the same high half. */
+        if (!take_row(budget, &row) && id.high > state->count_position) {
+            state->count_position = id.high;
+            return;
+        }
+        state->count_position = id.high;
+        state->bytes += name.len + head.bytes;
+        if (head.uncounted_item == 0) {
+            found = data_txn_next(txn, prefix, &row);
+            continue;
+        }
+        data_key_note_uncounted(txn, id);
+        data_row_head(&from, state->epoch, id);
+        found = data_txn_seek(txn, prefix, data_row_add_number(&from, 0, 1), &row);
+    }
+    state->count_phase = DATA_COUNT_ITEMS;
+    state->count_position = 0;
+}
+
+static void count_collection(struct data_txn *txn, struct data_head *head, struct budget *budget)
+{
+    struct data_row_key elements, from;
+    struct slice prefix = data_row_elements(&elements, txn->state.epoch, head->generation);
+    struct data_row row;
+
+    collection_row_key(&from, txn, head->generation, COLLECTION_ITEM, head->uncounted_item);
+    for (bool found = data_txn_seek(txn, prefix, data_row_slice(&from), &row), first = true;
+         found && row.key.len > prefix.len && row.key.data[prefix.len] < COLLECTION_INDEX;
+         found = data_txn_next(txn, prefix, &row), first = false) {
+        if (!take_row(budget, &row) && !first) {
+            head->uncounted_item = 0;
+            for (size_t i = prefix.len + 1; i < row.key.len; i++)
+                head->uncounted_item = head->uncounted_item << 8 | row.key.data[i];
+            return;
+        }
+        head->bytes += row.value.len;
+    }
+    head->uncounted_item = 0;
+}
+
+/* Returns false if the key has no uncounted item left. */
+static bool count_items(struct data_txn *txn, struct hash128 id, struct budget *budget)
+{
+    struct data_row_key row_key;
+    struct data_head head;
+    struct slice value, name;
+    struct stream s;
+
+    if (!data_txn_get(txn, data_row_head(&row_key, txn->state.epoch, id), &value) ||
+        !data_key_decode(txn, id, value, &head, &name) || head.uncounted_item == 0)
+        return false;
+    uint8_t *copy = data_txn_scratch(txn, name.len);
+
+    if (copy == NULL ||
+        !data_key_lookup(txn, slice_of(memcpy(copy, name.data, name.len), name.len), &s.key))
+        return false;
+    if (head.type != DATA_STREAM) {
+        count_collection(txn, &s.key.head, budget);
+    } else if (stream_open_head(txn, &s)) {
+        uint64_t most = budget->rows + 1;
+
+        stream_count_entries(&s, most);
+        budget->rows -= stream_length(&s) < most ? stream_length(&s) : budget->rows;
+    }
+    if (txn->error == 0)
+        data_key_rewrite(txn, &s.key);
+    return s.key.head.uncounted_item != 0;
+}
+
+static void count_values(struct data_txn *txn, struct budget *budget)
+{
+    struct data_row_key table, key;
+    struct slice prefix = data_row_table(&table, txn->state.epoch, DATA_TABLE_UNCOUNTED);
+    uint64_t end_bytes = txn->state.bytes + DATA_COUNT_STEP_BYTES;
+    struct data_row row;
+    struct hash128 id;
+
+    while (data_txn_seek(txn, prefix, prefix, &row)) {
+        if (!take_row(budget, &row) || txn->state.bytes > end_bytes ||
+            !data_txn_row_id(txn, row.key, &id) || count_items(txn, id, budget))
+            return;
+        key = table;
+        data_txn_delete(txn, data_row_add_id(&key, id));
+    }
+    txn->state.count_phase = DATA_COUNT_DONE;
+}
+
+bool data_count_step(struct data_txn *txn, uint32_t most)
+{
+    struct budget budget = {(uint64_t)most * READS_PER_DELETE, DATA_COUNT_STEP_BYTES};
+
+    if (txn->state.count_phase == DATA_COUNT_DONE)
+        return false;
+    data_txn_start_command(txn);
+    txn->inspects = true;
+    if (txn->state.count_phase == DATA_COUNT_HEADS)
+        count_heads(txn, &budget);
+    if (txn->state.count_phase == DATA_COUNT_ITEMS)
+        count_values(txn, &budget);
+    /* These bytes are not new, so data_evict_step() evicts for them, in slices. */
+    txn->first_bytes = txn->state.bytes;
+    data_txn_save_state(txn);
+    return txn->state.count_phase != DATA_COUNT_DONE;
+}

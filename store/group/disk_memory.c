@@ -1,0 +1,171 @@
+/* The memory that a worker's replicas share: their tables, log caches and flushes. Runs in the event loop. */
+#include "store/group/disk_replica.h"
+
+#include "base/check.h"
+#include "core/linearizable/group/group_part.h"
+
+enum {
+    CACHE_SHARE = 4,    /* of the memory is for the log caches; the rest is for the tables */
+    FLOOR_SHARE = 32,   /* of a budget is open to each replica, whatever the others use */
+    TXN_SHARE = 8,      /* of the memory bounds a transaction of a flush */
+    ALL_TXNS_SHARE = 4, /* likewise for one transaction of each replica together */
+    TXN_MIN = 1 << 20,  /* unless that is more than TXN_SHARE */
+};
+
+static uint64_t table_bytes(const struct disk_replica *r)
+{
+    return disk_rows_memory(r->rows) + disk_rows_memory(r->stage.rows);
+}
+
+uint64_t disk_replica_memory(const struct disk_replica *r)
+{
+    ASSERT(r->life == DISK_OPEN);
+    return table_bytes(r) + r->log.cached_bytes;
+}
+
+static uint64_t cache_budget(const struct group_store *s)
+{
+    return s->conf.memory_bytes / CACHE_SHARE;
+}
+
+uint64_t disk_memory_table_budget(const struct group_store *s)
+{
+    return s->conf.memory_bytes - cache_budget(s);
+}
+
+/* Can the others count on it to end its flush or its batch? */
+static bool is_sound(const struct disk_replica *r)
+{
+    return r->rows->error == 0 && r->log.error == 0 && !r->log.no_room && !r->stalled;
+}
+
+/* The memory of all replicas: this one's as it is now, and the others' as they have last counted it. */
+static struct disk_usage usage_with(const struct disk_replica *r, struct disk_usage *own)
+{
+    const struct disk_usage *all = &r->store->usage, *old = &r->counted;
+    bool large = r->life == DISK_OPEN &&
+                 r->rows->live.bytes > disk_memory_table_budget(r->store) / FLOOR_SHARE;
+
+    ASSERT(old->tables <= all->tables && old->caches <= all->caches &&
+           old->large_count <= all->large_count);
+    *own = (struct disk_usage){0};
+    if (r->life == DISK_OPEN)
+        *own = (struct disk_usage){table_bytes(r),
+                                   r->log.cached_bytes,
+                                   large ? r->rows->live.bytes : 0,
+                                   large,
+                                   r->rows->tree.env != NULL,
+                                   is_sound(r) && r->rows->flushing,
+                                   is_sound(r) && r->between_parts};
+    return (struct disk_usage){all->tables - old->tables + own->tables,
+                               all->caches - old->caches + own->caches,
+                               all->large_bytes - old->large_bytes + own->large_bytes,
+                               all->large_count - old->large_count + own->large_count,
+                               all->files - old->files + own->files,
+                               all->flushes - old->flushes + own->flushes,
+                               all->batches - old->batches + own->batches};
+}
+
+struct disk_usage disk_memory_usage(const struct disk_replica *r)
+{
+    return usage_with(r, &(struct disk_usage){0});
+}
+
+static void wake_starved(struct group_store *s)
+{
+    s->has_starved = false;
+    GROUP_FOR_ROWS (struct disk_replica, r, &s->replicas) {
+        if (r->life != DISK_OPEN || !r->starved)
+            continue;
+        r->starved = false;
+        r->has_news = true;
+        group_schedule_set(&s->replicas.schedule, r->group, 0);
+    }
+    disk_jobs_wake(s->jobs);
+}
+
+void disk_replica_account(struct disk_replica *r)
+{
+    struct disk_usage own;
+
+    r->store->usage = usage_with(r, &own);
+    if (r->store->has_starved &&
+        (own.flushes < r->counted.flushes || own.batches < r->counted.batches))
+        wake_starved(r->store);
+    r->counted = own;
+    group_schedule_set(&r->store->replicas.schedule, r->group,
+                       r->has_news            ? 0
+                       : r->life == DISK_OPEN ? r->due_us
+                                              : DISK_NEVER);
+}
+
+/* A long flush releases the free part of the budget step by step. Otherwise writers would fill it at
+ * once, and then wait for the rest of the flush. */
+static uint64_t held_back(const struct disk_rows *rows, uint64_t budget)
+{
+    const struct disk_table *frozen = &rows->frozen;
+
+    ASSERT(rows->flushing || frozen->bytes == 0);
+    if (frozen->bytes < budget / 4 || frozen->bytes >= budget ||
+        rows->frozen_written >= frozen->count)
+        return 0;
+    return (budget - frozen->bytes) * 3 / 4 * (frozen->count - rows->frozen_written) /
+           frozen->count;
+}
+
+bool disk_replica_tables_full(const struct disk_replica *r, const struct disk_rows *rows)
+{
+    uint64_t budget = disk_memory_table_budget(r->store);
+
+    ASSERT(rows == r->rows || rows == r->stage.rows);
+    return disk_rows_memory(rows) > budget / FLOOR_SHARE &&
+           disk_memory_usage(r).tables + held_back(rows, budget) >= budget;
+}
+
+/* Must an entry wait for other replicas? The floors of all replicas are a bound only for entries that fit into them. And
+ * the size of a batch in parts is not known, so the replicas apply such batches one at a time. */
+bool disk_memory_must_yield(const struct disk_replica *r, const struct raft_entry *entry)
+{
+    uint64_t budget = disk_memory_table_budget(r->store);
+    bool in_parts = group_part_continues(entry);
+
+    ASSERT(!r->between_parts);
+    if (!in_parts && entry->data.len <= budget / FLOOR_SHARE)
+        return false;
+    struct disk_usage u = disk_memory_usage(r);
+
+    return (in_parts && u.batches > 0) || (u.tables >= budget && u.flushes + u.batches > 0);
+}
+
+/* LMDB keeps the page buffers of an environment's largest transaction until the environment is closed. */
+size_t disk_memory_txn_bytes(const struct disk_replica *r)
+{
+    uint64_t memory = r->store->conf.memory_bytes;
+    uint64_t share = memory / ALL_TXNS_SHARE / disk_max(disk_memory_usage(r).files, 1);
+
+    return disk_min(memory / TXN_SHARE, disk_max(share, TXN_MIN)) + 1;
+}
+
+void disk_memory_trim_cache(struct disk_replica *r)
+{
+    uint64_t budget = cache_budget(r->store);
+
+    if (r->log.cached_bytes <= DISK_BLOCK_BYTES)
+        return;
+    uint64_t others = disk_memory_usage(r).caches - r->log.cached_bytes;
+
+    disk_log_evict(&r->log, disk_min(r->log_needed, r->rows->applied.point.index),
+                   disk_max(budget - disk_min(budget, others), budget / FLOOR_SHARE + 1));
+}
+
+/* The larger tables go first. Of two, that is one with half the other's size or more. */
+bool disk_memory_needs_flush(const struct disk_replica *r)
+{
+    uint64_t live = r->rows->live.bytes, budget = disk_memory_table_budget(r->store);
+
+    if (live <= budget / FLOOR_SHARE)
+        return false;
+    struct disk_usage u = disk_memory_usage(r);
+
+    return u.tables >= budget / 2 && 3 * live * u.large_count >= 2 * u.large_bytes;
+}

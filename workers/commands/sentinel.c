@@ -1,0 +1,253 @@
+/* Gathers the facts for core/sentinel/sentinel_choice.h, and publishes Sentinel's events. Runs in workers. */
+#include "workers/client/sentinel.h"
+
+#include "base/check.h"
+#include "base/err.h"
+#include "base/glob.h"
+#include "workers/client/conn.h"
+
+#include <stdio.h>
+
+#define CHECK_US         50000u
+#define CHECK_PENDING_US 5000u
+#define FOLLOW_US        10000000u /* after a client has asked */
+#define MATCH_STEPS      4096      /* of a pattern against the name of an event */
+#define EVENT_BYTES      (LIMIT_NAME + 3 * LIMIT_ADDR + 64)
+
+enum event { EVENT_SWITCH, EVENT_DEMOTED, EVENT_DOWN, EVENT_UP, EVENTS };
+
+static const char *const channels[EVENTS] = {"+switch-master", "+slave", "+sdown", "-sdown"};
+
+int sentinel_open(struct clients *c, struct pubsub *pubsub)
+{
+    if (pubsub == NULL)
+        return -ERR_NOMEM;
+    int rc = acl_open(&c->sentinel.acl, NULL);
+
+    if (rc == 0)
+        c->sentinel.pubsub = pubsub;
+    else
+        pubsub_free(pubsub);
+    return rc;
+}
+
+void sentinel_close(struct clients *c)
+{
+    ASSERT(c->sentinel.listeners == 0);
+    if (c->sentinel.pubsub == NULL)
+        return;
+    loop_disarm(c->loop, &c->sentinel.timer);
+    pubsub_free(c->sentinel.pubsub);
+    acl_close(&c->sentinel.acl);
+}
+
+int sentinel_set_password(struct clients *c, const char *password)
+{
+    int rc;
+
+    if (acl_require(&c->sentinel.acl, password, &rc))
+        clients_users_changed(c, NULL);
+    return rc;
+}
+
+/* Choosing. */
+
+static uint32_t database_of(const struct engine *e, const struct sentinel_name *name)
+{
+    struct ring_groups groups = engine_groups(e);
+
+    if (name->database < groups.databases)
+        return name->database;
+    return !group_exists(&groups, 0) && group_exists(&groups, 1) ? 1 : 0;
+}
+
+static enum sentinel_reach reach_of(const struct engine *e, uint16_t member, bool probe)
+{
+    return member == e->view->self || e->reach == NULL ? SENTINEL_ACTIVE
+                                                       : e->reach(e->arg, member, probe);
+}
+
+bool sentinel_is_up(const struct engine *e, uint16_t member)
+{
+    return member == e->view->self ? !e->leaving : reach_of(e, member, false) != SENTINEL_DOWN;
+}
+
+static void gather(const struct engine *e, uint32_t database, struct sentinel_master *m,
+                   struct sentinel_facts *f)
+{
+    struct group_id group = group_of(database);
+
+    *f = (struct sentinel_facts){
+        .view = e->view,
+        .stopping = e->leaving,
+        .has_group = e->probe_leader != NULL && e->view->groups.founding != 0 &&
+                     group_exists(&e->view->groups, database),
+        .unconfirmed_ms = m->unconfirmed_us != 0 ? (e->now_us - m->unconfirmed_us) / 1000 : 0,
+    };
+    if (f->has_group) {
+        struct group_leader leader = e->probe_leader(e->arg, group);
+
+        f->leader = leader.member;
+        f->leader_active = leader.active;
+        m->epoch = leader.term;
+    }
+    f->replica_count = group_place_leader_first(e->view, e->index, group, f->replicas);
+    /* While the choice is pending, this node has to find out soon whether it is the one that is cut off. */
+    for (uint16_t member = 0; member < e->view->member_count; member++)
+        f->reach[member] = (uint8_t)reach_of(e, member, m->choice.verdict == SENTINEL_PENDING);
+    for (uint32_t i = 0; i < f->replica_count && (!f->has_group || f->leader == e->view->self); i++)
+        (void)reach_of(e, f->replicas[i], true);
+}
+
+/* Events. Their texts are those of Redis Sentinel. */
+
+static void publish(struct clients *c, enum event event, const char *text)
+{
+    struct slice channel = slice_str(channels[event]);
+
+    pubsub_publish_here(c->engine->pubsub, PUBSUB_CHANNEL, channel, slice_str(text));
+    pubsub_publish_here(c->sentinel.pubsub, PUBSUB_CHANNEL, channel, slice_str(text));
+}
+
+/* `to` is NULL if there is no master now. */
+static void publish_change(struct clients *c, const char *name, const struct sentinel_master *from,
+                           const struct member *to)
+{
+    char text[EVENT_BYTES];
+
+    if (from->down != (to == NULL)) {
+        snprintf(text, sizeof text, "master %s %s %u", name, from->address, from->port);
+        publish(c, to == NULL ? EVENT_DOWN : EVENT_UP, text);
+    }
+    if (to == NULL || (to->port == from->port && strcmp(to->address, from->address) == 0))
+        return;
+    snprintf(text, sizeof text, "%s %s %u %s %u", name, from->address, from->port, to->address,
+             to->port);
+    publish(c, EVENT_SWITCH, text);
+    /* Redis Sentinel follows a switch with this event, and node-redis reacts only to the latter. */
+    snprintf(text, sizeof text, "slave %s:%u %s %u @ %s %s %u", from->address, from->port,
+             from->address, from->port, name, to->address, to->port);
+    publish(c, EVENT_DEMOTED, text);
+}
+
+static void announce(struct clients *c, uint32_t database, const struct member *to)
+{
+    const struct sentinel_names *names = &c->engine->conf.sentinel_names;
+    struct sentinel_master *m = &c->sentinel.masters[database];
+
+    for (uint32_t i = 0; i < names->count && m->port != 0; i++)
+        if (database_of(c->engine, &names->at[i]) == database)
+            publish_change(c, names->at[i].text, m, to);
+    m->down = to == NULL;
+    if (to == NULL)
+        return;
+    memcpy(m->address, to->address, sizeof m->address);
+    m->port = to->port;
+}
+
+/* Following. */
+
+static void update(struct clients *c, uint32_t database)
+{
+    const struct engine *e = c->engine;
+    struct sentinel_master *m = &c->sentinel.masters[database];
+    struct sentinel_facts facts;
+
+    ASSERT(database < LIMIT_DATABASES);
+    if (e->view == NULL || e->index == NULL || e->view->self >= e->view->member_count) {
+        m->choice = (struct sentinel_choice){SENTINEL_NO_MASTER, RING_NO_OWNER};
+        return;
+    }
+    gather(e, database, m, &facts);
+    m->choice = sentinel_choice_make(&facts);
+    if (m->choice.verdict == SENTINEL_CONFIRMED || m->choice.verdict == SENTINEL_NO_MASTER)
+        m->unconfirmed_us = 0;
+    else if (m->unconfirmed_us == 0)
+        m->unconfirmed_us = e->now_us;
+    if (m->choice.verdict != SENTINEL_PENDING)
+        announce(c, database,
+                 m->choice.master != RING_NO_OWNER ? &e->view->members[m->choice.master] : NULL);
+}
+
+/* Returns false if a choice is pending. */
+static bool update_all(struct clients *c)
+{
+    const struct sentinel_names *names = &c->engine->conf.sentinel_names;
+    uint32_t named = 0;
+    bool settled = true;
+
+    for (uint32_t i = 0; i < names->count; i++)
+        named |= 1u << database_of(c->engine, &names->at[i]);
+    for (uint32_t database = 0; database < LIMIT_DATABASES; database++) {
+        if (named & 1u << database)
+            update(c, database);
+        else
+            c->sentinel.masters[database] = (struct sentinel_master){0};
+        settled &= c->sentinel.masters[database].choice.verdict != SENTINEL_PENDING;
+    }
+    return settled;
+}
+
+static void on_timer(void *arg)
+{
+    struct clients *c = arg;
+    struct sentinel *s = &c->sentinel;
+
+    if (s->listeners == 0 && c->engine->now_us > s->asked_us + FOLLOW_US) {
+        memset(s->masters, 0, sizeof s->masters);
+        return;
+    }
+    uint64_t pause_us = update_all(c) ? CHECK_US : CHECK_PENDING_US;
+
+    loop_arm(c->loop, &s->timer, loop_now_us(c->loop) + pause_us, on_timer, c);
+}
+
+static void follow(struct clients *c)
+{
+    if (!c->sentinel.timer.armed)
+        loop_arm(c->loop, &c->sentinel.timer, loop_now_us(c->loop), on_timer, c);
+}
+
+const struct sentinel_master *sentinel_locate(struct clients *c, const struct sentinel_name *name)
+{
+    uint32_t database = database_of(c->engine, name);
+
+    c->sentinel.asked_us = c->engine->now_us;
+    follow(c);
+    update(c, database);
+    return &c->sentinel.masters[database];
+}
+
+static bool selects_event(enum pubsub_kind kind, struct slice name)
+{
+    size_t steps;
+
+    for (int event = 0; event < EVENTS; event++) {
+        struct slice channel = slice_str(channels[event]);
+
+        if (kind == PUBSUB_PATTERN ? glob_match_within(name, channel, false, MATCH_STEPS, &steps)
+                                   : kind == PUBSUB_CHANNEL && slice_equal(name, channel))
+            return true;
+    }
+    return false;
+}
+
+void sentinel_subscribed(struct conn *conn, enum pubsub_kind kind, struct slice name)
+{
+    if (conn->sentinel_listener || !selects_event(kind, name))
+        return;
+    conn->sentinel_listener = true;
+    conn->clients->sentinel.listeners++;
+    follow(conn->clients);
+}
+
+void sentinel_forget(struct conn *conn)
+{
+    ASSERT(conn->clients->sentinel.listeners >= conn->sentinel_listener);
+    conn->clients->sentinel.listeners -= conn->sentinel_listener;
+}
+
+bool sentinel_is_settled(struct clients *c)
+{
+    return !c->sentinel.timer.armed || update_all(c);
+}

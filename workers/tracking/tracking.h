@@ -1,0 +1,108 @@
+/* Client tracking in a worker: its state, and what connections call. workers/commands/cmd_tracking.c has the commands,
+ * tracking_keys.c follows reads and changes, and tracking_send.c delivers the invalidations.
+ * docs/internals/tracking.md gives the reasons.
+ *
+ * An invalidation leaves after all replies that its connection was owed when it arose. So it also covers those. */
+#ifndef CLOCKWISE_WORKERS_TRACKING_TRACKING_H
+#define CLOCKWISE_WORKERS_TRACKING_TRACKING_H
+
+#include "core/linearizable/group/group_set.h"
+#include "core/linearizable/waiters/group_patterns.h"
+#include "ipc/loop.h"
+#include "workers/tracking/tracking_table.h"
+
+struct call;
+struct clients;
+struct conn;
+struct pending;
+
+enum tracking_mode {
+    TRACKING_OFF,
+    TRACKING_DEFAULT,
+    TRACKING_OPTIN,
+    TRACKING_OPTOUT,
+    TRACKING_BCAST
+};
+
+struct tracking_prefix {
+    struct tracking_prefix *next;
+    struct conn *conn;
+    struct group_pattern *pattern;
+    uint32_t number; /* from 1, within its connection */
+    uint32_t len;
+    uint8_t bytes[];
+};
+
+/* A connection of this node. A worker that restarts uses its IDs again, so the start time is part of the name. */
+struct tracking_target {
+    uint64_t id, created_us;
+};
+
+/* Of one connection. All zero is off. */
+struct tracking_client {
+    enum tracking_mode mode;
+    bool noloop;
+    bool caching;  /* CLIENT CACHING applies to the next command or transaction */
+    bool followed; /* the leader reports the changes of what the current command reads */
+    LIST_ENTRY(conn) link;
+
+    uint16_t databases; /* bit d: it may have cached keys of the linearizable database d */
+    struct tracking_reader *reader;
+    struct tracking_prefix *prefixes;
+
+    struct buf queue;   /* invalidations, as tracking_send.c encodes them */
+    struct buf blocked; /* those that follow the reply to a blocking read */
+
+    /* REDIRECT. */
+    struct tracking_target target; /* id 0: none */
+    bool broken;                   /* the target has gone */
+    struct buf outgoing; /* taken from `queue`; it waits until conn->replied reaches `barrier` */
+    uint64_t barrier;
+    const struct pending
+        *delivery; /* the target's worker has not confirmed the start of `outgoing` yet */
+    bool asked;    /* CLIENT TRACKING has asked another worker for `found` */
+    struct tracking_target found;
+};
+
+/* Of one worker. */
+struct tracking {
+    LIST_HEAD(, conn) clients;
+    uint32_t client_count;
+    uint32_t readers[LIMIT_DATABASES], listeners[LIMIT_DATABASES]; /* without and with BCAST */
+    struct tracking_table table;
+    struct group_patterns prefixes;
+    struct loop_timer trim;
+};
+
+void tracking_open(struct clients *c);
+void tracking_close(struct clients *c);
+
+/* Once a second, while the worker has connections. */
+void tracking_tick(struct clients *c);
+
+/* The callback `track` of struct group_set_host. */
+void tracking_on_access(struct clients *c, uint32_t database, enum data_access kind, uint64_t token,
+                        struct slice key);
+
+/* Turn a connection's tracking off, if it is on. */
+void tracking_stop(struct conn *conn);
+
+/* The rest is for connections whose mode is not TRACKING_OFF. */
+
+/* Before a request that may read goes to the leader. Returns the flags to add to it. */
+uint32_t tracking_request_flags(struct conn *conn);
+
+/* A command has run or has been sent. If nobody follows the keys that it reads, they are invalidated at once. */
+void tracking_note_command(const struct call *call);
+
+/* The connection has finished a command line. */
+void tracking_end_command(struct conn *conn);
+
+/* Have the leader of a database report all changes to this BCAST connection. Later replies wait until it does.
+ * Returns false if the command must run again. */
+bool tracking_listen(const struct call *call, uint32_t database);
+
+/* Pass on the invalidations that need not wait. `sent`: the connection's replies have been written to its socket. */
+void tracking_flush(struct conn *conn, bool sent);
+
+#endif
