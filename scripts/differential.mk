@@ -1,6 +1,7 @@
 # A long comparison with redis-server 7.0. `make test` runs the same tests briefly, with fixed seeds.
 # Each of ROUNDS rounds takes the next seed, starting at SEED (default: from the clock).
-DIFFERENTIAL_TESTS := differential_data differential_collections differential_streams differential_changes differential
+DIFFERENTIAL_TESTS := differential_data differential_collections differential_streams differential_changes \
+                      differential_pipelines differential
 ROUNDS   ?= 10
 COMMANDS ?= 30000
 

@@ -63,9 +63,9 @@ class Browser:
     def errors(self):
         return [entry["message"] for entry in self.call("/se/log", {"type": "browser"})]
 
-    def screenshot(self, path):
+    def screenshot(self, path, width=1240):
         def resize(height):
-            size = {"width": 1240, "height": height, "deviceScaleFactor": 1, "mobile": False}
+            size = {"width": width, "height": height, "deviceScaleFactor": 1, "mobile": False}
             self.call("/goog/cdp/execute", {"cmd": "Emulation.setDeviceMetricsOverride", "params": size})
         resize(800)
         resize(self.evaluate("document.body.offsetHeight"))

@@ -14,11 +14,16 @@ HOSTILE = "<img src=x onerror=window.injected=1></script><script>window.injected
 cluster = lib_http.Cluster(3, 1, ["partitions=16", "databases=4", "zone=rack{k}", "watchdog_timeout=10m",
                                   "suspicion_timeout=2s"], spare=1)
 browser = lib_browser.Browser()
+CLIPPED = """[document.documentElement, ...document.querySelectorAll("#databases div, #databases td, .charts section")]
+    .filter(e => e.scrollWidth > e.clientWidth).map(e => e.textContent.slice(0, 40))"""
 
 
 def keep(name):
-    if len(sys.argv) > 1:
-        browser.screenshot(os.path.join(sys.argv[1], f"{name}.png"))
+    """Also checks that no figure is cut off, on a phone and on a desktop."""
+    for width in (360, 1240):
+        folder = sys.argv[1] if len(sys.argv) > 1 else cluster.dir
+        browser.screenshot(os.path.join(folder, f"{name}-{width}.png"), width)
+        equal(browser.evaluate(CLIPPED), [], f"clipped at {width} pixels")
 
 
 @case
@@ -28,7 +33,12 @@ def a_healthy_cluster_shows_its_ring_nodes_and_databases():
     browser.wait_for("#reasons", "3 of 3 nodes are up")
     equal(len(browser.texts("#ring .partition")), 16)
     equal(browser.texts("#nodes td b"), ["node1", "node2", "node3"])
-    equal(browser.texts(".group b"), ["db 1", "db 2", "db 3"])
+    equal(browser.texts("#ring .failed"), [])
+    with cluster.redis(1) as r:
+        r.pipeline([("SELECT", 1)] + [("SET", i, i) for i in range(1234)])
+    browser.wait_for(".database [data-label=Keys]", "1,234")
+    equal(browser.texts(".database b"), ["db 0", "db 1", "db 2–3"])
+    equal(len(browser.texts(".chart")) * 3, len(browser.texts(".scale span")))
     equal(browser.errors(), [])
     keep("healthy")
 
@@ -65,6 +75,8 @@ def a_failing_cluster_shows_the_reasons():
     browser.wait_for("#reasons", "are down")
     equal(browser.texts("#verdict"), ["UNAVAILABLE"])
     assert browser.texts("#ring .down")
+    equal(len(browser.texts("#ring .failed")), 16)
+    browser.wait_for(".database.bad", "no majority")
     equal(browser.errors(), [])
     keep("failing")
 

@@ -20,10 +20,12 @@ def load():
         while not done.is_set():
             n += 1
             r.pipeline([("SET", f"key:{n % 2000}", "v" * 100)] + [("GET", f"key:{n * i % 2000}") for i in range(4)])
+            database = 1 + n % 7 % 3
+            r.pipeline([("SELECT", database), ("INCR", n % 100), ("GET", n % 130), ("SELECT", 0)])
             time.sleep(0.002)
 
 
-for database in range(1, 7):
+for database in range(1, 4):
     with cluster.redis(1) as client:
         client.pipeline([("SELECT", database)] + [("SET", i, i) for i in range(130 * database)])
 thread = threading.Thread(target=load, daemon=True)

@@ -70,8 +70,17 @@ def write(port: int, database: int, commands: Sequence[Command]) -> None:
     equal(errors[:1], [])
 
 
+def without_active_time(reply: Any) -> Any:
+    """Release 0.1.0 lacks that field."""
+    if not isinstance(reply, list):
+        return reply
+    if reply[4:5] == [b"active-time"]:
+        return reply[:4] + reply[6:]
+    return [without_active_time(part) for part in reply]
+
+
 def stream(port: int, database: int, key: bytes) -> Any:
-    return call(port, database, "XINFO", "STREAM", key, "FULL", "COUNT", 0)
+    return without_active_time(call(port, database, "XINFO", "STREAM", key, "FULL", "COUNT", 0))
 
 
 def contents(port: int, database: int) -> dict[bytes, Any]:

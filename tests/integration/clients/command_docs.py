@@ -7,7 +7,7 @@ from lib import Cluster, Redis, case, equal, finish, skip
 # What the two sides may differ in: arguments of ours that Redis has not.
 OURS = {"set": ["revision", "id", "context", "replicas"],
         "command|getkeys": ["command", "arg"],  # told by Redis 7.2
-        "command|getkeysandflags": ["command", "arg"]}
+        "command|getkeysandflags": ["command", "arg"], "zrank": ["withscore"], "zrevrank": ["withscore"]}
 FIELDS = ("name", "type", "token", "flags", "key_spec_index")
 
 
@@ -53,8 +53,6 @@ def compare(ours, theirs):
     different = {}
     for name in ours.keys() & theirs.keys():
         mine, redis = without(ours[name], OURS.get(name, [])), theirs[name]
-        if name in ("function", "script"):  # only FLUSH, which is no subcommand here
-            mine = []
         if mine != redis:
             different[name] = (mine, redis)
     equal(different, {})
@@ -64,8 +62,9 @@ def compare(ours, theirs):
 # What COMMAND INFO tells of a command, up to the specifications of its keys. Tips differ between versions.
 INFO = {"arity": 1, "flags": 2, "first key": 3, "last key": 4, "step": 5, "categories": 6, "keys": 8}
 SINCE_7_2 = {("command|getkeys", "arity"), ("command|getkeysandflags", "arity"), ("cluster|shards", "flags"),
-             ("cluster|slots", "flags")}
-OUR_WAY = {("exec", "flags")}  # no skip_slowlog: the slow log shows EXEC instead of its commands
+             ("cluster|slots", "flags"), ("zrank", "arity"), ("zrevrank", "arity"), ("wait", "flags")}
+OUR_WAY = {("exec", "flags"),  # no skip_slowlog: the slow log shows EXEC instead of its commands
+           ("function|flush", "flags"), ("function|flush", "categories")}  # it writes nothing, and ACLs rely on that
 
 
 def in_any_order(value):
@@ -86,7 +85,7 @@ def every_argument_of_our_own_commands_is_told():
     equal([one["token"] for one in ours["cw.put"] if "token" in one], ["CTX", "W", "PW", "DW", "TIMEOUT", "ID"])
     equal({one["token"] for one in ours["cw.cluster"][0]["arguments"]},
           {"JOIN", "LEAVE", "REPLACE", "FORCE-REMOVE", "FORCE-RECOVER", "WEIGHT", "PLAN", "COMMIT", "CLEAR",
-           "STATUS", "HEALTH", "SAFE-TO-STOP"})
+           "STATUS", "HEALTH", "SAFE-TO-STOP", "DATABASES"})
 
 
 if lib_redis_server.installed():

@@ -12,7 +12,8 @@ COMP_WORDS=("$@") COMP_CWORD=$(($# - 1))
 _clockwise "$1" "${COMP_WORDS[-1]}" "${COMP_WORDS[-2]}"
 printf '%s\\n' "${COMPREPLY[@]}"
 """
-COMMANDS = ["backup", "cluster", "compact", "export", "health", "import", "lock", "restore", "top", "wait", "watch"]
+COMMANDS = ["backup", "cluster", "compact", "database", "export", "health", "import", "lock", "restore", "top",
+            "wait", "watch"]
 VERBS = ["clear", "commit", "force-recover", "force-remove", "join", "leave", "plan", "replace", "status", "weight"]
 
 
@@ -35,6 +36,7 @@ def options(program, *words):
 def every_command_and_verb_is_offered():
     equal(offered("clockwise "), COMMANDS)
     equal(offered("clockwise cluster "), VERBS)
+    equal(offered("clockwise database "), ["list", "set"])
     equal(offered("clockwise cluster force-re"), ["force-recover", "force-remove"])
 
 

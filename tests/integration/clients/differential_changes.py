@@ -135,6 +135,17 @@ def expiries_and_the_ends_of_leases_are_in_the_stream():
     copy.check()
 
 
+def a_last_id_below_a_deleted_entry_can_be_replayed():
+    copy = Copy()
+    send(node, [["XADD", "x", "1-0", "f", 1], ["XADD", "x", "5-0", "f", 1], ["XDEL", "x", "5-0"],
+                ["XSETID", "x", "2-0"], ["COPY", "x", "y"]])
+    copy.check()
+    for key in "xy":
+        fields = copy.redis("XINFO", "STREAM", key)
+        info = dict(zip(fields[::2], fields[1::2]))
+        equal((info[b"last-generated-id"], info[b"max-deleted-entry-id"], info[b"entries-added"]), (b"2-0", b"5-0", 2))
+
+
 def what_is_too_large_is_reloaded():
     copy = Copy()
     node("RPUSH", "long", *range(10_001))
@@ -162,6 +173,7 @@ with redis_7_0("the change stream on Redis") as PORT:
     node("SELECT", 1)
     case(replaying_the_stream_gives_the_same_data)
     case(expiries_and_the_ends_of_leases_are_in_the_stream)
+    case(a_last_id_below_a_deleted_entry_can_be_replayed)
     case(what_is_too_large_is_reloaded)
     case(an_old_revision_is_refused_and_the_rest_is_whole)
 finish()

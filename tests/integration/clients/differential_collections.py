@@ -62,6 +62,26 @@ def replies_equal_redis_in_resp3():
     compare(random_commands(), 3)
 
 
+def replies_equal_redis_while_collections_move_between_one_row_and_many():
+    commands = []
+    for step in range(COMMANDS // 20):
+        # The bound is on items in some rounds, and on bytes in others.
+        names = [str(dice.randrange(450)).zfill(step // 60 % 3 * 12) for _ in range(dice.randrange(1, 90))]
+        if step // 15 % 2 == 0:
+            commands += [[pick(["LPUSH", "RPUSH"]), "l", *names], ["SADD", "s", *names],
+                         ["HSET", "h"] + [word for name in names for word in (name, "v" * dice.randrange(9))],
+                         ["ZADD", "z"] + [word for name in names for word in (dice.randrange(99), name)]]
+        else:
+            rank = dice.randrange(200)
+            commands += [["LTRIM", "l", len(names) // 2, -len(names) // 2], ["SREM", "s", *names],
+                         ["HDEL", "h", *names], ["ZREMRANGEBYRANK", "z", rank, rank + len(names) // 2]]
+        commands += [["LSET", "l", dice.randrange(99), "x" * pick([1, 9, 900])],
+                     ["ZINCRBY", "z", pick([-9, 1]), names[0]],
+                     ["LRANGE", "l", 0, -1], ["SMEMBERS", "s"], ["HGETALL", "h"], ["ZRANGE", "z", 0, -1, "WITHSCORES"],
+                     ["ZRANK", "z", names[-1]], ["ZCOUNT", "z", dice.randrange(50), dice.randrange(99)]]
+    compare(commands, 2)
+
+
 def the_same_commands_break_a_watch():
     commands = []
     for _ in range(COMMANDS // 3):
@@ -153,6 +173,7 @@ with redis_7_0("collections against Redis") as PORT:
     case(dumps_of_older_versions_are_restored)
     case(replies_equal_redis_in_resp2)
     case(replies_equal_redis_in_resp3)
+    case(replies_equal_redis_while_collections_move_between_one_row_and_many)
     case(the_same_commands_break_a_watch)
     case(keyspace_events_equal_redis)
 finish()

@@ -242,10 +242,11 @@ def the_same_commands_break_a_watch():
 
 def the_longest_string_behaves_as_in_redis():
     last_bit = MAX_VALUE * 8 - 1
-    compare([["SETBIT", "a", last_bit, 1], ["SETBIT", "a", last_bit + 1, 1], ["STRLEN", "a"], ["BITPOS", "a", 1],
+    compare([["SETBIT", "a", last_bit, 1], ["SETBIT", "a", last_bit + 1, 1], ["STRLEN", "a"], ["BITPOS", "a", 1, -9],
              ["APPEND", "a", "x"], ["APPEND", "a", ""], ["SETRANGE", "a", MAX_VALUE - 2, "yz"],
-             ["SETRANGE", "a", MAX_VALUE - 1, "yz"], ["BITOP", "NOT", "b", "a"], ["BITCOUNT", "b"], ["COPY", "b", "c"],
-             ["BITFIELD", "c", "GET", "i64", last_bit, "INCRBY", "u8", last_bit - 7, 3],
+             ["SETRANGE", "a", MAX_VALUE - 1, "yz"], ["SETBIT", "d", 70_000_000, 1], ["BITOP", "NOT", "b", "d"],
+             ["BITCOUNT", "b"], ["COPY", "b", "c"],
+             ["BITFIELD", "a", "GET", "i64", last_bit, "INCRBY", "u8", last_bit - 7, 3],
              ["INCR", "c"], ["GET", "c"]], 2)
 
 

@@ -235,8 +235,12 @@ def for_redis(words: Words, ours: Any) -> list[Words]:
 
 
 def without_times(words: Words, reply: Any, previous: Any = None) -> Any:
-    """Round times and idle times to AGE_MS, and drop the sizes of Redis's radix tree."""
+    """Round times and idle times to AGE_MS, and drop the sizes of Redis's radix tree and the fields of Redis 7.2."""
     if isinstance(reply, list):
+        for field in (b"$8\r\ninactive\r\n", b"$11\r\nactive-time\r\n"):
+            if words[0] == "XINFO" and field in reply:
+                at, fewer = reply.index(field), 1 if reply[0].startswith(b"%") else 2
+                reply = [b"%c%d\r\n" % (reply[0][0], int(reply[0][1:]) - fewer)] + reply[1:at] + reply[at + 2:]
         if words[0] == "XPENDING" and len(words) > 3 and reply[0] == b"*4\r\n" and not isinstance(reply[1], list):
             return reply[:3] + [round(int(reply[3][1:]) / AGE_MS), reply[4]]
         return [without_times(words, part, before) for before, part in zip([None] + reply, reply)]

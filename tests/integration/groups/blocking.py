@@ -1,13 +1,14 @@
 #!/usr/bin/env python3
 """Blocking commands on three real nodes: order of service, timeouts, disconnects, and failovers."""
 import contextlib
+import functools
 import itertools
 import socket
 import threading
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 
 from lib import Cluster, Error, Redis, case, equal, eventually, finish
-from lib_failover import NODES, OPTIONS, connect, healthy_leader, others
+from lib_failover import NODES, OPTIONS, connect, counter, healthy_leader, others, replica
 
 cluster = Cluster(nodes=3, workers=2, options=[*OPTIONS, "allow_flush=yes", "total_input=96mb"])
 
@@ -94,6 +95,95 @@ def every_stream_reader_gets_a_new_entry_but_only_one_consumer_of_a_group():
     run(3, "XGROUP", "DESTROY", "x", "g")
     equal(str(consumers[2].replies()[0]).split()[0], "NOGROUP")
     equal(run(1, "XREAD", "BLOCK", 10, "STREAMS", "x", "$"), None)
+
+
+@contextlib.contextmanager
+def crowd(commands: list[tuple]) -> Iterator[list[Redis]]:
+    """Blocked clients of one worker. They have arrived in no particular order."""
+    def blocked() -> int:
+        with cluster.redis(1) as r:
+            return int(r.info("clients")["blocked_clients"])
+
+    eventually("no client is blocked", lambda: blocked() == 0)
+    with contextlib.ExitStack() as stack:
+        clients = [stack.enter_context(connect(cluster, 1, 0)) for _ in commands]
+        for client, command in zip(clients, commands):
+            client.sock.sendall(Redis.encode(command))
+        eventually("the clients block", lambda: blocked() == len(commands))
+        yield clients
+
+
+def retries(*commands: tuple) -> int:
+    """How many blocked commands the leader executes because of these commands."""
+    def total() -> int:
+        return sum(counter(cluster, k, "group_waiter_retries") for k in NODES)
+
+    before = total()
+    with connect(cluster, 1, 0) as r:
+        equal([reply for reply in r.pipeline([*commands, ("DBSIZE",)]) if isinstance(reply, Error)], [])
+    return total() - before
+
+
+def without_failover(test: Callable[[], None]) -> Callable[[], None]:
+    """A stall of the machine can cause an election, which adds to the counts. The test then starts again."""
+    def resends() -> int:
+        return sum(counter(cluster, k, "group_resends") + counter(cluster, k, "group_elections_won") for k in NODES)
+
+    @functools.wraps(test)
+    def repeat() -> None:
+        for attempt in range(3):
+            run(1, "FLUSHDB")
+            before = resends()
+            try:
+                return test()
+            except AssertionError:
+                if attempt == 2 or resends() == before:
+                    raise
+
+    return repeat
+
+
+@case
+@without_failover
+def blocked_readers_add_nothing_to_the_log():
+    def last_index() -> int:
+        return replica(cluster, healthy_leader(cluster))["last_index"]
+
+    run(1, "XADD", "news", "1-0", "f", "old")
+    before = last_index()
+    for turn in range(2, 12):
+        with crowd([("XREAD", "BLOCK", 0, "STREAMS", "news", "$")] * 10) as readers:
+            run(2, "XADD", "news", turn, "f", "v")
+            equal([r.read_inner() for r in readers], [[[b"news", [[b"%d-0" % turn, [b"f", b"v"]]]]]] * 10)
+        equal(run(3, "XREAD", "BLOCK", 1, "STREAMS", "news", "$"), None)
+    # Beside the ten XADDs, there may be the clean-up after earlier cases. Logged readers take 30 entries more.
+    assert last_index() - before < 20, last_index() - before
+
+
+@case
+@without_failover
+def a_write_executes_only_the_waiters_that_it_may_serve():
+    def consumer(group: int, name: int) -> tuple:
+        return "XREADGROUP", "GROUP", group, name, "COUNT", 1, "BLOCK", 0, "STREAMS", "jobs", ">"
+
+    for group in range(5):
+        run(1, "XGROUP", "CREATE", "jobs", group, "$", "MKSTREAM")
+    later = [("XREAD", "BLOCK", 0, "STREAMS", "jobs", 100 + i * 7 % 30) for i in range(30)]
+    with crowd([consumer(group, name) for group in range(5) for name in range(10)] + later):
+        # In each group, one consumer gets the entry and the next finds nothing.
+        assert retries(("XADD", "jobs", 1, "f", "v")) <= 10
+        equal(retries(("XDEL", "jobs", 1), ("EXPIRE", "jobs", 1000), ("XGROUP", "CREATE", "jobs", "new", "$")), 0)
+        assert retries(("XADD", "jobs", 103, "f", "v")) <= 13
+    with crowd([("BLPOP", "k", 0), ("BLMOVE", "k", "to", "LEFT", "LEFT", 0), ("BZPOPMIN", "k", 0),
+                ("XREAD", "BLOCK", 0, "STREAMS", "k", "$")] * 20):
+        equal(retries(("SET", "k", 1), ("DEL", "k"), ("SADD", "k", 1), ("DEL", "k")), 0)
+        assert retries(("RPUSH", "k", "a", "b"), ("ZADD", "k", 1, "a")) <= 3
+    leases = [run(1, "CW.LEASE", "GRANT", 600000) for _ in range(21)]
+    lock = f"lock-{leases[0]}"
+    token = run(1, "CW.LOCK", lock, leases[0])
+    with crowd([("CW.LOCK", lock, lease, "WAIT", 0) for lease in leases[1:]]):
+        assert retries(("CW.UNLOCK", lock, token)) <= 2
+    run(1, "FLUSHDB")
 
 
 @case
@@ -206,6 +296,9 @@ def waiters_keep_their_order_when_the_leader_is_killed():
     leader = healthy_leader(cluster)
     waiters = [Waiter(k, ("BLPOP", "kept", 0)) for k in others(leader) * 2]
     reader = Waiter(others(leader)[0], ("XREAD", "BLOCK", 0, "STREAMS", "log", "$"))
+    run(leader, "XGROUP", "CREATE", "work", "g", "$", "MKSTREAM")
+    consumers = [Waiter(k, ("XREADGROUP", "GROUP", "g", k, "COUNT", 1, "BLOCK", 0, "STREAMS", "work", ">"))
+                 for k in others(leader) * 2]
     try:
         cluster.run("kill", leader)
         run(others(leader)[1], "XADD", "log", "1-0", "f", "v")
@@ -216,6 +309,9 @@ def waiters_keep_their_order_when_the_leader_is_killed():
                 equal([r("LLEN", "kept"), r("LLEN", "kept")], [0, 0])
         run(others(leader)[0], "RPUSH", "kept", *range(4))
         equal([w.replies()[0][1] for w in waiters], [b"%d" % i for i in range(4)])
+        for i in range(1, 5):
+            run(others(leader)[0], "XADD", "work", i, "f", "v")
+        equal([w.replies()[0][0][1][0][0] for w in consumers], [b"%d-0" % i for i in range(1, 5)])
     finally:
         cluster.run("start", leader)
 

@@ -30,7 +30,7 @@ def prefix(reply):
     return str(reply).split()[0] if isinstance(reply, Error) else reply
 
 
-cluster = Cluster(nodes=3, workers=2, options=OPTIONS)
+cluster = Cluster(nodes=3, workers=2, options=[*OPTIONS, "client_input=9mb"])
 PORTS = [cluster.port(k) + offset for k in (1, 2, 3) for offset in (0, 1, 2)]
 for number in (1, 2):
     eventually(f"database {number} serves", lambda: all(serves(port, number) for port in PORTS))
@@ -84,7 +84,7 @@ def a_transaction_may_hold_commands_that_ask_other_workers():
 
 
 @case
-def the_largest_value_passes_and_a_larger_transaction_is_refused_whole():
+def a_large_value_passes_and_a_transaction_beyond_client_input_is_refused_whole():
     value = random.Random(SEED).randbytes(8 << 20)
     with connect(cluster.port(1), 2) as r, connect(cluster.port(2), 2) as other:
         equal(r.pipeline([("MULTI",), ("SET", "large", value), ("EXEC",)])[-1], ["OK"])

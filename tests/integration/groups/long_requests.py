@@ -6,7 +6,8 @@ from lib import Cluster, Error, case, equal, finish
 from lib_failover import NODES, OPTIONS, connect, healthy_leader, others, replica
 
 ELEMENTS = 60_000
-cluster = Cluster(nodes=3, workers=2, options=[*OPTIONS, "script_timeout=50s", "flush_age=100ms"])
+cluster = Cluster(nodes=3, workers=2, options=[*OPTIONS, "script_timeout=50s", "flush_age=100ms",
+                                               "request_memory=200mb"])
 elements = [b"%020d" % (i * 7919 % ELEMENTS) for i in range(ELEMENTS)]
 
 
@@ -47,7 +48,7 @@ def the_leaders_worker_serves_others_during_a_slow_pattern():
             busy.send(*command)
             while not select.select([busy.sock], [], [], 0)[0]:
                 served += r("PING") == "PONG"
-            assert "reads or" in outcome(busy), command[0]
+            equal(outcome(busy), [], command[0])
             assert served > 3, (command[0], served)
 
 
@@ -67,7 +68,22 @@ def a_script_cannot_multiply_one_string_into_a_huge_command():
     script = "local t, s = {}, ('x'):rep(1e5) for i = 1, 7000 do t[i] = s end redis.call('PFADD', 'p', unpack(t))"
     with at_leader() as r:
         r.send("EVAL", script, 0)
-        assert "too much" in outcome(r)
+        assert "request_memory" in outcome(r)
+
+
+@case
+def requests_and_replies_may_exceed_one_message():
+    value = bytes(range(251)) * 80_000
+    with connect(cluster, others(healthy_leader(cluster))[0]) as r:
+        equal(r.pipeline([("INCR", "before"), ("SET", "large", value), ("STRLEN", "large")]), [1, "OK", len(value)])
+        assert r("MGET", "large", "large", "large") == [value] * 3
+        equal(r("SETBIT", "large", 200_000_000, 1), 0)
+        for command in (("RPUSH", "list", value), ("ECHO", value)):
+            r.send(*command)
+            assert "exceeds maximum allowed size (8388608 bytes)" in outcome(r), command[0]
+        replies = r.pipeline([("MULTI",), ("DEL", "before"), *[("GET", "large")] * 10, ("EXEC",)])
+        assert "limits.request_memory" in str(replies[-1])
+        equal(r("DEL", "before", "large"), 2)
 
 
 @case

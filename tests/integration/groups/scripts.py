@@ -3,14 +3,15 @@
 import os
 import random
 import select
+from pathlib import Path
 
 import lib_redis_server
-from lib import Cluster, Error, Redis, case, equal, finish, skip
+from lib import Cluster, Error, Redis, case, equal, eventually, finish, skip
 from lib_failover import OPTIONS, connect, healthy_leader, others
 
 SEED = int(os.environ.get("SEED", "1"))
 ROUNDS = int(os.environ.get("ROUNDS", "3000"))
-cluster = Cluster(nodes=3, workers=1, options=[*OPTIONS, "script_timeout=300ms", "script_memory=16mb"])
+cluster = Cluster(nodes=3, workers=1, options=[*OPTIONS, "databases=16", "script_timeout=300ms", "script_memory=16mb"])
 
 SCRIPTS = [
     "return {1, 2.9, -2.9, 'x', true, false, {ok = 'fine'}, {{}}, nil, 'unseen'}",
@@ -207,6 +208,56 @@ def other_databases_are_served_while_a_script_runs():
             while not select.select([busy.sock], [], [], 0)[0]:
                 served += r("PING") == "PONG"
             assert served > 3, (script, served)
+
+
+def set_script_timeout(value):
+    for k in (1, 2, 3):
+        with cluster.redis(k) as r:
+            equal(r("CONFIG", "SET", "script_timeout", value), "OK")
+
+
+@case
+def script_kill_stops_and_undoes_a_script_from_any_node():
+    leader = healthy_leader(cluster)
+    set_script_timeout("60s")
+    for k, database, loop in [(leader, 1, ""), (others(leader)[0], 0, "pcall(redis.call, 'incr', 'partial')"),
+                              (others(leader)[1], 1, "pcall(function() while true do end end)")]:
+        with connect(cluster, k) as busy, connect(cluster, k) as behind, cluster.redis(k) as admin:
+            busy.send("EVAL", f"redis.call('set', 'partial', 1) while true do {loop} end", 0)
+            behind.send("GET", "partial")
+            equal(admin("SELECT", 2), "OK")
+            refused(admin, "NOTBUSY", "SCRIPT", "KILL")
+            equal(admin("SELECT", database), "OK")
+            eventually("the script is killed", lambda: outcome(admin, "SCRIPT", "KILL") == "OK")
+            refused(lambda: busy.read(), "Script killed by user")
+            equal((behind.read(), busy("GET", "partial")), (None, None))
+            refused(admin, "NOTBUSY", "SCRIPT", "KILL")
+            replies = busy.pipeline([("EVAL", "for i = 1, 1e6 do end return 1", 0), ("SCRIPT", "KILL")])
+            assert replies[0] == 1 and "NOTBUSY" in str(replies[1]), replies
+    set_script_timeout("300ms")
+
+
+def unnamed_threads():
+    names = [[path.read_text() for path in Path(f"/proc/{pid}/task").glob("*/comm")]
+             for k in (1, 2, 3) for role, pid in cluster.children(k).items() if role.startswith("worker")]
+    equal(len(names), 3)
+    return sum(threads.count(threads[0]) for threads in names)
+
+
+@case
+def databases_share_script_threads_and_run_scripts_side_by_side():
+    clients = [cluster.redis(1) for _ in range(15)]
+    before = unnamed_threads()
+    for database, r in enumerate(clients, 1):
+        equal(r("SELECT", database), "OK")
+        eventually("a leader", lambda: outcome(r, "EVAL", "return 1", 0) == 1)
+    assert unnamed_threads() - before < 8
+    script = "redis.call('set', KEYS[1], ARGV[1]) for i = 1, 3e5 do end return redis.call('get', KEYS[1])"
+    for database, r in enumerate(clients, 1):
+        r.send("EVAL", script, 1, "whose", database)
+    for database, r in enumerate(clients, 1):
+        with r:
+            equal(int(r.read()), database)
 
 
 @case

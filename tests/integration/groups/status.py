@@ -135,6 +135,28 @@ def a_database_in_use_without_a_majority_is_unavailable_while_database_0_serves(
     equal(tool(1, "health")[0], 2)
 
 
+def databases(k):
+    return json.loads(tool(k, "--json", "database", "list")[1])["databases"]
+
+
+cluster.destroy()
+cluster = Cluster(nodes=2, workers=1, options=[*FAST, "n=1", "databases=2"])
+
+
+@case
+def a_node_without_a_replica_lists_the_size_of_a_database():
+    def sizes(k):
+        return [(d.get("keys"), d.get("bytes")) for d in databases(k)[1:]]
+    holder = int(until("a leader", lambda: databases(1)[1]["leader"], bool)[-1])
+    other = 3 - holder
+    with cluster.redis(other) as r:
+        equal(r.pipeline([("SELECT", 1), ("SET", "key", "value")]), ["OK", "OK"])
+        assert r.info("databases")["database1"].startswith("mode=linearizable,replicas=0,requests=1,")
+    until("the size", lambda: sizes(other), lambda got: got == [(1, 8)])
+    cluster.run("kill", holder)
+    until("an unknown size", lambda: sizes(other), lambda got: got == [(None, None)])
+
+
 cluster.destroy()
 cluster = Cluster(nodes=2, workers=1, options=[*FAST, "db0_mode=linearizable", "databases=1"])
 
@@ -142,8 +164,10 @@ cluster = Cluster(nodes=2, workers=1, options=[*FAST, "db0_mode=linearizable", "
 @case
 def a_linearizable_database_0_is_judged_by_its_majority_not_by_r_and_w():
     status_when(1, "OK", lambda s: any("database 0 has fewer than 3 voters" in note for note in s["notes"]))
+    equal([(d["db"], d["mode"], d["shards"], d["keys"]) for d in databases(1)], [(0, "linearizable", 1, 0)])
     cluster.run("kill", 2)
     status_when(1, "UNAVAILABLE", lambda s: "database 0 has no majority" in s["reasons"])
+    assert "no leader in database 0" in tool(1, "database", "list")[1]
     with cluster.redis(1) as r:
         until("cluster_state fails", lambda: r("CLUSTER", "INFO"), lambda text: b"cluster_state:fail" in text)
 

@@ -217,7 +217,9 @@ OTHERS = [
 def command():
     words = pick(HASHES + SETS + LISTS + SORTED_SETS + OTHERS)()
     # Cutting an option off these would leave Redis a choice of order, or an endless reply.
-    if rarely(0.03) and not words[0].startswith(("SORT", "HRAND", "ZRAND")) and not words[0].endswith("SCAN"):
+    # Redis 7.0 lacks the option of ZRANK and ZREVRANK.
+    whole = ("SORT", "HRAND", "ZRAND", "ZRANK", "ZREVRANK")
+    if rarely(0.03) and not words[0].startswith(whole) and not words[0].endswith("SCAN"):
         words = pick([words[:dice.randint(1, len(words))], words + [pick(["x", "", "-1"])]])
     return words
 

@@ -12,7 +12,7 @@ import lib_redis_server
 from lib import BUILD, ROOT, Redis, equal, skip
 
 SEED = int(os.environ.get("SEED", 1))
-MAX_VALUE = 8 << 20
+MAX_VALUE = 512 << 20
 INT_MAX, INT_MIN = (1 << 63) - 1, -(1 << 63)
 NOT_INTEGERS = ["", "x", "01", "-0", "+1", " 1", "1 ", "1.5", "-", "1e2", b"1\0", INT_MAX + 1, INT_MIN - 1]
 dice = random.Random(SEED)

@@ -1,12 +1,10 @@
 """One node from a configuration of its own, for more workers than scripts/cluster has ports for."""
 import contextlib
-import os
-import shutil
 import socket
-import subprocess
 import tempfile
 
 import lib
+from lib_node import Node
 
 PORTS = 600  # of one node: clients from its first port on, then HTTP, anti-entropy, gossip and peers
 
@@ -26,35 +24,18 @@ def free_range():
     raise AssertionError(f"no {PORTS} free ports between 2000 and 7000")
 
 
-class LoneNode:
+class LoneNode(Node):
     """Use it in a with statement. `node` and `cluster` are further lines of these sections."""
 
     def __init__(self, workers, node="", cluster=""):
-        self.workers, self.port, self.dir = workers, free_range(), tempfile.mkdtemp(prefix="cw-")
-        self.http_port, self.run_dir = self.port + 297, os.path.join(self.dir, "run")
-        conf = os.path.join(self.dir, "node.conf")
-        with open(conf, "w") as f:
-            f.write(f"[node]\ndata_dir = {self.dir}/data\nruntime_dir = {self.run_dir}\nworkers = {workers}\n"
-                    f"port = {self.port}\nhttp_port = {self.http_port}\nrepair_port = {self.port + 298}\n"
-                    f"gossip_port = {self.port + 299}\npeer_port = {self.port + 300}\ncpu_pin = no\n"
-                    f"ready_timeout = 900s\nwatchdog_timeout = 120s\n{node}\n"
-                    f"[cluster]\nrequest_timeout = 60s\n{cluster}\n"
-                    "[storage]\nsegment_size = 1mb\nmap_size = 64mb\n")
-        with open(os.path.join(self.dir, "log"), "w") as log:
-            self.process = subprocess.Popen([os.path.join(lib.BUILD, "clockwised"), "-c", conf],
-                                            stdout=log, stderr=log)
-
-    def __enter__(self):
-        return self
-
-    def __exit__(self, *_):
-        self.process.kill()
-        self.process.wait()
-        shutil.rmtree(self.dir, ignore_errors=True)
-
-    def log(self):
-        with open(os.path.join(self.dir, "log"), errors="replace") as f:
-            return f.read()
+        super().__init__(tempfile.mkdtemp(prefix="cw-"), "the node", free_range())
+        self.http_port, self.gossip_port = self.port + 297, self.port + 299
+        self.write_conf(f"workers = {workers}\nhttp_port = {self.http_port}\nrepair_port = {self.port + 298}\n"
+                        f"gossip_port = {self.gossip_port}\npeer_port = {self.port + 300}\ncpu_pin = no\n"
+                        f"ready_timeout = 900s\nwatchdog_timeout = 120s\n{node}\n"
+                        f"[cluster]\nrequest_timeout = 60s\n{cluster}\n"
+                        "[storage]\nsegment_size = 1mb\nmap_size = 64mb")
+        self.launch()
 
     def worker(self, index):
         return lib.Redis(self.port + 1 + index, timeout=lib.PATIENCE_S)

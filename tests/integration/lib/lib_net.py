@@ -5,11 +5,11 @@ import contextlib
 import ctypes
 import os
 import shutil
-import signal
 import subprocess
 import tempfile
 
-from lib import BUILD, Error, Redis, eventually
+import lib_node
+from lib import Redis, eventually
 
 NODES = 4
 PASSWORD = "cart-password"
@@ -92,50 +92,22 @@ def address(k):
     return f"10.99.77.{k}"
 
 
-class Node:
+class Node(lib_node.Node):
     def __init__(self, k, directory, cluster):
+        super().__init__(os.path.join(directory, str(k)), f"node{k}", 7379)
         self.k = k
-        self.dir = os.path.join(directory, str(k))
-        for name in ("data", "run"):
-            os.makedirs(os.path.join(self.dir, name))
-        seeds = ", ".join(f"{address(i)}:17379" for i in range(1, NODES + 1))
-        self.conf = os.path.join(self.dir, "node.conf")
-        with open(self.conf, "w") as f:
-            f.write(f"[node]\nname = node{k}\ndata_dir = {self.dir}/data\nruntime_dir = {self.dir}/run\n"
-                    f"workers = 2\ncpu_pin = no\nbind = {address(k)}\nport = 7379\n"
-                    f"[cluster]\nname = apart\nseeds = {seeds}\nsecret = between-nodes\nn = 3\nr = 2\nw = 2\n"
-                    "request_timeout = 10s\n"
-                    f"{cluster}"
-                    f"[security]\nrequirepass = {PASSWORD}\n")
-        self.log = open(os.path.join(self.dir, "log"), "ab")
-        self.child = subprocess.Popen(["ip", "netns", "exec", f"{TAG}-{k}", os.path.join(BUILD, "clockwised"), "-c",
-                                       self.conf], stdout=self.log, stderr=self.log, stdin=subprocess.DEVNULL,
-                                      start_new_session=True)
+        seeds = ", ".join(f"{address(i)}:{self.gossip_port}" for i in range(1, NODES + 1))
+        self.write_conf(f"name = {self.name}\nworkers = 2\ncpu_pin = no\nbind = {address(k)}\n"
+                        f"[cluster]\nname = apart\nseeds = {seeds}\nsecret = between-nodes\nn = 3\nr = 2\nw = 2\n"
+                        f"request_timeout = 10s\n{cluster}[security]\nrequirepass = {PASSWORD}")
+        self.launch(wrapper=["ip", "netns", "exec", f"{TAG}-{k}"])
 
-    def connect(self):
-        """A connection from inside the node's namespace, as of a client on its side."""
+    def connect(self, host=None, timeout=60):
+        """A connection from inside the node's namespace, as of a client on its side. The host is always its own."""
         with inside(self.k):
-            r = Redis(7379, host=address(self.k))
+            r = Redis(self.port, timeout, address(self.k))
         r("HELLO", "3", "AUTH", "default", PASSWORD)
         return r
-
-    def info(self):
-        try:
-            r = self.connect()
-        except (OSError, Error):
-            return {}
-        with r:
-            text = r("INFO", "clockwise").decode()
-        return dict(line.split(":", 1) for line in text.splitlines() if ":" in line)
-
-    def stop(self):
-        if self.child.poll() is None:
-            self.child.send_signal(signal.SIGTERM)
-            try:
-                self.child.wait(20)
-            except subprocess.TimeoutExpired:
-                os.killpg(self.child.pid, signal.SIGKILL)
-        self.log.close()
 
 
 def possible():
@@ -162,7 +134,7 @@ def start(cluster=""):
 
     def clean():
         for node in nodes.values():
-            node.stop()
+            node.kill()
         shutil.rmtree(directory, ignore_errors=True)
 
     atexit.register(clean)

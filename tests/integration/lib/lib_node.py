@@ -14,28 +14,43 @@ FAST = ("partitions = 8\nsuspicion_timeout = 1s\nprobe_interval = 200ms\nprobe_t
 
 
 class Node:
+    """A supervisor and its directory. A subclass writes another configuration in configure()."""
+
     def __init__(self, home, name, port):
         self.home, self.name, self.port = home, name, port
         self.gossip_port = port + 10000
         self.seed = f"127.0.0.1:{self.gossip_port}"
-        self.data = os.path.join(home, "data")
+        self.data, self.run_dir, self.conf = (os.path.join(home, entry) for entry in ("data", "run", "conf"))
         self.process = None
-        os.makedirs(home)
+        os.makedirs(home, exist_ok=True)
+
+    def __enter__(self):
+        return self
+
+    def __exit__(self, *_):
+        self.kill()
+        shutil.rmtree(self.home, ignore_errors=True)
+
+    def write_conf(self, lines):
+        """The lines continue the section [node]."""
+        with open(self.conf, "w") as f:
+            f.write(f"[node]\nport = {self.port}\ndata_dir = {self.data}\nruntime_dir = {self.run_dir}\n{lines}\n")
 
     def configure(self, seeds=(), node="", cluster=""):
-        with open(os.path.join(self.home, "conf"), "w") as f:
-            f.write(f"[node]\nname = {self.name}\nport = {self.port}\nworkers = 1\ncpu_pin = no\n"
-                    f"data_dir = {self.data}\nruntime_dir = {self.home}/run\n{node}\n"
-                    f"[cluster]\n{FAST}seeds = {', '.join(seeds)}\n{cluster}\n")
+        self.write_conf(f"name = {self.name}\nworkers = 1\ncpu_pin = no\n{node}\n"
+                        f"[cluster]\n{FAST}seeds = {', '.join(seeds)}\n{cluster}")
 
-    def start(self, seeds=(), node="", cluster="", env=None, options=()):
-        """Start with an empty log."""
-        self.configure(seeds, node, cluster)
+    def launch(self, env=None, options=(), wrapper=()):
+        """Start with the configuration as it is, and an empty log."""
         with open(os.path.join(self.home, "log"), "w") as log:
             self.process = subprocess.Popen(
-                [os.path.join(BUILD, "clockwised"), "-c", os.path.join(self.home, "conf"), *options],
+                [*wrapper, os.path.join(BUILD, "clockwised"), "-c", self.conf, *options],
                 stdin=subprocess.DEVNULL, stdout=log, stderr=log, env={**os.environ, **(env or {})})
         return self
+
+    def start(self, seeds=(), node="", cluster="", env=None, options=()):
+        self.configure(seeds, node, cluster)
+        return self.launch(env, options)
 
     def reload(self, seeds=(), node="", cluster=""):
         self.configure(seeds, node, cluster)
@@ -46,10 +61,14 @@ class Node:
             self.process.terminate()
             self.process.wait(timeout=60)
 
+    def kill(self):
+        if self.process is not None:
+            self.process.kill()
+            self.process.wait()
+
     def crash(self):
         """Kill the supervisor. Its children hold the ports until they notice and exit."""
-        self.process.kill()
-        self.exit_status()
+        self.kill()
         eventually(f"the ports of {self.name} are free", lambda: ports_free(self.port - 100, 1))
 
     def exit_status(self):
@@ -69,13 +88,16 @@ class Node:
         except AssertionError:
             raise AssertionError(f"{self.name} never logged {text!r}: {self.log()[-1500:]!r}") from None
 
+    def connect(self, host="127.0.0.1", timeout=60):
+        return Redis(self.port, timeout, host)
+
     def __call__(self, *words, host="127.0.0.1"):
-        with Redis(self.port, host=host) as r:
+        with self.connect(host) as r:
             return r(*words)
 
     def info(self, host="127.0.0.1"):
         try:
-            with Redis(self.port, timeout=2, host=host) as r:
+            with self.connect(host, timeout=2) as r:
                 return r.info("clockwise")
         except (OSError, Error):
             return {}

@@ -3,6 +3,7 @@
 
 CLOCKWISE_WRITE_DOCS=1 rewrites the table in docs/metrics.md."""
 import contextlib
+import json
 import os
 import re
 import signal
@@ -104,6 +105,53 @@ def metrics_count_requests_and_show_disks_and_groups():
     until("one leader", lambda: sum(cluster.metrics(k).sum("raft_is_leader", database="2") or 0
                                     for k in (1, 2, 3)) == 1)
     until("the history has the writes", lambda: any(s["write_p99_us"] for s in cluster.status(1)["history"]))
+
+
+def database_list(k, *words):
+    return subprocess.run([os.path.join(lib.BUILD, "clockwise"), "-p", str(cluster.port(k)), "database", "list",
+                           *words], capture_output=True, text=True, timeout=lib.PATIENCE_S, check=True).stdout
+
+
+def databases(k):
+    return json.loads(database_list(k, "--json"))["databases"]
+
+
+@case
+def each_database_shows_its_own_size_requests_and_errors():
+    with cluster.redis(2) as r:
+        r("SELECT", 1)
+        r.pipeline([("SET", f"key{i}", "value") for i in range(10)])
+        r.pipeline([("INCR", "key0"), ("GET",), ("PING",), ("BLPOP", "list", "0.01"), ("SELECT", 2), ("GET", "key0")])
+        info = r.info("databases")
+    assert ",requests=13," in info["database1"] and ",errors=2," in info["database1"], info
+    assert ",requests=1," in info["database2"] and ",errors=0," in info["database2"], info
+    m = cluster.metrics(2)
+    equal([m.sum(f"database_{name}", database="1")
+           for name in ("requests_total", "errors_total", "request_duration_seconds_count")], [13, 2, 11])
+    equal(cluster.metrics(3).sum("database_requests_total", database="1"), 0)
+    for k in (1, 2, 3):
+        until("the sizes", lambda: [(d["db"], d["shards"], d["keys"]) for d in databases(k)]
+              == [(0, 8, 200), (1, 1, 10), (2, 1, 0)])
+        until("the bytes", lambda: databases(k)[1].get("bytes")
+              == cluster.metrics(k).sum("database_bytes", database="1") == 90)
+    assert databases(1)[0]["bytes"] > 0
+    with cluster.redis(2) as r:
+        r.pipeline([("SELECT", 1), ("CONFIG", "RESETSTAT")])
+        assert ",errors=0," in r.info("databases")["database1"]
+
+
+@case
+def the_list_includes_the_writes_just_before_it():
+    def is_listed(r, key):
+        r("SET", key, 1)
+        keys = databases(1)[1]["keys"]
+        r("DEL", key)
+        return (keys, databases(1)[1]["keys"]) == (11, 10)
+
+    with cluster.redis(2) as r:
+        r("SELECT", 1)
+        # A stalled worker publishes late, so one round of several is enough.
+        assert any(is_listed(r, "a") and is_listed(r, "b") for _ in range(10))
 
 
 @case
@@ -232,6 +280,10 @@ def readiness_follows_the_verdict_of_clockwise_health():
     answers(1, "/readyz", 503, "UNAVAILABLE: node. and node. are down; reads and writes fail")
     until("both agree", lambda: cluster.get(1, "/readyz") == (503, "not ready\n" + cluster.health(1)))
     until("the metrics agree", lambda: cluster.metrics(1).sum("partitions_unwritable") == 8)
+    until("the page has the partitions", lambda: cluster.status(1)["ring"]["without_quorum"] == list(range(8)))
+    until("the list agrees", lambda: [(d["state"], d["serving"], d.get("leader")) for d in databases(1)]
+          == [("no quorum", False, None)] + [("no majority", False, "")] * 2)
+    assert "no leader in databases 1-2" in database_list(1)
     answers(1, "/healthz", 200, "alive")
 
 

@@ -3,7 +3,6 @@
 drain, systemd's protocol, and everything it must refuse."""
 import os
 import re
-import shutil
 import signal
 import socket
 import statistics
@@ -11,50 +10,41 @@ import subprocess
 import tempfile
 import time
 
+import lib_node
 from lib import BUILD, alive, background_case, case, equal, eventually, finish, free_base
 
 HERE = os.path.dirname(os.path.abspath(__file__))
 CLOCKWISED = os.path.join(BUILD, "clockwised")
 
 
-class Node:
+class Node(lib_node.Node):
     def __init__(self, options="", workers=2, env=None, port=None, dir=None):
-        self.dir = dir or tempfile.mkdtemp(prefix="clockwise-supervisor-")
+        super().__init__(dir or tempfile.mkdtemp(prefix="clockwise-supervisor-"), "the node", port or free_base(1) + 100)
         self.keep = dir is not None
-        self.dummy = os.path.join(self.dir, "dummy")
-        self.programs = os.path.join(self.dir, "programs")
+        self.dummy = os.path.join(self.home, "dummy")
+        self.programs = os.path.join(self.home, "programs")
         os.makedirs(self.dummy, exist_ok=True)
         os.makedirs(self.programs, exist_ok=True)
         for program in ("worker", "gossipd", "antientropyd"):
             link = os.path.join(self.programs, f"clockwise-{program}")
             if not os.path.islink(link):
                 os.symlink(os.path.join(HERE, "..", "dummy", "child"), link)
-        self.port = port or free_base(1) + 100
         self.workers = workers
-        self.env = dict(os.environ, CLOCKWISE_PROGRAMS=self.programs, CLOCKWISE_DUMMY=self.dummy, **(env or {}))
-        self.conf = os.path.join(self.dir, "node.conf")
+        self.env = dict(CLOCKWISE_PROGRAMS=self.programs, CLOCKWISE_DUMMY=self.dummy, **(env or {}))
         self.configure(options)
 
     def configure(self, options):
-        with open(self.conf, "w") as f:
-            f.write(f"[node]\nport = {self.port}\nworkers = {self.workers}\ncpu_pin = yes\ndata_dir = {self.dir}/data\n"
-                    f"runtime_dir = {self.dir}/run\n{options}\n")
+        self.write_conf(f"workers = {self.workers}\ncpu_pin = yes\n{options}")
 
     def start(self, wait=True):
-        self.log = open(os.path.join(self.dir, "log"), "wb")
-        self.process = subprocess.Popen([CLOCKWISED, "-c", self.conf], stderr=self.log, stdout=self.log,
-                                        env=self.env, stdin=subprocess.DEVNULL)
+        self.launch(self.env)
         if wait:
-            eventually("the node is up", lambda: " is up on " in self.text() or self.process.poll() is not None)
-            equal(self.process.poll(), None, self.text())
+            eventually("the node is up", lambda: " is up on " in self.log() or self.process.poll() is not None)
+            equal(self.process.poll(), None, self.log())
         return self
 
-    def text(self):
-        with open(os.path.join(self.dir, "log"), errors="replace") as f:
-            return f.read()
-
     def said(self, pattern):
-        return re.search(pattern, self.text())
+        return re.search(pattern, self.log())
 
     def lines(self, name):
         try:
@@ -82,19 +72,12 @@ class Node:
         self.process.send_signal(signal.SIGTERM)
         equal(self.process.wait(60), status, "exit status")
 
-    def __enter__(self):
-        return self
-
     def __exit__(self, kind, value, trace):
-        if hasattr(self, "process") and self.process.poll() is None:
-            self.process.kill()
-            self.process.wait()
-        if hasattr(self, "log"):
-            self.log.close()
+        self.kill()
         if kind:
-            print("# " + self.text().replace("\n", "\n# "))
+            print("# " + self.log().replace("\n", "\n# "))
         if not self.keep:
-            shutil.rmtree(self.dir)
+            super().__exit__()
 
 
 @case
@@ -106,7 +89,7 @@ def children_start_in_order_with_their_descriptors_and_nothing_else():
         equal(ae["fds"], "channel,panic,repair")
         for child in (gossipd, w0, w1, ae):
             equal(child["stray"], "[]", "descriptors inherited by accident:")
-            equal(child["config"], f"{node.dir}/run/effective.conf")
+            equal(child["config"], f"{node.home}/run/effective.conf")
         numbers = [int(c["incarnation"]) for c in (gossipd, w0, w1, ae)]
         equal(numbers, sorted(set(numbers)), "incarnations rise in the order of starts")
         cpus = sorted(os.sched_getaffinity(0))
@@ -114,7 +97,7 @@ def children_start_in_order_with_their_descriptors_and_nothing_else():
         equal(w1["cpus"], str(cpus[1 % len(cpus)]))
         equal(gossipd["cpus"], ",".join(map(str, cpus)))
         equal(int(w0["oom"]) > int(gossipd["oom"]), True, "a worker dies of no memory before gossipd:")
-        equal(len(open(f"{node.dir}/data/node-id").read()), 33)
+        equal(len(open(f"{node.home}/data/node-id").read()), 33)
         with socket.create_connection(("127.0.0.1", node.port)):
             pass
         node.stop()
@@ -133,7 +116,7 @@ def a_killed_child_is_replaced_at_once_again_and_again():
                 eventually(f"a new {name}", lambda: node.pid(name) != old)
                 times.append((time.monotonic() - begin) * 1000)
                 eventually("it is ready", lambda: len(re.findall(
-                    name.replace("-", " ") + r" \(pid \d+\) is ready", node.text())) == i + 2)
+                    name.replace("-", " ") + r" \(pid \d+\) is ready", node.log())) == i + 2)
         print(f"# the successor runs after {statistics.median(times):.0f} ms (median of {len(times)})")
         incarnations = [int(s["incarnation"]) for s in node.starts("worker-1")]
         equal(incarnations, sorted(set(incarnations)))
@@ -175,7 +158,7 @@ def a_configuration_gone_bad_keeps_a_successor_away_and_nobody_else():
         eventually("it is tried again", lambda: len(node.starts("worker-1")) > 4)
         assert node.said("worker 1 rejects the configuration or a file that it names; retrying")
         node.misbehave("worker-1", None)
-        eventually("it is back", lambda: len(re.findall(r"worker 1 \(pid \d+\) is ready", node.text())) == 2)
+        eventually("it is back", lambda: len(re.findall(r"worker 1 \(pid \d+\) is ready", node.log())) == 2)
         equal(len(node.starts("worker-0")), 1)
         node.stop()
     with Node() as node:
@@ -290,10 +273,10 @@ def nothing_survives_the_supervisor():
 def a_second_supervisor_on_the_same_data_is_refused():
     with Node().start() as node, Node() as other:
         with open(other.conf, "w") as f:
-            f.write(f"[node]\nport = {other.port}\ndata_dir = {node.dir}/data\nruntime_dir = {other.dir}/run\n")
+            f.write(f"[node]\nport = {other.port}\ndata_dir = {node.home}/data\nruntime_dir = {other.home}/run\n")
         other.start(wait=False)
         equal(other.process.wait(60), 1)
-        assert other.said(f"another clockwised with pid {node.process.pid} uses the data directory {node.dir}/data")
+        assert other.said(f"another clockwised with pid {node.process.pid} uses the data directory {node.home}/data")
         node.stop()
 
 
@@ -301,10 +284,10 @@ def a_second_supervisor_on_the_same_data_is_refused():
 def a_second_supervisor_on_the_same_runtime_directory_is_refused():
     with Node().start() as node, Node() as other:
         with open(other.conf, "w") as f:
-            f.write(f"[node]\nport = {other.port}\ndata_dir = {other.dir}/data\nruntime_dir = {node.dir}/run\n")
+            f.write(f"[node]\nport = {other.port}\ndata_dir = {other.home}/data\nruntime_dir = {node.home}/run\n")
         other.start(wait=False)
         equal(other.process.wait(60), 1)
-        assert other.said(f"another clockwised with pid {node.process.pid} uses the runtime directory {node.dir}/run")
+        assert other.said(f"another clockwised with pid {node.process.pid} uses the runtime directory {node.home}/run")
         node.stop()
 
 
@@ -329,7 +312,7 @@ def a_wrong_configuration_is_refused_with_78():
         node.configure("")
         done = subprocess.run([CLOCKWISED, "-t", "-c", node.conf], capture_output=True, text=True)
         equal((done.returncode, done.stdout), (0, f"{node.conf}: ok\n"))
-        equal(os.path.exists(f"{node.dir}/data"), False, "-t makes no directory:")
+        equal(os.path.exists(f"{node.home}/data"), False, "-t makes no directory:")
 
 
 @case
@@ -341,7 +324,7 @@ def a_reload_takes_over_what_may_change():
         assert node.said(r"\[node\] zone has changed; restart the node to apply it")
         node.configure("nonsense")
         node.process.send_signal(signal.SIGHUP)
-        eventually("it is refused", lambda: node.said(r"not reloaded: .*node.conf:7: '=' is missing"))
+        eventually("it is refused", lambda: node.said(r"not reloaded: .*conf:7: '=' is missing"))
         equal(node.process.poll(), None)
         node.stop()
 
@@ -366,7 +349,7 @@ def the_caller_of_a_reload_learns_which_process_has_refused_it():
         assert "worker 0: it exited before" in ask_for_reload(node.process.pid)[1]
         node.configure("nonsense")
         status, text = ask_for_reload(node.process.pid)
-        assert status == 1 and "node.conf:7: '=' is missing" in text, text
+        assert status == 1 and "conf:7: '=' is missing" in text, text
         node.stop()
     status, text = ask_for_reload(os.getpid())
     assert status == 1 and "is not a running clockwised" in text, text
@@ -378,14 +361,14 @@ def another_number_of_workers_replays_the_journals_first():
     with Node(workers=2).start() as node:
         node.stop()
         equal(node.lines("recover"), [])
-        with Node(workers=3, dir=node.dir, port=node.port) as again:
+        with Node(workers=3, dir=node.home, port=node.port) as again:
             again.start()
             equal(len(again.starts("recover")), 1)
             equal(again.starts("recover")[0]["fds"], "channel,panic")
             again.stop()
             again.start().stop()
             equal(len(again.starts("recover")), 1)
-        with Node(workers=1, dir=node.dir, port=node.port) as failing:
+        with Node(workers=1, dir=node.home, port=node.port) as failing:
             failing.misbehave("recover", "panic no such journal")
             before = len(failing.starts("worker-0"))
             failing.start(wait=False)
@@ -426,7 +409,7 @@ def systemd_is_told_by_the_datagram_protocol():
                 node.process.send_signal(signal.SIGTERM)
                 receive_until(s, "STOPPING")
                 equal(node.process.wait(60), 0)
-                with open(f"{node.dir}/log") as f:
+                with open(f"{node.home}/log") as f:
                     equal("NOTIFY_SOCKET" in f.read(), False)
 
 

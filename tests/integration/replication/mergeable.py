@@ -136,6 +136,17 @@ def a_key_stops_growing_at_its_limit():
 
 
 @case
+def a_key_that_is_reset_in_rounds_keeps_taking_writes():
+    """The removed members add up to more than any limit of a key."""
+    for turn in range(60):
+        names = [b"%d-%d" % (turn, i) + b"n" * 30_000 for i in range(10)]
+        replies = nodes[turn % 3].pipeline([("MULTI",), *(("ZINCRBY", "scores", 1, name) for name in names), ("EXEC",)])
+        equal(replies[-1], [b"1"] * 10, f"round {turn}")
+        r(*(("DEL", "scores"), ("ZREM", "scores", *names), ("PEXPIRE", "scores", 1))[turn // 20])
+        eventually("the key is empty", lambda: r("ZCARD", "scores") == 0)
+
+
+@case
 def an_expired_key_starts_anew():
     equal(r.pipeline([("HINCRBY", "window", "n", 7), ("HSET", "window", "old", 1), ("PEXPIRE", "window", 1)]),
           [7, 1, 1])

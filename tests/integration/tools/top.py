@@ -48,6 +48,14 @@ def rates_and_latencies_cover_only_the_last_interval():
 
 
 @case
+def a_database_in_use_has_a_row():
+    with cluster.redis(1) as r:
+        eventually("the database serves", lambda: r.pipeline([("SELECT", 7), ("SET", "key", "value")]) == ["OK"] * 2)
+    eventually("top shows it", lambda: re.search(r"db7 +leader +1 +8 B +0 +0 ", top(DIR, "--count", "1")))
+    equal(re.findall(r"^ +db(\d+) ", top(DIR, "--count", "1"), re.M), ["0", "7"])
+
+
+@case
 def a_frozen_worker_is_shown_as_stalled():
     worker = cluster.children(1)["worker-1"]
     kill(worker, signal.SIGSTOP)

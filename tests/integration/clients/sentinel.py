@@ -1,0 +1,192 @@
+#!/usr/bin/env python3
+"""Every node is a Redis Sentinel: the replies, sentinel_port, and the switch when the master fails."""
+import contextlib
+
+from lib import Cluster, Error, Redis, case, equal, eventually, finish
+
+NODES = (1, 2, 3)
+NAMES = [b"mymaster", b"local", b"harbor", b"jobs"]
+SENTINEL_OFFSET = 4
+cluster = Cluster(options=["partitions=16", "databases=3", "sentinel_names=harbor, jobs:2",
+                           f"sentinel_port={{port+{SENTINEL_OFFSET}}}", "sentinel_password=guard"])
+
+
+def sentinel(k):
+    r = Redis(cluster.port(k) + SENTINEL_OFFSET)
+    equal(r("AUTH", "guard"), "OK")
+    return r
+
+
+def refusal(r, *words):
+    try:
+        return r(*words)
+    except Error as error:
+        return str(error)
+
+
+def named_by(port, name="mymaster"):
+    with Redis(port) as r:
+        address = r("SENTINEL", "get-master-addr-by-name", name)
+    return address and next(k for k in NODES if [b"127.0.0.1", b"%d" % cluster.port(k)] == address)
+
+
+def leads(k, database):
+    with cluster.redis(k) as r:
+        return "role=leader" in r.info("groups").get(f"group{database}", "")
+
+
+def agreed_master(nodes=NODES, name="mymaster", database=1):
+    """The node that every worker of these nodes names, once it leads the database."""
+    def agreed():
+        named = {named_by(cluster.port(k) + 1 + worker, name) for k in nodes for worker in range(2)}
+        return len(named) == 1 and named <= set(nodes) and leads(*named, database) and named.pop()
+    return eventually(f"all workers name the leader as {name}", agreed)
+
+
+def subscribe(stack, k):
+    """Subscribers on a worker's port and on sentinel_port, whose workers know the master."""
+    subscribers = [stack.enter_context(r) for r in (Redis(cluster.port(k) + 2), sentinel(k))]
+    for r in subscribers:
+        r("HELLO", 3)
+        eventually("masters", lambda: len(r("SENTINEL", "MASTERS")) == len(NAMES))
+        equal(r("SUBSCRIBE", "+switch-master")[2], 1)
+    return subscribers
+
+
+def await_switch(subscriber, away_from):
+    """Each event continues the previous one of its name, so none is repeated. A busy machine may add elections."""
+    ports = {}
+    while any(ports.get(name, away_from) == away_from for name in NAMES[:3]):
+        name, _, old, _, new = subscriber.read()[2].split()
+        equal(ports.get(name, int(old)), int(old), f"the previous master of {name}:")
+        assert old != new
+        ports[name] = int(new)
+
+
+@case
+def every_worker_names_the_leader_of_the_names_database():
+    for name, database in ("mymaster", 1), ("local", 1), ("harbor", 1), ("jobs", 2):
+        agreed_master(name=name, database=database)
+
+
+@case
+def replies_have_the_form_of_redis_sentinel():
+    for r, offset in (cluster.redis(1), 0), (sentinel(1), SENTINEL_OFFSET):
+        masters = eventually("masters", lambda: r("SENTINEL", "MASTERS"))
+        equal([master[1] for master in masters], NAMES)
+        equal(masters[0][:10:2], [b"name", b"ip", b"port", b"runid", b"flags"])
+        equal(r("SENTINEL", "REPLICAS", "local"), [])
+        equal(r("SENTINEL", "get-master-addr-by-name", "other"), None)
+        for subcommand in "MASTER", "SLAVES", "SENTINELS", "CKQUORUM", "FAILOVER":
+            equal(refusal(r, "SENTINEL", subcommand, "other"), "ERR No such master with that name")
+        eventually("a quorum", lambda: refusal(r, "SENTINEL", "CKQUORUM", "local").startswith("OK 3 usable"))
+        equal(r("SENTINEL", "IS-MASTER-DOWN-BY-ADDR", "127.0.0.1", cluster.port(1), 0, "*"), [0, b"*", 0])
+        r("HELLO", 3)
+        master = r("SENTINEL", "MASTER", "harbor")
+        equal([master[field] for field in (b"flags", b"num-other-sentinels", b"quorum")], [b"master", b"2", b"2"])
+        with cluster.redis(2) as second, cluster.redis(3) as third:
+            equal({int(other[b"port"]): other[b"runid"] for other in r("SENTINEL", "SENTINELS", "local")},
+                  {cluster.port(2) + offset: second("SENTINEL", "MYID"),
+                   cluster.port(3) + offset: third("SENTINEL", "MYID")})
+        r.close()
+
+
+@case
+def sentinel_port_is_a_sentinel_and_nothing_else():
+    with sentinel(1) as r, cluster.redis(1) as front:
+        equal(r("ROLE"), [b"sentinel", NAMES])
+        equal(r("HELLO", 3)[b"mode"], b"sentinel")
+        equal(r.info("server")["redis_mode"], "sentinel")
+        equal(r.info("sentinel")["sentinel_masters"], "4")
+        equal(r("INFO", "keyspace"), b"txt:")
+        for command in "GET a", "SELECT 1", "PUBLISH a b", "CLIENT LIST", "CONFIG GET *", "EVAL a 0", "MONITOR":
+            assert refusal(r, *command.split()).startswith("ERR unknown "), command
+        equal(r.pipeline([("CLIENT", "TRACKING", "ON", "BCAST"), ("PING",)]), ["OK", "PONG"])
+        equal(front.info("clients")["tracking_clients"], "0")
+        equal(r("SUBSCRIBE", "orders")[2], 1)
+        equal(front("PUBLISH", "orders", "secret"), 0)
+        equal(r("PING"), "PONG")
+        equal(front("ROLE")[0], b"master")
+
+
+@case
+def sentinel_port_has_its_own_password():
+    with cluster.redis(1) as front, Redis(cluster.port(1) + SENTINEL_OFFSET) as r:
+        equal(front("CONFIG", "GET", "sentinel_password")[1], b"")
+        front("CONFIG", "SET", "requirepass", "data")
+        assert refusal(r, "SENTINEL", "MASTERS").startswith("NOAUTH")
+        assert refusal(r, "AUTH", "data").startswith("WRONGPASS")
+        assert refusal(front, "AUTH", "guard").startswith("WRONGPASS")
+        front("CONFIG", "SET", "sentinel_password", "")
+        equal(r("PING"), "PONG")
+        front("ACL", "SETUSER", "app", "on", ">own", "+sentinel|myid")
+        eventually("the user is known", lambda: refusal(r, "AUTH", "app", "own") == "OK")
+        equal(len(r("SENTINEL", "MYID")), 40)
+        assert refusal(r, "SENTINEL", "MASTERS").startswith("NOPERM")
+        front("CONFIG", "SET", "requirepass", "", "sentinel_password", "guard")
+
+
+def switches_after(fault, recovery):
+    cluster.await_connected()
+    with contextlib.ExitStack() as stack:
+        subscribers = {k: subscribe(stack, k) for k in NODES}
+        victim = agreed_master()
+        others = [k for k in NODES if k != victim]
+        cluster.run(fault, victim)
+        try:
+            for k in others:
+                for subscriber in subscribers[k]:
+                    await_switch(subscriber, cluster.port(victim))
+            with cluster.redis(agreed_master(others)) as r:
+                equal(r.pipeline([("SELECT", 1), ("SET", "after", fault)]), ["OK", "OK"])
+        finally:
+            cluster.run(recovery, victim)
+
+
+@case
+def the_master_changes_when_its_node_is_frozen():
+    switches_after("pause", "resume")
+
+
+@case
+def the_master_changes_when_its_node_is_killed():
+    switches_after("kill", "start")
+
+
+@case
+def a_node_that_is_cut_off_names_no_master():
+    cluster.await_connected()
+    alone = agreed_master()
+    others = [k for k in NODES if k != alone]
+    with cluster.redis(alone) as r:
+        for k in others:
+            cluster.run("pause", k)
+        try:
+            eventually("no master", lambda: r("SENTINEL", "MASTERS") == [])
+            equal(r("SENTINEL", "get-master-addr-by-name", "mymaster"), None)
+            assert refusal(r, "SENTINEL", "MASTER", "mymaster").startswith("CLUSTERDOWN")
+            assert refusal(r, "SENTINEL", "CKQUORUM", "mymaster").startswith("NOQUORUM")
+        finally:
+            for k in others:
+                cluster.run("resume", k)
+
+
+@case
+def a_stopping_master_tells_its_subscribers_of_its_successor():
+    """The node waits only half a second for the successor, so a busy machine needs several attempts."""
+    def is_told():
+        cluster.await_connected()
+        victim = agreed_master()
+        with contextlib.ExitStack() as stack:
+            subscribers = subscribe(stack, victim)
+            cluster.run("stop", victim)
+            with contextlib.suppress(ConnectionError):
+                for subscriber in subscribers:
+                    await_switch(subscriber, cluster.port(victim))
+                return True
+        cluster.run("start", victim)
+        return False
+    eventually("the subscribers are told", is_told)
+
+
+finish()

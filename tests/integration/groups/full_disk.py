@@ -1,0 +1,141 @@
+#!/usr/bin/env python3
+"""A linearizable database fills small disks, and clients work them off without an operator."""
+import contextlib
+import ctypes
+import os
+import shutil
+import subprocess
+import sys
+import time
+
+from lib import Cluster, Error, case, equal, eventually, finish, skip
+from lib_failover import OPTIONS, connect, healthy_leader
+
+CLONE_NEWNS = 0x20000
+DISK = int(os.environ.get("DISK_MIB", 64)) << 20
+VALUE = os.urandom(100000)
+JOBS = 200
+SMALL = [*OPTIONS, f"segment_size={DISK >> 24}mb"]  # the journal of database 0 takes two segments
+
+# In a namespace of its own, so that nothing stays mounted whatever happens.
+if ctypes.CDLL(None).unshare(CLONE_NEWNS) != 0 or subprocess.run(["mount", "--make-rprivate", "/"]).returncode != 0:
+    skip("a full disk", "it takes root to mount a small disk")
+    sys.exit(77)
+
+
+@contextlib.contextmanager
+def cluster_with_small_disks(nodes, small):
+    cluster = Cluster(nodes=nodes, workers=1, options=SMALL)
+    mounted = []
+    try:
+        cluster.run("down")
+        for k in range(1, nodes + 1):
+            shutil.rmtree(cluster.data_dir(k))
+            os.mkdir(cluster.data_dir(k), 0o700)
+        for k in small:
+            subprocess.run(["mount", "-t", "tmpfs", "-o", f"size={DISK},mode=700", "small", cluster.data_dir(k)],
+                           check=True)
+            mounted.append(cluster.data_dir(k))
+        cluster.up(nodes, 1, SMALL)
+        yield cluster
+    finally:
+        for path in mounted:
+            subprocess.run(["umount", "--lazy", path], check=True)
+        cluster.destroy()
+
+
+def is_refused(r, *command):
+    reply, = r.pipeline([command])
+    assert not isinstance(reply, Error) or str(reply).startswith("DISKFULL "), reply
+    return isinstance(reply, Error)
+
+
+def fill(r, most):
+    """Write until the refusals last: a flush or a shorter change stream makes room again. Returns the keys."""
+    keys, accepted = [], time.monotonic()
+    while len(keys) < most and time.monotonic() < accepted + 2:
+        if is_refused(r, "SET", f"key:{len(keys)}", VALUE):
+            time.sleep(0.05)
+        else:
+            keys.append(f"key:{len(keys)}")
+            accepted = time.monotonic()
+    return keys
+
+
+def await_room(cluster, k, share):
+    eventually(f"node {k} has room", lambda: shutil.disk_usage(cluster.data_dir(k)).free > DISK * share)
+
+
+def consumers_work(r):
+    for _ in range(JOBS):
+        [[_, [[entry, _]]]] = r("XREADGROUP", "GROUP", "workers", "w", "COUNT", 1, "STREAMS", "stream", ">")
+        equal(r.pipeline([("MULTI",), ("XACK", "stream", "workers", entry), ("XDEL", "stream", entry), ("EXEC",)])[-1],
+              [1, 1])
+        equal(r("LMOVE", "waiting", "active", "LEFT", "RIGHT"), VALUE[:1000])
+        equal(r("EVAL", "return redis.call('LREM', KEYS[1], 1, redis.call('LINDEX', KEYS[1], 0))", 1, "active"), 1)
+    equal((r("XLEN", "stream"), r("EXISTS", "waiting", "active")), (0, 0))
+
+
+@case
+def consumers_work_on_a_full_disk_and_deleting_some_keys_brings_the_node_back():
+    with cluster_with_small_disks(1, [1]) as cluster, connect(cluster, 1) as r:
+        r("XGROUP", "CREATE", "stream", "workers", 0, "MKSTREAM")
+        r.pipeline([("XADD", "stream", "*", "job", VALUE[:1000]), ("RPUSH", "waiting", VALUE[:1000])] * JOBS)
+        revision = r("CW.REVISION")
+        keys = fill(r, 2 * DISK // len(VALUE))
+        assert len(keys) * len(VALUE) < DISK
+        eventually("the disk stays full", lambda: is_refused(r, "APPEND", "filler", VALUE))
+        assert is_refused(r, "EVAL", "redis.call('DEL', KEYS[1]) redis.call('SET', 'new', ARGV[1])", 1, keys[0],
+                          VALUE * 20)
+        equal((r("EXISTS", "new"), r("GET", keys[0]) == VALUE), (0, True))
+        consumers_work(r)
+        # Too much remains for a compaction, which needs room for a copy.
+        r("DEL", *keys[::2])
+        await_room(cluster, 1, 1 / 6)
+        eventually("writes work", lambda: not is_refused(r, "SET", "new", VALUE))
+        assert str(r.pipeline([("CW.CHANGES", revision)])[0]).startswith("COMPACTED ")
+        cluster.run("kill", 1)
+        cluster.run("start", 1)
+        with connect(cluster, 1) as again, cluster.redis(1) as database_0:
+            equal([key for key in keys[1::2] if again("GET", key) != VALUE], [])
+            equal(database_0("SET", "key", VALUE), "OK")
+
+
+@case
+def deletes_free_a_disk_that_another_program_has_filled_before_a_flush():
+    with cluster_with_small_disks(1, [1]) as cluster, connect(cluster, 1) as r:
+        keys = [f"key:{i}" for i in range(DISK // 16 // len(VALUE))]
+        equal(set(r.pipeline([("SET", key, VALUE) for key in keys])), {"OK"})
+        with open(os.path.join(cluster.data_dir(1), "ballast"), "wb") as f, contextlib.suppress(OSError):
+            os.posix_fallocate(f.fileno(), 0, shutil.disk_usage(cluster.data_dir(1)).free - DISK // 32)
+        eventually("writes are refused", lambda: is_refused(r, "SET", "probe", 1))
+        equal(r("DEL", *keys), len(keys))
+        await_room(cluster, 1, 1 / 16)
+
+
+@case
+def a_full_follower_catches_up_after_the_keys_are_deleted():
+    with cluster_with_small_disks(3, [3]) as cluster, connect(cluster, 1) as r:
+        keys = fill(r, 3 * DISK // 2 // len(VALUE))
+        equal(len(keys), 3 * DISK // 2 // len(VALUE), "the others go on:")
+        r("DEL", *keys[10:])
+        await_room(cluster, 3, 1 / 4)
+        healthy_leader(cluster)
+        cluster.run("kill", 2)
+        equal((r("DBSIZE"), r("SET", "new", VALUE), r("GET", keys[0]) == VALUE), (10, "OK", True))
+
+
+@case
+def a_full_majority_refuses_new_data_and_takes_deletes():
+    for small in ([2, 3], [1, 2, 3]):
+        with cluster_with_small_disks(3, small) as cluster, connect(cluster, 1) as r:
+            keys = fill(r, 2 * DISK // len(VALUE))
+            assert len(keys) * len(VALUE) < DISK
+            equal(r("DEL", *keys), len(keys))
+            for k in small:
+                await_room(cluster, k, 1 / 4)
+            healthy_leader(cluster)
+            eventually("writes work", lambda: not is_refused(r, "SET", "new", VALUE))
+
+
+finish()
