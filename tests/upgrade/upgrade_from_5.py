@@ -14,7 +14,7 @@ sys.path += [os.path.join(os.path.dirname(os.path.abspath(__file__)), "..", "int
 from every_type import CHANGED, Coordination, EveryType
 from features import Traffic, Values
 from lib import BUILD, Cluster, case, equal, eventually, finish
-from lib_backup import call, path, tool
+from lib_backup import call, path, run, tool
 from load import Key, Load
 from mixed_cluster import NODES, MixedCluster
 from rolling import Rolling
@@ -23,13 +23,19 @@ RELEASED_PROTOCOL = 5
 PINNED = [f"protocol_max={RELEASED_PROTOCOL}"]
 DATABASES = "databases=4"
 BACKUP = path("release")
+LARGE = bytes(9 << 20)
+FIELDS = [b"%030d" % n for n in range(60)]
+SMALL = [("HSET", "small:hash", *FIELDS), ("SADD", "small:set", *FIELDS), ("RPUSH", "small:list", *FIELDS),
+         ("ZADD", "small:zset", *FIELDS)]
+SMALL_READS = [("HGETALL", "small:hash"), ("SMEMBERS", "small:set"), ("LRANGE", "small:list", 0, -1),
+               ("ZRANGE", "small:zset", 0, -1, "WITHSCORES")]
 
 rolling = Rolling(os.environ["CLOCKWISE_RELEASE_5"], [DATABASES])
 cluster = rolling.cluster
 values, every_type, coordination = Values(cluster), EveryType(cluster), Coordination(cluster)
 rolling.loads += [values, every_type, coordination]
 Key.reads_first = True
-load = traffic = None
+load = traffic = listener = None
 
 
 def released_tool(port, verb, directory):
@@ -37,9 +43,18 @@ def released_tool(port, verb, directory):
                     "--retry-for", "90s", directory], check=True)
 
 
+def change_small_collections(port):
+    """Write each, and leave it as it was. Returns their contents."""
+    run(port, CHANGED, [("HSET", "small:hash", "x", 1), ("HDEL", "small:hash", "x"), ("SADD", "small:set", "x"),
+                        ("SREM", "small:set", "x"), ("LPUSH", "small:list", "x"), ("LPOP", "small:list"),
+                        ("ZADD", "small:zset", 7, "x"), ("ZREM", "small:zset", "x")])
+    return run(port, CHANGED, SMALL_READS)
+
+
 @case
 def the_release_writes_data_of_every_type_and_a_backup():
     rolling.check_state(1)
+    equal(run(cluster.port(1), CHANGED, SMALL), [30, 60, 60, 30])
     released_tool(cluster.port(1), "backup", BACKUP)
 
 
@@ -64,6 +79,9 @@ def with_protocol_max_all_nodes_upgrade_under_load_and_keep_the_released_protoco
     for k, verb in zip(NODES, ("stop", "kill", "stop")):
         rolling.replace(k, verb, True, PINNED)
     rolling.protocol_is(lambda version: version == RELEASED_PROTOCOL)
+    assert "protocol 6" in rolling.in_database_1(1, "CONFIG", "SET", "maxmemory", "1gb")
+    equal(rolling.in_database_1(1, "CONFIG", "SET", "maxmemory", 0, "notify-keyspace-events", "Ee"), "OK")
+    equal(rolling.in_database_1(1, "CONFIG", "GET", "notify-keyspace-events"), {b"notify-keyspace-events": b"eE"})
 
 
 @case
@@ -82,10 +100,44 @@ def without_protocol_max_a_node_can_go_back_until_the_last_one_is_upgraded():
 
 
 @case
+def large_values_are_refused_while_a_node_runs_the_release():
+    for k in NODES:
+        with cluster.redis(k) as client:
+            replies = client.pipeline([("SELECT", 3), ("SET", "large", LARGE), ("SETBIT", "large", 100_000_000, 1),
+                                       ("MSET", *["large", LARGE[:8 << 20]] * 3), ("EXISTS", "large")])
+            assert all(str(reply).startswith("ERR") for reply in replies[1:-1]) and replies[-1] == 0, (k, replies)
+
+
+@case
+def nothing_stays_cached_while_a_node_runs_the_release():
+    global listener
+    with cluster.redis(2) as client:
+        client.pipeline([("HELLO", 3), ("SELECT", 3), ("CLIENT", "TRACKING", "ON"), ("GET", "cached")])
+        equal(client.read(), [b"invalidate", [b"cached"]])
+    listener = cluster.redis(3)
+    listener.pipeline([("HELLO", 3), ("SELECT", 3), ("CLIENT", "TRACKING", "ON", "BCAST", "PREFIX", "cached")])
+    equal(listener.read(), [b"invalidate", None])
+
+
+@case
 def the_cluster_moves_to_the_new_protocol_with_its_last_node():
     rolling.replace(1, "stop", True)
     rolling.protocol_is(lambda version: version > RELEASED_PROTOCOL)
     rolling.check_state(2)
+    for k in NODES:
+        with cluster.redis(k) as client:
+            commands = [("SELECT", 3), ("SET", "large", LARGE), ("DEL", "large")]
+            eventually(f"node {k} takes a large value", lambda: client.pipeline(commands) == ["OK", "OK", 1])
+
+
+@case
+def a_connection_that_tracked_before_the_last_upgrade_gets_the_changed_keys():
+    def named():
+        call(cluster.port(1), 3, "SET", "cached", 1)
+        return listener.read() == [b"invalidate", [b"cached"]]
+
+    with listener:
+        eventually("an invalidation names the key", named)
 
 
 @case
@@ -115,11 +167,45 @@ def a_lease_of_the_release_still_deletes_its_key_and_releases_its_lock():
 
 
 @case
+def small_collections_of_the_release_become_one_row_when_they_are_written():
+    def sizes():
+        return run(port, CHANGED, [("MEMORY", "USAGE", words[1]) for words in SMALL])
+
+    port = cluster.port(1)
+    with cluster.client(1) as client:
+        client("SELECT", CHANGED)
+        eventually("the count is complete", lambda: client("CW.DATABASE", "INFO")[b"counting"] == 0)
+    before, contents = sizes(), run(port, CHANGED, SMALL_READS)
+    equal(change_small_collections(port), contents)
+    assert max(sizes()) < 2000 and min(before) > 3000, (before, sizes())
+
+
+@case
+def the_bytes_of_old_keys_are_counted_like_those_of_new_ones():
+    def usage(client):
+        return client("CW.DATABASE", "INFO")
+
+    with cluster.client(1) as client:
+        client("SELECT", CHANGED)
+        eventually("the count is complete", lambda: usage(client)[b"counting"] == 0)
+        for key in client("KEYS", "*"):
+            before = usage(client)[b"bytes"]
+            client("RESTORE", key, max(client("PTTL", key), 0), client("DUMP", key), "REPLACE")
+            equal(usage(client)[b"bytes"], before, key)
+        equal(client("CONFIG", "SET", "maxmemory", "1gb"), "OK")
+
+
+@case
 def the_release_restores_a_backup_of_the_upgraded_cluster():
     tool(cluster.port(1), "backup", path("upgraded"))
     target = MixedCluster(cluster.release, ["partitions=8", DATABASES])
     released_tool(target.port(1), "restore", path("upgraded"))
     every_type.compare(target.port(1))
+    contents = run(cluster.port(1), CHANGED, SMALL_READS)
+    equal(run(target.port(1), CHANGED, SMALL_READS), contents)
+    equal(change_small_collections(target.port(1)), contents)
+    # The upgraded cluster has written some nodes of this sorted set, with scores.
+    equal(*(call(port, CHANGED, "ZRANGE", "zset", 0, -1, "WITHSCORES") for port in (target.port(1), cluster.port(1))))
 
 
 finish()
