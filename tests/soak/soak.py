@@ -4,6 +4,7 @@ acknowledged write is lost, no deleted or overwritten value is back, replicas be
 linearizable databases. Their histories must be linearizable, and every node must serve them after the last fault.
 Database 1 also holds job queues, whose consumers block: every acknowledged job must be delivered, and only once.
 It has locks too: never two holders, rising tokens, and no lease that ends early. Readers replay its change stream.
+The last database also gets transactions and replies of many megabytes: none may be lost or torn.
 Database 0 also holds mergeable hashes: every acknowledged update must count, and only once.
 Meanwhile, plans replace any number of nodes at once.
 
@@ -28,6 +29,7 @@ from changes import ChangeLoad
 from checks import check, wait
 from clients import Load
 from faults import Faults
+from large import LargeLoad
 from linear_clients import LinearLoad
 from locks import LockLoad
 from nodes import Nodes
@@ -73,6 +75,7 @@ def soak(nodes, args, report):
     loads = [load, *(LinearLoad(nodes, report, args.seed, database) for database in range(1, args.databases + 1))]
     if args.databases > 0:
         loads += [kind(nodes, report, args.seed) for kind in (QueueLoad, LockLoad, ChangeLoad)]
+        loads.append(LargeLoad(nodes, report, args.seed, args.databases))
     carts = CartLoad(nodes, report, args.seed)
     for each in (*loads, carts):
         each.start()
