@@ -5,3 +5,4 @@ test-apps:
 	@$(MAKE) --no-print-directory -j2 programs
 	@CLOCKWISE_BUILD=$(abspath $(BUILD)) tests/apps/run.py
 	@CLOCKWISE_BUILD=$(abspath $(BUILD)) tests/apps/failover.py
+	@CLOCKWISE_BUILD=$(abspath $(BUILD)) tests/apps/sentinel.py

@@ -39,10 +39,18 @@ def node_modules():
     return folder / "node_modules"
 
 
+def compile_go(path):
+    """A program in the build tree, made from Debian's Go packages."""
+    program = Path(BUILD, "apps-go", path.stem)
+    env = {**os.environ, "GO111MODULE": "off", "GOPATH": "/usr/share/gocode", "GOCACHE": str(program.parent / "cache")}
+    subprocess.run(["go", "build", "-o", program, path], env=env, check=True)
+    return program
+
+
 def start(path, port, other_port, settings=(), **options):
     """Start a program of this folder, with two ports of one cluster. `settings` are more environment variables."""
     env = {**os.environ, "APP_PORT": port, "APP_OTHER_PORT": other_port, "APP_DB": DATABASE, **dict(settings)}
     if path.suffix == ".js":
         env["NODE_PATH"] = node_modules()
-    return subprocess.Popen([*INTERPRETERS[path.suffix], path], env={name: str(env[name]) for name in env},
-                            text=True, **options)
+    command = [compile_go(path)] if path.suffix == ".go" else [*INTERPRETERS[path.suffix], path]
+    return subprocess.Popen(command, env={name: str(env[name]) for name in env}, text=True, **options)

@@ -1,4 +1,4 @@
-// For bench.py: adds APP_JOBS jobs, then works them off, each with APP_CONCURRENCY calls in flight. Prints jobs per second.
+// For scripts/bench: adds APP_JOBS jobs, then works them off, each with APP_CONCURRENCY calls in flight. Prints jobs per second.
 const { Queue, Worker } = require('bullmq');
 
 module.exports = async ({ host, port, db, id, fail }) => {
