@@ -74,9 +74,9 @@ def read_profile(path: str) -> Dict[str, float]:
 class CountedNode(System):
     """One node whose workers all run under callgrind. Partitions and buffers grow with the workers."""
 
-    def __init__(self, workers: int) -> None:
+    def __init__(self, workers: int, databases: int = 1) -> None:
         super().__init__(f"{workers} workers")
-        self.workers, self.marks = workers, 0
+        self.workers, self.databases, self.marks = workers, databases, 0
         self.port = next(port for port in range(12000, 20000, 300)
                          if not any(listens(port + i) for i in range(workers + 1)))
         self.controls: List[Redis] = []
@@ -100,14 +100,15 @@ class CountedNode(System):
 
     def start(self) -> None:
         partitions = max(8, 1 << (PARTITIONS_PER_WORKER * self.workers - 1).bit_length())
+        buffers_mib = 16 * self.workers if self.databases == 1 else 256
         conf = os.path.join(self.dir, "node.conf")
         with open(conf, "w") as f:
             f.write(f"[node]\ndata_dir = {self.dir}/data\nruntime_dir = {self.dir}/run\nport = {self.port}\n"
                     f"workers = {self.workers}\ncpu_pin = no\nmax_clients = 1000000\n"
                     f"ready_timeout = {PATIENCE_S}s\nwatchdog_timeout = {PATIENCE_S}s\n"
-                    f"[cluster]\npartitions = {partitions}\ndatabases = 1\nn = 1\nr = 1\nw = 1\n"
+                    f"[cluster]\npartitions = {partitions}\ndatabases = {self.databases}\nn = 1\nr = 1\nw = 1\n"
                     f"request_timeout = 600s\nfallback_after = 60s\n"
-                    f"[storage]\nwrite_buffer_total = {16 * self.workers}mb\nsegment_size = 8mb\nmap_size = 64mb\n"
+                    f"[storage]\nwrite_buffer_total = {buffers_mib}mb\nsegment_size = 8mb\nmap_size = 64mb\n"
                     f"flush_age = 3600s\n"
                     f"[limits]\ntotal_input = {128 * self.workers}mb\ntotal_output = {256 * self.workers}mb\n")
         self.spawn("env", f"CLOCKWISE_PROGRAMS={self.write_programs()}", os.path.join(BUILD, "clockwised"), "-c", conf)

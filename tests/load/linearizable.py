@@ -86,8 +86,8 @@ SCRIPT_DELAY_LIMITS_MS = (10, 5)
 class Database1(Clockwise):
     """Nodes of one worker, whose clients select database 1."""
 
-    def __init__(self, nodes: int) -> None:
-        super().__init__("clockwise", nodes, 1)
+    def __init__(self, nodes: int, *options: str) -> None:
+        super().__init__("clockwise", nodes, 1, *options)
         self.flags += ["--database", 1]
 
     def connect(self, i: int) -> Redis:
@@ -195,7 +195,7 @@ def against_etcd(args: Namespace, report: Report) -> None:
         return
     with running(Database1(3)) as ours, running(LinearEtcd()) as etcd:
         fill(args, ours, etcd)
-        compare(args, report, "SET, times etcd", (3, 6), ours, etcd, "set")
+        compare(args, report, "SET, times etcd", (4, 8), ours, etcd, "set")
         compare(args, report, "GET, times etcd's linearizable reads", (5, 12), ours, etcd, "get")
 
 
@@ -267,7 +267,7 @@ def longest_delay_ms(system: Database1, script: str) -> tuple[float, bool]:
 
 def script_delays(args: Namespace, report: Report, row: str, nodes: int, cases: dict[str, str]) -> None:
     """One worker serves both databases. Each script's figure is the median of the rounds."""
-    with running(Database1(nodes)) as ours:
+    with running(Database1(nodes, "script_timeout=1s", "script_memory=64mb")) as ours:
         with ours.connect(0) as node:
             node("SELECT", 1)
             node("RPUSH", "list", *random.sample(range(100_000), 100_000))
