@@ -142,6 +142,7 @@ bool worker_turn_ring(struct worker *w)
         worker_files_update(w);
     store_set_protocol(w->store, ring_protocol(&w->view));
     clock_trust(w->view.trusted_ms);
+    w->engine.wall_ms = clock_wall_ms(); /* the view may have corrected the clock */
     store_keep_expired(w->store, w->view.clock_unconfirmed != 0);
     coord_set_view(w->coord, &w->view, &w->ring_index);
     group_host_view(w);

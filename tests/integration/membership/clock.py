@@ -1,5 +1,6 @@
 #!/usr/bin/env python3
 """Nodes whose clocks are hours wrong: they go by those of the others, and nothing is taken for deleted or expired."""
+import contextlib
 import os
 import shutil
 import subprocess
@@ -97,6 +98,18 @@ def what_a_node_misses_after_its_clock_was_ahead_is_not_dropped():
     cluster.all_there("key")
 
 
+@contextlib.contextmanager
+def busy_store(cluster):
+    """The store of node 2 has work in most event-loop iterations, so probably in the one that learns the right time."""
+    words = ["-p", cluster.port(2), "-c", 20, "-r", 1000, "-l", "-q", "CW.PUT", "busy:__rand_int__", "value", "W", 1]
+    load = subprocess.Popen(["redis-benchmark", *map(str, words)], stdout=subprocess.DEVNULL, stderr=subprocess.DEVNULL)
+    try:
+        yield
+    finally:
+        load.kill()
+        load.wait()
+
+
 @case
 def a_clock_that_is_ahead_expires_no_value_for_good():
     cluster = Clocks(nodes=3)
@@ -108,9 +121,10 @@ def a_clock_that_is_ahead_expires_no_value_for_good():
     cluster.set_clock(3600)
     cluster.start_node_2()
     time.sleep(2)  # nobody tells it the time
-    cluster.run("resume", 1)
-    cluster.run("resume", 3)
-    cluster.says(2, "s ahead of most members")
+    with busy_store(cluster):
+        cluster.run("resume", 1)
+        cluster.run("resume", 3)
+        cluster.says(2, "s ahead of most members")
     cluster.set_clock(0)
     cluster.says(2, "clock is correct again")
     cluster.healthy()
