@@ -6,8 +6,6 @@
 
 size_t lookahead_add(struct lookahead *l, struct slice input)
 {
-    const struct command *command = NULL;
-    struct slice name = {0};
     size_t at = 0;
 
     while (at < input.len && !lookahead_is_full(l)) {
@@ -16,10 +14,13 @@ size_t lookahead_add(struct lookahead *l, struct slice input)
 
         if (len == 0)
             break;
-        if (slice_compare_short(words[0], name) != 0) /* a pipeline mostly repeats one command */
-            command = command_find(words[0]);
-        name = words[0];
-        if (command != NULL && command->first == 1)
+        if (slice_compare_short(words[0], l->name) != 0) { /* clients mostly repeat one command */
+            const struct command *command = command_find(words[0]);
+
+            l->name = words[0];
+            l->has_key = command != NULL && command->first == 1;
+        }
+        if (l->has_key)
             l->keys[l->count++] = words[1];
         l->commands++;
         at += len;
@@ -32,4 +33,6 @@ void lookahead_prefetch(struct lookahead *l, const struct engine *engine)
     if (l->count > 0 && engine->prefetch != NULL)
         engine->prefetch(engine->arg, l->keys, l->count);
     l->commands = l->count = 0;
+    l->name = slice_of(NULL, 0);
+    l->has_key = false;
 }

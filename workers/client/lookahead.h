@@ -9,6 +9,8 @@ struct lookahead {
     uint32_t commands; /* looked at */
     uint32_t count;
     struct slice keys[LIMIT_PREFETCH];
+    struct slice name; /* of the last command */
+    bool has_key;      /* its first argument is one */
 };
 
 static inline bool lookahead_is_full(const struct lookahead *l)

@@ -149,12 +149,12 @@ static enum resp_status header(struct resp_parser *p, const uint8_t *data, size_
 }
 
 /* The same for the line that nearly all are: whole, well-formed and short. false: look closer. */
-static inline bool short_header(struct resp_parser *p, const uint8_t *data, size_t len, char type,
+static inline bool short_header(size_t *position, const uint8_t *data, size_t len, char type,
                                 int64_t *out)
 {
-    const uint8_t *line = data + p->position;
+    const uint8_t *line = data + *position;
 
-    if (len - p->position < 10 || line[0] != (uint8_t)type)
+    if (len - *position < 10 || line[0] != (uint8_t)type)
         return false;
     uint32_t n = (uint32_t)line[1] - '0', digit;
     if (n > 9 || (n == 0 && line[2] != '\r'))
@@ -164,7 +164,7 @@ static inline bool short_header(struct resp_parser *p, const uint8_t *data, size
         n = n * 10 + digit;
     if (line[i] != '\r')
         return false;
-    p->position += i + 2;
+    *position += i + 2;
     *out = n;
     return true;
 }
@@ -174,7 +174,7 @@ static enum resp_status bulk_header(struct resp_parser *p, const uint8_t *data, 
 {
     int64_t n = 0;
 
-    if (!short_header(p, data, len, '$', &n)) {
+    if (!short_header(&p->position, data, len, '$', &n)) {
         enum resp_status status = header(p, data, len, '$', &n);
         if (status != RESP_COMMAND)
             return status;
@@ -218,6 +218,24 @@ static enum resp_status bulk_body(struct resp_parser *p, size_t len)
     return RESP_COMMAND;
 }
 
+/* Take the arguments that have arrived whole and that no limit refuses. They need no state between their header and
+ * their body. */
+static void take_whole_args(struct resp_parser *p, const uint8_t *data, size_t len,
+                            const struct resp_limits *limits)
+{
+    size_t end = len < limits->max_command ? len : limits->max_command, position = p->position;
+    uint32_t argc = p->argc, most = p->expected < p->capacity ? p->expected : p->capacity;
+    int64_t n = 0;
+
+    for (size_t body = position; argc < most && short_header(&body, data, len, '$', &n) &&
+                                 n <= limits->max_bulk && body + (size_t)n + 2 <= end;) {
+        p->argv[argc++] = slice_of((const uint8_t *)(uintptr_t)body, (size_t)n);
+        position = body += (size_t)n + 2;
+    }
+    p->argc = argc;
+    p->position = position;
+}
+
 static enum resp_status multibulk(struct resp_parser *p, const uint8_t *data, size_t len,
                                   const struct resp_limits *limits)
 {
@@ -226,7 +244,7 @@ static enum resp_status multibulk(struct resp_parser *p, const uint8_t *data, si
     if (p->expected == 0) {
         int64_t n = 0;
 
-        if (!short_header(p, data, len, '*', &n)) {
+        if (!short_header(&p->position, data, len, '*', &n)) {
             status = header(p, data, len, '*', &n);
             if (status != RESP_COMMAND)
                 return status;
@@ -238,6 +256,8 @@ static enum resp_status multibulk(struct resp_parser *p, const uint8_t *data, si
         if (n <= 0)
             return complete(p, data);
         p->expected = (uint32_t)n;
+        if (!limits->unauthenticated)
+            take_whole_args(p, data, len, limits);
     }
     while (p->argc < p->expected) {
         if (p->bulk < 0) {
