@@ -569,7 +569,6 @@ void disk_replica_wake(struct disk_replica *r)
     set_timer(r, clock_mono_us());
 }
 
-/* A replica with large spares measures the free space now and then, so this needs no timer. */
 static bool is_resting(const struct disk_replica *r, uint64_t now_us)
 {
     return r->keys_counted && now_us >= r->last_applied_us + RESTING_US;
