@@ -142,6 +142,8 @@
 
 /* Linearizable databases (core/linearizable/group/group_set.h). */
 #define LIMIT_DATABASES     16
+#define LIMIT_SHARD_BITS    8 /* a database has at most 2^this shards */
+#define LIMIT_SHARDS        (1u << LIMIT_SHARD_BITS)
 #define LIMIT_GROUP_LARGE   (1u << 30)  /* bytes of a request or a reply that travels in pieces */
 #define LIMIT_GROUP_REQUEST (16u << 20) /* bytes of a request in one message */
 #define LIMIT_GROUP_REPLY   (48u << 20) /* bytes of a reply in one message */

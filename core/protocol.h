@@ -60,6 +60,9 @@
 /* The first version in which a group's followers report that their disks are filling up. */
 #define PROTOCOL_ROOM 6
 
+/* The first version in which a linearizable database can have several shards. */
+#define PROTOCOL_SHARDS 6
+
 /* The first version in which a database counts its bytes, has settings in its log, and evicts keys. */
 #define PROTOCOL_CACHES 6
 

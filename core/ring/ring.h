@@ -80,6 +80,30 @@ struct ring_groups {
     uint8_t spare[6];
 };
 
+/* The shards of one linearizable database. All zero: it has one. The log of each shard decides these numbers, and gossip
+ * only spreads them, so a stale copy costs a retry. */
+struct ring_shards {
+    uint8_t bits;           /* 2^bits shards hold the keys */
+    uint8_t ordered;        /* a pipeline keeps its order across them */
+    uint8_t announced_bits; /* at least `bits`: so many have replicas */
+    uint8_t spare;
+};
+
+/* Both numbers only rise, and `ordered` changes only with `bits`. Returns whether *into has changed. */
+static inline bool ring_shards_merge(struct ring_shards *into, struct ring_shards from)
+{
+    struct ring_shards before = *into;
+
+    if (from.bits > into->bits || (from.bits == into->bits && from.ordered > into->ordered)) {
+        into->bits = from.bits;
+        into->ordered = from.ordered;
+    }
+    if (from.announced_bits > into->announced_bits)
+        into->announced_bits = from.announced_bits;
+    return before.bits != into->bits || before.ordered != into->ordered ||
+           before.announced_bits != into->announced_bits;
+}
+
 struct ring_view {
     uint64_t epoch; /* 0: no ring has been founded yet */
     struct node_id proposer;
@@ -94,6 +118,7 @@ struct ring_view {
     int64_t trusted_ms; /* for clock_trust() */
     int64_t clock_ms;   /* for clock_follow(): this node's wall clock is wrong; 0: it is not */
     struct ring_groups groups;
+    struct ring_shards shards[LIMIT_DATABASES];
     struct member members[LIMIT_MEMBERS];
     uint16_t owner[LIMIT_PARTITIONS]; /* the table in force: member index, or RING_NO_OWNER */
     uint16_t next[LIMIT_PARTITIONS];  /* the table that is moved to; the same if nothing moves */

@@ -463,7 +463,6 @@ void worker_launch(struct worker *w)
     struct group_set_options options = {.worker = w->index,
                                         .election_ms = ELECTION_MS,
                                         .timeout_ms = world.timeout_ms,
-                                        .groups = world.group_count > LIMIT_DATABASES ? GROUPS : 0,
                                         .streams = p->streams,
                                         .batch_bytes = p->batch_bytes,
                                         .budget_bytes = p->budget_bytes,

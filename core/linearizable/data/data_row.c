@@ -20,6 +20,11 @@
             &(s)->changes_floor, &(s)->changes_bytes, &(s)->bytes                                  \
     }
 
+#define SHARD_FIELDS(s)                                                                            \
+    {                                                                                              \
+        &(s)->shard_bits, &(s)->ordered, &(s)->announced_bits, &(s)->attempt                       \
+    }
+
 /* Most databases have none of these, and every request decodes the state. */
 #define OPTIONAL_FIELDS(s)                                                                         \
     {                                                                                              \
@@ -140,7 +145,10 @@ static bool state_is_valid(const struct data_state *state)
            state->generation <= INT64_MAX && state->keys <= INT64_MAX &&
            state->expiring <= state->keys && state->loading <= 1 &&
            state->restore_eras < DATA_ERAS && state->changes_floor <= state->revision &&
-           state->config.policy < DATA_POLICY_COUNT && state->count_phase <= DATA_COUNT_HEADS;
+           state->config.policy < DATA_POLICY_COUNT && state->count_phase <= DATA_COUNT_HEADS &&
+           state->shard_bits <= state->announced_bits &&
+           state->announced_bits <= LIMIT_SHARD_BITS && state->ordered <= 1 &&
+           state->attempt < DATA_ERAS;
 }
 
 size_t data_row_encode_state(const struct data_state *state, uint8_t out[DATA_STATE_MAX])
@@ -157,12 +165,18 @@ size_t data_row_encode_state(const struct data_state *state, uint8_t out[DATA_ST
     for (size_t i = 0, count = state_fields(out[0]); i < count; i++)
         p = varint_store(p, *fields[i]);
     if ((state->config.maxmemory | state->config.policy | state->config.events | state->evicted |
-         state->count_phase) != 0) {
+         state->count_phase | state->announced_bits) != 0) {
         const uint64_t *const optional[] = OPTIONAL_FIELDS(state);
 
         ASSERT(state->counts);
         for (size_t i = 0; i < sizeof optional / sizeof *optional; i++)
             p = varint_store(p, *optional[i]);
+    }
+    if (state->announced_bits != 0) {
+        const uint64_t *const shards[] = SHARD_FIELDS(state);
+
+        for (size_t i = 0; i < sizeof shards / sizeof *shards; i++)
+            p = varint_store(p, *shards[i]);
     }
     return (size_t)(p - out);
 }
@@ -185,6 +199,11 @@ int data_row_decode_state(struct slice value, struct data_state *state)
         uint64_t *const optional[] = OPTIONAL_FIELDS(state);
 
         p = load_varints(p, end, optional, sizeof optional / sizeof *optional);
+    }
+    if (p != end && state->counts) {
+        uint64_t *const shards[] = SHARD_FIELDS(state);
+
+        p = load_varints(p, end, shards, sizeof shards / sizeof *shards);
     }
     return p == end && state_is_valid(state) ? 0 : -ERR_CORRUPT;
 }

@@ -25,7 +25,8 @@
  *   0x81 and the varints loading and restore_eras follow. Once all nodes speak PROTOCOL_COORDINATION, the
  *   format is 0x82, and leases, changes_floor and changes_bytes follow those. Once all speak PROTOCOL_CACHES,
  *   the format is 0x83, and bytes follows. Then come maxmemory, policy, events, evicted, count_phase and
- *   count_position, unless all six are 0.
+ *   count_position, unless all six are 0. A database that was ever to be sharded has those six in any case, and then
+ *   shard_bits, ordered, announced_bits and attempt.
  *
  * HEAD. One row per user key.
  *
@@ -71,6 +72,7 @@
 
 #include "base/hash.h"
 #include "base/varint.h"
+#include "core/limits.h"
 #include "core/linearizable/data/data_keyspace.h"
 
 /* With LMDB's page header and the store's checksum, a chunk fits one 4 KiB page. */
@@ -86,7 +88,7 @@
 #define DATA_TABLE_PREFIX 10u
 
 /* Bytes of an encoded state, and of an encoded head before its name. */
-#define DATA_STATE_MAX (9 + 19 * VARINT_MAX)
+#define DATA_STATE_MAX (9 + 23 * VARINT_MAX)
 #define DATA_HEAD_MAX  (1 + 8 * VARINT_MAX)
 
 enum data_space {
@@ -170,7 +172,24 @@ struct data_state {
     uint64_t evicted;     /* keys, since the database was created */
     uint64_t count_phase; /* enum data_count_phase */
     uint64_t count_position;
+
+    /* All shards of a database have the same seed, settings and stored scripts. */
+    uint64_t shard_bits, ordered; /* as in struct ring_shards */
+    uint64_t announced_bits;      /* likewise */
+    uint64_t attempt;             /* in shard 0: the era in which new shards are founded */
 };
+
+/* The shard that holds a Redis Cluster slot. Each shard has one range of slots. Twice as many shards give the upper half
+ * of shard i to shard i + 2^bits. */
+static inline uint32_t data_row_shard_of_slot(uint32_t slot, uint32_t bits)
+{
+    uint32_t top = slot >> (14 - LIMIT_SHARD_BITS);
+
+    top = (top & 0x0f) << 4 | top >> 4;
+    top = (top & 0x33) << 2 | (top & 0xcc) >> 2;
+    top = (top & 0x55) << 1 | (top & 0xaa) >> 1;
+    return top & ((1u << bits) - 1);
+}
 
 struct data_head {
     enum data_type type;

@@ -153,7 +153,7 @@ static void schedule(struct group_set *s, struct group_blocked_clients *all,
 
 void group_set_cancel(struct group_set *s, struct group_id id, uint64_t waiter)
 {
-    ASSERT(id.number < s->options.groups);
+    ASSERT(group_is_known(s, id));
     struct group_blocked_clients *all = &s->forwarders[id.number].blocked;
     struct group_blocked_client *w = find(all, waiter);
 

@@ -465,7 +465,7 @@ void group_set_fetched(struct group_set *s, uint64_t token, bool failed)
 {
     uint32_t group = (uint32_t)((token & ~TOKEN_SWEEP) >> 51), stream = (uint32_t)(token >> 19);
 
-    ASSERT(group < s->options.groups);
+    ASSERT(group_is_known(s, group_id(group)));
     struct group_lead *l = s->replicas[group].lead;
 
     if (l == NULL)

@@ -167,7 +167,7 @@ int group_forwarder_submit(struct group_set *s, struct group_id group, struct gr
         *order = (struct group_order){.last = number, .group = group};
     else
         *order = (struct group_order){order->first_read != 0 ? order->first_read : number, number,
-                                      number, group, 0};
+                                      number, group, 0, 0};
     s->pending++;
     s->pending_bytes += f->items_offset + buf_len(&f->items) - offset;
     ASSERT(s->pending >= f->end - f->floor);
@@ -200,8 +200,8 @@ uint64_t group_forwarder_token(const struct group_forwarder *f, uint64_t number)
 int group_set_submit(struct group_set *s, struct group_id id, struct group_order *order,
                      uint64_t token, uint32_t flags, struct slice request)
 {
-    ASSERT(id.number < s->options.groups && (flags & ~(GROUP_WRITE | GROUP_FREES | GROUP_SCRIPT |
-                                                       GROUP_BLOCKS | GROUP_WATCHES)) == 0);
+    ASSERT(group_is_known(s, id) && (flags & ~(GROUP_WRITE | GROUP_FREES | GROUP_SCRIPT |
+                                               GROUP_BLOCKS | GROUP_WATCHES)) == 0);
     ASSERT(request.len > 0 && request.len <= LIMIT_GROUP_LARGE);
     if (request.len > LIMIT_GROUP_REQUEST)
         group_set_expect_pause(s);
@@ -222,7 +222,7 @@ uint32_t group_set_pending(const struct group_set *s)
 
 uint16_t group_set_leader(struct group_set *s, struct group_id id)
 {
-    ASSERT(id.number < s->options.groups);
+    ASSERT(group_is_known(s, id));
     struct group_forwarder *f = &s->forwarders[id.number];
 
     ASSERT(!knows_leader(f) || f->attempt > 0);
@@ -235,7 +235,7 @@ uint16_t group_set_leader(struct group_set *s, struct group_id id)
 
 struct group_leader group_set_probe_leader(struct group_set *s, struct group_id id)
 {
-    ASSERT(id.number < s->options.groups);
+    ASSERT(group_is_known(s, id));
     struct group_forwarder *f = &s->forwarders[id.number];
     bool active = knows_leader(f) && s->now_ms < f->heard_ms + s->options.election_ms;
 
@@ -633,4 +633,23 @@ uint64_t group_forwarder_turn(struct group_set *s, struct group_id group)
         forward(s, group, f->unsent);
     }
     return group_min(due_ms, f->probe_due_ms);
+}
+
+int group_set_route(struct group_set *s, uint32_t database, struct group_order *order,
+                    uint64_t token, uint32_t flags, struct slice request)
+{
+    return group_set_submit(s, group_of(database), order, token, flags, request);
+}
+
+int group_set_shard(struct group_set *s, uint32_t database, uint8_t bits, bool ordered,
+                    uint64_t token)
+{
+    (void)s, (void)database, (void)bits, (void)ordered, (void)token;
+    return -ERR_NOMEM;
+}
+
+int group_set_cut(struct group_set *s, uint32_t database, uint64_t backup, uint64_t token)
+{
+    (void)s, (void)database, (void)backup, (void)token;
+    return -ERR_NOMEM;
 }

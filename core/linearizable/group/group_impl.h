@@ -113,7 +113,8 @@ struct group_set {
     uint32_t protocol;                      /* the newest that all members speak */
     struct group_path paths[LIMIT_MEMBERS]; /* by member */
 
-    /* By group, options.groups of each. They are in the set's allocation. */
+    /* By group. They are in the set's allocation, and only those of known groups are ever touched. */
+    uint8_t known_bits[LIMIT_DATABASES]; /* the most announced_bits of any view */
     struct group_forwarder *forwarders;
     struct group_replica *replicas;
     struct group_schedule turns; /* when each replica needs its next turn */
@@ -140,6 +141,15 @@ struct group_set {
     struct buf to_self;   /* messages for this worker */
     struct buf from_self; /* empty; takes the place of to_self while that is handled */
 };
+
+static inline bool group_is_known(const struct group_set *s, struct group_id group)
+{
+    return group_shard(group) >> s->known_bits[group_database(group)] == 0;
+}
+
+#define GROUP_FOR_KNOWN(g, s)                                                                      \
+    for (struct group_id g = {0}; (g).number < (s)->turns.leaves; (g).number++)                    \
+        if (group_is_known(s, g))
 
 static inline uint64_t group_min(uint64_t a, uint64_t b)
 {

@@ -34,7 +34,7 @@ static void send_payload(struct group_set *s, struct group_peer to)
 void group_link_send(struct group_set *s, struct group_peer to, struct group_id group,
                      struct group_msg *m)
 {
-    ASSERT(group.number < s->options.groups);
+    ASSERT(group.number < GROUP_NUMBERS);
     m->u.FIND.founding = s->founding;
     m->u.FIND.group = group.number;
     if (group_peer_equal(to, (struct group_peer){s->view->self, s->options.worker})) {
@@ -110,8 +110,9 @@ void group_link_on_ping(struct group_set *s, struct group_peer from, const struc
     uint32_t first = m->u.PING.group / GROUP_PING_BITS * GROUP_PING_BITS, running = 0;
 
     ASSERT(m->kind == GROUP_MSG_PING || m->kind == GROUP_MSG_TIMED_PING);
-    for (uint32_t i = 0; i < GROUP_PING_BITS && first + i < s->options.groups; i++)
-        running |= (uint32_t)(s->replicas[first + i].life == LIFE_RUNNING) << i;
+    for (uint32_t i = 0; i < GROUP_PING_BITS; i++)
+        if (group_is_known(s, group_id(first + i)))
+            running |= (uint32_t)(s->replicas[first + i].life == LIFE_RUNNING) << i;
     if (m->kind == GROUP_MSG_PING) {
         group_link_send(s, from, group_id(first),
                         &(struct group_msg){GROUP_MSG_PONG, .u.PONG.running = running});

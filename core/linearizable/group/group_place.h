@@ -11,17 +11,27 @@ struct group_id {
 };
 
 /* Every group's number is below this. */
-#define GROUP_NUMBERS (LIMIT_DATABASES * 256)
+#define GROUP_NUMBERS (LIMIT_DATABASES * LIMIT_SHARDS)
 
 static inline struct group_id group_id(uint32_t number)
 {
     return (struct group_id){number};
 }
 
-/* The group that holds a database's keys. No database has more than shard 0. */
+static inline struct group_id group_of_shard(uint32_t database, uint32_t shard)
+{
+    return group_id(database + LIMIT_DATABASES * shard);
+}
+
+/* Shard 0. It has all keys of an unsharded database, and the leases and locks of any. */
 static inline struct group_id group_of(uint32_t database)
 {
     return group_id(database);
+}
+
+static inline uint32_t group_shard(struct group_id group)
+{
+    return group.number / LIMIT_DATABASES;
 }
 
 static inline uint32_t group_database(struct group_id group)
@@ -32,7 +42,7 @@ static inline uint32_t group_database(struct group_id group)
 /* Placement uses database + shard. By their numbers, all shards of a database would share a worker. */
 static inline uint32_t group_position(struct group_id group)
 {
-    return group_database(group) + group.number / LIMIT_DATABASES;
+    return group_database(group) + group_shard(group);
 }
 
 /* Is this database linearizable? The answer does not depend on whether the groups are founded. */
@@ -41,13 +51,33 @@ static inline bool group_exists(const struct ring_groups *groups, uint32_t datab
     return database < groups->databases && (database > 0 || groups->db0_linearizable);
 }
 
-/* The worker that owns a node's replica of a group. The second term spreads the groups that one node
+/* The number of shards that hold a database's keys. */
+static inline uint32_t group_shards(const struct ring_view *view, uint32_t database)
+{
+    return 1u << view->shards[database].bits;
+}
+
+/* The number of shards that have replicas. It is higher while a database is being sharded. */
+static inline uint32_t group_announced_shards(const struct ring_view *view, uint32_t database)
+{
+    return 1u << view->shards[database].announced_bits;
+}
+
+static inline bool group_is_announced(const struct ring_view *view, struct group_id group)
+{
+    return group_exists(&view->groups, group_database(group)) &&
+           group_shard(group) < group_announced_shards(view, group_database(group));
+}
+
+/* The worker that owns a node's replica of a group. The quotients spread the groups that one node
  * leads, which are often `workers` apart. A member that has not been heard of shows 0 workers. */
 static inline uint16_t group_worker_of(struct group_id group, uint16_t workers)
 {
-    uint32_t position = group_position(group);
+    uint32_t database = group_database(group), shard = group_shard(group);
 
-    return workers > 0 ? (uint16_t)((position + position / workers) % workers) : 0;
+    return workers > 0
+               ? (uint16_t)((database + database / workers + shard + shard / workers) % workers)
+               : 0;
 }
 
 /* The members that should hold a group: the primaries of a fixed partition, in the table that the ring

@@ -30,7 +30,7 @@ static bool is_owned(const struct group_replica *r)
 {
     const struct group_set *s = r->set;
 
-    return s->founding != 0 && group_exists(&s->view->groups, r->database) &&
+    return s->founding != 0 && group_is_announced(s->view, r->group) &&
            group_link_owner(s, s->view->self, r->group).worker == s->options.worker;
 }
 
@@ -126,7 +126,7 @@ static void rest(struct group_replica *r, enum group_life life)
 
 void group_set_closed(struct group_set *s, struct group_id group)
 {
-    ASSERT(group.number < s->options.groups && s->replicas[group.number].life == LIFE_CLOSING);
+    ASSERT(group_is_known(s, group) && s->replicas[group.number].life == LIFE_CLOSING);
     ASSERT(s->replicas[group.number].life_after_close != LIFE_RUNNING);
     rest(&s->replicas[group.number], s->replicas[group.number].life_after_close);
 }
@@ -190,7 +190,7 @@ static void on_long_read(void *set)
 void group_set_opened(struct group_set *s, struct group_id group, int status,
                       const struct group_disk *disk)
 {
-    ASSERT(group.number < s->options.groups && s->replicas[group.number].life == LIFE_OPENING);
+    ASSERT(group_is_known(s, group) && s->replicas[group.number].life == LIFE_OPENING);
     struct group_replica *r = &s->replicas[group.number];
 
     if (status != 0) {
@@ -220,7 +220,7 @@ void group_set_opened(struct group_set *s, struct group_id group, int status,
 
 void group_set_wake(struct group_set *s, struct group_id group)
 {
-    ASSERT(group.number < s->options.groups);
+    ASSERT(group_is_known(s, group));
     if (s->replicas[group.number].life == LIFE_RUNNING)
         group_replica_touch(&s->replicas[group.number]);
 }
@@ -421,7 +421,7 @@ void group_replica_turn(struct group_replica *r)
 
 int group_set_force_recover(struct group_set *s, struct group_id group, uint32_t era_number)
 {
-    if (group.number >= s->options.groups || s->replicas[group.number].life != LIFE_RUNNING)
+    if (!group_is_known(s, group) || s->replicas[group.number].life != LIFE_RUNNING)
         return -ERR_NOTFOUND;
     if (era_number > DATA_ERAS)
         return -ERR_INVAL;
@@ -451,6 +451,9 @@ static void count_keys(struct group_replica *r, struct group_status *out)
         out->evicted = state.evicted;
         out->config = state.config;
         out->loading = state.loading != 0;
+        out->shards = (struct ring_shards){.bits = (uint8_t)state.shard_bits,
+                                           .ordered = (uint8_t)state.ordered,
+                                           .announced_bits = (uint8_t)state.announced_bits};
     }
 }
 
@@ -466,11 +469,13 @@ static enum group_state resting_state(const struct group_replica *r)
 
 void group_set_status(struct group_set *s, struct group_id group, struct group_status *out)
 {
-    ASSERT(group.number < s->options.groups);
+    ASSERT(group.number < GROUP_NUMBERS);
     struct group_replica *r = &s->replicas[group.number];
     struct raft_status status;
 
     memset(out, 0, sizeof *out);
+    if (!group_is_known(s, group))
+        return;
     if (r->life != LIFE_RUNNING) {
         out->state = (uint8_t)resting_state(r);
         return;

@@ -9,42 +9,60 @@
 #define BUDGET_BYTES (32u << 20)
 #define SLICE_BYTES  (256u << 10)
 
-/* One allocation holds the set and its tables. */
-static struct group_set *allocate(uint32_t groups)
+/* One allocation holds the set and its tables. The pages of unknown groups take no memory. */
+static struct group_set *allocate(void)
 {
-    uint32_t leaves = 1;
-
-    ASSERT(groups <= GROUP_NUMBERS);
-    while (leaves < groups)
-        leaves *= 2;
-    size_t nodes = 2 * (size_t)leaves;
+    const size_t nodes = 2 * (size_t)GROUP_NUMBERS;
     struct group_set *s =
-        calloc(1, sizeof *s + groups * (sizeof *s->forwarders + sizeof *s->replicas) +
+        calloc(1, sizeof *s + GROUP_NUMBERS * (sizeof *s->forwarders + sizeof *s->replicas) +
                       3 * nodes * sizeof(uint64_t));
 
     if (s == NULL)
         return NULL;
     s->forwarders = (struct group_forwarder *)(s + 1);
-    s->replicas = (struct group_replica *)(s->forwarders + groups);
-    uint64_t *due_ms = memset(s->replicas + groups, 0xff, 3 * nodes * sizeof *due_ms);
-
-    s->turns = (struct group_schedule){leaves, due_ms};
-    s->forwarding = (struct group_schedule){leaves, due_ms + nodes};
-    s->pinging = (struct group_schedule){leaves, due_ms + 2 * nodes};
+    s->replicas = (struct group_replica *)(s->forwarders + GROUP_NUMBERS);
+    s->turns.due = (uint64_t *)(s->replicas + GROUP_NUMBERS);
+    s->forwarding.due = s->turns.due + nodes;
+    s->pinging.due = s->forwarding.due + nodes;
     return s;
+}
+
+static void add_group(struct group_set *s, struct group_id g)
+{
+    while (g.number >= s->turns.leaves) {
+        uint32_t leaves = (uint32_t)group_max(2 * (uint64_t)s->turns.leaves, LIMIT_DATABASES);
+
+        group_schedule_widen(&s->turns, leaves);
+        group_schedule_widen(&s->forwarding, leaves);
+        group_schedule_widen(&s->pinging, leaves);
+    }
+    group_forwarder_init(s, &s->forwarders[g.number]);
+    s->replicas[g.number] =
+        (struct group_replica){.set = s, .group = g, .database = group_database(g)};
+    group_replica_touch(&s->replicas[g.number]);
+}
+
+static void add_announced_groups(struct group_set *s)
+{
+    for (uint32_t database = 0; database < LIMIT_DATABASES; database++) {
+        uint8_t *bits = &s->known_bits[database];
+
+        ASSERT(s->view->shards[database].announced_bits <= LIMIT_SHARD_BITS);
+        for (; *bits < s->view->shards[database].announced_bits; ++*bits)
+            for (uint32_t shard = 1u << *bits; shard < 2u << *bits; shard++)
+                add_group(s, group_of_shard(database, shard));
+    }
 }
 
 int group_set_open(struct group_set **out, const struct group_set_options *options,
                    const struct group_set_host *host, uint64_t now_ms)
 {
-    uint32_t groups = options->groups != 0 ? options->groups : LIMIT_DATABASES;
-    struct group_set *s = allocate(groups);
+    struct group_set *s = allocate();
 
     ASSERT(options->election_ms >= 4);
     if (s == NULL)
         return -ERR_NOMEM;
     s->options = *options;
-    s->options.groups = groups;
     if (s->options.streams == 0)
         s->options.streams = LIMIT_GROUP_STREAMS;
     if (s->options.batch_bytes == 0)
@@ -57,22 +75,17 @@ int group_set_open(struct group_set **out, const struct group_set_options *optio
         s->options.budget_bytes = BUDGET_BYTES;
     s->host = *host;
     s->now_ms = now_ms;
-    for (uint32_t g = 0; g < s->options.groups; g++) {
-        group_forwarder_init(s, &s->forwarders[g]);
-        s->replicas[g].set = s;
-        s->replicas[g].group = group_id(g);
-        s->replicas[g].database = group_database(group_id(g));
-        group_replica_touch(&s->replicas[g]);
-    }
+    for (uint32_t database = 0; database < LIMIT_DATABASES; database++)
+        add_group(s, group_of(database));
     *out = s;
     return 0;
 }
 
 void group_set_close(struct group_set *s)
 {
-    for (uint32_t g = 0; g < s->options.groups; g++) {
-        group_forwarder_free(&s->forwarders[g]);
-        group_replica_free(&s->replicas[g]);
+    GROUP_FOR_KNOWN (g, s) {
+        group_forwarder_free(&s->forwarders[g.number]);
+        group_replica_free(&s->replicas[g.number]);
     }
     buf_free(&s->out);
     buf_free(&s->to_self);
@@ -100,8 +113,9 @@ void group_set_view(struct group_set *s, const struct ring_view *view,
     s->view = view;
     s->protocol = ring_protocol(view);
     s->founding = view->groups.founding;
-    for (uint32_t g = 0; g < s->options.groups; g++) {
-        struct group_forwarder *f = &s->forwarders[g];
+    add_announced_groups(s);
+    GROUP_FOR_KNOWN (g, s) {
+        struct group_forwarder *f = &s->forwarders[g.number];
 
         if (refounded)
             group_forwarder_refound(f);
@@ -109,7 +123,7 @@ void group_set_view(struct group_set *s, const struct ring_view *view,
             (f->peer.member >= view->member_count ||
              !node_id_equal(&view->members[f->peer.member].id, &f->leader)))
             group_forwarder_lose_leader(f);
-        group_replica_place(&s->replicas[g], index);
+        group_replica_place(&s->replicas[g.number], index);
     }
     s->due_ms = 0;
 }
@@ -119,8 +133,9 @@ static struct group_replica *running(struct group_set *s, uint32_t number)
 {
     struct group_replica *r = &s->replicas[number];
 
-    ASSERT(number < s->options.groups);
-    if (r->life != LIFE_RUNNING || r->founding != s->founding)
+    ASSERT(number < GROUP_NUMBERS);
+    if (!group_is_known(s, group_id(number)) || r->life != LIFE_RUNNING ||
+        r->founding != s->founding)
         return NULL;
     raft_set_clock(r->raft, s->now_ms, group_time_ms(r));
     return r;
@@ -132,7 +147,7 @@ static void on_pong(struct group_set *s, struct group_peer from, uint32_t first,
     for (first -= first % GROUP_PING_BITS; groups != 0; groups &= groups - 1) {
         uint32_t g = first + (uint32_t)__builtin_ctz(groups);
         struct group_replica *r =
-            g < s->options.groups && s->replicas[g].lead != NULL ? running(s, g) : NULL;
+            group_is_known(s, group_id(g)) && s->replicas[g].lead != NULL ? running(s, g) : NULL;
 
         if (r == NULL)
             continue;
@@ -149,7 +164,7 @@ static int receive_raft(struct group_set *s, struct group_peer from, struct slic
         return -ERR_FORMAT;
     uint32_t group = raft_msg_header(&m).group;
 
-    if (group >= s->options.groups)
+    if (group >= GROUP_NUMBERS)
         return -ERR_FORMAT;
     struct group_replica *r = running(s, group);
 
@@ -160,13 +175,20 @@ static int receive_raft(struct group_set *s, struct group_peer from, struct slic
                                                                                        : 0;
 }
 
+static bool is_about_several(enum group_msg_kind kind)
+{
+    return kind == GROUP_MSG_PING || kind == GROUP_MSG_TIMED_PING || kind == GROUP_MSG_PONG ||
+           kind == GROUP_MSG_TIMED_PONG;
+}
+
 static int receive_own(struct group_set *s, struct group_peer from, struct slice *rest)
 {
     struct group_msg m;
 
-    if (group_msg_decode(rest, &m) != 0 || m.u.FIND.group >= s->options.groups)
+    if (group_msg_decode(rest, &m) != 0 || m.u.FIND.group >= GROUP_NUMBERS)
         return -ERR_FORMAT;
-    if (m.u.FIND.founding != s->founding)
+    if (m.u.FIND.founding != s->founding ||
+        (!is_about_several(m.kind) && !group_is_known(s, group_id(m.u.FIND.group))))
         return 0;
     struct group_replica *r = &s->replicas[m.u.FIND.group];
 
@@ -266,11 +288,11 @@ void group_set_link_down(struct group_set *s, uint16_t member, uint16_t worker)
     if (s->founding == 0 || member >= s->view->member_count)
         return;
     group_path_on_busy(s, member, 0);
-    for (uint32_t g = 0; g < s->options.groups; g++) {
-        struct group_replica *r = running(s, g);
+    GROUP_FOR_KNOWN (g, s) {
+        struct group_replica *r = running(s, g.number);
 
-        if (group_peer_equal(s->forwarders[g].peer, peer))
-            group_forwarder_lose_leader(&s->forwarders[g]);
+        if (group_peer_equal(s->forwarders[g.number].peer, peer))
+            group_forwarder_lose_leader(&s->forwarders[g.number]);
         if (r == NULL)
             continue;
         if (r->lead != NULL)
@@ -303,7 +325,7 @@ static uint64_t turn_forwarders(struct group_set *s)
 /* Give the due replicas of these groups a turn. Returns false if the time is used up. */
 static bool turn_range(struct group_set *s, uint32_t from, uint32_t end, uint64_t *until_ms)
 {
-    ASSERT(from <= end && end <= s->options.groups);
+    ASSERT(from <= end && end <= s->turns.leaves);
     GROUP_FOR_DUE (g, &s->turns, from, s->now_ms) {
         if (g.number >= end)
             break;
@@ -325,8 +347,8 @@ static void turn_replicas(struct group_set *s)
 {
     uint64_t until_ms = GROUP_NEVER;
 
-    ASSERT(s->first_turn < s->options.groups);
-    if (turn_range(s, s->first_turn, s->options.groups, &until_ms) && s->first_turn > 0)
+    ASSERT(s->first_turn < s->turns.leaves);
+    if (turn_range(s, s->first_turn, s->turns.leaves, &until_ms) && s->first_turn > 0)
         turn_range(s, 0, s->first_turn, &until_ms);
 }
 
@@ -356,8 +378,8 @@ uint64_t group_set_turn(struct group_set *s)
 void group_set_stopping(struct group_set *s, bool stopping)
 {
     s->stopping = stopping;
-    for (uint32_t g = 0; g < s->options.groups; g++)
-        group_set_wake(s, group_id(g));
+    GROUP_FOR_KNOWN (g, s)
+        group_set_wake(s, g);
 }
 
 bool group_set_leads_others(const struct group_set *s)

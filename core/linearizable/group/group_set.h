@@ -27,7 +27,10 @@ enum group_event {
     GROUP_EVENT_SUPERSEDED, /* it is deleted, because a forced recovery began a later era */
     GROUP_EVENT_RESENT,     /* this worker sends unanswered requests again */
     GROUP_EVENT_REWOUND,    /* as the leader, it steps the database's time back */
-    GROUP_EVENT_RETRIED     /* as the leader, it executes a waiter's command again */
+    GROUP_EVENT_RETRIED,    /* as the leader, it executes a waiter's command again */
+    GROUP_EVENT_CROSSES,    /* of shard 0: this worker coordinates a request across shards */
+    GROUP_EVENT_RESTARTS,   /* of shard 0: such a request has lost a lock, and starts again */
+    GROUP_EVENT_LOCKED      /* as the leader, it has a request wait for a lock */
 };
 
 /* Arguments are borrowed until a callback returns. Only `reply` may call a function of the set, and only
@@ -47,6 +50,7 @@ struct group_set_host {
      *   -ERR_UNAVAILABLE  it had no effect: no leader with a majority answered in time
      *   -ERR_DISKFULL     it had no effect: the leader's disk is full
      *   -ERR_NOMEM        it had no effect: the leader has no memory for it
+ *   -ERR_REROUTE      it had no effect: the database has just got more shards
      * The outcome of a request with GROUP_BLOCKS comes in no order, and there are two more statuses:
      *   GROUP_WAITS       not the outcome: it waits; `reply` is its timeout in ms (8 bytes, little-endian)
      *   GROUP_CANCELLED   it has stopped waiting, and has taken nothing */
@@ -86,6 +90,10 @@ struct group_set_host {
     int (*resume)(void *context, struct group_id group, bool cancel);
     int (*pause)(void *context, struct group_id group);
 
+    /* Like `pause`, but it always suspends the request. Only a request across shards needs this. Its `group` is
+     * GROUP_NUMBERS or higher, and names no group: up to GROUP_RUNNERS such requests are unfinished at a time. */
+    int (*suspend)(void *context, struct group_id group);
+
     /* The monotonic time at which a suspended script needs `resume` at the latest; without this callback, at
      * once. The host calls group_set_wake() if the script can go on earlier. */
     uint64_t (*resume_ms)(void *context, struct group_id group);
@@ -115,6 +123,8 @@ struct group_set_host {
 
 #define GROUP_NO_TOKEN UINT64_MAX /* no request of the host may have it */
 
+#define GROUP_RUNNERS 16
+
 #define GROUP_SUSPENDED 1
 #define GROUP_WAITS     2
 #define GROUP_CANCELLED 3
@@ -126,7 +136,6 @@ struct group_set_options {
     uint32_t timeout_ms;  /* of a request; it starts again whenever the leader makes progress */
 
     /* 0 selects the default. Small values let a test reach the bounds. */
-    uint32_t groups;      /* that can exist: LIMIT_DATABASES; at most GROUP_NUMBERS */
     uint32_t streams;     /* rows of the tag table: LIMIT_GROUP_STREAMS. Equal on all nodes */
     uint32_t batch_bytes; /* of one message or entry, unless a single request needs more */
     uint32_t slice_bytes; /* of changes that a replica logs, applies or undoes in one turn */
@@ -178,7 +187,8 @@ enum group_request_flags {
 struct group_order {
     uint64_t first_read, last_read, last;
     struct group_id group;
-    uint64_t waiter; /* after a request with GROUP_BLOCKS: for group_set_cancel() */
+    uint64_t waiter;   /* after a request with GROUP_BLOCKS: with `group`, for group_set_cancel() */
+    uint64_t pipeline; /* names its unanswered requests to a sharded database */
 };
 
 /* Send a request (core/linearizable/data/data_request.h) of at most LIMIT_GROUP_LARGE bytes, which are copied.
@@ -191,6 +201,24 @@ struct group_order {
  *   -ERR_NOMEM */
 int group_set_submit(struct group_set *s, struct group_id id, struct group_order *order,
                      uint64_t token, uint32_t flags, struct slice request);
+
+/* The same for a request that names only its database. If that has shards, the set sends the request to the shard of its
+ * keys, or coordinates it across shards (docs/internals/shards.md). The replies to a connection's requests for different
+ * shards come in any order. A request across shards gets -ERR_AGAIN until the connection has no other, and the
+ * connection's next ones get it meanwhile. Before a connection uses group_set_submit() or another database, the host
+ * waits for its replies. */
+int group_set_route(struct group_set *s, uint32_t database, struct group_order *order,
+                    uint64_t token, uint32_t flags, struct slice request);
+
+/* Spread an empty database over 2^bits shards. The outcome is that of a write, and its reply is OK or an error. It takes
+ * as long as the new shards make progress. Repeating it also restores the settings of shards that a forced recovery has
+ * emptied. It needs PROTOCOL_SHARDS. -ERR_NOMEM. */
+int group_set_shard(struct group_set *s, uint32_t database, uint8_t bits, bool ordered,
+                    uint64_t token);
+
+/* Lock all shards of a database, and end the backup with this id in each at that moment (group_backup.c). The outcome is
+ * that of a read, and its reply is OK or an error. -ERR_NOMEM. */
+int group_set_cut(struct group_set *s, uint32_t database, uint64_t backup, uint64_t token);
 
 /* End a wait; the set keeps no timeout for it. The outcome follows within about twice the timeout of a
  * request. It is the command's reply if the leader has served the waiter first. */
@@ -265,7 +293,7 @@ bool group_set_leads_others(const struct group_set *s);
  * -ERR_INVAL also if the number is above DATA_ERAS. */
 int group_set_force_recover(struct group_set *s, struct group_id group, uint32_t era_number);
 
-/* Any group below options.groups; one that another worker owns is GROUP_ABSENT. */
+/* Any group; one that another worker owns, or that is not announced, is GROUP_ABSENT. */
 void group_set_status(struct group_set *s, struct group_id group, struct group_status *out);
 
 #endif

@@ -43,6 +43,9 @@ struct group_status {
     uint8_t
         counting; /* data_bytes is too low: the leader is still counting, or a member is too old */
     uint8_t spare[1];
+    struct ring_shards shards; /* as of `applied` */
+    uint32_t in_doubt; /* at the leader: prepared transactions whose decision it cannot learn */
+    uint64_t requests; /* that this replica has executed as the leader, since its worker started */
     struct group_member_status members[LIMIT_RAFT_MEMBERS];
 };
 

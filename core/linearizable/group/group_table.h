@@ -54,6 +54,17 @@ static inline uint32_t group_schedule_next(const struct group_schedule *s, uint3
     return i - s->leaves;
 }
 
+/* Raise the number of leaves. `due` must have room for them. */
+static inline void group_schedule_widen(struct group_schedule *s, uint32_t leaves)
+{
+    ASSERT(leaves >= 2 * s->leaves);
+    for (uint32_t i = 0; i < leaves; i++)
+        s->due[leaves + i] = i < s->leaves ? s->due[s->leaves + i] : GROUP_NEVER;
+    for (size_t i = leaves - 1; i > 0; i--)
+        s->due[i] = s->due[2 * i + (s->due[2 * i + 1] < s->due[2 * i])];
+    s->leaves = leaves;
+}
+
 /* `from` is a group's number. The body may change the schedule. */
 #define GROUP_FOR_DUE(g, schedule, from, now)                                                      \
     for (struct group_id g = {(from)};                                                             \

@@ -32,7 +32,7 @@ static void send_heartbeat(struct group_set *s, struct group_id group)
 
 void group_set_track(struct group_set *s, struct group_id id, enum group_track mode)
 {
-    ASSERT(id.number < s->options.groups && s->host.track != NULL);
+    ASSERT(group_is_known(s, id) && s->host.track != NULL);
     struct group_forwarder *f = &s->forwarders[id.number];
     struct group_tracking *t = &f->tracking;
 
