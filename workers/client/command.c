@@ -55,6 +55,11 @@ size_t command_count(void)
     return sizeof commands / sizeof *commands;
 }
 
+int command_line(const struct command *c)
+{
+    return (int)(c - commands);
+}
+
 const struct data_command *command_data(const struct command *c)
 {
     return data_command_at((size_t)(c - commands));
@@ -148,11 +153,7 @@ static const struct command *find_first(struct slice word)
 
 const struct command *command_lookup(uint32_t argc, const struct slice *argv)
 {
-    const struct command *c = find_first(argv[0]);
-
-    if (c == NULL || !command_is_container(c) || argc < 2)
-        return c;
-    return command_in_line(command_table_find_sub(c->name, argv[1]));
+    return command_in_line(command_keys_line(argc, argv));
 }
 
 enum acl_verdict command_check_acl(struct call *call)

@@ -3,7 +3,7 @@
 #ifndef CLOCKWISE_WORKERS_COMMAND_H
 #define CLOCKWISE_WORKERS_COMMAND_H
 
-#include "core/command/command_table.h"
+#include "core/command/command_keys.h"
 #include "workers/client/conn.h"
 
 /* What a handler gets. argv is valid during the call. */
@@ -64,6 +64,7 @@ const struct command *command_find(struct slice name);
 /* The table, for COMMAND and documentation. */
 const struct command *command_at(size_t index);
 size_t command_count(void); /* with subcommands */
+int command_line(const struct command *c);
 
 /* Is it a subcommand ("client|id")? Has it subcommands? (COMMAND has, and runs without one too.) */
 bool command_is_sub(const struct command *c);
@@ -97,7 +98,7 @@ const char *command_title(const struct command *c, char title[COMMAND_NAME_SIZE]
 /* The argument that counts the keys after it, or 0. */
 static inline uint32_t command_numkeys_at(const struct command *c)
 {
-    return c->flags & CMD_NUMKEYS_AT_1 ? 1 : c->flags & CMD_NUMKEYS_AT_2 ? 2 : 0;
+    return command_keys_count_at(c->flags);
 }
 
 static inline bool command_names_keys(const struct command *c)
