@@ -387,6 +387,11 @@ static bool verb_commit(const struct request *r)
                     "refused: nodes that do not speak protocol %u would lose the linearizable "
                     "databases if they replaced all members at once: replace them in two plans",
                     PROTOCOL_FOUNDED_RING);
+    if (rc == -ERR_VERSION && lowest_protocol(plan.then) < r->g->members.protocol_floor)
+        return fail(r,
+                    "a node of the plan speaks protocol version %u, which does not support sharded "
+                    "databases: upgrade it first",
+                    lowest_protocol(plan.then));
     if (rc == -ERR_VERSION)
         return fail(r,
                     "a member speaks protocol version %u, which does not support ring changes: "

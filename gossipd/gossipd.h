@@ -9,6 +9,7 @@
 #include "gossipd/packet.h"
 #include "gossipd/seeds.h"
 #include "gossipd/settings.h"
+#include "gossipd/shards.h"
 #include "gossipd/stream.h"
 #include "gossipd/verdict.h"
 #include "ipc/aside.h"
@@ -78,6 +79,7 @@ struct gossipd {
     } ahead, incompatible;
 
     struct groups *groups;
+    struct shards *shards;
     struct seeds *seeds;
     struct settings *settings;
     struct warnings warnings;

@@ -5,6 +5,7 @@
 #include "base/clock.h"
 #include "base/err.h"
 #include "base/log.h"
+#include "base/number.h"
 #include "core/linearizable/group/group_place.h"
 #include "core/member/member_split.h"
 #include "gossipd/founding_file.h"
@@ -31,21 +32,31 @@ bool groups_hold_ring(const struct gossipd *g)
     return g->groups != NULL && founding_is_foreign(&g->groups->founding);
 }
 
-uint32_t groups_replicas_held(struct gossipd *g)
+static bool holds_replica(const struct gossipd *g, uint32_t database)
 {
     struct group_status status;
+
+    for (uint32_t shard = 0; shard < group_announced_shards(&g->view, database); shard++) {
+        struct group_id group = group_of_shard(database, shard);
+        uint16_t worker = group_worker_of(group, (uint16_t)g->conf.node.workers);
+
+        worker_seg_group(&g->watch.workers[worker], group, &status);
+        if (status.state != GROUP_ABSENT)
+            return true;
+    }
+    return false;
+}
+
+uint32_t groups_replicas_held(struct gossipd *g)
+{
     uint32_t held = 0;
 
     /* No leader will release replicas that were founded apart from the cluster's. */
     if (g->view.groups.founding == 0 || !node_id_is_zero(&g->groups->founding.rival))
         return 0;
     gossipd_map_workers(g);
-    for (uint32_t db = 0; db < LIMIT_DATABASES; db++) {
-        uint16_t worker = group_worker_of(group_of(db), (uint16_t)g->conf.node.workers);
-
-        worker_seg_group(&g->watch.workers[worker], group_of(db), &status);
-        held += group_exists(&g->view.groups, db) && status.state != GROUP_ABSENT;
-    }
+    for (uint32_t db = 0; db < LIMIT_DATABASES; db++)
+        held += group_exists(&g->view.groups, db) && holds_replica(g, db);
     return held;
 }
 
@@ -123,6 +134,7 @@ static void step(void *arg)
     struct groups *s = g->groups;
     uint64_t next_us = founding_step(&s->founding, clock_mono_us());
 
+    next_us = min_u64(next_us, shards_step(g));
     loop_arm(g->loop, &s->timer, next_us, step, g);
 }
 
@@ -135,6 +147,8 @@ void groups_wake(struct gossipd *g)
 int groups_receive(struct gossipd *g, const struct node_id *sender, const struct gossip_FOUNDING *m)
 {
     groups_wake(g);
+    if (m->stage < FOUNDING_PUBLISHED)
+        shards_tell(g, sender); /* so that it never routes requests without the map */
     return founding_receive(&g->groups->founding, sender, m);
 }
 
@@ -325,6 +339,7 @@ void groups_warnings(struct gossipd *g, warning_fn *each, void *arg)
                  rival->m.name);
         each(arg, WARNING_SPLIT_BRAIN, text);
     }
+    shards_warnings(g, each, arg);
     if (f->job_error == 0 || founding_id(f) != 0)
         return;
     if (f->job_error == -ERR_EXISTS)

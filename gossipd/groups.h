@@ -22,7 +22,7 @@ struct groups {
 void groups_open(struct gossipd *g);
 void groups_close(struct gossipd *g);
 
-/* Advance the founding at the end of this iteration of the event loop. */
+/* Advance the founding and the shard map at the end of this iteration of the event loop. */
 void groups_wake(struct gossipd *g);
 
 /* -ERR_FORMAT for values that no member sends. */
@@ -34,7 +34,7 @@ void groups_fill_view(const struct gossipd *g, struct ring_groups *out);
 /* While this is true, the ring is neither saved nor published: see founding_is_foreign(). */
 bool groups_hold_ring(const struct gossipd *g);
 
-/* The number of replicas that this node's workers still have, or may have. */
+/* The number of databases of which this node's workers still have a replica, or may have one. */
 uint32_t groups_replicas_held(struct gossipd *g);
 
 /* Log an error if a replica on this node holds keys. It blocks, so call it only before an exit. */

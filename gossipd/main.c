@@ -117,6 +117,8 @@ int gossipd_take(struct gossipd *g, const struct node_id *sender,
             rc = settings_receive(g, sender, &m.u.SETTINGS);
         else if (rc == 0 && m.kind == GOSSIP_FOUNDING)
             rc = groups_receive(g, sender, &m.u.FOUNDING);
+        else if (rc == 0 && m.kind == GOSSIP_SHARDS)
+            rc = shards_receive(g, sender, &m.u.SHARDS);
         else if (rc == 0 && !admin_report_receive(g, sender, from, &m))
             rc = member_receive(&g->members, sender, from, &m, clock_mono_us());
         if (rc != 0) {
@@ -215,8 +217,28 @@ static void on_datagram(void *arg, uint32_t events)
     step(arg);
 }
 
-/* What a worker says of its links. Only processes of this node can reach the socket. */
-static void on_verdict(void *arg, uint32_t events)
+/* What a worker says of one of its links. */
+static int take_verdict(struct gossipd *g, const struct control *c)
+{
+    bool down = c->kind == CONTROL_PEER_DOWN;
+    struct slice node = down ? c->u.PEER_DOWN.node : c->u.PEER_UP.node;
+    struct node_id id;
+
+    if ((!down && c->kind != CONTROL_PEER_UP) || node.len != NODE_ID_BYTES)
+        return -ERR_FORMAT;
+    memcpy(id.b, node.data, NODE_ID_BYTES);
+    counter_add(g->counters, CTR_gossip_verdicts, 1);
+    if (down)
+        verdict_note(&g->verdicts, &id, c->u.PEER_DOWN.from_worker, c->u.PEER_DOWN.worker, true);
+    else
+        verdict_note(&g->verdicts, &id, c->u.PEER_UP.from_worker, c->u.PEER_UP.worker, false);
+    if (down)
+        member_hint_down(&g->members, &id, clock_mono_us());
+    return 0;
+}
+
+/* Only processes of this node can reach the socket. */
+static void on_notify(void *arg, uint32_t events)
 {
     uint8_t bytes[1024];
     struct gossipd *g = arg;
@@ -225,29 +247,15 @@ static void on_verdict(void *arg, uint32_t events)
     (void)events;
     for (int i = 0; i < DATAGRAMS_PER_TURN; i++) {
         ssize_t n = recv(g->notify_fd, bytes, sizeof bytes, MSG_DONTWAIT);
-        struct node_id id;
 
         if (n < 0)
             break;
-        if (msg_codec_decode_control(slice_of(bytes, (size_t)n), &c) != 0 ||
-            (c.kind != CONTROL_PEER_DOWN && c.kind != CONTROL_PEER_UP)) {
+        int rc = msg_codec_decode_control(slice_of(bytes, (size_t)n), &c);
+
+        if (rc == 0)
+            rc = c.kind == CONTROL_SHARDS ? shards_report(g, &c.u.SHARDS) : take_verdict(g, &c);
+        if (rc != 0)
             counter_add(g->counters, CTR_gossip_bad, 1);
-            continue;
-        }
-        bool down = c.kind == CONTROL_PEER_DOWN;
-        struct slice node = down ? c.u.PEER_DOWN.node : c.u.PEER_UP.node;
-        if (node.len != NODE_ID_BYTES) {
-            counter_add(g->counters, CTR_gossip_bad, 1);
-            continue;
-        }
-        memcpy(id.b, node.data, NODE_ID_BYTES);
-        counter_add(g->counters, CTR_gossip_verdicts, 1);
-        if (down)
-            verdict_note(&g->verdicts, &id, c.u.PEER_DOWN.from_worker, c.u.PEER_DOWN.worker, true);
-        else
-            verdict_note(&g->verdicts, &id, c.u.PEER_UP.from_worker, c.u.PEER_UP.worker, false);
-        if (down)
-            member_hint_down(&g->members, &id, clock_mono_us());
     }
     step(g);
 }
@@ -386,6 +394,7 @@ static void open_members(struct gossipd *g, const char *address)
     use_secrets(g);
     gossipd_load(g);
     groups_open(g);
+    shards_open(g);
     member_log_init(&g->member_log, &g->members, clock_mono_us());
     seeds_configure(g);
     split_begin(g, is_first_start(node));
@@ -404,7 +413,7 @@ static void open_sockets(struct gossipd *g)
     if (rc == 0)
         rc = loop_add(g->loop, &g->udp_watch, g->udp_fd, EPOLLIN, on_datagram, g);
     if (rc == 0 && g->notify_fd >= 0)
-        rc = loop_add(g->loop, &g->notify_watch, g->notify_fd, EPOLLIN, on_verdict, g);
+        rc = loop_add(g->loop, &g->notify_watch, g->notify_fd, EPOLLIN, on_notify, g);
     if (rc == 0)
         rc = admin_open(g, child_fd(&g->child, "admin"));
     if (rc != 0)
@@ -498,6 +507,7 @@ int main(int argc, char **argv)
     ring_seg_close(&g->ring_seg);
     segment_close(&g->gossip_seg.segment);
     settings_close(g);
+    shards_close(g);
     groups_close(g);
     free(g->member_memory);
     free(g->change);

@@ -139,6 +139,7 @@ static void fill_ring_view(struct gossipd *g)
 {
     member_view(&g->members, &g->view);
     groups_fill_view(g, &g->view.groups);
+    shards_fill_view(g, &g->view);
     bool alone = count_members(&g->view) == 1;
 
     g->view.trusted_ms = alone ? 0 : g->trusted_ms;

@@ -17,6 +17,7 @@ static const struct segment_field fields[] = {
     SEGMENT_FIELD(struct ring_view, self),
     SEGMENT_FIELD(struct ring_view, trusted_ms),
     SEGMENT_FIELD(struct ring_view, clock_ms),
+    SEGMENT_FIELD(struct ring_view, shards),
     SEGMENT_FIELD(struct ring_view, members),
     SEGMENT_FIELD(struct ring_view, owner),
     SEGMENT_FIELD(struct ring_view, next),

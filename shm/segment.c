@@ -144,9 +144,12 @@ static int make_file(struct segment *s, const char *path)
     int fd = open(path, O_RDWR | O_CREAT | O_EXCL | O_CLOEXEC | O_NOFOLLOW, 0640);
     if (fd < 0)
         return refuse_errno(s, "cannot create the file");
-    int failed = posix_fallocate(fd, 0, (off_t)s->length);
+    size_t dense = s->length - s->spec.sparse_bytes;
+    int failed = posix_fallocate(fd, 0, (off_t)dense);
+    if (failed == 0 && dense < s->length && ftruncate(fd, (off_t)s->length) != 0)
+        failed = errno;
     if (failed != 0) {
-        err = refuse(s, err_from_errno(failed), "cannot allocate %zu bytes for %s: %s", s->length,
+        err = refuse(s, err_from_errno(failed), "cannot allocate %zu bytes for %s: %s", dense,
                      s->path, strerror(failed));
         goto out;
     }
@@ -176,7 +179,7 @@ int segment_create(struct segment *s, const char *dir, const char *name,
 
     ASSERT(s->header == NULL);
     ASSERT(incarnation != 0 && spec->fingerprint != 0);
-    ASSERT(spec->length > sizeof(struct segment_header));
+    ASSERT(spec->length > sizeof(struct segment_header) + spec->sparse_bytes);
     memset(s, 0, sizeof *s);
     s->spec = *spec;
     s->length = spec->length;
@@ -202,6 +205,23 @@ int segment_publish(struct segment *s)
     if (rename(path, s->path) != 0)
         return refuse_errno(s, "cannot rename the file into place");
     return 0;
+}
+
+int segment_allocate(struct segment *s, const void *at, size_t bytes)
+{
+    size_t offset = (size_t)((const uint8_t *)at - (const uint8_t *)s->header);
+    struct stat st;
+
+    ASSERT(s->writer && offset <= s->length && bytes <= s->length - offset);
+    int fd = open(s->path, O_RDWR | O_CLOEXEC | O_NOFOLLOW);
+
+    if (fd < 0)
+        return err_from_errno(errno);
+    bool same = fstat(fd, &st) == 0 && st.st_ino == s->inode && st.st_dev == s->device;
+    int failed = same ? posix_fallocate(fd, (off_t)offset, (off_t)bytes) : ENOENT;
+
+    close(fd);
+    return failed == 0 ? 0 : err_from_errno(failed);
 }
 
 /* Everything that can be told from the header before its body is trusted. */

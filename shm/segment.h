@@ -84,6 +84,8 @@ struct segment_spec {
     uint64_t fingerprint; /* attach: 0 accepts any layout (tools) */
     size_t length;        /* create: exact; attach: at least */
     uint32_t counters_at; /* 0: no counters */
+    size_t
+        sparse_bytes; /* create: the end of `length`, which has no space until segment_allocate() */
 };
 
 /* One mapped segment. Set to all zero bytes it is "not mapped" and may be closed. Do not copy. */
@@ -125,6 +127,10 @@ int segment_create(struct segment *s, const char *dir, const char *name,
 /* Writer: store the magic and rename the file into place, replacing that of an earlier run. Errors
  * as above; s stays mapped and unpublished then. */
 int segment_publish(struct segment *s);
+
+/* Writer, after segment_publish(): get the space for a part of the sparse end. Until then nobody may touch that part,
+ * because a full file system would kill the process. Errors are those of the file system. */
+int segment_allocate(struct segment *s, const void *at, size_t bytes);
 
 /* Reader: map DIR/NAME read-only after verifying that it is whole and is what spec says. Errors,
  * each with a reason in s->why: -ERR_NOTFOUND, -ERR_DENIED, -ERR_CORRUPT (too short, or length and

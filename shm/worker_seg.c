@@ -7,6 +7,8 @@
 #include <stdio.h>
 
 #define HEARTBEAT_US 100000
+#define DENSE_GROUPS LIMIT_DATABASES /* rows that have their space from the start */
+#define SPARSE_BYTES ((GROUP_NUMBERS - DENSE_GROUPS) * sizeof(struct worker_group))
 
 static const struct segment_field fields[] = {
     SEGMENT_FIELD(struct worker_body, heartbeat_us),
@@ -37,8 +39,8 @@ static const struct segment_field fields[] = {
     SEGMENT_FIELD(struct worker_peer, hints),
     SEGMENT_FIELD(struct worker_peer, unreachable),
     SEGMENT_FIELD(struct worker_body, group_count),
-    SEGMENT_FIELD(struct worker_body, groups),
-    SEGMENT_FIELD(struct worker_group, group),
+    SEGMENT_FIELD(struct worker_body, group_row),
+    SEGMENT_FIELD(struct worker_group, status),
     SEGMENT_FIELD(struct group_status, members),
     SEGMENT_FIELD(struct worker_vnode, id),
     SEGMENT_FIELD(struct worker_vnode, keys),
@@ -62,6 +64,12 @@ static const char *const hist_names[WORKER_HIST_COUNT] = {
 #undef X
 };
 
+size_t worker_seg_bytes(uint32_t partitions)
+{
+    return sizeof(struct segment_header) + sizeof(struct worker_body) +
+           partitions * sizeof(struct worker_vnode) + DENSE_GROUPS * sizeof(struct worker_group);
+}
+
 static struct segment_spec spec_of(uint32_t index, uint32_t partitions)
 {
     uint64_t seed = counter_fingerprint();
@@ -75,8 +83,8 @@ static struct segment_spec spec_of(uint32_t index, uint32_t partitions)
         .index = index,
         .fingerprint = segment_fingerprint(fields, sizeof fields / sizeof fields[0],
                                            sizeof(struct worker_body), seed),
-        .length = sizeof(struct segment_header) + sizeof(struct worker_body) +
-                  partitions * sizeof(struct worker_vnode),
+        .length = worker_seg_bytes(partitions) + SPARSE_BYTES,
+        .sparse_bytes = SPARSE_BYTES,
         .counters_at =
             (uint32_t)(sizeof(struct segment_header) + offsetof(struct worker_body, counters)),
     };
@@ -198,30 +206,42 @@ void worker_seg_tree(struct worker_seg *w, uint32_t partition, uint64_t generati
     atomic_store_explicit(&row->merkle_root, root, memory_order_relaxed);
 }
 
+static struct worker_group *group_rows(const struct worker_seg *w)
+{
+    return (struct worker_group *)&w->body->vnodes[w->body->partitions];
+}
+
 /* NULL if the segment does not list the group. */
 static struct worker_group *find_group(const struct worker_seg *w, struct group_id group)
 {
-    uint32_t count =
-        w->body != NULL ? atomic_load_explicit(&w->body->group_count, memory_order_acquire) : 0;
+    if (w->body == NULL || group.number >= GROUP_NUMBERS)
+        return NULL;
+    uint16_t row = atomic_load_explicit(&w->body->group_row[group.number], memory_order_acquire);
 
-    for (uint32_t i = 0; i < count && i < WORKER_GROUPS; i++)
-        if (w->body->groups[i].group.number == group.number)
-            return &w->body->groups[i];
-    return NULL;
+    return row > 0 && row <= GROUP_NUMBERS ? &group_rows(w)[row - 1] : NULL;
 }
 
-void worker_seg_group_publish(struct worker_seg *w, struct group_id group,
-                              const struct group_status *status)
+int worker_seg_group_publish(struct worker_seg *w, struct group_id group,
+                             const struct group_status *status)
 {
     struct worker_group *row = find_group(w, group);
 
+    ASSERT(group.number < GROUP_NUMBERS);
     if (row == NULL) {
-        ASSERT(w->body->group_count < WORKER_GROUPS);
-        row = &w->body->groups[w->body->group_count];
-        row->group = group;
-        atomic_fetch_add_explicit(&w->body->group_count, 1, memory_order_release);
+        uint32_t count = w->body->group_count;
+
+        ASSERT(count < GROUP_NUMBERS);
+        row = &group_rows(w)[count];
+        int rc = count < DENSE_GROUPS ? 0 : segment_allocate(&w->segment, row, sizeof *row);
+
+        if (rc != 0)
+            return rc;
+        w->body->group_count = ++count;
+        atomic_store_explicit(&w->body->group_row[group.number], (uint16_t)count,
+                              memory_order_release);
     }
     slot_publish((struct slot_pair *)row->status, sizeof *status, status, sizeof *status);
+    return 0;
 }
 
 void worker_seg_group(const struct worker_seg *w, struct group_id group, struct group_status *out)

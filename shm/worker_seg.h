@@ -22,11 +22,12 @@
  *                         the age of the heartbeat
  *          refused[]      the worker, one bit for each kind of command that it has refused; a stale read
  *                         repeats a log line
- *          group_count -> the worker's loop, with release, after it has written the next row's `group`
- *          groups[]       the worker's loop. A row keeps its group. Its status is published through
- *                         slot_publish(), at once when the state changes and otherwise every 100 ms
+ *          group_count    the worker's loop: the rows in use
+ *          group_row[] -> the worker's loop, once for each group, with release, after the row has its space
  *          vnodes[]       the worker's loop, row p is partition p. `state` is stored last with
  *                         release; a reader may see numbers of different moments in one row
+ *          group rows     the worker's loop, through slot_publish(): at once when a replica's state changes,
+ *                         and otherwise within 100 ms, or a second for an idle shard. Unused rows have no space
  *
  * Every run of a worker makes a new file with a new incarnation. Merkle leaves get a segment of
  * their own (they change size with the number of vnodes); a vnode's row has the generation and the
@@ -98,14 +99,9 @@ struct worker_peer {
     _Atomic uint32_t unreachable; /* 1: the link to at least one of its workers is down */
 };
 
-/* The most groups that one worker can list. */
-#define WORKER_GROUPS LIMIT_DATABASES
-
 /* This worker's replica of one group. */
 struct worker_group {
     uint64_t status[SLOT_BYTES(sizeof(struct group_status)) / 8]; /* a struct slot_pair */
-    struct group_id group;
-    uint32_t zero[15];
 };
 
 struct worker_named_hist {
@@ -132,8 +128,9 @@ struct worker_body {
     struct worker_peer peers[LIMIT_MEMBERS];
     _Atomic uint64_t refused[LIMIT_REFUSAL_KINDS / 64];
     _Atomic uint32_t group_count;
-    struct worker_group groups[WORKER_GROUPS] __attribute__((aligned(64)));
-    struct worker_vnode vnodes[]; /* partitions of them */
+    _Atomic uint16_t group_row[GROUP_NUMBERS]; /* by group number: 1 + its row, or 0 */
+    struct worker_vnode vnodes[] __attribute__((aligned(64))); /* partitions of them */
+    /* GROUP_NUMBERS of struct worker_group follow. */
 };
 
 /* One mapped worker segment, for its writer or for a reader. Zero bytes: not open. Do not copy. */
@@ -190,9 +187,12 @@ void worker_seg_buffered(struct worker_seg *w, uint32_t partition, uint64_t keys
 /* Writer: what the newest flush left, for people. */
 void worker_seg_tree(struct worker_seg *w, uint32_t partition, uint64_t generation, uint64_t root);
 
-/* Writer: publish the status of a group. The first one adds the group to the list. */
-void worker_seg_group_publish(struct worker_seg *w, struct group_id group,
-                              const struct group_status *status);
+/* The bytes that a new segment takes in its file system. They include a row for one group of each database. */
+size_t worker_seg_bytes(uint32_t partitions);
+
+/* Writer: publish the status of a group. The first one takes a row, and can fail as segment_allocate() does. */
+int worker_seg_group_publish(struct worker_seg *w, struct group_id group,
+                             const struct group_status *status);
 
 /* Reader: the status of the worker's replica. Only worker group_worker_of(group, workers) can have one.
  * It is GROUP_OPENING, never GROUP_ABSENT, until that worker has looked on its disk, and also if the

@@ -24,8 +24,8 @@
 uint64_t runtime_space_needed(const struct conf *c)
 {
     uint64_t partitions = c->cluster.partitions;
-    uint64_t worker = mailbox_segment_bytes(c->node.workers) + sizeof(struct worker_body) +
-                      partitions * sizeof(struct worker_vnode) + WORKER_SLACK_BYTES;
+    uint64_t worker = mailbox_segment_bytes(c->node.workers) +
+                      worker_seg_bytes(c->cluster.partitions) + WORKER_SLACK_BYTES;
     uint64_t repair = partitions * LIMIT_REPLICAS * sizeof(struct repair_row);
     uint64_t status = c->node.http_port != 0 ? SLOT_BYTES(sizeof(struct status_view)) : 0;
 

@@ -220,7 +220,9 @@ struct membership {
     struct member_row *row;   /* row 0 is this node */
     struct member_ring ring;
     struct member_change
-        *change;     /* core/member/member_change.h; NULL: what it holds is not heard */
+        *change; /* core/member/member_change.h; NULL: what it holds is not heard */
+    uint8_t
+        protocol_floor; /* a node that cannot speak this version is refused; the cluster's data need it */
     uint32_t health; /* Lifeguard's multiplier minus one, 0 to 8 */
 
     uint16_t *order; /* shuffled round */

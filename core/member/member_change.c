@@ -340,7 +340,7 @@ static int commit(struct membership *m, const struct ring_change *list, uint32_t
 
         /* One that is faulty takes part when it is back. */
         if (who->state != MEMBER_LEFT && who->going != MEMBER_GONE && who->protocol != 0 &&
-            who->protocol < PROTOCOL_CHANGES)
+            (who->protocol < PROTOCOL_CHANGES || who->protocol < m->protocol_floor))
             return -ERR_VERSION;
     }
     adopt(m, plan->then);

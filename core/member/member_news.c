@@ -163,6 +163,8 @@ static bool is_compatible(const struct membership *m, const struct member *news)
     if (known != NULL && known->m.protocol == news->protocol &&
         known->m.protocol_oldest == news->protocol_oldest)
         return true;
+    if (news->protocol < m->protocol_floor)
+        return false;
     for (uint16_t i = 0; i < m->ring.count; i++) {
         const struct member_row *row = member_find(m, &m->ring.id[i]);
 

@@ -35,6 +35,9 @@ bool ring_view_valid(const struct ring_view *v)
             m->workers > LIMIT_WORKERS || m->state > MEMBER_LEFT || m->going > MEMBER_GONE)
             return false;
     }
+    for (uint32_t db = 0; db < LIMIT_DATABASES; db++)
+        if (!ring_shards_valid(v->shards[db]))
+            return false;
     for (uint32_t p = 0; p < (1u << v->q_bits); p++)
         if (!owner_valid(v, v->owner[p]) || !owner_valid(v, v->next[p]) ||
             v->phase[p] > RING_CLOSED)

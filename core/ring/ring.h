@@ -89,6 +89,11 @@ struct ring_shards {
     uint8_t spare;
 };
 
+static inline bool ring_shards_valid(struct ring_shards s)
+{
+    return s.bits <= s.announced_bits && s.announced_bits <= LIMIT_SHARD_BITS && s.ordered <= 1;
+}
+
 /* Both numbers only rise, and `ordered` changes only with `bits`. Returns whether *into has changed. */
 static inline bool ring_shards_merge(struct ring_shards *into, struct ring_shards from)
 {

@@ -8,6 +8,7 @@
 #include "base/log.h"
 #include "base/rand.h"
 #include "base/varint.h"
+#include "core/linearizable/group/group_name.h"
 #include "store/group/group_store.h"
 
 #include <dirent.h>
@@ -205,9 +206,9 @@ int disk_dir_set_aside(const char *data_dir, struct group_id group, const char *
         err = err_from_errno(errno);
     if (err != 0)
         return err;
-    log_warn("database %" PRIu32 ": the replica on this node %s; it was moved to %s and is no "
+    log_warn("%s: the replica on this node %s; it was moved to %s and is no "
              "longer used",
-             group_database(group), why, to);
+             group_name(group).text, why, to);
     *strrchr(to, '/') = 0;
     err = file_sync_dir(to);
     return err != 0 ? err : sync_groups(data_dir);
@@ -262,8 +263,7 @@ void disk_dir_copy_log(const char *data_dir, struct group_id group)
             room = copy_file(dir, to, e->d_name);
     closedir(d);
     if (room)
-        log_notice("database %" PRIu32 ": a copy of the damaged log is in %s",
-                   group_database(group), to);
+        log_notice("%s: a copy of the damaged log is in %s", group_name(group).text, to);
     else
         file_remove_dir(to);
 }

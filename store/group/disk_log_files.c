@@ -6,6 +6,7 @@
 #include "base/err.h"
 #include "base/log.h"
 #include "base/varint.h"
+#include "core/linearizable/group/group_name.h"
 
 #include <errno.h>
 #include <fcntl.h>
@@ -153,14 +154,14 @@ static void finish_sync(struct disk_log *l)
 
     ASSERT(l->synced <= l->sync.end && l->sync.end <= l->end);
     if (l->sync.failed || (err != 0 && !err_is_shortage(err))) {
-        log_error("database %" PRIu32 ": cannot write the log in %s: %s",
-                  group_database(l->sync.job.group), l->dir, err_text(err));
+        log_error("%s: cannot write the log in %s: %s", group_name(l->sync.job.group).text, l->dir,
+                  err_text(err));
         l->error = err;
         return;
     }
     if (err != 0 && !l->no_room)
-        log_warn("database %" PRIu32 ": cannot write the log in %s: %s; trying again",
-                 group_database(l->sync.job.group), l->dir, err_text(err));
+        log_warn("%s: cannot write the log in %s: %s; trying again",
+                 group_name(l->sync.job.group).text, l->dir, err_text(err));
     l->no_room = err != 0;
     if (err != 0) {
         l->retry_us = clock_mono_us() + RETRY_US;
@@ -280,8 +281,8 @@ static void end_load(struct disk_job *job)
     ASSERT(b->data == NULL);
     ASSERT(b->position == l->load.copy.position && b->count <= l->load.copy.count);
     if (err != 0) {
-        log_error("database %" PRIu32 ": cannot read segment %" PRIu64 " of the log in %s: %s",
-                  group_database(job->group), b->segment, l->dir, err_text(err));
+        log_error("%s: cannot read segment %" PRIu64 " of the log in %s: %s",
+                  group_name(job->group).text, b->segment, l->dir, err_text(err));
         free(l->load.copy.data);
         if (!err_is_shortage(err))
             l->error = err;
@@ -355,9 +356,8 @@ static void end_upkeep(struct disk_job *job)
     ASSERT(l->upkeep.slot == DISK_NO_SLOT || l->spares[l->upkeep.slot].bytes == 0);
     if (err != 0 && err != -ERR_NOTFOUND) {
         if (l->upkeep_us == 0)
-            log_warn("database %" PRIu32 ": cannot %s a log segment in %s: %s",
-                     group_database(job->group), l->upkeep.segment == 0 ? "prepare" : "remove",
-                     l->dir, err_text(err));
+            log_warn("%s: cannot %s a log segment in %s: %s", group_name(job->group).text,
+                     l->upkeep.segment == 0 ? "prepare" : "remove", l->dir, err_text(err));
         l->upkeep_us = clock_mono_us() + 4 * (uint64_t)RETRY_US;
         return;
     }

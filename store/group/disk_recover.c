@@ -5,6 +5,7 @@
 #include "base/check.h"
 #include "base/err.h"
 #include "base/log.h"
+#include "core/linearizable/group/group_name.h"
 #include "store/fs/identity.h"
 #include "store/group/disk_former_vote.h"
 
@@ -171,9 +172,8 @@ static int open_rows(struct disk_replica *r, struct disk_state *state)
         return err;
     if (err != 0 && at_origin && !state->rows_exist) {
         if (err == -ERR_CORRUPT) {
-            log_warn("database %" PRIu32
-                     ": the rows in %s are damaged; they are rebuilt from the log",
-                     group_database(r->group), r->dir);
+            log_warn("%s: the rows in %s are damaged; they are rebuilt from the log",
+                     group_name(r->group).text, r->dir);
             state->rows = rand_id();
             state->rows_damaged = false;
         }
@@ -188,9 +188,9 @@ static int open_rows(struct disk_replica *r, struct disk_state *state)
     flushed->complete = disk_max(flushed->complete, state->complete);
     r->damaged = err != 0 || flushed->applied.point.index < state->base.point.index;
     if (r->damaged) {
-        log_error("database %" PRIu32 ": the rows in %s are %s; this replica needs a snapshot from "
+        log_error("%s: the rows in %s are %s; this replica needs a snapshot from "
                   "another node",
-                  group_database(r->group), r->dir,
+                  group_name(r->group).text, r->dir,
                   err == -ERR_NOTFOUND ? "missing"
                   : err != 0           ? "damaged"
                                        : "older than the log");
@@ -256,10 +256,9 @@ static void choose_voter(struct disk_replica *r, struct findings *f)
             disk_former_vote_save(r->dir, &former, &f->state);
     } else if (identity_adoption_of(r->store->data_dir, control) == IDENTITY_MOVED_LATE &&
                disk_former_vote_restore(r->dir, &f->state)) {
-        log_notice("database %" PRIu32
-                   ": the replica in %s takes its former voter id back, because "
+        log_notice("%s: the replica in %s takes its former voter id back, because "
                    "the directory was moved",
-                   group_database(r->group), r->dir);
+                   group_name(r->group).text, r->dir);
         set_guard(r, f->state.vote.voter);
     }
 }
@@ -279,9 +278,9 @@ static int store_state(struct disk_replica *r, struct findings *f)
         err = remove_unusable_segments(r, f);
     if (err != 0 || f->renew == NULL)
         return err;
-    log_warn("database %" PRIu32 ": the replica in %s takes a new voter id, because %s; it votes "
+    log_warn("%s: the replica in %s takes a new voter id, because %s; it votes "
              "again once a leader has added it, or after clockwise cluster force-recover",
-             group_database(r->group), r->dir, f->renew);
+             group_name(r->group).text, r->dir, f->renew);
     ASSERT(r->log.synced == r->log.end && r->log.state.vote.voter == f->state.vote.voter);
     r->renewed = true;
     journal_guard_clear(&r->log.guard);
@@ -358,7 +357,7 @@ void disk_recover_close(struct disk_replica *r)
     if (r->remove)
         err = disk_dir_remove(r->store->data_dir, r->group);
     if (err != 0)
-        log_error("database %" PRIu32 ": cannot %s %s: %s", group_database(r->group),
+        log_error("%s: cannot %s %s: %s", group_name(r->group).text,
                   r->remove ? "remove" : "sync the log in", r->dir, err_text(err));
     unlock(r);
 }

@@ -6,6 +6,7 @@
 #include "base/err.h"
 #include "base/log.h"
 #include "core/linearizable/data/data_row.h"
+#include "core/linearizable/group/group_name.h"
 #include "core/linearizable/group/group_part.h"
 
 #include <inttypes.h>
@@ -297,8 +298,7 @@ void disk_replica_fail(struct disk_replica *r, const char *what, int err)
     ASSERT(err < 0);
     if (r->log.error != 0)
         return;
-    log_error("database %" PRIu32 ": cannot %s in %s: %s", group_database(r->group), what, r->dir,
-              err_text(err));
+    log_error("%s: cannot %s in %s: %s", group_name(r->group).text, what, r->dir, err_text(err));
     r->log.error = err;
 }
 
@@ -310,9 +310,9 @@ static void mark_damaged(void *context)
     ASSERT(is_open(r));
     if (r->damaged)
         return;
-    log_error("database %" PRIu32 ": the rows in %s are damaged; this replica needs a snapshot "
+    log_error("%s: the rows in %s are damaged; this replica needs a snapshot "
               "from another node",
-              group_database(r->group), r->dir);
+              group_name(r->group).text, r->dir);
     r->damaged = true;
     r->rows->error = -ERR_CORRUPT;
     r->store->stats.damaged++;
@@ -627,10 +627,9 @@ static void note_shortage(struct disk_replica *r)
 
     if (is_short && !r->short_of_space && r->log.has_keys)
         log_limited(&r->store->shortage_log, LOG_WARN,
-                    "database %" PRIu32
-                    ": the disk of %s is filling up; the database keeps at most "
+                    "%s: the disk of %s is filling up; the database keeps at most "
                     "1 MiB of its change stream until there is room",
-                    group_database(r->group), r->dir);
+                    group_name(r->group).text, r->dir);
     r->short_of_space = is_short;
 }
 
@@ -641,15 +640,14 @@ static void note_space(struct disk_replica *r, uint64_t now_us)
     bool low = lacks_space(r, margin) || !log_has_room(r, 0, reserve_bytes(r, false));
 
     if (low && !r->warned)
-        log_warn("database %" PRIu32 ": the disk of %s is nearly full; free some space, or delete "
+        log_warn("%s: the disk of %s is nearly full; free some space, or delete "
                  "keys",
-                 group_database(r->group), r->dir);
+                 group_name(r->group).text, r->dir);
     if (low)
         r->warned_until_us = now_us + PROBE_US;
     /* On a disk that fills, each flush makes room for a moment. */
     if (r->warned && now_us >= r->warned_until_us)
-        log_notice("database %" PRIu32 ": the disk of %s has room again", group_database(r->group),
-                   r->dir);
+        log_notice("%s: the disk of %s has room again", group_name(r->group).text, r->dir);
     r->low_on_space = low;
     r->warned = now_us < r->warned_until_us;
 }

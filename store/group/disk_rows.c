@@ -5,9 +5,11 @@
 #include "base/clock.h"
 #include "base/err.h"
 #include "base/hash.h"
+#include "core/linearizable/group/group_name.h"
 #include "store/fs/file.h"
 #include "store/fs/suspect.h"
 
+#include <stdio.h>
 #include <stdlib.h>
 
 enum {
@@ -454,8 +456,13 @@ static void end_compact(struct disk_job *job)
     struct disk_rows *r = rows_of(job);
 
     ASSERT(r->compacted_last && r->tree.env == r->work.tree.env);
+    uint32_t database = group_database(job->group), shard = group_shard(job->group);
+    struct group_name kind = {"database"};
+
+    if (shard > 0)
+        snprintf(kind.text, sizeof kind.text, "database %u shard", database);
     if (!compaction_collect(&r->compaction, r->work.compaction, clock_mono_us(), &r->tree.env,
-                            &r->stats->compaction, "database", group_database(job->group)))
+                            &r->stats->compaction, kind.text, shard > 0 ? shard : database))
         return;
     take_measures(r);
 }

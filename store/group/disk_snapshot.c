@@ -12,6 +12,7 @@
 #include "base/hash.h"
 #include "base/log.h"
 #include "base/varint.h"
+#include "core/linearizable/group/group_name.h"
 
 #include <inttypes.h>
 #include <stdlib.h>
@@ -307,10 +308,9 @@ static bool drop_rows(struct disk_replica *r)
 
     if (none == NULL)
         return false;
-    log_warn("database %" PRIu32
-             ": the disk of %s has no room to catch up; this replica deletes its "
+    log_warn("%s: the disk of %s has no room to catch up; this replica deletes its "
              "rows, and gets a snapshot of the leader's, which now fit",
-             group_database(r->group), r->dir);
+             group_name(r->group).text, r->dir);
     none->applied = old->applied;
     none->flushed = old->flushed;
     none->error = -ERR_CORRUPT;

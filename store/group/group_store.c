@@ -5,6 +5,7 @@
 #include "base/clock.h"
 #include "base/err.h"
 #include "base/log.h"
+#include "core/linearizable/group/group_name.h"
 #include "store/group/disk_replica.h"
 
 #include <inttypes.h>
@@ -79,8 +80,7 @@ static void end_open(struct disk_job *job)
     ASSERT((r->status == 0) == (r->rows != NULL));
     /* The host tries again every second. */
     if (r->status != 0 && r->status != -ERR_NOTFOUND && r->status != r->logged_status)
-        log_error("database %" PRIu32 ": cannot open the replica in %s: %s",
-                  group_database(r->group), r->dir,
+        log_error("%s: cannot open the replica in %s: %s", group_name(r->group).text, r->dir,
                   r->status == -ERR_BUSY      ? "another process has it open"
                   : r->status == -ERR_VERSION ? "another release has written it"
                                               : err_text(r->status));

@@ -322,6 +322,7 @@ static void on_store(void *arg, uint32_t events)
     while (group_store_next(h->store, &e)) {
         if (e.kind == GROUP_STORE_NEWS) {
             group_set_wake(h->set, e.group);
+            group_report_active(&h->report, e.group);
             continue;
         }
         group_report_changed(&h->report, e.group);
@@ -546,8 +547,7 @@ int group_host_open(struct worker *w)
     }
     h->report.set = h->set;
     h->report.store = h->store;
-    h->report.seg = &w->seg;
-    h->report.view = &w->view;
+    h->report.worker = w;
     h->hook = (struct loop_hook){.before_sleep = before_sleep, .awake = after_sleep, .arg = h};
     loop_hook(w->loop, &h->hook);
     after_sleep(h);
@@ -596,16 +596,16 @@ void group_host_view(struct worker *w)
 
     h->has_view = true;
     group_host_publish(w);
+    group_report_view(&h->report);
     group_set_view(h->set, &w->view, &w->ring_index);
 }
 
 void group_host_publish(struct worker *w)
 {
-    if (w->groups != NULL)
-        group_store_set_vnodes_full(w->groups->store, !store_has_room(w->store));
-    for (uint32_t database = 0; w->groups != NULL && database < LIMIT_DATABASES; database++)
-        if (group_worker_of(group_of(database), w->workers) == w->index)
-            group_report_changed(&w->groups->report, group_of(database));
+    if (w->groups == NULL)
+        return;
+    group_store_set_vnodes_full(w->groups->store, !store_has_room(w->store));
+    group_report_tick(&w->groups->report);
 }
 
 void group_host_reload(struct worker *w)

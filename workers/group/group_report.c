@@ -1,15 +1,23 @@
 /* The status, counters and log lines of a worker's groups. Runs in a worker. */
 #include "workers/group/group_report.h"
 
+#include "base/err.h"
+#include "core/linearizable/group/group_name.h"
+#include "ipc/msg_codec.h"
+
 #include <inttypes.h>
 #include <stdio.h>
 #include <string.h>
 
 #define MEMBERS_TEXT ((size_t)LIMIT_RAFT_MEMBERS * (LIMIT_NAME + 16))
 
+/* A shard's status is read at every tick until it has not changed for this long, and from then on at this interval. */
+#define IDLE_MS 1000
+
 struct group_report_row {
     uint32_t events; /* a bit for each enum group_event that is to be logged */
     bool published;
+    uint64_t active_ms;
     bool written;               /* a client has written to the database */
     struct group_status status; /* as last published */
     struct log_limit leader_log, replica_log;
@@ -19,25 +27,25 @@ static void count(struct group_report *r, enum group_event event)
 {
     switch (event) {
     case GROUP_EVENT_LEADS:
-        worker_seg_count(r->seg, CTR_group_elections_won, 1);
+        worker_seg_count(&r->worker->seg, CTR_group_elections_won, 1);
         break;
     case GROUP_EVENT_STEPS_DOWN:
-        worker_seg_count(r->seg, CTR_group_step_downs, 1);
+        worker_seg_count(&r->worker->seg, CTR_group_step_downs, 1);
         break;
     case GROUP_EVENT_MEMBERS:
-        worker_seg_count(r->seg, CTR_group_member_changes, 1);
+        worker_seg_count(&r->worker->seg, CTR_group_member_changes, 1);
         break;
     case GROUP_EVENT_DAMAGED:
-        worker_seg_count(r->seg, CTR_group_damaged, 1);
+        worker_seg_count(&r->worker->seg, CTR_group_damaged, 1);
         break;
     case GROUP_EVENT_RELOADED:
-        worker_seg_count(r->seg, CTR_group_snapshots, 1);
+        worker_seg_count(&r->worker->seg, CTR_group_snapshots, 1);
         break;
     case GROUP_EVENT_RETRIED:
-        worker_seg_count(r->seg, CTR_group_waiter_retries, 1);
+        worker_seg_count(&r->worker->seg, CTR_group_waiter_retries, 1);
         break;
     case GROUP_EVENT_RESENT:
-        worker_seg_count(r->seg, CTR_group_resends, 1);
+        worker_seg_count(&r->worker->seg, CTR_group_resends, 1);
         break;
     default:
         break;
@@ -48,6 +56,56 @@ void group_report_changed(struct group_report *r, struct group_id group)
 {
     if (group_table_add(&r->rows, group, sizeof(struct group_report_row)) != NULL)
         group_schedule_set(&r->rows.schedule, group, 0);
+}
+
+static uint64_t now_ms(const struct group_report *r)
+{
+    return r->worker->engine.now_us / 1000;
+}
+
+void group_report_active(struct group_report *r, struct group_id group)
+{
+    struct group_report_row *row = group_table_get(&r->rows, group);
+
+    if (row == NULL)
+        return;
+    row->active_ms = now_ms(r);
+    if (group_schedule_get(&r->rows.schedule, group) > row->active_ms)
+        group_schedule_set(&r->rows.schedule, group, row->active_ms);
+}
+
+void group_report_view(struct group_report *r)
+{
+    const struct worker *w = r->worker;
+
+    if (r->shards.founding != w->view.groups.founding)
+        r->shards = (struct shard_map){.founding = w->view.groups.founding};
+    for (uint32_t database = 0; database < LIMIT_DATABASES; database++)
+        for (uint32_t shard = 0; shard < group_announced_shards(&w->view, database); shard++)
+            if (group_worker_of(group_of_shard(database, shard), w->workers) == w->index)
+                group_report_changed(r, group_of_shard(database, shard));
+}
+
+/* The message may be lost, so every tick repeats it until the view agrees. */
+static void tell_shards(struct group_report *r)
+{
+    struct shard_map known = {.founding = r->shards.founding};
+    uint8_t bytes[SHARD_MAP_BYTES];
+
+    memcpy(known.databases, r->worker->view.shards, sizeof known.databases);
+    if (!shard_map_merge(&known, &r->shards))
+        return;
+    const struct control c = {.kind = CONTROL_SHARDS,
+                              .u.SHARDS = {known.founding, shard_map_encode(&known, bytes)}};
+
+    link_set_tell_gossipd(r->worker->links, &c);
+}
+
+void group_report_tick(struct group_report *r)
+{
+    GROUP_FOR_DUE (group, &r->rows.schedule, 0, now_ms(r))
+        group_schedule_set(&r->rows.schedule, group, 0);
+    tell_shards(r);
 }
 
 void group_report_event(struct group_report *r, struct group_id group, enum group_event event)
@@ -91,19 +149,18 @@ static enum log_level routine_level(const struct group_report_row *row)
     return row->written ? LOG_INFO : LOG_DEBUG;
 }
 
-static void log_leadership(struct group_report_row *row, uint32_t database)
+static void log_leadership(struct group_report_row *row, const char *name)
 {
     if (happened(row, GROUP_EVENT_STEPS_DOWN))
-        log_limited(&row->leader_log, routine_level(row),
-                    "database %u: this node is no longer the leader", database);
+        log_limited(&row->leader_log, routine_level(row), "%s: this node is no longer the leader",
+                    name);
     if (happened(row, GROUP_EVENT_LEADS) && row->status.state == GROUP_LEADER)
         log_limited(&row->leader_log, routine_level(row),
-                    "database %u: this node is the leader in term %" PRIu64, database,
-                    row->status.term);
+                    "%s: this node is the leader in term %" PRIu64, name, row->status.term);
 }
 
 static void log_replica(const struct ring_view *view, struct group_report_row *row,
-                        uint32_t database)
+                        const char *name)
 {
     struct log_limit *limit = &row->replica_log;
 
@@ -111,34 +168,52 @@ static void log_replica(const struct ring_view *view, struct group_report_row *r
         char members[MEMBERS_TEXT];
 
         format_members(view, &row->status, members);
-        log_limited(limit, routine_level(row), "database %u: the members are now %s", database,
-                    members);
+        log_limited(limit, routine_level(row), "%s: the members are now %s", name, members);
     }
     if (happened(row, GROUP_EVENT_DAMAGED))
         log_limited(limit, LOG_ERROR,
-                    "database %u: this node's replica is damaged, and executes no commands until "
+                    "%s: this node's replica is damaged, and executes no commands until "
                     "another member has sent a snapshot: check the disk",
-                    database);
+                    name);
     if (happened(row, GROUP_EVENT_RELOADED))
-        log_limited(limit, routine_level(row), "database %u: installed a snapshot from the leader",
-                    database);
+        log_limited(limit, routine_level(row), "%s: installed a snapshot from the leader", name);
     if (happened(row, GROUP_EVENT_REWOUND))
         log_limited(limit, LOG_WARN,
-                    "database %u: its time was ahead of the members' clocks, and has stepped back; "
+                    "%s: its time was ahead of the members' clocks, and has stepped back; "
                     "keys may have expired early: check the clocks",
-                    database);
+                    name);
     if (happened(row, GROUP_EVENT_RELEASED))
         log_limited(limit, routine_level(row),
-                    "database %u: deleting this node's replica, which is no longer needed",
-                    database);
+                    "%s: deleting this node's replica, which is no longer needed", name);
     if (happened(row, GROUP_EVENT_SUPERSEDED))
         log_limited(limit, LOG_WARN,
-                    "database %u: deleting this node's replica, because force-recover has "
+                    "%s: deleting this node's replica, because force-recover has "
                     "restarted the database without it",
-                    database);
+                    name);
 }
 
-static void flush_row(struct group_report *r, struct group_id group)
+static void publish(struct group_report *r, struct group_id group, struct group_report_row *row)
+{
+    int rc = worker_seg_group_publish(&r->worker->seg, group, &row->status);
+
+    row->published = rc == 0;
+    if (rc != 0)
+        log_limited(&r->publish_log, LOG_ERROR, "%s: cannot publish the replica's status in %s: %s",
+                    group_name(group).text, r->worker->conf.node.runtime_dir, err_text(rc));
+}
+
+static uint64_t next_read_ms(const struct group_report *r, struct group_id group,
+                             const struct group_report_row *row)
+{
+    if (row->published && row->status.state == GROUP_ABSENT)
+        return GROUP_NEVER; /* opening a replica is a change */
+    bool idle = group_shard(group) > 0 && now_ms(r) >= row->active_ms + IDLE_MS;
+
+    return now_ms(r) + (idle ? IDLE_MS : 1);
+}
+
+/* Returns whether the replica has shown new shards. */
+static bool flush_row(struct group_report *r, struct group_id group)
 {
     struct group_report_row *row = group_table_get(&r->rows, group);
     struct group_status status = {0};
@@ -146,23 +221,34 @@ static void flush_row(struct group_report *r, struct group_id group)
     group_set_status(r->set, group, &status);
     if (status.written)
         status.bytes = group_store_bytes(r->store, group);
-    if (!row->published || memcmp(&status, &row->status, sizeof status) != 0) {
+    if (memcmp(&status, &row->status, sizeof status) != 0) {
         row->status = status;
-        row->published = true;
+        row->published = false;
         row->written |= status.written != 0;
-        worker_seg_group_publish(r->seg, group, &status);
+        row->active_ms = now_ms(r);
     }
-    if (row->events == 0)
-        return;
-    log_leadership(row, group_database(group));
-    log_replica(r->view, row, group_database(group));
-    row->events = 0;
+    if (!row->published)
+        publish(r, group, row);
+    group_schedule_set(&r->rows.schedule, group, next_read_ms(r, group, row));
+    if (row->events != 0) {
+        const struct group_name name = group_name(group);
+
+        log_leadership(row, name.text);
+        log_replica(&r->worker->view, row, name.text);
+        row->events = 0;
+    }
+    if (status.shards.announced_bits < status.shards.bits)
+        status.shards.announced_bits = status.shards.bits;
+    return ring_shards_valid(status.shards) &&
+           ring_shards_merge(&r->shards.databases[group_database(group)], status.shards);
 }
 
 void group_report_flush(struct group_report *r)
 {
-    GROUP_FOR_DUE (group, &r->rows.schedule, 0, 0) {
-        group_schedule_set(&r->rows.schedule, group, GROUP_NEVER);
-        flush_row(r, group);
-    }
+    bool new_shards = false;
+
+    GROUP_FOR_DUE (group, &r->rows.schedule, 0, 0)
+        new_shards |= flush_row(r, group);
+    if (new_shards)
+        tell_shards(r);
 }

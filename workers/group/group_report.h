@@ -1,26 +1,33 @@
-/* What a worker tells operators about its groups: the status in shared memory, counters and log lines. */
+/* What a worker tells operators about its groups: the status in shared memory, counters and log lines. It also tells
+ * gossipd of new shards. */
 #ifndef CLOCKWISE_WORKERS_GROUP_GROUP_REPORT_H
 #define CLOCKWISE_WORKERS_GROUP_GROUP_REPORT_H
 
 #include "base/log.h"
 #include "core/linearizable/group/group_set.h"
 #include "core/linearizable/group/group_table.h"
-#include "shm/worker_seg.h"
+#include "core/member/shard_map.h"
 #include "store/group/group_store.h"
+#include "workers/worker.h"
 
-/* Set the first four fields and leave the rest zero. */
+/* Set the first three fields and leave the rest zero. */
 struct group_report {
     struct group_set *set;
     const struct group_store *store;
-    struct worker_seg *seg;
-    const struct ring_view *view;
+    struct worker *worker;
 
-    struct group_table rows; /* a group is due if its status is to be published */
+    struct group_table
+        rows; /* when to read each group's status, in ms; 0: before the worker sleeps */
+    struct shard_map shards; /* what its replicas have shown */
+    struct log_limit publish_log;
 };
 
-/* These two only take notes, so the set's callbacks may call them. Without memory the note is lost. */
+/* These only take notes, so the set's callbacks may call them. Without memory the note is lost. */
 void group_report_event(struct group_report *r, struct group_id group, enum group_event event);
 void group_report_changed(struct group_report *r, struct group_id group);
+void group_report_active(struct group_report *r, struct group_id group); /* it may change soon */
+void group_report_view(struct group_report *r); /* the worker has a new ring view */
+void group_report_tick(struct group_report *r); /* every 100 ms, unless the worker is idle */
 
 /* Publish and log what was noted. */
 void group_report_flush(struct group_report *r);

@@ -208,17 +208,28 @@ void link_set_stats(const struct link_set *s, struct link_set_stats *out)
     *out = s->stats;
 }
 
-/* gossipd may be restarting: a verdict that cannot be sent is one probe later. */
-void link_set_verdict(struct link_set *s, const struct node_id *node, uint16_t worker, bool up)
+void link_set_tell_gossipd(struct link_set *s, const struct control *c)
 {
     struct sockaddr_un a = {.sun_family = AF_UNIX};
     uint8_t room[256];
     struct buf b = {.data = room, .capacity = sizeof room, .limit = sizeof room};
-    struct slice id = slice_of(node->b, NODE_ID_BYTES);
-    struct control c;
 
     if (s->gossip_fd < 0)
         return;
+    int n = snprintf(a.sun_path, sizeof a.sun_path, "%s/gossip.sock", s->conf.runtime_dir);
+    if (n < 0 || (size_t)n >= sizeof a.sun_path || msg_codec_encode_control(c, &b) != 0)
+        return;
+    ssize_t ignored = sendto(s->gossip_fd, buf_head(&b), buf_len(&b), MSG_DONTWAIT | MSG_NOSIGNAL,
+                             (struct sockaddr *)&a, sizeof a);
+    (void)ignored;
+}
+
+/* gossipd may be restarting: a verdict that cannot be sent is one probe later. */
+void link_set_verdict(struct link_set *s, const struct node_id *node, uint16_t worker, bool up)
+{
+    struct slice id = slice_of(node->b, NODE_ID_BYTES);
+    struct control c;
+
     memset(&c, 0, sizeof c);
     if (up) {
         c.kind = CONTROL_PEER_UP;
@@ -227,12 +238,7 @@ void link_set_verdict(struct link_set *s, const struct node_id *node, uint16_t w
         c.kind = CONTROL_PEER_DOWN;
         c.u.PEER_DOWN = (struct control_PEER_DOWN){id, worker, s->conf.worker};
     }
-    int n = snprintf(a.sun_path, sizeof a.sun_path, "%s/gossip.sock", s->conf.runtime_dir);
-    if (n < 0 || (size_t)n >= sizeof a.sun_path || msg_codec_encode_control(&c, &b) != 0)
-        return;
-    ssize_t ignored = sendto(s->gossip_fd, buf_head(&b), buf_len(&b), MSG_DONTWAIT | MSG_NOSIGNAL,
-                             (struct sockaddr *)&a, sizeof a);
-    (void)ignored;
+    link_set_tell_gossipd(s, &c);
 }
 
 /* ---- views ---- */

@@ -181,4 +181,8 @@ bool link_set_flushed(const struct link_set *s);
 
 void link_set_stats(const struct link_set *s, struct link_set_stats *out);
 
+/* Send a message to this node's gossipd. It is lost if gossipd is far behind. */
+struct control;
+void link_set_tell_gossipd(struct link_set *s, const struct control *c);
+
 #endif

@@ -500,6 +500,8 @@ void group_set_status(struct group_set *s, struct group_id group, struct group_s
     out->commit = status.commit;
     out->applied = status.applied;
     count_keys(r, out);
+    if (r->founding != s->founding) /* it is about to be closed */
+        out->shards = (struct ring_shards){0};
     ASSERT(config->count <= LIMIT_RAFT_MEMBERS);
     out->member_count = config->count;
     for (uint32_t i = 0; i < config->count; i++) {

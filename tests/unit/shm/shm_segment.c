@@ -344,18 +344,26 @@ static void traffic_gives_percentiles_of_an_interval_also_across_a_reset(void **
 
 static void a_worker_segment_lists_groups_of_any_number(void **state)
 {
+    const uint32_t count = GROUP_NUMBERS - 1;
     struct worker_seg w = {0}, r = {0};
     struct group_status got;
+    struct stat st;
 
     (void)state;
     assert_int_equal(worker_seg_create(&w, kit_dir, 3, 4, 128, 2, 99), 0);
     assert_int_equal(worker_seg_attach(&r, kit_dir, 3), 0);
-    for (uint32_t i = 0; i < 2 * WORKER_GROUPS; i++)
-        worker_seg_group_publish(&w, group_id(GROUP_NUMBERS - 1 - i % WORKER_GROUPS),
-                                 &(struct group_status){.state = GROUP_LEADER, .term = i});
-    assert_int_equal(r.body->group_count, WORKER_GROUPS);
+    assert_int_equal(stat(w.segment.path, &st), 0);
+    assert_true((size_t)st.st_blocks * 512 < worker_seg_bytes(128) + (64 << 10));
+    for (uint32_t i = 0; i < 2 * count; i++)
+        assert_int_equal(
+            worker_seg_group_publish(&w, group_id(GROUP_NUMBERS - 1 - i % count),
+                                     &(struct group_status){.state = GROUP_LEADER, .term = i}),
+            0);
+    assert_int_equal(r.body->group_count, count);
     worker_seg_group(&r, group_id(GROUP_NUMBERS - 2), &got);
-    assert_int_equal(got.term, WORKER_GROUPS + 1);
+    assert_int_equal(got.term, count + 1);
+    worker_seg_group(&r, group_id(1), &got);
+    assert_int_equal(got.term, 2 * count - 1);
     worker_seg_group(&r, group_of(0), &got);
     assert_int_equal(got.state, GROUP_OPENING);
     worker_seg_close(&w);
