@@ -5,9 +5,16 @@
  * the cursor reaches the end, the pages add up to the database at that moment. This needs no read transaction
  * and writes nothing. It ends with the leader's term, and the tool then starts this database again.
  *
- *   cw.backup id page   replies [records, bytes of them that are changes, last page?, revision, seed, keys]
+ * The backup of a shard goes on noting changes when its cursor has reached the end. It ends at the *cut*, a moment at
+ * which one transaction has locked all shards. group_backup_cut() copies the changed rows then, for the last pages.
  *
- * Page 0 starts a backup. The records are effects on the keys of core/linearizable/data/data_restore.h. */
+ *   cw.backup id page               a page of an unsharded database
+ *   cw.backup id page shards cut    a page of a shard; from now on, group_backup_cut() knows the backup by `cut`
+ *   cw.backup id page shards LAST   a page of the rows that the cut has copied
+ *
+ * Each replies [records, bytes of them that are changes, complete?, revision, seed, keys]. If `complete` is 1, the
+ * pages so far add up to the rows at that revision. Page 0 starts a backup. The records are effects on the keys of
+ * core/linearizable/data/data_restore.h. Only shard 0 has the stored scripts and the settings among them. */
 #include "core/linearizable/group/group_batch.h"
 
 #include "base/number.h"
@@ -25,15 +32,36 @@
 #define PAGE_BYTES_MOST ((size_t)8 << 20)
 #define PAGE_CHANGES    32768u
 
+/* The tool reads the shards in turn. More shards than this get smaller pages, so that a round is no longer. */
+#define ROUND_PAGES 16u
+
+/* A cut fails if the changed rows exceed this. */
+#define CUT_BYTES ((size_t)32 << 20)
+
 /* A backup ends if the keys of its changed rows exceed this, or if it requests no page for so long. */
 #define CHANGED_BYTES ((size_t)32 << 20)
 #define IDLE_MS       120000
 
 #define RECENT_SLOTS 4096
 
+struct page_request {
+    int64_t id, page, shards, cut;
+    bool last;
+};
+
+struct cut {
+    bool taken;
+    bool fetching;      /* a last page has been sent, so no later cut may replace this one */
+    struct buf records; /* those that are not sent yet */
+    struct data_state state;
+};
+
 struct group_backup {
     uint64_t id, page, used_ms;
     uint64_t epoch;
+    uint32_t shard, shards;
+    uint64_t cut_id;
+    struct cut cut;
     struct data_row_key scripts; /* the prefix of their rows */
     struct data_row_key cursor;  /* the rows before it have been sent */
     size_t written_ahead;
@@ -45,8 +73,10 @@ struct group_backup {
 
 static void end_backup(struct group_backup **slot)
 {
-    if (*slot != NULL)
+    if (*slot != NULL) {
         buf_free(&(*slot)->changed);
+        buf_free(&(*slot)->cut.records);
+    }
     free(*slot);
     *slot = NULL;
 }
@@ -61,7 +91,7 @@ void group_backup_end_all(struct group_lead *l)
 static uint8_t table_of(struct group_backup *backup, struct slice key)
 {
     if (slice_has_prefix(key, data_row_slice(&backup->scripts)))
-        return DATA_RESTORE_SCRIPT;
+        return backup->shard == 0 ? DATA_RESTORE_SCRIPT : 0;
     if (key.len <= DATA_TABLE_PREFIX || key.data[0] != DATA_SPACE_EPOCH ||
         __builtin_bswap64(load_le64(key.data + 1)) != backup->epoch)
         return 0;
@@ -205,14 +235,14 @@ static bool add_rows(struct page *p, struct slice prefix, size_t most)
     return true;
 }
 
-/* Returns true for the last page. */
+/* Returns true if the cursor has reached the end. */
 static bool add_next_rows(struct page *p)
 {
     static const enum data_table tables[] = {DATA_TABLE_HEAD, DATA_TABLE_ELEMENT,
                                              DATA_TABLE_GARBAGE};
     struct group_backup *backup = p->backup;
-    size_t most =
-        group_min(buf_len(&p->records) + PAGE_BYTES + backup->written_ahead, PAGE_BYTES_MOST);
+    size_t bytes = group_min(PAGE_BYTES, PAGE_BYTES * ROUND_PAGES / backup->shards);
+    size_t most = group_min(buf_len(&p->records) + bytes + backup->written_ahead, PAGE_BYTES_MOST);
     struct data_row_key prefix;
 
     ASSERT(buf_len(&backup->changed) == 0);
@@ -220,7 +250,10 @@ static bool add_next_rows(struct page *p)
     for (size_t i = 0; i < sizeof tables / sizeof *tables; i++)
         if (!add_rows(p, data_row_table(&prefix, backup->epoch, tables[i]), most))
             return false;
-    return add_rows(p, data_row_slice(&backup->scripts), most);
+    if (backup->shard == 0 && !add_rows(p, data_row_slice(&backup->scripts), most))
+        return false;
+    data_row_space(&backup->cursor, DATA_ROW_HOST);
+    return true;
 }
 
 /* A database that was never written has no records, so that its backup has no file. */
@@ -257,7 +290,8 @@ static struct group_backup **find_slot(struct group_lead *l, uint64_t id)
     return best;
 }
 
-static void start_backup(struct data_txn *txn, struct group_backup **slot, uint64_t id)
+static void start_backup(struct group_batch *b, struct data_txn *txn, struct group_backup **slot,
+                         uint64_t id)
 {
     ASSERT(!txn->state.loading);
     end_backup(slot);
@@ -266,19 +300,19 @@ static void start_backup(struct data_txn *txn, struct group_backup **slot, uint6
         return;
     }
     (*slot)->id = id;
+    (*slot)->used_ms = b->set->now_ms;
     (*slot)->epoch = txn->state.epoch;
+    (*slot)->shard = group_shard(b->replica->group);
+    (*slot)->shards = 1u << txn->state.shard_bits;
     data_script_prefix(txn, &(*slot)->scripts);
     buf_init(&(*slot)->changed, CHANGED_BYTES);
 }
 
-/* Why the backup cannot go on with this page, or NULL. */
-static const char *obstacle(struct data_txn *txn, struct group_backup *backup, uint64_t id,
-                            uint64_t page)
+/* Why the noted changes no longer lead to the current rows, or NULL. */
+static const char *lost_changes(struct data_txn *txn, struct group_backup *backup)
 {
     struct data_row_key scripts;
 
-    if (backup == NULL || backup->id != id || backup->page != page)
-        return "TRYAGAIN the leader has changed, or a page of the backup was lost";
     if (backup->overflowed)
         return "TRYAGAIN clients write faster than the backup reads";
     if (backup->epoch != txn->state.epoch ||
@@ -287,57 +321,174 @@ static const char *obstacle(struct data_txn *txn, struct group_backup *backup, u
     return NULL;
 }
 
-static void reply_page(struct group_batch *b, struct data_txn *txn, uint64_t id, uint64_t number,
+/* Why the backup cannot go on with this page, or NULL. */
+static const char *obstacle(struct data_txn *txn, struct group_backup *backup,
+                            const struct page_request *r)
+{
+    if (txn->state.loading)
+        return DATA_LOADING;
+    if (r->shards != 1 << txn->state.shard_bits)
+        return "TRYAGAIN the database has another number of shards than the backup expects";
+    if (backup == NULL || backup->id != (uint64_t)r->id || backup->page != (uint64_t)r->page ||
+        backup->shards != r->shards || (r->last ? !backup->cut.taken : backup->cut.fetching))
+        return "TRYAGAIN the leader has changed, or a page of the backup was lost";
+    return r->last ? NULL : lost_changes(txn, backup);
+}
+
+static void reply_records(struct resp_out *reply, struct slice records, size_t changes,
+                          bool complete, const struct data_state *state)
+{
+    resp_array(reply, 6);
+    resp_bulk(reply, records);
+    resp_integer(reply, (int64_t)changes);
+    resp_integer(reply, complete);
+    resp_integer(reply, (int64_t)state->revision);
+    resp_integer(reply, (int64_t)state->seed);
+    resp_integer(reply, (int64_t)state->keys);
+}
+
+static void forget_cut(struct group_backup *backup)
+{
+    ASSERT(!backup->cut.fetching);
+    buf_free(&backup->cut.records);
+    backup->cut = (struct cut){0};
+}
+
+/* Both of these return true if the backup has ended. */
+
+static bool reply_current_page(struct data_txn *txn, struct group_backup *backup,
+                               struct resp_out *reply)
+{
+    struct page p = {.txn = txn, .backup = backup};
+
+    ASSERT(backup->epoch == txn->state.epoch);
+    forget_cut(backup);
+    add_changes(&p);
+    size_t changes = buf_len(&p.records);
+    bool complete = buf_len(&backup->changed) == 0 && add_next_rows(&p);
+    bool ends = complete && backup->shards == 1;
+
+    if (ends)
+        add_config(&p);
+    reply_records(reply, group_bytes(&p.records), changes, complete, &txn->state);
+    buf_free(&p.records);
+    return ends;
+}
+
+static bool reply_last_page(struct cut *cut, struct resp_out *reply)
+{
+    struct slice all = group_bytes(&cut->records), rest = all;
+    struct data_effect record;
+
+    ASSERT(cut->taken);
+    while (all.len - rest.len < PAGE_BYTES_MOST && data_effects_next(&rest, &record) == 0)
+        continue;
+    size_t len = all.len - rest.len;
+
+    reply_records(reply, slice_of(all.data, len), len, rest.len == 0, &cut->state);
+    buf_consume(&cut->records, len);
+    cut->fetching = true;
+    return rest.len == 0;
+}
+
+static void reply_page(struct group_batch *b, struct data_txn *txn, const struct page_request *r,
                        struct resp_out *reply)
 {
-    struct group_backup **slot = find_slot(b->lead, id);
+    struct group_backup **slot = find_slot(b->lead, (uint64_t)r->id);
 
     ASSERT(!b->cold.deferring && b->trial_work == 0);
-    if (number == 0 && !txn->state.loading)
-        start_backup(txn, slot, id);
-    const char *why = txn->state.loading ? DATA_LOADING : obstacle(txn, *slot, id, number);
+    if (r->page == 0 && !txn->state.loading)
+        start_backup(b, txn, slot, (uint64_t)r->id);
+    struct group_backup *backup = *slot;
+    const char *why = obstacle(txn, backup, r);
 
     if (why != NULL || txn->error != 0) {
         data_script_fail(txn, -ERR_AGAIN, why);
         return;
     }
-    struct page p = {.txn = txn, .backup = *slot};
+    backup->page++;
+    backup->used_ms = b->set->now_ms;
+    backup->cut_id = (uint64_t)r->cut;
+    bool ends =
+        r->last ? reply_last_page(&backup->cut, reply) : reply_current_page(txn, backup, reply);
 
-    ASSERT(p.backup->id == id && p.backup->page == number && p.backup->epoch == txn->state.epoch);
-    p.backup->page++;
-    p.backup->used_ms = b->set->now_ms;
-    add_changes(&p);
-    size_t changes = buf_len(&p.records);
-    bool last = buf_len(&p.backup->changed) == 0 && add_next_rows(&p);
-
-    if (last)
-        add_config(&p);
-    resp_array(reply, 6);
-    resp_bulk(reply, group_bytes(&p.records));
-    resp_integer(reply, (int64_t)changes);
-    resp_integer(reply, last);
-    resp_integer(reply, (int64_t)txn->state.revision);
-    resp_integer(reply, (int64_t)txn->state.seed);
-    resp_integer(reply, (int64_t)txn->state.keys);
-    buf_free(&p.records);
-    if (last || txn->error != 0)
+    if (ends || txn->error != 0)
         end_backup(slot);
+}
+
+/* The cut. */
+
+static void store_shared_rows(struct group_batch *b, struct data_txn *txn)
+{
+    int rc = data_store_shared_state(&b->keyspace);
+
+    if (rc != 0)
+        data_txn_fail(txn, rc);
+}
+
+static struct group_backup *find_for_cut(struct group_lead *l, uint64_t id)
+{
+    for (size_t i = 0; i < GROUP_BACKUPS; i++) {
+        struct group_backup *backup = l->backups[i];
+
+        if (backup != NULL && backup->shards > 1 && backup->cut_id == id && !backup->cut.fetching)
+            return backup;
+    }
+    return NULL;
+}
+
+/* The noted keys stay. A cut may be repeated, and its batch may be undone, which notes nothing. */
+bool group_backup_cut(struct group_batch *b, struct data_txn *txn, uint64_t id)
+{
+    ASSERT(!b->cold.deferring && b->trial_work == 0);
+    store_shared_rows(b, txn);
+    struct group_backup *backup = find_for_cut(b->lead, id);
+
+    if (backup == NULL)
+        return false;
+    forget_cut(backup);
+    if (backup->cursor.len == 0 || backup->cursor.bytes[0] != DATA_ROW_HOST ||
+        lost_changes(txn, backup) != NULL)
+        return false;
+    struct page p = {.txn = txn, .backup = backup};
+    size_t end = buf_len(&backup->changed);
+
+    while (end > 0 && buf_len(&p.records) < CUT_BYTES && txn->error == 0) {
+        struct slice key = changed_key(backup, end), value;
+
+        add_record(&p, key, data_txn_get(txn, key, &value) ? &value : NULL);
+        end -= key.len + 4;
+    }
+    if (backup->shard == 0)
+        add_config(&p);
+    if (end > 0 || txn->error != 0)
+        buf_free(&p.records);
+    else
+        backup->cut = (struct cut){.taken = true, .records = p.records, .state = txn->state};
+    return backup->cut.taken;
+}
+
+/* Requests. */
+
+static bool parse_page_request(uint32_t argc, const struct slice *argv, struct page_request *r)
+{
+    *r = (struct page_request){.shards = 1, .last = argc == 5 && data_call_is(argv[4], "last")};
+    return number_parse_int64(argv[1], &r->id) && number_parse_int64(argv[2], &r->page) &&
+           (argc == 3 || (number_parse_int64(argv[3], &r->shards) &&
+                          (r->last || number_parse_int64(argv[4], &r->cut))));
 }
 
 bool group_backup_run(void *batch, struct data_txn *txn, uint32_t argc, const struct slice *argv,
                       struct resp_out *reply)
 {
     struct group_batch *b = batch;
-    int64_t id, page;
+    struct page_request request;
 
     ASSERT(!b->cold.deferring && b->cold.misses == 0);
-    int rc = data_store_shared_state(&b->keyspace);
-
-    if (rc != 0)
-        data_txn_fail(txn, rc);
-    if (argc == 3 && data_call_is(argv[0], "cw.backup")) {
-        if (number_parse_int64(argv[1], &id) && number_parse_int64(argv[2], &page))
-            reply_page(b, txn, (uint64_t)id, (uint64_t)page, reply);
+    store_shared_rows(b, txn);
+    if ((argc == 3 || argc == 5) && data_call_is(argv[0], "cw.backup")) {
+        if (parse_page_request(argc, argv, &request))
+            reply_page(b, txn, &request, reply);
         else
             resp_error(reply, DATA_NOT_INTEGER);
         return true;
