@@ -7,7 +7,7 @@ _Static_assert(HIST_SUB % TRAFFIC_JOINED == 0, "every power of two is the bound 
 
 void traffic_reset(struct traffic *t)
 {
-    t->requests = t->errors = t->sum_us = 0;
+    t->requests = t->errors = t->crossed = t->sum_us = 0;
     for (uint32_t i = 0; i < TRAFFIC_BUCKETS; i++)
         t->buckets[i] = 0;
 }
@@ -29,6 +29,7 @@ void traffic_merge_since(struct traffic *into, const struct traffic *newer,
         return;
     add_growth(&into->requests, newer->requests, older->requests);
     add_growth(&into->errors, newer->errors, older->errors);
+    add_growth(&into->crossed, newer->crossed, older->crossed);
     add_growth(&into->sum_us, newer->sum_us, older->sum_us);
     for (uint32_t i = 0; i < TRAFFIC_BUCKETS; i++)
         add_growth(&into->buckets[i], newer->buckets[i], older->buckets[i]);

@@ -18,6 +18,7 @@
 /* All zero bytes: no request yet. */
 struct traffic {
     _Atomic uint64_t requests, errors;
+    _Atomic uint64_t crossed; /* requests that needed several shards, counted when they begin */
     _Atomic uint64_t sum_us;
     _Atomic uint64_t buckets[TRAFFIC_BUCKETS];
 };
@@ -27,6 +28,12 @@ static inline void traffic_count(struct traffic *t, bool failed)
 {
     hist_bump(&t->requests, 1);
     hist_bump(&t->errors, failed);
+}
+
+/* Writer. */
+static inline void traffic_cross(struct traffic *t)
+{
+    hist_bump(&t->crossed, 1);
 }
 
 /* Writer: the latency of a request that has been counted. */

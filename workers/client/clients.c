@@ -415,7 +415,7 @@ static void resume_group(struct clients *c, struct group_id group)
     struct clients_group *g = clients_group(c, group);
     struct conn *conn;
 
-    while (!c->pressure && !c->turn_over && !clients_group_is_full(g) &&
+    while (!c->pressure && !c->turn_over && !clients_group_is_full(c, group) &&
            (conn = g->line.first) != NULL) {
         unstall(conn);
         conn_resume(conn);

@@ -11,6 +11,7 @@
 #include "workers/acl/acl.h"
 #include "workers/acl/acl_log.h"
 #include "workers/client/activity.h"
+#include "workers/client/database_target.h"
 #include "workers/client/engine.h"
 #include "workers/client/key_order.h"
 #include "workers/client/lookahead.h"
@@ -49,15 +50,13 @@ struct walkers {
 /* This worker's requests for one group. */
 struct clients_group {
     uint32_t requests;     /* without a reply */
+    uint32_t crossing;     /* of these, those that may need other shards too */
     bool busy;             /* the group takes no request until it has answered one */
     uint64_t timed_out_us; /* when a request last timed out; 0: never */
+    uint64_t
+        leaderless_us;     /* since when requests across shards have seen no leader; 0: they have */
     struct conn_list line; /* connections that wait for room */
 };
-
-static inline bool clients_group_is_full(const struct clients_group *g)
-{
-    return g->busy || g->requests >= PENDING_PER_GROUP;
-}
 
 struct clients_listener {
     struct clients *clients;
@@ -126,6 +125,8 @@ struct clients {
 
     struct group_table groups; /* of struct clients_group; one whose line may not be empty is due */
     struct buf request;        /* scratch for encoding a request to a group */
+    struct database_target target;               /* of that request */
+    uint32_t database_requests[LIMIT_DATABASES]; /* the sums of the shards' `requests` */
 
     size_t input_bytes;  /* memory that the connections hold for commands */
     size_t output_bytes; /* and for replies */
@@ -177,7 +178,10 @@ static inline struct clients_group *clients_group(const struct clients *c, struc
     return group_table_get(&c->groups, group);
 }
 
-/* The outcome of engine->submit(), as group_set_host.reply reports it. It runs no command and submits
+/* Must the next request for this group wait? The group has a row. */
+bool clients_group_is_full(const struct clients *c, struct group_id group);
+
+/* The outcome of engine->submit() or route(), as group_set_host.reply reports it. It runs no command and submits
  * nothing: commands that waited for it run in a deferred task of the loop. */
 void clients_group_reply(struct clients *c, uint64_t token, int status, struct slice reply);
 

@@ -38,13 +38,22 @@ struct command;
 struct conn_steps {
     bool running;
     uint8_t next;   /* the next database */
+    uint16_t shard; /* its next shard */
     uint8_t failed; /* the database that `status` belongs to */
     int status;     /* the first failure, or 0 */
 };
 
+/* How a request reaches a linearizable database. */
+enum conn_path {
+    CONN_PATH_ROUTED,
+    CONN_PATH_ALONE, /* no other request may be in flight */
+    CONN_PATH_DIRECT /* plus the group's number */
+};
+
 /* What WAIT needs to know of the connection's writes. */
 struct conn_written {
-    uint32_t databases; /* bit d: it has written in the linearizable database d */
+    uint32_t databases;      /* bit d: it has written in the linearizable database d */
+    struct shard_set shards; /* that it may have written in any sharded one */
     uint8_t copies; /* the fewest acknowledgements of a write in the available one; 0: no write */
 };
 
@@ -52,6 +61,7 @@ struct conn_written {
 struct conn_wait {
     enum { WAIT_NONE, WAIT_TO_ASK, WAIT_ASKED } phase;
     uint32_t databases; /* bit d: database d is left */
+    uint32_t shard;     /* of the lowest of them */
     uint8_t least;      /* the copies in those that are done */
     uint8_t copies;     /* in the current one, of its log up to `index` */
     uint32_t pause_us;
@@ -138,6 +148,8 @@ struct conn {
     /* Bit d: a request to database d has timed out while the unread commands waited behind it. */
     uint16_t timed_out;
     _Static_assert(LIMIT_DATABASES <= 16, "timed_out has a bit for each database");
+    uint64_t timed_out_us; /* the earliest of these timeouts */
+    uint32_t path;         /* of its requests in flight: enum conn_path */
     struct group_order order;
     struct transaction transaction;
     struct conn_steps steps;

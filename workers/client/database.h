@@ -17,6 +17,10 @@ static inline bool database_is_linearizable(const struct conn *conn)
 /* Run a command whose connection is in a linearizable database. */
 enum call_result database_run(struct call *call);
 
+/* For database_run(), after its checks: run the command in one shard of the connection's database, whatever its keys are.
+ * It may block. */
+enum call_result database_run_in_shard(struct call *call, uint32_t shard);
+
 /* Why a linearizable database refuses this command line, as an error reply. NULL if it does not. */
 const char *database_refusal(const struct call *call, char text[CALL_ERROR_SIZE]);
 
@@ -38,6 +42,29 @@ struct pending *database_request(struct call *call, uint32_t database, pending_a
 enum call_result database_send(struct call *call, struct pending *p, uint32_t database,
                                uint32_t flags, int encoded);
 
+/* database_request() finds the shards from the call's command. This takes them from the caller. */
+struct pending *database_request_for(struct call *call, const struct database_target *target,
+                                     pending_answer_fn *answer);
+
+/* Like database_request(), but database_send() then sends the request to this shard, whatever its keys are. It waits for the
+ * connection's earlier requests to other shards, and later ones wait for it. A shard that is not announced is unavailable. */
+struct pending *database_request_shard(struct call *call, struct group_id group,
+                                       pending_answer_fn *answer);
+
+/* group_set_shard() for the connection's database, and group_set_cut(). Each waits for the connection's earlier requests,
+ * holds back its later ones, and replies the outcome to the client. */
+enum call_result database_shard(struct call *call, uint8_t bits, bool ordered);
+enum call_result database_cut(struct call *call, uint32_t database, uint64_t backup);
+
+/* Drop what has been encoded in clients->request. */
+void database_clear_request(struct clients *c);
+
+/* 0, or the negated enum err with which a request of this size fails before it is sent. */
+int database_check(const struct engine *e, uint32_t database, size_t bytes);
+
+/* An `answer` that passes the leader's reply or the failure on to the client. */
+pending_answer_fn database_answer_command;
+
 /* Begin a request that has a script with the rules of the connection's user (workers/script/script_runner.h). */
 int database_add_rules(const struct call *call);
 
@@ -51,6 +78,9 @@ bool database_reply_is_large(const struct call *call);
 void database_error(const struct engine *e, uint32_t database, bool write, int status,
                     char text[CALL_ERROR_SIZE]);
 
+/* The same as the reply to a request. It names the shard if that is known. */
+void database_fail(struct pending *p, int status, struct resp_out *out);
+
 /* Count the leader's reply to one command: errors, hits and misses. Returns true for an error. */
 bool database_count_reply(struct clients *c, const struct command *command, uint32_t argc,
                           struct slice reply);
@@ -59,6 +89,9 @@ bool database_count_reply(struct clients *c, const struct command *command, uint
 void database_pass_reply(struct conn *conn, struct slice reply, struct resp_out *out);
 
 /* A connection has one blocking command at a time, and runs no other command until that one has ended. */
+
+/* The leader has confirmed that the command waits. `timeout` is what comes with GROUP_WAITS. */
+void database_begin_wait(struct conn *conn, const struct pending *p, struct slice timeout);
 
 /* The command has its outcome, or the connection is gone. */
 void database_end_wait(struct conn *conn);
@@ -88,16 +121,17 @@ int database_add_cache_flush(const struct call *call, struct buf *request);
 /* Log and count the leader's reply if it refuses such a command (call.h). */
 void database_note_refusal(const struct pending *p, struct slice reply);
 
-/* A command such as FLUSHALL first sends *steps*: at most one request to each linearizable database. */
+/* A command such as FLUSHALL first sends *steps*: at most one request to each linearizable database, or to each shard. */
 #define DATABASE_STEP_ARGS 8
 
 struct database_steps {
-    /* Write the command for a database, and return its argc. 0 skips the database. */
-    uint32_t (*command)(const struct call *call, const void *arg, uint32_t database,
+    /* Write the command for a database or shard, and return its argc. 0 skips it. */
+    uint32_t (*command)(const struct call *call, const void *arg, struct group_id group,
                         struct slice *argv);
     const void *arg;
     uint32_t flags;            /* enum group_request_flags */
     pending_answer_fn *answer; /* it gets RESP2, and replies nothing */
+    bool each_shard; /* send one to each shard, without locks; p->group tells the answers apart */
 };
 
 /* Send the steps, with no other request in flight. Call it again after CALL_AGAIN. CALL_DONE: all have answered, and
@@ -117,8 +151,8 @@ uint32_t database_request_limit(const struct engine *e);
 void database_expect_pause(const struct engine *e);
 
 /* Send a command as one step of the call, which must stall until `answer` has run. That writes no reply. */
-enum call_result database_send_step(const struct call *call, uint32_t database, uint32_t flags,
-                                    pending_answer_fn *answer, uint32_t argc,
+enum call_result database_send_step(const struct call *call, const struct database_target *target,
+                                    uint32_t flags, pending_answer_fn *answer, uint32_t argc,
                                     const struct slice *argv);
 
 /* Does a member lack the protocol version that the command needs? Then `text` is the error. */

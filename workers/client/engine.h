@@ -132,7 +132,13 @@ struct engine {
     int (*submit)(void *arg, struct group_id group, struct group_order *order, uint64_t token,
                   uint32_t flags, struct slice request);
 
-    /* group_set_cancel(), for a request that `submit` has accepted. */
+    /* Likewise group_set_route(), group_set_shard() and group_set_cut(). */
+    int (*route)(void *arg, uint32_t database, struct group_order *order, uint64_t token,
+                 uint32_t flags, struct slice request);
+    int (*shard)(void *arg, uint32_t database, uint8_t bits, bool ordered, uint64_t token);
+    int (*cut)(void *arg, uint32_t database, uint64_t backup, uint64_t token);
+
+    /* group_set_cancel(), for a request that `submit` or `route` has accepted. */
     void (*cancel)(void *arg, struct group_id group, uint64_t waiter);
 
     /* group_set_track(). The accesses come through tracking_on_access(). May be NULL: no leader reports them. */
@@ -232,6 +238,16 @@ struct engine {
     /* The i-th configuration key with its value as text, for CONFIG GET; false past the end. */
     bool (*config)(void *arg, unsigned i, const char **name, char *value, size_t size);
 };
+
+static inline bool engine_has_ring(const struct engine *e)
+{
+    return e->view != NULL && e->view->epoch != 0 && e->view->self < e->view->member_count;
+}
+
+static inline uint32_t engine_shards(const struct engine *e, uint32_t database)
+{
+    return e->view != NULL ? group_shards(e->view, database) : 1;
+}
 
 /* The cluster's databases. There is always at least database 0. */
 static inline struct ring_groups engine_groups(const struct engine *e)

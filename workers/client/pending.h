@@ -9,14 +9,17 @@
 
 #include "base/resp_reply.h"
 #include "core/coord/coord.h"
+#include "core/linearizable/group/group_place.h"
 
 #define PENDING_TEXT   64
 #define PENDING_NOBODY UINT64_MAX /* the token of a request whose answer nobody waits for */
 
 /* The group of each database has entries of its own, so one without a majority starves no other. So
- * have the blocking commands, which would otherwise keep out the writes that they wait for. */
-#define PENDING_PER_GROUP  1024
-#define PENDING_FOR_GROUPS (LIMIT_DATABASES * PENDING_PER_GROUP + LIMIT_GROUP_WAITERS)
+ * have the blocking commands, which would otherwise keep out the writes that they wait for.
+ * The shards of a database share half of its entries. Each has an equal part of the other half to itself. */
+#define PENDING_PER_GROUP    1024
+#define PENDING_PER_DATABASE 4096
+#define PENDING_FOR_GROUPS   (LIMIT_DATABASES * PENDING_PER_DATABASE + LIMIT_GROUP_WAITERS)
 
 struct clients;
 struct conn;
@@ -48,6 +51,9 @@ struct pending {
     bool blocks;      /* its request has GROUP_BLOCKS */
     bool step;        /* one request of a longer command: it is not counted as a command */
     uint8_t database; /* that the connection had selected when the command began */
+    /* A request to a linearizable database: as in struct database_target. */
+    bool several;
+    struct group_id group;
     /* For the log of slow commands. */
     uint16_t command; /* index into the command table */
     uint16_t text_size;

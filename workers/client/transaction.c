@@ -263,12 +263,11 @@ static void answer_watch(struct pending *p, uint32_t database, const struct coor
     struct transaction *t = &p->conn->transaction;
     struct slice reply = answer->object;
     bool wanted = p->arg[0] == t->watch_generation;
-    char text[CALL_ERROR_SIZE];
     bool ok = false;
 
+    (void)database;
     if (answer->status != 0) {
-        database_error(c->engine, database, false, answer->status, text);
-        call_fail(p, out, "%s", text);
+        database_fail(p, answer->status, out);
     } else if (database_count_reply(c, command_at(p->command), p->argc, reply)) {
         resp_raw(out, reply.data, reply.len);
     } else {
@@ -474,12 +473,11 @@ static void answer_exec(struct pending *p, uint32_t database, const struct coord
     struct conn *conn = p->conn;
     struct transaction *t = &conn->transaction;
     struct slice elements = answer->object;
-    char text[CALL_ERROR_SIZE];
     uint64_t count;
 
+    (void)database;
     if (answer->status != 0) {
-        database_error(conn->clients->engine, database, p->write, answer->status, text);
-        call_fail(p, out, "%s", text);
+        database_fail(p, answer->status, out);
     } else if (!resp_split_array(&elements, &count)) {
         database_count_reply(conn->clients, command_at(p->command), p->argc, answer->object);
         database_note_refusal(p, answer->object);
@@ -551,10 +549,27 @@ static void note_all_remote(struct call *call)
         conn_doom(call->conn);
 }
 
+static struct database_target target_of(const struct call *call)
+{
+    struct database_target target = database_target_of(call->conn->database);
+
+    if (engine_shards(call->engine, call->conn->database) == 1)
+        return target;
+    struct cursor at = cursor_open(call);
+
+    while (cursor_next(&at))
+        if (*at.place == PLACE_LEADER)
+            database_target_add(&target, &at.call);
+    target.writes_any |= !cursor_close(&at);
+    target.several |= call->conn->transaction.watch_count > 0;
+    return target;
+}
+
 static enum call_result submit(struct call *call)
 {
     struct transaction *t = &call->conn->transaction;
-    struct pending *p = database_request(call, call->conn->database, answer_exec);
+    struct database_target target = target_of(call);
+    struct pending *p = database_request_for(call, &target, answer_exec);
     uint32_t flags = 0;
 
     if (p == NULL)

@@ -474,7 +474,7 @@ static bool read_request(struct call *call, struct request *r)
                                                       : why);
 }
 
-static uint32_t set_step(const struct call *call, const void *request, uint32_t database,
+static uint32_t set_step(const struct call *call, const void *request, struct group_id group,
                          struct slice *argv)
 {
     const struct request *r = request;
@@ -485,7 +485,7 @@ static uint32_t set_step(const struct call *call, const void *request, uint32_t 
     argv[1] = slice_str("set");
     for (enum data_config_key key = 0; key < DATA_CONFIG_KEYS; key++) {
         if (r->logged[key] != NULL &&
-            (key == DATA_CONFIG_EVENTS || database == call->conn->database)) {
+            (key == DATA_CONFIG_EVENTS || group_database(group) == call->conn->database)) {
             argv[argc++] = r->logged[key][0];
             argv[argc++] = r->logged[key][1];
         }
@@ -506,7 +506,8 @@ static enum call_result set_in_databases(struct call *call, const struct request
     char text[CALL_ERROR_SIZE];
 
     if (database_run_steps(call, &(struct database_steps){set_step, r, GROUP_WRITE | GROUP_FREES,
-                                                          database_answer_step}) == CALL_AGAIN)
+                                                          database_answer_step, false}) ==
+        CALL_AGAIN)
         return CALL_AGAIN;
     if (steps->status == 0)
         return set_in_node(call, r);

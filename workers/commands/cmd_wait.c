@@ -3,7 +3,7 @@
  *
  * In a linearizable database, these writes are committed. So the command asks the leader for its commit index and for
  * the replicas that have synced the log that far (CW.COPIES). It repeats the question with that index until there are
- * enough, or its timeout ends. In the available database nobody follows a write after its reply, so the count is the
+ * enough, or its timeout ends. It does so for each shard that the connection may have written. In the available database nobody follows a write after its reply, so the count is the
  * lowest number of acknowledgements that a write of the connection has had. */
 #include "base/check.h"
 #include "core/protocol.h"
@@ -69,6 +69,43 @@ static uint8_t copies_in_available(const struct call *call, const struct wanted 
     return w->synced && copies > e->conf.synced_copies ? e->conf.synced_copies : copies;
 }
 
+/* The first shard from `from` on that the connection may have written, or the number of shards. */
+static uint32_t next_shard(const struct call *call, uint32_t database, uint32_t from)
+{
+    uint32_t shards = engine_shards(call->engine, database);
+
+    while (from < shards && !shard_set_has(&call->conn->written.shards, from))
+        from++;
+    return from;
+}
+
+static void begin_database(struct call *call)
+{
+    struct conn_wait *wait = &call->conn->wait;
+
+    if (wait->databases == 0)
+        return;
+    uint32_t database = (uint32_t)__builtin_ctz(wait->databases);
+
+    wait->shard = next_shard(call, database, 0) % engine_shards(call->engine, database);
+}
+
+static void end_shard(struct call *call)
+{
+    struct conn_wait *wait = &call->conn->wait;
+    uint32_t database = (uint32_t)__builtin_ctz(wait->databases);
+
+    wait->least = wait->copies < wait->least ? wait->copies : wait->least;
+    wait->index = wait->copies = 0;
+    wait->phase = WAIT_TO_ASK;
+    wait->shard = next_shard(call, database, wait->shard + 1);
+    /* No answer can lower a count of 0, and each shard without a leader would take a timeout. */
+    if (wait->shard < engine_shards(call->engine, database) && wait->least > 0)
+        return;
+    wait->databases &= wait->databases - 1;
+    begin_database(call);
+}
+
 static void begin(struct call *call, const struct wanted *w)
 {
     struct conn *conn = call->conn;
@@ -82,6 +119,7 @@ static void begin(struct call *call, const struct wanted *w)
         .least = available ? copies_in_available(call, w) : UINT8_MAX,
         .pause_us = FIRST_PAUSE_US,
         .deadline_us = timed ? call->engine->now_us + 1000 * (uint64_t)w->timeout_ms : UINT64_MAX};
+    begin_database(call);
 }
 
 /* After a failure, the count of the previous answer still holds. */
@@ -110,8 +148,9 @@ static enum call_result ask_leader(struct call *call, uint32_t database)
 
     snprintf(index, sizeof index, "%" PRIu64, wait->index);
     const struct slice argv[] = {slice_str("cw.copies"), slice_str(index)};
+    struct database_target target = database_target_direct(group_of_shard(database, wait->shard));
 
-    if (database_send_step(call, database, 0, answer_copies, 2, argv) == CALL_AGAIN)
+    if (database_send_step(call, &target, 0, answer_copies, 2, argv) == CALL_AGAIN)
         return CALL_AGAIN;
     wait->phase = WAIT_ASKED;
     conn_stall(call->conn, CONN_ORDER);
@@ -177,10 +216,7 @@ static enum call_result wait_for_replicas(struct call *call, bool synced)
         ASSERT(wait->databases != 0);
         if (!is_satisfied(call, &w))
             return pause_before_asking(call);
-        wait->least = wait->copies < wait->least ? wait->copies : wait->least;
-        wait->databases &= wait->databases - 1;
-        wait->index = wait->copies = 0;
-        wait->phase = WAIT_TO_ASK;
+        end_shard(call);
     }
     if (wait->databases == 0)
         return reply(call, &w, wait->least);

@@ -132,7 +132,19 @@ static uint64_t random_bits(void *context)
 
 static void note_event(void *context, struct group_id group, enum group_event event)
 {
-    group_report_event(&((struct group_host *)context)->report, group, event);
+    struct group_host *h = context;
+
+    /* These come with requests, and change no replica's status. */
+    if (event == GROUP_EVENT_CROSSES) {
+        worker_seg_count(&h->w->seg, CTR_group_cross_shard, 1);
+        traffic_cross(&h->w->engine.traffic[group_database(group)]);
+    } else if (event == GROUP_EVENT_RESTARTS) {
+        worker_seg_count(&h->w->seg, CTR_group_cross_shard_restarts, 1);
+    } else if (event == GROUP_EVENT_LOCKED) {
+        worker_seg_count(&h->w->seg, CTR_group_lock_waits, 1);
+    } else {
+        group_report_event(&h->report, group, event);
+    }
 }
 
 static uint64_t now_ms(void *context)
@@ -199,6 +211,11 @@ static int pause_script(void *context, struct group_id group)
     return script_runner_pause(runner_of(context, group));
 }
 
+static int suspend_script(void *context, struct group_id group)
+{
+    return script_runner_suspend(runner_of(context, group));
+}
+
 static uint64_t resume_script_ms(void *context, struct group_id group)
 {
     return script_runner_due_ms(runner_of(context, group));
@@ -256,6 +273,13 @@ static void track_key(void *context, struct group_id group, enum data_access kin
 
 /* The engine's callbacks. */
 
+static int count_request(struct worker *w, int rc)
+{
+    if (rc == 0)
+        worker_seg_count(&w->seg, CTR_group_requests, 1);
+    return rc;
+}
+
 static int engine_submit(void *arg, struct group_id group, struct group_order *order,
                          uint64_t token, uint32_t flags, struct slice request)
 {
@@ -263,11 +287,32 @@ static int engine_submit(void *arg, struct group_id group, struct group_order *o
 
     if (!w->groups->has_view)
         return -ERR_UNAVAILABLE;
-    int rc = group_set_submit(w->groups->set, group, order, token, flags, request);
+    return count_request(w, group_set_submit(w->groups->set, group, order, token, flags, request));
+}
 
-    if (rc == 0)
-        worker_seg_count(&w->seg, CTR_group_requests, 1);
-    return rc;
+static int engine_route(void *arg, uint32_t database, struct group_order *order, uint64_t token,
+                        uint32_t flags, struct slice request)
+{
+    struct worker *w = arg;
+
+    if (!w->groups->has_view)
+        return -ERR_UNAVAILABLE;
+    return count_request(w,
+                         group_set_route(w->groups->set, database, order, token, flags, request));
+}
+
+static int engine_shard(void *arg, uint32_t database, uint8_t bits, bool ordered, uint64_t token)
+{
+    struct group_host *h = ((struct worker *)arg)->groups;
+
+    return h->has_view ? group_set_shard(h->set, database, bits, ordered, token) : -ERR_UNAVAILABLE;
+}
+
+static int engine_cut(void *arg, uint32_t database, uint64_t backup, uint64_t token)
+{
+    struct group_host *h = ((struct worker *)arg)->groups;
+
+    return h->has_view ? group_set_cut(h->set, database, backup, token) : -ERR_UNAVAILABLE;
 }
 
 static void engine_cancel(void *arg, struct group_id group, uint64_t waiter)
@@ -495,6 +540,7 @@ static int open_set(struct group_host *h)
         .script = start_script,
         .resume = resume_script,
         .pause = pause_script,
+        .suspend = suspend_script,
         .resume_ms = resume_script_ms,
         .defer = defer_reads,
         .block = block_reads,
@@ -552,6 +598,9 @@ int group_host_open(struct worker *w)
     loop_hook(w->loop, &h->hook);
     after_sleep(h);
     w->engine.submit = engine_submit;
+    w->engine.route = engine_route;
+    w->engine.shard = engine_shard;
+    w->engine.cut = engine_cut;
     w->engine.cancel = engine_cancel;
     w->engine.track = engine_track;
     w->engine.leader = engine_leader;
@@ -598,6 +647,8 @@ void group_host_view(struct worker *w)
     group_host_publish(w);
     group_report_view(&h->report);
     group_set_view(h->set, &w->view, &w->ring_index);
+    if (w->clients != NULL)
+        tracking_on_view(w->clients);
 }
 
 void group_host_publish(struct worker *w)

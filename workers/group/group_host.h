@@ -5,7 +5,7 @@
 
 #include "workers/worker.h"
 
-/* Set w->groups, and the engine's `submit` and `leader`. Call it before the links are opened: its loop
+/* Set w->groups, and the engine's callbacks for the groups. Call it before the links are opened: its loop
  * hook fills what theirs sends. It reads no file. */
 int group_host_open(struct worker *w);
 

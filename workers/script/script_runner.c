@@ -84,6 +84,12 @@ static bool must_pause(void *arg)
     return r->txn->error != 0 || slice_is_over(r);
 }
 
+static void enforce_timeout(struct script_runner *r)
+{
+    if (r->used_us > r->engine->conf.script_timeout_ms * UINT64_C(1000))
+        data_script_fail(r->txn, -ERR_TIMEOUT, TOO_LONG);
+}
+
 static bool pause_script(void *arg)
 {
     struct script_runner *r = arg;
@@ -91,8 +97,7 @@ static bool pause_script(void *arg)
     bool away = script_vm_is_away(r->vm);
 
     charge(r, paused_us - r->slice_started_us);
-    if (r->used_us > r->engine->conf.script_timeout_ms * UINT64_C(1000))
-        data_script_fail(r->txn, -ERR_TIMEOUT, TOO_LONG);
+    enforce_timeout(r);
     if (r->txn->error != 0)
         return false;
     if (script_vm_stays_on_loop(r->vm) && r->engine->expect_pause != NULL)
@@ -616,6 +621,19 @@ int script_runner_pause(struct script_runner *r)
         (void)pause_script(r); /* the transaction keeps a failure */
     else
         suspend(r);
+    return r->cancelled ? -ERR_CLOSED : DATA_PAUSED;
+}
+
+/* A script that waits in each command never ends a slice, so its time limit is checked here too. */
+int script_runner_suspend(struct script_runner *r)
+{
+    if (r->cancelled)
+        return -ERR_CLOSED;
+    if (r->txn != NULL) {
+        charge(r, clock_mono_us() - r->slice_started_us);
+        enforce_timeout(r);
+    }
+    suspend(r);
     return r->cancelled ? -ERR_CLOSED : DATA_PAUSED;
 }
 

@@ -1,4 +1,5 @@
-/* Executes the requests that contain EVAL, EVALSHA or SCRIPT, or that are long, at a leader, one at a time.
+/* Executes the requests that contain EVAL, EVALSHA or SCRIPT, or that are long, at a leader, one at a time. A coordinator
+ * also executes every request across shards here.
  * A request runs for about a millisecond at a time, or on a background thread, so that the worker goes on
  * serving everything else. With GROUP_SCRIPT it has this form:
  *
@@ -25,12 +26,14 @@ bool script_runner_is_idle(const struct script_runner *r);
 /* Fail the suspended script, which ends when it is resumed. False if there is none. */
 bool script_runner_kill(struct script_runner *r);
 
-/* The callbacks `script`, `resume`, `pause` and `resume_ms` of struct group_set_host. */
+/* The callbacks `script`, `resume`, `pause`, `suspend` and `resume_ms` of struct group_set_host. The time in
+ * `suspend` does not count against script_timeout. */
 int script_runner_start(struct script_runner *r, const struct data_keyspace *keyspace,
                         struct buf *effects, struct slice request, uint32_t flags,
                         struct resp_out *reply);
 int script_runner_resume(struct script_runner *r, bool cancel);
 int script_runner_pause(struct script_runner *r);
+int script_runner_suspend(struct script_runner *r);
 uint64_t script_runner_due_ms(const struct script_runner *r);
 
 #endif

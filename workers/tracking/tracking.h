@@ -69,6 +69,9 @@ struct tracking {
     LIST_HEAD(, conn) clients;
     uint32_t client_count;
     uint32_t readers[LIMIT_DATABASES], listeners[LIMIT_DATABASES]; /* without and with BCAST */
+    enum group_track modes[LIMIT_DATABASES]; /* as given to the first `shards` shards */
+    uint32_t shards[LIMIT_DATABASES];
+    uint64_t unsure_until_us[LIMIT_DATABASES]; /* not 0: new shards may miss changes until then */
     struct tracking_table table;
     struct group_patterns prefixes;
     struct loop_timer trim;
@@ -79,6 +82,9 @@ void tracking_close(struct clients *c);
 
 /* Once a second, while the worker has connections. */
 void tracking_tick(struct clients *c);
+
+/* The group set has a new ring view, in which a database may have more shards. */
+void tracking_on_view(struct clients *c);
 
 /* The callback `track` of struct group_set_host. */
 void tracking_on_access(struct clients *c, uint32_t database, enum data_access kind, uint64_t token,
@@ -98,9 +104,9 @@ void tracking_note_command(const struct call *call);
 /* The connection has finished a command line. */
 void tracking_end_command(struct conn *conn);
 
-/* Have the leader of a database report all changes to this BCAST connection. Later replies wait until it does.
+/* Have the leaders of a database report all changes to this BCAST connection. Later replies wait until they do.
  * Returns false if the command must run again. */
-bool tracking_listen(const struct call *call, uint32_t database);
+bool tracking_listen(struct call *call, uint32_t database);
 
 /* Pass on the invalidations that need not wait. `sent`: the connection's replies have been written to its socket. */
 void tracking_flush(struct conn *conn, bool sent);

@@ -16,7 +16,7 @@ static bool has_config(struct data_call *call)
                "run clockwise cluster status");
 }
 
-/* workers/commands/database_info.c reads the fields by position, so new ones go at the end. */
+/* workers/database/database_info.c reads the fields by position, so new ones go at the end. */
 void data_cmd_database_info(struct data_call *call)
 {
     const struct data_state *state = &call->txn->state;

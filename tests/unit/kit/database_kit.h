@@ -82,6 +82,12 @@ static inline int fake_submit(void *arg, struct group_id group, struct group_ord
     return 0;
 }
 
+static inline int fake_route(void *arg, uint32_t database, struct group_order *order,
+                             uint64_t token, uint32_t flags, struct slice request)
+{
+    return fake_submit(arg, group_of(database), order, token, flags, request);
+}
+
 static inline uint16_t fake_leader(void *arg, struct group_id group)
 {
     (void)arg;
@@ -111,6 +117,7 @@ static inline int setup_databases(void **state)
     fake->engine.view = &view;
     fake->engine.index = &ring_index;
     fake->engine.submit = fake_submit;
+    fake->engine.route = fake_route;
     fake->engine.leader = fake_leader;
     return 0;
 }

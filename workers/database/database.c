@@ -12,8 +12,7 @@
 
 #include <stdio.h>
 
-/* The request buffer is freed after a request larger than this. */
-#define REQUEST_KEEP ((size_t)64 << 10)
+#define SUBJECT_SIZE 40
 
 const char *database_advice(const struct engine *e)
 {
@@ -45,19 +44,26 @@ static const struct member *old_member(const struct ring_view *v)
     return v->groups.founding == 0 ? member_below(v, PROTOCOL_GROUPS) : NULL;
 }
 
-static bool has_ring(const struct engine *e)
-{
-    return e->view != NULL && e->view->epoch != 0 && e->view->self < e->view->member_count;
-}
-
 static bool allows_large(const struct engine *e)
 {
-    return !has_ring(e) || member_below(e->view, PROTOCOL_LARGE) == NULL;
+    return !engine_has_ring(e) || member_below(e->view, PROTOCOL_LARGE) == NULL;
 }
 
 uint32_t database_request_limit(const struct engine *e)
 {
     return allows_large(e) ? LIMIT_GROUP_LARGE : LIMIT_GROUP_REQUEST;
+}
+
+int database_check(const struct engine *e, uint32_t database, size_t bytes)
+{
+    struct ring_groups groups = engine_groups(e);
+
+    if (!engine_has_ring(e) || old_member(e->view) != NULL)
+        return -ERR_UNAVAILABLE;
+    if (bytes > LIMIT_GROUP_REQUEST && !allows_large(e))
+        return -ERR_LIMIT;
+    /* The database was selected before this node joined a cluster with fewer of them. */
+    return group_exists(&groups, database) ? 0 : -ERR_NOTFOUND;
 }
 
 void database_expect_pause(const struct engine *e)
@@ -68,7 +74,7 @@ void database_expect_pause(const struct engine *e)
 
 bool database_has_settings(const struct engine *e)
 {
-    return has_ring(e) && ring_protocol(e->view) >= PROTOCOL_CACHES;
+    return engine_has_ring(e) && ring_protocol(e->view) >= PROTOCOL_CACHES;
 }
 
 uint8_t database_request_protocol(const struct call *call)
@@ -78,11 +84,12 @@ uint8_t database_request_protocol(const struct call *call)
     return call->conn->out.protocol | (no_touch ? DATA_REQUEST_NO_TOUCH : 0);
 }
 
-static void unavailable(const struct engine *e, uint32_t database, const char *end, char *text)
+static void unavailable(const struct engine *e, uint32_t database, const char *subject,
+                        const char *end, char *text)
 {
-    const struct member *old = has_ring(e) ? old_member(e->view) : NULL;
+    const struct member *old = engine_has_ring(e) ? old_member(e->view) : NULL;
 
-    if (!has_ring(e))
+    if (!engine_has_ring(e))
         snprintf(text, CALL_ERROR_SIZE, "CLUSTERDOWN this node has not joined a cluster yet%s",
                  end);
     else if (old != NULL)
@@ -97,25 +104,39 @@ static void unavailable(const struct engine *e, uint32_t database, const char *e
                  database, end);
     else
         snprintf(text, CALL_ERROR_SIZE,
-                 "CLUSTERDOWN database %u has no leader with a majority, or is overloaded: "
+                 "CLUSTERDOWN %s has no leader with a majority, or is overloaded: "
                  "run clockwise cluster status%s",
-                 database, end);
+                 subject, end);
 }
 
-void database_error(const struct engine *e, uint32_t database, bool write, int status,
-                    char text[CALL_ERROR_SIZE])
+/* `several`: the failure may be that of any shard. */
+static void describe_failure(const struct engine *e, struct group_id group, bool several,
+                             bool write, int status, char text[CALL_ERROR_SIZE])
 {
     const char *end = write ? "; nothing was written" : "";
+    uint32_t database = group_database(group);
+    char subject[SUBJECT_SIZE];
 
+    if (engine_shards(e, database) == 1)
+        snprintf(subject, sizeof subject, "database %u", database);
+    else if (several)
+        snprintf(subject, sizeof subject, "a shard of database %u", database);
+    else
+        snprintf(subject, sizeof subject, "shard %u of database %u", group_shard(group), database);
     switch (-status) {
     case ERR_UNAVAILABLE:
-        unavailable(e, database, end, text);
+        unavailable(e, database, subject, end, text);
         break;
     case ERR_DISKFULL:
         snprintf(text, CALL_ERROR_SIZE,
-                 "DISKFULL the disk of database %u's leader, or of most replicas, is full: only "
+                 "DISKFULL the disk of %s's leader, or of most replicas, is full: only "
                  "requests that add no data work%s",
-                 database, end);
+                 subject, end);
+        break;
+    case ERR_REROUTE:
+        snprintf(text, CALL_ERROR_SIZE,
+                 "TRYAGAIN database %u has just been sharded: send the command again%s", database,
+                 end);
         break;
     case ERR_NOMEM:
         snprintf(text, CALL_ERROR_SIZE, "ERR out of memory%s", end);
@@ -133,17 +154,31 @@ void database_error(const struct engine *e, uint32_t database, bool write, int s
     default:
         snprintf(text, CALL_ERROR_SIZE,
                  write ? "UNKNOWN outcome unknown: the write may have taken effect, because the "
-                         "leader of database %u did not confirm it in time"
-                       : "TIMEOUT the leader of database %u did not answer in time",
-                 database);
+                         "leader of %s did not confirm it in time"
+                       : "TIMEOUT the leader of %s did not answer in time",
+                 subject);
         break;
     }
+}
+
+void database_error(const struct engine *e, uint32_t database, bool write, int status,
+                    char text[CALL_ERROR_SIZE])
+{
+    describe_failure(e, group_of(database), true, write, status, text);
+}
+
+void database_fail(struct pending *p, int status, struct resp_out *out)
+{
+    char text[CALL_ERROR_SIZE];
+
+    describe_failure(p->conn->clients->engine, p->group, p->several, p->write, status, text);
+    call_fail(p, out, "%s", text);
 }
 
 bool database_needs_upgrade(const struct call *call, uint8_t protocol, char text[CALL_ERROR_SIZE])
 {
     const struct member *old =
-        has_ring(call->engine) ? member_below(call->engine->view, protocol) : NULL;
+        engine_has_ring(call->engine) ? member_below(call->engine->view, protocol) : NULL;
     char name[COMMAND_NAME_SIZE];
 
     if (old != NULL)
@@ -247,7 +282,7 @@ static void set_waiting(struct conn *conn, bool waiting)
     conn->block.waiting = waiting;
 }
 
-static void begin_wait(struct conn *conn, const struct pending *p, struct slice timeout)
+void database_begin_wait(struct conn *conn, const struct pending *p, struct slice timeout)
 {
     ASSERT(conn->block.active && timeout.len == 8);
     uint64_t timeout_ms = load_le64(timeout.data);
@@ -275,7 +310,7 @@ bool database_cancel_wait(struct conn *conn, enum blocking_end end)
     if (!conn->block.active || conn->block.end != BLOCKING_NOT_CANCELLED)
         return false;
     conn->block.end = end;
-    e->cancel(e->arg, group_of(conn->database), conn->order.waiter);
+    e->cancel(e->arg, conn->order.group, conn->order.waiter);
     return true;
 }
 
@@ -344,137 +379,6 @@ static void reply_to_cancelled(struct pending *p, struct resp_out *out)
 
 /* Requests. */
 
-static void wait_for_room(struct conn *conn, struct group_id group)
-{
-    struct clients *c = conn->clients;
-
-    conn_stall(conn, CONN_GROUP);
-    clients_stall(c, conn, &clients_group(c, group)->line);
-    group_schedule_set(&c->groups.schedule, group, 0);
-}
-
-struct pending *database_request(struct call *call, uint32_t database, pending_answer_fn *answer)
-{
-    struct clients *c = call->clients;
-    const struct clients_group *g = group_table_add(&c->groups, group_of(database), sizeof *g);
-
-    if (g == NULL || clients_group_is_full(g)) {
-        if (g == NULL)
-            conn_stall(call->conn, CONN_BUSY);
-        else
-            wait_for_room(call->conn, group_of(database));
-        return NULL;
-    }
-    struct pending *p = pending_take(&c->pending);
-
-    ASSERT(buf_len(&c->request) == 0);
-    p->answer = answer;
-    return p;
-}
-
-static int submit(struct call *call, uint32_t database, uint64_t token, uint32_t flags)
-{
-    const struct engine *e = call->engine;
-    const struct buf *request = &call->clients->request;
-    struct ring_groups groups = engine_groups(e);
-    struct group_order unordered = {0};
-
-    if (!has_ring(e) || old_member(e->view) != NULL)
-        return -ERR_UNAVAILABLE;
-    if (buf_len(request) > LIMIT_GROUP_REQUEST && !allows_large(e))
-        return -ERR_LIMIT;
-    /* The database was selected before this node joined a cluster with fewer of them. */
-    if (!group_exists(&groups, database))
-        return -ERR_NOTFOUND;
-    /* A command that has waited for room behind requests that timed out has had its wait. */
-    uint64_t timed_out_us = clients_group(call->clients, group_of(database))->timed_out_us;
-
-    if (call->conn->redo && timed_out_us != 0 &&
-        e->now_us - timed_out_us < e->conf.timeout_ms * UINT64_C(1000))
-        call->conn->timed_out |= (uint16_t)(1u << database);
-    /* A pipeline is admitted in batches. It waits for a leader once, not once for each batch. */
-    if (call->conn->timed_out & 1u << database && e->leader != NULL &&
-        e->leader(e->arg, group_of(database)) == RING_NO_OWNER)
-        return -ERR_UNAVAILABLE;
-    return e->submit(e->arg, group_of(database),
-                     database == call->conn->database ? &call->conn->order : &unordered, token,
-                     flags, slice_of(buf_head(request), buf_len(request)));
-}
-
-enum call_result database_send(struct call *call, struct pending *p, uint32_t database,
-                               uint32_t flags, int encoded)
-{
-    struct clients *c = call->clients;
-    struct conn *conn = call->conn;
-    struct group_id group = group_of(database);
-    struct clients_group *g = clients_group(c, group);
-    uint64_t token = pending_request(&c->pending, p, group.number);
-    int rc = encoded != 0 ? encoded : submit(call, database, token, flags);
-
-    buf_clear(&c->request);
-    buf_shrink(&c->request, REQUEST_KEEP);
-    if (rc == -ERR_AGAIN || rc == -ERR_BUSY) {
-        pending_answered(&c->pending, token, &group.number);
-        pending_release(&c->pending, p);
-        g->busy = rc == -ERR_BUSY && g->requests > 0;
-        if (rc == -ERR_AGAIN && conn->in_flight > 0)
-            conn_stall(conn, CONN_ORDER);
-        else
-            wait_for_room(conn, group);
-        return CALL_AGAIN;
-    }
-    p->blocks = (flags & GROUP_BLOCKS) != 0;
-    *(p->blocks ? &c->pending.blocking : &g->requests) += 1;
-    if (p->blocks)
-        conn->block = (struct conn_block){.active = true,
-                                          .watches = flags & GROUP_WATCHES &&
-                                                     call->command->flags & CMD_COORDINATION};
-    c->pending.group_requests++;
-    p->write = (flags & GROUP_WRITE) != 0;
-    conn->written.databases |= (uint32_t)p->write << database;
-    command_begun(call, p);
-    conn_owe(conn, p);
-    conn_ask(conn, p);
-    if (rc != 0)
-        clients_group_reply(c, token, rc, slice_of(NULL, 0));
-    return CALL_DONE;
-}
-
-void clients_group_reply(struct clients *c, uint64_t token, int status, struct slice reply)
-{
-    struct group_id group;
-
-    if (!pending_part(&c->pending, token, &group.number))
-        return;
-    struct clients_group *g = clients_group(c, group);
-    struct pending *p = pending_of(&c->pending, token);
-    uint32_t *requests = p->blocks ? &c->pending.blocking : &g->requests;
-
-    ASSERT(*requests > 0);
-    g->busy = false;
-    if (status == GROUP_WAITS) {
-        if (p->conn != NULL)
-            begin_wait(p->conn, p, reply);
-        return;
-    }
-    if (p->blocks && p->conn != NULL) {
-        /* As in Redis, the time of the wait does not make a command slow. */
-        if (p->conn->block.waiting)
-            p->started_us = c->engine->now_us;
-        database_end_wait(p->conn);
-    }
-    --*requests;
-    c->pending.group_requests--;
-    if (status == -ERR_UNAVAILABLE || status == -ERR_UNKNOWN) {
-        struct conn *conn = c->pending.requests[(uint32_t)token].pending->conn;
-
-        g->timed_out_us = c->engine->now_us;
-        if (conn != NULL && conn->stall != CONN_RUNS)
-            conn->timed_out |= (uint16_t)(1u << group_database(group));
-    }
-    clients_reply(c, token, &(struct coord_reply){.status = status, .object = reply});
-}
-
 int database_add_rules(const struct call *call)
 {
     const struct acl_user *user = call->conn->user;
@@ -482,7 +386,7 @@ int database_add_rules(const struct call *call)
     int rc = 0;
 
     if (!acl_user_unlimited(user)) {
-        bool selectors = user->selector_count > 0 && has_ring(call->engine) &&
+        bool selectors = user->selector_count > 0 && engine_has_ring(call->engine) &&
                          member_below(call->engine->view, PROTOCOL_SELECTORS) == NULL;
 
         rc = acl_user_describe_in(user, call->conn->database, selectors, &rules);
@@ -551,12 +455,12 @@ void database_note_refusal(const struct pending *p, struct slice reply)
         call_note_unsupported(p->conn, p->command, CALL_FLUSH_DISABLED);
 }
 
-static void answer_command(struct pending *p, uint32_t database, const struct coord_reply *answer,
-                           struct resp_out *out)
+void database_answer_command(struct pending *p, uint32_t database, const struct coord_reply *answer,
+                             struct resp_out *out)
 {
     struct clients *c = p->conn->clients;
-    char text[CALL_ERROR_SIZE];
 
+    (void)database;
     /* A read that waits has a reply even after it was cancelled. */
     if (answer->status == GROUP_CANCELLED ||
         (p->blocks && !p->write &&
@@ -565,8 +469,7 @@ static void answer_command(struct pending *p, uint32_t database, const struct co
         return;
     }
     if (answer->status != 0) {
-        database_error(c->engine, database, p->write, answer->status, text);
-        call_fail(p, out, "%s", text);
+        database_fail(p, answer->status, out);
         return;
     }
     if (database_count_reply(c, command_at(p->command), p->argc, answer->object))
@@ -639,13 +542,13 @@ static uint32_t blocking_flags(const struct engine *e, const struct command *c)
 
     if (flags == 0)
         flags = c->flags & CMD_COORDINATION ||
-                        (has_ring(e) && ring_protocol(e->view) >= PROTOCOL_STREAM_WATCHERS)
+                        (engine_has_ring(e) && ring_protocol(e->view) >= PROTOCOL_STREAM_WATCHERS)
                     ? GROUP_WATCHES
                     : GROUP_WRITE | GROUP_FREES;
     return flags | GROUP_BLOCKS;
 }
 
-static enum call_result run_blocking(struct call *call, uint32_t database)
+static enum call_result run_blocking(struct call *call, const struct database_target *target)
 {
     struct clients *c = call->clients;
 
@@ -657,20 +560,44 @@ static enum call_result run_blocking(struct call *call, uint32_t database)
     if (c->pending.blocking == LIMIT_GROUP_WAITERS)
         return call_errorf(call, "ERR too many blocked clients (at most %u per worker)",
                            LIMIT_GROUP_WAITERS);
-    struct pending *p = database_request(call, database, answer_command);
+    struct pending *p = database_request_for(call, target, database_answer_command);
     if (p == NULL)
         return CALL_AGAIN;
     int rc = encode_command(call, call->argc, call->argv);
 
     if (rc == -ERR_LIMIT || buf_len(&c->request) > LIMIT_GROUP_BLOCKING) {
         pending_release(&c->pending, p);
-        buf_clear(&c->request);
-        buf_shrink(&c->request, REQUEST_KEEP);
+        database_clear_request(c);
         return call_errorf(call, "ERR a blocking command exceeds maximum allowed size (%u bytes)",
                            LIMIT_GROUP_BLOCKING);
     }
     p->read = true;
-    return database_send(call, p, database, blocking_flags(call->engine, call->command), rc);
+    return database_send(call, p, group_database(target->group),
+                         blocking_flags(call->engine, call->command), rc);
+}
+
+static enum call_result run_at_leader(struct call *call, const struct database_target *target)
+{
+    if (may_wait(call))
+        return run_blocking(call, target);
+    struct pending *p = database_request_for(call, target, database_answer_command);
+    if (p == NULL)
+        return CALL_AGAIN;
+    p->read = database_reply_is_large(call);
+    uint32_t flags = database_flags(call->command);
+
+    if (conn_tracks(call->conn) && call->command->flags & (CMD_READONLY | CMD_SCRIPT))
+        flags |= tracking_request_flags(call->conn);
+    return database_send(call, p, call->conn->database, flags,
+                         encode_command(call, call->argc, call->argv));
+}
+
+enum call_result database_run_in_shard(struct call *call, uint32_t shard)
+{
+    struct database_target target =
+        database_target_direct(group_of_shard(call->conn->database, shard));
+
+    return run_at_leader(call, &target);
 }
 
 enum call_result database_run(struct call *call)
@@ -687,100 +614,9 @@ enum call_result database_run(struct call *call)
         return call_refuse(call, refusal);
     if (!command_runs_at_leader(call->command))
         return call->command->run(call);
-    if (may_wait(call))
-        return run_blocking(call, database);
-    struct pending *p = database_request(call, database, answer_command);
-    if (p == NULL)
-        return CALL_AGAIN;
-    p->read = database_reply_is_large(call);
-    uint32_t flags = database_flags(call->command);
+    struct database_target target = database_target_of(database);
 
-    if (conn_tracks(call->conn) && call->command->flags & (CMD_READONLY | CMD_SCRIPT))
-        flags |= tracking_request_flags(call->conn);
-    return database_send(call, p, database, flags, encode_command(call, call->argc, call->argv));
-}
-
-enum call_result database_send_step(const struct call *call, uint32_t database, uint32_t flags,
-                                    pending_answer_fn *answer, uint32_t argc,
-                                    const struct slice *argv)
-{
-    struct call step = *call;
-
-    if (!pending_room(&call->clients->pending)) {
-        conn_stall(call->conn, CONN_BUSY);
-        return CALL_AGAIN;
-    }
-    struct pending *p = database_request(&step, database, answer);
-    if (p == NULL)
-        return CALL_AGAIN;
-    p->step = true;
-    struct buf *request = &call->clients->request;
-    int rc = data_request_begin(request, DATA_REQUEST_COMMAND, 2, 0);
-
-    return database_send(&step, p, database, flags,
-                         rc != 0 ? rc : data_request_add_command(request, argc, argv));
-}
-
-/* Commands that first send requests to one or several databases. */
-
-void database_answer_step(struct pending *p, uint32_t database, const struct coord_reply *answer,
-                          struct resp_out *out)
-{
-    struct conn_steps *steps = &p->conn->steps;
-    struct slice reply = answer->object;
-
-    (void)out;
-    if (steps->status != 0 || (answer->status == 0 && slice_equal(reply, slice_str("+OK\r\n"))))
-        return;
-    /* A leader may not know yet that all members have been upgraded. */
-    bool down = reply.len > 12 && memcmp(reply.data, "-CLUSTERDOWN", 12) == 0;
-
-    steps->status = answer->status != 0 ? answer->status : down ? -ERR_UNAVAILABLE : -ERR_IO;
-    steps->failed = (uint8_t)database;
-}
-
-static enum call_result send_step(struct call *call, const struct database_steps *steps,
-                                  uint32_t database)
-{
-    struct slice argv[DATABASE_STEP_ARGS];
-    uint32_t argc = steps->command(call, steps->arg, database, argv);
-
-    return argc == 0 ? CALL_DONE
-                     : database_send_step(call, database, steps->flags, steps->answer, argc, argv);
-}
-
-enum call_result database_run_steps(struct call *call, const struct database_steps *steps)
-{
-    struct conn *conn = call->conn;
-    struct ring_groups groups = engine_groups(call->engine);
-
-    if (!conn->steps.running && conn->in_flight == 0)
-        conn->steps = (struct conn_steps){.running = true};
-    for (; conn->steps.running && conn->steps.next < groups.databases; conn->steps.next++)
-        if (group_exists(&groups, conn->steps.next) &&
-            send_step(call, steps, conn->steps.next) == CALL_AGAIN)
-            return CALL_AGAIN;
-    if (conn->in_flight == 0)
-        return CALL_DONE;
-    conn_stall(conn, CONN_ORDER);
-    return CALL_AGAIN;
-}
-
-static uint32_t flush_step(const struct call *call, const void *arg, uint32_t database,
-                           struct slice *argv)
-{
-    struct ring_groups groups = engine_groups(call->engine);
-
-    (void)arg;
-    (void)database;
-    argv[0] = slice_str("flushdb");
-    /* Groups that are not bootstrapped hold no keys, and must not keep database 0 from being flushed. */
-    return groups.founding != 0 || groups.db0_linearizable;
-}
-
-enum call_result database_flush_all(struct call *call)
-{
-    return database_run_steps(call,
-                              &(struct database_steps){flush_step, NULL, GROUP_WRITE | GROUP_FREES,
-                                                       database_answer_step});
+    if (engine_shards(call->engine, database) > 1)
+        database_target_add(&target, call);
+    return run_at_leader(call, &target);
 }

@@ -5,13 +5,13 @@
 #include "workers/client/conn_impl.h"
 #include "workers/client/database.h"
 
-static uint32_t info_step(const struct call *call, const void *wanted, uint32_t database,
+static uint32_t info_step(const struct call *call, const void *wanted, struct group_id group,
                           struct slice *argv)
 {
     (void)call;
     argv[0] = slice_str("cw.database");
     argv[1] = slice_str("info");
-    return database == *(const uint32_t *)wanted ? 2 : 0;
+    return group_database(group) == *(const uint32_t *)wanted ? 2 : 0;
 }
 
 /* Remove a field's name and its value from *rest. */
@@ -67,8 +67,8 @@ enum call_result database_info_fetch(struct call *call, uint32_t database, bool 
             engine_groups(call->engine).founding == 0)
             return CALL_DONE;
     }
-    if (database_run_steps(call, &(struct database_steps){info_step, &database, 0, answer_info}) ==
-        CALL_AGAIN)
+    if (database_run_steps(call, &(struct database_steps){info_step, &database, 0, answer_info,
+                                                          false}) == CALL_AGAIN)
         return CALL_AGAIN;
     conn->steps.running = false;
     return CALL_DONE;

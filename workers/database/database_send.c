@@ -1,0 +1,341 @@
+/* The way of a request to the group set and back: its limits, its order, and its accounting. Runs in workers. */
+#include "workers/client/database.h"
+
+#include "base/check.h"
+#include "base/err.h"
+#include "core/linearizable/data/data_request.h"
+#include "workers/client/conn_impl.h"
+
+/* The request buffer is freed after a request larger than this. */
+#define REQUEST_KEEP ((size_t)64 << 10)
+
+void database_clear_request(struct clients *c)
+{
+    buf_clear(&c->request);
+    buf_shrink(&c->request, REQUEST_KEEP);
+}
+
+/* Admission. */
+
+bool clients_group_is_full(const struct clients *c, struct group_id group)
+{
+    const struct clients_group *g = clients_group(c, group);
+    uint32_t database = group_database(group), all = c->database_requests[database];
+
+    if (g->busy || g->requests >= PENDING_PER_GROUP || all >= PENDING_PER_DATABASE)
+        return true;
+    return all >= PENDING_PER_DATABASE / 2 &&
+           g->requests >= PENDING_PER_DATABASE / 2 / engine_shards(c->engine, database);
+}
+
+static void wait_for_room(struct conn *conn, struct group_id group)
+{
+    struct clients *c = conn->clients;
+
+    conn_stall(conn, CONN_GROUP);
+    clients_stall(c, conn, &clients_group(c, group)->line);
+    group_schedule_set(&c->groups.schedule, group, 0);
+}
+
+/* The group set orders only a connection's routed requests, or only its direct ones to one group. */
+static uint32_t path_of(const struct engine *e, const struct database_target *t)
+{
+    if (!t->direct ||
+        (group_shard(t->group) == 0 && engine_shards(e, group_database(t->group)) == 1))
+        return CONN_PATH_ROUTED;
+    return CONN_PATH_DIRECT + t->group.number;
+}
+
+/* Stalls the connection and returns false if earlier requests have taken another path. */
+static bool take_path(struct conn *conn, uint32_t path)
+{
+    if ((path != conn->path || path == CONN_PATH_ALONE) && conn->in_flight > 0) {
+        conn_stall(conn, CONN_ORDER);
+        return false;
+    }
+    conn->path = path;
+    return true;
+}
+
+static struct pending *admit(struct call *call, const struct database_target *target,
+                             pending_answer_fn *answer)
+{
+    struct clients *c = call->clients;
+
+    if (group_table_add(&c->groups, target->group, sizeof(struct clients_group)) == NULL) {
+        conn_stall(call->conn, CONN_BUSY);
+        return NULL;
+    }
+    if (clients_group_is_full(c, target->group)) {
+        wait_for_room(call->conn, target->group);
+        return NULL;
+    }
+    struct pending *p = pending_take(&c->pending);
+
+    ASSERT(buf_len(&c->request) == 0);
+    c->target = *target;
+    p->conn = call->conn;
+    p->answer = answer;
+    p->group = target->group;
+    p->several = target->several;
+    return p;
+}
+
+struct pending *database_request_for(struct call *call, const struct database_target *target,
+                                     pending_answer_fn *answer)
+{
+    return take_path(call->conn, path_of(call->engine, target)) ? admit(call, target, answer)
+                                                                : NULL;
+}
+
+struct pending *database_request(struct call *call, uint32_t database, pending_answer_fn *answer)
+{
+    struct database_target target = database_target_of(database);
+
+    if (engine_shards(call->engine, database) > 1)
+        database_target_add(&target, call);
+    return database_request_for(call, &target, answer);
+}
+
+struct pending *database_request_shard(struct call *call, struct group_id group,
+                                       pending_answer_fn *answer)
+{
+    struct database_target target = database_target_direct(group);
+
+    return database_request_for(call, &target, answer);
+}
+
+/* A pipeline is admitted in batches. It waits for a missing leader once, not once for each batch. */
+
+static void note_timeout(struct conn *conn, uint32_t database, uint64_t at_us)
+{
+    if (conn->timed_out == 0 || at_us < conn->timed_out_us)
+        conn->timed_out_us = at_us;
+    conn->timed_out |= (uint16_t)(1u << database);
+}
+
+/* The timeout of a request across shards does not say which one has failed. So a shard gets one more timeout, from when
+ * it was first seen without a leader. */
+static bool stays_leaderless(const struct call *call, struct group_id group)
+{
+    const struct engine *e = call->engine;
+    struct clients_group *g = group_table_add(&call->clients->groups, group, sizeof *g);
+
+    if (g == NULL || e->probe_leader == NULL)
+        return false;
+    if (e->probe_leader(e->arg, group).member != RING_NO_OWNER) {
+        g->leaderless_us = 0;
+        return false;
+    }
+    if (g->leaderless_us < call->conn->timed_out_us)
+        g->leaderless_us = e->now_us;
+    return e->now_us - g->leaderless_us >= e->conf.timeout_ms * UINT64_C(1000) / 2;
+}
+
+static bool has_waited_enough(const struct call *call, const struct database_target *t)
+{
+    const struct engine *e = call->engine;
+    struct conn *conn = call->conn;
+    uint32_t database = group_database(t->group);
+    uint64_t timed_out_us = clients_group(call->clients, t->group)->timed_out_us;
+    bool leaderless = false;
+
+    /* A command that has waited for room behind requests that timed out has had its wait. */
+    if (conn->redo && timed_out_us != 0 &&
+        e->now_us - timed_out_us < e->conf.timeout_ms * UINT64_C(1000))
+        note_timeout(conn, database, timed_out_us);
+    if (!(conn->timed_out & 1u << database) || e->leader == NULL)
+        return false;
+    if (!t->several)
+        return timed_out_us >= conn->timed_out_us && e->leader(e->arg, t->group) == RING_NO_OWNER;
+    for (uint32_t shard = 0; shard < engine_shards(e, database); shard++)
+        if (shard_set_has(&t->shards, shard))
+            leaderless |= stays_leaderless(call, group_of_shard(database, shard));
+    return leaderless;
+}
+
+/* Sending. */
+
+static int submit(struct call *call, const struct pending *p, uint64_t token, uint32_t flags)
+{
+    const struct engine *e = call->engine;
+    const struct database_target *t = &call->clients->target;
+    struct slice request = buf_slice(&call->clients->request);
+    uint32_t database = group_database(t->group);
+    bool direct = path_of(e, t) != CONN_PATH_ROUTED;
+    struct group_order unordered = {0};
+    struct group_order *order =
+        database == call->conn->database && !(direct && p->step) ? &call->conn->order : &unordered;
+    int rc = database_check(e, database, request.len);
+
+    if (rc != 0)
+        return rc;
+    if (direct && !group_is_announced(e->view, t->group))
+        return -ERR_UNAVAILABLE;
+    if (has_waited_enough(call, t))
+        return -ERR_UNAVAILABLE;
+    return t->direct ? e->submit(e->arg, t->group, order, token, flags, request)
+                     : e->route(e->arg, database, order, token, flags, request);
+}
+
+static void note_write(struct conn_written *written, const struct database_target *t)
+{
+    written->databases |= 1u << group_database(t->group);
+    for (size_t i = 0; i < LIMIT_SHARDS / 64 && (t->count > 0 || t->writes_any); i++)
+        written->shards.words[i] |= t->writes_any ? UINT64_MAX : t->shards.words[i];
+}
+
+/* `rc` is what the engine has returned for the token. */
+static enum call_result await_reply(struct call *call, struct pending *p, uint64_t token,
+                                    uint32_t flags, int rc)
+{
+    struct clients *c = call->clients;
+    struct conn *conn = call->conn;
+    struct group_id group = p->group;
+    struct clients_group *g = clients_group(c, group);
+
+    if (rc == -ERR_AGAIN || rc == -ERR_BUSY) {
+        /* A request across shards may have been refused for another shard. */
+        g->busy = rc == -ERR_BUSY && g->requests > g->crossing && !p->several;
+        pending_answered(&c->pending, token, &(uint32_t){0});
+        pending_release(&c->pending, p);
+        if (rc == -ERR_AGAIN && conn->in_flight > 0)
+            conn_stall(conn, CONN_ORDER);
+        else
+            wait_for_room(conn, group);
+        return CALL_AGAIN;
+    }
+    p->blocks = (flags & GROUP_BLOCKS) != 0;
+    if (p->blocks) {
+        c->pending.blocking++;
+        conn->block = (struct conn_block){.active = true,
+                                          .watches = flags & GROUP_WATCHES &&
+                                                     call->command->flags & CMD_COORDINATION};
+    } else {
+        g->requests++;
+        g->crossing += p->several;
+        c->database_requests[group_database(group)]++;
+    }
+    c->pending.group_requests++;
+    p->write = (flags & GROUP_WRITE) != 0;
+    if (p->write)
+        note_write(&conn->written, &c->target);
+    command_begun(call, p);
+    conn_owe(conn, p);
+    conn_ask(conn, p);
+    if (rc != 0)
+        clients_group_reply(c, token, rc, slice_of(NULL, 0));
+    return CALL_DONE;
+}
+
+enum call_result database_send(struct call *call, struct pending *p, uint32_t database,
+                               uint32_t flags, int encoded)
+{
+    ASSERT(database == group_database(p->group));
+    uint64_t token = pending_request(&call->clients->pending, p, database);
+    int rc = encoded != 0 ? encoded : submit(call, p, token, flags);
+
+    database_clear_request(call->clients);
+    return await_reply(call, p, token, flags, rc);
+}
+
+enum call_result database_send_step(const struct call *call, const struct database_target *target,
+                                    uint32_t flags, pending_answer_fn *answer, uint32_t argc,
+                                    const struct slice *argv)
+{
+    struct call step = *call;
+
+    if (!pending_room(&call->clients->pending)) {
+        conn_stall(call->conn, CONN_BUSY);
+        return CALL_AGAIN;
+    }
+    struct pending *p = admit(&step, target, answer);
+    if (p == NULL)
+        return CALL_AGAIN;
+    p->step = true;
+    struct buf *request = &call->clients->request;
+    int rc = data_request_begin(request, DATA_REQUEST_COMMAND, 2, 0);
+
+    return database_send(&step, p, group_database(target->group), flags,
+                         rc != 0 ? rc : data_request_add_command(request, argc, argv));
+}
+
+/* Operations of the group set on all shards of a database. */
+
+static struct pending *request_alone(struct call *call, uint32_t database,
+                                     pending_answer_fn *answer)
+{
+    struct database_target target = database_target_of(database);
+
+    target.several = true;
+    return take_path(call->conn, CONN_PATH_ALONE) ? admit(call, &target, answer) : NULL;
+}
+
+enum call_result database_shard(struct call *call, uint8_t bits, bool ordered)
+{
+    const struct engine *e = call->engine;
+    uint32_t database = call->conn->database;
+    struct pending *p = request_alone(call, database, database_answer_command);
+
+    if (p == NULL)
+        return CALL_AGAIN;
+    uint64_t token = pending_request(&call->clients->pending, p, database);
+    int rc = database_check(e, database, 0);
+
+    return await_reply(call, p, token, GROUP_WRITE,
+                       rc != 0 ? rc : e->shard(e->arg, database, bits, ordered, token));
+}
+
+enum call_result database_cut(struct call *call, uint32_t database, uint64_t backup)
+{
+    const struct engine *e = call->engine;
+    struct pending *p = request_alone(call, database, database_answer_command);
+
+    if (p == NULL)
+        return CALL_AGAIN;
+    uint64_t token = pending_request(&call->clients->pending, p, database);
+    int rc = database_check(e, database, 0);
+
+    return await_reply(call, p, token, 0, rc != 0 ? rc : e->cut(e->arg, database, backup, token));
+}
+
+/* Replies. */
+
+void clients_group_reply(struct clients *c, uint64_t token, int status, struct slice reply)
+{
+    uint32_t database;
+
+    if (!pending_part(&c->pending, token, &database))
+        return;
+    struct pending *p = pending_of(&c->pending, token);
+    struct clients_group *g = clients_group(c, p->group);
+
+    ASSERT(p->blocks ? c->pending.blocking > 0 : g->requests > 0);
+    g->busy = false;
+    if (status == GROUP_WAITS) {
+        if (p->conn != NULL)
+            database_begin_wait(p->conn, p, reply);
+        return;
+    }
+    if (p->blocks && p->conn != NULL) {
+        /* As in Redis, the time of the wait does not make a command slow. */
+        if (p->conn->block.waiting)
+            p->started_us = c->engine->now_us;
+        database_end_wait(p->conn);
+    }
+    if (p->blocks) {
+        c->pending.blocking--;
+    } else {
+        g->requests--;
+        g->crossing -= p->several;
+        c->database_requests[database]--;
+    }
+    c->pending.group_requests--;
+    if (status == -ERR_UNAVAILABLE || status == -ERR_UNKNOWN) {
+        if (!p->several)
+            g->timed_out_us = c->engine->now_us;
+        if (p->conn != NULL && p->conn->stall != CONN_RUNS)
+            note_timeout(p->conn, database, c->engine->now_us);
+    }
+    clients_reply(c, token, &(struct coord_reply){.status = status, .object = reply});
+}
