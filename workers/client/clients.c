@@ -641,6 +641,8 @@ static void tick_due(void *arg)
     update_listeners(c);
     monitor_tick(c);
     tracking_tick(c);
+    if (c->cluster_clients > 0)
+        route_note_shards(c->engine);
     if (c->output_bytes > c->engine->conf.output_total)
         clients_finish_turn(c); /* other workers may need what this one has borrowed */
     while ((conn = c->active.first) != NULL && now > conn->active_us + TRIM_US && budget-- > 0) {

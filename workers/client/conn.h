@@ -68,10 +68,11 @@ struct conn_wait {
     uint64_t index, deadline_us;
 };
 
-/* What a leader has answered to the connection's last database_info_fetch(). */
+/* What the leaders have answered to the connection's last database_info_fetch(). */
 struct conn_info {
     bool valid;
     uint8_t database;
+    struct shard_set shards; /* that have answered */
     struct database_info database_info;
 };
 

@@ -21,6 +21,14 @@ enum call_result database_run(struct call *call);
  * It may block. */
 enum call_result database_run_in_shard(struct call *call, uint32_t shard);
 
+/* Likewise in the shards that it needs. `answer` is not used for a command that may block. */
+enum call_result database_run_routed(struct call *call, pending_answer_fn *answer);
+
+/* DBSIZE, and KEYS or SCAN, for a cluster client of a sharded database 0. They cover the shards that the slot map gives to
+ * this worker. */
+enum call_result database_count_own(struct call *call);
+enum call_result database_list_own(struct call *call, bool scans);
+
 /* Why a linearizable database refuses this command line, as an error reply. NULL if it does not. */
 const char *database_refusal(const struct call *call, char text[CALL_ERROR_SIZE]);
 

@@ -1,17 +1,26 @@
 /* The settings and the size of a linearizable database, for CONFIG GET and INFO. Used by workers.
  *
  * The leader is asked first, because this node's replica lags or does not exist. If no leader answers, that replica's
- * last status is shown, so both commands work during an outage. */
+ * last status is shown, so both commands work during an outage. Shards are asked one by one, without locks. */
 #ifndef CLOCKWISE_WORKERS_DATABASE_INFO_H
 #define CLOCKWISE_WORKERS_DATABASE_INFO_H
 
 #include "workers/client/call.h"
 
-/* Ask the leader, if `asks`. After CALL_AGAIN, the command must return that and call this again. */
+/* Ask the leader of shard 0, if `asks`. After CALL_AGAIN, the command must return that and call this again. */
 enum call_result database_info_fetch(struct call *call, uint32_t database, bool asks);
 
-/* What the leader has answered to this connection, or else what `local` says. `conn` may be NULL. */
-struct database_info database_info_get(const struct conn *conn, const struct worker_info *local,
-                                       uint32_t database);
+/* The same for each shard of the connection's database that `asks` selects. conn->steps.status is the first failure. */
+typedef bool database_info_filter(const struct call *call, struct group_id group);
+enum call_result database_info_fetch_shards(struct call *call, database_info_filter *asks);
+
+/* The sum of what the leaders have answered to this connection, and of this node's replicas of the other shards. `conn`
+ * may be NULL. */
+struct database_info database_info_get(const struct engine *e, const struct conn *conn,
+                                       const struct worker_info *local, uint32_t database);
+
+/* This node's replica of a group. */
+struct group_status database_info_replica(const struct engine *e, const struct worker_info *local,
+                                          struct group_id group);
 
 #endif

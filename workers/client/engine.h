@@ -106,6 +106,9 @@ struct engine {
     /* When (now_us) the map of cluster clients was last seen to give each partition to this worker: route_note(). */
     uint64_t routed_us[LIMIT_PARTITIONS];
 
+    /* The same for each shard of a linearizable database 0. */
+    uint64_t routed_shard_us[LIMIT_SHARDS];
+
     /* This node is about to end: cluster clients are sent to the others. */
     bool leaving;
 
@@ -152,6 +155,9 @@ struct engine {
 
     /* group_set_probe_leader(). Called only while this node is a member of a ring. May be NULL: there are no groups. */
     struct group_leader (*probe_leader)(void *arg, struct group_id group);
+
+    /* The status that this node's replica of a group has last published. May be NULL: there are none. */
+    void (*replica)(void *arg, struct group_id group, struct group_status *out);
 
     /* As coord_next_coordinator() and coord_last_coordinator(). Both may be NULL: it is always the same. */
     uint32_t (*next_coordinator)(void *arg, const struct msg_PUT *put);
@@ -215,12 +221,13 @@ struct engine {
      * reached; -ERR_BUSY. May be NULL. */
     int (*show)(void *arg, uint64_t token, uint16_t member, struct slice key);
 
-    /* Have a member's worker call stop_script() for the group. The answer may come before the call returns. Its status
+    /* Have a member's worker call stop_script(). The answer may come before the call returns. Its status
      * is -ERR_NOTFOUND if no script was running. Errors as of `show`. May be NULL. */
-    int (*kill_script)(void *arg, uint64_t token, uint16_t member, struct group_id group);
+    int (*kill_script)(void *arg, uint64_t token, uint16_t member, uint16_t worker,
+                       uint32_t database);
 
-    /* Stop and undo the script that this worker runs for the group. False if there is none. */
-    bool (*stop_script)(void *arg, struct group_id group);
+    /* Stop and undo the scripts that this worker runs for a database. False if there is none. */
+    bool (*stop_script)(void *arg, uint32_t database);
 
     /* Ask gossipd on behalf of an administrator (workers/admin.h). The answer comes through
      * clients_reply(), in a later turn, as `object`. Errors as of admin_ask(). May be NULL. */

@@ -33,10 +33,10 @@ struct client_stats {
     uint64_t buffer_bytes;  /* now: memory in client buffers */
 };
 
-/* A linearizable database as a cache. */
+/* A linearizable database as a cache. The numbers are sums over its shards. */
 struct database_info {
     struct data_config config;
-    uint64_t bytes, evicted;
+    uint64_t bytes, evicted, keys, expiring;
 };
 
 struct worker_info {
@@ -51,7 +51,8 @@ struct worker_info {
     const char *durability; /* "always", "everysec" or "never" */
     /* The ring is known, and every worker serves and reaches all workers of the live members. */
     bool ring_ready;
-    struct group_status replicas[LIMIT_DATABASES]; /* of this node, by database */
+    struct group_status replicas[LIMIT_DATABASES]; /* of this node, by database; shard 0 */
+    uint32_t selected_database;                    /* set by INFO */
     struct database_info selected;                 /* set by INFO */
 
     /* Of this worker alone. */

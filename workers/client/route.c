@@ -52,6 +52,59 @@ bool route_is_here(const struct engine *e, uint32_t partition)
            member == e->view->self && worker == e->worker;
 }
 
+static bool can_serve(const struct engine *e, uint16_t member)
+{
+    return member < e->view->member_count && e->view->members[member].workers > 0 &&
+           route_is_up(e, member);
+}
+
+/* A replica follows its leader for free. Elsewhere the preferred leader is right unless it is down, so only then does this
+ * worker ask. */
+static uint16_t master_of(const struct engine *e, struct group_id group)
+{
+    struct group_status replica = {0};
+    uint16_t members[LIMIT_REPLICAS];
+
+    if (e->replica != NULL)
+        e->replica(e->arg, group, &replica);
+    uint16_t leader = ring_find(e->view, &replica.leader);
+
+    if (can_serve(e, leader))
+        return leader;
+    uint32_t count = group_place_leader_first(e->view, e->index, group, members);
+
+    if (count > 0 && !can_serve(e, members[0]) && e->probe_leader != NULL &&
+        can_serve(e, leader = e->probe_leader(e->arg, group).member))
+        return leader;
+    for (uint32_t i = 0; i < count; i++)
+        if (can_serve(e, members[i]))
+            return members[i];
+    return e->view->self;
+}
+
+void route_shard(const struct engine *e, uint32_t shard, uint16_t *member, uint16_t *worker)
+{
+    struct group_id group = group_of_shard(0, shard);
+
+    *member = master_of(e, group);
+    *worker = group_worker_of(group, e->view->members[*member].workers);
+}
+
+void route_note_shards(struct engine *e)
+{
+    if (!route_has_shards(e))
+        return;
+    uint16_t workers = e->view->members[e->view->self].workers, member, worker;
+
+    for (uint32_t shard = 0; shard < engine_shards(e, 0); shard++) {
+        if (group_worker_of(group_of_shard(0, shard), workers) != e->worker)
+            continue;
+        route_shard(e, shard, &member, &worker);
+        if (member == e->view->self)
+            e->routed_shard_us[shard] = e->now_us;
+    }
+}
+
 void route_note(struct engine *e)
 {
     if (e->index == NULL || e->view == NULL || e->view->self >= e->view->member_count)

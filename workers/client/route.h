@@ -43,6 +43,19 @@ bool route_is_here(const struct engine *e, uint32_t partition);
 /* Bring e->routed_us up to date; some times a second. */
 void route_note(struct engine *e);
 
+/* Do the shards of a linearizable database 0 make up the slot map? */
+static inline bool route_has_shards(const struct engine *e)
+{
+    return engine_has_ring(e) && e->index != NULL && engine_shards(e, 0) > 1;
+}
+
+/* Then this is the worker that cluster clients should send a shard's slots to: its leader, as far as this node knows. Any
+ * other worker would forward to that one. */
+void route_shard(const struct engine *e, uint32_t shard, uint16_t *member, uint16_t *worker);
+
+/* Bring e->routed_shard_us up to date. */
+void route_note_shards(struct engine *e);
+
 /* On a worker port: reply MOVED if the first key belongs to another worker that answers and this connection has
  * not been told too often since the ring changed or a node was lost; and once after such a loss whatever the key, so
  * that the client asks for a new map. Returns true if it replied.

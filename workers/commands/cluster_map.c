@@ -13,13 +13,19 @@ static bool build_map(const struct engine *e, struct cluster_map *map)
     if (e->view == NULL || e->view->epoch == 0)
         return false;
     map->view = e->view;
-    map->partitions = 1u << e->view->q_bits;
-    map->slots_each = LIMIT_SLOTS >> e->view->q_bits;
+    bool sharded = route_has_shards(e);
+    uint32_t bits = sharded ? e->view->shards[0].bits : e->view->q_bits;
+
+    map->partitions = 1u << bits;
+    map->slots_each = LIMIT_SLOTS >> bits;
+    map->has_replicas = e->conf.advertise_replicas && !sharded;
     memset(map->first, 0xff, sizeof map->first[0] * e->view->member_count * LIMIT_WORKERS);
     for (uint32_t p = 0; p < map->partitions; p++) {
         uint16_t slot = (uint16_t)(p * map->slots_each);
 
-        if (!route_slot(e, slot, &map->member[p], &map->worker[p]))
+        if (sharded)
+            route_shard(e, data_row_shard_of_slot(slot, bits), &map->member[p], &map->worker[p]);
+        else if (!route_slot(e, slot, &map->member[p], &map->worker[p]))
             return false;
         uint32_t at = map->member[p] * LIMIT_WORKERS + map->worker[p];
         map->next[p] = CLUSTER_MAP_NONE;
@@ -60,8 +66,8 @@ bool cluster_map_shard(const struct engine *e, bool with_self, struct cluster_sh
 {
     uint16_t members[LIMIT_REPLICAS];
 
-    if (!engine_groups(e).db0_linearizable || e->view == NULL || e->index == NULL ||
-        e->view->epoch == 0 || e->view->self >= e->view->member_count)
+    if (!engine_groups(e).db0_linearizable || !engine_has_ring(e) || e->index == NULL ||
+        route_has_shards(e))
         return false;
     shard->count = 0;
     if (e->leader != NULL)
@@ -113,9 +119,11 @@ void cluster_map_replica_id(const struct cluster_map *map, uint32_t p, const str
 bool cluster_map_next_replica(const struct engine *e, const struct cluster_map *map, uint32_t p,
                               unsigned *i, uint16_t *member, uint16_t *worker)
 {
+    if (!map->has_replicas)
+        return false;
     const struct ring_walk *walk = &e->index->walk[p];
 
-    while (e->conf.advertise_replicas && *i < walk->primaries) {
+    while (*i < walk->primaries) {
         *member = walk->member[(*i)++];
         if (*member == map->member[p] || !cluster_map_is_up(&map->view->members[*member]))
             continue;
@@ -131,7 +139,7 @@ void cluster_map_each_replica(const struct engine *e, const struct cluster_map *
     static uint64_t met[CLUSTER_MAP_WORKERS / 64];
     uint16_t member, worker;
 
-    if (!e->conf.advertise_replicas)
+    if (!map->has_replicas)
         return;
     memset(met, 0, (size_t)map->view->member_count * LIMIT_WORKERS / 8);
     for (uint16_t p = map->first[at]; p != CLUSTER_MAP_NONE; p = map->next[p]) {

@@ -9,11 +9,15 @@
 #define CLUSTER_MAP_ID      41 /* 40 hex digits and a final 0 */
 #define CLUSTER_MAP_WORKERS (LIMIT_MEMBERS * LIMIT_WORKERS)
 
-/* Who serves each partition, as lists by worker. A worker's index is member * LIMIT_WORKERS + worker. */
+_Static_assert(LIMIT_SHARDS <= LIMIT_PARTITIONS, "the map has room for all shards");
+
+/* Who serves each partition, as lists by worker. A worker's index is member * LIMIT_WORKERS + worker. If database 0 has
+ * shards, they take the place of the partitions, in the order of their slots. */
 struct cluster_map {
     const struct ring_view *view;
     uint32_t partitions;
     uint32_t slots_each;
+    bool has_replicas; /* they are advertised */
     uint16_t member[LIMIT_PARTITIONS], worker[LIMIT_PARTITIONS];
     uint16_t next[LIMIT_PARTITIONS]; /* the next partition of the same worker */
     uint16_t first[CLUSTER_MAP_WORKERS], last[CLUSTER_MAP_WORKERS];
@@ -22,7 +26,7 @@ struct cluster_map {
 /* The map of this moment, valid until the next call; NULL if there is no ring yet. */
 const struct cluster_map *cluster_map_now(const struct engine *e);
 
-/* With db0_mode = linearizable the cluster is one shard. Its master is the worker that leads database 0. The
+/* With an unsharded linearizable database 0 the cluster is one shard. Its master is the worker that leads database 0. The
  * group's other workers are listed as replicas, so that a client knows where to ask after a failover. */
 struct cluster_shard {
     uint32_t count; /* the master comes first */
@@ -31,7 +35,7 @@ struct cluster_shard {
     } node[LIMIT_REPLICAS + 2];
 };
 
-/* False if database 0 is available, or if there is no ring yet. `with_self` adds this worker as a replica. */
+/* False if database 0 is available or sharded, or if there is no ring yet. `with_self` adds this worker as a replica. */
 bool cluster_map_shard(const struct engine *e, bool with_self, struct cluster_shard *shard);
 
 /* Those who are not are left out of the map. */

@@ -40,12 +40,12 @@ static void write_worker(struct resp_out *out, const struct member *m, uint16_t 
 
 /* The partitions from p on that are told as one run; returns where the next begins. With replicas each
  * is told by itself: theirs differ. */
-static uint32_t run_end(const struct engine *e, const struct cluster_map *map, uint32_t p)
+static uint32_t run_end(const struct cluster_map *map, uint32_t p)
 {
     uint32_t end = p + 1;
 
-    while (!e->conf.advertise_replicas && end < map->partitions &&
-           map->member[end] == map->member[p] && map->worker[end] == map->worker[p])
+    while (!map->has_replicas && end < map->partitions && map->member[end] == map->member[p] &&
+           map->worker[end] == map->worker[p])
         end++;
     return end;
 }
@@ -88,7 +88,7 @@ enum call_result cmd_cluster_slots(struct call *call)
     for (uint32_t p = 0; map != NULL && p < map->partitions; p = end) {
         const struct member *m = &map->view->members[map->member[p]];
 
-        end = run_end(e, map, p);
+        end = run_end(map, p);
         resp_array(&list, 3 + count_replicas(e, map, p));
         resp_integer(&list, p * map->slots_each);
         resp_integer(&list, (int64_t)end * map->slots_each - 1);
@@ -216,13 +216,13 @@ enum call_result cmd_cluster_shards(struct call *call)
         for (uint16_t w = 0; cluster_map_is_up(m) && w < m->workers; w++) {
             uint32_t at = i * LIMIT_WORKERS + w;
 
-            if (e->conf.advertise_replicas && map->first[at] != CLUSTER_MAP_NONE)
+            if (map->has_replicas && map->first[at] != CLUSTER_MAP_NONE)
                 continue;
             write_shard(&list, map, m, w, at, e->conf.tls != NULL);
             shards++;
         }
     }
-    for (uint32_t p = 0; map != NULL && e->conf.advertise_replicas && p < map->partitions; p++) {
+    for (uint32_t p = 0; map != NULL && map->has_replicas && p < map->partitions; p++) {
         write_partition(&list, e, map, p);
         shards++;
     }
@@ -331,7 +331,7 @@ enum call_result cmd_cluster_info(struct call *call)
     cmd_get_info(call, &info);
 
     unsigned assigned = ready ? LIMIT_SLOTS : 0;
-    unsigned failing = ready ? info.partitions_unavailable * map->slots_each : 0;
+    unsigned failing = ready ? info.partitions_unavailable * (LIMIT_SLOTS >> v->q_bits) : 0;
 
     for (uint16_t i = 0; ready && i < v->member_count; i++) {
         const struct member *m = &v->members[i];

@@ -139,7 +139,7 @@ static void offer_database(struct config_reply *r)
 
     cmd_get_info(r->call, &local);
     struct data_config config =
-        database_info_get(r->call->conn, &local, shown_database(r->call)).config;
+        database_info_get(r->call->engine, r->call->conn, &local, shown_database(r->call)).config;
 
     if (!database_is_linearizable(r->call->conn))
         config = (struct data_config){.events = config.events};

@@ -74,72 +74,100 @@ static unsigned count_members(const struct ring_view *v, enum member_state worst
     return count;
 }
 
-static unsigned count_replicas(const struct worker_info *info, enum group_state least)
+/* Move *group to the next group that can have a replica, by database and shard. Start with GROUP_NONE. */
+static bool next_group(const struct engine *e, struct group_id *group)
+{
+    uint32_t db = group_database(*group), shard = group_shard(*group);
+
+    if (group->number == GROUP_NONE)
+        *group = group_of(0);
+    else if (e->view != NULL && shard + 1 < group_announced_shards(e->view, db))
+        *group = group_of_shard(db, shard + 1);
+    else if (db + 1 < LIMIT_DATABASES)
+        *group = group_of(db + 1);
+    else
+        return false;
+    return true;
+}
+
+static unsigned count_replicas(const struct engine *e, const struct worker_info *info,
+                               enum group_state least)
 {
     unsigned count = 0;
 
-    for (unsigned db = 0; db < LIMIT_DATABASES; db++)
-        count += info->replicas[db].state >= least;
+    for (struct group_id group = {GROUP_NONE}; next_group(e, &group);)
+        count += database_info_replica(e, info, group).state >= least;
     return count;
 }
 
-static unsigned count_leaderless(const struct worker_info *info)
+static unsigned count_leaderless(const struct engine *e, const struct worker_info *info)
 {
     unsigned count = 0;
 
-    for (unsigned db = 0; db < LIMIT_DATABASES; db++)
-        count +=
-            info->replicas[db].state != GROUP_ABSENT && node_id_is_zero(&info->replicas[db].leader);
+    for (struct group_id group = {GROUP_NONE}; next_group(e, &group);) {
+        struct group_status s = database_info_replica(e, info, group);
+
+        count += s.state != GROUP_ABSENT && node_id_is_zero(&s.leader);
+    }
     return count;
 }
 
 static void write_group_keys(struct resp_out *out, const struct engine *e,
                              const struct worker_info *info)
 {
-    (void)e;
     for (unsigned db = 0; db < LIMIT_DATABASES; db++) {
-        const struct group_status *s = &info->replicas[db];
+        struct database_info sum = db == info->selected_database && engine_shards(e, db) > 1
+                                       ? info->selected
+                                       : database_info_get(e, NULL, info, db);
 
-        if (s->keys > 0)
-            resp_printf(out, "db%u:keys=%llu,expires=%llu,avg_ttl=0\r\n", db, (ull)s->keys,
-                        (ull)s->expiring);
+        if (sum.keys > 0)
+            resp_printf(out, "db%u:keys=%llu,expires=%llu,avg_ttl=0\r\n", db, (ull)sum.keys,
+                        (ull)sum.expiring);
     }
 }
 
 static void write_group_replicas(struct resp_out *out, const struct engine *e,
                                  const struct worker_info *info)
 {
-    for (unsigned db = 0; e->view != NULL && db < LIMIT_DATABASES; db++) {
-        const struct group_status *s = &info->replicas[db];
-        uint16_t leader = ring_find(e->view, &s->leader);
-        uint32_t voters = group_voter_count(s);
+    for (struct group_id group = {GROUP_NONE}; e->view != NULL && next_group(e, &group);) {
+        const struct group_status s = database_info_replica(e, info, group);
+        uint16_t leader = ring_find(e->view, &s.leader);
+        uint32_t voters = group_voter_count(&s), db = group_database(group);
 
-        if (s->state == GROUP_ABSENT)
+        if (s.state == GROUP_ABSENT)
             continue;
-        resp_printf(out, "group%u:db=%u,role=%s,condition=%s,leader=%s,", group_of(db).number, db,
-                    group_role_text(s), group_condition_text(s),
+        resp_printf(out, "group%u:db=%u,role=%s,condition=%s,leader=%s,", group.number, db,
+                    group_role_text(&s), group_condition_text(&s),
                     leader != RING_NO_OWNER ? e->view->members[leader].name : "");
-        resp_printf(out, "era=%u,term=%llu,voters=%u,learners=%u,", s->era, (ull)s->term, voters,
-                    s->member_count - voters);
-        resp_printf(out, "commit=%llu,applied=%llu,lag=%llu\r\n", (ull)s->commit, (ull)s->applied,
-                    (ull)group_lag(s));
+        resp_printf(out, "era=%u,term=%llu,voters=%u,learners=%u,", s.era, (ull)s.term, voters,
+                    s.member_count - voters);
+        resp_printf(out, "commit=%llu,applied=%llu,lag=%llu", (ull)s.commit, (ull)s.applied,
+                    (ull)group_lag(&s));
+        if (group_announced_shards(e->view, db) > 1)
+            resp_printf(out, ",shard=%u", group_shard(group));
+        resp_printf(out, "\r\n");
     }
 }
 
-static void write_database_size(struct resp_out *out, const struct worker_info *info, uint32_t db,
-                                bool linearizable)
+static void write_available_size(struct resp_out *out, const struct worker_info *info)
 {
-    const struct group_status *s = &info->replicas[db];
+    resp_printf(out, "mode=available,replicas=%llu,keys=%llu,bytes=%llu,",
+                (ull)info->counters[CTR_store_whole], (ull)info->counters[CTR_store_whole_keys],
+                (ull)info->counters[CTR_store_whole_bytes]);
+}
 
-    resp_printf(out, "mode=%s,", linearizable ? "linearizable" : "available");
-    if (!linearizable)
-        resp_printf(out, "replicas=%llu,keys=%llu,bytes=%llu,",
-                    (ull)info->counters[CTR_store_whole], (ull)info->counters[CTR_store_whole_keys],
-                    (ull)info->counters[CTR_store_whole_bytes]);
-    else if (s->state >= GROUP_FOLLOWER)
-        resp_printf(out, "replicas=1,keys=%llu,bytes=%llu,", (ull)s->keys, (ull)s->data_bytes);
-    else
-        resp_printf(out, "replicas=0,");
+static void write_linearizable_size(struct resp_out *out, const struct engine *e,
+                                    const struct worker_info *info, uint32_t db)
+{
+    struct database_info sum = database_info_get(e, NULL, info, db);
+    unsigned replicas = 0;
+
+    for (uint32_t shard = 0; shard < engine_shards(e, db); shard++)
+        replicas +=
+            database_info_replica(e, info, group_of_shard(db, shard)).state >= GROUP_FOLLOWER;
+    resp_printf(out, "mode=linearizable,replicas=%u,", replicas);
+    if (replicas > 0)
+        resp_printf(out, "keys=%llu,bytes=%llu,", (ull)sum.keys, (ull)sum.bytes);
 }
 
 static void write_database_lines(struct resp_out *out, const struct engine *e,
@@ -156,11 +184,18 @@ static void write_database_lines(struct resp_out *out, const struct engine *e,
         if (e->sum_traffic != NULL)
             e->sum_traffic(e->arg, db, &t);
         resp_printf(out, "database%u:", db);
-        write_database_size(out, info, db, linearizable);
+        if (linearizable)
+            write_linearizable_size(out, e, info, db);
+        else
+            write_available_size(out, info);
         resp_printf(out, "requests=%llu,requests_per_sec=%llu,errors=%llu,", (ull)t.requests,
                     (ull)rate_update(&rates[db], e->now_us, t.requests), (ull)t.errors);
-        resp_printf(out, "p50_usec=%llu,p99_usec=%llu\r\n", (ull)traffic_percentile_us(&t, 0.5),
+        resp_printf(out, "p50_usec=%llu,p99_usec=%llu", (ull)traffic_percentile_us(&t, 0.5),
                     (ull)traffic_percentile_us(&t, 0.99));
+        if (engine_shards(e, db) > 1)
+            resp_printf(out, ",shards=%u,cross_shard_requests=%llu", engine_shards(e, db),
+                        (ull)t.crossed);
+        resp_printf(out, "\r\n");
     }
 }
 
@@ -267,10 +302,11 @@ static void write_sections(struct call *call, uint32_t database, uint64_t wanted
     struct worker_info info;
 
     cmd_get_info(call, &info);
-    info.selected = database_info_get(call->conn, &info, database);
+    info.selected_database = database;
+    info.selected = database_info_get(call->engine, call->conn, &info, database);
     if (database == 0 && !engine_groups(call->engine).db0_linearizable)
         for (unsigned other = 1; other < LIMIT_DATABASES; other++)
-            info.selected.evicted += info.replicas[other].evicted;
+            info.selected.evicted += database_info_get(call->engine, NULL, &info, other).evicted;
     info.standalone = (call->conn == NULL || call->conn->port == CLIENTS_FRONT) &&
                       call->engine->conf.announce_standalone;
     for (size_t i = 0; i < sizeof info_sections / sizeof *info_sections; i++) {
@@ -312,17 +348,36 @@ void cmd_info_in_script(const struct engine *engine, uint32_t database, uint32_t
     resp_take_text(reply, &text);
 }
 
-/* INFO does not wait for an election. */
-static bool asks_leader(const struct call *call, uint64_t wanted)
+/* This worker may never have used the shard, so it is no sign of trouble that it knows no leader. */
+static bool has_majority_up(const struct call *call, struct group_id group)
 {
     const struct engine *e = call->engine;
-    bool shows_database = false;
+    uint16_t members[LIMIT_REPLICAS];
+    uint32_t count = group_place(e->view, e->index, group, members), up = 0;
+
+    for (uint32_t i = 0; i < count; i++)
+        up += members[i] == e->view->self || sentinel_is_up(e, members[i]);
+    return 2 * up > count;
+}
+
+/* INFO does not wait for a group that is known to have no leader. */
+static enum call_result ask_leaders(struct call *call, uint64_t wanted)
+{
+    const struct engine *e = call->engine;
+    uint32_t database = call->conn->database;
+    bool sharded = engine_shards(e, database) > 1, shows_database = false;
 
     for (size_t s = 0; s < sizeof info_sections / sizeof *info_sections; s++)
-        shows_database |= wanted >> s & 1 && (info_sections[s].write == write_memory ||
-                                              info_sections[s].write == write_stats);
-    return shows_database && database_is_linearizable(call->conn) && e->leader != NULL &&
-           e->leader(e->arg, group_of(call->conn->database)) != RING_NO_OWNER;
+        shows_database |=
+            wanted >> s & 1 &&
+            (info_sections[s].write == write_memory || info_sections[s].write == write_stats ||
+             (sharded && info_sections[s].write == write_keyspace));
+    if (sharded && shows_database)
+        return database_info_fetch_shards(call, has_majority_up);
+    return database_info_fetch(call, database,
+                               shows_database && database_is_linearizable(call->conn) &&
+                                   e->leader != NULL &&
+                                   e->leader(e->arg, group_of(database)) != RING_NO_OWNER);
 }
 
 enum call_result cmd_info(struct call *call)
@@ -333,7 +388,7 @@ enum call_result cmd_info(struct call *call)
 
     if (call->conn->port == CLIENTS_SENTINEL)
         return cmd_sentinel_info(call);
-    if (database_info_fetch(call, database, asks_leader(call, wanted)) == CALL_AGAIN)
+    if (ask_leaders(call, wanted) == CALL_AGAIN)
         return CALL_AGAIN;
     if (wanted >> NODE_SECTION)
         return spread_begin(call, SPREAD_commandstats, NULL, 0, (int64_t)wanted, database,

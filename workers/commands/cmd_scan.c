@@ -1,5 +1,5 @@
 /* Commands that look for keys in the whole cluster: SCAN, KEYS, RANDOMKEY, DBSIZE, FLUSHALL, and those of a
- * slot. Runs in workers. */
+ * slot. Runs in workers. In a linearizable database only cluster clients get here, if it has shards. */
 #include "workers/client/cmd.h"
 
 #include "base/err.h"
@@ -143,6 +143,8 @@ enum call_result cmd_scan(struct call *call)
         .each = keep_key, .finish = finish_scan, .lanes = 1, .resumable = true, .slot = -1};
     bool nothing = false;
 
+    if (database_is_linearizable(call->conn))
+        return database_list_own(call, true);
     if (!read_cursor(call->argv[1], &setup.cursor))
         return call_error(call, "ERR invalid cursor");
     if (!scan_options(call, &setup, &nothing))
@@ -187,6 +189,8 @@ enum call_result cmd_keys(struct call *call)
                                    .most = KEYS_MOST,
                                    .pattern = call->argv[1]};
 
+    if (database_is_linearizable(call->conn))
+        return database_list_own(call, false);
     return key_walk_begin(call, &setup);
 }
 
@@ -212,6 +216,8 @@ enum call_result cmd_randomkey(struct call *call)
     struct key_walk_setup setup = {
         .each = take_one, .finish = finish_random, .lanes = 1, .round = true, .slot = -1};
 
+    if (database_is_linearizable(call->conn))
+        return database_run_routed(call, database_answer_command);
     return key_walk_begin(call, &setup);
 }
 
@@ -289,6 +295,8 @@ enum call_result cmd_dbsize(struct call *call)
                                    .mine = counts_own(call)};
     struct worker_info info;
 
+    if (database_is_linearizable(call->conn))
+        return database_count_own(call);
     cmd_get_info(call, &info);
     if (info.counters[CTR_store_keys] <= DBSIZE_COUNTED || info.counters[CTR_store_whole] == 0 ||
         call->engine->index == NULL)

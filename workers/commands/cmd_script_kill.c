@@ -1,5 +1,5 @@
 /* SCRIPT KILL. A request to the database would wait behind the script, so the command asks the leader's worker
- * directly. Runs in workers. */
+ * directly. A script across shards runs in its client's worker, so for a sharded database it asks all workers. Runs in workers. */
 #include "base/err.h"
 #include "workers/client/cmd.h"
 #include "workers/client/conn_impl.h"
@@ -37,38 +37,70 @@ static void finish(struct pending *p, struct resp_out *out)
         call_fail(p, out, NOT_BUSY);
 }
 
-static void ask_member(struct call *call, struct pending *p, uint16_t member, struct group_id group,
-                       bool leads)
+/* Returns 0 if an answer comes or has come. */
+static int ask_worker(struct call *call, struct pending *p, uint16_t member, uint16_t worker,
+                      uint32_t database, uint32_t part)
 {
     struct pending_table *table = &call->clients->pending;
-    uint32_t part = leads ? group_database(group) : PART_FOLLOWER;
-    int rc = -ERR_BUSY;
 
-    if (pending_room(table)) {
-        uint64_t token = pending_request(table, p, part);
+    if (!pending_room(table))
+        return -ERR_BUSY;
+    uint64_t token = pending_request(table, p, part);
 
-        conn_ask(call->conn, p);
-        rc = call->engine->kill_script(call->engine->arg, token, member, group);
-        if (rc == 0)
-            return;
+    conn_ask(call->conn, p);
+    int rc = call->engine->kill_script(call->engine->arg, token, member, worker, database);
+
+    if (rc != 0) {
         conn_answered(call->conn, p);
         pending_answered(table, token, &part);
     }
-    take_answer(p, part, &(struct coord_reply){.status = rc}, NULL);
+    return rc;
+}
+
+static void ask_member(struct call *call, struct pending *p, uint16_t member, uint32_t database,
+                       bool leads)
+{
+    uint16_t worker =
+        group_worker_of(group_of(database), call->engine->view->members[member].workers);
+    uint32_t part = leads ? database : PART_FOLLOWER;
+    int rc = ask_worker(call, p, member, worker, database, part);
+
+    if (rc != 0)
+        take_answer(p, part, &(struct coord_reply){.status = rc}, NULL);
 }
 
 /* A worker that sends no requests to a group may not know its leader, so the group's members are asked too. */
-static void ask_group(struct call *call, struct pending *p, struct group_id group)
+static void ask_group(struct call *call, struct pending *p, uint32_t database)
 {
     const struct engine *e = call->engine;
-    uint16_t members[LIMIT_REPLICAS], leader = e->leader(e->arg, group);
-    uint32_t count = group_place(e->view, e->index, group, members);
+    uint16_t members[LIMIT_REPLICAS], leader = e->leader(e->arg, group_of(database));
+    uint32_t count = group_place(e->view, e->index, group_of(database), members);
 
     if (leader != RING_NO_OWNER)
-        ask_member(call, p, leader, group, true);
+        ask_member(call, p, leader, database, true);
     for (uint32_t i = 0; i < count; i++)
         if (members[i] != leader)
-            ask_member(call, p, members[i], group, false);
+            ask_member(call, p, members[i], database, false);
+}
+
+/* p->arg[1] is the next worker: member * LIMIT_WORKERS + its index. Returns false if that must wait for room. */
+static bool ask_all_workers(struct call *call, struct pending *p, uint32_t database)
+{
+    const struct engine *e = call->engine;
+
+    while (p->arg[1] / LIMIT_WORKERS < e->view->member_count) {
+        uint16_t member = (uint16_t)(p->arg[1] / LIMIT_WORKERS), worker = p->arg[1] % LIMIT_WORKERS;
+
+        if (worker >= e->view->members[member].workers ||
+            (member != e->view->self && !route_is_up(e, member)))
+            p->arg[1] += LIMIT_WORKERS - worker;
+        else if (ask_worker(call, p, member, worker, database, database) != -ERR_BUSY)
+            p->arg[1]++;
+        else
+            return false;
+    }
+    p->arg[1] = 0;
+    return true;
 }
 
 static bool concerns(const struct conn *conn, uint32_t database)
@@ -86,14 +118,23 @@ enum call_result cmd_script_kill(struct call *call)
         call->conn->transaction.state != TRANSACTION_NONE)
         return call_error(call, NOT_BUSY);
     /* As in Redis, the scripts that precede it in a pipeline run to their end. */
-    if (call->conn->in_flight > 0) {
+    if (call->conn->in_flight > 0 && call->conn->gather == NULL) {
         conn_stall(call->conn, CONN_ORDER);
         return CALL_AGAIN;
     }
-    struct pending *p = call_many(call, 0, false, take_answer, finish);
+    struct pending *p = call_many(call, groups.databases, false, take_answer, finish);
 
-    for (uint32_t database = 0; database < groups.databases; database++)
-        if (group_exists(&groups, database) && concerns(call->conn, database))
-            ask_group(call, p, group_of(database));
+    for (; p->issued < p->count; p->issued++) {
+        uint32_t database = p->issued;
+
+        if (!group_exists(&groups, database) || !concerns(call->conn, database))
+            continue;
+        if (engine_shards(e, database) == 1) {
+            ask_group(call, p, database);
+        } else if (!ask_all_workers(call, p, database)) {
+            conn_stall(call->conn, CONN_BUSY);
+            return CALL_AGAIN;
+        }
+    }
     return call_many_issued(call, p);
 }

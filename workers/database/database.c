@@ -576,11 +576,12 @@ static enum call_result run_blocking(struct call *call, const struct database_ta
                          blocking_flags(call->engine, call->command), rc);
 }
 
-static enum call_result run_at_leader(struct call *call, const struct database_target *target)
+static enum call_result run_at_leader(struct call *call, const struct database_target *target,
+                                      pending_answer_fn *answer)
 {
     if (may_wait(call))
         return run_blocking(call, target);
-    struct pending *p = database_request_for(call, target, database_answer_command);
+    struct pending *p = database_request_for(call, target, answer);
     if (p == NULL)
         return CALL_AGAIN;
     p->read = database_reply_is_large(call);
@@ -597,12 +598,31 @@ enum call_result database_run_in_shard(struct call *call, uint32_t shard)
     struct database_target target =
         database_target_direct(group_of_shard(call->conn->database, shard));
 
-    return run_at_leader(call, &target);
+    return run_at_leader(call, &target, database_answer_command);
+}
+
+enum call_result database_run_routed(struct call *call, pending_answer_fn *answer)
+{
+    struct database_target target = database_target_of(call->conn->database);
+
+    if (engine_shards(call->engine, call->conn->database) > 1)
+        database_target_add(&target, call);
+    return run_at_leader(call, &target, answer);
+}
+
+/* Is it a cluster client's read of all keys? Its handler then limits it to this worker's slots, as in an available database. */
+static bool covers_own_shards(const struct call *call)
+{
+    const struct conn *conn = call->conn;
+    uint64_t flags =
+        call->command->flags & (CMD_KEYSPACE | CMD_READONLY | CMD_LINEARIZABLE_ONLY | CMD_SCRIPT);
+
+    return flags == (CMD_KEYSPACE | CMD_READONLY) && conn->database == 0 &&
+           (conn->port == CLIENTS_WORKER || conn->knows_nodes) && route_has_shards(call->engine);
 }
 
 enum call_result database_run(struct call *call)
 {
-    uint32_t database = call->conn->database;
     char text[CALL_ERROR_SIZE];
     const char *refusal = database_refusal(call, text);
 
@@ -612,11 +632,7 @@ enum call_result database_run(struct call *call)
     }
     if (refusal != NULL)
         return call_refuse(call, refusal);
-    if (!command_runs_at_leader(call->command))
+    if (!command_runs_at_leader(call->command) || covers_own_shards(call))
         return call->command->run(call);
-    struct database_target target = database_target_of(database);
-
-    if (engine_shards(call->engine, database) > 1)
-        database_target_add(&target, call);
-    return run_at_leader(call, &target);
+    return database_run_routed(call, database_answer_command);
 }

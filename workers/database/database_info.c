@@ -1,17 +1,23 @@
-/* Asks a leader for CW.DATABASE INFO. Runs in workers. */
+/* Asks leaders for CW.DATABASE INFO. Runs in workers. */
 #include "workers/client/database_info.h"
 
 #include "ipc/resp_split.h"
 #include "workers/client/conn_impl.h"
 #include "workers/client/database.h"
 
-static uint32_t info_step(const struct call *call, const void *wanted, struct group_id group,
+struct question {
+    uint32_t database;
+    database_info_filter *asks;
+};
+
+static uint32_t info_step(const struct call *call, const void *question, struct group_id group,
                           struct slice *argv)
 {
-    (void)call;
+    const struct question *q = question;
+
     argv[0] = slice_str("cw.database");
     argv[1] = slice_str("info");
-    return group_database(group) == *(const uint32_t *)wanted ? 2 : 0;
+    return group_database(group) == q->database && q->asks(call, group) ? 2 : 0;
 }
 
 /* Remove a field's name and its value from *rest. */
@@ -43,43 +49,105 @@ static bool take_number(struct slice *rest, uint64_t *number)
     return true;
 }
 
+static bool parse_info(struct slice rest, struct database_info *info)
+{
+    bool valid = resp_split_array(&rest, &(uint64_t){0});
+
+    for (enum data_config_key key = 0; valid && key < DATA_CONFIG_KEYS; key++)
+        valid = take_setting(&rest, key, &info->config);
+    return valid && take_number(&rest, &info->bytes) && take_number(&rest, &info->evicted) &&
+           take_number(&rest, &(uint64_t){0}) && take_number(&rest, &info->keys) &&
+           take_number(&rest, &info->expiring);
+}
+
+static void add_numbers(struct database_info *sum, const struct database_info *shard)
+{
+    sum->bytes += shard->bytes;
+    sum->evicted += shard->evicted;
+    sum->keys += shard->keys;
+    sum->expiring += shard->expiring;
+}
+
 static void answer_info(struct pending *p, uint32_t database, const struct coord_reply *answer,
                         struct resp_out *out)
 {
+    struct conn_info *all = &p->conn->info;
     struct database_info info = {0};
-    struct slice rest = answer->object;
-    bool valid = answer->status == 0 && resp_split_array(&rest, &(uint64_t){0});
 
-    (void)out;
-    for (enum data_config_key key = 0; valid && key < DATA_CONFIG_KEYS; key++)
-        valid = take_setting(&rest, key, &info.config);
-    valid = valid && take_number(&rest, &info.bytes) && take_number(&rest, &info.evicted);
-    p->conn->info = (struct conn_info){valid, (uint8_t)database, info};
+    if (answer->status != 0 || !parse_info(answer->object, &info)) {
+        database_answer_step(p, database, answer, out);
+        return;
+    }
+    all->valid = true;
+    all->database = (uint8_t)database;
+    all->database_info.config = info.config;
+    shard_set_add(&all->shards, group_shard(p->group));
+    add_numbers(&all->database_info, &info);
 }
 
-enum call_result database_info_fetch(struct call *call, uint32_t database, bool asks)
+static enum call_result fetch(struct call *call, const struct question *q, bool asks)
 {
     struct conn *conn = call->conn;
 
     if (!conn->steps.running) {
-        conn->info.valid = false;
+        conn->info = (struct conn_info){0};
+        conn->steps.status = 0;
         if (!asks || !database_has_settings(call->engine) ||
             engine_groups(call->engine).founding == 0)
             return CALL_DONE;
     }
-    if (database_run_steps(call, &(struct database_steps){info_step, &database, 0, answer_info,
-                                                          false}) == CALL_AGAIN)
+    if (database_run_steps(call, &(struct database_steps){info_step, q, 0, answer_info,
+                                                          .each_shard = true}) == CALL_AGAIN)
         return CALL_AGAIN;
     conn->steps.running = false;
     return CALL_DONE;
 }
 
-struct database_info database_info_get(const struct conn *conn, const struct worker_info *local,
-                                       uint32_t database)
+static bool is_first(const struct call *call, struct group_id group)
 {
-    const struct group_status *replica = &local->replicas[database];
+    (void)call;
+    return group_shard(group) == 0;
+}
+
+enum call_result database_info_fetch(struct call *call, uint32_t database, bool asks)
+{
+    return fetch(call, &(struct question){database, is_first}, asks);
+}
+
+enum call_result database_info_fetch_shards(struct call *call, database_info_filter *asks)
+{
+    return fetch(call, &(struct question){call->conn->database, asks}, true);
+}
+
+struct group_status database_info_replica(const struct engine *e, const struct worker_info *local,
+                                          struct group_id group)
+{
+    struct group_status status = {0};
+
+    if (group_shard(group) == 0)
+        return local->replicas[group_database(group)];
+    if (e->replica != NULL)
+        e->replica(e->arg, group, &status);
+    return status;
+}
+
+struct database_info database_info_get(const struct engine *e, const struct conn *conn,
+                                       const struct worker_info *local, uint32_t database)
+{
+    struct conn_info sum = {0};
 
     if (conn != NULL && conn->info.valid && conn->info.database == database)
-        return conn->info.database_info;
-    return (struct database_info){replica->config, replica->data_bytes, replica->evicted};
+        sum = conn->info;
+    for (uint32_t shard = 0; shard < engine_shards(e, database); shard++) {
+        if (shard_set_has(&sum.shards, shard))
+            continue;
+        struct group_status s = database_info_replica(e, local, group_of_shard(database, shard));
+
+        if (!sum.valid)
+            sum.database_info.config = s.config;
+        sum.valid |= s.state >= GROUP_FOLLOWER;
+        add_numbers(&sum.database_info,
+                    &(struct database_info){s.config, s.data_bytes, s.evicted, s.keys, s.expiring});
+    }
+    return sum.database_info;
 }

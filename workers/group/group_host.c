@@ -34,6 +34,7 @@ struct pooled_runner {
     struct pooled_runner *next;
     struct script_runner *runner;
     struct group_id group; /* that uses it, or has used it last */
+    uint32_t database;     /* of that request; a request across shards has no real group */
 };
 
 /* Free memory goes back to the kernel when a burst of this many logged bytes has ended. */
@@ -159,17 +160,26 @@ static void flush_messages(void *context)
 }
 
 /* NULL if another group has taken the group's runner, or if it has had none. */
-static struct script_runner *runner_of(const struct group_host *h, struct group_id group)
+static struct pooled_runner *find_runner(const struct group_host *h, struct group_id group)
 {
-    const struct pooled_runner *p = h->runners;
+    struct pooled_runner *p = h->runners;
 
     while (p != NULL && p->group.number != group.number)
         p = p->next;
-    return p != NULL ? p->runner : NULL;
+    return p;
+}
+
+/* For a group whose request is unfinished. */
+static struct script_runner *runner_of(const struct group_host *h, struct group_id group)
+{
+    const struct pooled_runner *p = find_runner(h, group);
+
+    ASSERT(p != NULL);
+    return p->runner;
 }
 
 /* A group never waits for a thread that still works for another group. NULL without memory. */
-static struct script_runner *take_runner(struct group_host *h, struct group_id group)
+static struct pooled_runner *take_runner(struct group_host *h, struct group_id group)
 {
     struct pooled_runner *p = h->runners;
 
@@ -185,20 +195,21 @@ static struct script_runner *take_runner(struct group_host *h, struct group_id g
         h->runners = p;
     }
     p->group = group;
-    return p->runner;
+    return p;
 }
 
 static int start_script(void *context, struct group_id group, const struct data_keyspace *keyspace,
                         struct buf *effects, struct slice request, uint32_t flags,
                         struct resp_out *reply)
 {
-    struct script_runner *runner = runner_of(context, group);
+    struct pooled_runner *p = find_runner(context, group);
 
-    if (runner == NULL && (runner = take_runner(context, group)) == NULL) {
+    if (p == NULL && (p = take_runner(context, group)) == NULL) {
         resp_error(reply, "OOM the server is out of memory; nothing was changed");
         return -ERR_NOMEM;
     }
-    return script_runner_start(runner, keyspace, effects, request, flags, reply);
+    p->database = keyspace->database;
+    return script_runner_start(p->runner, keyspace, effects, request, flags, reply);
 }
 
 static int resume_script(void *context, struct group_id group, bool cancel)
@@ -346,14 +357,29 @@ static struct group_leader engine_probe_leader(void *arg, struct group_id group)
     return group_set_probe_leader(((struct worker *)arg)->groups->set, group);
 }
 
-static bool engine_stop_script(void *arg, struct group_id group)
+/* A short script across shards is suspended too, while it waits for rows. It is not what SCRIPT KILL means. */
+static bool engine_stop_script(void *arg, uint32_t database)
 {
-    struct script_runner *runner = runner_of(((struct worker *)arg)->groups, group);
+    bool stopped = false;
 
-    if (runner == NULL || !script_runner_kill(runner))
-        return false;
-    log_warn("database %u: SCRIPT KILL has stopped a script", group_database(group));
-    return true;
+    for (const struct pooled_runner *p = ((struct worker *)arg)->groups->runners; p != NULL;
+         p = p->next) {
+        if (p->database != database ||
+            (p->group.number >= GROUP_NUMBERS && !script_runner_is_long(p->runner)) ||
+            !script_runner_kill(p->runner))
+            continue;
+        log_warn("database %u: SCRIPT KILL has stopped a script", database);
+        stopped = true;
+    }
+    return stopped;
+}
+
+static void engine_replica(void *arg, struct group_id group, struct group_status *out)
+{
+    const struct worker *w = arg;
+    uint16_t owner = group_worker_of(group, w->workers);
+
+    worker_seg_group(owner == w->index ? &w->seg : &w->sibling[owner], group, out);
 }
 
 /* The event loop. */
@@ -604,6 +630,7 @@ int group_host_open(struct worker *w)
     w->engine.cancel = engine_cancel;
     w->engine.track = engine_track;
     w->engine.leader = engine_leader;
+    w->engine.replica = engine_replica;
     w->engine.stop_script = engine_stop_script;
     w->engine.expect_pause = engine_expect_pause;
     w->engine.probe_leader = engine_probe_leader;

@@ -241,19 +241,18 @@ int ask_show(void *arg, uint64_t token, uint16_t member, struct slice key)
     return rc == -ERR_LIMIT ? -ERR_UNAVAILABLE : rc;
 }
 
-static int stop_own_script(struct worker *w, struct group_id group)
+static int stop_own_script(struct worker *w, uint32_t database)
 {
-    return w->engine.stop_script(w, group) ? 0 : -ERR_NOTFOUND;
+    return w->engine.stop_script(w, database) ? 0 : -ERR_NOTFOUND;
 }
 
-int ask_kill_script(void *arg, uint64_t token, uint16_t member, struct group_id group)
+int ask_kill_script(void *arg, uint64_t token, uint16_t member, uint16_t worker, uint32_t database)
 {
     struct worker *w = arg;
-    uint16_t worker = group_worker_of(group, w->view.members[member].workers);
 
     if (member == w->view.self && worker == w->index) {
         clients_reply(w->clients, token,
-                      &(struct coord_reply){.status = stop_own_script(w, group)});
+                      &(struct coord_reply){.status = stop_own_script(w, database)});
         return 0;
     }
     if (!link_set_reachable(w->links, member, worker))
@@ -261,7 +260,7 @@ int ask_kill_script(void *arg, uint64_t token, uint16_t member, struct group_id 
     struct ask *a = take(w->asks, ASK_OTHERS, token, member, worker);
     if (a == NULL)
         return -ERR_BUSY;
-    struct msg m = {.kind = MSG_KILL, .u.KILL = {.request = a->id, .group = group.number}};
+    struct msg m = {.kind = MSG_KILL, .u.KILL = {.request = a->id, .database = database}};
     int rc = link_set_send(w->links, member, worker, &m);
     if (rc != 0)
         give(w->asks, a);
@@ -474,7 +473,7 @@ static void serve_show(struct worker *w, uint16_t member, uint16_t worker, const
 
 static void serve_kill(struct worker *w, uint16_t member, uint16_t worker, const struct msg_KILL *m)
 {
-    int rc = stop_own_script(w, group_id(m->group));
+    int rc = stop_own_script(w, m->database);
 
     link_set_send(w->links, member, worker,
                   &(struct msg){.kind = MSG_KILLED,

@@ -20,6 +20,8 @@
 #define SLICE_US 1000
 /* A longer slice is a stall of the machine rather than the script's doing. */
 #define SLICE_CHARGED_US 100000
+/* An ordinary script computes for much less. */
+#define LONG_US 10000
 /* How often the time limit of a script on the background thread is checked. */
 #define AWAY_CHECK_MS 10
 
@@ -606,6 +608,11 @@ bool script_runner_kill(struct script_runner *r)
         return false;
     data_script_fail(r->txn, -ERR_TIMEOUT, KILLED);
     return true;
+}
+
+bool script_runner_is_long(const struct script_runner *r)
+{
+    return r->txn != NULL && r->used_us >= LONG_US;
 }
 
 bool script_runner_is_idle(const struct script_runner *r)

@@ -23,6 +23,9 @@ void script_runner_free(struct script_runner *r);
 /* Is no request suspended, and its thread free? It keeps nothing of a database then, and can serve any. */
 bool script_runner_is_idle(const struct script_runner *r);
 
+/* Is a script suspended that has computed for many milliseconds? */
+bool script_runner_is_long(const struct script_runner *r);
+
 /* Fail the suspended script, which ends when it is resumed. False if there is none. */
 bool script_runner_kill(struct script_runner *r);
 

@@ -1,0 +1,96 @@
+/* DBSIZE, KEYS and SCAN for cluster clients of a sharded database 0. Runs in workers.
+ *
+ * Such a client sends these commands to every master and adds up the replies. So each worker replies only for the shards
+ * that the slot map gives to it. */
+#include "ipc/resp_split.h"
+#include "workers/client/conn_impl.h"
+#include "workers/client/database.h"
+#include "workers/client/database_info.h"
+
+static bool is_own(const struct call *call, struct group_id group)
+{
+    const struct engine *e = call->engine;
+    uint16_t member, worker;
+
+    route_shard(e, group_shard(group), &member, &worker);
+    return member == e->view->self && worker == e->worker;
+}
+
+enum call_result database_count_own(struct call *call)
+{
+    struct conn *conn = call->conn;
+    char text[CALL_ERROR_SIZE];
+
+    if (database_info_fetch_shards(call, is_own) == CALL_AGAIN)
+        return CALL_AGAIN;
+    if (conn->steps.status != 0) {
+        database_error(call->engine, 0, false, conn->steps.status, text);
+        return call_error(call, text);
+    }
+    resp_integer(call_out(call), (int64_t)conn->info.database_info.keys);
+    return CALL_DONE;
+}
+
+/* Write those of the `count` keys in `rest` whose shard has been this worker's since since_us. */
+static void write_own_keys(const struct engine *e, struct slice rest, uint64_t count,
+                           uint64_t since_us, struct resp_out *out)
+{
+    struct resp_out keys;
+    struct slice bulk;
+    struct resp_line line;
+    size_t kept = 0;
+
+    resp_init(&keys);
+    for (; count > 0 && resp_split_reply(&rest, &bulk); count--) {
+        if (resp_split_line(&bulk, &line) != 0 || line.type != '$' || line.number < 0)
+            continue;
+        struct slice key = slice_of(bulk.data, (size_t)line.number);
+
+        if (e->routed_shard_us[database_target_shard(e, 0, key)] >= since_us) {
+            resp_bulk(&keys, key);
+            kept++;
+        }
+    }
+    resp_array(out, kept);
+    resp_take(out, &keys);
+}
+
+/* A leader can move during a SCAN. Its previous worker then goes on covering the shard, so that no key is missed. */
+static void answer_own(struct pending *p, uint32_t database, const struct coord_reply *answer,
+                       bool scans, struct resp_out *out)
+{
+    struct engine *e = p->conn->clients->engine;
+    struct slice rest = answer->object, cursor = {0};
+    uint64_t count;
+
+    if (answer->status != 0 || !resp_split_array(&rest, &count) ||
+        (scans && !(resp_split_reply(&rest, &cursor) && resp_split_array(&rest, &count)))) {
+        database_answer_command(p, database, answer, out);
+        return;
+    }
+    route_note_shards(e);
+    if (scans) {
+        resp_array(out, 2);
+        resp_raw(out, cursor.data, cursor.len);
+    }
+    write_own_keys(e, rest, count, scans ? p->conn->created_us : e->now_us, out);
+}
+
+static void answer_keys(struct pending *p, uint32_t database, const struct coord_reply *answer,
+                        struct resp_out *out)
+{
+    answer_own(p, database, answer, false, out);
+}
+
+static void answer_scan(struct pending *p, uint32_t database, const struct coord_reply *answer,
+                        struct resp_out *out)
+{
+    answer_own(p, database, answer, true, out);
+}
+
+enum call_result database_list_own(struct call *call, bool scans)
+{
+    return database_run_routed(call, call->conn->port != CLIENTS_WORKER ? database_answer_command
+                                     : scans                            ? answer_scan
+                                                                        : answer_keys);
+}
