@@ -189,6 +189,7 @@ static void publish_slow_syncs(struct worker *w, const struct store_stats *s)
         w->syncs.slow_until_us = now_us + SLOW_DISK_US;
     w->syncs.journal = s->journal_syncs;
     w->syncs.groups = groups.syncs;
+    counter_set(&w->seg.body->counters, CTR_group_log_syncs, groups.syncs);
     counter_set(&w->seg.body->counters, CTR_store_slow, now_us < w->syncs.slow_until_us);
 }
 
