@@ -158,14 +158,17 @@ def running(system: Any) -> Iterator[Any]:
 
 
 def show(report: Report, row: str, value: float, unit: str, floor: float, aim: float | None, detail: str,
-         errors: int = 0) -> None:
-    """A ratio must reach its floor. Any other figure must stay within it. A failed request misses the floor."""
+         errors: int = 0, case: str = "linearizable") -> None:
+    """A ratio must reach its floor, unless its aim is lower. Any other figure must stay within it. A failed request
+    misses the floor."""
+    rises = unit == "x" and (aim is None or aim >= floor)
+
     def meets(limit: float | None) -> bool:
-        return errors == 0 and limit is not None and (value >= limit if unit == "x" else value <= limit)
+        return errors == 0 and limit is not None and (value >= limit if rises else value <= limit)
 
     verdict = "meets aim" if meets(aim) else "meets floor" if meets(floor) else "MISSES FLOOR"
     print(f"{row:42} {value:8.2f} {unit:3}  floor {floor:<4g} aim {aim or '-':<4} {verdict:12}  {detail}", flush=True)
-    report.append({"case": "linearizable", "row": row, "value": value, "unit": unit, "floor": floor, "aim": aim,
+    report.append({"case": case, "row": row, "value": value, "unit": unit, "floor": floor, "aim": aim,
                    "errors": errors, "verdict": verdict, "detail": detail})
 
 

@@ -22,8 +22,12 @@ static void send_command(struct conn *c, const struct op *op, const char *text, 
     buf_printf(&c->out, "*%u\r\n", words);
     while (words-- > 0) {
         struct slice word = slice_of(text, strcspn(text, " "));
+        const uint8_t *tag_end = word.data[0] == '{' ? memchr(word.data, '}', word.len) : NULL;
+        struct slice tag =
+            slice_of(word.data, tag_end != NULL ? (size_t)(tag_end + 1 - word.data) : 0);
 
         text += word.len + 1;
+        word = slice_of(word.data + tag.len, word.len - tag.len);
         if (slice_equal(word, slice_str("KEY"))) {
             word = slice_str(key);
         } else if (slice_equal(word, slice_str("NUMBER"))) {
@@ -32,7 +36,8 @@ static void send_command(struct conn *c, const struct op *op, const char *text, 
             lane_fill_value(l, op->number);
             word = slice_of(l->value, l->value_bytes);
         }
-        buf_printf(&c->out, "$%zu\r\n", word.len);
+        buf_printf(&c->out, "$%zu\r\n", tag.len + word.len);
+        buf_append(&c->out, tag.data, tag.len);
         buf_append(&c->out, word.data, word.len);
         buf_append(&c->out, "\r\n", 2);
     }

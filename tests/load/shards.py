@@ -1,0 +1,187 @@
+"""scripts/bench shards: a sharded database against an unsharded one. README.md describes the method."""
+import contextlib
+import json
+import os
+import random
+import shutil
+import statistics
+import time
+from argparse import Namespace
+from collections.abc import Iterator
+
+from cores import PATIENCE_S, CountedNode, drive, read_profile
+from empty import scheduled
+from lib import BUILD, Redis
+from linearizable import MIB, Report, running, show
+from systems import Clockwise, command, have
+
+WHOLE, SHARDED = 1, 2  # database numbers
+SCRIPT_US = 200
+COMPUTE = "local n = 0 for i = 1, tonumber(ARGV[1]) do n = n + i % 7 end return n"
+TRANSFER = "redis.call('DECRBY', KEYS[1], 1) return redis.call('INCRBY', KEYS[2], 1)"
+# The tags {a} and {b} are in different halves of the slots.
+TRANSFER_KEYS = {"transfers across two shards": "{a}KEY {b}KEY", "transfers, half of them across": "KEY NUMBER"}
+COUNTED_SHARDS, COUNTED_KEYS, COUNTED_REQUESTS = 64, 2048, 16384
+# The prefix of the keys, the connections and the depth of their pipelines. A shard gets 64 requests at a time in both.
+COUNTED_LOADS = {"one hash tag": (b"{tag}", 4, 16), "all shards": (b"", 4, 1024)}
+IDLE_SHARDS, IDLE_SETTLE_S = 256, 10
+BUSY_SHARDS = (1, 4, 16)
+
+
+def shard(port: int, database: int, count: int) -> None:
+    code, text = command(os.path.join(BUILD, "clockwise"), "-p", port, "database", "shard", database, count)
+    if code != 0:
+        raise SystemExit(f"bench: clockwise database shard exits {code}: {text}")
+
+
+class Databases(Clockwise):
+    """Nodes with an unsharded database and sharded ones."""
+
+    def __init__(self, nodes: int, workers: int, databases: int = 3) -> None:
+        super().__init__("clockwise", nodes, workers, f"databases={databases}")
+        self.port = int(self.targets[0].split(":")[1])
+
+    def settle(self) -> None:
+        code, text = command(os.path.join(BUILD, "clockwise"), "-p", self.port, "wait", "--timeout", 60)
+        if code != 0:
+            raise SystemExit(f"bench: clockwise wait exits {code}: {text}")
+
+    def shard(self, database: int, count: int) -> None:
+        shard(self.port, database, count)
+        self.settle()
+
+    def load_script(self, text: str) -> str:
+        with Redis(self.port) as node:
+            for database in (WHOLE, SHARDED):
+                node("SELECT", database)
+                digest = node("SCRIPT", "LOAD", text)
+        return str(digest.decode())
+
+    def syncs(self) -> int:
+        with Redis(self.port) as node:
+            node("INFO", "server")  # the worker publishes its counters
+        dump = command(os.path.join(BUILD, "clockwise-shmdump"), f"{self.dir}/1/run", "--json")[1]
+        return sum(worker["counters"]["group_log_syncs"] for worker in json.loads(dump)["workers"])
+
+
+def compare(args: Namespace, report: Report, row: str, limits: tuple[float, float], system: Databases,
+            text: str) -> None:
+    results: dict[int, list[dict[str, float]]] = {WHOLE: [], SHARDED: []}
+    for _ in range(args.rounds):
+        for database in random.sample(list(results), 2):
+            result = system.load(args, "--database", database, "--seconds", args.seconds, "--command", text)
+            cpu_us = 1e6 * result["cpu_seconds"] / max(result["set"]["ok"], 1)
+            results[database].append({**result["set"], "cpu_us": cpu_us})
+    ratio = statistics.median(a["ops"] / max(b["ops"], 1) for a, b in zip(results[SHARDED], results[WHOLE]))
+    errors = sum(int(result["failed"]) for rounds in results.values() for result in rounds)
+    rates = [f"{name} {statistics.median(r['ops'] for r in results[database]):,.0f}/s "
+             f"({statistics.median(r['cpu_us'] for r in results[database]):.0f} us of CPU)"
+             for name, database in (("sharded", SHARDED), ("unsharded", WHOLE))]
+    show(report, row, ratio, "x", *limits, f"{', '.join(rates)}, {errors} errors", errors, case="shards")
+
+
+def iterations_for(system: Databases, digest: str, microseconds: int) -> int:
+    """The fastest of some long runs gives the speed of the loop."""
+    trial, seconds = 500_000, []
+    with Redis(system.port) as node:
+        node("SELECT", WHOLE)
+        for _ in range(5):
+            began = time.monotonic()
+            node("EVALSHA", digest, 1, "key", trial)
+            seconds.append(time.monotonic() - began)
+    return round(trial * microseconds / 1e6 / min(seconds))
+
+
+def scaling(args: Namespace, report: Report) -> None:
+    with running(Databases(1, 2)) as system:
+        system.shard(SHARDED, 2)
+        digest = system.load_script(COMPUTE)
+        compare(args, report, f"scripts of {SCRIPT_US} us, two shards times one", (1.4, 1.9), system,
+                f"EVALSHA {digest} 1 KEY {iterations_for(system, digest, SCRIPT_US)}")
+
+
+def transfers(args: Namespace, report: Report) -> None:
+    with running(Databases(3, 1)) as system:
+        system.shard(SHARDED, 2)
+        digest = system.load_script(TRANSFER)
+        for row, keys in TRANSFER_KEYS.items():
+            compare(args, report, row, (0.15, 0.4), system, f"EVALSHA {digest} 2 {keys}")
+
+
+def count_requests(node: CountedNode, database: int, load: str, value: bytes) -> Iterator[tuple[str, float]]:
+    """Instructions of a SET of a key that exists, and of a GET."""
+    prefix, connections, depth = COUNTED_LOADS[load]
+    keys, choices = [prefix + b"key:%012d" % number for number in range(COUNTED_KEYS)], random.Random(1)
+    with contextlib.ExitStack() as stack:
+        clients = [stack.enter_context(Redis(node.port, timeout=PATIENCE_S)) for _ in range(connections)]
+        for client in clients:
+            client("SELECT", database)
+        clients[0].pipeline([("SET", key, value) for key in keys])
+        for test, rest, reply in (("SET", (value,), b"+OK\r\n"), ("GET", (), b"$%d\r\n%s\r\n" % (len(value), value))):
+            requests = [Redis.encode((test, key, *rest)) for key in keys]
+            for rounds in (1, COUNTED_REQUESTS // connections // depth):  # the first allocates the buffers
+                batches = [(client.sock, [b"".join(choices.sample(requests, depth)) for _ in range(rounds)])
+                           for client in clients]
+                node.mark()
+                drive(batches, reply * depth)
+            path = node.mark()[0]
+            if "CLOCKWISE_PROFILES" in os.environ:
+                shutil.copy(path, os.path.join(os.environ["CLOCKWISE_PROFILES"], f"{test}-{depth}-db{database}"))
+            yield test, read_profile(path)["instructions"] / COUNTED_REQUESTS
+
+
+def overhead(args: Namespace, report: Report) -> None:
+    if not have("valgrind", "strip", "chrt"):
+        return
+    with running(CountedNode(1, databases=3)) as node:
+        node.start()
+        value = b"v" * args.size
+        whole = {load: dict(count_requests(node, WHOLE, load, value)) for load in COUNTED_LOADS}
+        shard(node.port, SHARDED, COUNTED_SHARDS)  # only now, so that the baseline pays nothing for the idle shards
+        for load in COUNTED_LOADS:
+            for test, count in count_requests(node, SHARDED, load, value):
+                show(report, f"instructions of {test}, {load}", count / whole[load][test], "x", 1.15, 1.05,
+                     f"{count:,.0f} with {COUNTED_SHARDS} shards, {whole[load][test]:,.0f} unsharded", case="shards")
+
+
+def at_rest(system: Databases, seconds: float) -> tuple[float, float]:
+    """MiB of memory and percent of a core, per node."""
+    before, began = scheduled(system)[0], time.monotonic()
+    time.sleep(seconds)
+    percent = (scheduled(system)[0] - before) / 1e7 / (time.monotonic() - began)
+    return system.memory() / MIB / system.nodes, percent / system.nodes
+
+
+def idle(args: Namespace, report: Report) -> None:
+    with running(Databases(3, 2)) as system:
+        system.settle()
+        time.sleep(IDLE_SETTLE_S)
+        before = at_rest(system, args.seconds * args.rounds)
+        system.shard(SHARDED, IDLE_SHARDS)
+        time.sleep(IDLE_SETTLE_S)
+        after = at_rest(system, args.seconds * args.rounds)
+    for (what, unit, *limits), old, new in zip((("memory", "MiB", 128, 32), ("CPU", "%", 5, 1)), before, after):
+        show(report, f"{what} of {IDLE_SHARDS} idle shards, per node", new - old, unit, limits[0], limits[1],
+             f"the whole node: {old:.1f} {unit} before, {new:.1f} after", case="shards")
+
+
+def syncs(args: Namespace, report: Report) -> None:
+    with running(Databases(1, 1, 1 + len(BUSY_SHARDS))) as system:
+        for database, count in enumerate(BUSY_SHARDS, 1):
+            if count > 1:
+                system.shard(database, count)
+            before = system.syncs()
+            result = system.load(args, "--database", database, "--seconds", args.seconds)["set"]
+            per_write = (system.syncs() - before) / max(result["ok"], 1)
+            row = f"syncs per SET, {count} busy shard{'s' * (count > 1)}"
+            print(f"{row:42} {per_write:8.3f}      {result['ops']:,.0f}/s, {result['failed']} errors", flush=True)
+            report.append({"case": "shards", "row": row, "value": per_write, **result})
+
+
+ROWS = {"scaling": scaling, "overhead": overhead, "transfers": transfers, "idle": idle, "syncs": syncs}
+
+
+def shards(args: Namespace, report: Report) -> None:
+    for name in args.row or ROWS:
+        if name in ROWS:
+            ROWS[name](args, report)
