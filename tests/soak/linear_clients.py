@@ -33,7 +33,14 @@ def words(step: Step) -> tuple[str | bytes, ...]:
     return (step.verb, step.key, step.token) if step.token else (step.verb, step.key)
 
 
+def transaction(steps: list[Step]) -> list[tuple[str | bytes | int, ...]]:
+    return [("MULTI",), *map(words, steps), ("EXEC",)]
+
+
 class LinearLoad:
+    name = "linearizable"
+    not_done: tuple[str, ...] = NOT_DONE
+
     def __init__(self, nodes: Nodes, report: Report, seed: int, database: int) -> None:
         self.nodes, self.report, self.database = nodes, report, database
         self.history: list[Operation] = []
@@ -54,6 +61,13 @@ class LinearLoad:
     def write(self, verb: str, key: str) -> Step:
         return Step(verb, key, b"%x%b" % (next(self.serial), TOKEN_END))
 
+    def together(self, steps: list[Step]) -> list[tuple[str | bytes | int, ...]]:
+        """Commands that run the steps atomically. The last one returns their replies."""
+        return transaction(steps)
+
+    def judge(self) -> Judge:
+        return Judge(self.history)
+
     def check(self) -> None:
         """After the last fault: every node takes a write and returns every key. Then the judge reads the history."""
         if self.done == 0:
@@ -66,7 +80,7 @@ class LinearLoad:
                                       f"{PROGRESS_S} s after the last fault", [str(self.history[-1])])
                 return  # without the last values, the judge would report writes as lost
         self.report.say(f"database {self.database}: judging {len(self.history)} operations on {len(keys)} keys")
-        for rule, what, operations in Judge(self.history).run():
+        for rule, what, operations in self.judge().run():
             self.report.violation(rule, f"database {self.database}: {what}", map(str, operations[:STORY_LINES]))
 
     def completes(self, k: int, steps: list[Step]) -> bool:
@@ -114,20 +128,21 @@ class Session:
         """Send operations in one write. Several steps form a transaction, as does any step after a WATCH. If the
         connection fails, the outcomes of the unanswered operations stay unknown."""
         operations = [Operation(steps, self.name, self.now()) for steps in pipeline]
-        commands = [[words(steps[0])] if len(steps) == 1 and watched is None
-                    else [("MULTI",), *map(words, steps), ("EXEC",)] for steps in pipeline]
+        commands = [transaction(steps) if watched else self.load.together(steps) if len(steps) > 1
+                    else [words(steps[0])] for steps in pipeline]
         self.load.history += operations
         self.redis.sock.sendall(b"".join(map(Redis.encode, itertools.chain(*commands))))
         for operation, sent in zip(operations, commands):
             reply = [self.redis.read_inner() for _ in sent][-1]
-            self.record(operation, reply if len(sent) > 1 or isinstance(reply, Error) else [reply], watched)
+            single = len(operation.steps) == 1 and watched is None and not isinstance(reply, Error)
+            self.record(operation, [reply] if single else reply, watched)
         return operations
 
     def record(self, operation: Operation, replies: Any, watched: Step | None) -> None:
         operation.ended = self.now()
-        if isinstance(replies, Error) and str(replies).startswith(NOT_DONE + MAY_BE_DONE):
+        if isinstance(replies, Error) and str(replies).startswith(self.load.not_done + MAY_BE_DONE):
             operation.error = str(replies)
-            operation.outcome = Outcome.REFUSED if operation.error.startswith(NOT_DONE) else Outcome.UNKNOWN
+            operation.outcome = Outcome.REFUSED if operation.error.startswith(self.load.not_done) else Outcome.UNKNOWN
         elif replies is None and watched is not None:
             operation.error, operation.outcome = "ABORTED by WATCH", Outcome.REFUSED
         elif isinstance(replies, list) and len(replies) == len(operation.steps) and not any(
@@ -140,7 +155,7 @@ class Session:
         else:
             operation.error = "STRANGE"
             self.report.violation("strange answer", f"database {self.load.database}: {replies!r}", [str(operation)])
-        self.report.count(f"linearizable {operation.error.split(' ')[0] or 'done'}")
+        self.report.count(f"{self.load.name} {operation.error.split(' ')[0] or 'done'}")
 
 
 class Client(threading.Thread):
@@ -161,9 +176,9 @@ class Client(threading.Thread):
                             return
                         self.random.choices((self.pipeline, self.watch, self.ballast), (80, 18, 2))[0](session)
             except Error as error:
-                load.report.count(f"linearizable {str(error).split()[0]}")
+                load.report.count(f"{load.name} {str(error).split()[0]}")
             except OSError as error:
-                load.report.count(f"linearizable ended by {type(error).__name__}")
+                load.report.count(f"{load.name} ended by {type(error).__name__}")
             except Exception as error:  # a reply that is not RESP
                 load.report.violation("strange answer", repr(error), traceback.format_exc().splitlines()[-STORY_LINES:])
 

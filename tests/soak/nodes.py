@@ -7,7 +7,7 @@ import re
 import subprocess
 
 import lib_net
-from lib import BUILD, CRASH, Cluster, Error, Redis, alive
+from lib import BUILD, CRASH, PATIENCE_S, Cluster, Error, Redis, alive
 
 PASSWORD = "soak-password"
 SECRET = "soak-between-nodes"
@@ -132,11 +132,18 @@ class Nodes(Cluster):
 
     def passes_wait(self):
         """Does `clockwise wait` allow the loss of a node? It also waits for the members of the Raft groups."""
+        return self.run_tool("wait", "--timeout", INFO_S).returncode == 0
+
+    def create_shards(self, database, count):
+        done = self.run_tool("database", "shard", database, count)
+        assert done.returncode == 0, f"clockwise database shard: {done.stderr}"
+
+    def run_tool(self, *words):
         k = self.members[0]
-        command = [os.path.join(BUILD, "clockwise"), "-p", str(self.port(k)), "wait", "--timeout", str(INFO_S)]
+        command = [os.path.join(BUILD, "clockwise"), "-p", str(self.port(k)), *map(str, words)]
         with self.place(k):
-            return subprocess.run(command, capture_output=True, env={**os.environ, "CLOCKWISE_PASSWORD": PASSWORD},
-                                  timeout=60).returncode == 0
+            return subprocess.run(command, capture_output=True, text=True, timeout=PATIENCE_S,
+                                  env={**os.environ, "CLOCKWISE_PASSWORD": PASSWORD})
 
     def crashes(self, k):
         """Lines of a node's log that tell of a process that ended by a mistake of its own."""

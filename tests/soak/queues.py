@@ -1,4 +1,4 @@
-"""Job queues in database 1. Producers push numbered jobs, and consumers wait for them, through all nodes.
+"""Job queues in a linearizable database. Producers push numbered jobs, and consumers wait for them, through all nodes.
 
 The consumers of one queue use BLMOVE to a list of their own, as reliable queues do. They read that list after an error,
 so every acknowledged job must reach one of them. The consumers of the other queue use BLPOP. There a job may be missing
@@ -16,14 +16,13 @@ from lib import Error, Redis
 from nodes import Nodes
 from report import Report
 
-DATABASE = 1
 MOVED, POPPED = "jobs:moved", "jobs:popped"
 CONSUMERS = 2  # of each queue
 PAUSE_S = 0.02
 SOCKET_TIMEOUT_S = 15
 BLOCK_S = (0.01, 0.05, 2)  # with the short ones, timeouts race with pushes
 COMMANDS_PER_CONNECTION = 200
-NOT_DONE, MAY_BE_DONE = "CLUSTERDOWN", "UNKNOWN"
+MAY_BE_DONE = "UNKNOWN"
 SHOWN = 16
 
 
@@ -42,8 +41,12 @@ def judge(acknowledged: dict[str, set[int]], uncertain: set[int], deliveries: li
 
 
 class QueueLoad:
-    def __init__(self, nodes: Nodes, report: Report, seed: int) -> None:
-        self.nodes, self.report, self.seed = nodes, report, seed
+    name = "queue"
+    not_done: tuple[str, ...] = ("CLUSTERDOWN",)
+    popped_lists: tuple[str, ...] = (POPPED,)  # together they are the queue POPPED
+
+    def __init__(self, nodes: Nodes, report: Report, seed: int, database: int = 1) -> None:
+        self.nodes, self.report, self.seed, self.database = nodes, report, seed, database
         self.serial = itertools.count()
         self.acknowledged: dict[str, set[int]] = {MOVED: set(), POPPED: set()}
         self.uncertain: set[int] = set()  # pushes without an outcome
@@ -75,18 +78,18 @@ class QueueLoad:
             while running.is_set():
                 try:
                     with self.nodes.connect(choices.choice(self.nodes.numbers()), SOCKET_TIMEOUT_S) as redis:
-                        redis("SELECT", DATABASE)
+                        redis("SELECT", self.database)
                         for _ in range(choices.randrange(1, COMMANDS_PER_CONNECTION)):
                             time.sleep(choices.choice((0, PAUSE_S)))
                             if not running.is_set():
                                 return
                             step(redis, name, choices)
                 except Error as error:
-                    if not str(error).startswith((NOT_DONE, MAY_BE_DONE)):
+                    if not str(error).startswith((*self.not_done, MAY_BE_DONE)):
                         self.report.violation("strange answer", f"{name}: {error}")
-                    self.report.count(f"queue {str(error).split()[0]}")
+                    self.report.count(f"{self.name} {str(error).split()[0]}")
                 except OSError as error:
-                    self.report.count(f"queue ended by {type(error).__name__}")
+                    self.report.count(f"{self.name} ended by {type(error).__name__}")
                 except Exception as error:
                     self.report.violation("strange answer", f"{name}: {error!r}")
                 time.sleep(PAUSE_S)
@@ -95,13 +98,13 @@ class QueueLoad:
         thread.start()
         return thread
 
-    def push(self, redis: Redis, queue: str, _: random.Random) -> None:
+    def push(self, redis: Redis, queue: str, choices: random.Random) -> None:
         job = next(self.serial)
         self.uncertain.add(job)
         try:
-            redis("RPUSH", queue, job)
+            redis("RPUSH", choices.choice(self.popped_lists) if queue == POPPED else queue, job)
         except Error as error:
-            if str(error).startswith(NOT_DONE):
+            if str(error).startswith(self.not_done):
                 self.uncertain.remove(job)
             raise
         self.uncertain.remove(job)
@@ -110,14 +113,14 @@ class QueueLoad:
     def pop(self, redis: Redis, name: str, choices: random.Random) -> None:
         self.uncertain_pops[name] += 1
         try:
-            reply = redis("BLPOP", POPPED, choices.choice(BLOCK_S))
+            reply = redis("BLPOP", *self.popped_lists, choices.choice(BLOCK_S))
         except Error as error:
-            self.uncertain_pops[name] -= str(error).startswith(NOT_DONE)
+            self.uncertain_pops[name] -= str(error).startswith(self.not_done)
             raise
         self.uncertain_pops[name] -= 1
         if reply is not None:
             self.deliveries.append((int(reply[1]), name))
-            self.report.count("queue job popped")
+            self.report.count(f"{self.name} job popped")
 
     def move(self, redis: Redis, name: str, choices: random.Random) -> None:
         """The list also has the jobs of earlier moves whose replies were lost. A job stays there until it is done."""
@@ -132,13 +135,13 @@ class QueueLoad:
                 self.deliveries.append(delivery)
             redis("LREM", name, 1, job)
             self.unremoved.remove(delivery)
-            self.report.count("queue job moved")
+            self.report.count(f"{self.name} job moved")
 
     def drained(self) -> bool:
-        lists = [MOVED, POPPED, *(f"mover {number}" for number in range(CONSUMERS))]
+        lists = [MOVED, *self.popped_lists, *(f"mover {number}" for number in range(CONSUMERS))]
         try:
             with self.nodes.connect(self.nodes.numbers()[0], SOCKET_TIMEOUT_S) as redis:
-                redis("SELECT", DATABASE)
+                redis("SELECT", self.database)
                 return redis("EXISTS", *lists) == 0
         except (OSError, Error):
             return False
@@ -149,8 +152,8 @@ class QueueLoad:
         self.consuming.clear()
         for thread in self.consumers:
             thread.join()
-        self.report.say(f"queues: judging {sum(map(len, self.acknowledged.values()))} acknowledged jobs")
+        self.report.say(f"{self.name}s: judging {sum(map(len, self.acknowledged.values()))} acknowledged jobs")
         if not all(self.acknowledged.values()):
             self.report.violation("no progress", "a queue has accepted no job during the faults")
         for rule, jobs in judge(self.acknowledged, self.uncertain, self.deliveries, self.uncertain_pops).items():
-            self.report.violation(rule, f"{len(jobs)} jobs, among them {sorted(jobs)[:SHOWN]}")
+            self.report.violation(rule, f"{self.name}s: {len(jobs)} jobs, among them {sorted(jobs)[:SHOWN]}")

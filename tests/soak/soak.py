@@ -5,6 +5,7 @@ linearizable databases. Their histories must be linearizable, and every node mus
 Database 1 also holds job queues, whose consumers block: every acknowledged job must be delivered, and only once.
 It has locks too: never two holders, rising tokens, and no lease that ends early. Readers replay its change stream.
 The last database also gets transactions and replies of many megabytes: none may be lost or torn.
+One more database has shards: transactions, scripts with undeclared keys and blocking pops cross them.
 Database 0 also holds mergeable hashes: every acknowledged update must count, and only once.
 Meanwhile, plans replace any number of nodes at once.
 
@@ -35,6 +36,7 @@ from locks import LockLoad
 from nodes import Nodes
 from queues import QueueLoad
 from report import Report
+from shards import ShardLoad, ShardQueueLoad
 
 REPLICAS = 3  # of each key, as scripts/cluster has it
 QUIET_S = 1   # of load before the first fault and after the last
@@ -52,16 +54,21 @@ def arguments():
     parser.add_argument("--changes", action="store_true", help="change the ring, too: partitions move meanwhile")
     parser.add_argument("--databases", type=int, default=2, choices=range(16), metavar="0-15",
                         help="how many linearizable databases get clients, 2 by default")
+    parser.add_argument("--shards", type=int, default=4, choices=[0, *(2 << bits for bits in range(8))], metavar="N",
+                        help="of the next database, 4 by default; 0: it gets no clients")
     parser.add_argument("--logs", metavar="DIR", help="copy the nodes' logs there in the end")
     parser.add_argument("-o", "--option", action="append", default=[], metavar="key=value",
                         help="a configuration key of the nodes, as for scripts/cluster")
-    return parser.parse_args()
+    args = parser.parse_args()
+    if args.shards and args.databases == 15:
+        parser.error("--databases 15 leaves no database for the shards: add --shards 0")
+    return args
 
 
 def command(args):
     """What does the same again."""
     words = ["tests/soak/soak.py", "--seed", args.seed, "--seconds", f"{args.seconds:g}", "--nodes", args.nodes,
-             "--workers", args.workers, "--databases", args.databases]
+             "--workers", args.workers, "--databases", args.databases, "--shards", args.shards]
     words += [f"--{name}" for name in ("strict", "cut", "changes") if getattr(args, name)]
     for option in args.option:
         words += ["-o", option]
@@ -76,6 +83,10 @@ def soak(nodes, args, report):
     if args.databases > 0:
         loads += [kind(nodes, report, args.seed) for kind in (QueueLoad, LockLoad, ChangeLoad)]
         loads.append(LargeLoad(nodes, report, args.seed, args.databases))
+    if args.shards:
+        nodes.create_shards(args.databases + 1, args.shards)
+        loads += [ShardLoad(nodes, report, args.seed, args.databases + 1, args.shards),
+                  ShardQueueLoad(nodes, report, args.seed, args.databases + 1)]
     carts = CartLoad(nodes, report, args.seed)
     for each in (*loads, carts):
         each.start()

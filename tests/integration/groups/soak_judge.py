@@ -17,6 +17,7 @@ from changes import COUNTER, HASH, LEFT, LIST, RIGHT, Replay  # noqa: E402
 from linear_history import Judge, Operation, Outcome, Step  # noqa: E402
 from queues import MOVED, POPPED, QueueLoad, judge  # noqa: E402
 from report import Report  # noqa: E402
+from shards import ShardJudge, ShardQueueLoad, shard_of  # noqa: E402
 
 DONE, REFUSED, UNKNOWN = Outcome.DONE, Outcome.REFUSED, Outcome.UNKNOWN
 connections = itertools.count()
@@ -160,9 +161,48 @@ def exec_succeeds_only_if_the_watched_key_is_unchanged():
     breaks("not atomic", op(3, 7, append(b"a;", 2)), op(5, 6, get(None), append(b"b;", 4)), last(get(b"a;b;")))
 
 
-def queue_history(*turns):
+def on_shards(*history):
+    """The broken rules. The keys b and f share one of four shards, and a and c have one each."""
+    equal([shard_of(key, 4) for key in "bfac"], [0, 0, 3, 1])
+    return {violation.rule for violation in ShardJudge(list(history), 4).run()}
+
+
+def overtaken(first, second, outcome=DONE):
+    """One connection appends to the keys `first`, then to `second`. Another sees only the second write."""
+    writes = [op(1, 9, *(append(key.encode() + b";", 2, key) for key in keys), connection="one", outcome=result)
+              for keys, result in ((first, outcome), (second, DONE))]
+    return on_shards(*writes, op(2, 3, get(None, first[0]), get(second[0].encode() + b";", second[0])),
+                     last(*(get(key.encode() + b";", key) for key in first + second)))
+
+
+@case
+def a_pipeline_keeps_its_order_within_a_shard_and_around_a_request_across_shards():
+    equal(overtaken("b", "a"), set())
+    for first, second in (("b", "f"), ("b", "ac"), ("ac", "b"), ("ab", "cf")):
+        equal(overtaken(first, second), {"out of order"}, f"{first}, then {second}:")
+
+
+@case
+def a_write_with_an_unknown_outcome_keeps_its_place_only_within_one_shard():
+    equal(overtaken("b", "f", UNKNOWN), {"out of order"})
+    for first, second in (("b", "a"), ("b", "ac"), ("ac", "b")):
+        equal(overtaken(first, second, UNKNOWN), set(), f"{first}, then {second}:")
+
+
+@case
+def a_transaction_across_shards_is_atomic_and_in_real_time():
+    write, end = op(1, 4, append(b"x;", 2, "a"), append(b"y;", 2, "b")), last(get(b"x;", "a"), get(b"y;", "b"))
+    equal(on_shards(write, op(2, 3, get(None, "a"), get(None, "b")), end), set())
+    equal(on_shards(write, op(2, 3, get(b"x;", "a"), get(None, "b")), end), {"not atomic"})
+    equal(on_shards(write, op(2, 2.5, get(b"x;", "a")), op(3, 3.5, get(None, "b")), end), {"not linearizable"})
+    skew = [op(1, 4, get(None, read), append(token, 2, key))
+            for read, token, key in (("b", b"x;", "a"), ("a", b"y;", "b"))]
+    equal(on_shards(*skew, end), {"not atomic"})
+
+
+def queue_history(*turns, kind=QueueLoad):
     """The broken rules. A turn is a client of the workload and the server's replies to it, which may be errors."""
-    load = QueueLoad(None, Report(), 0)
+    load = kind(None, Report(), 0)
     steps = {"jobs": load.push, "popp": load.pop, "move": load.move}
     for client, *replies in turns:
         def server(*_):
@@ -191,6 +231,12 @@ def an_acknowledged_job_is_delivered():
     equal(queue_history((MOVED, 1), ("mover 0", Error("UNKNOWN"))), {"job lost by BLMOVE": {0}})
     equal(queue_history((POPPED, 1), ("popper 0", None)), {"job lost by BLPOP": {0}})
     equal(queue_history((POPPED, 1), ("popper 0", Error("CLUSTERDOWN"))), {"job lost by BLPOP": {0}})
+
+
+@case
+def a_request_that_meets_a_lock_of_another_shard_has_no_effect():
+    equal(queue_history((POPPED, 1), ("popper 0", Error("TRYAGAIN")), kind=ShardQueueLoad), {"job lost by BLPOP": {0}})
+    equal(queue_history((POPPED, Error("TRYAGAIN")), pops(0), kind=ShardQueueLoad), {"refused job delivered": {0}})
 
 
 @case
