@@ -1,8 +1,10 @@
 # make test-apps: real libraries, unmodified, on a cluster of three nodes (tests/apps). It needs the network once.
+# The scenarios run a second time on four shards.
 .PHONY: test-apps
 test-apps:
 	@scripts/install-deps --apps
 	@$(MAKE) --no-print-directory -j2 programs
 	@CLOCKWISE_BUILD=$(abspath $(BUILD)) tests/apps/run.py
+	@CLOCKWISE_BUILD=$(abspath $(BUILD)) tests/apps/run.py --shards 4
 	@CLOCKWISE_BUILD=$(abspath $(BUILD)) tests/apps/failover.py
 	@CLOCKWISE_BUILD=$(abspath $(BUILD)) tests/apps/sentinel.py

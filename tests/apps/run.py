@@ -1,10 +1,11 @@
 #!/usr/bin/env python3
 """Runs real libraries, unmodified, against database 1 of a new cluster of three nodes.
 
-usage: tests/apps/run.py [--ports PORT OTHER_PORT] [SCENARIO...]
+usage: tests/apps/run.py [--shards N | --ports PORT OTHER_PORT] [SCENARIO...]
 
 A scenario is a file in node/, php/, python/ or ruby/. It passes if it exits with 0. --ports uses running servers on
 127.0.0.1 instead, and leaves keys there. Give the port of a redis-server twice to check a scenario itself.
+--shards gives the new cluster's database N shards.
 """
 import argparse
 import contextlib
@@ -43,7 +44,9 @@ def main():
     scenarios = apps.scenarios()
     parser = argparse.ArgumentParser(description=__doc__, usage=argparse.SUPPRESS,
                                      formatter_class=argparse.RawDescriptionHelpFormatter)
-    parser.add_argument("--ports", type=int, nargs=2, help=argparse.SUPPRESS)
+    servers = parser.add_mutually_exclusive_group()
+    servers.add_argument("--shards", type=int, help=argparse.SUPPRESS)
+    servers.add_argument("--ports", type=int, nargs=2, help=argparse.SUPPRESS)
     parser.add_argument("names", nargs="*", help=argparse.SUPPRESS)
     args = parser.parse_args()
     for name in set(args.names) - scenarios.keys():
@@ -52,6 +55,8 @@ def main():
         ports = args.ports
     else:
         cluster = Cluster(3, options=["partitions=16"])
+        if args.shards:
+            cluster.shard(apps.DATABASE, args.shards)
         ports = [cluster.port(k) for k in (1, 2, 3)]
     for turn, name in enumerate(args.names or scenarios):
         def scenario():

@@ -4,7 +4,7 @@ import os
 
 import lib_collections
 from lib import Cluster, Error, Redis, case, equal, eventually, finish
-from lib_data_driver import SEED, dice, maybe, pick, rarely, redis_7_0, several
+from lib_data_driver import BLOCKING, SEED, dice, maybe, pick, rarely, redis_7_0, several
 
 COMMANDS = int(os.environ.get("COMMANDS", 4000))
 FUTURE_MS = 4_000_000_000_000
@@ -52,7 +52,7 @@ def other_command():
 
 def command():
     words = other_command() if rarely(0.5) else lib_collections.command()
-    return ["PING"] if words[0] in lib_collections.BLOCKING else words
+    return ["PING"] if words[0] in BLOCKING else words
 
 
 def send(r, commands):

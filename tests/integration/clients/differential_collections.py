@@ -6,9 +6,9 @@ import re
 import struct
 
 from lib import Redis, case, equal, finish
-from lib_collections import ALL_KEYS, BLOCKING, LISTINGS, agree, command, contents, leaves, with_listing
-from lib_data_driver import (INT_MIN, ask_driver, ask_redis, commands_in, compare_events, dice, mismatch, pick,
-                             redis_7_0, text_of)
+from lib_collections import ALL_KEYS, LISTINGS, agree, command, contents, leaves, with_listing
+from lib_data_driver import (BLOCKING, INT_MIN, ask_driver, ask_redis, commands_in, compare_events, dice, mismatch,
+                             pick, redis_7_0, text_of)
 
 COMMANDS = int(os.environ.get("COMMANDS", 5000))
 

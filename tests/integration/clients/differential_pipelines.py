@@ -5,7 +5,7 @@ import itertools
 import os
 
 from lib import Cluster, Error, Redis, case, equal, finish
-from lib_data_driver import dice, pick, rarely, redis_7_0
+from lib_data_driver import dice, pick, rarely, redis_7_0, shard_if_selected
 
 COMMANDS = int(os.environ.get("COMMANDS", 8000))
 SIZE = 17000  # the leader prefetches members from 16,384 on
@@ -90,7 +90,7 @@ def pipelines_give_the_replies_of_redis_around_transactions_that_are_undone():
 
 
 with redis_7_0("pipelines on large collections") as PORT, Redis(PORT) as redis:
-    cluster = Cluster(1, 1, ["partitions=8", "databases=2", "request_memory=16mb"])
+    cluster = shard_if_selected(Cluster(1, 1, ["partitions=8", "databases=2", "request_memory=16mb"]), 1)
     node = cluster.redis(1)
     node("SELECT", 1)
     case(pipelines_give_the_replies_of_redis_around_transactions_that_are_undone)

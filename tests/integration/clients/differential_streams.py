@@ -8,8 +8,8 @@ import time
 from typing import Any, Callable, Iterable
 
 from lib import Redis, case, equal, finish
-from lib_data_driver import (INT_MAX, NOT_INTEGERS, ask_driver, ask_redis, commands_in, compare_events, dice, joined,
-                             maybe, mismatch, pick, rarely, redis_7_0, several, text_of)
+from lib_data_driver import (INT_MAX, NOT_INTEGERS, SHARDS, ask_driver, ask_redis, commands_in, compare_events, dice,
+                             joined, maybe, mismatch, pick, rarely, redis_7_0, several, text_of)
 
 COMMANDS = int(os.environ.get("COMMANDS", 4000))
 Words = list[Any]
@@ -215,6 +215,16 @@ GEO_COMMANDS: list[Callable[[], Words]] = [
 ]
 
 
+def create_consumers(words: Words) -> list[Words]:
+    """A node creates a consumer that gets no entry, as Redis 7.2 does. The driver and Redis 7.0 do not."""
+    if words[0] in ("XCLAIM", "XAUTOCLAIM") and len(words) > 3:
+        return [["XGROUP", "CREATECONSUMER", *words[1:4]]]
+    if words[0] == "XREADGROUP" and "GROUP" in words and "STREAMS" in words:
+        at = words.index("GROUP") + 1
+        return [["XGROUP", "CREATECONSUMER", name, *words[at:at + 2]] for name in words[words.index("STREAMS") + 1:]]
+    return []
+
+
 def random_commands(generators: list[Callable[[], Words]], length: int = COMMANDS) -> list[Words]:
     commands = []
     for _ in range(length):
@@ -222,7 +232,7 @@ def random_commands(generators: list[Callable[[], Words]], length: int = COMMAND
         # A worker checks the arity of subcommands before core/ sees them.
         if rarely(0.03) and words[0] not in ("XGROUP", "XINFO"):
             words = pick([words[:dice.randint(1, len(words))], words + [pick(["x", "", "-1"])]])
-        commands.append(words)
+        commands += [*(create_consumers(words) if SHARDS else []), words]
     return commands
 
 

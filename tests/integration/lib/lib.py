@@ -410,6 +410,13 @@ class Cluster:
             raise NoAnswer(f"clockwise cluster {' '.join(map(str, words))}: {status}: {text}")
         return json.loads(text)
 
+    def shard(self, database, count, *options):
+        """clockwise database shard. It returns when the shards serve."""
+        words = ["-p", self.port(1), "database", "shard", database, count, *options]
+        done = subprocess.run([os.path.join(BUILD, "clockwise"), *map(str, words)], capture_output=True, text=True,
+                              timeout=PATIENCE_S)
+        equal(done.returncode, 0, f"clockwise database shard: {done.stderr.strip()}: exit status")
+
     def write(self, k, value, numbers):
         """SET key:N to value:N through a node, until all are acknowledged: a busy machine may take longer than
         a request waits."""

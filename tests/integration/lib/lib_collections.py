@@ -6,7 +6,6 @@ from lib_data_driver import INT_MAX, INT_MIN, NOT_INTEGERS, dice, joined, maybe,
 # Keys by their usual type. The last of each grows large. Ranges by member need equal scores, so only "lex" gets them.
 KEYS = {kind: [f"{kind}1", f"{kind}2", f"{kind}3"] for kind in "hslz"}
 ALL_KEYS = sum(KEYS.values(), ["string", "absent"])
-BLOCKING = {"BLPOP", "BRPOP", "BLMOVE", "BRPOPLPUSH", "BLMPOP", "BZPOPMIN", "BZPOPMAX", "BZMPOP"}
 UNORDERED = {"SMEMBERS", "SUNION", "SINTER", "SDIFF"}
 # For each random command, the command that lists what it may choose from.
 LISTINGS = {"SPOP": ["SMEMBERS"], "SRANDMEMBER": ["SMEMBERS"], "HRANDFIELD": ["HGETALL"],

@@ -1,5 +1,8 @@
-"""Send commands to build/data-driver and to redis-server 7.0, and read their replies as bytes."""
+"""Send commands to build/data-driver and to redis-server 7.0, and read their replies as bytes.
+
+With SHARDS=N, a node whose database 0 has N shards takes the driver's place."""
 import contextlib
+import functools
 import glob
 import io
 import os
@@ -9,12 +12,15 @@ import subprocess
 import time
 
 import lib_redis_server
-from lib import BUILD, ROOT, Redis, equal, skip
+from lib import BUILD, ROOT, Cluster, Redis, equal, skip
 
 SEED = int(os.environ.get("SEED", 1))
+SHARDS = int(os.environ.get("SHARDS", 0))
 MAX_VALUE = 512 << 20
 INT_MAX, INT_MIN = (1 << 63) - 1, -(1 << 63)
 NOT_INTEGERS = ["", "x", "01", "-0", "+1", " 1", "1 ", "1.5", "-", "1e2", b"1\0", INT_MAX + 1, INT_MIN - 1]
+BLOCKING = {"BLPOP", "BRPOP", "BLMOVE", "BRPOPLPUSH", "BLMPOP", "BZPOPMIN", "BZPOPMAX", "BZMPOP"}
+EVENTS = "__keyevent@0__:"
 dice = random.Random(SEED)
 pick = dice.choice
 
@@ -64,7 +70,38 @@ def read_reply(stream):
     return line
 
 
+def shard_if_selected(cluster, database):
+    if SHARDS > 1:
+        cluster.shard(database, SHARDS)
+    return cluster
+
+
+@functools.cache
+def sharded_port():
+    """It has one worker, so that the events of consecutive commands arrive in order."""
+    options = ["partitions=8", "databases=1", "db0_mode=linearizable", "allow_flush=yes", "request_timeout=60s"]
+    return shard_if_selected(Cluster(1, 1, options), 0).port(1)
+
+
+def ask_node(commands, protocol, window=200):
+    """A command that could block runs in a transaction, because the driver never blocks."""
+    blocking = [words[0] in BLOCKING or (words[0] in ("XREAD", "XREADGROUP") and "BLOCK" in words)
+                for words in commands]
+    groups = [[["MULTI"], words, ["EXEC"]] if blocks else [words] for words, blocks in zip(commands, blocking)]
+    answers = iter(ask_redis(sharded_port(), [words for group in groups for words in group], protocol, window))
+    replies = []
+    for blocks in blocking:
+        reply = next(answers)
+        if blocks:
+            queued, executed = next(answers), next(answers)
+            reply = queued if queued != b"+QUEUED\r\n" else executed[1] if isinstance(executed, list) else executed
+        replies.append(reply)
+    return replies
+
+
 def ask_driver(commands, protocol):
+    if SHARDS:
+        return ask_node(commands, protocol)
     done = subprocess.run([os.path.join(BUILD, "data-driver"), str(int(time.time() * 1000)), str(protocol)],
                           input=b"".join(map(Redis.encode, commands)), capture_output=True)
     equal(done.returncode, 0, f"SEED={SEED}: {done.stderr.decode(errors='replace')[:2000]} exit status")
@@ -72,14 +109,14 @@ def ask_driver(commands, protocol):
     return [read_reply(stream) for _ in commands]
 
 
-def ask_redis(port, commands, protocol):
+def ask_redis(port, commands, protocol, window=200):
     """Start from an empty database. The driver's CHECK becomes an empty MULTI and EXEC."""
     replies = []
     with Redis(port) as r:
         r("HELLO", protocol)
-        r("FLUSHALL")
-        for at in range(0, len(commands), 200):
-            part = commands[at:at + 200]
+        r("FLUSHDB" if SHARDS and port == sharded_port() else "FLUSHALL")
+        for at in range(0, len(commands), window):
+            part = commands[at:at + window]
             r.sock.sendall(b"".join(b"MULTI\r\nEXEC\r\n" if c == ["CHECK"] else Redis.encode(c) for c in part))
             for words in part:
                 if words == ["CHECK"]:
@@ -110,23 +147,33 @@ def misses(events):
     return {key for name, key in zip(events[::2], events[1::2]) if name == b"keymiss"}
 
 
+def published_events(port, commands, window):
+    """A server's reply to each command, and the name and key of each event that it emits."""
+    with Redis(port) as subscriber:
+        equal(subscriber("CONFIG", "SET", "notify-keyspace-events", "EAnm"), "OK")
+        subscriber("PSUBSCRIBE", EVENTS + "*")
+        marked = [words for command in commands for words in (command, ["PUBLISH", EVENTS, ""])]
+        for reply in ask_redis(port, marked, 2, window)[::2]:
+            events = []
+            while (message := read_reply(subscriber.file)) and (name := text_of(message[3])[len(EVENTS):]):
+                events += [name, text_of(message[4])]
+            yield reply, events
+
+
+def our_events(commands):
+    if SHARDS:
+        return published_events(sharded_port(), commands, 1)  # a pipelined PUBLISH could pass another shard's command
+    answers = ask_driver([words for command in commands for words in (command, ["EVENTS"])], 2)
+    return [(reply, [text_of(bulk) for bulk in events[1:]]) for reply, events in zip(answers[::2], answers[1::2])]
+
+
 def compare_events(port, commands):
     """Check that each command emits the keyspace events that it emits in Redis, in the same order. Redis reports a
     miss for each of its internal lookups, so misses are compared as a set, and only if the command succeeds."""
-    channel = "__keyevent@0__:"
-    answers = ask_driver([words for command in commands for words in (command, ["EVENTS"])], 2)
-    replies, ours = answers[::2], answers[1::2]
-    with Redis(port) as subscriber:
-        equal(subscriber("CONFIG", "SET", "notify-keyspace-events", "EAnm"), "OK")
-        subscriber("PSUBSCRIBE", channel + "*")
-        ask_redis(port, [words for command in commands for words in (command, ["PUBLISH", channel, ""])], 2)
-        for at, events in enumerate(ours):
-            theirs = []
-            while (message := read_reply(subscriber.file)) and (name := text_of(message[3])[len(channel):]):
-                theirs += [name, text_of(message[4])]
-            got = [text_of(bulk) for bulk in events[1:]]
-            if changes(got) != changes(theirs) or (replies[at][:1] != b"-" and misses(got) != misses(theirs)):
-                raise mismatch(commands, at, events[1:], theirs)
+    both = zip(our_events(commands), published_events(port, commands, 200), strict=True)
+    for at, ((reply, ours), (_, theirs)) in enumerate(both):
+        if changes(ours) != changes(theirs) or (reply[:1] != b"-" and misses(ours) != misses(theirs)):
+            raise mismatch(commands, at, ours, theirs)
 
 
 @contextlib.contextmanager
