@@ -70,6 +70,7 @@ struct link {
     uint64_t checked_us; /* when the timer last ran */
     uint64_t begun_us;   /* of the handshake's current step */
     uint64_t heard_us;   /* anything from that worker, on any connection */
+    uint64_t raft_us;    /* its last group message, which does not show that it serves requests */
     uint64_t waiting_us; /* first thing sent since then; 0: nothing */
     uint64_t pinged_us;  /* last PING */
     uint64_t doubted_us; /* since when it is doubted, 0: it is not */

@@ -174,6 +174,8 @@ static int take(struct inlink *i, const struct msg *m)
 
     if (l != NULL && link_queue_lane(m) == LINK_LANE_MAIN)
         link_out_heard(l);
+    if (l != NULL && m->kind == MSG_GROUP)
+        l->raft_us = loop_now_us(s->loop);
     if (l != NULL && m->kind != MSG_PING)
         l->used_us = loop_now_us(s->loop);
     else if (m->kind != MSG_PING)

@@ -751,6 +751,12 @@ static void begin_closing(struct link *l, uint64_t now_us)
     link_out_queue(l);
 }
 
+/* A leader that cannot pause answers no PING, but keeps sending. The end of the connection would depose it. */
+static bool carries_groups(const struct link *l, uint64_t now_us)
+{
+    return l->state == LINK_UP && now_us < l->raft_us + LINK_SILENT_MAX;
+}
+
 /* A link that is up or opening has waited for an answer since l->waiting_us. */
 static void check_silence(struct link *l, uint64_t now_us)
 {
@@ -765,7 +771,8 @@ static void check_silence(struct link *l, uint64_t now_us)
     if (l->worker == l->member->partner && l->pinged_us >= l->waiting_us &&
         now_us >= l->pinged_us + timeout_us / 8 + l->member->round_trip.longest_us)
         link_member_scout(l->member);
-    if (l->failed && now_us > l->waiting_us + allowed_us + LINK_SILENT_MAX)
+    if (l->failed && now_us > l->waiting_us + allowed_us + LINK_SILENT_MAX &&
+        !carries_groups(l, now_us))
         link_out_fail(l);
     else if (!l->failed && now_us > l->waiting_us + allowed_us)
         fall_silent(l);

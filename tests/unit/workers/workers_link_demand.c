@@ -305,6 +305,21 @@ static void a_write_that_waits_for_a_silent_worker_is_refused_and_the_rest_arriv
     assert_int_equal(b[2].messages, 2);
 }
 
+static void a_silent_worker_keeps_its_link_while_its_group_messages_arrive(void **state)
+{
+    (void)state;
+    begin(200, HOUR_MS, PROTOCOL_NEWEST);
+    freeze(1);
+    for (unsigned silent_steps = 0; silent_steps<20; silent_steps += downs_of[0]> 0) {
+        assert_int_equal(send_group(b, 0, 0, 1), 0);
+        link_set_write_groups(b->set);
+        run_for(w, 100000);
+    }
+    assert_int_equal(downs_of[0], 1);
+    assert_false(link_set_reachable(a->set, 1, 0));
+    UNTIL(w, downs_of[0] > 1);
+}
+
 static void a_leaving_node_gets_no_write_through_a_new_link(void **state)
 {
     (void)state;
@@ -334,6 +349,7 @@ int main(void)
         TEST(a_crashed_partner_does_not_take_its_node_along),
         TEST(the_other_workers_are_found_while_partner_and_scout_hang),
         TEST(a_write_that_waits_for_a_silent_worker_is_refused_and_the_rest_arrives),
+        TEST(a_silent_worker_keeps_its_link_while_its_group_messages_arrive),
         TEST(a_leaving_node_gets_no_write_through_a_new_link),
     };
 
