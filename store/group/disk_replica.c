@@ -440,7 +440,7 @@ static int seek(void *context, struct slice key, struct data_row *row)
     struct disk_replica *r = context;
 
     ASSERT(is_open(context));
-    return disk_rows_seek(r->rows, &r->store->conf, key, row);
+    return disk_rows_seek(r->rows, key, row);
 }
 
 static int next(void *context, struct data_row *row)

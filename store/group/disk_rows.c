@@ -194,15 +194,6 @@ static struct group_overlay_row *find_live(void *context, struct slice key)
     return find_in(r, &r->live, key);
 }
 
-#define LONG_READ_MOVES 8192
-
-static void count_move(struct disk_rows *r)
-{
-    r->stats->cursor_moves++;
-    if (++r->moves % LONG_READ_MOVES == 0 && r->conf->long_read != NULL)
-        r->conf->long_read(r->conf->context);
-}
-
 static int note_tree_move(struct disk_rows *r, int err, struct slice *found)
 {
     *found = r->in_tree.key;
@@ -213,7 +204,7 @@ static int seek_tree(void *context, struct slice key, struct slice *found)
 {
     struct disk_rows *r = context;
 
-    count_move(r);
+    r->stats->cursor_moves++;
     return note_tree_move(r, disk_tree_seek(&r->tree, key, &r->in_tree), found);
 }
 
@@ -221,7 +212,7 @@ static int next_tree(void *context, struct slice *found)
 {
     struct disk_rows *r = context;
 
-    count_move(r);
+    r->stats->cursor_moves++;
     return note_tree_move(r, disk_tree_next(&r->tree, &r->in_tree), found);
 }
 
@@ -230,7 +221,7 @@ static int seek_frozen(void *context, struct slice key, struct slice *found)
     static const struct group_overlay_owner owner = {find_frozen, seek_tree, next_tree};
     struct disk_rows *r = context;
 
-    count_move(r);
+    r->stats->cursor_moves++;
     r->in_frozen =
         (struct group_overlay_cursor){.overlay = &r->frozen.overlay, .owner = &owner, .context = r};
     return group_overlay_seek(&r->in_frozen, key, found);
@@ -240,7 +231,7 @@ static int next_frozen(void *context, struct slice *found)
 {
     struct disk_rows *r = context;
 
-    count_move(r);
+    r->stats->cursor_moves++;
     return group_overlay_next(&r->in_frozen, found);
 }
 
@@ -257,14 +248,11 @@ static int read_value(struct disk_rows *r, int err, struct slice *value)
     return note_read(r, err);
 }
 
-int disk_rows_seek(struct disk_rows *r, const struct group_store_conf *conf, struct slice key,
-                   struct data_row *row)
+int disk_rows_seek(struct disk_rows *r, struct slice key, struct data_row *row)
 {
     static const struct group_overlay_owner owner = {find_live, seek_frozen, next_frozen};
 
     ASSERT(key.len <= DATA_ROW_KEY_MAX && (r->flushing || r->frozen.count == 0));
-    r->conf = conf;
-    r->moves = 0;
     if (r->error == -ERR_CORRUPT)
         return r->error;
     r->in_live =
@@ -274,7 +262,6 @@ int disk_rows_seek(struct disk_rows *r, const struct group_store_conf *conf, str
 
 int disk_rows_next(struct disk_rows *r, struct data_row *row)
 {
-    r->moves = 0;
     return read_value(r, group_overlay_next(&r->in_live, &row->key), &row->value);
 }
 

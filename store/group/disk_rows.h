@@ -49,8 +49,6 @@ struct disk_rows {
     /* The cursor of each layer. */
     struct group_overlay_cursor in_live, in_frozen;
     struct data_row in_tree;
-    const struct group_store_conf *conf; /* of the last seek */
-    uint64_t moves;                      /* of the lower cursors in this seek or step */
 
     /* The job, with its input and output. */
     struct disk_job job;
@@ -96,8 +94,7 @@ int disk_rows_apply(struct disk_rows *r, struct slice effects);
 
 /* As in struct group_disk. */
 int disk_rows_get(struct disk_rows *r, struct slice key, struct slice *value);
-int disk_rows_seek(struct disk_rows *r, const struct group_store_conf *conf, struct slice key,
-                   struct data_row *row);
+int disk_rows_seek(struct disk_rows *r, struct slice key, struct data_row *row);
 int disk_rows_next(struct disk_rows *r, struct data_row *row);
 void disk_rows_prefetch(struct disk_rows *r, const struct slice *keys, uint32_t count);
 

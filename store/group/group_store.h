@@ -26,10 +26,6 @@ struct group_store_conf {
     uint64_t snapshot_rate;  /* bytes per second, for all snapshots that it sends */
     uint64_t scrub_rate;     /* bytes per second */
     uint32_t scrub_pause_ms; /* between two passes over a replica's rows */
-
-    /* Called again and again while one seek or step passes many deleted rows. It must not read rows. May be NULL. */
-    void (*long_read)(void *context);
-    void *context;
 };
 
 /* The arguments are copied. It touches no file and starts no thread. -ERR_NOMEM, -ERR_NOFILES;

@@ -379,19 +379,37 @@ static inline int rig_get_all(const struct rig *r, uint64_t rows[RIG_KEYS])
     return 0;
 }
 
+/* The disk's next() and seek(), but they go on from deleted rows. */
+static inline int rig_next(const struct rig *r, struct data_row *row)
+{
+    int err;
+
+    do
+        err = r->disk->next(r->context, row);
+    while (err == DATA_DELETED);
+    return err;
+}
+
+static inline int rig_seek(const struct rig *r, struct slice key, struct data_row *row)
+{
+    int err = r->disk->seek(r->context, key, row);
+
+    return err == DATA_DELETED ? rig_next(r, row) : err;
+}
+
 /* Compare the rows from this key on, by seek() and next(). Returns the first error. */
 static inline int rig_scan(const struct rig *r, const uint64_t rows[RIG_KEYS], uint32_t from)
 {
     char key[RIG_KEY_BYTES];
     struct data_row row;
-    int err = r->disk->seek(r->context, rig_key(from, key), &row);
+    int err = rig_seek(r, rig_key(from, key), &row);
 
     for (uint32_t k = from; k < RIG_KEYS && (err == 0 || err == -ERR_NOTFOUND); k++) {
         if (rows[k] == 0)
             continue;
         ASSERT(err == 0 && slice_equal(row.key, rig_key(k, key)));
         ASSERT(rig_content(row.value) == rows[k]);
-        err = r->disk->next(r->context, &row);
+        err = rig_next(r, &row);
     }
     ASSERT(err != 0);
     return err == -ERR_NOTFOUND ? 0 : err;

@@ -512,11 +512,6 @@ static uint64_t share_of(const struct worker *w, uint64_t bytes)
     return bytes / (w->workers < LIMIT_DATABASES ? w->workers : LIMIT_DATABASES);
 }
 
-static void on_long_read(void *context)
-{
-    group_set_expect_pause(((struct group_host *)context)->set);
-}
-
 /* The limits follow those of database 0, so they shrink with them on a small machine. */
 static int open_store(struct group_host *h)
 {
@@ -528,8 +523,6 @@ static int open_store(struct group_host *h)
         .flush_age_ms = c->storage.flush_age_ms * 6,
         .segment_bytes = c->storage.segment_size_bytes / 4,
         .keep_log_bytes = c->storage.segment_size_bytes * 16,
-        .long_read = on_long_read,
-        .context = h,
     };
     int rc = group_store_open(&h->store, &conf);
 

@@ -29,6 +29,12 @@
 #define DATA_ACCESS_WORK 256
 #define DATA_PAUSED      1
 
+/* A seek or next may stop at a deleted row and return DATA_DELETED. That stands for the work of passing DATA_DELETED_ROWS
+ * of them. Only the row's key is set. The cursor has passed no row that exists, so a next, or a seek to that key, goes on.
+ * A seek to a row that exists finds it at once. */
+#define DATA_DELETED      2
+#define DATA_DELETED_ROWS 1024
+
 struct data_row {
     struct slice key, value;
 };
@@ -105,7 +111,7 @@ struct data_keyspace {
 
     /* Move the keyspace's only cursor to the first row at or after key. -ERR_NOTFOUND if there is
      * none. The background steps seek to the start of a range that they delete from the front, so
-     * the host should skip a run of deleted rows cheaply. */
+     * the host should skip a run of deleted rows cheaply. This and `next` may return DATA_DELETED. */
     int (*seek)(void *context, struct slice key, struct data_row *row);
 
     /* Move the cursor to the following row. -ERR_NOTFOUND at the end. Called only directly after a

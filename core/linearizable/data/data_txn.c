@@ -215,11 +215,41 @@ size_t data_txn_row_size(struct data_txn *txn, struct slice key)
     return txn->error == 0 ? value.len : 0;
 }
 
-static bool accept_row(struct data_txn *txn, struct slice prefix, const struct data_row *row)
+static bool has_prefix(struct slice key, struct slice prefix)
 {
+    return key.len >= prefix.len && slice_equal(slice_of(key.data, prefix.len), prefix);
+}
+
+/* Go on from a deleted row, with pauses. Returns the keyspace's last result. */
+static int pass_deleted_rows(struct data_txn *txn, struct slice prefix, struct data_row *row)
+{
+    const struct data_keyspace *keyspace = txn->keyspace;
+    int rc = DATA_DELETED;
+
+    while (rc == DATA_DELETED) {
+        struct slice at = row->key;
+        struct data_row_key copy;
+
+        txn->work += (uint64_t)DATA_DELETED_ROWS * DATA_ACCESS_WORK;
+        if (!has_prefix(at, prefix))
+            return -ERR_NOTFOUND;
+        bool paused = pause_with_key(txn, &at, &copy);
+
+        if (txn->error != 0)
+            return txn->error;
+        rc = paused ? keyspace->seek(keyspace->context, at, row)
+                    : keyspace->next(keyspace->context, row);
+    }
+    return rc;
+}
+
+/* Complete a move of the cursor that has returned `rc`. */
+static bool accept_row(struct data_txn *txn, struct slice prefix, int rc, struct data_row *row)
+{
+    if (!found(txn, rc == DATA_DELETED ? pass_deleted_rows(txn, prefix, row) : rc))
+        return false;
     txn->cursor = row->key;
-    return row->key.len >= prefix.len && slice_equal(slice_of(row->key.data, prefix.len), prefix) &&
-           data_txn_charge(txn, row->key.len + row->value.len);
+    return has_prefix(row->key, prefix) && data_txn_charge(txn, row->key.len + row->value.len);
 }
 
 bool data_txn_seek(struct data_txn *txn, struct slice prefix, struct slice from,
@@ -235,8 +265,8 @@ bool data_txn_seek(struct data_txn *txn, struct slice prefix, struct slice from,
         found(txn, data_store_shared_nodes(keyspace));
     }
     txn->accesses++;
-    return txn->error == 0 && found(txn, keyspace->seek(keyspace->context, from, row)) &&
-           accept_row(txn, prefix, row);
+    return txn->error == 0 &&
+           accept_row(txn, prefix, keyspace->seek(keyspace->context, from, row), row);
 }
 
 bool data_txn_next(struct data_txn *txn, struct slice prefix, struct data_row *row)
@@ -248,8 +278,7 @@ bool data_txn_next(struct data_txn *txn, struct slice prefix, struct data_row *r
     if (pause_with_key(txn, &at, &copy) && txn->error == 0 &&
         !(found(txn, keyspace->seek(keyspace->context, at, row)) && slice_equal(row->key, at)))
         data_txn_fail(txn, -ERR_CORRUPT);
-    return txn->error == 0 && found(txn, keyspace->next(keyspace->context, row)) &&
-           accept_row(txn, prefix, row);
+    return txn->error == 0 && accept_row(txn, prefix, keyspace->next(keyspace->context, row), row);
 }
 
 /* Growing step by step would copy megabytes between two pauses. Unused room takes no memory. */

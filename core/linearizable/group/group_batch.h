@@ -49,6 +49,7 @@ struct group_batch {
     bool rewrote;        /* some rows have outgrown their effects */
     uint64_t trial_work; /* not 0: it fails as `too_long` after this much more work */
     bool too_long;
+    uint32_t stops_left; /* not 0: it fails at this many more results DATA_DELETED */
 };
 
 /* The batch keeps its first error. */

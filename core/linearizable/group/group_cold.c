@@ -112,12 +112,13 @@ int group_cold_get(struct group_batch *b, struct slice key, struct slice *value)
 
 int group_cold_seek(struct group_batch *b, struct slice key, struct data_row *row)
 {
-    return begin_read(b) ? end_read(b, group_rows_seek(b->rows, key, row), NULL) : -ERR_AGAIN;
+    return begin_read(b) ? end_read(b, group_rows_seek_bounded(b->rows, key, row), NULL)
+                         : -ERR_AGAIN;
 }
 
 int group_cold_next(struct group_batch *b, struct data_row *row)
 {
-    return begin_read(b) ? end_read(b, group_rows_next(b->rows, row), NULL) : -ERR_AGAIN;
+    return begin_read(b) ? end_read(b, group_rows_next_bounded(b->rows, row), NULL) : -ERR_AGAIN;
 }
 
 bool group_cold_peek(struct group_batch *b, struct slice key, struct slice *value)

@@ -114,6 +114,7 @@ struct group_lead {
     struct group_session *first_tracking;
     struct buf accesses; /* of this batch, while a session tracks */
     struct group_backup *backups[GROUP_BACKUPS];
+    uint32_t sweep_retries; /* consecutive steps that have given up among deleted rows */
     struct group_cold_sweep cold_sweep;
     uint64_t wary_until_ms;                    /* a row read has missed recently */
     struct group_batch *batch;                 /* in the same allocation */

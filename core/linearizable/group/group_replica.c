@@ -182,11 +182,6 @@ static int start_raft(struct group_replica *r)
     return rc;
 }
 
-static void on_long_read(void *set)
-{
-    group_set_expect_pause(set);
-}
-
 void group_set_opened(struct group_set *s, struct group_id group, int status,
                       const struct group_disk *disk)
 {
@@ -203,10 +198,7 @@ void group_set_opened(struct group_set *s, struct group_id group, int status,
         close_disk(r, false, LIFE_BROKEN);
         return;
     }
-    r->rows = (struct group_rows){.disk = disk,
-                                  .slice_bytes = s->options.slice_bytes,
-                                  .long_read = on_long_read,
-                                  .context = s};
+    r->rows = (struct group_rows){.disk = disk, .slice_bytes = s->options.slice_bytes};
     r->parts = (struct group_parts){0};
     r->has_time = false;
     rand_seed(&r->rows.rand, s->host.random_bits(s->host.context));

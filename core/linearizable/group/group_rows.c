@@ -34,8 +34,6 @@
 #define CHANGE_COST 32
 #define SEARCH_COST 1200
 
-#define LONG_READ_MOVES 8192
-
 #define NOT_LOGGED UINT64_MAX
 
 struct group_row {
@@ -479,9 +477,6 @@ static int seek_disk(void *context, struct slice key, struct slice *found)
 static int next_disk(void *context, struct slice *found)
 {
     struct group_rows *rows = context;
-
-    if (++rows->moves % LONG_READ_MOVES == 0 && rows->long_read != NULL)
-        rows->long_read(rows->context);
     int rc = rows->disk->next(rows->disk->log.context, &rows->below);
 
     *found = rows->below.key;
@@ -503,7 +498,7 @@ static int read_value(const struct group_rows *rows, int rc, struct slice *value
     return rc;
 }
 
-int group_rows_seek(struct group_rows *rows, struct slice key, struct data_row *row)
+int group_rows_seek_bounded(struct group_rows *rows, struct slice key, struct data_row *row)
 {
     static const struct group_overlay_owner owner = {find_changed, seek_disk, next_disk};
     struct data_row_key from;
@@ -511,7 +506,6 @@ int group_rows_seek(struct group_rows *rows, struct slice key, struct data_row *
     ASSERT(!rows->undoing);
     if (!follows_unsorted_rows(rows, key))
         sort_all_but(rows, 0);
-    rows->moves = 0;
     from.len = 0;
     key = data_row_add_bytes(&from, key); /* the key may point into the disk's previous row */
     rows->cursor =
@@ -519,11 +513,27 @@ int group_rows_seek(struct group_rows *rows, struct slice key, struct data_row *
     return read_value(rows, group_overlay_seek(&rows->cursor, key, &row->key), &row->value);
 }
 
-int group_rows_next(struct group_rows *rows, struct data_row *row)
+int group_rows_next_bounded(struct group_rows *rows, struct data_row *row)
 {
     ASSERT(!rows->undoing);
-    rows->moves = 0;
     return read_value(rows, group_overlay_next(&rows->cursor, &row->key), &row->value);
+}
+
+int group_rows_next(struct group_rows *rows, struct data_row *row)
+{
+    int rc;
+
+    do
+        rc = group_rows_next_bounded(rows, row);
+    while (rc == DATA_DELETED);
+    return rc;
+}
+
+int group_rows_seek(struct group_rows *rows, struct slice key, struct data_row *row)
+{
+    int rc = group_rows_seek_bounded(rows, key, row);
+
+    return rc == DATA_DELETED ? group_rows_next(rows, row) : rc;
 }
 
 /* Undoing, logging and retiring. */

@@ -52,17 +52,16 @@ struct group_rows {
 
     struct group_overlay_cursor cursor;
     struct data_row below; /* at the disk's cursor */
-    uint64_t moves;        /* of that cursor in this seek or step */
-
-    /* Called again and again while one seek or step passes many deleted rows. It must not read rows. May be NULL. */
-    void (*long_read)(void *context);
-    void *context;
 };
 
 /* As the callbacks of struct data_keyspace. */
 int group_rows_get(struct group_rows *rows, struct slice key, struct slice *value);
 int group_rows_put(struct group_rows *rows, struct slice key, struct slice value);
 int group_rows_delete(struct group_rows *rows, struct slice key);
+int group_rows_seek_bounded(struct group_rows *rows, struct slice key, struct data_row *row);
+int group_rows_next_bounded(struct group_rows *rows, struct data_row *row);
+
+/* The same, but they never return DATA_DELETED. For the host's own rows, which are few and follow all others. */
 int group_rows_seek(struct group_rows *rows, struct slice key, struct data_row *row);
 int group_rows_next(struct group_rows *rows, struct data_row *row);
 

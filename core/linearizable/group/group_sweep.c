@@ -22,10 +22,15 @@
 /* Requests wait beyond this. The largest batch does not count, so that one large request delays no other. */
 #define DEBT_MOST 64
 
+/* A step gives up after so many results DATA_DELETED, and is repeated in the next turn. Its seeks then jump over the rows
+ * that it has passed. The bound grows with each retry, because the leader's own runs of tombstones may not last. */
+#define STEP_STOPS 32
+
 static void begin_step(struct group_batch *b, struct data_txn *txn)
 {
     ASSERT(b->answers == NULL && b->first_held == NULL);
     group_txn_begin(b);
+    b->stops_left = b->lead->era_checked ? STEP_STOPS + b->lead->sweep_retries : 0;
     data_begin(txn, &b->keyspace, &b->lead->effects);
 }
 
@@ -35,6 +40,9 @@ static bool end_step(struct group_batch *b, struct data_txn *txn)
     ASSERT(b->answers == NULL && !b->cold.deferring);
     int rc = data_end(txn);
 
+    if (b->stops_left > 0)
+        b->lead->sweep_retries = 0;
+    b->stops_left = 0;
     if (rc == -ERR_CORRUPT)
         group_note_error(b, rc);
     if (rc == 0 && group_txn_reserve(b, 0, true) == 0) {
@@ -84,7 +92,7 @@ static enum rewind_step rewind_step(struct group_batch *b)
         data_rewind_time(&txn);
     group_cold_end_step(b);
     if (!end_step(b, &txn))
-        return missed ? REWIND_FETCHING : REWIND_FAILED;
+        return missed || b->lead->sweep_retries > 0 ? REWIND_FETCHING : REWIND_FAILED;
     if (more)
         return REWIND_MORE;
     if (ahead)
@@ -127,7 +135,7 @@ static uint64_t sweep_leases(struct group_batch *b, uint32_t most)
     begin_step(b, &txn);
     uint64_t delay_ms = data_lease_step(&txn, most);
 
-    return end_step(b, &txn) ? delay_ms : SWEEP_AT_LEAST_MS;
+    return end_step(b, &txn) ? delay_ms : b->lead->sweep_retries > 0 ? 0 : SWEEP_AT_LEAST_MS;
 }
 
 static uint64_t full_batch(const struct group_set *s)
@@ -188,6 +196,8 @@ uint64_t group_sweep(struct group_batch *b)
 
         group_cold_end_step(b);
         if (!end_step(b, &txn)) {
+            if (!fetches && b->lead->sweep_retries > 0)
+                return 0;
             /* A disk that has no room for the step must not stop the reads. */
             if (!fetches)
                 *debt = (struct group_debt){0};

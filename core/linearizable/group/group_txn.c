@@ -44,14 +44,22 @@ static int delete_row(void *batch, struct slice key)
     return group_rows_delete(accessed(batch)->rows, key);
 }
 
+static int count_stop(struct group_batch *b, int rc)
+{
+    if (rc != DATA_DELETED || b->stops_left == 0 || --b->stops_left > 0)
+        return rc;
+    b->lead->sweep_retries++;
+    return -ERR_AGAIN;
+}
+
 static int seek_row(void *batch, struct slice key, struct data_row *row)
 {
-    return group_cold_seek(accessed(batch), key, row);
+    return count_stop(batch, group_cold_seek(accessed(batch), key, row));
 }
 
 static int next_row(void *batch, struct data_row *row)
 {
-    return group_cold_next(accessed(batch), row);
+    return count_stop(batch, group_cold_next(accessed(batch), row));
 }
 
 static uint64_t now_ms(void *batch)

@@ -197,7 +197,7 @@ void group_overlay_remove(struct group_overlay *o, struct group_overlay_row *row
     if (row->listed)
         group_overlay_unlist(o, row);
     o->epoch++;
-    o->joins = 0;
+    o->joins = o->passed = 0;
 }
 
 /* Runs. A link from one row to another says that the overlay hides all rows of the lower layer from the first key to
@@ -239,8 +239,9 @@ static void join_runs(struct group_overlay *o, struct group_overlay_row *end,
 
 static int note_lower(struct group_overlay_cursor *c, int rc)
 {
-    c->has_lower = rc == 0;
-    return rc == -ERR_NOTFOUND ? 0 : rc;
+    c->has_lower = rc >= 0;
+    c->lower_deleted = rc == DATA_DELETED;
+    return c->has_lower || rc == -ERR_NOTFOUND ? 0 : rc;
 }
 
 /* Negative if the lower layer's candidate comes first, 0 if the overlay's hides it. */
@@ -271,7 +272,7 @@ static int settle(struct group_overlay_cursor *c, struct slice *found)
     struct group_overlay_row *first = NULL, *last = NULL, *tombstone;
     int rc = 0, order;
 
-    while ((order = candidate_order(c)) < 0 &&
+    while ((order = candidate_order(c)) < 0 && !c->lower_deleted &&
            (tombstone = c->owner->find(c->context, c->lower)) != NULL) {
         struct group_overlay_row *end = end_of_run(c->overlay, tombstone);
 
@@ -281,6 +282,11 @@ static int settle(struct group_overlay_cursor *c, struct slice *found)
         else if (last != tombstone)
             join_runs(c->overlay, last, end);
         last = end;
+        if (++c->overlay->passed == DATA_DELETED_ROWS) {
+            c->overlay->passed = 0;
+            c->lower_deleted = true;
+            break;
+        }
         rc = note_lower(c, end == tombstone ? c->owner->next(c->context, &c->lower)
                                             : seek_past(c, end));
     }
@@ -291,7 +297,7 @@ static int settle(struct group_overlay_cursor *c, struct slice *found)
     c->row = order >= 0 ? c->upper : NULL;
     c->lower_taken = order <= 0;
     *found = c->row != NULL ? group_overlay_key(c->row) : c->lower;
-    return 0;
+    return c->row == NULL && c->lower_deleted ? DATA_DELETED : 0;
 }
 
 int group_overlay_seek(struct group_overlay_cursor *c, struct slice key, struct slice *found)

@@ -7,6 +7,9 @@
  * run, which is a set of a union-find structure. The first cursor that passes them joins them, and later cursors jump
  * to the end of the run with one seek.
  *
+ * The cursors of an overlay stop at every DATA_DELETED_ROWS-th tombstone that they pass, and wherever the lower layer
+ * stops. The count spans moves, so one move is bounded however the tombstones are spread over the layers.
+ *
  * The lower layer may change only at keys that the overlay has. */
 #ifndef CLOCKWISE_CORE_ROWS_GROUP_OVERLAY_H
 #define CLOCKWISE_CORE_ROWS_GROUP_OVERLAY_H
@@ -30,8 +33,9 @@ struct group_overlay_row {
 struct group_overlay {
     struct group_overlay_row *heads[GROUP_OVERLAY_LEVELS];
     unsigned levels;
-    uint32_t epoch; /* runs of earlier epochs are void */
-    size_t joins;   /* of runs in this epoch */
+    uint32_t epoch;  /* runs of earlier epochs are void */
+    size_t joins;    /* of runs in this epoch */
+    uint32_t passed; /* tombstones, in this epoch and since a cursor has stopped at one */
 };
 
 static inline struct slice group_overlay_key(const struct group_overlay_row *row)
@@ -105,6 +109,7 @@ struct group_overlay_cursor {
     const struct group_overlay_row *upper; /* the candidates of both layers */
     struct slice lower;
     bool has_lower, lower_taken;
+    bool lower_deleted; /* the candidate is a stop at a deleted row */
 };
 
 /* As in struct data_keyspace. *found is the row's key. `key` must not point into a row of the lower layer. After an

@@ -5,6 +5,7 @@
 #include "base/err.h"
 #include "core/linearizable/data/data_effects.h"
 #include "core/linearizable/data/data_request.h"
+#include "core/linearizable/data/data_txn.h"
 
 #include <setjmp.h>
 #include <stdarg.h>
@@ -429,26 +430,73 @@ static void a_request_that_empties_many_queues_passes_each_row_once(void **state
     group_rows_free(&rows);
 }
 
-static void count_call(void *calls)
+static int seek_bounded(void *rows, struct slice key, struct data_row *row)
 {
-    ++*(unsigned *)calls;
+    return group_rows_seek_bounded(rows, key, row);
 }
 
-static void only_a_seek_over_many_deleted_rows_reports_that_it_is_long(void **state)
+static int next_bounded(void *rows, struct data_row *row)
+{
+    return group_rows_next_bounded(rows, row);
+}
+
+static int pause_result;
+static uint32_t moves_at_pause;
+
+static int check_pause(void *rows, uint64_t work)
+{
+    assert_in_range(long_moves - moves_at_pause, 1, DATA_DELETED_ROWS + 2);
+    assert_true(work >= (uint64_t)(long_moves - moves_at_pause - 2) * DATA_ACCESS_WORK);
+    moves_at_pause = long_moves;
+    if (pause_result == DATA_PAUSED)
+        ((struct group_rows *)rows)->cursor = (struct group_overlay_cursor){0};
+    return pause_result;
+}
+
+/* Scan a disk of which one row in `step` is left. Returns how many rows the transaction has found. */
+static uint32_t scan_sparse(uint32_t step, struct slice prefix, int on_pause)
 {
     struct group_rows rows = long_rows();
-    unsigned calls = 0;
+    const struct data_keyspace keyspace = {.context = &rows,
+                                           .seek = seek_bounded,
+                                           .next = next_bounded,
+                                           .pause = check_pause,
+                                           .pause_work = DATA_DELETED_ROWS * DATA_ACCESS_WORK};
+    struct data_txn txn = {.keyspace = &keyspace, .read_limit = UINT64_MAX};
+    struct data_row row;
+    uint32_t count = 0;
+    uint8_t key[4];
+
+    pause_result = on_pause;
+    moves_at_pause = 0;
+    for (uint32_t i = 0; i < LONG_ROWS; i++)
+        if (i % step != step - 1)
+            assert_int_equal(group_rows_delete(&rows, many_key(key, i)), 0);
+    for (bool more = data_txn_seek(&txn, prefix, many_key(key, 0), &row); more;
+         more = data_txn_next(&txn, prefix, &row))
+        assert_int_equal(number_of(row.key), ++count * step - 1);
+    assert_int_equal(txn.error, on_pause < 0 ? on_pause : 0);
+    assert_in_range(long_moves - moves_at_pause, 0, DATA_DELETED_ROWS + 2);
+    group_rows_free(&rows);
+    return count;
+}
+
+static void a_transaction_pauses_among_deleted_rows_and_can_give_up(void **state)
+{
+    const struct slice all = {0};
     uint8_t key[4];
 
     (void)state;
-    rows.long_read = count_call;
-    rows.context = &calls;
-    for (uint32_t i = 0; i < LONG_ROWS - 1; i++)
-        assert_int_equal(group_rows_delete(&rows, many_key(key, i)), 0);
-    for (unsigned i = 0; i < LONG_ROWS; i++)
-        assert_int_equal(first_from(&rows, 0), LONG_ROWS - 1);
-    assert_int_equal(calls, 3);
-    group_rows_free(&rows);
+    for (int on_pause = 0; on_pause <= DATA_PAUSED; on_pause++) {
+        assert_int_equal(scan_sparse(LONG_ROWS, all, on_pause), 1);
+        assert_int_equal(scan_sparse(LONG_ROWS + 1, all, on_pause), 0);
+        assert_int_equal(scan_sparse(1000, all, on_pause), LONG_ROWS / 1000);
+    }
+    assert_int_equal(scan_sparse(LONG_ROWS, all, -ERR_AGAIN), 0);
+    assert_int_equal(long_moves, DATA_DELETED_ROWS);
+    /* Deleted rows beyond the prefix end the seek. */
+    assert_int_equal(scan_sparse(LONG_ROWS, slice_of(many_key(key, 0).data, 3), 0), 0);
+    assert_int_equal(long_moves, DATA_DELETED_ROWS);
 }
 
 static void reads_between_commits_do_not_pass_the_deletes_in_flight_again(void **state)
@@ -713,7 +761,7 @@ int main(void)
         cmocka_unit_test(a_full_table_forgets_its_oldest_stream_and_remembers_its_term),
         cmocka_unit_test(many_rows_stay_in_order_and_go_in_slices),
         cmocka_unit_test(a_request_that_empties_many_queues_passes_each_row_once),
-        cmocka_unit_test(only_a_seek_over_many_deleted_rows_reports_that_it_is_long),
+        cmocka_unit_test(a_transaction_pauses_among_deleted_rows_and_can_give_up),
         cmocka_unit_test(reads_between_commits_do_not_pass_the_deletes_in_flight_again),
         cmocka_unit_test(seeks_from_anywhere_jump_over_deleted_rows),
         cmocka_unit_test(a_longer_row_is_cached_when_it_is_read_again),

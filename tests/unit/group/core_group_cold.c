@@ -216,6 +216,56 @@ static int end(void **state)
     return 0;
 }
 
+/* A disk whose cursor stops at a deleted row so many times. */
+static struct {
+    struct group_disk disk;
+    struct data_row_key at;
+    uint32_t stops;
+} littered;
+
+static int littered_next(void *context, struct data_row *row)
+{
+    if (littered.at.len == 0)
+        return littered.disk.next(context, row);
+    struct data_row_key from = littered.at;
+
+    row->key = data_row_slice(&littered.at);
+    if (littered.stops > 0 && littered.stops-- > 1)
+        return DATA_DELETED;
+    littered.at.len = 0;
+    return littered.disk.seek(context, data_row_slice(&from), row);
+}
+
+static int littered_seek(void *context, struct slice key, struct data_row *row)
+{
+    littered.at.len = 0;
+    data_row_add_bytes(&littered.at, key);
+    return littered_next(context, row);
+}
+
+static void a_background_step_gives_up_among_deleted_rows_and_goes_on_soon(void **state)
+{
+    enum { STOPS = 1000 };
+
+    (void)state;
+    host.cold = false;
+    submit(0, GROUP_WRITE, "pexpire k%u 50", 1);
+    expect(":1 ");
+    littered.disk = host.disk;
+    littered.stops = STOPS;
+    host.disk.seek = littered_seek;
+    host.disk.next = littered_next;
+    for (unsigned ms = 0; littered.stops == STOPS; ms++, run(1))
+        assert_true(ms < 2000);
+    assert_in_range(littered.stops, STOPS - 100, STOPS);
+    submit(0, 0, "get k%u", 2);
+    expect("$1 2 ");
+    assert_true(littered.stops > 0);
+    run(100);
+    submit(0, 0, "dbsize", 0);
+    expect(":19 ");
+}
+
 static void the_reads_of_a_pipeline_are_in_flight_together_and_answered_in_order(void **state)
 {
     (void)state;
@@ -311,6 +361,7 @@ int main(void)
     const struct CMUnitTest tests[] = {
         TEST(the_reads_of_a_pipeline_are_in_flight_together_and_answered_in_order),
         TEST(an_mget_needs_one_fetch),
+        TEST(a_background_step_gives_up_among_deleted_rows_and_goes_on_soon),
         TEST(cached_reads_pass_a_cold_request_of_another_connection_only),
         TEST(a_write_takes_effect_once_however_often_it_is_executed),
         TEST(a_request_blocks_at_last_if_its_page_is_always_evicted),

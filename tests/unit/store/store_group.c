@@ -239,14 +239,14 @@ static void seeks_are_right_after_runs_of_deletes(void **state)
             rig_flush(a);
         for (int i = 0; i < 20; i++) {
             k = rand_below(&rand, KEYS);
-            int err = a->disk->seek(a->context, rig_key((uint32_t)k, key), &row);
+            int err = rig_seek(a, rig_key((uint32_t)k, key), &row);
 
             for (int step = 0; step < 3 && k <= KEYS; step++, k++) {
                 while (k < KEYS && !exists[k])
                     k++;
                 assert_int_equal(err, k < KEYS ? 0 : -ERR_NOTFOUND);
                 assert_true(k == KEYS || slice_equal(row.key, rig_key((uint32_t)k, key)));
-                err = k < KEYS ? a->disk->next(a->context, &row) : err;
+                err = k < KEYS ? rig_next(a, &row) : err;
             }
         }
     }
@@ -273,15 +273,15 @@ static uint64_t read_sparse(struct rig *r)
     uint64_t before = stats_of(r).cursor_moves;
     char key[RIG_KEY_BYTES];
     struct data_row row;
-    int err = r->disk->seek(r->context, rig_key(0, key), &row);
+    int err = rig_seek(r, rig_key(0, key), &row);
 
     for (uint32_t k = SPARSE_STEP - 1; k < SPARSE_KEYS; k += SPARSE_STEP) {
         assert_true(err == 0 && slice_equal(row.key, rig_key(k, key)));
-        err = r->disk->next(r->context, &row);
+        err = rig_next(r, &row);
     }
     assert_int_equal(err, -ERR_NOTFOUND);
     for (uint32_t k = SPARSE_STEP - 1; k < SPARSE_KEYS; k += SPARSE_STEP) {
-        assert_int_equal(r->disk->seek(r->context, rig_key(k - SPARSE_STEP / 2, key), &row), 0);
+        assert_int_equal(rig_seek(r, rig_key(k - SPARSE_STEP / 2, key), &row), 0);
         assert_true(slice_equal(row.key, rig_key(k, key)));
     }
     return (stats_of(r).cursor_moves - before) / (2 * SPARSE_KEYS / SPARSE_STEP);
@@ -324,6 +324,36 @@ static void reads_pass_a_deleted_row_at_most_once_in_any_layer(void **state)
             assert_in_range(read_sparse(a), 0, FEW);
         assert_in_range(read_sparse(a), 0, FEW);
     }
+}
+
+/* The frozen table deletes most rows, and the live one the rest. */
+static void one_move_passes_a_bounded_number_of_deleted_rows_in_all_layers(void **state)
+{
+    struct rig *a = &((struct fixture *)*state)->a;
+    char key[RIG_KEY_BYTES];
+    struct data_row row;
+
+    a->conf.memory_bytes = 32 << 20;
+    start(a);
+    write_sparse(a, true);
+    rig_flush(a);
+    write_sparse(a, false);
+    freeze(a);
+    for (uint32_t k = SPARSE_STEP - 1; k < SPARSE_KEYS - 1; k += SPARSE_STEP) {
+        rig_key(k, key);
+        add_effect(a, key, NULL);
+    }
+    commit_effects(a);
+    uint64_t moves = stats_of(a).cursor_moves;
+    int err = a->disk->seek(a->context, rig_key(0, key), &row);
+
+    for (;; err = a->disk->next(a->context, &row)) {
+        assert_in_range(stats_of(a).cursor_moves - moves, 1, 2 * DATA_DELETED_ROWS);
+        moves = stats_of(a).cursor_moves;
+        if (err != DATA_DELETED)
+            break;
+    }
+    assert_true(err == 0 && slice_equal(row.key, rig_key(SPARSE_KEYS - 1, key)));
 }
 
 static void a_flush_shows_progress_while_it_sorts_deleted_rows(void **state)
@@ -655,6 +685,7 @@ int main(void)
         TEST(no_flush_holds_only_some_parts_of_a_batch),
         TEST(seeks_are_right_after_runs_of_deletes),
         TEST(reads_pass_a_deleted_row_at_most_once_in_any_layer),
+        TEST(one_move_passes_a_bounded_number_of_deleted_rows_in_all_layers),
         TEST(a_flush_shows_progress_while_it_sorts_deleted_rows),
         TEST(rows_from_a_snapshot_are_flushed_once_they_are_complete),
         TEST(a_snapshot_in_pieces_fills_an_empty_replica),
