@@ -4,7 +4,7 @@ import os
 
 import lib_collections
 from lib import Cluster, Error, Redis, case, equal, eventually, finish
-from lib_data_driver import BLOCKING, SEED, dice, maybe, pick, rarely, redis_7_0, several
+from lib_data_driver import BLOCKING, SEED, SHARDS, dice, maybe, pick, rarely, redis_7_0, several, shard_if_selected
 
 COMMANDS = int(os.environ.get("COMMANDS", 4000))
 FUTURE_MS = 4_000_000_000_000
@@ -72,12 +72,14 @@ def contents(r):
     return result
 
 
-class Copy:
-    """A redis-server that follows the stream."""
+class Follower:
+    """A database of redis-server that follows the stream of one shard."""
 
-    def __init__(self):
-        self.redis, self.revision, self.revisions, self.operations = Redis(PORT), node("CW.REVISION"), {}, set()
-        equal((self.redis("FLUSHALL"), node("FLUSHDB")), ("OK", "OK"))
+    def __init__(self, shard):
+        self.shard = ["SHARD", shard] if SHARDS else []
+        self.redis, self.revision = Redis(PORT), node("CW.REVISION", *self.shard)
+        self.revisions, self.operations = {}, set()
+        equal((self.redis("SELECT", shard), self.redis("FLUSHDB")), ("OK", "OK"))
 
     def repeat(self, key, operation, arguments):
         if operation == "reload":
@@ -92,7 +94,7 @@ class Copy:
 
     def catch_up(self):
         self.reloaded = set()
-        while (page := node("CW.CHANGES", self.revision, "COUNT", pick([1, 7, 1000])))[0] != self.revision:
+        while (page := node("CW.CHANGES", self.revision, "COUNT", pick([1, 7, 1000]), *self.shard))[0] != self.revision:
             for revision, key, operation, *arguments in page[1]:
                 assert self.revision < revision <= page[0]
                 self.revisions[key] = revision
@@ -103,13 +105,29 @@ class Copy:
             if payload := node("DUMP", key):
                 self.redis("RESTORE", key, max(0, node("PEXPIRETIME", key)), payload, "ABSTTL")
 
+
+class Copy:
+    def __init__(self):
+        self.followers = [Follower(shard) for shard in range(SHARDS or 1)]
+        equal(node("FLUSHDB"), "OK")
+
+    def union(self, field):
+        return set().union(*(getattr(follower, field) for follower in self.followers))
+
+    def follower_of(self, key):
+        (found,) = [follower for follower in self.followers if key in follower.revisions]
+        return found
+
     def check(self):
-        self.catch_up()
-        ours, theirs = contents(node), contents(self.redis)
+        theirs = {}
+        for follower in self.followers:
+            follower.catch_up()
+            theirs.update(contents(follower.redis))
+        ours = contents(node)
         for key in ours.keys() | theirs.keys():
             assert ours.get(key) == theirs.get(key), \
                 f"SEED={SEED}: {key}: {str(ours.get(key))[:200]}, {str(theirs.get(key))[:200]}"
-            equal(self.revisions[key], node("CW.REVISION", key), f"SEED={SEED}: the revision of {key}")
+            equal(self.follower_of(key).revisions[key], node("CW.REVISION", key), f"SEED={SEED}: the revision of {key}")
 
 
 def replaying_the_stream_gives_the_same_data():
@@ -120,7 +138,7 @@ def replaying_the_stream_gives_the_same_data():
         if payload := node("DUMP", any_key()):
             node("RESTORE", any_key(), pick([0, later()]), payload, "REPLACE", "ABSTTL")
         copy.check()
-    assert len(copy.operations) >= 24, copy.operations
+    assert len(copy.union("operations")) >= 24, copy.union("operations")
 
 
 def expiries_and_the_ends_of_leases_are_in_the_stream():
@@ -130,7 +148,7 @@ def expiries_and_the_ends_of_leases_are_in_the_stream():
                 ["RENAME", "h", "i"], ["SET", "b", 1, "PX", 1], ["CW.LEASE", "REVOKE", revoked], ["SET", "stays", 1]])
     equal(node("EVAL", "return redis.call('CW.LEASE', 'ATTACH', redis.call('CW.LEASE', 'GRANT', 1), 'i')", 0), 1)
     eventually("the keys go", lambda: node("DBSIZE") == 1)
-    ends = {(key, operation) for _, key, operation, *_ in node("CW.CHANGES", copy.revision)[1]}
+    ends = {(key, operation) for _, key, operation, *_ in node("CW.CHANGES", copy.followers[0].revision)[1]}
     assert {(b"a", b"del"), (b"b", b"expired"), (b"i", b"expired")} <= ends, ends
     copy.check()
 
@@ -140,8 +158,8 @@ def a_last_id_below_a_deleted_entry_can_be_replayed():
     send(node, [["XADD", "x", "1-0", "f", 1], ["XADD", "x", "5-0", "f", 1], ["XDEL", "x", "5-0"],
                 ["XSETID", "x", "2-0"], ["COPY", "x", "y"]])
     copy.check()
-    for key in "xy":
-        fields = copy.redis("XINFO", "STREAM", key)
+    for key in (b"x", b"y"):
+        fields = copy.follower_of(key).redis("XINFO", "STREAM", key)
         info = dict(zip(fields[::2], fields[1::2]))
         equal((info[b"last-generated-id"], info[b"max-deleted-entry-id"], info[b"entries-added"]), (b"2-0", b"5-0", 2))
 
@@ -153,7 +171,9 @@ def what_is_too_large_is_reloaded():
     send(node, [["MULTI"], ["SET", "big1", b"x" * (7 << 20)], ["COPY", "big1", "big2"], ["COPY", "big1", "big3"],
                 ["SET", "small", 1], ["EXEC"]])
     copy.check()
-    equal(copy.reloaded, {b"renamed", b"big3", b"small"})
+    assert b"renamed" in copy.union("reloaded")
+    if not SHARDS:  # each shard has its own room for a transaction's changes
+        equal(copy.union("reloaded"), {b"renamed", b"big3", b"small"})
 
 
 def an_old_revision_is_refused_and_the_rest_is_whole():
@@ -168,12 +188,13 @@ def an_old_revision_is_refused_and_the_rest_is_whole():
 
 
 with redis_7_0("the change stream on Redis") as PORT:
-    cluster = Cluster(1, 1, ["partitions=8", "databases=2", "allow_flush=yes"])
+    cluster = shard_if_selected(Cluster(1, 1, ["partitions=8", "databases=2", "allow_flush=yes"]), 1)
     node = cluster.redis(1)
     node("SELECT", 1)
     case(replaying_the_stream_gives_the_same_data)
-    case(expiries_and_the_ends_of_leases_are_in_the_stream)
     case(a_last_id_below_a_deleted_entry_can_be_replayed)
     case(what_is_too_large_is_reloaded)
-    case(an_old_revision_is_refused_and_the_rest_is_whole)
+    if not SHARDS:  # these put leases on keys, and count on one sequence of revisions
+        case(expiries_and_the_ends_of_leases_are_in_the_stream)
+        case(an_old_revision_is_refused_and_the_rest_is_whole)
 finish()
