@@ -27,6 +27,18 @@ uint64_t fd_budget_minimum(const struct fd_budget *b)
     return besides_vnodes(b) + (uint64_t)b->vnodes * PER_VNODE + FD_BUDGET_MIN_CLIENTS;
 }
 
+uint64_t fd_budget_for_groups(uint32_t groups)
+{
+    return (uint64_t)groups * PER_GROUP + FD_BUDGET_MIN_CLIENTS;
+}
+
+uint64_t fd_budget_most_groups(const struct fd_budget *b, uint64_t limit)
+{
+    uint64_t others = fd_budget_minimum(b) - (uint64_t)b->groups * PER_GROUP;
+
+    return limit > others ? (limit - others) / PER_GROUP : 0;
+}
+
 /* A fallback or a ring change may need a vnode for any partition at any time. Where that would take more
  * than half of the limit, as in a large cluster, a quarter more than the present vnodes is reserved. */
 static uint64_t for_vnodes(const struct fd_budget *b, uint64_t limit)

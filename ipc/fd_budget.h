@@ -15,11 +15,18 @@ struct fd_budget {
     uint32_t peer_workers; /* of all other nodes */
     uint32_t partitions;   /* that map to this worker: it may get a vnode for each */
     uint32_t vnodes;       /* that it has, or that the ring assigns to it */
-    uint32_t groups;       /* that map to this worker: it may get a replica of each */
+    uint32_t
+        groups; /* of this worker: each shard 0 that maps to it, and the other shards that it holds */
 };
 
 /* The lowest limit under which the worker can run. */
 uint64_t fd_budget_minimum(const struct fd_budget *b);
+
+/* What so many more groups take from the clients. It leaves them FD_BUDGET_MIN_CLIENTS. */
+uint64_t fd_budget_for_groups(uint32_t groups);
+
+/* The most groups for which the limit has room, in place of b->groups. */
+uint64_t fd_budget_most_groups(const struct fd_budget *b, uint64_t limit);
 
 /* How many client connections fit under the limit; at least FD_BUDGET_MIN_CLIENTS. */
 uint64_t fd_budget_clients(const struct fd_budget *b, uint64_t limit);

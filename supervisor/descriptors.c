@@ -55,18 +55,22 @@ static bool is_seed(const struct conf *c)
     return false;
 }
 
-/* The most groups that map to one worker. */
+/* The most groups of one worker: each shard 0 that maps to it, and the other shards on disk. */
 static uint32_t most_groups(const struct conf *c)
 {
     const struct ring_groups groups = {.databases = (uint8_t)c->cluster.databases,
                                        .db0_linearizable =
                                            c->cluster.db0_mode == CONF_DB0_LINEARIZABLE};
     uint32_t mapped[LIMIT_WORKERS] = {0}, most = 0;
+    uint32_t end = exists(c, "shards") ? GROUP_NUMBERS : LIMIT_DATABASES;
 
-    for (uint32_t db = 0; db < LIMIT_DATABASES; db++) {
-        uint16_t worker = group_worker_of(group_of(db), (uint16_t)c->node.workers);
+    for (struct group_id g = {0}; g.number < end; g.number++) {
+        uint16_t worker = group_worker_of(g, (uint16_t)c->node.workers);
+        char name[32];
 
-        if (group_exists(&groups, db) && ++mapped[worker] > most)
+        snprintf(name, sizeof name, "groups/%" PRIu32, g.number);
+        if (group_exists(&groups, group_database(g)) && (group_shard(g) == 0 || exists(c, name)) &&
+            ++mapped[worker] > most)
             most = mapped[worker];
     }
     return most;

@@ -1,7 +1,10 @@
 /* How many clients a worker can hold beside the descriptors that its store and links need. Runs in a
  * worker; reads the limit anew each time, so a limit raised with prlimit takes effect. */
+#include "base/number.h"
 #include "core/linearizable/group/group_place.h"
 #include "ipc/fd_budget.h"
+#include "store/group/group_store.h"
+#include "workers/group/group_host.h"
 #include "workers/worker.h"
 
 #include <sys/resource.h>
@@ -14,10 +17,29 @@ static bool is_primary(const struct ring_walk *walk, uint16_t member)
     return false;
 }
 
+/* Each shard 0 that maps to this worker, and the other shards that the ring puts here. */
+static uint32_t count_groups(const struct worker *w)
+{
+    const struct ring_groups groups = engine_groups(&w->engine);
+    uint32_t count = 0;
+
+    for (uint32_t db = 0; db < LIMIT_DATABASES; db++) {
+        uint32_t shards = group_exists(&groups, db) ? group_announced_shards(&w->view, db) : 0;
+
+        for (uint32_t shard = 0; shard < shards; shard++) {
+            struct group_id group = group_of_shard(db, shard);
+
+            count +=
+                group_worker_of(group, w->workers) == w->index &&
+                (shard == 0 || group_is_placed_on(&w->view, &w->ring_index, group, w->view.self));
+        }
+    }
+    return count;
+}
+
 static void fill_budget(const struct worker *w, struct fd_budget *b)
 {
     const struct ring_view *v = &w->view;
-    const struct ring_groups groups = engine_groups(&w->engine);
     uint32_t assigned = 0, open = (uint32_t)counter_get(&w->seg.body->counters, CTR_store_vnodes);
 
     *b = (struct fd_budget){.workers = w->workers, .addresses = w->conf.listen.count};
@@ -29,9 +51,7 @@ static void fill_budget(const struct worker *w, struct fd_budget *b)
                                       is_primary(&w->ring_index.other[p], v->self));
     }
     b->vnodes = assigned > open ? assigned : open;
-    for (uint32_t db = 0; db < LIMIT_DATABASES; db++)
-        b->groups +=
-            group_exists(&groups, db) && group_worker_of(group_of(db), w->workers) == w->index;
+    b->groups = count_groups(w);
     for (uint16_t i = 0; i < v->member_count; i++)
         if (i != v->self && (v->members[i].state != MEMBER_LEFT || v->members[i].lingers))
             b->peer_workers += v->members[i].workers;
@@ -45,6 +65,13 @@ void worker_files_update(struct worker *w)
     if (w->clients == NULL || getrlimit(RLIMIT_NOFILE, &limit) != 0)
         return;
     fill_budget(w, &budget);
+    if (w->groups != NULL) {
+        struct group_store *store = group_host_store(w);
+
+        /* During a ring change it still has replicas that are moving away. */
+        budget.groups = (uint32_t)max_u64(budget.groups, group_store_replicas(store));
+        group_store_set_most_replicas(store, fd_budget_most_groups(&budget, limit.rlim_cur));
+    }
     uint64_t capacity = fd_budget_clients(&budget, limit.rlim_cur);
     if (capacity > UINT32_MAX)
         capacity = UINT32_MAX;

@@ -130,6 +130,8 @@ bool worker_turn_ring(struct worker *w)
     }
     bool other = ring_compare(&w->view, &fresh) != 0 ||
                  memcmp(w->view.phase, fresh.phase, sizeof fresh.phase) != 0;
+    bool new_shards = memcmp(w->view.shards, fresh.shards, sizeof fresh.shards) != 0;
+
     tell_change(&w->view, &fresh);
     if (w->idle.until_us != 0)
         route_note(&w->engine); /* the old routes have held during the sleep */
@@ -138,7 +140,7 @@ bool worker_turn_ring(struct worker *w)
         ring_index_build(&w->view, w->view.n, &w->ring_index);
     w->engine.view = &w->view;
     w->engine.index = &w->ring_index;
-    if (other)
+    if (other || new_shards)
         worker_files_update(w);
     store_set_protocol(w->store, ring_protocol(&w->view));
     clock_trust(w->view.trusted_ms);

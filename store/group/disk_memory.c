@@ -10,6 +10,7 @@ enum {
     TXN_SHARE = 8,      /* of the memory bounds a transaction of a flush */
     ALL_TXNS_SHARE = 4, /* likewise for one transaction of each replica together */
     TXN_MIN = 1 << 20,  /* unless that is more than TXN_SHARE */
+    SHARD_TXN_MIN = 256 << 10,
 };
 
 static uint64_t table_bytes(const struct disk_replica *r)
@@ -33,6 +34,12 @@ uint64_t disk_memory_table_budget(const struct group_store *s)
     return s->conf.memory_bytes - cache_budget(s);
 }
 
+/* The floors of all replicas together take at most half of a budget. */
+static uint64_t floor_of(const struct disk_replica *r, uint64_t budget)
+{
+    return budget / disk_max(FLOOR_SHARE, 2 * (uint64_t)r->store->replica_count);
+}
+
 /* Can the others count on it to end its flush or its batch? */
 static bool is_sound(const struct disk_replica *r)
 {
@@ -44,7 +51,7 @@ static struct disk_usage usage_with(const struct disk_replica *r, struct disk_us
 {
     const struct disk_usage *all = &r->store->usage, *old = &r->counted;
     bool large = r->life == DISK_OPEN &&
-                 r->rows->live.bytes > disk_memory_table_budget(r->store) / FLOOR_SHARE;
+                 r->rows->live.bytes > floor_of(r, disk_memory_table_budget(r->store));
 
     ASSERT(old->tables <= all->tables && old->caches <= all->caches &&
            old->large_count <= all->large_count);
@@ -118,7 +125,7 @@ bool disk_replica_tables_full(const struct disk_replica *r, const struct disk_ro
     uint64_t budget = disk_memory_table_budget(r->store);
 
     ASSERT(rows == r->rows || rows == r->stage.rows);
-    return disk_rows_memory(rows) > budget / FLOOR_SHARE &&
+    return disk_rows_memory(rows) > floor_of(r, budget) &&
            disk_memory_usage(r).tables + held_back(rows, budget) >= budget;
 }
 
@@ -130,7 +137,7 @@ bool disk_memory_must_yield(const struct disk_replica *r, const struct raft_entr
     bool in_parts = group_part_continues(entry);
 
     ASSERT(!r->between_parts);
-    if (!in_parts && entry->data.len <= budget / FLOOR_SHARE)
+    if (!in_parts && entry->data.len <= floor_of(r, budget))
         return false;
     struct disk_usage u = disk_memory_usage(r);
 
@@ -143,7 +150,7 @@ size_t disk_memory_txn_bytes(const struct disk_replica *r)
     uint64_t memory = r->store->conf.memory_bytes;
     uint64_t share = memory / ALL_TXNS_SHARE / disk_max(disk_memory_usage(r).files, 1);
 
-    return disk_min(memory / TXN_SHARE, disk_max(share, TXN_MIN)) + 1;
+    return disk_min(memory / TXN_SHARE, disk_max(share, disk_share(r, TXN_MIN, SHARD_TXN_MIN))) + 1;
 }
 
 void disk_memory_trim_cache(struct disk_replica *r)
@@ -155,7 +162,7 @@ void disk_memory_trim_cache(struct disk_replica *r)
     uint64_t others = disk_memory_usage(r).caches - r->log.cached_bytes;
 
     disk_log_evict(&r->log, disk_min(r->log_needed, r->rows->applied.point.index),
-                   disk_max(budget - disk_min(budget, others), budget / FLOOR_SHARE + 1));
+                   disk_max(budget - disk_min(budget, others), floor_of(r, budget) + 1));
 }
 
 /* The larger tables go first. Of two, that is one with half the other's size or more. */
@@ -163,7 +170,7 @@ bool disk_memory_needs_flush(const struct disk_replica *r)
 {
     uint64_t live = r->rows->live.bytes, budget = disk_memory_table_budget(r->store);
 
-    if (live <= budget / FLOOR_SHARE)
+    if (live <= floor_of(r, budget))
         return false;
     struct disk_usage u = disk_memory_usage(r);
 

@@ -12,6 +12,8 @@
 #include <inttypes.h>
 
 enum {
+    SHARD_LOG_MIN = 4 << 20, /* of a shard's part of the kept log, and of the unflushed log */
+    SHARD_SEGMENT_MIN = 256 << 10,
     KEEP_SHARE = 32,        /* of keep_log_bytes is kept even if no reachable follower needs it */
     SMALL_BYTES = 64 << 10, /* less log than this is not worth creating an LMDB file for */
     VOTE_RESERVE = 8 << 10,
@@ -274,9 +276,11 @@ static struct raft_point discard_point(const struct disk_replica *r)
 {
     ASSERT(disk_log_segment_count(&r->log) > 0);
     /* A snapshot takes longer the more rows there are, and needs the log that is written meanwhile. */
-    uint64_t most = disk_max(r->store->conf.keep_log_bytes, r->rows->file_bytes);
-    uint64_t least =
-        r->short_of_space || needs_no_old_log(r) ? 0 : r->store->conf.keep_log_bytes / KEEP_SHARE;
+    uint64_t most =
+        disk_max(disk_share(r, r->store->conf.keep_log_bytes, SHARD_LOG_MIN), r->rows->file_bytes);
+    uint64_t least = r->short_of_space || needs_no_old_log(r)
+                         ? 0
+                         : disk_share(r, r->store->conf.keep_log_bytes / KEEP_SHARE, 0);
 
     most = r->low_on_space ? 0 : disk_min(most, free_bytes(r));
     for (size_t i = disk_log_segment_count(&r->log) - 1; i > 0 && !r->damaged; i--) {
@@ -346,7 +350,9 @@ static uint64_t flush_due_us(const struct disk_replica *r)
     if (r->unflushed_bytes == 0 || r->between_parts)
         return DISK_NEVER;
     /* The log since the last flush is replayed after a restart. Hot keys fill it, but not the table. */
-    if (r->flush_wanted || r->unflushed_bytes >= disk_max(budget, 4 * s->conf.segment_bytes))
+    if (r->flush_wanted ||
+        r->unflushed_bytes >=
+            disk_share(r, disk_max(budget, 4 * s->conf.segment_bytes), SHARD_LOG_MIN))
         return 0;
     /* Until this flush, a restart would leave rows from a snapshot that only a leader can complete. */
     if (flushed->applied.point.index < flushed->complete &&
@@ -491,7 +497,7 @@ static uint64_t advance_scrub(struct disk_replica *r, uint64_t now_us)
     if (r->scrub.started && !read->pending) {
         r->scrub.started = false;
         r->store->stats.scrubbed_rows += read->scan.rows;
-        r->scrub.at_us = now_us + read->scan.bytes * 1000000 / conf->scrub_rate;
+        r->scrub.at_us = now_us + read->scan.bytes * 1000000 / disk_share(r, conf->scrub_rate, 1);
         if (read->scan.ended || read->status != 0) {
             r->scrub.at_us += conf->scrub_pause_ms * UINT64_C(1000);
             read->scan = (struct disk_scan){0};
@@ -658,6 +664,7 @@ void disk_replica_advance(struct disk_replica *r)
 
     ASSERT(is_open(r));
     r->due_us = DISK_NEVER;
+    r->log.segment_bytes = disk_share(r, r->store->conf.segment_bytes, SHARD_SEGMENT_MIN);
     if (r->rows->error == -ERR_CORRUPT)
         mark_damaged(r);
     else if (r->rows->error != 0 && !err_is_shortage(r->rows->error))

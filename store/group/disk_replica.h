@@ -38,6 +38,7 @@ struct disk_replica {
     uint64_t due_us; /* for disk_replica_advance() */
     bool has_news;   /* it is due at once, for the next event */
     enum group_store_event_kind event;
+    bool has_files;    /* it is in the store's replica_count */
     int logged_status; /* of the last attempt to open it */
 
     /* The job that opens or closes it. */
@@ -107,7 +108,10 @@ struct group_store {
     struct group_store_stats stats;
     struct compaction_conf compaction;
     bool vnodes_full; /* see group_store_set_vnodes_full() */
-    struct log_limit shortage_log;
+    uint8_t shard_bits[LIMIT_DATABASES];
+    uint32_t replica_count; /* see group_store_replicas() */
+    uint64_t most_replicas;
+    struct log_limit shortage_log, files_log;
     struct group_table replicas; /* of struct disk_replica; its times are in microseconds */
     struct disk_usage usage;
     bool has_starved;     /* a replica may be */
@@ -191,6 +195,13 @@ static inline uint64_t disk_min(uint64_t a, uint64_t b)
 static inline uint64_t disk_max(uint64_t a, uint64_t b)
 {
     return a > b ? a : b;
+}
+
+/* A replica's part of a budget of its database. It is at least `least`, unless the whole is less. */
+static inline uint64_t disk_share(const struct disk_replica *r, uint64_t whole, uint64_t least)
+{
+    return disk_max(whole >> r->store->shard_bits[group_database(r->group)],
+                    disk_min(whole, least));
 }
 
 #endif

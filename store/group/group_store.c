@@ -53,6 +53,7 @@ int group_store_open(struct group_store **out, const struct group_store_conf *co
         .scrub_rate = or_default(conf->scrub_rate, SCRUB_RATE),
         .scrub_pause_ms = (uint32_t)or_default(conf->scrub_pause_ms, SCRUB_PAUSE_MS),
     };
+    s->most_replicas = UINT64_MAX;
     *out = s;
     return 0;
 }
@@ -65,6 +66,12 @@ int group_store_event_fd(const struct group_store *s)
 static struct disk_replica *replica_of(struct disk_job *job)
 {
     return DISK_OWNER(job, struct disk_replica, job);
+}
+
+static void set_has_files(struct disk_replica *r, bool has_files)
+{
+    r->store->replica_count += (uint32_t)has_files - (uint32_t)r->has_files;
+    r->has_files = has_files;
 }
 
 static void run_open(struct disk_job *job)
@@ -87,6 +94,7 @@ static void end_open(struct disk_job *job)
     r->logged_status = r->status;
     r->event = GROUP_STORE_OPENED;
     r->life = r->status == 0 ? DISK_OPEN : DISK_CLOSED;
+    set_has_files(r, r->status == 0);
     if (r->status == 0)
         disk_replica_start(r);
 }
@@ -98,7 +106,16 @@ int group_store_open_replica(struct group_store *s, struct group_id group, uint6
 
     if (r == NULL)
         return -ERR_NOMEM;
-    ASSERT(r->life == DISK_CLOSED && !r->has_news && r->counted.tables == 0 && founding != 0);
+    if (create && group_shard(group) > 0 && s->replica_count >= s->most_replicas) {
+        log_limited(
+            &s->files_log, LOG_ERROR,
+            "%s: the limit of open files leaves this worker no room for the replica: raise it "
+            "with prlimit, and with LimitNOFILE= in the systemd unit",
+            group_name(group).text);
+        return -ERR_NOMEM;
+    }
+    ASSERT(r->life == DISK_CLOSED && !r->has_files && !r->has_news && r->counted.tables == 0 &&
+           founding != 0);
     *r = (struct disk_replica){.store = s,
                                .group = group,
                                .life = DISK_OPENING,
@@ -106,6 +123,7 @@ int group_store_open_replica(struct group_store *s, struct group_id group, uint6
                                .job = {.run = run_open, .done = end_open, .group = group},
                                .founding = founding,
                                .create = create};
+    set_has_files(r, create);
     disk_jobs_start(s->jobs, DISK_LANE_OPEN, &r->job);
     return 0;
 }
@@ -121,6 +139,7 @@ static void end_close(struct disk_job *job)
     ASSERT(replica_of(job)->lock_fd < 0 && replica_of(job)->rows == NULL);
     replica_of(job)->event = GROUP_STORE_CLOSED;
     replica_of(job)->life = DISK_CLOSED;
+    set_has_files(replica_of(job), false);
 }
 
 static void drain(struct disk_replica *r)
@@ -220,6 +239,24 @@ void group_store_set_compaction(struct group_store *s, const struct compaction_c
     GROUP_FOR_ROWS (struct disk_replica, r, &s->replicas)
         if (r->life == DISK_OPEN)
             disk_replica_wake(r);
+}
+
+void group_store_set_budgets(struct group_store *s, uint64_t memory_bytes,
+                             const struct ring_shards shards[LIMIT_DATABASES])
+{
+    s->conf.memory_bytes = memory_bytes;
+    for (uint32_t database = 0; database < LIMIT_DATABASES; database++)
+        s->shard_bits[database] = shards[database].bits;
+}
+
+uint32_t group_store_replicas(const struct group_store *s)
+{
+    return s->replica_count;
+}
+
+void group_store_set_most_replicas(struct group_store *s, uint64_t most)
+{
+    s->most_replicas = most;
 }
 
 void group_store_set_vnodes_full(struct group_store *s, bool full)

@@ -67,6 +67,17 @@ bool group_store_next(struct group_store *s, struct group_store_event *out);
 /* Compact the files of the rows in the background by these settings, which are copied. At first all are zero. */
 void group_store_set_compaction(struct group_store *s, const struct compaction_conf *conf);
 
+/* Change conf->memory_bytes, and say how many shards each database has. They divide its kept log, its segments and its
+ * rate of scrubbing among them. */
+void group_store_set_budgets(struct group_store *s, uint64_t memory_bytes,
+                             const struct ring_shards shards[LIMIT_DATABASES]);
+
+/* The replicas that have files open, or are being created. */
+uint32_t group_store_replicas(const struct group_store *s);
+
+/* With so many, it refuses to create the replica of a shard above 0, as if it had no memory, and logs an error. */
+void group_store_set_most_replicas(struct group_store *s, uint64_t most);
+
 /* Does database 0 refuse writes for lack of disk space? The replicas then free what they can. */
 void group_store_set_vnodes_full(struct group_store *s, bool full);
 

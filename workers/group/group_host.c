@@ -506,10 +506,26 @@ static void after_sleep(void *arg)
     group_set_clock(h->set, h->w->engine.now_us / 1000, h->w->engine.wall_ms);
 }
 
-/* One worker's part of a budget of the node. At most one worker for each database has replicas. */
+/* One worker's part of a budget of the node. At most one worker for each group has replicas. */
 static uint64_t share_of(const struct worker *w, uint64_t bytes)
 {
-    return bytes / (w->workers < LIMIT_DATABASES ? w->workers : LIMIT_DATABASES);
+    uint32_t groups = 0;
+
+    for (uint32_t database = 0; database < LIMIT_DATABASES; database++)
+        groups += group_shards(&w->view, database);
+    return bytes / (w->workers < groups ? w->workers : groups);
+}
+
+static uint64_t store_memory(const struct worker *w)
+{
+    return share_of(w, w->conf.storage.write_buffer_total_bytes / 2);
+}
+
+static uint64_t set_budget(const struct worker *w)
+{
+    uint64_t budget = share_of(w, w->conf.storage.write_buffer_total_bytes / 8);
+
+    return budget > BUDGET_MIN ? budget : BUDGET_MIN;
 }
 
 /* The limits follow those of database 0, so they shrink with them on a small machine. */
@@ -519,7 +535,7 @@ static int open_store(struct group_host *h)
     const struct group_store_conf conf = {
         .data_dir = c->node.data_dir,
         .runtime_dir = c->node.runtime_dir,
-        .memory_bytes = share_of(h->w, c->storage.write_buffer_total_bytes / 2),
+        .memory_bytes = store_memory(h->w),
         .flush_age_ms = c->storage.flush_age_ms * 6,
         .segment_bytes = c->storage.segment_size_bytes / 4,
         .keep_log_bytes = c->storage.segment_size_bytes * 16,
@@ -535,13 +551,12 @@ static int open_store(struct group_host *h)
 static int open_set(struct group_host *h)
 {
     const struct worker *w = h->w;
-    uint64_t budget = share_of(w, w->conf.storage.write_buffer_total_bytes / 8);
     const struct group_set_options options = {
         .worker = w->index,
         .election_ms = w->conf.cluster.election_timeout_ms,
         .quorum_ms = QUORUM_ELECTIONS * w->conf.cluster.election_timeout_ms,
         .timeout_ms = w->conf.cluster.request_timeout_ms,
-        .budget_bytes = budget > BUDGET_MIN ? budget : BUDGET_MIN,
+        .budget_bytes = set_budget(w),
         .settings = &w->engine.conf.data,
     };
     const struct group_set_host host = {
@@ -666,6 +681,8 @@ void group_host_view(struct worker *w)
     h->has_view = true;
     group_host_publish(w);
     group_report_view(&h->report);
+    group_store_set_budgets(h->store, store_memory(w), w->view.shards);
+    group_set_budget(h->set, set_budget(w));
     group_set_view(h->set, &w->view, &w->ring_index);
     if (w->clients != NULL)
         tracking_on_view(w->clients);

@@ -96,7 +96,18 @@ static inline uint32_t group_place(const struct ring_view *view, const struct ri
     return walk->primaries;
 }
 
-/* The same members, the preferred leader first. That is the first primary, unless another member leads fewer groups on
+static inline bool group_is_placed_on(const struct ring_view *view, const struct ring_index *index,
+                                      struct group_id group, uint16_t member)
+{
+    uint16_t members[LIMIT_REPLICAS];
+
+    for (uint32_t i = group_place(view, index, group, members); i > 0; i--)
+        if (members[i - 1] == member)
+            return true;
+    return false;
+}
+
+/* The members of group_place(), the preferred leader first. That is the first primary, unless another member leads fewer groups on
  * the group's worker, or as many there and fewer in all. Older nodes always prefer the first primary, so this does too
  * until every member speaks PROTOCOL_EVEN_LEADERS. It does not depend on which members are up.
  * Only groups with the same shard number are compared, so a new shard moves no other leader. */

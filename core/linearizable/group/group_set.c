@@ -104,6 +104,11 @@ void group_set_timeout(struct group_set *s, uint32_t timeout_ms)
     s->options.timeout_ms = timeout_ms;
 }
 
+void group_set_budget(struct group_set *s, size_t budget_bytes)
+{
+    s->options.budget_bytes = budget_bytes;
+}
+
 void group_set_view(struct group_set *s, const struct ring_view *view,
                     const struct ring_index *index)
 {

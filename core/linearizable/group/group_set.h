@@ -156,6 +156,7 @@ void group_set_close(struct group_set *s);
 
 void group_set_clock(struct group_set *s, uint64_t now_ms, uint64_t wall_ms);
 void group_set_timeout(struct group_set *s, uint32_t timeout_ms);
+void group_set_budget(struct group_set *s, size_t budget_bytes);
 
 /* Both are borrowed until the next call. view->self is a member. Nothing is opened or sent while
  * view->groups.founding is 0; requests wait until their timeout. */
