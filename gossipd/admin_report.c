@@ -61,6 +61,8 @@ static void add_worker(const struct worker_body *w, uint16_t members, struct rep
     else if (state != WORKER_SERVING || atomic_load(&w->ring_version) == 0 ||
              counter_get(&w->counters, CTR_hints_counting) != 0)
         r->problems |= REPORT_STARTING;
+    if (counter_get(&w->counters, CTR_clients_capacity) < r->spare_files)
+        r->spare_files = (uint32_t)counter_get(&w->counters, CTR_clients_capacity);
     if (dropped_us != 0 && (now_us - dropped_us) / 1000000 < r->dropped_age_s)
         r->dropped_age_s = (uint32_t)((now_us - dropped_us) / 1000000);
     for (uint16_t i = 0; i < members; i++) {
@@ -122,8 +124,10 @@ void admin_report_local(struct gossipd *g, const struct ring_view *view,
 {
     uint64_t sums[COUNTER_COUNT] = {0}, links = 0, replicas = 0;
 
-    *out = (struct report){
-        .epoch = view->epoch, .repair_age_s = repair_age_s(g), .dropped_age_s = REPORT_NEVER};
+    *out = (struct report){.epoch = view->epoch,
+                           .repair_age_s = repair_age_s(g),
+                           .dropped_age_s = REPORT_NEVER,
+                           .spare_files = UINT32_MAX};
     gossipd_map_workers(g);
     for (uint32_t i = 0; i < g->conf.node.workers; i++) {
         const struct worker_seg *w = &g->watch.workers[i];
@@ -299,6 +303,7 @@ static void send_report(struct gossipd *g, const struct member *to, uint64_t seq
                                      .hints_for = slice_of(entries, len),
                                      .groups = groups,
                                      .in_sync = r.in_sync,
+                                     .spare_files = r.spare_files,
                                      .keys = r.keys,
                                      .bytes = r.bytes}};
     send_to(g, to, list, count, stream);
@@ -323,6 +328,7 @@ static void store_report(struct gossipd *g, const struct node_id *sender,
                          .out_of_sync = m->out_of_sync,
                          .hints = m->hints,
                          .in_sync = m->in_sync,
+                         .spare_files = m->spare_files,
                          .keys = m->keys,
                          .bytes = m->bytes,
                          .repair_age_s = m->repair_age,

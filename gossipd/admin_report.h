@@ -31,6 +31,7 @@ struct report {
     uint64_t hints;       /* held by the member */
     uint32_t in_sync;     /* replicas; 0 before PROTOCOL_SIZES */
     uint64_t keys, bytes; /* in those */
+    uint32_t spare_files; /* the least clients_capacity of its workers; 0 before PROTOCOL_SHARDS */
     /* Seconds since every replica of the member was last repaired against every other replica.
      * REPORT_NEVER: not since its start. */
     uint32_t repair_age_s;

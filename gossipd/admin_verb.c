@@ -5,6 +5,7 @@
 #include "base/log.h"
 #include "gossipd/admin.h"
 #include "gossipd/admin_database.h"
+#include "gossipd/admin_shard.h"
 #include "ipc/sockaddr.h"
 
 #include <ctype.h>
@@ -497,6 +498,16 @@ static bool verb_safe_to_stop(const struct request *r)
     return false;
 }
 
+static bool verb_can_shard(const struct request *r)
+{
+    return admin_shard_check(r->g, r->call, r->out);
+}
+
+static bool verb_shards_ready(const struct request *r)
+{
+    return admin_shard_ready(r->g, r->call, r->out);
+}
+
 static const struct verb {
     const char *name;
     unsigned least, most; /* words */
@@ -516,6 +527,8 @@ static const struct verb {
     {"databases", 1, 2, verb_databases, true},
     {"health", 1, 1, verb_health, true},
     {"safe-to-stop", 1, 1, verb_safe_to_stop, true},
+    {"can-shard", 3, 4, verb_can_shard, true},
+    {"shards-ready", 3, 4, verb_shards_ready, true},
 };
 
 static const struct verb *find_verb(const struct admin_words *w)

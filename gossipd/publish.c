@@ -166,6 +166,7 @@ void gossipd_publish_ring(struct gossipd *g)
     g->view.version++;
     ring_seg_publish(&g->ring_seg, &g->view);
     wake_workers(g);
+    shards_published(g, &g->view);
     counter_add(g->counters, CTR_ring_publications, 1);
     say_replicas(g);
     if (g->view.epoch != epoch)

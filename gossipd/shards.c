@@ -44,7 +44,8 @@ static int load(const char *data_dir, struct shard_map *out)
         return rc == -ERR_LIMIT ? -ERR_CORRUPT : rc;
     if (len != sizeof b || memcmp(b, magic, sizeof magic) != 0 ||
         load_le64(b + sizeof magic) != hash64(b + AT_FOUNDING, sizeof b - AT_FOUNDING) ||
-        shard_map_decode(load_le64(b + AT_FOUNDING), slice_of(b + AT_MAP, SHARD_MAP_BYTES), out) != 0)
+        shard_map_decode(load_le64(b + AT_FOUNDING), slice_of(b + AT_MAP, SHARD_MAP_BYTES), out) !=
+            0)
         return -ERR_CORRUPT;
     return 0;
 }
@@ -174,6 +175,24 @@ int shards_report(struct gossipd *g, const struct control_SHARDS *m)
 void shards_tell(struct gossipd *g, const struct node_id *node)
 {
     shard_map_tell(&g->shards->gossip, node);
+}
+
+void shards_published(struct gossipd *g, const struct ring_view *view)
+{
+    struct shards *s = g->shards;
+
+    if (s->gossip.published || view->groups.founding != s->shown.founding ||
+        !shard_map_is_sharded(&s->shown))
+        return;
+    shard_map_set_published(&s->gossip, &s->shown);
+    groups_wake(g);
+}
+
+bool shards_are_known_to(const struct gossipd *g, const struct node_id *node)
+{
+    const struct member_row *row = member_find(&g->members, node);
+
+    return row != NULL && shard_map_is_known_to(&g->shards->gossip, row);
 }
 
 void shards_fill_view(const struct gossipd *g, struct ring_view *view)

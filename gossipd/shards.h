@@ -31,6 +31,12 @@ int shards_report(struct gossipd *g, const struct control_SHARDS *m);
 /* See shard_map_tell(). */
 void shards_tell(struct gossipd *g, const struct node_id *node);
 
+/* The workers have got this view. */
+void shards_published(struct gossipd *g, const struct ring_view *view);
+
+/* Do the workers of this node have the newest map that is known here? */
+bool shards_are_known_to(const struct gossipd *g, const struct node_id *node);
+
 /* Fill in view->shards, for view->groups. */
 void shards_fill_view(const struct gossipd *g, struct ring_view *view);
 

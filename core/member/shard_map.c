@@ -63,6 +63,7 @@ static bool is_spreading(const struct shard_gossip *s)
 static void note_change(struct shard_gossip *s)
 {
     s->version++;
+    s->published = false;
     s->members->protocol_floor = is_spreading(s) ? PROTOCOL_SHARDS : 0;
 }
 
@@ -85,6 +86,17 @@ void shard_map_set_founding(struct shard_gossip *s, uint64_t founding)
     note_change(s);
 }
 
+void shard_map_set_published(struct shard_gossip *s, const struct shard_map *map)
+{
+    struct shard_map merged = *map;
+
+    if (s->published || map->founding != s->map.founding || shard_map_merge(&merged, &s->map))
+        return;
+    s->published = true;
+    s->version++; /* the others are told again */
+    s->send_at_us = 0;
+}
+
 void shard_map_report(struct shard_gossip *s, const struct shard_map *map)
 {
     if (s->founding == 0 || map->founding != s->founding || !shard_map_merge(&s->map, map))
@@ -105,9 +117,12 @@ bool shard_map_is_known_to(const struct shard_gossip *s, const struct member_row
 {
     const struct shard_gossip_peer *p = &s->peer[row - s->members->row];
 
-    return row == &s->members->row[0] || !shard_map_is_sharded(&s->map) ||
-           (p->version == s->version && p->incarnation == row->m.incarnation &&
-            node_id_equal(&p->id, &row->m.id));
+    if (!shard_map_is_sharded(&s->map))
+        return true;
+    if (row == &s->members->row[0])
+        return s->published;
+    return p->version == s->version && p->incarnation == row->m.incarnation &&
+           node_id_equal(&p->id, &row->m.id);
 }
 
 static void send_map(struct shard_gossip *s, const struct member_row *to, bool answer)
@@ -116,7 +131,7 @@ static void send_map(struct shard_gossip *s, const struct member_row *to, bool a
     uint8_t bytes[SHARD_MAP_BYTES];
     const struct gossip m = {
         .kind = GOSSIP_SHARDS,
-        .u.SHARDS = {answer, s->map.founding, shard_map_encode(&s->map, bytes)}};
+        .u.SHARDS = {answer, s->map.founding, shard_map_encode(&s->map, bytes), s->published}};
 
     ASSERT(s->map.founding != 0);
     host->send(host->arg, to->m.address, to->m.gossip_port, &m, 1, 1);
@@ -138,10 +153,9 @@ int shard_map_receive(struct shard_gossip *s, const struct node_id *sender,
     } else if (shard_map_merge(&s->map, &theirs)) {
         note_change(s);
     }
-    if (!shard_map_merge(&theirs, &s->map))
+    if (g->published && !shard_map_merge(&theirs, &s->map))
         s->peer[row - s->members->row] =
             (struct shard_gossip_peer){row->m.id, row->m.incarnation, s->version};
-    /* Without a founding id it may still replace this map, so the sender must go on. */
     if (!g->answer && s->founding != 0)
         send_map(s, row, true);
     return 0;

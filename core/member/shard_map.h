@@ -3,7 +3,7 @@
  * A map only grows, and two maps merge in any order (ring_shards_merge()). It describes the groups of one founding
  * (core/member/founding.h), and ends with it.
  *
- * A node sends its map to every live node until that node has answered with one that is no smaller. A new map or a new
+ * A node sends its map to every live node until that node has published one that is no smaller. A new map or a new
  * incarnation of the other node starts this again. A node that learns of shards from its own replicas sends to all at
  * once. The others send to a few at a time. A cluster without shards sends nothing. */
 #ifndef CLOCKWISE_CORE_MEMBER_SHARD_MAP_H
@@ -33,9 +33,10 @@ struct shard_gossip {
     struct membership *members;
     uint64_t founding;    /* this node's, or 0 */
     struct shard_map map; /* until this node has a founding id, the last map that it has heard of */
+    bool published;       /* this node's workers have the map */
     uint64_t version;     /* rises with every change of the map */
 
-    /* By row of the membership: who has had which version. */
+    /* By row of the membership: who has published which version. */
     struct shard_gossip_peer {
         struct node_id id;
         uint64_t incarnation, version;
@@ -52,6 +53,9 @@ void shard_map_init(struct shard_gossip *s, struct membership *members,
 /* Name this node's published founding id, or 0. The map of any other founding is dropped. */
 void shard_map_set_founding(struct shard_gossip *s, uint64_t founding);
 
+/* This node's workers have got this map. */
+void shard_map_set_published(struct shard_gossip *s, const struct shard_map *map);
+
 /* Merge what this node's replicas hold. */
 void shard_map_report(struct shard_gossip *s, const struct shard_map *map);
 
@@ -65,7 +69,7 @@ void shard_map_tell(struct shard_gossip *s, const struct node_id *node);
 /* Send what is due, and return when to call again. Also call it after the map or the membership has changed. */
 uint64_t shard_map_step(struct shard_gossip *s, uint64_t now_us);
 
-/* Is this node known to have the map? */
+/* Are the workers of this member known to have the map? */
 bool shard_map_is_known_to(const struct shard_gossip *s, const struct member_row *row);
 
 #endif

@@ -1,7 +1,6 @@
-/* clockwise database: the list of the databases, and the settings of the linearizable ones. */
-#include "core/limits.h"
-#include "tools/lib_pipeline.h"
-#include "tools/lib_subcommand.h"
+/* clockwise database: the list of the databases, and the settings and shards of the linearizable ones. */
+#include "tools/database/node.h"
+#include "tools/database/shard.h"
 
 #include <stdio.h>
 #include <unistd.h>
@@ -19,6 +18,14 @@ static const char help[] =
     "  set DB KEY VALUE [KEY VALUE]...\n"
     "                      store settings in one linearizable database, all or none; they\n"
     "                      survive restarts, failovers, FLUSHDB and a backup\n"
+    "  shard DB COUNT      spread an empty linearizable database over COUNT groups, a power of\n"
+    "                      two up to 256, and wait until they serve; this cannot be undone.\n"
+    "                      After an interruption, repeat the command\n"
+    "\n"
+    "The options of shard:\n"
+    "\n"
+    "  --ordered           keep the order of a pipeline across shards, which is slower\n"
+    "  --dry-run           only say what would differ, or why it would be refused\n"
     "\n"
     "The keys of set, with the values of Redis:\n"
     "\n"
@@ -29,46 +36,30 @@ static const char help[] =
     "\n"
     "Exit status: 0 done, 1 refused, 2 cannot connect or log in, 64 wrong usage.\n";
 
+enum { ORDERED = SUBCOMMAND_OPTION, DRY_RUN };
+
+static const struct option options[] = {{"ordered", no_argument, NULL, ORDERED},
+                                        {"dry-run", no_argument, NULL, DRY_RUN},
+                                        {NULL, 0, NULL, 0}};
+
+static struct shard_options given;
+
+static int take_option(int val, const char *argument)
+{
+    (void)argument;
+    given.ordered |= val == ORDERED;
+    given.dry_run |= val == DRY_RUN;
+    return 0;
+}
+
 /* These return an exit status, and have printed the reason for any but STATUS_OK. */
-
-static int open_node(struct pipeline *p, const struct resp_client_conf *node)
-{
-    if (pipeline_open(p, node) == 0)
-        return STATUS_OK;
-    fprintf(stderr, "clockwise: %s: %s%s\n", p->address, p->client.why,
-            pipeline_tls_advice(p, node));
-    return STATUS_UNREACHABLE;
-}
-
-static int read_reply(struct pipeline *p, const struct resp_client_conf *node,
-                      const struct reply **reply)
-{
-    if (pipeline_read(p, reply) != 0) {
-        fprintf(stderr, "clockwise: lost the connection to %s: %s%s\n", p->address, p->client.why,
-                pipeline_tls_advice(p, node));
-        return STATUS_UNREACHABLE;
-    }
-    if ((*reply)->type != REPLY_ERROR)
-        return STATUS_OK;
-    if (reply_is_error(*reply, "ERR unknown command"))
-        fprintf(stderr, "clockwise: %s has no settings for databases: upgrade it\n", p->address);
-    else if (reply_is_error(*reply, "ERR unknown verb"))
-        fprintf(stderr, "clockwise: %s cannot list the databases: upgrade it\n", p->address);
-    else
-        fprintf(stderr, "clockwise: %s: %.*s\n", p->address, (int)(*reply)->text.len,
-                (const char *)(*reply)->text.data);
-    return reply_is_error(*reply, "NOAUTH") ? STATUS_UNREACHABLE : STATUS_FAILED;
-}
 
 static int send_settings(struct pipeline *p, const struct subcommand_call *call, uint64_t database)
 {
     const struct reply *reply;
 
     /* After a refused SELECT, the settings would go to database 0. */
-    pipeline_begin(p, 2);
-    pipeline_text(p, "SELECT");
-    pipeline_number(p, (int64_t)database);
-    int status = read_reply(p, &call->node, &reply);
+    int status = node_select(p, &call->node, database);
 
     if (status != STATUS_OK)
         return status;
@@ -77,7 +68,7 @@ static int send_settings(struct pipeline *p, const struct subcommand_call *call,
     pipeline_text(p, "SET");
     for (unsigned i = 2; i < call->count; i++)
         pipeline_text(p, call->args[i]);
-    return read_reply(p, &call->node, &reply);
+    return node_read(p, &call->node, "has no settings for databases", &reply);
 }
 
 static int run_set(const struct subcommand_call *call)
@@ -90,10 +81,9 @@ static int run_set(const struct subcommand_call *call)
     if (call->count < 4 || call->count % 2 != 0)
         return subcommand_usage("database",
                                 "set takes a database, and then keys with their values");
-    if (!subcommand_parse_number(call->args[1], 0, LIMIT_DATABASES - 1, &database))
-        return subcommand_usage("database", "the database must be a number from 0 to %d",
-                                LIMIT_DATABASES - 1);
-    int status = open_node(&p, &call->node);
+    if (node_parse_database(call->args[1], &database) != STATUS_OK)
+        return STATUS_USAGE;
+    int status = node_open(&p, &call->node);
 
     if (status == STATUS_OK)
         status = send_settings(&p, call, database);
@@ -122,7 +112,7 @@ static int count_available_keys(struct pipeline *p, const struct resp_client_con
     if (rc == 0)
         return STATUS_OK;
     pipeline_close(p);
-    return open_node(p, node);
+    return node_open(p, node);
 }
 
 static int print_list(struct pipeline *p, const struct subcommand_call *call)
@@ -141,7 +131,7 @@ static int print_list(struct pipeline *p, const struct subcommand_call *call)
         pipeline_number(p, keys);
     if (call->json)
         pipeline_text(p, "JSON");
-    status = read_reply(p, &call->node, &reply);
+    status = node_read(p, &call->node, "cannot list the databases", &reply);
     if (status != STATUS_OK)
         return status;
     fwrite(reply->text.data, 1, reply->text.len, stdout);
@@ -154,7 +144,7 @@ static int run_list(const struct subcommand_call *call)
 
     if (call->count > 1)
         return subcommand_usage("database", "list takes no arguments");
-    int status = open_node(&p, &call->node);
+    int status = node_open(&p, &call->node);
 
     if (status == STATUS_OK)
         status = print_list(&p, call);
@@ -162,20 +152,31 @@ static int run_list(const struct subcommand_call *call)
     return status;
 }
 
+static int run_shard(const struct subcommand_call *call)
+{
+    return shard_run(call, &given);
+}
+
 static const struct {
     const char *name;
     int (*run)(const struct subcommand_call *call);
-} verbs[] = {{"list", run_list}, {"set", run_set}};
+} verbs[] = {{"list", run_list}, {"set", run_set}, {"shard", run_shard}};
 
 static int run(const struct subcommand_call *call)
 {
     if (call->count == 0)
         return subcommand_usage("database", "database needs a verb");
+    if ((given.ordered || given.dry_run) && strcmp(call->args[0], "shard") != 0)
+        return subcommand_usage("database", "--ordered and --dry-run apply only to shard");
     for (size_t i = 0; i < sizeof verbs / sizeof *verbs; i++)
         if (strcmp(call->args[0], verbs[i].name) == 0)
             return verbs[i].run(call);
     return subcommand_usage("database", "database has no verb '%s'", call->args[0]);
 }
 
-const struct subcommand subcommand_database = {
-    .name = "database", .help = help, .json = true, .run = run};
+const struct subcommand subcommand_database = {.name = "database",
+                                               .help = help,
+                                               .json = true,
+                                               .options = options,
+                                               .option = take_option,
+                                               .run = run};

@@ -1,0 +1,230 @@
+/* Answers `clockwise database shard`: see admin_shard.h. */
+#include "gossipd/admin_shard.h"
+
+#include "base/number.h"
+#include "gossipd/admin.h"
+#include "ipc/fd_budget.h"
+
+#include <ctype.h>
+#include <stdarg.h>
+#include <stdlib.h>
+#include <string.h>
+
+struct wish {
+    uint32_t database, count;
+    bool ordered;
+};
+
+__attribute__((format(printf, 2, 3))) static bool fail(FILE *out, const char *format, ...)
+{
+    va_list args;
+
+    va_start(args, format);
+    vfprintf(out, format, args);
+    va_end(args);
+    return false;
+}
+
+static bool parse_number(const char *text, uint32_t most, uint32_t *out)
+{
+    char *end = NULL;
+    unsigned long n = strtoul(text, &end, 10);
+
+    *out = (uint32_t)n;
+    return isdigit((unsigned char)text[0]) && *end == 0 && n <= most;
+}
+
+static bool read_wish(const struct admin_words *words, const struct ring_view *v, struct wish *w,
+                      FILE *out)
+{
+    *w = (struct wish){.ordered = words->count > 3};
+    if (words->json || (w->ordered && strcasecmp(words->at[3], "ordered") != 0))
+        return fail(out, "usage: %s DB COUNT [ORDERED]", words->at[0]);
+    if (!parse_number(words->at[1], v->groups.databases - 1u, &w->database))
+        return fail(out, "the cluster has no database %s", words->at[1]);
+    if (!parse_number(words->at[2], LIMIT_SHARDS, &w->count) || w->count == 0 ||
+        (w->count & (w->count - 1)) != 0)
+        return fail(out, "the number of shards must be a power of two from 1 to %u", LIMIT_SHARDS);
+    if (!group_exists(&v->groups, w->database))
+        return fail(out, "database 0 is not linearizable, and the ring already spreads its keys "
+                         "over all nodes: only a linearizable database has shards");
+    if (v->epoch == 0 || v->self == RING_NO_OWNER)
+        return fail(out, "this node is not in a ring: use a member of the cluster");
+    return true;
+}
+
+/* ---- before ---- */
+
+static bool check_protocol(const struct ring_view *v, FILE *out)
+{
+    for (uint16_t i = 0; i < v->member_count; i++) {
+        const struct member *m = &v->members[i];
+        bool gone = m->state == MEMBER_LEFT ? !m->lingers : m->going == MEMBER_GONE;
+
+        if (!gone && m->protocol != 0 && m->protocol < PROTOCOL_SHARDS)
+            return fail(
+                out,
+                "%s speaks protocol %u, but shards need protocol %u on every member: upgrade "
+                "it, or raise its protocol_max",
+                m->name, m->protocol, PROTOCOL_SHARDS);
+    }
+    return true;
+}
+
+static bool check_map(const struct ring_view *v, const struct wish *w, FILE *out)
+{
+    uint32_t shards = group_shards(v, w->database);
+    uint32_t announced = group_announced_shards(v, w->database);
+
+    if (w->count < shards)
+        return fail(out, "database %u has %u shards, and their number cannot be lowered",
+                    w->database, shards);
+    if (w->count > shards && w->count < announced)
+        return fail(out,
+                    "an earlier command has begun to give database %u %u shards: ask for at "
+                    "least as many",
+                    w->database, announced);
+    if (w->count == shards && shards > 1 && w->ordered != v->shards[w->database].ordered)
+        return fail(out,
+                    "database %u already has %u shards, %s --ordered: that can change only with "
+                    "their number",
+                    w->database, shards, w->ordered ? "without" : "with");
+    return true;
+}
+
+/* Returns the number of new replicas on a member. *busiest is the most on one of its workers. */
+static uint32_t count_replicas(const struct health *h, const struct wish *w, uint32_t first,
+                               uint16_t member, uint32_t *busiest)
+{
+    uint32_t by_worker[LIMIT_WORKERS] = {0}, all = 0;
+
+    *busiest = 0;
+    for (uint32_t shard = first; shard < w->count; shard++) {
+        struct group_id group = group_of_shard(w->database, shard);
+        uint32_t *here = &by_worker[group_worker_of(group, h->view.members[member].workers)];
+
+        if (!group_is_placed_on(&h->view, &h->index, group, member))
+            continue;
+        all++;
+        *busiest = (uint32_t)max_u64(*busiest, ++*here);
+    }
+    return all;
+}
+
+static bool check_member(const struct health *h, const struct wish *w, uint16_t member, FILE *out)
+{
+    const struct member *m = &h->view.members[member];
+    const struct report *report = h->report[member];
+    uint32_t busiest;
+
+    if (count_replicas(h, w, group_shards(&h->view, w->database), member, &busiest) == 0)
+        return true;
+    if (m->state == MEMBER_FAULTY)
+        return fail(out, "%s is down, and new shards need all their voters: start or remove it",
+                    m->name);
+    if (report == NULL || report_explains_lost_links(report))
+        return fail(out, "TRYAGAIN %s is not ready", m->name);
+    /* Its budget includes the shards that are announced. */
+    count_replicas(h, w, group_announced_shards(&h->view, w->database), member, &busiest);
+    uint64_t needed = fd_budget_for_groups(busiest);
+
+    if (busiest > 0 && needed > report->spare_files)
+        return fail(out,
+                    "a worker of %s needs %llu more open files for %u shards, but has %u to spare: "
+                    "raise the limit with ulimit -Hn or with LimitNOFILE= in the systemd unit, or "
+                    "use fewer shards",
+                    m->name, (unsigned long long)needed, w->count, report->spare_files);
+    return true;
+}
+
+bool admin_shard_check(struct gossipd *g, struct admin_request *r, FILE *out)
+{
+    const struct health *h = admin_health_assess(g, &r->poll);
+    uint32_t workers = 0;
+    char text[WARNING_TEXT];
+    struct wish w;
+
+    if (!read_wish(&r->words, &h->view, &w, out) || !check_protocol(&h->view, out))
+        return false;
+    if (!groups_describe(g, text, sizeof text))
+        return fail(out, "TRYAGAIN the linearizable databases are not bootstrapped: %s", text);
+    if (!check_map(&h->view, &w, out))
+        return false;
+    for (uint16_t i = 0; i < h->view.member_count; i++) {
+        if (!check_member(h, &w, i, out))
+            return false;
+        workers += h->view.members[i].state != MEMBER_LEFT ? h->view.members[i].workers : 0;
+    }
+    if (w.count > 2 * workers)
+        fprintf(out,
+                "note: the cluster has %u worker%s. Busy shards on one worker do not share their "
+                "syncs, so more shards pay off only when the cluster grows\n",
+                workers, workers == 1 ? "" : "s");
+    return true;
+}
+
+/* ---- afterwards ---- */
+
+/* NULL if the group is ready. A voter that is down is not waited for. */
+static const struct group_seat *find_unready_seat(const struct group_health *h, bool *lacks_voter)
+{
+    for (const struct group_seat *seat = h->seats; seat < h->seats + h->seat_count; seat++) {
+        *lacks_voter |= seat->wanted && seat->state == SEAT_DOWN;
+        if (seat->wanted && seat->state != SEAT_OK && seat->state != SEAT_DOWN &&
+            seat->state != SEAT_LAGGING && seat->state != SEAT_UNFIT)
+            return seat;
+    }
+    return NULL;
+}
+
+static bool check_shards(struct gossipd *g, const struct health *h, const struct wish *w,
+                         bool *lacks_voter, FILE *out)
+{
+    const struct group_reports reports = {&h->view, &h->index, h->group_report};
+    char reason[2 * LIMIT_NAME + 64] = "", name[LIMIT_NAME];
+    uint32_t ready = 0;
+
+    for (uint32_t shard = 0; shard < w->count; shard++) {
+        struct group_health health;
+
+        admin_group_assess(&reports, group_of_shard(w->database, shard), &(uint64_t){0}, &health);
+        const struct group_seat *seat = find_unready_seat(&health, lacks_voter);
+
+        if (health.service == SERVICE_OK && seat == NULL)
+            ready++;
+        else if (reason[0] == 0 && health.service != SERVICE_OK)
+            snprintf(reason, sizeof reason, "shard %u has no leader", shard);
+        else if (reason[0] == 0)
+            snprintf(reason, sizeof reason, "shard %u on %s: %s", shard,
+                     admin_name(g, &seat->node, name, sizeof name),
+                     admin_group_seat_text(seat->state));
+    }
+    return ready == w->count ||
+           fail(out, "TRYAGAIN %u of %u shards serve with all their voters (%s)", ready, w->count,
+                reason);
+}
+
+bool admin_shard_ready(struct gossipd *g, struct admin_request *r, FILE *out)
+{
+    const struct health *h = admin_health_assess(g, &r->poll);
+    const struct ring_view *v = &h->view;
+    bool lacks_voter = false;
+    struct wish w;
+
+    if (!read_wish(&r->words, v, &w, out))
+        return false;
+    if (v->groups.founding == 0 || group_announced_shards(v, w.database) < w.count)
+        return fail(out, "TRYAGAIN the shards are not announced yet");
+    if (!check_shards(g, h, &w, &lacks_voter, out))
+        return false;
+    if (group_shards(v, w.database) < w.count)
+        return fail(out, "TRYAGAIN the shards are not open yet");
+    for (uint16_t i = 0; i < v->member_count; i++)
+        if (v->members[i].state < MEMBER_FAULTY && !shards_are_known_to(g, &v->members[i].id))
+            return fail(out, "TRYAGAIN %s does not have the shard map yet", v->members[i].name);
+    fprintf(out, "Database %u serves with %u shards.\n", w.database, group_shards(v, w.database));
+    if (lacks_voter)
+        fputs("note: some shards lack a voter, because a member is down: see clockwise health\n",
+              out);
+    return true;
+}
