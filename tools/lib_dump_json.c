@@ -97,6 +97,22 @@ static void node(struct json *j, const struct dump *d)
     json_end(j);
 }
 
+static void shard_map(struct json *j, const struct ring_view *v)
+{
+    json_array(j, "sharded_databases");
+    for (uint32_t db = 0; db < LIMIT_DATABASES; db++) {
+        if (group_announced_shards(v, db) == 1)
+            continue;
+        json_object(j, NULL);
+        json_number(j, "database", db);
+        json_number(j, "shards", group_shards(v, db));
+        json_number(j, "announced_shards", group_announced_shards(v, db));
+        json_bool(j, "ordered", v->shards[db].ordered);
+        json_end(j);
+    }
+    json_end(j);
+}
+
 static void ring(struct json *j, const struct dump *d)
 {
     static uint32_t owned[LIMIT_MEMBERS];
@@ -114,6 +130,7 @@ static void ring(struct json *j, const struct dump *d)
     json_number(j, "n", v->n);
     if (v->self != RING_NO_OWNER)
         json_number(j, "self", v->self);
+    shard_map(j, v);
     json_array(j, "members");
     for (uint16_t i = 0; i < v->member_count; i++) {
         const struct member *m = &v->members[i];
@@ -248,16 +265,18 @@ static void group_members(struct json *j, const struct dump *d, const struct gro
 static void groups(struct json *j, const struct dump *d)
 {
     json_array(j, "groups");
-    for (uint32_t db = 0; db < LIMIT_DATABASES; db++) {
+    for (uint32_t i = 0; i < GROUP_NUMBERS; i++) {
+        struct group_id group = group_of_shard(i / LIMIT_SHARDS, i % LIMIT_SHARDS);
         char name[LIMIT_NAME];
         struct group_status s;
         uint32_t worker;
 
-        if (!dump_group(d, group_of(db), &worker, &s))
+        if (!dump_group(d, group, &worker, &s))
             continue;
         json_object(j, NULL);
-        json_number(j, "group", group_of(db).number);
-        json_number(j, "database", db);
+        json_number(j, "group", group.number);
+        json_number(j, "database", group_database(group));
+        json_number(j, "shard", group_shard(group));
         json_number(j, "worker", worker);
         json_text(j, "role", group_role_text(&s));
         json_text(j, "condition", group_condition_text(&s));

@@ -284,14 +284,16 @@ static void groups(const struct dump *d, FILE *out)
 {
     struct table t;
 
-    table_begin(&t, ">database|>worker|role|condition|leader|>era|>term|>voters|>learners|>last "
-                    "entry|>commit|>applied|>lag|>keys");
-    for (uint32_t db = 0; db < LIMIT_DATABASES; db++) {
+    table_begin(&t,
+                ">database|>shard|>worker|role|condition|leader|>era|>term|>voters|>learners|>last "
+                "entry|>commit|>applied|>lag|>keys");
+    for (uint32_t i = 0; i < GROUP_NUMBERS; i++) {
+        struct group_id group = group_of_shard(i / LIMIT_SHARDS, i % LIMIT_SHARDS);
         char text[TABLE_NUMBER], name[LIMIT_NAME];
         struct group_status s;
         uint32_t worker;
 
-        if (!dump_group(d, group_of(db), &worker, &s))
+        if (!dump_group(d, group, &worker, &s))
             continue;
         const uint64_t numbers[] = {s.era,
                                     s.term,
@@ -303,13 +305,14 @@ static void groups(const struct dump *d, FILE *out)
                                     group_lag(&s),
                                     s.keys};
 
-        table_add(&t, "%u", db);
+        table_add(&t, "%u", group_database(group));
+        table_add(&t, "%u", group_shard(group));
         table_add(&t, "%u", worker);
         table_add(&t, "%s", group_role_text(&s));
         table_add(&t, "%s", group_condition_text(&s));
         table_add(&t, "%s", node_id_is_zero(&s.leader) ? "-" : dump_node_name(d, &s.leader, name));
-        for (size_t i = 0; i < sizeof numbers / sizeof numbers[0]; i++)
-            table_add(&t, "%s", number_count(text, numbers[i]));
+        for (size_t k = 0; k < sizeof numbers / sizeof numbers[0]; k++)
+            table_add(&t, "%s", number_count(text, numbers[k]));
     }
     table_print(&t, out, "GROUPS");
 }
