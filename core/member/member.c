@@ -81,6 +81,7 @@ int member_receive(struct membership *m, const struct node_id *sender,
         rc = member_take_staged(m, &g->u.STAGED);
         break;
     case GOSSIP_DIGEST:
+        member_repeat_refusal(m, from);
         rc = member_take_digest(m, row, from, &g->u.DIGEST, now_us);
         break;
     case GOSSIP_REFUSED:

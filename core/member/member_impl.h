@@ -34,6 +34,7 @@ unsigned member_news_list(struct membership *m, struct member_row **out, unsigne
 void member_refuse(struct membership *m, const struct member_endpoint *to, const struct member *who,
                    enum gossip_refusal reason, const char *taken);
 /* Whoever lives there now is welcome. */
+void member_repeat_refusal(struct membership *m, const struct member_endpoint *to);
 void member_forgive(struct membership *m, const struct member *who);
 /* Somebody says, or this node sees, that the cluster cannot have it. If that lasts it is final; one that passes was
  * about an address that we have just left. */

@@ -38,15 +38,31 @@ void member_forgive(struct membership *m, const struct member *who)
         m->refusal[i].reason = 0;
 }
 
-void member_refuse(struct membership *m, const struct member_endpoint *to, const struct member *who,
-                   enum gossip_refusal reason, const char *taken)
+static void send_refusal(struct membership *m, const struct member_endpoint *to,
+                         enum gossip_refusal reason)
 {
     struct gossip g = {.kind = GOSSIP_REFUSED,
                        .u.REFUSED = {.reason = reason, .text = slice_str(m->row[0].m.name)}};
 
+    m->host.send(m->host.arg, to->address, to->port, &g, 1, 1);
+}
+
+void member_refuse(struct membership *m, const struct member_endpoint *to, const struct member *who,
+                   enum gossip_refusal reason, const char *taken)
+{
     remember(m, who, reason, taken);
     if (to != NULL)
-        m->host.send(m->host.arg, to->address, to->port, &g, 1, 1);
+        send_refusal(m, to, reason);
+}
+
+/* A node below the floor finds nothing wrong with the others, and soon stops describing itself. */
+void member_repeat_refusal(struct membership *m, const struct member_endpoint *to)
+{
+    const struct member_refusal *r =
+        m->protocol_floor != 0 ? member_refusal_at(m, to->address, to->port) : NULL;
+
+    if (r != NULL && r->reason == GOSSIP_REFUSED_VERSION)
+        send_refusal(m, to, GOSSIP_REFUSED_VERSION);
 }
 
 const struct member_refusal *member_refusal_at(const struct membership *m, const char *address,

@@ -2,6 +2,7 @@
  * said by one of a few members, with time passing in between. Whatever it is, the view made of it
  * is valid and nothing grows beyond its bounds. */
 #include "core/member/founding.h"
+#include "core/member/shard_map.h"
 #include "ipc/msg_codec.h"
 
 #include <stdio.h>
@@ -13,6 +14,7 @@ int LLVMFuzzerTestOneInput(const uint8_t *data, size_t size);
 
 static struct membership members;
 static struct founding founding;
+static struct shard_gossip shards;
 static void *memory;
 static struct ring_view view;
 
@@ -92,6 +94,17 @@ static void take_founding(const struct node_id *sender, struct gossip_FOUNDING *
         founding_job_done(&founding, 0, now_us);
 }
 
+static void take_shards(const struct node_id *sender, const struct gossip_SHARDS *m,
+                        uint64_t now_us)
+{
+    (void)shard_map_receive(&shards, sender, m);
+    shard_map_set_founding(&shards, m->founding % 4);
+    shard_map_set_published(&shards, &shards.map);
+    require(shard_map_step(&shards, now_us) > now_us);
+    for (uint32_t db = 0; db < LIMIT_DATABASES; db++)
+        require(ring_shards_valid(shards.map.databases[db]));
+}
+
 static void begin(void)
 {
     const struct founding_host founding_host = {
@@ -119,6 +132,7 @@ static void begin(void)
     memory = malloc(member_memory(FEW));
     member_init(&members, memory, FEW, &conf, &host, &self, 1000, 1);
     founding_init(&founding, &members, &founding_host, 2, &(struct founding_saved){0}, 1);
+    shard_map_init(&shards, &members, &(struct shard_map){0}, 0);
 }
 
 int LLVMFuzzerTestOneInput(const uint8_t *data, size_t size)
@@ -146,6 +160,8 @@ int LLVMFuzzerTestOneInput(const uint8_t *data, size_t size)
             break;
         if (g.kind == GOSSIP_FOUNDING)
             take_founding(&sender, &g.u.FOUNDING, now_us);
+        else if (g.kind == GOSSIP_SHARDS)
+            take_shards(&sender, &g.u.SHARDS, now_us);
         else
             (void)member_receive(&members, &sender, &from, &g, now_us);
         require(members.count >= 1 && members.count <= FEW);
