@@ -53,7 +53,7 @@ static int setup(void **state)
 {
     (void)state;
     memset(&x, 0, sizeof x);
-    kit_init(&x.kit, 3, 1);
+    kit_init(&x.kit, NODES, 1);
     kit_start_all(&x.kit, NODES);
     kit_run(&x.kit, 30 * SECOND, NULL, NULL);
     for (unsigned i = 0; i < NODES; i++) {
