@@ -1,9 +1,9 @@
 # The simulator compiles base/ and core/ on its own, because planted bugs exist only in its build.
-SIM_SRC := $(call folder,base core tests/sim tests/group) tests/raft/timeline.c
+SIM_SRC := $(call folder,base core tests/sim tests/group) tests/raft/timeline.c workers/script/script_stack.c
 SIM_OBJ := $(patsubst %.c,$(BUILD)/obj-sim/%.o,$(SIM_SRC))
 
 # tests/group lets the allocations of these files fail.
-SIM_STARVED := $(call folder,core/linearizable/group core/linearizable/rows core/linearizable/waiters core/linearizable/data core/linearizable/cache core/linearizable/tracking) base/buf.c base/hashmap.c base/resp_reply.c
+SIM_STARVED := $(call folder,core/linearizable/group core/linearizable/shard core/linearizable/rows core/linearizable/waiters core/linearizable/data core/linearizable/cache core/linearizable/tracking) base/buf.c base/hashmap.c base/resp_reply.c
 $(SIM_STARVED:%.c=$(BUILD)/obj-sim/%.o): ALL_CPPFLAGS += $(foreach f,malloc calloc realloc,-D$(f)=world_$(f))
 
 $(BUILD)/obj-sim/%.o: %.c | check-headers
@@ -12,7 +12,7 @@ $(BUILD)/obj-sim/%.o: %.c | check-headers
 	$(Q)$(CC) $(ALL_CPPFLAGS) $(ALL_CFLAGS) -DCLOCKWISE_PLANTED_BUGS -MMD -MP -c -o $@ $<
 
 # tests/group watches the leaders execute requests, and counts allocations.
-SIM_WRAPPED := group_forwarder_on_progress data_begin data_request_execute_with data_request_execute_waiting coord_put_here coord_put_after_read malloc calloc realloc free
+SIM_WRAPPED := group_forwarder_on_progress group_txn_keyspace data_begin data_request_execute_with data_request_execute_waiting coord_put_here coord_put_after_read malloc calloc realloc aligned_alloc free
 
 $(BUILD)/sim: $(SIM_OBJ)
 	$(if $(V),,@echo "  LD    $@")

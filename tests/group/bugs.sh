@@ -15,8 +15,9 @@ note() { # STATUS TEXT
 }
 
 while read -r program bug first; do
-    case $program in
-    sim) options="--groups --until-failure" ;;
+    case $program.$bug in
+    sim.GROUP_SHARD_*) options="--shards --until-failure" ;;
+    sim.*) options="--groups --until-failure" ;;
     *) options= ;;
     esac
     # Both simulators print the command that replays a failure, also after a failed assertion.

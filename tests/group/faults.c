@@ -47,7 +47,7 @@ static void kill_node(struct worker *w)
 static void cut_power(struct worker *w)
 {
     kill_node(w);
-    FOR_GROUPS (g)
+    FOR_ALL_GROUPS (g)
         if (w->node->replicas[g].disk != NULL)
             memory_disk_crash(w->node->replicas[g].disk, true);
 }
@@ -143,7 +143,7 @@ static bool drops_rows(const struct memory_disk *disk)
 
     memory_disk_inspect(disk, false, &own);
     FOR_NODES (n) {
-        FOR_GROUPS (g) {
+        FOR_ALL_GROUPS (g) {
             uint32_t ahead = 0;
 
             if (n->replicas[g].disk != disk || !can_lose(n, g) ||
@@ -212,10 +212,11 @@ static void toggle_distance(struct worker *unused)
     world.round_trip_ms = world.round_trip_ms > 0 ? 0 : below(200);
 }
 
+/* No rollback is possible once a database has shards. */
 static void change_release(struct worker *w)
 {
     kill_node(w);
-    w->node->old = !w->node->old;
+    w->node->old = !w->node->old && world.shard_bits == 0;
     rings_gossip();
 }
 
@@ -296,7 +297,7 @@ static bool can_lose(const struct node *victim, uint32_t group)
 
 static bool can_lose_node(const struct node *victim)
 {
-    FOR_GROUPS (g)
+    FOR_ALL_GROUPS (g)
         if (!can_lose(victim, g))
             return false;
     return true;
@@ -305,7 +306,7 @@ static bool can_lose_node(const struct node *victim)
 void faults_wipe(struct node *n)
 {
     LOG("node %d loses its disk", n->number);
-    FOR_GROUPS (g) {
+    FOR_ALL_GROUPS (g) {
         ASSERT(n->replicas[g].use == REPLICA_CLOSED);
         memory_disk_free(n->replicas[g].disk);
         n->replicas[g].disk = NULL;
@@ -318,6 +319,7 @@ static void wipe_disk(struct worker *w)
         return;
     kill_node(w);
     faults_wipe(w->node);
+    w->node->shards = (struct ring_shards){0};
 }
 
 static void replace_node(struct worker *w)
@@ -334,7 +336,7 @@ static void restore_disk(struct worker *w)
         return;
     kill_node(w);
     faults_wipe(w->node);
-    FOR_GROUPS (g) {
+    FOR_ALL_GROUPS (g) {
         struct replica *r = &w->node->replicas[g];
 
         r->disk = r->backup;
@@ -346,7 +348,7 @@ static void restore_disk(struct worker *w)
 
 static void back_up(struct worker *w)
 {
-    FOR_GROUPS (g) {
+    FOR_ALL_GROUPS (g) {
         struct replica *r = &w->node->replicas[g];
 
         memory_disk_free(r->backup);
@@ -357,7 +359,7 @@ static void back_up(struct worker *w)
 
 static void scrub(struct worker *w)
 {
-    FOR_GROUPS (g)
+    FOR_ALL_GROUPS (g)
         if (w->node->replicas[g].use == REPLICA_OPEN)
             memory_disk_scrub(w->node->replicas[g].disk);
     worker_disks_changed(w->node);
@@ -365,7 +367,7 @@ static void scrub(struct worker *w)
 
 static void damage_rows(struct worker *w)
 {
-    FOR_GROUPS (g)
+    FOR_ALL_GROUPS (g)
         if (w->node->replicas[g].disk != NULL && can_lose(w->node, g))
             for (uint32_t rows = 1 + below(3); rows > 0; rows--)
                 memory_disk_damage(w->node->replicas[g].disk);
@@ -374,7 +376,7 @@ static void damage_rows(struct worker *w)
 
 static void fail_sync(struct worker *w)
 {
-    FOR_GROUPS (g)
+    FOR_ALL_GROUPS (g)
         if (w->node->replicas[g].use == REPLICA_OPEN && can_lose(w->node, g))
             memory_disk_faults(w->node->replicas[g].disk)->failed = true;
     worker_disks_changed(w->node);
@@ -463,7 +465,7 @@ static void inject(uint32_t among, struct worker *w)
 static struct worker *choose_victim(void)
 {
     struct node *victim = &world.nodes[below(NODES)];
-    uint32_t group = below(world.group_count);
+    uint32_t group = world.shard_bits > 0 ? world_any_shard() : below(world.group_count);
     struct group_status status;
 
     if (chance(50)) {
@@ -521,7 +523,7 @@ void faults_heal(void)
         n->skew_ms = 0;
         n->slow_disk_ms = 0;
         n->disk_faults = (struct memory_disk_faults){0};
-        FOR_GROUPS (g)
+        FOR_ALL_GROUPS (g)
             if (n->replicas[g].disk != NULL)
                 memory_disk_scrub(n->replicas[g].disk);
         worker_disks_changed(n);

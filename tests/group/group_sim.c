@@ -1,215 +1,17 @@
 /* One run: faults under load, healing, perhaps a lost majority, a plain failover, and the final checks.
- * This file holds the checkers of progress. */
+ * sharded_run.c has the course of a run with a sharded database. */
 #include "tests/group/group_sim.h"
 
 #include "tests/group/world.h"
 #include "tests/raft/timeline.h"
 
-#define CHAOS_MS        5000
-#define HEALING_MS      20000
-#define LONG_TIMEOUT_MS 2000
-#define DELAY_MAX_MS    1600 /* no message is on its way for longer, and no worker is frozen */
-
+#define CHAOS_MS 5000
 /* These seeds have more groups than a cluster can have databases. */
 #define MANY_GROUPS_EVERY 127
 
-/* Where the ring wants each group, since the last healing. */
-static struct {
-    uint32_t count;
-    struct node *nodes[LIMIT_REPLICAS];
-} wishes[GROUPS];
-
 static bool has_tracking(void)
 {
-    return world.seed % 9 == 3;
-}
-
-static void take_wishes(void)
-{
-    FOR_GROUPS (g)
-        wishes[g].count = rings_wish(g, wishes[g].nodes);
-}
-
-static bool is_wanted(uint32_t group, const struct node *n)
-{
-    for (uint32_t i = 0; i < wishes[group].count; i++)
-        if (wishes[group].nodes[i] == n)
-            return true;
-    return false;
-}
-
-static void log_replicas(void)
-{
-    struct group_status s;
-
-    FOR_GROUPS (g) {
-        FOR_NODES (n) {
-            worker_status(n, g, &s);
-            if (s.state != GROUP_ABSENT || is_wanted(g, n))
-                LOG("group %u on node %d: %s, state %u, condition %u, voter %lx, era %u, term %lu, "
-                    "last %lu, commit %lu, applied %lu, expiring %lu",
-                    g, n->number,
-                    n == wishes[g].nodes[0] ? "preferred"
-                    : is_wanted(g, n)       ? "wanted"
-                                            : "unwanted",
-                    s.state, s.condition, s.voter, s.era, s.term, s.last_index, s.commit, s.applied,
-                    s.expiring);
-            for (uint32_t i = 0; i < s.member_count; i++)
-                LOG("    %s %lx on node %d", s.members[i].learner ? "learner" : "voter",
-                    s.members[i].voter, node_of(&s.members[i].node)->number);
-        }
-    }
-}
-
-static void await(bool (*reached)(void), const char *failure)
-{
-    if (world_run_until(reached, HEALING_MS))
-        return;
-    log_replicas();
-    world_fail("progress: %s", failure);
-}
-
-/* The preferred node leads exactly the wanted voters, and all other replicas are deleted. */
-static bool group_converged(uint32_t group)
-{
-    struct group_status leader, s;
-
-    worker_status(wishes[group].nodes[0], group, &leader);
-    if (!leader.serving || leader.member_count != wishes[group].count)
-        return false;
-    for (uint32_t i = 0; i < leader.member_count; i++) {
-        struct node *n = node_of(&leader.members[i].node);
-
-        worker_status(n, group, &s);
-        if (!is_wanted(group, n) || leader.members[i].learner || s.state < GROUP_FOLLOWER ||
-            s.voter != leader.members[i].voter || s.term != leader.term || s.condition != 0)
-            return false;
-    }
-    FOR_NODES (n)
-        if (!is_wanted(group, n) && n->replicas[group].disk != NULL)
-            return false;
-    return true;
-}
-
-static bool converged(void)
-{
-    FOR_GROUPS (g)
-        if (!group_converged(g))
-            return false;
-    return true;
-}
-
-static bool all_serve(void)
-{
-    FOR_GROUPS (g)
-        if (world.writes[g] == 0 || world.reads[g] == 0)
-            return false;
-    return true;
-}
-
-static void await_service(void)
-{
-    memset(world.writes, 0, sizeof world.writes);
-    memset(world.reads, 0, sizeof world.reads);
-    await(all_serve, "a database does not answer both reads and writes");
-}
-
-static void pause_clients(void)
-{
-    world.clients_run = false;
-    await(clients_idle, "a request gets no reply");
-}
-
-/* With tiny batches, a replica needs a sync for each entry, so it may catch up only after the writes. */
-static void converge_under_load(const char *failure)
-{
-    if (world.profile.batch_bytes == 1 && !world_run_until(converged, HEALING_MS))
-        world.clients_run = world.coordinating = false;
-    await(converged, failure);
-    pause_clients();
-}
-
-/* Afterwards nothing of the chaos is left: no message, no frozen worker and no request. */
-static void heal(void)
-{
-    faults_heal();
-    take_wishes();
-    world_run(300);
-    converge_under_load("the groups have not reached the wanted members after healing");
-    world_run(DELAY_MAX_MS);
-    await(converged, "the groups have left the wanted members again");
-    world.clients_run = true;
-}
-
-static uint32_t any_group(void)
-{
-    uint32_t first = !world.groups.db0_linearizable;
-
-    return first + below(world.group_count - first);
-}
-
-static void force_recover(uint32_t group, struct node *survivor)
-{
-    struct worker *w = worker_owning(survivor, group);
-    struct group_status s;
-
-    worker_enter(w);
-    worker_status(survivor, group, &s);
-    LOG("group %u is recovered by force on node %d, which has applied %lu of %lu", group,
-        survivor->number, s.applied, s.last_index);
-    history_recovered(group, s.applied);
-    int err = group_set_force_recover(w->set, group_id(group), world.era[group]);
-
-    if (err != 0)
-        world_fail("progress: the forced recovery of group %u fails: %s", group, err_text(err));
-    worker_leave(w);
-}
-
-/* If the group has lost its majority, recover it on its last good member, or else on an empty replica. */
-static void recover_if_lost(uint32_t group, const bool lost[NODES], struct node *empty)
-{
-    struct node *survivor = empty;
-    uint32_t good = 0;
-
-    FOR_NODES (n) {
-        if (is_wanted(group, n) && !lost[n->number]) {
-            survivor = n;
-            good++;
-        }
-    }
-    if (good < 2)
-        force_recover(group, survivor);
-}
-
-/* Two or all of a group's three nodes lose their disks, except that one may return with the old era. */
-static void lose_majority(void)
-{
-    struct node **members = wishes[any_group()].nodes;
-    uint32_t first = below(3), victims = chance(20) ? 3 : 2;
-    struct node *third = members[(first + 2) % 3];
-    bool lost[NODES] = {0};
-
-    world_run(100);
-    if (chance(50))
-        faults_isolate(third, true, true);
-    world_run(below(300));
-    for (uint32_t i = 0; i < victims; i++) {
-        struct node *n = members[(first + i) % 3];
-
-        lost[n->number] = true;
-        faults_kill_node(n, chance(50));
-        if (i > 0 || chance(50))
-            faults_wipe(n);
-    }
-    world_run(5);
-    memset(world.cut, 0, sizeof world.cut);
-    faults_start_node(third);
-    world_run(10 + below(600));
-    FOR_GROUPS (g)
-        recover_if_lost(g, lost, third);
-    await_service();
-    FOR_NODES (n)
-        faults_start_node(n);
+    return world.seed % 9 == 3 && world.shard_bits == 0;
 }
 
 static struct node *leaving;
@@ -251,7 +53,7 @@ static void cut_off(uint32_t group)
 static void fail_over(void)
 {
     enum { STOP, KILL, SILENT_KILL, CUT_OFF } kind = below(4);
-    uint32_t group = failing_group = any_group();
+    uint32_t group = failing_group = world_any_group();
 
     leaving = wishes[group].nodes[0];
     world.excused = kind == CUT_OFF ? leaving : NULL;
@@ -269,7 +71,7 @@ static void fail_over(void)
     LOG("failover of kind %u from node %d", kind, leaving->number);
     if (kind == STOP) {
         faults_set_stopping(leaving);
-        await(has_handed_over, "a stopping node does not hand over its groups");
+        progress_await(has_handed_over, "a stopping node does not hand over its groups");
     }
     if (kind == CUT_OFF)
         cut_off(group);
@@ -278,22 +80,23 @@ static void fail_over(void)
     /* No follower stands this early without the notice. */
     if (kind == KILL && !world_run_until(has_new_leader, ELECTION_MS * 7 / 10))
         world_fail("failover: a killed leader is not replaced before the election timeout");
-    await_service();
+    progress_await_service();
     memset(world.cut, 0, sizeof world.cut);
     faults_start_node(leaving);
-    converge_under_load("the groups have not reached the wanted members after a failover");
+    progress_converge_under_load("the groups have not reached the wanted members after a failover");
 }
 
 static void check_queues(void)
 {
-    uint32_t group = any_group();
+    uint32_t group = world_any_group();
 
-    pause_clients();
+    progress_pause_clients();
     queues_check();
     /* With a tiny tag table, a leader forgets waiters. */
     for (int round = 0; round < 3 && world.profile.streams == 0; round++) {
         queues_drill(group, wishes[group].nodes[0], wishes[group].count >= 3);
-        await(converged, "the groups have not reached the wanted members after a drill");
+        progress_await(progress_converged,
+                       "the groups have not reached the wanted members after a drill");
     }
     queues_check();
     world.clients_run = true;
@@ -303,58 +106,24 @@ static void check_coordination(void)
 {
     uint32_t group = !world.groups.db0_linearizable;
 
-    pause_clients();
+    progress_pause_clients();
     coordination_check(wishes[group].nodes[0], wishes[group].count >= 3);
-    await(converged, "the groups have not reached the wanted members after a drill");
+    progress_await(progress_converged,
+                   "the groups have not reached the wanted members after a drill");
     world.clients_run = true;
 }
 
 static void check_timing(void (*drill)(uint32_t group, struct node *const *nodes, uint32_t count))
 {
-    uint32_t group = any_group();
+    uint32_t group = world_any_group();
 
     world.errors_forbidden = false;
     world.excused = NULL;
     drill(group, wishes[group].nodes, wishes[group].count);
     faults_heal();
-    await(converged, "the groups have not reached the wanted members after a drill");
-    pause_clients();
-}
-
-/* All keys with a TTL have expired, and all replicas have applied the whole log. */
-static bool at_rest(void)
-{
-    struct group_status leader, s;
-
-    FOR_GROUPS (g) {
-        worker_status(wishes[g].nodes[0], g, &leader);
-        for (uint32_t i = 0; i < wishes[g].count; i++) {
-            worker_status(wishes[g].nodes[i], g, &s);
-            if (s.applied != leader.last_index || s.expiring > 0)
-                return false;
-        }
-    }
-    return converged();
-}
-
-static void check_replicas(void)
-{
-    await(at_rest, "keys do not expire, or a replica does not catch up");
-    FOR_GROUPS (g) {
-        uint64_t applied,
-            digest = memory_disk_digest(wishes[g].nodes[0]->replicas[g].disk, &applied);
-
-        for (uint32_t i = 1; i < wishes[g].count; i++)
-            if (memory_disk_digest(wishes[g].nodes[i]->replicas[g].disk, &applied) != digest)
-                world_fail("equal replicas: node %d has other rows of group %u than its leader",
-                           wishes[g].nodes[i]->number, g);
-    }
-    world.errors_forbidden = true;
-    world.excused = NULL;
-    FOR_GROUPS (g) {
-        clients_read_all(wishes[any_group()].nodes[0]->workers, g);
-        pause_clients();
-    }
+    progress_await(progress_converged,
+                   "the groups have not reached the wanted members after a drill");
+    progress_pause_clients();
 }
 
 static void check_cache(void)
@@ -365,8 +134,8 @@ static void check_cache(void)
     for (uint64_t end_ms = world.now_ms + CHAOS_MS / 3; world.now_ms < end_ms;
          world_run(1 + below(20)))
         cache_step();
-    heal();
-    pause_clients();
+    progress_heal();
+    progress_pause_clients();
     cache_check();
 }
 
@@ -449,8 +218,10 @@ static void found_groups(void)
     struct raft_member members[LIMIT_REPLICAS];
     struct raft_stored stored;
 
-    take_wishes();
-    FOR_GROUPS (g) {
+    progress_take_wishes();
+    FOR_ALL_GROUPS (g) {
+        if (world_is_shard(g) && g != world.group_count)
+            continue;
         world.era[g] = 1;
         for (uint32_t i = 0; i < wishes[g].count; i++)
             members[i] = (struct raft_member){.node = wishes[g].nodes[i]->id,
@@ -464,7 +235,7 @@ static void found_groups(void)
     world_later(announce_founding, NULL, below(200));
 }
 
-static void create(uint64_t seed, bool log)
+static void create(uint64_t seed, bool sharded, bool log)
 {
     world.seed = seed;
     world.logging = log;
@@ -477,13 +248,15 @@ static void create(uint64_t seed, bool log)
     world.timeout_ms = p->timeout_ms;
     world.groups.founding = rand_next(&world.rand) | 1;
     world.group_count = (uint32_t)one_of(2, 2, 4);
-    if (seed % MANY_GROUPS_EVERY == 0) {
-        world.group_count = GROUPS;
+    if (seed % MANY_GROUPS_EVERY == 0 && !sharded) {
+        world.group_count = MANY_GROUPS;
         world.profile.clients = CLIENTS;
     }
     world.groups.databases =
-        (uint8_t)(world.group_count == GROUPS ? LIMIT_DATABASES : world.group_count);
-    world.groups.db0_linearizable = chance(25) || world.group_count == GROUPS;
+        (uint8_t)(world.group_count == MANY_GROUPS ? LIMIT_DATABASES : world.group_count);
+    world.groups.db0_linearizable = chance(25) || world.group_count == MANY_GROUPS;
+    if (sharded)
+        sharded_run_choose();
     LOG("groups: %u nodes, N %u, %u groups, timeout %u ms, streams %u, batch %u bytes", nodes,
         p->replicas, world.group_count, p->timeout_ms, p->streams, p->batch_bytes);
     FOR_NODES (n) {
@@ -511,40 +284,39 @@ static void destroy(void)
 {
     FOR_NODES (n) {
         faults_kill_node(n, false);
-        FOR_GROUPS (g) {
+        FOR_ALL_GROUPS (g) {
             memory_disk_free(n->replicas[g].disk);
             memory_disk_free(n->replicas[g].backup);
         }
     }
+    runners_free();
     timeline_clear();
 }
 
-uint64_t group_sim_run(uint64_t seed, bool log)
+static void run_unsharded(uint64_t seed)
 {
-    int64_t allocations = world_allocations();
-
-    create(seed, log);
     faults_start();
     world_run(CHAOS_MS);
-    heal();
+    progress_heal();
     if (world.profile.disaster) {
-        lose_majority();
+        disaster_lose_majority(world_any_group());
         faults_start();
         world_run(CHAOS_MS / 3);
-        heal();
+        progress_heal();
     }
     if (world.profile.queues)
         check_queues();
     if (world.profile.coordination)
         check_coordination();
-    if (wishes[any_group()].count >= 3)
+    if (wishes[world_any_group()].count >= 3)
         fail_over();
     else
-        await_service();
-    pause_clients();
+        progress_await_service();
+    progress_pause_clients();
     if (has_tracking()) {
         tracking_drill();
-        await(converged, "the groups have not reached the wanted members after a drill");
+        progress_await(progress_converged,
+                       "the groups have not reached the wanted members after a drill");
     }
     if (seed % 2 == 0)
         check_timing(timing_drill_clocks);
@@ -552,11 +324,22 @@ uint64_t group_sim_run(uint64_t seed, bool log)
         check_timing(timing_drill_slow);
     else
         check_timing(timing_drill_long);
-    check_replicas();
+    progress_check_replicas();
     FOR_GROUPS (g)
         history_check(g);
     if (seed % 6 == 3 && !world.profile.disaster)
         check_cache();
+}
+
+uint64_t group_sim_run(uint64_t seed, bool sharded, bool log)
+{
+    int64_t allocations = world_allocations();
+
+    create(seed, sharded, log);
+    if (sharded)
+        sharded_run();
+    else
+        run_unsharded(seed);
     destroy();
     if (world_allocations() != allocations)
         world_fail("memory: %ld blocks are not freed", world_allocations() - allocations);

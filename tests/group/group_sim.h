@@ -6,7 +6,8 @@
 #include <stdint.h>
 
 /* Run one seed, at most once in a process, and return the hash of its trace. `log` prints the events.
- * If a checker fails, it prints the reason and exits with status 1. */
-uint64_t group_sim_run(uint64_t seed, bool log);
+ * If a checker fails, it prints the reason and exits with status 1. With `sharded` the run has a sharded database,
+ * which otherwise the seed decides. */
+uint64_t group_sim_run(uint64_t seed, bool sharded, bool log);
 
 #endif

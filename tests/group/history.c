@@ -109,6 +109,13 @@ int __wrap_data_request_execute_with(const struct data_keyspace *keyspace, struc
     struct worker *w = world.running;
     size_t before = buf_len(effects);
 
+    if (world_is_shard(keyspace->database)) {
+        int result = __real_data_request_execute_with(keyspace, effects, request, may_write, reply,
+                                                      extension);
+
+        txn_record_execution(keyspace, request, result, buf_len(effects) > before, reply);
+        return result;
+    }
     ASSERT(request.len > OP_TAG_BYTES && execution_count < EXECUTIONS);
     request.len -= OP_TAG_BYTES;
     uint32_t tag = load_le32(request.data + request.len);

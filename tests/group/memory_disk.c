@@ -788,6 +788,15 @@ void memory_disk_inspect(const struct memory_disk *d, bool synced, struct memory
         out->vote.era = out->config.era;
 }
 
+size_t memory_disk_count_rows(const struct memory_disk *d, struct slice prefix)
+{
+    size_t count = 0;
+
+    for (size_t i = 0; i < d->live.rows.count; i++)
+        count += slice_has_prefix(d->live.rows.at[i]->row.key, prefix);
+    return count;
+}
+
 uint64_t memory_disk_digest(const struct memory_disk *d, uint64_t *applied)
 {
     uint64_t digest = 0;

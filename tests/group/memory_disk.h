@@ -79,6 +79,9 @@ struct memory_disk_facts {
 /* What the replica sees, or with `synced` what would survive any power cut. */
 void memory_disk_inspect(const struct memory_disk *d, bool synced, struct memory_disk_facts *out);
 
+/* The number of applied rows whose key has this prefix. */
+size_t memory_disk_count_rows(const struct memory_disk *d, struct slice prefix);
+
 /* A hash of the applied rows, and the index of the last applied entry. */
 uint64_t memory_disk_digest(const struct memory_disk *d, uint64_t *applied);
 

@@ -209,10 +209,13 @@ int __wrap_data_request_execute_waiting(const struct data_keyspace *keyspace, st
                                         struct resp_out *reply, struct data_wait *wait)
 {
     struct worker *w = world.running;
+    size_t before = buf_len(effects);
     int err =
         __real_data_request_execute_waiting(keyspace, effects, request, may_write, reply, wait);
     uint8_t mark[5] = {MARK_SPACE};
 
+    if (world_is_shard(keyspace->database))
+        txn_record_execution(keyspace, request, err, buf_len(effects) > before, reply);
     if (chance(3))
         faults_aim(w);
     if (err != 0 || !world.profile.queues || (wait != NULL && wait->type != DATA_NONE))

@@ -112,9 +112,11 @@ struct publication *rings_publish(const struct node *n)
     v->self = (uint16_t)place_of(r, n);
     v->clock_ms = n->skew_ms % 2 != 0 ? -n->skew_ms : 0; /* half of the wrong clocks are noticed */
     v->groups = world.groups;
-    for (uint32_t database = 0; world.group_count == GROUPS && database < LIMIT_DATABASES;
+    for (uint32_t database = 0; world.group_count == MANY_GROUPS && database < LIMIT_DATABASES;
          database++)
-        v->shards[database].announced_bits = (uint8_t)__builtin_ctz(GROUPS / LIMIT_DATABASES);
+        v->shards[database].announced_bits = (uint8_t)__builtin_ctz(MANY_GROUPS / LIMIT_DATABASES);
+    if (world.shard_bits > 0)
+        v->shards[world.group_count] = n->shards;
     v->groups.founding = world.founded ? world.groups.founding : 0;
     for (int i = 0; i < r->count; i++)
         fill_member(&v->members[i], r, i, n);

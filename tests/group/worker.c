@@ -99,7 +99,9 @@ static void host_reply(void *context, uint64_t token, int status, struct slice r
 {
     if (status != -ERR_UNKNOWN && status != -ERR_UNAVAILABLE)
         ((struct worker *)context)->progress_ms = world.now_ms;
-    if (token & TRACKING_TOKEN)
+    if (token & SHARDED_TOKEN)
+        sharded_run_reply(context, token, status, reply);
+    else if (token & TRACKING_TOKEN)
         tracking_reply(context, token, status, reply);
     else if (token & COORDINATION_TOKEN)
         coordination_reply(context, token, status, reply);
@@ -112,6 +114,8 @@ static int host_resume(void *context, struct group_id id, bool cancel)
     uint32_t group = id.number;
     struct worker *w = context;
 
+    if (group >= GROUP_NUMBERS)
+        return runners_resume(w, id, cancel);
     if (!w->scripts[group].suspended)
         world_fail("contract: %d.%u resumes a script that has ended", w->node->number, w->index);
     w->progress_ms = world.now_ms;
@@ -135,11 +139,15 @@ static int host_script(void *context, struct group_id id, const struct data_keys
     uint32_t group = id.number;
     struct worker *w = context;
 
+    if (group >= GROUP_NUMBERS)
+        return runners_start(w, id, keyspace, effects, request, flags, reply);
     if (w->scripts[group].suspended)
         world_fail("contract: %d.%u starts a script during another", w->node->number, w->index);
     bool writes = flags & GROUP_WRITE;
     /* A blocking command that has proved long carries no tag of the history. */
-    int result = flags & GROUP_BLOCKS
+    int result = world_is_shard(group)
+                     ? txn_script_execute(keyspace, effects, request, flags, reply)
+                 : flags & GROUP_BLOCKS
                      ? data_request_execute_waiting(keyspace, effects, request, writes, reply, NULL)
                      : data_request_execute_with(keyspace, effects, request, writes, reply, NULL);
 
@@ -194,11 +202,19 @@ static uint64_t host_random_bits(void *context)
 
 static void host_event(void *context, struct group_id group, enum group_event event)
 {
-    static const char *const names[] = {
-        "leads",           "steps down",           "changes the members",
-        "is damaged",      "is reloaded",          "is released",
-        "is superseded",   "sends requests again", "steps its time back",
-        "retries a waiter"};
+    static const char *const names[] = {"leads",
+                                        "steps down",
+                                        "changes the members",
+                                        "is damaged",
+                                        "is reloaded",
+                                        "is released",
+                                        "is superseded",
+                                        "sends requests again",
+                                        "steps its time back",
+                                        "retries a waiter",
+                                        "coordinates a transaction",
+                                        "restarts a transaction",
+                                        "has a request wait for a lock"};
     struct worker *w = context;
 
     LOG("%d.%u, group %u: %s", w->node->number, w->index, group.number,
@@ -207,6 +223,15 @@ static void host_event(void *context, struct group_id group, enum group_event ev
         worker_revive_lost(w->node, true);
     if (event == GROUP_EVENT_LEADS || event == GROUP_EVENT_MEMBERS || event == GROUP_EVENT_RELOADED)
         faults_aim(w);
+}
+
+static void host_track(void *context, struct group_id group, enum data_access kind, uint64_t token,
+                       struct slice key)
+{
+    if (world_is_shard(group.number))
+        txn_cache_access(context, kind, key);
+    else
+        tracking_access(context, group, kind, token, key);
 }
 
 /* Pages that are not in memory. Any row can be evicted at any time, also right after its fetch. */
@@ -283,6 +308,7 @@ static int apply_and_note(void *context, const struct raft_entry *entry)
         copy.data = group_part_effects(&copy);
         history_applied(&copy, era);
         queues_applied(&copy);
+        txn_record_applied(&copy);
         if (world.profile.coordination &&
             context == world.running->node->replicas[!world.groups.db0_linearizable].disk)
             changes_applied(&copy);
@@ -312,7 +338,9 @@ static void set_disk_faults(const struct node *n, struct memory_disk *disk)
 static void finish_open(struct worker *w, uint32_t group, bool create)
 {
     struct replica *r = &w->node->replicas[group];
-    int err = world.chaos && chance(2) ? -ERR_IO : r->disk == NULL && !create ? -ERR_NOTFOUND : 0;
+    int err = r->broken || (world.chaos && chance(2)) ? -ERR_IO
+              : r->disk == NULL && !create            ? -ERR_NOTFOUND
+                                                      : 0;
 
     r->use = err == 0 ? REPLICA_OPEN : REPLICA_CLOSED;
     if (err != 0) {
@@ -373,7 +401,7 @@ static void schedule_disk_work(struct worker *w, uint32_t group)
 
 void worker_disks_changed(struct node *n)
 {
-    FOR_GROUPS (g) {
+    FOR_ALL_GROUPS (g) {
         if (n->replicas[g].use != REPLICA_OPEN)
             continue;
         set_disk_faults(n, n->replicas[g].disk);
@@ -426,7 +454,7 @@ static void turn(struct worker *w)
     if (w->spins > (world.profile.slice_bytes > 0 ? 20 * SPINS_MAX : SPINS_MAX))
         world_fail("progress: %d.%u is in a busy loop", w->node->number, w->index);
     wake_at(w, due_ms > w->slice_ends_ms ? due_ms : w->slice_ends_ms);
-    FOR_GROUPS (g) {
+    FOR_ALL_GROUPS (g) {
         struct replica *r = &w->node->replicas[g];
 
         if (r->use == REPLICA_OPEN && w == worker_owning(w->node, g) && memory_disk_busy(r->disk))
@@ -479,9 +507,10 @@ void worker_launch(struct worker *w)
                                   .defer = host_defer,
                                   .block = host_block,
                                   .fetch = host_fetch,
-                                  .track = tracking_access,
+                                  .track = host_track,
                                   .script = host_script,
-                                  .resume = host_resume};
+                                  .resume = host_resume,
+                                  .suspend = runners_suspend};
 
     if (w->set != NULL || w->index >= w->node->worker_count || !rings_has(w->node))
         return;
@@ -503,13 +532,18 @@ void worker_kill(struct worker *w, bool noticed)
     queues_disconnect(w);
     coordination_disconnect(w);
     tracking_disconnect(w);
+    sharded_run_disconnect(w);
     group_set_close(w->set);
-    FOR_GROUPS (g)
+    FOR_ALL_GROUPS (g)
         if (w->scripts[g].suspended)
             world_fail("contract: %d.%u has not cancelled its script", w->node->number, w->index);
+    for (uint32_t i = 0; i < GROUP_RUNNERS; i++)
+        if (w->runners[i] != NULL)
+            world_fail("contract: %d.%u has not cancelled a request across shards", w->node->number,
+                       w->index);
     free(w->ring);
     *w = (struct worker){.node = w->node, .index = w->index, .life = w->life + 1};
-    FOR_GROUPS (g) {
+    FOR_ALL_GROUPS (g) {
         struct replica *r = &w->node->replicas[g];
 
         if (w != worker_owning(w->node, g))

@@ -65,6 +65,10 @@ void world_run(uint64_t ms)
             coordination_step();
         else if (e->kind == EVENT_TRACKING)
             tracking_step();
+        else if (e->kind == EVENT_TXN_CLIENT)
+            txn_clients_step(e->number);
+        else if (e->kind == EVENT_SHARDING)
+            sharding_step();
         else if (e->kind == EVENT_CALL && world.chaos)
             e->call(e->worker);
         else if (e->kind != EVENT_CALL && !worker_handle(e))
@@ -91,6 +95,8 @@ static int64_t allocations;
 void *__real_malloc(size_t size), *__wrap_malloc(size_t size);
 void *__real_calloc(size_t count, size_t size), *__wrap_calloc(size_t count, size_t size);
 void *__real_realloc(void *old, size_t size), *__wrap_realloc(void *old, size_t size);
+void *__real_aligned_alloc(size_t alignment, size_t size),
+    *__wrap_aligned_alloc(size_t alignment, size_t size);
 void __real_free(void *block), __wrap_free(void *block);
 
 void *__wrap_malloc(size_t size)
@@ -111,6 +117,12 @@ void *__wrap_realloc(void *old, size_t size)
     return __real_realloc(old, size);
 }
 
+void *__wrap_aligned_alloc(size_t alignment, size_t size)
+{
+    allocations++;
+    return __real_aligned_alloc(alignment, size);
+}
+
 void __wrap_free(void *block)
 {
     allocations -= block != NULL;
@@ -125,6 +137,18 @@ struct worker *world_any_worker(void)
     for (int tries = 0; tries < 4 * NODES && !rings_has(n); tries++)
         n = &world.nodes[below(NODES)];
     return &n->workers[below(n->worker_count)];
+}
+
+uint32_t world_any_group(void)
+{
+    uint32_t first = !world.groups.db0_linearizable;
+
+    return first + below(world.group_count - first);
+}
+
+uint32_t world_any_shard(void)
+{
+    return group_of_shard(world.group_count, below(1u << world.shard_bits)).number;
 }
 
 int64_t world_allocations(void)

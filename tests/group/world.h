@@ -13,10 +13,14 @@
 
 #define NODES       8 /* that ever exist; a ring has at most five owners */
 #define WORKERS     3
-#define GROUPS      64 /* in the runs with many; the others have at most four */
+#define MANY_GROUPS 64 /* in the runs with many; the others have at most four, besides shards */
+#define SHARD_BITS  3  /* at most */
+#define GROUPS      (LIMIT_DATABASES << SHARD_BITS) /* every group's number is below this */
 #define CLIENTS     6
 #define PARTITIONS  8
 #define ELECTION_MS 200
+
+#define LONG_TIMEOUT_MS 2000
 
 #define WALL_START_MS 1700000000000
 
@@ -52,6 +56,7 @@ struct worker {
         int result;
         uint64_t until_ms;
     } scripts[GROUPS];
+    struct runner *runners[GROUP_RUNNERS]; /* of the unfinished requests across shards */
 };
 
 enum replica_use { REPLICA_CLOSED, REPLICA_OPENING, REPLICA_OPEN, REPLICA_CLOSING };
@@ -61,6 +66,7 @@ struct replica {
     struct group_disk interface;
     enum replica_use use;
     bool working; /* an EVENT_DISK is due */
+    bool broken;  /* it cannot be opened */
 };
 
 struct node {
@@ -74,6 +80,7 @@ struct node {
     int64_t skew_ms;
     uint64_t slow_disk_ms; /* added to all work of its disks */
     struct memory_disk_faults disk_faults;
+    struct ring_shards shards; /* what its gossipd knows of the sharded database */
     struct worker workers[WORKERS];
     struct replica replicas[GROUPS];
     struct event *lost; /* messages to it that may still arrive, newest first */
@@ -95,7 +102,9 @@ enum event_kind {
     EVENT_CALL,
     EVENT_QUEUES,
     EVENT_COORDINATION,
-    EVENT_TRACKING
+    EVENT_TRACKING,
+    EVENT_TXN_CLIENT,
+    EVENT_SHARDING
 };
 
 struct event {
@@ -146,6 +155,8 @@ struct world {
     uint32_t timeout_ms;
     struct ring_groups groups;
     uint32_t group_count; /* beyond LIMIT_DATABASES, they are further shards of the databases */
+    uint8_t shard_bits;   /* not 0: the database `group_count` is to have 2^shard_bits shards */
+    bool ordered;         /* likewise */
     struct ring rings[2];
     struct node nodes[NODES];
     bool cut[NODES][NODES]; /* from, to */
@@ -159,7 +170,24 @@ extern struct world world;
 #define FOR_NODES(n) for (struct node *n = world.nodes; n < world.nodes + NODES; n++)
 #define FOR_WORKERS(w, n)                                                                          \
     for (struct worker *w = (n)->workers; w < (n)->workers + (n)->worker_count; w++)
+
+/* The groups of the unsharded databases; the shards; both. */
 #define FOR_GROUPS(g) for (uint32_t g = !world.groups.db0_linearizable; g < world.group_count; g++)
+#define FOR_SHARDS(g)                                                                              \
+    for (uint32_t g = world.group_count; g < world_groups_end(); g += LIMIT_DATABASES)
+#define FOR_ALL_GROUPS(g)                                                                          \
+    for (uint32_t g = !world.groups.db0_linearizable; g < world_groups_end();                      \
+         g += g < world.group_count ? 1 : LIMIT_DATABASES)
+
+static inline uint32_t world_groups_end(void)
+{
+    return world.shard_bits > 0 ? (uint32_t)LIMIT_DATABASES << world.shard_bits : world.group_count;
+}
+
+static inline bool world_is_shard(uint32_t group)
+{
+    return world.shard_bits > 0 && group % LIMIT_DATABASES == world.group_count;
+}
 
 #define LOG(...) (world.logging ? world_log(__VA_ARGS__) : (void)0)
 
@@ -189,6 +217,9 @@ void world_run(uint64_t ms);
 bool world_run_until(bool (*reached)(void), uint64_t limit_ms);
 /* Mostly one of a node in the ring. */
 struct worker *world_any_worker(void);
+/* One of an unsharded database; one of the sharded database. */
+uint32_t world_any_group(void);
+uint32_t world_any_shard(void);
 /* Blocks from malloc() and its relatives that are not freed. */
 int64_t world_allocations(void);
 
@@ -215,6 +246,37 @@ struct memory_disk *worker_new_disk(const struct raft_stored *stored);
 /* Pass on a change of the node's disks or of their faults. */
 void worker_disks_changed(struct node *n);
 void worker_status(struct node *n, uint32_t group, struct group_status *out);
+
+/* runners.c: the callbacks of group_set_host for a request across shards. */
+int runners_start(struct worker *w, struct group_id runner, const struct data_keyspace *keyspace,
+                  struct buf *effects, struct slice request, uint32_t flags,
+                  struct resp_out *reply);
+int runners_resume(struct worker *w, struct group_id runner, bool cancel);
+int runners_suspend(void *worker, struct group_id runner);
+void runners_free(void);
+
+/* progress.c */
+
+/* Where the ring wants each group, since the last healing. */
+extern struct wish {
+    uint32_t count;
+    struct node *nodes[LIMIT_REPLICAS];
+} wishes[GROUPS];
+
+void progress_take_wishes(void);
+bool progress_is_wanted(uint32_t group, const struct node *n);
+void progress_await(bool (*reached)(void), const char *failure);
+bool progress_converged(void);
+void progress_await_service(void);
+void progress_pause_clients(void);
+/* It leaves the clients paused. */
+void progress_converge_under_load(const char *failure);
+void progress_heal(void);
+/* The clients are paused. */
+void progress_check_replicas(void);
+
+/* disaster.c. Two or all of a group's three nodes lose their disks, except that one may return with the old era. */
+void disaster_lose_majority(uint32_t group);
 
 /* rings.c */
 void rings_found(uint32_t nodes);
@@ -276,6 +338,27 @@ void tracking_access(void *worker, struct group_id group, enum data_access kind,
 void tracking_disconnect(const struct worker *w);
 /* Cut the cache off while its keys are written, and then start no further round. The other clients are paused. */
 void tracking_drill(void);
+
+/* The sharded database. sharded.h has what only its files share. Its tokens have this bit. */
+#define SHARDED_TOKEN ((uint64_t)1 << 40)
+/* Adapt the profile; after the cluster has started, do the whole run. */
+void sharded_run_choose(void);
+void sharded_run(void);
+void sharded_run_reply(struct worker *w, uint64_t token, int status, struct slice reply);
+void sharded_run_disconnect(const struct worker *w);
+void sharding_step(void);
+/* Shard the database, if the attempts during the faults have not. The cluster is healthy. */
+void sharding_finish(void);
+void txn_clients_step(uint32_t client);
+bool txn_clients_idle(void);
+void txn_cache_access(struct worker *w, enum data_access kind, struct slice key);
+/* Note an execution that has ended with this result. */
+void txn_record_execution(const struct data_keyspace *keyspace, struct slice request, int result,
+                          bool has_effects, const struct resp_out *reply);
+void txn_record_applied(const struct raft_entry *entry);
+/* Execute a request as a worker's script runner does. */
+int txn_script_execute(const struct data_keyspace *keyspace, struct buf *effects,
+                       struct slice request, uint32_t flags, struct resp_out *reply);
 
 /* timing.c: drills on a healthy cluster, for a group on these nodes. The caller heals the faults that they leave. */
 void timing_drill_clocks(uint32_t group, struct node *const *nodes, uint32_t count);

@@ -53,6 +53,7 @@ struct batch {
     unsigned jobs;
     bool stop_at_failure, silent;
     bool database_0, groups, mergeable; /* the runs of each seed */
+    bool shards;                        /* each run of the groups has a sharded database */
     const char *bug;
     const char *program;
     struct result *results; /* [last - first + 1] */
@@ -88,7 +89,7 @@ static void start_job(struct job *job, const struct batch *b, uint64_t seed)
             trace ^= sim_run_mergeable(&options);
         }
         if (b->groups)
-            trace ^= group_sim_run(seed, options.log);
+            trace ^= group_sim_run(seed, b->shards, options.log);
         fflush(stdout);
         _exit(write(fds[1], &trace, sizeof trace) == sizeof trace ? 0 : 2);
     }
@@ -109,7 +110,7 @@ static void say_failed(const struct batch *b, uint64_t seed, int status)
     if (b->bug != NULL)
         printf(" --bug %s", b->bug);
     if (!b->database_0)
-        printf(b->groups ? " --groups" : " --mergeable");
+        printf(b->shards ? " --shards" : b->groups ? " --groups" : " --mergeable");
     if (b->options.ring)
         printf(" --ring");
     if (b->options.repair)
@@ -191,6 +192,7 @@ static void inject_bug(struct batch *b, const char *name, int bug)
     sim_bug = bug;
     b->bug = name;
     b->groups = strncmp(name, "GROUP_", 6) == 0 || strncmp(name, "RAFT_", 5) == 0;
+    b->shards |= strncmp(name, "GROUP_SHARD_", 12) == 0;
     b->mergeable = false;
     for (int i = 1; i < BUGS; i++)
         b->mergeable |= bugs[i].bug == bug && bugs[i].mergeable;
@@ -249,11 +251,12 @@ static void usage(FILE *out)
     fprintf(
         out,
         "usage: sim --seeds A-B [--bug NAME] [--jobs J] [--nodes N] [--ops N] [--trace] "
-        "[--log] [--ring] [--repair] [--early] [--cold] [--groups] [--mergeable] "
+        "[--log] [--ring] [--repair] [--early] [--cold] [--groups] [--shards] [--mergeable] "
         "[--until-failure]\n"
         "       sim --list-bugs | --check-bugs | --check-replay\n"
         "Each seed simulates database 0, and then the linearizable databases;\n"
         "--groups simulates only the latter, and --ring, --repair and --early only the former;\n"
+        "--shards is --groups with a sharded database in every run, not in a quarter of them;\n"
         "--mergeable simulates only counters, hashes, sets and sorted sets in database 0,\n"
         "which otherwise every fourth seed does as well;\n"
         "--ring changes the ring in every run, not in some of them; --repair likewise runs\n"
@@ -309,25 +312,17 @@ static int report(const struct batch *b, bool trace)
 
 int main(int argc, char **argv)
 {
-    static const struct option options[] = {{"seeds", required_argument, NULL, 's'},
-                                            {"bug", required_argument, NULL, 'b'},
-                                            {"jobs", required_argument, NULL, 'j'},
-                                            {"nodes", required_argument, NULL, 'n'},
-                                            {"ops", required_argument, NULL, 'o'},
-                                            {"until-failure", no_argument, NULL, 'u'},
-                                            {"trace", no_argument, NULL, 't'},
-                                            {"ring", no_argument, NULL, 'r'},
-                                            {"repair", no_argument, NULL, 'e'},
-                                            {"early", no_argument, NULL, 'E'},
-                                            {"cold", no_argument, NULL, 'c'},
-                                            {"log", no_argument, NULL, 'l'},
-                                            {"list-bugs", no_argument, NULL, 'L'},
-                                            {"check-bugs", no_argument, NULL, 'C'},
-                                            {"check-replay", no_argument, NULL, 'R'},
-                                            {"groups", no_argument, NULL, 'g'},
-                                            {"mergeable", no_argument, NULL, 'm'},
-                                            {"help", no_argument, NULL, 'h'},
-                                            {NULL, 0, NULL, 0}};
+    static const struct option options[] = {
+        {"seeds", required_argument, NULL, 's'},  {"bug", required_argument, NULL, 'b'},
+        {"jobs", required_argument, NULL, 'j'},   {"nodes", required_argument, NULL, 'n'},
+        {"ops", required_argument, NULL, 'o'},    {"until-failure", no_argument, NULL, 'u'},
+        {"trace", no_argument, NULL, 't'},        {"ring", no_argument, NULL, 'r'},
+        {"repair", no_argument, NULL, 'e'},       {"early", no_argument, NULL, 'E'},
+        {"cold", no_argument, NULL, 'c'},         {"log", no_argument, NULL, 'l'},
+        {"list-bugs", no_argument, NULL, 'L'},    {"check-bugs", no_argument, NULL, 'C'},
+        {"check-replay", no_argument, NULL, 'R'}, {"groups", no_argument, NULL, 'g'},
+        {"shards", no_argument, NULL, 'S'},       {"mergeable", no_argument, NULL, 'm'},
+        {"help", no_argument, NULL, 'h'},         {NULL, 0, NULL, 0}};
     struct batch b = {.first = 1,
                       .last = 20,
                       .jobs = 1,
@@ -343,7 +338,7 @@ int main(int argc, char **argv)
             continue;
         else if (c == 'b')
             inject_bug(&b, optarg, find_bug(optarg));
-        else if (c == 'g')
+        else if (c == 'g' || c == 'S')
             b.database_0 = b.mergeable = false;
         else if (c == 'm')
             b.database_0 = b.groups = false;
@@ -373,6 +368,7 @@ int main(int argc, char **argv)
             usage(c == 'h' ? stdout : stderr);
             return c == 'h' ? 0 : 2;
         }
+        b.shards |= c == 'S';
     }
     if (b.options.ring || b.options.repair || b.options.early || b.options.cold)
         b.groups = false;

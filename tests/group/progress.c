@@ -1,0 +1,164 @@
+/* The checkers of progress: after healing, each group reaches its wanted members, serves, and comes to rest. */
+#include "tests/group/world.h"
+
+#define HEALING_MS   20000
+#define DELAY_MAX_MS 1600 /* no message is on its way for longer, and no worker is frozen */
+
+struct wish wishes[GROUPS];
+
+void progress_take_wishes(void)
+{
+    FOR_ALL_GROUPS (g)
+        wishes[g].count = rings_wish(g, wishes[g].nodes);
+}
+
+bool progress_is_wanted(uint32_t group, const struct node *n)
+{
+    for (uint32_t i = 0; i < wishes[group].count; i++)
+        if (wishes[group].nodes[i] == n)
+            return true;
+    return false;
+}
+
+static void log_replicas(void)
+{
+    struct group_status s;
+
+    FOR_ALL_GROUPS (g) {
+        FOR_NODES (n) {
+            worker_status(n, g, &s);
+            if (s.state != GROUP_ABSENT || progress_is_wanted(g, n))
+                LOG("group %u on node %d: %s, state %u, condition %u, voter %lx, era %u, term %lu, "
+                    "last %lu, commit %lu, applied %lu, expiring %lu",
+                    g, n->number,
+                    n == wishes[g].nodes[0]    ? "preferred"
+                    : progress_is_wanted(g, n) ? "wanted"
+                                               : "unwanted",
+                    s.state, s.condition, s.voter, s.era, s.term, s.last_index, s.commit, s.applied,
+                    s.expiring);
+            for (uint32_t i = 0; i < s.member_count; i++)
+                LOG("    %s %lx on node %d", s.members[i].learner ? "learner" : "voter",
+                    s.members[i].voter, node_of(&s.members[i].node)->number);
+        }
+    }
+}
+
+void progress_await(bool (*reached)(void), const char *failure)
+{
+    if (world_run_until(reached, HEALING_MS))
+        return;
+    log_replicas();
+    world_fail("progress: %s", failure);
+}
+
+/* The preferred node leads exactly the wanted voters, and all other replicas are deleted. */
+static bool group_converged(uint32_t group)
+{
+    struct group_status leader, s;
+
+    worker_status(wishes[group].nodes[0], group, &leader);
+    if (!leader.serving || leader.member_count != wishes[group].count)
+        return false;
+    for (uint32_t i = 0; i < leader.member_count; i++) {
+        struct node *n = node_of(&leader.members[i].node);
+
+        worker_status(n, group, &s);
+        if (!progress_is_wanted(group, n) || leader.members[i].learner ||
+            s.state < GROUP_FOLLOWER || s.voter != leader.members[i].voter ||
+            s.term != leader.term || s.condition != 0)
+            return false;
+    }
+    FOR_NODES (n)
+        if (!progress_is_wanted(group, n) && n->replicas[group].disk != NULL)
+            return false;
+    return true;
+}
+
+bool progress_converged(void)
+{
+    FOR_ALL_GROUPS (g)
+        if (!group_converged(g))
+            return false;
+    return true;
+}
+
+static bool all_serve(void)
+{
+    FOR_GROUPS (g)
+        if (world.writes[g] == 0 || world.reads[g] == 0)
+            return false;
+    return true;
+}
+
+void progress_await_service(void)
+{
+    memset(world.writes, 0, sizeof world.writes);
+    memset(world.reads, 0, sizeof world.reads);
+    progress_await(all_serve, "a database does not answer both reads and writes");
+}
+
+void progress_pause_clients(void)
+{
+    world.clients_run = false;
+    progress_await(clients_idle, "a request gets no reply");
+    progress_await(txn_clients_idle, "a request to the sharded database gets no reply");
+}
+
+/* With tiny batches, a replica needs a sync for each entry, so it may catch up only after the writes. */
+void progress_converge_under_load(const char *failure)
+{
+    if (world.profile.batch_bytes == 1 && !world_run_until(progress_converged, HEALING_MS))
+        world.clients_run = world.coordinating = false;
+    progress_await(progress_converged, failure);
+    progress_pause_clients();
+}
+
+/* Afterwards nothing of the chaos is left: no message, no frozen worker and no request. */
+void progress_heal(void)
+{
+    faults_heal();
+    progress_take_wishes();
+    world_run(300);
+    if (world.shard_bits > 0)
+        sharding_finish();
+    progress_converge_under_load("the groups have not reached the wanted members after healing");
+    world_run(DELAY_MAX_MS);
+    progress_await(progress_converged, "the groups have left the wanted members again");
+    world.clients_run = true;
+}
+
+/* All keys with a TTL have expired, and all replicas have applied the whole log. */
+static bool at_rest(void)
+{
+    struct group_status leader, s;
+
+    FOR_ALL_GROUPS (g) {
+        worker_status(wishes[g].nodes[0], g, &leader);
+        for (uint32_t i = 0; i < wishes[g].count; i++) {
+            worker_status(wishes[g].nodes[i], g, &s);
+            if (s.applied != leader.last_index || s.expiring > 0)
+                return false;
+        }
+    }
+    return progress_converged();
+}
+
+void progress_check_replicas(void)
+{
+    progress_await(at_rest, "keys do not expire, or a replica does not catch up");
+    FOR_ALL_GROUPS (g) {
+        uint64_t applied,
+            digest = memory_disk_digest(wishes[g].nodes[0]->replicas[g].disk, &applied);
+
+        for (uint32_t i = 1; i < wishes[g].count; i++)
+            if (memory_disk_digest(wishes[g].nodes[i]->replicas[g].disk, &applied) != digest)
+                world_fail("equal replicas: node %d has other rows of group %u than its leader",
+                           wishes[g].nodes[i]->number, g);
+    }
+    world.errors_forbidden = true;
+    world.excused = NULL;
+    FOR_GROUPS (g) {
+        clients_read_all(wishes[world_any_group()].nodes[0]->workers, g);
+        progress_pause_clients();
+    }
+}

@@ -1,0 +1,99 @@
+/* What the files of a run with a sharded database share. Its clients send the transactions of txn.h through
+ * group_set_route(). */
+#ifndef CLOCKWISE_TESTS_GROUP_SHARDED_H
+#define CLOCKWISE_TESTS_GROUP_SHARDED_H
+
+#include "base/number.h"
+#include "tests/group/txn.h"
+#include "tests/group/world.h"
+
+/* With SHARDED_TOKEN. A token with neither is the number of a transaction. */
+#define OPERATOR_TOKEN ((uint64_t)1 << 41)
+#define DIRECT_TOKEN   ((uint64_t)1 << 42)
+
+/* What the simulator knows of a transaction, besides the history. */
+struct call {
+    struct txn *txn;
+    uint32_t number, flags;
+    uint32_t declared; /* the keys that a script declares, as bits */
+    uint32_t spelling; /* decides the case of its letters, and so makes its bytes unique */
+    uint64_t hash;     /* of those bytes, by which an execution is recognized */
+    uint32_t needs;    /* the shards without which it may fail, as bits */
+    struct worker *worker;
+    uint64_t submitted_ms;
+    struct txn_point *coordinated; /* its last execution across shards */
+};
+
+enum txn_mix {
+    TXN_MIX_RACE, /* the database is often empty, so that it can be sharded */
+    TXN_MIX_ALL,
+    TXN_MIX_NO_FLUSH, /* nor SCAN, so that other keys can exist */
+    TXN_MIX_NO_WAITS, /* one request at a time, and none that blocks */
+    TXN_MIX_HOT       /* the same on few keys, without a pause */
+};
+
+static inline bool worker_runs(const struct worker *w)
+{
+    return w->set != NULL && w->frozen_until_ms <= world.now_ms;
+}
+
+static inline uint32_t all_shards(void)
+{
+    return (1u << (1u << world.shard_bits)) - 1;
+}
+
+/* txn_choose.c */
+void txn_choose_keys(void);
+struct slice txn_key_name(uint32_t key);
+/* The shards of these keys if there are 2^bits; both as bits. */
+uint32_t txn_key_shards(uint32_t keys, uint32_t bits);
+/* Fill in the transaction and `declared`. `watch` is the connection's, or NULL. */
+void txn_choose(struct call *c, enum txn_mix mix, const struct txn *watch);
+
+/* txn_script.c */
+/* Set `flags` and `hash`, and append the request. `cursor` is that of a SCAN. */
+void txn_script_encode(struct call *c, struct slice cursor, struct buf *out);
+/* The result is valid until the next call. */
+const char *txn_script_describe(const struct call *c);
+
+/* txn_record.c */
+/* A draft is part of the history once it is kept. */
+struct call *txn_record_draft(void);
+bool txn_record_is_unique(const struct call *draft);
+void txn_record_keep(struct call *draft);
+struct call *txn_record_call(uint64_t number);
+void txn_record_end(struct call *c, enum txn_outcome outcome, struct slice reply);
+/* Check the history, or forget it. The next begins with an empty database. No request may be pending. */
+void txn_record_check(void);
+void txn_record_forget(void);
+
+/* txn_clients.c */
+void txn_clients_start(void);
+void txn_clients_set_mix(enum txn_mix mix);
+void txn_clients_reply(struct worker *w, uint64_t token, int status, struct slice reply);
+void txn_clients_disconnect(const struct worker *w);
+/* While errors are forbidden: the shards that may cause some, as bits, and the longest wait for a reply, or 0. */
+void txn_clients_demand(uint32_t excused_shards, uint64_t longest_ms);
+/* Run a transaction on a new connection until it is answered. The cluster is healthy. */
+const struct txn *txn_clients_run(const struct txn *t);
+/* The lists for which a client waits, as bits. */
+uint32_t txn_clients_awaited(void);
+void txn_clients_cancel_all(void);
+
+/* txn_cache.c: a cache of tracked keys in each worker. */
+/* May this worker send a tracked read? */
+bool txn_cache_track(struct worker *w);
+void txn_cache_answered(const struct call *c);
+void txn_cache_disconnect(const struct worker *w);
+void txn_cache_check(void);
+
+/* sharding.c */
+void sharding_start(void);
+/* Does some node know that the database has all its shards? */
+bool sharding_is_open(void);
+/* The operators ask again, as they do after a forced recovery. */
+void sharding_repeat(void);
+void sharding_reply(uint64_t token, int status, struct slice reply);
+void sharding_disconnect(const struct worker *w);
+
+#endif

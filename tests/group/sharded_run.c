@@ -1,0 +1,329 @@
+/* The course of a run with a sharded database: its creation, faults under load, healing, a drill, and the final checks.
+ * Up to two unsharded databases run beside it, with the clients of clients.c. */
+#include "tests/group/sharded.h"
+
+#include "core/ring/position.h"
+
+#include <stdio.h>
+
+#define CREATION_MS 2000
+#define CHAOS_MS    4000
+#define QUIET_MS                                                                                   \
+    (5 * ELECTION_MS) /* a silent coordinator is noticed, and its transaction resolved */
+#define STARVED_MS   1000
+#define INTENT_SPACE 0x09
+
+/* A request outside the history. */
+static struct {
+    bool pending;
+    int status;
+    struct slice reply;
+} direct;
+
+void sharded_run_choose(void)
+{
+    struct profile *p = &world.profile;
+    uint32_t others = chance(60) ? 0 : 1 + chance(20);
+
+    world.shard_bits = (uint8_t)(1 + below(SHARD_BITS - chance(50)));
+    world.ordered = chance(30);
+    world.group_count = others + !world.groups.db0_linearizable;
+    world.groups.databases = (uint8_t)(world.group_count + 1);
+    p->clients = others;
+    p->queues = p->coordination = p->stream_clients = false;
+    /* A commit needs many round trips, and a few should succeed. */
+    p->timeout_ms = world.timeout_ms = (uint32_t[]){300, 800, 2000}[below(3)];
+    p->fault_ms *= 2;
+    if (chance(60)) {
+        p->loss /= 5;
+        p->delays /= 10;
+        p->jitter_ms = (uint32_t)min_u64(p->jitter_ms, 3);
+        p->sync_ms = (uint32_t)min_u64(p->sync_ms, 8);
+    }
+    LOG("database %u is to have %u shards%s", world.group_count, 1u << world.shard_bits,
+        world.ordered ? ", ordered" : "");
+}
+
+void sharded_run_reply(struct worker *w, uint64_t token, int status, struct slice reply)
+{
+    token &= ~SHARDED_TOKEN;
+    if (token & OPERATOR_TOKEN) {
+        sharding_reply(token & ~OPERATOR_TOKEN, status, reply);
+    } else if (token & DIRECT_TOKEN) {
+        direct.pending = false;
+        direct.status = status;
+        direct.reply = history_save(reply, slice_of(NULL, 0));
+    } else {
+        txn_clients_reply(w, token, status, reply);
+    }
+}
+
+void sharded_run_disconnect(const struct worker *w)
+{
+    sharding_disconnect(w);
+    txn_clients_disconnect(w);
+    txn_cache_disconnect(w);
+}
+
+static bool has_direct_reply(void)
+{
+    return !direct.pending;
+}
+
+/* Repeat a command with up to two arguments until it is answered. The cluster is healthy. */
+static struct slice ask(uint32_t flags, const char *name, const char *first, const char *second)
+{
+    struct slice argv[] = {slice_str(name), slice_str(first),
+                           slice_str(second != NULL ? second : "")};
+    struct buf request = {0};
+
+    ASSERT(data_request_begin(&request, DATA_REQUEST_COMMAND, 2, 0) == 0 &&
+           data_request_add_command(&request, 2 + (second != NULL), argv) == 0);
+    direct.status = -ERR_AGAIN;
+    for (int tries = 0; direct.status != 0; tries++) {
+        struct worker *w = world_any_worker();
+
+        if (tries == 100)
+            world_fail("progress: %s %s fails with %s", name, first, err_name(direct.status));
+        if (!worker_runs(w))
+            continue;
+        worker_enter(w);
+        ASSERT(group_set_route(w->set, world.group_count, &(struct group_order){0},
+                               SHARDED_TOKEN | DIRECT_TOKEN, flags, buf_slice(&request)) == 0);
+        direct.pending = true;
+        worker_leave(w);
+        progress_await(has_direct_reply, "a request to the sharded database gets no reply");
+    }
+    buf_free(&request);
+    return direct.reply;
+}
+
+static const struct txn *run_command(enum txn_command_kind kind, uint32_t key)
+{
+    static uint16_t values = UINT16_MAX / 4;
+
+    return txn_clients_run(&(struct txn){
+        .count = 1, .commands = {{kind, (uint8_t)key, 0, (uint16_t)(4 * values--), 0}}});
+}
+
+/* This decides all unknown outcomes. */
+static void read_all(void)
+{
+    struct txn t = {.kind = TXN_EXEC, .count = TXN_KEYS};
+
+    for (uint8_t k = 0; k < TXN_KEYS; k++)
+        t.commands[k] = (struct txn_command){k < TXN_STRINGS ? TXN_DO_LRANGE
+                                             : k < TXN_SETS  ? TXN_DO_GET
+                                                             : TXN_DO_SMEMBERS,
+                                             .key = k};
+    txn_clients_run(&t);
+}
+
+static void check_no_waiter_is_due(void)
+{
+    world_run(QUIET_MS);
+    for (uint32_t k = TXN_LISTS; k < TXN_STRINGS; k++)
+        if (txn_clients_awaited() >> k & 1 &&
+            !slice_equal(run_command(TXN_DO_LRANGE, k)->reply, slice_str("*0\r\n")) &&
+            txn_clients_awaited() >> k & 1)
+            world_fail("no lost wake-up: a client still waits for %c, which has an element",
+                       'a' + k);
+}
+
+/* The waiters that have outlived the faults must still be served. */
+static void check_waiters(void)
+{
+    if (txn_clients_awaited() != 0)
+        check_no_waiter_is_due();
+    if (txn_clients_awaited() != 0) {
+        run_command(TXN_DO_RPUSH, (uint32_t)__builtin_ctz(txn_clients_awaited()));
+        check_no_waiter_is_due();
+    }
+    txn_clients_cancel_all();
+}
+
+static void endure_faults(uint64_t ms)
+{
+    if (!world.chaos)
+        faults_start();
+    world_run(ms);
+    progress_heal();
+    world.clients_run = false;
+    check_waiters();
+    read_all();
+}
+
+/* Drills. The clients are paused before and after each, and the cluster is healthy. */
+
+static void run_without_errors(enum txn_mix mix, uint64_t ms)
+{
+    txn_clients_set_mix(mix);
+    /* With a tiny tag table, a leader forgets streams and reports unknown outcomes. */
+    world.errors_forbidden = world.profile.streams == 0;
+    world.clients_run = true;
+    world_run(ms);
+}
+
+static void drill_hot_keys(void)
+{
+    /* Tiny batches and slices need a round trip for each row. */
+    txn_clients_demand(
+        0, world.profile.batch_bytes == 1 || world.profile.slice_bytes > 0 ? 0 : STARVED_MS);
+    run_without_errors(TXN_MIX_HOT, STARVED_MS + 100);
+}
+
+/* A node dies with its leaders and coordinators. The clients of the others see no error. */
+static void drill_failover(void)
+{
+    struct node *victim = wishes[world_any_shard()].nodes[0];
+
+    run_without_errors(TXN_MIX_ALL, 200 + below(100));
+    LOG("drill: node %d fails", victim->number);
+    faults_kill_node(victim, chance(50));
+    world_run(QUIET_MS);
+    progress_pause_clients();
+    world.errors_forbidden = false;
+    faults_start_node(victim);
+}
+
+static void set_broken(uint32_t group, bool broken)
+{
+    for (uint32_t i = 0; i <= wishes[group].count / 2; i++) {
+        struct node *n = wishes[group].nodes[i];
+
+        n->replicas[group].broken = broken;
+        worker_kill(worker_owning(n, group), true);
+        faults_start_node(n);
+    }
+}
+
+/* One shard has no majority. Only the requests that need it may fail. */
+static void drill_lost_shard(void)
+{
+    uint32_t group = world_any_shard();
+
+    LOG("drill: group %u loses its majority", group);
+    world_run(ELECTION_MS);
+    set_broken(group, true);
+    world_run(QUIET_MS);
+    txn_clients_demand(1u << group_shard(group_id(group)), 0);
+    run_without_errors(TXN_MIX_NO_WAITS, world.timeout_ms + QUIET_MS);
+    progress_pause_clients();
+    world.errors_forbidden = false;
+    set_broken(group, false);
+}
+
+static void drill(void)
+{
+    uint32_t kind = below(3);
+
+    /* A request may wait for a lock until a dead coordinator is noticed, but only for half of this. */
+    worker_set_timeouts(2 * LONG_TIMEOUT_MS);
+    if (kind == 0 && wishes[world.group_count].count >= 3)
+        drill_failover();
+    else if (kind == 1)
+        drill_lost_shard();
+    else
+        drill_hot_keys();
+    progress_pause_clients();
+    txn_clients_demand(0, 0);
+    world.errors_forbidden = false;
+    progress_await(progress_converged,
+                   "the groups have not reached the wanted members after a drill");
+    check_waiters();
+    read_all();
+}
+
+static const char *anchor_of(uint32_t group)
+{
+    static char name[24];
+
+    for (uint32_t i = 0;; i++) {
+        snprintf(name, sizeof name, "anchor%u", i);
+        if (data_row_shard_of_slot(position_slot_of_key(slice_str(name)), world.shard_bits) ==
+            group_shard(group_id(group)))
+            return name;
+    }
+}
+
+/* A forced recovery may lose writes and leave transactions half applied, so no history spans it. But the shards that
+ * have kept their majority keep their keys, and the database works afterwards. */
+static void endure_disaster(void)
+{
+    uint32_t eras[GROUPS];
+
+    txn_record_check();
+    FOR_SHARDS (g)
+        ask(GROUP_WRITE, "SET", anchor_of(g), "kept");
+    memcpy(eras, world.era, sizeof eras);
+    txn_clients_set_mix(TXN_MIX_NO_FLUSH);
+    world.clients_run = true;
+    disaster_lose_majority(chance(50) ? world.group_count : world_any_shard());
+    FOR_SHARDS (g)
+        eras[g] = eras[g] == world.era[g];
+    sharding_repeat();
+    progress_heal();
+    world.clients_run = false;
+    txn_clients_cancel_all();
+    FOR_SHARDS (g)
+        if (eras[g] && !slice_equal(ask(0, "GET", anchor_of(g), NULL), slice_str("$4\r\nkept\r\n")))
+            world_fail("forced recovery: group %u has lost a key, although it was not recovered",
+                       g);
+    run_command(TXN_DO_SCRIPT_FLUSH, 0);
+    ask(GROUP_WRITE | GROUP_FREES, "FLUSHDB", "SYNC", NULL);
+    txn_record_forget();
+    txn_clients_set_mix(TXN_MIX_ALL);
+    world.clients_run = true;
+    endure_faults(CHAOS_MS / 3);
+}
+
+/* Neither an intent nor a commit record is left, nor anything of the deleted keys. */
+static bool is_clean(void)
+{
+    struct group_status s;
+
+    FOR_SHARDS (g) {
+        const struct memory_disk *disk = wishes[g].nodes[0]->replicas[g].disk;
+
+        worker_status(wishes[g].nodes[0], g, &s);
+        if (s.in_doubt > 0 || s.keys > 0 || s.data_bytes > 0 ||
+            memory_disk_count_rows(disk, slice_of((uint8_t[]){INTENT_SPACE}, 1)) > 0)
+            return false;
+        /* Each epoch may have the row of the search for streams. */
+        if (memory_disk_count_rows(disk, slice_of((uint8_t[]){DATA_SPACE_EPOCH}, 1)) > 1)
+            return false;
+    }
+    return true;
+}
+
+void sharded_run(void)
+{
+    txn_choose_keys();
+    txn_clients_start();
+    sharding_start();
+    if (chance(40)) {
+        faults_start();
+    } else {
+        world.founded = true;
+        rings_gossip();
+    }
+    world_run_until(sharding_is_open, CREATION_MS);
+    /* Otherwise the faults go on while the map spreads. */
+    if (!sharding_is_open())
+        progress_heal();
+    endure_faults(CHAOS_MS);
+    if (world.profile.disaster)
+        endure_disaster();
+    drill();
+    txn_record_check();
+    /* A lock that is left would fail these. */
+    for (uint32_t k = 0; k < TXN_KEYS; k++)
+        if (ask(GROUP_WRITE | GROUP_FREES, "DEL", (const char *)txn_key_name(k).data, NULL)
+                .data[0] != ':')
+            world_fail("progress: %c cannot be deleted: %s", 'a' + k,
+                       history_printable(direct.reply));
+    progress_await(is_clean, "a shard keeps an intent, a commit record, or rows of deleted keys");
+    progress_check_replicas();
+    FOR_GROUPS (g)
+        history_check(g);
+}

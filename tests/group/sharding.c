@@ -1,0 +1,155 @@
+/* The operators who shard the database, and each node's gossipd, which spreads the map with delays. */
+#include "tests/group/sharded.h"
+
+#define OPERATORS 2
+
+struct admin {
+    struct worker *worker; /* NULL: it has no request */
+    uint8_t bits;
+    uint64_t next_ms;
+};
+
+static struct {
+    struct admin operators[OPERATORS];
+    uint32_t speed; /* per cent of the steps in which a node learns something */
+    bool done;      /* an operator has been told OK for all shards */
+} map;
+
+#define FOR_OPERATORS(o) for (struct admin *o = map.operators; o < map.operators + OPERATORS; o++)
+
+void sharding_start(void)
+{
+    map.speed = (uint32_t[]){4, 15, 60}[below(3)];
+    world_schedule(EVENT_SHARDING, NULL, below(100), 0);
+}
+
+bool sharding_is_open(void)
+{
+    FOR_NODES (n)
+        if (n->shards.bits == world.shard_bits)
+            return true;
+    return false;
+}
+
+static bool read_replicas(struct node *n)
+{
+    bool changed = false;
+    struct group_status s;
+
+    FOR_SHARDS (g) {
+        worker_status(n, g, &s);
+        world.era[g] = (uint32_t)max_u64(world.era[g], s.era);
+        if (s.shards.announced_bits > world.shard_bits || s.shards.bits > s.shards.announced_bits)
+            world_fail("map: group %u has shards that nobody has asked for", g);
+        changed |= ring_shards_merge(&n->shards, s.shards);
+    }
+    return changed;
+}
+
+static void gossip(struct node *n)
+{
+    const struct node *peer = world_any_worker()->node;
+    bool changed = read_replicas(n);
+
+    if (peer->workers[0].set != NULL && !world.cut[peer->number][n->number])
+        changed |= ring_shards_merge(&n->shards, peer->shards);
+    if (!changed)
+        return;
+    LOG("node %d knows %u shards, and %u announced ones", n->number, 1u << n->shards.bits,
+        1u << n->shards.announced_bits);
+    FOR_WORKERS (w, n)
+        if (w->set != NULL)
+            world_schedule(EVENT_VIEW, w, below(world.chaos && chance(20) ? 500 : 20), 0);
+}
+
+/* Some ask for fewer shards, and some repeat the request long after it has succeeded. */
+static void operate(struct admin *o)
+{
+    struct worker *w = world_any_worker();
+
+    if (o->worker != NULL || world.now_ms < o->next_ms || !worker_runs(w) ||
+        (map.done && (!world.chaos || below(300) != 0)))
+        return;
+    o->bits = world.shard_bits > 1 && world.chaos && chance(25)
+                  ? (uint8_t)(1 + below(world.shard_bits - 1))
+                  : world.shard_bits;
+    worker_enter(w);
+    if (group_set_shard(w->set, world.group_count, o->bits, world.ordered,
+                        SHARDED_TOKEN | OPERATOR_TOKEN | (uint64_t)(o - map.operators)) == 0) {
+        LOG("%d.%u is asked for %u shards", w->node->number, w->index, 1u << o->bits);
+        o->worker = w;
+    }
+    worker_leave(w);
+    if (!map.done)
+        faults_aim(w);
+}
+
+void sharding_step(void)
+{
+    world_schedule(EVENT_SHARDING, NULL, 1 + below(20), 0);
+    FOR_NODES (n)
+        if (n->workers[0].set != NULL && chance(map.speed))
+            gossip(n);
+    /* Without faults two operators could supersede each other for a long time. */
+    FOR_OPERATORS (o)
+        if (o == map.operators || (world.chaos && chance(3)))
+            operate(o);
+    txn_cache_check();
+}
+
+void sharding_reply(uint64_t token, int status, struct slice reply)
+{
+    struct admin *o = &map.operators[token];
+
+    if (o->worker == NULL)
+        world_fail("replies: an operator gets a reply that it does not wait for");
+    LOG("the request for %u shards ends: %s", 1u << o->bits,
+        status == 0 ? history_printable(reply) : err_name(status));
+    map.done |= status == 0 && reply.data[0] == '+' && o->bits == world.shard_bits;
+    *o = (struct admin){.next_ms = world.now_ms + below(100)};
+}
+
+void sharding_disconnect(const struct worker *w)
+{
+    FOR_OPERATORS (o)
+        if (o->worker == w)
+            o->worker = NULL;
+}
+
+void sharding_repeat(void)
+{
+    map.done = false;
+    FOR_OPERATORS (o)
+        o->bits = 0;
+}
+
+static bool is_done(void)
+{
+    FOR_OPERATORS (o)
+        if (o->worker != NULL)
+            return false;
+    return map.done;
+}
+
+static bool all_know(void)
+{
+    FOR_NODES (n)
+        FOR_WORKERS (w, n)
+            if (w->set != NULL && w->ring->view.shards[world.group_count].bits != world.shard_bits)
+                return false;
+    return true;
+}
+
+void sharding_finish(void)
+{
+    /* The clients get a chance to race it, and then leave the database empty. A write that has timed out may fill it again. */
+    for (int round = 0; !world_run_until(is_done, 10 * (uint64_t)ELECTION_MS) && round < 3;
+         round++) {
+        progress_pause_clients();
+        if (!sharding_is_open())
+            txn_clients_run(&(struct txn){.count = 1, .commands = {{.kind = TXN_DO_FLUSHDB}}});
+    }
+    progress_await(is_done, "the database cannot be sharded");
+    world.clients_run = true;
+    progress_await(all_know, "the map does not reach all workers");
+}
