@@ -85,7 +85,9 @@ struct group_replica {
     struct node_id wanted[LIMIT_REPLICAS];
     uint32_t wanted_count;
     bool wanted_here;
-    bool broken; /* the last attempt to open it has failed */
+    bool broken;          /* the last attempt to open it has failed */
+    uint8_t heartbeats;   /* claims since one last gave it a turn */
+    uint8_t eager_rounds; /* see group_link_stir() */
 
     /* While it runs. */
     const struct group_disk *disk;
@@ -231,6 +233,12 @@ void group_link_keep_alive(struct group_set *s);
 
 /* Do that member and this node speak this protocol version? */
 bool group_link_speaks(const struct group_set *s, uint16_t member, uint8_t protocol);
+/* The members or the leader of a group may have changed. For a while its pings go to other nodes too. */
+void group_link_stir(struct group_replica *r);
+/* Give a running replica a message, and a turn if it needs one. Returns what raft_receive() does. */
+int group_link_receive_raft(struct group_replica *r, uint16_t member, const struct raft_msg *m);
+/* `running` is that of a PONG or TIMED_PONG about the groups from `first` on. */
+void group_link_on_pong(struct group_set *s, uint16_t member, uint32_t first, uint32_t running);
 /* Answer a PING or TIMED_PING. */
 void group_link_on_ping(struct group_set *s, struct group_peer from, const struct group_msg *m);
 

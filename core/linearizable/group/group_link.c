@@ -1,11 +1,52 @@
 /* How a group set reaches other workers and itself, and the pings that carry its leaders' claims. A candidate pings
- * too, which measures the round trips that its election needs. */
+ * too, which measures the round trips that its election needs.
+ *
+ * A worker may have hundreds of idle shards. So a ping covers 32 shards of a database, and a claim or an answer that tells
+ * a shard above 0 nothing new gives it no turn. */
 #include "base/check.h"
 #include "core/linearizable/group/group_lead.h"
 #include "core/protocol.h"
 
 /* Nodes outside a group get its claim with every so many pings. It lets a removed replica leave. */
 #define OUTSIDER_PINGS 10
+
+/* That holds for a shard above 0 only in so many such rounds after a change, and later in one of so many. */
+#define EAGER_ROUNDS 20
+
+#define HEARTBEATS_PER_TURN 20
+
+/* The blocks of groups that pings are about. Block 0 has shard 0 of every database. */
+#define BLOCKS_PER_DATABASE (LIMIT_SHARDS / GROUP_PING_BITS)
+#define BLOCKS              (1 + LIMIT_DATABASES * BLOCKS_PER_DATABASE)
+
+_Static_assert(LIMIT_DATABASES <= GROUP_PING_BITS, "block 0 fits a ping");
+
+static uint32_t block_of(struct group_id group, uint32_t *bit)
+{
+    uint32_t database = group_database(group), shard = group_shard(group);
+
+    *bit = shard == 0 ? database : (shard - 1) % GROUP_PING_BITS;
+    return shard == 0 ? 0 : 1 + database * BLOCKS_PER_DATABASE + (shard - 1) / GROUP_PING_BITS;
+}
+
+static uint32_t first_of(uint32_t block)
+{
+    return block == 0 ? 0
+                      : group_of_shard((block - 1) / BLOCKS_PER_DATABASE,
+                                       1 + (block - 1) % BLOCKS_PER_DATABASE * GROUP_PING_BITS)
+                            .number;
+}
+
+/* The replica that a bit of a ping stands for, if it runs. Otherwise NULL. */
+static struct group_replica *replica_at(struct group_set *s, uint32_t first, uint32_t bit)
+{
+    uint32_t number = first < LIMIT_DATABASES ? bit : first + bit * LIMIT_DATABASES;
+
+    if (number >= (first < LIMIT_DATABASES ? LIMIT_DATABASES : GROUP_NUMBERS) ||
+        !group_is_known(s, group_id(number)))
+        return NULL;
+    return s->replicas[number].life == LIFE_RUNNING ? &s->replicas[number] : NULL;
+}
 
 bool group_link_present(const struct group_set *s, uint16_t member)
 {
@@ -107,12 +148,11 @@ static void send_ping(struct group_set *s, struct group_peer to, uint32_t first,
 void group_link_on_ping(struct group_set *s, struct group_peer from, const struct group_msg *m)
 {
     const struct group_msg_TIMED_PING *ping = &m->u.TIMED_PING;
-    uint32_t first = m->u.PING.group / GROUP_PING_BITS * GROUP_PING_BITS, running = 0;
+    uint32_t first = m->u.PING.group, running = 0;
 
     ASSERT(m->kind == GROUP_MSG_PING || m->kind == GROUP_MSG_TIMED_PING);
     for (uint32_t i = 0; i < GROUP_PING_BITS; i++)
-        if (group_is_known(s, group_id(first + i)))
-            running |= (uint32_t)(s->replicas[first + i].life == LIFE_RUNNING) << i;
+        running |= (uint32_t)(replica_at(s, first, i) != NULL) << i;
     if (m->kind == GROUP_MSG_PING) {
         group_link_send(s, from, group_id(first),
                         &(struct group_msg){GROUP_MSG_PONG, .u.PONG.running = running});
@@ -123,7 +163,7 @@ void group_link_on_ping(struct group_set *s, struct group_peer from, const struc
     if (ping->round_trip_ms > 0)
         group_path_add_round_trip(s, from.member, ping->round_trip_ms - 1);
     for (uint32_t left = ping->untimed & running; left != 0; left &= left - 1)
-        group_time_encode(&s->replicas[first + (uint32_t)__builtin_ctz(left)]);
+        group_time_encode(replica_at(s, first, (uint32_t)__builtin_ctz(left)));
     /* The turn may have begun before the ping was sent. */
     uint64_t wall_ms = s->wall_ms + (group_max(group_clock_ms(s), s->now_ms) - s->now_ms);
 
@@ -134,34 +174,83 @@ void group_link_on_ping(struct group_set *s, struct group_peer from, const struc
             .u.TIMED_PONG = {.running = running, .sent_ms = ping->sent_ms, .wall_ms = wall_ms}});
 }
 
-/* One payload for each of the member's workers: the claims of the groups, and a ping. Bit i is group `first` + i. */
-static void ping_groups(struct group_set *s, uint16_t member, uint32_t first, uint32_t groups)
+void group_link_on_pong(struct group_set *s, uint16_t member, uint32_t first, uint32_t running)
 {
+    ASSERT(member < s->view->member_count);
+    for (; running != 0; running &= running - 1) {
+        struct group_replica *r = replica_at(s, first, (uint32_t)__builtin_ctz(running));
+
+        if (r == NULL || r->lead == NULL || r->founding != s->founding)
+            continue;
+        raft_set_clock(r->raft, s->now_ms, group_time_ms(r));
+        if (raft_link_up(r->raft, &s->view->members[member].id) || group_shard(r->group) == 0 ||
+            !r->lead->time_agreed)
+            group_replica_touch(r);
+    }
+}
+
+int group_link_receive_raft(struct group_replica *r, uint16_t member, const struct raft_msg *m)
+{
+    struct group_set *s = r->set;
+    const struct node_id *from = &s->view->members[member].id;
+
+    ASSERT(r->life == LIFE_RUNNING);
+    if (group_shard(r->group) == 0 || !raft_is_heartbeat(r->raft, m) ||
+        ++r->heartbeats > HEARTBEATS_PER_TURN) {
+        r->heartbeats = 0;
+        group_replica_touch(r);
+        return raft_receive(r->raft, from, m);
+    }
+    uint64_t due_ms = group_schedule_get(&s->turns, r->group);
+
+    if (due_ms == raft_election_due_ms(r->raft))
+        due_ms = GROUP_NEVER;
+    int rc = raft_receive(r->raft, from, m);
+
+    due_ms = group_min(due_ms, raft_election_due_ms(r->raft));
+    group_replica_set_due(r, due_ms);
+    s->due_ms = group_min(s->due_ms, due_ms);
+    return rc;
+}
+
+/* One payload for each of the member's workers: the claims of a block's groups, and a ping. */
+static void ping_groups(struct group_set *s, uint16_t member, uint32_t first, uint32_t groups,
+                        bool full_round)
+{
+    const struct node_id *node = &s->view->members[member].id;
+    struct group_replica *replicas[GROUP_PING_BITS];
+    uint16_t workers[GROUP_PING_BITS];
     struct raft_msg claim;
 
-    ASSERT(first % GROUP_PING_BITS == 0 && buf_len(&s->out) == 0);
+    ASSERT(buf_len(&s->out) == 0);
+    for (uint32_t left = groups; left != 0; left &= left - 1) {
+        uint32_t i = (uint32_t)__builtin_ctz(left);
+
+        replicas[i] = replica_at(s, first, i);
+        ASSERT(replicas[i] != NULL);
+        workers[i] = group_link_owner(s, member, replicas[i]->group).worker;
+    }
     while (groups != 0) {
-        struct group_peer to =
-            group_link_owner(s, member, group_id(first + (uint32_t)__builtin_ctz(groups)));
+        struct group_peer to = {member, workers[__builtin_ctz(groups)]};
         uint32_t untimed = 0;
 
         encode_busy(s, member);
 
         for (uint32_t left = groups; left != 0; left &= left - 1) {
             uint32_t i = (uint32_t)__builtin_ctz(left);
-            struct group_replica *r = &s->replicas[first + i];
+            struct group_replica *r = replicas[i];
 
-            if (group_link_owner(s, member, r->group).worker != to.worker)
+            if (workers[i] != to.worker)
                 continue;
-            ASSERT(r->life == LIFE_RUNNING);
             groups &= ~(1u << i);
             untimed |= (uint32_t)!r->has_time << i;
-            if (!raft_claim(r->raft, &s->view->members[member].id, &claim))
+            if (!raft_claim(r->raft, node, &claim))
                 continue;
             (void)group_msg_encode_raft(&s->out, &claim);
-            if (claim.u.CLAIM.to != 0 && measures(s, member))
+            if (claim.u.CLAIM.to != 0 && measures(s, member) &&
+                (first == 0 || full_round || r->eager_rounds > 0))
                 group_time_encode(r);
-            group_replica_offer_reload(r, &s->view->members[member].id);
+            group_replica_offer_reload(r, node);
         }
         send_ping(s, to, first, untimed);
     }
@@ -172,29 +261,47 @@ static bool needs_pings(const struct group_replica *r)
     return r->lead != NULL || (r->life == LIFE_RUNNING && raft_is_standing(r->raft));
 }
 
+void group_link_stir(struct group_replica *r)
+{
+    r->eager_rounds = EAGER_ROUNDS;
+}
+
 void group_link_follow_role(struct group_replica *r)
 {
+    if (r->lead == NULL)
+        group_link_stir(r); /* for when it leads */
     group_schedule_set(&r->set->pinging, r->group, needs_pings(r) ? 0 : GROUP_NEVER);
 }
 
-static void ping_member(struct group_set *s, uint16_t member, bool outsiders)
+/* In a full round. The shards take turns, so that their claims do not open all links at once. */
+static bool tells_outsiders(const struct group_replica *r)
 {
-    uint32_t first = 0, groups = 0;
+    uint32_t shard = group_shard(r->group);
+
+    return r->lead != NULL &&
+           (shard == 0 || r->eager_rounds > 0 ||
+            (r->set->pings / OUTSIDER_PINGS + shard / GROUP_PING_BITS) % EAGER_ROUNDS == 0);
+}
+
+static void ping_member(struct group_set *s, uint16_t member, bool full_round)
+{
+    uint32_t groups[BLOCKS], blocks = 0, bit;
 
     ASSERT(member != s->view->self);
     GROUP_FOR_DUE (g, &s->pinging, 0, 0) {
         const struct group_replica *r = &s->replicas[g.number];
+        uint32_t block = block_of(g, &bit);
 
-        if (g.number >= first + GROUP_PING_BITS) {
-            ping_groups(s, member, first, groups);
-            first = g.number - g.number % GROUP_PING_BITS;
-            groups = 0;
-        }
-        if (needs_pings(r) &&
-            ((outsiders && r->lead != NULL) || concerns(r, &s->view->members[member].id)))
-            groups |= 1u << (g.number - first);
+        if (!needs_pings(r) ||
+            !((full_round && tells_outsiders(r)) || concerns(r, &s->view->members[member].id)))
+            continue;
+        while (blocks <= block)
+            groups[blocks++] = 0;
+        groups[block] |= 1u << bit;
     }
-    ping_groups(s, member, first, groups);
+    for (uint32_t block = 0; block < blocks; block++)
+        if (groups[block] != 0)
+            ping_groups(s, member, first_of(block), groups[block], full_round);
 }
 
 static uint64_t ping_at(struct group_set *s, uint64_t now_ms)
@@ -203,11 +310,14 @@ static uint64_t ping_at(struct group_set *s, uint64_t now_ms)
         return GROUP_NEVER;
     if (now_ms < s->ping_due_ms)
         return s->ping_due_ms;
-    bool outsiders = s->pings++ % OUTSIDER_PINGS == 0;
+    bool full_round = s->pings++ % OUTSIDER_PINGS == 0;
 
     for (uint16_t member = 0; member < s->view->member_count; member++)
         if (member != s->view->self && group_link_present(s, member))
-            ping_member(s, member, outsiders);
+            ping_member(s, member, full_round);
+    if (full_round)
+        GROUP_FOR_DUE (g, &s->pinging, 0, 0)
+            s->replicas[g.number].eager_rounds -= s->replicas[g.number].eager_rounds > 0;
     return s->ping_due_ms = now_ms + group_retry_ms(s);
 }
 

@@ -78,6 +78,7 @@ void group_replica_place(struct group_replica *r, const struct ring_index *index
 
     r->wanted_count = group_place_leader_first(view, index, r->group, members);
     r->wanted_here = false;
+    group_link_stir(r);
     for (uint32_t i = 0; i < r->wanted_count; i++) {
         ASSERT(members[i] < view->member_count);
         r->wanted[i] = view->members[members[i]].id;
@@ -324,8 +325,10 @@ static uint64_t lead_turn(struct group_replica *r, uint64_t raft_due_ms)
 
     if (!group_batch_is_open(r))
         group_budget_count(r);
-    if (config_index != r->lead->config_index)
+    if (config_index != r->lead->config_index) {
         tell(r, GROUP_EVENT_MEMBERS);
+        group_link_stir(r);
+    }
     r->lead->config_index = config_index;
     /* Idle leaders wake up together. The only node of a cluster has no followers to check. */
     if (raft_due_ms >= s->now_ms + s->options.election_ms) {

@@ -146,21 +146,6 @@ static struct group_replica *running(struct group_set *s, uint32_t number)
     return r;
 }
 
-static void on_pong(struct group_set *s, struct group_peer from, uint32_t first, uint32_t groups)
-{
-    ASSERT(from.member < s->view->member_count);
-    for (first -= first % GROUP_PING_BITS; groups != 0; groups &= groups - 1) {
-        uint32_t g = first + (uint32_t)__builtin_ctz(groups);
-        struct group_replica *r =
-            group_is_known(s, group_id(g)) && s->replicas[g].lead != NULL ? running(s, g) : NULL;
-
-        if (r == NULL)
-            continue;
-        raft_link_up(r->raft, &s->view->members[from.member].id);
-        group_replica_touch(r);
-    }
-}
-
 static int receive_raft(struct group_set *s, struct group_peer from, struct slice *rest)
 {
     struct raft_msg m;
@@ -175,9 +160,7 @@ static int receive_raft(struct group_set *s, struct group_peer from, struct slic
 
     if (r == NULL)
         return 0;
-    group_replica_touch(r);
-    return raft_receive(r->raft, &s->view->members[from.member].id, &m) == -ERR_FORMAT ? -ERR_FORMAT
-                                                                                       : 0;
+    return group_link_receive_raft(r, from.member, &m) == -ERR_FORMAT ? -ERR_FORMAT : 0;
 }
 
 static bool is_about_several(enum group_msg_kind kind)
@@ -204,11 +187,11 @@ static int receive_own(struct group_set *s, struct group_peer from, struct slice
         return 0;
     case GROUP_MSG_PONG:
         group_path_on_pong(s, from.member, NULL);
-        on_pong(s, from, m.u.PONG.group, m.u.PONG.running);
+        group_link_on_pong(s, from.member, m.u.PONG.group, m.u.PONG.running);
         return 0;
     case GROUP_MSG_TIMED_PONG:
         group_path_on_pong(s, from.member, &m.u.TIMED_PONG);
-        on_pong(s, from, m.u.TIMED_PONG.group, m.u.TIMED_PONG.running);
+        group_link_on_pong(s, from.member, m.u.TIMED_PONG.group, m.u.TIMED_PONG.running);
         return 0;
     case GROUP_MSG_TIME:
         group_time_on_time(r, &m.u.TIME);

@@ -185,20 +185,23 @@ uint64_t raft_flush(struct raft *r)
     return due_ms;
 }
 
-void raft_link_up(struct raft *r, const struct node_id *node)
+bool raft_link_up(struct raft *r, const struct node_id *node)
 {
     CHECK_MAGIC(r, RAFT_MAGIC);
     int at = raft_lead_peer_at(r, node);
 
     if (at < 0)
-        return;
+        return true;
     struct raft_peer *p = &r->leader.peers[at];
+    bool is_news =
+        p->down || p->match < r->last.index || r->now_ms >= p->heard_ms + r->options.election_ms;
 
     p->down = false;
     p->round_trip_ms = raft_timing_round_trip_ms(r, node);
     /* A live link does not excuse a replica that owes an answer. */
     if (!p->replaced && !raft_replicate_waiting(r, p))
         p->heard_ms = r->now_ms;
+    return is_news;
 }
 
 void raft_link_down(struct raft *r, const struct node_id *node)

@@ -78,8 +78,15 @@ uint64_t raft_flush(struct raft *r);
 /* If this replica leads, fill in the claim for a ping to this node and return true. */
 bool raft_claim(const struct raft *r, const struct node_id *to, struct raft_msg *out);
 
-/* The node answered a ping. Call this for every answer: an idle leader counts them as its quorum. */
-void raft_link_up(struct raft *r, const struct node_id *node);
+/* Would receiving this message only restart the election timer? It then needs no raft_flush(). */
+bool raft_is_heartbeat(const struct raft *r, const struct raft_msg *m);
+
+/* When the election timer of a follower expires. */
+uint64_t raft_election_due_ms(const struct raft *r);
+
+/* The node answered a ping. Call this for every answer: an idle leader counts them as its quorum. Returns false if
+ * that has been so all along, and the next raft_flush() can wait for its timer. */
+bool raft_link_up(struct raft *r, const struct node_id *node);
 
 /* The link to the node failed. Its followers stand soon; a leader stops sending to it until
  * raft_link_up(). A false notice is harmless. */

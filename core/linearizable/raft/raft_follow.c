@@ -31,6 +31,24 @@ int raft_follow_on_claim(struct raft *r, const struct raft_msg_CLAIM *m)
     return 0;
 }
 
+bool raft_is_heartbeat(const struct raft *r, const struct raft_msg *m)
+{
+    const struct raft_follower *f = &r->follower;
+    const struct raft_msg_CLAIM *claim = &m->u.CLAIM;
+
+    CHECK_MAGIC(r, RAFT_MAGIC);
+    return m->kind == RAFT_MSG_CLAIM && r->role == RAFT_FOLLOWER && r->vote.era != 0 &&
+           claim->era == r->vote.era && claim->term == r->vote.term && claim->to == r->vote.voter &&
+           claim->from == f->leader.voter && claim->commit <= min_u64(r->commit, f->received) &&
+           claim->condition == raft_condition(r);
+}
+
+uint64_t raft_election_due_ms(const struct raft *r)
+{
+    ASSERT(r->role != RAFT_LEADER);
+    return r->election_due_ms;
+}
+
 /* Discarded entries are committed, so they equal the leader's. */
 static bool has_entry(const struct raft *r, uint64_t index, uint64_t term)
 {
