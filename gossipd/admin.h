@@ -10,8 +10,8 @@
 #ifndef CLOCKWISE_GOSSIPD_ADMIN_H
 #define CLOCKWISE_GOSSIPD_ADMIN_H
 
-#include "gossipd/admin_health.h"
 #include "gossipd/admin_recover.h"
+#include "gossipd/health/admin_health.h"
 
 #include <stdio.h>
 

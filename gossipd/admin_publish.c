@@ -5,7 +5,7 @@
 #include "base/err.h"
 #include "base/log.h"
 #include "gossipd/admin.h"
-#include "gossipd/admin_database.h"
+#include "gossipd/health/admin_database.h"
 
 #include <ftw.h>
 #include <stdlib.h>

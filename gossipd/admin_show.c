@@ -4,8 +4,8 @@
 #include "base/table.h"
 #include "conf/conf_sizing.h"
 #include "gossipd/admin.h"
-#include "gossipd/admin_database.h"
-#include "gossipd/admin_moves.h"
+#include "gossipd/health/admin_database.h"
+#include "gossipd/health/admin_moves.h"
 
 #include <stdlib.h>
 #include <string.h>

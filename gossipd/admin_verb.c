@@ -4,8 +4,8 @@
 #include "base/json.h"
 #include "base/log.h"
 #include "gossipd/admin.h"
-#include "gossipd/admin_database.h"
 #include "gossipd/admin_shard.h"
+#include "gossipd/health/admin_database.h"
 #include "ipc/sockaddr.h"
 
 #include <ctype.h>

@@ -16,7 +16,7 @@
 #define STATUS_TEXT (16u << 10)
 #define STATUS_JSON (384u << 10) /* about 1 kB for each member, and the groups */
 
-/* gossipd/admin_health.h defines the first three. Only a reader concludes HEALTH_UNKNOWN. */
+/* gossipd/health/admin_health.h defines the first three. Only a reader concludes HEALTH_UNKNOWN. */
 enum health_verdict { HEALTH_OK, HEALTH_DEGRADED, HEALTH_UNAVAILABLE, HEALTH_UNKNOWN };
 
 /* The folders of data_dir. */

@@ -8,7 +8,7 @@
 #include <cmocka.h>
 
 #include "core/linearizable/raft/raft_msg.h"
-#include "gossipd/admin_group.h"
+#include "gossipd/health/admin_group.h"
 
 #include <string.h>
 

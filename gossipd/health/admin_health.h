@@ -7,13 +7,13 @@
  *
  * A linearizable database that no client has ever written makes the cluster DEGRADED at worst. So the
  * verdict keeps its meaning for a cluster that uses only an available database 0. */
-#ifndef CLOCKWISE_GOSSIPD_ADMIN_HEALTH_H
-#define CLOCKWISE_GOSSIPD_ADMIN_HEALTH_H
+#ifndef CLOCKWISE_GOSSIPD_HEALTH_ADMIN_HEALTH_H
+#define CLOCKWISE_GOSSIPD_HEALTH_ADMIN_HEALTH_H
 
 #include "base/json.h"
 #include "core/coord/availability.h"
 #include "core/ring/ring_balance.h"
-#include "gossipd/admin_group.h"
+#include "gossipd/health/admin_group.h"
 #include "gossipd/warnings.h"
 #include "shm/status_seg.h"
 

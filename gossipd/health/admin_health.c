@@ -1,5 +1,5 @@
 /* Turns membership and the members' reports into a verdict: see admin_health.h. Runs in gossipd. */
-#include "gossipd/admin_health.h"
+#include "gossipd/health/admin_health.h"
 
 #include "base/log.h"
 #include "conf/conf_sizing.h"

@@ -1,5 +1,5 @@
 /* Judges and shows the linearizable databases: see admin_group.h. Runs in gossipd. */
-#include "gossipd/admin_group.h"
+#include "gossipd/health/admin_group.h"
 
 #include "base/table.h"
 #include "core/linearizable/group/group_place.h"

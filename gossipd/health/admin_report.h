@@ -4,8 +4,8 @@
  * for a request only if it echoes a sequence number issued after that request arrived, so a verdict
  * never rests on old figures. A poll uses datagrams, and TCP for members that do not answer those.
  * Runs in gossipd. */
-#ifndef CLOCKWISE_GOSSIPD_ADMIN_REPORT_H
-#define CLOCKWISE_GOSSIPD_ADMIN_REPORT_H
+#ifndef CLOCKWISE_GOSSIPD_HEALTH_ADMIN_REPORT_H
+#define CLOCKWISE_GOSSIPD_HEALTH_ADMIN_REPORT_H
 
 #include "gossipd/gossipd.h"
 

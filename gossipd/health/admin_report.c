@@ -1,6 +1,6 @@
 /* Makes this node's health report from shared memory, and collects those of the other members: see
  * admin_report.h. Runs in gossipd. */
-#include "gossipd/admin_report.h"
+#include "gossipd/health/admin_report.h"
 
 #include "base/clock.h"
 #include "base/rand.h"

@@ -1,5 +1,5 @@
 /* Counts the replicas of linearizable databases that a plan moves. See admin_moves.h. */
-#include "gossipd/admin_moves.h"
+#include "gossipd/health/admin_moves.h"
 
 #include "base/table.h"
 #include "core/linearizable/group/group_place.h"

@@ -1,5 +1,5 @@
 /* Lists the databases: see admin_database.h. Runs in gossipd. */
-#include "gossipd/admin_database.h"
+#include "gossipd/health/admin_database.h"
 
 #include "base/table.h"
 #include "core/linearizable/group/group_place.h"

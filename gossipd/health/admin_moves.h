@@ -1,8 +1,8 @@
 /* What a ring plan does to the linearizable databases, for `clockwise cluster plan`. Runs in gossipd. */
-#ifndef CLOCKWISE_GOSSIPD_ADMIN_MOVES_H
-#define CLOCKWISE_GOSSIPD_ADMIN_MOVES_H
+#ifndef CLOCKWISE_GOSSIPD_HEALTH_ADMIN_MOVES_H
+#define CLOCKWISE_GOSSIPD_HEALTH_ADMIN_MOVES_H
 
-#include "gossipd/admin_health.h"
+#include "gossipd/health/admin_health.h"
 
 struct group_move {
     uint32_t count; /* of nodes that get a new replica */

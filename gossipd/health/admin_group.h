@@ -1,9 +1,9 @@
 /* The linearizable databases, as the members' reports show them. Runs in gossipd. */
-#ifndef CLOCKWISE_GOSSIPD_ADMIN_GROUP_H
-#define CLOCKWISE_GOSSIPD_ADMIN_GROUP_H
+#ifndef CLOCKWISE_GOSSIPD_HEALTH_ADMIN_GROUP_H
+#define CLOCKWISE_GOSSIPD_HEALTH_ADMIN_GROUP_H
 
 #include "base/json.h"
-#include "gossipd/admin_report.h"
+#include "gossipd/health/admin_report.h"
 
 #define GROUP_LIST_TEXT 64
 

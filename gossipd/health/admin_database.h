@@ -1,8 +1,8 @@
 /* The size and the state of each database in the whole cluster, from the members' reports. Runs in gossipd. */
-#ifndef CLOCKWISE_GOSSIPD_ADMIN_DATABASE_H
-#define CLOCKWISE_GOSSIPD_ADMIN_DATABASE_H
+#ifndef CLOCKWISE_GOSSIPD_HEALTH_ADMIN_DATABASE_H
+#define CLOCKWISE_GOSSIPD_HEALTH_ADMIN_DATABASE_H
 
-#include "gossipd/admin_health.h"
+#include "gossipd/health/admin_health.h"
 
 /* Fill in all LIMIT_DATABASES sizes. That of a linearizable database is its leader's, or else that of the most
  * advanced replica that reports. That of an available database 0 is extrapolated from the replicas that are in
