@@ -17,7 +17,7 @@
 
 #define ADMIN_WORDS   8
 #define ADMIN_REQUEST 4096
-#define ADMIN_ANSWER  (1u << 20)
+#define ADMIN_ANSWER  (4u << 20) /* the list of 4,096 shards takes about 1.3 MB */
 
 struct admin_words {
     unsigned count; /* without JSON */

@@ -6,6 +6,7 @@
 #include "base/log.h"
 #include "gossipd/admin.h"
 #include "gossipd/health/admin_database.h"
+#include "gossipd/health/admin_shards.h"
 
 #include <ftw.h>
 #include <stdlib.h>
@@ -15,11 +16,12 @@
 #define PAUSE_US 1000000u /* between two publications, */
 #define MEMBER_PAUSE_US                                                                            \
     50000u                   /* or this for each member: a node answers 20 polls a second at most */
-#define CHECK_US     10000u  /* between checks whether the members have reported */
-#define AGAIN_US     100000u /* between two polls for one publication */
-#define GRACE_US     4000000u /* for the polls, which take up to 2 s, and for a busy machine */
-#define MEASURE_US   10000000u
-#define OPEN_FOLDERS 8
+#define SHARD_PAUSE_US 1000u /* or this for each shard, whose report may have to be fetched */
+#define CHECK_US       10000u   /* between checks whether the members have reported */
+#define AGAIN_US       100000u  /* between two polls for one publication */
+#define GRACE_US       4000000u /* for the polls, which take up to 2.5 s, and for a busy machine */
+#define MEASURE_US     10000000u
+#define OPEN_FOLDERS   8
 
 static struct publisher {
     struct gossipd *g;
@@ -127,6 +129,11 @@ static void fill_numbers(struct gossipd *g, const struct health *h, struct statu
     v->groups = admin_group_all(&h->view);
     v->groups_failing = h->groups_failing;
     v->groups_degraded = h->groups_degraded;
+    v->shards_moving = h->shards_moving;
+    v->shard_count = 0;
+    GROUP_FOR_OPEN (group, &h->view)
+        if (group_shards(&h->view, group_database(group)) > 1)
+            v->shards[v->shard_count++] = admin_shards_describe(h, group);
     v->replicas_to_copy = v->replicas_copied = 0;
     if (h->view.epoch != 0 && ring_change_is_open(&h->view))
         admin_show_progress(g, &h->view, &v->replicas_to_copy, &v->replicas_copied);
@@ -170,6 +177,8 @@ static void continue_poll(void *arg)
     const struct health *h = admin_health_assess(p->g, &p->poll);
     uint64_t pause_us = (uint64_t)h->members * MEMBER_PAUSE_US;
 
+    if (pause_us < (uint64_t)p->view.shard_count * SHARD_PAUSE_US)
+        pause_us = (uint64_t)p->view.shard_count * SHARD_PAUSE_US;
     if (pause_us < PAUSE_US)
         pause_us = PAUSE_US;
     if (h->settling && now_us < p->began_us + HEALTH_SETTLE_US) {

@@ -5,6 +5,7 @@
 #include "conf/conf_sizing.h"
 #include "gossipd/admin.h"
 #include "gossipd/health/admin_database.h"
+#include "gossipd/health/admin_group_show.h"
 #include "gossipd/health/admin_moves.h"
 
 #include <stdlib.h>
@@ -625,11 +626,14 @@ static void print_status(struct gossipd *g, const struct health *h, const struct
                 g->members.conf.cluster, (unsigned long long)v->epoch, by != NULL ? " by " : "",
                 by != NULL ? by->m.name : "", 1u << v->q_bits, v->n,
                 member_common_protocol(&g->members),
-                ring_change_is_open(v) ? "ring change in progress" : "no ring change");
+                health_is_changing(h) ? "ring change in progress" : "no ring change");
     print_members(g, h, f, out);
-    admin_group_print(g, v, h->groups, out);
+    admin_group_show_table(g, h, out);
     if (v->epoch != 0 && ring_change_is_open(v))
         print_change(g, v, f, out);
+    if (h->shards_moving > 0)
+        fprintf(out, "%s%u %s still moving to other nodes\n", ring_change_is_open(v) ? "  " : "\n",
+                h->shards_moving, h->shards_moving == 1 ? "shard is" : "shards are");
     if (s->count > 0) {
         fprintf(out, "\nstaged by %s, not committed:\n", admin_name(g, &s->by, name, sizeof name));
         list_changes(g, s->list, s->count, out);
@@ -726,19 +730,20 @@ static void json_status(struct gossipd *g, const struct health *h, const struct 
     json_number(&j, "partitions", v->epoch == 0 ? 0 : 1u << v->q_bits);
     json_number(&j, "n", v->n);
     json_number(&j, "protocol", member_common_protocol(&g->members));
-    json_bool(&j, "changing", v->epoch != 0 && ring_change_is_open(v));
+    json_bool(&j, "changing", health_is_changing(h));
     json_members(g, &j, h, f);
     if (v->epoch != 0)
         json_balance(&j, v, &h->balance);
-    admin_group_json(g, v, h->groups, &j);
+    admin_group_show_json(g, h, &j);
     admin_database_sizes(h, sizes);
-    admin_database_json(h, sizes, &j);
+    admin_database_json(h, sizes, DATABASES_ALL, false, &j);
     json_object(&j, "phases");
     for (unsigned i = 0; i < PHASES; i++)
         json_number(&j, phase_names[i], f->phases[i]);
     json_end(&j);
     json_number(&j, "replicas_to_fill", f->to_fill);
     json_number(&j, "replicas_filled", f->filled);
+    json_number(&j, "shards_moving", h->shards_moving);
     json_number(&j, "elapsed_s", f->elapsed_s);
     json_number(&j, "idle_s", f->idle_s);
     json_number(&j, "eta_s", f->eta_s);

@@ -6,6 +6,7 @@
 #include "gossipd/admin.h"
 #include "gossipd/admin_shard.h"
 #include "gossipd/health/admin_database.h"
+#include "gossipd/health/admin_group_show.h"
 #include "ipc/sockaddr.h"
 
 #include <ctype.h>
@@ -438,29 +439,45 @@ static bool verb_status(const struct request *r)
     return true;
 }
 
+static bool read_number(const char *text, uint64_t *out)
+{
+    char *end;
+
+    *out = strtoull(text, &end, 10);
+    return isdigit((unsigned char)text[0]) && *end == 0;
+}
+
 /* The reports omit buffered writes of an available database 0, so the caller may pass the result of DBSIZE. */
 static bool verb_databases(const struct request *r)
 {
     const struct health *h = assess(r);
+    const struct admin_words *w = r->words;
     struct status_database sizes[LIMIT_DATABASES];
+    bool has_keys = w->count % 2 == 0, has_db = w->count > 2;
+    uint64_t db = 0;
     struct json j;
 
     admin_database_sizes(h, sizes);
-    if (r->words->count > 1) {
-        char *end;
+    if (has_keys && !read_number(w->at[1], &sizes[0].keys))
+        return fail(r, "the keys of database 0 must be a number");
+    sizes[0].knows_keys |= has_keys;
+    if (has_db &&
+        (strcasecmp(w->at[w->count - 2], "db") != 0 || !read_number(w->at[w->count - 1], &db)))
+        return fail(r, "usage: databases [KEYS] [db NUMBER]");
+    if (db >= LIMIT_DATABASES || !admin_database_exists(h, (uint32_t)db))
+        return fail(r, "there is no database %s: clockwise database list shows them",
+                    w->at[w->count - 1]);
+    uint32_t databases = has_db ? 1u << db : DATABASES_ALL;
 
-        sizes[0].keys = strtoull(r->words->at[1], &end, 10);
-        if (!isdigit((unsigned char)r->words->at[1][0]) || *end != 0)
-            return fail(r, "the keys of database 0 must be a number");
-        sizes[0].knows_keys = true;
-    }
-    if (!r->words->json) {
-        admin_database_print(h, sizes, r->out);
+    if (!w->json) {
+        admin_database_print(r->g, h, sizes, databases, r->out);
         return true;
     }
     json_begin(&j, r->out);
     json_object(&j, NULL);
-    admin_database_json(h, sizes, &j);
+    admin_database_json(h, sizes, databases, true, &j);
+    if (has_db)
+        admin_group_show_database(r->g, h, (uint32_t)db, &j);
     json_end(&j);
     return true;
 }
@@ -524,7 +541,7 @@ static const struct verb {
     {"clear", 1, 1, verb_clear, false},
     {"force-recover", 1, 6, verb_recover, true},
     {"status", 1, 1, verb_status, true},
-    {"databases", 1, 2, verb_databases, true},
+    {"databases", 1, 4, verb_databases, true},
     {"health", 1, 1, verb_health, true},
     {"safe-to-stop", 1, 1, verb_safe_to_stop, true},
     {"can-shard", 3, 4, verb_can_shard, true},

@@ -3,10 +3,12 @@
 
 #include "base/check.h"
 #include "base/err.h"
+#include "core/linearizable/data/data_row.h"
 
 #include <string.h>
 
 #define JSON_AT offsetof(struct status_view, json)
+#define SLOTS   16384u
 
 static const struct segment_field fields[] = {
     SEGMENT_FIELD(struct status_view, expires_us),
@@ -14,9 +16,11 @@ static const struct segment_field fields[] = {
     SEGMENT_FIELD(struct status_view, members),
     SEGMENT_FIELD(struct status_view, groups),
     SEGMENT_FIELD(struct status_view, replicas_to_copy),
+    SEGMENT_FIELD(struct status_view, shard_count),
     SEGMENT_FIELD(struct status_view, disk),
     SEGMENT_FIELD(struct status_view, text),
     SEGMENT_FIELD(struct status_view, json),
+    SEGMENT_FIELD(struct status_view, shards),
 };
 
 static const struct segment_view layout = {
@@ -31,12 +35,15 @@ int status_seg_create(struct status_seg *s, const char *dir, uint64_t incarnatio
     return segment_view_create(&s->segment, dir, &layout, incarnation, NULL);
 }
 
-void status_seg_publish(struct status_seg *s, const struct status_view *v)
+void status_seg_publish(struct status_seg *s, struct status_view *v)
 {
     size_t len = strnlen(v->json, sizeof v->json);
 
-    ASSERT(len < sizeof v->json);
-    slot_publish(segment_body(&s->segment), sizeof *v, v, JSON_AT + len + 1);
+    ASSERT(len < sizeof v->json && v->shard_count <= GROUP_NUMBERS);
+    size_t shards_at = JSON_AT + len + 1, shard_bytes = v->shard_count * sizeof *v->shards;
+
+    memmove((char *)v + shards_at, v->shards, shard_bytes);
+    slot_publish(segment_body(&s->segment), sizeof *v, v, shards_at + shard_bytes);
 }
 
 int status_seg_attach(struct status_seg *s, const char *dir)
@@ -54,11 +61,59 @@ int status_seg_read(const struct status_seg *s, struct status_view *out)
     int err = slot_read(segment_body(&s->segment), sizeof *out, out, &len, &generation);
     if (err < 0)
         return err;
-    if (len <= JSON_AT || out->verdict >= HEALTH_UNKNOWN)
+    if (len <= JSON_AT || out->verdict >= HEALTH_UNKNOWN || out->shard_count > GROUP_NUMBERS)
         return -ERR_CORRUPT;
+    size_t shard_bytes = out->shard_count * sizeof *out->shards;
+
+    if (len <= JSON_AT + shard_bytes || len - JSON_AT - shard_bytes > sizeof out->json)
+        return -ERR_CORRUPT;
+    memmove(out->shards, (char *)out + len - shard_bytes, shard_bytes);
     out->text[sizeof out->text - 1] = 0;
-    out->json[len - JSON_AT - 1] = 0;
+    out->json[len - shard_bytes - JSON_AT - 1] = 0;
+    for (struct status_shard *shard = out->shards; shard < out->shards + out->shard_count;
+         shard++) {
+        if (shard->group.number >= GROUP_NUMBERS || shard->bits > LIMIT_SHARD_BITS)
+            return -ERR_CORRUPT;
+        shard->state[sizeof shard->state - 1] = 0;
+    }
     return 0;
+}
+
+/* A shard's number is the top bits of its slots in reverse, so the same function maps it back. */
+uint32_t status_seg_first_slot(const struct status_shard *s)
+{
+    uint32_t step = SLOTS / LIMIT_SHARDS;
+
+    return data_row_shard_of_slot(group_shard(s->group) * step, LIMIT_SHARD_BITS) * step;
+}
+
+uint32_t status_seg_last_slot(const struct status_shard *s)
+{
+    return status_seg_first_slot(s) + (SLOTS >> s->bits) - 1;
+}
+
+const char *status_seg_leader_name(const struct status_shard *s, const struct ring_view *ring)
+{
+    uint16_t member = node_id_is_zero(&s->leader) ? RING_NO_OWNER : ring_find(ring, &s->leader);
+
+    return member != RING_NO_OWNER ? ring->members[member].name : "";
+}
+
+void status_seg_shard_json(const struct status_shard *s, const struct ring_view *ring,
+                           struct json *j)
+{
+    json_number(j, "shard", group_shard(s->group));
+    json_number(j, "first_slot", status_seg_first_slot(s));
+    json_number(j, "last_slot", status_seg_last_slot(s));
+    json_text(j, "state", s->state);
+    json_bool(j, "serving", s->serving);
+    json_text(j, "leader", status_seg_leader_name(s, ring));
+    if (s->size.knows_keys)
+        json_number(j, "keys", s->size.keys);
+    if (s->size.knows_bytes)
+        json_number(j, "bytes", s->size.bytes);
+    json_number(j, "requests_per_s", s->requests_per_s);
+    json_number(j, "in_doubt", s->in_doubt);
 }
 
 const char *status_seg_verdict_name(enum health_verdict verdict)

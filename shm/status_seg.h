@@ -3,18 +3,20 @@
  *
  *   offset field  who changes it; why a stale read is harmless
  *   0      slots  gossipd, through slot_publish(): one struct status_view, cut after the used part of
- *                 `json`. A reader discards a view after its expires_us
+ *                 `json`, and then the used part of `shards`. A reader discards a view after its expires_us
  *
  * The offset is from the start of the body. */
 #ifndef CLOCKWISE_SHM_STATUS_SEG_H
 #define CLOCKWISE_SHM_STATUS_SEG_H
 
+#include "base/json.h"
 #include "core/limits.h"
+#include "core/linearizable/group/group_place.h"
 #include "shm/segment.h"
 #include "shm/slot.h"
 
 #define STATUS_TEXT (16u << 10)
-#define STATUS_JSON (384u << 10) /* about 1 kB for each member, and the groups */
+#define STATUS_JSON (512u << 10) /* about 1 kB for each member, and up to 80 groups */
 
 /* gossipd/health/admin_health.h defines the first three. Only a reader concludes HEALTH_UNKNOWN. */
 enum health_verdict { HEALTH_OK, HEALTH_DEGRADED, HEALTH_UNAVAILABLE, HEALTH_UNKNOWN };
@@ -41,6 +43,20 @@ struct status_database {
     uint64_t keys, bytes;
 };
 
+/* One shard of a linearizable database, in the whole cluster. */
+struct status_shard {
+    struct group_id group;
+    uint8_t bits;     /* its database has 2^bits shards */
+    uint8_t serving;  /* it has a leader that serves */
+    uint8_t failing;  /* it does not serve through this node */
+    uint8_t degraded; /* it serves, but a member is no caught-up voter */
+    uint32_t in_doubt;
+    char state[20];
+    struct node_id leader; /* zero if there is none */
+    struct status_database size;
+    uint64_t requests_per_s;
+};
+
 struct status_view {
     uint64_t published_us, expires_us; /* clock_mono_us() */
     uint32_t verdict;                  /* enum health_verdict */
@@ -50,11 +66,14 @@ struct status_view {
     uint32_t partitions_unreadable, partitions_unwritable;
     uint32_t groups, groups_failing, groups_degraded; /* a bit for each linearizable database */
     uint32_t replicas_to_copy, replicas_copied;       /* in the ring change in progress */
-    uint8_t without_quorum[LIMIT_PARTITIONS / 8];     /* a bit for each partition */
+    uint32_t shards_moving;                           /* likewise */
+    uint32_t shard_count;
+    uint8_t without_quorum[LIMIT_PARTITIONS / 8]; /* a bit for each partition */
     struct status_database databases[LIMIT_DATABASES];
     struct status_disk disk;
-    char text[STATUS_TEXT]; /* the output of `clockwise health` */
-    char json[STATUS_JSON]; /* the output of `clockwise --json cluster status` */
+    char text[STATUS_TEXT];                    /* the output of `clockwise health` */
+    char json[STATUS_JSON];                    /* the output of `clockwise --json cluster status` */
+    struct status_shard shards[GROUP_NUMBERS]; /* of the sharded databases, by database and shard */
 };
 
 struct status_seg {
@@ -63,12 +82,24 @@ struct status_seg {
 
 /* Writer: create status.seg, without a view. Errors as of segment_create(). */
 int status_seg_create(struct status_seg *s, const char *dir, uint64_t incarnation);
-void status_seg_publish(struct status_seg *s, const struct status_view *v);
+/* It overwrites v->shards, and the unused part of v->json. */
+void status_seg_publish(struct status_seg *s, struct status_view *v);
 
 /* Reader. Errors as of segment_attach(). */
 int status_seg_attach(struct status_seg *s, const char *dir);
-/* 0, -ERR_NOTFOUND or -ERR_CORRUPT. Both texts end with a 0, and the verdict is within bounds. */
+/* 0, -ERR_NOTFOUND or -ERR_CORRUPT. All texts end with a 0, and the verdict and the shards are within bounds. */
 int status_seg_read(const struct status_seg *s, struct status_view *out);
+
+/* A shard has one range of slots. */
+uint32_t status_seg_first_slot(const struct status_shard *s);
+uint32_t status_seg_last_slot(const struct status_shard *s);
+
+/* The name of the shard's leader in `ring`, or "". */
+const char *status_seg_leader_name(const struct status_shard *s, const struct ring_view *ring);
+
+/* The shard, without its database, as members of the JSON object that is open. */
+void status_seg_shard_json(const struct status_shard *s, const struct ring_view *ring,
+                           struct json *j);
 
 /* Static texts; never NULL. */
 const char *status_seg_verdict_name(enum health_verdict verdict);

@@ -14,7 +14,7 @@
 
 #define CALLS        8
 #define CALL_US      6000000u
-#define LARGEST      (1u << 20)
+#define LARGEST      (4u << 20)
 #define LARGEST_SENT 4096
 
 struct admin_call {

@@ -3,14 +3,17 @@
 
 #include "base/table.h"
 #include "core/linearizable/group/group_place.h"
-#include "core/linearizable/raft/raft.h"
+#include "gossipd/health/admin_group_show.h"
+#include "gossipd/health/admin_shards.h"
+
+#define LEADERS_SHOWN 8
 
 static bool is_linearizable(const struct health *h, uint32_t db)
 {
     return group_exists(&h->view.groups, db);
 }
 
-static bool exists(const struct health *h, uint32_t db)
+bool admin_database_exists(const struct health *h, uint32_t db)
 {
     return db == 0 || is_linearizable(h, db);
 }
@@ -36,39 +39,54 @@ static struct status_database available_size(const struct health *h)
                                     .bytes = (uint64_t)((double)bytes * scale + 0.5)};
 }
 
-static struct status_database linearizable_size(const struct group_status *best)
-{
-    if (best == NULL || (best->condition & RAFT_DAMAGED) != 0)
-        return (struct status_database){0};
-    return (struct status_database){.knows_keys = true,
-                                    .knows_bytes = !best->counting || best->keys == 0,
-                                    .keys = best->keys,
-                                    .bytes = best->data_bytes};
-}
-
 void admin_database_sizes(const struct health *h, struct status_database *sizes)
 {
-    for (uint32_t db = 0; db < LIMIT_DATABASES; db++)
-        sizes[db] = linearizable_size(h->groups[db].best);
+    for (uint32_t db = 0; db < LIMIT_DATABASES; db++) {
+        struct shards_summary sum;
+
+        admin_shards_sum(h, db, &sum);
+        sizes[db] = sum.size;
+    }
     if (!is_linearizable(h, 0))
         sizes[0] = available_size(h);
 }
 
-static bool serves(const struct health *h, uint32_t db)
+/* One database of the list. */
+struct entry {
+    const struct health *h;
+    uint32_t db;
+    bool linearizable;
+    struct shards_summary sum; /* if it is */
+};
+
+static bool is_listed(const struct health *h, uint32_t databases, uint32_t db, struct entry *e)
 {
-    if (is_linearizable(h, db))
-        return h->groups[db].service == SERVICE_OK;
+    if (!(databases >> db & 1) || !admin_database_exists(h, db))
+        return false;
+    *e = (struct entry){.h = h, .db = db, .linearizable = is_linearizable(h, db)};
+    admin_shards_sum(h, db, &e->sum);
+    return true;
+}
+
+static bool serves(const struct entry *e)
+{
+    const struct health *h = e->h;
+
+    if (e->linearizable)
+        return e->sum.serving == e->sum.count;
     return h->view.epoch != 0 && h->availability.unreadable + h->availability.unwritable == 0;
 }
 
-static const char *state_of(const struct health *h, uint32_t db)
+static const char *state_of(const struct entry *e)
 {
+    const struct health *h = e->h;
+
     if (h->view.epoch == 0 || h->view.self == RING_NO_OWNER)
         return "not joined";
-    if (is_linearizable(h, db))
-        return h->groups[db].service == SERVICE_NONE ? "not created"
-                                                     : admin_group_state_text(&h->groups[db]);
-    if (!serves(h, db))
+    if (e->linearizable)
+        return e->sum.worst->service == SERVICE_NONE ? "not created"
+                                                     : admin_group_state_text(e->sum.worst);
+    if (!serves(e))
         return "no quorum";
     for (uint16_t i = 0; i < h->view.member_count; i++)
         if (h->view.members[i].state != MEMBER_LEFT &&
@@ -77,77 +95,225 @@ static const char *state_of(const struct health *h, uint32_t db)
     return "ok";
 }
 
-/* "" if there is none. */
-static const char *leader_of(const struct health *h, uint32_t db)
+/* That of shard 0, or "" unless all shards have one. */
+static const char *leader_of(const struct entry *e)
 {
-    const struct group_health *group = &h->groups[db];
+    uint16_t leader = e->h->groups[e->db].leader;
 
-    return group->service == SERVICE_OK && group->leader != RING_NO_OWNER
-               ? h->view.members[group->leader].name
-               : "";
+    return serves(e) && leader != RING_NO_OWNER ? e->h->view.members[leader].name : "";
 }
 
-static const char *mode_of(const struct health *h, uint32_t db)
+static const char *mode_of(const struct entry *e)
 {
-    return is_linearizable(h, db) ? "linearizable" : "available";
+    return e->linearizable ? "linearizable" : "available";
 }
 
-static uint32_t shards_of(const struct health *h, uint32_t db)
+static uint32_t shards_of(const struct entry *e)
 {
-    return is_linearizable(h, db) ? 1 : h->index.partitions;
+    return e->linearizable ? e->sum.count : e->h->index.partitions;
 }
 
-void admin_database_print(const struct health *h, const struct status_database *sizes, FILE *out)
+/* A node outside the ring does not judge the groups. */
+static bool knows_shards(const struct entry *e)
 {
-    char text[TABLE_NUMBER], list[GROUP_LIST_TEXT];
-    uint32_t leaderless = 0;
+    return e->linearizable && e->sum.worst->service != SERVICE_NONE;
+}
+
+/* In tenths of a percent. The two counters are read one after the other. */
+static uint32_t crossing_share(const struct load_crossing *c)
+{
+    if (c->across_shards >= c->requests)
+        return c->requests > 0 ? 1000 : 0;
+    return (uint32_t)(1000.0 * (double)c->across_shards / (double)c->requests + 0.5);
+}
+
+/* ---- text ---- */
+
+static void add_size(struct table *t, const struct status_database *size)
+{
+    char text[TABLE_NUMBER];
+
+    table_add(t, "%s", size->knows_keys ? number_count(text, size->keys) : "?");
+    table_add(t, "%s", size->knows_bytes ? number_bytes(text, size->bytes) : "?");
+}
+
+static void print_load(const struct entry *e, FILE *out)
+{
+    const struct group_health *busiest =
+        &e->h->groups[group_of_shard(e->db, e->sum.busiest).number];
+    const struct status_shard largest =
+        admin_shards_describe(e->h, group_of_shard(e->db, e->sum.largest));
+    uint32_t share = crossing_share(&e->sum.crossing);
+    char text[TABLE_NUMBER];
+
+    if (e->sum.crossing.requests > 0)
+        fprintf(out, "  %u.%u%% of %s recent requests crossed shards\n", share / 10, share % 10,
+                number_count(text, e->sum.crossing.requests));
+    if (busiest->requests_per_s > 0)
+        fprintf(out, "  busiest: shard %u, with %s requests/s\n", e->sum.busiest,
+                number_count(text, busiest->requests_per_s));
+    if (largest.size.bytes > 0)
+        fprintf(out, "  largest: shard %u, with %s\n", e->sum.largest,
+                number_bytes(text, largest.size.bytes));
+}
+
+static void print_leaders(const struct entry *e, FILE *out)
+{
+    uint32_t count = 0;
+
+    for (uint16_t i = 0; i < e->h->view.member_count; i++)
+        if (e->sum.led[i] > 0 && ++count <= LEADERS_SHOWN)
+            fprintf(out, "%s%u on %s", count == 1 ? "  leaders: " : ", ", e->sum.led[i],
+                    e->h->view.members[i].name);
+    if (count > LEADERS_SHOWN)
+        fprintf(out, ", the rest on %u other nodes", count - LEADERS_SHOWN);
+    if (count > 0)
+        fputc('\n', out);
+}
+
+static void add_shard(struct table *t, const struct health *h, struct group_id group)
+{
+    const struct status_shard s = admin_shards_describe(h, group);
+    const char *leader = status_seg_leader_name(&s, &h->view);
+    char text[TABLE_NUMBER];
+
+    table_add(t, "%u", group_shard(group));
+    table_add(t, "%u-%u", status_seg_first_slot(&s), status_seg_last_slot(&s));
+    table_add(t, "%s", s.state);
+    table_add(t, "%s", !s.serving ? "no leader" : leader[0] == 0 ? "-" : leader);
+    add_size(t, &s.size);
+    table_add(t, "%s", number_count(text, s.requests_per_s));
+}
+
+static void print_shards(struct gossipd *g, const struct entry *e, bool all, FILE *out)
+{
+    char members[GROUP_MEMBERS_TEXT];
+    uint8_t chosen[LIMIT_SHARDS];
+    uint32_t count = all ? e->sum.count : admin_shards_choose(e->h, e->db, chosen);
+    struct table t;
+
+    fprintf(out, "\ndatabase %u has %u %s%s: ", e->db, e->sum.count,
+            e->h->view.shards[e->db].ordered ? "ordered " : "",
+            e->sum.count == 1 ? "shard" : "shards");
+    admin_shards_print_states(e->h, e->db, out);
+    fputc('\n', out);
+    if (e->sum.count > 1) {
+        print_leaders(e, out);
+        print_load(e, out);
+    }
+    if (count < e->sum.count)
+        fprintf(out, "  to list every shard: clockwise database list %u\n", e->db);
+    if (count > 0)
+        fputc('\n', out);
+    table_begin(&t, all ? ">shard|slots|state|leader|>keys|>bytes|>requests/s|members"
+                        : ">shard|slots|state|leader|>keys|>bytes|>requests/s");
+    for (uint32_t i = 0; i < count; i++) {
+        struct group_id group = group_of_shard(e->db, all ? i : chosen[i]);
+
+        add_shard(&t, e->h, group);
+        if (all)
+            table_add(&t, "%s", admin_group_show_members(g, e->h, group, members));
+    }
+    table_print(&t, out, NULL);
+}
+
+static void print_failures(const struct health *h, uint32_t databases, FILE *out)
+{
+    struct group_mask leaderless = {0};
+    char list[GROUP_MASK_TEXT];
+    struct entry first;
+
+    GROUP_FOR_OPEN (group, &h->view)
+        if ((databases >> group_database(group) & 1) &&
+            h->groups[group.number].service != SERVICE_OK)
+            group_mask_add(&leaderless, group);
+    if (leaderless.count > 0)
+        fprintf(out, "\nno leader in %s: requests fail, and the sizes may be out of date\n",
+                group_mask_text(&leaderless, &h->view, list));
+    if (leaderless.count > 0 || (is_listed(h, databases, 0, &first) && !serves(&first)))
+        fprintf(out, "%srun clockwise health for the reasons\n", leaderless.count > 0 ? "" : "\n");
+}
+
+void admin_database_print(struct gossipd *g, const struct health *h,
+                          const struct status_database *sizes, uint32_t databases, FILE *out)
+{
+    char leader[SHARDS_LEADER_TEXT];
+    struct entry e;
     struct table t;
 
     table_begin(&t, ">db|mode|state|leader|>shards|>keys|>bytes");
     for (uint32_t db = 0; db < LIMIT_DATABASES; db++) {
-        if (!exists(h, db))
+        if (!is_listed(h, databases, db, &e))
             continue;
-        bool lacks_leader = is_linearizable(h, db) && !serves(h, db);
-
-        leaderless |= (uint32_t)lacks_leader << db;
         table_add(&t, "%u", db);
-        table_add(&t, "%s", mode_of(h, db));
-        table_add(&t, "%s", state_of(h, db));
+        table_add(&t, "%s", mode_of(&e));
+        table_add(&t, "%s", state_of(&e));
         table_add(&t, "%s",
-                  lacks_leader               ? "no leader"
-                  : leader_of(h, db)[0] == 0 ? "-"
-                                             : leader_of(h, db));
-        table_add(&t, "%u", shards_of(h, db));
-        table_add(&t, "%s", sizes[db].knows_keys ? number_count(text, sizes[db].keys) : "?");
-        table_add(&t, "%s", sizes[db].knows_bytes ? number_bytes(text, sizes[db].bytes) : "?");
+                  e.linearizable && !serves(&e) ? "no leader"
+                                                : admin_shards_leader_text(h, &e.sum, leader));
+        table_add(&t, "%u", shards_of(&e));
+        add_size(&t, &sizes[db]);
     }
     table_print(&t, out, NULL);
-    if (leaderless != 0)
-        fprintf(out, "\nno leader in %s: requests fail, and the sizes may be out of date\n",
-                admin_group_list(leaderless, list));
-    if (leaderless != 0 || !serves(h, 0))
-        fprintf(out, "%srun clockwise health for the reasons\n", leaderless != 0 ? "" : "\n");
+    for (uint32_t db = 0; db < LIMIT_DATABASES; db++)
+        if (is_listed(h, databases, db, &e) && knows_shards(&e) &&
+            (e.sum.count > 1 || databases != DATABASES_ALL))
+            print_shards(g, &e, databases != DATABASES_ALL, out);
+    print_failures(h, databases, out);
+}
+
+/* ---- JSON ---- */
+
+static void json_sharded(const struct entry *e, struct json *j)
+{
+    json_bool(j, "ordered", e->h->view.shards[e->db].ordered);
+    json_number(j, "shards_serving", e->sum.serving);
+    json_number(j, "requests_per_s", e->sum.requests_per_s);
+    json_number(j, "recent_requests", e->sum.crossing.requests);
+    json_number(j, "recent_cross_shard_requests", e->sum.crossing.across_shards);
+    json_number(j, "cross_shard_percent", (crossing_share(&e->sum.crossing) + 5) / 10);
+}
+
+static void json_shards(const struct entry *e, struct json *j)
+{
+    json_array(j, "shard_list");
+    for (uint32_t shard = 0; shard < e->sum.count; shard++) {
+        const struct status_shard s = admin_shards_describe(e->h, group_of_shard(e->db, shard));
+
+        json_object(j, NULL);
+        status_seg_shard_json(&s, &e->h->view, j);
+        json_end(j);
+    }
+    json_end(j);
 }
 
 void admin_database_json(const struct health *h, const struct status_database *sizes,
-                         struct json *j)
+                         uint32_t databases, bool with_shards, struct json *j)
 {
+    struct entry e;
+
     json_array(j, "databases");
     for (uint32_t db = 0; db < LIMIT_DATABASES; db++) {
-        if (!exists(h, db))
+        if (!is_listed(h, databases, db, &e))
             continue;
         json_object(j, NULL);
         json_number(j, "db", db);
-        json_number(j, "shards", shards_of(h, db));
+        json_number(j, "shards", shards_of(&e));
         if (sizes[db].knows_keys)
             json_number(j, "keys", sizes[db].keys);
         if (sizes[db].knows_bytes)
             json_number(j, "bytes", sizes[db].bytes);
-        json_text(j, "mode", mode_of(h, db));
-        json_text(j, "state", state_of(h, db));
-        json_bool(j, "serving", serves(h, db));
-        if (is_linearizable(h, db))
-            json_text(j, "leader", leader_of(h, db));
+        json_text(j, "mode", mode_of(&e));
+        json_text(j, "state", state_of(&e));
+        json_bool(j, "serving", serves(&e));
+        if (e.linearizable)
+            json_text(j, "leader", leader_of(&e));
+        if (group_announced_shards(&h->view, db) > e.sum.count)
+            json_number(j, "shards_announced", group_announced_shards(&h->view, db));
+        if (e.sum.count > 1)
+            json_sharded(&e, j);
+        if (with_shards && knows_shards(&e) && (e.sum.count > 1 || databases != DATABASES_ALL))
+            json_shards(&e, j);
         json_end(j);
     }
     json_end(j);

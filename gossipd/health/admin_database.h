@@ -4,16 +4,21 @@
 
 #include "gossipd/health/admin_health.h"
 
-/* Fill in all LIMIT_DATABASES sizes. That of a linearizable database is its leader's, or else that of the most
- * advanced replica that reports. That of an available database 0 is extrapolated from the replicas that are in
- * sync. */
+#define DATABASES_ALL UINT32_MAX
+
+bool admin_database_exists(const struct health *h, uint32_t db);
+
+/* Fill in all LIMIT_DATABASES sizes. That of a linearizable database is the sum over its shards. That of an available
+ * database 0 is extrapolated from the replicas that are in sync. */
 void admin_database_sizes(const struct health *h, struct status_database *sizes);
 
-/* The table of `clockwise database list`, and a line for each reason why databases do not serve. */
-void admin_database_print(const struct health *h, const struct status_database *sizes, FILE *out);
+/* The output of `clockwise database list`: a table, an overview of each sharded database, and a line for each reason why
+ * databases do not serve. `databases` is DATABASES_ALL, or the bit of one, whose shards are then all listed. */
+void admin_database_print(struct gossipd *g, const struct health *h,
+                          const struct status_database *sizes, uint32_t databases, FILE *out);
 
-/* The same as the member "databases" of the JSON object that is open. */
+/* The same as the member "databases" of the JSON object that is open. It lists either all shards or none. */
 void admin_database_json(const struct health *h, const struct status_database *sizes,
-                         struct json *j);
+                         uint32_t databases, bool with_shards, struct json *j);
 
 #endif

@@ -1,14 +1,10 @@
-/* Judges and shows the linearizable databases: see admin_group.h. Runs in gossipd. */
+/* Judges the groups: see admin_group.h. Runs in gossipd. */
 #include "gossipd/health/admin_group.h"
 
-#include "base/table.h"
 #include "core/linearizable/group/group_place.h"
-#include "gossipd/admin.h"
-#include "shm/group_text.h"
+#include "core/linearizable/raft/raft_msg.h"
 
-#include <string.h>
-
-#define MEMBERS_TEXT ((LIMIT_RAFT_MEMBERS + LIMIT_REPLICAS) * (LIMIT_NAME + 32))
+#include <stdio.h>
 
 /* ---- judging ---- */
 
@@ -48,6 +44,7 @@ static void find_best(const struct group_reports *r, struct group_id group, stru
         if (s == NULL || s->member_count == 0)
             continue;
         h->written = h->written || s->written;
+        h->requests_per_s += report_requests_per_s(r->report[i], group);
         if (h->best == NULL || is_better(s, h->best))
             h->best = s;
     }
@@ -110,7 +107,7 @@ static void fill_seats(const struct group_reports *r, struct group_id group, uin
                        struct group_health *h)
 {
     uint16_t wanted[LIMIT_REPLICAS];
-    uint32_t count = group_place_leader_first(r->view, r->index, group, wanted);
+    uint32_t count = group_place(r->view, r->index, group, wanted);
 
     for (uint32_t i = 0; i < count; i++)
         seat_of(h, r->view, &r->view->members[wanted[i]].id)->wanted = true;
@@ -122,6 +119,8 @@ static void fill_seats(const struct group_reports *r, struct group_id group, uin
 
         seat->present = s != NULL && seat->listed != NULL && s->voter == seat->listed->voter;
         seat->state = judge_seat(r, group, h, seat, target);
+        h->moving = h->moving ||
+                    (h->best != NULL && (seat->wanted ? !is_voter(seat) : seat->listed != NULL));
         h->voters += is_voter(seat);
         h->present += is_voter(seat) && seat->present;
     }
@@ -278,6 +277,14 @@ const char *admin_group_seat_text(enum seat_state state)
     return names[state];
 }
 
+bool admin_group_is_degraded(const struct group_health *h)
+{
+    for (uint32_t i = 0; h->service == SERVICE_OK && i < h->seat_count; i++)
+        if (h->seats[i].state != SEAT_OK)
+            return true;
+    return false;
+}
+
 const char *admin_group_state_text(const struct group_health *h)
 {
     static const char *const names[SERVICE_COUNT] = {
@@ -285,157 +292,5 @@ const char *admin_group_state_text(const struct group_health *h)
         [SERVICE_ELECTING] = "electing", [SERVICE_CUT] = "disconnected",
         [SERVICE_DAMAGED] = "damaged",   [SERVICE_NO_MAJORITY] = "no majority"};
 
-    for (uint32_t i = 0; h->service == SERVICE_OK && i < h->seat_count; i++)
-        if (h->seats[i].state != SEAT_OK)
-            return "degraded";
-    return names[h->service];
-}
-
-/* ---- showing ---- */
-
-static bool knows_lag(const struct group_health *h)
-{
-    return h->best != NULL && h->best->state == GROUP_LEADER;
-}
-
-struct row {
-    uint32_t databases;
-    const struct group_health *first;
-    char members[MEMBERS_TEXT];
-};
-
-/* The preferred leader comes first. */
-static void members_text(struct gossipd *g, const struct group_health *h, char out[MEMBERS_TEXT])
-{
-    char name[LIMIT_NAME];
-    size_t len = 0;
-
-    out[0] = 0;
-    for (const struct group_seat *s = h->seats; s < h->seats + h->seat_count; s++) {
-        len += (size_t)snprintf(out + len, MEMBERS_TEXT - len, "%s%s", len > 0 ? ", " : "",
-                                admin_name(g, &s->node, name, sizeof name));
-        if (s->state != SEAT_OK)
-            len += (size_t)snprintf(out + len, MEMBERS_TEXT - len, " (%s)",
-                                    admin_group_seat_text(s->state));
-    }
-}
-
-/* Unused databases share a row if only their terms and lags differ. */
-static bool shares_row(const struct row *a, const struct row *b)
-{
-    const struct group_health *x = a->first, *y = b->first;
-
-    return !x->written && !y->written && x->service == y->service && x->leader == y->leader &&
-           (x->best != NULL ? x->best->era : 0) == (y->best != NULL ? y->best->era : 0) &&
-           strcmp(a->members, b->members) == 0;
-}
-
-static void add_row(struct table *t, const struct ring_view *v, const struct group_health *groups,
-                    const struct row *row)
-{
-    const struct group_health *h = row->first;
-    uint64_t least_term = UINT64_MAX, most_term = 0, lag = 0;
-    char numbers[GROUP_LIST_TEXT], text[TABLE_NUMBER];
-
-    for (uint32_t db = 0; h->best != NULL && db < LIMIT_DATABASES; db++) {
-        const struct group_status *s = groups[db].best;
-
-        if (!(row->databases >> db & 1))
-            continue;
-        least_term = s->term < least_term ? s->term : least_term;
-        most_term = s->term > most_term ? s->term : most_term;
-        lag = group_lag(s) > lag ? group_lag(s) : lag;
-    }
-    table_add(t, "%s", admin_group_numbers(row->databases, numbers));
-    table_add(t, "%s", admin_group_state_text(h));
-    table_add(t, "%s", h->leader != RING_NO_OWNER ? v->members[h->leader].name : "-");
-    if (h->best == NULL) {
-        for (int column = 0; column < 3; column++)
-            table_add(t, "?");
-    } else {
-        table_add(t, "%u", h->best->era);
-        if (least_term == most_term)
-            table_add(t, "%llu", (unsigned long long)most_term);
-        else
-            table_add(t, "%llu-%llu", (unsigned long long)least_term,
-                      (unsigned long long)most_term);
-        table_add(t, "%s", h->written ? number_count(text, h->best->keys) : "unused");
-    }
-    table_add(t, "%s", knows_lag(h) ? number_count(text, lag) : "?");
-    table_add(t, "%s", row->members);
-}
-
-void admin_group_print(struct gossipd *g, const struct ring_view *v,
-                       const struct group_health *groups, FILE *out)
-{
-    static struct row rows[LIMIT_DATABASES];
-    uint32_t count = 0;
-    struct table t;
-
-    for (uint32_t db = 0; db < LIMIT_DATABASES; db++) {
-        uint32_t at = 0;
-
-        if (groups[db].service == SERVICE_NONE)
-            continue;
-        rows[count].databases = 0;
-        rows[count].first = &groups[db];
-        members_text(g, &groups[db], rows[count].members);
-        while (at < count && !shares_row(&rows[at], &rows[count]))
-            at++;
-        rows[at].databases |= 1u << db;
-        count += at == count;
-    }
-    table_begin(&t, "database|state|leader|>era|>term|>keys|>lag|members");
-    for (uint32_t i = 0; i < count; i++)
-        add_row(&t, v, groups, &rows[i]);
-    table_print(&t, out, "linearizable databases:");
-}
-
-static void json_seat(struct gossipd *g, const struct group_health *h, const struct group_seat *s,
-                      struct json *j)
-{
-    char name[LIMIT_NAME];
-
-    json_object(j, NULL);
-    json_text(j, "name", admin_name(g, &s->node, name, sizeof name));
-    json_text(j, "state", admin_group_seat_text(s->state));
-    json_text(j, "role", s->listed == NULL ? "none" : s->listed->learner ? "learner" : "voter");
-    json_bool(j, "wanted", s->wanted);
-    if (s->listed != NULL)
-        json_hex(j, "voter_id", s->listed->voter);
-    if (s->listed != NULL && knows_lag(h))
-        json_number(j, "lag", group_member_lag(h->best, s->listed));
-    json_end(j);
-}
-
-void admin_group_json(struct gossipd *g, const struct ring_view *v,
-                      const struct group_health *groups, struct json *j)
-{
-    json_array(j, "groups");
-    for (uint32_t db = 0; db < LIMIT_DATABASES; db++) {
-        const struct group_health *h = &groups[db];
-
-        if (h->service == SERVICE_NONE)
-            continue;
-        json_object(j, NULL);
-        json_number(j, "group", group_of(db).number);
-        json_number(j, "database", db);
-        json_text(j, "state", admin_group_state_text(h));
-        json_text(j, "leader", h->leader != RING_NO_OWNER ? v->members[h->leader].name : "");
-        json_bool(j, "written", h->written);
-        if (h->best != NULL) {
-            json_number(j, "era", h->best->era);
-            json_number(j, "term", h->best->term);
-            json_number(j, "commit", h->best->commit);
-            json_number(j, "keys", h->best->keys);
-        }
-        if (knows_lag(h))
-            json_number(j, "lag", group_lag(h->best));
-        json_array(j, "members");
-        for (uint32_t i = 0; i < h->seat_count; i++)
-            json_seat(g, h, &h->seats[i], j);
-        json_end(j);
-        json_end(j);
-    }
-    json_end(j);
+    return admin_group_is_degraded(h) ? "degraded" : names[h->service];
 }

@@ -2,10 +2,14 @@
 #ifndef CLOCKWISE_GOSSIPD_HEALTH_ADMIN_GROUP_H
 #define CLOCKWISE_GOSSIPD_HEALTH_ADMIN_GROUP_H
 
-#include "base/json.h"
 #include "gossipd/health/admin_report.h"
 
 #define GROUP_LIST_TEXT 64
+
+/* The groups that hold keys. A shard that is only announced has none, so no request needs it. */
+#define GROUP_FOR_OPEN(g, view)                                                                    \
+    GROUP_FOR_ANNOUNCED (g, view)                                                                  \
+        if (group_shard(g) < group_shards(view, group_database(g)))
 
 enum group_service {
     SERVICE_NONE,        /* the database is not linearizable, or the groups are not founded */
@@ -49,12 +53,14 @@ struct group_health {
     bool written;    /* a client has changed the database at some time */
     bool stuck;      /* starting the nodes that are down will not make it serve */
     bool cut_off;    /* it serves, but this node is not linked with its leader */
+    bool moving;     /* its voters are not yet the nodes that the ring wants */
     uint16_t leader; /* in the view, or RING_NO_OWNER */
     /* The leader's report, else that of the most advanced replica, else NULL. */
     const struct group_status *best;
+    uint64_t requests_per_s;  /* summed over the replicas, because the leader may have changed */
     uint32_t voters, present; /* of its configuration */
     uint32_t seat_count;
-    struct group_seat seats[LIMIT_RAFT_MEMBERS + LIMIT_REPLICAS];
+    struct group_seat seats[LIMIT_RAFT_MEMBERS + LIMIT_REPLICAS]; /* the wanted ones first */
 };
 
 /* The reports of one poll, by index in the view. NULL: none arrived. */
@@ -89,13 +95,10 @@ const char *admin_group_numbers(uint32_t databases, char out[GROUP_LIST_TEXT]);
 /* "database 1" or "databases 1-3,7". */
 const char *admin_group_list(uint32_t databases, char out[GROUP_LIST_TEXT]);
 
+/* Does it serve, although a member is no caught-up voter? */
+bool admin_group_is_degraded(const struct group_health *h);
+
 const char *admin_group_seat_text(enum seat_state state);
 const char *admin_group_state_text(const struct group_health *h);
-
-/* For `clockwise cluster status`. `groups` is indexed by database. */
-void admin_group_print(struct gossipd *g, const struct ring_view *v,
-                       const struct group_health *groups, FILE *out);
-void admin_group_json(struct gossipd *g, const struct ring_view *v,
-                      const struct group_health *groups, struct json *j);
 
 #endif

@@ -5,69 +5,20 @@
 #include "conf/conf_sizing.h"
 #include "core/protocol.h"
 #include "gossipd/groups.h"
+#include "gossipd/health/admin_finding.h"
+#include "gossipd/health/admin_health_groups.h"
 
 #include <stdio.h>
 #include <string.h>
 
 #define OUTSIDERS_SHOWN 8
-#define NAMES_SHOWN     3
-#define NAMES_TEXT      (NAMES_SHOWN * (LIMIT_NAME + 2) + 32)
-
-enum { SAFE = false, UNSAFE = true };
-
-__attribute__((format(printf, 4, 5))) static void
-add_finding(struct health *h, enum health_verdict verdict, bool unsafe, const char *format, ...)
-{
-    if (verdict > h->verdict)
-        h->verdict = verdict;
-    h->safe_to_stop = h->safe_to_stop && !unsafe;
-    if (h->count == HEALTH_FINDINGS)
-        return;
-
-    struct health_finding *f = &h->finding[h->count++];
-
-    f->verdict = verdict;
-    f->unsafe = unsafe;
-    FORMAT_ARGUMENTS(f->text, sizeof f->text, format);
-}
-
-/* ---- lists of names ---- */
-
-struct names {
-    unsigned count;
-    const char *name[NAMES_SHOWN];
-    char text[NAMES_TEXT];
-};
-
-static void names_add(struct names *n, const char *name)
-{
-    if (n->count < NAMES_SHOWN)
-        n->name[n->count] = name;
-    n->count++;
-}
-
-/* "a", "a and b", "a, b and c", "a, b, c and 4 more". */
-static const char *names_text(struct names *n)
-{
-    size_t len = 0;
-
-    for (unsigned i = 0; i < n->count && i < NAMES_SHOWN; i++) {
-        const char *separator = i + 1 == n->count ? " and " : ", ";
-
-        len += (size_t)snprintf(n->text + len, sizeof n->text - len, "%s%.*s",
-                                i == 0 ? "" : separator, LIMIT_NAME - 1, n->name[i]);
-    }
-    if (n->count > NAMES_SHOWN)
-        snprintf(n->text + len, sizeof n->text - len, " and %u more", n->count - NAMES_SHOWN);
-    return n->text;
-}
 
 /* A reason that applies to the named members, if there are any. */
 static void add_members(struct health *h, struct names *n, const char *singular, const char *plural)
 {
     if (n->count > 0)
-        add_finding(h, HEALTH_DEGRADED, UNSAFE, "%s %s", names_text(n),
-                    n->count == 1 ? singular : plural);
+        admin_finding_add(h, HEALTH_DEGRADED, UNSAFE, "%s %s", admin_finding_names(n),
+                          n->count == 1 ? singular : plural);
 }
 
 /* ---- members ---- */
@@ -110,13 +61,13 @@ static void check_members(const struct gossipd *g, struct health *h)
         const struct member *m = &h->view.members[i];
 
         if (m->state == MEMBER_FAULTY)
-            names_add(&down, m->name);
+            admin_finding_name(&down, m->name);
         else if (m->state == MEMBER_SUSPECT)
-            names_add(&suspect, m->name);
+            admin_finding_name(&suspect, m->name);
         else if (m->state == MEMBER_ALIVE && h->report[i] == NULL && can_report(g, m))
-            names_add(&silent, m->name);
+            admin_finding_name(&silent, m->name);
         else if (h->report[i] != NULL && h->report[i]->epoch != h->view.epoch)
-            names_add(&other_ring, m->name);
+            admin_finding_name(&other_ring, m->name);
     }
     add_members(h, &down, "is down", "are down");
     add_members(h, &suspect, "is suspected to be down", "are suspected to be down");
@@ -143,7 +94,7 @@ static void check_problems(struct health *h)
 
         for (uint16_t i = 0; i < h->view.member_count; i++)
             if (h->report[i] != NULL && (h->report[i]->problems & kinds[k].problem) != 0)
-                names_add(&names, h->view.members[i].name);
+                admin_finding_name(&names, h->view.members[i].name);
         add_members(h, &names, kinds[k].singular, kinds[k].plural);
     }
 }
@@ -155,16 +106,16 @@ static void check_reloads(const struct gossipd *g, struct health *h)
     struct names others = {0};
 
     if (error[0] != 0)
-        add_finding(h, HEALTH_DEGRADED, SAFE, "the last reload of %s failed: %s", g->conf.node.name,
-                    error);
+        admin_finding_add(h, HEALTH_DEGRADED, SAFE, "the last reload of %s failed: %s",
+                          g->conf.node.name, error);
     for (uint16_t i = 0; i < h->view.member_count; i++)
         if (i != h->view.self && h->report[i] != NULL &&
             (h->report[i]->problems & REPORT_RELOAD_FAILED) != 0)
-            names_add(&others, h->view.members[i].name);
+            admin_finding_name(&others, h->view.members[i].name);
     if (others.count > 0)
-        add_finding(h, HEALTH_DEGRADED, SAFE,
-                    "the last reload of %s failed: clockwise health there says why",
-                    names_text(&others));
+        admin_finding_add(h, HEALTH_DEGRADED, SAFE,
+                          "the last reload of %s failed: clockwise health there says why",
+                          admin_finding_names(&others));
 }
 
 static void check_refusals(struct health *h)
@@ -173,12 +124,13 @@ static void check_refusals(struct health *h)
 
     for (uint16_t i = 0; i < h->view.member_count; i++)
         if (h->report[i] != NULL && (h->report[i]->problems & REPORT_REFUSED) != 0)
-            names_add(&names, h->view.members[i].name);
+            admin_finding_name(&names, h->view.members[i].name);
     if (names.count > 0)
-        add_finding(h, HEALTH_OK, SAFE,
-                    "in the last hour, %s refused commands that Redis would run, and an "
-                    "application may hide that: the log there names the client and the remedy",
-                    names_text(&names));
+        admin_finding_add(
+            h, HEALTH_OK, SAFE,
+            "in the last hour, %s refused commands that Redis would run, and an "
+            "application may hide that: the log there names the client and the remedy",
+            admin_finding_names(&names));
 }
 
 /* Nodes that run, but refuse every request until they are joined. Each is named, for the operator's
@@ -193,14 +145,16 @@ static void check_outsiders(const struct gossipd *g, struct health *h)
         if (!is_up(m) || ring_find(&h->view, &m->id) != RING_NO_OWNER)
             continue;
         if (++count <= OUTSIDERS_SHOWN)
-            add_finding(h, HEALTH_OK, SAFE,
-                        "%s runs outside the ring and serves no keys. To add it: clockwise cluster "
-                        "join %s, then plan and commit",
-                        m->name, m->name);
+            admin_finding_add(
+                h, HEALTH_OK, SAFE,
+                "%s runs outside the ring and serves no keys. To add it: clockwise cluster "
+                "join %s, then plan and commit",
+                m->name, m->name);
     }
     if (count > OUTSIDERS_SHOWN)
-        add_finding(h, HEALTH_OK, SAFE, "%u more outside the ring: see clockwise cluster status",
-                    count - OUTSIDERS_SHOWN);
+        admin_finding_add(h, HEALTH_OK, SAFE,
+                          "%u more outside the ring: see clockwise cluster status",
+                          count - OUTSIDERS_SHOWN);
 }
 
 /* Has no other finding explained why the links to this member are down? */
@@ -227,17 +181,17 @@ static void check_links(const struct gossipd *g, struct health *h)
                 report_cannot_reach(h->report[i], to))
                 is_target = is_source[i] = true;
         if (is_target)
-            names_add(&targets, h->view.members[to].name);
+            admin_finding_name(&targets, h->view.members[to].name);
     }
     for (uint16_t i = 0; i < h->view.member_count; i++) {
         if (is_source[i])
-            names_add(&sources, h->view.members[i].name);
+            admin_finding_name(&sources, h->view.members[i].name);
         if (h->report[i] != NULL && (h->report[i]->problems & REPORT_CONNECTING) != 0)
-            names_add(&connecting, h->view.members[i].name);
+            admin_finding_name(&connecting, h->view.members[i].name);
     }
     if (targets.count > 0)
-        add_finding(h, HEALTH_DEGRADED, UNSAFE, "%s cannot reach the peer ports of %s",
-                    names_text(&sources), names_text(&targets));
+        admin_finding_add(h, HEALTH_DEGRADED, UNSAFE, "%s cannot reach the peer ports of %s",
+                          admin_finding_names(&sources), admin_finding_names(&targets));
     else if (h->safe_to_stop)
         add_members(h, &connecting, "is still connecting to other members",
                     "are still connecting to other members");
@@ -305,14 +259,15 @@ static void add_failures(struct health *h, enum health_verdict verdict,
     if (a->unavailable == 0)
         return;
     if (a->unreadable != 0 && a->unwritable != 0 && a->unreadable != a->unwritable) {
-        add_finding(h, verdict, UNSAFE, "reads%s fail in %u and writes in %u of %u partitions",
-                    keys, a->unreadable, a->unwritable, h->index.partitions);
+        admin_finding_add(h, verdict, UNSAFE,
+                          "reads%s fail in %u and writes in %u of %u partitions", keys,
+                          a->unreadable, a->unwritable, h->index.partitions);
         return;
     }
     if (a->unavailable < h->index.partitions)
         snprintf(where, sizeof where, " in %u of %u partitions", a->unavailable,
                  h->index.partitions);
-    add_finding(h, verdict, UNSAFE, "%s%s fail%s", what, keys, where);
+    admin_finding_add(h, verdict, UNSAFE, "%s%s fail%s", what, keys, where);
 }
 
 static void check_quorums(const struct gossipd *g, struct health *h)
@@ -350,21 +305,22 @@ static void check_replicas(struct health *h)
         const struct report *r = h->report[i];
 
         if (h->hints_for[i] > 0)
-            names_add(&targets, h->view.members[i].name);
+            admin_finding_name(&targets, h->view.members[i].name);
         if (r == NULL)
             continue;
         hints += r->hints;
         replicas += r->out_of_sync;
         if (r->out_of_sync > 0)
-            names_add(&behind, h->view.members[i].name);
+            admin_finding_name(&behind, h->view.members[i].name);
     }
     if (replicas > 0)
-        add_finding(h, HEALTH_DEGRADED, UNSAFE, "%llu %s out of sync on %s", replicas,
-                    replicas == 1 ? "replica is" : "replicas are", names_text(&behind));
+        admin_finding_add(h, HEALTH_DEGRADED, UNSAFE, "%llu %s out of sync on %s", replicas,
+                          replicas == 1 ? "replica is" : "replicas are",
+                          admin_finding_names(&behind));
     if (hints > 0)
-        add_finding(h, HEALTH_DEGRADED, UNSAFE, "%llu %s pending%s%s", hints,
-                    hints == 1 ? "hint is" : "hints are", targets.count > 0 ? " for " : "",
-                    names_text(&targets));
+        admin_finding_add(h, HEALTH_DEGRADED, UNSAFE, "%llu %s pending%s%s", hints,
+                          hints == 1 ? "hint is" : "hints are", targets.count > 0 ? " for " : "",
+                          admin_finding_names(&targets));
 }
 
 /* Hints do not show every missed write: some were dropped, and an older version does not report its
@@ -380,26 +336,27 @@ static void check_repair(const struct gossipd *g, struct health *h)
         if (h->report[i] != NULL && h->report[i]->dropped_age_s < dropped_age_s)
             dropped_age_s = h->report[i]->dropped_age_s;
         if (h->report[i] == NULL && is_up(m) && !can_report(g, m))
-            names_add(&old, m->name);
+            admin_finding_name(&old, m->name);
     }
     for (uint16_t i = 0; i < h->view.member_count; i++)
         if (h->report[i] != NULL && h->report[i]->repair_age_s >= dropped_age_s)
-            names_add(&unrepaired, h->view.members[i].name);
+            admin_finding_name(&unrepaired, h->view.members[i].name);
     if (unrepaired.count > 0 && dropped_age_s != REPORT_NEVER)
-        add_finding(
+        admin_finding_add(
             h, HEALTH_DEGRADED, UNSAFE,
             "hints were dropped, and anti-entropy has not repaired all replicas of %s since",
-            names_text(&unrepaired));
+            admin_finding_names(&unrepaired));
     if (old.count == 0)
         return;
-    add_finding(h, HEALTH_OK, SAFE,
-                "the hints and replicas of %s are unknown: health reports need protocol %u",
-                names_text(&old), PROTOCOL_REPORT);
+    admin_finding_add(h, HEALTH_OK, SAFE,
+                      "the hints and replicas of %s are unknown: health reports need protocol %u",
+                      admin_finding_names(&old), PROTOCOL_REPORT);
     if (unrepaired.count > 0)
-        add_finding(h, HEALTH_OK, UNSAFE,
-                    "anti-entropy has not yet repaired all replicas of %s since the last restart; "
-                    "a round takes about repair_interval",
-                    names_text(&unrepaired));
+        admin_finding_add(
+            h, HEALTH_OK, UNSAFE,
+            "anti-entropy has not yet repaired all replicas of %s since the last restart; "
+            "a round takes about repair_interval",
+            admin_finding_names(&unrepaired));
 }
 
 static void check_copies(const struct gossipd *g, struct health *h)
@@ -412,13 +369,14 @@ static void check_copies(const struct gossipd *g, struct health *h)
         if (h->index.walk[p].primaries < h->copies)
             h->copies = h->index.walk[p].primaries;
     if (h->copies < c->cluster.n)
-        add_finding(h, HEALTH_OK, SAFE, "each key has %u %s, not N=%u: the ring has only %u %s",
-                    h->copies, h->copies == 1 ? "copy" : "copies", c->cluster.n, h->copies,
-                    h->copies == 1 ? "node" : "nodes");
+        admin_finding_add(h, HEALTH_OK, SAFE,
+                          "each key has %u %s, not N=%u: the ring has only %u %s", h->copies,
+                          h->copies == 1 ? "copy" : "copies", c->cluster.n, h->copies,
+                          h->copies == 1 ? "node" : "nodes");
     if (quorum >= h->copies && (h->members <= h->copies || !c->cluster.sloppy) &&
         !h->view.groups.db0_linearizable)
-        add_finding(h, HEALTH_OK, SAFE,
-                    "the quorums need every replica: requests fail while a node is stopped");
+        admin_finding_add(h, HEALTH_OK, SAFE,
+                          "the quorums need every replica: requests fail while a node is stopped");
 }
 
 static void check_balance(struct health *h)
@@ -429,234 +387,7 @@ static void check_balance(struct health *h)
     if (!h->balance.uneven)
         return;
     conf_sizing_describe(&h->view, &h->balance, text);
-    add_finding(h, HEALTH_OK, SAFE, "%s", text);
-}
-
-/* ---- linearizable databases ---- */
-
-static bool is_several(uint32_t databases)
-{
-    return (databases & (databases - 1)) != 0;
-}
-
-static void check_founding(const struct gossipd *g, struct health *h, uint32_t all)
-{
-    enum health_verdict verdict =
-        h->view.groups.db0_linearizable ? HEALTH_UNAVAILABLE : HEALTH_DEGRADED;
-    struct names old = {0};
-    char list[GROUP_LIST_TEXT], awaited[WARNING_TEXT];
-
-    for (uint16_t i = 0; i < h->view.member_count; i++) {
-        const struct member *m = &h->view.members[i];
-
-        if (m->state != MEMBER_LEFT && m->protocol != 0 && m->protocol < PROTOCOL_GROUPS)
-            names_add(&old, m->name);
-    }
-    h->groups_failing = all;
-    admin_group_list(all, list);
-    if (old.count > 0) {
-        add_finding(
-            h, verdict == HEALTH_DEGRADED ? HEALTH_OK : verdict, SAFE,
-            "%s will be bootstrapped when %s %s protocol %u: upgrade, or raise protocol_max", list,
-            names_text(&old), old.count == 1 ? "speaks" : "speak", PROTOCOL_GROUPS);
-        return;
-    }
-    groups_describe(g, awaited, sizeof awaited);
-    if (groups_are_lost(g)) {
-        add_finding(h, HEALTH_UNAVAILABLE, UNSAFE, "no member knows %s: %s", list, awaited);
-        return;
-    }
-    h->settling = h->members_up == h->members;
-    add_finding(h, verdict, UNSAFE, "%s %s not bootstrapped yet: %s", list,
-                is_several(all) ? "are" : "is", awaited);
-}
-
-/* A database of which no replica reports counts as in use if any other is, or if it has no replica left. */
-static uint32_t databases_in_use(const struct health *h)
-{
-    uint32_t written = h->view.groups.db0_linearizable, unknown = 0;
-
-    for (uint32_t db = 0; db < LIMIT_DATABASES; db++) {
-        const struct group_health *gh = &h->groups[db];
-
-        written |= (uint32_t)(gh->written || (gh->best == NULL && gh->stuck)) << db;
-        unknown |= (uint32_t)(gh->service != SERVICE_NONE && gh->best == NULL) << db;
-    }
-    return written != 0 ? written | unknown : 0;
-}
-
-static void check_service(struct health *h, enum group_service service, const char *why)
-{
-    uint32_t databases = 0, used = databases_in_use(h);
-    bool passes = service == SERVICE_ELECTING;
-    char list[GROUP_LIST_TEXT];
-
-    for (uint32_t db = 0; db < LIMIT_DATABASES; db++)
-        databases |= (uint32_t)(h->groups[db].service == service) << db;
-    h->groups_failing |= databases;
-    h->settling = h->settling || (passes && databases != 0);
-    if (databases & used)
-        add_finding(h, passes ? HEALTH_DEGRADED : HEALTH_UNAVAILABLE, UNSAFE, "%s %s %s",
-                    admin_group_list(databases & used, list),
-                    is_several(databases & used) ? "have" : "has", why);
-    if (databases & ~used) /* no reason worth naming while real requests fail */
-        add_finding(h, h->verdict == HEALTH_UNAVAILABLE ? HEALTH_OK : HEALTH_DEGRADED, UNSAFE,
-                    "%s (unused) %s %s", admin_group_list(databases & ~used, list),
-                    is_several(databases & ~used) ? "have" : "has", why);
-}
-
-static void check_leader_links(struct health *h)
-{
-    uint32_t cut_off = 0, used = databases_in_use(h);
-    char list[GROUP_LIST_TEXT];
-
-    for (uint32_t db = 0; db < LIMIT_DATABASES; db++)
-        cut_off |= (uint32_t)h->groups[db].cut_off << db;
-    h->groups_failing |= cut_off;
-    h->settling = h->settling || cut_off != 0;
-    if (cut_off & used)
-        add_finding(h, HEALTH_UNAVAILABLE, UNSAFE, "this node is cut off from the leader of %s",
-                    admin_group_list(cut_off & used, list));
-    else if (cut_off != 0)
-        add_finding(h, h->verdict == HEALTH_UNAVAILABLE ? HEALTH_OK : HEALTH_DEGRADED, UNSAFE,
-                    "this node is cut off from the leader of %s (unused)",
-                    admin_group_list(cut_off, list));
-}
-
-/* A commit needs a majority of voters that sync in time. */
-static void check_slow_voters(struct health *h)
-{
-    uint32_t slow = 0;
-    char list[GROUP_LIST_TEXT];
-
-    for (uint32_t db = 0; db < LIMIT_DATABASES; db++) {
-        const struct group_health *gh = &h->groups[db];
-        uint32_t fast = gh->present;
-
-        for (const struct group_seat *s = gh->seats; s < gh->seats + gh->seat_count; s++)
-            fast -= s->present && !s->listed->learner &&
-                    (h->group_report[s->member]->problems & REPORT_DISK_SLOW) != 0;
-        slow |= (uint32_t)(fast < gh->present && 2 * fast <= gh->voters) << db;
-    }
-    slow &= databases_in_use(h) & ~h->groups_failing;
-    h->groups_failing |= slow;
-    if (slow != 0)
-        add_finding(h, HEALTH_UNAVAILABLE, UNSAFE, "writes to %s time out",
-                    admin_group_list(slow, list));
-}
-
-static void check_restore(struct health *h)
-{
-    uint32_t loading = 0;
-    char list[GROUP_LIST_TEXT];
-
-    for (uint32_t db = 0; db < LIMIT_DATABASES; db++)
-        loading |= (uint32_t)(h->groups[db].best != NULL && h->groups[db].best->loading) << db;
-    h->groups_failing |= loading;
-    if (loading != 0)
-        add_finding(
-            h, HEALTH_UNAVAILABLE, UNSAFE,
-            "the restore of %s is unfinished: if it was interrupted, run clockwise restore again",
-            admin_group_list(loading, list));
-}
-
-static void check_stuck(struct health *h)
-{
-    uint32_t stuck = 0;
-    char list[GROUP_LIST_TEXT];
-
-    for (uint32_t db = 0; db < LIMIT_DATABASES; db++)
-        stuck |= (uint32_t)h->groups[db].stuck << db;
-    if (stuck != 0)
-        add_finding(h, HEALTH_DEGRADED, UNSAFE,
-                    "too few intact voters remain for %s: see clockwise cluster force-recover",
-                    admin_group_list(stuck, list));
-}
-
-/* Nodes that are down or silent have a finding of their own, so `what` is NULL for them. */
-static void check_seats(struct health *h, enum seat_state state, const char *what, bool passes)
-{
-    bool moves = state == SEAT_JOINING || state == SEAT_LEAVING || state == SEAT_REMOVED;
-    const struct group_seat *seen[LIMIT_MEMBERS + 1] = {NULL};
-    struct names names = {0};
-    char list[GROUP_LIST_TEXT];
-    uint32_t databases = 0;
-
-    for (uint32_t db = 0; db < LIMIT_DATABASES; db++) {
-        const struct group_health *gh = &h->groups[db];
-
-        for (const struct group_seat *s = gh->seats; s < gh->seats + gh->seat_count; s++) {
-            if (s->state != state || (moves && gh->service != SERVICE_OK))
-                continue;
-            databases |= 1u << db;
-            seen[s->member == RING_NO_OWNER ? LIMIT_MEMBERS : s->member] = s;
-        }
-    }
-    for (uint16_t i = 0; i <= LIMIT_MEMBERS; i++)
-        if (seen[i] != NULL)
-            names_add(&names, i < LIMIT_MEMBERS && h->view.members[i].name[0] != 0
-                                  ? h->view.members[i].name
-                                  : "a former member");
-    h->groups_degraded |= databases & ~h->groups_failing;
-    if (databases == 0)
-        return;
-    h->safe_to_stop = false;
-    h->settling = h->settling || passes;
-    if (what != NULL)
-        add_finding(h, HEALTH_DEGRADED, UNSAFE, "%s %s %s on %s", admin_group_list(databases, list),
-                    is_several(databases) ? "are" : "is", what, names_text(&names));
-}
-
-static void check_voters(struct health *h)
-{
-    uint32_t fragile = 0;
-    char list[GROUP_LIST_TEXT];
-
-    for (uint32_t db = 0; db < LIMIT_DATABASES; db++)
-        fragile |= (uint32_t)(h->groups[db].service == SERVICE_OK && h->groups[db].voters < 3)
-                   << db;
-    fragile &= databases_in_use(h);
-    if (fragile != 0)
-        add_finding(h, HEALTH_OK, SAFE,
-                    "%s %s fewer than 3 voters: requests fail while one of them is stopped",
-                    admin_group_list(fragile, list), is_several(fragile) ? "have" : "has");
-}
-
-static void check_groups(const struct gossipd *g, struct report_poll *poll, struct health *h)
-{
-    const struct group_reports reports = {
-        .view = &h->view, .index = &h->index, .report = h->group_report};
-    uint32_t all = admin_group_all(&h->view);
-
-    if (all != 0 && h->view.groups.founding == 0) {
-        check_founding(g, h, all);
-        return;
-    }
-    for (uint32_t db = 0; db < LIMIT_DATABASES; db++)
-        if (all >> db & 1)
-            admin_group_assess(&reports, group_of(db), &poll->targets[db], &h->groups[db]);
-    check_service(h, SERVICE_NO_MAJORITY, "no majority");
-    check_service(h, SERVICE_DAMAGED, "only damaged replicas");
-    check_service(h, SERVICE_CUT, "no leader, because the voters cannot reach each other");
-    check_service(h, SERVICE_ELECTING, "no leader yet");
-    check_leader_links(h);
-    check_slow_voters(h);
-    check_restore(h);
-    check_stuck(h);
-    check_seats(h, SEAT_DOWN, NULL, false);
-    check_seats(h, SEAT_SILENT, NULL, false);
-    check_seats(h, SEAT_BROKEN, "failing to open", false);
-    check_seats(h, SEAT_DAMAGED, "damaged", false);
-    check_seats(h, SEAT_LOST, "missing", false);
-    check_seats(h, SEAT_RESTORED, "without a vote after a restore, a copy or a damaged log", false);
-    check_seats(h, SEAT_OPENING, "not open yet", true);
-    check_seats(h, SEAT_LAGGING, "lagging", true);
-    check_seats(h, SEAT_UNFIT, "unfit to lead (full or slow disk, wrong clock, or shutdown)",
-                false);
-    check_seats(h, SEAT_JOINING, "still adding a voter", false);
-    check_seats(h, SEAT_LEAVING, "still dropping a replica", false);
-    check_seats(h, SEAT_REMOVED, "still dropping a voter", false);
-    check_voters(h);
+    admin_finding_add(h, HEALTH_OK, SAFE, "%s", text);
 }
 
 /* ---- the verdict ---- */
@@ -668,21 +399,22 @@ static void add_warning(void *arg, enum warning_kind kind, const char *text)
     struct health *h = arg;
 
     if (kind != WARNING_SEED)
-        add_finding(h, HEALTH_DEGRADED, kind == WARNING_SPLIT_BRAIN, "%s", text);
+        admin_finding_add(h, HEALTH_DEGRADED, kind == WARNING_SPLIT_BRAIN, "%s", text);
     else if (h->view.epoch == 0)
-        add_finding(h, HEALTH_UNAVAILABLE, UNSAFE, "%s", text);
+        admin_finding_add(h, HEALTH_UNAVAILABLE, UNSAFE, "%s", text);
     else
-        add_finding(h, HEALTH_OK, SAFE, "%s", text);
+        admin_finding_add(h, HEALTH_OK, SAFE, "%s", text);
 }
 
 static void check_ring(struct gossipd *g, struct report_poll *poll, struct health *h)
 {
     ring_index_build(&h->view, h->view.n, &h->index);
     collect_reports(g, poll, h);
+    admin_health_groups_prepare(h);
     if (h->view.self == RING_NO_OWNER) {
-        add_finding(h, HEALTH_UNAVAILABLE, UNSAFE,
-                    "this node has not joined the ring: run clockwise cluster join %s",
-                    g->conf.node.name);
+        admin_finding_add(h, HEALTH_UNAVAILABLE, UNSAFE,
+                          "this node has not joined the ring: run clockwise cluster join %s",
+                          g->conf.node.name);
         h->availability.unreadable = h->availability.unwritable = h->index.partitions;
     }
     check_members(g, h);
@@ -691,13 +423,13 @@ static void check_ring(struct gossipd *g, struct report_poll *poll, struct healt
     if (h->view.self != RING_NO_OWNER)
         check_quorums(g, h);
     if (ring_change_is_open(&h->view))
-        add_finding(h, HEALTH_DEGRADED, UNSAFE, "a ring change is in progress");
+        admin_finding_add(h, HEALTH_DEGRADED, UNSAFE, "a ring change is in progress");
     check_replicas(h);
     check_repair(g, h);
     check_copies(g, h);
     check_balance(h);
     if (h->view.self != RING_NO_OWNER)
-        check_groups(g, poll, h);
+        admin_health_groups_check(g, poll, h);
     check_outsiders(g, h);
     check_refusals(h);
 }
@@ -706,13 +438,14 @@ const struct health *admin_health_assess(struct gossipd *g, struct report_poll *
 {
     static struct health h; /* too large for the stack */
 
-    memset(&h, 0, sizeof h);
+    memset(&h, 0, offsetof(struct health, groups[LIMIT_DATABASES]));
     h.safe_to_stop = true;
     member_view(&g->members, &h.view);
     groups_fill_view(g, &h.view.groups);
+    memcpy(h.view.shards, g->view.shards, sizeof h.view.shards);
     if (h.view.epoch == 0)
-        add_finding(&h, HEALTH_UNAVAILABLE, UNSAFE,
-                    "there is no ring yet: this node is waiting for its seeds");
+        admin_finding_add(&h, HEALTH_UNAVAILABLE, UNSAFE,
+                          "there is no ring yet: this node is waiting for its seeds");
     else
         check_ring(g, poll, &h);
     check_reloads(g, &h);
@@ -760,6 +493,24 @@ void admin_health_json_databases(struct json *j, const char *name, uint32_t data
     json_end(j);
 }
 
+static void json_failing_shards(const struct health *h, struct json *j)
+{
+    json_array(j, "shards_unavailable");
+    for (uint32_t db = 0; db < LIMIT_DATABASES; db++) {
+        if (!(h->groups_failing >> db & 1) || group_shards(&h->view, db) == 1)
+            continue;
+        json_object(j, NULL);
+        json_number(j, "db", db);
+        json_array(j, "shards");
+        for (uint32_t shard = 0; shard < group_shards(&h->view, db); shard++)
+            if (group_mask_has(&h->failing, group_of_shard(db, shard)))
+                json_number(j, NULL, shard);
+        json_end(j);
+        json_end(j);
+    }
+    json_end(j);
+}
+
 void admin_health_json(const struct health *h, struct json *j)
 {
     json_text(j, "verdict", status_seg_verdict_name(h->verdict));
@@ -774,6 +525,7 @@ void admin_health_json(const struct health *h, struct json *j)
     json_bool(j, "groups_founded", h->view.groups.founding != 0);
     admin_health_json_databases(j, "databases_unavailable", h->groups_failing);
     admin_health_json_databases(j, "databases_degraded", h->groups_degraded);
+    json_failing_shards(h, j);
 }
 
 void admin_health_print_unsafe(const struct health *h, FILE *out)

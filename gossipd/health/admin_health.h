@@ -5,7 +5,8 @@
  *   UNAVAILABLE  reads or writes with the default quorums fail in at least one partition, or a
  *                linearizable database that is in use cannot serve. Both mean requests to this node
  *
- * A linearizable database that no client has ever written makes the cluster DEGRADED at worst. So the
+ * One shard that cannot serve is enough, and a sharded database always counts as in use.
+ * Any other linearizable database that no client has ever written makes the cluster DEGRADED at worst. So the
  * verdict keeps its meaning for a cluster that uses only an available database 0. */
 #ifndef CLOCKWISE_GOSSIPD_HEALTH_ADMIN_HEALTH_H
 #define CLOCKWISE_GOSSIPD_HEALTH_ADMIN_HEALTH_H
@@ -14,6 +15,7 @@
 #include "core/coord/availability.h"
 #include "core/ring/ring_balance.h"
 #include "gossipd/health/admin_group.h"
+#include "gossipd/health/group_mask.h"
 #include "gossipd/warnings.h"
 #include "shm/status_seg.h"
 
@@ -40,18 +42,29 @@ struct health {
     uint8_t copies;                    /* that a key without a prefix rule really has */
     struct availability availability;
     struct ring_balance balance;
-    struct group_health groups[LIMIT_DATABASES]; /* by database */
-    uint32_t groups_failing, groups_degraded; /* a bit for each that does not serve, or only just */
+    /* A bit for each database with a shard that does not serve, or else with one that only just does. */
+    uint32_t groups_failing, groups_degraded;
+    struct group_mask failing; /* the groups that do not serve through this node */
+    uint32_t shards_moving;    /* of sharded databases: see group_health.moving */
     enum health_verdict verdict;
     bool safe_to_stop;
     bool settling; /* a finding about the groups may be gone in a moment */
     unsigned count;
     struct health_finding finding[HEALTH_FINDINGS];
+    /* By group number. Only shard 0 of each database and the announced shards are valid, so that the memory of the
+     * others is never touched. */
+    struct group_health groups[GROUP_NUMBERS];
 };
 
 /* Judges the cluster by the answers to a finished poll. The result is valid until gossipd's event
  * loop runs again. */
 const struct health *admin_health_assess(struct gossipd *g, struct report_poll *poll);
+
+/* A ring change is complete when its partitions and all shards have moved. */
+static inline bool health_is_changing(const struct health *h)
+{
+    return h->view.epoch != 0 && (ring_change_is_open(&h->view) || h->shards_moving > 0);
+}
 
 /* The verdict and its reasons on one line, then a line for each note. */
 void admin_health_print(const struct health *h, FILE *out);

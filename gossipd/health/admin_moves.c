@@ -21,31 +21,49 @@ static bool has_replica(const struct health *h, struct group_id group,
     return false;
 }
 
+static void add_receiver(struct group_move *move, uint16_t member)
+{
+    for (uint32_t i = 0; i < move->count; i++)
+        if (move->to[i] == member)
+            return;
+    move->to[move->count++] = member;
+}
+
 /* A node outside the ring does not judge the groups for its health, so they are judged here. */
 static void count_group(const struct health *h, bool founded, const struct ring_view *then,
-                        const struct ring_index *index, uint32_t db, struct group_moves *out)
+                        const struct ring_index *index, struct group_id group,
+                        struct group_moves *out)
 {
     const struct group_reports reports = {
         .view = &h->view, .index = &h->index, .report = h->group_report};
-    struct group_move *move = &out->database[db];
+    struct group_move *move = &out->database[group_database(group)];
     uint16_t wanted[LIMIT_REPLICAS];
-    uint32_t count = group_place(then, index, group_of(db), wanted);
+    uint32_t count = group_place(then, index, group, wanted);
     struct group_health health;
     uint64_t target = 0;
 
-    admin_group_assess(&reports, group_of(db), &target, &health);
-    if (health.best != NULL)
-        *move = (struct group_move){.keys = health.best->keys, .bytes = health.best->bytes};
-    else if (!founded)
+    admin_group_assess(&reports, group, &target, &health);
+    if (health.best == NULL && !founded)
         return;
+    uint64_t keys = health.best != NULL ? health.best->keys : 0;
+    uint64_t bytes = health.best != NULL ? health.best->bytes : 0;
+
     for (uint32_t i = 0; i < count; i++) {
-        if (has_replica(h, group_of(db), health.best, &then->members[wanted[i]].id))
+        if (has_replica(h, group, health.best, &then->members[wanted[i]].id))
             continue;
-        move->to[move->count++] = wanted[i];
-        out->keys[wanted[i]] += move->keys;
-        out->bytes[wanted[i]] += move->bytes;
+        group_mask_add(&out->moving, group);
+        add_receiver(move, wanted[i]);
+        move->replicas++;
+        out->keys[wanted[i]] += keys;
+        out->bytes[wanted[i]] += bytes;
     }
-    out->stopped |= (uint32_t)(move->count > 0 && health.service == SERVICE_NO_MAJORITY) << db;
+    if (!group_mask_has(&out->moving, group))
+        return;
+    move->shards++;
+    move->keys += keys;
+    move->bytes += bytes;
+    if (health.service == SERVICE_NO_MAJORITY)
+        group_mask_add(&out->stopped, group);
 }
 
 void admin_moves_count(const struct health *h, bool founded, const struct ring_view *then,
@@ -55,35 +73,37 @@ void admin_moves_count(const struct health *h, bool founded, const struct ring_v
 
     memset(out, 0, sizeof *out);
     ring_index_build(then, then->n, &index);
-    for (uint32_t db = 0; db < LIMIT_DATABASES; db++)
-        if (group_exists(&h->view.groups, db))
-            count_group(h, founded, then, &index, db, out);
+    out->view = &h->view;
+    GROUP_FOR_OPEN (group, &h->view)
+        count_group(h, founded, then, &index, group, out);
 }
 
 void admin_moves_print(const struct group_moves *moves, FILE *out)
 {
-    char list[GROUP_LIST_TEXT], keys_text[TABLE_NUMBER], bytes_text[TABLE_NUMBER];
-    uint32_t databases = 0, replicas = 0;
+    char list[GROUP_MASK_TEXT], keys_text[TABLE_NUMBER], bytes_text[TABLE_NUMBER];
+    uint32_t databases = moves->moving.databases, replicas = 0;
     uint64_t keys = 0, bytes = 0;
 
-    for (uint32_t db = 0; db < LIMIT_DATABASES; db++) {
-        const struct group_move *move = &moves->database[db];
-
-        databases |= (uint32_t)(move->count > 0) << db;
-        replicas += move->count;
-        keys += move->count * move->keys;
-        bytes += move->count * move->bytes;
+    for (uint32_t db = 0; db < LIMIT_DATABASES; db++)
+        replicas += moves->database[db].replicas;
+    for (uint32_t i = 0; i < LIMIT_MEMBERS; i++) {
+        keys += moves->keys[i];
+        bytes += moves->bytes[i];
     }
     if (databases == 0)
         return;
     fprintf(out, "linearizable %s: %u new %s with %s keys and %s, included in the estimates\n",
             admin_group_list(databases, list), replicas, replicas == 1 ? "replica" : "replicas",
             number_count(keys_text, keys), number_bytes(bytes_text, bytes));
-    if (moves->stopped != 0)
+    for (uint32_t db = 0; db < LIMIT_DATABASES; db++)
+        if ((databases >> db & 1) && group_shards(moves->view, db) > 1)
+            fprintf(out, "database %u: %u of %u shards move\n", db, moves->database[db].shards,
+                    group_shards(moves->view, db));
+    if (moves->stopped.count > 0)
         fprintf(out,
                 "warning: %s cannot move without a majority. Start the missing nodes, also after "
                 "the commit, or accept DATA LOSS with clockwise cluster force-recover\n",
-                admin_group_list(moves->stopped, list));
+                group_mask_text(&moves->stopped, moves->view, list));
 }
 
 void admin_moves_json(const struct group_moves *moves, const struct ring_view *then, struct json *j)
@@ -98,6 +118,8 @@ void admin_moves_json(const struct group_moves *moves, const struct ring_view *t
         json_number(j, "database", db);
         json_number(j, "keys", move->keys);
         json_number(j, "bytes", move->bytes);
+        json_number(j, "shards", move->shards);
+        json_number(j, "replicas", move->replicas);
         json_array(j, "to");
         for (uint32_t i = 0; i < move->count; i++)
             json_text(j, NULL, then->members[move->to[i]].name);
@@ -105,5 +127,5 @@ void admin_moves_json(const struct group_moves *moves, const struct ring_view *t
         json_end(j);
     }
     json_end(j);
-    admin_health_json_databases(j, "databases_without_majority", moves->stopped);
+    admin_health_json_databases(j, "databases_without_majority", moves->stopped.databases);
 }

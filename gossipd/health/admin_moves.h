@@ -4,17 +4,20 @@
 
 #include "gossipd/health/admin_health.h"
 
+/* The shards of one database that get new replicas. */
 struct group_move {
-    uint32_t count; /* of nodes that get a new replica */
-    uint16_t to[LIMIT_REPLICAS];
-    uint64_t keys, bytes; /* of one replica; 0 if none has reported */
+    uint32_t shards, replicas;
+    uint64_t keys, bytes; /* of one replica of each; a shard of which none has reported adds 0 */
+    uint32_t count;       /* of the nodes that get any */
+    uint16_t to[LIMIT_MEMBERS];
 };
 
 /* Members are indexes in the planned view. */
 struct group_moves {
     struct group_move database[LIMIT_DATABASES];
     uint64_t keys[LIMIT_MEMBERS], bytes[LIMIT_MEMBERS]; /* that each member receives */
-    uint32_t stopped; /* a bit for each database that should move, but has no majority */
+    struct group_mask moving, stopped; /* `stopped` should move, but have no majority */
+    const struct ring_view *view;      /* the present one, borrowed */
 };
 
 /* `founded`: the ring says that the groups exist, or may exist. */

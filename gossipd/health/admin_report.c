@@ -3,7 +3,6 @@
 #include "gossipd/health/admin_report.h"
 
 #include "base/clock.h"
-#include "base/rand.h"
 #include "base/varint.h"
 #include "core/linearizable/group/group_place.h"
 #include "core/protocol.h"
@@ -18,26 +17,17 @@
 #define STREAMS        8 /* to at most so many members: membership needs streams too */
 #define REPAIR_SLACK_S 2 /* antientropyd publishes whole seconds, once a second */
 #define HINT_ENTRY     6
-#define HINT_ENTRIES   160 /* fit into one datagram */
-#define MEMBER_ENTRY   (NODE_ID_BYTES + 17)
-
-enum {
-    REPLICA_SERVING = 1,
-    REPLICA_RECOVERABLE = 2,
-    REPLICA_WRITTEN = 4,
-    REPLICA_LOADING = 8,
-    REPLICA_COUNTED = 16
-};
+#define HINT_ENTRIES   160      /* fit into one datagram */
+#define FETCHING_US    1400000u /* a poll that is still fetching blocks lasts this long at most */
 
 /* The newest report of each member, by its index in the ring. gossipd has one thread. */
 static struct received {
     struct node_id sender;
     uint64_t sequence;
-    uint32_t
-        missing; /* a bit for each REPLICA that the REPORT announces and that has not arrived */
+    /* A bit for each REPLICA and CROSSING that the REPORT announces and that has not arrived. */
+    uint32_t missing_replicas, missing_crossings;
     struct report report;
 } received[LIMIT_MEMBERS];
-static uint64_t last_sequence;
 
 /* ---- this node's report ---- */
 
@@ -91,21 +81,22 @@ static uint32_t repair_age_s(struct gossipd *g)
     return saturate(age_s);
 }
 
-/* The last status of a worker that has died or hangs says nothing about its replica. Nor does that of a
- * worker that does not yet know of the groups. */
-static void add_replicas(struct gossipd *g, const struct ring_view *view, struct report *r)
+static void add_groups(struct gossipd *g, const struct ring_view *view, struct report *r)
 {
+    uint64_t now_us = clock_mono_us();
+
     for (uint32_t db = 0; db < LIMIT_DATABASES; db++) {
-        const struct worker_seg *w =
-            &g->watch.workers[group_worker_of(group_of(db), (uint16_t)g->conf.node.workers)];
+        struct report_replica replica;
 
         if (!group_exists(&view->groups, db))
             continue;
-        if (view->groups.founding != 0 && segment_mapped(&w->segment) &&
-            worker_seg_silence_us(w->body, clock_mono_us()) <= WORKER_STALLED_US)
-            worker_seg_group(w, group_of(db), &r->replicas[db]);
-        else
-            r->replicas[db].state = GROUP_OPENING;
+        admin_replica_read(g, view, group_of(db), now_us, &replica);
+        r->replicas[db] = replica.status;
+        r->requests_per_s[db] = replica.requests_per_s;
+        if (group_announced_shards(view, db) == 1)
+            continue;
+        r->sharded |= 1u << db;
+        r->crossing[db] = admin_load_crossing(g, db);
     }
 }
 
@@ -119,7 +110,8 @@ const char *admin_report_reload_error(const struct gossipd *g)
     return node_seg_read(&seg, &node) == 0 ? node.reload_error : "";
 }
 
-void admin_report_local(struct gossipd *g, const struct ring_view *view,
+/* All but `shards`. */
+static void make_report(struct gossipd *g, const struct ring_view *view,
                         const struct ring_index *index, struct report *out)
 {
     uint64_t sums[COUNTER_COUNT] = {0}, links = 0, replicas = 0;
@@ -161,108 +153,84 @@ void admin_report_local(struct gossipd *g, const struct ring_view *view,
     out->in_sync = (uint32_t)sums[CTR_store_whole];
     out->keys = sums[CTR_store_whole_keys];
     out->bytes = sums[CTR_store_whole_bytes];
-    add_replicas(g, view, out);
+    add_groups(g, view, out);
+}
+
+void admin_report_local(struct gossipd *g, const struct ring_view *view,
+                        const struct ring_index *index, struct report *out)
+{
+    make_report(g, view, index, out);
+    if (out->sharded != 0)
+        out->shards = admin_shard_report_local(g, view);
 }
 
 /* ---- messages ---- */
 
-static void send_to(struct gossipd *g, const struct member *to, const struct gossip *list,
-                    unsigned count, bool stream)
-{
-    const struct member_host *host = &g->members.host;
-    unsigned sent = 1;
-
-    if (stream)
-        host->stream(host->arg, to->address, to->gossip_port, list, count);
-    for (unsigned at = 0; !stream && at < count && sent > 0; at += sent)
-        sent = host->send(host->arg, to->address, to->gossip_port, list + at, 1, count - at);
-}
-
-static struct gossip encode_replica(const struct group_status *s, struct group_id group,
-                                    uint64_t sequence,
-                                    uint8_t members[LIMIT_RAFT_MEMBERS * MEMBER_ENTRY])
-{
-    uint8_t *at = members;
-
-    for (const struct group_member_status *m = s->members; m < s->members + s->member_count; m++) {
-        memcpy(at, m->node.b, NODE_ID_BYTES);
-        at = store_le64(store_le64(at + NODE_ID_BYTES, m->voter), m->synced);
-        *at++ = m->learner;
-    }
-    return (struct gossip){.kind = GOSSIP_REPLICA,
-                           .u.REPLICA = {.sequence = sequence,
-                                         .group = (uint8_t)group.number,
-                                         .state = s->state,
-                                         .condition = s->condition,
-                                         .flags = (s->serving ? REPLICA_SERVING : 0) |
-                                                  (s->recoverable ? REPLICA_RECOVERABLE : 0) |
-                                                  (s->written ? REPLICA_WRITTEN : 0) |
-                                                  (s->loading ? REPLICA_LOADING : 0) |
-                                                  (s->counting ? 0 : REPLICA_COUNTED),
-                                         .era = s->era,
-                                         .voter = s->voter,
-                                         .term = s->term,
-                                         .leader = slice_of(s->leader.b, NODE_ID_BYTES),
-                                         .last_index = s->last_index,
-                                         .last_term = s->last_term,
-                                         .synced = s->synced,
-                                         .commit = s->commit,
-                                         .applied = s->applied,
-                                         .keys = s->keys,
-                                         .bytes = s->bytes,
-                                         .data_bytes = s->data_bytes,
-                                         .members = slice_of(members, (size_t)(at - members))}};
-}
-
-/* A REPLICA that overtakes its REPORT is dropped. The poll then asks again. */
-static void store_replica(struct gossipd *g, const struct node_id *sender,
-                          const struct gossip_REPLICA *m)
+/* A part that overtakes its REPORT is dropped. The poll then asks again. */
+static struct received *report_of_part(const struct gossipd *g, const struct node_id *sender,
+                                       uint64_t sequence, uint32_t database)
 {
     uint16_t member = ring_find(&g->view, sender);
 
-    if (member == RING_NO_OWNER || m->sequence != received[member].sequence ||
-        m->group >= LIMIT_DATABASES || m->state > GROUP_LEADER || m->leader.len != NODE_ID_BYTES ||
-        m->members.len % MEMBER_ENTRY != 0 || m->members.len / MEMBER_ENTRY > LIMIT_RAFT_MEMBERS)
+    return member != RING_NO_OWNER && sequence == received[member].sequence &&
+                   database < LIMIT_DATABASES
+               ? &received[member]
+               : NULL;
+}
+
+static void store_replica(struct gossipd *g, const struct node_id *sender,
+                          const struct gossip_REPLICA *m)
+{
+    struct received *to = report_of_part(g, sender, m->sequence, m->group);
+    struct report_replica replica;
+
+    if (to == NULL || !admin_replica_decode(m, &replica))
         return;
+    to->report.replicas[m->group] = replica.status;
+    to->report.requests_per_s[m->group] = replica.requests_per_s;
+    to->missing_replicas &= ~(1u << m->group);
+}
 
-    struct group_status *s = &received[member].report.replicas[m->group];
+static void store_crossing(struct gossipd *g, const struct node_id *sender,
+                           const struct gossip_CROSSING *m)
+{
+    struct received *to = report_of_part(g, sender, m->sequence, m->database);
 
-    *s = (struct group_status){.state = m->state,
-                               .condition = m->condition,
-                               .serving = (m->flags & REPLICA_SERVING) != 0,
-                               .recoverable = (m->flags & REPLICA_RECOVERABLE) != 0,
-                               .written = (m->flags & REPLICA_WRITTEN) != 0,
-                               .loading = (m->flags & REPLICA_LOADING) != 0,
-                               .era = m->era,
-                               .voter = m->voter,
-                               .term = m->term,
-                               .last_index = m->last_index,
-                               .last_term = m->last_term,
-                               .synced = m->synced,
-                               .commit = m->commit,
-                               .applied = m->applied,
-                               .keys = m->keys,
-                               .bytes = m->bytes,
-                               .data_bytes = m->data_bytes,
-                               .counting = (m->flags & REPLICA_COUNTED) == 0,
-                               .member_count = (uint32_t)(m->members.len / MEMBER_ENTRY)};
-    memcpy(s->leader.b, m->leader.data, NODE_ID_BYTES);
-    for (size_t i = 0; i < s->member_count; i++) {
-        const uint8_t *entry = m->members.data + i * MEMBER_ENTRY;
+    if (to == NULL)
+        return;
+    to->report.crossing[m->database] =
+        (struct load_crossing){.requests = m->requests, .across_shards = m->across_shards};
+    to->missing_crossings &= ~(1u << m->database);
+}
 
-        memcpy(s->members[i].node.b, entry, NODE_ID_BYTES);
-        s->members[i].voter = load_le64(entry + NODE_ID_BYTES);
-        s->members[i].synced = load_le64(entry + NODE_ID_BYTES + 8);
-        s->members[i].learner = entry[NODE_ID_BYTES + 16] != 0;
-    }
-    received[member].missing &= ~(1u << m->group);
+/* Returns the number of messages. They are valid until the next call. */
+static uint32_t encode_sharded(const struct gossipd *g, const struct report *r, uint64_t sequence,
+                               struct gossip list[1 + LIMIT_DATABASES])
+{
+    static uint8_t blocks[SHARD_INDEX_BYTES];
+    uint32_t count = 0;
+
+    for (uint32_t db = 0; db < LIMIT_DATABASES; db++)
+        if (r->sharded >> db & 1)
+            list[count++] =
+                (struct gossip){.kind = GOSSIP_CROSSING,
+                                .u.CROSSING = {.sequence = sequence,
+                                               .database = (uint8_t)db,
+                                               .requests = r->crossing[db].requests,
+                                               .across_shards = r->crossing[db].across_shards}};
+    list[count++] = (struct gossip){
+        .kind = GOSSIP_BLOCKS,
+        .u.BLOCKS = {.sequence = sequence,
+                     .blocks = slice_of(blocks, admin_shard_report_index(g, blocks))}};
+    return count;
 }
 
 static void send_report(struct gossipd *g, const struct member *to, uint64_t sequence, bool stream)
 {
     static struct ring_index index;
-    static uint8_t members[LIMIT_DATABASES][LIMIT_RAFT_MEMBERS * MEMBER_ENTRY];
-    struct gossip list[1 + LIMIT_DATABASES];
+    static uint8_t members[LIMIT_DATABASES][REPLICA_MEMBERS_BYTES];
+    static struct report_replica replicas[LIMIT_DATABASES];
+    struct gossip list[2 + 2 * LIMIT_DATABASES];
     uint32_t groups = 0, count = 1;
     uint8_t entries[HINT_ENTRIES * HINT_ENTRY];
     size_t len = 0;
@@ -270,7 +238,9 @@ static void send_report(struct gossipd *g, const struct member *to, uint64_t seq
 
     if (g->view.epoch != 0)
         ring_index_build(&g->view, g->view.n, &index);
-    admin_report_local(g, &g->view, &index, &r);
+    make_report(g, &g->view, &index, &r);
+    if (to->protocol < PROTOCOL_SHARDS)
+        r.sharded = 0;
     if (to->protocol < PROTOCOL_RELOAD_REPORT ||
         g->members.row[0].m.protocol < PROTOCOL_RELOAD_REPORT)
         r.problems &= ~(uint32_t)(REPORT_RELOAD_FAILED | REPORT_DISK_SLOW | REPORT_REFUSED);
@@ -288,8 +258,11 @@ static void send_report(struct gossipd *g, const struct member *to, uint64_t seq
         groups |= 1u << db;
         r.replicas[db].loading &= to->protocol >= PROTOCOL_LOADING;
         r.replicas[db].counting |= to->protocol < PROTOCOL_SIZES;
-        list[count++] = encode_replica(&r.replicas[db], group_of(db), sequence, members[db]);
+        replicas[db] = (struct report_replica){r.requests_per_s[db], r.replicas[db]};
+        list[count++] = admin_replica_encode(&replicas[db], group_of(db), sequence, members[db]);
     }
+    if (r.sharded != 0)
+        count += encode_sharded(g, &r, sequence, list + count);
     list[0] =
         (struct gossip){.kind = GOSSIP_REPORT,
                         .u.REPORT = {.sequence = sequence,
@@ -305,8 +278,9 @@ static void send_report(struct gossipd *g, const struct member *to, uint64_t seq
                                      .in_sync = r.in_sync,
                                      .spare_files = r.spare_files,
                                      .keys = r.keys,
-                                     .bytes = r.bytes}};
-    send_to(g, to, list, count, stream);
+                                     .bytes = r.bytes,
+                                     .sharded = r.sharded}};
+    admin_replica_send(g, to, list, count, stream);
 }
 
 static void store_report(struct gossipd *g, const struct node_id *sender,
@@ -314,7 +288,7 @@ static void store_report(struct gossipd *g, const struct node_id *sender,
 {
     uint16_t member = ring_find(&g->view, sender);
 
-    if (member == RING_NO_OWNER || m->sequence > last_sequence ||
+    if (member == RING_NO_OWNER || !admin_shard_report_was_issued(m->sequence) ||
         m->sequence < received[member].sequence)
         return;
 
@@ -322,8 +296,10 @@ static void store_report(struct gossipd *g, const struct node_id *sender,
 
     received[member].sender = *sender;
     received[member].sequence = m->sequence;
-    received[member].missing = m->groups & ((1u << LIMIT_DATABASES) - 1);
+    received[member].missing_replicas = m->groups & ((1u << LIMIT_DATABASES) - 1);
+    received[member].missing_crossings = m->sharded & ((1u << LIMIT_DATABASES) - 1);
     *r = (struct report){.epoch = m->epoch,
+                         .sharded = received[member].missing_crossings,
                          .problems = m->problems,
                          .out_of_sync = m->out_of_sync,
                          .hints = m->hints,
@@ -349,14 +325,19 @@ static void store_report(struct gossipd *g, const struct node_id *sender,
 bool admin_report_receive(struct gossipd *g, const struct node_id *sender,
                           const struct member_endpoint *from, const struct gossip *m)
 {
+    if (admin_shard_report_receive(g, sender, from->port == 0, m))
+        return true;
     if (m->kind == GOSSIP_REPORT)
         store_report(g, sender, &m->u.REPORT);
     else if (m->kind == GOSSIP_REPLICA)
         store_replica(g, sender, &m->u.REPLICA);
+    else if (m->kind == GOSSIP_CROSSING)
+        store_crossing(g, sender, &m->u.CROSSING);
     else if (m->kind == GOSSIP_RECOVER && ring_find(&g->view, sender) != RING_NO_OWNER)
         admin_recover_receive(g, &m->u.RECOVER);
     if (m->kind != GOSSIP_REPORT_REQUEST)
-        return m->kind == GOSSIP_REPORT || m->kind == GOSSIP_REPLICA || m->kind == GOSSIP_RECOVER;
+        return m->kind == GOSSIP_REPORT || m->kind == GOSSIP_REPLICA ||
+               m->kind == GOSSIP_CROSSING || m->kind == GOSSIP_RECOVER;
 
     const struct member_row *row = member_find(&g->members, sender);
 
@@ -369,10 +350,17 @@ bool admin_report_receive(struct gossipd *g, const struct node_id *sender,
 
 const struct report *admin_report_of(const struct report_poll *poll, const struct node_id *id)
 {
-    for (unsigned i = 0; i < LIMIT_MEMBERS; i++)
-        if (received[i].sequence >= poll->sequence && received[i].missing == 0 &&
-            node_id_equal(&received[i].sender, id))
-            return &received[i].report;
+    for (uint16_t i = 0; i < LIMIT_MEMBERS; i++) {
+        struct received *r = &received[i];
+
+        if (r->sequence < poll->sequence || r->missing_replicas != 0 || r->missing_crossings != 0 ||
+            !node_id_equal(&r->sender, id))
+            continue;
+        if (r->report.sharded != 0)
+            r->report.shards = admin_shard_report_of(i, id, poll->sequence);
+        if (r->report.sharded == 0 || r->report.shards != NULL)
+            return &r->report;
+    }
     return NULL;
 }
 
@@ -386,10 +374,7 @@ static bool is_awaited(const struct gossipd *g, const struct report_poll *poll, 
 
 void admin_report_begin(struct gossipd *g, struct report_poll *poll)
 {
-    /* A random start keeps answers to an earlier run of this process from counting. */
-    if (last_sequence == 0)
-        last_sequence = rand_id() >> 1;
-    poll->sequence = ++last_sequence;
+    poll->sequence = admin_shard_report_sequence();
     poll->started_us = loop_now_us(g->loop);
     poll->attempts = 0;
 }
@@ -399,16 +384,20 @@ bool admin_report_continue(struct gossipd *g, struct report_poll *poll)
     const struct gossip request = {.kind = GOSSIP_REPORT_REQUEST,
                                    .u.REPORT_REQUEST = {.sequence = poll->sequence}};
     bool due = loop_now_us(g->loop) >= poll->started_us + (uint64_t)poll->attempts * ATTEMPT_US;
+    bool fetching = admin_shard_report_continue(g);
     unsigned awaited = 0;
 
-    if (due && poll->attempts == ATTEMPTS)
-        return false;
+    if (due && poll->attempts == ATTEMPTS) {
+        if (!fetching || loop_now_us(g->loop) >= poll->started_us + FETCHING_US)
+            return false;
+        due = false;
+    }
     for (uint16_t i = 0; i < g->view.member_count; i++) {
         if (!is_awaited(g, poll, i))
             continue;
         if (due)
-            send_to(g, &g->view.members[i], &request, 1,
-                    poll->attempts == STREAM_ATTEMPT && awaited < STREAMS);
+            admin_replica_send(g, &g->view.members[i], &request, 1,
+                               poll->attempts == STREAM_ATTEMPT && awaited < STREAMS);
         awaited++;
     }
     poll->attempts += due;

@@ -1,13 +1,14 @@
 /* Health reports of the members, for `clockwise cluster status`, `health` and `wait`.
  *
- * Reports are requested for each command and for status.seg, and are never gossiped or cached. A report counts
+ * Reports are requested for each command and for status.seg, and are never gossiped. A report counts
  * for a request only if it echoes a sequence number issued after that request arrived, so a verdict
  * never rests on old figures. A poll uses datagrams, and TCP for members that do not answer those.
  * Runs in gossipd. */
 #ifndef CLOCKWISE_GOSSIPD_HEALTH_ADMIN_REPORT_H
 #define CLOCKWISE_GOSSIPD_HEALTH_ADMIN_REPORT_H
 
-#include "gossipd/gossipd.h"
+#include "gossipd/health/admin_load.h"
+#include "gossipd/health/admin_shard_report.h"
 
 #define REPORT_NEVER UINT32_MAX
 
@@ -39,13 +40,36 @@ struct report {
     /* By index in the ring of `epoch`. */
     uint8_t unreachable[LIMIT_MEMBERS / 8];
     uint32_t hints_for[LIMIT_MEMBERS];
-    struct group_status replicas[LIMIT_DATABASES]; /* by database: a REPORT has one bit for each */
+    /* Shard 0, by database. Use report_replica() for any group. */
+    struct group_status replicas[LIMIT_DATABASES];
+    uint64_t requests_per_s[LIMIT_DATABASES];
+    uint32_t sharded; /* a bit for each database of which the member knows several shards */
+    struct load_crossing crossing[LIMIT_DATABASES]; /* of those */
+    const struct shard_report
+        *shards; /* their other shards; NULL if there are none, or no memory */
 };
 
 static inline const struct group_status *report_replica(const struct report *r,
                                                         struct group_id group)
 {
-    return &r->replicas[group_database(group)];
+    static const struct group_status absent = {.state = GROUP_ABSENT},
+                                     unknown = {.state = GROUP_OPENING};
+
+    if (group_shard(group) == 0)
+        return &r->replicas[group_database(group)];
+    /* A member that has not heard of the shards has not looked for them. */
+    if (r->shards == NULL || !(r->sharded >> group_database(group) & 1))
+        return &unknown;
+    const struct report_replica *found = admin_shard_report_find(r->shards, group);
+
+    return found != NULL ? &found->status : &absent;
+}
+
+/* The load of a replica that is open. */
+static inline uint64_t report_requests_per_s(const struct report *r, struct group_id group)
+{
+    return group_shard(group) == 0 ? r->requests_per_s[group_database(group)]
+                                   : admin_shard_report_find(r->shards, group)->requests_per_s;
 }
 
 static inline bool report_cannot_reach(const struct report *r, uint16_t member)
@@ -70,25 +94,25 @@ struct report_poll {
     uint64_t sequence;
     uint64_t started_us;
     unsigned attempts;
-    uint64_t targets[LIMIT_DATABASES]; /* of admin_group_assess(); they outlast the round */
+    uint64_t targets[GROUP_NUMBERS]; /* of admin_group_assess(); they outlast the round */
 };
 
 /* Starts a round; `poll` is all zero before the first. Call admin_report_continue() every few
- * milliseconds until it returns false: all live members have answered, or a second has passed. */
+ * milliseconds until it returns false: all live members have answered, or a second has passed. Fetching the reports of shards may add 400 ms. */
 void admin_report_begin(struct gossipd *g, struct report_poll *poll);
 bool admin_report_continue(struct gossipd *g, struct report_poll *poll);
 
 /* The answer of a member to this poll, or NULL. Valid until the next message is received. */
 const struct report *admin_report_of(const struct report_poll *poll, const struct node_id *id);
 
-/* This node's own report. `view` and `index` describe the current ring. */
+/* This node's own report. `view` and `index` describe the current ring. out->shards is valid until the next call. */
 void admin_report_local(struct gossipd *g, const struct ring_view *view,
                         const struct ring_index *index, struct report *out);
 
 /* Why this node's last reload failed, or "". Valid until the next call. */
 const char *admin_report_reload_error(const struct gossipd *g);
 
-/* Handles REPORT_REQUEST, REPORT, REPLICA and RECOVER from a verified sender. false: `m` is another
+/* Handles REPORT_REQUEST, the parts of a report and RECOVER from a verified sender. false: `m` is another
  * message. */
 bool admin_report_receive(struct gossipd *g, const struct node_id *sender,
                           const struct member_endpoint *from, const struct gossip *m);

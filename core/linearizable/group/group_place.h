@@ -69,6 +69,21 @@ static inline bool group_is_announced(const struct ring_view *view, struct group
            group_shard(group) < group_announced_shards(view, group_database(group));
 }
 
+/* The first announced group from this shard of this database on. GROUP_NUMBERS if there is none. */
+static inline struct group_id group_announced_from(const struct ring_view *view, uint32_t database,
+                                                   uint32_t shard)
+{
+    for (; database < LIMIT_DATABASES; database++, shard = 0)
+        if (group_exists(&view->groups, database) && shard < group_announced_shards(view, database))
+            return group_of_shard(database, shard);
+    return group_id(GROUP_NUMBERS);
+}
+
+/* By database, and then by shard. */
+#define GROUP_FOR_ANNOUNCED(g, view)                                                               \
+    for (struct group_id g = group_announced_from(view, 0, 0); (g).number < GROUP_NUMBERS;         \
+         (g) = group_announced_from(view, group_database(g), group_shard(g) + 1))
+
 /* The worker that owns a node's replica of a group. The quotients spread the groups that one node
  * leads, which are often `workers` apart. A member that has not been heard of shows 0 workers. */
 static inline uint16_t group_worker_of(struct group_id group, uint16_t workers)

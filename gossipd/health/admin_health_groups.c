@@ -1,0 +1,323 @@
+/* Turns the state of the groups into findings: see admin_health_groups.h. Runs in gossipd. */
+#include "gossipd/health/admin_health_groups.h"
+
+#include "core/protocol.h"
+#include "gossipd/groups.h"
+#include "gossipd/health/admin_finding.h"
+
+#include <inttypes.h>
+
+static bool is_several(uint32_t databases)
+{
+    return (databases & (databases - 1)) != 0;
+}
+
+static void check_founding(const struct gossipd *g, struct health *h, uint32_t all)
+{
+    enum health_verdict verdict =
+        h->view.groups.db0_linearizable ? HEALTH_UNAVAILABLE : HEALTH_DEGRADED;
+    struct names old = {0};
+    char list[GROUP_LIST_TEXT], awaited[WARNING_TEXT];
+
+    for (uint16_t i = 0; i < h->view.member_count; i++) {
+        const struct member *m = &h->view.members[i];
+
+        if (m->state != MEMBER_LEFT && m->protocol != 0 && m->protocol < PROTOCOL_GROUPS)
+            admin_finding_name(&old, m->name);
+    }
+    h->groups_failing = all;
+    admin_group_list(all, list);
+    if (old.count > 0) {
+        admin_finding_add(
+            h, verdict == HEALTH_DEGRADED ? HEALTH_OK : verdict, SAFE,
+            "%s will be bootstrapped when %s %s protocol %u: upgrade, or raise protocol_max", list,
+            admin_finding_names(&old), old.count == 1 ? "speaks" : "speak", PROTOCOL_GROUPS);
+        return;
+    }
+    groups_describe(g, awaited, sizeof awaited);
+    if (groups_are_lost(g)) {
+        admin_finding_add(h, HEALTH_UNAVAILABLE, UNSAFE, "no member knows %s: %s", list, awaited);
+        return;
+    }
+    h->settling = h->members_up == h->members;
+    admin_finding_add(h, verdict, UNSAFE, "%s %s not bootstrapped yet: %s", list,
+                      is_several(all) ? "are" : "is", awaited);
+}
+
+/* A database of which no replica reports counts as in use if any other is, or if it has no replica left. */
+static uint32_t databases_in_use(const struct health *h)
+{
+    uint32_t written = h->view.groups.db0_linearizable, unknown = 0;
+
+    for (uint32_t db = 0; db < LIMIT_DATABASES; db++) {
+        const struct group_health *gh = &h->groups[db];
+        bool sharded = group_shards(&h->view, db) > 1;
+
+        written |= (uint32_t)(gh->written || sharded || (gh->best == NULL && gh->stuck)) << db;
+        unknown |= (uint32_t)(gh->service != SERVICE_NONE && gh->best == NULL) << db;
+    }
+    return written != 0 ? written | unknown : 0;
+}
+
+/* Groups that do not serve for one reason. */
+struct failure {
+    uint32_t in_use; /* databases_in_use() */
+    struct group_mask used, unused;
+};
+
+static void add_failure(struct health *h, struct failure *f, struct group_id group)
+{
+    group_mask_add(f->in_use >> group_database(group) & 1 ? &f->used : &f->unused, group);
+    group_mask_add(&h->failing, group);
+}
+
+static const char *has(const struct group_mask *m)
+{
+    return m->count > 1 ? "have" : "has";
+}
+
+static void check_service(struct health *h, enum group_service service, const char *why)
+{
+    struct failure f = {.in_use = databases_in_use(h)};
+    bool passes = service == SERVICE_ELECTING;
+    char list[GROUP_MASK_TEXT];
+
+    GROUP_FOR_OPEN (group, &h->view)
+        if (h->groups[group.number].service == service)
+            add_failure(h, &f, group);
+    h->settling = h->settling || (passes && f.used.count + f.unused.count > 0);
+    if (f.used.count > 0)
+        admin_finding_add(h, passes ? HEALTH_DEGRADED : HEALTH_UNAVAILABLE, UNSAFE, "%s %s %s",
+                          group_mask_text(&f.used, &h->view, list), has(&f.used), why);
+    if (f.unused.count > 0) /* no reason worth naming while real requests fail */
+        admin_finding_add(h, h->verdict == HEALTH_UNAVAILABLE ? HEALTH_OK : HEALTH_DEGRADED, UNSAFE,
+                          "%s (unused) %s %s", group_mask_text(&f.unused, &h->view, list),
+                          has(&f.unused), why);
+}
+
+static void check_leader_links(struct health *h)
+{
+    struct failure f = {.in_use = databases_in_use(h)};
+    char list[GROUP_MASK_TEXT];
+
+    GROUP_FOR_OPEN (group, &h->view)
+        if (h->groups[group.number].cut_off)
+            add_failure(h, &f, group);
+    h->settling = h->settling || f.used.count + f.unused.count > 0;
+    if (f.used.count > 0)
+        admin_finding_add(h, HEALTH_UNAVAILABLE, UNSAFE,
+                          "this node is cut off from the leader of %s",
+                          group_mask_text(&f.used, &h->view, list));
+    else if (f.unused.count > 0)
+        admin_finding_add(h, h->verdict == HEALTH_UNAVAILABLE ? HEALTH_OK : HEALTH_DEGRADED, UNSAFE,
+                          "this node is cut off from the leader of %s (unused)",
+                          group_mask_text(&f.unused, &h->view, list));
+}
+
+/* A commit needs a majority of voters that sync in time. */
+static bool is_slow(const struct health *h, const struct group_health *gh)
+{
+    uint32_t fast = gh->present;
+
+    for (const struct group_seat *s = gh->seats; s < gh->seats + gh->seat_count; s++)
+        fast -= s->present && !s->listed->learner &&
+                (h->group_report[s->member]->problems & REPORT_DISK_SLOW) != 0;
+    return fast < gh->present && 2 * fast <= gh->voters;
+}
+
+static void check_slow_voters(struct health *h)
+{
+    struct failure f = {.in_use = databases_in_use(h)};
+    char list[GROUP_MASK_TEXT];
+
+    GROUP_FOR_OPEN (group, &h->view)
+        if ((f.in_use >> group_database(group) & 1) && !group_mask_has(&h->failing, group) &&
+            is_slow(h, &h->groups[group.number]))
+            add_failure(h, &f, group);
+    if (f.used.count > 0)
+        admin_finding_add(h, HEALTH_UNAVAILABLE, UNSAFE, "writes to %s time out",
+                          group_mask_text(&f.used, &h->view, list));
+}
+
+static void check_restore(struct health *h)
+{
+    uint32_t loading = 0;
+    char list[GROUP_LIST_TEXT];
+
+    GROUP_FOR_OPEN (group, &h->view) {
+        const struct group_status *best = h->groups[group.number].best;
+
+        if (best == NULL || !best->loading)
+            continue;
+        loading |= 1u << group_database(group);
+        group_mask_add(&h->failing, group);
+    }
+    if (loading != 0)
+        admin_finding_add(
+            h, HEALTH_UNAVAILABLE, UNSAFE,
+            "the restore of %s is unfinished: if it was interrupted, run clockwise restore again",
+            admin_group_list(loading, list));
+}
+
+static void check_stuck(struct health *h)
+{
+    struct group_mask stuck = {0};
+    char list[GROUP_MASK_TEXT];
+
+    GROUP_FOR_OPEN (group, &h->view)
+        if (h->groups[group.number].stuck)
+            group_mask_add(&stuck, group);
+    if (stuck.count > 0)
+        admin_finding_add(
+            h, HEALTH_DEGRADED, UNSAFE,
+            "too few intact voters remain for %s: see clockwise cluster force-recover",
+            group_mask_text(&stuck, &h->view, list));
+}
+
+/* Nodes that are down or silent have a finding of their own, so `what` is NULL for them. */
+static void check_seats(struct health *h, enum seat_state state, const char *what, bool passes)
+{
+    bool moves = state == SEAT_JOINING || state == SEAT_LEAVING || state == SEAT_REMOVED;
+    bool seen[LIMIT_MEMBERS + 1] = {false};
+    struct group_mask groups = {0};
+    struct names names = {0};
+    char list[GROUP_MASK_TEXT];
+
+    GROUP_FOR_OPEN (group, &h->view) {
+        const struct group_health *gh = &h->groups[group.number];
+
+        for (const struct group_seat *s = gh->seats; s < gh->seats + gh->seat_count; s++) {
+            if (s->state != state || (moves && gh->service != SERVICE_OK))
+                continue;
+            group_mask_add(&groups, group);
+            seen[s->member == RING_NO_OWNER ? LIMIT_MEMBERS : s->member] = true;
+        }
+    }
+    if (groups.count == 0)
+        return;
+    for (uint16_t i = 0; i <= LIMIT_MEMBERS; i++)
+        if (seen[i])
+            admin_finding_name(&names, i < LIMIT_MEMBERS && h->view.members[i].name[0] != 0
+                                           ? h->view.members[i].name
+                                           : "a former member");
+    h->groups_degraded |= groups.databases & ~h->groups_failing;
+    h->safe_to_stop = false;
+    h->settling = h->settling || passes;
+    if (what != NULL)
+        admin_finding_add(h, HEALTH_DEGRADED, UNSAFE, "%s %s %s on %s",
+                          group_mask_text(&groups, &h->view, list), groups.count > 1 ? "are" : "is",
+                          what, admin_finding_names(&names));
+}
+
+static void check_voters(struct health *h)
+{
+    uint32_t fragile = 0;
+    char list[GROUP_LIST_TEXT];
+
+    GROUP_FOR_OPEN (group, &h->view) {
+        const struct group_health *gh = &h->groups[group.number];
+
+        fragile |= (uint32_t)(gh->service == SERVICE_OK && gh->voters < 3) << group_database(group);
+    }
+    fragile &= databases_in_use(h);
+    if (fragile != 0)
+        admin_finding_add(h, HEALTH_OK, SAFE,
+                          "%s %s fewer than 3 voters: requests fail while one of them is stopped",
+                          admin_group_list(fragile, list), is_several(fragile) ? "have" : "has");
+}
+
+/* The shard that keeps them in doubt has a finding of its own, which decides the verdict. */
+static void check_in_doubt(struct health *h)
+{
+    struct group_mask groups = {0};
+    char list[GROUP_MASK_TEXT];
+    uint64_t count = 0;
+
+    GROUP_FOR_OPEN (group, &h->view) {
+        const struct group_status *best = h->groups[group.number].best;
+
+        if (best == NULL || best->in_doubt == 0)
+            continue;
+        group_mask_add(&groups, group);
+        count += best->in_doubt;
+    }
+    if (count > 0)
+        admin_finding_add(h, HEALTH_OK, SAFE,
+                          "%s %s %" PRIu64 " prepared %s in doubt, whose keys fail with TRYAGAIN: "
+                          "start a majority of every shard, or see clockwise cluster force-recover",
+                          group_mask_text(&groups, &h->view, list), has(&groups), count,
+                          count == 1 ? "transaction" : "transactions");
+}
+
+/* Its keys are still in the shards that it had, so requests succeed. */
+static void check_sharding(struct health *h)
+{
+    for (uint32_t db = 0; db < LIMIT_DATABASES; db++) {
+        uint32_t announced = group_announced_shards(&h->view, db);
+
+        if (announced > group_shards(&h->view, db))
+            admin_finding_add(
+                h, HEALTH_OK, SAFE,
+                "the sharding of database %u is unfinished: if it was interrupted, "
+                "run clockwise database shard %u %u again while the database is empty",
+                db, db, announced);
+    }
+}
+
+void admin_health_groups_prepare(struct health *h)
+{
+    /* The members that hold a shard learn of a new map first. */
+    for (uint16_t i = 0; i < h->view.member_count; i++)
+        for (uint32_t db = 0; h->group_report[i] != NULL && db < LIMIT_DATABASES; db++) {
+            struct ring_shards reported = h->group_report[i]->replicas[db].shards;
+
+            if (reported.bits <= h->view.shards[db].announced_bits) {
+                reported.announced_bits = h->view.shards[db].announced_bits;
+                ring_shards_merge(&h->view.shards[db], reported);
+            }
+        }
+    GROUP_FOR_ANNOUNCED (group, &h->view)
+        h->groups[group.number] = (struct group_health){0};
+}
+
+void admin_health_groups_check(const struct gossipd *g, struct report_poll *poll, struct health *h)
+{
+    const struct group_reports reports = {
+        .view = &h->view, .index = &h->index, .report = h->group_report};
+    uint32_t all = admin_group_all(&h->view);
+
+    if (all != 0 && h->view.groups.founding == 0) {
+        check_founding(g, h, all);
+        return;
+    }
+    GROUP_FOR_ANNOUNCED (group, &h->view)
+        admin_group_assess(&reports, group, &poll->targets[group.number], &h->groups[group.number]);
+    GROUP_FOR_OPEN (group, &h->view)
+        h->shards_moving +=
+            h->groups[group.number].moving && group_shards(&h->view, group_database(group)) > 1;
+    check_service(h, SERVICE_NO_MAJORITY, "no majority");
+    check_service(h, SERVICE_DAMAGED, "only damaged replicas");
+    check_service(h, SERVICE_CUT, "no leader, because the voters cannot reach each other");
+    check_service(h, SERVICE_ELECTING, "no leader yet");
+    check_leader_links(h);
+    check_slow_voters(h);
+    check_restore(h);
+    h->groups_failing = h->failing.databases;
+    check_stuck(h);
+    check_seats(h, SEAT_DOWN, NULL, false);
+    check_seats(h, SEAT_SILENT, NULL, false);
+    check_seats(h, SEAT_BROKEN, "failing to open", false);
+    check_seats(h, SEAT_DAMAGED, "damaged", false);
+    check_seats(h, SEAT_LOST, "missing", false);
+    check_seats(h, SEAT_RESTORED, "without a vote after a restore, a copy or a damaged log", false);
+    check_seats(h, SEAT_OPENING, "not open yet", true);
+    check_seats(h, SEAT_LAGGING, "lagging", true);
+    check_seats(h, SEAT_UNFIT, "unfit to lead (full or slow disk, wrong clock, or shutdown)",
+                false);
+    check_seats(h, SEAT_JOINING, "still adding a voter", false);
+    check_seats(h, SEAT_LEAVING, "still dropping a replica", false);
+    check_seats(h, SEAT_REMOVED, "still dropping a voter", false);
+    check_voters(h);
+    check_in_doubt(h);
+    check_sharding(h);
+}

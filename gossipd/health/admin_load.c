@@ -1,0 +1,108 @@
+/* Turns the workers' counters into recent load: see admin_load.h. Runs in gossipd. */
+#include "gossipd/health/admin_load.h"
+
+#include "base/clock.h"
+
+#define MARK_US        5000000u
+#define CROSSING_MARKS 12 /* a share needs more requests than a rate, so it is noted less often */
+
+/* Each counter has two marks. A figure covers the time since the older one. */
+enum { OLDER, NEWER, MARKS };
+
+static struct {
+    struct loop_timer timer;
+    uint64_t count, marked_us[MARKS];
+    struct load_crossing crossing[LIMIT_DATABASES][MARKS];
+    uint64_t requests[GROUP_NUMBERS][MARKS];
+} load;
+
+/* A counter that has fallen was reset, or its worker has restarted. */
+static uint64_t growth(uint64_t now, uint64_t before)
+{
+    return now >= before ? now - before : now;
+}
+
+uint64_t admin_load_rate(struct group_id group, uint64_t requests, uint64_t now_us)
+{
+    uint64_t count = growth(requests, load.requests[group.number][OLDER]);
+    uint64_t elapsed_ms = (now_us - load.marked_us[OLDER]) / 1000 + 1;
+
+    return (count * 1000 + elapsed_ms - 1) / elapsed_ms;
+}
+
+static struct load_crossing count_crossing(const struct gossipd *g, uint32_t database)
+{
+    struct load_crossing sum = {0};
+
+    for (uint32_t i = 0; i < g->conf.node.workers; i++) {
+        const struct worker_seg *w = &g->watch.workers[i];
+
+        if (!segment_mapped(&w->segment))
+            continue;
+        sum.across_shards += w->body->traffic[database].crossed;
+        sum.requests += w->body->traffic[database].requests;
+    }
+    return sum;
+}
+
+struct load_crossing admin_load_crossing(const struct gossipd *g, uint32_t database)
+{
+    const struct load_crossing now = count_crossing(g, database);
+    const struct load_crossing *before = &load.crossing[database][OLDER];
+
+    if (now.requests < before->requests || now.across_shards < before->across_shards)
+        return now;
+    return (struct load_crossing){.requests = now.requests - before->requests,
+                                  .across_shards = now.across_shards - before->across_shards};
+}
+
+static void mark_group(const struct gossipd *g, struct group_id group)
+{
+    uint64_t *marks = load.requests[group.number];
+    struct group_status status;
+
+    worker_seg_group(&g->watch.workers[group_worker_of(group, (uint16_t)g->conf.node.workers)],
+                     group, &status);
+    marks[OLDER] = load.count > 0 ? marks[NEWER] : status.requests;
+    marks[NEWER] = status.requests;
+}
+
+/* Requests from before a database was sharded would dilute its share. */
+static void mark_crossing(const struct gossipd *g, uint32_t database)
+{
+    struct load_crossing *marks = load.crossing[database];
+    bool begins = load.count == 0 || group_announced_shards(&g->view, database) == 1;
+
+    if (!begins && load.count % CROSSING_MARKS != 0)
+        return;
+    marks[OLDER] = marks[NEWER];
+    marks[NEWER] = count_crossing(g, database);
+    if (begins)
+        marks[OLDER] = marks[NEWER];
+}
+
+static void mark(void *arg)
+{
+    struct gossipd *g = arg;
+    uint64_t now_us = clock_mono_us();
+
+    gossipd_map_workers(g);
+    GROUP_FOR_ANNOUNCED (group, &g->view)
+        mark_group(g, group);
+    for (uint32_t db = 0; db < LIMIT_DATABASES; db++)
+        mark_crossing(g, db);
+    load.marked_us[OLDER] = load.count > 0 ? load.marked_us[NEWER] : now_us;
+    load.marked_us[NEWER] = now_us;
+    load.count++;
+    loop_arm(g->loop, &load.timer, now_us + MARK_US, mark, g);
+}
+
+void admin_load_start(struct gossipd *g)
+{
+    loop_arm(g->loop, &load.timer, loop_now_us(g->loop), mark, g);
+}
+
+void admin_load_stop(struct gossipd *g)
+{
+    loop_disarm(g->loop, &load.timer);
+}

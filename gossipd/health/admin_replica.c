@@ -1,0 +1,131 @@
+/* Reads, encodes and decodes one replica of a report: see admin_replica.h. Runs in gossipd. */
+#include "gossipd/health/admin_replica.h"
+
+#include "base/varint.h"
+#include "gossipd/health/admin_load.h"
+
+#include <string.h>
+
+enum {
+    REPLICA_SERVING = 1,
+    REPLICA_RECOVERABLE = 2,
+    REPLICA_WRITTEN = 4,
+    REPLICA_LOADING = 8,
+    REPLICA_COUNTED = 16
+};
+
+/* The last status of a worker that has died or hangs says nothing about its replica. Nor does that of a
+ * worker that does not yet know of the groups. */
+void admin_replica_read(const struct gossipd *g, const struct ring_view *view,
+                        struct group_id group, uint64_t now_us, struct report_replica *out)
+{
+    const struct worker_seg *w =
+        &g->watch.workers[group_worker_of(group, (uint16_t)g->conf.node.workers)];
+
+    if (view->groups.founding == 0 || !segment_mapped(&w->segment) ||
+        worker_seg_silence_us(w->body, now_us) > WORKER_STALLED_US) {
+        *out = (struct report_replica){.status.state = GROUP_OPENING};
+        return;
+    }
+    worker_seg_group(w, group, &out->status);
+    out->requests_per_s = admin_load_rate(group, out->status.requests, now_us);
+}
+
+struct gossip admin_replica_encode(const struct report_replica *r, struct group_id group,
+                                   uint64_t sequence, uint8_t members[REPLICA_MEMBERS_BYTES])
+{
+    const struct group_status *s = &r->status;
+    uint8_t *at = members;
+
+    for (const struct group_member_status *m = s->members; m < s->members + s->member_count; m++) {
+        memcpy(at, m->node.b, NODE_ID_BYTES);
+        at = store_le64(store_le64(at + NODE_ID_BYTES, m->voter), m->synced);
+        *at++ = m->learner;
+    }
+    return (struct gossip){.kind = GOSSIP_REPLICA,
+                           .u.REPLICA = {.sequence = sequence,
+                                         .group = (uint8_t)group_database(group),
+                                         .state = s->state,
+                                         .condition = s->condition,
+                                         .flags = (s->serving ? REPLICA_SERVING : 0) |
+                                                  (s->recoverable ? REPLICA_RECOVERABLE : 0) |
+                                                  (s->written ? REPLICA_WRITTEN : 0) |
+                                                  (s->loading ? REPLICA_LOADING : 0) |
+                                                  (s->counting ? 0 : REPLICA_COUNTED),
+                                         .era = s->era,
+                                         .voter = s->voter,
+                                         .term = s->term,
+                                         .leader = slice_of(s->leader.b, NODE_ID_BYTES),
+                                         .last_index = s->last_index,
+                                         .last_term = s->last_term,
+                                         .synced = s->synced,
+                                         .commit = s->commit,
+                                         .applied = s->applied,
+                                         .keys = s->keys,
+                                         .bytes = s->bytes,
+                                         .data_bytes = s->data_bytes,
+                                         .shard = (uint8_t)group_shard(group),
+                                         .shard_bits = s->shards.bits,
+                                         .ordered = s->shards.ordered,
+                                         .announced_bits = s->shards.announced_bits,
+                                         .in_doubt = s->in_doubt,
+                                         .requests_per_s = r->requests_per_s,
+                                         .members = slice_of(members, (size_t)(at - members))}};
+}
+
+bool admin_replica_decode(const struct gossip_REPLICA *m, struct report_replica *out)
+{
+    struct group_status *s = &out->status;
+
+    if (m->state > GROUP_LEADER || m->leader.len != NODE_ID_BYTES ||
+        m->members.len % REPLICA_MEMBER_BYTES != 0 ||
+        m->members.len / REPLICA_MEMBER_BYTES > LIMIT_RAFT_MEMBERS ||
+        m->announced_bits > LIMIT_SHARD_BITS || m->shard_bits > LIMIT_SHARD_BITS)
+        return false;
+    out->requests_per_s = m->requests_per_s;
+    *s = (struct group_status){.state = m->state,
+                               .condition = m->condition,
+                               .serving = (m->flags & REPLICA_SERVING) != 0,
+                               .recoverable = (m->flags & REPLICA_RECOVERABLE) != 0,
+                               .written = (m->flags & REPLICA_WRITTEN) != 0,
+                               .loading = (m->flags & REPLICA_LOADING) != 0,
+                               .era = m->era,
+                               .voter = m->voter,
+                               .term = m->term,
+                               .last_index = m->last_index,
+                               .last_term = m->last_term,
+                               .synced = m->synced,
+                               .commit = m->commit,
+                               .applied = m->applied,
+                               .keys = m->keys,
+                               .bytes = m->bytes,
+                               .data_bytes = m->data_bytes,
+                               .counting = (m->flags & REPLICA_COUNTED) == 0,
+                               .shards = {.bits = m->shard_bits,
+                                          .ordered = m->ordered != 0,
+                                          .announced_bits = m->announced_bits},
+                               .in_doubt = m->in_doubt,
+                               .member_count = (uint32_t)(m->members.len / REPLICA_MEMBER_BYTES)};
+    memcpy(s->leader.b, m->leader.data, NODE_ID_BYTES);
+    for (size_t i = 0; i < s->member_count; i++) {
+        const uint8_t *entry = m->members.data + i * REPLICA_MEMBER_BYTES;
+
+        memcpy(s->members[i].node.b, entry, NODE_ID_BYTES);
+        s->members[i].voter = load_le64(entry + NODE_ID_BYTES);
+        s->members[i].synced = load_le64(entry + NODE_ID_BYTES + 8);
+        s->members[i].learner = entry[NODE_ID_BYTES + 16] != 0;
+    }
+    return true;
+}
+
+void admin_replica_send(struct gossipd *g, const struct member *to, const struct gossip *list,
+                        unsigned count, bool stream)
+{
+    const struct member_host *host = &g->members.host;
+    unsigned sent = 1;
+
+    if (stream)
+        host->stream(host->arg, to->address, to->gossip_port, list, count);
+    for (unsigned at = 0; !stream && at < count && sent > 0; at += sent)
+        sent = host->send(host->arg, to->address, to->gossip_port, list + at, 1, count - at);
+}
