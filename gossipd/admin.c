@@ -45,6 +45,7 @@ static void end(struct admin_call *c)
     close(c->fd);
     frame_reader_free(&c->in);
     buf_free(&c->out);
+    free(c->request.orders.list);
     c->used = false;
 }
 

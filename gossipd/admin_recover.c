@@ -6,7 +6,7 @@
 #include "base/rand.h"
 #include "base/table.h"
 #include "core/linearizable/data/data_row.h"
-#include "core/linearizable/group/group_place.h"
+#include "core/linearizable/group/group_name.h"
 #include "gossipd/admin.h"
 #include "ipc/recover_order.h"
 
@@ -17,6 +17,9 @@
 
 /* A commit waits this long for the groups to serve. One more poll still fits the request's timeout. */
 #define CONFIRM_US 3500000u
+
+#define COMMAND_TEXT   64
+#define ORDERS_AT_ONCE 128 /* after each poll; more could overflow a socket */
 
 static const char usage[] = "usage: force-recover [DATABASES] [era NUMBER] [commit PLAN], where "
                             "DATABASES is a list such as 1,4-6";
@@ -33,12 +36,23 @@ struct plan {
     const struct member_ring *ring;
     uint64_t id;
     uint32_t era;
-    uint32_t hopeless; /* databases without a majority and without a recoverable replica */
-    struct recover_orders orders;
-    const struct group_status *from[LIMIT_DATABASES];
+    struct group_mask groups;   /* that it recovers */
+    struct group_mask empty;    /* of those: from an empty replica */
+    struct group_mask hopeless; /* without a majority and without a recoverable replica */
+    uint16_t survivor[GROUP_NUMBERS];
     uint32_t stopped_count; /* the nodes that the administrator vouches for */
-    struct node_id stopped[LIMIT_DATABASES * LIMIT_RAFT_MEMBERS];
+    struct node_id stopped[LIMIT_MEMBERS + LIMIT_DATABASES * LIMIT_RAFT_MEMBERS];
 };
+
+/* The groups that hold the keys of these databases. */
+#define FOR_OPEN_GROUPS(g, view, databases)                                                        \
+    GROUP_FOR_ANNOUNCED (g, view)                                                                  \
+        if (((databases) >> group_database(g) & 1) &&                                              \
+            group_shard(g) < group_shards(view, group_database(g)))
+
+#define FOR_PLANNED(g, p)                                                                          \
+    GROUP_FOR_ANNOUNCED (g, &(p)->health->view)                                                    \
+        if (group_mask_has(&(p)->groups, g))
 
 __attribute__((format(printf, 2, 3))) static bool fail(FILE *out, const char *format, ...)
 {
@@ -130,10 +144,19 @@ static bool check_reports(const struct health *h, uint32_t databases, FILE *out)
                         "TRYAGAIN %s does not answer, but is not yet known to be down: wait until "
                         "clockwise cluster status shows it as down",
                         m->name);
-        for (uint32_t db = 0; h->group_report[i] != NULL && db < LIMIT_DATABASES; db++)
-            if ((databases >> db & 1) && h->group_report[i]->replicas[db].state == GROUP_OPENING)
-                return fail(out, "TRYAGAIN %s is still opening its replica of database %u", m->name,
-                            db);
+        if (h->group_report[i] == NULL)
+            continue;
+        GROUP_FOR_ANNOUNCED (g, &h->view) {
+            const struct group_status *s = report_replica(h->group_report[i], g);
+            uint32_t db = group_database(g);
+
+            if ((databases >> db & 1) && s->state == GROUP_OPENING)
+                return fail(out, "TRYAGAIN %s is still opening its replica of %s", m->name,
+                            group_name(g).text);
+            if ((databases >> db & 1) && s->shards.bits > h->view.shards[db].bits)
+                return fail(out, "TRYAGAIN %s knows of more shards of database %u than this node",
+                            m->name, db);
+        }
     }
     return true;
 }
@@ -161,9 +184,9 @@ static uint32_t highest_era(const struct health *h)
     uint32_t era = 1;
 
     for (uint16_t i = 0; i < h->view.member_count; i++)
-        for (uint32_t db = 0; h->group_report[i] != NULL && db < LIMIT_DATABASES; db++)
-            if (h->group_report[i]->replicas[db].era > era)
-                era = h->group_report[i]->replicas[db].era;
+        GROUP_FOR_ANNOUNCED (g, &h->view)
+            if (h->group_report[i] != NULL && report_replica(h->group_report[i], g)->era > era)
+                era = report_replica(h->group_report[i], g)->era;
     return era;
 }
 
@@ -181,28 +204,26 @@ static bool is_removed_by_force(const struct plan *p, uint16_t member)
     return p->ring->going[member] == MEMBER_GONE;
 }
 
-static void add_group(struct plan *p, uint32_t db)
+static const struct group_status *source_of(const struct plan *p, struct group_id group)
+{
+    return report_replica(p->health->group_report[p->survivor[group.number]], group);
+}
+
+static const struct node_id *survivor_of(const struct plan *p, struct group_id group)
+{
+    return &p->health->view.members[p->survivor[group.number]].id;
+}
+
+static void add_group(struct plan *p, struct group_id group)
 {
     const struct health *h = p->health;
-    const struct group_health *gh = &h->groups[db];
-    uint16_t survivor = find_survivor(h, group_of(db));
+    const struct group_health *gh = &h->groups[group.number];
+    const struct group_status *s = source_of(p, group);
+    const uint64_t facts[] = {group.number, s->voter, s->era, s->term, s->last_term, s->last_index};
 
-    if (survivor == RING_NO_OWNER) {
-        p->hopeless |= 1u << db;
-        return;
-    }
-
-    const struct group_status *s = &h->group_report[survivor]->replicas[db];
-    const uint64_t facts[] = {db, s->voter, s->era, s->term, s->last_term, s->last_index};
-
-    p->from[db] = s;
-    p->orders.databases |= 1u << db;
-    p->orders.survivor[db] = h->view.members[survivor].id;
-    p->orders.order[db] = (struct gossip_RECOVER){.group = (uint8_t)group_of(db).number,
-                                                  .era = p->era,
-                                                  .voter = s->voter,
-                                                  .term = s->term,
-                                                  .last_index = s->last_index};
+    group_mask_add(&p->groups, group);
+    if (s->era == 0)
+        group_mask_add(&p->empty, group);
     p->id = hash64_seed(facts, sizeof facts, p->id);
     for (const struct group_seat *seat = gh->seats; seat < gh->seats + gh->seat_count; seat++)
         if (seat->state == SEAT_DOWN || (seat->state == SEAT_REMOVED && !seat->present))
@@ -213,16 +234,42 @@ static void add_group(struct plan *p, uint32_t db)
             add_stopped(p, &h->view.members[i].id);
 }
 
+static bool is_lost(const struct health *h, struct group_id group)
+{
+    enum group_service service = h->groups[group.number].service;
+
+    return service == SERVICE_NO_MAJORITY || service == SERVICE_DAMAGED;
+}
+
 static uint32_t lost_databases(const struct health *h)
 {
     uint32_t lost = 0;
 
-    for (uint32_t db = 0; db < LIMIT_DATABASES; db++) {
-        enum group_service service = h->groups[db].service;
-
-        lost |= (uint32_t)(service == SERVICE_NO_MAJORITY || service == SERVICE_DAMAGED) << db;
-    }
+    FOR_OPEN_GROUPS (g, &h->view, UINT32_MAX)
+        lost |= (uint32_t)is_lost(h, g) << group_database(g);
     return lost;
+}
+
+static void add_databases(struct plan *p, uint32_t databases)
+{
+    const struct health *h = p->health;
+
+    FOR_OPEN_GROUPS (g, &h->view, databases) {
+        if (is_lost(h, g) && (p->survivor[g.number] = find_survivor(h, g)) == RING_NO_OWNER)
+            group_mask_add(&p->hopeless, g);
+    }
+    FOR_OPEN_GROUPS (g, &h->view, databases & ~p->hopeless.databases) {
+        if (is_lost(h, g))
+            add_group(p, g);
+    }
+}
+
+/* A bit for each sharded database among these. */
+static uint32_t sharded(const struct ring_view *view, uint32_t databases)
+{
+    for (uint32_t db = 0; db < LIMIT_DATABASES; db++)
+        databases &= ~((uint32_t)(group_shards(view, db) == 1) << db);
+    return databases;
 }
 
 static bool make_plan(const struct gossipd *g, const struct health *h, const struct arguments *a,
@@ -230,7 +277,7 @@ static bool make_plan(const struct gossipd *g, const struct health *h, const str
 {
     uint32_t all = admin_group_all(&h->view), lost = lost_databases(h);
     uint32_t chosen = a->databases != 0 ? a->databases : lost, highest = highest_era(h);
-    char list[GROUP_LIST_TEXT];
+    char list[GROUP_MASK_TEXT];
 
     *p = (struct plan){
         .health = h, .ring = &g->members.ring, .era = a->era != 0 ? a->era : highest + 1};
@@ -250,13 +297,15 @@ static bool make_plan(const struct gossipd *g, const struct health *h, const str
     if (p->era <= highest)
         return fail(out, "refused: the new era must be above %u", highest);
     p->id = hash64_seed(&p->era, sizeof p->era, h->view.groups.founding);
-    for (uint32_t db = 0; db < LIMIT_DATABASES; db++)
-        if (chosen >> db & 1)
-            add_group(p, db);
+    add_databases(p, chosen);
     p->id = hash64_seed(p->stopped, p->stopped_count * sizeof p->stopped[0], p->id);
-    if (p->orders.databases == 0 || (a->databases & p->hopeless) != 0)
-        return fail(out, "refused: no running node has a usable replica of %s: start one that has",
-                    admin_group_list(p->hopeless, list));
+    if (p->groups.count == 0 || (a->databases & p->hopeless.databases) != 0)
+        return fail(out,
+                    "refused: no running node has a usable replica of %s: start one that has%s",
+                    group_mask_text(&p->hopeless, &h->view, list),
+                    sharded(&h->view, p->hopeless.databases) != 0
+                        ? ", or force-remove the missing nodes to give up those shards' keys"
+                        : "");
     return true;
 }
 
@@ -264,20 +313,21 @@ static bool make_plan(const struct gossipd *g, const struct health *h, const str
 
 static void print_survivors(struct gossipd *g, const struct plan *p, FILE *out)
 {
+    bool has_shards = sharded(&p->health->view, p->groups.databases) != 0;
     char name[LIMIT_NAME], text[TABLE_NUMBER];
     struct table t;
 
-    table_begin(
-        &t, ">database|voters running|survivor|>its era|>last term|>last entry|>keys (applied)");
-    for (uint32_t db = 0; db < LIMIT_DATABASES; db++) {
-        const struct group_health *h = &p->health->groups[db];
-        const struct group_status *s = p->from[db];
+#define COLUMNS "voters running|survivor|>its era|>last term|>last entry|>keys (applied)"
+    table_begin(&t, has_shards ? ">database|>shard|" COLUMNS : ">database|" COLUMNS);
+    FOR_PLANNED (group, p) {
+        const struct group_health *h = &p->health->groups[group.number];
+        const struct group_status *s = source_of(p, group);
 
-        if (s == NULL)
-            continue;
-        table_add(&t, "%u", db);
+        table_add(&t, "%u", group_database(group));
+        if (has_shards)
+            table_add(&t, "%u", group_shard(group));
         table_add(&t, "%u of %u", h->present, h->voters);
-        table_add(&t, "%s", admin_name(g, &p->orders.survivor[db], name, sizeof name));
+        table_add(&t, "%s", admin_name(g, survivor_of(p, group), name, sizeof name));
         table_add(&t, "%u", s->era);
         table_add(&t, "%llu", (unsigned long long)s->last_term);
         table_add(&t, "%llu", (unsigned long long)s->last_index);
@@ -286,29 +336,56 @@ static void print_survivors(struct gossipd *g, const struct plan *p, FILE *out)
     table_print(&t, out, NULL);
 }
 
-static uint32_t empty_databases(const struct plan *p)
+/* Only CW.SHARD can give a shard the seed, settings and scripts of its database again. */
+static const char *repair_command(const struct ring_view *view, uint32_t db, char out[COMMAND_TEXT])
 {
-    uint32_t empty = 0;
+    snprintf(out, COMMAND_TEXT, "clockwise database shard %u %u%s", db, group_shards(view, db),
+             view->shards[db].ordered ? " --ordered" : "");
+    return out;
+}
+
+static void print_repairs(const struct ring_view *view, uint32_t databases, FILE *out)
+{
+    char command[COMMAND_TEXT];
 
     for (uint32_t db = 0; db < LIMIT_DATABASES; db++)
-        empty |= (uint32_t)(p->from[db] != NULL && p->from[db]->era == 0) << db;
-    return empty;
+        if (databases >> db & 1)
+            fprintf(
+                out,
+                "NEXT STEP: an emptied shard of database %u refuses requests until you run: %s\n",
+                db, repair_command(view, db, command));
+}
+
+static void json_repairs(const struct ring_view *view, uint32_t databases, struct json *j)
+{
+    char command[COMMAND_TEXT];
+
+    json_array(j, "next_steps");
+    for (uint32_t db = 0; db < LIMIT_DATABASES; db++)
+        if (databases >> db & 1)
+            json_text(j, NULL, repair_command(view, db, command));
+    json_end(j);
 }
 
 static void print_plan(struct gossipd *g, const struct plan *p, const struct arguments *a,
                        FILE *out)
 {
-    char list[GROUP_LIST_TEXT], name[LIMIT_NAME];
+    const struct ring_view *view = &p->health->view;
+    char list[GROUP_MASK_TEXT], name[LIMIT_NAME];
 
     fprintf(out, "plan %016llx: start era %u of %s\n", (unsigned long long)p->id, p->era,
-            admin_group_list(p->orders.databases, list));
+            group_mask_text(&p->groups, view, list));
     print_survivors(g, p, out);
     fputs("DATA LOSS: acknowledged writes that the survivor lacks are lost, and a lock may be "
           "granted twice.\nAll other replicas are deleted and reloaded from the survivor.\n",
           out);
-    if (empty_databases(p) != 0)
+    if (sharded(view, p->groups.databases) != 0)
+        fprintf(out, "DATA LOSS: a transaction across shards of %s may be left half applied.\n",
+                admin_group_list(sharded(view, p->groups.databases), list));
+    if (p->empty.count > 0)
         fprintf(out, "DATA LOSS: %s will be EMPTY, because no running node has a usable replica.\n",
-                admin_group_list(empty_databases(p), list));
+                group_mask_text(&p->empty, view, list));
+    print_repairs(view, sharded(view, p->empty.databases), out);
     if (p->stopped_count > 0)
         fputs("By committing, you vouch that these nodes are stopped. If they can return with "
               "their data, start them instead:\n",
@@ -318,10 +395,12 @@ static void print_plan(struct gossipd *g, const struct plan *p, const struct arg
                 member_find(&g->members, &p->stopped[i]) == NULL
                     ? " (the ID of a removed node, or of one before it lost its disk)"
                     : "");
-    if (p->hopeless != 0)
-        fprintf(out,
-                "note: no running node has a usable replica of %s, which this plan leaves out\n",
-                admin_group_list(p->hopeless, list));
+    if (p->hopeless.count > 0)
+        fprintf(out, "note: no running node has a usable replica of %s, %s\n",
+                group_mask_text(&p->hopeless, view, list),
+                sharded(view, p->hopeless.databases) != 0
+                    ? "so this plan leaves out the whole database"
+                    : "which this plan leaves out");
     fprintf(out,
             "note: if a stopped node was ever recovered to era %u or later, add a higher number: "
             "force-recover era NUMBER\n",
@@ -336,6 +415,7 @@ static void print_plan(struct gossipd *g, const struct plan *p, const struct arg
 
 static void json_plan(struct gossipd *g, const struct plan *p, FILE *out)
 {
+    const struct ring_view *view = &p->health->view;
     char name[LIMIT_NAME];
     struct json j;
 
@@ -345,14 +425,13 @@ static void json_plan(struct gossipd *g, const struct plan *p, FILE *out)
     json_text(&j, "warning", "DATA LOSS");
     json_number(&j, "era", p->era);
     json_array(&j, "groups");
-    for (uint32_t db = 0; db < LIMIT_DATABASES; db++) {
-        const struct group_status *s = p->from[db];
+    FOR_PLANNED (group, p) {
+        const struct group_status *s = source_of(p, group);
 
-        if (s == NULL)
-            continue;
         json_object(&j, NULL);
-        json_number(&j, "database", db);
-        json_text(&j, "survivor", admin_name(g, &p->orders.survivor[db], name, sizeof name));
+        json_number(&j, "database", group_database(group));
+        json_number(&j, "shard", group_shard(group));
+        json_text(&j, "survivor", admin_name(g, survivor_of(p, group), name, sizeof name));
         json_bool(&j, "empty", s->era == 0);
         json_number(&j, "era", s->era);
         json_number(&j, "last_term", s->last_term);
@@ -365,87 +444,127 @@ static void json_plan(struct gossipd *g, const struct plan *p, FILE *out)
     for (uint32_t i = 0; i < p->stopped_count; i++)
         json_text(&j, NULL, admin_name(g, &p->stopped[i], name, sizeof name));
     json_end(&j);
-    admin_health_json_databases(&j, "unrecoverable", p->hopeless);
+    admin_health_json_databases(&j, "unrecoverable", p->hopeless.databases);
+    admin_health_json_databases(&j, "may_be_half_applied", sharded(view, p->groups.databases));
+    json_repairs(view, sharded(view, p->empty.databases), &j);
     json_end(&j);
 }
 
 /* ---- carrying it out ---- */
 
+static struct group_id group_of_order(const struct gossip_RECOVER *order)
+{
+    return group_of_shard(order->group, order->shard);
+}
+
 void admin_recover_receive(struct gossipd *g, const struct gossip_RECOVER *order)
 {
-    uint16_t worker = group_worker_of(group_id(order->group), (uint16_t)g->conf.node.workers);
+    struct group_id group = group_of_order(order);
+    uint16_t worker = group_worker_of(group, (uint16_t)g->conf.node.workers);
     struct group_status s;
 
-    if (!group_exists(&g->view.groups, order->group) || order->era >= DATA_ERAS)
+    if (!group_exists(&g->view.groups, order->group) || !group_is_announced(&g->view, group) ||
+        order->era >= DATA_ERAS)
         return;
     gossipd_map_workers(g);
-    worker_seg_group(&g->watch.workers[worker], group_id(order->group), &s);
+    worker_seg_group(&g->watch.workers[worker], group, &s);
     if (s.state < GROUP_FOLLOWER || s.serving || s.voter != order->voter || s.term != order->term ||
         s.last_index != order->last_index || s.era >= order->era)
         return;
     recover_order_send(g->conf.node.runtime_dir, worker,
                        &(struct control_FORCE_RECOVER){.id = (uint32_t)rand_id() | 1,
-                                                       .group = order->group,
+                                                       .group = group.number,
                                                        .era = order->era});
 }
 
-static void send_order(struct gossipd *g, const struct recover_orders *o, uint32_t db)
+static bool make_orders(const struct plan *p, struct recover_orders *o)
 {
-    const struct member_row *row = member_find(&g->members, &o->survivor[db]);
-    const struct gossip m = {.kind = GOSSIP_RECOVER, .u.RECOVER = o->order[db]};
+    if ((o->list = calloc(p->groups.count, sizeof *o->list)) == NULL)
+        return false;
+    FOR_PLANNED (group, p) {
+        const struct group_status *s = source_of(p, group);
+
+        o->list[o->count++] = (struct recover_order){*survivor_of(p, group),
+                                                     {.group = (uint8_t)group_database(group),
+                                                      .shard = (uint8_t)group_shard(group),
+                                                      .era = p->era,
+                                                      .voter = s->voter,
+                                                      .term = s->term,
+                                                      .last_index = s->last_index}};
+    }
+    return true;
+}
+
+static void send_order(struct gossipd *g, const struct recover_order *o)
+{
+    const struct member_row *row = member_find(&g->members, &o->survivor);
+    const struct gossip m = {.kind = GOSSIP_RECOVER, .u.RECOVER = o->message};
 
     if (row == &g->members.row[0])
-        admin_recover_receive(g, &o->order[db]);
-    else if (row != NULL)
+        admin_recover_receive(g, &o->message);
+    else if (row != NULL && (o->message.shard == 0 || row->m.protocol >= PROTOCOL_SHARDS))
         g->members.host.send(g->members.host.arg, row->m.address, row->m.gossip_port, &m, 1, 1);
 }
 
-static void print_done(const struct admin_request *r, uint32_t era, FILE *out)
+static void print_done(const struct admin_request *r, const struct health *h,
+                       const struct group_mask *groups, FILE *out)
 {
-    char list[GROUP_LIST_TEXT], text[256];
+    char list[GROUP_MASK_TEXT], text[GROUP_MASK_TEXT + 128];
+    uint32_t era = r->orders.list[0].message.era, emptied = 0;
     struct json j;
 
+    FOR_OPEN_GROUPS (g, &h->view, groups->databases) {
+        const struct group_status *best = h->groups[g.number].best;
+
+        if (group_mask_has(groups, g) && best->shards.bits < h->view.shards[group_database(g)].bits)
+            emptied |= 1u << group_database(g);
+    }
     snprintf(text, sizeof text,
              "recovered %s in era %u. Start or replace the missing nodes to restore redundancy",
-             admin_group_list(r->orders.databases, list), era);
+             group_mask_text(groups, &h->view, list), era);
     if (!r->words.json) {
         fprintf(out, "%s\n", text);
+        print_repairs(&h->view, emptied, out);
         return;
     }
     json_begin(&j, out);
     json_object(&j, NULL);
     json_text(&j, "done", text);
     json_number(&j, "era", era);
-    admin_health_json_databases(&j, "databases", r->orders.databases);
+    admin_health_json_databases(&j, "databases", groups->databases);
+    json_repairs(&h->view, emptied, &j);
     json_end(&j);
 }
 
 static bool follow_orders(struct gossipd *g, struct admin_request *r, const struct health *h,
                           FILE *out)
 {
-    uint32_t waiting = 0, era = 0;
-    char list[GROUP_LIST_TEXT];
+    uint32_t era = r->orders.list[0].message.era, sent = 0;
+    struct group_mask all = {0}, waiting = {0};
+    char list[GROUP_MASK_TEXT];
 
-    for (uint32_t db = 0; db < LIMIT_DATABASES; db++) {
-        const struct group_status *best = h->groups[db].best;
+    for (const struct recover_order *o = r->orders.list; o < r->orders.list + r->orders.count;
+         o++) {
+        struct group_id group = group_of_order(&o->message);
+        const struct group_status *best =
+            group_is_announced(&h->view, group) ? h->groups[group.number].best : NULL;
+        bool has_begun = best != NULL && best->era >= era;
 
-        if (!(r->orders.databases >> db & 1))
-            continue;
-        era = r->orders.order[db].era;
-        if (best != NULL && best->era >= era && best->serving)
-            continue;
-        waiting |= 1u << db;
-        send_order(g, &r->orders, db);
+        group_mask_add(&all, group);
+        if (!has_begun || !best->serving)
+            group_mask_add(&waiting, group);
+        if (!has_begun && sent++ < ORDERS_AT_ONCE)
+            send_order(g, o);
     }
-    if (waiting == 0) {
-        print_done(r, era, out);
+    if (waiting.count == 0) {
+        print_done(r, h, &all, out);
         return true;
     }
     r->again = loop_now_us(g->loop) < r->arrived_us + CONFIRM_US;
     return fail(out,
                 "the recovery of %s is ordered, but not yet confirmed: check whether clockwise "
                 "cluster status shows era %u, and plan again if it does not",
-                admin_group_list(waiting, list), era);
+                group_mask_text(&waiting, &h->view, list), era);
 }
 
 /* No member has the founding record. A new one gives the nodes empty replicas, which a second plan then starts. */
@@ -490,10 +609,10 @@ bool admin_recover_run(struct gossipd *g, struct admin_request *r, FILE *out)
 {
     static struct plan plan; /* too large for the stack */
     const struct health *h = admin_health_assess(g, &r->poll);
-    char list[GROUP_LIST_TEXT];
+    char list[GROUP_MASK_TEXT];
     struct arguments a;
 
-    if (r->orders.databases != 0)
+    if (r->orders.count > 0)
         return follow_orders(g, r, h, out);
     if (!parse_arguments(&r->words, &a, out))
         return false;
@@ -513,9 +632,10 @@ bool admin_recover_run(struct gossipd *g, struct admin_request *r, FILE *out)
                     "plan %016llx is out of date, or was made with other arguments: review the "
                     "plan again",
                     (unsigned long long)a.id);
+    if (!make_orders(&plan, &r->orders))
+        return fail(out, "out of memory");
     log_warn("committed plan %016llx: forced recovery of %s in era %u; acknowledged writes may be "
              "lost",
-             (unsigned long long)plan.id, admin_group_list(plan.orders.databases, list), plan.era);
-    r->orders = plan.orders;
+             (unsigned long long)plan.id, group_mask_text(&plan.groups, &h->view, list), plan.era);
     return follow_orders(g, r, h, out);
 }

@@ -1,5 +1,8 @@
 /* `clockwise cluster force-recover`: start a new era in groups that have lost their majority.
  *
+ * A sharded database is planned as a whole: the plan reads all its shards, and covers all that lack a majority or none.
+ * Shards that are only announced are left alone, because the next CW.SHARD founds them again.
+ *
  * The plan is computed from fresh reports, and its id is a hash of all that it says. A commit computes it
  * again and compares the ids. It then sends each survivor's gossipd a RECOVER, which that passes to the
  * worker if the replica is still as the plan saw it. So a repeated or late order does nothing. Runs in
@@ -15,9 +18,11 @@ struct admin_request;
 
 /* The orders of a committed plan, which its request repeats until the groups serve. */
 struct recover_orders {
-    uint32_t databases; /* a bit for each */
-    struct node_id survivor[LIMIT_DATABASES];
-    struct gossip_RECOVER order[LIMIT_DATABASES];
+    uint32_t count;
+    struct recover_order {
+        struct node_id survivor;
+        struct gossip_RECOVER message;
+    } * list; /* owned by the request, which frees it */
 };
 
 /* The verb, with the meaning of admin_run(). */

@@ -180,19 +180,16 @@ static const struct group_seat *find_unready_seat(const struct group_health *h, 
 static bool check_shards(struct gossipd *g, const struct health *h, const struct wish *w,
                          bool *lacks_voter, FILE *out)
 {
-    const struct group_reports reports = {&h->view, &h->index, h->group_report};
     char reason[2 * LIMIT_NAME + 64] = "", name[LIMIT_NAME];
     uint32_t ready = 0;
 
     for (uint32_t shard = 0; shard < w->count; shard++) {
-        struct group_health health;
+        const struct group_health *health = &h->groups[group_of_shard(w->database, shard).number];
+        const struct group_seat *seat = find_unready_seat(health, lacks_voter);
 
-        admin_group_assess(&reports, group_of_shard(w->database, shard), &(uint64_t){0}, &health);
-        const struct group_seat *seat = find_unready_seat(&health, lacks_voter);
-
-        if (health.service == SERVICE_OK && seat == NULL)
+        if (health->service == SERVICE_OK && seat == NULL)
             ready++;
-        else if (reason[0] == 0 && health.service != SERVICE_OK)
+        else if (reason[0] == 0 && health->service != SERVICE_OK)
             snprintf(reason, sizeof reason, "shard %u has no leader", shard);
         else if (reason[0] == 0)
             snprintf(reason, sizeof reason, "shard %u on %s: %s", shard,

@@ -74,5 +74,5 @@ bool recover_order_receive(int fd, struct control_FORCE_RECOVER *order)
     if (rc != 0 || message.kind != CONTROL_FORCE_RECOVER)
         return false;
     *order = message.u.FORCE_RECOVER;
-    return order->id != 0 && order->group < LIMIT_DATABASES;
+    return order->id != 0 && order->group < LIMIT_DATABASES * LIMIT_SHARDS;
 }

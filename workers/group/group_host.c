@@ -9,6 +9,7 @@
 #include "base/clock.h"
 #include "base/err.h"
 #include "base/rand.h"
+#include "core/linearizable/group/group_name.h"
 #include "ipc/recover_order.h"
 #include "store/group/group_store.h"
 #include "store/lmdb/read_pool.h"
@@ -419,12 +420,12 @@ static void on_order(void *arg, uint32_t events)
     int rc = group_set_force_recover(h->set, group, order.era);
 
     if (rc == 0)
-        log_warn("database %u: force-recover starts era %u from this node's replica; writes that "
+        log_warn("%s: force-recover starts era %u from this node's replica; writes that "
                  "only other members had are lost",
-                 group_database(group), order.era);
+                 group_name(group).text, order.era);
     else
-        log_error("database %u: force-recover cannot start era %u from this node's replica: %s",
-                  group_database(group), order.era, err_text(rc));
+        log_error("%s: force-recover cannot start era %u from this node's replica: %s",
+                  group_name(group).text, order.era, err_text(rc));
     group_report_changed(&h->report, group);
 }
 
