@@ -16,6 +16,8 @@
 #define SHORT_SHARE 64
 #define SHORT_BYTES (1u << 20)
 
+#define SHARD_BYTES_MIN (1u << 20) /* of a shard's part of change_retention */
+
 /* Beyond LIMIT_DATA_CHANGES there is this much room for the names of keys. */
 #define NAMES_BYTES     (110u << 20)
 #define OLD_NAMES_BYTES (4u << 20) /* before PROTOCOL_LARGE */
@@ -371,6 +373,10 @@ bool data_change_trim(struct data_txn *txn, uint32_t most)
     size_t count = 0;
 
     ASSERT(most <= LIMIT_DATA_STEP);
+    if (retention > SHARD_BYTES_MIN)
+        retention = retention >> state->shard_bits > SHARD_BYTES_MIN
+                        ? retention >> state->shard_bits
+                        : SHARD_BYTES_MIN;
     if (is_short)
         retention = retention / SHORT_SHARE < SHORT_BYTES ? retention / SHORT_SHARE : SHORT_BYTES;
     if (is_short && txn->keyspace->leader->out_of_space)
