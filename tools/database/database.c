@@ -1,4 +1,5 @@
 /* clockwise database: the list of the databases, and the settings and shards of the linearizable ones. */
+#include "core/limits.h"
 #include "tools/database/node.h"
 #include "tools/database/shard.h"
 
@@ -13,8 +14,9 @@ static const char help[] =
     "\n"
     "Show and configure the databases. The verbs:\n"
     "\n"
-    "  list                show the mode, state, leader, keys and bytes of every database in\n"
-    "                      the cluster; --json prints them as JSON\n"
+    "  list [DB]           show the mode, state, leader, keys and bytes of every database in\n"
+    "                      the cluster, and an overview of their shards; with DB, show every\n"
+    "                      shard of that one; --json prints them as JSON\n"
     "  set DB KEY VALUE [KEY VALUE]...\n"
     "                      store settings in one linearizable database, all or none; they\n"
     "                      survive restarts, failovers, FLUSHDB and a backup\n"
@@ -115,20 +117,25 @@ static int count_available_keys(struct pipeline *p, const struct resp_client_con
     return node_open(p, node);
 }
 
-static int print_list(struct pipeline *p, const struct subcommand_call *call)
+/* `database` is -1 for all. */
+static int print_list(struct pipeline *p, const struct subcommand_call *call, int64_t database)
 {
     const struct reply *reply;
-    int64_t keys;
-    int status = count_available_keys(p, &call->node, &keys);
+    int64_t keys = -1;
+    int status = database > 0 ? STATUS_OK : count_available_keys(p, &call->node, &keys);
 
     if (status != STATUS_OK)
         return status;
     usleep(PUBLISHED_US);
-    pipeline_begin(p, 2u + (keys >= 0) + call->json);
+    pipeline_begin(p, 2u + (keys >= 0) + 2u * (database >= 0) + call->json);
     pipeline_text(p, "CW.CLUSTER");
     pipeline_text(p, "DATABASES");
     if (keys >= 0)
         pipeline_number(p, keys);
+    if (database >= 0) {
+        pipeline_text(p, "DB");
+        pipeline_number(p, database);
+    }
     if (call->json)
         pipeline_text(p, "JSON");
     status = node_read(p, &call->node, "cannot list the databases", &reply);
@@ -141,13 +148,18 @@ static int print_list(struct pipeline *p, const struct subcommand_call *call)
 static int run_list(const struct subcommand_call *call)
 {
     struct pipeline p;
+    uint64_t database = 0;
 
-    if (call->count > 1)
-        return subcommand_usage("database", "list takes no arguments");
+    if (call->count > 2)
+        return subcommand_usage("database", "list takes at most one database");
+    if (call->count == 2 &&
+        !subcommand_parse_number(call->args[1], 0, LIMIT_DATABASES - 1, &database))
+        return subcommand_usage("database", "the database must be a number from 0 to %d",
+                                LIMIT_DATABASES - 1);
     int status = node_open(&p, &call->node);
 
     if (status == STATUS_OK)
-        status = print_list(&p, call);
+        status = print_list(&p, call, call->count == 2 ? (int64_t)database : -1);
     pipeline_close(&p);
     return status;
 }
