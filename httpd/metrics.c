@@ -98,7 +98,11 @@ static void print_health(struct exposition *e, const struct snapshot *s)
            known, v->replicas_to_copy);
     single(e, "rebalance_replicas_copied", "replicas that the ring change in progress has copied",
            known, v->replicas_copied);
-    gauge(e, "raft_group_available", "1 if the linearizable database has a leader that serves");
+    single(e, "rebalance_shards",
+           "shards of sharded databases that have not reached their nodes yet", known,
+           v->shards_moving);
+    gauge(e, "raft_group_available",
+          "1 if the linearizable database has a leader that serves, in every shard");
     for (uint32_t db = 0; known && db < LIMIT_DATABASES; db++)
         if (v->groups >> db & 1)
             exposition_sample(e, LABELS("database", number(db).text),
@@ -137,7 +141,7 @@ static void print_ring(struct exposition *e, const struct snapshot *s)
 
     single(e, "ring_epoch", "version of the ring", known, v->epoch);
     single(e, "ring_changing", "1 while a ring change is in progress", known,
-           known && ring_is_changing(v));
+           known && (ring_is_changing(v) || (s->status != NULL && s->status->shards_moving > 0)));
     single(e, "partitions", "partitions of the ring", known, known ? UINT64_C(1) << v->q_bits : 0);
     gauge(e, "member_up", "1 if this node's failure detector holds the member alive or suspect");
     for (uint16_t i = 0; known && s->status != NULL && i < v->member_count; i++)
@@ -149,11 +153,57 @@ static void print_ring(struct exposition *e, const struct snapshot *s)
 
 /* ---- this node's replicas of the linearizable databases ---- */
 
-enum { IS_LEADER, HAS_LEADER, TERM, COMMIT, APPLIED, LAG, VOTERS, KEYS, REPLICA_METRICS };
+enum { IS_LEADER, HAS_LEADER, TERM, COMMIT, APPLIED, LAG, VOTERS, KEYS, REQUESTS, REPLICA_METRICS };
+
+struct replica {
+    struct group_id group;
+    bool sharded;
+    uint64_t values[REPLICA_METRICS];
+};
+
+/* Returns their number. A shard that is only announced serves nothing, and is left out. */
+static uint32_t read_replicas(const struct snapshot *s, struct replica out[GROUP_NUMBERS])
+{
+    uint32_t count = 0;
+
+    for (uint32_t db = 0; db < LIMIT_DATABASES; db++) {
+        uint32_t shards = s->ring != NULL ? group_shards(s->ring, db) : 1;
+
+        for (uint32_t shard = 0; shard < shards; shard++) {
+            struct group_status g;
+
+            if (!snapshot_replica(s, group_of_shard(db, shard), &g))
+                continue;
+            out[count++] = (struct replica){.group = group_of_shard(db, shard),
+                                            .sharded = shards > 1,
+                                            .values = {[IS_LEADER] = g.state == GROUP_LEADER,
+                                                       [HAS_LEADER] = !node_id_is_zero(&g.leader),
+                                                       [TERM] = g.term,
+                                                       [COMMIT] = g.commit,
+                                                       [APPLIED] = g.applied,
+                                                       [LAG] = group_lag(&g),
+                                                       [VOTERS] = group_voter_count(&g),
+                                                       [KEYS] = g.keys,
+                                                       [REQUESTS] = g.requests}};
+        }
+    }
+    return count;
+}
+
+/* Only a sharded database has the label `shard`, so the series of the others stay as they were released. */
+static void print_group(struct exposition *e, struct group_id group, bool sharded, uint64_t value)
+{
+    const struct number database = number(group_database(group)),
+                        shard = number(group_shard(group));
+
+    if (sharded)
+        exposition_sample(e, LABELS("database", database.text, "shard", shard.text), value);
+    else
+        exposition_sample(e, LABELS("database", database.text), value);
+}
 
 static void print_replicas(struct exposition *e, const struct snapshot *s)
 {
-    static const struct node_id none;
     static const char *const families[REPLICA_METRICS][2] = {
         [IS_LEADER] = {"raft_is_leader", "1 if this node's replica is the leader"},
         [HAS_LEADER] = {"raft_has_leader", "1 if this node's replica knows a leader"},
@@ -163,30 +213,48 @@ static void print_replicas(struct exposition *e, const struct snapshot *s)
         [LAG] = {"raft_lag_entries", "on a leader, committed entries that its slowest member "
                                      "lacks; otherwise those not yet applied"},
         [VOTERS] = {"raft_voters", "voters in the replica's configuration"},
-        [KEYS] = {"raft_keys", "keys in the replica"}};
-    uint64_t values[LIMIT_DATABASES][REPLICA_METRICS] = {{0}};
-    bool present[LIMIT_DATABASES];
+        [KEYS] = {"raft_keys", "keys in the replica"},
+        [REQUESTS] = {"raft_leader_requests_total",
+                      "requests that the replica has executed as the leader"}};
+    static struct replica replicas[GROUP_NUMBERS]; /* too large for the stack */
+    uint32_t count = read_replicas(s, replicas);
 
-    for (uint32_t db = 0; db < LIMIT_DATABASES; db++) {
-        struct group_status g;
-
-        present[db] = snapshot_replica(s, db, &g);
-        if (!present[db])
-            continue;
-        values[db][IS_LEADER] = g.state == GROUP_LEADER;
-        values[db][HAS_LEADER] = !node_id_equal(&g.leader, &none);
-        values[db][TERM] = g.term;
-        values[db][COMMIT] = g.commit;
-        values[db][APPLIED] = g.applied;
-        values[db][LAG] = group_lag(&g);
-        values[db][VOTERS] = group_voter_count(&g);
-        values[db][KEYS] = g.keys;
-    }
     for (unsigned m = 0; m < REPLICA_METRICS; m++) {
+        exposition_family(e, families[m][0], m == REQUESTS ? "counter" : "gauge", families[m][1]);
+        for (const struct replica *r = replicas; r < replicas + count; r++)
+            print_group(e, r->group, r->sharded, r->values[m]);
+    }
+}
+
+/* ---- each shard of the sharded databases, in the whole cluster ---- */
+
+enum { AVAILABLE, DEGRADED, SHARD_KEYS, SHARD_BYTES, IN_DOUBT, SHARD_METRICS };
+
+static void print_shards(struct exposition *e, const struct snapshot *s)
+{
+    static const char *const families[SHARD_METRICS][2] = {
+        [AVAILABLE] = {"shard_available", "1 if the shard has a leader that serves"},
+        [DEGRADED] = {"shard_degraded",
+                      "1 if the shard serves, but a member is down, lagging or moving"},
+        [SHARD_KEYS] = {"shard_keys", "keys of the shard, without their copies"},
+        [SHARD_BYTES] = {"shard_bytes", "size of the shard, without its copies"},
+        [IN_DOUBT] = {"shard_transactions_in_doubt",
+                      "prepared transactions whose decision the shard cannot learn"}};
+
+    for (unsigned m = 0; m < SHARD_METRICS; m++) {
         gauge(e, families[m][0], families[m][1]);
-        for (uint32_t db = 0; db < LIMIT_DATABASES; db++)
-            if (present[db])
-                exposition_sample(e, LABELS("database", number(db).text), values[db][m]);
+        for (uint32_t i = 0; s->status != NULL && i < s->status->shard_count; i++) {
+            const struct status_shard *shard = &s->status->shards[i];
+            const uint64_t values[SHARD_METRICS] = {[AVAILABLE] = !shard->failing,
+                                                    [DEGRADED] = shard->degraded && !shard->failing,
+                                                    [SHARD_KEYS] = shard->size.keys,
+                                                    [SHARD_BYTES] = shard->size.bytes,
+                                                    [IN_DOUBT] = shard->in_doubt};
+
+            if ((m != SHARD_KEYS || shard->size.knows_keys) &&
+                (m != SHARD_BYTES || shard->size.knows_bytes))
+                print_group(e, shard->group, true, values[m]);
+        }
     }
 }
 
@@ -204,6 +272,24 @@ static void print_sizes(struct exposition *e, const struct snapshot *s)
     for (uint32_t db = 0; s->status != NULL && db < LIMIT_DATABASES; db++)
         if (sizes[db].knows_bytes)
             exposition_sample(e, LABELS("database", number(db).text), sizes[db].bytes);
+}
+
+static void print_shard_counts(struct exposition *e, const struct snapshot *s)
+{
+    gauge(e, "database_shards", "shards of the linearizable database; 1 if it is not sharded");
+    for (uint32_t db = 0; s->ring != NULL && db < LIMIT_DATABASES; db++)
+        if (group_exists(&s->ring->groups, db))
+            print_group(e, group_of(db), false, group_shards(s->ring, db));
+    gauge(e, "database_shards_announced",
+          "more than the shards while clockwise database shard is unfinished");
+    for (uint32_t db = 0; s->ring != NULL && db < LIMIT_DATABASES; db++)
+        if (group_exists(&s->ring->groups, db))
+            print_group(e, group_of(db), false, group_announced_shards(s->ring, db));
+}
+
+static void print_crossed(struct exposition *e, const char *const *labels, const struct traffic *t)
+{
+    exposition_sample(e, labels, t->crossed);
 }
 
 static void print_requests(struct exposition *e, const char *const *labels, const struct traffic *t)
@@ -237,6 +323,8 @@ static void print_traffic(struct exposition *e, const struct snapshot *s)
                      print_requests},
                     {"database_errors_total", "counter",
                      "requests to the database that got an error reply", print_errors},
+                    {"database_cross_shard_requests_total", "counter",
+                     "requests to the database that needed several shards", print_crossed},
                     {"database_request_duration_seconds", "histogram",
                      "time from the start of a request to its reply, without blocking commands; "
                      "absent until the "
@@ -325,7 +413,9 @@ void metrics_print(const struct snapshot *s, FILE *out)
     print_ring(&e, s);
     print_disk(&e, s);
     print_replicas(&e, s);
+    print_shards(&e, s);
     print_sizes(&e, s);
+    print_shard_counts(&e, s);
     print_traffic(&e, s);
     print_latencies(&e, s);
     for (size_t i = 0; i < sizeof counters / sizeof counters[0]; i++)

@@ -156,13 +156,13 @@ bool snapshot_worker_up(const struct snapshot *s, uint32_t worker)
     return serves(s->workers[worker]) && silence_us(s, worker) <= WORKER_STALLED_US;
 }
 
-bool snapshot_replica(const struct snapshot *s, uint32_t database, struct group_status *out)
+bool snapshot_replica(const struct snapshot *s, struct group_id group, struct group_status *out)
 {
-    uint32_t worker = group_worker_of(group_of(database), (uint16_t)s->node.workers);
+    uint32_t worker = group_worker_of(group, (uint16_t)s->node.workers);
 
     if (!snapshot_worker_up(s, worker))
         return false;
-    worker_seg_group(&s->worker_segs[worker], group_of(database), out);
+    worker_seg_group(&s->worker_segs[worker], group, out);
     return out->state >= GROUP_FOLLOWER;
 }
 

@@ -44,8 +44,8 @@ enum health_verdict snapshot_verdict(const struct snapshot *s);
 /* Does the worker serve, and has its event loop run within WORKER_STALLED_US? */
 bool snapshot_worker_up(const struct snapshot *s, uint32_t worker);
 
-/* This node's replica of a linearizable database. False if there is none, or if its worker is not up. */
-bool snapshot_replica(const struct snapshot *s, uint32_t database, struct group_status *out);
+/* This node's replica of a group. False if there is none, or if its worker is not up. */
+bool snapshot_replica(const struct snapshot *s, struct group_id group, struct group_status *out);
 
 /* Liveness: no process of this node hangs or keeps crashing. Other nodes do not count.
  * Readiness: every worker is up, and the verdict is OK or DEGRADED.

@@ -121,6 +121,21 @@ static void json_ring(const struct snapshot *s, struct json *j)
     json_end(j);
 }
 
+static void json_shards(const struct snapshot *s, struct json *j)
+{
+    const struct status_view *v = s->status;
+
+    json_array(j, "shards");
+    for (const struct status_shard *shard = v->shards; shard < v->shards + v->shard_count;
+         shard++) {
+        json_object(j, NULL);
+        json_number(j, "db", group_database(shard->group));
+        status_seg_shard_json(shard, s->ring, j);
+        json_end(j);
+    }
+    json_end(j);
+}
+
 void status_json(const struct snapshot *s, const struct history *h, FILE *out)
 {
     struct json j;
@@ -134,6 +149,8 @@ void status_json(const struct snapshot *s, const struct history *h, FILE *out)
     json_node(s, h, &j);
     if (s->ring != NULL)
         json_ring(s, &j);
+    if (s->ring != NULL && s->status != NULL)
+        json_shards(s, &j);
     history_json(h, &j, "history");
     json_end(&j);
 }

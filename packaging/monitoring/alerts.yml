@@ -120,21 +120,45 @@ groups:
           summary: "Stored data has failed its checksum."
 
       - alert: ClockwiseRaftGroupUnavailable
-        expr: clockwise_raft_group_available == 0
+        expr: clockwise_raft_group_available == 0 unless ignoring (shard) clockwise_shard_available == 0
         for: 2m
         labels: {severity: critical}
         annotations:
           summary: "Database {{ $labels.database }} has no leader that serves."
+
+      - alert: ClockwiseShardUnavailable
+        expr: clockwise_shard_available == 0
+        for: 2m
+        labels: {severity: critical}
+        annotations:
+          summary: "Shard {{ $labels.shard }} of database {{ $labels.database }} has no leader that serves."
+
+      - alert: ClockwiseTransactionsInDoubt
+        expr: sum without (shard) (clockwise_shard_transactions_in_doubt) > 0
+        for: 2m
+        labels: {severity: warning}
+        annotations:
+          summary: "Transactions that are in doubt keep keys of database {{ $labels.database }} locked."
+
+      - alert: ClockwiseShardingUnfinished
+        expr: clockwise_database_shards_announced > clockwise_database_shards
+        for: 15m
+        labels: {severity: warning}
+        annotations:
+          summary: "The sharding of database {{ $labels.database }} has not finished."
 
       - alert: ClockwiseFrequentElections
         expr: changes(clockwise_raft_term[15m]) > 5
         for: 5m
         labels: {severity: warning}
         annotations:
-          summary: "Database {{ $labels.database }} keeps changing its leader."
+          summary: >-
+            Database {{ $labels.database }} keeps changing its leader{{ with $labels.shard }} in shard {{ . }}{{ end }}.
 
       - alert: ClockwiseRebalanceStalled
-        expr: clockwise_ring_changing == 1 and changes(clockwise_rebalance_replicas_copied[1h]) == 0
+        expr: >-
+          clockwise_ring_changing == 1 and changes(clockwise_rebalance_replicas_copied[1h]) == 0
+          unless changes(clockwise_rebalance_shards[1h]) > 0
         for: 1h
         labels: {severity: warning}
         annotations:

@@ -171,3 +171,44 @@ tests:
         eval_time: 3h
         exp_samples:
           - {labels: '{alertname="ClockwiseRebalanceStalled"}', value: 1}
+
+  - name: a ring change that moves only shards raises no alert
+    interval: 1m
+    input_series:
+      - series: 'clockwise_ring_changing{job="clockwise", instance="db1"}'
+        values: 1x180
+      - series: 'clockwise_rebalance_replicas_copied{job="clockwise", instance="db1"}'
+        values: 0x180
+      - series: 'clockwise_rebalance_shards{job="clockwise", instance="db1"}'
+        values: 200-1x180
+    promql_expr_test:
+      - expr: count by (alertname) (ALERTS{alertstate="firing"})
+        eval_time: 3h
+        exp_samples: []
+
+  - name: a shard without a majority is named in place of its database
+    interval: 1m
+    input_series:
+      - series: 'clockwise_raft_group_available{job="clockwise", instance="db1", database="1"}'
+        values: 0x30
+      - series: 'clockwise_shard_available{job="clockwise", instance="db1", database="1", shard="0"}'
+        values: 1x30
+      - series: 'clockwise_shard_available{job="clockwise", instance="db1", database="1", shard="1"}'
+        values: 0x30
+      - series: 'clockwise_shard_transactions_in_doubt{job="clockwise", instance="db1", database="1", shard="0"}'
+        values: 2x30
+      - series: 'clockwise_database_shards{job="clockwise", instance="db1", database="1"}'
+        values: 2x30
+      - series: 'clockwise_database_shards_announced{job="clockwise", instance="db1", database="1"}'
+        values: 2x30
+      - series: 'clockwise_database_shards{job="clockwise", instance="db1", database="2"}'
+        values: 1x30
+      - series: 'clockwise_database_shards_announced{job="clockwise", instance="db1", database="2"}'
+        values: 8x30
+    promql_expr_test:
+      - expr: count by (alertname, database, shard) (ALERTS{alertstate="firing"})
+        eval_time: 30m
+        exp_samples:
+          - {labels: '{alertname="ClockwiseShardUnavailable", database="1", shard="1"}', value: 1}
+          - {labels: '{alertname="ClockwiseTransactionsInDoubt", database="1"}', value: 1}
+          - {labels: '{alertname="ClockwiseShardingUnfinished", database="2"}', value: 1}

@@ -7,7 +7,8 @@
 
 #include <inttypes.h>
 
-#define MAX_NAMED 4 /* members that one problem line names */
+#define MAX_NAMED  4 /* members or shards that one problem line names */
+#define SHARD_ROWS 4 /* for each sharded database */
 
 /* One worker, or all together. Counters and histograms cover the interval. */
 struct row {
@@ -25,9 +26,29 @@ struct frame {
     FILE *out;
 };
 
+static uint32_t shards_of(const struct dump *d, uint32_t db)
+{
+    return d->ring_err == 0 ? group_shards(&d->ring_view, db) : 1;
+}
+
+/* False if this node has no open replica of the shard. */
+static bool read_replica(const struct dump *d, uint32_t db, uint32_t shard,
+                         struct group_status *out)
+{
+    uint32_t worker;
+
+    return dump_group(d, group_of_shard(db, shard), &worker, out) && out->state >= GROUP_FOLLOWER;
+}
+
 void view_take_sample(const struct dump *d, struct view_sample *sample)
 {
+    struct group_status replica;
+
     sample->mono_us = d->now_mono_us;
+    for (uint32_t db = 0; db < LIMIT_DATABASES; db++)
+        for (uint32_t shard = 0; shard < shards_of(d, db); shard++)
+            sample->requests[group_of_shard(db, shard).number] =
+                read_replica(d, db, shard, &replica) ? replica.requests : 0;
     for (uint32_t i = 0; i < LIMIT_WORKERS; i++) {
         const struct worker_body *body = d->workers[i].body;
         struct view_worker *w = &sample->workers[i];
@@ -209,17 +230,41 @@ static bool has_had_requests(const struct frame *f, uint32_t db)
     return false;
 }
 
+/* This node's open replicas of one database. */
+struct replicas {
+    uint32_t count, led;
+    uint64_t keys, bytes;
+    struct group_status last;
+};
+
+static void sum_replicas(const struct dump *d, uint32_t db, struct replicas *out)
+{
+    struct group_status replica;
+
+    *out = (struct replicas){0};
+    for (uint32_t shard = 0; shard < shards_of(d, db); shard++) {
+        if (!read_replica(d, db, shard, &replica))
+            continue;
+        out->count++;
+        out->led += replica.state == GROUP_LEADER;
+        out->keys += replica.keys;
+        out->bytes += replica.data_bytes;
+        out->last = replica;
+    }
+}
+
 static void add_database(const struct frame *f, const struct row *all, uint32_t db, struct table *t)
 {
     const struct traffic *traffic = &all->values.traffic[db];
     bool linearizable = f->dump->ring_err == 0 && group_exists(&f->dump->ring_view.groups, db);
-    struct group_status replica;
+    bool sharded = shards_of(f->dump, db) > 1;
+    struct replicas replicas;
     struct hist latency;
-    uint32_t worker;
-    bool is_open = linearizable && dump_group(f->dump, group_of(db), &worker, &replica) &&
-                   replica.state >= GROUP_FOLLOWER;
 
-    if (db != 0 && !(is_open && replica.written) && !has_had_requests(f, db))
+    sum_replicas(f->dump, db, &replicas);
+    bool is_open = linearizable && replicas.count > 0;
+
+    if (db != 0 && !sharded && !(is_open && replicas.last.written) && !has_had_requests(f, db))
         return;
     table_add(t, "db%u", db);
     if (db == 0 && !linearizable) {
@@ -227,9 +272,12 @@ static void add_database(const struct frame *f, const struct row *all, uint32_t 
         add_count(t, all->values.counters[CTR_store_whole_keys]);
         add_bytes(t, all->values.counters[CTR_store_whole_bytes]);
     } else if (is_open) {
-        table_add(t, "%s", group_role_text(&replica));
-        add_count(t, replica.keys);
-        add_bytes(t, replica.data_bytes);
+        if (sharded)
+            table_add(t, "%u %s", replicas.count, replicas.count == 1 ? "shard" : "shards");
+        else
+            table_add(t, "%s", group_role_text(&replicas.last));
+        add_count(t, replicas.keys);
+        add_bytes(t, replicas.bytes);
     } else {
         table_add(t, "none");
         table_add(t, "-");
@@ -256,6 +304,81 @@ static void print_databases(const struct frame *f)
     table_print(&t, f->out, NULL);
 }
 
+/* A restarted worker counts from zero. */
+static uint64_t shard_requests(const struct frame *f, uint32_t db, uint32_t shard)
+{
+    uint32_t number = group_of_shard(db, shard).number;
+    uint64_t now = f->now->requests[number], before = f->before->requests[number];
+
+    return now >= before ? now - before : now;
+}
+
+/* The busiest of the shards that this node has and that are not shown yet, leaders first. LIMIT_SHARDS: there is none. */
+static uint32_t find_busiest(const struct frame *f, uint32_t db, const bool shown[LIMIT_SHARDS],
+                             struct group_status *out)
+{
+    uint32_t busiest = LIMIT_SHARDS;
+    struct group_status replica;
+    uint64_t most = 0;
+
+    for (uint32_t shard = 0; shard < shards_of(f->dump, db); shard++) {
+        if (shown[shard] || !read_replica(f->dump, db, shard, &replica))
+            continue;
+        uint64_t rank = 1 + 2 * shard_requests(f, db, shard) + (replica.state == GROUP_LEADER);
+
+        if (rank > most) {
+            most = rank;
+            busiest = shard;
+            *out = replica;
+        }
+    }
+    return busiest;
+}
+
+static void print_shards(const struct frame *f, const struct row *all, uint32_t db)
+{
+    const struct traffic *traffic = &all->values.traffic[db];
+    bool shown[LIMIT_SHARDS] = {false};
+    struct group_status replica = {0};
+    struct replicas replicas;
+    struct table t;
+
+    sum_replicas(f->dump, db, &replicas);
+    fprintf(f->out, "\ndb%u: this node leads %u of %u shards", db, replicas.led,
+            shards_of(f->dump, db));
+    /* A request counts as crossing when it begins, and as a request when it ends. */
+    if (traffic->requests > 0)
+        fprintf(f->out, "; %" PRIu64 "%% of its requests cross shards",
+                traffic->crossed < traffic->requests ? traffic->crossed * 100 / traffic->requests
+                                                     : 100);
+    fputc('\n', f->out);
+    table_begin(&t, ">busiest shards|>worker|replica|>keys|>bytes|>executed/s");
+    for (uint32_t i = 0; i < SHARD_ROWS; i++) {
+        uint32_t shard = find_busiest(f, db, shown, &replica);
+
+        if (shard == LIMIT_SHARDS)
+            break;
+        shown[shard] = true;
+        table_add(&t, "%u", shard);
+        table_add(&t, "%u", group_worker_of(group_of_shard(db, shard), (uint16_t)f->workers));
+        table_add(&t, "%s", group_role_text(&replica));
+        add_count(&t, replica.keys);
+        add_bytes(&t, replica.data_bytes);
+        add_count(&t, per_second(f, shard_requests(f, db, shard)));
+    }
+    table_print(&t, f->out, NULL);
+}
+
+static void print_sharded(const struct frame *f)
+{
+    struct row all;
+
+    fill_row(f, f->workers, &all);
+    for (uint32_t db = 0; db < LIMIT_DATABASES; db++)
+        if (shards_of(f->dump, db) > 1)
+            print_shards(f, &all, db);
+}
+
 static bool node_runs(const struct dump *d)
 {
     for (uint32_t i = 0; i < d->file_count; i++) {
@@ -269,6 +392,7 @@ static void print_heading(const struct frame *f)
 {
     const struct dump *d = f->dump;
     uint32_t alive = 0, members = 0, replicas = 0, led = 0;
+    bool sharded = false;
     char text[TABLE_NUMBER];
 
     fprintf(f->out, "%s  %s", d->node_err == 0 ? d->node_view.name : d->dir,
@@ -283,16 +407,19 @@ static void print_heading(const struct frame *f)
         alive += d->ring_view.members[i].state == MEMBER_ALIVE;
     }
     for (uint32_t db = 0; db < LIMIT_DATABASES; db++) {
-        struct group_status status;
-        uint32_t worker;
+        sharded = sharded || shards_of(d, db) > 1;
+        for (uint32_t shard = 0; shard < shards_of(d, db); shard++) {
+            struct group_status status;
+            uint32_t worker;
 
-        if (dump_group(d, group_of(db), &worker, &status)) {
-            replicas++;
-            led += status.state == GROUP_LEADER;
+            if (dump_group(d, group_of_shard(db, shard), &worker, &status)) {
+                replicas++;
+                led += status.state == GROUP_LEADER;
+            }
         }
     }
-    fprintf(f->out, "%u of %u nodes up; this node leads %u of its %u linearizable databases\n",
-            alive, members, led, replicas);
+    fprintf(f->out, "%u of %u nodes up; this node leads %u of its %u %s\n", alive, members, led,
+            replicas, sharded ? "Raft groups" : "linearizable databases");
 }
 
 static void print_absent_members(const struct frame *f, uint32_t state, const char *label)
@@ -327,6 +454,33 @@ static void print_worker_problems(const struct frame *f, uint32_t i)
         fprintf(f->out, VIEW_PROBLEM "worker %u has restarted\n", i);
 }
 
+static void print_shard_problems(const struct frame *f, uint32_t db)
+{
+    struct group_status replica;
+    uint64_t in_doubt = 0;
+    uint32_t count = 0;
+
+    for (uint32_t shard = 0; shard < shards_of(f->dump, db); shard++) {
+        if (!read_replica(f->dump, db, shard, &replica))
+            continue;
+        in_doubt += replica.in_doubt;
+        if (!node_id_is_zero(&replica.leader) || ++count > MAX_NAMED)
+            continue;
+        if (count == 1)
+            fprintf(f->out, VIEW_PROBLEM "shards of db%u without a leader: %u", db, shard);
+        else
+            fprintf(f->out, ", %u", shard);
+    }
+    if (count > MAX_NAMED)
+        fprintf(f->out, " and %u more", count - MAX_NAMED);
+    if (count > 0)
+        fputc('\n', f->out);
+    if (in_doubt > 0)
+        fprintf(f->out,
+                VIEW_PROBLEM "transactions in doubt in db%u: %" PRIu64 "; see clockwise health\n",
+                db, in_doubt);
+}
+
 static void print_problems(const struct frame *f)
 {
     const struct dump *d = f->dump;
@@ -343,6 +497,9 @@ static void print_problems(const struct frame *f)
     }
     print_absent_members(f, MEMBER_FAULTY, VIEW_PROBLEM "down: ");
     print_absent_members(f, MEMBER_SUSPECT, VIEW_PROBLEM "suspect: ");
+    for (uint32_t db = 0; db < LIMIT_DATABASES; db++)
+        if (shards_of(d, db) > 1)
+            print_shard_problems(f, db);
     fill_row(f, f->workers, &all);
     if (counters[CTR_store_full] > 0)
         fputs(VIEW_PROBLEM "the disk is full, so writes are rejected\n", f->out);
@@ -374,4 +531,5 @@ void view_print(const struct dump *d, const struct view_sample *before,
                 add_latency);
     print_table(&f, ">worker|>write buf|>full|>journal|>client buf|>hints|>stored/s|>sent/s",
                 add_buffers);
+    print_sharded(&f);
 }

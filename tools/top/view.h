@@ -17,6 +17,7 @@ struct view_worker {
 struct view_sample {
     uint64_t mono_us;
     struct view_worker workers[LIMIT_WORKERS];
+    uint64_t requests[GROUP_NUMBERS]; /* that this node's replica of each shard has executed */
 };
 
 void view_take_sample(const struct dump *d, struct view_sample *sample);

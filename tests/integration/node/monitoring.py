@@ -81,7 +81,7 @@ def a_healthy_node_is_alive_and_ready():
 def status_json_extends_the_answer_of_cluster_status():
     def same():
         status, expected = cluster.status(1), cluster.admin(1, "status")
-        return set(status) == set(expected) | {"node", "ring", "history"} and all(
+        return set(status) == set(expected) | {"node", "ring", "shards", "history"} and all(
             status[key] == expected[key] for key in ("verdict", "reasons", "members", "epoch")) and status
     status = until("both agree", same)
     equal(status["node"]["name"], "node1")
@@ -174,17 +174,26 @@ def metrics_table(m):
     return "".join(rows)
 
 
+def metrics_with_every_family():
+    """Some families have samples only in a sharded database."""
+    node = lib_http.Cluster(1, 1, ["partitions=8", "databases=3"])
+    node.shard(2, 2)
+    node.write(1, "value", range(1))
+
+    def complete():
+        m = node.metrics(1)
+        return all(any(name == m.names_of(family)[0] for name, _ in m.samples) for family in m.types) and m
+    return until("every family has a sample", complete)
+
+
 @case
 def the_manual_has_every_metric_and_every_alert():
-    def complete():
-        m = cluster.metrics(1)
-        return all(any(name == m.names_of(family)[0] for name, _ in m.samples) for family in m.types) and m
     m = cluster.metrics(1)
     path = os.path.join(lib.ROOT, "docs", "metrics.md")
     with open(path) as f:
         page = f.read()
     if os.environ.get("CLOCKWISE_WRITE_DOCS"):
-        page = page.split("| `clockwise_")[0] + metrics_table(until("every family has a sample", complete))
+        page = page.split("| `clockwise_")[0] + metrics_table(metrics_with_every_family())
         with open(path, "w") as f:
             f.write(page)
     row = re.compile(r"^\| `(\w+)` \| (\w+) \|", re.M)
