@@ -23,10 +23,11 @@ typeof(group_forwarder_on_progress) __real_group_forwarder_on_progress,
     __wrap_group_forwarder_on_progress;
 
 /* A leader's report to its own worker does not pass the network. */
-void __wrap_group_forwarder_on_progress(struct group_set *s, const struct group_msg_PROGRESS *m)
+void __wrap_group_forwarder_on_progress(struct group_set *s, struct group_forwarder *f,
+                                        const struct group_msg_PROGRESS *m)
 {
     world.running->progress_ms = world.now_ms;
-    __real_group_forwarder_on_progress(s, m);
+    __real_group_forwarder_on_progress(s, f, m);
 }
 
 /* Keys expire by the times of transactions. While those are right, no key expires early or late. */

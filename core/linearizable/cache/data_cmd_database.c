@@ -4,6 +4,7 @@
 #include "core/linearizable/data/data_config.h"
 #include "core/linearizable/data/data_count.h"
 #include "core/linearizable/data/data_evict.h"
+#include "core/linearizable/data/data_shard.h"
 
 #define QUOTED_MAX 64
 
@@ -19,6 +20,9 @@ static bool has_config(struct data_call *call)
 /* workers/database/database_info.c reads the fields by position, so new ones go at the end. */
 void data_cmd_database_info(struct data_call *call)
 {
+    /* A shard answers for itself, and a coordinator for all. */
+    if (call->txn->keyspace->remote != NULL && !data_shard_use_all(call->txn))
+        return;
     const struct data_state *state = &call->txn->state;
     const struct {
         const char *name;
@@ -71,7 +75,7 @@ void data_cmd_database_set(struct data_call *call)
     struct data_txn *txn = call->txn;
     struct data_config config = txn->state.config;
 
-    if (!has_config(call) || !parse_pairs(call, &config))
+    if (!has_config(call) || !parse_pairs(call, &config) || !data_shard_use_all(txn))
         return;
     if (memcmp(&config, &txn->state.config, sizeof config) != 0) {
         txn->state.config = config;

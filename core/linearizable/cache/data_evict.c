@@ -6,6 +6,7 @@
 #include "core/linearizable/cache/data_recency.h"
 #include "core/linearizable/data/data_config.h"
 #include "core/linearizable/data/data_key.h"
+#include "core/linearizable/data/data_shard.h"
 #include "core/planted.h"
 
 #include <stdlib.h>
@@ -97,13 +98,13 @@ static void follow_policy(struct data_evictor *e, uint64_t policy)
         data_recency_free(&e->recency);
 }
 
-/* NULL without a leader or without memory. */
+/* NULL without a leader, in a coordinator, or without memory. */
 static struct data_evictor *evictor_of(struct data_txn *txn)
 {
     const struct data_keyspace *keyspace = txn->keyspace;
     struct data_leader *leader = keyspace->leader;
 
-    if (leader == NULL)
+    if (leader == NULL || keyspace->remote != NULL)
         return NULL;
     if (leader->evictor == NULL) {
         if ((leader->evictor = calloc(1, sizeof *leader->evictor)) == NULL)
@@ -204,7 +205,7 @@ static uint64_t rank_of(struct data_txn *txn, struct data_evictor *e, struct has
                         const struct data_head *head)
 {
     /* Evicting other keys for such a value would not help. */
-    if (head->bytes > txn->state.config.maxmemory || data_key_is_expired(txn, head->expiry_ms))
+    if (head->bytes > data_evict_limit(&txn->state) || data_key_is_expired(txn, head->expiry_ms))
         return 0;
     if (e->policy == DATA_VOLATILE_TTL)
         return head->expiry_ms;
@@ -338,8 +339,8 @@ static bool evict_candidate(struct data_txn *txn, struct data_evictor *e, size_t
 
     if (tracks_use(e->policy) && c->rank != 0 && rank_by_use(txn, e, c->id) > c->rank)
         return false;
-    if (!read_head(txn, c->id, &head, &name) || !is_evictable(e->policy, &head) ||
-        is_new(txn, &head))
+    if (data_shard_is_locked(txn, c->id) || !read_head(txn, c->id, &head, &name) ||
+        !is_evictable(e->policy, &head) || is_new(txn, &head))
         return false;
     bool expired = data_key_is_expired(txn, head.expiry_ms);
 
@@ -354,7 +355,7 @@ static void evict(struct data_txn *txn, uint64_t target_bytes, uint32_t most)
     uint64_t idle_rows = 0;
     size_t name_bytes = 0;
 
-    if (!has_population(&txn->state))
+    if (!has_population(&txn->state) || txn->keyspace->remote != NULL)
         return;
     struct data_evictor *e = evictor_of(txn);
 
@@ -387,7 +388,7 @@ static void evict(struct data_txn *txn, uint64_t target_bytes, uint32_t most)
 
 void data_evict_growth(struct data_txn *txn, uint64_t bytes_before)
 {
-    uint64_t maxmemory = txn->state.config.maxmemory;
+    uint64_t maxmemory = data_evict_limit(&txn->state);
 
     if (!COORD_BUG(GROUP_WRITE_EVICTS_NOTHING))
         evict(txn, bytes_before > maxmemory ? bytes_before : maxmemory, WRITE_EVICTIONS);
@@ -399,6 +400,6 @@ bool data_evict_step(struct data_txn *txn, uint32_t most)
         data_evict_close(txn->keyspace->leader);
     if (!data_evict_is_over(&txn->state))
         return false;
-    evict(txn, txn->state.config.maxmemory, most);
+    evict(txn, data_evict_limit(&txn->state), most);
     return data_evict_is_over(&txn->state) && data_evict_is_possible(txn);
 }

@@ -26,6 +26,7 @@
  *   -ERR_LIMIT     the transaction exceeds request_memory or another limit, or the era has no revision left
  *   -ERR_EXISTS    another key has the same 128-bit id (data_row.h)
  *   -ERR_DENIED    maxmemory or allow_flush refuses a command
+ *   -ERR_LOCKED, -ERR_REROUTE   see data_shard.h
  *   -ERR_NOMEM     a buffer could not grow
  *   other          the error of a keyspace callback
  *
@@ -119,7 +120,13 @@ struct data_txn {
     /* The current command adds to a number. A lender may read this. */
     bool increments;
 
+    /* The transaction installs what a transaction across shards has committed, so no limit may refuse it. */
+    bool installs;
+    bool keeps_expired; /* a lookup finds a key that has expired */
+
     /* Private. */
+    bool guarded; /* see data_shard.h */
+    bool alone;   /* the command is a request by itself */
     const struct data_keyspace *keyspace;
     struct buf *effects;
     size_t effects_start;    /* the length of *effects at data_begin() */

@@ -9,6 +9,10 @@
 #include "core/linearizable/data/data_evict.h"
 #include "core/linearizable/data/data_script.h"
 
+#define NOT_ALONE                                                                                  \
+    "ERR a sharded database allows no leases, locks or revisions in a transaction or script; "     \
+    "nothing was changed"
+
 /* By line of the table. The leader's argument of CMD_FILTERS_KEYS counts toward the arity. */
 static const struct data_command commands[] = {
 #define X(name, run, data, arity, flags, first, last, step, ...)                                   \
@@ -90,6 +94,9 @@ int data_execute(struct data_txn *txn, const struct data_command *command, uint3
     ASSERT(txn->keyspace != NULL && argc > 0);
     if (txn->state.loading && !(command->flags & (CMD_FLUSHES | CMD_SETTINGS)))
         data_script_fail(txn, -ERR_BUSY, DATA_LOADING);
+    if (txn->guarded && command->flags & CMD_COORDINATION && txn->state.shard_bits != 0 &&
+        (!txn->alone || txn->in_script))
+        data_script_fail(txn, -ERR_DENIED, NOT_ALONE);
     if (txn->error != 0)
         return txn->error;
     struct data_growth before = txn->growth;

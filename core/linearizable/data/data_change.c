@@ -201,6 +201,26 @@ void data_change_saved(struct data_txn *txn, struct data_key *key)
     key->recorded_ms = expiry_ms;
 }
 
+void data_change_copy(struct data_txn *txn, struct slice tokens)
+{
+    struct data_token token;
+
+    while (data_change_is_on(txn) && data_change_take(&tokens, &token) &&
+           data_txn_pause_after(txn, token.bytes.len)) {
+        bool is_number = token.kind == DATA_TOKEN_NUMBER;
+
+        if (token.kind != DATA_TOKEN_END)
+            add_token(txn, token.kind, is_number ? token.is_double : token.bytes.len, token.bytes);
+        if (token.kind != DATA_TOKEN_CHANGE)
+            continue;
+        uint8_t tail[1 + VARINT_MAX] = {(uint8_t)token.op};
+        uint8_t *end = varint_store(tail + 1, data_txn_revision(txn));
+
+        if (buf_append(txn->changes.out, tail, (size_t)(end - tail)) != 0)
+            data_txn_fail(txn, -ERR_NOMEM);
+    }
+}
+
 void data_change_open(struct data_txn *txn)
 {
     const struct data_leader *leader = txn->keyspace->leader;

@@ -101,6 +101,9 @@ static inline void data_change_defer(struct data_key *key)
 }
 void data_change_value(struct data_txn *txn, struct slice name, bool bounded);
 
+/* Record the changes and arguments among these tokens again, under the current command's revision. */
+void data_change_copy(struct data_txn *txn, struct slice tokens);
+
 /* For data_begin() and data_end(). */
 void data_change_open(struct data_txn *txn);
 void data_change_close(struct data_txn *txn);

@@ -5,6 +5,7 @@
 #include "core/linearizable/data/data_config.h"
 #include "core/linearizable/data/data_effects.h"
 #include "core/linearizable/data/data_script.h"
+#include "core/linearizable/data/data_shard.h"
 
 #define COPY_BATCH_BYTES (16u << 10)
 
@@ -195,6 +196,7 @@ void data_cmd_copy(struct data_call *call)
 /* As in Redis, an expired key counts until a command or the expiry step deletes it. */
 void data_cmd_dbsize(struct data_call *call)
 {
+    data_shard_use_all(call->txn);
     resp_integer(call->reply, (int64_t)call->txn->state.keys);
 }
 
@@ -214,6 +216,8 @@ void data_cmd_flushdb(struct data_call *call)
         data_call_error(call, DATA_SYNTAX_ERROR);
         return;
     }
+    if (!data_shard_use_all(call->txn))
+        return;
     if (state->keys > 0 || state->loading)
         data_key_flush(call->txn);
     else

@@ -8,6 +8,7 @@
 #include "base/number.h"
 #include "core/limits.h"
 #include "core/linearizable/data/data_scan.h"
+#include "core/linearizable/data/data_shard.h"
 
 /* RANDOMKEY picks among this many keys after a random position. Taking the first one would favor
  * keys that follow a large gap between hashes. */
@@ -51,6 +52,7 @@ static void start(struct iterator *it, struct data_txn *txn, uint64_t high)
 {
     it->txn = txn;
     it->deleted = 0;
+    data_shard_use_all(txn);
     data_row_table(&it->table, txn->state.epoch, DATA_TABLE_HEAD);
     seek(it, (struct hash128){.high = high});
 }
@@ -199,6 +201,8 @@ void data_cmd_randomkey(struct data_call *call)
 {
     struct data_txn *txn = call->txn;
     const struct data_keyspace *keyspace = txn->keyspace;
+
+    data_shard_use_all(txn);
     uint64_t choices = txn->state.keys < RANDOM_CHOICES ? txn->state.keys : RANDOM_CHOICES;
     uint64_t skip = choices > 0 ? keyspace->random_bits(keyspace->context) % choices : 0;
     struct iterator it;

@@ -25,15 +25,21 @@ void data_evict_close(struct data_leader *leader);
 
 /* For core/linearizable/data. */
 
+/* Each shard has an equal part of maxmemory. */
+static inline uint64_t data_evict_limit(const struct data_state *state)
+{
+    return state->config.maxmemory >> state->shard_bits;
+}
+
 static inline bool data_evict_is_over(const struct data_state *state)
 {
-    return state->config.maxmemory != 0 && state->bytes > state->config.maxmemory;
+    return state->config.maxmemory != 0 && state->bytes > data_evict_limit(state);
 }
 
 /* Not even a key of two bytes fits. So "maxmemory 1" refuses writes to an empty database, as it does in Redis. */
 static inline bool data_evict_lacks_room(const struct data_state *state)
 {
-    return state->config.maxmemory != 0 && state->bytes + 2 > state->config.maxmemory;
+    return state->config.maxmemory != 0 && state->bytes + 2 > data_evict_limit(state);
 }
 
 static inline bool data_evict_uses_frequency(uint64_t policy)

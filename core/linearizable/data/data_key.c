@@ -11,6 +11,7 @@
 #include "core/linearizable/data/data_lease.h"
 #include "core/linearizable/data/data_lender.h"
 #include "core/linearizable/data/data_script.h"
+#include "core/linearizable/data/data_shard.h"
 #include "core/planted.h"
 
 #define TOO_LARGE DATA_OOM " This key alone would exceed it; nothing was changed"
@@ -98,6 +99,8 @@ bool data_key_lookup(struct data_txn *txn, struct slice name, struct data_key *k
     set_absent(key);
     if (txn->keyspace->lender != NULL)
         return borrow(txn, key);
+    if (txn->guarded && !data_shard_use_key(txn, name, key->id))
+        return false;
     if (txn->reads)
         data_key_track(txn, DATA_READ, name);
     if (!data_txn_get(txn, data_row_head(&row_key, txn->state.epoch, key->id), &value) ||
@@ -107,7 +110,7 @@ bool data_key_lookup(struct data_txn *txn, struct slice name, struct data_key *k
         data_txn_fail(txn, name_has_id(txn, stored_name, key->id) ? -ERR_EXISTS : -ERR_CORRUPT);
         return false;
     }
-    if (data_key_is_expired(txn, head.expiry_ms)) {
+    if (data_key_is_expired(txn, head.expiry_ms) && !txn->keeps_expired) {
         data_key_remove(txn, key->id, &head, name, DATA_KEY_EXPIRED);
         return false;
     }
@@ -173,6 +176,8 @@ void data_key_rewrite(struct data_txn *txn, struct data_key *key)
     struct data_row_key row_key;
 
     ASSERT(key->inline_len <= DATA_CHUNK);
+    if (txn->guarded && txn->reads)
+        data_shard_change_key(txn, key->id);
     if (!data_head_has_items(head))
         head->bytes = head->type == DATA_STRING ? head->size : key->inline_len;
     struct slice parts[] = {slice_of(fields, data_row_encode_head(head, key->name.len, fields)),
@@ -193,13 +198,13 @@ void data_key_rewrite(struct data_txn *txn, struct data_key *key)
 static bool fits_maxmemory(const struct data_txn *txn, const struct data_key *key,
                            uint64_t bytes_before)
 {
-    const struct data_config *config = &txn->state.config;
+    uint64_t limit = data_evict_limit(&txn->state);
 
-    if (key->stored && key->head.bytes <= bytes_before)
+    if ((key->stored && key->head.bytes <= bytes_before) || txn->installs)
         return true;
-    if (config->policy != DATA_NOEVICTION)
-        return key->name.len + key->head.bytes <= config->maxmemory;
-    return txn->full || txn->in_script || key->head.bytes - bytes_before <= config->maxmemory;
+    if (txn->state.config.policy != DATA_NOEVICTION)
+        return key->name.len + key->head.bytes <= limit;
+    return txn->full || txn->in_script || key->head.bytes - bytes_before <= limit;
 }
 
 void data_key_save(struct data_txn *txn, struct data_key *key)
@@ -223,7 +228,7 @@ void data_key_save(struct data_txn *txn, struct data_key *key)
     data_lease_move_key(txn, key->id, key->name.len, key->indexed_lease, key->head.lease);
     data_change_saved(txn, key);
     data_key_track(txn, DATA_CHANGED, key->name);
-    if (!key->stored)
+    if (!key->stored && !txn->installs)
         data_key_notify(txn, 'n', "new", key->name);
     txn->state.keys += !key->stored;
     key->stored = true;
@@ -262,7 +267,7 @@ static void delete_head(struct data_txn *txn, struct hash128 id, const struct da
 {
     struct data_row_key row_key;
 
-    if (txn->error != 0)
+    if (txn->error != 0 || (txn->guarded && !data_shard_change_key(txn, id)))
         return;
     /* The name may point into a row, so this comes before any row access. */
     data_key_track(txn, op == DATA_OP_DEL ? DATA_CHANGED : DATA_EXPIRED, name);
@@ -356,6 +361,29 @@ const char *data_key_type_name(enum data_type type)
     return names[type];
 }
 
+uint64_t data_key_absent_since(struct data_txn *txn, const struct data_key *key)
+{
+    struct data_row_key row_key;
+    struct slice value;
+    uint64_t deleted = 0; /* the last revision that deleted a key of this one's slot */
+
+    if (txn->keyspace->remote != NULL)
+        return txn->keyspace->remote->version(txn, key->name).absent_since;
+    if (data_txn_get(txn, data_row_deletion(&row_key, key->id), &value) &&
+        (value.len == 0 ||
+         varint_load(value.data, value.data + value.len, &deleted) != value.data + value.len))
+        data_txn_fail(txn, -ERR_CORRUPT);
+    return max_u64(txn->state.flushed_revision, deleted);
+}
+
+/* After a lookup of the key: the revision of its shard. */
+static uint64_t shard_revision(struct data_txn *txn, struct slice name)
+{
+    const struct data_remote *remote = txn->keyspace->remote;
+
+    return remote != NULL ? remote->version(txn, name).revision : txn->state.revision;
+}
+
 struct data_watch data_watch_start(struct data_txn *txn, struct slice name)
 {
     struct data_key key;
@@ -363,35 +391,22 @@ struct data_watch data_watch_start(struct data_txn *txn, struct slice name)
     data_txn_start_command(txn);
     /* The lookup comes first: deleting a key that had already expired must not break the watch. */
     bool existed = data_key_lookup(txn, name, &key);
-    return (struct data_watch){.revision = txn->state.revision, .existed = existed};
-}
-
-/* The last revision that deleted a key of this id's slot. */
-static uint64_t deletion_revision(struct data_txn *txn, struct hash128 id)
-{
-    struct data_row_key row_key;
-    struct slice value;
-    uint64_t revision = 0;
-
-    if (data_txn_get(txn, data_row_deletion(&row_key, id), &value) &&
-        (value.len == 0 ||
-         varint_load(value.data, value.data + value.len, &revision) != value.data + value.len))
-        data_txn_fail(txn, -ERR_CORRUPT);
-    return revision;
+    return (struct data_watch){.revision = shard_revision(txn, name), .existed = existed};
 }
 
 bool data_watch_holds(struct data_txn *txn, struct slice name, struct data_watch watch)
 {
-    const struct data_state *state = &txn->state;
     struct data_key key;
 
-    if (watch.revision > state->revision ||
-        watch.revision >> DATA_COUNTER_BITS != state->revision >> DATA_COUNTER_BITS)
-        return false;
     data_txn_start_command(txn);
-    if (data_key_lookup(txn, name, &key))
+    bool exists = data_key_lookup(txn, name, &key);
+    uint64_t revision = shard_revision(txn, name);
+
+    if (watch.revision > revision ||
+        watch.revision >> DATA_COUNTER_BITS != revision >> DATA_COUNTER_BITS)
+        return false;
+    if (exists)
         return key.head.revision <= watch.revision;
-    /* The key is absent. It may have been created after WATCH and then deleted or flushed. */
-    return !watch.existed && state->flushed_revision <= watch.revision &&
-           deletion_revision(txn, key.id) <= watch.revision && txn->error == 0;
+    /* The key may have been created after WATCH and then deleted or flushed. */
+    return !watch.existed && data_key_absent_since(txn, &key) <= watch.revision && txn->error == 0;
 }

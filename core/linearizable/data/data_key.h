@@ -37,6 +37,9 @@ bool data_key_lookup(struct data_txn *txn, struct slice name, struct data_key *k
 /* The same for a key that a command reads: it emits "keymiss" if the key is absent. */
 bool data_key_read(struct data_txn *txn, struct slice name, struct data_key *key);
 
+/* After a lookup has found the key absent: it has not existed after this revision. */
+uint64_t data_key_absent_since(struct data_txn *txn, const struct data_key *key);
+
 /* Decode the head row of `id` and verify it. False after a failure. *name points into `value`. */
 bool data_key_decode(struct data_txn *txn, struct hash128 id, struct slice value,
                      struct data_head *head, struct slice *name);

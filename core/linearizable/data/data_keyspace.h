@@ -17,6 +17,7 @@
 #ifndef CLOCKWISE_CORE_DATA_DATA_KEYSPACE_H
 #define CLOCKWISE_CORE_DATA_DATA_KEYSPACE_H
 
+#include "base/hash.h"
 #include "base/slice.h"
 
 /* LMDB's limit. */
@@ -49,6 +50,18 @@ enum data_access {
     DATA_FLUSHED  /* no key is named, and any may have changed */
 };
 
+/* What a command needs to have to itself in a shard (data_shard.h). */
+enum data_claim {
+    DATA_CLAIM_SCRIPTS, /* it reads the stored scripts or the settings */
+    DATA_CLAIM_READ,    /* one key */
+    DATA_CLAIM_WRITE,
+    DATA_CLAIM_READ_ALL,
+    DATA_CLAIM_WRITE_ALL
+};
+
+struct data_txn;
+struct resp_out;
+
 /* Configuration that decides how values are stored. The leader's applies, so nodes may differ. */
 struct data_settings {
     uint32_t stream_block_entries; /* 0, or more than a block can hold: as many as it can */
@@ -72,6 +85,10 @@ struct data_leader {
     bool short_of_space;  /* a replica's disk is filling up, so the change stream is kept short */
     bool out_of_space;    /* the leader's own has no room left, so the stream is emptied */
     bool added;           /* data_adds() of the last transaction */
+
+    uint32_t shard;      /* its number */
+    uint32_t shard_bits; /* as the ring view has them */
+    bool guarded; /* those are not 0, or there are locks: the keyspace's `claim` must be asked */
 
     /* How many replicas have synced the log up to *index. 0 is replaced by the commit index. May be NULL. */
     uint32_t (*copies)(void *replica, uint64_t *index);
@@ -153,6 +170,17 @@ struct data_keyspace {
 
     /* Lets consecutive transactions share decoded rows. See data.h. May be NULL. */
     struct data_shared_state *shared;
+
+    /* A shard's locks (data_shard.h). `claim` returns 0, -ERR_LOCKED, or -ERR_UNAVAILABLE if waiting would not help. Both
+     * are needed while the leader is `guarded`. Slices from the host stay valid. */
+    int (*claim)(void *context, enum data_claim what, struct hash128 id);
+    bool (*is_locked)(void *context, struct hash128 id);
+
+    /* Execute the body of a DATA_REQUEST_SHARD. Unlike the others, it may call data_*() functions. May be NULL. */
+    void (*control)(void *context, struct data_txn *txn, struct slice body, struct resp_out *reply);
+
+    /* If not NULL, the rows are those of several shards. */
+    const struct data_remote *remote;
 };
 
 #endif

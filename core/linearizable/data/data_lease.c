@@ -114,6 +114,10 @@ static void count_key(struct data_txn *txn, uint64_t lease_id, struct hash128 id
 void data_lease_move_key(struct data_txn *txn, struct hash128 id, size_t name_len, uint64_t from,
                          uint64_t to)
 {
+    if (to != 0 && txn->state.shard_bits != 0)
+        data_script_fail(
+            txn, -ERR_DENIED,
+            "ERR a key of a sharded database cannot have a lease; nothing was changed");
     if (from != to && from != 0)
         count_key(txn, from, id, name_len, false);
     if (from != to && to != 0)

@@ -230,6 +230,14 @@ static void run_exec(struct data_txn *txn, struct slice *rest, bool may_write,
         txn->failure = "EXECABORT Transaction discarded because of: " DATA_OOM;
 }
 
+static void run_control(struct data_txn *txn, struct slice *rest, struct data_wait *wait,
+                        struct resp_out *reply)
+{
+    txn->wait = wait;
+    txn->keyspace->control(txn->keyspace->context, txn, *rest, reply);
+    rest->len = 0;
+}
+
 static int execute(const struct data_keyspace *keyspace, struct buf *effects, struct slice request,
                    bool may_write, struct resp_out *reply,
                    const struct data_request_extension *extension, struct data_wait *wait)
@@ -247,13 +255,16 @@ static int execute(const struct data_keyspace *keyspace, struct buf *effects, st
 
     reply->protocol = valid ? protocol : 2;
     txn.no_touch = options & DATA_REQUEST_NO_TOUCH;
-    txn.wait = valid && head.data[0] == DATA_REQUEST_COMMAND ? wait : NULL;
-    if (valid && head.data[0] == DATA_REQUEST_COMMAND)
+    txn.alone = valid && head.data[0] == DATA_REQUEST_COMMAND;
+    txn.wait = txn.alone ? wait : NULL;
+    if (txn.alone)
         run_command(&txn, &request, may_write, reply, extension);
     else if (valid && head.data[0] == DATA_REQUEST_WATCH)
         run_watch(&txn, &request, reply);
     else if (valid && head.data[0] == DATA_REQUEST_EXEC)
         run_exec(&txn, &request, may_write, reply, extension);
+    else if (valid && head.data[0] == DATA_REQUEST_SHARD && keyspace->control != NULL)
+        run_control(&txn, &request, wait, reply);
     else
         data_txn_fail(&txn, -ERR_FORMAT);
 

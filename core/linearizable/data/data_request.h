@@ -5,6 +5,7 @@
  *   COMMAND   command
  *   WATCH     command, whose arguments are the keys
  *   EXEC      count of watches, watches, then commands up to the end
+ *   SHARD     a step of a transaction across shards (core/linearizable/shard/shard_request.h)
  *   command   argc, then each argument as length and bytes
  *   watch     the key as length and bytes, then what WATCH returned for it
  *
@@ -16,7 +17,12 @@
 
 #include "core/linearizable/data/data.h"
 
-enum data_request_kind { DATA_REQUEST_COMMAND = 1, DATA_REQUEST_WATCH = 2, DATA_REQUEST_EXEC = 3 };
+enum data_request_kind {
+    DATA_REQUEST_COMMAND = 1,
+    DATA_REQUEST_WATCH = 2,
+    DATA_REQUEST_EXEC = 3,
+    DATA_REQUEST_SHARD = 4
+};
 
 #define DATA_WATCH_BYTES 9
 

@@ -15,7 +15,7 @@
  *   uncounted  0x03 epoch(8) 0x07 id(16)                     empty
  *
  * First bytes 0x04 to 0x7f are reserved: data_script.c uses 0x04 and 0x05, a restore 0x06, data_lease.h 0x07
- * and table 0x05, and data_change.h 0x08.
+ * and table 0x05, data_change.h 0x08, and core/linearizable/shard/shard_intent.h 0x09.
  * First bytes from 0x80 belong to the host.
  *
  * STATE. The first write creates this row, and every log entry with changes rewrites it.
@@ -95,8 +95,11 @@ enum data_space {
     DATA_SPACE_STATE = 1,
     DATA_SPACE_DELETION = 2,
     DATA_SPACE_EPOCH = 3,
+    DATA_SPACE_SCRIPT_EPOCH = 4,
+    DATA_SPACE_SCRIPTS = 5,
     DATA_SPACE_LEASES = 7,
-    DATA_SPACE_CHANGES = 8
+    DATA_SPACE_CHANGES = 8,
+    DATA_SPACE_INTENTS = 9
 };
 
 enum data_table {

@@ -6,16 +6,15 @@
 #include "core/linearizable/data/data_script.h"
 
 #include "base/err.h"
+#include "core/linearizable/data/data_shard.h"
 #include "core/linearizable/data/data_txn.h"
-
-enum { SPACE_EPOCH = 4, SPACE_SCRIPT = 5 };
 
 static uint64_t load_epoch(struct data_txn *txn)
 {
     struct data_row_key key;
     struct slice value;
 
-    if (!data_txn_get(txn, data_row_space(&key, SPACE_EPOCH), &value))
+    if (!data_txn_get(txn, data_row_space(&key, DATA_SPACE_SCRIPT_EPOCH), &value))
         return 0;
     if (value.len == 8)
         return load_le64(value.data);
@@ -25,7 +24,7 @@ static uint64_t load_epoch(struct data_txn *txn)
 
 static struct slice script_key(struct data_txn *txn, struct data_row_key *key, struct slice name)
 {
-    data_row_space(key, SPACE_SCRIPT);
+    data_row_space(key, DATA_SPACE_SCRIPTS);
     data_row_add_number(key, load_epoch(txn), 8);
     return data_row_add_bytes(key, name);
 }
@@ -39,14 +38,15 @@ bool data_script_get(struct data_txn *txn, struct slice name, struct slice *text
 {
     struct data_row_key key;
 
-    return data_txn_get(txn, script_key(txn, &key, name), text);
+    return data_shard_use_scripts(txn) && data_txn_get(txn, script_key(txn, &key, name), text);
 }
 
 void data_script_put(struct data_txn *txn, struct slice name, struct slice text)
 {
     struct data_row_key key;
 
-    data_txn_put(txn, script_key(txn, &key, name), &text, 1);
+    if (data_shard_use_all(txn))
+        data_txn_put(txn, script_key(txn, &key, name), &text, 1);
 }
 
 void data_script_flush(struct data_txn *txn)
@@ -54,19 +54,20 @@ void data_script_flush(struct data_txn *txn)
     struct data_row_key key;
     struct data_row row;
     uint8_t epoch[8];
-    struct slice value = slice_of(epoch, sizeof epoch), all = data_row_space(&key, SPACE_SCRIPT);
+    struct slice value = slice_of(epoch, sizeof epoch),
+                 all = data_row_space(&key, DATA_SPACE_SCRIPTS);
 
     /* An unused database stays unwritten. */
-    if (!data_txn_seek(txn, all, all, &row))
+    if (!data_shard_use_all(txn) || !data_txn_seek(txn, all, all, &row))
         return;
     store_le64(epoch, load_epoch(txn) + 1);
-    data_txn_put(txn, data_row_space(&key, SPACE_EPOCH), &value, 1);
+    data_txn_put(txn, data_row_space(&key, DATA_SPACE_SCRIPT_EPOCH), &value, 1);
 }
 
 bool data_script_reclaim(struct data_txn *txn, uint32_t most)
 {
     struct data_row_key key, current;
-    struct slice all = data_row_space(&key, SPACE_SCRIPT),
+    struct slice all = data_row_space(&key, DATA_SPACE_SCRIPTS),
                  kept = script_key(txn, &current, slice_str(""));
     struct data_row row;
 

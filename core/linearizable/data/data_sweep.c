@@ -3,6 +3,7 @@
 #include "base/err.h"
 #include "core/limits.h"
 #include "core/linearizable/data/data_key.h"
+#include "core/linearizable/data/data_shard.h"
 
 #define RECLAIM_BYTES (256u << 10) /* that one step reads */
 
@@ -25,21 +26,32 @@ uint64_t data_expire_step(struct data_txn *txn, uint32_t most)
 {
     struct data_row_key table;
     struct slice prefix = data_row_table(&table, txn->state.epoch, DATA_TABLE_EXPIRY);
+    struct data_row_key from = table;
     struct data_row row;
+    uint64_t skipped = 0; /* locked keys, which are due again in a moment */
 
     data_txn_start_command(txn);
-    for (uint32_t done = 0; txn->state.expiring > 0; done++) {
+    for (uint32_t done = 0; txn->state.expiring > skipped; done++) {
         uint64_t numbers[3]; /* the expiry and the two halves of the id */
 
-        if (!data_txn_seek(txn, prefix, prefix, &row) || !data_row_numbers(row.key, 3, numbers)) {
+        if (!data_txn_seek(txn, prefix, data_row_slice(&from), &row) ||
+            !data_row_numbers(row.key, 3, numbers)) {
             data_txn_fail(txn, -ERR_CORRUPT);
-            break;
+            return 0;
         }
+        struct hash128 id = {numbers[1], numbers[2]};
+
         if (done == most || done == LIMIT_DATA_STEP || !data_key_is_expired(txn, numbers[0]))
-            return numbers[0] + 1;
-        expire_key(txn, (struct hash128){numbers[1], numbers[2]}, numbers[0]);
+            return (skipped > 0 ? txn->state.time_ms : numbers[0]) + 1;
+        if (data_shard_is_locked(txn, id)) {
+            data_row_expiry(&from, txn->state.epoch, numbers[0], id);
+            data_row_add_number(&from, 0, 1);
+            skipped++;
+        } else {
+            expire_key(txn, id, numbers[0]);
+        }
     }
-    return 0;
+    return skipped > 0 ? txn->state.time_ms + 1 : 0;
 }
 
 /* Reclaiming. A delete would move the cursor, so rows are listed before they are deleted. No seek starts before a row

@@ -10,6 +10,7 @@
 #include "core/linearizable/data/data_count.h"
 #include "core/linearizable/data/data_effects.h"
 #include "core/linearizable/data/data_evict.h"
+#include "core/linearizable/data/data_shard.h"
 
 #define COUNTER_MAX (((uint64_t)1 << DATA_COUNTER_BITS) - 1)
 
@@ -56,6 +57,8 @@ static const char *failure_text(int error)
         return DATA_TOO_MUCH;
     case ERR_EXISTS:
         return "ERR another key has the same hash; nothing was changed. Use a different key name";
+    case ERR_LOCKED:
+        return "TRYAGAIN a transaction across shards has locked a key; nothing was changed";
     case ERR_NOMEM:
         return "OOM the server is out of memory; nothing was changed";
     default:
@@ -120,7 +123,7 @@ bool data_admit(struct data_txn *txn, uint64_t bytes)
     uint64_t most = data_txn_settings(txn).request_memory;
 
     most = most != 0 ? most : LIMIT_DATA_MEMORY;
-    if (bytes > most || memory_of(txn) > most - bytes)
+    if ((bytes > most || memory_of(txn) > most - bytes) && !txn->installs)
         fail_with(txn, -ERR_LIMIT, txn->keyspace->lender != NULL ? DATA_TOO_MUCH : TOO_MUCH_MEMORY);
     if (txn->reply != NULL && resp_len(txn->reply) > data_reply_limit(txn))
         fail_with(txn, -ERR_LIMIT, long_reply_text(txn));
@@ -470,6 +473,10 @@ void data_begin(struct data_txn *txn, const struct data_keyspace *keyspace, stru
         keyspace->leader->events = (uint32_t)txn->state.config.events;
     txn->first_bytes = txn->state.bytes;
     txn->full = data_evict_lacks_room(&txn->state) && !data_evict_is_possible(txn);
+    txn->guarded = txn->state.shard_bits != 0 || keyspace->remote != NULL ||
+                   (keyspace->leader != NULL && keyspace->leader->guarded);
+    if (keyspace->remote != NULL)
+        keyspace->remote->begin(txn);
 }
 
 bool data_adds(const struct data_txn *txn)
@@ -501,6 +508,8 @@ void data_abort(struct data_txn *txn)
 
 int data_end(struct data_txn *txn)
 {
+    if (txn->keyspace->remote != NULL && txn->error == 0)
+        txn->keyspace->remote->end(txn);
     if (data_evict_is_over(&txn->state) && txn->state.bytes > txn->first_bytes)
         data_evict_growth(txn, txn->first_bytes);
     if (buf_len(txn->effects) > txn->effects_start || txn->state.revision != txn->first_revision) {

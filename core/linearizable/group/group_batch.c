@@ -3,6 +3,7 @@
 #include "core/linearizable/group/group_batch.h"
 
 #include "core/linearizable/data/data_change.h"
+#include "core/linearizable/group/group_shard.h"
 #include "core/protocol.h"
 
 #include <stdlib.h>
@@ -239,6 +240,12 @@ static bool execute_request(struct machine *m, struct slice *items)
     }
     bool executed = group_cold_end(b, session, items->len - rest.len);
 
+    if (executed && b->locked) {
+        group_txn_undo(b, true);
+        session->first--;
+        executed = false;
+    }
+    b->consumed = executed;
     if (executed)
         *items = rest;
     if (keeps && m->phase == BATCH_IN_HOST) {
@@ -278,7 +285,7 @@ static void execute_session(struct machine *m, struct group_session *session)
     b->has_tags = false;
     if ((b->answers = group_batch_hold(b, session)) == NULL)
         return;
-    while (items.len > 0 && group_batch_has_room(b) &&
+    while (items.len > 0 && group_batch_has_room(b) && !session->halted &&
            buf_len(&b->answers->replies) < b->set->options.batch_bytes) {
         if (items.len <= unforeseen)
             unforeseen = items.len - group_prefetch(b, items);
@@ -290,7 +297,8 @@ static void execute_session(struct machine *m, struct group_session *session)
     buf_consume(&session->items, buf_len(&session->items) - items.len);
     if (m->phase != BATCH_EXECUTING)
         return;
-    group_cold_probe(b, session);
+    if (!session->halted)
+        group_cold_probe(b, session);
     end_session(b);
 }
 
@@ -330,6 +338,9 @@ static void prepare_coordination(struct group_batch *b)
     if (l->data.counts != (s->protocol >= PROTOCOL_CACHES))
         l->sweep_due_ms = 0;
     l->data.counts = s->protocol >= PROTOCOL_CACHES;
+    l->data.shard = group_shard(b->replica->group);
+    l->data.shard_bits = s->open_bits[b->replica->database];
+    l->data.guarded = l->data.shard_bits != 0 || l->locks != NULL;
     if (l->data.clock == 0) {
         l->data.clock = (uint64_t)raft_era_number(l->era) << 48 | l->term;
         l->data.since_ms = l->data.now_ms;
@@ -349,7 +360,9 @@ static bool run_background_steps(struct group_batch *b)
     struct group_lead *l = b->lead;
 
     ASSERT(group_rows_savepoint(b->rows) == b->start);
-    if (!l->era_checked)
+    if (!l->locks_loaded)
+        shard_participant_load(b);
+    if (b->error == 0 && !l->era_checked)
         group_sweep_era(b);
     if (b->error == 0 && !group_sweep_rewind(b))
         return false;
@@ -379,7 +392,7 @@ static void execute_sessions(struct machine *m)
         if (group_cold_waits(session)) {
             group_cold_probe(b, session);
             group_lead_wait(l, session);
-        } else if (session->first < session->end) {
+        } else if (session->first < session->end && !session->locked && !session->halted) {
             execute_session(m, session);
         }
     }
@@ -472,6 +485,8 @@ static void abandon(struct machine *m)
     ASSERT(b->error != 0);
     drop(m);
     group_lead_refuse(b->replica, NULL);
+    shard_locks_close(
+        b->lead); /* the batch may have released the locks of an intent that is back now */
     b->lead->retry_ms = b->set->now_ms + group_retry_ms(b->set);
     b->lead->latest_time_ms = GROUP_NEVER; /* the batch may have stepped it back */
     if (b->error == -ERR_CORRUPT)
@@ -591,7 +606,7 @@ static uint64_t start_due_ms(const struct group_replica *r)
 
     /* After an upgrade, an idle database begins to count its bytes. */
     if ((serves && l->first_waiting != NULL) ||
-        l->data.counts != (r->set->protocol >= PROTOCOL_CACHES))
+        l->data.counts != (r->set->protocol >= PROTOCOL_CACHES) || !l->locks_loaded)
         return l->retry_ms;
     uint64_t wake_ms = serves && l->waiters.first_ready != NULL ? l->wake_ms : GROUP_NEVER;
 

@@ -40,6 +40,8 @@ struct group_batch {
     struct slice unnoted; /* changes in lead->effects that the waiters have not seen */
     size_t piece_total;   /* not 0: its reply has this many bytes, and is handled in pieces */
     bool logs_pieces;
+    bool consumed; /* it has left its session, and so cannot wait there */
+    bool locked;   /* it has met a lock, and waits in its session */
 
     /* The current transaction. */
     const struct group_change *savepoint;
@@ -50,6 +52,8 @@ struct group_batch {
     uint64_t trial_work; /* not 0: it fails as `too_long` after this much more work */
     bool too_long;
     uint32_t stops_left; /* not 0: it fails at this many more results DATA_DELETED */
+    uint8_t step; /* enum shard_op, if the request is a step of a transaction across shards, */
+    struct shard_owner *owner; /* and that transaction, unless this shard does not know it */
 };
 
 /* The batch keeps its first error. */
@@ -89,6 +93,9 @@ int group_txn_work(struct group_batch *b, uint64_t work);
  * 0, -ERR_DISKFULL or -ERR_NOMEM. */
 int group_txn_reserve(struct group_batch *b, size_t extra_bytes, bool frees);
 void group_txn_add_item(struct group_batch *b, struct buf *out, struct group_item item);
+/* Keep a message for group_lead_emit(), if anybody wants it. `events` is the database's setting. */
+void group_txn_hold_message(const struct group_set *s, struct buf *messages, uint32_t events,
+                            uint8_t kind, struct slice subject, struct slice body);
 /* Move lead->reply to the end of `replies`, and return it there. */
 struct slice group_txn_take_reply(struct group_batch *b, struct buf *replies);
 
@@ -124,6 +131,7 @@ int group_block_execute(struct group_batch *b, struct group_session *session, st
 enum group_retry {
     GROUP_RETRY_WAITS,
     GROUP_RETRY_QUEUE_WAITS, /* and so would the waiters behind it */
+    GROUP_RETRY_LOCKED,      /* it is executed again when a lock is released */
     GROUP_RETRY_SERVED,
     GROUP_RETRY_FAILED, /* the transaction must be undone, and its error is the outcome */
     GROUP_RETRY_ENDED   /* its row is gone, or has an outcome already */
@@ -145,6 +153,9 @@ struct group_waiter *group_block_enroll(struct group_lead *l, const struct group
 /* Remove it again. Returns whether it was there. */
 bool group_block_forget_number(struct group_lead *l, struct group_session *session,
                                uint64_t number);
+/* Have the waiter with this number executed again, if the session still has it. */
+void group_block_recheck(struct group_lead *l, const struct group_session *session,
+                         uint64_t number);
 void group_block_drop(struct group_lead *l, struct group_session *session);
 
 /* group_watch.c: a leader's watchers. The first is like group_block_execute(). */

@@ -10,6 +10,7 @@
 
 #include "core/linearizable/data/data_effects.h"
 #include "core/linearizable/data/data_request.h"
+#include "core/linearizable/group/group_shard.h"
 #include "core/linearizable/stream/stream.h"
 
 enum { ROW_WAITING = 1, ROW_SERVED = 2, ROW_NUMBERS = 5 };
@@ -47,6 +48,15 @@ bool group_block_forget_number(struct group_lead *l, struct group_session *sessi
     slots[slot] = NULL;
     session->waiter_count--;
     return same;
+}
+
+void group_block_recheck(struct group_lead *l, const struct group_session *session, uint64_t number)
+{
+    size_t count, slot = number % LIMIT_GROUP_WAITERS;
+    struct group_waiter **slots = slots_of(session, &count);
+
+    if (slot < count && slots[slot] != NULL && slots[slot]->number == number)
+        group_waiters_recheck(&l->waiters, slots[slot]);
 }
 
 void group_block_drop(struct group_lead *l, struct group_session *session)
@@ -335,7 +345,7 @@ enum group_retry group_block_end_retry(struct group_batch *b, int rc, struct dat
     if (rc == -ERR_CORRUPT || rc == -ERR_NOMEM)
         b->error = rc;
     if (rc != 0)
-        return GROUP_RETRY_FAILED;
+        return rc == -ERR_LOCKED ? GROUP_RETRY_LOCKED : GROUP_RETRY_FAILED;
     if (wait->type == DATA_NONE)
         return GROUP_RETRY_SERVED;
     return wait->blocks_queue ? GROUP_RETRY_QUEUE_WAITS : GROUP_RETRY_WAITS;
@@ -376,7 +386,10 @@ static bool serve_waiter(struct group_batch *b, struct group_waiter *waiter,
         group_txn_undo(b, false);
     if (result == GROUP_RETRY_QUEUE_WAITS && (queue != key || waiter->type != DATA_STREAM))
         queue->cursor = NULL; /* consumers without a condition may be of different groups */
-    if (result == GROUP_RETRY_WAITS || result == GROUP_RETRY_QUEUE_WAITS || b->error != 0)
+    if (result == GROUP_RETRY_LOCKED)
+        shard_locks_park(l, waiter);
+    if (result == GROUP_RETRY_WAITS || result == GROUP_RETRY_QUEUE_WAITS ||
+        result == GROUP_RETRY_LOCKED || b->error != 0)
         return true;
     struct slice reply = group_txn_take_reply(b, &replies);
 

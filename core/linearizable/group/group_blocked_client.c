@@ -12,18 +12,21 @@
  *
  * A watcher (GROUP_WATCHES) has no row. Each of its steps executes the read again, and it needs no RELEASE. */
 #include "core/linearizable/group/group_impl.h"
+#include "core/linearizable/group/group_shard.h"
 
 #include <stdlib.h>
 
 struct group_blocked_client {
     uint64_t number; /* modulo LIMIT_GROUP_WAITERS it is the slot; never used twice */
+    struct group_forwarder *forwarder;
     uint64_t token;
     uint64_t block;                    /* the number of its BLOCK in the stream */
     struct group_blocked_client *next; /* among those that are due or free */
     enum group_step step;              /* of its last request */
     bool used;
     bool busy;      /* it is due, or its request has no answer yet */
-    bool cancelled; /* by the host */
+    bool cancelled; /* by the host, */
+    bool rerouted;  /* or because the database has more shards */
     bool ended;     /* the host has the outcome */
 
     bool watches;
@@ -94,25 +97,26 @@ static void free_slot(struct group_blocked_clients *all, struct group_blocked_cl
     all->count--;
 }
 
-static int submit(struct group_set *s, struct group_id group, struct group_order *order,
-                  struct group_blocked_client *w, uint32_t flags, struct slice request)
+static int submit(struct group_set *s, struct group_order *order, struct group_blocked_client *w,
+                  uint32_t flags, struct slice request)
 {
     uint8_t head[GROUP_WATCH_STEP_BYTES] = {(uint8_t)w->step};
 
     ASSERT(w->used && w->busy && !(w->watches && w->step == GROUP_STEP_RELEASE));
     store_le64(store_le64(store_le64(head + 1, w->number), w->since), w->mark);
     if (w->watches)
-        return group_forwarder_submit(s, group, order, w->number, GROUP_BLOCKS | GROUP_WATCHES,
-                                      slice_of(head, sizeof head), group_bytes(&w->request));
-    return group_forwarder_submit(s, group, order, w->number, flags | GROUP_BLOCKS,
+        return group_forwarder_submit(s, w->forwarder, order, w->number,
+                                      GROUP_BLOCKS | GROUP_WATCHES, slice_of(head, sizeof head),
+                                      group_bytes(&w->request));
+    return group_forwarder_submit(s, w->forwarder, order, w->number, flags | GROUP_BLOCKS,
                                   slice_of(head, GROUP_STEP_BYTES), request);
 }
 
-int group_blocked_client_start(struct group_set *s, struct group_id group,
+int group_blocked_client_start(struct group_set *s, struct group_forwarder *f,
                                struct group_order *order, uint64_t token, uint32_t flags,
                                struct slice request)
 {
-    struct group_blocked_clients *all = &s->forwarders[group.number].blocked;
+    struct group_blocked_clients *all = &f->blocked;
     struct group_blocked_client *w;
 
     ASSERT(!(flags & GROUP_WRITE) != !(flags & GROUP_WATCHES) && !(flags & GROUP_SCRIPT) &&
@@ -121,14 +125,15 @@ int group_blocked_client_start(struct group_set *s, struct group_id group,
 
     if (rc != 0)
         return rc;
+    w->forwarder = f;
     w->token = token;
     w->watches = flags & GROUP_WATCHES;
     if ((w->watches && (rc = buf_append(&w->request, request.data, request.len)) != 0) ||
-        (rc = submit(s, group, order, w, flags, request)) != 0) {
+        (rc = submit(s, order, w, flags, request)) != 0) {
         free_slot(all, w);
         return rc;
     }
-    ASSERT(order->last + 1 == s->forwarders[group.number].end);
+    ASSERT(order->last + 1 == f->end);
     order->waiter = w->number;
     w->block = order->last;
     return 0;
@@ -151,23 +156,44 @@ static void schedule(struct group_set *s, struct group_blocked_clients *all,
     s->due_ms = 0;
 }
 
-void group_set_cancel(struct group_set *s, struct group_id id, uint64_t waiter)
+void group_blocked_client_cancel(struct group_set *s, struct group_forwarder *f, uint64_t waiter)
 {
-    ASSERT(group_is_known(s, id));
-    struct group_blocked_clients *all = &s->forwarders[id.number].blocked;
+    struct group_blocked_clients *all = &f->blocked;
     struct group_blocked_client *w = find(all, waiter);
 
     if (w == NULL || w->ended)
         return;
-    uint8_t *block = group_forwarder_request(&s->forwarders[id.number], w->block);
+    uint8_t *block = group_forwarder_request(f, w->block);
 
     ASSERT(block == NULL || w->busy);
     if (block != NULL && !w->watches && !GROUP_BUG(CANCELLED_BLOCK_RESENT))
         block[0] = GROUP_STEP_CANCEL;
     w->cancelled = true;
+    w->rerouted = false;
     if (!w->busy)
         schedule(s, all, w, 0);
     all->due_ms = s->due_ms = 0;
+}
+
+void group_set_cancel(struct group_set *s, struct group_id id, uint64_t waiter)
+{
+    ASSERT(group_is_known(s, id));
+    if (waiter & SHARD_WAITER)
+        shard_wait_cancel(s, waiter);
+    else
+        group_blocked_client_cancel(s, &s->forwarders[id.number], waiter);
+}
+
+void group_blocked_client_reroute_all(struct group_set *s, struct group_forwarder *f)
+{
+    for (size_t slot = 0; slot < slot_count(&f->blocked); slot++) {
+        struct group_blocked_client *w = slot_at(&f->blocked, slot);
+
+        if (!w->used || w->cancelled)
+            continue;
+        group_blocked_client_cancel(s, f, w->number);
+        w->rerouted = true;
+    }
 }
 
 void group_blocked_client_resume_all(struct group_set *s, struct group_blocked_clients *all)
@@ -188,7 +214,10 @@ static void end(struct group_set *s, struct group_blocked_client *w, int status,
     if (w->ended)
         return;
     w->ended = true;
-    s->host.reply(s->host.context, w->token, status, status == 0 ? reply : slice_of(NULL, 0));
+    if (w->rerouted && (status == GROUP_CANCELLED || w->watches))
+        status = -ERR_REROUTE;
+    group_forwarder_reply(s, w->forwarder, w->token, status,
+                          status == 0 ? reply : slice_of(NULL, 0));
 }
 
 static void end_with_outcome(struct group_set *s, struct group_blocked_client *w,
@@ -209,9 +238,10 @@ static void release(struct group_set *s, struct group_blocked_clients *all,
         schedule(s, all, w, s->stopping ? 0 : group_retry_ms(s));
 }
 
-void group_blocked_client_on_woken(struct group_set *s, struct group_blocked_clients *all,
-                                   uint64_t number, struct slice outcome)
+void group_blocked_client_on_woken(struct group_set *s, struct group_forwarder *f, uint64_t number,
+                                   struct slice outcome)
 {
+    struct group_blocked_clients *all = &f->blocked;
     struct group_blocked_client *w = find(all, number);
 
     if (w == NULL)
@@ -250,8 +280,8 @@ static void on_waits(struct group_set *s, struct group_blocked_clients *all,
     bool enrolled = w->step != GROUP_STEP_BLOCK || !repeated || GROUP_BUG(LOGGED_BLOCK_TRUSTED);
 
     if (w->step == GROUP_STEP_BLOCK && !w->ended)
-        s->host.reply(s->host.context, w->token, GROUP_WAITS,
-                      slice_of(outcome.data + 1, outcome.len - 1));
+        group_forwarder_reply(s, w->forwarder, w->token, GROUP_WAITS,
+                              slice_of(outcome.data + 1, outcome.len - 1));
     if (w->ended)
         release(s, all, w);
     else if (w->cancelled || !enrolled)
@@ -278,7 +308,8 @@ static void on_watch_answer(struct group_set *s, struct group_blocked_clients *a
             end(s, w, -ERR_NOMEM, outcome);
     }
     if (waits && w->step == GROUP_STEP_BLOCK && !w->ended)
-        s->host.reply(s->host.context, w->token, GROUP_WAITS, slice_of(outcome.data + 1, 8));
+        group_forwarder_reply(s, w->forwarder, w->token, GROUP_WAITS,
+                              slice_of(outcome.data + 1, 8));
     else if (!waits && status == 0)
         end_with_outcome(s, w, outcome);
     else if (!waits && w->step != GROUP_STEP_RESUME)
@@ -319,9 +350,8 @@ void group_blocked_client_on_answer(struct group_set *s, struct group_forwarder 
     }
 }
 
-uint64_t group_blocked_client_turn(struct group_set *s, struct group_id group)
+uint64_t group_blocked_client_turn(struct group_set *s, struct group_forwarder *f)
 {
-    struct group_forwarder *f = &s->forwarders[group.number];
     struct group_blocked_clients *all = &f->blocked;
 
     ASSERT(all->first_due == NULL || all->first_due->busy);
@@ -339,7 +369,7 @@ uint64_t group_blocked_client_turn(struct group_set *s, struct group_id group)
         w->step = w->ended       ? GROUP_STEP_RELEASE
                   : w->cancelled ? GROUP_STEP_CANCEL
                                  : GROUP_STEP_RESUME;
-        if (submit(s, group, &(struct group_order){0}, w,
+        if (submit(s, &(struct group_order){0}, w,
                    w->step == GROUP_STEP_RESUME ? 0 : GROUP_WRITE | GROUP_FREES,
                    slice_of(NULL, 0)) != 0)
             return s->now_ms + group_retry_ms(s);

@@ -2,6 +2,7 @@
 #include "core/linearizable/group/group_batch.h"
 
 #include "core/linearizable/data/data_request.h"
+#include "core/linearizable/group/group_shard.h"
 
 /* A request is long if its work exceeds this many slices. The host cannot execute one that has missed a row without
  * waiting for the disk, so that one gets more. */
@@ -19,6 +20,42 @@ static void note_changes(struct group_batch *b, struct slice effects)
         group_waiters_note_some(&b->lead->waiters, effects, b->set->options.slice_bytes, NULL);
 }
 
+static void halt(struct group_batch *b)
+{
+    if (b->answers->attempt == b->answers->session->attempt && !GROUP_BUG(SHARD_REROUTE_GOES_ON))
+        b->answers->session->halted = b->answers->ends_attempt = true;
+}
+
+/* The request is undone. Its worker sends it to a coordinator, and takes back its connection's later requests. */
+static void reroute(struct group_batch *b)
+{
+    const struct group_item outcome = {.tag = ERR_REROUTE};
+
+    ASSERT(!(b->flags & GROUP_BLOCKS));
+    group_txn_undo(b, true);
+    group_txn_add_item(b, &b->answers->replies, outcome);
+    if (b->flags & (GROUP_WRITE | GROUP_KEEP) && b->number > b->tags.done && b->error == 0)
+        group_note_error(b, group_tags_add(&b->tags, &b->lead->run, b->number, outcome));
+    halt(b);
+}
+
+/* Returns false if the request has no reply yet, because it has met a lock or needs another shard. */
+static bool settle_shard(struct group_batch *b, int rc)
+{
+    if (b->lead->locks != NULL && shard_participant_settle(b, rc))
+        return true;
+    b->locked = rc == -ERR_LOCKED && !b->consumed;
+    b->answers->session->locked |= b->locked;
+    if (b->locked)
+        return false;
+    if (b->answers->attempt == b->answers->session->attempt)
+        shard_locks_end_wait(b->lead, b->answers->session);
+    if ((rc != -ERR_LOCKED && rc != -ERR_REROUTE) || b->flags & GROUP_BLOCKS)
+        return true;
+    reroute(b);
+    return false;
+}
+
 void group_execute_end(struct group_batch *b, int rc)
 {
     struct group_lead *l = b->lead;
@@ -34,6 +71,9 @@ void group_execute_end(struct group_batch *b, int rc)
         l->reply.failed = false;
         return;
     }
+    if ((rc != 0 || l->locks != NULL) && !settle_shard(b, rc))
+        return;
+    b->replica->requests++;
     if ((rc != 0 && !GROUP_BUG(NO_UNDO)) || (!writes && GROUP_BUG(EXPIRY_NOT_LOGGED)))
         group_txn_undo(b, true);
     if (writes && buf_len(&l->effects) == 0 && GROUP_BUG(NOOP_NOT_LOGGED))
@@ -42,6 +82,8 @@ void group_execute_end(struct group_batch *b, int rc)
     size_t tag_bytes = tagged ? 1 + 2 * VARINT_MAX + (whole ? resp_len(&l->reply) : 0) : 0;
 
     rc = group_txn_reserve(b, tag_bytes, !l->data.added);
+    if (l->locks != NULL)
+        shard_participant_end(b, rc == 0);
     if (rc != 0) {
         group_txn_undo(b, true);
         group_txn_add_item(b, replies, (struct group_item){.tag = (uint8_t)-rc});
@@ -162,6 +204,8 @@ static bool answer_again(struct group_batch *b, struct group_session *session)
     }
     b->accesses++;
     group_txn_add_item(b, &b->answers->replies, outcome);
+    if (outcome.tag == ERR_REROUTE)
+        halt(b);
     return true;
 }
 
@@ -174,6 +218,7 @@ bool group_execute(struct group_batch *b, struct group_item *request, bool answe
     ASSERT(b->has_tags || buf_len(&b->lead->run) == 0);
     b->number = session->first++;
     b->flags = request->tag;
+    b->consumed = b->locked = false;
     if (tagged && !b->has_tags)
         group_note_error(b, group_tags_load(b->rows, session->stream, &b->tags));
     b->has_tags |= tagged;

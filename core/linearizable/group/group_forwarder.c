@@ -5,6 +5,7 @@
  * After any loss a new attempt begins. */
 #include "base/varint.h"
 #include "core/linearizable/group/group_impl.h"
+#include "core/linearizable/group/group_shard.h"
 #include "core/protocol.h"
 
 /* Progress keeps a request alive for only so many attempts, because it may be what makes each of them fail. */
@@ -30,6 +31,11 @@ static bool is_answered(const struct group_forwarder *f, uint64_t number)
     return number < f->floor || pending_at(f, number)->answered;
 }
 
+static struct group_forwarder *addressed(const struct group_set *s, uint32_t group, uint64_t stream)
+{
+    return s->controls[group].id == stream ? &s->controls[group] : &s->forwarders[group];
+}
+
 static bool knows_leader(const struct group_forwarder *f)
 {
     return f->peer.member != RING_NO_OWNER;
@@ -51,17 +57,18 @@ static uint64_t deadline_ms(const struct group_set *s, const struct group_forwar
     return own_ms == 0 ? 0 : group_max(own_ms, f->progress_ms + s->options.timeout_ms);
 }
 
-static void activate(struct group_set *s, struct group_id group)
+static void activate(struct group_set *s, struct group_forwarder *f)
 {
-    ASSERT(s->forwarders[group.number].floor < s->forwarders[group.number].end ||
-           s->forwarders[group.number].asked);
-    group_schedule_set(&s->forwarding, group, 0);
+    ASSERT(f->floor < f->end || f->asked);
+    group_schedule_set(&s->forwarding, f->group, 0);
     s->due_ms = 0;
 }
 
-void group_forwarder_init(struct group_set *s, struct group_forwarder *f)
+void group_forwarder_init(struct group_set *s, struct group_forwarder *f, struct group_id group)
 {
     *f = (struct group_forwarder){.id = s->host.random_bits(s->host.context),
+                                  .group = group,
+                                  .is_control = f == &s->controls[group.number],
                                   .floor = 1,
                                   .unsent = 1,
                                   .fresh = 1,
@@ -94,10 +101,8 @@ void group_forwarder_refound(struct group_forwarder *f)
         pending_at(f, number)->deadline_ms = 0;
 }
 
-static void start_attempt(struct group_set *s, struct group_id group)
+static void start_attempt(struct group_set *s, struct group_forwarder *f)
 {
-    struct group_forwarder *f = &s->forwarders[group.number];
-
     ASSERT(knows_leader(f));
     ASSERT(f->repeated <= f->fresh && f->floor <= f->fresh);
     f->attempt++;
@@ -112,7 +117,7 @@ static void start_attempt(struct group_set *s, struct group_id group)
     group_track_on_attempt(f);
     s->due_ms = 0;
     if (f->floor < f->fresh)
-        s->host.event(s->host.context, group, GROUP_EVENT_RESENT);
+        s->host.event(s->host.context, f->group, GROUP_EVENT_RESENT);
 }
 
 /* Before a write: have the replies of the connection's unanswered reads logged. That is too late for a
@@ -129,18 +134,18 @@ static bool keep_reads(struct group_forwarder *f, const struct group_order *orde
     return true;
 }
 
-int group_forwarder_submit(struct group_set *s, struct group_id group, struct group_order *order,
-                           uint64_t token, uint32_t flags, struct slice head, struct slice request)
+int group_forwarder_submit(struct group_set *s, struct group_forwarder *f,
+                           struct group_order *order, uint64_t token, uint32_t flags,
+                           struct slice head, struct slice request)
 {
-    struct group_forwarder *f = &s->forwarders[group.number];
     uint64_t offset = f->items_offset + buf_len(&f->items);
 
     ASSERT(head.len > 0 && f->end - f->floor <= LIMIT_GROUP_PENDING);
     if (f->end - f->floor == LIMIT_GROUP_PENDING ||
         (s->pending_bytes >= LIMIT_GROUP_WINDOW && buf_len(&f->items) >= WINDOW_FLOOR))
         return -ERR_BUSY;
-    if (order->group.number != group.number)
-        *order = (struct group_order){.group = group};
+    if (order->group.number != f->group.number)
+        *order = (struct group_order){.group = f->group};
     if (is_answered(f, order->last_read))
         order->first_read = order->last_read = 0;
     if (flags == 0 && s->protocol >= PROTOCOL_EARLY_READS)
@@ -162,16 +167,19 @@ int group_forwarder_submit(struct group_set *s, struct group_id group, struct gr
 
     buf_filled(&f->pending, sizeof(struct group_pending));
     *pending_at(f, number) = (struct group_pending){
-        token, s->now_ms + s->options.timeout_ms, offset, order->last_read, 0, false};
+        token, s->now_ms + s->options.timeout_ms, offset, order->last_read, 0, 0, false};
     if (flags & GROUP_WRITE)
-        *order = (struct group_order){.last = number, .group = group};
+        *order = (struct group_order){.last = number, .group = f->group};
     else
-        *order = (struct group_order){order->first_read != 0 ? order->first_read : number, number,
-                                      number, group, 0, 0};
+        *order = (struct group_order){
+            order->first_read != 0 ? order->first_read : number, number, number, f->group, 0, 0};
     s->pending++;
     s->pending_bytes += f->items_offset + buf_len(&f->items) - offset;
     ASSERT(s->pending >= f->end - f->floor);
-    activate(s, group);
+    /* The time that this worker has spent copying the request is no silence of the leader. */
+    if (head.len + request.len > LIMIT_GROUP_REQUEST)
+        note_progress(s, f, 0);
+    activate(s, f);
     return 0;
 }
 
@@ -206,18 +214,15 @@ int group_set_submit(struct group_set *s, struct group_id id, struct group_order
     if (request.len > LIMIT_GROUP_REQUEST)
         group_set_expect_pause(s);
     if (flags & GROUP_BLOCKS)
-        return group_blocked_client_start(s, id, order, token, flags, request);
-    int rc = group_forwarder_submit(s, id, order, token, flags, request, slice_of(NULL, 0));
-
-    /* The time that this worker has spent copying the request is no silence of the leader. */
-    if (rc == 0 && request.len > LIMIT_GROUP_REQUEST)
-        note_progress(s, &s->forwarders[id.number], 0);
-    return rc;
+        return group_blocked_client_start(s, &s->forwarders[id.number], order, token, flags,
+                                          request);
+    return group_forwarder_submit(s, &s->forwarders[id.number], order, token, flags, request,
+                                  slice_of(NULL, 0));
 }
 
 uint32_t group_set_pending(const struct group_set *s)
 {
-    return s->pending;
+    return s->pending + shard_pending(s);
 }
 
 uint16_t group_set_leader(struct group_set *s, struct group_id id)
@@ -228,7 +233,7 @@ uint16_t group_set_leader(struct group_set *s, struct group_id id)
     ASSERT(!knows_leader(f) || f->attempt > 0);
     if (!knows_leader(f) && !f->asked) {
         f->asked = true;
-        activate(s, id);
+        activate(s, f);
     }
     return f->peer.member;
 }
@@ -240,14 +245,71 @@ struct group_leader group_set_probe_leader(struct group_set *s, struct group_id 
     bool active = knows_leader(f) && s->now_ms < f->heard_ms + s->options.election_ms;
 
     f->asked = true;
-    activate(s, id);
+    activate(s, f);
     return (struct group_leader){f->peer.member, active, f->term};
+}
+
+void group_forwarder_mark_last(struct group_forwarder *f, uint32_t pipeline)
+{
+    pending_at(f, f->end - 1)->pipeline = pipeline;
+}
+
+bool group_forwarder_is_answered(const struct group_forwarder *f, uint64_t number)
+{
+    return is_answered(f, number);
+}
+
+bool group_forwarder_is_stalled(const struct group_set *s, const struct group_forwarder *f)
+{
+    if (f->floor == f->end)
+        return f->timed_out;
+    return f->timed_out || pending_at(f, f->floor)->deadline_ms + s->options.election_ms +
+                                   2 * (uint64_t)group_path_farthest_ms(s) <
+                               s->now_ms + s->options.timeout_ms;
+}
+
+void group_forwarder_reply(struct group_set *s, const struct group_forwarder *f, uint64_t token,
+                           int status, struct slice reply)
+{
+    if (f->is_control)
+        shard_on_reply(s, token, status, reply);
+    else
+        s->host.reply(s->host.context, token, status, reply);
+}
+
+/* The leader has executed nothing of this attempt after the oldest request, and a connection's later writes have not
+ * run in an earlier attempt either. So they can be taken back. What stays in the stream is garbage. */
+static void take_back_pipeline(struct group_set *s, struct group_forwarder *f, uint32_t pipeline)
+{
+    ASSERT(!f->is_control && pipeline != 0);
+    for (uint64_t number = f->floor, end = f->end; number < end; number++) {
+        struct group_pending *p = pending_at(f, number);
+        struct slice rest = slice_of(buf_head(&f->items) + position_of(f, number),
+                                     position_of(f, number + 1) - position_of(f, number));
+        struct group_item request;
+
+        if (p->pipeline != pipeline || p->answered ||
+            (number > f->floor && GROUP_BUG(SHARD_REROUTE_OVERTAKEN)))
+            continue;
+        ASSERT(group_msg_take_item(&rest, &request));
+        bool taken = shard_route_take_back(s, pipeline, p->token, request, number == f->floor);
+
+        p->answered = true;
+        buf_head(&f->items)[position_of(f, number)] = 0;
+        *group_forwarder_request(f, number) = 0;
+        if (!taken)
+            s->host.reply(s->host.context, p->token, -ERR_NOMEM, slice_of(NULL, 0));
+    }
 }
 
 /* End the oldest request. Only a write can have an unknown outcome. */
 static void finish(struct group_set *s, struct group_forwarder *f, int status, struct slice reply)
 {
     uint64_t token = pending_at(f, f->floor)->token;
+    uint32_t pipeline = pending_at(f, f->floor)->pipeline;
+
+    if (status == -ERR_REROUTE && pipeline != 0 && !is_answered(f, f->floor))
+        take_back_pipeline(s, f, pipeline);
     bool answered = is_answered(f, f->floor);
     size_t len = position_of(f, f->floor + 1);
     bool blocks = buf_head(&f->items)[0] & GROUP_BLOCKS, repeated = f->floor < f->repeated;
@@ -270,8 +332,12 @@ static void finish(struct group_set *s, struct group_forwarder *f, int status, s
     f->upload = (struct group_sending){0};
     f->unsent = group_max(f->unsent, f->floor);
     f->fresh = group_max(f->fresh, f->floor);
+    if (pipeline != 0 && !answered)
+        shard_route_on_reply(s, pipeline);
     if (blocks)
         group_blocked_client_on_answer(s, f, token, status, reply, repeated);
+    else if (f->is_control)
+        shard_on_reply(s, token, status, reply);
     else if (token == GROUP_NO_TOKEN)
         group_track_on_heartbeat(s, f, status == 0 && reply.data[0] == '+');
     else if (!answered && in_pieces && s->host.large_reply != NULL)
@@ -282,10 +348,9 @@ static void finish(struct group_set *s, struct group_forwarder *f, int status, s
         buf_free(&f->pieces);
 }
 
-void group_forwarder_on_leader(struct group_set *s, struct group_peer from,
-                               const struct group_msg_LEADER *m)
+void group_forwarder_on_leader(struct group_set *s, struct group_forwarder *f,
+                               struct group_peer from, const struct group_msg_LEADER *m)
 {
-    struct group_forwarder *f = &s->forwarders[m->group];
     bool same = m->era == f->era && m->term == f->term;
 
     ASSERT(from.member < s->view->member_count);
@@ -297,7 +362,7 @@ void group_forwarder_on_leader(struct group_set *s, struct group_peer from,
     f->leader = s->view->members[from.member].id;
     f->heard_ms = s->now_ms;
     f->asked = false;
-    start_attempt(s, group_id(m->group));
+    start_attempt(s, f);
 }
 
 static bool outcome_valid(struct group_item reply)
@@ -305,12 +370,12 @@ static bool outcome_valid(struct group_item reply)
     if (reply.tag == 0)
         return reply.bytes.len > 0;
     return reply.tag == ERR_UNKNOWN || reply.tag == ERR_DISKFULL || reply.tag == ERR_NOMEM ||
-           reply.tag == ERR_COLD;
+           reply.tag == ERR_COLD || reply.tag == ERR_REROUTE;
 }
 
 int group_forwarder_on_answer(struct group_set *s, const struct group_msg_ANSWER *m)
 {
-    struct group_forwarder *f = &s->forwarders[m->group];
+    struct group_forwarder *f = addressed(s, m->group, m->stream);
     struct slice rest = m->replies;
     struct group_item reply;
 
@@ -319,7 +384,7 @@ int group_forwarder_on_answer(struct group_set *s, const struct group_msg_ANSWER
         return 0;
     if (m->first > f->floor) {
         if (knows_leader(f))
-            start_attempt(s, group_id(m->group));
+            start_attempt(s, f);
         return 0;
     }
     uint64_t floor = f->floor;
@@ -331,7 +396,7 @@ int group_forwarder_on_answer(struct group_set *s, const struct group_msg_ANSWER
             continue;
         if (reply.tag == ERR_COLD && !is_answered(f, number)) { /* its EARLY message is lost */
             if (knows_leader(f))
-                start_attempt(s, group_id(m->group));
+                start_attempt(s, f);
             return 0;
         }
         f->probe_due_ms = s->now_ms + 2 * (uint64_t)group_retry_ms(s);
@@ -339,6 +404,7 @@ int group_forwarder_on_answer(struct group_set *s, const struct group_msg_ANSWER
     }
     if (f->floor > floor && f->floor < f->end)
         note_progress(s, f, 0);
+    f->timed_out &= f->floor == floor;
     f->received += m->replies.len;
     f->heard_ms = s->now_ms;
     f->probing = false;
@@ -349,7 +415,7 @@ int group_forwarder_on_answer(struct group_set *s, const struct group_msg_ANSWER
 
 int group_forwarder_on_piece(struct group_set *s, const struct group_msg_PIECE *m)
 {
-    struct group_forwarder *f = &s->forwarders[m->group];
+    struct group_forwarder *f = addressed(s, m->group, m->stream);
     size_t have = buf_len(&f->pieces);
 
     ASSERT(have == 0 || f->floor < f->fresh);
@@ -368,7 +434,7 @@ int group_forwarder_on_piece(struct group_set *s, const struct group_msg_PIECE *
     if (m->number > f->floor || (m->offset > have && !GROUP_BUG(PIECE_SKIPPED)) ||
         buf_reserve(&f->pieces, m->total - have) == NULL) {
         if (knows_leader(f))
-            start_attempt(s, group_id(m->group));
+            start_attempt(s, f);
         return 0;
     }
     (void)buf_append(&f->pieces, m->bytes.data, m->bytes.len);
@@ -381,7 +447,7 @@ int group_forwarder_on_piece(struct group_set *s, const struct group_msg_PIECE *
 
 int group_forwarder_on_early(struct group_set *s, const struct group_msg_EARLY *m)
 {
-    struct group_forwarder *f = &s->forwarders[m->group];
+    struct group_forwarder *f = addressed(s, m->group, m->stream);
     struct slice rest = m->replies;
     struct group_item reply;
 
@@ -393,9 +459,12 @@ int group_forwarder_on_early(struct group_set *s, const struct group_msg_EARLY *
             return -ERR_FORMAT;
         if (is_answered(f, number))
             continue;
-        if (buf_head(&f->items)[position_of(f, number)] & (GROUP_WRITE | GROUP_BLOCKS))
+        if (f->is_control ||
+            buf_head(&f->items)[position_of(f, number)] & (GROUP_WRITE | GROUP_BLOCKS))
             return -ERR_FORMAT;
         pending_at(f, number)->answered = true;
+        if (pending_at(f, number)->pipeline != 0)
+            shard_route_on_reply(s, pending_at(f, number)->pipeline);
         s->host.reply(s->host.context, pending_at(f, number)->token, 0, reply.bytes);
     }
     return rest.len == 0 ? 0 : -ERR_FORMAT;
@@ -403,7 +472,7 @@ int group_forwarder_on_early(struct group_set *s, const struct group_msg_EARLY *
 
 int group_forwarder_on_woken(struct group_set *s, const struct group_msg_WOKEN *m)
 {
-    struct group_forwarder *f = &s->forwarders[m->group];
+    struct group_forwarder *f = addressed(s, m->group, m->stream);
 
     if (m->outcome.len == 0)
         return -ERR_FORMAT;
@@ -415,19 +484,19 @@ int group_forwarder_on_woken(struct group_set *s, const struct group_msg_WOKEN *
     f->restart |= m->count > f->woken && !GROUP_BUG(WOKEN_NOT_COUNTED);
     s->due_ms = 0;
     if (m->waiter == GROUP_TRACK_WAITER)
-        return is_next ? group_track_on_report(s, group_id(m->group), m->outcome) : 0;
+        return is_next && !f->is_control ? group_track_on_report(s, group_id(m->group), m->outcome)
+                                         : 0;
     if (m->waiter != 0)
-        group_blocked_client_on_woken(s, &f->blocked, m->waiter, m->outcome);
+        group_blocked_client_on_woken(s, f, m->waiter, m->outcome);
     else if (m->count == f->woken && m->outcome.len == 8)
         f->blocked.progress = load_le64(m->outcome.data);
     return 0;
 }
 
 /* A leader that does not serve yet is not known, but its term is the latest. */
-void group_forwarder_on_progress(struct group_set *s, const struct group_msg_PROGRESS *m)
+void group_forwarder_on_progress(struct group_set *s, struct group_forwarder *f,
+                                 const struct group_msg_PROGRESS *m)
 {
-    struct group_forwarder *f = &s->forwarders[m->group];
-
     if (m->era == f->era ? m->term > f->term || (m->term == f->term && knows_leader(f))
                          : m->era > f->era)
         note_progress(s, f, m->idle_ms);
@@ -435,7 +504,7 @@ void group_forwarder_on_progress(struct group_set *s, const struct group_msg_PRO
 
 int group_forwarder_on_uploaded(struct group_set *s, const struct group_msg_UPLOADED *m)
 {
-    struct group_forwarder *f = &s->forwarders[m->group];
+    struct group_forwarder *f = addressed(s, m->group, m->stream);
 
     if (m->stream != f->id || m->attempt != f->attempt || m->number != f->floor || !f->upload.asked)
         return 0;
@@ -451,21 +520,20 @@ int group_forwarder_on_uploaded(struct group_set *s, const struct group_msg_UPLO
 
 void group_forwarder_on_refused(struct group_set *s, const struct group_msg_REFUSED *m)
 {
-    struct group_forwarder *f = &s->forwarders[m->group];
+    struct group_forwarder *f = addressed(s, m->group, m->stream);
 
     if (m->stream != f->id || m->attempt != f->attempt || !knows_leader(f))
         return;
     if (m->gap)
-        start_attempt(s, group_id(m->group));
+        start_attempt(s, f);
     else
         group_forwarder_lose_leader(f);
     s->due_ms = 0;
 }
 
 /* Send the requests from f->unsent up to `end`. */
-static void forward(struct group_set *s, struct group_id group, uint64_t end)
+static void forward(struct group_set *s, struct group_forwarder *f, uint64_t end)
 {
-    struct group_forwarder *f = &s->forwarders[group.number];
     size_t from = position_of(f, f->unsent), to = position_of(f, end);
 
     ASSERT(knows_leader(f) && f->floor <= f->unsent && f->unsent <= end && end <= f->end);
@@ -491,7 +559,7 @@ static void forward(struct group_set *s, struct group_id group, uint64_t end)
         f->probe_due_ms = s->now_ms + 2 * (uint64_t)group_retry_ms(s);
     f->unsent = end;
     f->reported = f->received;
-    group_link_send(s, f->peer, group, &m);
+    group_link_send(s, f->peer, f->group, &m);
 }
 
 static size_t item_bytes(const struct group_forwarder *f, uint64_t number)
@@ -507,9 +575,8 @@ static bool is_large(const struct group_set *s, const struct group_forwarder *f,
 }
 
 /* Send up to so many more bytes of the oldest request (group_upload.c). Only its last piece can make it take effect. */
-static void upload(struct group_set *s, struct group_id group, size_t most)
+static void upload(struct group_set *s, struct group_forwarder *f, size_t most)
 {
-    struct group_forwarder *f = &s->forwarders[group.number];
     struct slice rest = group_bytes(&f->items);
     struct group_item request;
 
@@ -518,7 +585,7 @@ static void upload(struct group_set *s, struct group_id group, size_t most)
     struct slice piece = slice_of(request.bytes.data + f->upload.sent,
                                   group_min(most, request.bytes.len - f->upload.sent));
 
-    group_link_send(s, f->peer, group,
+    group_link_send(s, f->peer, f->group,
                     &(struct group_msg){GROUP_MSG_UPLOAD, .u.UPLOAD = {.stream = f->id,
                                                                        .attempt = f->attempt,
                                                                        .number = f->floor,
@@ -534,33 +601,29 @@ static void upload(struct group_set *s, struct group_id group, size_t most)
 }
 
 /* Returns false if the request must wait: for those before it, or for the leader's answer. */
-static bool forward_large(struct group_set *s, struct group_id group)
+static bool forward_large(struct group_set *s, struct group_forwarder *f)
 {
-    struct group_forwarder *f = &s->forwarders[group.number];
-
     if (!group_link_speaks(s, f->peer.member, PROTOCOL_LARGE)) {
         if (item_bytes(f, f->unsent) > LIMIT_GROUP_REQUEST + 1 + varint_size(LIMIT_GROUP_REQUEST))
             return false;
-        forward(s, group, f->unsent + 1);
+        forward(s, f, f->unsent + 1);
         return true;
     }
     if (f->unsent > f->floor)
         return false;
     if (!f->upload.asked) {
         f->upload.asked = true;
-        forward(s, group, f->unsent);
-        upload(s, group, 0);
+        forward(s, f, f->unsent);
+        upload(s, f, 0);
     }
     while (f->unsent == f->floor && f->upload.admitted &&
            f->upload.sent < f->upload.received + s->options.large_bytes)
-        upload(s, group, s->options.slice_bytes);
+        upload(s, f, s->options.slice_bytes);
     return f->unsent > f->floor;
 }
 
-static void forward_unsent(struct group_set *s, struct group_id group)
+static void forward_unsent(struct group_set *s, struct group_forwarder *f)
 {
-    struct group_forwarder *f = &s->forwarders[group.number];
-
     ASSERT(f->unsent <= f->fresh);
     while (f->unsent < f->end) {
         size_t from = position_of(f, f->unsent), full = from + s->options.batch_bytes;
@@ -571,85 +634,62 @@ static void forward_unsent(struct group_set *s, struct group_id group)
         while (end < f->end && position_of(f, end) < full && !is_large(s, f, end))
             end++;
         if (!is_large(s, f, f->unsent))
-            forward(s, group, end);
-        else if (!forward_large(s, group))
+            forward(s, f, end);
+        else if (!forward_large(s, f))
             return;
     }
 }
 
 /* Every node is asked, because a group can lag behind the ring by any number of changes. */
-static uint64_t find_leader(struct group_set *s, struct group_id group)
+static uint64_t find_leader(struct group_set *s, struct group_forwarder *f)
 {
-    struct group_forwarder *f = &s->forwarders[group.number];
-
     ASSERT(s->founding != 0);
     if (s->now_ms < f->find_due_ms)
         return f->find_due_ms;
     for (uint16_t member = 0; member < s->view->member_count; member++)
         if (group_link_present(s, member))
-            group_link_send(s, group_link_owner(s, member, group), group,
+            group_link_send(s, group_link_owner(s, member, f->group), f->group,
                             &(struct group_msg){.kind = GROUP_MSG_FIND});
     f->asked = false;
     return f->find_due_ms = s->now_ms + group_retry_ms(s);
 }
 
-uint64_t group_forwarder_turn(struct group_set *s, struct group_id group)
+uint64_t group_forwarder_turn(struct group_set *s, struct group_forwarder *f)
 {
-    struct group_forwarder *f = &s->forwarders[group.number];
-
     ASSERT(f->floor <= f->unsent && f->unsent <= f->fresh && f->fresh <= f->end);
     ASSERT((f->floor == f->end) == (buf_len(&f->items) == 0));
     while (f->floor < f->end && deadline_ms(s, f) <= s->now_ms) {
         bool sent = f->floor < f->fresh && !GROUP_BUG(UNKNOWN_AS_REFUSED);
 
+        f->timed_out = true;
         finish(s, f, sent ? -ERR_UNKNOWN : -ERR_UNAVAILABLE, slice_of(NULL, 0));
     }
     if (f->restart && knows_leader(f))
-        start_attempt(s, group);
-    uint64_t due_ms =
-        f->blocked.first_due != NULL ? group_blocked_client_turn(s, group) : GROUP_NEVER;
+        start_attempt(s, f);
+    uint64_t due_ms = f->blocked.first_due != NULL ? group_blocked_client_turn(s, f) : GROUP_NEVER;
 
     if (f->tracking.mode != GROUP_TRACK_OFF)
-        due_ms = group_min(due_ms, group_track_turn(s, group));
+        due_ms = group_min(due_ms, group_track_turn(s, f->group));
     if (f->floor < f->end)
         due_ms = group_min(due_ms, deadline_ms(s, f));
     if (s->founding == 0 || (f->floor == f->end && !f->asked && f->blocked.count == 0))
         return due_ms;
     if (!knows_leader(f))
-        return group_min(due_ms, find_leader(s, group));
+        return group_min(due_ms, find_leader(s, f));
     f->asked = false;
-    forward_unsent(s, group);
+    forward_unsent(s, f);
     if (s->now_ms >= f->probe_due_ms) {
         /* A message may be lost, or the announcement of another leader. */
-        forward(s, group, f->unsent);
+        forward(s, f, f->unsent);
         if (f->upload.asked && f->unsent == f->floor &&
             group_link_speaks(s, f->peer.member, PROTOCOL_LARGE))
-            upload(s, group, 0);
+            upload(s, f, 0);
         if (f->floor < f->end || f->probing)
-            find_leader(s, group);
+            find_leader(s, f);
         f->probing = true;
         f->probe_due_ms = s->now_ms + 2 * (uint64_t)group_retry_ms(s);
     } else if (f->received - f->reported >= s->options.large_bytes / 4) {
-        forward(s, group, f->unsent);
+        forward(s, f, f->unsent);
     }
     return group_min(due_ms, f->probe_due_ms);
-}
-
-int group_set_route(struct group_set *s, uint32_t database, struct group_order *order,
-                    uint64_t token, uint32_t flags, struct slice request)
-{
-    return group_set_submit(s, group_of(database), order, token, flags, request);
-}
-
-int group_set_shard(struct group_set *s, uint32_t database, uint8_t bits, bool ordered,
-                    uint64_t token)
-{
-    (void)s, (void)database, (void)bits, (void)ordered, (void)token;
-    return -ERR_NOMEM;
-}
-
-int group_set_cut(struct group_set *s, uint32_t database, uint64_t backup, uint64_t token)
-{
-    (void)s, (void)database, (void)backup, (void)token;
-    return -ERR_NOMEM;
 }

@@ -77,11 +77,14 @@ struct group_pending {
     uint64_t offset;        /* of its item among all bytes that the stream has had */
     uint64_t previous_read; /* of its connection, or 0 */
     uint64_t first_term;    /* in which it was first sent */
-    bool answered;          /* by an EARLY message */
+    uint32_t pipeline;      /* in a sharded database, names its connection; otherwise 0 */
+    bool answered;          /* by an EARLY message, or it was taken back */
 };
 
 /* It sends this worker's requests for one group to the leader. Its requests form a stream, and are numbered from 1. */
 struct group_forwarder {
+    struct group_id group;
+    bool is_control; /* its requests are steps of transactions across shards */
     uint64_t id, attempt;
     uint64_t floor;     /* the oldest request without a reply */
     uint64_t unsent;    /* the next to send in this attempt */
@@ -116,31 +119,42 @@ struct group_forwarder {
     uint64_t woken; /* WOKEN messages of this attempt */
     bool restart;   /* a new attempt must make the leader drop a waiter */
     bool probing;   /* the last probe has no answer yet */
+    bool timed_out; /* the last request that has ended had no answer */
 };
 
 /* group_forwarder.c: the client's side. */
-void group_forwarder_init(struct group_set *s, struct group_forwarder *f);
+void group_forwarder_init(struct group_set *s, struct group_forwarder *f, struct group_id group);
 void group_forwarder_free(struct group_forwarder *f);
 /* The cluster has other groups now. */
 void group_forwarder_refound(struct group_forwarder *f);
 void group_forwarder_lose_leader(struct group_forwarder *f);
-void group_forwarder_on_leader(struct group_set *s, struct group_peer from,
-                               const struct group_msg_LEADER *m);
+void group_forwarder_on_leader(struct group_set *s, struct group_forwarder *f,
+                               struct group_peer from, const struct group_msg_LEADER *m);
 int group_forwarder_on_answer(struct group_set *s, const struct group_msg_ANSWER *m);
 int group_forwarder_on_early(struct group_set *s, const struct group_msg_EARLY *m);
 int group_forwarder_on_piece(struct group_set *s, const struct group_msg_PIECE *m);
 int group_forwarder_on_uploaded(struct group_set *s, const struct group_msg_UPLOADED *m);
-void group_forwarder_on_progress(struct group_set *s, const struct group_msg_PROGRESS *m);
+void group_forwarder_on_progress(struct group_set *s, struct group_forwarder *f,
+                                 const struct group_msg_PROGRESS *m);
 void group_forwarder_on_refused(struct group_set *s, const struct group_msg_REFUSED *m);
 int group_forwarder_on_woken(struct group_set *s, const struct group_msg_WOKEN *m);
 /* As group_set_submit(), for a request of two parts. */
-int group_forwarder_submit(struct group_set *s, struct group_id group, struct group_order *order,
-                           uint64_t token, uint32_t flags, struct slice head, struct slice request);
+int group_forwarder_submit(struct group_set *s, struct group_forwarder *f,
+                           struct group_order *order, uint64_t token, uint32_t flags,
+                           struct slice head, struct slice request);
 /* The bytes that the next attempt sends for a request. NULL if the request has ended. */
 uint8_t *group_forwarder_request(struct group_forwarder *f, uint64_t number);
-uint64_t group_forwarder_turn(struct group_set *s, struct group_id group);
+uint64_t group_forwarder_turn(struct group_set *s, struct group_forwarder *f);
 /* The host's token for any number. GROUP_NO_TOKEN if that request has ended, or has GROUP_BLOCKS. */
 uint64_t group_forwarder_token(const struct group_forwarder *f, uint64_t number);
+bool group_forwarder_is_answered(const struct group_forwarder *f, uint64_t number);
+/* Set the `pipeline` of the request that was just submitted. */
+void group_forwarder_mark_last(struct group_forwarder *f, uint32_t pipeline);
+/* Has the leader left a request unanswered for an election timeout? */
+bool group_forwarder_is_stalled(const struct group_set *s, const struct group_forwarder *f);
+/* Pass an outcome to the host, or from a control stream to its transaction. */
+void group_forwarder_reply(struct group_set *s, const struct group_forwarder *f, uint64_t token,
+                           int status, struct slice reply);
 
 /* ../tracking/group_track_stream.c: client tracking. */
 /* Call it before a new attempt sends anything. */
@@ -153,18 +167,21 @@ int group_track_on_report(struct group_set *s, struct group_id group, struct sli
 uint64_t group_track_turn(struct group_set *s, struct group_id group);
 
 /* group_blocked_client.c: a stream's waiters. */
-int group_blocked_client_start(struct group_set *s, struct group_id group,
+int group_blocked_client_start(struct group_set *s, struct group_forwarder *f,
                                struct group_order *order, uint64_t token, uint32_t flags,
                                struct slice request);
 void group_blocked_client_free(struct group_blocked_clients *all);
+void group_blocked_client_cancel(struct group_set *s, struct group_forwarder *f, uint64_t waiter);
+/* The database has more shards now. End all waits with -ERR_REROUTE. */
+void group_blocked_client_reroute_all(struct group_set *s, struct group_forwarder *f);
 /* A new attempt has begun. */
 void group_blocked_client_resume_all(struct group_set *s, struct group_blocked_clients *all);
 /* `repeated`: an earlier attempt has sent the request too. */
 void group_blocked_client_on_answer(struct group_set *s, struct group_forwarder *f, uint64_t number,
                                     int status, struct slice outcome, bool repeated);
-void group_blocked_client_on_woken(struct group_set *s, struct group_blocked_clients *all,
-                                   uint64_t number, struct slice outcome);
+void group_blocked_client_on_woken(struct group_set *s, struct group_forwarder *f, uint64_t number,
+                                   struct slice outcome);
 /* Submit the requests that are due. Returns when to call it again. */
-uint64_t group_blocked_client_turn(struct group_set *s, struct group_id group);
+uint64_t group_blocked_client_turn(struct group_set *s, struct group_forwarder *f);
 
 #endif

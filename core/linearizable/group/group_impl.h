@@ -100,6 +100,7 @@ struct group_replica {
     struct group_rows rows;  /* empty, or being undone, unless it leads */
     struct group_lead *lead; /* NULL unless it leads */
     struct group_share share;
+    uint64_t requests; /* that it has executed */
 };
 
 struct group_set {
@@ -118,6 +119,7 @@ struct group_set {
     /* By group. They are in the set's allocation, and only those of known groups are ever touched. */
     uint8_t known_bits[LIMIT_DATABASES]; /* the most announced_bits of any view */
     struct group_forwarder *forwarders;
+    struct group_forwarder *controls; /* for the steps of transactions across shards */
     struct group_replica *replicas;
     struct group_schedule turns; /* when each replica needs its next turn */
     struct group_schedule
@@ -138,6 +140,9 @@ struct group_set {
     uint64_t announced_ms;        /* of the last group_progress_announce() */
     uint64_t upload_bytes;        /* that the leaders have admitted, and not executed yet */
     struct group_replica *grower; /* the one leader whose request may take much memory, or NULL */
+
+    struct shard_set *shards;           /* NULL until a sharded database is used */
+    uint8_t open_bits[LIMIT_DATABASES]; /* of the last view */
 
     struct buf out;       /* the payload that is being built */
     struct buf to_self;   /* messages for this worker */

@@ -3,6 +3,7 @@
 #include "core/linearizable/group/group_batch.h"
 
 #include "core/linearizable/data/data_evict.h"
+#include "core/linearizable/group/group_shard.h"
 
 #include <stdlib.h>
 
@@ -42,6 +43,7 @@ static void refuse(struct group_replica *r, struct group_session *session, bool 
     buf_free(&session->items);
     group_block_drop(r->lead, session);
     group_track_stop(r->lead, session);
+    shard_locks_end_wait(r->lead, session);
     end_transfers(r->set, session);
     send_refusal(r, session->peer, session->stream, session->attempt, gap);
 }
@@ -110,6 +112,7 @@ static void free_session(struct group_lead *l, struct group_session *session)
     hashmap_remove(&l->sessions, &session->node);
     group_block_drop(l, session);
     group_track_stop(l, session);
+    shard_locks_end_wait(l, session);
     buf_free(&session->items);
     buf_free(&session->probes.all);
     free(session);
@@ -135,6 +138,7 @@ void group_lead_end(struct group_replica *r, bool tell)
 
     group_batch_cancel(l->batch);
     group_backup_end_all(l);
+    shard_locks_close(l);
     if (r->set->grower == r)
         wake_growers(r->set);
     FOR_SESSIONS (l, session)
@@ -270,8 +274,8 @@ static bool forget_idle_session(struct group_lead *l)
 
     ASSERT(l->sessions.count == LIMIT_GROUP_STREAMS);
     FOR_SESSIONS (l, session)
-        if (!session->waiting && session->held == 0 && session->upload.total == 0 &&
-            (oldest == NULL || session->used_ms < oldest->used_ms))
+        if (!session->waiting && !session->locked && session->held == 0 &&
+            session->upload.total == 0 && (oldest == NULL || session->used_ms < oldest->used_ms))
             oldest = session;
     if (oldest != NULL)
         free_session(l, oldest);
@@ -298,7 +302,7 @@ static struct group_session *session_of(struct group_lead *l, uint64_t stream)
 void group_lead_wait(struct group_lead *l, struct group_session *session)
 {
     ASSERT(session->first <= session->end);
-    if (session->waiting || session->first == session->end ||
+    if (session->waiting || session->first == session->end || session->locked || session->halted ||
         session->produced >= session->received + LIMIT_GROUP_WINDOW || group_cold_is_idle(session))
         return;
     ASSERT(!session->broken && (l->first_waiting == NULL || l->last_waiting->next_waiting == NULL));
@@ -312,7 +316,7 @@ static void start_attempt(struct group_lead *l, struct group_session *session,
                           struct group_peer from, const struct group_msg_FORWARD *m)
 {
     ASSERT(m->attempt > session->attempt && m->floor > 0);
-    session->broken = false;
+    session->broken = session->halted = false;
     session->peer = from;
     session->attempt = m->attempt;
     session->repeated = m->repeated;
@@ -321,6 +325,7 @@ static void start_attempt(struct group_lead *l, struct group_session *session,
     session->sent = session->produced = session->received = session->woken = 0;
     group_block_drop(l, session);
     group_track_stop(l, session);
+    shard_locks_end_wait(l, session);
     session->cursor = (struct group_tags_cursor){0};
     buf_clear(&session->items);
 }
@@ -450,6 +455,8 @@ static void send_unsent(struct group_replica *r, struct group_session *session)
     for (struct group_held *held = session->first_unsent; held != NULL;) {
         session->first_unsent = held->next;
         send_replies(r, held);
+        if (held->ends_attempt)
+            refuse(r, session, true);
         group_lead_drop_held(held);
         if ((held = session->first_unsent) != NULL && is_congested(r->set, held))
             return;
@@ -490,6 +497,8 @@ int group_lead_on_forward(struct group_replica *r, struct group_peer from,
     session->peer = from; /* a new ring may number the members differently */
     session->used_ms = r->set->now_ms;
     session->received = group_max(session->received, m->received);
+    if (m->floor > session->first)
+        shard_locks_end_wait(r->lead, session);
     raise_floor(session, GROUP_BUG(GAP_ACCEPTED) && m->first > session->end ? m->first : m->floor);
     if (session->upload.total > 0 && session->floor > session->upload.number)
         group_upload_end(r->set, session);
@@ -498,6 +507,8 @@ int group_lead_on_forward(struct group_replica *r, struct group_peer from,
     } else if (count == 0) {
         if (awaits_work(r->set, session))
             group_progress_report(r, from, false);
+        else if (session->locked)
+            group_progress_report(r, from, true);
         send_answer(r, session, session->released, slice_of(NULL, 0));
         group_watch_report(r, session);
     } else if (m->first == session->end) {
@@ -515,17 +526,16 @@ int group_lead_on_forward(struct group_replica *r, struct group_peer from,
     return 0;
 }
 
-/* Emit and drop messages until *work reaches a slice. */
-static void emit_messages(struct group_replica *r, struct buf *messages, size_t *work)
+void group_lead_emit(const struct group_set *s, uint32_t database, struct buf *messages,
+                     size_t *work)
 {
     struct slice rest = group_bytes(messages);
     struct group_item subject, body;
 
-    ASSERT(r->set->host.emit != NULL);
-    while (rest.len > 0 && *work < r->set->options.slice_bytes) {
+    ASSERT(s->host.emit != NULL);
+    while (rest.len > 0 && *work < s->options.slice_bytes) {
         ASSERT(group_msg_take_item(&rest, &subject) && group_msg_take_item(&rest, &body));
-        r->set->host.emit(r->set->host.context, r->database, subject.tag, body.tag, subject.bytes,
-                          body.bytes);
+        s->host.emit(s->host.context, database, subject.tag, body.tag, subject.bytes, body.bytes);
         *work += MESSAGE_WORK + subject.bytes.len + body.bytes.len;
     }
     buf_consume(messages, buf_len(messages) - rest.len);
@@ -549,7 +559,7 @@ bool group_lead_release(struct group_replica *r)
         if (work >= r->set->options.slice_bytes)
             return true;
         if (session == NULL) {
-            emit_messages(r, &held->replies, &work);
+            group_lead_emit(r->set, r->database, &held->replies, &work);
             if (buf_len(&held->replies) > 0)
                 return true;
         }
@@ -564,6 +574,8 @@ bool group_lead_release(struct group_replica *r)
             continue;
         } else if (current) {
             send_replies(r, held);
+            if (held->ends_attempt)
+                refuse(r, session, true);
             work += held->piece_total > 0 ? buf_len(&held->replies) : 0;
         }
         group_lead_drop_held(held);

@@ -51,6 +51,11 @@ struct group_session {
     enum group_track tracking; /* it ends with the attempt */
     uint8_t *filter;           /* of the keys that it has read, while it tracks */
     struct group_session *next_tracking;
+
+    /* Shards. Both end with the attempt. */
+    struct shard_owner *claimant; /* its oldest request has met a lock */
+    bool locked;                  /* and waits */
+    bool halted;                  /* a request was rerouted, so no later one is executed */
 };
 
 /* Replies that wait for their ticket. Without a session they are messages for subscribers: for each, one
@@ -63,6 +68,7 @@ struct group_held {
     uint64_t waiter;         /* not 0: the only item is this waiter's outcome */
     uint64_t quiet_revision; /* in the last of a batch: the leader's after that batch */
     bool early;              /* the replies are for an EARLY message */
+    bool ends_attempt;       /* the last of them is a REROUTE */
     /* If the total is not 0, `replies` is no item but a piece of the reply to request `first`. */
     size_t piece_offset, piece_total;
     struct raft_ticket ticket;
@@ -115,6 +121,8 @@ struct group_lead {
     struct buf accesses; /* of this batch, while a session tracks */
     struct group_backup *backups[GROUP_BACKUPS];
     uint32_t sweep_retries; /* consecutive steps that have given up among deleted rows */
+    struct shard_locks *locks; /* NULL until the first one */
+    bool locks_loaded;         /* they have been rebuilt from the rows */
     struct group_cold_sweep cold_sweep;
     uint64_t wary_until_ms;                    /* a row read has missed recently */
     struct group_batch *batch;                 /* in the same allocation */
@@ -145,13 +153,18 @@ void group_lead_send_outcome(struct group_replica *r, struct group_session *sess
                              uint64_t waiter, struct slice outcome);
 /* Send a slice of the held replies whose tickets are settled. Returns true if more of them are left. */
 bool group_lead_release(struct group_replica *r);
+/* Emit and drop held messages until *work reaches a slice. */
+void group_lead_emit(const struct group_set *s, uint32_t database, struct buf *messages,
+                     size_t *work);
 /* Refuse the sessions with waiters that have stopped probing, so that they get no more elements. */
 void group_lead_refuse_silent(struct group_replica *r);
 
 /* Let another leader of the worker grow its request, if this one has given its memory back. */
 void group_lead_end_growth(struct group_replica *r);
 
-/* ../tracking/group_track_lead.c. The session may not be tracking. */
+/* ../tracking/group_track_lead.c. Report the key's next change to a stream. False if that does not track. */
+bool group_track_add_key(struct group_lead *l, uint64_t stream, struct slice key);
+/* The session may not be tracking. */
 void group_track_stop(struct group_lead *l, struct group_session *session);
 
 /* group_upload.c. 0 or -ERR_FORMAT. */

@@ -2,6 +2,7 @@
 #include "core/linearizable/group/group_batch.h"
 
 #include "core/linearizable/data/data_count.h"
+#include "core/linearizable/group/group_shard.h"
 #include "core/protocol.h"
 
 #include <stdlib.h>
@@ -213,8 +214,9 @@ void group_set_opened(struct group_set *s, struct group_id group, int status,
 
 void group_set_wake(struct group_set *s, struct group_id group)
 {
-    ASSERT(group_is_known(s, group));
-    if (s->replicas[group.number].life == LIFE_RUNNING)
+    if (group.number >= GROUP_NUMBERS)
+        shard_txn_wake_runner(s, group.number - GROUP_NUMBERS);
+    else if (group_is_known(s, group) && s->replicas[group.number].life == LIFE_RUNNING)
         group_replica_touch(&s->replicas[group.number]);
 }
 
@@ -336,6 +338,8 @@ static uint64_t lead_turn(struct group_replica *r, uint64_t raft_due_ms)
             raft_due_ms += ALONE_MS;
         raft_due_ms -= raft_due_ms % s->options.election_ms;
     }
+    if (r->lead->locks != NULL && !group_batch_is_open(r))
+        raft_due_ms = group_min(raft_due_ms, shard_participant_due_ms(r));
     return has_more ? 0 : group_min(raft_due_ms, group_batch_due_ms(r));
 }
 
@@ -372,6 +376,8 @@ static void run(struct group_replica *r)
 
         group_progress_update(r, needs_flush ? flushed_rows : 0);
         group_lead_end_growth(r);
+        if (r->lead->locks != NULL && !group_batch_is_open(r))
+            shard_participant_turn(r);
         group_batch_turn(r);
     }
     group_replica_set_due(r, raft_flush(r->raft));
@@ -495,6 +501,8 @@ void group_set_status(struct group_set *s, struct group_id group, struct group_s
     out->commit = status.commit;
     out->applied = status.applied;
     count_keys(r, out);
+    out->requests = r->requests;
+    out->in_doubt = r->lead != NULL ? shard_locks_in_doubt(r->lead) : 0;
     if (r->founding != s->founding) /* it is about to be closed */
         out->shards = (struct ring_shards){0};
     ASSERT(config->count <= LIMIT_RAFT_MEMBERS);

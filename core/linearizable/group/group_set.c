@@ -1,6 +1,7 @@
 /* A group set's life, its turn of the event loop, and the dispatch of messages. */
 #include "core/linearizable/group/group_lead.h"
 
+#include "core/linearizable/group/group_shard.h"
 #include "core/protocol.h"
 
 #include <stdlib.h>
@@ -14,13 +15,14 @@ static struct group_set *allocate(void)
 {
     const size_t nodes = 2 * (size_t)GROUP_NUMBERS;
     struct group_set *s =
-        calloc(1, sizeof *s + GROUP_NUMBERS * (sizeof *s->forwarders + sizeof *s->replicas) +
+        calloc(1, sizeof *s + GROUP_NUMBERS * (2 * sizeof *s->forwarders + sizeof *s->replicas) +
                       3 * nodes * sizeof(uint64_t));
 
     if (s == NULL)
         return NULL;
     s->forwarders = (struct group_forwarder *)(s + 1);
-    s->replicas = (struct group_replica *)(s->forwarders + GROUP_NUMBERS);
+    s->controls = s->forwarders + GROUP_NUMBERS;
+    s->replicas = (struct group_replica *)(s->controls + GROUP_NUMBERS);
     s->turns.due = (uint64_t *)(s->replicas + GROUP_NUMBERS);
     s->forwarding.due = s->turns.due + nodes;
     s->pinging.due = s->forwarding.due + nodes;
@@ -36,7 +38,8 @@ static void add_group(struct group_set *s, struct group_id g)
         group_schedule_widen(&s->forwarding, leaves);
         group_schedule_widen(&s->pinging, leaves);
     }
-    group_forwarder_init(s, &s->forwarders[g.number]);
+    group_forwarder_init(s, &s->forwarders[g.number], g);
+    group_forwarder_init(s, &s->controls[g.number], g);
     s->replicas[g.number] =
         (struct group_replica){.set = s, .group = g, .database = group_database(g)};
     group_replica_touch(&s->replicas[g.number]);
@@ -83,7 +86,9 @@ int group_set_open(struct group_set **out, const struct group_set_options *optio
 
 void group_set_close(struct group_set *s)
 {
+    shard_close(s);
     GROUP_FOR_KNOWN (g, s) {
+        group_forwarder_free(&s->controls[g.number]);
         group_forwarder_free(&s->forwarders[g.number]);
         group_replica_free(&s->replicas[g.number]);
     }
@@ -109,6 +114,16 @@ void group_set_budget(struct group_set *s, size_t budget_bytes)
     s->options.budget_bytes = budget_bytes;
 }
 
+static void follow_view(struct group_set *s, struct group_forwarder *f, bool refounded)
+{
+    if (refounded)
+        group_forwarder_refound(f);
+    if (f->peer.member != RING_NO_OWNER &&
+        (f->peer.member >= s->view->member_count ||
+         !node_id_equal(&s->view->members[f->peer.member].id, &f->leader)))
+        group_forwarder_lose_leader(f);
+}
+
 void group_set_view(struct group_set *s, const struct ring_view *view,
                     const struct ring_index *index)
 {
@@ -120,16 +135,14 @@ void group_set_view(struct group_set *s, const struct ring_view *view,
     s->founding = view->groups.founding;
     add_announced_groups(s);
     GROUP_FOR_KNOWN (g, s) {
-        struct group_forwarder *f = &s->forwarders[g.number];
-
-        if (refounded)
-            group_forwarder_refound(f);
-        if (f->peer.member != RING_NO_OWNER &&
-            (f->peer.member >= view->member_count ||
-             !node_id_equal(&view->members[f->peer.member].id, &f->leader)))
-            group_forwarder_lose_leader(f);
+        follow_view(s, &s->forwarders[g.number], refounded);
+        follow_view(s, &s->controls[g.number], refounded);
+        if (view->shards[group_database(g)].bits > s->open_bits[group_database(g)])
+            group_blocked_client_reroute_all(s, &s->forwarders[g.number]);
         group_replica_place(&s->replicas[g.number], index);
     }
+    for (uint32_t database = 0; database < LIMIT_DATABASES; database++)
+        s->open_bits[database] = view->shards[database].bits;
     s->due_ms = 0;
 }
 
@@ -200,7 +213,8 @@ static int receive_own(struct group_set *s, struct group_peer from, struct slice
         group_path_on_busy(s, from.member, m.u.BUSY.pause_ms);
         return 0;
     case GROUP_MSG_PROGRESS:
-        group_forwarder_on_progress(s, &m.u.PROGRESS);
+        group_forwarder_on_progress(s, &s->forwarders[r->group.number], &m.u.PROGRESS);
+        group_forwarder_on_progress(s, &s->controls[r->group.number], &m.u.PROGRESS);
         return 0;
     case GROUP_MSG_UPLOAD:
         return group_upload_receive(r, &m.u.UPLOAD);
@@ -213,7 +227,8 @@ static int receive_own(struct group_set *s, struct group_peer from, struct slice
         group_lead_on_find(r, from);
         return 0;
     case GROUP_MSG_LEADER:
-        group_forwarder_on_leader(s, from, &m.u.LEADER);
+        group_forwarder_on_leader(s, &s->forwarders[r->group.number], from, &m.u.LEADER);
+        group_forwarder_on_leader(s, &s->controls[r->group.number], from, &m.u.LEADER);
         return 0;
     case GROUP_MSG_FORWARD:
         return group_lead_on_forward(r, from, &m.u.FORWARD);
@@ -227,6 +242,18 @@ static int receive_own(struct group_set *s, struct group_peer from, struct slice
         return group_forwarder_on_woken(s, &m.u.WOKEN);
     case GROUP_MSG_REFUSED:
         group_forwarder_on_refused(s, &m.u.REFUSED);
+        return 0;
+    case GROUP_MSG_ALIVE:
+        shard_participant_on_alive(r, from, &m.u.ALIVE);
+        return 0;
+    case GROUP_MSG_WAKE:
+        shard_txn_on_wake(s, &m.u.WAKE);
+        return 0;
+    case GROUP_MSG_FOUND:
+        shard_create_on_found(r, from, &m.u.FOUND);
+        return 0;
+    case GROUP_MSG_FOUNDED:
+        shard_create_on_founded(s, from, &m.u.FOUNDED);
         return 0;
     }
     UNREACHABLE();
@@ -281,10 +308,14 @@ void group_set_link_down(struct group_set *s, uint16_t member, uint16_t worker)
 
         if (group_peer_equal(s->forwarders[g.number].peer, peer))
             group_forwarder_lose_leader(&s->forwarders[g.number]);
+        if (group_peer_equal(s->controls[g.number].peer, peer))
+            group_forwarder_lose_leader(&s->controls[g.number]);
         if (r == NULL)
             continue;
-        if (r->lead != NULL)
+        if (r->lead != NULL) {
             group_lead_refuse(r, &peer);
+            shard_participant_link_down(r, peer);
+        }
         if (member != s->view->self &&
             group_peer_equal(group_link_owner(s, member, r->group), peer))
             raft_link_down(r->raft, &s->view->members[member].id);
@@ -293,19 +324,26 @@ void group_set_link_down(struct group_set *s, uint16_t member, uint16_t worker)
     s->due_ms = 0;
 }
 
+static bool has_work(const struct group_forwarder *f)
+{
+    ASSERT(f->blocked.count > 0 || f->blocked.first_due == NULL);
+    return f->floor < f->end || f->asked || f->blocked.count > 0 ||
+           f->tracking.mode != GROUP_TRACK_OFF;
+}
+
 static uint64_t turn_forwarders(struct group_set *s)
 {
     uint64_t due_ms = GROUP_NEVER;
 
     GROUP_FOR_DUE (g, &s->forwarding, 0, 0) {
-        const struct group_forwarder *f = &s->forwarders[g.number];
+        struct group_forwarder *f = &s->forwarders[g.number], *control = &s->controls[g.number];
 
-        ASSERT(f->blocked.count > 0 || f->blocked.first_due == NULL);
-        if (f->floor < f->end || f->asked || f->blocked.count > 0 ||
-            f->tracking.mode != GROUP_TRACK_OFF)
-            due_ms = group_min(due_ms, group_forwarder_turn(s, g));
-        else
+        if (!has_work(f) && !has_work(control))
             group_schedule_set(&s->forwarding, g, GROUP_NEVER);
+        if (has_work(control))
+            due_ms = group_min(due_ms, group_forwarder_turn(s, control));
+        if (has_work(f))
+            due_ms = group_min(due_ms, group_forwarder_turn(s, f));
     }
     return due_ms;
 }
@@ -350,6 +388,8 @@ uint64_t group_set_turn(struct group_set *s)
 
     ASSERT(buf_len(&s->out) == 0);
     if (s->view != NULL) {
+        if (s->shards != NULL)
+            shard_turn(s);
         turn_forwarders(s);
         receive_from_self(s);
         turn_replicas(s);
@@ -358,6 +398,8 @@ uint64_t group_set_turn(struct group_set *s)
     }
     /* A reply callback of the last pass may submit to a stream that has had its turn. */
     s->due_ms = GROUP_NEVER;
+    if (s->shards != NULL)
+        due_ms = group_min(due_ms, shard_turn(s));
     due_ms = group_min(due_ms, turn_forwarders(s));
     s->due_ms = buf_len(&s->to_self) > 0 ? 0 : group_min(s->due_ms, due_ms);
     return s->due_ms;

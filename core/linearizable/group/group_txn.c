@@ -2,6 +2,7 @@
 #include "core/linearizable/group/group_batch.h"
 
 #include "core/linearizable/data/data_event.h"
+#include "core/linearizable/group/group_shard.h"
 
 /* A batch drops its messages for subscribers beyond this many bytes. */
 #define MESSAGE_BYTES LIMIT_DATA_EFFECTS
@@ -84,20 +85,34 @@ void group_txn_add_item(struct group_batch *b, struct buf *out, struct group_ite
         memcpy(to, item.bytes.data, item.bytes.len);
 }
 
+/* The room is reserved. */
+static void add_message_item(struct buf *messages, uint8_t tag, struct slice bytes)
+{
+    uint8_t *to = group_msg_add_item(messages, tag, bytes.len);
+
+    ASSERT(to != NULL);
+    if (bytes.len > 0)
+        memcpy(to, bytes.data, bytes.len);
+}
+
+void group_txn_hold_message(const struct group_set *s, struct buf *messages, uint32_t events,
+                            uint8_t kind, struct slice subject, struct slice body)
+{
+    size_t size = subject.len + body.len + (size_t)2 * (1 + VARINT_MAX);
+    uint8_t channels = events != 0 ? data_event_channels(events, kind) : 0;
+
+    if (s->host.wants == NULL || (channels == 0 && !s->host.wants(s->host.context, kind)) ||
+        buf_len(messages) + size > MESSAGE_BYTES || buf_reserve(messages, size) == NULL)
+        return;
+    add_message_item(messages, kind, subject);
+    add_message_item(messages, channels, body);
+}
+
 static void emit(void *batch, uint8_t kind, struct slice subject, struct slice body)
 {
     struct group_batch *b = batch;
-    const struct group_set_host *host = &b->set->host;
-    struct buf *messages = &b->lead->messages;
-    size_t size = subject.len + body.len + (size_t)2 * (1 + VARINT_MAX);
-    uint8_t channels =
-        b->lead->data.events != 0 ? data_event_channels(b->lead->data.events, kind) : 0;
 
-    if (host->wants == NULL || (channels == 0 && !host->wants(host->context, kind)) ||
-        buf_len(messages) + size > MESSAGE_BYTES || buf_reserve(messages, size) == NULL)
-        return;
-    group_txn_add_item(b, messages, (struct group_item){kind, subject});
-    group_txn_add_item(b, messages, (struct group_item){channels, body});
+    group_txn_hold_message(b->set, &b->lead->messages, b->lead->data.events, kind, subject, body);
 }
 
 struct data_keyspace group_txn_keyspace(struct group_batch *b)
@@ -120,7 +135,10 @@ struct data_keyspace group_txn_keyspace(struct group_batch *b)
                                   .rewrite = rewrite_row,
                                   .track =
                                       b->lead->first_tracking != NULL ? group_track_access : NULL,
-                                  .shared = &b->shared};
+                                  .shared = &b->shared,
+                                  .claim = shard_locks_claim,
+                                  .is_locked = shard_locks_is_locked,
+                                  .control = shard_participant_execute};
 }
 
 void group_txn_begin(struct group_batch *b)
@@ -134,6 +152,8 @@ void group_txn_begin(struct group_batch *b)
     b->changes_before = buf_len(&b->lead->changes);
     b->accesses_before = buf_len(&b->lead->accesses);
     b->in_request = false;
+    b->step = 0;
+    b->owner = NULL;
     b->lead->data.added = false;
     buf_clear(&b->lead->effects);
     resp_clear(&b->lead->reply);

@@ -30,6 +30,13 @@ static struct group_overlay_row *search(struct group_overlay *o, struct slice ke
     return bound;
 }
 
+struct group_overlay_row *group_overlay_first_from(struct group_overlay *o, struct slice key)
+{
+    struct group_overlay_row **links[GROUP_OVERLAY_LEVELS];
+
+    return search(o, key, links);
+}
+
 static void link_row(struct group_overlay_row *row, struct group_overlay_row **const links[])
 {
     for (unsigned i = 0; i < row->levels; i++) {

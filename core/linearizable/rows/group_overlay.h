@@ -62,6 +62,9 @@ void group_overlay_init_row(struct group_overlay_row *row, unsigned levels, stru
 void group_overlay_list(struct group_overlay *o, struct group_overlay_row *row);
 void group_overlay_unlist(struct group_overlay *o, struct group_overlay_row *row);
 
+/* The first listed row at or after a key, or NULL. */
+struct group_overlay_row *group_overlay_first_from(struct group_overlay *o, struct slice key);
+
 #define GROUP_OVERLAY_PREFETCH 16
 
 /* Does a search probably miss the CPU's caches? */

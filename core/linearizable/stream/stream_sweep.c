@@ -2,6 +2,7 @@
 #include "base/check.h"
 #include "base/err.h"
 #include "core/limits.h"
+#include "core/linearizable/data/data_shard.h"
 #include "core/linearizable/stream/stream.h"
 
 #define SEARCH_BYTES (256u << 10) /* that one step reads */
@@ -50,6 +51,8 @@ bool data_stream_reclaim_step(struct data_txn *txn, uint32_t most)
         key = table;
         if (!data_txn_seek(txn, prefix, data_row_add_id(&key, id), &row) ||
             !data_txn_row_id(txn, row.key, &id))
+            return false;
+        if (data_shard_is_locked(txn, id))
             return false;
         if (left == 0 || reclaim_key(txn, id, &left))
             return true;

@@ -36,6 +36,18 @@ void group_track_stop(struct group_lead *l, struct group_session *session)
     session->tracking = GROUP_TRACK_OFF;
 }
 
+bool group_track_add_key(struct group_lead *l, uint64_t stream, struct slice key)
+{
+    uint64_t hash = hash64(key.data, key.len);
+    struct group_session *session = l->first_tracking;
+
+    while (session != NULL && session->stream != stream)
+        session = session->next_tracking;
+    if (session != NULL)
+        session->filter[hash % FILTER_BITS / 8] |= (uint8_t)(1u << hash % 8);
+    return session != NULL;
+}
+
 void group_track_access(void *batch, enum data_access kind, struct slice key)
 {
     struct group_batch *b = batch;

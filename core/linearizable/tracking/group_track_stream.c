@@ -20,7 +20,7 @@ static void send_heartbeat(struct group_set *s, struct group_id group)
     struct group_tracking *t = &f->tracking;
     uint8_t mode = (uint8_t)t->mode;
     bool sent = s->protocol >= PROTOCOL_TRACKING &&
-                group_forwarder_submit(s, group, &(struct group_order){0}, GROUP_NO_TOKEN,
+                group_forwarder_submit(s, f, &(struct group_order){0}, GROUP_NO_TOKEN,
                                        GROUP_TRACKED, slice_of(&mode, 1), slice_of(NULL, 0)) == 0;
 
     t->heartbeat = sent ? f->end - 1 : 0;
@@ -74,7 +74,7 @@ void group_track_on_heartbeat(struct group_set *s, struct group_forwarder *f, bo
     t->interrupted = false;
     t->deadline_ms = group_max(t->deadline_ms, t->sent_ms + group_track_timeout_ms(s));
     if (interrupted && t->mode != GROUP_TRACK_OFF)
-        invalidate_all(s, group_id((uint32_t)(f - s->forwarders)));
+        invalidate_all(s, f->group);
 }
 
 int group_track_on_report(struct group_set *s, struct group_id group, struct slice report)

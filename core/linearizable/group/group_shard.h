@@ -1,0 +1,62 @@
+/* What a group set calls in ../shard/. For the files of these two folders only. */
+#ifndef CLOCKWISE_CORE_GROUP_GROUP_SHARD_H
+#define CLOCKWISE_CORE_GROUP_GROUP_SHARD_H
+
+#include "core/linearizable/group/group_batch.h"
+
+/* shard_set.c: the requests that this worker routes and coordinates. */
+void shard_close(struct group_set *s);
+/* Needs s->shards. Returns when to call it again. */
+uint64_t shard_turn(struct group_set *s);
+/* The clients' requests that have no reply, and are in no stream. */
+uint32_t shard_pending(const struct group_set *s);
+/* The outcome of a request of a control stream. */
+void shard_on_reply(struct group_set *s, uint64_t token, int status, struct slice reply);
+
+/* shard_route.c. The first is called before the host gets the outcome of a request of a pipeline. */
+void shard_route_on_reply(struct group_set *s, uint32_t pipeline);
+/* Route a request again. `rerouted`: it needs a coordinator. Returns false without memory. */
+bool shard_route_take_back(struct group_set *s, uint32_t pipeline, uint64_t token,
+                           struct group_item request, bool rerouted);
+
+/* shard_txn.c */
+void shard_txn_on_wake(struct group_set *s, const struct group_msg_WAKE *m);
+void shard_txn_wake_runner(struct group_set *s, uint32_t runner);
+
+/* shard_wait.c. The number of a waiter across shards has this bit. */
+#define SHARD_WAITER ((uint64_t)1 << 63)
+void shard_wait_cancel(struct group_set *s, uint64_t waiter);
+
+/* shard_create.c */
+void shard_create_on_found(struct group_replica *r, struct group_peer from,
+                           const struct group_msg_FOUND *m);
+void shard_create_on_founded(struct group_set *s, struct group_peer from,
+                             const struct group_msg_FOUNDED *m);
+
+/* shard_locks.c: a leader's locks. The first two are the callbacks of a batch's keyspace. */
+int shard_locks_claim(void *batch, enum data_claim what, struct hash128 id);
+bool shard_locks_is_locked(void *batch, struct hash128 id);
+/* The session's oldest request has ended, or will not be executed. */
+void shard_locks_end_wait(struct group_lead *l, struct group_session *session);
+/* Execute the waiter again after the next release. */
+void shard_locks_park(struct group_lead *l, const struct group_waiter *waiter);
+uint32_t shard_locks_in_doubt(const struct group_lead *l);
+/* Forget all locks. The next batch rebuilds those of intents. */
+void shard_locks_close(struct group_lead *l);
+
+/* shard_participant.c: a leader executes the steps of transactions across shards. */
+void shard_participant_load(struct group_batch *b);
+void shard_participant_execute(void *batch, struct data_txn *txn, struct slice body,
+                               struct resp_out *reply);
+/* The current request has returned `rc`. Returns true if it is such a step. Needs lead->locks, as do the next three. */
+bool shard_participant_settle(struct group_batch *b, int rc);
+/* The current request stays in the batch, or is undone. */
+void shard_participant_end(struct group_batch *b, bool stays);
+/* Between batches: look after the transactions whose coordinators are silent. */
+void shard_participant_turn(struct group_replica *r);
+uint64_t shard_participant_due_ms(const struct group_replica *r);
+void shard_participant_on_alive(struct group_replica *r, struct group_peer from,
+                                const struct group_msg_ALIVE *m);
+void shard_participant_link_down(struct group_replica *r, struct group_peer peer);
+
+#endif

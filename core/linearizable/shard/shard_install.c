@@ -1,0 +1,267 @@
+/* A shard stores an intent, and installs it as a local transaction. See shard_intent.h. */
+#include "core/linearizable/shard/shard_intent.h"
+
+#include "base/check.h"
+#include "base/err.h"
+#include "base/number.h"
+#include "core/linearizable/data/data_change.h"
+#include "core/linearizable/data/data_effects.h"
+#include "core/planted.h"
+
+#define CHUNK_BYTES ((size_t)64 << 10)
+#define ID_END      18 /* of a row's key */
+
+struct install {
+    struct data_txn *txn;
+    uint64_t first_generation; /* the last one before the intent */
+    struct buf *records;       /* the change stream's, which saving and deleting must not add to */
+};
+
+static void malformed(struct install *in)
+{
+    data_txn_fail(in->txn, -ERR_FORMAT);
+}
+
+static uint64_t generation_of(struct install *in, uint64_t reference)
+{
+    struct data_state *state = &in->txn->state;
+    uint64_t generation = reference & 1 ? in->first_generation + reference / 2 + 1 : reference / 2;
+
+    if (reference & 1 ? reference > UINT32_MAX : generation > in->first_generation) {
+        malformed(in);
+        return 0;
+    }
+    state->generation = max_u64(state->generation, generation);
+    return generation;
+}
+
+static void flush(struct install *in, struct slice seed)
+{
+    struct data_txn *txn = in->txn;
+
+    if (seed.len != 8) {
+        malformed(in);
+        return;
+    }
+    txn->changes.out = in->records;
+    data_key_flush(txn);
+    txn->changes.out = NULL;
+    txn->state.seed = load_le64(seed.data); /* an unfinished restore may have changed it */
+    data_txn_start_command(txn);
+}
+
+static void set_settings(struct install *in, struct slice value)
+{
+    struct data_state *state = &in->txn->state;
+    struct shard_settings s;
+
+    if (!shard_take_numbers(&value, &s, sizeof s) || !state->counts ||
+        s.config.policy >= DATA_POLICY_COUNT || s.announced_bits > LIMIT_SHARD_BITS ||
+        s.shard_bits > s.announced_bits || s.ordered > 1 || s.attempt >= DATA_ERAS ||
+        (s.seed != state->seed && state->keys > 0)) {
+        malformed(in);
+        return;
+    }
+    state->config = s.config;
+    state->seed = s.seed;
+    state->shard_bits = s.shard_bits;
+    state->ordered = s.ordered;
+    state->announced_bits = max_u64(state->announced_bits, s.announced_bits);
+    state->attempt = max_u64(state->attempt, s.attempt);
+    data_txn_save_state(in->txn);
+}
+
+static void put_element(struct install *in, struct slice rest, const struct data_effect *change)
+{
+    struct data_row_key key;
+    struct slice reference;
+
+    if (!slice_take(&rest, 8, &reference) || rest.len > DATA_ROW_KEY_MAX - DATA_TABLE_PREFIX - 8) {
+        malformed(in);
+        return;
+    }
+    data_row_elements(&key, in->txn->state.epoch, generation_of(in, load_be64(reference.data)));
+    if (change->kind == DATA_EFFECT_PUT)
+        data_txn_put(in->txn, data_row_add_bytes(&key, rest), &change->row.value, 1);
+    else
+        data_txn_delete(in->txn, data_row_add_bytes(&key, rest));
+}
+
+static void put_head(struct install *in, uint8_t flags, struct slice row)
+{
+    struct slice name, inline_value;
+    struct data_head head;
+    struct data_key key;
+
+    if (data_row_decode_head(row, &head, &name, &inline_value) != 0 || head.lease != 0) {
+        malformed(in);
+        return;
+    }
+    bool keeps_revision = data_key_lookup(in->txn, name, &key) && !(flags & SHARD_HEAD_REVISED) &&
+                          head.expiry_ms == key.head.expiry_ms;
+
+    head.revision = key.head.revision;
+    head.generation = generation_of(in, head.generation);
+    key.head = head;
+    key.inline_len = inline_value.len;
+    memcpy(key.inline_value, inline_value.data, inline_value.len);
+    if (in->txn->error != 0)
+        return;
+    (keeps_revision ? data_key_rewrite : data_key_save)(in->txn, &key);
+    if (flags & SHARD_HEAD_LISTED)
+        data_key_list_stream(in->txn, key.id);
+}
+
+/* A key that was created and deleted again still breaks a WATCH. */
+static void delete_key(struct install *in, struct slice name)
+{
+    struct data_key key;
+
+    if (name.len > LIMIT_KEY) {
+        malformed(in);
+        return;
+    }
+    if (!data_key_lookup(in->txn, name, &key)) {
+        key.head.type = DATA_STRING;
+        data_key_save(in->txn, &key);
+    }
+    key.head.generation = 0; /* the intent says whether it is garbage */
+    if (key.stored)
+        data_key_delete(in->txn, &key);
+}
+
+static void install_change(struct install *in, const struct data_effect *change)
+{
+    struct data_txn *txn = in->txn;
+    struct slice rest = slice_of(change->row.key.data + 1, change->row.key.len - 1);
+    struct slice value = change->row.value;
+    uint8_t kind = change->row.key.data[0];
+    struct data_row_key key;
+
+    if (kind == SHARD_CHANGE_FLUSH) {
+        flush(in, value);
+    } else if (kind == SHARD_CHANGE_SETTINGS) {
+        set_settings(in, value);
+    } else if (kind == SHARD_CHANGE_SCRIPT && rest.len > 0 &&
+               (rest.data[0] == DATA_SPACE_SCRIPTS ||
+                (rest.data[0] == DATA_SPACE_SCRIPT_EPOCH && value.len == 8))) {
+        data_txn_put(txn, rest, &value, 1);
+    } else if (kind == SHARD_CHANGE_ELEMENT) {
+        put_element(in, rest, change);
+    } else if (kind == SHARD_CHANGE_DISCARD && rest.len == 8 &&
+               load_be64(rest.data) <= in->first_generation) {
+        data_txn_put(txn, data_row_garbage(&key, txn->state.epoch, load_be64(rest.data)), NULL, 0);
+    } else if (kind == SHARD_CHANGE_HEAD && rest.len == 1) {
+        put_head(in, rest.data[0], value);
+    } else if (kind == SHARD_CHANGE_DELETE) {
+        delete_key(in, value);
+    } else if (kind == SHARD_CHANGE_RECORDS) {
+        txn->changes.out = in->records;
+        data_change_copy(txn, value);
+        txn->changes.out = NULL;
+    } else {
+        malformed(in);
+    }
+}
+
+void shard_install(struct data_txn *txn, struct slice intent)
+{
+    struct install in = {txn, txn->state.generation, txn->changes.out};
+    struct data_effect change;
+
+    /* The transaction holds the locks, and has seen its keys before they expired. */
+    txn->guarded = false;
+    txn->keeps_expired = !COORD_BUG(GROUP_SHARD_INSTALL_EXPIRES);
+    txn->installs = !COORD_BUG(GROUP_SHARD_INSTALL_LIMITED);
+    txn->changes.out = NULL;
+    data_txn_start_command(txn);
+    while (intent.len > 0 && txn->error == 0) {
+        if (data_effects_next(&intent, &change) == 0)
+            install_change(&in, &change);
+        else
+            malformed(&in);
+    }
+    txn->changes.out = in.records;
+    txn->keeps_expired = false;
+}
+
+/* Rows. */
+
+struct slice shard_intent_table(struct data_row_key *key, enum shard_table table)
+{
+    data_row_space(key, DATA_SPACE_INTENTS);
+    return data_row_add_number(key, table, 1);
+}
+
+struct slice shard_intent_row(struct data_row_key *key, enum shard_table table, struct shard_id id)
+{
+    shard_intent_table(key, table);
+    data_row_add_number(key, id.coordinator, 8);
+    return data_row_add_number(key, id.serial, 8);
+}
+
+bool shard_intent_id(struct slice key, struct shard_id *id)
+{
+    if (key.len >= ID_END)
+        *id = (struct shard_id){load_be64(key.data + 2), load_be64(key.data + 10)};
+    return key.len >= ID_END;
+}
+
+static struct slice chunk_key(struct data_row_key *key, enum shard_table table, struct shard_id id,
+                              uint32_t chunk)
+{
+    ASSERT(table != SHARD_TABLE_COMMIT);
+    shard_intent_row(key, table, id);
+    return data_row_add_number(key, chunk, 4);
+}
+
+void shard_intent_put_chunk(struct data_txn *txn, enum shard_table table, struct shard_id id,
+                            uint32_t chunk, const struct slice *parts, size_t count)
+{
+    struct data_row_key key;
+
+    data_txn_put(txn, chunk_key(&key, table, id, chunk), parts, count);
+}
+
+void shard_intent_store(struct data_txn *txn, struct shard_id id, struct slice intent)
+{
+    ASSERT(intent.len > 0);
+    for (uint32_t chunk = 0; intent.len > 0 && txn->error == 0; chunk++) {
+        struct slice piece = slice_of(intent.data, min_u64(intent.len, CHUNK_BYTES));
+
+        slice_skip(&intent, piece.len);
+        shard_intent_put_chunk(txn, SHARD_TABLE_INTENT, id, chunk,
+                               (struct slice[]){slice_of(&(uint8_t){intent.len > 0}, 1), piece}, 2);
+    }
+}
+
+/* Delete a table's chunks. `out` gets their bytes unless it is NULL. */
+static void take_chunks(struct data_txn *txn, enum shard_table table, struct shard_id id,
+                        struct buf *out)
+{
+    struct data_row_key key;
+    struct slice value;
+
+    for (uint32_t chunk = 0, more = 1; more && txn->error == 0; chunk++) {
+        if (!data_txn_get(txn, chunk_key(&key, table, id, chunk), &value) || value.len == 0) {
+            data_txn_fail(txn, -ERR_CORRUPT);
+            return;
+        }
+        more = value.data[0];
+        if (out != NULL && buf_append(out, value.data + 1, value.len - 1) != 0)
+            data_txn_fail(txn, -ERR_NOMEM);
+        data_txn_delete(txn, data_row_slice(&key));
+    }
+}
+
+void shard_intent_end(struct data_txn *txn, struct shard_id id, bool install)
+{
+    struct buf intent = {0};
+
+    txn->installs = !COORD_BUG(GROUP_SHARD_INSTALL_LIMITED);
+    take_chunks(txn, SHARD_TABLE_LOCKS, id, NULL);
+    take_chunks(txn, SHARD_TABLE_INTENT, id, install ? &intent : NULL);
+    if (install && txn->error == 0)
+        shard_install(txn, buf_slice(&intent));
+    buf_free(&intent);
+}

@@ -1,0 +1,78 @@
+/* An intent: what a transaction across shards changes in one shard. This is a format on disk, in the log and on the wire.
+ * Pure.
+ *
+ * It is a sequence of effects (core/linearizable/data/data_effects.h) whose keys begin with an enum shard_change. It has
+ * no counts, revisions or expiry rows, because the shard goes on with other writes until it installs the intent.
+ *
+ *   change     rest of the key           value
+ *   FLUSH                                the seed(8, little-endian)
+ *   SETTINGS                             the varints of struct shard_settings
+ *   SCRIPT     the row's key             its value
+ *   ELEMENT    reference(8) suffix       the row's value; or the effect is a delete
+ *   DISCARD    generation(8)             empty
+ *   HEAD       enum shard_head_flags(1)  a head row, with a reference as its generation
+ *   DELETE                               the key's name
+ *   RECORDS                              tokens of the change stream
+ *
+ * A reference is twice a generation that the shard has, or 2n - 1 for the nth that the intent creates.
+ *
+ * A shard keeps these rows. `id` is a struct shard_id as two 8-byte numbers.
+ *
+ *   row       key                        value
+ *   locks     0x09 0x01 id(16) chunk(4)  more(1), the varints of struct shard_prepared, the ids(16) of locked keys
+ *   intent    0x09 0x02 id(16) chunk(4)  more(1), the next bytes of the intent
+ *   commit    0x09 0x03 id(16)           a bit for each shard that has prepared
+ *
+ * `more` is 1 if another chunk follows. */
+#ifndef CLOCKWISE_CORE_SHARD_SHARD_INTENT_H
+#define CLOCKWISE_CORE_SHARD_SHARD_INTENT_H
+
+#include "core/linearizable/data/data_txn.h"
+#include "core/linearizable/shard/shard_request.h"
+
+enum shard_change {
+    SHARD_CHANGE_FLUSH = 1,
+    SHARD_CHANGE_SETTINGS,
+    SHARD_CHANGE_SCRIPT,
+    SHARD_CHANGE_ELEMENT,
+    SHARD_CHANGE_DISCARD,
+    SHARD_CHANGE_HEAD,
+    SHARD_CHANGE_DELETE,
+    SHARD_CHANGE_RECORDS
+};
+
+enum shard_head_flags {
+    SHARD_HEAD_REVISED = 1, /* the key takes a new revision */
+    SHARD_HEAD_LISTED = 2   /* it is a stream with garbage */
+};
+
+enum shard_table { SHARD_TABLE_LOCKS = 1, SHARD_TABLE_INTENT, SHARD_TABLE_COMMIT };
+
+/* Only numbers, as in struct data_state. announced_bits and attempt only rise. */
+struct shard_settings {
+    struct data_config config;
+    uint64_t seed, shard_bits, ordered, announced_bits, attempt;
+};
+
+struct shard_prepared {
+    uint64_t age_ms, home, home_era;
+    uint64_t modes; /* enum shard_mode */
+};
+
+/* shard_install.c. A malformed intent fails the transaction with -ERR_FORMAT. */
+void shard_install(struct data_txn *txn, struct slice intent);
+
+/* The prefix of a table, or of one transaction's rows in it. */
+struct slice shard_intent_table(struct data_row_key *key, enum shard_table table);
+struct slice shard_intent_row(struct data_row_key *key, enum shard_table table, struct shard_id id);
+/* False if it is no key of these tables. */
+bool shard_intent_id(struct slice key, struct shard_id *id);
+
+void shard_intent_put_chunk(struct data_txn *txn, enum shard_table table, struct shard_id id,
+                            uint32_t chunk, const struct slice *parts, size_t count);
+void shard_intent_store(struct data_txn *txn, struct shard_id id, struct slice intent);
+
+/* Delete a prepared transaction's rows. With `install`, install its intent too. */
+void shard_intent_end(struct data_txn *txn, struct shard_id id, bool install);
+
+#endif

@@ -1,0 +1,443 @@
+/* Wound-wait (Rosenkrantz, Stearns and Lewis, 1978). An owner waits only for an older one or a prepared one, and a
+ * prepared one waits for nobody. So there is no cycle. See shard_locks.h. */
+#include "core/linearizable/shard/shard_locks.h"
+
+#include <stdlib.h>
+
+#define WHOLE       (SHARD_READS_ALL | SHARD_WRITES_ALL)
+#define PARKED_MOST 4096
+
+#define FOR_CLAIMS(c, locks, key)                                                                  \
+    for (struct shard_claim *c = hashmap_find(&(locks)->claims, (key).low); (c) != NULL;           \
+         (c) = hashmap_find_next(&(c)->node))                                                      \
+        if (hash128_equal((c)->id, key))
+
+struct parked {
+    uint64_t stream, attempt, number;
+};
+
+/* Who asks for a lock, and what stands in the way. */
+struct verdict {
+    const struct shard_owner *asker; /* NULL: it is younger than all */
+    bool passive;                    /* it can neither queue nor wound */
+    bool waits, in_doubt;
+    struct shard_owner *victim;
+};
+
+static uint64_t hash_of(struct shard_id id)
+{
+    return id.coordinator + id.serial;
+}
+
+struct shard_owner *shard_locks_find(const struct group_lead *l, struct shard_id id)
+{
+    struct shard_owner *owner =
+        l->locks != NULL ? hashmap_find(&l->locks->owners, hash_of(id)) : NULL;
+
+    while (owner != NULL && !shard_id_equal(owner->id, id))
+        owner = hashmap_find_next(&owner->node);
+    return owner;
+}
+
+struct shard_owner *shard_locks_add(struct group_replica *r, struct shard_id id,
+                                    enum shard_owner_state state, uint64_t age_ms)
+{
+    struct group_lead *l = r->lead;
+
+    ASSERT((state == OWNER_SESSION) == (id.serial == 0));
+    if (l->locks == NULL && (l->locks = calloc(1, sizeof *l->locks)) == NULL)
+        return NULL;
+    l->locks->replica = r;
+    l->data.guarded = true;
+    struct shard_owner *owner = malloc(sizeof *owner);
+
+    if (owner == NULL)
+        return NULL;
+    *owner = (struct shard_owner){.id = id,
+                                  .state = state,
+                                  .age_ms = age_ms,
+                                  .peer.member = RING_NO_OWNER,
+                                  .heard_ms = r->set->now_ms};
+    hashmap_add(&l->locks->owners, &owner->node, hash_of(id));
+    return owner;
+}
+
+/* Asking. */
+
+static bool is_older(const struct shard_owner *a, const struct shard_owner *b)
+{
+    if (b == NULL || a->age_ms != b->age_ms)
+        return b == NULL || a->age_ms < b->age_ms;
+    return a->id.coordinator != b->id.coordinator ? a->id.coordinator < b->id.coordinator
+                                                  : a->id.serial < b->id.serial;
+}
+
+static void weigh(struct verdict *v, struct shard_owner *other, bool held)
+{
+    if (other == v->asker)
+        return;
+    ASSERT(!held || other->state == OWNER_ACTIVE || other->state == OWNER_PREPARED);
+    if (!held) {
+        v->waits |= !v->passive && is_older(other, v->asker) && !GROUP_BUG(SHARD_QUEUE_IGNORED);
+    } else if (v->passive || is_older(other, v->asker) || GROUP_BUG(SHARD_NEVER_WOUNDS) ||
+               (other->state == OWNER_PREPARED && !GROUP_BUG(SHARD_WOUNDS_PREPARED))) {
+        v->waits = true;
+        v->in_doubt |= other->in_doubt;
+    } else {
+        v->victim = other;
+    }
+}
+
+static uint8_t conflicts_of(uint8_t mode)
+{
+    return mode == SHARD_READS_SOME    ? SHARD_WRITES_ALL
+           : mode == SHARD_WRITES_SOME ? WHOLE
+           : mode == SHARD_READS_ALL   ? SHARD_WRITES_SOME | SHARD_WRITES_ALL
+                                       : SHARD_MODES;
+}
+
+static void weigh_modes(struct verdict *v, struct shard_owner *other, uint8_t conflicts)
+{
+    if (other->held & conflicts)
+        weigh(v, other, true);
+    if (other->queued & conflicts)
+        weigh(v, other, false);
+}
+
+static void judge_mode(struct shard_locks *locks, struct verdict *v, uint8_t mode)
+{
+    if (mode & WHOLE) {
+        SHARD_FOR_OWNERS (other, locks)
+            weigh_modes(v, other, conflicts_of(mode));
+        return;
+    }
+    for (struct shard_owner *other = locks->first_whole; other != NULL; other = other->next_whole)
+        weigh_modes(v, other, conflicts_of(mode));
+}
+
+static void judge_key(const struct shard_locks *locks, struct verdict *v, struct hash128 id,
+                      bool exclusive)
+{
+    FOR_CLAIMS (c, locks, id)
+        if (exclusive || c->exclusive)
+            weigh(v, c->owner, c->held);
+}
+
+static void add_mode(struct shard_locks *locks, struct shard_owner *owner, uint8_t mode, bool held)
+{
+    if (mode & WHOLE && !((owner->held | owner->queued) & WHOLE)) {
+        owner->next_whole = locks->first_whole;
+        locks->first_whole = owner;
+    }
+    owner->held |= held ? mode : 0;
+    owner->queued = held ? owner->queued & ~mode : owner->queued | mode;
+}
+
+/* The owner's claim that is at least as strong as asked, or NULL. */
+static struct shard_claim *find_claim(const struct shard_locks *locks,
+                                      const struct shard_owner *owner, struct hash128 id,
+                                      bool exclusive)
+{
+    struct shard_claim *found = NULL;
+
+    FOR_CLAIMS (c, locks, id)
+        if (c->owner == owner && c->exclusive >= exclusive && (found == NULL || c->held))
+            found = c;
+    return found;
+}
+
+static bool add_claim(struct shard_locks *locks, struct shard_owner *owner, struct hash128 id,
+                      bool exclusive, bool held)
+{
+    struct shard_claim *c = find_claim(locks, owner, id, exclusive);
+
+    if (c != NULL && c->exclusive == exclusive) {
+        c->held |= held;
+        return true;
+    }
+    if ((c = malloc(sizeof *c)) == NULL)
+        return false;
+    *c = (struct shard_claim){
+        .id = id, .owner = owner, .next = owner->claims, .exclusive = exclusive, .held = held};
+    owner->claims = c;
+    hashmap_add(&locks->claims, &c->node, id.low);
+    return true;
+}
+
+void shard_locks_restore_modes(struct shard_locks *locks, struct shard_owner *owner, uint8_t modes)
+{
+    ASSERT(owner->state == OWNER_PREPARED);
+    add_mode(locks, owner, modes, true);
+}
+
+bool shard_locks_restore_key(struct shard_locks *locks, struct shard_owner *owner,
+                             struct hash128 id)
+{
+    ASSERT(owner->state == OWNER_PREPARED);
+    return add_claim(locks, owner, id, true, true);
+}
+
+/* A mode, or a key if `mode` is 0. */
+struct wish {
+    uint8_t mode;
+    struct hash128 id;
+    bool exclusive;
+};
+
+static bool is_granted(const struct shard_locks *locks, const struct shard_owner *owner,
+                       const struct wish *w)
+{
+    if (owner->held & SHARD_WRITES_ALL)
+        return true;
+    if (w->mode != 0)
+        return w->mode == SHARD_READS_SOME ? owner->held != 0 : (owner->held & w->mode) != 0;
+    if (!w->exclusive && owner->held & SHARD_READS_ALL)
+        return true;
+    const struct shard_claim *c = find_claim(locks, owner, w->id, w->exclusive);
+
+    return c != NULL && c->held;
+}
+
+static bool record(struct shard_locks *locks, struct shard_owner *owner, const struct wish *w,
+                   bool held)
+{
+    ASSERT(owner->state == OWNER_ACTIVE || (owner->state == OWNER_SESSION && !held));
+    owner->waits |= !held;
+    if (w->mode != 0)
+        add_mode(locks, owner, w->mode, held);
+    return w->mode != 0 || add_claim(locks, owner, w->id, w->exclusive, held);
+}
+
+/* A waiter, a background step or a probe only looks. So does a request that has left its session. */
+static int ask(struct group_batch *b, const struct wish *w)
+{
+    struct shard_locks *locks = b->lead->locks;
+    bool passive = b->owner == NULL && (!b->in_request || b->consumed);
+    struct group_session *session = b->owner == NULL && !passive ? b->answers->session : NULL;
+    struct shard_owner *owner = session != NULL ? session->claimant : b->owner;
+    struct verdict v;
+
+    if (b->owner != NULL && is_granted(locks, owner, w))
+        return 0;
+    do {
+        v = (struct verdict){.asker = owner, .passive = passive};
+        if (w->mode != 0)
+            judge_mode(locks, &v, w->mode);
+        else
+            judge_key(locks, &v, w->id, w->exclusive);
+        if (!v.waits && v.victim != NULL)
+            shard_locks_wound(locks, v.victim);
+    } while (!v.waits && v.victim != NULL);
+    if (v.in_doubt)
+        return -ERR_UNAVAILABLE;
+    if (!v.waits)
+        return b->owner == NULL || record(locks, owner, w, true) ? 0 : -ERR_NOMEM;
+    if (session != NULL && owner == NULL) {
+        owner = shard_locks_add(b->replica, (struct shard_id){session->stream, 0}, OWNER_SESSION,
+                                b->time_ms);
+        if ((session->claimant = owner) == NULL)
+            return -ERR_NOMEM;
+        owner->session = session;
+        b->set->host.event(b->set->host.context, b->replica->group, GROUP_EVENT_LOCKED);
+    }
+    return passive || record(locks, owner, w, false) ? -ERR_LOCKED : -ERR_NOMEM;
+}
+
+int shard_locks_claim(void *batch, enum data_claim what, struct hash128 id)
+{
+    static const uint8_t modes[] = {[DATA_CLAIM_SCRIPTS] = SHARD_READS_SOME,
+                                    [DATA_CLAIM_READ] = SHARD_READS_SOME,
+                                    [DATA_CLAIM_WRITE] = SHARD_WRITES_SOME,
+                                    [DATA_CLAIM_READ_ALL] = SHARD_READS_ALL,
+                                    [DATA_CLAIM_WRITE_ALL] = SHARD_WRITES_ALL};
+    struct group_batch *b = batch;
+
+    if (b->lead->locks == NULL || b->lead->locks->owners.count == 0 ||
+        (b->owner == NULL && what == DATA_CLAIM_READ && GROUP_BUG(SHARD_READ_PASSES_LOCK)))
+        return 0;
+    if (what == DATA_CLAIM_READ_ALL && GROUP_BUG(SHARD_SCAN_PASSES_INTENT))
+        what = DATA_CLAIM_SCRIPTS;
+    int rc = ask(b, &(struct wish){.mode = modes[what]});
+
+    if (rc != 0 || (what != DATA_CLAIM_READ && what != DATA_CLAIM_WRITE))
+        return rc;
+    return ask(b, &(struct wish){.id = id, .exclusive = what == DATA_CLAIM_WRITE});
+}
+
+bool shard_locks_is_locked(void *batch, struct hash128 id)
+{
+    struct shard_locks *locks = ((struct group_batch *)batch)->lead->locks;
+    struct verdict v = {.passive = true};
+
+    if (locks == NULL)
+        return false;
+    judge_mode(locks, &v, SHARD_WRITES_SOME);
+    judge_key(locks, &v, id, true);
+    return v.waits;
+}
+
+/* Waking. A lost or missing wake-up only costs time, because owners also ask again by a timer. */
+
+static void tell(const struct shard_locks *locks, const struct shard_owner *owner, bool lost)
+{
+    struct group_replica *r = locks->replica;
+
+    if (owner->peer.member != RING_NO_OWNER)
+        group_link_send(
+            r->set, owner->peer, r->group,
+            &(struct group_msg){GROUP_MSG_WAKE, .u.WAKE = {.coordinator = owner->id.coordinator,
+                                                           .serial = owner->id.serial,
+                                                           .lost = lost}});
+}
+
+void shard_locks_wake(struct shard_locks *locks, struct shard_owner *owner)
+{
+    if (!owner->waits)
+        return;
+    owner->waits = false;
+    if (owner->state != OWNER_SESSION) {
+        tell(locks, owner, false);
+        return;
+    }
+    owner->session->locked = false;
+    group_lead_wait(locks->replica->lead, owner->session);
+    group_replica_touch(locks->replica);
+}
+
+/* The oldest that waits to write, unless readers are older. */
+static void wake_key(struct shard_locks *locks, struct hash128 id)
+{
+    struct shard_owner *writer = NULL;
+    bool has_reader = false;
+
+    FOR_CLAIMS (c, locks, id)
+        if (!c->held && c->exclusive && is_older(c->owner, writer))
+            writer = c->owner;
+    FOR_CLAIMS (c, locks, id) {
+        if (c->held || c->exclusive || !is_older(c->owner, writer))
+            continue;
+        has_reader = true;
+        shard_locks_wake(locks, c->owner);
+    }
+    if (writer != NULL && !has_reader)
+        shard_locks_wake(locks, writer);
+}
+
+static void wake_if_free(struct shard_locks *locks, struct shard_owner *owner)
+{
+    struct verdict v = {.asker = owner};
+
+    if (!owner->waits || owner->queued == 0)
+        return;
+    judge_mode(locks, &v, (uint8_t)(1u << (31 - __builtin_clz(owner->queued))));
+    if (!v.waits)
+        shard_locks_wake(locks, owner);
+}
+
+void shard_locks_park(struct group_lead *l, const struct group_waiter *waiter)
+{
+    const struct parked p = {waiter->session->stream, waiter->session->attempt, waiter->number};
+
+    ASSERT(l->locks != NULL);
+    l->locks->all_parked |= buf_len(&l->locks->parked) == PARKED_MOST * sizeof p ||
+                            buf_append(&l->locks->parked, &p, sizeof p) != 0;
+}
+
+void shard_locks_wake_parked(struct shard_locks *locks)
+{
+    struct group_replica *r = locks->replica;
+    struct parked p;
+
+    if (buf_len(&locks->parked) == 0 && !locks->all_parked)
+        return;
+    if (locks->all_parked)
+        group_waiters_recheck_all(&r->lead->waiters);
+    for (; buf_len(&locks->parked) > 0; buf_consume(&locks->parked, sizeof p)) {
+        memcpy(&p, buf_head(&locks->parked), sizeof p);
+        const struct group_session *session = group_lead_find_session(r, p.stream, p.attempt);
+
+        if (session != NULL)
+            group_block_recheck(r->lead, session, p.number);
+    }
+    locks->all_parked = false;
+    group_replica_touch(r);
+}
+
+/* Releasing. */
+
+void shard_locks_release(struct shard_locks *locks, struct shard_owner *owner)
+{
+    bool was_whole = (owner->held | owner->queued) & WHOLE, has_held = owner->held != 0;
+    struct shard_owner **link = &locks->first_whole;
+
+    owner->held = owner->queued = 0;
+    owner->waits = false;
+    for (struct shard_claim *c; (c = owner->claims) != NULL; free(c)) {
+        owner->claims = c->next;
+        hashmap_remove(&locks->claims, &c->node);
+        wake_key(locks, c->id);
+    }
+    if (was_whole) {
+        while (*link != owner)
+            link = &(*link)->next_whole;
+        *link = owner->next_whole;
+        SHARD_FOR_OWNERS (other, locks)
+            wake_if_free(locks, other);
+    }
+    for (struct shard_owner *o = locks->first_whole; !was_whole && o != NULL; o = o->next_whole)
+        wake_if_free(locks, o);
+    if (has_held && !GROUP_BUG(SHARD_WAITER_STAYS_PARKED))
+        shard_locks_wake_parked(locks);
+}
+
+void shard_locks_drop(struct shard_locks *locks, struct shard_owner *owner)
+{
+    ASSERT(locks->in_doubt >= owner->in_doubt);
+    shard_locks_release(locks, owner);
+    locks->in_doubt -= owner->in_doubt;
+    hashmap_remove(&locks->owners, &owner->node);
+    free(owner);
+}
+
+void shard_locks_wound(struct shard_locks *locks, struct shard_owner *owner)
+{
+    ASSERT(owner->state == OWNER_ACTIVE || GROUP_BUG(SHARD_WOUNDS_PREPARED));
+    tell(locks, owner, true);
+    shard_locks_drop(locks, owner);
+}
+
+void shard_locks_end_wait(struct group_lead *l, struct group_session *session)
+{
+    if (session->claimant != NULL)
+        shard_locks_drop(l->locks, session->claimant);
+    session->claimant = NULL;
+    session->locked = false;
+}
+
+uint32_t shard_locks_in_doubt(const struct group_lead *l)
+{
+    return l->locks != NULL ? l->locks->in_doubt : 0;
+}
+
+void shard_locks_close(struct group_lead *l)
+{
+    struct shard_locks *locks = l->locks;
+
+    l->locks_loaded = false;
+    if (locks == NULL)
+        return;
+    SHARD_FOR_OWNERS (owner, locks) {
+        for (struct shard_claim *c; (c = owner->claims) != NULL; free(c))
+            owner->claims = c->next;
+        if (owner->session != NULL) {
+            owner->session->claimant = NULL;
+            owner->session->locked = false;
+        }
+        free(owner);
+    }
+    hashmap_free(&locks->owners);
+    hashmap_free(&locks->claims);
+    buf_free(&locks->parked);
+    free(locks);
+    l->locks = NULL;
+}

@@ -1,0 +1,92 @@
+/* The locks of a shard's leader. They are in memory, and end with the term. For the files of this folder only.
+ *
+ * An owner locks keys, or the shard as a whole. Its *modes* say which of the two, so that a lock on the whole shard need
+ * not look at keys (Gray's intention locks). An owner that has to wait leaves a queued claim, which keeps younger owners
+ * away. It gets the lock only when it asks again. */
+#ifndef CLOCKWISE_CORE_SHARD_SHARD_LOCKS_H
+#define CLOCKWISE_CORE_SHARD_SHARD_LOCKS_H
+
+#include "core/linearizable/group/group_shard.h"
+#include "core/linearizable/shard/shard_request.h"
+
+/* The numbers are on disk. */
+enum shard_mode {
+    SHARD_READS_SOME = 1,
+    SHARD_WRITES_SOME = 2,
+    SHARD_READS_ALL = 4,
+    SHARD_WRITES_ALL = 8,
+    SHARD_MODES = 15
+};
+
+enum shard_owner_state {
+    OWNER_SESSION,  /* a single-shard request that waits; it never holds a lock */
+    OWNER_ACTIVE,   /* an older owner may take its locks */
+    OWNER_PREPARED, /* its intent is in the rows */
+    OWNER_COMMITTED /* this is its home, and has its commit record; it has no locks */
+};
+
+struct shard_claim {
+    struct hashmap_node node;
+    struct hash128 id;
+    struct shard_owner *owner;
+    struct shard_claim *next; /* of that owner */
+    bool exclusive, held;
+};
+
+struct shard_owner {
+    struct hashmap_node node;
+    struct shard_id id;
+    enum shard_owner_state state;
+    uint64_t age_ms;
+    struct shard_claim *claims;
+    uint8_t held, queued;           /* enum shard_mode */
+    struct shard_owner *next_whole; /* among those with a mode for the whole shard */
+    bool waits;                     /* it has not been woken since it was last refused */
+    struct group_session *session;  /* of OWNER_SESSION */
+
+    /* A transaction. */
+    uint64_t ticket;
+    uint64_t time_ms;       /* 0 until a LOCK has succeeded */
+    struct group_peer peer; /* its coordinator; the member is RING_NO_OWNER if that is unknown */
+    uint64_t heard_ms;
+    uint64_t recovering_since_ms, recover_again_ms; /* 0 while the coordinator is heard */
+    bool in_doubt;
+    uint32_t home, home_era;
+    uint8_t prepared[SHARD_MAP_BYTES]; /* of OWNER_COMMITTED */
+};
+
+struct shard_locks {
+    struct group_replica *replica;
+    struct hashmap owners, claims;
+    struct shard_owner *first_whole;
+    uint32_t in_doubt;
+    uint64_t due_ms;   /* of shard_participant_turn() */
+    struct buf parked; /* the waiters of shard_locks_park() */
+    bool all_parked;   /* they were too many to list */
+};
+
+#define SHARD_FOR_OWNERS(owner, locks)                                                             \
+    for (struct shard_owner *owner = hashmap_next(&(locks)->owners, NULL), *next_;                 \
+         (owner) != NULL && (next_ = hashmap_next(&(locks)->owners, &(owner)->node), true);        \
+         (owner) = next_)
+
+/* Both return NULL if there is none, or no memory. */
+struct shard_owner *shard_locks_find(const struct group_lead *l, struct shard_id id);
+struct shard_owner *shard_locks_add(struct group_replica *r, struct shard_id id,
+                                    enum shard_owner_state state, uint64_t age_ms);
+
+/* Give an owner what its rows say that it holds. False without memory. */
+void shard_locks_restore_modes(struct shard_locks *locks, struct shard_owner *owner, uint8_t modes);
+bool shard_locks_restore_key(struct shard_locks *locks, struct shard_owner *owner,
+                             struct hash128 id);
+
+/* Release an owner's locks. The second also forgets the owner, and the third tells its coordinator too. */
+void shard_locks_release(struct shard_locks *locks, struct shard_owner *owner);
+void shard_locks_drop(struct shard_locks *locks, struct shard_owner *owner);
+void shard_locks_wound(struct shard_locks *locks, struct shard_owner *owner);
+
+/* Have an owner that waits ask again. */
+void shard_locks_wake(struct shard_locks *locks, struct shard_owner *owner);
+void shard_locks_wake_parked(struct shard_locks *locks);
+
+#endif

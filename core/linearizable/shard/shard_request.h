@@ -1,0 +1,135 @@
+/* The steps of a transaction across shards, as requests of a control stream, and their answers. This is a format on the
+ * wire. Pure. Decoders accept any bytes.
+ *
+ *   request   DATA_REQUEST_SHARD(1) protocol(1), the varints of struct shard_step, a payload
+ *   answer    an enum shard_answer(1) and a payload, or a RESP error for the transaction's client
+ *
+ *   step      payload of the request                       payload of SHARD_DONE
+ *   LOCK      the names of keys, as strings                for each key, the `absent_since` of struct data_version
+ *                                                          and its head row as a string, or ""; struct shard_grant
+ *   FETCH     the rest of the first row's key              for each row, the rest of its key and its value as strings;
+ *                                                          then one byte, which is 1 if more rows follow
+ *   PREPARE   the intent (shard_intent.h)
+ *   COMMIT    a bit for each prepared shard, the intent
+ *   AWAIT     for each key, its id(16) and a revision(8)   the id of one that is ready
+ *
+ * Only COMMIT is sent as a write. Every other step may be executed twice. */
+#ifndef CLOCKWISE_CORE_SHARD_SHARD_REQUEST_H
+#define CLOCKWISE_CORE_SHARD_SHARD_REQUEST_H
+
+#include "core/linearizable/data/data_request.h"
+
+enum shard_op {
+    SHARD_NONE,
+    SHARD_PING,    /* does the shard answer? */
+    SHARD_LOCK,    /* without a ticket, it begins the transaction in this shard */
+    SHARD_FETCH,   /* a page of rows that the transaction has locked */
+    SHARD_RELEASE, /* confirm the locks of a shard that is not written, and drop them */
+    SHARD_PREPARE,
+    SHARD_COMMIT,
+    SHARD_APPLY,
+    SHARD_ABORT,
+    SHARD_FORGET,  /* delete the commit record */
+    SHARD_RESOLVE, /* SHARD_DONE: it has committed. SHARD_LOST: it never will */
+    SHARD_AWAIT,   /* a watcher's request; it belongs to no transaction */
+    SHARD_OPS
+};
+
+enum shard_answer {
+    SHARD_DONE = '+',
+    SHARD_WAIT = '?', /* for a lock; the ticket follows as a varint */
+    SHARD_LOST = '!'  /* the shard has no locks of this transaction any more */
+};
+
+enum shard_step_flags {
+    SHARD_EXCLUSIVE = 1,    /* LOCK: for writing */
+    SHARD_ALL = 2,          /* LOCK: the whole shard */
+    SHARD_CREATES = 4,      /* LOCK: whatever the shard's `bits` are */
+    SHARD_WATCHES = 8,      /* LOCK: `absent_since` is needed */
+    SHARD_SCRIPTS = 16,     /* LOCK: `script_epoch` is needed. FETCH: stored scripts */
+    SHARD_TRACKS = 32,      /* LOCK: the stream `number` tracks the keys */
+    SHARD_ADDS = 64,        /* PREPARE, COMMIT: a full disk refuses it */
+    SHARD_CUTS = 128,       /* RELEASE: end the backup `number` here */
+    SHARD_NEEDS_KEYS = 256, /* AWAIT: as in struct data_wait */
+    SHARD_NO_TOUCH = 512    /* LOCK: as in struct data_txn */
+};
+
+struct shard_id {
+    uint64_t coordinator; /* random; one for each worker process */
+    uint64_t serial;      /* not 0; a transaction that starts again gets a new one */
+};
+
+/* Only numbers. */
+struct shard_step {
+    uint64_t op, flags;
+    struct shard_id id;
+    uint64_t ticket;
+    uint64_t age_ms; /* LOCK: when the transaction first started */
+    uint64_t bits;   /* LOCK: those that the coordinator has routed by */
+    /* FETCH: a generation, or 0 for heads. PREPARE: the home shard. AWAIT: the type. See also the flags. */
+    uint64_t number;
+    uint64_t rows; /* FETCH: the most */
+    uint64_t era;  /* PREPARE, RESOLVE: the number of the home's era */
+};
+
+/* What a LOCK tells of its shard. Only numbers; most are those of struct data_state. */
+struct shard_grant {
+    uint64_t ticket;
+    uint64_t time_ms; /* of the transaction's first lock in this shard */
+    uint64_t era;
+    uint64_t seed, revision, keys, expiring, bytes, evicted, loading;
+    struct data_config config;
+    uint64_t shard_bits, ordered, attempt;
+    uint64_t script_epoch;
+    uint64_t full;      /* as in struct data_txn */
+    uint64_t untracked; /* the stream of SHARD_TRACKS will not learn of changes */
+};
+
+#define SHARD_LOCK_KEYS   1024u /* in one LOCK */
+#define SHARD_PAGE_ROWS   2048u
+#define SHARD_PAGE_BYTES  ((size_t)256 << 10)
+#define SHARD_MAP_BYTES   (LIMIT_SHARDS / 8)
+#define SHARD_AWAIT_BYTES 24
+
+/* For a struct of numbers. `out` needs VARINT_MAX bytes for each. */
+static inline uint8_t *shard_store_numbers(uint8_t *out, const void *numbers, size_t bytes)
+{
+    for (size_t at = 0; at < bytes; at += sizeof(uint64_t)) {
+        uint64_t number;
+
+        memcpy(&number, (const uint8_t *)numbers + at, sizeof number);
+        out = varint_store(out, number);
+    }
+    return out;
+}
+
+static inline bool shard_take_numbers(struct slice *rest, void *numbers, size_t bytes)
+{
+    for (size_t at = 0; at < bytes; at += sizeof(uint64_t)) {
+        uint64_t number;
+
+        if (!varint_take(rest, &number))
+            return false;
+        memcpy((uint8_t *)numbers + at, &number, sizeof number);
+    }
+    return true;
+}
+
+#define SHARD_NUMBERS_MAX(type) (sizeof(type) / sizeof(uint64_t) * VARINT_MAX)
+#define SHARD_STEP_MAX          (2 + SHARD_NUMBERS_MAX(struct shard_step))
+
+/* The request up to its payload. */
+static inline struct slice shard_encode_step(const struct shard_step *step,
+                                             uint8_t out[SHARD_STEP_MAX])
+{
+    out[0] = DATA_REQUEST_SHARD;
+    out[1] = 2;
+    return slice_of(out, (size_t)(shard_store_numbers(out + 2, step, sizeof *step) - out));
+}
+
+static inline bool shard_id_equal(struct shard_id a, struct shard_id b)
+{
+    return a.coordinator == b.coordinator && a.serial == b.serial;
+}
+
+#endif

@@ -1,0 +1,324 @@
+/* Sends a request to the shard of its keys or to a coordinator, and keeps a connection's requests in order.
+ * docs/internals/shards.md has the rules. */
+#include "core/linearizable/data/data_shard.h"
+#include "core/linearizable/shard/shard_txn.h"
+
+#include <stdlib.h>
+
+#define NO_SHARD UINT32_MAX
+#define ACROSS   (UINT32_MAX - 1)
+
+/* A rerouted script may only have been new. One that has really used several shards is remembered for longer. */
+#define SUSPECTED_RUNS 2
+#define ROAMING_RUNS   64
+
+#define CLIENT_FLAGS (GROUP_WRITE | GROUP_FREES | GROUP_SCRIPT | GROUP_TRACKED)
+
+/* A request that was taken back from its stream. */
+struct queued {
+    struct queued *next;
+    uint64_t token;
+    uint32_t flags;
+    bool rerouted;
+    size_t len;
+    uint8_t bytes[];
+};
+
+/* The unanswered requests of one connection. It is free again when they have their replies. */
+struct shard_pipeline {
+    uint64_t name;               /* for struct group_order; the low half is its place, from 1 */
+    struct shard_pipeline *next; /* among those that are free, or have a queue */
+    uint32_t database;
+    uint32_t sent;
+    uint32_t shard;                     /* of the last one that was sent, or ACROSS */
+    bool stays;                         /* all later ones must go to that shard */
+    bool may_return;                    /* one may be rerouted */
+    struct queued *queue, **taken_back; /* the second is where the next one is inserted */
+
+    /* A request across shards. */
+    uint64_t token;
+    uint32_t script_hash; /* 0 unless its declared keys are in one shard */
+
+    uint32_t order_count;
+    struct group_order *orders; /* by shard */
+};
+
+struct target {
+    uint32_t bits, shard;
+    struct shard_reach reach;
+    uint32_t script_hash;
+};
+
+static struct shard_pipeline *pipeline_at(const struct shard_set *all, uint32_t place)
+{
+    ASSERT(place > 0 && place * sizeof(struct shard_pipeline *) <= buf_len(&all->pipelines));
+    return ((struct shard_pipeline **)(void *)all->pipelines.data)[place - 1];
+}
+
+static bool is_idle(const struct shard_pipeline *p)
+{
+    return p->sent == 0 && p->queue == NULL;
+}
+
+static void release_if_idle(struct shard_set *all, struct shard_pipeline *p)
+{
+    if (!is_idle(p))
+        return;
+    p->name += (uint64_t)1 << 32;
+    p->next = all->free_pipelines;
+    all->free_pipelines = p;
+}
+
+/* The connection's pipeline, or an idle one. NULL without memory. */
+static struct shard_pipeline *pipeline_of(struct shard_set *all, const struct group_order *order)
+{
+    struct shard_pipeline *p =
+        order->pipeline != 0 ? pipeline_at(all, (uint32_t)order->pipeline) : NULL;
+
+    if (p != NULL && p->name == order->pipeline)
+        return p;
+    if ((p = all->free_pipelines) != NULL) {
+        all->free_pipelines = p->next;
+        return p;
+    }
+    if ((p = calloc(1, sizeof *p)) == NULL ||
+        buf_append(&all->pipelines, &p, sizeof(struct shard_pipeline *)) != 0) {
+        free(p);
+        return NULL;
+    }
+    p->name = buf_len(&all->pipelines) / sizeof(struct shard_pipeline *);
+    return p;
+}
+
+/* What an earlier connection has left in an order is answered, and so does no harm. */
+static struct group_order *order_in(struct shard_pipeline *p, const struct target *to)
+{
+    uint32_t count = 1u << to->bits;
+
+    if (to->shard >= p->order_count) {
+        struct group_order *orders = realloc(p->orders, count * sizeof *orders);
+
+        if (orders == NULL)
+            return NULL;
+        memset(orders + p->order_count, 0, (count - p->order_count) * sizeof *orders);
+        p->orders = orders;
+        p->order_count = count;
+    }
+    return &p->orders[to->shard];
+}
+
+/* Targets. */
+
+static void add_key(void *target, struct slice name)
+{
+    struct target *to = target;
+    uint32_t shard = data_shard_of_key(name, to->bits);
+
+    to->shard = to->shard == NO_SHARD || to->shard == shard ? shard : ACROSS;
+}
+
+static struct shard_roamer *roamer_of(struct shard_set *all, uint32_t hash)
+{
+    return &all->roamers[hash / 2 % SHARD_ROAMERS];
+}
+
+static int find_target(struct shard_set *all, uint32_t database, uint32_t flags,
+                       struct slice request, bool rerouted, struct target *to)
+{
+    to->bits = all->set->open_bits[database];
+    to->shard = NO_SHARD;
+    to->script_hash = 0;
+    int rc = shard_keys_visit(request, flags, add_key, to, &to->reach);
+
+    if (to->reach.all)
+        to->shard = ACROSS;
+    if (to->reach.unforeseen && to->shard != ACROSS && (rerouted || all->has_roamers)) {
+        uint32_t hash = (uint32_t)hash64(to->reach.script.data, to->reach.script.len) | 1;
+        struct shard_roamer *roamer = roamer_of(all, hash);
+
+        if (rerouted)
+            *roamer = (struct shard_roamer){hash, SUSPECTED_RUNS};
+        all->has_roamers = true;
+        to->script_hash = roamer->hash == hash && roamer->runs > 0 ? hash : 0;
+    }
+    if (rerouted || to->script_hash != 0)
+        to->shard = ACROSS;
+    else if (to->shard == NO_SHARD)
+        to->shard = 0;
+    return rc;
+}
+
+/* Sending. */
+
+static void end_across(struct shard_txn *t, int status, struct slice reply)
+{
+    struct shard_set *all = t->all;
+    struct shard_pipeline *p = t->arg;
+    struct shard_roamer *roamer = roamer_of(all, p->script_hash);
+    uint64_t token = p->token;
+
+    ASSERT(p->sent == 1 && p->shard == ACROSS);
+    if (p->script_hash != 0 && roamer->hash == p->script_hash && roamer->runs > 0)
+        roamer->runs = shard_txn_roams(t) ? ROAMING_RUNS : roamer->runs - 1;
+    shard_route_on_reply(all->set, (uint32_t)p->name);
+    all->set->host.reply(all->set->host.context, token, status, reply);
+}
+
+static int send_across(struct shard_set *all, struct shard_pipeline *p, const struct target *to,
+                       uint64_t token, uint32_t flags, struct slice request)
+{
+    struct shard_txn *t = shard_txn_new(all, p->database, to->bits, end_across, p);
+    int rc = t != NULL ? shard_txn_start_request(t, token, flags, request) : -ERR_NOMEM;
+
+    p->token = token;
+    p->script_hash = to->script_hash;
+    return rc;
+}
+
+static bool must_wait(const struct shard_pipeline *p, const struct target *to, uint32_t flags)
+{
+    if (p->sent == 0)
+        return false;
+    if (to->shard == ACROSS || p->shard == ACROSS)
+        return true;
+    return (p->stays && to->shard != p->shard && !GROUP_BUG(SHARD_PIPELINE_UNORDERED)) ||
+           (p->may_return && flags & GROUP_BLOCKS);
+}
+
+/* `blocked` gets what cancels a request with GROUP_BLOCKS. Such a request is its connection's last, and is not counted. */
+static int send(struct shard_set *all, struct shard_pipeline *p, const struct target *to,
+                uint64_t token, uint32_t flags, struct slice request, struct group_order *blocked)
+{
+    struct group_set *s = all->set;
+    struct group_id group = group_of_shard(p->database, to->shard != ACROSS ? to->shard : 0);
+    struct group_order *order = NULL;
+
+    if (must_wait(p, to, flags))
+        return -ERR_AGAIN;
+    if (to->shard == ACROSS && flags & GROUP_BLOCKS)
+        return shard_wait_start(all, p->database, blocked, token, flags, request);
+    int rc = to->shard == ACROSS ? send_across(all, p, to, token, flags, request)
+             : (order = order_in(p, to)) == NULL
+                 ? -ERR_NOMEM
+                 : group_set_submit(s, group, order, token, flags, request);
+
+    if (rc == 0 && flags & GROUP_BLOCKS) {
+        blocked->group = group;
+        blocked->waiter = order->waiter;
+    } else if (rc == 0) {
+        if (order != NULL)
+            group_forwarder_mark_last(&s->forwarders[group.number], (uint32_t)p->name);
+        p->may_return = (p->sent > 0 && p->may_return) || to->reach.unforeseen;
+        p->stays = p->may_return || s->view->shards[p->database].ordered;
+        p->shard = to->shard;
+        p->sent++;
+    }
+    return rc;
+}
+
+int group_set_route(struct group_set *s, uint32_t database, struct group_order *order,
+                    uint64_t token, uint32_t flags, struct slice request)
+{
+    ASSERT(database < LIMIT_DATABASES);
+    if (s->open_bits[database] == 0)
+        return group_set_submit(s, group_of(database), order, token, flags, request);
+    /* The database has got its shards since the connection's last request. */
+    if (order->last != 0 &&
+        !group_forwarder_is_answered(&s->forwarders[order->group.number], order->last))
+        return -ERR_AGAIN;
+    struct shard_set *all = shard_set_of(s);
+    struct shard_pipeline *p = all != NULL ? pipeline_of(all, order) : NULL;
+    struct target to;
+
+    if (p == NULL)
+        return -ERR_NOMEM;
+    if (p->queue != NULL || (p->sent > 0 && p->database != database))
+        return -ERR_AGAIN;
+    *order = (struct group_order){.group = group_of(database), .pipeline = p->name};
+    p->database = database;
+    int rc = find_target(all, database, flags, request, false, &to);
+
+    rc = rc != 0 ? rc : send(all, p, &to, token, flags, request, order);
+    release_if_idle(all, p);
+    return rc;
+}
+
+void shard_route_on_reply(struct group_set *s, uint32_t pipeline)
+{
+    struct shard_pipeline *p = pipeline_at(s->shards, pipeline);
+
+    ASSERT(p->sent > 0);
+    p->sent--;
+    if (p->queue != NULL)
+        s->due_ms = 0;
+    release_if_idle(s->shards, p);
+}
+
+/* Requests that were taken back. They go before those that an earlier reroute has left in the queue. */
+
+bool shard_route_take_back(struct group_set *s, uint32_t pipeline, uint64_t token,
+                           struct group_item request, bool rerouted)
+{
+    struct shard_set *all = s->shards;
+    struct shard_pipeline *p = pipeline_at(all, pipeline);
+    struct queued *q = malloc(sizeof *q + request.bytes.len);
+
+    if (rerouted)
+        p->taken_back = &p->queue;
+    if (q != NULL) {
+        if (p->queue == NULL) {
+            p->next = all->first_with_queue;
+            all->first_with_queue = p;
+        }
+        *q = (struct queued){*p->taken_back, token, request.tag & CLIENT_FLAGS, rerouted,
+                             request.bytes.len};
+        memcpy(q->bytes, request.bytes.data, request.bytes.len);
+        *p->taken_back = q;
+        p->taken_back = &q->next;
+        all->queued++;
+    }
+    shard_route_on_reply(s, pipeline);
+    return q != NULL;
+}
+
+/* Without memory a request stays in the queue, as it does without room in its stream. */
+static void send_queue(struct shard_set *all, struct shard_pipeline *p)
+{
+    for (struct queued *q; (q = p->queue) != NULL && !(q->rerouted && p->sent > 0); free(q)) {
+        struct slice request = slice_of(q->bytes, q->len);
+        struct target to;
+
+        if ((p->sent > 0 && p->shard == ACROSS) ||
+            find_target(all, p->database, q->flags, request, q->rerouted, &to) != 0 ||
+            send(all, p, &to, q->token, q->flags, request, &(struct group_order){0}) != 0)
+            return;
+        p->queue = q->next;
+        all->queued--;
+    }
+}
+
+void shard_route_turn(struct shard_set *all)
+{
+    for (struct shard_pipeline **link = &all->first_with_queue, *p; (p = *link) != NULL;) {
+        send_queue(all, p);
+        ASSERT(!is_idle(p));
+        if (p->queue == NULL)
+            *link = p->next;
+        else
+            link = &p->next;
+    }
+}
+
+void shard_route_close(struct shard_set *all)
+{
+    for (size_t place = buf_len(&all->pipelines) / sizeof(struct shard_pipeline *); place > 0;
+         place--) {
+        struct shard_pipeline *p = pipeline_at(all, (uint32_t)place);
+
+        for (struct queued *q; (q = p->queue) != NULL; free(q))
+            p->queue = q->next;
+        free(p->orders);
+        free(p);
+    }
+    buf_free(&all->pipelines);
+}

@@ -1,0 +1,68 @@
+/* The life and the turns of a worker's router and coordinator. */
+#include "core/linearizable/shard/shard_set.h"
+
+#include "core/linearizable/shard/shard_txn.h"
+
+#include <stdlib.h>
+
+struct shard_set *shard_set_of(struct group_set *s)
+{
+    if (s->shards == NULL && (s->shards = calloc(1, sizeof *s->shards)) != NULL) {
+        s->shards->set = s;
+        s->shards->coordinator = s->host.random_bits(s->host.context);
+    }
+    return s->shards;
+}
+
+void shard_close(struct group_set *s)
+{
+    if (s->shards == NULL)
+        return;
+    shard_txn_close(s->shards);
+    shard_wait_close(s->shards);
+    shard_create_close(s->shards);
+    shard_route_close(s->shards);
+    buf_free(&s->shards->payload);
+    free(s->shards);
+    s->shards = NULL;
+}
+
+uint32_t shard_pending(const struct group_set *s)
+{
+    return s->shards != NULL ? s->shards->unanswered + s->shards->queued : 0;
+}
+
+void shard_on_reply(struct group_set *s, uint64_t token, int status, struct slice reply)
+{
+    uint64_t serial = (token & ~SHARD_WATCH_TOKEN) >> LIMIT_SHARD_BITS;
+
+    ASSERT(s->shards != NULL);
+    if (token & SHARD_WATCH_TOKEN)
+        shard_wait_on_reply(s->shards, serial, token % LIMIT_SHARDS, status, reply);
+    else if (token != SHARD_NO_TOKEN)
+        shard_txn_on_reply(s->shards, serial, token % LIMIT_SHARDS, status, reply);
+}
+
+static bool needs_ticks(const struct shard_set *all)
+{
+    return all->txns.count > 0 || all->lacks_watchers || all->creations != NULL || all->queued > 0;
+}
+
+uint64_t shard_turn(struct group_set *s)
+{
+    struct shard_set *all = s->shards;
+
+    if (needs_ticks(all) && s->now_ms >= all->tick_ms) {
+        all->tick_ms = s->now_ms + group_retry_ms(s);
+        shard_txn_tick(all);
+        shard_wait_tick(all);
+        shard_create_tick(all);
+    }
+    if (all->first_cancelled != NULL)
+        shard_wait_turn(all);
+    if (all->first_with_queue != NULL)
+        shard_route_turn(all);
+    if (all->ready.first != NULL)
+        shard_txn_turn(all);
+    return all->ready.first != NULL ? 0 : needs_ticks(all) ? all->tick_ms : GROUP_NEVER;
+}

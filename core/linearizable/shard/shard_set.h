@@ -1,0 +1,91 @@
+/* What a group set keeps for the requests that it routes and coordinates. For the files of this folder only. */
+#ifndef CLOCKWISE_CORE_SHARD_SHARD_SET_H
+#define CLOCKWISE_CORE_SHARD_SHARD_SET_H
+
+#include "core/linearizable/group/group_shard.h"
+
+#define SHARD_ROAMERS 256
+
+struct shard_txn;
+
+struct shard_txn_list {
+    struct shard_txn *first, *last;
+};
+
+struct shard_set {
+    struct group_set *set;
+    uint64_t coordinator; /* of struct shard_id; also the seed of hashes of names */
+    uint64_t serial;      /* the last one of a transaction, a waiter or its watchers */
+    uint64_t tick_ms;
+
+    /* shard_txn.c */
+    struct hashmap txns; /* by serial */
+    struct shard_txn_list ready, awaiting_runner;
+    struct shard_txn *runners[GROUP_RUNNERS];
+    uint32_t unanswered; /* transactions that have yet to call `ended` */
+    size_t bytes;        /* of their rows */
+    struct buf payload;  /* scratch */
+
+    /* shard_route.c */
+    struct buf pipelines; /* of struct shard_pipeline pointers */
+    struct shard_pipeline *free_pipelines, *first_with_queue;
+    uint32_t queued;
+    /* Scripts that have left the shard of their declared keys, by their hash. */
+    struct shard_roamer {
+        uint32_t hash, runs; /* so many more runs go straight to a coordinator */
+    } roamers[SHARD_ROAMERS];
+    bool has_roamers;
+
+    /* shard_wait.c */
+    struct hashmap sleepers; /* by number */
+    struct hashmap lines;    /* the oldest sleeper for each set of keys */
+    struct hashmap armed;    /* the sleepers that have watchers, by the serial of those */
+    struct sleeper *first_cancelled;
+    bool lacks_watchers;
+
+    struct shard_creation *creations; /* shard_create.c */
+};
+
+/* NULL without memory. */
+struct shard_set *shard_set_of(struct group_set *s);
+
+/* The token of a request of a control stream. */
+#define SHARD_NO_TOKEN    0
+#define SHARD_WATCH_TOKEN ((uint64_t)1 << 63)
+
+static inline uint64_t shard_token(uint64_t serial, uint32_t shard)
+{
+    return serial << LIMIT_SHARD_BITS | shard;
+}
+
+/* shard_keys.c: what a request names. It may be garbage. */
+struct shard_reach {
+    bool all;            /* a command uses all keys */
+    bool watches;        /* it has the watches of a transaction */
+    bool no_touch;       /* see DATA_REQUEST_NO_TOUCH */
+    bool unforeseen;     /* a command may use keys that it does not name */
+    struct slice script; /* the text or name of the last script, or the last pattern of SORT */
+};
+
+/* Calls `visit` for each key. 0 or -ERR_NOMEM. */
+int shard_keys_visit(struct slice request, uint32_t flags, void (*visit)(void *, struct slice),
+                     void *arg, struct shard_reach *reach);
+
+/* shard_route.c */
+void shard_route_turn(struct shard_set *all);
+void shard_route_close(struct shard_set *all);
+
+/* shard_wait.c. The first is like group_set_submit(). */
+int shard_wait_start(struct shard_set *all, uint32_t database, struct group_order *order,
+                     uint64_t token, uint32_t flags, struct slice request);
+void shard_wait_on_reply(struct shard_set *all, uint64_t serial, uint32_t shard, int status,
+                         struct slice reply);
+void shard_wait_tick(struct shard_set *all);
+void shard_wait_turn(struct shard_set *all);
+void shard_wait_close(struct shard_set *all);
+
+/* shard_create.c */
+void shard_create_tick(struct shard_set *all);
+void shard_create_close(struct shard_set *all);
+
+#endif

@@ -1,0 +1,336 @@
+/* A coordinator's requests to its shards, and what it learns from the answers. */
+#include "core/linearizable/shard/shard_txn.h"
+
+#include <stdlib.h>
+
+#define TOO_MUCH_MEMORY                                                                            \
+    "-ERR the command or transaction needs more memory than limits.request_memory; nothing was "   \
+    "changed. Split it up, or raise the limit\r\n"
+
+/* The transactions of a worker together may have this many times request_memory. Beyond it only small ones go on. */
+#define MEMORY_FACTOR 2
+#define SMALL_BYTES   ((size_t)1 << 20)
+
+static void fail(struct shard_txn *t, int status)
+{
+    if (t->failure == 0)
+        t->failure = status;
+}
+
+static void fail_with_reply(struct shard_txn *t, struct slice error)
+{
+    if (buf_len(&t->error) == 0 && buf_append(&t->error, error.data, error.len) != 0)
+        fail(t, -ERR_NOMEM);
+}
+
+struct shard_part *shard_step_part(struct shard_txn *t, uint32_t shard)
+{
+    ASSERT(shard >> t->bits == 0);
+    if (t->by_shard[shard] != NULL)
+        return t->by_shard[shard];
+    struct shard_part *part = malloc(sizeof *part), **link = &t->parts;
+
+    if (part == NULL) {
+        fail(t, -ERR_NOMEM);
+        return NULL;
+    }
+    while (*link != NULL && (*link)->shard < shard)
+        link = &(*link)->next;
+    *part = (struct shard_part){.next = *link, .shard = shard};
+    return *link = t->by_shard[shard] = part;
+}
+
+void shard_step_set_state(struct shard_txn *t, struct shard_part *part, enum shard_part_state state)
+{
+    t->busy_parts += (uint32_t)((state != PART_IDLE) - (part->state != PART_IDLE));
+    t->queued_parts += (uint32_t)((state == PART_QUEUED) - (part->state == PART_QUEUED));
+    ASSERT(t->queued_parts <= t->busy_parts && t->busy_parts <= LIMIT_SHARDS);
+    part->state = state;
+    part->woken = false;
+}
+
+void shard_step_ask(struct shard_txn *t, struct shard_part *part, enum shard_op op)
+{
+    ASSERT(part->state == PART_IDLE);
+    ASSERT(part->is_locked || op == SHARD_PING || op == SHARD_LOCK || op >= SHARD_APPLY);
+    part->op = op;
+    shard_step_set_state(t, part, PART_DUE);
+}
+
+/* Keys. */
+
+struct shard_key *shard_step_find_key(const struct shard_txn *t, struct slice name)
+{
+    struct shard_key *key =
+        hashmap_find(&t->keys, hash64_seed(name.data, name.len, t->all->coordinator));
+
+    while (key != NULL && !slice_equal(shard_key_name(key), name))
+        key = hashmap_find_next(&key->node);
+    return key;
+}
+
+void shard_step_want(struct shard_txn *t, struct shard_key *key)
+{
+    struct shard_part *part = t->by_shard[key->shard];
+
+    key->next_wanted = NULL;
+    *(part->first_wanted != NULL ? &part->last_wanted->next_wanted : &part->first_wanted) = key;
+    part->last_wanted = key;
+}
+
+struct shard_part *shard_step_add_key(struct shard_txn *t, struct slice name)
+{
+    struct shard_part *part = shard_step_part(t, data_shard_of_key(name, t->bits));
+    struct shard_key *key = part != NULL ? malloc(sizeof *key + name.len) : NULL;
+
+    ASSERT(name.len <= LIMIT_KEY);
+    if (key == NULL) {
+        fail(t, -ERR_NOMEM);
+        return NULL;
+    }
+    *key = (struct shard_key){.shard = part->shard, .len = (uint32_t)name.len};
+    if (name.len > 0)
+        memcpy(key->name, name.data, name.len);
+    hashmap_add(&t->keys, &key->node, hash64_seed(name.data, name.len, t->all->coordinator));
+    shard_step_want(t, key);
+    return part;
+}
+
+void shard_step_want_all(struct shard_txn *t)
+{
+    t->lock_flags |= SHARD_ALL;
+    for (uint32_t shard = 1u << t->bits; shard-- > 0;)
+        shard_step_part(t, shard);
+}
+
+/* Requests. */
+
+static int add_wanted_keys(struct shard_txn *t, struct shard_part *part, struct shard_step *step)
+{
+    const struct group_forwarder *own =
+        &t->all->set->forwarders[group_of_shard(t->database, part->shard).number];
+    int rc = 0;
+
+    step->flags = t->lock_flags & ~(uint64_t)SHARD_CUTS;
+    step->age_ms = t->age_ms;
+    step->bits = t->bits;
+    step->number = step->flags & SHARD_TRACKS ? own->id : 0;
+    part->asked_all = step->flags & SHARD_ALL;
+    part->asked_keys = 0;
+    for (const struct shard_key *key = part->first_wanted;
+         key != NULL && rc == 0 && part->asked_keys < SHARD_LOCK_KEYS &&
+         buf_len(&t->all->payload) < SHARD_PAGE_BYTES;
+         key = key->next_wanted, part->asked_keys++)
+        rc = buf_append_string(&t->all->payload, shard_key_name(key));
+    return rc;
+}
+
+/* Returns the payload, or a slice without data if there is no memory. */
+static struct slice fill_step(struct shard_txn *t, struct shard_part *part, struct shard_step *step)
+{
+    const struct shard_page *page = &t->page;
+
+    buf_clear(&t->all->payload);
+    switch (part->op) {
+    case SHARD_LOCK:
+        if (add_wanted_keys(t, part, step) != 0)
+            return slice_of(NULL, 0);
+        return buf_len(&t->all->payload) > 0 ? buf_slice(&t->all->payload) : slice_str("");
+    case SHARD_FETCH:
+        step->flags = page->from.bytes[0] == DATA_SPACE_SCRIPTS ? SHARD_SCRIPTS : 0;
+        step->number = page->generation;
+        step->rows = page->rows;
+        return slice_of(page->from.bytes + page->prefix_len, page->from.len - page->prefix_len);
+    case SHARD_RELEASE:
+        step->flags = t->lock_flags & SHARD_CUTS;
+        step->number = t->backup;
+        return slice_str("");
+    case SHARD_PREPARE:
+    case SHARD_COMMIT:
+    case SHARD_RESOLVE:
+        step->flags = t->adds ? SHARD_ADDS : 0;
+        step->number = t->home->shard;
+        step->era = t->home->grant.era;
+        return part->op != SHARD_RESOLVE ? buf_slice(&part->intent) : slice_str("");
+    default:
+        return slice_str("");
+    }
+}
+
+static void send(struct shard_txn *t, struct shard_part *part)
+{
+    struct shard_step step = {.op = part->op, .id = t->id, .ticket = part->grant.ticket};
+    struct slice payload = fill_step(t, part, &step);
+    uint8_t bytes[SHARD_STEP_MAX + SHARD_MAP_BYTES] = {0};
+    struct slice head = shard_encode_step(&step, bytes);
+
+    if (part->op == SHARD_COMMIT) {
+        SHARD_FOR_PARTS (other, t)
+            if (other->op == SHARD_PREPARE)
+                bytes[head.len + other->shard / 8] |= (uint8_t)(1u << other->shard % 8);
+        head.len += SHARD_MAP_BYTES;
+    }
+    if (payload.len > LIMIT_GROUP_REQUEST)
+        group_set_expect_pause(t->all->set);
+    /* A request that finds no room stays due. */
+    if (payload.data == NULL ||
+        group_forwarder_submit(t->all->set, shard_txn_stream(t, part->shard),
+                               &(struct group_order){0}, shard_token(t->serial, part->shard),
+                               part->op == SHARD_COMMIT ? GROUP_WRITE : 0, head, payload) != 0)
+        return;
+    part->may_hold |= part->op == SHARD_LOCK;
+    shard_step_set_state(t, part, PART_ASKED);
+}
+
+void shard_step_send_due(struct shard_txn *t)
+{
+    SHARD_FOR_PARTS (part, t)
+        if (part->state == PART_DUE)
+            send(t, part);
+}
+
+void shard_step_tell(struct shard_txn *t, uint32_t shard, enum shard_op op)
+{
+    uint8_t bytes[SHARD_STEP_MAX];
+
+    ASSERT(op == SHARD_ABORT || op == SHARD_FORGET || op == SHARD_APPLY);
+    (void)group_forwarder_submit(
+        t->all->set, shard_txn_stream(t, shard), &(struct group_order){0}, SHARD_NO_TOKEN, 0,
+        shard_encode_step(&(struct shard_step){.op = op, .id = t->id}, bytes), slice_of(NULL, 0));
+}
+
+/* Answers. These return false for a malformed one. */
+
+static void check_memory(struct shard_txn *t)
+{
+    const struct data_settings *settings = t->all->set->options.settings;
+    uint64_t most = settings != NULL && settings->request_memory != 0 ? settings->request_memory
+                                                                      : LIMIT_DATA_MEMORY;
+
+    t->all->bytes += t->rows.bytes - t->counted_bytes;
+    t->counted_bytes = t->rows.bytes;
+    if (t->rows.bytes > most)
+        fail_with_reply(t, slice_str(TOO_MUCH_MEMORY));
+    else if (t->all->bytes > MEMORY_FACTOR * most && t->rows.bytes > SMALL_BYTES)
+        fail(t, -ERR_NOMEM);
+}
+
+static bool take_head(struct slice *rest, uint64_t *absent_since, struct slice *head)
+{
+    return varint_take(rest, absent_since) && varint_take_string(rest, head);
+}
+
+static bool is_valid(const struct shard_grant *g)
+{
+    return g->ticket != 0 && g->time_ms <= INT64_MAX &&
+           (g->revision + 1) >> DATA_COUNTER_BITS < DATA_ERAS && g->keys < (uint64_t)1 << 40 &&
+           g->expiring <= g->keys && g->config.policy < DATA_POLICY_COUNT &&
+           g->shard_bits <= LIMIT_SHARD_BITS && g->ordered <= 1 && g->attempt < DATA_ERAS;
+}
+
+static bool on_grant(struct shard_txn *t, struct shard_part *part, struct slice rest)
+{
+    struct slice heads = rest, head;
+    struct shard_grant grant;
+    struct data_row_key row;
+    uint64_t absent_since;
+
+    for (uint32_t i = 0; i < part->asked_keys; i++)
+        if (!take_head(&rest, &absent_since, &head))
+            return false;
+    if (!shard_take_numbers(&rest, &grant, sizeof grant) || !is_valid(&grant))
+        return false;
+    /* The counts are those of the moment at which the whole shard was locked. */
+    if (!part->has_all)
+        part->grant = grant;
+    part->grant.revision = grant.revision;
+    part->grant.untracked |= grant.untracked;
+    part->is_locked = true;
+    part->has_all |= part->asked_all;
+    for (; part->asked_keys > 0; part->asked_keys--) {
+        struct shard_key *key = part->first_wanted;
+
+        ASSERT(take_head(&heads, &absent_since, &head));
+        part->first_wanted = key->next_wanted;
+        key->version = (struct data_version){grant.revision, absent_since};
+        if (!shard_rows_learn(&t->rows,
+                              data_row_head(&row, 0, hash128_seed(key->name, key->len, grant.seed)),
+                              head.len > 0 ? &head : NULL))
+            fail(t, -ERR_NOMEM);
+    }
+    if (part->first_wanted != NULL)
+        shard_step_ask(t, part, SHARD_LOCK);
+    return true;
+}
+
+static bool on_page(struct shard_txn *t, struct slice rest)
+{
+    struct shard_page *page = &t->page;
+    struct data_row_key key = page->from;
+    struct slice suffix, value;
+    bool is_heads = page->from.bytes[0] != DATA_SPACE_SCRIPTS && page->generation == 0;
+    uint32_t count = 0;
+
+    ASSERT(page->parts > 0);
+    for (; rest.len > 1; count++) {
+        if (!varint_take_string(&rest, &suffix) || !varint_take_string(&rest, &value) ||
+            suffix.len > DATA_ROW_KEY_MAX - page->prefix_len)
+            return false;
+        key.len = page->prefix_len;
+        if (!shard_rows_learn(&t->rows, data_row_add_bytes(&key, suffix),
+                              is_heads && value.len == 0 ? NULL : &value))
+            fail(t, -ERR_NOMEM);
+    }
+    if (rest.len != 1 || (rest.data[0] && count == 0) ||
+        slice_compare(data_row_slice(&key), data_row_slice(&page->from)) < 0)
+        return false;
+    if (rest.data[0] && slice_compare(data_row_slice(&key), data_row_slice(&page->end)) < 0)
+        page->end = key;
+    if (--page->parts == 0 && t->failure == 0 &&
+        !shard_rows_cover(&t->rows, data_row_slice(&page->from), data_row_slice(&page->end)))
+        fail(t, -ERR_NOMEM);
+    return true;
+}
+
+static bool on_done(struct shard_txn *t, struct shard_part *part, struct slice payload)
+{
+    bool valid = part->op == SHARD_LOCK    ? on_grant(t, part, payload)
+                 : part->op == SHARD_FETCH ? on_page(t, payload)
+                                           : true;
+
+    if (part->op == SHARD_RELEASE || part->op == SHARD_COMMIT || part->op == SHARD_APPLY)
+        part->may_hold = false;
+    check_memory(t);
+    return valid;
+}
+
+void shard_step_on_answer(struct shard_txn *t, struct shard_part *part, int status,
+                          struct slice reply)
+{
+    struct slice payload = status == 0 ? slice_of(reply.data + 1, reply.len - 1) : reply;
+    bool woken = part->woken, valid = true;
+
+    ASSERT(part->state == PART_ASKED && status <= 0 && (status != 0 || reply.len > 0));
+    shard_step_set_state(t, part, PART_IDLE);
+    if (status != 0 && part->op == SHARD_FETCH && GROUP_BUG(SHARD_FAILED_FETCH_AS_ABSENT)) {
+        on_page(t, slice_of("", 1));
+    } else if (status != 0) {
+        fail(t, status);
+    } else if (reply.data[0] == SHARD_DONE) {
+        valid = on_done(t, part, payload);
+    } else if (reply.data[0] == SHARD_WAIT) {
+        valid = varint_take(&payload, &part->grant.ticket) && part->op <= SHARD_FETCH;
+        shard_step_set_state(t, part, woken ? PART_DUE : PART_QUEUED);
+    } else if (reply.data[0] == SHARD_LOST) {
+        if (part->op == SHARD_FETCH && GROUP_BUG(SHARD_FAILED_FETCH_AS_ABSENT))
+            on_page(t, slice_of("", 1));
+        else
+            t->lost = true;
+    } else if (reply.data[0] == '-') {
+        fail_with_reply(t, reply);
+    } else {
+        valid = false;
+    }
+    if (!valid)
+        fail(t, part->op == SHARD_COMMIT ? -ERR_UNKNOWN : -ERR_UNAVAILABLE);
+}

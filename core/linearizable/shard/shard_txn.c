@@ -1,0 +1,715 @@
+/* The state machine of a transaction across shards. Answers only leave notes in it, and its next step acts on them. */
+#include "core/linearizable/shard/shard_txn.h"
+
+#include <stdlib.h>
+
+/* After so many runs that have missed a row, a request gets a runner, where it can wait instead. */
+#define DIRECT_MISSES 3
+
+/* A transaction that leaders keep losing fails after both of these. */
+#define RESTARTS_MOST    32
+#define RESTART_TIMEOUTS 5
+
+static const uint8_t may_follow[] = {
+    [SHARD_PROBING] = 1 << SHARD_PROBING | 1 << SHARD_LOCKING,
+    [SHARD_LOCKING] = 1 << SHARD_PROBING | 1 << SHARD_EXECUTING,
+    [SHARD_EXECUTING] = 1 << SHARD_PROBING | 1 << SHARD_PREPARING,
+    [SHARD_PREPARING] = 1 << SHARD_PROBING | 1 << SHARD_COMMITTING,
+    [SHARD_COMMITTING] = 1 << SHARD_PROBING | 1 << SHARD_APPLYING,
+    [SHARD_APPLYING] = 0,
+    [SHARD_RESOLVING] = 0,
+};
+
+static void enter(struct shard_txn *t, enum shard_phase next)
+{
+    ASSERT(may_follow[t->phase] & 1 << next);
+    ASSERT(t->busy_parts == 0 && t->runner == GROUP_RUNNERS && !t->lost && t->failure == 0);
+    t->phase = next;
+}
+
+static void note_event(const struct shard_txn *t, enum group_event event)
+{
+    const struct group_set_host *host = &t->all->set->host;
+
+    host->event(host->context, group_of(t->database), event);
+}
+
+/* Lists. */
+
+static void unlist(struct shard_txn *t)
+{
+    if (t->list == NULL)
+        return;
+    *(t->previous != NULL ? &t->previous->next : &t->list->first) = t->next;
+    *(t->next != NULL ? &t->next->previous : &t->list->last) = t->previous;
+    t->list = NULL;
+}
+
+static void enlist(struct shard_txn *t, struct shard_txn_list *list)
+{
+    if (t->list == list)
+        return;
+    unlist(t);
+    t->list = list;
+    t->previous = list->last;
+    t->next = NULL;
+    *(list->last != NULL ? &list->last->next : &list->first) = t;
+    list->last = t;
+}
+
+static void make_ready(struct shard_txn *t)
+{
+    enlist(t, &t->all->ready);
+    t->all->set->due_ms = 0;
+}
+
+/* Runners. One that waits for a lock gives way, because the lock's holder may need its runner. */
+
+static bool take_runner(struct shard_txn *t)
+{
+    struct shard_set *all = t->all;
+
+    for (t->runner = 0; t->runner < GROUP_RUNNERS; t->runner++) {
+        if (all->runners[t->runner] == NULL) {
+            all->runners[t->runner] = t;
+            return true;
+        }
+    }
+    enlist(t, &all->awaiting_runner);
+    for (uint32_t i = 0; i < GROUP_RUNNERS; i++)
+        if (all->runners[i]->queued_parts > 0)
+            make_ready(all->runners[i]);
+    return false;
+}
+
+static void leave_runner(struct shard_txn *t)
+{
+    const struct group_set_host *host = &t->all->set->host;
+
+    if (t->runner == GROUP_RUNNERS)
+        return;
+    if (t->suspended)
+        ASSERT(host->resume(host->context, group_id(GROUP_NUMBERS + t->runner), true) !=
+               GROUP_SUSPENDED);
+    t->suspended = false;
+    t->all->runners[t->runner] = NULL;
+    t->runner = GROUP_RUNNERS;
+    if (t->all->awaiting_runner.first != NULL)
+        make_ready(t->all->awaiting_runner.first);
+}
+
+void shard_txn_wake_runner(struct group_set *s, uint32_t runner)
+{
+    if (s->shards != NULL && runner < GROUP_RUNNERS && s->shards->runners[runner] != NULL)
+        make_ready(s->shards->runners[runner]);
+}
+
+/* Life. */
+
+static void take_serial(struct shard_txn *t)
+{
+    t->serial = t->id.serial = ++t->all->serial;
+    t->alive_ms = t->all->set->now_ms;
+    hashmap_add(&t->all->txns, &t->node, t->serial);
+}
+
+struct shard_txn *shard_txn_new(struct shard_set *all, uint32_t database, uint32_t bits,
+                                shard_ended_fn *ended, void *arg)
+{
+    struct shard_txn *t = calloc(1, sizeof *t + (sizeof(struct shard_part *) << bits));
+
+    ASSERT(bits <= all->set->known_bits[database]);
+    if (t == NULL)
+        return NULL;
+    t->all = all;
+    t->id.coordinator = all->coordinator;
+    t->database = database;
+    t->bits = bits;
+    t->age_ms = all->set->wall_ms;
+    t->started_ms = all->set->now_ms;
+    t->ended = ended;
+    t->arg = arg;
+    t->by_shard = (struct shard_part **)(t + 1);
+    t->runner = GROUP_RUNNERS;
+    resp_init(&t->reply);
+    take_serial(t);
+    rand_seed(&t->rows.rand, all->coordinator + t->serial);
+    all->unanswered += ended != NULL;
+    return t;
+}
+
+static void forget_rows(struct shard_txn *t)
+{
+    if (t->rows.bytes > LIMIT_GROUP_REQUEST && t->all->set->view != NULL)
+        group_set_expect_pause(t->all->set);
+    t->all->bytes -= t->counted_bytes;
+    t->counted_bytes = 0;
+    hashmap_free(&t->generations);
+    shard_rows_free(&t->rows);
+    t->reference = NULL;
+}
+
+static void destroy(struct shard_txn *t)
+{
+    leave_runner(t);
+    unlist(t);
+    hashmap_remove(&t->all->txns, &t->node);
+    t->all->unanswered -= t->ended != NULL;
+    forget_rows(t);
+    for (struct shard_key *key = hashmap_next(&t->keys, NULL), *next; key != NULL; key = next) {
+        next = hashmap_next(&t->keys, &key->node);
+        free(key);
+    }
+    hashmap_free(&t->keys);
+    for (struct shard_part *part; (part = t->parts) != NULL; free(part)) {
+        t->parts = part->next;
+        buf_free(&part->intent);
+        buf_free(&part->records);
+    }
+    struct buf *const buffers[] = {&t->request, &t->error,    &t->effects,
+                                   &t->records, &t->messages, &t->scratch};
+
+    for (size_t i = 0; i < sizeof buffers / sizeof(struct buf *); i++)
+        buf_free(buffers[i]);
+    resp_free(&t->reply);
+    free(t);
+}
+
+void shard_txn_close(struct shard_set *all)
+{
+    all->set->view = NULL; /* nothing is sent any more */
+    for (struct shard_txn *t = hashmap_next(&all->txns, NULL), *next; t != NULL; t = next) {
+        next = hashmap_next(&all->txns, &t->node);
+        destroy(t);
+    }
+    hashmap_free(&all->txns);
+}
+
+static void answer(struct shard_txn *t, int status, struct slice reply)
+{
+    shard_ended_fn *ended = t->ended;
+
+    if (ended == NULL)
+        return;
+    t->ended = NULL;
+    t->all->unanswered--;
+    ended(t, status == -ERR_UNKNOWN && !(t->flags & GROUP_WRITE) ? -ERR_UNAVAILABLE : status,
+          reply);
+}
+
+/* The events follow the decision, so they are published at most once, and only if the transaction takes effect. */
+static void answer_with_reply(struct shard_txn *t)
+{
+    size_t len = resp_len(&t->reply);
+
+    if (t->ended == NULL)
+        return;
+    while (buf_len(&t->messages) > 0)
+        group_lead_emit(t->all->set, t->database, &t->messages, &(size_t){0});
+    if (len == buf_len(&t->reply.buf)) {
+        answer(t, 0, buf_slice(&t->reply.buf));
+        return;
+    }
+    buf_clear(&t->scratch);
+    uint8_t *whole = buf_reserve(&t->scratch, len);
+
+    if (whole != NULL)
+        resp_read(&t->reply, whole, len);
+    answer(t, whole != NULL ? 0 : -ERR_UNKNOWN, slice_of(whole, whole != NULL ? len : 0));
+}
+
+/* No COMMIT of this ID can succeed any more, or none was sent. */
+static void abort_parts(struct shard_txn *t)
+{
+    ASSERT(t->phase <= SHARD_COMMITTING);
+    leave_runner(t);
+    SHARD_FOR_PARTS (part, t)
+        if (part->may_hold)
+            shard_step_tell(t, part->shard, SHARD_ABORT);
+}
+
+static void fail(struct shard_txn *t)
+{
+    bool is_unknown = t->failure == -ERR_UNKNOWN;
+
+    ASSERT(!is_unknown || t->phase == SHARD_COMMITTING);
+    if (!is_unknown || GROUP_BUG(SHARD_ABORTS_UNKNOWN_COMMIT))
+        abort_parts(t);
+    answer(t, t->failure, t->failure == 0 ? buf_slice(&t->error) : slice_of(NULL, 0));
+    destroy(t);
+}
+
+/* Starting. */
+
+static bool is_stalled(const struct shard_txn *t, const struct shard_part *part)
+{
+    return group_forwarder_is_stalled(t->all->set, shard_txn_stream(t, part->shard));
+}
+
+/* Locks in the other shards would hold up their requests while this transaction waits. */
+static void probe(struct shard_txn *t)
+{
+    ASSERT(t->phase == SHARD_PROBING && t->parts != NULL);
+    SHARD_FOR_PARTS (part, t)
+        if (!t->has_probed && t->parts->next != NULL && is_stalled(t, part))
+            shard_step_ask(t, part, SHARD_PING);
+    t->has_probed |= t->busy_parts > 0;
+    make_ready(t);
+}
+
+static int start(struct shard_txn *t)
+{
+    if (t->parts == NULL)
+        shard_step_part(t, 0);
+    if (t->failure != 0) {
+        destroy(t);
+        return -ERR_NOMEM;
+    }
+    probe(t);
+    return 0;
+}
+
+static void declare_key(void *txn, struct slice name)
+{
+    if (shard_step_find_key(txn, name) == NULL)
+        shard_step_add_key(txn, name);
+}
+
+int shard_txn_start_request(struct shard_txn *t, uint64_t token, uint32_t flags,
+                            struct slice request)
+{
+    struct shard_reach reach = {0};
+
+    if (request.len > LIMIT_GROUP_REQUEST)
+        group_set_expect_pause(t->all->set);
+    if (buf_append(&t->request, request.data, request.len) != 0 ||
+        shard_keys_visit(request, flags, declare_key, t, &reach) != 0)
+        t->failure = -ERR_NOMEM;
+    t->token = token;
+    t->flags = flags;
+    t->lock_flags = (flags & GROUP_WRITE ? SHARD_EXCLUSIVE : 0) |
+                    (flags & GROUP_SCRIPT ? SHARD_SCRIPTS : 0) |
+                    (group_is_tracked(flags) ? SHARD_TRACKS : 0) |
+                    (reach.watches ? SHARD_WATCHES : 0) | (reach.no_touch ? SHARD_NO_TOUCH : 0);
+    if (reach.all)
+        shard_step_want_all(t);
+    note_event(t, GROUP_EVENT_CROSSES);
+    return start(t);
+}
+
+int shard_txn_start_run(struct shard_txn *t, uint64_t lock_flags,
+                        void (*run)(struct shard_txn *t, struct data_txn *txn))
+{
+    t->run = run;
+    t->flags = lock_flags & SHARD_EXCLUSIVE ? GROUP_WRITE : 0;
+    t->lock_flags = lock_flags;
+    shard_step_want_all(t);
+    return start(t);
+}
+
+bool shard_txn_roams(const struct shard_txn *t)
+{
+    const struct shard_key *first = hashmap_next(&t->keys, NULL), *key = first;
+
+    while (key != NULL && key->shard == first->shard)
+        key = hashmap_next(&t->keys, &key->node);
+    return key != NULL || t->page.prefix_len == DATA_TABLE_PREFIX || t->counts_all ||
+           (first != NULL && t->parts->next != NULL && !(t->lock_flags & SHARD_ALL));
+}
+
+/* It keeps its age, and locks at once all that it has found to need. */
+static void restart(struct shard_txn *t)
+{
+    const struct group_set *s = t->all->set;
+
+    if (++t->restarts > RESTARTS_MOST &&
+        s->now_ms > t->started_ms + RESTART_TIMEOUTS * (uint64_t)s->options.timeout_ms) {
+        t->failure = -ERR_UNAVAILABLE;
+        fail(t);
+        return;
+    }
+    abort_parts(t);
+    forget_rows(t);
+    hashmap_remove(&t->all->txns, &t->node);
+    take_serial(t);
+    SHARD_FOR_PARTS (part, t) {
+        shard_step_set_state(t, part, PART_IDLE);
+        *part = (struct shard_part){.next = part->next,
+                                    .shard = part->shard,
+                                    .intent = part->intent,
+                                    .records = part->records};
+    }
+    for (struct shard_key *key = hashmap_next(&t->keys, NULL); key != NULL;
+         key = hashmap_next(&t->keys, &key->node))
+        shard_step_want(t, key);
+    if (GROUP_BUG(SHARD_RESTART_LOSES_AGE))
+        t->age_ms = s->wall_ms;
+    t->lost = false;
+    t->home = NULL;
+    t->misses = 0;
+    enter(t, SHARD_PROBING);
+    note_event(t, GROUP_EVENT_RESTARTS);
+    probe(t);
+}
+
+/* Executing. */
+
+static int run_builtin(struct shard_txn *t)
+{
+    struct data_txn txn;
+
+    data_begin(&txn, &t->keyspace, &t->effects);
+    t->run(t, &txn);
+    if (t->reply.failed)
+        data_txn_fail(&txn, -ERR_NOMEM);
+    int rc = data_end(&txn);
+
+    if (rc != 0) {
+        resp_clear(&t->reply);
+        t->reply.failed = false;
+        resp_error(&t->reply, txn.failure);
+    }
+    return rc;
+}
+
+static void clear_wait(struct data_wait *wait)
+{
+    group_block_free_wait(wait);
+    *wait = (struct data_wait){.woken = wait->woken, .ready = wait->ready};
+}
+
+/* A blocking command that proves long has something to return, so its runner needs no `wait`. */
+static bool needs_runner(const struct shard_txn *t)
+{
+    if (t->run != NULL || t->all->set->host.suspend == NULL)
+        return false;
+    return t->flags & GROUP_SCRIPT || t->miss == SHARD_TOO_LONG ||
+           (t->misses >= DIRECT_MISSES && t->wait == NULL);
+}
+
+static int run(struct shard_txn *t)
+{
+    const struct group_set_host *host = &t->all->set->host;
+    struct group_id runner = group_id(GROUP_NUMBERS + t->runner);
+
+    if (t->suspended)
+        return host->resume(host->context, runner, false);
+    shard_view_begin(t);
+    if (t->wait != NULL)
+        clear_wait(t->wait);
+    if (t->runner != GROUP_RUNNERS)
+        return host->script(host->context, runner, &t->keyspace, &t->effects,
+                            buf_slice(&t->request), t->flags & (GROUP_WRITE | GROUP_SCRIPT),
+                            &t->reply);
+    if (t->run != NULL)
+        return run_builtin(t);
+    return data_request_execute_waiting(&t->keyspace, &t->effects, buf_slice(&t->request),
+                                        t->flags & GROUP_WRITE, &t->reply, t->wait);
+}
+
+/* Even an error depends on what the request has read, so no reply leaves before every shard has confirmed its locks. */
+static void prepare(struct shard_txn *t, int rc)
+{
+    SHARD_FOR_PARTS (part, t) {
+        if (rc != 0)
+            buf_clear(&part->intent);
+        if (t->home == NULL && buf_len(&part->intent) > 0)
+            t->home = part;
+    }
+    if (rc != 0)
+        buf_clear(&t->messages);
+    if (rc != 0 && t->wait != NULL)
+        clear_wait(t->wait);
+    /* A read that has to write, as PFCOUNT does. */
+    if (t->home != NULL && !(t->lock_flags & SHARD_EXCLUSIVE)) {
+        t->lock_flags |= SHARD_EXCLUSIVE;
+        restart(t);
+        return;
+    }
+    enter(t, SHARD_PREPARING);
+    if (t->home == NULL && GROUP_BUG(SHARD_REPLY_UNCONFIRMED))
+        answer_with_reply(t);
+    SHARD_FOR_PARTS (part, t)
+        if (part != t->home)
+            shard_step_ask(t, part, buf_len(&part->intent) > 0 ? SHARD_PREPARE : SHARD_RELEASE);
+    make_ready(t);
+}
+
+static void execute(struct shard_txn *t)
+{
+    const struct group_set *s = t->all->set;
+
+    if (t->runner == GROUP_RUNNERS && needs_runner(t) && !take_runner(t))
+        return;
+    int rc = run(t);
+
+    t->suspended = rc == GROUP_SUSPENDED;
+    if (t->suspended) {
+        if (t->busy_parts > 0 || t->failure != 0 || s->host.resume_ms == NULL ||
+            s->host.resume_ms(s->host.context, group_id(GROUP_NUMBERS + t->runner)) <= s->now_ms)
+            make_ready(t);
+        return;
+    }
+    leave_runner(t);
+    if (t->reply.failed && t->failure == 0)
+        t->failure = -ERR_NOMEM;
+    if (rc == -ERR_INTERNAL && t->failure == 0)
+        t->failure = -ERR_UNAVAILABLE;
+    t->misses += t->miss == SHARD_MISSED_ROWS;
+    if (t->miss != SHARD_NO_MISS || t->failure != 0)
+        make_ready(t);
+    else
+        prepare(t, rc);
+}
+
+/* Deciding. */
+
+/* A client that caches must get the invalidations of its write before the reply. */
+static bool awaits_invalidations(const struct shard_txn *t)
+{
+    SHARD_FOR_PARTS (part, t)
+        if (t->all->set->forwarders[group_of_shard(t->database, part->shard).number]
+                .tracking.mode != GROUP_TRACK_OFF)
+            return true;
+    return false;
+}
+
+static void apply(struct shard_txn *t)
+{
+    enter(t, SHARD_APPLYING);
+    SHARD_FOR_PARTS (part, t)
+        if (part->op == SHARD_PREPARE)
+            shard_step_ask(t, part, SHARD_APPLY);
+    if (t->busy_parts > 0 && GROUP_BUG(SHARD_FORGETS_EARLY))
+        shard_step_tell(t, t->home->shard, SHARD_FORGET);
+    shard_step_send_due(t);
+    if (t->busy_parts == 0 || (t->run == NULL && !awaits_invalidations(t)))
+        answer_with_reply(t);
+    if (t->busy_parts == 0)
+        destroy(t);
+}
+
+/* If a shard has not applied, the home's leader asks it again later. */
+static void end_applying(struct shard_txn *t)
+{
+    if (t->failure == 0 && buf_len(&t->error) == 0 && !t->lost)
+        shard_step_tell(t, t->home->shard, SHARD_FORGET);
+    answer_with_reply(t);
+    destroy(t);
+}
+
+static void end_resolving(struct shard_txn *t)
+{
+    if ((t->failure == 0 && buf_len(&t->error) == 0) || GROUP_BUG(SHARD_SILENCE_AS_ABORT))
+        shard_step_tell(t, t->resolver, t->lost || t->failure != 0 ? SHARD_ABORT : SHARD_APPLY);
+    destroy(t);
+}
+
+/* All answers of the phase have come, and are good. */
+static void advance(struct shard_txn *t)
+{
+    switch (t->phase) {
+    case SHARD_PROBING:
+        enter(t, SHARD_LOCKING);
+        SHARD_FOR_PARTS (part, t)
+            shard_step_ask(t, part, SHARD_LOCK);
+        shard_step_send_due(t);
+        return;
+    case SHARD_LOCKING:
+        enter(t, SHARD_EXECUTING);
+        execute(t);
+        return;
+    case SHARD_EXECUTING:
+        execute(t);
+        return;
+    case SHARD_PREPARING:
+        if (t->home == NULL) {
+            answer_with_reply(t);
+            destroy(t);
+            return;
+        }
+        enter(t, SHARD_COMMITTING);
+        shard_step_ask(t, t->home, SHARD_COMMIT);
+        shard_step_send_due(t);
+        return;
+    case SHARD_COMMITTING:
+        apply(t);
+        return;
+    case SHARD_APPLYING:
+    case SHARD_RESOLVING:
+        break;
+    }
+    UNREACHABLE();
+}
+
+static void step(struct shard_txn *t)
+{
+    if (t->phase >= SHARD_APPLYING) {
+        shard_step_send_due(t);
+        if (t->busy_parts == 0)
+            (t->phase == SHARD_APPLYING ? end_applying : end_resolving)(t);
+    } else if (t->failure != 0 || buf_len(&t->error) > 0) {
+        fail(t);
+    } else if (t->lost) {
+        restart(t);
+    } else if (t->busy_parts == 0) {
+        advance(t);
+    } else {
+        shard_step_send_due(t);
+        if (t->queued_parts > 0 && t->all->awaiting_runner.first != NULL)
+            leave_runner(t);
+    }
+}
+
+void shard_txn_turn(struct shard_set *all)
+{
+    uint64_t until_ms = group_clock_ms(all->set) + GROUP_TURN_MS;
+
+    /* A request that has used up its time slice is ready again at once. */
+    for (size_t steps = 4 * all->txns.count; all->ready.first != NULL && steps > 0; steps--) {
+        struct shard_txn *t = all->ready.first;
+        bool is_long = t->phase == SHARD_EXECUTING || t->phase == SHARD_LOCKING;
+
+        unlist(t);
+        step(t);
+        if (is_long && group_clock_ms(all->set) >= until_ms)
+            return;
+    }
+}
+
+/* Answers, messages and time. */
+
+void shard_txn_on_reply(struct shard_set *all, uint64_t serial, uint32_t shard, int status,
+                        struct slice reply)
+{
+    struct shard_txn *t = hashmap_find(&all->txns, serial);
+
+    if (t == NULL)
+        return;
+    shard_step_on_answer(t, t->by_shard[shard], status, reply);
+    if (t->busy_parts == 0 || t->by_shard[shard]->state != PART_IDLE || t->lost ||
+        t->failure != 0 || buf_len(&t->error) > 0)
+        make_ready(t);
+}
+
+void shard_txn_on_wake(struct group_set *s, const struct group_msg_WAKE *m)
+{
+    struct shard_txn *t = s->shards != NULL && m->coordinator == s->shards->coordinator
+                              ? hashmap_find(&s->shards->txns, m->serial)
+                              : NULL;
+    struct group_id group = group_id(m->group);
+
+    /* From PREPARING on, the answers tell. */
+    if (t == NULL || t->phase > SHARD_EXECUTING || group_database(group) != t->database ||
+        group_shard(group) >> t->bits != 0 || t->by_shard[group_shard(group)] == NULL)
+        return;
+    struct shard_part *part = t->by_shard[group_shard(group)];
+
+    t->lost |= m->lost != 0;
+    if (part->state == PART_QUEUED)
+        shard_step_set_state(t, part, PART_DUE);
+    else
+        part->woken = true;
+    make_ready(t);
+}
+
+static void send_alive(struct shard_txn *t)
+{
+    struct group_set *s = t->all->set;
+
+    t->alive_ms = s->now_ms;
+    SHARD_FOR_PARTS (part, t) {
+        const struct group_forwarder *f = shard_txn_stream(t, part->shard);
+
+        if ((part->may_hold || part == t->home) && f->peer.member != RING_NO_OWNER)
+            group_link_send(
+                s, f->peer, f->group,
+                &(struct group_msg){GROUP_MSG_ALIVE, .u.ALIVE = {.coordinator = t->id.coordinator,
+                                                                 .serial = t->id.serial}});
+    }
+}
+
+static void tick(struct shard_txn *t)
+{
+    const struct group_set *s = t->all->set;
+    bool has_work = t->suspended && t->busy_parts == 0;
+
+    if (s->now_ms >= t->alive_ms + s->options.election_ms / 2 && t->serial == t->id.serial &&
+        t->id.coordinator == t->all->coordinator)
+        send_alive(t);
+    SHARD_FOR_PARTS (part, t) {
+        if (part->state == PART_QUEUED)
+            shard_step_set_state(t, part, PART_DUE);
+        has_work |= part->state == PART_DUE;
+        t->lost |= part->state == PART_ASKED && !t->has_probed && t->parts->next != NULL &&
+                   (t->phase == SHARD_LOCKING || t->phase == SHARD_EXECUTING) &&
+                   s->now_ms >= t->started_ms + s->options.election_ms && is_stalled(t, part);
+    }
+    if (has_work || t->lost)
+        make_ready(t);
+}
+
+void shard_txn_tick(struct shard_set *all)
+{
+    for (struct shard_txn *t = hashmap_next(&all->txns, NULL); t != NULL;
+         t = hashmap_next(&all->txns, &t->node))
+        tick(t);
+    /* The transaction that was woken for a free runner may have ended instead. */
+    if (all->awaiting_runner.first != NULL)
+        make_ready(all->awaiting_runner.first);
+}
+
+/* Recovery. */
+
+/* NULL also if this worker does not know the other shards yet. */
+static struct shard_txn *recover(struct group_set *s, struct group_id group, struct shard_id id,
+                                 uint32_t home, enum shard_phase phase)
+{
+    struct shard_set *all = shard_set_of(s);
+    uint32_t database = group_database(group);
+    struct shard_txn *t = all != NULL && home >> s->known_bits[database] == 0
+                              ? shard_txn_new(all, database, s->known_bits[database], NULL, NULL)
+                              : NULL;
+
+    if (t == NULL)
+        return NULL;
+    t->id = id;
+    t->phase = phase;
+    t->resolver = group_shard(group);
+    if ((t->home = shard_step_part(t, home)) == NULL) {
+        destroy(t);
+        return NULL;
+    }
+    make_ready(t);
+    return t;
+}
+
+bool shard_txn_resolve(struct group_set *s, struct group_id group, struct shard_id id,
+                       uint32_t home, uint32_t home_era)
+{
+    struct shard_txn *t = recover(s, group, id, home, SHARD_RESOLVING);
+
+    if (t == NULL)
+        return false;
+    t->home->grant.era = home_era;
+    shard_step_ask(t, t->home, SHARD_RESOLVE);
+    return true;
+}
+
+bool shard_txn_finish(struct group_set *s, struct group_id home, struct shard_id id,
+                      const uint8_t prepared[SHARD_MAP_BYTES])
+{
+    struct shard_txn *t = recover(s, home, id, group_shard(home), SHARD_APPLYING);
+
+    for (uint32_t shard = 0; t != NULL && shard < LIMIT_SHARDS; shard++) {
+        if (!(prepared[shard / 8] & 1u << shard % 8))
+            continue;
+        struct shard_part *part = shard >> t->bits == 0 ? shard_step_part(t, shard) : NULL;
+
+        if (part != NULL)
+            shard_step_ask(t, part, SHARD_APPLY);
+        else
+            t->failure = -ERR_UNAVAILABLE;
+    }
+    return t != NULL;
+}

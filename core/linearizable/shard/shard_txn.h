@@ -1,0 +1,212 @@
+/* A transaction across shards at its coordinator. For the files of this folder only. shard_txn.c drives it, and alone
+ * changes its phase. shard_step.c exchanges its requests, shard_view.c is its keyspace, and shard_writes.c makes intents. */
+#ifndef CLOCKWISE_CORE_SHARD_SHARD_TXN_H
+#define CLOCKWISE_CORE_SHARD_SHARD_TXN_H
+
+#include "core/linearizable/data/data_shard.h"
+#include "core/linearizable/shard/shard_intent.h"
+#include "core/linearizable/shard/shard_rows.h"
+#include "core/linearizable/shard/shard_set.h"
+
+/*   PROBING ──► LOCKING ──► EXECUTING ──► PREPARING ──► COMMITTING ──► APPLYING
+ *      ▲           ▲            │             │              │            ▲
+ *      └───────────┴────────────┴─────────────┴──────────────┘        RESOLVING
+ *                             it starts again
+ *
+ * It can end in any phase. One that writes nothing ends in PREPARING. A leader that recovers a transaction for a silent
+ * coordinator begins in RESOLVING or APPLYING. */
+enum shard_phase {
+    SHARD_PROBING, /* it holds no lock, and waits for a shard that has not answered lately */
+    SHARD_LOCKING,
+    SHARD_EXECUTING,
+    SHARD_PREPARING,
+    SHARD_COMMITTING,
+    SHARD_APPLYING,
+    SHARD_RESOLVING
+};
+
+/* A key that the transaction locks. It is kept when that starts again. */
+struct shard_key {
+    struct hashmap_node node;
+    struct shard_key *next_wanted; /* in its shard */
+    struct data_version version;
+    uint32_t shard, len;
+    uint8_t name[];
+};
+
+/* A shard has at most one request of a transaction at a time. */
+enum shard_part_state {
+    PART_IDLE,
+    PART_DUE, /* its request has yet to be submitted */
+    PART_ASKED,
+    PART_QUEUED /* it was told to wait for a lock */
+};
+
+/* What a transaction has in one shard. */
+struct shard_part {
+    struct shard_part *next;
+    uint32_t shard;
+    enum shard_part_state state;
+    enum shard_op op;
+    bool woken;     /* while it was asked */
+    bool may_hold;  /* the shard may have locks or an intent of the transaction */
+    bool is_locked; /* it has a grant */
+    bool has_all;
+    struct shard_grant grant;
+    struct shard_key *first_wanted, *last_wanted; /* that are not locked yet */
+    uint32_t asked_keys;
+    bool asked_all;
+
+    struct buf intent, records;
+    uint64_t new_generations;
+};
+
+/* The page of rows that the transaction waits for. Heads come from all shards. */
+struct shard_page {
+    struct data_row_key from, end; /* the second is as far as all answers so far reach */
+    size_t prefix_len;
+    uint64_t generation; /* in its shard */
+    uint32_t rows, parts;
+};
+
+/* Why a run of the request has been given up. */
+enum shard_miss { SHARD_NO_MISS, SHARD_MISSED_ROWS, SHARD_TOO_LONG };
+
+typedef void shard_ended_fn(struct shard_txn *t, int status, struct slice reply);
+
+struct shard_txn {
+    struct hashmap_node node;
+    struct shard_set *all;
+    struct shard_id id;
+    uint64_t serial; /* of its tokens; that of `id` unless it is recovered */
+    uint32_t database, bits;
+    enum shard_phase phase;
+    uint64_t age_ms, started_ms, alive_ms;
+    uint32_t restarts;
+    bool has_probed;
+
+    /* It is in at most one list. */
+    struct shard_txn_list *list;
+    struct shard_txn *previous, *next;
+
+    /* Its client. `ended` is NULL once it has been called, and gets an outcome as host.reply does. */
+    shard_ended_fn *ended;
+    void *arg;
+    uint64_t token; /* for host.track */
+    uint32_t flags; /* enum group_request_flags */
+    struct buf request;
+    void (*run)(struct shard_txn *t,
+                struct data_txn *txn); /* instead of a request; it writes `reply` */
+    struct data_wait *wait;            /* of a blocking command */
+    uint64_t lock_flags;               /* enum shard_step_flags */
+    uint64_t backup;                   /* with SHARD_CUTS */
+
+    struct hashmap keys;
+    struct shard_part *parts, **by_shard;
+    uint32_t busy_parts, queued_parts;
+    struct shard_part *home;
+    uint32_t resolver; /* the shard for which a leader recovers it */
+
+    /* What the answers so far have brought. */
+    bool lost;
+    int failure;      /* an outcome's status */
+    struct buf error; /* a reply for the client */
+
+    /* Its keyspace, until it starts again. */
+    struct shard_rows rows;
+    size_t counted_bytes;
+    struct hashmap generations;
+    const struct shard_part *reference; /* its grant has the seed, the settings and the scripts */
+    struct shard_page page;
+
+    /* The current run. */
+    struct data_keyspace keyspace;
+    struct data_leader leader;
+    struct data_settings settings;
+    uint64_t time_ms, work;
+    uint32_t runner; /* GROUP_RUNNERS: none */
+    bool suspended;
+    uint32_t misses;
+    enum shard_miss miss;
+    bool counts_all; /* the state counts the keys of all shards */
+    bool adds;
+    struct shard_row *cursor;
+    struct buf effects, records, messages, scratch;
+    struct resp_out reply;
+};
+
+#define SHARD_FOR_PARTS(part, t)                                                                   \
+    for (struct shard_part *part = (t)->parts; (part) != NULL; (part) = (part)->next)
+
+/* In a transaction's keyspace, a generation of a shard is that generation and the shard. New ones are above these. */
+#define SHARD_NEW_GENERATIONS ((uint64_t)1 << 62)
+
+struct shard_generation {
+    struct hashmap_node node; /* its hash is the generation in the transaction's keyspace */
+    uint32_t reads;
+    bool dropped; /* no head of its shard refers to it any more */
+};
+
+static inline struct slice shard_key_name(const struct shard_key *key)
+{
+    return slice_of(key->name, key->len);
+}
+
+static inline struct group_forwarder *shard_txn_stream(const struct shard_txn *t, uint32_t shard)
+{
+    return &t->all->set->controls[group_of_shard(t->database, shard).number];
+}
+
+/* shard_txn.c. NULL without memory. The caller sets the client's fields, and starts it. */
+struct shard_txn *shard_txn_new(struct shard_set *all, uint32_t database, uint32_t bits,
+                                shard_ended_fn *ended, void *arg);
+/* Both return 0, or free the transaction and return -ERR_NOMEM. The second locks all shards. */
+int shard_txn_start_request(struct shard_txn *t, uint64_t token, uint32_t flags,
+                            struct slice request);
+int shard_txn_start_run(struct shard_txn *t, uint64_t lock_flags,
+                        void (*run)(struct shard_txn *t, struct data_txn *txn));
+/* Has it used keys of several shards, or all keys? */
+bool shard_txn_roams(const struct shard_txn *t);
+/* A leader ends a transaction that is prepared, or committed, in its group. False without memory. */
+bool shard_txn_resolve(struct group_set *s, struct group_id group, struct shard_id id,
+                       uint32_t home, uint32_t home_era);
+bool shard_txn_finish(struct group_set *s, struct group_id home, struct shard_id id,
+                      const uint8_t prepared[SHARD_MAP_BYTES]);
+void shard_txn_on_reply(struct shard_set *all, uint64_t serial, uint32_t shard, int status,
+                        struct slice reply);
+void shard_txn_turn(struct shard_set *all);
+void shard_txn_tick(struct shard_set *all);
+void shard_txn_close(struct shard_set *all);
+
+/* shard_step.c. A lack of memory is the transaction's `failure`, and the result is then NULL. */
+struct shard_part *shard_step_part(struct shard_txn *t, uint32_t shard);
+void shard_step_set_state(struct shard_txn *t, struct shard_part *part,
+                          enum shard_part_state state);
+/* Make a request due. */
+void shard_step_ask(struct shard_txn *t, struct shard_part *part, enum shard_op op);
+struct shard_key *shard_step_find_key(const struct shard_txn *t, struct slice name);
+/* Add a key to those that its shard has yet to lock. The second is for a key that the transaction has already. */
+struct shard_part *shard_step_add_key(struct shard_txn *t, struct slice name);
+void shard_step_want(struct shard_txn *t, struct shard_key *key);
+/* Add a part for every shard, and have them locked as a whole. */
+void shard_step_want_all(struct shard_txn *t);
+void shard_step_send_due(struct shard_txn *t);
+/* Send a request whose answer nobody needs. If it is lost, the shard finds out by itself. */
+void shard_step_tell(struct shard_txn *t, uint32_t shard, enum shard_op op);
+void shard_step_on_answer(struct shard_txn *t, struct shard_part *part, int status,
+                          struct slice reply);
+
+/* shard_view.c. Prepare t->keyspace for a run. */
+void shard_view_begin(struct shard_txn *t);
+/* NULL if the transaction has none for this generation, or with `adds`, no memory. */
+struct shard_generation *shard_view_generation(struct shard_txn *t, uint64_t generation, bool adds);
+
+/* shard_writes.c: the `end` of struct data_remote. */
+void shard_writes_collect(struct data_txn *txn);
+/* Add a change to a shard's intent. Without a value it is a delete. */
+void shard_writes_add(struct data_txn *txn, struct shard_part *part, enum shard_change change,
+                      struct slice rest, const struct slice *values, size_t count);
+void shard_writes_add_settings(struct data_txn *txn, struct shard_part *part,
+                               const struct shard_settings *settings);
+
+#endif
