@@ -6,7 +6,7 @@
 #include "base/log.h"
 #include "gossipd/admin.h"
 #include "gossipd/health/admin_database.h"
-#include "gossipd/health/admin_shards.h"
+#include "gossipd/health/shard_summary.h"
 
 #include <ftw.h>
 #include <stdlib.h>
@@ -133,7 +133,7 @@ static void fill_numbers(struct gossipd *g, const struct health *h, struct statu
     v->shard_count = 0;
     GROUP_FOR_OPEN (group, &h->view)
         if (group_shards(&h->view, group_database(group)) > 1)
-            v->shards[v->shard_count++] = admin_shards_describe(h, group);
+            v->shards[v->shard_count++] = shard_summary_describe(h, group);
     v->replicas_to_copy = v->replicas_copied = 0;
     if (h->view.epoch != 0 && ring_change_is_open(&h->view))
         admin_show_progress(g, &h->view, &v->replicas_to_copy, &v->replicas_copied);

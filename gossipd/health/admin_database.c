@@ -4,7 +4,7 @@
 #include "base/table.h"
 #include "core/linearizable/group/group_place.h"
 #include "gossipd/health/admin_group_show.h"
-#include "gossipd/health/admin_shards.h"
+#include "gossipd/health/shard_summary.h"
 
 #define LEADERS_SHOWN 8
 
@@ -42,9 +42,9 @@ static struct status_database available_size(const struct health *h)
 void admin_database_sizes(const struct health *h, struct status_database *sizes)
 {
     for (uint32_t db = 0; db < LIMIT_DATABASES; db++) {
-        struct shards_summary sum;
+        struct shard_summary sum;
 
-        admin_shards_sum(h, db, &sum);
+        shard_summary_make(h, db, &sum);
         sizes[db] = sum.size;
     }
     if (!is_linearizable(h, 0))
@@ -56,7 +56,7 @@ struct entry {
     const struct health *h;
     uint32_t db;
     bool linearizable;
-    struct shards_summary sum; /* if it is */
+    struct shard_summary sum; /* if it is */
 };
 
 static bool is_listed(const struct health *h, uint32_t databases, uint32_t db, struct entry *e)
@@ -64,7 +64,7 @@ static bool is_listed(const struct health *h, uint32_t databases, uint32_t db, s
     if (!(databases >> db & 1) || !admin_database_exists(h, db))
         return false;
     *e = (struct entry){.h = h, .db = db, .linearizable = is_linearizable(h, db)};
-    admin_shards_sum(h, db, &e->sum);
+    shard_summary_make(h, db, &e->sum);
     return true;
 }
 
@@ -142,7 +142,7 @@ static void print_load(const struct entry *e, FILE *out)
     const struct group_health *busiest =
         &e->h->groups[group_of_shard(e->db, e->sum.busiest).number];
     const struct status_shard largest =
-        admin_shards_describe(e->h, group_of_shard(e->db, e->sum.largest));
+        shard_summary_describe(e->h, group_of_shard(e->db, e->sum.largest));
     uint32_t share = crossing_share(&e->sum.crossing);
     char text[TABLE_NUMBER];
 
@@ -173,7 +173,7 @@ static void print_leaders(const struct entry *e, FILE *out)
 
 static void add_shard(struct table *t, const struct health *h, struct group_id group)
 {
-    const struct status_shard s = admin_shards_describe(h, group);
+    const struct status_shard s = shard_summary_describe(h, group);
     const char *leader = status_seg_leader_name(&s, &h->view);
     char text[TABLE_NUMBER];
 
@@ -189,13 +189,13 @@ static void print_shards(struct gossipd *g, const struct entry *e, bool all, FIL
 {
     char members[GROUP_MEMBERS_TEXT];
     uint8_t chosen[LIMIT_SHARDS];
-    uint32_t count = all ? e->sum.count : admin_shards_choose(e->h, e->db, chosen);
+    uint32_t count = all ? e->sum.count : shard_summary_choose(e->h, e->db, chosen);
     struct table t;
 
     fprintf(out, "\ndatabase %u has %u %s%s: ", e->db, e->sum.count,
             e->h->view.shards[e->db].ordered ? "ordered " : "",
             e->sum.count == 1 ? "shard" : "shards");
-    admin_shards_print_states(e->h, e->db, out);
+    shard_summary_print_states(e->h, e->db, out);
     fputc('\n', out);
     if (e->sum.count > 1) {
         print_leaders(e, out);
@@ -250,7 +250,7 @@ void admin_database_print(struct gossipd *g, const struct health *h,
         table_add(&t, "%s", state_of(&e));
         table_add(&t, "%s",
                   e.linearizable && !serves(&e) ? "no leader"
-                                                : admin_shards_leader_text(h, &e.sum, leader));
+                                                : shard_summary_leader_text(h, &e.sum, leader));
         table_add(&t, "%u", shards_of(&e));
         add_size(&t, &sizes[db]);
     }
@@ -278,7 +278,7 @@ static void json_shards(const struct entry *e, struct json *j)
 {
     json_array(j, "shard_list");
     for (uint32_t shard = 0; shard < e->sum.count; shard++) {
-        const struct status_shard s = admin_shards_describe(e->h, group_of_shard(e->db, shard));
+        const struct status_shard s = shard_summary_describe(e->h, group_of_shard(e->db, shard));
 
         json_object(j, NULL);
         status_seg_shard_json(&s, &e->h->view, j);

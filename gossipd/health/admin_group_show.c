@@ -4,7 +4,7 @@
 #include "base/check.h"
 #include "base/table.h"
 #include "gossipd/admin.h"
-#include "gossipd/health/admin_shards.h"
+#include "gossipd/health/shard_summary.h"
 #include "shm/group_text.h"
 
 #include <string.h>
@@ -126,23 +126,23 @@ static void add_cells(struct table *t, const struct ring_view *v, const struct r
 static void add_sharded(struct table *t, struct gossipd *g, const struct health *h, uint32_t db)
 {
     uint8_t shards[LIMIT_SHARDS];
-    uint32_t shown = admin_shards_choose(h, db, shards);
+    uint32_t shown = shard_summary_choose(h, db, shards);
     char text[TABLE_NUMBER], leader[SHARDS_LEADER_TEXT];
-    struct shards_summary sum;
+    struct shard_summary sum;
     struct span span = {0};
     struct row row = {0};
     FILE *states = fmemopen(row.members, sizeof row.members - 1, "w");
 
-    admin_shards_sum(h, db, &sum);
+    shard_summary_make(h, db, &sum);
     for (uint32_t shard = 0; shard < sum.count; shard++)
         widen(&span, h->groups[group_of_shard(db, shard).number].best);
     if (states != NULL) {
-        admin_shards_print_states(h, db, states);
+        shard_summary_print_states(h, db, states);
         fclose(states);
     }
     table_add(t, "%u", db);
     table_add(t, "%s", admin_group_state_text(sum.worst));
-    table_add(t, "%s", admin_shards_leader_text(h, &sum, leader));
+    table_add(t, "%s", shard_summary_leader_text(h, &sum, leader));
     table_add(t, "-");
     table_add(t, "-");
     table_add(t, "%s", sum.size.knows_keys ? number_count(text, sum.size.keys) : "?");
@@ -246,7 +246,7 @@ void admin_group_show_json(struct gossipd *g, const struct health *h, struct jso
     json_array(j, "groups");
     for (uint32_t db = 0; db < LIMIT_DATABASES; db++) {
         uint8_t shards[LIMIT_SHARDS];
-        uint32_t shown = admin_shards_choose(h, db, shards);
+        uint32_t shown = shard_summary_choose(h, db, shards);
 
         json_group(g, h, group_of(db), j);
         for (uint32_t i = 0; i < shown; i++)

@@ -6,7 +6,7 @@
 
 #define GROUP_MEMBERS_TEXT ((LIMIT_RAFT_MEMBERS + LIMIT_REPLICAS) * (LIMIT_NAME + 32))
 
-/* Both show the shards of admin_shards_choose(). The JSON array "groups" always has shard 0. */
+/* Both show the shards of shard_summary_choose(). The JSON array "groups" always has shard 0. */
 void admin_group_show_table(struct gossipd *g, const struct health *h, FILE *out);
 void admin_group_show_json(struct gossipd *g, const struct health *h, struct json *j);
 

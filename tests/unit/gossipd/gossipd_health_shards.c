@@ -10,7 +10,7 @@
 #include "core/linearizable/raft/raft_msg.h"
 #include "gossipd/health/admin_database.h"
 #include "gossipd/health/admin_health_groups.h"
-#include "gossipd/health/admin_shards.h"
+#include "gossipd/health/shard_summary.h"
 
 #include <string.h>
 
@@ -121,12 +121,12 @@ static void an_overview_of_many_shards_shows_the_worst_first(void **state)
     (void)state;
     shard_database(0, LIMIT_SHARD_BITS);
     assert_health(HEALTH_OK, "");
-    assert_int_equal(admin_shards_choose(&h, 0, shards), 0);
+    assert_int_equal(shard_summary_choose(&h, 0, shards), 0);
     for (uint32_t shard = 0; shard < 100; shard++)
         replica(0, shard)->condition = RAFT_UNFIT;
     replica(0, 250)->state = GROUP_BROKEN;
     assert_health(HEALTH_UNAVAILABLE, "shards 0-99 of database 0 are unfit");
-    assert_int_equal(admin_shards_choose(&h, 0, shards), 16);
+    assert_int_equal(shard_summary_choose(&h, 0, shards), 16);
     assert_int_equal(shards[15], 250);
 }
 

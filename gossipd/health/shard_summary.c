@@ -1,5 +1,5 @@
-/* Sums up the shards of a database: see admin_shards.h. Runs in gossipd. */
-#include "gossipd/health/admin_shards.h"
+/* Sums up the shards of a database: see shard_summary.h. Runs in gossipd. */
+#include "gossipd/health/shard_summary.h"
 
 #include "base/check.h"
 #include "core/linearizable/raft/raft_msg.h"
@@ -39,7 +39,7 @@ static bool has_leader(const struct group_health *gh)
     return gh->service == SERVICE_OK && gh->leader != RING_NO_OWNER;
 }
 
-struct status_shard admin_shards_describe(const struct health *h, struct group_id group)
+struct status_shard shard_summary_describe(const struct health *h, struct group_id group)
 {
     const struct group_health *gh = shard_of(h, group_database(group), group_shard(group));
     struct status_shard s = {.group = group,
@@ -57,13 +57,13 @@ struct status_shard admin_shards_describe(const struct health *h, struct group_i
     return s;
 }
 
-void admin_shards_sum(const struct health *h, uint32_t database, struct shards_summary *out)
+void shard_summary_make(const struct health *h, uint32_t database, struct shard_summary *out)
 {
     uint64_t most_bytes = 0;
 
-    *out = (struct shards_summary){.count = group_shards(&h->view, database),
-                                   .worst = shard_of(h, database, 0),
-                                   .size = {.knows_keys = true, .knows_bytes = true}};
+    *out = (struct shard_summary){.count = group_shards(&h->view, database),
+                                  .worst = shard_of(h, database, 0),
+                                  .size = {.knows_keys = true, .knows_bytes = true}};
     for (uint32_t shard = 0; shard < out->count; shard++) {
         const struct group_health *gh = shard_of(h, database, shard);
         const struct status_database size = size_of(gh->best);
@@ -93,8 +93,8 @@ void admin_shards_sum(const struct health *h, uint32_t database, struct shards_s
     }
 }
 
-const char *admin_shards_leader_text(const struct health *h, const struct shards_summary *s,
-                                     char out[SHARDS_LEADER_TEXT])
+const char *shard_summary_leader_text(const struct health *h, const struct shard_summary *s,
+                                      char out[SHARDS_LEADER_TEXT])
 {
     snprintf(out, SHARDS_LEADER_TEXT, "-");
     if (s->leaders > 1)
@@ -114,7 +114,7 @@ static uint32_t shown_limit(const struct ring_view *v)
     return sharded * SHOWN_EACH > SHOWN_ALL ? SHOWN_ALL / sharded : SHOWN_EACH;
 }
 
-uint32_t admin_shards_choose(const struct health *h, uint32_t database, uint8_t out[LIMIT_SHARDS])
+uint32_t shard_summary_choose(const struct health *h, uint32_t database, uint8_t out[LIMIT_SHARDS])
 {
     uint32_t shards = group_shards(&h->view, database), limit = shown_limit(&h->view);
     uint32_t room[RANKS] = {0}, left = limit, count = 0;
@@ -139,7 +139,7 @@ uint32_t admin_shards_choose(const struct health *h, uint32_t database, uint8_t 
     return count;
 }
 
-void admin_shards_print_states(const struct health *h, uint32_t database, FILE *out)
+void shard_summary_print_states(const struct health *h, uint32_t database, FILE *out)
 {
     const struct group_health *example[RANKS] = {NULL};
     uint32_t count[RANKS] = {0};
