@@ -103,4 +103,23 @@ def the_page_says_when_its_node_is_gone():
     equal(browser.texts("#verdict"), ["UNKNOWN"])
 
 
+@case
+def a_shard_without_a_majority_looks_failed():
+    """Each shard has one voter, so one node takes half of them along."""
+    pair = lib_http.Cluster(2, 1, ["partitions=8", "databases=3", "n=1", "r=1", "w=1", "suspicion_timeout=2s"])
+    pair.shard(1, 4)
+    pair.shard(2, 64)
+    browser.open(pair.http_port(1))
+    browser.wait_for(".sharded", "64 shards")
+    browser.wait_for("#verdict", "OK")
+    equal((len(browser.texts(".cell")), len(browser.texts(".shard"))), (4 + 64, 4 + 8))
+    keep("shards")
+    pair.run("kill", 2)
+    browser.wait_for(".sharded", "32 shards without a leader")
+    browser.wait_for(".shard.bad", "no majority")
+    equal((len(browser.texts(".cell.bad")), len(browser.texts(".database.bad")) >= 2), (2 + 32, True))
+    equal(browser.errors(), [])
+    keep("shards-failing")
+
+
 lib.finish()
