@@ -10,6 +10,7 @@ struct shard_set *shard_set_of(struct group_set *s)
     if (s->shards == NULL && (s->shards = calloc(1, sizeof *s->shards)) != NULL) {
         s->shards->set = s;
         s->shards->coordinator = s->host.random_bits(s->host.context);
+        rand_seed(&s->shards->scripts.rand, s->shards->coordinator);
     }
     return s->shards;
 }
@@ -22,6 +23,7 @@ void shard_close(struct group_set *s)
     shard_wait_close(s->shards);
     shard_create_close(s->shards);
     shard_route_close(s->shards);
+    shard_rows_free(&s->shards->scripts);
     buf_free(&s->shards->payload);
     free(s->shards);
     s->shards = NULL;

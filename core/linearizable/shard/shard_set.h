@@ -3,6 +3,7 @@
 #define CLOCKWISE_CORE_SHARD_SHARD_SET_H
 
 #include "core/linearizable/group/group_shard.h"
+#include "core/linearizable/shard/shard_rows.h"
 
 #define SHARD_ROAMERS 256
 
@@ -22,9 +23,10 @@ struct shard_set {
     struct hashmap txns; /* by serial */
     struct shard_txn_list ready, awaiting_runner;
     struct shard_txn *runners[GROUP_RUNNERS];
-    uint32_t unanswered; /* transactions that have yet to call `ended` */
-    size_t bytes;        /* of their rows */
-    struct buf payload;  /* scratch */
+    uint32_t unanswered;       /* transactions that have yet to call `ended` */
+    size_t bytes;              /* of their rows */
+    struct shard_rows scripts; /* that shards have sent (shard_step.c) */
+    struct buf payload;        /* scratch */
 
     /* shard_route.c */
     struct buf pipelines; /* of struct shard_pipeline pointers */

@@ -11,6 +11,9 @@
 #define MEMORY_FACTOR 2
 #define SMALL_BYTES   ((size_t)1 << 20)
 
+#define SCRIPT_CACHE_BYTES ((size_t)4 << 20)
+#define SCRIPT_KEY_MAX     64
+
 static void fail(struct shard_txn *t, int status)
 {
     if (t->failure == 0)
@@ -199,6 +202,42 @@ void shard_step_tell(struct shard_txn *t, uint32_t shard, enum shard_op op)
         shard_encode_step(&(struct shard_step){.op = op, .id = t->id}, bytes), slice_of(NULL, 0));
 }
 
+/* Stored scripts. The key of a script's row has the number of SCRIPT FLUSHes, which each grant brings. So the row stays
+ * until a restore or a forced recovery begins another era of revisions, and the worker may keep a copy. */
+
+static struct slice cached_name(const struct shard_txn *t, struct slice key,
+                                struct data_row_key *name)
+{
+    name->len = 0;
+    data_row_add_number(name, t->all->set->founding, 8);
+    data_row_add_number(name, group_of_shard(t->database, t->reference->shard).number, 2);
+    data_row_add_number(name, t->reference->grant.revision >> DATA_COUNTER_BITS, 1);
+    return data_row_add_bytes(name, key);
+}
+
+static void remember_script(struct shard_txn *t, struct slice key, struct slice text)
+{
+    struct shard_rows *cache = &t->all->scripts;
+    struct data_row_key name;
+
+    if (key.len > SCRIPT_KEY_MAX || text.len > SCRIPT_CACHE_BYTES / 4)
+        return;
+    if (cache->bytes > SCRIPT_CACHE_BYTES)
+        shard_rows_free(cache);
+    (void)shard_rows_learn(cache, cached_name(t, key, &name), &text);
+}
+
+bool shard_step_recall_script(struct shard_txn *t, struct slice key)
+{
+    struct data_row_key name;
+    const struct shard_row *row =
+        key.len <= SCRIPT_KEY_MAX ? shard_rows_find(&t->all->scripts, cached_name(t, key, &name))
+                                  : NULL;
+
+    return row != NULL && row->stored == SHARD_ROW_PRESENT &&
+           shard_rows_learn(&t->rows, key, &row->stored_value);
+}
+
 /* Answers. These return false for a malformed one. */
 
 static void check_memory(struct shard_txn *t)
@@ -280,6 +319,8 @@ static bool on_page(struct shard_txn *t, struct slice rest)
         if (!shard_rows_learn(&t->rows, data_row_add_bytes(&key, suffix),
                               is_heads && value.len == 0 ? NULL : &value))
             fail(t, -ERR_NOMEM);
+        if (key.bytes[0] == DATA_SPACE_SCRIPTS)
+            remember_script(t, data_row_slice(&key), value);
     }
     if (rest.len != 1 || (rest.data[0] && count == 0) ||
         slice_compare(data_row_slice(&key), data_row_slice(&page->from)) < 0)

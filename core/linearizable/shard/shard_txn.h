@@ -190,6 +190,8 @@ struct shard_part *shard_step_add_key(struct shard_txn *t, struct slice name);
 void shard_step_want(struct shard_txn *t, struct shard_key *key);
 /* Add a part for every shard, and have them locked as a whole. */
 void shard_step_want_all(struct shard_txn *t);
+/* Add a stored script to the rows, if this worker has fetched it before. */
+bool shard_step_recall_script(struct shard_txn *t, struct slice key);
 void shard_step_send_due(struct shard_txn *t);
 /* Send a request whose answer nobody needs. If it is lost, the shard finds out by itself. */
 void shard_step_tell(struct shard_txn *t, uint32_t shard, enum shard_op op);

@@ -202,6 +202,9 @@ static int get_row(void *txn, struct slice key, struct slice *value)
 
         if (state == SHARD_ROW_PRESENT)
             return read_row(t, &r, row, value);
+        if (state == SHARD_ROW_UNKNOWN && r.kind == REGION_SCRIPTS &&
+            shard_step_recall_script(t, key))
+            continue;
         int rc =
             state == SHARD_ROW_ABSENT || r.kind == REGION_LOCAL ? -ERR_NOTFOUND : fetch(t, &r, key);
 
