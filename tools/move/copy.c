@@ -54,15 +54,25 @@ enum copy_result copy_classify(struct copy *c, const struct pipeline *p, const s
     static const struct {
         const char *prefix;
         enum copy_result result;
-    } errors[] = {{"UNKNOWN ", COPY_RETRY},    {"NOQUORUM ", COPY_RETRY},
-                  {"TIMEOUT ", COPY_RETRY},    {"CLUSTERDOWN ", COPY_RETRY},
-                  {"BUSY ", COPY_RETRY},       {"LOADING ", COPY_RETRY},
-                  {"MASTERDOWN ", COPY_RETRY}, {"NOREPLICAS ", COPY_RETRY},
-                  {"DISKFULL ", COPY_STOP},    {"OOM ", COPY_STOP},
-                  {"READONLY ", COPY_STOP},    {"MISCONF ", COPY_STOP},
-                  {"NOAUTH ", COPY_STOP},      {"MOVED ", COPY_STOP},
-                  {"ASK ", COPY_STOP},         {"WRONGTYPE ", COPY_CHANGED},
-                  {"NOGROUP ", COPY_CHANGED},  {"ERR no such key", COPY_CHANGED}};
+    } errors[] = {{"UNKNOWN ", COPY_RETRY},
+                  {"NOQUORUM ", COPY_RETRY},
+                  {"TIMEOUT ", COPY_RETRY},
+                  {"CLUSTERDOWN ", COPY_RETRY},
+                  {"BUSY ", COPY_RETRY},
+                  {"LOADING ", COPY_RETRY},
+                  {"MASTERDOWN ", COPY_RETRY},
+                  {"NOREPLICAS ", COPY_RETRY},
+                  {"DISKFULL ", COPY_STOP},
+                  {"OOM ", COPY_STOP},
+                  {"READONLY ", COPY_STOP},
+                  {"MISCONF ", COPY_STOP},
+                  {"NOAUTH ", COPY_STOP},
+                  {"MOVED ", COPY_STOP},
+                  {"ASK ", COPY_STOP},
+                  {"WRONGTYPE ", COPY_CHANGED},
+                  {"TRYAGAIN ", COPY_RETRY},
+                  {"NOGROUP ", COPY_CHANGED},
+                  {"ERR no such key", COPY_CHANGED}};
     enum copy_result result = COPY_REJECTED;
 
     if (reply->type != REPLY_ERROR)

@@ -3,6 +3,7 @@
 
 #include "base/clock.h"
 #include "core/limits.h"
+#include "tools/move/same_shard.h"
 
 #include <inttypes.h>
 #include <stdio.h>
@@ -101,7 +102,8 @@ static struct slice new_staging_name(struct copy *c, const struct key *key,
         memcpy(name, key->name.data, len);
     len += (size_t)snprintf(name + len, COPY_STAGE_BYTES - len, ":clockwise-partial:%016" PRIx64,
                             c->run_id++);
-    return slice_of(name, len);
+    ASSERT(len + SAME_SHARD_BYTES <= COPY_STAGE_BYTES);
+    return same_shard_name(name, len, key->name);
 }
 
 /* The TTL of a key with a known expiry reveals the clock. */
