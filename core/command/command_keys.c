@@ -100,6 +100,26 @@ static uint32_t next_counted_key(uint32_t at, uint32_t argc, const struct slice 
                : 0;
 }
 
+/* The options must be read as core/linearizable/changes/data_cmd_changes.c reads them. CW.REVISION has either a key or
+ * this option, so a key may be named SHARD. */
+static uint32_t find_shard(const struct key_spec *c, uint32_t argc, const struct slice *argv)
+{
+    const uint64_t of_revision = CMD_COORDINATION | CMD_KEYSPACE | CMD_READONLY;
+    uint32_t shard = 0;
+
+    if ((c->flags & of_revision) == of_revision && c->first == 1)
+        return argc == 3 && slice_is_word(argv[1], "shard") ? 2 : 0;
+    for (uint32_t i = 2; c->flags & CMD_FILTERS_KEYS && i + 1 < argc; i += 2)
+        if (slice_is_word(argv[i], "shard"))
+            shard = i + 1;
+    return shard;
+}
+
+uint32_t command_keys_shard_at(int line, uint32_t argc, const struct slice *argv)
+{
+    return find_shard(spec_of(line), argc, argv);
+}
+
 uint32_t command_keys_next(int line, uint32_t argc, const struct slice *argv, uint32_t key)
 {
     const struct key_spec *c = spec_of(line);
@@ -107,6 +127,8 @@ uint32_t command_keys_next(int line, uint32_t argc, const struct slice *argv, ui
     uint32_t next = key == 0 ? (uint32_t)c->first : key + (uint32_t)c->step;
     uint32_t count_at = command_keys_count_at(c->flags);
 
+    if (c->flags & CMD_COORDINATION && find_shard(c, argc, argv) != 0)
+        return 0;
     if (c->first != 0 && next <= last && next < argc)
         return next;
     if (c->flags & CMD_READS_STREAMS)

@@ -19,6 +19,9 @@ uint32_t command_keys_next(int line, uint32_t argc, const struct slice *argv, ui
 /* The first pattern of SORT's BY or GET that can name any key, or 0. */
 uint32_t command_keys_pattern(int line, uint32_t argc, const struct slice *argv);
 
+/* The argument with the number after the option SHARD of CW.CHANGES or CW.REVISION, or 0. */
+uint32_t command_keys_shard_at(int line, uint32_t argc, const struct slice *argv);
+
 /* The argument that counts the keys after it, or 0. */
 static inline uint32_t command_keys_count_at(uint64_t flags)
 {

@@ -107,6 +107,7 @@ static bool is_transient(const struct reply *reply)
                                            "DISKFULL ",
                                            "CORRUPT ",
                                            "UNBLOCKED ",
+                                           "TRYAGAIN ",
                                            "ERR max number of clients",
                                            "ERR too many blocked"};
 
@@ -125,19 +126,15 @@ static int connection_failed(struct session *s, const struct pipeline *p, int rc
     return rc == -ERR_DENIED || rc == -ERR_INVAL ? -ERR_DENIED : -ERR_AGAIN;
 }
 
-static int exchange(struct session *s, struct pipeline *p, const char *const *words, size_t count,
-                    const struct reply **reply)
+/* `rc` is the result of the read. */
+static int classify(struct session *s, const struct pipeline *p, const char *command, int rc,
+                    const struct reply *const *reply)
 {
-    p->client.timeout_ms = s->timeout_ms;
-    pipeline_begin(p, count);
-    for (size_t i = 0; i < count; i++)
-        pipeline_text(p, words[i]);
-    int rc = pipeline_read(p, reply);
     if (rc != 0)
         return connection_failed(s, p, rc);
     s->reached = true;
     if ((*reply)->type != REPLY_ERROR) {
-        snprintf(s->why, sizeof s->why, "%s: unexpected reply to %s", p->address, words[0]);
+        snprintf(s->why, sizeof s->why, "%s: unexpected reply to %s", p->address, command);
         return 0;
     }
     const char *advice = reply_is_error(*reply, "NOAUTH") ? " (set CLOCKWISE_PASSWORD)"
@@ -146,6 +143,34 @@ static int exchange(struct session *s, struct pipeline *p, const char *const *wo
     snprintf(s->why, sizeof s->why, "%s: %.*s%s", p->address, (int)(*reply)->text.len,
              (const char *)(*reply)->text.data, advice);
     return is_transient(*reply) ? -ERR_AGAIN : reply_is_error(*reply, "NOAUTH") ? -ERR_DENIED : 0;
+}
+
+static int exchange(struct session *s, struct pipeline *p, const char *const *words, size_t count,
+                    const struct reply **reply)
+{
+    p->client.timeout_ms = s->timeout_ms;
+    pipeline_begin(p, count);
+    for (size_t i = 0; i < count; i++)
+        pipeline_text(p, words[i]);
+    return classify(s, p, words[0], pipeline_read(p, reply), reply);
+}
+
+int session_try_read(struct session *s, struct pipeline *p, const char *command,
+                     const struct reply **reply)
+{
+    int rc = pipeline_try_read(p, reply);
+
+    return rc == -ERR_AGAIN ? SESSION_PENDING : classify(s, p, command, rc, reply);
+}
+
+void session_count(struct session *s, unsigned node, int rc)
+{
+    if (rc == 0) {
+        s->failures = 0;
+    } else if (node == s->node) {
+        s->failures++;
+        s->node = (s->node + 1) % s->node_count;
+    }
 }
 
 int session_connect(struct session *s, struct pipeline *p)
@@ -180,11 +205,9 @@ int session_call(struct session *s, const char *const *words, size_t count,
     s->connected = rc == 0;
     if (rc == 0)
         rc = exchange(s, &s->pipeline, words, count, reply);
-    s->failures = rc == 0 ? 0 : s->failures + 1;
-    if (rc != 0) {
+    session_count(s, s->node, rc);
+    if (rc != 0)
         session_close(s);
-        s->node = (s->node + 1) % s->node_count;
-    }
     return rc;
 }
 

@@ -56,6 +56,16 @@ int session_call(struct session *s, const char *const *words, size_t count,
 /* Opens a connection of the caller's own to the current node. Returns 0, or an error with `p` closed. */
 int session_connect(struct session *s, struct pipeline *p);
 
+#define SESSION_PENDING 1
+
+/* Read the reply to `command` on such a connection, without waiting. Returns SESSION_PENDING, or as session_call(). It
+ * neither closes the connection nor moves to the next node. */
+int session_try_read(struct session *s, struct pipeline *p, const char *command,
+                     const struct reply **reply);
+
+/* Count the result of such a read or of session_connect(). After a failure at the current node, move to the next one. */
+void session_count(struct session *s, unsigned node, int rc);
+
 /* Has every node refused the connection from the start? Then the addresses are probably wrong. */
 bool session_hopeless(const struct session *s);
 

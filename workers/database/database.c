@@ -3,6 +3,7 @@
 
 #include "base/check.h"
 #include "base/err.h"
+#include "core/linearizable/data/data_call.h"
 #include "core/linearizable/data/data_request.h"
 #include "core/linearizable/data/data_wait.h"
 #include "core/linearizable/group/group_place.h"
@@ -621,6 +622,20 @@ static bool covers_own_shards(const struct call *call)
            (conn->port == CLIENTS_WORKER || conn->knows_nodes) && route_has_shards(call->engine);
 }
 
+/* Argument i is the number after the option SHARD. */
+static enum call_result run_in_named_shard(struct call *call, uint32_t i)
+{
+    char text[CALL_ERROR_SIZE];
+    int64_t shard;
+
+    if (database_needs_upgrade(call, PROTOCOL_SHARDS, text))
+        return call_refuse(call, text);
+    if (!call_int64(call, i, &shard) || shard < 0 ||
+        shard >= engine_shards(call->engine, call->conn->database))
+        return call_error(call, DATA_SHARD_RANGE);
+    return database_run_in_shard(call, (uint32_t)shard);
+}
+
 enum call_result database_run(struct call *call)
 {
     char text[CALL_ERROR_SIZE];
@@ -634,5 +649,12 @@ enum call_result database_run(struct call *call)
         return call_refuse(call, refusal);
     if (!command_runs_at_leader(call->command) || covers_own_shards(call))
         return call->command->run(call);
+    uint32_t shard_at =
+        call->command->flags & CMD_COORDINATION
+            ? command_keys_shard_at(command_line(call->command), call->argc, call->argv)
+            : 0;
+
+    if (shard_at != 0)
+        return run_in_named_shard(call, shard_at);
     return database_run_routed(call, database_answer_command);
 }

@@ -17,14 +17,43 @@
 /* What a segment counts against LIMIT_DATA_SCAN_BYTES besides its bytes: it needs a seek. */
 #define SEGMENT_COST 1024
 
+#define NO_SHARD (-1)
+
+static bool parse_shard(struct data_call *call, uint32_t i, int64_t *shard)
+{
+    return data_call_integer_in(call, i, 0, INT64_MAX, DATA_SHARD_RANGE, shard);
+}
+
+/* Revisions count within one shard, so the client must name it. The worker has sent the command there.
+ * `clockwise watch` reads the number of shards from the first error. */
+static bool is_for_this_shard(struct data_call *call, int64_t shard)
+{
+    const struct data_leader *leader = call->txn->keyspace->leader;
+    uint32_t shards = 1u << call->txn->state.shard_bits;
+
+    if (shard == NO_SHARD && shards > 1) {
+        resp_errorf(call->reply,
+                    "ERR this database has %u shards, each with its own revisions: add SHARD and "
+                    "a number from 0 to %u",
+                    shards, shards - 1);
+        return false;
+    }
+    if (shard == NO_SHARD || shard == (leader != NULL ? leader->shard : 0))
+        return true;
+    return data_call_error(call, DATA_SHARD_RANGE);
+}
+
 void data_cmd_revision(struct data_call *call)
 {
+    bool names_shard = call->argc == 3 && data_call_is(call->argv[1], "shard");
+    int64_t shard = NO_SHARD;
     struct data_key key;
 
-    if (call->argc > 2) {
+    if (call->argc > 2 && !names_shard) {
         data_call_wrong_arity(call);
-    } else if (call->argc == 1) {
-        resp_integer(call->reply, (int64_t)call->txn->state.revision);
+    } else if (call->argc != 2) {
+        if ((!names_shard || parse_shard(call, 2, &shard)) && is_for_this_shard(call, shard))
+            resp_integer(call->reply, (int64_t)call->txn->state.revision);
     } else if (data_call_check_key(call, 1)) {
         data_key_lookup(call->txn, call->argv[1], &key);
         resp_integer(call->reply, (int64_t)key.head.revision);
@@ -52,7 +81,8 @@ struct page {
     struct slice readable, pattern;
     bool has_pattern;
     int64_t limit, block_ms; /* block_ms is -1 without BLOCK */
-    uint64_t revision;       /* the page holds all changes up to this one */
+    int64_t shard;
+    uint64_t revision; /* the page holds all changes up to this one */
     uint64_t count;
     struct resp_out changes;
 };
@@ -188,6 +218,8 @@ static bool parse_options(struct data_call *call, struct page *p)
             valid = data_call_integer_in(call, i + 1, 1, INT64_MAX, DATA_NOT_POSITIVE, &p->limit);
         } else if (data_call_is(word, "block")) {
             valid = data_call_timeout_ms(call, i + 1, &p->block_ms);
+        } else if (data_call_is(word, "shard")) {
+            valid = parse_shard(call, i + 1, &p->shard);
         } else if (data_call_is(word, "match")) {
             p->pattern = call->argv[i + 1];
             p->has_pattern = true;
@@ -220,11 +252,14 @@ static bool is_retained(struct data_call *call, uint64_t revision)
 void data_cmd_changes(struct data_call *call)
 {
     struct data_wait *wait = call->txn->wait;
-    struct page p = {
-        .txn = call->txn, .readable = call->argv[1], .limit = DEFAULT_COUNT, .block_ms = -1};
+    struct page p = {.txn = call->txn,
+                     .readable = call->argv[1],
+                     .limit = DEFAULT_COUNT,
+                     .block_ms = -1,
+                     .shard = NO_SHARD};
 
-    if (!data_call_coordinates(call) || !data_call_revision(call, 2, &p.revision) ||
-        !parse_options(call, &p))
+    if (!data_call_coordinates(call) || !parse_options(call, &p) ||
+        !is_for_this_shard(call, p.shard) || !data_call_revision(call, 2, &p.revision))
         return;
     if (wait != NULL && wait->since > p.revision && wait->since <= call->txn->state.revision)
         p.revision = wait->since;

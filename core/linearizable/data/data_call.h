@@ -9,6 +9,7 @@
 #include "core/linearizable/data/data_key.h"
 #include "core/linearizable/data/data_options.h"
 
+#define DATA_SHARD_RANGE  "ERR the database has no shard with this number"
 #define DATA_SYNTAX_ERROR "ERR syntax error"
 #define DATA_NOT_INTEGER  "ERR value is not an integer or out of range"
 #define DATA_NOT_POSITIVE "ERR value is out of range, must be positive"

@@ -1,6 +1,7 @@
 /* Revisions, leases, locks and the change stream as pure commands, and the index of patterns. The simulator
  * covers waiting and failover, and differential_changes.py the changes of every type. */
 #include "base/glob.h"
+#include "core/command/command_keys.h"
 #include "core/linearizable/data/data_change.h"
 #include "core/linearizable/waiters/group_patterns.h"
 #include "tests/unit/kit/data_test_kit.h"
@@ -206,6 +207,26 @@ static void a_page_keeps_a_transaction_together(void **state)
     expect_error("cw.changes \1* 5", "ERR revision 5 is in the future");
 }
 
+static void the_option_shard_must_name_this_shard_and_is_no_key(void **state)
+{
+    const struct slice words[] = {slice_str("cw.revision"), slice_str("SHARD"), slice_str("0")};
+    int line = command_keys_line(1, words);
+
+    (void)state;
+    expect("set SHARD 1", "+OK");
+    expect("set other 1", "+OK");
+    store_changes();
+    expect("cw.revision SHARD", ":1");
+    expect("cw.revision SHARD 0", ":2");
+    expect("cw.changes \1* 2 shard 0", "*2\r\n:2\r\n*0");
+    expect_error("cw.revision SHARD 1", "ERR the database has no shard");
+    expect_error("cw.changes \1* 2 shard -1", "ERR the database has no shard");
+    expect_error("cw.revision other 0", "ERR wrong number of arguments");
+    assert_int_equal(command_keys_next(line, 2, words, 0), 1);
+    assert_int_equal(command_keys_next(line, 3, words, 0), 0);
+    assert_int_equal(command_keys_shard_at(line, 3, words), 2);
+}
+
 static void a_large_change_does_not_shorten_the_pages_before_it(void **state)
 {
     static uint8_t large[LIMIT_DATA_SCAN_BYTES + 1];
@@ -385,6 +406,7 @@ int main(void)
         LEADER_TEST(a_new_leader_gives_every_lease_its_full_time),
         LEADER_TEST(a_lock_has_one_holder_and_rising_tokens),
         LEADER_TEST(bounds_give_errors),
+        LEADER_TEST(the_option_shard_must_name_this_shard_and_is_no_key),
         LEADER_TEST(nothing_new_is_stored_before_the_upgrade),
         LEADER_TEST(a_page_keeps_a_transaction_together),
         LEADER_TEST(a_large_change_does_not_shorten_the_pages_before_it),
