@@ -20,7 +20,7 @@
 #define UNFINISHED     ARCHIVE_MANIFEST ".tmp"
 #define LACKING        "PARTIAL"
 #define MAGIC          "clockwise-backup "
-#define MANIFEST_BYTES 16384
+#define MANIFEST_BYTES ((size_t)1 << 20)
 #define CHECKSUM_LINE  (sizeof "checksum 0123456789abcdef\n" - 1)
 
 bool archive_fail(struct archive *a, const char *name, const char *format, ...)
@@ -37,6 +37,9 @@ const char *archive_file_name(const struct archive_file *file, char name[ARCHIVE
 {
     if (file->kind == ARCHIVE_OBJECTS)
         snprintf(name, ARCHIVE_NAME, "db0-%u.objects", file->part);
+    else if (file->shard_bits > 0)
+        snprintf(name, ARCHIVE_NAME, "db%u.shard%uof%u.rows", file->database, file->part,
+                 1u << file->shard_bits);
     else
         snprintf(name, ARCHIVE_NAME, "db%u.rows", file->database);
     return name;
@@ -65,6 +68,8 @@ int archive_write_all(int fd, struct slice bytes)
 
 static bool open_directory(struct archive *a)
 {
+    if ((a->files = calloc(ARCHIVE_FILES, sizeof *a->files)) == NULL)
+        return archive_fail(a, NULL, "out of memory");
     a->dir = open(a->path, O_RDONLY | O_DIRECTORY | O_CLOEXEC);
     return a->dir >= 0 || archive_fail(a, NULL, "cannot open the directory: %s", strerror(errno));
 }
@@ -74,6 +79,8 @@ void archive_close(struct archive *a)
     if (a->dir >= 0)
         close(a->dir);
     a->dir = -1;
+    free(a->files);
+    a->files = NULL;
 }
 
 /* Writing. */
@@ -82,7 +89,8 @@ static bool is_ours(const char *name)
 {
     return strcmp(name, UNFINISHED) == 0 || strcmp(name, LACKING) == 0 ||
            fnmatch("db0-[0-7].objects", name, 0) == 0 || fnmatch("db[0-9].rows", name, 0) == 0 ||
-           fnmatch("db1[0-5].rows", name, 0) == 0;
+           fnmatch("db1[0-5].rows", name, 0) == 0 ||
+           fnmatch("db[0-9]*.shard[0-9]*of[0-9]*.rows", name, 0) == 0;
 }
 
 /* With `remove`, delete the files of an unfinished backup. Otherwise check that there is nothing else. */
@@ -147,6 +155,14 @@ static int format_lacking(const struct archive *a, struct buf *text)
     return rc != 0 ? rc : add_checksum(text);
 }
 
+static int version_of(const struct archive *a)
+{
+    for (uint32_t i = 0; i < a->count; i++)
+        if (a->files[i].shard_bits > 0)
+            return ARCHIVE_VERSION_SHARDS;
+    return ARCHIVE_VERSION;
+}
+
 static int format_manifest(const struct archive *a, struct buf *text)
 {
     char name[ARCHIVE_NAME];
@@ -154,7 +170,7 @@ static int format_manifest(const struct archive *a, struct buf *text)
         buf_printf(text,
                    MAGIC "%d\nid %016" PRIx64 "\ncluster %s\nstarted_ms %" PRIu64
                          "\ndatabases %u\ndb0_mode %s\npartial %s\n",
-                   ARCHIVE_VERSION, a->id, a->cluster, a->started_ms, a->databases,
+                   version_of(a), a->id, a->cluster, a->started_ms, a->databases,
                    a->db0_linearizable ? "linearizable" : "available", a->partial ? "yes" : "no");
 
     for (const struct archive_file *f = a->files; rc == 0 && f < a->files + a->count; f++)
@@ -242,6 +258,10 @@ static void parse_manifest(struct archive *a, const char *at)
             f->part = (uint32_t)number_after(&at, "-", 10);
         else
             f->database = (uint32_t)number_after(&at, "", 10);
+        if (strncmp(at + strspn(at, "0123456789"), ".shard", strlen(".shard")) == 0) {
+            f->part = (uint32_t)number_after(&at, ".shard", 10);
+            f->shard_bits = (uint32_t)__builtin_ctzll(number_after(&at, "of", 10) | LIMIT_SHARDS);
+        }
         f->bytes = number_after(&at, " bytes ", 10);
         f->checksum = number_after(&at, " checksum ", 16);
         f->keys = number_after(&at, " keys ", 10);
@@ -250,17 +270,32 @@ static void parse_manifest(struct archive *a, const char *at)
     }
 }
 
-/* No file is listed twice, and an available database 0 has all its parts. */
+/* Are these the files of all shards of one database? */
+static bool has_all_shards(const struct archive_file *first, const struct archive_file *end)
+{
+    for (uint32_t shard = 0; shard < 1u << first->shard_bits; shard++) {
+        const struct archive_file *f = first + shard;
+
+        if (f == end || f->kind != ARCHIVE_ROWS || f->database != first->database ||
+            f->part != shard || f->shard_bits != first->shard_bits || f->seed != first->seed)
+            return false;
+    }
+    return true;
+}
+
+/* No file is listed twice, and each database has all its parts. */
 static bool files_are_consistent(const struct archive *a)
 {
     uint32_t parts = 0, databases = 0;
 
-    for (const struct archive_file *f = a->files; f < a->files + a->count; f++) {
+    for (const struct archive_file *f = a->files; f < a->files + a->count;
+         f += 1u << f->shard_bits) {
         bool objects = f->kind == ARCHIVE_OBJECTS;
         uint32_t *seen = objects ? &parts : &databases, index = objects ? f->part : f->database;
 
         if (index >= (objects ? ARCHIVE_PARTS : a->databases) || index >= LIMIT_DATABASES ||
-            *seen & 1u << index)
+            *seen & 1u << index ||
+            (objects ? f->shard_bits > 0 : !has_all_shards(f, a->files + a->count)))
             return false;
         *seen |= 1u << index;
     }
@@ -282,11 +317,11 @@ static bool check_manifest(struct archive *a, const char *text, size_t len)
     if (strcmp(text + body, expected) != 0)
         return archive_fail(a, ARCHIVE_MANIFEST,
                             "wrong checksum: the file is truncated or altered");
-    if (version != ARCHIVE_VERSION)
+    if (version < ARCHIVE_VERSION || version > ARCHIVE_VERSION_SHARDS)
         return archive_fail(
             a, ARCHIVE_MANIFEST,
-            "the backup has format %lu, and this version of clockwise reads format %d", version,
-            ARCHIVE_VERSION);
+            "the backup has format %lu, and this version of clockwise reads formats %d and %d",
+            version, ARCHIVE_VERSION, ARCHIVE_VERSION_SHARDS);
     parse_manifest(a, text);
     bool valid = files_are_consistent(a) && format_manifest(a, &again) == 0 &&
                  slice_equal(buf_slice(&again), slice_of(text, len));
@@ -322,14 +357,10 @@ static bool check_lacking(struct archive *a, const char *text, size_t len)
            archive_fail(a, LACKING, "the file is truncated, altered or part of another backup");
 }
 
-bool archive_open(struct archive *a, const char *path)
+/* `text` is a buffer of MANIFEST_BYTES. */
+static bool read_manifest(struct archive *a, char *text)
 {
-    char text[MANIFEST_BYTES + 1] = "";
-
-    *a = (struct archive){.path = path};
-    if (!open_directory(a))
-        return false;
-    ssize_t len = paths_read_text(a->dir, ARCHIVE_MANIFEST, text, sizeof text);
+    ssize_t len = paths_read_text(a->dir, ARCHIVE_MANIFEST, text, MANIFEST_BYTES);
 
     if (len < 0 && errno == ENOENT)
         return archive_fail(
@@ -341,11 +372,23 @@ bool archive_open(struct archive *a, const char *path)
         return false;
     if (!a->partial)
         return true;
-    len = paths_read_text(a->dir, LACKING, text, sizeof text);
+    len = paths_read_text(a->dir, LACKING, text, MANIFEST_BYTES);
     if (len >= 0)
         return check_lacking(a, text, (size_t)len);
     if (errno != ENOENT)
         return archive_fail(a, LACKING, "cannot read it: %s", strerror(errno));
     infer_lacking(a);
     return true;
+}
+
+bool archive_open(struct archive *a, const char *path)
+{
+    char *text = malloc(MANIFEST_BYTES);
+
+    *a = (struct archive){.path = path, .dir = -1};
+    bool ok = text != NULL ? open_directory(a) && read_manifest(a, text)
+                           : archive_fail(a, NULL, "out of memory");
+
+    free(text);
+    return ok;
 }

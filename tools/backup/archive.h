@@ -6,13 +6,16 @@
 #include "base/buf.h"
 #include "core/limits.h"
 
-#define ARCHIVE_VERSION  1
+/* Only a backup with shards has the second format, so that older tools read all others. */
+#define ARCHIVE_VERSION        1
+#define ARCHIVE_VERSION_SHARDS 2
+
 #define ARCHIVE_MANIFEST "MANIFEST"
 #define ARCHIVE_NAME     32 /* bytes of a file's name, with the final 0 */
 
 /* An available database 0 has one file for each eighth of the ring. */
 #define ARCHIVE_PARTS LIMIT_PARTITIONS_MIN
-#define ARCHIVE_FILES (ARCHIVE_PARTS + LIMIT_DATABASES)
+#define ARCHIVE_FILES (ARCHIVE_PARTS + LIMIT_DATABASES * LIMIT_SHARDS)
 
 enum archive_kind { ARCHIVE_OBJECTS = 1, ARCHIVE_ROWS = 2 };
 
@@ -21,7 +24,9 @@ enum { ARCHIVE_TYPE_SIBLINGS = 1 };
 
 struct archive_file {
     enum archive_kind kind;
-    uint32_t database, part;
+    uint32_t database;
+    uint32_t part;       /* the eighth of the ring, or the shard */
+    uint32_t shard_bits; /* the database has 2^this files of rows */
     uint64_t bytes, checksum, keys;
     uint64_t revision, seed; /* of a linearizable database */
 };
@@ -39,7 +44,7 @@ struct archive {
     bool db0_linearizable;
     bool partial; /* acknowledged writes may be missing */
     uint32_t count;
-    struct archive_file files[ARCHIVE_FILES];
+    struct archive_file *files; /* the shards of a database follow each other, in their order */
 
     /* Of a partial backup, one bit for each database. A linearizable database was left out, and an
      * available database 0 may lack writes. */
@@ -83,9 +88,8 @@ struct archive_stream {
     struct buf block; /* what archive_read() has read */
 };
 
-/* Create a file, or empty it. Call archive_stream_close() in either case. */
-bool archive_write_begin(struct archive_stream *s, struct archive *a, enum archive_kind kind,
-                         uint32_t database, uint32_t part);
+/* Create a file, or empty it. Only the fields of `file` that name it are set. Call archive_stream_close() in either case. */
+bool archive_write_begin(struct archive_stream *s, struct archive *a, struct archive_file file);
 
 /* Write whole records as one block. */
 bool archive_write(struct archive_stream *s, struct slice records);

@@ -31,9 +31,11 @@ static void begin(struct archive_stream *s, struct archive *a, struct archive_fi
     *s = (struct archive_stream){.archive = a, .file = file, .fd = -1};
     archive_file_name(&file, s->name);
     memcpy(header, magic, sizeof magic);
-    uint8_t *p = store_le32(header + sizeof magic, ARCHIVE_VERSION);
+    uint8_t *p = store_le32(header + sizeof magic,
+                            file.shard_bits > 0 ? ARCHIVE_VERSION_SHARDS : ARCHIVE_VERSION);
 
-    p = store_le64(store_le32(p, file.kind | file.database << 8 | file.part << 16), a->id);
+    p = store_le32(p, file.kind | file.database << 8 | file.part << 16 | file.shard_bits << 24);
+    p = store_le64(p, a->id);
     s->file.checksum = hash64(header, (size_t)(p - header));
     s->file.bytes = HEADER_BYTES;
     store_le64(p, s->file.checksum);
@@ -73,12 +75,11 @@ bool archive_take_object(struct slice *records, struct archive_object *object)
 
 /* Writing. */
 
-bool archive_write_begin(struct archive_stream *s, struct archive *a, enum archive_kind kind,
-                         uint32_t database, uint32_t part)
+bool archive_write_begin(struct archive_stream *s, struct archive *a, struct archive_file file)
 {
     uint8_t header[HEADER_BYTES];
 
-    begin(s, a, (struct archive_file){.kind = kind, .database = database, .part = part}, header);
+    begin(s, a, file, header);
     s->fd = openat(a->dir, s->name, O_WRONLY | O_CREAT | O_TRUNC | O_NOFOLLOW | O_CLOEXEC, 0600);
     int error = s->fd < 0 ? errno : archive_write_all(s->fd, slice_of(header, sizeof header));
 

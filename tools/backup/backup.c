@@ -1,19 +1,15 @@
 /* `clockwise backup`: copies a serving cluster into a directory, or checks such a copy. */
 #include "base/err.h"
+#include "tools/backup/backup_rows.h"
 #include "tools/backup/key_scan.h"
 
 #include "base/rand.h"
-#include "core/linearizable/data/data_effects.h"
-#include "core/linearizable/data/data_row.h"
 #include "core/object/object_backup.h"
 
 #include <signal.h>
 #include <stdio.h>
 
 #define BLOCK_BYTES ((size_t)128 << 10)
-
-/* How often the backup of a linearizable database starts again after it has made progress. */
-#define RESTARTS 10
 
 static struct job job = JOB_INIT("backup");
 
@@ -69,8 +65,9 @@ static bool copy_objects(void)
     job.progress.label = "database 0";
     job.progress.total = job.partitions;
     for (uint32_t part = 0; ok && part < ARCHIVE_PARTS; part++) {
-        ok = job_archive_ok(&job,
-                            archive_write_begin(&o.stream, &job.archive, ARCHIVE_OBJECTS, 0, part));
+        struct archive_file file = {.kind = ARCHIVE_OBJECTS, .part = part};
+
+        ok = job_archive_ok(&job, archive_write_begin(&o.stream, &job.archive, file));
         for (uint32_t i = part * per_part; ok && i < (part + 1) * per_part; i++) {
             job.progress.done = i;
             ok = key_scan_partition(scan, i, add_object, &o);
@@ -82,104 +79,6 @@ static bool copy_objects(void)
     buf_free(&o.siblings);
     key_scan_close(scan);
     return ok;
-}
-
-/* A linearizable database. */
-
-enum outcome { COPIED, FAILED, UNAVAILABLE, INTERRUPTED };
-
-static uint64_t count_heads(struct slice records)
-{
-    struct data_effect record;
-    uint64_t heads = 0;
-
-    while (data_effects_next(&records, &record) == 0)
-        heads += record.row.key.data[0] == DATA_TABLE_HEAD;
-    return heads;
-}
-
-/* After UNAVAILABLE and INTERRUPTED, job.error has the reason. */
-static enum outcome copy_pages(struct archive_stream *stream)
-{
-    int64_t id = (int64_t)(rand_id() >> 1);
-    uint64_t keys_before = job.progress.keys;
-    const struct reply *reply;
-
-    job.progress.done = 0;
-    for (int64_t page = 0;; page++) {
-        pipeline_begin(&job.node, 5);
-        pipeline_text(&job.node, "CW.BACKUP");
-        pipeline_text(&job.node, "DATABASE");
-        pipeline_number(&job.node, stream->file.database);
-        pipeline_number(&job.node, id);
-        pipeline_number(&job.node, page);
-        if (!job_read(&job, &job.node, &reply))
-            return FAILED;
-        if (reply->type == REPLY_ERROR) {
-            job.progress.keys = keys_before;
-            return page == 0 ? UNAVAILABLE : INTERRUPTED;
-        }
-        struct slice records = reply_at(reply, 0)->text;
-        size_t changes = (size_t)reply_at(reply, 1)->number;
-
-        if (reply_at(reply, 0)->type != REPLY_STRING || reply->number < 6 ||
-            changes > records.len) {
-            job_unexpected_reply(&job);
-            return FAILED;
-        }
-        if (!job_archive_ok(&job, archive_write(stream, records)))
-            return FAILED;
-        stream->file.revision = (uint64_t)reply_at(reply, 3)->number;
-        stream->file.seed = (uint64_t)reply_at(reply, 4)->number;
-        stream->file.keys = job.progress.total = (uint64_t)reply_at(reply, 5)->number;
-        job.progress.done += count_heads(slice_of(records.data + changes, records.len - changes));
-        job.progress.keys = keys_before + job.progress.done;
-        job.progress.bytes += records.len;
-        /* The limit does not apply to changed rows, or the backup could never catch up with the clients. */
-        job_advance(&job, records.len - changes);
-        if (reply_at(reply, 2)->number != 0)
-            return COPIED;
-    }
-}
-
-static enum outcome try_database(uint32_t database)
-{
-    struct archive_stream stream;
-    bool ok = archive_write_begin(&stream, &job.archive, ARCHIVE_ROWS, database, 0);
-    uint64_t empty = stream.file.bytes;
-    enum outcome outcome = job_archive_ok(&job, ok) ? copy_pages(&stream) : FAILED;
-
-    if (outcome != COPIED || (stream.file.revision == 0 && stream.file.bytes == empty))
-        archive_write_cancel(&stream);
-    else if (!job_archive_ok(&job, archive_write_end(&stream)))
-        outcome = FAILED;
-    archive_stream_close(&stream);
-    return outcome;
-}
-
-static bool copy_database(uint32_t database)
-{
-    static char label[32];
-    enum outcome outcome;
-
-    snprintf(label, sizeof label, "database %u", database);
-    job.progress.label = label;
-    for (unsigned restarts = 0; (outcome = try_database(database)) != COPIED;) {
-        if (outcome == FAILED)
-            return false;
-        restarts += outcome == INTERRUPTED;
-        if (!job_error_is_transient(&job) || restarts > RESTARTS || !job_may_retry(&job)) {
-            if (!job.allow_partial)
-                return job_fail(&job, "%s: %s", label, job.error);
-            job_warn(&job, "%s is left out: %s", label, job.error);
-            job.archive.partial = true;
-            job.archive.lacking |= 1u << database;
-            break;
-        }
-        if (outcome == INTERRUPTED)
-            job_warn(&job, "%s starts again: %s", label, job.error);
-    }
-    return true;
 }
 
 static bool copy_cluster(void)
@@ -195,7 +94,7 @@ static bool copy_cluster(void)
     if (!job.db0_linearizable && !copy_objects())
         return false;
     for (uint32_t database = !job.db0_linearizable; database < job.databases; database++)
-        if (!copy_database(database))
+        if (!backup_rows_copy(&job, database))
             return false;
     return job_archive_ok(&job, archive_finish(a));
 }

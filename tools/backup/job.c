@@ -104,6 +104,49 @@ bool job_read(struct job *job, struct pipeline *p, const struct reply **reply)
     return true;
 }
 
+static void ask_info(struct job *job)
+{
+    pipeline_command(&job->node, 2, (struct slice[]){slice_str("CW.BACKUP"), slice_str("INFO")});
+}
+
+/* A node of a release without shards does not send the numbers. */
+static bool take_shards(struct job *job, const struct reply *info)
+{
+    for (uint32_t database = 0; database < LIMIT_DATABASES; database++) {
+        int64_t shards = reply_at(reply_at(info, 6), database)->number;
+
+        if (shards < 0 || shards > LIMIT_SHARDS || (shards & (shards - 1)) != 0)
+            return job_unexpected_reply(job);
+        job->shard_bits[database] = shards > 0 ? (uint8_t)__builtin_ctz((uint32_t)shards) : 0;
+    }
+    return true;
+}
+
+bool job_refresh_shards(struct job *job)
+{
+    const struct reply *info;
+
+    ask_info(job);
+    if (pipeline_read(&job->node, &info) != 0)
+        return job_lost_connection(job, &job->node);
+    return info->type == REPLY_ERROR || take_shards(job, info);
+}
+
+void job_begin_command(struct job *job, const char *name, uint32_t database, uint32_t shard,
+                       size_t more)
+{
+    bool sharded = job->shard_bits[database] > 0;
+
+    pipeline_begin(&job->node, (sharded ? 5 : 3) + more);
+    pipeline_text(&job->node, name);
+    pipeline_text(&job->node, "DATABASE");
+    pipeline_number(&job->node, database);
+    if (sharded) {
+        pipeline_text(&job->node, "SHARD");
+        pipeline_number(&job->node, shard);
+    }
+}
+
 bool job_connect(struct job *job, const struct resp_client_conf *conf)
 {
     const struct reply *info;
@@ -112,8 +155,7 @@ bool job_connect(struct job *job, const struct resp_client_conf *conf)
     if (!job_open(job, &job->node))
         return false;
     do {
-        pipeline_command(&job->node, 2,
-                         (struct slice[]){slice_str("CW.BACKUP"), slice_str("INFO")});
+        ask_info(job);
         if (pipeline_read(&job->node, &info) != 0)
             return fail_to_connect(job, &job->node);
         if (info->type == REPLY_ERROR)
@@ -140,7 +182,7 @@ bool job_connect(struct job *job, const struct resp_client_conf *conf)
     job->db0_linearizable = reply_at(info, 4)->number != 0;
     job->started_ms = (uint64_t)reply_at(info, 5)->number;
     job->failing_since_us = 0;
-    return true;
+    return take_shards(job, info);
 }
 
 /* Retries. */
@@ -260,15 +302,20 @@ void job_summary(struct job *job, const char *verb)
         return;
     for (uint32_t database = 0; database < LIMIT_DATABASES; database++) {
         uint64_t keys = 0, revision = 0;
+        uint32_t shards = 0;
 
         for (const struct archive_file *f = a->files; f < a->files + a->count; f++) {
             keys += f->database == database ? f->keys : 0;
             revision += f->database == database ? f->revision : 0;
+            shards += f->database == database && f->shard_bits > 0;
         }
         total += keys;
         if (left_out(a) & 1u << database)
             printf("database %u: left out%s\n", database,
                    a->lacking_inferred ? ", or never written" : "");
+        else if (shards > 0)
+            printf("database %u: %s keys from %u shards\n", database, number_count(count, keys),
+                   shards);
         else if (revision > 0)
             printf("database %u: %s keys as of revision %" PRIu64 "\n", database,
                    number_count(count, keys), revision);

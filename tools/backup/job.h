@@ -36,6 +36,7 @@ struct job {
     char cluster[LIMIT_NAME];
     uint32_t partitions, databases;
     bool db0_linearizable;
+    uint8_t shard_bits[LIMIT_DATABASES];
     uint64_t started_ms; /* by the node's clock */
 
     uint64_t failing_since_us; /* 0: the last step has succeeded */
@@ -65,6 +66,13 @@ bool job_archive_ok(struct job *job, bool ok);
 
 /* Open job->node, and ask for the cluster's properties. */
 bool job_connect(struct job *job, const struct resp_client_conf *conf);
+
+/* Ask for job->shard_bits again. An error reply leaves them and job->error as they are. */
+bool job_refresh_shards(struct job *job);
+
+/* Queue "NAME DATABASE n" on job->node, and "SHARD s" if the database has shards. `more` words must follow. */
+void job_begin_command(struct job *job, const char *name, uint32_t database, uint32_t shard,
+                       size_t more);
 
 /* Open another connection. Close it in either case. */
 bool job_open(struct job *job, struct pipeline *p);

@@ -13,7 +13,7 @@ static struct job job = JOB_INIT("restore");
 struct plan {
     int64_t run, marker;
     struct restore_status status[LIMIT_DATABASES];
-    struct archive_file files[LIMIT_DATABASES]; /* for each linearizable database */
+    struct restore_source sources[LIMIT_DATABASES];
 };
 
 static uint32_t first_linearizable(void)
@@ -32,7 +32,7 @@ static bool match_databases(struct plan *plan)
     const struct archive *a = &job.archive;
 
     for (uint32_t database = 0; database < LIMIT_DATABASES; database++)
-        plan->files[database] = (struct archive_file){.database = database, .seed = rand_id()};
+        plan->sources[database] = (struct restore_source){.database = database};
     for (const struct archive_file *f = a->files; f < a->files + a->count; f++) {
         if (f->keys > 0 && f->database >= job.databases)
             return job_fail(
@@ -45,8 +45,9 @@ static bool match_databases(struct plan *plan)
                             "the backup needs db0_mode = %s, but the cluster has db0_mode = %s. "
                             "Bootstrap a cluster with the mode of the backup",
                             mode_name(a->db0_linearizable), mode_name(job.db0_linearizable));
-        if (f->kind == ARCHIVE_ROWS)
-            plan->files[f->database] = *f;
+        if (f->kind == ARCHIVE_ROWS && f->part == 0)
+            plan->sources[f->database] =
+                (struct restore_source){f->database, f, 1u << f->shard_bits};
     }
     return true;
 }
@@ -74,9 +75,10 @@ static bool check_empty(const struct plan *plan)
 
     for (uint32_t database = first_linearizable(); database < job.databases; database++) {
         const struct restore_status *status = &plan->status[database];
+        bool unfinished = restore_rows_count(status, 0, DATA_RESTORE_LOADING) > 0;
 
-        if (status->keys > 0 || status->phase == DATA_RESTORE_LOADING)
-            return refuse_data(database, status->keys == 0);
+        if (status->keys > 0 || unfinished)
+            return refuse_data(database, unfinished);
     }
     if (!job.db0_linearizable && !restore_objects_exist(&job, &exist))
         return false;
@@ -91,10 +93,13 @@ static bool make_plan(struct plan *plan)
         return false;
     adopt_run(plan, plan->marker);
     for (uint32_t database = first_linearizable(); database < job.databases; database++) {
-        if (!restore_rows_status(&job, database, &plan->status[database]))
+        struct restore_status *status = &plan->status[database];
+
+        if (!restore_rows_status(&job, database, status))
             return false;
-        if (plan->status[database].phase == DATA_RESTORE_LOADING)
-            adopt_run(plan, plan->status[database].run);
+        for (uint32_t i = 0; i < status->shards; i++)
+            if (status->shard[i].phase == DATA_RESTORE_LOADING)
+                adopt_run(plan, status->shard[i].run);
     }
     if (plan->run != 0)
         return true;
@@ -107,11 +112,26 @@ static bool needs_loading(const struct plan *plan, uint32_t database)
 {
     const struct restore_status *status = &plan->status[database];
 
-    if (status->run == plan->run && status->phase == DATA_RESTORE_COMMITTED)
+    if (restore_rows_count(status, plan->run, DATA_RESTORE_COMMITTED) == status->shards)
         return false;
-    return plan->files[database].bytes > 0 ||
+    return plan->sources[database].count > 0 ||
            (plan->run & RESTORE_RUN_REPLACES &&
-            (status->keys > 0 || status->phase == DATA_RESTORE_LOADING));
+            (status->keys > 0 || restore_rows_count(status, 0, DATA_RESTORE_LOADING) > 0));
+}
+
+/* Only an empty database can be sharded, so the user should learn this at once. */
+static void warn_of_lost_shards(const struct plan *plan)
+{
+    for (uint32_t database = first_linearizable(); database < job.databases; database++) {
+        uint32_t shards = plan->sources[database].count;
+
+        if (shards > 1 && plan->status[database].shards == 1)
+            job_warn(&job,
+                     "database %u has %u shards in the backup, and is restored without shards. To "
+                     "keep them, run clockwise database shard %u %u while the database is empty, "
+                     "and then restore",
+                     database, shards, database, shards);
+    }
 }
 
 /* The main connection is idle while database 0 loads, so client_idle or a proxy may have closed it. */
@@ -125,12 +145,13 @@ static bool carry_out(const struct plan *plan)
 {
     bool available = !job.db0_linearizable;
 
+    warn_of_lost_shards(plan);
     if (available && !restore_objects_mark(&job, plan->run))
         return false;
     /* Close all databases first, so that no client takes a lock or a job in one that only looks empty. */
     for (uint32_t database = first_linearizable(); database < job.databases; database++)
         if (needs_loading(plan, database) &&
-            !restore_rows_begin(&job, plan->run, &plan->files[database]))
+            !restore_rows_begin(&job, plan->run, &plan->sources[database]))
             return false;
     if (available && plan->run & RESTORE_RUN_REPLACES && !restore_objects_delete(&job))
         return false;
@@ -140,7 +161,7 @@ static bool carry_out(const struct plan *plan)
         return false;
     for (uint32_t database = first_linearizable(); database < job.databases; database++)
         if (needs_loading(plan, database) &&
-            !restore_rows_load(&job, plan->run, &plan->files[database]))
+            !restore_rows_load(&job, plan->run, &plan->sources[database]))
             return false;
     return !available || restore_objects_mark(&job, 0);
 }
@@ -184,7 +205,9 @@ const struct subcommand subcommand_restore = {
         "\n"
         "Check the backup in DIR, then load it into an empty cluster of any size and partition\n"
         "count. After an interruption, run the same command again. Before it writes, it names the\n"
-        "databases that a partial backup lacks.\n"
+        "databases that a partial backup lacks. Each database keeps the number of shards that it "
+        "has\n"
+        "in the cluster, so run clockwise database shard first.\n"
         "\n"
         "  --replace            accept a cluster with data, and DELETE all its keys "
         "first\n" JOB_OPTIONS_HELP "\n"

@@ -26,17 +26,35 @@ bool restore_objects_load(struct job *job);
 
 /* restore_rows.c: a linearizable database. */
 
+/* What a backup holds of a linearizable database. */
+struct restore_source {
+    uint32_t database;
+    const struct archive_file *files; /* one for each shard */
+    uint32_t count;                   /* 0 if the backup lacks the database */
+};
+
+/* Of all shards of a database in the cluster. */
 struct restore_status {
-    int64_t keys, run;
-    enum data_restore_phase phase;
+    int64_t keys;
+    uint32_t shards;
+    struct restore_shard_status {
+        int64_t run;
+        enum data_restore_phase phase;
+    } shard[LIMIT_SHARDS];
 };
 
 bool restore_rows_status(struct job *job, uint32_t database, struct restore_status *status);
 
-/* Empty the database and close it to clients. `file` has 0 bytes if the backup lacks the database. */
-bool restore_rows_begin(struct job *job, int64_t run, const struct archive_file *file);
+/* How many shards are in this phase of this run, or of any if `run` is 0. */
+uint32_t restore_rows_count(const struct restore_status *status, int64_t run,
+                            enum data_restore_phase phase);
 
-/* Load the file and open the database, unless this run has done so already. */
-bool restore_rows_load(struct job *job, int64_t run, const struct archive_file *file);
+/* Both of these leave out the shards that this run has opened already. */
+
+/* Empty the database and close it to clients. */
+bool restore_rows_begin(struct job *job, int64_t run, const struct restore_source *source);
+
+/* Load the files and open the database. */
+bool restore_rows_load(struct job *job, int64_t run, const struct restore_source *source);
 
 #endif

@@ -1,8 +1,12 @@
 /* Restores a linearizable database with the commands of core/linearizable/data/data_restore.h. After an error that can pass,
- * the database begins again. A failover alone causes no error. */
+ * the database begins again. A failover alone causes no error.
+ *
+ * All shards are closed first, then loaded, then checked, and only then opened. An open shard may have taken writes, so a
+ * repetition leaves it alone. */
 #include "tools/backup/restore.h"
 
-#include "core/linearizable/data/data_effects.h"
+#include "base/err.h"
+#include "tools/backup/row_router.h"
 
 #include <stdio.h>
 
@@ -11,19 +15,26 @@
 #define WINDOW      8
 #define RESTARTS    10
 
-struct loader {
-    struct job *job;
-    const struct archive_file *file;
-    int64_t run, token, step;
-    bool refused; /* a command got an error reply, which is in job->error */
+struct target {
+    bool open; /* this run has committed it */
+    int64_t token, step, keys;
+    struct buf records; /* not sent yet */
 };
 
-static void begin_command(struct job *job, uint32_t database, const char *verb, size_t more)
+struct loader {
+    struct job *job;
+    const struct restore_source *source;
+    int64_t run;
+    bool refused; /* a command got an error reply, which is in job->error */
+    struct row_router router;
+    uint32_t shards, open_shards;
+    struct target targets[LIMIT_SHARDS];
+};
+
+static void begin_command(struct job *job, uint32_t database, uint32_t shard, const char *verb,
+                          size_t more)
 {
-    pipeline_begin(&job->node, 4 + more);
-    pipeline_text(&job->node, "CW.RESTORE");
-    pipeline_text(&job->node, "DATABASE");
-    pipeline_number(&job->node, database);
+    job_begin_command(job, "CW.RESTORE", database, shard, 1 + more);
     pipeline_text(&job->node, verb);
 }
 
@@ -35,46 +46,125 @@ static bool retry(struct job *job, uint32_t database)
     return job_retry(job, subject);
 }
 
-bool restore_rows_status(struct job *job, uint32_t database, struct restore_status *status)
+/* Status. */
+
+/* Sets *answered, unless job->error says why not. */
+static bool add_status(struct job *job, uint32_t database, uint32_t shard,
+                       struct restore_status *status, bool *answered)
 {
     const struct reply *reply;
 
+    begin_command(job, database, shard, "STATUS", 0);
+    if (!job_read(job, &job->node, &reply))
+        return false;
+    *answered = reply->type != REPLY_ERROR;
+    if (!*answered)
+        return true;
+    if (reply_at(reply, 3)->type != REPLY_INTEGER)
+        return job_unexpected_reply(job);
+    status->keys += reply_at(reply, 0)->number;
+    status->shard[shard] = (struct restore_shard_status){
+        reply_at(reply, 2)->number, (enum data_restore_phase)reply_at(reply, 3)->number};
+    /* A release without shards does not send their number. */
+    *answered = reply->number < 5 || reply_at(reply, 4)->number == status->shards;
+    if (!*answered)
+        snprintf(job->error, sizeof job->error,
+                 "TRYAGAIN shard %u and this node disagree on the number of shards", shard);
+    return true;
+}
+
+bool restore_rows_status(struct job *job, uint32_t database, struct restore_status *status)
+{
+    for (;;) {
+        bool answered = true;
+
+        *status = (struct restore_status){.shards = 1u << job->shard_bits[database]};
+        for (uint32_t shard = 0; answered && shard < status->shards; shard++)
+            if (!add_status(job, database, shard, status, &answered))
+                return false;
+        if (answered)
+            break;
+        if (!job_refresh_shards(job) ||
+            (status->shards == 1u << job->shard_bits[database] && !retry(job, database)))
+            return false;
+    }
+    job->failing_since_us = 0;
+    return true;
+}
+
+static bool is_in(const struct restore_shard_status *s, int64_t run, enum data_restore_phase phase)
+{
+    return s->phase == phase && (run == 0 || s->run == run);
+}
+
+uint32_t restore_rows_count(const struct restore_status *status, int64_t run,
+                            enum data_restore_phase phase)
+{
+    uint32_t count = 0;
+
+    for (uint32_t i = 0; i < status->shards; i++)
+        count += is_in(&status->shard[i], run, phase);
+    return count;
+}
+
+/* BEGIN. */
+
+static bool begin_shard(struct loader *l, uint32_t shard)
+{
+    struct job *job = l->job;
+    const struct restore_source *source = l->source;
+    const struct reply *reply;
+    uint64_t revision = 0;
+    /* A repetition must give the remaining shards the same seed. */
+    uint64_t seed = source->count > 0
+                        ? source->files[0].seed
+                        : hash64_seed(&l->run, sizeof l->run, job->archive.id + source->database);
+
+    /* A key can come from any shard, and its revision must not fall. */
+    for (uint32_t i = 0; i < source->count; i++)
+        revision = source->files[i].revision > revision ? source->files[i].revision : revision;
     do {
-        begin_command(job, database, "STATUS", 0);
+        begin_command(job, source->database, shard, "BEGIN", 4);
+        pipeline_number(&job->node, l->run);
+        pipeline_number(&job->node, (int64_t)seed);
+        pipeline_number(&job->node, (int64_t)revision);
+        pipeline_number(&job->node, l->run & RESTORE_RUN_REPLACES);
         if (!job_read(job, &job->node, &reply) ||
-            (reply->type == REPLY_ERROR && !retry(job, database)))
+            (reply->type == REPLY_ERROR && !retry(job, source->database)))
             return false;
     } while (reply->type == REPLY_ERROR);
     job->failing_since_us = 0;
-    *status = (struct restore_status){reply_at(reply, 0)->number, reply_at(reply, 2)->number,
-                                      (enum data_restore_phase)reply_at(reply, 3)->number};
-    return reply_at(reply, 3)->type == REPLY_INTEGER || job_unexpected_reply(job);
+    l->targets[shard].token = reply->number;
+    return true;
 }
 
 static bool begin(struct loader *l)
 {
-    struct job *job = l->job;
-    const struct reply *reply;
+    struct restore_status status;
 
-    do {
-        begin_command(job, l->file->database, "BEGIN", 4);
-        pipeline_number(&job->node, l->run);
-        pipeline_number(&job->node, (int64_t)l->file->seed);
-        pipeline_number(&job->node, (int64_t)l->file->revision);
-        pipeline_number(&job->node, l->run & RESTORE_RUN_REPLACES);
-        if (!job_read(job, &job->node, &reply) ||
-            (reply->type == REPLY_ERROR && !retry(job, l->file->database)))
+    if (!restore_rows_status(l->job, l->source->database, &status))
+        return false;
+    /* FLUSHDB cancels the loading shards, and also empties the open ones. */
+    bool resumes = restore_rows_count(&status, l->run, DATA_RESTORE_COMMITTED) +
+                       restore_rows_count(&status, l->run, DATA_RESTORE_LOADING) ==
+                   status.shards;
+
+    l->shards = status.shards;
+    for (uint32_t i = 0; i < l->shards; i++) {
+        l->targets[i].open = resumes && is_in(&status.shard[i], l->run, DATA_RESTORE_COMMITTED);
+        l->open_shards += l->targets[i].open;
+        if (!l->targets[i].open && !begin_shard(l, i))
             return false;
-    } while (reply->type == REPLY_ERROR);
-    job->failing_since_us = 0;
-    l->token = reply->number;
+    }
     return true;
 }
 
-bool restore_rows_begin(struct job *job, int64_t run, const struct archive_file *file)
+bool restore_rows_begin(struct job *job, int64_t run, const struct restore_source *source)
 {
-    return begin(&(struct loader){.job = job, .file = file, .run = run});
+    return begin(&(struct loader){.job = job, .source = source, .run = run});
 }
+
+/* LOAD and EXTEND. */
 
 /* Read replies until at most `pending` are left. *number receives the last one's. The first error is kept, because
  * the later ones follow from it. */
@@ -94,21 +184,23 @@ static bool await(struct loader *l, size_t pending, int64_t *number)
     return true;
 }
 
-static void begin_step(struct loader *l, const char *verb, size_t more)
+static void begin_step(struct loader *l, uint32_t shard, const char *verb, size_t more)
 {
-    begin_command(l->job, l->file->database, verb, 2 + more);
-    pipeline_number(&l->job->node, l->token);
-    pipeline_number(&l->job->node, l->step++);
+    ASSERT(shard < l->shards && !l->targets[shard].open);
+    begin_command(l->job, l->source->database, shard, verb, 2 + more);
+    pipeline_number(&l->job->node, l->targets[shard].token);
+    pipeline_number(&l->job->node, l->targets[shard].step++);
 }
 
 /* LOAD records, or EXTEND the row with this key. */
-static bool send_bytes(struct loader *l, const struct slice *key, struct slice bytes)
+static bool send_bytes(struct loader *l, uint32_t shard, const struct slice *key,
+                       struct slice bytes)
 {
     int64_t ignored;
 
-    if (bytes.len == 0)
+    if (bytes.len == 0 || l->refused)
         return true;
-    begin_step(l, key != NULL ? "EXTEND" : "LOAD", key != NULL ? 2 : 1);
+    begin_step(l, shard, key != NULL ? "EXTEND" : "LOAD", key != NULL ? 2 : 1);
     if (key != NULL)
         pipeline_word(&l->job->node, *key);
     pipeline_word(&l->job->node, bytes);
@@ -116,58 +208,88 @@ static bool send_bytes(struct loader *l, const struct slice *key, struct slice b
     return await(l, bytes.len > 4 * LOAD_BYTES ? 0 : WINDOW, &ignored);
 }
 
-static bool send_large_row(struct loader *l, const struct data_row *row)
+static bool send_records(struct loader *l, uint32_t shard)
 {
-    struct slice piece = slice_of(row->value.data, PIECE_BYTES);
-    struct data_effect added;
-    struct buf record = {0};
-    bool ok = data_effects_add(&record, DATA_EFFECT_PUT, row->key, &piece, 1, &added) == 0
-                  ? send_bytes(l, NULL, buf_slice(&record))
-                  : job_fail(l->job, "out of memory");
+    struct buf *records = &l->targets[shard].records;
+    bool ok = send_bytes(l, shard, NULL, buf_slice(records));
 
-    buf_free(&record);
-    for (size_t at = PIECE_BYTES; ok && at < row->value.len; at += PIECE_BYTES) {
-        size_t left = row->value.len - at;
-
-        ok = send_bytes(l, &row->key,
-                        slice_of(row->value.data + at, left < PIECE_BYTES ? left : PIECE_BYTES));
-    }
+    buf_clear(records);
+    buf_shrink(records, 2 * LOAD_BYTES);
     return ok;
+}
+
+static struct slice piece_at(struct slice value, size_t at)
+{
+    return slice_of(value.data + at, value.len - at < PIECE_BYTES ? value.len - at : PIECE_BYTES);
+}
+
+static bool add_record(struct loader *l, uint32_t shard, const struct data_effect *record)
+{
+    const struct data_row *row = &record->row;
+    struct buf *records = &l->targets[shard].records;
+    struct slice first = row->value.len > PIECE_BYTES ? piece_at(row->value, 0) : row->value;
+    struct data_effect added;
+
+    if (data_effects_add(records, record->kind, row->key, &first, record->kind == DATA_EFFECT_PUT,
+                         &added) != 0)
+        return job_fail(l->job, "out of memory");
+    bool ok = buf_len(records) < LOAD_BYTES || send_records(l, shard);
+
+    for (size_t at = PIECE_BYTES; ok && at < row->value.len; at += PIECE_BYTES)
+        ok = send_bytes(l, shard, &row->key, piece_at(row->value, at));
+    return ok;
+}
+
+static bool routed(struct loader *l, int rc)
+{
+    return rc == 0 ||
+           job_fail(l->job, "database %u: %s", l->source->database,
+                    rc == -ERR_NOMEM ? "out of memory" : "the rows of the backup are malformed");
+}
+
+static bool learn_block(struct loader *l, struct slice rest)
+{
+    struct data_effect record;
+
+    while (data_effects_next(&rest, &record) == 0)
+        if (!routed(l, row_router_learn(&l->router, &record)))
+            return false;
+    progress_show(&l->job->progress);
+    return true;
 }
 
 static bool send_block(struct loader *l, struct slice rest)
 {
-    struct slice batch = slice_of(rest.data, 0);
     struct data_effect record;
-    bool ok = true;
+    struct row_route route;
 
-    while (ok && data_effects_next(&rest, &record) == 0) {
-        bool large = record.row.value.len > PIECE_BYTES;
-
-        if (!large)
-            batch.len = (size_t)(rest.data - batch.data);
-        if (!large && batch.len < LOAD_BYTES && rest.len > 0)
-            continue;
-        ok = send_bytes(l, NULL, batch) && (!large || send_large_row(l, &record.row));
-        batch = slice_of(rest.data, 0);
+    while (data_effects_next(&rest, &record) == 0) {
+        if (!routed(l, row_router_route(&l->router, &record, &route)))
+            return false;
+        for (uint32_t shard = route.first; shard < l->shards; shard += route.step)
+            if (!l->targets[shard].open && !add_record(l, shard, &record))
+                return false;
     }
-    return ok;
+    return true;
 }
 
-static bool send_file(struct loader *l)
+/* Send a file, or only show it to the router. */
+static bool read_file(struct loader *l, const struct archive_file *file, bool sends)
 {
     struct job *job = l->job;
     uint64_t keys_before = job->progress.keys;
     struct archive_stream stream;
     struct slice records;
-    bool ok = job_archive_ok(job, archive_read_begin(&stream, &job->archive, l->file));
+    bool ok = job_archive_ok(job, archive_read_begin(&stream, &job->archive, file));
 
     while (ok && !l->refused && (ok = job_archive_ok(job, archive_read(&stream, &records))) &&
            records.len > 0) {
-        double share = (double)stream.file.bytes / (double)l->file->bytes;
+        double share = (double)stream.file.bytes / (double)file->bytes;
 
-        ok = send_block(l, records);
-        job->progress.keys = keys_before + (uint64_t)(share * (double)l->file->keys);
+        ok = sends ? send_block(l, records) : learn_block(l, records);
+        if (!sends)
+            continue;
+        job->progress.keys = keys_before + (uint64_t)(share * (double)file->keys);
         job->progress.done = job->progress.bytes += records.len;
         job_advance(job, records.len);
     }
@@ -175,15 +297,67 @@ static bool send_file(struct loader *l)
     return ok;
 }
 
-static bool load(struct loader *l)
+/* Reading a large file for the router takes so long that client_idle or a proxy may close the connection. */
+static bool learn_file(struct loader *l, const struct archive_file *file)
 {
-    int64_t revision = 0, ignored;
+    int64_t ignored;
 
-    if (!begin(l) || (l->file->bytes > 0 && !send_file(l)) || !await(l, 0, &ignored))
+    if (!await(l, 0, &ignored) || !read_file(l, file, false))
         return false;
-    while (!l->refused && revision == 0) {
-        begin_step(l, "COMMIT", 1);
-        pipeline_number(&l->job->node, (int64_t)l->file->keys);
+    pipeline_close(&l->job->node);
+    return job_open(l->job, &l->job->node);
+}
+
+static bool send_files(struct loader *l)
+{
+    const struct restore_source *source = l->source;
+    int64_t ignored;
+    bool ok = true;
+
+    l->router.source_bits = source->count > 0 ? source->files[0].shard_bits : 0;
+    l->router.target_bits = l->job->shard_bits[source->database];
+    for (uint32_t i = 0; ok && !l->refused && i < source->count; i++)
+        ok = (!row_router_begin(&l->router, i) || learn_file(l, &source->files[i])) &&
+             read_file(l, &source->files[i], true);
+    for (uint32_t i = 0; i < l->shards; i++) {
+        ok = ok && send_records(l, i);
+        buf_free(&l->targets[i].records);
+    }
+    row_router_free(&l->router);
+    return ok && await(l, 0, &ignored);
+}
+
+/* CHECK and COMMIT. */
+
+/* Learn how many keys each shard has. The only shard of a database has all, and its COMMIT checks them. */
+static bool check(struct loader *l)
+{
+    int64_t missing = 0;
+
+    for (uint32_t i = 0; i < l->source->count; i++)
+        missing += (int64_t)l->source->files[i].keys;
+    l->targets[0].keys = missing;
+    for (uint32_t i = 0; l->shards > 1 && i < l->shards; i++) {
+        struct target *t = &l->targets[i];
+
+        for (t->keys = -1; !t->open && !l->refused && t->keys < 0;) {
+            begin_step(l, i, "CHECK", 0);
+            if (!await(l, 0, &t->keys))
+                return false;
+            progress_show(&l->job->progress);
+        }
+        missing -= t->keys;
+    }
+    /* If a shard is open, an earlier attempt has compared the sum. */
+    return l->shards == 1 || l->open_shards > 0 || l->refused ||
+           routed(l, missing == 0 ? 0 : -ERR_FORMAT);
+}
+
+static bool commit(struct loader *l, uint32_t shard)
+{
+    for (int64_t revision = 0; !l->refused && revision == 0;) {
+        begin_step(l, shard, "COMMIT", 1);
+        pipeline_number(&l->job->node, l->targets[shard].keys);
         if (!await(l, 0, &revision))
             return false;
         progress_show(&l->job->progress);
@@ -191,27 +365,36 @@ static bool load(struct loader *l)
     return true;
 }
 
-bool restore_rows_load(struct job *job, int64_t run, const struct archive_file *file)
+static bool load(struct loader *l)
+{
+    if (!begin(l))
+        return false;
+    if (l->open_shards == l->shards)
+        return true;
+    if (!send_files(l) || !check(l))
+        return false;
+    for (uint32_t i = 0; i < l->shards; i++)
+        if (!l->targets[i].open && !commit(l, i))
+            return false;
+    return true;
+}
+
+bool restore_rows_load(struct job *job, int64_t run, const struct restore_source *source)
 {
     uint64_t keys = job->progress.keys, bytes = job->progress.bytes;
 
     for (unsigned restarts = 0;; restarts++) {
-        struct loader l = {.job = job, .file = file, .run = run};
-        struct restore_status status;
+        struct loader l = {.job = job, .source = source, .run = run};
 
-        if (!restore_rows_status(job, file->database, &status))
-            return false;
-        if (status.run == run && status.phase == DATA_RESTORE_COMMITTED)
-            return true;
         if (!load(&l))
             return false;
         if (!l.refused)
             return true;
         if (restarts == RESTARTS)
-            return job_fail(job, "database %u: %s", file->database, job->error);
-        if (!retry(job, file->database))
+            return job_fail(job, "database %u: %s", source->database, job->error);
+        if (!retry(job, source->database))
             return false;
-        job_warn(job, "database %u starts again: %s", file->database, job->error);
+        job_warn(job, "database %u starts again: %s", source->database, job->error);
         job->progress.keys = keys;
         job->progress.bytes = bytes;
     }

@@ -45,44 +45,70 @@ static bool index_argument(struct call *call, uint32_t i, uint32_t limit, uint32
 
 /* Linearizable databases. */
 
-static void answer_leader(struct pending *p, uint32_t database, const struct coord_reply *answer,
-                          struct resp_out *out)
-{
-    char text[CALL_ERROR_SIZE];
-
-    if (answer->status == 0) {
-        database_count_reply(p->conn->clients, command_at(p->command), p->argc, answer->object);
-        resp_raw(out, answer->object.data, answer->object.len);
-        return;
-    }
-    database_error(p->conn->clients->engine, database, p->write, answer->status, text);
-    call_fail(p, out, "%s", text);
-}
-
-/* "NAME DATABASE n arguments" goes to that database's leader as "NAME arguments". */
-static enum call_result send_to_leader(struct call *call, uint32_t flags)
+/* Argument 2. Replies an error and returns false if it names no linearizable database. */
+static bool database_argument(struct call *call, uint32_t *database)
 {
     struct ring_groups groups = engine_groups(call->engine);
+
+    if (!index_argument(call, 2, LIMIT_DATABASES, database))
+        return false;
+    if (!group_exists(&groups, *database))
+        call_errorf(call, "ERR the cluster has no linearizable database %u", *database);
+    return group_exists(&groups, *database);
+}
+
+/* The argument that follows "NAME DATABASE n [SHARD s]". */
+static uint32_t first_for_leader(const struct call *call)
+{
+    return call->argc > 4 && call_is(call, 3, "shard") ? 5 : 3;
+}
+
+/* "NAME DATABASE n [SHARD s] arguments" goes to that shard's leader as "NAME arguments". An older tool names no shard, and
+ * would take one for the whole database. */
+static enum call_result send_to_leader(struct call *call, uint32_t flags)
+{
     struct buf *request = &call->clients->request;
     struct slice argv[6] = {call->argv[0]};
-    uint32_t database, argc = call->argc - 2;
+    uint32_t first = first_for_leader(call), argc = 1 + call->argc - first, database, shard = 0;
 
     if (argc < 2 || argc > sizeof argv / sizeof *argv)
         return call_syntax_error(call);
-    if (!index_argument(call, 2, LIMIT_DATABASES, &database))
+    if (!database_argument(call, &database))
         return CALL_DONE;
-    if (!group_exists(&groups, database))
-        return call_errorf(call, "ERR the cluster has no linearizable database %u", database);
-    struct pending *p = database_request(call, database, answer_leader);
+    uint32_t shards = engine_shards(call->engine, database);
+
+    if (first == 3 && shards > 1)
+        return call_errorf(call,
+                           "ERR database %u has %u shards: use the clockwise tool of this node's "
+                           "version",
+                           database, shards);
+    if (first > 3 && !index_argument(call, 4, shards, &shard))
+        return CALL_DONE;
+    struct pending *p =
+        database_request_shard(call, group_of_shard(database, shard), database_answer_command);
 
     if (p == NULL)
         return CALL_AGAIN;
     p->read = flags == 0;
-    memcpy(argv + 1, call->argv + 3, (argc - 1) * sizeof *argv);
+    memcpy(argv + 1, call->argv + first, (argc - 1) * sizeof *argv);
     int rc = data_request_begin(request, DATA_REQUEST_COMMAND, call->conn->out.protocol, 0);
 
     return database_send(call, p, database, flags,
                          rc != 0 ? rc : data_request_add_command(request, argc, argv));
+}
+
+static enum call_result cut(struct call *call)
+{
+    uint32_t database;
+    int64_t id;
+
+    if (!database_argument(call, &database))
+        return CALL_DONE;
+    if (!call_int64(call, 3, &id))
+        return call_not_integer(call);
+    if (engine_shards(call->engine, database) == 1)
+        return call_errorf(call, "ERR database %u has no shards", database);
+    return database_cut(call, database, (uint64_t)id);
 }
 
 /* CW.BACKUP. */
@@ -93,13 +119,16 @@ static enum call_result reply_info(struct call *call)
     struct ring_groups groups = engine_groups(e);
     struct resp_out *out = call_out(call);
 
-    resp_array(out, 6);
+    resp_array(out, 7);
     resp_integer(out, BACKUP_INTERFACE);
     resp_text(out, e->view->cluster);
     resp_integer(out, e->index->partitions);
     resp_integer(out, groups.databases);
     resp_integer(out, groups.db0_linearizable);
     resp_integer(out, (int64_t)e->wall_ms);
+    resp_array(out, groups.databases);
+    for (uint32_t database = 0; database < groups.databases; database++)
+        resp_integer(out, engine_shards(e, database));
     return CALL_DONE;
 }
 
@@ -177,7 +206,9 @@ enum call_result cmd_cw_backup(struct call *call)
         return reply_sources(call);
     if (call->argc == 4 && call_is(call, 1, "page"))
         return request_page(call);
-    if (call->argc == 5 && call_is(call, 1, "database"))
+    if (call->argc == 4 && call_is(call, 1, "cut"))
+        return cut(call);
+    if (call->argc == (first_for_leader(call) == 3 ? 5 : 9) && call_is(call, 1, "database"))
         return send_to_leader(call, 0);
     return call_syntax_error(call);
 }
@@ -232,10 +263,12 @@ enum call_result cmd_cw_restore(struct call *call)
 {
     if (!cluster_is_ready(call))
         return CALL_DONE;
+    uint32_t verb = first_for_leader(call);
+
     if (call_is(call, 1, "database"))
-        return send_to_leader(call, call_is(call, 3, "status")  ? 0
-                                    : call_is(call, 3, "begin") ? GROUP_WRITE | GROUP_FREES
-                                                                : GROUP_WRITE);
+        return send_to_leader(call, call_is(call, verb, "status")  ? 0
+                                    : call_is(call, verb, "begin") ? GROUP_WRITE | GROUP_FREES
+                                                                   : GROUP_WRITE);
     struct slice key = call->argv[2];
 
     if (engine_groups(call->engine).db0_linearizable)

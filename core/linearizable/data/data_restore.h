@@ -5,11 +5,15 @@
  * fails with LOADING. The rows arrive under the next epoch, where no command looks. COMMIT checks them, in as
  * many steps as that takes, and then switches to that epoch.
  *
- *   STATUS                           replies [keys, revision, run, DATA_RESTORE_*]
+ *   STATUS                           replies [keys, revision, run, DATA_RESTORE_*, shards]
  *   BEGIN run seed revision replace  replies a token; fails if there are keys and `replace` is 0
  *   LOAD token step records          effects (data_effects.h) on the keys below
  *   EXTEND token step key bytes      appends to a row that does not fit into one command
+ *   CHECK token step                 the check alone: replies -1 if it must be sent again, and at last the keys
  *   COMMIT token step keys           replies 0 if it must be sent again, and at last the new revision
+ *
+ * Each shard of a database is restored by itself, and refuses the keys of other shards. CHECK lets the tool open no shard
+ * before all have passed.
  *
  * `run` names one restore of the whole cluster. Steps count from 0, and one out of order fails. So a lost or
  * late command cannot leave a gap.

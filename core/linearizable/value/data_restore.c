@@ -14,6 +14,7 @@
 #include "core/linearizable/data/data_count.h"
 #include "core/linearizable/data/data_effects.h"
 #include "core/linearizable/data/data_script.h"
+#include "core/linearizable/data/data_shard.h"
 #include "core/linearizable/stream/stream.h"
 
 #define SCRIPT_NAME_BYTES 40
@@ -102,6 +103,7 @@ static void begin(struct data_txn *txn, const int64_t n[4], struct resp_out *rep
     struct data_state *state = &txn->state;
     uint64_t revision = (uint64_t)n[2];
 
+    data_shard_use_all_here(txn);
     /* An era has room for the restore's own revisions, and for many more. */
     if (revision >= ((uint64_t)DATA_ERAS << DATA_COUNTER_BITS) - UINT32_MAX)
         refuse(txn, "ERR the revision is out of range");
@@ -159,6 +161,14 @@ static void remove_head(struct data_txn *txn, struct restore *r, struct hash128 
     r->expiring -= head.expiry_ms != 0;
 }
 
+static bool owns(const struct data_txn *txn, struct slice name)
+{
+    const struct data_leader *leader = txn->keyspace->leader;
+
+    return data_shard_of_key(name, (uint32_t)txn->state.shard_bits) ==
+           (leader != NULL ? leader->shard : 0);
+}
+
 static bool put_head(struct data_txn *txn, struct restore *r, struct hash128 id, struct slice value)
 {
     uint8_t fields[DATA_HEAD_MAX];
@@ -173,6 +183,10 @@ static bool put_head(struct data_txn *txn, struct restore *r, struct hash128 id,
 
     if (actual.high != id.high || actual.low != id.low)
         return false;
+    if (!owns(txn, parts[1])) {
+        refuse(txn, "ERR the backup has a key of another shard");
+        return false;
+    }
     head.revision = r->revision;
     data_head_forget_bytes(&head);
     parts[0] = slice_of(fields, data_row_encode_head(&head, parts[1].len, fields));
@@ -385,14 +399,12 @@ static bool check_heads(struct data_txn *txn, struct restore *r)
     return txn->error == 0;
 }
 
-static void commit(struct data_txn *txn, struct restore *r, uint64_t keys, struct resp_out *reply)
+/* Switch to the loaded rows, and take a step of the check. Returns true if that has ended. */
+static bool open_and_check(struct data_txn *txn, struct restore *r)
 {
-    struct data_state *state = &txn->state, loading = *state;
+    struct data_state *state = &txn->state;
+    uint64_t time_ms = state->time_ms;
 
-    if (keys != r->keys)
-        refuse_rows(txn);
-    if (txn->error != 0)
-        return;
     data_txn_revision(txn);
     state->changes_floor = state->revision;
     state->loading = false;
@@ -401,30 +413,55 @@ static void commit(struct data_txn *txn, struct restore *r, uint64_t keys, struc
     state->expiring = r->expiring;
     data_count_restart(state);
     state->time_ms = 0; /* so that a lookup expires no key */
-    r->committed = check_heads(txn, r);
-    state->time_ms = loading.time_ms;
-    if (r->committed)
-        data_key_track(txn, DATA_FLUSHED, slice_str(""));
-    else
-        *state = loading;
+    bool ended = check_heads(txn, r);
+
+    state->time_ms = time_ms;
+    if (ended)
+        r->check_id = (struct hash128){.high = UINT64_MAX, .low = UINT64_MAX};
     if (txn->error == -ERR_CORRUPT) {
         txn->error = 0;
         refuse_rows(txn);
     }
-    resp_integer(reply, r->committed ? (int64_t)state->revision : 0);
+    return ended;
+}
+
+static void check(struct data_txn *txn, struct restore *r, struct resp_out *reply)
+{
+    struct data_state loading = txn->state;
+    bool ended = open_and_check(txn, r);
+
+    txn->state = loading;
+    resp_integer(reply, ended ? (int64_t)r->keys : -1);
+}
+
+static void commit(struct data_txn *txn, struct restore *r, uint64_t keys, struct resp_out *reply)
+{
+    struct data_state loading = txn->state;
+
+    if (keys != r->keys)
+        refuse_rows(txn);
+    if (txn->error != 0)
+        return;
+    r->committed = open_and_check(txn, r);
+    if (r->committed)
+        data_key_track(txn, DATA_FLUSHED, slice_str(""));
+    else
+        txn->state = loading;
+    resp_integer(reply, r->committed ? (int64_t)txn->state.revision : 0);
 }
 
 /* Dispatch. */
 
 static void status(const struct data_txn *txn, const struct restore *r, struct resp_out *reply)
 {
-    resp_array(reply, 4);
+    resp_array(reply, 5);
     resp_integer(reply, (int64_t)txn->state.keys);
     resp_integer(reply, (int64_t)txn->state.revision);
     resp_integer(reply, (int64_t)r->run);
     resp_integer(reply, txn->state.loading ? DATA_RESTORE_LOADING
                         : r->committed     ? DATA_RESTORE_COMMITTED
                                            : DATA_RESTORE_NONE);
+    resp_integer(reply, 1 << txn->state.shard_bits);
 }
 
 /* Is it this command, with `numbers` integers and then `strings` other arguments? */
@@ -458,6 +495,10 @@ void data_restore_execute(struct data_txn *txn, uint32_t argc, const struct slic
         status(txn, &r, reply);
     } else if (matches(argc, argv, "begin", 4, 0, n)) {
         begin(txn, n, reply);
+    } else if (matches(argc, argv, "check", 2, 0, n)) {
+        if (take_step(txn, &r, n))
+            check(txn, &r, reply);
+        save_restore(txn, &r);
     } else if (matches(argc, argv, "commit", 3, 0, n)) {
         if (take_step(txn, &r, n))
             commit(txn, &r, (uint64_t)n[2], reply);

@@ -12,7 +12,7 @@ from lib import BUILD, Error, Redis, equal, eventually
 
 Command = Sequence[Any]
 MARKER = "clockwise:restore-in-progress"
-TRANSIENT = ("CLUSTERDOWN", "UNKNOWN", "TIMEOUT", "NOQUORUM", "BUSY")
+TRANSIENT = ("CLUSTERDOWN", "UNKNOWN", "TIMEOUT", "NOQUORUM", "BUSY", "TRYAGAIN")
 
 ROOT = tempfile.mkdtemp(prefix="cw-backup-")
 atexit.register(shutil.rmtree, ROOT, ignore_errors=True)
@@ -68,6 +68,12 @@ def call(port: int, database: int, *words: Any) -> Any:
 def write(port: int, database: int, commands: Sequence[Command]) -> None:
     errors = [reply for reply in run(port, database, commands) if isinstance(reply, Error)]
     equal(errors[:1], [])
+
+
+def shard(port: int, database: int, count: int) -> None:
+    line = [os.path.join(BUILD, "clockwise"), "-p", str(port), "database", "shard", str(database), str(count)]
+    eventually(f"database {database} has {count} shards",
+               lambda: subprocess.run(line, capture_output=True, timeout=240).returncode == 0, 240)
 
 
 def without_active_time(reply: Any) -> Any:

@@ -2,6 +2,7 @@
 #include "core/linearizable/data/data_restore.h"
 
 #include "base/number.h"
+#include "core/linearizable/data/data_shard.h"
 #include "tests/unit/kit/data_test_kit.h"
 
 #include <stdlib.h>
@@ -205,6 +206,78 @@ static void rows_with_a_changed_byte_never_crash_the_restore_or_a_command(void *
     }
 }
 
+static const char *check(void)
+{
+    const char *text;
+
+    do
+        text = restore("check", 2, (int64_t[]){token, step++}, NULL);
+    while (strcmp(text, ":-1\r\n") == 0);
+    return text;
+}
+
+static void the_check_alone_counts_the_keys_and_opens_nothing(void **state)
+{
+    struct slice rest = all_records();
+    struct data_effect record;
+
+    (void)state;
+    begin_restore(500);
+    assert_true(load(all_records()));
+    assert_string_equal(check(), ":6\r\n");
+    assert_memory_equal(run("GET timed"), "-LOADING ", 9);
+    assert_true(commit());
+    expect("DBSIZE", ":6");
+
+    begin_restore(500);
+    for (int i = 0; i < KEYS; i++)
+        assert_int_equal(data_effects_next(&rest, &record), 0);
+    assert_true(load(slice_of(buf_head(&records), buf_len(&records) - rest.len)));
+    assert_memory_equal(check(), "-ERR the rows", 13);
+}
+
+static void a_shard_refuses_the_keys_of_others_and_stays_a_shard(void **state)
+{
+    static struct data_leader leader = {.upgraded = true, .counts = true};
+    static struct buf changes;
+    struct slice rest = all_records();
+    struct data_effect record;
+    int owned = 0;
+
+    (void)state;
+    leader.changes = &changes;
+    leader.shard = data_shard_of_key(slice_str("list"), 1);
+    db.leader.keyspace.leader = &leader;
+    begin();
+    db.txn.state.shard_bits = db.txn.state.ordered = 1;
+    db.txn.state.announced_bits = db.txn.state.attempt = 2;
+    data_txn_save_state(&db.txn);
+    finish();
+    begin_restore(500);
+    for (int i = 0; i < KEYS; i++) {
+        const uint8_t *start = rest.data;
+        struct data_head head;
+        struct slice name, value;
+
+        assert_int_equal(data_effects_next(&rest, &record), 0);
+        assert_int_equal(data_row_decode_head(record.row.value, &head, &name, &value), 0);
+        bool owns = data_shard_of_key(name, 1) == leader.shard;
+
+        assert_int_equal(load(slice_of(start, (size_t)(rest.data - start))), owns);
+        step -= !owns;
+        owned += owns;
+    }
+    assert_in_range(owned, 1, KEYS - 1);
+    assert_true(load(rest));
+    assert_int_equal(strtol(check() + 1, NULL, 10), owned);
+    assert_int_equal(restore("commit", 3, (int64_t[]){token, step++, owned}, NULL)[0], ':');
+    expect("LLEN list", ":70");
+    assert_true(db.txn.state.shard_bits == 1 && db.txn.state.ordered == 1 &&
+                db.txn.state.announced_bits == 2 && db.txn.state.attempt == 2);
+    buf_free(&changes);
+    free(leader.slots);
+}
+
 #define TEST(name) cmocka_unit_test_setup_teardown(name, set_up_backup, tear_down_backup)
 
 int main(void)
@@ -215,6 +288,8 @@ int main(void)
         TEST(a_lost_step_or_a_step_of_an_earlier_attempt_fails),
         TEST(flushdb_cancels_a_restore_and_frees_its_rows),
         TEST(a_missing_head_item_or_chunk_fails_the_commit),
+        TEST(the_check_alone_counts_the_keys_and_opens_nothing),
+        TEST(a_shard_refuses_the_keys_of_others_and_stays_a_shard),
         TEST(rows_with_a_changed_byte_never_crash_the_restore_or_a_command),
     };
 

@@ -1,0 +1,11 @@
+/* The part of `clockwise backup` that copies a linearizable database. */
+#ifndef CLOCKWISE_TOOLS_BACKUP_BACKUP_ROWS_H
+#define CLOCKWISE_TOOLS_BACKUP_BACKUP_ROWS_H
+
+#include "tools/backup/job.h"
+
+/* Add the database's files to job->archive, or with --allow-partial note that it is left out. After false, the reason
+ * has been printed. */
+bool backup_rows_copy(struct job *job, uint32_t database);
+
+#endif
