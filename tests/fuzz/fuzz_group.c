@@ -2,14 +2,18 @@
  * database on disks in memory. The input is a script with one step per line, and the line's first byte
  * selects the step. A script can submit any bytes as a request, inject any bytes as a message, and alter
  * the real messages, which reach states that invented ones do not. No set may crash, leak, or give a
- * request anything but exactly one reply. */
+ * request anything but exactly one reply.
+ *
+ * If the script begins with '#', the database has two shards. The keys b, c and k are in shard 0, and a and d in shard 1. */
 #include "base/check.h"
 #include "base/err.h"
 #include "base/rand.h"
 #include "core/linearizable/data/data_request.h"
 #include "core/linearizable/group/group_set.h"
+#include "core/linearizable/shard/shard_request.h"
 #include "core/protocol.h"
 #include "tests/group/memory_disk.h"
+#include "workers/script/script_stack.h"
 
 #include <stdlib.h>
 
@@ -18,6 +22,7 @@ int LLVMFuzzerTestOneInput(const uint8_t *data, size_t size);
 enum {
     NODES = 3,
     DATABASE = 1,
+    SHARDS = 4, /* a script can double them once more */
     ELECTION_MS = 40,
     TIMEOUT_MS = 200,
     STEPS = 64,
@@ -26,13 +31,44 @@ enum {
     ROUNDS = 12 /* of delivery, after each step */
 };
 
-enum step { COMMAND, EXEC, REQUEST, MESSAGE, ALTER, WAIT, LINK_DOWN, ISOLATE, DAMAGE, STEP_KINDS };
+enum step {
+    COMMAND,
+    EXEC,
+    REQUEST,
+    MESSAGE,
+    ALTER,
+    WAIT,
+    LINK_DOWN,
+    ISOLATE,
+    DAMAGE,
+    CONTROL,
+    BLOCK,
+    CANCEL,
+    SHARD,
+    STEP_KINDS
+};
+
+struct replica {
+    struct memory_disk *disk;
+    bool opening, create, closing;
+};
+
+/* A request across shards, on a stack of its own. */
+struct runner {
+    struct script_stack *stack;
+    const struct data_keyspace *keyspace;
+    struct buf *effects;
+    struct slice request;
+    struct resp_out *reply;
+    bool writes, cancelled;
+    int result;
+};
 
 struct node {
     struct group_set *set;
-    struct memory_disk *disk;
+    struct replica replicas[SHARDS];
     struct group_order order;
-    bool opening, create, closing, isolated;
+    bool isolated;
 };
 
 struct packet {
@@ -42,6 +78,7 @@ struct packet {
 
 static struct ring_view views[NODES];
 static struct ring_index walks;
+static struct runner runners[NODES][GROUP_RUNNERS];
 static struct world {
     struct node nodes[NODES];
     struct packet packets[IN_FLIGHT];
@@ -49,8 +86,10 @@ static struct world {
     struct rand random;
     uint64_t now_ms;
     uint32_t submitted;
-    bool answered[STEPS];
-    struct slice alteration; /* messages to skip, offset, then the new bytes */
+    bool answered[2 * STEPS], sharded;
+    struct group_order waiters[2 * STEPS];
+    struct node *waiting_at[2 * STEPS]; /* NULL: it does not block, or is cancelled */
+    struct slice alteration;            /* messages to skip, offset, then the new bytes */
     uint8_t skipped;
 } world;
 
@@ -71,31 +110,86 @@ static void take_reply(void *context, uint64_t token, int status, struct slice r
 {
     (void)context;
     (void)reply;
-    ASSERT(status <= 0 && token < world.submitted && !world.answered[token]);
-    world.answered[token] = true;
+    ASSERT(token < world.submitted && !world.answered[token]);
+    ASSERT(status <= 0 || world.waiters[token].waiter != 0);
+    world.answered[token] = status != GROUP_WAITS;
+}
+
+static struct replica *replica_of(struct node *n, struct group_id group)
+{
+    ASSERT(group_database(group) == DATABASE && group_shard(group) < SHARDS);
+    struct replica *r = &n->replicas[group_shard(group)];
+
+    ASSERT(!r->opening && !r->closing);
+    return r;
 }
 
 static int open_disk(void *context, struct group_id group, uint64_t founding, bool create)
 {
-    struct node *n = context;
+    struct replica *r = replica_of(context, group);
 
     (void)founding;
-    ASSERT(group.number == DATABASE && !n->opening && !n->closing);
-    n->opening = true;
-    n->create = create;
+    r->opening = true;
+    r->create = create;
     return 0;
 }
 
 static void close_disk(void *context, struct group_id group, bool remove)
 {
-    struct node *n = context;
+    struct replica *r = replica_of(context, group);
 
-    ASSERT(group.number == DATABASE && !n->opening && !n->closing);
-    n->closing = true;
+    r->closing = true;
     if (remove) {
-        memory_disk_free(n->disk);
-        n->disk = NULL;
+        memory_disk_free(r->disk);
+        r->disk = NULL;
     }
+}
+
+static struct runner *runner_of(const struct node *n, struct group_id group)
+{
+    ASSERT(group.number - GROUP_NUMBERS < GROUP_RUNNERS);
+    return &runners[n - world.nodes][group.number - GROUP_NUMBERS];
+}
+
+static void run_request(void *runner)
+{
+    struct runner *r = runner;
+
+    r->result = data_request_execute(r->keyspace, r->effects, r->request, r->writes, r->reply);
+}
+
+static int resume_request(void *context, struct group_id group, bool cancel)
+{
+    struct runner *r = runner_of(context, group);
+
+    r->cancelled = cancel;
+    return script_stack_enter(r->stack) ? r->result : GROUP_SUSPENDED;
+}
+
+static int start_request(void *context, struct group_id group, const struct data_keyspace *keyspace,
+                         struct buf *effects, struct slice request, uint32_t flags,
+                         struct resp_out *reply)
+{
+    if (group.number < GROUP_NUMBERS)
+        return data_request_execute(keyspace, effects, request, flags & GROUP_WRITE, reply);
+    struct runner *r = runner_of(context, group);
+
+    *r = (struct runner){r->stack != NULL ? r->stack : script_stack_new(run_request, r),
+                         keyspace,
+                         effects,
+                         request,
+                         reply,
+                         .writes = flags & GROUP_WRITE};
+    ASSERT(r->stack != NULL);
+    return resume_request(context, group, false);
+}
+
+static int suspend_request(void *context, struct group_id group)
+{
+    struct runner *r = runner_of(context, group);
+
+    script_stack_pause(r->stack);
+    return r->cancelled ? -ERR_CLOSED : DATA_PAUSED;
 }
 
 static uint64_t random_bits(void *context)
@@ -118,22 +212,43 @@ static struct memory_disk *new_disk(const struct raft_stored *stored)
                                        .flush_entries = 2, .kept_entries = 1, .piece_rows = 2});
 }
 
+static void run_replica(struct node *n, struct group_id group)
+{
+    struct replica *r = &n->replicas[group_shard(group)];
+
+    if (r->closing) {
+        r->closing = false;
+        group_set_closed(n->set, group);
+    }
+    if (r->opening) {
+        r->opening = false;
+        if (r->disk == NULL && r->create)
+            r->disk = new_disk(&(struct raft_stored){.vote.voter = random_bits(NULL) | 1});
+        group_set_opened(n->set, group, r->disk != NULL ? 0 : -ERR_NOTFOUND,
+                         r->disk != NULL ? memory_disk_open(r->disk) : NULL);
+    }
+    while (r->disk != NULL && memory_disk_work(r->disk))
+        group_set_wake(n->set, group);
+}
+
 static void run_node(struct node *n)
 {
-    if (n->closing) {
-        n->closing = false;
-        group_set_closed(n->set, group_id(DATABASE));
-    }
-    if (n->opening) {
-        n->opening = false;
-        if (n->disk == NULL && n->create)
-            n->disk = new_disk(&(struct raft_stored){.vote.voter = random_bits(NULL) | 1});
-        group_set_opened(n->set, group_id(DATABASE), n->disk != NULL ? 0 : -ERR_NOTFOUND,
-                         n->disk != NULL ? memory_disk_open(n->disk) : NULL);
-    }
-    while (n->disk != NULL && memory_disk_work(n->disk))
-        group_set_wake(n->set, group_id(DATABASE));
+    for (uint32_t shard = 0; shard < group_announced_shards(views, DATABASE); shard++)
+        run_replica(n, group_of_shard(DATABASE, shard));
     group_set_turn(n->set);
+}
+
+/* Gossip takes no time. An altered message may have logged more shards than there is room for. */
+static void spread_map(void)
+{
+    struct group_status s;
+
+    for (int from = 0; from < NODES; from++) {
+        group_set_status(world.nodes[from].set, group_of(DATABASE), &s);
+        for (int to = 0; to < NODES && s.shards.announced_bits <= __builtin_ctz(SHARDS); to++)
+            if (ring_shards_merge(&views[to].shards[DATABASE], s.shards))
+                group_set_view(world.nodes[to].set, &views[to], &walks);
+    }
 }
 
 /* The copy has the exact size, so that the sanitizer sees a read beyond it. */
@@ -170,6 +285,8 @@ static void run(uint64_t ms)
         }
         world.packet_count = 0;
     }
+    if (world.sharded)
+        spread_map();
 }
 
 /* The part of *rest before the separator. */
@@ -185,13 +302,48 @@ static struct slice take_until(struct slice *rest, uint8_t separator)
 
 static void submit(struct node *n, uint32_t flags, struct slice request)
 {
-    if (request.len > 0 && group_set_submit(n->set, group_of(DATABASE), &n->order, world.submitted,
-                                            flags, request) == 0)
+    struct group_order *order = flags & GROUP_BLOCKS ? &world.waiters[world.submitted] : &n->order;
+
+    if (request.len == 0 ||
+        group_set_route(n->set, DATABASE, order, world.submitted, flags, request) != 0)
+        return;
+    world.waiting_at[world.submitted++] = flags & GROUP_BLOCKS ? n : NULL;
+}
+
+static void cancel_waits(void)
+{
+    for (uint32_t token = 0; token < world.submitted; token++) {
+        if (world.waiting_at[token] != NULL && !world.answered[token])
+            group_set_cancel(world.waiting_at[token]->set, world.waiters[token].group,
+                             world.waiters[token].waiter);
+        world.waiting_at[token] = NULL;
+    }
+}
+
+/* One step of a transaction, as no coordinator would send it: the shard, then what follows the header of a request in
+ * shard_request.h. */
+static void submit_control(struct node *n, struct slice bytes)
+{
+    struct buf request = {0};
+    struct group_id group = group_of_shard(DATABASE, bytes.data[0] % group_shards(views, DATABASE));
+
+    ASSERT(buf_append(&request, (uint8_t[]){DATA_REQUEST_SHARD, 2}, 2) == 0 &&
+           buf_append(&request, bytes.data + 1, bytes.len - 1) == 0);
+    if (group_set_submit(n->set, group, &(struct group_order){0}, world.submitted,
+                         bytes.data[1] == SHARD_COMMIT ? GROUP_WRITE : 0, buf_slice(&request)) == 0)
+        world.submitted++;
+    buf_free(&request);
+}
+
+static void shard(struct node *n, uint8_t bits, bool ordered)
+{
+    if (world.sharded && group_set_shard(n->set, DATABASE, bits, ordered, world.submitted) == 0)
         world.submitted++;
 }
 
 /* Semicolons separate commands, and spaces their words. */
-static void submit_text(struct node *n, enum data_request_kind kind, struct slice text)
+static void submit_text(struct node *n, enum data_request_kind kind, uint32_t flags,
+                        struct slice text)
 {
     struct buf request = {0};
 
@@ -204,7 +356,7 @@ static void submit_text(struct node *n, enum data_request_kind kind, struct slic
             words[count++] = take_until(&command, ' ');
         ASSERT(data_request_add_command(&request, count, words) == 0);
     }
-    submit(n, GROUP_WRITE, slice_of(buf_head(&request), buf_len(&request)));
+    submit(n, GROUP_WRITE | flags, slice_of(buf_head(&request), buf_len(&request)));
     buf_free(&request);
 }
 
@@ -217,10 +369,10 @@ static void take_step(struct slice line)
 
     switch ((uint8_t)(line.data[0] - 'a') % STEP_KINDS) {
     case COMMAND:
-        submit_text(n, DATA_REQUEST_COMMAND, argument);
+        submit_text(n, DATA_REQUEST_COMMAND, 0, argument);
         break;
     case EXEC:
-        submit_text(n, DATA_REQUEST_EXEC, argument);
+        submit_text(n, DATA_REQUEST_EXEC, 0, argument);
         break;
     case REQUEST:
         submit(n, other > node ? GROUP_WRITE : 0, argument);
@@ -242,10 +394,24 @@ static void take_step(struct slice line)
     case ISOLATE:
         n->isolated = !n->isolated;
         break;
-    default:
-        if (n->disk != NULL && memory_disk_damage(n->disk))
-            memory_disk_scrub(n->disk);
+    case DAMAGE:
+        if (n->replicas[0].disk != NULL && memory_disk_damage(n->replicas[0].disk))
+            memory_disk_scrub(n->replicas[0].disk);
         group_set_wake(n->set, group_id(DATABASE));
+        break;
+    case CONTROL:
+        if (argument.len > 1)
+            submit_control(n, argument);
+        break;
+    case BLOCK:
+        if (world.sharded && argument.len < LIMIT_GROUP_BLOCKING / 2)
+            submit_text(n, DATA_REQUEST_COMMAND, GROUP_BLOCKS, argument);
+        break;
+    case CANCEL:
+        cancel_waits();
+        break;
+    default:
+        shard(n, 1 + argument.len % 2, other > node);
     }
     run(1);
 }
@@ -259,8 +425,7 @@ static void make_ring(void)
     v->n = v->member_count = NODES;
     v->groups = (struct ring_groups){.founding = 1, .databases = DATABASE + 1};
     for (int i = 0; i < NODES; i++)
-        v->members[i] = (struct member){
-            .id.b = {(uint8_t)(i + 1)}, .workers = 1, .weight = 1, .protocol = PROTOCOL_GROUPS};
+        v->members[i] = (struct member){.id.b = {(uint8_t)(i + 1)}, .workers = 1, .weight = 1};
     for (uint32_t p = 0; p < 1u << v->q_bits; p++)
         v->owner[p] = v->next[p] = (uint16_t)(p % NODES);
     ring_index_build(v, NODES, &walks);
@@ -270,13 +435,19 @@ static void make_ring(void)
     }
 }
 
-static void start(void)
+static void await_last_reply(void)
+{
+    while (!world.answered[world.submitted - 1])
+        run(ELECTION_MS / 4);
+}
+
+static void start(bool sharded)
 {
     const struct group_set_options options = {
         .election_ms = ELECTION_MS, .timeout_ms = TIMEOUT_MS, .streams = 2, .batch_bytes = 256};
     struct raft_member founders[NODES];
 
-    world = (struct world){.now_ms = 1};
+    world = (struct world){.now_ms = 1, .sharded = sharded};
     rand_seed(&world.random, 1);
     for (int i = 0; i < NODES; i++)
         founders[i] = (struct raft_member){.node = views[0].members[i].id, .voter = i + 1u};
@@ -288,30 +459,50 @@ static void start(void)
                                             .open = open_disk,
                                             .close = close_disk,
                                             .random_bits = random_bits,
-                                            .event = ignore_event};
+                                            .event = ignore_event,
+                                            .script = sharded ? start_request : NULL,
+                                            .resume = sharded ? resume_request : NULL,
+                                            .suspend = sharded ? suspend_request : NULL};
         struct raft_stored stored;
 
         ASSERT(raft_found(founders, NODES, founders[i].voter, &stored) == 0);
-        n->disk = new_disk(&stored);
+        n->replicas[0].disk = new_disk(&stored);
+        views[i].shards[DATABASE] = (struct ring_shards){0};
+        for (int member = 0; member < NODES; member++)
+            views[i].members[member].protocol = sharded ? PROTOCOL_SHARDS : PROTOCOL_GROUPS;
         ASSERT(group_set_open(&n->set, &options, &host, world.now_ms) == 0);
         group_set_view(n->set, &views[i], &walks);
     }
-    /* Every script starts from a group that has served a write. */
-    submit_text(&world.nodes[0], DATA_REQUEST_COMMAND, slice_str("SET k v"));
-    while (!world.answered[0])
+    if (sharded) {
+        shard(&world.nodes[0], 1, false);
+        await_last_reply();
         run(ELECTION_MS / 4);
-    ASSERT(world.now_ms < TIMEOUT_MS);
+        ASSERT(group_shards(views, DATABASE) == 2);
+    }
+    /* Every script starts from a group that has served a write. */
+    submit_text(&world.nodes[0], DATA_REQUEST_COMMAND, 0, slice_str("SET k v"));
+    await_last_reply();
+    ASSERT(world.now_ms < (sharded ? 10 : 1) * (uint64_t)TIMEOUT_MS);
 }
 
+/* A request across shards has several steps, each with a timeout. */
 static void finish(void)
 {
+    int timeouts = world.sharded ? 20 : 1;
+
+    cancel_waits();
+    for (uint32_t token = 0; token < world.submitted; token++) {
+        while (!world.answered[token]) {
+            ASSERT(timeouts-- > 0);
+            run(TIMEOUT_MS + 1);
+        }
+    }
     run(TIMEOUT_MS + 1);
-    for (uint32_t token = 0; token < world.submitted; token++)
-        ASSERT(world.answered[token]);
-    for (int i = 0; i < NODES; i++) {
-        group_set_close(world.nodes[i].set);
-        if (world.nodes[i].disk != NULL)
-            memory_disk_free(world.nodes[i].disk);
+    for (struct node *n = world.nodes; n < world.nodes + NODES; n++) {
+        group_set_close(n->set);
+        for (struct replica *r = n->replicas; r < n->replicas + SHARDS; r++)
+            if (r->disk != NULL)
+                memory_disk_free(r->disk);
     }
 }
 
@@ -321,7 +512,7 @@ int LLVMFuzzerTestOneInput(const uint8_t *data, size_t size)
 
     if (views[0].epoch == 0)
         make_ring();
-    start();
+    start(size > 0 && data[0] == '#');
     for (int steps = 1; steps < STEPS && script.len > 0; steps++) {
         struct slice line = take_until(&script, '\n');
 
