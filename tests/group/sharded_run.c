@@ -10,8 +10,7 @@
 #define CHAOS_MS    4000
 #define QUIET_MS                                                                                   \
     (5 * ELECTION_MS) /* a silent coordinator is noticed, and its transaction resolved */
-#define STARVED_MS   1000
-#define INTENT_SPACE 0x09
+#define STARVED_MS 1000
 
 /* A request outside the history. */
 static struct {
@@ -287,7 +286,7 @@ static bool is_clean(void)
 
         worker_status(wishes[g].nodes[0], g, &s);
         if (s.in_doubt > 0 || s.keys > 0 || s.data_bytes > 0 ||
-            memory_disk_count_rows(disk, slice_of((uint8_t[]){INTENT_SPACE}, 1)) > 0)
+            memory_disk_count_rows(disk, slice_of((uint8_t[]){DATA_SPACE_INTENTS}, 1)) > 0)
             return false;
         /* Each epoch may have the row of the search for streams. */
         if (memory_disk_count_rows(disk, slice_of((uint8_t[]){DATA_SPACE_EPOCH}, 1)) > 1)

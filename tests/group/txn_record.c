@@ -7,20 +7,15 @@
 
 #include "base/hash.h"
 #include "core/linearizable/data/data_effects.h"
-#include "core/linearizable/group/group_batch.h"
 
-#define CALLS        (1u << 14)
-#define POINTS       (1u << 16)
-#define MARK_SPACE   0x7d
-#define INTENT_SPACE 0x09
+#define CALLS      (1u << 14)
+#define POINTS     (1u << 16)
+#define MARK_SPACE 0x7d
 
 static struct call calls[CALLS];
 static struct txn txns[CALLS];
 static struct txn_point points[POINTS];
 static uint32_t call_count, point_count, first_call, first_point, ticks;
-
-/* Only a leader's keyspace has this callback. */
-static int (*leader_get)(void *context, struct slice key, struct slice *value);
 
 struct call *txn_record_draft(void)
 {
@@ -78,18 +73,6 @@ void txn_record_end(struct call *c, enum txn_outcome outcome, struct slice reply
     c->txn->replied = ++ticks;
 }
 
-/* NOLINTBEGIN(bugprone-reserved-identifier): the linker chooses these names. */
-typeof(group_txn_keyspace) __real_group_txn_keyspace, __wrap_group_txn_keyspace;
-
-struct data_keyspace __wrap_group_txn_keyspace(struct group_batch *b)
-{
-    struct data_keyspace keyspace = __real_group_txn_keyspace(b);
-
-    leader_get = keyspace.get;
-    return keyspace;
-}
-/* NOLINTEND(bugprone-reserved-identifier) */
-
 /* The commit follows: hit the coordinator, or the leader of one of the transaction's shards. */
 static void aim_at_commit(const struct call *c)
 {
@@ -118,7 +101,7 @@ void txn_record_execution(const struct data_keyspace *keyspace, struct slice req
                           bool has_effects, const struct resp_out *reply)
 {
     struct call *c = find(hash64_seed(request.data, request.len, 0));
-    bool at_leader = keyspace->get == leader_get, starving = world.starving;
+    bool at_leader = keyspace->remote == NULL, starving = world.starving;
     uint8_t mark[5] = {MARK_SPACE};
 
     if (c == NULL || !is_outcome(c, result, resp_head(reply)))
@@ -152,7 +135,7 @@ void txn_record_applied(const struct raft_entry *entry)
     for (struct slice rest = entry->data; data_effects_next(&rest, &effect) == 0;) {
         if (effect.row.key.data[0] == MARK_SPACE)
             points[load_le32(effect.row.key.data + 1)].effect = TXN_CERTAINLY;
-        if (effect.row.key.data[0] == INTENT_SPACE && chance(1))
+        if (effect.row.key.data[0] == DATA_SPACE_INTENTS && chance(1))
             faults_aim(world.running);
     }
 }
