@@ -55,7 +55,7 @@
     X(COPY, true, "COPY k o REPLACE")                                                              \
     X(PEXPIRE, true, "PEXPIRE k n")                                                                \
     X(DEL, true, "DEL k o")                                                                        \
-    X(FLUSHDB, true, "FLUSHDB")                                                                    \
+    X(FLUSHDB, true, "FLUSHDB ASYNC")                                                              \
     X(SCRIPT_LOAD, true, "SCRIPT LOAD n")                                                          \
     X(SCRIPT_FLUSH, true, "SCRIPT FLUSH")
 

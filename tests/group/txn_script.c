@@ -21,10 +21,15 @@ struct words {
 static void spell(const struct txn_command *c, uint32_t spelling, struct words *w)
 {
     const char *word = txn_words(c->kind);
+    size_t letters = strspn(word, "ABCDEFGHIJKLMNOPQRSTUVWXYZ ");
 
+    ASSERT(letters < sizeof w->name);
+    for (size_t i = 0; i < letters; i++)
+        w->name[i] = (char)(spelling >> i & 1 ? tolower(word[i]) : word[i]);
     snprintf(w->number, sizeof w->number, "%u", c->number);
     for (w->count = 0; *word != 0; word += *word == ' ') {
-        struct slice text = slice_of(word, strcspn(word, " "));
+        size_t at = (size_t)(word - txn_words(c->kind));
+        struct slice text = slice_of(at < letters ? w->name + at : word, strcspn(word, " "));
 
         w->at[w->count++] = *word == 'k'   ? txn_key_name(c->key)
                             : *word == 'o' ? txn_key_name(c->other)
@@ -33,9 +38,6 @@ static void spell(const struct txn_command *c, uint32_t spelling, struct words *
                                            : text;
         word += text.len;
     }
-    for (size_t i = 0; i < w->at[0].len; i++)
-        w->name[i] = (char)(spelling >> i & 1 ? tolower(w->at[0].data[i]) : w->at[0].data[i]);
-    w->at[0].data = (const uint8_t *)w->name;
 }
 
 static void add_commands(const struct call *c, struct buf *out)
