@@ -592,7 +592,8 @@ static void upload(struct group_set *s, struct group_forwarder *f, size_t most)
                                                                        .flags = request.tag,
                                                                        .offset = f->upload.sent,
                                                                        .total = request.bytes.len,
-                                                                       .bytes = piece}});
+                                                                       .bytes = piece,
+                                                                       .control = f->is_control}});
     f->upload.sent += piece.len;
     if (f->upload.sent < request.bytes.len)
         return;

@@ -138,7 +138,7 @@ struct group_set {
     /* Large requests. */
     uint64_t busy_until_ms;       /* pings come with a BUSY message until then */
     uint64_t announced_ms;        /* of the last group_progress_announce() */
-    uint64_t upload_bytes;        /* that the leaders have admitted, and not executed yet */
+    uint64_t upload_bytes[2];     /* admitted, and not executed yet; [1] of control streams */
     struct group_replica *grower; /* the one leader whose request may take much memory, or NULL */
 
     struct shard_set *shards;           /* NULL until a sharded database is used */

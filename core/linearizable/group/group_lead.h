@@ -17,6 +17,7 @@
 /* A request that arrives in pieces (group_upload.c). All zero if there is none. */
 struct group_upload {
     uint64_t number, total, received;
+    bool control;
     struct buf item; /* it has its final length from the start */
 };
 
@@ -120,7 +121,7 @@ struct group_lead {
     struct group_session *first_tracking;
     struct buf accesses; /* of this batch, while a session tracks */
     struct group_backup *backups[GROUP_BACKUPS];
-    uint32_t sweep_retries; /* consecutive steps that have given up among deleted rows */
+    uint32_t sweep_retries;    /* consecutive steps that have given up among deleted rows */
     struct shard_locks *locks; /* NULL until the first one */
     bool locks_loaded;         /* they have been rebuilt from the rows */
     struct group_cold_sweep cold_sweep;

@@ -1,25 +1,25 @@
 /* A leader receives a large request in pieces, so that no message delays the pings behind it.
  *
  * The request is the oldest of its stream. The stream first sends an UPLOAD without bytes, and repeats it with each
- * probe. The leader answers once it has room: the uploads of all its worker's databases share half of request_memory. */
+ * probe. The leader answers once it has room: the uploads of all its worker's databases share half of request_memory.
+ * Control streams have as much again, because another request keeps its room while it waits for their locks. */
 #include "core/linearizable/group/group_lead.h"
 
 #include "core/linearizable/data/data_keyspace.h"
 
 void group_upload_end(struct group_set *s, struct group_session *session)
 {
-    ASSERT(s->upload_bytes >= session->upload.total);
-    s->upload_bytes -= session->upload.total;
+    ASSERT(s->upload_bytes[session->upload.control] >= session->upload.total);
+    s->upload_bytes[session->upload.control] -= session->upload.total;
     buf_free(&session->upload.item);
     session->upload = (struct group_upload){0};
 }
 
-static bool has_room(const struct group_set *s, uint64_t total)
+static bool has_room(const struct group_set *s, uint64_t admitted, uint64_t total)
 {
     const struct data_settings *settings = s->options.settings;
 
-    return s->upload_bytes == 0 ||
-           (settings != NULL && s->upload_bytes + total <= settings->request_memory / 2);
+    return admitted == 0 || (settings != NULL && admitted + total <= settings->request_memory / 2);
 }
 
 /* Returns false if the stream must ask again. */
@@ -27,7 +27,9 @@ static bool admit(struct group_replica *r, struct group_session *session,
                   const struct group_msg_UPLOAD *m)
 {
     ASSERT(session->upload.total == 0 && buf_len(&session->items) == 0);
-    if (!has_room(r->set, m->total)) {
+    bool control = m->control != 0 && !GROUP_BUG(SHARD_UPLOADS_SHARE_ROOM);
+
+    if (!has_room(r->set, r->set->upload_bytes[control], m->total)) {
         group_progress_report(r, session->peer, true);
         return false;
     }
@@ -35,7 +37,8 @@ static bool admit(struct group_replica *r, struct group_session *session,
         return false;
     session->upload.number = m->number;
     session->upload.total = m->total;
-    r->set->upload_bytes += m->total;
+    session->upload.control = control;
+    r->set->upload_bytes[control] += m->total;
     r->lead->has_transfers = true;
     return true;
 }
