@@ -20,6 +20,9 @@
 #define PAUSE_WORK   (8u << 10)
 #define TRIAL_SLICES 4
 
+/* A blocking command gets this much more work for each of its bytes, which is more than it needs to find its keys empty. */
+#define BLOCKING_WORK 2048
+
 enum region_kind { REGION_LOCAL, REGION_HEADS, REGION_ELEMENTS, REGION_SCRIPTS };
 
 struct region {
@@ -97,7 +100,8 @@ static int pause_request(void *txn, uint64_t work)
         return s->host.pause != NULL ? s->host.pause(s->host.context, runner_of(t)) : 0;
     t->work += work;
     if (t->run != NULL || s->host.suspend == NULL ||
-        t->work < TRIAL_SLICES * (uint64_t)s->options.slice_bytes)
+        t->work < TRIAL_SLICES * (uint64_t)s->options.slice_bytes +
+                      (t->wait != NULL ? BLOCKING_WORK * buf_len(&t->request) : 0))
         return 0;
     t->miss = SHARD_TOO_LONG;
     return -ERR_AGAIN;
