@@ -292,7 +292,8 @@ static void take_back_pipeline(struct group_set *s, struct group_forwarder *f, u
             (number > f->floor && GROUP_BUG(SHARD_REROUTE_OVERTAKEN)))
             continue;
         ASSERT(group_msg_take_item(&rest, &request));
-        bool taken = shard_route_take_back(s, pipeline, p->token, request, number == f->floor);
+        bool taken = shard_route_take_back(s, pipeline, group_shard(f->group), p->token, request,
+                                           number == f->floor);
 
         p->answered = true;
         buf_head(&f->items)[position_of(f, number)] = 0;

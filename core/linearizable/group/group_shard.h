@@ -16,7 +16,7 @@ void shard_on_reply(struct group_set *s, uint64_t token, int status, struct slic
 /* shard_route.c. The first is called before the host gets the outcome of a request of a pipeline. */
 void shard_route_on_reply(struct group_set *s, uint32_t pipeline);
 /* Route a request again. `rerouted`: it needs a coordinator. Returns false without memory. */
-bool shard_route_take_back(struct group_set *s, uint32_t pipeline, uint64_t token,
+bool shard_route_take_back(struct group_set *s, uint32_t pipeline, uint32_t shard, uint64_t token,
                            struct group_item request, bool rerouted);
 
 /* shard_txn.c */

@@ -34,6 +34,7 @@ struct shard_pipeline {
     bool stays;                         /* all later ones must go to that shard */
     bool may_return;                    /* one may be rerouted */
     struct queued *queue, **taken_back; /* the second is where the next one is inserted */
+    uint32_t returned; /* at the front of the queue: taken back since the last was sent */
 
     /* A request across shards. */
     uint64_t token;
@@ -254,9 +255,11 @@ void shard_route_on_reply(struct group_set *s, uint32_t pipeline)
     release_if_idle(s->shards, p);
 }
 
-/* Requests that were taken back. They go before those that an earlier reroute has left in the queue. */
+/* Requests that were taken back. They go before those that were left in the queue when these were sent. Several shards
+ * may return some, because any long request is rerouted if it meets a lock. A script is in the last shard, and must stay
+ * behind those of the others. */
 
-bool shard_route_take_back(struct group_set *s, uint32_t pipeline, uint64_t token,
+bool shard_route_take_back(struct group_set *s, uint32_t pipeline, uint32_t shard, uint64_t token,
                            struct group_item request, bool rerouted)
 {
     struct shard_set *all = s->shards;
@@ -265,6 +268,8 @@ bool shard_route_take_back(struct group_set *s, uint32_t pipeline, uint64_t toke
 
     if (rerouted)
         p->taken_back = &p->queue;
+    for (uint32_t i = 0; rerouted && shard == p->shard && i < p->returned; i++)
+        p->taken_back = &(*p->taken_back)->next;
     if (q != NULL) {
         if (p->queue == NULL) {
             p->next = all->first_with_queue;
@@ -275,6 +280,7 @@ bool shard_route_take_back(struct group_set *s, uint32_t pipeline, uint64_t toke
         memcpy(q->bytes, request.bytes.data, request.bytes.len);
         *p->taken_back = q;
         p->taken_back = &q->next;
+        p->returned++;
         all->queued++;
     }
     shard_route_on_reply(s, pipeline);
@@ -293,6 +299,7 @@ static void send_queue(struct shard_set *all, struct shard_pipeline *p)
             send(all, p, &to, q->token, q->flags, request, &(struct group_order){0}) != 0)
             return;
         p->queue = q->next;
+        p->returned = 0;
         all->queued--;
     }
 }
