@@ -37,6 +37,7 @@ struct shard_creation {
     bool ordered;
 
     uint32_t attempt;
+    uint8_t open_bits; /* the shards that were open before, even if all have lost their settings */
     uint32_t first_new, unready; /* shards */
     uint64_t founding_since_ms, progress_ms;
     struct new_shard shards[LIMIT_SHARDS];
@@ -61,12 +62,13 @@ static bool may_shard(const struct shard_creation *c, struct shard_txn *t)
 {
     const struct shard_grant *now = &t->reference->grant;
     const char *error = NULL;
+    uint64_t bits = group_max(now->shard_bits, c->step == CREATION_ANNOUNCING ? t->bits : 0);
 
-    if (now->shard_bits > c->bits || (now->shard_bits == c->bits && now->ordered != c->ordered)) {
+    if (bits > c->bits || (now->shard_bits == c->bits && now->ordered != c->ordered)) {
         resp_errorf(&t->reply,
                     "ERR the database has %u shards%s already, and can only get more; nothing was "
                     "changed",
-                    1u << now->shard_bits, now->ordered ? " with ordered pipelines" : "");
+                    1u << bits, now->ordered ? " with ordered pipelines" : "");
         return false;
     }
     SHARD_FOR_PARTS (part, t)
@@ -105,7 +107,7 @@ static void run_open(struct shard_txn *t, struct data_txn *txn)
     if (!may_shard(c, t))
         return;
     SHARD_FOR_PARTS (part, t) {
-        bool is_new = part->shard >> now->shard_bits != 0;
+        bool is_new = part->shard >> group_max(now->shard_bits, c->open_bits) != 0;
 
         if (is_new && part->grant.era != t->parts->grant.attempt &&
             !GROUP_BUG(SHARD_OPENS_OLD_ATTEMPT))
@@ -253,11 +255,12 @@ static void run_announce(struct shard_txn *t, struct data_txn *txn)
     ASSERT(first->shard == 0);
     if (!may_shard(c, t))
         return;
-    c->first_new = 1u << now->shard_bits;
+    c->open_bits = (uint8_t)group_max(now->shard_bits, t->bits);
+    c->first_new = 1u << c->open_bits;
     c->attempt = (uint32_t)first->grant.attempt + 1;
     if (now->shard_bits == c->bits)
         resp_ok(&t->reply);
-    else if (now->shard_bits != t->bits)
+    else if (now->shard_bits > t->bits)
         resp_error(&t->reply, DATA_RESHARDED);
     else if (c->attempt > ATTEMPTS_MOST)
         resp_error(&t->reply, "ERR too many attempts to shard this database have failed");
