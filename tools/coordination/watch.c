@@ -4,10 +4,9 @@
 #include "base/clock.h"
 #include "base/err.h"
 #include "base/json.h"
-#include "core/limits.h"
+#include "core/linearizable/data/data_row.h"
 #include "tools/coordination/session.h"
 
-#include <ctype.h>
 #include <errno.h>
 #include <inttypes.h>
 #include <poll.h>
@@ -24,6 +23,8 @@ enum { OPTION_FROM = SESSION_OPTION_END };
 
 /* The error for a request without SHARD starts with this and the number. Asking so needs no further permission. */
 #define HAS_SHARDS "ERR this database has "
+
+#define STARTS_AFTER "the stream starts after " /* in a COMPACTED error */
 
 /* An empty database can get more shards, so the tool asks again this often. */
 #define RECOUNT_US 10000000
@@ -56,6 +57,7 @@ struct shard {
     uint64_t revision; /* all changes up to this one have been printed */
     bool positioned;   /* `revision` is set */
     bool following;    /* the last request for changes has succeeded */
+    bool fresh;        /* it was created while the tool ran, and has not answered yet */
     bool recounts;     /* the current request only asks for the number of shards */
     unsigned failures; /* since the last good reply */
     uint64_t retry_us;
@@ -211,24 +213,44 @@ static int check_given(const struct watch *w)
     return STATUS_FAILED;
 }
 
+/* The number that follows `label` in an error, or 0. */
+static uint64_t number_after(const struct reply *reply, const char *label)
+{
+    char text[256];
+
+    if (reply->type != REPLY_ERROR)
+        return 0;
+    snprintf(text, sizeof text, "%.*s", (int)reply->text.len, (const char *)reply->text.data);
+    const char *at = strstr(text, label);
+
+    return at != NULL ? strtoull(at + strlen(label), NULL, 10) : 0;
+}
+
 /* The number of shards that an error names, or 0. */
 static uint32_t shards_in(const struct reply *reply)
 {
-    uint32_t count = 0;
+    uint64_t count = number_after(reply, HAS_SHARDS);
 
-    if (!reply_is_error(reply, HAS_SHARDS))
-        return 0;
-    for (size_t i = strlen(HAS_SHARDS); i < reply->text.len && isdigit(reply->text.data[i]); i++)
-        if ((count = count * 10 + reply->text.data[i] - '0') > LIMIT_SHARDS)
-            return 0;
-    return count;
+    return count <= LIMIT_SHARDS ? (uint32_t)count : 0;
+}
+
+/* A new shard may begin in a later era than the first. Nothing is lost if its stream starts where that era does. */
+static bool skip_to_first_era(struct shard *s, const struct reply *reply)
+{
+    uint64_t start = number_after(reply, STARTS_AFTER);
+
+    if (!s->fresh || start == 0 || start % (UINT64_C(1) << DATA_COUNTER_BITS) != 0)
+        return false;
+    s->revision = start;
+    s->fresh = false;
+    return true;
 }
 
 /* A shard that is created while the tool watches is followed from its beginning. */
 static int add_shards(struct watch *w, uint32_t count)
 {
-    for (uint32_t i = w->count; i < count; i++)
-        w->shards[i].positioned |= w->started;
+    for (uint32_t i = w->count; w->started && i < count; i++)
+        w->shards[i].positioned = w->shards[i].fresh = true;
     w->count = count;
     w->interrupted = true;
     return w->started ? KEEP_WATCHING : check_given(w);
@@ -252,6 +274,8 @@ static int take_reply(struct watch *w, struct shard *s, const struct reply *repl
         return KEEP_WATCHING;
     }
     if (reply_is_error(reply, "COMPACTED")) {
+        if (skip_to_first_era(s, reply))
+            return KEEP_WATCHING;
         if (w->count > 1)
             snprintf(of_shard, sizeof of_shard, " of shard %u", (unsigned)(s - w->shards));
         fprintf(stderr, "clockwise: the changes%s after revision %" PRIu64 " are lost: %s\n",
@@ -262,6 +286,7 @@ static int take_reply(struct watch *w, struct shard *s, const struct reply *repl
         fprintf(stderr, "clockwise: %s\n", w->session.why);
         return STATUS_FAILED;
     }
+    s->fresh = false;
     set_following(w, s, true);
     if (w->following == w->count && (!w->started || w->interrupted))
         announce(w);
