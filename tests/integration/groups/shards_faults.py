@@ -1,0 +1,122 @@
+#!/usr/bin/env python3
+"""Sharded databases while nodes are killed."""
+import random
+import threading
+import time
+
+from lib import Cluster, Error, case, equal, eventually, finish
+from lib_failover import OPTIONS
+from lib_shards import connect, keys, outcome, shard
+
+ACCOUNTS = keys("account") + keys("savings")
+TRANSFER = ("redis.call('decrby', KEYS[1], ARGV[2]) redis.call('incrby', ARGV[1], ARGV[2]) "
+            "return redis.call('incr', KEYS[2])")
+
+
+class Teller(threading.Thread):
+    """Transfers through one node, and counts them in the same transaction. Only the node's death may fail one."""
+
+    def __init__(self, cluster: Cluster, k: int) -> None:
+        super().__init__(daemon=True)
+        self.cluster, self.k, self.counter = cluster, k, f"transfers:{k}"
+        self.random = random.Random(k)
+        self.done = 0
+        self.error: Exception | None = None
+        self.stopping = threading.Event()
+        self.start()
+
+    def serve(self) -> None:
+        with connect(self.cluster, self.k) as r:
+            lost = 1  # the last transfer of the previous connection may still take effect
+            while not self.stopping.wait(0.002):
+                (source, target), amount = self.random.sample(ACCOUNTS, 2), self.random.randrange(1, 100)
+                if amount % 2:
+                    count = r("EVAL", TRANSFER, 2, source, self.counter, target, amount)
+                else:
+                    reply = r.pipeline([("MULTI",), ("DECRBY", source, amount), ("INCRBY", target, amount),
+                                        ("INCR", self.counter), ("EXEC",)])[-1]
+                    assert isinstance(reply, list), reply
+                    count = reply[2]
+                assert self.done < count <= self.done + 1 + lost, (self.done, count)
+                lost -= count - self.done - 1
+                self.done = count
+                equal(sum(int(value or 0) for value in r("MGET", *ACCOUNTS)), 0, "the sum")
+
+    def run(self) -> None:
+        while not self.stopping.is_set() and self.error is None:
+            try:
+                self.serve()
+            except OSError:
+                time.sleep(0.05)
+            except Exception as error:
+                self.error = error
+
+    def advance(self) -> None:
+        goal = self.done + 5
+        eventually(f"transfers through node {self.k}", lambda: self.done >= goal or self.error)
+        if self.error:
+            raise self.error
+
+
+@case
+def transfers_keep_the_sum_while_each_node_is_killed() -> None:
+    cluster = Cluster(nodes=3, workers=1, options=(*OPTIONS, "databases=2"))
+    shard(cluster, 1, 4)
+    tellers = [Teller(cluster, k) for k in (1, 2, 3)]
+    try:
+        for victim in tellers:
+            victim.advance()
+            cluster.run("kill", victim.k)
+            for teller in tellers:
+                if teller is not victim:
+                    teller.advance()
+            cluster.run("start", victim.k)
+            victim.advance()
+    finally:
+        for teller in tellers:
+            teller.stopping.set()
+    for teller in tellers:
+        teller.join()
+        equal(teller.error, None)
+    cluster.run("down")
+
+
+@case
+def a_shard_without_a_majority_fails_only_what_needs_it() -> None:
+    """With one replica of each shard, a dead node takes only its own shards along."""
+    cluster = Cluster(nodes=2, workers=1,
+                      options=("partitions=8", "databases=2", "n=1", "r=1", "w=1", "request_timeout=1s"))
+    shard(cluster, 1, 4)
+    names = keys("key")
+
+    def local_shards() -> list[int]:
+        lines = [line for line in r.info("groups").values() if line.startswith("db=1,")]
+        settled = 0 < len(lines) < 4 and all("role=leader" in line and "voters=1,learners=0" in line for line in lines)
+        return [int(line.rsplit("=", 1)[1]) for line in lines] if settled else []
+
+    def succeeds(*words: object) -> None:
+        """A busy machine can outlast the short timeout."""
+        eventually(f"{words[0]} succeeds", lambda: not isinstance(outcome(r, *words), Error))
+
+    with connect(cluster, 1) as r, connect(cluster, 1) as stuck:
+        here = eventually("each node has some shards", local_shards)
+        away = next(number for number in range(4) if number not in here)
+        good, bad = [names[number] for number in here], names[away]
+        succeeds("MSET", *(word for name in names for word in (name, 0)))
+        succeeds("MGET", *names)
+        cluster.run("kill", 2)
+        commands = [("GET", bad), ("SET", bad, 0), ("MSET", good[0], 1, bad, 1), ("DBSIZE",)] + [("GET", bad)] * 3000
+        stuck.sock.sendall(b"".join(map(stuck.encode, commands)))
+        succeeds("SET", good[-1], 0)
+        succeeds("MGET", *good)
+        assert "db1" in r.info("keyspace")
+        read, write, across, count, *rest = (str(stuck.read_inner()) for _ in commands)
+        assert read.startswith(f"CLUSTERDOWN shard {away} of database 1 has no leader"), read
+        assert write.startswith("UNKNOWN") or write.endswith("nothing was written"), write
+        assert across.startswith("CLUSTERDOWN a shard of database 1") and across.endswith("nothing was written"), across
+        assert count.startswith("CLUSTERDOWN") and set(rest) == {read}, (count, set(rest))
+        cluster.run("start", 2)
+        eventually("the failed transaction has left nothing", lambda: outcome(r, "MGET", *names) == [b"0"] * 4)
+
+
+finish()
