@@ -87,7 +87,9 @@ static void begin_database(struct call *call)
         return;
     uint32_t database = (uint32_t)__builtin_ctz(wait->databases);
 
-    wait->shard = next_shard(call, database, 0) % engine_shards(call->engine, database);
+    wait->shard = next_shard(call, database, 0);
+    if (wait->shard == engine_shards(call->engine, database))
+        wait->shard = 0;
 }
 
 static void end_shard(struct call *call)
