@@ -62,7 +62,8 @@ static void set_with(struct data_call *call, struct slice value, struct set_opti
     if ((expiry.time_arg != 0 &&
          !data_call_expiry(call, expiry.time_arg, expiry.unit, true, &expiry_ms)) ||
         (options.revision_arg != 0 && !data_call_revision(call, options.revision_arg, &revision)) ||
-        (options.lease_arg != 0 && !data_lease_argument(call, options.lease_arg, &lease)))
+        (options.lease_arg != 0 && !(data_lease_admit_key(call->txn) &&
+                                     data_lease_argument(call, options.lease_arg, &lease))))
         return;
     bool exists = (options.get ? data_key_read : data_key_lookup)(call->txn, call->argv[1], &key);
     bool allowed = exists ? !options.nx : !options.xx;

@@ -111,13 +111,20 @@ static void count_key(struct data_txn *txn, uint64_t lease_id, struct hash128 id
     data_lease_save(txn, &lease);
 }
 
-void data_lease_move_key(struct data_txn *txn, struct hash128 id, size_t name_len, uint64_t from,
-                         uint64_t to)
+bool data_lease_admit_key(struct data_txn *txn)
 {
-    if (to != 0 && txn->state.shard_bits != 0)
+    if (txn->state.shard_bits != 0)
         data_script_fail(
             txn, -ERR_DENIED,
             "ERR a key of a sharded database cannot have a lease; nothing was changed");
+    return txn->state.shard_bits == 0;
+}
+
+void data_lease_move_key(struct data_txn *txn, struct hash128 id, size_t name_len, uint64_t from,
+                         uint64_t to)
+{
+    if (to != 0 && !data_lease_admit_key(txn))
+        return;
     if (from != to && from != 0)
         count_key(txn, from, id, name_len, false);
     if (from != to && to != 0)

@@ -39,6 +39,9 @@ void data_lease_save(struct data_txn *txn, const struct data_lease *lease);
  * which it holds a lock may be lost. */
 bool data_lease_argument(struct data_call *call, uint32_t i, struct data_lease *lease);
 
+/* May keys have leases? If not, the transaction fails. Only shard 0 knows the leases, so ask before loading one. */
+bool data_lease_admit_key(struct data_txn *txn);
+
 /* Move a key from one lease to another; 0 is none. The transaction fails if the new lease is full. */
 void data_lease_move_key(struct data_txn *txn, struct hash128 id, size_t name_len, uint64_t from,
                          uint64_t to);

@@ -202,7 +202,7 @@ static void attach(struct data_call *call, struct data_lease *lease)
 {
     struct data_key key;
 
-    if (!data_call_check_key(call, 3))
+    if (!data_call_check_key(call, 3) || !data_lease_admit_key(call->txn))
         return;
     if (data_key_lookup(call->txn, call->argv[3], &key) && key.head.lease != lease->id) {
         key.head.lease = lease->id;

@@ -291,9 +291,11 @@ def locks_work_but_keys_have_no_leases() -> None:
         blocked(2, 1)
         r("CW.LEASE", "REVOKE", mine)
         assert other.read() > token
-        refused(r, "ERR", "SET", name, 1, "LEASE", theirs)
+        for key in keys("lock"):
+            refused(r, "cannot have a lease", "SET", key, 1, "LEASE", theirs)
+            r("SET", key, 1)
+            refused(r, "cannot have a lease", "CW.LEASE", "ATTACH", theirs, key)
         assert "ERR" in str(r.pipeline([("MULTI",), ("CW.LEASE", "TTL", theirs), ("EXEC",)])[-1])
-        r("SET", name, 1)
         revision = r("CW.REVISION", name)
         equal(r.pipeline([("SET", name, 2, "IFREV", revision), ("SET", name, 3, "IFREV", revision)]), ["OK", None])
 
