@@ -127,6 +127,8 @@ struct clients {
     struct buf request;        /* scratch for encoding a request to a group */
     struct database_target target;               /* of that request */
     uint32_t database_requests[LIMIT_DATABASES]; /* the sums of the shards' `requests` */
+    uint64_t
+        probed_us[LIMIT_DATABASES]; /* when a timeout last made this worker look for all leaders */
 
     size_t input_bytes;  /* memory that the connections hold for commands */
     size_t output_bytes; /* and for replies */

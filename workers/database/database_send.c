@@ -114,8 +114,8 @@ static void note_timeout(struct conn *conn, uint32_t database, uint64_t at_us)
     conn->timed_out |= (uint16_t)(1u << database);
 }
 
-/* The timeout of a request across shards does not say which one has failed. So a shard gets one more timeout, from when
- * it was first seen without a leader. */
+/* A timeout says nothing about the other shards, and that of a request across shards does not say which one has failed. So
+ * each shard gets some more time, from when it was first seen without a leader. */
 static bool stays_leaderless(const struct call *call, struct group_id group)
 {
     const struct engine *e = call->engine;
@@ -146,11 +146,24 @@ static bool has_waited_enough(const struct call *call, const struct database_tar
         note_timeout(conn, database, timed_out_us);
     if (!(conn->timed_out & 1u << database) || e->leader == NULL)
         return false;
-    if (!t->several)
-        return timed_out_us >= conn->timed_out_us && e->leader(e->arg, t->group) == RING_NO_OWNER;
-    for (uint32_t shard = 0; shard < engine_shards(e, database); shard++)
-        if (shard_set_has(&t->shards, shard))
-            leaderless |= stays_leaderless(call, group_of_shard(database, shard));
+    if (!t->several && timed_out_us >= conn->timed_out_us &&
+        e->leader(e->arg, t->group) == RING_NO_OWNER)
+        return true;
+    if (engine_shards(e, database) == 1)
+        return false;
+    /* Looking at all shards at once lets their times run side by side. */
+    uint64_t *probed_us = &call->clients->probed_us[database];
+    bool probes_all = *probed_us < conn->timed_out_us &&
+                      e->now_us - *probed_us >= e->conf.timeout_ms * UINT64_C(1000);
+
+    if (probes_all)
+        *probed_us = e->now_us;
+    for (uint32_t shard = 0; shard < engine_shards(e, database); shard++) {
+        bool needed = shard_set_has(&t->shards, shard);
+
+        if (needed || probes_all)
+            leaderless |= stays_leaderless(call, group_of_shard(database, shard)) && needed;
+    }
     return leaderless;
 }
 
