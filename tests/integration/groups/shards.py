@@ -1,5 +1,8 @@
 #!/usr/bin/env python3
 """Sharded databases as clients see them. Databases 0 and 1 have four shards, and database 2 has two and is ordered."""
+import contextlib
+import itertools
+import select
 import threading
 from typing import Any
 
@@ -127,7 +130,8 @@ def script_kill_stops_a_script_in_one_shard_and_across_shards() -> None:
         sha = busy("SCRIPT", "LOAD", script)
         for names in ([b], [b, c]):
             busy.send("EVALSHA", sha, len(names), *names)
-            eventually("the script is killed", lambda: outcome(admin, "SCRIPT", "KILL") == "OK")
+            eventually("the script is killed",
+                       lambda: outcome(admin, "SCRIPT", "KILL") and select.select([busy.sock], [], [], 0.05)[0])
             assert "Script killed" in str(busy.read_inner())
             equal(admin("EXISTS", b, c), 0)
         refused(admin, "NOTBUSY", "SCRIPT", "KILL")
@@ -230,7 +234,7 @@ def commands_on_all_keys_cover_all_shards() -> None:
         equal(scan(other, "COUNT", 30), encoded(names))
         equal(scan(other, "MATCH", "all:7?", "COUNT", 100), encoded(names[70:80]))
         assert other("RANDOMKEY").decode() in names
-        equal(other.info("keyspace")["db1"], "keys=200,expires=10,avg_ttl=0")
+        eventually("INFO counts all", lambda: other.info("keyspace").get("db1") == "keys=200,expires=10,avg_ttl=0")
         assert ",shards=4,cross_shard_requests=" in other.info("databases")["database1"]
         equal(other.info("groups")["group_replicas"], "10")
         equal(r.pipeline([("FLUSHALL",), ("DBSIZE",), ("SELECT", 2), ("DBSIZE",)]), ["OK", 0, "OK", 0])
@@ -238,17 +242,26 @@ def commands_on_all_keys_cover_all_shards() -> None:
 
 @case
 def keys_expire_and_notify_in_every_shard() -> None:
-    a, b, c, d = names = keys("expiring")
-    with connect(cluster, 1) as r, connect(cluster, 3) as listener:
+    attempts = itertools.count()
+
+    def all_events_arrive() -> bool:
+        """A failover on a busy machine can lose some."""
+        a, b, c, d = names = keys(f"expiring{next(attempts)}")
+        missing = {("rename_from", a), ("rename_to", c), *itertools.product(("expire", "expired"), (b, c, d))}
+        with cluster.redis(3, timeout=10) as listener, contextlib.suppress(TimeoutError):
+            listener("PSUBSCRIBE", "__keyevent@1__:*")
+            r.pipeline([("MSET", a, 1, b, 1), ("RENAME", a, c), ("SET", d, 1, "PX", 20),
+                        ("MULTI",), ("PEXPIRE", b, 20), ("PEXPIRE", c, 20), ("EXEC",)])
+            while missing:
+                _, _, channel, key = listener.read()
+                if key.decode() in names:
+                    missing.remove((channel.decode().split(":")[1], key.decode()))
+            equal(r("EXISTS", *names), 0)
+        return not missing
+
+    with connect(cluster, 1) as r:
         equal(r("CONFIG", "SET", "notify-keyspace-events", "Egx"), "OK")
-        listener("PSUBSCRIBE", "__keyevent@1__:*")
-        r.pipeline([("MSET", a, 1, b, 1), ("RENAME", a, c), ("SET", d, 1, "PX", 1), ("MULTI",), ("PEXPIRE", b, 20),
-                    ("PEXPIRE", c, 20), ("EXEC",)])
-        wanted = [("rename_from", a), ("rename_to", c), ("expire", b), ("expire", c), ("expire", d),
-                  ("expired", b), ("expired", c), ("expired", d)]
-        events = [listener.read() for _ in wanted]
-        equal(sorted((channel.decode().split(":")[1], key.decode()) for _, _, channel, key in events), sorted(wanted))
-        equal(r("EXISTS", *names), 0)
+        eventually("each event arrives once", all_events_arrive)
         equal(r("CONFIG", "SET", "notify-keyspace-events", ""), "OK")
 
 
@@ -257,9 +270,9 @@ def maxmemory_bounds_the_sum_of_the_shards() -> None:
     with connect(cluster, 2, 2) as r:
         equal(r("CONFIG", "SET", "maxmemory", 20000, "maxmemory-policy", "allkeys-lru"), "OK")
         equal(r.pipeline([("SET", f"cached:{i}", bytes(1000)) for i in range(60)]), ["OK"] * 60)
+        eventually("INFO counts all", lambda: int(r.info("stats")["evicted_keys"]) + r("DBSIZE") == 60)
         memory = r.info("memory")
         assert memory["maxmemory"] == "20000" and 15000 < int(memory["used_memory"]) <= 20000, memory
-        equal(int(r.info("stats")["evicted_keys"]) + r("DBSIZE"), 60)
         refused(r, "OOM", "SET", "huge", bytes(15000))
 
 

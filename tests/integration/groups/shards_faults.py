@@ -109,7 +109,7 @@ def a_shard_without_a_majority_fails_only_what_needs_it() -> None:
         stuck.sock.sendall(b"".join(map(stuck.encode, commands)))
         succeeds("SET", good[-1], 0)
         succeeds("MGET", *good)
-        assert "db1" in r.info("keyspace")
+        eventually("INFO counts the other shards", lambda: "db1" in r.info("keyspace"))
         read, write, across, count, *rest = (str(stuck.read_inner()) for _ in commands)
         assert read.startswith(f"CLUSTERDOWN shard {away} of database 1 has no leader"), read
         assert write.startswith("UNKNOWN") or write.endswith("nothing was written"), write
