@@ -288,6 +288,12 @@ def tracking_follows_reads_and_writes_across_shards() -> None:
                 reader.invalidated = []  # one that came before the reply would be of no use
                 if (reply[i % 4] if i % 2 else reply) is None:
                     reader.until(names[i % 4])
+        with Tracker(2) as reader:
+            names = keys("undeclared")
+            for key in names:
+                reader("EVAL_RO", "return redis.call('mget', unpack(ARGV))", 0, *names)
+                writer("SET", key, 1)
+                reader.until(key)
         with Tracker(3, "BCAST", "PREFIX", "broadcast") as reader:
             for key in keys("broadcast"):
                 writer("SET", key, 1)
