@@ -341,7 +341,9 @@ static bool on_done(struct shard_txn *t, struct shard_part *part, struct slice p
 
     if (part->op == SHARD_RELEASE || part->op == SHARD_COMMIT || part->op == SHARD_APPLY)
         part->may_hold = false;
-    check_memory(t);
+    /* Only fetched rows count, because nothing may fail a transaction that has committed. */
+    if (part->op == SHARD_LOCK || part->op == SHARD_FETCH)
+        check_memory(t);
     return valid;
 }
 
