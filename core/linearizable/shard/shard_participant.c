@@ -587,7 +587,10 @@ void shard_participant_turn(struct group_replica *r)
         return;
     locks->due_ms = r->set->now_ms + group_retry_ms(r->set);
     SHARD_FOR_OWNERS (owner, locks) {
-        if (owner->state == OWNER_SESSION)
+        /* A request that was woken may have been answered without running, or its stream may be stuck. */
+        if (owner->state == OWNER_SESSION && !owner->waits && !owner->session->waiting)
+            shard_locks_end_wait(r->lead, owner->session);
+        else if (owner->state == OWNER_SESSION)
             shard_locks_wake(locks, owner);
         else if (owner->recovering_since_ms == 0 && !is_silent(r->set, owner))
             continue;
