@@ -35,7 +35,8 @@ static uint64_t generation_of(struct install *in, uint64_t reference)
     return generation;
 }
 
-static void flush(struct install *in, struct slice seed)
+/* A key that was created before the flush still breaks a WATCH. */
+static void flush(struct install *in, bool erases_changes, struct slice seed)
 {
     struct data_txn *txn = in->txn;
 
@@ -43,6 +44,8 @@ static void flush(struct install *in, struct slice seed)
         malformed(in);
         return;
     }
+    if (erases_changes)
+        data_txn_revision(txn);
     txn->changes.out = in->records;
     data_key_flush(txn);
     txn->changes.out = NULL;
@@ -139,7 +142,7 @@ static void install_change(struct install *in, const struct data_effect *change)
     struct data_row_key key;
 
     if (kind == SHARD_CHANGE_FLUSH) {
-        flush(in, value);
+        flush(in, rest.len > 0, value);
     } else if (kind == SHARD_CHANGE_SETTINGS) {
         set_settings(in, value);
     } else if (kind == SHARD_CHANGE_SCRIPT && rest.len > 0 &&

@@ -5,7 +5,7 @@
  * no counts, revisions or expiry rows, because the shard goes on with other writes until it installs the intent.
  *
  *   change     rest of the key           value
- *   FLUSH                                the seed(8, little-endian)
+ *   FLUSH      1 if keys changed before  the seed(8, little-endian)
  *   SETTINGS                             the varints of struct shard_settings
  *   SCRIPT     the row's key             its value
  *   ELEMENT    reference(8) suffix       the row's value; or the effect is a delete

@@ -260,18 +260,33 @@ static void add_records(struct data_txn *txn)
 
 /* What all shards have in common. */
 
+static bool has_flushed_own_key(const struct data_txn *txn)
+{
+    const struct shard_txn *t = txn->keyspace->context;
+
+    for (const struct shard_row *row = t->rows.first_written; row != NULL;
+         row = row->next_written) {
+        struct slice key = shard_row_key(row);
+
+        if (key.data[0] == DATA_SPACE_EPOCH && key.data[DATA_TABLE_PREFIX - 1] == DATA_TABLE_HEAD &&
+            table_of(txn, row) == 0)
+            return true;
+    }
+    return false;
+}
+
 static void add_common_changes(struct data_txn *txn)
 {
     const struct shard_txn *t = txn->keyspace->context;
     const struct shard_grant *g = &t->reference->grant;
     bool has_settings = memcmp(&txn->state.config, &g->config, sizeof g->config) != 0;
-    uint8_t seed[8];
+    uint8_t seed[8], erases = txn->state.epoch != 0 && has_flushed_own_key(txn);
 
     store_le64(seed, g->seed);
     SHARD_FOR_PARTS (part, t) {
         ASSERT(part->has_all || (txn->state.epoch == 0 && !has_settings));
         if (txn->state.epoch != 0)
-            shard_writes_add(txn, part, SHARD_CHANGE_FLUSH, slice_str(""),
+            shard_writes_add(txn, part, SHARD_CHANGE_FLUSH, slice_of(&erases, erases),
                              &(struct slice){seed, sizeof seed}, 1);
         if (has_settings)
             shard_writes_add_settings(
