@@ -48,6 +48,7 @@ void progress_await(bool (*reached)(void), const char *failure)
     if (world_run_until(reached, HEALING_MS))
         return;
     log_replicas();
+    txn_steps_count_owners(true);
     world_fail("progress: %s", failure);
 }
 

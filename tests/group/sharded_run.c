@@ -276,7 +276,7 @@ static void endure_disaster(void)
     endure_faults(CHAOS_MS / 3);
 }
 
-/* Neither an intent nor a commit record is left, nor anything of the deleted keys. */
+/* No lock, intent or commit record is left, nor anything of the deleted keys. */
 static bool is_clean(void)
 {
     struct group_status s;
@@ -292,7 +292,7 @@ static bool is_clean(void)
         if (memory_disk_count_rows(disk, slice_of((uint8_t[]){DATA_SPACE_EPOCH}, 1)) > 1)
             return false;
     }
-    return true;
+    return txn_steps_count_owners(false) == 0;
 }
 
 void sharded_run(void)
@@ -315,13 +315,13 @@ void sharded_run(void)
         endure_disaster();
     drill();
     txn_record_check();
-    /* A lock that is left would fail these. */
     for (uint32_t k = 0; k < TXN_KEYS; k++)
         if (ask(GROUP_WRITE | GROUP_FREES, "DEL", (const char *)txn_key_name(k).data, NULL)
                 .data[0] != ':')
             world_fail("progress: %c cannot be deleted: %s", 'a' + k,
                        history_printable(direct.reply));
-    progress_await(is_clean, "a shard keeps an intent, a commit record, or rows of deleted keys");
+    progress_await(is_clean,
+                   "a shard keeps a lock, an intent, a commit record, or rows of deleted keys");
     progress_check_replicas();
     FOR_GROUPS (g)
         history_check(g);

@@ -1,4 +1,4 @@
-/* Records the history of the sharded database for txn_check(), and aims faults at the steps of a commit.
+/* Records the history of the sharded database for txn_check().
  *
  * The router parses a request, so it cannot carry a number. An execution is recognized by its bytes instead. As in
  * history.c, one that changes a leader's rows also deletes a row that names it. A coordinator's changes carry no such
@@ -73,23 +73,6 @@ void txn_record_end(struct call *c, enum txn_outcome outcome, struct slice reply
     c->txn->replied = ++ticks;
 }
 
-/* The commit follows: hit the coordinator, or the leader of one of the transaction's shards. */
-static void aim_at_commit(const struct call *c)
-{
-    uint32_t group = world_any_shard();
-    struct group_status s;
-
-    if (!(c->needs >> group_shard(group_id(group)) & 1) || chance(30)) {
-        faults_aim(c->worker);
-        return;
-    }
-    FOR_NODES (n) {
-        worker_status(n, group, &s);
-        if (s.serving)
-            faults_aim(worker_owning(n, group));
-    }
-}
-
 static bool is_outcome(const struct call *c, int result, struct slice reply)
 {
     if (result != 0)
@@ -116,8 +99,6 @@ void txn_record_execution(const struct data_keyspace *keyspace, struct slice req
         if (c->coordinated != NULL)
             c->coordinated->effect = TXN_NEVER;
         c->coordinated = p;
-        if (chance(8))
-            aim_at_commit(c);
     } else if (has_effects && c->txn->writes) {
         p->effect = TXN_NEVER;
         store_le32(mark + 1, (uint32_t)(p - points));

@@ -352,6 +352,8 @@ void sharding_finish(void);
 void txn_clients_step(uint32_t client);
 bool txn_clients_idle(void);
 void txn_cache_access(struct worker *w, enum data_access kind, struct slice key);
+/* The transactions and requests that hold or await locks in the leaders. */
+uint32_t txn_steps_count_owners(bool log);
 /* Note an execution that has ended with this result. */
 void txn_record_execution(const struct data_keyspace *keyspace, struct slice request, int result,
                           bool has_effects, const struct resp_out *reply);
