@@ -147,8 +147,9 @@ static void print_load(const struct entry *e, FILE *out)
     char text[TABLE_NUMBER];
 
     if (e->sum.crossing.requests > 0)
-        fprintf(out, "  %u.%u%% of %s recent requests crossed shards\n", share / 10, share % 10,
-                number_count(text, e->sum.crossing.requests));
+        fprintf(out, "  %u.%u%% of %s recent request%s crossed shards\n", share / 10, share % 10,
+                number_count(text, e->sum.crossing.requests),
+                e->sum.crossing.requests == 1 ? "" : "s");
     if (busiest->requests_per_s > 0)
         fprintf(out, "  busiest: shard %u, with %s requests/s\n", e->sum.busiest,
                 number_count(text, busiest->requests_per_s));
