@@ -95,17 +95,8 @@ def hostile_names_stay_text():
 
 
 @case
-def the_page_says_when_its_node_is_gone():
-    browser.open(cluster.http_port(1))
-    browser.wait_for("#verdict", "UNAVAILABLE")
-    cluster.run("kill", 1)
-    browser.wait_for("#reasons", "this node does not answer")
-    equal(browser.texts("#verdict"), ["UNKNOWN"])
-
-
-@case
 def a_shard_without_a_majority_looks_failed():
-    """Each shard has one voter, so one node takes half of them along."""
+    """Each shard has one voter, so one node takes about half of them along."""
     pair = lib_http.Cluster(2, 1, ["partitions=8", "databases=3", "n=1", "r=1", "w=1", "suspicion_timeout=2s"])
     pair.shard(1, 4)
     pair.shard(2, 64)
@@ -114,12 +105,22 @@ def a_shard_without_a_majority_looks_failed():
     browser.wait_for("#verdict", "OK")
     equal((len(browser.texts(".cell")), len(browser.texts(".shard"))), (4 + 64, 4 + 8))
     keep("shards")
+    lost = [shard["db"] for shard in pair.status(1)["shards"] if shard["leader"] != "node1"]
     pair.run("kill", 2)
-    browser.wait_for(".sharded", "32 shards without a leader")
+    browser.wait_for(".sharded", f"{lost.count(2)} shards without a leader")
     browser.wait_for(".shard.bad", "no majority")
-    equal((len(browser.texts(".cell.bad")), len(browser.texts(".database.bad")) >= 2), (2 + 32, True))
+    equal((len(browser.texts(".cell.bad")), len(browser.texts(".database.bad")) >= 2), (len(lost), True))
     equal(browser.errors(), [])
     keep("shards-failing")
+
+
+@case
+def the_page_says_when_its_node_is_gone():
+    browser.open(cluster.http_port(1))
+    browser.wait_for("#verdict", "UNAVAILABLE")
+    cluster.run("kill", 1)
+    browser.wait_for("#reasons", "this node does not answer")
+    equal(browser.texts("#verdict"), ["UNKNOWN"])
 
 
 lib.finish()
