@@ -150,9 +150,9 @@ static void print_load(const struct entry *e, FILE *out)
         fprintf(out, "  %u.%u%% of %s recent request%s crossed shards\n", share / 10, share % 10,
                 number_count(text, e->sum.crossing.requests),
                 e->sum.crossing.requests == 1 ? "" : "s");
-    if (busiest->requests_per_s > 0)
+    if (busiest->requests_per_ks > 0)
         fprintf(out, "  busiest: shard %u, with %s requests/s\n", e->sum.busiest,
-                number_count(text, busiest->requests_per_s));
+                number_count(text, admin_load_per_second(busiest->requests_per_ks)));
     if (largest.size.bytes > 0)
         fprintf(out, "  largest: shard %u, with %s\n", e->sum.largest,
                 number_bytes(text, largest.size.bytes));
@@ -269,7 +269,7 @@ static void json_sharded(const struct entry *e, struct json *j)
 {
     json_bool(j, "ordered", e->h->view.shards[e->db].ordered);
     json_number(j, "shards_serving", e->sum.serving);
-    json_number(j, "requests_per_s", e->sum.requests_per_s);
+    json_number(j, "requests_per_s", admin_load_per_second(e->sum.requests_per_ks));
     json_number(j, "recent_requests", e->sum.crossing.requests);
     json_number(j, "recent_cross_shard_requests", e->sum.crossing.across_shards);
     json_number(j, "cross_shard_percent", (crossing_share(&e->sum.crossing) + 5) / 10);

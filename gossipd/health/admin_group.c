@@ -44,7 +44,7 @@ static void find_best(const struct group_reports *r, struct group_id group, stru
         if (s == NULL || s->member_count == 0)
             continue;
         h->written = h->written || s->written;
-        h->requests_per_s += report_requests_per_s(r->report[i], group);
+        h->requests_per_ks += report_requests_per_ks(r->report[i], group);
         if (h->best == NULL || is_better(s, h->best))
             h->best = s;
     }

@@ -57,7 +57,7 @@ struct group_health {
     uint16_t leader; /* in the view, or RING_NO_OWNER */
     /* The leader's report, else that of the most advanced replica, else NULL. */
     const struct group_status *best;
-    uint64_t requests_per_s;  /* summed over the replicas, because the leader may have changed */
+    uint64_t requests_per_ks; /* summed over the replicas, because the leader may have changed */
     uint32_t voters, present; /* of its configuration */
     uint32_t seat_count;
     struct group_seat seats[LIMIT_RAFT_MEMBERS + LIMIT_REPLICAS]; /* the wanted ones first */

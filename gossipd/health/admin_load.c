@@ -27,7 +27,7 @@ uint64_t admin_load_rate(struct group_id group, uint64_t requests, uint64_t now_
     uint64_t count = growth(requests, load.requests[group.number][OLDER]);
     uint64_t elapsed_ms = (now_us - load.marked_us[OLDER]) / 1000 + 1;
 
-    return (count * 1000 + elapsed_ms - 1) / elapsed_ms;
+    return count * 1000000 / elapsed_ms;
 }
 
 static struct load_crossing count_crossing(const struct gossipd *g, uint32_t database)

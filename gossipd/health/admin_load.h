@@ -13,9 +13,15 @@ struct load_crossing {
 void admin_load_start(struct gossipd *g);
 void admin_load_stop(struct gossipd *g);
 
-/* The requests per second that this node's replica has executed in the last 5 to 10 seconds, rounded up. `requests` is
- * the replica's count now. */
+/* The rate of the requests that this node's replica has executed in the last 5 to 10 seconds. It is per 1,000 s, so that
+ * the sum over many quiet shards is right. `requests` is the replica's count now. */
 uint64_t admin_load_rate(struct group_id group, uint64_t requests, uint64_t now_us);
+
+/* Rounds up, so that only an idle shard shows 0. */
+static inline uint64_t admin_load_per_second(uint64_t requests_per_ks)
+{
+    return (requests_per_ks + 999) / 1000;
+}
 
 /* The requests of the last one to two minutes. Call gossipd_map_workers() first. */
 struct load_crossing admin_load_crossing(const struct gossipd *g, uint32_t database);

@@ -28,7 +28,7 @@ void admin_replica_read(const struct gossipd *g, const struct ring_view *view,
         return;
     }
     worker_seg_group(w, group, &out->status);
-    out->requests_per_s = admin_load_rate(group, out->status.requests, now_us);
+    out->requests_per_ks = admin_load_rate(group, out->status.requests, now_us);
 }
 
 struct gossip admin_replica_encode(const struct report_replica *r, struct group_id group,
@@ -69,7 +69,7 @@ struct gossip admin_replica_encode(const struct report_replica *r, struct group_
                                          .ordered = s->shards.ordered,
                                          .announced_bits = s->shards.announced_bits,
                                          .in_doubt = s->in_doubt,
-                                         .requests_per_s = r->requests_per_s,
+                                         .requests_per_ks = r->requests_per_ks,
                                          .members = slice_of(members, (size_t)(at - members))}};
 }
 
@@ -82,7 +82,7 @@ bool admin_replica_decode(const struct gossip_REPLICA *m, struct report_replica 
         m->members.len / REPLICA_MEMBER_BYTES > LIMIT_RAFT_MEMBERS ||
         m->announced_bits > LIMIT_SHARD_BITS || m->shard_bits > LIMIT_SHARD_BITS)
         return false;
-    out->requests_per_s = m->requests_per_s;
+    out->requests_per_ks = m->requests_per_ks;
     *s = (struct group_status){.state = m->state,
                                .condition = m->condition,
                                .serving = (m->flags & REPLICA_SERVING) != 0,

@@ -8,7 +8,7 @@
 #define REPLICA_MEMBERS_BYTES (LIMIT_RAFT_MEMBERS * REPLICA_MEMBER_BYTES)
 
 struct report_replica {
-    uint64_t requests_per_s; /* see admin_load_rate() */
+    uint64_t requests_per_ks; /* see admin_load_rate() */
     struct group_status
         status; /* without `expiring`, `evicted`, `config` and `requests` if it was sent */
 };

@@ -92,7 +92,7 @@ static void add_groups(struct gossipd *g, const struct ring_view *view, struct r
             continue;
         admin_replica_read(g, view, group_of(db), now_us, &replica);
         r->replicas[db] = replica.status;
-        r->requests_per_s[db] = replica.requests_per_s;
+        r->requests_per_ks[db] = replica.requests_per_ks;
         if (group_announced_shards(view, db) == 1)
             continue;
         r->sharded |= 1u << db;
@@ -187,7 +187,7 @@ static void store_replica(struct gossipd *g, const struct node_id *sender,
     if (to == NULL || !admin_replica_decode(m, &replica))
         return;
     to->report.replicas[m->group] = replica.status;
-    to->report.requests_per_s[m->group] = replica.requests_per_s;
+    to->report.requests_per_ks[m->group] = replica.requests_per_ks;
     to->missing_replicas &= ~(1u << m->group);
 }
 
@@ -258,7 +258,7 @@ static void send_report(struct gossipd *g, const struct member *to, uint64_t seq
         groups |= 1u << db;
         r.replicas[db].loading &= to->protocol >= PROTOCOL_LOADING;
         r.replicas[db].counting |= to->protocol < PROTOCOL_SIZES;
-        replicas[db] = (struct report_replica){r.requests_per_s[db], r.replicas[db]};
+        replicas[db] = (struct report_replica){r.requests_per_ks[db], r.replicas[db]};
         list[count++] = admin_replica_encode(&replicas[db], group_of(db), sequence, members[db]);
     }
     if (r.sharded != 0)

@@ -42,7 +42,7 @@ struct report {
     uint32_t hints_for[LIMIT_MEMBERS];
     /* Shard 0, by database. Use report_replica() for any group. */
     struct group_status replicas[LIMIT_DATABASES];
-    uint64_t requests_per_s[LIMIT_DATABASES];
+    uint64_t requests_per_ks[LIMIT_DATABASES];
     uint32_t sharded; /* a bit for each database of which the member knows several shards */
     struct load_crossing crossing[LIMIT_DATABASES]; /* of those */
     const struct shard_report
@@ -66,10 +66,10 @@ static inline const struct group_status *report_replica(const struct report *r,
 }
 
 /* The load of a replica that is open. */
-static inline uint64_t report_requests_per_s(const struct report *r, struct group_id group)
+static inline uint64_t report_requests_per_ks(const struct report *r, struct group_id group)
 {
-    return group_shard(group) == 0 ? r->requests_per_s[group_database(group)]
-                                   : admin_shard_report_find(r->shards, group)->requests_per_s;
+    return group_shard(group) == 0 ? r->requests_per_ks[group_database(group)]
+                                   : admin_shard_report_find(r->shards, group)->requests_per_ks;
 }
 
 static inline bool report_cannot_reach(const struct report *r, uint16_t member)

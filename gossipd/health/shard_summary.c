@@ -48,7 +48,7 @@ struct status_shard shard_summary_describe(const struct health *h, struct group_
                              .failing = group_mask_has(&h->failing, group),
                              .degraded = admin_group_is_degraded(gh),
                              .size = size_of(gh->best),
-                             .requests_per_s = gh->requests_per_s,
+                             .requests_per_s = admin_load_per_second(gh->requests_per_ks),
                              .in_doubt = gh->best != NULL ? gh->best->in_doubt : 0};
 
     snprintf(s.state, sizeof s.state, "%s", admin_group_state_text(gh));
@@ -75,8 +75,8 @@ void shard_summary_make(const struct health *h, uint32_t database, struct shard_
         out->size.knows_bytes &= size.knows_bytes;
         out->size.keys += size.keys;
         out->size.bytes += size.bytes;
-        out->requests_per_s += gh->requests_per_s;
-        if (gh->requests_per_s > shard_of(h, database, out->busiest)->requests_per_s)
+        out->requests_per_ks += gh->requests_per_ks;
+        if (gh->requests_per_ks > shard_of(h, database, out->busiest)->requests_per_ks)
             out->busiest = shard;
         if (size.bytes > most_bytes) {
             most_bytes = size.bytes;

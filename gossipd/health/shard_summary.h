@@ -10,7 +10,7 @@ struct shard_summary {
     uint32_t count, serving;
     const struct group_health *worst; /* its state is the database's */
     struct status_database size;      /* a sum is known if all its parts are */
-    uint64_t requests_per_s;
+    uint64_t requests_per_ks;
     struct load_crossing crossing; /* of all members that report */
     uint32_t busiest, largest;     /* shards */
     uint32_t leaders;              /* members that lead a shard */
