@@ -117,11 +117,9 @@ static bool check_member(const struct health *h, const struct wish *w, uint16_t 
     const struct report *report = h->report[member];
     uint32_t busiest;
 
-    if (count_replicas(h, w, group_shards(&h->view, w->database), member, &busiest) == 0)
+    if (m->state == MEMBER_FAULTY ||
+        count_replicas(h, w, group_shards(&h->view, w->database), member, &busiest) == 0)
         return true;
-    if (m->state == MEMBER_FAULTY)
-        return fail(out, "%s is down, and new shards need all their voters: start or remove it",
-                    m->name);
     if (report == NULL || report_explains_lost_links(report))
         return fail(out, "TRYAGAIN %s is not ready", m->name);
     /* Its budget includes the shards that are announced. */
@@ -137,6 +135,31 @@ static bool check_member(const struct health *h, const struct wish *w, uint16_t 
     return true;
 }
 
+/* Every shard takes part in the switch. */
+static bool check_majorities(const struct health *h, const struct wish *w, FILE *out)
+{
+    for (uint32_t shard = 0; group_shards(&h->view, w->database) < w->count && shard < w->count;
+         shard++) {
+        uint16_t members[LIMIT_REPLICAS], down = RING_NO_OWNER;
+        uint32_t count =
+            group_place(&h->view, &h->index, group_of_shard(w->database, shard), members);
+        uint32_t up = 0;
+
+        for (uint32_t i = 0; i < count; i++) {
+            if (h->view.members[members[i]].state < MEMBER_FAULTY)
+                up++;
+            else
+                down = members[i];
+        }
+        if (2 * up <= count && down != RING_NO_OWNER)
+            return fail(out,
+                        "%s is down, and shard %u would have only %u of its %u voters: start or "
+                        "remove the missing nodes",
+                        h->view.members[down].name, shard, up, count);
+    }
+    return true;
+}
+
 bool admin_shard_check(struct gossipd *g, struct admin_request *r, FILE *out)
 {
     const struct health *h = admin_health_assess(g, &r->poll);
@@ -148,7 +171,7 @@ bool admin_shard_check(struct gossipd *g, struct admin_request *r, FILE *out)
         return false;
     if (!groups_describe(g, text, sizeof text))
         return fail(out, "TRYAGAIN the linearizable databases are not bootstrapped: %s", text);
-    if (!check_map(&h->view, &w, out))
+    if (!check_map(&h->view, &w, out) || !check_majorities(h, &w, out))
         return false;
     for (uint16_t i = 0; i < h->view.member_count; i++) {
         if (!check_member(h, &w, i, out))

@@ -8,7 +8,8 @@ import subprocess
 from lib import Cluster, case, equal, eventually, finish
 from lib_shard_admin import FAST, call, finish_sharding, replicas, shard_map, tool, tool_command
 
-cluster = Cluster(nodes=3, workers=2, options=[*FAST, "partitions=16", "databases=4"], spare=2)
+cluster = Cluster(nodes=3, workers=2, options=[*FAST, "partitions=16", "databases=4", "repair_interval=500ms"],
+                  spare=2)
 KEYS = [f"key:{i}" for i in range(64)]
 
 
@@ -110,8 +111,8 @@ def another_node_finishes_what_a_killed_one_began():
     with interrupt(3) as process:
         cluster.run("kill", 1)
         process.kill()
+    assert "some shards lack a voter" in finish_sharding(cluster, 2, 3, 4)
     cluster.run("start", 1)
-    finish_sharding(cluster, 2, 3, 4)
     equal(call(cluster, 1, 3, "MSET", "a", 1, "b", 2, "c", 3), "OK")
 
 
@@ -123,6 +124,7 @@ def the_map_survives_a_restart_of_all_nodes_without_a_majority():
     os.remove(os.path.join(cluster.data_dir(3), "shards"))
     cluster.run("start", 1)
     equal(shard_map(cluster, 1), wanted)
+    eventually("a refusal", lambda: "would have only 1 of its 3 voters" in tool(cluster, 1, 2, 8, "--dry-run")[1])
     cluster.run("start", 3)
     eventually("node 3 has the map again", lambda: shard_map(cluster, 3) == wanted)
     has_keys(3)
