@@ -1,11 +1,12 @@
 #!/usr/bin/env python3
 """clockwise database shard: refusals, interruptions, the shard map across restarts, and the placement of shards."""
 import collections
+import contextlib
 import os
 import resource
 import subprocess
 
-from lib import Cluster, case, equal, eventually, finish
+from lib import BUILD, PATIENCE_S, Cluster, Error, case, equal, eventually, finish
 from lib_shard_admin import FAST, call, finish_sharding, replicas, shard_map, tool, tool_command
 
 cluster = Cluster(nodes=3, workers=2, options=[*FAST, "partitions=16", "databases=4", "repair_interval=500ms"],
@@ -14,7 +15,7 @@ KEYS = [f"key:{i}" for i in range(64)]
 
 
 def refused(status, reason, *words):
-    got, text = tool(cluster, 1, *words)
+    got, text = eventually("an answer", lambda: " is down" not in (done := tool(cluster, 1, *words))[1] and done)
     assert got == status and reason in text, (words, got, text)
 
 
@@ -149,9 +150,36 @@ def shards_follow_a_ring_change():
 
 
 @case
+def a_worker_creates_no_shard_for_which_it_has_no_descriptors():
+    worker = cluster.children(4)["worker-0"]
+    limit = resource.prlimit(worker, resource.RLIMIT_NOFILE)
+    resource.prlimit(worker, resource.RLIMIT_NOFILE, (len(os.listdir(f"/proc/{worker}/fd")) + 100, limit[1]))
+    eventually("it knows its limit", lambda: "a worker of node4 needs" in tool(cluster, 1, 2, 64, "--dry-run")[1])
+    with cluster.redis(1) as r:  # the tool would refuse
+        r("SELECT", 2)
+        r.send("CW.SHARD", 64)
+        eventually("it logs why", lambda: "the limit of open files leaves this worker no room" in cluster.log(4))
+        resource.prlimit(worker, resource.RLIMIT_NOFILE, limit)
+        with contextlib.suppress(Error):
+            r.read()
+    finish_sharding(cluster, 1, 2, 64)
+    equal(cluster.children(4)["worker-0"], worker)
+
+
+@case
 def a_node_without_the_protocol_cannot_join():
     cluster.run("add", "--no-wait", "-o", "protocol_max=5")
     eventually("it is refused", lambda: "no protocol version in common" in cluster.log(5))
+
+
+@case
+def a_member_does_not_start_without_the_protocol():
+    cluster.run("stop", 4)
+    with open(os.path.join(cluster.dir, "4", "node.conf"), "a") as conf:
+        conf.write("[cluster]\nprotocol_max = 5\n")
+    done = subprocess.run([os.path.join(BUILD, "clockwised"), "-c", conf.name], capture_output=True, text=True,
+                          timeout=PATIENCE_S)
+    assert done.returncode == 78 and "has a sharded database, which needs protocol 6" in done.stderr, done
 
 
 finish()

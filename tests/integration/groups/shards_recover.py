@@ -33,7 +33,8 @@ def await_copies():
     def complete():
         found = [replicas(cluster, k, 1) for k in (1, 2, 3)]
         return all(len(node) == 4 and sum(r["keys"] for r in node) == len(KEYS) for node in found) and all(
-            [m["role"] for m in r["members"]] == ["voter"] * 3 and r["applied"] == r["last_index"]
+            [m["role"] for m in r["members"]] == ["voter"] * 3
+            and r["applied"] == r["synced"] == max(other[r["shard"]]["last_index"] for other in found)
             for node in found for r in node)
     eventually("every node has all keys", complete)
 
@@ -59,12 +60,12 @@ def only_the_shard_without_a_majority_is_recovered():
     made = eventually("one shard is planned", lambda: len((p := json.loads(plan("--json")))["groups"]) == 1 and p)
     equal([(g["database"], g["shard"], g["survivor"], g["empty"]) for g in made["groups"]], [(1, 2, "node1", False)])
     equal((made["may_be_half_applied"], made["next_steps"]), ([1], []))
-    text = plan()
-    assert "of shard 2 of database 1\n" in text and "across shards of database 1 may be left half applied" in text, text
+    text = eventually("the same as text", lambda: "of shard 2 of database 1\n" in (got := plan()) and got)
+    assert "across shards of database 1 may be left half applied" in text, text
 
     def recovered():
         status, text = cluster.clockwise(1, "--json", "force-recover")
-        if status == 0:
+        if status == 0 and len(json.loads(text)["groups"]) == 1:
             cluster.clockwise(1, "force-recover", "commit", json.loads(text)["plan"])
         return any(r["era"] >= made["era"] for r in replicas(cluster, 1, 1))
     eventually("the shard is recovered", recovered)
