@@ -41,23 +41,30 @@ static bool is_unreachable(const struct worker *w, uint16_t member, bool mute)
     return m->state == MEMBER_FAULTY;
 }
 
-/* A linearizable database 0 serves all its slots or none. */
-static struct availability group_availability(const struct worker *w)
+static bool group_serves(const struct worker *w, struct group_id group)
 {
-    uint16_t members[LIMIT_REPLICAS];
-    uint32_t count = group_place(&w->view, &w->ring_index, group_of(0), members), reached = 0;
-
-    for (uint32_t i = 0; i < count; i++)
-        reached += reaches(w, members[i],
-                           group_worker_of(group_of(0), w->view.members[members[i]].workers));
-
-    /* A forced recovery, or a ring change in progress, gives the group other voters. */
+    uint16_t members[LIMIT_REPLICAS], owner = group_worker_of(group, w->workers);
+    uint32_t count = group_place(&w->view, &w->ring_index, group, members), reached = 0;
     struct group_status local;
 
-    worker_seg_group(w->index == 0 ? &w->seg : &w->sibling[0], group_of(0), &local);
+    for (uint32_t i = 0; i < count; i++)
+        reached +=
+            reaches(w, members[i], group_worker_of(group, w->view.members[members[i]].workers));
+    if (2 * reached > count)
+        return true;
+    /* A forced recovery, or a ring change in progress, gives the group other voters. */
+    worker_seg_group(w->index == owner ? &w->seg : &w->sibling[owner], group, &local);
+    return !node_id_is_zero(&local.leader);
+}
 
-    uint32_t failing =
-        2 * reached > count || !node_id_is_zero(&local.leader) ? 0 : w->ring_index.partitions;
+/* Each shard of a linearizable database 0 counts for an equal part of the partitions. */
+static struct availability group_availability(const struct worker *w)
+{
+    uint32_t shards = group_shards(&w->view, 0), lost = 0;
+
+    for (uint32_t shard = 0; shard < shards; shard++)
+        lost += !group_serves(w, group_of_shard(0, shard));
+    uint32_t failing = (lost * w->ring_index.partitions + shards - 1) / shards;
 
     return (struct availability){
         .unreadable = failing, .unwritable = failing, .unavailable = failing};
