@@ -123,7 +123,9 @@ static int run_job(void *arg)
         return create_replicas(dir, job);
     if (job->kind == FOUNDING_SAVE)
         return founding_file_save(dir, &job->saved);
-    return group_store_has_keys(dir) ? -ERR_EXISTS : founding_file_remove(dir);
+    int rc = group_store_has_keys(dir) ? -ERR_EXISTS : shards_remove_file(dir);
+
+    return rc != 0 ? rc : founding_file_remove(dir);
 }
 
 /* ---- the event loop ---- */

@@ -10,6 +10,7 @@
 #include "gossipd/gossipd.h"
 #include "store/fs/file.h"
 
+#include <errno.h>
 #include <stdio.h>
 #include <stdlib.h>
 #include <string.h>
@@ -61,6 +62,14 @@ static int save(void *arg)
     shard_map_encode(&g->shards->saving, b + AT_MAP);
     store_le64(b + sizeof magic, hash64(b + AT_FOUNDING, sizeof b - AT_FOUNDING));
     return file_replace(g->conf.node.data_dir, SHARDS_FILE, slice_of(b, sizeof b));
+}
+
+int shards_remove_file(const char *data_dir)
+{
+    char path[FILE_PATH];
+
+    file_path(path, "%s/" SHARDS_FILE, data_dir);
+    return remove(path) == 0 || errno == ENOENT ? 0 : err_from_errno(errno);
 }
 
 static uint64_t own_founding(const struct gossipd *g)

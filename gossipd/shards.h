@@ -21,6 +21,9 @@ struct control_SHARDS;
 void shards_open(struct gossipd *g);
 void shards_close(struct gossipd *g);
 
+/* Delete the file, without a sync. Blocks. */
+int shards_remove_file(const char *data_dir);
+
 /* Do what is due, and return when to call again. */
 uint64_t shards_step(struct gossipd *g);
 
