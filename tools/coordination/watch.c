@@ -155,8 +155,10 @@ static const char *command_of(const struct shard *s)
 static void request(const struct watch *w, struct shard *s)
 {
     struct pipeline *p = &s->pipeline;
-    /* The first request does not block, so that a wrong revision or login shows at once. */
-    bool blocks = s->following, matches = s->positioned && w->pattern != NULL;
+    /* The first request does not wait, so that a wrong revision or login shows at once. Without BLOCK, a shard would wait
+     * for transactions, which another shard may be unable to decide. */
+    bool blocks = s->following || (s->positioned && w->count > 1);
+    bool matches = s->positioned && w->pattern != NULL;
 
     s->recounts = w->count > 1 && s == w->shards && s->following &&
                   clock_mono_us() - w->counted_us >= RECOUNT_US;
@@ -168,7 +170,7 @@ static void request(const struct watch *w, struct shard *s)
         pipeline_number(p, (int64_t)s->revision);
     if (blocks) {
         pipeline_text(p, "BLOCK");
-        pipeline_text(p, BLOCK_MS);
+        pipeline_text(p, s->following ? BLOCK_MS : "1");
     }
     if (matches) {
         pipeline_text(p, "MATCH");

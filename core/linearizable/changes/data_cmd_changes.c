@@ -8,6 +8,7 @@
 #include "core/limits.h"
 #include "core/linearizable/data/data_call.h"
 #include "core/linearizable/data/data_change.h"
+#include "core/linearizable/data/data_shard.h"
 #include "core/linearizable/data/data_wait.h"
 #include "core/planted.h"
 
@@ -43,6 +44,13 @@ static bool is_for_this_shard(struct data_call *call, int64_t shard)
     return data_call_error(call, DATA_SHARD_RANGE);
 }
 
+/* A transaction across shards is acknowledged before every shard has applied it. A reply that is to include all
+ * acknowledged writes must wait for its locks. False if the transaction has failed. */
+static bool is_up_to_date(struct data_txn *txn)
+{
+    return txn->state.shard_bits == 0 || data_shard_use_all_here(txn);
+}
+
 void data_cmd_revision(struct data_call *call)
 {
     bool names_shard = call->argc == 3 && data_call_is(call->argv[1], "shard");
@@ -52,7 +60,8 @@ void data_cmd_revision(struct data_call *call)
     if (call->argc > 2 && !names_shard) {
         data_call_wrong_arity(call);
     } else if (call->argc != 2) {
-        if ((!names_shard || parse_shard(call, 2, &shard)) && is_for_this_shard(call, shard))
+        if ((!names_shard || parse_shard(call, 2, &shard)) && is_for_this_shard(call, shard) &&
+            is_up_to_date(call->txn))
             resp_integer(call->reply, (int64_t)call->txn->state.revision);
     } else if (data_call_check_key(call, 1)) {
         data_key_lookup(call->txn, call->argv[1], &key);
@@ -260,6 +269,9 @@ void data_cmd_changes(struct data_call *call)
 
     if (!data_call_coordinates(call) || !parse_options(call, &p) ||
         !is_for_this_shard(call, p.shard) || !data_call_revision(call, 2, &p.revision))
+        return;
+    /* A reader that blocks gets such changes with its next page, and must not hold up the writers. */
+    if (p.block_ms < 0 && !is_up_to_date(call->txn))
         return;
     if (wait != NULL && wait->since > p.revision && wait->since <= call->txn->state.revision)
         p.revision = wait->since;

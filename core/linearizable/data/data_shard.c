@@ -78,5 +78,7 @@ bool data_shard_use_all(struct data_txn *txn)
 
 bool data_shard_use_all_here(struct data_txn *txn)
 {
-    return txn->guarded ? claim(txn, DATA_CLAIM_WRITE_ALL, (struct hash128){0}) : txn->error == 0;
+    enum data_claim what = txn->reads ? DATA_CLAIM_READ_ALL : DATA_CLAIM_WRITE_ALL;
+
+    return txn->guarded ? claim(txn, what, (struct hash128){0}) : txn->error == 0;
 }

@@ -47,7 +47,7 @@ bool data_shard_use_scripts(struct data_txn *txn);
 /* The command reads or changes all keys, or changes what all shards have in common. */
 bool data_shard_use_all(struct data_txn *txn);
 
-/* The command replaces all of this shard. */
+/* The command reads or replaces all of this shard. */
 bool data_shard_use_all_here(struct data_txn *txn);
 
 /* Must a background step leave this key alone? */

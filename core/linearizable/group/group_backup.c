@@ -406,6 +406,7 @@ static void reply_page(struct group_batch *b, struct data_txn *txn, const struct
         data_script_fail(txn, -ERR_AGAIN, why);
         return;
     }
+    ASSERT(backup != NULL && backup->id == (uint64_t)r->id);
     backup->page++;
     backup->used_ms = b->set->now_ms;
     backup->cut_id = (uint64_t)r->cut;

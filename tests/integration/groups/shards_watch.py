@@ -81,6 +81,17 @@ def each_shard_has_its_own_stream_and_must_be_named() -> None:
 
 
 @case
+def the_streams_have_every_acknowledged_transaction() -> None:
+    with connect(cluster, 1) as client:
+        revisions = [client("CW.REVISION", "SHARD", n) for n in range(SHARDS)]
+        for value in range(20):
+            replies = client.pipeline([("MSET", *(word for key in KEYS for word in (key, value))),
+                                       *(("CW.CHANGES", revisions[n], "SHARD", n) for n in range(SHARDS))])
+            equal(sum(len(changes) for _, changes in replies[1:]), len(KEYS))
+            revisions = [revision for revision, _ in replies[1:]]
+
+
+@case
 def a_key_may_be_named_shard_but_the_option_needs_no_access_to_it() -> None:
     equal(call("CW.REVISION", "SHARD"), 0)
     equal(call("SET", "SHARD", 1), "OK")
