@@ -66,3 +66,17 @@ void disaster_lose_majority(uint32_t group)
     FOR_NODES (n)
         faults_start_node(n);
 }
+
+void disaster_lose_group(uint32_t group)
+{
+    FOR_NODES (n) {
+        worker_kill(worker_owning(n, group), true);
+        memory_disk_free(n->replicas[group].disk);
+        n->replicas[group].disk = NULL;
+    }
+    FOR_NODES (n)
+        faults_start_node(n);
+    world_run(100);
+    force_recover(group, wishes[group].nodes[0]);
+    world_run(2 * (uint64_t)ELECTION_MS);
+}

@@ -87,12 +87,39 @@ void txn_cache_answered(const struct call *c);
 void txn_cache_disconnect(const struct worker *w);
 void txn_cache_check(void);
 
+/* direct.c */
+#define DIRECT_KEYS 4
+
+struct direct {
+    bool ended;
+    int status;
+    struct slice reply;
+};
+
+/* One of DIRECT_KEYS keys in a shard. */
+const char *direct_key(uint32_t shard, uint32_t number);
+struct worker *direct_worker(void);
+/* Spaces separate words, and semicolons the commands of a transaction. */
+struct direct *direct_send(struct worker *w, uint32_t flags, const char *format, ...)
+    __attribute__((format(printf, 3, 4)));
+void direct_await(struct direct *d);
+/* Repeat a command until it is answered. An error fails the run. */
+struct slice direct_ask(uint32_t flags, const char *command, const char *key, const char *rest);
+/* Ask for the shards, and ignore the outcome. */
+void direct_shard(struct worker *w);
+void direct_reply(uint64_t token, int status, struct slice reply);
+
+/* sharded_scenes.c */
+void sharded_scenes_play(void);
+
 /* sharding.c */
 void sharding_start(void);
 /* Does some node know that the database has all its shards? */
 bool sharding_is_open(void);
 /* The operators ask again, as they do after a forced recovery. */
 void sharding_repeat(void);
+/* This node learns nothing of the map until the next call. May be NULL. */
+void sharding_deafen(const struct node *n);
 void sharding_reply(uint64_t token, int status, struct slice reply);
 void sharding_disconnect(const struct worker *w);
 

@@ -2,22 +2,11 @@
  * Up to two unsharded databases run beside it, with the clients of clients.c. */
 #include "tests/group/sharded.h"
 
-#include "core/ring/position.h"
-
-#include <stdio.h>
-
 #define CREATION_MS 2000
 #define CHAOS_MS    4000
 #define QUIET_MS                                                                                   \
     (5 * ELECTION_MS) /* a silent coordinator is noticed, and its transaction resolved */
 #define STARVED_MS 1000
-
-/* A request outside the history. */
-static struct {
-    bool pending;
-    int status;
-    struct slice reply;
-} direct;
 
 void sharded_run_choose(void)
 {
@@ -46,15 +35,12 @@ void sharded_run_choose(void)
 void sharded_run_reply(struct worker *w, uint64_t token, int status, struct slice reply)
 {
     token &= ~SHARDED_TOKEN;
-    if (token & OPERATOR_TOKEN) {
+    if (token & OPERATOR_TOKEN)
         sharding_reply(token & ~OPERATOR_TOKEN, status, reply);
-    } else if (token & DIRECT_TOKEN) {
-        direct.pending = false;
-        direct.status = status;
-        direct.reply = history_save(reply, slice_of(NULL, 0));
-    } else {
+    else if (token & DIRECT_TOKEN)
+        direct_reply(token & ~DIRECT_TOKEN, status, reply);
+    else
         txn_clients_reply(w, token, status, reply);
-    }
 }
 
 void sharded_run_disconnect(const struct worker *w)
@@ -62,39 +48,6 @@ void sharded_run_disconnect(const struct worker *w)
     sharding_disconnect(w);
     txn_clients_disconnect(w);
     txn_cache_disconnect(w);
-}
-
-static bool has_direct_reply(void)
-{
-    return !direct.pending;
-}
-
-/* Repeat a command with up to two arguments until it is answered. The cluster is healthy. */
-static struct slice ask(uint32_t flags, const char *name, const char *first, const char *second)
-{
-    struct slice argv[] = {slice_str(name), slice_str(first),
-                           slice_str(second != NULL ? second : "")};
-    struct buf request = {0};
-
-    ASSERT(data_request_begin(&request, DATA_REQUEST_COMMAND, 2, 0) == 0 &&
-           data_request_add_command(&request, 2 + (second != NULL), argv) == 0);
-    direct.status = -ERR_AGAIN;
-    for (int tries = 0; direct.status != 0; tries++) {
-        struct worker *w = world_any_worker();
-
-        if (tries == 100)
-            world_fail("progress: %s %s fails with %s", name, first, err_name(direct.status));
-        if (!worker_runs(w))
-            continue;
-        worker_enter(w);
-        ASSERT(group_set_route(w->set, world.group_count, &(struct group_order){0},
-                               SHARDED_TOKEN | DIRECT_TOKEN, flags, buf_slice(&request)) == 0);
-        direct.pending = true;
-        worker_leave(w);
-        progress_await(has_direct_reply, "a request to the sharded database gets no reply");
-    }
-    buf_free(&request);
-    return direct.reply;
 }
 
 static const struct txn *run_command(enum txn_command_kind kind, uint32_t key)
@@ -235,14 +188,30 @@ static void drill(void)
 
 static const char *anchor_of(uint32_t group)
 {
-    static char name[24];
+    return direct_key(group_shard(group_id(group)), 0);
+}
 
-    for (uint32_t i = 0;; i++) {
-        snprintf(name, sizeof name, "anchor%u", i);
-        if (data_row_shard_of_slot(position_slot_of_key(slice_str(name)), world.shard_bits) ==
-            group_shard(group_id(group)))
-            return name;
+/* Shard 0 loses all its replicas, and with them the count of attempts. An operator on a node without the map then
+ * announces the shards again, until the attempt is above their eras. */
+static void forget_the_shards(void)
+{
+    struct node *stale = direct_worker()->node;
+    uint32_t attempts = 0;
+
+    FOR_SHARDS (g)
+        attempts = (uint32_t)max_u64(attempts, world.era[g] + 1);
+    disaster_lose_group(world.group_count);
+    faults_kill_node(stale, true);
+    stale->shards = (struct ring_shards){0};
+    sharding_deafen(stale);
+    faults_start_node(stale);
+    world_run(QUIET_MS);
+    for (; attempts > 0; attempts--) {
+        direct_shard(stale->workers);
+        world_run(50);
     }
+    sharding_deafen(NULL);
+    world_run(QUIET_MS);
 }
 
 /* A forced recovery may lose writes and leave transactions half applied, so no history spans it. But the shards that
@@ -253,11 +222,14 @@ static void endure_disaster(void)
 
     txn_record_check();
     FOR_SHARDS (g)
-        ask(GROUP_WRITE, "SET", anchor_of(g), "kept");
+        direct_ask(GROUP_WRITE, "SET", anchor_of(g), "kept");
     memcpy(eras, world.era, sizeof eras);
     txn_clients_set_mix(TXN_MIX_NO_FLUSH);
-    world.clients_run = true;
-    disaster_lose_majority(chance(50) ? world.group_count : world_any_shard());
+    world.clients_run = chance(70);
+    if (world.clients_run)
+        disaster_lose_majority(chance(50) ? world.group_count : world_any_shard());
+    else
+        forget_the_shards();
     FOR_SHARDS (g)
         eras[g] = eras[g] == world.era[g];
     sharding_repeat();
@@ -265,11 +237,12 @@ static void endure_disaster(void)
     world.clients_run = false;
     txn_clients_cancel_all();
     FOR_SHARDS (g)
-        if (eras[g] && !slice_equal(ask(0, "GET", anchor_of(g), NULL), slice_str("$4\r\nkept\r\n")))
+        if (eras[g] &&
+            !slice_equal(direct_ask(0, "GET", anchor_of(g), ""), slice_str("$4\r\nkept\r\n")))
             world_fail("forced recovery: group %u has lost a key, although it was not recovered",
                        g);
     run_command(TXN_DO_SCRIPT_FLUSH, 0);
-    ask(GROUP_WRITE | GROUP_FREES, "FLUSHDB", "SYNC", NULL);
+    direct_ask(GROUP_WRITE | GROUP_FREES, "FLUSHDB", "", "");
     txn_record_forget();
     txn_clients_set_mix(TXN_MIX_ALL);
     world.clients_run = true;
@@ -316,12 +289,10 @@ void sharded_run(void)
     drill();
     txn_record_check();
     for (uint32_t k = 0; k < TXN_KEYS; k++)
-        if (ask(GROUP_WRITE | GROUP_FREES, "DEL", (const char *)txn_key_name(k).data, NULL)
-                .data[0] != ':')
-            world_fail("progress: %c cannot be deleted: %s", 'a' + k,
-                       history_printable(direct.reply));
+        direct_ask(GROUP_WRITE | GROUP_FREES, "DEL", (const char *)txn_key_name(k).data, "");
     progress_await(is_clean,
                    "a shard keeps a lock, an intent, a commit record, or rows of deleted keys");
+    sharded_scenes_play();
     progress_check_replicas();
     FOR_GROUPS (g)
         history_check(g);

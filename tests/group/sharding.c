@@ -11,8 +11,11 @@ struct admin {
 
 static struct {
     struct admin operators[OPERATORS];
-    uint32_t speed; /* per cent of the steps in which a node learns something */
-    bool done;      /* an operator has been told OK for all shards */
+    uint32_t speed;  /* per cent of the steps in which a node learns something */
+    bool done;       /* an operator has been told OK for all shards */
+    uint32_t rivals; /* requests that a second operator has left, without faults */
+    bool is_open[GROUPS];
+    const struct node *deaf;
 } map;
 
 #define FOR_OPERATORS(o) for (struct admin *o = map.operators; o < map.operators + OPERATORS; o++)
@@ -20,6 +23,7 @@ static struct {
 void sharding_start(void)
 {
     map.speed = (uint32_t[]){4, 15, 60}[below(3)];
+    map.rivals = below(4);
     world_schedule(EVENT_SHARDING, NULL, below(100), 0);
 }
 
@@ -31,25 +35,28 @@ bool sharding_is_open(void)
     return false;
 }
 
-static bool read_replicas(struct node *n)
+static struct ring_shards read_replicas(struct node *n)
 {
-    bool changed = false;
+    struct ring_shards shards = {0};
     struct group_status s;
 
     FOR_SHARDS (g) {
         worker_status(n, g, &s);
+        if (s.era > world.era[g] && map.is_open[g])
+            world_fail("creation: an attempt has founded group %u again, although it was open", g);
         world.era[g] = (uint32_t)max_u64(world.era[g], s.era);
+        map.is_open[g] |= s.shards.bits > 0 && s.era == world.era[g];
         if (s.shards.announced_bits > world.shard_bits || s.shards.bits > s.shards.announced_bits)
             world_fail("map: group %u has shards that nobody has asked for", g);
-        changed |= ring_shards_merge(&n->shards, s.shards);
+        ring_shards_merge(&shards, s.shards);
     }
-    return changed;
+    return shards;
 }
 
 static void gossip(struct node *n)
 {
     const struct node *peer = world_any_worker()->node;
-    bool changed = read_replicas(n);
+    bool changed = ring_shards_merge(&n->shards, read_replicas(n));
 
     if (peer->workers[0].set != NULL && !world.cut[peer->number][n->number])
         changed |= ring_shards_merge(&n->shards, peer->shards);
@@ -87,13 +94,18 @@ static void operate(struct admin *o)
 void sharding_step(void)
 {
     world_schedule(EVENT_SHARDING, NULL, 1 + below(20), 0);
-    FOR_NODES (n)
-        if (n->workers[0].set != NULL && chance(map.speed))
+    FOR_NODES (n) {
+        if (n->workers[0].set != NULL && n != map.deaf && chance(map.speed))
             gossip(n);
-    /* Without faults two operators could supersede each other for a long time. */
-    FOR_OPERATORS (o)
-        if (o == map.operators || (world.chaos && chance(3)))
-            operate(o);
+        else if (!map.done)
+            read_replicas(n);
+    }
+    operate(&map.operators[0]);
+    /* Two operators can supersede each other for a long time. */
+    if (chance(4) && (world.chaos || map.rivals > 0)) {
+        map.rivals -= !world.chaos;
+        operate(&map.operators[1]);
+    }
     txn_cache_check();
 }
 
@@ -114,6 +126,11 @@ void sharding_disconnect(const struct worker *w)
     FOR_OPERATORS (o)
         if (o->worker == w)
             o->worker = NULL;
+}
+
+void sharding_deafen(const struct node *n)
+{
+    map.deaf = n;
 }
 
 void sharding_repeat(void)

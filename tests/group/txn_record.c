@@ -96,7 +96,7 @@ void txn_record_execution(const struct data_keyspace *keyspace, struct slice req
     LOG("%d.%u executes @%u %s: %s", world.running->node->number, world.running->index, c->number,
         at_leader ? "as the leader" : "across shards", history_printable(p->reply));
     if (!at_leader) {
-        if (c->coordinated != NULL)
+        if (c->coordinated != NULL && c->txn->outcome == TXN_PENDING)
             c->coordinated->effect = TXN_NEVER;
         c->coordinated = p;
     } else if (has_effects && c->txn->writes) {

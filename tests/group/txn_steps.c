@@ -69,6 +69,12 @@ int __wrap_group_forwarder_submit(struct group_set *s, struct group_forwarder *f
 void __wrap_shard_step_on_answer(struct shard_txn *t, struct shard_part *part, int status,
                                  struct slice reply)
 {
+    /* The request has timed out just before its answer. */
+    if (world.chaos && chance(world.profile.aimed) &&
+        below(1000) < odds_of(part->op) * (part->op == SHARD_RESOLVE ? 6 : 1)) {
+        status = part->op == SHARD_COMMIT ? -ERR_UNKNOWN : -ERR_UNAVAILABLE;
+        reply = slice_of(NULL, 0);
+    }
     LOG("%d.%u, T%lu.%lu for @%u: %s in group %u gives %s", world.running->node->number,
         world.running->index, t->id.coordinator % 1000, t->id.serial, (uint32_t)t->token,
         names[part->op], group_of_shard(t->database, part->shard).number,

@@ -277,6 +277,8 @@ void progress_check_replicas(void);
 
 /* disaster.c. Two or all of a group's three nodes lose their disks, except that one may return with the old era. */
 void disaster_lose_majority(uint32_t group);
+/* Only this group loses its replicas, but all of them. */
+void disaster_lose_group(uint32_t group);
 
 /* rings.c */
 void rings_found(uint32_t nodes);

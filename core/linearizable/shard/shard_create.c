@@ -168,7 +168,8 @@ void shard_create_on_found(struct group_replica *r, struct group_peer from,
         return;
     raft_status(r->raft, &status);
     uint32_t era = raft_era_number(status.vote.era);
-    bool is_open = group_shard(r->group) >> s->open_bits[r->database] == 0;
+    bool is_open = group_shard(r->group) >> s->open_bits[r->database] == 0 &&
+                   !GROUP_BUG(SHARD_FOUNDS_OPEN_SHARD);
 
     if (era < m->attempt && !is_open && status.recoverable && m->voter == status.vote.voter)
         (void)group_set_force_recover(s, r->group, m->attempt);

@@ -1,0 +1,124 @@
+/* Requests to the sharded database that are outside its history. The cluster is healthy. */
+#include "tests/group/sharded.h"
+
+#include "core/ring/position.h"
+
+#include <stdarg.h>
+#include <stdio.h>
+
+#define REQUESTS   1024
+#define TEXT_BYTES 16384
+#define WORDS      8
+
+static struct direct requests[REQUESTS], *awaited;
+static uint32_t request_count;
+
+const char *direct_key(uint32_t shard, uint32_t number)
+{
+    static char names[1 << SHARD_BITS][DIRECT_KEYS][16];
+    char *name = names[shard][number];
+
+    for (uint32_t i = 0;
+         name[0] == 0 ||
+         data_row_shard_of_slot(position_slot_of_key(slice_str(name)), world.shard_bits) != shard;
+         i++)
+        snprintf(name, sizeof names[0][0], "z%u.%u", number, i);
+    return name;
+}
+
+struct worker *direct_worker(void)
+{
+    struct worker *w = world_any_worker();
+
+    while (!worker_runs(w))
+        w = world_any_worker();
+    return w;
+}
+
+static void encode(char *text, struct buf *out)
+{
+    char *commands, *words;
+
+    ASSERT(data_request_begin(out,
+                              strchr(text, ';') != NULL ? DATA_REQUEST_EXEC : DATA_REQUEST_COMMAND,
+                              2, 0) == 0);
+    for (char *command = strtok_r(text, ";", &commands); command != NULL;
+         command = strtok_r(NULL, ";", &commands)) {
+        struct slice argv[WORDS];
+        uint32_t argc = 0;
+
+        for (char *word = strtok_r(command, " ", &words); word != NULL;
+             word = strtok_r(NULL, " ", &words)) {
+            ASSERT(argc < WORDS);
+            argv[argc++] = slice_str(word);
+        }
+        ASSERT(data_request_add_command(out, argc, argv) == 0);
+    }
+}
+
+static uint64_t next_token(void)
+{
+    ASSERT(request_count < REQUESTS);
+    return SHARDED_TOKEN | DIRECT_TOKEN | request_count++;
+}
+
+struct direct *direct_send(struct worker *w, uint32_t flags, const char *format, ...)
+{
+    char text[TEXT_BYTES];
+    struct buf request = {0};
+    va_list args;
+
+    va_start(args, format);
+    ASSERT(vsnprintf(text, sizeof text, format, args) < TEXT_BYTES);
+    va_end(args);
+    LOG("%d.%u submits &%u %.80s", w->node->number, w->index, request_count, text);
+    encode(text, &request);
+    worker_enter(w);
+    ASSERT(group_set_route(w->set, world.group_count, &(struct group_order){0}, next_token(), flags,
+                           buf_slice(&request)) == 0);
+    worker_leave_for_later(w);
+    buf_free(&request);
+    return &requests[request_count - 1];
+}
+
+void direct_shard(struct worker *w)
+{
+    worker_enter(w);
+    ASSERT(group_set_shard(w->set, world.group_count, world.shard_bits, world.ordered,
+                           next_token()) == 0);
+    worker_leave_for_later(w);
+}
+
+void direct_reply(uint64_t token, int status, struct slice reply)
+{
+    LOG("&%lu gets %d %s", token, status, history_printable(reply));
+    if (status != GROUP_WAITS)
+        requests[token] = (struct direct){true, status, history_save(reply, slice_of(NULL, 0))};
+}
+
+static bool has_ended(void)
+{
+    return awaited->ended;
+}
+
+void direct_await(struct direct *d)
+{
+    awaited = d;
+    for (int ms = 0; ms < 20 && !d->ended; ms++)
+        world_run(1);
+    progress_await(has_ended, "a request of a drill gets no reply");
+}
+
+struct slice direct_ask(uint32_t flags, const char *command, const char *key, const char *rest)
+{
+    for (int tries = 0; tries < 100; tries++) {
+        struct direct *d = direct_send(direct_worker(), flags, "%s %s %s", command, key, rest);
+
+        direct_await(d);
+        if (d->status == 0 && d->reply.data[0] == '-')
+            world_fail("progress: %s %s fails: %s", command, key, history_printable(d->reply));
+        if (d->status == 0)
+            return d->reply;
+    }
+    world_fail("progress: %s %s fails again and again", command, key);
+}

@@ -1,0 +1,152 @@
+/* Races across shards that chance seldom brings about, or that no history shows. The database is empty at first, and the
+ * cluster is healthy. Shard 0 is the home of each transaction, and shard 1 prepares. */
+#include "tests/group/sharded.h"
+
+/* With such disks, a transaction is prepared after 5 ms, committed after 55, and applied after 105. */
+#define SYNC_MS 50
+#define GAP_MS  15 /* between two requests */
+
+#define HOME(number) direct_key(0, number)
+#define AWAY(number) direct_key(1, number)
+
+#define BLOCKS (GROUP_WRITE | GROUP_FREES | GROUP_BLOCKS)
+
+static void set_sync_ms(uint64_t ms)
+{
+    FOR_NODES (n)
+        n->slow_disk_ms = ms;
+}
+
+/* Each leader has just served each of the scene's requests, so none has to be found first. */
+static struct worker *prepare_worker(void)
+{
+    struct worker *w = direct_worker();
+
+    direct_await(direct_send(w, 0, "DBSIZE"));
+    direct_await(direct_send(w, 0, "GET %s", AWAY(0)));
+    world_run(ELECTION_MS);
+    return w;
+}
+
+static struct direct *then(struct direct *d)
+{
+    world_run(GAP_MS);
+    return d;
+}
+
+static void expect(struct direct *d, const char *reply, const char *failure)
+{
+    direct_await(d);
+    if (d->status != 0 || !slice_has_prefix(d->reply, slice_str(reply)))
+        world_fail("%s: the reply is %s", failure,
+                   d->status != 0 ? err_name(d->status) : history_printable(d->reply));
+}
+
+static void queue_behind_a_waiting_transaction(void)
+{
+    struct worker *w = prepare_worker();
+
+    set_sync_ms(SYNC_MS);
+    then(direct_send(w, GROUP_WRITE, "MSET %s 1 %s 1", HOME(0), AWAY(0)));
+    struct direct *count = then(direct_send(w, 0, "DBSIZE"));
+
+    direct_await(direct_send(w, GROUP_WRITE, "MSET %s 1 %s 1", HOME(1), AWAY(1)));
+    expect(count, ":2\r\n", "starvation: a write has passed an older DBSIZE that waits for a lock");
+}
+
+/* The second waits for the first, and then wounds the third. That one must still come before the fourth. */
+static void keep_the_age_after_a_wound(void)
+{
+    struct worker *w = prepare_worker();
+
+    set_sync_ms(SYNC_MS);
+    then(direct_send(w, GROUP_WRITE, "MSET %s 1 %s 1", HOME(0), AWAY(0)));
+    then(direct_send(w, GROUP_WRITE, "MSET %s 2 %s 2 %s 2", HOME(1), AWAY(0), AWAY(1)));
+    struct direct *third =
+        then(direct_send(w, GROUP_WRITE, "MSET %s 3 %s 3 %s 3", HOME(2), AWAY(1), AWAY(0)));
+
+    direct_await(direct_send(w, GROUP_WRITE, "MSET %s 4 %s 4 %s 4", HOME(3), AWAY(1), AWAY(0)));
+    direct_await(third);
+    expect(direct_send(w, 0, "GET %s", AWAY(1)), "$1\r\n4",
+           "starvation: a transaction that has started again comes after a younger one");
+}
+
+static void serve_a_line_of_waiters(void)
+{
+    struct worker *w = prepare_worker();
+    struct direct *waits[3];
+
+    for (int i = 0; i < 3; i++) {
+        waits[i] = direct_send(w, BLOCKS, "BLPOP %s %s 0", HOME(0), AWAY(0));
+        world_run(3 * (uint64_t)GAP_MS);
+    }
+    direct_ask(GROUP_WRITE, "RPUSH", chance(50) ? HOME(0) : AWAY(0), "x y z");
+    for (int i = 0; i < 3; i++)
+        expect(waits[i], "*2\r\n", "no lost wake-up: a waiter across shards gets no element");
+}
+
+static void wake_a_waiter_whose_destination_is_locked(void)
+{
+    struct worker *w = prepare_worker();
+    struct direct *move =
+        then(direct_send(w, BLOCKS, "BLMOVE %s %s LEFT LEFT 0", AWAY(1), AWAY(0)));
+
+    set_sync_ms(SYNC_MS);
+    then(direct_send(w, GROUP_WRITE, "RPUSH %s x;RPUSH %s x", HOME(0), AWAY(0)));
+    direct_send(w, GROUP_WRITE, "RPUSH %s y", AWAY(1));
+    expect(move, "$1\r\ny", "no lost wake-up: a waiter that has met a lock gets no element");
+}
+
+/* The deadline passes after the lock, and before the keys are listed. The value has element rows. */
+static void persist_a_key_that_expires_under_its_lock(void)
+{
+    struct worker *w = prepare_worker();
+
+    direct_ask(GROUP_WRITE, "SETRANGE", AWAY(0), "9000 x");
+    direct_ask(GROUP_WRITE, "PEXPIRE", AWAY(0), "55");
+    world.round_trip_ms = 60;
+    struct direct *persist =
+        direct_send(w, GROUP_WRITE, "PERSIST %s;KEYS *;SET %s 1", AWAY(0), HOME(0));
+
+    direct_await(persist);
+    world.round_trip_ms = 0;
+    world_run(2 * (uint64_t)ELECTION_MS);
+    expect(direct_send(w, 0, "GETRANGE %s 9000 9000", AWAY(0)),
+           slice_has_prefix(persist->reply, slice_str("*3\r\n:1")) ? "$1\r\nx" : "$0",
+           "expiry: a transaction has kept a key, but not its value");
+}
+
+static void apply_after_a_limit_is_lowered(void)
+{
+    struct worker *w = prepare_worker();
+    uint64_t *limit = &world.profile.settings.request_memory, before = *limit;
+
+    set_sync_ms(SYNC_MS);
+    struct direct *write =
+        direct_send(w, GROUP_WRITE, "MSET %s 1 %s %012000d", HOME(0), AWAY(0), 1);
+
+    world_run(SYNC_MS + 2 * GAP_MS);
+    *limit = 8000;
+    expect(write, "+OK", "limits: a transaction fails after it has prepared");
+    expect(direct_send(w, 0, "STRLEN %s", AWAY(0)), ":12000",
+           "limits: a committed transaction is not applied");
+    *limit = before;
+}
+
+void sharded_scenes_play(void)
+{
+    static void (*const scenes[])(void) = {queue_behind_a_waiting_transaction,
+                                           keep_the_age_after_a_wound,
+                                           serve_a_line_of_waiters,
+                                           wake_a_waiter_whose_destination_is_locked,
+                                           persist_a_key_that_expires_under_its_lock,
+                                           apply_after_a_limit_is_lowered};
+    const struct profile *p = &world.profile;
+
+    /* Tiny bounds would change the timing, or the outcomes. */
+    if (p->streams > 0 || p->batch_bytes == 1 || p->slice_bytes > 0 || p->budget_bytes > 0)
+        return;
+    scenes[below(sizeof scenes / sizeof *scenes)]();
+    set_sync_ms(0);
+    direct_ask(GROUP_WRITE | GROUP_FREES, "FLUSHDB", "", "");
+}
