@@ -4,6 +4,10 @@
 #include "base/check.h"
 #include "base/number.h"
 
+#define IRREGULAR                                                                                  \
+    (CMD_COORDINATION | CMD_READS_STREAMS | CMD_GEO_STORES | CMD_SORTS | CMD_NUMKEYS_AT_1 |        \
+     CMD_NUMKEYS_AT_2)
+
 static const struct key_spec {
     const char *name;
     uint64_t flags;
@@ -120,16 +124,17 @@ uint32_t command_keys_shard_at(int line, uint32_t argc, const struct slice *argv
     return find_shard(spec_of(line), argc, argv);
 }
 
-uint32_t command_keys_next(int line, uint32_t argc, const struct slice *argv, uint32_t key)
+/* `next` is the key that the table's range gives, or 0. Apart, so that the common case saves no registers. */
+__attribute__((noinline)) static uint32_t next_irregular_key(const struct key_spec *c,
+                                                             uint32_t argc,
+                                                             const struct slice *argv, uint32_t key,
+                                                             uint32_t next)
 {
-    const struct key_spec *c = spec_of(line);
-    int64_t last = c->last < 0 ? (int64_t)argc + c->last : c->last;
-    uint32_t next = key == 0 ? (uint32_t)c->first : key + (uint32_t)c->step;
     uint32_t count_at = command_keys_count_at(c->flags);
 
     if (c->flags & CMD_COORDINATION && find_shard(c, argc, argv) != 0)
         return 0;
-    if (c->first != 0 && next <= last && next < argc)
+    if (next != 0)
         return next;
     if (c->flags & CMD_READS_STREAMS)
         return next_stream_key(argc, argv, key);
@@ -138,6 +143,17 @@ uint32_t command_keys_next(int line, uint32_t argc, const struct slice *argv, ui
     if (c->flags & CMD_SORTS && c->flags & CMD_WRITE && key == 1)
         return find_sort_keys(argc, argv).store;
     return count_at != 0 ? next_counted_key(count_at, argc, argv, key) : 0;
+}
+
+uint32_t command_keys_next(int line, uint32_t argc, const struct slice *argv, uint32_t key)
+{
+    const struct key_spec *c = spec_of(line);
+    int64_t last = c->last < 0 ? (int64_t)argc + c->last : c->last;
+    uint32_t next = key == 0 ? (uint32_t)c->first : key + (uint32_t)c->step;
+
+    if (c->first == 0 || next > last || next >= argc)
+        next = 0;
+    return c->flags & IRREGULAR ? next_irregular_key(c, argc, argv, key, next) : next;
 }
 
 uint32_t command_keys_pattern(int line, uint32_t argc, const struct slice *argv)

@@ -107,7 +107,7 @@ class CountedNode(System):
                     f"workers = {self.workers}\ncpu_pin = no\nmax_clients = 1000000\n"
                     f"ready_timeout = {PATIENCE_S}s\nwatchdog_timeout = {PATIENCE_S}s\n"
                     f"[cluster]\npartitions = {partitions}\ndatabases = {self.databases}\nn = 1\nr = 1\nw = 1\n"
-                    f"request_timeout = 600s\nfallback_after = 60s\n"
+                    f"request_timeout = 600s\nfallback_after = 60s\nelection_timeout = 8s\n"
                     f"[storage]\nwrite_buffer_total = {buffers_mib}mb\nsegment_size = 8mb\nmap_size = 64mb\n"
                     f"flush_age = 3600s\n"
                     f"[limits]\ntotal_input = {128 * self.workers}mb\ntotal_output = {256 * self.workers}mb\n")

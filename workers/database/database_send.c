@@ -188,7 +188,8 @@ static int submit(struct call *call, const struct pending *p, uint64_t token, ui
     if (has_waited_enough(call, t))
         return -ERR_UNAVAILABLE;
     return t->direct ? e->submit(e->arg, t->group, order, token, flags, request)
-                     : e->route(e->arg, database, order, token, flags, request);
+                     : e->route(e->arg, t->group, t->count == 1 && !t->several && !t->writes_any,
+                                order, token, flags, request);
 }
 
 static void note_write(struct conn_written *written, const struct database_target *t)

@@ -302,15 +302,17 @@ static int engine_submit(void *arg, struct group_id group, struct group_order *o
     return count_request(w, group_set_submit(w->groups->set, group, order, token, flags, request));
 }
 
-static int engine_route(void *arg, uint32_t database, struct group_order *order, uint64_t token,
-                        uint32_t flags, struct slice request)
+static int engine_route(void *arg, struct group_id group, bool known, struct group_order *order,
+                        uint64_t token, uint32_t flags, struct slice request)
 {
     struct worker *w = arg;
 
     if (!w->groups->has_view)
         return -ERR_UNAVAILABLE;
-    return count_request(w,
-                         group_set_route(w->groups->set, database, order, token, flags, request));
+    return count_request(
+        w, known ? group_set_route_to(w->groups->set, group, order, token, flags, request)
+                 : group_set_route(w->groups->set, group_database(group), order, token, flags,
+                                   request));
 }
 
 static int engine_shard(void *arg, uint32_t database, uint8_t bits, bool ordered, uint64_t token)

@@ -153,7 +153,7 @@ static void schedule(struct group_set *s, struct group_blocked_clients *all,
     w->next = NULL;
     *(all->first_due != NULL ? &all->last_due->next : &all->first_due) = w;
     all->last_due = w;
-    s->due_ms = 0;
+    group_forwarder_wake(s, w->forwarder);
 }
 
 void group_blocked_client_cancel(struct group_set *s, struct group_forwarder *f, uint64_t waiter)
@@ -172,7 +172,8 @@ void group_blocked_client_cancel(struct group_set *s, struct group_forwarder *f,
     w->rerouted = false;
     if (!w->busy)
         schedule(s, all, w, 0);
-    all->due_ms = s->due_ms = 0;
+    all->due_ms = 0;
+    group_forwarder_wake(s, f);
 }
 
 void group_set_cancel(struct group_set *s, struct group_id id, uint64_t waiter)

@@ -57,9 +57,8 @@ static uint64_t deadline_ms(const struct group_set *s, const struct group_forwar
     return own_ms == 0 ? 0 : group_max(own_ms, f->progress_ms + s->options.timeout_ms);
 }
 
-static void activate(struct group_set *s, struct group_forwarder *f)
+void group_forwarder_wake(struct group_set *s, const struct group_forwarder *f)
 {
-    ASSERT(f->floor < f->end || f->asked);
     group_schedule_set(&s->forwarding, f->group, 0);
     s->due_ms = 0;
 }
@@ -85,16 +84,17 @@ void group_forwarder_free(struct group_forwarder *f)
     buf_free(&f->pieces);
 }
 
-void group_forwarder_lose_leader(struct group_forwarder *f)
+void group_forwarder_lose_leader(struct group_set *s, struct group_forwarder *f)
 {
     f->peer.member = RING_NO_OWNER;
+    group_forwarder_wake(s, f);
 }
 
 /* The new groups know nothing of what was sent, so those requests end at once. */
-void group_forwarder_refound(struct group_forwarder *f)
+void group_forwarder_refound(struct group_set *s, struct group_forwarder *f)
 {
     ASSERT(f->floor <= f->fresh && f->fresh <= f->end);
-    group_forwarder_lose_leader(f);
+    group_forwarder_lose_leader(s, f);
     f->era = f->term = 0;
     f->attempt++;
     for (uint64_t number = f->floor; number < f->fresh; number++)
@@ -115,7 +115,7 @@ static void start_attempt(struct group_set *s, struct group_forwarder *f)
     buf_free(&f->pieces);
     group_blocked_client_resume_all(s, &f->blocked);
     group_track_on_attempt(f);
-    s->due_ms = 0;
+    group_forwarder_wake(s, f);
     if (f->floor < f->fresh)
         s->host.event(s->host.context, f->group, GROUP_EVENT_RESENT);
 }
@@ -179,7 +179,7 @@ int group_forwarder_submit(struct group_set *s, struct group_forwarder *f,
     /* The time that this worker has spent copying the request is no silence of the leader. */
     if (head.len + request.len > LIMIT_GROUP_REQUEST)
         note_progress(s, f, 0);
-    activate(s, f);
+    group_forwarder_wake(s, f);
     return 0;
 }
 
@@ -233,7 +233,7 @@ uint16_t group_set_leader(struct group_set *s, struct group_id id)
     ASSERT(!knows_leader(f) || f->attempt > 0);
     if (!knows_leader(f) && !f->asked) {
         f->asked = true;
-        activate(s, f);
+        group_forwarder_wake(s, f);
     }
     return f->peer.member;
 }
@@ -245,7 +245,7 @@ struct group_leader group_set_probe_leader(struct group_set *s, struct group_id 
     bool active = knows_leader(f) && s->now_ms < f->heard_ms + s->options.election_ms;
 
     f->asked = true;
-    activate(s, f);
+    group_forwarder_wake(s, f);
     return (struct group_leader){f->peer.member, active, f->term};
 }
 
@@ -410,7 +410,7 @@ int group_forwarder_on_answer(struct group_set *s, const struct group_msg_ANSWER
     f->heard_ms = s->now_ms;
     f->probing = false;
     f->restart |= m->woken > f->woken && !GROUP_BUG(WOKEN_NOT_COUNTED);
-    s->due_ms = 0;
+    group_forwarder_wake(s, f);
     return rest.len == 0 ? 0 : -ERR_FORMAT;
 }
 
@@ -428,7 +428,7 @@ int group_forwarder_on_piece(struct group_set *s, const struct group_msg_PIECE *
     f->received += m->bytes.len;
     f->heard_ms = s->now_ms;
     f->probing = false;
-    s->due_ms = 0;
+    group_forwarder_wake(s, f);
     if (m->number < f->floor || (m->number == f->floor && m->offset < have))
         return 0;
     /* The whole reply's room is taken at once, so that no piece is copied again. */
@@ -483,7 +483,7 @@ int group_forwarder_on_woken(struct group_set *s, const struct group_msg_WOKEN *
 
     f->woken += is_next;
     f->restart |= m->count > f->woken && !GROUP_BUG(WOKEN_NOT_COUNTED);
-    s->due_ms = 0;
+    group_forwarder_wake(s, f);
     if (m->waiter == GROUP_TRACK_WAITER)
         return is_next && !f->is_control ? group_track_on_report(s, group_id(m->group), m->outcome)
                                          : 0;
@@ -515,7 +515,7 @@ int group_forwarder_on_uploaded(struct group_set *s, const struct group_msg_UPLO
         note_progress(s, f, 0);
     f->upload.admitted = true;
     f->upload.received = group_max(f->upload.received, m->received);
-    s->due_ms = 0;
+    group_forwarder_wake(s, f);
     return 0;
 }
 
@@ -528,8 +528,7 @@ void group_forwarder_on_refused(struct group_set *s, const struct group_msg_REFU
     if (m->gap)
         start_attempt(s, f);
     else
-        group_forwarder_lose_leader(f);
-    s->due_ms = 0;
+        group_forwarder_lose_leader(s, f);
 }
 
 /* Send the requests from f->unsent up to `end`. */

@@ -126,8 +126,10 @@ struct group_forwarder {
 void group_forwarder_init(struct group_set *s, struct group_forwarder *f, struct group_id group);
 void group_forwarder_free(struct group_forwarder *f);
 /* The cluster has other groups now. */
-void group_forwarder_refound(struct group_forwarder *f);
-void group_forwarder_lose_leader(struct group_forwarder *f);
+void group_forwarder_refound(struct group_set *s, struct group_forwarder *f);
+void group_forwarder_lose_leader(struct group_set *s, struct group_forwarder *f);
+/* Give it a turn at once. */
+void group_forwarder_wake(struct group_set *s, const struct group_forwarder *f);
 void group_forwarder_on_leader(struct group_set *s, struct group_forwarder *f,
                                struct group_peer from, const struct group_msg_LEADER *m);
 int group_forwarder_on_answer(struct group_set *s, const struct group_msg_ANSWER *m);

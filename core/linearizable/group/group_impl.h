@@ -121,9 +121,8 @@ struct group_set {
     struct group_forwarder *forwarders;
     struct group_forwarder *controls; /* for the steps of transactions across shards */
     struct group_replica *replicas;
-    struct group_schedule turns; /* when each replica needs its next turn */
-    struct group_schedule
-        forwarding; /* 0: the forwarder may have requests, blocked clients or a question */
+    struct group_schedule turns;      /* when each replica needs its next turn */
+    struct group_schedule forwarding; /* likewise its forwarders */
     struct group_schedule
         pinging;          /* 0: the replica has led or stood for election in its last turn */
     uint32_t pending;     /* requests without a reply */

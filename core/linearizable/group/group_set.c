@@ -107,6 +107,8 @@ void group_set_clock(struct group_set *s, uint64_t now_ms, uint64_t wall_ms)
 void group_set_timeout(struct group_set *s, uint32_t timeout_ms)
 {
     s->options.timeout_ms = timeout_ms;
+    GROUP_FOR_KNOWN (g, s)
+        group_forwarder_wake(s, &s->forwarders[g.number]);
 }
 
 void group_set_budget(struct group_set *s, size_t budget_bytes)
@@ -117,11 +119,12 @@ void group_set_budget(struct group_set *s, size_t budget_bytes)
 static void follow_view(struct group_set *s, struct group_forwarder *f, bool refounded)
 {
     if (refounded)
-        group_forwarder_refound(f);
+        group_forwarder_refound(s, f);
     if (f->peer.member != RING_NO_OWNER &&
         (f->peer.member >= s->view->member_count ||
          !node_id_equal(&s->view->members[f->peer.member].id, &f->leader)))
-        group_forwarder_lose_leader(f);
+        group_forwarder_lose_leader(s, f);
+    group_forwarder_wake(s, f);
 }
 
 void group_set_view(struct group_set *s, const struct ring_view *view,
@@ -307,9 +310,9 @@ void group_set_link_down(struct group_set *s, uint16_t member, uint16_t worker)
         struct group_replica *r = running(s, g.number);
 
         if (group_peer_equal(s->forwarders[g.number].peer, peer))
-            group_forwarder_lose_leader(&s->forwarders[g.number]);
+            group_forwarder_lose_leader(s, &s->forwarders[g.number]);
         if (group_peer_equal(s->controls[g.number].peer, peer))
-            group_forwarder_lose_leader(&s->controls[g.number]);
+            group_forwarder_lose_leader(s, &s->controls[g.number]);
         if (r == NULL)
             continue;
         if (r->lead != NULL) {
@@ -331,21 +334,21 @@ static bool has_work(const struct group_forwarder *f)
            f->tracking.mode != GROUP_TRACK_OFF;
 }
 
-static uint64_t turn_forwarders(struct group_set *s)
+static void turn_forwarders(struct group_set *s)
 {
-    uint64_t due_ms = GROUP_NEVER;
-
-    GROUP_FOR_DUE (g, &s->forwarding, 0, 0) {
+    GROUP_FOR_DUE (g, &s->forwarding, 0, s->now_ms) {
         struct group_forwarder *f = &s->forwarders[g.number], *control = &s->controls[g.number];
+        uint64_t due_ms = GROUP_NEVER;
 
-        if (!has_work(f) && !has_work(control))
-            group_schedule_set(&s->forwarding, g, GROUP_NEVER);
+        group_schedule_set(&s->forwarding, g, GROUP_NEVER);
         if (has_work(control))
-            due_ms = group_min(due_ms, group_forwarder_turn(s, control));
+            due_ms = group_forwarder_turn(s, control);
         if (has_work(f))
             due_ms = group_min(due_ms, group_forwarder_turn(s, f));
+        /* A reply's callback may have woken it again. */
+        group_schedule_set(&s->forwarding, g,
+                           group_min(due_ms, group_schedule_get(&s->forwarding, g)));
     }
-    return due_ms;
 }
 
 /* Give the due replicas of these groups a turn. Returns false if the time is used up. */
@@ -400,7 +403,8 @@ uint64_t group_set_turn(struct group_set *s)
     s->due_ms = GROUP_NEVER;
     if (s->shards != NULL)
         due_ms = group_min(due_ms, shard_turn(s));
-    due_ms = group_min(due_ms, turn_forwarders(s));
+    turn_forwarders(s);
+    due_ms = group_min(due_ms, group_schedule_earliest(&s->forwarding));
     s->due_ms = buf_len(&s->to_self) > 0 ? 0 : group_min(s->due_ms, due_ms);
     return s->due_ms;
 }
@@ -408,8 +412,10 @@ uint64_t group_set_turn(struct group_set *s)
 void group_set_stopping(struct group_set *s, bool stopping)
 {
     s->stopping = stopping;
-    GROUP_FOR_KNOWN (g, s)
+    GROUP_FOR_KNOWN (g, s) {
+        group_forwarder_wake(s, &s->forwarders[g.number]);
         group_set_wake(s, g);
+    }
 }
 
 bool group_set_leads_others(const struct group_set *s)

@@ -211,6 +211,10 @@ int group_set_submit(struct group_set *s, struct group_id id, struct group_order
 int group_set_route(struct group_set *s, uint32_t database, struct group_order *order,
                     uint64_t token, uint32_t flags, struct slice request);
 
+/* The same if the host knows that all keys of the request are in this shard, and that it is no script. */
+int group_set_route_to(struct group_set *s, struct group_id id, struct group_order *order,
+                       uint64_t token, uint32_t flags, struct slice request);
+
 /* Spread an empty database over 2^bits shards. The outcome is that of a write, and its reply is OK or an error. It takes
  * as long as the new shards make progress. Repeating it also restores the settings of shards that a forced recovery has
  * emptied. It needs PROTOCOL_SHARDS. -ERR_NOMEM. */

@@ -217,8 +217,8 @@ static int send(struct shard_set *all, struct shard_pipeline *p, const struct ta
     return rc;
 }
 
-int group_set_route(struct group_set *s, uint32_t database, struct group_order *order,
-                    uint64_t token, uint32_t flags, struct slice request)
+static int route(struct group_set *s, uint32_t database, uint32_t shard, struct group_order *order,
+                 uint64_t token, uint32_t flags, struct slice request)
 {
     ASSERT(database < LIMIT_DATABASES);
     if (s->open_bits[database] == 0)
@@ -229,7 +229,7 @@ int group_set_route(struct group_set *s, uint32_t database, struct group_order *
         return -ERR_AGAIN;
     struct shard_set *all = shard_set_of(s);
     struct shard_pipeline *p = all != NULL ? pipeline_of(all, order) : NULL;
-    struct target to;
+    struct target to = {.bits = s->open_bits[database], .shard = shard};
 
     if (p == NULL)
         return -ERR_NOMEM;
@@ -237,11 +237,24 @@ int group_set_route(struct group_set *s, uint32_t database, struct group_order *
         return -ERR_AGAIN;
     *order = (struct group_order){.group = group_of(database), .pipeline = p->name};
     p->database = database;
-    int rc = find_target(all, database, flags, request, false, &to);
+    int rc = shard == NO_SHARD ? find_target(all, database, flags, request, false, &to) : 0;
 
     rc = rc != 0 ? rc : send(all, p, &to, token, flags, request, order);
     release_if_idle(all, p);
     return rc;
+}
+
+int group_set_route(struct group_set *s, uint32_t database, struct group_order *order,
+                    uint64_t token, uint32_t flags, struct slice request)
+{
+    return route(s, database, NO_SHARD, order, token, flags, request);
+}
+
+int group_set_route_to(struct group_set *s, struct group_id id, struct group_order *order,
+                       uint64_t token, uint32_t flags, struct slice request)
+{
+    ASSERT(group_shard(id) >> s->open_bits[group_database(id)] == 0);
+    return route(s, group_database(id), group_shard(id), order, token, flags, request);
 }
 
 void shard_route_on_reply(struct group_set *s, uint32_t pipeline)

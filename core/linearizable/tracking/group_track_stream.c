@@ -45,8 +45,7 @@ void group_set_track(struct group_set *s, struct group_id id, enum group_track m
     t->confirmed = false;
     if (mode != GROUP_TRACK_OFF || !s->stopping)
         send_heartbeat(s, id);
-    group_schedule_set(&s->forwarding, id, 0);
-    s->due_ms = 0;
+    group_forwarder_wake(s, f);
 }
 
 void group_track_on_attempt(struct group_forwarder *f)

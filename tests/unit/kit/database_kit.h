@@ -82,10 +82,12 @@ static inline int fake_submit(void *arg, struct group_id group, struct group_ord
     return 0;
 }
 
-static inline int fake_route(void *arg, uint32_t database, struct group_order *order,
-                             uint64_t token, uint32_t flags, struct slice request)
+static inline int fake_route(void *arg, struct group_id group, bool known,
+                             struct group_order *order, uint64_t token, uint32_t flags,
+                             struct slice request)
 {
-    return fake_submit(arg, group_of(database), order, token, flags, request);
+    (void)known;
+    return fake_submit(arg, group_of(group_database(group)), order, token, flags, request);
 }
 
 static inline uint16_t fake_leader(void *arg, struct group_id group)
