@@ -3,7 +3,7 @@
  *
  * In a shard's leader, the answer is a failure if a transaction across shards holds a lock (-ERR_LOCKED), or if the
  * command needs another shard (-ERR_REROUTE). In the coordinator of such a transaction, it comes when the owners have
- * granted their locks. */
+ * granted their locks. core/linearizable/shard/ implements this. */
 #ifndef CLOCKWISE_CORE_DATA_DATA_SHARD_H
 #define CLOCKWISE_CORE_DATA_DATA_SHARD_H
 

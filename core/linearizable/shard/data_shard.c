@@ -1,4 +1,4 @@
-/* Locks and ownership of keys, as commands meet them. See data_shard.h. */
+/* Locks and ownership of keys, as commands meet them. See core/linearizable/data/data_shard.h. */
 #include "core/linearizable/data/data_shard.h"
 
 #include "base/check.h"
