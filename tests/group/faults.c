@@ -313,6 +313,17 @@ void faults_wipe(struct node *n)
     }
 }
 
+void faults_set_broken(uint32_t group, bool broken)
+{
+    for (uint32_t i = 0; i <= wishes[group].count / 2; i++) {
+        struct node *n = wishes[group].nodes[i];
+
+        n->replicas[group].broken = broken;
+        worker_kill(worker_owning(n, group), true);
+        faults_start_node(n);
+    }
+}
+
 static void wipe_disk(struct worker *w)
 {
     if (!can_lose_node(w->node))

@@ -9,6 +9,10 @@
 /* These seeds have more groups than a cluster can have databases. */
 #define MANY_GROUPS_EVERY 127
 
+/* About a quarter of the other seeds have a sharded database. The period is coprime to those of all other choices. */
+#define SHARDS_PERIOD 17
+#define SHARDS_SEEDS  4
+
 static bool has_tracking(void)
 {
     return world.seed % 9 == 3 && world.shard_bits == 0;
@@ -335,6 +339,7 @@ uint64_t group_sim_run(uint64_t seed, bool sharded, bool log)
 {
     int64_t allocations = world_allocations();
 
+    sharded |= seed % SHARDS_PERIOD < SHARDS_SEEDS && seed % MANY_GROUPS_EVERY != 0;
     create(seed, sharded, log);
     if (sharded)
         sharded_run();

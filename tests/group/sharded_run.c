@@ -138,17 +138,6 @@ static void drill_failover(void)
     faults_start_node(victim);
 }
 
-static void set_broken(uint32_t group, bool broken)
-{
-    for (uint32_t i = 0; i <= wishes[group].count / 2; i++) {
-        struct node *n = wishes[group].nodes[i];
-
-        n->replicas[group].broken = broken;
-        worker_kill(worker_owning(n, group), true);
-        faults_start_node(n);
-    }
-}
-
 /* One shard has no majority. Only the requests that need it may fail. */
 static void drill_lost_shard(void)
 {
@@ -156,13 +145,13 @@ static void drill_lost_shard(void)
 
     LOG("drill: group %u loses its majority", group);
     world_run(ELECTION_MS);
-    set_broken(group, true);
+    faults_set_broken(group, true);
     world_run(QUIET_MS);
     txn_clients_demand(1u << group_shard(group_id(group)), 0);
     run_without_errors(TXN_MIX_NO_WAITS, world.timeout_ms + QUIET_MS);
     progress_pause_clients();
     world.errors_forbidden = false;
-    set_broken(group, false);
+    faults_set_broken(group, false);
 }
 
 static void drill(void)

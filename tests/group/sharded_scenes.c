@@ -50,7 +50,7 @@ static void queue_behind_a_waiting_transaction(void)
     then(direct_send(w, GROUP_WRITE, "MSET %s 1 %s 1", HOME(0), AWAY(0)));
     struct direct *count = then(direct_send(w, 0, "DBSIZE"));
 
-    direct_await(direct_send(w, GROUP_WRITE, "MSET %s 1 %s 1", HOME(1), AWAY(1)));
+    direct_await(direct_send(w, GROUP_WRITE, "SET %s 1", AWAY(1)));
     expect(count, ":2\r\n", "starvation: a write has passed an older DBSIZE that waits for a lock");
 }
 
@@ -133,6 +133,33 @@ static void apply_after_a_limit_is_lowered(void)
     *limit = before;
 }
 
+/* The coordinator dies after it has sent COMMIT, and the home then loses its majority. */
+static void stay_in_doubt_without_the_home(void)
+{
+    struct worker *w = prepare_worker();
+
+    set_sync_ms(SYNC_MS);
+    direct_send(w, GROUP_WRITE, "MSET %s 1 %s 1", HOME(0), AWAY(0));
+    world_run(SYNC_MS + GAP_MS);
+    worker_kill(w, false);
+    world_run(SYNC_MS + GAP_MS);
+    set_sync_ms(0);
+    faults_set_broken(world.group_count, true);
+    faults_start_node(w->node);
+    world_run(world.timeout_ms + 8 * (uint64_t)ELECTION_MS);
+    /* The prepared key fails in time, and others do not. */
+    expect(direct_send(direct_worker(), 0, "GET %s", AWAY(0)), "",
+           "in doubt: a read gets no error reply");
+    expect(direct_send(direct_worker(), GROUP_WRITE, "SET %s 1", AWAY(1)), "+OK",
+           "in doubt: a key without a lock fails");
+    faults_set_broken(world.group_count, false);
+    progress_await(progress_converged,
+                   "the groups have not reached the wanted members after a drill");
+    world_run(world.timeout_ms);
+    if (!slice_equal(direct_ask(0, "GET", HOME(0), ""), direct_ask(0, "GET", AWAY(0), "")))
+        world_fail("atomicity: a transaction that was in doubt is half applied");
+}
+
 void sharded_scenes_play(void)
 {
     static void (*const scenes[])(void) = {queue_behind_a_waiting_transaction,
@@ -140,7 +167,8 @@ void sharded_scenes_play(void)
                                            serve_a_line_of_waiters,
                                            wake_a_waiter_whose_destination_is_locked,
                                            persist_a_key_that_expires_under_its_lock,
-                                           apply_after_a_limit_is_lowered};
+                                           apply_after_a_limit_is_lowered,
+                                           stay_in_doubt_without_the_home};
     const struct profile *p = &world.profile;
 
     /* Tiny bounds would change the timing, or the outcomes. */

@@ -379,6 +379,8 @@ void faults_kill_node(struct node *n, bool noticed);
 void faults_start_node(struct node *n);
 void faults_wipe(struct node *n);
 void faults_isolate(const struct node *n, bool inbound, bool outbound);
+/* A majority of the group's replicas cannot be opened, or can again. Their workers start again. */
+void faults_set_broken(uint32_t group, bool broken);
 void faults_set_stopping(struct node *n);
 bool faults_leads_others(const struct node *n);
 void faults_heal(void);
