@@ -156,6 +156,15 @@ static bool has_voters(const struct group_replica *r)
     return voters > r->wanted_count / 2 && config->index <= raft_committed(r->raft);
 }
 
+/* A forced recovery of shard 0 can forget the attempts, and this node may not have the map yet. */
+static bool has_opened(const struct group_replica *r)
+{
+    struct group_status status;
+
+    group_set_status(r->set, r->group, &status);
+    return status.shards.bits != 0 || group_shard(r->group) >> r->set->open_bits[r->database] == 0;
+}
+
 void shard_create_on_found(struct group_replica *r, struct group_peer from,
                            const struct group_msg_FOUND *m)
 {
@@ -168,8 +177,7 @@ void shard_create_on_found(struct group_replica *r, struct group_peer from,
         return;
     raft_status(r->raft, &status);
     uint32_t era = raft_era_number(status.vote.era);
-    bool is_open = group_shard(r->group) >> s->open_bits[r->database] == 0 &&
-                   !GROUP_BUG(SHARD_FOUNDS_OPEN_SHARD);
+    bool is_open = era < m->attempt && has_opened(r) && !GROUP_BUG(SHARD_FOUNDS_OPEN_SHARD);
 
     if (era < m->attempt && !is_open && status.recoverable && m->voter == status.vote.voter)
         (void)group_set_force_recover(s, r->group, m->attempt);
