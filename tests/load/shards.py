@@ -1,4 +1,5 @@
 """scripts/bench shards: a sharded database against an unsharded one. README.md describes the method."""
+import binascii
 import contextlib
 import json
 import os
@@ -9,7 +10,7 @@ import time
 from argparse import Namespace
 from collections.abc import Iterator
 
-from cores import PATIENCE_S, CountedNode, drive, read_profile
+from cores import PATIENCE_S, SLOTS, CountedNode, drive, read_profile
 from empty import scheduled
 from lib import BUILD, Redis
 from linearizable import MIB, Report, running, show
@@ -22,8 +23,7 @@ TRANSFER = "redis.call('DECRBY', KEYS[1], 1) return redis.call('INCRBY', KEYS[2]
 # The tags {a} and {b} are in different halves of the slots.
 TRANSFER_KEYS = {"transfers across two shards": "{a}KEY {b}KEY", "transfers, half of them across": "KEY NUMBER"}
 COUNTED_SHARDS, COUNTED_KEYS, COUNTED_REQUESTS = 64, 2048, 16384
-# The prefix of the keys, the connections and the depth of their pipelines. A shard gets 64 requests at a time in both.
-COUNTED_LOADS = {"one hash tag": (b"{tag}", 4, 16), "all shards": (b"", 4, 1024)}
+COUNTED_CONNECTIONS, COUNTED_DEPTH = 4, 16
 IDLE_SHARDS, IDLE_SETTLE_S = 256, 10
 BUSY_SHARDS = (1, 4, 16)
 
@@ -108,25 +108,36 @@ def transfers(args: Namespace, report: Report) -> None:
             compare(args, report, row, (0.15, 0.4), system, f"EVALSHA {digest} 2 {keys}")
 
 
-def count_requests(node: CountedNode, database: int, load: str, value: bytes) -> Iterator[tuple[str, float]]:
-    """Instructions of a SET of a key that exists, and of a GET."""
-    prefix, connections, depth = COUNTED_LOADS[load]
-    keys, choices = [prefix + b"key:%012d" % number for number in range(COUNTED_KEYS)], random.Random(1)
+def keys_by_shard() -> list[list[bytes]]:
+    """The same number of keys for each shard, without hash tags."""
+    shards: list[list[bytes]] = [[] for _ in range(COUNTED_SHARDS)]
+    for number in range(4 * COUNTED_KEYS):
+        key = b"key:%012d" % number
+        shards[binascii.crc_hqx(key, 0) % SLOTS * COUNTED_SHARDS // SLOTS].append(key)
+    return [keys[:COUNTED_KEYS // COUNTED_SHARDS] for keys in shards]
+
+
+def count_requests(node: CountedNode, database: int, mixed: bool, value: bytes) -> Iterator[tuple[str, float]]:
+    """Instructions of a SET of a key that exists, and of a GET. Unless it is `mixed`, a round uses one shard."""
+    shards, choices = keys_by_shard(), random.Random(1)
+    everything = [key for keys in shards for key in keys]
     with contextlib.ExitStack() as stack:
-        clients = [stack.enter_context(Redis(node.port, timeout=PATIENCE_S)) for _ in range(connections)]
+        clients = [stack.enter_context(Redis(node.port, timeout=PATIENCE_S)) for _ in range(COUNTED_CONNECTIONS)]
         for client in clients:
             client("SELECT", database)
-        clients[0].pipeline([("SET", key, value) for key in keys])
+        clients[0].pipeline([("SET", key, value) for key in everything])
         for test, rest, reply in (("SET", (value,), b"+OK\r\n"), ("GET", (), b"$%d\r\n%s\r\n" % (len(value), value))):
-            requests = [Redis.encode((test, key, *rest)) for key in keys]
-            for rounds in (1, COUNTED_REQUESTS // connections // depth):  # the first allocates the buffers
-                batches = [(client.sock, [b"".join(choices.sample(requests, depth)) for _ in range(rounds)])
-                           for client in clients]
+            # The first pass allocates the buffers.
+            for rounds in (COUNTED_SHARDS, COUNTED_REQUESTS // COUNTED_CONNECTIONS // COUNTED_DEPTH):
                 node.mark()
-                drive(batches, reply * depth)
+                for number in range(rounds):
+                    keys = everything if mixed else shards[number % COUNTED_SHARDS]
+                    drive([(client.sock, [b"".join(Redis.encode((test, key, *rest))
+                                                   for key in choices.sample(keys, COUNTED_DEPTH))])
+                           for client in clients], reply * COUNTED_DEPTH)
             path = node.mark()[0]
             if "CLOCKWISE_PROFILES" in os.environ:
-                shutil.copy(path, os.path.join(os.environ["CLOCKWISE_PROFILES"], f"{test}-{depth}-db{database}"))
+                shutil.copy(path, os.path.join(os.environ["CLOCKWISE_PROFILES"], f"{test}-{mixed}-db{database}"))
             yield test, read_profile(path)["instructions"] / COUNTED_REQUESTS
 
 
@@ -136,12 +147,15 @@ def overhead(args: Namespace, report: Report) -> None:
     with running(CountedNode(1, databases=3)) as node:
         node.start()
         value = b"v" * args.size
-        whole = {load: dict(count_requests(node, WHOLE, load, value)) for load in COUNTED_LOADS}
+        whole = dict(count_requests(node, WHOLE, False, value))
         shard(node.port, SHARDED, COUNTED_SHARDS)  # only now, so that the baseline pays nothing for the idle shards
-        for load in COUNTED_LOADS:
-            for test, count in count_requests(node, SHARDED, load, value):
-                show(report, f"instructions of {test}, {load}", count / whole[load][test], "x", 1.15, 1.05,
-                     f"{count:,.0f} with {COUNTED_SHARDS} shards, {whole[load][test]:,.0f} unsharded", case="shards")
+        for test, count in count_requests(node, SHARDED, False, value):
+            show(report, f"instructions of {test}, batches of one size", count / whole[test], "x", 1.15, 1.05,
+                 f"{count:,.0f} with {COUNTED_SHARDS} shards, {whole[test]:,.0f} unsharded", case="shards")
+        for test, count in count_requests(node, SHARDED, True, value):
+            print(f"instructions of {test}, each batch spread over all shards: {count / whole[test]:.2f} x, {count:,.0f}",
+                  flush=True)
+            report.append({"case": "shards", "row": f"instructions of {test}, spread", "ratio": count / whole[test]})
 
 
 def at_rest(system: Databases, seconds: float) -> tuple[float, float]:

@@ -71,7 +71,7 @@ void group_execute_end(struct group_batch *b, int rc)
         l->reply.failed = false;
         return;
     }
-    if ((rc != 0 || l->locks != NULL) && !settle_shard(b, rc))
+    if ((rc != 0 || b->step != 0 || b->answers->session->claimant != NULL) && !settle_shard(b, rc))
         return;
     b->replica->requests++;
     if ((rc != 0 && !GROUP_BUG(NO_UNDO)) || (!writes && GROUP_BUG(EXPIRY_NOT_LOGGED)))
@@ -82,7 +82,7 @@ void group_execute_end(struct group_batch *b, int rc)
     size_t tag_bytes = tagged ? 1 + 2 * VARINT_MAX + (whole ? resp_len(&l->reply) : 0) : 0;
 
     rc = group_txn_reserve(b, tag_bytes, !l->data.added);
-    if (l->locks != NULL)
+    if (b->owner != NULL)
         shard_participant_end(b, rc == 0);
     if (rc != 0) {
         group_txn_undo(b, true);

@@ -50,7 +50,7 @@ void shard_participant_execute(void *batch, struct data_txn *txn, struct slice b
                                struct resp_out *reply);
 /* The current request has returned `rc`. Returns true if it is such a step. Needs lead->locks, as do the next three. */
 bool shard_participant_settle(struct group_batch *b, int rc);
-/* The current request stays in the batch, or is undone. */
+/* A step that has an `owner` stays in the batch, or is undone. */
 void shard_participant_end(struct group_batch *b, bool stays);
 /* Between batches: look after the transactions whose coordinators are silent. */
 void shard_participant_turn(struct group_replica *r);

@@ -434,7 +434,7 @@ void shard_participant_end(struct group_batch *b, bool stays)
     struct shard_owner *owner = b->owner;
 
     b->owner = NULL;
-    if (owner == NULL || !stays || b->step == SHARD_LOCK || b->step == SHARD_FETCH)
+    if (!stays || b->step == SHARD_LOCK || b->step == SHARD_FETCH)
         return;
     if (b->step == SHARD_PREPARE) {
         owner->state = OWNER_PREPARED;
