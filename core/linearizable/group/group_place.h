@@ -39,10 +39,13 @@ static inline uint32_t group_database(struct group_id group)
     return group.number % LIMIT_DATABASES;
 }
 
-/* Placement uses database + shard. By their numbers, all shards of a database would share a worker. */
-static inline uint32_t group_position(struct group_id group)
+/* The partition whose primaries hold a group. Neighbouring partitions often have the same few owners, so a database's
+ * shards are the golden ratio of the ring apart. The stride is odd, so they use every partition before any twice. */
+static inline uint32_t group_partition(struct group_id group, uint32_t partitions)
 {
-    return group_database(group) + group_shard(group);
+    uint32_t stride = partitions * 618 / 1000 | 1;
+
+    return (group_database(group) + group_shard(group) * stride) % partitions;
 }
 
 /* Is this database linearizable? The answer does not depend on whether the groups are founded. */
@@ -100,7 +103,7 @@ static inline uint16_t group_worker_of(struct group_id group, uint16_t workers)
 static inline uint32_t group_place(const struct ring_view *view, const struct ring_index *index,
                                    struct group_id group, uint16_t members[LIMIT_REPLICAS])
 {
-    uint32_t partition = group_position(group) % index->partitions;
+    uint32_t partition = group_partition(group, index->partitions);
     bool next_is_other =
         index->other[partition].count > 0 && view->phase[partition] < RING_SWITCHED;
     const struct ring_walk *walk =
@@ -125,7 +128,8 @@ static inline bool group_is_placed_on(const struct ring_view *view, const struct
 /* The members of group_place(), the preferred leader first. That is the first primary, unless another member leads fewer groups on
  * the group's worker, or as many there and fewer in all. Older nodes always prefer the first primary, so this does too
  * until every member speaks PROTOCOL_EVEN_LEADERS. It does not depend on which members are up.
- * Only groups with the same shard number are compared, so a new shard moves no other leader. */
+ * Shard 0 is compared with shard 0 of the other databases, and any other shard with the lower shards of its own. So a new
+ * shard moves no other leader. */
 uint32_t group_place_leader_first(const struct ring_view *view, const struct ring_index *index,
                                   struct group_id group, uint16_t members[LIMIT_REPLICAS]);
 

@@ -92,6 +92,37 @@ static void the_recommended_count_gives_every_worker_its_share(void **state)
     }
 }
 
+/* Without a member of more than 1.4 times the mean of replicas, or a worker of more than 1.5 times that of leaders. */
+static void assert_shards_even(uint32_t database, uint32_t shards)
+{
+    uint32_t replicas[LIMIT_MEMBERS] = {0}, leaders[LIMIT_MEMBERS][2] = {{0}};
+
+    for (uint32_t shard = 0; shard < shards; shard++) {
+        struct group_id group = group_of_shard(database, shard);
+        uint16_t members[LIMIT_REPLICAS];
+
+        for (uint32_t i = group_place_leader_first(&v, &walks, group, members); i > 0; i--)
+            replicas[members[i - 1]]++;
+        leaders[members[0]][group_worker_of(group, 2)]++;
+    }
+    for (uint16_t m = 0; m < v.member_count; m++) {
+        assert_in_range(replicas[m], 1, 14 * 3 * shards / (10u * v.member_count));
+        for (int w = 0; w < 2; w++)
+            assert_in_range(leaders[m][w], 1, 3 * shards / (4u * v.member_count) + 1);
+    }
+}
+
+static void the_shards_of_a_database_use_every_node_and_worker(void **state)
+{
+    (void)state;
+    for (uint16_t nodes = 3; nodes <= 8; nodes++) {
+        found(nodes, 2, 128);
+        for (uint32_t database = 1; database < LIMIT_DATABASES; database++)
+            for (uint32_t shards = 64; shards <= LIMIT_SHARDS; shards *= 4)
+                assert_shards_even(database, shards);
+    }
+}
+
 static void no_recommendation_for_one_node_is_uneven_itself(void **state)
 {
     (void)state;
@@ -137,13 +168,14 @@ static void a_ring_stays_even_while_it_grows_and_shrinks(void **state)
     assert_int_equal(judge().workers, 4 * 12 + 6 * 16 + 5 * 8);
 }
 
-static uint32_t most_leaders_of_a_worker(uint32_t shard)
+/* Of so many groups, whose numbers are `step` apart. */
+static uint32_t most_leaders_among(uint32_t first, uint32_t step, uint32_t groups)
 {
     static uint8_t count[LIMIT_MEMBERS][LIMIT_WORKERS];
     uint32_t most = 0;
 
     memset(count, 0, sizeof count);
-    for (uint32_t group = 16 * shard + 1; group < 16 * shard + 16; group++) {
+    for (uint32_t group = first; group < first + step * groups; group += step) {
         uint16_t ring[LIMIT_REPLICAS], members[LIMIT_REPLICAS];
         uint32_t n = group_place(&v, &walks, group_id(group), ring), seen = 0;
 
@@ -159,6 +191,11 @@ static uint32_t most_leaders_of_a_worker(uint32_t shard)
     return most;
 }
 
+static uint32_t most_leaders_of_a_worker(void)
+{
+    return most_leaders_among(1, 1, LIMIT_DATABASES - 1);
+}
+
 static void leaders_are_spread_over_workers(void **state)
 {
     (void)state;
@@ -167,8 +204,8 @@ static void leaders_are_spread_over_workers(void **state)
             uint32_t all = (uint32_t)nodes * workers, least = (15 + all - 1) / all;
 
             found(nodes, workers, 128);
-            assert_in_range(most_leaders_of_a_worker(0), least, all >= 30 ? 1 : least + 1);
-            assert_in_range(most_leaders_of_a_worker(3), least, least + 1);
+            assert_in_range(most_leaders_of_a_worker(), least, all >= 30 ? 1 : least + 1);
+            assert_in_range(most_leaders_among(3, LIMIT_DATABASES, 15), least, least + 1);
         }
 }
 
@@ -194,11 +231,11 @@ static void the_first_primary_leads_while_a_member_is_older(void **state)
 {
     (void)state;
     found(3, 4, 128);
-    assert_int_equal(most_leaders_of_a_worker(0), 2);
+    assert_int_equal(most_leaders_of_a_worker(), 2);
     v.members[2].state = MEMBER_FAULTY;
-    assert_int_equal(most_leaders_of_a_worker(0), 2);
+    assert_int_equal(most_leaders_of_a_worker(), 2);
     v.members[2].protocol = PROTOCOL_EVEN_LEADERS - 1;
-    assert_int_equal(most_leaders_of_a_worker(0), 4);
+    assert_int_equal(most_leaders_of_a_worker(), 4);
     for (uint32_t group = 1; group < 16; group++) {
         uint16_t members[LIMIT_REPLICAS];
 
@@ -211,6 +248,7 @@ int main(void)
 {
     const struct CMUnitTest tests[] = {
         cmocka_unit_test(the_recommended_count_gives_every_worker_its_share),
+        cmocka_unit_test(the_shards_of_a_database_use_every_node_and_worker),
         cmocka_unit_test(no_recommendation_for_one_node_is_uneven_itself),
         cmocka_unit_test(workers_without_vnodes_are_counted),
         cmocka_unit_test(a_ring_stays_even_while_it_grows_and_shrinks),
