@@ -206,6 +206,7 @@ static int send(struct shard_set *all, struct shard_pipeline *p, const struct ta
     if (rc == 0 && flags & GROUP_BLOCKS) {
         blocked->group = group;
         blocked->waiter = order->waiter;
+        *order = (struct group_order){0}; /* another connection may get it before the answer */
     } else if (rc == 0) {
         if (order != NULL)
             group_forwarder_mark_last(&s->forwarders[group.number], (uint32_t)p->name);

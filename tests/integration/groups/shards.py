@@ -225,6 +225,16 @@ def a_client_blocks_on_keys_of_several_shards() -> None:
 
 
 @case
+def a_blocking_read_is_not_taken_for_a_read_of_the_next_connection() -> None:
+    with connect(cluster, 1, worker=0) as reader, connect(cluster, 1, worker=0) as writer:
+        for number in range(1, 101):
+            reader.send("XREAD", "BLOCK", 0, "STREAMS", "raced", number - 1)
+            writer("XADD", "raced", number, "f", "v")
+            equal(reader.read(), [[b"raced", [[b"%d-0" % number, [b"f", b"v"]]]]])
+        writer("DEL", "raced")
+
+
+@case
 def commands_on_all_keys_cover_all_shards() -> None:
     names = [f"all:{i}" for i in range(200)]
     with connect(cluster, 1) as r, connect(cluster, 2) as other:
