@@ -187,7 +187,7 @@ def an_old_revision_is_refused_and_the_rest_is_whole():
     equal([change[0] for change in node("CW.CHANGES", middle)[1]], list(range(middle + 1, middle + 51)))
 
 
-with redis_7_0("the change stream on Redis") as PORT:
+with redis_7_0("the change stream on Redis", "--databases", str(SHARDS or 1)) as PORT:
     cluster = shard_if_selected(Cluster(1, 1, ["partitions=8", "databases=2", "allow_flush=yes"]), 1)
     node = cluster.redis(1)
     node("SELECT", 1)

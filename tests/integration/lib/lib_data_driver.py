@@ -177,12 +177,12 @@ def compare_events(port, commands):
 
 
 @contextlib.contextmanager
-def redis_7_0(subject):
+def redis_7_0(subject, *options):
     """The port of a redis-server with Clockwise's limit on strings. Skips the test if there is no such server."""
     if not lib_redis_server.installed():
         skip(subject, "redis-server is not installed")
         raise SystemExit(77)
-    with lib_redis_server.running("--proto-max-bulk-len", str(MAX_VALUE)) as port:
+    with lib_redis_server.running("--proto-max-bulk-len", str(MAX_VALUE), *options) as port:
         with Redis(port) as server:
             version = server.info("server")["redis_version"]
         if not version.startswith("7.0."):
