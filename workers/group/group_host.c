@@ -419,6 +419,11 @@ static void on_order(void *arg, uint32_t events)
     if (!recover_order_receive(h->order_fd, &order))
         return;
     struct group_id group = group_id(order.group);
+    struct group_status status;
+
+    group_set_status(h->set, group, &status);
+    if (status.era == order.era) /* gossipd repeats an order until it sees the result */
+        return;
     int rc = group_set_force_recover(h->set, group, order.era);
 
     if (rc == 0)
