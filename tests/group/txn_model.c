@@ -370,6 +370,7 @@ static void run_write(struct run *r, const struct txn_command *c)
         reply += erase(r, other);
         break;
     case TXN_DO_FLUSHDB:
+        expire(r->model, overdue(r->model, r->point)); /* it may be no change of these */
         for (uint32_t i = 0; i < TXN_KEYS; i++)
             erase(r, &r->model->keys[i]);
         break;
