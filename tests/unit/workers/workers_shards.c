@@ -34,10 +34,10 @@ static int take(uint64_t token, uint32_t shard, bool direct)
     return 0;
 }
 
-static int route(void *arg, uint32_t database, struct group_order *order, uint64_t token,
-                 uint32_t flags, struct slice request)
+static int route(void *arg, struct group_id group, bool known, struct group_order *order,
+                 uint64_t token, uint32_t flags, struct slice request)
 {
-    (void)arg, (void)database, (void)order, (void)flags, (void)request;
+    (void)arg, (void)group, (void)known, (void)order, (void)flags, (void)request;
     return take(token, group_shard(fake->clients->target.group), false);
 }
 
