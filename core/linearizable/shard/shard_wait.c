@@ -4,7 +4,7 @@
  *
  * Each run is a transaction, so an element is taken once. A watcher asks whether a key has elements now, and not whether
  * it has changed, so no wake-up is lost between the run and the watcher. Clients that pop from the same keys form a line,
- * because if the first finds nothing, so would the others. */
+ * because if the first finds nothing, so would the others. So do the consumers of one group. */
 #include "core/linearizable/data/data_key.h"
 #include "core/linearizable/shard/shard_txn.h"
 
@@ -126,14 +126,14 @@ static void lead_line(struct sleeper *w)
     watch(w);
 }
 
-/* Readers of streams wait for different things. */
+/* Readers of streams without a consumer group wait for different things. */
 static void join_line(struct sleeper *w)
 {
     struct entry *e = hashmap_find(&w->all->lines, w->line_id.low);
 
     while (e != NULL && !hash128_equal(e->sleeper->line_id, w->line_id))
         e = hashmap_find_next(&e->node);
-    if (w->type == DATA_STREAM) {
+    if (w->type == DATA_STREAM && !w->wait.blocks_queue) {
         watch(w);
     } else if (e == NULL) {
         w->older = w->younger = w;
@@ -236,6 +236,11 @@ static bool take_keys(struct sleeper *w, struct shard_txn *t)
             continue;
         w->keys[w->key_count++] = (struct awaited_key){id, revision_of(t, id), key->shard, 0};
         w->line_id = (struct hash128){w->line_id.high + id.high, w->line_id.low + id.low};
+    }
+    if (w->wait.blocks_queue && buf_len(&w->wait.conditions) > 0) {
+        /* The consumer group, which is the same for all keys. */
+        w->line_id.high += load_le64(buf_head(&w->wait.conditions));
+        w->line_id.low += load_le64(buf_head(&w->wait.conditions) + 8);
     }
     qsort(w->keys, w->key_count, sizeof *w->keys, by_shard_and_id);
     w->type = w->wait.type;

@@ -225,6 +225,30 @@ def a_client_blocks_on_keys_of_several_shards() -> None:
 
 
 @case
+def the_consumers_of_a_group_take_turns_across_shards() -> None:
+    a, b, _, _ = keys("jobs")
+    with contextlib.ExitStack() as stack:
+        r, *consumers, auditor = [stack.enter_context(connect(cluster, 1, worker=0)) for _ in range(10)]
+        for key, group in itertools.product((a, b), ("work", "audit")):
+            r("XGROUP", "CREATE", key, group, 0, "MKSTREAM")
+        for number, client in enumerate([*consumers, auditor], 1):
+            group = "audit" if client is auditor else "work"
+            client.send("XREADGROUP", "GROUP", group, number, "COUNT", 1, "BLOCK", 0, "STREAMS", a, b, ">", ">")
+            blocked(1, number)
+        r.pipeline([("XADD", a, number, "f", "v") for number in range(1, 4)])
+        equal(auditor.read(), [[a.encode(), [[b"1-0", [b"f", b"v"]]]]])
+        for number, client in enumerate(consumers[:6], 1):
+            key = a if number < 4 else b
+            if key == b:
+                r("XADD", b, number, "f", "v")
+            equal(client.read(), [[key.encode(), [[b"%d-0" % number, [b"f", b"v"]]]]])
+        r("XGROUP", "DESTROY", b, "work")
+        for client in consumers[6:]:
+            assert str(client.read_inner()).startswith("NOGROUP")
+        r("DEL", a, b)
+
+
+@case
 def a_blocking_read_is_not_taken_for_a_read_of_the_next_connection() -> None:
     with connect(cluster, 1, worker=0) as reader, connect(cluster, 1, worker=0) as writer:
         for number in range(1, 101):
