@@ -7,7 +7,8 @@
 #define LIMIT_SLOTS          16384 /* Redis Cluster's hash slots: the top 14 bits of a position */
 #define LIMIT_PARTITIONS     4096  /* largest Q; a power of two */
 #define LIMIT_PARTITIONS_MIN 8
-#define LIMIT_MEMBERS        256 /* nodes in one ring */
+#define LIMIT_MEMBERS        256 /* nodes of one cluster, in all its data centres */
+#define LIMIT_DATACENTERS    4
 #define LIMIT_WORKERS        256 /* workers of one node */
 #define LIMIT_WORKERS_OLD    64  /* the same before PROTOCOL_MANY_WORKERS */
 #define LIMIT_REPLICAS       8   /* largest N */

@@ -63,6 +63,9 @@
 /* The first version in which a linearizable database can have several shards. */
 #define PROTOCOL_SHARDS 6
 
+/* The first version with several data centres, and with reads from followers. */
+#define PROTOCOL_DATACENTERS 6
+
 /* The first version in which a database counts its bytes, has settings in its log, and evicts keys. */
 #define PROTOCOL_CACHES 6
 

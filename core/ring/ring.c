@@ -20,17 +20,49 @@ static bool owner_valid(const struct ring_view *v, uint16_t owner)
     return owner < v->member_count && v->members[owner].state != MEMBER_LEFT;
 }
 
+static bool remote_valid(const struct ring_view *v, const struct ring_datacenter *d)
+{
+    if (d->first < v->member_count || d->first + d->count > ring_node_count(v) ||
+        d->state < DATACENTER_JOINING || d->state > DATACENTER_DRAINING)
+        return false;
+    if (d->epoch == 0)
+        return d->count == 0;
+    for (uint32_t p = 0; p < (1u << v->q_bits); p++)
+        if ((uint16_t)(d->owner[p] - d->first) >= d->count ||
+            (uint16_t)(d->next[p] - d->first) >= d->count)
+            return false;
+    return d->n >= 1 && d->n <= LIMIT_REPLICAS;
+}
+
+static bool datacenters_valid(const struct ring_view *v)
+{
+    if (v->remote_datacenters >= LIMIT_DATACENTERS || v->datacenters[0].state > DATACENTER_REMOVED)
+        return false;
+    for (uint32_t i = 0; i <= v->remote_datacenters; i++)
+        if (!text_ends(v->datacenters[i].name, LIMIT_NAME) ||
+            (i > 0 && !remote_valid(v, &v->datacenters[i])))
+            return false;
+    for (uint32_t db = 0; db < LIMIT_DATABASES; db++)
+        if (v->placement[db].home > v->remote_datacenters ||
+            v->placement[db].survive > RING_SURVIVE_DATACENTER ||
+            v->placement[db].replicas_in >> (v->remote_datacenters + 1) != 0)
+            return false;
+    return true;
+}
+
 bool ring_view_valid(const struct ring_view *v)
 {
     if (v->q_bits < 3 || v->q_bits > 12 || v->n < 1 || v->n > LIMIT_REPLICAS ||
-        v->member_count > LIMIT_MEMBERS || !text_ends(v->cluster, sizeof v->cluster))
+        v->member_count + v->remote_count > LIMIT_MEMBERS ||
+        !text_ends(v->cluster, sizeof v->cluster) || !datacenters_valid(v))
         return false;
     if (v->self != RING_NO_OWNER && v->self >= v->member_count)
         return false;
-    for (uint32_t i = 0; i < v->member_count; i++) {
+    for (uint32_t i = 0; i < ring_node_count(v); i++) {
         const struct member *m = &v->members[i];
 
         if (!text_ends(m->name, sizeof m->name) || !text_ends(m->zone, sizeof m->zone) ||
+            !text_ends(m->datacenter, sizeof m->datacenter) || m->site > v->remote_datacenters ||
             !text_ends(m->address, sizeof m->address) || m->workers < 1 ||
             m->workers > LIMIT_WORKERS || m->state > MEMBER_LEFT || m->going > MEMBER_GONE)
             return false;
@@ -80,7 +112,7 @@ void ring_walker_init(struct ring_walker *w, const struct ring_view *v, const ui
     for (uint32_t p = 0; p < (1u << v->q_bits); p++)
         if (owner[p] != RING_NO_OWNER)
             owns[owner[p]] = true;
-    for (uint16_t m = 0; m < v->member_count; m++) {
+    for (uint16_t m = 0; m < ring_node_count(v); m++) {
         w->zone[m] = 0;
         while (strcmp(v->members[w->zone[m]].zone, v->members[m].zone) != 0)
             w->zone[m]++;
@@ -206,6 +238,14 @@ uint16_t ring_find(const struct ring_view *v, const struct node_id *id)
     return RING_NO_OWNER;
 }
 
+uint16_t ring_find_anywhere(const struct ring_view *v, const struct node_id *id)
+{
+    for (uint16_t i = 0; i < ring_node_count(v); i++)
+        if (node_id_equal(&v->members[i].id, id))
+            return i;
+    return RING_NO_OWNER;
+}
+
 void ring_count_owned(const struct ring_view *v, uint32_t *counts)
 {
     memset(counts, 0, LIMIT_MEMBERS * sizeof counts[0]);
@@ -228,7 +268,7 @@ uint8_t ring_protocol(const struct ring_view *v)
 {
     uint8_t lowest = v->member_count > 0 ? UINT8_MAX : 0;
 
-    for (uint16_t i = 0; i < v->member_count; i++) {
+    for (uint16_t i = 0; i < ring_node_count(v); i++) {
         const struct member *m = &v->members[i];
         bool gone = m->state == MEMBER_LEFT ? !m->lingers : m->going == MEMBER_GONE;
 

@@ -7,7 +7,9 @@
  * (strategy 3: Q equal partitions).
  *
  * While the ring changes a view has two tables: the one in force and the next one. How far a partition
- * is on its way from one to the other is its phase: core/ring/ring_change.h. */
+ * is on its way from one to the other is its phase: core/ring/ring_change.h.
+ *
+ * Each data centre has a ring of its own. A view is that of the local one, and lists the others: core/ring/datacenter.h. */
 #ifndef CLOCKWISE_CORE_RING_H
 #define CLOCKWISE_CORE_RING_H
 
@@ -53,10 +55,11 @@ struct member {
     struct node_id id;
     char name[LIMIT_NAME];
     char zone[LIMIT_NAME];
-    char address[LIMIT_ADDR]; /* numeric, as announced to clients and peers */
-    uint16_t port;            /* front port */
-    uint16_t worker_port;     /* worker i's client port is worker_port + i */
-    uint16_t peer_port;       /* worker i's peer port is peer_port + i */
+    char datacenter[LIMIT_NAME]; /* as configured; may be empty in a cluster with one */
+    char address[LIMIT_ADDR];    /* numeric, as announced to clients and peers */
+    uint16_t port;               /* front port */
+    uint16_t worker_port;        /* worker i's client port is worker_port + i */
+    uint16_t peer_port;          /* worker i's peer port is peer_port + i */
     uint16_t gossip_port;
     uint16_t workers;
     uint16_t weight;
@@ -68,7 +71,8 @@ struct member {
     uint8_t lingers; /* MEMBER_LEFT, but it is still there, to hand on what it owes to others */
     /* MEMBER_GONE, and it was faulty when that was decided: what it alone has is not waited for */
     uint8_t written_off;
-    uint8_t spare[3];
+    uint8_t site; /* in a view: the index of its data centre; 0 is the local one */
+    uint8_t spare[2];
     uint16_t sentinel_port; /* 0: none */
 };
 
@@ -109,21 +113,62 @@ static inline bool ring_shards_merge(struct ring_shards *into, struct ring_shard
            before.announced_bits != into->announced_bits;
 }
 
+/* The life of a data centre. The state only rises, and may skip to DATACENTER_REMOVED.
+ *
+ *   WAITING ─commit─► JOINING ─in sync─► ACTIVE ─commit─► LEAVING ─no writes─► DRAINING ─handed over─► LEFT */
+enum datacenter_state {
+    DATACENTER_ACTIVE_ALONE = 0, /* the only one that the cluster has ever had */
+    DATACENTER_WAITING,          /* has a ring, and is no part of the cluster yet */
+    DATACENTER_JOINING, /* receives writes and counts in every watermark; refuses database 0 */
+    DATACENTER_ACTIVE,
+    DATACENTER_LEAVING,  /* refuses database 0, though some of its workers may not know yet */
+    DATACENTER_DRAINING, /* takes no more writes, and hands its data and its voters to the others */
+    DATACENTER_LEFT,
+    DATACENTER_REMOVED /* by force */
+};
+
+/* One data centre of a view. Entry 0 is the local one: it has no use for the fields from `epoch` on. */
+struct ring_datacenter {
+    uint64_t id; /* never 0 once the cluster has several, and never used again. A name may be. */
+    char name[LIMIT_NAME];
+    uint8_t state; /* enum datacenter_state; of a remote one JOINING to DRAINING */
+    uint8_t n;
+    uint16_t first, count; /* its part of `members` */
+    uint8_t spare[2];
+    uint64_t epoch; /* of its ring, as far as known here; 0: not yet, and it has no members */
+    struct node_id proposer;
+    uint16_t owner[LIMIT_PARTITIONS], next[LIMIT_PARTITIONS]; /* indices of the view's members */
+};
+
+enum ring_survival { RING_SURVIVE_ZONE = 0, RING_SURVIVE_DATACENTER = 1 };
+
+/* Where the groups of a linearizable database should be. All zero: in the local data centre. */
+struct ring_placement {
+    uint8_t home;        /* index of a data centre of the view */
+    uint8_t survive;     /* enum ring_survival */
+    uint8_t replicas_in; /* a bit for each index: that data centre has a non-voting replica */
+    uint8_t spare;
+};
+
 struct ring_view {
     uint64_t epoch; /* 0: no ring has been founded yet */
     struct node_id proposer;
     uint64_t version; /* of this publication: also rises when only member states change */
     char cluster[LIMIT_NAME];
-    uint8_t q_bits; /* Q = 1 << q_bits */
-    uint8_t n;      /* replicas per key, cluster default */
-    uint16_t member_count;
-    uint16_t self; /* index of this node, or RING_NO_OWNER */
+    uint8_t q_bits;        /* Q = 1 << q_bits */
+    uint8_t n;             /* replicas per key, cluster default */
+    uint16_t member_count; /* of the local ring. Those of other data centres follow them: */
+    uint16_t remote_count; /* so many. Their indices change when a ring grows, their IDs do not. */
+    uint8_t remote_datacenters; /* entries of `datacenters` after the first */
+    uint16_t self;              /* index of this node, or RING_NO_OWNER */
     uint16_t
         clock_unconfirmed; /* the ring has other members, and their clocks have not confirmed this node's */
     int64_t trusted_ms; /* for clock_trust() */
     int64_t clock_ms;   /* for clock_follow(): this node's wall clock is wrong; 0: it is not */
     struct ring_groups groups;
     struct ring_shards shards[LIMIT_DATABASES];
+    struct ring_placement placement[LIMIT_DATABASES];
+    struct ring_datacenter datacenters[LIMIT_DATACENTERS];
     struct member members[LIMIT_MEMBERS];
     uint16_t owner[LIMIT_PARTITIONS]; /* the table in force: member index, or RING_NO_OWNER */
     uint16_t next[LIMIT_PARTITIONS];  /* the table that is moved to; the same if nothing moves */
@@ -197,7 +242,7 @@ static inline bool ring_keeps(const struct ring_index *index, uint32_t partition
             ring_walk_primary(&index->other[partition], member) >= 0);
 }
 
-/* The newest protocol version that every member speaks, including members that are down. 0 while the version of a
+/* The newest protocol version that every member of every data centre speaks, including members that are down. 0 while the version of a
  * member is unknown. */
 uint8_t ring_protocol(const struct ring_view *v);
 
@@ -212,8 +257,17 @@ static inline uint16_t ring_worker_of(uint32_t partition, uint16_t workers)
     return (uint16_t)(((uint64_t)(uint32_t)(partition * 2654435769u) * workers) >> 32);
 }
 
-/* Index of the member with this id, or RING_NO_OWNER. */
+/* The entries of `members`: the local ring, then the other data centres. */
+static inline uint16_t ring_node_count(const struct ring_view *v)
+{
+    return (uint16_t)(v->member_count + v->remote_count);
+}
+
+/* Index of the local ring's member with this id, or RING_NO_OWNER. */
 uint16_t ring_find(const struct ring_view *v, const struct node_id *id);
+
+/* The same among the members of all data centres. */
+uint16_t ring_find_anywhere(const struct ring_view *v, const struct node_id *id);
 
 /* Count the partitions that each member owns. counts has LIMIT_MEMBERS entries. */
 void ring_count_owned(const struct ring_view *v, uint32_t *counts);
