@@ -19,6 +19,12 @@ static const struct segment_field fields[] = {
     SEGMENT_FIELD(struct repair_copied, keys),
     SEGMENT_FIELD(struct repair_copied, bytes),
     SEGMENT_FIELD(struct repair_copied, step),
+    SEGMENT_FIELD(struct repair_copied, datacenter_done),
+    SEGMENT_FIELD(struct repair_body, datacenters),
+    SEGMENT_FIELD(struct repair_datacenters, count),
+    SEGMENT_FIELD(struct repair_datacenters, partitions_done),
+    SEGMENT_FIELD(struct repair_datacenters, partitions),
+    SEGMENT_FIELD(struct repair_datacenters, remote),
     SEGMENT_FIELD(struct repair_row, peer_high),
     SEGMENT_FIELD(struct repair_row, peer_low),
     SEGMENT_FIELD(struct repair_row, keys_repaired),
@@ -131,6 +137,24 @@ int repair_seg_read_copied(const struct repair_seg *r, struct repair_copied *out
         slot_read((const struct slot_pair *)r->body->copied, sizeof *out, out, &len, &generation);
 
     return rc == 0 && len != sizeof *out ? -ERR_CORRUPT : rc;
+}
+
+void repair_seg_publish_datacenters(struct repair_seg *r, const struct repair_datacenters *d)
+{
+    slot_publish((struct slot_pair *)r->body->datacenters, sizeof *d, d, sizeof *d);
+}
+
+int repair_seg_read_datacenters(const struct repair_seg *r, struct repair_datacenters *out)
+{
+    uint64_t generation;
+    size_t len;
+
+    if (r->body == NULL)
+        return -ERR_NOTFOUND;
+    int rc = slot_read((const struct slot_pair *)r->body->datacenters, sizeof *out, out, &len,
+                       &generation);
+
+    return rc == 0 && (len != sizeof *out || out->count >= LIMIT_DATACENTERS) ? -ERR_CORRUPT : rc;
 }
 
 static int accept(struct repair_seg *r)

@@ -7,6 +7,8 @@
  *   64     counters    antientropyd; see counter.h
  *   ...    copied      antientropyd, through slot_publish(): one struct repair_copied. gossipd reads
  *                      it and tells everybody; a stale one is a step behind, never ahead
+ *   ...    datacenters antientropyd, through slot_publish(), once a second: one struct
+ *                      repair_datacenters, which is only displayed
  *   ...    rows[]      antientropyd; row partition * replicas + k is the k-th peer of a partition.
  *                      Numbers are stored one by one: a reader may see those of different moments in
  *                      one row, and only displays them. last_agreement_ms is stored last, with
@@ -48,6 +50,25 @@ struct repair_copied {
     uint64_t keys, bytes; /* received for the sake of this document so far */
     uint8_t
         step[LIMIT_PARTITIONS]; /* STEP_NONE, STEP_WHOLE or STEP_SURE of core/ring/ring_change.h */
+    /* The state of the local data centre, DATACENTER_JOINING or DATACENTER_DRAINING, whose work this node has finished;
+     * else 0. It may return to 0, and holds only for the ring document that is named above. */
+    uint8_t datacenter_done;
+    uint8_t spare[7];
+};
+
+/* Repair between this node and the other data centres of its view. */
+struct repair_datacenters {
+    uint32_t count;
+    /* While the local data centre joins or drains: this node's vnodes that are done with that, and all of them. */
+    uint32_t partitions_done, partitions;
+    uint32_t spare;
+    struct repair_datacenter {
+        uint64_t id;
+        /* The age of the oldest sync time with a replica there, which holds tombstone removal back. Without a sync time,
+         * it counts from when this process first saw the data centre. */
+        uint64_t sync_age_ms;
+        uint64_t bytes_out, bytes_in; /* since this process started */
+    } remote[LIMIT_DATACENTERS - 1];
 };
 
 struct repair_body {
@@ -57,6 +78,7 @@ struct repair_body {
     uint64_t zero[6];
     struct counter_block counters __attribute__((aligned(64)));
     uint8_t copied[SLOT_BYTES(sizeof(struct repair_copied))] __attribute__((aligned(64)));
+    uint8_t datacenters[SLOT_BYTES(sizeof(struct repair_datacenters))] __attribute__((aligned(64)));
     struct repair_row rows[];
 };
 
@@ -83,6 +105,10 @@ void repair_seg_update(struct repair_seg *r, uint32_t partition, uint32_t k,
 void repair_seg_publish_copied(struct repair_seg *r, const struct repair_copied *c);
 /* Reader: 0; -ERR_NOTFOUND if nothing has been published; -ERR_CORRUPT. */
 int repair_seg_read_copied(const struct repair_seg *r, struct repair_copied *out);
+
+/* Likewise. Nothing is published in a cluster that has always had one data centre. */
+void repair_seg_publish_datacenters(struct repair_seg *r, const struct repair_datacenters *d);
+int repair_seg_read_datacenters(const struct repair_seg *r, struct repair_datacenters *out);
 
 /* Reader. Errors as of segment_attach(). */
 int repair_seg_attach(struct repair_seg *r, const char *dir);
