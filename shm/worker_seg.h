@@ -20,6 +20,7 @@
  *          traffic[]      the worker's loop, by database; see traffic.h
  *          hint_dropped_us, peers[]  the worker's loop, every 100 ms; gossipd reports them together with
  *                         the age of the heartbeat
+ *          shipping[]     the worker's loop, every 100 ms; see shipping.h
  *          refused[]      the worker, one bit for each kind of command that it has refused; a stale read
  *                         repeats a log line
  *          group_count    the worker's loop: the rows in use
@@ -47,6 +48,7 @@
 #include "core/linearizable/group/group_status.h"
 #include "shm/counter.h"
 #include "shm/segment.h"
+#include "shm/shipping.h"
 #include "shm/slot.h"
 #include "shm/traffic.h"
 
@@ -126,6 +128,7 @@ struct worker_body {
     struct traffic traffic[LIMIT_DATABASES];
     _Atomic uint64_t hint_dropped_us; /* clock_mono_us() when a hint was last dropped; 0: never */
     struct worker_peer peers[LIMIT_MEMBERS];
+    struct shipping_row shipping[LIMIT_DATACENTERS - 1];
     _Atomic uint64_t refused[LIMIT_REFUSAL_KINDS / 64];
     _Atomic uint32_t group_count;
     _Atomic uint16_t group_row[GROUP_NUMBERS]; /* by group number: 1 + its row, or 0 */

@@ -51,7 +51,9 @@ enum merge_flags {
     /* Answered once it has been synced, whatever counts as durable there. Older nodes do not know it, and answer as
      * they always do. */
     MERGE_SYNCED = 4,
-    MERGE_SPARE = 8 /* others can make the quorum: a replica that is being filled need not hurry */
+    MERGE_SPARE = 8, /* others can make the quorum: a replica that is being filled need not hurry */
+    MERGE_SHIPPED = 16, /* from another data centre: answer when the local write quorum has it */
+    MERGE_RELAYED = 32  /* such an object, from the local replica that received it */
 };
 
 enum read_flags {

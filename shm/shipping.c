@@ -1,0 +1,45 @@
+#include "shm/shipping.h"
+
+#include "base/check.h"
+#include "shm/worker_seg.h"
+
+#define STORE(field, value) atomic_store_explicit(&(field), (value), memory_order_relaxed)
+
+void shipping_publish(struct worker_body *worker, uint8_t site, uint64_t datacenter,
+                      const struct shipping *s)
+{
+    ASSERT(site >= 1 && site < LIMIT_DATACENTERS);
+    struct shipping_row *row = &worker->shipping[site - 1];
+
+    STORE(row->objects, s->objects);
+    STORE(row->bytes, s->bytes);
+    STORE(row->oldest_ms, s->oldest_ms);
+    STORE(row->shipped, s->shipped);
+    STORE(row->shipped_bytes, s->shipped_bytes);
+    STORE(row->dropped, s->dropped);
+    STORE(row->overflowed, s->overflowed);
+    STORE(row->counting, s->counting);
+    atomic_store_explicit(&row->datacenter, datacenter, memory_order_release);
+}
+
+void shipping_add(struct shipping *sum, const struct worker_body *worker, uint64_t datacenter)
+{
+    for (int i = 0; worker != NULL && datacenter != 0 && i < LIMIT_DATACENTERS - 1; i++) {
+        const struct shipping_row *row = &worker->shipping[i];
+
+        if (row->datacenter != datacenter)
+            continue;
+        uint64_t oldest_ms = row->oldest_ms;
+
+        if (oldest_ms != 0 && (sum->oldest_ms == 0 || oldest_ms < sum->oldest_ms))
+            sum->oldest_ms = oldest_ms;
+        sum->objects += row->objects;
+        sum->bytes += row->bytes;
+        sum->shipped += row->shipped;
+        sum->shipped_bytes += row->shipped_bytes;
+        sum->dropped += row->dropped;
+        sum->overflowed |= row->overflowed != 0;
+        sum->counting |= row->counting != 0;
+        return;
+    }
+}
