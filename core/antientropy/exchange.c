@@ -101,6 +101,15 @@ void exchange_entry_decode(const uint8_t in[REPAIR_ENTRY_BYTES], struct exchange
     e->flags = in[32];
 }
 
+void exchange_progress_copy(struct exchange_progress *to, struct slice from)
+{
+    size_t len = from.len < sizeof to->bytes ? from.len : sizeof to->bytes;
+
+    to->len = (uint8_t)(len - len % EXCHANGE_PROGRESS_ENTRY);
+    if (to->len > 0)
+        memcpy(to->bytes, from.data, to->len);
+}
+
 /* --- checks of what comes from the peer --- */
 
 static bool in_partition(const struct exchange *x, const struct position *pos)
@@ -304,6 +313,9 @@ uint64_t exchange_as_of(const struct exchange *x)
 {
     uint64_t theirs = theirs_as_of(x), mine = x->mine.as_of_ms;
 
+    /* A cut may hold an OPEN back for longer than the slack. */
+    if (x->theirs_as_of_ms != 0 && x->theirs_as_of_ms < theirs)
+        theirs = x->theirs_as_of_ms;
     return theirs < mine ? theirs : mine;
 }
 
@@ -321,6 +333,11 @@ static bool are_apart(uint32_t mine, uint32_t theirs)
     return theirs != 0 && (ahead < behind ? ahead : behind) > HORIZON_SLACK_MS / CLOCK_UNIT_MS;
 }
 
+static struct slice progress_of(const struct exchange_side *side)
+{
+    return slice_of(side->progress.bytes, side->progress.len);
+}
+
 void exchange_begin(struct exchange *x, uint32_t number, const struct exchange_side *mine)
 {
     begin(x, number, mine);
@@ -335,15 +352,21 @@ void exchange_begin(struct exchange *x, uint32_t number, const struct exchange_s
                                                  .horizon = mine->horizon_ms,
                                                  .behind = behind(mine),
                                                  .since = since(mine),
-                                                 .clock = clock_of(mine)}});
+                                                 .clock = clock_of(mine),
+                                                 .topology = mine->topology,
+                                                 .as_of = mine->remote ? mine->as_of_ms : 0,
+                                                 .progress = progress_of(mine)}});
 }
 
 void exchange_serve(struct exchange *x, const struct exchange_side *mine,
                     const struct repair_OPEN *open)
 {
-    struct repair m = {
-        .kind = REPAIR_OPENED,
-        .u.OPENED = {.exchange = open->exchange, .flags = mine->flags, .behind = behind(mine)}};
+    struct repair m = {.kind = REPAIR_OPENED,
+                       .u.OPENED = {.exchange = open->exchange,
+                                    .flags = mine->flags,
+                                    .behind = behind(mine),
+                                    .topology = mine->topology,
+                                    .progress = progress_of(mine)}};
 
     ASSERT(open->partition == mine->partition);
     begin(x, open->exchange, mine);
@@ -351,6 +374,9 @@ void exchange_serve(struct exchange *x, const struct exchange_side *mine,
     x->theirs_flags = open->flags;
     x->theirs_horizon_ms = open->horizon;
     x->theirs_behind_ms = open->behind;
+    x->theirs_as_of_ms = open->as_of;
+    x->theirs_topology = open->topology;
+    exchange_progress_copy(&x->theirs_progress, open->progress);
     if (are_apart(clock_of(mine), open->clock)) {
         x->mine.flags |= EXCHANGE_APART;
         m.u.OPENED.flags |= EXCHANGE_APART;
@@ -358,7 +384,7 @@ void exchange_serve(struct exchange *x, const struct exchange_side *mine,
     exchange_look_at_clocks(x);
     if (open->root == mine->root)
         m.u.OPENED.flags |= EXCHANGE_AGREED;
-    else
+    if (open->root != mine->root || mine->topology != 0)
         m.u.OPENED.horizon = x->mine.horizon_ms;
     exchange_send(x, &m);
     if (open->root != mine->root || x->state == XSTATE_OVER)
@@ -440,9 +466,38 @@ int exchange_error(const struct exchange *x)
 uint64_t exchange_learned(const struct exchange *x)
 {
     bool may_learn = x->mine.flags == EXCHANGE_WHOLE && (x->theirs_flags & EXCHANGE_SURPLUS) == 0;
+    /* The other end's write buffers may hold late writes, older than its horizon. */
+    bool inherits = x->mine.topology != 0 && x->mine.topology == x->theirs_topology &&
+                    x->mine.horizon_ms == 0 && x->theirs_behind_ms == 0;
 
-    return x->outcome == EXCHANGE_AGREEMENT && may_learn && x->stats.dead > 0 ? x->theirs_horizon_ms
-                                                                              : 0;
+    return x->outcome == EXCHANGE_AGREEMENT && may_learn && (x->stats.dead > 0 || inherits)
+               ? x->theirs_horizon_ms
+               : 0;
+}
+
+bool exchange_is_led(const struct exchange *x)
+{
+    return x->led;
+}
+
+const struct exchange_side *exchange_mine(const struct exchange *x)
+{
+    return &x->mine;
+}
+
+uint32_t exchange_theirs_flags(const struct exchange *x)
+{
+    return x->theirs_flags;
+}
+
+uint64_t exchange_theirs_topology(const struct exchange *x)
+{
+    return x->theirs_topology;
+}
+
+const struct exchange_progress *exchange_theirs_progress(const struct exchange *x)
+{
+    return &x->theirs_progress;
 }
 
 uint32_t exchange_number(const struct exchange *x)

@@ -67,6 +67,7 @@ enum {
                                    worker merges a message in one go: clients wait for that */
     REPAIR_ENTRY_BYTES = 33,   /* position 16, digest 8, time_ms 8, flags 1 */
     REPAIR_DROP_BYTES = 24,    /* position 16, digest 8 */
+    EXCHANGE_PROGRESS_ENTRY = 17,
     /* Memory for messages that is not given back after each. */
     EXCHANGE_KEEP = 4 * EXCHANGE_BATCH
 };
@@ -93,6 +94,15 @@ struct exchange_entry {
     uint8_t flags;    /* enum entry_flags */
 };
 
+/* An entry for each other data centre. Only core/antientropy/remote_schedule.c reads them. */
+struct exchange_progress {
+    uint8_t len;
+    uint8_t bytes[(LIMIT_DATACENTERS - 1) * EXCHANGE_PROGRESS_ENTRY];
+};
+
+/* Keeps the whole entries that fit. They only steer the schedule, so the rest is no error. */
+void exchange_progress_copy(struct exchange_progress *to, struct slice from);
+
 /* What one end knows of its vnode when the exchange begins. Taken in this order: `vnode`, `horizon`,
  * `as_of_ms`, then the tree. */
 struct exchange_side {
@@ -106,6 +116,10 @@ struct exchange_side {
     uint64_t now_ms;     /* wall time when all this was looked at */
     uint64_t as_of_ms;   /* wall time: everything accepted before it is in the tree */
     uint64_t needs_ms;   /* wall time: it may lack what others accepted before it; 0: nothing */
+    /* Set by remote_describe(). All zero in a cluster with one data centre. */
+    uint64_t topology;
+    bool remote; /* the other end is in another data centre */
+    struct exchange_progress progress;
 };
 
 /* What the exchange asks of its host. None may call back into the exchange. */
@@ -188,7 +202,8 @@ uint64_t exchange_as_of(const struct exchange *x);
  * exchange_as_of() may be too late by that; HORIZON_SLACK_MS is for that, too. 0: cannot tell. */
 uint64_t exchange_taken_until(const struct exchange *x);
 /* After an agreement in which something was dropped as dead: the horizon of the other side, which this
- * side may take for its own (core/object/horizon.h). Else 0. */
+ * side may take for its own (core/object/horizon.h). With several data centres also after any other
+ * agreement, if this side has none: a cut may keep it from computing one for days. Else 0. */
 uint64_t exchange_learned(const struct exchange *x);
 /* Known when the first message of the other end has been taken. Where clocks are not right nothing counts as dead in the
  * exchange, and the host is to have its horizon forgotten. */
@@ -198,6 +213,13 @@ enum exchange_clocks {
     EXCHANGE_CLOCKS_DIFFER /* those of the two ends, by more than HORIZON_SLACK_MS, some seconds more or less */
 };
 enum exchange_clocks exchange_clocks(const struct exchange *x);
+/* Did this end begin it? */
+bool exchange_is_led(const struct exchange *x);
+/* What both ends have said of themselves. The other end's is zero until its first message, and after a refusal. */
+const struct exchange_side *exchange_mine(const struct exchange *x);
+uint32_t exchange_theirs_flags(const struct exchange *x);
+uint64_t exchange_theirs_topology(const struct exchange *x);
+const struct exchange_progress *exchange_theirs_progress(const struct exchange *x);
 uint32_t exchange_number(const struct exchange *x);
 void exchange_stats(const struct exchange *x, struct exchange_stats *out);
 /* Does it wait for the own worker (else, while it runs, for the peer)? */

@@ -83,6 +83,9 @@ struct exchange {
     struct exchange_side mine;
     uint32_t theirs_flags;
     uint64_t theirs_horizon_ms, theirs_behind_ms;
+    uint64_t theirs_as_of_ms; /* by its own clock; 0: not told */
+    uint64_t theirs_topology;
+    struct exchange_progress theirs_progress;
     enum exchange_state state;
     enum exchange_outcome outcome;
     int error;

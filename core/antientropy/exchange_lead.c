@@ -762,6 +762,8 @@ static int take_opened(struct exchange *x, const struct repair_OPENED *m)
     x->theirs_flags = m->flags;
     x->theirs_horizon_ms = m->horizon;
     x->theirs_behind_ms = m->behind;
+    x->theirs_topology = m->topology;
+    exchange_progress_copy(&x->theirs_progress, m->progress);
     exchange_look_at_clocks(x);
     if ((m->flags & EXCHANGE_AGREED) != 0) {
         x->state = XSTATE_OVER;

@@ -20,6 +20,8 @@
  * has something of the key that is older still: a key that was purged begins anew with what is newer than
  * all that went, so this one has never been purged, and what comes has merely been away for long.
  *
+ * With several data centres, "all N replicas" are those of all of them: core/antientropy/remote.h.
+ *
  * Standing. Whole: can be believed. Missing: it has lost something, or is new: what it has is good,
  * "nothing" is no answer; it takes part in everything else. Away: it was out of touch for longer than
  * hints are kept, or is a copy that came back from a backup: what it has may have been deleted and purged

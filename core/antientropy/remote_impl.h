@@ -1,0 +1,76 @@
+/* The table of struct remote, for the files remote*.c alone: everyone else uses remote.h. */
+#ifndef CLOCKWISE_CORE_ANTIENTROPY_REMOTE_IMPL_H
+#define CLOCKWISE_CORE_ANTIENTROPY_REMOTE_IMPL_H
+
+#include "core/antientropy/remote.h"
+
+/* A keeper of the partition in another data centre. */
+struct remote_peer {
+    struct node_id id;
+    uint16_t member;
+    bool reachable;
+    bool declined;      /* its replica was not in sync when it was last asked */
+    uint8_t failures;   /* in a row; bounded */
+    uint8_t refusals;   /* for being busy; likewise */
+    uint64_t known_ms;  /* when it became a peer of this vnode */
+    uint64_t agreed_ms; /* the newest sync time that counted */
+    uint64_t taken_ms;  /* what it had accepted before this time is here */
+    uint64_t turn_us;   /* of the next regular exchange */
+    uint64_t retry_us;  /* no exchange begins before this time */
+};
+
+/* The keepers of the partition in one other data centre. */
+struct remote_replicas {
+    uint8_t count, settled; /* as in struct datacenter_keepers */
+    uint64_t fresh_ms; /* data of this time has come from there, perhaps through a local peer */
+    uint64_t carried_until_us; /* an earlier local primary is at work on the backlog */
+    struct remote_peer peer[2 * LIMIT_REPLICAS];
+};
+
+struct remote_vnode {
+    uint64_t id;
+    uint8_t standing;
+    uint64_t caught_up_ms;
+    struct remote_replicas in[REMOTE_SLOTS];
+};
+
+static inline bool remote_keeps(const struct remote *r, uint32_t partition)
+{
+    return r->view->self != RING_NO_OWNER && ring_keeps(r->index, partition, r->view->self);
+}
+
+static inline const struct ring_datacenter *remote_datacenter(const struct remote *r, unsigned slot)
+{
+    return &r->view->datacenters[r->slot[slot].site];
+}
+
+/* ---- remote.c ---- */
+
+/* The slot of a data centre, or of a member's data centre; else REMOTE_SLOTS. */
+unsigned remote_find_slot(const struct remote *r, uint64_t id);
+unsigned remote_find_slot_of(const struct remote *r, const struct node_id *member);
+
+/* NULL if it is no keeper of the partition. */
+struct remote_peer *remote_find_peer(const struct remote *r, uint32_t partition, unsigned slot,
+                                     const struct node_id *id);
+
+/* Does joining or draining wait for an exchange with this peer? Then the time that it has to cover; else 0. */
+uint64_t remote_peer_needs_ms(const struct remote *r, uint32_t partition, unsigned slot,
+                              const struct remote_peer *peer);
+
+/* ---- remote_schedule.c ---- */
+
+/* The peer is new, or reachable again. */
+void remote_schedule_soon(struct remote *r, struct remote_peer *peer, struct remote_time now);
+
+/* A remote exchange is over. */
+void remote_schedule_next(struct remote *r, unsigned slot, const struct node_id *id,
+                          const struct exchange *x, struct remote_time now);
+
+/* What local peers tell each other of the other data centres, and what follows from it after a local exchange. */
+void remote_schedule_describe(const struct remote *r, struct remote_time now,
+                              struct exchange_side *side);
+void remote_schedule_hear(struct remote *r, const struct node_id *id, const struct exchange *x,
+                          struct remote_time now);
+
+#endif
