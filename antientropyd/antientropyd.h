@@ -6,6 +6,7 @@
 #include "base/hist.h"
 #include "base/rand.h"
 #include "conf/conf.h"
+#include "core/antientropy/remote.h"
 #include "ipc/aside.h"
 #include "ipc/child.h"
 #include "shm/node_seg.h"
@@ -13,6 +14,19 @@
 #include "shm/repair_seg.h"
 #include "shm/ring_seg.h"
 #include "shm/worker_seg.h"
+
+/* progress.c */
+struct progress {
+    struct antientropyd *owner;
+    uint8_t
+        state; /* of the local data centre, and the version of its ring: the rest is about these */
+    uint64_t epoch;
+    struct node_id proposer;
+    uint32_t done, all;             /* vnodes, by the last complete sweep */
+    uint32_t sweep_done, sweep_all; /* ... and by the one in flight */
+    uint32_t first, waiting; /* its batch: the first partition, and the unanswered requests */
+    uint64_t first_request;
+};
 
 struct antientropyd {
     struct child child;
@@ -56,6 +70,14 @@ struct antientropyd {
     uint64_t hints_since_us, hints_until_us;
     uint32_t hints_members; /* that are there */
 
+    /* datacenters.c */
+    struct remote remote;
+    uint32_t remote_at;                  /* partition to look at next */
+    uint64_t shipped[LIMIT_DATACENTERS]; /* objects, by site, when last looked at */
+    uint64_t shipped_bytes;              /* to all sites, likewise */
+    uint64_t shipping_rate;              /* bytes a second */
+    struct progress progress;
+
     /* verify.c */
     struct loop_timer verify;
     uint32_t verify_partition, verify_leaf;
@@ -93,6 +115,12 @@ void round_ended(struct antientropyd *a, uint32_t partition, const struct node_i
 /* An exchange that a peer has begun has ended in agreement: the next one is in the partition's next turn. */
 void round_agreed(struct antientropyd *a, uint32_t partition, const struct node_id *peer);
 
+/* The vnode has caught up with another data centre: its local peers are compared with it at once. */
+void round_pass_on(struct antientropyd *a, uint32_t partition);
+
+/* Does this node still lack what this peer had accepted when its need began? */
+bool round_lacks(const struct antientropyd *a, uint32_t partition, const struct node_id *peer);
+
 /* Did the last exchange begun here with this peer come to its end? */
 bool round_reaches(const struct antientropyd *a, uint32_t partition, const struct node_id *peer);
 
@@ -105,12 +133,16 @@ bool round_gives_way(const struct antientropyd *a, uint32_t partition, const str
 struct agreement {
     struct node_id peer;
     uint64_t as_of_ms, taken_until_ms, learned_ms;
+    bool remote; /* the peer is in another data centre */
+    bool counts; /* for the watermark: remote_ended() */
 };
 void standing_agreed(struct antientropyd *a, uint32_t partition,
                      const struct repair_STATE_DONE *vnode, const struct agreement *with);
 /* Until when does this node need what other replicas had accepted, to be whole or to go on in a ring change? 0: it
  * lacks nothing. */
 uint64_t standing_needs_ms(const struct antientropyd *a, uint32_t partition);
+/* A worker has reported the vnode's ID and standing. */
+void standing_note(struct antientropyd *a, uint32_t partition, uint64_t vnode, uint8_t standing);
 /* A surplus vnode has nothing that the peer asked last lacks. */
 void standing_given(struct antientropyd *a, uint32_t partition,
                     const struct repair_STATE_DONE *vnode);
@@ -134,6 +166,21 @@ void change_view(struct antientropyd *a);
 uint64_t change_needs_ms(const struct antientropyd *a, uint32_t partition);
 void change_agreed(struct antientropyd *a, uint32_t partition);
 void change_received(struct antientropyd *a, uint32_t partition, uint64_t keys, uint64_t bytes);
+
+/* datacenters.c: repair with the other data centres. */
+struct remote_time datacenters_now(void);
+void datacenters_init(struct antientropyd *a);
+void datacenters_reload(struct antientropyd *a);
+int datacenters_view(struct antientropyd *a); /* -ERR_NOMEM */
+void datacenters_begin_due(struct antientropyd *a);
+void datacenters_tick(struct antientropyd *a); /* every second */
+/* Remote exchanges that this node begins at a time, and the bytes a second that all remote ones may send now. */
+uint32_t datacenters_concurrency(const struct antientropyd *a);
+uint64_t datacenters_bandwidth(const struct antientropyd *a);
+
+/* progress.c: is this node done with joining or draining? With each view, and every second. */
+void progress_view(struct antientropyd *a);
+void progress_tick(struct antientropyd *a);
 
 /* pace.c: the budget, less while clients have to wait. Every 100 ms. */
 void pace_tick(struct antientropyd *a);

@@ -42,9 +42,13 @@ static void read_ring(struct antientropyd *a)
     if (other)
         ring_index_build(&a->view, a->view.n, &a->index);
     peers_set_view(a->peers, &a->view);
+    if (datacenters_view(a) != 0)
+        give_up("ring view", -ERR_NOMEM, "cannot allocate the table of remote sync times");
     hints_view(a);
     round_view(a);
     change_view(a);
+    progress_view(a);
+    session_view(a);
     round_soon(a);
 }
 
@@ -89,6 +93,7 @@ static void on_second(struct antientropyd *a)
     vnodes_tidy(&a->vnodes, clock_mono_us());
     round_start(a);
     standing_tick(a);
+    datacenters_tick(a);
     publish_peers(a);
     say_status(a);
 }
@@ -101,6 +106,7 @@ static void on_look(void *arg)
     read_ring(a);
     local_tick(a->local);
     pace_tick(a);
+    peers_remote_budget(a->peers, datacenters_bandwidth(a));
     if (looks++ % SECOND == 0)
         on_second(a);
     loop_arm(a->loop, &a->second, loop_now_us(a->loop) + LOOK_US, on_look, a);
@@ -133,6 +139,7 @@ static bool on_reload(void *arg, char why[CHILD_WHY])
         conf_take_reloadable(&a->conf, &fresh, NULL, NULL, why) < 0)
         return false;
     log_setup(a->child.process_name, (enum log_level)conf_log_level(&a->conf));
+    datacenters_reload(a);
     if (read_tls(a, &tls, why) != 0)
         return false;
     peers_set_tls(a->peers, tls);
@@ -223,6 +230,7 @@ int main(int argc, char **argv)
     open_segments(a);
     if (vnodes_init(&a->vnodes, a->conf.node.data_dir, a->conf.q_bits) != 0)
         give_up("start", -ERR_NOMEM, "cannot allocate the partition table");
+    datacenters_init(a);
     a->touch_known = store_touch_load(a->conf.node.data_dir, &a->seen_epoch, &a->seen_ms) == 0;
     open_connections(a);
     child_attach(&a->child, a->loop, &child_ops, a);

@@ -12,6 +12,7 @@
 #include "base/rand.h"
 #include "base/varint.h"
 #include "core/antientropy/exchange.h"
+#include "core/ring/datacenter.h"
 #include "ipc/accept.h"
 #include "ipc/frame.h"
 #include "ipc/msg_codec.h"
@@ -46,6 +47,7 @@ struct peer {
     struct frame_reader in;
     struct buf hello, out; /* what is not sent: of the handshake, and after it */
     struct node_id id;     /* of whom we call, or who says that it calls */
+    uint64_t datacenter;   /* its ID; 0: the local one */
     enum peer_state state;
     bool ours, greeted, known; /* we called; they said HELLO; they proved it */
     uint64_t begun_us, bytes;
@@ -53,6 +55,16 @@ struct peer {
     uint64_t incarnation;   /* that they claim */
     uint8_t protocol;       /* that both speak; 0: not known yet */
     uint8_t nonce[NONCE], their_nonce[NONCE];
+};
+
+struct budget {
+    uint64_t rate;      /* bytes a second */
+    int64_t tokens;     /* bytes that may be sent now; negative: overdrawn */
+    uint64_t tokens_us; /* when they were counted */
+};
+
+struct datacenter_bytes {
+    uint64_t datacenter, out, in;
 };
 
 struct peers {
@@ -67,12 +79,48 @@ struct peers {
     uint32_t strangers;
     struct peers_stats stats;
     struct log_limit refusal_log, format_log;
-    uint64_t budget;    /* bytes a second */
-    int64_t tokens;     /* bytes that may be sent now; negative: overdrawn */
-    uint64_t tokens_us; /* when they were counted */
+    struct budget local, remote;
+    struct datacenter_bytes traffic[LIMIT_DATACENTERS]; /* by site */
 };
 
 static void on_peer(void *arg, uint32_t events);
+
+/* ---- data centres ---- */
+
+static uint64_t datacenter_of(const struct ring_view *v, const struct member *m)
+{
+    return m->site == 0 ? 0 : v->datacenters[m->site].id;
+}
+
+static struct datacenter_bytes traffic_of(const struct peers *s, uint64_t datacenter)
+{
+    for (int site = 1; site < LIMIT_DATACENTERS; site++)
+        if (s->traffic[site].datacenter == datacenter)
+            return s->traffic[site];
+    return (struct datacenter_bytes){.datacenter = datacenter};
+}
+
+static void count_bytes(struct peer *p, uint64_t out, uint64_t in)
+{
+    struct peers *s = p->set;
+
+    p->bytes += out + in;
+    s->stats.bytes_out += out;
+    s->stats.bytes_in += in;
+    for (int site = 1; p->datacenter != 0 && site < LIMIT_DATACENTERS; site++)
+        if (s->traffic[site].datacenter == p->datacenter) {
+            s->traffic[site].out += out;
+            s->traffic[site].in += in;
+        }
+}
+
+void peers_datacenter_bytes(const struct peers *s, uint64_t datacenter, uint64_t *out, uint64_t *in)
+{
+    struct datacenter_bytes bytes = traffic_of(s, datacenter);
+
+    *out = bytes.out;
+    *in = bytes.in;
+}
 
 /* ---- the end of a connection ---- */
 
@@ -202,10 +250,11 @@ static int verify(const struct peer *p, const struct repair_HELLO *h)
     return 0;
 }
 
-/* One that has left still has things to give. */
+/* One that has left its ring still has things to give. The view lacks the nodes of a data centre that was removed: they
+ * may hold values whose tombstones are purged. */
 static bool is_member(const struct peers *s, const struct node_id *id)
 {
-    uint16_t i = s->view == NULL ? RING_NO_OWNER : ring_find(s->view, id);
+    uint16_t i = s->view == NULL ? RING_NO_OWNER : ring_find_anywhere(s->view, id);
 
     return i != RING_NO_OWNER && i != s->view->self;
 }
@@ -216,6 +265,9 @@ static int greet(struct peer *p, const struct repair_HELLO *h)
     memcpy(p->id.b, h->node.data, NODE_ID_BYTES);
     if (!is_member(p->set, &p->id))
         return -ERR_DENIED;
+    const struct ring_view *v = p->set->view;
+
+    p->datacenter = datacenter_of(v, &v->members[ring_find_anywhere(v, &p->id)]);
     p->incarnation = h->incarnation;
     memcpy(p->their_nonce, h->nonce.data, NONCE);
     p->greeted = true;
@@ -274,7 +326,8 @@ static int take(struct peer *p, struct slice payload)
     if (p->known) {
         if (m.kind >= REPAIR_LOOK || m.kind == REPAIR_HELLO)
             return -ERR_FORMAT;
-        s->tokens -= (int64_t)payload.len;
+        if (!peer_is_remote(p))
+            s->local.tokens -= (int64_t)payload.len;
         p->message_bytes = payload.len;
         return s->events.on_message(s->events.arg, p, &m);
     }
@@ -290,21 +343,26 @@ static int take(struct peer *p, struct slice payload)
 
 static void on_pace(void *arg);
 
-static void earn(struct peers *s)
+static struct budget *budget_of(const struct peer *p)
 {
-    uint64_t now = clock_mono_us();
-    int64_t most = (int64_t)(s->budget / (1000 / BURST_MS));
-
-    s->tokens += (int64_t)((now - s->tokens_us) * (s->budget / 1000) / 1000);
-    s->tokens_us = now;
-    if (s->tokens > most)
-        s->tokens = most;
+    return peer_is_remote(p) ? &p->set->remote : &p->set->local;
 }
 
-static bool may_send(struct peers *s)
+static void earn(struct budget *b)
 {
-    earn(s);
-    if (s->tokens > 0)
+    uint64_t now = clock_mono_us();
+    int64_t most = (int64_t)(b->rate / (1000 / BURST_MS));
+
+    b->tokens += (int64_t)((now - b->tokens_us) * (b->rate / 1000) / 1000);
+    b->tokens_us = now;
+    if (b->tokens > most)
+        b->tokens = most;
+}
+
+static bool may_send(struct peers *s, struct budget *b)
+{
+    earn(b);
+    if (b->tokens > 0)
         return true;
     if (!s->pace.armed)
         loop_arm(s->loop, &s->pace, loop_now_us(s->loop) + PACE_US, on_pace, s);
@@ -313,8 +371,14 @@ static bool may_send(struct peers *s)
 
 void peers_budget(struct peers *s, uint64_t bytes)
 {
-    earn(s);
-    s->budget = bytes;
+    earn(&s->local);
+    s->local.rate = bytes;
+}
+
+void peers_remote_budget(struct peers *s, uint64_t bytes)
+{
+    earn(&s->remote);
+    s->remote.rate = bytes;
 }
 
 /* ---- sending ---- */
@@ -324,14 +388,13 @@ static bool send_all(struct peer *p, struct buf *b)
     uint64_t sent = 0;
     bool whole = wire_flush(&p->wire, b, &sent) >= 0;
 
-    p->bytes += sent;
-    p->set->stats.bytes_out += sent;
-    p->set->tokens -= (int64_t)sent;
+    count_bytes(p, sent, 0);
+    budget_of(p)->tokens -= (int64_t)sent;
     return whole;
 }
 
-/* Send what may be sent. false: the connection is gone. */
-static bool flush(struct peer *p)
+/* Send what may be sent; all, if the budget has `granted` it. false: the connection is gone. */
+static bool flush(struct peer *p, bool granted)
 {
     bool blocked, waits = false;
 
@@ -339,7 +402,7 @@ static bool flush(struct peer *p)
         return false;
     blocked = buf_len(&p->hello) > 0;
     if (!blocked && p->state == PEER_UP && buf_len(&p->out) > 0) {
-        waits = !may_send(p->set);
+        waits = !granted && !may_send(p->set, budget_of(p));
         if (!waits && !send_all(p, &p->out))
             return false;
         blocked = !waits && buf_len(&p->out) > 0;
@@ -352,9 +415,11 @@ static bool flush(struct peer *p)
 static void on_pace(void *arg)
 {
     struct peers *s = arg;
+    /* Remote peers send together. Under a low limit the first would leave the others nothing until they time out. */
+    bool granted = may_send(s, &s->remote);
 
     for (struct peer *p = s->first; p != NULL; p = p->next)
-        if (p->state == PEER_UP && buf_len(&p->out) > 0 && !flush(p))
+        if (p->state == PEER_UP && buf_len(&p->out) > 0 && !flush(p, granted && peer_is_remote(p)))
             peer_drop(p);
 }
 
@@ -421,8 +486,7 @@ static int receive(struct peer *p)
 
         if (n <= 0)
             return n == 0 ? 0 : -ERR_CLOSED;
-        p->bytes += (uint64_t)n;
-        p->set->stats.bytes_in += (uint64_t)n;
+        count_bytes(p, 0, (uint64_t)n);
         while (p->state != PEER_DEAD && (rc = frame_reader_next(&p->in, &payload)) == 1)
             if ((rc = take(p, payload)) != 0)
                 return rc;
@@ -454,7 +518,7 @@ static void on_peer(void *arg, uint32_t events)
         log_limited(&p->set->format_log, LOG_WARN,
                     "closing the repair connection with %s: it sent an invalid message",
                     p->address);
-    if (rc != 0 || !flush(p)) {
+    if (rc != 0 || !flush(p, false)) {
         peer_drop(p);
         return;
     }
@@ -523,8 +587,7 @@ struct peers *peers_new(const struct peers_conf *conf, const struct peers_events
     s->conf = *conf;
     s->events = *events;
     s->loop = loop;
-    s->budget = 1 << 20;
-    s->tokens_us = clock_mono_us();
+    s->local = s->remote = (struct budget){.rate = 1 << 20, .tokens_us = clock_mono_us()};
     if (conf->listen_fd >= 0 &&
         loop_add(loop, &s->listener, conf->listen_fd, EPOLLIN, on_accept, s) != 0) {
         free(s);
@@ -535,6 +598,11 @@ struct peers *peers_new(const struct peers_conf *conf, const struct peers_events
 
 void peers_set_view(struct peers *s, const struct ring_view *view)
 {
+    struct datacenter_bytes traffic[LIMIT_DATACENTERS] = {{0}};
+
+    for (uint8_t site = 1; site < datacenter_count(view); site++)
+        traffic[site] = traffic_of(s, view->datacenters[site].id);
+    memcpy(s->traffic, traffic, sizeof traffic);
     s->view = view;
 }
 
@@ -556,6 +624,7 @@ struct peer *peers_call(struct peers *s, const struct member *m)
 
     if (p != NULL) {
         p->id = m->id;
+        p->datacenter = datacenter_of(s->view, m);
         snprintf(p->address, sizeof p->address, "%s", m->address);
     }
     return p;
@@ -569,6 +638,11 @@ const struct node_id *peer_id(const struct peer *p)
 bool peer_is_ours(const struct peer *p)
 {
     return p->ours;
+}
+
+bool peer_is_remote(const struct peer *p)
+{
+    return p->datacenter != 0;
 }
 
 uint64_t peer_bytes(const struct peer *p)

@@ -1,7 +1,8 @@
 /* Connections between the antientropyds of nodes: TCP to a member's repair_port, under TLS if the
  * cluster speaks it, authenticated as workers' links are. One connection is made to each member when
  * there is something to ask; who has called asks, the called answers. What is sent and received is
- * paid for out of a budget of bytes a second. Nothing here blocks. */
+ * paid for out of a budget of bytes a second. Other data centres have a second budget, for what is sent to them. Nothing
+ * here blocks. */
 #ifndef CLOCKWISE_ANTIENTROPYD_PEERS_H
 #define CLOCKWISE_ANTIENTROPYD_PEERS_H
 
@@ -56,6 +57,8 @@ void peer_drop(struct peer *p);
 const struct node_id *peer_id(const struct peer *p);
 /* Did we call? */
 bool peer_is_ours(const struct peer *p);
+/* Is it in another data centre? */
+bool peer_is_remote(const struct peer *p);
 /* Bytes sent and received so far. */
 uint64_t peer_bytes(const struct peer *p);
 /* Bytes of the message that was queued, or is being told, last. */
@@ -63,7 +66,11 @@ uint64_t peer_message_bytes(const struct peer *p);
 
 /* Bytes a second, from now on. */
 void peers_budget(struct peers *s, uint64_t bytes);
+void peers_remote_budget(struct peers *s, uint64_t bytes);
 void peers_stats(const struct peers *s, struct peers_stats *out);
+/* The bytes exchanged with the nodes of another data centre of the view. */
+void peers_datacenter_bytes(const struct peers *s, uint64_t datacenter, uint64_t *out,
+                            uint64_t *in);
 
 /* Call about once a second: strangers and the silent are dropped. */
 void peers_tick(struct peers *s);

@@ -1,6 +1,7 @@
 /* Whom to compare with when. Every partition is compared with every other replica once in
  * limits.repair_interval; of two replicas one begins, the other when it has not been heard of. What is
- * not whole, what moves and what is surplus begins by itself and at once. Runs in antientropyd. */
+ * not whole, what moves and what is surplus begins by itself and at once. This file schedules the peers in the local data
+ * centre, and datacenters.c the others. Runs in antientropyd. */
 #include "antientropyd/antientropyd.h"
 
 #include "base/clock.h"
@@ -126,6 +127,14 @@ static void find_failed(struct antientropyd *a)
 
 /* ---- what is due ---- */
 
+/* Has the vnode caught up with another data centre since it was last compared with this peer? */
+static bool passes_on(const struct antientropyd *a, uint32_t p, const struct node_id *peer)
+{
+    uint64_t caught_up_ms = remote_caught_up_ms(&a->remote, p);
+
+    return caught_up_ms != 0 && horizon_agreement(&a->vnodes.info[p].agreed, peer) < caught_up_ms;
+}
+
 /* Is it this node's turn to begin with this peer? */
 static bool begins_here(const struct antientropyd *a, uint32_t p, const struct vnode_info *v,
                         const struct vnode_peer *peer)
@@ -137,7 +146,7 @@ static bool begins_here(const struct antientropyd *a, uint32_t p, const struct v
 
     if (v->surplus || v->standing != STANDING_WHOLE || a->index.other[p].count > 0)
         return true;
-    if (lower == ((p & 1) == 0))
+    if (lower == ((p & 1) == 0) || passes_on(a, p, &peer->id))
         return true;
     return up_ms > patience && agreed + patience < now;
 }
@@ -200,7 +209,8 @@ static bool can_wait(const struct antientropyd *a, uint32_t p, const struct vnod
     if (since < a->change_since_ms)
         since = a->change_since_ms;
     return a->moving && !v->surplus && v->standing == STANDING_WHOLE &&
-           change_needs_ms(a, p) == 0 && since + patience > clock_wall_ms();
+           change_needs_ms(a, p) == 0 && !passes_on(a, p, &peer->id) &&
+           since + patience > clock_wall_ms();
 }
 
 /* Begin what is due of one partition. false: no more can be begun now. */
@@ -277,6 +287,7 @@ static void look(struct antientropyd *a)
 
     if (a->view.epoch == 0)
         return;
+    datacenters_begin_due(a);
     /* What has been begun with goes on first: its partitions are done one after the other, and what follows for each
      * of them does not come for all at once. */
     for (uint32_t p = 0; p < a->vnodes.partitions; p++)
@@ -352,14 +363,28 @@ bool round_gives_way(const struct antientropyd *a, uint32_t partition, const str
     return p != NULL && clock_mono_us() < p->slow_us;
 }
 
+void round_pass_on(struct antientropyd *a, uint32_t partition)
+{
+    struct vnode_info *v = &a->vnodes.info[partition];
+
+    for (uint8_t i = 0; i < v->peer_count; i++)
+        if (v->peer[i].failures == 0 && passes_on(a, partition, &v->peer[i].id))
+            v->peer[i].due_us = 0;
+}
+
+bool round_lacks(const struct antientropyd *a, uint32_t partition, const struct node_id *peer)
+{
+    uint64_t needs_ms = standing_needs_ms(a, partition);
+
+    return needs_ms != 0 && horizon_agreement(&a->vnodes.info[partition].taken, peer) <= needs_ms;
+}
+
 /* Is there something that it is compared for again at once? */
 static bool is_in_need(const struct antientropyd *a, uint32_t partition, const struct node_id *peer)
 {
-    const struct vnode_info *v = &a->vnodes.info[partition];
-    uint64_t needs_ms = standing_needs_ms(a, partition);
-
     /* A surplus vnode may have to give hints away before it can go. */
-    return v->surplus || (needs_ms != 0 && horizon_agreement(&v->taken, peer) <= needs_ms);
+    return a->vnodes.info[partition].surplus || round_lacks(a, partition, peer) ||
+           passes_on(a, partition, peer);
 }
 
 void round_agreed(struct antientropyd *a, uint32_t partition, const struct node_id *peer)

@@ -19,6 +19,12 @@ enum {
 
 /* ---- what the exchange asks of its host ---- */
 
+static void count_message(struct session *s)
+{
+    s->bytes += peer_message_bytes(s->peer);
+    s->turn.bytes += peer_message_bytes(s->peer);
+}
+
 static int host_send(void *arg, const struct repair *m)
 {
     struct session *s = arg;
@@ -27,7 +33,7 @@ static int host_send(void *arg, const struct repair *m)
         return -ERR_CLOSED;
     int rc = peer_send(s->peer, m);
 
-    s->turn.bytes += peer_message_bytes(s->peer);
+    count_message(s);
     return rc;
 }
 
@@ -110,11 +116,22 @@ static int host_objects(void *arg, uint32_t partition, struct position *cursor,
 
 /* ---- slots ---- */
 
-/* One exchange of a partition at a time: two at once would send the same things twice. Is there one already, so
- * that this member has to wait? */
-static bool has_to_wait(struct antientropyd *a, uint32_t partition, const struct node_id *member)
+static int first_slot(bool remote)
 {
-    for (int i = 0; i < SESSIONS; i++) {
+    return remote ? LOCAL_SESSIONS : 0;
+}
+
+static int end_of_slots(bool remote)
+{
+    return remote ? SESSIONS : LOCAL_SESSIONS;
+}
+
+/* One local and one remote exchange of a partition at a time: two of a kind would send the same things twice. Is there
+ * one already, so that this member has to wait? */
+static bool has_to_wait(struct antientropyd *a, uint32_t partition, const struct node_id *member,
+                        bool remote)
+{
+    for (int i = first_slot(remote); i < end_of_slots(remote); i++) {
         struct session *s = &a->sessions[i];
 
         if (s->state == SESSION_FREE || s->partition != partition)
@@ -125,14 +142,20 @@ static bool has_to_wait(struct antientropyd *a, uint32_t partition, const struct
     return false;
 }
 
-static struct session *take_slot(struct antientropyd *a, bool ours)
+static uint32_t concurrency(const struct antientropyd *a, bool remote)
 {
+    if (remote)
+        return datacenters_concurrency(a);
     /* Before each comparison buffers are copied or written back. A ring change at leisure spares clients more than one. */
-    uint32_t running = 0,
-             most = a->moving && !a->pace.quiet ? 1 : a->conf.limits.repair_concurrency;
+    return a->moving && !a->pace.quiet ? 1 : a->conf.limits.repair_concurrency;
+}
+
+static struct session *take_slot(struct antientropyd *a, bool ours, bool remote)
+{
+    uint32_t running = 0, most = concurrency(a, remote);
     struct session *s = NULL;
 
-    for (int i = 0; i < SESSIONS; i++) {
+    for (int i = first_slot(remote); i < end_of_slots(remote); i++) {
         running += a->sessions[i].state != SESSION_FREE && a->sessions[i].ours == ours;
         if (a->sessions[i].state == SESSION_FREE && (s == NULL || s->memory == NULL))
             s = &a->sessions[i];
@@ -155,9 +178,11 @@ static struct session *take_slot(struct antientropyd *a, bool ours)
     }
     s->owner = a;
     s->ours = ours;
+    s->remote = remote;
     s->peer = NULL;
     s->began_us = s->heard_us = clock_mono_us();
     s->turn = (struct turn){0};
+    s->bytes = 0;
     s->copies = false;
     return s;
 }
@@ -224,7 +249,7 @@ static void tell(struct session *s, const struct exchange_stats *stats, bool agr
     uint64_t mended = stats->news_here + stats->news_there + stats->dead;
     struct antientropyd *a = s->owner;
     const struct ring_view *v = &a->view;
-    uint16_t i = ring_find(v, &s->peer_id);
+    uint16_t i = ring_find_anywhere(v, &s->peer_id);
     const char *name = i == RING_NO_OWNER ? "?" : v->members[i].name;
 
     a->told.here += stats->news_here;
@@ -263,6 +288,20 @@ static bool only_gives(const struct antientropyd *a, uint32_t partition)
     return a->view.self == RING_NO_OWNER || !ring_keeps(&a->index, partition, a->view.self);
 }
 
+/* What may be too much for an overlay, the other replicas would find lacking once more. Where clients write so much
+ * that most differences are in flight, they will find some in any case. An empty tree gets no overlay at all, and a
+ * joining replica would be filled over the long distance again. */
+static bool needs_write_back(const struct session *s, const struct exchange_stats *stats,
+                             uint64_t bytes)
+{
+    if (s->vnode.root == 0 && stats->news_here > 0 &&
+        s->owner->view.datacenters[0].state == DATACENTER_JOINING)
+        return true;
+    /* Dozens of remote exchanges share a connection, and so its count of bytes. */
+    return (s->remote ? s->bytes : bytes) > LIMIT_OVERLAY / 2 &&
+           stats->news_here > stats->in_flight;
+}
+
 /* If the exchange is over, draw the conclusions. */
 static void settle(struct session *s)
 {
@@ -284,26 +323,30 @@ static void settle(struct session *s)
     tell(s, &stats, agreed);
     uint64_t bytes = s->peer == NULL ? 0 : peer_bytes(s->peer) - s->bytes_before;
 
-    change_received(a, s->partition, stats.news_here, bytes);
-    /* What may be too much for an overlay, the other replicas would find lacking once more. Where clients write so much
-     * that most differences are in flight, they will find some in any case. */
-    if (bytes > LIMIT_OVERLAY / 2 && stats.news_here > stats.in_flight)
+    if (!s->remote)
+        change_received(a, s->partition, stats.news_here, bytes);
+    if (needs_write_back(s, &stats, bytes))
         write_back(a, s->partition, true);
     if (error == -ERR_FORMAT && s->peer != NULL)
         peer_drop(s->peer);
     uint32_t partition = s->partition;
     struct repair_STATE_DONE vnode = s->vnode;
-    struct agreement with = {.peer = s->peer_id,
-                             .as_of_ms = exchange_as_of(s->exchange),
-                             .taken_until_ms = exchange_taken_until(s->exchange),
-                             .learned_ms = exchange_learned(s->exchange)};
+    struct agreement with = {
+        .peer = s->peer_id,
+        .as_of_ms = exchange_as_of(s->exchange),
+        .taken_until_ms = exchange_taken_until(s->exchange),
+        .learned_ms = exchange_learned(s->exchange),
+        .remote = s->remote,
+        .counts = remote_ended(&a->remote, &s->peer_id, s->exchange, datacenters_now())};
     bool ours = s->ours, gave = (s->mine.flags & EXCHANGE_SURPLUS) != 0;
 
     free_slot(s);
     /* To have given everything says nothing of a node that has become a replica meanwhile. */
     if (agreed && gave == only_gives(a, partition))
         standing_agreed(a, partition, &vnode, &with);
-    if (ours)
+    if (with.remote)
+        round_pass_on(a, partition);
+    else if (ours)
         round_ended(a, partition, &with.peer, true, agreed, error);
     else if (agreed)
         round_agreed(a, partition, &with.peer);
@@ -315,7 +358,7 @@ static void give_up(struct session *s, int error)
     struct antientropyd *a = s->owner;
     uint32_t partition = s->partition;
     struct node_id peer = s->peer_id;
-    bool ours = s->ours;
+    bool ours = s->ours, remote = s->remote;
 
     if (!ours && s->peer != NULL) {
         struct repair no = {.kind = REPAIR_OPENED,
@@ -324,7 +367,9 @@ static void give_up(struct session *s, int error)
         peer_send(s->peer, &no);
     }
     free_slot(s);
-    if (ours)
+    if (ours && remote)
+        remote_not_begun(&a->remote, partition, &peer, error, datacenters_now());
+    else if (ours)
         round_ended(a, partition, &peer, false, false, error);
 }
 
@@ -356,6 +401,7 @@ static void fill_side(struct session *s)
         s->mine.flags |= EXCHANGE_FULL;
     if (standing_doubts_clocks(a))
         s->mine.flags |= EXCHANGE_CLOCKS;
+    remote_describe(&a->remote, &s->peer_id, datacenters_now(), &s->mine);
 }
 
 /* What this node only keeps for others may still be written to, unless it has left the ring. A stale vnode
@@ -367,7 +413,7 @@ static bool is_worth_it(const struct session *s)
     bool closed = standing_has_left(a) || s->vnode.standing == STANDING_AWAY;
     uint64_t quiet_ms = closed ? 0 : a->conf.limits.surplus_after_ms;
 
-    return !s->ours || !v->surplus ||
+    return !s->ours || !v->surplus || s->remote ||
            (s->vnode.dirty_since == 0 && clock_wall_ms() >= s->vnode.last_write + quiet_ms);
 }
 
@@ -398,14 +444,19 @@ static bool is_behind(const struct session *s)
         return since != 0;
     if (!s->ours && s->open.since != 0 && since + s->open.since <= s->asked_ms)
         return true;
+    if (s->remote && s->owner->view.datacenters[0].state == DATACENTER_DRAINING &&
+        since <= remote_needs_ms(&s->owner->remote, s->partition, &s->peer_id) + 1)
+        return true;
     return both_whole(s) && since + FRESH_MS < s->asked_ms;
 }
 
 /* Of two replicas the one that lacks something begins, for only the initiator can tell until when it has what the other
- * had (core/antientropy/exchange.h). */
+ * had (core/antientropy/exchange.h). A joining replica may lack nothing of a local peer's, and wait for a remote one. */
 static bool is_to_begin(const struct antientropyd *a, const struct repair_OPEN *open,
                         const struct node_id *peer)
 {
+    if (!remote_founds_in_sync(&a->view) && !round_lacks(a, open->partition, peer))
+        return false;
     return open->since == 0 && (open->flags & EXCHANGE_WHOLE) != 0 &&
            standing_needs_ms(a, open->partition) != 0 && round_reaches(a, open->partition, peer);
 }
@@ -442,7 +493,7 @@ static void lay_over(struct session *s, struct slice buffered)
 /* An agreement has to be of later than the time until which something is needed. */
 static bool is_too_early(const struct session *s)
 {
-    return s->ours && standing_needs_ms(s->owner, s->partition) >= s->asked_ms &&
+    return s->ours && !s->remote && standing_needs_ms(s->owner, s->partition) >= s->asked_ms &&
            clock_mono_us() < s->began_us + WAIT_US;
 }
 
@@ -495,7 +546,7 @@ static void run(struct session *s)
     fill_side(s);
     s->state = SESSION_RUNNING;
     if (s->ours) {
-        uint16_t i = ring_find(&a->view, &s->peer_id);
+        uint16_t i = ring_find_anywhere(&a->view, &s->peer_id);
 
         s->peer = i == RING_NO_OWNER ? NULL : peers_call(a->peers, &a->view.members[i]);
         if (s->peer == NULL) {
@@ -513,6 +564,23 @@ static void run(struct session *s)
         look_at_clocks(s);
     }
     settle(s);
+}
+
+/* Why the vnode, as it is now, takes no part in the exchange; else 0. */
+static int refusal(const struct session *s)
+{
+    const struct antientropyd *a = s->owner;
+    int rc = 0;
+
+    if (s->remote && s->ours)
+        rc = remote_may_begin(&a->remote, s->partition) ? 0 : -ERR_AGAIN;
+    else if (s->remote)
+        rc = remote_admit(&a->remote, &s->peer_id, &s->open, datacenters_now());
+    else if (!s->ours && is_to_begin(a, &s->open, &s->peer_id))
+        rc = -ERR_NOTWHOLE;
+    if (rc == 0 && waits_for_hints(s))
+        rc = s->ours ? -ERR_AGAIN : -ERR_BUSY;
+    return rc;
 }
 
 static void on_state(void *arg, const struct repair *answer)
@@ -536,19 +604,15 @@ static void on_state(void *arg, const struct repair *answer)
         give_up(s, -ERR_BUSY);
         return;
     }
-    if (v->agreed.vnode != s->vnode.vnode)
-        vnodes_heard(v, s->vnode.vnode);
-    v->standing = s->vnode.standing;
-    if (v->surplus && v->generation != s->vnode.generation) {
+    standing_note(a, s->partition, s->vnode.vnode, s->vnode.standing);
+    if (v->surplus && !s->remote && v->generation != s->vnode.generation) {
         horizon_reset(&v->agreed, s->vnode.vnode);
         v->generation = s->vnode.generation;
     }
-    if (!s->ours && is_to_begin(a, &s->open, &s->peer_id)) {
-        give_up(s, -ERR_NOTWHOLE);
-        return;
-    }
-    if (waits_for_hints(s)) {
-        give_up(s, s->ours ? -ERR_AGAIN : -ERR_BUSY);
+    int rc = refusal(s);
+
+    if (rc != 0) {
+        give_up(s, rc);
         return;
     }
     if (!s->copies && wants_overlay(s)) {
@@ -609,10 +673,11 @@ static int ask_state(struct session *s)
 int session_begin(struct antientropyd *a, uint32_t partition, uint16_t member)
 {
     const struct node_id *id = &a->view.members[member].id;
+    bool remote = datacenter_is_remote(&a->view, member);
 
-    if (has_to_wait(a, partition, id))
+    if (has_to_wait(a, partition, id, remote))
         return -ERR_AGAIN;
-    struct session *s = take_slot(a, true);
+    struct session *s = take_slot(a, true, remote);
 
     if (s == NULL)
         return -ERR_BUSY;
@@ -642,17 +707,21 @@ static int serve(struct antientropyd *a, struct peer *p, const struct repair_OPE
         if (a->sessions[i].state != SESSION_FREE && a->sessions[i].peer == p &&
             !a->sessions[i].ours && a->sessions[i].open.exchange == m->exchange)
             return -ERR_FORMAT; /* its number is in use */
-    if (is_to_begin(a, m, peer_id(p)))
+    bool remote = peer_is_remote(p);
+
+    if (!remote && is_to_begin(a, m, peer_id(p)))
         return refuse(p, m, -ERR_NOTWHOLE);
-    bool later =
-        has_to_wait(a, m->partition, peer_id(p)) || round_gives_way(a, m->partition, peer_id(p));
-    struct session *s = later ? NULL : take_slot(a, false);
+    bool later = has_to_wait(a, m->partition, peer_id(p), remote) ||
+                 round_gives_way(a, m->partition, peer_id(p));
+    struct session *s = later ? NULL : take_slot(a, false, remote);
 
     if (s == NULL)
         return refuse(p, m, -ERR_BUSY);
     s->partition = m->partition;
     s->peer_id = *peer_id(p);
     s->open = *m;
+    exchange_progress_copy(&s->open_progress, m->progress);
+    s->open.progress = slice_of(s->open_progress.bytes, s->open_progress.len);
     s->peer = p;
     int rc = ask_state(s);
 
@@ -677,7 +746,7 @@ int session_message(void *arg, struct peer *p, const struct repair *m)
         if (s->state != SESSION_RUNNING || s->peer != p || exchange_number(s->exchange) != number)
             continue;
         s->heard_us = clock_mono_us();
-        s->turn.bytes += peer_message_bytes(p);
+        count_message(s);
         if (exchange_waits_for_worker(s->exchange) && m->kind != REPAIR_CLOSE)
             return -ERR_FORMAT;
         int rc = exchange_receive(s->exchange, m);
@@ -725,15 +794,32 @@ static void give_way(struct session *s, uint64_t us)
     round_give_way(a, partition, &peer, us);
 }
 
+void session_view(struct antientropyd *a)
+{
+    for (int i = first_slot(true); i < end_of_slots(true); i++) {
+        struct session *s = &a->sessions[i];
+
+        if (s->state != SESSION_RUNNING || s->peer == NULL)
+            continue;
+        uint16_t member = ring_find_anywhere(&a->view, &s->peer_id);
+
+        if (member == RING_NO_OWNER || a->view.members[member].state == MEMBER_FAULTY)
+            peer_drop(s->peer);
+    }
+}
+
 void session_tick(struct antientropyd *a)
 {
     uint64_t now = clock_mono_us();
-    struct turn_rule rule =
+    struct turn_rule local_rule =
         turn_rule(a->conf.limits.repair_interval_ms, a->conf.limits.repair_bandwidth_bytes,
                   a->conf.limits.repair_concurrency);
+    struct turn_rule remote_rule = turn_rule(a->conf.limits.repair_interval_ms,
+                                             datacenters_bandwidth(a), datacenters_concurrency(a));
 
     for (int i = 0; i < SESSIONS; i++) {
         struct session *s = &a->sessions[i];
+        struct turn_rule rule = s->remote ? remote_rule : local_rule;
 
         if (s->state == SESSION_RUNNING &&
             turn_is_over(&s->turn, &rule, !exchange_waits_for_worker(s->exchange))) {

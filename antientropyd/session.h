@@ -12,7 +12,11 @@
 
 struct antientropyd;
 
-#define SESSIONS 128 /* of both kinds */
+/* Remote exchanges have sessions of their own, so that a cut holds up no local one. */
+#define LOCAL_SESSIONS 128 /* begun here or by others */
+#define REMOTE_CONCURRENCY                                                                         \
+    32 /* begun here: each has one request in flight, and waits a round trip for it */
+#define SESSIONS (LOCAL_SESSIONS + 3 * REMOTE_CONCURRENCY)
 
 enum session_state {
     SESSION_FREE,
@@ -24,6 +28,7 @@ struct session {
     struct antientropyd *owner;
     enum session_state state;
     bool ours;   /* begun here */
+    bool remote; /* the peer is in another data centre */
     bool copies; /* the worker is asked for its write buffer as well */
     uint32_t partition;
     uint16_t member; /* of the view when it began */
@@ -32,10 +37,12 @@ struct session {
     struct exchange *exchange; /* kept from one use to the next */
     void *memory;
     struct exchange_side mine;
-    struct repair_STATE_DONE vnode; /* as told at the beginning; borrowed slices none */
-    struct repair_OPEN open;        /* of the other side, which has begun */
-    struct loop_timer again;        /* to ask for the state once more */
+    struct repair_STATE_DONE vnode;         /* as told at the beginning; borrowed slices none */
+    struct repair_OPEN open;                /* of the other side, which has begun */
+    struct exchange_progress open_progress; /* what open.progress points to */
+    struct loop_timer again;                /* to ask for the state once more */
     uint64_t began_us, asked_ms, heard_us, bytes_before;
+    uint64_t bytes; /* of its own messages */
     struct turn turn;
     struct overlay overlay;
 };
@@ -48,6 +55,9 @@ int session_begin(struct antientropyd *a, uint32_t partition, uint16_t member);
 int session_message(void *arg, struct peer *p, const struct repair *m);
 /* Its connection is gone. */
 void session_peer_lost(void *arg, struct peer *p);
+
+/* Give up the exchanges with remote nodes that a new view lacks or calls faulty. */
+void session_view(struct antientropyd *a);
 
 /* Give up what has been silent for too long, and what is slow while others wait. Once a second. */
 void session_tick(struct antientropyd *a);

@@ -26,12 +26,22 @@ static void on_done(void *arg, const struct repair *answer)
     (void)answer; /* what came of it shows in the next STATE */
 }
 
+void standing_note(struct antientropyd *a, uint32_t partition, uint64_t vnode, uint8_t standing)
+{
+    struct vnode_info *v = &a->vnodes.info[partition];
+
+    if (v->agreed.vnode != vnode)
+        vnodes_heard(v, vnode);
+    v->standing = standing;
+    remote_heard(&a->remote, partition, vnode, (enum standing)standing);
+}
+
 static void ask_whole(struct antientropyd *a, uint32_t p, uint64_t vnode)
 {
     struct repair m = {.kind = REPAIR_SET_WHOLE, .u.SET_WHOLE = {.partition = p, .vnode = vnode}};
 
     if (local_ask(a->local, p, &m, on_done, NULL) == 0)
-        a->vnodes.info[p].standing = STANDING_WHOLE;
+        standing_note(a, p, vnode, STANDING_WHOLE);
     a->told.made_whole = true;
     counter_add(a->counters, CTR_repair_made_whole, 1);
 }
@@ -73,7 +83,7 @@ void standing_clocks(struct antientropyd *a, uint32_t partition, uint64_t vnode,
                      const struct node_id *peer, enum exchange_clocks clocks)
 {
     uint64_t now = clock_mono_us();
-    uint16_t i = ring_find(&a->view, peer);
+    uint16_t i = ring_find_anywhere(&a->view, peer);
 
     if (clocks == EXCHANGE_CLOCKS_RIGHT)
         return;
@@ -95,6 +105,7 @@ static void watch_clock(struct antientropyd *a)
         return;
     doubt_clocks(a);
     a->change_since_ms = a->clocks_ms;
+    remote_clock_set(&a->remote, datacenters_now());
     for (uint32_t p = 0; p < a->vnodes.partitions; p++) {
         struct vnode_info *v = &a->vnodes.info[p];
 
@@ -104,16 +115,14 @@ static void watch_clock(struct antientropyd *a)
     }
 }
 
-static void move_horizon(struct antientropyd *a, uint32_t p, const struct repair_STATE_DONE *vnode,
-                         const struct ring_walk *walk)
+static void move_horizon(struct antientropyd *a, uint32_t p, const struct repair_STATE_DONE *vnode)
 {
     const struct vnode_info *v = &a->vnodes.info[p];
     uint64_t horizon = vnode->horizon;
     /* A horizon is a wall time: it takes agreements of when clocks were right. */
     uint64_t since = vnode->late > a->clocks_ms ? vnode->late : a->clocks_ms;
 
-    if (!horizon_move(&v->agreed, &a->view, walk, a->conf.limits.hint_age_ms, clock_wall_ms(),
-                      since, &horizon))
+    if (!remote_move_horizon(&a->remote, p, &v->agreed, clock_wall_ms(), since, &horizon))
         return;
     /* Each costs a commit: not where there is nothing to purge. */
     if (vnode->tombstones != 0 || horizon >= vnode->horizon + LATE_HORIZON_MS)
@@ -126,7 +135,7 @@ static void ask_drop(struct antientropyd *a, uint32_t p, const struct repair_STA
         .kind = REPAIR_DROP_VNODE,
         .u.DROP_VNODE = {.partition = p, .vnode = vnode->vnode, .generation = vnode->generation}};
 
-    if (vnode->hints != 0 || vnode->dirty_since != 0)
+    if (vnode->hints != 0 || vnode->dirty_since != 0 || !remote_allows_drop(&a->remote, p))
         return;
     vnodes_close(&a->vnodes, p);
     if (local_ask(a->local, p, &m, on_done, NULL) == 0)
@@ -168,10 +177,11 @@ static void review(struct antientropyd *a, uint32_t p, const struct repair_STATE
         return;
     if (vnode->standing != STANDING_WHOLE) {
         /* What the others had only in their write buffers was not compared. */
-        if (horizon_complete(&v->taken, &a->view, walk, v->heard_ms, false))
+        if (horizon_complete(&v->taken, &a->view, walk, v->heard_ms, false) &&
+            remote_allows_in_sync(&a->remote, p))
             ask_whole(a, p, vnode->vnode);
     } else if (a->index.other[p].count == 0) {
-        move_horizon(a, p, vnode, walk);
+        move_horizon(a, p, vnode);
     }
 }
 
@@ -188,12 +198,16 @@ void standing_agreed(struct antientropyd *a, uint32_t partition,
 
     if (v->agreed.vnode != vnode->vnode || with->as_of_ms > clock_wall_ms())
         return; /* of another vnode, or by a clock that has been set back meanwhile */
-    horizon_agreed(&v->agreed, vnode->vnode, &with->peer, with->as_of_ms);
-    horizon_agreed(&v->taken, vnode->vnode, &with->peer, with->taken_until_ms);
+    if (!with->remote && (with->counts || v->surplus))
+        horizon_agreed(&v->agreed, vnode->vnode, &with->peer, with->as_of_ms);
+    if (!with->remote)
+        horizon_agreed(&v->taken, vnode->vnode, &with->peer, with->taken_until_ms);
     if (with->learned_ms > vnode->horizon)
         ask_horizon(a, partition, vnode->vnode, with->learned_ms, 0);
     change_agreed(a, partition);
-    review(a, partition, vnode);
+    /* Whether a surplus vnode may go is decided when its generation has just been compared with the local peers'. */
+    if (!with->remote || !v->surplus)
+        review(a, partition, vnode);
 }
 
 /* Nobody to compare with. Without other replicas there is nothing that it could lack; and one that was
@@ -206,13 +220,12 @@ void standing_heard(struct antientropyd *a, uint32_t partition,
 
     if (v->suspect)
         verify_suspects(a, partition, vnode->vnode);
-    if (v->agreed.vnode != vnode->vnode)
-        vnodes_heard(v, vnode->vnode);
-    v->standing = vnode->standing;
+    standing_note(a, partition, vnode->vnode, vnode->standing);
     if (v->peer_count == 0 || vnode->standing == STANDING_WHOLE) {
         review(a, partition, vnode);
     } else if (vnode->standing == STANDING_AWAY && a->touch_known &&
-               a->seen_epoch == a->view.epoch && clock_mono_us() - a->started_us > ALONE_US) {
+               a->seen_epoch == a->view.epoch && clock_mono_us() - a->started_us > ALONE_US &&
+               remote_allows_in_sync(&a->remote, partition)) {
         log_notice("partition %u: no other replica is reachable; serving from this one, which may "
                    "be stale",
                    partition);

@@ -65,7 +65,7 @@ struct repair_datacenters {
     struct repair_datacenter {
         uint64_t id;
         /* The age of the oldest sync time with a replica there, which holds tombstone removal back. Without a sync time,
-         * it counts from when this process first saw the data centre. */
+         * it counts from when this process first knew of that replica. */
         uint64_t sync_age_ms;
         uint64_t bytes_out, bytes_in; /* since this process started */
     } remote[LIMIT_DATACENTERS - 1];

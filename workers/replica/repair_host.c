@@ -120,6 +120,8 @@ static void tell_state(struct worker *w, const struct repair_STATE *m, struct re
     struct store_vnode_state s = {0};
     int rc = store_vnode_state(w->store, m->partition, &s);
 
+    if (rc == -ERR_NOTFOUND && w->view.epoch == 0)
+        rc = -ERR_UNAVAILABLE; /* it may exist: vnodes are opened with the first ring */
     *answer = (struct repair){.kind = REPAIR_STATE_DONE,
                               .u.STATE_DONE = {.request = m->request,
                                                .status = (uint32_t)-rc,

@@ -4,6 +4,7 @@
 #include "base/clock.h"
 #include "base/err.h"
 #include "base/log.h"
+#include "core/antientropy/remote.h"
 #include "store/store.h"
 #include "workers/replica/handoff_host.h"
 #include "workers/worker.h"
@@ -77,7 +78,7 @@ bool vnode_host_make(struct worker *w, const struct ring_view *v, bool first)
     }
     if (h->count == 0 && founded)
         return false;
-    store_set_founding(w->store, !founded && v->epoch == 1);
+    store_set_founding(w->store, !founded && v->epoch == 1 && remote_founds_in_sync(v));
     if (aside_run(&h->maker, make, on_made, w) != 0)
         on_made(w, make(w)); /* without a thread the loop waits */
     return true;
@@ -150,8 +151,12 @@ static void open_one(struct worker *w, uint32_t partition)
     if (rc == 0)
         w->vnodes.requested[partition] = REQUEST_NONE;
 
-    /* One that this node is no replica for any more, or not yet, is not written to with the others. */
-    if (rc == 0 && !keeps && store_standing(w->store, partition, &horizon_ms) == STANDING_WHOLE)
+    /* One that this node is no replica for any more, or not yet, is not written to with the others. In a data centre
+     * that waits to join, a watermark from an earlier life would declare the cluster's data dead. */
+    bool lacks_writes = !keeps || w->view.datacenters[0].state == DATACENTER_WAITING;
+
+    if (rc == 0 && lacks_writes &&
+        store_standing(w->store, partition, &horizon_ms) == STANDING_WHOLE)
         store_set_standing(w->store, partition, store_vnode_id(w->store, partition),
                            STANDING_MISSING);
 

@@ -34,7 +34,7 @@ void vnode_host_fini(struct worker *w);
 /* Begin to make the vnodes that this view, and w->ring_index of it, want of this worker and that are not there. false:
  * there is nothing to make. Afterwards worker_turn_made() is called. `first`: this is the first ring that the worker sees; it does
  * not act by it yet, so that it has all its vnodes when it does. The vnodes of a ring that is being founded lack
- * nothing. (Nodes that lost their data come back under a new id, and so with a later epoch.) That all of them have been
+ * nothing, unless its data centre has yet to join. (Nodes that lost their data come back under a new id, and so with a later epoch.) That all of them have been
  * made is noted: a node may be killed before. */
 bool vnode_host_make(struct worker *w, const struct ring_view *v, bool first);
 
