@@ -4,6 +4,7 @@
 #include "base/table.h"
 #include "conf/conf_sizing.h"
 #include "gossipd/admin.h"
+#include "gossipd/admin_datacenter.h"
 #include "gossipd/health/admin_database.h"
 #include "gossipd/health/admin_group_show.h"
 #include "gossipd/health/admin_moves.h"
@@ -76,6 +77,11 @@ void admin_describe(struct gossipd *g, const struct ring_change *c, char *out, s
         return;
     case RING_WEIGHT:
         snprintf(out, size, "weight of %s: %u", node, c->weight);
+        return;
+    case RING_JOIN_DATACENTER:
+    case RING_LEAVE_DATACENTER:
+    case RING_REMOVE_DATACENTER:
+        admin_datacenter_describe(g, c, out, size);
         return;
     }
     snprintf(out, size, "?");

@@ -3,7 +3,9 @@
 #include "base/err.h"
 #include "base/json.h"
 #include "base/log.h"
+#include "core/ring/datacenter.h"
 #include "gossipd/admin.h"
+#include "gossipd/admin_datacenter.h"
 #include "gossipd/admin_shard.h"
 #include "gossipd/health/admin_database.h"
 #include "gossipd/health/admin_group_show.h"
@@ -91,6 +93,9 @@ static bool find(const struct request *r, const char *text, struct node_id *id)
     }
     if (found > 1)
         return fail(r, "'%s' matches more than one member: use the node ID", text);
+    if (found == 1 && member_is_remote(m, member_find(m, id)))
+        return fail(r, "%s is in data centre %s, which has its own ring: ask a node there", text,
+                    member_find(m, id)->m.datacenter);
     if (found == 1)
         return true;
     return node_id_parse(id, text) == 0
@@ -189,6 +194,8 @@ static bool find_joiner(const struct request *r, const char *text, struct node_i
     bool found = find(&silent, text, id);
     if (quiet != NULL)
         fclose(quiet);
+    if (!found && member_find(&g->members, id) != NULL)
+        return find(r, text, id); /* it says why */
     const struct member_row *row = found ? member_find(&g->members, id) : NULL;
     if (row != NULL && was_in_ring(g, id))
         return true; /* the plan will say why not */
@@ -255,6 +262,9 @@ static bool explain(const struct request *r, int rc, const struct ring_change *l
     case ERR_INVAL:
         return fail(r, "%s%sthe node is already leaving or removed, or the weight is out of range",
                     what, sep);
+    case ERR_BUSY:
+        return fail(r, "a change of a data centre needs a plan of its own: commit or clear what is "
+                       "staged first");
     case ERR_LIMIT:
         return fail(r, "%s%stoo many members or staged changes", what, sep);
     case ERR_UNAVAILABLE:
@@ -343,10 +353,47 @@ static bool verb_weight(const struct request *r)
     return find(r, r->words->at[1], &c.node) && stage(r, &c);
 }
 
+static bool stage_datacenter(const struct request *r, enum ring_change_kind kind)
+{
+    struct ring_change c;
+
+    return admin_datacenter_change(r->g, kind, r->words->at[1], &c, r->out) && stage(r, &c);
+}
+
+static bool verb_join_datacenter(const struct request *r)
+{
+    return stage_datacenter(r, RING_JOIN_DATACENTER);
+}
+
+static bool verb_leave_datacenter(const struct request *r)
+{
+    return stage_datacenter(r, RING_LEAVE_DATACENTER);
+}
+
+static bool verb_remove_datacenter(const struct request *r)
+{
+    return stage_datacenter(r, RING_REMOVE_DATACENTER);
+}
+
+static bool commit_datacenter(const struct request *r, uint64_t id)
+{
+    struct datacenter_plan plan;
+
+    if (!admin_datacenter_commit(r->g, id, &plan, r->out))
+        return false;
+    log_notice("committed plan %s", r->words->at[1]);
+    return say(
+        r, "committed: data centre %s is %s. Follow the progress with: clockwise cluster status",
+        plan.entry.name, datacenter_state_name(plan.entry.state));
+}
+
 static bool verb_plan(const struct request *r)
 {
     const struct member_staged *s = &r->g->change->staged;
     struct member_plan plan;
+
+    if (member_datacenter_is_changed_by(s->list, s->count))
+        return admin_datacenter_plan(r->g, r->words->json, r->out);
     int rc = member_plan_changes(&r->g->members, s->list, s->count, &plan);
 
     if (rc != 0)
@@ -378,6 +425,8 @@ static bool verb_commit(const struct request *r)
 
     if (*end != 0 || end == r->words->at[1])
         return fail(r, "'%s' is not a plan ID: clockwise cluster plan prints it", r->words->at[1]);
+    if (member_datacenter_is_changed_by(before.list, before.count))
+        return commit_datacenter(r, id);
     int rc = member_commit(&r->g->members, id, &plan);
     if (rc == -ERR_STALE)
         return fail(r,
@@ -536,6 +585,9 @@ static const struct verb {
     {"replace", 3, 3, verb_replace, false},
     {"force-remove", 2, 2, verb_remove, false},
     {"weight", 3, 3, verb_weight, false},
+    {"join-datacenter", 2, 2, verb_join_datacenter, false},
+    {"leave-datacenter", 2, 2, verb_leave_datacenter, false},
+    {"force-remove-datacenter", 2, 2, verb_remove_datacenter, false},
     {"plan", 1, 1, verb_plan, true},
     {"commit", 2, 2, verb_commit, false},
     {"clear", 1, 1, verb_clear, false},
@@ -571,8 +623,9 @@ bool admin_run(struct gossipd *g, struct admin_request *request, FILE *out)
 
     if (verb == NULL)
         return fail(&r,
-                    "unknown verb '%s': use join, leave, replace, force-remove, weight, plan, "
-                    "commit, clear, force-recover, status, databases, health or safe-to-stop",
+                    "unknown verb '%s': use join, leave, replace, force-remove, weight, "
+                    "join-datacenter, leave-datacenter, force-remove-datacenter, plan, commit, "
+                    "clear, force-recover, status, databases, health or safe-to-stop",
                     w->at[0]);
     if (w->count < verb->least || w->count > verb->most)
         return fail(&r, "wrong number of arguments for %s", verb->name);

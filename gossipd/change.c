@@ -35,8 +35,7 @@ void gossipd_map_workers(struct gossipd *g)
     }
 }
 
-/* Does every worker of this node act by the view that was published last? */
-static bool workers_follow(struct gossipd *g)
+bool gossipd_workers_follow(struct gossipd *g)
 {
     gossipd_map_workers(g);
     for (uint32_t i = 0; i < g->conf.node.workers; i++) {
@@ -49,8 +48,7 @@ static bool workers_follow(struct gossipd *g)
     return true;
 }
 
-/* What antientropyd has copied for the document in force, or NULL. */
-static const uint8_t *copied(struct gossipd *g)
+const struct repair_copied *gossipd_copied(struct gossipd *g)
 {
     struct change_watch *c = &g->watch;
 
@@ -63,20 +61,12 @@ static const uint8_t *copied(struct gossipd *g)
         c->copied.epoch != g->members.ring.epoch ||
         !node_id_equal(&c->copied.proposer, &g->members.ring.proposer))
         return NULL;
-    return c->copied.step;
+    return &c->copied;
 }
 
-/* What a node that has left still has to give: hints, and vnodes that not everybody they belong to is
- * known to have. */
-struct burden {
-    uint64_t hints;
-    uint32_t vnodes;
-};
-
-/* false: not known now. */
-static bool still_held(struct gossipd *g, struct burden *out)
+bool gossipd_still_held(struct gossipd *g, struct gossipd_burden *out)
 {
-    *out = (struct burden){0};
+    *out = (struct gossipd_burden){0};
     for (uint32_t i = 0; i < g->conf.node.workers; i++) {
         const struct worker_seg *w = &g->watch.workers[i];
 
@@ -97,7 +87,7 @@ static bool still_held(struct gossipd *g, struct burden *out)
 
 #define LEFT_NAME "left" /* a file in the data directory */
 
-static _Noreturn void refuse_spent_id(struct gossipd *g, const char *how)
+_Noreturn void gossipd_refuse_id(struct gossipd *g, const char *how)
 {
     groups_warn_of_keys(g);
     child_status(&g->child, "this node %s", how);
@@ -113,10 +103,10 @@ void gossipd_refuse_spent_id(struct gossipd *g)
 
     file_path(path, "%s/" LEFT_NAME, g->conf.node.data_dir);
     if (file_exists(path))
-        refuse_spent_id(g, "has left the ring");
+        gossipd_refuse_id(g, "has left the ring");
 }
 
-static _Noreturn void leave(struct gossipd *g)
+_Noreturn void gossipd_leave(struct gossipd *g)
 {
     int rc = file_replace(g->conf.node.data_dir, LEFT_NAME, slice_str(""));
 
@@ -158,7 +148,7 @@ static void look_at_self(struct gossipd *g)
     const struct member_ring *r = &g->members.ring;
     uint16_t self = g->view.self;
     uint64_t now = loop_now_us(g->loop);
-    struct burden held = {0};
+    struct gossipd_burden held = {0};
 
     if (self < r->count && !r->left[self]) {
         c->awaited_us = r->written_off[self] ? 0 : now;
@@ -175,13 +165,13 @@ static void look_at_self(struct gossipd *g)
     if (c->awaited_us != 0 && now < c->awaited_us + SPREAD_US)
         return;
     if (r->going[self] == MEMBER_GONE && (!c->replaced_alive || drained))
-        refuse_spent_id(g, "was removed from the ring by an administrator");
-    if (!workers_follow(g) || !still_held(g, &held) || held.hints + held.vnodes > 0)
+        gossipd_refuse_id(g, "was removed from the ring by an administrator");
+    if (!gossipd_workers_follow(g) || !gossipd_still_held(g, &held) || held.hints + held.vnodes > 0)
         c->drained_us = 0;
     else if (c->drained_us == 0)
         c->drained_us = now;
     else if (drained)
-        leave(g);
+        gossipd_leave(g);
     child_status(&g->child, "has left the ring; %llu hints and %u vnodes to hand off",
                  (unsigned long long)held.hints, held.vnodes);
 }
@@ -329,10 +319,12 @@ static uint64_t go_on(struct gossipd *g)
         c->waits = true;
         publish_phases(g);
     }
-    bool follow = workers_follow(g);
+    bool follow = gossipd_workers_follow(g);
     if (c->waits && !follow && now + FOLLOW_US < c->look_us)
         return now + FOLLOW_US;
-    if (c->waits && member_change_step(&g->members, follow ? &g->view : NULL, copied(g)))
+    const struct repair_copied *copied = c->waits ? gossipd_copied(g) : NULL;
+    if (c->waits && member_change_step(&g->members, follow ? &g->view : NULL,
+                                       copied != NULL ? copied->step : NULL))
         gossipd_changed(g, true);
     c->waits = false;
     return c->look_us;
@@ -351,6 +343,7 @@ void gossipd_change_step(struct gossipd *g)
     say_lost(g);
     measure(g);
     look_at_self(g);
+    datacenters_step(g);
     if (ring_change_is_open(&g->view) && !gossipd_is_unsaved(g))
         next = go_on(g);
     loop_arm(g->loop, &g->watch.timer, next, on_timer, g);

@@ -4,6 +4,7 @@
 
 #include "conf/conf.h"
 #include "core/member/member_change.h"
+#include "gossipd/datacenters.h"
 #include "gossipd/groups.h"
 #include "gossipd/member_log.h"
 #include "gossipd/packet.h"
@@ -52,6 +53,7 @@ struct gossipd {
     void *member_memory;
     struct member_change *change;
     struct change_watch watch;
+    struct datacenter_watch datacenters;
     struct admin_set *admin;
     struct verdict_table verdicts;
     struct stream_set *streams;
@@ -123,6 +125,20 @@ void gossipd_map_workers(struct gossipd *g);
 
 /* change.c: go on with a change of the ring, as far as workers and antientropyd have come; again by itself. */
 void gossipd_change_step(struct gossipd *g);
+/* Does every worker of this node act by the view that was published last? */
+bool gossipd_workers_follow(struct gossipd *g);
+/* What antientropyd has copied for the document in force, or NULL. */
+const struct repair_copied *gossipd_copied(struct gossipd *g);
+/* What a node that has left still has to give: hints, and vnodes that not everybody they belong to is
+ * known to have. false: not known now. */
+struct gossipd_burden {
+    uint64_t hints;
+    uint32_t vnodes;
+};
+bool gossipd_still_held(struct gossipd *g, struct gossipd_burden *out);
+/* Exit for good: after handing everything off, or because of what "this node" `how`. */
+_Noreturn void gossipd_leave(struct gossipd *g);
+_Noreturn void gossipd_refuse_id(struct gossipd *g, const char *how);
 /* Has this node left the ring in an earlier run? Says so and exits. */
 void gossipd_refuse_spent_id(struct gossipd *g);
 

@@ -315,6 +315,12 @@ bool groups_describe(const struct gossipd *g, char *text, size_t size)
                  "them, or see clockwise cluster force-recover");
         return false;
     }
+    if (g->members.ring.datacenter.added && g->members.ring.founding.id == 0) {
+        snprintf(text, size, "waiting for %s",
+                 g->view.remote_datacenters > 0 ? "the first data centre"
+                                                : "this data centre to join the cluster");
+        return false;
+    }
     for (unsigned why = FOUNDING_WAITS_PROTOCOL; why <= FOUNDING_WAITS_ANSWER; why++) {
         if (name_members(g, (enum founding_wait)why, names, sizeof names) > 0) {
             snprintf(text, size, "waiting for %s %s", names, awaited[why]);

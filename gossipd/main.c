@@ -272,7 +272,8 @@ static void append(void *arg, const struct gossip *m)
 {
     struct telling *t = arg;
 
-    if ((m->kind == GOSSIP_RING || m->kind == GOSSIP_STEPS) && gossipd_is_unsaved(t->g))
+    if ((m->kind == GOSSIP_RING || m->kind == GOSSIP_STEPS || m->kind == GOSSIP_DATACENTERS) &&
+        gossipd_is_unsaved(t->g))
         return; /* soon */
     if (t->rc == 0 && buf_len(t->out) == 0)
         t->rc = packet_begin(&t->g->box, t->out);
@@ -319,6 +320,7 @@ static void fill_self(struct gossipd *g, const struct node_view *node, const cha
     self->id = node->id;
     snprintf(self->name, sizeof self->name, "%s", c->node.name);
     snprintf(self->zone, sizeof self->zone, "%s", c->node.zone);
+    snprintf(self->datacenter, sizeof self->datacenter, "%s", c->node.datacenter);
     snprintf(self->address, sizeof self->address, "%.63s", address);
     self->port = (uint16_t)c->node.port;
     self->worker_port = (uint16_t)c->node.worker_port;
@@ -393,6 +395,7 @@ static void open_members(struct gossipd *g, const char *address)
                 slice_str(g->conf.cluster.secret));
     use_secrets(g);
     gossipd_load(g);
+    datacenters_open(g);
     groups_open(g);
     shards_open(g);
     member_log_init(&g->member_log, &g->members, clock_mono_us());

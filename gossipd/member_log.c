@@ -2,6 +2,7 @@
 #include "gossipd/member_log.h"
 
 #include "base/check.h"
+#include "core/member/member_datacenter.h"
 #include "gossipd/warnings.h"
 
 #include <stdio.h>
@@ -53,6 +54,6 @@ void member_log_update(struct member_log *log, const struct membership *m, uint6
         const struct member *who = &m->row[i].m;
 
         if (who->state != log->row[i].state || !node_id_equal(&who->id, &log->row[i].id))
-            log_change(&log->row[i], who, member_in_ring(m, &who->id), now_us);
+            log_change(&log->row[i], who, member_in_any_ring(m, &who->id), now_us);
     }
 }

@@ -3,6 +3,7 @@
 
 #include "base/clock.h"
 #include "base/err.h"
+#include "core/member/member_datacenter.h"
 #include "gossipd/gossipd.h"
 #include "gossipd/seed_probe.h"
 #include "gossipd/split.h"
@@ -342,7 +343,7 @@ static bool is_silent(const struct membership *m, const struct member_endpoint *
 {
     const struct member_row *row = member_find_place(m, seed->address, seed->port);
 
-    return row == NULL || (row->m.state >= MEMBER_FAULTY && !member_in_ring(m, &row->m.id));
+    return row == NULL || (row->m.state >= MEMBER_FAULTY && !member_in_any_ring(m, &row->m.id));
 }
 
 void seeds_tick(struct gossipd *g)

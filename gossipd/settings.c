@@ -3,6 +3,7 @@
 
 #include "base/err.h"
 #include "base/hash.h"
+#include "core/member/member_datacenter.h"
 #include "gossipd/gossipd.h"
 
 #include <stdio.h>
@@ -216,6 +217,7 @@ struct difference {
     char text[WARNING_TEXT - 256];
     size_t len;
     unsigned count, named;
+    bool remote; /* the other node is in another data centre */
 };
 
 static bool find_setting(struct slice text, struct slice key, struct slice *value)
@@ -231,10 +233,29 @@ static bool find_setting(struct slice text, struct slice key, struct slice *valu
     return false;
 }
 
+/* A [cluster] key that only one side has is new in one build, and is no difference. */
+static bool is_prefix(struct slice key)
+{
+    return key.len > 0 && key.data[0] == '[';
+}
+
+/* Each data centre has its own quorums. */
+static bool is_quorum(struct slice key)
+{
+    static const char *const keys[] = {"n", "r", "w", "pr", "pw", "dw"};
+
+    for (size_t i = 0; i < sizeof keys / sizeof keys[0]; i++)
+        if (slice_equal(key, slice_str(keys[i])))
+            return true;
+    return is_prefix(key);
+}
+
 static void note(struct difference *d, struct slice key, struct slice here, struct slice there)
 {
     size_t room = sizeof d->text - d->len;
 
+    if (d->remote && is_quorum(key))
+        return;
     d->count++;
     if (d->named == NAMED_MAX)
         return;
@@ -248,12 +269,6 @@ static void note(struct difference *d, struct slice key, struct slice here, stru
         d->named++;
     }
     d->text[d->len] = 0;
-}
-
-/* A [cluster] key that only one side has is new in one build, and is no difference. */
-static bool is_prefix(struct slice key)
-{
-    return key.len > 0 && key.data[0] == '[';
 }
 
 static void compare(struct slice ours, struct slice theirs, struct difference *d)
@@ -284,7 +299,7 @@ void settings_warnings(struct gossipd *g, warning_fn *each, void *arg)
     for (uint16_t i = 1; i < g->members.count; i++) {
         const struct member_row *row = &g->members.row[i];
         const struct peer *p = peer_of(g, row);
-        struct difference d = {.count = 0};
+        struct difference d = {.remote = member_is_remote(&g->members, row)};
 
         if (!is_comparable(g, row) || p->hash == s->hash || p->hash != p->text_hash || p->hash == 0)
             continue;

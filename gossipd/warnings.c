@@ -18,6 +18,7 @@ void warnings_place(const char *host, uint16_t port, char out[WARNING_PLACE])
 void warnings_each(struct gossipd *g, warning_fn *each, void *arg)
 {
     split_warnings(g, each, arg);
+    datacenters_warnings(g, each, arg);
     if (g->groups != NULL)
         groups_warnings(g, each, arg);
     if (g->settings != NULL)

@@ -33,19 +33,22 @@ static enum past judge_messages(const struct conf *c, struct slice in)
         return PAST_KEEP;
     memcpy(self.b, m.u.NEWS.id.data, NODE_ID_BYTES);
     bool renamed = !slice_equal(m.u.NEWS.name, slice_str(c->node.name));
+    enum past past = renamed ? PAST_RENAMED : PAST_KEEP;
 
     while (in.len > 0) {
         if (msg_codec_next_gossip(&in, &m) != 0)
             return PAST_KEEP;
+        if (m.kind == GOSSIP_DATACENTERS && past == PAST_STANDALONE)
+            return PAST_KEEP; /* a data centre of one node */
         if (m.kind != GOSSIP_RING)
             continue;
         struct slice ids = m.u.RING.members;
 
         for (size_t at = 0; at + NODE_ID_BYTES <= ids.len; at += NODE_ID_BYTES)
             if (memcmp(ids.data + at, self.b, NODE_ID_BYTES) == 0)
-                return ids.len == NODE_ID_BYTES ? PAST_STANDALONE : PAST_KEEP;
+                past = ids.len == NODE_ID_BYTES && !m.u.RING.added ? PAST_STANDALONE : PAST_KEEP;
     }
-    return renamed ? PAST_RENAMED : PAST_KEEP;
+    return past;
 }
 
 static enum past read_past(const struct conf *c)

@@ -234,7 +234,9 @@ static void mark_ring(struct founding *f)
 
 static bool may_found(const struct founding *f)
 {
-    return is_undecided(f) && f->members->ring.founding.id == 0;
+    const struct member_ring *r = &f->members->ring;
+
+    return is_undecided(f) && r->founding.id == 0 && !r->datacenter.added;
 }
 
 bool founding_is_lost(const struct founding *f)

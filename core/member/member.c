@@ -3,6 +3,7 @@
 
 #include "base/check.h"
 #include "base/err.h"
+#include "core/member/member_datacenter.h"
 #include "core/member/member_impl.h"
 #include "core/planted.h"
 
@@ -78,7 +79,11 @@ int member_receive(struct membership *m, const struct node_id *sender,
         rc = member_take_steps(m, &g->u.STEPS);
         break;
     case GOSSIP_STAGED:
-        rc = member_take_staged(m, &g->u.STAGED);
+        if (row == NULL || !member_is_remote(m, row))
+            rc = member_take_staged(m, &g->u.STAGED);
+        break;
+    case GOSSIP_DATACENTERS:
+        rc = member_take_datacenters(m, sender, &g->u.DATACENTERS);
         break;
     case GOSSIP_DIGEST:
         member_repeat_refusal(m, from);

@@ -31,6 +31,7 @@
 #define CLOCKWISE_CORE_MEMBER_H
 
 #include "base/rand.h"
+#include "core/member/datacenter_list.h"
 #include "core/proto/gossip.h"
 #include "core/protocol.h"
 #include "core/ring/ring_change.h"
@@ -75,6 +76,18 @@ struct member_conf {
     bool was_standalone; /* the node gave up an empty ring of its own in order to join its seeds */
 };
 
+/* What a node's last DIGEST said about data centres. All zero if its own has no name. */
+struct member_told {
+    uint64_t datacenter;   /* the ID of its ring's */
+    uint64_t list;         /* datacenter_list_digest() */
+    uint64_t seeds;        /* a hash of its seeds, while it has no ring */
+    uint64_t at_us;        /* when it arrived */
+    uint32_t done;         /* the generation and state of its data centre in which it has done its part */
+    uint32_t unshipped_ms; /* the age of its oldest write that another data centre lacks */
+    uint8_t q_bits;
+    bool added; /* see struct member_site */
+};
+
 /* One member as this node knows it. */
 struct member_row {
     struct member m;       /* state and incarnation included */
@@ -92,6 +105,7 @@ struct member_row {
     bool ring_heard;       /* ring_epoch is known */
     bool db0_linearizable; /* of its last DIGEST */
     bool clock_known;
+    struct member_told told;
     int64_t clock_ms;      /* its wall clock less ours, within some seconds */
     uint8_t confirmers;    /* who suspects it by probes of their own, the first accuser included */
     uint8_t transmissions; /* how often news about it is still to be passed on */
@@ -127,6 +141,13 @@ static inline bool member_founding_is_known(const struct member_founding *f)
     return f->id != 0 && f->id != MEMBER_FOUNDING_UNKNOWN;
 }
 
+/* The data centre of a ring. Like the founding, it is no part of the ring's version. */
+struct member_site {
+    uint64_t id; /* 0: it has no name */
+    char name[LIMIT_NAME];
+    bool added; /* it is not the cluster's first, so it founds no groups and serves only once it is listed */
+};
+
 struct member_ring {
     uint64_t epoch; /* 0: none yet */
     struct node_id proposer;
@@ -144,6 +165,16 @@ struct member_ring {
     struct ring_change change[LIMIT_STAGED];       /* what was committed last, */
     struct member_version changed;                 /* with which version */
     struct member_founding founding;
+    struct member_site datacenter;
+};
+
+/* core/member/member_datacenter.h */
+struct member_datacenters {
+    struct datacenter_list list;
+    uint64_t list_digest;
+    struct member_ring ring[LIMIT_DATACENTERS]; /* of the others */
+    uint32_t done, unshipped_ms;                /* as in struct member_told */
+    uint64_t stranger_us; /* since when this node has seen that it cannot get a ring; 0: it can */
 };
 
 /* A node that serves as a separate store under this cluster's name: core/member/member_split.h. */
@@ -219,6 +250,7 @@ struct membership {
     uint16_t count, capacity; /* rows */
     struct member_row *row;   /* row 0 is this node */
     struct member_ring ring;
+    struct member_datacenters datacenters;
     struct member_change
         *change; /* core/member/member_change.h; NULL: what it holds is not heard */
     uint8_t
@@ -279,6 +311,7 @@ struct membership {
     uint64_t sync_steps[LIMIT_MEMBERS / 64]; /* members of the ring whose steps differ, by bit */
     bool sync_ring;                          /* our ring differs from theirs */
     bool sync_older;                         /* it is older */
+    bool sync_datacenters; /* the list of data centres, or one of their rings, differs */
     bool sync_staged;                        /* our staged changes are newer */
     struct node_id sync_sender;              /* whose packet it was */
     bool stream_asked;                       /* it was a probe */
@@ -287,6 +320,12 @@ struct membership {
 
     uint64_t counts[MEMBER_COUNT_MAX];
 };
+
+/* The oldest protocol version that a member may have as its newest. 0: any. */
+static inline uint8_t member_protocol_floor(const struct membership *m)
+{
+    return m->ring.datacenter.id != 0 ? PROTOCOL_DATACENTERS : m->protocol_floor;
+}
 
 /* Bytes of memory that so many rows take. */
 size_t member_memory(uint32_t rows);

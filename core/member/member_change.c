@@ -5,6 +5,7 @@
 #include "base/err.h"
 #include "base/hash.h"
 #include "base/varint.h"
+#include "core/member/member_datacenter.h"
 #include "core/member/member_impl.h"
 
 #include <string.h>
@@ -48,7 +49,7 @@ int member_read_changes(struct slice bytes, struct ring_change *list)
         list[i].weight = (uint16_t)(at[1] | at[2] << 8);
         memcpy(list[i].node.b, at + 3, NODE_ID_BYTES);
         memcpy(list[i].with.b, at + 3 + NODE_ID_BYTES, NODE_ID_BYTES);
-        if (list[i].kind < RING_JOIN || list[i].kind > RING_WEIGHT)
+        if (list[i].kind < RING_JOIN || list[i].kind > RING_REMOVE_DATACENTER)
             return -ERR_FORMAT;
     }
     return (int)count;
@@ -80,6 +81,11 @@ static void tell_some(struct membership *m, unsigned most)
         m->host.sync(m->host.arg, to->address, to->gossip_port);
         told++;
     }
+}
+
+void member_tell_widely(struct membership *m)
+{
+    tell_some(m, TOLD_BY_HAND);
 }
 
 static void staged_anew(struct membership *m)
@@ -115,6 +121,11 @@ static int add_staged(struct membership *m, const struct ring_change *c, uint32_
     else
         more.list[i] = *c;
     more.count += i == more.count;
+    if (member_datacenter_is_changed_by(more.list, more.count)) {
+        if (more.count == 1)
+            *s = more;
+        return more.count == 1 ? 0 : -ERR_BUSY;
+    }
     int rc = member_plan_changes(m, more.list, more.count, &plan);
     *at = plan.at;
     if (rc == 0)
@@ -231,7 +242,8 @@ static uint32_t known_members(struct membership *m)
     uint32_t count = 0;
 
     for (uint16_t i = 0; i < m->count && count < LIMIT_MEMBERS; i++)
-        m->change->known[count++] = m->row[i].m;
+        if (!member_is_remote(m, &m->row[i]))
+            m->change->known[count++] = m->row[i].m;
     return count;
 }
 
@@ -261,12 +273,19 @@ int member_plan_changes(struct membership *m, const struct ring_change *list, ui
 
     memset(out, 0, sizeof *out);
     member_view(m, &c->now);
+    uint16_t remote_count = c->now.remote_count;
+
+    /* New members take the places that follow the local ones. */
+    c->now.remote_count = c->now.remote_datacenters = 0;
+    memset(c->now.placement, 0, sizeof c->now.placement);
     if (count == 0 && m->ring.epoch != 0)
         return -ERR_NOTFOUND;
     int rc = ring_change_plan(&c->now, list, count, c->known, known_members(m), &m->row[0].m.id,
                               &c->then, &out->at);
     if (rc != 0)
         return rc;
+    if (c->then.member_count + remote_count > LIMIT_MEMBERS)
+        return -ERR_LIMIT;
     out->now = &c->now;
     out->then = &c->then;
     out->id = plan_id(&c->now, list, count, &c->then);
@@ -340,7 +359,7 @@ static int commit(struct membership *m, const struct ring_change *list, uint32_t
 
         /* One that is faulty takes part when it is back. */
         if (who->state != MEMBER_LEFT && who->going != MEMBER_GONE && who->protocol != 0 &&
-            (who->protocol < PROTOCOL_CHANGES || who->protocol < m->protocol_floor))
+            (who->protocol < PROTOCOL_CHANGES || who->protocol < member_protocol_floor(m)))
             return -ERR_VERSION;
     }
     adopt(m, plan->then);

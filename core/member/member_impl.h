@@ -101,7 +101,13 @@ static inline bool member_sound_history(struct slice bytes)
 }
 /* The number of versions; the bytes must be sound. */
 uint8_t member_read_history(struct slice bytes, struct member_version *list);
-struct gossip member_ring_message(const struct membership *m, struct member_ring_bytes *bytes);
+/* `r` is this node's ring, or that of another data centre. */
+struct gossip member_ring_message(const struct membership *m, const struct member_ring *r,
+                                  struct member_ring_bytes *bytes);
+void member_take_document(struct member_ring *r, const struct gossip_RING *g);
+bool member_ring_has(const struct member_ring *r, const struct node_id *id);
+void member_view_member(const struct membership *m, const struct member_ring *r, uint16_t i,
+                        struct member *to);
 /* The ring is about to become the version (epoch, proposer): remember the one before, and begin the
  * steps anew. */
 void member_ring_advance(struct membership *m, uint64_t epoch, const struct node_id *proposer);
@@ -112,7 +118,6 @@ int member_ring_compare(const struct membership *m, uint64_t epoch, const uint8_
 /* Whose name a document bears that everybody derives by himself: a hash of what it is derived from. So
  * documents derived from different things have different versions. */
 struct node_id member_derived_proposer(const void *from, size_t len);
-void member_try_founding(struct membership *m);
 /* The versions of a ring, its own first, then its history, into out (MEMBER_HISTORY + 1); their number. */
 unsigned member_versions(const struct member_ring *r, struct member_version *out);
 /* The place of a version in such a list, or count. */
@@ -123,6 +128,29 @@ unsigned member_find_version(const struct member_version *list, unsigned count, 
 void member_keep_completion(struct membership *m, const struct member_ring *old);
 /* Put members that took the place of others into the ring, where it still names those. */
 void member_mend_ring(struct membership *m);
+
+/* member_bootstrap.c */
+void member_try_founding(struct membership *m);
+/* Give up if this node's data centre, or its settings, rule out any ring. */
+void member_refuse_stranger(struct membership *m, uint64_t now_us);
+
+/* member_datacenter.c */
+const char *member_own_datacenter(const struct membership *m);
+const struct datacenter_entry *member_own_entry(const struct membership *m); /* NULL: not listed */
+void member_list_changed(struct membership *m);
+void member_name_ring(struct membership *m);
+int member_take_datacenters(struct membership *m, const struct node_id *sender,
+                            const struct gossip_DATACENTERS *g);
+/* Is a well-formed ring one for this node's data centre? If not, it is dealt with here. */
+bool member_sort_ring(struct membership *m, const struct node_id *sender,
+                      const struct gossip_RING *g);
+void member_tell_datacenters(const struct membership *m,
+                             void (*emit)(void *arg, const struct gossip *g), void *arg);
+void member_digest_datacenter(const struct membership *m, struct gossip_DIGEST *out);
+/* Returns whether to start an exchange. `row` may be NULL. */
+bool member_take_datacenter_digest(struct membership *m, struct member_row *row,
+                                   const struct gossip_DIGEST *g, uint64_t now_us);
+void member_view_datacenters(const struct membership *m, struct ring_view *out);
 
 /* member_split.c */
 enum member_ring_verdict {
@@ -152,6 +180,8 @@ size_t member_steps_hashes(const struct membership *m, uint8_t *out);
 /* What there is to say: of the members marked in `which` (NULL: of all that have said anything). */
 void member_tell_changes(const struct membership *m, const uint64_t *which, bool staged,
                          void (*emit)(void *arg, const struct gossip *g), void *arg);
+/* Start exchanges with many nodes, so that a change does not wait for their probes. */
+void member_tell_widely(struct membership *m);
 void member_forget_steps(struct membership *m);
 /* A ring that is not a successor of the one here has won over it. */
 void member_note_lost(struct membership *m, const struct gossip_RING *winner);

@@ -1,6 +1,7 @@
 /* Membership: news about members: what is said, what is believed, who is admitted. */
 #include "base/check.h"
 #include "base/err.h"
+#include "core/member/member_datacenter.h"
 #include "core/member/member_impl.h"
 #include "core/planted.h"
 
@@ -63,7 +64,8 @@ struct gossip member_news_of(const struct membership *all, const struct member_r
                    .incarnation = m->incarnation,
                    .by = accuser_of(all, row),
                    .repair_port = m->repair_port,
-                   .sentinel_port = m->sentinel_port},
+                   .sentinel_port = m->sentinel_port,
+ .datacenter = slice_str(m->datacenter)},
     };
 }
 
@@ -89,6 +91,7 @@ static int read_news(const struct gossip_NEWS *g, struct member *out)
         return -ERR_FORMAT;
     if (!take_text(out->name, sizeof out->name, g->name) ||
         !take_text(out->zone, sizeof out->zone, g->zone) ||
+        !take_text(out->datacenter, sizeof out->datacenter, g->datacenter) ||
         !take_text(out->address, sizeof out->address, g->address))
         return -ERR_FORMAT;
     memcpy(out->id.b, g->id.data, NODE_ID_BYTES);
@@ -129,7 +132,7 @@ static struct member_row *take_place(struct membership *m, struct member_row *pl
     }
     if (news->incarnation <= placed->m.incarnation)
         return NULL;
-    if (named != placed && member_in_ring(m, &placed->m.id))
+    if (named != placed && member_in_any_ring(m, &placed->m.id))
         return NULL;
     return placed;
 }
@@ -139,7 +142,7 @@ static struct member_row *take_place(struct membership *m, struct member_row *pl
 static bool has_precedence(const struct membership *m, const struct member *news,
                            const struct member_row *named)
 {
-    bool news_owns = member_in_ring(m, &news->id), named_owns = member_in_ring(m, &named->m.id);
+    bool news_owns = member_in_any_ring(m, &news->id), named_owns = member_in_any_ring(m, &named->m.id);
 
     if (news_owns != named_owns)
         return news_owns;
@@ -163,7 +166,7 @@ static bool is_compatible(const struct membership *m, const struct member *news)
     if (known != NULL && known->m.protocol == news->protocol &&
         known->m.protocol_oldest == news->protocol_oldest)
         return true;
-    if (news->protocol < m->protocol_floor)
+    if (news->protocol < member_protocol_floor(m))
         return false;
     for (uint16_t i = 0; i < m->ring.count; i++) {
         const struct member_row *row = member_find(m, &m->ring.id[i]);
@@ -207,7 +210,7 @@ static struct member_row *make_room(struct membership *m, const struct member *n
     for (uint16_t i = 1; i < m->count; i++) {
         struct member_row *row = &m->row[i];
 
-        if (row->m.state >= MEMBER_FAULTY && !member_in_ring(m, &row->m.id) &&
+        if (row->m.state >= MEMBER_FAULTY && !member_in_any_ring(m, &row->m.id) &&
             (gone == NULL || row->m.incarnation < gone->m.incarnation))
             gone = row;
     }
@@ -236,7 +239,7 @@ static struct member_row *admit(struct membership *m, const struct node_id *send
                 member_check(m, named, now_us);
             return NULL;
         }
-        if (named != &m->row[0] && !member_in_ring(m, &named->m.id) &&
+        if (named != &m->row[0] && !member_in_any_ring(m, &named->m.id) &&
             named->m.state >= MEMBER_FAULTY && placed == NULL)
             return named; /* a row that nobody needs */
     }
@@ -294,7 +297,7 @@ static void take_newer_news(struct membership *m, struct member_row *row, const 
 {
     bool moved = !member_same_place(&row->m, news) || strcmp(row->m.name, news->name) != 0 ||
                  row->m.workers != news->workers || row->m.peer_port != news->peer_port ||
-                 row->m.sentinel_port != news->sentinel_port;
+                 row->m.sentinel_port != news->sentinel_port || strcmp(row->m.datacenter, news->datacenter) != 0;
     bool upgraded =
         row->m.protocol != news->protocol || row->m.protocol_oldest != news->protocol_oldest;
     bool newer = news->incarnation > row->m.incarnation;
@@ -341,10 +344,11 @@ static void take_news_of_known(struct membership *m, struct member_row *row,
         member_suspect(m, row, by, direct, now_us);
     else if (overrides(news, &row->m))
         take_newer_news(m, row, news, by, direct, now_us);
-    /* A node older than PROTOCOL_SENTINEL passes an update on without this port. */
+    /* A node older than PROTOCOL_SENTINEL passes an update on without these fields. */
     if (news->incarnation == row->m.incarnation && row->m.sentinel_port == 0 &&
-        news->sentinel_port != 0) {
+        row->m.datacenter[0] == 0 && (news->sentinel_port != 0 || news->datacenter[0] != 0)) {
         row->m.sentinel_port = news->sentinel_port;
+        memcpy(row->m.datacenter, news->datacenter, sizeof row->m.datacenter);
         m->host.changed(m->host.arg, MEMBER_CHANGED_RING);
     }
     /* The other side of an exchange need not be told what it has just said. */

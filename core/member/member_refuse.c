@@ -59,7 +59,7 @@ void member_refuse(struct membership *m, const struct member_endpoint *to, const
 void member_repeat_refusal(struct membership *m, const struct member_endpoint *to)
 {
     const struct member_refusal *r =
-        m->protocol_floor != 0 ? member_refusal_at(m, to->address, to->port) : NULL;
+        member_protocol_floor(m) != 0 ? member_refusal_at(m, to->address, to->port) : NULL;
 
     if (r != NULL && r->reason == GOSSIP_REFUSED_VERSION)
         send_refusal(m, to, GOSSIP_REFUSED_VERSION);

@@ -1,20 +1,25 @@
-/* Membership: the ring document: founding, exchange, replacement, and the view made of it. */
+/* Membership: the ring document: exchange, replacement, and the view made of it. */
 #include "base/check.h"
 #include "base/err.h"
 #include "base/hash.h"
 #include "base/varint.h"
+#include "core/member/member_datacenter.h"
 #include "core/member/member_impl.h"
 #include "core/member/member_split.h"
-#include "core/ring/claim.h"
 
 #include <string.h>
 
-bool member_in_ring(const struct membership *m, const struct node_id *id)
+bool member_ring_has(const struct member_ring *r, const struct node_id *id)
 {
-    for (uint16_t i = 0; i < m->ring.count; i++)
-        if (!m->ring.left[i] && node_id_equal(&m->ring.id[i], id))
+    for (uint16_t i = 0; i < r->count; i++)
+        if (!r->left[i] && node_id_equal(&r->id[i], id))
             return true;
     return false;
+}
+
+bool member_in_ring(const struct membership *m, const struct node_id *id)
+{
+    return member_ring_has(&m->ring, id);
 }
 
 void member_ring_advance(struct membership *m, uint64_t epoch, const struct node_id *proposer)
@@ -68,9 +73,9 @@ uint8_t member_read_history(struct slice bytes, struct member_version *list)
     return count;
 }
 
-struct gossip member_ring_message(const struct membership *m, struct member_ring_bytes *bytes)
+struct gossip member_ring_message(const struct membership *m, const struct member_ring *r,
+                                  struct member_ring_bytes *bytes)
 {
-    const struct member_ring *r = &m->ring;
     uint32_t q = 1u << r->q_bits;
     bool moving = memcmp(r->owner, r->next, q * sizeof r->owner[0]) != 0;
 
@@ -101,7 +106,11 @@ struct gossip member_ring_message(const struct membership *m, struct member_ring
                    .written_off = slice_of(r->written_off, r->count),
                    .db0_linearizable = m->conf.db0_linearizable,
                    .founding = r->founding.id,
-                   .databases = r->founding.databases},
+                   .databases = r->founding.databases,
+                   .datacenter = slice_str(r->datacenter.name),
+                   .datacenter_id = r->datacenter.id,
+                   .added = r->datacenter.added,
+                   .relayed = r != &m->ring},
     };
 }
 
@@ -144,6 +153,14 @@ static bool sound_members(const struct gossip_RING *g, size_t q)
     return true;
 }
 
+static bool sound_datacenter(const struct gossip_RING *g)
+{
+    if (g->datacenter.len == 0)
+        return g->datacenter_id == 0 && !g->added && !g->relayed;
+    return g->datacenter_id != 0 && g->datacenter.len < LIMIT_NAME &&
+           memchr(g->datacenter.data, 0, g->datacenter.len) == NULL;
+}
+
 static bool sound(const struct gossip_RING *g, size_t q)
 {
     size_t count = g->states.len;
@@ -156,7 +173,7 @@ static bool sound(const struct gossip_RING *g, size_t q)
            (g->going.len == 0 || g->going.len == count) &&
            (g->weights.len == 0 || g->weights.len == 2 * count) &&
            (g->written_off.len == 0 || g->written_off.len == count) &&
-           g->databases <= LIMIT_DATABASES && member_sound_history(g->history) &&
+           sound_datacenter(g) && g->databases <= LIMIT_DATABASES && member_sound_history(g->history) &&
            member_read_changes(g->changes, list) >= 0 && sound_table(g, g->owner, q) &&
            (g->next.len == 0 || sound_table(g, g->next, q)) && sound_members(g, q);
 }
@@ -190,7 +207,7 @@ static bool has_version(const struct member_ring *r, uint64_t epoch, const uint8
 
 bool member_ring_known(const struct membership *m, const struct member_row *row)
 {
-    return !row->ring_heard || row->ring_epoch == 0 ||
+    return !row->ring_heard || row->ring_epoch == 0 || member_is_remote(m, row) ||
            has_version(&m->ring, row->ring_epoch, row->ring_proposer.b);
 }
 
@@ -221,7 +238,7 @@ static void forget_ring(struct membership *m)
     member_forget_steps(m);
 }
 
-static void take_document(struct member_ring *r, const struct gossip_RING *g)
+void member_take_document(struct member_ring *r, const struct gossip_RING *g)
 {
     size_t count = g->states.len, q = (size_t)1 << g->q_bits;
 
@@ -252,6 +269,10 @@ static void take_document(struct member_ring *r, const struct gossip_RING *g)
 
     if (r->founding.id == 0 || member_founding_is_known(&theirs))
         r->founding = theirs;
+    if (g->datacenter_id != 0) {
+        r->datacenter = (struct member_site){.id = g->datacenter_id, .added = g->added != 0};
+        memcpy(r->datacenter.name, g->datacenter.data, g->datacenter.len);
+    }
 }
 
 /* The setting in which a ring contradicts this node's configuration, as a sentence; or NULL. */
@@ -274,6 +295,8 @@ int member_take_ring(struct membership *m, const struct node_id *sender,
 {
     if (g->q_bits > 16 || !sound(g, (size_t)1 << g->q_bits))
         return -ERR_FORMAT;
+    if (!member_sort_ring(m, sender, g))
+        return 0;
     enum member_ring_verdict verdict = member_split_judge_ring(m, sender, g, now_us);
 
     if (verdict == MEMBER_RING_IGNORE)
@@ -293,7 +316,7 @@ int member_take_ring(struct membership *m, const struct node_id *sender,
     }
     member_note_lost(m, g);
     const struct member_ring old = m->ring;
-    take_document(&m->ring, g);
+    member_take_document(&m->ring, g);
     member_forget_steps(m);
     member_keep_completion(m, &old);
     member_mend_ring(m);
@@ -313,20 +336,6 @@ struct node_id member_derived_proposer(const void *from, size_t len)
     return id;
 }
 
-/* The table is part of it: founders of different builds may share the ring out otherwise, and then have two
- * documents, of which one wins. */
-static struct node_id founding_proposer(const struct member_ring *r)
-{
-    uint8_t from[10 + MEMBER_SEEDS * (NODE_ID_BYTES + 2)] = {r->q_bits, r->n}, *at = from + 10;
-
-    store_le64(from + 2, hash64(r->owner, sizeof r->owner[0] << r->q_bits));
-    for (uint16_t i = 0; i < r->count; i++, at += NODE_ID_BYTES + 2) {
-        memcpy(at, r->id[i].b, NODE_ID_BYTES);
-        put_u16(at + NODE_ID_BYTES, r->weight[i]);
-    }
-    return member_derived_proposer(from, (size_t)(at - from));
-}
-
 static struct node_id mending_proposer(const struct member_ring *r, const struct node_id *id)
 {
     uint8_t from[8 + 2 * NODE_ID_BYTES];
@@ -335,64 +344,6 @@ static struct node_id mending_proposer(const struct member_ring *r, const struct
     memcpy(from + 8, r->proposer.b, NODE_ID_BYTES);
     memcpy(from + 8 + NODE_ID_BYTES, id->b, NODE_ID_BYTES);
     return member_derived_proposer(from, sizeof from);
-}
-
-/* ---- founding ---- */
-
-void member_try_founding(struct membership *m)
-{
-    static const struct member_endpoint none;
-    uint16_t founder[MEMBER_SEEDS];
-    uint32_t count = m->conf.seed_count > 0 ? m->conf.seed_count : 1;
-    bool mine = m->conf.seed_count == 0;
-
-    if (m->ring.epoch != 0 || m->conf.join_only)
-        return;
-    for (uint32_t i = 0; i < count; i++) {
-        const struct member_endpoint *e = m->conf.seed_count > 0 ? &m->conf.seeds[i] : &none;
-        struct member_row *row =
-            m->conf.seed_count > 0 ? member_find_place(m, e->address, e->port) : &m->row[0];
-
-        /* Whoever knows a ring will tell it; founding another would only lose against it. */
-        if (row == NULL || (row != &m->row[0] && (!row->ring_heard || row->ring_epoch != 0)))
-            return;
-        if (row != &m->row[0] && row->db0_linearizable != m->conf.db0_linearizable)
-            return; /* the seed nodes report that their settings differ */
-        mine |= row == &m->row[0];
-        founder[i] = (uint16_t)(row - m->row);
-        for (uint32_t k = 0; k < i; k++)
-            if (founder[k] == founder[i])
-                return; /* two host names resolve to one node, so a founder is missing */
-    }
-    if (!mine)
-        return; /* not a founder: it waits to be joined */
-
-    struct ring_view *view = &m->scratch;
-    memset(view, 0, sizeof *view);
-    view->q_bits = m->conf.q_bits;
-    view->n = m->conf.n;
-    view->self = RING_NO_OWNER;
-    view->member_count = (uint16_t)count;
-    for (uint32_t i = 0; i < count; i++)
-        view->members[i] = m->row[founder[i]].m;
-    if (claim_found(view) != 0)
-        return;
-    struct member_ring *r = &m->ring;
-    r->epoch = 1;
-    r->q_bits = m->conf.q_bits;
-    r->n = m->conf.n;
-    r->count = (uint16_t)count;
-    for (uint32_t i = 0; i < count; i++) {
-        r->id[i] = m->row[founder[i]].m.id;
-        r->left[i] = 0;
-        r->going[i] = MEMBER_STAYS;
-        r->weight[i] = m->row[founder[i]].m.weight;
-        r->written_off[i] = false;
-    }
-    memcpy(r->owner, view->owner, sizeof r->owner);
-    memcpy(r->next, view->owner, sizeof r->next);
-    r->proposer = founding_proposer(r);
-    m->host.changed(m->host.arg, MEMBER_CHANGED_RING);
 }
 
 /* The same node with a new id: everyone who learns of it makes the same document of the one before,
@@ -430,9 +381,9 @@ void member_mend_ring(struct membership *m)
 /* ---- the view ---- */
 
 /* A member of the ring, as gossip knows it and as the ring has it. */
-static void view_member(const struct membership *m, uint16_t i, struct member *to)
+void member_view_member(const struct membership *m, const struct member_ring *r, uint16_t i,
+                        struct member *to)
 {
-    const struct member_ring *r = &m->ring;
     const struct member_row *row = member_find(m, &r->id[i]);
 
     if (row != NULL) {
@@ -470,7 +421,7 @@ void member_view(const struct membership *m, struct ring_view *out)
     out->self = RING_NO_OWNER;
     out->member_count = r->count;
     for (uint16_t i = 0; i < r->count; i++) {
-        view_member(m, i, &out->members[i]);
+        member_view_member(m, r, i, &out->members[i]);
         if (node_id_equal(&r->id[i], &m->row[0].m.id))
             out->self = i;
     }
@@ -479,6 +430,7 @@ void member_view(const struct membership *m, struct ring_view *out)
         out->owner[p] = r->epoch == 0 ? RING_NO_OWNER : r->owner[p];
         out->next[p] = r->epoch == 0 ? RING_NO_OWNER : r->next[p];
     }
+    member_view_datacenters(m, out);
     if (r->epoch != 0 && ring_change_is_open(out))
         ring_change_phases(out, m->change == NULL ? NULL : m->change->progress, m->conf.quorum);
 }

@@ -3,6 +3,7 @@
 
 #include "base/check.h"
 #include "base/varint.h"
+#include "core/member/member_datacenter.h"
 #include "core/member/member_impl.h"
 #include "core/planted.h"
 
@@ -256,7 +257,7 @@ static bool is_verified(const struct membership *m, const struct member_endpoint
     const struct member_row *row = member_find_place(m, seed->address, seed->port);
 
     return row != NULL &&
-           (member_in_ring(m, &row->m.id) || (row->ring_heard && member_ring_known(m, row)));
+           (member_in_ring(m, &row->m.id) || member_is_remote(m, row) || (row->ring_heard && member_ring_known(m, row)));
 }
 
 static void probe(struct membership *m, const struct member_endpoint *to)

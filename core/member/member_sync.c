@@ -1,6 +1,7 @@
 /* Membership: what two members say to each other over a stream, and the digest that makes them do it. */
 #include "base/err.h"
 #include "base/varint.h"
+#include "core/member/member_datacenter.h"
 #include "core/member/member_impl.h"
 #include "core/planted.h"
 
@@ -10,7 +11,7 @@
  * the exchanges that are made now and then. */
 struct gossip member_digest(const struct membership *m)
 {
-    return (struct gossip){
+    struct gossip g = {
         .kind = GOSSIP_DIGEST,
         .u.DIGEST = {.epoch = m->ring.epoch,
                      .proposer = slice_of(m->ring.proposer.b, NODE_ID_BYTES),
@@ -19,6 +20,9 @@ struct gossip member_digest(const struct membership *m)
                      .wall = m->wall_ms,
                      .db0_linearizable = m->conf.db0_linearizable},
     };
+
+    member_digest_datacenter(m, &g.u.DIGEST);
+    return g;
 }
 
 int member_take_digest(struct membership *m, struct member_row *row,
@@ -34,13 +38,15 @@ int member_take_digest(struct membership *m, struct member_row *row,
         memcpy(row->ring_proposer.b, g->proposer.data, NODE_ID_BYTES);
         member_take_clock(m, row, g->wall);
     }
-    int ring = member_ring_compare(m, g->epoch, g->proposer.data);
+    bool remote = row != NULL && member_is_remote(m, row);
+    bool datacenters_differ = member_take_datacenter_digest(m, row, g, now_us);
+    int ring = remote ? 0 : member_ring_compare(m, g->epoch, g->proposer.data);
     /* A greater version may be that of an unrelated ring. Its owner must see ours to find out. */
     m->sync_ring = ring != 0;
     m->sync_older = ring > 0;
     uint64_t change = member_change_hash(m);
-    bool same_change = change == 0 || g->change_hash == 0 || change == g->change_hash;
-    if (ring == 0 && g->members_hash == m->who_hash && same_change)
+    bool same_change = remote || change == 0 || g->change_hash == 0 || change == g->change_hash;
+    if (ring == 0 && g->members_hash == m->who_hash && same_change && !datacenters_differ)
         return 0;
     if (from->port == 0 || now_us < m->sync_us)
         return 0; /* this is an exchange, or the last one was a moment ago */
@@ -96,7 +102,7 @@ static void tell_ring(const struct membership *m, const struct telling *t)
     struct member_ring_bytes bytes;
 
     if (m->ring.epoch != 0)
-        tell(t, member_ring_message(m, &bytes));
+        tell(t, member_ring_message(m, &m->ring, &bytes));
 }
 
 /* Would the other side of the exchange understand what is said of changes? */
@@ -105,7 +111,14 @@ static bool knows_changes(struct membership *m)
     const struct member_row *other = member_find(m, &m->sync_sender);
 
     return m->row[0].m.protocol >= PROTOCOL_CHANGES &&
-           (other == NULL || other->m.protocol >= PROTOCOL_CHANGES);
+           (other == NULL || (other->m.protocol >= PROTOCOL_CHANGES && !member_is_remote(m, other)));
+}
+
+static bool knows_datacenters(const struct membership *m)
+{
+    const struct member_row *other = member_find(m, &m->sync_sender);
+
+    return other != NULL && other->m.protocol >= PROTOCOL_DATACENTERS;
 }
 
 /* The members of the groups that differ, but for those that the other side has just told us of. */
@@ -114,14 +127,16 @@ static void tell_difference(struct membership *m, const struct telling *t)
     for (uint16_t i = 0; i < m->count && m->sync_groups != 0; i++)
         if ((m->sync_groups >> member_group(&m->row[i]) & 1) && m->row[i].told_in != m->sync_round)
             tell(t, member_news_of(m, &m->row[i]));
-    if (m->sync_ring && !m->split.stopped_before)
+    if (m->sync_datacenters && knows_datacenters(m))
+        member_tell_datacenters(m, t->emit, t->arg);
+    if ((m->sync_ring || m->sync_datacenters) && !m->split.stopped_before)
         tell_ring(m, t);
     if (!m->sync_older && knows_changes(m))
         member_tell_changes(m, m->sync_steps, false, t->emit, t->arg);
     if (m->sync_staged && knows_changes(m))
         member_tell_changes(m, NULL, true, t->emit, t->arg);
     m->sync_groups = 0;
-    m->sync_ring = m->sync_staged = false;
+    m->sync_ring = m->sync_staged = m->sync_datacenters = false;
     memset(m->sync_steps, 0, sizeof m->sync_steps);
 }
 
@@ -154,6 +169,7 @@ void member_tell_all(const struct membership *m, void (*emit)(void *arg, const s
     for (uint16_t i = 0; i < m->count; i++)
         tell(&t, member_news_of(m, &m->row[i]));
     tell_ring(m, &t);
+    member_tell_datacenters(m, emit, arg);
     member_tell_changes(m, NULL, false, emit, arg);
     member_tell_changes(m, NULL, true, emit, arg);
 }

@@ -194,7 +194,10 @@ enum ring_change_kind {
     RING_LEAVE,
     RING_REPLACE, /* `with` takes over what `node` has; node is GONE */
     RING_REMOVE,  /* by force: node is GONE */
-    RING_WEIGHT
+    RING_WEIGHT,
+    RING_JOIN_DATACENTER, /* these change no ring: core/member/member_datacenter.h */
+    RING_LEAVE_DATACENTER,
+    RING_REMOVE_DATACENTER
 };
 
 struct ring_change {

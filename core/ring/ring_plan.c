@@ -113,6 +113,10 @@ static int apply(struct ring_view *v, const struct ring_change *c, const struct 
         if (m >= 0)
             v->members[m].weight = c->weight;
         return m < 0 ? m : 0;
+    case RING_JOIN_DATACENTER:
+    case RING_LEAVE_DATACENTER:
+    case RING_REMOVE_DATACENTER:
+        break;
     }
     return -ERR_INVAL;
 }

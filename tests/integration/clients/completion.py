@@ -14,7 +14,8 @@ printf '%s\\n' "${COMPREPLY[@]}"
 """
 COMMANDS = ["backup", "cluster", "compact", "database", "export", "health", "import", "lock", "restore", "top",
             "wait", "watch"]
-VERBS = ["clear", "commit", "force-recover", "force-remove", "join", "leave", "plan", "replace", "status", "weight"]
+VERBS = ["clear", "commit", "force-recover", "force-remove", "force-remove-datacenter", "join", "join-datacenter",
+         "leave", "leave-datacenter", "plan", "replace", "status", "weight"]
 
 
 def offered(line, cwd=None):
@@ -37,7 +38,7 @@ def every_command_and_verb_is_offered():
     equal(offered("clockwise "), COMMANDS)
     equal(offered("clockwise cluster "), VERBS)
     equal(offered("clockwise database "), ["list", "set", "shard"])
-    equal(offered("clockwise cluster force-re"), ["force-recover", "force-remove"])
+    equal(offered("clockwise cluster force-re"), ["force-recover", "force-remove", "force-remove-datacenter"])
 
 
 @case
