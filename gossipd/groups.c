@@ -197,7 +197,7 @@ static void host_place(void *arg, struct founding_voters *out)
     for (uint32_t db = 0; db < LIMIT_DATABASES; db++)
         if (group_exists(&s->view.groups, db))
             out->count[db] =
-                (uint8_t)group_place(&s->view, &s->index, group_of(db), out->member[db]);
+                (uint8_t)group_place_locally(&s->view, &s->index, group_of(db), out->member[db]);
 }
 
 static void host_refuse(void *arg, enum founding_refusal why, const struct founding_record *record)

@@ -131,16 +131,20 @@ bool worker_turn_ring(struct worker *w)
     bool other = ring_compare(&w->view, &fresh) != 0 ||
                  memcmp(w->view.phase, fresh.phase, sizeof fresh.phase) != 0;
     bool new_shards = memcmp(w->view.shards, fresh.shards, sizeof fresh.shards) != 0;
+    bool other_sites =
+        w->view.remote_datacenters != fresh.remote_datacenters ||
+        memcmp(w->view.datacenters, fresh.datacenters, sizeof fresh.datacenters) != 0;
+    bool other_places = memcmp(w->view.placement, fresh.placement, sizeof fresh.placement) != 0;
 
     tell_change(&w->view, &fresh);
     if (w->idle.until_us != 0)
         route_note(&w->engine); /* the old routes have held during the sleep */
     w->view = fresh;
-    if (other)
+    if (other || other_sites)
         ring_index_build(&w->view, w->view.n, &w->ring_index);
     w->engine.view = &w->view;
     w->engine.index = &w->ring_index;
-    if (other || new_shards)
+    if (other || new_shards || other_sites || other_places)
         worker_files_update(w);
     store_set_protocol(w->store, ring_protocol(&w->view));
     clock_trust(w->view.trusted_ms);

@@ -5,6 +5,7 @@
 #include "base/err.h"
 #include "base/hash.h"
 #include "base/number.h"
+#include "core/ring/datacenter.h"
 
 #include <string.h>
 
@@ -204,6 +205,23 @@ void ring_walk_partition(const struct ring_view *v, uint32_t partition, unsigned
     ring_walker_walk(&w, partition, n, out);
 }
 
+static void index_site(const struct ring_view *v, uint8_t site, struct ring_walk_start *out)
+{
+    struct ring_walker next;
+    struct ring_walk walk;
+
+    memset(out, 0, sizeof *out << v->q_bits);
+    if (site > 0 && v->datacenters[site].epoch == 0)
+        return;
+    datacenter_walker_init(&next, v, site, true);
+    for (uint32_t p = 0; p < 1u << v->q_bits; p++) {
+        ring_walker_walk(&next, p, datacenter_replicas(v, site), &walk);
+        out[p].count = walk.count < LIMIT_REPLICAS ? walk.count : LIMIT_REPLICAS;
+        out[p].primaries = walk.primaries;
+        memcpy(out[p].member, walk.member, out[p].count * sizeof walk.member[0]);
+    }
+}
+
 void ring_index_build(const struct ring_view *v, unsigned n, struct ring_index *out)
 {
     struct ring_walker now, next;
@@ -220,6 +238,8 @@ void ring_index_build(const struct ring_view *v, unsigned n, struct ring_index *
         else
             ring_walker_walk(switched ? &now : &next, p, n, &out->other[p]);
     }
+    for (uint8_t site = 0; v->remote_datacenters > 0 && site < datacenter_count(v); site++)
+        index_site(v, site, out->sites[site]);
 }
 
 int ring_walk_primary(const struct ring_walk *walk, uint16_t member)

@@ -188,6 +188,12 @@ struct ring_walk {
 /* The print of the first n of them. */
 uint32_t ring_walk_print(const struct ring_view *v, const struct ring_walk *walk, uint8_t n);
 
+/* The start of a walk. */
+struct ring_walk_start {
+    uint8_t count, primaries;
+    uint16_t member[LIMIT_REPLICAS];
+};
+
 /* The walks of all partitions, computed once per view. `walk` is the list that reads go to: of the
  * table in force, or, from RING_SWITCHED on, of the next one. `other` is the list of the other table
  * while the partition moves, else empty (count 0). */
@@ -195,6 +201,9 @@ struct ring_index {
     uint32_t partitions;
     struct ring_walk walk[LIMIT_PARTITIONS];
     struct ring_walk other[LIMIT_PARTITIONS];
+    /* Only with several data centres: by site, in the table that its ring moves to. Empty while that ring is unknown.
+     * They are outdated when the view's `datacenters` change. */
+    struct ring_walk_start sites[LIMIT_DATACENTERS][LIMIT_PARTITIONS];
 };
 
 /* Are the numbers within bounds and the tables consistent with the members and the phases? Call on

@@ -131,7 +131,7 @@ static void write_group_replicas(struct resp_out *out, const struct engine *e,
 {
     for (struct group_id group = {GROUP_NONE}; e->view != NULL && next_group(e, &group);) {
         const struct group_status s = database_info_replica(e, info, group);
-        uint16_t leader = ring_find(e->view, &s.leader);
+        uint16_t leader = ring_find_anywhere(e->view, &s.leader);
         uint32_t voters = group_voter_count(&s), db = group_database(group);
 
         if (s.state == GROUP_ABSENT)

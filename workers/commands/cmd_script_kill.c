@@ -88,7 +88,7 @@ static bool ask_all_workers(struct call *call, struct pending *p, uint32_t datab
 {
     const struct engine *e = call->engine;
 
-    while (p->arg[1] / LIMIT_WORKERS < e->view->member_count) {
+    while (p->arg[1] / LIMIT_WORKERS < ring_node_count(e->view)) {
         uint16_t member = (uint16_t)(p->arg[1] / LIMIT_WORKERS), worker = p->arg[1] % LIMIT_WORKERS;
 
         if (worker >= e->view->members[member].workers ||

@@ -722,7 +722,7 @@ int group_host_receive(struct worker *w, uint16_t member, uint16_t worker, struc
 
 void group_host_link_down(struct worker *w, uint16_t member, uint16_t worker)
 {
-    if (member < w->view.member_count)
+    if (member < ring_node_count(&w->view))
         group_set_link_down(w->groups->set, member, worker);
 }
 

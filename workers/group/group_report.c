@@ -128,7 +128,7 @@ static void format_members(const struct ring_view *view, const struct group_stat
     out[0] = 0;
     for (uint32_t i = 0; i < status->member_count; i++) {
         const struct group_member_status *m = &status->members[i];
-        uint16_t member = ring_find(view, &m->node);
+        uint16_t member = ring_find_anywhere(view, &m->node);
         char id[2 * NODE_ID_BYTES + 1];
 
         node_id_format(&m->node, id);

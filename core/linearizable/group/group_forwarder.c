@@ -49,12 +49,28 @@ static void note_progress(struct group_set *s, struct group_forwarder *f, uint64
         f->progress_ms = group_max(f->progress_ms, now_ms - idle_ms);
 }
 
+static uint64_t timeout_ms(const struct group_set *s, const struct group_forwarder *f)
+{
+    return group_timeout_ms(s, group_database(f->group));
+}
+
+static bool is_distant(const struct group_set *s, const struct group_forwarder *f)
+{
+    return s->view != NULL && group_is_distant(s->view, group_database(f->group));
+}
+
+/* A leader that works answers a probe within this time. */
+static uint64_t silence_ms(const struct group_set *s, const struct group_forwarder *f)
+{
+    return (uint64_t)s->options.election_ms * (is_distant(s, f) ? 2 : 1);
+}
+
 /* Of the oldest request. */
 static uint64_t deadline_ms(const struct group_set *s, const struct group_forwarder *f)
 {
     uint64_t own_ms = pending_at(f, f->floor)->deadline_ms;
 
-    return own_ms == 0 ? 0 : group_max(own_ms, f->progress_ms + s->options.timeout_ms);
+    return own_ms == 0 ? 0 : group_max(own_ms, f->progress_ms + timeout_ms(s, f));
 }
 
 void group_forwarder_wake(struct group_set *s, const struct group_forwarder *f)
@@ -167,7 +183,7 @@ int group_forwarder_submit(struct group_set *s, struct group_forwarder *f,
 
     buf_filled(&f->pending, sizeof(struct group_pending));
     *pending_at(f, number) = (struct group_pending){
-        token, s->now_ms + s->options.timeout_ms, offset, order->last_read, 0, 0, false};
+        token, s->now_ms + timeout_ms(s, f), offset, order->last_read, 0, 0, false};
     if (flags & GROUP_WRITE)
         *order = (struct group_order){.last = number, .group = f->group};
     else
@@ -242,7 +258,7 @@ struct group_leader group_set_probe_leader(struct group_set *s, struct group_id 
 {
     ASSERT(group_is_known(s, id));
     struct group_forwarder *f = &s->forwarders[id.number];
-    bool active = knows_leader(f) && s->now_ms < f->heard_ms + s->options.election_ms;
+    bool active = knows_leader(f) && s->now_ms < f->heard_ms + silence_ms(s, f);
 
     f->asked = true;
     group_forwarder_wake(s, f);
@@ -265,7 +281,7 @@ bool group_forwarder_is_stalled(const struct group_set *s, const struct group_fo
         return f->timed_out;
     return f->timed_out || pending_at(f, f->floor)->deadline_ms + s->options.election_ms +
                                    2 * (uint64_t)group_path_farthest_ms(s) <
-                               s->now_ms + s->options.timeout_ms;
+                               s->now_ms + timeout_ms(s, f);
 }
 
 void group_forwarder_reply(struct group_set *s, const struct group_forwarder *f, uint64_t token,
@@ -354,7 +370,7 @@ void group_forwarder_on_leader(struct group_set *s, struct group_forwarder *f,
 {
     bool same = m->era == f->era && m->term == f->term;
 
-    ASSERT(from.member < s->view->member_count);
+    ASSERT(from.member < ring_node_count(s->view));
     if (same ? knows_leader(f) : m->era < f->era || (m->era == f->era && m->term < f->term))
         return;
     f->era = m->era;
@@ -647,12 +663,26 @@ static uint64_t find_leader(struct group_set *s, struct group_forwarder *f)
     ASSERT(s->founding != 0);
     if (s->now_ms < f->find_due_ms)
         return f->find_due_ms;
-    for (uint16_t member = 0; member < s->view->member_count; member++)
+    for (uint16_t member = 0; member < ring_node_count(s->view); member++)
         if (group_link_present(s, member))
             group_link_send(s, group_link_owner(s, member, f->group), f->group,
                             &(struct group_msg){.kind = GROUP_MSG_FIND});
     f->asked = false;
     return f->find_due_ms = s->now_ms + group_retry_ms(s);
+}
+
+/* A request that crosses to another data centre often outlasts a probe, and should not make all nodes be asked. */
+static bool doubts_leader(const struct group_set *s, const struct group_forwarder *f)
+{
+    uint64_t since_ms = group_max(f->heard_ms, f->progress_ms);
+
+    if (f->floor == f->end && !f->probing)
+        return false;
+    if (!is_distant(s, f))
+        return true;
+    return s->now_ms >= since_ms + silence_ms(s, f) &&
+           (f->floor == f->end || s->now_ms + timeout_ms(s, f) >=
+                                      pending_at(f, f->floor)->deadline_ms + silence_ms(s, f));
 }
 
 uint64_t group_forwarder_turn(struct group_set *s, struct group_forwarder *f)
@@ -685,7 +715,7 @@ uint64_t group_forwarder_turn(struct group_set *s, struct group_forwarder *f)
         if (f->upload.asked && f->unsent == f->floor &&
             group_link_speaks(s, f->peer.member, PROTOCOL_LARGE))
             upload(s, f, 0);
-        if (f->floor < f->end || f->probing)
+        if (doubts_leader(s, f))
             find_leader(s, f);
         f->probing = true;
         f->probe_due_ms = s->now_ms + 2 * (uint64_t)group_retry_ms(s);

@@ -82,8 +82,9 @@ struct group_replica {
     uint32_t database;
     enum group_life life, life_after_close;
     uint64_t founding; /* that it was opened with */
-    struct node_id wanted[LIMIT_REPLICAS];
-    uint32_t wanted_count;
+    struct node_id
+        wanted[LIMIT_REPLICAS + LIMIT_DATACENTERS]; /* voters, then non-voting replicas */
+    uint32_t wanted_count, wanted_learners;
     bool wanted_here;
     bool broken;          /* the last attempt to open it has failed */
     uint8_t heartbeats;   /* claims since one last gave it a turn */
@@ -195,6 +196,14 @@ static inline uint32_t group_retry_ms(const struct group_set *s)
     return s->options.election_ms / 4;
 }
 
+/* Of a request to this database. */
+static inline uint64_t group_timeout_ms(const struct group_set *s, uint32_t database)
+{
+    return GROUP_BUG(DC_SHORT_TIMEOUT)
+               ? s->options.timeout_ms
+               : group_place_timeout_ms(s->view, database, s->options.timeout_ms);
+}
+
 /* Tracked keys are trusted for this long after a heartbeat was sent. */
 static inline uint64_t group_track_timeout_ms(const struct group_set *s)
 {
@@ -256,7 +265,7 @@ void group_path_on_busy(struct group_set *s, uint16_t member, uint32_t pause_ms)
 uint32_t group_path_pause_ms(const struct group_set *s, uint16_t member);
 /* NULL unless the member has answered a ping recently. */
 const struct group_path *group_path_answered(const struct group_set *s, uint16_t member);
-/* Both are 0 without a recent measurement. */
+/* Both are 0 without a recent measurement, but at least election_ms for a node in another data centre. */
 uint32_t group_path_round_trip_ms(const struct group_set *s, uint16_t member);
 uint32_t group_path_farthest_ms(const struct group_set *s);
 

@@ -66,7 +66,7 @@ static void refuse_abandoned(struct group_replica *r)
     FOR_SESSIONS (l, session) {
         if (session->upload.total == 0 && session->first_unsent == NULL)
             continue;
-        if (s->now_ms > session->used_ms + s->options.timeout_ms + group_pause_ms(s))
+        if (s->now_ms > session->used_ms + group_timeout_ms(s, r->database) + group_pause_ms(s))
             refuse(r, session, false);
         else
             l->has_transfers = true;
@@ -244,7 +244,7 @@ void group_lead_announce(struct group_replica *r)
     r->lead->wake_ms = s->now_ms + group_retry_ms(s) +
                        group_min(group_path_farthest_ms(s), 2 * (uint64_t)s->options.election_ms);
     s->host.event(s->host.context, r->group, GROUP_EVENT_LEADS);
-    for (uint16_t member = 0; member < s->view->member_count; member++)
+    for (uint16_t member = 0; member < ring_node_count(s->view); member++)
         for (uint16_t w = 0; group_link_present(s, member) && w < s->view->members[member].workers;
              w++)
             if (wants_announcement(r, member, w))

@@ -52,21 +52,21 @@ bool group_link_present(const struct group_set *s, uint16_t member)
 {
     const struct member *m = &s->view->members[member];
 
-    ASSERT(member < s->view->member_count);
+    ASSERT(member < ring_node_count(s->view));
     return m->workers > 0 && (m->state != MEMBER_LEFT || m->lingers || member == s->view->self);
 }
 
 struct group_peer group_link_owner(const struct group_set *s, uint16_t member,
                                    struct group_id group)
 {
-    ASSERT(member < s->view->member_count);
+    ASSERT(member < ring_node_count(s->view));
     return (struct group_peer){member, group_worker_of(group, s->view->members[member].workers)};
 }
 
 static void send_payload(struct group_set *s, struct group_peer to)
 {
     ASSERT(buf_len(&s->out) <= LIMIT_GROUP_MESSAGE);
-    if (buf_len(&s->out) > 0 && to.member < s->view->member_count)
+    if (buf_len(&s->out) > 0 && to.member < ring_node_count(s->view))
         s->host.send(s->host.context, to.member, to.worker, group_bytes(&s->out));
     group_buffer_reset(&s->out);
 }
@@ -90,7 +90,7 @@ void group_link_send_raft(void *replica, const struct node_id *to, const struct 
 {
     struct group_replica *r = replica;
     struct group_set *s = r->set;
-    uint16_t member = ring_find(s->view, to);
+    uint16_t member = ring_find_anywhere(s->view, to);
 
     ASSERT(s->view != NULL);
     if (member == RING_NO_OWNER || member == s->view->self)
@@ -103,7 +103,7 @@ void group_link_send_raft(void *replica, const struct node_id *to, const struct 
 static bool concerns(const struct group_replica *r, const struct node_id *node)
 {
     ASSERT(r->life == LIFE_RUNNING);
-    for (uint32_t i = 0; i < r->wanted_count; i++)
+    for (uint32_t i = 0; i < r->wanted_count + r->wanted_learners; i++)
         if (node_id_equal(&r->wanted[i], node))
             return true;
     return raft_config_find(raft_members(r->raft), node) != NULL;
@@ -176,7 +176,7 @@ void group_link_on_ping(struct group_set *s, struct group_peer from, const struc
 
 void group_link_on_pong(struct group_set *s, uint16_t member, uint32_t first, uint32_t running)
 {
-    ASSERT(member < s->view->member_count);
+    ASSERT(member < ring_node_count(s->view));
     for (; running != 0; running &= running - 1) {
         struct group_replica *r = replica_at(s, first, (uint32_t)__builtin_ctz(running));
 
@@ -306,13 +306,13 @@ static void ping_member(struct group_set *s, uint16_t member, bool full_round)
 
 static uint64_t ping_at(struct group_set *s, uint64_t now_ms)
 {
-    if (group_schedule_earliest(&s->pinging) == GROUP_NEVER || s->view->member_count == 1)
+    if (group_schedule_earliest(&s->pinging) == GROUP_NEVER || ring_node_count(s->view) == 1)
         return GROUP_NEVER;
     if (now_ms < s->ping_due_ms)
         return s->ping_due_ms;
     bool full_round = s->pings++ % OUTSIDER_PINGS == 0;
 
-    for (uint16_t member = 0; member < s->view->member_count; member++)
+    for (uint16_t member = 0; member < ring_node_count(s->view); member++)
         if (member != s->view->self && group_link_present(s, member))
             ping_member(s, member, full_round);
     if (full_round)

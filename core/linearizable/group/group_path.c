@@ -18,13 +18,13 @@ static bool is_fresh(const struct group_set *s, uint64_t at_ms)
 /* A new ring may number the members differently. */
 static bool is_current(const struct group_set *s, uint16_t member)
 {
-    return member < s->view->member_count &&
+    return member < ring_node_count(s->view) &&
            node_id_equal(&s->paths[member].node, &s->view->members[member].id);
 }
 
 static struct group_path *path_to(struct group_set *s, uint16_t member)
 {
-    ASSERT(member < s->view->member_count);
+    ASSERT(member < ring_node_count(s->view));
     if (!is_current(s, member))
         s->paths[member] = (struct group_path){.node = s->view->members[member].id,
                                                .shortest_ms = ROUND_TRIP_MAX_MS,
@@ -48,12 +48,22 @@ void group_path_add_round_trip(struct group_set *s, uint16_t member, uint64_t ro
     p->sampled_ms = s->now_ms;
 }
 
-uint32_t group_path_round_trip_ms(const struct group_set *s, uint16_t member)
+static uint32_t measured_ms(const struct group_set *s, uint16_t member)
 {
     if (!is_current(s, member) || !is_fresh(s, s->paths[member].sampled_ms) ||
         GROUP_BUG(ROUND_TRIP_NOT_MEASURED))
         return 0;
     return (uint32_t)group_min(s->paths[member].shortest_ms, s->paths[member].earlier_shortest_ms);
+}
+
+/* Between data centres a packet is often lost, and TCP then pauses for 200 ms. That hits all followers behind one link
+ * together, so a pre-vote does not save their leader. And only the members of a group measure each other. */
+uint32_t group_path_round_trip_ms(const struct group_set *s, uint16_t member)
+{
+    bool remote = member < ring_node_count(s->view) && datacenter_is_remote(s->view, member) &&
+                  !GROUP_BUG(DC_DISTANCE_IGNORED);
+
+    return (uint32_t)group_max(measured_ms(s, member), remote ? s->options.election_ms : 0);
 }
 
 void group_path_on_busy(struct group_set *s, uint16_t member, uint32_t pause_ms)
@@ -76,9 +86,9 @@ uint32_t group_path_farthest_ms(const struct group_set *s)
 {
     uint64_t farthest_ms = 0;
 
-    for (uint16_t member = 0; member < s->view->member_count; member++)
+    for (uint16_t member = 0; member < ring_node_count(s->view); member++)
         farthest_ms = group_max(farthest_ms, group_path_round_trip_ms(s, member));
-    ASSERT(farthest_ms <= ROUND_TRIP_MAX_MS);
+    ASSERT(farthest_ms <= group_max(ROUND_TRIP_MAX_MS, s->options.election_ms));
     return (uint32_t)farthest_ms;
 }
 

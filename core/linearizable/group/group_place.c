@@ -1,11 +1,203 @@
-/* Which member should lead each group. See group_place.h. */
+/* Which members should hold and lead each group. See group_place.h. */
 #include "core/linearizable/group/group_place.h"
 
 #include "base/check.h"
+#include "core/planted.h"
 #include "core/protocol.h"
 
 /* The leaders of so many consecutive shards are spread together. It bounds the work for one group. */
 #define SPREAD_SHARDS 64
+
+/* The data centres. */
+
+struct sites {
+    uint8_t count;
+    uint8_t site[LIMIT_DATACENTERS];
+};
+
+/* In the order of their IDs. */
+static struct sites active_sites(const struct ring_view *view)
+{
+    struct sites all = {0};
+
+    for (uint8_t site = 0; site < datacenter_count(view); site++) {
+        if (!datacenter_serves(&view->datacenters[site]))
+            continue;
+        uint8_t at = all.count++;
+
+        for (; at > 0 && view->datacenters[all.site[at - 1]].id > view->datacenters[site].id &&
+               !COORD_BUG(GROUP_DC_ORDER_OF_VIEW);
+             at--)
+            all.site[at] = all.site[at - 1];
+        all.site[at] = site;
+    }
+    return all;
+}
+
+static uint8_t home_of(const struct ring_view *view, const struct ring_placement *placement)
+{
+    ASSERT(placement->home < datacenter_count(view));
+    if (view->remote_datacenters == 0 || datacenter_serves(&view->datacenters[placement->home]))
+        return placement->home;
+    struct sites active = active_sites(view);
+
+    return active.count > 0 ? active.site[0] : DATACENTER_NONE;
+}
+
+uint8_t group_place_home(const struct ring_view *view, uint32_t database)
+{
+    return home_of(view, &view->placement[database]);
+}
+
+/* All walks of a site are equally long. */
+static uint8_t nodes_in(const struct ring_index *index, uint8_t site)
+{
+    return index->sites[site][0].count;
+}
+
+/* The home, then the sites that can have two voters, then the others. Returns false if a ring is unknown. */
+static bool rank_sites(const struct ring_view *view, const struct ring_index *index, uint8_t home,
+                       struct sites *out)
+{
+    struct sites active = active_sites(view);
+
+    *out = (struct sites){1, {home}};
+    for (int small = 0; small <= 1; small++)
+        for (uint8_t i = 0; i < active.count; i++) {
+            if (nodes_in(index, active.site[i]) == 0)
+                return false;
+            if (active.site[i] != home && (nodes_in(index, active.site[i]) == 1) == small)
+                out->site[out->count++] = active.site[i];
+        }
+    ASSERT(out->count == active.count);
+    return true;
+}
+
+/* No site gets a majority, and of three none gets half. */
+static void stretch(const struct ring_index *index, const struct sites *ranked,
+                    struct group_layout *out)
+{
+    uint8_t large = 0;
+
+    out->voter_sites = ranked->count < 3 ? ranked->count : 3;
+    for (uint8_t i = 0; i < out->voter_sites; i++)
+        large += nodes_in(index, ranked->site[i]) > 1;
+    uint8_t pairs = large >= 2 || COORD_BUG(GROUP_DC_HALF_IN_ONE_SITE) ? 2 : 0;
+
+    for (uint8_t i = 0; i < out->voter_sites; i++) {
+        bool has_pair = pairs > 0 && nodes_in(index, ranked->site[i]) > 1;
+
+        out->voters[ranked->site[i]] = 1 + has_pair;
+        pairs -= has_pair;
+    }
+}
+
+void group_place_layout(const struct ring_view *view, const struct ring_index *index,
+                        const struct ring_placement *placement, struct group_layout *out)
+{
+    uint8_t home = home_of(view, placement);
+    struct sites ranked = {1, {home}};
+    uint16_t local[LIMIT_REPLICAS];
+
+    *out = (struct group_layout){.home = home, .voter_sites = 1};
+    if (view->remote_datacenters == 0) {
+        out->voters[0] = (uint8_t)group_place_locally(view, index, group_of(0), local);
+        return;
+    }
+    if (home == DATACENTER_NONE || nodes_in(index, home) == 0 ||
+        (placement->survive == RING_SURVIVE_DATACENTER &&
+         !rank_sites(view, index, home, &ranked))) {
+        *out = (struct group_layout){.home = DATACENTER_NONE};
+        return;
+    }
+    if (ranked.count > 1)
+        stretch(index, &ranked, out);
+    else
+        out->voters[home] = index->sites[home][0].primaries;
+    for (uint8_t site = 0; site < datacenter_count(view); site++)
+        out->learners[site] = (placement->replicas_in >> site & 1) && out->voters[site] == 0 &&
+                              nodes_in(index, site) > 0 &&
+                              view->datacenters[site].state <= DATACENTER_ACTIVE;
+}
+
+/* Append the first members of a site for this group. */
+static uint32_t take_members(const struct ring_index *index, struct group_id group, uint8_t site,
+                             uint8_t count, uint16_t *members)
+{
+    const struct ring_walk_start *walk =
+        &index->sites[site][group_partition(group, index->partitions)];
+
+    ASSERT(count <= walk->count);
+    for (uint8_t i = 0; i < count; i++)
+        members[i] = walk->member[i];
+    return count;
+}
+
+uint32_t group_place(const struct ring_view *view, const struct ring_index *index,
+                     struct group_id group, uint16_t members[LIMIT_REPLICAS])
+{
+    struct group_layout layout;
+
+    if (view->remote_datacenters == 0)
+        return group_place_locally(view, index, group, members);
+    group_place_layout(view, index, &view->placement[group_database(group)], &layout);
+    if (layout.home == DATACENTER_NONE)
+        return 0;
+    uint32_t count = take_members(index, group, layout.home, layout.voters[layout.home], members);
+    struct sites active = active_sites(view);
+
+    for (const uint8_t *site = active.site; site < active.site + active.count; site++)
+        if (*site != layout.home)
+            count += take_members(index, group, *site, layout.voters[*site], members + count);
+    ASSERT(count <= LIMIT_REPLICAS);
+    return count;
+}
+
+uint32_t group_place_learners(const struct ring_view *view, const struct ring_index *index,
+                              struct group_id group, uint16_t members[LIMIT_DATACENTERS])
+{
+    const struct ring_placement *placement = &view->placement[group_database(group)];
+    struct group_layout layout;
+    uint32_t count = 0;
+
+    if (view->remote_datacenters == 0 || placement->replicas_in == 0)
+        return 0;
+    group_place_layout(view, index, placement, &layout);
+    for (uint8_t site = 0; site < datacenter_count(view); site++)
+        count += take_members(index, group, site, layout.learners[site], members + count);
+    return count;
+}
+
+bool group_is_placed_on(const struct ring_view *view, const struct ring_index *index,
+                        struct group_id group, uint16_t member)
+{
+    uint16_t members[LIMIT_REPLICAS + LIMIT_DATACENTERS];
+    uint32_t count = group_place(view, index, group, members);
+
+    count += group_place_learners(view, index, group, members + count);
+    for (uint32_t i = 0; i < count; i++)
+        if (members[i] == member)
+            return true;
+    return false;
+}
+
+/* The leaders. */
+
+static uint32_t count_at_home(const struct ring_view *view, const uint16_t *voters, uint32_t count)
+{
+    uint32_t at_home = 0;
+
+    while (at_home < count && view->members[voters[at_home]].site == view->members[voters[0]].site)
+        at_home++;
+    return at_home;
+}
+
+/* The voters at home. */
+static uint32_t candidates(const struct ring_view *view, const struct ring_index *index,
+                           struct group_id group, uint16_t members[LIMIT_REPLICAS])
+{
+    return count_at_home(view, members, group_place(view, index, group, members));
+}
 
 /* Shard 0 of each database. The arrays are by database. */
 struct placement {
@@ -18,7 +210,7 @@ struct placement {
 /* The other groups that a member leads. Those on the group's worker outweigh all others. */
 static uint32_t rivals(const struct placement *p, uint32_t database, uint16_t member)
 {
-    ASSERT(member < p->view->member_count);
+    ASSERT(member < ring_node_count(p->view));
     uint16_t workers = p->view->members[member].workers;
     uint16_t worker = group_worker_of(group_of(database), workers);
     uint32_t sum = 0;
@@ -51,7 +243,7 @@ static uint32_t leader_of_first_shard(const struct ring_view *view, const struct
 
     for (uint32_t d = 0; d < LIMIT_DATABASES; d++)
         if (group_exists(&view->groups, d))
-            p.count[d] = group_place(view, index, group_of(d), p.members[d]);
+            p.count[d] = candidates(view, index, group_of(d), p.members[d]);
     for (bool moved = true; moved;) {
         moved = false;
         /* From the last: the low databases are the ones in use, and should stay where they are. */
@@ -97,7 +289,7 @@ static uint32_t leader_of_shard(const struct ring_view *view, const struct ring_
     for (uint32_t shard = last - last % SPREAD_SHARDS; shard <= last; shard++) {
         struct group_id group = group_of_shard(database, shard);
         uint16_t members[LIMIT_REPLICAS];
-        uint32_t count = group_place(view, index, group, members);
+        uint32_t count = candidates(view, index, group, members);
 
         if (count == 0)
             continue;
@@ -116,11 +308,12 @@ uint32_t group_place_leader_first(const struct ring_view *view, const struct rin
 {
     uint16_t placed[LIMIT_REPLICAS];
     uint32_t count = group_place(view, index, group, placed);
-    bool spreads = count > 1 && group_exists(&view->groups, group_database(group)) &&
+    uint32_t at_home = count_at_home(view, placed, count);
+    bool spreads = at_home > 1 && group_exists(&view->groups, group_database(group)) &&
                    ring_protocol(view) >= PROTOCOL_EVEN_LEADERS;
     uint32_t leader = spreads ? leader_of_shard(view, index, group) : 0;
 
     for (uint32_t i = 0; i < count; i++)
-        members[i] = placed[(leader + i) % count];
+        members[i] = placed[i < at_home ? (leader + i) % at_home : i];
     return count;
 }

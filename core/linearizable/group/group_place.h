@@ -2,7 +2,7 @@
 #ifndef CLOCKWISE_CORE_GROUP_GROUP_PLACE_H
 #define CLOCKWISE_CORE_GROUP_GROUP_PLACE_H
 
-#include "core/ring/ring.h"
+#include "core/ring/datacenter.h"
 
 /* A client names a database, which is a plain number. Its request goes to a group, which has this type. Messages and
  * files name a group by its `number`: its database + LIMIT_DATABASES * its shard. */
@@ -98,10 +98,49 @@ static inline uint16_t group_worker_of(struct group_id group, uint16_t workers)
                : 0;
 }
 
-/* The members that should hold a group: the primaries of a fixed partition, in the table that the ring
- * moves to. Returns their number. */
-static inline uint32_t group_place(const struct ring_view *view, const struct ring_index *index,
-                                   struct group_id group, uint16_t members[LIMIT_REPLICAS])
+/* Data centres. Every node must come to the same result, so the choice between sites goes by their IDs. */
+
+/* The site whose voters should lead a database. That is its home, unless the home is not active. DATACENTER_NONE if no
+ * site is. */
+uint8_t group_place_home(const struct ring_view *view, uint32_t database);
+
+/* May a request to this database have to cross to another data centre? */
+static inline bool group_is_distant(const struct ring_view *view, uint32_t database)
+{
+    return view->remote_datacenters > 0 &&
+           (view->placement[database].survive == RING_SURVIVE_DATACENTER ||
+            group_place_home(view, database) != 0);
+}
+
+/* request_timeout for this database. The longer one outlasts a failover to another data centre. */
+static inline uint32_t group_place_timeout_ms(const struct ring_view *view, uint32_t database,
+                                              uint32_t timeout_ms)
+{
+    return view != NULL && group_is_distant(view, database) ? timeout_ms * 5 / 2 : timeout_ms;
+}
+
+/* What each group of a database should have in each site. */
+struct group_layout {
+    uint8_t home;        /* DATACENTER_NONE: a ring that matters is unknown, and the rest is zero */
+    uint8_t voter_sites; /* the number of sites with voters */
+    uint8_t voters[LIMIT_DATACENTERS];
+    uint8_t learners[LIMIT_DATACENTERS]; /* non-voting replicas: 0 or 1 */
+};
+
+/* Only active sites get voters. It does not depend on which members are up.
+ *   RING_SURVIVE_ZONE        the home's N voters
+ *   RING_SURVIVE_DATACENTER  2 + 2 + 1 in three sites, or 1 + 1 + 1 unless two sites have two nodes. With only two sites
+ *                            left, 2 + 2 or 1 + 1: every commit still reaches both. With one, as for a zone
+ * A site of `replicas_in` gets a learner unless it has a voter or is leaving. */
+void group_place_layout(const struct ring_view *view, const struct ring_index *index,
+                        const struct ring_placement *placement, struct group_layout *out);
+
+/* The members that should hold a group. All functions return their number. */
+
+/* If the local data centre were the only one: the primaries of a fixed partition, in the table that the ring moves to. */
+static inline uint32_t group_place_locally(const struct ring_view *view,
+                                           const struct ring_index *index, struct group_id group,
+                                           uint16_t members[LIMIT_REPLICAS])
 {
     uint32_t partition = group_partition(group, index->partitions);
     bool next_is_other =
@@ -114,18 +153,20 @@ static inline uint32_t group_place(const struct ring_view *view, const struct ri
     return walk->primaries;
 }
 
-static inline bool group_is_placed_on(const struct ring_view *view, const struct ring_index *index,
-                                      struct group_id group, uint16_t member)
-{
-    uint16_t members[LIMIT_REPLICAS];
+/* The voters, those at home first: in each site, the first members of that partition's walk. They may be remote. There
+ * are none while the layout is unknown. */
+uint32_t group_place(const struct ring_view *view, const struct ring_index *index,
+                     struct group_id group, uint16_t members[LIMIT_REPLICAS]);
 
-    for (uint32_t i = group_place(view, index, group, members); i > 0; i--)
-        if (members[i - 1] == member)
-            return true;
-    return false;
-}
+/* The non-voting replicas. */
+uint32_t group_place_learners(const struct ring_view *view, const struct ring_index *index,
+                              struct group_id group, uint16_t members[LIMIT_DATACENTERS]);
 
-/* The members of group_place(), the preferred leader first. That is the first primary, unless another member leads fewer groups on
+/* As a voter or as a non-voting replica. */
+bool group_is_placed_on(const struct ring_view *view, const struct ring_index *index,
+                        struct group_id group, uint16_t member);
+
+/* The members of group_place(), the preferred leader first. That is the first primary at home, unless another voter there leads fewer groups on
  * the group's worker, or as many there and fewer in all. Older nodes always prefer the first primary, so this does too
  * until every member speaks PROTOCOL_EVEN_LEADERS. It does not depend on which members are up.
  * Shard 0 is compared with shard 0 of the other databases, and any other shard with the lower shards of its own. So a new

@@ -70,7 +70,8 @@ void group_progress_announce(struct group_set *s)
 
         if (r->lead != NULL)
             raft_defer_quorum_check(r->raft, s->announced_ms + group_pause_ms(s));
-        for (uint16_t member = 0; group_lead_serves(r) && member < s->view->member_count; member++)
+        for (uint16_t member = 0; group_lead_serves(r) && member < ring_node_count(s->view);
+             member++)
             for (uint16_t w = 0;
                  group_link_present(s, member) && w < s->view->members[member].workers; w++)
                 if (member == s->view->self || host->connected == NULL ||

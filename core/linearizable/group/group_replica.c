@@ -35,11 +35,19 @@ static bool is_owned(const struct group_replica *r)
            group_link_owner(s, s->view->self, r->group).worker == s->options.worker;
 }
 
+static uint64_t datacenter_of(void *replica, const struct node_id *node)
+{
+    const struct ring_view *view = ((const struct group_replica *)replica)->set->view;
+    uint16_t member = view->remote_datacenters > 0 ? ring_find_anywhere(view, node) : RING_NO_OWNER;
+
+    return member != RING_NO_OWNER ? view->datacenters[view->members[member].site].id : 0;
+}
+
 /* Does a node that has left the ring wait for this group, so that it can exit? */
 static bool keeps_leaver(const struct ring_view *view, const struct raft_config *config)
 {
     for (uint32_t i = 0; i < config->count; i++) {
-        uint16_t member = ring_find(view, &config->members[i].node);
+        uint16_t member = ring_find_anywhere(view, &config->members[i].node);
 
         if (member != RING_NO_OWNER && view->members[member].lingers)
             return true;
@@ -48,7 +56,8 @@ static bool keeps_leaver(const struct ring_view *view, const struct raft_config 
 }
 
 /* The ring completes a change without a new owner that is down, and so does the group: it releases the node that has
- * left if a majority of the wanted nodes remains. The missing node is added when it returns. */
+ * left if a majority of the wanted nodes remains. The missing node is added when it returns. A stretched group waits
+ * for it instead, because it needs all its voters to survive a data centre. */
 static void want_members(struct group_replica *r)
 {
     const struct ring_view *view = r->set->view;
@@ -60,28 +69,32 @@ static void want_members(struct group_replica *r)
     for (uint32_t i = 0; i < r->wanted_count; i++) {
         const struct raft_member *m = raft_config_find(config, &r->wanted[i]);
 
-        ASSERT(ring_find(view, &r->wanted[i]) != RING_NO_OWNER);
+        ASSERT(ring_find_anywhere(view, &r->wanted[i]) != RING_NO_OWNER);
         if ((m != NULL && !m->learner) ||
-            view->members[ring_find(view, &r->wanted[i])].state != MEMBER_FAULTY)
+            view->members[ring_find_anywhere(view, &r->wanted[i])].state != MEMBER_FAULTY)
             present[count++] = r->wanted[i];
     }
-    bool skips = count > r->wanted_count / 2 && keeps_leaver(view, config);
+    bool skips =
+        count > r->wanted_count / 2 && keeps_leaver(view, config) &&
+        datacenter_of(r, &r->wanted[0]) == datacenter_of(r, &r->wanted[r->wanted_count - 1]);
 
     /* A ring that names a node twice changes no membership. */
-    if (raft_want(r->raft, skips ? present : r->wanted, skips ? count : r->wanted_count) != 0)
+    if (raft_want(r->raft, skips ? present : r->wanted, skips ? count : r->wanted_count) != 0 ||
+        raft_want_learners(r->raft, r->wanted + r->wanted_count, r->wanted_learners) != 0)
         (void)raft_want(r->raft, NULL, 0);
 }
 
 void group_replica_place(struct group_replica *r, const struct ring_index *index)
 {
     const struct ring_view *view = r->set->view;
-    uint16_t members[LIMIT_REPLICAS];
+    uint16_t members[LIMIT_REPLICAS + LIMIT_DATACENTERS];
 
     r->wanted_count = group_place_leader_first(view, index, r->group, members);
+    r->wanted_learners = group_place_learners(view, index, r->group, members + r->wanted_count);
     r->wanted_here = false;
     group_link_stir(r);
-    for (uint32_t i = 0; i < r->wanted_count; i++) {
-        ASSERT(members[i] < view->member_count);
+    for (uint32_t i = 0; i < r->wanted_count + r->wanted_learners; i++) {
+        ASSERT(members[i] < ring_node_count(view));
         r->wanted[i] = view->members[members[i]].id;
         r->wanted_here |= members[i] == view->self;
     }
@@ -136,7 +149,7 @@ void group_set_closed(struct group_set *s, struct group_id group)
 static uint32_t round_trip_ms(void *replica, const struct node_id *node)
 {
     const struct group_replica *r = replica;
-    uint16_t member = ring_find(r->set->view, node);
+    uint16_t member = ring_find_anywhere(r->set->view, node);
 
     /* A follower waits three round trips for its leader, so a pause counts as a third of its length. */
     return (uint32_t)group_max(group_path_round_trip_ms(r->set, member),
@@ -165,6 +178,7 @@ static int start_raft(struct group_replica *r)
         .quorum_ms = s->options.quorum_ms,
         .commit_delay_ms = COMMIT_DELAY_MS,
         .round_trip_ms = round_trip_ms,
+        .datacenter = datacenter_of,
         .send_context = r,
     };
 
@@ -250,7 +264,9 @@ static void update_room(struct group_replica *r, const struct group_disk_news *n
         r->lead->sweep_due_ms = 0;
     r->lead->data.short_of_space = is_short;
     r->lead->data.out_of_space = news->out_of_space;
-    r->lead->snapshot_bytes = is_short ? r->disk->snapshot_bytes(r->disk->log.context) : 0;
+    r->lead->snapshot_bytes = is_short || raft_room_learner_is_short(r->raft)
+                                  ? r->disk->snapshot_bytes(r->disk->log.context)
+                                  : 0;
 }
 
 void group_replica_offer_reload(struct group_replica *r, const struct node_id *to)
@@ -334,7 +350,7 @@ static uint64_t lead_turn(struct group_replica *r, uint64_t raft_due_ms)
     r->lead->config_index = config_index;
     /* Idle leaders wake up together. The only node of a cluster has no followers to check. */
     if (raft_due_ms >= s->now_ms + s->options.election_ms) {
-        if (s->view->member_count == 1 && raft_members(r->raft)->count == 1)
+        if (ring_node_count(s->view) == 1 && raft_members(r->raft)->count == 1)
             raft_due_ms += ALONE_MS;
         raft_due_ms -= raft_due_ms % s->options.election_ms;
     }

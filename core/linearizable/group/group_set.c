@@ -121,7 +121,7 @@ static void follow_view(struct group_set *s, struct group_forwarder *f, bool ref
     if (refounded)
         group_forwarder_refound(s, f);
     if (f->peer.member != RING_NO_OWNER &&
-        (f->peer.member >= s->view->member_count ||
+        (f->peer.member >= ring_node_count(s->view) ||
          !node_id_equal(&s->view->members[f->peer.member].id, &f->leader)))
         group_forwarder_lose_leader(s, f);
     group_forwarder_wake(s, f);
@@ -266,7 +266,7 @@ static int receive(struct group_set *s, struct group_peer from, struct slice pay
 {
     int rc = 0;
 
-    ASSERT(from.member < s->view->member_count);
+    ASSERT(from.member < ring_node_count(s->view));
     while (rc == 0 && payload.len > 0)
         rc = group_msg_is_raft(payload) ? receive_raft(s, from, &payload)
                                         : receive_own(s, from, &payload);
@@ -289,7 +289,7 @@ static void receive_from_self(struct group_set *s)
 
 int group_set_receive(struct group_set *s, uint16_t member, uint16_t worker, struct slice message)
 {
-    if (s->founding == 0 || member >= s->view->member_count)
+    if (s->founding == 0 || member >= ring_node_count(s->view))
         return 0;
     int rc = receive(s, (struct group_peer){member, worker}, message);
 
@@ -303,7 +303,7 @@ void group_set_link_down(struct group_set *s, uint16_t member, uint16_t worker)
 {
     struct group_peer peer = {member, worker};
 
-    if (s->founding == 0 || member >= s->view->member_count)
+    if (s->founding == 0 || member >= ring_node_count(s->view))
         return;
     group_path_on_busy(s, member, 0);
     GROUP_FOR_KNOWN (g, s) {

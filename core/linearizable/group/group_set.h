@@ -133,7 +133,8 @@ struct group_set_options {
     uint16_t worker;      /* this worker's index */
     uint32_t election_ms; /* see struct raft_options; a leader pings four times as often */
     uint32_t quorum_ms;   /* see struct raft_options */
-    uint32_t timeout_ms;  /* of a request; it starts again whenever the leader makes progress */
+    uint32_t timeout_ms;  /* of a request; it starts again whenever the leader makes progress. See
+                           * also group_place_timeout_ms() */
 
     /* 0 selects the default. Small values let a test reach the bounds. */
     uint32_t streams;     /* rows of the tag table: LIMIT_GROUP_STREAMS. Equal on all nodes */

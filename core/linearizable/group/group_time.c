@@ -51,7 +51,7 @@ static void collect_clocks(const struct group_replica *r, struct clocks *out)
     *out = (struct clocks){.voters = raft_config_voters(config), .answered = 1};
     add_clock(out, offset_of(s, s->wall_ms));
     for (uint32_t i = 0; i < config->count; i++) {
-        uint16_t member = ring_find(s->view, &config->members[i].node);
+        uint16_t member = ring_find_anywhere(s->view, &config->members[i].node);
         const struct group_path *path = group_path_answered(s, member);
 
         if (config->members[i].learner || member == s->view->self || path == NULL)

@@ -169,10 +169,14 @@ int raft_ticket_state(const struct raft *r, const struct raft_ticket *ticket);
 
 /* Membership and leadership. */
 
-/* The nodes that should hold the group, the preferred leader first. Call it on every replica when the
+/* The nodes that should vote, the preferred leader first, and then the others of its data centre. Call it on every replica when the
  * ring changes. The leader moves the group there one member at a time. An empty list changes no
  * membership. -ERR_INVAL: more than LIMIT_REPLICAS nodes, a zero id or a duplicate. */
 int raft_want(struct raft *r, const struct node_id *nodes, uint32_t count);
+
+/* After raft_want(), which forgets them: the nodes that should have non-voting replicas. They are learners that are never
+ * promoted. -ERR_INVAL: more than LIMIT_DATACENTERS nodes, a zero id, a duplicate or a wanted voter. */
+int raft_want_learners(struct raft *r, const struct node_id *nodes, uint32_t count);
 
 /* Set while this node should not lead: before a planned stop, with a full or stalled disk, or with a
  * clock that others contradict. It hands over if it can, and stands later than others. It still
@@ -205,8 +209,11 @@ enum raft_end raft_ended(const struct raft *r);
 
 void raft_room_set_short(struct raft *r, bool short_of_space);
 
-/* Is this replica short of space, or a member that it leads and can reach? */
+/* Is this replica short of space, or a member that it leads and can reach? A non-voting replica does not count. */
 bool raft_room_is_short(const struct raft *r);
+
+/* On the leader: is a non-voting replica short of space? */
+bool raft_room_learner_is_short(const struct raft *r);
 
 /* On the leader: is a voter full, and do the others that it can reach lack a majority? */
 bool raft_room_lacks_majority(const struct raft *r);

@@ -6,40 +6,89 @@
  *   3. Add a wanted node as a learner. It names its voter id in answer to a claim.
  *   4. Remove a voter that is not wanted, once all wanted nodes vote.
  *
+ * A non-voting replica is a learner that step 2 leaves out. A voter that is to become one is removed and added again:
+ * a replica that held its own uncommitted demotion could not stand in an election that needs it.
+ *
+ * If the wanted voters are in several data centres, none of those must collect a majority on the way. So the leader
+ * removes a voter as soon as there is one too many, from the data centre that has the most.
+ *
  * A leader never removes itself: it hands over first (raft_transfer.c). Releasing a removed replica
  * and forced recovery are here too. */
 #include "core/linearizable/raft/raft_impl.h"
 
+static bool is_among(const struct node_id *nodes, uint32_t count, const struct node_id *node)
+{
+    for (uint32_t i = 0; i < count; i++)
+        if (node_id_equal(&nodes[i], node))
+            return true;
+    return false;
+}
+
+static bool are_distinct(const struct node_id *nodes, uint32_t count)
+{
+    for (uint32_t i = 0; i < count; i++)
+        if (node_id_is_zero(&nodes[i]) || is_among(nodes, i, &nodes[i]))
+            return false;
+    return true;
+}
+
 int raft_want(struct raft *r, const struct node_id *nodes, uint32_t count)
 {
     raft_check(r);
-    if (count > LIMIT_REPLICAS)
+    if (count > LIMIT_REPLICAS || !are_distinct(nodes, count))
         return -ERR_INVAL;
-    for (uint32_t i = 0; i < count; i++) {
-        if (node_id_is_zero(&nodes[i]))
-            return -ERR_INVAL;
-        for (uint32_t k = 0; k < i; k++)
-            if (node_id_equal(&nodes[i], &nodes[k]))
-                return -ERR_INVAL;
-    }
-    for (uint32_t i = 0; i < count; i++)
-        r->wanted[i] = nodes[i];
+    uint64_t home = count > 0 ? raft_datacenter(r, &nodes[0]) : 0;
+
     r->wanted_count = count;
+    r->wanted_learners = r->wanted_at_home = 0;
+    for (uint32_t i = 0; i < count; i++) {
+        r->wanted[i] = nodes[i];
+        r->wanted_at_home += r->wanted_at_home == i && raft_datacenter(r, &nodes[i]) == home;
+    }
+    raft_lead_locate_peers(r);
+    return 0;
+}
+
+int raft_want_learners(struct raft *r, const struct node_id *nodes, uint32_t count)
+{
+    raft_check(r);
+    if (count > LIMIT_DATACENTERS || !are_distinct(nodes, count))
+        return -ERR_INVAL;
+    for (uint32_t i = 0; i < count; i++)
+        if (raft_change_wanted(r, &nodes[i]))
+            return -ERR_INVAL;
+    for (uint32_t i = 0; i < count; i++)
+        r->wanted[r->wanted_count + i] = nodes[i];
+    r->wanted_learners = count;
     return 0;
 }
 
 bool raft_change_wanted(const struct raft *r, const struct node_id *node)
 {
     ASSERT(r->wanted_count <= LIMIT_REPLICAS);
-    for (uint32_t i = 0; i < r->wanted_count; i++)
-        if (node_id_equal(&r->wanted[i], node))
-            return true;
-    return false;
+    return is_among(r->wanted, r->wanted_count, node);
 }
 
+bool raft_change_invited(const struct raft *r, const struct node_id *node)
+{
+    return is_among(r->wanted, r->wanted_count + r->wanted_learners, node);
+}
+
+bool raft_change_is_non_voting(const struct raft *r, const struct raft_peer *p)
+{
+    return p->member.learner &&
+           is_among(r->wanted + r->wanted_count, r->wanted_learners, &p->member.node);
+}
+
+/* The node should have no replica at all. */
 static bool is_unwanted(const struct raft *r, const struct node_id *node)
 {
-    return r->wanted_count > 0 && !raft_change_wanted(r, node);
+    return r->wanted_count > 0 && !raft_change_invited(r, node);
+}
+
+static bool should_not_vote(const struct raft *r, const struct raft_member *m)
+{
+    return !m->learner && !raft_change_wanted(r, &m->node);
 }
 
 /* Before an entry of this term commits, another leader's uncommitted change can still win. Two
@@ -128,7 +177,7 @@ static bool add_joiner(struct raft *r)
     r->leader.joiner.voter = 0;
     joiner.learner = true;
     next.members[next.count++] = joiner;
-    return raft_change_wanted(r, &joiner.node) && raft_config_valid(&next) &&
+    return raft_change_invited(r, &joiner.node) && raft_config_valid(&next) &&
            propose_config(r, &next);
 }
 
@@ -143,6 +192,61 @@ static bool all_wanted_vote(const struct raft *r)
     return true;
 }
 
+/* The voters in this node's data centre. */
+static uint32_t voters_beside(const struct raft *r, const struct node_id *node)
+{
+    uint64_t datacenter = raft_datacenter(r, node);
+    uint32_t voters = 0;
+
+    for (const struct raft_member *m = r->config.members; m < r->config.members + r->config.count;
+         m++)
+        voters += !m->learner && raft_datacenter(r, &m->node) == datacenter;
+    return voters;
+}
+
+/* Is the group to span data centres, and has it more voters than it should end with? */
+static bool has_spare_voter(const struct raft *r)
+{
+    return r->wanted_at_home < r->wanted_count &&
+           raft_config_voters(&r->config) > r->wanted_count &&
+           !COORD_BUG(GROUP_DC_SITE_GAINS_MAJORITY);
+}
+
+/* Remove a voter that is not wanted, an unreachable one first. If `crowd` is not 0, only from a data centre with so many
+ * voters. While the leader's state is damaged, such a voter may hold the only good copy. */
+static bool remove_voter(struct raft *r, uint32_t crowd)
+{
+    struct raft_leader *l = &r->leader;
+
+    for (int active = 0; active <= 1 && !r->damaged; active++)
+        for (struct raft_peer *p = l->peers; p < l->peers + l->peer_count; p++)
+            if (should_not_vote(r, &p->member) && raft_lead_peer_active(r, p) == active &&
+                (crowd == 0 || voters_beside(r, &p->member.node) == crowd) && remove_member(r, p))
+                return true;
+    return false;
+}
+
+/* If the leader itself is the one to go, this waits for its successor. */
+static bool remove_spare_voter(struct raft *r)
+{
+    uint32_t crowd = 0;
+
+    for (const struct raft_member *m = r->config.members; m < r->config.members + r->config.count;
+         m++)
+        if (should_not_vote(r, m))
+            crowd = (uint32_t)max_u64(crowd, voters_beside(r, &m->node));
+    ASSERT(crowd > 0);
+    return remove_voter(r, crowd);
+}
+
+static bool may_promote(const struct raft *r, const struct raft_peer *p)
+{
+    return p->member.learner &&
+           (!raft_change_is_non_voting(r, p) || COORD_BUG(GROUP_DC_LEARNER_PROMOTED)) &&
+           !(has_spare_voter(r) &&
+             2 * voters_beside(r, &p->member.node) >= raft_config_voters(&r->config));
+}
+
 void raft_change_flush(struct raft *r)
 {
     struct raft_leader *l = &r->leader;
@@ -154,19 +258,15 @@ void raft_change_flush(struct raft *r)
         if ((p->replaced || (p->member.learner && is_unwanted(r, &p->member.node))) &&
             remove_member(r, p))
             return;
+    if (has_spare_voter(r) && remove_spare_voter(r))
+        return;
     for (struct raft_peer *p = l->peers; p < end; p++)
-        if (p->member.learner && promote(r, p))
+        if (may_promote(r, p) && promote(r, p))
             return;
     if (add_joiner(r))
         return;
-    /* While the leader's state is damaged, an unwanted voter may hold the only good copy. */
-    if (r->damaged || (!all_wanted_vote(r) && r->config.count < LIMIT_RAFT_MEMBERS))
-        return;
-    for (int active = 0; active <= 1; active++)
-        for (struct raft_peer *p = l->peers; p < end; p++)
-            if (is_unwanted(r, &p->member.node) && raft_lead_peer_active(r, p) == active &&
-                remove_member(r, p))
-                return;
+    if (r->config.count == LIMIT_RAFT_MEMBERS || (all_wanted_vote(r) && !has_spare_voter(r)))
+        remove_voter(r, 0);
 }
 
 void raft_change_on_outsider_claim(struct raft *r, const struct raft_member *leader, bool invited)

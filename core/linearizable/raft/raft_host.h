@@ -89,6 +89,8 @@ struct raft_host {
     void (*install)(void *context, const struct raft_base *base, uint64_t complete, bool keep_log);
 };
 
+#define RAFT_REMOTE_WINDOWS 4
+
 struct raft_options {
     struct node_id node; /* this node */
     uint32_t group, database;
@@ -104,7 +106,8 @@ struct raft_options {
      * after a link-down notice. At least 1, at most election_ms. */
     uint32_t retry_ms;
 
-    /* Each of these three may be exceeded by one entry or message. */
+    /* Each of these three may be exceeded by one entry or message. The last two are RAFT_REMOTE_WINDOWS times as
+     * large for members in another data centre. */
     uint32_t batch_bytes;   /* of entries in one message */
     uint32_t window_bytes;  /* sent to a follower and not yet synced there */
     uint32_t backlog_bytes; /* proposed and not yet both committed and synced here */
@@ -126,8 +129,11 @@ struct raft_options {
      * leads or stands, and lets the other node know. May be NULL. */
     uint32_t (*round_trip_ms)(void *context, const struct node_id *node);
 
+    /* The ID of a node's data centre; 0 if it is not known. The host calls raft_want() after a change. May be NULL. */
+    uint64_t (*datacenter)(void *context, const struct node_id *node);
+
     void *
-        send_context; /* if not NULL, `round_trip_ms` and the host's `send` get it instead of `context` */
+        send_context; /* if not NULL, these two and the host's `send` get it instead of `context` */
 };
 
 /* What the host found on disk, apart from the log's entries. */

@@ -56,6 +56,7 @@ struct raft_peer {
     bool behind;   /* it needs entries that are discarded here */
     bool down;     /* its link is */
     bool replaced; /* its node has another voter id now */
+    bool remote;   /* it is in another data centre */
     struct raft_window window;
     struct raft_stream stream;
 };
@@ -72,6 +73,7 @@ struct raft_leader {
     uint64_t transfer_until_ms, take_over_due_ms;
     uint64_t handover_after_ms, drift_after_ms;
     uint64_t quorum_deferred_ms; /* see raft_defer_quorum_check() */
+    bool has_remote_voter;
     uint32_t peer_count;
     struct raft_peer peers[LIMIT_RAFT_MEMBERS - 1];
 };
@@ -115,8 +117,10 @@ struct raft {
 
     /* A configuration is in force from its append on (4.1). At most one is uncommitted. */
     struct raft_config config, committed_config;
-    struct node_id wanted[LIMIT_REPLICAS];
-    uint32_t wanted_count;
+    struct node_id
+        wanted[LIMIT_REPLICAS + LIMIT_DATACENTERS]; /* voters, then non-voting replicas */
+    uint32_t wanted_count, wanted_learners;
+    uint32_t wanted_at_home; /* so many are in the preferred leader's data centre */
 
     uint64_t election_due_ms;
     uint32_t attempts; /* elections since a leader was last heard */
@@ -132,6 +136,11 @@ _Static_assert(LIMIT_RAFT_MEMBERS <= 32, "a member has a bit in `grants`");
 static inline void *raft_send_context(const struct raft *r)
 {
     return r->options.send_context != NULL ? r->options.send_context : r->host.context;
+}
+
+static inline uint64_t raft_datacenter(const struct raft *r, const struct node_id *node)
+{
+    return r->options.datacenter != NULL ? r->options.datacenter(raft_send_context(r), node) : 0;
 }
 
 /* raft.c */
@@ -179,6 +188,7 @@ void raft_follow_flush(struct raft *r);
 void raft_lead_start(struct raft *r);
 void raft_lead_stop(struct raft *r);
 void raft_lead_match_peers(struct raft *r);
+void raft_lead_locate_peers(struct raft *r);
 /* The position of the peer on this node, or -1. */
 int raft_lead_peer_at(const struct raft *r, const struct node_id *node);
 struct raft_peer *raft_lead_peer(struct raft *r, const struct raft_member *member);
@@ -202,7 +212,11 @@ int raft_snapshot_on_done(struct raft *r, struct raft_peer *p,
 int raft_snapshot_on_piece(struct raft *r, const struct raft_msg_SNAPSHOT *m);
 
 /* raft_change.c */
+/* As a voter; as that or as a non-voting replica. */
 bool raft_change_wanted(const struct raft *r, const struct node_id *node);
+bool raft_change_invited(const struct raft *r, const struct node_id *node);
+/* Is it a learner that is to stay one? */
+bool raft_change_is_non_voting(const struct raft *r, const struct raft_peer *p);
 bool raft_change_recoverable(const struct raft *r);
 void raft_change_on_outsider_claim(struct raft *r, const struct raft_member *leader, bool invited);
 void raft_change_on_identity(struct raft *r, const struct raft_member *from, uint64_t addressed);

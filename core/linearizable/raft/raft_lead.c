@@ -30,6 +30,20 @@ bool raft_lead_peer_active(const struct raft *r, const struct raft_peer *p)
            r->now_ms - p->heard_ms <= raft_timing_election_ms(r, p->round_trip_ms);
 }
 
+void raft_lead_locate_peers(struct raft *r)
+{
+    struct raft_leader *l = &r->leader;
+    uint64_t own = l->peer_count > 0 ? raft_datacenter(r, &r->options.node) : 0;
+
+    l->has_remote_voter = false;
+    for (struct raft_peer *p = l->peers; p < l->peers + l->peer_count; p++) {
+        uint64_t datacenter = raft_datacenter(r, &p->member.node);
+
+        p->remote = datacenter != 0 && datacenter != own;
+        l->has_remote_voter |= p->remote && !p->member.learner;
+    }
+}
+
 /* A removed member gets no more entries. So no replica ever holds its own uncommitted removal, and
  * every replica that an election may need is a voter in its own configuration. */
 void raft_lead_match_peers(struct raft *r)
@@ -62,6 +76,7 @@ void raft_lead_match_peers(struct raft *r)
         }
     }
     ASSERT(l->peer_count == r->config.count - 1);
+    raft_lead_locate_peers(r);
 }
 
 void raft_lead_start(struct raft *r)
@@ -133,7 +148,8 @@ static uint64_t quorum_ms(const struct raft *r)
     uint64_t farthest_ms = 0;
 
     for (uint32_t i = 0; i < r->leader.peer_count; i++)
-        farthest_ms = max_u64(farthest_ms, r->leader.peers[i].round_trip_ms);
+        if (!raft_change_is_non_voting(r, &r->leader.peers[i]))
+            farthest_ms = max_u64(farthest_ms, r->leader.peers[i].round_trip_ms);
     return max_u64(r->options.quorum_ms, 2 * raft_timing_election_ms(r, farthest_ms));
 }
 
@@ -185,7 +201,7 @@ bool raft_claim(const struct raft *r, const struct node_id *to, struct raft_msg 
 
     *out = (struct raft_msg){.kind = RAFT_MSG_CLAIM};
     if (at < 0) {
-        out->u.CLAIM.invited = raft_change_wanted(r, to);
+        out->u.CLAIM.invited = raft_change_invited(r, to);
         raft_address(r, 0, out);
         return true;
     }
@@ -205,6 +221,9 @@ uint64_t raft_log_needed(const struct raft *r)
     for (uint32_t i = 0; i < r->leader.peer_count; i++) {
         const struct raft_peer *p = &r->leader.peers[i];
 
+        /* A cut does not always close the link. */
+        if (raft_change_is_non_voting(r, p) && !raft_lead_peer_active(r, p))
+            continue;
         if (p->stream.id != 0)
             needed = min_u64(needed, p->stream.start.index);
         else if (!p->down && !p->replaced)
@@ -228,7 +247,9 @@ int raft_ready(const struct raft *r)
         return -ERR_AGAIN;
     if (r->leader.successor != 0 || (!raft_state_usable(r) && !RAFT_BUG(DAMAGED_SERVES)))
         return -ERR_AGAIN;
-    return r->leader.backlog.bytes >= r->options.backlog_bytes ? -ERR_BUSY : 0;
+    uint64_t windows = r->leader.has_remote_voter ? RAFT_REMOTE_WINDOWS : 1;
+
+    return r->leader.backlog.bytes >= windows * r->options.backlog_bytes ? -ERR_BUSY : 0;
 }
 
 int raft_propose(struct raft *r, struct slice data, struct raft_ticket *out)

@@ -120,7 +120,7 @@ static void send_append(struct raft *r, struct raft_peer *p, struct slice entrie
     p->commit_sent = r->commit;
     p->commit_due_ms = 0;
     if (urgent || entries.len > 0)
-        p->retry_due_ms = r->now_ms + r->options.retry_ms;
+        p->retry_due_ms = r->now_ms + raft_timing_retry_ms(r, p->remote ? p->round_trip_ms : 0);
 }
 
 /* Returns false if the host has none of the next entries in memory. */
@@ -150,10 +150,18 @@ static bool send_batch(struct raft *r, struct raft_peer *p)
     return true;
 }
 
+/* A busy leader sends far more messages in a round trip to another data centre than a window has runs. */
+static bool window_is_open(const struct raft *r, const struct raft_peer *p)
+{
+    if (p->remote)
+        return p->window.bytes < (uint64_t)RAFT_REMOTE_WINDOWS * r->options.window_bytes;
+    return p->window.count < LIMIT_RAFT_IN_FLIGHT && p->window.bytes < r->options.window_bytes;
+}
+
 static bool may_send_entries(const struct raft *r, const struct raft_peer *p)
 {
     return !p->probing && p->next <= r->last.index && r->now_ms >= p->paused_until_ms &&
-           p->window.count < LIMIT_RAFT_IN_FLIGHT && p->window.bytes < r->options.window_bytes;
+           window_is_open(r, p);
 }
 
 /* No reply waits until a follower knows of a commit. So the leader gives the next entries a moment to carry it. */

@@ -17,13 +17,25 @@ void raft_room_set_short(struct raft *r, bool short_of_space)
     r->short_of_space = short_of_space;
 }
 
-bool raft_room_is_short(const struct raft *r)
+static bool has_short_peer(const struct raft *r, bool non_voting)
 {
     CHECK_MAGIC(r, RAFT_MAGIC);
-    for (uint32_t i = 0; i < r->leader.peer_count; i++)
-        if ((r->leader.peers[i].condition & RAFT_SHORT) && is_reachable(&r->leader.peers[i]))
+    for (const struct raft_peer *p = r->leader.peers; p < r->leader.peers + r->leader.peer_count;
+         p++)
+        if ((p->condition & RAFT_SHORT) && is_reachable(p) &&
+            raft_change_is_non_voting(r, p) == non_voting)
             return true;
-    return r->short_of_space;
+    return false;
+}
+
+bool raft_room_is_short(const struct raft *r)
+{
+    return has_short_peer(r, false) || r->short_of_space;
+}
+
+bool raft_room_learner_is_short(const struct raft *r)
+{
+    return has_short_peer(r, true);
 }
 
 bool raft_room_lacks_majority(const struct raft *r)

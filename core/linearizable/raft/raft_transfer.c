@@ -2,7 +2,8 @@
  * and all held replies are settled, and then tells the successor to stand.
  *
  * A damaged or unfit leader hands over as soon as it can. A healthy one hands over to the preferred
- * leader, or to any wanted voter if it is not wanted itself. It tries seldom, because every attempt
+ * leader, to any voter in that one's data centre if it is elsewhere, or to any wanted voter if it is not wanted itself.
+ * It tries seldom, because every attempt
  * pauses clients. A member with a slow disk would pause them for three syncs, so it succeeds only a leader that
  * is damaged or not wanted. */
 #include "core/linearizable/raft/raft_impl.h"
@@ -56,6 +57,14 @@ static bool can_succeed(const struct raft *r, const struct raft_peer *p, uint8_t
            p->next > r->commit && p->match >= r->leader.first_index && raft_lead_peer_active(r, p);
 }
 
+static bool is_at_home(const struct raft *r)
+{
+    for (uint32_t i = 0; i < r->wanted_at_home; i++)
+        if (node_id_equal(&r->wanted[i], &r->options.node))
+            return true;
+    return COORD_BUG(GROUP_DC_ONLY_PREFERRED_SUCCEEDS);
+}
+
 static const struct raft_peer *choose_successor(const struct raft *r, uint8_t tolerated)
 {
     const struct raft_leader *l = &r->leader;
@@ -64,7 +73,7 @@ static const struct raft_peer *choose_successor(const struct raft *r, uint8_t to
 
     ASSERT(l->successor == 0);
     if (!ailing && raft_change_wanted(r, &r->options.node))
-        choices = 1;
+        choices = is_at_home(r) ? 1 : r->wanted_at_home;
     /* Nodes that disagree about the wanted list must not pass leadership back and forth at once. */
     if (r->now_ms < (ailing ? l->handover_after_ms : l->drift_after_ms))
         return NULL;

@@ -150,7 +150,7 @@ static bool has_voters(const struct group_replica *r)
 
         if (m != NULL && !m->learner)
             voters++;
-        else if (view->members[ring_find(view, &r->wanted[i])].state != MEMBER_FAULTY)
+        else if (view->members[ring_find_anywhere(view, &r->wanted[i])].state != MEMBER_FAULTY)
             return false;
     }
     return voters > r->wanted_count / 2 && config->index <= raft_committed(r->raft);
@@ -228,11 +228,12 @@ static void found(struct shard_creation *c)
         const struct group_replica *r = &s->replicas[group_of_shard(c->database, shard).number];
 
         for (uint32_t i = 0; !c->shards[shard].ready && i < r->wanted_count; i++)
-            group_link_send(s, group_link_owner(s, ring_find(s->view, &r->wanted[i]), r->group),
-                            r->group,
-                            &(struct group_msg){GROUP_MSG_FOUND,
-                                                .u.FOUND = {.attempt = c->attempt,
-                                                            .voter = c->shards[shard].founder}});
+            group_link_send(
+                s, group_link_owner(s, ring_find_anywhere(s->view, &r->wanted[i]), r->group),
+                r->group,
+                &(struct group_msg){
+                    GROUP_MSG_FOUND,
+                    .u.FOUND = {.attempt = c->attempt, .voter = c->shards[shard].founder}});
     }
 }
 
@@ -246,7 +247,7 @@ void shard_create_tick(struct shard_set *all)
         next = c->next;
         if (c->step != CREATION_FOUNDING)
             continue;
-        if (s->now_ms > c->progress_ms + PATIENCE_TIMEOUTS * (uint64_t)s->options.timeout_ms)
+        if (s->now_ms > c->progress_ms + PATIENCE_TIMEOUTS * group_timeout_ms(s, c->database))
             end(c, 0, slice_str(STUCK));
         else if (knows_shards)
             (c->unready > 0 ? found : open_shards)(c);

@@ -551,7 +551,7 @@ static bool is_silent(const struct group_set *s, const struct shard_owner *owner
     uint16_t member = owner->peer.member;
     uint64_t patience_ms = SILENT_ELECTIONS * (uint64_t)s->options.election_ms;
 
-    if (member < s->view->member_count)
+    if (member < ring_node_count(s->view))
         patience_ms +=
             2 * (uint64_t)group_path_round_trip_ms(s, member) + group_path_pause_ms(s, member);
     return owner->heard_ms == 0 || s->now_ms > owner->heard_ms + patience_ms;
@@ -564,7 +564,7 @@ static void recover(struct group_replica *r, struct shard_owner *owner)
     if (owner->recovering_since_ms == 0)
         owner->recovering_since_ms = s->now_ms;
     if (owner->state == OWNER_PREPARED && !owner->in_doubt &&
-        s->now_ms > owner->recovering_since_ms + s->options.timeout_ms / 2) {
+        s->now_ms > owner->recovering_since_ms + group_timeout_ms(s, r->database) / 2) {
         owner->in_doubt = true;
         r->lead->locks->in_doubt++;
         shard_locks_wake_parked(r->lead->locks);
@@ -575,7 +575,7 @@ static void recover(struct group_replica *r, struct shard_owner *owner)
                        ? shard_txn_resolve(s, r->group, owner->id, owner->home, owner->home_era)
                        : shard_txn_finish(s, r->group, owner->id, owner->prepared);
 
-    owner->recover_again_ms = s->now_ms + (started ? s->options.timeout_ms / 2 : 0);
+    owner->recover_again_ms = s->now_ms + (started ? group_timeout_ms(s, r->database) / 2 : 0);
 }
 
 void shard_participant_turn(struct group_replica *r)

@@ -323,7 +323,7 @@ static void restart(struct shard_txn *t)
     const struct group_set *s = t->all->set;
 
     if (++t->restarts > RESTARTS_MOST &&
-        s->now_ms > t->started_ms + RESTART_TIMEOUTS * (uint64_t)s->options.timeout_ms) {
+        s->now_ms > t->started_ms + RESTART_TIMEOUTS * group_timeout_ms(s, t->database)) {
         t->failure = -ERR_UNAVAILABLE;
         fail(t);
         return;
