@@ -52,7 +52,7 @@ static void fill_budget(const struct worker *w, struct fd_budget *b)
     }
     b->vnodes = assigned > open ? assigned : open;
     b->groups = count_groups(w);
-    for (uint16_t i = 0; i < v->member_count; i++)
+    for (uint16_t i = 0; i < ring_node_count(v); i++)
         if (i != v->self && (v->members[i].state != MEMBER_LEFT || v->members[i].lingers))
             b->peer_workers += v->members[i].workers;
 }

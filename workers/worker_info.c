@@ -244,6 +244,9 @@ static void publish_links(struct worker *w)
     counter_set(c, CTR_peer_frames_bad, s.dropped_format);
     counter_set(c, CTR_peer_bytes_out, s.bytes_out);
     counter_set(c, CTR_peer_bytes_in, s.bytes_in);
+    counter_set(c, CTR_peer_remote_links_ready, s.remote_links_ready);
+    counter_set(c, CTR_peer_remote_bytes_out, s.remote_bytes_out);
+    counter_set(c, CTR_peer_remote_bytes_in, s.remote_bytes_in);
     counter_set(c, CTR_peer_denied, s.dropped_handshake);
     counter_set(c, CTR_peer_output_overflows, s.backed_up);
 }

@@ -139,6 +139,7 @@ bool worker_turn_ring(struct worker *w)
     tell_change(&w->view, &fresh);
     if (w->idle.until_us != 0)
         route_note(&w->engine); /* the old routes have held during the sleep */
+    link_set_prepare_view(w->links, &fresh);
     w->view = fresh;
     if (other || other_sites)
         ring_index_build(&w->view, w->view.n, &w->ring_index);

@@ -83,6 +83,7 @@ struct link_member {
     struct link_set *set;
     struct node_id id;
     uint16_t index; /* in the newest view */
+    uint8_t site;   /* likewise; 0: in this data centre */
     char address[LIMIT_ADDR];
     uint16_t port;    /* of its worker 0 */
     uint16_t workers; /* 0 for this node and for members that have left */
@@ -132,6 +133,13 @@ struct mail_link {
     bool down; /* dead or not heard of yet, and no successor known: `out` is kept for that one */
 };
 
+/* ---- a data centre ---- */
+
+struct link_site {
+    uint64_t id;
+    uint64_t bytes_out, bytes_in;
+};
+
 struct link_set {
     struct link_set_conf conf;
     struct link_set_events events;
@@ -143,6 +151,7 @@ struct link_set {
 
     uint16_t self, members; /* of the newest view; self RING_NO_OWNER: none yet */
     struct link_member member[LIMIT_MEMBERS];
+    struct link_site site[LIMIT_DATACENTERS];
     struct link *dirty;
     bool held; /* the last answer of events.may_leave was false */
 
@@ -167,7 +176,7 @@ struct link_set {
 /* link_set.c */
 bool link_set_may_leave(struct link_set *s);
 /* Set the socket options of a new connection, in either direction. */
-void link_set_tune(const struct link_set *s, int fd);
+void link_set_tune(const struct link_set *s, int fd, bool remote);
 int link_set_deliver(struct link_set *s, uint16_t member, uint16_t worker, const struct msg *m);
 
 /* link_out.c */
@@ -193,6 +202,7 @@ struct link *link_member_link(struct link_member *m, uint16_t worker);
 bool link_member_needs(const struct link_member *m, const struct link *l);
 /* How long a worker of this node may leave something unanswered. */
 uint64_t link_member_timeout_us(const struct link_member *m);
+void link_member_count_bytes(const struct link_member *m, uint64_t out, uint64_t in);
 void link_member_scout(struct link_member *m); /* the partner is in trouble */
 void link_member_judge(struct link_member *m); /* is the node lost? */
 void link_member_failed(struct link_member *m, const struct link *l);

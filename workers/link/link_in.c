@@ -144,8 +144,12 @@ static int admit(struct inlink *i, const struct msg_HELLO *h, const char **why)
     i->in.max = LIMIT_FRAME;
     loop_disarm(s->loop, &i->timer);
     drop_older(i);
-    if (member_of(i) != NULL)
-        open_way_back(&s->member[i->member], i->worker);
+    struct link_member *from = member_of(i);
+
+    if (from != NULL && from->site != 0)
+        link_set_tune(s, i->wire.fd, true);
+    if (from != NULL)
+        open_way_back(from, i->worker);
     return s->leaving ? tell_leaving(i) : 0;
 }
 
@@ -262,6 +266,8 @@ static bool hear(struct inlink *i, bool all)
             return false;
         }
         i->set->stats.bytes_in += (uint64_t)n;
+        if (i->known && member_of(i) != NULL)
+            link_member_count_bytes(&i->set->member[i->member], 0, (uint64_t)n);
         rc = take_frames(i);
         if (rc < 0) {
             count_drop(i->set, rc);
@@ -332,7 +338,7 @@ static void on_accept(void *arg, uint32_t events)
         i->set = s;
         wire_init(&i->wire, fd);
         sockaddr_read(&from, i->address, &port);
-        link_set_tune(s, fd);
+        link_set_tune(s, fd, false);
         frame_reader_init(&i->in, STRANGER_FRAME);
         buf_init(&i->out, 1u << 20);
         if ((s->tls != NULL && wire_secure(&i->wire, s->tls, true) != 0) ||
@@ -366,13 +372,20 @@ void link_set_leave(struct link_set *s)
     }
 }
 
+static bool is_remote(const struct inlink *i)
+{
+    uint16_t member = link_set_member(i->set, &i->node);
+
+    return member != RING_NO_OWNER && i->set->member[member].site != 0;
+}
+
 bool link_set_left(const struct link_set *s)
 {
     bool all = true;
 
     /* A caller that has been greeted sends its queued writes right behind its proof. */
     for (const struct inlink *i = LIST_FIRST(&s->inlinks); i != NULL; i = LIST_NEXT(i, in_set))
-        all &= !i->greeted || i->heard;
+        all &= !i->greeted || i->heard || is_remote(i);
     return all;
 }
 

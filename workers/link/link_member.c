@@ -59,7 +59,7 @@ void link_member_close(struct link_member *m)
             link_out_free(m->links[w]);
     ASSERT(m->permanent_up == 0 && m->broken == 0);
     free(m->links);
-    *m = (struct link_member){.set = m->set, .index = m->index, .id = m->id};
+    *m = (struct link_member){.set = m->set, .index = m->index, .site = m->site, .id = m->id};
 }
 
 bool link_member_needs(const struct link_member *m, const struct link *l)
@@ -74,10 +74,24 @@ uint64_t link_member_timeout_us(const struct link_member *m)
 {
     uint64_t timeout_us = m->set->conf.peer_timeout_ms * 1000ull;
 
+    if (m->site != 0)
+        return m->set->conf.remote_timeout_ms * 1000ull + 2ull * m->round_trip.longest_us;
     /* A node that has never answered may be far. */
     if (m->round_trip.measured_us == 0)
         return timeout_us + timeout_us / 2;
     return timeout_us + 2ull * m->round_trip.longest_us;
+}
+
+void link_member_count_bytes(const struct link_member *m, uint64_t out, uint64_t in)
+{
+    struct link_set *s = m->set;
+
+    s->site[m->site].bytes_out += out;
+    s->site[m->site].bytes_in += in;
+    if (m->site != 0) {
+        s->stats.remote_bytes_out += out;
+        s->stats.remote_bytes_in += in;
+    }
 }
 
 void link_member_scout(struct link_member *m)

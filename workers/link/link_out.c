@@ -61,10 +61,13 @@ static uint32_t ready_links(const struct link_member *m)
 /* Change the member's numbers of links, and the total that follows from them. */
 static void count_links(struct link_member *m, int permanent_up, int broken)
 {
-    m->set->stats.links_ready -= ready_links(m);
+    struct link_set_stats *stats = &m->set->stats;
+    uint32_t *total = m->site == 0 ? &stats->links_ready : &stats->remote_links_ready;
+
+    *total -= ready_links(m);
     m->permanent_up = (uint16_t)(m->permanent_up + permanent_up);
     m->broken = (uint16_t)(m->broken + broken);
-    m->set->stats.links_ready += ready_links(m);
+    *total += ready_links(m);
 }
 
 static void set_broken(struct link *l, bool broken)
@@ -233,7 +236,7 @@ static int begin_connect(const struct link *l)
     int fd = sockaddr_connect(l->member->address, port_of(l));
 
     if (fd >= 0)
-        link_set_tune(l->set, fd);
+        link_set_tune(l->set, fd, l->member->site != 0);
     return fd;
 }
 
@@ -378,7 +381,7 @@ static int finish_greeting(struct link *l, const struct msg *m)
     s->stats.links_up++;
     s->stats.links_older += is_older(l);
     s->stats.connects++;
-    s->stats.reconnects += returns;
+    s->stats.reconnects += returns && l->member->site == 0;
     l->retry_us = LINK_RETRY_MIN;
     l->heard_us = clock_mono_us();
     l->doubted_us = 0;
@@ -428,6 +431,7 @@ static int write_lanes(struct link *l, bool may_leave)
         link_queue_consume(&l->out, (size_t)n);
         l->set->stats.writes++;
         l->set->stats.bytes_out += (uint64_t)n;
+        link_member_count_bytes(l->member, (uint64_t)n, 0);
     }
     return 1;
 }
@@ -689,10 +693,11 @@ static void measure(struct link *l, uint64_t sent_us)
 static bool is_due_for_measuring(const struct link *l, uint64_t now_us)
 {
     const struct round_trip *t = &l->member->round_trip;
+    const struct link_set_conf *conf = &l->set->conf;
+    uint32_t timeout_ms = l->member->site != 0 ? conf->remote_timeout_ms : conf->peer_timeout_ms;
 
     return l->worker == l->member->partner && t->longest_us > ROUND_TRIP_NEAR_US &&
-           l->pinged_us <= t->measured_us &&
-           now_us >= t->measured_us + l->set->conf.peer_timeout_ms * 500ull;
+           l->pinged_us <= t->measured_us && now_us >= t->measured_us + timeout_ms * 500ull;
 }
 
 void link_out_probe(struct link *l)

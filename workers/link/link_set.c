@@ -5,6 +5,7 @@
 #include "base/clock.h"
 #include "base/err.h"
 #include "base/log.h"
+#include "core/ring/datacenter.h"
 #include "ipc/control.h"
 #include "ipc/sockaddr.h"
 #include "workers/link/link_impl.h"
@@ -208,6 +209,23 @@ void link_set_stats(const struct link_set *s, struct link_set_stats *out)
     *out = s->stats;
 }
 
+struct link_site_stats link_set_site_stats(const struct link_set *s, uint8_t site)
+{
+    ASSERT(site < LIMIT_DATACENTERS);
+    struct link_site_stats out = {.bytes_out = s->site[site].bytes_out,
+                                  .bytes_in = s->site[site].bytes_in};
+
+    for (uint16_t i = 0; i < s->members; i++) {
+        const struct link_member *m = &s->member[i];
+
+        if (m->site != site || link_set_lost(s, i) || m->round_trip.measured_us == 0)
+            continue;
+        if (out.nodes_reachable++ == 0 || m->round_trip.longest_us < out.round_trip_us)
+            out.round_trip_us = m->round_trip.longest_us;
+    }
+    return out;
+}
+
 void link_set_tell_gossipd(struct link_set *s, const struct control *c)
 {
     struct sockaddr_un a = {.sun_family = AF_UNIX};
@@ -248,6 +266,10 @@ static void close_member(struct link_set *s, uint16_t member)
 {
     uint16_t workers = s->member[member].workers;
 
+    /* A new link would not withdraw the failure report of this one. */
+    for (uint16_t w = 0; w < workers; w++)
+        if (s->member[member].links[w] != NULL && s->member[member].links[w]->failed)
+            link_set_verdict(s, &s->member[member].id, w, true);
     link_member_close(&s->member[member]);
     for (uint16_t w = 0; w < workers; w++)
         s->events.on_down(s->events.arg, member, w);
@@ -256,7 +278,8 @@ static void close_member(struct link_set *s, uint16_t member)
 static bool same_links(const struct link_member *known, const struct member *m)
 {
     return known->workers == m->workers && node_id_equal(&known->id, &m->id) &&
-           known->port == m->peer_port && strcmp(known->address, m->address) == 0;
+           (known->site == 0) == (m->site == 0) && known->port == m->peer_port &&
+           strcmp(known->address, m->address) == 0;
 }
 
 /* One that has left has its answers until it is gone. */
@@ -272,9 +295,11 @@ bool link_set_may_leave(struct link_set *s)
 }
 
 /* The limit is above the time for which a silent link stays open, so it matters only if the other direction works. */
-void link_set_tune(const struct link_set *s, int fd)
+void link_set_tune(const struct link_set *s, int fd, bool remote)
 {
-    sockaddr_tune_peer(fd, 3 * s->conf.peer_timeout_ms + LINK_SILENT_MAX / 1000);
+    uint32_t timeout_ms = remote ? s->conf.remote_timeout_ms : s->conf.peer_timeout_ms;
+
+    sockaddr_tune_peer(fd, 3 * timeout_ms + LINK_SILENT_MAX / 1000);
 }
 
 int link_set_deliver(struct link_set *s, uint16_t member, uint16_t worker, const struct msg *m)
@@ -307,21 +332,55 @@ static void flush_dirty(struct link_set *s)
     } while (s->dirty != NULL && link_set_may_leave(s));
 }
 
-void link_set_set_view(struct link_set *s, const struct ring_view *v)
+/* The connections end, so that both workers see the failure. Neither then relies on state that the other has dropped. */
+void link_set_prepare_view(struct link_set *s, const struct ring_view *v)
 {
     flush_dirty(s);
+    for (uint16_t i = 0; i < s->members; i++) {
+        struct link_member *known = &s->member[i];
+
+        if (known->site == 0 ||
+            (i < ring_node_count(v) && node_id_equal(&known->id, &v->members[i].id)))
+            continue;
+        close_member(s, i);
+        *known = (struct link_member){.set = s, .index = i};
+    }
+}
+
+/* The byte counts stay with their data centres. */
+static void follow_sites(struct link_set *s, const struct ring_view *v)
+{
+    struct link_site sites[LIMIT_DATACENTERS] = {s->site[0]};
+
+    for (uint8_t now = 1; now < datacenter_count(v); now++) {
+        sites[now].id = v->datacenters[now].id;
+        for (uint8_t before = 1; before < LIMIT_DATACENTERS; before++)
+            if (s->site[before].id == sites[now].id)
+                sites[now] = s->site[before];
+    }
+    memcpy(s->site, sites, sizeof sites);
+}
+
+void link_set_set_view(struct link_set *s, const struct ring_view *v)
+{
+    uint16_t count = ring_node_count(v);
+
+    flush_dirty(s);
     s->self = v->self;
-    for (uint16_t i = 0; i < v->member_count || i < s->members; i++) {
-        const struct member *m = i < v->member_count ? &v->members[i] : NULL;
+    follow_sites(s, v);
+    for (uint16_t i = 0; i < count || i < s->members; i++) {
+        const struct member *m = i < count ? &v->members[i] : NULL;
         bool wanted = m != NULL && wants_links(s, i, m);
 
         if (s->member[i].workers > 0 && (!wanted || !same_links(&s->member[i], m)))
             close_member(s, i);
         if (m != NULL && s->member[i].workers == 0)
             s->member[i] = (struct link_member){.set = s, .index = i, .id = m->id};
+        if (m != NULL)
+            s->member[i].site = m->site;
     }
-    s->members = v->member_count;
-    for (uint16_t i = 0; i < v->member_count; i++) {
+    s->members = count;
+    for (uint16_t i = 0; i < count; i++) {
         const struct member *m = &v->members[i];
 
         if (wants_links(s, i, m) && m->workers > 0 && s->member[i].workers == 0)
@@ -359,6 +418,8 @@ int link_set_open(struct link_set **out, const struct link_set_conf *conf,
     s->conf = *conf;
     if (s->conf.peer_timeout_ms == 0)
         s->conf.peer_timeout_ms = 500;
+    if (s->conf.remote_timeout_ms == 0)
+        s->conf.remote_timeout_ms = 4 * s->conf.peer_timeout_ms;
     if (s->conf.protocol.newest == 0)
         s->conf.protocol = (struct protocol_range){PROTOCOL_OLDEST, PROTOCOL_NEWEST};
     s->events = *events;

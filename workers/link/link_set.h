@@ -16,6 +16,8 @@
  * TCP cannot deliver its data, whatever arrives on other connections. It is tried again by itself, and
  * reachable again as soon as it answers. gossipd is told of both.
  *
+ * Members of other data centres have links too. They get remote_timeout_ms instead of peer_timeout_ms.
+ *
  * GROUP and PUBSUB messages have queues of their own (link_queue.h), and take no part in that judgement.
  * They may flow all the time, so they would hide a link that has failed in one direction.
  *
@@ -67,6 +69,7 @@ struct link_set_conf {
     struct protocol_range protocol; /* zeros: what this build speaks */
     uint64_t incarnation;           /* of this process */
     uint32_t peer_timeout_ms;       /* 0: 500 */
+    uint32_t remote_timeout_ms;     /* 0: four times as much */
     uint32_t idle_ms;               /* 0: idle links stay open */
     int listen_fd;           /* peer port, non-blocking, listening; stays the caller's; or -1 */
     const char *runtime_dir; /* mailboxes and gossip.sock; NULL: neither */
@@ -86,12 +89,21 @@ struct link_set_stats {
     uint64_t dropped_format;           /* connections dropped for malformed bytes */
     uint64_t dropped_handshake;        /* wrong cluster, version, proof, receiver, or too slow */
     uint64_t backed_up;                /* sends refused with -ERR_BUSY */
-    uint64_t reconnects;               /* of `connects`: a permanent link, or one that had failed */
+    uint64_t reconnects;               /* local `connects` of a permanent or failed link */
     uint64_t closed_idle, pings;
     uint32_t links_up, links_known; /* outgoing, now; known: also those that are not up */
-    uint32_t links_ready;           /* permanent, up, and to a member with no broken link */
+    uint32_t links_ready;           /* permanent, up, and to a local member with no broken link */
+    uint32_t remote_links_ready;    /* the same for the members of other data centres */
+    uint64_t remote_bytes_out, remote_bytes_in; /* their part of bytes_out and bytes_in */
     uint32_t
         links_older; /* of those that are up: they speak an older protocol version than we could */
+};
+
+/* The links to one data centre. */
+struct link_site_stats {
+    uint64_t bytes_out, bytes_in; /* since it has been in the view */
+    uint32_t nodes_reachable;
+    uint32_t round_trip_us; /* the shortest to one of these; 0: none has been measured */
 };
 
 /* Watches, a timer and a hook go into the loop. conf is copied, except runtime_dir and wake_fd, which are
@@ -109,6 +121,10 @@ void link_set_set_tls(struct link_set *s, struct tls_context *tls);
 
 /* Handshakes from now on prove `secret`, and accept a proof of either. `alternate` may be empty. Both are copied. */
 void link_set_set_secrets(struct link_set *s, const char *secret, const char *alternate);
+
+/* Close the links to the remote members whose index this view changes. Call it while the old view is still in force: on_down
+ * has the old indices, and nothing that is sent with a new index can reach the member that had it before. */
+void link_set_prepare_view(struct link_set *s, const struct ring_view *view);
 
 /* A new ring view, borrowed during the call. Permanent links to new members connect; links to slots
  * whose member, address or port changed are closed (on_down) and made anew. */
@@ -173,13 +189,17 @@ void link_set_sibling_down(struct link_set *s, uint16_t worker);
  * heard comes still, and everything else goes on. */
 void link_set_leave(struct link_set *s);
 
-/* Have all of them said that they have heard of it, after the last write that they gave? Older nodes never do. */
+/* Have all of them said that they have heard of it, after the last write that they gave? Older nodes never do.
+ * Other data centres give it no writes to coordinate, and are not waited for. */
 bool link_set_left(const struct link_set *s);
 
 /* Is everything that was sent in the hands of the system, or lost? What is not ends with this process. */
 bool link_set_flushed(const struct link_set *s);
 
 void link_set_stats(const struct link_set *s, struct link_set_stats *out);
+
+/* `site` is an index of the newest view. */
+struct link_site_stats link_set_site_stats(const struct link_set *s, uint8_t site);
 
 /* Send a message to this node's gossipd. It is lost if gossipd is far behind. */
 struct control;

@@ -709,6 +709,101 @@ static void test_known_and_broken(void **state)
     free_world(w);
 }
 
+/* The view of node `self`. `order` has the nodes' numbers as digits, with a bar before each remote data centre. */
+static void show_sites(struct world *w, unsigned self, const char *order)
+{
+    struct ring_view *v = w->view;
+    uint16_t count = 0;
+
+    v->member_count = (uint16_t)strcspn(order, "|");
+    v->remote_datacenters = 0;
+    for (; *order != 0; order++) {
+        if (*order == '|') {
+            v->datacenters[++v->remote_datacenters].id = (uint64_t)order[1];
+            continue;
+        }
+        unsigned i = (unsigned)(*order - '0');
+
+        if (i == self)
+            v->self = count;
+        v->members[count++] = (struct member){.id.b = {(uint8_t)(i + 1)},
+                                              .address = "127.0.0.1",
+                                              .peer_port = w->node[i].port,
+                                              .workers = 1,
+                                              .site = v->remote_datacenters};
+    }
+    v->remote_count = (uint16_t)(count - v->member_count);
+    link_set_prepare_view(w->node[self].set, v);
+    link_set_set_view(w->node[self].set, v);
+}
+
+static void test_remote_members(void **state)
+{
+    struct world *w = make_world(3, "secret");
+    struct node *a = &w->node[0], *b = &w->node[1], *far = &w->node[2];
+
+    (void)state;
+    stop(a);
+    a->conf.remote_timeout_ms = 3600000;
+    start(w, 0);
+    show_sites(w, 0, "01|2");
+    show_sites(w, 1, "01|2");
+    show_sites(w, 2, "2|01");
+    UNTIL(w, stats_of(a).links_ready == 1 && stats_of(a).remote_links_ready == 1);
+    assert_int_equal(stats_of(far).links_ready + stats_of(far).reconnects, 0);
+    assert_int_equal(send_group(a, 2, 0, 100000), 0);
+    UNTIL(w, far->group_messages == 1);
+    assert_int_equal(far->last_member, 1);
+    assert_in_range(link_set_site_stats(a->set, 1).bytes_out, 100000, 110000);
+    assert_in_range(link_set_site_stats(far->set, 1).bytes_in, 100000, 110000);
+    assert_int_equal(link_set_site_stats(a->set, 1).bytes_out, stats_of(a).remote_bytes_out);
+    assert_int_equal(link_set_site_stats(a->set, 1).nodes_reachable, 1);
+
+    /* Each has its own timeout. */
+    b->frozen = far->frozen = true;
+    assert_int_equal(give_write(a, 2), 0);
+    UNTIL(w, stats_of(a).links_ready == 0);
+    assert_true(link_set_reachable(a->set, 2, 0));
+    b->frozen = false;
+    link_set_leave(a->set);
+    UNTIL(w, stats_of(b).links_ready == 1 && link_set_left(a->set));
+    free_world(w);
+}
+
+static void test_remote_indices_shift(void **state)
+{
+    struct world *w = make_world(4, "secret");
+    struct node *a = &w->node[0], *b = &w->node[1], *c = &w->node[2], *d = &w->node[3];
+
+    (void)state;
+    show_sites(w, 0, "0|2|3");
+    show_sites(w, 1, "01");
+    show_sites(w, 2, "2|0");
+    show_sites(w, 3, "3|0");
+    UNTIL(w, stats_of(a).remote_links_ready == 2);
+    assert_int_equal(send_group(a, 2, 0, 50000), 0);
+    UNTIL(w, d->group_messages == 1);
+
+    uint64_t downs = a->downs;
+
+    show_sites(w, 0, "01|2|3");
+    assert_int_equal(a->downs, downs + 2);
+    for (uint16_t i = 1; i < 4; i++)
+        assert_int_equal(send_group(a, i, 0, i), 0);
+    UNTIL(w, b->group_bytes == 1 && c->group_bytes == 2 && d->group_bytes == 50003);
+    UNTIL(w, send_group(d, 1, 0, 1) == 0 && a->group_messages > 0);
+    assert_int_equal(a->last_member, 3);
+
+    /* A data centre that vanishes is refused, and the other keeps its byte count. */
+    uint64_t refused = stats_of(a).dropped_handshake;
+
+    show_sites(w, 0, "01|3");
+    assert_true(link_set_site_stats(a->set, 1).bytes_out > 50000);
+    assert_int_equal(send_group(a, 3, 0, 1), -ERR_UNAVAILABLE);
+    UNTIL(w, stats_of(a).dropped_handshake > refused && stats_of(a).remote_links_ready == 1);
+    free_world(w);
+}
+
 #define TEST(text, function)                                                                       \
     {                                                                                              \
         text, function, NULL, NULL, NULL                                                           \
@@ -737,6 +832,10 @@ int main(void)
         TEST("an older worker gets no group message", test_group_versions),
         TEST("idle links stay", test_idle),
         TEST("links follow the view", test_view_changes),
+        TEST("remote members have their own timeout and counts, and no part in readiness",
+             test_remote_members),
+        TEST("messages reach the right remote member after its index has changed",
+             test_remote_indices_shift),
         TEST("garbage from strangers is dropped and counted, nothing else is harmed", test_garbage),
         TEST("garbage from a known peer costs its connection only", test_known_and_broken),
     };
