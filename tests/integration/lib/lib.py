@@ -73,7 +73,7 @@ def background_case(function):
 def last_words():
     """What the nodes of all clusters have said last, for whoever reads of a failure."""
     for cluster in list(_clusters):
-        for k in range(1, cluster.count + 1):
+        for k in range(1, (cluster.added if cluster.wan else cluster.count) + 1):
             try:
                 lines = cluster.log(k).splitlines()[-LOG_LINES:]
             except OSError:
@@ -107,7 +107,7 @@ def finish():
     for thread in _background:
         thread.join()
     for cluster in _clusters:
-        for k in range(1, cluster.count + 1):
+        for k in range(1, (cluster.added if cluster.wan else cluster.count) + 1):
             with contextlib.suppress(OSError):
                 start, end = cluster.judged.get(k, (0, 0))
                 log = cluster.log(k)
@@ -278,8 +278,10 @@ class Redis:
 class Cluster:
     """A cluster through scripts/cluster; stopped and removed at exit."""
 
-    def __init__(self, nodes=3, workers=2, options=(), spare=0):
-        """spare: ports for so many nodes more are kept free, for `add`."""
+    def __init__(self, nodes=3, workers=2, options=(), spare=0, datacenters=0, delay="0"):
+        """spare: ports for so many nodes more are kept free, for `add` and add_datacenter().
+        datacenters: the nodes are divided among dc1, dc2, ..., with the round trip `delay`, such as "80ms"."""
+        self.wan = ["--datacenters", datacenters, "--delay", delay] if datacenters else []  # words for `up`
         self.base = free_base(nodes + spare)
         self.dir = tempfile.mkdtemp(prefix="cw-")
         self.count = nodes
@@ -291,7 +293,7 @@ class Cluster:
 
     def up(self, nodes, workers, options=()):
         self.workers = workers
-        words = ["up", "-n", nodes, "-w", workers, "-b", self.base]
+        words = ["up", "-n", nodes, "-w", workers, "-b", self.base, *self.wan]
         for option in (PATIENT, SLOW_WATCHDOG, *options):
             words += ["-o", option]
         self.run(*words)
@@ -321,16 +323,52 @@ class Cluster:
         except FileNotFoundError:
             return 0
 
-    def await_connected(self, nodes=None):
-        """Wait until all permanent links are up and no member is suspected. A node serves before that, with hints."""
-        nodes = nodes or self.count
+    def await_connected(self, nodes=None, datacenters=()):
+        """Wait until all permanent links are up and no member is suspected. A node serves before that, with hints.
+        `datacenters` limits that to the named ones."""
+        rings = [ring for name, ring in self.datacenters().items() if name in datacenters or not datacenters]
+        rings = rings or [range(1, (nodes or self.count) + 1)]
+        names = {f"node{k}" for ring in rings for k in ring}
 
-        def connected(k):
+        def connected(k, ring):
             dump = self.dump(k, "ring", *(f"worker-{i}" for i in range(self.workers)))
-            links = sum(worker["counters"]["peer_links_ready"] for worker in dump["workers"])
-            return links == self.workers * (nodes - 1) and all(
-                member["state"] == "alive" for member in dump["ring"]["members"])
-        eventually("all nodes are connected", lambda: all(connected(k) for k in range(1, nodes + 1)))
+            local, remote = (sum(worker["counters"].get(name, 0) for worker in dump["workers"])
+                             for name in ("peer_links_ready", "peer_remote_links_ready"))
+            return (local == self.workers * (len(ring) - 1) and remote >= self.workers * (len(names) - len(ring)) and
+                    all(member["state"] == "alive" for member in dump["ring"]["members"]
+                        if not self.wan or member["name"] in names))
+        eventually("all nodes are connected", lambda: all(connected(k, ring) for ring in rings for k in ring))
+
+    def datacenters(self):
+        """{"dc1": [1, 2, 3], ...}, without the destroyed ones."""
+        with open(os.path.join(self.dir, "cluster.json")) as f:
+            return {d["name"]: d["nodes"] for d in json.load(f).get("datacenters", []) if not d.get("destroyed")}
+
+    def cut(self, *name):
+        """Drop all packets between the named data centre and the others, or between all of them."""
+        self.run("cut", *name)
+
+    def heal(self, *name):
+        self.run("heal", *name)
+
+    def set_delay(self, round_trip):
+        self.run("delay", round_trip)
+
+    def traffic(self):
+        """{("dc1", "dc2"): bytes, ...}: the TCP and UDP payload since the start."""
+        return {(a, b): int(count) for a, b, count in re.findall(r"(\S+) -> (\S+): (\d+)", self.run("traffic"))}
+
+    def add_datacenter(self, *name, nodes=3, options=()):
+        """Start one more data centre, which then waits for join-datacenter. Returns its name."""
+        name = self.run("add-datacenter", *name, "-n", nodes, *(f"--option={option}" for option in options)).strip()
+        self.added += nodes
+        for k in self.datacenters()[name]:
+            eventually(f"node {k} is up", lambda: self.starts(k) > 0 or not alive(self.supervisor(k)))
+        return name
+
+    def destroy_datacenter(self, name):
+        """Cut it off for good, kill its nodes and delete their data."""
+        self.run("destroy", name)
 
     def destroy(self):
         if self not in _clusters:
