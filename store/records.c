@@ -206,14 +206,15 @@ int store_put(struct store *s, uint32_t partition, const struct position *pos, s
 }
 
 static int put_hint(struct store *s, uint32_t partition, const uint8_t target[16],
-                    const struct position *pos, uint64_t time_ms, bool add, uint64_t *lsn)
+                    const struct position *pos, uint64_t time_ms, bool add, bool shrinks,
+                    uint64_t *lsn)
 {
     struct vnode *v = engine_vnode(s, partition);
     int err;
 
     if (v == NULL)
         return -ERR_NOTFOUND;
-    err = admit(s, v, 40, !add);
+    err = admit(s, v, 40, shrinks);
     if (err == 0)
         err = engine_buffer_hint(v, target, pos, time_ms, add);
     if (err != 0)
@@ -228,7 +229,13 @@ static int put_hint(struct store *s, uint32_t partition, const uint8_t target[16
 int store_hint_add(struct store *s, uint32_t partition, const uint8_t target[16],
                    const struct position *pos, uint64_t time_ms, uint64_t *lsn)
 {
-    return put_hint(s, partition, target, pos, time_ms, true, lsn);
+    return put_hint(s, partition, target, pos, time_ms, true, false, lsn);
+}
+
+int store_hint_add_for_delete(struct store *s, uint32_t partition, const uint8_t target[16],
+                              const struct position *pos, uint64_t time_ms, uint64_t *lsn)
+{
+    return put_hint(s, partition, target, pos, time_ms, true, true, lsn);
 }
 
 int store_hint_remove(struct store *s, uint32_t partition, const uint8_t target[16],
@@ -236,5 +243,5 @@ int store_hint_remove(struct store *s, uint32_t partition, const uint8_t target[
 {
     uint64_t lsn;
 
-    return put_hint(s, partition, target, pos, 0, false, &lsn);
+    return put_hint(s, partition, target, pos, 0, false, true, &lsn);
 }

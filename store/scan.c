@@ -88,17 +88,27 @@ static void offer(struct picks *p, struct pick pick)
     }
 }
 
-/* Offer all entries of a buffer from a position on; target NULL: any. */
-static void offer_all(struct picks *p, const struct wbuf *b, bool live, const struct position *from,
-                      const uint8_t *target)
+static bool is_removed(const struct wbuf_entry *hint)
+{
+    return hint->data[24] == 0;
+}
+
+/* Offer all entries of a buffer from a position on; target NULL: any. `newer` is the live buffer if b is the frozen one.
+ * Removed hints are left out, because a buffer may hold little else. */
+static void offer_all(struct picks *p, const struct wbuf *b, const struct wbuf *newer,
+                      const struct position *from, const uint8_t *target)
 {
     uint32_t cursor = 0;
     const struct wbuf_entry *e;
 
-    while ((e = wbuf_next(b, &cursor)) != NULL)
-        if (position_compare(&e->pos, from) >= 0 &&
-            (target == NULL || memcmp(e->data, target, 16) == 0))
-            offer(p, (struct pick){e, live});
+    while ((e = wbuf_next(b, &cursor)) != NULL) {
+        if (position_compare(&e->pos, from) < 0)
+            continue;
+        if (target == NULL ||
+            (!is_removed(e) && memcmp(e->data, target, 16) == 0 &&
+             (newer == NULL || wbuf_find(newer, &e->pos, slice_of(target, 16)) == NULL)))
+            offer(p, (struct pick){e, newer == NULL});
+    }
 }
 
 static struct slice pick_key(const struct pick *p)
@@ -137,8 +147,8 @@ static int pick(struct picks *p, const struct wbuf *live, const struct wbuf *fro
     p->items = malloc(p->capacity * sizeof *p->items);
     if (p->items == NULL)
         return -ERR_NOMEM;
-    offer_all(p, live, true, from, target);
-    offer_all(p, frozen, false, from, target);
+    offer_all(p, live, NULL, from, target);
+    offer_all(p, frozen, live, from, target);
     settle(p);
     return 0;
 }
@@ -245,11 +255,10 @@ static void emit_hint(struct merge *m, const struct position *pos)
         const struct wbuf_entry *e = m->picks.items[m->at++].entry;
 
         memcpy(&time_ms, e->data + 16, sizeof time_ms);
-        if (e->data[24] != 0) {
-            m->each_hint(m->arg, pos, time_ms);
-            m->emitted++;
-        }
-    } else if (row) {
+        m->each_hint(m->arg, pos, time_ms);
+        m->emitted++;
+    } else if (row && wbuf_find(&m->v->hints_live, pos, slice_of(m->target, 16)) == NULL &&
+               wbuf_find(&m->v->hints_frozen, pos, slice_of(m->target, 16)) == NULL) {
         uint8_t key[INDEX_HINT_KEY];
 
         index_hint_key(m->target, pos, key);
@@ -419,7 +428,7 @@ int store_hint_get(struct store *s, uint32_t partition, const uint8_t target[16]
         e = wbuf_find(&v->hints_frozen, pos, key);
     if (e != NULL) {
         memcpy(time_ms, e->data + 16, sizeof *time_ms);
-        return e->data[24] != 0 ? 0 : -ERR_NOTFOUND;
+        return is_removed(e) ? -ERR_NOTFOUND : 0;
     }
     if (v->ruined)
         return -ERR_CORRUPT;

@@ -283,12 +283,15 @@ int store_verify(struct store *s, uint32_t partition, const struct position *pos
  * vnode's environment (target, position); the object is the vnode's own. Journalled like a put. */
 int store_hint_add(struct store *s, uint32_t partition, const uint8_t target[16],
                    const struct position *pos, uint64_t time_ms, uint64_t *lsn);
+/* The same with the room that a full disk keeps for deletes. */
+int store_hint_add_for_delete(struct store *s, uint32_t partition, const uint8_t target[16],
+                              const struct position *pos, uint64_t time_ms, uint64_t *lsn);
 int store_hint_remove(struct store *s, uint32_t partition, const uint8_t target[16],
                       const struct position *pos);
 /* Is there this hint, and since when? -ERR_NOTFOUND, or an error. */
 int store_hint_get(struct store *s, uint32_t partition, const uint8_t target[16],
                    const struct position *pos, uint64_t *time_ms);
-/* Walk the hints of one vnode for one target like store_scan(). */
+/* Walk the hints of one vnode for one target like store_scan(). Fewer than `max`, if that is at most 4096, are the last. */
 int store_hint_scan(struct store *s, uint32_t partition, const uint8_t target[16],
                     struct position *cursor, uint32_t max,
                     void (*each)(void *arg, const struct position *pos, uint64_t time_ms),

@@ -166,11 +166,14 @@ static const struct child_ops child_ops = {
     .worker_down = on_worker_down,
 };
 
-/* A disk that is being filled has enough to do without a sync for each write that no client waits for. */
+/* A disk that is being filled has enough to do without a sync for each write that no client waits for. Neither does one
+ * wait for a write from another data centre. */
 static bool can_wait(struct worker *w, const struct msg_MERGE *m)
 {
     enum { FILLING_US = 300000 };
 
+    if (m->flags & (MERGE_SHIPPED | MERGE_RELAYED))
+        return true;
     if ((m->flags & MERGE_HANDOFF) != 0)
         w->filled_us = w->engine.now_us;
     return (m->flags & (MERGE_HANDOFF | MERGE_SPARE)) != 0 &&
@@ -251,6 +254,16 @@ static int engine_get(void *arg, uint64_t token, const struct msg_GET *get)
     if (w->engine.view == NULL)
         return -ERR_UNAVAILABLE;
     return coord_get(w->coord, token, get, w->engine.now_us, w->engine.wall_ms);
+}
+
+static int engine_get_after(void *arg, uint64_t token, const struct msg_GET *get,
+                            struct slice context)
+{
+    struct worker *w = arg;
+
+    if (w->engine.view == NULL)
+        return -ERR_UNAVAILABLE;
+    return coord_get_after(w->coord, token, get, context, w->engine.now_us, w->engine.wall_ms);
 }
 
 static void prefetch(void *arg, const struct slice *keys, uint32_t count)
@@ -480,6 +493,7 @@ static void open_clients(struct worker *w)
     w->engine.worker = w->index;
     w->engine.put = engine_put;
     w->engine.get = engine_get;
+    w->engine.get_after = engine_get_after;
     w->engine.answers = engine_answers;
     w->engine.ended = engine_ended;
     w->engine.reach = engine_reach;

@@ -6,9 +6,11 @@
 #include "base/check.h"
 #include "base/err.h"
 #include "base/rand.h"
+#include "core/coord/coord_after.h"
 #include "core/coord/coord_change.h"
 #include "core/coord/coord_cold.h"
 #include "core/coord/coord_event.h"
+#include "core/coord/coord_remote.h"
 #include "core/coord/coord_rmw.h"
 #include "core/protocol.h"
 
@@ -69,7 +71,8 @@ struct coord *coord_init(void *memory, const struct coord_conf *conf, const stru
     struct rand rand;
 
     check_conf(conf);
-    memset(c, 0, sizeof *c);
+    memset(c, 0, offsetof(struct coord, after_key));
+    c->local_members = LIMIT_MEMBERS;
     c->magic = COORD_MAGIC;
     c->worker = worker;
     c->conf = *conf;
@@ -101,6 +104,7 @@ void coord_set_view(struct coord *c, const struct ring_view *view, const struct 
     c->view = view;
     c->index = index;
     c->protocol = view != NULL ? ring_protocol(view) : 0;
+    coord_remote_set_view(c);
 }
 
 void coord_set_stale_until(struct coord *c, uint64_t until_us)
@@ -279,7 +283,8 @@ void coord_tell(struct coord *c, const struct asker *asker, const struct msg *m)
 {
     if (COORD_BUG(FAULTY_NOT_TOLD) && !c->host.reachable(c->host.arg, asker->member, asker->worker))
         return;
-    c->host.send(c->host.arg, asker->member, asker->worker, m);
+    if (!asker->muted)
+        c->host.send(c->host.arg, asker->member, asker->worker, m);
 }
 
 void coord_release(struct coord *c, struct request *r)
@@ -296,6 +301,10 @@ void coord_answer_put(struct coord *c, const struct asker *asker, const struct c
         c->host.reply(c->host.arg, asker->id, reply);
         return;
     }
+    if (asker->relay) {
+        coord_remote_relayed(c, asker, reply->status);
+        return;
+    }
     struct msg m = {.kind = MSG_PUT_DONE,
                     .u.PUT_DONE = {.request = asker->id,
                                    .status = (uint32_t)-reply->status,
@@ -309,8 +318,8 @@ void coord_answer_put(struct coord *c, const struct asker *asker, const struct c
 
 void coord_answer_get(struct coord *c, const struct asker *asker, const struct coord_reply *reply)
 {
-    if (asker->before_write) {
-        coord_rmw_read_done(c, asker->id, reply);
+    if (asker->before_write || asker->for_after) {
+        (asker->for_after ? coord_after_read_done : coord_rmw_read_done)(c, asker->id, reply);
         return;
     }
     if (!asker->remote) {
@@ -354,6 +363,11 @@ int coord_route_put(struct coord *c, const struct asker *asker, const struct pla
     return rc == 0 || rc == -ERR_BUSY ? rc : coord_forward_put(c, asker, place, put, rc);
 }
 
+static int why_refused(const struct coord *c)
+{
+    return c->refuses_clients ? -ERR_NOTSERVING : -ERR_UNAVAILABLE;
+}
+
 int coord_put(struct coord *c, uint64_t token, const struct msg_PUT *put, uint64_t now_us,
               uint64_t wall_ms)
 {
@@ -363,8 +377,8 @@ int coord_put(struct coord *c, uint64_t token, const struct msg_PUT *put, uint64
 
     coord_enter(c, now_us, wall_ms);
     c->last_coordinator = COORD_ITSELF;
-    if (!coord_place(c, put->key, &place)) {
-        coord_answer_put(c, &asker, &(struct coord_reply){.status = -ERR_UNAVAILABLE});
+    if (c->refuses_clients || !coord_place(c, put->key, &place)) {
+        coord_answer_put(c, &asker, &(struct coord_reply){.status = why_refused(c)});
         return 0;
     }
     rc = put->op == PUT_UPDATE ? coord_check_mergeable(c, put->key) : 0;
@@ -407,14 +421,35 @@ int coord_get(struct coord *c, uint64_t token, const struct msg_GET *get, uint64
     int rc;
 
     coord_enter(c, now_us, wall_ms);
-    if (!coord_place(c, get->key, &place)) {
-        coord_answer_get(c, &asker, &(struct coord_reply){.status = -ERR_UNAVAILABLE});
+    if ((c->refuses_clients && !COORD_BUG(JOINING_SERVES)) || !coord_place(c, get->key, &place)) {
+        coord_answer_get(c, &asker, &(struct coord_reply){.status = why_refused(c)});
         return 0;
     }
     if (place.mine && place.self < place.n)
         rc = coord_get_here(c, &asker, &place, get, coord_deadline(c, get->timeout_ms));
     else
         rc = coord_forward_get(c, &asker, &place, get);
+    if (rc != 0)
+        coord_count(c, COORD_REFUSED, 1);
+    return rc;
+}
+
+int coord_get_after(struct coord *c, uint64_t token, const struct msg_GET *get,
+                    struct slice context, uint64_t now_us, uint64_t wall_ms)
+{
+    struct asker asker = {.id = token};
+    struct place place;
+    int rc = 0;
+
+    coord_enter(c, now_us, wall_ms);
+    if (context.len == 0 || c->refuses_clients || !coord_place(c, get->key, &place))
+        return coord_get(c, token, get, now_us, wall_ms);
+    if (c->protocol < PROTOCOL_DATACENTERS)
+        coord_answer_get(c, &asker, &(struct coord_reply){.status = -ERR_VERSION});
+    else if (context.len > LIMIT_CONTEXT_TEXT || (place.mine && place.self < place.n))
+        rc = coord_after_begin(c, &asker, &place, get, context, coord_deadline(c, get->timeout_ms));
+    else
+        rc = coord_forward_get_after(c, &asker, &place, get, context);
     if (rc != 0)
         coord_count(c, COORD_REFUSED, 1);
     return rc;
@@ -451,13 +486,27 @@ static void serve_put(struct coord *c, const struct asker *asker, const struct m
         coord_answer_put(c, asker, &(struct coord_reply){.status = rc});
 }
 
-static void serve_get(struct coord *c, const struct asker *asker, const struct msg_GET *get)
+void coord_serve_get(struct coord *c, const struct asker *asker, const struct msg_GET *get)
 {
     struct place place;
     int rc = check_place(c, asker, get->key, get->position_low, get->position_high, &place);
 
     if (rc == 0)
         rc = coord_get_here(c, asker, &place, get, coord_deadline(c, get->timeout_ms));
+    if (rc != 0)
+        coord_answer_get(c, asker, &(struct coord_reply){.status = rc});
+}
+
+static void serve_get_after(struct coord *c, const struct asker *asker,
+                            const struct msg_GET_AFTER *m)
+{
+    struct msg_GET get = {.key = m->key, .r = m->r, .pr = m->pr};
+    struct place place;
+    int rc = check_place(c, asker, m->key, 0, 0, &place);
+
+    if (rc == 0)
+        rc =
+            coord_after_begin(c, asker, &place, &get, m->context, coord_deadline(c, m->timeout_ms));
     if (rc != 0)
         coord_answer_get(c, asker, &(struct coord_reply){.status = rc});
 }
@@ -541,7 +590,11 @@ void coord_receive(struct coord *c, uint16_t member, uint16_t worker, const stru
     struct asker asker = {.member = member, .worker = worker, .remote = true};
 
     coord_enter(c, now_us, wall_ms);
-    ASSERT(member < LIMIT_MEMBERS && worker < LIMIT_WORKERS);
+    ASSERT(worker < LIMIT_WORKERS);
+    if (member >= c->local_members) {
+        coord_remote_receive(c, member, worker, m);
+        return;
+    }
     if (c->suspicions[member].until_us > now_us)
         worker_set_remove(&c->suspicions[member].workers, worker);
     switch (m->kind) {
@@ -551,7 +604,11 @@ void coord_receive(struct coord *c, uint16_t member, uint16_t worker, const stru
         break;
     case MSG_GET:
         asker.id = m->u.GET.request;
-        serve_get(c, &asker, &m->u.GET);
+        coord_serve_get(c, &asker, &m->u.GET);
+        break;
+    case MSG_GET_AFTER:
+        asker.id = m->u.GET_AFTER.request;
+        serve_get_after(c, &asker, &m->u.GET_AFTER);
         break;
     case MSG_MERGE:
         asker.id = m->u.MERGE.request;
@@ -630,6 +687,9 @@ void coord_link_down(struct coord *c, uint16_t member, uint16_t worker, uint64_t
             if (r->asker.remote && r->asker.member == member && r->asker.worker == worker)
                 coord_release(c, r);
             break;
+        case REQUEST_AFTER:
+            coord_after_link_down(c, r, member, worker);
+            break;
         case REQUEST_COLD:
             if (r->asker.remote && r->asker.member == member && r->asker.worker == worker)
                 coord_cold_forget(c, r);
@@ -678,6 +738,8 @@ uint64_t coord_tick(struct coord *c, uint64_t now_us, uint64_t wall_ms)
             coord_cold_continue(c, r);
         else if (r->kind == REQUEST_RMW)
             coord_rmw_continue(c, r);
+        else if (r->kind == REQUEST_AFTER)
+            coord_after_continue(c, r);
         else
             coord_forward_lost(c, r, true);
         c->object_of = 0;

@@ -20,6 +20,9 @@
  *
  * A primary that is only far or slow has not failed: liveness.h says when a fallback counts in its place.
  *
+ * Only the local ring coordinates, replicates and counts. Other data centres get a write later: coord_remote.h. While the
+ * local one does not serve database 0 (datacenter_serves()), requests of clients end with -ERR_NOTSERVING.
+ *
  * A write: put.h. A read: get.h. Both are state machines step(state, event, now) -> actions; coord.c
  * routes events to them and their actions to the host. */
 #ifndef CLOCKWISE_CORE_COORD_H
@@ -97,6 +100,10 @@ struct coord_host {
     /* -ERR_LIMIT: too many hints for this target; the write counts all the same. */
     int (*hint_add)(void *arg, uint32_t partition, const struct node_id *target,
                     const struct position *pos, uint64_t *lsn);
+    /* Likewise for a data centre (handoff_target_of()), just before an object of `bytes` is stored there. `shrinks` as in
+     * store. May be NULL if no view has a remote data centre. hint_add may be given such a target too. */
+    int (*remote_hint_add)(void *arg, uint32_t partition, uint64_t datacenter,
+                           const struct position *pos, size_t bytes, bool shrinks);
     /* As store_get_at() in store.h. */
     int (*load_at)(void *arg, uint32_t partition, const struct position *pos, struct slice *object,
                    uint64_t *lsn);
@@ -154,6 +161,11 @@ int coord_put(struct coord *c, uint64_t token, const struct msg_PUT *put, uint64
               uint64_t wall_ms);
 int coord_get(struct coord *c, uint64_t token, const struct msg_GET *get, uint64_t now_us,
               uint64_t wall_ms);
+
+/* As coord_get(), but the reply covers a context, which is text as clients have it (coord_after.h). Otherwise it is
+ * -ERR_BEHIND, -ERR_BADCTX, or -ERR_VERSION if a member does not speak PROTOCOL_DATACENTERS. */
+int coord_get_after(struct coord *c, uint64_t token, const struct msg_GET *get,
+                    struct slice context, uint64_t now_us, uint64_t wall_ms);
 
 /* Writes of one key take effect in their order as long as one worker coordinates them. Who would get one now, and who has
  * got that of the last coord_put()? Numbers that are equal for the same worker. COORD_UNORDERED: the write waits for a

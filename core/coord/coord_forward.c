@@ -6,6 +6,7 @@
 
 #include "base/check.h"
 #include "base/err.h"
+#include "core/coord/coord_after.h"
 #include "core/coord/coord_event.h"
 
 /* A write with PUT_READ_FIRST waits at most so long for a coordinator that owes a sign of life. A silent link is given
@@ -382,13 +383,30 @@ __attribute__((noinline)) static void get_at_home(struct coord *c, struct reques
     /* get->key may lie in what the request holds, whose blocks nobody takes before it is copied:
      * they are given back after the read has begun. */
     struct hold key = r->key;
+    struct slice after = hold_copy(&c->holds, &r->context, c->text, sizeof c->text);
 
     r->key = hold_nothing();
     coord_release(c, r);
     if (!coord_place(c, get->key, &place) || !place.mine ||
-        coord_get_here(c, &asker, &place, get, deadline_us) != 0)
+        (after.len > 0 ? coord_after_begin(c, &asker, &place, get, after, deadline_us)
+                       : coord_get_here(c, &asker, &place, get, deadline_us)) != 0)
         coord_answer_get(c, &asker, &(struct coord_reply){.status = -ERR_BUSY});
     hold_drop(&c->holds, &key);
+}
+
+/* The message for a read whose request holds a context. */
+__attribute__((noinline)) static const struct msg *
+after_message(struct coord *c, const struct request *r, const struct msg_GET *get, struct msg *out)
+{
+    *out = (struct msg){
+        .kind = MSG_GET_AFTER,
+        .u.GET_AFTER = {.request = get->request,
+                        .key = get->key,
+                        .context = hold_copy(&c->holds, &r->context, c->text, sizeof c->text),
+                        .r = get->r,
+                        .pr = get->pr,
+                        .timeout_ms = get->timeout_ms}};
+    return out;
 }
 
 /* Send a read to the first candidate from index `from` on that can be sent to. If there is none, it
@@ -396,17 +414,19 @@ __attribute__((noinline)) static void get_at_home(struct coord *c, struct reques
 __attribute__((always_inline)) static inline void
 send_get_of(struct coord *c, struct request *r, struct slice key, uint8_t from, bool waiting)
 {
-    struct msg m;
+    struct msg m, after;
 
     m.kind = MSG_GET;
     get_message(c, r, key, &m.u.GET);
+    const struct msg *sent = r->context.len == 0 ? &m : after_message(c, r, &m.u.GET, &after);
+
     for (uint8_t i = from; i < r->u.forward.count; i++) {
         if (is_here(c, r, i)) {
             get_at_home(c, r, &m.u.GET);
             return;
         }
         tell_position(c, r, i, &m.u.GET.position_low, &m.u.GET.position_high);
-        if (coord_send(c, r->member[i], r->worker[i], &m) != 0)
+        if (coord_send(c, r->member[i], r->worker[i], sent) != 0)
             continue;
         r->u.forward.at = i;
         r->u.forward.hop_us = hop_time(c, r);
@@ -415,7 +435,7 @@ send_get_of(struct coord *c, struct request *r, struct slice key, uint8_t from, 
         return;
     }
     if (!waiting)
-        waiting = from == 0 && pass_to_sibling(c, r, &m);
+        waiting = from == 0 && pass_to_sibling(c, r, sent);
     if (waiting) {
         r->u.forward.hop_us = UINT64_MAX;
         table_schedule(&c->table, r, coord_forward_due(r));
@@ -431,18 +451,21 @@ static void send_get(struct coord *c, struct request *r, uint8_t from, bool wait
     send_get_of(c, r, hold_bytes(&c->holds, &r->key, c->scratch_b), from, waiting);
 }
 
-int coord_forward_get(struct coord *c, const struct asker *asker, const struct place *place,
-                      const struct msg_GET *get)
+__attribute__((always_inline)) static inline int
+forward_get(struct coord *c, const struct asker *asker, const struct place *place,
+            const struct msg_GET *get, struct slice after)
 {
     struct request *r;
 
-    if (hold_blocks(get->key.len) > c->holds.free)
+    if (hold_blocks(get->key.len) + hold_blocks(after.len) > c->holds.free)
         return -ERR_BUSY;
     r = begin(c, asker, place, REQUEST_GET_AWAY, get->timeout_ms);
     if (r == NULL)
         return -ERR_BUSY;
     r->u.forward.count = line_up(c, place, r);
     r->key = hold_keep(&c->holds, get->key);
+    if (after.len > 0)
+        r->context = hold_keep(&c->holds, after);
     r->u.forward.need = coord_wanted(get->r, place->rule->r, place->n);
     r->request_id = get->request_id;
     r->u.forward.r = get->r;
@@ -450,6 +473,19 @@ int coord_forward_get(struct coord *c, const struct asker *asker, const struct p
     r->u.forward.flags = get->flags;
     send_get_of(c, r, get->key, 0, false);
     return 0;
+}
+
+int coord_forward_get(struct coord *c, const struct asker *asker, const struct place *place,
+                      const struct msg_GET *get)
+{
+    return forward_get(c, asker, place, get, slice_of(NULL, 0));
+}
+
+int coord_forward_get_after(struct coord *c, const struct asker *asker, const struct place *place,
+                            const struct msg_GET *get, struct slice context)
+{
+    ASSERT(context.len > 0 && context.len <= LIMIT_CONTEXT_TEXT);
+    return forward_get(c, asker, place, get, context);
 }
 
 /* ---- Outcomes. */
@@ -515,6 +551,13 @@ void coord_forward_lost(struct coord *c, struct request *r, bool timeout)
     }
     if (over) {
         end_get(c, r, &(struct coord_reply){.status = -ERR_TIMEOUT});
+        return;
+    }
+    /* A coordinator that answers pings may be waiting for another data centre. So would the next one. */
+    if (timeout && r->context.len > 0 && c->host.answers != NULL &&
+        answers(c, r, r->u.forward.at)) {
+        r->u.forward.hop_us = hop_time(c, r);
+        table_schedule(&c->table, r, coord_forward_due(r));
         return;
     }
     if (timeout && r->u.forward.at + 1 == r->u.forward.count) {

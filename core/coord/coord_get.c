@@ -75,11 +75,13 @@ static int load_own(struct coord *c, const struct place *place, struct slice key
 
 /* Does c->mine hold every acknowledged write, so that an update needs no read? The first primary coordinates the writes
  * of a mergeable key, and any other coordinator waits for it while it is reachable. After it was out of touch, only a key
- * that has been written since is known to be current. */
+ * that has been written since is known to be current. A write from another data centre may reach any primary first. */
 static bool is_current(struct coord *c, const struct place *place, bool stale)
 {
     uint64_t horizon_ms;
 
+    if (c->has_remote_sites && !COORD_BUG(FIRST_PRIMARY_IGNORES_REMOTE))
+        return false;
     if (c->in_touch_ms == 0)
         c->in_touch_ms = c->wall_ms + IN_TOUCH_MS;
     return place->self == 0 && place->other == NULL && object_is_mergeable(&c->mine) &&

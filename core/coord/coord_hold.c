@@ -64,6 +64,20 @@ void hold_drop_blocks(struct holds *h, struct hold *hold)
     ASSERT(h->free <= h->count);
 }
 
+struct slice hold_copy(const struct holds *h, const struct hold *hold, void *room, size_t size)
+{
+    size_t done = 0;
+
+    ASSERT(hold->len <= size);
+    for (uint32_t at = hold->first; at != COORD_NOWHERE; at = h->blocks[at].next) {
+        size_t n = hold->len - done < HOLD_BLOCK ? hold->len - done : HOLD_BLOCK;
+
+        memcpy((uint8_t *)room + done, h->blocks[at].bytes, n);
+        done += n;
+    }
+    return slice_of(room, hold->len);
+}
+
 struct slice hold_bytes(const struct holds *h, const struct hold *hold, struct buf *buf)
 {
     if (hold->len == 0)
@@ -71,16 +85,9 @@ struct slice hold_bytes(const struct holds *h, const struct hold *hold, struct b
     if (hold->len <= HOLD_BLOCK)
         return slice_of(h->blocks[hold->first].bytes, hold->len);
     uint8_t *to = buf_reserve(buf, hold->len);
-    size_t done = 0;
 
     if (to == NULL)
         return slice_of(NULL, 0);
-    for (uint32_t at = hold->first; at != COORD_NOWHERE; at = h->blocks[at].next) {
-        size_t n = hold->len - done < HOLD_BLOCK ? hold->len - done : HOLD_BLOCK;
-
-        memcpy(to + done, h->blocks[at].bytes, n);
-        done += n;
-    }
     buf_filled(buf, hold->len);
-    return slice_of(to, hold->len);
+    return hold_copy(h, hold, to, hold->len);
 }

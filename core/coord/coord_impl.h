@@ -9,6 +9,8 @@
  *   coord_cold.c     requests that wait for pages that are not in memory
  *   coord_change.c   both of them while the ring changes, and what replicas let count
  *   coord_replica.c  this worker as a replica: MERGE and READ of others, merging into the own vnode
+ *   coord_remote.c   hints for other data centres, and the relay of their writes
+ *   coord_after.c    reads that must cover a context
  *   coord_receipt.c  retried writes whose objects have forgotten them
  *   coord_table.c    slots of requests in flight, and the heap of their deadlines
  *   coord_ack.c      what waits for the disk
@@ -71,6 +73,9 @@ static inline void hold_drop(struct holds *h, struct hold *hold)
  * hold is dropped or buf changes. An empty slice if there is no memory to copy to. */
 struct slice hold_bytes(const struct holds *h, const struct hold *hold, struct buf *buf);
 
+/* The same, always copied to `room`, which must be large enough. */
+struct slice hold_copy(const struct holds *h, const struct hold *hold, void *room, size_t size);
+
 static inline struct hold hold_nothing(void)
 {
     return (struct hold){COORD_NOWHERE, 0};
@@ -81,9 +86,12 @@ static inline struct hold hold_nothing(void)
 struct asker {
     uint64_t id; /* a client's token, or the number of a message */
     uint16_t member, worker;
-    bool remote;       /* a message from (member, worker), not a client of this worker */
-    bool before_write; /* a read for the REQUEST_RMW whose id is `id` */
-    bool for_update;   /* that write is a PUT_UPDATE */
+    bool remote;           /* a message from (member, worker), not a client of this worker */
+    bool before_write : 1; /* a read for the REQUEST_RMW whose id is `id` */
+    bool for_update : 1;   /* that write is a PUT_UPDATE */
+    bool for_after : 1;    /* a read for the REQUEST_AFTER whose id is `id` */
+    bool relay;            /* another data centre has shipped an object, and wants MERGED */
+    bool muted;            /* `member` is no longer its index: it gets no answer */
 };
 
 /* ---- coord_ack.c: queues in the order of the journal. One for what is to be durable as the host understands it, and
@@ -151,6 +159,7 @@ enum request_kind {
     REQUEST_PUT_AWAY, /* sent on to another coordinator */
     REQUEST_GET_AWAY,
     REQUEST_RMW,   /* a write that waits for its read */
+    REQUEST_AFTER, /* a read that must cover a context */
     REQUEST_COLD,  /* waits for the disk */
     REQUEST_PARKED /* a write that came from another and cannot be taken just now */
 };
@@ -178,6 +187,20 @@ struct rmw {
     bool heard_primary;
     bool found;  /* some replica has an object */
     bool exists; /* and a plain read would return a value */
+};
+
+enum after_site_state { AFTER_SITE_UNASKED, AFTER_SITE_ASKED, AFTER_SITE_DONE };
+
+/* A read that must cover the context in the request's hold of that name. */
+struct after {
+    uint8_t r, pr;
+    bool reading; /* a local read is in flight, and the request is not scheduled */
+    bool asked;   /* the first local read did not suffice */
+    bool fetched; /* a data centre has answered since the last local read began */
+    struct after_site {
+        uint8_t state; /* enum after_site_state */
+        uint8_t tried; /* of its primaries */
+    } sites[LIMIT_DATACENTERS];
 };
 
 /* Parked writes whose positions share this list, oldest first. */
@@ -259,6 +282,7 @@ struct request {
         struct forward forward;
         struct parked parked;
         struct rmw rmw;
+        struct after after;
         struct cold cold;
     } u;
 };
@@ -304,11 +328,16 @@ struct coord {
     struct coord_host host;
     const struct ring_view *view;
     const struct ring_index *index;
-    uint8_t protocol;        /* ring_protocol() of the view */
-    uint64_t stale_until_us; /* see coord_set_stale_until() */
-    uint64_t in_touch_ms;    /* it has missed nothing since; 0: to be set at its next use */
-    struct buf *scratch_a;   /* objects made here */
-    struct buf *scratch_b;   /* held bytes in one piece */
+    uint8_t protocol; /* ring_protocol() of the view */
+    bool has_remote_sites;
+    bool refuses_clients;         /* the local data centre does not serve database 0 */
+    uint16_t local_members;       /* higher indices are those of other data centres */
+    uint32_t relays;              /* shipped objects that have no answer yet */
+    uint64_t remote_members_hash; /* of their IDs and indices; 0: there are none */
+    uint64_t stale_until_us;      /* see coord_set_stale_until() */
+    uint64_t in_touch_ms;         /* it has missed nothing since; 0: to be set at its next use */
+    struct buf *scratch_a;        /* objects made here */
+    struct buf *scratch_b;        /* held bytes in one piece */
     struct hlc hlc;
     uint64_t now_us, wall_ms;  /* of the call that is being served */
     uint64_t last_lsn;         /* given out last */
@@ -336,6 +365,7 @@ struct coord {
     struct request_heir heir;
     uint32_t forgotten_count;
     struct request_id forgotten[2 * LIMIT_IDS]; /* what the heir has heard of */
+    uint8_t after_key[LIMIT_KEY];               /* last: it stays untouched without such reads */
 };
 
 /* First of all in each call from outside. */
@@ -418,6 +448,9 @@ void coord_answer_held(struct coord *c, const struct asker *asker, struct coord_
 int coord_route_put(struct coord *c, const struct asker *asker, const struct place *place,
                     const struct msg_PUT *put);
 
+/* A GET message of another worker. */
+void coord_serve_get(struct coord *c, const struct asker *asker, const struct msg_GET *get);
+
 /* coord_liveness.c. The request's members and workers must be set. */
 
 /* After how long one of its primaries is late. */
@@ -437,6 +470,9 @@ int coord_put_here(struct coord *c, const struct asker *asker, const struct plac
 /* Likewise for a write with PUT_READ_FIRST whose read is done. `confirmed`: a digest that enough replicas hold, or 0. */
 int coord_put_after_read(struct coord *c, const struct asker *asker, const struct place *place,
                          const struct msg_PUT *put, uint64_t confirmed);
+/* Replicate an object that the own vnode holds, as if it had just been written here. There must be room for the request. */
+void coord_put_replicate(struct coord *c, const struct asker *asker, const struct place *place,
+                         struct slice key, struct slice object, struct dot dot);
 void coord_put_event(struct coord *c, struct request *r, struct put_event event);
 
 /* coord_get.c. -ERR_BUSY likewise. */
@@ -451,6 +487,8 @@ int coord_forward_put(struct coord *c, const struct asker *asker, const struct p
                       const struct msg_PUT *put, int failed);
 int coord_forward_get(struct coord *c, const struct asker *asker, const struct place *place,
                       const struct msg_GET *get);
+int coord_forward_get_after(struct coord *c, const struct asker *asker, const struct place *place,
+                            const struct msg_GET *get, struct slice context);
 /* Who would get a write that is forwarded now, as coord_next_coordinator() names it. */
 uint32_t coord_forward_target(const struct coord *c, const struct place *place);
 void coord_forward_done(struct coord *c, struct request *r, const struct msg *m);

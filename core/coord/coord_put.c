@@ -7,6 +7,7 @@
 #include "core/coord/coord_cold.h"
 #include "core/coord/coord_event.h"
 #include "core/coord/coord_receipt.h"
+#include "core/coord/coord_remote.h"
 #include "core/coord/coord_rmw.h"
 #include "core/coord/coord_update.h"
 #include "core/object/mergeable.h"
@@ -395,7 +396,9 @@ static bool awaits_all(const struct job *job)
            (job->was_mergeable && job->place->self != 0);
 }
 
-static void replicate(struct coord *c, const struct job *job, struct request *r, struct ack *ack)
+/* The object is in c->object. */
+__attribute__((always_inline)) static inline void replicate(struct coord *c, const struct job *job,
+                                                            struct request *r, struct ack *ack)
 {
     const struct place *p = job->place;
     const struct msg_PUT *put = job->put;
@@ -409,6 +412,8 @@ static void replicate(struct coord *c, const struct job *job, struct request *r,
                               .patience_us = 1000ull * c->conf.patience_ms,
                               .deadline_us = coord_deadline(c, put->timeout_ms)};
 
+    if (COORD_BUG(REMOTE_COPY_COUNTS) && c->has_remote_sites && setup.w > 0)
+        setup.w--;
     setup.w = setup.w > 0 ? setup.w : 1;
     coord_put_targets(c, p, put, r, &setup);
     setup.overlap = liveness_overlap(p->n, setup.w, p->rule->r);
@@ -432,8 +437,6 @@ static void replicate(struct coord *c, const struct job *job, struct request *r,
         coord_count(c, COORD_FALLBACK_COORDINATOR, 1);
     put_init(&r->u.put, &setup);
     c->object_of = ack->request = r->id;
-    c->object_loaded = false;
-    c->object = buf_slice(c->scratch_a);
     coord_put_event(c, r, (struct put_event){.kind = PUT_ON_START});
     c->object_of = 0;
     /* A fallback's own copy counts only together with its hint. */
@@ -506,6 +509,17 @@ int coord_put_here(struct coord *c, const struct asker *asker, const struct plac
     return rc != 0 ? rc : coord_rmw_begin(c, asker, place, put);
 }
 
+/* An object that is only written back has its hints at the coordinators of its writes. */
+static int keep_remote_hints(struct coord *c, const struct job *job)
+{
+    const struct place *p = job->place;
+
+    if (!(job->flags & PUT_APPLIED) || (COORD_BUG(SHIP_HINT_FORGOTTEN) && p->self >= p->n))
+        return 0;
+    return coord_remote_keep_hints(c, p->partition, &p->pos, buf_len(c->scratch_a),
+                                   job->write.tombstone);
+}
+
 static int carry_out(struct coord *c, struct job *job, struct coord_update *update)
 {
     const struct place *place = job->place;
@@ -515,6 +529,10 @@ static int carry_out(struct coord *c, struct job *job, struct coord_update *upda
     struct ack ack = {.context = hold_nothing(), .old = hold_nothing()};
     int rc;
 
+    if (c->refuses_clients && !COORD_BUG(LEAVING_WRITES)) {
+        answer(c, job, -ERR_NOTSERVING);
+        return 0;
+    }
     if (acks_full(job->acks) || (!alone && c->table.first_free == COORD_NOWHERE))
         return -ERR_BUSY;
     rc = check_vnode(c, place, put);
@@ -535,8 +553,10 @@ static int carry_out(struct coord *c, struct job *job, struct coord_update *upda
         ack.context = hold_keep(&c->holds, job->context);
         if ((put->flags & PUT_RETURN_OLD) != 0)
             ack.old = hold_keep(&c->holds, job->old);
-        rc = coord_receipt_keep(c, place->partition, &place->pos);
+        rc = coord_receipt_keep(c, place->partition, &place->pos, c->has_remote_sites);
     }
+    if (rc == 0 && c->has_remote_sites)
+        rc = keep_remote_hints(c, job);
     if (rc == 0) {
         rc = c->host.store(c->host.arg, place->partition, &place->pos, buf_slice(c->scratch_a),
                            job->write.tombstone, &ack.lsn);
@@ -561,6 +581,8 @@ static int carry_out(struct coord *c, struct job *job, struct coord_update *upda
         return 0;
     }
     r = table_take(&c->table, REQUEST_PUT);
+    c->object = buf_slice(c->scratch_a);
+    c->object_loaded = false;
     replicate(c, job, r, &ack);
     return 0;
 }
@@ -579,6 +601,24 @@ int coord_put_after_read(struct coord *c, const struct asker *asker, const struc
     if (job.update != NULL)
         coord_update_free(job.update);
     return rc;
+}
+
+void coord_put_replicate(struct coord *c, const struct asker *asker, const struct place *place,
+                         struct slice key, struct slice object, struct dot dot)
+{
+    struct msg_PUT put = {.key = key};
+    struct job job = {.asker = asker,
+                      .place = place,
+                      .put = &put,
+                      .write.dot = dot,
+                      .acks = is_synced(place, &put) ? &c->syncs : &c->acks};
+    struct ack ack = {.context = hold_nothing(), .old = hold_nothing()};
+    struct request *r = table_take(&c->table, REQUEST_PUT);
+
+    ASSERT(r != NULL);
+    c->object = object;
+    c->object_loaded = true;
+    replicate(c, &job, r, &ack);
 }
 
 /* ---- Actions. */
@@ -631,7 +671,9 @@ static int send_object(struct coord *c, struct request *r, const struct put_acti
 
     if (r->synced && !COORD_BUG(SYNC_NOT_ASKED))
         m.u.MERGE.flags |= MERGE_SYNCED;
-    if (is_spare(c, r, a->target))
+    if (r->asker.relay)
+        m.u.MERGE.flags |= MERGE_RELAYED;
+    else if (is_spare(c, r, a->target))
         m.u.MERGE.flags |= MERGE_SPARE;
     if (!c->host.reachable(c->host.arg, r->member[a->target], r->worker[a->target]))
         return -ERR_UNAVAILABLE;

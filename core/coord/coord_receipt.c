@@ -4,6 +4,7 @@
 #include "base/check.h"
 #include "base/err.h"
 #include "core/coord/coord_event.h"
+#include "core/coord/coord_remote.h"
 
 /* Where a receipt is stored. */
 struct row {
@@ -82,7 +83,7 @@ const struct request_heir *coord_receipt_heir(struct coord *c)
     return COORD_BUG(NO_RECEIPT) ? NULL : &c->heir;
 }
 
-int coord_receipt_keep(struct coord *c, uint32_t partition, const struct position *pos)
+int coord_receipt_keep(struct coord *c, uint32_t partition, const struct position *pos, bool ships)
 {
     for (uint32_t i = 0; i < c->forgotten_count; i++) {
         uint8_t room[RECEIPT_BYTES];
@@ -90,7 +91,11 @@ int coord_receipt_keep(struct coord *c, uint32_t partition, const struct positio
         int rc = load(c, partition, pos, c->forgotten[i].id, &row);
 
         if (rc == -ERR_NOTFOUND) {
-            rc = store(c, partition, &row.pos, receipt_encode(row.key, &c->forgotten[i], room));
+            struct slice receipt = receipt_encode(row.key, &c->forgotten[i], room);
+
+            rc = ships ? coord_remote_keep_hints(c, partition, &row.pos, receipt.len, false) : 0;
+            if (rc == 0)
+                rc = store(c, partition, &row.pos, receipt);
             coord_count(c, COORD_RECEIPT, rc == 0);
         }
         if (rc != 0)

@@ -16,8 +16,9 @@
 const struct request_heir *coord_receipt_heir(struct coord *c);
 
 /* Store what the heir has noted. To be called before the object is stored, so that no crash leaves a request in
- * neither. Where the disk is full there are no new receipts: deletes have to go on. */
-int coord_receipt_keep(struct coord *c, uint32_t partition, const struct position *pos);
+ * neither. Where the disk is full there are no new receipts: deletes have to go on. `ships`: they are
+ * owed to the other data centres, which may never see the object that had the request. */
+int coord_receipt_keep(struct coord *c, uint32_t partition, const struct position *pos, bool ships);
 
 /* The receipt for a request; out->count is 0 if there is none. */
 int coord_receipt_find(struct coord *c, uint32_t partition, const struct position *pos, uint64_t id,

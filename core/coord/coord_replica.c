@@ -7,6 +7,7 @@
 #include "core/coord/coord_cold.h"
 #include "core/coord/coord_event.h"
 #include "core/coord/coord_receipt.h"
+#include "core/coord/coord_remote.h"
 
 /* Show the vnode every dot that others have seen: among them may be dots of its own that it does not
  * remember, and then it needs a new id before it writes again. */
@@ -129,7 +130,7 @@ static int merge_with_vnode(struct coord *c, uint32_t partition, const struct po
     }
     if (rc == 0 && !COORD_BUG(MERGE_OVERWRITES)) {
         rc = merge_objects(c, own, coord_receipt_heir(c), out);
-        return rc != 0 ? rc : coord_receipt_keep(c, partition, pos);
+        return rc != 0 ? rc : coord_receipt_keep(c, partition, pos, false);
     }
     out->object = c->theirs.encoded;
     out->news = true;
@@ -219,6 +220,9 @@ int coord_merge_with(struct coord *c, struct slice own, const struct slice *expe
 
 /* ---- MERGE */
 
+/* What is not a client's write may be old enough to have been deleted and purged here. */
+#define MAY_BE_DEAD (MERGE_REPAIR | MERGE_HANDOFF | MERGE_SHIPPED | MERGE_RELAYED)
+
 static void answer_merge(struct coord *c, const struct asker *asker, uint32_t repair, int status)
 {
     if (asker->id != 0)
@@ -270,12 +274,18 @@ static int merge(struct coord *c, const struct asker *asker, const struct msg_ME
     /* What cannot be answered is not stored either: the coordinator will try again or elsewhere. */
     if (acks_full(acks))
         return -ERR_BUSY;
+    if (asker->relay && (rc = coord_remote_admit(c, &place)) != 0)
+        return rc;
     if (m->hint.len == 0 && coord_is_outsider(c, &place, m->epoch))
         return -ERR_STALE;
     if (coord_standing(c, place.partition, &horizon_ms) == STANDING_AWAY)
         return -ERR_NOTWHOLE;
-    rc = merge_in(c, place.partition, &place.pos, NULL, m->object,
-                  (m->flags & (MERGE_REPAIR | MERGE_HANDOFF)) != 0, true, &merged);
+    rc = merge_in(c, place.partition, &place.pos, NULL, m->object, (m->flags & MAY_BE_DEAD) != 0,
+                  true, &merged);
+    if (rc == 0 && asker->relay) {
+        coord_remote_relay(c, asker, &place, key, &merged);
+        return 0;
+    }
     if (rc == 0)
         rc = keep_hint(c, place.partition, &place.pos, m->hint);
     if (rc != 0)

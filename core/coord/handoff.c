@@ -5,6 +5,7 @@
 #include "base/check.h"
 #include "base/err.h"
 #include "base/number.h"
+#include "core/coord/handoff_ship.h"
 #include "core/limits.h"
 #include "core/planted.h"
 
@@ -40,6 +41,7 @@ struct handoff {
     const struct ring_view *view;
     const struct ring_index *index;
     struct handoff_stats stats;
+    struct ship *ship;  /* NULL without remote_in_flight */
     uint64_t credit_us; /* rate not yet used */
     uint64_t last_us;
     uint64_t asleep_until_us;
@@ -59,9 +61,14 @@ struct handoff {
     struct slot slots[];
 };
 
+static size_t local_size(const struct handoff_conf *conf)
+{
+    return (sizeof(struct handoff) + conf->in_flight * sizeof(struct slot) + 15) & ~(size_t)15;
+}
+
 size_t handoff_size(const struct handoff_conf *conf)
 {
-    return sizeof(struct handoff) + conf->in_flight * sizeof(struct slot);
+    return local_size(conf) + (conf->remote_in_flight > 0 ? ship_size(conf) : 0);
 }
 
 struct handoff *handoff_init(void *memory, const struct handoff_conf *conf,
@@ -72,9 +79,11 @@ struct handoff *handoff_init(void *memory, const struct handoff_conf *conf,
     ASSERT(((uintptr_t)memory & 15) == 0);
     ASSERT(conf->in_flight >= 1 && conf->in_flight <= HANDOFF_IN_FLIGHT && conf->per_second >= 1);
     ASSERT(conf->worker < conf->workers && conf->workers <= LIMIT_WORKERS);
-    memset(h, 0, handoff_size(conf));
+    memset(h, 0, local_size(conf));
     h->conf = *conf;
     h->host = *host;
+    if (conf->remote_in_flight > 0)
+        h->ship = ship_init((uint8_t *)memory + local_size(conf), &h->conf, &h->host);
     h->expire_us = UINT64_MAX;
     for (uint32_t i = 0; i < conf->in_flight; i++) {
         h->slots[i].generation = conf->seed & 0x7ffffffe;
@@ -121,6 +130,9 @@ void handoff_set_view(struct handoff *h, const struct ring_view *view,
 {
     h->view = view;
     h->index = index;
+    ASSERT(h->ship != NULL || view->remote_datacenters == 0);
+    if (h->ship != NULL)
+        ship_set_view(h->ship, view, index);
     begin_round(h);
     h->found = true; /* whatever has changed: look again without a pause */
     h->asleep_until_us = 0;
@@ -130,6 +142,22 @@ void handoff_wake(struct handoff *h)
 {
     if (h->stats.in_flight == 0)
         h->asleep_until_us = 0;
+}
+
+void handoff_enqueue(struct handoff *h, uint64_t datacenter, const struct position *pos,
+                     uint64_t wall_ms)
+{
+    ship_enqueue(h->ship, datacenter, pos, wall_ms);
+}
+
+void handoff_rescan(struct handoff *h, uint64_t datacenter, uint64_t oldest_ms)
+{
+    ship_rescan(h->ship, datacenter, oldest_ms);
+}
+
+void handoff_set_bandwidth(struct handoff *h, uint64_t bytes_per_second)
+{
+    ship_set_bandwidth(h->ship, bytes_per_second);
 }
 
 static void release(struct handoff *h, struct slot *slot)
@@ -167,6 +195,8 @@ static void expire(struct handoff *h, uint64_t now_us)
 
 void handoff_link_down(struct handoff *h, uint16_t member, uint16_t worker, uint64_t now_us)
 {
+    if (h->ship != NULL)
+        ship_link_down(h->ship, member, worker);
     for (uint32_t i = 0; i < h->conf.in_flight; i++) {
         struct slot *slot = &h->slots[i];
 
@@ -197,6 +227,11 @@ void handoff_receive(struct handoff *h, const struct msg_MERGED *m, uint64_t now
     uint32_t index = (uint32_t)(m->request & 0xffff);
     uint32_t generation = (uint32_t)((m->request & ~HANDOFF_REQUEST_BIT) >> 16);
 
+    if (handoff_owns(m->request) && ship_owns(m->request)) {
+        if (h->ship != NULL)
+            ship_receive(h->ship, m);
+        return;
+    }
     if (!handoff_owns(m->request) || index >= h->conf.in_flight || h->view == NULL)
         return;
     struct slot *slot = &h->slots[index];
@@ -395,14 +430,12 @@ static uint64_t cost_us(const struct handoff *h)
     return cost > BURST_US ? BURST_US : cost == 0 ? 1 : cost;
 }
 
-uint64_t handoff_tick(struct handoff *h, uint64_t now_us)
+static uint64_t tick_local(struct handoff *h, uint64_t now_us)
 {
     uint32_t steps = STEPS;
 
     expire(h, now_us);
     add_credit(h, now_us);
-    if (h->view == NULL || h->view->epoch == 0 || h->view->self == RING_NO_OWNER)
-        return now_us + h->conf.idle_ms * 1000ull;
     if (h->at_end)
         end_round(h, now_us);
     if (h->at_end) /* answers will call again; so does the clock */
@@ -430,6 +463,24 @@ uint64_t handoff_tick(struct handoff *h, uint64_t now_us)
         h->batch_at++;
     }
     return min_u64(h->expire_us, now_us + BUSY_US);
+}
+
+uint64_t handoff_tick(struct handoff *h, uint64_t now_us)
+{
+    if (h->view == NULL || h->view->epoch == 0 || h->view->self == RING_NO_OWNER) {
+        expire(h, now_us);
+        add_credit(h, now_us);
+        return now_us + h->conf.idle_ms * 1000ull;
+    }
+    uint64_t due_us = tick_local(h, now_us);
+
+    return h->view->remote_datacenters > 0 ? min_u64(due_us, ship_tick(h->ship, now_us)) : due_us;
+}
+
+void handoff_remote_stats(const struct handoff *h, uint64_t datacenter,
+                          struct handoff_remote_stats *out)
+{
+    ship_stats(h->ship, datacenter, out);
 }
 
 void handoff_stats(const struct handoff *h, struct handoff_stats *out)

@@ -12,17 +12,25 @@
  * A node that has left the ring cannot wait for a target that is faulty: it sends what it owes to another
  * primary, with the hint, and is rid of its own when both are durable there.
  *
+ * A hint may also name another data centre. Its object is shipped as MERGE with MERGE_SHIPPED to the first reachable
+ * primary there, which answers when its own write quorum has it (coord_remote.h). These hints have their own windows and
+ * ignore `per_second`, so neither kind delays the other. The host announces each new one, and it is sent from memory: the
+ * disk is scanned only after a new view, a failure or an overflow. The hint goes after the acknowledgement, unless it was
+ * announced again meanwhile. A node that has left the ring hands these hints to a local primary.
+ *
  * Request numbers have their top bit set, so that the host can tell answers to handoff from answers
  * to the coordinator: see handoff_owns(). */
 #ifndef CLOCKWISE_CORE_HANDOFF_H
 #define CLOCKWISE_CORE_HANDOFF_H
 
+#include "base/varint.h"
 #include "core/proto/msg.h"
 #include "core/ring/position.h"
 #include "core/ring/ring.h"
 
-#define HANDOFF_IN_FLIGHT   1024 /* at most */
-#define HANDOFF_REQUEST_BIT (1ull << 63)
+#define HANDOFF_IN_FLIGHT        1024 /* at most */
+#define HANDOFF_REMOTE_IN_FLIGHT 4096 /* at most, for each data centre */
+#define HANDOFF_REQUEST_BIT      (1ull << 63)
 
 struct handoff;
 
@@ -35,6 +43,8 @@ struct handoff_conf {
     uint32_t idle_ms;    /* pause after a round that found nothing to do */
     uint32_t seed;       /* random: answers to an earlier life of this worker do not fit requests of
                             this one */
+    /* As in_flight and timeout_ms, for each remote data centre. 0: no view will have one. */
+    uint32_t remote_in_flight, remote_timeout_ms;
 };
 
 /* What handoff asks of its host. None may call back, and none blocks. */
@@ -71,6 +81,29 @@ struct handoff_stats {
     uint32_t in_flight;
 };
 
+struct handoff_remote_stats {
+    uint64_t shipped, failed; /* objects that were acknowledged, and that were not */
+    uint64_t sent_bytes;
+    uint64_t
+        oldest_ms; /* of the announced writes that are not acknowledged yet; 0: there is none */
+    uint32_t in_flight;
+};
+
+/* The target of the hints for a data centre. Node IDs are random, so none begins with eight zero bytes. */
+static inline struct node_id handoff_target_of(uint64_t datacenter)
+{
+    struct node_id target = {0};
+
+    store_le64(target.b + 8, datacenter);
+    return target;
+}
+
+/* The reverse; 0 if the target is a node. */
+static inline uint64_t handoff_datacenter_of(const struct node_id *target)
+{
+    return load_le64(target->b) == 0 ? load_le64(target->b + 8) : 0;
+}
+
 size_t handoff_size(const struct handoff_conf *conf);
 
 /* memory: handoff_size() bytes, 16-byte aligned, owned by the caller. conf and host are copied. */
@@ -104,6 +137,22 @@ uint64_t handoff_tick(struct handoff *h, uint64_t now_us);
 /* There is a new hint: end the pause after a round that found nothing. */
 void handoff_wake(struct handoff *h);
 
+/* The object at this position is owed to a data centre. Call it each time that such a hint is added, also if it was there
+ * already, and call handoff_tick() soon. */
+void handoff_enqueue(struct handoff *h, uint64_t datacenter, const struct position *pos,
+                     uint64_t wall_ms);
+
+/* There are hints for a data centre on disk that were never announced, or that `owes` has denied. oldest_ms may be 0. */
+void handoff_rescan(struct handoff *h, uint64_t datacenter, uint64_t oldest_ms);
+
+/* Bytes per second to all remote data centres together; 0, as at first: no limit. */
+void handoff_set_bandwidth(struct handoff *h, uint64_t bytes_per_second);
+
+/* Of the hints for local nodes. */
 void handoff_stats(const struct handoff *h, struct handoff_stats *out);
+
+/* Since a view first listed the data centre. O(remote_in_flight). */
+void handoff_remote_stats(const struct handoff *h, uint64_t datacenter,
+                          struct handoff_remote_stats *out);
 
 #endif

@@ -7,6 +7,7 @@
 #include "base/number.h"
 #include "core/linearizable/data/data_call.h"
 #include "core/object/object_mergeable.h"
+#include "core/ring/datacenter.h"
 
 #include <strings.h>
 
@@ -76,6 +77,37 @@ enum call_result call_not_integer(struct call *call)
     return call_error(call, "ERR value is not an integer or out of range");
 }
 
+#define NOT_SERVING "CLUSTERDOWN data centre %s %s%s"
+
+static const char *why_not_serving(const struct ring_view *v)
+{
+    switch (v->datacenters[0].state) {
+    case DATACENTER_WAITING:
+        return "has not joined the cluster: run clockwise cluster join-datacenter";
+    case DATACENTER_JOINING:
+        return "is joining and does not have all of database 0 yet: try again later, or use "
+               "another data centre";
+    case DATACENTER_LEAVING:
+    case DATACENTER_DRAINING:
+        return "is leaving the cluster: use another data centre";
+    case DATACENTER_LEFT:
+    case DATACENTER_REMOVED:
+        return "is no longer part of the cluster: use another data centre";
+    default: /* another worker has refused, by a view that differs from this one */
+        return "is joining or leaving the cluster: try again";
+    }
+}
+
+bool call_refused_by_datacenter(struct call *call)
+{
+    const struct ring_view *v = call->engine->view;
+
+    if (v == NULL || datacenter_serves(&v->datacenters[0]))
+        return false;
+    call_errorf(call, NOT_SERVING, v->datacenters[0].name, why_not_serving(v), "");
+    return true;
+}
+
 /* --- requests --- */
 
 /* The engine did not take a request: undo its entry. CALL_AGAIN if it may be tried again, else the
@@ -121,6 +153,21 @@ enum call_result call_get(struct call *call, const struct msg_GET *get, pending_
     p->read = true;
     conn_ask(call->conn, p);
     int status = key_order_get(call->conn, p, token, get);
+    if (status == 0 || refused(call, token, status) == CALL_DONE)
+        return CALL_DONE;
+    conn_disown(call->conn, p);
+    return CALL_AGAIN;
+}
+
+enum call_result call_get_after(struct call *call, const struct msg_GET *get, struct slice context,
+                                pending_answer_fn *answer)
+{
+    struct pending *p = owe_one(call, false, answer, 0, 0);
+    uint64_t token = pending_request(&call->clients->pending, p, 0);
+
+    p->read = true;
+    conn_ask(call->conn, p);
+    int status = key_order_get_after(call->conn, token, get, context);
     if (status == 0 || refused(call, token, status) == CALL_DONE)
         return CALL_DONE;
     conn_disown(call->conn, p);
@@ -347,6 +394,17 @@ void call_status(struct pending *p, const struct coord_reply *answer, struct res
                   p->write ? "no replica of the key can be reached, nothing was written"
                            : "no replica can be reached, or this node has not joined a cluster: "
                              "run clockwise cluster status");
+        return;
+    case ERR_NOTSERVING: {
+        const struct ring_view *v = p->conn->clients->engine->view;
+
+        call_fail(p, out, NOT_SERVING, v->datacenters[0].name, why_not_serving(v),
+                  p->write && p->finish == NULL ? "; nothing was written" : "");
+        return;
+    }
+    case ERR_BEHIND:
+        call_fail(p, out,
+                  "TRYAGAIN no reachable replica has seen all the writes of the AFTER context yet");
         return;
     case ERR_LIMIT:
         call_fail(p, out, "ERR string exceeds maximum allowed size (all versions of the key)");

@@ -38,6 +38,13 @@ void call_note_refusal(struct call *call, enum acl_refusal reason, struct slice 
 enum call_result call_syntax_error(struct call *call);
 enum call_result call_not_integer(struct call *call);
 
+/* Does this data centre refuse clients of an available database 0? Then the error has been replied. */
+bool call_refused_by_datacenter(struct call *call);
+
+/* As call_get(), but the result covers a context. */
+enum call_result call_get_after(struct call *call, const struct msg_GET *get, struct slice context,
+                                pending_answer_fn *answer);
+
 /* Ask the engine; `answer` will write the reply. arg is kept for it. */
 enum call_result call_get(struct call *call, const struct msg_GET *get, pending_answer_fn *answer,
                           int64_t arg0, int64_t arg1);

@@ -128,6 +128,7 @@ struct engine {
      * will come, try again in a later turn; -ERR_UNAVAILABLE: no ring yet. */
     int (*put)(void *arg, uint64_t token, const struct msg_PUT *put);
     int (*get)(void *arg, uint64_t token, const struct msg_GET *get);
+    int (*get_after)(void *arg, uint64_t token, const struct msg_GET *get, struct slice context);
 
     /* group_set_submit(), with the same arguments and errors. Called only while this node is a member of a
      * ring. The outcome comes through clients_group_reply(), never before this call returns. -ERR_UNAVAILABLE:

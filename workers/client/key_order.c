@@ -205,6 +205,18 @@ int key_order_get(struct conn *conn, struct pending *p, uint64_t token, const st
     return 0;
 }
 
+int key_order_get_after(struct conn *conn, uint64_t token, const struct msg_GET *get,
+                        struct slice context)
+{
+    struct engine *e = conn->clients->engine;
+    struct key_use *use = enter(&conn->clients->order, conn->id, get->key);
+
+    if (use->first != NULL || !is_free_for(e, use, NULL))
+        return -ERR_AGAIN;
+    begin(&conn->clients->order, use, token, false);
+    return e->get_after(e->arg, token, get, context);
+}
+
 int key_order_put(struct conn *conn, struct pending *p, uint64_t token, const struct msg_PUT *put)
 {
     struct engine *e = conn->clients->engine;

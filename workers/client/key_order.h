@@ -69,6 +69,9 @@ struct key_order {
  * clients_reply() in any case. What the engine says if it does not take it, or -ERR_AGAIN: it must wait
  * and cannot be kept. */
 int key_order_get(struct conn *conn, struct pending *p, uint64_t token, const struct msg_GET *get);
+/* A read that must cover a context is never kept. */
+int key_order_get_after(struct conn *conn, uint64_t token, const struct msg_GET *get,
+                        struct slice context);
 int key_order_put(struct conn *conn, struct pending *p, uint64_t token, const struct msg_PUT *put);
 
 /* The request of this token is not under way any more: answered, or not taken. */

@@ -466,6 +466,8 @@ enum call_result key_walk_begin(struct call *call, const struct key_walk_setup *
 
     if (e->view == NULL || e->view->epoch == 0)
         return call_error(call, "CLUSTERDOWN this node has not joined a cluster yet");
+    if (call_refused_by_datacenter(call))
+        return CALL_DONE;
     if (setup->pattern.len > MOST_PATTERN)
         return call_errorf(call, "ERR pattern exceeds maximum allowed size (%u bytes)",
                            MOST_PATTERN);

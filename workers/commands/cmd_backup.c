@@ -145,7 +145,7 @@ static enum call_result reply_sources(struct call *call)
     uint32_t partition;
     size_t count = 0;
 
-    if (!index_argument(call, 2, index->partitions, &partition))
+    if (call_refused_by_datacenter(call) || !index_argument(call, 2, index->partitions, &partition))
         return CALL_DONE;
     struct resp_out *out = call_out(call);
 
@@ -183,7 +183,8 @@ static enum call_result request_page(struct call *call)
 
     if (call->argv[3].len != POSITION_BYTES)
         return call_syntax_error(call);
-    if (!index_argument(call, 2, e->view->member_count, &member))
+    if (call_refused_by_datacenter(call) ||
+        !index_argument(call, 2, e->view->member_count, &member))
         return CALL_DONE;
     scan.member = (uint16_t)member;
     memcpy(scan.from.b, call->argv[3].data, POSITION_BYTES);

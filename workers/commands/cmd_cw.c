@@ -84,7 +84,9 @@ static void answer_object(struct pending *p, uint32_t part, const struct coord_r
                           struct resp_out *out)
 {
     (void)part;
-    if (answer->status != 0)
+    if (answer->status == -ERR_VERSION)
+        call_fail(p, out, "ERR AFTER needs a newer release on every node: finish the upgrade");
+    else if (answer->status != 0)
         call_status(p, answer, out);
     else
         write_object(p, answer, out);
@@ -93,6 +95,7 @@ static void answer_object(struct pending *p, uint32_t part, const struct coord_r
 enum call_result cmd_cw_get(struct call *call)
 {
     struct msg_GET get = {.key = call->argv[1], .flags = GET_ALL};
+    struct slice after = {0};
 
     for (uint32_t i = 2; i < call->argc; i += 2) {
         int64_t n;
@@ -109,13 +112,16 @@ enum call_result cmd_cw_get(struct call *call)
             if (!number_option(call, i, 1, MOST_TIMEOUT_MS, &n))
                 return CALL_DONE;
             get.timeout_ms = (uint32_t)n;
+        } else if (call_is(call, i, "after") && i + 1 < call->argc) {
+            after = call->argv[i + 1];
         } else {
             return call_syntax_error(call);
         }
     }
     if (!call_key_ok(call, get.key))
         return CALL_DONE;
-    return call_get(call, &get, answer_object, 0, 0);
+    return after.len > 0 ? call_get_after(call, &get, after, answer_object)
+                         : call_get(call, &get, answer_object, 0, 0);
 }
 
 /* --- writing --- */

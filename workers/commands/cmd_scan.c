@@ -297,6 +297,8 @@ enum call_result cmd_dbsize(struct call *call)
 
     if (database_is_linearizable(call->conn))
         return database_count_own(call);
+    if (call_refused_by_datacenter(call))
+        return CALL_DONE;
     cmd_get_info(call, &info);
     if (info.counters[CTR_store_keys] <= DBSIZE_COUNTED || info.counters[CTR_store_whole] == 0 ||
         call->engine->index == NULL)

@@ -481,6 +481,8 @@ static uint8_t known_since(const struct msg *m)
 {
     if (m->kind == MSG_KILL || m->kind == MSG_KILLED)
         return PROTOCOL_SCRIPT_KILL;
+    if (m->kind == MSG_GET_AFTER)
+        return PROTOCOL_DATACENTERS;
     return m->kind == MSG_SHOW || m->kind == MSG_SHOWN ? PROTOCOL_SHOW : 0;
 }
 

@@ -127,6 +127,15 @@ static int host_hint_add(void *arg, uint32_t partition, const struct node_id *ta
     return rc != 0 ? rc : handoff_host_add(w, partition, target, pos, lsn);
 }
 
+static int host_remote_hint_add(void *arg, uint32_t partition, uint64_t datacenter,
+                                const struct position *pos, size_t bytes, bool shrinks)
+{
+    struct worker *w = arg;
+    int rc = open_vnode(w, partition, true);
+
+    return rc != 0 ? rc : handoff_host_add_remote(w, partition, datacenter, pos, bytes, shrinks);
+}
+
 static void host_reply(void *arg, uint64_t token, const struct coord_reply *reply)
 {
     struct worker *w = arg;
@@ -249,6 +258,7 @@ void coord_host_fill(struct worker *w, struct coord_host *out)
         .next_dot = host_next_dot,
         .witness_dot = host_witness_dot,
         .hint_add = host_hint_add,
+        .remote_hint_add = host_remote_hint_add,
         .load_at = host_load_at,
         .standing = host_standing,
         .late = host_late,

@@ -8,10 +8,12 @@
 #include "base/rand.h"
 #include "core/coord/handoff.h"
 #include "core/object/object.h"
+#include "core/ring/datacenter.h"
 #include "shm/pace.h"
 #include "workers/replica/coord_host.h"
 #include "workers/replica/hint_strays.h"
 #include "workers/replica/hint_table.h"
+#include "workers/replica/ship_backlog.h"
 #include "workers/worker.h"
 
 #include <stdlib.h>
@@ -20,6 +22,7 @@
 enum {
     IN_FLIGHT = 512,
     TIMEOUT_MS = 2000,
+    REMOTE_TIMEOUT_MS = 10000, /* a link that fails says so sooner */
     IDLE_MS = 500,
     BATCH = 256,         /* hints taken from the store at once */
     CENSUS_STEPS = 1024, /* pairs looked at, or batches counted, in one turn */
@@ -32,7 +35,7 @@ enum {
 
 /* A place in the walk over all pairs of target and partition. */
 struct place {
-    uint16_t member;
+    uint16_t target;
     uint32_t partition;
     struct position cursor;
 };
@@ -65,13 +68,60 @@ struct handoff_state {
     uint64_t oldest_ms;        /* of the last round */
     uint64_t overflowed_in_ms; /* when an overflow was last logged */
     uint64_t dropped_seen;     /* hints overflowed or expired, when last published */
-    struct backlog backlog[LIMIT_MEMBERS];
+    struct backlog backlog[HINT_TARGETS];
+    struct ship_backlog sites[HINT_SITES];
     struct log_limit begun_lines, ended_lines;
     /* A batch of hints. */
     uint32_t count;
     struct position pos[BATCH];
     uint64_t time_ms[BATCH];
 };
+
+/* ---- targets, as hint_table.h numbers them ---- */
+
+#define NO_TARGET UINT16_MAX
+
+static bool is_site(uint16_t target)
+{
+    return target < HINT_SITES;
+}
+
+static uint16_t target_count(const struct worker *w)
+{
+    return HINT_SITES + w->view.member_count;
+}
+
+static bool may_be_owed(const struct worker *w, uint16_t target)
+{
+    return is_site(target) ? target < w->view.remote_datacenters
+                           : target - HINT_SITES != w->view.self;
+}
+
+static struct node_id id_of(const struct worker *w, uint16_t target)
+{
+    return is_site(target) ? handoff_target_of(w->view.datacenters[target + 1].id)
+                           : w->view.members[target - HINT_SITES].id;
+}
+
+static const char *name_of(const struct worker *w, uint16_t target)
+{
+    return is_site(target) ? w->view.datacenters[target + 1].name
+                           : w->view.members[target - HINT_SITES].name;
+}
+
+static uint16_t find_target(const struct worker *w, const struct node_id *id)
+{
+    uint64_t datacenter = handoff_datacenter_of(id);
+
+    if (datacenter != 0) {
+        uint8_t site = datacenter_find(&w->view, datacenter);
+
+        return site != DATACENTER_NONE && site != 0 ? site - 1 : NO_TARGET;
+    }
+    uint16_t member = ring_find(&w->view, id);
+
+    return member != RING_NO_OWNER ? HINT_SITES + member : NO_TARGET;
+}
 
 static void take_hint(void *arg, const struct position *pos, uint64_t time_ms)
 {
@@ -86,14 +136,12 @@ static void take_hint(void *arg, const struct position *pos, uint64_t time_ms)
 static int read_batch(struct worker *w, struct place *p, uint32_t max)
 {
     struct handoff_state *st = w->handoff;
-    int rc;
+    struct node_id id = id_of(w, p->target);
 
     st->count = 0;
     if (store_vnode_id(w->store, p->partition) == 0)
         return 1;
-    rc = store_hint_scan(w->store, p->partition, w->view.members[p->member].id.b, &p->cursor, max,
-                         take_hint, st);
-    return rc;
+    return store_hint_scan(w->store, p->partition, id.b, &p->cursor, max, take_hint, st);
 }
 
 static void next_pair(const struct worker *w, struct place *p)
@@ -101,19 +149,19 @@ static void next_pair(const struct worker *w, struct place *p)
     memset(&p->cursor, 0, sizeof p->cursor);
     if (++p->partition >= w->handoff->table.partitions) {
         p->partition = 0;
-        p->member++;
+        p->target++;
     }
 }
 
 /* ---- counting after a start ---- */
 
-static bool is_counted(const struct handoff_state *st, uint16_t member, uint32_t partition,
+static bool is_counted(const struct handoff_state *st, uint16_t target, uint32_t partition,
                        const struct position *pos)
 {
     const struct place *c = &st->census;
 
-    if (member != c->member)
-        return member < c->member;
+    if (target != c->target)
+        return target < c->target;
     if (partition != c->partition)
         return partition < c->partition;
     return position_compare(pos, &c->cursor) < 0;
@@ -139,8 +187,12 @@ static void follow_ids(struct worker *w)
 {
     struct handoff_state *st = w->handoff;
     const struct ring_view *v = &w->view;
-    bool same = v->member_count >= st->id_count;
+    bool had_sites = st->sites[0].datacenter != 0;
+    bool same = !ship_backlog_follow(st->sites, v) && v->member_count >= st->id_count;
 
+    /* The last writes of a data centre that is gone may have reached only some primaries of a key. */
+    if (had_sites && v->remote_datacenters == 0)
+        worker_turn_missed(w);
     for (uint16_t i = 0; i < st->id_count && same; i++)
         same = node_id_equal(&st->ids[i], &v->members[i].id);
     st->id_count = v->member_count;
@@ -152,7 +204,7 @@ static void follow_ids(struct worker *w)
 
 static bool census_done(const struct worker *w)
 {
-    return w->handoff->census.member >= w->view.member_count;
+    return w->view.epoch == 0 || w->handoff->census.target >= target_count(w);
 }
 
 static uint64_t size_at(struct worker *w, uint32_t partition, const struct position *pos)
@@ -175,8 +227,10 @@ static void count_batch(struct worker *w)
     /* One object stands for all: this is for a cap, not for an account. */
     uint64_t bytes = size_at(w, c->partition, &st->pos[0]) * st->count;
 
-    if (hint_table_add(&st->table, c->member, c->partition, st->count, bytes, oldest) != 0)
-        log_error("out of memory while counting the hints for %s", w->view.members[c->member].name);
+    if (hint_table_add(&st->table, c->target, c->partition, st->count, bytes, oldest) != 0)
+        log_error("out of memory while counting the hints for %s", name_of(w, c->target));
+    if (is_site(c->target))
+        handoff_rescan(st->handoff, st->sites[c->target].datacenter, oldest);
 }
 
 /* Count a bounded piece. */
@@ -185,15 +239,16 @@ static void census_turn(struct worker *w)
     struct handoff_state *st = w->handoff;
 
     for (uint32_t steps = 0; steps < CENSUS_STEPS && !census_done(w); steps++) {
-        bool mine = ring_worker_of(st->census.partition, w->workers) == w->index;
-        int rc = mine && st->census.member != w->view.self ? read_batch(w, &st->census, BATCH) : 1;
+        bool mine = ring_worker_of(st->census.partition, w->workers) == w->index &&
+                    may_be_owed(w, st->census.target);
+        int rc = mine ? read_batch(w, &st->census, BATCH) : 1;
 
         if (rc < 0) {
             log_error("cannot read the hints of partition %u: %s", st->census.partition,
                       err_text(rc));
             st->count = 0;
         }
-        if (mine && st->census.member != w->view.self) {
+        if (mine) {
             count_batch(w);
             steps += st->count / 8;
         }
@@ -241,42 +296,42 @@ static uint64_t stray_age_ms(const struct worker *w)
     return age_ms < HINT_STRAY_MS ? age_ms : HINT_STRAY_MS;
 }
 
-static bool host_owes(void *arg, uint32_t partition, const struct node_id *target)
+static bool host_owes(void *arg, uint32_t partition, const struct node_id *id)
 {
     struct worker *w = arg;
-    uint16_t member = ring_find(&w->view, target);
+    uint16_t target = find_target(w, id);
     const struct hint_pair *pair =
-        member != RING_NO_OWNER ? hint_table_pair(&w->handoff->table, member, partition) : NULL;
+        target != NO_TARGET ? hint_table_pair(&w->handoff->table, target, partition) : NULL;
 
     /* Where some are too old, the sweep goes first. */
     return pair != NULL && !is_too_old(w, pair->oldest_ms);
 }
 
 /* Remove one hint that exists. false: the store is too busy to take that in. */
-static bool drop(struct worker *w, uint16_t member, uint32_t partition, const struct position *pos)
+static bool drop(struct worker *w, uint16_t target, uint32_t partition, const struct position *pos)
 {
     struct handoff_state *st = w->handoff;
 
-    if (store_hint_remove(w->store, partition, w->view.members[member].id.b, pos) != 0)
+    if (store_hint_remove(w->store, partition, id_of(w, target).b, pos) != 0)
         return false;
-    if (is_counted(st, member, partition, pos) &&
-        hint_table_pair(&st->table, member, partition) != NULL)
-        hint_table_remove(&st->table, member, partition);
+    if (is_counted(st, target, partition, pos) &&
+        hint_table_pair(&st->table, target, partition) != NULL)
+        hint_table_remove(&st->table, target, partition);
     return true;
 }
 
 /* The store drops damaged hints, and those of a vnode that it replaces, without telling the table. They would stay
  * pending, so a pair is cleared when the store has no hint for it. */
-static void forget_lost(struct worker *w, uint16_t member, uint32_t partition)
+static void forget_lost(struct worker *w, uint16_t target, uint32_t partition)
 {
     struct handoff_state *st = w->handoff;
-    struct place start = {.member = member, .partition = partition};
+    struct place start = {.target = target, .partition = partition};
 
-    if (hint_table_pair(&st->table, member, partition) == NULL || read_batch(w, &start, 1) != 1 ||
+    if (hint_table_pair(&st->table, target, partition) == NULL || read_batch(w, &start, 1) != 1 ||
         st->count > 0)
         return;
-    while (hint_table_pair(&st->table, member, partition) != NULL) {
-        hint_table_remove(&st->table, member, partition);
+    while (hint_table_pair(&st->table, target, partition) != NULL) {
+        hint_table_remove(&st->table, target, partition);
         st->strays_dropped++;
     }
 }
@@ -286,7 +341,7 @@ static int host_scan(void *arg, uint32_t partition, const struct node_id *target
 {
     struct worker *w = arg;
     struct handoff_state *st = w->handoff;
-    struct place place = {ring_find(&w->view, target), partition, *cursor};
+    struct place place = {find_target(w, target), partition, *cursor};
     int rc = read_batch(w, &place, max < BATCH ? max : BATCH);
 
     if (rc < 0)
@@ -295,7 +350,7 @@ static int host_scan(void *arg, uint32_t partition, const struct node_id *target
     *cursor = place.cursor;
     if (st->count > 0)
         return (int)st->count;
-    forget_lost(w, place.member, partition);
+    forget_lost(w, place.target, partition);
     return 0;
 }
 
@@ -313,78 +368,135 @@ static int host_load(void *arg, uint32_t partition, const struct position *pos,
     return rc;
 }
 
-static void host_remove(void *arg, uint32_t partition, const struct node_id *target,
+static void host_remove(void *arg, uint32_t partition, const struct node_id *id,
                         const struct position *pos)
 {
     struct worker *w = arg;
-    uint16_t member = ring_find(&w->view, target);
+    uint16_t target = find_target(w, id);
     uint64_t time_ms;
 
     /* It may have grown too old while its object was on its way. */
-    if (member != RING_NO_OWNER &&
-        store_hint_get(w->store, partition, target->b, pos, &time_ms) == 0)
-        w->handoff->backlog[member].delivered += drop(w, member, partition, pos);
+    if (target == NO_TARGET || store_hint_get(w->store, partition, id->b, pos, &time_ms) != 0)
+        return;
+    if (drop(w, target, partition, pos))
+        w->handoff->backlog[target].delivered++;
+    else if (is_site(target))
+        handoff_rescan(w->handoff->handoff, handoff_datacenter_of(id), 0);
 }
 
 /* ---- new hints ---- */
 
-static void tell_overflow(struct worker *w, uint16_t member)
+struct new_hint {
+    uint32_t partition;
+    struct node_id id;
+    const struct position *pos;
+    uint64_t bytes; /* of the object; 0: it is in the store */
+    bool shrinks;
+};
+
+static void tell_overflow(struct worker *w, uint16_t target)
 {
     struct handoff_state *st = w->handoff;
 
+    if (is_site(target)) {
+        ship_backlog_drop(&st->sites[target], w, w->engine.wall_ms, "hint_bytes");
+        return;
+    }
     if (w->engine.wall_ms < st->overflowed_in_ms + 60000)
         return;
     st->overflowed_in_ms = w->engine.wall_ms;
     log_warn("hints for %s have reached limits.hint_bytes: further hints are dropped, and "
              "anti-entropy will repair those writes",
-             w->view.members[member].name);
+             name_of(w, target));
 }
 
-int handoff_host_add(struct worker *w, uint32_t partition, const struct node_id *target,
-                     const struct position *pos, uint64_t *lsn)
+static void wake_for(struct worker *w, uint16_t member, uint32_t partition)
+{
+    if (!host_reachable(w, member, ring_worker_of(partition, w->view.members[member].workers)))
+        return;
+    handoff_wake(w->handoff->handoff);
+    w->handoff->due_us = 0;
+}
+
+static int keep(struct worker *w, uint16_t target, const struct new_hint *h, uint64_t *lsn)
 {
     struct handoff_state *st = w->handoff;
-    uint16_t member = ring_find(&w->view, target);
     uint64_t now_ms = w->engine.wall_ms, since_ms;
-    bool there = store_hint_get(w->store, partition, target->b, pos, &since_ms) == 0;
+    bool there = store_hint_get(w->store, h->partition, h->id.b, h->pos, &since_ms) == 0;
 
     /* The hint stands for whatever the object has become; only its age may want renewing. */
     if (there && since_ms + w->conf.limits.hint_age_ms / 8 > now_ms) {
         *lsn = 0;
         return 0;
     }
-    uint64_t bytes = there ? 0 : size_at(w, partition, pos);
+    uint64_t bytes = there ? 0 : h->bytes != 0 ? h->bytes : size_at(w, h->partition, h->pos);
 
-    if (!there && member != RING_NO_OWNER &&
-        st->table.targets[member].bytes + bytes > w->conf.limits.hint_bytes_bytes / w->workers) {
-        tell_overflow(w, member);
+    if (!there && target != NO_TARGET &&
+        st->table.targets[target].bytes + bytes > w->conf.limits.hint_bytes_bytes / w->workers) {
+        tell_overflow(w, target);
         return -ERR_LIMIT;
     }
-    int rc = store_hint_add(w->store, partition, target->b, pos, now_ms, lsn);
+    int rc = (h->shrinks ? store_hint_add_for_delete
+                         : store_hint_add)(w->store, h->partition, h->id.b, h->pos, now_ms, lsn);
 
-    if (rc == 0 && member == RING_NO_OWNER)
+    if (rc == 0 && target == NO_TARGET)
         hint_strays_expect(&st->strays, now_ms + stray_age_ms(w));
-    if (rc != 0 || there || member == RING_NO_OWNER || !is_counted(st, member, partition, pos))
+    if (rc != 0 || there || target == NO_TARGET || !is_counted(st, target, h->partition, h->pos))
         return rc;
     /* A hint that cannot be counted is there all the same and is found by the next start. */
-    if (hint_table_add(&st->table, member, partition, 1, bytes, now_ms) != 0)
-        log_error("out of memory while counting the hints for %s", w->view.members[member].name);
-    else if (host_reachable(w, member,
-                            ring_worker_of(partition, w->view.members[member].workers))) {
-        handoff_wake(st->handoff);
-        st->due_us = 0;
-    }
+    if (hint_table_add(&st->table, target, h->partition, 1, bytes, now_ms) != 0)
+        log_error("out of memory while counting the hints for %s", name_of(w, target));
+    else if (!is_site(target))
+        wake_for(w, target - HINT_SITES, h->partition);
     return 0;
 }
 
+static int add(struct worker *w, const struct new_hint *h, uint64_t *lsn)
+{
+    struct handoff_state *st = w->handoff;
+    uint16_t target = find_target(w, &h->id);
+    int rc = keep(w, target, h, lsn);
+
+    if (rc == 0 && is_site(target)) {
+        handoff_enqueue(st->handoff, st->sites[target].datacenter, h->pos, w->engine.wall_ms);
+        st->due_us = 0;
+    }
+    return rc;
+}
+
+int handoff_host_add(struct worker *w, uint32_t partition, const struct node_id *target,
+                     const struct position *pos, uint64_t *lsn)
+{
+    return add(w, &(struct new_hint){.partition = partition, .id = *target, .pos = pos}, lsn);
+}
+
+int handoff_host_add_remote(struct worker *w, uint32_t partition, uint64_t datacenter,
+                            const struct position *pos, size_t bytes, bool shrinks)
+{
+    struct new_hint hint = {partition, handoff_target_of(datacenter), pos, bytes, shrinks};
+    uint64_t lsn;
+
+    return add(w, &hint, &lsn);
+}
+
 /* ---- age ---- */
+
+static void note_expired(struct worker *w, uint16_t target, uint64_t time_ms)
+{
+    if (is_site(target)) {
+        ship_backlog_drop(&w->handoff->sites[target], w, time_ms, "hint_age");
+        return;
+    }
+    worker_seg_count(&w->seg, CTR_hints_expired, 1);
+    w->handoff->backlog[target].expired++;
+}
 
 /* One batch of the pair that the sweep is in. true: the pair is done. */
 static bool sweep_batch(struct worker *w)
 {
     struct handoff_state *st = w->handoff;
     struct place *s = &st->sweep;
-    struct hint_pair *pair = hint_table_pair(&st->table, s->member, s->partition);
+    struct hint_pair *pair = hint_table_pair(&st->table, s->target, s->partition);
 
     if (pair == NULL)
         return true;
@@ -396,9 +508,8 @@ static bool sweep_batch(struct worker *w)
         if (!is_too_old(w, st->time_ms[i])) {
             if (st->time_ms[i] < st->sweep_oldest_ms)
                 st->sweep_oldest_ms = st->time_ms[i];
-        } else if (drop(w, s->member, s->partition, &st->pos[i])) {
-            worker_seg_count(&w->seg, CTR_hints_expired, 1);
-            st->backlog[s->member].expired++;
+        } else if (drop(w, s->target, s->partition, &st->pos[i])) {
+            note_expired(w, s->target, st->time_ms[i]);
         } else {
             st->sweep_oldest_ms = 0; /* come again */
         }
@@ -406,7 +517,9 @@ static bool sweep_batch(struct worker *w)
     if (rc == 1 && st->sweep_oldest_ms != UINT64_MAX)
         pair->oldest_ms = st->sweep_oldest_ms;
     else if (rc == 1)
-        forget_lost(w, s->member, s->partition);
+        forget_lost(w, s->target, s->partition);
+    if (rc == 1 && is_site(s->target) && pair->count > 0) /* host_owes() has denied the others */
+        handoff_rescan(st->handoff, st->sites[s->target].datacenter, pair->oldest_ms);
     return rc != 0;
 }
 
@@ -414,9 +527,10 @@ static void leave_swept(struct worker *w)
 {
     struct handoff_state *st = w->handoff;
     const struct hint_pair *pair =
-        hint_table_pair(&st->table, st->sweep.member, st->sweep.partition);
+        hint_table_pair(&st->table, st->sweep.target, st->sweep.partition);
 
-    if (pair != NULL && (st->round_oldest_ms == 0 || pair->oldest_ms < st->round_oldest_ms))
+    if (pair != NULL && !is_site(st->sweep.target) &&
+        (st->round_oldest_ms == 0 || pair->oldest_ms < st->round_oldest_ms))
         st->round_oldest_ms = pair->oldest_ms;
     next_pair(w, &st->sweep);
     st->sweep_oldest_ms = UINT64_MAX;
@@ -456,8 +570,8 @@ static void log_backlogs(struct worker *w)
 
     for (uint16_t i = 0; i < w->view.member_count; i++) {
         const struct member *m = &w->view.members[i];
-        struct backlog *b = &st->backlog[i];
-        bool pending = st->table.targets[i].count > 0;
+        struct backlog *b = &st->backlog[HINT_SITES + i];
+        bool pending = st->table.targets[HINT_SITES + i].count > 0;
 
         if (pending && !b->open)
             log_limited(&st->begun_lines, LOG_NOTICE,
@@ -490,15 +604,15 @@ void handoff_host_sweep(struct worker *w)
     st->strays_dropped +=
         hint_strays_turn(&st->strays, w->store, &w->view, w->engine.wall_ms, stray_age_ms(w));
     for (uint32_t i = 0; i < SWEEP_PAIRS && batches < SWEEP_BATCHES; i++) {
-        if (st->sweep.member >= w->view.member_count) {
+        if (st->sweep.target >= target_count(w)) {
             st->oldest_ms = st->round_oldest_ms;
             st->round_oldest_ms = 0;
             memset(&st->sweep, 0, sizeof st->sweep);
             st->sweep_oldest_ms = UINT64_MAX;
             return;
         }
-        if (st->table.targets[st->sweep.member].count == 0) {
-            st->sweep.member++;
+        if (st->table.targets[st->sweep.target].count == 0) {
+            st->sweep.target++;
             st->sweep.partition = 0;
             continue;
         }
@@ -522,7 +636,9 @@ int handoff_host_open(struct worker *w)
                                 .per_second = share_of_rate(w),
                                 .timeout_ms = TIMEOUT_MS,
                                 .idle_ms = IDLE_MS,
-                                .seed = (uint32_t)rand_id()};
+                                .seed = (uint32_t)rand_id(),
+                                .remote_in_flight = HANDOFF_REMOTE_IN_FLIGHT,
+                                .remote_timeout_ms = REMOTE_TIMEOUT_MS};
     struct handoff_host host = {.arg = w,
                                 .send = host_send,
                                 .reachable = host_reachable,
@@ -543,6 +659,7 @@ int handoff_host_open(struct worker *w)
     st->handoff = handoff_init(memory, &conf, &host);
     st->sweep_oldest_ms = UINT64_MAX;
     w->handoff = st;
+    handoff_host_reload(w);
     return 0;
 }
 
@@ -555,7 +672,11 @@ void handoff_host_view(struct worker *w)
 
 void handoff_host_reload(struct worker *w)
 {
+    uint64_t bandwidth = w->conf.limits.datacenter_bandwidth_bytes;
+
     handoff_set_rate(w->handoff->handoff, share_of_rate(w));
+    handoff_set_bandwidth(w->handoff->handoff, (bandwidth + w->workers - 1) / w->workers);
+    w->handoff->due_us = 0;
 }
 
 void handoff_host_receive(struct worker *w, const struct msg_MERGED *m)
@@ -621,12 +742,22 @@ void handoff_host_publish(struct worker *w)
     struct counter_block *c = &w->seg.body->counters;
     struct handoff_state *st = w->handoff;
     uint64_t dropped = counter_get(c, CTR_hints_overflowed) + counter_get(c, CTR_hints_expired);
-    uint64_t now_ms = w->engine.wall_ms, oldest_ms = st->table.count > 0 ? st->oldest_ms : 0;
+    uint64_t now_ms = w->engine.wall_ms, pending = st->table.count, bytes = st->table.bytes;
     struct handoff_stats s;
+
+    /* The counters are those of local nodes. */
+    for (uint8_t i = 0; i < HINT_SITES; i++) {
+        const struct hint_target *hints = &st->table.targets[i];
+
+        ship_backlog_publish(&st->sites[i], w, i + 1, hints, st->handoff, !census_done(w));
+        pending -= hints->count;
+        bytes -= hints->bytes;
+    }
+    uint64_t oldest_ms = pending > 0 ? st->oldest_ms : 0;
 
     handoff_stats(st->handoff, &s);
     for (uint16_t i = 0; i < w->view.member_count; i++) {
-        uint64_t count = st->table.targets[i].count;
+        uint64_t count = st->table.targets[HINT_SITES + i].count;
 
         atomic_store_explicit(&w->seg.body->peers[i].hints,
                               count < UINT32_MAX ? (uint32_t)count : UINT32_MAX,
@@ -637,8 +768,8 @@ void handoff_host_publish(struct worker *w)
                               memory_order_relaxed);
     st->dropped_seen = dropped;
     counter_set(c, CTR_hints_counting, !census_done(w));
-    counter_set(c, CTR_hints_pending, st->table.count);
-    counter_set(c, CTR_hints_bytes, st->table.bytes);
+    counter_set(c, CTR_hints_pending, pending);
+    counter_set(c, CTR_hints_bytes, bytes);
     counter_set(c, CTR_hints_oldest,
                 oldest_ms != 0 && oldest_ms < now_ms ? (now_ms - oldest_ms) / 1000 : 0);
     counter_set(c, CTR_hints_delivered, s.delivered);

@@ -26,6 +26,10 @@ void handoff_host_reload(struct worker *w);
 int handoff_host_add(struct worker *w, uint32_t partition, const struct node_id *target,
                      const struct position *pos, uint64_t *lsn);
 
+/* Likewise for remote_hint_add. */
+int handoff_host_add_remote(struct worker *w, uint32_t partition, uint64_t datacenter,
+                            const struct position *pos, size_t bytes, bool shrinks);
+
 /* An answer whose number handoff_owns(). */
 void handoff_host_receive(struct worker *w, const struct msg_MERGED *m);
 

@@ -4,6 +4,8 @@
 #include "base/check.h"
 #include "base/err.h"
 #include "base/log.h"
+#include "core/coord/handoff.h"
+#include "core/ring/datacenter.h"
 
 #include <string.h>
 
@@ -75,6 +77,14 @@ static uint32_t drop_batch(struct hint_strays *s, struct store *store, uint64_t 
     return dropped;
 }
 
+static bool is_named(const struct ring_view *view, const struct node_id *target)
+{
+    uint64_t datacenter = handoff_datacenter_of(target);
+    uint8_t site = datacenter != 0 ? datacenter_find(view, datacenter) : DATACENTER_NONE;
+
+    return (site != DATACENTER_NONE && site != 0) || ring_find(view, target) != RING_NO_OWNER;
+}
+
 uint32_t hint_strays_turn(struct hint_strays *s, struct store *store, const struct ring_view *view,
                           uint64_t now_ms, uint64_t age_ms)
 {
@@ -99,7 +109,7 @@ uint32_t hint_strays_turn(struct hint_strays *s, struct store *store, const stru
             if (rc != -ERR_NOTFOUND)
                 log_error("cannot read the hints of partition %u: %s", s->partition, err_text(rc));
             next_partition(s);
-        } else if (ring_find(view, &s->target) != RING_NO_OWNER) {
+        } else if (is_named(view, &s->target)) {
             next_target(s);
         } else {
             dropped += drop_batch(s, store, before_ms);

@@ -1,5 +1,6 @@
 /* Hints for nodes that the ring does not name any more: a disk was replaced, and with it went the id that they
- * are kept under. Nobody can be given them. Looks for them in the store, a bounded piece in each call. One thread. */
+ * are kept under. Likewise for data centres that have left. Nobody can be given them.
+ * Looks for them in the store, a bounded piece in each call. One thread. */
 #ifndef CLOCKWISE_WORKERS_HINT_STRAYS_H
 #define CLOCKWISE_WORKERS_HINT_STRAYS_H
 

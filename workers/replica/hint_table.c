@@ -16,56 +16,56 @@ void hint_table_init(struct hint_table *t, uint32_t partitions)
 
 void hint_table_free(struct hint_table *t)
 {
-    for (uint32_t i = 0; i < LIMIT_MEMBERS; i++)
+    for (uint32_t i = 0; i < HINT_TARGETS; i++)
         free(t->targets[i].pairs);
     hint_table_init(t, t->partitions);
 }
 
-int hint_table_add(struct hint_table *t, uint16_t member, uint32_t partition, uint32_t count,
+int hint_table_add(struct hint_table *t, uint16_t target, uint32_t partition, uint32_t count,
                    uint64_t bytes, uint64_t time_ms)
 {
-    ASSERT(member < LIMIT_MEMBERS && partition < t->partitions);
-    struct hint_target *target = &t->targets[member];
+    ASSERT(target < HINT_TARGETS && partition < t->partitions);
+    struct hint_target *sum = &t->targets[target];
 
-    if (target->pairs == NULL)
-        target->pairs = calloc(t->partitions, sizeof *target->pairs);
-    if (target->pairs == NULL)
+    if (sum->pairs == NULL)
+        sum->pairs = calloc(t->partitions, sizeof *sum->pairs);
+    if (sum->pairs == NULL)
         return -ERR_NOMEM;
-    struct hint_pair *pair = &target->pairs[partition];
+    struct hint_pair *pair = &sum->pairs[partition];
 
     if (pair->count == 0 || time_ms < pair->oldest_ms)
         pair->oldest_ms = time_ms;
     pair->count += count;
     pair->bytes += bytes;
-    target->count += count;
-    target->bytes += bytes;
+    sum->count += count;
+    sum->bytes += bytes;
     t->held[partition] += count;
     t->count += count;
     t->bytes += bytes;
     return 0;
 }
 
-void hint_table_remove(struct hint_table *t, uint16_t member, uint32_t partition)
+void hint_table_remove(struct hint_table *t, uint16_t target, uint32_t partition)
 {
-    struct hint_pair *pair = hint_table_pair(t, member, partition);
+    struct hint_pair *pair = hint_table_pair(t, target, partition);
 
     ASSERT(pair != NULL && t->held[partition] > 0);
-    struct hint_target *target = &t->targets[member];
+    struct hint_target *sum = &t->targets[target];
     uint64_t bytes = pair->bytes / pair->count;
 
     pair->bytes -= bytes;
     pair->count--;
-    target->bytes -= bytes;
-    target->count--;
+    sum->bytes -= bytes;
+    sum->count--;
     t->held[partition]--;
     t->bytes -= bytes;
     t->count--;
 }
 
-struct hint_pair *hint_table_pair(struct hint_table *t, uint16_t member, uint32_t partition)
+struct hint_pair *hint_table_pair(struct hint_table *t, uint16_t target, uint32_t partition)
 {
-    ASSERT(member < LIMIT_MEMBERS && partition < t->partitions);
-    struct hint_pair *pairs = t->targets[member].pairs;
+    ASSERT(target < HINT_TARGETS && partition < t->partitions);
+    struct hint_pair *pairs = t->targets[target].pairs;
 
     return pairs == NULL || pairs[partition].count == 0 ? NULL : &pairs[partition];
 }

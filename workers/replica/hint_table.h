@@ -7,6 +7,10 @@
 
 #include <stdint.h>
 
+/* A target is a remote site of the view, minus 1, or HINT_SITES plus the index of a local member. */
+#define HINT_SITES   (LIMIT_DATACENTERS - 1)
+#define HINT_TARGETS (HINT_SITES + LIMIT_MEMBERS)
+
 struct hint_pair { /* one target and one partition */
     uint32_t count;
     uint64_t bytes;     /* of the objects, as they were when the hints were made */
@@ -20,7 +24,7 @@ struct hint_target {
 
 struct hint_table {
     uint32_t partitions;
-    struct hint_target targets[LIMIT_MEMBERS]; /* by index of the member in the view */
+    struct hint_target targets[HINT_TARGETS];
     uint64_t count, bytes;
     uint32_t held[LIMIT_PARTITIONS]; /* of all targets */
 };
@@ -30,13 +34,13 @@ void hint_table_init(struct hint_table *t, uint32_t partitions);
 void hint_table_free(struct hint_table *t);
 
 /* Note `count` hints more. -ERR_NOMEM: not noted. */
-int hint_table_add(struct hint_table *t, uint16_t member, uint32_t partition, uint32_t count,
+int hint_table_add(struct hint_table *t, uint16_t target, uint32_t partition, uint32_t count,
                    uint64_t bytes, uint64_t time_ms);
 
 /* Note that one has gone; its bytes are taken to be the average of its pair. There must be one. */
-void hint_table_remove(struct hint_table *t, uint16_t member, uint32_t partition);
+void hint_table_remove(struct hint_table *t, uint16_t target, uint32_t partition);
 
 /* The pair, NULL if there is no hint in it. */
-struct hint_pair *hint_table_pair(struct hint_table *t, uint16_t member, uint32_t partition);
+struct hint_pair *hint_table_pair(struct hint_table *t, uint16_t target, uint32_t partition);
 
 #endif

@@ -1,0 +1,207 @@
+/* Reads that must cover a context. See coord_after.h. Runs in workers and in the simulator. */
+#include "core/coord/coord_after.h"
+
+#include "base/check.h"
+#include "base/err.h"
+#include "core/coord/coord_event.h"
+#include "core/ring/datacenter.h"
+
+static void end(struct coord *c, struct request *r, const struct coord_reply *reply)
+{
+    struct asker asker = r->asker;
+
+    coord_release(c, r);
+    coord_answer_get(c, &asker, reply);
+}
+
+static void fail(struct coord *c, struct request *r, int status)
+{
+    end(c, r, &(struct coord_reply){.status = status});
+}
+
+static struct slice key_of(struct coord *c, const struct request *r)
+{
+    return hold_copy(&c->holds, &r->key, c->after_key, sizeof c->after_key);
+}
+
+/* Request r may have ended when this returns 0. */
+static int read_locally(struct coord *c, struct request *r, const struct place *place,
+                        struct slice key)
+{
+    struct asker reader = {.id = r->id, .for_after = true};
+    struct msg_GET get = {.key = key, .r = r->u.after.r, .pr = r->u.after.pr};
+
+    r->u.after.reading = true;
+    r->u.after.fetched = false;
+    table_schedule(&c->table, r, UINT64_MAX); /* the read has the same deadline */
+    return coord_get_here(c, &reader, place, &get, r->deadline_us);
+}
+
+int coord_after_begin(struct coord *c, const struct asker *asker, const struct place *place,
+                      const struct msg_GET *get, struct slice context, uint64_t deadline_us)
+{
+    if (get->key.len > LIMIT_KEY || context.len > LIMIT_CONTEXT_TEXT ||
+        causal_from_text(&c->seen, get->key, context) != 0) {
+        coord_count(c, COORD_BADCTX, 1);
+        coord_answer_get(c, asker, &(struct coord_reply){.status = -ERR_BADCTX});
+        return 0;
+    }
+    /* During a cut these wait long, and must leave room for other requests. */
+    if (c->table.used >= c->table.count / 2 ||
+        hold_blocks(get->key.len) + hold_blocks(context.len) > c->holds.free / 2)
+        return -ERR_BUSY;
+    struct request *r = table_take(&c->table, REQUEST_AFTER);
+
+    r->asker = *asker;
+    r->pos = place->pos;
+    r->partition = place->partition;
+    r->deadline_us = deadline_us;
+    r->key = hold_keep(&c->holds, get->key);
+    r->context = hold_keep(&c->holds, context);
+    r->u.after = (struct after){.r = get->r, .pr = get->pr};
+    int rc = read_locally(c, r, place, get->key);
+
+    if (rc != 0)
+        coord_release(c, r);
+    return rc;
+}
+
+/* The object may be in either scratch buffer. */
+static bool is_covered(struct coord *c, const struct request *r, struct slice object)
+{
+    uint64_t horizon_ms;
+    int rc = causal_from_text(&c->seen, key_of(c, r),
+                              hold_copy(&c->holds, &r->context, c->text, sizeof c->text));
+
+    ASSERT(rc == 0);
+    if (causal_is_empty(&c->seen) || COORD_BUG(AFTER_IGNORED))
+        return true;
+    if (coord_standing(c, r->partition, &horizon_ms) == STANDING_WHOLE && horizon_ms != 0 &&
+        c->seen.time != 0 && hlc_ms(c->seen.time) <= horizon_ms)
+        return true;
+    return object.len > 0 && object_open(&c->found, object) == 0 &&
+           causal_includes(&c->found.causal, &c->seen);
+}
+
+void coord_after_read_done(struct coord *c, uint64_t id, const struct coord_reply *reply)
+{
+    struct request *r = table_find(&c->table, id);
+
+    ASSERT(r != NULL && r->kind == REQUEST_AFTER && r->u.after.reading);
+    r->u.after.reading = false;
+    if (reply->status != 0 || is_covered(c, r, reply->object))
+        end(c, r, reply);
+    else
+        table_schedule(&c->table, r, c->now_us);
+}
+
+/* ---- The other data centres. Site s has index s in r->member and r->worker. */
+
+static void ask_site(struct coord *c, struct request *r, uint8_t site, struct slice key)
+{
+    struct after *after = &r->u.after;
+    uint64_t left_ms = (r->deadline_us - c->now_us) / 1000;
+    struct msg m = {.kind = MSG_GET,
+                    .u.GET = {.request = r->id,
+                              .key = key,
+                              .flags = GET_ALL,
+                              .timeout_ms = (uint32_t)(left_ms - left_ms / 8) + 1}};
+    struct ring_walker walker;
+    struct ring_walk walk = {0};
+
+    if (c->view->datacenters[site].epoch != 0) {
+        datacenter_walker_init(&walker, c->view, site, false);
+        ring_walker_walk(&walker, r->partition, datacenter_replicas(c->view, site), &walk);
+    }
+    after->sites[site].state = AFTER_SITE_DONE;
+    while (after->sites[site].tried < walk.primaries) {
+        uint16_t member = walk.member[after->sites[site].tried++];
+
+        r->member[site] = member;
+        r->worker[site] = (uint8_t)coord_worker_at(c, member, r->partition);
+        if (coord_send(c, member, r->worker[site], &m) == 0) {
+            after->sites[site].state = AFTER_SITE_ASKED;
+            return;
+        }
+    }
+}
+
+/* Returns whether an answer is still to come. */
+static bool ask_sites(struct coord *c, struct request *r, struct slice key)
+{
+    struct after *after = &r->u.after;
+    bool waits = false;
+
+    coord_count(c, COORD_REMOTE_READ, c->has_remote_sites && !after->asked);
+    after->asked = true;
+    for (uint8_t site = 1; site < datacenter_count(c->view); site++) {
+        if (after->sites[site].state == AFTER_SITE_UNASKED)
+            ask_site(c, r, site, key);
+        waits |= after->sites[site].state == AFTER_SITE_ASKED;
+    }
+    return waits;
+}
+
+static void wake(struct coord *c, struct request *r)
+{
+    if (!r->u.after.reading)
+        table_schedule(&c->table, r, c->now_us);
+}
+
+void coord_after_fetched(struct coord *c, const struct asker *from, const struct msg_GET_DONE *m)
+{
+    struct request *r = table_find(&c->table, m->request);
+    uint8_t site = c->view->members[from->member].site;
+    struct merged merged;
+    uint64_t horizon_ms;
+
+    if (r == NULL || r->kind != REQUEST_AFTER || r->u.after.sites[site].state != AFTER_SITE_ASKED ||
+        r->member[site] != from->member) {
+        coord_count(c, COORD_LATE_ANSWER, 1);
+        return;
+    }
+    struct slice key = key_of(c, r);
+
+    r->u.after.sites[site].state = m->status == 0 ? AFTER_SITE_DONE : AFTER_SITE_UNASKED;
+    if (m->status == 0 && m->object.len > 0 &&
+        coord_standing(c, r->partition, &horizon_ms) != STANDING_AWAY)
+        coord_merge_in(c, r->partition, &r->pos, &key, m->object, true, &merged);
+    /* Also after a merge that failed: the shipped write may have arrived meanwhile. */
+    r->u.after.fetched |= m->status == 0;
+    wake(c, r);
+}
+
+void coord_after_link_down(struct coord *c, struct request *r, uint16_t member, uint16_t worker)
+{
+    for (uint8_t site = 1; site < LIMIT_DATACENTERS; site++) {
+        if (member == RING_NO_OWNER)
+            r->u.after.sites[site] = (struct after_site){AFTER_SITE_UNASKED, 0};
+        else if (r->u.after.sites[site].state == AFTER_SITE_ASKED && r->member[site] == member &&
+                 r->worker[site] == worker)
+            r->u.after.sites[site].state = AFTER_SITE_UNASKED;
+        else
+            continue;
+        wake(c, r);
+    }
+}
+
+void coord_after_continue(struct coord *c, struct request *r)
+{
+    struct slice key = key_of(c, r);
+    struct place place;
+
+    ASSERT(r->kind == REQUEST_AFTER && !r->u.after.reading);
+    if (c->now_us >= r->deadline_us) {
+        fail(c, r, -ERR_BEHIND);
+    } else if (r->u.after.fetched) {
+        int rc = coord_place(c, key, &place) && place.mine ? read_locally(c, r, &place, key)
+                                                           : -ERR_UNAVAILABLE;
+
+        if (rc != 0)
+            fail(c, r, rc);
+    } else if (ask_sites(c, r, key)) {
+        table_schedule(&c->table, r, r->deadline_us);
+    } else {
+        fail(c, r, -ERR_BEHIND);
+    }
+}
