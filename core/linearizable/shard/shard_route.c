@@ -30,6 +30,7 @@ struct shard_pipeline {
     struct shard_pipeline *next; /* among those that are free, or have a queue */
     uint32_t database;
     uint32_t sent;
+    uint32_t bits;                      /* of the map by which they were sent */
     uint32_t shard;                     /* of the last one that was sent, or ACROSS */
     bool stays;                         /* all later ones must go to that shard */
     bool may_return;                    /* one may be rerouted */
@@ -182,6 +183,9 @@ static bool must_wait(const struct shard_pipeline *p, const struct target *to, u
         return false;
     if (to->shard == ACROSS || p->shard == ACROSS)
         return true;
+    /* A key may have moved, and its earlier request is then rerouted. */
+    if (to->bits != p->bits && !GROUP_BUG(SHARD_NEW_MAP_OVERTAKES))
+        return true;
     return (p->stays && to->shard != p->shard && !GROUP_BUG(SHARD_PIPELINE_UNORDERED)) ||
            (p->may_return && flags & GROUP_BLOCKS);
 }
@@ -213,6 +217,7 @@ static int send(struct shard_set *all, struct shard_pipeline *p, const struct ta
         p->may_return = (p->sent > 0 && p->may_return) || to->reach.unforeseen;
         p->stays = p->may_return || s->view->shards[p->database].ordered;
         p->shard = to->shard;
+        p->bits = to->bits;
         p->sent++;
     }
     return rc;
