@@ -14,6 +14,7 @@ static struct {
     uint32_t speed;  /* per cent of the steps in which a node learns something */
     bool done;       /* an operator has been told OK for all shards */
     uint32_t rivals; /* requests that a second operator has left, without faults */
+    bool has_asked;
     bool is_open[GROUPS];
     const struct node *deaf;
 } map;
@@ -77,7 +78,7 @@ static void operate(struct admin *o)
     if (o->worker != NULL || world.now_ms < o->next_ms || !worker_runs(w) ||
         (map.done && (!world.chaos || below(300) != 0)))
         return;
-    o->bits = world.shard_bits > 1 && world.chaos && chance(25)
+    o->bits = world.shard_bits > 1 && (world.chaos || !map.has_asked) && chance(35)
                   ? (uint8_t)(1 + below(world.shard_bits - 1))
                   : world.shard_bits;
     worker_enter(w);
@@ -85,6 +86,7 @@ static void operate(struct admin *o)
                         SHARDED_TOKEN | OPERATOR_TOKEN | (uint64_t)(o - map.operators)) == 0) {
         LOG("%d.%u is asked for %u shards", w->node->number, w->index, 1u << o->bits);
         o->worker = w;
+        map.has_asked = true;
     }
     worker_leave(w);
     if (!map.done)

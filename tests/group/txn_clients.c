@@ -168,6 +168,21 @@ void txn_clients_step(uint32_t client)
     worker_leave(c->worker);
 }
 
+void txn_clients_write_strings(const struct worker *w)
+{
+    FOR_CLIENTS (c) {
+        if (c->worker != w || c->alone != NULL || c->stalled || !world.clients_run ||
+            !sharding_is_open())
+            continue;
+        struct call *call = txn_record_draft();
+
+        call->txn->commands[call->txn->count++] = (struct txn_command){
+            TXN_DO_SET, (uint8_t)(TXN_STRINGS + (c - clients) % (TXN_SETS - TXN_STRINGS)),
+            .value = (uint16_t)(4 * below(UINT16_MAX / 4))};
+        submit(c, call);
+    }
+}
+
 void txn_clients_start(void)
 {
     for (uint32_t i = 0, count = 3 + below(CLIENTS - 2); i < count; i++)

@@ -421,6 +421,19 @@ static void take_view(struct worker *w)
     free(old);
 }
 
+/* Pipelines straddle a change of the map. */
+static void change_view(struct worker *w)
+{
+    bool has_new_map = world.shard_bits > 0 &&
+                       w->ring->view.shards[world.group_count].bits != w->node->shards.bits;
+
+    if (has_new_map)
+        txn_clients_write_strings(w);
+    take_view(w);
+    if (has_new_map)
+        txn_clients_write_strings(w);
+}
+
 static void wake_at(struct worker *w, uint64_t due_ms)
 {
     if (due_ms >= w->wake_ms)
@@ -609,7 +622,7 @@ bool worker_handle(struct event *e)
         group_set_fetched(w->set, load_le64(e->bytes), e->flag);
         break;
     case EVENT_VIEW:
-        take_view(w);
+        change_view(w);
         break;
     default:
         receive(w, e);

@@ -353,6 +353,8 @@ void sharding_step(void);
 void sharding_finish(void);
 void txn_clients_step(uint32_t client);
 bool txn_clients_idle(void);
+/* In an iteration of the worker: each of its clients that can sends a SET of its own key. */
+void txn_clients_write_strings(const struct worker *w);
 void txn_cache_access(struct worker *w, enum data_access kind, struct slice key);
 /* The transactions and requests that hold or await locks in the leaders. */
 uint32_t txn_steps_count_owners(bool log);
