@@ -153,8 +153,8 @@ def overhead(args: Namespace, report: Report) -> None:
             show(report, f"instructions of {test}, batches of one size", count / whole[test], "x", 1.15, 1.05,
                  f"{count:,.0f} with {COUNTED_SHARDS} shards, {whole[test]:,.0f} unsharded", case="shards")
         for test, count in count_requests(node, SHARDED, True, value):
-            print(f"instructions of {test}, each batch spread over all shards: {count / whole[test]:.2f} x, {count:,.0f}",
-                  flush=True)
+            print(f"instructions of {test}, each batch spread over all shards: "
+                  f"{count / whole[test]:.2f} x, {count:,.0f}", flush=True)
             report.append({"case": "shards", "row": f"instructions of {test}, spread", "ratio": count / whole[test]})
 
 
