@@ -6,6 +6,9 @@
 /* After so many runs that have missed a row, a request gets a runner, where it can wait instead. */
 #define DIRECT_MISSES 3
 
+/* Declaring or freeing so many keys takes milliseconds, in which the worker's leaders would send no pings. */
+#define PAUSING_KEYS 8192
+
 /* A transaction that leaders keep losing fails after both of these. */
 #define RESTARTS_MOST    32
 #define RESTART_TIMEOUTS 5
@@ -140,7 +143,7 @@ struct shard_txn *shard_txn_new(struct shard_set *all, uint32_t database, uint32
 
 static void forget_rows(struct shard_txn *t)
 {
-    if (t->rows.bytes > LIMIT_GROUP_REQUEST && t->all->set->view != NULL)
+    if (t->rows.bytes > LIMIT_GROUP_REQUEST || t->keys.count >= PAUSING_KEYS)
         group_set_expect_pause(t->all->set);
     t->all->bytes -= t->counted_bytes;
     t->counted_bytes = 0;
@@ -271,8 +274,11 @@ static int start(struct shard_txn *t)
 
 static void declare_key(void *txn, struct slice name)
 {
-    if (shard_step_find_key(txn, name) == NULL)
-        shard_step_add_key(txn, name);
+    struct shard_txn *t = txn;
+
+    if (shard_step_find_key(t, name) == NULL && shard_step_add_key(t, name) != NULL &&
+        t->keys.count % PAUSING_KEYS == 0)
+        group_set_expect_pause(t->all->set);
 }
 
 int shard_txn_start_request(struct shard_txn *t, uint64_t token, uint32_t flags,

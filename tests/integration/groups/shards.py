@@ -155,6 +155,15 @@ def large_values_move_between_shards() -> None:
 
 
 @case
+def a_request_may_name_so_many_keys_that_its_worker_announces_a_pause() -> None:
+    names = [f"many:{i}" for i in range(9000)]
+    with connect(cluster, 1) as r:
+        equal(r("SET", names[-1], 1), "OK")
+        equal(r("MGET", *names), [None] * 8999 + [b"1"])
+        equal(r("DEL", *names), 1)
+
+
+@case
 def a_pipeline_keeps_its_order_in_each_shard_and_around_a_request_across_shards() -> None:
     names = keys("pipeline")
     commands: list[tuple[str, ...]] = []
