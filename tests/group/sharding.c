@@ -168,6 +168,8 @@ void sharding_finish(void)
         if (!sharding_is_open())
             txn_clients_run(&(struct txn){.count = 1, .commands = {{.kind = TXN_DO_FLUSHDB}}});
     }
+    /* An attempt whose founder has lost its first write ends only after 15 timeouts. The next one succeeds. */
+    world_run_until(is_done, 15 * (uint64_t)world.timeout_ms);
     progress_await(is_done, "the database cannot be sharded");
     world.clients_run = true;
     progress_await(all_know, "the map does not reach all workers");
