@@ -133,6 +133,26 @@ static void apply_after_a_limit_is_lowered(void)
     *limit = before;
 }
 
+static void check_atomicity(void)
+{
+    if (!slice_equal(direct_ask(0, "GET", HOME(0), ""), direct_ask(0, "GET", AWAY(0), "")))
+        world_fail("atomicity: a transaction that a shard has resolved is half applied");
+}
+
+/* A prepared shard takes the coordinator for dead, and asks the home before COMMIT has arrived. */
+static void resolve_before_the_commit(void)
+{
+    struct worker *w = prepare_worker();
+    uint32_t away = group_of_shard(world.group_count, 1).number;
+
+    set_sync_ms(SYNC_MS);
+    struct direct *write = then(direct_send(w, GROUP_WRITE, "MSET %s 1 %s 1", HOME(0), AWAY(0)));
+
+    worker_report_down(w, worker_owning(wishes[away].nodes[0], away));
+    expect(write, "+OK", "progress: a transaction fails after a false link-down notice");
+    check_atomicity();
+}
+
 /* The coordinator dies after it has sent COMMIT, and the home then loses its majority. */
 static void stay_in_doubt_without_the_home(void)
 {
@@ -156,8 +176,7 @@ static void stay_in_doubt_without_the_home(void)
     progress_await(progress_converged,
                    "the groups have not reached the wanted members after a drill");
     world_run(world.timeout_ms);
-    if (!slice_equal(direct_ask(0, "GET", HOME(0), ""), direct_ask(0, "GET", AWAY(0), "")))
-        world_fail("atomicity: a transaction that was in doubt is half applied");
+    check_atomicity();
 }
 
 void sharded_scenes_play(void)
@@ -168,6 +187,7 @@ void sharded_scenes_play(void)
                                            wake_a_waiter_whose_destination_is_locked,
                                            persist_a_key_that_expires_under_its_lock,
                                            apply_after_a_limit_is_lowered,
+                                           resolve_before_the_commit,
                                            stay_in_doubt_without_the_home};
     const struct profile *p = &world.profile;
 
