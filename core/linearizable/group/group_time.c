@@ -98,7 +98,12 @@ static void agree(struct group_replica *r)
     if (!l->time_agreed && c.answered < c.voters && !is_confirmed(r, &c, median_ms) &&
         s->now_ms < l->elected_ms + s->options.election_ms && !GROUP_BUG(TIME_BEFORE_MAJORITY))
         return;
-    r->time_offset_ms = distance_ms(own_ms, median_ms) <= OWN_CLOCK_MS ? own_ms : median_ms;
+    int64_t agreed_ms = distance_ms(own_ms, median_ms) <= OWN_CLOCK_MS ? own_ms : median_ms;
+
+    /* The followers of a settled shard seldom get the time. */
+    if (distance_ms(r->time_offset_ms, agreed_ms) > OWN_CLOCK_MS)
+        group_link_stir(r);
+    r->time_offset_ms = agreed_ms;
     r->has_time = l->time_agreed = true;
 }
 
