@@ -285,8 +285,8 @@ static void groups(const struct dump *d, FILE *out)
     struct table t;
 
     table_begin(&t,
-                ">database|>shard|>worker|role|condition|leader|>era|>term|>voters|>learners|>last "
-                "entry|>commit|>applied|>lag|>keys");
+                ">database|>worker|role|condition|leader|>era|>term|>voters|>learners|>last "
+                "entry|>commit|>applied|>lag|>keys|>shard");
     for (uint32_t i = 0; i < GROUP_NUMBERS; i++) {
         struct group_id group = group_of_shard(i / LIMIT_SHARDS, i % LIMIT_SHARDS);
         char text[TABLE_NUMBER], name[LIMIT_NAME];
@@ -306,13 +306,13 @@ static void groups(const struct dump *d, FILE *out)
                                     s.keys};
 
         table_add(&t, "%u", group_database(group));
-        table_add(&t, "%u", group_shard(group));
         table_add(&t, "%u", worker);
         table_add(&t, "%s", group_role_text(&s));
         table_add(&t, "%s", group_condition_text(&s));
         table_add(&t, "%s", node_id_is_zero(&s.leader) ? "-" : dump_node_name(d, &s.leader, name));
         for (size_t k = 0; k < sizeof numbers / sizeof numbers[0]; k++)
             table_add(&t, "%s", number_count(text, numbers[k]));
+        table_add(&t, "%u", group_shard(group));
     }
     table_print(&t, out, "GROUPS");
 }

@@ -118,8 +118,10 @@ void admin_moves_json(const struct group_moves *moves, const struct ring_view *t
         json_number(j, "database", db);
         json_number(j, "keys", move->keys);
         json_number(j, "bytes", move->bytes);
-        json_number(j, "shards", move->shards);
-        json_number(j, "replicas", move->replicas);
+        if (group_shards(moves->view, db) > 1) {
+            json_number(j, "shards", move->shards);
+            json_number(j, "replicas", move->replicas);
+        }
         json_array(j, "to");
         for (uint32_t i = 0; i < move->count; i++)
             json_text(j, NULL, then->members[move->to[i]].name);
