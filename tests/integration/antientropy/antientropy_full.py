@@ -98,7 +98,7 @@ def a_full_replica_is_left_alone_until_it_has_room():
 
 @case
 def vnodes_that_found_no_room_are_made_when_there_is_some():
-    with small_disk("10m"):
+    with small_disk("8m"):  # too small whether or not the groups take their share first
         eventually("all replicas to count as not whole",
                    lambda: counters(3, "store_not_whole") == repair(3, "repair_not_whole") == 128)
         equal(counters(3, "store_vnodes") < 128, True, "the disk is too small for the vnodes:")
