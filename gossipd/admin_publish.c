@@ -6,6 +6,7 @@
 #include "base/log.h"
 #include "gossipd/admin.h"
 #include "gossipd/health/admin_database.h"
+#include "gossipd/health/placement_summary.h"
 #include "gossipd/health/shard_summary.h"
 
 #include <ftw.h>
@@ -129,6 +130,9 @@ static void fill_numbers(struct gossipd *g, const struct health *h, struct statu
     v->groups = admin_group_all(&h->view);
     v->groups_failing = h->groups_failing;
     v->groups_degraded = h->groups_degraded;
+    v->groups_placed = 0;
+    for (uint32_t db = 0; h->view.remote_datacenters > 0 && db < LIMIT_DATABASES; db++)
+        v->groups_placed |= (uint32_t)(placement_summary_state(h, db) == PLACEMENT_REACHED) << db;
     v->shards_moving = h->shards_moving;
     v->shard_count = 0;
     GROUP_FOR_OPEN (group, &h->view)
@@ -175,7 +179,7 @@ static void continue_poll(void *arg)
         return;
     }
     const struct health *h = admin_health_assess(p->g, &p->poll);
-    uint64_t pause_us = (uint64_t)h->members * MEMBER_PAUSE_US;
+    uint64_t pause_us = (uint64_t)(h->members + h->view.remote_count) * MEMBER_PAUSE_US;
 
     if (pause_us < (uint64_t)p->view.shard_count * SHARD_PAUSE_US)
         pause_us = (uint64_t)p->view.shard_count * SHARD_PAUSE_US;

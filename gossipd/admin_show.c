@@ -3,11 +3,13 @@
 #include "base/json.h"
 #include "base/table.h"
 #include "conf/conf_sizing.h"
+#include "core/member/member_datacenter.h"
 #include "gossipd/admin.h"
 #include "gossipd/admin_datacenter.h"
 #include "gossipd/health/admin_database.h"
 #include "gossipd/health/admin_group_show.h"
 #include "gossipd/health/admin_moves.h"
+#include "gossipd/health/datacenter_show.h"
 
 #include <stdlib.h>
 #include <string.h>
@@ -20,17 +22,16 @@ static const char *const phase_names[] = {"settled", "moving",   "joint", "guard
                                           "fenced",  "switched", "closed"};
 #define PHASES (sizeof phase_names / sizeof phase_names[0])
 
-static const char *state_name(uint8_t state)
+const char *admin_state_name(uint8_t state)
 {
     static const char *const names[] = {"alive", "suspect", "faulty", "left"};
 
     return state < sizeof names / sizeof names[0] ? names[state] : "?";
 }
 
-/* In tables. JSON keeps SWIM's term. */
-static const char *state_label(uint8_t state)
+const char *admin_state_label(uint8_t state)
 {
-    return state == MEMBER_FAULTY ? "down" : state_name(state);
+    return state == MEMBER_FAULTY ? "down" : admin_state_name(state);
 }
 
 static const char *going_name(uint8_t going)
@@ -277,7 +278,7 @@ static void print_plan(struct gossipd *g, const struct member_plan *p,
         table_add(&t, "%s", m->name);
         table_add(&t, "%s", m->zone);
         table_add(&t, "%s",
-                  m->going != MEMBER_STAYS ? going_name(m->going) : state_label(m->state));
+                  m->going != MEMBER_STAYS ? going_name(m->going) : admin_state_label(m->state));
         table_add(&t, "%u", m->weight);
         table_add(&t, "%u", p->moves.before[i]);
         table_add(&t, "%u", p->moves.after[i]);
@@ -374,7 +375,7 @@ static void json_plan(struct gossipd *g, const struct member_plan *p,
         json_object(&j, NULL);
         json_text(&j, "name", m->name);
         json_text(&j, "zone", m->zone);
-        json_text(&j, "state", state_name(m->state));
+        json_text(&j, "state", admin_state_name(m->state));
         json_text(&j, "going", going_name(m->going));
         json_number(&j, "weight", m->weight);
         json_number(&j, "partitions_before", p->moves.before[i]);
@@ -511,6 +512,14 @@ static bool is_forgotten(struct gossipd *g, const struct member *m)
     return m->state == MEMBER_LEFT && member_find(&g->members, &m->id) == NULL;
 }
 
+/* A node of this data centre that is not in its ring. */
+static bool is_outsider(const struct gossipd *g, const struct ring_view *v,
+                        const struct member_row *row)
+{
+    return row->m.state != MEMBER_LEFT && ring_find_anywhere(v, &row->m.id) == RING_NO_OWNER &&
+           !member_is_remote(&g->members, row);
+}
+
 static void add_health_columns(struct table *t, const struct health *h, uint16_t member)
 {
     const struct report *r = h->report[member];
@@ -542,7 +551,7 @@ static void print_members(struct gossipd *g, const struct health *h, const struc
         table_add(&t, "%s%s", m->name, i == v->self ? " (this node)" : "");
         table_add(&t, "%s", place);
         table_add(&t, "%s", m->zone);
-        table_add(&t, m->going == MEMBER_STAYS ? "%s" : "%s, %s", state_label(m->state),
+        table_add(&t, m->going == MEMBER_STAYS ? "%s" : "%s, %s", admin_state_label(m->state),
                   going_name(m->going));
         table_add(&t, "%u", m->weight);
         table_add(&t, "%u", moves.before[i]);
@@ -558,13 +567,13 @@ static void print_members(struct gossipd *g, const struct health *h, const struc
     for (uint16_t k = 0; k < g->members.count; k++) {
         const struct member *m = &g->members.row[k].m;
 
-        if (ring_find(v, &m->id) != RING_NO_OWNER || m->state == MEMBER_LEFT)
+        if (!is_outsider(g, v, &g->members.row[k]))
             continue;
         place_of(m, place, sizeof place);
         table_add(&t, "%s%s", m->name, k == 0 ? " (this node)" : "");
         table_add(&t, "%s", place);
         table_add(&t, "%s", m->zone);
-        table_add(&t, "%s, not in the ring", state_label(m->state));
+        table_add(&t, "%s, not in the ring", admin_state_label(m->state));
         table_add(&t, "%u", m->weight);
         for (int column = 0; column < 7; column++)
             table_add(&t, "-");
@@ -634,6 +643,7 @@ static void print_status(struct gossipd *g, const struct health *h, const struct
                 member_common_protocol(&g->members),
                 health_is_changing(h) ? "ring change in progress" : "no ring change");
     print_members(g, h, f, out);
+    datacenter_show_tables(h, out);
     admin_group_show_table(g, h, out);
     if (v->epoch != 0 && ring_change_is_open(v))
         print_change(g, v, f, out);
@@ -678,7 +688,7 @@ static void json_members(struct gossipd *g, struct json *j, const struct health 
         json_text(j, "name", m->name);
         json_text(j, "gossip_address", place);
         json_text(j, "zone", m->zone);
-        json_text(j, "state", state_name(m->state));
+        json_text(j, "state", admin_state_name(m->state));
         json_text(j, "going", going_name(m->going));
         json_bool(j, "in_ring", m->state != MEMBER_LEFT);
         json_number(j, "weight", m->weight);
@@ -702,7 +712,7 @@ static void json_members(struct gossipd *g, struct json *j, const struct health 
     for (uint16_t k = 0; k < g->members.count; k++) {
         const struct member *m = &g->members.row[k].m;
 
-        if (ring_find(v, &m->id) != RING_NO_OWNER || m->state == MEMBER_LEFT)
+        if (!is_outsider(g, v, &g->members.row[k]))
             continue;
         node_id_format(&m->id, id);
         place_of(m, place, sizeof place);
@@ -711,7 +721,7 @@ static void json_members(struct gossipd *g, struct json *j, const struct health 
         json_text(j, "name", m->name);
         json_text(j, "gossip_address", place);
         json_text(j, "zone", m->zone);
-        json_text(j, "state", state_name(m->state));
+        json_text(j, "state", admin_state_name(m->state));
         json_bool(j, "in_ring", false);
         json_number(j, "weight", m->weight);
         json_number(j, "protocol", m->protocol);
@@ -730,7 +740,7 @@ static void json_status(struct gossipd *g, const struct health *h, const struct 
 
     json_begin(&j, out);
     json_object(&j, NULL);
-    admin_health_json(h, &j);
+    admin_health_json(h, true, &j);
     json_text(&j, "cluster", g->members.conf.cluster);
     json_number(&j, "epoch", v->epoch);
     json_number(&j, "partitions", v->epoch == 0 ? 0 : 1u << v->q_bits);

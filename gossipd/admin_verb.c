@@ -541,7 +541,7 @@ static void show_health(const struct request *r, const struct health *h)
     }
     json_begin(&j, r->out);
     json_object(&j, NULL);
-    admin_health_json(h, &j);
+    admin_health_json(h, false, &j);
     json_end(&j);
 }
 

@@ -5,6 +5,7 @@
 #include "httpd/metrics.h"
 
 #include "httpd/exposition.h"
+#include "httpd/metrics_datacenters.h"
 #include "shm/group_text.h"
 
 #include <string.h>
@@ -411,6 +412,7 @@ void metrics_print(const struct snapshot *s, FILE *out)
     print_node(&e, s);
     print_health(&e, s);
     print_ring(&e, s);
+    metrics_datacenters_print(&e, s);
     print_disk(&e, s);
     print_replicas(&e, s);
     print_shards(&e, s);

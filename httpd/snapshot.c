@@ -63,6 +63,8 @@ static void take_ring(struct snapshot *s)
     s->ring = ring_seg_read(&s->ring_seg, v) == 0 && v->epoch != 0 ? v : NULL;
     for (uint32_t i = 0; i < LIMIT_MEMBERS; i++)
         v->members[i].name[LIMIT_NAME - 1] = v->members[i].zone[LIMIT_NAME - 1] = 0;
+    for (uint32_t i = 0; i < LIMIT_DATACENTERS; i++)
+        v->datacenters[i].name[LIMIT_NAME - 1] = 0;
 }
 
 static void take_counters(struct snapshot *s)

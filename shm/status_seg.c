@@ -94,7 +94,8 @@ uint32_t status_seg_last_slot(const struct status_shard *s)
 
 const char *status_seg_leader_name(const struct status_shard *s, const struct ring_view *ring)
 {
-    uint16_t member = node_id_is_zero(&s->leader) ? RING_NO_OWNER : ring_find(ring, &s->leader);
+    uint16_t member =
+        node_id_is_zero(&s->leader) ? RING_NO_OWNER : ring_find_anywhere(ring, &s->leader);
 
     return member != RING_NO_OWNER ? ring->members[member].name : "";
 }

@@ -65,8 +65,9 @@ struct status_view {
     uint32_t members, members_up;
     uint32_t partitions_unreadable, partitions_unwritable;
     uint32_t groups, groups_failing, groups_degraded; /* a bit for each linearizable database */
-    uint32_t replicas_to_copy, replicas_copied;       /* in the ring change in progress */
-    uint32_t shards_moving;                           /* likewise */
+    uint32_t groups_placed; /* likewise, with several data centres: it has reached its placement */
+    uint32_t replicas_to_copy, replicas_copied; /* in the ring change in progress */
+    uint32_t shards_moving;                     /* likewise */
     uint32_t shard_count;
     uint8_t without_quorum[LIMIT_PARTITIONS / 8]; /* a bit for each partition */
     struct status_database databases[LIMIT_DATABASES];

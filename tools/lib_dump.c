@@ -42,6 +42,8 @@ static void judge_name(struct dump_file *f)
 static void end_member_texts(struct ring_view *v)
 {
     v->cluster[LIMIT_NAME - 1] = 0;
+    for (uint32_t i = 0; i < LIMIT_DATACENTERS; i++)
+        v->datacenters[i].name[LIMIT_NAME - 1] = 0;
     for (uint32_t i = 0; i < LIMIT_MEMBERS; i++) {
         v->members[i].name[LIMIT_NAME - 1] = 0;
         v->members[i].zone[LIMIT_NAME - 1] = 0;
@@ -248,9 +250,22 @@ bool dump_group(const struct dump *d, struct group_id group, uint32_t *worker,
     return false;
 }
 
+uint8_t dump_datacenters(const struct dump *d, struct datacenter_stats out[LIMIT_DATACENTERS])
+{
+    struct datacenter_sources from = {
+        .view = &d->ring_view, .repair = &d->repair, .wall_ms = d->now_ms};
+
+    if (d->ring_err != 0 || !datacenter_stats_are_shown(&d->ring_view))
+        return 0;
+    for (uint32_t i = 0; i < LIMIT_WORKERS; i++)
+        from.workers[i] = d->workers[i].body;
+    datacenter_stats_read(&from, out);
+    return datacenter_count(&d->ring_view);
+}
+
 const char *dump_node_name(const struct dump *d, const struct node_id *id, char out[LIMIT_NAME])
 {
-    uint16_t member = d->ring_err == 0 ? ring_find(&d->ring_view, id) : RING_NO_OWNER;
+    uint16_t member = d->ring_err == 0 ? ring_find_anywhere(&d->ring_view, id) : RING_NO_OWNER;
 
     if (member == RING_NO_OWNER)
         node_id_format(id, out);

@@ -6,6 +6,7 @@
 
 #include "core/ring/position.h"
 #include "core/ring/ring.h"
+#include "shm/datacenter_stats.h"
 #include "shm/gossip_seg.h"
 #include "shm/group_text.h"
 #include "shm/mailbox.h"
@@ -75,6 +76,8 @@ void dump_json(const struct dump *d, const struct dump_wish *wish, FILE *out);
 /* This node's replica of a group, and the worker that owns it. False if there is none. */
 bool dump_group(const struct dump *d, struct group_id group, uint32_t *worker,
                 struct group_status *out);
+/* Returns the number of sites: 0 without a ring, and in a cluster with one active data centre. */
+uint8_t dump_datacenters(const struct dump *d, struct datacenter_stats out[LIMIT_DATACENTERS]);
 /* The name of a member, or its ID if the ring does not have it. Returns `out`. */
 const char *dump_node_name(const struct dump *d, const struct node_id *id, char out[LIMIT_NAME]);
 /* All workers' histograms of one kind together. */

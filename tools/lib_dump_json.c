@@ -132,7 +132,7 @@ static void ring(struct json *j, const struct dump *d)
         json_number(j, "self", v->self);
     shard_map(j, v);
     json_array(j, "members");
-    for (uint16_t i = 0; i < v->member_count; i++) {
+    for (uint16_t i = 0; i < ring_node_count(v); i++) {
         const struct member *m = &v->members[i];
 
         json_object(j, NULL);
@@ -149,7 +149,10 @@ static void ring(struct json *j, const struct dump *d)
         json_number(j, "weight", m->weight);
         json_text(j, "state", dump_member_state(m->state));
         json_number(j, "incarnation", m->incarnation);
-        json_number(j, "partitions_owned", owned[i]);
+        if (!datacenter_is_remote(v, i))
+            json_number(j, "partitions_owned", owned[i]);
+        if (v->remote_datacenters > 0)
+            json_text(j, "datacenter", v->datacenters[m->site].name);
         json_end(j);
     }
     json_end(j);
@@ -158,6 +161,53 @@ static void ring(struct json *j, const struct dump *d)
     for (uint32_t p = 0; p < 1u << v->q_bits; p++)
         json_text(j, NULL, v->owner[p] < v->member_count ? v->members[v->owner[p]].name : "");
     json_end(j);
+    json_end(j);
+}
+
+static void shipping(struct json *j, const struct datacenter_stats *s)
+{
+    json_bool(j, "cut_off", s->cut_off);
+    json_number(j, "lag_ms", s->lag_ms);
+    json_number(j, "backlog_objects", s->shipping.objects);
+    json_number(j, "backlog_bytes", s->shipping.bytes);
+    json_bool(j, "backlog_counted", !s->shipping.counting);
+    json_bool(j, "backlog_overflowed", s->shipping.overflowed);
+    json_number(j, "shipped_objects", s->shipping.shipped);
+    json_number(j, "shipped_bytes", s->shipping.shipped_bytes);
+    json_number(j, "dropped_hints", s->shipping.dropped);
+    json_number(j, "sync_age_ms", s->sync_age_ms);
+    json_bool(j, "tombstone_removal_suspended", s->suspends_tombstones);
+    json_number(j, "repair_bytes_out", s->repair_bytes_out);
+    json_number(j, "repair_bytes_in", s->repair_bytes_in);
+}
+
+static void datacenters(struct json *j, const struct dump *d)
+{
+    struct datacenter_stats stats[LIMIT_DATACENTERS];
+    uint8_t sites = dump_datacenters(d, stats);
+
+    if (sites == 0)
+        return;
+    json_array(j, "datacenters");
+    for (uint8_t site = 0; site < sites; site++) {
+        const struct ring_datacenter *dc = &d->ring_view.datacenters[site];
+
+        json_object(j, NULL);
+        json_text(j, "name", dc->name);
+        json_hex(j, "id", dc->id);
+        json_text(j, "state", datacenter_state_name(dc->state));
+        json_bool(j, "local", site == 0);
+        json_number(j, "epoch", site == 0 ? d->ring_view.epoch : dc->epoch);
+        json_number(j, "nodes", stats[site].nodes);
+        json_number(j, "nodes_up", stats[site].nodes_up);
+        if (site > 0) {
+            shipping(j, &stats[site]);
+        } else if (datacenter_stats_is_changing(dc)) {
+            json_number(j, "replicas", stats[site].vnodes);
+            json_number(j, "replicas_done", stats[site].vnodes_done);
+        }
+        json_end(j);
+    }
     json_end(j);
 }
 
@@ -466,6 +516,7 @@ void dump_json(const struct dump *d, const struct dump_wish *wish, FILE *out)
     files(&j, d);
     node(&j, d);
     ring(&j, d);
+    datacenters(&j, d);
     if (wish->key != NULL)
         key(&j, d, wish->key);
     workers(&j, d);

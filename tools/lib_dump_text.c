@@ -173,6 +173,66 @@ static void ring(const struct dump *d, FILE *out)
         owners(v, out);
 }
 
+static void remote_members(const struct ring_view *v, FILE *out)
+{
+    char id[2 * NODE_ID_BYTES + 1];
+    struct table t;
+
+    table_begin(&t, ">#|member|data centre|state|>workers|address|zone|id");
+    for (uint16_t i = v->member_count; i < ring_node_count(v); i++) {
+        const struct member *m = &v->members[i];
+
+        node_id_format(&m->id, id);
+        table_add(&t, "%u", i);
+        table_add(&t, "%s", m->name);
+        table_add(&t, "%s", v->datacenters[m->site].name);
+        table_add(&t, "%s", dump_member_state(m->state));
+        table_add(&t, "%u", m->workers);
+        table_add(&t, "%s:%u", m->address, m->port);
+        table_add(&t, "%s", m->zone[0] ? m->zone : "-");
+        table_add(&t, "%.12s", id);
+    }
+    table_print(&t, out, "REMOTE MEMBERS");
+}
+
+static void datacenters(const struct dump *d, FILE *out)
+{
+    struct datacenter_stats stats[LIMIT_DATACENTERS];
+    uint8_t sites = dump_datacenters(d, stats);
+    char text[TABLE_NUMBER];
+    struct table t;
+
+    if (sites == 0)
+        return;
+    table_begin(&t, "name|id|state|>epoch|>nodes up|>synced|>lag|>backlog|>bytes|>shipped|>dropped|"
+                    ">sync age");
+    for (uint8_t site = 0; site < sites; site++) {
+        const struct ring_datacenter *dc = &d->ring_view.datacenters[site];
+        const struct datacenter_stats *s = &stats[site];
+
+        table_add(&t, "%s%s", dc->name, site == 0 ? " (local)" : "");
+        table_add(&t, "%016llx", (unsigned long long)dc->id);
+        table_add(&t, "%s%s", datacenter_state_name(dc->state), s->cut_off ? ", cut off" : "");
+        table_add(&t, "%s", number_count(text, site == 0 ? d->ring_view.epoch : dc->epoch));
+        table_add(&t, "%u of %u", s->nodes_up, s->nodes);
+        table_add(&t, s->vnodes > 0 ? "%u of %u" : "-", s->vnodes_done, s->vnodes);
+        for (int column = 0; site == 0 && column < 6; column++)
+            table_add(&t, "-");
+        if (site == 0)
+            continue;
+        table_add(&t, "%s", number_duration(text, s->lag_ms));
+        table_add(&t, "%s%s", number_count(text, s->shipping.objects),
+                  s->shipping.overflowed ? " (overflowed)" : "");
+        table_add(&t, "%s", number_bytes(text, s->shipping.bytes));
+        table_add(&t, "%s", number_count(text, s->shipping.shipped));
+        table_add(&t, "%s", number_count(text, s->shipping.dropped));
+        table_add(&t, "%s%s", number_duration(text, s->sync_age_ms),
+                  s->suspends_tombstones ? " (tombstones stay)" : "");
+    }
+    table_print(&t, out, "DATA CENTRES");
+    remote_members(&d->ring_view, out);
+}
+
 static void key(const struct dump *d, const char *text, FILE *out)
 {
     const struct ring_view *v = &d->ring_view;
@@ -504,6 +564,7 @@ void dump_text(const struct dump *d, const struct dump_wish *wish, FILE *out)
     files(d, out);
     node(d, out);
     ring(d, out);
+    datacenters(d, out);
     if (wish->key != NULL)
         key(d, wish->key, out);
     gossip(d, out);

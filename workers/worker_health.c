@@ -75,7 +75,7 @@ static void log_loss(const struct worker *w, const struct availability *a)
     char names[512] = "";
     size_t len = 0;
 
-    for (uint16_t i = 0; i < w->view.member_count && len < sizeof names; i++)
+    for (uint16_t i = 0; i < ring_node_count(&w->view) && len < sizeof names; i++)
         if (is_unreachable(w, i, true))
             len += (size_t)snprintf(names + len, sizeof names - len, "%s%s", len > 0 ? ", " : "",
                                     w->view.members[i].name);
@@ -116,11 +116,12 @@ void worker_health_publish(struct worker *w)
     counter_set(&body->counters, CTR_store_full, !store_has_room(w->store));
     if (w->view.epoch == 0)
         return;
-    for (uint16_t i = 0; i < w->view.member_count; i++) {
+    for (uint16_t i = 0; i < ring_node_count(&w->view); i++) {
         /* The report names the direction that fails. A mute member reports the other one. */
         atomic_store_explicit(&body->peers[i].unreachable, is_unreachable(w, i, false),
                               memory_order_relaxed);
-        any_unreachable |= is_unreachable(w, i, true);
+        if (i < w->view.member_count || w->view.groups.db0_linearizable)
+            any_unreachable |= is_unreachable(w, i, true);
     }
     if (any_unreachable && w->view.groups.db0_linearizable)
         a = group_availability(w);

@@ -116,6 +116,22 @@ static void fill_replicas(const struct worker *w, struct worker_info *info)
     }
 }
 
+static void fill_datacenters(const struct worker *w, struct worker_info *info)
+{
+    struct datacenter_sources from = {
+        .view = &w->view, .repair = &w->repairs, .wall_ms = w->engine.wall_ms};
+
+    if (!datacenter_stats_are_shown(&w->view))
+        return;
+    for (uint16_t i = 0; i < w->workers; i++) {
+        const struct worker_seg *seg = i == w->index ? &w->seg : &w->sibling[i];
+
+        if (segment_mapped(&seg->segment))
+            from.workers[i] = seg->body;
+    }
+    datacenter_stats_read(&from, info->datacenters);
+}
+
 void worker_info_fill(void *arg, struct worker_info *info)
 {
     struct worker *w = arg;
@@ -130,6 +146,7 @@ void worker_info_fill(void *arg, struct worker_info *info)
     fill_identity(w, info);
     fill_node(w, info);
     fill_replicas(w, info);
+    fill_datacenters(w, info);
     info->workers = w->workers;
     info->worker = w->index;
     info->tcp_port = (uint16_t)w->conf.node.port;

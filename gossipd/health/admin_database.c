@@ -4,9 +4,11 @@
 #include "base/table.h"
 #include "core/linearizable/group/group_place.h"
 #include "gossipd/health/admin_group_show.h"
+#include "gossipd/health/placement_summary.h"
 #include "gossipd/health/shard_summary.h"
 
 #define LEADERS_SHOWN 8
+#define COLUMNS       ">db|mode|state|leader|>shards|>keys|>bytes"
 
 static bool is_linearizable(const struct health *h, uint32_t db)
 {
@@ -81,11 +83,13 @@ static const char *state_of(const struct entry *e)
 {
     const struct health *h = e->h;
 
-    if (h->view.epoch == 0 || h->view.self == RING_NO_OWNER)
+    if (!health_is_joined(h))
         return "not joined";
     if (e->linearizable)
         return e->sum.worst->service == SERVICE_NONE ? "not created"
                                                      : admin_group_state_text(e->sum.worst);
+    if (!datacenter_serves(&h->view.datacenters[0]))
+        return datacenter_state_name(h->view.datacenters[0].state);
     if (!serves(e))
         return "no quorum";
     for (uint16_t i = 0; i < h->view.member_count; i++)
@@ -162,7 +166,7 @@ static void print_leaders(const struct entry *e, FILE *out)
 {
     uint32_t count = 0;
 
-    for (uint16_t i = 0; i < e->h->view.member_count; i++)
+    for (uint16_t i = 0; i < ring_node_count(&e->h->view); i++)
         if (e->sum.led[i] > 0 && ++count <= LEADERS_SHOWN)
             fprintf(out, "%s%u on %s", count == 1 ? "  leaders: " : ", ", e->sum.led[i],
                     e->h->view.members[i].name);
@@ -238,11 +242,12 @@ static void print_failures(const struct health *h, uint32_t databases, FILE *out
 void admin_database_print(struct gossipd *g, const struct health *h,
                           const struct status_database *sizes, uint32_t databases, FILE *out)
 {
+    bool placed = h->view.remote_datacenters > 0;
     char leader[SHARDS_LEADER_TEXT];
     struct entry e;
     struct table t;
 
-    table_begin(&t, ">db|mode|state|leader|>shards|>keys|>bytes");
+    table_begin(&t, placed ? COLUMNS "|" PLACEMENT_COLUMNS : COLUMNS);
     for (uint32_t db = 0; db < LIMIT_DATABASES; db++) {
         if (!is_listed(h, databases, db, &e))
             continue;
@@ -254,6 +259,8 @@ void admin_database_print(struct gossipd *g, const struct health *h,
                                                 : shard_summary_leader_text(h, &e.sum, leader));
         table_add(&t, "%u", shards_of(&e));
         add_size(&t, &sizes[db]);
+        if (placed)
+            placement_summary_add_cells(h, db, &t);
     }
     table_print(&t, out, NULL);
     for (uint32_t db = 0; db < LIMIT_DATABASES; db++)
@@ -309,6 +316,8 @@ void admin_database_json(const struct health *h, const struct status_database *s
         json_bool(j, "serving", serves(&e));
         if (e.linearizable)
             json_text(j, "leader", leader_of(&e));
+        if (e.linearizable && h->view.remote_datacenters > 0)
+            placement_summary_json(h, db, j);
         if (group_announced_shards(&h->view, db) > e.sum.count)
             json_number(j, "shards_announced", group_announced_shards(&h->view, db));
         if (e.sum.count > 1)

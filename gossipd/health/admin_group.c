@@ -38,7 +38,7 @@ static bool is_better(const struct group_status *a, const struct group_status *b
 
 static void find_best(const struct group_reports *r, struct group_id group, struct group_health *h)
 {
-    for (uint16_t i = 0; i < r->view->member_count; i++) {
+    for (uint16_t i = 0; i < ring_node_count(r->view); i++) {
         const struct group_status *s = admin_group_replica(r, i, group);
 
         if (s == NULL || s->member_count == 0)
@@ -56,8 +56,23 @@ static struct group_seat *seat_of(struct group_health *h, const struct ring_view
     for (uint32_t i = 0; i < h->seat_count; i++)
         if (node_id_equal(&h->seats[i].node, node))
             return &h->seats[i];
-    h->seats[h->seat_count] = (struct group_seat){.node = *node, .member = ring_find(v, node)};
+    h->seats[h->seat_count] =
+        (struct group_seat){.node = *node, .member = ring_find_anywhere(v, node)};
     return &h->seats[h->seat_count++];
+}
+
+static bool is_in_cut_off_datacenter(const struct group_reports *r, uint16_t member)
+{
+    const struct report *own = r->view->self != RING_NO_OWNER ? r->report[r->view->self] : NULL;
+
+    return own != NULL && own->datacenters[r->view->members[member].site].cut_off;
+}
+
+/* Gossip takes longer than the links to notice a cut. */
+static bool is_down(const struct group_reports *r, uint16_t member)
+{
+    return r->view->members[member].state == MEMBER_FAULTY ||
+           (r->report[member] == NULL && is_in_cut_off_datacenter(r, member));
 }
 
 static enum seat_state judge_replica(const struct group_health *h, const struct group_seat *seat,
@@ -67,9 +82,9 @@ static enum seat_state judge_replica(const struct group_health *h, const struct 
 
     if (s->condition & RAFT_DAMAGED)
         return SEAT_DAMAGED;
-    if (!seat->wanted)
+    if (!seat->wanted || (seat->non_voting && !seat->listed->learner))
         return SEAT_LEAVING;
-    if (seat->listed->learner)
+    if (seat->listed->learner && !seat->non_voting)
         return SEAT_JOINING;
     if ((s->condition & RAFT_REPLAYING) || (follows && seat->listed->synced < target))
         return SEAT_LAGGING;
@@ -82,7 +97,7 @@ static enum seat_state judge_seat(const struct group_reports *r, struct group_id
 {
     if (seat->member == RING_NO_OWNER || r->view->members[seat->member].state == MEMBER_LEFT)
         return SEAT_REMOVED;
-    if (r->view->members[seat->member].state == MEMBER_FAULTY)
+    if (is_down(r, seat->member))
         return SEAT_DOWN;
     if (r->report[seat->member] == NULL)
         return SEAT_SILENT;
@@ -103,14 +118,26 @@ static bool is_voter(const struct group_seat *seat)
     return seat->listed != NULL && !seat->listed->learner;
 }
 
+static bool is_moving(const struct group_seat *seat)
+{
+    if (seat->wanted && seat->listed != NULL)
+        return seat->non_voting != (seat->listed->learner != 0);
+    return true;
+}
+
 static void fill_seats(const struct group_reports *r, struct group_id group, uint64_t target,
                        struct group_health *h)
 {
-    uint16_t wanted[LIMIT_REPLICAS];
-    uint32_t count = group_place(r->view, r->index, group, wanted);
+    uint16_t wanted[LIMIT_REPLICAS + LIMIT_DATACENTERS];
+    uint32_t voters = group_place(r->view, r->index, group, wanted);
+    uint32_t count = voters + group_place_learners(r->view, r->index, group, wanted + voters);
 
-    for (uint32_t i = 0; i < count; i++)
-        seat_of(h, r->view, &r->view->members[wanted[i]].id)->wanted = true;
+    for (uint32_t i = 0; i < count; i++) {
+        struct group_seat *seat = seat_of(h, r->view, &r->view->members[wanted[i]].id);
+
+        seat->wanted = true;
+        seat->non_voting = i >= voters;
+    }
     for (uint32_t i = 0; h->best != NULL && i < h->best->member_count; i++)
         seat_of(h, r->view, &h->best->members[i].node)->listed = &h->best->members[i];
     for (uint32_t i = 0; i < h->seat_count; i++) {
@@ -119,8 +146,7 @@ static void fill_seats(const struct group_reports *r, struct group_id group, uin
 
         seat->present = s != NULL && seat->listed != NULL && s->voter == seat->listed->voter;
         seat->state = judge_seat(r, group, h, seat, target);
-        h->moving = h->moving ||
-                    (h->best != NULL && (seat->wanted ? !is_voter(seat) : seat->listed != NULL));
+        h->moving = h->moving || (h->best != NULL && is_moving(seat));
         h->voters += is_voter(seat);
         h->present += is_voter(seat) && seat->present;
     }
@@ -180,9 +206,9 @@ static enum group_service judge_service(const struct group_reports *r, struct gr
             is_voter(s) && !s->present && (s->state == SEAT_SILENT || s->state == SEAT_REMOVED);
 
     /* A leader or its followers may be ones that send no report. */
-    uint16_t leader = ring_find(r->view, &h->best->leader);
-    bool serves = h->best->serving || (leader != RING_NO_OWNER && r->report[leader] == NULL &&
-                                       r->view->members[leader].state != MEMBER_FAULTY);
+    uint16_t leader = ring_find_anywhere(r->view, &h->best->leader);
+    bool serves = h->best->serving ||
+                  (leader != RING_NO_OWNER && r->report[leader] == NULL && !is_down(r, leader));
 
     if (serves && 2 * (h->present + unreported) > h->voters) {
         h->leader = leader;
@@ -191,14 +217,19 @@ static enum group_service judge_service(const struct group_reports *r, struct gr
     return 2 * h->present > h->voters ? judge_election(r, h) : SERVICE_NO_MAJORITY;
 }
 
-/* If no replica reports, any node that sends no report may have one. */
+/* If no replica reports, any node that sends no report may have one. The database may still be in another data centre
+ * than its placement says. */
 static bool may_regain_majority(const struct group_reports *r, const struct group_health *h)
 {
     const struct ring_view *v = r->view;
     uint32_t lost = 0, empty = 0;
 
-    for (uint16_t i = 0; h->best == NULL && i < v->member_count; i++)
-        if (report_is_expected(&v->members[i]) && r->report[i] == NULL)
+    for (uint8_t site = 1; site < datacenter_count(v); site++)
+        if (v->datacenters[site].epoch == 0)
+            return true;
+    for (uint16_t i = 0; h->best == NULL && i < ring_node_count(v); i++)
+        if (r->report[i] == NULL &&
+            (report_is_expected(&v->members[i]) || (datacenter_is_remote(v, i) && is_down(r, i))))
             return true;
 
     for (const struct group_seat *s = h->seats; s < h->seats + h->seat_count; s++) {
@@ -211,6 +242,30 @@ static bool may_regain_majority(const struct group_reports *r, const struct grou
     return h->best != NULL ? 2 * (h->voters - lost) > h->voters : empty < h->seat_count;
 }
 
+/* Without a report of the configuration, the voters are assumed to be the wanted ones. */
+static void judge_datacenters(const struct group_reports *r, struct group_health *h)
+{
+    uint32_t voters = 0, remote = 0, cut_off = 0, remote_missing = 0, local_missing = 0;
+
+    for (const struct group_seat *s = h->seats; s < h->seats + h->seat_count; s++) {
+        if (h->best != NULL ? !is_voter(s) : s->non_voting)
+            continue;
+        voters++;
+        if (!admin_group_seat_is_remote(r->view, s)) {
+            local_missing += !s->present;
+            continue;
+        }
+        remote++;
+        remote_missing += !s->present || s->state == SEAT_LAGGING || s->state == SEAT_DAMAGED;
+        cut_off += is_in_cut_off_datacenter(r, s->member);
+    }
+    /* Without any seat, the ring of its home is not known yet. */
+    h->remote = (remote > 0 || voters == 0) && local_missing == 0;
+    h->isolated = cut_off > 0 && 2 * cut_off >= voters;
+    h->needs_local = remote < voters && remote_missing > 0 && !h->isolated &&
+                     2 * (voters - remote_missing - 1) <= voters;
+}
+
 void admin_group_assess(const struct group_reports *r, struct group_id group, uint64_t *target,
                         struct group_health *out)
 {
@@ -221,6 +276,8 @@ void admin_group_assess(const struct group_reports *r, struct group_id group, ui
     fill_seats(r, group, *target, out);
     out->service = judge_service(r, out);
     out->cut_off = is_cut_off(r, out);
+    if (r->view->remote_datacenters > 0)
+        judge_datacenters(r, out);
     out->stuck = out->service == SERVICE_DAMAGED ||
                  (out->service == SERVICE_NO_MAJORITY && !may_regain_majority(r, out));
 }
@@ -292,5 +349,7 @@ const char *admin_group_state_text(const struct group_health *h)
         [SERVICE_ELECTING] = "electing", [SERVICE_CUT] = "disconnected",
         [SERVICE_DAMAGED] = "damaged",   [SERVICE_NO_MAJORITY] = "no majority"};
 
+    if (h->isolated && h->service != SERVICE_OK)
+        return "cut off";
     return admin_group_is_degraded(h) ? "degraded" : names[h->service];
 }

@@ -5,6 +5,7 @@
 #include "gossipd/health/admin_report.h"
 
 #define GROUP_LIST_TEXT 64
+#define GROUP_SEATS     (LIMIT_RAFT_MEMBERS + LIMIT_REPLICAS + LIMIT_DATACENTERS)
 
 /* The groups that hold keys. A shard that is only announced has none, so no request needs it. */
 #define GROUP_FOR_OPEN(g, view)                                                                    \
@@ -44,23 +45,28 @@ struct group_seat {
     uint16_t member;                          /* in the view, or RING_NO_OWNER */
     const struct group_member_status *listed; /* in the configuration; NULL: only wanted */
     bool wanted;
-    bool present; /* it runs the replica that the configuration names */
+    bool non_voting; /* it is wanted as a learner that is never promoted */
+    bool present;    /* it runs the replica that the configuration names */
     enum seat_state state;
 };
 
 struct group_health {
     enum group_service service;
-    bool written;    /* a client has changed the database at some time */
-    bool stuck;      /* starting the nodes that are down will not make it serve */
-    bool cut_off;    /* it serves, but this node is not linked with its leader */
-    bool moving;     /* its voters are not yet the nodes that the ring wants */
+    bool written;  /* a client has changed the database at some time */
+    bool stuck;    /* starting the nodes that are down will not make it serve */
+    bool cut_off;  /* it serves, but this node is not linked with its leader */
+    bool moving;   /* its members are not yet the nodes that the ring wants */
+    bool remote;   /* it has voters in other data centres, and all local ones run */
+    bool isolated; /* half of its voters, or more, are in data centres that are cut off */
+    bool
+        needs_local; /* remote voters are missing, so that its majority depends on every local one */
     uint16_t leader; /* in the view, or RING_NO_OWNER */
     /* The leader's report, else that of the most advanced replica, else NULL. */
     const struct group_status *best;
     uint64_t requests_per_ks; /* summed over the replicas, because the leader may have changed */
     uint32_t voters, present; /* of its configuration */
     uint32_t seat_count;
-    struct group_seat seats[LIMIT_RAFT_MEMBERS + LIMIT_REPLICAS]; /* the wanted ones first */
+    struct group_seat seats[GROUP_SEATS]; /* the wanted ones first */
 };
 
 /* The reports of one poll, by index in the view. NULL: none arrived. */
@@ -69,6 +75,11 @@ struct group_reports {
     const struct ring_index *index;
     const struct report *const *report;
 };
+
+static inline bool admin_group_seat_is_remote(const struct ring_view *v, const struct group_seat *s)
+{
+    return s->member != RING_NO_OWNER && datacenter_is_remote(v, s->member);
+}
 
 /* Judge a founded group. A member lags unless it has synced the entries that were committed when a poll
  * of this request first reached the leader. *target keeps that index, and is 0 at first. `out` points into

@@ -9,8 +9,6 @@
 
 #include <string.h>
 
-#define SEATS (LIMIT_RAFT_MEMBERS + LIMIT_REPLICAS)
-
 static bool knows_lag(const struct group_health *gh)
 {
     return gh->best != NULL && gh->best->state == GROUP_LEADER;
@@ -18,24 +16,25 @@ static bool knows_lag(const struct group_health *gh)
 
 /* The search for the preferred leader is too slow for every shard in every poll, so it is made only here. */
 static void order_seats(const struct health *h, struct group_id group,
-                        const struct group_seat *out[SEATS])
+                        const struct group_seat *out[GROUP_SEATS])
 {
     const struct group_health *gh = &h->groups[group.number];
     uint16_t wanted[LIMIT_REPLICAS];
-    uint32_t count = group_place_leader_first(&h->view, &h->index, group, wanted), first = 0;
+    uint32_t count = group_place_leader_first(&h->view, &h->index, group, wanted);
 
     ASSERT(count <= gh->seat_count);
-    for (uint32_t i = 0; i < count; i++)
-        if (gh->seats[i].member == wanted[0])
-            first = i;
     for (uint32_t i = 0; i < gh->seat_count; i++)
-        out[i] = &gh->seats[i < count ? (first + i) % count : i];
+        out[i] = &gh->seats[i];
+    for (uint32_t i = 0; i < count; i++)
+        for (uint32_t k = 0; k < count; k++)
+            if (gh->seats[k].member == wanted[i])
+                out[i] = &gh->seats[k];
 }
 
 const char *admin_group_show_members(struct gossipd *g, const struct health *h,
                                      struct group_id group, char out[GROUP_MEMBERS_TEXT])
 {
-    const struct group_seat *seats[SEATS];
+    const struct group_seat *seats[GROUP_SEATS];
     char name[LIMIT_NAME];
     size_t len = 0;
 
@@ -46,9 +45,10 @@ const char *admin_group_show_members(struct gossipd *g, const struct health *h,
     for (uint32_t i = 0; i < h->groups[group.number].seat_count; i++) {
         len += (size_t)snprintf(out + len, GROUP_MEMBERS_TEXT - len, "%s%s", len > 0 ? ", " : "",
                                 admin_name(g, &seats[i]->node, name, sizeof name));
-        if (seats[i]->state != SEAT_OK)
-            len += (size_t)snprintf(out + len, GROUP_MEMBERS_TEXT - len, " (%s)",
-                                    admin_group_seat_text(seats[i]->state));
+        if (seats[i]->state != SEAT_OK || seats[i]->non_voting)
+            len += (size_t)snprintf(
+                out + len, GROUP_MEMBERS_TEXT - len, " (%s)",
+                seats[i]->state == SEAT_OK ? "non-voting" : admin_group_seat_text(seats[i]->state));
     }
     return out;
 }
@@ -193,8 +193,8 @@ void admin_group_show_table(struct gossipd *g, const struct health *h, FILE *out
 
 /* ---- JSON ---- */
 
-static void json_seat(struct gossipd *g, const struct group_health *h, const struct group_seat *s,
-                      struct json *j)
+static void json_seat(struct gossipd *g, const struct ring_view *v, const struct group_health *h,
+                      const struct group_seat *s, struct json *j)
 {
     char name[LIMIT_NAME];
 
@@ -203,6 +203,12 @@ static void json_seat(struct gossipd *g, const struct group_health *h, const str
     json_text(j, "state", admin_group_seat_text(s->state));
     json_text(j, "role", s->listed == NULL ? "none" : s->listed->learner ? "learner" : "voter");
     json_bool(j, "wanted", s->wanted);
+    if (v->remote_datacenters > 0) {
+        json_text(j, "datacenter",
+                  s->member != RING_NO_OWNER ? v->datacenters[v->members[s->member].site].name
+                                             : "");
+        json_bool(j, "non_voting", s->non_voting);
+    }
     if (s->listed != NULL)
         json_hex(j, "voter_id", s->listed->voter);
     if (s->listed != NULL && knows_lag(h))
@@ -214,7 +220,7 @@ static void json_group(struct gossipd *g, const struct health *h, struct group_i
                        struct json *j)
 {
     const struct group_health *gh = &h->groups[group.number];
-    const struct group_seat *seats[SEATS];
+    const struct group_seat *seats[GROUP_SEATS];
 
     if (gh->service == SERVICE_NONE)
         return;
@@ -236,7 +242,7 @@ static void json_group(struct gossipd *g, const struct health *h, struct group_i
     order_seats(h, group, seats);
     json_array(j, "members");
     for (uint32_t i = 0; i < gh->seat_count; i++)
-        json_seat(g, gh, seats[i], j);
+        json_seat(g, &h->view, gh, seats[i], j);
     json_end(j);
     json_end(j);
 }

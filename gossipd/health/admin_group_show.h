@@ -4,7 +4,7 @@
 
 #include "gossipd/health/admin_health.h"
 
-#define GROUP_MEMBERS_TEXT ((LIMIT_RAFT_MEMBERS + LIMIT_REPLICAS) * (LIMIT_NAME + 32))
+#define GROUP_MEMBERS_TEXT (GROUP_SEATS * (LIMIT_NAME + 32))
 
 /* Both show the shards of shard_summary_choose(). The JSON array "groups" always has shard 0. */
 void admin_group_show_table(struct gossipd *g, const struct health *h, FILE *out);

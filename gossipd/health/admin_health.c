@@ -1,12 +1,16 @@
 /* Turns membership and the members' reports into a verdict: see admin_health.h. Runs in gossipd. */
 #include "gossipd/health/admin_health.h"
 
+#include "base/clock.h"
 #include "base/log.h"
 #include "conf/conf_sizing.h"
+#include "core/member/member_datacenter.h"
 #include "core/protocol.h"
 #include "gossipd/groups.h"
 #include "gossipd/health/admin_finding.h"
+#include "gossipd/health/admin_health_datacenters.h"
 #include "gossipd/health/admin_health_groups.h"
+#include "gossipd/health/datacenter_show.h"
 
 #include <stdio.h>
 #include <string.h>
@@ -36,13 +40,15 @@ static bool can_report(const struct gossipd *g, const struct member *m)
 static void collect_reports(struct gossipd *g, const struct report_poll *poll, struct health *h)
 {
     const struct ring_view *v = &h->view;
+    struct datacenter_stats stats[LIMIT_DATACENTERS];
 
     admin_report_local(g, v, &h->index, &h->own);
-    for (uint16_t i = 0; i < v->member_count; i++) {
+    admin_report_datacenters(g, v, stats);
+    h->members = stats[0].nodes;
+    h->members_up = stats[0].nodes_up;
+    for (uint16_t i = 0; i < ring_node_count(v); i++) {
         const struct member *m = &v->members[i];
 
-        h->members += m->state != MEMBER_LEFT;
-        h->members_up += is_up(m);
         if (report_is_expected(m))
             h->group_report[i] = i == v->self ? &h->own : admin_report_of(poll, &m->id);
         if (!is_up(m))
@@ -51,6 +57,7 @@ static void collect_reports(struct gossipd *g, const struct report_poll *poll, s
         for (uint16_t k = 0; h->report[i] != NULL && k < v->member_count; k++)
             h->hints_for[k] += h->report[i]->hints_for[k];
     }
+    admin_health_datacenters_sum(h, stats);
 }
 
 static void check_members(const struct gossipd *g, struct health *h)
@@ -142,7 +149,8 @@ static void check_outsiders(const struct gossipd *g, struct health *h)
     for (uint16_t i = 1; i < g->members.count; i++) {
         const struct member *m = &g->members.row[i].m;
 
-        if (!is_up(m) || ring_find(&h->view, &m->id) != RING_NO_OWNER)
+        if (!is_up(m) || ring_find_anywhere(&h->view, &m->id) != RING_NO_OWNER ||
+            member_is_remote(&g->members, &g->members.row[i]))
             continue;
         if (++count <= OUTSIDERS_SHOWN)
             admin_finding_add(
@@ -422,15 +430,20 @@ static void check_ring(struct gossipd *g, struct report_poll *poll, struct healt
     check_links(g, h);
     if (h->view.self != RING_NO_OWNER)
         check_quorums(g, h);
+    admin_health_datacenters_check_own(h);
     if (ring_change_is_open(&h->view))
         admin_finding_add(h, HEALTH_DEGRADED, UNSAFE, "a ring change is in progress");
     check_replicas(h);
     check_repair(g, h);
     check_copies(g, h);
     check_balance(h);
-    if (h->view.self != RING_NO_OWNER)
+    admin_health_datacenters_check_others(h);
+    if (health_is_joined(h))
         admin_health_groups_check(g, poll, h);
+    else if (h->view.self != RING_NO_OWNER)
+        h->groups_failing = admin_group_all(&h->view);
     check_outsiders(g, h);
+    admin_health_datacenters_check_waiting(&g->members, h);
     check_refusals(h);
 }
 
@@ -440,6 +453,7 @@ const struct health *admin_health_assess(struct gossipd *g, struct report_poll *
 
     memset(&h, 0, offsetof(struct health, groups[LIMIT_DATABASES]));
     h.safe_to_stop = true;
+    h.wall_ms = clock_wall_ms();
     member_view(&g->members, &h.view);
     groups_fill_view(g, &h.view.groups);
     memcpy(h.view.shards, g->view.shards, sizeof h.view.shards);
@@ -455,14 +469,26 @@ const struct health *admin_health_assess(struct gossipd *g, struct report_poll *
 
 /* ---- output ---- */
 
+static void print_summary(const struct health *h, FILE *out)
+{
+    unsigned nodes = h->members, up = h->members_up;
+
+    for (uint8_t site = 1; site < datacenter_count(&h->view); site++) {
+        nodes += h->datacenters[site].nodes;
+        up += h->datacenters[site].nodes_up;
+    }
+    fprintf(out, ": %u of %u %s up", up, nodes, nodes == 1 ? "node is" : "nodes are");
+    if (h->view.remote_datacenters > 0)
+        fprintf(out, " in %u data centres", datacenter_count(&h->view));
+}
+
 void admin_health_print(const struct health *h, FILE *out)
 {
     const char *separator = ": ";
 
     fputs(status_seg_verdict_name(h->verdict), out);
     if (h->verdict == HEALTH_OK)
-        fprintf(out, ": %u of %u %s up", h->members_up, h->members,
-                h->members == 1 ? "node is" : "nodes are");
+        print_summary(h, out);
     for (unsigned i = 0; i < h->count; i++) {
         if (h->finding[i].verdict == HEALTH_OK)
             continue;
@@ -511,7 +537,7 @@ static void json_failing_shards(const struct health *h, struct json *j)
     json_end(j);
 }
 
-void admin_health_json(const struct health *h, struct json *j)
+void admin_health_json(const struct health *h, bool with_members, struct json *j)
 {
     json_text(j, "verdict", status_seg_verdict_name(h->verdict));
     json_findings(h, j, "reasons", false);
@@ -526,6 +552,7 @@ void admin_health_json(const struct health *h, struct json *j)
     admin_health_json_databases(j, "databases_unavailable", h->groups_failing);
     admin_health_json_databases(j, "databases_degraded", h->groups_degraded);
     json_failing_shards(h, j);
+    datacenter_show_json(h, with_members, j);
 }
 
 void admin_health_print_unsafe(const struct health *h, FILE *out)

@@ -7,7 +7,8 @@
  *
  * One shard that cannot serve is enough, and a sharded database always counts as in use.
  * Any other linearizable database that no client has ever written makes the cluster DEGRADED at worst. So the
- * verdict keeps its meaning for a cluster that uses only an available database 0. */
+ * verdict keeps its meaning for a cluster that uses only an available database 0. So does one that fails only because of
+ * another data centre, unless it is database 0: a cut must not take the nodes on both sides out of a load balancer. */
 #ifndef CLOCKWISE_GOSSIPD_HEALTH_ADMIN_HEALTH_H
 #define CLOCKWISE_GOSSIPD_HEALTH_ADMIN_HEALTH_H
 
@@ -19,7 +20,8 @@
 #include "gossipd/warnings.h"
 #include "shm/status_seg.h"
 
-#define HEALTH_FINDINGS 48
+#define HEALTH_FINDINGS 64
+#define HEALTH_WAITING  4 /* data centres that are shown as waiting to be joined */
 
 #define HEALTH_SETTLE_US                                                                           \
     1000000u /* a request polls again for this long while health.settling is set */
@@ -30,7 +32,19 @@ struct health_finding {
     char text[WARNING_TEXT];
 };
 
+struct datacenter_health {
+    uint16_t nodes, nodes_up;
+    uint32_t vnodes, vnodes_done; /* summed over its own nodes */
+    struct datacenter_report sum; /* over the local nodes, but `cut_off` is this node's */
+};
+
+struct datacenter_waiting {
+    char name[LIMIT_NAME];
+    uint16_t nodes, nodes_up;
+};
+
 struct health {
+    uint64_t wall_ms;
     struct ring_view view;
     struct ring_index index;
     const struct report *report[LIMIT_MEMBERS]; /* by index in the view; NULL: none arrived */
@@ -38,8 +52,11 @@ struct health {
     const struct report *group_report[LIMIT_MEMBERS];
     struct report own;
     uint64_t hints_for[LIMIT_MEMBERS]; /* summed over all reports */
-    uint16_t members, members_up;      /* without those that have left */
+    uint16_t members, members_up;      /* of the local ring, without those that have left */
     uint8_t copies;                    /* that a key without a prefix rule really has */
+    struct datacenter_health datacenters[LIMIT_DATACENTERS]; /* by site */
+    uint32_t waiting_count;
+    struct datacenter_waiting waiting[HEALTH_WAITING];
     struct availability availability;
     struct ring_balance balance;
     /* A bit for each database with a shard that does not serve, or else with one that only just does. */
@@ -66,11 +83,28 @@ static inline bool health_is_changing(const struct health *h)
     return h->view.epoch != 0 && (ring_change_is_open(&h->view) || h->shards_moving > 0);
 }
 
+/* Since when a remote data centre has held the tombstone GC watermark, as wall time. */
+static inline uint64_t health_last_sync_ms(const struct health *h, uint8_t site)
+{
+    uint64_t age_ms = h->datacenters[site].sum.sync_age_ms;
+
+    return h->wall_ms > age_ms ? h->wall_ms - age_ms : 0;
+}
+
+/* Is this node in a ring, and its data centre in the cluster? Otherwise it does not judge the groups. */
+static inline bool health_is_joined(const struct health *h)
+{
+    uint8_t state = h->view.datacenters[0].state;
+
+    return h->view.epoch != 0 && h->view.self != RING_NO_OWNER && state != DATACENTER_WAITING &&
+           state < DATACENTER_LEFT;
+}
+
 /* The verdict and its reasons on one line, then a line for each note. */
 void admin_health_print(const struct health *h, FILE *out);
 
-/* The same as members of the JSON object that is open. "verdict" comes first. */
-void admin_health_json(const struct health *h, struct json *j);
+/* The same as members of the JSON object that is open. "verdict" comes first. `with_members`: list the nodes of the other data centres. */
+void admin_health_json(const struct health *h, bool with_members, struct json *j);
 
 /* An array with the numbers of the bits that are set. */
 void admin_health_json_databases(struct json *j, const char *name, uint32_t databases);

@@ -4,6 +4,7 @@
 #include "core/protocol.h"
 #include "gossipd/groups.h"
 #include "gossipd/health/admin_finding.h"
+#include "gossipd/health/placement_summary.h"
 
 #include <inttypes.h>
 
@@ -63,17 +64,56 @@ static uint32_t databases_in_use(const struct health *h)
 struct failure {
     uint32_t in_use; /* databases_in_use() */
     struct group_mask used, unused;
+    struct group_mask remote; /* used or not, they fail because of another data centre */
 };
 
-static void add_failure(struct health *h, struct failure *f, struct group_id group)
+static void add_failure(struct health *h, struct failure *f, struct group_id group, bool remote)
 {
-    group_mask_add(f->in_use >> group_database(group) & 1 ? &f->used : &f->unused, group);
+    struct group_mask *local = f->in_use >> group_database(group) & 1 ? &f->used : &f->unused;
+
+    group_mask_add(remote ? &f->remote : local, group);
     group_mask_add(&h->failing, group);
+}
+
+/* Without its database 0, this node is of no use to most clients. */
+static enum health_verdict remote_verdict(const struct group_mask *m)
+{
+    return m->databases & 1 ? HEALTH_UNAVAILABLE : HEALTH_DEGRADED;
 }
 
 static const char *has(const struct group_mask *m)
 {
     return m->count > 1 ? "have" : "has";
+}
+
+/* Leaves out the groups that serve through this node nevertheless. */
+static void check_isolated(struct health *h, uint8_t home)
+{
+    struct group_mask groups = {0};
+    char list[GROUP_MASK_TEXT];
+
+    GROUP_FOR_OPEN (group, &h->view) {
+        const struct group_health *gh = &h->groups[group.number];
+
+        if (!gh->isolated || (gh->service == SERVICE_OK && !gh->cut_off) ||
+            group_place_home(&h->view, group_database(group)) != home)
+            continue;
+        group_mask_add(&groups, group);
+        group_mask_add(&h->failing, group);
+    }
+    if (groups.count == 0)
+        return;
+    const char *are = groups.count > 1 ? "are" : "is", *their = groups.count > 1 ? "their" : "its";
+
+    group_mask_text(&groups, &h->view, list);
+    if (h->datacenters[home].sum.cut_off)
+        admin_finding_add(h, remote_verdict(&groups), SAFE,
+                          "%s %s unavailable from here, because %s home %s is cut off", list, are,
+                          their, h->view.datacenters[home].name);
+    else
+        admin_finding_add(h, remote_verdict(&groups), SAFE,
+                          "%s %s unavailable from here, because too many of %s voters are cut off",
+                          list, are, their);
 }
 
 static void check_service(struct health *h, enum group_service service, const char *why)
@@ -83,9 +123,13 @@ static void check_service(struct health *h, enum group_service service, const ch
     char list[GROUP_MASK_TEXT];
 
     GROUP_FOR_OPEN (group, &h->view)
-        if (h->groups[group.number].service == service)
-            add_failure(h, &f, group);
-    h->settling = h->settling || (passes && f.used.count + f.unused.count > 0);
+        if (h->groups[group.number].service == service && !group_mask_has(&h->failing, group))
+            add_failure(h, &f, group, h->groups[group.number].remote);
+    h->settling = h->settling || (passes && f.used.count + f.unused.count + f.remote.count > 0);
+    if (f.remote.count > 0)
+        admin_finding_add(h, passes ? HEALTH_DEGRADED : remote_verdict(&f.remote), passes,
+                          "%s %s %s", group_mask_text(&f.remote, &h->view, list), has(&f.remote),
+                          why);
     if (f.used.count > 0)
         admin_finding_add(h, passes ? HEALTH_DEGRADED : HEALTH_UNAVAILABLE, UNSAFE, "%s %s %s",
                           group_mask_text(&f.used, &h->view, list), has(&f.used), why);
@@ -100,10 +144,17 @@ static void check_leader_links(struct health *h)
     struct failure f = {.in_use = databases_in_use(h)};
     char list[GROUP_MASK_TEXT];
 
-    GROUP_FOR_OPEN (group, &h->view)
-        if (h->groups[group.number].cut_off)
-            add_failure(h, &f, group);
-    h->settling = h->settling || f.used.count + f.unused.count > 0;
+    GROUP_FOR_OPEN (group, &h->view) {
+        const struct group_health *gh = &h->groups[group.number];
+
+        if (gh->cut_off && !group_mask_has(&h->failing, group))
+            add_failure(h, &f, group, datacenter_is_remote(&h->view, gh->leader));
+    }
+    h->settling = h->settling || f.used.count + f.unused.count + f.remote.count > 0;
+    if (f.remote.count > 0)
+        admin_finding_add(h, remote_verdict(&f.remote), SAFE,
+                          "this node is cut off from the remote leader of %s",
+                          group_mask_text(&f.remote, &h->view, list));
     if (f.used.count > 0)
         admin_finding_add(h, HEALTH_UNAVAILABLE, UNSAFE,
                           "this node is cut off from the leader of %s",
@@ -133,7 +184,10 @@ static void check_slow_voters(struct health *h)
     GROUP_FOR_OPEN (group, &h->view)
         if ((f.in_use >> group_database(group) & 1) && !group_mask_has(&h->failing, group) &&
             is_slow(h, &h->groups[group.number]))
-            add_failure(h, &f, group);
+            add_failure(h, &f, group, h->groups[group.number].remote);
+    if (f.remote.count > 0)
+        admin_finding_add(h, remote_verdict(&f.remote), SAFE, "writes to %s time out",
+                          group_mask_text(&f.remote, &h->view, list));
     if (f.used.count > 0)
         admin_finding_add(h, HEALTH_UNAVAILABLE, UNSAFE, "writes to %s time out",
                           group_mask_text(&f.used, &h->view, list));
@@ -174,11 +228,12 @@ static void check_stuck(struct health *h)
             group_mask_text(&stuck, &h->view, list));
 }
 
-/* Nodes that are down or silent have a finding of their own, so `what` is NULL for them. */
+/* Nodes that are down or silent have a finding of their own, so `what` is NULL for them. check_remote_voters()
+ * decides whether a fault in another data centre makes it unsafe to stop a node. */
 static void check_seats(struct health *h, enum seat_state state, const char *what, bool passes)
 {
     bool moves = state == SEAT_JOINING || state == SEAT_LEAVING || state == SEAT_REMOVED;
-    bool seen[LIMIT_MEMBERS + 1] = {false};
+    bool seen[LIMIT_MEMBERS + 1] = {false}, unsafe = moves;
     struct group_mask groups = {0};
     struct names names = {0};
     char list[GROUP_MASK_TEXT];
@@ -190,6 +245,7 @@ static void check_seats(struct health *h, enum seat_state state, const char *wha
             if (s->state != state || (moves && gh->service != SERVICE_OK))
                 continue;
             group_mask_add(&groups, group);
+            unsafe = unsafe || !admin_group_seat_is_remote(&h->view, s);
             seen[s->member == RING_NO_OWNER ? LIMIT_MEMBERS : s->member] = true;
         }
     }
@@ -201,12 +257,42 @@ static void check_seats(struct health *h, enum seat_state state, const char *wha
                                            ? h->view.members[i].name
                                            : "a former member");
     h->groups_degraded |= groups.databases & ~h->groups_failing;
-    h->safe_to_stop = false;
+    h->safe_to_stop = h->safe_to_stop && !unsafe;
     h->settling = h->settling || passes;
     if (what != NULL)
-        admin_finding_add(h, HEALTH_DEGRADED, UNSAFE, "%s %s %s on %s",
+        admin_finding_add(h, HEALTH_DEGRADED, unsafe, "%s %s %s on %s",
                           group_mask_text(&groups, &h->view, list), groups.count > 1 ? "are" : "is",
                           what, admin_finding_names(&names));
+}
+
+static void check_remote_voters(struct health *h)
+{
+    struct group_mask groups = {0};
+    char list[GROUP_MASK_TEXT];
+
+    GROUP_FOR_OPEN (group, &h->view)
+        if (h->groups[group.number].needs_local)
+            group_mask_add(&groups, group);
+    if (groups.count > 0)
+        admin_finding_add(
+            h, HEALTH_DEGRADED, UNSAFE, "%s %s every voter in this data centre for a majority",
+            group_mask_text(&groups, &h->view, list), groups.count > 1 ? "need" : "needs");
+}
+
+static void check_placement(struct health *h)
+{
+    uint32_t reduced = 0;
+    char list[GROUP_LIST_TEXT];
+
+    for (uint32_t db = 0; db < LIMIT_DATABASES; db++)
+        if (h->view.placement[db].survive == RING_SURVIVE_DATACENTER &&
+            placement_summary_state(h, db) == PLACEMENT_REDUCED)
+            reduced |= 1u << db;
+    if (reduced != 0)
+        admin_finding_add(
+            h, HEALTH_OK, SAFE,
+            "%s cannot fail over to another data centre: that needs three active ones",
+            admin_group_list(reduced, list));
 }
 
 static void check_voters(struct health *h)
@@ -267,7 +353,7 @@ static void check_sharding(struct health *h)
 void admin_health_groups_prepare(struct health *h)
 {
     /* The members that hold a shard learn of a new map first. */
-    for (uint16_t i = 0; i < h->view.member_count; i++)
+    for (uint16_t i = 0; i < ring_node_count(&h->view); i++)
         for (uint32_t db = 0; h->group_report[i] != NULL && db < LIMIT_DATABASES; db++) {
             struct ring_shards reported = h->group_report[i]->replicas[db].shards;
 
@@ -295,6 +381,9 @@ void admin_health_groups_check(const struct gossipd *g, struct report_poll *poll
     GROUP_FOR_OPEN (group, &h->view)
         h->shards_moving +=
             h->groups[group.number].moving && group_shards(&h->view, group_database(group)) > 1;
+    for (uint8_t home = 0; h->view.remote_datacenters > 0 && home < datacenter_count(&h->view);
+         home++)
+        check_isolated(h, home);
     check_service(h, SERVICE_NO_MAJORITY, "no majority");
     check_service(h, SERVICE_DAMAGED, "only damaged replicas");
     check_service(h, SERVICE_CUT, "no leader, because the voters cannot reach each other");
@@ -317,7 +406,9 @@ void admin_health_groups_check(const struct gossipd *g, struct report_poll *poll
     check_seats(h, SEAT_JOINING, "still adding a voter", false);
     check_seats(h, SEAT_LEAVING, "still dropping a replica", false);
     check_seats(h, SEAT_REMOVED, "still dropping a voter", false);
+    check_remote_voters(h);
     check_voters(h);
+    check_placement(h);
     check_in_doubt(h);
     check_sharding(h);
 }

@@ -6,13 +6,21 @@
 
 #include <string.h>
 
+/* Voters and non-voting replicas. */
+static uint32_t place(const struct ring_view *view, const struct ring_index *index,
+                      struct group_id group, uint16_t out[LIMIT_REPLICAS + LIMIT_DATACENTERS])
+{
+    uint32_t voters = group_place(view, index, group, out);
+
+    return voters + group_place_learners(view, index, group, out + voters);
+}
+
 /* Without a report of the group's members, assume that the replicas are where the ring wants them now. */
 static bool has_replica(const struct health *h, struct group_id group,
                         const struct group_status *best, const struct node_id *node)
 {
-    uint16_t wanted[LIMIT_REPLICAS];
-    uint32_t count =
-        best != NULL ? best->member_count : group_place(&h->view, &h->index, group, wanted);
+    uint16_t wanted[LIMIT_REPLICAS + LIMIT_DATACENTERS];
+    uint32_t count = best != NULL ? best->member_count : place(&h->view, &h->index, group, wanted);
 
     for (uint32_t i = 0; i < count; i++)
         if (node_id_equal(node,
@@ -37,8 +45,8 @@ static void count_group(const struct health *h, bool founded, const struct ring_
     const struct group_reports reports = {
         .view = &h->view, .index = &h->index, .report = h->group_report};
     struct group_move *move = &out->database[group_database(group)];
-    uint16_t wanted[LIMIT_REPLICAS];
-    uint32_t count = group_place(then, index, group, wanted);
+    uint16_t wanted[LIMIT_REPLICAS + LIMIT_DATACENTERS];
+    uint32_t count = place(then, index, group, wanted);
     struct group_health health;
     uint64_t target = 0;
 

@@ -17,10 +17,10 @@
 #define STREAMS        8 /* to at most so many members: membership needs streams too */
 #define REPAIR_SLACK_S 2 /* antientropyd publishes whole seconds, once a second */
 #define HINT_ENTRY     6
-#define HINT_ENTRIES   160      /* fit into one datagram */
+#define HINT_ENTRIES   160      /* fit into one datagram, less the entries of the data centres */
 #define FETCHING_US    1400000u /* a poll that is still fetching blocks lasts this long at most */
 
-/* The newest report of each member, by its index in the ring. gossipd has one thread. */
+/* The newest report of each member, by its index in the view. gossipd has one thread. */
 static struct received {
     struct node_id sender;
     uint64_t sequence;
@@ -36,7 +36,7 @@ static uint32_t saturate(uint64_t n)
     return n < UINT32_MAX ? (uint32_t)n : UINT32_MAX;
 }
 
-static void add_worker(const struct worker_body *w, uint16_t members, struct report *r)
+static void add_worker(const struct worker_body *w, const struct ring_view *view, struct report *r)
 {
     uint64_t heartbeat_us = atomic_load(&w->heartbeat_us);
     uint64_t dropped_us = atomic_load(&w->hint_dropped_us);
@@ -55,11 +55,11 @@ static void add_worker(const struct worker_body *w, uint16_t members, struct rep
         r->spare_files = (uint32_t)counter_get(&w->counters, CTR_clients_capacity);
     if (dropped_us != 0 && (now_us - dropped_us) / 1000000 < r->dropped_age_s)
         r->dropped_age_s = (uint32_t)((now_us - dropped_us) / 1000000);
-    for (uint16_t i = 0; i < members; i++) {
+    for (uint16_t i = 0; i < view->member_count; i++)
         r->hints_for[i] = saturate((uint64_t)r->hints_for[i] + atomic_load(&w->peers[i].hints));
+    for (uint16_t i = 0; i < ring_node_count(view); i++)
         if (atomic_load(&w->peers[i].unreachable) != 0)
             r->unreachable[i / 8] |= (uint8_t)(1u << i % 8);
-    }
 }
 
 /* A pair of replicas that was never repaired counts as stale since antientropyd started. */
@@ -100,6 +100,40 @@ static void add_groups(struct gossipd *g, const struct ring_view *view, struct r
     }
 }
 
+void admin_report_datacenters(const struct gossipd *g, const struct ring_view *view,
+                              struct datacenter_stats out[LIMIT_DATACENTERS])
+{
+    struct datacenter_sources from = {
+        .view = view, .repair = &g->watch.repair, .wall_ms = clock_wall_ms()};
+
+    for (uint32_t i = 0; i < g->conf.node.workers; i++)
+        if (segment_mapped(&g->watch.workers[i].segment))
+            from.workers[i] = g->watch.workers[i].body;
+    datacenter_stats_read(&from, out);
+}
+
+static void add_datacenters(const struct gossipd *g, const struct ring_view *view, struct report *r)
+{
+    struct datacenter_stats stats[LIMIT_DATACENTERS];
+
+    admin_report_datacenters(g, view, stats);
+    r->vnodes = stats[0].vnodes;
+    r->vnodes_done = stats[0].vnodes_done;
+    for (uint8_t site = 1; site < datacenter_count(view); site++) {
+        const struct datacenter_stats *s = &stats[site];
+
+        r->datacenters[site] =
+            (struct datacenter_report){.lag_ms = s->lag_ms,
+                                       .objects = s->shipping.objects,
+                                       .bytes = s->shipping.bytes,
+                                       .sync_age_ms = s->sync_age_ms,
+                                       .cut_off = s->cut_off,
+                                       .overflowed = s->shipping.overflowed,
+                                       .counting = s->shipping.counting,
+                                       .suspends_tombstones = s->suspends_tombstones};
+    }
+}
+
 const char *admin_report_reload_error(const struct gossipd *g)
 {
     static struct node_seg seg; /* the supervisor never replaces it */
@@ -129,7 +163,7 @@ static void make_report(struct gossipd *g, const struct ring_view *view,
             continue;
         }
         counter_sum(&w->body->counters, sums);
-        add_worker(w->body, view->member_count, out);
+        add_worker(w->body, view, out);
     }
     for (uint16_t i = 0; i < view->member_count; i++)
         if (i != view->self && view->members[i].state < MEMBER_FAULTY)
@@ -154,6 +188,8 @@ static void make_report(struct gossipd *g, const struct ring_view *view,
     out->keys = sums[CTR_store_whole_keys];
     out->bytes = sums[CTR_store_whole_bytes];
     add_groups(g, view, out);
+    if (view->remote_datacenters > 0)
+        add_datacenters(g, view, out);
 }
 
 void admin_report_local(struct gossipd *g, const struct ring_view *view,
@@ -170,10 +206,10 @@ void admin_report_local(struct gossipd *g, const struct ring_view *view,
 static struct received *report_of_part(const struct gossipd *g, const struct node_id *sender,
                                        uint64_t sequence, uint32_t database)
 {
-    uint16_t member = ring_find(&g->view, sender);
+    uint16_t member = ring_find_anywhere(&g->view, sender);
 
     return member != RING_NO_OWNER && sequence == received[member].sequence &&
-                   database < LIMIT_DATABASES
+                   node_id_equal(sender, &received[member].sender) && database < LIMIT_DATABASES
                ? &received[member]
                : NULL;
 }
@@ -232,7 +268,7 @@ static void send_report(struct gossipd *g, const struct member *to, uint64_t seq
     static struct report_replica replicas[LIMIT_DATABASES];
     struct gossip list[2 + 2 * LIMIT_DATABASES];
     uint32_t groups = 0, count = 1;
-    uint8_t entries[HINT_ENTRIES * HINT_ENTRY];
+    uint8_t entries[HINT_ENTRIES * HINT_ENTRY], datacenters[DATACENTER_REPORT_BYTES];
     size_t len = 0;
     struct report r;
 
@@ -244,7 +280,11 @@ static void send_report(struct gossipd *g, const struct member *to, uint64_t seq
     if (to->protocol < PROTOCOL_RELOAD_REPORT ||
         g->members.row[0].m.protocol < PROTOCOL_RELOAD_REPORT)
         r.problems &= ~(uint32_t)(REPORT_RELOAD_FAILED | REPORT_DISK_SLOW | REPORT_REFUSED);
-    for (uint16_t i = 0; i < g->view.member_count && len < sizeof entries; i++) {
+    size_t datacenter_bytes =
+        datacenter_report_encode(&g->view, r.datacenters, r.unreachable, datacenters);
+
+    for (uint16_t i = 0;
+         i < g->view.member_count && len + HINT_ENTRY + datacenter_bytes <= sizeof entries; i++) {
         if (r.hints_for[i] == 0)
             continue;
         entries[len] = (uint8_t)i;
@@ -279,17 +319,21 @@ static void send_report(struct gossipd *g, const struct member *to, uint64_t seq
                                      .spare_files = r.spare_files,
                                      .keys = r.keys,
                                      .bytes = r.bytes,
-                                     .sharded = r.sharded}};
+                                     .sharded = r.sharded,
+                                     .datacenters = slice_of(datacenters, datacenter_bytes),
+                                     .vnodes = r.vnodes,
+                                     .vnodes_done = r.vnodes_done}};
     admin_replica_send(g, to, list, count, stream);
 }
 
 static void store_report(struct gossipd *g, const struct node_id *sender,
                          const struct gossip_REPORT *m)
 {
-    uint16_t member = ring_find(&g->view, sender);
+    uint16_t member = ring_find_anywhere(&g->view, sender);
 
     if (member == RING_NO_OWNER || !admin_shard_report_was_issued(m->sequence) ||
-        m->sequence < received[member].sequence)
+        (m->sequence < received[member].sequence &&
+         node_id_equal(sender, &received[member].sender)))
         return;
 
     struct report *r = &received[member].report;
@@ -308,11 +352,15 @@ static void store_report(struct gossipd *g, const struct node_id *sender,
                          .keys = m->keys,
                          .bytes = m->bytes,
                          .repair_age_s = m->repair_age,
-                         .dropped_age_s = m->dropped_age};
-    if (m->epoch != g->view.epoch)
+                         .dropped_age_s = m->dropped_age,
+                         .vnodes = m->vnodes,
+                         .vnodes_done = m->vnodes_done};
+    uint8_t site = g->view.members[member].site;
+
+    datacenter_report_decode(&g->view, m->datacenters, r->datacenters, r->unreachable);
+    if (!datacenter_report_take_bits(&g->view, site, m->epoch, m->unreachable, r->unreachable) ||
+        site != 0)
         return; /* its member indices may mean other nodes */
-    for (size_t i = 0; i < m->unreachable.len && i < sizeof r->unreachable; i++)
-        r->unreachable[i] = m->unreachable.data[i];
     for (size_t at = 0; at + HINT_ENTRY <= m->hints_for.len; at += HINT_ENTRY) {
         const uint8_t *entry = m->hints_for.data + at;
         unsigned target = entry[0] | (unsigned)entry[1] << 8;
@@ -333,7 +381,7 @@ bool admin_report_receive(struct gossipd *g, const struct node_id *sender,
         store_replica(g, sender, &m->u.REPLICA);
     else if (m->kind == GOSSIP_CROSSING)
         store_crossing(g, sender, &m->u.CROSSING);
-    else if (m->kind == GOSSIP_RECOVER && ring_find(&g->view, sender) != RING_NO_OWNER)
+    else if (m->kind == GOSSIP_RECOVER && ring_find_anywhere(&g->view, sender) != RING_NO_OWNER)
         admin_recover_receive(g, &m->u.RECOVER);
     if (m->kind != GOSSIP_REPORT_REQUEST)
         return m->kind == GOSSIP_REPORT || m->kind == GOSSIP_REPLICA ||
@@ -392,7 +440,7 @@ bool admin_report_continue(struct gossipd *g, struct report_poll *poll)
             return false;
         due = false;
     }
-    for (uint16_t i = 0; i < g->view.member_count; i++) {
+    for (uint16_t i = 0; i < ring_node_count(&g->view); i++) {
         if (!is_awaited(g, poll, i))
             continue;
         if (due)

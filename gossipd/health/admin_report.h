@@ -3,12 +3,15 @@
  * Reports are requested for each command and for status.seg, and are never gossiped. A report counts
  * for a request only if it echoes a sequence number issued after that request arrived, so a verdict
  * never rests on old figures. A poll uses datagrams, and TCP for members that do not answer those.
+ * It includes the members of other data centres.
  * Runs in gossipd. */
 #ifndef CLOCKWISE_GOSSIPD_HEALTH_ADMIN_REPORT_H
 #define CLOCKWISE_GOSSIPD_HEALTH_ADMIN_REPORT_H
 
 #include "gossipd/health/admin_load.h"
 #include "gossipd/health/admin_shard_report.h"
+#include "gossipd/health/datacenter_report.h"
+#include "shm/datacenter_stats.h"
 
 #define REPORT_NEVER UINT32_MAX
 
@@ -37,9 +40,11 @@ struct report {
      * REPORT_NEVER: not since its start. */
     uint32_t repair_age_s;
     uint32_t dropped_age_s; /* since it last dropped a hint for its size or age, or REPORT_NEVER */
-    /* By index in the ring of `epoch`. */
-    uint8_t unreachable[LIMIT_MEMBERS / 8];
-    uint32_t hints_for[LIMIT_MEMBERS];
+    /* By index or site in this node's view. What the sender says about a ring at another epoch is left out. */
+    uint8_t unreachable[MEMBER_BITS];
+    uint32_t hints_for[LIMIT_MEMBERS]; /* only of a local sender */
+    struct datacenter_report datacenters[LIMIT_DATACENTERS];
+    uint32_t vnodes, vnodes_done; /* see struct datacenter_stats */
     /* Shard 0, by database. Use report_replica() for any group. */
     struct group_status replicas[LIMIT_DATABASES];
     uint64_t requests_per_ks[LIMIT_DATABASES];
@@ -108,6 +113,10 @@ const struct report *admin_report_of(const struct report_poll *poll, const struc
 /* This node's own report. `view` and `index` describe the current ring. out->shards is valid until the next call. */
 void admin_report_local(struct gossipd *g, const struct ring_view *view,
                         const struct ring_index *index, struct report *out);
+
+/* This node's numbers about the data centres, by site. Call admin_report_local() first, which maps the segments. */
+void admin_report_datacenters(const struct gossipd *g, const struct ring_view *view,
+                              struct datacenter_stats out[LIMIT_DATACENTERS]);
 
 /* Why this node's last reload failed, or "". Valid until the next call. */
 const char *admin_report_reload_error(const struct gossipd *g);

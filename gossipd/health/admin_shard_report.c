@@ -15,6 +15,7 @@
 #define MEMBER_FETCHES  8 /* from one member, so that one which has died does not take all */
 #define STREAM_FETCHES  4 /* over TCP: membership needs streams too */
 #define FETCH_US        300000u
+#define REMOTE_FETCH_US 700000u  /* from another data centre */
 #define WANTED_US       2000000u /* no poll waits longer for the blocks that one BLOCKS lists */
 
 _Static_assert(SHARD_INDEX_BYTES + PACKET_HEADER + 32 <= LIMIT_DATAGRAM, "BLOCKS fits a datagram");
@@ -42,7 +43,7 @@ struct fetch {
 };
 
 /* gossipd has one thread. */
-static struct source *sources[LIMIT_MEMBERS]; /* by index in the ring */
+static struct source *sources[LIMIT_MEMBERS]; /* by index in the view */
 static struct fetch fetches[FETCHES];
 static uint64_t last_sequence;
 
@@ -209,7 +210,8 @@ static void begin_fetch(struct gossipd *g, struct fetch *f, struct source *s,
     *f = (struct fetch){.source = s,
                         .number = s->next,
                         .stream = s->stream,
-                        .deadline_us = loop_now_us(g->loop) + FETCH_US,
+                        .deadline_us =
+                            loop_now_us(g->loop) + (from->site == 0 ? FETCH_US : REMOTE_FETCH_US),
                         .block.sequence = admin_shard_report_sequence()};
     set_wanted(s, f->number, false);
     s->next = (s->next + 1) % SHARD_BLOCKS;
@@ -227,8 +229,8 @@ static uint16_t next_source(const struct gossipd *g, bool may_stream)
 {
     static uint16_t member;
 
-    for (uint16_t i = 0; i < g->view.member_count; i++) {
-        member = (uint16_t)((member + 1) % g->view.member_count);
+    for (uint16_t i = 0; i < ring_node_count(&g->view); i++) {
+        member = (uint16_t)((member + 1) % ring_node_count(&g->view));
         const struct source *s = sources[member];
 
         if (s != NULL && s->wanted_count > 0 && s->fetches < MEMBER_FETCHES &&
@@ -286,7 +288,7 @@ static struct source *source_of(uint16_t member, const struct node_id *id)
 static void take_index(struct gossipd *g, const struct node_id *sender, bool stream,
                        const struct gossip_BLOCKS *m)
 {
-    uint16_t member = ring_find(&g->view, sender);
+    uint16_t member = ring_find_anywhere(&g->view, sender);
     struct source *s = member != RING_NO_OWNER ? source_of(member, sender) : NULL;
 
     if (s == NULL || m->sequence < s->sequence || !admin_shard_report_was_issued(m->sequence) ||

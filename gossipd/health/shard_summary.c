@@ -85,7 +85,7 @@ void shard_summary_make(const struct health *h, uint32_t database, struct shard_
         if (has_leader(gh))
             out->leaders += out->led[gh->leader]++ == 0;
     }
-    for (uint16_t i = 0; i < h->view.member_count; i++) {
+    for (uint16_t i = 0; i < ring_node_count(&h->view); i++) {
         if (h->report[i] == NULL)
             continue;
         out->crossing.requests += h->report[i]->crossing[database].requests;
@@ -99,7 +99,7 @@ const char *shard_summary_leader_text(const struct health *h, const struct shard
     snprintf(out, SHARDS_LEADER_TEXT, "-");
     if (s->leaders > 1)
         snprintf(out, SHARDS_LEADER_TEXT, "%u nodes", s->leaders);
-    for (uint16_t i = 0; s->leaders == 1 && i < h->view.member_count; i++)
+    for (uint16_t i = 0; s->leaders == 1 && i < ring_node_count(&h->view); i++)
         if (s->led[i] > 0)
             snprintf(out, SHARDS_LEADER_TEXT, "%s", h->view.members[i].name);
     return out;

@@ -20,6 +20,7 @@ groups:
       - alert: ClockwiseClusterDegraded
         expr: >-
           clockwise_cluster_health{state="degraded"} == 1 unless on (job, instance) clockwise_ring_changing == 1
+          unless on (job, instance) clockwise_datacenter_changing == 1
         for: 15m
         labels: {severity: warning}
         annotations:
@@ -163,6 +164,42 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "A ring change has copied no replica for an hour."
+
+      - alert: ClockwiseDatacenterCutOff
+        expr: clockwise_datacenter_cut_off == 1
+        for: 2m
+        labels: {severity: critical}
+        annotations:
+          summary: "This node reaches no node of data centre {{ $labels.name }}."
+
+      - alert: ClockwiseDatacenterLagging
+        expr: clockwise_datacenter_lag_seconds > 60 unless clockwise_datacenter_cut_off == 1
+        for: 10m
+        labels: {severity: warning}
+        annotations:
+          summary: "Writes need more than a minute to reach data centre {{ $labels.name }}."
+
+      - alert: ClockwiseDatacenterBacklogOverflowed
+        expr: clockwise_datacenter_backlog_overflowed == 1
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "Anti-entropy has to carry the backlog for data centre {{ $labels.name }}."
+
+      - alert: ClockwiseTombstoneRemovalSuspended
+        expr: clockwise_datacenter_tombstone_removal_suspended == 1
+        for: 6h
+        labels: {severity: warning}
+        annotations:
+          summary: "Data centre {{ $labels.name }} has kept tombstones from being removed for 6 hours."
+
+      - alert: ClockwiseDatacenterChangeStalled
+        expr: >-
+          clockwise_datacenter_changing == 1 and changes(clockwise_datacenter_change_replicas_done[1h]) == 0
+        for: 1h
+        labels: {severity: warning}
+        annotations:
+          summary: "The join or leave of data centre {{ $labels.name }} has synced no replica on this node for an hour."
 
       - alert: ClockwiseSiblingLimit
         expr: sum without (worker) (increase(clockwise_sibling_limit_rejections_total[15m])) > 0

@@ -212,3 +212,62 @@ tests:
           - {labels: '{alertname="ClockwiseShardUnavailable", database="1", shard="1"}', value: 1}
           - {labels: '{alertname="ClockwiseTransactionsInDoubt", database="1"}', value: 1}
           - {labels: '{alertname="ClockwiseShardingUnfinished", database="2"}', value: 1}
+
+  - name: a long cut is named in place of its lag
+    interval: 1m
+    input_series:
+      - series: 'clockwise_datacenter_cut_off{job="clockwise", instance="db1", name="dc2"}'
+        values: 1x420
+      - series: 'clockwise_datacenter_lag_seconds{job="clockwise", instance="db1", name="dc2"}'
+        values: 0+60x420
+      - series: 'clockwise_datacenter_backlog_overflowed{job="clockwise", instance="db1", name="dc2"}'
+        values: 0x180 1x240
+      - series: 'clockwise_datacenter_tombstone_removal_suspended{job="clockwise", instance="db1", name="dc2"}'
+        values: 1x420
+      - series: 'clockwise_datacenter_cut_off{job="clockwise", instance="db1", name="dc3"}'
+        values: 0x420
+      - series: 'clockwise_datacenter_lag_seconds{job="clockwise", instance="db1", name="dc3"}'
+        values: 90x420
+    promql_expr_test:
+      - expr: count by (alertname, name) (ALERTS{alertstate="firing"})
+        eval_time: 7h
+        exp_samples:
+          - {labels: '{alertname="ClockwiseDatacenterCutOff", name="dc2"}', value: 1}
+          - {labels: '{alertname="ClockwiseDatacenterBacklogOverflowed", name="dc2"}', value: 1}
+          - {labels: '{alertname="ClockwiseTombstoneRemovalSuspended", name="dc2"}', value: 1}
+          - {labels: '{alertname="ClockwiseDatacenterLagging", name="dc3"}', value: 1}
+
+  - name: a brief cut and a join that makes progress raise no alert
+    interval: 1m
+    input_series:
+      - series: 'clockwise_datacenter_cut_off{job="clockwise", instance="db1", name="dc2"}'
+        values: 0x179 1
+      - series: 'clockwise_datacenter_lag_seconds{job="clockwise", instance="db1", name="dc2"}'
+        values: 0x175 90x5
+      - series: 'clockwise_datacenter_tombstone_removal_suspended{job="clockwise", instance="db1", name="dc2"}'
+        values: 0x60 1x120
+      - series: 'clockwise_cluster_health{job="clockwise", instance="db1", state="degraded"}'
+        values: 1x180
+      - series: 'clockwise_datacenter_changing{job="clockwise", instance="db1", name="dc1"}'
+        values: 1x180
+      - series: 'clockwise_datacenter_change_replicas_done{job="clockwise", instance="db1", name="dc1"}'
+        values: 0+1x180
+      - series: 'clockwise_datacenter_changing{job="clockwise", instance="db1", name="dc3"}'
+        values: 1x180
+    promql_expr_test:
+      - expr: count by (alertname, name) (ALERTS{alertstate="firing"})
+        eval_time: 3h
+        exp_samples: []
+
+  - name: a join that stands still raises one alert
+    interval: 1m
+    input_series:
+      - series: 'clockwise_datacenter_changing{job="clockwise", instance="db1", name="dc1"}'
+        values: 1x180
+      - series: 'clockwise_datacenter_change_replicas_done{job="clockwise", instance="db1", name="dc1"}'
+        values: 4x180
+    promql_expr_test:
+      - expr: count by (alertname, name) (ALERTS{alertstate="firing"})
+        eval_time: 3h
+        exp_samples:
+          - {labels: '{alertname="ClockwiseDatacenterChangeStalled", name="dc1"}', value: 1}

@@ -45,6 +45,9 @@ void view_take_sample(const struct dump *d, struct view_sample *sample)
     struct group_status replica;
 
     sample->mono_us = d->now_mono_us;
+    sample->sites = dump_datacenters(d, sample->datacenters);
+    for (uint8_t site = 0; site < sample->sites; site++)
+        sample->datacenter_ids[site] = d->ring_view.datacenters[site].id;
     for (uint32_t db = 0; db < LIMIT_DATABASES; db++)
         for (uint32_t shard = 0; shard < shards_of(d, db); shard++)
             sample->requests[group_of_shard(db, shard).number] =
@@ -379,6 +382,43 @@ static void print_sharded(const struct frame *f)
             print_shards(f, &all, db);
 }
 
+/* Shipped and repaired. A total that has fallen belongs to a restarted process. */
+static uint64_t bytes_sent(const struct frame *f, uint8_t site)
+{
+    const struct datacenter_stats *now = &f->now->datacenters[site],
+                                  *before = &f->before->datacenters[site];
+    uint64_t total = now->shipping.shipped_bytes + now->repair_bytes_out,
+             earlier = before->shipping.shipped_bytes + before->repair_bytes_out;
+
+    if (f->before->datacenter_ids[site] != f->now->datacenter_ids[site] || total < earlier)
+        return 0;
+    return total - earlier;
+}
+
+static void print_datacenters(const struct frame *f)
+{
+    char text[TABLE_NUMBER];
+    struct table t;
+
+    if (f->now->sites <= 1)
+        return;
+    table_begin(&t, "to data centre|state|>nodes up|>lag|>objects|>backlog|>sent/s");
+    for (uint8_t site = 1; site < f->now->sites; site++) {
+        const struct ring_datacenter *d = &f->dump->ring_view.datacenters[site];
+        const struct datacenter_stats *s = &f->now->datacenters[site];
+
+        table_add(&t, "%s", d->name);
+        table_add(&t, "%s", datacenter_state_name(d->state));
+        table_add(&t, "%u of %u", s->nodes_up, s->nodes);
+        table_add(&t, "%s", number_duration(text, s->lag_ms));
+        add_count(&t, s->shipping.objects);
+        add_bytes(&t, s->shipping.bytes);
+        add_bytes(&t, per_second(f, bytes_sent(f, site)));
+    }
+    fputc('\n', f->out);
+    table_print(&t, f->out, NULL);
+}
+
 static bool node_runs(const struct dump *d)
 {
     for (uint32_t i = 0; i < d->file_count; i++) {
@@ -481,6 +521,28 @@ static void print_shard_problems(const struct frame *f, uint32_t db)
                 db, in_doubt);
 }
 
+static void print_datacenter_problems(const struct frame *f, uint8_t site)
+{
+    const struct ring_datacenter *d = &f->dump->ring_view.datacenters[site];
+    const struct datacenter_stats *s = &f->now->datacenters[site];
+    char text[TABLE_NUMBER];
+
+    if (site == 0 && !datacenter_serves(d)) {
+        fprintf(f->out, VIEW_PROBLEM "this data centre is not active: %s",
+                datacenter_state_name(d->state));
+        if (s->vnodes > 0)
+            fprintf(f->out, ", %u of %u replicas synced", s->vnodes_done, s->vnodes);
+        fputc('\n', f->out);
+    }
+    if (s->cut_off)
+        fprintf(f->out, VIEW_PROBLEM "data centre %s is cut off\n", d->name);
+    if (s->shipping.overflowed)
+        fprintf(f->out, VIEW_PROBLEM "anti-entropy has to carry the backlog for %s\n", d->name);
+    if (s->suspends_tombstones)
+        fprintf(f->out, VIEW_PROBLEM "%s has suspended tombstone removal for %s\n", d->name,
+                number_duration(text, s->sync_age_ms));
+}
+
 static void print_problems(const struct frame *f)
 {
     const struct dump *d = f->dump;
@@ -497,6 +559,8 @@ static void print_problems(const struct frame *f)
     }
     print_absent_members(f, MEMBER_FAULTY, VIEW_PROBLEM "down: ");
     print_absent_members(f, MEMBER_SUSPECT, VIEW_PROBLEM "suspect: ");
+    for (uint8_t site = 0; site < f->now->sites; site++)
+        print_datacenter_problems(f, site);
     for (uint32_t db = 0; db < LIMIT_DATABASES; db++)
         if (shards_of(d, db) > 1)
             print_shard_problems(f, db);
@@ -526,6 +590,7 @@ void view_print(const struct dump *d, const struct view_sample *before,
     print_heading(&f);
     print_problems(&f);
     print_databases(&f);
+    print_datacenters(&f);
     print_table(&f, ">worker|state|>busy|>clients|>commands/s|>errors/s|>in/s|>out/s", add_load);
     print_table(&f, ">worker|>read p50|>read p99|>write p50|>write p99|>loop p99|>in flight",
                 add_latency);

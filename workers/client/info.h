@@ -4,6 +4,7 @@
 
 #include "core/linearizable/group/group_status.h"
 #include "shm/counter.h"
+#include "shm/datacenter_stats.h"
 
 #include <stdbool.h>
 #include <stdint.h>
@@ -51,9 +52,10 @@ struct worker_info {
     const char *durability; /* "always", "everysec" or "never" */
     /* The ring is known, and every worker serves and reaches all workers of the live members. */
     bool ring_ready;
-    struct group_status replicas[LIMIT_DATABASES]; /* of this node, by database; shard 0 */
-    uint32_t selected_database;                    /* set by INFO */
-    struct database_info selected;                 /* set by INFO */
+    struct group_status replicas[LIMIT_DATABASES];          /* of this node, by database; shard 0 */
+    struct datacenter_stats datacenters[LIMIT_DATACENTERS]; /* by site */
+    uint32_t selected_database;                             /* set by INFO */
+    struct database_info selected;                          /* set by INFO */
 
     /* Of this worker alone. */
     uint32_t worker;

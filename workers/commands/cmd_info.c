@@ -199,6 +199,34 @@ static void write_database_lines(struct resp_out *out, const struct engine *e,
     }
 }
 
+static void write_shipping(struct resp_out *out, const struct datacenter_stats *s)
+{
+    resp_printf(out, ",cut_off=%d,lag_ms=%llu,", s->cut_off, (ull)s->lag_ms);
+    resp_printf(out, "backlog_objects=%llu,backlog_bytes=%llu,backlog_overflowed=%d,",
+                (ull)s->shipping.objects, (ull)s->shipping.bytes, s->shipping.overflowed);
+    resp_printf(out, "shipped_objects=%llu,shipped_bytes=%llu,dropped_hints=%llu,",
+                (ull)s->shipping.shipped, (ull)s->shipping.shipped_bytes, (ull)s->shipping.dropped);
+    resp_printf(out, "tombstone_removal_suspended=%d,sync_age_ms=%llu", s->suspends_tombstones,
+                (ull)s->sync_age_ms);
+}
+
+static void write_datacenter_lines(struct resp_out *out, const struct engine *e,
+                                   const struct worker_info *info)
+{
+    for (uint8_t site = 0; site < datacenter_count(e->view); site++) {
+        const struct ring_datacenter *d = &e->view->datacenters[site];
+        const struct datacenter_stats *s = &info->datacenters[site];
+
+        resp_printf(out, "datacenter%u:name=%s,state=%s,nodes=%u,nodes_up=%u", site, d->name,
+                    datacenter_state_name(d->state), s->nodes, s->nodes_up);
+        if (site > 0)
+            write_shipping(out, s);
+        else if (datacenter_stats_is_changing(d))
+            resp_printf(out, ",replicas=%u,replicas_done=%u", s->vnodes, s->vnodes_done);
+        resp_printf(out, "\r\n");
+    }
+}
+
 /* ---- sections ---- */
 
 #define SECTION(name, title, text)                                                                 \
@@ -296,6 +324,12 @@ static void write_title(struct resp_out *text, const char *title)
     resp_printf(text, "%s# %s\r\n", buf_len(&text->buf) > 0 ? "\r\n" : "", title);
 }
 
+static bool has_section(const struct engine *e, const struct info_section *section)
+{
+    return section->write != write_datacenters ||
+           (e->view != NULL && datacenter_stats_are_shown(e->view));
+}
+
 static void write_sections(struct call *call, uint32_t database, uint64_t wanted,
                            struct resp_out *text)
 {
@@ -310,7 +344,7 @@ static void write_sections(struct call *call, uint32_t database, uint64_t wanted
     info.standalone = (call->conn == NULL || call->conn->port == CLIENTS_FRONT) &&
                       call->engine->conf.announce_standalone;
     for (size_t i = 0; i < sizeof info_sections / sizeof *info_sections; i++) {
-        if (!(wanted & 1ull << i))
+        if (!(wanted & 1ull << i) || !has_section(call->engine, &info_sections[i]))
             continue;
         write_title(text, info_sections[i].title);
         write_section(text, i, call->engine, &info);

@@ -1,0 +1,260 @@
+/* Turns the state of the data centres into findings: see admin_health_datacenters.h. Runs in gossipd. */
+#include "gossipd/health/admin_health_datacenters.h"
+
+#include "base/table.h"
+#include "core/member/member_datacenter.h"
+#include "gossipd/health/admin_finding.h"
+
+#include <string.h>
+
+#define PROGRESS_TEXT 64
+
+static uint64_t larger(uint64_t a, uint64_t b)
+{
+    return a > b ? a : b;
+}
+
+static void add_report(struct datacenter_report *sum, const struct datacenter_report *r)
+{
+    sum->lag_ms = larger(sum->lag_ms, r->lag_ms);
+    sum->sync_age_ms = larger(sum->sync_age_ms, r->sync_age_ms);
+    sum->objects += r->objects;
+    sum->bytes += r->bytes;
+    sum->overflowed |= r->overflowed;
+    sum->counting |= r->counting;
+    sum->suspends_tombstones |= r->suspends_tombstones;
+}
+
+void admin_health_datacenters_sum(struct health *h, const struct datacenter_stats *own)
+{
+    const struct ring_view *v = &h->view;
+
+    for (uint8_t site = 0; site < datacenter_count(v); site++)
+        h->datacenters[site] =
+            (struct datacenter_health){.nodes = own[site].nodes,
+                                       .nodes_up = own[site].nodes_up,
+                                       .sum.cut_off = h->own.datacenters[site].cut_off};
+    for (uint16_t i = 0; i < ring_node_count(v); i++) {
+        const struct report *r = h->report[i];
+        struct datacenter_health *its = &h->datacenters[v->members[i].site];
+
+        if (r == NULL)
+            continue;
+        its->vnodes += r->vnodes;
+        its->vnodes_done += r->vnodes_done;
+        for (uint8_t site = 1; !datacenter_is_remote(v, i) && site < datacenter_count(v); site++)
+            add_report(&h->datacenters[site].sum, &r->datacenters[site]);
+    }
+}
+
+/* " (3 of 24 replicas are in sync)", or "". */
+static const char *progress_text(const struct health *h, uint8_t site, char out[PROGRESS_TEXT])
+{
+    const struct datacenter_health *d = &h->datacenters[site];
+    bool joins = h->view.datacenters[site].state == DATACENTER_JOINING;
+
+    out[0] = 0;
+    if (d->vnodes > 0 && datacenter_stats_is_changing(&h->view.datacenters[site]))
+        snprintf(out, PROGRESS_TEXT, " (%u of %u replicas are %s)", d->vnodes_done, d->vnodes,
+                 joins ? "in sync" : "handed over");
+    return out;
+}
+
+/* ---- this data centre ---- */
+
+void admin_health_datacenters_check_own(struct health *h)
+{
+    const struct ring_datacenter *d = &h->view.datacenters[0];
+    bool only_groups = h->view.groups.db0_linearizable;
+    char progress[PROGRESS_TEXT];
+
+    if (datacenter_serves(d))
+        return;
+    if (!only_groups || !datacenter_stats_is_changing(d))
+        h->availability.unreadable = h->availability.unwritable = h->index.partitions;
+    progress_text(h, 0, progress);
+    if (d->state == DATACENTER_WAITING)
+        admin_finding_add(h, HEALTH_UNAVAILABLE, UNSAFE,
+                          "data centre %s has not joined the cluster: on a node of the cluster, "
+                          "run clockwise cluster join-datacenter %s, then plan and commit",
+                          d->name, d->name);
+    else if (d->state >= DATACENTER_LEFT)
+        admin_finding_add(h, HEALTH_UNAVAILABLE, SAFE,
+                          "data centre %s %s the cluster: shut down its nodes", d->name,
+                          d->state == DATACENTER_LEFT ? "has left" : "was removed from");
+    else if (only_groups)
+        admin_finding_add(h, HEALTH_DEGRADED, UNSAFE, "data centre %s is %s", d->name,
+                          d->state == DATACENTER_JOINING ? "joining" : "leaving");
+    else if (d->state == DATACENTER_JOINING)
+        admin_finding_add(h, HEALTH_UNAVAILABLE, UNSAFE,
+                          "data centre %s is joining%s, and serves database 0 only when it has all "
+                          "the data",
+                          d->name, progress);
+    else
+        admin_finding_add(h, HEALTH_UNAVAILABLE, UNSAFE,
+                          "data centre %s is leaving%s, and no longer serves database 0: move its "
+                          "clients to another one",
+                          d->name, progress);
+}
+
+/* ---- the others ---- */
+
+static void add_nodes(struct health *h, uint8_t site, struct names *n, const char *singular,
+                      const char *plural)
+{
+    if (n->count > 0)
+        admin_finding_add(h, HEALTH_DEGRADED, SAFE, "%s in %s %s", admin_finding_names(n),
+                          h->view.datacenters[site].name, n->count == 1 ? singular : plural);
+}
+
+static void check_nodes(struct health *h, uint8_t site)
+{
+    const struct ring_datacenter *d = &h->view.datacenters[site];
+    struct names down = {0}, silent = {0}, unreachable = {0}, troubled = {0};
+
+    for (uint16_t i = d->first; i < d->first + d->count; i++) {
+        const struct member *m = &h->view.members[i];
+        const struct report *r = h->report[i];
+
+        if (m->state == MEMBER_LEFT)
+            continue;
+        if (m->state == MEMBER_FAULTY)
+            admin_finding_name(&down, m->name);
+        else if (r == NULL)
+            admin_finding_name(&silent, m->name);
+        else if (report_explains_lost_links(r) ||
+                 (r->problems & (REPORT_DISK_FULL | REPORT_DISK_SLOW)) != 0)
+            admin_finding_name(&troubled, m->name);
+        else if (report_cannot_reach(&h->own, i))
+            admin_finding_name(&unreachable, m->name);
+    }
+    add_nodes(h, site, &down, "is down", "are down");
+    add_nodes(h, site, &silent, "does not answer", "do not answer");
+    add_nodes(h, site, &troubled, "does not serve fully: clockwise health there says why",
+              "do not serve fully: clockwise health there says why");
+    add_nodes(h, site, &unreachable, "cannot be reached on its peer ports",
+              "cannot be reached on their peer ports");
+}
+
+/* Their writes do not arrive there, although those of this node do. */
+static void check_cut_neighbours(struct health *h, uint8_t site)
+{
+    struct names cut = {0};
+
+    for (uint16_t i = 0; i < h->view.member_count; i++)
+        if (h->report[i] != NULL && h->report[i]->datacenters[site].cut_off)
+            admin_finding_name(&cut, h->view.members[i].name);
+    if (cut.count > 0)
+        admin_finding_add(h, HEALTH_DEGRADED, SAFE, "%s cannot reach data centre %s",
+                          admin_finding_names(&cut), h->view.datacenters[site].name);
+}
+
+static void check_shipping(struct health *h, uint8_t site)
+{
+    const struct datacenter_report *sum = &h->datacenters[site].sum;
+    const char *name = h->view.datacenters[site].name;
+    char lag[TABLE_NUMBER], bytes[TABLE_NUMBER];
+
+    number_duration(lag, sum->lag_ms);
+    if (sum->overflowed)
+        admin_finding_add(h, HEALTH_DEGRADED, SAFE,
+                          "%s lags by %s, and anti-entropy has to carry the backlog, which has "
+                          "exceeded hint_age or hint_bytes",
+                          name, lag);
+    else if (sum->lag_ms >= HEALTH_LAG_MS)
+        admin_finding_add(h, HEALTH_DEGRADED, SAFE, "%s lags by %s, with a backlog of %s%s", name,
+                          lag, sum->counting ? "at least " : "", number_bytes(bytes, sum->bytes));
+}
+
+static void check_tombstones(struct health *h, uint8_t site)
+{
+    const struct datacenter_report *sum = &h->datacenters[site].sum;
+    char since[TABLE_NUMBER];
+
+    if (sum->suspends_tombstones)
+        admin_finding_add(h, HEALTH_OK, SAFE,
+                          "tombstone removal is suspended since %s, until anti-entropy has reached "
+                          "all replicas in %s: deleted keys keep their disk space",
+                          number_time(since, health_last_sync_ms(h, site)),
+                          h->view.datacenters[site].name);
+}
+
+static void check_datacenter(struct health *h, uint8_t site)
+{
+    const struct ring_datacenter *d = &h->view.datacenters[site];
+    bool cut_off = h->datacenters[site].sum.cut_off;
+    char progress[PROGRESS_TEXT];
+
+    if (cut_off) {
+        admin_finding_add(h, HEALTH_DEGRADED, SAFE, "data centre %s is cut off", d->name);
+    } else {
+        check_nodes(h, site);
+        check_cut_neighbours(h, site);
+    }
+    /* clockwise wait returns when the change is complete, as after a ring change. A cut stops it for any time. */
+    if (datacenter_stats_is_changing(d))
+        admin_finding_add(h, HEALTH_DEGRADED, cut_off ? SAFE : UNSAFE, "data centre %s is %s%s",
+                          d->name, d->state == DATACENTER_JOINING ? "joining" : "leaving",
+                          progress_text(h, site, progress));
+    check_shipping(h, site);
+    check_tombstones(h, site);
+}
+
+void admin_health_datacenters_check_others(struct health *h)
+{
+    for (uint8_t site = 1; site < datacenter_count(&h->view); site++)
+        check_datacenter(h, site);
+}
+
+/* ---- those that wait to be joined ---- */
+
+/* The list also has the data centres that are gone. A node that this one has not heard itself is known only by name. */
+static bool is_waiting(const struct membership *m, const struct member_row *row)
+{
+    const struct datacenter_list *list = &m->datacenters.list;
+
+    if (row->m.state == MEMBER_LEFT || !member_is_remote(m, row) ||
+        member_in_any_ring(m, &row->m.id))
+        return false;
+    if (row->told.datacenter != 0)
+        return row->told.added && datacenter_list_find(list, row->told.datacenter) == NULL;
+    for (const struct datacenter_entry *e = list->entry; e < list->entry + list->count; e++)
+        if (strcmp(e->name, row->m.datacenter) == 0)
+            return false;
+    return true;
+}
+
+/* NULL if there are too many. */
+static struct datacenter_waiting *find_waiting(struct health *h, const char *name, bool add)
+{
+    for (uint32_t i = 0; i < h->waiting_count; i++)
+        if (strcmp(h->waiting[i].name, name) == 0)
+            return &h->waiting[i];
+    if (!add || h->waiting_count == HEALTH_WAITING)
+        return NULL;
+    memcpy(h->waiting[h->waiting_count].name, name, LIMIT_NAME);
+    return &h->waiting[h->waiting_count++];
+}
+
+void admin_health_datacenters_check_waiting(const struct membership *m, struct health *h)
+{
+    if (!datacenter_serves(&h->view.datacenters[0]))
+        return;
+    /* Those that are up come first: a data centre without any is not shown. */
+    for (int up = 1; up >= 0; up--)
+        for (const struct member_row *row = m->row + 1; row < m->row + m->count; row++) {
+            if ((row->m.state < MEMBER_FAULTY) != up || !is_waiting(m, row))
+                continue;
+            struct datacenter_waiting *w = find_waiting(h, row->m.datacenter, up);
+
+            if (w == NULL)
+                continue;
+            w->nodes++;
+            w->nodes_up += up;
+        }
+    for (const struct datacenter_waiting *w = h->waiting; w < h->waiting + h->waiting_count; w++)
+        admin_finding_add(h, HEALTH_OK, SAFE,
+                          "data centre %s waits to be joined and serves no keys. To add it: "
+                          "clockwise cluster join-datacenter %s, then plan and commit",
+                          w->name, w->name);
+}

@@ -1,0 +1,24 @@
+/* The findings about data centres. Runs in gossipd.
+ *
+ * Each data centre serves an available database 0 alone. So a fault in another one makes the verdict DEGRADED at worst,
+ * and does not make it unsafe to stop a node of this one. */
+#ifndef CLOCKWISE_GOSSIPD_HEALTH_ADMIN_HEALTH_DATACENTERS_H
+#define CLOCKWISE_GOSSIPD_HEALTH_ADMIN_HEALTH_DATACENTERS_H
+
+#include "gossipd/health/admin_health.h"
+
+#define HEALTH_LAG_MS 5000u /* shipping is behind */
+
+/* Fill h->datacenters. It needs the reports, and this node's own numbers by site. */
+void admin_health_datacenters_sum(struct health *h, const struct datacenter_stats *own);
+
+/* Why this data centre does not serve database 0, if it does not. */
+void admin_health_datacenters_check_own(struct health *h);
+
+/* Cuts, remote nodes, shipping and tombstones. */
+void admin_health_datacenters_check_others(struct health *h);
+
+/* Fill h->waiting, and add a note for each. */
+void admin_health_datacenters_check_waiting(const struct membership *m, struct health *h);
+
+#endif

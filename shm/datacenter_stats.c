@@ -1,0 +1,81 @@
+/* See datacenter_stats.h. Only reads. */
+#include "shm/datacenter_stats.h"
+
+#include "shm/repair_seg.h"
+#include "shm/worker_seg.h"
+
+#include <string.h>
+
+/* The links notice a cut sooner than gossip does, and also one that blocks only the peer ports. */
+static bool is_reached(const struct datacenter_sources *from, uint16_t member)
+{
+    bool has_workers = false;
+
+    for (uint32_t i = 0; i < LIMIT_WORKERS; i++) {
+        if (from->workers[i] == NULL)
+            continue;
+        if (atomic_load(&from->workers[i]->peers[member].unreachable) == 0)
+            return true;
+        has_workers = true;
+    }
+    return !has_workers;
+}
+
+static void count_nodes(const struct datacenter_sources *from, struct datacenter_stats *out)
+{
+    const struct ring_view *v = from->view;
+
+    for (uint8_t site = 1; site < datacenter_count(v); site++)
+        out[site].cut_off = true;
+    for (uint16_t i = 0; i < ring_node_count(v); i++) {
+        const struct member *m = &v->members[i];
+        struct datacenter_stats *s = &out[m->site];
+
+        s->nodes += m->state != MEMBER_LEFT;
+        s->nodes_up += m->state < MEMBER_FAULTY;
+        if (s->cut_off && m->state < MEMBER_FAULTY && is_reached(from, i))
+            s->cut_off = false;
+    }
+}
+
+static void add_repair(const struct datacenter_sources *from, struct datacenter_stats *out)
+{
+    struct repair_datacenters repair;
+
+    if (from->repair == NULL || !segment_mapped(&from->repair->segment) ||
+        repair_seg_read_datacenters(from->repair, &repair) != 0)
+        return;
+    if (datacenter_stats_is_changing(&from->view->datacenters[0])) {
+        out[0].vnodes = repair.partitions;
+        out[0].vnodes_done = repair.partitions_done;
+    }
+    for (uint32_t i = 0; i < repair.count && i < LIMIT_DATACENTERS - 1; i++) {
+        uint8_t site = datacenter_find(from->view, repair.remote[i].id);
+
+        if (site == DATACENTER_NONE)
+            continue;
+        out[site].sync_age_ms = repair.remote[i].sync_age_ms;
+        out[site].repair_bytes_out = repair.remote[i].bytes_out;
+        out[site].repair_bytes_in = repair.remote[i].bytes_in;
+    }
+}
+
+void datacenter_stats_read(const struct datacenter_sources *from,
+                           struct datacenter_stats out[LIMIT_DATACENTERS])
+{
+    const struct ring_view *v = from->view;
+
+    memset(out, 0, LIMIT_DATACENTERS * sizeof *out);
+    count_nodes(from, out);
+    add_repair(from, out);
+    for (uint8_t site = 1; site < datacenter_count(v); site++) {
+        struct datacenter_stats *s = &out[site];
+
+        for (uint32_t i = 0; i < LIMIT_WORKERS; i++)
+            shipping_add(&s->shipping, from->workers[i], v->datacenters[site].id);
+        s->lag_ms = shipping_lag_ms(&s->shipping, from->wall_ms);
+        s->suspends_tombstones =
+            !v->groups.db0_linearizable &&
+            (s->cut_off || s->nodes_up < s->nodes || s->sync_age_ms > DATACENTER_STALE_SYNC_MS);
+    }
+}
