@@ -242,15 +242,25 @@ static bool may_regain_majority(const struct group_reports *r, const struct grou
     return h->best != NULL ? 2 * (h->voters - lost) > h->voters : empty < h->seat_count;
 }
 
-/* Without a report of the configuration, the voters are assumed to be the wanted ones. */
+static bool is_any_datacenter_cut_off(const struct group_reports *r)
+{
+    for (uint16_t i = r->view->member_count; i < ring_node_count(r->view); i++)
+        if (is_in_cut_off_datacenter(r, i))
+            return true;
+    return false;
+}
+
+/* Without a report of the configuration, the voters are assumed to be the wanted ones. If all of these are empty, the
+ * group has not arrived from its former home. */
 static void judge_datacenters(const struct group_reports *r, struct group_health *h)
 {
-    uint32_t voters = 0, remote = 0, cut_off = 0, remote_missing = 0, local_missing = 0;
+    uint32_t voters = 0, remote = 0, cut_off = 0, remote_missing = 0, local_missing = 0, empty = 0;
 
     for (const struct group_seat *s = h->seats; s < h->seats + h->seat_count; s++) {
         if (h->best != NULL ? !is_voter(s) : s->non_voting)
             continue;
         voters++;
+        empty += s->state == SEAT_JOINING;
         if (!admin_group_seat_is_remote(r->view, s)) {
             local_missing += !s->present;
             continue;
@@ -261,7 +271,8 @@ static void judge_datacenters(const struct group_reports *r, struct group_health
     }
     /* Without any seat, the ring of its home is not known yet. */
     h->remote = (remote > 0 || voters == 0) && local_missing == 0;
-    h->isolated = cut_off > 0 && 2 * cut_off >= voters;
+    h->isolated = (cut_off > 0 && 2 * cut_off >= voters) ||
+                  (h->best == NULL && empty == voters && is_any_datacenter_cut_off(r));
     h->needs_local = remote < voters && remote_missing > 0 && !h->isolated &&
                      2 * (voters - remote_missing - 1) <= voters;
 }

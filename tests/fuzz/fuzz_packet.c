@@ -3,6 +3,7 @@
  * right packet. Nothing but a right packet is believed, once, and none keeps the next from being
  * believed. */
 #include "core/member/member.h"
+#include "gossipd/health/datacenter_report.h"
 #include "gossipd/packet.h"
 #include "ipc/msg_codec.h"
 
@@ -46,6 +47,22 @@ static bool believed(struct slice packet, struct slice *messages)
     return true;
 }
 
+/* No bit may be set for a member that the view does not have. */
+static void take_report(const struct gossip_REPORT *m)
+{
+    static struct ring_view view;
+    struct datacenter_report reports[LIMIT_DATACENTERS];
+    uint8_t unreachable[MEMBER_BITS] = {0};
+
+    view.member_count = view.datacenters[1].first = 3;
+    view.remote_count = view.datacenters[1].count = 5;
+    view.datacenters[1].id = view.remote_datacenters = 1;
+    datacenter_report_decode(&view, m->datacenters, reports, unreachable);
+    datacenter_report_take_bits(&view, 1, m->epoch, m->unreachable, unreachable);
+    for (size_t i = 1; i < sizeof unreachable; i++)
+        require(unreachable[i] == 0);
+}
+
 static void take_right_one(struct buf *out, struct slice said)
 {
     struct slice messages;
@@ -55,7 +72,8 @@ static void take_right_one(struct buf *out, struct slice said)
     require(believed(slice_of(buf_head(out), buf_len(out)), &messages));
     require(messages.len == said.len && memcmp(messages.data, said.data, said.len) == 0);
     while (messages.len > 0 && msg_codec_next_gossip(&messages, &g) == 0)
-        ;
+        if (g.kind == GOSSIP_REPORT)
+            take_report(&g.u.REPORT);
     require(!believed(slice_of(buf_head(out), buf_len(out)), &messages)); /* again */
 }
 

@@ -115,6 +115,21 @@ def a_shard_without_a_majority_looks_failed():
 
 
 @case
+def a_cut_between_data_centres_shows_its_lag():
+    sites = lib_http.Cluster(2, 1, ["partitions=8", "databases=3", "suspicion_timeout=2s"], datacenters=2)
+    browser.open(sites.http_port(2))
+    browser.wait_for("#reasons", "2 of 2 nodes are up in 2 data centres")
+    equal(browser.texts(".datacenter b"), ["dc2", "dc1"])
+    sites.cut()
+    sites.write(2, "value", range(100))
+    browser.wait_for("#reasons", "dc1 lags by")
+    browser.wait_for(".datacenter", "suspended for")
+    browser.wait_for(".database.bad", "cut off")
+    equal((browser.texts("#verdict"), browser.errors()), (["DEGRADED"], []))
+    keep("datacenters")
+
+
+@case
 def the_page_says_when_its_node_is_gone():
     browser.open(cluster.http_port(1))
     browser.wait_for("#verdict", "UNAVAILABLE")

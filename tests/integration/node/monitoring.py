@@ -175,8 +175,8 @@ def metrics_table(m):
 
 
 def metrics_with_every_family():
-    """Some families have samples only in a sharded database."""
-    node = lib_http.Cluster(1, 1, ["partitions=8", "databases=3"])
+    """Some families have samples only in a sharded database, or with several data centres."""
+    node = lib_http.Cluster(2, 1, ["partitions=8", "databases=3"], datacenters=2)
     node.shard(2, 2)
     node.write(1, "value", range(1))
 

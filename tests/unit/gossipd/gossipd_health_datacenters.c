@@ -1,0 +1,334 @@
+/* What health says about data centres. There are three of three nodes, and this node is the first of dc1. */
+#include <stdarg.h>
+#include <stddef.h>
+#include <stdint.h>
+
+#include <setjmp.h>
+
+#include <cmocka.h>
+
+#include "gossipd/health/admin_health_datacenters.h"
+#include "gossipd/health/admin_health_groups.h"
+#include "gossipd/health/placement_summary.h"
+#include "shm/worker_seg.h"
+
+#include <string.h>
+
+enum { SITES = 3, EACH = 3, NODES = SITES * EACH, Q_BITS = 3, DB = 1 };
+
+static struct health h;
+static struct report reports[NODES];
+static struct worker_body worker;
+static char text[STATUS_TEXT];
+
+/* The first voter leads. */
+static void place(struct ring_placement placement)
+{
+    uint16_t members[LIMIT_REPLICAS + LIMIT_DATACENTERS];
+    struct group_status s = {.state = GROUP_FOLLOWER, .era = 1, .written = true};
+
+    h.view.placement[DB] = placement;
+    uint32_t voters = group_place(&h.view, &h.index, group_of(DB), members);
+
+    s.member_count =
+        voters + group_place_learners(&h.view, &h.index, group_of(DB), members + voters);
+    s.leader = h.view.members[members[0]].id;
+    for (uint32_t i = 0; i < s.member_count; i++)
+        s.members[i] = (struct group_member_status){
+            .node = h.view.members[members[i]].id, .voter = i + 1, .learner = i >= voters};
+    for (unsigned i = 0; i < NODES; i++)
+        reports[i].replicas[DB] = (struct group_status){0};
+    for (uint32_t i = 0; i < s.member_count; i++) {
+        s.voter = i + 1;
+        s.state = i == 0 ? GROUP_LEADER : GROUP_FOLLOWER;
+        s.serving = i == 0;
+        reports[members[i]].replicas[DB] = s;
+    }
+}
+
+static int three_datacenters(void **state)
+{
+    struct ring_view *v = &h.view;
+
+    (void)state;
+    memset(&h, 0, sizeof h);
+    memset(&worker, 0, sizeof worker);
+    memset(reports, 0, sizeof reports);
+    *v = (struct ring_view){.epoch = 1,
+                            .q_bits = Q_BITS,
+                            .n = EACH,
+                            .member_count = EACH,
+                            .remote_count = NODES - EACH,
+                            .remote_datacenters = SITES - 1,
+                            .groups = {.founding = 1, .databases = DB + 1}};
+    for (uint8_t site = 0; site < SITES; site++) {
+        struct ring_datacenter *d = &v->datacenters[site];
+
+        *d = (struct ring_datacenter){.id = site + 1,
+                                      .state = DATACENTER_ACTIVE,
+                                      .n = EACH,
+                                      .first = site * EACH,
+                                      .count = EACH,
+                                      .epoch = 1};
+        snprintf(d->name, sizeof d->name, "dc%u", site + 1);
+        for (uint32_t p = 0; p < 1u << Q_BITS; p++) {
+            d->owner[p] = d->next[p] = (uint16_t)(d->first + p % EACH);
+            v->owner[p] = v->next[p] = p % EACH;
+        }
+    }
+    for (uint8_t i = 0; i < NODES; i++) {
+        v->members[i] = (struct member){.id = {{i + 1}}, .site = i / EACH, .workers = 1};
+        snprintf(v->members[i].name, LIMIT_NAME, "node%u", i + 1);
+        h.report[i] = h.group_report[i] = &reports[i];
+    }
+    ring_index_build(v, v->n, &h.index);
+    place((struct ring_placement){0});
+    return 0;
+}
+
+static void stop(unsigned member)
+{
+    h.view.members[member].state = MEMBER_FAULTY;
+    h.report[member] = h.group_report[member] = NULL;
+}
+
+/* Only the links have noticed yet. */
+static void cut(unsigned site)
+{
+    for (unsigned i = site * EACH; i < (site + 1) * EACH; i++) {
+        worker.peers[i].unreachable = 1;
+        h.report[i] = h.group_report[i] = NULL;
+    }
+}
+
+static void assert_health(enum health_verdict verdict, bool safe, const char *words)
+{
+    static struct report_poll poll;
+    const struct datacenter_sources from = {.view = &h.view, .workers = {&worker}};
+    struct datacenter_stats stats[LIMIT_DATACENTERS];
+    FILE *out = fmemopen(text, sizeof text - 1, "w");
+
+    datacenter_stats_read(&from, stats);
+    for (uint8_t site = 1; site < SITES; site++) {
+        reports[0].datacenters[site].cut_off = stats[site].cut_off;
+        reports[0].datacenters[site].suspends_tombstones = stats[site].suspends_tombstones;
+    }
+    h.own = reports[0];
+    h.members = h.members_up = EACH;
+    h.verdict = HEALTH_OK;
+    h.count = 0;
+    h.safe_to_stop = true;
+    h.failing = (struct group_mask){0};
+    admin_health_datacenters_sum(&h, stats);
+    admin_health_datacenters_check_own(&h);
+    admin_health_datacenters_check_others(&h);
+    admin_health_groups_prepare(&h);
+    if (health_is_joined(&h))
+        admin_health_groups_check(NULL, &poll, &h);
+    admin_health_print(&h, out);
+    fclose(out);
+    if (h.verdict != verdict || h.safe_to_stop != safe || strstr(text, words) == NULL)
+        fail_msg("wanted '%s' in: %s(safe to stop: %d)", words, text, h.safe_to_stop);
+}
+
+static unsigned voter_in(unsigned site)
+{
+    unsigned member = site * EACH;
+
+    while (reports[member].replicas[DB].state == GROUP_ABSENT)
+        member++;
+    return member;
+}
+
+static void a_short_lag_is_healthy_and_a_long_one_is_summed_over_the_local_nodes(void **state)
+{
+    (void)state;
+    reports[0].datacenters[1] = (struct datacenter_report){.lag_ms = 80, .bytes = 1024};
+    reports[2 * EACH].datacenters[1] = (struct datacenter_report){.lag_ms = 99000, .bytes = 9999};
+    assert_health(HEALTH_OK, true, "OK: 9 of 9 nodes are up in 3 data centres\n");
+    reports[1].datacenters[1] = (struct datacenter_report){.lag_ms = 12000, .bytes = 1024};
+    assert_health(HEALTH_DEGRADED, true, "dc2 lags by 12s, with a backlog of 2.0 KiB");
+    reports[2].datacenters[1].overflowed = true;
+    assert_health(HEALTH_DEGRADED, true, "anti-entropy has to carry the backlog");
+}
+
+static void a_cut_is_degraded_and_suspends_tombstone_removal(void **state)
+{
+    (void)state;
+    place((struct ring_placement){.replicas_in = 2});
+    assert_health(HEALTH_OK, true, "");
+    assert_int_equal(placement_summary_state(&h, DB), PLACEMENT_REACHED);
+    cut(1);
+    h.wall_ms = 70000;
+    reports[1].datacenters[1].sync_age_ms = 10000;
+    assert_health(HEALTH_DEGRADED, true,
+                  "DEGRADED: data centre dc2 is cut off\n"
+                  "note: tombstone removal is suspended since 1970-01-01 00:01:00 UTC");
+    assert_int_equal(h.groups_failing, 0);
+}
+
+static void a_database_whose_home_is_cut_off_is_unavailable_but_the_node_is_not(void **state)
+{
+    (void)state;
+    for (uint8_t learner = 0; learner <= 1; learner++) {
+        place((struct ring_placement){.home = 1, .replicas_in = learner});
+        cut(1);
+        assert_health(HEALTH_DEGRADED, true,
+                      "database 1 is unavailable from here, because its home dc2 is cut off\n");
+        assert_int_equal(h.groups_failing, 1u << DB);
+        assert_string_equal(admin_group_state_text(&h.groups[DB]), "cut off");
+    }
+}
+
+static void a_linearizable_database_0_whose_home_is_cut_off_makes_the_node_unavailable(void **state)
+{
+    (void)state;
+    h.view.groups.db0_linearizable = true;
+    h.view.placement[0].home = 1;
+    cut(1);
+    assert_health(HEALTH_UNAVAILABLE, true, "database 0 is unavailable from here");
+    assert_null(strstr(text, "tombstone"));
+}
+
+static void a_remote_home_without_a_majority_is_degraded(void **state)
+{
+    (void)state;
+    place((struct ring_placement){.home = 1});
+    stop(EACH);
+    stop(EACH + 1);
+    assert_health(HEALTH_DEGRADED, true,
+                  "node4 and node5 in dc2 are down; database 1 has no majority\n");
+}
+
+static void a_local_voter_may_stop_only_while_the_majority_can_spare_it(void **state)
+{
+    (void)state;
+    place((struct ring_placement){.survive = RING_SURVIVE_DATACENTER});
+    stop(voter_in(1));
+    assert_health(HEALTH_DEGRADED, true, "in dc2 is down");
+    cut(1);
+    assert_health(HEALTH_DEGRADED, false, "database 1 needs every voter in this data centre");
+    assert_int_equal(h.groups_failing, 0);
+    cut(2);
+    assert_health(HEALTH_DEGRADED, true, "because too many of its voters are cut off");
+}
+
+static void a_database_that_may_still_be_beyond_a_cut_is_not_called_lost(void **state)
+{
+    (void)state;
+    place((struct ring_placement){.home = 1});
+    h.view.placement[DB].home = 0;
+    assert_health(HEALTH_DEGRADED, false, "still adding a voter");
+    assert_int_equal(placement_summary_state(&h, DB), PLACEMENT_MOVING);
+    cut(1);
+    assert_health(HEALTH_DEGRADED, true, "database 1 is unavailable from here");
+    assert_false(h.groups[DB].stuck);
+    assert_int_equal(placement_summary_state(&h, DB), PLACEMENT_UNKNOWN);
+}
+
+static void two_active_datacenters_cannot_fail_over(void **state)
+{
+    (void)state;
+    h.view.datacenters[2].state = DATACENTER_JOINING;
+    place((struct ring_placement){.survive = RING_SURVIVE_DATACENTER});
+    reports[NODES - 1].vnodes = reports[NODES - 2].vnodes = 8;
+    reports[NODES - 1].vnodes_done = 3;
+    assert_health(HEALTH_DEGRADED, false, "dc3 is joining (3 of 16 replicas are in sync)");
+    assert_non_null(strstr(text, "note: database 1 cannot fail over"));
+}
+
+static void a_datacenter_that_does_not_serve_says_why(void **state)
+{
+    static const char *const reasons[] = {[DATACENTER_WAITING] =
+                                              "clockwise cluster join-datacenter dc1",
+                                          [DATACENTER_JOINING] = "dc1 is joining",
+                                          [DATACENTER_LEAVING] = "dc1 is leaving",
+                                          [DATACENTER_DRAINING] = "dc1 is leaving",
+                                          [DATACENTER_LEFT] = "dc1 has left",
+                                          [DATACENTER_REMOVED] = "dc1 was removed"};
+
+    (void)state;
+    place((struct ring_placement){.home = 1});
+    for (uint8_t s = DATACENTER_WAITING; s <= DATACENTER_REMOVED; s++) {
+        h.view.datacenters[0].state = s;
+        if (reasons[s] != NULL)
+            assert_health(HEALTH_UNAVAILABLE, s >= DATACENTER_LEFT, reasons[s]);
+    }
+}
+
+static void only_a_datacenter_that_was_never_listed_waits_to_be_joined(void **state)
+{
+    static const struct {
+        const char *datacenter;
+        uint64_t id;
+        uint8_t state;
+    } nodes[] = {{"dc1", 1, MEMBER_ALIVE}, {"new", 7, MEMBER_FAULTY}, {"new", 7, MEMBER_ALIVE},
+                 {"new", 0, MEMBER_ALIVE}, {"gone", 2, MEMBER_ALIVE}, {"gone", 0, MEMBER_ALIVE},
+                 {"dc1", 0, MEMBER_ALIVE}, {"dead", 8, MEMBER_FAULTY}};
+    static struct member_row rows[sizeof nodes / sizeof *nodes];
+    static struct membership m = {
+        .row = rows,
+        .count = sizeof rows / sizeof *rows,
+        .datacenters.list = {.count = 1,
+                             .entry = {{.id = 2, .state = DATACENTER_REMOVED, .name = "gone"}}}};
+
+    (void)state;
+    for (uint16_t i = 0; i < m.count; i++) {
+        rows[i].m.state = nodes[i].state;
+        rows[i].told = (struct member_told){.datacenter = nodes[i].id, .added = true};
+        snprintf(rows[i].m.datacenter, LIMIT_NAME, "%s", nodes[i].datacenter);
+    }
+    admin_health_datacenters_check_waiting(&m, &h);
+    assert_int_equal(h.waiting_count, 1);
+    assert_true(h.waiting[0].nodes == 3 && h.waiting[0].nodes_up == 2);
+    assert_non_null(strstr(h.finding[0].text, "join-datacenter new"));
+}
+
+static void a_report_is_translated_into_the_view_of_its_receiver(void **state)
+{
+    static struct ring_view theirs;
+    struct datacenter_report sent[LIMIT_DATACENTERS] = {
+        [1] = {.lag_ms = 5, .overflowed = true}, [2] = {.bytes = 7}};
+    struct datacenter_report got[LIMIT_DATACENTERS] = {{0}};
+    /* Its second local member, the third of dc3 and the first of dc1. */
+    uint8_t bits[MEMBER_BITS] = {1 << 1 | 1 << 5 | 1 << 6}, mine[MEMBER_BITS] = {0};
+    uint8_t bytes[DATACENTER_REPORT_BYTES];
+
+    (void)state;
+    theirs = h.view;
+    for (uint8_t site = 0; site < SITES; site++)
+        theirs.datacenters[site].id = (site + 1) % SITES + 1;
+    struct slice entries = slice_of(bytes, datacenter_report_encode(&theirs, sent, bits, bytes));
+
+    datacenter_report_decode(&h.view, entries, got, mine);
+    assert_true(datacenter_report_take_bits(&h.view, 1, 1, slice_of(bits, sizeof bits), mine));
+    assert_true(got[2].lag_ms == 5 && got[2].overflowed && got[0].bytes == 7);
+    assert_int_equal(mine[0] | mine[1] << 8, 1 << 0 | 1 << 4 | 1 << 8);
+
+    memset(mine, 0, sizeof mine);
+    h.view.datacenters[2].epoch++;
+    entries.len--;
+    datacenter_report_decode(&h.view, entries, got, mine);
+    assert_int_equal(mine[0] | mine[1], 0);
+}
+
+#define TEST(name) cmocka_unit_test_setup(name, three_datacenters)
+
+int main(void)
+{
+    const struct CMUnitTest tests[] = {
+        TEST(a_short_lag_is_healthy_and_a_long_one_is_summed_over_the_local_nodes),
+        TEST(a_cut_is_degraded_and_suspends_tombstone_removal),
+        TEST(a_database_whose_home_is_cut_off_is_unavailable_but_the_node_is_not),
+        TEST(a_linearizable_database_0_whose_home_is_cut_off_makes_the_node_unavailable),
+        TEST(a_remote_home_without_a_majority_is_degraded),
+        TEST(a_local_voter_may_stop_only_while_the_majority_can_spare_it),
+        TEST(a_database_that_may_still_be_beyond_a_cut_is_not_called_lost),
+        TEST(two_active_datacenters_cannot_fail_over),
+        TEST(a_datacenter_that_does_not_serve_says_why),
+        TEST(only_a_datacenter_that_was_never_listed_waits_to_be_joined),
+        TEST(a_report_is_translated_into_the_view_of_its_receiver),
+    };
+
+    return cmocka_run_group_tests(tests, NULL, NULL);
+}
