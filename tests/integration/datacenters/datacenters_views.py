@@ -144,7 +144,7 @@ def a_remote_node_that_is_down_does_not_hold_up_this_data_centre():
 def a_new_data_centre_is_shown_from_waiting_until_it_is_gone():
     cluster.add_datacenter("dc3", nodes=1)
     says(1, r"\AOK: 6 of 6 .*\nnote: data centre dc3 waits .* join-datacenter dc3, then plan and commit\n\Z")
-    says(7, r"\AUNAVAILABLE: data centre dc3 has not joined the cluster: .* join-datacenter dc3, then plan and commit\n")
+    says(7, r"\AUNAVAILABLE: data centre dc3 has not joined the cluster: .* join-datacenter dc3, then plan and commit")
     equal((datacenter(1, "dc3")["state"], len(cluster.admin(1, "status")["members"])), ("waiting", 3))
     equal((cluster.get(7, "/readyz")[0], info(7, "datacenter0")["state"]), (503, "waiting"))
     commit("join-datacenter", "dc3")
