@@ -9,6 +9,10 @@
  * suspicion checks it at once (a few members, in large clusters), which brings confirmations in a
  * second where the member is dead, and brings it the accusation to refute where it is not.
  *
+ * The round, the relays and the confirmations of a local member are local too. Members of other data centres are probed
+ * beside the round, less often and with a longer timeout. A failure report is believed only if it comes from this data
+ * centre, or from that of the member.
+ *
  * News about a member is ordered by its incarnation, which only the member itself raises; at equal
  * incarnations left > faulty > suspect > alive. An incarnation starts from the wall clock of the
  * process's start, so a restarted process overrides what was said of the one before.
@@ -78,11 +82,11 @@ struct member_conf {
 
 /* What a node's last DIGEST said about data centres. All zero if its own has no name. */
 struct member_told {
-    uint64_t datacenter;   /* the ID of its ring's */
-    uint64_t list;         /* datacenter_list_digest() */
-    uint64_t seeds;        /* a hash of its seeds, while it has no ring */
-    uint64_t at_us;        /* when it arrived */
-    uint32_t done;         /* the generation and state of its data centre in which it has done its part */
+    uint64_t datacenter; /* the ID of its ring's */
+    uint64_t list;       /* datacenter_list_digest() */
+    uint64_t seeds;      /* a hash of its seeds, while it has no ring */
+    uint64_t at_us;      /* when it arrived */
+    uint32_t done; /* the generation and state of its data centre in which it has done its part */
     uint32_t unshipped_ms; /* the age of its oldest write that another data centre lacks */
     uint8_t q_bits;
     bool added; /* see struct member_site */
@@ -145,7 +149,8 @@ static inline bool member_founding_is_known(const struct member_founding *f)
 struct member_site {
     uint64_t id; /* 0: it has no name */
     char name[LIMIT_NAME];
-    bool added; /* it is not the cluster's first, so it founds no groups and serves only once it is listed */
+    bool
+        added; /* it is not the cluster's first, so it founds no groups and serves only once it is listed */
 };
 
 struct member_ring {
@@ -263,12 +268,15 @@ struct membership {
     uint64_t promised_us;                  /* when member_step() asked to be called; 0: never yet */
     uint64_t refused_us, refused_since_us; /* last and first of a series of refusals */
 
-    /* The probe under way. */
-    bool probing, indirect;
-    uint8_t probe_asked, probe_nacks; /* relays asked, and how many of them are there */
-    struct node_id probe_id;
-    uint64_t probe_sequence, probe_sent_us, probe_indirect_us, probe_end_us;
-    uint64_t probe_forgiven_us; /* time added for pauses of our own */
+    /* The probes in flight: [0] within this data centre, [1] to another. */
+    struct member_probe {
+        enum { MEMBER_PROBE_IDLE, MEMBER_PROBE_DIRECT, MEMBER_PROBE_INDIRECT } stage;
+        uint8_t asked, nacks; /* relays asked, and how many of them are there */
+        struct node_id id;
+        uint64_t sequence, sent_us, indirect_us, end_us;
+        uint64_t forgiven_us; /* time added for pauses of our own */
+    } probe[2];
+    uint32_t ticks;
 
     /* Probes made for others: answers are passed on. */
     struct member_relay {
@@ -311,10 +319,10 @@ struct membership {
     uint64_t sync_steps[LIMIT_MEMBERS / 64]; /* members of the ring whose steps differ, by bit */
     bool sync_ring;                          /* our ring differs from theirs */
     bool sync_older;                         /* it is older */
-    bool sync_datacenters; /* the list of data centres, or one of their rings, differs */
-    bool sync_staged;                        /* our staged changes are newer */
-    struct node_id sync_sender;              /* whose packet it was */
-    bool stream_asked;                       /* it was a probe */
+    bool sync_datacenters;      /* the list of data centres, or one of their rings, differs */
+    bool sync_staged;           /* our staged changes are newer */
+    struct node_id sync_sender; /* whose packet it was */
+    bool stream_asked;          /* it was a probe */
     uint64_t stream_sequence;
     uint32_t sync_round;
 

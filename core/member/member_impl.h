@@ -6,6 +6,12 @@
 
 #define MEMBER_HEALTH_WORST 8 /* Lifeguard's bound of the local health multiplier */
 
+/* How long a member of another data centre may take to answer a probe. */
+static inline uint64_t member_remote_timeout_us(const struct membership *m)
+{
+    return m->conf.probe_timeout_us > 2000000 ? m->conf.probe_timeout_us : 2000000;
+}
+
 /* member_index.c */
 void member_index_init(struct membership *m, void *memory, uint32_t rows);
 /* Enter a row under its id, name and place; take it out before any of these change. */
@@ -72,6 +78,10 @@ void member_check(struct membership *m, struct member_row *row, uint64_t now_us)
 void member_check_ack(struct membership *m, uint64_t sequence, uint64_t now_us);
 /* What is due of checks and suspicions; returns when to come again. */
 uint64_t member_suspect_step(struct membership *m, uint64_t now_us);
+/* Is this a failure report from a data centre that is neither this node's nor the member's own? A local member is then sent
+ * the report, so that it can refute it. */
+bool member_screen_report(struct membership *m, const struct node_id *sender,
+                          const struct member *news);
 /* Speak up against what is said of this node: its incarnation becomes higher than `above`. */
 void member_refute(struct membership *m, uint64_t above);
 

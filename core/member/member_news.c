@@ -65,7 +65,7 @@ struct gossip member_news_of(const struct membership *all, const struct member_r
                    .by = accuser_of(all, row),
                    .repair_port = m->repair_port,
                    .sentinel_port = m->sentinel_port,
- .datacenter = slice_str(m->datacenter)},
+                   .datacenter = slice_str(m->datacenter)},
     };
 }
 
@@ -142,7 +142,8 @@ static struct member_row *take_place(struct membership *m, struct member_row *pl
 static bool has_precedence(const struct membership *m, const struct member *news,
                            const struct member_row *named)
 {
-    bool news_owns = member_in_any_ring(m, &news->id), named_owns = member_in_any_ring(m, &named->m.id);
+    bool news_owns = member_in_any_ring(m, &news->id),
+         named_owns = member_in_any_ring(m, &named->m.id);
 
     if (news_owns != named_owns)
         return news_owns;
@@ -297,7 +298,8 @@ static void take_newer_news(struct membership *m, struct member_row *row, const 
 {
     bool moved = !member_same_place(&row->m, news) || strcmp(row->m.name, news->name) != 0 ||
                  row->m.workers != news->workers || row->m.peer_port != news->peer_port ||
-                 row->m.sentinel_port != news->sentinel_port || strcmp(row->m.datacenter, news->datacenter) != 0;
+                 row->m.sentinel_port != news->sentinel_port ||
+                 strcmp(row->m.datacenter, news->datacenter) != 0;
     bool upgraded =
         row->m.protocol != news->protocol || row->m.protocol_oldest != news->protocol_oldest;
     bool newer = news->incarnation > row->m.incarnation;
@@ -376,13 +378,20 @@ int member_take_news(struct membership *m, const struct node_id *sender,
     }
     if (node_id_equal(sender, &news.id))
         m->split.sender = news;
+    if (member_screen_report(m, sender, &news))
+        news.state = MEMBER_ALIVE;
     if (g->by.len == NODE_ID_BYTES)
         memcpy(accuser.b, g->by.data, NODE_ID_BYTES);
     uint16_t by = member_number(m, member_find(m, &accuser));
     bool direct = node_id_equal(&accuser, sender);
     struct member_row *row = member_find(m, &news.id);
     if (row == &m->row[0]) {
+        uint32_t health = m->health;
+
         take_own_news(m, sender, from, &news);
+        /* An accusation from another data centre does not show that this node is slow. */
+        if (by != MEMBER_NO_ROW && member_is_remote(m, &m->row[by]) && !COORD_BUG(CUT_SLOWS_PROBES))
+            m->health = health;
     } else if (!is_compatible(m, &news)) {
         take_incompatible(m, sender, from, &news, now_us);
         return 0;

@@ -2,6 +2,7 @@
 #include "base/check.h"
 #include "base/err.h"
 #include "base/number.h"
+#include "core/member/member_datacenter.h"
 #include "core/member/member_impl.h"
 #include "core/planted.h"
 
@@ -12,6 +13,9 @@
 #define NEWS_IN_PACKET  24
 #define SYNC_EVERY      10 /* intervals between full exchanges with a random member */
 #define PROBE_CHOICE    8  /* of so many next in the round the one least heard of is probed */
+#define REMOTE_EVERY    2  /* intervals between probes of other data centres */
+#define RETURN_TICKS    3  /* intervals for which a remote member counts as just returned */
+#define RETURN_POKES    8  /* faulty remote members that are then tried in each interval */
 
 /* ---- packets ---- */
 
@@ -38,6 +42,8 @@ void member_send(struct membership *m, const struct member_endpoint *to, const s
         list[count++] = member_news_of(m, news[i]);
     }
     unsigned sent = m->host.send(m->host.arg, to->address, to->port, list, must, count);
+    if (about != NULL && member_is_remote(m, about))
+        return; /* during a cut, these packets would use up the transmissions of local updates */
     for (unsigned i = must; i < sent && i < count; i++)
         member_spread_less(m, news[i - must]);
 }
@@ -91,7 +97,11 @@ int member_take_probe(struct membership *m, const struct member_endpoint *from,
         m->stream_sequence = g->sequence;
         return 0;
     }
-    member_send(m, from, &ack, NULL);
+    /* After a cut each side holds the other for faulty, and one exchange lets both refute that. */
+    const struct member_row *asker = member_find_place(m, from->address, from->port);
+    bool accused = asker != NULL && asker->m.state != MEMBER_ALIVE && member_is_remote(m, asker);
+
+    member_send(m, from, &ack, accused ? asker : NULL);
     return 0;
 }
 
@@ -106,16 +116,32 @@ int member_take_probe_for(struct membership *m, const struct member_endpoint *fr
     struct member_row *row = member_find(m, &target);
     if (row == NULL || row == &m->row[0])
         return 0;
+    uint64_t wait_us =
+        member_is_remote(m, row) ? member_remote_timeout_us(m) : m->conf.probe_interval_us;
     struct member_relay *relay = &m->relay[m->relay_next++ % MEMBER_RELAYS];
     *relay = (struct member_relay){.sequence = ++m->sequence,
                                    .asked_sequence = g->sequence,
-                                   .until_us = now_us + m->conf.probe_interval_us,
+                                   .until_us = now_us + wait_us,
                                    .nack_us = now_us + m->conf.probe_timeout_us,
                                    .asker = *from};
     struct gossip probe = member_probe_message(relay->sequence, &target);
     struct member_endpoint to = member_endpoint_of(&row->m);
     member_send(m, &to, &probe, row);
     return 0;
+}
+
+static bool is_local(const struct membership *m, const struct member_probe *p)
+{
+    return p == &m->probe[0];
+}
+
+/* NULL if no such probe is in flight. */
+static struct member_probe *find_probe(struct membership *m, uint64_t sequence)
+{
+    for (struct member_probe *p = m->probe; p < m->probe + 2; p++)
+        if (p->stage != MEMBER_PROBE_IDLE && p->sequence == sequence)
+            return p;
+    return NULL;
 }
 
 void member_take_ack(struct membership *m, const struct node_id *sender, const struct gossip_ACK *g,
@@ -133,23 +159,26 @@ void member_take_ack(struct membership *m, const struct node_id *sender, const s
         return;
     }
     member_check_ack(m, g->sequence, now_us);
-    if (!m->probing || g->sequence != m->probe_sequence)
+    struct member_probe *p = find_probe(m, g->sequence);
+
+    if (p == NULL)
         return;
-    struct member_row *row = member_find(m, &m->probe_id);
-    m->probing = false;
+    struct member_row *row = member_find(m, &p->id);
+    p->stage = MEMBER_PROBE_IDLE;
     m->counts[MEMBER_COUNT_acks]++;
-    if (m->health > 0)
+    if (m->health > 0 && is_local(m, p))
         m->health--;
-    if (row != NULL && node_id_equal(sender, &m->probe_id)) {
-        row->rtt_us = (uint32_t)(now_us - m->probe_sent_us);
-    }
+    if (row != NULL && node_id_equal(sender, &p->id))
+        row->rtt_us = (uint32_t)(now_us - p->sent_us);
 }
 
 /* The one that we asked to probe for us is there, whatever became of the other. */
 void member_take_nack(struct membership *m, const struct gossip_NACK *g)
 {
-    if (m->probing && g->sequence == m->probe_sequence && m->probe_nacks < m->probe_asked)
-        m->probe_nacks++;
+    struct member_probe *p = find_probe(m, g->sequence);
+
+    if (p != NULL && p->nacks < p->asked)
+        p->nacks++;
 }
 
 /* Askers learn that their question came through although there is no answer yet. */
@@ -195,13 +224,20 @@ void member_enter_round(struct membership *m, uint16_t row)
     m->order[at] = row;
 }
 
-/* Go on in the round, past those that are not probed in turn: faulty ones, see poke(). */
+static bool is_in_round(const struct membership *m, const struct member_row *row)
+{
+    return !member_is_remote(m, row) || COORD_BUG(REMOTE_IN_ROUND);
+}
+
+/* Go on in the round, past those that are not probed in turn: remote ones, and faulty ones (see poke()). */
 static void advance(struct membership *m)
 {
     for (uint16_t k = 0; k < m->order_count; k++) {
         if (m->order_next == m->order_count)
             shuffle(m);
-        if (m->row[m->order[m->order_next]].m.state < MEMBER_FAULTY)
+        const struct member_row *row = &m->row[m->order[m->order_next]];
+
+        if (row->m.state < MEMBER_FAULTY && is_in_round(m, row))
             return;
         m->order_next++;
     }
@@ -216,10 +252,13 @@ static struct member_row *next_to_probe(struct membership *m)
     uint16_t best = MEMBER_NO_ROW;
 
     advance(m);
-    for (uint16_t k = 0; k < m->order_count && k < PROBE_CHOICE; k++) {
+    for (uint16_t k = 0, seen = 0; k < m->order_count && seen < PROBE_CHOICE; k++) {
         uint16_t at = (uint16_t)((m->order_next + k) % m->order_count);
         const struct member_row *row = &m->row[m->order[at]];
 
+        if (!is_in_round(m, row))
+            continue;
+        seen++;
         if (row->m.state < MEMBER_FAULTY &&
             (best == MEMBER_NO_ROW || row->heard_us < m->row[m->order[best]].heard_us))
             best = at;
@@ -234,81 +273,170 @@ static struct member_row *next_to_probe(struct membership *m)
     return &m->row[row];
 }
 
-static void begin_probe(struct membership *m, struct member_row *row, uint64_t now_us)
+/* Its own data centre watches a remote member. These probes find cuts and carry the gossip between data centres, so they
+ * need no round. */
+static struct member_row *next_remote(struct membership *m)
 {
-    m->probing = true;
-    m->indirect = false;
-    m->probe_forgiven_us = 0;
-    m->probe_asked = m->probe_nacks = 0;
-    m->probe_id = row->m.id;
-    m->probe_sequence = ++m->sequence;
-    m->probe_sent_us = now_us;
-    m->probe_indirect_us = now_us + m->conf.probe_timeout_us * (1 + m->health);
-    m->probe_end_us = now_us + PROBE_ROUNDS * m->conf.probe_timeout_us * (1 + m->health);
+    struct member_row *best = NULL;
+
+    if (member_own_datacenter(m)[0] == 0)
+        return NULL;
+    uint16_t start = (uint16_t)rand_below(&m->rand, m->count);
+
+    for (uint16_t k = 0, seen = 0; k < m->count && seen < PROBE_CHOICE; k++) {
+        struct member_row *row = &m->row[(start + k) % m->count];
+
+        if (row->m.state != MEMBER_ALIVE || !member_is_remote(m, row))
+            continue;
+        seen++;
+        if (best == NULL || row->heard_us < best->heard_us)
+            best = row;
+    }
+    return best;
+}
+
+static void begin_probe(struct membership *m, struct member_probe *p, struct member_row *row,
+                        uint64_t now_us)
+{
+    uint64_t timeout_us = is_local(m, p) || COORD_BUG(REMOTE_TIMEOUT_SHORT)
+                              ? m->conf.probe_timeout_us * (1 + m->health)
+                              : member_remote_timeout_us(m);
+
+    ASSERT(p->stage == MEMBER_PROBE_IDLE);
+    if (row == NULL)
+        return;
+    *p = (struct member_probe){.stage = MEMBER_PROBE_DIRECT,
+                               .id = row->m.id,
+                               .sequence = ++m->sequence,
+                               .sent_us = now_us,
+                               .indirect_us = now_us + timeout_us,
+                               .end_us = now_us + PROBE_ROUNDS * timeout_us};
     m->counts[MEMBER_COUNT_probes]++;
-    struct gossip probe = member_probe_message(m->probe_sequence, &row->m.id);
+    struct gossip probe = member_probe_message(p->sequence, &row->m.id);
     struct member_endpoint to = member_endpoint_of(&row->m);
     member_send(m, &to, &probe, row);
 }
 
-/* Through others, and by a stream: perhaps it is datagrams that do not get through. */
-static void probe_indirectly(struct membership *m)
+/* A relay is in this data centre or in the target's. One in a third would hide a cut between the two. */
+static bool may_relay(const struct membership *m, const struct member_row *row,
+                      const struct member_row *target)
 {
-    struct gossip ask = {.kind = GOSSIP_PROBE_FOR,
-                         .u.PROBE_FOR = {.sequence = m->probe_sequence,
-                                         .target = slice_of(m->probe_id.b, NODE_ID_BYTES)}};
+    return row->m.state == MEMBER_ALIVE && row != target &&
+           (!member_is_remote(m, row) || COORD_BUG(REMOTE_RELAYS) ||
+            (target != NULL && strcmp(row->m.datacenter, target->m.datacenter) == 0));
+}
 
-    struct member_row *target = member_find(m, &m->probe_id);
+/* Through others, and by a stream: perhaps it is datagrams that do not get through. */
+static void probe_indirectly(struct membership *m, struct member_probe *p)
+{
+    struct gossip ask = {
+        .kind = GOSSIP_PROBE_FOR,
+        .u.PROBE_FOR = {.sequence = p->sequence, .target = slice_of(p->id.b, NODE_ID_BYTES)}};
 
-    m->indirect = true;
+    struct member_row *target = member_find(m, &p->id);
+
+    p->stage = MEMBER_PROBE_INDIRECT;
     if (COORD_BUG(NOBODY_HELPS))
         return;
     if (target != NULL) {
-        struct gossip probe = member_probe_message(m->probe_sequence, &m->probe_id);
+        struct gossip probe = member_probe_message(p->sequence, &p->id);
 
         member_send_stream(m, target, &probe);
     }
     if (m->count < 3)
         return;
     uint16_t start = (uint16_t)(1 + rand_below(&m->rand, m->count - 1u));
-    for (uint16_t k = 0; k + 1 < m->count && m->probe_asked < INDIRECT_PROBES; k++) {
+    for (uint16_t k = 0; k + 1 < m->count && p->asked < INDIRECT_PROBES; k++) {
         uint16_t i = (uint16_t)(1 + (start - 1 + k) % (m->count - 1));
         struct member_row *row = &m->row[i];
 
-        if (row->m.state != MEMBER_ALIVE || node_id_equal(&row->m.id, &m->probe_id))
+        if (!may_relay(m, row, target))
             continue;
         struct member_endpoint to = member_endpoint_of(&row->m);
         member_send(m, &to, &ask, NULL);
         m->counts[MEMBER_COUNT_indirect_probes]++;
-        m->probe_asked++;
+        p->asked++;
     }
 }
 
-static void fail_probe(struct membership *m, uint64_t now_us)
+static void fail_probe(struct membership *m, struct member_probe *p, uint64_t now_us)
 {
-    struct member_row *row = member_find(m, &m->probe_id);
+    struct member_row *row = member_find(m, &p->id);
 
-    m->probing = false;
+    p->stage = MEMBER_PROBE_IDLE;
     m->counts[MEMBER_COUNT_probes_failed]++;
     /* Not even those whom we asked for help were there: perhaps it is us (Lifeguard §IV-A). */
-    if (m->probe_asked > 0 && m->probe_nacks == 0 && m->health < MEMBER_HEALTH_WORST)
+    if (is_local(m, p) && p->asked > 0 && p->nacks == 0 && m->health < MEMBER_HEALTH_WORST)
         m->health++;
     if (row != NULL)
         member_suspect(m, row, 0, true, now_us);
 }
 
+static void step_probe(struct membership *m, struct member_probe *p, uint64_t now_us)
+{
+    if (p->stage == MEMBER_PROBE_DIRECT && now_us >= p->indirect_us)
+        probe_indirectly(m, p);
+    if (p->stage == MEMBER_PROBE_INDIRECT && now_us >= p->end_us)
+        fail_probe(m, p, now_us);
+}
+
+static uint64_t probe_due_us(const struct member_probe *p)
+{
+    return p->stage == MEMBER_PROBE_IDLE     ? UINT64_MAX
+           : p->stage == MEMBER_PROBE_DIRECT ? p->indirect_us
+                                             : p->end_us;
+}
+
+/* ---- members that do not answer ---- */
+
+enum poked { POKED_LOCAL, POKED_REMOTE_IN_RING, POKED_REMOTE_OUTSIDE };
+
+static enum poked poked_as(const struct membership *m, const struct member_row *row)
+{
+    if (!member_is_remote(m, row))
+        return POKED_LOCAL;
+    return member_in_any_ring(m, &row->m.id) ? POKED_REMOTE_IN_RING : POKED_REMOTE_OUTSIDE;
+}
+
+static void poke_faulty(struct membership *m, enum poked kind, unsigned most)
+{
+    uint16_t start = (uint16_t)rand_below(&m->rand, m->faulty_count);
+
+    for (uint16_t k = 0; k < m->faulty_count && most > 0; k++) {
+        const struct member_row *row = &m->row[m->faulty[(start + k) % m->faulty_count]];
+
+        if (poked_as(m, row) != kind)
+            continue;
+        struct member_endpoint to = member_endpoint_of(&row->m);
+        struct gossip probe = member_probe_message(++m->sequence, NULL);
+
+        member_send(m, &to, &probe, row);
+        most--;
+    }
+}
+
+/* If one remote member has returned, a cut has probably ended. */
+static bool has_remote_returned(const struct membership *m, uint64_t now_us)
+{
+    for (const struct member_row *row = m->row + 1; row < m->row + m->count; row++)
+        if (row->m.state == MEMBER_ALIVE && member_is_remote(m, row) &&
+            now_us < row->since_us + RETURN_TICKS * m->conf.probe_interval_us)
+            return true;
+    return false;
+}
+
 /* Faulty members and unmet founders are tried once in a while. Where there is no ring yet, founders are
- * unmet until they have said what ring they know. */
-static void poke(struct membership *m)
+ * unmet until they have said what ring they know. The nodes of a lost data centre take no turn from others. */
+static void poke(struct membership *m, uint64_t now_us)
 {
     struct gossip probe;
 
-    if (m->faulty_count > 0) {
-        struct member_row *row = &m->row[m->faulty[rand_below(&m->rand, m->faulty_count)]];
-        struct member_endpoint to = member_endpoint_of(&row->m);
-
-        probe = member_probe_message(++m->sequence, NULL);
-        member_send(m, &to, &probe, row);
+    if (m->faulty_count > 0)
+        poke_faulty(m, POKED_LOCAL, 1);
+    if (m->faulty_count > 0 && member_own_datacenter(m)[0] != 0 && !COORD_BUG(CUT_NEVER_ENDS)) {
+        poke_faulty(m, POKED_REMOTE_IN_RING, has_remote_returned(m, now_us) ? RETURN_POKES : 1);
+        if (m->ticks % REMOTE_EVERY == 0)
+            poke_faulty(m, POKED_REMOTE_OUTSIDE, 1);
     }
     for (uint32_t i = 0; i < m->conf.seed_count; i++) {
         const struct member_endpoint *seed = &m->conf.seeds[i];
@@ -334,11 +462,11 @@ static void sync_sometimes(struct membership *m)
 
 uint64_t member_step(struct membership *m, uint64_t now_us)
 {
+    struct member_probe *local = &m->probe[0], *remote = &m->probe[1];
+
     member_notice_pause(m, now_us);
-    if (m->probing && !m->indirect && now_us >= m->probe_indirect_us)
-        probe_indirectly(m);
-    if (m->probing && now_us >= m->probe_end_us)
-        fail_probe(m, now_us);
+    step_probe(m, local, now_us);
+    step_probe(m, remote, now_us);
     uint64_t next = min_u64(member_suspect_step(m, now_us), send_nacks(m, now_us));
     if (now_us >= m->tick_us) {
         bool founding = m->ring.epoch == 0 || m->split.checking;
@@ -346,19 +474,16 @@ uint64_t member_step(struct membership *m, uint64_t now_us)
         m->tick_us =
             now_us + (founding ? m->conf.probe_interval_us / 10 : m->conf.probe_interval_us);
         member_split_tick(m, now_us);
-        poke(m);
+        m->ticks++;
+        poke(m, now_us);
         sync_sometimes(m);
-        if (!m->probing) {
-            struct member_row *row = next_to_probe(m);
-
-            if (row != NULL)
-                begin_probe(m, row, now_us);
-        }
+        if (local->stage == MEMBER_PROBE_IDLE)
+            begin_probe(m, local, next_to_probe(m), now_us);
+        if (remote->stage == MEMBER_PROBE_IDLE && m->ticks % REMOTE_EVERY == 0)
+            begin_probe(m, remote, next_remote(m), now_us);
     }
     member_try_founding(m);
-    next = min_u64(next, m->tick_us);
-    if (m->probing)
-        next = min_u64(next, m->indirect ? m->probe_end_us : m->probe_indirect_us);
+    next = min_u64(min_u64(next, m->tick_us), min_u64(probe_due_us(local), probe_due_us(remote)));
     m->promised_us = next;
     return next;
 }

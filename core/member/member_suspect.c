@@ -1,5 +1,7 @@
 /* Membership: suspicions, what confirms them, and what ends them. */
 #include "base/check.h"
+#include "base/number.h"
+#include "core/member/member_datacenter.h"
 #include "core/member/member_impl.h"
 #include "core/planted.h"
 
@@ -10,6 +12,26 @@
 #define CHECK_TRIES   3
 #define TOLD_AT_ONCE  3
 #define REFUTED_TO    6 /* members that hear of a refutation from the suspect itself */
+#define TOLD_REMOTE                                                                                \
+    2 /* members of other data centres that hear at once how a suspicion has ended */
+#define REMOTE_CHECKS (MEMBER_CHECKS / 2) /* the other slots stay free during a cut */
+
+struct neighbours {
+    uint32_t known, alive; /* without this node */
+};
+
+static struct neighbours count_neighbours(const struct membership *m)
+{
+    struct neighbours n = {.known = m->count - 1u, .alive = m->alive_count - 1u};
+
+    if (member_own_datacenter(m)[0] == 0 || COORD_BUG(REMOTE_CONFIRMERS))
+        return n;
+    for (const struct member_row *row = m->row + 1; row < m->row + m->count; row++) {
+        n.known -= member_is_remote(m, row);
+        n.alive -= member_is_remote(m, row) && row->m.state == MEMBER_ALIVE;
+    }
+    return n;
+}
 
 /* How long a suspicion lasts with so many confirmations out of those that can be had: from the whole
  * time to a third of it, by the logarithm (Lifeguard §IV-B). Where nobody else can confirm, half.
@@ -19,7 +41,7 @@ static uint64_t lasts(const struct membership *m, unsigned confirmations)
 {
     static const uint32_t percent[CONFIRMATIONS + 1][CONFIRMATIONS + 1] = {
         {50, 50, 50, 50}, {100, 33, 33, 33}, {100, 58, 33, 33}, {100, 67, 47, 33}};
-    uint32_t others = m->alive_count - 1u; /* neither this node nor the suspect */
+    uint32_t others = count_neighbours(m).alive; /* neither this node nor the suspect */
 
     if (others > CONFIRMATIONS)
         others = CONFIRMATIONS;
@@ -30,22 +52,56 @@ static uint64_t lasts(const struct membership *m, unsigned confirmations)
     return m->conf.suspicion_us * percent[others][confirmations] / 100;
 }
 
-/* Tell a few members at once what is now known of this one. */
+/* Confirmations do not shorten the suspicion of a remote member: they all crossed the same network. */
+static uint64_t lasts_for(const struct membership *m, const struct member_row *row)
+{
+    if (member_is_remote(m, row) && !COORD_BUG(REMOTE_TIMEOUT_SHORT))
+        return max_u64(m->conf.suspicion_us, 2 * member_remote_timeout_us(m));
+    return lasts(m, row->confirmers - 1u);
+}
+
+/* Tell a few members at once what is now known of this one. Other data centres hear only of this one's members. */
 static void tell_some(struct membership *m, const struct member_row *row, unsigned most)
 {
     uint16_t start = (uint16_t)rand_below(&m->rand, m->count);
-    unsigned told = 0;
+    bool travels = member_own_datacenter(m)[0] != 0 && !member_is_remote(m, row) &&
+                   row->m.state != MEMBER_SUSPECT;
+    unsigned local = most, remote = travels ? TOLD_REMOTE : 0;
 
-    for (uint16_t k = 0; k < m->count && told < most; k++) {
+    for (uint16_t k = 0; k < m->count && local + remote > 0; k++) {
         const struct member_row *to = &m->row[(start + k) % m->count];
-        struct gossip news = member_news_of(m, row);
+        unsigned *left = member_is_remote(m, to) ? &remote : &local;
 
-        if (to == &m->row[0] || to == row || to->m.state != MEMBER_ALIVE)
+        if (*left == 0 || to == &m->row[0] || to == row || to->m.state != MEMBER_ALIVE)
             continue;
+        struct gossip news = member_news_of(m, row);
         struct member_endpoint at = member_endpoint_of(&to->m);
         member_send(m, &at, &news, NULL);
-        told++;
+        --*left;
     }
+}
+
+/* A data centre that was cut off holds all others for faulty. Its reports would take healthy nodes down when the cut ends. */
+bool member_screen_report(struct membership *m, const struct node_id *sender,
+                          const struct member *news)
+{
+    const struct member_row *from = member_find(m, sender), *row = member_find(m, &news->id);
+
+    if ((news->state != MEMBER_SUSPECT && news->state != MEMBER_FAULTY) || from == NULL ||
+        !member_is_remote(m, from) || strcmp(from->m.datacenter, news->datacenter) == 0 ||
+        row == &m->row[0] || COORD_BUG(REMOTE_REPORT_BELIEVED))
+        return false;
+    if (row != NULL && !member_is_remote(m, row) && row->m.state == MEMBER_ALIVE &&
+        news->incarnation >= row->m.incarnation && !COORD_BUG(REMOTE_REPORT_DROPPED)) {
+        struct gossip report = member_news_of(m, row);
+        struct member_endpoint to = member_endpoint_of(&row->m);
+
+        report.u.NEWS.state = news->state;
+        report.u.NEWS.incarnation = news->incarnation;
+        report.u.NEWS.by = slice_of(sender->b, NODE_ID_BYTES);
+        member_send(m, &to, &report, NULL);
+    }
+    return true;
 }
 
 void member_refute(struct membership *m, uint64_t above)
@@ -72,7 +128,9 @@ static void send_check(struct membership *m, struct member_check *c, const struc
     struct gossip probe = member_probe_message(c->sequence, &row->m.id);
     struct member_endpoint to = member_endpoint_of(&row->m);
 
-    c->next_us = now_us + m->conf.probe_timeout_us;
+    /* The answer to any try counts, so a remote member gets more than its timeout in all. */
+    c->next_us = now_us + (member_is_remote(m, row) ? member_remote_timeout_us(m) / 2
+                                                    : m->conf.probe_timeout_us);
     member_send(m, &to, &probe, row);
     if (++c->tries == 2)
         member_send_stream(m, row, &probe);
@@ -81,11 +139,12 @@ static void send_check(struct membership *m, struct member_check *c, const struc
 void member_check(struct membership *m, struct member_row *row, uint64_t now_us)
 {
     struct member_check *vacant = NULL;
+    unsigned usable = member_is_remote(m, row) ? REMOTE_CHECKS : MEMBER_CHECKS;
 
     for (unsigned i = 0; i < MEMBER_CHECKS; i++) {
-        if (m->check[i].sequence == 0)
+        if (m->check[i].sequence == 0 && i < usable)
             vacant = &m->check[i];
-        else if (node_id_equal(&m->check[i].id, &row->m.id))
+        else if (m->check[i].sequence != 0 && node_id_equal(&m->check[i].id, &row->m.id))
             return; /* under way */
     }
     if (vacant == NULL)
@@ -167,7 +226,7 @@ void member_suspect(struct membership *m, struct member_row *row, uint16_t by, b
         return;
     if (!first)
         m->counts[MEMBER_COUNT_confirmations]++;
-    row->faulty_at_us = row->suspected_us + lasts(m, row->confirmers - 1u);
+    row->faulty_at_us = row->suspected_us + lasts_for(m, row);
     member_spread(m, row);
     if (own) {
         put_first(row, by);
@@ -175,7 +234,7 @@ void member_suspect(struct membership *m, struct member_row *row, uint16_t by, b
     }
     /* The suspect is to hear of it in any case. In large clusters those see to that whom an accuser has
      * told, which brings further accusers soon, and a few of those that hear of it later. */
-    bool checks = direct || rand_below(&m->rand, m->count - 1u) <= CHECKERS;
+    bool checks = direct || rand_below(&m->rand, max_u64(count_neighbours(m).known, 1)) <= CHECKERS;
     if (first && checks && !COORD_BUG(NOT_CHECKED))
         member_check(m, row, now_us);
 }
@@ -232,15 +291,18 @@ void member_notice_pause(struct membership *m, uint64_t now_us)
     uint64_t more = now_us - m->promised_us + m->conf.probe_timeout_us;
 
     m->counts[MEMBER_COUNT_own_pauses]++;
-    uint64_t given = forgive(m, &m->probe_forgiven_us, more);
-    m->probe_indirect_us += given;
-    m->probe_end_us += given;
+    for (struct member_probe *p = m->probe; p < m->probe + 2; p++) {
+        uint64_t given = forgive(m, &p->forgiven_us, more);
+
+        p->indirect_us += given;
+        p->end_us += given;
+    }
     for (unsigned i = 0; i < MEMBER_CHECKS; i++)
         m->check[i].next_us += forgive(m, &m->check[i].forgiven_us, more);
     for (uint16_t i = 0; i < m->suspect_count; i++) {
         struct member_row *row = &m->row[m->suspect[i]];
+        uint64_t given = forgive(m, &row->forgiven_us, more);
 
-        given = forgive(m, &row->forgiven_us, more);
         row->suspected_us += given;
         row->faulty_at_us += given;
     }

@@ -15,6 +15,7 @@
 #define KIT_NODES    64
 #define KIT_HEADER   68 /* bytes that the envelope of a packet takes */
 #define KIT_FRAME    8  /* and in a stream the frame around it */
+#define KIT_SITES    8
 #define KIT_PLACES   8192
 #define SECOND       1000000ull
 #define KIT_SYN_US   SECOND       /* before a lost packet is sent again: while connecting, */
@@ -44,6 +45,7 @@ struct kit_node {
     struct member self;
     bool up, paused, refused, placed;
     uint8_t side;     /* of a partition; only equal sides hear each other */
+    uint8_t site;     /* where it stands, below KIT_SITES */
     int64_t clock_ms; /* by which its wall clock is ahead */
     uint64_t step_at_us, paused_us, woken_us;
     uint64_t datagrams, bytes, stream_bytes, largest;
@@ -60,8 +62,10 @@ struct kit {
     bool streams_lose_nothing;
     bool deaf; /* datagrams to a paused node are lost: its machine is frozen, not its process */
     uint64_t delay_us;
-    unsigned count, rows; /* nodes; members that each can know */
-    bool changes;         /* nodes take part in changes of the ring */
+    uint64_t distance_us;   /* one way between two sites, on top of that */
+    uint8_t cut[KIT_SITES]; /* a bit for each site that does not hear this one */
+    unsigned count, rows;   /* nodes; members that each can know */
+    bool changes;           /* nodes take part in changes of the ring */
     struct kit_node *node;
     uint16_t at_place[KIT_PLACES]; /* node + 1 */
     struct kit_event *heap;
@@ -154,6 +158,16 @@ static inline void kit_enter_place(struct kit *k, unsigned i)
     n->placed = true;
 }
 
+static inline bool kit_hears(const struct kit_node *to, const struct kit_node *from)
+{
+    return to->side == from->side && !(from->kit->cut[from->site] >> to->site & 1);
+}
+
+static inline uint64_t kit_distance_us(const struct kit_node *from, unsigned to)
+{
+    return from->site == from->kit->node[to].site ? 0 : from->kit->distance_us;
+}
+
 /* Put what is in k->out on its way. */
 static inline void kit_deliver(struct kit_node *n, struct kit_event e, bool known_port)
 {
@@ -192,10 +206,11 @@ static inline unsigned kit_send(void *arg, const char *address, uint16_t port,
     n->bytes += len;
     n->largest = len > n->largest ? len : n->largest;
     int to = kit_find(k, address, port);
-    if (to < 0 || k->node[to].side != n->side || rand_chance(&k->rand, k->loss))
+    if (to < 0 || !kit_hears(&k->node[to], n) || rand_chance(&k->rand, k->loss))
         return sent;
     kit_deliver(n,
-                (struct kit_event){.at_us = k->now_us + 50 + rand_below(&k->rand, k->delay_us),
+                (struct kit_event){.at_us = k->now_us + 50 + kit_distance_us(n, (unsigned)to) +
+                                            rand_below(&k->rand, k->delay_us),
                                    .to = (uint16_t)to,
                                    .what = KIT_DATAGRAM},
                 true);
@@ -219,12 +234,12 @@ static inline uint64_t kit_legs(struct kit *k, unsigned legs, uint64_t again_us)
 static inline void kit_stream(struct kit_node *n, unsigned to, unsigned caller, enum kit_what what)
 {
     struct kit *k = n->kit;
-    uint64_t took = kit_legs(k, 1, KIT_RETRY_US);
+    uint64_t took = kit_legs(k, 1, KIT_RETRY_US) + kit_distance_us(n, to);
 
-    if (buf_len(&k->out) == 0 || k->node[to].side != n->side)
+    if (buf_len(&k->out) == 0 || !kit_hears(&k->node[to], n) || !kit_hears(n, &k->node[to]))
         return;
     if (what == KIT_ASK)
-        took += kit_legs(k, 2, KIT_SYN_US);
+        took += kit_legs(k, 2, KIT_SYN_US) + 2 * kit_distance_us(n, to);
     n->stream_bytes += buf_len(&k->out) + KIT_HEADER + KIT_FRAME;
     kit_deliver(n,
                 (struct kit_event){.at_us = k->now_us + took,
