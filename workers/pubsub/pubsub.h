@@ -76,7 +76,8 @@ const struct pubsub_subscription *pubsub_next(const struct pubsub_subscriber *s,
                                               const struct pubsub_subscription *at,
                                               struct slice *name);
 
-/* Call `confirm` once every responsive worker knows all changes so far, perhaps before this returns. */
+/* Call `confirm` once every responsive worker knows all changes so far, perhaps before this returns. Other data
+ * centres are awaited for at most a second. */
 void pubsub_await(struct pubsub *ps, uint64_t token);
 
 /* Publishers. `kind` is PUBSUB_CHANNEL or PUBSUB_SHARD. */
@@ -84,7 +85,7 @@ void pubsub_await(struct pubsub *ps, uint64_t token);
 /* Returns the number of receivers, and adds the steps of pattern matching and the bytes copied to *work.
  * Nothing is sent after an error:
  *
- *   -ERR_BUSY    a link is backed up, or this worker is still learning the subscriptions; try again
+ *   -ERR_BUSY    a local link is backed up, or this worker is still learning the subscriptions; try again
  *   -ERR_LIMIT   matching the channel against all patterns takes more than LIMIT_PUBSUB_STEPS */
 int64_t pubsub_publish(struct pubsub *ps, enum pubsub_kind kind, struct slice channel,
                        struct slice body, size_t *work);

@@ -19,6 +19,12 @@ enum pubsub_type {
 /* What a subscription counts against LIMIT_PUBSUB_BYTES, besides its name. */
 #define PUBSUB_OVERHEAD 192
 
+/* Another data centre delays a SUBSCRIBE, or the first PUBLISH of a worker, for at most this long. */
+#define PUBSUB_REMOTE_WAIT_US 1000000u
+
+/* Unsent bytes of a link to another data centre, beyond which published messages are dropped. */
+#define PUBSUB_REMOTE_BACKLOG (16u << 20)
+
 /* A channel or pattern that has a subscription. */
 struct pubsub_topic {
     struct hashmap_node node;
@@ -47,6 +53,7 @@ struct pubsub_peer {
     LIST_ENTRY(pubsub_peer) link;
     uint16_t member, worker;
     bool paired;           /* of another node, over a permanent link */
+    bool remote;           /* in another data centre */
     uint64_t session;      /* names this struct; the peer starts anew when it changes */
     uint64_t peer_session; /* 0: not heard from yet */
 
@@ -76,6 +83,7 @@ struct pubsub_peer {
 struct pubsub_member {
     struct node_id id;
     uint16_t workers;
+    bool remote;
     bool has_roster;            /* one of its workers has sent its roster */
     struct pubsub_peer **peers; /* [workers]; NULL: neither side has had a subscription */
 };
@@ -111,6 +119,7 @@ struct pubsub {
     bool knows_all;                          /* every worker of the view is a peer */
     bool has_view;
     bool learning; /* since the first view, some responsive worker has not sent its snapshot */
+    uint64_t learning_us; /* the first turn with a view */
     struct pubsub_member members[LIMIT_MEMBERS];
     LIST_HEAD(, pubsub_peer) peers;
     const struct pubsub_peer *awaited; /* the peer that held up the waits last, or NULL */
@@ -119,6 +128,7 @@ struct pubsub {
 
 struct pubsub_waiter {
     uint64_t version, token;
+    uint64_t since_us; /* 0 until the next turn, which knows the time */
 };
 
 static inline struct slice pubsub_name(const struct pubsub_topic *topic)

@@ -38,6 +38,7 @@ static struct pubsub_peer *meet(struct pubsub *ps, uint16_t index, uint16_t work
     ps->sessions++;
     peer->member = index;
     peer->worker = worker;
+    peer->remote = member->remote;
     peer->paired =
         index != ps->self && pairing_holds(ps->worker, ps->workers, worker, member->workers);
     peer->session = hash64_seed(&ps->sessions, sizeof ps->sessions, ps->seed) | 1;
@@ -113,6 +114,9 @@ bool pubsub_peer_forward(struct pubsub *ps, struct pubsub_peer *peer, enum pubsu
     uint8_t type = kind == PUBSUB_SHARD ? PUBSUB_SPUBLISH : PUBSUB_PUBLISH;
 
     peer->sent++; /* also if the link refuses it: the peer then sees a gap */
+    if (peer->remote &&
+        ps->links.backlog(ps->links.context, peer->member, peer->worker) > PUBSUB_REMOTE_BACKLOG)
+        return false;
     return send_to(ps, peer, (struct msg_PUBSUB){.type = type, .channel = channel, .body = body});
 }
 
@@ -238,47 +242,80 @@ static void confirm(struct pubsub *ps, struct pubsub_waiter waiter)
 
 void pubsub_await(struct pubsub *ps, uint64_t token)
 {
-    struct pubsub_waiter waiter = {ps->version, token};
+    struct pubsub_waiter waiter = {.version = ps->version, .token = token};
 
     /* Confirming early is safe: check_for_loss() then covers the workers that do not know. */
     if (LIST_EMPTY(&ps->peers) || buf_append(&ps->waiters, &waiter, sizeof waiter) != 0)
         confirm(ps, waiter);
 }
 
+static void stamp_new_waits(struct pubsub *ps)
+{
+    struct pubsub_waiter waiter;
+
+    if (ps->learning && ps->learning_us == 0)
+        ps->learning_us = ps->now_us;
+    for (size_t end = buf_len(&ps->waiters); end > 0; end -= sizeof waiter) {
+        uint8_t *at = buf_head(&ps->waiters) + end - sizeof waiter;
+
+        memcpy(&waiter, at, sizeof waiter);
+        if (waiter.since_us != 0)
+            break;
+        waiter.since_us = ps->now_us;
+        memcpy(at, &waiter, sizeof waiter);
+    }
+}
+
+/* Does a wait that began at this time still include the other data centres? */
+static bool awaits_remote(const struct pubsub *ps, uint64_t since_us)
+{
+    return ps->now_us - since_us < PUBSUB_REMOTE_WAIT_US;
+}
+
+static bool holds_up_learning(const struct pubsub *ps, const struct pubsub_peer *peer)
+{
+    return peer->known == 0 && (!peer->remote || awaits_remote(ps, ps->learning_us));
+}
+
 /* Does this peer alone keep every wait from ending? */
 static bool holds_up_all(const struct pubsub *ps, const struct pubsub_peer *peer)
 {
-    struct pubsub_waiter oldest = {UINT64_MAX, 0};
+    struct pubsub_waiter oldest = {.version = UINT64_MAX, .since_us = ps->now_us};
 
     if (buf_len(&ps->waiters) > 0)
         memcpy(&oldest, buf_head(&ps->waiters), sizeof oldest);
     return pubsub_is_responsive(ps, peer) && peer->acked < oldest.version &&
-           (!ps->learning || peer->known == 0);
+           (!peer->remote || awaits_remote(ps, oldest.since_us)) &&
+           (!ps->learning || holds_up_learning(ps, peer));
 }
 
 static void end_waits(struct pubsub *ps)
 {
     const struct pubsub_peer *peer;
     struct pubsub_waiter waiter;
-    uint64_t acked = ps->version;
-    bool all_known = true;
+    uint64_t acked_local = ps->version, acked_remote = ps->version;
+    bool learning = false;
 
+    stamp_new_waits(ps);
     if (ps->awaited != NULL && holds_up_all(ps, ps->awaited))
         return;
     LIST_FOREACH (peer, &ps->peers, link) {
+        uint64_t *acked = peer->remote ? &acked_remote : &acked_local;
+
         if (holds_up_all(ps, peer)) {
             ps->awaited = peer;
             return;
         }
         if (pubsub_is_responsive(ps, peer)) {
-            acked = peer->acked < acked ? peer->acked : acked;
-            all_known &= peer->known != 0;
+            *acked = peer->acked < *acked ? peer->acked : *acked;
+            learning |= holds_up_learning(ps, peer);
         }
     }
-    ps->learning &= !all_known;
+    ps->learning &= learning;
     while (buf_len(&ps->waiters) > 0) {
         memcpy(&waiter, buf_head(&ps->waiters), sizeof waiter);
-        if (waiter.version > acked)
+        if (waiter.version > acked_local ||
+            (waiter.version > acked_remote && awaits_remote(ps, waiter.since_us)))
             break;
         buf_consume(&ps->waiters, sizeof waiter);
         confirm(ps, waiter);
@@ -472,20 +509,52 @@ static void open_member(struct pubsub *ps, uint16_t index, uint16_t workers)
     ps->knows_all = false;
 }
 
+/* A remote member keeps its sessions when its index changes. New ones would disconnect subscribers that have lost nothing. */
+static void move_remote_members(struct pubsub *ps, const struct ring_view *view)
+{
+    struct pubsub_member moving[LIMIT_MEMBERS];
+    uint16_t count = 0;
+
+    for (uint16_t i = 0; i < LIMIT_MEMBERS; i++) {
+        struct pubsub_member *member = &ps->members[i];
+
+        if (member->remote &&
+            (i >= ring_node_count(view) || !node_id_equal(&member->id, &view->members[i].id))) {
+            moving[count++] = *member;
+            *member = (struct pubsub_member){0};
+        }
+    }
+    for (struct pubsub_member *member = moving; member < moving + count; member++) {
+        uint16_t index = ring_find_anywhere(view, &member->id);
+
+        if (index == RING_NO_OWNER) {
+            close_member(ps, member);
+            continue;
+        }
+        close_member(ps, &ps->members[index]);
+        ps->members[index] = *member;
+        for (uint16_t worker = 0; worker < member->workers; worker++)
+            if (member->peers[worker] != NULL)
+                member->peers[worker]->member = index;
+    }
+}
+
 void pubsub_view(struct pubsub *ps, const struct ring_view *view)
 {
     ASSERT(ps->links.send != NULL);
     ps->self = view->self;
+    move_remote_members(ps, view);
     for (uint16_t i = 0; i < LIMIT_MEMBERS; i++) {
         const struct member *m = &view->members[i];
         struct pubsub_member *member = &ps->members[i];
-        bool present = i < view->member_count && (m->state != MEMBER_LEFT || m->lingers);
+        bool present = i < ring_node_count(view) && (m->state != MEMBER_LEFT || m->lingers);
         uint16_t workers = i == view->self ? ps->workers : present ? m->workers : 0;
 
         if (workers == member->workers && (workers == 0 || node_id_equal(&member->id, &m->id)))
             continue;
         close_member(ps, member);
         member->id = m->id;
+        member->remote = workers > 0 && i >= view->member_count;
         if (workers > 0)
             open_member(ps, i, workers);
         ps->tick_us = 0;

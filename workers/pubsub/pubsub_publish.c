@@ -101,7 +101,7 @@ static struct pubsub_peer *find_targets(struct route route)
 static bool is_backed_up(const struct pubsub *ps, const struct pubsub_peer *targets)
 {
     for (const struct pubsub_peer *peer = targets; peer != NULL; peer = peer->next_target)
-        if (pubsub_is_responsive(ps, peer) &&
+        if (!peer->remote && pubsub_is_responsive(ps, peer) &&
             ps->links.backlog(ps->links.context, peer->member, peer->worker) > LIMIT_PUBSUB_BACKLOG)
             return true;
     return false;

@@ -138,6 +138,7 @@ static int setup(void **state)
     memset(nodes, 0, sizeof nodes);
     now_us = 1000000;
     view.member_count = NODES;
+    view.remote_count = 0;
     for (uint16_t i = 0; i < NODES; i++)
         view.members[i] = (struct member){.id.b = {(uint8_t)(i + 1)}, .workers = 1};
     for (uint16_t i = 0; i < NODES; i++)
@@ -382,6 +383,86 @@ static void random_faults_never_hide_a_loss(void **state)
     assert_in_range(survivors, 100, 490);
 }
 
+/* Node 0 takes the others for another data centre. */
+static void move_others_away(void)
+{
+    view.member_count = 1;
+    view.remote_count = NODES - 1;
+    restart(0);
+}
+
+static void another_data_centre_delays_subscribers_and_new_publishers_only_briefly(void **state)
+{
+    (void)state;
+    struct client a = {0}, b = {0};
+
+    move_others_away();
+    settle();
+    subscribe(0, &a, PUBSUB_CHANNEL, "news");
+    run(STEP_US);
+    assert_false(nodes[0].confirmed);
+    run(STEP_US);
+    assert_true(nodes[0].confirmed);
+    assert_int_equal(publish(1, "news"), 1);
+
+    isolate(0, true);
+    subscribe(0, &b, PUBSUB_CHANNEL, "other");
+    run(TIMEOUT_US / 2 + STEP_US);
+    assert_true(nodes[0].confirmed);
+    assert_int_equal(publish(1, "other"), 0);
+    isolate(0, false);
+    settle();
+    assert_true(b.disconnected && !a.disconnected);
+    leave(0, &a);
+    leave(0, &b);
+
+    isolate(0, true);
+    restart(0);
+    assert_int_equal(publish(0, "news"), -ERR_BUSY);
+    run(TIMEOUT_US / 2 + STEP_US);
+    assert_int_equal(publish(0, "news"), 0);
+}
+
+static void a_slow_link_to_another_data_centre_drops_messages(void **state)
+{
+    (void)state;
+    struct client near = {0}, far = {0};
+
+    move_others_away();
+    subscribe(0, &near, PUBSUB_CHANNEL, "news");
+    subscribe(1, &far, PUBSUB_CHANNEL, "news");
+    settle();
+    nodes[0].to[1].backlog = LIMIT_PUBSUB_BACKLOG + 1;
+    assert_int_equal(publish(0, "news"), 2);
+    nodes[0].to[1].backlog = LIMIT_LINK_OUTPUT / 2;
+    assert_int_equal(publish(0, "news"), 1);
+    settle();
+    assert_true(near.messages == 2 && !near.disconnected);
+    assert_true(far.messages == 1 && far.disconnected);
+    leave(0, &near);
+    leave(1, &far);
+}
+
+static void subscriptions_follow_a_remote_member_to_its_new_index(void **state)
+{
+    (void)state;
+    struct client far = {0};
+
+    move_others_away();
+    subscribe(2, &far, PUBSUB_CHANNEL, "news");
+    settle();
+    view.members[1] = view.members[2];
+    view.remote_count = 1;
+    pubsub_view(nodes[0].broker, &view);
+    nodes[0].to[1].sent = nodes[0].to[2].sent = 0;
+    assert_int_equal(publish(0, "news"), 1);
+    assert_true(nodes[0].to[1].sent == 1 && nodes[0].to[2].sent == 0);
+    view.remote_count = 0;
+    pubsub_view(nodes[0].broker, &view);
+    assert_int_equal(pubsub_topics(nodes[0].broker, PUBSUB_CHANNEL), 0);
+    leave(2, &far);
+}
+
 #define TEST(name) cmocka_unit_test_setup_teardown(name, setup, teardown)
 
 int main(void)
@@ -397,6 +478,9 @@ int main(void)
         TEST(a_pathological_pattern_costs_only_its_own_subscriber),
         TEST(the_setting_of_any_worker_enables_keyspace_events),
         TEST(random_faults_never_hide_a_loss),
+        TEST(another_data_centre_delays_subscribers_and_new_publishers_only_briefly),
+        TEST(a_slow_link_to_another_data_centre_drops_messages),
+        TEST(subscriptions_follow_a_remote_member_to_its_new_index),
     };
 
     return cmocka_run_group_tests(tests, NULL, NULL);
