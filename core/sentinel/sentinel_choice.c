@@ -2,11 +2,14 @@
 #include "core/sentinel/sentinel_choice.h"
 
 #include "base/check.h"
+#include "core/ring/datacenter.h"
+
+#include <string.h>
 
 /* A stopping node still votes, so it counts itself. */
 static bool reaches(const struct sentinel_facts *f, uint16_t member, enum sentinel_reach least)
 {
-    ASSERT(member < f->view->member_count);
+    ASSERT(member < ring_node_count(f->view));
     return f->view->members[member].state != MEMBER_LEFT &&
            (member == f->view->self || f->reach[member] >= least);
 }
@@ -62,6 +65,19 @@ static bool is_confirmed(const struct sentinel_facts *f, uint16_t candidate)
     if (candidate == f->view->self)
         return reaches_most_replicas(f, SENTINEL_ACTIVE);
     return f->has_group || f->reach[candidate] == SENTINEL_ACTIVE;
+}
+
+void sentinel_choice_keep_local(struct sentinel_facts *f, const uint16_t *local, uint32_t count)
+{
+    bool at_home = f->replica_count > 0 && !datacenter_is_remote(f->view, f->replicas[0]);
+    bool led_elsewhere = f->leader != RING_NO_OWNER && datacenter_is_remote(f->view, f->leader);
+
+    ASSERT(count <= LIMIT_REPLICAS);
+    if (at_home && (f->has_group ? !led_elsewhere : datacenter_count(f->view) == 1))
+        return;
+    f->has_group = false;
+    f->replica_count = count;
+    memcpy(f->replicas, local, count * sizeof *local);
 }
 
 struct sentinel_choice sentinel_choice_make(const struct sentinel_facts *f)

@@ -3,7 +3,9 @@
  * Every front port serves every database, so any node that runs would do. The choice follows the leader of the
  * database's group: all nodes agree on it without a protocol of their own, it has a majority, and its clients save a
  * hop. An election leaves the choice pending, so that one failure causes one switch. Without a leader, the choice is the
- * first reachable node in an order that follows from the ring. */
+ * first reachable node in an order that follows from the ring.
+ *
+ * The master is always in this data centre. Where the leader is in another one, the choice is that without a group. */
 #ifndef CLOCKWISE_CORE_SENTINEL_SENTINEL_CHOICE_H
 #define CLOCKWISE_CORE_SENTINEL_SENTINEL_CHOICE_H
 
@@ -46,6 +48,9 @@ struct sentinel_choice {
     enum sentinel_verdict verdict;
     uint16_t master; /* RING_NO_OWNER unless it is confirmed or presumed */
 };
+
+/* If the group has its home or its leader in another data centre, replace it in the facts by these local nodes. */
+void sentinel_choice_keep_local(struct sentinel_facts *f, const uint16_t *local, uint32_t count);
 
 struct sentinel_choice sentinel_choice_make(const struct sentinel_facts *f);
 

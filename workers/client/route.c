@@ -79,6 +79,11 @@ static uint16_t master_of(const struct engine *e, struct group_id group)
     for (uint32_t i = 0; i < count; i++)
         if (can_serve(e, members[i]))
             return members[i];
+    /* The map is local, also if the group is in another data centre. */
+    count = group_place_locally(e->view, e->index, group, members);
+    for (uint32_t i = 0; i < count; i++)
+        if (can_serve(e, members[i]))
+            return members[i];
     return e->view->self;
 }
 

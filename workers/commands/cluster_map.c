@@ -75,6 +75,10 @@ bool cluster_map_shard(const struct engine *e, bool with_self, struct cluster_sh
     uint32_t count = group_place_leader_first(e->view, e->index, group_of(0), members);
     for (uint32_t i = 0; i < count; i++)
         add_if_up(e, shard, members[i]);
+    /* The map is local, also if the group is in another data centre. */
+    count = shard->count == 0 ? group_place_locally(e->view, e->index, group_of(0), members) : 0;
+    for (uint32_t i = 0; i < count; i++)
+        add_if_up(e, shard, members[i]);
     if (with_self || shard->count == 0)
         add_node(shard, e->view->self, e->worker);
     return true;

@@ -76,6 +76,7 @@ static void gather(const struct engine *e, uint32_t database, struct sentinel_ma
                    struct sentinel_facts *f)
 {
     struct group_id group = group_of(database);
+    uint16_t local[LIMIT_REPLICAS];
 
     *f = (struct sentinel_facts){
         .view = e->view,
@@ -92,11 +93,13 @@ static void gather(const struct engine *e, uint32_t database, struct sentinel_ma
         m->epoch = leader.term;
     }
     f->replica_count = group_place_leader_first(e->view, e->index, group, f->replicas);
+    sentinel_choice_keep_local(f, local, group_place_locally(e->view, e->index, group, local));
     /* While the choice is pending, this node has to find out soon whether it is the one that is cut off. */
     for (uint16_t member = 0; member < e->view->member_count; member++)
         f->reach[member] = (uint8_t)reach_of(e, member, m->choice.verdict == SENTINEL_PENDING);
-    for (uint32_t i = 0; i < f->replica_count && (!f->has_group || f->leader == e->view->self); i++)
-        (void)reach_of(e, f->replicas[i], true);
+    for (uint32_t i = 0; i < f->replica_count; i++) /* some may be remote */
+        f->reach[f->replicas[i]] =
+            (uint8_t)reach_of(e, f->replicas[i], !f->has_group || f->leader == e->view->self);
 }
 
 /* Events. Their texts are those of Redis Sentinel. */

@@ -53,6 +53,34 @@ static void every_node_names_the_leader(void **state)
     }
 }
 
+/* The members 3 to 5 are in another data centre. */
+static void expect_local(uint16_t home, uint16_t leader, enum sentinel_reach remote,
+                         uint16_t master)
+{
+    for (uint16_t self = 0; self < 3; self++) {
+        struct sentinel_facts f = healthy(3, self);
+
+        view.remote_datacenters = 1;
+        view.remote_count = 3;
+        memset(f.reach + 3, remote, 3);
+        memcpy(f.replicas, (uint16_t[]){home, 0, 4}, sizeof(uint16_t[3]));
+        f.leader = leader;
+        f.leader_active = remote != SENTINEL_DOWN;
+        sentinel_choice_keep_local(&f, (uint16_t[]){1, 2, 0}, 3);
+        expect(&f, SENTINEL_CONFIRMED, master);
+    }
+}
+
+static void all_nodes_of_a_data_centre_name_the_same_one_of_them(void **state)
+{
+    (void)state;
+    expect_local(2, 2, SENTINEL_ACTIVE, 2);
+    expect_local(2, 4, SENTINEL_ACTIVE, 1);
+    expect_local(3, 3, SENTINEL_ACTIVE, 1);
+    expect_local(3, 3, SENTINEL_DOWN, 1);
+    expect_local(3, NONE, SENTINEL_DOWN, 1);
+}
+
 static void an_election_causes_one_switch(void **state)
 {
     struct sentinel_facts f = healthy(3, 0);
@@ -211,6 +239,7 @@ int main(void)
 {
     const struct CMUnitTest tests[] = {
         cmocka_unit_test(every_node_names_the_leader),
+        cmocka_unit_test(all_nodes_of_a_data_centre_name_the_same_one_of_them),
         cmocka_unit_test(an_election_causes_one_switch),
         cmocka_unit_test(a_slow_leader_stays_the_master),
         cmocka_unit_test(without_a_leader_all_nodes_name_the_same_one),
