@@ -2,6 +2,7 @@
 #include "tests/gossip/measure.h"
 
 #include "core/planted.h"
+#include "tests/gossip/datacenters.h"
 #include "tests/gossip/founding.h"
 #include "tests/gossip/split.h"
 
@@ -38,6 +39,7 @@ static const char usage[] =
     "  --no-fit        skip the smaller clusters that fit spread time to log2(n)\n"
     "  --split R       run only the split-brain scenarios, R times each\n"
     "  --founding R    run only the scenarios that found the Raft groups, R times each\n"
+    "  --datacenters R run only the scenarios with several data centres, R times each\n"
     "  --seed S        random seed (default 1); the same seed gives the same output\n"
     "  --check         exit with 1 if a result is out of bounds\n"
     "  --bug NAME      inject a bug from core/planted_gossip.def\n"
@@ -47,7 +49,7 @@ static const char usage[] =
 struct options {
     struct measure_options m;
     bool fit, check, json;
-    unsigned split_runs, founding_runs;
+    unsigned split_runs, founding_runs, datacenter_runs;
 };
 
 /* Of the spread over sizes: seconds = a + b log2(n). */
@@ -189,11 +191,12 @@ static int bug_named(const char *name)
 static void parse(int argc, char **argv, struct options *o)
 {
     static const struct option options[] = {
-        {"nodes", 1, 0, 'n'},  {"hours", 1, 0, 'h'}, {"loss", 1, 0, 'l'},  {"pause", 1, 0, 'p'},
-        {"every", 1, 0, 'e'},  {"kills", 1, 0, 'k'}, {"seed", 1, 0, 's'},  {"changes", 1, 0, 'c'},
-        {"no-fit", 0, 0, 'f'}, {"check", 0, 0, 'C'}, {"json", 0, 0, 'j'},  {"deaf", 0, 0, 'd'},
-        {"bug", 1, 0, 'b'},    {"help", 0, 0, '?'},  {"split", 1, 0, 'S'}, {"founding", 1, 0, 'F'},
-        {NULL, 0, NULL, 0},
+        {"nodes", 1, 0, 'n'},    {"hours", 1, 0, 'h'},       {"loss", 1, 0, 'l'},
+        {"pause", 1, 0, 'p'},    {"every", 1, 0, 'e'},       {"kills", 1, 0, 'k'},
+        {"seed", 1, 0, 's'},     {"changes", 1, 0, 'c'},     {"no-fit", 0, 0, 'f'},
+        {"check", 0, 0, 'C'},    {"json", 0, 0, 'j'},        {"deaf", 0, 0, 'd'},
+        {"bug", 1, 0, 'b'},      {"help", 0, 0, '?'},        {"split", 1, 0, 'S'},
+        {"founding", 1, 0, 'F'}, {"datacenters", 1, 0, 'D'}, {NULL, 0, NULL, 0},
     };
     int kills = -1, changes = -1, opt, index = 0;
 
@@ -231,6 +234,9 @@ static void parse(int argc, char **argv, struct options *o)
             break;
         case 'F':
             o->founding_runs = (unsigned)number(name, optarg, 1, 1e6);
+            break;
+        case 'D':
+            o->datacenter_runs = (unsigned)number(name, optarg, 1, 1e6);
             break;
         case 'f':
             o->fit = false;
@@ -310,6 +316,8 @@ int main(int argc, char **argv)
         return !split_check(o.m.seed, o.split_runs);
     if (o.founding_runs > 0)
         return !founding_check(o.m.seed, o.founding_runs);
+    if (o.datacenter_runs > 0)
+        return !datacenters_check(o.m.seed, o.datacenter_runs);
     struct cluster *c = measure_begin(&o.m, &m);
     measure_rest(c);
     measure_kills(c);

@@ -321,8 +321,7 @@ static void configure(uint64_t round_trip_us, uint64_t cut)
 
     one_way_us = round_trip_us / 2;
     cut_sites = cut;
-    FOR_ROUTES(r)
-    {
+    FOR_ROUTES (r) {
         follow_cut(&r->listener);
     }
     for (struct connection *c = LIST_FIRST(&connections); c != NULL; c = next) {
@@ -347,8 +346,7 @@ static void answer_control(int fd)
     uint64_t round_trip_us = strtoull(request, &rest, 10);
 
     configure(round_trip_us, strtoull(rest, NULL, 10));
-    FOR_ROUTES(r)
-    {
+    FOR_ROUTES (r) {
         if (r->bytes > 0)
             len += (size_t)snprintf(answer + len, sizeof answer - len, "%u %u %" PRIu64 "\n",
                                     r->from, r->to, r->bytes);

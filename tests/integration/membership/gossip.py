@@ -91,6 +91,19 @@ def injected_founding_bugs_are_found():
 
 
 @case
+def data_centres_survive_cuts_and_come_and_go_under_faults():
+    good("--datacenters", "30")
+
+
+@case
+def injected_data_centre_bugs_are_found():
+    for bug in ("REMOTE_REPORT_BELIEVED", "REMOTE_REPORT_DROPPED", "REMOTE_IN_ROUND", "REMOTE_TIMEOUT_SHORT",
+                "REMOTE_RELAYS", "REMOTE_CONFIRMERS", "CUT_SLOWS_PROBES", "CUT_NEVER_ENDS", "REMOVED_SITE_HEARD",
+                "SITE_STEPS_ALONE"):
+        found(bug, "--datacenters", "10")
+
+
+@case
 def what_it_does_not_understand_is_refused():
     for args in (["--nodes", "0"], ["--nodes", "x"], ["--loss", "101"], ["--bug", "NONE_SUCH"], ["--what"], ["more"]):
         status, text = run(*args)

@@ -1,0 +1,315 @@
+/* Scenarios with several data centres. The seed decides their number, sizes and distance, and the faults. */
+#include "tests/gossip/datacenters.h"
+
+#include "tests/gossip/sites.h"
+
+#define SETTLE_US  (120 * SECOND)
+#define RETURN_US  (10 * SECOND) /* from the end of a cut until every node is alive everywhere */
+#define DETECT_US  (60 * SECOND) /* from the start of a cut until all beyond it are faulty */
+#define KILLS      12
+#define KILLED_US  (3 * SECOND) /* the mean until a killed node is faulty in its data centre */
+#define FOUNDED_US (20 * SECOND)
+
+#define REQUIRE(condition, text)                                                                   \
+    do {                                                                                           \
+        if (!(condition))                                                                          \
+            return (text);                                                                         \
+    } while (0)
+
+/* ---- steps ---- */
+
+/* All nodes so far are the seeds of one new cluster. */
+static void share_seeds(struct sites *w)
+{
+    for (unsigned s = 0; s < w->count; s++)
+        w->site[s].seeds = (1ull << w->nodes) - 1;
+}
+
+static void add_founders(struct sites *w, unsigned count, unsigned most_nodes)
+{
+    for (unsigned s = 0; s < count; s++)
+        sites_add(w, NULL, 1 + sites_draw(w, most_nodes));
+    share_seeds(w);
+}
+
+static bool found_calmly(struct sites *w)
+{
+    for (unsigned i = 0; i < w->nodes; i++)
+        sites_start(w, i);
+    sites_run(w, FOUNDED_US);
+    return sites_are_settled(w);
+}
+
+static bool found_under_faults(struct sites *w, unsigned count)
+{
+    w->kit.loss = sites_draw(w, 2) ? 0 : 50000;
+    add_founders(w, count, 3);
+    sites_disturb(w, sites_draw(w, 30 * SECOND));
+    return sites_await(w, SETTLE_US, sites_are_settled);
+}
+
+static unsigned node_of(struct sites *w, unsigned site)
+{
+    return w->site[site].first + sites_draw(w, w->site[site].count);
+}
+
+/* Do all nodes of one site hold this node for faulty? */
+static bool is_faulty_in(struct sites *w, unsigned site, unsigned node)
+{
+    FOR_NODES (i, w, site) {
+        if (i != node && kit_state(&w->kit, i, node) != MEMBER_FAULTY)
+            return false;
+    }
+    return true;
+}
+
+/* An operator tries again until the change is accepted. */
+static bool insist(struct sites *w, unsigned at_site, enum ring_change_kind kind, unsigned site)
+{
+    for (uint64_t end_us = w->kit.now_us + SETTLE_US; w->kit.now_us < end_us; sites_run(w, SECOND))
+        if (sites_commit(w, node_of(w, at_site), kind, site))
+            return true;
+    return false;
+}
+
+static bool settle_under_faults(struct sites *w)
+{
+    sites_disturb(w, sites_draw(w, 60 * SECOND));
+    return sites_await(w, SETTLE_US, sites_are_settled);
+}
+
+static bool has_exited(const struct sites *w, unsigned site)
+{
+    FOR_NODES (i, w, site) {
+        if (!w->node[i].exited)
+            return false;
+    }
+    return true;
+}
+
+static const char *join(struct sites *w, unsigned at_site, const char *name)
+{
+    unsigned site = sites_add(w, name, 1 + sites_draw(w, 3));
+
+    w->site[site].seeds |= 1ull << node_of(w, at_site);
+    sites_disturb(w, sites_draw(w, 20 * SECOND));
+    sites_run(w, FOUNDED_US);
+    FOR_NODES (i, w, site) {
+        REQUIRE(member_datacenter_state(&w->kit.node[i].m) == DATACENTER_WAITING,
+                "a new data centre does not wait for the commit");
+    }
+    REQUIRE(insist(w, at_site, RING_JOIN_DATACENTER, site), "a join is refused");
+    REQUIRE(settle_under_faults(w), "a join does not finish");
+    return NULL;
+}
+
+/* ---- failure detection ---- */
+
+static const char *cuts(struct sites *w)
+{
+    static const uint64_t longest_us[] = {2 * SECOND, 12 * SECOND, 120 * SECOND};
+
+    add_founders(w, 2 + sites_draw(w, 3), SITE_NODES);
+    REQUIRE(found_calmly(w), "the cluster does not start");
+    w->strict = true;
+    sites_run(w, 30 * SECOND);
+    for (unsigned round = 0; round < 4; round++) {
+        do {
+            sites_cut_at_random(w);
+            sites_run(w, sites_draw(w, longest_us[sites_draw(w, 3)]));
+        } while (sites_draw(w, 3) == 0);
+        sites_heal(w);
+        REQUIRE(sites_await(w, RETURN_US, sites_are_connected), "a data centre returns slowly");
+        sites_run(w, sites_draw(w, 10 * SECOND));
+    }
+    return NULL;
+}
+
+static const char *cut_beside_a_third(struct sites *w)
+{
+    add_founders(w, 3, 4);
+    REQUIRE(found_calmly(w), "the cluster does not start");
+    w->strict = true;
+    sites_cut(w, 0, 1);
+    sites_run(w, DETECT_US);
+    FOR_NODES (i, w, 1) {
+        REQUIRE(is_faulty_in(w, 0, i), "a cut goes unnoticed");
+    }
+    return NULL;
+}
+
+/* The other data centre reaches this node only through its neighbours. */
+static const char *report_passed_on(struct sites *w)
+{
+    sites_add(w, NULL, 3);
+    sites_add(w, NULL, 3);
+    share_seeds(w);
+    REQUIRE(found_calmly(w), "the cluster does not start");
+    uint64_t incarnation = w->kit.node[0].m.row[0].m.incarnation;
+
+    w->strict = true;
+    sites_cut(w, 0, 1);
+    sites_run(w, DETECT_US);
+    sites_heal(w);
+    w->kit.distance_us = 0;
+    w->kit.node[0].site = NO_SITE;
+    w->kit.cut[NO_SITE] = 1u << 1;
+    w->kit.cut[1] = 1u << NO_SITE;
+    sites_run(w, SETTLE_US);
+    REQUIRE(w->kit.node[0].m.row[0].m.incarnation > incarnation,
+            "a node cannot refute what its neighbours have heard from another data centre");
+    return NULL;
+}
+
+/* A small data centre beside large ones, which may be cut off. */
+static const char *local_kills(struct sites *w)
+{
+    uint64_t total_us = 0;
+
+    sites_add(w, NULL, 3);
+    sites_add(w, NULL, SITE_NODES);
+    sites_add(w, NULL, SITE_NODES);
+    share_seeds(w);
+    REQUIRE(found_calmly(w), "the cluster does not start");
+    for (unsigned kill = 0; kill < KILLS; kill++) {
+        unsigned victim = node_of(w, 0);
+        bool cut = sites_draw(w, 2);
+
+        if (cut)
+            sites_isolate(w, 0);
+        sites_run(w, sites_draw(w, 8 * SECOND));
+        uint64_t killed_us = w->kit.now_us;
+
+        sites_stop(w, victim);
+        while (!is_faulty_in(w, 0, victim) && w->kit.now_us < killed_us + DETECT_US)
+            sites_run(w, SECOND / 10);
+        total_us += w->kit.now_us - killed_us;
+        sites_run(w, RETURN_US);
+        REQUIRE(cut || is_faulty_in(w, 1, victim), "another data centre misses a failure");
+        sites_heal(w);
+        sites_start(w, victim);
+        REQUIRE(sites_await(w, SETTLE_US, sites_are_connected), "a node does not return");
+        sites_run(w, 10 * SECOND);
+    }
+    REQUIRE(total_us <= KILLS * KILLED_US, "remote nodes slow the local failure detection");
+    return NULL;
+}
+
+/* ---- data centres that come and go ---- */
+
+static const char *bootstrap(struct sites *w)
+{
+    REQUIRE(found_under_faults(w, 2 + sites_draw(w, 3)), "the cluster does not start");
+    return NULL;
+}
+
+static const char *join_and_leave(struct sites *w)
+{
+    REQUIRE(found_under_faults(w, 1 + sites_draw(w, 3)), "the cluster does not start");
+    const char *failure = join(w, sites_draw(w, w->count), NULL);
+    unsigned leaver = sites_draw(w, w->count);
+
+    if (failure != NULL)
+        return failure;
+    REQUIRE(insist(w, sites_draw(w, w->count), RING_LEAVE_DATACENTER, leaver),
+            "a leave is refused");
+    REQUIRE(settle_under_faults(w), "a leave does not finish");
+    for (unsigned s = 0; s < w->count; s++)
+        REQUIRE(has_exited(w, s) == (s == leaver), "the wrong nodes have exited");
+    return NULL;
+}
+
+/* Each leaves before it hears that the other does. */
+static const char *both_leave(struct sites *w)
+{
+    REQUIRE(found_under_faults(w, 2), "the cluster does not start");
+    sites_cut(w, 0, 1);
+    for (unsigned s = 0; s < 2; s++)
+        (void)sites_commit(w, node_of(w, s), RING_LEAVE_DATACENTER, sites_draw(w, 4) ? s : 1 - s);
+    REQUIRE(settle_under_faults(w), "the leaves do not finish");
+    REQUIRE(!has_exited(w, 0) || !has_exited(w, 1), "no data centre remains");
+    return NULL;
+}
+
+/* A site is lost and removed, perhaps rebuilt under its name, and then its old nodes return. */
+static const char *removed_site_returns(struct sites *w)
+{
+    REQUIRE(found_under_faults(w, 2 + sites_draw(w, 3)), "the cluster does not start");
+    unsigned lost = sites_draw(w, w->count), survivor = (lost + 1) % w->count;
+
+    w->site[lost].removed = w->site[lost].stopped = true;
+    FOR_NODES (i, w, lost) {
+        sites_stop(w, i);
+    }
+    sites_run(w, sites_draw(w, DETECT_US));
+    REQUIRE(insist(w, survivor, RING_REMOVE_DATACENTER, lost), "a removal is refused");
+    REQUIRE(settle_under_faults(w), "a removal does not finish");
+    const char *failure = sites_draw(w, 2) ? join(w, survivor, w->site[lost].name) : NULL;
+
+    if (failure != NULL)
+        return failure;
+    w->site[lost].stopped = false;
+    REQUIRE(settle_under_faults(w) && has_exited(w, lost), "a removed data centre keeps running");
+    return NULL;
+}
+
+/* Site 0 is cut off, and removes site 1 while the others remove it. */
+static const char *removed_site_removes(struct sites *w)
+{
+    REQUIRE(found_under_faults(w, 2 + sites_draw(w, 2)), "the cluster does not start");
+    w->site[0].removed = w->count > 2; /* the third site tells it */
+    sites_isolate(w, 0);
+    sites_run(w, DETECT_US);
+    REQUIRE(insist(w, 1, RING_REMOVE_DATACENTER, 0) && insist(w, 0, RING_REMOVE_DATACENTER, 1),
+            "a removal is refused");
+    sites_run(w, FOUNDED_US);
+    sites_disturb(w, sites_draw(w, 30 * SECOND));
+    sites_run(w, SETTLE_US);
+    REQUIRE(has_exited(w, 0) == w->site[0].removed, "a removed data centre keeps running");
+    return NULL;
+}
+
+static const char *run_scenario(const char *(*scenario)(struct sites *w), uint64_t seed)
+{
+    static struct sites w;
+
+    sites_open(&w, seed);
+    const char *failure = scenario(&w);
+
+    sites_close(&w);
+    return w.failure != NULL ? w.failure : failure;
+}
+
+bool datacenters_check(uint64_t seed, unsigned runs)
+{
+    static const struct {
+        const char *name;
+        const char *(*run)(struct sites *w);
+    } scenarios[] = {
+        {"cuts", cuts},
+        {"cut beside a third data centre", cut_beside_a_third},
+        {"report passed on", report_passed_on},
+        {"local kills", local_kills},
+        {"bootstrap", bootstrap},
+        {"join and leave", join_and_leave},
+        {"both leave", both_leave},
+        {"removed site returns", removed_site_returns},
+        {"removed site removes another", removed_site_removes},
+    };
+    bool ok = true;
+
+    for (size_t i = 0; i < sizeof scenarios / sizeof scenarios[0]; i++) {
+        const char *failure = NULL;
+        uint64_t s = seed;
+
+        while (s < seed + runs && (failure = run_scenario(scenarios[i].run, s)) == NULL)
+            s++;
+        if (failure != NULL)
+            fprintf(stderr, "FAILED: %s, seed %llu: %s\n", scenarios[i].name, (unsigned long long)s,
+                    failure);
+        else
+            printf("%s: %u runs passed\n", scenarios[i].name, runs);
+        ok &= failure == NULL;
+    }
+    return ok;
+}
