@@ -245,7 +245,7 @@ static void host_place(void *arg, struct founding_voters *out)
     ring_index_build(&w->view, w->view.n, &w->index);
     for (uint32_t group = 1; group < DATABASES; group++)
         out->count[group] =
-            (uint8_t)group_place(&w->view, &w->index, group_id(group), out->member[group]);
+            (uint8_t)group_place_locally(&w->view, &w->index, group_id(group), out->member[group]);
 }
 
 static void host_refuse(void *arg, enum founding_refusal why, const struct founding_record *record)
