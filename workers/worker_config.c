@@ -142,10 +142,19 @@ void worker_apply_conf(struct worker *w)
 static bool belongs_elsewhere(const char *name)
 {
     static const char *const names[] = {
-        "ready_timeout",    "watchdog_timeout", "seeds",
-        "probe_interval",   "probe_timeout",    "suspicion_timeout",
-        "tls_cert",         "tls_ca",           "tls_key",
-        "tls_auth_clients", "requirepass_file", "sentinel_password_file",
+        "ready_timeout",
+        "watchdog_timeout",
+        "seeds",
+        "probe_interval",
+        "probe_timeout",
+        "suspicion_timeout",
+        "tls_cert",
+        "tls_ca",
+        "tls_key",
+        "tls_auth_clients",
+        "requirepass_file",
+        "sentinel_password_file",
+        "datacenter_bandwidth",
     };
     const char *dot = strchr(name, '.');
     const char *key = dot != NULL ? dot + 1 : name;

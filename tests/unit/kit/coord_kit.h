@@ -11,6 +11,7 @@
 #include "base/rand.h"
 #include "core/coord/coord.h"
 #include "core/coord/coord_event.h"
+#include "core/coord/handoff.h"
 #include "tests/messages.h"
 
 #define KIT_MEMBERS  6
@@ -51,7 +52,7 @@ struct kit_node {
     uint64_t vnode, dots, lsn, durable;
     uint64_t horizon_ms;
     uint32_t set_aside; /* objects */
-    int store_error, load_error, dot_error;
+    int store_error, load_error, dot_error, remote_hint_error;
     bool cold;            /* no record is in memory */
     uint64_t fetch_token; /* of the last fetch */
     uint32_t fetches;
@@ -295,6 +296,17 @@ static inline int kit_hint_add(void *arg, uint32_t partition, const struct node_
     return 0;
 }
 
+static inline int kit_remote_hint_add(void *arg, uint32_t partition, uint64_t datacenter,
+                                      const struct position *pos, size_t bytes, bool shrinks)
+{
+    struct node_id target = handoff_target_of(datacenter);
+    int rc = ((struct kit_node *)arg)->remote_hint_error;
+    uint64_t lsn;
+
+    (void)bytes, (void)shrinks;
+    return rc != 0 ? rc : kit_hint_add(arg, partition, &target, pos, &lsn);
+}
+
 static inline void kit_reply(void *arg, uint64_t token, const struct coord_reply *reply)
 {
     struct kit_node *n = arg;
@@ -365,6 +377,7 @@ static inline void kit_boot(struct kit_node *n)
                               .next_dot = kit_next_dot,
                               .witness_dot = kit_witness,
                               .hint_add = kit_hint_add,
+                              .remote_hint_add = kit_remote_hint_add,
                               .standing = kit_standing,
                               .set_aside = kit_set_aside,
                               .reply = kit_reply,

@@ -252,6 +252,29 @@ static struct hints hints_of(struct store *s, const uint8_t target[16])
     return h;
 }
 
+static void removed_hints_do_not_shorten_a_batch(void **state)
+{
+    const uint8_t target[16] = {1};
+    struct store *s = kit_open(dir);
+    struct position cursor = {{0}};
+    struct hints h = {0, 0};
+    uint64_t lsn;
+
+    (void)state;
+    for (unsigned n = 0; n < 250; n++) {
+        assert_int_equal(store_hint_add(s, 1, target, &(struct position){{0x20, n}}, n, &lsn), 0);
+        if (n == 99)
+            kit_flush(s);
+    }
+    for (unsigned n = 0; n < 200; n++)
+        assert_int_equal(store_hint_remove(s, 1, target, &(struct position){{0x20, n}}), 0);
+    assert_int_equal(store_hint_scan(s, 1, target, &cursor, 40, note_hint, &h), 0);
+    assert_int_equal(h.count, 40);
+    assert_int_equal(store_hint_scan(s, 1, target, &cursor, 40, note_hint, &h), 1);
+    assert_int_equal(h.sum, (200 + 249) * 25);
+    store_close(s);
+}
+
 static void hints_are_kept_by_target_until_removed(void **state)
 {
     const uint8_t one[16] = {1}, two[16] = {2};
@@ -643,6 +666,7 @@ int main(void)
         TEST(no_dot_is_issued_twice),
         TEST(a_scan_sees_each_key_once_wherever_it_lies),
         TEST(hints_are_kept_by_target_until_removed),
+        TEST(removed_hints_do_not_shorten_a_batch),
         TEST(leaves_are_a_function_of_what_is_stored),
         TEST(expired_values_are_dropped_without_changing_leaves),
         TEST(two_keys_of_one_position_live_side_by_side),

@@ -1,6 +1,7 @@
 /* Tests of workers/hint_strays, with a store. */
 #include "tests/unit/kit/store_kit.h"
 
+#include "core/coord/handoff.h"
 #include "workers/replica/hint_strays.h"
 
 #include <setjmp.h>
@@ -118,6 +119,23 @@ static void what_is_owed_to_a_node_not_heard_of_yet_may_stay_for_a_while(void **
     store_close(s);
 }
 
+static void what_is_owed_to_a_data_centre_goes_when_the_view_no_longer_lists_it(void **state)
+{
+    struct store *s = kit_open(dir);
+    struct node_id west = handoff_target_of(77);
+    struct hint_strays strays;
+
+    (void)state;
+    owe(s, &west, 3, 1);
+    view.datacenters[1].id = 77;
+    for (int gone_now = 0; gone_now < 2; gone_now++) {
+        view.remote_datacenters = !gone_now;
+        hint_strays_look(&strays);
+        assert_int_equal(round_at(&strays, s, 5000), 3 * gone_now);
+    }
+    store_close(s);
+}
+
 #define TEST(function) cmocka_unit_test_setup_teardown(function, setup, teardown)
 
 int main(void)
@@ -125,6 +143,7 @@ int main(void)
     const struct CMUnitTest tests[] = {
         TEST(what_is_owed_to_ids_that_are_gone_is_removed),
         TEST(what_is_owed_to_a_node_not_heard_of_yet_may_stay_for_a_while),
+        TEST(what_is_owed_to_a_data_centre_goes_when_the_view_no_longer_lists_it),
     };
 
     return cmocka_run_group_tests_name("hints for nodes that are gone", tests, NULL, NULL);
