@@ -77,10 +77,8 @@ static void log_lag(struct ship_backlog *b, const struct worker *w, const struct
 
     if (!b->lags && lag_ms >= LOGGED_LAG_MS) {
         b->lags = true;
-        log_notice(
-            "data centre %s lacks writes that are %llu s old: they are shipped as soon as it "
-            "accepts them",
-            name_of(b, w), (unsigned long long)(lag_ms / 1000));
+        log_notice("data centre %s is %llu s behind this node's writes: see clockwise health",
+                   name_of(b, w), (unsigned long long)(lag_ms / 1000));
     } else if (b->lags && lag_ms < LOGGED_LAG_MS / 10 && !s->counting) {
         b->lags = false;
         log_notice("data centre %s has caught up", name_of(b, w));

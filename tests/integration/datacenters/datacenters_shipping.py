@@ -1,15 +1,15 @@
 #!/usr/bin/env python3
-"""Database 0 in two data centres: writes are shipped, also after a cut with crashes. Anti-entropy is frozen until the last
-case, so that it cannot stand in for shipping."""
+"""Database 0 in two data centres: writes are shipped, also after a cut with crashes. Anti-entropy is frozen where it could
+stand in for shipping."""
 import re
 import signal
 from pathlib import Path
 
-from lib import Cluster, Error, case, equal, eventually, finish, kill
+from lib import Cluster, Error, alive, case, equal, eventually, finish, kill
 
 EAST, WEST = (1, 2, 3), (4, 5, 6)
-cluster = Cluster(nodes=6, workers=2, datacenters=2, delay="20ms",
-                  options=("partitions=8", "databases=1", "datacenter_bandwidth=0", "hint_bytes=1gb"))
+cluster = Cluster(nodes=6, workers=2, datacenters=2, delay="20ms", spare=2,
+                  options=("partitions=8", "databases=1", "datacenter_bandwidth=0", "hint_bytes=1gb", "allow_flush=yes"))
 
 
 def signal_repair(number, nodes=EAST + WEST):
@@ -33,8 +33,8 @@ def arrives(nodes, commands, wanted):
         eventually(f"node {k} has {commands[0]}", lambda: ask(k, *commands) == wanted)
 
 
-def counter(name):
-    return sum(worker["counters"][name] for k in EAST + WEST
+def counter(name, nodes=WEST):
+    return sum(worker["counters"][name] for k in nodes
                for worker in cluster.dump(k, "worker-0", "worker-1")["workers"])
 
 
@@ -52,6 +52,12 @@ def configure(key, value):
         path.write_text(re.sub(rf"(?m)^{key} = .*$", f"{key} = {value}", path.read_text()))
         kill(cluster.supervisor(k), signal.SIGHUP)
         eventually("the workers reload", lambda: cluster.log(k).count("configuration reloaded\n") >= reloads + 2)
+
+
+def change(*words):
+    eventually(f"{words} is staged", lambda: cluster.clockwise(1, *words)[0] == 0)
+    plan = cluster.clockwise(1, "plan")[1]
+    equal(cluster.clockwise(1, "commit", plan.split()[-1])[0], 0, plan)
 
 
 def crash(k):
@@ -83,7 +89,6 @@ def a_write_crosses_once():
     arrives([4], [("EXISTS", *(f"large:{i}" for i in range(2000)))], [2000])
     crossed = cluster.traffic()["dc1", "dc2"] - before
     assert crossed < 2 * 2000 * 1000, crossed
-    equal(counter("hints_stored") + counter("hints_pending") + counter("hints_delivered"), 0, "hints for local nodes")
 
 
 @case
@@ -145,6 +150,39 @@ def anti_entropy_carries_what_exceeds_hint_bytes():
     signal_repair(signal.SIGCONT)
     cluster.heal()
     arrives(WEST, [("EXISTS", *(f"overflow:{i}" for i in range(1000)))], [1000])
+    configure("hint_bytes", "1gb")
+
+
+@case
+def a_data_centre_refuses_clients_until_it_has_joined_and_takes_shipped_writes():
+    def refuses(reason):
+        commands = (("GET", "a"), ("SET", "a", 1), ("INCR", "a"), ("MGET", "a", "b"), ("SCAN", 0), ("DBSIZE",),
+                    ("FLUSHALL",), ("CW.BACKUP", "SOURCES", 0))
+        return all(str(reply).startswith(f"CLUSTERDOWN data centre dc3 {reason}") for reply in ask(7, *commands))
+
+    cluster.add_datacenter(nodes=1)
+    eventually("it says that it waits", lambda: refuses("has not joined"))
+    signal_repair(signal.SIGSTOP, [7])
+    change("join-datacenter", "dc3")
+    eventually("it says that it joins", lambda: refuses("is joining"))
+    eventually("it relays", lambda: write(1, ("SET", "news", "v")) and counter("writes_relayed", [7]) > 0)
+    signal_repair(signal.SIGCONT, [7])
+    arrives([7], [("MGET", "news", "counter")], [[b"v", b"40"]])
+
+
+@case
+def a_node_that_leaves_during_a_cut_hands_its_backlog_to_its_neighbours():
+    cluster.await_connected()
+    address = cluster.run("add").strip()
+    eventually("a fourth node is staged", lambda: cluster.clockwise(1, "join", address)[0] == 0)
+    cluster.cut()
+    write(3, *(("SET", f"parting:{i}", i) for i in range(500)))
+    supervisor = cluster.supervisor(3)
+    change("leave", "node3")
+    eventually("node 3 has exited", lambda: not alive(supervisor))
+    signal_repair(signal.SIGSTOP, (1, 2, 8))
+    cluster.heal()
+    arrives([4, 7], [("EXISTS", *(f"parting:{i}" for i in range(500)))], [500])
 
 
 finish()

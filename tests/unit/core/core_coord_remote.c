@@ -223,8 +223,8 @@ static void the_idempotency_records_of_a_hot_key_are_shipped_too(void **state)
         put.request_id = 1 + i;
         write_east(i, put);
     }
-    assert_true(east->receipt_count > 0);
-    assert_int_equal(remote_hints(east), 1 + east->receipt_count);
+    assert_true(east->events[COORD_RECEIPT] > 0);
+    assert_int_equal(remote_hints(east), 1 + east->events[COORD_RECEIPT] / NODES);
 }
 
 static void a_remote_node_never_makes_a_local_quorum(void **state)
