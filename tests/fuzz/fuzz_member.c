@@ -2,6 +2,7 @@
  * said by one of a few members, with time passing in between. Whatever it is, the view made of it
  * is valid and nothing grows beyond its bounds. */
 #include "core/member/founding.h"
+#include "core/member/member_datacenter.h"
 #include "core/member/shard_map.h"
 #include "ipc/msg_codec.h"
 
@@ -105,7 +106,7 @@ static void take_shards(const struct node_id *sender, const struct gossip_SHARDS
         require(ring_shards_valid(shards.map.databases[db]));
 }
 
-static void begin(void)
+static void begin(bool labelled)
 {
     const struct founding_host founding_host = {
         .place = place, .start_job = start_job, .refuse = ignore_refusal};
@@ -128,6 +129,7 @@ static void begin(void)
     }
     snprintf(self.name, sizeof self.name, "a");
     snprintf(self.address, sizeof self.address, "10.0.0.1");
+    snprintf(self.datacenter, sizeof self.datacenter, "%s", labelled ? "x" : "");
     free(memory);
     memory = malloc(member_memory(FEW));
     member_init(&members, memory, FEW, &conf, &host, &self, 1000, 1);
@@ -141,7 +143,7 @@ int LLVMFuzzerTestOneInput(const uint8_t *data, size_t size)
     uint64_t now_us = 1000000;
     struct gossip g;
 
-    begin();
+    begin(size > 0 && (data[0] & 16));
     while (in.len > 2) {
         uint8_t who = in.data[0];
         struct node_id sender = {{(uint8_t)(who & 7)}};
@@ -152,6 +154,8 @@ int LLVMFuzzerTestOneInput(const uint8_t *data, size_t size)
         in.len -= 2;
         if (who & 8)
             member_step(&members, now_us);
+        if (who & 8)
+            member_datacenter_step(&members, who & 1, 0, now_us);
         if (who & 32)
             member_tell(&members, who % 3, told, NULL);
         if (who & 16)
