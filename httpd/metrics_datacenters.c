@@ -30,6 +30,12 @@ enum kind { GAUGE, SECONDS, COUNTER };
       "time since anti-entropy last completed with every replica in the data centre")              \
     X(tombstone_removal_suspended, REMOTE, GAUGE, s->suspends_tombstones,                          \
       "1 while the data centre holds back the removal of tombstones")                              \
+    X(round_trip_seconds, REMOTE, SECONDS, s->round_trip_us / 1000,                                \
+      "round trip to the data centre's nearest node; 0 while none is reachable")                   \
+    X(peer_sent_bytes_total, REMOTE, COUNTER, s->link_bytes_out,                                   \
+      "bytes that the workers have sent to the data centre")                                       \
+    X(peer_received_bytes_total, REMOTE, COUNTER, s->link_bytes_in,                                \
+      "bytes that the workers have received from the data centre")                                 \
     X(repair_sent_bytes_total, REMOTE, COUNTER, s->repair_bytes_out,                               \
       "bytes that anti-entropy has sent to the data centre")                                       \
     X(repair_received_bytes_total, REMOTE, COUNTER, s->repair_bytes_in,                            \

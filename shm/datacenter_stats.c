@@ -60,6 +60,21 @@ static void add_repair(const struct datacenter_sources *from, struct datacenter_
     }
 }
 
+static void add_links(struct datacenter_stats *s, const struct worker_body *worker, uint64_t id)
+{
+    for (int i = 0; worker != NULL && i < LIMIT_DATACENTERS - 1; i++) {
+        const struct worker_remote *row = &worker->remotes[i];
+        uint64_t round_trip_us = row->round_trip_us;
+
+        if (row->datacenter != id)
+            continue;
+        s->link_bytes_out += row->bytes_out;
+        s->link_bytes_in += row->bytes_in;
+        if (round_trip_us != 0 && (s->round_trip_us == 0 || round_trip_us < s->round_trip_us))
+            s->round_trip_us = round_trip_us;
+    }
+}
+
 void datacenter_stats_read(const struct datacenter_sources *from,
                            struct datacenter_stats out[LIMIT_DATACENTERS])
 {
@@ -71,8 +86,10 @@ void datacenter_stats_read(const struct datacenter_sources *from,
     for (uint8_t site = 1; site < datacenter_count(v); site++) {
         struct datacenter_stats *s = &out[site];
 
-        for (uint32_t i = 0; i < LIMIT_WORKERS; i++)
+        for (uint32_t i = 0; i < LIMIT_WORKERS; i++) {
             shipping_add(&s->shipping, from->workers[i], v->datacenters[site].id);
+            add_links(s, from->workers[i], v->datacenters[site].id);
+        }
         s->lag_ms = shipping_lag_ms(&s->shipping, from->wall_ms);
         s->suspends_tombstones =
             !v->groups.db0_linearizable &&

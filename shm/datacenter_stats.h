@@ -21,6 +21,7 @@ struct datacenter_stats {
     uint64_t lag_ms;
     struct shipping shipping;
     uint64_t sync_age_ms, repair_bytes_out, repair_bytes_in; /* see struct repair_datacenter */
+    uint64_t link_bytes_out, link_bytes_in, round_trip_us;   /* see struct worker_remote */
 };
 
 struct repair_seg;

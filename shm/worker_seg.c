@@ -40,6 +40,7 @@ static const struct segment_field fields[] = {
     SEGMENT_FIELD(struct worker_peer, unreachable),
     SEGMENT_FIELD(struct worker_body, shipping),
     SEGMENT_FIELD(struct shipping_row, overflowed),
+    SEGMENT_FIELD(struct worker_body, remotes),
     SEGMENT_FIELD(struct worker_body, group_count),
     SEGMENT_FIELD(struct worker_body, group_row),
     SEGMENT_FIELD(struct worker_group, status),

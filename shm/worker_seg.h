@@ -21,6 +21,7 @@
  *          hint_dropped_us, peers[]  the worker's loop, every 100 ms; gossipd reports them together with
  *                         the age of the heartbeat
  *          shipping[]     the worker's loop, every 100 ms; see shipping.h
+ *          remotes[]      likewise
  *          refused[]      the worker, one bit for each kind of command that it has refused; a stale read
  *                         repeats a log line
  *          group_count    the worker's loop: the rows in use
@@ -101,6 +102,13 @@ struct worker_peer {
     _Atomic uint32_t unreachable; /* 1: the link to at least one of its workers is down */
 };
 
+/* This worker's links to one other data centre. */
+struct worker_remote {
+    _Atomic uint64_t datacenter; /* its ID; 0: the row is unused */
+    _Atomic uint64_t bytes_out, bytes_in;
+    _Atomic uint64_t round_trip_us; /* to its nearest node; 0: none is reachable */
+};
+
 /* This worker's replica of one group. */
 struct worker_group {
     uint64_t status[SLOT_BYTES(sizeof(struct group_status)) / 8]; /* a struct slot_pair */
@@ -129,6 +137,7 @@ struct worker_body {
     _Atomic uint64_t hint_dropped_us; /* clock_mono_us() when a hint was last dropped; 0: never */
     struct worker_peer peers[LIMIT_MEMBERS];
     struct shipping_row shipping[LIMIT_DATACENTERS - 1];
+    struct worker_remote remotes[LIMIT_DATACENTERS - 1];
     _Atomic uint64_t refused[LIMIT_REFUSAL_KINDS / 64];
     _Atomic uint32_t group_count;
     _Atomic uint16_t group_row[GROUP_NUMBERS]; /* by group number: 1 + its row, or 0 */

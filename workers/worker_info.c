@@ -241,6 +241,23 @@ static void publish_store(struct worker *w)
     counter_set(c, CTR_store_recovered, s.recovered_records);
 }
 
+static void publish_remotes(struct worker *w)
+{
+    for (uint8_t site = 1; site < LIMIT_DATACENTERS; site++) {
+        struct worker_remote *row = &w->seg.body->remotes[site - 1];
+        uint64_t id = site < datacenter_count(&w->view) ? w->view.datacenters[site].id : 0;
+
+        if (id == 0 && row->datacenter == 0)
+            continue;
+        struct link_site_stats s = link_set_site_stats(w->links, site);
+
+        row->bytes_out = s.bytes_out;
+        row->bytes_in = s.bytes_in;
+        row->round_trip_us = s.round_trip_us;
+        row->datacenter = id;
+    }
+}
+
 static void publish_links(struct worker *w)
 {
     struct link_set_stats s;
@@ -266,6 +283,7 @@ static void publish_links(struct worker *w)
     counter_set(c, CTR_peer_remote_bytes_in, s.remote_bytes_in);
     counter_set(c, CTR_peer_denied, s.dropped_handshake);
     counter_set(c, CTR_peer_output_overflows, s.backed_up);
+    publish_remotes(w);
 }
 
 uint64_t worker_info_clients(void *arg, uint64_t mine)

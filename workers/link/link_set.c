@@ -216,12 +216,10 @@ struct link_site_stats link_set_site_stats(const struct link_set *s, uint8_t sit
                                   .bytes_in = s->site[site].bytes_in};
 
     for (uint16_t i = 0; i < s->members; i++) {
-        const struct link_member *m = &s->member[i];
+        uint32_t us = s->member[i].site == site ? link_set_round_trip_us(s, i) : 0;
 
-        if (m->site != site || link_set_lost(s, i) || m->round_trip.measured_us == 0)
-            continue;
-        if (out.nodes_reachable++ == 0 || m->round_trip.longest_us < out.round_trip_us)
-            out.round_trip_us = m->round_trip.longest_us;
+        if (us != 0 && (out.round_trip_us == 0 || us < out.round_trip_us))
+            out.round_trip_us = us;
     }
     return out;
 }

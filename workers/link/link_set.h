@@ -102,8 +102,7 @@ struct link_set_stats {
 /* The links to one data centre. */
 struct link_site_stats {
     uint64_t bytes_out, bytes_in; /* since it has been in the view */
-    uint32_t nodes_reachable;
-    uint32_t round_trip_us; /* the shortest to one of these; 0: none has been measured */
+    uint32_t round_trip_us;       /* to its nearest node; 0: none is reachable */
 };
 
 /* Watches, a timer and a hook go into the loop. conf is copied, except runtime_dir and wake_fd, which are

@@ -757,7 +757,7 @@ static void test_remote_members(void **state)
     assert_in_range(link_set_site_stats(a->set, 1).bytes_out, 100000, 110000);
     assert_in_range(link_set_site_stats(far->set, 1).bytes_in, 100000, 110000);
     assert_int_equal(link_set_site_stats(a->set, 1).bytes_out, stats_of(a).remote_bytes_out);
-    assert_int_equal(link_set_site_stats(a->set, 1).nodes_reachable, 1);
+    assert_true(link_set_site_stats(a->set, 1).round_trip_us > 0);
 
     /* Each has its own timeout. */
     b->frozen = far->frozen = true;
