@@ -3,7 +3,8 @@
 import contextlib
 import time
 
-from lib import Cluster, case, equal, eventually, finish
+from lib import case, equal, eventually, finish
+from lib_http import Cluster
 
 cluster = Cluster(nodes=6, workers=1, datacenters=2, delay="80ms", spare=1, options=["partitions=8", "databases=2"])
 DC1, DC2 = cluster.datacenters().values()
@@ -65,6 +66,9 @@ def a_write_at_a_remote_leader_takes_the_round_trip_and_its_bytes_are_counted():
     set_in_database_1(DC2[0], "key", "x" * 5000000)
     assert time.monotonic() - started >= 0.08
     assert cluster.traffic()["dc2", "dc1"] - before >= 5000000
+    eventually("the node has counted them",
+               lambda: cluster.metrics(DC2[0]).sum("datacenter_peer_sent_bytes_total") >= 5000000)
+    assert cluster.metrics(DC2[0]).sum("datacenter_round_trip_seconds") >= 0.08
 
 
 @case
