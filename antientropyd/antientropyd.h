@@ -115,7 +115,7 @@ void round_ended(struct antientropyd *a, uint32_t partition, const struct node_i
 /* An exchange that a peer has begun has ended in agreement: the next one is in the partition's next turn. */
 void round_agreed(struct antientropyd *a, uint32_t partition, const struct node_id *peer);
 
-/* The vnode has caught up with another data centre: its local peers are compared with it at once. */
+/* If the vnode has caught up with another data centre, or waits for that, its local peers are due at once. */
 void round_pass_on(struct antientropyd *a, uint32_t partition);
 
 /* Does this node still lack what this peer had accepted when its need began? */

@@ -150,6 +150,8 @@ void datacenters_tick(struct antientropyd *a)
     if (a->view.epoch == 0 || a->view.datacenters[0].state == DATACENTER_ACTIVE_ALONE)
         return;
     watch_shipping(a);
+    for (uint32_t p = 0; p < a->vnodes.partitions; p++)
+        round_pass_on(a, p);
     progress_tick(a);
     publish(a);
 }

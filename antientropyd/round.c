@@ -127,12 +127,14 @@ static void find_failed(struct antientropyd *a)
 
 /* ---- what is due ---- */
 
-/* Has the vnode caught up with another data centre since it was last compared with this peer? */
+/* Has the vnode caught up with another data centre since it was last compared with this peer? Or does it wait for that? */
 static bool passes_on(const struct antientropyd *a, uint32_t p, const struct node_id *peer)
 {
-    uint64_t caught_up_ms = remote_caught_up_ms(&a->remote, p);
+    uint64_t agreed_ms = horizon_agreement(&a->vnodes.info[p].agreed, peer);
 
-    return caught_up_ms != 0 && horizon_agreement(&a->vnodes.info[p].agreed, peer) < caught_up_ms;
+    return a->view.remote_count > 0 &&
+           (agreed_ms < remote_caught_up_ms(&a->remote, p) ||
+            agreed_ms < remote_poll_ms(&a->remote, p, datacenters_now()));
 }
 
 /* Is it this node's turn to begin with this peer? */

@@ -141,6 +141,10 @@ void remote_not_begun(struct remote *r, uint32_t partition, const struct node_id
  * compared at once. */
 uint64_t remote_caught_up_ms(const struct remote *r, uint32_t partition);
 
+/* Likewise while the vnode waits for an earlier primary: it asks its local peers every few seconds, because a restart
+ * makes them forget whom they have to tell. */
+uint64_t remote_poll_ms(const struct remote *r, uint32_t partition, struct remote_time now);
+
 /* ---- what follows ---- */
 
 /* horizon_move() for all data centres. It replaces that function, also in a cluster with one. */

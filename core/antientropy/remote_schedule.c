@@ -17,6 +17,7 @@ enum {
     PAIR_MS = 300, /* ... so far apart */
     RECENT_TURNS = 3,
     RECENT_SLACK_MS = 5000,
+    POLL_MS = 10000,
     HINTS_LINGER_US = 5000000,
 };
 #define HINTS_LONGEST_US (900 * 1000000ull) /* after which exchanges begin all the same */
@@ -157,6 +158,15 @@ void remote_schedule_hear(struct remote *r, const struct node_id *id, const stru
 uint64_t remote_caught_up_ms(const struct remote *r, uint32_t partition)
 {
     return r->vnodes == NULL ? 0 : r->vnodes[partition].caught_up_ms;
+}
+
+uint64_t remote_poll_ms(const struct remote *r, uint32_t partition, struct remote_time now)
+{
+    for (unsigned slot = 0; slot < REMOTE_SLOTS; slot++)
+        if (r->slot[slot].reachable && remote_keeps(r, partition) && now.wall_ms > POLL_MS &&
+            carries(r, partition, slot) && waits_for_primary(r, partition, slot, now))
+            return now.wall_ms - POLL_MS;
+    return 0;
 }
 
 /* ---- beginning and accepting ---- */

@@ -508,6 +508,8 @@ static void a_backlog_crosses_between_the_first_primaries_and_then_locally(void 
     assert_int_equal(next_of(A2), B1);
     assert_int_equal(admit(B2, A2), 0);
     assert_int_equal(next_of(A3), -1);
+    assert_int_equal(remote_poll_ms(&nodes[A2].remote, 0, now), 0);
+    assert_int_not_equal(remote_poll_ms(&nodes[A3].remote, 0, now), 0);
 }
 
 static void the_others_wait_only_while_the_first_primary_is_at_work(void **state)
