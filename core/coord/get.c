@@ -239,8 +239,11 @@ static void repair_stale(struct get *g, uint64_t now_us, struct get_actions *act
         if (i == g->setup.self || g->digest[i] == g->whole ||
             (!have && (g->state[i] != GET_TARGET_DAMAGED || i >= g->setup.primaries)))
             continue;
-        add(actions, GET_DO_REPAIR, i)->full = wait && have;
         g->digest[i] = g->whole;
+        if (g->whole ==
+            0) /* it has only what the coordinator has purged: there is nothing to send */
+            continue;
+        add(actions, GET_DO_REPAIR, i)->full = wait && have;
         if (wait && have) {
             g->state[i] = GET_TARGET_REPAIRING;
             g->slow_us = now_us + g->setup.replica_us;

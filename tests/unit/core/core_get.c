@@ -461,6 +461,17 @@ static void test_blocking_repair(void **state)
     assert_true(a.list[0].kind == GET_DO_REPLY && a.list[0].ok);
 }
 
+static void a_blocking_read_accepts_a_tombstone_that_the_coordinator_has_purged(void **state)
+{
+    struct get_actions a;
+    struct get g =
+        begin((struct get_setup){.count = 3, .primaries = 3, .r = 2, .blocking = true}, 0, &a);
+
+    (void)state;
+    take(&g, (struct get_event){GET_ON_OBJECT, 1, 7, 0}, 1, &a);
+    assert_true(a.list[0].kind == GET_DO_REPLY && a.list[0].ok);
+}
+
 static void an_old_copy_at_a_fallback_is_no_answer_while_primaries_are_reachable(void **state)
 {
     struct get_actions a;
@@ -498,6 +509,7 @@ int main(void)
         cmocka_unit_test(test_suspects_come_last),
         cmocka_unit_test(test_unreachable_for_a_moment),
         cmocka_unit_test(test_blocking_repair),
+        cmocka_unit_test(a_blocking_read_accepts_a_tombstone_that_the_coordinator_has_purged),
         cmocka_unit_test(an_old_copy_at_a_fallback_is_no_answer_while_primaries_are_reachable),
         cmocka_unit_test(test_all_orders),
     };
