@@ -1,6 +1,6 @@
 #!/bin/sh
 # The planted bugs that are looked for in tests: each must be found within so many seeds. The list names
-# every bug of core/planted.def and planted_mergeable.def: those marked "rare" take more seeds than a test
+# every bug of database 0 in core/planted*.def: those marked "rare" take more seeds than a test
 # has time for, and are left to `sim --check-bugs`. With "quick": those that six seeds suffice for.
 # usage: tests/sim/bugs.sh [BUILD [quick]]
 sim=${1:-build}/sim
@@ -54,16 +54,6 @@ NOTHING_COUNTS 6 --repair
 AWAY_SERVES 6 --repair
 AWAY_DELIVERS 6
 SURPLUS_DROPPED_EARLY 40 --repair
-WATERMARK_IS_LOCAL rare --repair
-WATERMARK_SKIPS_CUT rare --repair
-WATERMARK_SKIPS_JOINING rare --repair
-WATERMARK_SKIPS_NEXT rare --repair
-WATERMARK_ANY_RING rare --repair
-WATERMARK_ANY_VIEW rare --repair
-JOINED_EMPTY rare --repair
-JOINED_FROM_ONE rare --repair
-DRAINED_BEFORE rare --repair
-DRAINED_WITHOUT_FALLBACKS rare --repair
 SWITCH_BEFORE_WHOLE 150 --ring
 FILLED_BY_ONE rare --ring
 REPLACED_NOT_AWAITED 40 --ring
@@ -135,6 +125,26 @@ EXPIRY_TAKES_LATER_WRITES 40
 FIRST_UPDATE_HURRIES 6
 SET_STAYS_HERE 6
 LATE_UPDATE_IS_DEAD 40 --repair
+WATERMARK_IS_LOCAL 6 --scene cut
+WATERMARK_SKIPS_CUT 6 --scene cut
+WATERMARK_SKIPS_JOINING 6 --scene join
+WATERMARK_SKIPS_NEXT 6 --scene ring
+WATERMARK_ANY_RING 6 --scene ring
+WATERMARK_ANY_VIEW 6 --scene removal
+JOINED_EMPTY 6 --scene join
+JOINED_FROM_ONE 6 --scene join
+DRAINED_BEFORE 6 --scene drain
+DRAINED_WITHOUT_FALLBACKS 6 --scene fallback
+REMOVED_RETURNS 6 --scene removal
+SHIP_HINT_FORGOTTEN 6 --scene fallback
+SHIP_HINT_BEFORE_ACK 6 --scene cut
+SHIP_HINT_OF_CHANGED 6 --scene cut
+RELAY_SKIPS_QUORUM 6 --scene cut
+REMOTE_COPY_COUNTS 6 --scene cut
+JOINING_SERVES 6 --scene join
+LEAVING_WRITES 6 --scene drain
+FIRST_PRIMARY_IGNORES_REMOTE 6 --scene relay
+AFTER_IGNORED 6 --scene after
 LIST
 }
 

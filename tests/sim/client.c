@@ -210,6 +210,10 @@ static void check_reply(struct sim *s, struct request *r, const struct coord_rep
         *(reply->status == 0 ? &s->writes_ok : &s->writes_failed) += 1;
     else
         *(reply->status == 0 ? &s->reads_ok : &s->reads_failed) += 1;
+    if (s->sites != NULL) {
+        site_check_reply(s, r, reply);
+        return;
+    }
     if (reply->status != 0)
         oracle_failed(s, r, reply);
     /* While a node is stopped in good order others may be too few for a quorum, but they know it. */
@@ -275,9 +279,15 @@ static void reach(struct sim *s, const struct event *e)
     }
 }
 
+/* A client stays in its data centre. */
+static unsigned any_node(struct sim *s, unsigned home)
+{
+    return s->sites != NULL ? site_pick_node(s, home) : (unsigned)rand_below(&s->rand, s->nodes);
+}
+
 static void pick_worker(struct sim *s, struct request *r, unsigned home)
 {
-    r->node = (uint16_t)(sim_percent(s, 50) ? home : rand_below(&s->rand, s->nodes));
+    r->node = (uint16_t)(sim_percent(s, 50) ? home : any_node(s, home));
     r->worker = (uint16_t)(sim_percent(s, 50) ? worker_of_key(s, r->node, r->key)
                                               : rand_below(&s->rand, s->workers));
 }
@@ -301,7 +311,7 @@ static void attempt(struct sim *s, unsigned client)
     r->want_all = c->kind != CLIENT_PLAIN || sim_percent(s, 20);
     r->want_all &= !r->is_write || (s->write[c->write].kind != WRITE_EXPIRE && !s->mergeable);
     r->timeout_us = MS(sim_range(s, 3, 12) * 100);
-    pick_worker(s, r, c->attempts == 1 ? c->home : (unsigned)rand_below(&s->rand, s->nodes));
+    pick_worker(s, r, c->attempts == 1 ? c->home : any_node(s, c->home));
     if (!key->strict && sim_percent(s, 20)) {
         if (!r->is_write)
             r->r = (uint8_t)sim_range(s, 1, key->n);
@@ -359,6 +369,8 @@ static void begin_expire(struct sim *s, unsigned client)
 
 static bool pick_key(struct sim *s, struct client *c)
 {
+    if (s->sites != NULL)
+        return site_pick_key(s, c);
     for (int tries = 0; tries < 50; tries++) {
         bool hot = s->now < s->hot_until && sim_percent(s, 20);
         unsigned k = hot ? s->hot_key : (unsigned)rand_below(&s->rand, s->keys);
@@ -390,7 +402,7 @@ static void act(struct sim *s, unsigned client)
 {
     struct client *c = &s->client[client];
     struct session *session = &c->session[c->key];
-    bool delete = sim_percent(s, 15);
+    bool delete = sim_percent(s, s->sites != NULL ? site_delete_percent(s, c->key) : 15);
 
     switch (c->kind) {
     case CLIENT_CART:
@@ -472,6 +484,15 @@ struct request *client_check_one(struct sim *s, unsigned key, unsigned node, uns
     r->worker = worker_of_key(s, node, key);
     s->checks_waiting++;
     send_request(s, r);
+    return r;
+}
+
+struct request *client_check_after(struct sim *s, unsigned key, unsigned node, struct slice context)
+{
+    struct request *r = client_check_one(s, key, node, 0);
+
+    r->worker = (uint16_t)rand_below(&s->rand, s->workers);
+    r->context = own(context);
     return r;
 }
 

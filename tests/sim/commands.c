@@ -103,7 +103,7 @@ uint64_t command_far_expiry(struct sim *s)
 
 static void set_up(struct sim *s)
 {
-    s->nodes = sim_percent(s, 70) ? (unsigned)sim_range(s, 5, SIM_NODES) : 3;
+    s->nodes = sim_percent(s, 70) ? (unsigned)sim_range(s, 5, SIM_RING_NODES) : 3;
     s->workers = (unsigned)sim_range(s, 1, SIM_WORKERS);
     s->q_bits = 3;
     s->net.latency_us = sim_range(s, 30, 2000);

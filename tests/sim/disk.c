@@ -90,7 +90,12 @@ static void new_identity(struct sim *s, struct vnode *v)
 
 bool disk_is_fresh(const struct sim *s, unsigned node, unsigned partition)
 {
-    return !s->node[node].disk.used[partition] && s->node[node].view.epoch == 1;
+    const struct node *n = &s->node[node];
+
+    if (s->sites != NULL &&
+        (!site_founds(s, n->site) || !ring_keeps(&n->index, partition, n->view.self)))
+        return false;
+    return !n->disk.used[partition] && n->view.epoch == 1;
 }
 
 static void note_written(struct sim *s, unsigned node, unsigned partition)
@@ -185,8 +190,10 @@ static void apply(struct image *image, const struct op *op)
         if (op->given)
             blob_set(&image->given[op->key], op->object);
         image->damaged[op->key] = SOUND;
+    } else if (op->kind == OP_HINT_ADD) {
+        image->hints[op->key] |= 1u << op->target;
     } else {
-        image->hint[op->target][op->key] = op->kind == OP_HINT_ADD;
+        image->hints[op->key] &= ~(1u << op->target);
     }
 }
 
@@ -281,7 +288,7 @@ int disk_hint(struct worker *w, enum op_kind kind, unsigned key, unsigned target
     ASSERT(owns(w, key) && target != w->node);
     apply(&disk_of(w)->live, &op);
     if (kind == OP_HINT_ADD)
-        disk_of(w)->hint_ms[target][key] = node_wall_ms(w->sim, w->node);
+        disk_of(w)->hint_ms[key][target] = node_wall_ms(w->sim, w->node);
     *lsn = append(w, op);
     return 0;
 }
@@ -439,8 +446,7 @@ bool disk_crashed(struct worker *w, bool power)
         blob_set(&d->live.object[k], d->durable.object[k]);
         d->live.damaged[k] = d->durable.damaged[k];
         blob_set(&d->live.given[k], d->durable.given[k]);
-        for (unsigned n = 0; k < w->sim->keys && n < SIM_NODES; n++)
-            d->live.hint[n][k] = d->durable.hint[n][k];
+        d->live.hints[k] = d->durable.hints[k];
     }
     return forgets;
 }
@@ -481,7 +487,7 @@ static void image_copy(struct image *to, const struct image *from)
         blob_set(&to->given[k], from->given[k]);
         to->damaged[k] = from->damaged[k];
     }
-    memcpy(to->hint, from->hint, sizeof to->hint);
+    memcpy(to->hints, from->hints, sizeof to->hints);
 }
 
 void disk_wipe(struct sim *s, unsigned node)
@@ -571,8 +577,7 @@ unsigned disk_hints(const struct sim *s, unsigned node)
 {
     unsigned count = 0;
 
-    for (unsigned n = 0; n < s->nodes; n++)
-        for (unsigned k = 0; k < s->keys; k++)
-            count += n != node && s->node[node].disk.live.hint[n][k];
+    for (unsigned k = 0; k < s->rows; k++)
+        count += (unsigned)__builtin_popcount(s->node[node].disk.live.hints[k]);
     return count;
 }

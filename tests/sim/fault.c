@@ -73,6 +73,8 @@ static void slander(struct sim *s, unsigned node)
 
 static void unblock(struct sim *s, const struct event *e)
 {
+    if (s->net.severed_until[e->a][e->b] > s->now)
+        return;
     s->net.blocked[e->a][e->b] = false;
     s->net.unblocked_at[e->a][e->b] = s->now;
     sim_trace(s, "unblock", e->a, e->b, 0);
@@ -95,6 +97,15 @@ void fault_cut(struct sim *s, unsigned a, unsigned b, uint64_t duration)
         return;
     block(s, a, b, duration);
     block(s, b, a, duration);
+}
+
+void fault_sever(struct sim *s, unsigned from, unsigned to, uint64_t duration)
+{
+    if (s->net.severed_until[from][to] >= s->now + duration)
+        return;
+    s->net.severed_until[from][to] = s->now + duration;
+    s->net.blocked[from][to] = false;
+    block(s, from, to, duration);
 }
 
 static void split(struct sim *s, bool both_ways)
@@ -251,7 +262,7 @@ void fault_start(struct sim *s)
         sim_after(s, sim_range(s, MS(1), SEC(1)), roll, NULL, 0, 0);
     if (s->calm || s->aimed)
         return;
-    bool loss = sim_percent(s, 50);
+    bool loss = sim_percent(s, 50) || s->sites != NULL;
 
     s->fault_gap_us = MS(sim_range(s, 100, 2000));
     for (unsigned k = 0; k < FAULT_KINDS; k++) {
@@ -268,7 +279,7 @@ void fault_start(struct sim *s)
         s->fault_total += s->fault_weight[k];
     }
     /* Drawn apart, so that the other runs keep their faults. */
-    if (hash64_seed(&s->options.seed, sizeof s->options.seed, 2) % 6 == 0)
+    if (hash64_seed(&s->options.seed, sizeof s->options.seed, 2) % 6 == 0 && s->sites == NULL)
         sim_after(s, SEC(1), move_apart, NULL, 0, 0);
     if (sim_percent(s, 30)) {
         s->net.loss = (unsigned)sim_range(s, 0, 30);

@@ -17,15 +17,19 @@ int sim_bug = BUG_NONE;
 static const struct {
     const char *name, *text;
     int bug;
-    bool mergeable;
+    enum { OF_OTHERS, OF_MERGEABLE, OF_DATACENTERS } part;
 } bugs[] = {
-    {"NONE", "", BUG_NONE, false},
-#define X(name, text) {#name, text, BUG_##name, false},
+    {"NONE", "", BUG_NONE, OF_OTHERS},
+#define X(name, text) {#name, text, BUG_##name, OF_OTHERS},
 #include "core/planted.def"
 #include "core/planted_group.def"
 #undef X
-#define X(name, text) {#name, text, BUG_##name, true},
+#define X(name, text) {#name, text, BUG_##name, OF_MERGEABLE},
 #include "core/planted_mergeable.def"
+#undef X
+#define X(name, text) {#name, text, BUG_##name, OF_DATACENTERS},
+#include "core/planted_datacenters.def"
+#include "core/planted_shipping.def"
 #undef X
 };
 enum { BUGS = sizeof bugs / sizeof bugs[0] };
@@ -34,6 +38,8 @@ enum { MAX_JOBS = 64, BUG_SEEDS = 1500 };
 
 /* Without --mergeable, one seed in so many has the runs of the mergeable types as well. */
 enum { MERGEABLE_EVERY = 4 };
+/* Likewise for --datacenters. */
+enum { DATACENTERS_EVERY = 4 };
 
 struct result {
     bool failed;
@@ -52,8 +58,8 @@ struct batch {
     uint64_t first, last;
     unsigned jobs;
     bool stop_at_failure, silent;
-    bool database_0, groups, mergeable; /* the runs of each seed */
-    bool shards;                        /* each run of the groups has a sharded database */
+    bool database_0, groups, mergeable, datacenters; /* the runs of each seed */
+    bool shards; /* each run of the groups has a sharded database */
     const char *bug;
     const char *program;
     struct result *results; /* [last - first + 1] */
@@ -88,6 +94,8 @@ static void start_job(struct job *job, const struct batch *b, uint64_t seed)
             trace ^= sim_run_mergeable_races(&options);
             trace ^= sim_run_mergeable(&options);
         }
+        if (b->datacenters && (!b->database_0 || seed % DATACENTERS_EVERY == 1))
+            trace ^= sim_run_datacenters(&options);
         if (b->groups)
             trace ^= group_sim_run(seed, b->shards, options.log);
         fflush(stdout);
@@ -110,7 +118,12 @@ static void say_failed(const struct batch *b, uint64_t seed, int status)
     if (b->bug != NULL)
         printf(" --bug %s", b->bug);
     if (!b->database_0)
-        printf(b->shards ? " --shards" : b->groups ? " --groups" : " --mergeable");
+        printf(b->shards      ? " --shards"
+               : b->groups    ? " --groups"
+               : b->mergeable ? " --mergeable"
+                              : " --datacenters");
+    if (b->options.scene != NULL)
+        printf(" --scene %s", b->options.scene);
     if (b->options.ring)
         printf(" --ring");
     if (b->options.repair)
@@ -186,17 +199,19 @@ static int summary(uint64_t passed, uint64_t failed)
     return failed > 0 || passed == 0;
 }
 
-/* An injected bug concerns the strings of database 0, its mergeable types, or the groups. */
+/* An injected bug concerns the strings of database 0, its mergeable types, its data centres, or the groups. */
 static void inject_bug(struct batch *b, const char *name, int bug)
 {
     sim_bug = bug;
     b->bug = name;
     b->groups = strncmp(name, "GROUP_", 6) == 0 || strncmp(name, "RAFT_", 5) == 0;
     b->shards |= strncmp(name, "GROUP_SHARD_", 12) == 0;
-    b->mergeable = false;
-    for (int i = 1; i < BUGS; i++)
-        b->mergeable |= bugs[i].bug == bug && bugs[i].mergeable;
-    b->database_0 = !b->groups && !b->mergeable;
+    b->mergeable = b->datacenters = false;
+    for (int i = 1; i < BUGS; i++) {
+        b->mergeable |= bugs[i].bug == bug && bugs[i].part == OF_MERGEABLE;
+        b->datacenters |= bugs[i].bug == bug && bugs[i].part == OF_DATACENTERS;
+    }
+    b->database_0 = !b->groups && !b->mergeable && !b->datacenters;
 }
 
 /* Each planted bug must be found, and the same seeds must pass without it. */
@@ -252,13 +267,15 @@ static void usage(FILE *out)
         out,
         "usage: sim --seeds A-B [--bug NAME] [--jobs J] [--nodes N] [--ops N] [--trace] "
         "[--log] [--ring] [--repair] [--early] [--cold] [--groups] [--shards] [--mergeable] "
-        "[--until-failure]\n"
+        "[--datacenters] [--scene NAME] [--until-failure]\n"
         "       sim --list-bugs | --check-bugs | --check-replay\n"
         "Each seed simulates database 0, and then the linearizable databases;\n"
         "--groups simulates only the latter, and --ring, --repair and --early only the former;\n"
         "--shards is --groups with a sharded database in every run, not in a quarter of them;\n"
         "--mergeable simulates only counters, hashes, sets and sorted sets in database 0,\n"
         "which otherwise every fourth seed does as well;\n"
+        "--datacenters simulates only database 0 in two to four data centres, which otherwise\n"
+        "every fourth seed does as well; --scene runs only one of its staged races;\n"
         "--ring changes the ring in every run, not in some of them; --repair likewise runs\n"
         "anti-entropy; --early as well, and has writes acknowledged before they are synced, "
         "but for\n"
@@ -322,6 +339,7 @@ int main(int argc, char **argv)
         {"list-bugs", no_argument, NULL, 'L'},    {"check-bugs", no_argument, NULL, 'C'},
         {"check-replay", no_argument, NULL, 'R'}, {"groups", no_argument, NULL, 'g'},
         {"shards", no_argument, NULL, 'S'},       {"mergeable", no_argument, NULL, 'm'},
+        {"datacenters", no_argument, NULL, 'd'},  {"scene", required_argument, NULL, 'N'},
         {"help", no_argument, NULL, 'h'},         {NULL, 0, NULL, 0}};
     struct batch b = {.first = 1,
                       .last = 20,
@@ -329,6 +347,7 @@ int main(int argc, char **argv)
                       .database_0 = true,
                       .groups = true,
                       .mergeable = true,
+                      .datacenters = true,
                       .program = argv[0]};
     bool trace = false;
     int mode = 0, c;
@@ -339,9 +358,11 @@ int main(int argc, char **argv)
         else if (c == 'b')
             inject_bug(&b, optarg, find_bug(optarg));
         else if (c == 'g' || c == 'S')
-            b.database_0 = b.mergeable = false;
+            b.database_0 = b.mergeable = b.datacenters = false;
         else if (c == 'm')
-            b.database_0 = b.groups = false;
+            b.database_0 = b.groups = b.datacenters = false;
+        else if (c == 'd' || (c == 'N' && sim_has_scene(b.options.scene = optarg)))
+            b.database_0 = b.groups = b.mergeable = false;
         else if (c == 'j')
             b.jobs = (unsigned)atoi(optarg);
         else if (c == 'n')
@@ -372,9 +393,11 @@ int main(int argc, char **argv)
     }
     if (b.options.ring || b.options.repair || b.options.early || b.options.cold)
         b.groups = false;
-    if ((!b.database_0 && !b.groups && !b.mergeable) || b.jobs < 1 || b.jobs > MAX_JOBS ||
-        b.options.nodes > SIM_NODES || b.options.nodes == 1 || b.options.nodes == 2 ||
-        optind != argc) {
+    if (b.options.ring || b.options.repair || b.options.early || b.options.nodes != 0)
+        b.datacenters = false;
+    if ((!b.database_0 && !b.groups && !b.mergeable && !b.datacenters) || b.jobs < 1 ||
+        b.jobs > MAX_JOBS || b.options.nodes > SIM_RING_NODES || b.options.nodes == 1 ||
+        b.options.nodes == 2 || optind != argc) {
         usage(stderr);
         return 2;
     }

@@ -46,6 +46,13 @@ static struct stream *stream_of(struct sim *s, const struct flight *f)
     return &s->net.stream[f->from_node][f->from_worker][f->to_node][f->to_worker];
 }
 
+static uint64_t address(unsigned from_node, unsigned from_worker, unsigned node, unsigned worker)
+{
+    return (uint64_t)from_node << 24 | from_worker << 16 | node << 8 | worker;
+}
+
+static void break_stream(struct sim *s, uint64_t a, uint64_t notice_after);
+
 static void deliver(struct sim *s, const struct event *e)
 {
     struct flight *f = e->p;
@@ -62,6 +69,11 @@ static void deliver(struct sim *s, const struct event *e)
             free(f);
         else
             sim_after(s, sim_range(s, MS(20), MS(200)), deliver, f, 0, 0);
+        return;
+    }
+    if (!node_knows(s, f->to_node, f->from_node)) { /* the receiver has closed the link */
+        break_stream(s, address(f->from_node, f->from_worker, f->to_node, f->to_worker), MS(1));
+        free(f);
         return;
     }
     sim_trace(s, msg_name((int)f->m.kind), f->from_node * 10u + f->from_worker,
@@ -81,8 +93,18 @@ static bool is_far(const struct sim *s, unsigned a, unsigned b)
     return ((s->net.site >> a ^ s->net.site >> b) & 1) != 0;
 }
 
+uint64_t net_wan_delay(struct sim *s, unsigned from, unsigned to)
+{
+    if (!node_is_remote(s, from, to))
+        return 0;
+    return s->net.wan_us[s->node[from].site][s->node[to].site] +
+           sim_range(s, 0, s->net.wan_jitter_us);
+}
+
 static uint64_t draw_distance(struct sim *s, unsigned a, unsigned b)
 {
+    if (node_is_remote(s, a, b))
+        return net_wan_delay(s, a, b);
     return is_far(s, a, b) ? s->net.distance_us + sim_range(s, 0, s->net.distance_jitter_us) : 0;
 }
 
@@ -90,6 +112,7 @@ static void measure(struct sim *s, unsigned from, unsigned to)
 {
     s->net.round_trip_us[from][to] =
         is_far(s, from, to) ? 2 * (s->net.distance_us + s->net.distance_jitter_us) : 0;
+    s->net.round_trip_us[from][to] += 2 * s->net.wan_us[s->node[from].site][s->node[to].site];
 }
 
 static void heartbeat(struct sim *s, const struct event *e)
@@ -149,6 +172,8 @@ int net_send(struct worker *from, unsigned node, unsigned worker, const struct m
         stream->changed_at = s->now;
         return -ERR_BUSY;
     }
+    if (node_is_remote(s, from->node, node))
+        site_check_crossing(s, from->node, node, m);
     if (m->kind == MSG_READ)
         oracle_read_sent(s, from, m->u.READ.request);
     struct slice *slices[MESSAGE_SLICES];
@@ -185,11 +210,6 @@ int net_send(struct worker *from, unsigned node, unsigned worker, const struct m
 bool net_reachable(const struct worker *from, unsigned node, unsigned worker)
 {
     return from->sim->net.stream[from->node][from->index][node][worker].up;
-}
-
-static uint64_t address(unsigned from_node, unsigned from_worker, unsigned node, unsigned worker)
-{
-    return (uint64_t)from_node << 24 | from_worker << 16 | node << 8 | worker;
 }
 
 static void notice(struct sim *s, const struct event *e);
@@ -341,19 +361,25 @@ static void connect(struct sim *s, const struct event *e)
 
     if (stream->up || stream->generation != e->b || !s->node[from].worker[e->a >> 16 & 255].up)
         return;
-    if (s->node[to].worker[e->a & 255].up && can_talk(s, from, to) && !node_frozen(s, to) &&
-        !node_frozen(s, from)) {
+    bool known = node_knows(s, from, to) && node_knows(s, to, from);
+
+    if (known && s->node[to].worker[e->a & 255].up && can_talk(s, from, to) &&
+        !node_frozen(s, to) && !node_frozen(s, from)) {
         stream->up = stream->live = true;
         stream->leaving = stream->heard = false;
         stream->changed_at = s->now;
         stream->last_arrival = s->now;
         expect(s, &s->net.stream[to][e->a & 255][from][e->a >> 16 & 255]);
         sim_trace(s, "connect", e->a, 0, 0);
+        if (node_is_remote(s, from, to))
+            measure(s, from, to);
         if (s->node[to].worker[e->a & 255].leaves_at != 0 && from != to)
             tell_of_end(s, e->a);
         return;
     }
-    sim_after(s, sim_range(s, MS(10), MS(100)), connect, NULL, e->a, e->b);
+    uint64_t longest_us = known && !node_is_remote(s, from, to) ? MS(100) : SEC(1);
+
+    sim_after(s, sim_range(s, MS(10), longest_us), connect, NULL, e->a, e->b);
 }
 
 static void notice(struct sim *s, const struct event *e)
@@ -416,11 +442,13 @@ static void check_silence(struct sim *s, const struct event *e)
 
 void net_suspect(struct sim *s, unsigned from, unsigned to)
 {
+    uint64_t longest_us = node_is_remote(s, from, to) ? SEC(3) : MS(1200);
+
     for (unsigned fw = 0; fw < s->workers; fw++) {
         for (unsigned tw = 0; tw < s->workers; tw++) {
             uint64_t a = address(from, fw, to, tw);
 
-            sim_after(s, sim_range(s, MS(250), MS(1200)), check_silence, NULL, a,
+            sim_after(s, sim_range(s, MS(250), longest_us), check_silence, NULL, a,
                       stream_at(s, a)->generation);
         }
     }
@@ -437,6 +465,7 @@ void net_reset(struct sim *s, unsigned from, unsigned to)
 void net_heal(struct sim *s)
 {
     memset(s->net.blocked, 0, sizeof s->net.blocked);
+    memset(s->net.severed_until, 0, sizeof s->net.severed_until);
     s->net.loss = s->net.duplicate = s->net.reorder = 0;
     if (s->net.site != 0)
         net_separate(s, 0);

@@ -8,10 +8,9 @@
 
 #include <stdlib.h>
 
-#define WALL_START_MS 1700000000000ull
-#define RUBBISH       (256u << 10) /* bytes */
+#define RUBBISH (256u << 10) /* bytes */
 
-enum { HANDOFFS = 8 };
+enum { HANDOFFS = 8, SHIPMENTS = 32, SHIP_TIMEOUT_MS = 2000 };
 
 unsigned worker_of_key(const struct sim *s, unsigned node, unsigned key)
 {
@@ -56,17 +55,28 @@ static unsigned key_at(const struct sim *s, const struct position *pos)
     return k;
 }
 
-static unsigned node_of_id(const struct sim *s, const struct node_id *id)
+/* The number of a hint's target. */
+static unsigned target_of(const struct sim *s, const struct node_id *id)
 {
-    uint16_t member = ring_find(&s->node[0].view, id);
+    uint64_t datacenter = handoff_datacenter_of(id);
 
-    ASSERT(member < s->nodes);
-    return member;
+    if (datacenter != 0) {
+        ASSERT(datacenter - site_id(0) < SIM_SITES);
+        return SIM_NODES + (unsigned)(datacenter - site_id(0));
+    }
+    ASSERT(id->b[0] < s->nodes && node_id_equal(id, &s->node[id->b[0]].id));
+    return id->b[0];
+}
+
+static unsigned peer_at(const struct worker *w, uint16_t member)
+{
+    ASSERT(member < ring_node_count(&w->sim->node[w->node].view));
+    return node_at(w->sim, w->node, member);
 }
 
 static int host_send(void *arg, uint16_t member, uint16_t worker, const struct msg *m)
 {
-    return net_send(arg, member, worker, m);
+    return net_send(arg, peer_at(arg, member), worker, m);
 }
 
 static bool host_reachable(void *arg, uint16_t member, uint16_t worker)
@@ -74,24 +84,24 @@ static bool host_reachable(void *arg, uint16_t member, uint16_t worker)
     const struct worker *w = arg;
 
     return w->sim->node[w->node].view.members[member].state < MEMBER_FAULTY &&
-           net_reachable(w, member, worker);
+           net_reachable(w, peer_at(w, member), worker);
 }
 
 static void host_silent(void *arg, uint16_t member, uint16_t worker)
 {
-    net_doubt(arg, member, worker);
+    net_doubt(arg, peer_at(arg, member), worker);
 }
 
 static bool host_answers(void *arg, uint16_t member, uint16_t worker)
 {
-    return net_answers(arg, member, worker);
+    return net_answers(arg, peer_at(arg, member), worker);
 }
 
 static uint32_t host_round_trip_us(void *arg, uint16_t member)
 {
     const struct worker *w = arg;
 
-    return (uint32_t)w->sim->net.round_trip_us[w->node][member];
+    return (uint32_t)w->sim->net.round_trip_us[w->node][peer_at(w, member)];
 }
 
 static int host_load(void *arg, uint32_t partition, const struct position *pos, struct slice key,
@@ -178,9 +188,24 @@ static int host_hint_add(void *arg, uint32_t partition, const struct node_id *ta
     struct worker *w = arg;
 
     ASSERT(partition == w->sim->key[key_at(w->sim, pos)].partition);
-    handoff_wake(w->handoff);
+    if (handoff_datacenter_of(target) != 0)
+        handoff_enqueue(w->handoff, handoff_datacenter_of(target), pos,
+                        node_wall_ms(w->sim, w->node));
+    else
+        handoff_wake(w->handoff);
     w->sim->hints_stored++;
-    return disk_hint(w, OP_HINT_ADD, key_at(w->sim, pos), node_of_id(w->sim, target), lsn);
+    return disk_hint(w, OP_HINT_ADD, key_at(w->sim, pos), target_of(w->sim, target), lsn);
+}
+
+static int host_remote_hint_add(void *arg, uint32_t partition, uint64_t datacenter,
+                                const struct position *pos, size_t bytes, bool shrinks)
+{
+    struct node_id target = handoff_target_of(datacenter);
+    uint64_t lsn;
+
+    (void)bytes;
+    (void)shrinks;
+    return host_hint_add(arg, partition, &target, pos, &lsn);
 }
 
 static void host_reply(void *arg, uint64_t token, const struct coord_reply *reply)
@@ -223,18 +248,22 @@ static int handoff_send(void *arg, uint16_t member, uint16_t worker, const struc
     if (handoff_away(w, w->sim->key[k].partition))
         sim_fail(w->sim, "node %u delivers %s although its vnode is away", w->node,
                  w->sim->key[k].name);
-    return net_send(w, member, worker, m);
+    return host_send(w, member, worker, m);
 }
 
-static bool handoff_owes(void *arg, uint32_t partition, const struct node_id *target)
+static bool is_owed(const struct worker *w, unsigned target, unsigned key)
+{
+    return image_has_hint(&w->sim->node[w->node].disk.live, target, key) &&
+           !repair_hint_expired(w->sim, w->node, target, key);
+}
+
+static bool handoff_owes(void *arg, uint32_t partition, const struct node_id *id)
 {
     struct worker *w = arg;
-    unsigned node = node_of_id(w->sim, target);
+    unsigned target = target_of(w->sim, id);
 
-    for (unsigned k = 0; k < w->sim->keys; k++)
-        if (w->sim->key[k].partition == partition &&
-            w->sim->node[w->node].disk.live.hint[node][k] &&
-            !repair_hint_expired(w->sim, w->node, node, k))
+    FOR_ROWS (w->sim, partition, k)
+        if (is_owed(w, target, k))
             return true;
     return false;
 }
@@ -246,29 +275,20 @@ static void step_behind(struct position *cursor, const struct position *pos)
         ;
 }
 
-static int handoff_scan(void *arg, uint32_t partition, const struct node_id *target,
+static int handoff_scan(void *arg, uint32_t partition, const struct node_id *id,
                         struct position *cursor, uint32_t max, struct position *out)
 {
     struct worker *w = arg;
-    unsigned node = node_of_id(w->sim, target);
+    unsigned target = target_of(w->sim, id);
     uint32_t count = 0;
 
-    while (count < max) {
-        const struct position *best = NULL;
+    FOR_ROWS (w->sim, partition, k) {
+        const struct position *pos = &w->sim->key[k].position;
 
-        for (unsigned k = 0; k < w->sim->keys; k++) {
-            const struct key *key = &w->sim->key[k];
-
-            if (key->partition == partition && w->sim->node[w->node].disk.live.hint[node][k] &&
-                !repair_hint_expired(w->sim, w->node, node, k) &&
-                position_compare(&key->position, cursor) >= 0 &&
-                (best == NULL || position_compare(&key->position, best) < 0))
-                best = &key->position;
-        }
-        if (best == NULL)
-            break;
-        out[count++] = *best;
-        step_behind(cursor, best);
+        if (count == max || !is_owed(w, target, k) || position_compare(pos, cursor) < 0)
+            continue;
+        out[count++] = *pos;
+        step_behind(cursor, pos);
     }
     return (int)count;
 }
@@ -288,16 +308,21 @@ static int handoff_load(void *arg, uint32_t partition, const struct position *po
     return rc;
 }
 
-static void handoff_remove(void *arg, uint32_t partition, const struct node_id *target,
+static void handoff_remove(void *arg, uint32_t partition, const struct node_id *id,
                            const struct position *pos)
 {
     struct worker *w = arg;
+    struct sim *s = w->sim;
+    unsigned target = target_of(s, id), k = key_at(s, pos);
     uint64_t lsn;
 
     (void)partition;
-    oracle_hint_gone(w->sim, w->node, node_of_id(w->sim, target), key_at(w->sim, pos));
-    sim_trace(w->sim, "hint gone", w->node, node_of_id(w->sim, target), key_at(w->sim, pos));
-    disk_hint(w, OP_HINT_REMOVE, key_at(w->sim, pos), node_of_id(w->sim, target), &lsn);
+    if (k < s->keys && target >= SIM_NODES)
+        site_check_shipped(s, w->node, target - SIM_NODES, k);
+    else if (k < s->keys)
+        oracle_hint_gone(s, w->node, target, k);
+    sim_trace(s, "hint gone", w->node, target, k);
+    disk_hint(w, OP_HINT_REMOVE, k, target, &lsn);
 }
 
 static void tick(struct sim *s, const struct event *e)
@@ -348,8 +373,8 @@ void worker_message(struct worker *w, unsigned from_node, unsigned from_worker, 
     if (m->kind == MSG_MERGED && handoff_owns(m->u.MERGED.request))
         handoff_receive(w->handoff, &m->u.MERGED, s->now);
     else
-        coord_receive(w->coord, (uint16_t)from_node, (uint16_t)from_worker, m, s->now,
-                      node_wall_ms(s, w->node));
+        coord_receive(w->coord, s->node[w->node].member_of[from_node], (uint16_t)from_worker, m,
+                      s->now, node_wall_ms(s, w->node));
     s->current_write = UINT64_MAX;
     s->coordinating = false;
     worker_turn(w);
@@ -358,9 +383,12 @@ void worker_message(struct worker *w, unsigned from_node, unsigned from_worker, 
 void worker_link_down(struct worker *w, unsigned node, unsigned worker)
 {
     struct sim *s = w->sim;
+    uint16_t member = s->node[w->node].member_of[node];
 
-    coord_link_down(w->coord, (uint16_t)node, (uint16_t)worker, s->now, node_wall_ms(s, w->node));
-    handoff_link_down(w->handoff, (uint16_t)node, (uint16_t)worker, s->now);
+    if (member == RING_NO_OWNER)
+        return;
+    coord_link_down(w->coord, member, (uint16_t)worker, s->now, node_wall_ms(s, w->node));
+    handoff_link_down(w->handoff, member, (uint16_t)worker, s->now);
     worker_turn(w);
 }
 
@@ -412,6 +440,8 @@ static int request_get(struct worker *w, const struct request *r, uint64_t token
                           .r = r->r,
                           .timeout_ms = (uint32_t)(r->timeout_us / 1000)};
 
+    if (r->context.len > 0)
+        return coord_get_after(w->coord, token, &get, r->context, s->now, node_wall_ms(s, w->node));
     /* Some are like the read before a delete that is retried. */
     if (r->client >= 0 && token % 16 == 0 && r->acked_before > 0)
         get.request_id = s->write[s->key[r->key].acked[token % r->acked_before]].request_id;
@@ -442,6 +472,8 @@ bool worker_request(struct worker *w, struct request *r)
     sim_trace(s, r->is_write ? "put" : "get", token, w->node * 10u + w->index, r->key);
     if (r->is_write && r->put == NULL)
         log_write(s, r->write);
+    if (s->sites != NULL)
+        site_check_request(s, r);
     int rc = r->is_write ? request_put(w, r, token) : request_get(w, r, token);
 
     if (rc != 0 && rc != -ERR_BUSY)
@@ -479,6 +511,7 @@ void worker_start(struct sim *s, unsigned node, unsigned worker)
                               .next_dot = host_next_dot,
                               .witness_dot = host_witness_dot,
                               .hint_add = host_hint_add,
+                              .remote_hint_add = host_remote_hint_add,
                               .load_at = host_load_at,
                               .standing = host_standing,
                               .drop = host_drop,
@@ -497,7 +530,9 @@ void worker_start(struct sim *s, unsigned node, unsigned worker)
                                         .in_flight = HANDOFFS,
                                         .per_second = 1000,
                                         .timeout_ms = SIM_HANDOFF_MS,
-                                        .idle_ms = 200};
+                                        .idle_ms = 200,
+                                        .remote_in_flight = s->sites != NULL ? SHIPMENTS : 0,
+                                        .remote_timeout_ms = SHIP_TIMEOUT_MS};
 
     size_t handoff_bytes = handoff_size(&handoff_conf);
 
@@ -514,6 +549,8 @@ void worker_start(struct sim *s, unsigned node, unsigned worker)
     w->coord = coord_init(memory_for(&w->memory, coord_size(&s->conf)), &s->conf, &host,
                           &w->scratch_a, &w->scratch_b, (uint16_t)worker, rand_next(&s->rand));
     handoff_conf.in_flight = (uint32_t)sim_range(s, 1, HANDOFFS);
+    if (s->sites != NULL)
+        handoff_conf.remote_in_flight >>= sim_range(s, 0, 5);
     handoff_conf.seed =
         (uint32_t)rand_next(&s->rand); /* late answers to its last life are none to it */
     w->handoff =
@@ -560,6 +597,8 @@ static void node_gone(struct sim *s, unsigned node)
 {
     repair_stop(s, node);
     ring_node_gone(s, node);
+    if (s->sites != NULL)
+        site_node_gone(s, node);
     s->node[node].up = s->node[node].stopping = false;
 }
 
@@ -700,10 +739,27 @@ void node_freeze(struct sim *s, unsigned node, uint64_t duration)
             net_suspect(s, n, node);
 }
 
+void node_publish(struct sim *s, unsigned n)
+{
+    struct node *node = &s->node[n];
+
+    for (unsigned w = 0; w < s->workers; w++) {
+        if (!node->worker[w].up)
+            continue;
+        coord_set_view(node->worker[w].coord, &node->view, &node->index);
+        handoff_set_view(node->worker[w].handoff, &node->view, &node->index);
+        worker_turn(&node->worker[w]);
+    }
+}
+
 void node_gossip(struct sim *s, unsigned about, enum member_state state)
 {
     sim_trace(s, "gossip", about, state, 0);
     s->node[about].trouble_at = s->now;
+    if (s->sites != NULL) {
+        site_gossip(s, about, state);
+        return;
+    }
     for (unsigned n = 0; n < s->nodes; n++) {
         struct node *node = &s->node[n];
 
@@ -713,13 +769,7 @@ void node_gossip(struct sim *s, unsigned about, enum member_state state)
             continue;
         node->view.members[about].state = (uint8_t)state;
         node->view.version++;
-        for (unsigned w = 0; w < s->workers; w++) {
-            if (!node->worker[w].up)
-                continue;
-            coord_set_view(node->worker[w].coord, &node->view, &node->index);
-            handoff_set_view(node->worker[w].handoff, &node->view, &node->index);
-            worker_turn(&node->worker[w]);
-        }
+        node_publish(s, n);
     }
 }
 

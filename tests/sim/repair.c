@@ -1,6 +1,6 @@
 /* antientropyd of each node: it has partitions compared, keeps agreements, moves horizons on, purges,
  * refills, and lets surplus vnodes go. The protocol is the real one (core/antientropy/exchange.h, core/object/horizon.h,
- * core/antientropy/coord_repair.h). */
+ * core/antientropy/coord_repair.h), and so is the policy between data centres (core/antientropy/remote.h). */
 #include "tests/sim/repair.h"
 
 #include "base/check.h"
@@ -8,7 +8,7 @@
 
 #include <stdlib.h>
 
-enum { HELD = 32 };
+enum { HELD = 4 * REPAIR_RUNS };
 #define TICK    MS(100)
 #define STALLED SEC(4) /* an exchange without news for so long is given up */
 
@@ -20,6 +20,7 @@ struct held_answer {
 };
 
 struct held {
+    int count; /* no later one has been used */
     struct held_answer answer[HELD];
 };
 
@@ -31,6 +32,19 @@ static struct run *run_of_serial(struct repairer *r, uint64_t serial)
         if (r->run[i].used && r->run[i].serial == serial)
             return &r->run[i];
     return NULL;
+}
+
+struct remote_time repair_now(const struct repairer *r)
+{
+    return (struct remote_time){.mono_us = r->sim->now, .wall_ms = node_wall_ms(r->sim, r->node)};
+}
+
+static void report_vnode(struct repairer *r, unsigned partition)
+{
+    const struct vnode *v = &r->sim->node[r->node].disk.vnode[partition];
+
+    remote_heard(&r->remote, partition, v->id,
+                 v->id == 0 ? STANDING_MISSING : (enum standing)v->standing);
 }
 
 /* One that only gives has taken nothing: that says nothing of what it has if it has become a primary since. */
@@ -45,6 +59,16 @@ static void forget_agreements(struct repairer *r, unsigned partition, uint64_t i
     horizon_reset(&r->agreed[partition], id);
     horizon_reset(&r->taken[partition], id);
     r->heard_ms[partition] = node_wall_ms(r->sim, r->node);
+}
+
+struct horizon *repair_agreements(struct repairer *r, unsigned partition)
+{
+    struct horizon *h = &r->agreed[partition];
+    uint64_t id = r->sim->node[r->node].disk.vnode[partition].id;
+
+    if (h->vnode != id)
+        forget_agreements(r, partition, id);
+    return h;
 }
 
 static void doubt_clocks(struct sim *s, unsigned node)
@@ -65,6 +89,8 @@ void repair_clock_set(struct sim *s, unsigned node)
         if (r->up)
             forget_agreements(r, p, r->agreed[p].vnode);
     }
+    if (r->up)
+        remote_clock_set(&r->remote, repair_now(r));
 }
 
 static void look_at_clocks(const struct run *run)
@@ -76,6 +102,25 @@ static void look_at_clocks(const struct run *run)
         s->node[node].disk.vnode[run->partition].horizon_ms = 0;
     if (exchange_clocks(run->x) == EXCHANGE_CLOCKS_DIFFER)
         doubt_clocks(s, node);
+}
+
+static void record_agreement(struct run *run, bool counts)
+{
+    struct repairer *r = run->owner;
+    struct sim *s = r->sim;
+    struct vnode *v = &s->node[r->node].disk.vnode[run->partition];
+    struct horizon *h = repair_agreements(r, run->partition);
+    const struct node_id *peer = &s->node[run->peer].id;
+    bool local = !node_is_remote(s, r->node, run->peer);
+
+    s->agreements++;
+    check_agreed(run);
+    if (local && (counts || r->surplus[run->partition]))
+        horizon_agreed(h, v->id, peer, exchange_as_of(run->x));
+    if (local)
+        horizon_agreed(&r->taken[run->partition], v->id, peer, exchange_taken_until(run->x));
+    if (v->standing == STANDING_WHOLE && exchange_learned(run->x) > v->horizon_ms)
+        v->horizon_ms = exchange_learned(run->x);
 }
 
 static void settle(struct run *run)
@@ -91,24 +136,18 @@ static void settle(struct run *run)
     s->exchanges++;
     s->moved += stats.pushed + stats.news_here;
     sim_trace(s, "exchange", r->node * 10u + run->peer, run->partition, outcome);
+    report_vnode(r, run->partition);
+    uint64_t caught_up_ms = remote_caught_up_ms(&r->remote, run->partition);
+    bool counts = remote_ended(&r->remote, &s->node[run->peer].id, run->x, repair_now(r));
+
+    if (remote_caught_up_ms(&r->remote, run->partition) != caught_up_ms)
+        memset(r->next_us[run->partition], 0, sizeof r->next_us[0]);
+    if (outcome == EXCHANGE_AGREEMENT)
+        r->agreed_us[run->partition][run->peer] = s->now;
     if (outcome == EXCHANGE_AGREEMENT && has_same_role(run) &&
         exchange_as_of(run->x) <= node_wall_ms(s, r->node) && /* the clock may have been set back */
-        s->node[r->node].disk.vnode[run->partition].id == run->side.vnode) {
-        struct horizon *h = &r->agreed[run->partition];
-
-        s->agreements++;
-        check_agreed(run);
-        if (h->vnode != run->side.vnode)
-            forget_agreements(r, run->partition, run->side.vnode);
-        horizon_agreed(h, run->side.vnode, &s->node[r->node].view.members[run->peer].id,
-                       exchange_as_of(run->x));
-        horizon_agreed(&r->taken[run->partition], run->side.vnode,
-                       &s->node[r->node].view.members[run->peer].id, exchange_taken_until(run->x));
-        struct vnode *v = &s->node[r->node].disk.vnode[run->partition];
-
-        if (v->standing == STANDING_WHOLE && exchange_learned(run->x) > v->horizon_ms)
-            v->horizon_ms = exchange_learned(run->x);
-    }
+        s->node[r->node].disk.vnode[run->partition].id == run->side.vnode)
+        record_agreement(run, counts);
     check_forget(run);
     run->used = false;
 }
@@ -183,6 +222,8 @@ static void hold(struct worker *w, uint64_t serial, uint64_t lsn, const struct r
         if (h->used)
             continue;
         *h = (struct held_answer){true, lsn, serial, letter_make(answer), asked};
+        if (i == w->held->count)
+            w->held->count++;
         return;
     }
     sim_fail(w->sim, "more answers to anti-entropy are waited for than there can be");
@@ -239,7 +280,7 @@ void repair_turn(struct worker *w)
 {
     struct repairer *r = w->sim->node[w->node].repairer;
 
-    for (int i = 0; w->held != NULL && i < HELD; i++) {
+    for (int i = 0; w->held != NULL && i < w->held->count; i++) {
         struct held_answer *h = &w->held->answer[i];
 
         if (!h->used || h->lsn > w->durable)
@@ -257,7 +298,7 @@ void repair_worker_gone(struct worker *w)
 {
     struct repairer *r = w->sim->node[w->node].repairer;
 
-    for (int i = 0; w->held != NULL && i < HELD; i++) {
+    for (int i = 0; w->held != NULL && i < w->held->count; i++) {
         struct held_answer *h = &w->held->answer[i];
 
         if (!h->used)
@@ -269,7 +310,7 @@ void repair_worker_gone(struct worker *w)
     }
 }
 
-static struct run *take_run(struct repairer *r, bool leads)
+static struct run *take_run(struct repairer *r, unsigned peer, bool leads)
 {
     static uint64_t serials;
     struct exchange_host host = {.send = host_send,
@@ -277,12 +318,13 @@ static struct run *take_run(struct repairer *r, bool leads)
                                  .leaves = repair_leaves,
                                  .rows = repair_rows,
                                  .objects = repair_objects};
+    struct run *pool = r->run + (node_is_remote(r->sim, r->node, peer) ? REPAIR_POOL : 0);
     unsigned led = 0;
 
-    for (int i = 0; i < REPAIR_RUNS; i++)
-        led += r->run[i].used && r->run[i].leads;
-    for (int i = 0; i < REPAIR_RUNS && (!leads || led < REPAIR_LED); i++) {
-        struct run *run = &r->run[i];
+    for (int i = 0; i < REPAIR_POOL; i++)
+        led += pool[i].used && pool[i].leads;
+    for (int i = 0; i < REPAIR_POOL && (!leads || led < REPAIR_LED); i++) {
+        struct run *run = &pool[i];
 
         if (run->used)
             continue;
@@ -292,6 +334,8 @@ static struct run *take_run(struct repairer *r, bool leads)
         }
         run->used = true;
         run->leads = leads;
+        run->peer = peer;
+        run->partition = SIM_PARTITIONS;
         run->owner = r;
         run->serial = ++serials;
         run->active_at = r->sim->now;
@@ -302,30 +346,62 @@ static struct run *take_run(struct repairer *r, bool leads)
 
 /* --- messages --- */
 
-static void serve_open(struct repairer *r, const struct letter *l)
+static void describe(struct run *run)
+{
+    struct repairer *r = run->owner;
+
+    run->side = repair_side(r->sim, r->node, run->partition);
+    report_vnode(r, run->partition);
+    remote_describe(&r->remote, &r->sim->node[run->peer].id, repair_now(r), &run->side);
+    check_begin(run);
+}
+
+/* A partition has one remote exchange at a time. */
+static bool compares_remotely(const struct repairer *r, unsigned partition)
+{
+    for (int i = REPAIR_POOL; i < REPAIR_RUNS; i++)
+        if (r->run[i].used && r->run[i].partition == partition)
+            return true;
+    return false;
+}
+
+static int admit(struct repairer *r, unsigned peer, const struct repair_OPEN *open)
 {
     struct sim *s = r->sim;
+
+    if (s->node[r->node].disk.vnode[open->partition].id == 0) {
+        if (!repair_is_primary(s, r->node, open->partition))
+            return -ERR_NOTFOUND;
+        disk_vnode_create(s, r->node, open->partition);
+    }
+    if (!node_is_remote(s, r->node, peer))
+        return node_knows(s, r->node, peer) ? 0 : -ERR_DENIED;
+    report_vnode(r, open->partition);
+    return compares_remotely(r, open->partition)
+               ? -ERR_BUSY
+               : remote_admit(&r->remote, &s->node[peer].id, open, repair_now(r));
+}
+
+static void serve_open(struct repairer *r, const struct letter *l)
+{
     const struct repair_OPEN *open = &l->m.u.OPEN;
-    struct run *run = take_run(r, false);
+    struct run *run = take_run(r, l->from, false);
 
     if (run == NULL)
         return; /* the other end gives up after a while */
-    run->peer = l->from;
+    int rc = admit(r, l->from, open);
+
     run->partition = open->partition;
     run->number = open->exchange;
     run->generation = l->generation;
-    if (s->node[r->node].disk.vnode[open->partition].id == 0) {
-        if (!repair_is_primary(s, r->node, open->partition)) {
-            repair_send(run, &(struct repair){
-                                 .kind = REPAIR_OPENED,
-                                 .u.OPENED = {.exchange = open->exchange, .status = ERR_NOTFOUND}});
-            run->used = false;
-            return;
-        }
-        disk_vnode_create(s, r->node, open->partition);
+    if (rc != 0) {
+        repair_send(run, &(struct repair){
+                             .kind = REPAIR_OPENED,
+                             .u.OPENED = {.exchange = open->exchange, .status = (uint32_t)-rc}});
+        run->used = false;
+        return;
     }
-    run->side = repair_side(s, r->node, open->partition);
-    check_begin(run);
+    describe(run);
     exchange_serve(run->x, &run->side, open);
     look_at_clocks(run);
     settle(run);
@@ -361,7 +437,7 @@ void repair_broken(struct sim *s, unsigned node, unsigned leader, unsigned follo
 {
     struct repairer *r = s->node[node].repairer;
 
-    for (int i = 0; r->up && i < REPAIR_RUNS; i++) {
+    for (int i = 0; r != NULL && r->up && i < REPAIR_RUNS; i++) {
         struct run *run = &r->run[i];
 
         if (!run->used || run->leads != (leader == node) ||
@@ -378,18 +454,16 @@ void repair_broken(struct sim *s, unsigned node, unsigned leader, unsigned follo
 static void begin(struct repairer *r, unsigned partition, unsigned peer)
 {
     struct sim *s = r->sim;
-    struct run *run = take_run(r, true);
+    struct run *run = take_run(r, peer, true);
 
     if (run == NULL)
         return;
     r->next_us[partition][peer] =
         s->now + sim_range(s, s->repair_interval_us / 2, s->repair_interval_us);
-    run->peer = peer;
     run->partition = partition;
     run->number = ++r->numbers;
     run->generation = repair_generation(s, r->node, peer);
-    run->side = repair_side(s, r->node, partition);
-    check_begin(run);
+    describe(run);
     exchange_begin(run->x, run->number, &run->side);
     settle(run);
 }
@@ -404,8 +478,7 @@ static bool has_nothing_to_give(struct repairer *r, unsigned partition, unsigned
 
     return !repair_is_primary(s, r->node, partition) &&
            (s->now < v->written_us + s->surplus_us ||
-            (h->vnode == v->id &&
-             horizon_agreement(h, &node->view.members[peer].id) > v->written_ms));
+            (h->vnode == v->id && horizon_agreement(h, &s->node[peer].id) > v->written_ms));
 }
 
 static void compare_with(struct repairer *r, unsigned partition, const struct ring_walk *walk)
@@ -413,12 +486,12 @@ static void compare_with(struct repairer *r, unsigned partition, const struct ri
     struct sim *s = r->sim;
 
     for (unsigned i = 0; i < walk->primaries && !s->repair_paused; i++) {
-        unsigned peer = walk->member[i];
+        unsigned peer = node_at(s, r->node, walk->member[i]);
 
         if (has_nothing_to_give(r, partition, peer))
             continue;
         if (peer != r->node && s->now >= r->next_us[partition][peer] &&
-            s->node[r->node].view.members[peer].state != MEMBER_FAULTY)
+            s->node[r->node].view.members[walk->member[i]].state != MEMBER_FAULTY)
             begin(r, partition, peer);
     }
 }
@@ -428,18 +501,36 @@ static void compare_with_others(struct repairer *r, unsigned partition)
     const struct ring_index *index = &r->sim->node[r->node].index;
 
     compare_with(r, partition, &index->walk[partition]);
-    if (index->other[partition].count > 0 && ring_keeps(index, partition, (uint16_t)r->node))
+    if (index->other[partition].count > 0 && repair_is_primary(r->sim, r->node, partition))
         compare_with(r, partition, &index->other[partition]);
 }
 
-static struct horizon *agreements(struct repairer *r, unsigned partition)
+static void compare_remotely(struct repairer *r, unsigned partition)
 {
-    struct horizon *h = &r->agreed[partition];
-    uint64_t id = r->sim->node[r->node].disk.vnode[partition].id;
+    const struct sim *s = r->sim;
 
-    if (h->vnode != id)
-        forget_agreements(r, partition, id);
-    return h;
+    if (s->sites == NULL || s->remote_repair_paused || compares_remotely(r, partition))
+        return;
+    uint16_t member = remote_next(&r->remote, partition, repair_now(r));
+
+    if (member != RING_NO_OWNER)
+        begin(r, partition, node_at(s, r->node, member));
+}
+
+static void note_backlogs(struct repairer *r)
+{
+    const struct sim *s = r->sim;
+    const struct node *node = &s->node[r->node];
+
+    for (uint8_t site = 1; s->backlog != 0 && site < datacenter_count(&node->view); site++) {
+        unsigned target = SIM_NODES + (unsigned)(node->view.datacenters[site].id - site_id(0));
+        uint32_t count = 0;
+
+        for (unsigned k = 0; k < s->keys; k++)
+            count += image_has_hint(&node->disk.live, target, k);
+        if (count >= s->backlog)
+            remote_note_hints(&r->remote, site, repair_now(r));
+    }
 }
 
 static void purge(struct repairer *r, unsigned partition)
@@ -471,29 +562,34 @@ static void care_for_primary(struct repairer *r, unsigned partition)
     struct node *node = &s->node[r->node];
     struct vnode *v = &node->disk.vnode[partition];
     const struct ring_walk *walk = &node->index.walk[partition];
-    struct horizon *h = agreements(r, partition);
+    struct horizon *h = repair_agreements(r, partition);
     v->stamp_ms = node_wall_ms(s, r->node);
     if (v->standing != STANDING_WHOLE &&
-        horizon_complete(&r->taken[partition], &node->view, walk, r->heard_ms[partition], false)) {
+        horizon_complete(&r->taken[partition], &node->view, walk, r->heard_ms[partition], false) &&
+        remote_allows_in_sync(&r->remote, partition)) {
         v->standing = STANDING_WHOLE;
         v->whole_us = s->now;
         sim_trace(s, "whole", r->node, partition, v->id);
     }
     if (v->standing != STANDING_WHOLE || node->index.other[partition].count > 0)
         return;
-    if (horizon_move(h, &node->view, walk, s->hint_age_ms, node_wall_ms(s, r->node),
-                     v->late_ms > node->doubt_ms ? v->late_ms : node->doubt_ms, &v->horizon_ms))
+    uint64_t before_ms = v->horizon_ms;
+
+    if (remote_move_horizon(&r->remote, partition, h, node_wall_ms(s, r->node),
+                            v->late_ms > node->doubt_ms ? v->late_ms : node->doubt_ms,
+                            &v->horizon_ms))
         v->purges = true;
+    if (s->sites != NULL && v->horizon_ms > before_ms)
+        site_check_watermark(s, r->node, partition, before_ms);
     if (v->purges || COORD_BUG(LATE_IS_PURGED))
         purge(r, partition);
 }
 
 static bool has_hints(const struct sim *s, unsigned node, unsigned partition)
 {
-    for (unsigned k = 0; k < s->keys; k++)
-        for (unsigned n = 0; s->key[k].partition == partition && n < s->nodes; n++)
-            if (s->node[node].disk.live.hint[n][k])
-                return true;
+    FOR_ROWS (s, partition, k)
+        if (s->node[node].disk.live.hints[k] != 0)
+            return true;
     return false;
 }
 
@@ -517,7 +613,7 @@ static void care_for_surplus(struct repairer *r, unsigned partition)
     struct node *node = &s->node[r->node];
     struct vnode *v = &node->disk.vnode[partition];
     const struct ring_walk *walk = &node->index.walk[partition];
-    struct horizon *h = agreements(r, partition);
+    struct horizon *h = repair_agreements(r, partition);
     uint64_t wall_ms = node_wall_ms(s, r->node);
 
     for (unsigned i = 0; i < walk->primaries; i++) {
@@ -536,7 +632,7 @@ static void care_for_surplus(struct repairer *r, unsigned partition)
         horizon_reset(h, v->id);
     }
     if (s->now < v->written_us + s->surplus_us || has_hints(s, r->node, partition) ||
-        !is_clean(s, r->node, partition) ||
+        !is_clean(s, r->node, partition) || !remote_allows_drop(&r->remote, partition) ||
         !horizon_complete(h, &node->view, walk, v->written_ms, true))
         return;
     check_surplus(s, r->node, partition);
@@ -560,14 +656,14 @@ static void verify(struct repairer *r)
 static void expire_hints(struct repairer *r)
 {
     struct sim *s = r->sim;
+    const struct image *live = &s->node[r->node].disk.live;
     uint64_t lsn;
 
-    for (unsigned k = 0; k < s->keys; k++)
-        for (unsigned n = 0; n < s->nodes; n++) {
+    for (unsigned k = 0; k < s->rows; k++)
+        for (unsigned n = 0; live->hints[k] >> n != 0; n++) {
             struct worker *w = &s->node[r->node].worker[worker_of_key(s, r->node, k)];
 
-            if (!w->up || !s->node[r->node].disk.live.hint[n][k] ||
-                !repair_hint_expired(s, r->node, n, k))
+            if (!w->up || !image_has_hint(live, n, k) || !repair_hint_expired(s, r->node, n, k))
                 continue;
             disk_hint(w, OP_HINT_REMOVE, k, n, &lsn);
             worker_turn(w);
@@ -596,6 +692,7 @@ static void tick(struct sim *s, const struct event *e)
     give_up_stalled(r);
     verify(r);
     expire_hints(r);
+    note_backlogs(r);
     first = (unsigned)rand_below(&s->rand, 1u << s->q_bits);
     for (unsigned i = 0; i < 1u << s->q_bits; i++) {
         unsigned p = (first + i) % (1u << s->q_bits);
@@ -608,9 +705,11 @@ static void tick(struct sim *s, const struct event *e)
             continue;
         if (v->id == 0 && primary)
             disk_vnode_create(s, r->node, p);
+        report_vnode(r, p);
         if (v->id == 0)
             continue;
         compare_with_others(r, p);
+        compare_remotely(r, p);
         if (primary)
             care_for_primary(r, p);
         else
@@ -630,6 +729,40 @@ static void note_roles(struct repairer *r)
             r->agreed[p].count = r->taken[p].count = 0;
         r->surplus[p] = surplus;
     }
+}
+
+static void set_view(struct repairer *r)
+{
+    const struct node *node = &r->sim->node[r->node];
+
+    if (remote_needs_table(&r->remote, &node->view)) {
+        void *table = calloc(1, remote_table_size(&r->remote));
+
+        ASSERT(table != NULL);
+        remote_set_table(&r->remote, table);
+    }
+    remote_set_view(&r->remote, &node->view, &node->index, repair_now(r));
+    for (int i = REPAIR_POOL; i < REPAIR_RUNS; i++) {
+        struct run *run = &r->run[i];
+
+        if (!run->used || node_knows(r->sim, r->node, run->peer))
+            continue;
+        repair_reset(r->sim, r->node, run->peer);
+        exchange_abort(run->x, -ERR_CLOSED);
+        settle(run);
+    }
+}
+
+static void start_remote(struct repairer *r)
+{
+    const struct sim *s = r->sim;
+    struct remote_conf conf = {.interval_ms = s->repair_interval_us / 1000,
+                               .hint_age_ms = s->hint_age_ms,
+                               .request_timeout_ms = s->conf.timeout_ms};
+
+    free(r->remote.vnodes);
+    remote_init(&r->remote, &conf, 1u << s->q_bits, s->trace);
+    set_view(r);
 }
 
 void repair_start(struct sim *s, unsigned node)
@@ -654,6 +787,7 @@ void repair_start(struct sim *s, unsigned node)
     memset(r->taken, 0, sizeof r->taken);
     memset(r->next_us, 0, sizeof r->next_us);
     note_roles(r);
+    start_remote(r);
     for (unsigned p = 0; p < SIM_PARTITIONS; p++) {
         struct vnode *v = &s->node[node].disk.vnode[p];
 
@@ -710,8 +844,12 @@ bool repair_serves(const struct sim *s, unsigned node, unsigned key, bool write,
 /* What this node is no replica of is not written to with the others any more. */
 void repair_view(struct sim *s, unsigned node)
 {
-    if (s->node[node].repairer != NULL)
-        note_roles(s->node[node].repairer);
+    struct repairer *r = s->node[node].repairer;
+
+    if (r != NULL)
+        note_roles(r);
+    if (r != NULL && r->up)
+        set_view(r);
     for (unsigned p = 0; s->repair && p < 1u << s->q_bits; p++) {
         struct vnode *v = &s->node[node].disk.vnode[p];
 
@@ -723,5 +861,5 @@ void repair_view(struct sim *s, unsigned node)
 bool repair_hint_expired(const struct sim *s, unsigned node, unsigned target, unsigned key)
 {
     return s->repair &&
-           node_wall_ms(s, node) > s->node[node].disk.hint_ms[target][key] + s->hint_age_ms;
+           node_wall_ms(s, node) > s->node[node].disk.hint_ms[key][target] + s->hint_age_ms;
 }

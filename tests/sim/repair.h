@@ -4,10 +4,12 @@
 
 #include "core/antientropy/coord_repair.h"
 #include "core/antientropy/exchange.h"
+#include "core/antientropy/remote.h"
 #include "core/object/horizon.h"
 #include "tests/sim/sim.h"
 
-enum { REPAIR_RUNS = 8, REPAIR_LED = 3 }; /* exchanges of a node at a time; of them begun by it */
+/* Exchanges of a node at a time, and of them begun by it: as many with local peers as with remote ones. */
+enum { REPAIR_POOL = 8, REPAIR_LED = 3, REPAIR_RUNS = 2 * REPAIR_POOL };
 
 /* One end of one exchange. */
 struct run {
@@ -40,6 +42,9 @@ struct repairer {
         heard_ms[SIM_PARTITIONS]; /* when that began: what was accepted before, a vnode may lack */
     bool surplus[SIM_PARTITIONS]; /* what they were agreed as */
     uint64_t next_us[SIM_PARTITIONS][SIM_NODES];
+    uint64_t agreed_us[SIM_PARTITIONS]
+                      [SIM_NODES]; /* the checkers': when the last agreement ended */
+    struct remote remote;
     struct run run[REPAIR_RUNS];
 };
 
@@ -64,6 +69,9 @@ void repair_node_gone(struct sim *s, unsigned node);
 
 /* --- repair.c --- */
 
+struct remote_time repair_now(const struct repairer *r);
+/* The sync times of the vnode as it is now. */
+struct horizon *repair_agreements(struct repairer *r, unsigned partition);
 void repair_deliver(struct sim *s, const struct letter *l);
 /* The connection has another generation now: whoever had an exchange on it hears of it. */
 void repair_broken(struct sim *s, unsigned node, unsigned leader, unsigned follower);

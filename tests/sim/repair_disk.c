@@ -108,7 +108,7 @@ int repair_objects(void *arg, uint32_t partition, struct position *cursor,
 
 bool repair_is_primary(const struct sim *s, unsigned node, unsigned partition)
 {
-    return ring_keeps(&s->node[node].index, partition, (uint16_t)node);
+    return ring_keeps(&s->node[node].index, partition, s->node[node].view.self);
 }
 
 struct exchange_side repair_side(struct sim *s, unsigned node, unsigned partition)

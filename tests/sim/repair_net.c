@@ -9,7 +9,9 @@
 
 #include <stdlib.h>
 
-#define PATIENCE SEC(1) /* a message that cannot be delivered for so long breaks its connection */
+/* A message that cannot be delivered for so long breaks its connection. */
+#define PATIENCE        SEC(1)
+#define REMOTE_PATIENCE SEC(12)
 
 struct connection {
     uint64_t generation, last_arrival[2];
@@ -55,7 +57,7 @@ static void arrive(struct sim *s, const struct event *e)
         sim_trace(s, repair_name((int)l->m.kind), l->from, l->to, exchange_of(&l->m));
         repair_deliver(s, l);
         free(l);
-    } else if (s->now - e->a > PATIENCE) {
+    } else if (s->now - e->a > (node_is_remote(s, l->from, l->to) ? REMOTE_PATIENCE : PATIENCE)) {
         repair_break(s, leader, follower);
         free(l);
     } else {
@@ -73,6 +75,7 @@ int repair_send(struct run *r, const struct repair *m)
     uint64_t at = s->now + s->net.latency_us + sim_range(s, 0, s->net.jitter_us) +
                   (slow > 0 ? sim_range(s, 0, slow) : 0);
 
+    at += net_wan_delay(s, from, r->peer);
     if (c->generation != r->generation)
         return -ERR_CLOSED;
     struct letter *l = letter_make(m);

@@ -18,8 +18,8 @@
 struct doc {
     uint64_t epoch;
     struct node_id proposer;
-    uint8_t going[SIM_NODES], state[SIM_NODES];
-    uint16_t weight[SIM_NODES];
+    uint8_t going[SIM_RING_NODES], state[SIM_RING_NODES];
+    uint16_t weight[SIM_RING_NODES];
     uint16_t owner[SIM_PARTITIONS], next[SIM_PARTITIONS];
 };
 
@@ -27,7 +27,7 @@ struct doc {
 struct word {
     unsigned from, to;
     struct doc doc;
-    uint8_t step[SIM_NODES][SIM_PARTITIONS];
+    uint8_t step[SIM_RING_NODES][SIM_PARTITIONS];
 };
 
 /* A partition on its way from one node to another. */
@@ -42,7 +42,7 @@ static uint32_t partitions(const struct sim *s)
     return 1u << s->q_bits;
 }
 
-static struct ring_quorum quorum(const struct sim *s)
+struct ring_quorum ring_strict_quorum(const struct sim *s)
 {
     const struct quorum_rule *strict = &s->rule[1];
     struct ring_quorum q = {.r = strict->r, .w = strict->w};
@@ -92,13 +92,7 @@ static void publish(struct sim *s, unsigned n)
     ring_index_build(&node->view, node->view.n, &node->index);
     ring_check_lists(s, n, before);
     repair_view(s, n);
-    for (unsigned w = 0; w < s->workers; w++) {
-        if (!node->worker[w].up)
-            continue;
-        coord_set_view(node->worker[w].coord, &node->view, &node->index);
-        handoff_set_view(node->worker[w].handoff, &node->view, &node->index);
-        worker_turn(&node->worker[w]);
-    }
+    node_publish(s, n);
 }
 
 /* Documents of one version are one document. */
@@ -161,7 +155,7 @@ static void adopt(struct sim *s, unsigned n, const struct doc *d)
     memcpy(v->next, d->next, partitions(s) * sizeof d->next[0]);
     memset(v->phase, RING_SETTLED, sizeof v->phase);
     begin_document(s, n);
-    ring_change_phases(v, s->ring->node[n].progress, quorum(s));
+    ring_change_phases(v, s->ring->node[n].progress, ring_strict_quorum(s));
     publish(s, n);
 }
 
@@ -185,7 +179,7 @@ static void note_phases(struct sim *s, unsigned n, const uint8_t *before)
 static uint8_t copied(struct sim *s, unsigned n, uint32_t p, const struct ring_walk *old,
                       const struct ring_walk *next)
 {
-    struct ring_quorum q = quorum(s);
+    struct ring_quorum q = ring_strict_quorum(s);
     const struct ring_view *v = view_of(s, n);
     const struct ring_node *r = &s->ring->node[n];
 
@@ -218,7 +212,7 @@ static void update(struct sim *s, unsigned n)
 
     while (again) {
         memcpy(before, v->phase, partitions(s));
-        if (ring_change_phases(v, r->progress, quorum(s))) {
+        if (ring_change_phases(v, r->progress, ring_strict_quorum(s))) {
             note_phases(s, n, before);
             publish(s, n);
         }
@@ -236,7 +230,7 @@ static void update(struct sim *s, unsigned n)
         }
         again = ring_change_announce(v, done, &r->progress[n]);
     }
-    if (ring_change_is_complete(v, r->progress, quorum(s)))
+    if (ring_change_is_complete(v, r->progress, ring_strict_quorum(s)))
         complete(s, n);
 }
 
@@ -425,7 +419,7 @@ static bool owes_any(const struct sim *s, unsigned n, uint32_t p)
 {
     for (unsigned k = 0; k < s->keys; k++)
         for (unsigned t = 0; t < s->nodes; t++)
-            if (s->key[k].partition == p && s->node[n].disk.live.hint[t][k])
+            if (s->key[k].partition == p && image_has_hint(&s->node[n].disk.live, t, k))
                 return true;
     return false;
 }
@@ -614,7 +608,7 @@ static void commit(struct sim *s, unsigned n)
 {
     static struct ring_view planned;
     struct ring_view *v = view_of(s, n);
-    struct ring_change list[SIM_NODES];
+    struct ring_change list[SIM_RING_NODES];
     struct ring_proof proof;
     bool swaps = s->ring->swaps && s->removed == 0 && find_spare(s, v) >= 0;
     uint32_t count = swaps ? swap_nodes(s, v, list) : think_of(s, n, v, list), at;
@@ -705,8 +699,8 @@ void ring_set_up(struct sim *s, unsigned n)
         s->rule[1].r = s->rule[1].w = (uint8_t)(n / 2 + 1);
     s->ring->swaps = rand_below(&r, 100) < 25;
     if (s->ring->swaps && s->options.nodes == 0) {
-        s->nodes = SIM_NODES;
-        s->spares = n > 3 ? SIM_NODES - n : 2 + (unsigned)rand_below(&r, 3);
+        s->nodes = SIM_RING_NODES;
+        s->spares = n > 3 ? SIM_RING_NODES - n : 2 + (unsigned)rand_below(&r, 3);
     }
 }
 

@@ -9,10 +9,10 @@
 #define RINGS 256 /* documents that are remembered */
 
 struct ring_node {
-    struct ring_progress progress[SIM_NODES];
+    struct ring_progress progress[SIM_RING_NODES];
     uint64_t phase_since[SIM_PARTITIONS];  /* of the phase that agreements count in */
     struct horizon agreed[SIM_PARTITIONS]; /* of vnode 0: simulated copies are of no id */
-    bool copying[SIM_PARTITIONS][SIM_NODES];
+    bool copying[SIM_PARTITIONS][SIM_RING_NODES];
     /* As a holder of what is surplus. */
     uint32_t handed[SIM_PARTITIONS]; /* bits of nodes that have it as it is */
     uint64_t written_at[SIM_PARTITIONS];
@@ -20,15 +20,15 @@ struct ring_node {
 };
 
 struct ring_sim {
-    struct ring_node node[SIM_NODES];
+    struct ring_node node[SIM_RING_NODES];
     uint64_t gossip_us, copy_us,
-        admin_us;                   /* between two words, looks at what is to be copied, changes */
-    uint64_t deaf_until[SIM_NODES]; /* its gossip does not get through, though all else does */
-    uint64_t late_until[SIM_NODES]; /* that of others does not reach it */
-    uint8_t late_from[SIM_NODES];   /* the phase in which that begins; 0: in none */
-    unsigned changes;               /* still to be committed */
-    bool aims;                      /* what breaks is often what a change depends on */
-    bool swaps;                     /* plans swap any number of running nodes for spares */
+        admin_us; /* between two words, looks at what is to be copied, changes */
+    uint64_t deaf_until[SIM_RING_NODES]; /* its gossip does not get through, though all else does */
+    uint64_t late_until[SIM_RING_NODES]; /* that of others does not reach it */
+    uint8_t late_from[SIM_RING_NODES];   /* the phase in which that begins; 0: in none */
+    unsigned changes;                    /* still to be committed */
+    bool aims;                           /* what breaks is often what a change depends on */
+    bool swaps;                          /* plans swap any number of running nodes for spares */
     unsigned commits, superseded, completions, handed_over;
     struct {
         uint64_t epoch, hash;

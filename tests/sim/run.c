@@ -38,6 +38,9 @@ void sim_make_ring(struct sim *s, unsigned n)
     for (unsigned i = 0; i < s->nodes; i++) {
         s->node[i].view = *v;
         s->node[i].view.self = (uint16_t)i;
+        s->node[i].id = v->members[i].id;
+        for (unsigned other = 0; other < s->nodes; other++)
+            s->node[i].member_of[other] = (uint16_t)other;
         ring_index_build(&s->node[i].view, n, &s->node[i].index);
     }
 }
@@ -84,18 +87,18 @@ static unsigned widen(struct sim *s, unsigned n)
     return s->rule[2].n;
 }
 
-static void make_keys(struct sim *s, unsigned n)
+void sim_make_keys(struct sim *s, unsigned keys, unsigned n, bool strict)
 {
-    bool strict = !s->amnesia && sim_percent(s, 80) && !s->rivals;
+    bool changes = s->ring != NULL || s->sites != NULL;
 
     for (unsigned p = 0; p < SIM_PARTITIONS; p++)
         s->first_row[p] = NO_ROW;
-    s->keys = (unsigned)sim_range(s, 4, s->mergeable ? 8 : SIM_KEYS);
+    s->keys = keys;
     for (unsigned k = 0; k < s->keys; k++) {
         struct key *key = &s->key[k];
 
         key->cart = k % 4 == 1;
-        key->strict = strict && (k % 4 == 2 || (s->ring != NULL && k % 4 == 3));
+        key->strict = strict && (k % 4 == 2 || (changes && k % 4 == 3));
         key->n = key->cart && s->conf.rule_count > 2 ? s->rule[2].n : n;
         snprintf(key->name, sizeof key->name, "%s%u",
                  key->strict ? "strict"
@@ -133,7 +136,7 @@ static void set_up(struct sim *s)
 {
     s->nodes = s->options.nodes != 0 ? s->options.nodes
                : sim_percent(s, 50)  ? 5
-                                     : (unsigned)sim_range(s, 3, SIM_NODES);
+                                     : (unsigned)sim_range(s, 3, SIM_RING_NODES);
     s->workers = (unsigned)sim_range(s, 1, SIM_WORKERS);
     s->q_bits = (unsigned)sim_range(s, 3, 4);
     unsigned n = sim_percent(s, 75) ? 3 : (unsigned)sim_range(s, 1, s->nodes < 5 ? s->nodes : 5);
@@ -158,7 +161,9 @@ static void set_up(struct sim *s)
     unsigned wide = widen(s, n);
 
     sim_make_ring(s, COORD_BUG(PREFIX_N_IGNORED) ? n : wide);
-    make_keys(s, n);
+    bool strict = !s->amnesia && sim_percent(s, 80) && !s->rivals;
+
+    sim_make_keys(s, (unsigned)sim_range(s, 4, s->mergeable ? 8 : SIM_KEYS), n, strict);
     pick_amnesiacs(s);
     s->conf.late_after_ms = s->repair ? horizon_late_after(s->hint_age_ms) : 0;
     for (unsigned i = 0; i < s->nodes; i++) {
@@ -178,7 +183,7 @@ static void set_up(struct sim *s)
     }
 }
 
-static void check_quiet(struct sim *s)
+void sim_check_quiet(struct sim *s)
 {
     for (unsigned n = 0; n < s->nodes; n++)
         for (unsigned w = 0; w < s->workers; w++)
@@ -199,7 +204,7 @@ static void list_hints(struct sim *s)
     for (unsigned n = 0; n < s->nodes; n++)
         for (unsigned target = 0; target < s->nodes; target++)
             for (unsigned k = 0; k < s->keys; k++)
-                if (n != target && s->node[n].disk.live.hint[target][k])
+                if (n != target && image_has_hint(&s->node[n].disk.live, target, k))
                     printf("node %u worker %u owes node %u %s, partition %u\n", n,
                            worker_of_key(s, n, k), target, s->key[k].name, s->key[k].partition);
 }
@@ -413,7 +418,7 @@ static struct sim *run_chaos(const struct sim_options *options, bool mergeable)
     fault_stop(s);
     sim_run_until(s, s->now + SEC(20));
     ring_settle(s);
-    check_quiet(s);
+    sim_check_quiet(s);
     drain_hints(s);
     check_repaired_by_itself(s);
     if (s->ring == NULL && !s->options.early) /* a power cut takes what hints have brought */
@@ -428,7 +433,7 @@ static struct sim *run_chaos(const struct sim_options *options, bool mergeable)
                  (unsigned long long)(s->net.repairs - repairs));
     oracle_converged(s, false);
     oracle_final(s);
-    check_quiet(s);
+    sim_check_quiet(s);
     return s;
 }
 

@@ -11,6 +11,7 @@
  *   repair_net.c, repair_disk.c, repair_check.c  its connections, what it sees of the disk, what must hold
  *   oracle.c  what causality permits, from explicit sets of writes; the checkers
  *   receipt.c receipts as rows of the disks, and what must hold of retries that come late
+ *   hint.c    whether a hint may go
  *   failed.c  whether a request had to fail
  *   fault.c   chaos
  *   ring.c    changes of the ring: gossip, copies of partitions, administrators
@@ -19,7 +20,10 @@
  *   run.c     the phases of a run: set-up, chaos, healing, final checks
  *   commands*.c  a second run of each seed: Redis commands against a model (commands.h)
  *   mergeable/   further runs: counters, hashes, sets and sorted sets (mergeable/mergeable.h)
+ *   datacenters/ further runs: two to four data centres (datacenters/datacenters.h)
  *   main.c    command line, one child process for each seed
+ *
+ * Nodes are numbered across all data centres. With one, a node's number is also its index in every view.
  *
  * Times are microseconds of virtual time. A failed check prints the reason and ends the process. */
 #ifndef CLOCKWISE_TESTS_SIM_SIM_H
@@ -36,7 +40,10 @@
 #include <stdio.h>
 
 enum {
-    SIM_NODES = 7,
+    SIM_NODES = 16,
+    SIM_RING_NODES = 7, /* of a cluster with one data centre */
+    SIM_SITES = LIMIT_DATACENTERS,
+    SIM_TARGETS = SIM_NODES + SIM_SITES, /* of hints: the nodes, then the data centres */
     SIM_WORKERS = 3,
     SIM_PARTITIONS = 16,
     SIM_KEYS = 24,    /* of clients */
@@ -46,6 +53,8 @@ enum {
     SIM_CLIENTS = 16,
     SIM_FAULTS = 16
 };
+
+#define WALL_START_MS 1700000000000ull
 
 #define MS(n)  ((uint64_t)(n)*1000)
 #define SEC(n) ((uint64_t)(n)*1000000)
@@ -131,9 +140,14 @@ enum damage { SOUND, DAMAGED, DAMAGE_TOLD };
 struct image {
     struct blob *object[SIM_ROWS];
     struct blob *given[SIM_ROWS]; /* by others than anti-entropy: the newest such state */
-    uint8_t hint[SIM_NODES][SIM_KEYS];
-    uint8_t damaged[SIM_ROWS]; /* enum damage */
+    uint32_t hints[SIM_ROWS];     /* a bit for each target */
+    uint8_t damaged[SIM_ROWS];    /* enum damage */
 };
+
+static inline bool image_has_hint(const struct image *image, unsigned target, unsigned key)
+{
+    return (image->hints[key] >> target & 1) != 0;
+}
 
 struct disk {
     struct image live, durable;
@@ -141,7 +155,7 @@ struct disk {
     uint64_t stored_us[SIM_ROWS];   /* when the record was last written */
     uint64_t mended_us[SIM_ROWS];   /* when a damaged record last went, or was written anew */
     uint64_t dirty_ms[SIM_ROWS];    /* wall time of the first write that is not flushed; 0: none */
-    uint64_t hint_ms[SIM_NODES][SIM_KEYS];
+    uint64_t hint_ms[SIM_ROWS][SIM_TARGETS];
     bool used[SIM_PARTITIONS];        /* there has been a vnode before */
     uint64_t back_us[SIM_PARTITIONS]; /* when a surplus vnode was last away no more; outlives it */
     struct vnode vnode[SIM_PARTITIONS];
@@ -243,6 +257,9 @@ struct node {
     struct disk disk;
     struct ring_view view;
     struct ring_index index;
+    struct node_id id;             /* its first byte is the node's number */
+    uint16_t member_of[SIM_NODES]; /* each node's index in the view, or RING_NO_OWNER */
+    uint8_t site;                  /* its data centre */
     bool up;
     bool stopping;         /* in good order: its workers leave */
     uint64_t stayed_at;    /* the document by which it had left has lost */
@@ -271,6 +288,8 @@ void node_freeze(struct sim *s, unsigned node, uint64_t duration);
 void node_gossip(struct sim *s, unsigned about, enum member_state state);
 /* They hear after a while that it is there, if it is. */
 void node_refute(struct sim *s, unsigned node, uint64_t after);
+/* The workers of a node act on its view. */
+void node_publish(struct sim *s, unsigned node);
 /* A client's request reaches a worker; false: it is not taken. */
 struct request;
 bool worker_request(struct worker *w, struct request *r);
@@ -304,7 +323,9 @@ struct net {
     struct stream stream[SIM_NODES][SIM_WORKERS][SIM_NODES][SIM_WORKERS];
     bool blocked[SIM_NODES][SIM_NODES]; /* from, to */
     uint64_t unblocked_at[SIM_NODES][SIM_NODES];
+    uint64_t severed_until[SIM_NODES][SIM_NODES]; /* by fault_sever() */
     uint64_t latency_us, jitter_us;
+    uint64_t wan_us[SIM_SITES][SIM_SITES], wan_jitter_us; /* added between data centres */
     uint32_t site;                                /* bit per node: it is at the second site */
     uint64_t distance_us, distance_jitter_us;     /* added to each message between the sites */
     uint64_t separated_at;                        /* when the sites last changed */
@@ -322,6 +343,8 @@ bool net_answers(const struct worker *from, unsigned node, unsigned worker);
 /* Move the nodes of `site` (bits) to a random distance from the others; 0 brings all together. The links measure the
  * new round trips with their next PING. */
 void net_separate(struct sim *s, uint32_t site);
+/* The extra time that one message takes between two data centres; 0 within one. */
+uint64_t net_wan_delay(struct sim *s, unsigned from, unsigned to);
 /* The worker is gone: its links break; others notice soon, or after a silence. */
 void net_worker_gone(struct sim *s, unsigned node, unsigned worker, bool silent);
 void net_worker_back(struct sim *s, unsigned node, unsigned worker);
@@ -365,7 +388,8 @@ struct write_event { /* one dot */
     uint32_t write;
     uint8_t node;               /* that coordinated it */
     uint64_t at_us, primary_us; /* when it was written, when a primary first had it; 0: none has */
-    uint8_t primaries;  /* bit per node: those that have had it, and not lost it in a power cut */
+    uint16_t primaries; /* bit per node: those that have had it, and not lost it in a power cut */
+    uint16_t survivors; /* those of them that keep it if a data centre is removed */
     bool orphan;        /* that node has lost it, others have not */
     struct bits direct; /* events that it supersedes by its own context */
     struct bits past;   /* and those that these supersede, and so on */
@@ -412,7 +436,9 @@ struct request {
     uint8_t r, w, pw, dw;
     uint32_t acked_before; /* writes acknowledged when it was sent */
     bool accepted, replied, abandoned;
-    struct slice context; /* owned */
+    struct slice context; /* owned; of a read: it has AFTER */
+    bool must_succeed;
+    struct bits due, buried; /* with data centres: the events that it must see, and must not */
     /* The reply, as it travels to the client. */
     uint64_t replied_at;
     int status;
@@ -440,6 +466,8 @@ void oracle_read_replied(struct sim *s, struct request *r, const struct coord_re
  * that its context covers. An empty slice: nothing. */
 void oracle_seen(struct sim *s, unsigned key, struct slice object, struct bits *seen,
                  struct bits *siblings, struct bits *covered);
+/* The first event of `due` that somebody who has seen `seen` has missed, or -1. */
+int oracle_missed(struct sim *s, unsigned key, const struct bits *due, struct bits seen);
 /* What a writer knows after an acknowledged write. */
 void oracle_after_write(struct sim *s, const struct request *r, struct slice context,
                         struct bits *seen);
@@ -452,8 +480,6 @@ bool oracle_is_away(const struct sim *s, unsigned node, unsigned k);
 /* After healing: replicas agree, nothing acknowledged is lost. */
 void oracle_final(struct sim *s);
 void oracle_converged(struct sim *s, bool by_hints_alone);
-/* A node removes a hint: the target has the object, durably. */
-void oracle_hint_gone(struct sim *s, unsigned node, unsigned target, unsigned key);
 /* A worker died: what it coordinated of late may lack hints. */
 void oracle_worker_gone(struct sim *s, const struct worker *w);
 /* The worker has forgotten something: of what it has coordinated, what do others hold? */
@@ -480,6 +506,11 @@ void history_final(struct sim *s);
 void check_receipt(struct sim *s, struct slice object);
 /* A write is retried long after it was superseded, at a replica that has missed all of that. */
 void check_late_retry(struct sim *s);
+
+/* --- hint.c --- */
+
+/* A node removes a hint: the target has the object, durably. */
+void oracle_hint_gone(struct sim *s, unsigned node, unsigned target, unsigned key);
 
 /* --- failed.c --- */
 
@@ -517,6 +548,9 @@ void client_check_read(struct sim *s, unsigned key);
 /* A read of r replicas through the worker of a node that owns the key. It must see all writes acknowledged
  * so far. */
 struct request *client_check_one(struct sim *s, unsigned key, unsigned node, unsigned r);
+/* A read with the key's own quorum through a node. It has AFTER unless the context is empty. */
+struct request *client_check_after(struct sim *s, unsigned key, unsigned node,
+                                   struct slice context);
 /* A plain write through a node. */
 void client_check_write(struct sim *s, unsigned key, unsigned node, bool delete);
 /* An attempt at a write of oracle_write() through a node, with an empty context if it has one. */
@@ -540,6 +574,8 @@ void fault_start(struct sim *s);
 bool fault_take_down(struct sim *s, unsigned node);
 /* Nothing gets through between two nodes for a while; nothing happens if they are one. */
 void fault_cut(struct sim *s, unsigned a, unsigned b, uint64_t duration);
+/* Nothing gets through in one direction for at least so long, whatever other faults end. */
+void fault_sever(struct sim *s, unsigned from, unsigned to, uint64_t duration);
 void fault_stop(struct sim *s);
 
 /* --- repair.c --- */
@@ -556,9 +592,9 @@ void repair_clock_set(struct sim *s, unsigned node);
 int repair_standing(const struct worker *w, uint32_t partition, uint64_t *horizon_ms);
 /* Has the node been able to serve reads, or writes, of a key as a replica since then? */
 bool repair_serves(const struct sim *s, unsigned node, unsigned key, bool write, uint64_t since);
-/* Is the hint older than hints may be? */
-/* The ring is another one. */
+/* The node has another view. */
 void repair_view(struct sim *s, unsigned node);
+/* Is the hint older than hints may be? */
 bool repair_hint_expired(const struct sim *s, unsigned node, unsigned target, unsigned key);
 /* A connection between two antientropyds breaks. */
 void repair_reset(struct sim *s, unsigned a, unsigned b);
@@ -576,6 +612,10 @@ bool check_outdated_delete(struct sim *s, unsigned k, unsigned e, const struct b
 /* After healing: replicas become equal by anti-entropy alone, tombstones and surplus vnodes go, and then
  * nothing moves any more. */
 void check_repaired_by_itself(struct sim *s);
+/* A tombstone, a surplus vnode or a replica that is not in sync, as text; NULL: there is none. */
+const char *check_leftover(struct sim *s);
+/* Run until `what` finds nothing, and fail if it still does after limit_us. */
+void check_wait_until_none(struct sim *s, const char *(*what)(struct sim *), uint64_t limit_us);
 /* A replica that has lost its disk, one that was away: neither misleads a reader. */
 void check_wiped(struct sim *s);
 void check_away(struct sim *s);
@@ -586,6 +626,8 @@ void check_apart(struct sim *s);
 
 /* Does the ring change in this run? Sets s->nodes and s->spares; n is the number of replicas. */
 void ring_set_up(struct sim *s, unsigned n);
+/* The strict quorums, as a ring change needs them. */
+struct ring_quorum ring_strict_quorum(const struct sim *s);
 void ring_start(struct sim *s);
 /* The node is down: what its gossipd and antientropyd had not saved is gone. */
 void ring_node_gone(struct sim *s, unsigned node);
@@ -601,6 +643,42 @@ void ring_check_lists(struct sim *s, unsigned node, const struct ring_walk *befo
  * from now on, if the quorum is a strict one. */
 void ring_check_acked(struct sim *s, unsigned key, uint32_t write);
 
+/* --- datacenters/: called only in its runs --- */
+
+static inline uint64_t site_id(unsigned site)
+{
+    return 100 + site;
+}
+
+/* Was the data centre in the cluster from the start? */
+bool site_founds(const struct sim *s, unsigned site);
+/* The other nodes of its data centre learn that this one is faulty, or alive. */
+void site_gossip(struct sim *s, unsigned about, enum member_state state);
+/* The node is down: what its gossipd had not saved is gone. */
+void site_node_gone(struct sim *s, unsigned node);
+/* A random node of the same data centre. */
+unsigned site_pick_node(struct sim *s, unsigned near);
+/* Choose the data centre and the key of a client's next operation. false: there is none. */
+bool site_pick_key(struct sim *s, struct client *c);
+/* The percentage of deletes among the writes of a key. */
+unsigned site_delete_percent(const struct sim *s, unsigned key);
+
+/* A worker takes a client's request; it answers. */
+void site_check_request(struct sim *s, struct request *r);
+void site_check_reply(struct sim *s, const struct request *r, const struct coord_reply *reply);
+/* A node has coordinated the key's newest event. */
+void site_check_event(struct sim *s, unsigned node, unsigned key);
+/* A message goes to another data centre. */
+void site_check_crossing(struct sim *s, unsigned from, unsigned to, const struct msg *m);
+/* A node removes its hint for a data centre. */
+void site_check_shipped(struct sim *s, unsigned node, unsigned site, unsigned key);
+/* A vnode's watermark has risen by its own sync times. */
+void site_check_watermark(struct sim *s, unsigned node, unsigned partition, uint64_t before_ms);
+/* Does an event that this primary has now survive the forced removal of a data centre? */
+bool site_preserves(const struct sim *s, unsigned node, const struct write_event *event);
+/* Has a forced removal taken all primaries that had the event? */
+bool site_has_lost(const struct sim *s, const struct write_event *event);
+
 /* --- run.c --- */
 
 struct sim_options {
@@ -608,10 +686,11 @@ struct sim_options {
     unsigned nodes; /* 0: by seed */
     unsigned ops;   /* 0: by seed */
     bool log;
-    bool repair; /* anti-entropy in every run */
-    bool ring;   /* the ring changes in any case */
-    bool cold;   /* requests wait for pages that are not in memory */
-    bool early;  /* writes are acknowledged when the kernel has them, and synced once a second */
+    bool repair;       /* anti-entropy in every run */
+    bool ring;         /* the ring changes in any case */
+    const char *scene; /* of datacenters/scenes.c: run nothing else */
+    bool cold;         /* requests wait for pages that are not in memory */
+    bool early; /* writes are acknowledged when the kernel has them, and synced once a second */
 };
 
 struct sim {
@@ -633,8 +712,10 @@ struct sim {
     unsigned block;             /* dots reserved at once */
     uint64_t think_us;
     bool handoff_always;
-    bool repair;        /* anti-entropy runs */
-    bool repair_paused; /* no exchange begins */
+    bool repair;               /* anti-entropy runs */
+    bool repair_paused;        /* no exchange begins */
+    bool remote_repair_paused; /* none with another data centre */
+    uint32_t backlog;          /* so many hints for a data centre go before repair; 0: none do */
     uint64_t repair_interval_us, hint_age_ms, surplus_us;
     bool wrong_clocks; /* they are hours off at times, with anti-entropy */
     struct repair_net *repair_net;
@@ -649,6 +730,7 @@ struct sim {
     unsigned fault_total, fault_weight[SIM_FAULTS];
     uint32_t amnesiacs;    /* bit per node: may lose its disk */
     struct ring_sim *ring; /* NULL: the ring does not change */
+    struct sites *sites;   /* NULL: there is one data centre */
     bool aimed;            /* nothing breaks but what a change of the ring depends on */
     bool rivals;           /* changes are made without regard to others under way */
     unsigned spares;       /* nodes that are in no ring at first */
@@ -686,11 +768,33 @@ struct sim {
     uint64_t writes_ok, writes_failed, reads_ok, reads_failed, refused;
 };
 
+/* The node that has this index in a node's view. */
+static inline unsigned node_at(const struct sim *s, unsigned node, unsigned member)
+{
+    return s->node[node].view.members[member].id.b[0];
+}
+
+static inline bool node_knows(const struct sim *s, unsigned node, unsigned other)
+{
+    return s->node[node].member_of[other] != RING_NO_OWNER;
+}
+
+static inline bool node_is_remote(const struct sim *s, unsigned node, unsigned other)
+{
+    return s->node[node].site != s->node[other].site;
+}
+
 /* Run one seed; returns the trace hash, or ends the process. */
 uint64_t sim_run(const struct sim_options *options);
 uint64_t sim_run_commands(const struct sim_options *options);
 uint64_t sim_run_mergeable(const struct sim_options *options);
 uint64_t sim_run_mergeable_races(const struct sim_options *options);
+uint64_t sim_run_datacenters(const struct sim_options *options);
+bool sim_has_scene(const char *name);
+/* Add so many keys with n replicas: carts, other loose ones and, if wanted, strict ones. */
+void sim_make_keys(struct sim *s, unsigned keys, unsigned n, bool strict);
+/* No request is in flight, and each one has been answered. */
+void sim_check_quiet(struct sim *s);
 /* Give all nodes the first ring, with n replicas. */
 void sim_make_ring(struct sim *s, unsigned n);
 

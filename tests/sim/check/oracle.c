@@ -154,6 +154,19 @@ static void account_for(const struct sim *s, const struct key *key, struct bits 
     }
 }
 
+int oracle_missed(struct sim *s, unsigned k, const struct bits *due, struct bits seen)
+{
+    const struct key *key = &s->key[k];
+
+    bits_join(&seen, &key->buried);
+    bits_join(&seen, &key->stranded);
+    account_for(s, key, &seen);
+    for (unsigned e = 0; e < key->event_count; e++)
+        if (bits_has(due, e) && !bits_has(&seen, e) && !oracle_stranded(s, k, e))
+            return (int)e;
+    return -1;
+}
+
 /* Of a request that was carried out twice the later execution counts: it must not be one that has been
  * superseded. */
 static void check_stamp(struct sim *s, const struct key *key, const struct write_event *written)
@@ -225,6 +238,8 @@ static void siblings_of(struct sim *s, unsigned k, const struct object *o, const
             bits_add(&s->write[write].events, key->event_count);
             issued->key = (int32_t)k;
             issued->event = (int32_t)key->event_count++;
+            if (s->sites != NULL)
+                site_check_event(s, s->storing, k);
             if (s->options.log)
                 printf("           write %u of %s gets dot (%llx, %llu)\n", write, key->name,
                        (unsigned long long)x.dot.vnode, (unsigned long long)x.dot.n);
@@ -246,7 +261,8 @@ bool oracle_stranded(struct sim *s, unsigned k, unsigned e)
     const struct write_event *event = &key->event[e];
     /* Clocks differ by up to two seconds. */
     uint64_t patience_us = 1000 * s->conf.late_after_ms - SEC(2);
-    uint64_t heard_us = event->primary_us != 0 ? event->primary_us : s->now;
+    bool heard = event->primary_us != 0 && (s->sites == NULL || !site_has_lost(s, event));
+    uint64_t heard_us = heard ? event->primary_us : s->now;
 
     if (!s->repair || heard_us < event->at_us + patience_us)
         return false;
@@ -331,33 +347,38 @@ void oracle_seen(struct sim *s, unsigned k, struct slice bytes, struct bits *see
     keep_covered(&s->key[k], &o.causal, covered);
 }
 
-/* The lists of the newest ring that any node knows. */
-static const struct ring_index *newest_lists(const struct sim *s)
+/* A node that has the newest ring of this one's data centre. */
+static unsigned newest_ring(const struct sim *s, unsigned node)
 {
-    unsigned newest = 0;
+    unsigned newest = SIM_NODES;
 
-    for (unsigned n = 1; n < s->nodes; n++)
-        if (ring_compare(&s->node[n].view, &s->node[newest].view) > 0)
+    for (unsigned n = 0; n < s->nodes; n++)
+        if (!node_is_remote(s, node, n) &&
+            (newest == SIM_NODES || ring_compare(&s->node[n].view, &s->node[newest].view) > 0))
             newest = n;
-    return &s->node[newest].index;
+    return newest;
 }
 
 static void note_primary(struct sim *s, unsigned node, unsigned k, const struct bits *siblings)
 {
-    const struct ring_walk *walk = &newest_lists(s)->walk[s->key[k].partition];
-    const struct ring_walk *other = &newest_lists(s)->other[s->key[k].partition];
+    const struct node *newest = &s->node[newest_ring(s, node)];
+    const struct ring_walk *walk = &newest->index.walk[s->key[k].partition];
+    const struct ring_walk *other = &newest->index.other[s->key[k].partition];
+    uint16_t member = newest->member_of[node];
     bool primary = false;
 
     for (unsigned i = 0; i < s->key[k].n; i++)
-        primary |= walk->member[i] == node && (s->amnesiacs >> node & 1) == 0;
+        primary |= walk->member[i] == member && (s->amnesiacs >> node & 1) == 0;
     /* One that will be none when the partition has moved does not hold back the horizons of the others. */
-    primary &= other->count == 0 || ring_walk_primary(other, (uint16_t)node) >= 0;
+    primary &= other->count == 0 || ring_walk_primary(other, member) >= 0;
     for (unsigned e = 0; primary && e < s->key[k].event_count; e++) {
         struct write_event *event = &s->key[k].event[e];
 
         if (!bits_has(siblings, e))
             continue;
-        event->primaries |= (uint8_t)(1u << node);
+        event->primaries |= (uint16_t)(1u << node);
+        if (s->sites != NULL && site_preserves(s, node, event))
+            event->survivors |= (uint16_t)(1u << node);
         if (event->primary_us == 0)
             event->primary_us = s->now;
     }
@@ -559,16 +580,18 @@ void oracle_write_replied(struct sim *s, struct request *r, const struct coord_r
         return;
     if (events_of(w) == 0)
         sim_fail(s, "%s: write %u was acknowledged and never stored", key->name, r->write);
-    if (s->ring != NULL) {
+    if (s->ring != NULL || s->sites != NULL) {
         /* Which of them counted depends on what the coordinator knew. */
         unsigned copies = 0;
 
         for (unsigned n = 0; n < s->nodes; n++)
-            copies += oracle_node_has(s, n, r->key, r->write);
+            copies += !node_is_remote(s, n, r->node) &&
+                      ((s->amnesiacs >> n & 1) != 0 || oracle_node_has(s, n, r->key, r->write));
         if (copies < needed)
             sim_fail(s, "%s: write %u was acknowledged with %u durable copies instead of %u",
                      key->name, r->write, copies, needed);
-        ring_check_acked(s, r->key, r->write);
+        if (s->ring != NULL)
+            ring_check_acked(s, r->key, r->write);
         accept(s, r, reply);
         return;
     }
@@ -600,7 +623,7 @@ void oracle_read_replied(struct sim *s, struct request *r, const struct coord_re
     if (reply->status != 0)
         return;
     oracle_seen(s, r->key, reply->object, &seen, &siblings, &covered);
-    if (!key->strict || r->r != 0)
+    if (!key->strict || r->r != 0 || s->sites != NULL)
         return;
     bits_join(&seen, &key->buried);
     bits_join(&seen, &key->stranded);
@@ -640,7 +663,8 @@ void oracle_tail_lost(struct sim *s, const struct worker *w)
                 oracle_node_covers(s, w->node, k, event->dot))
                 continue;
             /* It holds back no horizon for what it does not remember. */
-            event->primaries &= (uint8_t) ~(1u << w->node);
+            event->primaries &= (uint16_t) ~(1u << w->node);
+            event->survivors &= event->primaries;
             if (event->primaries == 0)
                 event->primary_us = 0;
             for (unsigned n = 0; n < s->nodes && event->node == w->node; n++)
@@ -664,69 +688,12 @@ bool oracle_covers(struct sim *s, unsigned k, const struct blob *of, const struc
     return true;
 }
 
-/* Will a node that has the object do without a hint for the target? That may be no replica; or it is a new one,
- * which agrees with all owners before anybody reads there. (An owner that has not heard of the change yet takes
- * the hint for one that nobody needs, and lets it go.) */
-static bool needs_no_hint(const struct sim *s, unsigned node, unsigned target, uint32_t partition)
-{
-    const struct ring_index *index = &s->node[node].index;
-    const struct ring_walk *walk = &index->walk[partition];
-
-    return !ring_keeps(index, partition, (uint16_t)target) ||
-           (s->node[node].view.phase[partition] < RING_FENCED &&
-            ring_walk_primary(walk, (uint16_t)target) < 0 &&
-            ring_walk_primary(walk, (uint16_t)node) >= 0);
-}
-
-/* Has somebody else taken over what is owed: the object, and the hint if it needs one? */
-static bool is_entrusted(struct sim *s, unsigned node, unsigned target, unsigned key)
-{
-    for (unsigned n = 0; n < s->nodes; n++) {
-        const struct image *has = &s->node[n].disk.durable;
-
-        if (n != node && n != target &&
-            (has->hint[target][key] || needs_no_hint(s, n, target, s->key[key].partition)) &&
-            oracle_covers(s, key, s->node[node].disk.live.object[key], has->object[key]))
-            return true;
-    }
-    return false;
-}
-
-/* Did it, when it sent what has been acknowledged just now, know itself to have left? */
-static bool had_left(const struct sim *s, unsigned node)
-{
-    const struct node *n = &s->node[node];
-
-    return n->view.members[node].state == MEMBER_LEFT ||
-           (n->stayed_at != 0 && s->now - n->stayed_at < MS(SIM_HANDOFF_MS));
-}
-
-void oracle_hint_gone(struct sim *s, unsigned node, unsigned target, unsigned key)
-{
-    const struct disk *to = &s->node[target].disk;
-    const struct image *from = &s->node[node].disk.live,
-                       *has = s->options.early ? &to->live : &to->durable;
-
-    if ((s->amnesiacs >> target & 1) != 0 || from->object[key] == NULL ||
-        from->damaged[key] != SOUND)
-        return;
-    if (!ring_keeps(&s->node[node].index, s->key[key].partition, (uint16_t)target))
-        return; /* it is not owed to it any more */
-    if (had_left(s, node) && is_entrusted(s, node, target, key))
-        return;
-    /* What the target has purged it says that it knows. Such a delete is older than any hint, but it may have taken
-     * the place of what the hint was for: that was damaged here, and anti-entropy brought the delete. */
-    if (!oracle_covers(s, key, from->object[key], has->object[key]) &&
-        !check_buried(s, key, from->object[key]))
-        sim_fail(s, "%s: node %u removes its hint for node %u, which does not have the object",
-                 s->key[key].name, node, target);
-}
-
 /* --- the end --- */
 
 static unsigned replica_node(const struct sim *s, unsigned k, unsigned i)
 {
-    return s->node[s->reference].index.walk[s->key[k].partition].member[i];
+    return node_at(s, s->reference,
+                   s->node[s->reference].index.walk[s->key[k].partition].member[i]);
 }
 
 /* What a replica holds: a damaged record is nothing. */

@@ -104,7 +104,7 @@ void check_begin(struct run *r)
 
     r->peer_vnode = vnode_of_peer(r);
     r->began_us = s->now;
-    bool whole = d->vnode[r->partition].standing == STANDING_WHOLE &&
+    bool whole = s->calm && s->sites == NULL && d->vnode[r->partition].standing == STANDING_WHOLE &&
                  peer->vnode[r->partition].standing == STANDING_WHOLE;
     for (unsigned k = 0; k < s->keys; k++)
         r->same[k] = whole && d->flushed[k] != NULL && peer->flushed[k] != NULL &&
@@ -229,10 +229,13 @@ void check_purge(struct sim *s, unsigned node, unsigned k)
     const struct ring_walk *walk = &s->node[node].index.walk[s->key[k].partition];
     struct bits seen, siblings, covered;
 
-    for (unsigned i = 0; i < s->key[k].n; i++)
-        if (!amnesiac(s, walk->member[i]) && !holds(s, walk->member[i], k, b))
+    for (unsigned i = 0; i < s->key[k].n; i++) {
+        unsigned primary = node_at(s, node, walk->member[i]);
+
+        if (!amnesiac(s, primary) && !holds(s, primary, k, b))
             sim_fail(s, "%s: node %u purges a delete that node %u does not know", s->key[k].name,
-                     node, walk->member[i]);
+                     node, primary);
+    }
     oracle_seen(s, k, slice_of(b->bytes, b->len), &seen, &siblings, &covered);
     add_twins(s, k, b, &seen);
     bits_join(&s->key[k].buried, &seen);
@@ -256,10 +259,13 @@ void check_surplus(struct sim *s, unsigned node, unsigned partition)
 
         if (s->key[k].partition != partition || b == NULL)
             continue;
-        for (unsigned i = 0; i < s->key[k].n; i++)
-            if (!amnesiac(s, walk->member[i]) && !holds(s, walk->member[i], k, b))
+        for (unsigned i = 0; i < s->key[k].n; i++) {
+            unsigned primary = node_at(s, node, walk->member[i]);
+
+            if (!amnesiac(s, primary) && !holds(s, primary, k, b))
                 sim_fail(s, "%s: node %u drops its surplus vnode, and node %u lacks what it has",
-                         s->key[k].name, node, walk->member[i]);
+                         s->key[k].name, node, primary);
+        }
     }
 }
 
@@ -295,8 +301,7 @@ static const char *difference(struct sim *s)
     return NULL;
 }
 
-/* Tombstones and surplus vnodes that are still there; replicas that are not whole. */
-static const char *leftover(struct sim *s)
+const char *check_leftover(struct sim *s)
 {
     static char text[128];
 
@@ -335,7 +340,7 @@ static const char *leftover(struct sim *s)
     return NULL;
 }
 
-static void wait_until_none(struct sim *s, const char *(*what)(struct sim *), uint64_t limit_us)
+void check_wait_until_none(struct sim *s, const char *(*what)(struct sim *), uint64_t limit_us)
 {
     uint64_t end = s->now + limit_us;
 
@@ -352,12 +357,13 @@ void check_repaired_by_itself(struct sim *s)
 
     if (!s->repair)
         return;
-    wait_until_none(s, difference, 2 * cycle + SEC(4));
+    check_wait_until_none(s, difference, 2 * cycle + SEC(4));
     /* What was written by a clock that was ahead is done with when all others have reached its time. */
     if (s->wrong_clocks)
         return;
-    wait_until_none(s, leftover, 2 * cycle + 1000 * 3 * s->hint_age_ms + s->surplus_us + SEC(8));
-    wait_until_none(s, difference, cycle);
+    check_wait_until_none(s, check_leftover,
+                          2 * cycle + 1000 * 3 * s->hint_age_ms + s->surplus_us + SEC(8));
+    check_wait_until_none(s, difference, cycle);
     moved = s->moved;
     sim_run_until(s, s->now + 2 * cycle);
     if (s->moved != moved)

@@ -344,6 +344,8 @@ static bool may_be_dropped(struct sim *s, unsigned k, unsigned e, const struct h
     const struct key *key = &s->key[k];
     uint64_t begun = 0; /* stays 0 if the key has been purged */
 
+    if (s->sites != NULL && site_has_lost(s, &key->event[e]))
+        return true;
     for (unsigned i = 0; i < key->event_count; i++)
         if (bits_has(&key_of(s, k)->beginnings, i) && bits_has(&final->events, i) &&
             key->event[i].time > begun)
@@ -371,7 +373,8 @@ static void check_stays_purged(struct sim *s, unsigned k, unsigned node)
 static void check_final(struct sim *s, unsigned k)
 {
     struct key *key = &s->key[k];
-    unsigned node = s->node[s->reference].index.walk[key->partition].member[0];
+    unsigned node =
+        node_at(s, s->reference, s->node[s->reference].index.walk[key->partition].member[0]);
     struct history h;
 
     load(s, k, held(s, node, k), node_wall_ms(s, node), &h);
@@ -419,5 +422,6 @@ void history_final(struct sim *s)
 {
     for (unsigned k = 0; k < s->keys; k++)
         check_final(s, k);
-    check_long_split(s, 0);
+    if (s->sites == NULL)
+        check_long_split(s, 0);
 }

@@ -1,0 +1,151 @@
+/* Ring changes within a data centre, by the real core/ring/ring_change.h. New replicas are filled by the real exchange, as
+ * antientropyd/change.c judges it. See datacenters.h. */
+#include "tests/sim/datacenters/datacenters.h"
+
+#include "base/check.h"
+
+static struct ring_progress progress[SITE_NODES];
+static struct ring_view before, after;
+
+void change_adopt(struct sim *s, unsigned n, const struct site_ring *ring)
+{
+    struct site_node *node = &s->sites->node[n];
+
+    *site_own_ring(s, n) = *ring;
+    memset(node->known.step, 0, sizeof node->known.step);
+    memset(node->known.done, 0, sizeof node->known.done);
+    memset(node->fenced_ms, 0, sizeof node->fenced_ms);
+    node->change_ms = 0;
+}
+
+bool change_set_phases(struct sim *s, unsigned n)
+{
+    for (unsigned i = 0; i < SITE_NODES; i++)
+        memcpy(progress[i].step, s->sites->node[n].known.step[i], SITE_PARTITIONS);
+    return ring_change_phases(&s->node[n].view, progress, ring_strict_quorum(s));
+}
+
+/* *since_ms is 0 when a phase is seen for the first time. */
+static bool is_filled(struct sim *s, unsigned n, unsigned p, uint64_t *since_ms)
+{
+    struct node *node = &s->node[n];
+    struct ring_quorum quorum = ring_strict_quorum(s);
+
+    if (*since_ms == 0) {
+        *since_ms = node_wall_ms(s, n);
+        memset(node->repairer->next_us, 0, sizeof node->repairer->next_us);
+    }
+    repair_agreements(node->repairer, p);
+    return horizon_filled(&node->repairer->taken[p], &node->view, &node->index.walk[p],
+                          &node->index.other[p], &quorum, *since_ms);
+}
+
+static uint8_t copied(struct sim *s, unsigned n, unsigned p)
+{
+    struct site_node *node = &s->sites->node[n];
+    const struct ring_view *v = &s->node[n].view;
+
+    if (v->phase[p] != RING_MOVING && v->phase[p] != RING_FENCED)
+        return STEP_NONE;
+    if (ring_walk_primary(&s->node[n].index.other[p], v->self) < 0)
+        return STEP_NONE;
+    if (v->phase[p] == RING_MOVING)
+        return is_filled(s, n, p, &node->change_ms) ? STEP_WHOLE : STEP_NONE;
+    return is_filled(s, n, p, &node->fenced_ms[p]) ? STEP_SURE : STEP_NONE;
+}
+
+void change_advance(struct sim *s, unsigned n)
+{
+    const struct ring_view *v = &s->node[n].view;
+    uint8_t done[SITE_PARTITIONS];
+    bool rose = true;
+
+    if (!ring_change_is_open(v))
+        return;
+    while (rose) {
+        if (change_set_phases(s, n))
+            view_publish(s, n);
+        for (unsigned p = 0; p < SITE_PARTITIONS; p++)
+            done[p] = copied(s, n, p);
+        rose = ring_change_announce(v, done, &progress[v->self]);
+        memcpy(s->sites->node[n].known.step[v->self], progress[v->self].step, SITE_PARTITIONS);
+    }
+    if (!ring_change_is_complete(v, progress, ring_strict_quorum(s)))
+        return;
+    view_of_ring(s, n, site_own_ring(s, n), &before);
+    ring_change_complete(&before, &after);
+    struct site_ring complete = view_to_ring(&after);
+
+    change_adopt(s, n, &complete);
+    view_publish(s, n);
+}
+
+bool change_is_settled(const struct sim *s, unsigned site)
+{
+    uint64_t epoch = site_own_ring(s, s->sites->site[site].first)->epoch;
+
+    FOR_SITE (s, site, n)
+        if (!site_node_is_off(s, n) &&
+            (site_own_ring(s, n)->epoch != epoch || ring_change_is_open(&s->node[n].view)))
+            return false;
+    return true;
+}
+
+static unsigned count_owners(const struct site_ring *ring)
+{
+    unsigned count = 0;
+
+    for (unsigned i = 0; i < ring->count; i++)
+        count += !ring->left[i];
+    return count;
+}
+
+static void start_spare(struct sim *s, unsigned spare, unsigned committer)
+{
+    s->sites->node[spare].known = s->sites->node[committer].known;
+    s->sites->node[spare].faulty = s->sites->node[committer].faulty & ~(1u << spare);
+    s->removed &= ~(1u << spare);
+    view_publish(s, spare);
+    node_start(s, spare);
+}
+
+bool change_commit(struct sim *s, unsigned n, enum change_kind kind, unsigned member)
+{
+    struct site *site = site_of(s, n);
+    const struct site_ring *ring = site_own_ring(s, n);
+    bool joins = kind == CHANGE_JOIN || kind == CHANGE_SWAP;
+    unsigned spare = site->first + ring->count;
+    struct ring_change list[2];
+    uint32_t count = 0, at;
+
+    if (!s->node[n].up || node_frozen(s, n) || site->destroyed || site_is_gone(site->state) ||
+        !change_is_settled(s, s->node[n].site) || ring->left[n - site->first] ||
+        member >= ring->count || ring->left[member] || (joins && ring->count == site->nodes) ||
+        (kind == CHANGE_LEAVE && count_owners(ring) <= SITE_REPLICAS))
+        return false;
+    view_of_ring(s, n, ring, &before);
+    struct member known = before.members[0];
+
+    if (joins) {
+        known = (struct member){.id = s->node[spare].id,
+                                .workers = known.workers,
+                                .weight = 100,
+                                .protocol = known.protocol};
+        list[count++] = (struct ring_change){.kind = RING_JOIN, .node = known.id};
+    }
+    if (kind != CHANGE_JOIN)
+        list[count++] = (struct ring_change){
+            .kind = kind == CHANGE_WEIGHT ? RING_WEIGHT : RING_LEAVE,
+            .weight = kind == CHANGE_WEIGHT ? (uint16_t)sim_range(s, 50, 200) : 0,
+            .node = before.members[member].id};
+    ASSERT(ring_change_plan(&before, list, count, &known, 1, &s->node[n].id, &after, &at) == 0);
+    struct site_ring planned = view_to_ring(&after);
+
+    sim_trace(s, "change", n, kind, site->first + member);
+    change_adopt(s, n, &planned);
+    view_publish(s, n);
+    if (joins)
+        start_spare(s, spare, n);
+    admin_aim(s, s->node[n].site);
+    return true;
+}

@@ -1,0 +1,368 @@
+/* What must hold between data centres. check/oracle.c adds that no acknowledged write is lost and no deleted one returns.
+ * See datacenters.h. */
+#include "tests/sim/datacenters/datacenters.h"
+
+#include "base/check.h"
+#include "base/err.h"
+
+static struct object opened;
+
+static bool covers(const struct blob *b, struct dot dot)
+{
+    if (b == NULL)
+        return false;
+    ASSERT(object_open(&opened, slice_of(b->bytes, b->len)) == 0);
+    return causal_covers(&opened.causal, dot);
+}
+
+static struct bits siblings_in(struct sim *s, unsigned k, const struct blob *b, struct bits *seen)
+{
+    struct bits siblings, covered;
+
+    oracle_seen(s, k, b == NULL ? slice_of(NULL, 0) : slice_of(b->bytes, b->len), seen, &siblings,
+                &covered);
+    return siblings;
+}
+
+static int only_event(const struct key *key, const struct write *w)
+{
+    int found = -1;
+
+    for (unsigned e = 0; e < key->event_count; e++) {
+        if (bits_has(&w->events, e) && found >= 0)
+            return -1;
+        if (bits_has(&w->events, e))
+            found = (int)e;
+    }
+    return found;
+}
+
+/* --- a forced removal --- */
+
+static bool is_removed(const struct sim *s, unsigned site)
+{
+    return site != SITE_NONE && s->sites->site[site].state == DATACENTER_REMOVED;
+}
+
+/* A node that still lists the removed data centre holds back all watermarks. */
+bool site_preserves(const struct sim *s, unsigned node, const struct write_event *event)
+{
+    unsigned doomed = s->sites->doomed;
+
+    return s->node[node].site != doomed &&
+           (doomed == SITE_NONE || s->sites->node[node].known.state[doomed] != DATACENTER_REMOVED ||
+            s->now < event->at_us + MS(s->conf.late_after_ms - 2 * SITE_SKEW_MS));
+}
+
+bool site_has_lost(const struct sim *s, const struct write_event *event)
+{
+    return is_removed(s, s->sites->doomed) && event->survivors == 0;
+}
+
+/* --- requests --- */
+
+void site_check_request(struct sim *s, struct request *r)
+{
+    struct sites *sites = s->sites;
+    const struct site *site = site_of(s, r->node);
+
+    for (unsigned i = 0; i < sites->count; i++)
+        sites->site[i].unshipped[r->key] += r->is_write && i != s->node[r->node].site;
+    r->buried = s->key[r->key].buried;
+    r->must_succeed = s->calm && !s->rolling && !site->destroyed;
+    FOR_SITE (s, s->node[r->node].site, n)
+        r->must_succeed &=
+            site_own_ring(s, n)->epoch == 0 || datacenter_serves(&s->node[n].view.datacenters[0]);
+    if (!s->key[r->key].strict || (!r->is_write && r->r != 0))
+        return;
+    bits_join(&r->due, &site->settled[r->key]);
+    for (unsigned i = 0; i < sites->count && s->node[r->node].site == sites->joiner; i++)
+        if (sites->site[i].state == DATACENTER_ACTIVE)
+            bits_join(&r->due, &sites->site[i].settled_at_join[r->key]);
+}
+
+static void check_due(struct sim *s, const struct request *r, struct bits seen, const char *what)
+{
+    const struct key *key = &s->key[r->key];
+    int missed = oracle_missed(s, r->key, &r->due, seen);
+
+    if (missed >= 0)
+        sim_fail(s, "%s: %s at node %u (request %u) misses write %u", key->name, what, r->node,
+                 r->token, key->event[missed].write);
+}
+
+static void check_read(struct sim *s, const struct request *r, struct slice object)
+{
+    const struct key *key = &s->key[r->key];
+    struct bits seen, siblings, covered;
+
+    oracle_seen(s, r->key, object, &seen, &siblings, &covered);
+    check_due(s, r, seen, r->context.len > 0 ? "a read with AFTER" : "a strict read");
+    if (!key->strict || s->mergeable || site_is_gone(site_of(s, r->node)->state))
+        return;
+    for (unsigned e = 0; e < key->event_count; e++)
+        if (bits_has(&siblings, e) && bits_has(&r->buried, e) &&
+            s->write[key->event[e].write].kind != WRITE_DELETE)
+            sim_fail(s, "%s: node %u shows write %u, which was deleted and purged", key->name,
+                     r->node, key->event[e].write);
+}
+
+static void check_write(struct sim *s, const struct request *r)
+{
+    const struct key *key = &s->key[r->key];
+    const struct write *w = &s->write[r->write];
+    int e = only_event(key, w);
+
+    if (!key->strict || !w->acked || e < 0 || node_is_remote(s, r->node, key->event[e].node))
+        return;
+    bits_add(&site_of(s, r->node)->settled[r->key], (unsigned)e);
+    /* With one data centre in its view, the first primary may skip the read. */
+    if (w->kind == WRITE_UPDATE && s->node[key->event[e].node].view.remote_datacenters > 0 &&
+        s->sites->node[key->event[e].node].topology_us < r->accepted_at)
+        check_due(s, r, key->event[e].past, "an update");
+}
+
+static void check_failure(struct sim *s, const struct request *r, const struct coord_reply *reply)
+{
+    bool uncovered = reply->status == -ERR_BEHIND && r->context.len > 0 && !r->is_write;
+
+    /* A context may name a write that has no quorum yet. */
+    if (!r->must_succeed || reply->status == -ERR_SIBLINGS || uncovered ||
+        !site_is_serving(site_of(s, r->node)->state))
+        return;
+    sim_fail(s, "request %u failed with %s (need %u got %u) although its data centre is healthy",
+             r->token, err_name(reply->status), reply->need, reply->got);
+}
+
+void site_check_reply(struct sim *s, const struct request *r, const struct coord_reply *reply)
+{
+    uint8_t state = site_of(s, r->node)->state;
+
+    if (reply->status != 0)
+        check_failure(s, r, reply);
+    else if (state == DATACENTER_WAITING || state == DATACENTER_JOINING)
+        sim_fail(s, "%s: node %u answers before its data centre has the data", s->key[r->key].name,
+                 r->node);
+    else if (r->is_write)
+        check_write(s, r);
+    else
+        check_read(s, r, reply->object);
+}
+
+/* --- shipping --- */
+
+void site_check_event(struct sim *s, unsigned node, unsigned k)
+{
+    const struct ring_view *v = &s->node[node].view;
+
+    if (!datacenter_serves(&v->datacenters[0]))
+        sim_fail(s, "%s: node %u writes although its data centre is %s", s->key[k].name, node,
+                 datacenter_state_name((enum datacenter_state)v->datacenters[0].state));
+    for (uint8_t i = 1; i < datacenter_count(v); i++) {
+        unsigned site = (unsigned)(v->datacenters[i].id - site_id(0));
+
+        if (v->datacenters[i].state != DATACENTER_DRAINING &&
+            !image_has_hint(&s->node[node].disk.live, SIM_NODES + site, k))
+            sim_fail(s, "%s: node %u writes without a hint for data centre %u", s->key[k].name,
+                     node, site);
+    }
+}
+
+void site_check_crossing(struct sim *s, unsigned from, unsigned to, const struct msg *m)
+{
+    struct slice key;
+
+    if (m->kind == MSG_GET || m->kind == MSG_GET_DONE || m->kind == MSG_MERGED)
+        return;
+    if (m->kind != MSG_MERGE || (m->u.MERGE.flags & MERGE_SHIPPED) == 0)
+        sim_fail(s, "node %u sends %s to node %u of another data centre", from,
+                 msg_name((int)m->kind), to);
+    ASSERT(object_peek_key(m->u.MERGE.object, &key) == 0);
+    struct position pos = position_of(key);
+    unsigned k = disk_row_at(s, &pos);
+
+    if (s->sites->faultless && k < s->keys && site_of(s, to)->unshipped[k]-- == 0)
+        sim_fail(s, "%s crosses to data centre %u more often than it is written", s->key[k].name,
+                 s->node[to].site);
+}
+
+static unsigned count_copies(const struct sim *s, unsigned site, unsigned k, struct dot dot)
+{
+    unsigned copies = 0;
+
+    FOR_SITE (s, site, n)
+        copies += (s->amnesiacs >> n & 1) != 0 || covers(s->node[n].disk.durable.object[k], dot);
+    return copies;
+}
+
+/* A node that has left its ring gives the hint to a local primary. */
+static bool is_entrusted(const struct sim *s, unsigned node, unsigned k, struct dot dot)
+{
+    const struct ring_view *v = &s->node[node].view;
+
+    return v->members[v->self].state == MEMBER_LEFT &&
+           count_copies(s, s->node[node].site, k, dot) > 1;
+}
+
+/* The node answers for the writes that it has coordinated. Others have hints of their own. */
+void site_check_shipped(struct sim *s, unsigned node, unsigned site, unsigned k)
+{
+    const struct key *key = &s->key[k];
+    const struct image *live = &s->node[node].disk.live;
+    struct bits seen, siblings = siblings_in(s, k, live->object[k], &seen);
+    unsigned needed = s->rule[key->strict].w;
+
+    /* A data centre that drains is owed no new writes. */
+    if ((s->amnesiacs >> node & 1) != 0 || s->sites->site[site].state >= DATACENTER_DRAINING)
+        return;
+    for (unsigned e = 0; e < key->event_count; e++) {
+        const struct write_event *event = &key->event[e];
+
+        if (!bits_has(&siblings, e) || event->node != node || event->orphan ||
+            bits_has(&key->buried, e))
+            continue;
+        unsigned copies = count_copies(s, site, k, event->dot);
+
+        if (copies >= needed && key->strict)
+            bits_add(&s->sites->site[site].settled[k], e);
+        if (copies < needed && !is_entrusted(s, node, k, event->dot) && !oracle_stranded(s, k, e) &&
+            !check_outdated_delete(s, k, e, &(struct bits){{0}}))
+            sim_fail(s,
+                     "%s: node %u removes its hint, and data centre %u has %u copies of write %u",
+                     key->name, node, site, copies, event->write);
+    }
+}
+
+/* --- the watermark --- */
+
+static void check_synced(struct sim *s, unsigned node, unsigned p, unsigned peer, uint64_t since_us)
+{
+    if (peer != node && s->node[node].repairer->agreed_us[p][peer] < since_us)
+        sim_fail(s, "the watermark of node %u in partition %u omits node %u", node, p, peer);
+}
+
+/* The node must have synced with a keeper, and with all that this keeper has known of since then. */
+static void check_keeper(struct sim *s, unsigned node, unsigned p, unsigned keeper,
+                         uint64_t since_us)
+{
+    const struct ring_view *theirs = &s->node[keeper].view;
+    bool remote = node_is_remote(s, node, keeper);
+
+    check_synced(s, node, p, keeper, since_us);
+    /* A local peer's OPEN does not say when it was sent. */
+    if (s->sites->node[keeper].topology_us + (remote ? 0 : SEC(4)) >= since_us)
+        return;
+    if (datacenter_list_hash(theirs) != datacenter_list_hash(&s->node[node].view))
+        sim_fail(s, "the watermark of node %u moves although node %u lists other data centres",
+                 node, keeper);
+    for (uint16_t member = 0; remote && member < theirs->member_count; member++)
+        if (ring_keeps(&s->node[keeper].index, p, member))
+            check_synced(s, node, p, node_at(s, keeper, member), since_us);
+}
+
+static void check_passed_writes(struct sim *s, unsigned node, unsigned k, uint64_t before_ms,
+                                uint64_t horizon_ms)
+{
+    const struct key *key = &s->key[k];
+
+    for (unsigned e = 0; e < key->event_count; e++) {
+        const struct write_event *event = &key->event[e];
+        uint64_t ms = WALL_START_MS + event->at_us / 1000 + SITE_SKEW_MS;
+
+        if (ms > before_ms && ms <= horizon_ms && s->write[event->write].acked &&
+            only_event(key, &s->write[event->write]) >= 0 && !bits_has(&key->buried, e) &&
+            !bits_has(&key->past, e) && !bits_has(&key->stranded, e) &&
+            !oracle_node_covers(s, node, k, event->dot) && !oracle_stranded(s, k, e))
+            sim_fail(s, "%s: the watermark of node %u passes write %u, which it lacks", key->name,
+                     node, event->write);
+    }
+}
+
+void site_check_watermark(struct sim *s, unsigned node, unsigned p, uint64_t before_ms)
+{
+    static struct datacenter_keepers keepers[SITE_PARTITIONS];
+    const struct node *n = &s->node[node];
+    uint64_t horizon_ms = n->disk.vnode[p].horizon_ms;
+    uint64_t synced_ms = horizon_ms + s->conf.late_after_ms - SITE_SKEW_MS;
+    uint64_t since_us = synced_ms > WALL_START_MS ? MS(synced_ms - WALL_START_MS) : 0;
+
+    sim_trace(s, "watermark", node, p, horizon_ms);
+    for (uint8_t i = 0; i < n->index.walk[p].primaries; i++)
+        check_keeper(s, node, p, node_at(s, node, n->index.walk[p].member[i]), since_us);
+    for (uint8_t site = 1; site < datacenter_count(&n->view); site++) {
+        datacenter_list_keepers(&n->view, site, keepers);
+        for (uint8_t i = 0; i < keepers[p].count; i++)
+            check_keeper(s, node, p, node_at(s, node, keepers[p].member[i]), since_us);
+    }
+    FOR_ROWS (s, p, k)
+        if (k < s->keys && (s->amnesiacs >> node & 1) == 0)
+            check_passed_writes(s, node, k, before_ms, horizon_ms);
+}
+
+/* --- states --- */
+
+/* Whatever a node has acknowledged, also as a fallback, a data centre that remains must have. */
+static void check_drained(struct sim *s, unsigned node, unsigned k)
+{
+    const struct key *key = &s->key[k];
+    struct bits seen, siblings = siblings_in(s, k, s->node[node].disk.durable.object[k], &seen);
+
+    for (unsigned e = 0; e < key->event_count; e++) {
+        unsigned copies = 0;
+
+        if (!bits_has(&siblings, e) || !s->write[key->event[e].write].acked ||
+            bits_has(&key->buried, e))
+            continue;
+        for (unsigned site = 0; site < s->sites->count; site++)
+            if (site != s->node[node].site)
+                copies += count_copies(s, site, k, key->event[e].dot);
+        if (copies == 0 && !oracle_stranded(s, k, e))
+            sim_fail(s, "%s: the data centre of node %u leaves with write %u", key->name, node,
+                     key->event[e].write);
+    }
+}
+
+void check_site_state(struct sim *s, unsigned index)
+{
+    struct sites *sites = s->sites;
+    uint8_t state = sites->site[index].state;
+
+    for (unsigned i = 0; i < sites->count && state == DATACENTER_JOINING; i++)
+        memcpy(sites->site[i].settled_at_join, sites->site[i].settled,
+               sizeof sites->site[i].settled);
+    FOR_SITE (s, index, n)
+        for (unsigned k = 0; k < s->keys && state == DATACENTER_LEFT; k++)
+            check_drained(s, n, k);
+}
+
+static uint64_t digest_at(const struct sim *s, unsigned node, unsigned k)
+{
+    const struct blob *b = s->node[node].disk.durable.object[k];
+
+    if (b == NULL)
+        return 0;
+    ASSERT(object_open(&opened, slice_of(b->bytes, b->len)) == 0);
+    return object_digest(&opened);
+}
+
+const char *check_sites_differ(struct sim *s)
+{
+    static char text[128];
+
+    for (unsigned k = 0; k < s->keys; k++) {
+        unsigned first = SIM_NODES;
+
+        for (unsigned n = 0; n < s->nodes; n++) {
+            if (site_node_is_off(s, n) || !repair_is_primary(s, n, s->key[k].partition))
+                continue;
+            if (first == SIM_NODES)
+                first = n;
+            if (digest_at(s, n, k) == digest_at(s, first, k))
+                continue;
+            snprintf(text, sizeof text, "%s differs between nodes %u and %u", s->key[k].name, first,
+                     n);
+            return text;
+        }
+    }
+    return NULL;
+}

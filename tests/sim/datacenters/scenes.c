@@ -1,0 +1,298 @@
+/* Staged races between data centres. Each has a cluster of its own, in which nothing else goes wrong, and ends with the final
+ * checks of any run. A seed plays one of them. See datacenters.h. */
+#include "tests/sim/datacenters/datacenters.h"
+
+#include "base/check.h"
+#include "base/err.h"
+
+/* Keys of sim_make_keys(). */
+enum { LOOSE = 0, STRICT = 2, OTHER_STRICT = 3, THIRD_STRICT = 6 };
+
+#define FOREVER SEC(1000)
+
+static void pass(struct sim *s, uint64_t duration)
+{
+    sim_run_until(s, s->now + duration);
+}
+
+/* The node at a place of the key's extended preference list in a data centre. */
+static unsigned replica(const struct sim *s, unsigned site, unsigned k, unsigned place)
+{
+    unsigned first = s->sites->site[site].first;
+    const struct ring_walk *walk = &s->node[first].index.walk[s->key[k].partition];
+
+    ASSERT(place < walk->count);
+    return node_at(s, first, walk->member[place]);
+}
+
+static void write_at(struct sim *s, unsigned node, unsigned k, bool delete)
+{
+    s->checks_failed = 0;
+    client_check_write(s, k, node, delete);
+    client_check_wait(s);
+    if (s->checks_failed != 0)
+        sim_fail(s, "%s cannot be written at node %u", s->key[k].name, node);
+}
+
+/* check.c judges the replies. */
+static void keep_reading(struct sim *s, unsigned site, unsigned k, uint64_t duration)
+{
+    for (uint64_t end = s->now + duration; s->now < end; pass(s, MS(100)))
+        client_check_one(s, k, site_pick_node(s, s->sites->site[site].first), 0);
+    client_check_wait(s);
+}
+
+/* Cut a node off from the other nodes of its data centre, or from all remote ones. */
+static void sever(struct sim *s, unsigned node, bool remote, uint64_t duration)
+{
+    for (unsigned n = 0; n < s->nodes; n++) {
+        if (n == node || node_is_remote(s, node, n) != remote)
+            continue;
+        fault_sever(s, node, n, duration);
+        fault_sever(s, n, node, duration);
+    }
+}
+
+static void deafen(struct sim *s, unsigned site, uint64_t duration)
+{
+    FOR_SITE (s, site, n)
+        s->sites->node[n].deaf_until = s->now + duration;
+}
+
+/* Both sides create, change and delete keys during a cut that outlasts hints and the watermark's distance. */
+static void play_cut(struct sim *s)
+{
+    client_check_write(s, STRICT, replica(s, 0, STRICT, 0), false);
+    pass(s, MS(1)); /* the key is written again while it is being shipped */
+    write_at(s, replica(s, 0, STRICT, 0), STRICT, false);
+    write_at(s, replica(s, 1, LOOSE, 0), LOOSE, false);
+    pass(s, 2 * s->repair_interval_us);
+    admin_cut(s, 0, 1, FOREVER);
+    if (sim_percent(s, 70))
+        admin_cut(s, 1, 0, FOREVER);
+    write_at(s, replica(s, 1, STRICT, 1), STRICT, true);
+    for (unsigned site = 0; site < 2; site++) {
+        write_at(s, replica(s, site, LOOSE, 2), LOOSE, false);
+        write_at(s, replica(s, site, LOOSE, 0), site == 0 ? OTHER_STRICT : THIRD_STRICT, false);
+    }
+    pass(s, s->sites->detect_us + site_long_us(s));
+}
+
+static void read_after(struct sim *s, unsigned node, const struct request *read, int expected)
+{
+    static struct object o;
+    static char context[LIMIT_CONTEXT_TEXT];
+    struct slice object = slice_of(read->reply_object->bytes, read->reply_object->len);
+    struct bits seen, siblings;
+
+    ASSERT(read->status == 0 && object_open(&o, object) == 0);
+    int len = causal_to_text(&o.causal, o.key, context, sizeof context);
+
+    ASSERT(len > 0);
+    struct request *r = client_check_after(s, read->key, node, slice_of(context, (size_t)len));
+
+    oracle_seen(s, read->key, object, &seen, &siblings, &r->due);
+    client_check_wait(s);
+    if (r->status != expected)
+        sim_fail(s, "a read with AFTER at node %u ends with status %d instead of %d", node,
+                 r->status, expected);
+}
+
+/* AFTER fails during a cut, fetches what has not been shipped, and accepts the context of a purged key. */
+static void play_after(struct sim *s)
+{
+    unsigned writer = replica(s, 0, STRICT, 0), reader = site_pick_node(s, s->sites->site[1].first);
+
+    s->remote_repair_paused = true;
+    admin_isolate(s, 0, SEC(3));
+    sever(s, writer, true, SEC(12));
+    write_at(s, writer, STRICT, false);
+    const struct request *read = client_check_one(s, STRICT, writer, 0);
+
+    client_check_wait(s);
+    read_after(s, reader, read, -ERR_BEHIND);
+    pass(s, SEC(6));
+    read_after(s, reader, read, 0);
+    s->remote_repair_paused = false;
+    write_at(s, reader, STRICT, true);
+    pass(s, SEC(5));
+    check_wait_until_none(s, check_leftover, SEC(120));
+    read_after(s, reader, read, 0);
+}
+
+/* A joining data centre reaches only a primary that has missed a write. Then it is cut off for long. At last
+ * only a node that is down keeps it from becoming active. */
+static void play_join(struct sim *s)
+{
+    unsigned stale = replica(s, 0, STRICT, 0);
+
+    sever(s, stale, false, SEC(12));
+    for (unsigned place = 1; place < SITE_REPLICAS; place++)
+        sever(s, replica(s, 0, STRICT, place), true, FOREVER);
+    pass(s, SEC(2));
+    write_at(s, replica(s, 0, STRICT, 1), STRICT, false);
+    gossip_raise(s, stale, 1, DATACENTER_JOINING);
+    keep_reading(s, 1, STRICT, SEC(10));
+    admin_isolate(s, 1, FOREVER);
+    keep_reading(s, 1, STRICT, site_long_us(s));
+    node_crash(s, replica(s, 1, STRICT, 2));
+    node_gossip(s, replica(s, 1, STRICT, 2), MEMBER_FAULTY);
+    net_heal(s);
+    keep_reading(s, 1, STRICT, SEC(8));
+}
+
+/* A node joins a ring and is cut off at once. The other data centre hears of that ring only much later. */
+static void play_ring(struct sim *s)
+{
+    const struct site *site = &s->sites->site[1];
+
+    deafen(s, 0, site_long_us(s));
+    ASSERT(change_commit(s, site->first, CHANGE_JOIN, 0));
+    sever(s, site->first + site->founders, false, FOREVER);
+    sever(s, site->first + site->founders, true, FOREVER);
+    write_at(s, replica(s, 0, STRICT, 0), STRICT, false);
+    pass(s, site_long_us(s) + 3 * s->repair_interval_us + SEC(2));
+}
+
+/* A data centre is removed while another one still takes its writes. It returns with a value that has been purged. */
+static void play_removal(struct sim *s)
+{
+    write_at(s, replica(s, 0, STRICT, 0), STRICT, false);
+    pass(s, SEC(1));
+    s->sites->site[2].destroyed = true;
+    admin_cut(s, 0, 2, FOREVER);
+    admin_cut(s, 2, 0, FOREVER);
+    deafen(s, 1, site_long_us(s));
+    deafen(s, 2, FOREVER);
+    gossip_raise(s, s->sites->site[0].first, 2, DATACENTER_REMOVED);
+    write_at(s, replica(s, 2, OTHER_STRICT, 0), OTHER_STRICT, false);
+    pass(s, site_long_us(s) - SEC(1));
+    admin_isolate(s, 2, FOREVER);
+    write_at(s, replica(s, 0, STRICT, 0), STRICT, true);
+    write_at(s, replica(s, 2, THIRD_STRICT, 0), THIRD_STRICT, false);
+    for (uint64_t end = s->now + SEC(60); !bits_has(&s->key[STRICT].buried, 0); pass(s, MS(100)))
+        if (s->now > end)
+            sim_fail(s, "no tombstone is purged after a forced removal");
+    net_heal(s);
+    keep_reading(s, 2, STRICT, SEC(2));
+}
+
+/* A data centre leaves with a write whose hint has expired. Repair lags, and one node does not know that it leaves. */
+static void play_drain(struct sim *s)
+{
+    unsigned first = replica(s, 1, STRICT, 0), unaware = replica(s, 1, STRICT, 1);
+
+    pass(s, 3 * s->repair_interval_us);
+    s->remote_repair_paused = true;
+    admin_isolate(s, 1, MS(s->hint_age_ms) + SEC(1));
+    write_at(s, first, STRICT, false);
+    pass(s, MS(s->hint_age_ms) + SEC(2));
+    s->sites->node[unaware].deaf_until = s->now + SEC(1);
+    gossip_raise(s, first, 1, DATACENTER_LEAVING);
+    client_check_write(s, STRICT, unaware, true);
+    pass(s, SEC(8));
+}
+
+/* A data centre leaves while only a fallback has a write, and no hint for it. */
+static void play_fallback(struct sim *s)
+{
+    unsigned fallback = replica(s, 1, LOOSE, SITE_REPLICAS);
+    uint64_t apart_us = MS(s->hint_age_ms) + SEC(3);
+
+    sever(s, fallback, false, apart_us);
+    sever(s, fallback, true, apart_us);
+    pass(s, SEC(2));
+    write_at(s, fallback, LOOSE, false);
+    pass(s, apart_us - SEC(2));
+    gossip_raise(s, fallback, 1, DATACENTER_LEAVING);
+    pass(s, SEC(10));
+}
+
+/* The write stays younger than a watermark can be, and the fallback keeps it to itself. */
+static void prepare_fallback(struct sim *s)
+{
+    s->rule[0].w = 1;
+    s->hint_age_ms = 14000;
+    s->conf.late_after_ms = horizon_late_after(s->hint_age_ms);
+    s->surplus_us = SEC(24);
+}
+
+/* A write reaches a quorum through the second primary. The first one, which has missed it, coordinates an update. */
+static void play_relay(struct sim *s)
+{
+    unsigned first = replica(s, 1, STRICT, 0), relay = replica(s, 1, STRICT, 1);
+
+    s->repair_paused = s->remote_repair_paused = true;
+    sever(s, first, true, FOREVER);
+    pass(s, SEC(4));
+    for (int round = 0; round < 6; round++) {
+        client_check_attempt(s, history_draw_write(s, STRICT), first);
+        client_check_wait(s);
+        fault_sever(s, relay, first, MS(240));
+        client_check_attempt(s, history_draw_write(s, STRICT), replica(s, 0, STRICT, 0));
+        pass(s, MS(200));
+        client_check_attempt(s, history_draw_write(s, STRICT), first);
+        pass(s, SEC(1));
+    }
+}
+
+static void prepare_relay(struct sim *s)
+{
+    s->mergeable = true;
+    s->sync_us = MS(1);
+    s->net.wan_us[0][1] = s->net.wan_us[1][0] = MS(10);
+}
+
+#define LAYOUT(sites, joins, goes, dies, ...)                                                      \
+    {                                                                                              \
+        .count = sites, .joiner = joins, .leaver = goes, .doomed = dies, __VA_ARGS__               \
+    }
+#define PLAIN(...) LAYOUT(2, SITE_NONE, SITE_NONE, SITE_NONE, __VA_ARGS__)
+
+static const struct scene {
+    const char *name;
+    void (*play)(struct sim *s);
+    void (*prepare)(struct sim *s);
+    struct layout layout;
+} scenes[] = {
+    {"cut", play_cut, NULL, PLAIN(.founders = {3, 4})},
+    {"after", play_after, NULL, PLAIN(.founders = {3, 4})},
+    {"relay", play_relay, prepare_relay, PLAIN(.founders = {3, 3})},
+    {"ring", play_ring, NULL, PLAIN(.founders = {3, 3}, .spares = {0, 1})},
+    {"join", play_join, NULL, LAYOUT(2, 1, SITE_NONE, SITE_NONE, .founders = {3, 3})},
+    {"drain", play_drain, NULL, LAYOUT(2, SITE_NONE, 1, SITE_NONE, .founders = {3, 3})},
+    {"fallback", play_fallback, prepare_fallback,
+     LAYOUT(2, SITE_NONE, 1, SITE_NONE, .founders = {3, 4})},
+    {"removal", play_removal, NULL, LAYOUT(3, SITE_NONE, SITE_NONE, 2, .founders = {3, 3, 3})},
+};
+enum { SCENES = sizeof scenes / sizeof scenes[0] };
+
+static const struct scene *find_scene(const char *name)
+{
+    for (int i = 0; i < SCENES; i++)
+        if (strcmp(scenes[i].name, name) == 0)
+            return &scenes[i];
+    return NULL;
+}
+
+bool sim_has_scene(const char *name)
+{
+    return find_scene(name) != NULL;
+}
+
+uint64_t scenes_run(const struct sim_options *options)
+{
+    /* Every fourth seed alone also meets all of them. */
+    uint64_t turn = options->seed + options->seed / SCENES;
+    const struct scene *scene =
+        options->scene != NULL ? find_scene(options->scene) : &scenes[turn % SCENES];
+    struct sim *s = sites_create(options, &scene->layout, 1);
+
+    s->chaos = false;
+    if (scene->prepare != NULL)
+        scene->prepare(s);
+    sites_boot(s);
+    sim_trace(s, scene->name, 0, 0, 0);
+    scene->play(s);
+    return sites_finish(s);
+}
