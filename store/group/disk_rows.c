@@ -399,7 +399,8 @@ static void run_read(struct disk_job *job)
 
     suspect_working(SUSPECT_GROUP + job->group.number);
     r->work.status =
-        disk_tree_scan(&r->work.tree, &r->work.read->scan, READ_BYTES, r->work.read->out);
+        disk_tree_scan(&r->work.tree, &r->work.read->scan,
+                       (size_t)READ_BYTES * (1 + r->work.read->extra_steps), r->work.read->out);
     suspect_working(SUSPECT_NONE);
 }
 

@@ -15,6 +15,7 @@
 struct disk_read {
     struct disk_scan scan;
     struct buf *out;
+    uint32_t extra_steps; /* it reads the usual amount so many more times */
     bool pending;
     int status;
 };

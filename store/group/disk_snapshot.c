@@ -97,6 +97,14 @@ static int snapshot_open(void *context, const struct node_id *to, uint64_t least
     return 0;
 }
 
+static void snapshot_enlarge(void *context, const struct node_id *to)
+{
+    struct disk_sender *s = find_sender(context, to);
+
+    ASSERT(s != NULL && s->step == SENDER_IDLE);
+    s->read.extra_steps = RAFT_REMOTE_WINDOWS - 1;
+}
+
 static void seal_piece(struct disk_replica *r, struct disk_sender *s, uint64_t now_us)
 {
     struct group_store *store = r->store;
@@ -368,6 +376,7 @@ void disk_snapshot_free(struct disk_replica *r)
 void disk_snapshot_callbacks(struct raft_host *host)
 {
     host->snapshot_open = snapshot_open;
+    host->snapshot_enlarge = snapshot_enlarge;
     host->snapshot_read = snapshot_read;
     host->snapshot_close = snapshot_close;
     host->snapshot_write = snapshot_write;

@@ -87,6 +87,10 @@ struct raft_host {
      * the base are discarded, and unless keep_log is set, all others too.
      * The state of index 1 is empty: if `complete` is 1, no piece need be staged, and any is ignored. */
     void (*install)(void *context, const struct raft_base *base, uint64_t complete, bool keep_log);
+
+    /* The open snapshot goes to another data centre. Each piece costs a round trip, so they should be RAFT_REMOTE_WINDOWS
+     * times as large. May be NULL. */
+    void (*snapshot_enlarge)(void *context, const struct node_id *to);
 };
 
 #define RAFT_REMOTE_WINDOWS 4

@@ -27,7 +27,8 @@ struct raft_stream {
     uint64_t id; /* 0: none is open */
     struct raft_point start;
     uint64_t piece;
-    uint64_t due_ms; /* when to send the piece again, or to open the next stream */
+    uint32_t repeats; /* how often that piece has been sent */
+    uint64_t due_ms;  /* when to send the piece again, or to open the next stream */
 };
 
 /* Times one operation at a time, which ends when a rising number reaches its goal. */

@@ -5,6 +5,9 @@
 /* Leadership returns to the preferred leader no sooner than this many times election_ms. */
 #define FIRST_DRIFT 4
 
+/* No log is kept for a non-voting replica that has been silent for so many election timeouts. */
+#define SILENT_ELECTIONS 10
+
 int raft_lead_peer_at(const struct raft *r, const struct node_id *node)
 {
     ASSERT(r->role == RAFT_LEADER || r->leader.peer_count == 0);
@@ -222,7 +225,9 @@ uint64_t raft_log_needed(const struct raft *r)
         const struct raft_peer *p = &r->leader.peers[i];
 
         /* A cut does not always close the link. */
-        if (raft_change_is_non_voting(r, p) && !raft_lead_peer_active(r, p))
+        if (raft_change_is_non_voting(r, p) &&
+            r->now_ms - p->heard_ms >
+                SILENT_ELECTIONS * raft_timing_election_ms(r, p->round_trip_ms))
             continue;
         if (p->stream.id != 0)
             needed = min_u64(needed, p->stream.start.index);

@@ -2,6 +2,8 @@
  * The host produces and stages the pieces. Replication continues beside the stream. */
 #include "core/linearizable/raft/raft_impl.h"
 
+#define MOST_DOUBLINGS 4 /* of the wait for an answer from another data centre */
+
 void raft_snapshot_close(struct raft *r, struct raft_peer *p)
 {
     ASSERT(r->role == RAFT_LEADER);
@@ -29,6 +31,8 @@ static bool open_stream(struct raft *r, struct raft_peer *p)
     ASSERT(start.index >= least && start.index <= r->applied);
     ASSERT(start.term == raft_log_term(r, start.index));
     p->stream = (struct raft_stream){.id = ++r->leader.streams, .start = start};
+    if (p->remote && r->host.snapshot_enlarge != NULL)
+        r->host.snapshot_enlarge(r->host.context, &p->member.node);
     return true;
 }
 
@@ -57,7 +61,9 @@ static void send_piece(struct raft *r, struct raft_peer *p)
         m.u.SNAPSHOT.config = slice_of(config, raft_config_encode(&r->committed_config, config));
     }
     raft_send(r, &p->member, &m);
-    s->due_ms = r->now_ms + raft_timing_election_ms(r, p->round_trip_ms);
+    /* Copies of a piece would pile up before a slow link between data centres. */
+    s->due_ms = r->now_ms + (raft_timing_election_ms(r, p->round_trip_ms)
+                             << (p->remote ? min_u64(s->repeats++, MOST_DOUBLINGS) : 0));
 }
 
 uint64_t raft_snapshot_flush(struct raft *r, struct raft_peer *p)
@@ -94,6 +100,7 @@ int raft_snapshot_on_done(struct raft *r, struct raft_peer *p,
         p->retry_due_ms = 0;
     } else if (m->next_piece == s->piece + 1) {
         s->piece++;
+        s->repeats = 0;
         s->due_ms = 0;
     } else if (m->next_piece > s->piece) {
         return -ERR_FORMAT;

@@ -248,6 +248,69 @@ static void a_replica_is_recoverable_after_an_interrupted_flush(void **state)
     assert_false(recoverable_with_mixed_state(false, 3));
 }
 
+/* The leader gets these wishes, and C ends as its non-voting replica. */
+static void make_c_non_voting(void)
+{
+    struct raft_msg claim;
+
+    assert_int_equal(raft_want(A->raft, (struct node_id[]){A->id, B->id}, 2), 0);
+    assert_int_equal(raft_want_learners(A->raft, &B->id, 1), -ERR_INVAL);
+    assert_int_equal(raft_want_learners(A->raft, &C->id, 1), 0);
+    kit_exchange(5);
+    assert_null(raft_config_find(raft_members(A->raft), &C->id));
+    assert_true(raft_claim(A->raft, &C->id, &claim));
+    assert_int_equal(raft_receive(C->raft, &A->id, &claim), 0);
+    kit_exchange(20);
+    assert_true(raft_config_find(raft_members(C->raft), &C->id)->learner);
+    assert_int_equal(raft_committed(C->raft), raft_committed(A->raft));
+}
+
+static void a_non_voting_replica_holds_back_no_commit_and_at_last_no_log(void **state)
+{
+    (void)state;
+    make_c_non_voting();
+    C->cut_off = true;
+    struct raft_ticket ticket = propose(A, 10);
+
+    kit_exchange(5);
+    assert_int_equal(raft_ticket_state(A->raft, &ticket), 0);
+    assert_int_equal(raft_log_needed(A->raft), ticket.index - 1);
+    raft_set_clock(A->raft, kit.now_ms + 11 * (uint64_t)KIT_ELECTION_MS, 0);
+    assert_int_equal(raft_log_needed(A->raft), ticket.index);
+}
+
+static void the_disk_of_a_non_voting_replica_does_not_limit_the_leader(void **state)
+{
+    (void)state;
+    make_c_non_voting();
+    raft_set_upgraded(C->raft, true);
+    raft_room_set_short(C->raft, true);
+    raft_set_unfit(C->raft, true);
+    kit_exchange(2);
+    assert_false(raft_room_is_short(A->raft));
+    assert_false(raft_room_lacks_majority(A->raft));
+    assert_true(raft_room_learner_is_short(A->raft));
+    assert_true(raft_room_can_reload(A->raft, &C->id));
+}
+
+static void a_remote_voter_gets_larger_windows(void **state)
+{
+    struct raft_ticket ticket;
+    uint64_t accepted = 0;
+
+    (void)state;
+    kit.remote = C;
+    assert_int_equal(raft_want(A->raft, NULL, 0), 0);
+    B->disk_stalled = C->disk_stalled = true;
+    while (raft_propose(A->raft, slice_of(zeros, 200), &ticket) == 0)
+        accepted++;
+    kit_exchange(20);
+    assert_true(accepted * (200 + RAFT_ENTRY_OVERHEAD) >=
+                (uint64_t)RAFT_REMOTE_WINDOWS * KIT_BACKLOG);
+    assert_in_range(kit_status(B).last_index - 2, 1, KIT_WINDOW / 200 + 1);
+    assert_true(kit_status(C).last_index - 2 > 3 * KIT_WINDOW / 200);
+}
+
 #define TEST(name) cmocka_unit_test_setup_teardown(name, kit_start, kit_stop)
 
 int main(void)
@@ -266,6 +329,9 @@ int main(void)
         TEST(a_damaged_leader_hands_over_and_is_reloaded),
         TEST(a_new_era_is_announced_only_after_its_sync),
         TEST(a_replica_is_recoverable_after_an_interrupted_flush),
+        TEST(a_non_voting_replica_holds_back_no_commit_and_at_last_no_log),
+        TEST(the_disk_of_a_non_voting_replica_does_not_limit_the_leader),
+        TEST(a_remote_voter_gets_larger_windows),
         TEST(contradictory_files_and_bad_options_are_refused),
     };
 

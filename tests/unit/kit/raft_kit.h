@@ -46,6 +46,7 @@ static struct {
     uint8_t scratch[KIT_SCRATCH];
     void (*intercept)(struct kit_letter *letter); /* sees each message before it arrives */
     uint32_t commit_delay_ms;
+    const struct kit_node *remote; /* it is in another data centre */
 } kit;
 
 /* The BYTES field that Raft itself fills, or NULL. */
@@ -164,7 +165,14 @@ static inline struct raft_host kit_host(struct kit_node *n)
                               kit_snapshot_read,
                               kit_snapshot_close,
                               kit_snapshot_write,
-                              kit_install};
+                              kit_install,
+                              NULL};
+}
+
+static inline uint64_t kit_datacenter(void *context, const struct node_id *node)
+{
+    (void)context;
+    return kit.remote != NULL && node_id_equal(node, &kit.remote->id) ? 2 : 1;
 }
 
 static inline struct raft_options kit_options(const struct kit_node *n)
@@ -181,6 +189,7 @@ static inline struct raft_options kit_options(const struct kit_node *n)
                                  .window_bytes = KIT_WINDOW,
                                  .backlog_bytes = KIT_BACKLOG,
                                  .entry_bytes = KIT_ENTRY,
+                                 .datacenter = kit_datacenter,
                                  .scratch = kit.scratch};
 }
 
@@ -246,6 +255,7 @@ static inline int kit_start(void **state)
     (void)state;
     kit.letters = 0;
     kit.intercept = NULL;
+    kit.remote = NULL;
     kit.now_ms = 2 * KIT_ELECTION_MS + 1;
     for (int i = 0; i < KIT_NODES; i++) {
         struct kit_node *n = &kit.nodes[i];
