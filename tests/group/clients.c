@@ -130,6 +130,7 @@ static void submit_as(struct client *c, struct op *op, bool script)
     if (err != 0)
         return;
     history_keep(op);
+    op->timeout_ms = group_place_timeout_ms(&c->worker->ring->view, c->database, world.timeout_ms);
     LOG("%d.%u submits %s", c->worker->node->number, c->worker->index, history_describe(op));
     c->pending++;
     if (op->watch != NULL || op->kind == DATA_REQUEST_WATCH)
@@ -172,10 +173,10 @@ static void select_database(struct client *c)
 
 static void reconnect(struct client *c)
 {
-    struct node *n = &world.nodes[below(NODES)];
+    struct node *n = &world.nodes[below((uint64_t)world.node_count)];
 
-    for (int tries = 0; tries < 2 * NODES && !rings_has(n); tries++)
-        n = &world.nodes[below(NODES)];
+    for (int tries = 0; tries < 2 * world.node_count && !rings_has(n); tries++)
+        n = &world.nodes[below((uint64_t)world.node_count)];
     struct worker *w = &n->workers[below(n->worker_count)];
 
     *c = (struct client){.worker = w->set != NULL ? w : NULL};
@@ -278,9 +279,12 @@ static enum outcome outcome_of(const struct op *op, int status, struct slice rep
 static void check_timing(const struct worker *w, const struct op *op, int status)
 {
     uint64_t waited_ms = world.now_ms - op->submitted_ms;
+    /* The database may have been distant for an earlier request of the stream. */
+    uint64_t timeout_ms = world.site_count > 0 ? world.timeout_ms * 5 / 2 : world.timeout_ms;
 
     if (waited_ms > op->timeout_ms + LATE_MS && world.now_ms > w->frozen_until_ms + LATE_MS &&
-        world.now_ms > w->progress_ms + world.timeout_ms + LATE_MS)
+        (world.site_count == 0 || waited_ms > timeout_ms + LATE_MS) &&
+        world.now_ms > w->progress_ms + timeout_ms + LATE_MS)
         world_fail("timeout: %s waited %lu ms", history_describe(op), waited_ms);
     if (status != 0 && waited_ms < op->timeout_ms && world.profile.streams == 0 && !world.ran_short)
         world_fail("timeout: %s fails with %s after only %lu ms", history_describe(op),
@@ -308,7 +312,7 @@ void clients_reply(struct worker *w, uint64_t token, int status, struct slice re
     check_timing(w, op, status);
     if (op->outcome == OUTCOME_ANSWERED)
         (op->writes ? world.writes : world.reads)[op->database]++;
-    else if (world.errors_forbidden && w->node != world.excused)
+    else if (world.errors_forbidden && !world_is_excused(w->node, op->database))
         world_fail("failover: %s fails with %s, although a majority is healthy",
                    history_describe(op), err_name(status));
     if (--c->pending == 0)

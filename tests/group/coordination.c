@@ -202,6 +202,8 @@ void coordination_check(struct node *leader, bool may_kill)
     FOR_REQUESTS (r)
         coordination_cancel(r);
     await_replies();
+    if (world.site_count > 0)
+        return; /* the drills take a local network for granted */
     if (world.profile.streams == 0 && world.profile.stream_clients)
         streams_drill(leader);
     if (world.profile.streams == 0)

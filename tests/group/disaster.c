@@ -1,7 +1,7 @@
 /* The loss of a majority, and the forced recovery after it. */
 #include "tests/group/world.h"
 
-static void force_recover(uint32_t group, struct node *survivor)
+void disaster_force_recover(uint32_t group, struct node *survivor)
 {
     struct worker *w = worker_owning(survivor, group);
     struct group_status s;
@@ -34,7 +34,7 @@ static void recover_if_lost(uint32_t group, const bool lost[NODES], struct node 
         }
     }
     if (good < 2)
-        force_recover(group, survivor);
+        disaster_force_recover(group, survivor);
 }
 
 void disaster_lose_majority(uint32_t group)
@@ -77,6 +77,6 @@ void disaster_lose_group(uint32_t group)
     FOR_NODES (n)
         faults_start_node(n);
     world_run(100);
-    force_recover(group, wishes[group].nodes[0]);
+    disaster_force_recover(group, wishes[group].nodes[0]);
     world_run(2 * (uint64_t)ELECTION_MS);
 }

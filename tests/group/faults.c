@@ -87,7 +87,7 @@ static void mend_links(struct worker *unused)
 
 void faults_isolate(const struct node *n, bool inbound, bool outbound)
 {
-    for (int i = 0; i < NODES; i++) {
+    for (int i = 0; i < world.node_count; i++) {
         world.cut[i][n->number] |= inbound && i != n->number;
         world.cut[n->number][i] |= outbound && i != n->number;
     }
@@ -105,8 +105,8 @@ static void isolate(struct worker *w)
 
 static void cut_between(uint32_t sides, bool ragged)
 {
-    for (int a = 0; a < NODES; a++)
-        for (int b = 0; b < NODES; b++)
+    for (int a = 0; a < world.node_count; a++)
+        for (int b = 0; b < world.node_count; b++)
             world.cut[a][b] =
                 a != b && (ragged ? chance(30) : (sides >> a & 1) != (sides >> b & 1));
     world_later(mend_links, NULL, 2 * duration_ms());
@@ -114,7 +114,7 @@ static void cut_between(uint32_t sides, bool ragged)
 
 static void partition(struct worker *unused)
 {
-    uint32_t sides = below(1 << NODES);
+    uint32_t sides = below(1u << world.node_count);
 
     (void)unused;
     cut_between(sides, chance(30));
@@ -149,7 +149,7 @@ static bool drops_rows(const struct memory_disk *disk)
             if (n->replicas[g].disk != disk || !can_lose(n, g) ||
                 raft_config_voters(&own.config) < 3)
                 continue;
-            for (int i = 0; i < NODES; i++) {
+            for (int i = 0; i < world.node_count; i++) {
                 if (world.nodes[i].replicas[g].disk == NULL)
                     continue;
                 memory_disk_inspect(world.nodes[i].replicas[g].disk, true, &other);
@@ -212,11 +212,11 @@ static void toggle_distance(struct worker *unused)
     world.round_trip_ms = world.round_trip_ms > 0 ? 0 : below(200);
 }
 
-/* No rollback is possible once a database has shards. */
+/* No rollback is possible once a database has shards, or the cluster several data centres. */
 static void change_release(struct worker *w)
 {
     kill_node(w);
-    w->node->old = !w->node->old && world.shard_bits == 0;
+    w->node->old = !w->node->old && world.shard_bits == 0 && world.site_count == 0;
     rings_gossip();
 }
 
@@ -279,7 +279,7 @@ static bool can_lose(const struct node *victim, uint32_t group)
 {
     struct memory_disk_facts facts;
 
-    for (int i = 0; i < 2 * NODES && world.profile.destructive; i++) {
+    for (int i = 0; i < 2 * world.node_count && world.profile.destructive; i++) {
         const struct memory_disk *disk = world.nodes[i / 2].replicas[group].disk;
 
         if (disk == NULL)
@@ -395,7 +395,7 @@ static void fail_sync(struct worker *w)
 
 static void change_ring(struct worker *w)
 {
-    if (world.founded)
+    if (world.founded && !w->node->retired)
         rings_change(w->node->side);
 }
 
@@ -407,10 +407,10 @@ static void merge_rings(struct worker *unused)
 
 static void split_ring(struct worker *unused)
 {
-    uint32_t sides = below(1 << NODES);
+    uint32_t sides = below(1u << world.node_count);
 
     (void)unused;
-    if (world.split || !world.founded)
+    if (world.split || !world.founded || world.site_count > 0)
         return;
     if (chance(70))
         cut_between(sides, false);
@@ -475,7 +475,7 @@ static void inject(uint32_t among, struct worker *w)
 
 static struct worker *choose_victim(void)
 {
-    struct node *victim = &world.nodes[below(NODES)];
+    struct node *victim = &world.nodes[below((uint64_t)world.node_count)];
     uint32_t group = world.shard_bits > 0 ? world_any_shard() : below(world.group_count);
     struct group_status status;
 
@@ -487,7 +487,7 @@ static struct worker *choose_victim(void)
         }
     }
     while (!rings_has(victim))
-        victim = &world.nodes[below(NODES)];
+        victim = &world.nodes[below((uint64_t)world.node_count)];
     return &victim->workers[below(victim->worker_count)];
 }
 
@@ -502,6 +502,8 @@ void faults_start(void)
 {
     world.chaos = true;
     world_later(inject_next, NULL, below(500));
+    if (world.site_count > 0)
+        datacenters_start_faults();
     FOR_NODES (n)
         worker_disks_changed(n);
 }

@@ -239,11 +239,12 @@ static void found_groups(void)
     world_later(announce_founding, NULL, below(200));
 }
 
-static void create(uint64_t seed, bool sharded, bool log)
+static void create(uint64_t seed, bool sharded, bool placed, bool log)
 {
     world.seed = seed;
     world.logging = log;
     world.now_ms = 1000;
+    world.node_count = placed ? NODES : PLAIN_NODES;
     rand_seed(&world.rand, seed);
     uint32_t nodes = chance(50) ? 3 : 1 + below(5);
     const struct profile *p = &world.profile;
@@ -252,7 +253,7 @@ static void create(uint64_t seed, bool sharded, bool log)
     world.timeout_ms = p->timeout_ms;
     world.groups.founding = rand_next(&world.rand) | 1;
     world.group_count = (uint32_t)one_of(2, 2, 4);
-    if (seed % MANY_GROUPS_EVERY == 0 && !sharded) {
+    if (seed % MANY_GROUPS_EVERY == 0 && !sharded && !placed) {
         world.group_count = MANY_GROUPS;
         world.profile.clients = CLIENTS;
     }
@@ -270,8 +271,13 @@ static void create(uint64_t seed, bool sharded, bool log)
         for (uint16_t i = 0; i < WORKERS; i++)
             n->workers[i] = (struct worker){.node = n, .index = i};
     }
-    rings_found(nodes);
+    if (placed)
+        datacenters_found();
+    else
+        rings_found(0, nodes);
     found_groups();
+    for (uint32_t database = 0; placed && database < world.groups.databases; database++)
+        datacenters_place_any(database);
     FOR_NODES (n)
         faults_start_node(n);
     clients_start();
@@ -335,14 +341,32 @@ static void run_unsharded(uint64_t seed)
         check_cache();
 }
 
-uint64_t group_sim_run(uint64_t seed, bool sharded, bool log)
+/* The drills of the other runs take a local network for granted. */
+static void run_placed(void)
+{
+    faults_start();
+    world_run(CHAOS_MS);
+    progress_heal();
+    placement_drill();
+    if (world.profile.queues)
+        queues_check();
+    if (world.profile.coordination)
+        coordination_check(wishes[!world.groups.db0_linearizable].nodes[0], false);
+    progress_check_replicas();
+    FOR_GROUPS (g)
+        history_check(g);
+}
+
+uint64_t group_sim_run(uint64_t seed, bool sharded, bool placed, bool log)
 {
     int64_t allocations = world_allocations();
 
     sharded |= seed % SHARDS_PERIOD < SHARDS_SEEDS && seed % MANY_GROUPS_EVERY != 0;
-    create(seed, sharded, log);
+    create(seed, sharded, placed, log);
     if (sharded)
         sharded_run();
+    else if (placed)
+        run_placed();
     else
         run_unsharded(seed);
     destroy();

@@ -7,7 +7,7 @@
 
 /* Run one seed, at most once in a process, and return the hash of its trace. `log` prints the events.
  * If a checker fails, it prints the reason and exits with status 1. With `sharded` the run has a sharded database,
- * which otherwise the seed decides. */
-uint64_t group_sim_run(uint64_t seed, bool sharded, bool log);
+ * which otherwise the seed decides. With `placed` it has several data centres. */
+uint64_t group_sim_run(uint64_t seed, bool sharded, bool placed, bool log);
 
 #endif

@@ -8,16 +8,34 @@ struct wish wishes[GROUPS];
 
 void progress_take_wishes(void)
 {
+    int side = 0;
+
+    while (world.sites[side].state >= DATACENTER_LEFT)
+        side++;
     FOR_ALL_GROUPS (g)
-        wishes[g].count = rings_wish(g, wishes[g].nodes);
+        rings_wish(&world.nodes[world.rings[side].members[0]], g, &wishes[g]);
+    if (world.site_count > 0)
+        placement_check_wishes();
+}
+
+static uint32_t replicas_of(uint32_t group)
+{
+    return wishes[group].count + wishes[group].learners;
+}
+
+/* Its place among the wanted nodes, or their number. */
+static uint32_t place_of(uint32_t group, const struct node *n)
+{
+    uint32_t i = 0;
+
+    while (i < replicas_of(group) && wishes[group].nodes[i] != n)
+        i++;
+    return i;
 }
 
 bool progress_is_wanted(uint32_t group, const struct node *n)
 {
-    for (uint32_t i = 0; i < wishes[group].count; i++)
-        if (wishes[group].nodes[i] == n)
-            return true;
-    return false;
+    return place_of(group, n) < replicas_of(group);
 }
 
 static void log_replicas(void)
@@ -45,26 +63,28 @@ static void log_replicas(void)
 
 void progress_await(bool (*reached)(void), const char *failure)
 {
-    if (world_run_until(reached, HEALING_MS))
+    /* Transactions that queue for one key take several round trips between the sites each. */
+    if (world_run_until(reached, HEALING_MS + 250 * world.distance_ms))
         return;
     log_replicas();
     txn_steps_count_owners(true);
     world_fail("progress: %s", failure);
 }
 
-/* The preferred node leads exactly the wanted voters, and all other replicas are deleted. */
+/* The preferred node leads exactly the wanted members, and all other replicas are deleted. */
 static bool group_converged(uint32_t group)
 {
     struct group_status leader, s;
 
     worker_status(wishes[group].nodes[0], group, &leader);
-    if (!leader.serving || leader.member_count != wishes[group].count)
+    if (!leader.serving || leader.member_count != replicas_of(group))
         return false;
     for (uint32_t i = 0; i < leader.member_count; i++) {
         struct node *n = node_of(&leader.members[i].node);
 
         worker_status(n, group, &s);
-        if (!progress_is_wanted(group, n) || leader.members[i].learner ||
+        if (!progress_is_wanted(group, n) ||
+            leader.members[i].learner != (place_of(group, n) >= wishes[group].count) ||
             s.state < GROUP_FOLLOWER || s.voter != leader.members[i].voter ||
             s.term != leader.term || s.condition != 0)
             return false;
@@ -135,7 +155,7 @@ static bool at_rest(void)
 
     FOR_ALL_GROUPS (g) {
         worker_status(wishes[g].nodes[0], g, &leader);
-        for (uint32_t i = 0; i < wishes[g].count; i++) {
+        for (uint32_t i = 0; i < replicas_of(g); i++) {
             worker_status(wishes[g].nodes[i], g, &s);
             if (s.applied != leader.last_index || s.expiring > 0)
                 return false;
@@ -151,7 +171,7 @@ void progress_check_replicas(void)
         uint64_t applied,
             digest = memory_disk_digest(wishes[g].nodes[0]->replicas[g].disk, &applied);
 
-        for (uint32_t i = 1; i < wishes[g].count; i++)
+        for (uint32_t i = 1; i < replicas_of(g); i++)
             if (memory_disk_digest(wishes[g].nodes[i]->replicas[g].disk, &applied) != digest)
                 world_fail("equal replicas: node %d has other rows of group %u than its leader",
                            wishes[g].nodes[i]->number, g);

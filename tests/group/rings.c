@@ -1,5 +1,5 @@
 /* The rings of the simulated cluster. Gossip is not simulated: each worker gets its node's ring after a
- * random delay. During a split, each side changes a ring of its own. */
+ * random delay. During a split, each side changes a ring of its own. So does each data centre. */
 #include "tests/group/world.h"
 
 #include "core/linearizable/group/group_place.h"
@@ -89,8 +89,28 @@ static void fill_member(struct member *m, const struct ring *r, int at, const st
                          .weight = 1,
                          .going = r->going[at],
                          .protocol = PROTOCOL_NEWEST};
-    m->state = r->left[at] ? MEMBER_LEFT : reachable || !world.chaos ? MEMBER_ALIVE : MEMBER_FAULTY;
+    bool is_noticed = world.chaos || (world.site_count > 0 && world.cut[n->number][self->number]);
+
+    m->state = r->left[at] ? MEMBER_LEFT : reachable || !is_noticed ? MEMBER_ALIVE : MEMBER_FAULTY;
     m->lingers = r->left[at] && !n->retired;
+}
+
+void rings_add_remote(struct ring_view *v, const struct node *n, int site)
+{
+    const struct ring *r = &world.rings[site];
+    struct ring_datacenter *d = &v->datacenters[v->remote_datacenters];
+
+    d->epoch = r->epoch;
+    d->count = r->count;
+    v->remote_count += r->count;
+    for (int i = 0; i < r->count; i++) {
+        fill_member(&v->members[d->first + i], r, i, n);
+        v->members[d->first + i].site = v->remote_datacenters;
+    }
+    for (int p = 0; p < PARTITIONS; p++) {
+        d->owner[p] = d->first + r->owner[p];
+        d->next[p] = d->first + r->next[p];
+    }
 }
 
 /* The structures are large, so only the parts in use are written. */
@@ -120,6 +140,8 @@ struct publication *rings_publish(const struct node *n)
     v->groups.founding = world.founded ? world.groups.founding : 0;
     for (int i = 0; i < r->count; i++)
         fill_member(&v->members[i], r, i, n);
+    if (world.site_count > 0)
+        datacenters_fill_view(v, n);
     for (int p = 0; p < PARTITIONS; p++) {
         v->owner[p] = r->owner[p];
         v->next[p] = r->next[p];
@@ -141,17 +163,18 @@ void rings_gossip(void)
                 world_schedule(EVENT_VIEW, w, below(longest_ms), 0);
 }
 
-uint32_t rings_wish(uint32_t group, struct node *nodes[LIMIT_REPLICAS])
+void rings_wish(const struct node *n, uint32_t group, struct wish *out)
 {
-    struct publication *p = rings_publish(&world.nodes[world.rings[0].members[0]]);
-    uint16_t members[LIMIT_REPLICAS];
-    uint32_t count = group_place_leader_first(&p->view, &p->index, group_id(group), members);
+    struct publication *p = rings_publish(n);
+    uint16_t members[LIMIT_REPLICAS + LIMIT_DATACENTERS];
 
     ASSERT(!world.split);
-    for (uint32_t i = 0; i < count; i++)
-        nodes[i] = node_of(&p->view.members[members[i]].id);
+    out->count = group_place_leader_first(&p->view, &p->index, group_id(group), members);
+    out->learners =
+        group_place_learners(&p->view, &p->index, group_id(group), members + out->count);
+    for (uint32_t i = 0; i < out->count + out->learners; i++)
+        out->nodes[i] = node_of(&p->view.members[members[i]].id);
     free(p);
-    return count;
 }
 
 static void complete(struct ring *r)
@@ -162,12 +185,12 @@ static void complete(struct ring *r)
     r->epoch++;
 }
 
-void rings_found(uint32_t nodes)
+void rings_found(int side, uint32_t nodes)
 {
     for (uint32_t i = 0; i < nodes; i++)
-        join(&world.rings[0]);
-    deal(&world.rings[0]);
-    complete(&world.rings[0]);
+        join(&world.rings[side]);
+    deal(&world.rings[side]);
+    complete(&world.rings[side]);
 }
 
 static void start_later(struct node *n)
@@ -227,9 +250,22 @@ void rings_change(int side)
     rings_gossip();
 }
 
+void rings_renew(int side)
+{
+    struct ring *r = &world.rings[side];
+    uint16_t owners[NODES];
+
+    if (!replace_owners(r, owners, list_owners(r, owners)))
+        return;
+    deal(r);
+    FOR_NODES (n)
+        faults_start_node(n);
+    rings_gossip();
+}
+
 bool rings_replace(struct node *n)
 {
-    struct ring *r = &world.rings[0];
+    struct ring *r = &world.rings[n->side];
     struct node *successor = world.split || !rings_has(n) ? NULL : join(r);
 
     if (successor == NULL)
@@ -279,6 +315,7 @@ void rings_merge(void)
 void rings_settle(void)
 {
     rings_merge();
-    complete(&world.rings[0]);
+    for (int side = 0; side == 0 || side < world.site_count; side++)
+        complete(&world.rings[side]);
     rings_gossip();
 }

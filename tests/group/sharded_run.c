@@ -175,6 +175,14 @@ static void drill(void)
     read_all();
 }
 
+static void drill_placement(void)
+{
+    txn_clients_set_mix(TXN_MIX_NO_WAITS);
+    placement_drill();
+    check_waiters();
+    read_all();
+}
+
 static const char *anchor_of(uint32_t group)
 {
     return direct_key(group_shard(group_id(group)), 0);
@@ -275,13 +283,17 @@ void sharded_run(void)
     endure_faults(CHAOS_MS);
     if (world.profile.disaster)
         endure_disaster();
-    drill();
+    if (world.site_count > 0)
+        drill_placement();
+    else
+        drill();
     txn_record_check();
     for (uint32_t k = 0; k < TXN_KEYS; k++)
         direct_ask(GROUP_WRITE | GROUP_FREES, "DEL", (const char *)txn_key_name(k).data, "");
     progress_await(is_clean,
                    "a shard keeps a lock, an intent, a commit record, or rows of deleted keys");
-    sharded_scenes_play();
+    if (world.site_count == 0)
+        sharded_scenes_play();
     progress_check_replicas();
     FOR_GROUPS (g)
         history_check(g);

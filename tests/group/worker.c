@@ -63,7 +63,7 @@ static void host_send(void *context, uint16_t member, uint16_t worker, struct sl
     const struct ring_view *view = &w->ring->view;
     const struct profile *p = &world.profile;
 
-    if (member >= view->member_count || worker >= WORKERS)
+    if (member >= ring_node_count(view) || worker >= WORKERS)
         world_fail("contract: %d.%u sends to a worker that is not in its view", w->node->number,
                    w->index);
     struct worker *to = &node_of(&view->members[member].id)->workers[worker];
@@ -84,6 +84,8 @@ static void host_send(void *context, uint16_t member, uint16_t worker, struct sl
     for (int copies = 1 + (world.chaos && chance(p->duplicates)); copies > 0; copies--) {
         uint64_t delay_ms = 1 + (to->node != w->node ? world.round_trip_ms / 2 : 0);
 
+        if (to->node->side != w->node->side)
+            delay_ms += world.distance_ms / 2;
         if (world.chaos)
             delay_ms += below(chance(p->delays) ? (chance(20) ? 1500 : 60) : p->jitter_ms);
         if (copies > 1)
@@ -445,7 +447,8 @@ static void wake_at(struct worker *w, uint64_t due_ms)
 /* How far a worker's monotonic clock is ahead of the world's. */
 static uint64_t clock_offset_ms(const struct worker *w)
 {
-    return world.profile.coordination ? (uint64_t)(w->node->number * 5 % NODES) * 100000 : 0;
+    return world.profile.coordination ? (uint64_t)(w->node->number * 5 % world.node_count) * 100000
+                                      : 0;
 }
 
 void worker_enter(struct worker *w)
@@ -575,7 +578,7 @@ void worker_kill(struct worker *w, bool noticed)
 /* A worker has no link to a node that is not in its view. */
 static void receive(struct worker *w, const struct event *e)
 {
-    uint16_t member = ring_find(&w->ring->view, &e->from->node->id);
+    uint16_t member = ring_find_anywhere(&w->ring->view, &e->from->node->id);
 
     if (member == RING_NO_OWNER)
         return;

@@ -132,10 +132,10 @@ void __wrap_free(void *block)
 
 struct worker *world_any_worker(void)
 {
-    struct node *n = &world.nodes[below(NODES)];
+    struct node *n = &world.nodes[below((uint64_t)world.node_count)];
 
-    for (int tries = 0; tries < 4 * NODES && !rings_has(n); tries++)
-        n = &world.nodes[below(NODES)];
+    for (int tries = 0; tries < 4 * world.node_count && !rings_has(n); tries++)
+        n = &world.nodes[below((uint64_t)world.node_count)];
     return &n->workers[below(n->worker_count)];
 }
 

@@ -11,7 +11,8 @@
 #include "tests/group/history.h"
 #include "tests/group/memory_disk.h"
 
-#define NODES       8 /* that ever exist; a ring has at most five owners */
+#define NODES       16 /* that ever exist; a ring has at most five owners */
+#define PLAIN_NODES 8  /* in a run with one data centre */
 #define WORKERS     3
 #define MANY_GROUPS 64 /* in the runs with many; the others have at most four, besides shards */
 #define SHARD_BITS  3  /* at most */
@@ -72,7 +73,7 @@ struct replica {
 struct node {
     int number;
     struct node_id id;
-    int side;           /* the ring that it follows */
+    int side;           /* the ring that it follows; with data centres, its site */
     bool used, retired; /* it has been in a ring; it never starts again */
     bool stopping, starving;
     uint16_t worker_count;
@@ -140,6 +141,11 @@ struct profile {
     struct memory_disk_options disk;
 };
 
+struct site {
+    uint64_t id;
+    enum datacenter_state state;
+};
+
 struct world {
     struct rand rand;
     struct profile profile;
@@ -157,17 +163,24 @@ struct world {
     uint32_t group_count; /* beyond LIMIT_DATABASES, they are further shards of the databases */
     uint8_t shard_bits;   /* not 0: the database `group_count` is to have 2^shard_bits shards */
     bool ordered;         /* likewise */
-    struct ring rings[2];
+    struct ring rings[LIMIT_DATACENTERS]; /* of the sites, or of the two sides of a split */
+    uint8_t site_count;                   /* 0 in a run with one data centre */
+    struct site sites[LIMIT_DATACENTERS];
+    uint64_t distance_ms;                             /* the round trip between two sites */
+    struct ring_placement placement[LIMIT_DATABASES]; /* by the sites' numbers */
+    int node_count;
     struct node nodes[NODES];
     bool cut[NODES][NODES]; /* from, to */
     struct worker *running;
     struct node *excused; /* from errors_forbidden */
+    uint8_t excused_sites
+        [GROUPS]; /* likewise: a bit for each site whose clients the group need not serve */
     uint32_t era[GROUPS], writes[GROUPS], reads[GROUPS];
 };
 
 extern struct world world;
 
-#define FOR_NODES(n) for (struct node *n = world.nodes; n < world.nodes + NODES; n++)
+#define FOR_NODES(n) for (struct node *n = world.nodes; n < world.nodes + world.node_count; n++)
 #define FOR_WORKERS(w, n)                                                                          \
     for (struct worker *w = (n)->workers; w < (n)->workers + (n)->worker_count; w++)
 
@@ -187,6 +200,11 @@ static inline uint32_t world_groups_end(void)
 static inline bool world_is_shard(uint32_t group)
 {
     return world.shard_bits > 0 && group % LIMIT_DATABASES == world.group_count;
+}
+
+static inline bool world_is_excused(const struct node *n, uint32_t group)
+{
+    return n == world.excused || (world.excused_sites[group] >> n->side & 1);
 }
 
 #define LOG(...) (world.logging ? world_log(__VA_ARGS__) : (void)0)
@@ -259,8 +277,8 @@ void runners_free(void);
 
 /* Where the ring wants each group, since the last healing. */
 extern struct wish {
-    uint32_t count;
-    struct node *nodes[LIMIT_REPLICAS];
+    uint32_t count, learners;
+    struct node *nodes[LIMIT_REPLICAS + LIMIT_DATACENTERS]; /* voters, then non-voting replicas */
 } wishes[GROUPS];
 
 void progress_take_wishes(void);
@@ -279,21 +297,39 @@ void progress_check_replicas(void);
 void disaster_lose_majority(uint32_t group);
 /* Only this group loses its replicas, but all of them. */
 void disaster_lose_group(uint32_t group);
+void disaster_force_recover(uint32_t group, struct node *survivor);
 
 /* rings.c */
-void rings_found(uint32_t nodes);
+void rings_found(int side, uint32_t nodes);
 bool rings_has(const struct node *n);
 uint32_t rings_owners(int side);
 struct publication *rings_publish(const struct node *n);
 /* Each worker gets its node's ring after a delay of its own. */
 void rings_gossip(void);
-/* The nodes that should hold the group, the preferred leader first. */
-uint32_t rings_wish(uint32_t group, struct node *nodes[LIMIT_REPLICAS]);
+/* Give the last data centre of this node's view the ring of that site. */
+void rings_add_remote(struct ring_view *v, const struct node *n, int site);
+/* The nodes that should hold the group in this node's opinion, the preferred leader first. */
+void rings_wish(const struct node *n, uint32_t group, struct wish *out);
 void rings_change(int side);
+/* New nodes replace some of the owners, if any are left. */
+void rings_renew(int side);
 bool rings_replace(struct node *n);
 void rings_split(uint32_t sides);
 void rings_merge(void);
 void rings_settle(void);
+
+/* placement/datacenters.c. Its header has the rest. */
+/* Adapt the profile, and found the rings. */
+void datacenters_found(void);
+void datacenters_place_any(uint32_t database);
+/* Add the data centres and the placements to a view that has its local ring. */
+void datacenters_fill_view(struct ring_view *v, const struct node *n);
+void datacenters_start_faults(void);
+
+/* placement/placement.c */
+void placement_check_wishes(void);
+/* Some of the drills. It needs a healthy cluster, and leaves the clients paused. */
+void placement_drill(void);
 
 /* clients.c */
 void clients_start(void);

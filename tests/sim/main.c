@@ -59,7 +59,8 @@ struct batch {
     unsigned jobs;
     bool stop_at_failure, silent;
     bool database_0, groups, mergeable, datacenters; /* the runs of each seed */
-    bool shards; /* each run of the groups has a sharded database */
+    bool shards;    /* each run of the groups has a sharded database */
+    bool placement; /* and several data centres */
     const char *bug;
     const char *program;
     struct result *results; /* [last - first + 1] */
@@ -97,7 +98,7 @@ static void start_job(struct job *job, const struct batch *b, uint64_t seed)
         if (b->datacenters && (!b->database_0 || seed % DATACENTERS_EVERY == 1))
             trace ^= sim_run_datacenters(&options);
         if (b->groups)
-            trace ^= group_sim_run(seed, b->shards, options.log);
+            trace ^= group_sim_run(seed, b->shards, b->placement, options.log);
         fflush(stdout);
         _exit(write(fds[1], &trace, sizeof trace) == sizeof trace ? 0 : 2);
     }
@@ -122,6 +123,8 @@ static void say_failed(const struct batch *b, uint64_t seed, int status)
                : b->groups    ? " --groups"
                : b->mergeable ? " --mergeable"
                               : " --datacenters");
+    if (b->placement)
+        printf(" --placement");
     if (b->options.scene != NULL)
         printf(" --scene %s", b->options.scene);
     if (b->options.ring)
@@ -206,6 +209,7 @@ static void inject_bug(struct batch *b, const char *name, int bug)
     b->bug = name;
     b->groups = strncmp(name, "GROUP_", 6) == 0 || strncmp(name, "RAFT_", 5) == 0;
     b->shards |= strncmp(name, "GROUP_SHARD_", 12) == 0;
+    b->placement |= strncmp(name, "GROUP_DC_", 9) == 0;
     b->mergeable = b->datacenters = false;
     for (int i = 1; i < BUGS; i++) {
         b->mergeable |= bugs[i].bug == bug && bugs[i].part == OF_MERGEABLE;
@@ -267,11 +271,12 @@ static void usage(FILE *out)
         out,
         "usage: sim --seeds A-B [--bug NAME] [--jobs J] [--nodes N] [--ops N] [--trace] "
         "[--log] [--ring] [--repair] [--early] [--cold] [--groups] [--shards] [--mergeable] "
-        "[--datacenters] [--scene NAME] [--until-failure]\n"
+        "[--placement] [--datacenters] [--scene NAME] [--until-failure]\n"
         "       sim --list-bugs | --check-bugs | --check-replay\n"
         "Each seed simulates database 0, and then the linearizable databases;\n"
         "--groups simulates only the latter, and --ring, --repair and --early only the former;\n"
         "--shards is --groups with a sharded database in every run, not in a quarter of them;\n"
+        "--placement is --groups with several data centres in every run;\n"
         "--mergeable simulates only counters, hashes, sets and sorted sets in database 0,\n"
         "which otherwise every fourth seed does as well;\n"
         "--datacenters simulates only database 0 in two to four data centres, which otherwise\n"
@@ -329,18 +334,29 @@ static int report(const struct batch *b, bool trace)
 
 int main(int argc, char **argv)
 {
-    static const struct option options[] = {
-        {"seeds", required_argument, NULL, 's'},  {"bug", required_argument, NULL, 'b'},
-        {"jobs", required_argument, NULL, 'j'},   {"nodes", required_argument, NULL, 'n'},
-        {"ops", required_argument, NULL, 'o'},    {"until-failure", no_argument, NULL, 'u'},
-        {"trace", no_argument, NULL, 't'},        {"ring", no_argument, NULL, 'r'},
-        {"repair", no_argument, NULL, 'e'},       {"early", no_argument, NULL, 'E'},
-        {"cold", no_argument, NULL, 'c'},         {"log", no_argument, NULL, 'l'},
-        {"list-bugs", no_argument, NULL, 'L'},    {"check-bugs", no_argument, NULL, 'C'},
-        {"check-replay", no_argument, NULL, 'R'}, {"groups", no_argument, NULL, 'g'},
-        {"shards", no_argument, NULL, 'S'},       {"mergeable", no_argument, NULL, 'm'},
-        {"datacenters", no_argument, NULL, 'd'},  {"scene", required_argument, NULL, 'N'},
-        {"help", no_argument, NULL, 'h'},         {NULL, 0, NULL, 0}};
+    static const struct option options[] = {{"seeds", required_argument, NULL, 's'},
+                                            {"bug", required_argument, NULL, 'b'},
+                                            {"jobs", required_argument, NULL, 'j'},
+                                            {"nodes", required_argument, NULL, 'n'},
+                                            {"ops", required_argument, NULL, 'o'},
+                                            {"until-failure", no_argument, NULL, 'u'},
+                                            {"trace", no_argument, NULL, 't'},
+                                            {"ring", no_argument, NULL, 'r'},
+                                            {"repair", no_argument, NULL, 'e'},
+                                            {"early", no_argument, NULL, 'E'},
+                                            {"cold", no_argument, NULL, 'c'},
+                                            {"log", no_argument, NULL, 'l'},
+                                            {"list-bugs", no_argument, NULL, 'L'},
+                                            {"check-bugs", no_argument, NULL, 'C'},
+                                            {"check-replay", no_argument, NULL, 'R'},
+                                            {"groups", no_argument, NULL, 'g'},
+                                            {"shards", no_argument, NULL, 'S'},
+                                            {"mergeable", no_argument, NULL, 'm'},
+                                            {"datacenters", no_argument, NULL, 'd'},
+                                            {"scene", required_argument, NULL, 'N'},
+                                            {"placement", no_argument, NULL, 'P'},
+                                            {"help", no_argument, NULL, 'h'},
+                                            {NULL, 0, NULL, 0}};
     struct batch b = {.first = 1,
                       .last = 20,
                       .jobs = 1,
@@ -357,7 +373,7 @@ int main(int argc, char **argv)
             continue;
         else if (c == 'b')
             inject_bug(&b, optarg, find_bug(optarg));
-        else if (c == 'g' || c == 'S')
+        else if (c == 'g' || c == 'S' || c == 'P')
             b.database_0 = b.mergeable = b.datacenters = false;
         else if (c == 'm')
             b.database_0 = b.groups = b.datacenters = false;
@@ -390,6 +406,7 @@ int main(int argc, char **argv)
             return c == 'h' ? 0 : 2;
         }
         b.shards |= c == 'S';
+        b.placement |= c == 'P';
     }
     if (b.options.ring || b.options.repair || b.options.early || b.options.cold)
         b.groups = false;
