@@ -145,6 +145,7 @@ static void start_poll(void *arg);
 static void respond(struct admin_call *c)
 {
     uint64_t staged = c->g->change->staged.version, epoch = c->g->members.ring.epoch;
+    uint64_t list = c->g->members.datacenters.list_digest;
     size_t len;
     char *text = answer(c, &len);
 
@@ -152,7 +153,8 @@ static void respond(struct admin_call *c)
         loop_arm(c->g->loop, &c->poll_timer, loop_now_us(c->g->loop) + AGAIN_US, start_poll, c);
     else if (text == NULL || len > ADMIN_ANSWER || frame_append(&c->out, slice_of(text, len)) != 0)
         end(c);
-    else if (staged != c->g->change->staged.version || epoch != c->g->members.ring.epoch)
+    else if (staged != c->g->change->staged.version || epoch != c->g->members.ring.epoch ||
+             list != c->g->members.datacenters.list_digest)
         answer_when_told(c);
     else
         flush(c);

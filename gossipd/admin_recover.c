@@ -136,7 +136,7 @@ static struct group_reports reports_of(const struct health *h)
 /* Any node may hold a replica, and the plan must see them all. */
 static bool check_reports(const struct health *h, uint32_t databases, FILE *out)
 {
-    for (uint16_t i = 0; i < h->view.member_count; i++) {
+    for (uint16_t i = 0; i < ring_node_count(&h->view); i++) {
         const struct member *m = &h->view.members[i];
 
         if (report_is_expected(m) && h->group_report[i] == NULL)
@@ -167,7 +167,7 @@ static uint16_t find_survivor(const struct health *h, struct group_id group)
     const struct group_status *best = NULL;
     uint16_t survivor = RING_NO_OWNER;
 
-    for (uint16_t i = 0; i < h->view.member_count; i++) {
+    for (uint16_t i = 0; i < ring_node_count(&h->view); i++) {
         const struct group_status *s = admin_group_replica(&r, i, group);
 
         if (s != NULL && s->recoverable && (best == NULL || admin_group_is_ahead(s, best))) {
@@ -183,7 +183,7 @@ static uint32_t highest_era(const struct health *h)
 {
     uint32_t era = 1;
 
-    for (uint16_t i = 0; i < h->view.member_count; i++)
+    for (uint16_t i = 0; i < ring_node_count(&h->view); i++)
         GROUP_FOR_ANNOUNCED (g, &h->view)
             if (h->group_report[i] != NULL && report_replica(h->group_report[i], g)->era > era)
                 era = report_replica(h->group_report[i], g)->era;
@@ -201,7 +201,10 @@ static void add_stopped(struct plan *p, const struct node_id *node)
 
 static bool is_removed_by_force(const struct plan *p, uint16_t member)
 {
-    return p->ring->going[member] == MEMBER_GONE;
+    const struct ring_view *v = &p->health->view;
+
+    return (datacenter_is_remote(v, member) ? v->members[member].going : p->ring->going[member]) ==
+           MEMBER_GONE;
 }
 
 static const struct group_status *source_of(const struct plan *p, struct group_id group)
@@ -229,7 +232,7 @@ static void add_group(struct plan *p, struct group_id group)
         if (seat->state == SEAT_DOWN || (seat->state == SEAT_REMOVED && !seat->present))
             add_stopped(p, &seat->node);
     /* Without a configuration, any node that has gone may be a voter. */
-    for (uint16_t i = 0; gh->best == NULL && i < h->view.member_count; i++)
+    for (uint16_t i = 0; gh->best == NULL && i < ring_node_count(&h->view); i++)
         if (!report_is_expected(&h->view.members[i]) && is_removed_by_force(p, i))
             add_stopped(p, &h->view.members[i].id);
 }
@@ -239,6 +242,46 @@ static bool is_lost(const struct health *h, struct group_id group)
     enum group_service service = h->groups[group.number].service;
 
     return service == SERVICE_NO_MAJORITY || service == SERVICE_DAMAGED;
+}
+
+static bool has_answered(const struct health *h, uint8_t site)
+{
+    for (uint16_t i = 0; i < ring_node_count(&h->view); i++)
+        if (h->view.members[i].site == site && h->group_report[i] != NULL)
+            return true;
+    return false;
+}
+
+/* Without a report of the group's members, any data centre may have them. */
+static bool may_have_voters(const struct health *h, struct group_id group, uint8_t site)
+{
+    const struct group_health *gh = &h->groups[group.number];
+
+    for (const struct group_seat *seat = gh->seats; seat < gh->seats + gh->seat_count; seat++)
+        if (seat->listed != NULL && !seat->listed->learner && seat->member != RING_NO_OWNER &&
+            h->view.members[seat->member].site == site)
+            return true;
+    return gh->best == NULL || h->view.datacenters[site].epoch == 0;
+}
+
+/* A data centre that is cut off looks like one that is destroyed, but goes on serving. The recovery would delete its
+ * writes after the cut. */
+static bool check_datacenters(const struct health *h, uint32_t databases, FILE *out)
+{
+    for (uint8_t site = 1; site < datacenter_count(&h->view); site++) {
+        const char *name = h->view.datacenters[site].name;
+
+        if (has_answered(h, site))
+            continue;
+        FOR_OPEN_GROUPS (g, &h->view, databases)
+            if (is_lost(h, g) && may_have_voters(h, g, site))
+                return fail(
+                    out,
+                    "refused: data centre %s does not answer, and may still serve %s. If it "
+                    "is destroyed, first run clockwise cluster force-remove-datacenter %s",
+                    name, group_name(g).text, name);
+    }
+    return true;
 }
 
 static uint32_t lost_databases(const struct health *h)
@@ -285,7 +328,8 @@ static bool make_plan(const struct gossipd *g, const struct health *h, const str
         return fail(out, "this node knows no linearizable databases: see clockwise health");
     if (chosen & ~all)
         return fail(out, "not linearizable: %s", admin_group_list(chosen & ~all, list));
-    if (!check_reports(h, a->databases != 0 ? a->databases : all, out))
+    if (!check_datacenters(h, chosen, out) ||
+        !check_reports(h, a->databases != 0 ? a->databases : all, out))
         return false;
     if (chosen & ~lost)
         return fail(out, "refused: a majority of the voters is running for %s",

@@ -57,7 +57,7 @@ static bool read_wish(const struct admin_words *words, const struct ring_view *v
 
 static bool check_protocol(const struct ring_view *v, FILE *out)
 {
-    for (uint16_t i = 0; i < v->member_count; i++) {
+    for (uint16_t i = 0; i < ring_node_count(v); i++) {
         const struct member *m = &v->members[i];
         bool gone = m->state == MEMBER_LEFT ? !m->lingers : m->going == MEMBER_GONE;
 
@@ -173,16 +173,19 @@ bool admin_shard_check(struct gossipd *g, struct admin_request *r, FILE *out)
         return fail(out, "TRYAGAIN the linearizable databases are not bootstrapped: %s", text);
     if (!check_map(&h->view, &w, out) || !check_majorities(h, &w, out))
         return false;
-    for (uint16_t i = 0; i < h->view.member_count; i++) {
+    for (uint16_t i = 0; i < ring_node_count(&h->view); i++) {
         if (!check_member(h, &w, i, out))
             return false;
-        workers += h->view.members[i].state != MEMBER_LEFT ? h->view.members[i].workers : 0;
+        if (h->view.members[i].state != MEMBER_LEFT &&
+            h->view.members[i].site == group_place_home(&h->view, w.database))
+            workers += h->view.members[i].workers;
     }
     if (w.count > 2 * workers)
         fprintf(out,
-                "note: the cluster has %u worker%s. Busy shards on one worker do not share their "
+                "note: the %s has %u worker%s. Busy shards on one worker do not share their "
                 "syncs, so more shards pay off only when the cluster grows\n",
-                workers, workers == 1 ? "" : "s");
+                h->view.remote_datacenters > 0 ? "database's home" : "cluster", workers,
+                workers == 1 ? "" : "s");
     return true;
 }
 
@@ -239,7 +242,7 @@ bool admin_shard_ready(struct gossipd *g, struct admin_request *r, FILE *out)
         return false;
     if (group_shards(v, w.database) < w.count)
         return fail(out, "TRYAGAIN the shards are not open yet");
-    for (uint16_t i = 0; i < v->member_count; i++)
+    for (uint16_t i = 0; i < ring_node_count(v); i++)
         if (v->members[i].state < MEMBER_FAULTY && !shards_are_known_to(g, &v->members[i].id))
             return fail(out, "TRYAGAIN %s does not have the shard map yet", v->members[i].name);
     fprintf(out, "Database %u serves with %u shards.\n", w.database, group_shards(v, w.database));

@@ -6,6 +6,7 @@
 #include "core/ring/datacenter.h"
 #include "gossipd/admin.h"
 #include "gossipd/admin_datacenter.h"
+#include "gossipd/admin_place.h"
 #include "gossipd/admin_shard.h"
 #include "gossipd/health/admin_database.h"
 #include "gossipd/health/admin_group_show.h"
@@ -574,6 +575,21 @@ static bool verb_shards_ready(const struct request *r)
     return admin_shard_ready(r->g, r->call, r->out);
 }
 
+static bool verb_can_place(const struct request *r)
+{
+    return admin_place_check(r->g, r->call, r->out);
+}
+
+static bool verb_place(const struct request *r)
+{
+    return admin_place_run(r->g, r->call, r->out);
+}
+
+static bool verb_placed(const struct request *r)
+{
+    return admin_place_ready(r->g, r->call, r->out);
+}
+
 static const struct verb {
     const char *name;
     unsigned least, most; /* words */
@@ -598,6 +614,9 @@ static const struct verb {
     {"safe-to-stop", 1, 1, verb_safe_to_stop, true},
     {"can-shard", 3, 4, verb_can_shard, true},
     {"shards-ready", 3, 4, verb_shards_ready, true},
+    {"can-place", 4, 5, verb_can_place, true},
+    {"place", 4, 5, verb_place, true},
+    {"placed", 4, 5, verb_placed, true},
 };
 
 static const struct verb *find_verb(const struct admin_words *w)

@@ -1,6 +1,7 @@
-/* clockwise database: the list of the databases, and the settings and shards of the linearizable ones. */
+/* clockwise database: the list of the databases, and the settings, shards and placement of the linearizable ones. */
 #include "core/limits.h"
 #include "tools/database/node.h"
+#include "tools/database/place.h"
 #include "tools/database/shard.h"
 
 #include <stdio.h>
@@ -23,11 +24,21 @@ static const char help[] =
     "  shard DB COUNT      spread an empty linearizable database over COUNT groups, a power of\n"
     "                      two up to 256, and wait until they serve; this cannot be undone.\n"
     "                      After an interruption, repeat the command\n"
+    "  place DB            move a linearizable database, or all, between data centres while it\n"
+    "                      serves, and wait until it is there. The move outlasts the command\n"
     "\n"
     "The options of shard:\n"
     "\n"
     "  --ordered           keep the order of a pipeline across shards, which is slower\n"
     "  --dry-run           only say what would differ, or why it would be refused\n"
+    "\n"
+    "The options of place, besides --dry-run:\n"
+    "\n"
+    "  --home NAME         the data centre of the leader; required\n"
+    "  --survive GOAL      zone: all voters at home, with local latency; datacenter: voters in\n"
+    "                      three data centres, so that one can be lost; required\n"
+    "  --replicas-in NAMES keep a non-voting replica in each of these data centres, separated\n"
+    "                      by commas; without the option, in none\n"
     "\n"
     "The keys of set, with the values of Redis:\n"
     "\n"
@@ -38,19 +49,31 @@ static const char help[] =
     "\n"
     "Exit status: 0 done, 1 refused, 2 cannot connect or log in, 64 wrong usage.\n";
 
-enum { ORDERED = SUBCOMMAND_OPTION, DRY_RUN };
+enum { ORDERED = SUBCOMMAND_OPTION, DRY_RUN, HOME, SURVIVE, REPLICAS_IN };
 
 static const struct option options[] = {{"ordered", no_argument, NULL, ORDERED},
                                         {"dry-run", no_argument, NULL, DRY_RUN},
+                                        {"home", required_argument, NULL, HOME},
+                                        {"survive", required_argument, NULL, SURVIVE},
+                                        {"replicas-in", required_argument, NULL, REPLICAS_IN},
                                         {NULL, 0, NULL, 0}};
 
 static struct shard_options given;
+static struct place_options placing;
 
 static int take_option(int val, const char *argument)
 {
-    (void)argument;
     given.ordered |= val == ORDERED;
-    given.dry_run |= val == DRY_RUN;
+    placing.dry_run = given.dry_run |= val == DRY_RUN;
+    if (val == HOME)
+        placing.home = argument;
+    else if (val == SURVIVE)
+        placing.survive = argument;
+    else if (val == REPLICAS_IN && placing.replicas_in != NULL)
+        return subcommand_usage("database",
+                                "give --replicas-in once, with commas between the names");
+    else if (val == REPLICAS_IN)
+        placing.replicas_in = argument;
     return 0;
 }
 
@@ -169,17 +192,29 @@ static int run_shard(const struct subcommand_call *call)
     return shard_run(call, &given);
 }
 
+static int run_place(const struct subcommand_call *call)
+{
+    return place_run(call, &placing);
+}
+
 static const struct {
     const char *name;
     int (*run)(const struct subcommand_call *call);
-} verbs[] = {{"list", run_list}, {"set", run_set}, {"shard", run_shard}};
+} verbs[] = {{"list", run_list}, {"set", run_set}, {"shard", run_shard}, {"place", run_place}};
 
 static int run(const struct subcommand_call *call)
 {
     if (call->count == 0)
         return subcommand_usage("database", "database needs a verb");
-    if ((given.ordered || given.dry_run) && strcmp(call->args[0], "shard") != 0)
-        return subcommand_usage("database", "--ordered and --dry-run apply only to shard");
+    bool shards = strcmp(call->args[0], "shard") == 0, places = strcmp(call->args[0], "place") == 0;
+
+    if (given.ordered && !shards)
+        return subcommand_usage("database", "--ordered applies only to shard");
+    if (given.dry_run && !shards && !places)
+        return subcommand_usage("database", "--dry-run applies only to shard and place");
+    if (!places && (placing.home != NULL || placing.survive != NULL || placing.replicas_in != NULL))
+        return subcommand_usage("database",
+                                "--home, --survive and --replicas-in apply only to place");
     for (size_t i = 0; i < sizeof verbs / sizeof *verbs; i++)
         if (strcmp(call->args[0], verbs[i].name) == 0)
             return verbs[i].run(call);

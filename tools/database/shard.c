@@ -2,21 +2,12 @@
  * keeps no state, so it can be repeated at any point. */
 #include "tools/database/shard.h"
 
-#include "base/clock.h"
 #include "base/err.h"
 #include "core/limits.h"
-#include "tools/database/node.h"
+#include "tools/database/wait.h"
 
 #include <inttypes.h>
 #include <stdio.h>
-#include <string.h>
-#include <unistd.h>
-
-#define POLL_MS    200
-#define LINE_US    1000000u  /* between two lines of progress */
-#define STALLED_US 60000000u /* it gives up after this long without a new state */
-#define STATE_TEXT 512
-#define STATES     8 /* a state is new if it is none of so many recent ones */
 
 static const char lacks[] = "cannot shard a database";
 
@@ -26,77 +17,10 @@ struct job {
     uint64_t database, count;
     struct pipeline work;  /* in the database; it waits for CW.SHARD */
     struct pipeline watch; /* for CW.CLUSTER */
-
-    char states[STATES][STATE_TEXT]; /* a ring of what it has waited for */
-    uint32_t state_count, printed_count;
-    uint64_t progress_us, next_line_us;
+    struct wait wait;
 };
 
-/* The functions return an exit status or AGAIN. They have printed the reason for a failure. */
-enum { AGAIN = -1 };
-
-static const char *state_of(const struct job *j)
-{
-    return j->state_count > 0 ? j->states[(j->state_count - 1) % STATES] : "no answer yet";
-}
-
-static void note_state(struct job *j, struct slice text)
-{
-    static const char prefix[] = "ERR TRYAGAIN ";
-    size_t skip = text.len >= sizeof prefix && memcmp(text.data, prefix, sizeof prefix - 1) == 0
-                      ? sizeof prefix - 1
-                      : 0;
-    char state[STATE_TEXT];
-
-    snprintf(state, sizeof state, "%.*s", (int)(text.len - skip), (const char *)text.data + skip);
-    for (uint32_t i = 0; i < STATES; i++)
-        if (strcmp(j->states[i], state) == 0)
-            return;
-    memcpy(j->states[j->state_count++ % STATES], state, sizeof state);
-    j->progress_us = clock_mono_us();
-}
-
-static bool may_pass(const struct reply *reply)
-{
-    static const char *const prefixes[] = {"TRYAGAIN", "ERR TRYAGAIN", "CLUSTERDOWN",
-                                           "UNKNOWN",  "TIMEOUT",      "ERR gossipd "};
-
-    for (size_t i = 0; i < sizeof prefixes / sizeof *prefixes; i++)
-        if (reply_is_error(reply, prefixes[i]))
-            return true;
-    return false;
-}
-
-static int judge(struct job *j, const struct pipeline *p, int rc, const struct reply *reply)
-{
-    if (rc != 0 || !may_pass(reply))
-        return node_check(p, &j->call->node, rc, reply, lacks);
-    note_state(j, reply->text);
-    return AGAIN;
-}
-
-/* Show the progress, and pause. */
-static int wait_a_moment(struct job *j)
-{
-    uint64_t now_us = clock_mono_us();
-    struct pipeline *work = &j->work;
-
-    if (now_us >= j->progress_us + STALLED_US) {
-        fprintf(stderr, "clockwise: no progress for %u s: %s; see clockwise health\n",
-                STALLED_US / 1000000, state_of(j));
-        return STATUS_FAILED;
-    }
-    if (now_us >= j->next_line_us && j->printed_count != j->state_count) {
-        fprintf(stderr, "waiting: %s\n", state_of(j));
-        j->printed_count = j->state_count;
-        j->next_line_us = now_us + LINE_US;
-    }
-    if (work->pending > 0)
-        pipeline_wait(&work, 1, POLL_MS);
-    else
-        usleep(POLL_MS * 1000);
-    return AGAIN;
-}
+/* The functions return an exit status or WAIT_AGAIN. They have printed the reason for a failure. */
 
 static void queue_count(const struct job *j, struct pipeline *p)
 {
@@ -115,7 +39,7 @@ static int ask_cluster(struct job *j, const char *verb, const struct reply **rep
     *reply = NULL;
     int rc = pipeline_read(&j->watch, reply);
 
-    return judge(j, &j->watch, rc, *reply);
+    return wait_judge(&j->wait, &j->watch, rc, *reply);
 }
 
 /* Ask until the answer is final. */
@@ -123,7 +47,8 @@ static int await_cluster(struct job *j, const char *verb, const struct reply **r
 {
     int status;
 
-    while ((status = ask_cluster(j, verb, reply)) == AGAIN && (status = wait_a_moment(j)) == AGAIN)
+    while ((status = ask_cluster(j, verb, reply)) == WAIT_AGAIN &&
+           (status = wait_pause(&j->wait, &j->work)) == WAIT_AGAIN)
         continue;
     return status;
 }
@@ -135,7 +60,7 @@ static int check_empty(struct job *j)
     int rc = pipeline_call(&j->work, &reply, "DBSIZE", NULL);
 
     if (rc != 0)
-        return judge(j, &j->work, rc, reply);
+        return wait_judge(&j->wait, &j->work, rc, reply);
     if (reply->type != REPLY_INTEGER || reply->number == 0)
         return STATUS_OK;
     fprintf(stderr,
@@ -200,10 +125,10 @@ static int try_to_shard(struct job *j)
     int rc = pipeline_try_read(&j->work, &reply);
 
     if (rc != -ERR_AGAIN)
-        return judge(j, &j->work, rc, reply);
+        return wait_judge(&j->wait, &j->work, rc, reply);
     int status = ask_cluster(j, "SHARDS-READY", &reply);
 
-    return status == STATUS_OK ? AGAIN : status;
+    return status == STATUS_OK ? WAIT_AGAIN : status;
 }
 
 static int carry_out(struct job *j)
@@ -212,23 +137,24 @@ static int carry_out(struct job *j)
     int status;
 
     j->work.client.timeout_ms = INT32_MAX; /* the other connection shows whether the node lives */
-    while ((status = try_to_shard(j)) == AGAIN && (status = wait_a_moment(j)) == AGAIN)
+    while ((status = try_to_shard(j)) == WAIT_AGAIN &&
+           (status = wait_pause(&j->wait, &j->work)) == WAIT_AGAIN)
         continue;
-    j->progress_us = clock_mono_us();
+    wait_renew(&j->wait);
     if (status == STATUS_OK)
         status = await_cluster(j, "SHARDS-READY", &reply);
     if (status == STATUS_OK)
         fwrite(reply->text.data, 1, reply->text.len, stdout);
-    else if (status == STATUS_UNREACHABLE || clock_mono_us() >= j->progress_us + STALLED_US)
+    else if (status == STATUS_UNREACHABLE || wait_is_stalled(&j->wait))
         fprintf(stderr, "clockwise: to finish, repeat this command at any node\n");
     return status;
 }
 
 int shard_run(const struct subcommand_call *call, const struct shard_options *options)
 {
-    struct job j = {.call = call, .options = *options, .progress_us = clock_mono_us()};
+    struct job j = {.call = call, .options = *options};
 
-    j.next_line_us = j.progress_us + LINE_US;
+    wait_begin(&j.wait, &call->node, lacks);
     if (call->json)
         return subcommand_usage("database", "shard has no --json");
     if (call->count != 3)

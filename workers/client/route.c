@@ -73,8 +73,11 @@ static uint16_t master_of(const struct engine *e, struct group_id group)
         return leader;
     uint32_t count = group_place_leader_first(e->view, e->index, group, members);
 
-    if (count > 0 && !can_serve(e, members[0]) && e->probe_leader != NULL &&
-        can_serve(e, leader = e->probe_leader(e->arg, group).member))
+    /* Clients stay in their data centre, where any node can forward for them. */
+    if (count == 0 || datacenter_is_remote(e->view, members[0]))
+        count = group_place_locally(e->view, e->index, group, members);
+    else if (!can_serve(e, members[0]) && e->probe_leader != NULL &&
+             can_serve(e, leader = e->probe_leader(e->arg, group).member))
         return leader;
     for (uint32_t i = 0; i < count; i++)
         if (can_serve(e, members[i]))

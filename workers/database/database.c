@@ -29,7 +29,7 @@ static const struct member *member_below(const struct ring_view *v, uint8_t need
 {
     uint8_t protocol = ring_protocol(v);
 
-    for (uint16_t i = 0; protocol != 0 && protocol < needed && i < v->member_count; i++) {
+    for (uint16_t i = 0; protocol != 0 && protocol < needed && i < ring_node_count(v); i++) {
         const struct member *m = &v->members[i];
         bool gone = m->state == MEMBER_LEFT ? !m->lingers : m->going == MEMBER_GONE;
 
@@ -103,6 +103,11 @@ static void unavailable(const struct engine *e, uint32_t database, const char *s
                  "CLUSTERDOWN database %u is not bootstrapped yet, which needs every member to be "
                  "up: run clockwise cluster status%s",
                  database, end);
+    else if (group_is_distant(e->view, database))
+        snprintf(text, CALL_ERROR_SIZE,
+                 "CLUSTERDOWN %s has no leader that this node can reach; its home is data centre "
+                 "%s: run clockwise health%s",
+                 subject, e->view->datacenters[e->view->placement[database].home].name, end);
     else
         snprintf(text, CALL_ERROR_SIZE,
                  "CLUSTERDOWN %s has no leader with a majority, or is overloaded: "

@@ -37,7 +37,7 @@ def options(program, *words):
 def every_command_and_verb_is_offered():
     equal(offered("clockwise "), COMMANDS)
     equal(offered("clockwise cluster "), VERBS)
-    equal(offered("clockwise database "), ["list", "set", "shard"])
+    equal(offered("clockwise database "), ["list", "place", "set", "shard"])
     equal(offered("clockwise cluster force-re"), ["force-recover", "force-remove", "force-remove-datacenter"])
 
 
