@@ -1,3 +1,4 @@
+/* The rows of shipping in worker-I.seg. See shipping.h. */
 #include "shm/shipping.h"
 
 #include "base/check.h"

@@ -12,6 +12,9 @@
 
 #define RELAY_SHARE 4 /* relayed writes take at most one in so many request slots */
 
+/* Inlined, these would slow the requests of a cluster with one data centre. */
+#define OUT_OF_LINE __attribute__((noinline))
+
 static uint64_t hash_remote_members(const struct ring_view *v)
 {
     uint64_t hash = v->remote_count > 0 ? v->member_count : 0;
@@ -47,8 +50,8 @@ void coord_remote_set_view(struct coord *c)
     c->refuses_clients = v != NULL && !datacenter_serves(&v->datacenters[0]);
 }
 
-int coord_remote_keep_hints(struct coord *c, uint32_t partition, const struct position *pos,
-                            size_t bytes, bool shrinks)
+OUT_OF_LINE int coord_remote_keep_hints(struct coord *c, uint32_t partition,
+                                        const struct position *pos, size_t bytes, bool shrinks)
 {
     for (uint8_t site = 1; site < datacenter_count(c->view); site++) {
         const struct ring_datacenter *d = &c->view->datacenters[site];
@@ -64,7 +67,8 @@ int coord_remote_keep_hints(struct coord *c, uint32_t partition, const struct po
     return 0;
 }
 
-void coord_remote_receive(struct coord *c, uint16_t member, uint16_t worker, const struct msg *m)
+OUT_OF_LINE void coord_remote_receive(struct coord *c, uint16_t member, uint16_t worker,
+                                      const struct msg *m)
 {
     struct asker asker = {.member = member, .worker = worker, .remote = true};
 
@@ -103,8 +107,9 @@ static struct dot newest_dot(const struct object *o)
     return newest.dot;
 }
 
-void coord_remote_relay(struct coord *c, const struct asker *asker, const struct place *place,
-                        struct slice key, const struct merged *merged)
+OUT_OF_LINE void coord_remote_relay(struct coord *c, const struct asker *asker,
+                                    const struct place *place, struct slice key,
+                                    const struct merged *merged)
 {
     ASSERT(asker->relay);
     c->relays++;
@@ -116,7 +121,7 @@ void coord_remote_relay(struct coord *c, const struct asker *asker, const struct
     coord_put_replicate(c, asker, place, key, merged->object, newest_dot(&c->theirs));
 }
 
-void coord_remote_relayed(struct coord *c, const struct asker *asker, int status)
+OUT_OF_LINE void coord_remote_relayed(struct coord *c, const struct asker *asker, int status)
 {
     struct msg m = {.kind = MSG_MERGED,
                     .u.MERGED = {.request = asker->id, .status = (uint32_t)-status}};

@@ -1,6 +1,6 @@
 #!/usr/bin/env python3
-"""Database 0 in two data centres: writes are shipped, also after a cut with crashes. Anti-entropy is frozen where it could
-stand in for shipping."""
+"""Database 0 in two data centres: writes are shipped, also after a cut with crashes. Anti-entropy is frozen where
+it could stand in for shipping."""
 import re
 import signal
 from pathlib import Path
@@ -9,7 +9,8 @@ from lib import Cluster, Error, alive, case, equal, eventually, finish, kill
 
 EAST, WEST = (1, 2, 3), (4, 5, 6)
 cluster = Cluster(nodes=6, workers=2, datacenters=2, delay="20ms", spare=2,
-                  options=("partitions=8", "databases=1", "datacenter_bandwidth=0", "hint_bytes=1gb", "allow_flush=yes"))
+                  options=("partitions=8", "databases=1", "datacenter_bandwidth=0", "hint_bytes=1gb",
+                           "allow_flush=yes"))
 
 
 def signal_repair(number, nodes=EAST + WEST):
@@ -126,7 +127,8 @@ def both_sides_write_through_a_cut_with_crashes():
     cluster.heal()
     eventually("no hint is left", lambda: ask(4, ("EXISTS", "unshipped")) == [1] and held() == 0)
     keys = [f"key:{k}:{i}" for k in EAST + WEST for i in range(1000)]
-    arrives(EAST + WEST, [("EXISTS", *keys), ("GET", "counter"), ("EXISTS", "east:doomed", "west:doomed")], [6000, b"40", 0])
+    arrives(EAST + WEST, [("EXISTS", *keys), ("GET", "counter"), ("EXISTS", "east:doomed", "west:doomed")],
+            [6000, b"40", 0])
     for k in EAST + WEST:
         members, cart = ask(k, ("SMEMBERS", "set"), ("CW.GET", "cart"))
         equal((sorted(members), sorted(cart[3])), ([b"east", b"kept", b"west"], [b"east", b"west"]))
