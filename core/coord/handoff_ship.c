@@ -11,7 +11,6 @@
 #include <string.h>
 
 enum {
-    LANES = LIMIT_DATACENTERS - 1,
     BATCH = 256,       /* positions taken from the disk at once */
     SENDS = 64,        /* entries of a lane in one call, so that clients are served between two */
     STEPS = 512,       /* partitions of a lane that one call looks at */
@@ -22,6 +21,7 @@ enum {
     BUSY_US = 10000,   /* until a link that is backed up is tried again */
     RESCAN_US = 200000 /* between two scans */
 };
+#define LANES        (LIMIT_DATACENTERS - 1)
 #define WINDOW_BYTES (8u << 20) /* a lane sends nothing more while so much is in flight */
 #define NO_ENTRY     UINT16_MAX
 

@@ -8,7 +8,9 @@
 #include "core/protocol.h"
 #include "tests/unit/kit/coord_kit.h"
 
-enum { NODES = 3, REPLIES = 64, EAST_ID = 1, WEST_ID = 2, SHIPPED = 4711 };
+#define NODES 3
+
+enum { REPLIES = 64, EAST_ID = 1, WEST_ID = 2, SHIPPED = 4711 };
 
 static const struct quorum_rule three = {.n = 3, .r = 2, .w = 2, .sloppy = true};
 static struct ring_view views[2][KIT_MEMBERS];

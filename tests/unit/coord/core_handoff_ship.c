@@ -12,7 +12,9 @@
 
 #include <cmocka.h>
 
-enum { KEYS = 1000, WEST = 77, NORTH = 78, MEMBERS = 6, SENT = 4096, TIMEOUT_MS = 5000 };
+#define MEMBERS 6
+
+enum { KEYS = 1000, WEST = 77, NORTH = 78, SENT = 4096, TIMEOUT_MS = 5000 };
 
 struct sent {
     uint16_t to;
