@@ -9,7 +9,7 @@
 
 enum {
     MANY_HINTS = 500,
-    SESSION_BANDWIDTH = 256 << 10, /* of datacenter_bandwidth for each exchange at a time */
+    SESSION_BANDWIDTH = 128 << 10, /* of datacenter_bandwidth for each exchange at a time */
     LEAST_SHARE = 8,               /* shipping leaves repair this fraction of the limit, */
     LEAST_BYTES = 16 << 10,        /* ... and so much a second: less would time exchanges out */
 };
@@ -59,7 +59,7 @@ uint32_t datacenters_concurrency(const struct antientropyd *a)
 
     if (limit == 0 || count > REMOTE_CONCURRENCY)
         return REMOTE_CONCURRENCY;
-    return count > 0 ? (uint32_t)count : 1;
+    return count > 2 ? (uint32_t)count : 2;
 }
 
 void datacenters_begin_due(struct antientropyd *a)
