@@ -1,6 +1,7 @@
 /* Counts the replicas of linearizable databases that a plan moves. See admin_moves.h. */
 #include "gossipd/health/admin_moves.h"
 
+#include "base/check.h"
 #include "base/table.h"
 #include "core/linearizable/group/group_place.h"
 
@@ -57,7 +58,8 @@ static void count_group(const struct health *h, bool founded, const struct ring_
     uint64_t bytes = health.best != NULL ? health.best->bytes : 0;
 
     for (uint32_t i = 0; i < count; i++) {
-        if (has_replica(h, group, health.best, &then->members[wanted[i]].id))
+        if (datacenter_is_remote(then, wanted[i]) ||
+            has_replica(h, group, health.best, &then->members[wanted[i]].id))
             continue;
         group_mask_add(&out->moving, group);
         add_receiver(move, wanted[i]);
@@ -74,16 +76,42 @@ static void count_group(const struct health *h, bool founded, const struct ring_
         group_mask_add(&out->stopped, group);
 }
 
+/* A plan has only the local ring. Append the other data centres, which it does not change. */
+static void add_datacenters(const struct ring_view *now, struct ring_view *then)
+{
+    int shift = then->member_count - now->member_count;
+
+    ASSERT(then->member_count + now->remote_count <= LIMIT_MEMBERS);
+    then->remote_count = now->remote_count;
+    then->remote_datacenters = now->remote_datacenters;
+    memcpy(then->placement, now->placement, sizeof then->placement);
+    memcpy(then->datacenters, now->datacenters, sizeof then->datacenters);
+    memcpy(then->members + then->member_count, now->members + now->member_count,
+           now->remote_count * sizeof *now->members);
+    for (uint8_t site = 1; site < datacenter_count(then); site++) {
+        struct ring_datacenter *d = &then->datacenters[site];
+
+        d->first = (uint16_t)(d->first + shift);
+        for (uint32_t p = 0; p < 1u << then->q_bits; p++) {
+            d->owner[p] = (uint16_t)(d->owner[p] + shift);
+            d->next[p] = (uint16_t)(d->next[p] + shift);
+        }
+    }
+}
+
 void admin_moves_count(const struct health *h, bool founded, const struct ring_view *then,
                        struct group_moves *out)
 {
     static struct ring_index index; /* too large for the stack */
+    static struct ring_view whole;
 
     memset(out, 0, sizeof *out);
-    ring_index_build(then, then->n, &index);
+    whole = *then;
+    add_datacenters(&h->view, &whole);
+    ring_index_build(&whole, whole.n, &index);
     out->view = &h->view;
     GROUP_FOR_OPEN (group, &h->view)
-        count_group(h, founded, then, &index, group, out);
+        count_group(h, founded, &whole, &index, group, out);
 }
 
 void admin_moves_print(const struct group_moves *moves, FILE *out)

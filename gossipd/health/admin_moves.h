@@ -12,7 +12,7 @@ struct group_move {
     uint16_t to[LIMIT_MEMBERS];
 };
 
-/* Members are indexes in the planned view. */
+/* Members are indexes in the planned view. Only those of the local ring count. */
 struct group_moves {
     struct group_move database[LIMIT_DATABASES];
     uint64_t keys[LIMIT_MEMBERS], bytes[LIMIT_MEMBERS]; /* that each member receives */

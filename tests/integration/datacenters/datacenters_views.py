@@ -11,7 +11,7 @@ import lib_http
 from lib import case, equal
 
 cluster = lib_http.Cluster(6, 1, ["partitions=8", "databases=3", "probe_interval=200ms", "suspicion_timeout=2s",
-                                  "repair_interval=1s", "hint_age=30s"], spare=1, datacenters=2, delay="20ms")
+                                  "repair_interval=1s", "hint_age=30s"], spare=2, datacenters=2, delay="20ms")
 
 
 def until(what, condition):
@@ -156,6 +156,34 @@ def a_new_data_centre_is_shown_from_waiting_until_it_is_gone():
     commit("force-remove-datacenter", "dc3")
     says(1, r"\AOK: 6 of 6 nodes are up in 2 data centres\n\Z")
     assert not re.search("node7|dc3 ", cluster.clockwise(1, "status")[1])
+
+
+@case
+def a_plan_moves_only_the_replicas_of_its_data_centre():
+    cluster.run("add", "--datacenter", "dc2")
+    says(4, "node8 runs outside the ring")
+    assert "node8" not in cluster.health(1)
+    until("it is staged", lambda: cluster.clockwise(4, "join", "node8")[0] == 0)
+    equal(cluster.admin(4, "plan")["database_moves"], [])
+    equal(tool(1, "database", "place", 2, "--home", "dc2", "--survive", "zone", "--replicas-in", "dc1")[0], 0)
+    until("both sides agree", lambda: all(database(k, 2)["placement"] == {
+        "home": "dc2", "survive": "zone", "replicas_in": ["dc1"], "state": "reached", "reached": True} for k in (1, 4)))
+    equal([(move["database"], move["to"]) for move in cluster.admin(4, "plan")["database_moves"]], [(2, ["node8"])])
+    assert re.search(r"node[123] \(non-voting\)", cluster.clockwise(1, "status")[1])
+    says(1, r"\AOK")
+    cluster.admin(4, "clear")
+    cluster.run("kill", 8)
+
+
+@case
+def a_data_centre_that_leaves_says_so_and_then_vanishes():
+    cluster.run("pause", 6)  # the leave waits for it
+    commit("leave-datacenter", "dc2")
+    says(4, r"\AUNAVAILABLE: .*data centre dc2 is leaving.*, and no longer serves database 0")
+    says(1, r"\ADEGRADED: .*data centre dc2 is leaving")
+    cluster.run("resume", 6)
+    says(1, r"\AOK: 3 of 3 nodes are up\n\Z")
+    assert "datacenters" not in cluster.admin(1, "status")
 
 
 @case
