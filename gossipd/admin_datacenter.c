@@ -1,3 +1,4 @@
+/* The verbs and plans for data centres. See admin_datacenter.h. */
 #include "gossipd/admin_datacenter.h"
 
 #include "base/clock.h"

@@ -1,3 +1,4 @@
+/* This node's part in the life of its data centre. See datacenters.h. */
 #include "gossipd/datacenters.h"
 
 #include "base/clock.h"

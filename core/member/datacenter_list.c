@@ -1,3 +1,4 @@
+/* The list of data centres: merging, and its bytes. See datacenter_list.h. */
 #include "core/member/datacenter_list.h"
 
 #include "base/check.h"

@@ -1,3 +1,4 @@
+/* The data centres of a ring view. See datacenter.h. */
 #include "core/ring/datacenter.h"
 
 #include "base/check.h"
