@@ -23,7 +23,7 @@ def outlast_the_hints(*nodes):
 
 
 def converges():
-    eventually("all tombstones are purged", lambda: all(counter(cluster, k, "store_tombstones") == 0 for k in EAST + WEST))
+    eventually("no tombstone is left", lambda: all(counter(cluster, k, "store_tombstones") == 0 for k in EAST + WEST))
     model.await_stored(EAST, 3)
     model.await_stored(WEST, 3)
     model.check(EAST[0], WEST[0])
