@@ -182,6 +182,8 @@ static void check_shown(struct sim *s, const struct request *r, const struct coo
     if (r->is_write || !rule->blocking_repair || s->amnesia || s->options.early ||
         reply->status != 0)
         return;
+    if (s->sites != NULL)
+        needed = site_quorum(s, s->node[r->node].site, needed);
     oracle_seen(s, r->key, reply->object, &seen, &siblings, &covered);
     for (unsigned e = 0; e < key->event_count; e++) {
         unsigned copies = 0;
@@ -311,7 +313,10 @@ static void attempt(struct sim *s, unsigned client)
     r->want_all = c->kind != CLIENT_PLAIN || sim_percent(s, 20);
     r->want_all &= !r->is_write || (s->write[c->write].kind != WRITE_EXPIRE && !s->mergeable);
     r->timeout_us = MS(sim_range(s, 3, 12) * 100);
-    pick_worker(s, r, c->attempts == 1 ? c->home : any_node(s, c->home));
+    if (c->attempts == 1)
+        pick_worker(s, r, c->home);
+    else
+        pick_worker(s, r, s->sites != NULL ? site_pick_retry(s, c->home) : any_node(s, c->home));
     if (!key->strict && sim_percent(s, 20)) {
         if (!r->is_write)
             r->r = (uint8_t)sim_range(s, 1, key->n);

@@ -262,7 +262,7 @@ void fault_start(struct sim *s)
         sim_after(s, sim_range(s, MS(1), SEC(1)), roll, NULL, 0, 0);
     if (s->calm || s->aimed)
         return;
-    bool loss = sim_percent(s, 50) || s->sites != NULL;
+    bool loss = sim_percent(s, 50);
 
     s->fault_gap_us = MS(sim_range(s, 100, 2000));
     for (unsigned k = 0; k < FAULT_KINDS; k++) {

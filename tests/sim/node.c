@@ -685,7 +685,8 @@ static void catch_up(struct sim *s, unsigned node)
             const struct blob *b = s->node[n].disk.live.object[k];
             struct msg m = {.kind = MSG_MERGE, .u.MERGE = {.epoch = 1, .flags = MERGE_REPAIR}};
 
-            if (n == node || b == NULL || object_open(&o, slice_of(b->bytes, b->len)) != 0)
+            if (n == node || b == NULL || node_is_remote(s, node, n) || !node_knows(s, node, n) ||
+                object_open(&o, slice_of(b->bytes, b->len)) != 0)
                 continue;
             uint64_t highest = causal_highest(&o.causal, id[p]);
 

@@ -475,10 +475,14 @@ static bool has_nothing_to_give(struct repairer *r, unsigned partition, unsigned
     const struct node *node = &s->node[r->node];
     const struct vnode *v = &node->disk.vnode[partition];
     const struct horizon *h = &r->agreed[partition];
+    /* A stale vnode that has to be drained cannot just be deleted. */
+    bool awaits_local_repair =
+        v->standing == STANDING_AWAY && !remote_allows_drop(&r->remote, partition);
 
     return !repair_is_primary(s, r->node, partition) &&
            (s->now < v->written_us + s->surplus_us ||
-            (h->vnode == v->id && horizon_agreement(h, &s->node[peer].id) > v->written_ms));
+            (!awaits_local_repair && h->vnode == v->id &&
+             horizon_agreement(h, &s->node[peer].id) > v->written_ms));
 }
 
 static void compare_with(struct repairer *r, unsigned partition, const struct ring_walk *walk)

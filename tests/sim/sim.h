@@ -466,8 +466,8 @@ void oracle_read_replied(struct sim *s, struct request *r, const struct coord_re
  * that its context covers. An empty slice: nothing. */
 void oracle_seen(struct sim *s, unsigned key, struct slice object, struct bits *seen,
                  struct bits *siblings, struct bits *covered);
-/* The first event of `due` that somebody who has seen `seen` has missed, or -1. */
-int oracle_missed(struct sim *s, unsigned key, const struct bits *due, struct bits seen);
+/* The first event of `due` that a reader of this object misses, or -1. */
+int oracle_missed(struct sim *s, unsigned key, const struct bits *due, struct slice object);
 /* What a writer knows after an acknowledged write. */
 void oracle_after_write(struct sim *s, const struct request *r, struct slice context,
                         struct bits *seen);
@@ -656,8 +656,12 @@ bool site_founds(const struct sim *s, unsigned site);
 void site_gossip(struct sim *s, unsigned about, enum member_state state);
 /* The node is down: what its gossipd had not saved is gone. */
 void site_node_gone(struct sim *s, unsigned node);
+/* A quorum, capped by the smallest ring that the data centre has had. */
+unsigned site_quorum(const struct sim *s, unsigned site, unsigned wanted);
 /* A random node of the same data centre. */
 unsigned site_pick_node(struct sim *s, unsigned near);
+/* The node through which a client tries again: seldom one of another data centre. */
+unsigned site_pick_retry(struct sim *s, unsigned home);
 /* Choose the data centre and the key of a client's next operation. false: there is none. */
 bool site_pick_key(struct sim *s, struct client *c);
 /* The percentage of deletes among the writes of a key. */
@@ -676,6 +680,8 @@ void site_check_shipped(struct sim *s, unsigned node, unsigned site, unsigned ke
 void site_check_watermark(struct sim *s, unsigned node, unsigned partition, uint64_t before_ms);
 /* Does an event that this primary has now survive the forced removal of a data centre? */
 bool site_preserves(const struct sim *s, unsigned node, const struct write_event *event);
+/* Has a data centre been removed by force? */
+bool site_was_removed(const struct sim *s);
 /* Has a forced removal taken all primaries that had the event? */
 bool site_has_lost(const struct sim *s, const struct write_event *event);
 
@@ -772,6 +778,14 @@ struct sim {
 static inline unsigned node_at(const struct sim *s, unsigned node, unsigned member)
 {
     return s->node[node].view.members[member].id.b[0];
+}
+
+/* The primaries of a key in a node's ring, which may have fewer nodes than the key wants. */
+static inline unsigned node_primaries(const struct sim *s, unsigned node, unsigned key)
+{
+    unsigned primaries = s->node[node].index.walk[s->key[key].partition].primaries;
+
+    return s->sites != NULL ? primaries : s->key[key].n;
 }
 
 static inline bool node_knows(const struct sim *s, unsigned node, unsigned other)

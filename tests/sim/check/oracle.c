@@ -154,19 +154,6 @@ static void account_for(const struct sim *s, const struct key *key, struct bits 
     }
 }
 
-int oracle_missed(struct sim *s, unsigned k, const struct bits *due, struct bits seen)
-{
-    const struct key *key = &s->key[k];
-
-    bits_join(&seen, &key->buried);
-    bits_join(&seen, &key->stranded);
-    account_for(s, key, &seen);
-    for (unsigned e = 0; e < key->event_count; e++)
-        if (bits_has(due, e) && !bits_has(&seen, e) && !oracle_stranded(s, k, e))
-            return (int)e;
-    return -1;
-}
-
 /* Of a request that was carried out twice the later execution counts: it must not be one that has been
  * superseded. */
 static void check_stamp(struct sim *s, const struct key *key, const struct write_event *written)
@@ -347,6 +334,35 @@ void oracle_seen(struct sim *s, unsigned k, struct slice bytes, struct bits *see
     keep_covered(&s->key[k], &o.causal, covered);
 }
 
+/* A writer's context also covers what others have superseded. Those writes may not have been shipped. */
+static void add_overwritten(const struct key *key, struct slice object, struct bits *seen)
+{
+    static struct object o;
+    struct bits overwritten = key->past;
+
+    if (object.len == 0)
+        return;
+    ASSERT(object_open(&o, object) == 0);
+    keep_covered(key, &o.causal, &overwritten);
+    bits_join(seen, &overwritten);
+}
+
+int oracle_missed(struct sim *s, unsigned k, const struct bits *due, struct slice object)
+{
+    const struct key *key = &s->key[k];
+    struct bits seen, siblings, covered;
+
+    oracle_seen(s, k, object, &seen, &siblings, &covered);
+    add_overwritten(key, object, &seen);
+    bits_join(&seen, &key->buried);
+    bits_join(&seen, &key->stranded);
+    account_for(s, key, &seen);
+    for (unsigned e = 0; e < key->event_count; e++)
+        if (bits_has(due, e) && !bits_has(&seen, e) && !oracle_stranded(s, k, e))
+            return (int)e;
+    return -1;
+}
+
 /* A node that has the newest ring of this one's data centre. */
 static unsigned newest_ring(const struct sim *s, unsigned node)
 {
@@ -367,7 +383,7 @@ static void note_primary(struct sim *s, unsigned node, unsigned k, const struct 
     uint16_t member = newest->member_of[node];
     bool primary = false;
 
-    for (unsigned i = 0; i < s->key[k].n; i++)
+    for (unsigned i = 0; i < s->key[k].n && i < walk->primaries; i++)
         primary |= walk->member[i] == member && (s->amnesiacs >> node & 1) == 0;
     /* One that will be none when the partition has moved does not hold back the horizons of the others. */
     primary &= other->count == 0 || ring_walk_primary(other, member) >= 0;
@@ -580,6 +596,8 @@ void oracle_write_replied(struct sim *s, struct request *r, const struct coord_r
         return;
     if (events_of(w) == 0)
         sim_fail(s, "%s: write %u was acknowledged and never stored", key->name, r->write);
+    if (s->sites != NULL)
+        needed = site_quorum(s, s->node[r->node].site, needed);
     if (s->ring != NULL || s->sites != NULL) {
         /* Which of them counted depends on what the coordinator knew. */
         unsigned copies = 0;
@@ -820,6 +838,8 @@ static void check_key(struct sim *s, unsigned k)
             items |= s->write[key->event[e].write].items;
     bits_join(&seen, &key->buried);
     bits_join(&seen, &key->stranded);
+    if (s->sites != NULL && b != NULL && site_was_removed(s))
+        add_overwritten(key, slice_of(b->bytes, b->len), &seen);
     /* The write that collected a delete may have been discarded as a duplicate. The delete's effect remains. */
     for (unsigned e = 0; e < key->event_count; e++)
         if (bits_has(&key->collected, e) &&

@@ -229,7 +229,7 @@ void check_purge(struct sim *s, unsigned node, unsigned k)
     const struct ring_walk *walk = &s->node[node].index.walk[s->key[k].partition];
     struct bits seen, siblings, covered;
 
-    for (unsigned i = 0; i < s->key[k].n; i++) {
+    for (unsigned i = 0; i < node_primaries(s, node, k); i++) {
         unsigned primary = node_at(s, node, walk->member[i]);
 
         if (!amnesiac(s, primary) && !holds(s, primary, k, b))
@@ -259,7 +259,7 @@ void check_surplus(struct sim *s, unsigned node, unsigned partition)
 
         if (s->key[k].partition != partition || b == NULL)
             continue;
-        for (unsigned i = 0; i < s->key[k].n; i++) {
+        for (unsigned i = 0; i < node_primaries(s, node, k); i++) {
             unsigned primary = node_at(s, node, walk->member[i]);
 
             if (!amnesiac(s, primary) && !holds(s, primary, k, b))

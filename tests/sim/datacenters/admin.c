@@ -1,4 +1,4 @@
-/* What happens to whole data centres in a run: cuts, stale views, ring changes, and one each that joins, leaves or is
+/* What happens to whole data centres in a run: cuts, power failures, stale views, ring changes, and one each that joins, leaves or is
  * destroyed. See datacenters.h. */
 #include "tests/sim/datacenters/datacenters.h"
 
@@ -54,12 +54,27 @@ static void deafen(struct sim *s, unsigned n, uint64_t duration)
     s->sites->node[n].deaf_until = s->now + duration;
 }
 
+static void restart(struct sim *s, const struct event *e)
+{
+    node_start(s, (unsigned)e->a);
+}
+
+static void black_out(struct sim *s, unsigned site, uint64_t duration)
+{
+    FOR_SITE (s, site, n) {
+        if (!s->node[n].up)
+            continue;
+        node_crash(s, n);
+        sim_after(s, duration + sim_range(s, 0, SEC(2)), restart, NULL, n, 0);
+    }
+}
+
 static void disturb(struct sim *s, unsigned site)
 {
     unsigned other = (site + (unsigned)sim_range(s, 1, s->sites->count - 1)) % s->sites->count;
     uint64_t duration = draw_duration(s);
 
-    switch (sim_range(s, 0, 7)) {
+    switch (sim_range(s, 0, s->calm ? 7 : 8)) {
     case 0:
         admin_cut(s, site, other, duration);
         break;
@@ -79,6 +94,9 @@ static void disturb(struct sim *s, unsigned site)
     case 5:
         FOR_SITE (s, other, n)
             deafen(s, n, duration);
+        break;
+    case 8:
+        black_out(s, site, duration);
         break;
     default:
         admin_isolate(s, site, duration);
@@ -123,7 +141,7 @@ void admin_switch_off(struct sim *s, unsigned site)
 void admin_switch_on(struct sim *s, unsigned site)
 {
     FOR_SITE (s, site, n) {
-        if (site_own_ring(s, n)->epoch == 0)
+        if (site_own_ring(s, n)->epoch == 0 || n == s->sites->site[site].dead)
             continue;
         s->removed &= ~(1u << n);
         node_start(s, n);

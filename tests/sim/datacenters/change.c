@@ -109,39 +109,69 @@ static void start_spare(struct sim *s, unsigned spare, unsigned committer)
     node_start(s, spare);
 }
 
-bool change_commit(struct sim *s, unsigned n, enum change_kind kind, unsigned member)
+/* Every acknowledged write must have a second copy. The first node stays, for the checks. */
+static bool may_die(const struct sim *s, unsigned committer, unsigned victim)
 {
-    struct site *site = site_of(s, n);
+    const struct site *site = site_of(s, victim);
+
+    return !s->calm && !s->amnesia && s->rule[0].w > 1 && site->founders >= SITE_REPLICAS &&
+           site->dead == SIM_NODES && victim != committer && victim != site->first;
+}
+
+static bool is_possible(const struct sim *s, unsigned n, enum change_kind kind, unsigned member)
+{
+    const struct site *site = site_of(s, n);
     const struct site_ring *ring = site_own_ring(s, n);
-    bool joins = kind == CHANGE_JOIN || kind == CHANGE_SWAP;
-    unsigned spare = site->first + ring->count;
-    struct ring_change list[2];
-    uint32_t count = 0, at;
 
     if (!s->node[n].up || node_frozen(s, n) || site->destroyed || site_is_gone(site->state) ||
         !change_is_settled(s, s->node[n].site) || ring->left[n - site->first] ||
-        member >= ring->count || ring->left[member] || (joins && ring->count == site->nodes) ||
-        (kind == CHANGE_LEAVE && count_owners(ring) <= SITE_REPLICAS))
+        member >= ring->count || ring->left[member])
         return false;
-    view_of_ring(s, n, ring, &before);
-    struct member known = before.members[0];
+    if (kind == CHANGE_JOIN || kind == CHANGE_SWAP)
+        return ring->count < site->nodes;
+    return kind == CHANGE_WEIGHT || (count_owners(ring) > SITE_REPLICAS &&
+                                     (kind == CHANGE_LEAVE || may_die(s, n, site->first + member)));
+}
 
+static void kill_node(struct sim *s, unsigned n)
+{
+    site_of(s, n)->dead = n;
+    if (s->node[n].up)
+        node_crash(s, n);
+    s->removed |= 1u << n;
+    node_gossip(s, n, MEMBER_FAULTY);
+}
+
+bool change_commit(struct sim *s, unsigned n, enum change_kind kind, unsigned member)
+{
+    static const uint8_t of_member[CHANGE_KINDS] = {[CHANGE_LEAVE] = RING_LEAVE,
+                                                    [CHANGE_SWAP] = RING_LEAVE,
+                                                    [CHANGE_WEIGHT] = RING_WEIGHT,
+                                                    [CHANGE_REMOVE] = RING_REMOVE};
+    unsigned first = site_of(s, n)->first, spare = first + site_own_ring(s, n)->count;
+    bool joins = kind == CHANGE_JOIN || kind == CHANGE_SWAP;
+    struct member known = {.workers = (uint16_t)s->workers, .weight = 100, .protocol = s->protocol};
+    struct ring_change list[2];
+    uint32_t count = 0, at;
+
+    if (!is_possible(s, n, kind, member))
+        return false;
+    if (kind == CHANGE_REMOVE)
+        kill_node(s, first + member);
     if (joins) {
-        known = (struct member){.id = s->node[spare].id,
-                                .workers = known.workers,
-                                .weight = 100,
-                                .protocol = known.protocol};
+        known.id = s->node[spare].id;
         list[count++] = (struct ring_change){.kind = RING_JOIN, .node = known.id};
     }
     if (kind != CHANGE_JOIN)
-        list[count++] = (struct ring_change){
-            .kind = kind == CHANGE_WEIGHT ? RING_WEIGHT : RING_LEAVE,
-            .weight = kind == CHANGE_WEIGHT ? (uint16_t)sim_range(s, 50, 200) : 0,
-            .node = before.members[member].id};
-    ASSERT(ring_change_plan(&before, list, count, &known, 1, &s->node[n].id, &after, &at) == 0);
+        list[count++] =
+            (struct ring_change){.kind = of_member[kind], .node = s->node[first + member].id};
+    if (kind == CHANGE_WEIGHT)
+        list[0].weight = (uint16_t)sim_range(s, 50, 200);
+    view_of_ring(s, n, site_own_ring(s, n), &before);
+    ASSERT(ring_change_plan(&before, list, count, &known, joins, &s->node[n].id, &after, &at) == 0);
     struct site_ring planned = view_to_ring(&after);
 
-    sim_trace(s, "change", n, kind, site->first + member);
+    sim_trace(s, "change", n, kind, first + member);
     change_adopt(s, n, &planned);
     view_publish(s, n);
     if (joins)

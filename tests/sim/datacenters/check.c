@@ -37,11 +37,20 @@ static int only_event(const struct key *key, const struct write *w)
     return found;
 }
 
+unsigned site_quorum(const struct sim *s, unsigned site, unsigned wanted)
+{
+    unsigned founders = s->sites->site[site].founders;
+
+    return wanted < founders ? wanted : founders;
+}
+
 /* --- a forced removal --- */
 
-static bool is_removed(const struct sim *s, unsigned site)
+bool site_was_removed(const struct sim *s)
 {
-    return site != SITE_NONE && s->sites->site[site].state == DATACENTER_REMOVED;
+    unsigned doomed = s->sites->doomed;
+
+    return doomed != SITE_NONE && s->sites->site[doomed].state == DATACENTER_REMOVED;
 }
 
 /* A node that still lists the removed data centre holds back all watermarks. */
@@ -56,7 +65,7 @@ bool site_preserves(const struct sim *s, unsigned node, const struct write_event
 
 bool site_has_lost(const struct sim *s, const struct write_event *event)
 {
-    return is_removed(s, s->sites->doomed) && event->survivors == 0;
+    return site_was_removed(s) && event->survivors == 0;
 }
 
 /* --- requests --- */
@@ -69,7 +78,10 @@ void site_check_request(struct sim *s, struct request *r)
     for (unsigned i = 0; i < sites->count; i++)
         sites->site[i].unshipped[r->key] += r->is_write && i != s->node[r->node].site;
     r->buried = s->key[r->key].buried;
-    r->must_succeed = s->calm && !s->rolling && !site->destroyed;
+    r->must_succeed = s->calm && !site->destroyed && r->r <= site->founders &&
+                      r->w <= site->founders && r->pw <= site->founders;
+    r->must_succeed &=
+        r->node < site->first + site->founders; /* a new node may have no links yet */
     FOR_SITE (s, s->node[r->node].site, n)
         r->must_succeed &=
             site_own_ring(s, n)->epoch == 0 || datacenter_serves(&s->node[n].view.datacenters[0]);
@@ -81,30 +93,35 @@ void site_check_request(struct sim *s, struct request *r)
             bits_join(&r->due, &sites->site[i].settled_at_join[r->key]);
 }
 
-static void check_due(struct sim *s, const struct request *r, struct bits seen, const char *what)
-{
-    const struct key *key = &s->key[r->key];
-    int missed = oracle_missed(s, r->key, &r->due, seen);
-
-    if (missed >= 0)
-        sim_fail(s, "%s: %s at node %u (request %u) misses write %u", key->name, what, r->node,
-                 r->token, key->event[missed].write);
-}
-
 static void check_read(struct sim *s, const struct request *r, struct slice object)
 {
     const struct key *key = &s->key[r->key];
     struct bits seen, siblings, covered;
+    int missed = oracle_missed(s, r->key, &r->due, object);
 
-    oracle_seen(s, r->key, object, &seen, &siblings, &covered);
-    check_due(s, r, seen, r->context.len > 0 ? "a read with AFTER" : "a strict read");
+    if (missed >= 0)
+        sim_fail(s, "%s: %s at node %u (request %u) misses write %u", key->name,
+                 r->context.len > 0 ? "a read with AFTER" : "a strict read", r->node, r->token,
+                 key->event[missed].write);
     if (!key->strict || s->mergeable || site_is_gone(site_of(s, r->node)->state))
         return;
+    oracle_seen(s, r->key, object, &seen, &siblings, &covered);
     for (unsigned e = 0; e < key->event_count; e++)
         if (bits_has(&siblings, e) && bits_has(&r->buried, e) &&
             s->write[key->event[e].write].kind != WRITE_DELETE)
             sim_fail(s, "%s: node %u shows write %u, which was deleted and purged", key->name,
                      r->node, key->event[e].write);
+}
+
+static void check_update(struct sim *s, const struct request *r, const struct write_event *update)
+{
+    const struct key *key = &s->key[r->key];
+
+    for (unsigned e = 0; e < key->event_count; e++)
+        if (bits_has(&r->due, e) && !bits_has(&update->past, e) && !bits_has(&key->buried, e) &&
+            !oracle_stranded(s, r->key, e))
+            sim_fail(s, "%s: write %u updates a value without write %u", key->name, r->write,
+                     key->event[e].write);
 }
 
 static void check_write(struct sim *s, const struct request *r)
@@ -119,7 +136,7 @@ static void check_write(struct sim *s, const struct request *r)
     /* With one data centre in its view, the first primary may skip the read. */
     if (w->kind == WRITE_UPDATE && s->node[key->event[e].node].view.remote_datacenters > 0 &&
         s->sites->node[key->event[e].node].topology_us < r->accepted_at)
-        check_due(s, r, key->event[e].past, "an update");
+        check_update(s, r, &key->event[e]);
 }
 
 static void check_failure(struct sim *s, const struct request *r, const struct coord_reply *reply)
@@ -210,7 +227,7 @@ void site_check_shipped(struct sim *s, unsigned node, unsigned site, unsigned k)
     const struct key *key = &s->key[k];
     const struct image *live = &s->node[node].disk.live;
     struct bits seen, siblings = siblings_in(s, k, live->object[k], &seen);
-    unsigned needed = s->rule[key->strict].w;
+    unsigned needed = site_quorum(s, site, s->rule[key->strict].w);
 
     /* A data centre that drains is owed no new writes. */
     if ((s->amnesiacs >> node & 1) != 0 || s->sites->site[site].state >= DATACENTER_DRAINING)

@@ -9,12 +9,17 @@ unsigned site_pick_node(struct sim *s, unsigned near)
     const struct site *site = site_of(s, near);
     unsigned n = site->first + (unsigned)rand_below(&s->rand, site->nodes);
 
-    return site_own_ring(s, n)->epoch != 0 ? n : site->first;
+    return site_own_ring(s, n)->epoch != 0 && n != site->dead ? n : site->first;
 }
 
 static unsigned any_node(struct sim *s)
 {
     return site_pick_node(s, (unsigned)rand_below(&s->rand, s->nodes));
+}
+
+unsigned site_pick_retry(struct sim *s, unsigned home)
+{
+    return sim_percent(s, 20) ? any_node(s) : site_pick_node(s, home);
 }
 
 static bool is_in_burst(const struct sim *s, unsigned site, unsigned k)

@@ -30,7 +30,7 @@ struct site_ring {
     uint64_t epoch; /* 0: not known */
     uint8_t proposer, count;
     uint8_t going[SITE_NODES];
-    bool left[SITE_NODES];
+    bool left[SITE_NODES], written_off[SITE_NODES];
     uint16_t weight[SITE_NODES];
     uint16_t owner[SITE_PARTITIONS], next[SITE_PARTITIONS];
 };
@@ -57,6 +57,7 @@ struct site {
     unsigned first, nodes;
     unsigned founders; /* of its ring; the other nodes are spares */
     uint8_t state;     /* the highest that any node knows */
+    unsigned dead;     /* a node that has died for good, or SIM_NODES */
     bool destroyed;    /* or cut off until it is removed */
     /* The events of strict keys that a write quorum here has acknowledged; the same when a join was committed. */
     struct bits settled[SIM_KEYS], settled_at_join[SIM_KEYS];
@@ -133,7 +134,14 @@ void gossip_raise(struct sim *s, unsigned node, unsigned site, enum datacenter_s
 
 /* --- change.c --- */
 
-enum change_kind { CHANGE_JOIN, CHANGE_LEAVE, CHANGE_SWAP, CHANGE_WEIGHT, CHANGE_KINDS };
+enum change_kind {
+    CHANGE_JOIN,
+    CHANGE_LEAVE,
+    CHANGE_SWAP,
+    CHANGE_WEIGHT,
+    CHANGE_REMOVE,
+    CHANGE_KINDS
+};
 
 /* The node takes a newer ring of its own data centre. The caller publishes the view. */
 void change_adopt(struct sim *s, unsigned node, const struct site_ring *ring);
@@ -143,7 +151,7 @@ bool change_set_phases(struct sim *s, unsigned node);
 void change_advance(struct sim *s, unsigned node);
 /* Do all nodes of the data centre have one ring, without a change in flight? */
 bool change_is_settled(const struct sim *s, unsigned site);
-/* Commit a change at a node. `member` leaves or gets another weight. false: it is not possible now. */
+/* Commit a change at a node. `member` leaves, dies or gets another weight. false: it is not possible now. */
 bool change_commit(struct sim *s, unsigned node, enum change_kind kind, unsigned member);
 
 /* --- admin.c --- */

@@ -110,9 +110,12 @@ static void step(struct sim *s, unsigned n)
     struct site_node *node = &s->sites->node[n];
     const struct ring_view *v = &s->node[n].view;
     uint8_t state = v->datacenters[0].state;
+    uint8_t done = is_done(s, n, state) ? state : 0;
 
-    node->known.done[v->self] = is_done(s, n, state) ? state : 0;
-    if (node->known.done[v->self] == 0 || ring_is_changing(v))
+    if (done != node->known.done[v->self])
+        sim_trace(s, "done", n, done, 0);
+    node->known.done[v->self] = done;
+    if (done == 0 || ring_is_changing(v))
         return;
     for (uint16_t i = 0; i < v->member_count; i++) {
         bool faulty = (node->faulty >> node_at(s, n, i) & 1) != 0;

@@ -48,7 +48,8 @@ static void add_site(struct sim *s, unsigned index, unsigned founders, unsigned 
 {
     struct site *site = &s->sites->site[index];
 
-    *site = (struct site){.first = s->nodes, .nodes = founders + spares, .founders = founders};
+    *site = (struct site){
+        .first = s->nodes, .nodes = founders + spares, .founders = founders, .dead = SIM_NODES};
     s->nodes += site->nodes;
     ASSERT(site->nodes <= SITE_NODES && s->nodes <= SIM_NODES);
     FOR_SITE (s, index, n) {
@@ -163,6 +164,15 @@ static const char *find_change(struct sim *s)
     return NULL;
 }
 
+/* One that was stopping when the chaos ended starts again by itself. */
+static const char *find_stopped_node(struct sim *s)
+{
+    for (unsigned n = 0; n < s->nodes; n++)
+        if (!site_node_is_off(s, n) && (!s->node[n].up || s->node[n].stopping))
+            return "a node is down";
+    return NULL;
+}
+
 static const char *find_hint(struct sim *s)
 {
     for (unsigned n = 0; n < s->nodes; n++)
@@ -194,6 +204,7 @@ uint64_t sites_finish(struct sim *s)
         sites->node[n].deaf_until = 0;
     fault_stop(s);
     sim_run_until(s, s->now + SEC(3));
+    check_wait_until_none(s, find_stopped_node, SETTLE_US);
     check_wait_until_none(s, find_change, SETTLE_US);
     sites->retired = true;
     for (unsigned i = 0; i < sites->count; i++)
@@ -238,7 +249,7 @@ static struct layout draw_layout(struct rand *r, bool faultless)
     unsigned most = l.count < SIM_SITES ? SITE_NODES : SIM_NODES / SIM_SITES;
 
     for (unsigned i = 0; i < l.count; i++) {
-        l.founders[i] = SITE_REPLICAS + (unsigned)rand_below(r, 2);
+        l.founders[i] = (rand_below(r, 100) < 15 ? 1 : SITE_REPLICAS) + (unsigned)rand_below(r, 2);
         l.spares[i] = (unsigned)rand_below(r, most - l.founders[i] + 1);
     }
     l.anchor = (unsigned)rand_below(r, l.count);
@@ -261,12 +272,15 @@ static uint64_t run_chaos(const struct sim_options *options)
     s->sites->aims = sim_percent(s, 60);
     s->calm = faultless || sim_percent(s, 30); /* only the links between data centres fail */
     s->mergeable = sim_percent(s, 25);
-    s->amnesia = !s->calm && sim_percent(s, 20);
-    s->amnesiacs = (uint32_t)s->amnesia << s->sites->site[rand_below(&s->rand, layout.count)].first;
+    unsigned forgetful = (unsigned)rand_below(&s->rand, layout.count);
+
+    s->amnesia = !s->calm && layout.founders[forgetful] >= SITE_REPLICAS && sim_percent(s, 20);
+    s->amnesiacs = (uint32_t)s->amnesia << s->sites->site[forgetful].first;
     s->backlog = sim_percent(s, 20) ? 2 : 0;
     if (!s->amnesia && sim_percent(s, 20))
         s->rule[0].w = 1;
     s->rule[0].blocking_repair = sim_percent(s, 20);
+    s->rule[1].blocking_repair = sim_percent(s, 20);
     sites_boot(s);
     site_start_clients(s, CHAOS_US);
     fault_start(s);

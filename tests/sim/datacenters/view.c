@@ -18,6 +18,7 @@ static void add_members(const struct sim *s, unsigned self, unsigned site,
                                                                                     : MEMBER_ALIVE,
                                                              .protocol = s->protocol,
                                                              .going = ring->going[i],
+                                                             .written_off = ring->written_off[i],
                                                              .site = v->remote_datacenters};
     }
 }
@@ -49,6 +50,7 @@ struct site_ring view_to_ring(const struct ring_view *v)
     for (unsigned i = 0; i < ring.count; i++) {
         ring.going[i] = v->members[i].going;
         ring.left[i] = v->members[i].state == MEMBER_LEFT;
+        ring.written_off[i] = v->members[i].written_off;
         ring.weight[i] = v->members[i].weight;
     }
     memcpy(ring.owner, v->owner, sizeof ring.owner);
