@@ -127,7 +127,7 @@ help:
 	@echo 'make lint          check formatting and include rules; run clang-tidy, flake8 and mypy'
 	@echo 'make sim           run the simulator over SEEDS=A-B (default $(SEEDS))'
 	@echo 'make crash         test the storage engine against STATES=N power cuts (default $(STATES))'
-	@echo 'make soak          inject random faults into real nodes for SECONDS=N (default 60); SEED=N repeats a run'
+	@echo 'make soak          inject random faults into one data centre, then two, each for SECONDS=N (default 60); SEED=N repeats it'
 	@echo 'make bench         run the benchmarks'
 	@echo 'make fuzz          run each fuzz target for FUZZ_SECONDS=N'
 	@echo 'make asan          build with ASan and UBSan; test-asan runs all tests so, test-asan-units the unit tests'

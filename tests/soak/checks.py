@@ -54,17 +54,22 @@ def check(nodes, load, report, other_keys):
 
 
 def check_replicas(nodes, report, keys):
-    """All primaries of a key have the same versions, soon after the last fault."""
+    """All primaries of a key, in all data centres, have the same versions soon after the last fault."""
     def different():
-        answers = zip(keys, ask(nodes, nodes.numbers()[0], [("CW.EXPLAIN", key) for key in keys], EXPLAINED))
-        return [(key, answer) for key, answer in answers if isinstance(answer, Error) or not are_equal(answer)]
+        commands = [("CW.EXPLAIN", key) for key in keys]
+        sides = [ask(nodes, ring[0], commands, EXPLAINED) for ring in nodes.rings().values()]
+        return [(key, answers) for key, *answers in zip(keys, *sides) if not are_equal(answers)]
 
-    for key, answer in wait(different):
-        report.violation("replicas differ", key, [str(answer)] if isinstance(answer, Error) else replicas(answer))
+    for key, answers in wait(different):
+        report.violation("replicas differ", key, [
+            line for answer in answers for line in ([str(answer)] if isinstance(answer, Error) else replicas(answer))])
 
 
-def are_equal(explained):
-    primaries = [node for node in explained[b"preference"] if node[b"role"] == b"primary"]
+def are_equal(answers):
+    """Judge what CW.EXPLAIN says about one key in each data centre."""
+    if any(isinstance(answer, Error) for answer in answers):
+        return False
+    primaries = [node for answer in answers for node in answer[b"preference"] if node[b"role"] == b"primary"]
     versions = [node.get(b"version") or {} for node in primaries]
     # One may have purged a delete that another still has.
     digests = {version.get(b"digest") if version.get(b"siblings") else None for version in versions}

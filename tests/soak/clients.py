@@ -20,6 +20,7 @@ MOST_WRITES = 30  # to a key: in the end there are some of all ages
 MOST_DOUBTS = 2  # a history with more of them allows nearly all
 LIVES_S = (0.05, 0.5, 2, 5)
 EXPIRY_S = 3  # by PEXPIRE
+READ_AFTER_SHARE = 0.2
 TRACE_LINES = 8
 
 
@@ -67,7 +68,7 @@ class Client(threading.Thread):
     def run(self):
         while not self.load.stopping.is_set():
             try:
-                self.node = self.random.choice(self.load.nodes.numbers())
+                self.node = self.random.choice(self.reachable())
                 with self.load.nodes.connect(self.node, self.random.choice(TIMEOUTS_S)) as self.connection:
                     self.converse()
             except Error as error:
@@ -80,6 +81,9 @@ class Client(threading.Thread):
                 self.report.violation("strange answer", repr(error), traceback.format_exc().splitlines()[-TRACE_LINES:])
                 time.sleep(AFTER_ERROR_S)
 
+    def reachable(self):
+        return self.load.nodes.numbers()
+
     def converse(self):
         for _ in range(self.random.randrange(1, COMMANDS_PER_CONNECTION)):
             if self.load.stopping.is_set():
@@ -91,17 +95,23 @@ class Client(threading.Thread):
 
 
 class Writer(Client):
-    """SET, MSET, DEL and PEXPIRE of keys that nobody else writes; GET of everybody's."""
+    """SET, MSET, DEL and PEXPIRE of keys that nobody else writes; GET of everybody's. It stays in one data centre, where
+    its keys have all guarantees of a cluster without others."""
 
     def __init__(self, *args):
         super().__init__(*args)
+        datacenters = list(self.load.nodes.rings())
+        self.datacenter = datacenters[self.number % len(datacenters)]
         self.names = 0
         self.mine = []
         for _ in range(KEYS_OF_A_WRITER):
             self.add_key()
 
+    def reachable(self):
+        return self.load.nodes.rings()[self.datacenter]
+
     def add_key(self):
-        history = History(f"plain:{self.number}:{self.names}", self.load.exact)
+        history = History(f"plain:{self.number}:{self.names}", self.load.exact, self.datacenter)
         self.names += 1
         self.mine.append(history)
         self.load.histories.append(history)
@@ -129,7 +139,8 @@ class Writer(Client):
         newest, since = history.newest, time.time()
         value = self.connection("GET", history.key)
         until = time.time()
-        if self.load.exact and not history.allows(value, since, until, newest):
+        exact = self.load.exact and history.datacenter == self.datacenter
+        if not (history.allows(value, since, until, newest) if exact else history.allows_remote(value)):
             self.violation("wrong read", history, f"GET answered {value and value[:40]!r}", since, until)
 
     def violation(self, kind, history, what, since, until):
@@ -239,7 +250,8 @@ class Gatherer(Client):
 
 
 class Heir(Client):
-    """Writes keys with the context of its own last answer, so that each version takes the place of the one before."""
+    """Writes keys with the context of its own last answer, so that each version takes the place of the one before.
+    A read AFTER that context must see the version, also in another data centre."""
 
     def __init__(self, *args):
         super().__init__(*args)
@@ -255,6 +267,8 @@ class Heir(Client):
 
     def step(self):
         lineage = self.lineage()
+        if lineage.context and self.random.random() < READ_AFTER_SHARE:
+            self.read_after(lineage)
         context = ("CTX", lineage.context) if lineage.context else ()
         value, command = None, ("CW.DEL", lineage.key)
         if not context or self.random.random() < 0.75:
@@ -270,6 +284,13 @@ class Heir(Client):
             raise
         lineage.acknowledge(answer[b"context"])
         self.report.count("inherit")
+
+    def read_after(self, lineage):
+        values = self.connection("CW.GET", lineage.key, "AFTER", lineage.context)[b"values"]
+        self.report.count("read after")
+        if not lineage.allows(values):
+            self.report.violation("wrong read", f"{lineage.key}: CW.GET AFTER answered {values} at node {self.node}",
+                                  lineage.story())
 
     def next_value(self, lineage):
         """The set that is there, often without one of its elements, and a new element."""

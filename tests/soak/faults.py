@@ -3,6 +3,7 @@
 The seed decides what is tried in which order; what it meets depends on the machine. At most two nodes are away at a
 time, unless all are killed at once. A disk is lost only when everybody has everything: no more than one copy is ever taken from the cluster.
 A plan replaces nodes only then, too. The other faults go on while the data moves.
+Cuts between data centres have their own schedule (datacenters.py), so all of this also happens during them.
 """
 import contextlib
 import functools
@@ -25,7 +26,8 @@ WEIGHTS = (50, 80, 100, 150, 300)
 
 
 class Faults:
-    def __init__(self, nodes, report, seed, changes):
+    def __init__(self, nodes, report, seed, changes, wan):
+        self.wan = wan  # None with one data centre
         self.nodes = nodes
         self.report = report
         self.random = random.Random(seed)
@@ -37,10 +39,12 @@ class Faults:
         # What may happen, and how often.
         self.kinds = {self.kill_worker: 4, self.kill_daemon: 2, self.kill_node: 3, self.pause_node: 3,
                       self.pause_worker: 2, self.cut_off: 5 if nodes.net else 0, self.change_ring: 3 if changes else 0,
-                      self.kill_supervisor: 1, self.kill_all: 2}
+                      self.kill_supervisor: 1, self.kill_all: 2, self.kill_datacenter: 2 if wan else 0}
 
     def run(self, seconds):
         end = time.monotonic() + seconds
+        if self.wan:
+            self.wan.start()
         while time.monotonic() < end:
             self.bring_back(time.monotonic())
             if self.filling and self.filling not in self.away and self.nodes.is_calm():
@@ -48,14 +52,23 @@ class Faults:
                 self.filling = None
                 self.next_wipe = time.monotonic() + NEXT_WIPE_S
             self.drop_exited()
+            if self.wan:
+                self.wan.step(self.end_faults)
             self.strike()
             time.sleep(self.random.choice(BETWEEN_S))
         self.bring_back()
+        if self.wan:
+            self.wan.heal(self.end_faults)
         end = time.monotonic() + SWAP_WAIT_S
         while self.drop_exited() and time.monotonic() < end:
             time.sleep(0.5)
         if self.replaced:
             self.report.violation("no progress", f"the replaced nodes {self.replaced} do not exit")
+
+    def end_faults(self):
+        """Bring back all nodes, and return those that stay in the ring."""
+        self.bring_back()
+        return [k for k in self.nodes.numbers() if k not in self.replaced]
 
     def drop_exited(self):
         """Forget the replaced nodes that have exited, and return the others."""
@@ -72,7 +85,7 @@ class Faults:
         settled = not self.filling and not self.replaced
         if settled and self.nodes.spare() > 0 and time.monotonic() > self.next_swap and self.next_swap < self.next_wipe:
             if not self.away and self.nodes.is_calm():
-                self.swap()
+                self.swap(k)
             elif time.monotonic() > self.next_swap + WIPE_WAIT_S:
                 self.report.say("no node is replaced now: the replicas are not in sync")
                 self.next_swap = time.monotonic() + NEXT_SWAP_S
@@ -91,7 +104,8 @@ class Faults:
             return
         if self.replaced and kind == self.change_ring:
             return  # a plan writes off the replaced nodes that are down at that moment
-        if not self.filling or kind not in (self.kill_node, self.kill_supervisor, self.kill_all, self.cut_off):
+        if not self.filling or kind not in (self.kill_node, self.kill_supervisor, self.kill_all, self.kill_datacenter,
+                                            self.cut_off):
             with self.unless_exited(k):
                 kind(k)
 
@@ -145,14 +159,19 @@ class Faults:
         self.send_away(k, self.random.choice((1, 4)), f"kill the supervisor of node {k}", restart)
 
     def kill_all(self, _):
+        self.kill_together(self.nodes.numbers(), "all others")
+
+    def kill_datacenter(self, k):
+        self.kill_together(self.nodes.ring_of(k), "its data centre")
+
+    def kill_together(self, numbers, others):
         """All processes get the signal before any node can react. The nodes return at different times."""
         self.bring_back()
-        numbers = self.nodes.numbers()
         for pid in [pid for k in numbers for pid in (self.nodes.supervisor(k), *self.nodes.children(k).values())]:
             signal_if_there(pid, signal.SIGKILL)
         for k in numbers:
             self.nodes.kill_rest(k)
-            self.send_away(k, self.random.choice((0, 0, 1, 4)), f"kill node {k} with all others",
+            self.send_away(k, self.random.choice((0, 0, 1, 4)), f"kill node {k} with {others}",
                            functools.partial(self.nodes.start, k))
 
     def pause_node(self, k):
@@ -178,12 +197,12 @@ class Faults:
         self.send_away(k, self.random.choice((0, 3, 8)), f"lose the disk of node {k}", lambda: self.nodes.start(k))
         self.filling = k
 
-    def swap(self):
-        """One plan replaces up to all nodes, by `replace` or by `join` and `leave`."""
-        members = self.nodes.numbers()
+    def swap(self, k):
+        """One plan replaces up to all nodes of k's data centre, by `replace` or by `join` and `leave`."""
+        members = self.nodes.ring_of(k)
         count = min(self.random.choice((len(members), self.random.randint(1, len(members)))), self.nodes.spare())
         old, leaves = self.random.sample(members, count), self.random.random() < 0.3
-        new = [self.nodes.add() for _ in old]
+        new = [self.nodes.add(k) for _ in old]
         at = self.random.choice(members + new)
 
         def administer(*words):
@@ -197,12 +216,12 @@ class Faults:
                 administer(change[0], *(f"node{k}" for k in change[1:]))
         administer("commit", administer("plan")["plan"])
         self.report.say(f"replace nodes {old} by {new} at node {at}" + (", which leave" if leaves else ""))
-        self.nodes.members = members + new
+        self.nodes.members = self.nodes.members + new
         self.replaced = old
 
     def change_ring(self, k):
         """Somebody gives a node another weight, whatever else is under way: partitions move."""
-        name, weight = f"node{self.random.choice(self.nodes.numbers())}", self.random.choice(WEIGHTS)
+        name, weight = f"node{self.random.choice(self.nodes.ring_of(k))}", self.random.choice(WEIGHTS)
         try:
             self.nodes.administer(k, "clear")
             self.nodes.administer(k, "weight", name, weight)

@@ -69,8 +69,9 @@ class History:
     below it.
     """
 
-    def __init__(self, key, exact):
+    def __init__(self, key, exact, datacenter=""):
         self.key = key
+        self.datacenter = datacenter  # the writer's
         self.exact = exact
         nothing = Write(0, "at first", None, None, "-", 0)
         nothing.answered = 0
@@ -120,6 +121,10 @@ class History:
             return True
         below = self.writes[self.floor:newest]
         return any(w.may_show(None, since, until) for w in top) and any(w.may_show(value, since, until) for w in below)
+
+    def allows_remote(self, value):
+        """May a read in another data centre answer this value? It may lag by any time, but it invents nothing."""
+        return fingerprint(value) in {w.value for w in self.writes}
 
     def allows_siblings(self, values, since, until):
         """May CW.GET list these values? It omits an expired value, but lists the older siblings that this one hides."""

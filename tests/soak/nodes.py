@@ -12,6 +12,7 @@ from lib import BUILD, CRASH, PATIENCE_S, Cluster, Error, Redis, alive
 PASSWORD = "soak-password"
 SECRET = "soak-between-nodes"
 INFO_S = 3
+ROUND_TRIP = "80ms"  # between data centres
 SPARE = 30  # new nodes that one run can add
 # Beside what the user says. Repair looks for differences often: a run is short.
 OPTIONS = (f"requirepass={PASSWORD}", f"secret={SECRET}", "repair_interval=5s")
@@ -20,14 +21,20 @@ PUT_DOWN = re.compile(r"\(pid (\d+)\) (?:does not answer|was not ready in time)"
 
 
 class Nodes(Cluster):
-    def __init__(self, nodes, workers, options, cut):
+    def __init__(self, nodes, workers, options, cut, datacenters):
+        """`nodes` counts those of one data centre. A single data centre has no name."""
+        self.ring_size = nodes
+        nodes *= datacenters
+        self.datacenter_of = {k: f"dc{(k - 1) // self.ring_size + 1}" if datacenters > 1 else ""
+                              for k in range(1, nodes + 1)}
         self.net = lib_net.Net(nodes + SPARE) if cut else None
         self.members = list(range(1, nodes + 1))  # replaced nodes stay here until they have exited
-        super().__init__(nodes, workers, options, spare=SPARE)
+        super().__init__(nodes, workers, options, spare=SPARE, datacenters=datacenters if datacenters > 1 else 0,
+                         delay=ROUND_TRIP)
 
     def up(self, nodes, workers, options=()):
         self.workers = workers
-        words = ["up", "--no-start", "-n", nodes, "-w", workers, "-b", self.base]
+        words = ["up", "--no-start", "-n", nodes, "-w", workers, "-b", self.base, *self.wan]
         for option in (*OPTIONS, *(self.addresses(nodes) if self.net else ()), *options):
             words += ["-o", option]
         self.run(*words)
@@ -53,6 +60,15 @@ class Nodes(Cluster):
     def numbers(self):
         return self.members
 
+    def rings(self):
+        """The members of each data centre, by its name."""
+        members = self.members
+        return {name: [k for k in members if self.datacenter_of[k] == name]
+                for name in sorted({self.datacenter_of[k] for k in members})}
+
+    def ring_of(self, k):
+        return self.rings()[self.datacenter_of[k]]
+
     def all_numbers(self):
         """Also those of the nodes that have been replaced."""
         return range(1, self.added + 1)
@@ -60,12 +76,13 @@ class Nodes(Cluster):
     def spare(self):
         return self.count + SPARE - self.added
 
-    def add(self):
-        """Start a new node outside the ring, and return its number."""
+    def add(self, beside):
+        """Start a new node outside the ring, in the data centre of another. Return its number."""
+        name = self.datacenter_of[self.added + 1] = self.datacenter_of[beside]
         host = lib_net.address if self.net else lambda _: "127.0.0.1"
-        seeds = ", ".join(f"{host(k)}:{self.port(k) + 10000}" for k in self.members)
+        seeds = ", ".join(f"{host(k)}:{self.port(k) + 10000}" for k in self.ring_of(beside))
         with self.place(self.added + 1):
-            self.run("add", "-o", f"seeds={seeds}")
+            self.run("add", "-o", f"seeds={seeds}", *(("--datacenter", name) if name else ()))
         return self.added
 
     def has_exited(self, k):
@@ -91,11 +108,11 @@ class Nodes(Cluster):
             raise
         return connection
 
-    def info(self, k):
-        """INFO clockwise; nothing if the node does not answer."""
+    def info(self, k, section="clockwise"):
+        """A section of INFO; nothing if the node does not answer."""
         try:
             with self.connect(k, INFO_S) as connection:
-                return connection.info("clockwise")
+                return connection.info(section)
         except (OSError, Error):
             return {}
 
@@ -123,23 +140,24 @@ class Nodes(Cluster):
             return False
 
     def is_calm(self):
-        """Do all know that all are there, and does nobody owe anybody anything?"""
+        """Do all know that all are there, and does nobody owe anybody anything? Each data centre answers for itself."""
         if len(self.members) != self.count:
             return False
-        wanted = {"ring_ready": "1", "ring_members_alive": str(self.count), "hints_pending": "0"}
+        wanted = {"ring_ready": "1", "ring_members_alive": str(self.ring_size), "hints_pending": "0"}
         return all(wanted.items() <= self.info(k).items() for k in self.numbers()) and all(
             self.is_whole(k) and self.is_settled(k) for k in self.numbers()) and self.passes_wait()
 
     def passes_wait(self):
         """Does `clockwise wait` allow the loss of a node? It also waits for the members of the Raft groups."""
-        return self.run_tool("wait", "--timeout", INFO_S).returncode == 0
+        return all(self.run_tool("wait", "--timeout", INFO_S, at=ring[0]).returncode == 0
+                   for ring in self.rings().values())
 
     def create_shards(self, database, count):
         done = self.run_tool("database", "shard", database, count)
         assert done.returncode == 0, f"clockwise database shard: {done.stderr}"
 
-    def run_tool(self, *words):
-        k = self.members[0]
+    def run_tool(self, *words, at=None):
+        k = at or self.members[0]
         command = [os.path.join(BUILD, "clockwise"), "-p", str(self.port(k)), *map(str, words)]
         with self.place(k):
             return subprocess.run(command, capture_output=True, text=True, timeout=PATIENCE_S,

@@ -3,10 +3,12 @@
 import os
 import sys
 
-from lib import ROOT, case, equal, finish
+from lib import ROOT, Error, case, equal, finish
 
 sys.path.append(os.path.join(ROOT, "tests", "soak"))
 
+from checks import are_equal
+from datacenters import has_caught_up, has_served
 from histories import CLOCK_S, Gathering, History, Lineage
 
 LATER = 1000  # when all that can expire has expired
@@ -162,6 +164,39 @@ def no_acknowledged_element_of_a_gathering_is_missing():
     gathering.acknowledged = {b"1": "", b"2": ""}
     equal(gathering.missing([b"1 3", b"2"]), [])
     equal(gathering.missing([b"1 3"]), [b"2"])
+
+
+@case
+def another_data_centre_may_lag_but_invents_nothing():
+    made = history((b"a", None, None), (b"b", None, "doubt"), (b"c", None, None))
+    equal([made.allows_remote(value) for value in (None, b"a", b"b", b"c", b"d", b"")], [True] * 4 + [False] * 2)
+    equal(allowed(made, None, b"a", b"c"), [b"c"], "the writer's data centre:")
+
+
+@case
+def data_centres_that_each_agree_must_also_agree_with_each_other():
+    def side(digest, siblings=1):
+        version = {b"digest": digest, b"siblings": siblings}
+        return {b"preference": [{b"role": b"primary", b"answer": b"ok", b"version": version}] * 3}
+
+    equal(are_equal([side(b"1"), side(b"1")]), True)
+    equal(are_equal([side(b"1", 0), side(b"2", 0)]), True, "a tombstone that one side has purged:")
+    equal([are_equal([side(b"1"), other]) for other in (side(b"2"), side(b"1", 0), Error("BUSY"))], [False] * 3)
+
+
+@case
+def a_side_of_a_cut_serves_only_if_it_writes_reads_and_counts():
+    equal(has_served(["OK", b"7", 1], b"7"), True)
+    down = Error("CLUSTERDOWN")
+    equal([has_served(replies, b"7") for replies in ([down, b"7", 1], ["OK", None, 1], ["OK", b"7", down])], [False] * 3)
+
+
+@case
+def no_cut_and_no_backlog_remain_in_the_end():
+    good = "name=dc2,cut_off=0,lag_ms=0,backlog_objects=0,backlog_overflowed=0"
+    equal(has_caught_up(good), True)
+    bad = [good.replace(f"{field}=0", f"{field}=1") for field in ("cut_off", "backlog_objects", "backlog_overflowed")]
+    equal([has_caught_up(line) for line in (*bad, "")], [False] * 4)
 
 
 finish()
