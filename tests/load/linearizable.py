@@ -159,9 +159,9 @@ def running(system: Any) -> Iterator[Any]:
 
 def show(report: Report, row: str, value: float, unit: str, floor: float, aim: float | None, detail: str,
          errors: int = 0, case: str = "linearizable") -> None:
-    """A ratio must reach its floor, unless its aim is lower. Any other figure must stay within it. A failed request
-    misses the floor."""
-    rises = unit == "x" and (aim is None or aim >= floor)
+    """A ratio or a rate must reach its floor, unless its aim is lower. Any other figure must stay within it. A failed
+    request misses the floor."""
+    rises = unit in ("x", "/s") and (aim is None or aim >= floor)
 
     def meets(limit: float | None) -> bool:
         return errors == 0 and limit is not None and (value >= limit if rises else value <= limit)

@@ -244,13 +244,14 @@ class Etcd(System):
 class Clockwise(System):
     base = 21000
 
-    def __init__(self, name, nodes, workers, *options, cluster=False):
+    def __init__(self, name, nodes, workers, *options, cluster=False, up=()):
+        """`options` are configuration keys, and `up` has more words for scripts/cluster up."""
         super().__init__(name, ["--cluster"] if cluster else [])
         self.nodes = nodes
         Clockwise.base -= 1000
         while any(listens(Clockwise.base + 100 * k) for k in range(1, nodes + 2)):
             Clockwise.base -= 1000
-        words = ["up", "-b", Clockwise.base, "-n", nodes, "-w", workers]
+        words = ["up", "-b", Clockwise.base, "-n", nodes, "-w", workers, *up]
         for option in options:
             words += ["-o", option]
         code, text = self.script(*words)
