@@ -8,20 +8,9 @@ import subprocess
 import tempfile
 
 from lib import BUILD, PATIENT, ROOT, case, equal, finish, free_base
+from lib_page import PRELUDE, blocks, read_page, steps
 
 END = "--- end of command"
-# redis-cli formats its output as on a terminal, unless the page passes --raw.
-PRELUDE = 'exec 2>&1\nredis-cli() { command redis-cli --no-raw "$@"; }\n'
-
-
-def blocks(page, language):
-    return re.findall(rf"^```{language}\n(.*?)^```$", page, re.M | re.S)
-
-
-def steps(page):
-    """(command, expected output) for each line that starts with a prompt."""
-    return [step for block in blocks(page, "console")
-            for step in re.findall(r"^\$ (.*)\n((?:(?!\$ ).*\n)*)", block, re.M)]
 
 
 def normalized(output):
@@ -37,8 +26,7 @@ def normalized(output):
 
 def run_page(path, least_steps):
     base = free_base(3)
-    with open(os.path.join(ROOT, path)) as f:
-        page = re.sub(r"\b7([123])00\b", lambda port: str(base + 100 * int(port[1])), f.read())
+    page = re.sub(r"\b7([123])00\b", lambda port: str(base + 100 * int(port[1])), read_page(path))
     page = page.replace("$ scripts/cluster up", f"$ scripts/cluster up -b {base} -o {PATIENT}")
     expected = steps(page)
     assert len(expected) >= least_steps, f"{path} has only {len(expected)} commands"
