@@ -395,6 +395,14 @@ void call_status(struct pending *p, const struct coord_reply *answer, struct res
                            : "no replica can be reached, or this node has not joined a cluster: "
                              "run clockwise cluster status");
         return;
+    case ERR_NOTWHOLE:
+        if (p->write)
+            call_fail(p, out,
+                      "CLUSTERDOWN every reachable replica of the key is out of sync and is being "
+                      "repaired, nothing was written");
+        else
+            call_fail(p, out, "ERR %s", err_text(answer->status));
+        return;
     case ERR_NOTSERVING: {
         const struct ring_view *v = p->conn->clients->engine->view;
 

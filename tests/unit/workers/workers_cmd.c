@@ -297,6 +297,9 @@ static void errors_of_the_engine_have_words(void **state)
     EXPECT("GET k", "-CLUSTERDOWN no replica can be reached, or this node has not joined a "
                     "cluster: run clockwise cluster status\r\n");
     EXPECT("SET k v", "-CLUSTERDOWN no replica of the key can be reached, nothing was written\r\n");
+    fake->status = -ERR_NOTWHOLE;
+    EXPECT("SET k v", "-CLUSTERDOWN every reachable replica of the key is out of sync and is being "
+                      "repaired, nothing was written\r\n");
 }
 
 static void a_reply_speaks_the_protocol_of_its_command(void **state)
