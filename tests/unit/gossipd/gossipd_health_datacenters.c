@@ -61,7 +61,7 @@ static int three_datacenters(void **state)
                             .remote_count = NODES - EACH,
                             .remote_datacenters = SITES - 1,
                             .groups = {.founding = 1, .databases = DB + 1}};
-    for (uint8_t site = 0; site < SITES; site++) {
+    for (unsigned site = 0; site < SITES; site++) {
         struct ring_datacenter *d = &v->datacenters[site];
 
         *d = (struct ring_datacenter){.id = site + 1,
@@ -76,7 +76,7 @@ static int three_datacenters(void **state)
             v->owner[p] = v->next[p] = p % EACH;
         }
     }
-    for (uint8_t i = 0; i < NODES; i++) {
+    for (unsigned i = 0; i < NODES; i++) {
         v->members[i] = (struct member){.id = {{i + 1}}, .site = i / EACH, .workers = 1};
         snprintf(v->members[i].name, LIMIT_NAME, "node%u", i + 1);
         h.report[i] = h.group_report[i] = &reports[i];
@@ -109,7 +109,7 @@ static void assert_health(enum health_verdict verdict, bool safe, const char *wo
     FILE *out = fmemopen(text, sizeof text - 1, "w");
 
     datacenter_stats_read(&from, stats);
-    for (uint8_t site = 1; site < SITES; site++) {
+    for (unsigned site = 1; site < SITES; site++) {
         reports[0].datacenters[site].cut_off = stats[site].cut_off;
         reports[0].datacenters[site].suspends_tombstones = stats[site].suspends_tombstones;
     }
@@ -170,7 +170,7 @@ static void a_cut_is_degraded_and_suspends_tombstone_removal(void **state)
 static void a_database_whose_home_is_cut_off_is_unavailable_but_the_node_is_not(void **state)
 {
     (void)state;
-    for (uint8_t learner = 0; learner <= 1; learner++) {
+    for (unsigned learner = 0; learner <= 1; learner++) {
         place((struct ring_placement){.home = 1, .replicas_in = learner});
         cut(1);
         assert_health(HEALTH_DEGRADED, true,
@@ -249,7 +249,7 @@ static void a_datacenter_that_does_not_serve_says_why(void **state)
 
     (void)state;
     place((struct ring_placement){.home = 1});
-    for (uint8_t s = DATACENTER_WAITING; s <= DATACENTER_REMOVED; s++) {
+    for (unsigned s = DATACENTER_WAITING; s <= DATACENTER_REMOVED; s++) {
         h.view.datacenters[0].state = s;
         if (reasons[s] != NULL)
             assert_health(HEALTH_UNAVAILABLE, s >= DATACENTER_LEFT, reasons[s]);
@@ -296,7 +296,7 @@ static void a_report_is_translated_into_the_view_of_its_receiver(void **state)
 
     (void)state;
     theirs = h.view;
-    for (uint8_t site = 0; site < SITES; site++)
+    for (unsigned site = 0; site < SITES; site++)
         theirs.datacenters[site].id = (site + 1) % SITES + 1;
     struct slice entries = slice_of(bytes, datacenter_report_encode(&theirs, sent, bits, bytes));
 
