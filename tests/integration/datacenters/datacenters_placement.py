@@ -1,105 +1,14 @@
 #!/usr/bin/env python3
 """clockwise database place: databases move between data centres while they serve, and outlive their home."""
-import os
-import subprocess
-import threading
+from lib import PATIENCE_S, Error, case, equal, eventually, finish
+from lib_placement import KEYS, PlacedCluster, Writer
 
-from lib import BUILD, PATIENCE_S, Cluster, Error, NoAnswer, case, equal, eventually, finish
-
-cluster = Cluster(nodes=6, workers=1, datacenters=3, delay="20ms",
-                  options=["partitions=8", "databases=4", "request_timeout=4s"])
+cluster = PlacedCluster(nodes=6, workers=1, datacenters=3, delay="20ms",
+                        options=["partitions=8", "databases=4", "request_timeout=4s"])
+tool, place, refused, call, retry = cluster.tool, cluster.place, cluster.refused, cluster.call, cluster.retry
+layout, has_layout = cluster.layout, cluster.has_layout
 STRETCHED, COPIED, SHARDED = 1, 2, 3
 SHARDS = 4
-KEYS = [f"key:{i}" for i in range(16)]
-
-
-def tool(k, *words):
-    done = subprocess.run([os.path.join(BUILD, "clockwise"), "-p", str(cluster.port(k)), *map(str, words)],
-                          capture_output=True, text=True, timeout=2 * PATIENCE_S)
-    return done.returncode, done.stdout + done.stderr
-
-
-def place(k, database, home, survive, *options):
-    status, text = tool(k, "database", "place", database, "--home", home, "--survive", survive, *options)
-    equal(status, 0, text)
-    return text
-
-
-def refused(k, status, reason, *words):
-    got, text = tool(k, "database", "place", *words)
-    assert got == status and reason in text, (words, got, text)
-
-
-def call(k, database, *words):
-    with cluster.redis(k) as r:
-        r("SELECT", database)
-        return r(*words)
-
-
-def retry(k, database, *words):
-    def answer():
-        try:
-            return call(k, database, *words)
-        except Error as error:
-            raise NoAnswer(error) from error
-    return eventually(f"node {k} answers {words}", answer)
-
-
-def layout(database, shard=0):
-    """{data centre: its replicas' roles}, by the nodes' own words. The leader is "L", a voter "v", a learner "n"."""
-    found = {}
-    for name, nodes in cluster.datacenters().items():
-        for k in nodes:
-            with cluster.redis(k) as r:
-                line = r.info("groups").get(f"group{database + 16 * shard}")
-            if line is not None:
-                role = dict(field.split("=") for field in line.split(","))["role"]
-                found[name] = "".join(sorted(found.get(name, "") + {"leader": "L", "learner": "n"}.get(role, "v")))
-    return found
-
-
-def has_layout(database, want, shard=0):
-    def is_reached():
-        if (found := layout(database, shard)) != want:
-            raise NoAnswer(found)
-        return True
-    eventually(f"database {database} is at {want}", is_reached)
-
-
-class Writer(threading.Thread):
-    """Counts in all keys at once, which takes a transaction across shards."""
-
-    def __init__(self, k, database):
-        super().__init__(daemon=True)
-        self.redis, self.database = cluster.redis(k), database
-        self.redis("SELECT", database)
-        self.count = int(self.redis("GET", KEYS[0]) or 0)
-        self.errors, self.running = [], True
-        self.start()
-        self.advances()
-
-    def run(self):
-        script = "for _, key in ipairs(KEYS) do redis.call('INCR', key) end return redis.call('GET', KEYS[1])"
-        while self.running:
-            try:
-                self.count += 1
-                equal(int(self.redis("EVAL", script, len(KEYS), *KEYS)), self.count)
-            except (AssertionError, Error, OSError) as error:
-                self.errors.append(error)
-                return
-
-    def advances(self):
-        goal = self.count + 3
-        eventually(f"database {self.database} takes writes", lambda: self.count >= goal or self.errors)
-        equal(self.errors, [])
-
-    def stop(self):
-        self.advances()
-        self.running = False
-        self.join()
-        equal(self.errors, [])
-        equal(self.redis("MGET", *KEYS), [b"%d" % self.count] * len(KEYS))
-        self.redis.close()
 
 
 @case
@@ -128,7 +37,7 @@ def bad_input_is_refused_with_the_reason():
 @case
 def databases_move_under_writes():
     equal(tool(5, "database", "shard", SHARDED, SHARDS)[0], 0)
-    writers = [Writer(k, database) for k, database in ((1, STRETCHED), (3, COPIED), (6, SHARDED))]
+    writers = [Writer(cluster, k, database) for k, database in ((1, STRETCHED), (3, COPIED), (6, SHARDED))]
     place(5, "all", "dc2", "zone", "--replicas-in", "dc1,dc3")
     has_layout(COPIED, {"dc1": "n", "dc2": "Lv", "dc3": "n"})
     has_layout(SHARDED, {"dc1": "n", "dc2": "Lv", "dc3": "n"}, shard=SHARDS - 1)
@@ -154,7 +63,7 @@ def wait_counts_the_replicas_of_all_data_centres():
 @case
 def a_cut_moves_only_the_leadership_and_that_returns():
     before = layout(STRETCHED)
-    abroad, at_home = Writer(3, STRETCHED), Writer(1, COPIED)
+    abroad, at_home = Writer(cluster, 3, STRETCHED), Writer(cluster, 1, COPIED)
     cluster.cut("dc1")
     abroad.advances()
     at_home.advances()
@@ -178,7 +87,7 @@ def the_loss_of_the_home_loses_no_write_of_a_stretched_database():
         r("SELECT", COPIED)
         r("SET", "copied", "yes")
         equal(r("WAIT", 2, 1000 * PATIENCE_S), 2)
-    writers = [Writer(3, STRETCHED), Writer(5, SHARDED)]
+    writers = [Writer(cluster, 3, STRETCHED), Writer(cluster, 5, SHARDED)]
     cluster.destroy_datacenter("dc1")
     for writer in writers:
         writer.advances()
