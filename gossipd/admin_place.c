@@ -1,7 +1,7 @@
 /* Answers `clockwise database place`: see admin_place.h. */
 #include "gossipd/admin_place.h"
 
-#include "base/err.h"
+#include "base/check.h"
 #include "base/log.h"
 #include "core/linearizable/group/group_name.h"
 #include "core/member/member_datacenter.h"
@@ -202,6 +202,7 @@ static void print_site(const struct ring_view *v, const struct wish *w,
 static void describe(const struct ring_view *v, const struct wish *w,
                      const struct group_layout *layout, FILE *out)
 {
+    ASSERT(layout->home < LIMIT_DATACENTERS);
     const char *home = v->datacenters[layout->home].name;
     char list[GROUP_LIST_TEXT];
 
@@ -229,7 +230,7 @@ static void describe(const struct ring_view *v, const struct wish *w,
 bool admin_place_check(struct gossipd *g, struct admin_request *r, FILE *out)
 {
     const struct health *h = admin_health_assess(g, &r->poll);
-    struct group_layout layout;
+    struct group_layout layout = {0};
     struct wish w;
 
     if (!check(g, h, &r->words, &w, &layout, out))
@@ -242,7 +243,7 @@ bool admin_place_run(struct gossipd *g, struct admin_request *r, FILE *out)
 {
     const struct health *h = admin_health_assess(g, &r->poll);
     char list[GROUP_LIST_TEXT];
-    struct group_layout layout;
+    struct group_layout layout = {0};
     struct wish w;
 
     if (!check(g, h, &r->words, &w, &layout, out))
