@@ -81,7 +81,7 @@ cluster = Cluster(nodes=1, workers=1, options=["n=1", "r=1", "w=1"])
 def every_argument_of_our_own_commands_is_told():
     with Redis(cluster.port(1)) as r:
         ours = documented(r)
-    equal([one["name"] for one in ours["cw.get"]], ["key", "replicas", "primaries", "milliseconds"])
+    equal([one["name"] for one in ours["cw.get"]], ["key", "replicas", "primaries", "milliseconds", "context"])
     equal([one["token"] for one in ours["cw.put"] if "token" in one], ["CTX", "W", "PW", "DW", "TIMEOUT", "ID"])
     equal({one["token"] for one in ours["cw.cluster"][0]["arguments"]},
           {"JOIN", "LEAVE", "REPLACE", "FORCE-REMOVE", "FORCE-RECOVER", "WEIGHT", "PLAN", "COMMIT", "CLEAR",
