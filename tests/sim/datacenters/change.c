@@ -123,6 +123,8 @@ static bool is_possible(const struct sim *s, unsigned n, enum change_kind kind, 
     const struct site *site = site_of(s, n);
     const struct site_ring *ring = site_own_ring(s, n);
 
+    if (s->wrong_clocks) /* the model does not restart a change's times when a clock is set */
+        return false;
     if (!s->node[n].up || node_frozen(s, n) || site->destroyed || site_is_gone(site->state) ||
         !change_is_settled(s, s->node[n].site) || ring->left[n - site->first] ||
         member >= ring->count || ring->left[member])

@@ -103,7 +103,7 @@ static void check_read(struct sim *s, const struct request *r, struct slice obje
         sim_fail(s, "%s: %s at node %u (request %u) misses write %u", key->name,
                  r->context.len > 0 ? "a read with AFTER" : "a strict read", r->node, r->token,
                  key->event[missed].write);
-    if (!key->strict || s->mergeable || site_is_gone(site_of(s, r->node)->state))
+    if (!key->strict || s->mergeable || s->wrong_clocks || site_is_gone(site_of(s, r->node)->state))
         return;
     oracle_seen(s, r->key, object, &seen, &siblings, &covered);
     for (unsigned e = 0; e < key->event_count; e++)
@@ -304,6 +304,8 @@ void site_check_watermark(struct sim *s, unsigned node, unsigned p, uint64_t bef
     uint64_t since_us = synced_ms > WALL_START_MS ? MS(synced_ms - WALL_START_MS) : 0;
 
     sim_trace(s, "watermark", node, p, horizon_ms);
+    if (s->wrong_clocks) /* the checks below convert wall times to true ones */
+        return;
     for (uint8_t i = 0; i < n->index.walk[p].primaries; i++)
         check_keeper(s, node, p, node_at(s, node, n->index.walk[p].member[i]), since_us);
     for (uint8_t site = 1; site < datacenter_count(&n->view); site++) {

@@ -213,7 +213,8 @@ uint64_t sites_finish(struct sim *s)
     s->reference = sites->site[sites->anchor].first;
     check_wait_until_none(s, find_hint, SETTLE_US);
     check_wait_until_none(s, check_sites_differ, SETTLE_US);
-    check_wait_until_none(s, check_leftover, SETTLE_US);
+    if (!s->wrong_clocks) /* a tombstone from a clock that was ahead stays until its time */
+        check_wait_until_none(s, check_leftover, SETTLE_US);
     check_wait_until_none(s, check_sites_differ, SETTLE_US);
     client_check_wait(s);
     read_everywhere(s);
@@ -281,6 +282,7 @@ static uint64_t run_chaos(const struct sim_options *options)
         s->rule[0].w = 1;
     s->rule[0].blocking_repair = sim_percent(s, 20);
     s->rule[1].blocking_repair = sim_percent(s, 20);
+    s->wrong_clocks = !s->calm && rand_below(&r, 100) < 12;
     sites_boot(s);
     site_start_clients(s, CHAOS_US);
     fault_start(s);
