@@ -171,6 +171,18 @@ static int drop_vnode(struct worker *w, const struct repair_DROP_VNODE *m)
     return rc;
 }
 
+/* A horizon survives a power cut, and a write in a journal that is not synced does not. After a cut between data centres,
+ * such writes are older than the next horizon, which would then declare them dead on all replicas. */
+static bool may_lose_late_writes(const struct worker *w, uint32_t partition)
+{
+    struct store_vnode_state s;
+
+    return w->conf.storage.durability != CONF_DURABILITY_ALWAYS &&
+           w->view.datacenters[0].state != DATACENTER_ACTIVE_ALONE &&
+           store_vnode_state(w->store, partition, &s) == 0 && s.dirty_since_ms != 0 &&
+           s.dirty_since_ms <= s.late_ms;
+}
+
 static int change_vnode(struct worker *w, const struct repair *m, uint64_t *request)
 {
     struct position pos;
@@ -182,6 +194,8 @@ static int change_vnode(struct worker *w, const struct repair *m, uint64_t *requ
                                   m->u.SET_WHOLE.surplus != 0 ? STANDING_MISSING : STANDING_WHOLE);
     case REPAIR_SET_HORIZON:
         *request = m->u.SET_HORIZON.request;
+        if (m->u.SET_HORIZON.horizon != 0 && may_lose_late_writes(w, m->u.SET_HORIZON.partition))
+            return -ERR_AGAIN;
         return store_set_horizon(w->store, m->u.SET_HORIZON.partition, m->u.SET_HORIZON.vnode,
                                  m->u.SET_HORIZON.horizon, m->u.SET_HORIZON.late);
     case REPAIR_VERIFY_BAD:

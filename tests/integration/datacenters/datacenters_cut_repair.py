@@ -11,7 +11,7 @@ HINT_AGE_S = 1
 EAST, WEST = [1, 2, 3], [4, 5, 6]
 cluster = Cluster(nodes=6, workers=1, spare=1, datacenters=2, delay="80ms", options=(
     "cluster.partitions=8", f"limits.hint_age={HINT_AGE_S}s", "limits.repair_interval=500ms", "limits.surplus_after=1s",
-    "storage.flush_age=200ms"))
+    "storage.flush_age=200ms", "storage.durability=everysec"))
 model = Model(cluster)
 
 
@@ -23,6 +23,7 @@ def outlast_the_hints(*nodes):
 
 
 def converges():
+    model.await_stored(EAST + WEST, 6)  # tombstones are counted only when they are flushed
     eventually("no tombstone is left", lambda: all(counter(cluster, k, "store_tombstones") == 0 for k in EAST + WEST))
     model.await_stored(EAST, 3)
     model.await_stored(WEST, 3)
