@@ -212,12 +212,13 @@ static bool record(struct shard_locks *locks, struct shard_owner *owner, const s
 static int ask(struct group_batch *b, const struct wish *w)
 {
     struct shard_locks *locks = b->lead->locks;
-    bool passive = b->owner == NULL && (!b->in_request || b->consumed);
-    struct group_session *session = b->owner == NULL && !passive ? b->answers->session : NULL;
-    struct shard_owner *owner = session != NULL ? session->claimant : b->owner;
+    struct shard_owner *txn = b->owner;
+    bool passive = txn == NULL && (!b->in_request || b->consumed);
+    struct group_session *session = txn == NULL && !passive ? b->answers->session : NULL;
+    struct shard_owner *owner = session != NULL ? session->claimant : txn;
     struct verdict v;
 
-    if (b->owner != NULL && is_granted(locks, owner, w))
+    if (txn != NULL && is_granted(locks, txn, w))
         return 0;
     do {
         v = (struct verdict){.asker = owner, .passive = passive};
@@ -231,7 +232,7 @@ static int ask(struct group_batch *b, const struct wish *w)
     if (v.in_doubt)
         return -ERR_UNAVAILABLE;
     if (!v.waits)
-        return b->owner == NULL || record(locks, owner, w, true) ? 0 : -ERR_NOMEM;
+        return txn == NULL || record(locks, txn, w, true) ? 0 : -ERR_NOMEM;
     if (session != NULL && owner == NULL) {
         owner = shard_locks_add(b->replica, (struct shard_id){session->stream, 0}, OWNER_SESSION,
                                 b->time_ms);
@@ -240,6 +241,7 @@ static int ask(struct group_batch *b, const struct wish *w)
         owner->session = session;
         b->set->host.event(b->set->host.context, b->replica->group, GROUP_EVENT_LOCKED);
     }
+    ASSERT(passive || owner != NULL);
     return passive || record(locks, owner, w, false) ? -ERR_LOCKED : -ERR_NOMEM;
 }
 
