@@ -289,6 +289,7 @@ bool shard_route_take_back(struct group_set *s, uint32_t pipeline, uint32_t shar
         p->taken_back = &p->queue;
     for (uint32_t i = 0; rerouted && shard == p->shard && i < p->returned; i++)
         p->taken_back = &(*p->taken_back)->next;
+    ASSERT(p->taken_back != NULL); /* the first that comes back is rerouted */
     if (q != NULL) {
         if (p->queue == NULL) {
             p->next = all->first_with_queue;
