@@ -864,6 +864,9 @@ void repair_view(struct sim *s, unsigned node)
 
 bool repair_hint_expired(const struct sim *s, unsigned node, unsigned target, unsigned key)
 {
+    if (target >= SIM_NODES &&
+        datacenter_find(&s->node[node].view, site_id(target - SIM_NODES)) == DATACENTER_NONE)
+        return true;
     return s->repair &&
            node_wall_ms(s, node) > s->node[node].disk.hint_ms[key][target] + s->hint_age_ms;
 }

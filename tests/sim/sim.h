@@ -594,7 +594,7 @@ int repair_standing(const struct worker *w, uint32_t partition, uint64_t *horizo
 bool repair_serves(const struct sim *s, unsigned node, unsigned key, bool write, uint64_t since);
 /* The node has another view. */
 void repair_view(struct sim *s, unsigned node);
-/* Is the hint older than hints may be? */
+/* Is the hint older than hints may be, or for a data centre that is gone? */
 bool repair_hint_expired(const struct sim *s, unsigned node, unsigned target, unsigned key);
 /* A connection between two antientropyds breaks. */
 void repair_reset(struct sim *s, unsigned a, unsigned b);

@@ -82,6 +82,8 @@ void site_check_request(struct sim *s, struct request *r)
                       r->w <= site->founders && r->pw <= site->founders;
     r->must_succeed &=
         r->node < site->first + site->founders; /* a new node may have no links yet */
+    /* A node that has just left a ring fences writes, and a quorum of all nodes may still need it. */
+    r->must_succeed &= site->founders >= SITE_REPLICAS || s->node[r->node].view.epoch == 1;
     FOR_SITE (s, s->node[r->node].site, n)
         r->must_succeed &=
             site_own_ring(s, n)->epoch == 0 || datacenter_serves(&s->node[n].view.datacenters[0]);
