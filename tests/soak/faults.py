@@ -47,7 +47,7 @@ class Faults:
             self.wan.start()
         while time.monotonic() < end:
             self.bring_back(time.monotonic())
-            if self.filling and self.filling not in self.away and self.nodes.is_calm():
+            if self.filling and self.filling not in self.away and self.nodes.is_calm_around(self.filling):
                 self.report.say(f"node {self.filling} has everything again")
                 self.filling = None
                 self.next_wipe = time.monotonic() + NEXT_WIPE_S
@@ -84,14 +84,14 @@ class Faults:
         k = self.random.choice(self.nodes.numbers())
         settled = not self.filling and not self.replaced
         if settled and self.nodes.spare() > 0 and time.monotonic() > self.next_swap and self.next_swap < self.next_wipe:
-            if not self.away and self.nodes.is_calm():
+            if not self.away and self.nodes.is_calm_around(k):
                 self.swap(k)
             elif time.monotonic() > self.next_swap + WIPE_WAIT_S:
                 self.report.say("no node is replaced now: the replicas are not in sync")
                 self.next_swap = time.monotonic() + NEXT_SWAP_S
             return
         if settled and time.monotonic() > self.next_wipe:
-            if not self.away and self.nodes.is_calm():
+            if not self.away and self.nodes.is_calm_around(k):
                 self.wipe(k)
             elif time.monotonic() > self.next_wipe + WIPE_WAIT_S:
                 self.report.say("no disk is lost now: the replicas are not in sync")

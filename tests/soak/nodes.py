@@ -140,17 +140,18 @@ class Nodes(Cluster):
             return False
 
     def is_calm(self):
-        """Do all know that all are there, and does nobody owe anybody anything? Each data centre answers for itself."""
-        if len(self.members) != self.count:
-            return False
-        wanted = {"ring_ready": "1", "ring_members_alive": str(self.ring_size), "hints_pending": "0"}
-        return all(wanted.items() <= self.info(k).items() for k in self.numbers()) and all(
-            self.is_whole(k) and self.is_settled(k) for k in self.numbers()) and self.passes_wait()
+        return all(self.is_calm_around(ring[0]) for ring in self.rings().values())
 
-    def passes_wait(self):
+    def is_calm_around(self, k):
+        """Do all in k's data centre know that all are there, and does nobody owe anybody anything?"""
+        ring = self.ring_of(k)
+        wanted = {"ring_ready": "1", "ring_members_alive": str(self.ring_size), "hints_pending": "0"}
+        return (len(ring) == self.ring_size and all(wanted.items() <= self.info(member).items() for member in ring) and
+                all(self.is_whole(member) and self.is_settled(member) for member in ring) and self.passes_wait(ring[0]))
+
+    def passes_wait(self, k):
         """Does `clockwise wait` allow the loss of a node? It also waits for the members of the Raft groups."""
-        return all(self.run_tool("wait", "--timeout", INFO_S, at=ring[0]).returncode == 0
-                   for ring in self.rings().values())
+        return self.run_tool("wait", "--timeout", INFO_S, at=k).returncode == 0
 
     def create_shards(self, database, count):
         done = self.run_tool("database", "shard", database, count)
