@@ -197,6 +197,18 @@ static void commit(struct sim *s, const struct event *e)
         sim_after(s, sim_range(s, 0, site_long_us(s) + SEC(3)), come_back, NULL, site, 0);
 }
 
+/* A commit that only the destroyed data centre knows would have to be repeated. */
+static bool anchor_is_ready(const struct sim *s)
+{
+    const struct sites *sites = s->sites;
+    const uint8_t *known = sites->node[sites->site[sites->anchor].first].known.state;
+
+    for (unsigned i = 0; i < sites->count; i++)
+        if (i != sites->doomed && known[i] != sites->site[i].state)
+            return false;
+    return known[sites->anchor] == DATACENTER_ACTIVE;
+}
+
 /* Some data centres only seem to be destroyed, and go on taking writes. */
 static void destroy(struct sim *s, const struct event *e)
 {
@@ -206,8 +218,7 @@ static void destroy(struct sim *s, const struct event *e)
     (void)e;
     if (!s->chaos || site_is_gone(doomed->state))
         return;
-    if (!site_is_listed(doomed->state) ||
-        s->sites->site[s->sites->anchor].state != DATACENTER_ACTIVE) {
+    if (!site_is_listed(doomed->state) || !anchor_is_ready(s)) {
         sim_after(s, MS(500), destroy, NULL, 0, 0);
         return;
     }
