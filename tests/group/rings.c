@@ -258,8 +258,11 @@ void rings_renew(int side)
     if (!replace_owners(r, owners, list_owners(r, owners)))
         return;
     deal(r);
-    FOR_NODES (n)
+    /* Without the shard map, a new node would refuse its first requests across shards. */
+    FOR_NODES (n) {
+        ring_shards_merge(&n->shards, world.nodes[r->members[0]].shards);
         faults_start_node(n);
+    }
     rings_gossip();
 }
 

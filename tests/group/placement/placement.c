@@ -79,12 +79,20 @@ static struct node *find_leader(uint32_t group, struct group_status *out)
     return NULL;
 }
 
+static bool has_diverged(void)
+{
+    return !progress_converged();
+}
+
 static void settle(void)
 {
     world.errors_forbidden = false;
     memset(world.excused_sites, 0, sizeof world.excused_sites);
     progress_heal();
     progress_pause_clients();
+    /* A group whose members keep changing also passes through the wanted ones. */
+    if (world_run_until(has_diverged, 5 * (uint64_t)ELECTION_MS))
+        world_fail("placement: a group leaves its place without a reason");
 }
 
 /* With a tiny tag table, a leader forgets streams and reports unknown outcomes. */
