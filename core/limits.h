@@ -151,13 +151,15 @@
 #define LIMIT_GROUP_LOGGED                                                                         \
     (LIMIT_VALUE + (1u << 20)) /* bytes of a reply that survives a failover */
 #define LIMIT_GROUP_MESSAGE   (LIMIT_GROUP_REPLY + (8u << 20))
-#define LIMIT_GROUP_PENDING   4096        /* unanswered requests of one worker for one database */
-#define LIMIT_GROUP_WINDOW    (4u << 20)  /* their bytes, and those of unacknowledged replies */
-#define LIMIT_GROUP_STREAMS   2048        /* workers whose last writes a group remembers */
-#define LIMIT_GROUP_WAITERS   16384       /* blocked clients of one worker */
-#define LIMIT_GROUP_WAIT_KEYS (1u << 18)  /* keys of all blocked clients of one database */
-#define LIMIT_GROUP_BLOCKING  (1u << 20)  /* bytes of one blocking command */
-#define LIMIT_GROUP_WATCHES   (64u << 20) /* bytes of the blocked reads of one database */
+#define LIMIT_GROUP_PENDING   4096         /* unanswered requests of one worker for one database */
+#define LIMIT_GROUP_WINDOW    (4u << 20)   /* their bytes, and those of unacknowledged replies */
+#define LIMIT_GROUP_STREAMS   2048         /* workers whose last writes a group remembers */
+#define LIMIT_GROUP_WAITERS   16384        /* blocked clients of one worker */
+#define LIMIT_GROUP_WAIT_KEYS (1u << 18)   /* keys of all blocked clients of one database */
+#define LIMIT_GROUP_BLOCKING  (1u << 20)   /* bytes of one blocking command */
+#define LIMIT_GROUP_READ      (256u << 10) /* bytes of a request that a follower serves */
+#define LIMIT_GROUP_READ_WORK (2u << 20)   /* its work, and the bytes of its reply */
+#define LIMIT_GROUP_WATCHES   (64u << 20)  /* bytes of the blocked reads of one database */
 
 /* Reads of pages that are not in memory, per worker (store/lmdb/read_pool.h). */
 #define LIMIT_COLD_THREADS 32   /* in flight */

@@ -12,6 +12,7 @@ enum planted_bug {
 #include "core/planted_group.def"
 #include "core/planted_mergeable.def"
 #include "core/planted_raft.def"
+#include "core/planted_reads.def"
 #include "core/planted_shipping.def"
 #undef X
 };

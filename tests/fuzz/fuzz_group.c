@@ -9,7 +9,7 @@
 #include "base/err.h"
 #include "base/rand.h"
 #include "core/linearizable/data/data_request.h"
-#include "core/linearizable/group/group_set.h"
+#include "core/linearizable/follower/group_reader.h"
 #include "core/linearizable/shard/shard_request.h"
 #include "core/protocol.h"
 #include "tests/group/memory_disk.h"
@@ -28,6 +28,7 @@ enum {
     STEPS = 64,
     WORDS = 16,
     IN_FLIGHT = 256,
+    TO_REPLICA = 1 << 16,
     ROUNDS = 12 /* of delivery, after each step */
 };
 
@@ -45,6 +46,8 @@ enum step {
     BLOCK,
     CANCEL,
     SHARD,
+    READ,
+    AFTER,
     STEP_KINDS
 };
 
@@ -111,7 +114,7 @@ static void take_reply(void *context, uint64_t token, int status, struct slice r
     (void)context;
     (void)reply;
     ASSERT(token < world.submitted && !world.answered[token]);
-    ASSERT(status <= 0 || world.waiters[token].waiter != 0);
+    ASSERT(status <= 0 || status == GROUP_FROM_REPLICA || world.waiters[token].waiter != 0);
     world.answered[token] = status != GROUP_WAITS;
 }
 
@@ -341,7 +344,39 @@ static void shard(struct node *n, uint8_t bits, bool ordered)
         world.submitted++;
 }
 
-/* Semicolons separate commands, and spaces their words. */
+/* On a new connection that has seen all of its node's replies. */
+static void submit_read(struct node *n, struct group_id group, struct slice request)
+{
+    struct group_reader *reader = group_reader_open(n->set, 0);
+
+    ASSERT(reader != NULL);
+    group_reader_observe(reader, group, true);
+    if (request.len <= LIMIT_GROUP_READ &&
+        group_reader_read(reader, group, world.submitted, request) == 0)
+        world.submitted++;
+    group_reader_close(reader);
+}
+
+/* The text is a token. If it is none, its bytes are added to the positions of the node's own. */
+static void submit_after(struct node *n, struct slice text)
+{
+    struct group_reader *reader = group_reader_open(n->set, 0);
+    struct group_token token;
+
+    ASSERT(reader != NULL);
+    group_reader_observe(reader, group_of(DATABASE), true);
+    if (!group_token_decode(text, &token)) {
+        ASSERT(group_reader_token(reader, DATABASE, &token) == 0);
+        for (size_t i = 0; i < text.len && i < (size_t)2 << token.bits; i++)
+            *(i % 2 ? &token.seen[i / 2].era : &token.seen[i / 2].index) += (int8_t)text.data[i];
+    }
+    if (group_reader_refusal(reader, DATABASE, &token) == NULL &&
+        group_reader_after(reader, &token, world.submitted) == 0)
+        world.submitted++;
+    group_reader_close(reader);
+}
+
+/* Semicolons separate commands, and spaces their words. The flag TO_REPLICA stands alone. */
 static void submit_text(struct node *n, enum data_request_kind kind, uint32_t flags,
                         struct slice text)
 {
@@ -356,7 +391,11 @@ static void submit_text(struct node *n, enum data_request_kind kind, uint32_t fl
             words[count++] = take_until(&command, ' ');
         ASSERT(data_request_add_command(&request, count, words) == 0);
     }
-    submit(n, GROUP_WRITE | flags, slice_of(buf_head(&request), buf_len(&request)));
+    if (flags == TO_REPLICA)
+        submit_read(n, group_of_shard(DATABASE, world.submitted % group_shards(views, DATABASE)),
+                    buf_slice(&request));
+    else
+        submit(n, GROUP_WRITE | flags, buf_slice(&request));
     buf_free(&request);
 }
 
@@ -406,6 +445,12 @@ static void take_step(struct slice line)
     case BLOCK:
         if (world.sharded && argument.len < LIMIT_GROUP_BLOCKING / 2)
             submit_text(n, DATA_REQUEST_COMMAND, GROUP_BLOCKS, argument);
+        break;
+    case READ:
+        submit_text(n, DATA_REQUEST_COMMAND, TO_REPLICA, argument);
+        break;
+    case AFTER:
+        submit_after(n, argument);
         break;
     case CANCEL:
         cancel_waits();
@@ -485,10 +530,10 @@ static void start(bool sharded)
     ASSERT(world.now_ms < (sharded ? 10 : 1) * (uint64_t)TIMEOUT_MS);
 }
 
-/* A request across shards has several steps, each with a timeout. */
+/* A request across shards has several steps, each with a timeout. So has a read that replicas decline. */
 static void finish(void)
 {
-    int timeouts = world.sharded ? 20 : 1;
+    int timeouts = world.sharded ? 20 : 3;
 
     cancel_waits();
     for (uint32_t token = 0; token < world.submitted; token++) {

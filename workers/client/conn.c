@@ -298,6 +298,7 @@ void conn_close(struct conn *conn)
     loop_disarm(c->loop, &conn->stuck);
     database_cancel_wait(conn, BLOCKING_CLOSE);
     database_end_wait(conn);
+    database_end_session(conn);
     wire_close(&conn->wire);
     if (conn->stall != CONN_RUNS)
         c->stats.paused--;

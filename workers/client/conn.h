@@ -46,8 +46,9 @@ struct conn_steps {
 /* How a request reaches a linearizable database. */
 enum conn_path {
     CONN_PATH_ROUTED,
-    CONN_PATH_ALONE, /* no other request may be in flight */
-    CONN_PATH_DIRECT /* plus the group's number */
+    CONN_PATH_ALONE,   /* no other request may be in flight */
+    CONN_PATH_REPLICA, /* reads that a replica may serve */
+    CONN_PATH_DIRECT   /* plus the group's number */
 };
 
 /* What WAIT needs to know of the connection's writes. */
@@ -55,6 +56,14 @@ struct conn_written {
     uint32_t databases;      /* bit d: it has written in the linearizable database d */
     struct shard_set shards; /* that it may have written in any sharded one */
     uint8_t copies; /* the fewest acknowledgements of a write in the available one; 0: no write */
+};
+
+/* What the connection has seen of the linearizable databases (workers/database/database_session.c). */
+struct conn_session {
+    bool readonly;               /* it has sent READONLY */
+    uint16_t databases;          /* bit d: a leader of database d has answered it */
+    uint64_t last_write;         /* `replied` reaches this with the reply to its last write */
+    struct group_reader *reader; /* NULL until it is needed */
 };
 
 /* The progress of WAIT through the linearizable databases, lowest first. */
@@ -152,6 +161,7 @@ struct conn {
     uint64_t timed_out_us; /* the earliest of these timeouts */
     uint32_t path;         /* of its requests in flight: enum conn_path */
     struct group_order order;
+    struct conn_session session;
     struct transaction transaction;
     struct conn_steps steps;
     struct conn_info info;

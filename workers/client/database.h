@@ -64,6 +64,26 @@ struct pending *database_request_shard(struct call *call, struct group_id group,
 enum call_result database_shard(struct call *call, uint8_t bits, bool ordered);
 enum call_result database_cut(struct call *call, uint32_t database, uint64_t backup);
 
+/* Sessions, and reads from replicas (core/linearizable/follower/group_reader.h). */
+
+enum database_server {
+    DATABASE_LEADER,
+    DATABASE_LEADER_INSTEAD, /* a replica could serve such a read, but none should now */
+    DATABASE_REPLICA
+};
+
+/* Who gets this command of a connection that has sent READONLY? The command cannot block. */
+enum database_server database_choose_server(const struct call *call,
+                                            const struct database_target *target);
+
+struct group_token;
+
+/* group_reader_after() for the connection's reader. It is ordered like database_shard(). */
+enum call_result database_after(struct call *call, const struct group_token *seen);
+
+/* The connection is gone. */
+void database_end_session(struct conn *conn);
+
 /* Drop what has been encoded in clients->request. */
 void database_clear_request(struct clients *c);
 
@@ -130,7 +150,7 @@ int database_add_cache_flush(const struct call *call, struct buf *request);
 void database_note_refusal(const struct pending *p, struct slice reply);
 
 /* A command such as FLUSHALL first sends *steps*: at most one request to each linearizable database, or to each shard. */
-#define DATABASE_STEP_ARGS 8
+#define DATABASE_STEP_ARGS 10
 
 struct database_steps {
     /* Write the command for a database or shard, and return its argc. 0 skips it. */

@@ -24,6 +24,7 @@ static inline bool shard_set_has(const struct shard_set *set, uint32_t shard)
 struct database_target {
     struct group_id group; /* its first shard, whose limit it counts against */
     bool direct;           /* it goes to that group whatever its keys are */
+    bool to_replica;       /* the connection's reader takes it */
 
     /* The rest is zero in an unsharded database. */
     uint32_t count;          /* of `shards` */

@@ -142,6 +142,9 @@ struct engine {
     int (*shard)(void *arg, uint32_t database, uint8_t bits, bool ordered, uint64_t token);
     int (*cut)(void *arg, uint32_t database, uint64_t backup, uint64_t token);
 
+    /* group_reader_open(). NULL while the worker has no view. May be NULL: there are no groups. */
+    struct group_reader *(*open_reader)(void *arg, uint64_t since_ms);
+
     /* group_set_cancel(), for a request that `submit` or `route` has accepted. */
     void (*cancel)(void *arg, struct group_id group, uint64_t waiter);
 

@@ -435,15 +435,19 @@ static bool add_database_pair(struct call *call, struct request *r, enum data_co
     }
     if (logs && database_is_linearizable(call->conn))
         r->logged[key] = pair;
-    if (r->logged[key] != NULL || (config.maxmemory == 0 && config.policy == DATA_NOEVICTION))
+    if (r->logged[key] != NULL || memcmp(&config, &(struct data_config){0}, sizeof config) == 0)
         return true;
+    const char *what = key == DATA_CONFIG_STALENESS ? "have a max-staleness" : "be a cache";
+
     if (database_is_linearizable(call->conn))
-        return refuse_pair(call, pair[0],
-                           "a database can be a cache once every member speaks protocol 6: run "
-                           "clockwise cluster status");
-    snprintf(text, sizeof text,
-             "only a linearizable database can be a cache, and database 0 is not: %s",
-             database_advice(call->engine));
+        snprintf(
+            text, sizeof text,
+            "a database can %s once every member speaks protocol 6: run clockwise cluster status",
+            what);
+    else
+        snprintf(text, sizeof text,
+                 "only a linearizable database can %s, and database 0 is not: %s", what,
+                 database_advice(call->engine));
     return refuse_pair(call, pair[0], text);
 }
 

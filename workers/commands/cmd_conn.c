@@ -208,6 +208,7 @@ enum call_result cmd_reset(struct call *call)
     conn->no_evict = conn->no_touch = conn->knows_nodes = false;
     monitor_leave(call->clients, conn);
     tracking_stop(conn);
+    conn->session.readonly = false;
     pubsub_leave(conn_broker(conn), &conn->subscriber);
     conn_logout(conn);
     resp_simple(call_out(call), "RESET");

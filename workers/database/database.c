@@ -6,6 +6,7 @@
 #include "core/linearizable/data/data_call.h"
 #include "core/linearizable/data/data_request.h"
 #include "core/linearizable/data/data_wait.h"
+#include "core/linearizable/follower/group_reader.h"
 #include "core/linearizable/group/group_place.h"
 #include "core/protocol.h"
 #include "ipc/resp_split.h"
@@ -582,8 +583,8 @@ static enum call_result run_blocking(struct call *call, const struct database_ta
                          blocking_flags(call->engine, call->command), rc);
 }
 
-static enum call_result run_at_leader(struct call *call, const struct database_target *target,
-                                      pending_answer_fn *answer)
+static enum call_result run_in_group(struct call *call, const struct database_target *target,
+                                     pending_answer_fn *answer)
 {
     if (may_wait(call))
         return run_blocking(call, target);
@@ -604,7 +605,21 @@ enum call_result database_run_in_shard(struct call *call, uint32_t shard)
     struct database_target target =
         database_target_direct(group_of_shard(call->conn->database, shard));
 
-    return run_at_leader(call, &target, database_answer_command);
+    return run_in_group(call, &target, database_answer_command);
+}
+
+static enum call_result run_readonly(struct call *call, struct database_target *target,
+                                     pending_answer_fn *answer)
+{
+    enum database_server server =
+        may_wait(call) ? DATABASE_LEADER : database_choose_server(call, target);
+
+    target->to_replica = server == DATABASE_REPLICA;
+    enum call_result result = run_in_group(call, target, answer);
+
+    if (result == CALL_DONE && server == DATABASE_LEADER_INSTEAD)
+        group_reader_note_passed(call->conn->session.reader, target->group);
+    return result;
 }
 
 enum call_result database_run_routed(struct call *call, pending_answer_fn *answer)
@@ -613,7 +628,8 @@ enum call_result database_run_routed(struct call *call, pending_answer_fn *answe
 
     if (engine_shards(call->engine, call->conn->database) > 1)
         database_target_add(&target, call);
-    return run_at_leader(call, &target, answer);
+    return call->conn->session.readonly ? run_readonly(call, &target, answer)
+                                        : run_in_group(call, &target, answer);
 }
 
 /* Is it a cluster client's read of all keys? Its handler then limits it to this worker's slots, as in an available database. */

@@ -4,6 +4,7 @@
 #include "base/check.h"
 #include "base/err.h"
 #include "core/linearizable/data/data_request.h"
+#include "core/linearizable/follower/group_reader.h"
 #include "workers/client/conn_impl.h"
 
 /* The request buffer is freed after a request larger than this. */
@@ -40,8 +41,9 @@ static void wait_for_room(struct conn *conn, struct group_id group)
 /* The group set orders only a connection's routed requests, or only its direct ones to one group. */
 static uint32_t path_of(const struct engine *e, const struct database_target *t)
 {
-    if (!t->direct ||
-        (group_shard(t->group) == 0 && engine_shards(e, group_database(t->group)) == 1))
+    if (!t->direct)
+        return t->to_replica ? CONN_PATH_REPLICA : CONN_PATH_ROUTED;
+    if (group_shard(t->group) == 0 && engine_shards(e, group_database(t->group)) == 1)
         return CONN_PATH_ROUTED;
     return CONN_PATH_DIRECT + t->group.number;
 }
@@ -183,6 +185,8 @@ static int submit(struct call *call, const struct pending *p, uint64_t token, ui
 
     if (rc != 0)
         return rc;
+    if (t->to_replica)
+        return group_reader_read(call->conn->session.reader, t->group, token, request);
     if (direct && !group_is_announced(e->view, t->group))
         return -ERR_UNAVAILABLE;
     if (has_waited_enough(call, t))
@@ -232,10 +236,12 @@ static enum call_result await_reply(struct call *call, struct pending *p, uint64
     }
     c->pending.group_requests++;
     p->write = (flags & GROUP_WRITE) != 0;
-    if (p->write)
-        note_write(&conn->written, &c->target);
     command_begun(call, p);
     conn_owe(conn, p);
+    if (p->write) {
+        note_write(&conn->written, &c->target);
+        conn->session.last_write = conn->replied + conn->owed;
+    }
     conn_ask(conn, p);
     if (rc != 0)
         clients_group_reply(c, token, rc, slice_of(NULL, 0));
@@ -313,7 +319,30 @@ enum call_result database_cut(struct call *call, uint32_t database, uint64_t bac
     return await_reply(call, p, token, 0, rc != 0 ? rc : e->cut(e->arg, database, backup, token));
 }
 
+enum call_result database_after(struct call *call, const struct group_token *seen)
+{
+    uint32_t database = call->conn->database;
+    struct pending *p = request_alone(call, database, database_answer_command);
+
+    if (p == NULL)
+        return CALL_AGAIN;
+    uint64_t token = pending_request(&call->clients->pending, p, database);
+
+    return await_reply(call, p, token, 0,
+                       group_reader_after(call->conn->session.reader, seen, token));
+}
+
 /* Replies. */
+
+static void note_leader_reply(const struct pending *p, uint32_t database)
+{
+    struct conn_session *session = &p->conn->session;
+
+    if (session->reader != NULL)
+        group_reader_observe(session->reader, p->group, p->several);
+    else
+        session->databases |= (uint16_t)(1u << database);
+}
 
 void clients_group_reply(struct clients *c, uint64_t token, int status, struct slice reply)
 {
@@ -345,7 +374,11 @@ void clients_group_reply(struct clients *c, uint64_t token, int status, struct s
         c->database_requests[database]--;
     }
     c->pending.group_requests--;
-    if (status == -ERR_UNAVAILABLE || status == -ERR_UNKNOWN) {
+    if (status == GROUP_FROM_REPLICA) {
+        status = 0;
+    } else if (status >= 0 && p->conn != NULL) {
+        note_leader_reply(p, database);
+    } else if (status == -ERR_UNAVAILABLE || status == -ERR_UNKNOWN) {
         if (!p->several)
             g->timed_out_us = c->engine->now_us;
         if (p->conn != NULL && p->conn->stall != CONN_RUNS)

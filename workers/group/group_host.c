@@ -9,6 +9,7 @@
 #include "base/clock.h"
 #include "base/err.h"
 #include "base/rand.h"
+#include "core/linearizable/follower/group_reader.h"
 #include "core/linearizable/group/group_name.h"
 #include "ipc/recover_order.h"
 #include "store/group/group_store.h"
@@ -144,6 +145,10 @@ static void note_event(void *context, struct group_id group, enum group_event ev
         worker_seg_count(&h->w->seg, CTR_group_cross_shard_restarts, 1);
     } else if (event == GROUP_EVENT_LOCKED) {
         worker_seg_count(&h->w->seg, CTR_group_lock_waits, 1);
+    } else if (event == GROUP_EVENT_REPLICA_READ) {
+        worker_seg_count(&h->w->seg, CTR_group_follower_reads, 1);
+    } else if (event == GROUP_EVENT_READ_PASSED) {
+        worker_seg_count(&h->w->seg, CTR_group_follower_reads_passed, 1);
     } else {
         group_report_event(&h->report, group, event);
     }
@@ -327,6 +332,13 @@ static int engine_cut(void *arg, uint32_t database, uint64_t backup, uint64_t to
     struct group_host *h = ((struct worker *)arg)->groups;
 
     return h->has_view ? group_set_cut(h->set, database, backup, token) : -ERR_UNAVAILABLE;
+}
+
+static struct group_reader *engine_open_reader(void *arg, uint64_t since_ms)
+{
+    struct group_host *h = ((struct worker *)arg)->groups;
+
+    return h->has_view ? group_reader_open(h->set, since_ms) : NULL;
 }
 
 static void engine_cancel(void *arg, struct group_id group, uint64_t waiter)
@@ -643,6 +655,7 @@ int group_host_open(struct worker *w)
     w->engine.route = engine_route;
     w->engine.shard = engine_shard;
     w->engine.cut = engine_cut;
+    w->engine.open_reader = engine_open_reader;
     w->engine.cancel = engine_cancel;
     w->engine.track = engine_track;
     w->engine.leader = engine_leader;

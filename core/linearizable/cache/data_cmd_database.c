@@ -55,8 +55,8 @@ static bool parse_pairs(struct data_call *call, struct data_config *config)
         struct slice name = call->argv[i];
         enum data_config_key key = data_config_find(name);
         const char *why = key == DATA_CONFIG_KEYS
-                              ? "a database has the settings maxmemory, maxmemory-policy and "
-                                "notify-keyspace-events"
+                              ? "a database has the settings maxmemory, maxmemory-policy, "
+                                "notify-keyspace-events and max-staleness"
                               : data_config_parse(config, key, call->argv[i + 1]);
 
         if (why != NULL) {

@@ -15,6 +15,7 @@ static const char *const names[DATA_CONFIG_KEYS] = {
     [DATA_CONFIG_MAXMEMORY] = "maxmemory",
     [DATA_CONFIG_POLICY] = "maxmemory-policy",
     [DATA_CONFIG_EVENTS] = "notify-keyspace-events",
+    [DATA_CONFIG_STALENESS] = "max-staleness",
 };
 
 static const char *const policies[DATA_POLICY_COUNT] = {
@@ -45,25 +46,63 @@ enum data_config_key data_config_find(struct slice name)
     return (enum data_config_key)find_word(name, names, DATA_CONFIG_KEYS);
 }
 
-/* In Redis, "k" is 1000 and "kb" is 1024. */
-static bool parse_memory(struct slice text, uint64_t *bytes)
+/* Digits and a unit. */
+static bool parse_amount(struct slice text, const char *const *units, const uint64_t *factors,
+                         size_t count, uint64_t *amount)
 {
-    static const char *const units[] = {"", "b", "k", "kb", "m", "mb", "g", "gb"};
-    static const uint64_t factors[] = {1, 1, 1000, 1 << 10, 1000000, 1 << 20, 1000000000, 1 << 30};
-    const size_t count = sizeof units / sizeof *units;
     size_t digits = 0;
 
-    for (*bytes = 0; digits < text.len && text.data[digits] >= '0' && text.data[digits] <= '9';
+    for (*amount = 0; digits < text.len && text.data[digits] >= '0' && text.data[digits] <= '9';
          digits++)
-        if (__builtin_mul_overflow(*bytes, 10, bytes) ||
-            __builtin_add_overflow(*bytes, text.data[digits] - '0', bytes))
+        if (__builtin_mul_overflow(*amount, 10, amount) ||
+            __builtin_add_overflow(*amount, text.data[digits] - '0', amount))
             return false;
     if (digits == 0)
         return false;
     size_t unit = find_word(slice_of(text.data + digits, text.len - digits), units, count);
 
-    return unit < count && !__builtin_mul_overflow(*bytes, factors[unit], bytes) &&
-           *bytes <= INT64_MAX;
+    return unit < count && !__builtin_mul_overflow(*amount, factors[unit], amount) &&
+           *amount <= INT64_MAX;
+}
+
+/* In Redis, "k" is 1000 and "kb" is 1024. */
+static bool parse_memory(struct slice text, uint64_t *bytes)
+{
+    static const char *const units[] = {"", "b", "k", "kb", "m", "mb", "g", "gb"};
+    static const uint64_t factors[] = {1, 1, 1000, 1 << 10, 1000000, 1 << 20, 1000000000, 1 << 30};
+
+    return parse_amount(text, units, factors, sizeof units / sizeof *units, bytes);
+}
+
+static const char *const time_units[] = {"h", "m", "s", "ms"};
+static const uint64_t time_factors_ms[] = {3600000, 60000, 1000, 1};
+
+/* Only 0 needs no unit. */
+static bool parse_staleness(struct slice text, uint64_t *ms)
+{
+    *ms = 0;
+    return data_call_is(text, "0") || (parse_amount(text, time_units, time_factors_ms,
+                                                    sizeof time_units / sizeof *time_units, ms) &&
+                                       *ms <= DATA_STALENESS_MAX_MS);
+}
+
+static const char *format_amount(uint64_t amount, const char *unit, char text[DATA_CONFIG_TEXT])
+{
+    struct slice digits = number_format_int64((int64_t)amount, text);
+
+    ASSERT(digits.len + strlen(unit) < DATA_CONFIG_TEXT);
+    memmove(text, digits.data, digits.len);
+    memcpy(text + digits.len, unit, strlen(unit) + 1);
+    return text;
+}
+
+static const char *format_staleness(uint64_t ms, char text[DATA_CONFIG_TEXT])
+{
+    size_t unit = 0;
+
+    while (ms % time_factors_ms[unit] != 0)
+        unit++;
+    return format_amount(ms / time_factors_ms[unit], ms != 0 ? time_units[unit] : "", text);
 }
 
 static bool parse_events(struct slice text, uint64_t *events)
@@ -96,6 +135,10 @@ const char *data_config_parse(struct data_config *config, enum data_config_key k
                    "volatile-random, "
                    "volatile-ttl, allkeys-lru, allkeys-lfu, allkeys-random, noeviction";
         config->policy = number;
+    } else if (key == DATA_CONFIG_STALENESS) {
+        if (!parse_staleness(value, &number))
+            return "argument must be 0, or a duration of at most 24h, such as 500ms or 5s";
+        config->max_staleness_ms = number;
     } else {
         ASSERT(key == DATA_CONFIG_EVENTS);
         if (!parse_events(value, &number))
@@ -113,11 +156,9 @@ const char *data_config_format(const struct data_config *config, enum data_confi
         return policies[config->policy];
     if (key == DATA_CONFIG_EVENTS)
         return data_event_format((uint32_t)config->events, text);
-    struct slice digits = number_format_int64((int64_t)config->maxmemory, text);
-
-    memmove(text, digits.data, digits.len);
-    text[digits.len] = '\0';
-    return text;
+    if (key == DATA_CONFIG_STALENESS)
+        return format_staleness(config->max_staleness_ms, text);
+    return format_amount(config->maxmemory, "", text);
 }
 
 struct slice data_config_encode(const struct data_config *config, uint8_t out[DATA_CONFIG_BYTES])
@@ -125,6 +166,8 @@ struct slice data_config_encode(const struct data_config *config, uint8_t out[DA
     uint8_t *end = varint_store(varint_store(varint_store(out, config->maxmemory), config->policy),
                                 config->events);
 
+    if (config->max_staleness_ms != 0)
+        end = varint_store(end, config->max_staleness_ms);
     return slice_of(out, (size_t)(end - out));
 }
 
@@ -135,6 +178,10 @@ bool data_config_decode(struct slice bytes, struct data_config *config)
 
     for (size_t i = 0; i < sizeof fields / sizeof *fields && p != NULL; i++)
         p = varint_load(p, bytes.data + bytes.len, fields[i]);
-    return p != NULL && config->maxmemory <= INT64_MAX && config->policy < DATA_POLICY_COUNT &&
+    config->max_staleness_ms = 0;
+    if (p != NULL && p != bytes.data + bytes.len)
+        p = varint_load(p, bytes.data + bytes.len, &config->max_staleness_ms);
+    return p != NULL && config->max_staleness_ms <= DATA_STALENESS_MAX_MS &&
+           config->maxmemory <= INT64_MAX && config->policy < DATA_POLICY_COUNT &&
            config->events <= UINT32_MAX;
 }

@@ -104,7 +104,7 @@ static struct data_evictor *evictor_of(struct data_txn *txn)
     const struct data_keyspace *keyspace = txn->keyspace;
     struct data_leader *leader = keyspace->leader;
 
-    if (leader == NULL || keyspace->remote != NULL)
+    if (leader == NULL || leader->follows || keyspace->remote != NULL)
         return NULL;
     if (leader->evictor == NULL) {
         if ((leader->evictor = calloc(1, sizeof *leader->evictor)) == NULL)
@@ -166,7 +166,7 @@ void data_evict_note_delete(struct data_txn *txn, struct hash128 id)
 
 struct data_use data_evict_use_of(struct data_txn *txn, struct hash128 id)
 {
-    const struct data_evictor *e = evictor_of(txn);
+    const struct data_evictor *e = data_txn_needs_leader(txn) ? evictor_of(txn) : NULL;
 
     return e != NULL ? data_recency_get(&e->recency, id, txn->keyspace->leader->now_ms)
                      : (struct data_use){0};

@@ -74,7 +74,8 @@ void data_cmd_copies(struct data_call *call)
     const struct data_leader *leader = call->txn->keyspace->leader;
     int64_t argument;
 
-    if (!data_call_integer_in(call, 1, 0, INT64_MAX, DATA_NOT_POSITIVE, &argument))
+    if (!data_txn_needs_leader(call->txn) ||
+        !data_call_integer_in(call, 1, 0, INT64_MAX, DATA_NOT_POSITIVE, &argument))
         return;
     uint64_t index = (uint64_t)argument;
     uint32_t copies =

@@ -37,7 +37,8 @@ static void count_keys(struct data_call *call, bool inspects)
 
 void data_cmd_touch(struct data_call *call)
 {
-    count_keys(call, false);
+    if (data_txn_needs_leader(call->txn))
+        count_keys(call, false);
 }
 
 void data_cmd_exists(struct data_call *call)

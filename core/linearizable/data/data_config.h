@@ -6,7 +6,9 @@
 #include "core/linearizable/data/data_row.h"
 
 #define DATA_CONFIG_TEXT  24 /* bytes of the longest value, with the final 0 */
-#define DATA_CONFIG_BYTES (3 * VARINT_MAX)
+#define DATA_CONFIG_BYTES (4 * VARINT_MAX)
+
+#define DATA_STALENESS_MAX_MS (24 * 3600 * 1000u)
 
 /* A worker without allow_flush adds this argument to FLUSHDB. The leader then flushes only a database that evicts. */
 #define DATA_FLUSH_IF_CACHE "cw.if-cache"
@@ -18,6 +20,7 @@ enum data_config_key {
     DATA_CONFIG_MAXMEMORY,
     DATA_CONFIG_POLICY,
     DATA_CONFIG_EVENTS,
+    DATA_CONFIG_STALENESS,
     DATA_CONFIG_KEYS
 };
 
@@ -26,7 +29,7 @@ static inline bool data_config_evicts(const struct data_config *config)
     return config->maxmemory != 0 && config->policy != DATA_NOEVICTION;
 }
 
-/* Redis's name of a setting. */
+/* The name of a setting in CONFIG. */
 const char *data_config_name(enum data_config_key key);
 
 /* The setting with this name, in any case, or DATA_CONFIG_KEYS. */
@@ -40,7 +43,7 @@ const char *data_config_parse(struct data_config *config, enum data_config_key k
 const char *data_config_format(const struct data_config *config, enum data_config_key key,
                                char text[DATA_CONFIG_TEXT]);
 
-/* The varints maxmemory, policy and events. The decoder ignores what follows them, and returns false for garbage. */
+/* The varints maxmemory, policy and events, and max_staleness_ms unless it is 0. The decoder ignores what follows them, and returns false for garbage. */
 struct slice data_config_encode(const struct data_config *config, uint8_t out[DATA_CONFIG_BYTES]);
 bool data_config_decode(struct slice bytes, struct data_config *config);
 

@@ -84,6 +84,7 @@ struct data_leader {
     bool lists_streams;   /* every replica knows the table of streams with garbage (data_row.h) */
     bool short_of_space;  /* a replica's disk is filling up, so the change stream is kept short */
     bool out_of_space;    /* the leader's own has no room left, so the stream is emptied */
+    bool follows;         /* the host is no leader, but a replica that serves a read */
     bool added;           /* data_adds() of the last transaction */
 
     uint32_t shard;      /* its number */

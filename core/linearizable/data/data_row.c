@@ -165,18 +165,20 @@ size_t data_row_encode_state(const struct data_state *state, uint8_t out[DATA_ST
     for (size_t i = 0, count = state_fields(out[0]); i < count; i++)
         p = varint_store(p, *fields[i]);
     if ((state->config.maxmemory | state->config.policy | state->config.events | state->evicted |
-         state->count_phase | state->announced_bits) != 0) {
+         state->count_phase | state->announced_bits | state->config.max_staleness_ms) != 0) {
         const uint64_t *const optional[] = OPTIONAL_FIELDS(state);
 
         ASSERT(state->counts);
         for (size_t i = 0; i < sizeof optional / sizeof *optional; i++)
             p = varint_store(p, *optional[i]);
     }
-    if (state->announced_bits != 0) {
+    if ((state->announced_bits | state->config.max_staleness_ms) != 0) {
         const uint64_t *const shards[] = SHARD_FIELDS(state);
 
         for (size_t i = 0; i < sizeof shards / sizeof *shards; i++)
             p = varint_store(p, *shards[i]);
+        if (state->config.max_staleness_ms != 0)
+            p = varint_store(p, state->config.max_staleness_ms);
     }
     return (size_t)(p - out);
 }
@@ -204,6 +206,8 @@ int data_row_decode_state(struct slice value, struct data_state *state)
         uint64_t *const shards[] = SHARD_FIELDS(state);
 
         p = load_varints(p, end, shards, sizeof shards / sizeof *shards);
+        if (p != end && p != NULL)
+            p = varint_load(p, end, &state->config.max_staleness_ms);
     }
     return p == end && state_is_valid(state) ? 0 : -ERR_CORRUPT;
 }

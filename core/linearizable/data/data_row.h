@@ -26,7 +26,7 @@
  *   format is 0x82, and leases, changes_floor and changes_bytes follow those. Once all speak PROTOCOL_CACHES,
  *   the format is 0x83, and bytes follows. Then come maxmemory, policy, events, evicted, count_phase and
  *   count_position, unless all six are 0. A database that was ever to be sharded has those six in any case, and then
- *   shard_bits, ordered, announced_bits and attempt.
+ *   shard_bits, ordered, announced_bits and attempt. One with max-staleness has all ten, and then max_staleness_ms.
  *
  * HEAD. One row per user key.
  *
@@ -88,7 +88,7 @@
 #define DATA_TABLE_PREFIX 10u
 
 /* Bytes of an encoded state, and of an encoded head before its name. */
-#define DATA_STATE_MAX (9 + 23 * VARINT_MAX)
+#define DATA_STATE_MAX (9 + 24 * VARINT_MAX)
 #define DATA_HEAD_MAX  (1 + 8 * VARINT_MAX)
 
 enum data_space {
@@ -139,9 +139,10 @@ enum data_policy {
 
 /* The settings that a database keeps in its log. All zero is the default. */
 struct data_config {
-    uint64_t maxmemory; /* bounds data_state.bytes; 0: no bound */
-    uint64_t policy;    /* enum data_policy */
-    uint64_t events;    /* notify-keyspace-events (data_event.h) */
+    uint64_t maxmemory;        /* bounds data_state.bytes; 0: no bound */
+    uint64_t policy;           /* enum data_policy */
+    uint64_t events;           /* notify-keyspace-events (data_event.h) */
+    uint64_t max_staleness_ms; /* of reads from followers; 0: they serve none */
 };
 
 /* What data_state.bytes still lacks. */

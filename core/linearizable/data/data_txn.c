@@ -71,6 +71,13 @@ void data_txn_fail(struct data_txn *txn, int error)
     fail_with(txn, error, failure_text(error));
 }
 
+bool data_txn_needs_leader(struct data_txn *txn)
+{
+    if (txn->keyspace->leader != NULL && txn->keyspace->leader->follows)
+        data_txn_fail(txn, -ERR_UNAVAILABLE);
+    return txn->error == 0;
+}
+
 bool data_txn_charge(struct data_txn *txn, uint64_t bytes)
 {
     txn->work += bytes;

@@ -33,6 +33,9 @@ static inline uint32_t data_txn_string_limit(const struct data_txn *txn)
     return data_txn_allows_large(txn) ? LIMIT_STRING : LIMIT_VALUE;
 }
 
+/* The command needs what only a leader knows. False, with the transaction failed, in a replica that serves a read. */
+bool data_txn_needs_leader(struct data_txn *txn);
+
 /* Call this regularly in a long computation, so that the host can do other work. Like a row access, it invalidates
  * earlier results and the cursor. False if the transaction has failed. */
 bool data_txn_pause(struct data_txn *txn);

@@ -469,6 +469,10 @@ void group_set_fetched(struct group_set *s, uint64_t token, bool failed)
     ASSERT(group_is_known(s, group_id(group)));
     struct group_lead *l = s->replicas[group].lead;
 
+    if ((token & GROUP_FETCH_READ) == GROUP_FETCH_READ) {
+        group_read_on_fetched(&s->replicas[group], (uint32_t)token, failed);
+        return;
+    }
     if (l == NULL)
         return;
     group_replica_touch(&s->replicas[group]);

@@ -65,6 +65,13 @@ static uint64_t silence_ms(const struct group_set *s, const struct group_forward
     return (uint64_t)s->options.election_ms * (is_distant(s, f) ? 2 : 1);
 }
 
+/* A message of the current attempt has replies. */
+static void note_commit(const struct group_set *s, struct group_forwarder *f, uint64_t commit)
+{
+    f->seen_ms = s->now_ms;
+    group_position_raise(&f->seen, (struct group_position){f->era, commit});
+}
+
 /* Of the oldest request. */
 static uint64_t deadline_ms(const struct group_set *s, const struct group_forwarder *f)
 {
@@ -112,6 +119,7 @@ void group_forwarder_refound(struct group_set *s, struct group_forwarder *f)
     ASSERT(f->floor <= f->fresh && f->fresh <= f->end);
     group_forwarder_lose_leader(s, f);
     f->era = f->term = 0;
+    f->seen = (struct group_position){0};
     f->attempt++;
     for (uint64_t number = f->floor; number < f->fresh; number++)
         pending_at(f, number)->deadline_ms = 0;
@@ -238,7 +246,7 @@ int group_set_submit(struct group_set *s, struct group_id id, struct group_order
 
 uint32_t group_set_pending(const struct group_set *s)
 {
-    return s->pending + shard_pending(s);
+    return s->pending + shard_pending(s) + (s->readers != NULL ? group_readers_pending(s) : 0);
 }
 
 uint16_t group_set_leader(struct group_set *s, struct group_id id)
@@ -353,6 +361,8 @@ static void finish(struct group_set *s, struct group_forwarder *f, int status, s
         shard_route_on_reply(s, pipeline);
     if (blocks)
         group_blocked_client_on_answer(s, f, token, status, reply, repeated);
+    else if (f->is_control && token & (GROUP_PING_FRESH | GROUP_PING_CHECK))
+        group_read_on_ping(s, f->group, token, status, reply);
     else if (f->is_control)
         shard_on_reply(s, token, status, reply);
     else if (token == GROUP_NO_TOKEN)
@@ -406,6 +416,7 @@ int group_forwarder_on_answer(struct group_set *s, const struct group_msg_ANSWER
     }
     uint64_t floor = f->floor;
 
+    note_commit(s, f, m->commit);
     for (uint64_t number = m->first; group_msg_take_item(&rest, &reply); number++) {
         if (number >= f->fresh || !outcome_valid(reply))
             return -ERR_FORMAT;
@@ -441,6 +452,7 @@ int group_forwarder_on_piece(struct group_set *s, const struct group_msg_PIECE *
     if (m->number >= f->fresh || m->total > LIMIT_GROUP_LARGE || m->offset >= m->total ||
         m->bytes.len > m->total - m->offset)
         return -ERR_FORMAT;
+    note_commit(s, f, m->commit);
     f->received += m->bytes.len;
     f->heard_ms = s->now_ms;
     f->probing = false;
@@ -471,6 +483,7 @@ int group_forwarder_on_early(struct group_set *s, const struct group_msg_EARLY *
     ASSERT(f->floor <= f->fresh && f->fresh <= f->end);
     if (m->stream != f->id || m->attempt != f->attempt)
         return 0;
+    note_commit(s, f, m->commit);
     for (uint64_t number = m->first; group_msg_take_item(&rest, &reply); number++) {
         if (number >= f->fresh || reply.tag != 0 || !outcome_valid(reply))
             return -ERR_FORMAT;
@@ -497,6 +510,7 @@ int group_forwarder_on_woken(struct group_set *s, const struct group_msg_WOKEN *
         return 0;
     bool is_next = m->count == f->woken + 1;
 
+    note_commit(s, f, m->commit);
     f->woken += is_next;
     f->restart |= m->count > f->woken && !GROUP_BUG(WOKEN_NOT_COUNTED);
     group_forwarder_wake(s, f);

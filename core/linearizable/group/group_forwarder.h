@@ -107,7 +107,9 @@ struct group_forwarder {
         progress_ms; /* no request times out until a timeout after the leader's last progress */
     uint32_t floor_attempts; /* that have begun since a request has ended */
 
-    uint64_t era, term; /* of the latest leader that it has heard of */
+    uint64_t era, term;         /* of the latest leader that it has heard of */
+    struct group_position seen; /* no reply so far depends on a later entry */
+    uint64_t seen_ms;           /* of the last reply */
     struct node_id leader;
     struct group_peer peer; /* member is RING_NO_OWNER while that leader is not known to serve */
     bool asked;             /* the next turn looks for the leader, or probes it */

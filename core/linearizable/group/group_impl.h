@@ -102,6 +102,12 @@ struct group_replica {
     struct group_lead *lead; /* NULL unless it leads */
     struct group_share share;
     uint64_t requests; /* that it has executed */
+
+    /* Reads from its applied rows (../follower/). */
+    struct group_reads *reads; /* NULL while it has no bound and no read */
+    uint64_t bound_ms;         /* the database's max-staleness, */
+    uint64_t bound_index,
+        bound_due_ms; /* as of this entry; it is looked up again after this time */
 };
 
 struct group_set {
@@ -143,6 +149,9 @@ struct group_set {
 
     struct shard_set *shards;           /* NULL until a sharded database is used */
     uint8_t open_bits[LIMIT_DATABASES]; /* of the last view */
+
+    struct group_readers *readers; /* NULL until a connection reads from replicas */
+    size_t read_bytes;             /* of the READs that wait at its replicas */
 
     struct buf out;       /* the payload that is being built */
     struct buf to_self;   /* messages for this worker */
@@ -308,6 +317,37 @@ bool group_budget_waits(const struct group_replica *r);
 bool group_budget_is_holder(const struct group_replica *r);
 /* The replica has no batch to start any more. */
 void group_budget_leave(struct group_replica *r);
+
+/* ../follower/group_read.c: a replica serves reads. */
+/* The tokens of its pings in a control stream. The rest of one is the time of sending, or a lane's serial. */
+#define GROUP_PING_FRESH ((uint64_t)1 << 62)
+#define GROUP_PING_CHECK ((uint64_t)1 << 61)
+#define GROUP_PING_REST  (GROUP_PING_CHECK - 1)
+/* Look up the database's max-staleness, if the rows have changed. Call it once r->bound_due_ms has come. */
+void group_read_watch_bound(struct group_replica *r);
+/* These need r->reads. The first comes after the entries of a turn are applied. */
+void group_read_turn(struct group_replica *r);
+uint64_t group_read_due_ms(const struct group_replica *r);
+/* `tell`: decline the reads that wait. */
+void group_read_end(struct group_replica *r, bool tell);
+/* 0 or -ERR_FORMAT. */
+int group_read_on_read(struct group_replica *r, struct group_peer from,
+                       const struct group_msg_READ *m);
+void group_read_on_fetched(struct group_replica *r, uint32_t number, bool failed);
+/* The outcome of a control stream's request with one of the tokens above. */
+void group_read_on_ping(struct group_set *s, struct group_id group, uint64_t token, int status,
+                        struct slice reply);
+
+/* A token of host.fetch with these bits is a replica's read (group_cold.c). Its low half is a number. */
+#define GROUP_FETCH_READ ((uint64_t)1 << 63 | (uint64_t)1 << 50)
+
+/* ../follower/group_reader.c: the connections' side of that. All but the last need s->readers. */
+uint64_t group_readers_turn(struct group_set *s);
+uint32_t group_readers_pending(const struct group_set *s);
+void group_readers_link_down(struct group_set *s, struct group_peer peer);
+void group_readers_close(struct group_set *s);
+/* 0 or -ERR_FORMAT. */
+int group_readers_on_answer(struct group_set *s, const struct group_msg_READ_ANSWER *m);
 
 /* group_apply.c. Returns true if the next entry waits for the disk or for a commit, which wake the replica. */
 bool group_apply_committed(struct group_replica *r);

@@ -4,6 +4,7 @@
 
 #include "core/linearizable/data/data_evict.h"
 #include "core/linearizable/group/group_shard.h"
+#include "core/protocol.h"
 
 #include <stdlib.h>
 
@@ -364,17 +365,32 @@ static int64_t count_requests(const struct group_msg_FORWARD *m)
     return valid ? (int64_t)count : -1;
 }
 
+/* A bound proves that all members speak the version, even if this worker's view is behind. */
+uint64_t group_lead_commit_for(const struct group_replica *r, const struct group_session *session)
+{
+    const struct group_set *s = r->set;
+    uint16_t member = session->peer.member;
+
+    return s->protocol >= PROTOCOL_DATACENTERS || r->bound_ms != 0 ||
+                   (member < s->view->member_count &&
+                    group_link_speaks(s, member, PROTOCOL_DATACENTERS))
+               ? raft_committed(r->raft)
+               : 0;
+}
+
 static void send_answer(struct group_replica *r, const struct group_session *session,
                         uint64_t first, struct slice replies)
 {
     ASSERT(!session->broken);
     ASSERT(first <= session->end);
     group_link_send(r->set, session->peer, r->group,
-                    &(struct group_msg){GROUP_MSG_ANSWER, .u.ANSWER = {.stream = session->stream,
-                                                                       .attempt = session->attempt,
-                                                                       .first = first,
-                                                                       .replies = replies,
-                                                                       .woken = session->woken}});
+                    &(struct group_msg){GROUP_MSG_ANSWER,
+                                        .u.ANSWER = {.stream = session->stream,
+                                                     .attempt = session->attempt,
+                                                     .first = first,
+                                                     .replies = replies,
+                                                     .woken = session->woken,
+                                                     .commit = group_lead_commit_for(r, session)}});
 }
 
 void group_lead_send_outcome(struct group_replica *r, struct group_session *session,
@@ -383,11 +399,13 @@ void group_lead_send_outcome(struct group_replica *r, struct group_session *sess
     ASSERT(outcome.len > 0);
     ASSERT(!session->broken);
     group_link_send(r->set, session->peer, r->group,
-                    &(struct group_msg){GROUP_MSG_WOKEN, .u.WOKEN = {.stream = session->stream,
-                                                                     .attempt = session->attempt,
-                                                                     .count = ++session->woken,
-                                                                     .waiter = waiter,
-                                                                     .outcome = outcome}});
+                    &(struct group_msg){GROUP_MSG_WOKEN,
+                                        .u.WOKEN = {.stream = session->stream,
+                                                    .attempt = session->attempt,
+                                                    .count = ++session->woken,
+                                                    .waiter = waiter,
+                                                    .outcome = outcome,
+                                                    .commit = group_lead_commit_for(r, session)}});
 }
 
 void group_lead_send_woken(struct group_replica *r, const struct group_held *held)
@@ -405,10 +423,12 @@ static void send_early(struct group_replica *r, const struct group_held *held)
     ASSERT(held->early && held->attempt == held->session->attempt);
     group_link_send(
         r->set, held->session->peer, r->group,
-        &(struct group_msg){GROUP_MSG_EARLY, .u.EARLY = {.stream = held->session->stream,
-                                                         .attempt = held->attempt,
-                                                         .first = held->first,
-                                                         .replies = group_bytes(&held->replies)}});
+        &(struct group_msg){GROUP_MSG_EARLY,
+                            .u.EARLY = {.stream = held->session->stream,
+                                        .attempt = held->attempt,
+                                        .first = held->first,
+                                        .replies = group_bytes(&held->replies),
+                                        .commit = group_lead_commit_for(r, held->session)}});
 }
 
 static void send_replies(struct group_replica *r, const struct group_held *held)

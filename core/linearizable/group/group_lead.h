@@ -148,6 +148,8 @@ struct group_session *group_lead_find_session(struct group_replica *r, uint64_t 
 void group_lead_refuse_session(struct group_replica *r, struct group_session *session, bool gap);
 void group_lead_wait(struct group_lead *l, struct group_session *session);
 void group_lead_drop_held(struct group_held *held);
+/* The `commit` of a message with replies. */
+uint64_t group_lead_commit_for(const struct group_replica *r, const struct group_session *session);
 void group_lead_send_woken(struct group_replica *r, const struct group_held *held);
 /* For waiter 0 the outcome is a revision: see group_watch_report(). */
 void group_lead_send_outcome(struct group_replica *r, struct group_session *session,

@@ -201,10 +201,12 @@ int group_link_receive_raft(struct group_replica *r, uint16_t member, const stru
         group_replica_touch(r);
         return raft_receive(r->raft, from, m);
     }
+    if (s->now_ms >= r->bound_due_ms)
+        group_read_watch_bound(r);
     uint64_t due_ms = group_schedule_get(&s->turns, r->group);
 
     if (due_ms == raft_election_due_ms(r->raft))
-        due_ms = GROUP_NEVER;
+        due_ms = r->reads != NULL ? group_read_due_ms(r) : GROUP_NEVER;
     int rc = raft_receive(r->raft, from, m);
 
     due_ms = group_min(due_ms, raft_election_due_ms(r->raft));

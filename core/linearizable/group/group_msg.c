@@ -91,8 +91,12 @@ int group_msg_encode(struct buf *out, const struct group_msg *m)
 {
     struct field fields[FIELDS_MAX];
     struct group_msg copy = *m;
+    unsigned count = group_fields(&copy, fields);
+    bool ends_with_commit =
+        m->kind == GROUP_MSG_ANSWER || (m->kind >= GROUP_MSG_WOKEN && m->kind <= GROUP_MSG_PIECE);
 
-    return encode(out, (uint8_t)m->kind, fields, group_fields(&copy, fields));
+    count -= ends_with_commit && number_of(&fields[count - 1]) == 0;
+    return encode(out, (uint8_t)m->kind, fields, count);
 }
 
 int group_msg_encode_raft(struct buf *out, const struct raft_msg *m)

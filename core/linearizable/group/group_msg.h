@@ -5,7 +5,8 @@
  *   field     a varint; for BYTES a length and the bytes
  *   item      a tag(1), a length and the bytes: one request or reply
  *
- * A field that the sender lacks is 0 or empty. A sender adds fields only in a later protocol version. */
+ * A field that the sender lacks is 0 or empty. A sender adds fields only in a later protocol version. It leaves out a
+ * `commit` of 0, which earlier versions would refuse. */
 #ifndef CLOCKWISE_CORE_GROUP_GROUP_MSG_H
 #define CLOCKWISE_CORE_GROUP_GROUP_MSG_H
 

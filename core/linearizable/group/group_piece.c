@@ -65,12 +65,13 @@ void group_piece_send(struct group_replica *r, const struct group_held *held)
     ASSERT(!session->broken && held->attempt == session->attempt);
     if (held->piece_offset + buf_len(&held->replies) == held->piece_total)
         session->released = held->first + 1;
-    group_link_send(
-        r->set, session->peer, r->group,
-        &(struct group_msg){GROUP_MSG_PIECE, .u.PIECE = {.stream = session->stream,
-                                                         .attempt = held->attempt,
-                                                         .number = held->first,
-                                                         .offset = held->piece_offset,
-                                                         .total = held->piece_total,
-                                                         .bytes = group_bytes(&held->replies)}});
+    group_link_send(r->set, session->peer, r->group,
+                    &(struct group_msg){GROUP_MSG_PIECE,
+                                        .u.PIECE = {.stream = session->stream,
+                                                    .attempt = held->attempt,
+                                                    .number = held->first,
+                                                    .offset = held->piece_offset,
+                                                    .total = held->piece_total,
+                                                    .bytes = group_bytes(&held->replies),
+                                                    .commit = group_lead_commit_for(r, session)}});
 }

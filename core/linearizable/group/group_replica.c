@@ -109,6 +109,9 @@ void group_replica_free(struct group_replica *r)
     ASSERT(r->lead == NULL || r->life == LIFE_RUNNING);
     if (r->lead != NULL)
         group_lead_end(r, false);
+    if (r->reads != NULL)
+        group_read_end(r, false);
+    r->bound_ms = r->bound_index = 0;
     group_rows_free(&r->rows);
     group_budget_count(r);
     free(r->raft);
@@ -122,6 +125,8 @@ static void close_disk(struct group_replica *r, bool remove, enum group_life the
     ASSERT(!remove || then == LIFE_ABSENT);
     if (r->lead != NULL)
         group_lead_end(r, true);
+    if (r->reads != NULL)
+        group_read_end(r, true);
     group_replica_free(r);
     r->life = LIFE_CLOSING;
     r->life_after_close = then;
@@ -386,6 +391,10 @@ static void run(struct group_replica *r)
     /* Freeing the memory of a large batch takes a while. */
     if (r->rows.bytes > GROUP_LARGE_ROWS_BYTES || r->applied + PAUSING_PARTS < r->parts.last)
         group_set_expect_pause(r->set);
+    if (r->set->now_ms >= r->bound_due_ms)
+        group_read_watch_bound(r);
+    if (r->reads != NULL)
+        group_read_turn(r);
     if (r->lead != NULL) {
         bool needs_flush = r->share.queued || (blocked && r->applied < raft_committed(r->raft) &&
                                                !awaits_last_part(r));
@@ -408,6 +417,9 @@ static void run(struct group_replica *r)
     group_lead_follow_role(r);
     if (r->lead != NULL)
         group_replica_set_due(r, lead_turn(r, group_schedule_get(&r->set->turns, r->group)));
+    if (r->reads != NULL)
+        group_replica_set_due(
+            r, group_min(group_read_due_ms(r), group_schedule_get(&r->set->turns, r->group)));
     if (group_rows_busy(&r->rows) ||
         (!blocked && !r->damaged && r->applied < raft_committed(r->raft)))
         group_replica_set_due(r, 0);

@@ -86,6 +86,8 @@ int group_set_open(struct group_set **out, const struct group_set_options *optio
 
 void group_set_close(struct group_set *s)
 {
+    if (s->readers != NULL)
+        group_readers_close(s);
     shard_close(s);
     GROUP_FOR_KNOWN (g, s) {
         group_forwarder_free(&s->controls[g.number]);
@@ -246,6 +248,10 @@ static int receive_own(struct group_set *s, struct group_peer from, struct slice
     case GROUP_MSG_REFUSED:
         group_forwarder_on_refused(s, &m.u.REFUSED);
         return 0;
+    case GROUP_MSG_READ:
+        return group_read_on_read(r, from, &m.u.READ);
+    case GROUP_MSG_READ_ANSWER:
+        return group_readers_on_answer(s, &m.u.READ_ANSWER);
     case GROUP_MSG_ALIVE:
         shard_participant_on_alive(r, from, &m.u.ALIVE);
         return 0;
@@ -306,6 +312,8 @@ void group_set_link_down(struct group_set *s, uint16_t member, uint16_t worker)
     if (s->founding == 0 || member >= ring_node_count(s->view))
         return;
     group_path_on_busy(s, member, 0);
+    if (s->readers != NULL)
+        group_readers_link_down(s, peer);
     GROUP_FOR_KNOWN (g, s) {
         struct group_replica *r = running(s, g.number);
 
@@ -393,6 +401,8 @@ uint64_t group_set_turn(struct group_set *s)
     if (s->view != NULL) {
         if (s->shards != NULL)
             shard_turn(s);
+        if (s->readers != NULL)
+            group_readers_turn(s);
         turn_forwarders(s);
         receive_from_self(s);
         turn_replicas(s);
@@ -403,6 +413,8 @@ uint64_t group_set_turn(struct group_set *s)
     s->due_ms = GROUP_NEVER;
     if (s->shards != NULL)
         due_ms = group_min(due_ms, shard_turn(s));
+    if (s->readers != NULL)
+        due_ms = group_min(due_ms, group_readers_turn(s));
     turn_forwarders(s);
     due_ms = group_min(due_ms, group_schedule_earliest(&s->forwarding));
     s->due_ms = buf_len(&s->to_self) > 0 ? 0 : group_min(s->due_ms, due_ms);

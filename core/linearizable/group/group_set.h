@@ -17,20 +17,38 @@
 
 struct group_set;
 
+/* A committed entry of a group's log. All zero lies before every entry. */
+struct group_position {
+    uint64_t era, index;
+};
+
+static inline bool group_position_is_before(struct group_position a, struct group_position b)
+{
+    return a.era != b.era ? a.era < b.era : a.index < b.index;
+}
+
+static inline void group_position_raise(struct group_position *at, struct group_position to)
+{
+    if (group_position_is_before(*at, to))
+        *at = to;
+}
+
 enum group_event {
-    GROUP_EVENT_LEADS,      /* this replica has begun to serve as the leader */
-    GROUP_EVENT_STEPS_DOWN, /* it no longer leads */
-    GROUP_EVENT_MEMBERS,    /* as the leader, it has changed the configuration */
-    GROUP_EVENT_DAMAGED,    /* its rows are damaged, and it waits for a snapshot */
-    GROUP_EVENT_RELOADED,   /* it has installed a snapshot */
-    GROUP_EVENT_RELEASED,   /* it is deleted, because no configuration needs it */
-    GROUP_EVENT_SUPERSEDED, /* it is deleted, because a forced recovery began a later era */
-    GROUP_EVENT_RESENT,     /* this worker sends unanswered requests again */
-    GROUP_EVENT_REWOUND,    /* as the leader, it steps the database's time back */
-    GROUP_EVENT_RETRIED,    /* as the leader, it executes a waiter's command again */
-    GROUP_EVENT_CROSSES,    /* of shard 0: this worker coordinates a request across shards */
-    GROUP_EVENT_RESTARTS,   /* of shard 0: such a request has lost a lock, and starts again */
-    GROUP_EVENT_LOCKED      /* as the leader, it has a request wait for a lock */
+    GROUP_EVENT_LEADS,        /* this replica has begun to serve as the leader */
+    GROUP_EVENT_STEPS_DOWN,   /* it no longer leads */
+    GROUP_EVENT_MEMBERS,      /* as the leader, it has changed the configuration */
+    GROUP_EVENT_DAMAGED,      /* its rows are damaged, and it waits for a snapshot */
+    GROUP_EVENT_RELOADED,     /* it has installed a snapshot */
+    GROUP_EVENT_RELEASED,     /* it is deleted, because no configuration needs it */
+    GROUP_EVENT_SUPERSEDED,   /* it is deleted, because a forced recovery began a later era */
+    GROUP_EVENT_RESENT,       /* this worker sends unanswered requests again */
+    GROUP_EVENT_REWOUND,      /* as the leader, it steps the database's time back */
+    GROUP_EVENT_RETRIED,      /* as the leader, it executes a waiter's command again */
+    GROUP_EVENT_CROSSES,      /* of shard 0: this worker coordinates a request across shards */
+    GROUP_EVENT_RESTARTS,     /* of shard 0: such a request has lost a lock, and starts again */
+    GROUP_EVENT_LOCKED,       /* as the leader, it has a request wait for a lock */
+    GROUP_EVENT_REPLICA_READ, /* a replica has served a read of this worker (group_reader.h) */
+    GROUP_EVENT_READ_PASSED   /* none has, so this worker passes the read to the leader */
 };
 
 /* Arguments are borrowed until a callback returns. Only `reply` may call a function of the set, and only
@@ -125,9 +143,10 @@ struct group_set_host {
 
 #define GROUP_RUNNERS 16
 
-#define GROUP_SUSPENDED 1
-#define GROUP_WAITS     2
-#define GROUP_CANCELLED 3
+#define GROUP_SUSPENDED    1
+#define GROUP_WAITS        2
+#define GROUP_CANCELLED    3
+#define GROUP_FROM_REPLICA 4 /* like 0, but no leader has made the reply (group_reader.h) */
 
 struct group_set_options {
     uint16_t worker;      /* this worker's index */

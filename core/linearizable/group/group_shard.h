@@ -19,6 +19,20 @@ void shard_route_on_reply(struct group_set *s, uint32_t pipeline);
 bool shard_route_take_back(struct group_set *s, uint32_t pipeline, uint32_t shard, uint64_t token,
                            struct group_item request, bool rerouted);
 
+/* Do all requests that were routed with this order have their replies? */
+bool shard_route_is_idle(const struct group_set *s, const struct group_order *order);
+
+/* shard_follower.c. Ask a group's leader for its commit index and its time, in the control stream. The errors are those of
+ * group_set_submit(). */
+int shard_follower_ping(struct group_set *s, struct group_id group, uint64_t token);
+bool shard_follower_parse_ping(struct slice reply, struct group_position *commit,
+                               uint64_t *time_ms);
+/* Visit the keys that prepared transactions have locked. *some: there is such a transaction. *all: any key may be locked.
+ * 0 or the keyspace's error. */
+int shard_follower_visit_locks(const struct data_keyspace *keyspace,
+                               void (*visit)(void *arg, struct hash128 id), void *arg, bool *some,
+                               bool *all);
+
 /* shard_txn.c */
 void shard_txn_on_wake(struct group_set *s, const struct group_msg_WAKE *m);
 void shard_txn_wake_runner(struct group_set *s, uint32_t runner);

@@ -405,6 +405,9 @@ void shard_participant_execute(void *batch, struct data_txn *txn, struct slice b
     b->cold.speculates = false;
     if (c.step.op == SHARD_PING) {
         answer(&c, SHARD_DONE);
+        add_number(reply, b->lead->era);
+        add_number(reply, raft_committed(b->replica->raft));
+        add_number(reply, txn->state.time_ms);
     } else if (c.step.op == SHARD_RESOLVE) {
         b->owner = owner != NULL && owner->state == OWNER_ACTIVE ? owner : NULL;
         resolve(&c);

@@ -5,6 +5,7 @@
  *   answer    an enum shard_answer(1) and a payload, or a RESP error for the transaction's client
  *
  *   step      payload of the request                       payload of SHARD_DONE
+ *   PING                                                   the varints era, commit index and time of the leader
  *   LOCK      the names of keys, as strings                for each key, the `absent_since` of struct data_version
  *                                                          and its head row as a string, or ""; struct shard_grant
  *   FETCH     the rest of the first row's key              for each row, the rest of its key and its value as strings;

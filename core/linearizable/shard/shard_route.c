@@ -263,6 +263,13 @@ int group_set_route_to(struct group_set *s, struct group_id id, struct group_ord
     return route(s, group_database(id), group_shard(id), order, token, flags, request);
 }
 
+bool shard_route_is_idle(const struct group_set *s, const struct group_order *order)
+{
+    if (order->pipeline != 0)
+        return pipeline_at(s->shards, (uint32_t)order->pipeline)->name != order->pipeline;
+    return group_forwarder_is_answered(&s->forwarders[order->group.number], order->last);
+}
+
 void shard_route_on_reply(struct group_set *s, uint32_t pipeline)
 {
     struct shard_pipeline *p = pipeline_at(s->shards, pipeline);

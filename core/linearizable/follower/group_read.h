@@ -1,0 +1,99 @@
+/* Reads from replicas, inside a group set. For the files of this folder only.
+ *
+ *   group_reader.c ══ READ ══► group_read.c: queue ──► group_read_execute.c: the applied rows
+ *        │ declined                  │
+ *        ▼                           ▼
+ *   the leader ◄── ping ── group_fresh.c: how old the rows are at most */
+#ifndef CLOCKWISE_CORE_FOLLOWER_GROUP_READ_H
+#define CLOCKWISE_CORE_FOLLOWER_GROUP_READ_H
+
+#include "core/linearizable/group/group_impl.h"
+
+/* The `outcome` of READ_ANSWER. It concerns the requests after those that have replies. The numbers are on the wire. */
+enum group_read_outcome {
+    GROUP_READ_SERVED, /* send them again */
+    GROUP_READ_LEADER, /* the next one, or the position, needs the leader */
+    GROUP_READ_UNFIT,  /* this replica serves no read now, but another one may */
+    GROUP_READ_OFF,    /* the database has no max-staleness */
+    GROUP_READ_OUTCOMES
+};
+
+/* A replica holds a READ for at most this long. Its sender waits twice as long. */
+static inline uint32_t group_read_wait_ms(const struct group_set *s)
+{
+    return s->options.election_ms / 2;
+}
+
+/* A leader's answer to a ping. Every write that was acknowledged before the ping was sent is committed up to `commit`. */
+struct group_confirmation {
+    struct group_position commit;
+    uint64_t time_ms; /* the database's */
+};
+
+/* group_fresh.c: what a replica knows of its staleness. All zero at first. */
+struct group_fresh {
+    /* The latest confirmation that it has applied, and the oldest and the newest that it has yet to apply. */
+    struct group_proof {
+        struct group_position commit; /* zero: there is none */
+        uint64_t asked_ms;
+    } applied, waiting[2];
+    bool asking;
+    uint64_t asked_ms;      /* of the last ping */
+    int64_t time_offset_ms; /* the leader's time is at least the monotonic time plus this */
+    bool has_time;
+};
+
+/* Ping the leader if that is due. Returns when to call it again. */
+uint64_t group_fresh_turn(struct group_replica *r, struct group_fresh *f, uint64_t bound_ms);
+/* `c` is NULL if the ping has failed. */
+void group_fresh_on_ping(const struct group_set *s, struct group_fresh *f, uint64_t asked_ms,
+                         const struct group_confirmation *c);
+/* Do rows at this position hold every write that was acknowledged more than bound_ms before now_ms? */
+bool group_fresh_holds(struct group_fresh *f, struct group_position at, uint64_t bound_ms,
+                       uint64_t now_ms);
+
+/* group_read_execute.c: read-only commands on a replica's applied rows. */
+
+/* The keys that prepared transactions across shards have locked. A bit stands for all keys with such ids. */
+#define GROUP_LOCKED_BITS 8192
+
+struct group_locked {
+    struct group_position as_of;
+    bool some, all;
+    uint8_t keys[GROUP_LOCKED_BITS / 8];
+};
+
+/* The reads of one turn. Nothing may be applied between its beginning and its end. */
+struct group_execution {
+    struct group_replica *replica;
+    struct data_state state;
+    uint64_t time_ms;      /* the caller sets this */
+    uint32_t ahead;        /* likewise: pages to read ahead after a miss */
+    uint64_t work;         /* of all reads so far */
+    struct resp_out reply; /* of the last read */
+
+    /* Private. */
+    struct group_locked *locked;
+    struct group_rows rows; /* what a read would change */
+    struct data_keyspace keyspace;
+    struct data_leader leader;
+    struct buf effects, changes;
+    uint64_t work_limit;
+    uint32_t misses;
+    size_t state_len;
+    uint8_t state_row[DATA_STATE_MAX];
+};
+
+/* Read the state row. *locked is a cache that the caller keeps. 0, -ERR_NOTFOUND or another error. In any case the caller
+ * calls group_execution_end(). */
+int group_execution_begin(struct group_execution *x, struct group_replica *r,
+                          struct group_locked *locked);
+/* 0 with x->reply; -ERR_COLD, and the host has noted the pages; -ERR_CORRUPT; or another error if it needs the leader. */
+int group_execution_run(struct group_execution *x, struct group_position at, struct slice request);
+void group_execution_end(struct group_execution *x);
+
+/* group_reader.c: the leader has answered the ping for a token. `c` is NULL if it has failed. */
+void group_readers_on_ping(struct group_set *s, uint64_t serial,
+                           const struct group_confirmation *c);
+
+#endif
