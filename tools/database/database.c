@@ -39,23 +39,27 @@ static const char help[] =
     "                      three data centres, so that one can be lost; required\n"
     "  --replicas-in NAMES keep a non-voting replica in each of these data centres, separated\n"
     "                      by commas; without the option, in none\n"
+    "  --max-staleness T   set max-staleness afterwards; without the option, it stays\n"
     "\n"
-    "The keys of set, with the values of Redis:\n"
+    "The keys of set; the first three have the values of Redis:\n"
     "\n"
     "    maxmemory               a bound on the bytes of keys and values, such as 512mb; 0: none\n"
     "    maxmemory-policy        noeviction, allkeys-lru, allkeys-lfu, allkeys-random,\n"
     "                            volatile-lru, volatile-lfu, volatile-random or volatile-ttl\n"
     "    notify-keyspace-events  the events to publish, such as Ex; '': none\n"
+    "    max-staleness           how old a reply to a READONLY client may be, such as 5s;\n"
+    "                            0: only the leader serves reads\n"
     "\n"
     "Exit status: 0 done, 1 refused, 2 cannot connect or log in, 64 wrong usage.\n";
 
-enum { ORDERED = SUBCOMMAND_OPTION, DRY_RUN, HOME, SURVIVE, REPLICAS_IN };
+enum { ORDERED = SUBCOMMAND_OPTION, DRY_RUN, HOME, SURVIVE, REPLICAS_IN, MAX_STALENESS };
 
 static const struct option options[] = {{"ordered", no_argument, NULL, ORDERED},
                                         {"dry-run", no_argument, NULL, DRY_RUN},
                                         {"home", required_argument, NULL, HOME},
                                         {"survive", required_argument, NULL, SURVIVE},
                                         {"replicas-in", required_argument, NULL, REPLICAS_IN},
+                                        {"max-staleness", required_argument, NULL, MAX_STALENESS},
                                         {NULL, 0, NULL, 0}};
 
 static struct shard_options given;
@@ -69,6 +73,8 @@ static int take_option(int val, const char *argument)
         placing.home = argument;
     else if (val == SURVIVE)
         placing.survive = argument;
+    else if (val == MAX_STALENESS)
+        placing.max_staleness = argument;
     else if (val == REPLICAS_IN && placing.replicas_in != NULL)
         return subcommand_usage("database",
                                 "give --replicas-in once, with commas between the names");
@@ -215,6 +221,9 @@ static int run(const struct subcommand_call *call)
     if (!places && (placing.home != NULL || placing.survive != NULL || placing.replicas_in != NULL))
         return subcommand_usage("database",
                                 "--home, --survive and --replicas-in apply only to place");
+    if (!places && placing.max_staleness != NULL)
+        return subcommand_usage(
+            "database", "--max-staleness applies only to place; set takes max-staleness as a key");
     for (size_t i = 0; i < sizeof verbs / sizeof *verbs; i++)
         if (strcmp(call->args[0], verbs[i].name) == 0)
             return verbs[i].run(call);

@@ -5,7 +5,7 @@
 #include "tools/lib_subcommand.h"
 
 struct place_options {
-    const char *home, *survive, *replicas_in; /* NULL: not given */
+    const char *home, *survive, *replicas_in, *max_staleness; /* NULL: not given */
     bool dry_run;
 };
 
