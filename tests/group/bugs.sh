@@ -16,6 +16,7 @@ note() { # STATUS TEXT
 
 while read -r program bug first; do
     case $program.$bug in
+    sim.GROUP_FOLLOWER_*) options="--followers --until-failure" ;;
     sim.GROUP_SHARD_*) options="--shards --until-failure" ;;
     sim.GROUP_DC_*) options="--placement --until-failure" ;;
     sim.*) options="--groups --until-failure" ;;

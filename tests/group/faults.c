@@ -212,11 +212,11 @@ static void toggle_distance(struct worker *unused)
     world.round_trip_ms = world.round_trip_ms > 0 ? 0 : below(200);
 }
 
-/* No rollback is possible once a database has shards, or the cluster several data centres. */
+/* No rollback is possible once a database has shards or settings, or the cluster several data centres. */
 static void change_release(struct worker *w)
 {
     kill_node(w);
-    w->node->old = !w->node->old && world.shard_bits == 0 && world.site_count == 0;
+    w->node->old = !w->node->old && world.shard_bits == 0 && world.site_count == 0 && !world.followers;
     rings_gossip();
 }
 
@@ -350,6 +350,9 @@ static void restore_disk(struct worker *w)
     FOR_ALL_GROUPS (g) {
         struct replica *r = &w->node->replicas[g];
 
+        /* It never starts again, so nothing would delete the replica. */
+        if (w->node->retired)
+            break;
         r->disk = r->backup;
         r->backup = NULL;
         if (r->disk != NULL)

@@ -262,6 +262,8 @@ static void create(uint64_t seed, bool sharded, bool placed, bool log)
     world.groups.db0_linearizable = chance(25) || world.group_count == MANY_GROUPS;
     if (sharded)
         sharded_run_choose();
+    if (world.followers)
+        follower_run_choose();
     LOG("groups: %u nodes, N %u, %u groups, timeout %u ms, streams %u, batch %u bytes", nodes,
         p->replicas, world.group_count, p->timeout_ms, p->streams, p->batch_bytes);
     FOR_NODES (n) {
@@ -288,6 +290,11 @@ static void create(uint64_t seed, bool sharded, bool placed, bool log)
     if (has_tracking())
         world_schedule(EVENT_TRACKING, NULL, 1, 0);
     world.coordinating = true;
+}
+
+void group_sim_use_followers(void)
+{
+    world.followers = true;
 }
 
 static void destroy(void)
@@ -363,7 +370,9 @@ uint64_t group_sim_run(uint64_t seed, bool sharded, bool placed, bool log)
 
     sharded |= seed % SHARDS_PERIOD < SHARDS_SEEDS && seed % MANY_GROUPS_EVERY != 0;
     create(seed, sharded, placed, log);
-    if (sharded)
+    if (world.followers)
+        follower_run();
+    else if (sharded)
         sharded_run();
     else if (placed)
         run_placed();

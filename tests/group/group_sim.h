@@ -5,6 +5,9 @@
 #include <stdbool.h>
 #include <stdint.h>
 
+/* Later runs have READONLY clients instead of the usual ones. */
+void group_sim_use_followers(void);
+
 /* Run one seed, at most once in a process, and return the hash of its trace. `log` prints the events.
  * If a checker fails, it prints the reason and exits with status 1. With `sharded` the run has a sharded database,
  * which otherwise the seed decides. With `placed` it has several data centres. */

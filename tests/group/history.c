@@ -103,7 +103,7 @@ int __wrap_data_request_execute_with(const struct data_keyspace *keyspace, struc
                                      struct slice request, bool may_write, struct resp_out *reply,
                                      const struct data_request_extension *extension)
 {
-    if (keyspace->lender != NULL) /* an update in database 0 */
+    if (keyspace->lender != NULL || world.followers) /* these have checkers of their own */
         return __real_data_request_execute_with(keyspace, effects, request, may_write, reply,
                                                 extension);
     struct worker *w = world.running;

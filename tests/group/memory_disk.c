@@ -786,6 +786,7 @@ void memory_disk_inspect(const struct memory_disk *d, bool synced, struct memory
             ASSERT(raft_config_decode(entry_of(image, i)->data, &out->config) == 0);
     if (out->config.era > out->vote.era)
         out->vote.era = out->config.era;
+    out->between_parts = d->between_parts;
 }
 
 size_t memory_disk_count_rows(const struct memory_disk *d, struct slice prefix)

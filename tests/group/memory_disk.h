@@ -73,6 +73,7 @@ struct memory_disk_facts {
     struct raft_vote vote;
     struct raft_config config; /* the newest in the log */
     uint64_t base_index, last_index, last_term, applied, complete;
+    bool between_parts;
     bool damaged; /* whether the disk has noticed it or not */
 };
 

@@ -35,7 +35,9 @@ void __wrap_data_begin(struct data_txn *txn, const struct data_keyspace *keyspac
                        struct buf *effects)
 {
     __real_data_begin(txn, keyspace, effects);
-    if (keyspace->leader == NULL)
+    if (keyspace->leader != NULL && keyspace->leader->follows)
+        follower_check_rows(group_of_shard(keyspace->database, keyspace->leader->shard).number);
+    if (keyspace->leader == NULL || keyspace->leader->follows)
         return;
     int64_t ahead_ms = (int64_t)(txn->state.time_ms - world.now_ms) - WALL_START_MS;
 

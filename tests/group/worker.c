@@ -101,7 +101,9 @@ static void host_reply(void *context, uint64_t token, int status, struct slice r
 {
     if (status != -ERR_UNKNOWN && status != -ERR_UNAVAILABLE)
         ((struct worker *)context)->progress_ms = world.now_ms;
-    if (token & SHARDED_TOKEN)
+    if (token & FOLLOWER_TOKEN)
+        follower_clients_reply(token, status, reply);
+    else if (token & SHARDED_TOKEN)
         sharded_run_reply(context, token, status, reply);
     else if (token & TRACKING_TOKEN)
         tracking_reply(context, token, status, reply);
@@ -216,11 +218,15 @@ static void host_event(void *context, struct group_id group, enum group_event ev
                                         "retries a waiter",
                                         "coordinates a transaction",
                                         "restarts a transaction",
-                                        "has a request wait for a lock"};
+                                        "has a request wait for a lock",
+                                        "gets a read served by a replica",
+                                        "passes a read to the leader"};
     struct worker *w = context;
 
     LOG("%d.%u, group %u: %s", w->node->number, w->index, group.number,
         event < sizeof names / sizeof *names ? names[event] : "reports an event");
+    if (event == GROUP_EVENT_RELOADED)
+        follower_clients_aim(w);
     if (event == GROUP_EVENT_LEADS && chance(world.profile.revivals))
         worker_revive_lost(w->node, true);
     if (event == GROUP_EVENT_LEADS || event == GROUP_EVENT_MEMBERS || event == GROUP_EVENT_RELOADED)
@@ -307,6 +313,8 @@ static int apply_and_note(void *context, const struct raft_entry *entry)
     if (err == -ERR_FORMAT)
         world_fail("protocol: entry %lu has malformed effects", entry->index);
     if (err == 0 && entry->kind == RAFT_ENTRY_DATA) {
+        if (group_part_of(&copy) == GROUP_PART_FIRST)
+            follower_clients_aim(world.running);
         copy.data = group_part_effects(&copy);
         history_applied(&copy, era);
         queues_applied(&copy);
@@ -447,8 +455,14 @@ static void wake_at(struct worker *w, uint64_t due_ms)
 /* How far a worker's monotonic clock is ahead of the world's. */
 static uint64_t clock_offset_ms(const struct worker *w)
 {
-    return world.profile.coordination ? (uint64_t)(w->node->number * 5 % world.node_count) * 100000
-                                      : 0;
+    return world.profile.coordination || world.followers
+               ? (uint64_t)(w->node->number * 5 % world.node_count) * 100000
+               : 0;
+}
+
+uint64_t worker_now_ms(const struct worker *w)
+{
+    return world.now_ms + clock_offset_ms(w);
 }
 
 void worker_enter(struct worker *w)
@@ -549,6 +563,7 @@ void worker_kill(struct worker *w, bool noticed)
     coordination_disconnect(w);
     tracking_disconnect(w);
     sharded_run_disconnect(w);
+    follower_clients_disconnect(w);
     group_set_close(w->set);
     FOR_ALL_GROUPS (g)
         if (w->scripts[g].suspended)

@@ -69,6 +69,8 @@ void world_run(uint64_t ms)
             txn_clients_step(e->number);
         else if (e->kind == EVENT_SHARDING)
             sharding_step();
+        else if (e->kind == EVENT_FOLLOWER_CLIENT)
+            follower_clients_step(e->number);
         else if (e->kind == EVENT_CALL && world.chaos)
             e->call(e->worker);
         else if (e->kind != EVENT_CALL && !worker_handle(e))

@@ -105,7 +105,8 @@ enum event_kind {
     EVENT_COORDINATION,
     EVENT_TRACKING,
     EVENT_TXN_CLIENT,
-    EVENT_SHARDING
+    EVENT_SHARDING,
+    EVENT_FOLLOWER_CLIENT
 };
 
 struct event {
@@ -156,6 +157,7 @@ struct world {
     uint64_t time_ms, latest_time_ms; /* of the last transaction, and the latest of any */
     bool logging, chaos, founded, split;
     bool clients_run, coordinating, errors_forbidden;
+    bool followers; /* the run is that of follower_run.c */
     bool ran_short; /* of disk space or memory, at some time */
     bool starving;  /* allocations of the running worker may fail */
     uint32_t timeout_ms;
@@ -254,6 +256,8 @@ void worker_report_down(struct worker *about, struct worker *at);
 /* Deliver the messages to a node that were taken for lost, or forget them. */
 void worker_revive_lost(struct node *n, bool deliver);
 void worker_set_timeouts(uint32_t timeout_ms);
+/* On its monotonic clock. */
+uint64_t worker_now_ms(const struct worker *w);
 /* Begin and end an iteration of the worker's event loop. */
 void worker_enter(struct worker *w);
 void worker_leave(struct worker *w);
@@ -401,6 +405,18 @@ void txn_record_applied(const struct raft_entry *entry);
 /* Execute a request as a worker's script runner does. */
 int txn_script_execute(const struct data_keyspace *keyspace, struct buf *effects,
                        struct slice request, uint32_t flags, struct resp_out *reply);
+
+/* Reads from followers, like the sharded database. Its files are in followers/. */
+#define FOLLOWER_TOKEN ((uint64_t)1 << 44)
+void follower_run_choose(void);
+void follower_run(void);
+/* The worker's rows may be between two states: have a new client read them at once. */
+void follower_clients_aim(struct worker *w);
+/* The running worker begins a read on its replica's rows. */
+void follower_check_rows(uint32_t group);
+void follower_clients_step(uint32_t client);
+void follower_clients_reply(uint64_t token, int status, struct slice reply);
+void follower_clients_disconnect(const struct worker *w);
 
 /* timing.c: drills on a healthy cluster, for a group on these nodes. The caller heals the faults that they leave. */
 void timing_drill_clocks(uint32_t group, struct node *const *nodes, uint32_t count);

@@ -23,6 +23,7 @@ static const struct {
 #define X(name, text) {#name, text, BUG_##name, OF_OTHERS},
 #include "core/planted.def"
 #include "core/planted_group.def"
+#include "core/planted_reads.def"
 #undef X
 #define X(name, text) {#name, text, BUG_##name, OF_MERGEABLE},
 #include "core/planted_mergeable.def"
@@ -63,6 +64,7 @@ struct batch {
     bool placement; /* and several data centres */
     const char *bug;
     const char *program;
+    bool followers;         /* the runs of the groups have READONLY clients */
     struct result *results; /* [last - first + 1] */
     uint64_t failed, ran, first_failed;
 };
@@ -87,6 +89,8 @@ static void start_job(struct job *job, const struct batch *b, uint64_t seed)
         options.seed = seed;
         uint64_t trace = 0;
 
+        if (b->followers)
+            group_sim_use_followers();
         if (b->database_0) {
             trace = sim_run(&options);
             trace ^= sim_run_commands(&options);
@@ -129,6 +133,8 @@ static void say_failed(const struct batch *b, uint64_t seed, int status)
         printf(" --scene %s", b->options.scene);
     if (b->options.ring)
         printf(" --ring");
+    if (b->followers)
+        printf(" --followers");
     if (b->options.repair)
         printf(" --repair");
     if (b->options.early)
@@ -216,6 +222,7 @@ static void inject_bug(struct batch *b, const char *name, int bug)
         b->datacenters |= bugs[i].bug == bug && bugs[i].part == OF_DATACENTERS;
     }
     b->database_0 = !b->groups && !b->mergeable && !b->datacenters;
+    b->followers |= strncmp(name, "GROUP_FOLLOWER_", 15) == 0;
 }
 
 /* Each planted bug must be found, and the same seeds must pass without it. */
@@ -285,6 +292,7 @@ static void usage(FILE *out)
         "anti-entropy; --early as well, and has writes acknowledged before they are synced, "
         "but for\n"
         "those with DW, which have to survive every power cut;\n"
+        "--followers is --groups with clients that read from followers;\n"
         "--cold has requests of database 0 wait for pages that are not in memory;\n"
         "--trace prints the trace hash of each seed, --log every event;\n"
         "--check-bugs plants one bug after the other and looks for a seed that finds it;\n"
@@ -355,7 +363,7 @@ int main(int argc, char **argv)
                                             {"datacenters", no_argument, NULL, 'd'},
                                             {"scene", required_argument, NULL, 'N'},
                                             {"placement", no_argument, NULL, 'P'},
-                                            {"help", no_argument, NULL, 'h'},
+                                            {"followers", no_argument, NULL, 'F'}, {"help", no_argument, NULL, 'h'},
                                             {NULL, 0, NULL, 0}};
     struct batch b = {.first = 1,
                       .last = 20,
@@ -373,7 +381,7 @@ int main(int argc, char **argv)
             continue;
         else if (c == 'b')
             inject_bug(&b, optarg, find_bug(optarg));
-        else if (c == 'g' || c == 'S' || c == 'P')
+        else if (c == 'g' || c == 'S' || c == 'F' || c == 'P')
             b.database_0 = b.mergeable = b.datacenters = false;
         else if (c == 'm')
             b.database_0 = b.groups = b.datacenters = false;
@@ -406,6 +414,7 @@ int main(int argc, char **argv)
             return c == 'h' ? 0 : 2;
         }
         b.shards |= c == 'S';
+        b.followers |= c == 'F';
         b.placement |= c == 'P';
     }
     if (b.options.ring || b.options.repair || b.options.early || b.options.cold)
