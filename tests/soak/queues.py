@@ -146,8 +146,17 @@ class QueueLoad:
         except (OSError, Error):
             return False
 
+    def drains(self) -> bool:
+        """A consumer in another data centre takes only a few jobs a second, so wait while new ones are delivered."""
+        delivered = -1
+        while wait(lambda: not self.drained()):
+            before, delivered = delivered, len({job for job, _ in list(self.deliveries)})
+            if delivered == before:
+                return False
+        return True
+
     def check(self) -> None:
-        if wait(lambda: not self.drained()):
+        if not self.drains():
             self.report.violation("no progress", "the consumers do not drain the queues after the last fault")
         self.consuming.clear()
         for thread in self.consumers:
