@@ -505,6 +505,8 @@ static bool before_sleep(void *arg)
 
     if (!h->has_view)
         return false;
+    /* A timer may have advanced the clock. No reply may seem older than its connection (group_reader_open()). */
+    group_set_clock(h->set, now_us / 1000, h->w->engine.wall_ms);
     trim_heap(h, now_us);
     /* Read before the replies are out: a client may have more commands that wait for them. */
     counter_set(&h->w->seg.body->counters, CTR_group_pending, group_set_pending(h->set));
