@@ -1,6 +1,7 @@
 /* Reachability and quorums as this worker sees them: see worker_health.h. */
 #include "workers/worker_health.h"
 
+#include "base/check.h"
 #include "base/log.h"
 #include "core/coord/availability.h"
 #include "core/linearizable/group/group_place.h"
@@ -64,6 +65,7 @@ static struct availability group_availability(const struct worker *w)
 
     for (uint32_t shard = 0; shard < shards; shard++)
         lost += !group_serves(w, group_of_shard(0, shard));
+    ASSERT(shards > 0);
     uint32_t failing = (lost * w->ring_index.partitions + shards - 1) / shards;
 
     return (struct availability){
