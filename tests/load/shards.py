@@ -18,6 +18,8 @@ from systems import Clockwise, command, have
 
 WHOLE, SHARDED = 1, 2  # database numbers
 SCRIPT_US = 200
+# The load generator may wait some milliseconds for a core. The requests in flight must keep both workers busy meanwhile.
+SCRIPT_CLIENTS = 256
 COMPUTE = "local n = 0 for i = 1, tonumber(ARGV[1]) do n = n + i % 7 end return n"
 TRANSFER = "redis.call('DECRBY', KEYS[1], 1) return redis.call('INCRBY', KEYS[2], 1)"
 # The tags {a} and {b} are in different halves of the slots.
@@ -93,6 +95,7 @@ def iterations_for(system: Databases, digest: str, microseconds: int) -> int:
 
 
 def scaling(args: Namespace, report: Report) -> None:
+    args = Namespace(**{**vars(args), "clients": max(args.clients, SCRIPT_CLIENTS), "rounds": 2 * args.rounds + 1})
     with running(Databases(1, 2)) as system:
         system.shard(SHARDED, 2)
         digest = system.load_script(COMPUTE)
