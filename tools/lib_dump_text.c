@@ -344,9 +344,8 @@ static void groups(const struct dump *d, FILE *out)
 {
     struct table t;
 
-    table_begin(&t,
-                ">database|>worker|role|condition|leader|>era|>term|>voters|>learners|>last "
-                "entry|>commit|>applied|>lag|>keys|>shard");
+    table_begin(&t, ">database|>worker|role|condition|leader|>era|>term|>voters|>learners|>last "
+                    "entry|>commit|>applied|>lag|>keys|>shard");
     for (uint32_t i = 0; i < GROUP_NUMBERS; i++) {
         struct group_id group = group_of_shard(i / LIMIT_SHARDS, i % LIMIT_SHARDS);
         char text[TABLE_NUMBER], name[LIMIT_NAME];

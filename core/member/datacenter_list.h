@@ -14,9 +14,10 @@
 
 struct datacenter_entry {
     uint64_t id;
-    uint32_t rank;       /* lower for one that joined earlier */
-    uint32_t generation; /* rises when a leave is cancelled, which is the only way for the state to fall */
-    uint8_t state;       /* enum datacenter_state, from DATACENTER_JOINING on */
+    uint32_t rank; /* lower for one that joined earlier */
+    uint32_t
+        generation; /* rises when a leave is cancelled, which is the only way for the state to fall */
+    uint8_t state; /* enum datacenter_state, from DATACENTER_JOINING on */
     char name[LIMIT_NAME];
 };
 

@@ -108,7 +108,8 @@ static bool may_adopt(const struct membership *m, const struct datacenter_list *
            theirs->origin == m->ring.datacenter.id;
 }
 
-int member_take_datacenters(struct membership *m, const struct node_id *sender, const struct gossip_DATACENTERS *g)
+int member_take_datacenters(struct membership *m, const struct node_id *sender,
+                            const struct gossip_DATACENTERS *g)
 {
     struct datacenter_list *list = &m->datacenters.list, theirs;
     int rc = datacenter_list_decode(g, &theirs);

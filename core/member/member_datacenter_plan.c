@@ -146,9 +146,9 @@ static void count_nodes(const struct membership *m, uint64_t now_us, struct data
             continue;
         plan->nodes++;
         plan->nodes_up += row != NULL && row->m.state < MEMBER_FAULTY;
-        plan->unshipped_ms = max_u64(
-            plan->unshipped_ms,
-            heard ? (now_us - row->told.at_us) / 1000 + row->told.unshipped_ms : UINT64_MAX);
+        plan->unshipped_ms = max_u64(plan->unshipped_ms, heard ? (now_us - row->told.at_us) / 1000 +
+                                                                     row->told.unshipped_ms
+                                                               : UINT64_MAX);
     }
     for (uint16_t i = 1; r == NULL && i < m->count; i++) {
         bool up = m->row[i].m.state < MEMBER_FAULTY;
@@ -244,8 +244,8 @@ static enum datacenter_refusal judge(const struct membership *m, const struct ri
     if (listed != NULL)
         plan->entry = *listed;
     else
-        plan->entry = (struct datacenter_entry){.id = id_of(c),
-                                                .rank = list.entry[list.count - 1].rank + 1};
+        plan->entry =
+            (struct datacenter_entry){.id = id_of(c), .rank = list.entry[list.count - 1].rank + 1};
     memcpy(plan->entry.name, name, LIMIT_NAME);
     if (listed != NULL && datacenter_entry_is_gone(listed))
         return DATACENTER_GONE;

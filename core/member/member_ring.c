@@ -172,8 +172,8 @@ static bool sound(const struct gossip_RING *g, size_t q)
            (g->next.len == 0 || g->next.len == 2 * q) &&
            (g->going.len == 0 || g->going.len == count) &&
            (g->weights.len == 0 || g->weights.len == 2 * count) &&
-           (g->written_off.len == 0 || g->written_off.len == count) &&
-           sound_datacenter(g) && g->databases <= LIMIT_DATABASES && member_sound_history(g->history) &&
+           (g->written_off.len == 0 || g->written_off.len == count) && sound_datacenter(g) &&
+           g->databases <= LIMIT_DATABASES && member_sound_history(g->history) &&
            member_read_changes(g->changes, list) >= 0 && sound_table(g, g->owner, q) &&
            (g->next.len == 0 || sound_table(g, g->next, q)) && sound_members(g, q);
 }

@@ -256,8 +256,8 @@ static bool is_verified(const struct membership *m, const struct member_endpoint
 {
     const struct member_row *row = member_find_place(m, seed->address, seed->port);
 
-    return row != NULL &&
-           (member_in_ring(m, &row->m.id) || member_is_remote(m, row) || (row->ring_heard && member_ring_known(m, row)));
+    return row != NULL && (member_in_ring(m, &row->m.id) || member_is_remote(m, row) ||
+                           (row->ring_heard && member_ring_known(m, row)));
 }
 
 static void probe(struct membership *m, const struct member_endpoint *to)

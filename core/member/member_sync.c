@@ -111,7 +111,8 @@ static bool knows_changes(struct membership *m)
     const struct member_row *other = member_find(m, &m->sync_sender);
 
     return m->row[0].m.protocol >= PROTOCOL_CHANGES &&
-           (other == NULL || (other->m.protocol >= PROTOCOL_CHANGES && !member_is_remote(m, other)));
+           (other == NULL ||
+            (other->m.protocol >= PROTOCOL_CHANGES && !member_is_remote(m, other)));
 }
 
 static bool knows_datacenters(const struct membership *m)

@@ -216,7 +216,8 @@ static void toggle_distance(struct worker *unused)
 static void change_release(struct worker *w)
 {
     kill_node(w);
-    w->node->old = !w->node->old && world.shard_bits == 0 && world.site_count == 0 && !world.followers;
+    w->node->old =
+        !w->node->old && world.shard_bits == 0 && world.site_count == 0 && !world.followers;
     rings_gossip();
 }
 
