@@ -81,12 +81,13 @@ struct direct *direct_send(struct worker *w, uint32_t flags, const char *format,
     return &requests[request_count - 1];
 }
 
-void direct_shard(struct worker *w)
+struct direct *direct_shard(struct worker *w)
 {
     worker_enter(w);
     ASSERT(group_set_shard(w->set, world.group_count, world.shard_bits, world.ordered,
                            next_token()) == 0);
     worker_leave_for_later(w);
+    return &requests[request_count - 1];
 }
 
 void direct_reply(uint64_t token, int status, struct slice reply)

@@ -105,8 +105,8 @@ struct direct *direct_send(struct worker *w, uint32_t flags, const char *format,
 void direct_await(struct direct *d);
 /* Repeat a command until it is answered. An error fails the run. */
 struct slice direct_ask(uint32_t flags, const char *command, const char *key, const char *rest);
-/* Ask for the shards, and ignore the outcome. */
-void direct_shard(struct worker *w);
+/* Ask for the shards. */
+struct direct *direct_shard(struct worker *w);
 void direct_reply(uint64_t token, int status, struct slice reply);
 
 /* sharded_scenes.c */
@@ -114,6 +114,8 @@ void sharded_scenes_play(void);
 
 /* sharding.c */
 void sharding_start(void);
+/* A staged race, before sharding_start() and without clients. */
+void sharding_supersede_an_attempt(void);
 /* Does some node know that the database has all its shards? */
 bool sharding_is_open(void);
 /* The operators ask again, as they do after a forced recovery. */

@@ -268,6 +268,12 @@ static bool is_clean(void)
 void sharded_run(void)
 {
     txn_choose_keys();
+    if (world.seed % 50 == 49 && world.site_count == 0) {
+        world.founded = true;
+        rings_gossip();
+        world_run(QUIET_MS);
+        sharding_supersede_an_attempt();
+    }
     txn_clients_start();
     sharding_start();
     if (chance(40)) {

@@ -70,6 +70,34 @@ static void gossip(struct node *n)
             world_schedule(EVENT_VIEW, w, below(world.chaos && chance(20) ? 500 : 20), 0);
 }
 
+/* The second attempt is announced, and its worker dies. Its orders to found the shards might still be in flight, so the
+ * first attempt must not open them. */
+void sharding_supersede_an_attempt(void)
+{
+    struct worker *first = direct_worker(), *second = direct_worker();
+
+    if (first == second)
+        return;
+    struct direct *older = direct_shard(first);
+
+    world_run(5 * (uint64_t)ELECTION_MS);
+    const struct direct *newer = direct_shard(second);
+
+    world_run(5 * (uint64_t)ELECTION_MS);
+    bool both_wait = !older->ended && !newer->ended;
+
+    worker_kill(second, true);
+    worker_launch(second);
+    while (!older->ended) {
+        FOR_NODES (n)
+            if (n->workers[0].set != NULL)
+                gossip(n);
+        world_run(20);
+    }
+    if (both_wait && older->status == 0 && older->reply.data[0] == '+')
+        world_fail("creation: an attempt has opened its shards after another was announced");
+}
+
 /* Some ask for fewer shards, and some repeat the request long after it has succeeded. */
 static void operate(struct admin *o)
 {
